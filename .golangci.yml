@@ -133,30 +133,30 @@ linters:
               desc: a server never has the key of the certificate authority
         httpaccess:
           list-mode: lax
-          files: ["**/transport/httpaccess/*.go", "!$test"]
+          files: ["**/coordinator/access/httpaccess/*.go", "!$test"]
           deny: *project
           allow:
-            - github.com/holdfast-io/holdfast/transport/access$
+            - github.com/holdfast-io/holdfast/coordinator/access$
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/transport/httpguard$
         httprelay:
           list-mode: lax
-          files: ["**/transport/httprelay/*.go", "!$test"]
+          files: ["**/coordinator/ops/httprelay/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/transport/resolver$
             - github.com/holdfast-io/holdfast/transport/httpguard$
-            - github.com/holdfast-io/holdfast/transport/httpaccess$
+            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
         console:
           list-mode: lax
-          files: ["**/transport/console/*.go", "!$test"]
+          files: ["**/coordinator/ops/console/*.go", "!$test"]
           deny: *project
           allow: [github.com/holdfast-io/holdfast/transport/httpguard$]
         httpprofile:
           list-mode: lax
-          files: ["**/transport/httpprofile/*.go", "!$test"]
+          files: ["**/coordinator/ops/httpprofile/*.go", "!$test"]
           deny: *project
           allow: [github.com/holdfast-io/holdfast/transport/httpguard$]
         memnet:
@@ -178,9 +178,9 @@ linters:
           deny: *project
         openapitest-users:
           list-mode: lax
-          files: ["!**/docs/openapitest/*.go", "!$test"]
+          files: ["!**/coordinator/ops/openapi/openapitest/*.go", "!$test"]
           deny:
-            - pkg: github.com/holdfast-io/holdfast/docs/openapitest
+            - pkg: github.com/holdfast-io/holdfast/coordinator/ops/openapi/openapitest
               desc: only tests compare servers with the OpenAPI document
             - pkg: github.com/getkin/kin-openapi
               desc: only tests compare servers with the OpenAPI document
@@ -188,7 +188,7 @@ linters:
           list-mode: lax
           files: ["!$test"]
           deny:
-            - pkg: github.com/holdfast-io/holdfast/docs/metricstest
+            - pkg: github.com/holdfast-io/holdfast/coordinator/ops/metricstest
               desc: only tests read the list of metrics
         memnet-users:
           list-mode: lax
@@ -204,213 +204,213 @@ linters:
           deny: *project
         codec:
           list-mode: lax
-          files: ["**/dataplane/codec/*.go", "!$test"]
+          files: ["**/dataplane/internal/kv/codec/*.go", "!$test"]
           deny: *project
         entry:
           list-mode: lax
-          files: ["**/dataplane/entry/*.go", "!$test"]
+          files: ["**/dataplane/internal/kv/entry/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/codec$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
         transaction:
           list-mode: lax
-          files: ["**/dataplane/transaction/*.go", "!$test"]
+          files: ["**/dataplane/internal/kv/transaction/*.go", "!$test"]
           deny: *project
           allow:
-            - github.com/holdfast-io/holdfast/dataplane/codec$
-            - github.com/holdfast-io/holdfast/dataplane/entry$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
         history:
           list-mode: lax
-          files: ["**/dataplane/history/*.go", "!$test"]
+          files: ["**/dataplane/internal/kv/history/*.go", "!$test"]
           deny: *project
-          allow: [github.com/holdfast-io/holdfast/dataplane/entry$]
+          allow: [github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$]
         watch:
           list-mode: lax
-          files: ["**/dataplane/watch/*.go", "!$test"]
+          files: ["**/dataplane/internal/kv/watch/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/entry$
-            - github.com/holdfast-io/holdfast/dataplane/history$
-            - github.com/holdfast-io/holdfast/dataplane/listing$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/history$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/listing$
         replica:
           list-mode: lax
-          files: ["**/dataplane/replica/*.go", "!$test"]
+          files: ["**/dataplane/internal/replication/replica/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/entry$
-            - github.com/holdfast-io/holdfast/dataplane/transaction$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction$
         storage:
           list-mode: lax
-          files: ["**/dataplane/storage/**/*.go", "!$test"]
+          files: ["**/dataplane/internal/storage/**/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/coordinator/datadir$
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/codec$
-            - github.com/holdfast-io/holdfast/dataplane/entry$
-            - github.com/holdfast-io/holdfast/dataplane/history$
-            - github.com/holdfast-io/holdfast/dataplane/metrics$
-            - github.com/holdfast-io/holdfast/dataplane/storage
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/history$
+            - github.com/holdfast-io/holdfast/dataplane/internal/metrics$
+            - github.com/holdfast-io/holdfast/dataplane/internal/storage
         storage-engine:
           list-mode: lax
-          files: ["**/dataplane/storage/*.go", "!$test"]
+          files: ["**/dataplane/internal/storage/*.go", "!$test"]
           deny:
             - pkg: go.etcd.io/bbolt
               desc: only partitionfile knows bbolt
-        sharedlog:
+        wal:
           list-mode: lax
-          files: ["**/dataplane/storage/sharedlog/*.go", "!$test"]
+          files: ["**/dataplane/internal/storage/wal/*.go", "!$test"]
           deny: *project
-          allow: [github.com/holdfast-io/holdfast/dataplane/storage/internal/disk$]
+          allow: [github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk$]
         partitionfile:
           list-mode: lax
-          files: ["**/dataplane/storage/partitionfile/*.go", "!$test"]
+          files: ["**/dataplane/internal/storage/partitionfile/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/codec$
-            - github.com/holdfast-io/holdfast/dataplane/entry$
-            - github.com/holdfast-io/holdfast/dataplane/storage/internal/disk$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
+            - github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk$
         routing:
           list-mode: lax
-          files: ["**/dataplane/routing/*.go", "!$test"]
+          files: ["**/dataplane/internal/replication/routing/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/entry$
-            - github.com/holdfast-io/holdfast/dataplane/replica$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
         wire:
           list-mode: lax
-          files: ["**/dataplane/wire/*.go", "!$test"]
+          files: ["**/dataplane/internal/replication/wire/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/codec$
-            - github.com/holdfast-io/holdfast/dataplane/entry$
-            - github.com/holdfast-io/holdfast/dataplane/listing$
-            - github.com/holdfast-io/holdfast/dataplane/replica$
-            - github.com/holdfast-io/holdfast/dataplane/transaction$
-            - github.com/holdfast-io/holdfast/dataplane/watch$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/listing$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/watch$
         listing:
           list-mode: lax
-          files: ["**/dataplane/listing/*.go", "!$test"]
+          files: ["**/dataplane/internal/kv/listing/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/entry$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
         clock:
           list-mode: lax
-          files: ["**/dataplane/clock/*.go", "!$test"]
+          files: ["**/dataplane/internal/replication/clock/*.go", "!$test"]
           deny: *project
           allow:
-            - github.com/holdfast-io/holdfast/dataplane/replica$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
             - github.com/holdfast-io/holdfast/coordinator/bootclock$
         metrics:
           list-mode: lax
-          files: ["**/dataplane/metrics/*.go", "!$test"]
+          files: ["**/dataplane/internal/metrics/*.go", "!$test"]
           deny: *project
         peer:
           list-mode: lax
-          files: ["**/dataplane/peer/*.go", "!$test"]
+          files: ["**/dataplane/internal/replication/peer/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/coordinator/mapclient$
-            - github.com/holdfast-io/holdfast/dataplane/codec$
-            - github.com/holdfast-io/holdfast/dataplane/listing$
-            - github.com/holdfast-io/holdfast/dataplane/metrics$
-            - github.com/holdfast-io/holdfast/dataplane/replica$
-            - github.com/holdfast-io/holdfast/dataplane/routing$
-            - github.com/holdfast-io/holdfast/dataplane/watch$
-            - github.com/holdfast-io/holdfast/dataplane/wire$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/listing$
+            - github.com/holdfast-io/holdfast/dataplane/internal/metrics$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/routing$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/watch$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/wire$
         snapshot:
           list-mode: lax
-          files: ["**/dataplane/snapshot/*.go", "!$test"]
+          files: ["**/dataplane/internal/replication/snapshot/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/dataplane/codec$
-            - github.com/holdfast-io/holdfast/dataplane/entry$
-            - github.com/holdfast-io/holdfast/dataplane/peer$
-            - github.com/holdfast-io/holdfast/dataplane/replica$
-            - github.com/holdfast-io/holdfast/dataplane/storage$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/peer$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
+            - github.com/holdfast-io/holdfast/dataplane/internal/storage$
         hold:
           list-mode: lax
-          files: ["**/dataplane/hold/*.go", "!$test"]
+          files: ["**/dataplane/internal/replication/hold/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/replica$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
         capture:
           list-mode: lax
-          files: ["**/dataplane/capture/*.go", "!$test"]
+          files: ["**/dataplane/internal/replication/capture/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/codec$
-            - github.com/holdfast-io/holdfast/dataplane/entry$
-            - github.com/holdfast-io/holdfast/dataplane/hold$
-            - github.com/holdfast-io/holdfast/dataplane/replica$
-            - github.com/holdfast-io/holdfast/dataplane/storage/partitionfile$
-            - github.com/holdfast-io/holdfast/dataplane/watch$
-            - github.com/holdfast-io/holdfast/dataplane/wire$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/hold$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
+            - github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/watch$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/wire$
         executor:
           list-mode: lax
-          files: ["**/dataplane/executor/*.go", "!$test"]
+          files: ["**/dataplane/internal/replication/executor/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/coordinator/mapclient$
-            - github.com/holdfast-io/holdfast/dataplane/hold$
-            - github.com/holdfast-io/holdfast/dataplane/entry$
-            - github.com/holdfast-io/holdfast/dataplane/listing$
-            - github.com/holdfast-io/holdfast/dataplane/metrics$
-            - github.com/holdfast-io/holdfast/dataplane/peer$
-            - github.com/holdfast-io/holdfast/dataplane/replica$
-            - github.com/holdfast-io/holdfast/dataplane/routing$
-            - github.com/holdfast-io/holdfast/dataplane/storage$
-            - github.com/holdfast-io/holdfast/dataplane/watch$
-            - github.com/holdfast-io/holdfast/dataplane/wire$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/hold$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/listing$
+            - github.com/holdfast-io/holdfast/dataplane/internal/metrics$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/peer$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/routing$
+            - github.com/holdfast-io/holdfast/dataplane/internal/storage$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/watch$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/wire$
         activity:
           list-mode: lax
-          files: ["**/dataplane/activity/*.go", "!$test"]
+          files: ["**/dataplane/internal/api/activity/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition
-            - github.com/holdfast-io/holdfast/coordinator/status$
+            - github.com/holdfast-io/holdfast/coordinator/ops/status$
         gateway:
           list-mode: lax
-          files: ["**/dataplane/gateway/**/*.go", "!$test"]
+          files: ["**/dataplane/internal/api/gateway/**/*.go", "!$test"]
           deny: *project
           allow:
-            - github.com/holdfast-io/holdfast/transport/console$
-            - github.com/holdfast-io/holdfast/transport/httprelay$
+            - github.com/holdfast-io/holdfast/coordinator/ops/console$
+            - github.com/holdfast-io/holdfast/coordinator/ops/httprelay$
             - github.com/holdfast-io/holdfast/docs$
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/partition
-            - github.com/holdfast-io/holdfast/transport/access$
+            - github.com/holdfast-io/holdfast/coordinator/access$
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/transport/httpguard$
-            - github.com/holdfast-io/holdfast/transport/httpaccess$
-            - github.com/holdfast-io/holdfast/transport/httpprofile$
-            - github.com/holdfast-io/holdfast/dataplane/capture$
-            - github.com/holdfast-io/holdfast/dataplane/entry$
-            - github.com/holdfast-io/holdfast/dataplane/listing$
-            - github.com/holdfast-io/holdfast/dataplane/metrics$
-            - github.com/holdfast-io/holdfast/dataplane/replica$
-            - github.com/holdfast-io/holdfast/dataplane/transaction$
-            - github.com/holdfast-io/holdfast/dataplane/watch$
-            - github.com/holdfast-io/holdfast/dataplane/routing$
-            - github.com/holdfast-io/holdfast/dataplane/activity$
-            - github.com/holdfast-io/holdfast/coordinator/status$
-            - github.com/holdfast-io/holdfast/dataplane/gateway
+            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
+            - github.com/holdfast-io/holdfast/coordinator/ops/httpprofile$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/capture$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/listing$
+            - github.com/holdfast-io/holdfast/dataplane/internal/metrics$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/watch$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/routing$
+            - github.com/holdfast-io/holdfast/dataplane/internal/api/activity$
+            - github.com/holdfast-io/holdfast/coordinator/ops/status$
+            - github.com/holdfast-io/holdfast/dataplane/internal/api/gateway
         dataplane-client:
           list-mode: lax
           files: ["**/dataplane/client/*.go", "!$test"]
@@ -431,50 +431,50 @@ linters:
             - github.com/holdfast-io/holdfast/dataplane/client$
         redis:
           list-mode: lax
-          files: ["**/dataplane/redis/*.go", "!$test"]
+          files: ["**/dataplane/internal/api/redis/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/transport/access$
-            - github.com/holdfast-io/holdfast/transport/httpaccess$
+            - github.com/holdfast-io/holdfast/coordinator/access$
+            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
             - github.com/holdfast-io/holdfast/transport/httpguard$
-            - github.com/holdfast-io/holdfast/dataplane/entry$
-            - github.com/holdfast-io/holdfast/dataplane/gateway$
-            - github.com/holdfast-io/holdfast/dataplane/listing$
-            - github.com/holdfast-io/holdfast/dataplane/redis/resp$
-            - github.com/holdfast-io/holdfast/dataplane/replica$
-            - github.com/holdfast-io/holdfast/dataplane/transaction$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
+            - github.com/holdfast-io/holdfast/dataplane/internal/api/gateway$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/listing$
+            - github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction$
         resp:
           list-mode: lax
-          files: ["**/dataplane/redis/resp/*.go", "!$test"]
+          files: ["**/dataplane/internal/api/redis/resp/*.go", "!$test"]
           deny: *project
         dataplane:
           list-mode: lax
           files: ["**/dataplane/*.go", "!$test"]
           deny: *project
           allow:
-            - github.com/holdfast-io/holdfast/transport/console$
-            - github.com/holdfast-io/holdfast/transport/httprelay$
+            - github.com/holdfast-io/holdfast/coordinator/ops/console$
+            - github.com/holdfast-io/holdfast/coordinator/ops/httprelay$
             - github.com/holdfast-io/holdfast/coordinator/datadir$
             - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/transport/httpaccess$
+            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
             - github.com/holdfast-io/holdfast/partition
-            - github.com/holdfast-io/holdfast/transport/access$
+            - github.com/holdfast-io/holdfast/coordinator/access$
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/coordinator/mapclient$
             - github.com/holdfast-io/holdfast/dataplane
-            - github.com/holdfast-io/holdfast/coordinator/status$
+            - github.com/holdfast-io/holdfast/coordinator/ops/status$
         backup:
           list-mode: lax
           files: ["**/dataplane/backup/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/transport/access$
-            - github.com/holdfast-io/holdfast/dataplane/capture$
-            - github.com/holdfast-io/holdfast/dataplane/codec$
-            - github.com/holdfast-io/holdfast/dataplane/entry$
-            - github.com/holdfast-io/holdfast/dataplane/metrics$
+            - github.com/holdfast-io/holdfast/coordinator/access$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/capture$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
+            - github.com/holdfast-io/holdfast/dataplane/internal/metrics$
         backup-bucket:
           list-mode: lax
           files: ["**/dataplane/backup/bucket/*.go", "!$test"]
@@ -488,7 +488,7 @@ linters:
           allow:
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/dataplane/backup$
-            - github.com/holdfast-io/holdfast/dataplane/capture$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/capture$
             - github.com/holdfast-io/holdfast/dataplane/client$
         gofakes3-users:
           list-mode: lax
@@ -498,39 +498,39 @@ linters:
               desc: only tests need a fake S3
         memlimit:
           list-mode: lax
-          files: ["**/dataplane/memlimit/*.go", "!$test"]
+          files: ["**/cmd/internal/memlimit/*.go", "!$test"]
           deny: *project
           allow: [github.com/holdfast-io/holdfast/dataplane$]
         simulation:
           list-mode: lax
-          files: ["**/dataplane/simulation/*.go", "**/dataplane/simulation/model/*.go", "!$test"]
+          files: ["**/dataplane/simulation/*.go", "**/dataplane/simulation/internal/model/*.go", "!$test"]
           deny: *project
           allow:
-            - github.com/holdfast-io/holdfast/dataplane/simulation/model$
+            - github.com/holdfast-io/holdfast/dataplane/simulation/internal/model$
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/hold$
-            - github.com/holdfast-io/holdfast/dataplane/entry$
-            - github.com/holdfast-io/holdfast/dataplane/listing$
-            - github.com/holdfast-io/holdfast/dataplane/history$
-            - github.com/holdfast-io/holdfast/dataplane/replica$
-            - github.com/holdfast-io/holdfast/dataplane/transaction$
-            - github.com/holdfast-io/holdfast/dataplane/watch$
-            - github.com/holdfast-io/holdfast/dataplane/wire$
-            - github.com/holdfast-io/holdfast/dataplane/routing$
-            - github.com/holdfast-io/holdfast/coordinator/state$
-            - github.com/holdfast-io/holdfast/coordinator/liveness$
-            - github.com/holdfast-io/holdfast/coordinator/rebalance$
-            - github.com/holdfast-io/holdfast/coordinator/protocol$
-            - github.com/holdfast-io/holdfast/transport/access$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/hold$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/listing$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/history$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv/watch$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/wire$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/routing$
+            - github.com/holdfast-io/holdfast/coordinator/core/state$
+            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
+            - github.com/holdfast-io/holdfast/coordinator/core/rebalance$
+            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/access$
         redistest:
           list-mode: lax
-          files: ["**/dataplane/redis/redistest/*.go"]
+          files: ["**/dataplane/redistest/*.go"]
           deny: *project
         redistest-users:
           list-mode: lax
           files: ["!**/scripts/**/*.go", "!**/.ci/**/*.go", "!$test"]
           deny:
-            - pkg: github.com/holdfast-io/holdfast/dataplane/redis/redistest
+            - pkg: github.com/holdfast-io/holdfast/dataplane/redistest
               desc: only tests and scripts are clients of the Redis ports
         wait-users:
           list-mode: lax
@@ -548,61 +548,61 @@ linters:
           list-mode: lax
           files: ["!$test"]
           deny:
-            - pkg: github.com/holdfast-io/holdfast/dataplane/storage/faultfiles
+            - pkg: github.com/holdfast-io/holdfast/dataplane/internal/storage/faultfiles
               desc: only tests have disks that fail
         packtest-users:
           list-mode: lax
           files: ["!$test"]
           deny:
-            - pkg: github.com/holdfast-io/holdfast/coordinator/internal/pack/packtest
+            - pkg: github.com/holdfast-io/holdfast/coordinator/core/internal/pack/packtest
               desc: only tests compare the types with their recorded format
         coordinator-pack:
           list-mode: lax
-          files: ["**/coordinator/internal/pack/*.go", "!$test"]
+          files: ["**/coordinator/core/internal/pack/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/transport/access$
+            - github.com/holdfast-io/holdfast/coordinator/access$
         coordinator-state:
           list-mode: lax
-          files: ["**/coordinator/state/*.go", "!$test"]
+          files: ["**/coordinator/core/state/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/transport/access$
-            - github.com/holdfast-io/holdfast/coordinator/internal/pack$
+            - github.com/holdfast-io/holdfast/coordinator/access$
+            - github.com/holdfast-io/holdfast/coordinator/core/internal/pack$
         coordinator-liveness:
           list-mode: lax
-          files: ["**/coordinator/liveness/*.go", "!$test"]
+          files: ["**/coordinator/core/liveness/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/coordinator/state$
+            - github.com/holdfast-io/holdfast/coordinator/core/state$
         coordinator-rebalance:
           list-mode: lax
-          files: ["**/coordinator/rebalance/*.go", "!$test"]
+          files: ["**/coordinator/core/rebalance/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/coordinator/state$
-            - github.com/holdfast-io/holdfast/coordinator/liveness$
+            - github.com/holdfast-io/holdfast/coordinator/core/state$
+            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
         coordinator-ownership:
           list-mode: lax
-          files: ["**/coordinator/ownership/*.go", "!$test"]
+          files: ["**/coordinator/core/ownership/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/coordinator/state$
+            - github.com/holdfast-io/holdfast/coordinator/core/state$
         coordinator-protocol:
           list-mode: lax
-          files: ["**/coordinator/protocol/*.go", "!$test"]
+          files: ["**/coordinator/core/protocol/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/transport/access$
-            - github.com/holdfast-io/holdfast/coordinator/internal/pack$
-            - github.com/holdfast-io/holdfast/coordinator/liveness$
-            - github.com/holdfast-io/holdfast/coordinator/ownership$
+            - github.com/holdfast-io/holdfast/coordinator/access$
+            - github.com/holdfast-io/holdfast/coordinator/core/internal/pack$
+            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
+            - github.com/holdfast-io/holdfast/coordinator/core/ownership$
         coordinator-mapclient:
           list-mode: lax
           files: ["**/coordinator/mapclient/*.go", "!$test"]
@@ -611,23 +611,23 @@ linters:
             - github.com/holdfast-io/holdfast/coordinator/datadir$
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/transport/access$
+            - github.com/holdfast-io/holdfast/coordinator/access$
             - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/coordinator/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/liveness$
+            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
         coordinator-status:
           list-mode: lax
-          files: ["**/coordinator/status/*.go", "!$test"]
+          files: ["**/coordinator/ops/status/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/partition/mapjson$
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/transport/httpaccess$
+            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
             - github.com/holdfast-io/holdfast/transport/httpguard$
-            - github.com/holdfast-io/holdfast/transport/httprelay$
-            - github.com/holdfast-io/holdfast/coordinator/state$
+            - github.com/holdfast-io/holdfast/coordinator/ops/httprelay$
+            - github.com/holdfast-io/holdfast/coordinator/core/state$
         coordinator-cluster:
           list-mode: lax
           files: ["**/coordinator/cluster/*.go", "!$test"]
@@ -638,9 +638,9 @@ linters:
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/transport/resolver$
             - github.com/holdfast-io/holdfast/coordinator/mapclient$
-            - github.com/holdfast-io/holdfast/coordinator/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/liveness$
-            - github.com/holdfast-io/holdfast/coordinator/ownership$
+            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
+            - github.com/holdfast-io/holdfast/coordinator/core/ownership$
             - github.com/holdfast-io/holdfast/coordinator/bootclock$
         cluster-users:
           list-mode: lax
@@ -662,8 +662,8 @@ linters:
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/transport/access$
-            - github.com/holdfast-io/holdfast/coordinator/state$
+            - github.com/holdfast-io/holdfast/coordinator/access$
+            - github.com/holdfast-io/holdfast/coordinator/core/state$
             - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
         coordinator-raftgroup:
           list-mode: lax
@@ -675,9 +675,9 @@ linters:
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/coordinator/datadir$
-            - github.com/holdfast-io/holdfast/coordinator/state$
-            - github.com/holdfast-io/holdfast/coordinator/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/ownership$
+            - github.com/holdfast-io/holdfast/coordinator/core/state$
+            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/core/ownership$
             - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
             - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
             - github.com/holdfast-io/holdfast/coordinator/internal/metrics$
@@ -687,12 +687,12 @@ linters:
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/transport/access$
-            - github.com/holdfast-io/holdfast/coordinator/state$
-            - github.com/holdfast-io/holdfast/coordinator/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/liveness$
-            - github.com/holdfast-io/holdfast/coordinator/rebalance$
-            - github.com/holdfast-io/holdfast/coordinator/ownership$
+            - github.com/holdfast-io/holdfast/coordinator/access$
+            - github.com/holdfast-io/holdfast/coordinator/core/state$
+            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
+            - github.com/holdfast-io/holdfast/coordinator/core/rebalance$
+            - github.com/holdfast-io/holdfast/coordinator/core/ownership$
             - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
             - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
             - github.com/holdfast-io/holdfast/coordinator/internal/metrics$
@@ -705,10 +705,10 @@ linters:
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/partition/mapjson$
             - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/transport/access$
-            - github.com/holdfast-io/holdfast/transport/httpaccess$
-            - github.com/holdfast-io/holdfast/coordinator/state$
-            - github.com/holdfast-io/holdfast/coordinator/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/access$
+            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
+            - github.com/holdfast-io/holdfast/coordinator/core/state$
+            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
             - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
             - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
             - github.com/holdfast-io/holdfast/coordinator/internal/raftgroup$
@@ -721,31 +721,31 @@ linters:
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/transport/resolver$
-            - github.com/holdfast-io/holdfast/coordinator/state$
-            - github.com/holdfast-io/holdfast/coordinator/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/liveness$
+            - github.com/holdfast-io/holdfast/coordinator/core/state$
+            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
             - github.com/holdfast-io/holdfast/coordinator/internal/raftgroup$
         coordinator-admin:
           list-mode: lax
           files: ["**/coordinator/internal/admin/*.go", "!$test"]
           deny: *project
           allow:
-            - github.com/holdfast-io/holdfast/transport/console$
-            - github.com/holdfast-io/holdfast/transport/httprelay$
+            - github.com/holdfast-io/holdfast/coordinator/ops/console$
+            - github.com/holdfast-io/holdfast/coordinator/ops/httprelay$
             - github.com/holdfast-io/holdfast/docs$
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/partition/mapjson$
             - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/transport/access$
+            - github.com/holdfast-io/holdfast/coordinator/access$
             - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/transport/httpaccess$
+            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
             - github.com/holdfast-io/holdfast/transport/httpguard$
-            - github.com/holdfast-io/holdfast/transport/httpprofile$
-            - github.com/holdfast-io/holdfast/coordinator/state$
-            - github.com/holdfast-io/holdfast/coordinator/status$
-            - github.com/holdfast-io/holdfast/coordinator/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/liveness$
-            - github.com/holdfast-io/holdfast/coordinator/rebalance$
+            - github.com/holdfast-io/holdfast/coordinator/ops/httpprofile$
+            - github.com/holdfast-io/holdfast/coordinator/core/state$
+            - github.com/holdfast-io/holdfast/coordinator/ops/status$
+            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
+            - github.com/holdfast-io/holdfast/coordinator/core/rebalance$
             - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
             - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
             - github.com/holdfast-io/holdfast/coordinator/internal/metrics$
@@ -755,17 +755,17 @@ linters:
           files: ["**/coordinator/*.go", "!$test"]
           deny: *project
           allow:
-            - github.com/holdfast-io/holdfast/transport/console$
-            - github.com/holdfast-io/holdfast/transport/httprelay$
+            - github.com/holdfast-io/holdfast/coordinator/ops/console$
+            - github.com/holdfast-io/holdfast/coordinator/ops/httprelay$
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/partition/mapjson$
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/transport/httpaccess$
+            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
             - github.com/holdfast-io/holdfast/transport/httpguard$
-            - github.com/holdfast-io/holdfast/coordinator/state$
-            - github.com/holdfast-io/holdfast/coordinator/liveness$
-            - github.com/holdfast-io/holdfast/coordinator/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/core/state$
+            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
+            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
             - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
             - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
             - github.com/holdfast-io/holdfast/coordinator/internal/metrics$
@@ -774,21 +774,21 @@ linters:
             - github.com/holdfast-io/holdfast/coordinator/internal/streams$
             - github.com/holdfast-io/holdfast/coordinator/internal/registration$
             - github.com/holdfast-io/holdfast/coordinator/internal/admin$
-            - github.com/holdfast-io/holdfast/coordinator/status$
+            - github.com/holdfast-io/holdfast/coordinator/ops/status$
         # The protocol has no I/O: whatever these know of the world, they are told.
         pure:
           files:
             - "**/access/*.go"
             - "**/partition/*.go"
-            - "**/dataplane/codec/*.go"
-            - "**/dataplane/entry/*.go"
-            - "**/dataplane/hold/*.go"
-            - "**/dataplane/replica/*.go"
-            - "**/dataplane/routing/*.go"
-            - "**/coordinator/state/*.go"
-            - "**/coordinator/liveness/*.go"
-            - "**/coordinator/rebalance/*.go"
-            - "**/coordinator/ownership/*.go"
+            - "**/dataplane/internal/kv/codec/*.go"
+            - "**/dataplane/internal/kv/entry/*.go"
+            - "**/dataplane/internal/replication/hold/*.go"
+            - "**/dataplane/internal/replication/replica/*.go"
+            - "**/dataplane/internal/replication/routing/*.go"
+            - "**/coordinator/core/state/*.go"
+            - "**/coordinator/core/liveness/*.go"
+            - "**/coordinator/core/rebalance/*.go"
+            - "**/coordinator/core/ownership/*.go"
             - "!$test"
           deny:
             - { pkg: context$, desc: a pure package waits for nothing }
@@ -830,7 +830,7 @@ linters:
     warn-unused: false
     rules:
       # The clock is forbidden in the pure packages only (their tests included).
-      - path-except: ^(access|partition|dataplane/entry|dataplane/hold|dataplane/replica|dataplane/routing|coordinator/state|coordinator/liveness|coordinator/rebalance|coordinator/ownership)/
+      - path-except: ^(access|partition|dataplane/internal/kv/entry|dataplane/internal/replication/hold|dataplane/internal/replication/replica|dataplane/internal/replication/routing|coordinator/core/state|coordinator/core/liveness|coordinator/core/rebalance|coordinator/core/ownership)/
         linters: [forbidigo]
         text: a pure package is told the time
       # Commands are what standard output and exit codes are for.

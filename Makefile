@@ -16,7 +16,7 @@ GOVULNCHECK  := bin/tools/govulncheck-$(VULN_VERSION)-$(shell go env GOVERSION)
 
 ETCD_VERSION := $(shell sed -n 's|.*go.etcd.io/etcd/server/v3 \(v[^ ]*\).*|\1|p' .ci/etcd/go.mod)
 ETCD_SERVER  := bin/tools/etcd-$(ETCD_VERSION)-$(shell go env GOVERSION)
-COMPARE      := go build -C .ci/compare -o ../../bin/tools/compare . && bin/tools/compare
+COMPARE      := go build -C scripts/compare -o ../../bin/tools/compare . && bin/tools/compare
 
 .PHONY: build dist release upgrade install-test run test ci nightly soak fuzz-test process-test bench etcd redis-bench redis-clients growth recovery batches listing watches consoles memory elastic routing largevalues idle failover chaos examples powerloss damage simulate walk redis-suite rules lint vulncheck fmt clean
 
@@ -25,7 +25,7 @@ build: ## bin/holdfast
 	go build -ldflags '$(LDFLAGS)' -o bin/holdfast ./cmd/holdfast
 
 dist: ## bin/dist: archives, deb and rpm, SBOMs and checksums; the same bytes each time
-	@go run -C .ci/dist . -version '$(VERSION)'
+	@go run -C scripts/dist . -version '$(VERSION)'
 
 CHECKS ?= nightly
 release: ## check, write the golden files, date the changelog, commit, tag and build: make release VERSION=0.2.0
@@ -56,8 +56,8 @@ process-test: build
 
 # In namespaces of their own, the tests leave no process and no mount, however they end.
 install-test: dist ## install and run the packages, the image, the Compose file and the manifests (root)
-	@go test -C .ci/dist .
-	@go test -C .ci/deploy -count=1 -parallel 4 -exec 'unshare --pid --mount-proc --kill-child' $(INSTALL_TEST) .
+	@go test -C scripts/dist .
+	@go test -C scripts/installtest -count=1 -parallel 4 -exec 'unshare --pid --mount-proc --kill-child' $(INSTALL_TEST) .
 
 bench: build $(ETCD_SERVER) ## throughput and latency, compared with etcd, Redis Cluster and a bare HTTP handler
 	@$(COMPARE) bench --etcd $(ETCD_SERVER) $(BENCH)
@@ -69,7 +69,7 @@ redis-bench: build ## SET and GET on the Redis ports, compared with Redis Cluste
 	@$(COMPARE) redis $(REDIS_BENCH)
 
 redis-clients: build ## six Redis clients during restarts and kill -9, compared with Redis Cluster; needs redis-server, python3-redis and npm
-	@cd .ci/compare/clients && npm ci --silent
+	@cd scripts/compare/clients && npm ci --silent
 	@$(COMPARE) clients $(REDIS_CLIENTS)
 
 $(ETCD_SERVER):

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/coordinator/internal/admin"
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
@@ -11,9 +12,8 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/internal/registration"
 	"github.com/holdfast-io/holdfast/coordinator/internal/streams"
-	"github.com/holdfast-io/holdfast/coordinator/status"
-	"github.com/holdfast-io/holdfast/transport/httpaccess"
-	"github.com/holdfast-io/holdfast/transport/httprelay"
+	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 )
 
 // newCoordinator puts the parts together, from the bottom up. Each part gets only parts that were made

@@ -3,7 +3,7 @@ package coordinator
 import (
 	"testing"
 
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 )
 
 // Many requests of nodes do not keep out the commands of operators.

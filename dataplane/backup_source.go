@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
-	"github.com/holdfast-io/holdfast/dataplane/capture"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 )
 
 // backupSource is the node as its scheduler of backups sees it.

@@ -20,17 +20,17 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
-	"github.com/holdfast-io/holdfast/dataplane/clock"
-	"github.com/holdfast-io/holdfast/dataplane/gateway"
-	"github.com/holdfast-io/holdfast/dataplane/peer"
-	"github.com/holdfast-io/holdfast/dataplane/redis"
-	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/clock"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/httpaccess"
 )
 
 // MinWatchHistory is the smallest Config.WatchHistory, in bytes.
@@ -55,6 +55,12 @@ const (
 
 // maxDefaultExecutors limits the default of Config.Executors.
 const maxDefaultExecutors = 4
+
+// Limits restrict requests and connections. docs/reference/limits.md lists them with their defaults.
+type Limits = gateway.Limits
+
+// RedisLimits restrict the commands on the Redis ports.
+type RedisLimits = redis.Limits
 
 // Config configures a node. NodeID, DataDir and Coordinators are required. Other fields that are
 // zero get their defaults.
@@ -129,9 +135,9 @@ type Config struct {
 	// With Certificates, it is always on.
 	Authorization httpaccess.Settings
 	// Limits limit the requests of HTTP clients.
-	Limits gateway.Limits
+	Limits Limits
 	// Redis has the further limits of Redis clients.
-	Redis redis.Limits
+	Redis RedisLimits
 	// Executors is the number of goroutines that drive replicas, at most replica.Shards. Default: one
 	// for two processors, at most 4.
 	Executors int

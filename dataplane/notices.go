@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
-	"github.com/holdfast-io/holdfast/coordinator/status"
-	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
 // findingTime is how long heartbeats repeat a finding. A small replica is replaced between two heartbeats.

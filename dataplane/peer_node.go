@@ -4,11 +4,11 @@ import (
 	"context"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/listing"
-	"github.com/holdfast-io/holdfast/dataplane/metrics"
-	"github.com/holdfast-io/holdfast/dataplane/peer"
-	"github.com/holdfast-io/holdfast/dataplane/replica"
-	"github.com/holdfast-io/holdfast/dataplane/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/executor"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/executor"
 	"github.com/holdfast-io/holdfast/partition"
 )
 

@@ -10,7 +10,7 @@ import (
 	"net"
 	"strconv"
 
-	"github.com/holdfast-io/holdfast/dataplane/redis"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis"
 )
 
 // RedisClusterPortOffset is the distance between the two Redis ports, unless both are set.

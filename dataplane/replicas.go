@@ -7,13 +7,13 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/executor"
-	"github.com/holdfast-io/holdfast/dataplane/peer"
-	"github.com/holdfast-io/holdfast/dataplane/replica"
-	"github.com/holdfast-io/holdfast/dataplane/snapshot"
-	"github.com/holdfast-io/holdfast/dataplane/storage"
+	"github.com/holdfast-io/holdfast/coordinator/ops/console"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/executor"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/snapshot"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/console"
 )
 
 // startReplicas starts the executors with the replicas from disk, and then accepts maps and

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/executor"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/executor"
 )
 
 // blockingHandler blocks every goroutine that logs an error, until release is closed.

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/entry"
-	"github.com/holdfast-io/holdfast/dataplane/listing"
-	"github.com/holdfast-io/holdfast/dataplane/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/partition"
 )
 

@@ -6,7 +6,7 @@ import (
 )
 
 // Level is the version of all forms that processes write, to a disk or to each other, and of their meaning.
-// A cluster has one level. A program reads the levels from FirstLevel to HighestLevel. See docs/upgrades.md.
+// A cluster has one level. A program reads the levels from FirstLevel to HighestLevel. See docs/operate/upgrades.md.
 //
 // A map has the zero Level until its cluster exists. Mark and AppendLevel write FirstLevel in its place.
 type Level uint8
@@ -77,7 +77,7 @@ type LevelError struct {
 func (e *LevelError) Error() string {
 	if e.Needed.Level < FirstLevel {
 		return fmt.Sprintf("level %d is a withdrawn format: run the cluster with the old binary, save its keys with the old binary's holdfast export, "+
-			"and load them into a new cluster with holdfast import; see docs/upgrades.md", e.Needed.Level)
+			"and load them into a new cluster with holdfast import; see docs/operate/upgrades.md", e.Needed.Level)
 	}
 	version := "a later version of holdfast"
 	if e.Needed.Release != "" {

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the stages of a check. docs/development.md says when to use which.
+# Runs the stages of a check. docs/internals/development.md says when to use which.
 #
 #   scripts/check.sh test       quick; needs Go, git and make
 #   scripts/check.sh ci         before a change lands; skips what this machine cannot run, unless CI is set
@@ -37,7 +37,7 @@ quick() {
   step "random walk" "damaged disks and unusual orders of events lose nothing" scripts/test.sh walk -search 3s
   step "kill -9" "three real nodes, one is killed: no write is lost" scripts/test.sh process -run '^TestKilledNodeLosesNoWrite$'
   echo
-  echo "All passed in $SECONDS s. There is more, as docs/development.md describes:"
+  echo "All passed in $SECONDS s. There is more, as docs/internals/development.md describes:"
   echo "  make ci       before a change lands: race detector, linter, faults, browser"
   echo "  make nightly  the same for longer, after changes to replication or storage"
 }
@@ -113,7 +113,7 @@ install_packages() {
 }
 
 # It only type-checks: go vet for two more systems would take three minutes on a fresh machine.
-other_systems() { (cd .ci && go run ./typecheck -dir .. darwin/arm64 linux/arm64 && go run ./typecheck -dir compare linux/amd64); }
+other_systems() { (cd .ci && go run ./typecheck -dir .. darwin/arm64 linux/arm64 && go run ./typecheck -dir ../scripts/compare linux/amd64); }
 
 # unit_exposure fails if systemd rates a unit above 2.0 of 10.
 unit_exposure() {

@@ -34,4 +34,4 @@ done <<<"$packages" | sort -u | while IFS='|' read -r title file; do
   show "$title" "$file"
 done
 
-show "The console's libraries" transport/console/page/vendor/LICENSES.txt
+show "The console's libraries" coordinator/ops/console/page/vendor/LICENSES.txt

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Makes a release: checks the commit, writes the golden files, dates the changelog, commits, tags, and builds bin/dist.
-# It pushes and publishes nothing. docs/releases.md has the steps around it.
+# It pushes and publishes nothing. docs/internals/releases.md has the steps around it.
 #
 #   scripts/release.sh VERSION [TARGET...]    the targets of make are the checks
 set -euo pipefail

@@ -40,7 +40,7 @@ go_test() {
 }
 
 # The simulator has one goroutine, and these packages have none: the race detector has nothing to find in them.
-sequential='partition.*|transport/access|docs|dataplane/simulation.*|dataplane/(replica|routing|entry|codec|wire|transaction)|coordinator/(state|liveness|rebalance|ownership|protocol|internal/pack)'
+sequential='partition.*|coordinator/(access|core/.*|ops/openapi)|dataplane/simulation.*|dataplane/internal/(replication/(replica|routing|wire)|kv/(entry|codec|transaction))'
 planting='scripts/(chaos|simulate|internal/overlay)'
 
 kind=${1:-}
@@ -102,7 +102,7 @@ case "$kind" in
     ;;
   scenarios)
     # Some seeds are new each time, so cached results do not count.
-    go_test -count=1 -timeout 10m "$@" ./dataplane/simulation
+    go_test -count=1 -timeout 10m "$@" ./dataplane/simulation ./dataplane/simulation/golden
     ;;
   process)
     # The servers run with the garbage collector's default, as those of users do.

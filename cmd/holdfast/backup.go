@@ -15,7 +15,6 @@ import (
 	"github.com/holdfast-io/holdfast/cmd/internal/logging"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
-	"github.com/holdfast-io/holdfast/dataplane/capture"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
@@ -47,7 +46,7 @@ func (a repositoryArgument) repository() backup.Repository {
 
 // backupError gives the errors about names their exit code.
 func backupError(err error) error {
-	if errors.Is(err, backup.ErrNotFound) || errors.Is(err, backup.ErrExists) || errors.Is(err, capture.ErrRefused) {
+	if errors.Is(err, backup.ErrNotFound) || errors.Is(err, backup.ErrExists) || errors.Is(err, backup.ErrRefused) {
 		return usageError(err)
 	}
 	return err
@@ -133,12 +132,12 @@ func (s *httpSource) Describe(ctx context.Context) (c backup.Cluster, err error)
 }
 
 // Capture implements backup.Source.
-func (s *httpSource) Capture(ctx context.Context, o capture.Options, write func(capture.Piece) error) (*capture.Result, error) {
+func (s *httpSource) Capture(ctx context.Context, o backup.CaptureOptions, write func(backup.Piece) error) (*backup.CaptureResult, error) {
 	connections, release := credentialsOf(ctx).keepAlive()
 	defer release()
-	return capture.Run(ctx, func(ctx context.Context, request []byte) (reply []byte, err error) {
+	return backup.Capture(ctx, func(ctx context.Context, request []byte) (reply []byte, err error) {
 		current := s.current.Load()
-		req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.servers[current]+capture.Path, bytes.NewReader(request))
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.servers[current]+backup.CapturePath, bytes.NewReader(request))
 		if err != nil {
 			return nil, err
 		}
@@ -148,7 +147,7 @@ func (s *httpSource) Capture(ctx context.Context, o capture.Options, write func(
 			err = decodeResponse(resp, &reply)
 		}
 		if p, isProblem := errors.AsType[*problem](err); isProblem && p.Code != "" && (refusesRequest(p.Status) || p.Status == http.StatusNotFound && resp.Header.Get(nodeHeader) != "") {
-			return nil, fmt.Errorf("%w: %w", capture.ErrRefused, err)
+			return nil, fmt.Errorf("%w: %w", backup.ErrRefused, err)
 		}
 		if err != nil {
 			s.current.CompareAndSwap(current, (current+1)%int64(len(s.servers)))

@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/backup/restore"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
-	"github.com/holdfast-io/holdfast/transport/access"
 )
 
 type backupRestoreCommand struct {

@@ -12,7 +12,7 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-var update = flag.Bool("update", false, "write docs/configuration.md")
+var update = flag.Bool("update", false, "write docs/reference/configuration.md")
 
 const configurationIntro = `# Configuration
 
@@ -45,7 +45,7 @@ coordinator:
 | text that looks like a number | in quotes in the file: ` + "`id: \"007\"`" + ` |
 `
 
-// TestConfigurationIsDocumented checks that docs/configuration.md describes the flags of the servers as
+// TestConfigurationIsDocumented checks that docs/reference/configuration.md describes the flags of the servers as
 // they are. With -update it writes the page.
 func TestConfigurationIsDocumented(t *testing.T) {
 	t.Parallel()
@@ -55,14 +55,14 @@ func TestConfigurationIsDocumented(t *testing.T) {
 		fmt.Fprintf(&b, "\n## holdfast %s\n", command)
 		writeFlagTables(&b, flagsOf(t, command))
 	}
-	const path = "../../docs/configuration.md"
+	const path = "../../docs/reference/configuration.md"
 	if *update {
 		if err := os.WriteFile(path, b.Bytes(), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if page, err := os.ReadFile(path); err != nil || !bytes.Equal(page, b.Bytes()) {
-		t.Errorf("docs/configuration.md does not describe the flags (%v); run: go test ./cmd/holdfast -run Configuration -update", err)
+		t.Errorf("docs/reference/configuration.md does not describe the flags (%v); run: go test ./cmd/holdfast -run Configuration -update", err)
 	}
 }
 

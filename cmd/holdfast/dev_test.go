@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/redis/redistest"
+	"github.com/holdfast-io/holdfast/dataplane/redistest"
 )
 
 // watchedOutput closes shown when a text has been printed.

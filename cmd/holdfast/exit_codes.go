@@ -23,7 +23,7 @@ const (
 	exitNodeRemoved        = 8
 )
 
-// exitCodes is the table that the help prints and docs/operations.md contains.
+// exitCodes is the table that the help prints and docs/operate/operations.md contains.
 var exitCodes = []struct {
 	code              int
 	commands, meaning string

@@ -31,10 +31,10 @@ func TestExitCodeOfError(t *testing.T) {
 	}
 }
 
-// docs/operations.md and the help have the same table as the program. The document may add links.
+// docs/operate/operations.md and the help have the same table as the program. The document may add links.
 func TestExitCodesAreDocumented(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/operations.md")
+	page, err := os.ReadFile("../../docs/operate/operations.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +45,7 @@ func TestExitCodesAreDocumented(t *testing.T) {
 			t.Errorf("row %d: got code %d, want %d", i, c.code, i)
 		}
 		if row := fmt.Sprintf("| %d | %s | %s |", c.code, c.commands, c.meaning); !strings.Contains(plain, row) {
-			t.Errorf("docs/operations.md lacks %s", row)
+			t.Errorf("docs/operate/operations.md lacks %s", row)
 		}
 		if !strings.Contains(help, c.meaning) {
 			t.Errorf("the help lacks exit code %d: %s", c.code, help)

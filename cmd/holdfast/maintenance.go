@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane"
 	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/dataplane/gateway"
 )
 
 // nodeSetFlags select the nodes that a command asks.
@@ -98,19 +98,19 @@ func (c *compactCommand) Run(ctx context.Context, t *terminal) error {
 	for _, server := range servers {
 		_, refused[server] = requestNode(ctx, http.MethodPost, server+"/v1/compact", nil)
 	}
-	return forEachNode(ctx, t, c.nodeSetFlags, servers, func(ctx context.Context, server string) (id string, status gateway.CompactionStatus, err error) {
+	return forEachNode(ctx, t, c.nodeSetFlags, servers, func(ctx context.Context, server string) (id string, status dataplane.CompactionStatus, err error) {
 		if err := refused[server]; err != nil {
 			return "", status, err
 		}
 		return waitForCompaction(ctx, server)
-	}, func(id string, status gateway.CompactionStatus) error {
+	}, func(id string, status dataplane.CompactionStatus) error {
 		_, err := fmt.Fprintf(t.out, "%s: %s\n", id, compactionSummary(status))
 		return err
 	})
 }
 
 // waitForCompaction waits until a node's compaction ends.
-func waitForCompaction(ctx context.Context, server string) (id string, status gateway.CompactionStatus, err error) {
+func waitForCompaction(ctx context.Context, server string) (id string, status dataplane.CompactionStatus, err error) {
 	for {
 		id, err = requestNode(ctx, http.MethodGet, server+"/v1/compact", &status)
 		switch {
@@ -125,7 +125,7 @@ func waitForCompaction(ctx context.Context, server string) (id string, status ga
 	}
 }
 
-func compactionSummary(c gateway.CompactionStatus) string {
+func compactionSummary(c dataplane.CompactionStatus) string {
 	text := "nothing to compact"
 	if c.Files > 0 {
 		text = fmt.Sprintf("freed %v: compacted %s from %v to %v", byteSize(max(0, c.BytesBefore-c.BytesAfter)), plural(c.Files, "file", "files"), byteSize(c.BytesBefore), byteSize(c.BytesAfter))
@@ -143,8 +143,8 @@ type quarantineCommand struct {
 
 // quarantineAnswer is the body of a node's response.
 type quarantineAnswer struct {
-	Files []gateway.QuarantinedFile `json:"files"`
-	Bytes int64                     `json:"bytes"`
+	Files []dataplane.QuarantinedFile `json:"files"`
+	Bytes int64                       `json:"bytes"`
 }
 
 // askQuarantines sends each node a request about its quarantine. See forEachNode.

@@ -12,17 +12,17 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/devcluster"
-	"github.com/holdfast-io/holdfast/docs/metricstest"
+	"github.com/holdfast-io/holdfast/coordinator/ops/metricstest"
 )
 
-// docs/metrics.md has exactly the metrics of a running node and of a running coordinator, both with certificates.
+// docs/reference/metrics.md has exactly the metrics of a running node and of a running coordinator, both with certificates.
 func TestMetricsMatchDocument(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("other systems have fewer metrics of the process")
 	}
-	documented := metricstest.Read(t, "../../docs/metrics.md")
-	node, coordinator := startWithRegistries(t)
+	documented := metricstest.Read(t, "../../docs/reference/metrics.md")
+	node, coordinator := startWithRegistries(t, t.TempDir())
 	for kind, registry := range map[string]*prometheus.Registry{"node": node, "coordinator": coordinator} {
 		served := registeredMetrics(t, registry)
 		for name, want := range documented {
@@ -32,19 +32,18 @@ func TestMetricsMatchDocument(t *testing.T) {
 				compareMetric(t, got, want)
 				delete(served, name)
 			case isListed:
-				t.Errorf("docs/metrics.md lists %s, which a %s does not have", name, kind)
+				t.Errorf("docs/reference/metrics.md lists %s, which a %s does not have", name, kind)
 			}
 		}
 		for name, got := range served {
-			t.Errorf("docs/metrics.md does not list the %s's %s %s, with the labels %v", kind, got.Type, name, got.Labels)
+			t.Errorf("docs/reference/metrics.md does not list the %s's %s %s, with the labels %v", kind, got.Type, name, got.Labels)
 		}
 	}
 }
 
 // startWithRegistries starts a cluster with certificates, and returns the registries of two of its servers.
-func startWithRegistries(t *testing.T) (node, coordinator *prometheus.Registry) {
+func startWithRegistries(t *testing.T, dir string) (node, coordinator *prometheus.Registry) {
 	t.Helper()
-	dir := t.TempDir()
 	layout, err := devcluster.LoadLayout(dir, 1, freePorts(t))
 	if err != nil {
 		t.Fatal(err)
@@ -125,19 +124,19 @@ func registeredMetrics(t *testing.T, registry *prometheus.Registry) map[string]m
 func compareMetric(t *testing.T, got, want metricstest.Metric) {
 	t.Helper()
 	if got.Type != want.Type {
-		t.Errorf("%s is a %s, docs/metrics.md says %s", got.Name, got.Type, want.Type)
+		t.Errorf("%s is a %s, docs/reference/metrics.md says %s", got.Name, got.Type, want.Type)
 	}
 	if got.AppearsLater && !want.AppearsLater {
-		t.Errorf(`%s has no series yet: say in docs/metrics.md when it "Appears"`, got.Name)
+		t.Errorf(`%s has no series yet: say in docs/reference/metrics.md when it "Appears"`, got.Name)
 	}
 	if has, listed := slices.Sorted(maps.Keys(got.Labels)), slices.Sorted(maps.Keys(want.Labels)); !slices.Equal(has, listed) {
-		t.Errorf("%s has the labels %v, docs/metrics.md lists %v", got.Name, has, listed)
+		t.Errorf("%s has the labels %v, docs/reference/metrics.md lists %v", got.Name, has, listed)
 	}
 	for label, listed := range want.Labels {
 		has := got.Labels[label]
 		isUnlisted := slices.ContainsFunc(has, func(value string) bool { return !slices.Contains(listed, value) })
 		if listed != nil && (isUnlisted || !want.AppearsLater && len(has) != len(listed)) {
-			t.Errorf("the label %s of %s has the values %v, docs/metrics.md lists %v", label, got.Name, has, listed)
+			t.Errorf("the label %s of %s has the values %v, docs/reference/metrics.md lists %v", label, got.Name, has, listed)
 		}
 	}
 }

@@ -10,12 +10,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-io/holdfast/cmd/internal/memlimit"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
-	"github.com/holdfast-io/holdfast/dataplane/gateway"
-	"github.com/holdfast-io/holdfast/dataplane/memlimit"
-	"github.com/holdfast-io/holdfast/dataplane/redis"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
@@ -183,11 +181,11 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 		NodeID: partition.NodeID(c.ID), DataDir: string(c.DataDir), HTTPAddr: c.HTTPAddr, PeerAddr: c.PeerAddr,
 		AdvertiseHTTPAddr: c.AdvertiseHTTPAddr, AdvertisePeerAddr: c.AdvertisePeerAddr,
 		RedisAddr: c.RedisAddr, RedisClusterAddr: c.RedisClusterAddr, AdvertiseRedisClusterAddr: c.AdvertiseRedisClusterAddr,
-		Redis:         redis.Limits{Timeout: c.RedisTimeout, MaxKeys: c.RedisMaxKeys, AllowFlush: c.RedisAllowFlush},
+		Redis:         dataplane.RedisLimits{Timeout: c.RedisTimeout, MaxKeys: c.RedisMaxKeys, AllowFlush: c.RedisAllowFlush},
 		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, Insecure: c.Insecure, Coordinators: c.Coordinators, Zone: c.Zone,
 		MemtableSize: int64(c.MemtableSize), LogRetention: int64(c.LogRetention),
 		InboxBytes: int64(c.InboxMemory), WatchHistory: int64(c.WatchHistory),
-		Limits: gateway.Limits{
+		Limits: dataplane.Limits{
 			RequestMemory: int64(c.RequestMemory), ResponseMemory: int64(c.ResponseMemory), MaxWatches: c.MaxWatches, MaxInitialReads: c.MaxInitialReads,
 			IdleTimeout: c.HTTPIdleTimeout,
 		},

@@ -8,7 +8,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
-	"github.com/holdfast-io/holdfast/dataplane/storage"
+	"github.com/holdfast-io/holdfast/dataplane"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -138,7 +138,7 @@ func (c *forkCommand) Run(_ context.Context, t *terminal) error {
 		}
 		dirs = append(dirs, string(dir))
 	}
-	s, err := storage.Fork(c.ClusterID, dirs)
+	s, err := dataplane.Fork(c.ClusterID, dirs)
 	if err != nil {
 		return err
 	}

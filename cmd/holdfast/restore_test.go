@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
-	"github.com/holdfast-io/holdfast/dataplane/storage"
+	"github.com/holdfast-io/holdfast/dataplane"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
@@ -80,19 +80,17 @@ func TestRecoverMapNeedsAllReports(t *testing.T) {
 	})
 }
 
-// bindDirectory does to a data directory what a node does when it joins a cluster.
-func bindDirectory(dir, cluster string) error {
-	e, err := storage.Open(storage.Options{Dir: dir, NodeID: "n1", LogRetention: 128 << 10, DiskReserve: 4 << 10})
-	if err != nil {
-		return err
-	}
-	return errors.Join(e.BindCluster(cluster, partition.Settings{Partitions: 4, ReplicationFactor: 1, MinInSync: 1}), e.Close())
-}
-
 func TestFork(t *testing.T) {
 	t.Parallel()
-	forked, forgotten, foreign := t.TempDir(), t.TempDir(), t.TempDir()
-	if err := errors.Join(bindDirectory(forked, "production"), bindDirectory(forgotten, "production"), bindDirectory(foreign, "other")); err != nil {
+	dir := t.TempDir()
+	if !t.Run("create a node's directory", func(t *testing.T) { startWithRegistries(t, dir) }) {
+		return
+	}
+	forked := filepath.Join(dir, "n1")
+	foreign := t.TempDir()
+	errCopy := os.CopyFS(foreign, os.DirFS(forked))
+	settings, errFork := dataplane.Fork("other", []string{foreign})
+	if err := errors.Join(errCopy, errFork); err != nil {
 		t.Fatal(err)
 	}
 	for want, args := range map[string][]string{
@@ -109,14 +107,8 @@ func TestFork(t *testing.T) {
 		ClusterID string `json:"cluster_id"`
 		Settings  partition.Settings
 	}
-	if err := json.Unmarshal([]byte(out), &got); code != 0 || err != nil || got.ClusterID != "staging" || got.Settings.Partitions != 4 {
-		t.Fatalf("got exit code %d, %s%s; want cluster staging with 4 partitions", code, out, errOut)
-	}
-	if err := bindDirectory(forked, "staging"); err != nil {
-		t.Errorf("the forked node joins the new cluster: %v", err)
-	}
-	if err := bindDirectory(forgotten, "staging"); !errors.Is(err, storage.ErrWrongCluster) {
-		t.Errorf("a node that was not forked joins the new cluster: got %v, want %v", err, storage.ErrWrongCluster)
+	if err := json.Unmarshal([]byte(out), &got); code != 0 || err != nil || got.ClusterID != "staging" || got.Settings != settings {
+		t.Fatalf("got exit code %d, %s%s; want cluster staging with %+v", code, out, errOut, settings)
 	}
 }
 

@@ -8,8 +8,8 @@ import (
 	"io"
 	"os"
 
+	"github.com/holdfast-io/holdfast/dataplane/backup/salvage"
 	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/dataplane/storage/salvage"
 	"github.com/holdfast-io/holdfast/partition"
 )
 

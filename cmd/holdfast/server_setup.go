@@ -19,9 +19,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/logging"
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/certs/certmetrics"
-	"github.com/holdfast-io/holdfast/transport/httpaccess"
 )
 
 // addressFlags are what other processes use to reach a server. AllowedHosts keeps out web pages that

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/holdfast-io/holdfast/dataplane/gateway"
+	"github.com/holdfast-io/holdfast/dataplane"
 )
 
 // terminal is what a command reads from and writes to.
@@ -57,7 +57,7 @@ func (t *terminal) openInput(file string) (io.ReadCloser, error) {
 
 // readValue reads a value from standard input. It stops after the largest size that a value may have.
 func (t *terminal) readValue(ctx context.Context) ([]byte, error) {
-	maxSize := gateway.Limits{}.WithDefaults().MaxValueBytes
+	maxSize := dataplane.Limits{}.WithDefaults().MaxValueBytes
 	value, err := readInterruptibly(ctx, func() ([]byte, error) { return io.ReadAll(io.LimitReader(t.in, maxSize+1)) })
 	if err == nil && int64(len(value)) > maxSize {
 		return nil, usageError(fmt.Errorf("read standard input: the value is too large: want at most %d bytes; nothing was changed", maxSize))

@@ -7,7 +7,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/holdfast-io/holdfast/transport/access"
+	"github.com/holdfast-io/holdfast/coordinator/access"
 )
 
 type tokenCommand struct {

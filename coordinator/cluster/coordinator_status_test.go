@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
-	"github.com/holdfast-io/holdfast/coordinator/status"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )

@@ -3,9 +3,9 @@ package cluster
 import (
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/ownership"
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
-	"github.com/holdfast-io/holdfast/coordinator/ownership"
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 )
 

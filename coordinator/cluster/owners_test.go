@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/ownership"
+	"github.com/holdfast-io/holdfast/coordinator/core/ownership"
 	"github.com/holdfast-io/holdfast/partition"
 )
 

@@ -7,9 +7,9 @@ import (
 	"net"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
-	"github.com/holdfast-io/holdfast/transport/access"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 

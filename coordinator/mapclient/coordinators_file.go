@@ -6,8 +6,8 @@ import (
 	"os"
 	"slices"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
 )
 
 // coordinatorsFile is the content of Config.CoordinatorsFile.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/transport"
 )
 

@@ -3,8 +3,8 @@ package mapclient
 import (
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/liveness"
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 )
 
 // Report is the content of a node's heartbeat.

@@ -7,7 +7,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 )
 

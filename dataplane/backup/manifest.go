@@ -13,10 +13,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/capture"
-	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/access"
 )
 
 const (

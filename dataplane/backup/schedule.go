@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
 )
 
 // Schedule says when a cluster makes backups by itself. All nodes have the same. The zero value makes none.

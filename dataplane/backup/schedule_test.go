@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/capture"
-	"github.com/holdfast-io/holdfast/dataplane/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 )
 
 // fakeNode takes a minute for a capture.

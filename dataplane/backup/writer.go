@@ -7,8 +7,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/holdfast-io/holdfast/dataplane/capture"
-	"github.com/holdfast-io/holdfast/dataplane/codec"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/partition"
 )
 

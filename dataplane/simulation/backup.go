@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/hold"
-	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
 const (

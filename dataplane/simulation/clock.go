@@ -3,7 +3,7 @@ package simulation
 import (
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
 // clock is a machine's steady clock. Its rate is within 10 % of true time, and may change.

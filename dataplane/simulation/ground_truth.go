@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/entry"
-	"github.com/holdfast-io/holdfast/dataplane/replica"
-	"github.com/holdfast-io/holdfast/dataplane/routing"
-	"github.com/holdfast-io/holdfast/dataplane/simulation/model"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
 	"github.com/holdfast-io/holdfast/partition"
 )
 

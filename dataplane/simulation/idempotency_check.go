@@ -1,8 +1,8 @@
 package simulation
 
 import (
-	"github.com/holdfast-io/holdfast/dataplane/entry"
-	"github.com/holdfast-io/holdfast/dataplane/simulation/model"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
 )
 
 // checkIdempotency checks that an entry has the Idempotency-Key of its request, and that no two

@@ -3,8 +3,8 @@ package simulation
 import (
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/replica"
-	"github.com/holdfast-io/holdfast/dataplane/wire"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
 )
 
 // send sends a message on the link to its node, if there is one.

@@ -3,8 +3,8 @@ package simulation
 import (
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/state"
-	"github.com/holdfast-io/holdfast/transport/access"
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 )
 
 // enqueueTimeout is how long a proposal may wait for Raft's main loop, as in the

@@ -3,8 +3,8 @@ package simulation
 import (
 	"fmt"
 
-	"github.com/holdfast-io/holdfast/dataplane/entry"
-	"github.com/holdfast-io/holdfast/transport/access"
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
 // Recording is what the processes of a schedule have written. A release keeps some, for later builds to read.

@@ -4,10 +4,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/entry"
-	"github.com/holdfast-io/holdfast/dataplane/replica"
-	"github.com/holdfast-io/holdfast/dataplane/routing"
-	"github.com/holdfast-io/holdfast/dataplane/wire"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
 )
 
 // request is a client's request at the node that received it. The request does what the gateway does

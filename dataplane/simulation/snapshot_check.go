@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
 // checkSnapshot checks a snapshot that replaces a copy: the snapshot must be exactly the committed

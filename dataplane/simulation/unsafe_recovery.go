@@ -3,9 +3,9 @@ package simulation
 import (
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/state"
-	"github.com/holdfast-io/holdfast/dataplane/entry"
-	"github.com/holdfast-io/holdfast/dataplane/simulation/model"
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
 	"github.com/holdfast-io/holdfast/partition"
 )
 

@@ -3,8 +3,8 @@ package simulation
 import (
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/history"
-	"github.com/holdfast-io/holdfast/dataplane/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/partition"
 )
 

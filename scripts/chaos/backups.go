@@ -16,7 +16,6 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
-	"github.com/holdfast-io/holdfast/dataplane/capture"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
@@ -141,7 +140,7 @@ func checkNumbers(ctx context.Context, r backup.Repository, name string, lowest,
 	m, err := r.Open(ctx, name)
 	if err == nil {
 		err = m.EachPartition(ctx, 0, func(ctx context.Context, id partition.ID) error {
-			return r.Read(ctx, m, id, capture.Visitor{Value: func(v capture.Value) error {
+			return r.Read(ctx, m, id, backup.Visitor{Value: func(v backup.Value) error {
 				if !strings.HasPrefix(string(v.Key), numberPrefix) {
 					return nil
 				}

@@ -25,39 +25,39 @@ func edit(file, old, replacement string) []overlay.Edit {
 }
 
 var faultDefects = []defect{
-	{name: "ignored-log-error", noticedBy: "failed disk", edits: edit("dataplane/storage/log_writer.go",
+	{name: "ignored-log-error", noticedBy: "failed disk", edits: edit("dataplane/internal/storage/log_writer.go",
 		"if err := w.writeBatch(); err != nil {", "if err := w.writeBatch(); err != nil && false {")},
 	{name: "ignored-raft-error", noticedBy: "failed disk of a coordinator", edits: edit("coordinator/internal/raftgroup/raft_stores.go",
 		`return s.fail(fmt.Errorf("write Raft's %s: %w", what, err))`, "return err")},
 	// These two leave out a half of rule R1 each.
-	{name: "dirty-reads", noticedBy: "delay", edits: edit("dataplane/replica/log.go",
+	{name: "dirty-reads", noticedBy: "delay", edits: edit("dataplane/internal/replication/replica/log.go",
 		"return counts == nil || counts[counterOf(key)].Load() == 0", "return counts == nil || len(key) >= 0")},
-	{name: "expired-grants", noticedBy: "isolate", edits: edit("dataplane/replica/read.go",
+	{name: "expired-grants", noticedBy: "isolate", edits: edit("dataplane/internal/replication/replica/read.go",
 		"return v != nil && now < v.GrantUntil()", "return v != nil && v.GrantUntil() != 0")},
-	{name: "redis-unchecked-write", noticedBy: "restart node", edits: edit("dataplane/redis/plan.go",
+	{name: "redis-unchecked-write", noticedBy: "restart node", edits: edit("dataplane/internal/api/redis/plan.go",
 		"t.Checks = append(t.Checks, check)", "_ = check")},
 	// Most failovers end within a command's timeout, so the timeout is shorter too.
 	{name: "redis-unknown-as-refused", noticedBy: "pause node", edits: append(
-		edit("dataplane/redis/failure.go", `"OUTCOMEUNKNOWN "`, `"TRYAGAIN "`),
-		edit("dataplane/gateway/call.go", "deadline: g.backend.Now().Add(timeout)", "deadline: g.backend.Now().Add(timeout / 5)")...)},
-	{name: "redis-one-wave", noticedBy: "restart node", edits: edit("dataplane/redis/pipeline.go",
+		edit("dataplane/internal/api/redis/failure.go", `"OUTCOMEUNKNOWN "`, `"TRYAGAIN "`),
+		edit("dataplane/internal/api/gateway/call.go", "deadline: g.backend.Now().Add(timeout)", "deadline: g.backend.Now().Add(timeout / 5)")...)},
+	{name: "redis-one-wave", noticedBy: "restart node", edits: edit("dataplane/internal/api/redis/pipeline.go",
 		"j.wave = max(j.wave, p.lastWave[maphash.Bytes(keySeed, key)]+1)", "j.wave = min(1, len(key))")},
 	{name: "data-race", noticedBy: "kill everything", isRace: true, edits: edit("cmd/holdfast/node.go",
 		"	config := dataplane.Config{\n", "	go func() { c.Zone = \"\" }()\n	config := dataplane.Config{\n")},
 	// The fault shows only if a whole write fits between the answers of two nodes, so one node is slow.
 	{name: "no-hold", noticedBy: "restart node", backups: 50, edits: append(
-		edit("dataplane/replica/commit.go", "case r.isHeld():", "case r.isHeld() && false:"),
+		edit("dataplane/internal/replication/replica/commit.go", "case r.isHeld():", "case r.isHeld() && false:"),
 		edit("dataplane/capture_node.go", "return n.executors.Hold(q)",
 			`if n.cfg.NodeID == "n2" { <-time.After(100 * time.Millisecond) }; return n.executors.Hold(q)`)...)},
 	{name: "long-pause", noticedBy: "stale requests", edits: edit("transport/httpguard/pause.go",
 		"maxPause = 10 * time.Second", "maxPause = time.Hour")},
 	{name: "any-directory", noticedBy: "returning directory", edits: edit("coordinator/internal/raftgroup/raft_stream.go",
 		" || binary.LittleEndian.Uint64(wanted[8:]) != uint64(s.store)", "")},
-	{name: "any-address", noticedBy: "copied cluster", edits: edit("dataplane/peer/handshake.go",
+	{name: "any-address", noticedBy: "copied cluster", edits: edit("dataplane/internal/replication/peer/handshake.go",
 		"&& h.Addr != n.PeerAddr {", "&& false {")},
 	{name: "forgotten-addresses", noticedBy: "silent name server", edits: edit("transport/resolver/resolver.go",
 		"return system.dial(ctx, network, address)", "return new(net.Dialer).DialContext(ctx, network, address)")},
-	{name: "every-copy-fits", noticedBy: "repair without room", edits: edit("coordinator/rebalance/limits.go",
+	{name: "every-copy-fits", noticedBy: "repair without room", edits: edit("coordinator/core/rebalance/limits.go",
 		"return !isLimited || left >= r.copySize", "return !isLimited || left >= r.copySize || true")},
 }
 
@@ -66,7 +66,7 @@ var powerDefects = []defect{
 	{name: "directories", lie: func(path string) bool { return strings.HasSuffix(path, "/") }},
 	// Records of adopted epochs are in the same log as entries, so the program must omit these records. The
 	// coordinators' map has the epochs too, so their loss shows only after the map was restored from a backup.
-	{name: "epochs", restoreEvery: 2, edits: edit("dataplane/storage/log_writer.go",
+	{name: "epochs", restoreEvery: 2, edits: edit("dataplane/internal/storage/log_writer.go",
 		"func (w *logWriter) add(r record) {\n",
 		"func (w *logWriter) add(r record) {\n	if r.kind == adoptedRecord {\n		r = record{kind: idleRecord}\n	}\n")},
 	{name: "partitions", lie: matches("partitions/*.db")},
@@ -76,7 +76,7 @@ var powerDefects = []defect{
 
 var damageDefects = []defect{
 	// A restarted node trusts the end of its log: rule T4 is left out.
-	{name: "trusted-log", noticedBy: logTail, edits: edit("dataplane/replica/shard.go", "r.unverified = true", "r.unverified = false")},
+	{name: "trusted-log", noticedBy: logTail, edits: edit("dataplane/internal/replication/replica/shard.go", "r.unverified = true", "r.unverified = false")},
 }
 
 var upgradeDefects = []defect{
@@ -92,7 +92,7 @@ var exampleDefects = []defect{
 	{name: "cache-copies", noticedBy: "cache", edits: edit(exampleSources+"cache/cache.go",
 		"IsSnapshot: true, Entries: answer.Entries})", `IsSnapshot: true, Entries: map[string]entry{"": answer.Entries[""]}})`)},
 	// A server owns its partitions until it hears from the coordinators.
-	{name: "scheduler-lease", noticedBy: "scheduler", edits: edit("coordinator/ownership/lease.go",
+	{name: "scheduler-lease", noticedBy: "scheduler", edits: edit("coordinator/core/ownership/lease.go",
 		"		if int64(now) < end {\n", "		if int64(now) < end || end != 0 {\n")},
 }
 

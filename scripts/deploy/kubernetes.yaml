@@ -1,5 +1,5 @@
 # Three coordinators and three nodes, without TLS and without access control: for a network that you trust.
-# Replace holdfast:latest by the image in your registry. docs/containers.md explains the settings.
+# Replace holdfast:latest by the image in your registry. docs/operate/containers.md explains the settings.
 apiVersion: v1
 kind: Service # the names by which the processes find each other
 metadata: {name: holdfast-peers}

@@ -11,12 +11,11 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
-	"github.com/holdfast-io/holdfast/dataplane/capture"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
-	"github.com/holdfast-io/holdfast/transport/access"
 )
 
 const (
@@ -38,8 +37,8 @@ func (s *source) Describe(ctx context.Context) (c backup.Cluster, err error) {
 	return c, err
 }
 
-func (s *source) Capture(ctx context.Context, o capture.Options, write func(capture.Piece) error) (*capture.Result, error) {
-	return capture.Run(ctx, func(ctx context.Context, request []byte) ([]byte, error) {
+func (s *source) Capture(ctx context.Context, o backup.CaptureOptions, write func(backup.Piece) error) (*backup.CaptureResult, error) {
+	return backup.Capture(ctx, func(ctx context.Context, request []byte) ([]byte, error) {
 		s.mu.Lock()
 		s.requests = append(s.requests, slices.Clone(request))
 		s.mu.Unlock()
@@ -52,7 +51,7 @@ func (s *source) Capture(ctx context.Context, o capture.Options, write func(capt
 
 // callCapture sends a request of a backup. It fails if the node does not understand the request.
 func callCapture(ctx context.Context, node *cluster.Member, request []byte) ([]byte, error) {
-	r, err := node.Do(ctx, http.MethodPost, capture.Path, string(request), "Content-Type", "application/octet-stream")
+	r, err := node.Do(ctx, http.MethodPost, backup.CapturePath, string(request), "Content-Type", "application/octet-stream")
 	if err != nil {
 		return nil, err
 	}

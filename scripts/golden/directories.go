@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
-	"github.com/holdfast-io/holdfast/transport/access"
 )
 
 // answers are what the cluster of a release has answered. Archives have these types, so their fields stay.

@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/holdfast-io/holdfast/dataplane/simulation/golden"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/scripts/internal/cli"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
@@ -75,7 +76,7 @@ func (checkCommand) Run(ctx context.Context) error {
 				err = checkArchive(ctx, binary, dir, archive)
 			}
 			if err != nil {
-				return fmt.Errorf("%s: %w\nA change of a form or of an effect needs a new level: see docs/releases.md", path, err)
+				return fmt.Errorf("%s: %w\nA change of a form or of an effect needs a new level: see docs/internals/releases.md", path, err)
 			}
 			fmt.Println("this build reads", path)
 		}
@@ -112,7 +113,7 @@ func writeArchive(ctx context.Context, binary, dir string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("write data directories: %w", err)
 	}
-	logs, err := recordLogs(schedules, dir)
+	logs, err := golden.Record(golden.Schedules, dir)
 	if err != nil {
 		return nil, fmt.Errorf("record logs: %w", err)
 	}
@@ -132,12 +133,12 @@ func checkArchive(ctx context.Context, binary, dir string, archive []byte) error
 	if err := errors.Join(errDir, errZip); err != nil {
 		return err
 	}
-	var logs logs
+	var logs golden.Logs
 	var answers answers
 	if err := errors.Join(os.CopyFS(dir, r), readJSON(filepath.Join(dir, logsFile), &logs), readJSON(filepath.Join(dir, answersFile), &answers)); err != nil {
 		return err
 	}
-	if err := logs.check(dir); err != nil {
+	if err := logs.Check(dir); err != nil {
 		return err
 	}
 	return checkDirectories(ctx, cluster.Options{Binary: binary, Dir: dir, Data: filepath.Join(dir, dataDir)}, &answers)

@@ -56,7 +56,7 @@ func TestConsoleShowsFailures(t *testing.T) {
 	}
 	t.Logf("the page has loaded in %.0f ms, and shown the killed node after %v", loaded, time.Since(killed))
 	p.waitForText(".advice", victim.Name)
-	p.waitForText(`.advice a[href$="/docs/runbooks.md#a-process-died"]`, "A process died")
+	p.waitForText(`.advice a[href$="/docs/operate/runbooks.md#a-process-died"]`, "A process died")
 	tabs[1].show("#/events?kind=failover") // the overview has only the newest events
 	tabs[1].waitForText(".event", "failover")
 

@@ -155,7 +155,7 @@ func TestDocumentedCommandsWork(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"README.md", "docs/tutorial.md", "docs/security.md"} {
+	for _, name := range []string{"README.md", "docs/tutorial.md", "docs/operate/security.md"} {
 		t.Run(name, func(t *testing.T) {
 			for port := 7070; port < 7090; port++ { // the documents name the default ports
 				waitForFreePort(t, fmt.Sprintf("127.0.0.1:%d", port))

@@ -1,7 +1,7 @@
 // Package processtest tests the holdfast program as real processes: they are killed,
 // paused and restarted, their disks fail, and their clients misbehave. make process-test
 // runs it. Tests that measure times do not run in parallel with others. "Guarantee 6" in a
-// comment refers to docs/GUARANTEES.md.
+// comment refers to docs/reference/guarantees.md.
 package processtest
 
 import (

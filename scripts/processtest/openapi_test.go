@@ -19,7 +19,7 @@ import (
 	"github.com/getkin/kin-openapi/openapi3filter"
 	"github.com/getkin/kin-openapi/routers"
 
-	"github.com/holdfast-io/holdfast/docs/openapitest"
+	"github.com/holdfast-io/holdfast/coordinator/ops/openapi/openapitest"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
@@ -310,7 +310,7 @@ func (e *exchange) request(ctx context.Context, t *testing.T, document *openapi3
 	method, path, _ := strings.Cut(e.operation, " ")
 	item := document.Paths.Value(path)
 	if item == nil || item.GetOperation(method) == nil {
-		t.Fatalf("docs/openapi.yaml lacks %s", e.operation)
+		t.Fatalf("coordinator/ops/openapi/openapi.yaml lacks %s", e.operation)
 	}
 	parameters := map[string]string{}
 	target := pathParameter.ReplaceAllStringFunc(path, func(name string) string {

@@ -36,7 +36,7 @@ func TestDocumentedRequestsWork(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := startClientShell(t, c.Nodes[0].HTTP)
-			commands := shownCommands(t, filepath.Join("../../docs", name))
+			commands := shownCommands(t, filepath.Join("../../docs/use", name))
 			if len(commands) < 10 {
 				t.Fatalf("found only %d commands", len(commands))
 			}
@@ -57,7 +57,7 @@ var codeBlock = regexp.MustCompile("(?ms)^```(\\w+)\n(.*?)^```")
 func TestDocumentedProgramsWork(t *testing.T) {
 	plainOnly(t)
 	t.Parallel()
-	document, err := os.ReadFile("../../docs/clients.md")
+	document, err := os.ReadFile("../../docs/use/clients.md")
 	must(t, err)
 	programs := map[string]string{}
 	for _, block := range codeBlock.FindAllStringSubmatch(string(document), -1) {

@@ -23,7 +23,7 @@ func startWorker(t *testing.T, server string) *shell {
 	t.Helper()
 	s := startClientShell(t, server)
 	s.run(shownCommand{text: "export HOLDFAST_TIMEOUT=2m"})
-	for _, c := range shownCommands(t, "../../docs/recipes.md") {
+	for _, c := range shownCommands(t, "../../docs/use/recipes.md") {
 		if functionDefinition.MatchString(c.text) {
 			s.run(c)
 		}

@@ -11,12 +11,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/redis/redistest"
+	"github.com/holdfast-io/holdfast/dataplane/redistest"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
 // Redis and Holdfast get the same random pipelines, and must give the same replies.
-// randomCommands avoids the differences that docs/redis.md names.
+// randomCommands avoids the differences that docs/use/redis.md names.
 func TestRepliesEqualThoseOfRedis(t *testing.T) {
 	t.Parallel()
 	plainOnly(t)

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/redis/redistest"
+	"github.com/holdfast-io/holdfast/dataplane/redistest"
 )
 
 // expiryStep is the distance in seconds between any two valid expiry times of a run. Replies are rounded to

@@ -79,7 +79,7 @@ func TestRollingRestartBehindSlowBalancer(t *testing.T) {
 }
 
 // The configuration of HAProxy and the wait between two nodes are those of
-// docs/operations.md.
+// docs/operate/operations.md.
 func TestRollingRestartBehindHAProxy(t *testing.T) {
 	plainOnly(t)
 	nightlyOnly(t)
@@ -99,11 +99,11 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 // startHAProxy starts HAProxy with the documented configuration, but other addresses.
 func startHAProxy(t *testing.T, program string, c *cluster.Cluster) *cluster.Member {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/operations.md")
+	page, err := os.ReadFile("../../docs/operate/operations.md")
 	must(t, err)
 	found := regexp.MustCompile("(?s)```haproxy\n(.*?)```").FindSubmatch(page)
 	if found == nil {
-		t.Fatal("docs/operations.md has no configuration of HAProxy")
+		t.Fatal("docs/operate/operations.md has no configuration of HAProxy")
 	}
 	free, err := cluster.FreeAddresses(1)
 	must(t, err)

@@ -16,10 +16,8 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/dataplane/codec"
-	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	processes "github.com/holdfast-io/holdfast/scripts/internal/cluster"
@@ -90,7 +88,7 @@ func TestRotationUnderLoad(t *testing.T) {
 	}
 }
 
-// renewalLimit is the time within which connections with a replaced certificate end: see docs/security.md.
+// renewalLimit is the time within which connections with a replaced certificate end: see docs/operate/security.md.
 const renewalLimit = 10 * time.Second
 
 // replaceAuthority replaces the authority of a cluster and all certificates, in the documented order.
@@ -345,7 +343,7 @@ func revokeStolenKey(t *testing.T, c *processes.Cluster, stolen *certs.Store) {
 }
 
 // nodeHandshake returns the handshake with which a node connects to another one: see
-// dataplane/peer/DESIGN.md.
+// dataplane/internal/replication/peer/DESIGN.md.
 func nodeHandshake(t *testing.T, c *processes.Cluster, from, to partition.NodeID) []byte {
 	t.Helper()
 	var about mapjson.Cluster
@@ -355,14 +353,16 @@ func nodeHandshake(t *testing.T, c *processes.Cluster, from, to partition.NodeID
 	for _, n := range nodes.Nodes {
 		byID[n.ID] = n
 	}
-	b := codec.AppendString([]byte{byte(partition.FirstLevel), byte(about.Level), byte(about.Level)}, about.Level.Mark().Release)
-	b = codec.AppendString(append(b, replica.Shards, 1), about.ID)
-	b = codec.AppendString(b, from)
+	const shards = 8
+	appendString := func(b []byte, s string) []byte { return append(binary.AppendUvarint(b, uint64(len(s))), s...) }
+	b := appendString([]byte{byte(partition.FirstLevel), byte(about.Level), byte(about.Level)}, about.Level.Mark().Release)
+	b = appendString(append(b, shards, 1), about.ID)
+	b = appendString(b, string(from))
 	for _, v := range []uint64{uint64(byID[from].Store), byID[from].IncarnationNumber, uint64(byID[from].IncarnationID)} {
 		b = binary.LittleEndian.AppendUint64(b, v)
 	}
-	b = codec.AppendString(b, "") // only a newer incarnation needs its address
-	b = codec.AppendString(b, to)
+	b = appendString(b, "") // only a newer incarnation needs its address
+	b = appendString(b, string(to))
 	return binary.LittleEndian.AppendUint64(b, uint64(byID[to].Store))
 }
 
@@ -436,7 +436,7 @@ func TestInsecureServerIsNamed(t *testing.T) {
 	}
 }
 
-// go tool pprof reads the profiles as docs/http-api.md shows. It fetches them itself only without certificates.
+// go tool pprof reads the profiles as docs/reference/http-api.md shows. It fetches them itself only without certificates.
 func TestProfilesAreReadable(t *testing.T) {
 	t.Parallel()
 	for name, secure := range map[string]bool{"plain": false, "certificates": true} {

@@ -34,7 +34,7 @@ type ruleCheck struct {
 	out          io.Writer
 }
 
-// run writes a row of docs/rules.md for each selected rule. It returns an error if a rule was left out unnoticed.
+// run writes a row of docs/internals/rules.md for each selected rule. It returns an error if a rule was left out unnoticed.
 func (c *ruleCheck) run() error {
 	selected, err := c.selectRules()
 	if err != nil {

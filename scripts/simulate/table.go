@@ -16,15 +16,15 @@ type rule struct {
 type edit struct{ file, old, new string }
 
 const (
-	replicaDir   = "dataplane/replica/"
-	entryDir     = "dataplane/entry/"
-	holdDir      = "dataplane/hold/"
-	routingDir   = "dataplane/routing/"
-	watchDir     = "dataplane/watch/"
-	stateDir     = "coordinator/state/"
-	livenessDir  = "coordinator/liveness/"
+	replicaDir   = "dataplane/internal/replication/replica/"
+	entryDir     = "dataplane/internal/kv/entry/"
+	holdDir      = "dataplane/internal/replication/hold/"
+	routingDir   = "dataplane/internal/replication/routing/"
+	watchDir     = "dataplane/internal/kv/watch/"
+	stateDir     = "coordinator/core/state/"
+	livenessDir  = "coordinator/core/liveness/"
 	libraryDir   = "coordinator/cluster/"
-	ownershipDir = "coordinator/ownership/"
+	ownershipDir = "coordinator/core/ownership/"
 )
 
 func allRules() []rule {

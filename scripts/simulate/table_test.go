@@ -37,20 +37,20 @@ func TestUnknownRuleIsRejected(t *testing.T) {
 	}
 }
 
-// docs/rules.md lists the rules of the tables, and no others.
+// docs/internals/rules.md lists the rules of the tables, and no others.
 func TestDocumentIsUpToDate(t *testing.T) {
 	t.Parallel()
-	document, err := os.ReadFile(filepath.Join(root, "docs/rules.md"))
+	document, err := os.ReadFile(filepath.Join(root, "docs/internals/rules.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, rows, _ := strings.Cut(string(document), "| left out |")
 	for _, r := range allRules() {
 		if !strings.Contains(rows, "| "+r.name+" |") {
-			t.Errorf("docs/rules.md lacks the rule %q: add the row that make rules prints", r.name)
+			t.Errorf("docs/internals/rules.md lacks the rule %q: add the row that make rules prints", r.name)
 		}
 	}
 	if got, want := strings.Count(rows, "\n")-2, len(allRules()); got != want {
-		t.Errorf("docs/rules.md has %d rules, want %d", got, want)
+		t.Errorf("docs/internals/rules.md has %d rules, want %d", got, want)
 	}
 }

@@ -15,7 +15,7 @@ var coordinatorRules = []rule{
 		"	case last.Number > c.AcceptedIncarnation.Number:\n", "	case last.Number > c.AcceptedIncarnation.Number && n.IncarnationNumber > last.Number:\n		return nil\n	case last.Number > c.AcceptedIncarnation.Number:\n"}}},
 	{"4 a moved node with the only copy registers without approval", []edit{{stateDir + "register.go",
 		"only && !t.isApproved(c) {", "only && false {"}}},
-	{"4 the failure detector identifies processes by their incarnation number only", []edit{{"coordinator/liveness/detector.go",
+	{"4 the failure detector identifies processes by their incarnation number only", []edit{{"coordinator/core/liveness/detector.go",
 		"return NodeIncarnation{n.ID, n.Store, n.Incarnation()}", "return NodeIncarnation{n.ID, n.Store, partition.Incarnation{Number: n.IncarnationNumber}}"}}},
 	{"4 a damaged copy counts as present", []edit{{stateDir + "register.go",
 		"usable := reported && !replica.IsLost() && ", "usable := true || reported && "}}},

@@ -16,10 +16,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/holdfast-io/holdfast/cmd/internal/memlimit"
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/dataplane"
-	"github.com/holdfast-io/holdfast/dataplane/memlimit"
-	"github.com/holdfast-io/holdfast/dataplane/storage"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -178,7 +177,7 @@ func shareMemory(c *dataplane.Config, limit int64, nodes int) {
 // keep free, both in bytes. On a small disk that is less than a node's default reserve, which would
 // leave no room for data.
 func DiskReserve(dir string) (free, reserve int64, err error) {
-	if free, err = storage.FreeSpace(dir); err != nil {
+	if free, err = dataplane.FreeSpace(dir); err != nil {
 		return 0, 0, fmt.Errorf("data directory %s: %w", dir, err)
 	}
 	return free, reserveOf(free), nil

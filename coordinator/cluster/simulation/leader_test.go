@@ -3,11 +3,11 @@ package simulation
 import (
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/liveness"
-	"github.com/holdfast-io/holdfast/coordinator/ownership"
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
-	"github.com/holdfast-io/holdfast/coordinator/rebalance"
-	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/core/ownership"
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/core/rebalance"
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/partition"
 )
 

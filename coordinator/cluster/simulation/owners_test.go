@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
-	"github.com/holdfast-io/holdfast/coordinator/ownership"
+	"github.com/holdfast-io/holdfast/coordinator/core/ownership"
 	"github.com/holdfast-io/holdfast/partition"
 )
 

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
-	"github.com/holdfast-io/holdfast/transport/access"
-	"github.com/holdfast-io/holdfast/transport/httpaccess"
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 )
 
 // maxTokenTTL is the longest lifetime of a token that expires.

@@ -4,11 +4,11 @@ import (
 	"math/rand/v2"
 	"net/http"
 
-	"github.com/holdfast-io/holdfast/coordinator/liveness"
-	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/ops/console"
+	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/console"
-	"github.com/holdfast-io/holdfast/transport/httprelay"
 )
 
 // otherPaths returns the handler of the paths without a route: those of the console, and those of data nodes.

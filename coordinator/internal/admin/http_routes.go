@@ -5,15 +5,15 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/internal/metrics"
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/ops/httpprofile"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/httpaccess"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
-	"github.com/holdfast-io/holdfast/transport/httpprofile"
 )
 
-// addRoutes adds the routes that docs/http-api.md describes, each with the right that it requires.
+// addRoutes adds the routes that docs/reference/http-api.md describes, each with the right that it requires.
 func (s *Server) addRoutes(r httpaccess.Routes) {
 	r.Add("GET /v1/partitions", httpaccess.Identified, s.getPartitions) // clients find nodes with the first five routes
 	r.Add("GET /v1/partitions/{id}", httpaccess.Identified, s.getPartition)

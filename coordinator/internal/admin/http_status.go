@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/rebalance"
-	"github.com/holdfast-io/holdfast/coordinator/state"
-	"github.com/holdfast-io/holdfast/coordinator/status"
+	"github.com/holdfast-io/holdfast/coordinator/core/rebalance"
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )

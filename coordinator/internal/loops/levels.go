@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/holdfast-io/holdfast/transport/access"
+	"github.com/holdfast-io/holdfast/coordinator/access"
 )
 
 // tendLevel records the levels of the coordinators, and raises the cluster's level when that is due, as the

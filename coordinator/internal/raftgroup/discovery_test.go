@@ -3,7 +3,7 @@ package raftgroup
 import (
 	"testing"
 
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 )
 
 // Members that wait for each other answer each request with their own. If repeated requests woke them,

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 )
 
 // ErrDataDirEmptied means that a coordinator was a member of the group and now has an empty data

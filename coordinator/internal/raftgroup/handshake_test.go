@@ -3,7 +3,7 @@ package raftgroup
 import (
 	"testing"
 
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 

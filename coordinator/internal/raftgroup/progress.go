@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"sync"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
-	"github.com/holdfast-io/holdfast/coordinator/state"
 )
 
 // ErrDataDirDamaged means that a file of the data directory is corrupt, unreadable, missing or outdated.
@@ -20,7 +20,7 @@ func errDamaged(file string, cause error) error {
 	if errors.Is(cause, ErrDataDirDamaged) {
 		return cause
 	}
-	return fmt.Errorf(`%s is damaged or unreadable: %w; %w. Keep its directory, and follow the runbook "A coordinator's directory is damaged" in docs/runbooks.md`,
+	return fmt.Errorf(`%s is damaged or unreadable: %w; %w. Keep its directory, and follow the runbook "A coordinator's directory is damaged" in docs/operate/runbooks.md`,
 		file, cause, ErrDataDirDamaged)
 }
 

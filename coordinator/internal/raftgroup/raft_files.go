@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
-	"github.com/holdfast-io/holdfast/coordinator/state"
 )
 
 // raftFiles are Raft's open and verified files.

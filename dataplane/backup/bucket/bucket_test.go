@@ -20,7 +20,7 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
-	"github.com/holdfast-io/holdfast/dataplane/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
 )
 
 func TestBucketsKeepFiles(t *testing.T) {

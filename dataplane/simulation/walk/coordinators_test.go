@@ -1,10 +1,10 @@
 package walk
 
 import (
-	"github.com/holdfast-io/holdfast/coordinator/liveness"
-	"github.com/holdfast-io/holdfast/coordinator/state"
-	"github.com/holdfast-io/holdfast/dataplane/replica"
-	"github.com/holdfast-io/holdfast/dataplane/simulation/model"
+	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
 	"github.com/holdfast-io/holdfast/partition"
 )
 

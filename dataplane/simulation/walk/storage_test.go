@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/holdfast-io/holdfast/dataplane/entry"
-	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
 // disk is what a node has synced.

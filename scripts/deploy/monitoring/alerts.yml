@@ -18,7 +18,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} fail with 503."
           description: They were not applied. holdfast status names the missing nodes.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#requests-fail-with-503
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#requests-fail-with-503
 
       - alert: HoldfastOutcomesUnknown
         expr: |
@@ -31,7 +31,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} fail with 504."
           description: Clients do not know whether these writes were applied. Look for a slow node.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#requests-fail-with-504
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#requests-fail-with-504
 
       - alert: HoldfastOverloaded
         expr: |
@@ -44,7 +44,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} fail with 429."
           description: Nodes have no memory for more requests. The runbook leads from the cause to its setting.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#requests-fail-with-429
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#requests-fail-with-429
 
       - alert: HoldfastTooManyConnections
         expr: |
@@ -55,7 +55,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses new connections."
           description: Requests on new connections get 429. Make clients reuse their connections, or raise ulimit -n.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#too-many-connections
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#too-many-connections
 
       - alert: HoldfastHotKey
         expr: holdfast_hot_key_requests_per_second > 0
@@ -64,7 +64,7 @@ groups:
         annotations:
           summary: One key gets {{ $value | humanize }} requests per second at {{ $labels.instance }}.
           description: More nodes do not make one key faster. The console's view Hot keys names it.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-key-is-hot
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-key-is-hot
 
       - alert: HoldfastBackupFails
         expr: increase(holdfast_backup_failures_total[3h]) > 2
@@ -72,7 +72,7 @@ groups:
         annotations:
           summary: The scheduled backup fails at {{ $labels.instance }}.
           description: If the cluster is lost, so are the writes since the last backup. holdfast status has the reason.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#backups-fail
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#backups-fail
 
       - alert: HoldfastCallersRefused
         expr: |
@@ -83,7 +83,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses {{ $value | humanize }} requests per second because of their callers."
           description: A client has no valid token, or lacks a right. The audit log has its address.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#requests-fail-with-401-or-403
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#requests-fail-with-401-or-403
 
   - name: holdfast-partitions
     rules:
@@ -96,7 +96,7 @@ groups:
         annotations:
           summary: "Partitions of {{ $labels.job }} without a primary: {{ $value }}."
           description: Their keys cannot be read or written. Start the nodes that are down.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-partition-has-no-primary
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-partition-has-no-primary
 
       - alert: HoldfastPartitionsRefuseWrites
         expr: |
@@ -107,7 +107,7 @@ groups:
         annotations:
           summary: "Partitions of {{ $labels.job }} with too few replicas in sync for writes: {{ $value }}."
           description: Writes to their keys get 503. Start the nodes that are down.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#requests-fail-with-503
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#requests-fail-with-503
 
       - alert: HoldfastPartitionsNotServed
         expr: holdfast_partitions_not_serving > 0
@@ -116,7 +116,7 @@ groups:
         annotations:
           summary: "Partitions that {{ $labels.instance }} does not serve although it is their primary: {{ $value }}."
           description: Requests for their keys get 503. The node waits for other replicas, or for the coordinators.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#requests-fail-with-503
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#requests-fail-with-503
 
       # During a rolling restart, one node after another is behind. HoldfastProcessRestarts covers restarts that do not end.
       - alert: HoldfastPartitionsUnderReplicated
@@ -129,7 +129,7 @@ groups:
         annotations:
           summary: "Partitions of {{ $labels.job }} that lack a replica: {{ $value }}."
           description: If another node fails, some of them may refuse writes. holdfast status says what the repair waits for.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-replica-does-not-catch-up
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-replica-does-not-catch-up
 
       - alert: HoldfastReplicaDoesNotCatchUp
         expr: increase(holdfast_learners_given_up_total[5m]) > 0
@@ -138,7 +138,7 @@ groups:
         annotations:
           summary: Learners of {{ $labels.instance }} are slower than the writes.
           description: The primary gives them up again and again. Its log names their node.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-replica-does-not-catch-up
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-replica-does-not-catch-up
 
       - alert: HoldfastMoveStuck
         expr: |
@@ -149,7 +149,7 @@ groups:
         annotations:
           summary: "Moves in {{ $labels.job }} that make no progress: {{ $value }}."
           description: holdfast moves shows the reason. The coordinators cancel a move after 10 minutes.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-move-is-stuck
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-move-is-stuck
 
       # A repair takes seconds, so the alert stays for an hour: the machine that changed the data is still there.
       - alert: HoldfastCorruptReplica
@@ -161,7 +161,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has found corrupt data."
           description: The node replaces the replica if enough others are in sync. Check the disk and the memory of its machine.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-replica-is-corrupt
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-replica-is-corrupt
 
       - alert: HoldfastReplicasDiffer
         expr: increase(holdfast_hash_checks_total{result="different"}[1h]) > 0
@@ -169,7 +169,7 @@ groups:
         annotations:
           summary: The replicas of a partition of {{ $labels.instance }} differ.
           description: Its log names the partition, and says whether a replica is replaced automatically.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-replica-is-corrupt
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-replica-is-corrupt
 
       - alert: HoldfastEntriesRefused
         expr: increase(holdfast_replication_entries_refused_total[1h]) > 0
@@ -177,7 +177,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has refused entries with a gap or out of order."
           description: No data is lost, but this is a defect of Holdfast. Report it.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-node-refuses-entries
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-node-refuses-entries
 
   - name: holdfast-processes
     rules:
@@ -188,7 +188,7 @@ groups:
         annotations:
           summary: Prometheus gets no metrics from {{ $labels.instance }}.
           description: Start the process. If it runs, Prometheus' page of targets shows the error.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-process-died
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-process-died
 
       - alert: HoldfastProcessRestarts
         expr: changes(process_start_time_seconds{job=~"holdfast.*"}[30m]) >= 3
@@ -196,7 +196,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has started {{ $value }} times in 30 minutes."
           description: Its log and its exit code say why it ends.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-process-died
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-process-died
 
       - alert: HoldfastNodeDown
         expr: max by (job, node) (holdfast_coordinator_node_fault{fault="suspected"})
@@ -205,7 +205,7 @@ groups:
         annotations:
           summary: Node {{ $labels.node }} of {{ $labels.job }} is down.
           description: Its heartbeats have ended, or report a fault. Start it again with the same data directory.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-process-died
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-process-died
 
       - alert: HoldfastNodeSlow
         expr: max by (job, node) (holdfast_coordinator_node_fault{fault="slow"})
@@ -214,7 +214,7 @@ groups:
         annotations:
           summary: Node {{ $labels.node }} of {{ $labels.job }} is slow.
           description: It delays writes, so it leaves the in-sync sets. Check its disk and its load.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-node-is-slow
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-node-is-slow
 
       - alert: HoldfastNodeUnreachable
         expr: max by (job, node) (holdfast_coordinator_node_fault{fault="unreachable"})
@@ -223,7 +223,7 @@ groups:
         annotations:
           summary: Other nodes cannot connect to node {{ $labels.node }} of {{ $labels.job }}.
           description: Its heartbeats arrive. Check its --advertise-peer-addr and the firewall.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#other-nodes-cannot-reach-a-node
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#other-nodes-cannot-reach-a-node
 
       - alert: HoldfastSettingsDoNotMatch
         expr: |
@@ -234,7 +234,7 @@ groups:
         annotations:
           summary: The coordinators of {{ $labels.job }} refuse a process, because its settings do not match.
           description: holdfast status names the process and the setting.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#settings-do-not-match
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#settings-do-not-match
 
   - name: holdfast-coordinators
     rules:
@@ -246,7 +246,7 @@ groups:
         annotations:
           summary: No coordinator of {{ $labels.job }} leads.
           description: Requests are served only until a node fails or restarts. Start a majority of the coordinators.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#most-or-all-coordinators-are-down
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#most-or-all-coordinators-are-down
 
       - alert: HoldfastCoordinatorFails
         expr: max by (job, member) (holdfast_coordinator_member_fault)
@@ -255,7 +255,7 @@ groups:
         annotations:
           summary: Coordinator {{ $labels.member }} of {{ $labels.job }} is unreachable, lags, or a change of the group is unfinished.
           description: If another coordinator fails, the partition map cannot change.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#one-coordinator-lags-or-fails
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#one-coordinator-lags-or-fails
 
       - alert: HoldfastMapFrozen
         expr: max by (job) (holdfast_coordinator_map_behind) == 1
@@ -264,7 +264,7 @@ groups:
         annotations:
           summary: The partition map of {{ $labels.job }} is frozen.
           description: The coordinators were restored, and replace no failed node. Run holdfast recover-map --dry-run.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#restore-coordinators-from-a-backup
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#restore-coordinators-from-a-backup
 
   - name: holdfast-disks
     rules:
@@ -275,7 +275,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is full.
           description: Writes to its partitions get 507. Delete keys, free disk space, or add a node.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#writes-fail-with-507-the-disk-is-full
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#writes-fail-with-507-the-disk-is-full
 
       - alert: HoldfastDiskFillsUp
         expr: |
@@ -286,7 +286,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} will be full within a day.
           description: That follows from the last six hours. Delete keys, free disk space, or add a node.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#writes-fail-with-507-the-disk-is-full
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#writes-fail-with-507-the-disk-is-full
 
       - alert: HoldfastScrubDoesNotFinish
         expr: |
@@ -297,7 +297,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not checked all its files for a week."
           description: Damage stays unnoticed for long. Raise --scrub-rate.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#the-scrub-does-not-finish
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#the-scrub-does-not-finish
 
   - name: holdfast-security
     rules:
@@ -309,7 +309,7 @@ groups:
         annotations:
           summary: A certificate in {{ $labels.file }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}.
           description: Replace it. The process reads the new one without a restart.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-certificate-expires-soon
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-certificate-expires-soon
 
       - alert: HoldfastCertificateExpiresNow
         expr: min by (job, instance, file) (holdfast_certificate_expiry_seconds) < 7 * 86400
@@ -318,7 +318,7 @@ groups:
         annotations:
           summary: A certificate in {{ $labels.file }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}.
           description: The connections of the process end with it. Replace it now.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-certificate-expires-soon
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-certificate-expires-soon
 
       - alert: HoldfastCertificateNotValid
         expr: holdfast_certificate_reload_failed == 1
@@ -327,7 +327,7 @@ groups:
         annotations:
           summary: The new certificates of {{ $labels.instance }} are not valid.
           description: The process keeps the old ones, and would not start again. Its log has the reason.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-certificate-expires-soon
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-certificate-expires-soon
 
       - alert: HoldfastAuditLogFails
         expr: |
@@ -337,4 +337,4 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write its audit log."
           description: Requests go on, and are not recorded. Check the disk of --audit-log.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#the-audit-log-cannot-be-written
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#the-audit-log-cannot-be-written

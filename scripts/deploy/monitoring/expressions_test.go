@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-io/holdfast/docs/metricstest"
+	"github.com/holdfast-io/holdfast/coordinator/ops/metricstest"
 )
 
 // expression is a PromQL query, and the texts that show its labels.
@@ -53,7 +53,7 @@ func knownSeries(t *testing.T) map[string]labels {
 	}
 	add("up", nil)
 	add("ALERTS", labels{"alertstate": {"pending", "firing"}}, "alertname")
-	for name, m := range metricstest.Read(t, "../../../docs/metrics.md") {
+	for name, m := range metricstest.Read(t, "../../../docs/reference/metrics.md") {
 		if m.Type != "histogram" {
 			add(name, m.Labels)
 			continue

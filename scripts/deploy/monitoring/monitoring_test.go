@@ -133,8 +133,8 @@ func TestAlertsAreComplete(t *testing.T) {
 		if r.Annotations["summary"] == "" || r.Annotations["description"] == "" {
 			t.Errorf("%s needs a summary and a description", r.Alert)
 		}
-		if !strings.HasPrefix(r.Annotations["runbook_url"], "https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#") {
-			t.Errorf("%s does not link to a part of docs/runbooks.md", r.Alert)
+		if !strings.HasPrefix(r.Annotations["runbook_url"], "https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#") {
+			t.Errorf("%s does not link to a part of docs/operate/runbooks.md", r.Alert)
 		}
 		if !strings.Contains(string(tests), fmt.Sprintf("alertname=%q", r.Alert)) {
 			t.Errorf("no test in alerts_test.yml makes %s fire", r.Alert)

@@ -2,7 +2,7 @@
 # The keys are the flags that "holdfast coordinator --help" and "holdfast node --help" list.
 #
 # This is the first of three machines. Change the IDs, the addresses and the cluster's name.
-# The servers do not start until their certificates are there: see docs/install.md.
+# The servers do not start until their certificates are there: see docs/operate/install.md.
 
 coordinator:
   id: c1

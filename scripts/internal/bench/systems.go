@@ -1,5 +1,5 @@
 // Package bench has what the programs that measure have in common: systems that run in turn, the
-// requests that Holdfast and etcd share, and figures. scripts/measure and .ci/compare use it.
+// requests that Holdfast and etcd share, and figures. scripts/measure and scripts/compare use it.
 package bench
 
 import (

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/watch"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
 )
@@ -262,14 +261,9 @@ func TestWatchKnowsRemovals(t *testing.T) {
 func TestPositionsOfRealCursor(t *testing.T) {
 	t.Parallel()
 	l := New(4, nil, nil)
+	cursors := map[string]string{"x": "ATyhImhlkW0BBwCsAoCAgICAIA", "{a}x": "AfoCCkJvRJyuCQ"} // from TestCursorFormat in package watch
 	for prefix, want := range map[string]map[int]uint64{"x": {0: 7, 1: 0, 2: 300, 3: 1 << 40}, "{a}x": {PartitionOf("a", 4): 9}} {
-		real := &watch.Offsets{}
-		for id := range len(l.partitions) {
-			if sequence, ok := want[id]; ok {
-				real.List = append(real.List, watch.Offset{Lineage: 5, Sequence: sequence})
-			}
-		}
-		if got, err := l.positions(&Stream{Prefix: prefix}, real.Cursor()); err != nil || !reflect.DeepEqual(got, want) {
+		if got, err := l.positions(&Stream{Prefix: prefix}, cursors[prefix]); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %v, %v, want %v", prefix, got, err, want)
 		}
 	}

@@ -30,7 +30,7 @@ type Message struct {
 	Cursor string        `json:"cursor,omitempty"` // a stream that continues there misses nothing
 }
 
-// Event is a part of a message, as docs/http-api.md defines it.
+// Event is a part of a message, as docs/reference/http-api.md defines it.
 type Event struct {
 	Type      string `json:"type"`
 	Key       string `json:"key,omitempty"`

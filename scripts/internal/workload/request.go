@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// These types are the JSON of docs/openapi.yaml. They are not the servers' own, so that a change of the
+// These types are the JSON of coordinator/ops/openapi/openapi.yaml. They are not the servers' own, so that a change of the
 // interface is noticed.
 
 type jsonOperation struct {

@@ -1,0 +1,33 @@
+package httpaccess
+
+import (
+	"net/http"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+// CallerRights is the response to GET /v1/caller.
+type CallerRights struct {
+	Authorization bool              `json:"authorization"` // if this is false, every caller may do everything
+	Credential    string            `json:"credential"`    // is "token", "certificate" or "none"
+	Subject       string            `json:"subject"`       // is "token/ID" or "client/NAME", or "" without a credential
+	Role          string            `json:"role"`          // is "" if the caller has no role
+	Capability    access.Capability `json:"capability"`
+	Grants        []access.Grant    `json:"grants"`
+}
+
+// ServeCaller tells callers who they are and what they may do. Its route needs the right Identified.
+func (a *Authorizer) ServeCaller(w http.ResponseWriter, r *http.Request) {
+	out := CallerRights{Credential: "none", Capability: access.Admin, Grants: []access.Grant{{Verbs: access.AllVerbs}}}
+	if s := a.Session(r); s != nil {
+		role := s.caller.Rights()
+		out = CallerRights{true, "certificate", s.caller.String(), role.Name, role.Capability, append([]access.Grant{}, role.Grants...)}
+		if s.hasToken {
+			out.Credential = "token"
+		}
+	}
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("Content-Type", "application/json")
+	_, _ = w.Write(httpguard.MarshalJSON(out)) // if the write fails, the client has disconnected
+}

@@ -1,0 +1,99 @@
+package httpaccess
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// Client is the other side of a connection whose protocol is not HTTP.
+type Client struct {
+	Addr        string // is the remote address, HOST:PORT
+	Protocol    string // is for the audit log, such as "redis"
+	Token       string
+	HasToken    bool        // an empty token is a wrong token, not a missing one
+	Certificate *certs.Peer // is nil if the client has shown none
+}
+
+// Open returns the session of a connection. Open identifies the client by its token, or else by its certificate. A nil
+// Authorizer returns nil, nil.
+//
+// After an error the session is nil too, and must not be used. The error is ErrNoCredential, or RefusalOf classifies it.
+// Open counts and audits each error. If the address has sent many wrong tokens, Open waits for a second, or until ctx ends.
+//
+// Call Renew before each command. Renew and SetCommand must not run beside other methods of the session.
+func (a *Authorizer) Open(ctx context.Context, c Client) (*Session, error) {
+	if a == nil {
+		return nil, nil
+	}
+	s := &Session{authorizer: a, client: &Client{Addr: c.Addr, Protocol: c.Protocol, Certificate: c.Certificate}} // the token is not kept
+	if err := s.identify(c.Token, c.HasToken); err != nil {
+		return nil, s.noteAndDelay(ctx, err)
+	}
+	return s, nil
+}
+
+// identifyRequest finds the caller of an HTTP request. The certificate of a relayed request belongs to the
+// relaying server, and never counts.
+func (s *Session) identifyRequest() error {
+	if lines := s.request.Header["Authorization"]; len(lines) > 0 {
+		scheme, token, _ := strings.Cut(strings.TrimSpace(lines[0]), " ")
+		if len(lines) > 1 || !strings.EqualFold(scheme, "Bearer") {
+			return errBadHeader
+		}
+		return s.identify(token, true)
+	}
+	if IsRelayed(s.request) || s.right.needsToken {
+		return errTokenRequired
+	}
+	return s.identify("", false)
+}
+
+// identify finds the caller by its token, or else by its certificate.
+func (s *Session) identify(token string, hasToken bool) (err error) {
+	t, now := s.authorizer.table.Load(), access.TimeOf(time.Now())
+	if hasToken {
+		if err := s.authorizer.checkTableAge(now); err != nil {
+			return err
+		}
+		s.hasToken, token = true, strings.TrimSpace(token)
+		if s.caller, err = t.AuthenticateToken(token, now); err != nil {
+			s.claim = access.TokenSubject(token)
+		}
+		return err
+	}
+	if i, has := s.identity(); has {
+		if s.caller, err = t.Authenticate(i, now); err != nil {
+			s.claim = i.Name
+		}
+		return err
+	}
+	return ErrNoCredential
+}
+
+// identity returns what the caller's certificate says. ok is false if the caller has shown none.
+func (s *Session) identity() (i access.Identity, ok bool) {
+	switch {
+	case s.request != nil:
+		return identityOf(s.request)
+	case s.client.Certificate != nil:
+		return identityOfPeer(s.client.Certificate), true
+	}
+	return i, false
+}
+
+func identityOfPeer(p *certs.Peer) access.Identity {
+	return access.Identity{Name: p.Subject, Serial: p.Serial, ExpiresAt: access.TimeOf(p.EndsAt)}
+}
+
+// address returns the address by which the caller's refusals are counted and logged.
+func (s *Session) address() string {
+	if s.request != nil {
+		return transport.SourceNetwork(s.authorizer.callerAddr(s.request))
+	}
+	return transport.SourceNetwork(s.client.Addr)
+}

@@ -1,0 +1,94 @@
+package httpaccess
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// withToken returns a client at the address of testServer.do.
+func withToken(token string) Client {
+	return Client{Addr: "192.0.2.1:5", Protocol: "redis", Token: token, HasToken: true}
+}
+
+func TestOpen(t *testing.T) {
+	t.Parallel()
+	s := newTestServer(t, Settings{}, 0)
+	admin := &certs.Peer{Subject: "client/admin", Serial: "3f9a", EndsAt: time.Now().Add(time.Hour)}
+	for _, test := range []struct {
+		client Client
+		name   string
+		err    error
+	}{
+		{Client{}, "", ErrNoCredential},
+		{withToken(""), "", access.ErrBadToken},
+		{withToken(s.token), "token/aeaaaaaa", nil},
+		{Client{Certificate: admin}, "client/admin", nil},
+		{Client{Certificate: admin, Token: s.token, HasToken: true}, "token/aeaaaaaa", nil},
+		{Client{Certificate: admin, Token: s.token + "x", HasToken: true}, "", access.ErrBadToken},
+	} {
+		if got, err := s.Open(t.Context(), test.client); !errors.Is(err, test.err) || got.Name() != test.name {
+			t.Errorf("%+v: got %q, %v, want %q, %v", test.client, got.Name(), err, test.name, test.err)
+		}
+	}
+	session, _ := s.Open(t.Context(), withToken(s.token))
+	session.SetCommand("get")
+	if session.CheckKey(access.Read, "a/1") != nil || session.CheckKey(access.Read, "b") == nil {
+		t.Error("the session lacks the rights of its role, or has others")
+	}
+	const want = `"caller":"token/aeaaaaaa","addr":"192.0.2.1","protocol":"redis","command":"get"`
+	if got := s.audited(t); strings.Count(got, "\n") != 4 || !strings.Contains(got, want) || strings.Contains(got, s.token[12:]) {
+		t.Errorf("got %s, want 4 refusals, %s, and no secret", got, want)
+	}
+	if got, err := (*Authorizer)(nil).Open(t.Context(), Client{}); got != nil || err != nil {
+		t.Errorf("without authorization: got %v, %v, want nil, nil", got, err)
+	}
+}
+
+// An address gains no further guesses by a change of the protocol.
+func TestWrongTokensOfAllProtocolsCountTogether(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, began := newTestServer(t, Settings{}, 0), time.Now()
+		for range freeFailures / 2 {
+			s.do("GET", "/view", "Bearer wrong")
+			_, _ = s.Open(t.Context(), withToken("wrong"))
+		}
+		for _, c := range []Client{withToken("wrong"), withToken(s.token), {Addr: "192.0.2.1:5"}} {
+			_, _ = s.Open(t.Context(), c)
+		}
+		if got := time.Since(began); got != failureDelay {
+			t.Errorf("got a delay of %v, want %v for the last wrong token alone", got, failureDelay)
+		}
+	})
+}
+
+func TestSessionHasNoRightsAfterFailedRenew(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t, Settings{TableTimeout: time.Minute}, 0)
+		s.ConfirmTable(time.Now())
+		session, err := s.Open(t.Context(), withToken(s.token))
+		if err != nil {
+			t.Fatal(err)
+		}
+		check := func(when string, want bool) {
+			t.Helper()
+			if err := session.Renew(); (err == nil) != want || session.MayRead("a/1") != want || session.MayView() != want {
+				t.Errorf("%s: got %v, read %v, view %v, want rights: %v", when, err, session.MayRead("a/1"), session.MayView(), want)
+			}
+		}
+		<-time.After(2 * time.Minute)
+		check("with an old table", false)
+		s.ConfirmTable(time.Now())
+		check("with a confirmed table", true)
+		s.change(t, access.RevokeToken{ID: "aeaaaaaa"})
+		check("after the revocation", false)
+		check("at the next command", false)
+	})
+}

@@ -1,0 +1,73 @@
+package httpaccess
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/go-chi/chi/v5"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+// Right is what a route requires, with authorization.
+type Right struct {
+	isPublic   bool
+	needsToken bool
+	isRepeated bool // one command makes thousands of requests, so the audit log has a caller once a minute
+	capability access.Capability
+}
+
+// Each route requires one of these rights.
+var (
+	Public     = Right{isPublic: true}   // needs no credential
+	Identified = Right{}                 // needs any valid credential
+	PerKey     = Identified              // the handler judges the keys with the Session
+	HasToken   = Right{needsToken: true} // needs a valid token, because the request is relayed
+	CanView    = Right{capability: access.View}
+	CanOperate = Right{capability: access.Operate}
+	CanAdmin   = Right{capability: access.Admin}
+	CanBackUp  = Right{capability: access.Admin, isRepeated: true}
+)
+
+// Routes adds routes to a router. No route can be added without its right.
+type Routes struct {
+	router     *chi.Mux
+	authorizer *Authorizer
+}
+
+// Routes prepares a router that has no routes yet. notFound responds to requests for unknown paths.
+func (a *Authorizer) Routes(router *chi.Mux, notFound http.HandlerFunc) Routes {
+	router.NotFound(notFound)
+	router.MethodNotAllowed(func(w http.ResponseWriter, r *http.Request) {
+		allowed := allowedMethods(router, r.URL.EscapedPath())
+		if allowed == "" { // chi also calls this function for unknown methods on unknown paths
+			notFound(w, r)
+			return
+		}
+		w.Header().Set("Allow", allowed)
+		httpguard.Refusal{Status: http.StatusMethodNotAllowed, Code: "method-not-allowed", Detail: "this path does not support " + r.Method + "; use one of " + allowed}.Write(w)
+	})
+	return Routes{router, a}
+}
+
+// allowedMethods returns the value of an Allow header for a path.
+func allowedMethods(router *chi.Mux, path string) string {
+	var methods []string
+	for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete} {
+		if router.Match(chi.NewRouteContext(), method, path) {
+			methods = append(methods, method)
+		}
+	}
+	return strings.Join(methods, ", ")
+}
+
+// Add adds a route, such as "GET /v1/partitions/{id}". A route for GET serves HEAD too.
+func (r Routes) Add(route string, right Right, handler http.HandlerFunc) {
+	method, pattern, _ := strings.Cut(route, " ")
+	handler = r.authorizer.Require(right, handler)
+	r.router.Method(method, pattern, handler)
+	if method == http.MethodGet {
+		r.router.Head(pattern, handler)
+	}
+}

@@ -1,0 +1,267 @@
+package httpaccess
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+)
+
+// Session is the caller of one HTTP request, or of one connection: see Open. All its methods may be called on nil: then authorization is off,
+// and everything is allowed.
+type Session struct {
+	authorizer *Authorizer
+	caller     access.Caller // has no role if the caller is not known
+	hasToken   bool          // otherwise the caller has a certificate, or no credential
+	claim      string        // tells the audit log whose token or certificate was refused
+	right      Right         // the route needs this right
+	request    *http.Request // is nil for a connection
+	client     *Client       // is nil for an HTTP request
+	command    string        // SetCommand has set this name
+}
+
+type sessionKey struct{}
+
+// Session returns the caller of a request that has passed Require. The session is nil if authorization is
+// off. Otherwise a request that has not passed Require has no rights.
+func (a *Authorizer) Session(r *http.Request) *Session {
+	if a == nil {
+		return nil
+	}
+	if s, ok := r.Context().Value(sessionKey{}).(*Session); ok {
+		return s
+	}
+	return &Session{authorizer: a, request: r}
+}
+
+// CheckKey returns an error unless the caller has all the verbs for a key. RefusalOf turns the error
+// into a response. The key is the one that storage uses, after all decoding.
+func (s *Session) CheckKey(v access.Verbs, key string) error {
+	if s == nil {
+		return nil
+	}
+	return s.noteRefusal(s.caller.CheckKey(v, key))
+}
+
+// CheckPrefix returns an error unless the caller has all the verbs for every key with a prefix.
+func (s *Session) CheckPrefix(v access.Verbs, prefix string) error {
+	if s == nil {
+		return nil
+	}
+	return s.noteRefusal(s.caller.CheckPrefix(v, prefix))
+}
+
+// Check returns the error of a check of the caller: one that Follow asks again later.
+func (s *Session) Check(check func(*access.Caller) error) error {
+	if s == nil {
+		return nil
+	}
+	return s.noteRefusal(check(&s.caller))
+}
+
+// CheckAgain judges the caller by the newest access table, and returns an error if the caller has lost the right of the
+// route. Use CheckAgain for a request that has waited, and respond to an error with Refuse.
+func (s *Session) CheckAgain() error {
+	if s == nil {
+		return nil
+	}
+	renewed, err := s.authorizer.renew(&s.caller, s.hasToken)
+	if err == nil {
+		err = renewed.CheckCapability(s.right.capability)
+	}
+	return err
+}
+
+// Renew judges the caller by the newest access table from now on. Use Renew for a request that has waited, such as
+// for a slow body, before the next check. After an error the caller has no rights, until a later Renew succeeds.
+func (s *Session) Renew() error {
+	if s == nil {
+		return nil
+	}
+	renewed, err := s.authorizer.renew(&s.caller, s.hasToken)
+	if err == nil {
+		s.caller = renewed
+	} else {
+		s.caller.DropRights()
+	}
+	return s.noteRefusal(err)
+}
+
+// Refuse responds with an error of CheckAgain.
+func (s *Session) Refuse(w http.ResponseWriter, err error) { s.authorizer.refuse(w, s, err) }
+
+// MayRead reports whether the response may show if the key exists. A caller that may only write must not
+// learn whether the key exists.
+func (s *Session) MayRead(key string) bool {
+	return s == nil || s.caller.CheckKey(access.Read, key) == nil
+}
+
+// MayView reports whether the response may have details of the cluster's state.
+func (s *Session) MayView() bool { return s == nil || s.caller.CheckCapability(access.View) == nil }
+
+// Role returns the name of the caller's role, or "". The name stays the same when a client renews its token.
+func (s *Session) Role() string {
+	if s == nil {
+		return ""
+	}
+	return s.caller.Role()
+}
+
+// Name returns the caller's name, such as "client/ci" or "token/k3j9x2", or "" if authorization is off.
+func (s *Session) Name() string {
+	if s == nil {
+		return ""
+	}
+	return s.caller.String()
+}
+
+// noteRefusal counts an error, adds the error to the audit log, and returns it.
+func (s *Session) noteRefusal(err error) error {
+	if err == nil {
+		return nil
+	}
+	if s.authorizer.server.OnRefused != nil {
+		s.authorizer.server.OnRefused(RefusalOf(err).Code)
+	}
+	s.authorizer.refusals.note(s.address(), isWrongCredential(err), err, s.attributes)
+	return err
+}
+
+// noteAndDelay is noteRefusal, and then lets a caller with many wrong tokens wait.
+func (s *Session) noteAndDelay(ctx context.Context, err error) error {
+	if isWrongCredential(s.noteRefusal(err)) {
+		s.authorizer.refusals.delay(ctx, s.address())
+	}
+	return err
+}
+
+// SetCommand names the command that a request runs, for the audit log: "cert revoke client/ci".
+func (s *Session) SetCommand(name string) {
+	if s != nil {
+		s.command = name
+	}
+}
+
+// attributes describes a request for the audit log: who, what, and from where.
+func (s *Session) attributes(more ...any) []any {
+	out, r := []any{slog.String("caller", s.caller.String()), slog.String("addr", s.address())}, s.request
+	if r != nil {
+		out = append(out, slog.String("method", r.Method), slog.String("path", access.HideSecrets(r.URL.Path)))
+	} else {
+		out = append(out, slog.String("protocol", s.client.Protocol))
+	}
+	if s.claim != "" {
+		out = append(out, slog.String("claims", s.claim))
+	}
+	if i, has := s.identity(); has && r != nil && IsRelayed(r) {
+		out = append(out, slog.String("via", i.Name))
+	} else if has && !s.hasToken && i.Serial != "" {
+		out = append(out, slog.String("serial", i.Serial)) // cert revoke needs the serial if the certificate was stolen
+	}
+	if s.command != "" {
+		out = append(out, slog.String("command", s.command))
+	}
+	if r != nil && r.Header.Get("Holdfast-Operation-Id") != "" {
+		out = append(out, slog.String("operation", r.Header.Get("Holdfast-Operation-Id")))
+	}
+	return append(out, more...)
+}
+
+// longRequest is a request that is judged again when the access table changes.
+type longRequest struct {
+	authorizer *Authorizer
+	caller     access.Caller
+	hasToken   bool
+	check      func(*access.Caller) error
+	note       func(error) // counts a refusal of the request, once
+	cancel     context.CancelCauseFunc
+	expiry     *time.Timer // is nil if the credential does not end
+}
+
+// Follow returns a context for a request that runs for long. The context ends when ctx ends, and when the caller
+// loses its right: because its role, its token or its certificate has changed or ended. LostRight
+// then returns the reason. check asks for the right, and must not block. Call the returned
+// function at the end of the request.
+//
+//	ctx, end := s.Follow(r.Context(), func(c *access.Caller) error { return c.CheckPrefix(access.Watch, prefix) })
+//	defer end()
+func (s *Session) Follow(ctx context.Context, check func(*access.Caller) error) (context.Context, context.CancelFunc) {
+	if s == nil {
+		return ctx, func() {}
+	}
+	a := s.authorizer
+	var once sync.Once
+	l := &longRequest{authorizer: a, caller: s.caller, hasToken: s.hasToken, check: check, note: func(err error) { once.Do(func() { _ = s.noteRefusal(err) }) }}
+	ctx, l.cancel = context.WithCancelCause(ctx)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.sessions[l] = struct{}{}
+	if end := s.caller.ExpiresAt(); end != 0 {
+		l.expiry = time.AfterFunc(time.Until(time.UnixMilli(int64(end))), func() {
+			a.mu.Lock()
+			defer a.mu.Unlock()
+			if l.judge(); ctx.Err() == nil {
+				l.expiry.Reset(time.Second) // the wall clock was set back
+			}
+		})
+	}
+	l.judge() // the table may have changed since the request was judged
+	return ctx, func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		l.end(context.Canceled)
+	}
+}
+
+// judge ends the request if its caller has lost the right. The caller holds the authorizer's lock.
+func (l *longRequest) judge() {
+	renewed, err := l.authorizer.renew(&l.caller, l.hasToken)
+	if err == nil {
+		err = l.check(&renewed)
+	}
+	if err != nil {
+		l.end(&lostRight{err, l.note})
+	}
+}
+
+// renew returns a caller with the rights that it has now.
+func (a *Authorizer) renew(c *access.Caller, hasToken bool) (access.Caller, error) {
+	now := access.TimeOf(time.Now())
+	renewed, err := a.table.Load().Renew(c, now)
+	if err == nil && hasToken {
+		err = a.checkTableAge(now)
+	}
+	return renewed, err
+}
+
+// lostRight is the cause with which a context of Follow ends.
+type lostRight struct {
+	error
+	note func(error) // counts the refusal, once
+}
+
+// Unwrap returns the reason.
+func (l *lostRight) Unwrap() error { return l.error }
+
+// LostRight returns why the caller of a long request has lost its right, or nil if the caller still has the right. ctx comes
+// from Session.Follow, or is derived from such a context. RefusalOf turns the error into a response.
+func LostRight(ctx context.Context) error {
+	var lost *lostRight
+	if !errors.As(context.Cause(ctx), &lost) {
+		return nil
+	}
+	lost.note(lost.error) // judge does not do this, because it must not wait for the audit log
+	return lost.error
+}
+
+func (l *longRequest) end(reason error) {
+	delete(l.authorizer.sessions, l)
+	if l.expiry != nil {
+		l.expiry.Stop()
+	}
+	l.cancel(reason)
+}

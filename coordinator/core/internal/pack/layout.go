@@ -1,0 +1,220 @@
+package pack
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"reflect"
+	"slices"
+	"strconv"
+	"sync"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// tagName is the key of struct tags. `codec:"-"` leaves a field out.
+const tagName = "codec"
+
+// shape is how a Go type is encoded.
+type shape uint8
+
+const (
+	scalarShape  shape = iota // an integer or a bool
+	textShape                 // a string of valid UTF-8
+	binaryShape               // a string of any bytes
+	bytesShape                // a []byte
+	arrayShape                // an [N]byte
+	structShape               // an array of the fields
+	sliceShape                // an array of the elements
+	mapShape                  // a map[string]string
+	pointerShape              // nil, or the value
+)
+
+// layout describes a Go type to the scanner. It is immutable.
+type layout struct {
+	shape  shape
+	size   int64   // the size of the type in memory, in bytes
+	elem   *layout // the elements of a slice or a pointer, or the keys and values of a map
+	fields []field // the encoded fields of a struct
+
+	check     func(reflect.Value) error // the entry of valueChecks, or nil if the type has none
+	hasChecks bool                      // the type or one of its parts has a check
+}
+
+// isList reports whether the type is a slice or a map. An empty one is encoded as nil.
+func (l *layout) isList() bool {
+	return l.shape == sliceShape || l.shape == bytesShape || l.shape == mapShape
+}
+
+type field struct {
+	index  int // the index in the struct
+	layout *layout
+	since  partition.Level // encodings of lower levels lack the field
+}
+
+// LevelOf returns the level that adds a field: `level:"3"`, or `level:"trial"`; 0 without a tag. It panics at another tag.
+func LevelOf(f reflect.StructField) partition.Level {
+	tag := cmp.Or(f.Tag.Get("level"), "0")
+	if tag == "trial" {
+		return partition.TrialLevel
+	}
+	n, err := strconv.ParseUint(tag, 10, 8)
+	if err != nil || partition.Level(n) > partition.LatestLevel {
+		panic(fmt.Sprintf("pack: field %s has the unknown level %q", f.Name, tag))
+	}
+	return partition.Level(n)
+}
+
+var layouts sync.Map // the keys are reflect.Type, the values *layout
+
+// layoutOf returns the layout of a type, which must not contain itself. It panics if the library would
+// drop a part of the type, or could not decode it. The tests encode every type.
+func layoutOf(t reflect.Type) *layout {
+	if l, known := layouts.Load(t); known {
+		return l.(*layout)
+	}
+	l := &layout{size: int64(t.Size()), check: valueChecks[t]}
+	switch kind := t.Kind(); {
+	case kind == reflect.Bool, reflect.Zero(t).CanInt(), reflect.Zero(t).CanUint():
+		l.shape = scalarShape
+	case kind == reflect.String:
+		l.shape = textShape
+	case t == reflect.TypeFor[[]byte]():
+		l.shape = bytesShape
+	case kind == reflect.Array && t.Elem() == reflect.TypeFor[byte]():
+		l.shape = arrayShape
+	case kind == reflect.Struct:
+		l.shape, l.fields = structShape, fieldsOf(t)
+	case kind == reflect.Slice:
+		l.shape, l.elem = sliceShape, layoutOf(t.Elem())
+	case t == reflect.TypeFor[map[string]string]():
+		l.shape, l.elem = mapShape, layoutOf(t.Elem())
+	case kind == reflect.Pointer:
+		l.shape, l.elem = pointerShape, layoutOf(t.Elem())
+	default:
+		panic(fmt.Sprintf("pack: %v cannot be encoded", t))
+	}
+	l.hasChecks = l.check != nil || l.elem != nil && l.elem.hasChecks
+	for _, f := range l.fields {
+		l.hasChecks = l.hasChecks || f.layout.hasChecks
+	}
+	layouts.Store(t, l)
+	return l
+}
+
+func fieldsOf(t reflect.Type) (fields []field) {
+	for i := range t.NumField() {
+		switch f := t.Field(i); {
+		case f.Tag.Get(tagName) == "-":
+		case !f.IsExported():
+			panic(fmt.Sprintf("pack: field %s of %v would be lost: export it", f.Name, t))
+		case f.Anonymous && f.Tag.Get(tagName) == "":
+			// The library would inline its fields. A new one would then not be at the end.
+			panic(fmt.Sprintf("pack: embedded field %s of %v needs a name in a %s tag", f.Name, t, tagName))
+		case t == reflect.TypeFor[access.Grant]() && f.Name == "Prefix": // keys may have any bytes
+			fields = append(fields, field{index: i, layout: &layout{shape: binaryShape}})
+		default:
+			fields = append(fields, field{index: i, layout: layoutOf(f.Type), since: LevelOf(f)})
+		}
+	}
+	if !slices.IsSortedFunc(fields, func(a, b field) int { return cmp.Compare(a.since, b.since) }) {
+		panic(fmt.Sprintf("pack: the fields of %v are not in the order of their levels", t))
+	}
+	return fields
+}
+
+// valueChecks limit the types that log entries, snapshots and messages share. The decoder applies a
+// check wherever its type occurs. shareNodeIDs refuses nothing: it only saves memory.
+var valueChecks = map[reflect.Type]func(reflect.Value) error{
+	reflect.TypeFor[partition.Membership]():        checkWith(checkMembership),
+	reflect.TypeFor[partition.Settings]():          checkWith(checkSettings),
+	reflect.TypeFor[partition.RebalanceSettings](): checkWith((*partition.RebalanceSettings).Validate),
+	reflect.TypeFor[access.Table]():                checkWith((*access.Table).Validate),
+	reflect.TypeFor[access.Role]():                 checkWith(checkRole),
+	reflect.TypeFor[[]partition.Configuration]():   checkWith(shareNodeIDs),
+}
+
+func checkWith[T any](check func(*T) error) func(reflect.Value) error {
+	return func(v reflect.Value) error { return check(v.Addr().Interface().(*T)) }
+}
+
+func checkMembership(m *partition.Membership) error {
+	if !m.IsValid() {
+		return fmt.Errorf("unknown membership %d", *m)
+	}
+	return nil
+}
+
+// checkSettings does not refuse all invalid settings, because all zeros stand for unknown ones.
+func checkSettings(s *partition.Settings) error {
+	if s.KeyHash != partition.CRC16 {
+		return fmt.Errorf("%v: this program only knows %v; run the same version of holdfast everywhere", s.KeyHash, partition.CRC16)
+	}
+	for _, n := range []int{s.Partitions, s.ReplicationFactor, s.MinInSync, s.ExpectNodes} {
+		if n < 0 || n > math.MaxInt32 {
+			return fmt.Errorf("number %d in the settings: want 0 to %d", n, math.MaxInt32)
+		}
+	}
+	return nil
+}
+
+// checkRole refuses unknown rights. The access table refuses other faults, and explains them to the operator.
+func checkRole(r *access.Role) error {
+	if r.Capability > access.Admin {
+		return fmt.Errorf("unknown capability %d", r.Capability)
+	}
+	for _, g := range r.Grants {
+		if g.Verbs > access.AllVerbs {
+			return fmt.Errorf("unknown verbs %d", g.Verbs)
+		}
+	}
+	return nil
+}
+
+// shareNodeIDs makes equal node IDs share their bytes. The library allocates a string for each
+// occurrence, and a map names each node thousands of times.
+func shareNodeIDs(list *[]partition.Configuration) error {
+	first := map[partition.NodeID]partition.NodeID{}
+	share := func(id *partition.NodeID) {
+		if _, known := first[*id]; !known {
+			first[*id] = *id
+		}
+		*id = first[*id]
+	}
+	for i := range *list {
+		c := &(*list)[i]
+		share(&c.Primary)
+		for _, replicas := range [...][]partition.Replica{c.Replicas, c.Learners, c.Eligible, c.Unavailable} {
+			for j := range replicas {
+				share(&replicas[j].Node)
+			}
+		}
+	}
+	return nil
+}
+
+// checkValue applies valueChecks to a decoded value and all its parts.
+func (l *layout) checkValue(v reflect.Value) error {
+	if !l.hasChecks {
+		return nil
+	}
+	for _, f := range l.fields {
+		if err := f.layout.checkValue(v.Field(f.index)); err != nil {
+			return err
+		}
+	}
+	switch {
+	case l.check != nil:
+		return l.check(v)
+	case l.shape == pointerShape && !v.IsNil():
+		return l.elem.checkValue(v.Elem())
+	case l.shape == sliceShape:
+		for i := range v.Len() {
+			if err := l.elem.checkValue(v.Index(i)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

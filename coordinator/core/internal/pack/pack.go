@@ -1,0 +1,174 @@
+// Package pack encodes what the coordinators write and send: the entries of their Raft log, their
+// snapshots and their messages. Packages coordinator/core/state and coordinator/core/protocol call it with
+// their own Go types. A struct becomes a MessagePack array, so the order of its fields is the format.
+// The decoder trusts no input. DESIGN.md describes the format, and how it may change.
+package pack
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"reflect"
+	"sync"
+
+	"github.com/hashicorp/go-msgpack/v2/codec"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// ErrUnknownKind means that an encoding has a kind of value that this program does not know.
+var ErrUnknownKind = errors.New("unknown kind")
+
+// handle has the settings of the library. They are part of the format.
+var handle = func() *codec.MsgpackHandle {
+	h := &codec.MsgpackHandle{}
+	h.StructToArray = true
+	h.Canonical = true                                  // the library sorts the keys of maps
+	h.TypeInfos = codec.NewTypeInfos([]string{tagName}) // a JSON tag must not change the format
+	h.MaxInitLen = math.MaxInt32                        // the scanner has checked all lengths
+	return h
+}()
+
+// encoder is the library's encoder with its output.
+type encoder struct {
+	*codec.Encoder
+	out []byte
+}
+
+// The pools save most of the time and memory that a small message takes.
+var (
+	encoders = sync.Pool{New: func() any { return &encoder{Encoder: codec.NewEncoderBytes(new([]byte), handle)} }}
+	decoders = sync.Pool{New: func() any { return codec.NewDecoderBytes([]byte{}, handle) }}
+)
+
+// Begin returns the beginning of an encoding in the form of a level.
+func Begin(level partition.Level) []byte { return partition.AppendLevel(nil, level) }
+
+// Append appends a value to an encoding, without the fields of later levels. Equal values have equal encodings, and an empty slice or map
+// equals nil. Invalid UTF-8 in a string is replaced. Append panics if the type cannot be encoded.
+func Append(b []byte, v any) []byte {
+	l := layoutOf(reflect.TypeOf(v))
+	e := encoders.Get().(*encoder)
+	e.ResetBytes(&e.out)
+	e.MustEncode(v)
+	b = appendNormalized(b, e.out, l)
+	encoders.Put(e)
+	return b
+}
+
+// Decoder reads the values of one encoding, and keeps the first error. After an error it reads nothing.
+// The values share no memory with the encoding.
+type Decoder struct {
+	rest []byte
+	err  error
+}
+
+// NewDecoder returns a decoder for an encoding. Its error is a *partition.LevelError if this program does not know
+// the encoding's level.
+func NewDecoder(b []byte) *Decoder {
+	d := &Decoder{}
+	_, d.rest, d.err = partition.ReadLevel(b)
+	return d
+}
+
+// readNumber reads a kind.
+func (d *Decoder) readNumber() uint8 {
+	switch {
+	case d.err != nil:
+	case len(d.rest) == 0:
+		d.err = errTruncated
+	case d.rest[0] > maxFixInt:
+		d.err = fmt.Errorf("got byte %#x, want a kind", d.rest[0])
+	default:
+		n := d.rest[0]
+		d.rest = d.rest[1:]
+		return n
+	}
+	return 0
+}
+
+// Read decodes the next value into a pointer to a zero struct. It ignores fields that a later release
+// has added, and leaves those zero that an earlier release did not have.
+func (d *Decoder) Read(into any) {
+	if d.err == nil {
+		d.err = d.read(into)
+	}
+}
+
+func (d *Decoder) read(into any) error {
+	v := reflect.ValueOf(into).Elem()
+	l := layoutOf(v.Type())
+	size, err := checkEncoding(d.rest, l)
+	if err != nil {
+		return fmt.Errorf("%v: %w", v.Type(), err)
+	}
+	library := decoders.Get().(*codec.Decoder)
+	library.ResetBytes(d.rest[:size])
+	if err := library.Decode(into); err != nil {
+		return fmt.Errorf("%v: %w", v.Type(), err)
+	}
+	library.ResetBytes([]byte{}) // the pool must not keep the input in memory
+	decoders.Put(library)
+	d.rest = d.rest[size:]
+	if err := l.checkValue(v); err != nil {
+		return fmt.Errorf("%v: %w", v.Type(), err)
+	}
+	return nil
+}
+
+// Finish returns the first error. Bytes after the last value are an error too.
+func (d *Decoder) Finish() error {
+	if d.err == nil && len(d.rest) > 0 {
+		return fmt.Errorf("%d bytes follow the last value", len(d.rest))
+	}
+	return d.err
+}
+
+// Kinds numbers the struct types that implement an interface T. The index is the kind, at most 127, and
+// the element is a zero value of the type. Kind 0 is the nil interface. Never use a kind again for
+// another type.
+type Kinds[T any] []T
+
+// AccessChanges are the kinds of changes of the access table. Log entries and messages contain them.
+var AccessChanges = Kinds[access.Change]{
+	1: access.SetUser{},
+	2: access.DeleteUser{},
+	3: access.CreateToken{},
+	4: access.RevokeToken{},
+	5: access.SetRole{},
+	6: access.DeleteRole{},
+	7: access.RevokeCertificate{},
+	8: access.AcceptCertificate{},
+}
+
+// Append appends the kind of v to an encoding, and then v. It panics if the type has no kind.
+func (k Kinds[T]) Append(b []byte, v T) []byte {
+	t := reflect.TypeOf(v)
+	if t == nil {
+		return append(b, 0)
+	}
+	for kind := range k {
+		if reflect.TypeOf(k[kind]) == t {
+			return Append(append(b, byte(kind)), v)
+		}
+	}
+	panic(fmt.Sprintf("pack: %v is not in the kinds of %v", t, reflect.TypeFor[T]()))
+}
+
+// Read decodes a kind and its value. It returns nil for kind 0, and if the decoder has an error.
+func (k Kinds[T]) Read(d *Decoder) (v T) {
+	kind := int(d.readNumber())
+	if kind == 0 {
+		return v
+	}
+	if kind >= len(k) || any(k[kind]) == nil {
+		d.err = fmt.Errorf("%w %d of %v", ErrUnknownKind, kind, reflect.TypeFor[T]())
+		return v
+	}
+	into := reflect.New(reflect.TypeOf(k[kind]))
+	if d.Read(into.Interface()); d.err != nil {
+		return v
+	}
+	return into.Elem().Interface().(T)
+}

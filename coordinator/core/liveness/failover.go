@@ -1,0 +1,406 @@
+package liveness
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Tick returns the commands that the leader should propose for its newest map: one state.FailNode
+// for each failed node that has in-sync replicas, primaries for partitions without one, losses of marked
+// replicas, and confirmations. Until a command has changed the map, the next Tick returns the command again.
+// That is harmless, because commands are compare-and-sets.
+func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
+	d.resetAfterPause(now)
+	d.lastTick = now
+	d.forgetIncarnations(now, m)
+	health := d.Survey(now, m)
+	var commands []state.Command
+	if current := situationOf(m, health); !d.idleSituation.equal(current) {
+		commands = d.planner(now, m, health).plan()
+		if len(commands) == 0 {
+			d.idleSituation = current
+		}
+	}
+	return append(commands, d.proposeConfirmations(now, m, health)...)
+}
+
+// situation identifies the input of a failoverPlanner. If the planner returned no commands for a situation,
+// Tick does not run the planner again until the situation changes.
+type situation struct {
+	m          *partition.Map
+	states     string
+	corrupt    [][]CorruptReplica // the list of each node
+	unverified [][]partition.ID
+}
+
+func situationOf(m *partition.Map, health map[partition.NodeID]Health) situation {
+	states := make([]byte, len(m.Nodes))
+	var corrupt [][]CorruptReplica
+	var unverified [][]partition.ID
+	for i := range m.Nodes {
+		h := health[m.Nodes[i].ID]
+		if states[i] = byte(h.State); h.isStalled {
+			states[i] = ^states[i]
+		}
+		corrupt = append(corrupt, h.CorruptReplicas)
+		unverified = append(unverified, h.UnverifiedReplicas)
+	}
+	return situation{m: m, states: string(states), corrupt: corrupt, unverified: unverified}
+}
+
+func (i situation) equal(o situation) bool {
+	return i.m != nil && i.m == o.m && i.states == o.states &&
+		slices.EqualFunc(i.corrupt, o.corrupt, slices.Equal) && slices.EqualFunc(i.unverified, o.unverified, slices.Equal)
+}
+
+// failoverPlanner computes the changes that follow from the nodes' health.
+type failoverPlanner struct {
+	m              *partition.Map
+	health         map[partition.NodeID]Health
+	isReadyToLead  func(partition.NodeID) bool
+	primaryCounts  map[partition.NodeID]int // the primaries of each node, with the choices made so far
+	failures       map[partition.NodeID]*state.FailNode
+	withoutPrimary []partition.Change
+	losses         []state.Loss
+}
+
+func (d *Detector) planner(now time.Duration, m *partition.Map, health map[partition.NodeID]Health) *failoverPlanner {
+	return &failoverPlanner{
+		m: m, health: health, failures: map[partition.NodeID]*state.FailNode{},
+		isReadyToLead: func(node partition.NodeID) bool { return d.isReadyToLead(now, node) },
+	}
+}
+
+func (p *failoverPlanner) plan() []state.Command {
+	for i := range p.m.Partitions {
+		c := &p.m.Partitions[i]
+		if !p.planPromotion(c) && !p.planFailover(c) {
+			p.planLoss(c)
+		}
+	}
+	var commands []state.Command
+	for i := range p.m.Nodes {
+		if f := p.failures[p.m.Nodes[i].ID]; f != nil {
+			commands = append(commands, *f)
+		}
+	}
+	if len(p.withoutPrimary) > 0 {
+		commands = append(commands, state.ChangePartitions{Changes: p.withoutPrimary})
+	}
+	if len(p.losses) > 0 {
+		commands = append(commands, state.LoseReplicas{Losses: p.losses})
+	}
+	return commands
+}
+
+// planFailover removes failed replicas, and names a new primary if necessary. It reports whether it has added a
+// change. If no live or leaving node would be primary, the partition stays as it is.
+func (p *failoverPlanner) planFailover(configuration *partition.Configuration) bool {
+	removed := p.removedReplicas(configuration)
+	failed := failedNode(configuration, removed)
+	primary := configuration.Primary
+	if (failed == "" && primary != "") || len(configuration.Replicas) == 0 {
+		return false
+	}
+	if primary == "" || removed[primary] {
+		primary = p.successor(configuration, removed)
+	}
+	h := p.health[primary]
+	if h.State != Live && h.State != Leaving {
+		return false
+	}
+	if h.Mark(configuration.ID) == partition.Diverged {
+		return false // the partition serves nothing either way, and needs another replica to take over
+	}
+	change := partition.Change{Partition: configuration.ID, Epoch: configuration.Epoch, Primary: primary}
+	for _, r := range configuration.Replicas {
+		if !removed[r.Node] {
+			change.Replicas = append(change.Replicas, r)
+		}
+	}
+	if leavesOneCopy(configuration, &change) && h.IsUnverified(configuration.ID) {
+		return false
+	}
+	p.countPrimary(configuration, primary)
+	if failed == "" {
+		change.Reason = "the partition had no primary"
+		p.withoutPrimary = append(p.withoutPrimary, change)
+	} else {
+		p.addChange(failed, change)
+	}
+	return true
+}
+
+// leavesOneCopy reports whether a change removes all replicas but one, and makes none eligible. An unverified
+// log would then have no other log to be compared with (rule T4).
+func leavesOneCopy(c *partition.Configuration, change *partition.Change) bool {
+	return c.MinInSync == 1 && len(c.Replicas) > 1 && len(change.Replicas) == 1
+}
+
+// countPrimary records a choice of choosePrimary.
+func (p *failoverPlanner) countPrimary(c *partition.Configuration, primary partition.NodeID) {
+	if primary != c.Primary {
+		p.primaryCounts[c.Primary]--
+		p.primaryCounts[primary]++
+	}
+}
+
+// removedReplicas returns the in-sync replicas to remove: all suspected ones, but stalled and leaving
+// ones only while min-in-sync others remain. A leaving replica still acknowledges writes, and a stalled
+// one may do so sooner than it would be in sync again. A stalled primary goes before its secondaries.
+func (p *failoverPlanner) removedReplicas(c *partition.Configuration) (removed map[partition.NodeID]bool) {
+	const failed, stalledPrimary, stalled, leaving, healthy = 0, 1, 2, 3, 4
+	rank := func(node partition.NodeID) int {
+		switch h := p.health[node]; {
+		case h.State == Leaving:
+			return leaving
+		case h.State != Suspected:
+			return healthy
+		case !h.isStalled:
+			return failed
+		case node == c.Primary:
+			return stalledPrimary
+		}
+		return stalled
+	}
+	if !slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool { return rank(r.Node) != healthy }) {
+		return nil
+	}
+	removed = map[partition.NodeID]bool{}
+	for turn := range healthy {
+		for _, r := range c.Replicas {
+			if rank(r.Node) == turn && (turn == failed || len(c.Replicas)-len(removed) > c.MinInSync) {
+				removed[r.Node] = true
+			}
+		}
+	}
+	return removed
+}
+
+// failedNode returns the node whose failure a change is part of: the primary if it is removed,
+// otherwise the first removed replica.
+func failedNode(c *partition.Configuration, removed map[partition.NodeID]bool) partition.NodeID {
+	if removed[c.Primary] {
+		return c.Primary
+	}
+	for _, r := range c.Replicas {
+		if removed[r.Node] {
+			return r.Node
+		}
+	}
+	return ""
+}
+
+// addChange adds a change to the command for a node's failure.
+func (p *failoverPlanner) addChange(failed partition.NodeID, change partition.Change) {
+	f := p.failures[failed]
+	if f == nil {
+		f = &state.FailNode{Node: failed}
+		if n, known := p.m.Node(failed); known {
+			f.IncarnationNumber = n.IncarnationNumber
+			f.Suspicion, f.Silence = p.health[failed].Suspicion(n), p.health[failed].failedFor
+		}
+		p.failures[failed] = f
+	}
+	change.Reason = fmt.Sprintf("%s is %s: %s", failed, p.health[failed].State, p.health[failed].Reason)
+	f.Changes = append(f.Changes, change)
+}
+
+// successor returns the next primary: a live replica, or a leaving one that is not removed. The
+// second case occurs when the whole cluster shuts down.
+func (p *failoverPlanner) successor(c *partition.Configuration, removed map[partition.NodeID]bool) partition.NodeID {
+	if live := p.choosePrimary(c.ID, c.Replicas); live != "" {
+		return live
+	}
+	for _, r := range c.Replicas {
+		if p.health[r.Node].State == Leaving && !removed[r.Node] {
+			return r.Node
+		}
+	}
+	return ""
+}
+
+// choosePrimary returns the live replica that should become primary, or "". It prefers nodes that
+// are ready to lead, and have room on disk and an intact replica. Among these it takes the node
+// with the fewest primaries in the whole map. A diverged replica is never chosen.
+func (p *failoverPlanner) choosePrimary(id partition.ID, replicas []partition.Replica) partition.NodeID {
+	if p.primaryCounts == nil {
+		p.primaryCounts = p.m.PrimaryCounts()
+	}
+	best, bestReady := partition.NodeID(""), false
+	for _, r := range replicas {
+		mark := p.health[r.Node].Mark(id)
+		if p.health[r.Node].State != Live || mark == partition.Diverged {
+			continue
+		}
+		ready := mark == partition.Unmarked && !p.health[r.Node].DiskFull && p.isReadyToLead(r.Node)
+		if best == "" || ready && !bestReady || ready == bestReady && p.primaryCounts[r.Node] < p.primaryCounts[best] {
+			best, bestReady = r.Node, ready
+		}
+	}
+	return best
+}
+
+// maxConfirmAttempts is how often a leader proposes to confirm a node's replicas. A proposal may
+// be lost, and the detector does not learn whether it was applied.
+const maxConfirmAttempts = 3
+
+// proposeConfirmations returns a command that names the nodes whose replicas of the first
+// placement are on disk. The state machine then treats a missing replica as lost.
+//
+// Such a node has applied the placement for long enough, and all its partitions are served. A
+// partition is served only after every in-sync replica has written the primary's no-op entry to
+// disk.
+func (d *Detector) proposeConfirmations(now time.Duration, m *partition.Map, health map[partition.NodeID]Health) []state.Command {
+	var ready []partition.Replica
+	for i := range m.Nodes {
+		n, b := d.nodes[m.Nodes[i].ID], d.incarnations[IncarnationOf(&m.Nodes[i])]
+		if b == nil || !b.hasApplied || health[m.Nodes[i].ID].State != Live || n.confirmAttempts == maxConfirmAttempts {
+			continue
+		}
+		if now-b.appliedSince > confirmAfter && now >= n.nextConfirm {
+			ready = append(ready, partition.Replica{Node: m.Nodes[i].ID, Store: m.Nodes[i].Store})
+		}
+	}
+	if len(ready) > 0 {
+		waiting := d.nodesWithUnserved(m, health)
+		ready = slices.DeleteFunc(ready, func(r partition.Replica) bool { return waiting[r.Node] })
+	}
+	if len(ready) == 0 {
+		return nil
+	}
+	for _, r := range ready {
+		n := d.nodes[r.Node]
+		n.confirmAttempts, n.nextConfirm = n.confirmAttempts+1, now+2*confirmAfter
+	}
+	return []state.Command{state.ConfirmReplicas{Nodes: ready}}
+}
+
+// nodesWithUnserved returns the nodes that have an in-sync replica of a partition which may not be
+// served.
+func (d *Detector) nodesWithUnserved(m *partition.Map, health map[partition.NodeID]Health) map[partition.NodeID]bool {
+	unserved := map[partition.ID]bool{}
+	for i := range m.Nodes {
+		if b := d.incarnations[IncarnationOf(&m.Nodes[i])]; b != nil {
+			for _, s := range b.report.NotServing {
+				unserved[s.Partition] = true
+			}
+		}
+	}
+	nodes := map[partition.NodeID]bool{}
+	for i := range m.Partitions {
+		c := &m.Partitions[i]
+		if health[c.Primary].State != Live || unserved[c.ID] {
+			for _, r := range c.Replicas {
+				nodes[r.Node] = true
+			}
+		}
+	}
+	return nodes
+}
+
+// JudgeAccusation applies rule C4 to a change that a node proposes. It returns the change to
+// commit.
+//
+// A primary accuses the replicas that its change removes. If the change leaves fewer than
+// min-in-sync replicas although an accused node is alive, the primary's own connections are
+// probably broken. Then the result is the opposite: one of the accused becomes primary, and the
+// accuser is removed. All other changes are returned unchanged.
+//
+// The second result is false while it is too early to decide: an accused node is not suspected yet,
+// but has sent no heartbeat since the accuser lost it. The caller then commits nothing, and the
+// primary proposes again. Without this wait, two nodes that fail together would count as alive for
+// a second. It is also too early while an accused node waits for its disk, up to
+// diskFailedAfter, and while the change would leave only an unverified copy (rule T4).
+func (d *Detector) JudgeAccusation(now time.Duration, m *partition.Map, c partition.Change) (partition.Change, bool) {
+	current, placed := m.Partition(c.Partition)
+	if !placed || c.Proposer == "" || c.Proposer != current.Primary || c.Epoch != current.Epoch || c.Primary != c.Proposer {
+		return c, true
+	}
+	if leavesOneCopy(current, &c) && !d.isVerified(m, c.Partition, c.Proposer) {
+		return partition.Change{}, false
+	}
+	if len(c.Replicas) >= current.MinInSync {
+		return c, true
+	}
+	health := d.Survey(now, m)
+	var alive, remaining []partition.Replica
+	for _, r := range current.Replicas {
+		if _, stays := partition.FindReplica(c.Replicas, r.Node); stays {
+			if r.Node != c.Proposer {
+				remaining = append(remaining, r)
+			}
+			continue
+		}
+		if health[r.Node].Mark(c.Partition) == partition.Diverged {
+			continue // a diverged replica could not become primary
+		}
+		switch d.accusedState(now, m, health, r.Node) {
+		case Live:
+			alive = append(alive, r)
+			remaining = append(remaining, r)
+		case Unknown:
+			return partition.Change{}, false
+		case Suspected, Leaving: // the accused node is removed
+		}
+	}
+	if len(alive) == 0 {
+		return c, true
+	}
+	if d.accused.version != m.Version {
+		d.accused = accusedCounts{m.Version, m.PrimaryCounts()}
+	}
+	p := d.planner(now, m, health)
+	p.primaryCounts = d.accused.primaries
+	primary := p.choosePrimary(c.Partition, alive)
+	p.primaryCounts[primary]++
+	return partition.Change{
+		Partition: c.Partition, Epoch: c.Epoch, Primary: primary, Replicas: remaining,
+		Reason: fmt.Sprintf("%s does not reach %s, but the coordinators do: its own connections are broken", c.Proposer, joinNodes(alive)),
+	}, true
+}
+
+// isVerified reports whether a heartbeat of the node's incarnation shows that its log of a partition is verified.
+func (d *Detector) isVerified(m *partition.Map, id partition.ID, node partition.NodeID) bool {
+	n, _ := m.Node(node)
+	report, heard := d.Report(IncarnationOf(n))
+	return heard && !slices.Contains(report.UnverifiedReplicas, id)
+}
+
+// accusedCounts counts the primaries of each node in one version of the map, with those that accusations
+// have chosen since. A node without links accuses the replicas of all its partitions at once.
+type accusedCounts struct {
+	version   uint64
+	primaries map[partition.NodeID]int
+}
+
+// accusedState returns a node's state, with Unknown instead of Live if its last heartbeat is older
+// than aliveWithin. A primary needs longer than that to notice a lost replica. So only a
+// newer heartbeat proves that the node was alive after the accuser lost it. The state is Unknown too
+// while the node waits for its disk.
+func (d *Detector) accusedState(now time.Duration, m *partition.Map, health map[partition.NodeID]Health, id partition.NodeID) State {
+	n, known := m.Node(id)
+	if health[id].isStalled {
+		return Unknown
+	}
+	if !known || health[id].State != Live {
+		return health[id].State
+	}
+	if b := d.incarnations[IncarnationOf(n)]; max(now-b.lastHeartbeat, b.report.OldestFsync) >= aliveWithin {
+		return Unknown
+	}
+	return Live
+}
+
+func joinNodes(replicas []partition.Replica) string {
+	out := make([]string, len(replicas))
+	for i, r := range replicas {
+		out[i] = string(r.Node)
+	}
+	return strings.Join(out, ", ")
+}

@@ -1,0 +1,177 @@
+package ownership
+
+import (
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// gatherTime is how long the leader waits for all expected nodes, after a cluster has lost all its
+// data. Otherwise the first node would get all partitions.
+const gatherTime = 5 * time.Second
+
+// notLost means that a live node has a partition, or that no node is live.
+const notLost = 0
+
+// process is one incarnation of a node.
+type process struct {
+	node        partition.NodeID
+	incarnation partition.Incarnation
+}
+
+// nodeLeases is what the leader of an ephemeral cluster remembers about the leases of nodes.
+type nodeLeases struct {
+	// renewed has the time of the last answer to each incarnation that renewed its lease. For an incarnation
+	// without an answer, renewed has the time when the leader first saw the incarnation in the map.
+	renewed map[process]time.Duration
+	// ended has the incarnations that the leader has proposed to remove. The leader renews their leases no
+	// more.
+	ended  map[process]struct{}
+	lostAt time.Duration // live nodes have had no partition since this time, or lostAt is notLost
+}
+
+// Registered reports whether a node that has just registered may act in the cluster. Like the answer to a
+// renewal, the registration begins a lease. Other clusters have no such leases.
+func (l *Lessor) Registered(now time.Duration, m *partition.Map, n *partition.Node) bool {
+	session := partition.OwnerSession{Node: n.ID, Incarnation: n.Incarnation()}
+	return !m.Settings.Ephemeral || l.renewNode(now, m, &Renewal{Session: session})
+}
+
+// renewNode renews the lease of a node, and reports whether the node may go on.
+func (l *Lessor) renewNode(now time.Duration, m *partition.Map, r *Renewal) bool {
+	p := process{r.Session.Node, r.Session.Incarnation}
+	n, known := m.Node(p.node)
+	if _, ended := l.nodes.ended[p]; ended || !m.Settings.Ephemeral || !known || n.Incarnation() != p.incarnation {
+		return false
+	}
+	if l.nodes.renewed[p] = now; r.Resign {
+		l.nodes.renewed[p], l.nodes.ended[p] = now-Expiry, struct{}{}
+	}
+	return !r.Resign
+}
+
+// ExpiredNodes returns the commands that remove the nodes of an ephemeral cluster whose leases have
+// certainly run out.
+func (l *Lessor) ExpiredNodes(now time.Duration, m *partition.Map, live []partition.NodeID) (commands []state.ExpireNode) {
+	if !m.Settings.Ephemeral {
+		return nil
+	}
+	renewed, ended := map[process]time.Duration{}, map[process]struct{}{}
+	for i := range m.Nodes {
+		n := &m.Nodes[i]
+		p := process{n.ID, n.Incarnation()}
+		last, known := l.nodes.renewed[p]
+		if !known {
+			last = now
+		}
+		if renewed[p] = last; now-last >= Expiry {
+			ended[p] = struct{}{}
+			commands = append(commands, state.ExpireNode{Node: n.ID, Incarnation: n.Incarnation(), LiveNodes: live, Term: l.term})
+		}
+	}
+	l.nodes.renewed, l.nodes.ended = renewed, ended
+	return commands
+}
+
+// LostPartitions returns the commands for the partitions of an ephemeral cluster that have no in-sync
+// replica. An eligible replica has all acknowledged writes, and becomes primary. If there is none, the
+// partition starts empty on the live node with the fewest primaries for its weight.
+func (l *Lessor) LostPartitions(now time.Duration, m *partition.Map, live []partition.NodeID, newLineage func() uint32) (commands []state.Command) {
+	if !m.Settings.Ephemeral || !m.Placed() || len(live) == 0 {
+		l.nodes.lostAt = notLost
+		return nil
+	}
+	isLive := func(r partition.Replica) bool { return slices.Contains(live, r.Node) }
+	var lost []*partition.Configuration
+	anyLeft := false
+	for i := range m.Partitions {
+		c := &m.Partitions[i]
+		if anyLeft = anyLeft || slices.ContainsFunc(c.Replicas, isLive); len(c.Replicas) == 0 {
+			lost = append(lost, c)
+		}
+	}
+	if anyLeft {
+		l.nodes.lostAt = notLost
+	} else if l.nodes.lostAt == notLost {
+		l.nodes.lostAt = now
+	}
+	if l.nodes.lostAt != notLost && len(live) < m.Settings.ExpectNodes && now-l.nodes.lostAt < gatherTime {
+		return nil
+	}
+	candidates := newCandidates(m, live)
+	if len(candidates.nodes) == 0 {
+		return nil // the live nodes were removed since the caller listed them
+	}
+	var empty state.PlaceEmpty
+	for _, c := range lost {
+		if id, found := l.successor(now, m, c, live); found {
+			commands = append(commands, state.RecoverPartition{Partition: c.ID, Node: id, Epoch: c.Epoch})
+			continue
+		}
+		if len(c.Eligible) > 0 { // the replica's node may return; otherwise the node's lease runs out
+			continue
+		}
+		n := candidates.next()
+		next := partition.Configuration{ID: c.ID, Epoch: c.Epoch + 1, Primary: n.ID, Replicas: []partition.Replica{{Node: n.ID, Store: n.Store}}, MinInSync: c.MinInSync}
+		for next.Lineage == 0 || next.Lineage == c.Lineage {
+			next.Lineage = newLineage()
+		}
+		empty.Configurations = append(empty.Configurations, next)
+	}
+	if len(empty.Configurations) > 0 {
+		commands = append(commands, empty)
+	}
+	return commands
+}
+
+// successor returns a node with an eligible replica of a lost partition. Live nodes come first. Another
+// one may be cut off from the leader only, and renew its lease through other coordinators.
+func (l *Lessor) successor(now time.Duration, m *partition.Map, c *partition.Configuration, live []partition.NodeID) (partition.NodeID, bool) {
+	for _, r := range c.Eligible {
+		if slices.Contains(live, r.Node) {
+			return r.Node, true
+		}
+	}
+	for _, r := range c.Eligible {
+		n, known := m.Node(r.Node)
+		if !known {
+			continue
+		}
+		p := process{n.ID, n.Incarnation()}
+		last, renews := l.nodes.renewed[p]
+		if _, ended := l.nodes.ended[p]; renews && !ended && now-last < Lease/2 {
+			return r.Node, true
+		}
+	}
+	return "", false
+}
+
+// candidates are the live nodes that may get lost partitions.
+type candidates struct {
+	nodes     []*partition.Node
+	primaries map[partition.NodeID]int
+}
+
+func newCandidates(m *partition.Map, live []partition.NodeID) *candidates {
+	c := &candidates{primaries: m.PrimaryCounts()}
+	for _, id := range live {
+		if n, known := m.Node(id); known {
+			c.nodes = append(c.nodes, n)
+		}
+	}
+	return c
+}
+
+// next returns the node with the fewest primaries for its weight, and counts another primary for that node.
+func (c *candidates) next() *partition.Node {
+	best := c.nodes[0]
+	for _, n := range c.nodes[1:] {
+		if (c.primaries[n.ID]+1)*int(best.Weight) < (c.primaries[best.ID]+1)*int(n.Weight) {
+			best = n
+		}
+	}
+	c.primaries[best.ID]++
+	return best
+}

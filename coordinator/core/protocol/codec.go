@@ -1,0 +1,158 @@
+// Package protocol defines the messages between coordinators, nodes and followers of the
+// partition map. The coordinators and package mapclient encode and decode them with
+// it. It opens no connections: package transport does. DESIGN.md lists the messages.
+package protocol
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/internal/pack"
+	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// ErrMalformed means that bytes are no message of this protocol, or that the sender may not
+// send the message.
+var ErrMalformed = errors.New("malformed message")
+
+// Message is one of the message types of this package, by value. The order of its fields is the
+// format: add new ones at the end.
+type Message interface{ isMessage() }
+
+var messages = pack.Kinds[Message]{
+	1:  Heartbeat{},
+	2:  Follow{},
+	3:  MapSnapshot{},
+	4:  MapDelta{},
+	5:  Chunk{},
+	6:  Keepalive{},
+	7:  Register{},
+	8:  SetMetadataRequest{},
+	9:  ProposeChanges{},
+	10: CopyHints{},
+	11: AdminRequest{},
+	12: RecoverPartitionRequest{},
+	13: RecoverMapRequest{},
+	14: ReportRestoreRequest{},
+	15: TimedRequest{},
+	16: ForwardedRequest{},
+	17: DiscoveryRequest{},
+	18: DiscoveryResponse{},
+	19: Reply{},
+	20: RenewOwnership{},
+	21: ConfirmTerm{},
+	22: AccessVersion{},
+	23: AccessTable{},
+	24: ChangeAccessRequest{},
+	25: CoordinatorReport{},
+}
+
+func (Heartbeat) isMessage()               {}
+func (Follow) isMessage()                  {}
+func (MapSnapshot) isMessage()             {}
+func (MapDelta) isMessage()                {}
+func (Chunk) isMessage()                   {}
+func (Keepalive) isMessage()               {}
+func (Register) isMessage()                {}
+func (SetMetadataRequest) isMessage()      {}
+func (ProposeChanges) isMessage()          {}
+func (CopyHints) isMessage()               {}
+func (AdminRequest) isMessage()            {}
+func (RecoverPartitionRequest) isMessage() {}
+func (RecoverMapRequest) isMessage()       {}
+func (ReportRestoreRequest) isMessage()    {}
+func (TimedRequest) isMessage()            {}
+func (ForwardedRequest) isMessage()        {}
+func (DiscoveryRequest) isMessage()        {}
+func (DiscoveryResponse) isMessage()       {}
+func (Reply) isMessage()                   {}
+func (RenewOwnership) isMessage()          {}
+func (ConfirmTerm) isMessage()             {}
+func (AccessVersion) isMessage()           {}
+func (AccessTable) isMessage()             {}
+func (ChangeAccessRequest) isMessage()     {}
+func (CoordinatorReport) isMessage()       {}
+
+// Encode is EncodeAt for a message that is the same at all levels.
+func Encode(m Message) []byte { return EncodeAt(partition.FirstLevel, m) }
+
+// EncodeAt returns the message in the form of a level. Two equal messages have equal encodings.
+func EncodeAt(level partition.Level, m Message) []byte {
+	b := messages.Append(pack.Begin(level), m)
+	if m, ok := m.(ChangeAccessRequest); ok {
+		b = pack.AccessChanges.Append(b, m.Change)
+	}
+	return b
+}
+
+// Decode returns the message that b encodes, and keeps nothing of b. Its error wraps
+// ErrMalformed, and a *partition.LevelError if this program is too old.
+func Decode(b []byte) (Message, error) {
+	d := pack.NewDecoder(b)
+	m := messages.Read(d)
+	if change, ok := m.(ChangeAccessRequest); ok {
+		change.Change = pack.AccessChanges.Read(d)
+		m = change
+	}
+	if err := d.Finish(); err != nil {
+		return nil, fmt.Errorf("%w of %d bytes: %w", ErrMalformed, len(b), err)
+	}
+	if err := validate(m); err != nil {
+		return nil, fmt.Errorf("%w: %T: %w", ErrMalformed, m, err)
+	}
+	return m, nil
+}
+
+// validate checks the values of this package. Package pack checks those of the map and the access table.
+func validate(m Message) error {
+	switch m := m.(type) {
+	case nil:
+		return errors.New("no kind of message")
+	case Heartbeat:
+		if len(m.Report.Notices) > liveness.MaxNotices {
+			return fmt.Errorf("%d notices: want at most %d", len(m.Report.Notices), liveness.MaxNotices)
+		}
+	case MapSnapshot:
+		if m.Map == nil {
+			return errors.New("no map")
+		}
+	case Chunk:
+		return m.validate()
+	case Register:
+		// The leader logs the list, and an empty element takes five times as much there.
+		if len(m.Replicas) > partition.MaxPartitions {
+			return fmt.Errorf("%d replicas: want at most %d", len(m.Replicas), partition.MaxPartitions)
+		}
+	case CopyHints:
+		for _, h := range m.List {
+			if err := checkEnum("kind of hint", h.Kind, CopyFinished); err != nil {
+				return err
+			}
+		}
+	case AdminRequest:
+		return checkEnum("admin action", m.Action, AdminAction(len(adminActionNames)-1))
+	case Reply:
+		return checkEnum("reply code", m.Code, UnknownRole)
+	case AccessTable:
+		if m.Table == nil {
+			return errors.New("no access table")
+		}
+	case ChangeAccessRequest:
+		if m.Change == nil {
+			return errors.New("no change of the access table")
+		}
+		if m.TTL < 0 {
+			return fmt.Errorf("a ttl of %v", m.TTL)
+		}
+	}
+	return nil
+}
+
+// checkEnum refuses all values but those from 1 to last.
+func checkEnum[T ~uint8](name string, value, last T) error {
+	if value == 0 || value > last {
+		return fmt.Errorf("unknown %s %d", name, value)
+	}
+	return nil
+}

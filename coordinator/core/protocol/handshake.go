@@ -1,0 +1,138 @@
+package protocol
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/internal/pack"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Role is what a side of a connection is.
+type Role uint8
+
+// The roles. A coordinator answers only the requests that the caller's role may make.
+const (
+	RoleNode        Role = iota + 1 // a node of the cluster
+	RoleFollower                    // a program that only follows the map
+	RoleCoordinator                 // a coordinator, on either side
+)
+
+// String returns the role's name in lower case.
+func (r Role) String() string {
+	switch r {
+	case RoleNode:
+		return "node"
+	case RoleFollower:
+		return "follower"
+	case RoleCoordinator:
+		return "coordinator"
+	}
+	return fmt.Sprintf("role %d", uint8(r))
+}
+
+// Handshake is the first message of each side of a connection. Its form never changes.
+type Handshake struct {
+	Role        Role
+	Name        string // ID of the node or the coordinator; "" for a follower
+	ClusterID   string // ClusterID is "" if unknown
+	Application string // Application is "" if unknown
+	Store       partition.StoreID
+	Incarnation partition.Incarnation // a follower has none; a coordinator's is random
+	HTTPAddr    string                // only a coordinator advertises this address
+	PeerAddr    string                // only a coordinator advertises this address
+	Levels      partition.LevelRange
+	Generation  uint64 // the newest generation of the coordinators that the sender knows
+}
+
+// NodeIncarnation returns the incarnation of the node that sent the handshake.
+func (h Handshake) NodeIncarnation() NodeIncarnation {
+	return NodeIncarnation{Node: partition.NodeID(h.Name), Store: h.Store, Incarnation: h.Incarnation}
+}
+
+// Encode returns the encoded handshake.
+func (h Handshake) Encode() []byte { return pack.Append(pack.Begin(partition.FirstLevel), h) }
+
+// DecodeHandshake decodes the other side's handshake. The caller checks the levels.
+func DecodeHandshake(b []byte) (Handshake, error) {
+	var h Handshake
+	d := pack.NewDecoder(b)
+	d.Read(&h)
+	err := d.Finish()
+	if err == nil {
+		err = checkEnum("role", h.Role, RoleCoordinator)
+	}
+	if err != nil {
+		return Handshake{}, fmt.Errorf("handshake: %w: %w", ErrMalformed, err)
+	}
+	return h, nil
+}
+
+// DiscoveryRequest asks another coordinator about its group. A coordinator sends it while it has no group or
+// no leader, and the leader before it changes the group.
+type DiscoveryRequest struct {
+	Self         CoordinatorIdentity
+	ForeignNodes []ForeignNode
+	HasGroup     bool // the sender has founded or joined a group
+}
+
+// ForeignNode is a node that connected to a coordinator but belongs to another cluster. It
+// may be a follower, which has no name.
+type ForeignNode struct {
+	Node      string
+	ClusterID string
+}
+
+// CoordinatorIdentity is a coordinator with the ID of its data directory.
+type CoordinatorIdentity struct {
+	ID    string
+	Store partition.StoreID
+}
+
+// GroupMember is a member of the coordinators' group.
+type GroupMember struct {
+	ID       string
+	Store    partition.StoreID
+	PeerAddr string
+}
+
+// DiscoveryResponse answers a DiscoveryRequest.
+type DiscoveryResponse struct {
+	Self CoordinatorIdentity
+	// Founders have founded the sender's group, and Members are in it now. Both are empty if the sender has no group.
+	Founders, Members []GroupMember
+	ClusterID         string // ClusterID is "" if the sender knows of no cluster
+	// ExistingClusterID is the cluster that the sender's operator wants continued,
+	// although the sender's data directory is empty; "" for none.
+	ExistingClusterID string
+	// Removed means that the requester has a group, and that its removal is committed.
+	Removed bool
+	// Applied is the index of the last Raft entry that the sender has applied. It is zero unless the sender
+	// is ready.
+	Applied      uint64
+	LiveNodes    int      // the sender receives the heartbeats of so many nodes
+	Connected    []string // the sender is connected to these members
+	ForeignNodes []ForeignNode
+}
+
+// Before a new node registers, the leader checks that its advertised addresses lead to
+// the node.
+const (
+	// AddressCheckStream is the first byte of a connection to a peer address on which a
+	// coordinator asks which node listens there. AddressCheckAnswer has the answer.
+	AddressCheckStream = 'I'
+	// AddressCheckSize is the length of that answer in bytes.
+	AddressCheckSize = 24
+	// AddressCheckPath is the path that a coordinator requests at an HTTP address. The answer
+	// names the node in the header AddressCheckHeader.
+	AddressCheckPath   = "/livez"
+	AddressCheckHeader = "Holdfast-Node"
+)
+
+// AddressCheckAnswer returns what a node with that store and incarnation answers on a
+// AddressCheckStream.
+func AddressCheckAnswer(store partition.StoreID, incarnation partition.Incarnation) []byte {
+	b := binary.LittleEndian.AppendUint64(nil, uint64(store))
+	b = binary.LittleEndian.AppendUint64(b, incarnation.Number)
+	return binary.LittleEndian.AppendUint64(b, uint64(incarnation.ID))
+}

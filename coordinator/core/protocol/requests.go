@@ -1,0 +1,242 @@
+package protocol
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/core/ownership"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Register asks the leader, through any coordinator, to put this incarnation of the node
+// into the map.
+type Register struct {
+	Node        partition.Node
+	ClusterID   string // the cluster that the node's store belongs to, or "" for a new store
+	Application string
+	Replicas    []partition.StoredReplica
+	// AcceptedIncarnation is the last incarnation of the store that the coordinators
+	// accepted, as the data directory has it; zero if there is none.
+	AcceptedIncarnation partition.Incarnation
+	// LaterIncarnations are those between AcceptedIncarnation and this one, oldest first.
+	LaterIncarnations []partition.Incarnation
+	// AcceptedMapVersion is the version of a map that named AcceptedIncarnation; zero if
+	// unknown.
+	AcceptedMapVersion uint64
+	// SupersededMapVersion is the version of a map that names another incarnation, after this
+	// one was accepted; zero if there is none. The reply is Refused if the other incarnation
+	// has replaced this one. If the coordinators were restored since, this one may register
+	// again.
+	SupersededMapVersion uint64
+	Stateless            bool            // the program stores no replicas on disk
+	MapStamp             partition.Stamp // the stamp of the newest map that this process has seen
+	// Settings are the cluster's settings, as the node knows them; zero if unknown.
+	Settings partition.Settings
+	// AnswersAddressChecks means that the program answers on AddressCheckStream and
+	// AddressCheckPath at its advertised addresses. The leader then checks new addresses.
+	AnswersAddressChecks bool
+	StartsEmpty          bool // the program has no store: every incarnation starts without data
+	// Level is the highest level that the node has stored or seen in a map.
+	Level partition.Level
+}
+
+// SetMetadataRequest asks the leader to change the metadata of the sending node.
+type SetMetadataRequest struct {
+	Sender   NodeIncarnation
+	Metadata map[string]string
+	// Revision counts the changes in this incarnation. The leader ignores a lower one than it has.
+	Revision uint64
+}
+
+// maxReported limits the map versions and epochs that a node reports, unless those of the coordinators are
+// nearly as high. recover-map continues above the highest ones, and must not overflow.
+const maxReported = 1 << 62
+
+// IsPlausible reports whether a map version or an epoch that a node reports can be real. own is the
+// coordinators' value.
+func IsPlausible(reported, own uint64) bool { return reported <= maxReported || reported <= own+1<<40 }
+
+// RenewOwnership renews a node's lease, and asks for changes of what it owns. The reply has an
+// ownership.Answer. Nodes without ownerships send none.
+type RenewOwnership struct {
+	ownership.Renewal `codec:"Renewal"`
+}
+
+// ConfirmTerm asks another coordinator for its Raft term: see ownership.TermVotes.
+type ConfirmTerm struct{}
+
+// ProposeChanges proposes changes of partitions. The leader accepts or refuses each of
+// them on its own.
+type ProposeChanges struct{ Changes []partition.Change }
+
+// ReportRestoreRequest tells the leader that a coordinator's data directory was restored from a
+// backup. The last entry in the backup's Raft log has this term and index.
+type ReportRestoreRequest struct{ Term, Index uint64 }
+
+// CoordinatorReport tells the leader of faults that only another coordinator knows, for the events.
+type CoordinatorReport struct {
+	Coordinator string
+	// Refusals has the reason for each refused process, by name. A process with wrong settings may call only
+	// one coordinator.
+	Refusals           map[string]string
+	CertificateExpires int64 // in Unix seconds; 0 unless a certificate expires soon
+	ConnectionLimit    int64 // the limit of HTTP connections; 0 unless the coordinator has refused one in the last minute
+}
+
+// TimedRequest is a request with the time that its sender waits for the reply, counted
+// from the arrival of the request.
+type TimedRequest struct {
+	Timeout time.Duration
+	Request []byte // an encoded message
+}
+
+// ForwardedRequest is a request that a coordinator sends on to the leader, which never
+// forwards it again.
+type ForwardedRequest struct {
+	Timeout time.Duration // Timeout counts as in TimedRequest
+	Request []byte
+	// AccessVersion is that of the access table by which the sender has judged the caller. The leader
+	// accepts no admin command if a caller has lost a right since that table.
+	AccessVersion uint64
+	Operator      string // the caller of an admin command, for the events; "" if authorization is off
+}
+
+// MaxRequestTimeout is the longest timeout that a request may have.
+const MaxRequestTimeout = time.Minute
+
+// DefaultTimeout stands for the timeout of a request that names none: coordinator.Timings.RequestTimeout.
+const DefaultTimeout time.Duration = 0
+
+// Code is the outcome of a request. It says what the sender does next.
+type Code uint8
+
+const (
+	// OK means that the request was applied.
+	OK Code = iota + 1
+	// Retry means that the request was not applied, and never will be: there was no leader,
+	// or too little time. Send it again.
+	Retry
+	// Refused means that the request was not applied, and that the same one never will be.
+	Refused
+	// Invalid means that the request has an error, or that its sender may not make it.
+	Invalid
+	// NodeRemoved means that the node was removed from the cluster, with its disk.
+	NodeRemoved
+	// OutcomeUnknown means that the request may have been applied, or may be applied later.
+	// Send it again to find out.
+	OutcomeUnknown
+	// OperationReused means that the operation ID belongs to another request.
+	OperationReused
+	// Wait means that an operator or another node must first change what the text names.
+	// Send the request again every second.
+	Wait
+	// UnknownRole means that the request names a role that does not exist. It was not applied.
+	UnknownRole
+)
+
+// Reply answers every request but DiscoveryRequest.
+type Reply struct {
+	Code    Code
+	Text    string // the reason, unless the code is OK
+	Version uint64 // the version of the map after the request, if the code is OK
+	// HighestIncarnation, of a refused registration, is a number that the next incarnation
+	// of the node must exceed.
+	HighestIncarnation uint64
+	Body               []byte           // JSON for the operator
+	Ownership          ownership.Answer // the answer to RenewOwnership, if the code is OK
+	Term               uint64           // the answer to ConfirmTerm
+}
+
+// AdminAction is what an admin command does.
+type AdminAction uint8
+
+// The actions. Their numbers are part of the protocol.
+const (
+	ActionDrain AdminAction = iota + 1
+	ActionUndrain
+	ActionRemove
+	ActionWeight
+	ActionRebalance
+	ActionAddCoordinator
+	ActionRemoveCoordinator
+	ActionAcceptStart
+	ActionCancelMoves
+	ActionNewLineage
+	ActionFinishUpgrade
+	ActionHoldUpgrade
+	ActionSettings
+	ActionRestore
+	ActionMoveCoordinator
+)
+
+var adminActionNames = [...]string{ActionDrain: "drain", ActionUndrain: "undrain", ActionRemove: "remove", ActionWeight: "weight", ActionRebalance: "rebalance",
+	ActionAddCoordinator: "add coordinator", ActionRemoveCoordinator: "remove coordinator", ActionAcceptStart: "accept-start", ActionCancelMoves: "cancel moves",
+	ActionNewLineage: "new-lineage", ActionFinishUpgrade: "upgrade finish", ActionHoldUpgrade: "upgrade hold", ActionSettings: "settings set",
+	ActionRestore: "backup restore", ActionMoveCoordinator: "move coordinator"}
+
+// String returns the action's name, as the command line has it.
+func (a AdminAction) String() string {
+	if a == 0 || int(a) >= len(adminActionNames) {
+		return fmt.Sprintf("action %d", uint8(a))
+	}
+	return adminActionNames[a]
+}
+
+// AdminRequest is an operator's command about a node, a coordinator or settings.
+type AdminRequest struct {
+	Action AdminAction
+	Node   partition.NodeID // the ID of the node or of the coordinator
+	// DiskLost, of ActionRemove: the node's process is stopped for good, and the replicas on
+	// its disk are given up.
+	DiskLost bool
+	// Confirmed, of ActionRemove with DiskLost: remove the node. Without it, the reply only
+	// says what may be lost.
+	Confirmed bool
+	Weight    uint32                    // the argument of ActionWeight
+	Rebalance partition.RebalanceChange // the argument of ActionRebalance
+	Store     partition.StoreID         // the argument of ActionAcceptStart; it may be NoStore if only one store waits
+	Moves     []partition.ID            // the partitions for ActionCancelMoves; an empty list means all
+	// Operation is the operation ID. The same command with the same ID is applied once.
+	Operation string
+	// IncarnationNumber, of ActionRemove with DiskLost, is the incarnation that the operator
+	// decided about; 0 for the current one.
+	IncarnationNumber uint64
+	Settings          partition.SettingsChange // the argument of ActionSettings
+	Restore           partition.RestoreStep    // the argument of ActionRestore
+	PeerAddr          string                   // the argument of ActionAddCoordinator and ActionMoveCoordinator
+}
+
+// RecoverPartitionRequest is an operator's command for a partition without a primary.
+type RecoverPartitionRequest struct {
+	Partition     partition.ID
+	Node          partition.NodeID // the new primary; "" for the best one
+	AllowDataLoss bool             // the leader may promote a replica that lacks acknowledged writes
+	// Confirmed, with AllowDataLoss: do it. Without it, the reply only says what may be
+	// lost.
+	Confirmed bool
+	// Epoch is the partition's epoch that the operator decided about; 0 for the current one.
+	Epoch partition.Epoch
+	// Operation is the operation ID. The same command with the same ID is applied once.
+	Operation string
+}
+
+// RecoverMapRequest is an operator's command for a frozen map: continue from what the nodes have
+// reported.
+type RecoverMapRequest struct {
+	// ReportsRevision names the reports that the operator has seen in a preview; 0 for the
+	// current ones.
+	ReportsRevision uint64
+	LostNodes       []partition.NodeID // their disks are given up
+	Confirmed       bool               // without this flag, the reply is a preview
+	// Operation is the operation ID. The same command with the same ID is applied once.
+	Operation string
+}
+
+// ChangeAccessRequest is an operator's change of the access table. The leader sets the times in it.
+type ChangeAccessRequest struct {
+	Change access.Change `codec:"-"` // Change follows the message, with its kind
+	TTL    time.Duration // the lifetime of a new token, or 0 if the token does not expire
+	// Operation is the operation ID. The same command with the same ID is applied once.
+	Operation string
+}

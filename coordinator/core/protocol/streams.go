@@ -1,0 +1,148 @@
+package protocol
+
+import (
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Heartbeat goes from a node to every coordinator, several times a second.
+type Heartbeat struct{ Report Report }
+
+// Report is what a heartbeat says about its node.
+type Report = liveness.Report
+
+// Follow asks a coordinator for its map stream: deltas from the map with this Stamp on, or
+// a snapshot if the coordinator has no delta from there. Another Follow on the same
+// connection replaces the stream.
+type Follow struct {
+	Stamp        partition.Stamp // the stamp of the sender's map
+	WantSnapshot bool            // the stream begins with a snapshot in any case
+	Stop         bool            // the stream ends
+	ClusterID    string          // the cluster of the sender's map, which the handshake may have lacked
+}
+
+// MapSnapshot is a whole map.
+type MapSnapshot struct{ Map *partition.Map }
+
+// MapDelta leads from one map to a later one.
+type MapDelta struct{ Delta partition.Delta }
+
+// Keepalive goes from a coordinator to its followers, several times a second.
+type Keepalive struct {
+	Version        uint64 // the version of the coordinator's map
+	Leader         string // ID of the leading coordinator, "" if the sender knows of none
+	Coordinators   []CoordinatorAddrs
+	SuspectedNodes []partition.NodeID
+	// FrozenSince is not zero while the map is frozen, because the coordinators went back to
+	// an old map. Each node registers again for each new value, to report its replicas.
+	FrozenSince uint64
+	Generation  uint64 // the generation of the sender's group
+}
+
+// CoordinatorAddrs is the ID and the addresses of one coordinator.
+type CoordinatorAddrs struct {
+	ID       string
+	PeerAddr string
+	HTTPAddr string // HTTPAddr is "" if the sender does not know the address
+}
+
+// maxChunkedSize limits a message that comes in chunks, in bytes. The largest map takes
+// far less.
+const maxChunkedSize = 1 << 30
+
+// Chunk is a part of an encoded MapSnapshot or MapDelta that is too large for one message.
+type Chunk struct {
+	Offset uint64 // the offset of Body in the encoded message
+	Size   uint64 // the size of the encoded message
+	Body   []byte
+}
+
+func (m Chunk) validate() error {
+	body := uint64(len(m.Body))
+	if body == 0 || m.Size > maxChunkedSize || m.Offset > m.Size || body > m.Size-m.Offset {
+		return fmt.Errorf("chunk of %d bytes at offset %d of %d", body, m.Offset, m.Size)
+	}
+	return nil
+}
+
+// ChunkAssembler joins the chunks of a message. The zero value is ready for use.
+type ChunkAssembler struct {
+	received []byte
+	size     uint64 // the size of the encoded message
+}
+
+// Add takes the next chunk. It returns the message after the last chunk, and nil before.
+// A chunk at offset 0 begins a new message. A chunk that does not continue the last one
+// is left from an earlier stream: Add drops it, and all chunks before it.
+func (c *ChunkAssembler) Add(m Chunk) (Message, error) {
+	if m.Offset == 0 {
+		*c = ChunkAssembler{size: m.Size}
+	}
+	if m.Offset != uint64(len(c.received)) || m.Size != c.size {
+		*c = ChunkAssembler{}
+		return nil, nil
+	}
+	c.received = append(c.received, m.Body...)
+	if uint64(len(c.received)) < m.Size {
+		return nil, nil
+	}
+	encoded := c.received
+	*c = ChunkAssembler{}
+	whole, err := Decode(encoded)
+	if err != nil {
+		return nil, err
+	}
+	switch whole.(type) {
+	case MapSnapshot, MapDelta:
+		return whole, nil
+	}
+	return nil, fmt.Errorf("%w: %T in chunks: want a MapSnapshot or a MapDelta", ErrMalformed, whole)
+}
+
+// AccessVersion says which access table its sender has. A node sends it when it connects, and when it
+// has stored another table. The coordinator answers with its own table if that is newer. A leader whose
+// table is older answers with an AccessVersion; the node then sends its table.
+type AccessVersion struct{ Version uint64 }
+
+// AccessTable is a whole access table. Followers of the map never get it.
+type AccessTable struct{ Table *access.Table }
+
+// NodeIncarnation is one incarnation of a node.
+type NodeIncarnation = liveness.NodeIncarnation
+
+// IncarnationOf returns the incarnation that the map has for a node.
+func IncarnationOf(n *partition.Node) NodeIncarnation { return liveness.IncarnationOf(n) }
+
+// CopyHints are messages between a learner and its primary about copying partitions to
+// the learner. Any coordinator forwards them to the incarnation that they are for, if
+// the two are connected. So hints may be lost, late or repeated. The learner repeats its
+// hints until the map shows the outcome.
+type CopyHints struct {
+	From, To NodeIncarnation
+	List     []CopyHint
+}
+
+// CopyHintKind is what a hint says.
+type CopyHintKind uint8
+
+const (
+	// CopyRequested comes from a learner that waits until it may copy the partition.
+	// Sequence names the copy that it is making, if any.
+	CopyRequested CopyHintKind = iota + 1
+	// CopyOpened comes from the primary. It sends its writes to the learner from Sequence
+	// on, and every earlier write has ended.
+	CopyOpened
+	// CopyFinished comes from a learner that has finished the copy that Sequence names.
+	CopyFinished
+)
+
+// CopyHint is a hint about one partition.
+type CopyHint struct {
+	Kind      CopyHintKind
+	Partition partition.ID
+	Epoch     partition.Epoch // the epoch in the sender's map
+	Sequence  uint64          // the number that names the copy, or 0 for none
+}

@@ -1,0 +1,316 @@
+package rebalance
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// finishedMoves returns the moves to end: those that are done, and those to cancel. It also
+// returns the nodes to which a copy failed.
+func (r *Rebalancer) finishedMoves(now time.Duration, m *partition.Map, health NodeHealth) (out []state.MoveEnd, failed []partition.NodeID) {
+	removableSince := make(map[moveID]time.Duration, len(r.removableSince))
+	for i := range m.Moves {
+		v := &m.Moves[i]
+		c, placed := m.Partition(v.Partition)
+		if !placed {
+			continue
+		}
+		id := moveID{v.Partition, v.StartVersion}
+		end := state.MoveEnd{Partition: v.Partition, StartVersion: v.StartVersion, Reason: "done"}
+		switch {
+		case removesNeededReplica(c, v, health):
+			end.Cancel, end.Reason = true, fmt.Sprintf("the partition needs the replica on %s, because another one is corrupt", v.From)
+			out = append(out, end)
+		case !isDone(c, v):
+			end.Cancel = true
+			if end.Reason = cancelReason(m, c, v, health); end.Reason == "" {
+				end.Reason = r.stuckReason(m, c, v, health)
+				if end.Reason != "" && isCopying(c, v) {
+					failed = append(failed, v.To)
+				}
+			}
+			if end.Reason != "" {
+				out = append(out, end)
+			}
+		case c.InSync(v.From) && len(c.Replicas) == 2 && !health[c.Primary].CanBeLastCopy(c.ID):
+			// The outgoing replica may be the only one with all acknowledged writes.
+		case c.InSync(v.From):
+			// The primary removes the outgoing replica once no read grant of it blocks commits.
+			since, seen := r.removableSince[id]
+			if !seen {
+				since = now
+			}
+			removableSince[id] = since
+			if now-since >= removeOutgoingAfter {
+				out = append(out, end)
+			}
+		default:
+			out = append(out, end)
+		}
+	}
+	r.removableSince = removableSince
+	return out, failed
+}
+
+// isCopying reports whether the incoming replica of a move is not in sync yet.
+func isCopying(c *partition.Configuration, v *partition.Move) bool {
+	return v.To != "" && !c.InSync(v.To)
+}
+
+// isDone reports whether only the end of the move is left: the incoming replica is in sync, and
+// the outgoing one is neither primary nor needed.
+func isDone(c *partition.Configuration, v *partition.Move) bool {
+	if v.Primary != "" {
+		return c.Primary == v.Primary
+	}
+	if v.To != "" && !c.InSync(v.To) || v.From != "" && c.Primary == v.From {
+		return false
+	}
+	if _, eligible := partition.FindReplica(c.Eligible, v.From); eligible {
+		return false
+	}
+	return !c.InSync(v.From) || len(c.Replicas)-1 >= c.MinInSync
+}
+
+// removesNeededReplica reports whether a move removes an intact replica, although corrupt replicas leave fewer than
+// min-in-sync intact ones, and no replacement is being copied. It may be the only copy of some keys.
+func removesNeededReplica(c *partition.Configuration, v *partition.Move, health NodeHealth) bool {
+	_, eligible := partition.FindReplica(c.Eligible, v.From)
+	if !c.InSync(v.From) && !eligible || isCopying(c, v) || health[v.From].IsCorrupt(c.ID) {
+		return false
+	}
+	intact, hasCorrupt := 0, false
+	for _, r := range c.Replicas {
+		if health[r.Node].IsCorrupt(c.ID) {
+			hasCorrupt = true
+		} else if r.Node != v.From {
+			intact++
+		}
+	}
+	return hasCorrupt && intact < c.MinInSync
+}
+
+// cancelReason returns why a move cannot be completed, or "".
+func cancelReason(m *partition.Map, c *partition.Configuration, v *partition.Move, health NodeHealth) string {
+	if v.Primary != "" {
+		switch {
+		case !c.InSync(v.Primary):
+			return fmt.Sprintf("%s is no longer in sync", v.Primary)
+		case health[v.Primary].State == liveness.Suspected:
+			return fmt.Sprintf("%s is suspected: %s", v.Primary, health[v.Primary].Reason)
+		case health[v.Primary].IsCorrupt(c.ID):
+			return fmt.Sprintf("the copy is corrupt on %s", v.Primary)
+		}
+		return ineligibleReason(m, v.Primary)
+	}
+	if v.From != "" && v.To == "" && !c.InSync(v.From) && !c.IsLearner(v.From) {
+		return fmt.Sprintf("%s has no replica any more", v.From)
+	}
+	if v.To == "" {
+		if others := countOtherReplicas(m, c, v.From, health); others < min(m.Settings.ReplicationFactor, m.ActiveNodes()) {
+			return fmt.Sprintf("the partition has only %d other replicas now", others)
+		}
+		return ""
+	}
+	if c.InSync(v.To) {
+		// The outgoing replica must stay while too few others are in sync. If some of those will
+		// not return, the partition needs another move first.
+		if held := countActiveReplicas(m, c, health); c.InSync(v.From) && len(c.Replicas)-1 < c.MinInSync && held < m.Settings.ReplicationFactor {
+			return fmt.Sprintf("only %d replicas of the partition are on active nodes", held)
+		}
+		// The replication factor has changed since the move began, and the partition needs both replicas.
+		if c.InSync(v.From) && len(c.Replicas)-1 < c.MinInSync && len(c.Learners) == 0 && len(c.Replicas) <= m.Settings.ReplicationFactor {
+			return "the partition needs the outgoing replica too"
+		}
+		return ""
+	}
+	switch {
+	case !c.IsLearner(v.To):
+		return fmt.Sprintf("%s is no longer a learner", v.To)
+	case health[v.To].State == liveness.Suspected:
+		return fmt.Sprintf("%s is suspected: %s", v.To, health[v.To].Reason)
+	}
+	return ineligibleReason(m, v.To)
+}
+
+// ineligibleReason returns why a node should get no replica and no primary role, or "".
+func ineligibleReason(m *partition.Map, id partition.NodeID) string {
+	n, known := m.Node(id)
+	if !known {
+		return fmt.Sprintf("%s was removed", id)
+	}
+	if n.Membership != partition.Active {
+		return fmt.Sprintf("%s is %v", id, n.Membership)
+	}
+	return ""
+}
+
+// countOtherReplicas is countActiveReplicas without the replica on a node.
+func countOtherReplicas(m *partition.Map, c *partition.Configuration, node partition.NodeID, health NodeHealth) int {
+	count := countActiveReplicas(m, c, health)
+	if c.InSync(node) || c.IsLearner(node) && !health[node].DiskFull {
+		if ineligibleReason(m, node) == "" {
+			count--
+		}
+	}
+	return count
+}
+
+// countActiveReplicas counts a partition's replicas on active nodes: those in sync, and learners
+// on disks with room.
+func countActiveReplicas(m *partition.Map, c *partition.Configuration, health NodeHealth) (count int) {
+	for _, r := range c.Replicas {
+		if ineligibleReason(m, r.Node) == "" {
+			count++
+		}
+	}
+	for _, r := range c.Learners {
+		if ineligibleReason(m, r.Node) == "" && !health[r.Node].DiskFull {
+			count++
+		}
+	}
+	return count
+}
+
+// isStuck reports whether a move has made no progress for stuckAfter, or its target's disk
+// is full.
+func (r *Rebalancer) isStuck(v *partition.Move, health NodeHealth) bool {
+	return health[v.To].DiskFull || r.stalls.withoutProgress(v) >= stuckAfter
+}
+
+// StuckMoves returns the reason for each stuck move, by partition; nil if there is none.
+func (r *Rebalancer) StuckMoves(m *partition.Map, health NodeHealth) map[partition.ID]string {
+	var stuck map[partition.ID]string
+	for i := range m.Moves {
+		v := &m.Moves[i]
+		if !r.isStuck(v, health) {
+			continue
+		}
+		if stuck == nil {
+			stuck = map[partition.ID]string{}
+		}
+		stuck[v.Partition] = fmt.Sprintf("no progress for %v", r.stalls.withoutProgress(v).Round(time.Second))
+		if health[v.To].DiskFull {
+			stuck[v.Partition] = fmt.Sprintf("the disk of %s is full", v.To)
+		}
+	}
+	return stuck
+}
+
+// stuckReason returns why a move should be cancelled although it could still be completed, or "".
+func (r *Rebalancer) stuckReason(m *partition.Map, c *partition.Configuration, v *partition.Move, health NodeHealth) string {
+	switch {
+	case isCopying(c, v) && health[v.To].DiskFull:
+		return fmt.Sprintf("the disk of %s is full", v.To)
+	case r.stalls.withoutAnyProgress(c, v) >= cancelAfter:
+		return fmt.Sprintf("no progress for %v", cancelAfter)
+	case !r.isStuck(v, health):
+	case v.Primary == "" && health[c.Primary].DiskFull:
+		return fmt.Sprintf("it is stuck, and the disk of %s is full: another replica must become primary first", c.Primary)
+	case lacksOtherReplica(m, c, v, health):
+		return "it is stuck, and the partition lacks another replica, which must be added first"
+	}
+	return ""
+}
+
+// lacksOtherReplica reports whether a partition will have too few replicas even after the move
+// of an in-sync replica. The repair must wait for this move, because a partition has one move at
+// a time.
+func lacksOtherReplica(m *partition.Map, c *partition.Configuration, v *partition.Move, health NodeHealth) bool {
+	if v.To == "" || !c.InSync(v.From) {
+		return false // the move is itself the repair
+	}
+	replicas := countActiveReplicas(m, c, health)
+	if ineligibleReason(m, v.From) == "" {
+		replicas--
+	}
+	return replicas < m.Settings.ReplicationFactor
+}
+
+// maxTickTime is the most that the time between two ticks counts for. Ticks are at most 100 ms apart, so
+// a longer gap means that the process was stopped.
+const maxTickTime = time.Second
+
+// stalls measures for how long each move has made no progress. A node receives its copies one
+// after the other, so a move is not stuck while another copy on the same node makes progress.
+type stalls struct {
+	// watchedTime is the time for which moves were watched. It does not advance while the
+	// process is stopped, because other processes may have been stopped too.
+	watchedTime, lastTick, elapsed time.Duration
+
+	// The times below are values of watchedTime.
+	moves        map[moveID]moveProgress
+	lastReceived map[partition.NodeID]time.Duration // the last progress of a copy to the node
+	lastSent     map[partition.NodeID]time.Duration // the last progress of a copy from the node
+}
+
+func newStalls() stalls {
+	return stalls{lastReceived: map[partition.NodeID]time.Duration{}, lastSent: map[partition.NodeID]time.Duration{}}
+}
+
+// moveProgress is how far a move is, and since when.
+type moveProgress struct {
+	epoch   partition.Epoch
+	entries uint64
+	bytes   int64
+	since   time.Duration
+}
+
+// advance adds the time since the last tick to watchedTime.
+func (s *stalls) advance(now time.Duration) {
+	s.elapsed = min(now-s.lastTick, maxTickTime)
+	s.watchedTime += s.elapsed
+	s.lastTick = now
+}
+
+// observe records the progress of all moves. Time counts against a copy only while its node is
+// live. A coordinator that was cut off from the nodes does not know their progress, and must not
+// cancel their copies when it becomes the leader.
+func (s *stalls) observe(m *partition.Map, health NodeHealth) {
+	moves := make(map[moveID]moveProgress, len(m.Moves))
+	for i := range m.Moves {
+		v := &m.Moves[i]
+		c, placed := m.Partition(v.Partition)
+		if !placed {
+			continue
+		}
+		current := moveProgress{epoch: c.Epoch}
+		for _, l := range health[v.To].Learners {
+			if l.Partition == v.Partition {
+				current.entries, current.bytes = l.DurableSequence, l.CopiedBytes
+			}
+		}
+		id := moveID{v.Partition, v.StartVersion}
+		previous, known := s.moves[id]
+		current.since = previous.since
+		switch {
+		case !known || current != previous:
+			current.since = s.watchedTime
+			s.lastReceived[v.To], s.lastSent[c.Primary] = s.watchedTime, s.watchedTime
+		case v.To != "" && health[v.To].State != liveness.Live:
+			current.since += s.elapsed
+		}
+		moves[id] = current
+	}
+	s.moves = moves
+}
+
+// withoutProgress returns for how long neither the move nor another copy to its target has made
+// progress.
+func (s *stalls) withoutProgress(v *partition.Move) time.Duration {
+	p, known := s.moves[moveID{v.Partition, v.StartVersion}]
+	if !known {
+		return 0
+	}
+	return s.watchedTime - max(p.since, s.lastReceived[v.To])
+}
+
+// withoutAnyProgress is withoutProgress, but copies from the partition's primary to other nodes
+// count as progress too.
+func (s *stalls) withoutAnyProgress(c *partition.Configuration, v *partition.Move) time.Duration {
+	return min(s.withoutProgress(v), s.watchedTime-s.lastSent[c.Primary])
+}

@@ -1,0 +1,168 @@
+package rebalance
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// countBegun returns how many moves begin in a period. All of them involve one node: a fourth one
+// that joins, or one of twelve that is drained.
+func countBegun(t *testing.T, throttle int64, drain bool, period time.Duration) (moves int) {
+	t.Helper()
+	nodes := 3
+	if drain {
+		nodes = 12
+	}
+	w := newTestCluster(t, nodes, partition.Settings{Partitions: 1024, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: nodes})
+	r := partition.DefaultRebalance
+	r.Throttle = throttle
+	w.apply(state.SetRebalance{Change: r.AsChange()})
+	if drain {
+		w.apply(state.SetMembership{Node: nodeID(12), Membership: partition.Draining})
+	} else {
+		w.join(4)
+	}
+	for end := w.now + period; w.now < end; {
+		w.now += 50 * time.Millisecond
+		for _, c := range w.r.Tick(w.now, w.m.Map(), w.health) {
+			w.apply(c)
+			if b, ok := c.(state.BeginMoves); ok {
+				moves += len(b.Moves)
+			}
+		}
+		w.actAsPrimaries(always)
+	}
+	return moves
+}
+
+// The throttle limits the moves of a node, even if they copy little.
+func TestMovesAreThrottled(t *testing.T) {
+	t.Parallel()
+	const seconds = 10
+	for _, drain := range []bool{false, true} {
+		for _, throttle := range []int64{2 * moveCost, 8 * moveCost} {
+			limit := int(throttle/moveCost)*seconds + partition.DefaultRebalance.MaxConcurrentMovesPerNode
+			if got := countBegun(t, throttle, drain, seconds*time.Second); got > limit || got < limit*3/4 {
+				t.Errorf("drain %v, throttle %d: got %d moves in %d s, want %d to %d", drain, throttle, got, seconds, limit*3/4, limit)
+			}
+		}
+		if free, throttled := countBegun(t, 0, drain, seconds*time.Second), countBegun(t, 2*moveCost, drain, seconds*time.Second); free < 3*throttled {
+			t.Errorf("drain %v: got %d moves without a throttle and %d with one, want three times as many", drain, free, throttled)
+		}
+	}
+}
+
+// A debt is paid off at the new throttle, not at the one at which it was made.
+func TestNewThrottleAppliesAtOnce(t *testing.T) {
+	t.Parallel()
+	p := newMoveThrottle()
+	slow, fast := partition.DefaultRebalance, partition.DefaultRebalance
+	slow.Throttle, fast.Throttle = 64<<10, moveCost
+	p.advance(time.Second, slow)
+	for range slow.MaxConcurrentMovesPerNode {
+		p.charge("n1", 1)
+	}
+	p.charge("n1", 1)
+	if p.allows("n1") {
+		t.Fatal("a move is allowed although the node's credit is used up")
+	}
+	p.advance(11*time.Second, slow)
+	if p.allows("n1") {
+		t.Error("a move is allowed although 10 s at 64 KiB/s pay off a sixth of its cost")
+	}
+	p.advance(12*time.Second, fast)
+	if !p.allows("n1") {
+		t.Error("no move is allowed although 1 s at the higher throttle pays off its cost")
+	}
+	p.charge("n1", 1)
+	p.charge("n1", 1)
+	fast.Throttle = 0
+	if p.advance(12*time.Second, fast); !p.allows("n1") {
+		t.Error("no move is allowed without a throttle")
+	}
+}
+
+// One of four nodes is lost, and the other one of its zone has room for 30 replicas of the 32 that it would need.
+func TestRepairLeavesHeadroom(t *testing.T) {
+	t.Parallel()
+	const replica, disk, headroom = 100, 3500, 500
+	w := newTestCluster(t, 4, threeReplicas(32))
+	w.suspect(nodeID(1))
+	id := nodeID(4)
+	for range 3000 {
+		h := w.health[id]
+		stored := uint64(0)
+		for _, c := range w.m.Map().Partitions {
+			if c.InSync(id) {
+				stored += replica
+			}
+		}
+		h.StoredBytes, h.FreeBytes, h.HeadroomBytes = stored, disk-stored, headroom
+		if w.health[id] = h; h.FreeBytes < headroom {
+			t.Fatalf("%s has %d bytes free, want %d", id, h.FreeBytes, headroom)
+		}
+		w.tick()
+		w.actAsPrimaries(always)
+	}
+	if got := w.r.Outlook(w.now, w.m.Map(), w.health).NoRoom; len(got) != 1 || w.replicaCount(id) != 30 {
+		t.Errorf("got nodes without room %v, and %d replicas on %s; want that node, and 30", got, w.replicaCount(id), id)
+	}
+}
+
+// The nodes' zones are their numbers modulo 3.
+func TestLargeLossWaitsForOperator(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		nodes      int
+		lost       []int
+		isReplaced bool
+	}{
+		"one of four":       {4, []int{1}, true},
+		"two of ten":        {10, []int{1, 2}, true},
+		"two of nine":       {9, []int{1, 2}, false},
+		"a zone":            {6, []int{1, 4}, false},
+		"a zone's only one": {5, []int{3}, true},
+	} {
+		w := newTestCluster(t, test.nodes, threeReplicas(16))
+		for _, i := range test.lost {
+			w.suspect(nodeID(i))
+		}
+		w.run(90 * time.Second)
+		id := nodeID(test.lost[0])
+		waits := slices.Contains(w.r.Outlook(w.now, w.m.Map(), w.health).NotReplaced, id)
+		if got := w.membership(id) == partition.Replaced; got != test.isReplaced || waits == got {
+			t.Errorf("%s: replaced: %t, waits for an operator: %t", name, got, waits)
+		}
+	}
+}
+
+// Two of ten nodes are no more than a fifth.
+func TestSmallZoneIsLargeLoss(t *testing.T) {
+	t.Parallel()
+	m := &partition.Map{}
+	for i, zone := range "aabbbbcccc" {
+		m.Nodes = append(m.Nodes, partition.Node{ID: nodeID(i), Zone: string(zone), Membership: partition.Active})
+	}
+	if away := (liveness.Health{State: liveness.Suspected}); !isLargeLoss(m, NodeHealth{nodeID(0): away, nodeID(1): away}, "a") {
+		t.Error("the nodes of a whole zone would be replaced without an operator")
+	}
+}
+
+// Disks fill evenly. When the first one is full, the others have no room for copies, but for primary roles.
+func TestNodeWithoutRoomTakesPrimaries(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t, 3, threeReplicas(8))
+	for id, h := range w.health {
+		h.FreeBytes, h.HeadroomBytes, h.DiskFull = 100, 500, id == nodeID(1)
+		w.health[id] = h
+	}
+	w.run(time.Minute)
+	if got := w.m.Map().PrimaryCounts()[nodeID(1)]; got != 0 {
+		t.Errorf("the full node has %d primaries, want none", got)
+	}
+}

@@ -1,0 +1,44 @@
+package rebalance
+
+import (
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// partitionsToAdjust returns the partitions that get the min-in-sync of the settings now. A pause of
+// rebalancing does not delay them: an operator may lower min-in-sync to end an outage.
+func (r *Rebalancer) partitionsToAdjust(now time.Duration, m *partition.Map, health NodeHealth) (ids []partition.ID) {
+	if r.adjustedMap == m {
+		return nil
+	}
+	r.adjustedMap = m
+	factor := min(m.Settings.ReplicationFactor, m.ActiveNodes())
+	for i := 0; i < len(m.Partitions) && len(ids) < state.MaxAdjustedPartitions; i++ {
+		c := &m.Partitions[i]
+		if !state.CanAdjustMinInSync(c, &m.Settings) {
+			continue
+		}
+		r.adjustedMap = nil
+		switch {
+		case !r.cooldown.unchangedSince(c.ID, now-cooldownTime):
+		case c.MinInSync < m.Settings.MinInSync && countCopied(m, c) < factor:
+			// The copies come first. Until then, the failure of any replica would stop writes.
+		case len(c.Eligible) > 0 && !health[c.Primary].CanBeLastCopy(c.ID):
+			// The eligible replicas may be the only ones with all acknowledged writes.
+		default:
+			ids = append(ids, c.ID)
+		}
+	}
+	return ids
+}
+
+// countCopied counts a partition's replicas, in sync or not, without one that a move is still copying.
+func countCopied(m *partition.Map, c *partition.Configuration) int {
+	count := len(c.Replicas) + len(c.Learners)
+	if v, moving := m.Move(c.ID); moving && c.IsLearner(v.To) {
+		count--
+	}
+	return count
+}

@@ -1,0 +1,223 @@
+// Package rebalance decides which moves of partitions begin and end now. The leading
+// coordinator proposes what it returns. It is a pure state machine: the caller passes
+// the time, and the package has no I/O, clock or goroutine. DESIGN.md explains the rules.
+package rebalance
+
+import (
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// removeOutgoingAfter is how long a primary has to remove the outgoing replica of a move from the
+	// in-sync set, before the leader does it. Programs that use the library need not do it themselves.
+	removeOutgoingAfter = 3 * time.Second
+	// planInterval is the shortest time between two plans. Each partition adds a ten-thousandth
+	// of it, because large plans take longer.
+	planInterval = 100 * time.Millisecond
+	// cooldownTime is how long a partition must be unchanged before a move of it begins. Its primary
+	// learns of the last change in this time.
+	cooldownTime = 250 * time.Millisecond
+	// stuckAfter is how long a move makes no progress before others begin in its place.
+	stuckAfter = 30 * time.Second
+	// cancelAfter is how long a move makes no progress before it is cancelled, and then how long
+	// its target gets no other replica.
+	cancelAfter = 10 * time.Minute
+)
+
+// DefaultReplaceAfter is how long a node is away by default before other nodes get its replicas.
+const DefaultReplaceAfter = 5 * time.Minute
+
+// NodeHealth is the health of each node in the map, from liveness.Detector.Survey.
+type NodeHealth = map[partition.NodeID]liveness.Health
+
+// Rebalancer decides which moves begin and end. Every coordinator runs one, so that a new leader
+// knows for how long nodes have been away. It is not safe for concurrent use.
+type Rebalancer struct {
+	replaceAfter   time.Duration
+	suspectedSince map[nodeIncarnation]time.Duration // a value of stalls.watchedTime, like removableSince
+	removableSince map[moveID]time.Duration          // since when the outgoing replica is not needed any more
+	nextPlan       time.Duration                     // no plan is made before
+	idleMap        *partition.Map                    // a plan for this map, with all nodes live, had no moves
+	adjustedMap    *partition.Map                    // no partition of this map can get another min-in-sync
+	countedMap     *partition.Map                    // the map that replicaCounts is about
+	replicaCounts  map[partition.NodeID]int64        // the number of in-sync replicas on each node
+	notReplaced    []partition.NodeID                // see Outlook
+
+	throttle *moveThrottle
+	cooldown cooldown
+	stalls   stalls
+	avoided  avoidedNodes
+}
+
+// nodeIncarnation identifies one incarnation of a node.
+type nodeIncarnation struct {
+	node   partition.NodeID
+	store  partition.StoreID
+	number uint64
+}
+
+// moveID identifies a move: a partition has one at a time.
+type moveID struct {
+	partition    partition.ID
+	startVersion uint64
+}
+
+// New returns a rebalancer that has seen no map.
+// Other nodes get the replicas of a node that is away for replaceAfter; 0 means DefaultReplaceAfter.
+func New(replaceAfter time.Duration) *Rebalancer {
+	if replaceAfter <= 0 {
+		replaceAfter = DefaultReplaceAfter
+	}
+	return &Rebalancer{
+		replaceAfter: replaceAfter, suspectedSince: map[nodeIncarnation]time.Duration{}, removableSince: map[moveID]time.Duration{},
+		throttle: newMoveThrottle(), stalls: newStalls(), avoided: newAvoidedNodes(),
+	}
+}
+
+// Tick returns the commands that the leader should propose. Until one of them has changed the
+// map, the next Tick may return the same command again. That is harmless, because each command names
+// the state that it was computed from.
+func (r *Rebalancer) Tick(now time.Duration, m *partition.Map, health NodeHealth) []state.Command {
+	commands, failed := r.watch(now, m, health)
+	for _, id := range failed {
+		r.avoided.afterFailure[id] = now + cancelAfter
+	}
+	if len(commands) > 0 || now < r.nextPlan || !m.Placed() {
+		return commands // a plan of this map would soon be outdated
+	}
+	if ids := r.partitionsToAdjust(now, m, health); len(ids) > 0 {
+		return []state.Command{state.AdjustMinInSync{Partitions: ids}}
+	}
+	if moves := r.beginMoves(now, m, health); len(moves) > 0 {
+		commands = append(commands, state.BeginMoves{Version: m.Version, Moves: moves})
+	}
+	return commands
+}
+
+// Watch is Tick without a plan, for coordinators that do not lead. It avoids no node: a
+// coordinator whose log is behind sees no progress of any move.
+func (r *Rebalancer) Watch(now time.Duration, m *partition.Map, health NodeHealth) {
+	r.watch(now, m, health)
+}
+
+// watch updates all periods. It returns the commands that need no plan, and the nodes to which a
+// copy failed.
+func (r *Rebalancer) watch(now time.Duration, m *partition.Map, health NodeHealth) (commands []state.Command, failed []partition.NodeID) {
+	r.stalls.advance(now)
+	commands = r.updateReplaced(r.stalls.watchedTime, m, health)
+	if !m.Placed() {
+		return commands, nil
+	}
+	r.cooldown.observe(now, m)
+	r.stalls.observe(m, health)
+	ends, failed := r.finishedMoves(r.stalls.watchedTime, m, health)
+	if len(ends) > 0 {
+		commands = append(commands, state.EndMoves{Moves: ends})
+	}
+	return append(commands, removeEmptyNodes(m)...), failed
+}
+
+// beginMoves makes a plan and returns its first moves, as many as the limits allow.
+func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health NodeHealth) []partition.Move {
+	r.throttle.advance(now, m.Rebalance)
+	limits := newMoveLimits(m, r.throttle, func(v *partition.Move) bool { return r.isStuck(v, health) })
+	if m.Rebalance.Paused || limits.remaining <= 0 {
+		return nil
+	}
+	limits.room = r.roomOf(m, health)
+	options := r.planOptions(now, m, health, limits.room)
+	allAccept := true
+	for i := range m.Nodes {
+		id := m.Nodes[i].ID
+		if health[id].State == liveness.Unknown {
+			return nil // the node's state is known soon, and changes the plan
+		}
+		allAccept = allAccept && options.IsLive(id) && !options.IsFull(id) && !options.HasNoRoom(id) && !options.ShouldAvoid(id) && len(health[id].CorruptReplicas) == 0
+	}
+	if allAccept && r.idleMap == m {
+		return nil
+	}
+	r.nextPlan = now + planInterval + planInterval*time.Duration(len(m.Partitions))/10_000
+	planned := partition.Plan(m, options)
+	if allAccept && len(planned) == 0 {
+		r.idleMap = m
+	}
+	return r.chooseMoves(now, m, health, planned, limits)
+}
+
+// planOptions returns which nodes a plan may use. The result is immutable.
+func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health NodeHealth, room room) partition.PlanOptions {
+	live, hasNoRoom, avoided := map[partition.NodeID]bool{}, map[partition.NodeID]bool{}, map[partition.NodeID]bool{}
+	for id, h := range health {
+		live[id] = h.State == liveness.Live && now >= r.avoided.afterFailure[id]
+		hasNoRoom[id] = !room.fits(id)
+		// A slow node has handed its primaries over. It gets its share again when no node reports it as slow.
+		avoided[id] = now < r.avoided.byOperator[id] || len(h.ReportedSlowBy) > 0
+	}
+	for i := range m.Moves {
+		if v := &m.Moves[i]; r.isStuck(v, health) {
+			live[v.To] = false
+		}
+	}
+	return partition.PlanOptions{
+		IsLive:      func(id partition.NodeID) bool { return live[id] },
+		IsFull:      func(id partition.NodeID) bool { return health[id].DiskFull },
+		HasNoRoom:   func(id partition.NodeID) bool { return hasNoRoom[id] },
+		ShouldAvoid: func(id partition.NodeID) bool { return avoided[id] },
+		IsCorrupt:   func(p partition.ID, id partition.NodeID) bool { return health[id].IsCorrupt(p) },
+	}
+}
+
+// Outlook is what a rebalancer plans with, and what it waits for. It is immutable.
+type Outlook struct {
+	Options     partition.PlanOptions
+	StuckMoves  map[partition.ID]string // the reason for each
+	NoRoom      []partition.NodeID      // the live nodes on whose disks no further copy fits
+	NotReplaced []partition.NodeID      // these nodes have been away for too long, but only an operator replaces so many
+}
+
+// Outlook returns the outlook after the last Tick or Watch. The caller must not change health afterwards.
+func (r *Rebalancer) Outlook(now time.Duration, m *partition.Map, health NodeHealth) Outlook {
+	room := r.roomOf(m, health)
+	o := Outlook{Options: r.planOptions(now, m, health, room), StuckMoves: r.StuckMoves(m, health), NotReplaced: r.notReplaced}
+	for i := range m.Nodes {
+		if id := m.Nodes[i].ID; health[id].State == liveness.Live && !room.fits(id) {
+			o.NoRoom = append(o.NoRoom, id)
+		}
+	}
+	return o
+}
+
+// chooseMoves returns the planned moves that may begin now, in the order of the plan.
+func (r *Rebalancer) chooseMoves(now time.Duration, m *partition.Map, health NodeHealth, planned []partition.Move, limits *moveLimits) (moves []partition.Move) {
+	for _, v := range planned {
+		c, _ := m.Partition(v.Partition)
+		if r.cooldown.unchangedSince(v.Partition, now-cooldownTime) && !removesNeededReplica(c, &v, health) && limits.tryBegin(&v) {
+			moves = append(moves, v)
+		} else if v.Primary != "" && !health[c.Primary].DiskFull {
+			break // moves of primaries keep their order, except those away from full nodes
+		}
+	}
+	return moves
+}
+
+// avoidedNodes holds the targets of cancelled moves, each with the time until which it is
+// avoided. Otherwise the next plan would begin the same move again.
+type avoidedNodes struct {
+	afterFailure map[partition.NodeID]time.Duration // the copy failed: the node gets no replica
+	byOperator   map[partition.NodeID]time.Duration // an operator cancelled the move: the node gets only repairs
+}
+
+func newAvoidedNodes() avoidedNodes {
+	return avoidedNodes{afterFailure: map[partition.NodeID]time.Duration{}, byOperator: map[partition.NodeID]time.Duration{}}
+}
+
+// Avoid keeps new moves away from a node for cancelAfter, because an operator cancelled
+// a move to it. The node still gets a missing replica if no other node can have it.
+func (r *Rebalancer) Avoid(now time.Duration, id partition.NodeID) {
+	r.avoided.byOperator[id] = now + cancelAfter
+}

@@ -1,0 +1,197 @@
+package state
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// sampleAccess returns an access table with every field set.
+func sampleAccess() *access.Table {
+	return (&access.Table{
+		Version: 1 << 40, Users: []access.User{{Name: "ci", Role: "reader"}},
+		Tokens:      []access.Token{{ID: "a", Role: "reader", Secret: access.Hash{1}, CreatedAt: 2, ExpiresAt: 1 << 42}},
+		Roles:       []access.Role{{Name: "reader", Capability: access.View, Grants: []access.Grant{{Prefix: "\xff", Verbs: access.Read}}}},
+		Revocations: []access.Revocation{{Subject: "client/x", RevokedAt: 4}},
+	}).Signed(access.SigningKey{9})
+}
+
+func setUser(name string) ChangeAccess {
+	return ChangeAccess{Change: access.SetUser{User: access.User{Name: name, Role: "viewer"}}, SigningKey: access.SigningKey{1}}
+}
+
+func TestAccessTableHasItsOwnVersion(t *testing.T) {
+	t.Parallel()
+	if got := New().Access(); got != nil {
+		t.Errorf("before the cluster exists: got %+v, want none", got)
+	}
+	c := threeReplicas(t, 3)
+	first, before := c.m.Access(), c.m.Map()
+	if first.Version != 1 {
+		t.Errorf("got version %d, want 1", first.Version)
+	}
+	c.mustApply(setUser("ci"))
+	second := c.m.Access()
+	if c.m.Map() != before || second.Version != c.index || len(second.Users) != 1 || len(first.Users) != 0 {
+		t.Errorf("got %+v after %+v, want one more user in version %d, and the same map", second, first, c.index)
+	}
+	c.mustRefuse(ChangeAccess{Change: access.SetUser{User: access.User{Name: "ci", Role: "typo"}}}, access.ErrUnknownRole)
+	if c.m.Access() != second {
+		t.Error("a refused change changed the access table")
+	}
+	restored, err := Restore(c.m.Snapshot())
+	if err != nil || restored.Access().Version != second.Version || len(restored.Access().Users) != 1 {
+		t.Errorf("restored: got %+v, %v, want %+v", restored.Access(), err, second)
+	}
+}
+
+// Coordinators that were restored from a backup get the newer table back from the nodes. They accept it
+// only as they have made it.
+func TestRestoredCoordinatorsAdoptNewerAccessTable(t *testing.T) {
+	t.Parallel()
+	c := threeReplicas(t, 3)
+	c.mustApply(setUser("first"))
+	backup := c.m.Snapshot()
+	c.mustApply(setUser("second"))
+	newer := c.m.Access()
+	restored, err := Restore(backup)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.m = restored
+	forged := *newer
+	forged.Users = append(forged.Users[:1:1], access.User{Name: "second", Role: "admin"})
+	c.mustRefuse(AdoptAccess{&forged}, ErrBadSignature)
+	c.mustApply(AdoptAccess{newer})
+	if got := c.m.Access(); got.Version != newer.Version || len(got.Users) != 2 {
+		t.Errorf("got %+v, want %+v", got, newer)
+	}
+	c.mustRefuse(AdoptAccess{newer}, ErrStale)
+	c.index = 1 // the log of the restored group is shorter
+	c.mustApply(setUser("third"))
+	if got := c.m.Access(); got.Version <= newer.Version {
+		t.Errorf("got version %d, want more than %d", got.Version, newer.Version)
+	}
+}
+
+// Without a key, a node could give itself any rights. Only an operator who restores or recreates the
+// coordinators allows it.
+func TestAccessTableWithoutKeyNeedsOperator(t *testing.T) {
+	t.Parallel()
+	c := threeReplicas(t, 3)
+	c.mustRefuse(AdoptAccess{sampleAccess()}, ErrBadSignature)
+	recreated := &cluster{t: t, m: New()}
+	recreated.mustApply(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: c.m.Map().Settings, Recreated: true})
+	for name, h := range map[string]*cluster{"restored": newBackupCluster(threeReplicas(t, 3)).cluster, "recreated": recreated} {
+		if name == "restored" {
+			h.mustApply(ReportRestore{LastEntry: RaftPosition{Term: 1, Index: h.index}, Term: 2})
+		}
+		for i := range 3 {
+			h.apply(reportOf(c.m.Map(), i+1, false))
+		}
+		h.mustRefuse(AdoptAccess{sampleAccess()}, ErrBadSignature)
+		h.mustRefuse(setUser("x"), ErrMapFrozen)
+		p, err := h.m.PlanRecovery(nil)
+		if err != nil || !h.m.HasLostAccess() {
+			t.Fatalf("%s: got %v, want that the operator decides about the access table", name, err)
+		}
+		h.mustApply(RecoverMap{ReportsRevision: p.ReportsRevision, Access: sampleAccess()})
+		if got := h.m.Access(); len(got.Tokens) != 1 || got.Version <= sampleAccess().Version {
+			t.Errorf("%s: got %+v, want the table of RecoverMap in a later version", name, got)
+		}
+
+		// A node can freeze the map, also after an earlier restore. It must not get rights that way.
+		h.mustApply(ReportForeignMap{Stamp: partition.Stamp{Version: 1 << 40, History: 5}})
+		forged := sampleAccess()
+		forged.Version = 1 << 50
+		h.mustRefuse(AdoptAccess{forged}, ErrBadSignature)
+		for i := range 3 {
+			h.apply(reportOf(h.m.Map(), i+1, false))
+		}
+		if p, err = h.m.PlanRecovery(nil); err != nil || h.m.HasLostAccess() {
+			t.Fatalf("%s: got %v, want that the coordinators have their access table", name, err)
+		}
+		h.mustRefuse(RecoverMap{ReportsRevision: p.ReportsRevision, Access: forged}, ErrBadSignature)
+	}
+}
+
+// A stolen node key can freeze the map. Its certificate can still be revoked, and stays revoked when the
+// coordinators take a newer table over.
+func TestCertificatesAreRevokedWhileMapIsFrozen(t *testing.T) {
+	t.Parallel()
+	for name, first := range map[string]Command{"with a key": setUser("first"), "without a key": ConfirmReplicas{}} {
+		c := threeReplicas(t, 3)
+		c.mustApply(first)
+		backup := c.m.Snapshot()
+		c.mustApply(setUser("second"))
+		newer := c.m.Access()
+		restored, err := Restore(backup)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.m = restored
+		c.mustApply(ReportRestore{LastEntry: RaftPosition{Term: 1, Index: c.index - 1}, Term: 2})
+		c.mustRefuse(setUser("x"), ErrMapFrozen)
+		c.mustApply(ChangeAccess{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n3"}}, SigningKey: access.SigningKey{2}})
+		if !c.m.Access().IsRevoked("node/n3", "") {
+			t.Errorf("%s: the certificate is not revoked", name)
+		}
+		newer.Version += 1 << 20 // the lost history was longer
+		newer = newer.Signed(access.SigningKey{1})
+		if name == "with a key" {
+			c.mustApply(AdoptAccess{newer})
+		} else {
+			c.m.bookkeeping.restoreAccess(newer) // as RecoverMap does
+		}
+		got := c.m.Access()
+		if got.Version <= newer.Version || !got.IsRevoked("node/n3", "") || len(got.Users) != len(newer.Users) {
+			t.Errorf("%s: got %+v, want the users of %+v, and the revocation", name, got, newer)
+		}
+		if name == "with a key" && !got.HasSignature(access.SigningKey{1}) {
+			t.Errorf("%s: the table has no valid signature", name)
+		}
+	}
+}
+
+// The data of a node whose certificate was revoked by mistake is not lost, although RecoverMap ignores its report.
+func TestCertificatesAreAcceptedWhileMapIsFrozen(t *testing.T) {
+	t.Parallel()
+	c := threeReplicas(t, 3)
+	c.mustApply(ReportForeignMap{Stamp: partition.Stamp{Version: 1 << 40, History: 5}})
+	for i := range 3 {
+		c.apply(reportOf(c.m.Map(), i+1, false))
+	}
+	missing := func() []partition.NodeID {
+		p, err := c.m.PlanRecovery(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return p.MissingNodes
+	}
+	c.mustApply(ChangeAccess{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n2"}}})
+	if got := missing(); !slices.Equal(got, []partition.NodeID{"n2"}) {
+		t.Errorf("got the missing nodes %v, want n2", got)
+	}
+	c.mustApply(ChangeAccess{Change: access.AcceptCertificate{Subject: "node/n2"}})
+	if got := missing(); len(got) != 0 {
+		t.Errorf("after its certificate is accepted: got the missing nodes %v, want none", got)
+	}
+}
+
+func TestRecoverMapSupersedesAccessTables(t *testing.T) {
+	t.Parallel()
+	c := threeReplicas(t, 3)
+	c.mustApply(setUser("first"))
+	lost := c.m.Access()
+	c.m.bookkeeping.supersedeAccess() // as RecoverMap does
+	if got := c.m.Access(); got.Version < lost.Version+recoveryVersionGap || !got.HasSignature(access.SigningKey{1}) {
+		t.Errorf("got %+v, want a signed table far above version %d", got, lost.Version)
+	}
+	c.mustRefuse(AdoptAccess{lost}, ErrStale)
+	if err := c.m.CheckAdoptAccess(lost); !errors.Is(err, ErrStale) {
+		t.Errorf("got %v, want %v", err, ErrStale)
+	}
+}

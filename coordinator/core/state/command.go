@@ -1,0 +1,368 @@
+package state
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Command is an entry of the coordinators' Raft log: one of the types in commands, by value. The order
+// of its fields is the format: add new ones at the end.
+type Command interface{ isCommand() }
+
+// CreateCluster creates the cluster. Later it is refused with ErrClusterExists, unless it
+// repeats the first one.
+type CreateCluster struct {
+	ClusterID   string
+	Application string
+	Settings    partition.Settings
+	// Recreated means that the cluster exists, but that its coordinators have lost their
+	// data. The map is frozen until RecoverMap builds it from the nodes' reports.
+	Recreated bool
+	Level     partition.Level
+}
+
+// RegisterNode puts a new incarnation of a node into the map. The node's process has
+// opened, synced and replayed its log. The command raises the epoch of every partition that
+// lists the node, so that nothing from an earlier incarnation counts.
+type RegisterNode struct {
+	Node partition.Node // with Weight 0, a known node keeps its weight, and a new one gets 1
+	// Replicas are all replicas on the node's disk.
+	Replicas []partition.StoredReplica
+	// Stateless means that the program stores no replicas on disk.
+	Stateless bool
+	// MapStamp is the stamp of the newest map that the process has seen.
+	MapStamp partition.Stamp
+	// LiveNodes are the nodes that the leader considers live. They may become primary in
+	// place of the registering node.
+	LiveNodes []partition.NodeID
+	// Settings are the cluster's settings, as the node knows them; zero if it does not.
+	Settings partition.Settings
+	// AcceptedIncarnation is the last incarnation of the store that was accepted, as the data
+	// directory has it; zero if there is none.
+	AcceptedIncarnation partition.Incarnation
+	// LaterIncarnations are those between AcceptedIncarnation and this one.
+	LaterIncarnations []partition.Incarnation
+	// AcceptedMapVersion is the version of a map that named AcceptedIncarnation; zero if
+	// unknown.
+	AcceptedMapVersion uint64
+	// SilentIncarnation is the map's incarnation of the node, if the leader has found it
+	// silent. Only then may the node register from another address.
+	SilentIncarnation partition.Incarnation
+	// StartsEmpty means that the program has no store: every incarnation starts without data.
+	StartsEmpty bool
+	// Level is the highest level that the node has stored or seen in a map.
+	Level partition.Level
+	Trial bool `level:"trial"` // the registration counts in Node.Trial
+}
+
+// SetMetadata changes the metadata of a node. The node's incarnation counts its changes, so a late
+// command does not replace later metadata. The command is refused if the map has another incarnation.
+type SetMetadata struct {
+	Node        partition.NodeID
+	Store       partition.StoreID
+	Incarnation partition.Incarnation
+	Metadata    map[string]string
+	Revision    uint64 // the first change has revision 1
+}
+
+// AcceptIncarnation is an operator's approval of a data directory that the coordinators
+// cannot verify. It is refused unless Incarnation is the last one that tried to register
+// from a directory of that store, and AcceptedIncarnation is what that directory names as
+// accepted last.
+type AcceptIncarnation struct {
+	Node                partition.NodeID
+	Store               partition.StoreID
+	Incarnation         partition.Incarnation
+	AcceptedIncarnation partition.Incarnation
+}
+
+// PlacePartitions is the first placement of all partitions, as partition.Place returned it.
+type PlacePartitions struct {
+	Configurations []partition.Configuration
+}
+
+// ChangePartitions changes partitions. Each change is accepted or refused on its own.
+type ChangePartitions struct {
+	Changes []partition.Change
+}
+
+// FailNode has all changes that follow from the failure of one node. It is refused if the
+// map has another incarnation of the node. Otherwise each change is accepted or refused on
+// its own.
+type FailNode struct {
+	Node              partition.NodeID
+	IncarnationNumber uint64
+	Changes           []partition.Change
+	// Suspicion and Silence are for the events. Suspicion is nil if the node shuts down. Silence is the time
+	// for which the node has failed already.
+	Suspicion *Condition
+	Silence   time.Duration
+}
+
+// LoseReplicas treats marked replicas as lost (rule C9). Each becomes a learner that is not eligible, whatever
+// min-in-sync is, and its node then discards the copy. Each loss is accepted or rejected on its own.
+type LoseReplicas struct {
+	Losses []Loss
+}
+
+// Loss is one replica of LoseReplicas.
+type Loss struct {
+	Partition partition.ID
+	Epoch     partition.Epoch // in any other epoch the loss is rejected: the replica may be repaired
+	Node      partition.NodeID
+	Primary   partition.NodeID // the primary after the loss: another in-sync replica, or ""
+}
+
+// RecoverPartition makes an eligible replica the primary, and the only replica in sync. No
+// acknowledged write is lost. The operator confirms that the old primary's process has
+// stopped.
+type RecoverPartition struct {
+	Partition partition.ID
+	Node      partition.NodeID
+	// Epoch is the partition's epoch when the operator decided. In any other epoch the
+	// command is refused: the old primary may have returned.
+	Epoch partition.Epoch
+}
+
+// UnsafeRecoverPartition makes any replica the primary, and the only replica in sync, with a
+// new lineage. All other replicas are copied from it again.
+type UnsafeRecoverPartition struct {
+	Partition partition.ID
+	Node      partition.NodeID
+	Lineage   uint32 // a random number, neither zero nor the current lineage
+	// Epoch is the partition's epoch when the operator decided, as in RecoverPartition.
+	Epoch partition.Epoch
+}
+
+// ConfirmReplicas says that nodes have their replicas of the first placement on disk. If one
+// of these is missing when its node registers again, it is lost.
+type ConfirmReplicas struct {
+	Nodes []partition.Replica // each node with its store
+}
+
+// SetMembership sets a node's membership, and keeps its weight. Any membership but active
+// requires enough other active nodes.
+type SetMembership struct {
+	Node partition.NodeID
+	// Store, IncarnationNumber and PreviousMembership are those of the node when the change
+	// was proposed. If one of them differs, the command is refused. If Store and
+	// IncarnationNumber are zero, nothing is compared.
+	Store              partition.StoreID
+	IncarnationNumber  uint64
+	PreviousMembership partition.Membership
+	Membership         partition.Membership
+}
+
+// SetWeight sets a node's weight, and keeps its membership.
+type SetWeight struct {
+	Node   partition.NodeID
+	Weight uint32 // the weight is 1 or more
+}
+
+// RemoveNode removes a node from the cluster for good. Its store can never register again.
+// Unless DiskLost is set, the node must have no replicas.
+type RemoveNode struct {
+	Node partition.NodeID
+	// Store, IncarnationNumber and Membership are those of the node when the removal was
+	// proposed. If one of them differs, the command is refused: the node was started again,
+	// or its removal was cancelled.
+	Store             partition.StoreID
+	IncarnationNumber uint64
+	Membership        partition.Membership
+	// DiskLost removes the node with its replicas. The operator confirms that its process is
+	// stopped for good.
+	DiskLost bool
+	// LiveNodes may become primary in place of the node.
+	LiveNodes []partition.NodeID
+}
+
+// BeginMoves starts moves. Each is accepted or refused on its own. An incoming replica
+// becomes a learner.
+type BeginMoves struct {
+	// Version is that of the map that the moves were planned from. The command is refused if
+	// a node or a setting has changed since. So no move starts after an operator
+	// has paused rebalancing or cancelled a drain.
+	Version uint64
+	Moves   []partition.Move // their StartVersion is ignored
+}
+
+// EndMoves completes or cancels moves. Each end is accepted or refused on its own. A
+// completed move removes the outgoing replica, a cancelled one the incoming learner.
+type EndMoves struct {
+	Moves []MoveEnd
+}
+
+// MoveEnd names a move by its partition and its start.
+type MoveEnd struct {
+	Partition    partition.ID
+	StartVersion uint64
+	Cancel       bool
+	Reason       string // the text for the log
+}
+
+// SetRebalance changes some of the rebalancing settings, and keeps the others as they are
+// when it is applied.
+type SetRebalance struct {
+	Change partition.RebalanceChange
+}
+
+// AdminCommand is a step of an operator's command. The machine applies the command once for
+// each ID, and remembers the result. It answers a repetition with that result.
+type AdminCommand struct {
+	ID string // 1 to MaxOperationID printable ASCII characters
+	// Fingerprint is a hash of the operator's request. Another request with the same ID is
+	// refused.
+	Fingerprint uint64
+	// Command is applied if the ID is new. It is nil if the leader refused the request, or if
+	// the step only changes the recorded operation. In the log it follows the admin command.
+	Command    Command `codec:"-"`
+	Refused    string  // why the leader refused the request
+	Unfinished bool    // more steps follow
+	// RemovedStore, of the first step of a coordinator's removal, is its data directory.
+	RemovedStore partition.StoreID
+	// Node, Partition and Note are part of the recorded result.
+	Node      partition.NodeID
+	Partition partition.ID
+	Note      string
+	// Operator is the caller, for the events: "token/k3j9x2". It is "" if authorization is off.
+	Operator string
+	// Event, of the last step of a change of the coordinators, is the text of its event.
+	Event string
+}
+
+// ReportForeignMap names the map of a node or a follower. If that map is newer than the
+// machine's, or has another history, the coordinators were restored from an old backup, and
+// the map is frozen.
+type ReportForeignMap struct{ Stamp partition.Stamp }
+
+// ReportRestore freezes the map, because a coordinator's data directory was restored from a
+// backup. Every restored coordinator reports that. So the command changes nothing if another
+// one was applied after the last entry of the backup.
+type ReportRestore struct {
+	LastEntry RaftPosition // the last entry in the backup's Raft log
+	Term      uint64       `codec:"-"` // the term of this command itself, which ApplyEntry sets
+}
+
+// RaftPosition identifies an entry of the coordinators' Raft log.
+type RaftPosition struct {
+	Term  uint64 `json:"term"`
+	Index uint64 `json:"index"`
+}
+
+// IsAfter reports whether an entry was written after another, possibly to the log of a
+// restored group. Such a group only has terms above those of all its backups: a majority had
+// voted in the backups' terms, and a new leader needs the vote of one of them. So the term
+// decides, and indices are compared only within a term.
+func (p RaftPosition) IsAfter(q RaftPosition) bool {
+	return p.Term > q.Term || p.Term == q.Term && p.Index > q.Index
+}
+
+// RecoverMap ends the time in which the map is frozen. Each partition continues from the
+// highest configuration that a node has adopted, and each node from what it has reported.
+type RecoverMap struct {
+	// ReportsRevision is the FrozenMap.ReportsRevision that the operator has seen. If another
+	// report has come since, the command is refused with ErrStale.
+	ReportsRevision uint64
+	// LostNodes are nodes whose disks are lost. Their reports are ignored.
+	LostNodes []partition.NodeID
+	// Access is the access table that the nodes have, for coordinators that have lost theirs: see
+	// Machine.HasLostAccess. Otherwise it is nil.
+	Access *access.Table
+}
+
+// ChangeAccess changes the access table.
+type ChangeAccess struct {
+	Change access.Change `codec:"-"` // Change follows the command in the log
+	Time   access.Time   // the time of the change, by the leader's clock
+	// SigningKey is random. The machine keeps the first one, and signs all its tables with it.
+	SigningKey access.SigningKey
+}
+
+// AdoptAccess takes a newer access table back from a node. The coordinators were restored from a backup
+// that is older than the table. The command is refused with ErrBadSignature if the coordinators have not made the table.
+type AdoptAccess struct{ Table *access.Table }
+
+// The reasons for which commands are refused. The errors of a Result wrap one of these, and
+// add the subject and what an operator can do. A refused command has changed nothing, except
+// that the machine may remember a registration that waits for an operator.
+var (
+	ErrNoCluster               = errors.New("the cluster does not exist yet")
+	ErrClusterExists           = errors.New("the cluster exists with other values")
+	ErrAlreadyPlaced           = errors.New("the partitions are placed already")
+	ErrNotPlaced               = errors.New("the partition does not exist, or is not placed yet")
+	ErrStale                   = errors.New("the map has changed since the command was proposed")
+	ErrInvalid                 = errors.New("invalid command")
+	ErrNotInSync               = errors.New("only an in-sync replica can become primary")
+	ErrUnknownStore            = errors.New("the map does not have the node with this store")
+	ErrNotLearner              = errors.New("only a learner can be added to the in-sync replicas")
+	ErrProposerNotAllowed      = errors.New("the proposer may not propose this")
+	ErrNotEligible             = errors.New("the node has no eligible replica")
+	ErrNoReplica               = errors.New("no replica found")
+	ErrOldIncarnation          = errors.New("the map has a later incarnation of the node")
+	ErrConflictingIncarnations = errors.New("the map and the data directory name different incarnations with the same number")
+	ErrNoUnsettledIncarnation  = errors.New("no incarnation of the node waits for approval")
+	ErrPreviousMayRun          = errors.New("an earlier incarnation of the node may still run at another address")
+	ErrOnlyReplica             = errors.New("no other live node has a current replica of a partition, and the node has moved to another address")
+	ErrStoreAbandoned          = errors.New("the disk belongs to a history that was given up")
+	ErrNodeIDTaken             = errors.New("the node ID is in use with another store at another address")
+	ErrAddressTaken            = errors.New("the address belongs to another live node")
+	ErrStoreTaken              = errors.New("the store belongs to another node")
+	ErrUnknownNode             = errors.New("the map does not have the node")
+	ErrStoreRemoved            = errors.New("the node was removed from the cluster with this disk")
+	ErrHoldsReplicas           = errors.New("the node still has replicas")
+	ErrMoveInProgress          = errors.New("the partition has a move in progress")
+	ErrNoMove                  = errors.New("there is no such move")
+	ErrMoveNotDone             = errors.New("the move is not complete")
+	ErrHasReplica              = errors.New("the node has a replica already")
+	ErrNotActive               = errors.New("the node is not active")
+	ErrTooFewNodes             = errors.New("too few other nodes would remain active")
+	ErrOperationReused         = errors.New("the operation ID belongs to another command: use a new ID")
+	ErrMapNotFrozen            = errors.New("the map is not frozen, so there is nothing to recover")
+	ErrReportsMissing          = errors.New("nodes have not reported yet")
+	ErrBadSignature            = errors.New("the coordinators have not made this access table")
+	ErrMapFrozen               = errors.New("the coordinators have an old map, so it is frozen until an operator runs holdfast recover-map")
+)
+
+// StaleError is ErrStale with the partition's current configuration.
+type StaleError struct {
+	ProposedEpoch partition.Epoch
+	Current       *partition.Configuration
+}
+
+// Error implements error.
+func (e *StaleError) Error() string {
+	return fmt.Sprintf("change %v in epoch %d: %v: it is in epoch %d", e.Current.ID, e.ProposedEpoch, ErrStale, e.Current.Epoch)
+}
+
+// Is makes errors.Is(err, ErrStale) true.
+func (e *StaleError) Is(target error) bool { return target == ErrStale }
+
+// Result is the result of a command.
+type Result struct {
+	// Err says why the command was refused as a whole. It is nil if the command was applied,
+	// or had been applied before.
+	Err error
+	// Partitions has one result for each change of ChangePartitions and FailNode, and for each
+	// move of BeginMoves and EndMoves, in their order. Of RegisterNode, it has the partitions
+	// whose replica on the node is lost.
+	Partitions []PartitionResult
+	// HighestIncarnation, of a refused registration, is the number that the node's next
+	// incarnation must exceed; 0 if any will do.
+	HighestIncarnation uint64
+	// Operation is the recorded result of an AdminCommand, possibly of an earlier one with the
+	// same ID; nil for other commands.
+	Operation *OperationRecord
+}
+
+// PartitionResult is the result of a command for one partition.
+type PartitionResult struct {
+	Partition partition.ID
+	// Err says why this part was refused; nil if it was accepted.
+	Err error
+	// Current is the partition's configuration after the command; nil if there is none.
+	Current *partition.Configuration
+}

@@ -1,0 +1,182 @@
+package state
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/internal/pack"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// ErrUnknown says that a log entry or a snapshot has a level, or a log entry a
+// command, that this program does not know. The coordinator must stop: if it skipped
+// the entry, its state would differ from that of the others.
+var ErrUnknown = errors.New("unknown level or command")
+
+var commands = pack.Kinds[Command]{
+	1:  CreateCluster{},
+	2:  RegisterNode{},
+	3:  SetMetadata{},
+	4:  PlacePartitions{},
+	5:  ChangePartitions{},
+	6:  FailNode{},
+	7:  RecoverPartition{},
+	8:  UnsafeRecoverPartition{},
+	9:  ConfirmReplicas{},
+	10: SetMembership{},
+	11: RemoveNode{},
+	12: BeginMoves{},
+	13: EndMoves{},
+	14: SetRebalance{},
+	15: NewLineage{},
+	16: SetWeight{},
+	17: AcceptIncarnation{},
+	18: AdminCommand{},
+	19: ReportForeignMap{},
+	20: RecoverMap{},
+	21: ReportRestore{},
+	22: ChangeOwners{},
+	23: EndOwners{},
+	24: ExpireNode{},
+	25: PlaceEmpty{},
+	26: ChangeAccess{},
+	27: AdoptAccess{},
+	28: RecordEvents{},
+	29: RecordCoordinators{},
+	30: SetLevel{},
+	31: HoldLevel{},
+	32: ChangeSettings{},
+	33: AdjustMinInSync{},
+	34: SetRestore{},
+	35: LoseReplicas{},
+}
+
+func (CreateCluster) isCommand()          {}
+func (RegisterNode) isCommand()           {}
+func (SetMetadata) isCommand()            {}
+func (PlacePartitions) isCommand()        {}
+func (ChangePartitions) isCommand()       {}
+func (FailNode) isCommand()               {}
+func (LoseReplicas) isCommand()           {}
+func (RecoverPartition) isCommand()       {}
+func (UnsafeRecoverPartition) isCommand() {}
+func (ConfirmReplicas) isCommand()        {}
+func (SetMembership) isCommand()          {}
+func (RemoveNode) isCommand()             {}
+func (BeginMoves) isCommand()             {}
+func (EndMoves) isCommand()               {}
+func (SetRebalance) isCommand()           {}
+func (NewLineage) isCommand()             {}
+func (SetRestore) isCommand()             {}
+func (SetWeight) isCommand()              {}
+func (AcceptIncarnation) isCommand()      {}
+func (AdminCommand) isCommand()           {}
+func (ReportForeignMap) isCommand()       {}
+func (RecoverMap) isCommand()             {}
+func (ReportRestore) isCommand()          {}
+func (ChangeOwners) isCommand()           {}
+func (EndOwners) isCommand()              {}
+func (ExpireNode) isCommand()             {}
+func (PlaceEmpty) isCommand()             {}
+func (ChangeAccess) isCommand()           {}
+func (AdoptAccess) isCommand()            {}
+func (RecordEvents) isCommand()           {}
+func (ChangeSettings) isCommand()         {}
+func (AdjustMinInSync) isCommand()        {}
+
+// Encode is EncodeAt for the first level.
+func Encode(c Command) ([]byte, error) { return EncodeAt(partition.FirstLevel, c) }
+
+// EncodeAt returns the Raft log entry of a command, in the form of a level. Its error wraps ErrInvalid if no
+// coordinator could decode the entry: in the log it would stop all of them.
+func EncodeAt(level partition.Level, c Command) ([]byte, error) {
+	if c == nil {
+		return nil, fmt.Errorf("encode command: %w: it is nil", ErrInvalid)
+	}
+	entry := encode(level, c)
+	if _, err := Decode(entry); err != nil {
+		return nil, fmt.Errorf("encode %T: %w: it could not be decoded: %w", c, ErrInvalid, err)
+	}
+	return entry, nil
+}
+
+func encode(level partition.Level, c Command) []byte { return appendCommand(pack.Begin(level), c) }
+
+// appendCommand appends a command, and then the command or the change that it contains.
+func appendCommand(b []byte, c Command) []byte {
+	b = commands.Append(b, c)
+	switch c := c.(type) {
+	case AdminCommand:
+		return appendCommand(b, c.Command)
+	case ChangeAccess:
+		return pack.AccessChanges.Append(b, c.Change)
+	}
+	return b
+}
+
+// Decode returns the command of a Raft log entry. It keeps no part of the entry.
+func Decode(entry []byte) (Command, error) {
+	d := pack.NewDecoder(entry)
+	c := readCommand(d)
+	if admin, ok := c.(AdminCommand); ok {
+		admin.Command = readCommand(d)
+		c = admin
+	}
+	if err := finish(d); err != nil {
+		return nil, fmt.Errorf("decode log entry of %d bytes: %w", len(entry), err)
+	}
+	if err := validateCommand(c); err != nil {
+		return nil, fmt.Errorf("decode log entry with %T: %w", c, err)
+	}
+	return c, nil
+}
+
+// readCommand reads a command with its change of the access table, if it has one.
+func readCommand(d *pack.Decoder) Command {
+	c := commands.Read(d)
+	if change, ok := c.(ChangeAccess); ok {
+		change.Change = pack.AccessChanges.Read(d)
+		return change
+	}
+	return c
+}
+
+// finish returns the decoder's error. It wraps ErrUnknown if another release has written the encoding.
+func finish(d *pack.Decoder) error {
+	err := d.Finish()
+	if errors.As(err, new(*partition.LevelError)) || errors.Is(err, pack.ErrUnknownKind) {
+		return fmt.Errorf("%w: %w", ErrUnknown, err)
+	}
+	return err
+}
+
+// validateCommand checks what the machine relies on. Package pack checks the values of the map and the
+// access table.
+func validateCommand(c Command) error {
+	switch c := c.(type) {
+	case nil:
+		return fmt.Errorf("%w: the command is absent", ErrUnknown)
+	case AdminCommand:
+		if _, nested := c.Command.(AdminCommand); nested {
+			return fmt.Errorf("%w: an admin command contains another", ErrInvalid)
+		}
+		if c.Command != nil {
+			return validateCommand(c.Command)
+		}
+	case SetRebalance:
+		return c.Change.ApplyTo(partition.DefaultRebalance).Validate()
+	case AdjustMinInSync:
+		if len(c.Partitions) > MaxAdjustedPartitions {
+			return fmt.Errorf("%w: %d partitions: want at most %d", ErrInvalid, len(c.Partitions), MaxAdjustedPartitions)
+		}
+	case ChangeAccess:
+		if c.Change == nil {
+			return fmt.Errorf("%w: no change of the access table", ErrInvalid)
+		}
+	case AdoptAccess:
+		if c.Table == nil {
+			return fmt.Errorf("%w: no access table to adopt", ErrInvalid)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,304 @@
+package state
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// FrozenMap is what the coordinators know while their map is frozen. The map is frozen because they
+// were restored from a backup: a mark in a data directory says so (ReportRestore), or a node or
+// follower has a newer map. Any part of the old map may be wrong, so nothing is decided from it.
+// The nodes report what they have, until RecoverMap continues from that. The zero value means
+// that the map is not frozen.
+type FrozenMap struct {
+	Since           uint64           // the index of the command that froze the map
+	ReportsRevision uint64           // the index of the last command that changed this value
+	HighestVersion  uint64           // the highest map version that any process is known to have
+	Reports         []RecoveryReport // the report of each node that has reported since, sorted by node
+}
+
+// IsFrozen reports whether the map is frozen.
+func (b FrozenMap) IsFrozen() bool { return b.Since != 0 }
+
+// RecoveryReport is what a node reports about itself and its disk while the map is frozen.
+type RecoveryReport struct {
+	Node     partition.Node
+	Replicas []partition.StoredReplica
+	// Settings are the cluster's settings, as the node knows them; zero if it does not.
+	Settings  partition.Settings
+	Stateless bool // the value of RegisterNode.Stateless
+	// AddressChanged means that an earlier incarnation of the same store ran at another address,
+	// and may still run there.
+	AddressChanged bool
+	// Approved means that an operator has approved the data directory, and confirmed that the
+	// earlier process is stopped.
+	Approved bool
+	Level    partition.Level // the value of RegisterNode.Level
+}
+
+// FrozenMap returns what is known while the map is frozen. The value is immutable.
+func (m *Machine) FrozenMap() FrozenMap { return m.bookkeeping.Frozen }
+
+// isAllowedWhileFrozen reports whether a command is applied while the map is frozen. Others would
+// change the map, or users and tokens, on the basis of old data.
+func isAllowedWhileFrozen(c Command) bool {
+	switch c := c.(type) {
+	case CreateCluster, RegisterNode, ReportForeignMap, ReportRestore, RecoverMap, AcceptIncarnation, AdoptAccess, RecordEvents, RecordCoordinators:
+		return true
+	case ChangeAccess:
+		return IsAccessChangeAllowedWhileFrozen(c.Change)
+	}
+	return false
+}
+
+// IsAccessChangeAllowedWhileFrozen reports whether a change of the access table is applied while the map is frozen. A
+// stolen node key can freeze the map, and must not prevent its own revocation. A wrong revocation can be undone:
+// otherwise RecoverMap would need that the node is named lost, with its data.
+func IsAccessChangeAllowedWhileFrozen(c access.Change) bool {
+	switch c.(type) {
+	case access.RevokeCertificate, access.AcceptCertificate:
+		return true
+	}
+	return false
+}
+
+func (t *txn) reportForeignMap(stamp partition.Stamp) {
+	if t.bookkeeping.History.compare(stamp) == KnownStamp {
+		return
+	}
+	b := &t.bookkeeping.Frozen
+	t.freeze()
+	if stamp.Version > b.HighestVersion {
+		b.HighestVersion, b.ReportsRevision = stamp.Version, t.index
+	}
+}
+
+// reportRestore freezes the map of restored coordinators. It drops the reports in the backup,
+// because they are from the time of the backup.
+func (t *txn) reportRestore(c ReportRestore) {
+	if t.bookkeeping.LastRestore.IsAfter(c.LastEntry) {
+		return
+	}
+	t.bookkeeping.LastRestore = RaftPosition{Term: c.Term, Index: t.index}
+	t.bookkeeping.raiseGeneration()
+	highest := t.bookkeeping.Frozen.HighestVersion
+	t.bookkeeping.Frozen = FrozenMap{}
+	t.freeze()
+	t.bookkeeping.Frozen.HighestVersion = highest
+}
+
+// freeze freezes the map, unless it is frozen already.
+func (t *txn) freeze() {
+	if t.bookkeeping.Frozen.IsFrozen() {
+		return
+	}
+	t.bookkeeping.Frozen = FrozenMap{Since: t.index, ReportsRevision: t.index}
+	t.bookkeeping.Events.add(Event{
+		Kind: "recovery", Level: levelCritical, Subject: "cluster", Text: "The map is frozen until holdfast recover-map: the coordinators have an old one",
+	})
+}
+
+// showsForeignHistory reports whether a registration proves that the coordinators went back to an
+// old map: the process has a higher level or a map of another history, or has adopted a configuration
+// that this map never had.
+func (t *txn) showsForeignHistory(c *RegisterNode) bool {
+	return c.Level > t.old.Level || t.bookkeeping.History.compare(c.MapStamp) != KnownStamp || slices.ContainsFunc(c.Replicas, t.isForeignReplica)
+}
+
+// isForeignReplica reports whether a node has adopted a higher epoch than the map has, or another
+// configuration of an epoch.
+func (t *txn) isForeignReplica(replica partition.StoredReplica) bool {
+	if uint64(replica.Partition) >= uint64(t.old.Settings.Partitions) {
+		return false
+	}
+	cur, placed := t.old.Partition(replica.Partition)
+	switch {
+	case !placed:
+		return replica.Epoch > 0
+	case replica.Epoch == cur.Epoch:
+		return replica.Configuration != nil && !replica.Configuration.Equal(cur)
+	}
+	return replica.Epoch > cur.Epoch || t.bookkeeping.isForeignConfiguration(&replica)
+}
+
+// registerWhileFrozen records what a node reports. The registration is refused until RecoverMap.
+// IncarnationErr is the result of checkIncarnation.
+func (t *txn) registerWhileFrozen(n partition.Node, c *RegisterNode, incarnationErr error) Result {
+	conflicting := errors.Is(incarnationErr, ErrConflictingIncarnations)
+	if incarnationErr != nil && !conflicting && !errors.Is(incarnationErr, ErrMapFrozen) {
+		return Result{Err: incarnationErr}
+	}
+	r := Result{Err: ErrMapFrozen}
+	approved := conflicting && t.isApprovedAboveConflict(c)
+	if incarnationErr != nil && !approved {
+		r = Result{Err: incarnationErr, HighestIncarnation: t.addUnsettled(c, conflicting, false)}
+	}
+	if conflicting && !approved {
+		if t.showsForeignHistory(c) {
+			t.freeze()
+		}
+		return r
+	}
+	n.Weight = c.Node.Weight
+	if err := t.recordReport(n, c, approved); err != nil {
+		if known, ok := t.old.Node(n.ID); ok && known.Store == n.Store && known.Incarnation() == n.Incarnation() {
+			err = fmt.Errorf("%w; until then: %w", ErrMapFrozen, err) // the node waits, because it may be the right one
+		}
+		return Result{Err: err}
+	}
+	return r
+}
+
+// checkFirstReport refuses a new store at another address than the node has in the map: it may be
+// another machine with the same node ID. A store that the lost history had accepted may report.
+func (t *txn) checkFirstReport(n *partition.Node, c *RegisterNode) error {
+	known, ok := t.old.Node(n.ID)
+	if !ok || known.Store == n.Store || n.SameAddress(known) || !c.AcceptedIncarnation.IsZero() || t.bookkeeping.History.compare(c.MapStamp) != KnownStamp {
+		return nil
+	}
+	return fmt.Errorf("%w: store %v at %s, not %v at %s; start the node at its known address, which proves that the other process has ended, or with another node ID",
+		ErrNodeIDTaken, known.Store, known.Address(), n.Store, n.Address())
+}
+
+// recordReport records a node's report. Approved means that an operator has approved its data
+// directory, although its history conflicts with the map's.
+func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) error {
+	t.freeze()
+	b := &t.bookkeeping.Frozen
+	b.HighestVersion = max(b.HighestVersion, c.MapStamp.Version, c.AcceptedMapVersion)
+	sorted := slices.SortedStableFunc(slices.Values(c.Replicas), func(a, b partition.StoredReplica) int { return cmp.Compare(a.Partition, b.Partition) })
+	r := RecoveryReport{Node: n, Replicas: sorted, Settings: c.Settings, Stateless: c.Stateless, Level: c.Level}
+	i, known := b.reportIndex(n.ID)
+	if !known {
+		if err := t.checkFirstReport(&n, c); err != nil {
+			return err
+		}
+	} else if err := checkNextReport(&b.Reports[i].Node, &n, c); err != nil {
+		return err
+	}
+	if approved {
+		r.AddressChanged, r.Approved = true, true
+	} else {
+		t.detectAddressChange(&r, c)
+	}
+	if known && b.Reports[i].equal(&r) {
+		return nil
+	}
+	b.ReportsRevision = t.index
+	b.Reports = slices.Clone(b.Reports)
+	if known {
+		b.Reports[i] = r
+	} else {
+		b.Reports = slices.Insert(b.Reports, i, r)
+	}
+	return nil
+}
+
+// checkNextReport decides whether a report may replace an earlier one of the same node.
+func checkNextReport(previous, n *partition.Node, c *RegisterNode) error {
+	sameStore, sameAddress := previous.Store == n.Store, n.SameAddress(previous)
+	switch {
+	case sameStore && n.IncarnationNumber < previous.IncarnationNumber:
+		return fmt.Errorf("%w: %v, this one is %v", ErrOldIncarnation, previous.Incarnation(), n.Incarnation())
+	case sameStore && n.IncarnationNumber == previous.IncarnationNumber && n.Incarnation() != previous.Incarnation():
+		return fmt.Errorf("%w: %v and %v have reported; stop one of them", ErrConflictingIncarnations, previous.Incarnation(), n.Incarnation())
+	case !sameStore && !sameAddress:
+		return fmt.Errorf("%w: store %v at %s, not %v at %s; stop one of them",
+			ErrNodeIDTaken, previous.Store, previous.Address(), n.Store, n.Address())
+	case sameStore && !sameAddress && c.SilentIncarnation != previous.Incarnation():
+		return fmt.Errorf("%w: incarnation %v at %s", ErrPreviousMayRun, previous.Incarnation(), previous.Address())
+	}
+	return nil
+}
+
+// latestNode returns the node as it has reported last, or as the map has it.
+func (t *txn) latestNode(id partition.NodeID) (*partition.Node, bool) {
+	if r, reported := t.bookkeeping.Frozen.report(id); reported {
+		return &r.Node, true
+	}
+	return t.old.Node(id)
+}
+
+// detectAddressChange sets AddressChanged and Approved of a new report.
+func (t *txn) detectAddressChange(r *RecoveryReport, c *RegisterNode) {
+	n := &r.Node
+	if previous, reported := t.bookkeeping.Frozen.report(n.ID); reported && previous.Node.Store == n.Store {
+		r.AddressChanged, r.Approved = previous.AddressChanged, previous.Approved
+	}
+	previous, known := t.latestNode(n.ID)
+	if !known || previous.Store != n.Store || previous.Incarnation() == n.Incarnation() || n.SameAddress(previous) && c.SilentIncarnation != previous.Incarnation() {
+		return
+	}
+	r.AddressChanged, r.Approved = true, false
+	t.addUnsettled(c, false, true)
+	r.Approved = t.isApproved(c)
+}
+
+// approveReports marks the reports of an incarnation that an operator has approved. The map
+// changes only with RecoverMap.
+func (t *txn) approveReports(unsettled *UnsettledIncarnation) {
+	b := &t.bookkeeping.Frozen
+	b.ReportsRevision = t.index
+	b.Reports = slices.Clone(b.Reports)
+	for i := range b.Reports {
+		if r := &b.Reports[i]; r.Node.ID == unsettled.Node && r.Node.Store == unsettled.Store && r.Node.Incarnation() == unsettled.Incarnation && r.AddressChanged {
+			r.Approved = true
+		}
+	}
+}
+
+// reportIndex returns the position of a node's report in the list, or where to insert it.
+func (b *FrozenMap) reportIndex(id partition.NodeID) (int, bool) {
+	return slices.BinarySearchFunc(b.Reports, id, func(r RecoveryReport, id partition.NodeID) int { return cmp.Compare(r.Node.ID, id) })
+}
+
+func (b *FrozenMap) report(id partition.NodeID) (*RecoveryReport, bool) {
+	i, found := b.reportIndex(id)
+	if !found {
+		return nil, false
+	}
+	return &b.Reports[i], true
+}
+
+// WithReported returns the map with a node as it has reported last. While the map is frozen, the
+// leader compares a registering incarnation with that one. It returns m itself if the node has
+// not reported, or if the registering incarnation is the one in the map.
+func (b *FrozenMap) WithReported(m *partition.Map, registering *partition.Node) *partition.Map {
+	r, reported := b.report(registering.ID)
+	known, ok := m.Node(registering.ID)
+	if !reported || ok && known.Store == registering.Store && known.Incarnation() == registering.Incarnation() {
+		return m
+	}
+	t := &txn{old: m}
+	t.setNode(r.Node)
+	next := *m
+	next.Nodes = t.nodes
+	return &next
+}
+
+// replica returns what the node has reported about its replica of a partition. The replicas are sorted.
+func (r *RecoveryReport) replica(id partition.ID) (*partition.StoredReplica, bool) {
+	i := sort.Search(len(r.Replicas), func(i int) bool { return r.Replicas[i].Partition >= id })
+	if i == len(r.Replicas) || r.Replicas[i].Partition != id {
+		return nil, false
+	}
+	return &r.Replicas[i], true
+}
+
+func (r *RecoveryReport) equal(o *RecoveryReport) bool {
+	return r.Node.Equal(&o.Node) && r.Settings == o.Settings && r.Stateless == o.Stateless && r.Level == o.Level &&
+		r.AddressChanged == o.AddressChanged && r.Approved == o.Approved && slices.EqualFunc(r.Replicas, o.Replicas, equalReplicas)
+}
+
+func equalReplicas(a, b partition.StoredReplica) bool {
+	if a.Configuration == nil || b.Configuration == nil {
+		return a == b
+	}
+	return a.Partition == b.Partition && a.Epoch == b.Epoch && a.Lineage == b.Lineage && a.Configuration.Equal(b.Configuration)
+}

@@ -1,0 +1,353 @@
+// Package state is the coordinators' replicated state machine: the partition map, and
+// what must be remembered to change it safely. Raft applies the commands of its log to
+// it, in package coordinator; the simulator does the same. Each command is checked when
+// it is applied, so it may come late, twice, or from an old map. The machine is
+// deterministic: it has no I/O, clock, goroutine or random source.
+package state
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/core/internal/pack"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Machine is the replicated state. Any goroutine may call Map. Only the goroutine that
+// applies the Raft log may call the other methods.
+type Machine struct {
+	current     atomic.Pointer[partition.Map]
+	bookkeeping bookkeeping
+}
+
+// New returns a machine without a cluster.
+func New() *Machine {
+	m := &Machine{}
+	m.current.Store(&partition.Map{})
+	return m
+}
+
+// Map returns the current map. It is immutable: each change stores a new one.
+func (m *Machine) Map() *partition.Map { return m.current.Load() }
+
+// Override is an operator's recovery of a partition. Overrides are never forgotten.
+type Override struct {
+	Index     uint64                  `json:"index"`  // the index of the Raft entry
+	Unsafe    bool                    `json:"unsafe"` // acknowledged writes may be lost
+	Partition partition.ID            `json:"partition"`
+	Replica   partition.Replica       `json:"replica"` // the new primary
+	Epoch     partition.Epoch         `json:"epoch"`   // the first one with that primary
+	Lineage   uint32                  `json:"lineage"` // the lineage after the recovery
+	Before    partition.Configuration `json:"before"`  // the configuration that was replaced
+}
+
+// Overrides returns all overrides, oldest first. The list is immutable.
+func (m *Machine) Overrides() []Override { return m.bookkeeping.Overrides }
+
+// RemovedStores returns the stores that were removed from the cluster, oldest first. The
+// list is immutable.
+func (m *Machine) RemovedStores() []partition.Replica { return m.bookkeeping.RemovedStores }
+
+// UnsettledIncarnations returns the incarnations that wait for an operator, sorted by node
+// and store. The list is immutable.
+func (m *Machine) UnsettledIncarnations() []UnsettledIncarnation { return m.bookkeeping.Unsettled }
+
+// ApplyEntry applies one entry of the Raft log, with its term and index, and the time at which
+// the leader appended it. No map depends on that time. ApplyEntry returns an error, and
+// changes nothing, if the entry cannot be decoded: the coordinator must then stop. If the
+// command is refused, the Result has the reason. ApplyEntry also returns an error if the command has raised the
+// level beyond this program's. The machine must not be used then.
+func (m *Machine) ApplyEntry(term, index uint64, at access.Time, entry []byte) (Result, error) {
+	c, err := Decode(entry)
+	if err != nil {
+		return Result{}, err
+	}
+	r := m.applyEntry(index, at, entry, WithTerm(c, term))
+	return r, m.checkOwnLevel(c)
+}
+
+// WithTerm returns the command with the term of its log entry, if its effect depends on that.
+func WithTerm(c Command, term uint64) Command {
+	switch c := c.(type) {
+	case ReportRestore:
+		c.Term = term
+		return c
+	case EndOwners:
+		c.AppliedTerm = term
+		return c
+	case ExpireNode:
+		c.AppliedTerm = term
+		return c
+	}
+	return c
+}
+
+// Apply applies a command as if it stood in the Raft log at that index. Tests and the
+// simulator use it.
+func (m *Machine) Apply(index uint64, c Command) Result { return m.ApplyAt(index, 0, c) }
+
+// ApplyAt is Apply with the time of the entry.
+func (m *Machine) ApplyAt(index uint64, at access.Time, c Command) Result {
+	return m.applyEntry(index, at, encode(m.Map().Level, c), c)
+}
+
+// applyEntry adds the entry to the map's history as it stands in the log, not encoded again:
+// another release may encode the same command differently.
+func (m *Machine) applyEntry(index uint64, at access.Time, entry []byte, c Command) Result {
+	m.bookkeeping.History.addCommand(index, entry)
+	m.bookkeeping.Events.Now = at
+	if a, admin := c.(AdminCommand); admin {
+		return m.applyAdmin(index, a)
+	}
+	return m.apply(index, c, "")
+}
+
+// apply applies a command, and records its events. operator is the caller of an admin command, or "".
+func (m *Machine) apply(index uint64, c Command, operator string) Result {
+	t := &txn{index: index, old: m.Map(), bookkeeping: &m.bookkeeping}
+	if _, creates := c.(CreateCluster); !creates && t.old.ClusterID == "" {
+		return Result{Err: fmt.Errorf("apply %T: %w", c, ErrNoCluster)}
+	}
+	if t.bookkeeping.Frozen.IsFrozen() && !isAllowedWhileFrozen(c) {
+		return Result{Err: fmt.Errorf("apply %T: %w", c, ErrMapFrozen)}
+	}
+	r := t.execute(c)
+	if next := t.commit(); next != t.old {
+		m.current.Store(next)
+		m.bookkeeping.History.addStamp(next.Stamp())
+		if t.partitions != nil {
+			_, recovers := c.(RecoverMap)
+			m.bookkeeping.recordEpochs(t.old, next, recovers)
+		}
+		if _, described := c.(SetMetadata); !described && (t.nodes != nil || t.rebalance != nil || t.settings != nil) {
+			m.bookkeeping.PlanInputsVersion = next.Version
+		}
+		t.revokeMovedOwners(next)
+	}
+	if _, records := c.(RecordCoordinators); records || t.nodes != nil {
+		m.bookkeeping.Upgrade.update(m.Map(), m.bookkeeping.Events.Now)
+	}
+	if t.owners != nil {
+		m.bookkeeping.Owners = t.owners
+	}
+	for i := range r.Partitions {
+		current, _ := m.Map().Partition(r.Partitions[i].Partition)
+		r.Partitions[i].Current = current.Clone() // a pointer into the map would keep the whole map in memory
+	}
+	if r.Err == nil {
+		(&narrator{eventLog: &m.bookkeeping.Events, old: t.old, next: m.Map(), operator: operator}).narrate(c, r)
+	}
+	return r
+}
+
+// execute runs the command on the transaction, which apply then commits.
+func (t *txn) execute(c Command) Result {
+	switch c := c.(type) {
+	case CreateCluster:
+		return Result{Err: t.createCluster(c)}
+	case RegisterNode:
+		return t.registerNode(c)
+	case PlacePartitions:
+		return Result{Err: t.placePartitions(c)}
+	case ChangePartitions:
+		return Result{Partitions: t.changePartitions(c.Changes)}
+	case FailNode:
+		return t.failNode(c)
+	case LoseReplicas:
+		return Result{Partitions: t.loseMarked(c.Losses)}
+	case RecoverPartition:
+		return Result{Err: t.recoverPartition(c)}
+	case UnsafeRecoverPartition:
+		return Result{Err: t.unsafeRecoverPartition(c)}
+	case ConfirmReplicas:
+		t.confirmReplicas(c)
+		return Result{}
+	case SetMembership:
+		return Result{Err: t.setMembership(c)}
+	case SetMetadata:
+		return Result{Err: t.setMetadata(c)}
+	case SetWeight:
+		return Result{Err: t.setWeight(c)}
+	case RemoveNode:
+		return Result{Err: t.removeNode(c)}
+	case BeginMoves:
+		return t.beginMoves(c)
+	case EndMoves:
+		return Result{Partitions: t.endMoves(c.Moves)}
+	case ReportForeignMap:
+		t.reportForeignMap(c.Stamp)
+		return Result{}
+	case ReportRestore:
+		t.reportRestore(c)
+		return Result{}
+	case RecoverMap:
+		return Result{Err: t.recoverMap(c)}
+	case NewLineage:
+		return Result{Err: t.newLineage(c)}
+	case SetRestore:
+		return Result{Err: t.setRestore(c)}
+	case AcceptIncarnation:
+		return Result{Err: t.acceptIncarnation(c)}
+	case SetRebalance:
+		return Result{Err: t.setRebalance(c)}
+	case ChangeSettings:
+		return Result{Err: t.changeSettings(c)}
+	case AdjustMinInSync:
+		t.adjustMinInSync(c)
+		return Result{}
+	case ChangeOwners:
+		t.changeOwners(c)
+		return Result{}
+	case EndOwners:
+		return Result{Err: t.endOwners(c)}
+	case ExpireNode:
+		return Result{Err: t.expireNode(c)}
+	case PlaceEmpty:
+		return Result{Partitions: t.placeEmpty(c.Configurations)}
+	case ChangeAccess:
+		return Result{Err: t.changeAccess(c)}
+	case AdoptAccess:
+		return Result{Err: t.bookkeeping.adoptAccess(c.Table)}
+	case RecordCoordinators:
+		t.bookkeeping.Upgrade.Coordinators = c.Coordinators
+		return Result{}
+	case SetLevel:
+		return Result{Err: t.setLevel(c)}
+	case HoldLevel:
+		t.bookkeeping.Upgrade.Held = true
+		return Result{}
+	case RecordEvents:
+		return Result{} // the narrator applies it
+	}
+	return Result{Err: fmt.Errorf("apply %T: %w", c, ErrInvalid)}
+}
+
+func (t *txn) createCluster(c CreateCluster) error {
+	existing := CreateCluster{ClusterID: t.old.ClusterID, Application: t.old.Application, Settings: t.old.Settings, Recreated: t.bookkeeping.Recreated, Level: c.Level}
+	switch {
+	case existing == c && c.ClusterID != "":
+		return nil
+	case existing.ClusterID != "":
+		return fmt.Errorf("create cluster %q: %w", c.ClusterID, ErrClusterExists)
+	case c.ClusterID == "" || c.Application == "":
+		return fmt.Errorf("create cluster %q for application %q: %w: both need a name", c.ClusterID, c.Application, ErrInvalid)
+	}
+	if err := c.Settings.Validate(); err != nil {
+		return fmt.Errorf("create cluster %q: %w: %w", c.ClusterID, ErrInvalid, err)
+	}
+	if c.Settings.Ephemeral && c.Application == DataNodeApplication {
+		return fmt.Errorf("create cluster %q: %w: data nodes store their data, so their cluster cannot be ephemeral", c.ClusterID, ErrInvalid)
+	}
+	t.created, t.level = &c, c.Level
+	t.bookkeeping.raiseGeneration()
+	if c.Recreated {
+		t.bookkeeping.Recreated = true
+		t.freeze()
+	}
+	return nil
+}
+
+// placePartitions accepts the first placement if it is still valid with the current nodes.
+func (t *txn) placePartitions(c PlacePartitions) error {
+	if t.old.Placed() {
+		return fmt.Errorf("place partitions: %w", ErrAlreadyPlaced)
+	}
+	next := *t.old
+	next.Partitions = c.Configurations
+	if len(c.Configurations) != t.old.Settings.Partitions {
+		return fmt.Errorf("place partitions: %w: %d configurations for %d partitions", ErrInvalid, len(c.Configurations), t.old.Settings.Partitions)
+	}
+	for i := range c.Configurations {
+		p := &c.Configurations[i]
+		if p.Epoch != 1 || len(p.Replicas) != t.old.Settings.ReplicationFactor || p.Primary == "" ||
+			len(p.Learners)+len(p.Eligible)+len(p.Unavailable) > 0 {
+			return fmt.Errorf("place %v: %w: want epoch 1, a primary, and only in-sync replicas", p.ID, ErrInvalid)
+		}
+	}
+	if err := next.Validate(); err != nil {
+		return fmt.Errorf("place partitions: %w: %w", ErrStale, err)
+	}
+	t.partitions = c.Configurations
+	t.bookkeeping.startFirstPlacement(t.old.Nodes, len(c.Configurations))
+	return nil
+}
+
+func (t *txn) confirmReplicas(c ConfirmReplicas) {
+	for _, r := range c.Nodes {
+		t.bookkeeping.confirmNode(r)
+	}
+}
+
+// snapshot is the whole state of a machine.
+type snapshot struct {
+	Map         *partition.Map
+	Bookkeeping *bookkeeping
+}
+
+// Snapshot returns the encoded state of the machine, in the form of its level. Machines that applied the same
+// commands return the same bytes. In another release, the texts for people may differ: see Hash.
+func (m *Machine) Snapshot() []byte {
+	return pack.Append(pack.Begin(m.Map().Level), snapshot{Map: m.Map(), Bookkeeping: &m.bookkeeping})
+}
+
+// Hash returns a hash of the state, which is equal in all releases after the same commands. It leaves out the
+// wording of events and of refusals. Nothing is decided from these texts, so any release may change them.
+func (m *Machine) Hash() uint64 {
+	plain := Machine{bookkeeping: m.bookkeeping}
+	plain.current.Store(m.Map())
+	b, l := &plain.bookkeeping, &plain.bookkeeping.Events
+	b.Operations, l.Events, l.Batches = slices.Clone(b.Operations), slices.Clone(l.Events), slices.Clone(l.Batches)
+	for i := range b.Operations {
+		if o := &b.Operations[i]; o.Refused != "" {
+			o.Refused = "refused"
+		}
+	}
+	for i := range l.Events {
+		l.Events[i].Text = ""
+	}
+	for i := range l.Batches {
+		l.Batches[i].What, l.Batches[i].Many, l.Batches[i].Event.Text = "", "", ""
+	}
+	return xxhash.Sum64(plain.Snapshot())
+}
+
+// Restore returns the machine that a snapshot was taken of. It keeps nothing of b. It
+// returns an error if the snapshot is damaged, or of a level that this program does
+// not know.
+func Restore(b []byte) (*Machine, error) {
+	var s snapshot
+	d := pack.NewDecoder(b)
+	d.Read(&s)
+	if err := finish(d); err != nil {
+		return nil, fmt.Errorf("restore snapshot of %d bytes: %w", len(b), err)
+	}
+	if s.Map == nil || s.Bookkeeping == nil {
+		return nil, fmt.Errorf("restore snapshot of %d bytes: %w: the machine is absent", len(b), ErrUnknown)
+	}
+	if err := errors.Join(s.Map.Validate(), s.Bookkeeping.validate(s.Map)); err != nil {
+		return nil, fmt.Errorf("restore snapshot: %w", err)
+	}
+	m := &Machine{bookkeeping: *s.Bookkeeping}
+	m.current.Store(s.Map)
+	return m, nil
+}
+
+// validate checks what the machine relies on when it applies commands.
+func (m *bookkeeping) validate(c *partition.Map) error {
+	if len(m.Adopted) != (len(c.Partitions)+63)/64 {
+		return fmt.Errorf("%w: the marks of adopted partitions have %d words for %d partitions", ErrInvalid, len(m.Adopted), len(c.Partitions))
+	}
+	if err := errors.Join(m.History.validate(c), m.validateEpochHashes(c), m.validateOwners(c)); err != nil {
+		return err
+	}
+	if !slices.IsSortedFunc(m.Frozen.Reports, func(x, y RecoveryReport) int { return cmp.Compare(x.Node.ID, y.Node.ID) }) {
+		return fmt.Errorf("%w: reports of nodes are not sorted", ErrInvalid)
+	}
+	return nil
+}

@@ -1,0 +1,317 @@
+package state
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// recoveryPlanner computes a new map from the nodes' reports.
+type recoveryPlanner struct {
+	*txn
+	lostNodes map[partition.NodeID]bool // the operator named them lost
+	reports   []*RecoveryReport         // the reports of the other nodes
+	// reportOf has the same reports by node. A plan looks up several for each partition.
+	reportOf map[partition.NodeID]*RecoveryReport
+	// unapproved are the nodes that have the only replicas of a partition, and have moved to
+	// another address.
+	unapproved    map[partition.NodeID]bool
+	newSettings   partition.Settings // the result of planSettings
+	lowestSetting int                // the result of lowestMinInSync
+}
+
+// counts reports whether a node's report counts. If its certificates are revoked, the report may be that of a thief.
+func (v *recoveryPlanner) counts(id partition.NodeID) bool {
+	return !v.lostNodes[id] && !v.bookkeeping.accessTable().IsRevoked(access.NodeSubject(string(id)), "")
+}
+
+// report returns a node's report, if it counts.
+func (v *recoveryPlanner) report(id partition.NodeID) (*RecoveryReport, bool) {
+	r, counts := v.reportOf[id]
+	return r, counts
+}
+
+// planNodes returns the nodes of the new map: those that have reported, as they run now, and the
+// other nodes of the old map.
+func (v *recoveryPlanner) planNodes() []partition.Node {
+	all := map[partition.NodeID]partition.Node{}
+	for _, n := range v.old.Nodes {
+		all[n.ID] = n
+	}
+	for _, r := range v.reports {
+		n := r.Node
+		if known, ok := all[n.ID]; ok {
+			if n.Membership = known.Membership; n.Membership == partition.Replaced {
+				n.Membership = partition.Active
+			}
+			if n.Weight == 0 {
+				n.Weight = known.Weight
+			}
+		}
+		n.Weight = max(1, n.Weight)
+		all[n.ID] = n
+	}
+	out := make([]partition.Node, 0, len(all))
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		out = append(out, all[id])
+	}
+	return out
+}
+
+// partitionSource is the configuration that a partition continues from.
+type partitionSource struct {
+	configuration *partition.Configuration
+	highestEpoch  partition.Epoch // the highest epoch that any node has adopted
+	// isForked means that two histories wrote to the partition in the same epoch.
+	isForked bool
+	// isEmpty means that no remaining node has a replica.
+	isEmpty bool
+}
+
+// findSources returns the source of each partition: the highest configuration that a node has
+// adopted. The map's own configuration counts like an adopted one.
+func (v *recoveryPlanner) findSources() ([]partitionSource, error) {
+	count := len(v.old.Partitions)
+	if count == 0 && (v.bookkeeping.Recreated || slices.ContainsFunc(v.reports, func(r *RecoveryReport) bool { return len(r.Replicas) > 0 })) {
+		count = v.old.Settings.Partitions // the map is from before the first placement
+	}
+	if err := v.checkSettings(); err != nil {
+		return nil, err
+	}
+	out := make([]partitionSource, count)
+	for i := range out {
+		s := &out[i]
+		if cur, placed := v.old.Partition(partition.ID(i)); placed {
+			s.configuration, s.highestEpoch = cur, cur.Epoch
+		}
+		for j := range v.bookkeeping.Frozen.Reports {
+			r := &v.bookkeeping.Frozen.Reports[j]
+			have, ok := r.replica(partition.ID(i))
+			if !ok {
+				continue
+			}
+			s.highestEpoch = max(s.highestEpoch, have.Epoch)
+			if _, counts := v.report(r.Node.ID); counts {
+				v.considerReplica(s, have)
+			}
+		}
+		if s.configuration == nil && len(v.lostNodes) > 0 {
+			s.isEmpty, s.configuration = true, v.placeEmpty(partition.ID(i))
+		}
+		if s.configuration == nil {
+			return nil, fmt.Errorf("%w: no node has reported a replica of %v, and the map is from before the first placement; start the nodes that have one, restore a later backup, or name the nodes whose disks are lost with --lost. If the cluster has never had data, start all its processes with empty data directories",
+				ErrNoReplica, partition.ID(i))
+		}
+	}
+	return out, nil
+}
+
+// checkSettings compares the number of partitions of recreated coordinators with the one that the nodes
+// know. With another number, keys would belong to other partitions.
+func (v *recoveryPlanner) checkSettings() error {
+	if !v.bookkeeping.Recreated || len(v.old.Partitions) > 0 {
+		return nil
+	}
+	configured, known, count := v.old.Settings, false, 0
+	for i := range v.bookkeeping.Frozen.Reports {
+		r := &v.bookkeeping.Frozen.Reports[i]
+		if !v.counts(r.Node.ID) && !v.lostNodes[r.Node.ID] {
+			continue
+		}
+		for _, c := range r.Replicas {
+			count = max(count, int(c.Partition)+1)
+		}
+		s := r.Settings
+		if s == (partition.Settings{}) {
+			continue
+		}
+		if known = true; s.Partitions != configured.Partitions {
+			return fmt.Errorf("%w: node %s knows other settings of the cluster; start the coordinators again with empty data directories and --partitions %d",
+				ErrInvalid, r.Node.ID, s.Partitions)
+		}
+	}
+	if !known && count != configured.Partitions {
+		return fmt.Errorf("%w: the coordinators were started for %d partitions, and the last one on any node that has reported is %v; start the nodes that are missing",
+			ErrNoReplica, configured.Partitions, partition.ID(max(0, count-1)))
+	}
+	return nil
+}
+
+// considerReplica makes the configuration of a reported replica the source, if it is higher.
+func (v *recoveryPlanner) considerReplica(s *partitionSource, replica *partition.StoredReplica) {
+	c := replica.Configuration
+	switch {
+	case c == nil || s.configuration != nil && c.Epoch < s.configuration.Epoch:
+	case s.configuration == nil || c.Epoch > s.configuration.Epoch:
+		s.configuration, s.isForked = c, false
+	case !c.Equal(s.configuration):
+		// Two histories have used the same epoch. Writes were acknowledged only in a configuration
+		// that all its in-sync replicas have adopted.
+		candidateAdopted, currentAdopted := v.isAdoptedByAll(c), v.isAdoptedByAll(s.configuration)
+		switch {
+		case candidateAdopted && currentAdopted:
+			s.isForked = true
+		case candidateAdopted || !currentAdopted:
+			s.configuration = c
+		}
+	}
+}
+
+// isAdoptedByAll reports whether all in-sync replicas whose nodes have reported have adopted this
+// configuration.
+func (v *recoveryPlanner) isAdoptedByAll(c *partition.Configuration) bool {
+	for _, m := range c.Replicas {
+		r, reported := v.report(m.Node)
+		if !reported {
+			continue
+		}
+		if replica, ok := r.replica(c.ID); r.Node.Store != m.Store || !ok || replica.Configuration == nil || !replica.Configuration.Equal(c) {
+			return false
+		}
+	}
+	return true
+}
+
+// missingNodes returns the nodes that the map or a source names, and that have neither reported nor
+// are lost. They may have adopted a later configuration.
+func (v *recoveryPlanner) missingNodes(sources []partitionSource) []partition.NodeID {
+	named := map[partition.NodeID]bool{}
+	for i := range v.old.Nodes {
+		named[v.old.Nodes[i].ID] = true
+	}
+	for i := range sources {
+		c := sources[i].configuration
+		for _, list := range [][]partition.Replica{c.Replicas, c.Learners, c.Eligible, c.Unavailable} {
+			for _, r := range list {
+				if !slices.Contains(v.bookkeeping.RemovedStores, r) {
+					named[r.Node] = true
+				}
+			}
+		}
+	}
+	out := []partition.NodeID{}
+	for id := range named {
+		if _, reported := v.report(id); !reported && !v.lostNodes[id] {
+			out = append(out, id)
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+// planPartition returns the partition's new configuration, and which writes may be lost. It is
+// the source in a higher epoch, without lost replicas and without the incoming replica of a move.
+// Primaries counts the partitions that each node is primary of so far.
+func (v *recoveryPlanner) planPartition(s *partitionSource, primaries map[partition.NodeID]int) (partition.Configuration, string) {
+	base := s.configuration
+	next := partition.Configuration{ID: base.ID, Lineage: base.Lineage, Epoch: max(s.highestEpoch, base.Epoch) + recoveryEpochGap, MinInSync: base.MinInSync}
+	var moved, restarted []partition.Replica // moved replicas are at another address, restarted ones are copied again
+	for _, m := range base.Replicas {
+		switch r, reported := v.report(m.Node); {
+		case s.isForked:
+		case v.hasCountedReplica(base, m) && !v.isOutdated(base, m) && v.hasMoved(m):
+			moved = append(moved, m)
+		case v.hasCountedReplica(base, m) && !v.isOutdated(base, m):
+			next.Replicas = append(next.Replicas, m)
+		case reported:
+			restarted = append(restarted, partition.Replica{Node: m.Node, Store: r.Node.Store})
+		}
+	}
+	if len(next.Replicas) == 0 {
+		next.Replicas = v.approvedReplicas(moved)
+	}
+	if len(next.Replicas) == 0 {
+		v.requireApproval(moved)
+	}
+	if len(next.Replicas) < next.MinInSync && !s.isForked && !v.mayHaveLostWrites(s) {
+		next.Eligible = v.planEligible(base, &next)
+	}
+	next.Learners = v.planLearners(base, &next, union(restarted, exclude(moved, next.Replicas)))
+	if hasNoReplica(&next) {
+		s.isEmpty, next.Learners = true, v.placeEmpty(base.ID).Learners
+	}
+	switch {
+	case len(next.Replicas) == 0 && len(base.Replicas) == 0:
+		next.Unavailable = base.Unavailable
+	case len(next.Replicas) == 0:
+		next.Unavailable = base.Replicas
+	case next.InSync(base.Primary):
+		next.Primary = base.Primary
+	default:
+		next.Primary = slices.MinFunc(next.Replicas, func(a, b partition.Replica) int {
+			return cmp.Or(cmp.Compare(primaries[a.Node], primaries[b.Node]), cmp.Compare(a.Node, b.Node))
+		}).Node
+	}
+	loss := v.describeLoss(s, &next)
+	return next, loss
+}
+
+// planEligible returns the eligible replicas of a partition with fewer than min-in-sync in-sync
+// replicas.
+func (v *recoveryPlanner) planEligible(base, next *partition.Configuration) []partition.Replica {
+	var eligible, moved []partition.Replica
+	for _, m := range union(base.Eligible, base.Replicas) {
+		switch {
+		case !v.hasCountedReplica(base, m) || next.InSync(m.Node):
+		case v.hasMoved(m):
+			moved = append(moved, m)
+		default:
+			eligible = append(eligible, m)
+		}
+	}
+	if len(next.Replicas)+len(eligible) == 0 {
+		eligible = v.approvedReplicas(moved)
+	}
+	if len(next.Replicas)+len(eligible) == 0 {
+		v.requireApproval(moved)
+	}
+	return eligible
+}
+
+// hasCountedReplica reports whether a replica that the source has in sync or eligible is still
+// there: its node has reported that store, with a replica of that lineage that was in sync or
+// eligible in the configuration that it has adopted. A stateless program reports its replicas
+// while it runs, and none after a restart.
+func (v *recoveryPlanner) hasCountedReplica(from *partition.Configuration, m partition.Replica) bool {
+	r, reported := v.report(m.Node)
+	if !reported || r.Node.Store != m.Store {
+		return false
+	}
+	replica, ok := r.replica(from.ID)
+	if !ok || replica.IsLost() {
+		return false
+	}
+	if replica.Lineage != from.Lineage { // an unsafe recovery may have chosen the replica, whose node has not learned of that yet
+		return len(from.Replicas) == 1 && from.InSync(m.Node) && replica.Epoch < from.Epoch
+	}
+	// A replica that was lost after the backup, and then copied again, was a learner.
+	return replica.Configuration != nil && (replica.Configuration.Equal(from) || isCounted(replica.Configuration, m.Node))
+}
+
+// isOutdated reports whether the replica has not adopted the source, while another in-sync replica
+// has. Its data directory may have been restored from an earlier copy.
+func (v *recoveryPlanner) isOutdated(from *partition.Configuration, m partition.Replica) bool {
+	return !v.hasAdopted(from, m) && slices.ContainsFunc(from.Replicas, func(other partition.Replica) bool {
+		return v.hasCountedReplica(from, other) && v.hasAdopted(from, other)
+	})
+}
+
+// hasAdopted reports whether the replica's node has adopted exactly this configuration.
+func (v *recoveryPlanner) hasAdopted(from *partition.Configuration, m partition.Replica) bool {
+	r, reported := v.report(m.Node)
+	if !reported {
+		return false
+	}
+	replica, ok := r.replica(from.ID)
+	return ok && replica.Configuration != nil && replica.Configuration.Equal(from)
+}
+
+// isCounted reports whether the configuration has the node's replica in sync or eligible.
+func isCounted(c *partition.Configuration, node partition.NodeID) bool {
+	_, eligible := partition.FindReplica(c.Eligible, node)
+	return eligible || c.InSync(node)
+}

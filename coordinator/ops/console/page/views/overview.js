@@ -1,0 +1,111 @@
+// Overview: whether the cluster is well, and if not, what to do. The sentences are the server's.
+import { useEvents } from '../api.js';
+import { Bar, Facts, LEVELS, Prose, count, hasKeys, html, isLive, known, link, perSecond, percent, sentence } from '../ui.js';
+import { EventList, fold } from './events.js';
+import { MANY_NODES, MoveTable, MovesHeading, levelOf, sorted, stateOf } from './nodes.js';
+import { Traffic } from './traffic.js';
+
+const ROWS = 6; // of events, and of moves
+
+export function Overview({ status }) {
+  const events = useEvents(status);
+  const many = status.nodes.length > MANY_NODES, Node = many ? NodeTile : NodeCard;
+  return html`<${Verdict} status=${status} />
+    ${hasKeys(status) && html`<${Traffic} status=${status} events=${events.data} />`}
+    <section><h2><a href=${link('nodes')}>Nodes</a></h2>
+      <ul class=${many ? 'tiles' : 'cards'}>
+        ${sorted(status.nodes).map((n) => html`<${Node} key=${n.id} status=${status} n=${n} />`)}</ul>
+      ${!status.nodes.length && html`<p class="muted">No node has joined yet.</p>`}</section>
+    <div class="columns">
+      <section><h2><a href=${link('events')}>Events</a></h2>
+        <${EventList} status=${status} of=${events} shown=${fold(events.data ?? []).slice(0, ROWS)} /></section>
+      <section><h2><a href=${link('nodes')}>Moves</a> <${MovesHeading} status=${status} /></h2>
+        <${MoveTable} moves=${status.moves.slice(0, ROWS)} /></section>
+    </div>`;
+}
+
+// The page itself asks no other host, and the link tells that host nothing of the cluster.
+const RUNBOOKS = 'https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md';
+const runbookLink = (title) => html`<a class="runbook" target="_blank" rel="noreferrer"
+  href="${RUNBOOKS}#${title.toLowerCase().replace(/[^\w -]/g, '').replaceAll(' ', '-')}">${title}</a>`;
+
+// Advice has the labelled lines of a fault. The details come last: their length changes, and must not move the rest.
+function Advice({ fault: { todo, wait, risk, detail, runbook } }) {
+  const prose = (text) => html`<${Prose} text=${text ?? ''} />`;
+  const [, first, rest] = /^((?:[^`]|`[^`]*`)*?\.(?= |$))?(.*)$/s.exec(todo);
+  return html`<${Facts} kind="facts advice" of=${[
+    todo && ['Do now', html`<b>${prose(first)}</b>${prose(rest)}`],
+    wait && ['If you wait', prose(wait)],
+    risk && ['Risk', prose(risk)],
+    (detail || runbook) && ['Details', html`${prose(detail)}${runbook && html` Runbook: ${runbookLink(runbook)}.`}`, 'muted'],
+  ]} />`;
+}
+
+// Verdict is the first thing to read: what is wrong, what to do, and what still works.
+function Verdict({ status }) {
+  const worst = status.faults.find((f) => LEVELS[f.level]);
+  const others = status.faults.filter((f) => f !== worst);
+  const [, title, detail] = /^([^:.]*)[:.]?\s*(.*)$/s.exec(status.summary ?? '');
+  return html`<section class="verdict ${LEVELS[worst?.level] ?? ''}">
+      <div><h1 aria-live="polite"><${Prose} text=${worst?.title ?? title} /></h1>
+        ${worst ? html`<${Advice} fault=${worst} />` : html`<p>${detail && sentence(detail)}</p><${Identity} status=${status} />`}</div>
+      <${Served} status=${status} />
+    </section>
+    ${others.length > 0 && html`<ul class="faults">${others.map((f) => html`<li key=${f.code + f.nodes} class=${LEVELS[f.level]}>
+      <details><summary><span class="state">${LEVELS[f.level] ? 'Also' : 'Note'}</span>
+          <span><b><${Prose} text=${f.title} /></b> <span class="muted">To do:</span> <${Prose} text=${f.todo} /></span></summary>
+        <${Advice} fault=${{ ...f, todo: '' }} /></details></li>`)}
+    </ul>`}`;
+}
+
+const SECURITY = { tls: 'TLS', loopback: 'no TLS; only this machine can connect', insecure: 'no TLS, no access control' };
+
+// Identity stands where the advice stands during a fault, so that the page below keeps its place.
+function Identity({ status: { cluster, nodes } }) {
+  const versions = [...new Set(nodes.map((n) => n.figures?.version).filter(Boolean))];
+  return html`<${Facts} kind="facts identity muted wide" of=${[
+    ['Cluster', html`<code>${cluster.id}</code>`],
+    versions.length ? ['Version', versions.join(', ')] : ['Application', cluster.application],
+    ['Security', SECURITY[cluster.security] ?? cluster.security],
+  ]} />`;
+}
+
+// Served counts what works, in every state of the cluster. What is missing has a colour, and a link that lists it.
+function Served({ status: { served, nodes, cluster } }) {
+  const coordinators = cluster.coordinators.filter((c) => c.state !== 'joining');
+  const row = (name, n, of, unit, to, level = 'warn') => [
+    name, html`<a href=${to}><b>${count(n)}</b> of ${count(of)} ${unit}</a>`, n < of ? level : '',
+  ];
+  return html`<${Facts} kind="facts works muted" of=${[
+    row('Reads', served.readable, served.partitions, 'partitions', link('partitions', { show: served.readable < served.partitions ? 'none' : '' }), 'bad'),
+    row('Writes', served.writable, served.partitions, 'partitions', link('partitions'), 'bad'),
+    row('Replicas', served.replicas_in_sync, served.replicas, 'in sync', link('partitions')),
+    row('Nodes', nodes.filter(isLive).length, nodes.length, 'live', link('nodes')),
+    row('Coordinators', coordinators.filter((c) => c.state !== 'unreachable').length, coordinators.length,
+      cluster.leader ? `live, ${cluster.leader} leads` : 'live', link('nodes')),
+  ]} />`;
+}
+
+function NodeCard({ status, n }) {
+  const f = n.figures ?? {};
+  const gauge = (name, used, total, level) => [name,
+    html`${used && total ? percent(used / total) : '–'}<${Bar} part=${used / total} level=${level} />`];
+  const keys = hasKeys(status);
+  return html`<li class="card ${levelOf(status, n)}">
+    <h3><a href=${link('nodes', { node: n.id })}>${n.id}</a><span class="muted">${n.zone && `zone ${n.zone}`}</span>
+      <span class="state">${stateOf(n)}</span></h3>
+    <${Facts} of=${[
+      keys && ['Requests', known(f.requests, perSecond)],
+      ['Primaries', count(n.primaries)],
+      ['Replicas', html`${count(n.replicas)}${n.learners > 0 && html` <span class="muted">of ${count(n.replicas + n.learners)}</span>`}`],
+      keys && gauge('Disk', f.disk_used, f.disk_total, n.disk_full ? 'warn' : ''),
+      keys && gauge('Memory', f.memory_used, f.memory_limit),
+    ]} /></li>`;
+}
+
+// NodeTile is the card of a node in a large cluster.
+function NodeTile({ status, n }) {
+  const plain = stateOf(n) === 'live' && n.figures;
+  return html`<li class=${levelOf(status, n)}><a href=${link('nodes', { node: n.id })}>
+    <b>${n.id}</b> <span class="state">${plain ? perSecond(n.figures.requests) : stateOf(n)}</span></a></li>`;
+}

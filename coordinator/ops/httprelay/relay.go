@@ -1,0 +1,250 @@
+package httprelay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptrace"
+	"net/http/httputil"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+const (
+	// maxRequests limits the requests that a server relays at a time. Each takes a connection and 32 KiB of buffer.
+	// Watches must leave a coordinator most of its 1,000 connections.
+	maxRequests = 256
+	// maxProbes limits the servers that are tried for one request, and probeTimeout the wait for each.
+	maxProbes    = 5
+	probeTimeout = time.Second
+	// clientTimeout is the time in which a caller must send its body, and take each part of the response.
+	clientTimeout = time.Minute
+	// exchangeTimeout limits the time until the response begins. It ends a body that the receiver does not take: the
+	// relay then reads nothing from the caller, and so does not even notice that the caller has gone.
+	exchangeTimeout = clientTimeout + silenceTimeout
+)
+
+// These are the paths that only one kind of server has. Each stands for the paths below it too.
+var (
+	CoordinatorPaths = []string{
+		"/v1/nodes", "/v1/rebalance", "/v1/moves", "/v1/plan", "/v1/coordinators", "/v1/overrides", "/v1/owners", "/v1/new-lineage", "/v1/upgrade", "/v1/settings",
+		"/v1/restore", "/v1/recover", "/v1/recover-map", "/v1/unsafe-recover", "/v1/users", "/v1/tokens", "/v1/roles", "/v1/certificates",
+	}
+	NodePaths = []string{"/v1/kv", "/v1/batch", "/v1/txn", "/v1/watch", "/v1/capture", "/v1/access-table"}
+)
+
+var (
+	overloaded = httpguard.Refusal{Status: http.StatusTooManyRequests, Code: "overloaded",
+		Detail: fmt.Sprintf("this server relays %d requests already; send commands to a coordinator, and requests for keys to a data node. Nothing was applied", maxRequests)}
+	lengthRequired = httpguard.Refusal{Status: http.StatusLengthRequired, Code: "length-required",
+		Detail: "the value has no length; send Content-Length, 0 for an empty value, or Transfer-Encoding: chunked. Nothing was applied"}
+)
+
+// Relay passes on the requests that its server cannot serve. It sends a request once, to one server, and keeps
+// neither the request nor the response in memory. So the receiver's status means for the caller what it says.
+type Relay struct {
+	Client     *Client
+	Authorizer *httpaccess.Authorizer // is nil if authorization is off
+	Paths      []string               // is CoordinatorPaths or NodePaths
+	// Receivers returns the servers that have these paths, the most promising one first. It must not block.
+	Receivers func() []Server
+	Logger    *slog.Logger
+}
+
+// Handler relays the requests for the Paths, and calls next for all others. A request is relayed only once, so
+// wrong addresses cannot make a loop. The caller has checked the Host and Origin headers.
+func (y *Relay) Handler(next http.HandlerFunc) http.HandlerFunc {
+	slots := make(chan struct{}, maxRequests)
+	relay := y.Authorizer.Require(httpaccess.HasToken, func(w http.ResponseWriter, r *http.Request) {
+		select {
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
+			y.serve(w, r)
+		default:
+			w.Header().Set("Retry-After", "1")
+			overloaded.Write(w)
+		}
+	})
+	return func(w http.ResponseWriter, r *http.Request) {
+		path := r.URL.EscapedPath() + "/"
+		if httpaccess.IsRelayed(r) || !slices.ContainsFunc(y.Paths, func(p string) bool { return strings.HasPrefix(path, p+"/") }) {
+			next(w, r)
+			return
+		}
+		relay(w, r)
+	}
+}
+
+func (y *Relay) serve(w http.ResponseWriter, r *http.Request) {
+	if r.Method == http.MethodPut && r.ContentLength == 0 && r.Header["Content-Length"] == nil {
+		lengthRequired.Write(w) // net/http would add the length 0, and the node would store an empty value
+		return
+	}
+	out := newPacedWriter(w, r)
+	defer out.finish()
+	to, err := y.choose(r.Context())
+	if err != nil {
+		writeUnavailable(out, err)
+		return
+	}
+	httpguard.AbortIfPaused(r.Context())
+	x := &exchange{relay: y, to: to, header: w.Header()}
+	proxy := httputil.ReverseProxy{
+		Rewrite: x.rewrite, Transport: x, ErrorHandler: x.fail, ErrorLog: slog.NewLogLogger(y.Logger.Handler(), slog.LevelDebug),
+	}
+	proxy.ServeHTTP(out, r)
+}
+
+// choose returns the first receiver that is ready, or else the first that answers: its error has the reason. A dead
+// or stuck server gets only this probe. The request itself could be applied when the server continues.
+func (y *Relay) choose(ctx context.Context) (Server, error) {
+	var notReady []Server
+	var failures []string
+	receivers := slices.DeleteFunc(y.Receivers(), func(s Server) bool { return s.Addr == "" })
+	for _, s := range receivers[:min(len(receivers), maxProbes)] {
+		probe, cancel := context.WithTimeout(ctx, probeTimeout)
+		err := y.Client.GetJSON(probe, s, "/readyz", nil)
+		cancel()
+		if err == nil {
+			return s, nil
+		}
+		if refusal, ok := errors.AsType[*StatusError](err); ok && refusal.Code == "not-ready" {
+			notReady = append(notReady, s)
+		}
+		failures = append(failures, err.Error())
+	}
+	switch {
+	case len(notReady) > 0:
+		return notReady[0], nil
+	case len(failures) > 0:
+		return Server{}, errors.New(strings.Join(failures, "; "))
+	}
+	return Server{}, errors.New("this server knows no address of one")
+}
+
+func writeUnavailable(w http.ResponseWriter, err error) {
+	w.Header().Set("Retry-After", "1")
+	httpguard.Refusal{Status: http.StatusServiceUnavailable, Code: "unavailable",
+		Detail: fmt.Sprintf("another server must serve this request, and none answers: %v. Nothing was applied", err)}.Write(w)
+}
+
+// exchange is one request to its receiver.
+type exchange struct {
+	relay  *Relay
+	to     Server
+	header http.Header // the relaying server has set these fields of the response
+	isSent atomic.Bool // the receiver may have got the request
+}
+
+func (x *exchange) rewrite(r *httputil.ProxyRequest) {
+	x.relay.Authorizer.MarkRelayed(r.In, r.Out)
+	r.Out.URL.RawQuery = r.In.URL.RawQuery // ReverseProxy drops a malformed parameter, such as the prefix of a deletion
+	h := r.Out.Header
+	for _, name := range []string{"Origin", "Sec-Fetch-Site", "Expect", "Upgrade", "Connection"} { // these concern the first server
+		h.Del(name)
+	}
+	// net/http repeats a request that has this field in its usual form. A 503 to the second attempt would
+	// hide that the first one was applied.
+	for _, name := range []string{"Idempotency-Key", "X-Idempotency-Key"} {
+		if values, ok := h[name]; ok {
+			h.Del(name)
+			h[strings.ToLower(name)] = values
+		}
+	}
+}
+
+var errStuck = errors.New("the server has stopped receiving and sending")
+
+// RoundTrip implements http.RoundTripper.
+func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
+	ctx, cancel := context.WithCancelCause(r.Context()) // the caller's request ends the context at the latest
+	giveUp := func() { cancel(errStuck) }
+	defer time.AfterFunc(exchangeTimeout, giveUp).Stop()
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { x.isSent.Store(true) }})
+	response, err := x.relay.Client.send(x.to, r.WithContext(ctx))
+	if err != nil {
+		cancel(err)
+		return nil, err
+	}
+	for name := range response.Header {
+		delete(x.header, name) // ReverseProxy would add a second value
+	}
+	response.Body = &watchedBody{response.Body, giveUp}
+	return response, nil
+}
+
+// fail responds after the receiver has not.
+func (x *exchange) fail(w http.ResponseWriter, r *http.Request, err error) {
+	err = fmt.Errorf("%s: %w", x.to, err)
+	if !x.isSent.Load() || r.Method == http.MethodGet || r.Method == http.MethodHead {
+		writeUnavailable(w, err)
+		return
+	}
+	httpguard.Refusal{Status: http.StatusGatewayTimeout, Code: "outcome-unknown", Detail: fmt.Sprintf(
+		"the request was relayed, and may have been applied, or may yet be: %v. Repeat it with the same Idempotency-Key or operation ID to get its result", err)}.Write(w)
+}
+
+// watchedBody ends a response whose sender is stuck. A watch without changes has bookmarks.
+type watchedBody struct {
+	io.ReadCloser
+	cancel context.CancelFunc
+}
+
+// Read implements io.Reader.
+func (b *watchedBody) Read(p []byte) (int, error) {
+	defer time.AfterFunc(silenceTimeout, b.cancel).Stop()
+	return b.ReadCloser.Read(p)
+}
+
+// pacedWriter replaces the server's deadline for the whole response by one for each write, because a watch has no end.
+type pacedWriter struct {
+	http.ResponseWriter
+	controller *http.ResponseController
+	isHTTP2    bool
+}
+
+// newPacedWriter ignores errors of deadlines: a program's own server may have none.
+func newPacedWriter(w http.ResponseWriter, r *http.Request) pacedWriter {
+	out := pacedWriter{w, http.NewResponseController(w), r.ProtoMajor >= 2}
+	if r.ContentLength != 0 { // net/http clears this deadline at the end of the body
+		_ = out.controller.SetReadDeadline(time.Now().Add(clientTimeout))
+	}
+	_ = out.controller.SetWriteDeadline(time.Time{})
+	return out
+}
+
+// Write implements http.ResponseWriter.
+func (w pacedWriter) Write(b []byte) (int, error) {
+	defer w.limitWrite()()
+	n, err := w.ResponseWriter.Write(b)
+	if err == nil && w.isHTTP2 { // finish cannot limit the wait for what is buffered
+		err = w.controller.Flush()
+	}
+	return n, err
+}
+
+// FlushError sends what is buffered. http.ResponseController calls it.
+func (w pacedWriter) FlushError() error {
+	defer w.limitWrite()()
+	return w.controller.Flush()
+}
+
+func (w pacedWriter) limitWrite() (end func()) {
+	_ = w.controller.SetWriteDeadline(time.Now().Add(clientTimeout))
+	return func() { _ = w.controller.SetWriteDeadline(time.Time{}) }
+}
+
+// finish limits the time for what net/http sends after the handler's end. Over HTTP/2, a deadline would outlive the stream.
+func (w pacedWriter) finish() {
+	if !w.isHTTP2 {
+		w.limitWrite()
+	}
+}

@@ -1,0 +1,376 @@
+package httprelay
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/coordinator/ops/openapi/openapitest"
+	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+)
+
+// relayTo makes the server relay requests for keys.
+func (s *testServer) relayTo(receivers ...Server) {
+	relay := &Relay{
+		Client: s.client, Authorizer: s.authorizer, Paths: NodePaths, Logger: slog.New(slog.DiscardHandler),
+		Receivers: func() []Server { return slices.Clone(receivers) },
+	}
+	s.mux.Handle("/", relay.Handler(http.NotFound))
+}
+
+// startNode starts a node that is ready, and judges and counts the requests for its handler.
+func (c *testCluster) startNode(id string, handler http.HandlerFunc) (*testServer, *atomic.Int32) {
+	n, requests := c.start(certs.Node, id), &atomic.Int32{}
+	n.handle("/readyz", httpaccess.Public, func(http.ResponseWriter, *http.Request) {})
+	n.handle("/v1/", httpaccess.CanView, func(w http.ResponseWriter, r *http.Request) {
+		requests.Add(1)
+		handler(w, r)
+	})
+	return n, requests
+}
+
+// browser sends requests with a client certificate.
+type browser struct {
+	t      *testing.T
+	client *Client
+	token  string
+}
+
+func (c *testCluster) newBrowser(user string) *browser {
+	b := &browser{c.t, NewClient(c.certificates(certs.Client, user), memhttp.Dial), c.token}
+	b.client.transport.ResponseHeaderTimeout = 0
+	c.t.Cleanup(b.client.Close)
+	return b
+}
+
+// open sends a request with header fields, whose names and values take turns.
+func (b *browser) open(to *testServer, method, path string, body io.Reader, headers ...string) *http.Response {
+	b.t.Helper()
+	r, err := http.NewRequestWithContext(b.t.Context(), method, "http://"+to.Addr+path, body)
+	must(b.t, err)
+	if b.token != "" {
+		r.Header.Set("Authorization", "Bearer "+b.token)
+	}
+	for i := 0; i < len(headers); i += 2 {
+		r.Header.Set(headers[i], headers[i+1])
+	}
+	response, err := b.client.send(to.Server, r)
+	must(b.t, err)
+	return response
+}
+
+// want sends a request without a body, and checks the status and a part of the response.
+func (b *browser) want(status int, text string, to *testServer, method, path string, headers ...string) {
+	b.t.Helper()
+	response := b.open(to, method, path, nil, headers...)
+	defer response.Body.Close()
+	if got, _ := io.ReadAll(response.Body); response.StatusCode != status || !strings.Contains(string(got), text) {
+		b.t.Errorf("%s %s at %s: got %d %s, want %d with %q", method, path, to.ID, response.StatusCode, got, status, text)
+	}
+}
+
+func respondOK(http.ResponseWriter, *http.Request) {}
+
+func TestReceiverJudgesOnlyTheToken(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t)
+		n1, requests := c.startNode("n1", respondOK)
+		c1, careless := c.start(certs.Coordinator, "c1"), c.start(certs.Coordinator, "c2")
+		c1.relayTo(n1.Server)
+		careless.authorizer = nil // this server relays requests without a token too
+		careless.relayTo(n1.Server)
+		admin := c.newBrowser("admin")
+		admin.want(200, "", c1, "POST", "/v1/txn")
+
+		admin.token = ""
+		admin.want(401, "token-required", c1, "POST", "/v1/txn")
+		admin.want(401, "token-required", careless, "GET", "/v1/kv")
+		admin.want(401, "token-required", careless, "GET", "/v1/kv", "Connection", "Holdfast-Relayed-For")
+		admin.want(401, "token-required", n1, "GET", "/v1/kv", "Holdfast-Relayed-For", "")
+		admin.token = c.token + "x"
+		admin.want(401, "unauthenticated", careless, "GET", "/v1/kv")
+
+		token, text := access.NewToken(access.TokenRandomness{2})
+		token.Role, admin.token = "nothing", text
+		c.change(access.SetRole{Role: access.Role{Name: "nothing"}})
+		c.change(access.CreateToken{Token: token})
+		admin.want(403, "needs the capability view", c1, "GET", "/v1/kv") // the certificates of both hops have view
+		if got := requests.Load(); got != 1 {
+			t.Errorf("got %d requests, want only the one with the right", got)
+		}
+	})
+}
+
+func TestAuditLogHasAddressOfCaller(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t)
+		n1, _ := c.startNode("n1", respondOK)
+		n1.handle("/v1/txn", httpaccess.CanOperate, respondOK)
+		c1, front := c.start(certs.Coordinator, "c1"), http.NewServeMux()
+		c1.relayTo(n1.Server)
+		relaying := c1.mux
+		front.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+			r.RemoteAddr = "192.0.2.7:4711" // all connections in memory have the same address
+			relaying.ServeHTTP(w, r)
+		})
+		c1.mux = front
+		b := c.newBrowser("anna")
+		b.want(200, "", c1, "POST", "/v1/txn", "X-Forwarded-For", "198.51.100.1")
+		b.want(200, "", n1, "POST", "/v1/txn", "Holdfast-Relayed-For", "198.51.100.2:1")
+		b.want(404, "", c1, "POST", "/v1/txn", "Holdfast-Relayed-For", "198.51.100.3:1")
+		log := n1.audited(t)
+		first, _, _ := strings.Cut(log, "\n")
+		if !strings.Contains(first, `"addr":"192.0.2.7"`) || !strings.Contains(first, `"via":"coordinator/c1"`) || !strings.Contains(first, `"caller":"token/`) {
+			t.Errorf("got %s, want the caller, its address and the relaying server", first)
+		}
+		if strings.Contains(log, "198.51.100.") {
+			t.Errorf("a client has chosen its address: %s", log)
+		}
+	})
+}
+
+func TestRequestIsRelayedOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t)
+		c1 := c.start(certs.Coordinator, "c1")
+		c1.handle("/readyz", httpaccess.Public, respondOK)
+		c1.relayTo(c1.Server)
+		c.newBrowser("anna").want(404, "", c1, "GET", "/v1/kv/a")
+	})
+}
+
+func TestRequestAndResponseAreUnchanged(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t)
+		n1, _ := c.startNode("n1", func(w http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			w.Header().Set("Content-Encoding", "gzip")
+			w.Header().Set("Retry-After", "7")
+			w.WriteHeader(http.StatusInsufficientStorage)
+			fmt.Fprint(w, r.RequestURI, " ", r.Header.Get("Idempotency-Key"), " ", string(body))
+		})
+		c1, b := c.start(certs.Coordinator, "c1"), c.newBrowser("anna")
+		c1.relayTo(n1.Server)
+		const path = "/v1/kv/a%2F%FF?prefix=a;b"
+		response := b.open(c1, "PUT", path, strings.NewReader("value"), "Idempotency-Key", "k", "Origin", "https://"+c1.Addr, "Expect", "100-continue")
+		got, err := io.ReadAll(response.Body)
+		must(t, err)
+		h := response.Header
+		if response.StatusCode != 507 || string(got) != path+" k value" || h.Get("Content-Encoding") != "gzip" || h.Get("Retry-After") != "7" ||
+			h.Get("Holdfast-Node") != "n1" || len(h["Content-Security-Policy"]) != 1 {
+			t.Errorf("got %d %v %s, want the node's response", response.StatusCode, h, got)
+		}
+
+		raw, err := b.client.connect(context.WithValue(t.Context(), serverKey{}, c1.Server), "tcp", "")
+		must(t, err)
+		defer raw.Close()
+		fmt.Fprintf(raw, "PUT /v1/kv/a HTTP/1.1\r\nHost: c1\r\nAuthorization: Bearer %s\r\n\r\n", c.token)
+		if line, _ := bufio.NewReader(raw).ReadString('\n'); !strings.Contains(line, "411") {
+			t.Errorf("PUT without a length: got %q, want 411", line)
+		}
+	})
+}
+
+func TestDeadAndStuckServersAreSkipped(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t)
+		dead, stuck, notReady := Server{certs.Node, "n1", memhttp.FreeAddr()}, c.start(certs.Node, "n2"), c.start(certs.Node, "n3")
+		stuck.handle("/", httpaccess.Public, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/readyz" {
+				t.Errorf("the stuck server has got %s, and could apply it later", r.URL)
+			}
+			memhttp.Hang(w, r)
+		})
+		notReady.handle("/", httpaccess.Public, func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, `{"code":"not-ready","detail":"its reason"}`, http.StatusServiceUnavailable)
+		})
+		ready, requests := c.startNode("n4", respondOK)
+		b := c.newBrowser("anna")
+		for i, test := range []struct {
+			receivers []Server
+			status    int
+			text      string
+		}{
+			{[]Server{dead, stuck.Server, notReady.Server, ready.Server}, 200, ""},
+			{[]Server{notReady.Server, dead}, 503, "its reason"},
+			{[]Server{dead, stuck.Server}, 503, "Nothing was applied"},
+			{slices.Repeat([]Server{stuck.Server}, 1000), 503, "Nothing was applied"},
+			{nil, 503, "knows no address"},
+		} {
+			relay, began := c.start(certs.Coordinator, fmt.Sprint("c", i)), time.Now()
+			relay.relayTo(test.receivers...)
+			if b.want(test.status, test.text, relay, "DELETE", "/v1/kv/a"); time.Since(began) > maxProbes*probeTimeout {
+				t.Errorf("case %d took %v", i, time.Since(began))
+			}
+		}
+		if got := requests.Load(); got != 1 {
+			t.Errorf("got %d requests, want 1", got)
+		}
+	})
+}
+
+// A write that has reached a server is not sent again, neither to that server nor to another one.
+func TestLostResponseIsOutcomeUnknown(t *testing.T) {
+	t.Parallel()
+	for name, handler := range map[string]http.HandlerFunc{
+		"dies":     func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
+		"is stuck": memhttp.Hang,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := newTestCluster(t)
+				n1, first := c.startNode("n1", handler)
+				n2, second := c.startNode("n2", respondOK)
+				c1, b := c.start(certs.Coordinator, "c1"), c.newBrowser("anna")
+				c1.relayTo(n1.Server, n2.Server)
+				b.want(504, "outcome-unknown", c1, "DELETE", "/v1/kv/a", "Idempotency-Key", "k")
+				if first.Load() != 1 || second.Load() != 0 {
+					t.Errorf("got %d and %d requests, want 1 and 0", first.Load(), second.Load())
+				}
+				b.want(503, "unavailable", c1, "GET", "/v1/kv/a")
+			})
+		})
+	}
+}
+
+// net/http waits for a response only after it has sent the whole body, and sends without a time limit.
+func TestServerThatTakesNoBodyIsGivenUp(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t)
+		n1, _ := c.startNode("n1", func(http.ResponseWriter, *http.Request) {
+			<-time.After(2 * exchangeTimeout)
+			panic(http.ErrAbortHandler)
+		})
+		c1, began := c.start(certs.Coordinator, "c1"), time.Now()
+		c1.relayTo(n1.Server)
+		response := c.newBrowser("anna").open(c1, "PUT", "/v1/kv/a", strings.NewReader(strings.Repeat("x", 8<<20)))
+		defer response.Body.Close()
+		if took := time.Since(began); response.StatusCode != 504 || took > exchangeTimeout+time.Second {
+			t.Errorf("got %d after %v, want 504 after %v", response.StatusCode, took, exchangeTimeout)
+		}
+		<-time.After(2 * exchangeTimeout) // the time is virtual; the node's handler ends
+	})
+}
+
+// watchUntilRefused sends a line every 10 s, and the reason when the caller loses its right.
+func watchUntilRefused(n **testServer) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		ctx, end := (*n).authorizer.Session(r).Follow(r.Context(), func(*access.Caller) error { return nil })
+		defer end()
+		controller := http.NewResponseController(w)
+		controller.SetWriteDeadline(time.Time{})
+		for ctx.Err() == nil {
+			fmt.Fprintln(w, "bookmark")
+			controller.Flush()
+			if r.URL.Query().Has("stuck") {
+				<-ctx.Done()
+			}
+			select {
+			case <-ctx.Done():
+			case <-time.After(10 * time.Second):
+			}
+		}
+		fmt.Fprintln(w, httpaccess.LostRight(ctx))
+	}
+}
+
+func TestWatchStreamsUntilRevocation(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t)
+		var n1 *testServer
+		n1, _ = c.startNode("n1", watchUntilRefused(&n1))
+		c1, b := c.start(certs.Coordinator, "c1"), c.newBrowser("anna")
+		c1.relayTo(n1.Server)
+		began := time.Now()
+		if _, err := io.ReadAll(b.open(c1, "GET", "/v1/watch?stuck", nil).Body); err == nil || time.Since(began) != silenceTimeout {
+			t.Errorf("a stuck node: got %v after %v, want a broken stream after %v", err, time.Since(began), silenceTimeout)
+		}
+		for _, body := range []string{"", "{}"} {
+			response := b.open(c1, "POST", "/v1/watch", strings.NewReader(body))
+			defer response.Body.Close()
+			lines, began := bufio.NewReader(response.Body), time.Now()
+			for i := range 30 { // this is longer than all timeouts of the server
+				if line, err := lines.ReadString('\n'); line != "bookmark\n" || time.Since(began) != time.Duration(i)*10*time.Second {
+					t.Fatalf("line %d: got %q, %v after %v, want each line at once", i, line, err, time.Since(began))
+				}
+			}
+		}
+		response := b.open(c1, "GET", "/v1/watch", nil)
+		c.change(access.RevokeToken{ID: access.TokenID(c.token)})
+		if rest, err := io.ReadAll(response.Body); err != nil || !strings.Contains(string(rest), "revoked") {
+			t.Errorf("got %q, %v, want the reason and the end", rest, err)
+		}
+	})
+}
+
+func TestRelayIsBounded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var written atomic.Int64
+		var endless atomic.Bool
+		c := newTestCluster(t)
+		n1, _ := c.startNode("n1", func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/v1/kv/large" {
+				w.Header().Set("Content-Length", fmt.Sprint(64<<20))
+			}
+			http.NewResponseController(w).SetWriteDeadline(time.Time{})
+			http.NewResponseController(w).Flush()
+			for r.URL.Path == "/v1/kv/large" && written.Add(64<<10) < 64<<20 {
+				if _, err := w.Write(make([]byte, 64<<10)); err != nil {
+					return
+				}
+			}
+			if endless.Load() {
+				memhttp.Hang(w, r)
+			}
+		})
+		c1, b := c.start(certs.Coordinator, "c1"), c.newBrowser("anna")
+		c1.relayTo(n1.Server)
+		endless.Store(true)
+		defer b.open(c1, "GET", "/v1/kv/large", nil).Body.Close()
+		for range maxRequests - 1 {
+			defer b.open(c1, "GET", "/v1/watch", nil).Body.Close()
+		}
+		b.want(429, "overloaded", c1, "GET", "/v1/watch")
+		if synctest.Wait(); written.Load() > 4<<20 {
+			t.Errorf("the relay has taken %d bytes that its caller does not read", written.Load())
+		}
+		endless.Store(false)
+		<-time.After(clientTimeout + 10*time.Second) // the time is virtual; the caller that does not read loses its slot
+		b.want(200, "", c1, "GET", "/v1/watch")
+	})
+}
+
+// Each operation of one kind of server is relayed by the other kind, unless it is about a single server.
+func TestPathsMatchOpenAPIDocument(t *testing.T) {
+	t.Parallel()
+	ofOneServer := []string{"/v1/coordinator-report", "/v1/compact", "/v1/quarantine", "/v1/report", "/syncz"}
+	paths := map[string][]string{"nodes": slices.Concat(NodePaths, ofOneServer), "coordinators": slices.Concat(CoordinatorPaths, ofOneServer)}
+	for path, item := range openapitest.Load(t).Paths.Map() {
+		for _, operation := range item.Operations() {
+			if len(operation.Tags) == 1 && !slices.ContainsFunc(paths[operation.Tags[0]], func(p string) bool { return strings.HasPrefix(path+"/", p+"/") }) {
+				t.Errorf("only %s have %s, and the other servers do not relay it", operation.Tags[0], path)
+			}
+		}
+	}
+}

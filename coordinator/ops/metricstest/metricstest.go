@@ -1,0 +1,67 @@
+// Package metricstest reads the tables of docs/reference/metrics.md. Tests compare them with running servers, and with the
+// alerts and the dashboard. Only tests use the package.
+package metricstest
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// Metric is a row of the document.
+type Metric struct {
+	Name, Type string
+	// Labels has the values of each label, or nil for a label without fixed values.
+	Labels map[string][]string
+	// OnNodes and OnCoordinators say which servers have the metric.
+	OnNodes, OnCoordinators bool
+	// AppearsLater says that a server which has just started may lack some or all of the metric's series.
+	AppearsLater bool
+}
+
+var row = regexp.MustCompile("^\\| `(\\w+)` \\| (counter|gauge|histogram|summary) \\|([^|]*)\\| ([^|]+) \\|$")
+
+// Read returns the metrics of the document at path, by name. It fails the test for a malformed row.
+func Read(t testing.TB, path string) map[string]Metric {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	metrics, section := map[string]Metric{}, ""
+	for line := range strings.SplitSeq(string(text), "\n") {
+		if heading, ok := strings.CutPrefix(line, "## "); ok {
+			section = strings.ToLower(heading)
+		}
+		if !strings.HasPrefix(line, "| `") {
+			continue
+		}
+		cells := row.FindStringSubmatch(line)
+		if cells == nil {
+			t.Fatalf("%s: want name, type, labels and meaning, got %s", path, line)
+		}
+		if _, exists := metrics[cells[1]]; exists {
+			t.Fatalf("%s lists %s twice", path, cells[1])
+		}
+		metrics[cells[1]] = Metric{
+			Name: cells[1], Type: cells[2], Labels: parseLabels(cells[3]), AppearsLater: strings.Contains(cells[4], "Appears "),
+			OnNodes: strings.Contains(section, "nodes"), OnCoordinators: strings.Contains(section, "coordinators"),
+		}
+	}
+	return metrics
+}
+
+// parseLabels reads a cell such as "`addr`; `direction`: in, out".
+func parseLabels(cell string) map[string][]string {
+	labels := map[string][]string{}
+	for label := range strings.SplitSeq(cell, ";") {
+		name, values, hasValues := strings.Cut(strings.TrimSpace(label), ": ")
+		if name = strings.Trim(name, "`"); hasValues {
+			labels[name] = strings.Split(values, ", ")
+		} else if name != "" {
+			labels[name] = nil
+		}
+	}
+	return labels
+}

@@ -1,0 +1,3009 @@
+# The HTTP interface of nodes and coordinators. http-api.md explains it.
+#
+# Tests compare this file with the routes, the JSON types, the problem codes and the responses of
+# both: see "How to add an HTTP endpoint" in development.md.
+openapi: 3.1.0
+info:
+  title: Holdfast
+  version: v1
+  summary: Keys and values, the state of the cluster, and admin commands
+  license: { name: Apache License 2.0, identifier: Apache-2.0 }
+  description: |
+    Send requests for keys to any node, and admin commands to any coordinator. The tags of an
+    operation say which of them answer it. The other kind of server relays it, but only with a token: see
+    http-api.md. Operations for one node, such as `/v1/compact`, are not relayed.
+
+    - `HEAD` works wherever `GET` does: the same status and headers, without the body.
+    - Responses of nodes have `Holdfast-Node`, and responses of coordinators `Holdfast-Coordinator`. A
+      response with neither comes from another program, such as a proxy. Treat it as status 504.
+    - Every response to a valid HTTP request has `X-Content-Type-Options: nosniff` and
+      `Content-Security-Policy: sandbox; default-src 'none'`. All but values and metrics have
+      `Cache-Control: no-store`. The console, at `/` and below `/console/`, is not part of this interface,
+      and has headers of its own.
+    - Errors are problems (RFC 9457). Decide by their `code`, which never changes.
+    - Requests for keys and admin commands with an unknown query parameter get 400.
+    - Clients must ignore JSON fields that they do not know.
+    - Servers with certificates need `https://`, and a token or a client certificate. `x-right` says what
+      an operation requires of the caller: nothing, any valid credential, verbs for the keys in the request
+      (`keys`), or the capability `view`, `operate` or `admin`. See access.md.
+security:
+  - {} # servers without certificates
+  - token: []
+  - certificate: []
+servers:
+  - url: "{scheme}://{address}"
+    variables:
+      scheme: { default: http, enum: [http, https] }
+      address:
+        default: 127.0.0.1:7070
+        description: Host and port of a node (by default port 7070) or of a coordinator (7080)
+tags:
+  - { name: nodes, description: Every node answers. }
+  - { name: coordinators, description: Every coordinator answers. }
+
+# Headers that many responses have.
+x-headers:
+  server: &serverHeaders
+    Holdfast-Node: { $ref: "#/components/headers/Node" }
+    Holdfast-Coordinator: { $ref: "#/components/headers/Coordinator" }
+  command: &commandHeaders
+    Holdfast-Coordinator: { $ref: "#/components/headers/Coordinator" }
+    Holdfast-Operation-Id: { $ref: "#/components/headers/OperationID" }
+    Retry-After: { $ref: "#/components/headers/RetryAfter" }
+  error: &errorHeaders
+    Holdfast-Node: { $ref: "#/components/headers/Node" }
+    Holdfast-Coordinator: { $ref: "#/components/headers/Coordinator" }
+    Holdfast-Partition: { $ref: "#/components/headers/Partition" }
+    Holdfast-Role: { $ref: "#/components/headers/Role" }
+    Holdfast-Route: { $ref: "#/components/headers/Route" }
+    Server-Timing: { $ref: "#/components/headers/ServerTiming" }
+    Retry-After: { $ref: "#/components/headers/RetryAfter" }
+
+paths:
+
+  # Keys and values
+
+  /v1/kv/{key}:
+    parameters:
+      - $ref: "#/components/parameters/Key"
+      - $ref: "#/components/parameters/IfMatch"
+      - $ref: "#/components/parameters/IfNoneMatch"
+      - $ref: "#/components/parameters/Timeout"
+      - $ref: "#/components/parameters/Explain"
+    get:
+      operationId: getValue
+      x-right: keys
+      summary: Read a value, or wait for another one
+      tags: [nodes]
+      parameters: &readParameters
+        - $ref: "#/components/parameters/Consistency"
+        - name: wait
+          in: query
+          description: |
+            Wait up to this time, 1ms to 50s, for a change: while the value has an ETag of `If-None-Match`,
+            or without this header while there is no value. Replaces `timeout`, and excludes
+            `consistency=stale`.
+          schema: { $ref: "#/components/schemas/Duration" }
+        - name: ignore
+          in: query
+          description: "With `wait`: do not wait for a new time of expiry."
+          schema: { const: ttl }
+      responses: &readResponses
+        "200": { $ref: "#/components/responses/Value" }
+        "304": { $ref: "#/components/responses/NotModified" }
+        "400": { $ref: "#/components/responses/InvalidRead" }
+        "404": { $ref: "#/components/responses/KeyNotFound" }
+        "412": { $ref: "#/components/responses/PreconditionFailed" }
+        "429": { $ref: "#/components/responses/OverloadedRead" }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+    head:
+      operationId: headValue
+      x-right: keys
+      summary: Read a value's headers
+      description: The response is that of `GET` without the body.
+      tags: [nodes]
+      parameters: *readParameters
+      responses: *readResponses
+    put:
+      operationId: putValue
+      x-right: keys
+      summary: Create or replace a value
+      description: |
+        The request needs `Content-Length` or `Transfer-Encoding: chunked`. Headers that ask for a
+        part of a value, or for a condition on dates, get 400.
+      tags: [nodes]
+      parameters:
+        - $ref: "#/components/parameters/IdempotencyKey"
+        - name: ttl
+          in: query
+          description: The value expires after this time.
+          schema: { $ref: "#/components/schemas/TTL", default: none }
+        - name: keep_ttl
+          in: query
+          description: The new value expires when the old one would have. If the key has no value, the new one does not expire. Not with `ttl`.
+          schema: { type: boolean, const: true }
+        - name: Content-Encoding
+          in: header
+          description: Stored with the value. `identity` means that there is none.
+          schema: { $ref: "#/components/schemas/FormatField" }
+      requestBody:
+        description: The value, up to 8 MiB. Its `Content-Type`, up to 255 printable ASCII characters, is stored with it.
+        content: { "*/*": {} }
+      responses:
+        "200": { $ref: "#/components/responses/Written" }
+        "201": { $ref: "#/components/responses/Written", description: The value is created. }
+        "400": { $ref: "#/components/responses/InvalidWrite" }
+        "408": { $ref: "#/components/responses/RequestTimeout" }
+        "409": { $ref: "#/components/responses/InProgress" }
+        "411": { $ref: "#/components/responses/LengthRequired" }
+        "412": { $ref: "#/components/responses/PreconditionFailed" }
+        "413": { $ref: "#/components/responses/ValueTooLarge" }
+        "422": { $ref: "#/components/responses/IdempotencyKeyReused" }
+        "429": { $ref: "#/components/responses/Overloaded" }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        "504": { $ref: "#/components/responses/OutcomeUnknown" }
+        "507": { $ref: "#/components/responses/DiskFull" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+    patch:
+      operationId: setTTL
+      x-right: keys
+      summary: Change when a value expires
+      description: The value stays the same, and gets a new ETag. The request has no body.
+      tags: [nodes]
+      parameters:
+        - $ref: "#/components/parameters/IdempotencyKey"
+        - name: ttl
+          in: query
+          required: true
+          description: The value expires after this time.
+          schema: { $ref: "#/components/schemas/TTL" }
+      responses:
+        "200": { $ref: "#/components/responses/Written" }
+        "400": { $ref: "#/components/responses/InvalidWrite" }
+        "404": { $ref: "#/components/responses/KeyNotFound" }
+        "409": { $ref: "#/components/responses/InProgress" }
+        "412": { $ref: "#/components/responses/PreconditionFailed" }
+        "422": { $ref: "#/components/responses/IdempotencyKeyReused" }
+        "429": { $ref: "#/components/responses/Overloaded" }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        "504": { $ref: "#/components/responses/OutcomeUnknown" }
+        "507": { $ref: "#/components/responses/DiskFull" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+    delete:
+      operationId: deleteValue
+      x-right: keys
+      summary: Delete a value
+      tags: [nodes]
+      parameters:
+        - $ref: "#/components/parameters/IdempotencyKey"
+      responses:
+        "204":
+          description: The key has no value now.
+          headers:
+            Holdfast-Existed:
+              description: Whether the key had a value; `unknown` to clients that may not read the key.
+              required: true
+              schema: { type: string, enum: ["true", "false", unknown] }
+            Holdfast-Node: { $ref: "#/components/headers/Node" }
+            Holdfast-Partition: { $ref: "#/components/headers/Partition" }
+            Holdfast-Role: { $ref: "#/components/headers/Role" }
+            Holdfast-Route: { $ref: "#/components/headers/Route" }
+            Server-Timing: { $ref: "#/components/headers/ServerTiming" }
+        "400": { $ref: "#/components/responses/InvalidWrite" }
+        "409": { $ref: "#/components/responses/InProgress" }
+        "412": { $ref: "#/components/responses/PreconditionFailed" }
+        "422": { $ref: "#/components/responses/IdempotencyKeyReused" }
+        "429": { $ref: "#/components/responses/Overloaded" }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        "504": { $ref: "#/components/responses/OutcomeUnknown" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/kv:
+    parameters:
+      - $ref: "#/components/parameters/Prefix"
+      - $ref: "#/components/parameters/PrefixBase64"
+      - $ref: "#/components/parameters/After"
+      - $ref: "#/components/parameters/AfterBase64"
+      - $ref: "#/components/parameters/Limit"
+      - $ref: "#/components/parameters/Timeout"
+    get:
+      operationId: listKeys
+      x-right: keys
+      summary: List keys in the order of their bytes
+      description: |
+        The response is a page. With `Accept: application/x-ndjson` it has all keys, one on each
+        line.
+      tags: [nodes]
+      parameters:
+        - name: delimiter
+          in: query
+          description: |
+            Keys that contain this text after the prefix are not listed. `common_prefixes` has what
+            they begin with, up to the delimiter.
+          schema: { type: string, minLength: 1, maxLength: 64 }
+        - name: delimiter_base64
+          in: query
+          description: "`delimiter`, if it is not valid UTF-8."
+          schema: { $ref: "#/components/schemas/Base64" }
+        - name: values
+          in: query
+          description: Whether the items have their values.
+          schema: { type: boolean, default: false }
+        - $ref: "#/components/parameters/Consistency"
+      responses:
+        "200":
+          description: A page of keys, or all keys.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/ListPage" }
+            application/x-ndjson:
+              schema: { $ref: "#/components/schemas/ListLine" }
+        "400": { $ref: "#/components/responses/InvalidList" }
+        "429": { $ref: "#/components/responses/Overloaded" }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+    delete:
+      operationId: deleteKeys
+      x-right: keys
+      summary: Delete the next keys with a prefix
+      description: |
+        Deletes as many keys as `limit` says. Repeat the request with `after` until the response has no
+        `next`. Conditions get 400.
+      tags: [nodes]
+      parameters:
+        - name: confirm
+          in: query
+          description: Deletes all keys. Required without `prefix`, and refused with it.
+          schema: { const: all }
+      responses:
+        "200":
+          description: The keys are deleted.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/DeletedKeys" }
+        "400": { $ref: "#/components/responses/InvalidList" }
+        "429": { $ref: "#/components/responses/Overloaded" }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        "504": { $ref: "#/components/responses/OutcomeUnknown" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  # Several keys
+
+  /v1/batch:
+    post:
+      operationId: runBatch
+      x-right: keys
+      summary: Run up to 1,000 operations, each for itself
+      description: |
+        A batch is not atomic, and its operations have no order. Each has a status of its own in the
+        response. The request takes no `Idempotency-Key`: use conditions to make it safe to repeat.
+      tags: [nodes]
+      parameters:
+        - $ref: "#/components/parameters/Timeout"
+      requestBody:
+        required: true
+        description: Up to 16 MiB.
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/BatchRequest" }
+      responses:
+        "200":
+          description: The results. Some operations may have failed.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/BatchResponse" }
+        "400": { $ref: "#/components/responses/InvalidOperations" }
+        "408": { $ref: "#/components/responses/RequestTimeout" }
+        "413": { $ref: "#/components/responses/ValueTooLarge", description: The body has more than 16 MiB. }
+        "429": { $ref: "#/components/responses/Overloaded" }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/txn:
+    post:
+      operationId: runTransaction
+      x-right: keys
+      summary: Run a transaction on keys of one hash slot
+      description: |
+        If all `checks` hold, `then` runs, otherwise `else`. All happens at one moment, or nothing does. A
+        list of operations either reads or writes.
+      tags: [nodes]
+      parameters:
+        - $ref: "#/components/parameters/IdempotencyKey"
+        - $ref: "#/components/parameters/Timeout"
+        - $ref: "#/components/parameters/Explain"
+      requestBody:
+        required: true
+        description: Up to 8 MiB, apart from what JSON and base64 add.
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/TxnRequest" }
+      responses:
+        "200":
+          description: The result.
+          headers: *errorHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TxnResponse" }
+        "400": { $ref: "#/components/responses/InvalidOperations" }
+        "408": { $ref: "#/components/responses/RequestTimeout" }
+        "409": { $ref: "#/components/responses/InProgress" }
+        "413": { $ref: "#/components/responses/TxnTooLarge" }
+        "422": { $ref: "#/components/responses/TxnRefused" }
+        "429": { $ref: "#/components/responses/Overloaded" }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        "504": { $ref: "#/components/responses/OutcomeUnknown" }
+        "507": { $ref: "#/components/responses/DiskFull" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  # Changes
+
+  /v1/watch:
+    get:
+      operationId: watchKeys
+      x-right: keys
+      summary: Follow the changes of keys
+      description: |
+        The response does not end by itself. It is a stream of `WatchMessage`: as server-sent events, or as
+        lines with `Accept: application/x-ndjson`. A valid request always gets status 200. If the node
+        cannot serve it, the only event is an `EndEvent`.
+      tags: [nodes]
+      parameters:
+        - name: prefix
+          in: query
+          description: Follow keys that begin with this text; empty means all keys. A watch has a prefix or a key.
+          schema: { type: string, maxLength: 1024 }
+        - $ref: "#/components/parameters/PrefixBase64"
+        - name: key
+          in: query
+          description: Follow this key.
+          schema: { type: string, minLength: 1, maxLength: 1024 }
+        - name: key_base64
+          in: query
+          description: "`key`, if it is not valid UTF-8."
+          schema: { $ref: "#/components/schemas/Base64" }
+        - name: values
+          in: query
+          description: Whether events have the values.
+          schema: { type: boolean, default: false }
+        - name: initial
+          in: query
+          description: Whether the stream begins with all keys.
+          schema: { type: boolean, default: false }
+        - name: ignore
+          in: query
+          description: Leave out changes that only say when a value expires.
+          schema: { const: ttl }
+        - name: Last-Event-ID
+          in: header
+          description: |
+            The last cursor, to continue behind it. `none` means that the client has lost it and must begin
+            again. Browsers send this header by themselves.
+          schema: { type: string }
+      responses:
+        "200": { $ref: "#/components/responses/Watch" }
+        "400": { $ref: "#/components/responses/InvalidWatch" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+    post:
+      operationId: watchKeysWithLongCursor
+      x-right: keys
+      summary: Follow the changes of keys, with a cursor of any length
+      description: The response is that of `GET`.
+      tags: [nodes]
+      requestBody:
+        required: true
+        description: Up to 256 KiB.
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/WatchRequest" }
+      responses:
+        "200": { $ref: "#/components/responses/Watch" }
+        "400": { $ref: "#/components/responses/InvalidWatch" }
+        "408": { $ref: "#/components/responses/RequestTimeout" }
+        "413": { $ref: "#/components/responses/ValueTooLarge", description: The body has more than 256 KiB. }
+        "429": { $ref: "#/components/responses/Overloaded" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  # The cluster
+
+  /v1/partitions:
+    get:
+      operationId: getPartitions
+      x-right: any
+      summary: List all partitions
+      tags: [nodes, coordinators]
+      responses:
+        "200":
+          description: The partitions; none before the first placement.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Partitions" }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/partitions/{id}:
+    get:
+      operationId: getPartition
+      x-right: any
+      summary: Describe a partition
+      tags: [nodes, coordinators]
+      parameters:
+        - name: id
+          in: path
+          required: true
+          description: The partition's number, or its name.
+          schema: { type: string, pattern: "^(partition-)?[0-9]+$", examples: ["5", partition-5] }
+      responses:
+        "200":
+          description: The partition.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Partition" }
+        "400": { $ref: "#/components/responses/InvalidPartition" }
+        "404": { $ref: "#/components/responses/NoSuchPartition" }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/locate/{key}:
+    get:
+      operationId: locateKey
+      x-right: any
+      summary: Find the partition of a key
+      tags: [nodes, coordinators]
+      parameters:
+        - $ref: "#/components/parameters/Key"
+      responses:
+        "200":
+          description: The key's partition and its nodes.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Location" }
+        "400": { $ref: "#/components/responses/InvalidKey" }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/nodes:
+    get:
+      operationId: getNodes
+      x-right: any
+      summary: List all nodes
+      tags: [nodes, coordinators]
+      responses:
+        "200":
+          description: The nodes.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Nodes" }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/cluster:
+    get:
+      operationId: getCluster
+      x-right: any
+      summary: Describe the cluster and its coordinators
+      tags: [nodes, coordinators]
+      responses:
+        "200":
+          description: The cluster.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Cluster" }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/caller:
+    get:
+      operationId: getCaller
+      x-right: any
+      summary: Tell callers who they are, and what they may do
+      tags: [nodes, coordinators]
+      responses:
+        "200":
+          description: The caller.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Caller" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/traffic:
+    get:
+      operationId: getTraffic
+      x-right: view
+      summary: Describe the requests of the last hour
+      description: A node that has restarted or stopped counts only with the steps that this server has fetched before.
+      tags: [nodes, coordinators]
+      responses:
+        "200":
+          description: The sums over all nodes, at most 10 s old.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Traffic" }
+        "304": { description: The caller has this response. }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/load:
+    get:
+      operationId: getLoad
+      x-right: view
+      summary: Describe the size and the load of each partition
+      description: The rates are those of the last 60 to 70 s.
+      tags: [nodes, coordinators]
+      responses:
+        "200":
+          description: The sums over all nodes, at most 10 s old.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Load" }
+        "304": { description: The caller has this response. }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/hot-keys:
+    get:
+      operationId: getHotKeys
+      x-right: view
+      summary: List the keys with the most requests and the most bytes
+      description: The name of a key needs the right list for that key.
+      tags: [nodes, coordinators]
+      responses:
+        "200":
+          description: The sums over all nodes, at most 10 s old.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/HotKeys" }
+        "304": { description: The caller has this response. }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/report:
+    get:
+      operationId: getReport
+      x-right: view
+      summary: Describe the activity of this node
+      description: Servers ask each other for this, and merge the answers. It is served beyond the limit of connections.
+      tags: [nodes]
+      parameters:
+        - name: with
+          in: query
+          description: The parts to add, separated by commas.
+          explode: false
+          schema: { type: array, uniqueItems: true, items: { enum: [traffic, load, hot-keys] } }
+        - name: from
+          in: query
+          description: "`RUN.NEXT` of an earlier report's traffic. Steps that the earlier report had are left out."
+          schema: { type: string }
+      responses:
+        "200":
+          description: The report.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Report" }
+        "400": { $ref: "#/components/responses/InvalidRead" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/plan:
+    get:
+      operationId: getPlan
+      x-right: view
+      summary: List the planned moves
+      tags: [coordinators]
+      responses:
+        "200":
+          description: The next moves, in their order.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Plan" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/moves:
+    get:
+      operationId: getMoves
+      x-right: view
+      summary: List the moves under way
+      tags: [coordinators]
+      responses:
+        "200":
+          description: The moves with their progress.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Moves" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/events:
+    get:
+      operationId: getEvents
+      x-right: view
+      summary: List what happened in the cluster
+      description: The coordinators keep 2,000 events. The parameters select some of them. A node responds from its copy.
+      tags: [nodes, coordinators]
+      parameters:
+        - { name: after, in: query, description: Only events with a higher ID., schema: { type: integer, format: int64, minimum: 0 } }
+        - { name: limit, in: query, description: Only this many of the newest selected events., schema: { type: integer, minimum: 1 } }
+        - { name: node, in: query, description: Only events that name this node or coordinator., schema: { type: string } }
+        - { name: partition, in: query, description: "Only events that name this partition: `5` or `partition-5`.", schema: { type: string } }
+        - { name: kind, in: query, description: Only events of this kind., schema: { $ref: "#/components/schemas/EventKind" } }
+        - { name: If-None-Match, in: header, description: The ETag of an earlier response to the same query., schema: { type: string } }
+      responses:
+        "200":
+          description: The events, newest first.
+          headers: &eventHeaders
+            Holdfast-Node: { $ref: "#/components/headers/Node" }
+            Holdfast-Coordinator: { $ref: "#/components/headers/Coordinator" }
+            ETag: { description: Changes with each new event., schema: { type: string } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Events" }
+        "304":
+          description: There is no new event.
+          headers: *eventHeaders
+        "400":
+          description: "`bad-request`: a parameter is invalid."
+          headers: *errorHeaders
+          content:
+            application/problem+json:
+              schema: { $ref: "#/components/schemas/Problem" }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/status:
+    get:
+      operationId: getStatus
+      x-right: view
+      summary: Say how the cluster is, what is wrong, and what to do
+      description: The server asks the other servers at most once a second, for all callers together.
+      tags: [nodes, coordinators]
+      parameters:
+        - { name: fresh, in: query, description: Wait for answers that were gathered after this request., schema: { type: boolean } }
+        - { name: If-None-Match, in: header, description: The ETag of an earlier response., schema: { type: string } }
+      responses:
+        "200":
+          description: The status.
+          headers: &gatheredHeaders
+            Holdfast-Node: { $ref: "#/components/headers/Node" }
+            Holdfast-Coordinator: { $ref: "#/components/headers/Coordinator" }
+            ETag: { description: Changes with the response., schema: { type: string } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Status" }
+        "304":
+          description: The caller has this status.
+          headers: *gatheredHeaders
+        "400": &invalidParameter
+          description: A parameter is invalid.
+          headers: *errorHeaders
+          content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: bad-request } } } } }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/coordinator-report:
+    get:
+      operationId: getCoordinatorReport
+      x-right: view
+      summary: Report what only a coordinator knows, for the status of another server
+      tags: [coordinators]
+      parameters:
+        - { name: after, in: query, description: Only events with a higher ID., schema: { type: integer, format: int64, minimum: 0 } }
+      responses:
+        "200":
+          description: The report.
+          headers: *gatheredHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/CoordinatorReport" }
+        "400": *invalidParameter
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/owners:
+    get:
+      operationId: getOwners
+      x-right: view
+      summary: List the partitions that a server owns alone
+      tags: [coordinators]
+      responses:
+        "200":
+          description: The owners.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [owners]
+                properties:
+                  owners: { type: array, items: { $ref: "#/components/schemas/Owner" } }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/overrides:
+    get:
+      operationId: getOverrides
+      x-right: view
+      summary: List the recoveries by operators
+      tags: [coordinators]
+      responses:
+        "200":
+          description: The recoveries, and the incarnations that wait for `accept-start`.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [overrides, unsettled_incarnations]
+                properties:
+                  overrides: { type: array, items: { $ref: "#/components/schemas/Override" } }
+                  unsettled_incarnations: { type: array, items: { $ref: "#/components/schemas/UnsettledIncarnation" } }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  # Commands to one node
+
+  /v1/access-table:
+    get:
+      operationId: getAccessTable
+      x-right: admin
+      summary: Return the rights that a backup stores
+      tags: [nodes]
+      responses:
+        "200":
+          description: The node's access table. It is empty without authorization.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [version]
+                properties:
+                  version: { type: integer, format: int64 }
+                  users: { type: array, items: { $ref: "#/components/schemas/User" } }
+                  roles: { type: array, items: { $ref: "#/components/schemas/AccessRole" } }
+                  tokens: { type: array, items: { type: object, additionalProperties: true }, description: Each has its `secret_sha256` too. }
+                  revocations: { type: array, items: { type: object, additionalProperties: true } }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/compact:
+    get:
+      operationId: getCompaction
+      x-right: view
+      summary: Describe the last requested compaction
+      tags: [nodes]
+      responses:
+        "200": { $ref: "#/components/responses/Compaction" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+    post:
+      operationId: compact
+      x-right: operate
+      summary: Start a compaction, or join the one that runs
+      description: Responds at once. Only the node's own machine may send it.
+      tags: [nodes]
+      responses:
+        "200": { $ref: "#/components/responses/Compaction" }
+        "403": { $ref: "#/components/responses/LocalOnly" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/quarantine:
+    get:
+      operationId: getQuarantine
+      x-right: view
+      summary: List the files of corrupt replicas
+      tags: [nodes]
+      responses:
+        "200": { $ref: "#/components/responses/Quarantine" }
+        "500": { $ref: "#/components/responses/DiskFailed" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/quarantine/empty:
+    post:
+      operationId: emptyQuarantine
+      x-right: operate
+      summary: Delete the files of corrupt replicas, and list them
+      description: Only the node's own machine may send it.
+      tags: [nodes]
+      responses:
+        "200": { $ref: "#/components/responses/Quarantine" }
+        "403": { $ref: "#/components/responses/LocalOnly" }
+        "500": { $ref: "#/components/responses/DiskFailed" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/capture:
+    post:
+      operationId: capture
+      x-right: admin
+      summary: Read a part of the cluster for a backup
+      description: Only `holdfast` itself sends it. Any node accepts it, and asks the others.
+      tags: [nodes]
+      requestBody:
+        required: true
+        description: Up to 2 MiB.
+        content:
+          application/octet-stream:
+            schema: { type: string, format: binary }
+      responses:
+        "200":
+          description: The reply, or the reason why the node that has the replica did not answer.
+          headers: *serverHeaders
+          content:
+            application/octet-stream:
+              schema: { type: string, format: binary }
+        "400":
+          description: The request is malformed, of a level that the node does not know, or for another cluster.
+          headers: *serverHeaders
+          content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-body] } } } } }
+        "408": { $ref: "#/components/responses/RequestTimeout" }
+        "413": { $ref: "#/components/responses/ValueTooLarge", description: The body has more than 2 MiB. }
+        "429": { $ref: "#/components/responses/Overloaded" }
+        "503": { $ref: "#/components/responses/NotReady" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  # Admin commands
+
+  /v1/nodes/{id}/drain:
+    parameters: &commandParametersOfNode
+      - $ref: "#/components/parameters/NodeID"
+      - $ref: "#/components/parameters/OperationID"
+      - $ref: "#/components/parameters/CommandTimeout"
+    post:
+      operationId: drainNode
+      x-right: operate
+      summary: Move all replicas away from a node
+      tags: [coordinators]
+      responses: &commandResponses
+        "200":
+          description: The command is applied, now or earlier with this operation ID; or a preview.
+          headers: *commandHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/AdminResult" }
+        "400": { $ref: "#/components/responses/InvalidCommand" }
+        "409": { $ref: "#/components/responses/Refused" }
+        "422": { $ref: "#/components/responses/OperationIDReused" }
+        "503": { $ref: "#/components/responses/CommandUnavailable" }
+        "504": { $ref: "#/components/responses/CommandOutcomeUnknown" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/nodes/{id}/undrain:
+    parameters: *commandParametersOfNode
+    post:
+      operationId: undrainNode
+      x-right: operate
+      summary: Cancel `drain` or `remove`, and give the node its share again
+      tags: [coordinators]
+      responses: *commandResponses
+
+  /v1/nodes/{id}/remove:
+    parameters: *commandParametersOfNode
+    post:
+      operationId: removeNode
+      x-right: admin
+      summary: Drain a node, and then remove it for good
+      tags: [coordinators]
+      requestBody:
+        description: Needed only if the node's disk is given up.
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                lost: { type: boolean, description: "Give up the node's disk. Without `confirm`, this is a preview." }
+                confirm: { type: boolean, description: Apply the command instead of a preview. }
+                incarnation: { type: integer, format: int64, description: The `incarnation` of the preview. }
+      responses: *commandResponses
+
+  /v1/nodes/{id}/weight:
+    parameters: *commandParametersOfNode
+    post:
+      operationId: setWeight
+      x-right: operate
+      summary: Set a node's share of the replicas
+      tags: [coordinators]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [weight]
+              properties:
+                weight: { type: integer, minimum: 1, maximum: 4294967295, description: The share relative to a node with weight 1. }
+      responses: *commandResponses
+
+  /v1/nodes/{id}/accept-start:
+    parameters: *commandParametersOfNode
+    post:
+      operationId: acceptStart
+      x-right: admin
+      summary: Accept an incarnation that the coordinators cannot judge
+      tags: [coordinators]
+      requestBody:
+        description: Needed only if the node started with several data directories.
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                store_id: { $ref: "#/components/schemas/StoreID" }
+      responses: *commandResponses
+
+  /v1/rebalance:
+    parameters: &commandParameters
+      - $ref: "#/components/parameters/OperationID"
+      - $ref: "#/components/parameters/CommandTimeout"
+    post:
+      operationId: setRebalance
+      x-right: operate
+      summary: Change the settings of rebalancing
+      description: Settings that the request does not have stay as they are.
+      tags: [coordinators]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/RebalanceChange" }
+      responses: *commandResponses
+
+  /v1/settings:
+    get:
+      operationId: getClusterSettings
+      x-right: view
+      summary: Show the cluster's settings, and how far the partitions follow them
+      tags: [coordinators]
+      responses:
+        "200":
+          description: The settings.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/SettingsProgress" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+    post:
+      operationId: changeClusterSettings
+      x-right: admin
+      summary: Change the replication factor, min-in-sync or expect-nodes
+      description: Settings that the request does not have stay as they are. The response does not wait for the partitions.
+      tags: [coordinators]
+      parameters: *commandParameters
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/SettingsChange" }
+      responses: *commandResponses
+
+  /v1/new-lineage:
+    parameters: *commandParameters
+    post:
+      operationId: newLineage
+      x-right: admin
+      summary: Give every partition a new lineage
+      description: For a cluster that was restored from a backup. Earlier ETags match nothing, and earlier cursors get `resync`.
+      tags: [coordinators]
+      responses: *commandResponses
+
+  /v1/upgrade/finish:
+    parameters: *commandParameters
+    post:
+      operationId: finishUpgrade
+      x-right: admin
+      summary: Raise the cluster's level now, and end a hold
+      description: The level becomes the highest one that all processes know. Earlier versions cannot run after that.
+      tags: [coordinators]
+      responses: *commandResponses
+
+  /v1/upgrade/hold:
+    parameters: *commandParameters
+    post:
+      operationId: holdUpgrade
+      x-right: operate
+      summary: Keep the cluster's level until the upgrade is finished
+      tags: [coordinators]
+      responses: *commandResponses
+
+  /v1/restore:
+    parameters: *commandParameters
+    post:
+      operationId: stepRestore
+      x-right: admin
+      summary: Begin the restore of a backup, record its progress, or end it
+      description: |
+        For `holdfast backup restore`. During a restore, nodes serve only those batches and lists that have the
+        restore's ID in the header `Holdfast-Restore`, and whose caller has the capability `admin`. Others get 503.
+      tags: [coordinators]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [restore]
+              properties:
+                restore: { $ref: "#/components/schemas/Restore" }
+                previous: { type: string, description: "In the first step, the ID of the cluster's restore before, if there was one." }
+      responses: *commandResponses
+
+  /v1/moves/cancel:
+    parameters: *commandParameters
+    post:
+      operationId: cancelMoves
+      x-right: operate
+      summary: Cancel moves under way
+      tags: [coordinators]
+      requestBody:
+        description: Without a body, all moves are cancelled.
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                partitions: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
+      responses: *commandResponses
+
+  /v1/coordinators/{id}/remove:
+    parameters: &commandParametersOfCoordinator
+      - name: id
+        in: path
+        required: true
+        description: The coordinator's ID.
+        schema: { $ref: "#/components/schemas/ServerID" }
+      - $ref: "#/components/parameters/OperationID"
+      - $ref: "#/components/parameters/CommandTimeout"
+    post:
+      operationId: removeCoordinator
+      x-right: admin
+      summary: Remove a coordinator
+      tags: [coordinators]
+      responses: *commandResponses
+
+  /v1/coordinators/{id}/add:
+    parameters: *commandParametersOfCoordinator
+    post:
+      operationId: addCoordinator
+      x-right: admin
+      summary: Add a coordinator that runs with an empty data directory
+      tags: [coordinators]
+      requestBody: &coordinatorAddress
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [peer_addr]
+              properties:
+                peer_addr: { type: string, description: "The coordinator's peer address, HOST:PORT." }
+      responses: *commandResponses
+
+  /v1/coordinators/{id}/move:
+    parameters: *commandParametersOfCoordinator
+    post:
+      operationId: moveCoordinator
+      x-right: admin
+      summary: Change the address of a coordinator that runs there with its data directory
+      tags: [coordinators]
+      requestBody: *coordinatorAddress
+      responses: *commandResponses
+
+  /v1/recover:
+    parameters: *commandParameters
+    post:
+      operationId: recoverPartition
+      x-right: admin
+      summary: Promote an eligible replica of a partition without a primary
+      tags: [coordinators]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/RecoverRequest" }
+      responses: &recoverResponses
+        "200":
+          description: The replica is promoted, now or earlier with this operation ID; or a preview.
+          headers: *commandHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/PartitionRecovery" }
+        "400": { $ref: "#/components/responses/InvalidCommand" }
+        "409": { $ref: "#/components/responses/Refused" }
+        "422": { $ref: "#/components/responses/OperationIDReused" }
+        "503": { $ref: "#/components/responses/CommandUnavailable" }
+        "504": { $ref: "#/components/responses/CommandOutcomeUnknown" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/unsafe-recover:
+    parameters: *commandParameters
+    post:
+      operationId: unsafeRecoverPartition
+      x-right: admin
+      summary: Promote a replica that may lack acknowledged writes
+      description: Without `confirm`, this is a preview of what may be lost.
+      tags: [coordinators]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              allOf:
+                - $ref: "#/components/schemas/RecoverRequest"
+                - type: object
+                  properties:
+                    confirm: { type: boolean, description: Promote the replica instead of a preview. }
+                    epoch: { type: integer, format: int64, description: The `epoch` of the preview. }
+      responses: *recoverResponses
+
+  /v1/recover-map:
+    get:
+      operationId: getMapRecovery
+      x-right: view
+      summary: Say whether the map is frozen, and preview its recovery
+      tags: [coordinators]
+      responses:
+        "200":
+          description: The preview.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/MapRecovery" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+    post:
+      operationId: recoverMap
+      x-right: admin
+      summary: Recover a map from an old backup, with the reports of the nodes
+      description: Without `confirm`, this is a preview.
+      tags: [coordinators]
+      parameters: *commandParameters
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                lost: { type: array, items: { type: string }, description: Nodes whose disks are lost. }
+                confirm: { type: boolean, description: Recover the map instead of a preview. }
+                reports_revision: { type: integer, format: int64, description: The `reports_revision` of the preview. }
+      responses:
+        "200":
+          description: The map is recovered, now or earlier with this operation ID; or a preview.
+          headers: *commandHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/MapRecovery" }
+        "400": { $ref: "#/components/responses/InvalidCommand" }
+        "409": { $ref: "#/components/responses/Refused" }
+        "422": { $ref: "#/components/responses/OperationIDReused" }
+        "503": { $ref: "#/components/responses/CommandUnavailable" }
+        "504": { $ref: "#/components/responses/CommandOutcomeUnknown" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  # Users, tokens, roles and certificates. Without certificates, the changes get 409.
+
+  /v1/users:
+    get:
+      operationId: getUsers
+      x-right: admin
+      summary: List the clients with certificates that have roles
+      tags: [coordinators]
+      responses:
+        "200":
+          description: The users.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [users]
+                properties:
+                  users: { type: array, items: { $ref: "#/components/schemas/User" } }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/users/{id}:
+    parameters: &accessParameters
+      - name: id
+        in: path
+        required: true
+        description: The name of the client in its certificate, or that of the role, or the ID of the token.
+        schema: { type: string, minLength: 1, maxLength: 255 }
+      - $ref: "#/components/parameters/OperationID"
+      - $ref: "#/components/parameters/CommandTimeout"
+    post:
+      operationId: setUser
+      x-right: admin
+      summary: Give a role to the owner of a client certificate
+      tags: [coordinators]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [role]
+              properties:
+                role: { type: string }
+      responses: &accessResponses
+        "200":
+          description: All servers but `missing_nodes` judge by the change.
+          headers: *commandHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/AccessResult" }
+        "400": { $ref: "#/components/responses/InvalidCommand" }
+        "409": { $ref: "#/components/responses/Refused" }
+        "422": { $ref: "#/components/responses/UnknownRole" }
+        "503": { $ref: "#/components/responses/CommandUnavailable" }
+        "504": { $ref: "#/components/responses/CommandOutcomeUnknown" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/users/{id}/delete:
+    parameters: *accessParameters
+    post:
+      operationId: deleteUser
+      x-right: admin
+      summary: Take a role away
+      tags: [coordinators]
+      responses: *accessResponses
+
+  /v1/tokens:
+    get:
+      operationId: getTokens
+      x-right: admin
+      summary: List the tokens without their secrets
+      tags: [coordinators]
+      responses:
+        "200":
+          description: The tokens.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [tokens]
+                properties:
+                  tokens: { type: array, items: { $ref: "#/components/schemas/Token" } }
+        default: { $ref: "#/components/responses/AnyRequest" }
+    post:
+      operationId: createToken
+      x-right: admin
+      summary: Add a token
+      description: |
+        The caller makes the token `hf_ID_SECRET`, and sends only the hash of its secret. Use 160 random
+        bits.
+      tags: [coordinators]
+      parameters:
+        - $ref: "#/components/parameters/OperationID"
+        - $ref: "#/components/parameters/CommandTimeout"
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [id, role, secret_sha256]
+              properties:
+                id: { type: string, pattern: "^[a-z0-9]{1,16}$" }
+                role: { type: string }
+                secret_sha256: { type: string, pattern: "^[0-9a-f]{64}$", description: SHA-256 of the text of the secret. }
+                ttl: { $ref: "#/components/schemas/Duration", description: The token ends after this time. }
+      responses: *accessResponses
+
+  /v1/tokens/{id}/revoke:
+    parameters: *accessParameters
+    post:
+      operationId: revokeToken
+      x-right: admin
+      summary: End a token
+      tags: [coordinators]
+      responses: *accessResponses
+
+  /v1/roles:
+    get:
+      operationId: getRoles
+      x-right: admin
+      summary: List the roles
+      tags: [coordinators]
+      responses:
+        "200":
+          description: The roles, with the built-in ones.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [roles]
+                properties:
+                  roles: { type: array, items: { $ref: "#/components/schemas/AccessRole" } }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/roles/{id}:
+    parameters: *accessParameters
+    post:
+      operationId: setRole
+      x-right: admin
+      summary: Create or replace a role
+      tags: [coordinators]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                capability: { $ref: "#/components/schemas/Capability" }
+                grants: { type: array, items: { $ref: "#/components/schemas/Grant" } }
+      responses: *accessResponses
+
+  /v1/roles/{id}/delete:
+    parameters: *accessParameters
+    post:
+      operationId: deleteRole
+      x-right: admin
+      summary: Delete a role
+      tags: [coordinators]
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                force: { type: boolean, description: Also delete the users and tokens that have the role. }
+      responses: *accessResponses
+
+  /v1/certificates:
+    get:
+      operationId: getRevokedCertificates
+      x-right: admin
+      summary: List the revoked certificates
+      tags: [coordinators]
+      responses:
+        "200":
+          description: What was revoked.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [revoked]
+                properties:
+                  revoked: { type: array, items: { $ref: "#/components/schemas/Revocation" } }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/certificates/revoke:
+    parameters: &certificateParameters
+      - $ref: "#/components/parameters/OperationID"
+      - $ref: "#/components/parameters/CommandTimeout"
+    post:
+      operationId: revokeCertificate
+      x-right: admin
+      summary: End the validity of certificates, and their connections
+      tags: [coordinators]
+      requestBody: &certificateBody
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [subject]
+              properties:
+                subject: { $ref: "#/components/schemas/CertificateSubject" }
+      responses: *accessResponses
+
+  /v1/certificates/accept:
+    parameters: *certificateParameters
+    post:
+      operationId: acceptCertificate
+      x-right: admin
+      summary: Cancel a revocation
+      tags: [coordinators]
+      requestBody: *certificateBody
+      responses: *accessResponses
+
+  # Probes, metrics and this document
+
+  /livez:
+    get:
+      operationId: isLive
+      x-right: none
+      security: []
+      summary: Succeed while the process serves HTTP, and is not stuck
+      tags: [nodes, coordinators]
+      responses:
+        "200": { $ref: "#/components/responses/ProbeSucceeded" }
+        "503": { $ref: "#/components/responses/NotReady" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /startupz:
+    get:
+      operationId: isStarted
+      x-right: none
+      security: []
+      summary: Succeed when the next process may be started
+      tags: [nodes, coordinators]
+      responses:
+        "200": { $ref: "#/components/responses/ProbeSucceeded" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /readyz:
+    get:
+      operationId: isReady
+      x-right: none
+      security: []
+      summary: Succeed while the process should get requests
+      tags: [nodes, coordinators]
+      responses:
+        "200": { $ref: "#/components/responses/ProbeSucceeded" }
+        "503": { $ref: "#/components/responses/NotReady" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /syncz:
+    get:
+      operationId: isInSync
+      x-right: none
+      security: []
+      summary: Succeed while another node may be stopped
+      tags: [nodes]
+      responses:
+        "200": { $ref: "#/components/responses/ProbeSucceeded" }
+        "503": { $ref: "#/components/responses/NotInSync" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /metrics:
+    get:
+      operationId: getMetrics
+      x-right: view
+      summary: Return the metrics for Prometheus
+      tags: [nodes, coordinators]
+      parameters:
+        - name: name[]
+          in: query
+          description: Only metrics with these names.
+          schema: { type: array, items: { type: string } }
+      responses:
+        "200":
+          description: The metrics, in the format that `Accept` asks for.
+          headers: *serverHeaders
+          content:
+            text/plain: { schema: { type: string } }
+            application/vnd.google.protobuf: {}
+        "500":
+          description: The metrics cannot be read.
+          headers: *serverHeaders
+          content:
+            text/plain: { schema: { type: string } }
+        "503":
+          description: Four other requests read the metrics now.
+          headers: *serverHeaders
+          content:
+            text/plain: { schema: { type: string } }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/debug/settings:
+    get:
+      operationId: getSettings
+      x-right: admin
+      summary: Return the settings that the server runs with
+      tags: [nodes, coordinators]
+      responses:
+        "200":
+          description: The settings, with defaults. They are for people; their names may change.
+          headers: *serverHeaders
+          content:
+            application/json: { schema: { type: object } }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/debug/pprof/{profile}:
+    get:
+      operationId: getProfile
+      x-right: admin
+      summary: Return a profile of the process, for go tool pprof
+      description: |
+        The process takes one profile at a time. A server without certificates returns profiles only to its own
+        machine.
+      tags: [nodes, coordinators]
+      parameters:
+        - name: profile
+          in: path
+          required: true
+          description: |
+            `profile` is where the process spends processor time. `block` and `mutex` have only what happens
+            during `seconds`.
+          schema: { type: string, enum: [allocs, block, goroutine, heap, mutex, profile, threadcreate, trace] }
+        - name: seconds
+          in: query
+          description: |
+            Duration. Without it, `profile` takes 30 s, `trace` 1 s, and the others return what was counted
+            since the start.
+          schema: { type: integer, minimum: 1, maximum: 30 }
+        - name: debug
+          in: query
+          description: 1 returns text. Not with `seconds`.
+          schema: { type: integer }
+        - name: gc
+          in: query
+          description: 1 collects garbage before a `heap` profile.
+          schema: { type: integer }
+      responses:
+        "200":
+          description: The profile.
+          headers: *serverHeaders
+          content:
+            application/octet-stream: { schema: { type: string, format: binary } }
+            text/plain: { schema: { type: string } }
+        "400":
+          description: The duration is not valid. `detail` names the limit.
+          headers: *errorHeaders
+          content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-request, bad-parameter] } } } } }
+        "403": { $ref: "#/components/responses/LocalOnly" }
+        "429":
+          description: The process takes another profile now.
+          headers: *errorHeaders
+          content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: profile-in-progress } } } } }
+        "500":
+          description: The runtime cannot take the profile.
+          headers: *serverHeaders
+          content:
+            text/plain: { schema: { type: string } }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/openapi.yaml:
+    get:
+      operationId: getOpenAPI
+      x-right: none
+      security: []
+      summary: Return this document
+      tags: [nodes, coordinators]
+      responses:
+        "200":
+          description: The document.
+          headers: *serverHeaders
+          content:
+            application/yaml: { schema: { type: object } }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+components:
+
+  securitySchemes:
+    token:
+      type: http
+      scheme: bearer
+      description: A token of `holdfast token create`.
+    certificate:
+      type: mutualTLS
+      description: "A client certificate of the cluster's authority. Its URI is `holdfast://CLUSTER/client/NAME`."
+
+  parameters:
+    Key:
+      name: key
+      in: path
+      required: true
+      description: |
+        1 to 1,024 bytes of any kind. Percent-encode every byte except letters, digits, `-` and `_`.
+        `%2F` and `/` are the same.
+      schema: { type: string, minLength: 1, maxLength: 1024 }
+    IfMatch:
+      name: If-Match
+      in: header
+      description: Only if the value has one of these ETags; `*` means any value.
+      schema: { $ref: "#/components/schemas/Condition" }
+    IfNoneMatch:
+      name: If-None-Match
+      in: header
+      description: |
+        Only if the value has none of these ETags; `*` means only if the key has no value. A read then
+        gets 304, and a write 412.
+      schema: { $ref: "#/components/schemas/Condition" }
+    IdempotencyKey:
+      name: Idempotency-Key
+      in: header
+      description: Repeated requests with this name are applied once. Replicas remember it for 10 minutes.
+      schema: { type: string, pattern: "^[ -~]+$", maxLength: 255 }
+    Explain:
+      name: Holdfast-Explain
+      in: header
+      description: With `1`, the response has `Holdfast-Route` and `Server-Timing`.
+      schema: { type: string }
+    Timeout:
+      name: timeout
+      in: query
+      description: How long the node may wait for primaries and their answers, at most 60s.
+      schema: { $ref: "#/components/schemas/Duration", default: 10s }
+    Consistency:
+      name: consistency
+      in: query
+      description: With `stale`, replicas may answer that are out of date.
+      schema: { enum: [linearizable, stale], default: linearizable }
+    Prefix:
+      name: prefix
+      in: query
+      description: Only keys that begin with this text.
+      schema: { type: string }
+    PrefixBase64:
+      name: prefix_base64
+      in: query
+      description: "`prefix`, if it is not valid UTF-8."
+      schema: { $ref: "#/components/schemas/Base64" }
+    After:
+      name: after
+      in: query
+      description: Only keys behind this one. Pass `next` of the page before.
+      schema: { type: string }
+    AfterBase64:
+      name: after_base64
+      in: query
+      description: "`after`, if it is not valid UTF-8. Pass `next_base64` of the page before."
+      schema: { $ref: "#/components/schemas/Base64" }
+    Limit:
+      name: limit
+      in: query
+      description: Number of keys and common prefixes. A page may have fewer.
+      schema: { type: integer, minimum: 1, maximum: 10000, default: 1000 }
+    NodeID:
+      name: id
+      in: path
+      required: true
+      description: The node's ID.
+      schema: { $ref: "#/components/schemas/ServerID" }
+    OperationID:
+      name: Holdfast-Operation-Id
+      in: header
+      description: |
+        Makes the command safe to repeat: the coordinators remember the last 1,000 operations with
+        their results. By default, the coordinator chooses an ID.
+      schema: { type: string, pattern: "^[!-~]+$", maxLength: 64 }
+    CommandTimeout:
+      name: timeout
+      in: query
+      description: How long the coordinator may wait for the outcome, at most 60s.
+      schema: { $ref: "#/components/schemas/Duration", default: 5s }
+
+  headers:
+    Node:
+      description: The ID of the node that responds.
+      schema: { $ref: "#/components/schemas/ServerID" }
+    Coordinator:
+      description: The ID of the coordinator that responds.
+      schema: { $ref: "#/components/schemas/ServerID" }
+    Partition:
+      description: The key's partition. Only responses about a key have it.
+      schema: { type: string, pattern: "^partition-[0-9]+$" }
+    Role:
+      description: The responding node's role for the key's partition.
+      schema: { enum: [primary, replica, none] }
+    Route:
+      description: The nodes that received, served and stored the request, if it had `Holdfast-Explain`.
+      schema: { type: string, examples: ["n4 > n2 (primary) > n1, n3"] }
+    ServerTiming:
+      description: What the request waited for, in milliseconds, if it had `Holdfast-Explain`.
+      schema: { type: string }
+    ETag:
+      description: The ETag of the key's current value.
+      schema: { $ref: "#/components/schemas/ETag" }
+    RetryAfter:
+      description: Seconds to wait before the next attempt.
+      schema: { type: integer }
+    OperationID:
+      description: The command's operation ID.
+      schema: { type: string }
+
+  responses:
+
+    # Success
+
+    Value:
+      description: The value. Without a stored `Content-Type`, it is `application/octet-stream`.
+      headers:
+        ETag: { $ref: "#/components/headers/ETag" }
+        Content-Encoding: { description: As sent with the value., schema: { type: string } }
+        Holdfast-Content-Encoding: { description: The same. A response without it was encoded by a proxy., schema: { type: string } }
+        Holdfast-Expires-In: { description: Seconds until the value expires; absent if it does not., schema: { type: number } }
+        Cache-Control: { description: "A cache must ask with the ETag before each use. With `wait`, it must not keep the value.", schema: { enum: [no-cache, no-store] } }
+        Holdfast-Node: { $ref: "#/components/headers/Node" }
+        Holdfast-Partition: { $ref: "#/components/headers/Partition" }
+        Holdfast-Role: { $ref: "#/components/headers/Role" }
+        Holdfast-Route: { $ref: "#/components/headers/Route" }
+        Server-Timing: { $ref: "#/components/headers/ServerTiming" }
+      content: { "*/*": {} }
+    NotModified:
+      description: The value has an ETag of `If-None-Match`.
+      headers: &writtenHeaders
+        ETag: { $ref: "#/components/headers/ETag" }
+        Holdfast-Node: { $ref: "#/components/headers/Node" }
+        Holdfast-Partition: { $ref: "#/components/headers/Partition" }
+        Holdfast-Role: { $ref: "#/components/headers/Role" }
+        Holdfast-Route: { $ref: "#/components/headers/Route" }
+        Server-Timing: { $ref: "#/components/headers/ServerTiming" }
+    Written:
+      description: The value is replaced, or its time of expiry is changed.
+      headers: *writtenHeaders
+    Watch:
+      description: The stream.
+      headers: *serverHeaders
+      content:
+        text/event-stream: { schema: { type: string } }
+        application/x-ndjson: { schema: { $ref: "#/components/schemas/WatchMessage" } }
+    Compaction:
+      description: The state of the compaction.
+      headers: *serverHeaders
+      content:
+        application/json:
+          schema: { $ref: "#/components/schemas/Compaction" }
+    Quarantine:
+      description: The files.
+      headers: *serverHeaders
+      content:
+        application/json:
+          schema: { $ref: "#/components/schemas/Quarantine" }
+    ProbeSucceeded:
+      description: The probe succeeds. Nodes respond with text, coordinators with JSON.
+      headers: *serverHeaders
+      content:
+        text/plain: { schema: { type: string } }
+        application/json:
+          schema:
+            type: object
+            required: [status]
+            properties: { status: { enum: [live, started, ready] } }
+
+    # Errors. Unless the description says something else, the request was not applied.
+
+    AnyRequest:
+      description: |
+        Errors that any request may get.
+
+        | status | code | reason |
+        |---|---|---|
+        | 400 | `tls-required` | the server has certificates, and the request came over `http://` |
+        | 400 | `wrong-port` | the address is a peer port, not an HTTP port |
+        | 401 | `unauthenticated` | there is no valid token or client certificate |
+        | 401 | `token-required` | another server must serve the request, and a client certificate cannot be relayed |
+        | 401 | `certificate-refused` | the client's certificate is not valid any more |
+        | 403 | `permission-denied` | the caller lacks a right. `detail` names it |
+        | 403 | `cross-origin` | a web page of another origin sent a write or a command |
+        | 404 | `no-such-route` | there is no such path |
+        | 405 | `method-not-allowed` | the path does not support the method |
+        | 417 | `expectation-failed` | over HTTP/2, `Expect` is not `100-continue` |
+        | 421 | `host-not-allowed` | `Host` names another server |
+        | 429 | `overloaded` | the server relays as many requests as it may |
+        | 503 | `unavailable` | the server has not received the users and tokens yet, or no server answers to which it could relay |
+
+        A request that is not valid HTTP gets plain text, without `Holdfast-Node` or `Holdfast-Coordinator`:
+
+        | status | reason |
+        |---|---|
+        | 400 | the request line, a header or the percent-encoding of the path is not valid |
+        | 417 | over HTTP/1.1, `Expect` is not `100-continue`. The response has no body |
+        | 431 | the request header is too large: 32 KiB for nodes, 16 KiB for coordinators |
+        | 501 | `Transfer-Encoding` is not `chunked` |
+        | 505 | the HTTP version is not supported |
+      headers:
+        Allow: { description: The supported methods; only with status 405., schema: { type: string } }
+        Holdfast-Node: { $ref: "#/components/headers/Node" }
+        Holdfast-Coordinator: { $ref: "#/components/headers/Coordinator" }
+      content:
+        application/problem+json:
+          schema:
+            $ref: "#/components/schemas/Problem"
+            properties:
+              code:
+                enum:
+                  - tls-required
+                  - wrong-port
+                  - unauthenticated
+                  - token-required
+                  - overloaded
+                  - certificate-refused
+                  - permission-denied
+                  - unavailable
+                  - cross-origin
+                  - no-such-route
+                  - method-not-allowed
+                  - expectation-failed
+                  - host-not-allowed
+        text/plain: { schema: { type: string } }
+    InvalidRead:
+      description: The request is not valid.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [empty-key, key-too-long, bad-parameter, bad-timeout, bad-consistency, bad-ttl, bad-etag] } } } } }
+    InvalidWrite:
+      description: The request is not valid, or has a header that Holdfast cannot honour.
+      headers: *errorHeaders
+      content:
+        application/problem+json:
+          schema:
+            $ref: "#/components/schemas/Problem"
+            properties:
+              code:
+                enum:
+                  - empty-key
+                  - key-too-long
+                  - bad-parameter
+                  - bad-timeout
+                  - bad-consistency
+                  - bad-ttl
+                  - bad-etag
+                  - unsupported-condition
+                  - partial-value
+                  - bad-format
+                  - bad-idempotency-key
+                  - bad-body
+    InvalidList:
+      description: The request is not valid.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-parameter, bad-timeout, bad-delimiter, bad-limit, confirmation-needed, unsupported-condition] } } } } }
+    InvalidWatch:
+      description: The request is not valid, or the cursor is that of another watch.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-parameter, bad-body, empty-key, key-too-long, bad-cursor] } } } } }
+    InvalidOperations:
+      description: The request is not valid. `detail` names the operation.
+      headers: *errorHeaders
+      content:
+        application/problem+json:
+          schema:
+            $ref: "#/components/schemas/Problem"
+            properties:
+              code:
+                enum:
+                  - bad-parameter
+                  - bad-timeout
+                  - bad-consistency
+                  - bad-ttl
+                  - unsupported-condition
+                  - partial-value
+                  - bad-idempotency-key
+                  - bad-body
+                  - bad-operation
+                  - duplicate-key
+                  - too-many-operations
+                  - get-in-writing-branch
+    InvalidKey:
+      description: The key has no bytes, or more than 1,024.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [empty-key, key-too-long, bad-key] } } } } }
+    InvalidPartition:
+      description: The partition is neither a number nor a name.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-partition] } } } } }
+    LocalOnly:
+      description: The request comes from another machine, through a proxy, or from a web page of another origin.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [local-only, permission-denied, cross-origin] } } } } }
+    KeyNotFound:
+      description: The key has no value.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: key-not-found } } } } }
+    NoSuchPartition:
+      description: The cluster has no such partition.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: no-such-partition } } } } }
+    RequestTimeout:
+      description: The body arrived too slowly.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: request-timeout } } } } }
+    InProgress:
+      description: |
+        Another request with this `Idempotency-Key` is in progress, and may be applied. Repeat this one
+        to get the result.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: in-progress } } } } }
+    LengthRequired:
+      description: The request has neither `Content-Length` nor `Transfer-Encoding`.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: length-required } } } } }
+    PreconditionFailed:
+      description: The key's value does not meet the condition.
+      headers:
+        ETag: { $ref: "#/components/headers/ETag" }
+        Holdfast-Node: { $ref: "#/components/headers/Node" }
+        Holdfast-Partition: { $ref: "#/components/headers/Partition" }
+        Holdfast-Role: { $ref: "#/components/headers/Role" }
+        Holdfast-Route: { $ref: "#/components/headers/Route" }
+        Server-Timing: { $ref: "#/components/headers/ServerTiming" }
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: precondition-failed } } } } }
+    ValueTooLarge:
+      description: The value has more than 8 MiB.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: value-too-large } } } } }
+    TxnTooLarge:
+      description: The transaction has more than 8 MiB, or the values that it would write or return.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [value-too-large, answer-too-large] } } } } }
+    TxnRefused:
+      description: The keys are in different hash slots, an increment is not possible, or the `Idempotency-Key` belongs to another request.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [keys-in-different-partitions, not-an-integer, integer-overflow, idempotency-key-reused] } } } } }
+    IdempotencyKeyReused:
+      description: The `Idempotency-Key` belongs to another request.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: idempotency-key-reused } } } } }
+    Overloaded:
+      description: A node has no memory for the request. Try again after `Retry-After`.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: overloaded } } } } }
+    OverloadedRead:
+      description: The node has no memory for the value, or too many requests wait for changes. Try again after `Retry-After`.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [overloaded, too-many-watchers] } } } } }
+    DiskFailed:
+      description: The node cannot read or change its data directory.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: disk-failed } } } } }
+    Unavailable:
+      description: The request could not be served in time. It was not applied, and never will be.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: unavailable } } } } }
+    NotReady:
+      description: The process should get no requests.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: not-ready } } } } }
+    NotInSync:
+      description: Another node must not be stopped now.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: not-in-sync } } } } }
+    OutcomeUnknown:
+      description: |
+        The write may have been applied, or may yet be. Read the key, or repeat the request with its
+        `Idempotency-Key`. After a deletion of many keys, repeat the request.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: outcome-unknown } } } } }
+    DiskFull:
+      description: The disk of a replica is nearly full. Reads and deletes still work.
+      headers: *errorHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: disk-full } } } } }
+    InvalidCommand:
+      description: The command is not valid.
+      headers: *serverHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: bad-request } } } } }
+    Refused:
+      description: The coordinators refuse the command, for the reason in `detail`. This operation ID is never applied.
+      headers: *commandHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: refused } } } } }
+    OperationIDReused:
+      description: The operation ID belongs to another command.
+      headers: *commandHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: operation-id-reused } } } } }
+    UnknownRole:
+      description: There is no such role, or the operation ID belongs to another command.
+      headers: *commandHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [unknown-role, operation-id-reused] } } } } }
+    CommandUnavailable:
+      description: The command was not applied, and never will be.
+      headers: *commandHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: unavailable } } } } }
+    CommandOutcomeUnknown:
+      description: The command may have been applied, or may yet be. Repeat it with the same operation ID.
+      headers: *commandHeaders
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: outcome-unknown } } } } }
+
+  schemas:
+
+    # Texts and numbers
+
+    Base64:
+      type: string
+      contentEncoding: base64
+      pattern: "^[A-Za-z0-9+/]*={0,2}$"
+    Duration:
+      description: A duration as in Go, with a unit for each number.
+      type: string
+      pattern: "^([0-9]*\\.?[0-9]+(ns|us|µs|ms|s|m|h))+$"
+      examples: [500ms, 5s, 1h30m]
+    TTL:
+      description: A duration from 1 ms to 87600h in whole milliseconds, or `none` for a value that does not expire.
+      type: string
+      pattern: "^(none|([0-9]*\\.?[0-9]+(ns|us|µs|ms|s|m|h))+)$"
+      examples: [30s, none]
+    ETag:
+      type: string
+      pattern: '^"[0-9a-f]{8}-[0-9]+"$'
+      examples: ['"0badcafe-17"']
+    Condition:
+      description: "`*`, or a list of ETags in quotes."
+      type: string
+      pattern: '^ *(\*|[ ,]*(W/)?".*"[ ,]*)$'
+      examples: ["*", '"0badcafe-17"', '"0badcafe-17", "0badcafe-18"']
+    FormatField:
+      type: string
+      pattern: "^[ -~]*$"
+      maxLength: 255
+    ServerID:
+      type: string
+      pattern: "^[A-Za-z0-9._-]+$"
+      maxLength: 255
+    StoreID:
+      description: The identity of a data directory.
+      type: string
+      pattern: "^[0-9a-fA-F]{16}$"
+    Incarnation:
+      description: One start of a node, as number and random ID.
+      type: string
+      pattern: "^[0-9]+-[0-9a-f]{16}$"
+    PartitionID:
+      type: integer
+      minimum: 0
+      maximum: 16383
+    Epoch:
+      description: A fencing token. It only grows, and every change of the partition's replicas raises it.
+      type: integer
+      format: int64
+    NodeIDs:
+      type: array
+      items: { type: string }
+
+    # Problems
+
+    Problem:
+      description: An error (RFC 9457).
+      type: object
+      required: [type, title, status, code, detail]
+      properties:
+        type: { const: "about:blank" }
+        title: { type: string, description: The name of the status. }
+        status: { type: integer }
+        code: { type: string, description: "For programs: it never changes." }
+        detail: { type: string, description: "For people: what was wrong, and what would be right." }
+
+    # Keys and values
+
+    Key:
+      description: A key. It is in base64 if it is not valid UTF-8.
+      type: object
+      properties:
+        key: { type: string }
+        key_base64: { $ref: "#/components/schemas/Base64" }
+      oneOf:
+        - required: [key]
+        - required: [key_base64]
+    Item:
+      description: A key with what is known of its value.
+      allOf:
+        - $ref: "#/components/schemas/Key"
+        - type: object
+          required: [etag, size]
+          properties:
+            etag: { $ref: "#/components/schemas/ETag" }
+            size: { type: integer, description: Bytes of the value. }
+            content_type: { type: string }
+            content_encoding: { type: string }
+            expires_in: { type: number, description: Seconds until the value expires; absent if it does not. }
+            value: { type: string, description: "The value, if the request asked for it." }
+            value_base64: { $ref: "#/components/schemas/Base64", description: "`value`, if it is not valid UTF-8, or if base64 is shorter." }
+    Next:
+      description: Where the next page begins. Without it, there is none.
+      type: object
+      properties:
+        next: { type: string }
+        next_base64: { $ref: "#/components/schemas/Base64" }
+    ListPage:
+      allOf:
+        - $ref: "#/components/schemas/Next"
+        - type: object
+          required: [items]
+          properties:
+            items: { type: array, items: { $ref: "#/components/schemas/Item" } }
+            common_prefixes: { type: array, items: { type: string } }
+            common_prefixes_base64: { type: array, items: { $ref: "#/components/schemas/Base64" } }
+    ListLine:
+      description: One line of a list. The last one is a `ListEnd`. A response without it is incomplete.
+      oneOf:
+        - $ref: "#/components/schemas/Item"
+        - $ref: "#/components/schemas/CommonPrefix"
+        - $ref: "#/components/schemas/ListEnd"
+    CommonPrefix:
+      type: object
+      properties:
+        common_prefix: { type: string }
+        common_prefix_base64: { $ref: "#/components/schemas/Base64" }
+      oneOf:
+        - required: [common_prefix]
+        - required: [common_prefix_base64]
+    ListEnd:
+      description: The end of all keys, or an error. After an error, continue from `next`.
+      allOf:
+        - $ref: "#/components/schemas/Next"
+        - type: object
+          properties:
+            end: { const: true }
+            error: { $ref: "#/components/schemas/Problem" }
+          oneOf:
+            - required: [end]
+            - required: [error]
+    DeletedKeys:
+      allOf:
+        - $ref: "#/components/schemas/Next"
+        - type: object
+          required: [deleted]
+          properties:
+            deleted: { type: integer, description: Keys that had a value. }
+
+    # Several keys
+
+    Operation:
+      description: |
+        An operation on one key. Its members have the names and forms of the headers and parameters of a
+        request for one key. Unknown members and `null` get 400.
+
+        | `op` | members in a batch | members in a transaction |
+        |---|---|---|
+        | `get` | conditions | |
+        | `put` | value, `ttl` or `keep_ttl`, format, conditions | value, `ttl` or `keep_ttl`, format |
+        | `delete` | conditions | |
+        | `touch` | `ttl`, conditions | `ttl` |
+        | `increment` | | `delta`, `ttl`, format |
+        | `remember`, only in a restore | `value_base64` with the result of an `Idempotency-Key`, `ttl` | |
+      type: object
+      required: [op]
+      properties:
+        op: { enum: [get, put, delete, touch, increment, remember] }
+        key: { type: string, minLength: 1, maxLength: 1024 }
+        key_base64: { $ref: "#/components/schemas/Base64" }
+        value: { type: string }
+        value_base64: { $ref: "#/components/schemas/Base64" }
+        ttl: { $ref: "#/components/schemas/TTL" }
+        keep_ttl: { type: boolean, const: true, description: The new value expires when the old one would have. }
+        content_type: { $ref: "#/components/schemas/FormatField" }
+        content_encoding: { $ref: "#/components/schemas/FormatField" }
+        if_match: { $ref: "#/components/schemas/Condition" }
+        if_none_match: { $ref: "#/components/schemas/Condition" }
+        delta: { type: integer, format: int64, description: Added to the value. }
+      oneOf:
+        - required: [key]
+        - required: [key_base64]
+      additionalProperties: false
+    OperationResult:
+      type: object
+      properties:
+        existed: { type: boolean, description: Whether the key had a value before. }
+        etag: { $ref: "#/components/schemas/ETag", description: The ETag of the value that the key has now. }
+        content_type: { type: string }
+        content_encoding: { type: string }
+        expires_in: { type: number, description: Seconds until the value expires; absent if it does not. }
+        value: { type: string, description: "Of a `get`, and of an `increment`: the new value." }
+        value_base64: { $ref: "#/components/schemas/Base64", description: "`value`, if it is not valid UTF-8, or if base64 is shorter." }
+    BatchRequest:
+      type: object
+      required: [operations]
+      properties:
+        operations: { type: array, maxItems: 1000, items: { $ref: "#/components/schemas/Operation" }, description: Each has another key. }
+      additionalProperties: false
+    BatchResponse:
+      type: object
+      required: [results]
+      properties:
+        results: { type: array, items: { $ref: "#/components/schemas/BatchResult" }, description: In the order of the operations. }
+    BatchResult:
+      description: The result of an operation. Status, code and detail are those of a request for one key.
+      allOf:
+        - $ref: "#/components/schemas/OperationResult"
+        - type: object
+          required: [status]
+          properties:
+            status: { type: integer }
+            code: { type: string }
+            detail: { type: string }
+    Check:
+      description: A condition of a transaction. It has one of `etag`, `absent`, `exists` and `value`.
+      type: object
+      properties:
+        key: { type: string, minLength: 1, maxLength: 1024 }
+        key_base64: { $ref: "#/components/schemas/Base64" }
+        etag: { $ref: "#/components/schemas/ETag" }
+        absent: { const: true, description: The key has no value. }
+        exists: { const: true, description: The key has a value. }
+        value: { type: string, description: The key has this value. }
+        value_base64: { $ref: "#/components/schemas/Base64", description: The key has this value. }
+      oneOf:
+        - required: [key]
+        - required: [key_base64]
+      additionalProperties: false
+    TxnRequest:
+      type: object
+      properties:
+        checks: { type: array, maxItems: 128, items: { $ref: "#/components/schemas/Check" } }
+        then: { type: array, maxItems: 128, items: { $ref: "#/components/schemas/Operation" }, description: Runs if all checks hold. }
+        else: { type: array, maxItems: 128, items: { $ref: "#/components/schemas/Operation" }, description: Runs otherwise. }
+        return_current: { type: boolean, description: "Return what the failed check's key has. `else` must not write then." }
+      additionalProperties: false
+    TxnResponse:
+      type: object
+      required: [succeeded, results]
+      properties:
+        succeeded: { type: boolean, description: "Whether all checks held, so that `then` has run." }
+        failed_check: { type: integer, description: The number of the first check that did not hold. The first has number 0. }
+        current: { $ref: "#/components/schemas/OperationResult", description: "With `return_current`: what the failed check's key has." }
+        results: { type: array, items: { $ref: "#/components/schemas/OperationResult" }, description: Of the operations that have run. }
+
+    # Changes
+
+    WatchRequest:
+      description: What to follow. It has one of `prefix`, `prefix_base64`, `key` and `key_base64`.
+      type: object
+      properties:
+        prefix: { type: string, maxLength: 1024, description: Follow keys that begin with this text; empty means all keys. }
+        prefix_base64: { $ref: "#/components/schemas/Base64" }
+        key: { type: string, minLength: 1, maxLength: 1024, description: Follow this key. }
+        key_base64: { $ref: "#/components/schemas/Base64" }
+        values: { type: boolean, description: Whether events have the values. }
+        initial: { type: boolean, description: Whether the stream begins with all keys. }
+        ignore: { const: ttl, description: Leave out changes that only say when a value expires. }
+        cursor: { type: string, description: "The last cursor, to continue behind it." }
+      oneOf:
+        - required: [prefix]
+        - required: [prefix_base64]
+        - required: [key]
+        - required: [key_base64]
+      additionalProperties: false
+    WatchMessage:
+      description: Events that belong together. All changes of a transaction are in one message.
+      type: object
+      required: [events]
+      properties:
+        events:
+          type: array
+          minItems: 1
+          items:
+            oneOf:
+              - $ref: "#/components/schemas/ResyncEvent"
+              - $ref: "#/components/schemas/ItemEvent"
+              - $ref: "#/components/schemas/SyncedEvent"
+              - $ref: "#/components/schemas/PutEvent"
+              - $ref: "#/components/schemas/DeleteEvent"
+              - $ref: "#/components/schemas/BookmarkEvent"
+              - $ref: "#/components/schemas/EndEvent"
+        cursor: { type: string, description: The client has every change up to here. Not every message has one. }
+    ResyncEvent:
+      description: Changes are missing. Forget all keys. If the request asked for them, they follow.
+      type: object
+      required: [type]
+      properties: { type: { const: resync } }
+    SyncedEvent:
+      description: The initial contents are complete. From now on no change is missed.
+      type: object
+      required: [type]
+      properties: { type: { const: synced } }
+    ItemEvent:
+      description: A key of the initial contents.
+      allOf:
+        - $ref: "#/components/schemas/Item"
+        - type: object
+          required: [type]
+          properties: { type: { const: item } }
+    PutEvent:
+      description: A new value. `partition` and `sequence` identify the change.
+      allOf:
+        - $ref: "#/components/schemas/Item"
+        - type: object
+          required: [type, partition, sequence]
+          properties:
+            type: { const: put }
+            created: { type: boolean, description: The key had no value before. }
+            refreshed: { type: boolean, description: "Only the time of expiry is new. The event has no value." }
+            partition: { $ref: "#/components/schemas/PartitionID" }
+            sequence: { type: integer, format: int64 }
+    DeleteEvent:
+      description: The key has no value any more.
+      allOf:
+        - $ref: "#/components/schemas/Key"
+        - type: object
+          required: [type, reason, partition, sequence]
+          properties:
+            type: { const: delete }
+            reason: { enum: [deleted, expired] }
+            partition: { $ref: "#/components/schemas/PartitionID" }
+            sequence: { type: integer, format: int64 }
+    BookmarkEvent:
+      description: Nothing else has happened, for 10 s at most.
+      type: object
+      required: [type]
+      properties:
+        type: { const: bookmark }
+        behind: { type: array, items: { $ref: "#/components/schemas/PartitionID" }, description: The node may not know the newest changes of these partitions. }
+    EndEvent:
+      description: The stream ends. Continue at another node.
+      type: object
+      required: [type, reason, detail, retry_after]
+      properties:
+        type: { const: end }
+        reason: { enum: [leaving, too-slow, too-many-watchers, overloaded, unavailable, unauthenticated, permission-denied], description: "For programs. More may follow." }
+        detail: { type: string, description: "For people." }
+        retry_after: { type: number, description: Seconds to wait before the next attempt. }
+
+    # The cluster
+
+    Partition:
+      type: object
+      required: [id, epoch, primary, replicas, learners, eligible, min_in_sync]
+      properties:
+        id: { $ref: "#/components/schemas/PartitionID" }
+        epoch: { $ref: "#/components/schemas/Epoch" }
+        primary: { type: string, description: Empty while there is none. }
+        replicas: { $ref: "#/components/schemas/NodeIDs", description: Nodes with a replica in sync. }
+        learners: { $ref: "#/components/schemas/NodeIDs", description: Nodes whose replica is being brought up to date. }
+        eligible: { $ref: "#/components/schemas/NodeIDs", description: Learners that have every acknowledged write. }
+        min_in_sync: { type: integer, description: In-sync replicas that a write needs in this epoch. }
+    Partitions:
+      type: object
+      required: [version, partitions]
+      properties:
+        version: { type: integer, format: int64, description: Version of the partition map. }
+        partitions: { type: array, items: { $ref: "#/components/schemas/Partition" } }
+    Location:
+      allOf:
+        - $ref: "#/components/schemas/Key"
+        - type: object
+          required: [partition, epoch, primary, replicas]
+          properties:
+            partition: { $ref: "#/components/schemas/PartitionID" }
+            epoch: { $ref: "#/components/schemas/Epoch" }
+            primary: { type: string, description: Empty while there is none. }
+            replicas: { $ref: "#/components/schemas/NodeIDs" }
+    Membership:
+      enum: [active, draining, removing, replaced]
+    Node:
+      description: A node. Only coordinators report the fields from `corrupt_replicas` on.
+      type: object
+      required: [id, store_id, incarnation, incarnation_id, zone, http_addr, peer_addr, state, membership, weight, highest_level]
+      properties:
+        id: { type: string }
+        store_id: { $ref: "#/components/schemas/StoreID" }
+        incarnation: { type: integer, format: int64, description: Number of the node's last start. }
+        incarnation_id: { type: string, description: Random ID of the same start. }
+        zone: { type: string }
+        http_addr: { type: string }
+        peer_addr: { type: string }
+        state:
+          type: string
+          description: |
+            Nodes report `live` or `unreachable`. Coordinators report `live`, or `suspected`, `leaving` or
+            `unknown` with the reason.
+        membership: { $ref: "#/components/schemas/Membership" }
+        weight: { type: integer, description: The node's share of the replicas. }
+        highest_level: { type: integer, description: The highest level that the node's program knows. }
+        services: { type: object, additionalProperties: { type: string }, description: "Addresses of your own servers. A data node with Redis ports has `redis-cluster`." }
+        metadata: { type: object, additionalProperties: { type: string }, description: Metadata of your own servers. }
+        corrupt_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
+        diverged_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
+        unverified_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
+        disk_free: { type: integer, format: int64, description: Free disk space in bytes. }
+        disk_full: { type: boolean, description: Whether the node refuses values because its disk is full. }
+        unreachable_from: { $ref: "#/components/schemas/NodeIDs", description: Live nodes that cannot connect to this one. }
+        reported_slow_by: { $ref: "#/components/schemas/NodeIDs", description: Nodes that found this one slow. }
+    Nodes:
+      type: object
+      required: [version, nodes]
+      properties:
+        version: { type: integer, format: int64, description: Version of the partition map. }
+        nodes: { type: array, items: { $ref: "#/components/schemas/Node" } }
+    Coordinator:
+      type: object
+      required: [id, peer_addr, http_addr, state]
+      properties:
+        id: { type: string }
+        peer_addr: { type: string }
+        http_addr: { type: string, description: Empty if it is unknown. }
+        state: { enum: [leader, follower, unreachable, lagging, joining], description: Only coordinators report the last two. }
+    Settings:
+      description: The settings of the cluster.
+      type: object
+      required: [partitions, replication_factor, min_in_sync, expect_nodes, key_hash]
+      properties:
+        partitions: { type: integer }
+        replication_factor: { type: integer }
+        min_in_sync: { type: integer, description: In-sync replicas that must have a write before it is acknowledged. }
+        expect_nodes: { type: integer, description: Nodes that the first placement waits for. }
+        ephemeral: { type: boolean, description: Whether the servers keep no data on disk. }
+        key_hash: { const: crc16 }
+        fixed_min_in_sync: { type: boolean, description: Whether min-in-sync was set by hand. Otherwise it is the majority of the replication factor. }
+        revision: { type: integer, format: int64, description: Counts the changes of the settings. }
+    SettingsChange:
+      type: object
+      properties:
+        replication_factor: { type: integer, minimum: 1, description: It cannot rise above the number of active nodes. }
+        min_in_sync: { type: integer, minimum: 0, description: "At most the replication factor. With 0 it follows the factor, as its majority." }
+        expect_nodes: { type: integer, minimum: 1, description: At least the replication factor. }
+    SettingsProgress:
+      type: object
+      required: [version, settings, too_few_replicas, too_many_replicas, other_min_in_sync, adopted_version]
+      properties:
+        version: { type: integer, format: int64, description: Version of the partition map. }
+        settings: { $ref: "#/components/schemas/Settings" }
+        too_few_replicas: { type: integer, description: Partitions with fewer replicas in sync than the replication factor. }
+        too_many_replicas: { type: integer, description: Partitions that must still give up a replica. }
+        other_min_in_sync: { type: integer, description: Partitions with another min-in-sync than the settings. }
+        adopted_version: { type: integer, format: int64, description: Version of the oldest map that a primary acts on. }
+    Cluster:
+      description: The cluster. Only coordinators report the fields from `foreign_nodes` on.
+      type: object
+      required: [id, application, version, leader, coordinators, settings, level, security]
+      properties:
+        id: { type: string }
+        application: { type: string }
+        version: { type: integer, format: int64, description: Version of the partition map. }
+        leader: { type: string, description: The coordinator that leads; empty if it is unknown. }
+        coordinators: { type: array, items: { $ref: "#/components/schemas/Coordinator" } }
+        settings: { $ref: "#/components/schemas/Settings" }
+        level: { type: integer, description: The version of all forms that the cluster's processes write. }
+        restore: { $ref: "#/components/schemas/Restore" }
+        security:
+          description: "How the answering server protects its connections: with certificates; because only its machine can reach it; or not at all."
+          enum: [tls, loopback, insecure]
+        foreign_nodes: { type: array, items: { $ref: "#/components/schemas/ForeignNode" } }
+        refused:
+          description: Nodes and coordinators that were refused because of their settings, cluster or address. Each is listed for ten minutes after its last attempt, or until the node is accepted.
+          type: array
+          items:
+            type: object
+            required: [name, reason, since]
+            properties:
+              name: { type: string }
+              reason: { type: string }
+              since: { type: string, format: date-time }
+        upgrade:
+          description: Present while a process knows a higher level than the cluster's, or the level is held.
+          type: object
+          required: [highest_level, held]
+          properties:
+            highest_level: { type: integer, description: The highest level that any process knows. }
+            behind: { type: array, items: { type: string }, description: The coordinators and nodes that do not know it. }
+            held: { type: boolean, description: Whether only an operator raises the level. }
+            rises_at: { type: string, format: date-time, description: "When the leader raises the level, and the way back ends." }
+        bootstrap_blocked: { type: string, description: Why the coordinators do not create a cluster. }
+    Restore:
+      description: The cluster's latest restore.
+      type: object
+      required: [backup, partitions, id, phase]
+      properties:
+        id: { type: string, description: The random ID of the restore. }
+        phase: { type: string, enum: [checking, writing, unknown, complete, refused, given-up], description: The cluster serves no clients in the first three phases. }
+        backup: { type: string, description: The ID of the backup. }
+        partitions: { type: integer, description: "The keys of so many partitions of the backup, from the first on, are restored." }
+    ForeignNode:
+      description: A node of another cluster that calls this coordinator.
+      type: object
+      required: [node, cluster_id]
+      properties:
+        node: { type: string, description: Empty for a program that follows the map. }
+        cluster_id: { type: string }
+
+    # Events
+
+    Events:
+      type: object
+      required: [events, last_event]
+      properties:
+        events: { type: array, items: { $ref: "#/components/schemas/ClusterEvent" } }
+        last_event: { type: integer, format: int64, description: "ID of the newest event that the server knows, whatever the parameters; 0 if there is none." }
+    ClusterEvent:
+      type: object
+      required: [id, time, kind, level, subject, nodes, partitions, text]
+      properties:
+        id: { type: integer, format: int64, description: "Rises from event to event, by one or more." }
+        time: { type: string, format: date-time, description: By the clock of the leading coordinator. }
+        kind: { $ref: "#/components/schemas/EventKind" }
+        level: { enum: [info, warning, critical] }
+        subject: { type: string, description: "A node, a coordinator, a partition, a role, a user, a token or a setting." }
+        nodes: { type: array, maxItems: 8, items: { type: string } }
+        partitions: { type: array, maxItems: 256, items: { $ref: "#/components/schemas/PartitionID" } }
+        text: { type: string, description: What happened and why. The wording may change. }
+        took: { type: number, description: "How long it took, in seconds." }
+        code: { type: string, description: "The code of the fault that the event reports, such as `node-down`." }
+    EventKind:
+      enum: [failover, node, restart, move, replica, disk, setting, access, coordinator, recovery, certificate, load]
+
+    # Rebalancing
+
+    Move:
+      type: object
+      required: [partition, reason]
+      properties:
+        partition: { $ref: "#/components/schemas/PartitionID" }
+        from: { type: string, description: The node that loses its replica. }
+        to: { type: string, description: The node that gets a replica. }
+        primary: { type: string, description: "The next primary, if only the primary changes." }
+        reason: { type: string }
+        start_version: { type: integer, format: int64, description: Version of the map in which the move started; absent in a plan. }
+    ActiveMove:
+      allOf:
+        - $ref: "#/components/schemas/Move"
+        - type: object
+          required: [step, progress]
+          properties:
+            step: { enum: [copy, hand over, end] }
+            progress: { $ref: "#/components/schemas/Progress" }
+            stuck_reason: { type: string, description: Why the move makes no progress. }
+    Progress:
+      description: How far a new replica is. It copies the content first, and then follows the log.
+      type: object
+      required: [copied_bytes, total_bytes, durable_sequence, committed_sequence]
+      properties:
+        copied_bytes: { type: integer, format: int64 }
+        total_bytes: { type: integer, format: int64, description: An estimate; 0 unless the content is being copied. }
+        durable_sequence: { type: integer, format: int64 }
+        committed_sequence: { type: integer, format: int64 }
+        wait_reason: { type: string, description: Why the copy waits. }
+    Plan:
+      type: object
+      required: [version, moves, underway, paused]
+      properties:
+        version: { type: integer, format: int64, description: Version of the partition map. }
+        moves: { type: array, items: { $ref: "#/components/schemas/Move" } }
+        underway: { type: integer, description: Number of moves under way. }
+        paused: { type: boolean }
+    Moves:
+      type: object
+      required: [version, rebalance, moves]
+      properties:
+        version: { type: integer, format: int64, description: Version of the partition map. }
+        rebalance: { $ref: "#/components/schemas/RebalanceSettings" }
+        moves: { type: array, items: { $ref: "#/components/schemas/ActiveMove" } }
+        no_room: { $ref: "#/components/schemas/NodeIDs", description: Live nodes on whose disks no further copy fits. }
+        not_replaced: { $ref: "#/components/schemas/NodeIDs", description: Nodes that are away in such numbers that only an operator replaces them. }
+    RebalanceChange:
+      type: object
+      properties:
+        paused: { type: boolean, description: No move starts. }
+        max_concurrent_moves: { type: integer, minimum: 0, maximum: 2147483647, description: Moves at a time in the cluster. }
+        max_concurrent_moves_per_node: { type: integer, minimum: 0, maximum: 2147483647, description: Moves at a time for one node. }
+        throttle:
+          description: Bytes per second that each node sends for moves; 0 means no limit.
+          type: integer
+          format: int64
+          anyOf: [{ const: 0 }, { minimum: 65536 }]
+    RebalanceSettings:
+      $ref: "#/components/schemas/RebalanceChange"
+      required: [paused, max_concurrent_moves, max_concurrent_moves_per_node, throttle]
+
+    # Status
+
+    Status:
+      type: object
+      required: [time, via, cluster, faults, summary, served, nodes, waiting_starts, rebalance, moves, last_event]
+      properties:
+        time: { type: string, format: date-time }
+        via: { type: string, description: The server that responds. }
+        map_time: { type: string, format: date-time, description: When that server last knew that its map was the leader's. }
+        source: { type: string, description: The coordinator whose report was used; absent if none answered. }
+        cluster: { $ref: "#/components/schemas/Cluster" }
+        faults: { type: array, items: { $ref: "#/components/schemas/Fault" }, description: The worst comes first. }
+        summary: { type: string, description: A sentence; empty if a fault is critical or a warning. }
+        served: { $ref: "#/components/schemas/Served" }
+        nodes: { type: array, items: { $ref: "#/components/schemas/NodeStatus" } }
+        waiting_starts: { type: array, items: { $ref: "#/components/schemas/UnsettledIncarnation" }, description: Starts that wait for `accept-start`. }
+        rebalance: { $ref: "#/components/schemas/RebalanceSettings" }
+        moves: { type: array, items: { $ref: "#/components/schemas/MoveStatus" } }
+        planned_moves: { type: integer, description: Moves that have not begun; absent while that is unknown. }
+        last_event: { type: integer, format: int64, description: ID of the newest event that the server knows. }
+    Fault:
+      description: One cause with its effects. The texts are sentences, with commands in backticks, and may change.
+      type: object
+      required: [code, level, nodes, title, todo]
+      properties:
+        code: { type: string, examples: [node-down] }
+        level: { enum: [critical, warning, info], description: "Requests fail; safety is lost; there is time." }
+        nodes: { $ref: "#/components/schemas/NodeIDs" }
+        title: { type: string }
+        detail: { type: string }
+        todo: { type: string }
+        wait: { type: string, description: What happens if the operator does nothing. }
+        risk: { type: string }
+        runbook: { type: string, description: A heading of docs/operate/runbooks.md. }
+    Served:
+      type: object
+      required: [partitions, readable, writable, replicas, replicas_in_sync]
+      properties:
+        partitions: { type: integer }
+        readable: { type: integer }
+        writable: { type: integer }
+        replicas: { type: integer, description: Replicas that the partitions should have. }
+        replicas_in_sync: { type: integer, description: Without those on nodes that are down. }
+    NodeStatus:
+      allOf:
+        - $ref: "#/components/schemas/Node"
+        - type: object
+          required: [primaries, replicas, learners]
+          properties:
+            since: { type: string, format: date-time, description: Time of the last event about the node's state. }
+            primaries: { type: integer }
+            replicas: { type: integer, description: Replicas in sync. }
+            learners: { type: integer }
+            figures: { $ref: "#/components/schemas/Figures", description: Absent if the node did not answer. }
+    MoveStatus:
+      allOf:
+        - $ref: "#/components/schemas/ActiveMove"
+        - type: object
+          properties:
+            rate: { type: number, description: Bytes per second. }
+            time_left: { type: number, description: Seconds. }
+    CoordinatorReport:
+      type: object
+      required: [id, cluster, nodes, moves, replace_after, unsettled_incarnations, certificates, events]
+      properties:
+        id: { type: string }
+        cluster: { $ref: "#/components/schemas/Cluster" }
+        nodes: { type: array, items: { $ref: "#/components/schemas/Node" } }
+        moves: { $ref: "#/components/schemas/Moves" }
+        planned_moves: { type: integer, description: Only the leader reports them. }
+        replace_after: { type: number, description: "`--replace-after` in seconds." }
+        frozen_map: { $ref: "#/components/schemas/FrozenMap" }
+        unsettled_incarnations: { type: array, items: { $ref: "#/components/schemas/UnsettledIncarnation" } }
+        certificates: { $ref: "#/components/schemas/CertificateEnds" }
+        events: { $ref: "#/components/schemas/Events" }
+    FrozenMap:
+      description: Present while the map waits for `recover-map`. MapRecovery explains the fields.
+      type: object
+      required: [frozen, waiting, missing, unapproved_nodes]
+      properties:
+        frozen: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
+        waiting: { $ref: "#/components/schemas/NodeIDs" }
+        missing: { $ref: "#/components/schemas/NodeIDs" }
+        unapproved_nodes: { $ref: "#/components/schemas/NodeIDs" }
+    CertificateEnds:
+      type: object
+      properties:
+        own: { type: string, format: date-time }
+        authority: { type: string, format: date-time, description: The earliest end in `ca.crt`. }
+
+    # Ownership and recovery
+
+    Owner:
+      type: object
+      required: [partition, node, incarnation, token, revoked]
+      properties:
+        partition: { $ref: "#/components/schemas/PartitionID" }
+        node: { type: string }
+        incarnation: { $ref: "#/components/schemas/Incarnation" }
+        token: { type: integer, format: int64, description: A fencing token. }
+        revoked: { type: boolean, description: Whether the owner must stop. }
+    Replica:
+      type: object
+      required: [node, store_id]
+      properties:
+        node: { type: string }
+        store_id: { $ref: "#/components/schemas/StoreID" }
+    Replicas:
+      type: [array, "null"]
+      items: { $ref: "#/components/schemas/Replica" }
+    Configuration:
+      type: object
+      required: [id, epoch, lineage, primary, replicas, learners, eligible, unavailable, min_in_sync]
+      properties:
+        id: { $ref: "#/components/schemas/PartitionID" }
+        epoch: { $ref: "#/components/schemas/Epoch" }
+        lineage: { type: integer, description: The first half of the ETags. }
+        primary: { type: string }
+        replicas: { $ref: "#/components/schemas/Replicas" }
+        learners: { $ref: "#/components/schemas/Replicas" }
+        eligible: { $ref: "#/components/schemas/Replicas" }
+        unavailable: { $ref: "#/components/schemas/Replicas" }
+        min_in_sync: { type: integer }
+    Override:
+      description: An operator's recovery of a partition.
+      type: object
+      required: [index, unsafe, partition, replica, epoch, lineage, before]
+      properties:
+        index: { type: integer, format: int64, description: Index in the coordinators' log. }
+        unsafe: { type: boolean, description: Whether acknowledged writes may be lost. }
+        partition: { $ref: "#/components/schemas/PartitionID" }
+        replica: { $ref: "#/components/schemas/Replica", description: The new primary. }
+        epoch: { $ref: "#/components/schemas/Epoch" }
+        lineage: { type: integer }
+        before: { $ref: "#/components/schemas/Configuration", description: The configuration that was replaced. }
+    UnsettledIncarnation:
+      description: An incarnation that could not register.
+      type: object
+      required: [node, store_id, peer_addr, incarnation, accepted_incarnation, highest_incarnation, conflicting, address_changed, approved]
+      properties:
+        node: { type: string }
+        store_id: { $ref: "#/components/schemas/StoreID" }
+        peer_addr: { type: string }
+        incarnation: { $ref: "#/components/schemas/Incarnation" }
+        accepted_incarnation: { $ref: "#/components/schemas/Incarnation", description: "The last accepted one, as the data directory has it." }
+        highest_incarnation: { type: integer, format: int64, description: The highest number that is known for the data directory. }
+        conflicting: { type: boolean, description: The map and the data directory name different incarnations with the same number. }
+        address_changed: { type: boolean, description: "The node has the only replica of a partition, and runs at another address than before." }
+        approved: { type: boolean, description: An operator has accepted the data directory. }
+
+    # Results of admin commands
+
+    AccessResult:
+      type: object
+      required: [version, missing_nodes, operation_id]
+      properties:
+        version: { type: integer, format: int64, description: "Version of the users, tokens and roles after the change." }
+        missing_nodes: { type: array, items: { type: string }, description: "Nodes and coordinators that have not confirmed the change within 5 s, or are not connected. They may judge by the old rights." }
+        warnings: { type: array, items: { type: string } }
+        operation_id: { type: string }
+    User:
+      type: object
+      required: [name, role]
+      properties:
+        name: { type: string, description: The name in the client's certificate. }
+        role: { type: string }
+    Token:
+      type: object
+      required: [id, role]
+      properties:
+        id: { type: string }
+        role: { type: string }
+        created_at: { type: string, format: date-time }
+        expires_at: { type: string, format: date-time }
+    Capability:
+      description: Each one includes those before it.
+      enum: [none, view, operate, admin]
+    Grant:
+      type: object
+      required: [verbs]
+      description: Verbs for all keys with a prefix. `prefix_base64` is for one that is not text.
+      properties:
+        prefix: { type: string }
+        prefix_base64: { $ref: "#/components/schemas/Base64" }
+        verbs: { type: array, minItems: 1, items: { enum: [read, write, list, watch] } }
+    Caller:
+      type: object
+      required: [authorization, credential, subject, role, capability, grants]
+      properties:
+        authorization: { type: boolean, description: "If false, every caller may do everything." }
+        credential: { enum: [token, certificate, none] }
+        subject: { type: string, description: "`token/ID` or `client/NAME`; empty without authorization." }
+        role: { type: string, description: Empty if the caller has no role. }
+        capability: { $ref: "#/components/schemas/Capability" }
+        grants: { type: array, items: { $ref: "#/components/schemas/Grant" } }
+    AccessRole:
+      type: object
+      required: [name, capability]
+      properties:
+        name: { type: string }
+        capability: { $ref: "#/components/schemas/Capability" }
+        grants: { type: array, items: { $ref: "#/components/schemas/Grant" } }
+    CertificateSubject:
+      description: |
+        An identity such as `client/ci` or `node/n1`, or a serial number in hexadecimal. With fewer than 16
+        digits, it begins with `0x`.
+      type: string
+      pattern: "^(0x[0-9a-f]{1,40}|[0-9a-f]{16,40}|(client|node|coordinator|follower)/[A-Za-z0-9._-]{1,255})$"
+    Revocation:
+      type: object
+      required: [subject]
+      properties:
+        subject: { $ref: "#/components/schemas/CertificateSubject" }
+        revoked_at: { type: string, format: date-time }
+    AdminResult:
+      type: object
+      required: [version, membership, rebalance, level, done]
+      properties:
+        version: { type: integer, format: int64, description: Version of the map after the command. }
+        node: { type: string, description: The node or coordinator that the command is about. }
+        membership: { $ref: "#/components/schemas/Membership" }
+        weight: { type: integer }
+        rebalance: { $ref: "#/components/schemas/RebalanceSettings" }
+        level: { type: integer, description: The cluster's level after the command. }
+        done: { type: boolean, description: False for a preview. }
+        operation_id: { type: string }
+        may_lose: { type: string, description: What may be lost. }
+        incarnation: { type: integer, format: int64, description: The node's incarnation in a preview. Repeat it to confirm. }
+    RecoverRequest:
+      type: object
+      required: [partition]
+      properties:
+        partition: { $ref: "#/components/schemas/PartitionID" }
+        node: { type: string, description: "The node whose replica is promoted. By default, the coordinators choose it." }
+    PartitionRecovery:
+      type: object
+      required: [partition, node, done, epoch, may_lose]
+      properties:
+        partition: { $ref: "#/components/schemas/PartitionID" }
+        node: { type: string, description: The node whose replica is promoted. }
+        done: { type: boolean, description: False for a preview. }
+        epoch: { $ref: "#/components/schemas/Epoch", description: "The epoch after the recovery; in a preview, the present one. Repeat it to confirm." }
+        may_lose: { type: string, description: What may be lost. }
+        next: { type: string, description: How to confirm a preview. }
+        operation_id: { type: string }
+    MapRecovery:
+      type: object
+      required: [behind, done, version, reported, missing, unapproved_nodes, waiting, lost, settings, frozen, partitions]
+      properties:
+        behind: { type: boolean, description: Whether the map is frozen. }
+        done: { type: boolean, description: False for a preview. }
+        reports_revision: { type: integer, format: int64, description: Identifies the reports of a preview. Repeat it to confirm. }
+        version: { type: integer, format: int64, description: "Version of the map after the recovery; in a preview, the present one." }
+        reported: { $ref: "#/components/schemas/NodeIDs", description: Nodes that have reported their replicas. }
+        missing: { $ref: "#/components/schemas/NodeIDs", description: "Nodes that must report, or be named lost." }
+        unapproved_nodes: { $ref: "#/components/schemas/NodeIDs", description: Nodes that need `accept-start`. }
+        access_from: { $ref: "#/components/schemas/NodeIDs", description: "Nodes whose users, tokens and roles are taken over, because the coordinators have lost theirs." }
+        settings: { $ref: "#/components/schemas/Settings", description: The settings after the recovery. }
+        waiting: { $ref: "#/components/schemas/NodeIDs", description: Nodes that serve nothing until the recovery. }
+        lost: { $ref: "#/components/schemas/NodeIDs", description: Nodes named lost. }
+        frozen: { type: array, items: { $ref: "#/components/schemas/PartitionID" }, description: Partitions whose nodes have a newer configuration than the map. }
+        partitions: { type: array, items: { $ref: "#/components/schemas/RecoveredPartition" } }
+        problem: { type: string, description: Why the map cannot be recovered yet. }
+        operation_id: { type: string }
+    RecoveredPartition:
+      description: A partition whose replicas change, or that may lose data.
+      type: object
+      required: [id, epoch, adopted, primary, replicas, learners, eligible]
+      properties:
+        id: { $ref: "#/components/schemas/PartitionID" }
+        epoch: { $ref: "#/components/schemas/Epoch", description: The epoch in the map before the recovery. }
+        adopted: { $ref: "#/components/schemas/Epoch", description: The nodes' epoch from which the partition continues. }
+        primary: { type: string }
+        replicas: { $ref: "#/components/schemas/NodeIDs" }
+        learners: { $ref: "#/components/schemas/NodeIDs" }
+        eligible: { $ref: "#/components/schemas/NodeIDs" }
+        may_lose: { type: string, description: What may be lost. }
+
+    # Storage of one node
+
+    Report:
+      type: object
+      required: [node, figures]
+      properties:
+        node: { $ref: "#/components/schemas/ServerID" }
+        figures: { $ref: "#/components/schemas/Figures" }
+        traffic: { $ref: "#/components/schemas/NodeTraffic" }
+        load: { $ref: "#/components/schemas/NodeLoad" }
+        hot_keys: { $ref: "#/components/schemas/HotKeys" }
+    Figures:
+      type: object
+      description: A figure that is not known is left out.
+      required: [started, version, requests, connections, max_connections, refused_connections]
+      properties:
+        started: { type: string, format: date-time }
+        version: { type: string }
+        requests: { type: number, description: Requests of this node's clients per second. }
+        disk_used: { type: integer, format: int64 }
+        disk_total: { type: integer, format: int64, description: Bytes of the data directory's file system. }
+        memory_used: { type: integer, format: int64, description: Bytes of the Go runtime. Cached files do not count. }
+        memory_limit: { type: integer, format: int64, description: "The sum of the node's memory budgets, or GOMEMLIMIT." }
+        connections: { type: integer }
+        max_connections: { type: integer }
+        refused_connections: { type: integer, description: Connections beyond the limit in the last minute. }
+        certificate_expires: { type: string, format: date-time, description: The earliest end of the node's certificate and its authorities. }
+        backup_failure: { type: string, description: Why the last attempt of this node at a scheduled backup has failed. }
+        hot_partition:
+          type: object
+          description: Present while a key is hot at this node.
+          required: [partition, requests, share]
+          properties:
+            partition: { $ref: "#/components/schemas/PartitionID" }
+            requests: { type: number, description: The key's requests per second at this node. }
+            share: { type: number, description: "The key's part of this node's operations, from 0 to 1." }
+    NodeTraffic:
+      type: object
+      required: [run, from, next, age, steps]
+      properties:
+        run: { type: string, description: Differs for each start of the node. }
+        from: { type: integer, description: The steps before this number are left out. }
+        next: { type: integer, description: "The number of the step in progress. Steps take 10 s, and count from 0." }
+        age: { type: number, description: Seconds since that step began. }
+        steps: { type: array, items: { $ref: "#/components/schemas/Step" } }
+    Step:
+      type: object
+      description: The requests of one step. Counts of 0, and steps without requests, are left out.
+      required: [number]
+      properties:
+        number: { type: integer }
+        reads: { type: integer }
+        writes: { type: integer }
+        overloaded: { type: integer }
+        unavailable: { type: integer }
+        unknown: { type: integer }
+        disk_full: { type: integer }
+        refused_connections: { type: integer }
+        read_latency: { type: array, items: { type: integer }, description: Requests in each bucket of holdfast_gateway_request_duration_seconds. }
+        write_latency: { type: array, items: { type: integer } }
+    NodeLoad:
+      type: object
+      required: [replicas, rates]
+      properties:
+        replicas:
+          type: array
+          items:
+            type: object
+            required: [partition, keys, bytes]
+            properties:
+              partition: { $ref: "#/components/schemas/PartitionID" }
+              keys: { type: integer, format: int64 }
+              bytes: { type: integer, format: int64 }
+        rates:
+          type: array
+          description: What this node's clients have asked of each partition in the last minute, per second.
+          items:
+            type: object
+            required: [partition, requests, traffic]
+            properties:
+              partition: { $ref: "#/components/schemas/PartitionID" }
+              requests: { type: number }
+              traffic: { type: number }
+    Series:
+      type: array
+      description: A value for each step. It is null if no known node ran then, and for a percentile without requests.
+      items: { type: [number, "null"] }
+    Traffic:
+      type: object
+      description: Requests per second by outcome, and latencies in seconds.
+      required: [time, reads, writes, overloaded, unavailable, unknown, disk_full, refused_connections, read_p50, read_p99, write_p50, write_p99, missing_nodes]
+      properties:
+        time: { type: array, items: { type: integer, format: int64 }, description: "The end of each of 360 steps in Unix seconds, oldest first." }
+        reads: { $ref: "#/components/schemas/Series" }
+        writes: { $ref: "#/components/schemas/Series" }
+        overloaded: { $ref: "#/components/schemas/Series" }
+        unavailable: { $ref: "#/components/schemas/Series" }
+        unknown: { $ref: "#/components/schemas/Series" }
+        disk_full: { $ref: "#/components/schemas/Series" }
+        refused_connections: { $ref: "#/components/schemas/Series" }
+        read_p50: { $ref: "#/components/schemas/Series" }
+        read_p99: { $ref: "#/components/schemas/Series" }
+        write_p50: { $ref: "#/components/schemas/Series" }
+        write_p99: { $ref: "#/components/schemas/Series" }
+        missing_nodes: { $ref: "#/components/schemas/NodeIDs" }
+    Load:
+      type: object
+      description: The index of each list is the partition.
+      required: [keys, bytes, requests, traffic, missing_nodes]
+      properties:
+        keys:
+          type: array
+          description: Null if no in-sync replica answered. An expired value counts until the primary has deleted it.
+          items: { type: [integer, "null"] }
+        bytes:
+          type: array
+          description: Bytes of keys and values. Overwrites and deletions of flushed values are estimated until the next flush.
+          items: { type: [integer, "null"] }
+        requests: { type: array, items: { type: number }, description: Operations per second. }
+        traffic: { type: array, items: { type: number }, description: Bytes of their keys and values per second. }
+        missing_nodes: { $ref: "#/components/schemas/NodeIDs" }
+    HotKeys:
+      type: object
+      required: [window, requests, traffic, keys]
+      properties:
+        window: { type: number, description: The rates are averages over this many seconds. }
+        requests: { type: number, description: Operations on all keys per second. }
+        traffic: { type: number, description: Bytes of their keys and values per second. }
+        keys: { type: array, items: { $ref: "#/components/schemas/HotKey" }, description: The key with the most requests is first. }
+        missing_nodes: { $ref: "#/components/schemas/NodeIDs" }
+    HotKey:
+      type: object
+      description: Rates from samples. A key that the caller may not list has no name.
+      required: [partition, requests, traffic, read_share]
+      properties:
+        key: { type: string }
+        key_base64: { type: string, contentEncoding: base64, description: The name if it is not UTF-8. }
+        partition: { $ref: "#/components/schemas/PartitionID" }
+        requests: { type: number }
+        traffic: { type: number }
+        read_share: { type: number, description: "The part of the requests that are reads, from 0 to 1." }
+    Compaction:
+      type: object
+      required: [number, running, files, candidates, skipped, bytes_before, bytes_after, reclaimable]
+      properties:
+        number: { type: integer, description: Counts requested compactions since the node's start. }
+        running: { type: boolean }
+        files: { type: integer, description: Files compacted so far. }
+        candidates: { type: integer, description: Files with enough free space to be compacted. }
+        skipped: { type: integer, description: "Files that failed, or had no room." }
+        bytes_before: { type: integer, format: int64 }
+        bytes_after: { type: integer, format: int64 }
+        reclaimable: { type: integer, format: int64, description: Bytes that a compaction would free now. }
+    Quarantine:
+      type: object
+      required: [files, bytes]
+      properties:
+        files: { type: array, items: { $ref: "#/components/schemas/QuarantinedFile" } }
+        bytes: { type: integer, format: int64 }
+    QuarantinedFile:
+      type: object
+      required: [partition, path, bytes, modified]
+      properties:
+        partition: { $ref: "#/components/schemas/PartitionID" }
+        path: { type: string, description: In the data directory. }
+        bytes: { type: integer, format: int64 }
+        modified: { type: string, format: date-time }

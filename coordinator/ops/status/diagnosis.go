@@ -1,0 +1,219 @@
+package status
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+// facts are all that a status is made of.
+type facts struct {
+	now          time.Time
+	self         string
+	local        Local
+	coordinators map[string]answer[CoordinatorReport] // the keys are IDs
+	nodes        map[string]answer[Report]
+	events       mapjson.Events
+	certificates CertificateEnds // are those of this server
+	isHasty      bool            // the caller has not waited long for answers, and asks again soon
+	isBehind     bool            // the server lacks a map that a coordinator has reported
+}
+
+// diagnosis is a Status under construction.
+type diagnosis struct {
+	*facts
+	out    *Status
+	report *CoordinatorReport // is the best one, or empty
+	byID   map[partition.NodeID]*Node
+	weak   []weakPartition // no fault has explained these yet
+	// explained are the absent nodes for which a fault has better advice than to start them.
+	explained map[partition.NodeID]bool
+}
+
+// diagnose returns the status that follows from the facts. It is a pure function.
+func diagnose(f *facts) *Status {
+	d := &diagnosis{facts: f, report: f.bestReport(), byID: map[partition.NodeID]*Node{}, explained: map[partition.NodeID]bool{}}
+	d.out = &Status{
+		Time: f.now, Via: f.self, Source: d.report.ID, Faults: []Fault{}, Rebalance: f.local.Map.Rebalance, LastEvent: f.events.LastEvent,
+	}
+	d.describeCluster()
+	d.describeNodes()
+	d.describeMoves()
+	d.findWaitingStarts()
+	d.countPartitions()
+
+	// Causes come before their effects: the first fault that explains an absent node or a weak partition tells of it.
+	for _, check := range []func(){
+		d.checkFrozenMap, d.checkUnverifiedReplicas, d.checkWaitingStarts, d.checkRefusals, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
+		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkCorruptReplicas,
+		d.checkConnections, d.checkOtherPartitions, d.checkMoves, d.checkHotKeys, d.checkBackups, d.checkHTTPAddresses, d.checkSettings, d.checkUpgrade,
+	} {
+		check()
+	}
+	order := []Level{Critical, Warning, Info}
+	slices.SortStableFunc(d.out.Faults, func(a, b Fault) int { return slices.Index(order, a.Level) - slices.Index(order, b.Level) })
+	if !d.out.IsDegraded() {
+		d.out.Summary = "Healthy: every partition has a primary, and all replicas are in sync."
+	}
+	return d.out
+}
+
+func (d *diagnosis) add(f Fault) {
+	f.Nodes = append([]partition.NodeID{}, f.Nodes...)
+	d.out.Faults = append(d.out.Faults, f)
+}
+
+// reports returns the reports of the coordinators that have answered, sorted by ID.
+func (f *facts) reports() (all []*CoordinatorReport) {
+	for _, id := range slices.Sorted(maps.Keys(f.coordinators)) {
+		if r := f.coordinators[id].value; r != nil {
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+// bestReport returns the report with the newest map, and among these the leader's, or else the server's own.
+func (f *facts) bestReport() *CoordinatorReport {
+	rank := func(r *CoordinatorReport) int {
+		switch {
+		case r.isOfLeader() && r.ID == f.local.Cluster.Leader:
+			return 2
+		case r.ID == f.self:
+			return 1
+		}
+		return 0
+	}
+	reports := f.reports()
+	if len(reports) == 0 {
+		return &CoordinatorReport{}
+	}
+	return slices.MaxFunc(reports, func(a, b *CoordinatorReport) int {
+		return cmp.Or(cmp.Compare(rank(a)/2, rank(b)/2), cmp.Compare(a.Cluster.Version, b.Cluster.Version), cmp.Compare(rank(a), rank(b)))
+	})
+}
+
+// describeCluster takes the coordinators' states from the leader, because only it knows the members of the Raft group.
+func (d *diagnosis) describeCluster() {
+	c := d.local.Cluster
+	c.ForeignNodes, c.BootstrapBlocked, c.Refused = nil, "", d.report.Cluster.Refused
+	if d.report.ID != "" {
+		c.Level, c.Upgrade = d.report.Cluster.Level, d.report.Cluster.Upgrade
+	}
+	for _, r := range d.reports() {
+		c.BootstrapBlocked = cmp.Or(c.BootstrapBlocked, r.Cluster.BootstrapBlocked)
+		for _, n := range r.Cluster.ForeignNodes {
+			if !slices.Contains(c.ForeignNodes, n) {
+				c.ForeignNodes = append(c.ForeignNodes, n)
+			}
+		}
+	}
+	d.out.MapTime = d.local.LeaderAt.UTC().Truncate(time.Millisecond)
+	if c.Leader != "" {
+		d.out.MapTime = d.now
+		if d.report.ID == c.Leader && d.report.isOfLeader() {
+			c.Coordinators, d.out.PlannedMoves = d.report.Cluster.Coordinators, d.report.PlannedMoves
+		}
+	}
+	d.out.Cluster = c
+}
+
+// describeNodes adds to the server's own view of the nodes what the coordinators know from heartbeats, and what
+// the nodes say themselves. A node that the coordinators suspect gets their state. The state of another node says
+// whether this server reaches the node.
+func (d *diagnosis) describeNodes() {
+	own := mapjson.NodesOf(d.local.Map, d.local.NodeState).Nodes
+	d.out.Nodes = make([]Node, len(own))
+	for i := range own {
+		n := &d.out.Nodes[i]
+		n.Node, d.byID[own[i].ID] = own[i], n
+		if report := d.nodes[string(n.ID)].value; report != nil {
+			n.Figures = &report.Figures
+		}
+	}
+	for i := range d.report.Nodes {
+		known := &d.report.Nodes[i]
+		if n := d.byID[known.ID]; n != nil {
+			n.CorruptReplicas, n.DiskFree, n.DiskFull = known.CorruptReplicas, known.DiskFree, known.DiskFull
+			n.UnreachableFrom, n.ReportedSlowBy = known.UnreachableFrom, known.ReportedSlowBy
+			n.DivergedReplicas, n.UnverifiedReplicas = known.DivergedReplicas, known.UnverifiedReplicas
+			if known.State != live || len(known.UnreachableFrom) > 0 {
+				n.State = known.State
+			}
+		}
+	}
+	for i := range d.events.Events {
+		e := &d.events.Events[i]
+		if n := d.byID[partition.NodeID(e.Subject)]; n != nil && n.Since.IsZero() && (e.Kind == "node" || e.Kind == "restart") {
+			n.Since = e.Time
+		}
+	}
+}
+
+// live is the state of a node that works.
+const live = "live"
+
+// isDown reports whether a node in this state serves nothing, as far as a server knows.
+func isDown(state string) bool {
+	return state == "unreachable" || strings.HasPrefix(state, "suspected")
+}
+
+// nodesWhere returns the IDs of the nodes that meet a condition.
+func (d *diagnosis) nodesWhere(meets func(*Node) bool) (ids []partition.NodeID) {
+	for i := range d.out.Nodes {
+		if n := &d.out.Nodes[i]; meets(n) {
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
+}
+
+// eachNode returns the sentences about the first nodes.
+func (d *diagnosis) eachNode(ids []partition.NodeID, describe func(*Node) string) string {
+	return each(ids, func(id partition.NodeID) string { return describe(d.byID[id]) })
+}
+
+// describeMoves takes the moves from a coordinator. The map has them too, but without their progress.
+func (d *diagnosis) describeMoves() {
+	moves := d.report.Moves.Moves
+	if d.report.Cluster.ID == "" {
+		moves = mapjson.MovesOf(d.local.Map, func(partition.ID, partition.NodeID) mapjson.Progress { return mapjson.Progress{} }).Moves
+	}
+	d.out.Moves = make([]Move, len(moves))
+	for i := range moves {
+		d.out.Moves[i].Move = moves[i]
+	}
+}
+
+// findWaitingStarts finds the starts that wait for the operator. A start needs no decision if another
+// incarnation of its node is live. While the map is frozen, only recover-map knows which starts at a new address
+// need approval.
+func (d *diagnosis) findWaitingStarts() {
+	d.out.WaitingStarts = []state.UnsettledIncarnation{}
+	for _, start := range d.report.Unsettled {
+		n, frozen := d.byID[start.Node], d.report.FrozenMap
+		moved := start.AddressChanged && (frozen == nil || slices.Contains(frozen.UnapprovedNodes, start.Node))
+		if (start.Conflicting || moved) && !start.Approved && (n == nil || n.State != live) {
+			d.out.WaitingStarts = append(d.out.WaitingStarts, start)
+		}
+	}
+}
+
+// recentEvents returns the events with a fault's code that are younger than an age, the newest first.
+func (d *diagnosis) recentEvents(code string, age time.Duration) (found []*mapjson.Event) {
+	for i := range d.events.Events {
+		if e := &d.events.Events[i]; e.Code == code && d.now.Sub(e.Time) < age {
+			found = append(found, e)
+		}
+	}
+	return found
+}
+
+// ago returns a text such as "12 s ago".
+func (d *diagnosis) ago(t time.Time) string { return duration(d.now.Sub(t)) + " ago" }

@@ -1,0 +1,366 @@
+package status
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
+	"github.com/holdfast-io/holdfast/coordinator/ops/openapi/openapitest"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+const (
+	day    = 24 * time.Hour
+	silent = "suspected: no heartbeat for over 1s"
+)
+
+// scene has the facts of a cluster as node n1 sees them. Partition i lacks node i+1 of four. c1 leads.
+type scene struct {
+	facts
+	m           *partition.Map
+	leader      *CoordinatorReport
+	unreachable []partition.NodeID
+}
+
+func healthyScene() *scene {
+	s := &scene{m: &partition.Map{
+		ClusterID: "abc", Version: 7, Rebalance: partition.DefaultRebalance,
+		Settings: partition.Settings{Partitions: 4, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3},
+	}}
+	s.now, s.self = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC), "n1"
+	s.nodes, s.coordinators = map[string]answer[Report]{}, map[string]answer[CoordinatorReport]{}
+	for i := range 4 {
+		id := partition.NodeID(fmt.Sprint("n", i+1))
+		s.m.Nodes = append(s.m.Nodes, partition.Node{ID: id, HTTPAddr: fmt.Sprintf("10.0.0.%d:7070", i+1), PeerAddr: fmt.Sprintf("10.0.0.%d:7071", i+1)})
+		s.nodes[string(id)] = answer[Report]{value: &Report{Node: id, Figures: Figures{MaxConnections: 100, CertificateExpires: s.now.Add(365 * day)}}}
+	}
+	for i := range 4 {
+		p := partition.Configuration{ID: partition.ID(i), MinInSync: 2, Primary: s.m.Nodes[(i+1)%4].ID}
+		for _, n := range slices.Delete(slices.Clone(s.m.Nodes), i, i+1) {
+			p.Replicas = append(p.Replicas, partition.Replica{Node: n.ID})
+		}
+		s.m.Partitions = append(s.m.Partitions, p)
+	}
+	coordinators := []mapjson.Coordinator{
+		{ID: "c1", HTTPAddr: "10.0.1.1:7080", State: "leader"}, {ID: "c2", HTTPAddr: "10.0.1.2:7080", State: "follower"}, {ID: "c3", State: "follower"},
+	}
+	s.local = Local{Map: s.m, Cluster: mapjson.ClusterOf(s.m, "c1", coordinators), LeaderAt: s.now, NodeState: func(id partition.NodeID) string {
+		if slices.Contains(s.unreachable, id) {
+			return "unreachable"
+		}
+		return live
+	}}
+	s.local.Cluster.Security = mapjson.SecurityTLS
+	s.leader = &CoordinatorReport{
+		ID: "c1", Cluster: mapjson.ClusterOf(s.m, "c1", slices.Clone(coordinators)), Nodes: mapjson.NodesOf(s.m, s.local.NodeState).Nodes,
+		ReplaceAfter: mapjson.Seconds(5 * time.Minute),
+	}
+	s.coordinators["c1"] = answer[CoordinatorReport]{value: s.leader}
+	return s
+}
+
+// node returns the leader's view of a node: node(2) is n2.
+func (s *scene) node(n int) *mapjson.Node { return &s.leader.Nodes[n-1] }
+func (s *scene) figures(n int) *Figures   { return &s.nodes[fmt.Sprint("n", n)].value.Figures }
+
+// leaveSync makes all replicas of a node learners.
+func (s *scene) leaveSync(n int) {
+	for i := range s.m.Partitions {
+		p := &s.m.Partitions[i]
+		if at := slices.IndexFunc(p.Replicas, func(r partition.Replica) bool { return r.Node == s.node(n).ID }); at >= 0 {
+			p.Learners = append(p.Learners, p.Replicas[at])
+			if p.Replicas, p.Primary = slices.Delete(p.Replicas, at, at+1), ""; len(p.Replicas) > 0 {
+				p.Primary = p.Replicas[0].Node
+			}
+		}
+	}
+}
+
+func (s *scene) kill(nodes ...int) {
+	for _, n := range nodes {
+		s.node(n).State = silent
+		s.leaveSync(n)
+	}
+}
+
+func (s *scene) killCoordinators() {
+	s.local.Cluster.Leader, s.local.LeaderAt = "", s.now.Add(-3*time.Minute)
+	s.local.Cluster.Coordinators[0].State, s.local.Cluster.Coordinators[1].State = "unreachable", "unreachable"
+	s.coordinators["c1"] = answer[CoordinatorReport]{err: errors.New("connection refused")}
+}
+
+func (s *scene) happened(age time.Duration, e mapjson.Event) {
+	e.Time = s.now.Add(-age)
+	s.events.Events = slices.Insert(s.events.Events, 0, e)
+}
+
+var errAtLimit = &httprelay.StatusError{Problem: httpguard.Problem{Status: 429, Code: "too-many-connections"}}
+
+var faultCases = map[string]struct {
+	change func(*scene)
+	faults string   // the levels and codes
+	texts  []string // parts of the faults' texts
+}{
+	"healthy": {func(*scene) {}, "", nil},
+	"coordinator that has applied nothing": {func(s *scene) {
+		*s.m, s.self = partition.Map{}, "c2"
+		s.local.Cluster.ID = ""
+	}, "warning old-map", []string{"c2 does not have the current partition map"}},
+	"disk full": {func(s *scene) {
+		s.node(3).DiskFull, s.node(3).DiskFree, s.leader.Moves.NoRoom = true, 2<<20, []partition.NodeID{"n3"}
+	}, "critical disk-full", []string{"The disk of node n3 is full", "status 507", "2 MiB free", "`holdfast quarantine empty --server 10.0.0.3:7070`"}},
+	"no room":            {func(s *scene) { s.leader.Moves.NoRoom = []partition.NodeID{"n3"} }, "info no-room", []string{"would wait for room", "fits on n3"}},
+	"no room for repair": {func(s *scene) { s.leader.Moves.NoRoom = []partition.NodeID{"n3"}; s.kill(4) }, "warning node-down, warning no-room", []string{"Repairs may wait"}},
+	"slow disk": {func(s *scene) { s.node(3).ReportedSlowBy = []partition.NodeID{"n1", "n2"}; s.leaveSync(3) },
+		"warning slow-node", []string{"Node n3 is slow. All requests are served.", "n1 and n2 report that n3 delays writes", "3 partitions have fewer than 3", "`holdfast drain n3`"}},
+	"slow disk, and no node to drain to": {func(s *scene) {
+		s.node(3).ReportedSlowBy, s.m.Nodes[3].Membership = []partition.NodeID{"n1"}, partition.Draining
+	}, "warning slow-node", []string{"n1 reports that n3", "`iostat -x 1`.\n"}},
+	"stalled disk": {func(s *scene) { s.kill(2); s.node(2).State = "suspected: an fsync takes over 1s" },
+		"warning slow-node", []string{"The disk of n2 stalls: an fsync takes over 1s."}},
+	"node gone": {func(s *scene) {
+		s.kill(4)
+		s.happened(time.Minute, mapjson.Event{Kind: "node", Subject: "n4", Code: "node-down"})
+		s.happened(time.Minute, mapjson.Event{Kind: "failover", Subject: "n4", Took: mapjson.Seconds(1400 * time.Millisecond)})
+	}, "warning node-down", []string{
+		"Node n4 is down. All requests are served.", "The heartbeats of n4 stopped 60 s ago. Other nodes took over its primaries in 1.4 s.",
+		"3 partitions have fewer than 3 replicas in sync: partition-0, partition-1 and partition-2.", "Start n4 on 10.0.0.4 again",
+		"`holdfast remove n4 --lost`", "In 4 min, other nodes get copies", "partition-2. If another node fails, up to 2 of them will refuse writes",
+	}},
+	"node gone, before the coordinators notice": {func(s *scene) { s.unreachable = []partition.NodeID{"n4"} }, "warning node-down", []string{"n1 cannot connect to n4", "3 partitions"}},
+	"two nodes gone": {func(s *scene) { s.kill(3, 4); s.leader.Moves.NotReplaced = []partition.NodeID{"n3", "n4"} },
+		"critical node-down", []string{"Nodes n3 and n4 are down. 2 partitions refuse writes.", "cannot be written: partition-0 and partition-1", "away together"}},
+	"all replicas gone": {func(s *scene) { s.kill(2, 3, 4) }, "critical node-down", []string{"1 partition serves nothing", "cannot be read or written: partition-0"}},
+	"node replaced": {func(s *scene) {
+		s.m.Nodes, s.unreachable = append(s.m.Nodes, partition.Node{ID: "n5", Membership: partition.Replaced}), []partition.NodeID{"n5"}
+	}, "info node-replaced", []string{"`holdfast remove n5 --lost`"}},
+	"node back": {func(s *scene) { s.leaveSync(4) }, "warning under-replicated", []string{"catching up", "3 partitions have fewer than 3"}},
+	"no primary": {func(s *scene) { s.m.Partitions[1] = partition.Configuration{ID: 1, MinInSync: 2} },
+		"critical no-primary", []string{"cannot be read or written: partition-1", "holdfast unsafe-recover"}},
+	"wrong peer address": {func(s *scene) {
+		s.node(3).UnreachableFrom, s.unreachable = []partition.NodeID{"n1", "n2"}, []partition.NodeID{"n3"}
+		s.leaveSync(3)
+	}, "warning node-unreachable", []string{"n1 and n2 cannot connect to n3 at 10.0.0.3:7071", "--advertise-peer-addr"}},
+	"wrong HTTP address": {func(s *scene) {
+		s.nodes["n2"] = answer[Report]{err: errors.New("node n2 at h:1: connection refused"), at: s.now, failingSince: s.now.Add(-silenceLimit)}
+		s.nodes["n3"] = answer[Report]{err: errors.New("it has just died"), at: s.now, failingSince: s.now}
+	}, "info wrong-settings", []string{"Node n2 is live", "h:1: connection refused", "--advertise-http-addr"}},
+
+	"no majority": {(*scene).killCoordinators, "warning no-leader", []string{
+		"No coordinator leads. All requests are served.", "map is 3 min old", "Start c1 and c2", "A leader needs 2 of the 3 coordinators. Do not restart nodes",
+	}},
+	"no majority, and a node gone": {func(s *scene) { s.killCoordinators(); s.unreachable = []partition.NodeID{"n4"} },
+		"critical node-down, warning no-leader", []string{"3 partitions serve nothing", "Start a majority of the coordinators first"}},
+	"cut off from the leader": {func(s *scene) { s.local.Cluster.Leader = "" }, "warning no-leader", []string{"n1 does not hear the leading coordinator, c1"}},
+	"coordinator that has started alone": {func(s *scene) { s.killCoordinators(); *s.m, s.local.Cluster.ID = partition.Map{}, "" },
+		"critical no-leader", []string{"does not know the cluster's state"}},
+	"not bootstrapped": {func(s *scene) {
+		s.local.Cluster.Leader = ""
+		*s.leader = CoordinatorReport{ID: "c1", Cluster: mapjson.Cluster{BootstrapBlocked: "c1 waits."}}
+	}, "critical no-leader", []string{"c1 waits.", "`holdfast coordinators bootstrap`"}},
+	"emptied coordinators": {func(s *scene) {
+		s.local.Cluster.Leader = ""
+		*s.leader = CoordinatorReport{ID: "c1", Cluster: mapjson.Cluster{BootstrapBlocked: "Put the directories back", ForeignNodes: []mapjson.ForeignNode{{Node: "n1"}}}}
+	}, "critical no-leader", []string{"Put the directories back."}},
+	"coordinator gone":    {func(s *scene) { s.leader.Cluster.Coordinators[1].State = "unreachable" }, "warning coordinator-down", []string{"Coordinator c2 is unreachable"}},
+	"coordinator lags":    {func(s *scene) { s.leader.Cluster.Coordinators[1].State = "lagging" }, "warning coordinator-lags", []string{"network of c2"}},
+	"coordinator removed": {func(s *scene) { s.leader.Cluster.Coordinators = s.leader.Cluster.Coordinators[:2] }, "warning coordinators-even", []string{"`holdfast coordinators add`"}},
+	"coordinator joins": {func(s *scene) {
+		s.leader.Cluster.Coordinators = append(s.leader.Cluster.Coordinators, mapjson.Coordinator{ID: "c4", State: "joining"})
+	}, "warning coordinator-joins", []string{"`holdfast coordinators remove c4`"}},
+	"no coordinator answers": {func(s *scene) { s.coordinators["c1"] = answer[CoordinatorReport]{err: errors.New("c1: refused")} },
+		"warning no-report", []string{"whether the partition map is frozen", "c1: refused"}},
+	"no coordinator has answered a page yet": {func(s *scene) { s.coordinators["c1"], s.isHasty = answer[CoordinatorReport]{}, true }, "info no-report", nil},
+	"no coordinator has answered in time":    {func(s *scene) { s.coordinators["c1"] = answer[CoordinatorReport]{} }, "warning no-report", nil},
+	"before the first placement":             {func(s *scene) { s.m.Partitions, s.m.Nodes = nil, s.m.Nodes[:1] }, "critical not-placed", []string{"waits for 3 nodes, has 1", "expect-nodes"}},
+	"frozen map": {func(s *scene) {
+		s.leader.FrozenMap = &FrozenMap{Frozen: []partition.ID{3}, Waiting: []partition.NodeID{"n2"}, Missing: []partition.NodeID{"n3"}}
+		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", AddressChanged: true}} // recover-map does not ask for its approval
+		s.node(2).State = silent
+	}, "critical map-frozen", []string{"map is frozen. 3 partitions serve nothing", "`holdfast recover-map`", "1 partition is frozen", "partition-3", "1 node serves no requests before the recovery: n2", "has not reported its replicas: n3"}},
+	"start that waits": {func(s *scene) {
+		s.kill(2)
+		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", Store: 0xaa, AddressChanged: true}}
+	}, "warning start-waits", []string{"`holdfast accept-start n2 --store 00000000000000aa`", "3 partitions have fewer"}},
+	"starts that need no decision": {func(s *scene) {
+		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", AddressChanged: true}, {Node: "n9", Conflicting: true, Approved: true}}
+	}, "", nil},
+	"many starts that wait": {func(s *scene) {
+		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n7", AddressChanged: true}, {Node: "n8", AddressChanged: true}, {Node: "n9", Conflicting: true}}
+	}, "warning start-waits, warning start-waits", []string{"n7 and n8", "`holdfast accept-start --all`", "different histories", "holdfast accept-start n9"}},
+
+	"stuck move": {func(s *scene) {
+		s.leader.Moves.Moves = []mapjson.Move{{Move: partition.Move{Partition: 2, From: "n1", To: "n3"}, StuckReason: "no progress for 42s"}, {}}
+	}, "warning stuck-move", []string{"1 move is stuck", "from n1 to n3: no progress for 42s", "network of n3", "`holdfast moves cancel partition-2`", "10 minutes"}},
+	"paused moves": {func(s *scene) { s.m.Rebalance.Paused = true }, "info moves-paused", []string{"`holdfast resume`"}},
+	"no moves allowed": {func(s *scene) { s.m.Rebalance.MaxConcurrentMoves = 0 },
+		"info moves-paused", []string{"`holdfast throttle 8388608 --max-concurrent-moves 4096 --max-concurrent-moves-per-node 4`"}},
+
+	"certificate of a node": {func(s *scene) { s.figures(2).CertificateExpires = s.now.Add(12 * day) }, "info certificate-expiring", []string{
+		"The certificate of node n2 ends in 12 days", "`holdfast cert create-node n2 10.0.0.2 --certs-dir n2 --ca-key ca/ca.key --overwrite`",
+	}},
+	"certificate of a coordinator": {func(s *scene) {
+		s.leader.Certificates.Own, s.figures(2).CertificateExpires = s.now.Add(3*time.Hour), s.now.Add(12*day)
+	}, "warning certificate-expiring", []string{"coordinator c1 ends in 3 hours", "cert create-coordinator c1 10.0.1.1", "node n2 is valid until 2030-01-13 12:00 UTC"}},
+	"certificate authority": {func(s *scene) {
+		s.leader.Certificates.Authority, s.figures(2).CertificateExpires = s.now.Add(3*day), s.now.Add(3*day)
+	}, "warning certificate-expiring", []string{"The certificate authority ends in 3 days", "holdfast cert create-ca"}},
+	"hot key": {func(s *scene) { s.figures(2).HotPartition = &HotPartition{Partition: 3, Requests: 1840, Share: 0.31} },
+		"info hot-key", []string{"A key in partition-3 is hot", "1840 requests per second, 31 %", "Hot keys"}},
+
+	"node of another cluster": {func(s *scene) {
+		s.leader.Cluster.ForeignNodes = []mapjson.ForeignNode{{Node: "n9", ClusterID: "xyz"}}
+		s.leader.Cluster.Refused = []mapjson.RefusedProcess{{Name: "n9"}}
+	}, "warning wrong-settings", []string{"n9 belongs to another cluster", "xyz", "--data-dir"}},
+	"member that is refused": {func(s *scene) {
+		s.kill(4)
+		s.leader.Cluster.Refused = []mapjson.RefusedProcess{{Name: "n4", Reason: "Refused: n3 has its address", Since: s.now}}
+	}, "warning wrong-settings", []string{"refuse n4", "n3 has its address.", "n4 is suspected", "3 partitions have fewer"}},
+	"coordinator that is refused": {func(s *scene) {
+		s.leader.Cluster.Coordinators[2].State = "unreachable"
+		s.leader.Cluster.Refused = []mapjson.RefusedProcess{{Name: "c3", Reason: "Refused: another --initial-cluster", Since: s.now}}
+	}, "warning wrong-settings", []string{"refuse c3", "--initial-cluster"}},
+	"upgrade under way": {func(s *scene) {
+		s.leader.Cluster.Upgrade = &mapjson.Upgrade{HighestLevel: 1, Behind: []string{"c2", "n1"}}
+	}, "info upgrade", nil},
+	"level about to rise": {func(s *scene) {
+		s.leader.Cluster.Upgrade = &mapjson.Upgrade{HighestLevel: 1, RisesAt: s.now.Add(time.Hour)}
+	}, "info upgrade", nil},
+	"held level":               {func(s *scene) { s.leader.Cluster.Upgrade = &mapjson.Upgrade{Held: true} }, "info upgrade", nil},
+	"stranger that is refused": {func(s *scene) { s.leader.Cluster.Refused = []mapjson.RefusedProcess{{Name: "n9", Since: s.now}} }, "info wrong-settings", nil},
+	"min-in-sync rises":        {func(s *scene) { s.m.Partitions[2].MinInSync = 1 }, "info min-in-sync-pending", []string{"Min-in-sync 2 does not hold yet for 1 partition"}},
+	"no spare replica":         {func(s *scene) { s.setMinInSync(3) }, "info no-spare-replica", []string{"Writes stop when a node fails"}},
+	"no spare replica, and a node gone": {func(s *scene) { s.setMinInSync(3); s.kill(4) },
+		"critical node-down, info no-spare-replica", []string{"`min-in-sync` is 3", "3 partitions refuse writes"}},
+	"restore": {func(s *scene) {
+		s.m.Restore = partition.Restore{Backup: "b-1", Partitions: 2, Phase: partition.RestoreWriting}
+	}, "critical restoring", []string{"2 partitions of backup b-1"}},
+	"too few nodes": {func(s *scene) { s.m.Settings.ReplicationFactor = 5 }, "warning under-replicated", []string{"4 active nodes for 5 replicas", "4 partitions have fewer than 5 replicas in sync. ", "Add a node"}},
+	"insecure": {func(s *scene) { s.local.Cluster.Security = mapjson.SecurityLoopback },
+		"info insecure", []string{"c1, c2, n1, n2, n3 and n4 were started with `--insecure`"}},
+
+	"corrupt replica": {func(s *scene) {
+		s.node(3).CorruptReplicas = []partition.ID{1}
+		s.happened(time.Minute, mapjson.Event{Subject: "n3", Code: "corrupt-replica"})
+	}, "warning corrupt-replica", []string{"n3 has 1 corrupt replica: partition-1", "memory of n3 on 10.0.0.3"}},
+	"all replicas corrupt": {func(s *scene) {
+		for _, n := range []int{1, 3, 4} {
+			s.node(n).CorruptReplicas = []partition.ID{1}
+		}
+	}, "critical corrupt-replica", []string{"1 partition has no intact replica: partition-1", "`holdfast salvage`"}},
+	"damaged primary beside eligible replicas": {func(s *scene) {
+		p := &s.m.Partitions[0]
+		p.Replicas, p.Eligible = p.Replicas[:1], p.Replicas[1:]
+		s.node(2).CorruptReplicas = []partition.ID{0}
+	}, "critical corrupt-replica", []string{"1 partition serves nothing"}},
+	"restarted primary without another replica": {func(s *scene) {
+		p := &s.m.Partitions[0]
+		p.Replicas, p.Eligible = p.Replicas[:1], p.Replicas[1:]
+		s.node(2).UnverifiedReplicas = []partition.ID{0}
+	}, "critical unverified-replica", []string{"Node n2 has restarted, and waits", "partition-0", "`holdfast unsafe-recover --all-lost`"}},
+	"corrupt replica that was replaced": {func(s *scene) {
+		s.happened(corruptionMemory, mapjson.Event{Subject: "n2", Code: "corrupt-replica"})
+		s.happened(5*time.Minute, mapjson.Event{Subject: "n3", Code: "corrupt-replica", Partitions: []partition.ID{1}})
+	}, "info corrupt-replica", []string{"Node n3 had corrupt data", "5 min ago, in partition-1", "`holdfast quarantine list --server 10.0.0.3:7070`"}},
+
+	"too many connections": {func(s *scene) { s.figures(2).Connections, s.figures(2).RefusedConnections = 50, 7 },
+		"critical too-many-connections", []string{"n2 has too many connections", "50 of 100", "refused 7", "sport = :7070"}},
+	"too many connections for a report": {func(s *scene) { s.nodes["n2"] = answer[Report]{err: errAtLimit, at: s.now} },
+		"critical too-many-connections", []string{"n2 has refused a connection of n1"}},
+	"too many connections at a coordinator": {func(s *scene) { s.coordinators["c2"] = answer[CoordinatorReport]{err: errAtLimit} },
+		"warning too-many-connections", []string{"Coordinator c2", "sport = :7080"}},
+	"connections that were closed": {func(s *scene) { s.figures(2).RefusedConnections = 7 }, "info too-many-connections", []string{"in the last minute.\n"}},
+	"many connections":             {func(s *scene) { s.figures(2).Connections = 90 }, "info too-many-connections", []string{"90 of 100"}},
+}
+
+func TestFaultsSayWhatToDo(t *testing.T) {
+	t.Parallel()
+	runbooks, reference := readDocument(t, "operate/runbooks.md"), readDocument(t, "reference/http-api.md")
+	for name, c := range faultCases {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := healthyScene()
+			c.change(s)
+			status := diagnose(&s.facts)
+			var faults []string
+			var text string
+			for _, f := range status.Faults {
+				faults = append(faults, fmt.Sprint(f.Level, " ", f.Code))
+				text += strings.Join([]string{f.Title, f.Detail, f.ToDo, f.Wait, f.Risk}, "\n") + "\n"
+				if f.Title == "" || f.ToDo == "" || f.Nodes == nil || f.Runbook == "" && f.Level != Info {
+					t.Errorf("got %+v, want a title, a remedy, a list of nodes and a runbook", f)
+				}
+				if f.Runbook != "" && !strings.Contains(runbooks, "\n## "+f.Runbook+"\n") {
+					t.Errorf("docs/operate/runbooks.md has no heading %q", f.Runbook)
+				}
+				if !strings.Contains(reference, "`"+f.Code+"`") {
+					t.Errorf("docs/reference/http-api.md lacks the code %s", f.Code)
+				}
+			}
+			t.Log(text)
+			if got := strings.Join(faults, ", "); got != c.faults {
+				t.Errorf("got faults %q, want %q", got, c.faults)
+			}
+			for _, want := range c.texts {
+				if !strings.Contains(text, want) {
+					t.Errorf("the faults lack %q", want)
+				}
+			}
+			if strings.Contains(text, "%!") || strings.Count(text, "`")%2 != 0 {
+				t.Error("the faults have a broken format")
+			}
+			isDegraded := strings.Contains(c.faults, "warning") || strings.Contains(c.faults, "critical")
+			if status.IsDegraded() != isDegraded || (status.Summary == "") != isDegraded {
+				t.Errorf("got degraded %v and summary %q, want degraded %v", status.IsDegraded(), status.Summary, isDegraded)
+			}
+		})
+	}
+}
+
+func TestServedLeavesOutWhatFails(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]Served{
+		"healthy": {4, 4, 4, 12, 12}, "disk full": {4, 4, 1, 12, 12}, "node gone": {4, 4, 4, 12, 9}, "two nodes gone": {4, 4, 2, 12, 6},
+		"no majority": {4, 4, 4, 12, 12}, "no majority, and a node gone": {4, 1, 1, 12, 9},
+	} {
+		s := healthyScene()
+		faultCases[name].change(s)
+		if got := diagnose(&s.facts).Served; got != want {
+			t.Errorf("%s: got %+v, want %+v", name, got, want)
+		}
+	}
+}
+
+func TestStatusMatchesOpenAPIDocument(t *testing.T) {
+	t.Parallel()
+	for name, value := range map[string]any{
+		"Status": Status{}, "Fault": Fault{}, "Served": Served{}, "NodeStatus": Node{}, "MoveStatus": Move{},
+		"CoordinatorReport": CoordinatorReport{}, "FrozenMap": FrozenMap{}, "CertificateEnds": CertificateEnds{},
+	} {
+		openapitest.CheckSchema(t, name, value)
+	}
+}
+
+func readDocument(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile("../../../docs/" + name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+func (s *scene) setMinInSync(n int) {
+	s.m.Settings.MinInSync = n
+	for i := range s.m.Partitions {
+		s.m.Partitions[i].MinInSync = n
+	}
+}

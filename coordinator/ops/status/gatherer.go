@@ -1,0 +1,271 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+const (
+	// statusInterval and partsInterval are the least times between two rounds.
+	statusInterval = time.Second
+	partsInterval  = 10 * time.Second
+	// maxStatusAge is the age of the oldest round that serves a page. A page that asks later waits for the next
+	// round. Otherwise a page that asks once a second would often get the same status twice.
+	maxStatusAge = 800 * time.Millisecond
+	// pagePatience is how long a page waits for servers that have not answered. The page asks again soon.
+	pagePatience = 500 * time.Millisecond
+	// fullPatience is that time for a caller that asks only once, or seldom.
+	fullPatience = 1500 * time.Millisecond
+	// mapPatience is how long a server waits for a map that a coordinator has reported, and mapInterval how often it looks.
+	mapPatience, mapInterval = 500 * time.Millisecond, 20 * time.Millisecond
+)
+
+// Config says where a Gatherer gets its facts. Its functions are safe for concurrent use, and do not block.
+type Config struct {
+	Self         string                 // is the ID of the server
+	Client       *httprelay.Client      // if this is nil, no other server is asked
+	Certificates *certs.Store           // is nil without TLS
+	Authorizer   *httpaccess.Authorizer // is nil if authorization is off
+	// Local returns what the server knows without asking, or why it cannot describe the cluster.
+	Local func() (Local, error)
+	// OwnReport returns the report of a coordinator, with the events after an ID. It is nil at a node.
+	OwnReport func(after uint64) *CoordinatorReport
+}
+
+// Local is what a server knows without asking.
+type Local struct {
+	Map     *partition.Map
+	Cluster mapjson.Cluster
+	// NodeState returns a node's state as the server sees it: see mapjson.Node.
+	NodeState func(partition.NodeID) string
+	// LeaderAt is when the server last heard of a leader. It is zero if the server never did.
+	LeaderAt time.Time
+	// HasDataNodes is false if the nodes are other programs, which have no /v1/report.
+	HasDataNodes bool
+}
+
+// Gatherer answers questions about the whole cluster. It asks other servers only while it is asked itself, and
+// all callers share the answers. It is safe for concurrent use.
+type Gatherer struct {
+	config       Config
+	workers      workers
+	coordinators *poller[CoordinatorReport]
+	nodes        *poller[Report]
+	events       eventCopy
+
+	response httpguard.ResponseCache[statusKey]
+	rates    map[partition.Move]*RateEstimator // the lock of response guards rates
+
+	partPollers map[string]*poller[Report] // has a poller for each optional part of a report
+	traffic     trafficSums
+	started     time.Time
+}
+
+// statusKey identifies the answers that a status was made of.
+type statusKey struct {
+	round               *round
+	coordinators, nodes bool // all have answered
+	patience            time.Duration
+	isBehind            bool // the server lacks a map that a coordinator has reported
+}
+
+// NewGatherer returns a gatherer that has asked nothing yet. Call Close at the end.
+func NewGatherer(c Config) *Gatherer {
+	g := &Gatherer{config: c, partPollers: map[string]*poller[Report]{}, started: time.Now()}
+	g.workers.ctx, g.workers.cancel = context.WithCancel(context.Background())
+	g.coordinators = newPoller[CoordinatorReport](&g.workers, c.Client, statusInterval)
+	g.nodes = newPoller[Report](&g.workers, c.Client, statusInterval)
+	for _, part := range []string{"traffic", "load", "hot-keys"} {
+		g.partPollers[part] = newPoller[Report](&g.workers, c.Client, partsInterval)
+	}
+	g.partPollers["traffic"].query = func(s httprelay.Server) string { return g.traffic.query(partition.NodeID(s.ID)) }
+	return g
+}
+
+// Close ends the requests to other servers, and waits for their goroutines. It may be called more than once.
+func (g *Gatherer) Close() { g.workers.stop() }
+
+// status returns the JSON of a Status whose round began at most maxAge before the call.
+func (g *Gatherer) status(ctx context.Context, maxAge, patience time.Duration) ([]byte, error) {
+	oldest := time.Now().Add(-maxAge)
+	local, r, err := g.pollCoordinators()
+	for err == nil && r.began.Before(oldest) {
+		select {
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-time.After(time.Until(r.began.Add(statusInterval))):
+			local, r, err = g.pollCoordinators()
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	nodes := g.nodes.poll(r.began, "", func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report" })
+	key := statusKey{round: r, coordinators: r.wait(ctx, patience), nodes: nodes.wait(ctx, patience), patience: patience}
+	if local, key.isBehind, err = g.awaitMap(ctx); cmp.Or(err, context.Cause(ctx)) != nil {
+		return nil, cmp.Or(err, context.Cause(ctx))
+	}
+	return g.response.Get(key, func() []byte {
+		f := g.collectFacts(local)
+		f.isHasty, f.isBehind = patience < fullPatience, key.isBehind
+		s := diagnose(f)
+		if g.estimateRates(s); s.IsDegraded() {
+			g.endRests()
+		}
+		return httpguard.MarshalJSON(s)
+	}), nil
+}
+
+// endRests makes the next round ask all servers. Otherwise it may ask only the leader.
+func (g *Gatherer) endRests() {
+	g.coordinators.endRests()
+	g.nodes.endRests()
+}
+
+// awaitMap returns what the server knows once it has the newest map that a coordinator has reported, or after
+// mapPatience. An older map may have a node in sync that has restarted since.
+func (g *Gatherer) awaitMap(ctx context.Context) (local Local, isBehind bool, err error) {
+	reports := (&facts{coordinators: g.coordinators.answers()}).reports()
+	isNewer := func(r *CoordinatorReport) bool {
+		return r.Cluster.ID == local.Map.ClusterID && r.Cluster.Version > local.Map.Version
+	}
+	for began := time.Now(); ; <-time.After(mapInterval) {
+		if local, err = g.config.Local(); err != nil {
+			return local, false, err
+		}
+		if isBehind = slices.ContainsFunc(reports, isNewer); !isBehind || time.Since(began) >= mapPatience || ctx.Err() != nil {
+			return local, isBehind, nil
+		}
+	}
+}
+
+// pollCoordinators returns the current round of requests to the other coordinators.
+func (g *Gatherer) pollCoordinators() (Local, *round, error) {
+	local, err := g.config.Local()
+	if err != nil {
+		return local, nil, err
+	}
+	return local, g.coordinators.poll(time.Now(), local.Cluster.Leader, func() (servers []httprelay.Server, path string) {
+		for _, c := range local.Cluster.Coordinators {
+			if isSelf := g.config.OwnReport != nil && c.ID == g.config.Self; !isSelf && c.HTTPAddr != "" {
+				servers = append(servers, httprelay.Server{Role: certs.Coordinator, ID: c.ID, Addr: c.HTTPAddr})
+			}
+		}
+		return servers, "/v1/coordinator-report?after=" + strconv.FormatUint(g.events.all().LastEvent, 10)
+	}), nil
+}
+
+// liveDataNodes returns the nodes that are worth asking. Requests to the others would only wait for their timeouts.
+func (l Local) liveDataNodes() (servers []httprelay.Server) {
+	for i := range l.Map.Nodes {
+		if n := &l.Map.Nodes[i]; l.HasDataNodes && n.HTTPAddr != "" && !isDown(l.NodeState(n.ID)) {
+			servers = append(servers, httprelay.Server{Role: certs.Node, ID: string(n.ID), Addr: n.HTTPAddr})
+		}
+	}
+	return servers
+}
+
+// coordinatorReports returns the answers of the coordinators, with the server's own. It adds their events to
+// the copy.
+func (g *Gatherer) coordinatorReports(local Local) map[string]answer[CoordinatorReport] {
+	answers := g.coordinators.answers()
+	if g.config.OwnReport != nil {
+		answers[g.config.Self] = answer[CoordinatorReport]{value: g.config.OwnReport(g.events.all().LastEvent)}
+	}
+	for id, a := range answers {
+		switch r := a.value; {
+		case r == nil:
+		case r.Cluster.ID != "" && local.Cluster.ID != "" && r.Cluster.ID != local.Cluster.ID:
+			answers[id] = answer[CoordinatorReport]{err: fmt.Errorf("coordinator %s: another cluster has its address", id)}
+		default:
+			g.events.add(r)
+		}
+	}
+	return answers
+}
+
+func (g *Gatherer) collectFacts(local Local) *facts {
+	f := &facts{
+		now: time.Now().UTC().Truncate(time.Millisecond), self: g.config.Self, local: local,
+		coordinators: g.coordinatorReports(local), nodes: g.nodes.answers(), certificates: EndsOf(g.config.Certificates),
+	}
+	f.events = g.events.all()
+	return f
+}
+
+// estimateRates adds the rate and the time left to the moves.
+func (g *Gatherer) estimateRates(s *Status) {
+	rates := make(map[partition.Move]*RateEstimator, len(s.Moves))
+	for i := range s.Moves {
+		v := &s.Moves[i]
+		if v.Step == mapjson.StepCopy {
+			e := cmp.Or(g.rates[v.Move.Move], &RateEstimator{})
+			rate, left := e.Update(s.Time, v.Progress)
+			v.Rate, v.TimeLeft, rates[v.Move.Move] = rate, mapjson.Seconds(left), e
+		}
+	}
+	g.rates = rates
+}
+
+// gatheredParts are the nodes' reports with one of the optional parts. They must not be modified.
+type gatheredParts struct {
+	Map       *partition.Map
+	Reports   []*Report          // are sorted by node
+	ArrivedAt []time.Time        // has the time of each report
+	Missing   []partition.NodeID // these nodes did not answer
+}
+
+// parts asks all nodes for their reports with a part, such as "traffic". All callers share the answers for partsInterval.
+func (g *Gatherer) parts(ctx context.Context, part string) (*gatheredParts, error) {
+	local, err := g.config.Local()
+	if err != nil {
+		return nil, err
+	}
+	p := g.partPollers[part]
+	p.poll(time.Now(), "", func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report?with=" + part }).wait(ctx, fullPatience)
+	out, answers := &gatheredParts{Map: local.Map, Missing: []partition.NodeID{}}, p.answers()
+	for i := range local.Map.Nodes {
+		id := local.Map.Nodes[i].ID
+		if a := answers[string(id)]; a.value != nil && a.value.Node == id { // a node does not speak for another
+			out.Reports, out.ArrivedAt = append(out.Reports, a.value), append(out.ArrivedAt, a.at)
+		} else {
+			out.Missing = append(out.Missing, id)
+		}
+	}
+	return out, context.Cause(ctx)
+}
+
+// eventCopy has the events that coordinators have reported. It is safe for concurrent use.
+type eventCopy struct {
+	mu     sync.Mutex
+	events mapjson.Events // the list is replaced, never modified
+}
+
+func (c *eventCopy) all() mapjson.Events {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.events
+}
+
+// add adds the events of a report that the copy lacks. All coordinators have the same events, but some get them later.
+func (c *eventCopy) add(r *CoordinatorReport) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if added := r.Events.Filter(mapjson.EventFilter{After: c.events.LastEvent}).Events; len(added) > 0 {
+		all := slices.Concat(added, c.events.Events)
+		c.events = mapjson.Events{Events: all[:min(len(all), state.MaxEvents)], LastEvent: all[0].ID}
+	}
+}

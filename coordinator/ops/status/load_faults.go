@@ -1,0 +1,97 @@
+package status
+
+import (
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const tooManyConnections = "too-many-connections"
+
+// isAtLimit reports whether a server has refused a request because of its limit of connections.
+func isAtLimit(err error) bool {
+	refusal, isRefusal := errors.AsType[*httprelay.StatusError](err)
+	return isRefusal && refusal.Code == tooManyConnections
+}
+
+// checkConnections finds the servers that refuse connections. Such a server may refuse the request for its
+// figures too, and that says as much.
+func (d *diagnosis) checkConnections() {
+	f := Fault{
+		Code: tooManyConnections, Level: Info, Runbook: "Too many connections",
+		Wait: "Open connections still work. New ones get status 429 until others are closed, or have been idle for `--http-idle-timeout`.",
+	}
+	var names, addrs, details []string
+	mildTitle := "come close to the limit of connections" // is for a fault that is only a note
+	add := func(name, addr string, level Level, detail string) {
+		names, addrs, details = append(names, name), append(addrs, addr), append(details, detail)
+		if f.Level != Critical && level != Info {
+			f.Level = level
+		}
+	}
+	for i := range d.out.Nodes {
+		n := &d.out.Nodes[i]
+		switch own := n.Figures; {
+		case isAtLimit(d.nodes[string(n.ID)].err):
+			add(string(n.ID), n.HTTPAddr, Critical, fmt.Sprintf("%s has refused a connection of %s.", n.ID, d.self))
+		case own != nil && own.RefusedConnections > 0:
+			level := Critical
+			if 4*own.Connections < own.MaxConnections { // one address may have half of them, so they have been closed
+				level, mildTitle = Info, "been at or near the limit of connections in the last minute"
+			}
+			add(string(n.ID), n.HTTPAddr, level, fmt.Sprintf("%s has %d of %d connections, and has refused %d in the last minute.",
+				n.ID, own.Connections, own.MaxConnections, own.RefusedConnections))
+		case own != nil && own.MaxConnections > 0 && 10*own.Connections >= 9*own.MaxConnections:
+			add(string(n.ID), n.HTTPAddr, Info, fmt.Sprintf("%s has %d of %d connections.", n.ID, own.Connections, own.MaxConnections))
+		default:
+			continue
+		}
+		f.Nodes = append(f.Nodes, n.ID)
+	}
+	for _, c := range d.out.Cluster.Coordinators {
+		if isAtLimit(d.coordinators[c.ID].err) {
+			add(c.ID, c.HTTPAddr, Warning, fmt.Sprintf("Coordinator %s has refused a connection of %s.", c.ID, d.self))
+		}
+	}
+	if len(names) == 0 {
+		return
+	}
+	f.Title = fmt.Sprintf("%s %s too many connections, and new clients get status 429.", list(names), choose(len(names), "has", "have"))
+	if f.Level == Info {
+		f.Title = fmt.Sprintf("%s %s %s.", list(names), choose(len(names), "has", "have"), mildTitle)
+	}
+	_, port, _ := net.SplitHostPort(addrs[0])
+	f.Detail = each(details, sentence) + " The clients at one address get at most half of the limit."
+	f.ToDo = fmt.Sprintf("Find the client on the machine of %s: `ss -tn state established 'sport = :%s'`. Make it reuse its connections, or spread the clients over more nodes. "+
+		"If the limit of a node is below 10,000, restart it with `ulimit -n 32768`.", names[0], port)
+	d.add(f)
+}
+
+// checkHotKeys tells of the hot keys by their partitions. Their names need the right to list them.
+func (d *diagnosis) checkHotKeys() {
+	hot := d.nodesWhere(func(n *Node) bool { return n.Figures != nil && n.Figures.HotPartition != nil })
+	if len(hot) == 0 {
+		return
+	}
+	var partitions []partition.ID
+	isListed := map[partition.ID]bool{}
+	for _, id := range hot {
+		if p := d.byID[id].Figures.HotPartition.Partition; !isListed[p] {
+			partitions, isListed[p] = append(partitions, p), true
+		}
+	}
+	d.add(Fault{
+		Code: "hot-key", Level: Info, Nodes: hot, Runbook: "A key is hot",
+		Title: fmt.Sprintf(choose(len(partitions), "A key in %s is hot.", "Keys in %s are hot."), list(partitions)),
+		Detail: d.eachNode(hot, func(n *Node) string {
+			key := n.Figures.HotPartition
+			return fmt.Sprintf("At %s, one key of %v gets %.0f requests per second, %.0f %% of all.", n.ID, key.Partition, key.Requests, 100*key.Share)
+		}),
+		ToDo: "Find the key under Hot keys in the console, or with `GET /v1/hot-keys`. If clients read it, let them cache or watch it. If they write it, split it into several keys.",
+		Wait: "Holdfast does not spread one key over more nodes, so adding nodes does not help.",
+		Risk: "Other keys of the same partition get slower.",
+	})
+}

@@ -1,0 +1,221 @@
+package status
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
+)
+
+const (
+	// requestTimeout limits a request to another server.
+	requestTimeout = 2 * time.Second
+	// maxRequests limits the requests that one poller has under way.
+	maxRequests = 64
+	// requestRate is how many requests one poller sends in a second, after the first requestBurst.
+	requestRate  = 100
+	requestBurst = 1000
+	// restTime is how long a server that has answered is left alone: for two rounds of a status. With six servers, that
+	// saves 10 of the 18 requests that three gatherers would send in a second.
+	restTime = 2500 * time.Millisecond
+)
+
+// poller asks servers the same question in rounds, and keeps their last answers. A round begins only when a
+// caller polls. It is safe for concurrent use.
+type poller[T any] struct {
+	workers  *workers
+	client   *httprelay.Client
+	interval time.Duration // is the least time between two rounds
+	slots    chan struct{}
+	limiter  *rate.Limiter
+	query    func(httprelay.Server) string // if set, it returns the end of the path for a server
+
+	mu struct {
+		sync.Mutex
+		round   *round
+		servers map[httprelay.Server]*answer[T]
+		forget  *time.Timer // drops the answers when they are too old
+	}
+}
+
+// round is one request to each server that is due.
+type round struct {
+	began time.Time
+	done  chan struct{} // is closed when all have answered or failed, except those that were stuck before
+}
+
+// answer is the result of the last request to a server. It has a value or an error, or neither before the
+// first request has ended.
+type answer[T any] struct {
+	value        *T
+	err          error
+	at           time.Time // the request ended at this time
+	failingSince time.Time
+	askedAt      time.Time
+	restsUntil   time.Time
+	isPending    bool
+}
+
+func newPoller[T any](w *workers, client *httprelay.Client, interval time.Duration) *poller[T] {
+	return &poller[T]{
+		workers: w, client: client, interval: interval,
+		slots: make(chan struct{}, maxRequests), limiter: rate.NewLimiter(requestRate, requestBurst),
+	}
+}
+
+// poll returns the current round. It begins one if the last began an interval before now, or earlier. It
+// calls question only then, and does not block. The server with the ID restless is asked in every round.
+func (p *poller[T]) poll(now time.Time, restless string, question func() (servers []httprelay.Server, path string)) *round {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r := p.mu.round; r != nil && now.Sub(r.began) < p.interval {
+		return r
+	}
+	servers, path := question()
+	known := make(map[httprelay.Server]*answer[T], len(servers))
+	for _, s := range servers {
+		if known[s] = p.mu.servers[s]; known[s] == nil {
+			known[s] = &answer[T]{}
+		}
+	}
+	slices.SortStableFunc(servers, func(a, b httprelay.Server) int { return known[a].askedAt.Compare(known[b].askedAt) })
+	r := &round{began: now, done: make(chan struct{})}
+	var awaited sync.WaitGroup
+	for _, s := range servers {
+		a, ended := known[s], func() {}
+		isResting := a.value != nil && s.ID != restless && now.Before(a.restsUntil)
+		if isResting || a.isPending || p.client == nil || !p.limiter.AllowN(now, 1) {
+			continue
+		}
+		if !errors.Is(a.err, context.DeadlineExceeded) {
+			awaited.Add(1)
+			ended = awaited.Done
+		}
+		a.askedAt, a.restsUntil, a.isPending = now, now.Add(restTime), true
+		if !p.workers.start(func() { defer ended(); p.ask(s, path, a) }) {
+			ended()
+		}
+	}
+	if !p.workers.start(func() { awaited.Wait(); close(r.done) }) {
+		close(r.done)
+	}
+	p.mu.round, p.mu.servers = r, known
+	p.forgetAfter(r)
+	return r
+}
+
+// endRests makes all servers due in the next round.
+func (p *poller[T]) endRests() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, a := range p.mu.servers {
+		a.restsUntil = time.Time{}
+	}
+}
+
+// ask sends one request, and stores its result.
+func (p *poller[T]) ask(s httprelay.Server, path string, a *answer[T]) {
+	p.slots <- struct{}{} // at the end of the workers, all requests fail at once, and free their slots
+	p.mu.Lock()
+	isWanted := p.mu.servers[s] == a
+	p.mu.Unlock()
+	if !isWanted { // without this, requests to stuck servers would queue up faster than they time out
+		<-p.slots
+		return
+	}
+	if p.query != nil {
+		path += p.query(s)
+	}
+	ctx, cancel := context.WithTimeout(p.workers.ctx, requestTimeout)
+	value := new(T)
+	err := p.client.GetJSON(ctx, s, path, value)
+	cancel()
+	<-p.slots
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if a.at = time.Now(); a.err == nil {
+		a.failingSince = a.at
+	}
+	if a.value, a.err, a.isPending = value, err, false; err != nil {
+		a.value = nil
+	}
+}
+
+// forgetAfter drops the answers if no round follows this one in time. So no caller gets an answer from
+// before a pause, and the answers take no memory between callers. The caller holds mu.
+func (p *poller[T]) forgetAfter(r *round) {
+	if p.mu.forget != nil {
+		p.mu.forget.Stop()
+	}
+	p.mu.forget = time.AfterFunc(p.interval+requestTimeout, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if p.mu.round != r {
+			return
+		}
+		for s, a := range p.mu.servers {
+			p.mu.servers[s] = &answer[T]{askedAt: a.askedAt} // a request under way writes to the old one
+		}
+	})
+}
+
+// answers returns the last answer of each server of the current round, by its ID. The values must not be modified.
+func (p *poller[T]) answers() map[string]answer[T] {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	out := make(map[string]answer[T], len(p.mu.servers))
+	for s, a := range p.mu.servers {
+		out[s.ID] = *a
+	}
+	return out
+}
+
+// wait waits until the round is done, or has lasted for patience, or ctx has ended. It reports whether the round is done.
+func (r *round) wait(ctx context.Context, patience time.Duration) (isDone bool) {
+	ctx, cancel := context.WithDeadline(ctx, r.began.Add(patience))
+	defer cancel()
+	select {
+	case <-r.done:
+	case <-ctx.Done():
+	}
+	select {
+	case <-r.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// workers are the goroutines of a Gatherer.
+type workers struct {
+	ctx    context.Context
+	cancel context.CancelFunc
+
+	mu      sync.Mutex // orders start and stop
+	running sync.WaitGroup
+}
+
+// start runs work on a goroutine. It returns false after stop.
+func (w *workers) start(work func()) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.ctx.Err() != nil {
+		return false
+	}
+	w.running.Go(work)
+	return true
+}
+
+// stop ends ctx, and waits for the goroutines.
+func (w *workers) stop() {
+	w.mu.Lock()
+	w.cancel()
+	w.mu.Unlock()
+	w.running.Wait()
+}

@@ -1,0 +1,118 @@
+package status
+
+import (
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+// AddRoutes adds the routes that describe the whole cluster.
+func (g *Gatherer) AddRoutes(r httpaccess.Routes) {
+	r.Add("GET /v1/status", httpaccess.CanView, g.getStatus)
+	r.Add("GET /v1/traffic", httpaccess.CanView, g.merged("traffic", func(parts *gatheredParts, _ *http.Request) any {
+		now := time.Now()
+		return g.traffic.merge(parts, now, now.Sub(g.started))
+	}))
+	r.Add("GET /v1/load", httpaccess.CanView, g.merged("load", func(parts *gatheredParts, _ *http.Request) any { return mergeLoad(parts) }))
+	r.Add("GET /v1/hot-keys", httpaccess.CanView, g.merged("hot-keys", func(parts *gatheredParts, r *http.Request) any {
+		keys := mergeHotKeys(parts)
+		keys.HideNames(g.config.Authorizer.Session(r).MayList)
+		return keys
+	}))
+	if g.config.OwnReport == nil {
+		r.Add("GET /v1/events", httpaccess.CanView, g.getEvents) // a coordinator has the events itself
+	} else {
+		r.Add("GET /v1/coordinator-report", httpaccess.CanView, g.getCoordinatorReport)
+	}
+}
+
+func (g *Gatherer) getStatus(w http.ResponseWriter, r *http.Request) {
+	maxAge, patience := maxStatusAge, pagePatience
+	switch r.URL.Query().Get("fresh") {
+	case "", "false":
+	case "true":
+		maxAge, patience = 0, fullPatience
+		g.endRests()
+	default:
+		writeBadQuery(w, "fresh: want true or false")
+		return
+	}
+	body, err := g.status(r.Context(), maxAge, patience)
+	if err != nil {
+		writeUnavailable(w, err)
+		return
+	}
+	writeBody(w, r, body)
+}
+
+// merged returns a handler that gathers a part of the nodes' reports, and responds with the result of merge.
+func (g *Gatherer) merged(part string, merge func(*gatheredParts, *http.Request) any) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		parts, err := g.parts(r.Context(), part)
+		if err != nil {
+			writeUnavailable(w, err)
+			return
+		}
+		writeJSON(w, r, merge(parts, r))
+	}
+}
+
+// getEvents responds from the copy, which stays while all coordinators are down.
+func (g *Gatherer) getEvents(w http.ResponseWriter, r *http.Request) {
+	filter, err := mapjson.ParseEventFilter(r.URL.Query())
+	if err != nil {
+		writeBadQuery(w, err.Error())
+		return
+	}
+	local, current, err := g.pollCoordinators()
+	if err != nil {
+		writeUnavailable(w, err)
+		return
+	}
+	current.wait(r.Context(), fullPatience)
+	g.coordinatorReports(local)
+	writeJSON(w, r, g.events.all().Filter(filter))
+}
+
+func (g *Gatherer) getCoordinatorReport(w http.ResponseWriter, r *http.Request) {
+	filter, err := mapjson.ParseEventFilter(r.URL.Query())
+	if err != nil {
+		writeBadQuery(w, err.Error())
+		return
+	}
+	writeJSON(w, r, g.config.OwnReport(filter.After))
+}
+
+func writeBadQuery(w http.ResponseWriter, detail string) {
+	httpguard.Refusal{Status: http.StatusBadRequest, Code: "bad-request", Detail: detail}.Write(w)
+}
+
+// writeUnavailable says why the server cannot describe the cluster.
+func writeUnavailable(w http.ResponseWriter, err error) {
+	httpguard.Refusal{Status: http.StatusServiceUnavailable, Code: "unavailable", Detail: err.Error()}.Write(w)
+}
+
+// writeJSON responds with a value and its ETag, or with 304 if the caller has the value.
+func writeJSON(w http.ResponseWriter, r *http.Request, value any) {
+	writeBody(w, r, httpguard.MarshalJSON(value))
+}
+
+func writeBody(w http.ResponseWriter, r *http.Request, body []byte) {
+	h, etag := w.Header(), `"`+strconv.FormatUint(xxhash.Sum64(body), 16)+`"`
+	h.Set("Cache-Control", "no-store")
+	h.Set("ETag", etag)
+	if strings.Contains(r.Header.Get("If-None-Match"), etag) { // also in a list, and after a proxy has made it weak
+		w.WriteHeader(http.StatusNotModified)
+		return
+	}
+	h.Set("Content-Type", "application/json")
+	h.Set("Content-Length", strconv.Itoa(len(body)))
+	_, _ = w.Write(body) //nolint:gosec // the body is JSON, and has that type. If the write fails, the client has disconnected
+}

@@ -1,0 +1,116 @@
+// Package status says how the cluster is, what is wrong with it, and what an operator should do. Nodes and
+// coordinators each have a Gatherer, which asks the other servers while a console or holdfast status looks. Both
+// show its words unchanged.
+//
+// The package changes nothing in the cluster, and no request for a key depends on it. See DESIGN.md.
+package status
+
+import (
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+// Status is the response to GET /v1/status.
+type Status struct {
+	Time time.Time `json:"time"`
+	Via  string    `json:"via"` // is the server that answered
+	// MapTime is when that server last knew that its map was the leader's. It is zero if the server never did.
+	MapTime time.Time `json:"map_time,omitzero"`
+	// Source is the coordinator whose report the status has used. It is "" if none answered.
+	Source  string          `json:"source,omitempty"`
+	Cluster mapjson.Cluster `json:"cluster"`
+	Faults  []Fault         `json:"faults"`  // the worst comes first
+	Summary string          `json:"summary"` // is "" if the cluster is degraded
+	Served  Served          `json:"served"`
+	Nodes   []Node          `json:"nodes"`
+	// WaitingStarts are the starts of nodes that wait for holdfast accept-start.
+	WaitingStarts []state.UnsettledIncarnation `json:"waiting_starts"`
+	Rebalance     partition.RebalanceSettings  `json:"rebalance"`
+	Moves         []Move                       `json:"moves"`
+	PlannedMoves  *int                         `json:"planned_moves,omitempty"` // only the leader knows them
+	LastEvent     uint64                       `json:"last_event"`
+}
+
+// IsDegraded reports whether a fault is critical or a warning.
+func (s *Status) IsDegraded() bool {
+	return slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Level != Info })
+}
+
+// Level says how urgent a fault is.
+type Level string
+
+// The levels of faults.
+const (
+	Critical Level = "critical" // requests fail
+	Warning  Level = "warning"  // requests are served, but the cluster has lost some of its safety
+	Info     Level = "info"     // there is time
+)
+
+// Fault is one cause with its effects. Its texts are whole sentences, and commands stand in backticks.
+type Fault struct {
+	Code    string             `json:"code"` // programs decide by the code; the texts may change
+	Level   Level              `json:"level"`
+	Nodes   []partition.NodeID `json:"nodes"`
+	Title   string             `json:"title"`
+	Detail  string             `json:"detail,omitempty"`
+	ToDo    string             `json:"todo"`
+	Wait    string             `json:"wait,omitempty"` // says what happens if the operator does nothing
+	Risk    string             `json:"risk,omitempty"`
+	Runbook string             `json:"runbook,omitempty"` // is a heading of docs/operate/runbooks.md
+}
+
+// Served counts what the cluster still serves.
+type Served struct {
+	Partitions     int `json:"partitions"`
+	Readable       int `json:"readable"`
+	Writable       int `json:"writable"`
+	Replicas       int `json:"replicas"`         // the partitions should have so many
+	ReplicasInSync int `json:"replicas_in_sync"` // leaves out those on nodes that are down
+}
+
+// Node is a node with the numbers of its replicas, and with its own figures.
+type Node struct {
+	mapjson.Node
+	Since     time.Time `json:"since,omitzero"` // is the time of the last event about its state
+	Primaries int       `json:"primaries"`
+	Replicas  int       `json:"replicas"` // counts those that the map has in sync
+	Learners  int       `json:"learners"`
+	Figures   *Figures  `json:"figures,omitempty"` // is nil if the node did not answer
+}
+
+// Move is a move in progress. Rate and TimeLeft are zero while they are unknown.
+type Move struct {
+	mapjson.Move
+	Rate     float64         `json:"rate,omitempty"` // is in bytes per second
+	TimeLeft mapjson.Seconds `json:"time_left,omitempty"`
+}
+
+// CoordinatorReport is the response to GET /v1/coordinator-report: what only a coordinator knows.
+type CoordinatorReport struct {
+	ID      string          `json:"id"`
+	Cluster mapjson.Cluster `json:"cluster"`
+	Nodes   []mapjson.Node  `json:"nodes"`
+	Moves   mapjson.Moves   `json:"moves"`
+	// PlannedMoves counts the moves that have not begun. Only the leader reports it, from its second report on.
+	PlannedMoves *int                         `json:"planned_moves,omitempty"`
+	ReplaceAfter mapjson.Seconds              `json:"replace_after"`
+	FrozenMap    *FrozenMap                   `json:"frozen_map,omitempty"`
+	Unsettled    []state.UnsettledIncarnation `json:"unsettled_incarnations"`
+	Certificates CertificateEnds              `json:"certificates"`
+	Events       mapjson.Events               `json:"events"` // has those that the caller lacks
+}
+
+// isOfLeader reports whether the leader has made the report.
+func (r *CoordinatorReport) isOfLeader() bool { return r.ID == r.Cluster.Leader }
+
+// FrozenMap says what a map that waits for holdfast recover-map lacks. coordinator.MapRecovery explains the fields.
+type FrozenMap struct {
+	Frozen          []partition.ID     `json:"frozen"`
+	Waiting         []partition.NodeID `json:"waiting"`
+	Missing         []partition.NodeID `json:"missing"`
+	UnapprovedNodes []partition.NodeID `json:"unapproved_nodes"`
+}

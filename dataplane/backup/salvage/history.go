@@ -1,0 +1,276 @@
+package salvage
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// storedCopy is a copy with its directory.
+type storedCopy struct {
+	*storage.Copy
+	dir *storage.Remains
+}
+
+// isTrusted is false for a copy that may be in the quarantine because it had diverged.
+func (c storedCopy) isTrusted() bool { return !c.IsQuarantined || c.HasEnd }
+
+// applied returns positions that the copy has applied.
+func (c storedCopy) applied() []entry.Position {
+	all := []entry.Position{c.Flushed}
+	for _, s := range c.States {
+		all = append(all, s.Meta.Applied)
+	}
+	return all
+}
+
+// positions returns all positions that the copy is known to have reached.
+func (c storedCopy) positions() []entry.Position {
+	all := c.applied()
+	for _, e := range slices.Concat(c.Runs...) {
+		all = append(all, e.Position)
+	}
+	return all
+}
+
+func (c storedCopy) end() (end entry.Position) {
+	for _, p := range c.positions() {
+		if end.Less(p) {
+			end = p
+		}
+	}
+	return end
+}
+
+func (c storedCopy) hasData() bool { return len(c.Runs)+len(c.States) > 0 }
+
+// history is a partition's log, as far as its copies show it. As in a takeover, the newest log counts.
+type history struct {
+	all           []storedCopy
+	copies        []storedCopy             // the copies that count
+	obsolete      []storedCopy             // the copies with data of another lineage
+	configuration *partition.Configuration // the newest one, or nil
+	head          entry.Position
+	// reach has for each epoch a sequence up to which the epoch's entries are known to lead to head.
+	reach   map[partition.Epoch]uint64
+	entries []*entry.Entry // in order; those up to gap are a guess
+	gap     uint64         // the highest sequence whose entry is unknown, or 0
+	commit  uint64         // the entries up to this sequence are committed, or any primary would commit them
+	doubt   string         // why no key is certain, or ""
+}
+
+func newHistory(copies []storedCopy, dirs []*storage.Remains) *history {
+	h := &history{all: copies, reach: map[partition.Epoch]uint64{}}
+	h.chooseCopies(copies)
+	for _, c := range h.copies {
+		if end := c.end(); h.head.Less(end) {
+			h.head = end
+		}
+		for _, p := range c.applied() {
+			if c.isTrusted() {
+				h.confirm(p)
+				h.commit = max(h.commit, p.Sequence)
+			}
+		}
+	}
+	h.confirm(h.head)
+	h.chooseEntries()
+	h.doubt = cmp.Or(h.doubt, h.doubtAboutEnd(dirs))
+	if h.doubt == "" {
+		h.commit = max(h.commit, h.sharedSequence())
+	}
+	return h
+}
+
+func (h *history) confirm(p entry.Position) { h.reach[p.Epoch] = max(h.reach[p.Epoch], p.Sequence) }
+
+// chooseCopies keeps the copies of the newest lineage. Diverged copies count only if no other has data.
+func (h *history) chooseCopies(copies []storedCopy) {
+	var lineage uint32
+	var newest partition.Epoch
+	for _, c := range copies {
+		if epoch := c.end().Epoch; epoch > newest {
+			newest = epoch
+			lineage = c.Lineage
+		}
+		if c.Configuration != nil && (h.configuration == nil || c.Configuration.Epoch > h.configuration.Epoch) {
+			h.configuration = c.Configuration
+		}
+		if c.dir.Store == 0 {
+			h.doubt = fmt.Sprintf("store.json in %s is damaged or missing", c.dir.Dir)
+		}
+	}
+	if h.configuration != nil && h.configuration.Epoch >= newest {
+		lineage = h.configuration.Lineage
+	}
+	var diverged []storedCopy
+	for _, c := range copies {
+		switch {
+		case c.Lineage != lineage && c.end().Sequence > 0:
+			h.obsolete = append(h.obsolete, c)
+		case c.Mark == partition.Diverged:
+			diverged = append(diverged, c)
+		default:
+			h.copies = append(h.copies, c)
+		}
+	}
+	if rest := slices.Concat(diverged, h.obsolete); len(rest) > 0 && !slices.ContainsFunc(h.copies, storedCopy.hasData) {
+		h.copies = rest
+		h.obsolete = nil
+		h.doubt = "all copies have diverged, or are from an earlier lineage"
+	}
+}
+
+// chooseEntries follows the log backwards from head. Two logs with the same position are equal up to that
+// position, so any copy may supply an entry, or show which entry precedes it.
+func (h *history) chooseEntries() {
+	byPosition := map[entry.Position]*entry.Entry{}
+	previous := map[entry.Position]entry.Position{}
+	for _, c := range h.copies {
+		for _, run := range c.Runs {
+			latest := map[uint64]entry.Position{}
+			for _, e := range run {
+				if same := byPosition[e.Position]; same != nil && partitionfile.NextHash(0, same) != partitionfile.NextHash(0, e) {
+					h.doubt = fmt.Sprintf("the copies differ in entry %d", e.Sequence)
+				}
+				byPosition[e.Position] = e
+				latest[e.Sequence] = e.Position
+				if p, ok := latest[e.Sequence-1]; ok {
+					previous[e.Position] = p
+				}
+			}
+		}
+	}
+	newestFirst := slices.SortedFunc(maps.Keys(byPosition), func(a, b entry.Position) int {
+		return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), cmp.Compare(b.Sequence, a.Sequence))
+	})
+	h.gap = h.head.Sequence
+	limit := h.head // no earlier entry has a higher sequence or epoch
+	for _, p := range newestFirst {
+		if p.Sequence > limit.Sequence || p.Epoch > limit.Epoch {
+			continue
+		}
+		h.entries = append(h.entries, byPosition[p])
+		limit = entry.Position{Sequence: p.Sequence - 1, Epoch: p.Epoch}
+		if p.Sequence > h.reach[p.Epoch] {
+			continue
+		}
+		if p.Sequence == h.gap {
+			h.gap--
+		}
+		if before, ok := previous[p]; ok {
+			h.confirm(before)
+			limit = before
+		}
+	}
+	slices.Reverse(h.entries)
+}
+
+// holders returns the replicas that had all acknowledged writes in the newest configuration.
+func (h *history) holders() []partition.Replica {
+	if complete := h.configuration.Complete(); len(complete) > 0 {
+		return complete
+	}
+	return h.configuration.Unavailable
+}
+
+// doubtAboutEnd returns why acknowledged writes may follow head, or "". In the newest configuration such a
+// write has reached every holder. In a later one it has reached min-in-sync replicas.
+func (h *history) doubtAboutEnd(dirs []*storage.Remains) string {
+	switch {
+	case len(h.copies) == 0:
+		return "no directory has a copy"
+	case h.configuration == nil || h.configuration.Epoch < h.head.Epoch:
+		return "the logs have lost the last configuration, so later writes may be missing"
+	}
+	minInSync := h.configuration.MinInSync
+	hasWitness := false
+	unknown := map[partition.NodeID]bool{}
+	for _, r := range h.holders() {
+		i := slices.IndexFunc(dirs, func(d *storage.Remains) bool { return d.Store == r.Store })
+		if i < 0 {
+			return fmt.Sprintf("the directory of node %s is not given, and may have later writes", r.Node)
+		}
+		minInSync = min(minInSync, dirs[i].Settings.MinInSync)
+		if hasEnd, wasComplete := h.endOf(r); hasEnd && wasComplete {
+			hasWitness = true
+		} else {
+			unknown[r.Node] = true
+		}
+	}
+	for _, r := range h.configuration.Learners {
+		if hasEnd, _ := h.endOf(r); !hasEnd {
+			unknown[r.Node] = true
+		}
+	}
+	if !hasWitness || len(unknown) >= max(1, minInSync) {
+		return fmt.Sprintf("the logs of %v may have lost later writes", slices.Sorted(maps.Keys(unknown)))
+	}
+	return ""
+}
+
+// endOf reports whether a store's copies have their ends, back to the last one that was in sync or eligible. An
+// empty learner in place of a lost copy says nothing about that copy.
+func (h *history) endOf(r partition.Replica) (hasEnd, wasComplete bool) {
+	for _, c := range slices.Backward(h.all) {
+		if c.dir.Store != r.Store {
+			continue
+		}
+		if !c.HasEnd || !slices.Contains(h.copies, c) {
+			break
+		}
+		hasEnd = true
+		if c.Configuration != nil && slices.Contains(c.Configuration.Complete(), r) {
+			return true, true
+		}
+	}
+	return hasEnd, false
+}
+
+// sharedSequence returns the last sequence that all holders have reached.
+func (h *history) sharedSequence() uint64 {
+	reached := map[partition.StoreID]uint64{}
+	for _, c := range h.copies {
+		for _, p := range c.positions() {
+			reached[c.dir.Store] = max(reached[c.dir.Store], min(p.Sequence, h.reach[p.Epoch]))
+		}
+	}
+	shared := h.head.Sequence
+	for _, r := range h.holders() {
+		shared = min(shared, reached[r.Store])
+	}
+	return shared
+}
+
+// writes returns the last write of each key among the entries after one sequence, up to another.
+func (h *history) writes(after, upTo uint64) map[string]*entry.Entry {
+	last := map[string]*entry.Entry{}
+	for _, e := range h.entries {
+		if e.Sequence <= after || e.Sequence > upTo {
+			continue
+		}
+		for i := range e.WriteCount() {
+			last[e.Write(i).KeyString()] = e.Write(i)
+		}
+	}
+	return last
+}
+
+// loggedTime returns the latest logged time of the partition.
+func (h *history) loggedTime() (now entry.LoggedTime) {
+	for _, e := range h.entries {
+		now = max(now, e.LoggedAt)
+	}
+	for _, c := range h.copies {
+		for _, s := range c.States {
+			now = max(now, s.Meta.LoggedTime)
+		}
+	}
+	return now
+}

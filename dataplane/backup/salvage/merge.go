@@ -1,0 +1,210 @@
+package salvage
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// fileState is the state in a copy's file.
+type fileState struct {
+	*partitionfile.SalvagedState
+	sequence  uint64 // the last entry in the state; a guess if the meta record is lost
+	isTrusted bool
+}
+
+// merger writes the keys of one partition: the state of one file, and the entries after that state.
+type merger struct {
+	*history
+	id  partition.ID
+	out Output
+	now entry.LoggedTime
+}
+
+func merge(ctx context.Context, id partition.ID, h *history, out Output) error {
+	m := merger{history: h, id: id, out: out, now: h.loggedTime()}
+	files, baseDoubt := m.chooseBase(ctx)
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	m.report("", h.doubt)
+	m.report("", baseDoubt)
+	for _, c := range h.obsolete {
+		m.report("", fmt.Sprintf("a copy of an earlier lineage in %s is left out", c.dir.Dir))
+	}
+	after := h.gap // the entries after the gap are known, whatever the files have
+	if len(files) == 0 {
+		after = 0
+	} else if baseDoubt == "" || files[0].sequence < after {
+		after = files[0].sequence
+	}
+	later := h.writes(after, h.head.Sequence)
+	for item := range m.rebuild(ctx, files) {
+		if later[item.Key] != nil {
+			continue
+		}
+		if err := m.write(item, baseDoubt == ""); err != nil {
+			return err
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(later)) {
+		e := later[key]
+		if e.Sequence > h.commit && h.doubt == "" {
+			m.report(key, "its last write or deletion may not be committed")
+		}
+		if e.Kind != entry.Put {
+			continue
+		}
+		if err := m.write(partitionfile.ItemOf(e), h.gap < e.Sequence && e.Sequence <= h.commit); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+func (m *merger) report(key, reason string) {
+	if reason != "" {
+		m.out.Doubt(Doubt{Partition: m.id, Key: key, Reason: reason})
+	}
+}
+
+func (m *merger) write(item partitionfile.SalvagedItem, isCertain bool) error {
+	switch v := item.Version; {
+	case v.Expires != entry.Never && v.Expires <= m.now:
+	case !item.HasValue:
+		m.report(item.Key, "its value is damaged in all copies")
+	default:
+		return m.out.Item(Item{Key: item.Key, Value: item.Value, Format: v.Format, TimeLeft: v.TimeLeft(m.now), IsCertain: isCertain && m.doubt == ""})
+	}
+	return nil
+}
+
+// chooseBase returns the files for rebuild. It prefers a base that the log continues without a gap, and
+// whose sum proves the rebuilt state. If there is none, doubt says why, and the base is the newest file.
+func (m *merger) chooseBase(ctx context.Context) (files []fileState, doubt string) {
+	if m.gap == 0 && m.doubt == "" {
+		return nil, "" // the log has everything
+	}
+	for _, c := range m.copies {
+		for _, s := range c.States {
+			files = append(files, fileState{s, cmp.Or(s.Meta.Applied.Sequence, c.Flushed.Sequence), c.isTrusted()})
+		}
+	}
+	slices.SortStableFunc(files, func(a, b fileState) int { return cmp.Compare(b.sequence, a.sequence) })
+	if m.gap > 0 {
+		doubt = fmt.Sprintf("no copy has entry %d, which may have changed any earlier key", m.gap)
+	}
+	for i, base := range files {
+		if base.sequence < m.gap {
+			break
+		}
+		ordered := slices.Concat(files[i:i+1], files[:i], files[i+1:])
+		var sum uint64
+		for item := range m.rebuild(ctx, ordered) {
+			sum += item.Sum
+		}
+		switch {
+		case !base.HasSum(sum):
+			doubt = "the files do not add up to their checksum: keys are missing or stale"
+		case !base.isTrusted:
+			doubt = "a file in the quarantine is complete, but its replica may have diverged"
+		default:
+			return ordered, ""
+		}
+	}
+	return files, doubt
+}
+
+// cursor is a position in the items of a file. At the end, the item has no key.
+type cursor struct {
+	sequence uint64
+	item     partitionfile.SalvagedItem
+	next     func() (partitionfile.SalvagedItem, bool)
+}
+
+func (c *cursor) advance() { c.item, _ = c.next() }
+
+// rebuild returns the state of the first file, the base, in key order. Where the base is damaged, it
+// guesses from the other files and the log. It ends early if ctx ends.
+func (m *merger) rebuild(ctx context.Context, files []fileState) iter.Seq[partitionfile.SalvagedItem] {
+	return func(yield func(partitionfile.SalvagedItem) bool) {
+		if len(files) == 0 {
+			return
+		}
+		cursors := make([]*cursor, len(files))
+		for i, f := range files {
+			next, stop := iter.Pull(f.Items())
+			defer stop()
+			cursors[i] = &cursor{sequence: f.sequence, next: next}
+			cursors[i].advance()
+		}
+		logged := m.writes(0, files[0].sequence)
+		loggedKeys := slices.Sorted(maps.Keys(logged))
+		for key := lowestKey(cursors, loggedKeys); key != "" && ctx.Err() == nil; key = lowestKey(cursors, loggedKeys) {
+			if item, ok := chooseVersion(key, cursors, logged[key]); ok && !yield(withValue(item, cursors, logged[key])) {
+				return
+			}
+			if logged[key] != nil {
+				loggedKeys = loggedKeys[1:]
+			}
+			for _, c := range cursors {
+				if c.item.Key == key {
+					c.advance()
+				}
+			}
+		}
+	}
+}
+
+// lowestKey returns the next key of all sources, or "".
+func lowestKey(cursors []*cursor, loggedKeys []string) (key string) {
+	if len(loggedKeys) > 0 {
+		key = loggedKeys[0]
+	}
+	for _, c := range cursors {
+		if c.item.Key != "" && (key == "" || c.item.Key < key) {
+			key = c.item.Key
+		}
+	}
+	return key
+}
+
+// chooseVersion returns the item of a key in the base's state. The first file that is intact at the key decides,
+// unless the log has a better answer. logged is the key's last known write in that state, or nil.
+func chooseVersion(key string, cursors []*cursor, logged *entry.Entry) (item partitionfile.SalvagedItem, exists bool) {
+	for _, c := range cursors {
+		if logged != nil && (c.sequence < logged.Sequence || c.sequence > cursors[0].sequence) {
+			continue
+		}
+		if c.item.Key == key || !c.item.FollowsGap {
+			return c.item, c.item.Key == key
+		}
+	}
+	if logged == nil || logged.Kind != entry.Put {
+		return item, false
+	}
+	return partitionfile.ItemOf(logged), true
+}
+
+// withValue replaces an item that has a damaged value by an intact one of the same version, if there is one.
+func withValue(item partitionfile.SalvagedItem, cursors []*cursor, logged *entry.Entry) partitionfile.SalvagedItem {
+	if item.HasValue {
+		return item
+	}
+	for _, c := range cursors {
+		if c.item.HasValue && c.item.Key == item.Key && c.item.Version == item.Version {
+			return c.item
+		}
+	}
+	if logged != nil && logged.Kind == entry.Put && logged.Version() == item.Version {
+		return partitionfile.ItemOf(logged)
+	}
+	return item
+}

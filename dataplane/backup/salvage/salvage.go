@@ -1,0 +1,134 @@
+// Package salvage merges what remains in the data directories of stopped nodes, when no replica is
+// intact. It decides which values are certain: committed, and neither replaced nor deleted since.
+// The command holdfast salvage calls it. It never writes. ../DESIGN.md has the rules.
+package salvage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Item is a key with the newest value that remains.
+type Item struct {
+	Key       string
+	Value     []byte // the value is valid until Output.Item returns
+	Format    entry.Format
+	TimeLeft  time.Duration // 0 if the value never expires
+	IsCertain bool
+}
+
+// Doubt says why a key is uncertain. Without a key it concerns the partition, which may also lack keys.
+type Doubt struct {
+	Partition partition.ID
+	Key       string
+	Reason    string
+}
+
+// Output receives the results. A Doubt precedes each uncertain Item.
+type Output interface {
+	Item(Item) error
+	Doubt(Doubt)
+}
+
+// passLogBytes is about how many bytes of all logs are in memory. Larger logs are read in several passes,
+// each for some partitions.
+const passLogBytes = 256 << 20
+
+// Source is a set of locked data directories of one cluster.
+type Source struct {
+	Partitions int // 0 if no store.json is intact
+
+	dirs   []*storage.Remains
+	passes int
+}
+
+// Open locks the directories.
+func Open(dirs []string) (*Source, error) {
+	s := &Source{}
+	var logBytes int64
+	for _, dir := range dirs {
+		r, err := storage.OpenRemains(dir)
+		if err == nil {
+			err = s.checkFits(r)
+			s.dirs = append(s.dirs, r)
+		}
+		if err != nil {
+			return nil, errors.Join(err, s.Close())
+		}
+		logBytes += r.LogBytes
+		s.Partitions = max(s.Partitions, r.Settings.Partitions)
+	}
+	s.passes = int(logBytes/passLogBytes) + 1
+	return s, nil
+}
+
+func (s *Source) checkFits(r *storage.Remains) error {
+	for _, other := range s.dirs {
+		if r.Store != 0 && r.Store == other.Store {
+			return fmt.Errorf("%s and %s are the same store: give only the newer one", other.Dir, r.Dir)
+		}
+		if r.ClusterID != "" && other.ClusterID != "" && r.ClusterID != other.ClusterID {
+			return fmt.Errorf("data directory %s %w: its cluster is %q, that of %s is %q", r.Dir, storage.ErrWrongCluster, r.ClusterID, other.Dir, other.ClusterID)
+		}
+	}
+	return nil
+}
+
+// Close releases the directories.
+func (s *Source) Close() (err error) {
+	for _, r := range s.dirs {
+		err = errors.Join(err, r.Close())
+	}
+	return err
+}
+
+// Run salvages some partitions, or all if only is empty.
+func (s *Source) Run(ctx context.Context, only []partition.ID, out Output) error {
+	for pass := range s.passes {
+		isInPass := func(id partition.ID) bool { return int(id)%s.passes == pass }
+		if len(only) > 0 && !slices.ContainsFunc(only, isInPass) {
+			continue
+		}
+		copies, err := s.read(ctx, only, isInPass)
+		if err != nil {
+			return err
+		}
+		for _, id := range slices.Sorted(maps.Keys(copies)) {
+			if err := merge(ctx, id, newHistory(copies[id], s.dirs), out); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// read returns the copies of a pass. The result also has the partitions without a copy.
+func (s *Source) read(ctx context.Context, only []partition.ID, isInPass func(partition.ID) bool) (map[partition.ID][]storedCopy, error) {
+	isWanted := func(id partition.ID) bool { return isInPass(id) && (len(only) == 0 || slices.Contains(only, id)) }
+	all := map[partition.ID][]storedCopy{}
+	for id := range partition.ID(partition.MaxPartitions) {
+		if isWanted(id) && (int(id) < max(1, s.Partitions) || len(only) > 0) {
+			all[id] = nil
+		}
+	}
+	for _, dir := range s.dirs {
+		found, err := dir.Copies(isWanted)
+		if err := errors.Join(err, ctx.Err()); err != nil {
+			return nil, err
+		}
+		for id, copies := range found {
+			for _, c := range copies {
+				all[id] = append(all[id], storedCopy{c, dir})
+			}
+		}
+	}
+	return all, nil
+}

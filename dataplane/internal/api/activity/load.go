@@ -1,0 +1,175 @@
+package activity
+
+import (
+	"math/bits"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+const (
+	// A key is hot if it has hotRate operations per second in a step, and hotShare of all. It stays hot while it has
+	// half of both, so that a key near the limits does not cause an event in each step.
+	hotRate, hotShare = 200, 0.25
+	// keptKeys is how many keys a step keeps and a report has: by requests, and as many by bytes.
+	keptKeys = 32
+	// minSamples is how many samples an estimate needs. One sample of many requests says nothing of its key.
+	minSamples = 3
+	// maxClusterRates is about how many rates of partitions all nodes report together.
+	maxClusterRates = 1 << 18
+)
+
+// Operation is a read or a write of one key.
+type Operation struct {
+	Partition  partition.ID
+	Partitions int // the cluster has this many partitions
+	IsRead     bool
+	ValueBytes int    // the request or the response has this many bytes of the value
+	From       string // is the client's address, with its port
+}
+
+// amount has operations, and the bytes of their keys and values.
+type amount struct{ requests, bytes float64 }
+
+func (a *amount) add(other amount) {
+	a.requests += other.requests
+	a.bytes += other.bytes
+}
+
+type partitionCounter struct{ requests, bytes atomic.Int64 }
+
+// Count counts an operation for its partition, and may take it as a sample of its key. Count does not keep the key.
+// Unless the operation is a sample, Count takes no lock, allocates nothing and reads no clock: see BenchmarkCount.
+func Count[Key string | []byte](r *Recorder, key Key, o Operation) {
+	counters := r.partitions.Load()
+	for counters == nil || int(o.Partition) >= len(*counters) {
+		r.partitions.CompareAndSwap(counters, new(make([]partitionCounter, max(o.Partitions, int(o.Partition)+1))))
+		counters = r.partitions.Load()
+	}
+	bytes, c := len(key)+o.ValueBytes, &(*counters)[o.Partition]
+	c.requests.Add(1)
+	c.bytes.Add(int64(bytes))
+
+	// A large value is more likely to be a sample, because few of them can be most of the traffic.
+	chances, interval := uint64(1+bytes/bytesPerChance), uint64(1)<<r.sampler.level.Load()
+	if rand.Uint64()>>bits.LeadingZeros64(interval-1) < chances {
+		r.sampler.add(string(key), &o, float64(bytes), float64(interval)/float64(min(chances, interval)))
+	}
+}
+
+// takePartitions returns the amounts of the step in progress and resets them, or nil if there are none.
+func (r *Recorder) takePartitions() (taken []amount) {
+	counters := r.partitions.Load()
+	if counters == nil {
+		return nil
+	}
+	for i := range *counters {
+		if c := &(*counters)[i]; c.requests.Load() > 0 {
+			if taken == nil {
+				taken = make([]amount, len(*counters))
+			}
+			taken[i] = amount{float64(c.requests.Swap(0)), float64(c.bytes.Swap(0))}
+		}
+	}
+	return taken
+}
+
+// recentPartitions returns the amount of each partition in the last minute. The caller holds mu.
+func (r *Recorder) recentPartitions() []amount {
+	counters := r.partitions.Load()
+	if counters == nil {
+		return nil
+	}
+	all := make([]amount, len(*counters))
+	for i := range all {
+		all[i] = amount{float64((*counters)[i].requests.Load()), float64((*counters)[i].bytes.Load())}
+	}
+	for _, step := range r.recent {
+		for i, a := range step.partitions {
+			all[i].add(a)
+		}
+	}
+	return all
+}
+
+func sum(amounts []amount) (total amount) {
+	for _, a := range amounts {
+		total.add(a)
+	}
+	return total
+}
+
+// PartitionRates returns the rates of the partitions that had operations in the last minute. nodes is the size
+// of the cluster.
+//
+// The clients of each node may use all partitions, so the reports of a large cluster would have millions of rates.
+// Beyond its share of maxClusterRates, a node reports the large rates, and a sample of the small ones that has about
+// the same sum (threshold sampling: Duffield, Lund and Thorup, "Learn more, sample less", 2005).
+func (r *Recorder) PartitionRates(nodes int) []status.PartitionRate {
+	r.mu.Lock()
+	window := r.window(r.advance()).Seconds()
+	all := r.recentPartitions()
+	r.mu.Unlock()
+
+	total, limit, rates := sum(all), maxClusterRates/max(1, nodes), []status.PartitionRate{}
+	for id, a := range all {
+		chance := 1.0
+		if len(all) > limit {
+			chance = min(1, float64(limit)/2*(a.requests/max(1, total.requests)+a.bytes/max(1, total.bytes)))
+		}
+		if a.requests > 0 && rand.Float64() < chance {
+			rates = append(rates, status.PartitionRate{
+				Partition: partition.ID(id), Requests: status.Round(a.requests / chance / window), Traffic: status.Round(a.bytes / chance / window),
+			})
+		}
+	}
+	return rates
+}
+
+// HotKeys returns the keys with the most requests and the most bytes in the last minute, with their names.
+func (r *Recorder) HotKeys() *status.HotKeys {
+	r.mu.Lock()
+	window := r.window(r.advance())
+	total, counts := sum(r.recentPartitions()), r.sampler.peek()
+	for _, step := range r.recent {
+		counts = append(counts, step.keys...)
+	}
+	r.mu.Unlock()
+
+	seconds := window.Seconds()
+	out := &status.HotKeys{Window: mapjson.Seconds(window), Requests: status.Round(total.requests / seconds), Traffic: status.Round(total.bytes / seconds)}
+	for _, c := range counts {
+		key := status.HotKey{Partition: c.partition, Requests: c.requests / seconds, Traffic: c.bytes / seconds, ReadShare: c.reads / c.requests}
+		key.SetName(c.key)
+		out.Keys = append(out.Keys, key)
+	}
+	out.Keys = status.MergeKeys(out.Keys, keptKeys)
+	return out
+}
+
+// HotPartition describes the key that was hot in the last finished step, or returns nil. The caller must not change
+// the result.
+func (r *Recorder) HotPartition() *status.HotPartition { return r.hot.Load() }
+
+// findHot returns the hot key of a step, or nil. before is the result for the previous step. A key that only one
+// client uses is not hot: the client waits for each response, so it cannot overload a node.
+func findHot(step *recentStep, took time.Duration, before *status.HotPartition) *status.HotPartition {
+	i := slices.IndexFunc(step.keys, func(c keyCount) bool { return c.clients.areSeveral }) // the keys are in order
+	if i < 0 {
+		return nil
+	}
+	c, factor := &step.keys[i], 1.0
+	if before != nil && before.Partition == c.partition {
+		factor = 0.5
+	}
+	rate, share := c.requests/took.Seconds(), c.requests/max(c.requests, sum(step.partitions).requests)
+	if rate < factor*hotRate || share < factor*hotShare {
+		return nil
+	}
+	return &status.HotPartition{Partition: c.partition, Requests: status.Round(rate), Share: status.Round(share)}
+}

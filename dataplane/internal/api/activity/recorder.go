@@ -1,0 +1,176 @@
+// Package activity remembers what the clients of one data node ask for: the requests of the last hour, and the
+// load of partitions and keys in the last minute. The gateway counts, and returns the results at /v1/report.
+// Package status merges the reports of all nodes. Nothing here is stored, and no request depends on it.
+// ../DESIGN.md describes the steps and the sampling.
+package activity
+
+import (
+	"context"
+	"crypto/rand"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+const (
+	// recentSteps is how many finished steps count as the last minute, besides the step in progress.
+	recentSteps = 6
+	// rateWindow is the shortest time over which RequestRate measures.
+	rateWindow = 2 * time.Second
+)
+
+// Config connects a Recorder to its node. The functions must be safe for concurrent use.
+type Config struct {
+	// Now reads a steady clock, which should run while the machine sleeps.
+	Now func() time.Duration
+	// Totals reads the node's counters. They never fall, and need not begin at zero.
+	Totals func() status.Counts
+}
+
+// Recorder divides the time of a node into steps, and keeps what has happened in each. It is safe for concurrent use.
+type Recorder struct {
+	config    Config
+	run       string
+	started   time.Time
+	startedAt time.Duration // is started on the steady clock
+	origin    time.Duration // step 0 began at this time of the steady clock
+
+	partitions atomic.Pointer[[]partitionCounter] // has the step in progress; nil before the first operation
+	sampler    sampler
+	hot        atomic.Pointer[status.HotPartition]
+
+	mu     sync.Mutex
+	next   int64         // is the number of the step in progress
+	began  reading       // was read when that step began
+	marks  [2]reading    // RequestRate measures from the older, first mark
+	hour   []status.Step // has the finished steps with requests
+	recent []recentStep  // has the finished steps of the last minute
+}
+
+// reading has the totals at a time of the steady clock.
+type reading struct {
+	status.Counts
+	at time.Duration
+}
+
+// recentStep has the details of a step, which are kept for a minute.
+type recentStep struct {
+	number     int64
+	partitions []amount // is nil for a step without operations
+	keys       []keyCount
+}
+
+// NewRecorder returns a recorder whose first step is in progress. Call Run.
+func NewRecorder(c Config) *Recorder {
+	r := &Recorder{config: c, run: rand.Text(), started: time.Now(), startedAt: c.Now()}
+	// The steps of all nodes end together if the wall clocks agree now. The recorder never reads that clock again.
+	r.origin = r.startedAt - r.started.Sub(r.started.Truncate(status.TrafficStep))
+	r.began = reading{c.Totals(), r.startedAt}
+	r.marks = [2]reading{r.began, r.began}
+	return r
+}
+
+// Started returns when the recorder was created.
+func (r *Recorder) Started() time.Time { return r.started }
+
+// Run ends each step in time, until ctx ends.
+func (r *Recorder) Run(ctx context.Context) {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-timer.C:
+		}
+		r.mu.Lock()
+		now := r.advance()
+		timer.Reset(r.beginOf(r.next+1) - now)
+		r.mu.Unlock()
+	}
+}
+
+func (r *Recorder) beginOf(step int64) time.Duration {
+	return r.origin + time.Duration(step)*status.TrafficStep
+}
+
+// advance ends the step in progress if its time is over, and returns the time. After a pause of the process, that
+// step has all requests, and the steps of the pause have none. The caller holds mu.
+func (r *Recorder) advance() (now time.Duration) {
+	now = r.config.Now()
+	next := int64((now - r.origin) / status.TrafficStep)
+	if next <= r.next {
+		return now
+	}
+	ended := reading{r.config.Totals(), now}
+	step := status.Step{Number: r.next, Counts: ended.Counts}
+	if step.Add(&r.began.Counts, -1); step.Counts != (status.Counts{}) {
+		r.hour = append(r.hour, step)
+	}
+	details := recentStep{number: r.next, partitions: r.takePartitions(), keys: r.sampler.take()}
+	// The first step may be short, and a short burst must not count as a high rate.
+	r.hot.Store(findHot(&details, max(status.TrafficStep, now-r.began.at), r.hot.Load()))
+
+	r.hour = slices.DeleteFunc(r.hour, func(s status.Step) bool { return s.Number < next-status.TrafficSteps })
+	r.recent = slices.DeleteFunc(append(r.recent, details), func(s recentStep) bool { return s.number < next-recentSteps })
+	r.next, r.began = next, ended
+	r.mark(ended)
+	return now
+}
+
+func (r *Recorder) mark(now reading) {
+	if now.at-r.marks[1].at >= rateWindow {
+		r.marks = [2]reading{r.marks[1], now}
+	}
+}
+
+// RequestRate returns the requests per second: of the last 2 to 6 s while a console looks, and of at most two
+// steps otherwise.
+func (r *Recorder) RequestRate() float64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	at := r.advance()
+	now := reading{r.config.Totals(), at}
+	r.mark(now)
+	return float64(now.Requests()-r.marks[0].Requests()) / max(rateWindow, at-r.marks[0].at).Seconds()
+}
+
+// RefusedConnections returns how many connections were refused in the last minute. total is the value that
+// the counter has now.
+func (r *Recorder) RefusedConnections(total int64) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.advance()
+	refused := max(0, total-r.began.RefusedConnections)
+	for i := len(r.hour) - 1; i >= 0 && r.hour[i].Number >= r.next-recentSteps; i-- {
+		refused += r.hour[i].RefusedConnections
+	}
+	return int(refused)
+}
+
+// Traffic returns the finished steps of the last hour. If run is this recorder's, the steps before from are left
+// out: the caller has them from an earlier result, whose Run and Next it passes.
+func (r *Recorder) Traffic(run string, from int64) *status.NodeTraffic {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := r.advance()
+	if run != r.run {
+		from = 0
+	}
+	out := &status.NodeTraffic{Run: r.run, From: from, Next: r.next, Age: mapjson.Seconds(now - r.beginOf(r.next)), Steps: []status.Step{}}
+	for i := range r.hour {
+		if r.hour[i].Number >= from {
+			out.Steps = append(out.Steps, r.hour[i])
+		}
+	}
+	return out
+}
+
+// window returns the time that the recent steps and the step in progress cover. The caller holds mu.
+func (r *Recorder) window(now time.Duration) time.Duration {
+	return max(time.Second, now-max(r.startedAt, r.beginOf(r.next-recentSteps)))
+}

@@ -1,0 +1,254 @@
+package gateway
+
+import (
+	"bytes"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// firstReadSize is the largest value that a batch reads at once, in bytes. The batch learns the sizes of
+	// larger values, reserves memory for them, and reads them again.
+	firstReadSize = 4 << 10
+	// maxLargeValues limits these larger values together, in bytes.
+	maxLargeValues = 16 << 20
+	// maxRunningOperations limits the operations of all batches that a node decodes and runs at a time. A small
+	// body is much work. Without the limit, five times the load that three nodes can take delayed their
+	// heartbeats until two were suspected, and writes were back only 19 s after the load had ended.
+	maxRunningOperations = 8 << 10
+	// abandonedTime is how long the operations of a batch still count after its client has left. They are in the
+	// executors' inboxes, and impatient clients would otherwise fill those. Their end may never be reported.
+	abandonedTime = 2 * time.Second
+)
+
+// batchRequest is a request for several operations, each for itself.
+type batchRequest struct {
+	exchange
+	operations []replica.Operation
+	conditions []replica.Condition // belong to reads: a replica ignores such conditions, so the response applies them
+	results    []batchResult
+	pending    []int  // these operations have no result yet
+	partitions int    // the cluster has this many partitions
+	restore    string // is the ID of the restore that sends the batch, or ""
+	reads      int
+	largeBytes int  // is the size of the response's values above firstReadSize
+	isShort    bool // the batch has got no memory, and does not wait for memory again
+}
+
+func (g *Gateway) batch(w http.ResponseWriter, r *http.Request) {
+	req := batchRequest{exchange: g.newExchange(w, r, kindBatch)}
+	defer req.finish()
+	req.fail(req.serve())
+}
+
+// serve responds, or returns a problem.
+func (req *batchRequest) serve() *problem {
+	if p := req.read(); p != nil {
+		return p
+	}
+	if p := req.execute(); p != nil {
+		return p
+	}
+	defer req.stopWithRight(req.valuesRight)()
+	req.respondJSON(batchResponse{Results: req.results})
+	return nil
+}
+
+// read checks the header, and reads the body.
+func (req *batchRequest) read() *problem {
+	idempotencyKey, p := req.parseJSONHeader()
+	if p != nil {
+		return p
+	}
+	if idempotencyKey != noIdempotencyKey {
+		return badIdempotencyKey.with("a batch has no Idempotency-Key; make its operations safe to repeat with conditions. Nothing was applied")
+	}
+	return req.readBody(maxJSONBytes)
+}
+
+// execute waits until the node may run more operations. Then it decodes the batch, and gets its results.
+func (req *batchRequest) execute() (p *problem) {
+	// Decoding is too costly for a batch that is refused. The braces count at least each operation.
+	count := int64(min(max(1, bytes.Count(req.body.bytes, []byte("{"))), maxBatchOperations))
+	running := &req.gateway.runningOperations
+	req.w.expectLongWait()
+	t := running.add(nil)
+	isAdmitted := running.reserve(req.r.Context(), t, count)
+	if running.remove(t); !isAdmitted {
+		return overloaded.with("this node runs too many operations of batches; try again after Retry-After. Nothing was applied")
+	}
+	defer func() {
+		if req.r.Context().Err() != nil {
+			time.AfterFunc(abandonedTime, func() { running.release(count) })
+			return
+		}
+		running.release(count)
+	}()
+	if req.operations, p = parseBatch(req.body.bytes); p != nil {
+		return p
+	}
+	if !slices.ContainsFunc(req.operations, func(op replica.Operation) bool { return op.Action != replica.Get }) {
+		req.kind = kindReadBatch
+	}
+	req.results = make([]batchResult, len(req.operations))
+	if len(req.operations) == 0 {
+		return nil
+	}
+	if p = req.prepare(); p == nil {
+		req.run()
+		req.countResults()
+	}
+	return p
+}
+
+// prepare finds the partitions of the operations, judges each operation, and reserves memory for the response.
+func (req *batchRequest) prepare() *problem {
+	m, p := req.awaitMap()
+	if p != nil {
+		return p
+	}
+	req.partitions, req.restore = len(m.Partitions), req.r.Header.Get(headerRestore)
+	deadline, s := req.newDeadline(req.gateway.backend.Now()), req.session()
+	req.conditions, req.pending = make([]replica.Condition, len(req.operations)), make([]int, 0, len(req.operations))
+	for i := range req.operations {
+		op := &req.operations[i]
+		op.Partition, op.Deadline = partition.Of(op.Key, len(m.Partitions)), deadline
+		if p := denied(s.CheckKey(verbsFor(op.Action, isConditional(&op.Condition)), string(op.Key))); p != nil {
+			req.results[i] = problemResult(p)
+			continue
+		}
+		if op.Action == replica.Remember && req.restore == "" {
+			req.results[i] = problemResult(badOperation.with("only a restore may send the op remember. Nothing was applied"))
+			continue
+		}
+		if int64(len(op.Value)) > req.gateway.limits.MaxValueBytes {
+			req.results[i] = problemResult(valueTooLarge)
+			continue
+		}
+		if op.Action == replica.Get {
+			req.reads++
+			op.MaxValueSize, req.conditions[i], op.Condition = firstReadSize, op.Condition, replica.Condition{}
+		} else if !s.MayRead(string(op.Key)) {
+			hideAbsence(op)
+		}
+		req.pending = append(req.pending, i)
+	}
+	if !req.reserveResponse(req.responseBytes()) {
+		return overloaded
+	}
+	return nil
+}
+
+// responseBytes returns how much memory the response needs. The response has each value a second time, as JSON.
+func (req *batchRequest) responseBytes() int { return 2 * (req.reads*firstReadSize + req.largeBytes) }
+
+// run runs the operations. A later round reads the values that were too large for the first round.
+func (req *batchRequest) run() {
+	for len(req.pending) > 0 {
+		running := req.pending
+		req.pending = nil
+		req.runRound(running)
+	}
+}
+
+// runRound runs the operations with the given indices once.
+func (req *batchRequest) runRound(indices []int) {
+	f := req.gateway.acquireForwarder(req.handOverBody())
+	defer f.finish()
+	f.restore = req.restore
+	sent := make([]int, 0, len(indices))
+	large := map[int]replica.Answer{} // these local reads need memory, for which the writes must not wait
+	for n, i := range indices {
+		op := &req.operations[i]
+		if op.Action == replica.Get {
+			if a, ok := req.gateway.backend.Read(op); ok {
+				if a.OmittedSize > 0 {
+					large[i] = a
+				} else {
+					req.take(i, &routing.Decision{Verdict: routing.Answered, Answer: a})
+				}
+				continue
+			}
+		}
+		f.operations = slices.Grow(f.operations, len(indices)-n)
+		f.add(*op)
+		sent = append(sent, i)
+	}
+	f.run(req.r.Context(), req.gateway.backend.Now())
+	for n, i := range sent {
+		req.take(i, &f.operations[n].decision)
+	}
+	for _, i := range slices.Sorted(maps.Keys(large)) {
+		req.take(i, &routing.Decision{Verdict: routing.Answered, Answer: large[i]})
+	}
+}
+
+// countResults counts the operations by their outcomes. The batch itself succeeds even if all operations fail.
+func (req *batchRequest) countResults() {
+	var reads, writes [outcomeCount]float64
+	for i := range req.results {
+		o := outcomeOf(req.results[i].Status)
+		if req.operations[i].Action == replica.Get {
+			reads[o]++
+		} else {
+			writes[o]++
+		}
+	}
+	for o := range outcomeCount {
+		if reads[o]+writes[o] > 0 {
+			req.gateway.metrics.batchReads[o].Add(reads[o])
+			req.gateway.metrics.batchWrites[o].Add(writes[o])
+		}
+	}
+}
+
+// valuesRight returns an error if a caller has lost the right to a value in the response.
+func (req *batchRequest) valuesRight(c *access.Caller) (err error) {
+	for i := 0; err == nil && i < len(req.operations); i++ {
+		if op := &req.operations[i]; op.Action == replica.Get && req.results[i].Status == http.StatusOK {
+			err = c.CheckKey(access.Read, string(op.Key))
+		}
+	}
+	return err
+}
+
+// take notes the result of an operation, or reserves memory to read its value.
+func (req *batchRequest) take(i int, d *routing.Decision) {
+	op, condition := &req.operations[i], &req.conditions[i]
+	if d.Verdict != routing.Answered || d.Answer.OmittedSize == 0 || readStatus(condition, etagOf(&d.Answer)) != http.StatusOK {
+		req.results[i] = newBatchResult(op, condition, d)
+		size := len(op.Value)
+		if op.Action == replica.Get && req.results[i].Status == http.StatusOK {
+			size = len(d.Answer.Value)
+		}
+		activity.Count(req.gateway.activity, op.Key, activity.Operation{
+			Partition: op.Partition, Partitions: req.partitions, IsRead: op.Action == replica.Get, ValueBytes: size, From: req.r.RemoteAddr,
+		})
+		if op.Action != replica.Get && !req.session().MayRead(string(op.Key)) {
+			req.results[i].Existed = nil
+		}
+		return
+	}
+	before := req.largeBytes
+	if req.largeBytes += d.Answer.OmittedSize; op.MaxValueSize > firstReadSize {
+		req.largeBytes -= op.MaxValueSize // the value has grown since
+	}
+	switch {
+	case req.largeBytes > maxLargeValues:
+		req.results[i], req.largeBytes = problemResult(answerTooLarge), before
+	case req.isShort || !req.reserveResponse(req.responseBytes()):
+		req.isShort = true
+		req.results[i], req.largeBytes = problemResult(overloaded), before
+	default:
+		op.MaxValueSize = d.Answer.OmittedSize
+		req.pending = append(req.pending, i)
+	}
+}

@@ -1,0 +1,409 @@
+package gateway
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/goleak"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+func TestMain(m *testing.M) {
+	if address := os.Getenv(watchersOf); address != "" {
+		runWatchers(address)
+		return
+	}
+	goleak.VerifyTestMain(m)
+}
+
+const lineage = 0x0badcafe
+
+// fakeBackend is a node of a cluster in which n2 is the primary of all partitions. It has the
+// data of the whole cluster.
+type fakeBackend struct {
+	overTCP bool // the gateway listens on a socket, so the test runs in real time
+	started time.Time
+
+	self         partition.NodeID
+	partitionMap atomic.Pointer[partition.Map]
+	mapChanged   chan struct{} // closed when the map changes
+	mu           sync.Mutex
+	values       map[string]fakeValue
+	lastSequence uint64
+	sent         []replica.Operation
+	openRequests map[uint64]bool
+	counter      uint64
+	// send, if set, replaces Send.
+	send       func(to partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery))
+	readyError error
+	syncError  error
+	listFails  bool
+	lists      int            // pages so far
+	beforeList func(page int) // called before each page; may be nil
+	fenced     atomic.Pointer[error]
+	log        *slog.Logger // gets the lines of the gateway, and may be nil
+	watches    *fakeWatches
+}
+
+type fakeValue struct {
+	value    []byte
+	sequence uint64
+	format   entry.Format
+	ttl      time.Duration
+}
+
+func newFakeBackend(self partition.NodeID) *fakeBackend {
+	f := &fakeBackend{started: time.Now(), self: self, mapChanged: make(chan struct{}), values: map[string]fakeValue{}, openRequests: map[uint64]bool{}, watches: newFakeWatches()}
+	f.partitionMap.Store(newFakeMap(1, 1, "n2"))
+	return f
+}
+
+func newFakeMap(version uint64, epoch partition.Epoch, primary partition.NodeID) *partition.Map {
+	m := &partition.Map{Version: version, ClusterID: "c", Application: "holdfast",
+		Settings: partition.Settings{Partitions: 8, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3}}
+	for i := range 4 {
+		id := partition.NodeID(fmt.Sprintf("n%d", i+1))
+		m.Nodes = append(m.Nodes, partition.Node{ID: id, Store: partition.StoreID(i + 1), IncarnationNumber: 1, HTTPAddr: "h:" + string(id)})
+	}
+	for i := range 8 {
+		m.Partitions = append(m.Partitions, partition.Configuration{ID: partition.ID(i), Epoch: epoch, Lineage: lineage, MinInSync: 2, Primary: primary,
+			Replicas: []partition.Replica{{Node: "n1", Store: 1}, {Node: "n2", Store: 2}, {Node: "n3", Store: 3}}})
+	}
+	return m
+}
+
+func (f *fakeBackend) setMap(m *partition.Map) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.partitionMap.Store(m)
+	close(f.mapChanged)
+	f.mapChanged = make(chan struct{})
+}
+
+func (f *fakeBackend) Self() partition.NodeID { return f.self }
+func (f *fakeBackend) Map() *partition.Map    { return f.partitionMap.Load() }
+func (f *fakeBackend) Now() replica.Time      { return replica.Time(time.Hour + time.Since(f.started)) }
+func (f *fakeBackend) Live() error            { return nil }
+func (f *fakeBackend) Ready() error           { return f.readyError }
+func (f *fakeBackend) InSync() error          { return f.syncError }
+func (f *fakeBackend) Fenced() error {
+	if reason := f.fenced.Load(); reason != nil {
+		return *reason
+	}
+	return nil
+}
+
+func (f *fakeBackend) Coordinators() (string, []mapjson.Coordinator) {
+	return "c1", []mapjson.Coordinator{{ID: "c1", PeerAddr: "p:c1", State: "leader"}}
+}
+func (f *fakeBackend) LeaderAt() time.Time               { return time.Now() }
+func (f *fakeBackend) NodeState(partition.NodeID) string { return "live" }
+
+func (f *fakeBackend) WaitMap(ctx context.Context, after uint64) error {
+	for {
+		f.mu.Lock()
+		changed := f.mapChanged
+		m := f.partitionMap.Load()
+		f.mu.Unlock()
+		if m != nil && m.Version > after {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func (f *fakeBackend) OpenRequest() (entry.RequestID, uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.counter++
+	f.openRequests[f.counter] = true
+	lowest := f.counter
+	for c := range f.openRequests {
+		lowest = min(lowest, c)
+	}
+	return entry.RequestID{Origin: 4, Incarnation: 1, Counter: f.counter}, lowest
+}
+
+func (f *fakeBackend) CloseRequest(id entry.RequestID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.openRequests, id.Counter)
+}
+
+func (f *fakeBackend) Read(op *replica.Operation) (replica.Answer, bool) {
+	if f.self != f.partitionMap.Load().Partitions[op.Partition].Primary {
+		return replica.Answer{}, false
+	}
+	return f.apply(op), true
+}
+
+func (f *fakeBackend) ReadStale(op *replica.Operation) (replica.Answer, bool) {
+	if !f.partitionMap.Load().Partitions[op.Partition].InSync(f.self) {
+		return replica.Answer{}, false
+	}
+	return f.apply(op), true
+}
+
+// List implements Backend. n2 can serve all partitions, and the other nodes those with an even number.
+func (f *fakeBackend) List(_ context.Context, node partition.NodeID, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
+	if node == "n2" && f.beforeList != nil {
+		f.lists++
+		f.beforeList(f.lists)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.page(node, q, partitions)
+}
+
+// page returns a page of the partitions that a node can serve. The caller holds mu.
+func (f *fakeBackend) page(node partition.NodeID, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
+	source, others := &fakeSource{values: f.values}, []partition.ID(nil)
+	for _, id := range partitions {
+		if f.listFails || id%2 == 1 && node != "n2" {
+			others = append(others, id)
+			continue
+		}
+		for key := range f.values {
+			if partition.OfString(key, 8) == id {
+				source.keys = append(source.keys, key)
+			}
+		}
+	}
+	slices.Sort(source.keys)
+	page, err := listing.Merge(q, []listing.Source{source})
+	if err != nil {
+		panic(err)
+	}
+	return page, others
+}
+
+// fakeSource has the keys of some partitions.
+type fakeSource struct {
+	values map[string]fakeValue
+	keys   []string
+	at     int
+}
+
+func (s *fakeSource) Seek(key []byte) error {
+	s.at, _ = slices.BinarySearch(s.keys, string(key))
+	return nil
+}
+
+func (s *fakeSource) Next() error { s.at++; return nil }
+
+func (s *fakeSource) Key() []byte {
+	if s.at == len(s.keys) {
+		return nil
+	}
+	return []byte(s.keys[s.at])
+}
+
+func (s *fakeSource) Item(withValue bool) (listing.Item, error) {
+	v := s.values[s.keys[s.at]]
+	i := listing.Item{Name: s.Key(), ETag: entry.ETag{Lineage: lineage, Sequence: v.sequence}, Format: v.format, Size: len(v.value), HasTTL: v.ttl > 0, ExpiresIn: v.ttl}
+	if withValue {
+		i.Value = append([]byte{}, v.value...)
+	}
+	return i, nil
+}
+
+func (f *fakeBackend) Send(to partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+	f.mu.Lock()
+	f.sent = append(f.sent, op)
+	send := f.send
+	f.mu.Unlock()
+	if send != nil {
+		send(to, op, done)
+		return
+	}
+	done(f.apply(&op), routing.Replied)
+}
+
+// apply answers as the primary does.
+func (f *fakeBackend) apply(op *replica.Operation) replica.Answer {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	old, existed := f.values[string(op.Key)]
+	a := replica.Answer{Partition: op.Partition, Epoch: op.Epoch, Lineage: lineage, Result: entry.Result{Sequence: old.sequence, Existed: existed}}
+	tag := entry.ETag{Lineage: lineage, Sequence: old.sequence}
+	c := op.Condition
+	switch {
+	case op.Action == replica.Get && existed:
+		a.Outcome, a.Value, a.Format, a.ExpiresIn = replica.Found, old.value, old.format, old.ttl
+	case op.Action == replica.Get:
+		a.Outcome = replica.NotFound
+	case c.IfMatchAny && !existed, c.IfNoneMatchAny && existed,
+		c.IfMatch != nil && !(existed && slices.Contains(c.IfMatch, tag)),
+		existed && slices.Contains(c.IfNoneMatch, tag):
+		a.Outcome = replica.PreconditionFailed
+	case op.Action == replica.Put:
+		f.lastSequence++
+		f.values[string(op.Key)] = fakeValue{op.Value, f.lastSequence, op.Format, op.TTL}
+		a.Outcome, a.Result.Sequence = replica.Done, f.lastSequence
+		f.watches.add(f.lastSequence, op, existed)
+	case op.Action == replica.Touch && !existed:
+		a.Outcome = replica.NotFound
+	case op.Action == replica.Touch:
+		f.lastSequence++
+		f.values[string(op.Key)] = fakeValue{old.value, f.lastSequence, old.format, op.TTL}
+		a.Outcome, a.Result.Sequence = replica.Done, f.lastSequence
+		refresh := *op
+		refresh.Value, refresh.Format = old.value, old.format
+		f.watches.add(f.lastSequence, &refresh, true)
+	case existed:
+		f.lastSequence++
+		delete(f.values, string(op.Key))
+		a.Outcome, a.Result.Sequence = replica.Done, f.lastSequence
+		f.watches.add(f.lastSequence, op, true)
+	default:
+		a.Outcome = replica.Done
+	}
+	a.OmitLongValue(op.MaxValueSize)
+	return a
+}
+
+// testNode is a gateway with a fake backend, and a client for it.
+type testNode struct {
+	*fakeBackend
+	gateway *Gateway
+	metrics *prometheus.Registry
+	url     string
+	client  *http.Client
+	t       testing.TB
+}
+
+func serve(t testing.TB, f *fakeBackend, limits Limits, configure ...func(*Options)) *testNode {
+	t.Helper()
+	registry := prometheus.NewRegistry()
+	o := Options{Backend: f, StorageAdmin: &fakeStorage{}, Capture: func(context.Context, []byte) ([]byte, error) { return nil, nil }, Limits: limits, Registerer: registry, Gatherer: registry, Hosts: []string{"a", "x"}, Logger: f.log}
+	for _, c := range configure {
+		c(&o)
+	}
+	g, err := New(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	listen, dial := memhttp.Listen, memhttp.Dial
+	if f.overTCP {
+		listen, dial = transport.ListenTCP, new(net.Dialer).DialContext
+	}
+	l, err := listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	served := make(chan error, 1)
+	go func() { served <- g.Serve(l) }()
+	connections := &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 256}
+	t.Cleanup(func() {
+		connections.CloseIdleConnections()
+		if err := g.Close(); err != nil {
+			t.Error(err)
+		}
+		if err := <-served; err != nil {
+			t.Error(err)
+		}
+	})
+	return &testNode{fakeBackend: f, gateway: g, metrics: registry, url: "http://" + l.Addr().String(), client: &http.Client{Transport: connections}, t: t}
+}
+
+// serveDirectly serves a request without a server.
+func (g *Gateway) serveDirectly(w http.ResponseWriter, r *http.Request) {
+	g.serveHTTP(newResponseWriter(w, r, g.limits.WriteStallTimeout), r)
+}
+
+// response is a response with its complete body.
+type response struct {
+	*http.Response
+	body []byte
+}
+
+// do sends a request. headers are names and values in turn.
+func (n *testNode) do(method, path string, body string, headers ...string) response {
+	n.t.Helper()
+	r, err := http.NewRequest(method, n.url+path, bytes.NewReader([]byte(body)))
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	for i := 0; i+1 < len(headers); i += 2 {
+		r.Header.Add(headers[i], headers[i+1])
+	}
+	return n.sendRequest(r)
+}
+
+func (n *testNode) sendRequest(r *http.Request) response {
+	n.t.Helper()
+	resp, err := n.client.Do(r)
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	b, err := io.ReadAll(resp.Body)
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	return response{resp, b}
+}
+
+// inBackground calls f on a goroutine of its own. wait returns the result. If f fails the test, so does wait: the
+// listener's timers would keep a bubble alive for ever.
+func inBackground[T any](t *testing.T, f func() T) (wait func() T) {
+	results := make(chan T, 1)
+	go func() {
+		defer close(results)
+		results <- f()
+	}()
+	return func() T {
+		result, ok := <-results
+		if !ok {
+			t.FailNow()
+		}
+		return result
+	}
+}
+
+// want checks the status, and the code of a problem unless it is "".
+func (r response) want(t testing.TB, status int, code string) response {
+	t.Helper()
+	if r.StatusCode != status || code != "" && !bytes.Contains(r.body, []byte(`"code":"`+code+`"`)) {
+		t.Fatalf("%s %s: got %d %s, want %d %s", r.Request.Method, r.Request.URL, r.StatusCode, r.body, status, code)
+	}
+	if isProblem := r.Header.Get("Content-Type") == "application/problem+json"; isProblem != (status >= 400) {
+		t.Fatalf("%s %s: got Content-Type %q with status %d", r.Request.Method, r.Request.URL, r.Header.Get("Content-Type"), status)
+	}
+	return r
+}
+
+// hasLine reports whether the body contains the line.
+func (r response) hasLine(line string) bool { return bytes.Contains(r.body, []byte("\n"+line+"\n")) }
+
+// attempts returns the number of operations that the gateway has sent.
+func (f *fakeBackend) attempts() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.sent)
+}

@@ -1,0 +1,78 @@
+package gateway
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// fence makes the node fenced. It is safe for concurrent use.
+func (f *fakeBackend) fence(reason string) {
+	err := errors.New(reason)
+	f.fenced.Store(&err)
+}
+
+const fenceReason = "another incarnation has its place"
+
+func TestFencedNodeServesNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n4")
+		n := serve(t, f, Limits{})
+		n.do("PUT", "/v1/kv/k", "v")
+		f.fence(fenceReason)
+		sent := f.attempts()
+		for _, method := range []string{"GET", "HEAD", "PUT", "DELETE"} {
+			r := n.do(method, "/v1/kv/k", "")
+			if r.StatusCode != http.StatusServiceUnavailable || method != "HEAD" && !strings.Contains(string(r.body), fenceReason) {
+				t.Errorf("%s: got %d %s, want 503 with the reason", method, r.StatusCode, r.body)
+			}
+			if role := r.Header.Get("Holdfast-Role"); role != "none" {
+				t.Errorf("%s: got role %s, want none", method, role)
+			}
+		}
+		for _, path := range []string{"/v1/kv/k?consistency=stale", "/v1/partitions", "/v1/partitions/1", "/v1/nodes", "/v1/cluster", "/v1/locate/k"} {
+			if r := n.do("GET", path, ""); r.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(r.body), fenceReason) {
+				t.Errorf("%s: got %d %s, want 503 with the reason", path, r.StatusCode, r.body)
+			}
+		}
+		if n := f.attempts() - sent; n != 0 {
+			t.Errorf("the fenced node forwarded %d requests, want 0", n)
+		}
+	})
+}
+
+func TestFenceEndsRequestInFlight(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		delivery routing.Delivery
+		status   int
+	}{
+		"never sent": {routing.NeverSent, http.StatusServiceUnavailable},
+		"maybe sent": {routing.MaybeSent, http.StatusGatewayTimeout},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				f := newFakeBackend("n4")
+				f.send = func(_ partition.NodeID, _ replica.Operation, done func(replica.Answer, routing.Delivery)) {
+					f.fence(fenceReason)
+					done(replica.Answer{}, test.delivery)
+				}
+				n := serve(t, f, Limits{})
+				began := time.Now()
+				r := n.do("PUT", "/v1/kv/k?timeout=50s", "v")
+				if r.StatusCode != test.status || !strings.Contains(string(r.body), fenceReason) || time.Since(began) > 20*time.Second {
+					t.Errorf("got %d %s after %v, want %d with the reason at once", r.StatusCode, r.body, time.Since(began), test.status)
+				}
+			})
+		})
+	}
+}

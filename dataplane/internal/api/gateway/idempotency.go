@@ -1,0 +1,95 @@
+package gateway
+
+import (
+	"cmp"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
+	"hash"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// newIdempotency returns the two hashes by which replicas recognise a repeated write (rule Q2).
+// They are the first 128 bits of SHA-256, because clients must not be able to make two
+// different requests look the same.
+//
+// Callers with different roles get different IDs. The role, unlike the token, stays the same when a client
+// renews its token and repeats the write.
+func newIdempotency(role, key string, op *replica.Operation) *entry.Idempotency {
+	var out entry.Idempotency
+	h := sha256.New()
+	hashField(h, role)
+	hashField(h, idempotencyScope(op))
+	hashField(h, key)
+	copy(out.ID[:], h.Sum(nil))
+
+	h.Reset()
+	h.Write([]byte{byte(op.Action)})
+	hashField(h, op.Key)
+	hashField(h, op.Value)
+	hashField(h, op.Format)
+	hashNumber(h, uint64(op.TTL))
+	c := &op.Condition
+	hashNumber(h, uint64(b2i(c.IfMatchAny)|b2i(c.IfNoneMatchAny)<<1|b2i(op.KeepTTL)<<2))
+	for _, list := range [2][]entry.ETag{c.IfMatch, c.IfNoneMatch} {
+		list = sortedETags(list)
+		hashNumber(h, uint64(len(list)))
+		for _, t := range list {
+			hashNumber(h, uint64(t.Lineage))
+			hashNumber(h, t.Sequence)
+		}
+	}
+	copy(out.Fingerprint[:], h.Sum(nil))
+	return &out
+}
+
+// idempotencyScope returns what an Idempotency-Key belongs to: the key of a write, or the hash tag of a
+// transaction. Without the tag, transactions of different users with equal Idempotency-Keys would get 422
+// if the transactions happen to be in one partition.
+func idempotencyScope(op *replica.Operation) []byte {
+	if op.Transaction != nil {
+		for key := range op.Transaction.Keys {
+			return partition.HashTag(key)
+		}
+	}
+	return op.Key
+}
+
+// sortedETags returns the tags sorted and without duplicates. Their order in the header has no
+// meaning, so a repeated request may have another order.
+func sortedETags(list []entry.ETag) []entry.ETag {
+	list = slices.Clone(list)
+	slices.SortFunc(list, func(a, b entry.ETag) int {
+		return cmp.Or(cmp.Compare(a.Lineage, b.Lineage), cmp.Compare(a.Sequence, b.Sequence))
+	})
+	return slices.Compact(list)
+}
+
+// hashField hashes the length and the bytes of s, so that different fields give different input.
+func hashField[T ~string | []byte](h hash.Hash, s T) {
+	hashNumber(h, uint64(len(s)))
+	h.Write([]byte(s))
+}
+
+func hashNumber(h hash.Hash, n uint64) {
+	h.Write(binary.LittleEndian.AppendUint64(nil, n))
+}
+
+func b2i(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+// hideAbsence makes the primary store a DELETE also if the key has no value. Otherwise the time that the
+// DELETE takes, and the ETags of later writes, would tell the caller whether the key had a value.
+func hideAbsence(op *replica.Operation) {
+	if op.Action == replica.Delete {
+		op.Idempotency = newIdempotency("", rand.Text(), op) // the results of such writes are remembered
+	}
+}

@@ -1,0 +1,174 @@
+package gateway
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// TestFingerprint changes one part of a request at a time. Each change gives another fingerprint
+// for the same ID.
+func TestFingerprint(t *testing.T) {
+	t.Parallel()
+	base := func() replica.Operation {
+		return replica.Operation{Action: replica.Put, Key: []byte("k"), Value: []byte("v")}
+	}
+	first := base()
+	was := newIdempotency("", "name", &first)
+	for name, edit := range map[string]func(op *replica.Operation){
+		"method":           func(op *replica.Operation) { op.Action = replica.Delete },
+		"body":             func(op *replica.Operation) { op.Value = []byte("w") },
+		"keep_ttl":         func(op *replica.Operation) { op.KeepTTL = true },
+		"ttl":              func(op *replica.Operation) { op.TTL = time.Second },
+		"If-Match":         func(op *replica.Operation) { op.Condition.IfMatch = []entry.ETag{{Lineage: 1, Sequence: 2}} },
+		"If-None-Match":    func(op *replica.Operation) { op.Condition.IfNoneMatch = []entry.ETag{{Lineage: 1, Sequence: 2}} },
+		"If-Match: *":      func(op *replica.Operation) { op.Condition.IfMatchAny = true },
+		"If-None-Match: *": func(op *replica.Operation) { op.Condition.IfNoneMatchAny = true },
+	} {
+		op := base()
+		edit(&op)
+		if got := newIdempotency("", "name", &op); got.ID != was.ID || got.Fingerprint == was.Fingerprint {
+			t.Errorf("other %s: got ID %x and fingerprint %x, want ID %x and a fingerprint other than %x", name, got.ID, got.Fingerprint, was.ID, was.Fingerprint)
+		}
+	}
+	tags := []entry.ETag{{Lineage: 1, Sequence: 2}, {Lineage: 1, Sequence: 3}, {Lineage: 0, Sequence: 9}}
+	one, two := base(), base()
+	one.Condition.IfMatch, two.Condition.IfMatch = tags, []entry.ETag{tags[2], tags[1], tags[0], tags[1]}
+	if a, b := newIdempotency("", "name", &one), newIdempotency("", "name", &two); *a != *b {
+		t.Errorf("same tags in another order: got %v and %v, want the same", a, b)
+	}
+	repeated, other := base(), base()
+	other.Key = []byte("l")
+	if got := newIdempotency("", "name", &repeated); *got != *was {
+		t.Errorf("same request: got %v, want %v", got, was)
+	}
+	if newIdempotency("reader", "name", &first).ID == was.ID || newIdempotency("", "name", &other).ID == was.ID || newIdempotency("", "another", &repeated).ID == was.ID {
+		t.Error("another key or Idempotency-Key gives the same ID")
+	}
+}
+
+// An Idempotency-Key of a transaction belongs to the hash tag of its keys, also if two tags are in one
+// partition.
+func TestIdempotencyOfTransaction(t *testing.T) {
+	t.Parallel()
+	idempotency := func(key string) *entry.Idempotency {
+		tx := &transaction.Transaction{Then: []transaction.Op{{Action: transaction.Delete, Key: []byte(key)}}}
+		return newIdempotency("", "name", &replica.Operation{Action: replica.Transact, Transaction: tx, Value: tx.Encode()})
+	}
+	a := idempotency("{user-1}a")
+	if b := idempotency("{user-1}b"); b.ID != a.ID || b.Fingerprint == a.Fingerprint {
+		t.Errorf("another key with the same tag: got %v and %v, want the same ID and another fingerprint", a, b)
+	}
+	if b := idempotency("{user-2}a"); b.ID == a.ID {
+		t.Errorf("another tag: got %v twice, want another ID", a)
+	}
+}
+
+func TestTTLAndIdempotencyKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n1")
+		n := serve(t, f, Limits{})
+		n.do("PUT", "/v1/kv/a?ttl=1m30s", "v", "Idempotency-Key", "name").want(t, 201, "")
+		n.do("PUT", "/v1/kv/a", "v").want(t, 200, "")
+		f.mu.Lock()
+		with, without := f.sent[0], f.sent[1]
+		f.mu.Unlock()
+		if with.TTL != 90*time.Second || with.Idempotency == nil || without.TTL != 0 || without.Idempotency != nil {
+			t.Errorf("with both: sent %v and %v; without: sent %v and %v", with.TTL, with.Idempotency, without.TTL, without.Idempotency)
+		}
+		for outcome, want := range map[replica.Outcome]struct {
+			status int
+			code   string
+			retry  string
+		}{
+			replica.InProgress: {http.StatusConflict, "in-progress", "1"},
+			replica.KeyReused:  {http.StatusUnprocessableEntity, "idempotency-key-reused", ""},
+		} {
+			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+				done(replica.Answer{Outcome: outcome, Partition: op.Partition, Epoch: op.Epoch}, routing.Replied)
+			}
+			r := n.do("PUT", "/v1/kv/a", "v", "Idempotency-Key", "name").want(t, want.status, want.code)
+			if got := r.Header.Get("Retry-After"); got != want.retry {
+				t.Errorf("%s: got Retry-After %q, want %q", want.code, got, want.retry)
+			}
+		}
+	})
+}
+
+func TestPatchChangesOnlyTTL(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := serve(t, newFakeBackend("n4"), Limits{})
+		n.do("PATCH", "/v1/kv/k?ttl=1h", "").want(t, 404, "key-not-found")
+		first := n.do("PUT", "/v1/kv/k?ttl=1m", "v", "Content-Type", "text/plain").want(t, 201, "").Header.Get("ETag")
+		for query, code := range map[string]string{"": "bad-ttl", "?timeout=1s": "bad-ttl", "?ttl=": "bad-ttl", "?ttl=-1s": "bad-ttl", "?ttl=never": "bad-ttl", "?consistency=stale&ttl=1s": "bad-consistency"} {
+			n.do("PATCH", "/v1/kv/k"+query, "").want(t, 400, code)
+		}
+		n.do("PATCH", "/v1/kv/k?ttl=1h", "a body").want(t, 400, "bad-body")
+		n.do("PATCH", "/v1/kv/k?ttl=1h", "", "If-Match", `"0badcafe-9"`).want(t, 412, "precondition-failed")
+		if got := n.do("GET", "/v1/kv/k", "").want(t, 200, ""); got.Header.Get("ETag") != first || got.Header.Get("Holdfast-Expires-In") != "60.000" {
+			t.Errorf("after refused requests: got %v, want ETag %s and 60 s", got.Header, first)
+		}
+		patched := n.do("PATCH", "/v1/kv/k?ttl=1h", "", "If-Match", first).want(t, 200, "").Header.Get("ETag")
+		got := n.do("GET", "/v1/kv/k", "").want(t, 200, "")
+		if h := got.Header; string(got.body) != "v" || h.Get("ETag") != patched || patched == first || h.Get("Holdfast-Expires-In") != "3600.000" || h.Get("Content-Type") != "text/plain" {
+			t.Errorf("after a PATCH: got %q with %v, want the same value with ETag %s, for an hour", got.body, h, patched)
+		}
+		n.do("PATCH", "/v1/kv/k?ttl=none", "").want(t, 200, "")
+		if got := n.do("GET", "/v1/kv/k", "").want(t, 200, ""); got.Header.Get("Holdfast-Expires-In") != "" {
+			t.Errorf("after ttl=none: the value expires in %s s", got.Header.Get("Holdfast-Expires-In"))
+		}
+	})
+}
+
+func TestFormatIsReturned(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := serve(t, newFakeBackend("n4"), Limits{})
+		for _, test := range []struct{ contentType, encoding, wantType, wantEncoding string }{
+			{"", "", "application/octet-stream", ""},
+			{"text/html; charset=utf-8", "", "text/html; charset=utf-8", ""},
+			{"", "br", "application/octet-stream", "br"},
+			{"application/json", "identity", "application/json", ""},
+			{strings.Repeat("x", 255), strings.Repeat("y", 255), strings.Repeat("x", 255), strings.Repeat("y", 255)},
+		} {
+			var headers []string
+			if test.contentType != "" {
+				headers = append(headers, "Content-Type", test.contentType)
+			}
+			if test.encoding != "" {
+				headers = append(headers, "Content-Encoding", test.encoding)
+			}
+			n.do("PUT", "/v1/kv/k", "the bytes", headers...)
+			for _, method := range []string{"GET", "HEAD"} {
+				got := n.do(method, "/v1/kv/k", "", "Accept-Encoding", "identity").want(t, 200, "")
+				if h := got.Header; h.Get("Content-Type") != test.wantType || h.Get("Content-Encoding") != test.wantEncoding || h.Get("Holdfast-Content-Encoding") != test.wantEncoding {
+					t.Errorf("%s after a PUT with %q: got %v, want %q and %q", method, headers, h, test.wantType, test.wantEncoding)
+				}
+			}
+		}
+	})
+}
+
+func TestDisableKeepAlives(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := serve(t, newFakeBackend("n1"), Limits{})
+		if n.do("PUT", "/v1/kv/a", "v").want(t, 201, "").Close {
+			t.Error("before DisableKeepAlives: the response closes the connection")
+		}
+		n.gateway.DisableKeepAlives()
+		if !n.do("GET", "/v1/kv/a", "").want(t, 200, "").Close {
+			t.Error("after DisableKeepAlives: the response does not close the connection")
+		}
+	})
+}

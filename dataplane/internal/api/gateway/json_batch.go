@@ -1,0 +1,139 @@
+package gateway
+
+import (
+	"fmt"
+	"net/http"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+)
+
+const maxBatchOperations = 1000
+
+// batchBody is the body of a request for several operations, which have no order.
+type batchBody struct {
+	Operations []jsonOperation `json:"operations"`
+}
+
+// batchResponse has the results of a batch in the order of its operations.
+type batchResponse struct {
+	Results []batchResult `json:"results"`
+}
+
+// batchResult is the result of an operation of a batch.
+type batchResult struct {
+	Status int `json:"status"` // is the status that a request for one key would get
+	operationResult
+	Code   string `json:"code,omitempty"` // is the code of a problem
+	Detail string `json:"detail,omitempty"`
+}
+
+// batchMembers has the members that the operations of a batch may have.
+var batchMembers = map[string]members{
+	"get": conditionMembers, "put": valueMembers | ttlMembers | formatMembers | conditionMembers,
+	"delete": conditionMembers, "touch": memberTTL | conditionMembers, "remember": memberValueBase64 | memberTTL,
+}
+
+var batchActions = map[string]replica.Action{"get": replica.Get, "put": replica.Put, "delete": replica.Delete, "touch": replica.Touch, "remember": replica.Remember}
+
+// parseBatch returns the operations of a batch, without their partitions.
+func parseBatch(body []byte) (operations []replica.Operation, p *problem) {
+	var b batchBody
+	if p := decodeJSON(body, &b); p != nil {
+		return nil, p
+	}
+	if b.Operations == nil {
+		return nil, badBody.with("the body has no operations; send a list. Nothing was applied")
+	}
+	if len(b.Operations) > maxBatchOperations {
+		return nil, tooManyOperations
+	}
+	operations = make([]replica.Operation, len(b.Operations))
+	seen := make(map[string]int, len(operations))
+	for i := range b.Operations {
+		if err := b.Operations[i].fill(&operations[i]); err != nil {
+			return nil, badOperation.with(fmt.Sprintf("operation %d is not valid: %v. Nothing was applied", i, err))
+		}
+		if first, twice := seen[string(operations[i].Key)]; twice {
+			return nil, duplicateKey.with(fmt.Sprintf("operations %d and %d have the same key, and a batch has no order. Nothing was applied", first, i))
+		}
+		seen[string(operations[i].Key)] = i
+	}
+	return operations, nil
+}
+
+// fill sets an operation of a batch.
+func (o *jsonOperation) fill(op *replica.Operation) (err error) {
+	if err = o.checkMembers(batchMembers); err != nil {
+		return err
+	}
+	op.Action = batchActions[o.Op]
+	if op.Key, err = o.jsonKey.bytes(); err != nil {
+		return err
+	}
+	if op.Action == replica.Put || op.Action == replica.Remember {
+		if op.Value, err = o.jsonValue.bytes(); err != nil {
+			return err
+		}
+	}
+	if op.TTL, err = o.ttl(); err != nil {
+		return err
+	}
+	if op.Action == replica.Remember {
+		return splitResult(op)
+	}
+	op.KeepTTL = o.KeepTTL != nil
+	if op.Format, err = o.format(); err != nil {
+		return err
+	}
+	op.Condition, err = o.condition()
+	return err
+}
+
+// newBatchResult returns the result of an operation that was run.
+func newBatchResult(op *replica.Operation, condition *replica.Condition, d *routing.Decision) batchResult {
+	switch d.Verdict {
+	case routing.Answered:
+	case routing.OutcomeUnknown:
+		return problemResult(outcomeUnknown)
+	default:
+		return problemResult(unavailable)
+	}
+	a := &d.Answer
+	switch a.Outcome {
+	case replica.Found:
+		return foundResult(a, readStatus(condition, etagOf(a)))
+	case replica.Done:
+		out := batchResult{Status: http.StatusOK}
+		existed := a.Result.Existed // the result outlives the forwarder, which owns the answer
+		if out.Existed = &existed; op.Action != replica.Delete {
+			out.ETag = etagOf(a).String()
+		}
+		return out
+	case replica.PreconditionFailed:
+		out := problemResult(preconditionFailed)
+		if a.Result.Sequence != 0 {
+			out.ETag = etagOf(a).String()
+		}
+		return out
+	default:
+		return problemResult(answerProblem(a))
+	}
+}
+
+// foundResult returns the result of a read that found a value. status is the result of its conditions.
+func foundResult(a *replica.Answer, status int) batchResult {
+	if status == http.StatusOK {
+		return batchResult{Status: status, operationResult: valueResult(etagOf(a), a.Format, a.ExpiresIn, a.Value)}
+	}
+	out := batchResult{Status: status}
+	if status == http.StatusPreconditionFailed {
+		out = problemResult(preconditionFailed)
+	}
+	out.ETag = etagOf(a).String()
+	return out
+}
+
+func problemResult(p *problem) batchResult {
+	return batchResult{Status: p.status, Code: p.code, Detail: p.detail}
+}

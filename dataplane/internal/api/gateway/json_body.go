@@ -1,0 +1,135 @@
+package gateway
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"mime"
+	"net/http"
+	"reflect"
+	"strings"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+)
+
+// maxJSONBytes is the largest JSON body, in bytes.
+const maxJSONBytes = 16 << 20
+
+// maxJSONElements limits each list while it is decoded. No list may have as many, but a list that is only a
+// little too long gets a better error afterwards.
+const maxJSONElements = 10 * maxBatchOperations
+
+// parseJSONHeader parses the query and the header of a batch or a transaction.
+func (e *exchange) parseJSONHeader() (idempotencyKey string, p *problem) {
+	q, p := e.gateway.parseQuery(e.r, e.kind)
+	if p != nil {
+		return noIdempotencyKey, p
+	}
+	e.timeout = q.timeout
+	if hasConditionFields(e.r) {
+		return noIdempotencyKey, badCondition.with("conditions belong into the body here; leave out If-Match and If-None-Match. Nothing was applied")
+	}
+	if p = checkWriteFields(e.r); p != nil {
+		return noIdempotencyKey, p
+	}
+	if idempotencyKey, p = parseIdempotencyKey(e.r.Header); p != nil {
+		return noIdempotencyKey, p
+	}
+	if p = denied(e.session().Check((*access.Caller).CheckAnyKey)); p != nil { // a caller without rights gets no memory for a body
+		return noIdempotencyKey, p
+	}
+	return idempotencyKey, checkJSONType(e.r)
+}
+
+// checkJSONType refuses bodies that a web page can send to another origin without permission.
+func checkJSONType(r *http.Request) *problem {
+	if kind, _, err := mime.ParseMediaType(r.Header.Get(headerContentType)); err != nil || kind != "application/json" {
+		return badBody.with("send the body as JSON with Content-Type: application/json. Nothing was applied")
+	}
+	return nil
+}
+
+// refuseNull refuses lists that are longer than any may be, and null. A client that sends "if_match":null
+// has lost an ETag, and does not mean an unconditional write. refuseNull takes half the time of a large body, so
+// decodeJSON uses it only for bodies in which it may find something.
+var refuseNull = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.Decoder, _ any) error {
+	if d.PeekKind() == 'n' {
+		return errNull
+	}
+	if kind, n := d.StackIndex(d.StackDepth()); kind == '[' && n > maxJSONElements {
+		return errLongList // the list must not take memory first: "{}" is an operation of 112 bytes
+	}
+	return errors.ErrUnsupported // the default applies
+}))
+
+// decodeJSON decodes a body strictly: unknown, repeated or differently cased members, and strings that
+// are not Unicode, are errors. Otherwise one part of the program could judge a member that another
+// part ignores.
+func decodeJSON(body []byte, into any) *problem {
+	options := []json.Options{json.RejectUnknownMembers(true)}
+	if bytes.Contains(body, []byte("null")) || bytes.Count(body, []byte("{")) > maxJSONElements {
+		options = append(options, refuseNull)
+	}
+	err := json.Unmarshal(body, into, options...)
+	if err == nil {
+		return nil
+	}
+	var semantic *json.SemanticError
+	if errors.As(err, &semantic) && semantic.JSONPointer != "" {
+		cause := "want " + describeType(semantic.GoType)
+		if semantic.Err != nil {
+			cause = semantic.Err.Error()
+		}
+		return badBody.with(fmt.Sprintf("the body is not valid at %s: %s. Nothing was applied", quoteInput(string(semantic.JSONPointer)), cause))
+	}
+	return badBody.with("the body is not valid JSON: " + strings.TrimPrefix(err.Error(), "jsontext: ") + ". Nothing was applied")
+}
+
+// describeType returns the JSON that the decoder takes for a type.
+func describeType(t reflect.Type) string {
+	if t == nil {
+		return "another type"
+	}
+	switch t.Kind() {
+	case reflect.Pointer:
+		return describeType(t.Elem())
+	case reflect.Bool:
+		return "true or false"
+	case reflect.Int64:
+		return "an integer"
+	case reflect.Struct:
+		return "an object"
+	case reflect.Slice:
+		if t.Elem().Kind() != reflect.Uint8 {
+			return "a list"
+		}
+	default:
+	}
+	return "a string"
+}
+
+// jsonText is a JSON string as bytes. The decoder copies the string once.
+type jsonText []byte
+
+var (
+	errNotText = errors.New("want a string")
+	errNull    = errors.New("it is null; leave it out")
+
+	errLongList = fmt.Errorf("the list has more than %d elements", maxJSONElements)
+)
+
+// UnmarshalJSONFrom implements json.UnmarshalerFrom.
+func (t *jsonText) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	raw, err := d.ReadValue()
+	if err != nil {
+		return err
+	}
+	if raw.Kind() != '"' {
+		return errNotText
+	}
+	*t, err = jsontext.AppendUnquote(make([]byte, 0, len(raw)-2), raw)
+	return err
+}

@@ -1,0 +1,179 @@
+package gateway
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math/bits"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+// jsonKey is a key in a JSON request, in one of its two forms.
+type jsonKey struct {
+	Key       *jsonText `json:"key,omitempty"`
+	KeyBase64 []byte    `json:"key_base64,omitempty"`
+}
+
+// bytes returns the key.
+func (k *jsonKey) bytes() (key []byte, err error) {
+	if key = k.KeyBase64; k.Key != nil {
+		key = *k.Key
+	}
+	switch {
+	case k.Key != nil && k.KeyBase64 != nil:
+		return nil, errors.New("it has both key and key_base64; send one")
+	case len(key) == 0:
+		return nil, errors.New("it has no key; add one of 1 to 1024 bytes")
+	case len(key) > MaxKeySize:
+		return nil, errors.New("its key is too long; use 1 to 1024 bytes")
+	}
+	return key, nil
+}
+
+// jsonValue is a value in a JSON request, in one of its two forms.
+type jsonValue struct {
+	Value       *jsonText `json:"value,omitempty"`
+	ValueBase64 *[]byte   `json:"value_base64,omitempty"`
+}
+
+// bytes returns the value, which may be empty but not nil.
+func (v *jsonValue) bytes() (value []byte, err error) {
+	switch {
+	case v.Value != nil && v.ValueBase64 != nil:
+		return nil, errors.New("it has both value and value_base64; send one")
+	case v.Value != nil:
+		return *v.Value, nil
+	case v.ValueBase64 != nil:
+		return *v.ValueBase64, nil
+	}
+	return nil, errors.New("it has no value; add one, which may be empty")
+}
+
+// jsonOperation is an operation of a batch or a transaction. Its members have the names and forms of the
+// headers and parameters of a request for one key.
+type jsonOperation struct {
+	Op string `json:"op"`
+	jsonKey
+	jsonValue
+	TTL             *string `json:"ttl,omitempty"`
+	KeepTTL         *bool   `json:"keep_ttl,omitempty"`
+	ContentType     *string `json:"content_type,omitempty"`
+	ContentEncoding *string `json:"content_encoding,omitempty"`
+	IfMatch         *string `json:"if_match,omitempty"`
+	IfNoneMatch     *string `json:"if_none_match,omitempty"`
+	Delta           *int64  `json:"delta,omitempty"`
+}
+
+// members is a set of optional members of an operation.
+type members uint16
+
+const (
+	memberValue members = 1 << iota
+	memberValueBase64
+	memberTTL
+	memberKeepTTL
+	memberContentType
+	memberContentEncoding
+	memberIfMatch
+	memberIfNoneMatch
+	memberDelta
+
+	valueMembers     = memberValue | memberValueBase64
+	ttlMembers       = memberTTL | memberKeepTTL
+	formatMembers    = memberContentType | memberContentEncoding
+	conditionMembers = memberIfMatch | memberIfNoneMatch
+)
+
+// memberNames has the names in the order of the bits.
+var memberNames = [...]string{"value", "value_base64", "ttl", "keep_ttl", "content_type", "content_encoding", "if_match", "if_none_match", "delta"}
+
+// members returns the optional members that the operation has.
+func (o *jsonOperation) members() (m members) {
+	for i, given := range [len(memberNames)]bool{
+		o.Value != nil, o.ValueBase64 != nil, o.TTL != nil, o.KeepTTL != nil, o.ContentType != nil, o.ContentEncoding != nil, o.IfMatch != nil, o.IfNoneMatch != nil, o.Delta != nil,
+	} {
+		if given {
+			m |= 1 << i
+		}
+	}
+	return m
+}
+
+// checkMembers refuses members that have no meaning for the operation. allowed has the meaningful members
+// of each operation that is allowed here.
+func (o *jsonOperation) checkMembers(allowed map[string]members) error {
+	meaningful, ok := allowed[o.Op]
+	if !ok {
+		return fmt.Errorf("op %s does not exist here; use one of %s", quoteInput(o.Op), strings.Join(slices.Sorted(maps.Keys(allowed)), ", "))
+	}
+	if other := o.members() &^ meaningful; other != 0 {
+		return fmt.Errorf("%s has no meaning for %s; leave it out", memberNames[bits.TrailingZeros16(uint16(other))], o.Op)
+	}
+	return nil
+}
+
+// ttl returns the time to live, or noTTL.
+func (o *jsonOperation) ttl() (time.Duration, error) {
+	if o.KeepTTL != nil && (!*o.KeepTTL || o.TTL != nil) {
+		return 0, errors.New("keep_ttl can only be true, in a put without ttl")
+	}
+	if o.TTL == nil {
+		if o.Op == "touch" {
+			return 0, errors.New("a touch needs a ttl, such as 30s or none")
+		}
+		return noTTL, nil
+	}
+	return parseTTL(*o.TTL)
+}
+
+func (o *jsonOperation) format() (entry.Format, error) {
+	text := func(s *string) string {
+		if s == nil {
+			return ""
+		}
+		return *s
+	}
+	return newFormat(text(o.ContentType), text(o.ContentEncoding))
+}
+
+// condition returns the conditions, which have the form of the headers.
+func (o *jsonOperation) condition() (c replica.Condition, err error) {
+	var ok bool
+	if o.IfMatch != nil {
+		if c.IfMatch, c.IfMatchAny, ok = parseETags([]string{*o.IfMatch}, compareStrong); !ok {
+			return c, errors.New("if_match " + quoteInput(*o.IfMatch) + " is not valid; use * or ETags in quotes")
+		}
+	}
+	if o.IfNoneMatch != nil {
+		if c.IfNoneMatch, c.IfNoneMatchAny, ok = parseETags([]string{*o.IfNoneMatch}, compareWeak); !ok {
+			return c, errors.New("if_none_match " + quoteInput(*o.IfNoneMatch) + " is not valid; use * or ETags in quotes")
+		}
+	}
+	return c, nil
+}
+
+// operationResult is the result of an operation of a batch or a transaction.
+type operationResult struct {
+	Existed         *bool            `json:"existed,omitempty"` // the key had a value before
+	ETag            string           `json:"etag,omitempty"`    // belongs to the present value
+	ContentType     string           `json:"content_type,omitempty"`
+	ContentEncoding string           `json:"content_encoding,omitempty"`
+	ExpiresIn       *mapjson.Seconds `json:"expires_in,omitempty"`
+	Value           *string          `json:"value,omitempty"` // jsonValueOf chooses between this field and the next
+	ValueBase64     []byte           `json:"value_base64,omitempty"`
+}
+
+func valueResult(tag entry.ETag, f entry.Format, expiresIn time.Duration, value []byte) operationResult {
+	out := operationResult{ETag: tag.String(), ContentType: f.ContentType(), ContentEncoding: f.ContentEncoding()}
+	if expiresIn > 0 {
+		out.ExpiresIn = new(mapjson.Seconds(expiresIn))
+	}
+	out.Value, out.ValueBase64 = jsonValueOf(value)
+	return out
+}

@@ -1,0 +1,187 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+// lastLineTimeout is how long a client may take to read the rest of a list after it has lost its rights.
+const lastLineTimeout = time.Second
+
+// listRequest is a request that lists or deletes the keys with a prefix.
+type listRequest struct {
+	exchange
+	query listQuery
+}
+
+// list serves a page of keys, or all keys as a stream of lines.
+func (g *Gateway) list(w http.ResponseWriter, r *http.Request) {
+	req := listRequest{exchange: g.newExchange(w, r, kindList)}
+	defer req.finish()
+	req.fail(req.serve())
+}
+
+// serve responds, or returns a problem. It judges the whole prefix, and follows the caller's rights while the list
+// is sent.
+func (req *listRequest) serve() (p *problem) {
+	if req.query, p = req.gateway.parseListQuery(req.r); p != nil {
+		return p
+	}
+	needed := listRight(&req.query.Query)
+	if p = denied(req.session().Check(needed)); p != nil {
+		return p
+	}
+	if req.gateway.authorizer != nil {
+		defer req.follow(needed)()
+		w := req.w
+		defer context.AfterFunc(req.r.Context(), func() { w.endWithin(lastLineTimeout) })()
+	}
+	if strings.Contains(req.r.Header.Get("Accept"), "application/x-ndjson") {
+		return req.stream()
+	}
+	page, p := req.next()
+	if p != nil {
+		return p
+	}
+	body := encodePage(&page, req.query.After)
+	req.setConnection()
+	setBodyHeaders(req.w.Header(), jsonType, len(body))
+	if req.outcome = outcomeOK; req.write(body) != nil {
+		req.outcome = outcomeTruncated
+	}
+	return nil
+}
+
+// stream sends all keys, one on each line, page by page. Only a problem of the first page has a status. Later
+// ones stand in the last line.
+func (req *listRequest) stream() *problem {
+	req.query.Limit = maxListLimit // each page begins with a search in every partition
+	page, p := req.next()
+	if p != nil {
+		return p
+	}
+	req.setConnection()
+	h := req.w.Header()
+	h[headerCacheControl], h[headerContentType] = noStore, linesType
+	for req.outcome = outcomeTruncated; p == nil; page, p = req.next() {
+		if req.write(encodeLines(&page)) != nil {
+			return nil
+		}
+		if !page.More {
+			req.outcome = outcomeOK
+			_, _ = req.w.Write(httpguard.MarshalJSON(endLine{End: true})) // if the write fails, the client has gone
+			return nil
+		}
+	}
+	_, _ = req.w.Write(httpguard.MarshalJSON(endLine{Error: p.refusal().Problem(), listNext: newListNext(req.query.After)})) // if the write fails, the client has gone
+	return nil
+}
+
+// next returns the next page, and moves the query behind that page. The page's memory is reserved until the
+// next call.
+func (req *listRequest) next() (page listing.Page, p *problem) {
+	if p = lostRight(req.r.Context()); p != nil {
+		return page, p
+	}
+	page, p = req.readPage()
+	if p = cmp.Or(lostRight(req.r.Context()), p); p == nil && len(page.Items) > 0 {
+		req.query.After = page.Items[len(page.Items)-1].Name
+	}
+	return page, p
+}
+
+func (req *listRequest) readPage() (page listing.Page, p *problem) {
+	req.releaseResponse()
+	if _, p = req.servingMap(); p != nil {
+		return page, p
+	}
+	ctx, cancel := context.WithTimeout(req.r.Context(), req.query.timeout)
+	defer cancel()
+	page, err := listing.Gather(ctx, req.gateway.backend, &req.query.Query, req.hold)
+	return page, listProblem(err)
+}
+
+// hold sets how much memory is reserved for the present page.
+func (req *listRequest) hold(bytes int) bool {
+	if req.memory != nil && int64(bytes) < req.memory.reserved {
+		req.gateway.responseMemory.shrink(req.memory, int64(bytes))
+	}
+	return req.reserveResponse(bytes)
+}
+
+// write sends the present page. If the budget stops the response, the client gets a truncated list and a closed
+// connection.
+func (req *listRequest) write(page []byte) error {
+	defer req.gateway.responseMemory.restartClock(req.memory, nil) // the read of the next page does not count
+	if err := req.sendReserved(page); err != nil {
+		return err
+	}
+	return req.w.FlushError()
+}
+
+const (
+	defaultListLimit = 1000
+	maxListLimit     = 10_000
+	maxDelimiter     = 64 // is a length in bytes
+	// maxNodePage is roughly the largest part of a page that one node adds, in bytes.
+	maxNodePage = 1 << 20
+)
+
+// listQuery is the parsed query of a request for many keys.
+type listQuery struct {
+	listing.Query
+	timeout   time.Duration
+	confirmed bool // the query has confirm=all
+}
+
+// parseListQuery parses the query of a request for many keys. parseListQuery refuses unknown parameters: without a
+// misspelt prefix, the request would be for all keys. It also refuses confirm=all with a prefix: a script that
+// sends both would delete everything if its prefix is empty, or if the shell cuts the URL at a &.
+func (g *Gateway) parseListQuery(r *http.Request) (q listQuery, p *problem) {
+	q.timeout, q.Limit, q.MaxBytes = g.limits.DefaultTimeout, defaultListLimit, maxNodePage
+	values, p := queryValues(r)
+	if p != nil {
+		return q, p
+	}
+	texts := map[string]*[]byte{"prefix": &q.Prefix, "after": &q.After, "delimiter": &q.Delimiter}
+	for name, list := range values {
+		var err error
+		switch value, text := list[0], texts[strings.TrimSuffix(name, "_base64")]; {
+		case text != nil:
+			if *text, p = parameterBytes(name, value); p != nil {
+				return q, p
+			}
+			if text == &q.Delimiter && (len(*text) < 1 || len(*text) > maxDelimiter) {
+				return q, badDelimiter
+			}
+		case name == "timeout":
+			if q.timeout, err = parseTimeout(value, g.limits.MaxTimeout); err != nil {
+				return q, badTimeout.with(err.Error())
+			}
+		case name == "limit":
+			if q.Limit, err = strconv.Atoi(value); err != nil || q.Limit < 1 || q.Limit > maxListLimit {
+				return q, badLimit
+			}
+		case name == "values" && r.Method != http.MethodDelete && (value == "true" || value == "false"):
+			q.Values = value == "true"
+		case name == "consistency" && r.Method != http.MethodDelete && (value == "stale" || value == "linearizable"):
+			q.Stale = value == "stale"
+		case name == "confirm" && r.Method == http.MethodDelete && value == "all":
+			q.confirmed = true
+		default:
+			return q, badParameter.with("unknown query parameter " + quoteInput(name) + ", or bad value " + quoteInput(value) +
+				"; use prefix, after, delimiter, limit, values=true, consistency=stale or timeout; for DELETE only prefix, after, limit, confirm=all or timeout")
+		}
+	}
+	if q.confirmed && (values.Has("prefix") || values.Has("prefix_base64")) {
+		return q, badParameter.with("confirm=all deletes all keys, and takes no prefix. Leave out one of them. Nothing was applied")
+	}
+	return q, nil
+}

@@ -1,0 +1,133 @@
+package gateway
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+// deletedKeys is the response to a deletion of many keys.
+type deletedKeys struct {
+	Deleted int64 `json:"deleted"` // this many keys had a value
+	listNext
+}
+
+// deletePrefix deletes the next keys with a prefix: as many as the limit says. The client repeats the
+// request with the returned position, until there is none. After an error some keys may be
+// deleted, and the client can repeat the request.
+func (g *Gateway) deletePrefix(w http.ResponseWriter, r *http.Request) {
+	req := listRequest{exchange: g.newExchange(w, r, kindDeletePrefix)}
+	defer req.finish()
+	req.fail(req.serveDeletion())
+}
+
+// serveDeletion responds, or returns a problem.
+func (req *listRequest) serveDeletion() *problem {
+	if p := req.parseDeletion(); p != nil {
+		return p
+	}
+	if p := req.authorizeDeletion(); p != nil {
+		return p
+	}
+	page, p := req.next()
+	if p != nil {
+		return p
+	}
+	if p = req.authorizeDeletion(); p != nil { // the list may have waited for partitions
+		return p
+	}
+	counts := req.gateway.deleteAll(req.r.Context(), page.Items, req.query.timeout)
+	if p = counts.problem(len(page.Items)); p != nil {
+		return p
+	}
+	out := deletedKeys{Deleted: counts.deleted}
+	if page.More {
+		out.listNext = newListNext(req.query.After)
+	}
+	req.outcome = outcomeOK
+	req.setConnection()
+	writeJSON(req.w, out)
+	return nil
+}
+
+func (req *listRequest) parseDeletion() (p *problem) {
+	switch req.query, p = req.gateway.parseListQuery(req.r); {
+	case p != nil:
+		return p
+	case len(req.query.Delimiter) > 0:
+		return badParameter.with("a deletion has no delimiter; leave it out")
+	case len(req.query.Prefix) == 0 && !req.query.confirmed:
+		return confirmationNeeded
+	case hasConditionFields(req.r):
+		return badCondition.with("a deletion of many keys has no conditions; leave them out. Nothing was applied")
+	}
+	return nil
+}
+
+// authorizeDeletion judges the caller by the newest access table.
+func (req *listRequest) authorizeDeletion() *problem {
+	s := req.session()
+	if p := denied(s.Renew()); p != nil {
+		return p
+	}
+	return denied(s.CheckPrefix(access.Write|access.List, string(req.query.Prefix)))
+}
+
+// deletionCounts count the keys of a deletion by their outcomes.
+type deletionCounts struct {
+	deleted                          int64 // this many keys had a value
+	unknown, unavailable, overloaded int
+}
+
+// problem returns the error of a deletion of so many keys, or nil.
+func (c *deletionCounts) problem(keys int) *problem {
+	failed := fmt.Sprintf("%d of %d keys", c.unknown+c.unavailable+c.overloaded, keys)
+	switch {
+	case c.unknown > 0:
+		return outcomeUnknown.with(failed + " may not be deleted; send the request again")
+	case c.unavailable > 0:
+		return unavailable.with(failed + " were not deleted, because their partitions are unavailable; send the request again")
+	case c.overloaded > 0:
+		return overloaded.with(failed + " were not deleted, because a node is short of memory; send the request again after Retry-After")
+	}
+	return nil
+}
+
+// deleteAll deletes keys. The timeout applies to all keys together.
+func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout time.Duration) (counts deletionCounts) {
+	m := g.backend.Map()
+	if m == nil { // the node was fenced after the list
+		return deletionCounts{unavailable: len(items)}
+	}
+	f, now := g.acquireForwarder(0), g.backend.Now()
+	defer f.finish()
+	httpguard.AbortIfPaused(ctx)
+	f.operations = slices.Grow(f.operations, len(items))
+	for i := range items {
+		key := items[i].Name
+		f.add(replica.Operation{Action: replica.Delete, Partition: partition.Of(key, len(m.Partitions)), Key: key, Deadline: now.Add(timeout)})
+	}
+	f.run(ctx, now)
+	for i := range f.operations {
+		switch d := &f.operations[i].decision; {
+		case d.Verdict == routing.OutcomeUnknown:
+			counts.unknown++
+		case d.Verdict == routing.Answered && d.Answer.Outcome == replica.Overloaded:
+			counts.overloaded++
+		case d.Verdict != routing.Answered || d.Answer.Outcome != replica.Done:
+			counts.unavailable++
+		case d.Answer.Result.Existed:
+			counts.deleted++
+		}
+	}
+	return counts
+}

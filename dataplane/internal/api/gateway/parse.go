@@ -1,0 +1,330 @@
+package gateway
+
+import (
+	"encoding/base64"
+	"errors"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+// MaxKeySize is the length of the longest key, in bytes.
+const MaxKeySize = 1024
+
+// These paths end with a key.
+const (
+	kvPrefix     = "/v1/kv/"
+	locatePrefix = "/v1/locate/"
+)
+
+// parseKey returns the key in the path of a request. The gateway routes by the escaped path, so the
+// prefix is not escaped. The key is the rest of the decoded path: %2F is a slash, + is a plus
+// sign, and parts like ".." stay.
+func parseKey(r *http.Request, prefix string) (string, *problem) {
+	path := r.URL.Path
+	switch {
+	case len(path) <= len(prefix):
+		return "", emptyKey
+	case len(path) > len(prefix)+MaxKeySize:
+		return "", keyTooLong
+	}
+	return path[len(prefix):], nil
+}
+
+// A ttl is a multiple of a millisecond, the unit of a partition's logged time.
+const (
+	noTTL  time.Duration = 0 // the value does not expire
+	minTTL               = time.Millisecond
+	// MaxTTL is the longest time to live: ten years.
+	MaxTTL = 10 * 365 * 24 * time.Hour
+)
+
+// query is the parsed query of a request for a key.
+type query struct {
+	timeout   time.Duration
+	stale     bool
+	ttl       time.Duration // is the time to live of a PUT or PATCH, or noTTL
+	keepTTL   bool          // a PUT keeps the expiry of the key's value
+	wait      time.Duration // is how long a GET waits for a change, or noWait
+	ignoreTTL bool          // a GET does not wait for a new time of expiry
+}
+
+// queryValues returns the parameters of a request. It refuses a parameter that is repeated.
+func queryValues(r *http.Request) (url.Values, *problem) {
+	values, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, badParameter.with("the query is not valid: " + err.Error())
+	}
+	for name, list := range values {
+		text, isBase64 := strings.CutSuffix(name, "_base64")
+		if len(list) > 1 || isBase64 && values.Has(text) {
+			return nil, badParameter.with("the query has " + quoteInput(text) + " more than once; send it once")
+		}
+	}
+	return values, nil
+}
+
+// parameterBytes returns the value of a parameter that has the forms NAME and NAME_base64.
+func parameterBytes(name, value string) ([]byte, *problem) {
+	if !strings.HasSuffix(name, "_base64") {
+		return []byte(value), nil
+	}
+	decoded, err := base64.StdEncoding.DecodeString(value)
+	if err != nil {
+		return nil, badParameter.with(quoteInput(name) + " is not valid base64: " + err.Error())
+	}
+	return decoded, nil
+}
+
+// parseQuery parses the query of a request for a key. It refuses unknown parameters: a misspelt
+// timeout must not silently mean the default.
+func (g *Gateway) parseQuery(r *http.Request, kind requestKind) (q query, p *problem) {
+	q.timeout = g.limits.DefaultTimeout
+	if r.URL.RawQuery == "" && kind != kindPatch {
+		return q, nil
+	}
+	values, p := queryValues(r)
+	if p != nil {
+		return q, p
+	}
+	for name, list := range values {
+		var err error
+		switch name {
+		case "timeout":
+			if q.timeout, err = parseTimeout(list[0], g.limits.MaxTimeout); err != nil {
+				return q, badTimeout.with(err.Error())
+			}
+		case "consistency":
+			q.stale = list[0] == "stale"
+			if !q.stale && list[0] != "linearizable" || q.stale && kind != kindGet {
+				return q, badConsistency
+			}
+		case "ttl":
+			if kind != kindPut && kind != kindPatch {
+				return q, badTTL.with("ttl is only supported for PUT and PATCH; leave it out")
+			}
+			if q.ttl, err = parseTTL(list[0]); err != nil {
+				return q, badTTL.with(err.Error())
+			}
+		case "keep_ttl":
+			if q.keepTTL = true; kind != kindPut || list[0] != "true" || values.Has("ttl") {
+				return q, badTTL.with("keep_ttl can only be true, in a PUT without ttl")
+			}
+		case "wait":
+			if q.wait, err = parseWait(list[0]); err != nil {
+				return q, badTimeout.with(err.Error())
+			}
+		case "ignore":
+			if q.ignoreTTL = list[0] == "ttl"; !q.ignoreTTL {
+				return q, badParameter.with("ignore " + quoteInput(list[0]) + " is not supported; use ttl")
+			}
+		default:
+			return q, badParameter.with("unknown query parameter " + quoteInput(name) + "; use timeout, consistency, ttl, keep_ttl, wait or ignore")
+		}
+	}
+	if p = checkWait(values, kind); p != nil {
+		return q, p
+	}
+	if kind == kindPatch && !values.Has("ttl") {
+		return q, badTTL.with("a PATCH changes the ttl of a value; add one such as ?ttl=30s, or ?ttl=none")
+	}
+	return q, nil
+}
+
+// parseTTL returns noTTL for "none".
+func parseTTL(s string) (time.Duration, error) {
+	if s == "none" {
+		return noTTL, nil
+	}
+	d, err := time.ParseDuration(s)
+	switch {
+	case err != nil:
+		return 0, errors.New("ttl " + quoteInput(s) + " is not a duration; use one such as 500ms or 24h, or none")
+	case d < minTTL || d > MaxTTL:
+		return 0, errors.New("ttl " + quoteInput(s) + " is out of range; use 1ms to 87600h")
+	case d%time.Millisecond != 0:
+		return 0, errors.New("ttl " + quoteInput(s) + " is not a whole number of milliseconds")
+	}
+	return d, nil
+}
+
+// A wait is shorter than the 60 s after which common proxies give up.
+const (
+	noWait  time.Duration = 0 // the GET does not wait
+	minWait               = time.Millisecond
+	maxWait               = 50 * time.Second
+)
+
+func parseWait(s string) (time.Duration, error) {
+	d, err := time.ParseDuration(s)
+	if err != nil || d < minWait || d > maxWait {
+		return 0, errors.New("wait " + quoteInput(s) + " is not valid; use a duration from 1ms to 50s")
+	}
+	return d, nil
+}
+
+// checkWait checks the parameters of a GET that waits.
+func checkWait(values url.Values, kind requestKind) *problem {
+	switch {
+	case !values.Has("wait") && values.Has("ignore"):
+		return badParameter.with("ignore has no meaning without wait; leave it out")
+	case !values.Has("wait"):
+	case kind != kindGet:
+		return badParameter.with("wait is only supported for GET and HEAD; leave it out")
+	case values.Has("timeout"):
+		return badParameter.with("wait replaces timeout; send one of them")
+	case values.Get("consistency") == "stale":
+		return badParameter.with("wait needs a linearizable read; leave out consistency=stale")
+	}
+	return nil
+}
+
+func parseTimeout(s string, maxTimeout time.Duration) (time.Duration, error) {
+	d, err := time.ParseDuration(s)
+	switch {
+	case err != nil:
+		return 0, errors.New("timeout " + quoteInput(s) + " is not a duration; use one such as 500ms or 5s")
+	case d <= 0:
+		return 0, errors.New("timeout " + quoteInput(s) + " is not positive; use one such as 500ms or 5s")
+	case d > maxTimeout:
+		return 0, errors.New("timeout " + quoteInput(s) + " is too long; use at most " + maxTimeout.String())
+	}
+	return d, nil
+}
+
+// hasConditionFields reports whether a request has If-Match or If-None-Match.
+func hasConditionFields(r *http.Request) bool {
+	return len(r.Header[headerIfMatch])+len(r.Header[headerIfNoneMatch]) > 0
+}
+
+// parseConditions parses If-Match and If-None-Match.
+func parseConditions(r *http.Request) (c replica.Condition, p *problem) {
+	var ok bool
+	if lines := r.Header[headerIfMatch]; len(lines) > 0 {
+		if c.IfMatch, c.IfMatchAny, ok = parseETags(lines, compareStrong); !ok {
+			return c, badETag
+		}
+	}
+	if lines := r.Header[headerIfNoneMatch]; len(lines) > 0 {
+		if c.IfNoneMatch, c.IfNoneMatchAny, ok = parseETags(lines, compareWeak); !ok {
+			return c, badETag
+		}
+	}
+	return c, nil
+}
+
+// checkWriteFields returns a problem if a write has a header field that Holdfast cannot honour.
+// RFC 9110 allows a server to ignore most of these fields. But then a part of a value would
+// replace the whole value, or a write would be applied without evaluating its condition.
+//
+// checkWriteFields iterates over the header once, which is a third faster than looking up each field. If there
+// are several such fields, it reports any of them.
+func checkWriteFields(r *http.Request) *problem {
+	hasLength := r.ContentLength != 0 || r.ProtoMajor != 1
+	for name, lines := range r.Header {
+		switch name {
+		case "Content-Length":
+			hasLength = true
+		case "Content-Range", "Range":
+			return partialValue.with(partialValueDetail(name))
+		case "Upload-Complete":
+			if len(lines) != 1 || strings.TrimSpace(lines[0]) != "?1" {
+				return partialValue.with(partialValueDetail(name))
+			}
+		case "Content-Type":
+			if isByteRanges(lines) {
+				return partialValue.with(partialValueDetail("multipart/byteranges"))
+			}
+		case "If-Unmodified-Since":
+			if len(r.Header[headerIfMatch]) == 0 {
+				return badCondition.with(conditionDetail(name))
+			}
+		case "If-Modified-Since":
+			if len(r.Header[headerIfNoneMatch]) == 0 {
+				return badCondition.with(conditionDetail(name))
+			}
+		case "If-Range", "If":
+			return badCondition.with(conditionDetail(name))
+		}
+	}
+	if r.Method == http.MethodPut && !hasLength {
+		return lengthRequired
+	}
+	return nil
+}
+
+func partialValueDetail(field string) string {
+	return field + " is not supported, because a write replaces or deletes the whole value; send the whole value without it. Nothing was applied"
+}
+
+func conditionDetail(field string) string {
+	return field + " is not supported for a write; use If-Match or If-None-Match with ETags. Nothing was applied"
+}
+
+// isByteRanges reports whether a Content-Type is multipart/byteranges.
+func isByteRanges(lines []string) bool {
+	for _, line := range lines {
+		kind, _, _ := strings.Cut(line, ";")
+		if strings.EqualFold(strings.TrimSpace(kind), "multipart/byteranges") {
+			return true
+		}
+	}
+	return false
+}
+
+// parseFormat returns the Content-Type and the Content-Encoding of a value.
+func parseFormat(h http.Header) (f entry.Format, p *problem) {
+	types, encodings := h[headerContentType], h[headerContentEncoding]
+	if len(types)+len(encodings) == 0 {
+		return f, nil
+	}
+	if len(types) > 1 {
+		return f, badFormat.with("the value has several Content-Types; send one. Nothing was applied")
+	}
+	f, err := newFormat(strings.Join(types, ""), strings.Join(encodings, ", "))
+	if err != nil {
+		return f, badFormat.with(err.Error() + ". Nothing was applied")
+	}
+	return f, nil
+}
+
+// newFormat returns the format of a value. The encoding "identity" means that there is no encoding.
+func newFormat(contentType, contentEncoding string) (f entry.Format, err error) {
+	if strings.EqualFold(contentEncoding, "identity") {
+		contentEncoding = ""
+	}
+	for name, value := range map[string]string{headerContentType: contentType, headerContentEncoding: contentEncoding} {
+		if len(value) > entry.MaxFormatField || !isPrintable(value) {
+			return f, errors.New(name + " " + quoteInput(value) + " is not valid; use up to 255 printable ASCII characters")
+		}
+	}
+	return entry.NewFormat(contentType, contentEncoding), nil
+}
+
+const (
+	// maxIdempotencyKey is the longest Idempotency-Key, in bytes.
+	maxIdempotencyKey = 255
+	// noIdempotencyKey stands for a request without an Idempotency-Key.
+	noIdempotencyKey = ""
+)
+
+// parseIdempotencyKey returns the Idempotency-Key of a request.
+func parseIdempotencyKey(h http.Header) (string, *problem) {
+	switch lines := h[headerIdempotencyKey]; {
+	case len(lines) == 0:
+		return noIdempotencyKey, nil
+	case len(lines) > 1 || lines[0] == "" || len(lines[0]) > maxIdempotencyKey || !isPrintable(lines[0]):
+		return noIdempotencyKey, badIdempotencyKey
+	default:
+		return lines[0], nil
+	}
+}
+
+// isPrintable reports whether a text has only printable ASCII characters.
+func isPrintable(s string) bool {
+	return !strings.ContainsFunc(s, func(c rune) bool { return c < ' ' || c > '~' })
+}

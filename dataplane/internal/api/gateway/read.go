@@ -1,0 +1,174 @@
+package gateway
+
+import (
+	"cmp"
+	"net/http"
+	"strconv"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+// autoLengthSize is the length up to which net/http sets Content-Length itself.
+const autoLengthSize = 1 << 10
+
+// readRequest is a GET or a HEAD.
+type readRequest struct {
+	keyRequest
+	key       string
+	condition replica.Condition
+	isStale   bool // a replica may answer that is out of date
+}
+
+func (g *Gateway) get(w http.ResponseWriter, r *http.Request) {
+	req := readRequest{keyRequest: g.newKeyRequest(w, r, kindGet)}
+	q, p := req.parseHeader()
+	if p == nil && q.wait != noWait {
+		serveWait(req, q)
+		return
+	}
+	defer req.finish()
+	if p == nil {
+		p = req.awaitPartition(req.key)
+	}
+	if p == nil {
+		p = req.read()
+	}
+	req.fail(p)
+}
+
+// parseHeader parses the path, the query and the header fields, and judges the caller.
+func (req *readRequest) parseHeader() (q query, p *problem) {
+	if req.key, p = parseKey(req.r, kvPrefix); p != nil {
+		return q, p
+	}
+	req.findPartition(req.gateway.backend.Map(), req.key) // the headers of a problem have the partition too
+	if p = denied(req.session().CheckKey(access.Read, req.key)); p != nil {
+		return q, p
+	}
+	if q, p = req.gateway.parseQuery(req.r, kindGet); p != nil {
+		return q, p
+	}
+	req.timeout, req.isStale = q.timeout, q.stale
+	req.condition, p = parseConditions(req.r)
+	return q, p
+}
+
+// read responds with the key's value, or returns a problem.
+func (req *readRequest) read() *problem {
+	var a replica.Answer
+	p := req.fetch(&a)
+	if p == nil {
+		p = req.respond(&a)
+	}
+	req.count(&a)
+	return p
+}
+
+// count counts the read for the load of its key, after the response.
+func (req *readRequest) count(a *replica.Answer) {
+	size := 0
+	if req.outcome == outcomeOK && req.r.Method != http.MethodHead {
+		size = len(a.Value)
+	}
+	activity.Count(req.gateway.activity, req.key, req.operation(true, size))
+}
+
+// fetch gets the answer of a replica. It reads a large value in two steps: the first step returns only the size.
+// After memory is reserved for the value, the second step returns the value.
+func (req *readRequest) fetch(a *replica.Answer) *problem {
+	f := req.gateway.acquireForwarder(0)
+	defer f.finish()
+	f.keyBuffer = append(f.keyBuffer[:0], req.key...)
+	op := &f.addEmpty().op
+	op.Action, op.Partition, op.Epoch, op.Key, op.MaxValueSize = replica.Get, req.partition.id, req.partition.epoch, f.keyBuffer, req.unreservedSize()
+	req.trace.endPhase(phaseBody)
+	for {
+		if p := req.fetchOnce(f, a); p != nil || !req.needsValue(a) {
+			return p
+		}
+		if !req.reserveResponse(a.OmittedSize) {
+			return cmp.Or(lostRight(req.r.Context()), overloaded)
+		}
+		op.MaxValueSize = a.OmittedSize
+	}
+}
+
+// fetchOnce asks this node's replica. If that replica cannot answer at once, fetchOnce asks the primary.
+func (req *readRequest) fetchOnce(f *forwarder, a *replica.Answer) *problem {
+	op, isLocal := &f.operations[0].op, false
+	if req.isStale {
+		*a, isLocal = req.gateway.backend.ReadStale(op)
+	} else {
+		*a, isLocal = req.gateway.backend.Read(op)
+	}
+	if isLocal {
+		req.route = routeLocal
+		return nil
+	}
+	forwarded, p := req.forward(f)
+	if p = cmp.Or(lostRight(req.r.Context()), p); p == nil {
+		*a = *forwarded
+	}
+	return p
+}
+
+// needsValue reports whether the response needs a value that the answer has omitted for its size.
+func (req *readRequest) needsValue(a *replica.Answer) bool {
+	return a.OmittedSize > 0 && req.r.Method != http.MethodHead && readStatus(&req.condition, etagOf(a)) == http.StatusOK
+}
+
+// respond responds with the value of an answer, or with the result of the request's conditions.
+func (req *readRequest) respond(a *replica.Answer) *problem {
+	if a.Outcome != replica.Found {
+		return req.answerProblem(a)
+	}
+	req.countServed()
+	tag := etagOf(a)
+	status := readStatus(&req.condition, tag)
+	if status == http.StatusPreconditionFailed {
+		return req.conditionProblem(a)
+	}
+	h := req.setHeaders(a)
+	h[headerETag] = []string{tag.String()}
+	if req.kind != kindWait { // a cache may keep a value and ask whether its ETag holds, but must not answer a wait
+		h[headerCacheControl] = noCache
+	}
+	if status == http.StatusNotModified {
+		req.outcome = outcomeNotModified
+		req.w.WriteHeader(status)
+		return nil
+	}
+	req.setValueHeaders(h, a)
+	req.w.WriteHeader(status)
+	if req.r.Method == http.MethodHead {
+		req.outcome = outcomeOK
+		return nil
+	}
+	if req.memory != nil {
+		defer req.stopWithRight(readRight(req.key))()
+	}
+	req.writeBody(a.Value)
+	return nil
+}
+
+// setValueHeaders sets the headers that describe a value. Holdfast-Content-Encoding tells clients that the value
+// was stored encoded, and that no proxy has encoded it.
+func (req *readRequest) setValueHeaders(h http.Header, a *replica.Answer) {
+	// For short responses net/http sets the length. A ninth header would make the map grow.
+	if size := max(len(a.Value), a.OmittedSize); size > autoLengthSize || req.r.Method == http.MethodHead || req.w.isHTTP2 {
+		h[headerContentLength] = []string{formatLength(size)}
+	}
+	if a.ExpiresIn > 0 {
+		h[headerExpiresIn] = []string{strconv.FormatFloat(a.ExpiresIn.Seconds(), 'f', 3, 64)}
+	}
+	h[headerContentType] = bytesType
+	if contentType := a.Format.ContentType(); contentType != "" {
+		h[headerContentType] = []string{contentType}
+	}
+	if contentEncoding := a.Format.ContentEncoding(); contentEncoding != "" {
+		h[headerContentEncoding] = []string{contentEncoding}
+		h[headerStoredEncoding] = h[headerContentEncoding]
+	}
+}

@@ -1,0 +1,30 @@
+package gateway
+
+import (
+	"net/http"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/console"
+	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// otherPaths returns the handler of the paths without a route: those of the console, and those of coordinators.
+func (g *Gateway) otherPaths(client *httprelay.Client) http.HandlerFunc {
+	handler := console.Handler(func(w http.ResponseWriter, _ *http.Request) { routeNotFound.write(w) })
+	if client == nil {
+		return handler
+	}
+	relay := &httprelay.Relay{Client: client, Authorizer: g.authorizer, Paths: httprelay.CoordinatorPaths, Receivers: g.coordinators, Logger: g.log}
+	return relay.Handler(handler)
+}
+
+// coordinators returns the leader, then the other connected coordinators, then the rest.
+func (g *Gateway) coordinators() []httprelay.Server {
+	_, all := g.backend.Coordinators()
+	byState := map[string][]httprelay.Server{}
+	for _, c := range all {
+		byState[c.State] = append(byState[c.State], httprelay.Server{Role: certs.Coordinator, ID: c.ID, Addr: c.HTTPAddr})
+	}
+	return slices.Concat(byState["leader"], byState["follower"], byState["unreachable"])
+}

@@ -1,0 +1,242 @@
+package gateway
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+// exchange has what all kinds of requests for keys have in common: the request, its response, and the memory
+// that both hold. The handler's goroutine owns an exchange.
+type exchange struct {
+	gateway   *Gateway
+	w         *responseWriter
+	r         *http.Request
+	kind      requestKind
+	startedAt time.Time
+	outcome   outcome
+
+	timeout time.Duration // the request may wait this long for the cluster
+	mapWait time.Duration // the request has waited this long for the node's first map
+
+	body   body      // the exchange holds the body's memory until a forwarder takes it
+	memory *transfer // is reserved for a large response; nil if the response is small
+}
+
+// newExchange begins a request. Defer finish. w comes from serveHTTP.
+func (g *Gateway) newExchange(w http.ResponseWriter, r *http.Request, kind requestKind) exchange {
+	return exchange{gateway: g, w: w.(*responseWriter), r: r, kind: kind, startedAt: time.Now(), timeout: g.limits.DefaultTimeout}
+}
+
+// finish counts the request and releases its memory. If the handler has panicked, the outcome is
+// still outcomeFailed.
+func (e *exchange) finish() {
+	e.releaseBody()
+	e.releaseResponse()
+	m := e.gateway.metrics
+	m.requests[e.kind][e.outcome].Inc()
+	if e.kind != kindWatch { // the client chooses the duration of a watch
+		m.duration[e.kind].Observe(time.Since(e.startedAt).Seconds())
+	}
+}
+
+// fail responds with a problem, unless p is nil.
+func (e *exchange) fail(p *problem) {
+	if p != nil {
+		e.outcome = p.outcome()
+		e.setConnection()
+		p.write(e.w)
+	}
+}
+
+// setConnection closes the connection after the response if the node is about to stop.
+func (e *exchange) setConnection() {
+	if e.gateway.keepAlivesDisabled.Load() {
+		e.w.Header()[headerConnection] = closeConnection
+	}
+}
+
+// respondJSON responds with a value as JSON.
+func (e *exchange) respondJSON(value any) {
+	body := httpguard.MarshalJSON(value)
+	e.setConnection()
+	setBodyHeaders(e.w.Header(), jsonType, len(body))
+	e.writeBody(body)
+}
+
+// writeBody writes the body of a successful response, and sets the outcome. If the response is stopped, the
+// client gets a truncated body and a closed connection.
+func (e *exchange) writeBody(body []byte) {
+	var err error
+	if e.memory == nil {
+		_, err = e.w.Write(body)
+	} else {
+		err = e.sendReserved(body)
+	}
+	if e.outcome = outcomeOK; err != nil {
+		e.outcome = outcomeTruncated
+	}
+}
+
+// awaitMap returns the newest map, which has partitions. A node that has just started usually gets its first
+// map within a moment, so awaitMap waits for that map until the request's timeout.
+func (e *exchange) awaitMap() (*partition.Map, *problem) {
+	backend := e.gateway.backend
+	if backend.Map() == nil && backend.Fenced() == nil {
+		e.w.expectLongWait()
+		ctx, cancel := context.WithTimeout(e.r.Context(), e.timeout)
+		defer cancel()
+		began := time.Now()
+		_ = backend.WaitMap(ctx, 0) // a map may arrive in the same moment as an error
+		e.mapWait = time.Since(began)
+		if p := lostRight(ctx); p != nil {
+			return nil, p
+		}
+	}
+	return e.servingMap()
+}
+
+// newDeadline returns the deadline of the request's operations, which begin now. If the process has been paused,
+// newDeadline ends the handler: the request may be old.
+func (e *exchange) newDeadline(now replica.Time) replica.Time {
+	httpguard.AbortIfPaused(e.r.Context())
+	return now.Add(e.timeout - e.mapWait)
+}
+
+// keyRequest is a request that one partition serves: a read, a write or a transaction.
+type keyRequest struct {
+	exchange
+	partition keyPartition
+	deadline  replica.Time // is deadlineNotSet until the first attempt
+	route     servedRoute
+	trace     *trace // is nil unless the client asked for one
+}
+
+// deadlineNotSet is the zero value of keyRequest.deadline.
+const deadlineNotSet replica.Time = 0
+
+// keyPartition describes a key's partition when the request arrived. A request does not keep the whole
+// map, because a slow client may take long.
+type keyPartition struct {
+	id    partition.ID
+	count int // the cluster has this many partitions
+	epoch partition.Epoch
+	role  []string // is this node's role, as a header value
+}
+
+// isKnown is false for the zero keyPartition.
+func (p *keyPartition) isKnown() bool { return p.count > 0 }
+
+func (g *Gateway) newKeyRequest(w http.ResponseWriter, r *http.Request, kind requestKind) keyRequest {
+	return keyRequest{exchange: g.newExchange(w, r, kind), trace: newTrace(r)}
+}
+
+// findPartition sets a key's partition if the map has partitions, and no restore keeps the request out. m may be nil.
+func (req *keyRequest) findPartition(m *partition.Map, key string) {
+	if m == nil || len(m.Partitions) == 0 || m.Restore.IsRunning() && req.checkRestore(m) != nil {
+		return
+	}
+	id := partition.OfString(key, len(m.Partitions))
+	c := &m.Partitions[id]
+	req.partition = keyPartition{id: id, count: len(m.Partitions), epoch: c.Epoch, role: roleOf(c, req.gateway.backend.Self())}
+}
+
+// awaitPartition finds a key's partition, unless the request knows it already. A fenced node serves nothing.
+func (req *keyRequest) awaitPartition(key string) *problem {
+	if req.partition.isKnown() && req.gateway.backend.Fenced() == nil {
+		return nil
+	}
+	req.partition = keyPartition{} // a fenced node has no role
+	m, p := req.awaitMap()
+	req.findPartition(m, key)
+	return p
+}
+
+// forward sends the forwarder's only operation to the nodes that can serve it, until there is a verdict. The
+// forwarder owns the answer.
+func (req *keyRequest) forward(f *forwarder) (*replica.Answer, *problem) {
+	g, ctx := req.gateway, req.r.Context()
+	o, now := &f.operations[0], g.backend.Now()
+	if req.deadline == deadlineNotSet {
+		req.deadline = req.newDeadline(now)
+	}
+	req.w.expectWait(req.deadline.Sub(now) + routing.DeadlineGrace)
+	o.op.Deadline, f.trace = req.deadline, req.trace
+	f.run(ctx, now)
+	g.countRetries(o)
+	req.route = g.routeOf(o)
+	if ctx.Err() != nil && lostRight(ctx) == nil {
+		g.metrics.disconnects.Inc()
+	}
+	if o.decision.Verdict != routing.Answered {
+		return nil, req.verdictProblem(o)
+	}
+	return &o.decision.Answer, nil
+}
+
+// operation describes an operation of the request, for the load of its key.
+func (req *keyRequest) operation(isRead bool, valueBytes int) activity.Operation {
+	return activity.Operation{Partition: req.partition.id, Partitions: req.partition.count, IsRead: isRead, ValueBytes: valueBytes, From: req.r.RemoteAddr}
+}
+
+// countServed counts a request whose response has a replica's answer.
+func (req *keyRequest) countServed() { req.gateway.metrics.served[req.route].Inc() }
+
+// fail responds with a problem and the headers of a response for a key, unless p is nil.
+func (req *keyRequest) fail(p *problem) {
+	if p != nil {
+		req.setHeaders(&replica.Answer{})
+		req.exchange.fail(p)
+	}
+}
+
+// setHeaders sets the headers of every response for a key.
+func (req *keyRequest) setHeaders(a *replica.Answer) http.Header {
+	h := req.w.Header()
+	h[headerCacheControl] = noStore
+	req.setConnection()
+	if !req.partition.isKnown() {
+		h[headerRole] = roleNone
+		return h
+	}
+	h[headerRole] = req.partition.role
+	h[headerPartition] = req.gateway.partitionHeader(req.partition.id, req.partition.count)
+	req.trace.setHeaders(h, req.gateway.backend.Self(), req.partition.role, a)
+	return h
+}
+
+// etagOf returns the ETag of the value that an answer is about.
+func etagOf(a *replica.Answer) entry.ETag {
+	return entry.ETag{Lineage: a.Lineage, Sequence: a.Result.Sequence}
+}
+
+// roleOf returns the Holdfast-Role header of a node for a partition.
+func roleOf(c *partition.Configuration, node partition.NodeID) []string {
+	switch {
+	case c.Primary == node:
+		return rolePrimary
+	case c.InSync(node):
+		return roleReplica
+	}
+	return roleNone
+}
+
+// partitionHeader returns the Holdfast-Partition header of a partition.
+func (g *Gateway) partitionHeader(id partition.ID, partitions int) []string {
+	if names := g.partitionHeaders.Load(); names != nil && int(id) < len(*names) {
+		return (*names)[id]
+	}
+	names := make([][]string, partitions)
+	for i := range names {
+		names[i] = []string{partition.ID(i).String()}
+	}
+	g.partitionHeaders.Store(&names)
+	return names[id]
+}

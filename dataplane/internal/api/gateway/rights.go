@@ -1,0 +1,153 @@
+package gateway
+
+import (
+	"context"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+// SetAccessTable judges requests with another access table from now on. Without authorization, the call
+// does nothing.
+func (g *Gateway) SetAccessTable(t *access.Table) { g.authorizer.SetTable(t) }
+
+// ConfirmAccessTable says when a coordinator has last confirmed the access table.
+func (g *Gateway) ConfirmAccessTable(at time.Time) { g.authorizer.ConfirmTable(at) }
+
+// AccessTable returns the present users, tokens, roles and revoked certificates, for a backup. The table has no
+// signature. Without authorization, it is empty.
+func (g *Gateway) AccessTable() (t access.Table) {
+	if current := g.authorizer.Table(); current != nil {
+		t = *current
+	}
+	t.Signature = access.Hash{}
+	return t
+}
+
+// session returns the caller of a request, which judges each decoded key. Without authorization, the session is nil
+// and allows everything.
+func (e *exchange) session() *httpaccess.Session { return e.gateway.authorizer.Session(e.r) }
+
+// denied returns the problem for an error of a session, or nil if err is nil.
+func denied(err error) *problem {
+	if err == nil {
+		return nil
+	}
+	refusal := httpaccess.RefusalOf(err)
+	for _, p := range []*problem{unauthenticated, permissionDenied} {
+		if p.code == refusal.Code {
+			return p.with(refusal.Detail)
+		}
+	}
+	return unavailable.with(refusal.Detail)
+}
+
+// right judges a caller. A long request asks again when the access table changes.
+type right func(*access.Caller) error
+
+// follow makes the request's context end when the caller loses a right. Call end at the end of the request.
+func (e *exchange) follow(needed right) (end func()) {
+	if e.gateway.authorizer == nil {
+		return func() {}
+	}
+	ctx, end := e.session().Follow(e.r.Context(), needed)
+	e.r = e.r.WithContext(ctx)
+	return end
+}
+
+// lostRight returns the problem if a context of follow has ended because its caller has lost the right.
+func lostRight(ctx context.Context) *problem { return denied(httpaccess.LostRight(ctx)) }
+
+// verbsFor returns what an operation on one key needs. A condition tells whether the key exists, so a
+// condition needs the right to read the key.
+func verbsFor(action replica.Action, isConditional bool) access.Verbs {
+	switch {
+	case action == replica.Get:
+		return access.Read
+	case action == replica.Touch || isConditional:
+		return access.Write | access.Read
+	}
+	return access.Write
+}
+
+// stopWithRight stops a large response when the caller loses the right to its values, until end is called. A client
+// may read such a response slowly.
+func (e *exchange) stopWithRight(needed right) (end func()) {
+	if e.gateway.authorizer == nil || e.memory == nil {
+		return func() {}
+	}
+	unfollow := e.follow(needed)
+	ctx, w := e.r.Context(), e.w
+	cancel := context.AfterFunc(ctx, func() {
+		if lostRight(ctx) != nil { // after Close, the client still gets its results
+			w.stop()
+		}
+	})
+	return func() {
+		cancel()
+		unfollow()
+	}
+}
+
+// readRight returns what a read of a key needs.
+func readRight(key string) right {
+	return func(c *access.Caller) error { return c.CheckKey(access.Read, key) }
+}
+
+// transactionVerbs has what the operations of a transaction need.
+var transactionVerbs = map[transaction.Action]access.Verbs{
+	transaction.Get: access.Read, transaction.Put: access.Write, transaction.Delete: access.Write,
+	transaction.Touch: access.Write | access.Read, transaction.Increment: access.Write | access.Read,
+}
+
+// transactionRight returns what a transaction needs: rights for the checks, and for the operations of both branches.
+// A caller could learn from a branch that does not run whether the checks hold. ReturnCurrent returns the value of a
+// check's key.
+func transactionRight(t *transaction.Transaction) right {
+	return func(c *access.Caller) error {
+		for i := range t.Checks {
+			if err := c.CheckKey(access.Read, string(t.Checks[i].Key)); err != nil {
+				return err
+			}
+		}
+		for _, branch := range [2][]transaction.Op{t.Then, t.Else} {
+			for i := range branch {
+				if err := c.CheckKey(transactionVerbs[branch[i].Action], string(branch[i].Key)); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	}
+}
+
+// watchRight returns what a watch needs.
+func watchRight(q *watch.Request) right {
+	verbs := access.Watch
+	if q.Values {
+		verbs |= access.Read
+	}
+	if q.Initial {
+		verbs |= access.List
+	}
+	return func(c *access.Caller) error {
+		if q.Target.IsKey {
+			return c.CheckKey(verbs, q.Target.Text)
+		}
+		return c.CheckPrefix(verbs, q.Target.Text)
+	}
+}
+
+// listRight returns what a list needs for its whole prefix.
+func listRight(q *listing.Query) right {
+	verbs, prefix := access.List, string(q.Prefix)
+	if q.Values {
+		verbs |= access.Read
+	}
+	return func(c *access.Caller) error { return c.CheckPrefix(verbs, prefix) }
+}

@@ -1,0 +1,31 @@
+package gateway
+
+import (
+	"errors"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+)
+
+// leaderSilence is how long a node believes in a leader without a keepalive. Keepalives come four times a second.
+const leaderSilence = 2 * time.Second
+
+// newGatherer returns the part that answers /v1/status.
+func (g *Gateway) newGatherer(o Options) *status.Gatherer {
+	return status.NewGatherer(status.Config{
+		Self: string(g.backend.Self()), Client: o.HTTPClient, Certificates: o.Certificates, Authorizer: g.authorizer,
+		Local: g.localStatus,
+	})
+}
+
+func (g *Gateway) localStatus() (status.Local, error) {
+	m := g.backend.Map()
+	if m == nil {
+		return status.Local{}, errors.Join(errors.New("this node has no partition map; ask another server"), g.backend.Ready())
+	}
+	local := status.Local{Map: m, Cluster: g.cluster(m), NodeState: g.backend.NodeState, LeaderAt: g.backend.LeaderAt(), HasDataNodes: true}
+	if time.Since(local.LeaderAt) > leaderSilence {
+		local.Cluster.Leader = ""
+	}
+	return local, nil
+}

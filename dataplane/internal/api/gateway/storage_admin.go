@@ -1,0 +1,85 @@
+package gateway
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+// StorageAdmin says what takes disk space, and has the commands that free it. Its methods return at once.
+type StorageAdmin interface {
+	// Disk returns the used and the total bytes of the data directory's file system, or zeros if they are not known.
+	Disk() (used, total int64)
+	// ReplicaSizes returns the sizes of all replicas.
+	ReplicaSizes() []status.ReplicaSize
+	// Compact starts a compaction of all partition files. If one is running, Compact does nothing.
+	Compact() CompactionStatus
+	// CompactionStatus returns the status of the last compaction.
+	CompactionStatus() CompactionStatus
+	// QuarantinedFiles returns the files of corrupt replicas, the oldest first.
+	QuarantinedFiles() ([]QuarantinedFile, error)
+	// EmptyQuarantine deletes these files and returns them.
+	EmptyQuarantine() ([]QuarantinedFile, error)
+}
+
+// CompactionStatus describes the last compaction that was requested.
+type CompactionStatus struct {
+	Number      uint64 `json:"number"` // counts compactions since the node's start, and is 0 before the first
+	Running     bool   `json:"running"`
+	Files       int    `json:"files"`        // counts the files that are compacted so far
+	Candidates  int    `json:"candidates"`   // counts the files with enough free space to be compacted
+	Skipped     int    `json:"skipped"`      // counts the files that failed, or for which the disk had no room
+	BytesBefore int64  `json:"bytes_before"` // the compacted files had this size before
+	BytesAfter  int64  `json:"bytes_after"`  // the compacted files have this size now
+	Reclaimable int64  `json:"reclaimable"`  // a compaction would free about this many bytes now
+}
+
+// QuarantinedFile is a file of a corrupt replica.
+type QuarantinedFile struct {
+	Partition partition.ID `json:"partition"`
+	Path      string       `json:"path"` // is relative to the data directory
+	Bytes     int64        `json:"bytes"`
+	Modified  time.Time    `json:"modified"`
+}
+
+type quarantineResponse struct {
+	Files []QuarantinedFile `json:"files"`
+	Bytes int64             `json:"bytes"`
+}
+
+func addStorageRoutes(routes httpaccess.Routes, s StorageAdmin) {
+	routes.Add("GET /v1/compact", httpaccess.CanView, func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.CompactionStatus()) })
+	routes.Add("POST /v1/compact", httpaccess.CanOperate, localOnly(func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.Compact()) }))
+	routes.Add("GET /v1/quarantine", httpaccess.CanView, quarantineHandler(s.QuarantinedFiles))
+	routes.Add("POST /v1/quarantine/empty", httpaccess.CanOperate, localOnly(quarantineHandler(s.EmptyQuarantine)))
+}
+
+func quarantineHandler(list func() ([]QuarantinedFile, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		files, err := list()
+		if err != nil {
+			diskFailed.with(err.Error()).write(w)
+			return
+		}
+		response := quarantineResponse{Files: append([]QuarantinedFile{}, files...)} // JSON: [], not null
+		for _, f := range files {
+			response.Bytes += f.Bytes
+		}
+		writeJSON(w, response)
+	}
+}
+
+// localOnly refuses requests that do not come from this machine.
+func localOnly(handler http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if !httpguard.IsLocal(r) {
+			notLocal.write(w)
+			return
+		}
+		handler(w, r)
+	}
+}

@@ -1,0 +1,89 @@
+package gateway
+
+import (
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// trace records the route and the timing of a request with the header Holdfast-Explain. Its
+// methods may be called on nil and then do nothing.
+type trace struct {
+	lastMark  time.Time // the last phase ended at this time
+	durations [phaseCount]time.Duration
+	target    partition.NodeID    // the last attempt went to this node
+	replicas  []partition.Replica // were in sync at the last attempt, as far as this node knew
+	attempts  int
+}
+
+// phase is a part of a request's time.
+type phase uint8
+
+const (
+	phaseBody    phase = iota // the node receives the request
+	phaseWait                 // the request waits for a primary, or for its next attempt
+	phaseAttempt              // the request waits for the primary's answer
+	phaseCount
+)
+
+// newTrace returns a trace if the request asks for one, and nil otherwise.
+func newTrace(r *http.Request) *trace {
+	lines := r.Header[headerExplain]
+	if len(lines) == 0 || lines[0] == "" || lines[0] == "0" || lines[0] == "false" {
+		return nil
+	}
+	return &trace{lastMark: time.Now()}
+}
+
+// endPhase adds the time since the last call to a phase.
+func (t *trace) endPhase(p phase) {
+	if t != nil {
+		now := time.Now()
+		t.durations[p] += now.Sub(t.lastMark)
+		t.lastMark = now
+	}
+}
+
+// startAttempt notes the target of an attempt.
+func (t *trace) startAttempt(to partition.NodeID, c *partition.Configuration) {
+	if t == nil {
+		return
+	}
+	t.endPhase(phaseWait)
+	t.target, t.replicas = to, nil
+	t.attempts++
+	if c.Primary == to {
+		t.replicas = c.Replicas
+	}
+}
+
+// setHeaders sets Holdfast-Route and Server-Timing.
+func (t *trace) setHeaders(h http.Header, self partition.NodeID, role []string, a *replica.Answer) {
+	if t == nil {
+		return
+	}
+	t.endPhase(phaseWait)
+	h[headerRoute] = []string{t.routeText(self, role, a)}
+	ms := func(p phase) float64 { return float64(t.durations[p]) / float64(time.Millisecond) }
+	h[headerServerTiming] = []string{fmt.Sprintf(`body;dur=%.3f, wait;dur=%.3f, primary;dur=%.3f, attempts;desc="%d"`,
+		ms(phaseBody), ms(phaseWait), ms(phaseAttempt), t.attempts)}
+}
+
+// routeText returns the nodes that received, served and stored the request, as in
+// "n4 > n2 (primary) > n1, n3".
+func (t *trace) routeText(self partition.NodeID, role []string, a *replica.Answer) string {
+	text := fmt.Sprintf("%s > %s (primary)", self, t.target)
+	if t.attempts == 0 || t.target == self {
+		text = fmt.Sprintf("%s (%s)", self, role[0])
+	}
+	separator, isStored := " > ", a.Outcome == replica.Done && a.Result.Sequence != 0
+	for _, r := range t.replicas {
+		if isStored && r.Node != t.target {
+			text, separator = text+separator+string(r.Node), ", "
+		}
+	}
+	return text
+}

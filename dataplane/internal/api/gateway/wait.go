@@ -1,0 +1,112 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+// errHasAnswer ends the watch of a GET that has found what its client waits for.
+var errHasAnswer = errors.New("the request has its answer")
+
+// waitRequest is a GET or a HEAD that waits for a change of its key. A watch says when to read the key
+// again. So the response is always that of an ordinary read.
+type waitRequest struct {
+	readRequest
+	wait      time.Duration
+	ignoreTTL bool // a new time of expiry is no change
+
+	answer  replica.Answer // is the answer to the latest read
+	problem *problem       // is set if the latest read has failed, or if the wait has ended early
+}
+
+func serveWait(read readRequest, q query) {
+	req := waitRequest{readRequest: read, wait: q.wait, ignoreTTL: q.ignoreTTL}
+	req.kind = kindWait
+	defer req.finish()
+	req.w.expectLongWait()
+	defer req.follow(readRight(req.key))()
+	req.fail(req.serve())
+}
+
+// serve responds, or returns a problem.
+func (req *waitRequest) serve() *problem {
+	if p := req.awaitPartition(req.key); p != nil {
+		return p
+	}
+	defer req.count(&req.answer)
+	req.timeout += req.wait // a read at the end of the wait has the default timeout
+	req.deadline = req.gateway.backend.Now().Add(req.timeout - req.mapWait)
+	if !req.readAwaited() { // often there is no need to wait
+		req.awaitChange()
+	}
+	if req.problem != nil {
+		return req.problem
+	}
+	return req.respond(&req.answer)
+}
+
+// awaitChange reads the key after each change, and at the end of the wait. It leaves an answer or a problem.
+func (req *waitRequest) awaitChange() {
+	g := req.gateway
+	ctx, remove, why := g.watches.begin(req.r.Context(), req.r.RemoteAddr)
+	if why != nil {
+		req.endEarly(why)
+		return
+	}
+	defer remove()
+	waiting, cancel := context.WithDeadline(ctx, req.startedAt.Add(req.wait))
+	defer cancel()
+	target := watch.Target{Text: req.key, IsKey: true, IgnoreTTL: req.ignoreTTL}
+	err := g.backend.Watch(waiting, watch.Request{Target: target}, func(c *watch.Content) error {
+		if kind := c.Events[0].Kind; kind != watch.Synced && kind != watch.Changed {
+			return nil
+		}
+		req.findPartition(g.backend.Map(), req.key) // the partition may have another primary by now
+		if req.readAwaited() {
+			return errHasAnswer
+		}
+		return nil
+	})
+	switch why = endOfContext(ctx); {
+	case errors.Is(err, errHasAnswer):
+	case why != nil:
+		req.endEarly(why)
+	case waiting.Err() != nil:
+		req.problem = req.fetch(&req.answer)
+	default:
+		req.problem = unavailable.with("this node cannot wait for a change: " + err.Error())
+	}
+}
+
+// endEarly leaves an answer or a problem after the node has ended the watch.
+func (req *waitRequest) endEarly(why *watchEnd) {
+	if req.problem = why.problem; req.problem == nil {
+		req.problem = req.fetch(&req.answer)
+	}
+}
+
+// readAwaited reads the key, and reports whether the wait is over. With If-None-Match, the client waits for another
+// value, or for none. Otherwise the client waits for any value.
+func (req *waitRequest) readAwaited() (isOver bool) {
+	req.problem = req.fetch(&req.answer)
+	switch {
+	case req.problem != nil:
+		isOver = true
+	case req.answer.Outcome == replica.NotFound:
+		isOver = req.condition.IfNoneMatch != nil || req.condition.IfNoneMatchAny
+	case req.answer.Outcome == replica.Found:
+		isOver = readStatus(&req.condition, etagOf(&req.answer)) != http.StatusNotModified
+	default:
+		isOver = true
+	}
+	if !isOver {
+		req.answer = replica.Answer{} // no budget counts a small value, and the wait may be long
+		req.releaseResponse()
+	}
+	return isOver
+}

@@ -1,0 +1,186 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"os"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+)
+
+// watch serves a stream of changes. If the request is valid, its status is always 200, and the last
+// message says why the stream ends: a browser gives up after any other status.
+func (g *Gateway) watch(w http.ResponseWriter, r *http.Request) {
+	s := &stream{exchange: g.newExchange(w, r, kindWatch), isLines: strings.Contains(r.Header.Get("Accept"), "application/x-ndjson")}
+	defer s.finish()
+	s.fail(s.serve())
+}
+
+// serve sends the stream, or returns the problem of a request that is not valid.
+func (s *stream) serve() *problem {
+	q, p := s.parse()
+	if p != nil {
+		return p
+	}
+	needed := watchRight(&q)
+	if p = denied(s.session().Check(needed)); p != nil {
+		return p
+	}
+	defer s.follow(needed)()
+	m, refusal := s.awaitMap()
+	if refusal == nil {
+		if p = s.setStart(&q, len(m.Partitions)); p != nil {
+			return p
+		}
+	}
+	switch {
+	case s.r.Method == http.MethodHead:
+		s.outcome = outcomeOK
+		s.setHeaders()
+	case refusal != nil:
+		s.outcome = s.refuse(cmp.Or(endOfContext(s.r.Context()), endOf(refusal)))
+	default:
+		s.outcome = s.run(q)
+	}
+	return nil
+}
+
+// setStart sets where the watch begins. A cursor depends on the number of partitions.
+func (s *stream) setStart(q *watch.Request, partitions int) *problem {
+	if q.Resync = s.position == noCursor; q.Resync || s.position == noPosition {
+		return nil
+	}
+	var err error
+	if q.Cursor, err = watch.ParseCursor(s.position, q.Partitions(partitions)); err != nil {
+		return badCursor
+	}
+	return nil
+}
+
+// refuse sends a stream that ends at once.
+func (s *stream) refuse(why *watchEnd) outcome {
+	s.begin()
+	s.end(why)
+	return s.gateway.outcomeOf(why)
+}
+
+// run sends the changes until the watch ends.
+func (s *stream) run(q watch.Request) outcome {
+	ctx, remove, why := s.gateway.watches.begin(s.r.Context(), s.r.RemoteAddr)
+	if why != nil {
+		return s.refuse(why)
+	}
+	defer remove()
+	s.ctx = ctx
+	defer context.AfterFunc(ctx, func() { s.w.endWithin(endTimeout) })()
+	s.begin()
+	defer s.endRead()
+	var err error
+	if q.Initial && q.Cursor == nil {
+		err = s.beginRead()
+	}
+	if err == nil {
+		initial := q.Initial // the function must not keep the cursor, which can be long
+		err = s.gateway.backend.Watch(ctx, q, func(c *watch.Content) error { return s.take(c, initial) })
+	}
+	why = s.whyEnded(err)
+	s.end(why)
+	if errors.Is(s.err, os.ErrDeadlineExceeded) {
+		why = endSlow
+	} else if s.err != nil {
+		return outcomeOK // the client has disconnected
+	}
+	return s.gateway.outcomeOf(why)
+}
+
+// freeBacklog is how much a watch may read for itself alone without waiting for others, in bytes. Most
+// watches that continue after a break need less.
+const freeBacklog = 1 << 20
+
+// take sends a message. If a watch reads much for itself alone, take waits for its turn.
+func (s *stream) take(c *watch.Content, readsContents bool) error {
+	if err := s.ctx.Err(); err != nil { // the caller may have lost its right
+		return err
+	}
+	if c.Backlog > freeBacklog {
+		if err := s.beginRead(); err != nil {
+			return err
+		}
+	}
+	if err := s.send(c); err != nil {
+		return err
+	}
+	if c.Offsets != nil && !c.More {
+		s.endRead()
+	}
+	if c.Events[0].Kind == watch.Resync && readsContents {
+		return s.beginRead()
+	}
+	return nil
+}
+
+// maxWaitingReads is how many watches may wait for their turn to read initial contents or missed
+// changes.
+const maxWaitingReads = 256
+
+// beginRead waits until the watch may read its initial contents or missed changes. While others wait,
+// the budget stops reads whose clients are slow.
+func (s *stream) beginRead() error {
+	if s.read != nil {
+		return nil
+	}
+	reads := &s.gateway.initialReads
+	t := reads.add(nil)
+	if reads.waitingTransfers() >= maxWaitingReads || !reads.reserve(s.ctx, t, 1) {
+		reads.remove(t)
+		return endTooBusy
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.read = t
+	return nil
+}
+
+func (s *stream) endRead() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.stopQuiet() // after a panic, nothing else ends the stream's bookmarks
+	if s.read != nil {
+		s.gateway.initialReads.remove(s.read)
+		s.gateway.initialReads.release(s.read.reserved)
+		s.read = nil
+	}
+}
+
+// whyEnded returns why the watch has ended with an error, or nil if the client has disconnected.
+func (s *stream) whyEnded(err error) *watchEnd {
+	why := endOfContext(s.ctx)
+	switch {
+	case why != nil:
+		return why
+	case s.r.Context().Err() != nil:
+		return nil
+	case errors.As(err, &why):
+		return why
+	case errors.Is(err, watch.ErrSlow):
+		return endSlow
+	}
+	return endOf(unavailable.with("this node cannot continue the watch: " + err.Error()))
+}
+
+// outcomeOf returns the end of a watch as a label of the metrics.
+func (g *Gateway) outcomeOf(why *watchEnd) outcome {
+	switch {
+	case why == endSlow:
+		g.metrics.slowWatches.Inc()
+		return outcomeTruncated
+	case why == nil || why.problem == nil:
+		return outcomeOK
+	case why.reason == unauthenticated.code || why.reason == permissionDenied.code:
+		return outcomeTruncated
+	}
+	return why.problem.outcome()
+}

@@ -1,0 +1,208 @@
+package gateway
+
+import (
+	"context"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+const (
+	// maxEventID is the length of the longest cursor that is sent as an ID. The client returns the ID in a
+	// header, and common proxies refuse headers of 8 KiB.
+	maxEventID = 4 << 10
+	// messageTimeout is how long a client may take for a message, and for each further timedPart.
+	messageTimeout = 30 * time.Second
+	// endTimeout is how long a client may take after its watch has ended.
+	endTimeout = time.Second
+	// quietInterval is how often a client hears from a watch that has not begun yet. Later, package watch
+	// sends bookmarks.
+	quietInterval = 10 * time.Second
+	// timedPart is how much of a message the client must take within messageTimeout, in bytes.
+	timedPart = 1 << 20
+	// messagePart is how much of a message is written at a time, in bytes.
+	messagePart = 256 << 10
+)
+
+// stream is a request for a watch, with its response: server-sent events, or lines of JSON.
+type stream struct {
+	exchange
+	ctx     context.Context // ends with the watch
+	isLines bool
+	values  bool // the client wants values
+
+	mu       sync.Mutex  // is held while the response is written
+	position string      // says where the client can continue: a cursor, noCursor, or noPosition
+	sentID   string      // is the last ID that the client got in this response
+	quiet    *time.Timer // sends bookmarks until there is a cursor, and is nil afterwards
+	read     *transfer   // is set while the watch reads initial contents, or many missed changes
+	err      error       // a write has failed, so the client has gone
+}
+
+func (s *stream) setHeaders() {
+	h := s.w.Header()
+	s.setConnection()
+	h[headerCacheControl], h[headerAccelBuffering], h[headerContentType] = noStoreNoTransform, bufferingOff, eventsType
+	if s.isLines {
+		h[headerContentType] = linesType
+	}
+}
+
+// begin sends the header. A browser uses the retry time if the node dies. That time is random, so that clients do
+// not come back all at once. The client gets its ID back, because some clients forget the ID at the first empty line of a
+// connection, as the standard says.
+func (s *stream) begin() {
+	s.setHeaders()
+	s.w.WriteHeader(http.StatusOK)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.quiet = time.AfterFunc(quietInterval, s.sendBookmark)
+	if s.isLines {
+		s.write(nil, "")
+		return
+	}
+	s.write(nil, "\n", append([]string{"retry: ", strconv.Itoa(1000 + rand.IntN(2000)), "\n"}, s.newID()...)...)
+}
+
+// sendBookmark sends a bookmark, because there was nothing else to send.
+func (s *stream) sendBookmark() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.quiet != nil {
+		s.sendEvent(bookmarkEvent{Type: "bookmark"})
+		s.quiet.Reset(quietInterval)
+	}
+}
+
+// send sends a message of the watch. All streams with the same messages share their JSON.
+func (s *stream) send(c *watch.Content) error {
+	variant := 0
+	if s.values {
+		variant = 1
+	}
+	data := c.Encoded(variant, func() []byte { return encodeMessage(c, s.values) })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	isResync := c.Events[0].Kind == watch.Resync
+	switch {
+	case c.Offsets != nil:
+		s.position = c.Offsets.Cursor()
+		s.stopQuiet()
+	case isResync || s.position == noPosition:
+		s.position = noCursor
+	}
+	if isResync && s.quiet == nil {
+		s.quiet = time.AfterFunc(quietInterval, s.sendBookmark)
+	} else if s.quiet != nil {
+		s.quiet.Reset(quietInterval)
+	}
+	if c.IsDropped() {
+		s.w.stop()
+	}
+	defer c.AfterDrop(s.w.stop)()
+	s.sendMessage(data)
+	return s.err
+}
+
+// stopQuiet ends the bookmarks of the stream itself. The caller holds mu.
+func (s *stream) stopQuiet() {
+	if s.quiet != nil {
+		s.quiet.Stop()
+		s.quiet = nil
+	}
+}
+
+// end sends the last message, unless the client has gone. Afterwards nothing uses the response.
+func (s *stream) end(why *watchEnd) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.stopQuiet()
+	if why != nil {
+		retry := why.retry()
+		s.sendEvent(endEvent{"end", why.reason, why.detail, mapjson.Seconds(retry)}, "retry: ", strconv.FormatInt(retry.Milliseconds(), 10), "\n")
+	}
+}
+
+// sendEvent sends an event of the stream itself, with the client's position. The caller holds mu.
+func (s *stream) sendEvent(event any, fields ...string) {
+	m := watchMessage{Events: []any{event}}
+	if s.position != noCursor {
+		m.Cursor = s.position
+	}
+	s.sendMessage(httpguard.MarshalJSON(m), fields...)
+}
+
+// sendMessage sends the JSON of a message. fields stand before the data of a server-sent event.
+// The caller holds mu.
+func (s *stream) sendMessage(data []byte, fields ...string) {
+	s.gateway.metrics.watchMessages.Inc()
+	if s.isLines {
+		s.write(data, "")
+		return
+	}
+	s.write(data, "\n", append(append(fields, s.newID()...), "data: ")...) // the data has a newline of its own
+}
+
+// newID returns the field with the client's position, unless the client has that position. The caller holds mu.
+func (s *stream) newID() (field []string) {
+	id := s.position
+	if len(id) > maxEventID {
+		id = noCursor
+	}
+	if id == s.sentID {
+		return nil
+	}
+	s.sentID = id
+	return []string{"id: ", id, "\n"}
+}
+
+// write writes fields, the data and the end. After an error, write does nothing. The caller holds mu.
+func (s *stream) write(data []byte, end string, fields ...string) {
+	if s.err != nil {
+		return
+	}
+	if s.read != nil { // the budget stops a read for a slow client, but not for a slow cluster
+		s.gateway.initialReads.restartClock(s.read, s.w.stop)
+		defer s.gateway.initialReads.restartClock(s.read, nil)
+	}
+	s.gateway.metrics.watchBytes.Add(float64(len(data)))
+	for s.err == nil && len(data) > timedPart {
+		s.err = s.w.within(messageTimeout, func() error { return s.writePart(fields, data[:timedPart]) })
+		fields, data = nil, data[timedPart:]
+	}
+	s.err = s.w.within(messageTimeout, func() error {
+		if err := s.writePart(fields, data); err != nil {
+			return err
+		}
+		if _, err := io.WriteString(s.w.Unwrap(), end); err != nil {
+			return err
+		}
+		return s.w.flush()
+	})
+}
+
+// writePart writes fields and data under the deadline that the caller has set. The caller holds mu.
+func (s *stream) writePart(fields []string, data []byte) error {
+	for _, field := range fields {
+		if _, err := io.WriteString(s.w.Unwrap(), field); err != nil {
+			return err
+		}
+	}
+	for part := range slices.Chunk(data, messagePart) {
+		if _, err := s.w.Unwrap().Write(part); err != nil {
+			return err
+		}
+		if s.read != nil {
+			s.read.addProgress(len(part))
+		}
+	}
+	return nil
+}

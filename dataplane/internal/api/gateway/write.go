@@ -1,0 +1,152 @@
+package gateway
+
+import (
+	"net/http"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+// writeRequest is a PUT, a PATCH or a DELETE. A PATCH changes when a value expires.
+type writeRequest struct {
+	keyRequest
+	key            string
+	op             replica.Operation
+	idempotencyKey string // is noIdempotencyKey if the client has sent none
+	hidesExistence bool   // the caller must not learn whether the key exists
+}
+
+// write returns the handler for a kind of write.
+func (g *Gateway) write(kind requestKind, action replica.Action) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		req := writeRequest{keyRequest: g.newKeyRequest(w, r, kind)}
+		req.op.Action = action
+		defer req.finish()
+		req.fail(req.serve())
+	}
+}
+
+// serve responds, or returns a problem.
+func (req *writeRequest) serve() *problem {
+	if p := req.parseHeader(); p != nil {
+		return p
+	}
+	if p := req.awaitPartition(); p != nil {
+		return p
+	}
+	if p := req.readValue(); p != nil {
+		return p
+	}
+	activity.Count(req.gateway.activity, req.key, req.operation(false, len(req.op.Value)))
+	f := req.gateway.acquireForwarder(req.handOverBody())
+	defer f.finish()
+	op := &f.add(req.op).op
+	op.Partition, op.Key = req.partition.id, []byte(req.key)
+	switch {
+	case req.idempotencyKey != noIdempotencyKey:
+		op.Idempotency = newIdempotency(req.session().Role(), req.idempotencyKey, op)
+	case req.hidesExistence:
+		hideAbsence(op)
+	}
+	req.trace.endPhase(phaseBody)
+	a, p := req.forward(f)
+	if p != nil {
+		return p
+	}
+	if a.Outcome != replica.Done {
+		return req.answerProblem(a)
+	}
+	req.respond(a)
+	return nil
+}
+
+// parseHeader parses the path, the query and the header fields, and judges the caller.
+func (req *writeRequest) parseHeader() (p *problem) {
+	if req.key, p = parseKey(req.r, kvPrefix); p != nil {
+		return p
+	}
+	req.findPartition(req.gateway.backend.Map(), req.key) // the headers of a problem have the partition too
+	if p = req.authorize(); p != nil {
+		return p
+	}
+	q, p := req.gateway.parseQuery(req.r, req.kind)
+	if p != nil {
+		return p
+	}
+	req.timeout, req.op.TTL, req.op.KeepTTL = q.timeout, q.ttl, q.keepTTL
+	if req.op.Condition, p = parseConditions(req.r); p != nil {
+		return p
+	}
+	if p = checkWriteFields(req.r); p != nil {
+		return p
+	}
+	if req.kind == kindPut {
+		if req.op.Format, p = parseFormat(req.r.Header); p != nil {
+			return p
+		}
+	}
+	req.idempotencyKey, p = parseIdempotencyKey(req.r.Header)
+	return p
+}
+
+// authorize judges the caller. If the caller may not read the key, the response does not tell whether the
+// key exists.
+func (req *writeRequest) authorize() *problem {
+	if req.gateway.authorizer == nil {
+		return nil
+	}
+	s := req.session()
+	if p := denied(s.CheckKey(verbsFor(req.op.Action, hasConditionFields(req.r)), req.key)); p != nil {
+		return p
+	}
+	if !s.MayRead(req.key) {
+		req.hidesExistence, req.trace = true, nil // the route shows whether a DELETE was stored
+	}
+	return nil
+}
+
+// awaitPartition finds the key's partition. The wait for the first map does not count against the body.
+func (req *writeRequest) awaitPartition() *problem {
+	if !req.partition.isKnown() && req.r.ContentLength != 0 {
+		defer req.pauseBody()()
+	}
+	return req.keyRequest.awaitPartition(req.key)
+}
+
+// readValue reads the body of a PUT.
+func (req *writeRequest) readValue() *problem {
+	if req.kind == kindPatch && req.r.ContentLength != 0 {
+		return badBody.with("a PATCH only changes the ttl and takes no body; use PUT for a new value. Nothing was applied")
+	}
+	if req.kind != kindPut {
+		return nil
+	}
+	if p := req.readBody(req.gateway.limits.MaxValueBytes); p != nil {
+		return p
+	}
+	req.op.Value = req.body.bytes
+	return req.authorize() // readBody has renewed the rights if the body was slow
+}
+
+// respond responds to an applied write.
+func (req *writeRequest) respond(a *replica.Answer) {
+	req.countServed()
+	req.outcome = outcomeOK
+	h := req.setHeaders(a)
+	if req.kind == kindDelete {
+		switch h[headerExisted] = valueFalse; {
+		case req.hidesExistence:
+			h[headerExisted] = valueUnknown
+		case a.Result.Existed:
+			h[headerExisted] = valueTrue
+		}
+		req.w.WriteHeader(http.StatusNoContent)
+		return
+	}
+	h[headerETag] = []string{etagOf(a).String()}
+	if a.Result.Existed || req.hidesExistence {
+		req.w.WriteHeader(http.StatusOK)
+		return
+	}
+	req.w.WriteHeader(http.StatusCreated)
+}

@@ -1,0 +1,301 @@
+package redis
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
+
+// maxName is the length of the longest name of a client or of its library, in bytes.
+const maxName = 256
+
+// client is who uses a connection. Other connections call only describe.
+type client struct {
+	conn        *conn
+	id          int64
+	addr        string
+	connectedAt time.Time
+	session     *httpaccess.Session     // is nil without authorization, and until the caller is known
+	isRevoked   bool                    // the session's token had ended at the last command
+	lastCommand atomic.Pointer[command] // is nil before the first one
+
+	mu                            sync.Mutex
+	name, library, libraryVersion string
+	user                          string
+	version                       resp.Version
+}
+
+func (cl *client) init(c *conn) {
+	cl.conn, cl.addr, cl.connectedAt, cl.version = c, c.socket.RemoteAddr().String(), time.Now(), c.output.version
+}
+
+// isTrusted reports whether the client may send large commands, and stay idle.
+func (cl *client) isTrusted() bool {
+	return cl.session != nil && !cl.isRevoked || cl.conn.server.gateway.Authorizer() == nil || cl.conn.guard.Certificate() != nil
+}
+
+// begin judges the caller of a command by the newest access table.
+func (cl *client) begin(cmd *command) error {
+	cl.lastCommand.Store(cmd)
+	if err := cl.conn.guard.Err(); err != nil {
+		cl.conn.isEnding = true
+		return replyError("NOAUTH your certificate is not valid any more: " + err.Error())
+	}
+	if cmd.flags&noAuth != 0 || cl.conn.server.gateway.Authorizer() == nil {
+		return nil
+	}
+	return cl.identify(cmd.name)
+}
+
+// identify renews the rights of the caller. A client with a certificate needs no AUTH.
+func (cl *client) identify(command string) error {
+	if cl.session != nil {
+		cl.session.SetCommand(command)
+		err := denied(cl.session.Renew())
+		cl.isRevoked = statusOf(err) == http.StatusUnauthorized
+		return err
+	}
+	err := cl.open(httpaccess.Client{})
+	if errors.Is(err, httpaccess.ErrNoCredential) {
+		return replyError("NOAUTH Authentication required.")
+	}
+	cl.session.SetCommand(command)
+	return denied(err)
+}
+
+// open finds the caller by a token, or by the certificate. After an error, the caller stays the same.
+func (cl *client) open(who httpaccess.Client) error {
+	s := cl.conn.server
+	who.Addr, who.Protocol, who.Certificate = cl.addr, "redis", cl.conn.guard.Certificate()
+	session, err := s.gateway.Authorizer().Open(s.ctx, who)
+	if err == nil {
+		cl.session, cl.isRevoked = session, false
+		cl.update(func() { cl.user = session.Name() })
+	}
+	return err
+}
+
+// authenticate takes a password as a token. Without authorization, every password is right.
+func (cl *client) authenticate(password []byte) error {
+	err := cl.open(httpaccess.Client{Token: string(password), HasToken: true})
+	if statusOf(denied(err)) == http.StatusUnauthorized {
+		return replyError("WRONGPASS the password must be a token: " + err.Error())
+	}
+	return denied(err)
+}
+
+func (cl *client) update(change func()) {
+	cl.mu.Lock()
+	defer cl.mu.Unlock()
+	change()
+}
+
+func (cl *client) setVersion(v resp.Version) {
+	cl.conn.output.version = v
+	cl.update(func() { cl.version = v })
+}
+
+// describe returns the line of CLIENT LIST.
+func (cl *client) describe() string {
+	last := "NULL"
+	if cmd := cl.lastCommand.Load(); cmd != nil {
+		last = cmd.name
+	}
+	cl.mu.Lock()
+	defer cl.mu.Unlock()
+	return fmt.Sprintf("id=%d addr=%s laddr=%s name=%s age=%d flags=N db=0 sub=0 psub=0 cmd=%s user=%s resp=%d lib-name=%s lib-ver=%s\n", cl.id, cl.addr,
+		cl.conn.socket.LocalAddr(), cl.name, int(time.Since(cl.connectedAt).Seconds()), last, cmp.Or(cl.user, "default"), cl.version, cl.library, cl.libraryVersion)
+}
+
+// checkName refuses a name that would break the lines of CLIENT LIST.
+func checkName(what string, name []byte) error {
+	if len(name) > maxName {
+		return replyError(fmt.Sprintf("ERR %s cannot have more than %d bytes.", what, maxName))
+	}
+	if slices.ContainsFunc(name, func(c byte) bool { return c < '!' || c > '~' }) {
+		return replyError("ERR " + what + " cannot contain spaces, newlines or special characters.")
+	}
+	return nil
+}
+
+// okUnless returns OK, or the reply for an error.
+func (c *conn) okUnless(err error) resp.Reply {
+	if err != nil {
+		return c.errorReply(err, severalSlots)
+	}
+	return resp.OK
+}
+
+func (c *conn) auth(args [][]byte) resp.Reply {
+	if len(args) > 3 {
+		return errSyntax.reply()
+	}
+	return c.okUnless(c.client.authenticate(args[len(args)-1]))
+}
+
+func (c *conn) hello(args [][]byte) resp.Reply {
+	if err := c.client.greet(args[1:]); err != nil {
+		return c.errorReply(err, severalSlots)
+	}
+	return resp.Map(resp.Text("server"), resp.Text("redis"), resp.Text("version"), resp.Text(redisVersion), resp.Text("proto"), resp.Int(int(c.output.version)),
+		resp.Text("id"), resp.Int(c.client.id), resp.Text("mode"), resp.Text(c.mode()), resp.Text("role"), resp.Text("master"), resp.Text("modules"), resp.Array())
+}
+
+// greet applies the arguments of HELLO. After an error nothing has changed.
+func (cl *client) greet(args [][]byte) (err error) {
+	version, ok := int64(cl.conn.output.version), true
+	if len(args) > 0 {
+		version, ok = resp.ParseInt(args[0])
+		args = args[1:]
+	}
+	if !ok {
+		return replyError("ERR Protocol version is not an integer or out of range")
+	}
+	if version != 2 && version != 3 {
+		return replyError("NOPROTO unsupported protocol version")
+	}
+	var password, name []byte
+	for len(args) > 0 {
+		switch {
+		case is(args[0], "auth") && len(args) >= 3:
+			password, args = args[2], args[3:]
+		case is(args[0], "setname") && len(args) >= 2:
+			name, args = args[1], args[2:]
+		default:
+			return replyError(fmt.Sprintf("ERR Syntax error in HELLO option '%.128s'", args[0]))
+		}
+	}
+	if err = checkName("Client names", name); err == nil && password != nil {
+		err = cl.authenticate(password)
+	} else if err == nil && cl.conn.server.gateway.Authorizer() != nil {
+		err = cl.identify("hello")
+	}
+	if err != nil {
+		return err
+	}
+	if cl.setVersion(resp.Version(version)); name != nil {
+		cl.update(func() { cl.name = string(name) })
+	}
+	return nil
+}
+
+const (
+	errOtherDatabase replyError = "ERR DB index is out of range: Holdfast has only database 0. End the URL with /0, and separate data by prefixes of keys"
+	errNoDatabase    replyError = "ERR no database is selected, because a SELECT has failed: Holdfast has only database 0. Send SELECT 0, or end the URL with /0"
+)
+
+// checkDatabase rejects a SELECT of another database than 0, and commands for data after a failed SELECT. Many clients
+// ignore that failure, and would change database 0. The check runs before MULTI queues a command, so EXEC aborts.
+func (c *conn) checkDatabase(cmd *command, args [][]byte) error {
+	if c.hasFailedSelect && cmd.usesData() {
+		return errNoDatabase
+	}
+	if cmd.name != "select" {
+		return nil
+	}
+	index, err := parseInt(args[1])
+	if index != 0 {
+		return errOtherDatabase
+	}
+	return err
+}
+
+// selectDatabase runs SELECT 0: checkDatabase has rejected all others.
+func (c *conn) selectDatabase([][]byte) resp.Reply {
+	c.hasFailedSelect = false
+	return resp.OK
+}
+
+func (c *conn) reset([][]byte) resp.Reply {
+	c.hasFailedSelect = false
+	c.multi, c.client.session = multi{}, nil
+	c.client.setVersion(2)
+	c.client.update(func() { c.client.name, c.client.user = "", "" })
+	return resp.Status("RESET")
+}
+
+func (c *conn) quit([][]byte) resp.Reply {
+	c.isEnding = true
+	return resp.OK
+}
+
+func (c *conn) clientSetName(args [][]byte) resp.Reply {
+	err := checkName("Client names", args[2])
+	if err == nil {
+		c.client.update(func() { c.client.name = string(args[2]) })
+	}
+	return c.okUnless(err)
+}
+
+func (c *conn) clientGetName([][]byte) resp.Reply {
+	if c.client.name == "" {
+		return resp.Null
+	}
+	return resp.Text(c.client.name)
+}
+
+func (c *conn) clientSetInfo(args [][]byte) resp.Reply {
+	field := &c.client.library
+	if is(args[2], "lib-ver") {
+		field = &c.client.libraryVersion
+	} else if !is(args[2], "lib-name") {
+		return resp.Error(fmt.Sprintf("ERR Unrecognized option '%.128s'", args[2]))
+	}
+	err := checkName(string(args[2]), args[3])
+	if err == nil {
+		c.client.update(func() { *field = string(args[3]) })
+	}
+	return c.okUnless(err)
+}
+
+func (c *conn) clientID([][]byte) resp.Reply { return resp.Int(c.client.id) }
+
+func (c *conn) clientInfo([][]byte) resp.Reply { return resp.Verbatim(c.client.describe()) }
+
+// clientList lists the Redis clients of this node. A caller that may not view the cluster sees only itself.
+func (c *conn) clientList(args [][]byte) resp.Reply {
+	conns := []*conn{c}
+	if c.client.session.MayView() {
+		conns = c.server.openConns()
+	}
+	switch options := args[2:]; {
+	case len(options) == 2 && is(options[0], "type"):
+		if !is(options[1], "normal") {
+			conns = nil
+		}
+	case len(options) >= 2 && is(options[0], "id"):
+		isNamed := map[int64]bool{}
+		for _, arg := range options[1:] {
+			id, ok := resp.ParseInt(arg)
+			if isNamed[id] = true; !ok {
+				return resp.Error("ERR Invalid client ID")
+			}
+		}
+		conns = slices.DeleteFunc(conns, func(other *conn) bool { return !isNamed[other.client.id] })
+	case len(options) > 0:
+		return errSyntax.reply()
+	}
+	slices.SortFunc(conns, func(a, b *conn) int { return cmp.Compare(a.client.id, b.client.id) })
+	var lines strings.Builder
+	for _, other := range conns {
+		lines.WriteString(other.client.describe())
+	}
+	return resp.Verbatim(lines.String())
+}
+
+// clientNoEvict changes nothing: a node closes a connection for memory only while its client is slow.
+func clientNoEvict(_ *conn, args [][]byte) resp.Reply {
+	if !is(args[2], "on") && !is(args[2], "off") {
+		return errSyntax.reply()
+	}
+	return resp.OK
+}

@@ -1,0 +1,215 @@
+package redis
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/redistest"
+	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/certs/authority"
+)
+
+var authorized = gateway.Options{Authorization: httpaccess.Settings{Enabled: true}}
+
+func (n *testNode) changeAccess(c access.Change) {
+	table := n.server.gateway.AccessTable()
+	next, err := table.Apply(c, table.Version+1, access.TimeOf(time.Now()))
+	noError(n.t, err)
+	n.server.gateway.SetAccessTable(next)
+}
+
+// newToken returns a token whose role has some verbs for the keys with a prefix.
+func (n *testNode) newToken(verbs access.Verbs, prefix string) string {
+	number := n.server.gateway.AccessTable().Version
+	token, text := access.NewToken(access.TokenRandomness{byte(number)})
+	token.Role = fmt.Sprint("role", number)
+	n.changeAccess(access.SetRole{Role: access.Role{Name: token.Role, Grants: []access.Grant{{Prefix: prefix, Verbs: verbs}}}})
+	n.changeAccess(access.CreateToken{Token: token})
+	return text
+}
+
+func (n *testNode) dialWith(token string) testConn {
+	return n.dial(PlainPort).run("AUTH anyone " + token + " -> +OK")
+}
+
+func TestVerbsOfCommands(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(t *testing.T, n *testNode) {
+		const r, w, l = access.Read, access.Write, access.List
+		needs := map[access.Verbs]string{
+			r: "GET k,MGET k k2,STRLEN k,GETRANGE k 0 1,EXISTS k,TOUCH k,TYPE k,TTL k,PTTL k,EXPIRETIME k,PEXPIRETIME k,WATCH k,GETEX k",
+			w: "SET k 1,SET k 1 KEEPTTL,SET k 1 PXAT 1,SETEX k 9 1,PSETEX k 9 1,MSET k 1 k2 2,DEL k,UNLINK k k2",
+			r | w: "SET k 1 NX,SET k 1 XX,SET k 1 IFEQ 1,SET k 1 GET,SETNX k 1,MSETNX k 1,GETSET k 1,GETDEL k,GETEX k EX 9,DELIFEQ k 1,APPEND k 1,SETRANGE k 0 1," +
+				"INCR k,INCRBY k 1,DECR k,DECRBY k 1,INCRBYFLOAT k 1,EXPIRE k 9,PEXPIRE k 0,EXPIREAT k 1 NX,PEXPIREAT k 1,PERSIST k,RENAME k k",
+			l:     "SCAN 0,KEYS *,DBSIZE,INFO keyspace",
+			l | w: "FLUSHDB,FLUSHALL",
+		}
+		for _, has := range []access.Verbs{r, w, l, r | w, r | l, w | l} {
+			c, elsewhere := n.dialWith(n.newToken(has, "")), n.dialWith(n.newToken(has, "other/"))
+			for verbs, commands := range needs {
+				for command := range strings.SplitSeq(commands, ",") {
+					if got := c.do(strings.Fields(command)...); (got.Code() == "NOPERM") == (has&verbs == verbs) {
+						t.Errorf("%s needs %v: got %v with %v", command, verbs, got, has)
+					}
+					elsewhere.run(command + " -> -NOPERM ...")
+				}
+			}
+		}
+		for name, cmd := range n.server.commands {
+			if (cmd.keys.first > 0 || cmd.flags&(reads|writes) != 0) && !regexp.MustCompile(`(?i)\b`+name+`\b`).MatchString(fmt.Sprint(needs)) {
+				t.Errorf("the rights of %s are not tested", name)
+			}
+		}
+	})
+}
+
+func TestRights(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(t *testing.T, n *testNode) {
+		token := n.newToken(access.Read|access.Write|access.List, "{a}/")
+		n.put("{a}secret", nil)
+		c := n.dial(PlainPort).run(strings.ReplaceAll(`
+			PING                    -> -NOAUTH Authentication required.
+			HELLO 3                 -> -NOAUTH ...
+			MULTI                   -> -NOAUTH ...
+			AUTH wrong              -> -WRONGPASS ...
+			HELLO 3 AUTH a ""       -> -WRONGPASS ...
+			GET {a}/1               -> -NOAUTH ...
+			HELLO 3 AUTH a TOKEN    -> %["server" ...
+			AUTH wrong              -> -WRONGPASS ...
+			SET {a}/1 x             -> +OK
+			MSET {a}/1 y b y        -> -NOPERM ...
+			RENAME {a}secret {a}/2  -> -NOPERM ...
+			KEYS {a}/*              -> ["{a}/1"]
+			KEYS {a}?*              -> -NOPERM ...
+			MULTI                   -> +OK
+			DEL {a}/1               -> +QUEUED
+			GET {a}secret           -> -NOPERM ...
+			EXEC                    -> -EXECABORT ...
+			RESET                   -> +RESET
+			GET {a}/1               -> -NOAUTH ...
+			AUTH TOKEN              -> +OK
+			MULTI                   -> +OK
+			DEL {a}/1               -> +QUEUED`, "TOKEN", token))
+		other := n.dialWith(token)
+		if got := other.do("CLIENT", "LIST").Text; strings.Count(got, "\n") != 1 {
+			t.Errorf("got %q, want only the caller's connection", got)
+		}
+		n.changeAccess(access.SetRole{Role: access.Role{Name: "role0", Grants: []access.Grant{{Prefix: "{a}/", Verbs: access.Read}}}})
+		c.run("EXEC -> -NOPERM ...\n GET {a}/1 -> \"x\"\n MULTI -> +OK")
+		n.changeAccess(access.RevokeToken{ID: strings.Split(token, "_")[1]})
+		other.run("GET {a}/1 -> -NOAUTH ...").write("*11\r\n").wantEnd("-ERR Protocol error: unauthenticated...")
+		c.run("EXEC -> -NOAUTH ...\n AUTH " + n.newToken(access.Read, "") + " -> +OK\n GET {a}/1 -> \"x\"")
+	})
+}
+
+// After an error, a client may send MULTI and EXEC again without WATCH.
+func TestWatchedTransactionWithOldRightsReturnsNull(t *testing.T) {
+	t.Parallel()
+	o := authorized
+	o.Authorization.TableTimeout = time.Minute
+	withNode(t, o, func(_ *testing.T, n *testNode) {
+		n.server.gateway.Authorizer().ConfirmTable(time.Now())
+		c := n.dialWith(n.newToken(access.Read|access.Write, "")).run("WATCH a -> +OK\n MULTI -> +OK\n SET a 1 -> +QUEUED")
+		<-time.After(time.Minute + time.Second)
+		c.run("EXEC -> nil\n GET a -> -TRYAGAIN ...")
+	})
+}
+
+// A primary logs a transaction's deletion of a missing key too, so neither its time nor WAIT differs.
+func TestWriterLearnsNothing(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(t *testing.T, n *testNode) {
+		n.put("a", nil)
+		n.dialWith(n.newToken(access.Write, "")).run("DEL a b c -> :3\n DEL a -> :1\n SET a 1 PXAT 1 -> +OK\n MULTI -> +OK\n DEL a -> +QUEUED\n EXEC -> [:1]")
+		if slices.ContainsFunc(n.sent, func(op replica.Operation) bool { return op.Action == replica.Delete }) {
+			t.Error("got a plain deletion")
+		}
+	})
+}
+
+func TestWrongTokensAreDelayedAndAudited(t *testing.T) {
+	t.Parallel()
+	o := authorized
+	o.Authorization.AuditLog = filepath.Join(t.TempDir(), "audit")
+	withNode(t, o, func(t *testing.T, n *testNode) {
+		n.newToken(access.Read, "")
+		if took := n.dial(PlainPort).pipeline(strings.Repeat("AUTH guess -> -WRONGPASS ...\n", 13)); took != 3*time.Second {
+			t.Errorf("took %v, want a second for each guess after the tenth", took)
+		}
+	})
+	if got, err := os.ReadFile(o.Authorization.AuditLog); !strings.Contains(string(got), `"protocol":"redis"`) || strings.Contains(string(got), "guess") {
+		t.Errorf("got %s, %v, want refusals without the password", got, err)
+	}
+}
+
+func TestLimitsBeforeAuth(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(t *testing.T, n *testNode) {
+		n.dial(PlainPort).write("*11\r\n").wantEnd("-ERR Protocol error: unauthenticated multibulk length")
+		n.dial(PlainPort).write("*1\r\n$16385\r\n").wantEnd("-ERR Protocol error: unauthenticated bulk length")
+		known, idle, deaf := n.dial(PlainPort), n.dial(PlainPort), n.dial(PlainPort)
+		known.pipeline("AUTH " + n.newToken(access.Write, "") + " -> +OK\n SET a " + strings.Repeat("v", 20<<10) + " -> +OK")
+		go func() { _, _ = io.WriteString(deaf, strings.Repeat("PING\r\n", 100_000)) }() // the server closes the connection
+		if got := n.reserved(); got > 256<<10 {
+			t.Errorf("got %d bytes for unread replies", got)
+		}
+		<-time.After(n.server.httpLimits.IdleTimeout)
+		idle.wantEnd()
+		known.run("PING -> +PONG")
+	})
+}
+
+func TestCertificates(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a, err := authority.New("shop", 24*time.Hour)
+		noError(t, err)
+		write := func(role certs.Role, name string) string {
+			dir := t.TempDir()
+			_, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: role, Name: name}, nil, time.Hour, true)
+			noError(t, err)
+			return dir
+		}
+		o, dir, nodeDir := authorized, write(certs.Client, "admin"), write(certs.Node, "n1")
+		o.Certificates, err = certs.Open(certs.Config{Dir: nodeDir, Cluster: "shop", Role: certs.Node})
+		noError(t, err)
+		t.Cleanup(o.Certificates.Close)
+		own, err := tls.LoadX509KeyPair(filepath.Join(dir, certs.ClientFile), filepath.Join(dir, certs.ClientKeyFile))
+		noError(t, err)
+		n := startNode(t, o)
+		token := n.newToken(access.Read, "")
+		dial := func(own ...tls.Certificate) testConn {
+			return testConn{redistest.NewConn(tls.Client(n.dialRaw(PlainPort), &tls.Config{InsecureSkipVerify: true, Certificates: own})), t}
+		}
+		n.dial(PlainPort).write("PING\r\n").wantEnd("-ERR this server has certificates...")
+		dial().run("GET a -> -NOAUTH ...\n AUTH " + token + " -> +OK\n GET a -> nil")
+		idle := dial(own).run("PING -> +PONG")
+		_, err = a.Write(nodeDir, certs.Identity{Cluster: "shop", Role: certs.Node, Name: "n1"}, nil, time.Hour, true)
+		noError(t, errors.Join(err, o.Certificates.Reload(), idle.SetReadDeadline(time.Now().Add(time.Minute))))
+		idle.wantEnd() // so that a pool gets the new certificate before the old one ends
+		admin := dial(own).run("SET a 1 -> +OK\n AUTH " + token + " -> +OK\n SET a 2 -> -NOPERM ...\n RESET -> +RESET\n INCR a -> :2")
+		o.Certificates.SetRevocations(revokedAll{})
+		if got, err := admin.Do("INCR", "a"); err == nil && got.Code() != "NOAUTH" {
+			t.Errorf("got %v with a revoked certificate", got)
+		}
+	})
+}
+
+type revokedAll struct{}
+
+func (revokedAll) Revoked(*certs.Peer) bool { return true }

@@ -1,0 +1,116 @@
+package redis
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// withMap returns a command that describes the cluster.
+func withMap(describe func(*Server, *partition.Map) resp.Reply) func(*conn, [][]byte) resp.Reply {
+	return func(c *conn, _ [][]byte) resp.Reply {
+		call := c.newCall()
+		m, refusal := call.Map()
+		if refusal != nil {
+			return c.errorReply(failure{refusal}, severalSlots)
+		}
+		return describe(c.server, m)
+	}
+}
+
+func (s *Server) clusterSlots(m *partition.Map) resp.Reply {
+	var items []resp.Reply
+	t, width := s.slotTable(m), partition.Slots/len(m.Partitions)
+	for first, end := 0, 0; first < len(t.owners); first = end {
+		e := t.owners[first]
+		for end < len(t.owners) && t.owners[end] == e {
+			end++
+		}
+		items = append(items, resp.Array(resp.Int(first*width), resp.Int(end*width-1), resp.Array(resp.Text(e.host), resp.Int(e.port), resp.Text(e.id), resp.Map())))
+	}
+	return resp.Array(items...)
+}
+
+func (s *Server) clusterShards(m *partition.Map) resp.Reply {
+	var shards []resp.Reply
+	for _, e := range s.slotTable(m).endpoints {
+		var slots []resp.Reply
+		for _, r := range e.ranges {
+			slots = append(slots, resp.Int(r[0]), resp.Int(r[1]))
+		}
+		node := resp.Map(
+			resp.Text("id"), resp.Text(e.id), resp.Text("port"), resp.Int(e.port), resp.Text("ip"), resp.Text(e.host), resp.Text("endpoint"), resp.Text(e.host),
+			resp.Text("role"), resp.Text("master"), resp.Text("replication-offset"), resp.Int(0), resp.Text("health"), resp.Text("online"),
+		)
+		shards = append(shards, resp.Map(resp.Text("slots"), resp.Array(slots...), resp.Text("nodes"), resp.Array(node)))
+	}
+	return resp.Array(shards...)
+}
+
+func (s *Server) clusterNodes(m *partition.Map) resp.Reply {
+	var text strings.Builder
+	for _, e := range s.slotTable(m).endpoints {
+		flags := "master"
+		if e.isSelf {
+			flags = "myself,master"
+		}
+		fmt.Fprintf(&text, "%s %s@0 %s - 0 0 %d connected", e.id, e.addr(), flags, m.Version)
+		for _, r := range e.ranges {
+			if fmt.Fprintf(&text, " %d", r[0]); r[1] > r[0] {
+				fmt.Fprintf(&text, "-%d", r[1])
+			}
+		}
+		text.WriteByte('\n')
+	}
+	return resp.Verbatim(text.String())
+}
+
+func (s *Server) clusterMyID(m *partition.Map) resp.Reply {
+	return resp.Text(nodeName(m, s.backend.Self()))
+}
+
+func (c *conn) clusterInfo([][]byte) resp.Reply {
+	var t slotTable
+	state, slots, epoch, call := "fail", 0, uint64(0), c.newCall()
+	if m, refusal := call.Map(); refusal == nil {
+		t, state, slots, epoch = c.server.slotTable(m), "ok", partition.Slots, m.Version
+	}
+	known := len(t.endpoints)
+	size := len(slices.DeleteFunc(t.endpoints, func(e *endpoint) bool { return len(e.ranges) == 0 }))
+	return resp.Verbatim(fields("cluster_state", state, "cluster_slots_assigned", slots, "cluster_slots_ok", slots, "cluster_slots_pfail", 0, "cluster_slots_fail", 0,
+		"cluster_known_nodes", known, "cluster_size", size, "cluster_current_epoch", epoch, "cluster_my_epoch", epoch))
+}
+
+func clusterKeySlot(_ *conn, args [][]byte) resp.Reply {
+	return resp.Int(int(partition.SlotOf(args[2])))
+}
+
+// wait is WAIT. A write is answered only when all in-sync replicas have it, so there is nothing to wait for.
+func (c *conn) wait(args [][]byte) resp.Reply {
+	for i, arg := range args[1:] {
+		switch n, ok := resp.ParseInt(arg); {
+		case !ok && i == len(args)-2:
+			return resp.Error("ERR timeout is not an integer or out of range")
+		case !ok:
+			return errNotAnInteger.reply()
+		case n < 0 && i == len(args)-2:
+			return resp.Error("ERR timeout is negative")
+		}
+	}
+	if m := c.server.backend.Map(); c.pipeline.lastWrite == notWritten && m != nil { // no replica lacks a write of this connection
+		return resp.Int(m.Settings.ReplicationFactor - 1)
+	}
+	return resp.Int(max(0, int(c.pipeline.lastWrite)-1))
+}
+
+// waitAOF is WAITAOF. The primary and the other replicas have synced a write before its reply.
+func (c *conn) waitAOF(args [][]byte) resp.Reply {
+	replicas := c.wait(args)
+	if replicas.IsError() {
+		return replicas
+	}
+	return resp.Array(resp.Bool(c.pipeline.lastWrite != inDoubt), replicas)
+}

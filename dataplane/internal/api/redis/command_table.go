@@ -1,0 +1,197 @@
+package redis
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
+
+// maxCommandName is more than the length of the longest name, with that of a subcommand.
+const maxCommandName = 40
+
+// commandTable has all commands and subcommands by their names. It is immutable.
+type commandTable map[string]*command
+
+func newCommandTable() commandTable {
+	t := commandTable{}
+	for group, commands := range commandGroups() {
+		for _, cmd := range commands {
+			cmd.group, t[cmd.name] = group, cmd
+			if parent, _, ok := strings.Cut(cmd.name, "|"); ok {
+				t[parent].subcommands = append(t[parent].subcommands, cmd)
+			}
+		}
+	}
+	return t
+}
+
+// appendLower appends an argument in lower case. It shortens one that is too long for a name.
+func appendLower(name, arg []byte) []byte {
+	for _, c := range arg[:min(len(arg), maxCommandName/2)] {
+		name = append(name, lower(c))
+	}
+	return name
+}
+
+// find returns the command of some arguments, if it has as many as it needs.
+func (t commandTable) find(args [][]byte) (*command, error) {
+	name := appendLower(make([]byte, 0, maxCommandName+1), args[0])
+	cmd := t[string(name)]
+	if cmd == nil || slices.Contains(name, '|') {
+		return nil, unknownCommand(args[:1], string(name))
+	}
+	if cmd.subcommands != nil && len(args) > 1 {
+		name = appendLower(append(name, '|'), args[1])
+		if cmd = t[string(name)]; cmd == nil {
+			return nil, unknownCommand(args[:2], string(name))
+		}
+	}
+	if len(args) < -cmd.arity || cmd.arity > 0 && len(args) != cmd.arity {
+		return nil, wrongArity(cmd.name)
+	}
+	return cmd, nil
+}
+
+// unknownCommand begins with the words that libraries look for.
+func unknownCommand(words [][]byte, name string) replyError {
+	text := fmt.Sprintf("%.64s", words[0])
+	if len(words) > 1 {
+		text += fmt.Sprintf(" %.64s", words[1])
+	}
+	parent, _, _ := strings.Cut(name, "|")
+	for feature, names := range missingFeatures {
+		if list := strings.Fields(names); slices.Contains(list, name) || slices.Contains(list, parent) {
+			if feature == "scripts" {
+				feature += ", which the lock of a library may use"
+			}
+			return replyError("ERR unknown command '" + text + "': Holdfast has no " + feature + "; see " + page)
+		}
+	}
+	return replyError("ERR unknown command '" + text + "'; " + page + " lists the commands of Holdfast")
+}
+
+func wrongArity(name string) replyError {
+	return replyError("ERR wrong number of arguments for '" + name + "' command")
+}
+
+// keysOf returns the keys among the arguments of a command that has keys.
+func (cmd *command) keysOf(args [][]byte) [][]byte {
+	keys := args[cmd.keys.first:]
+	if cmd.keys.last > 0 {
+		keys = args[cmd.keys.first : cmd.keys.last+1]
+	}
+	if cmd.keys.step == 1 {
+		return slices.Clip(keys)
+	}
+	var stepped [][]byte
+	for i := 0; i < len(keys); i += cmd.keys.step {
+		stepped = append(stepped, keys[i])
+	}
+	return stepped
+}
+
+// named returns the commands that the arguments of COMMAND INFO or DOCS name, with nil for unknown ones. Without
+// names it returns all commands.
+func (t commandTable) named(args [][]byte) (commands []*command) {
+	if len(args) <= 2 {
+		for _, name := range slices.Sorted(maps.Keys(t)) {
+			if !strings.Contains(name, "|") {
+				commands = append(commands, t[name])
+			}
+		}
+		return commands
+	}
+	for _, name := range args[2:min(len(args), 2+4*len(t))] { // the limit bounds the reply
+		commands = append(commands, t[strings.ToLower(string(name))])
+	}
+	return commands
+}
+
+func (c *conn) commandCount([][]byte) resp.Reply { return resp.Int(len(c.server.commands.named(nil))) }
+
+func (c *conn) commandInfo(args [][]byte) resp.Reply { return infoOf(c.server.commands.named(args)) }
+
+// infoOf describes commands as Redis 7 does. Clients of a cluster learn from it where the keys are.
+func infoOf(commands []*command) resp.Reply {
+	items := make([]resp.Reply, len(commands))
+	for i, cmd := range commands {
+		if cmd == nil {
+			continue
+		}
+		var flags, categories, specs []resp.Reply
+		access := "RO"
+		switch {
+		case cmd.flags&reads != 0:
+			flags, categories = append(flags, resp.Status("readonly")), append(categories, resp.Status("@read"))
+		case cmd.flags&writes != 0:
+			flags, categories, access = append(flags, resp.Status("write")), append(categories, resp.Status("@write")), "RW"
+		case cmd.flags&noAuth != 0:
+			flags = append(flags, resp.Status("no_auth"))
+		}
+		if cmd.keys.first > 0 {
+			specs = append(specs, cmd.keys.spec(access))
+		}
+		items[i] = resp.Array(resp.Text(cmd.name), resp.Int(cmd.arity), resp.Set(flags...), resp.Int(cmd.keys.first), resp.Int(cmd.keys.last), resp.Int(cmd.keys.step),
+			resp.Set(categories...), resp.Set(tips[cmd.name]...), resp.Set(specs...), infoOf(cmd.subcommands))
+	}
+	return resp.Array(items...)
+}
+
+// tips tell the clients of a cluster which commands go to all nodes, and how to join the replies.
+var tips = map[string][]resp.Reply{
+	"dbsize":   {resp.Text("request_policy:all_shards"), resp.Text("response_policy:agg_sum")},
+	"flushdb":  {resp.Text("request_policy:all_shards"), resp.Text("response_policy:all_succeeded")},
+	"flushall": {resp.Text("request_policy:all_shards"), resp.Text("response_policy:all_succeeded")},
+	"keys":     {resp.Text("request_policy:all_shards")},
+	"scan":     {resp.Text("request_policy:special"), resp.Text("response_policy:special")},
+}
+
+func (k keyRange) spec(access string) resp.Reply {
+	last := k.last
+	if last > 0 {
+		last -= k.first
+	}
+	return resp.Map(
+		resp.Text("flags"), resp.Set(resp.Status(access)),
+		resp.Text("begin_search"), resp.Map(resp.Text("type"), resp.Text("index"), resp.Text("spec"), resp.Map(resp.Text("index"), resp.Int(k.first))),
+		resp.Text("find_keys"), resp.Map(resp.Text("type"), resp.Text("range"), resp.Text("spec"),
+			resp.Map(resp.Text("lastkey"), resp.Int(last), resp.Text("keystep"), resp.Int(k.step), resp.Text("limit"), resp.Int(0))),
+	)
+}
+
+func (c *conn) commandDocs(args [][]byte) resp.Reply { return docsOf(c.server.commands.named(args)) }
+
+func docsOf(commands []*command) resp.Reply {
+	var items []resp.Reply
+	for _, cmd := range commands {
+		if cmd == nil {
+			continue
+		}
+		docs := []resp.Reply{resp.Text("summary"), resp.Text(cmd.summary), resp.Text("since"), resp.Text("0.2.0"), resp.Text("group"), resp.Text(cmd.group)}
+		if cmd.subcommands != nil {
+			docs = append(docs, resp.Text("subcommands"), docsOf(cmd.subcommands))
+		}
+		items = append(items, resp.Text(cmd.name), resp.Map(docs...))
+	}
+	return resp.Map(items...)
+}
+
+func (c *conn) commandGetKeys(args [][]byte) resp.Reply {
+	cmd, err := c.server.commands.find(args[2:])
+	switch {
+	case err != nil && strings.HasPrefix(err.Error(), "ERR unknown"):
+		return resp.Error("ERR Invalid command specified")
+	case err != nil:
+		return resp.Error("ERR Invalid number of arguments specified for command")
+	case cmd.keys.first == 0:
+		return resp.Error("ERR The command has no key arguments")
+	}
+	var keys []resp.Reply
+	for _, key := range cmd.keysOf(args[2:]) {
+		keys = append(keys, resp.Bytes(key))
+	}
+	return resp.Array(keys...)
+}

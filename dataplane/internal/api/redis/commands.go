@@ -1,0 +1,164 @@
+package redis
+
+import "github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+
+// command is a command, or a subcommand such as "client|id". It has a plan, a run or subcommands. COMMAND
+// has two of them, and EXEC none.
+type command struct {
+	name        string
+	arity       int // counts the name too; -n means at least n
+	flags       flags
+	keys        keyRange
+	summary     string
+	plan        func(request) (plan, error)
+	run         func(c *conn, args [][]byte) resp.Reply
+	group       string
+	subcommands []*command
+}
+
+// keyRange says which arguments are keys. A last of -1 is the last argument.
+type keyRange struct{ first, last, step int }
+
+var oneKey, twoKeys, onlyKeys, keysAndValues = keyRange{1, 1, 1}, keyRange{1, 2, 1}, keyRange{1, -1, 1}, keyRange{1, -1, 2}
+
+type flags uint8
+
+const (
+	reads       flags = 1 << iota
+	writes            // the command may change keys
+	noAuth            // the command needs no caller
+	neverQueued       // the command runs at once, also after MULTI
+	notInMulti        // the command is refused after MULTI
+	deferred          // the command only replies, so later commands need not wait for those before it
+)
+
+// usesData reports whether the command reads, changes or watches keys.
+func (cmd *command) usesData() bool { return cmd.flags&(reads|writes) != 0 || cmd.keys.first > 0 }
+
+func forKeys(name string, arity int, f flags, keys keyRange, parse func(request) (plan, error), summary string) *command {
+	return &command{name: name, arity: arity, flags: f, keys: keys, plan: parse, summary: summary}
+}
+
+func withoutKeys(name string, arity int, f flags, run func(*conn, [][]byte) resp.Reply, summary string) *command {
+	return &command{name: name, arity: arity, flags: f, run: run, summary: summary}
+}
+
+// commandGroups returns all commands by the groups of Redis. A subcommand follows its command. docs/use/redis.md has a
+// row for each.
+func commandGroups() map[string][]*command {
+	return map[string][]*command{
+		"string": {
+			forKeys("get", 2, reads, oneKey, planGet, "Returns the value of a key."),
+			forKeys("mget", -2, reads, onlyKeys, planMGet, "Returns the values of keys."),
+			forKeys("strlen", 2, reads, oneKey, planStrLen, "Returns the length of a value."),
+			forKeys("getrange", 4, reads, oneKey, planGetRange, "Returns a part of a value."),
+			forKeys("set", -3, writes, oneKey, planSet, "Sets the value of a key."),
+			forKeys("setnx", 3, writes, oneKey, planSetNX, "Sets a value if the key has none."),
+			forKeys("setex", 4, writes, oneKey, planSetEx("ex"), "Sets a value that expires after seconds."),
+			forKeys("psetex", 4, writes, oneKey, planSetEx("px"), "Sets a value that expires after milliseconds."),
+			forKeys("mset", -3, writes, keysAndValues, planMSet, "Sets the values of keys; atomic only within a slot."),
+			forKeys("msetnx", -3, writes, keysAndValues, planMSet, "Sets the values of keys of one slot if none has a value."),
+			forKeys("getset", 3, writes, oneKey, planGetSet, "Sets a value, and returns the old one."),
+			forKeys("getdel", 2, writes, oneKey, planGetDel, "Deletes a key, and returns its value."),
+			forKeys("getex", -2, writes, oneKey, planGetEx, "Returns a value, and changes its expiry."),
+			forKeys("delifeq", 3, writes, oneKey, planDelIfEq, "Deletes a key if it has a given value."),
+			forKeys("append", 3, writes, oneKey, planAppend, "Appends to a value."),
+			forKeys("setrange", 4, writes, oneKey, planSetRange, "Overwrites a part of a value."),
+			forKeys("incr", 2, writes, oneKey, planIncrement(1), "Adds 1 to an integer."),
+			forKeys("incrby", 3, writes, oneKey, planIncrement(1), "Adds to an integer."),
+			forKeys("decr", 2, writes, oneKey, planIncrement(-1), "Subtracts 1 from an integer."),
+			forKeys("decrby", 3, writes, oneKey, planIncrement(-1), "Subtracts from an integer."),
+			forKeys("incrbyfloat", 3, writes, oneKey, planIncrByFloat, "Adds to a floating-point number."),
+		},
+		"generic": {
+			forKeys("exists", -2, reads, onlyKeys, planExists, "Counts the keys that have a value."),
+			forKeys("touch", -2, reads, onlyKeys, planExists, "Counts the keys that have a value."),
+			forKeys("type", 2, reads, oneKey, planType, "Returns string, or none."),
+			forKeys("ttl", 2, reads, oneKey, seconds.planTTL, "Returns the seconds until a value expires."),
+			forKeys("pttl", 2, reads, oneKey, milliseconds.planTTL, "Returns the milliseconds until a value expires."),
+			forKeys("expiretime", 2, reads, oneKey, unixSeconds.planTTL, "Returns when a value expires, in seconds since 1970."),
+			forKeys("pexpiretime", 2, reads, oneKey, unixMilliseconds.planTTL, "Returns when a value expires, in milliseconds since 1970."),
+			forKeys("del", -2, writes, onlyKeys, planDel, "Deletes keys."),
+			forKeys("unlink", -2, writes, onlyKeys, planDel, "Deletes keys."),
+			forKeys("expire", -3, writes, oneKey, seconds.planExpire, "Lets a value expire after seconds."),
+			forKeys("pexpire", -3, writes, oneKey, milliseconds.planExpire, "Lets a value expire after milliseconds."),
+			forKeys("expireat", -3, writes, oneKey, unixSeconds.planExpire, "Lets a value expire at a time in seconds since 1970."),
+			forKeys("pexpireat", -3, writes, oneKey, unixMilliseconds.planExpire, "Lets a value expire at a time in milliseconds since 1970."),
+			forKeys("persist", 2, writes, oneKey, planPersist, "Removes the expiry of a value."),
+			forKeys("rename", 3, writes, twoKeys, planRename, "Moves a value to another key of the same slot."),
+			withoutKeys("scan", -2, reads|notInMulti, (*conn).scan, "Returns the next keys."),
+			withoutKeys("keys", 2, reads|notInMulti, (*conn).allKeys, "Returns the keys that match a pattern, up to a limit."),
+			withoutKeys("wait", 3, deferred, (*conn).wait, "Returns how many other replicas had the last write."),
+			withoutKeys("waitaof", 4, deferred, (*conn).waitAOF, "Returns how many replicas had synced the last write."),
+		},
+		"transactions": {
+			{name: "watch", arity: -2, flags: neverQueued, keys: onlyKeys, run: (*conn).watch, summary: "Lets the next EXEC fail if keys change."},
+			withoutKeys("unwatch", 1, 0, (*conn).unwatch, "Forgets the watched keys."),
+			withoutKeys("multi", 1, neverQueued, (*conn).beginMulti, "Begins a transaction on keys of one slot."),
+			withoutKeys("exec", 1, neverQueued, nil, "Runs the transaction."),
+			withoutKeys("discard", 1, neverQueued, (*conn).discard, "Discards the transaction."),
+		},
+		"cluster": {
+			withoutKeys("cluster", -2, 0, nil, "Describes the cluster."),
+			withoutKeys("cluster|slots", 2, 0, withMap((*Server).clusterSlots), "Returns the node of each range of slots."),
+			withoutKeys("cluster|shards", 2, 0, withMap((*Server).clusterShards), "Returns the slots of each node."),
+			withoutKeys("cluster|nodes", 2, 0, withMap((*Server).clusterNodes), "Returns a line for each node."),
+			withoutKeys("cluster|myid", 2, 0, withMap((*Server).clusterMyID), "Returns the ID of this node."),
+			withoutKeys("cluster|info", 2, 0, (*conn).clusterInfo, "Returns the state of the cluster."),
+			withoutKeys("cluster|keyslot", 3, 0, clusterKeySlot, "Returns the slot of a key."),
+			withoutKeys("asking", 1, 0, replyOK, "Lets this node serve the next command without MOVED."),
+			withoutKeys("readonly", 1, 0, replyOK, "Changes nothing: every read is linearizable."),
+			withoutKeys("readwrite", 1, 0, replyOK, "Changes nothing."),
+		},
+		"connection": {
+			withoutKeys("hello", -1, noAuth|notInMulti, (*conn).hello, "Chooses the version of the protocol, and authenticates."),
+			withoutKeys("auth", -2, noAuth|notInMulti, (*conn).auth, "Authenticates with a token."),
+			withoutKeys("quit", -1, noAuth|neverQueued, (*conn).quit, "Closes the connection."),
+			withoutKeys("reset", 1, noAuth|neverQueued, (*conn).reset, "Makes the connection like a new one."),
+			withoutKeys("ping", -1, deferred, ping, "Returns PONG, or its argument."),
+			withoutKeys("echo", 2, deferred, echo, "Returns its argument."),
+			withoutKeys("select", 2, 0, (*conn).selectDatabase, "Selects database 0, the only one."),
+			withoutKeys("client", -2, 0, nil, "Describes connections."),
+			withoutKeys("client|setname", 3, 0, (*conn).clientSetName, "Names the connection."),
+			withoutKeys("client|getname", 2, 0, (*conn).clientGetName, "Returns the name of the connection."),
+			withoutKeys("client|setinfo", 4, 0, (*conn).clientSetInfo, "Names the client's library or its version."),
+			withoutKeys("client|id", 2, 0, (*conn).clientID, "Returns the ID of the connection."),
+			withoutKeys("client|info", 2, 0, (*conn).clientInfo, "Describes the connection."),
+			withoutKeys("client|list", -2, notInMulti, (*conn).clientList, "Describes the connections of this node."),
+			withoutKeys("client|no-evict", 3, 0, clientNoEvict, "Changes nothing."),
+		},
+		"server": {
+			withoutKeys("dbsize", 1, reads|notInMulti, (*conn).dbSize, "Returns the number of keys."),
+			withoutKeys("flushdb", -1, writes|notInMulti, (*conn).flush, "Deletes all keys, one after the other."),
+			withoutKeys("flushall", -1, writes|notInMulti, (*conn).flush, "Deletes all keys, one after the other."),
+			withoutKeys("info", -1, 0, (*conn).info, "Describes this node."),
+			withoutKeys("time", 1, 0, wallTime, "Returns the time of this node."),
+			withoutKeys("config", -2, 0, nil, "Describes settings."),
+			withoutKeys("config|get", -3, 0, (*conn).configGet, "Returns the parameters that match patterns."),
+			withoutKeys("command", -1, notInMulti, (*conn).commandInfo, "Describes all commands."),
+			withoutKeys("command|info", -2, notInMulti, (*conn).commandInfo, "Describes commands."),
+			withoutKeys("command|docs", -2, notInMulti, (*conn).commandDocs, "Returns the summaries of commands."),
+			withoutKeys("command|count", 2, 0, (*conn).commandCount, "Returns the number of commands."),
+			withoutKeys("command|getkeys", -3, 0, (*conn).commandGetKeys, "Returns the keys of a command."),
+		},
+		"scripting": {
+			withoutKeys("function", -2, 0, nil, "Holdfast has no functions."),
+			withoutKeys("function|flush", -2, 0, functionFlush, "Changes nothing."),
+		},
+	}
+}
+
+// missingFeatures has the commands of Redis that Holdfast refuses with a reason.
+var missingFeatures = map[string]string{
+	"hashes": "hdel hexists hexpire hexpireat hexpiretime hget hgetall hgetdel hgetex hincrby hincrbyfloat hkeys hlen hmget hmset hpersist hpexpire hpexpireat " +
+		"hpexpiretime hpttl hrandfield hscan hset hsetex hsetnx hstrlen httl hvals",
+	"lists": "blmove blmpop blpop brpop brpoplpush lindex linsert llen lmove lmpop lpop lpos lpush lpushx lrange lrem lset ltrim rpop rpoplpush rpush rpushx",
+	"sets":  "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember smove spop srandmember srem sscan sunion sunionstore",
+	"sorted sets": "bzmpop bzpopmax bzpopmin zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard zinterstore zlexcount zmpop zmscore zpopmax zpopmin " +
+		"zrandmember zrange zrangebylex zrangebyscore zrangestore zrank zrem zremrangebylex zremrangebyrank zremrangebyscore zrevrange zrevrangebylex " +
+		"zrevrangebyscore zrevrank zscan zscore zunion zunionstore",
+	"streams":             "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xtrim",
+	"pub/sub":             "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
+	"scripts":             "eval eval_ro evalsha evalsha_ro fcall fcall_ro script function",
+	"client-side caching": "client|tracking client|caching",
+}

@@ -1,0 +1,216 @@
+package redis
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"runtime/debug"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+const (
+	// maxCommandBytes limits a command, unless the largest value needs more.
+	maxCommandBytes = 16 << 20
+	// memoryStep is the unit in which a connection reserves memory for commands, in bytes.
+	memoryStep = 4 << 10
+	// lingerTime is how long a closing connection waits for the client to close its side.
+	lingerTime = 500 * time.Millisecond
+	// maxReplyDelay is how long replies are collected before the connection waits for the cluster again.
+	maxReplyDelay = 10 * time.Millisecond
+	// maxBareCommand is the size of a command that is read without reserved memory. If MULTI or EXEC were skipped, the
+	// client would be wrong about which of its later commands are queued.
+	maxBareCommand = resp.ArgumentOverhead + len("discard")
+)
+
+// The deadline aLongTimeAgo ends a read or a write at once.
+var aLongTimeAgo = time.Unix(1, 0)
+
+// conn is a connection of a client. One goroutine reads its commands, runs them, and owns all fields. Other
+// goroutines use only stopReading, closed, client and output.abort.
+type conn struct {
+	server *Server
+	socket net.Conn
+	guard  httpguard.Conn
+	port   Port
+	reader *resp.Reader
+	output output
+	closed chan struct{}
+
+	client    client
+	pipeline  pipeline
+	multi     multi
+	isAsking  bool         // the last command was ASKING
+	isEnding  bool         // the connection closes after the replies so far
+	flushedAt replica.Time // no unsent reply is older
+
+	hasFailedSelect bool // the client may believe that it uses another database than 0
+
+	memory       *gateway.Reservation // covers the pipeline, the transaction, and the command that is being read
+	commandBytes int                  // is the size of that command so far
+	memoryWait   time.Duration        // has been spent waiting for that memory; the next call has less time
+	isStopped    atomic.Bool          // nothing more is read from the socket
+}
+
+func newConn(s *Server, socket net.Conn, port Port) *conn {
+	c := &conn{server: s, socket: socket, guard: httpguard.ConnOf(socket), port: port, memory: s.gateway.RequestMemory(), closed: make(chan struct{})}
+	c.reader = resp.NewReader(c, c.reserve)
+	c.output.init(s, socket)
+	c.client.init(c)
+	c.pipeline.conn = c
+	c.memory.StopIfSlow(c.stopReading)
+	c.guard.OnOutdated(c.stopReading)
+	return c
+}
+
+// serve runs commands until the connection ends.
+func (c *conn) serve() {
+	defer c.close()
+	if c.guard.IsSpare() {
+		c.pipeline.addReply(resp.Error("ERR max number of clients reached"))
+		c.isEnding = true
+	}
+	for !c.isEnding && !c.output.hasFailed.Load() {
+		limits := resp.Limits{ArgumentBytes: int(c.server.httpLimits.MaxValueBytes), IsUntrusted: !c.client.isTrusted()}
+		limits.CommandBytes = max(maxCommandBytes, limits.ArgumentBytes+gateway.MaxKeySize+8*resp.ArgumentOverhead)
+		args, err := c.reader.Read(limits)
+		if err == nil {
+			c.dispatch(args)
+		} else {
+			c.handleReadError(args, err, limits)
+		}
+		c.commandBytes = 0
+	}
+	c.pipeline.run()
+	c.output.flush()
+}
+
+func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {
+	var malformed resp.ProtocolError
+	switch {
+	case errors.Is(err, resp.ErrTooLarge):
+		c.refuse(args, replyError(fmt.Sprintf("ERR the command is too large; a value may have %d bytes, and a command %d", limits.ArgumentBytes, limits.CommandBytes)))
+	case errors.Is(err, resp.ErrNoMemory):
+		c.refuse(args, errNoMemory)
+	case errors.As(err, &malformed):
+		c.refuse(args, replyError("ERR "+malformed.Error()))
+		c.isEnding = true
+	default:
+		c.isEnding = true
+	}
+}
+
+// Read implements io.Reader for the parser, which has no whole command left. So the commands that have arrived
+// together run together, before the connection waits for more.
+func (c *conn) Read(b []byte) (int, error) {
+	c.pipeline.run()
+	c.output.flush()
+	if !c.reader.IsInsideCommand() { // otherwise the client's pipeline goes on
+		c.pipeline.hasFailed, c.pipeline.moved, c.memoryWait = false, nil, 0
+	}
+	c.memory.Shrink(c.heldBytes())
+	if !c.client.isTrusted() {
+		c.output.wait() // unread replies must not pile up before AUTH
+	}
+	var deadline time.Time // pools keep idle connections
+	switch limits := &c.server.httpLimits; {
+	case c.reader.IsInsideCommand():
+		deadline = time.Now().Add(limits.BodyStallTimeout)
+	case !c.client.isTrusted():
+		deadline = time.Now().Add(limits.IdleTimeout)
+	}
+	if err := c.socket.SetReadDeadline(deadline); err != nil || c.isStopped.Load() || c.isEnding || c.output.hasFailed.Load() {
+		return 0, io.EOF
+	}
+	n, err := c.socket.Read(b)
+	c.memory.AddProgress(n)
+	c.flushedAt = c.server.backend.Now()
+	return n, err
+}
+
+// stopReading ends the connection after the commands that have been read. It does not block.
+func (c *conn) stopReading() {
+	c.isStopped.Store(true)
+	_ = c.socket.SetReadDeadline(aLongTimeAgo) // if this fails, the connection is closed already
+}
+
+func (c *conn) heldBytes() int { return c.pipeline.bytes + c.multi.bytes + c.commandBytes }
+
+// reserve reserves memory for the command that is being read.
+func (c *conn) reserve(commandBytes int) bool {
+	c.commandBytes = commandBytes
+	return commandBytes <= maxBareCommand || c.reserveHeld()
+}
+
+// reserveHeld reserves memory for all commands that the connection holds.
+func (c *conn) reserveHeld() bool {
+	needed := (c.heldBytes() + memoryStep - 1) / memoryStep * memoryStep
+	if needed <= c.memory.Bytes() {
+		return true
+	}
+	began, timeout := time.Now(), c.server.limits.Timeout-c.memoryWait
+	if c.pipeline.hasFailed {
+		timeout = 0
+	}
+	ok := c.memory.Grow(c.server.ctx, needed, timeout)
+	c.memoryWait += time.Since(began)
+	c.pipeline.hasFailed = c.pipeline.hasFailed || !ok
+	return ok
+}
+
+// newCall begins a request to the cluster. It first sends the replies that have waited, because a client that hears
+// nothing repeats its commands. After a pause of the process, the call has no time: the client may have sent its
+// commands to another node.
+func (c *conn) newCall() gateway.Call {
+	s := c.server
+	if now := s.backend.Now(); now.Sub(c.flushedAt) >= maxReplyDelay {
+		c.flushedAt = now
+		c.output.flush()
+	}
+	call := s.gateway.NewCall(s.ctx, c.client.addr, max(0, s.limits.Timeout-c.memoryWait))
+	c.memoryWait = 0
+	if c.guard.WasPaused() { // a later pause ends the call by its deadline
+		c.isEnding = true
+		return s.gateway.NewCall(s.ctx, c.client.addr, 0)
+	}
+	return call
+}
+
+// close waits for the replies, and then reads until the client closes too. A socket that is closed with unread
+// bytes resets the connection, and the client's system then discards replies.
+func (c *conn) close() {
+	c.logPanic(recover())
+	c.memory.Release()
+	c.pipeline.release()
+	c.output.wait()
+	if half, ok := c.socket.(interface{ CloseWrite() error }); ok && !c.output.hasFailed.Load() && half.CloseWrite() == nil {
+		for end := time.Now().Add(lingerTime); time.Now().Before(end) && c.socket.SetReadDeadline(end) == nil; { // stopReading may interrupt
+			if _, err := io.Copy(io.Discard, c.socket); !isTimeout(err) {
+				break
+			}
+		}
+	}
+	_ = c.socket.Close() // all replies are sent
+	close(c.closed)
+}
+
+func isTimeout(err error) bool {
+	var network net.Error
+	return errors.As(err, &network) && network.Timeout()
+}
+
+// logPanic logs the result of recover, if there was a panic. The connection then ends without more replies, so the
+// client knows that the outcome is unknown.
+func (c *conn) logPanic(reason any) {
+	if reason != nil {
+		c.server.log.Error("Redis command panicked; connection closed", slog.String("panic", fmt.Sprint(reason)), slog.String("stack", string(debug.Stack())))
+		c.output.abort()
+	}
+}

@@ -1,0 +1,182 @@
+package redis
+
+import (
+	"log/slog"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// severalSlots is the slot of keys that have no common one.
+const severalSlots = -1
+
+// dispatch checks a command, and adds it to the transaction or the pipeline. A command without keys runs at once,
+// after all commands before it.
+func (c *conn) dispatch(args [][]byte) {
+	cmd, err := c.server.commands.find(args)
+	if err != nil && (is(args[0], "post") || is(args[0], "host:")) {
+		c.server.attacks.Do(func() {
+			c.server.log.Warn("an HTTP request at a Redis port; connection closed, because a web page may have sent it", slog.String("addr", c.client.addr))
+		})
+		c.isEnding = true
+		return
+	}
+	isExec := cmd != nil && cmd.name == "exec" && c.multi.isOpen
+	isWatchedExec := isExec && len(c.multi.watched) > 0
+	if err == nil {
+		err = c.client.begin(cmd)
+	}
+	if err == nil {
+		err = c.checkDatabase(cmd, args)
+	}
+	switch {
+	case cmd == nil && is(args[0], "exec"): // as in Redis, an EXEC with arguments ends the transaction
+		c.multi, err = multi{}, replyError("EXECABORT Transaction discarded because of: "+strings.TrimPrefix(err.Error(), "ERR "))
+	case err != nil:
+	case c.multi.isOpen && cmd.flags&neverQueued == 0:
+		err = c.queue(cmd, args)
+	case cmd.name == "exec":
+		err = c.exec()
+	case cmd.plan != nil:
+		err = c.addForKeys(cmd, args)
+	case cmd.flags&deferred != 0:
+		c.pipeline.add(job{complete: func(reply *resp.Reply) { *reply = cmd.run(c, args) }})
+	default:
+		c.pipeline.run()
+		c.pipeline.addReply(cmd.run(c, args))
+	}
+	if isExec { // also after an error, the client takes the transaction for ended
+		c.multi = multi{}
+	}
+	if isWatchedExec && isRetryable(err) {
+		c.pipeline.add(job{err: err, isWatched: true})
+	} else if err != nil {
+		c.refuse(args, err)
+	}
+	c.isAsking = err == nil && cmd.name == "asking" || c.isAsking && c.multi.isOpen
+}
+
+// refuse replies with an error. An open transaction will not run. args has what is known of the command.
+func (c *conn) refuse(args [][]byte, err error) {
+	isSelect := len(args) > 0 && is(args[0], "select")
+	isForZero := len(args) == 2 && is(args[1], "0")
+	if isSelect && !isForZero {
+		c.hasFailedSelect = true
+	}
+	if c.multi.isOpen {
+		c.multi.refusal = err
+	}
+	c.pipeline.addReply(c.errorReply(err, severalSlots))
+}
+
+func (c *conn) addForKeys(cmd *command, args [][]byte) error {
+	keys, slot, err := c.locate(cmd, args)
+	if err != nil {
+		return err
+	}
+	p, err := c.plan(cmd, args, keys)
+	if err == nil {
+		c.multi.observe(&p)
+		c.pipeline.add(job{plan: p, slot: slot})
+	}
+	return err
+}
+
+// locate returns the keys of a command and their slot. It returns an error if a key is not valid, or if another node
+// serves the slot.
+func (c *conn) locate(cmd *command, args [][]byte) (keys [][]byte, slot int, err error) {
+	keys = cmd.keysOf(args)
+	for _, key := range keys {
+		if len(key) == 0 || len(key) > gateway.MaxKeySize {
+			return nil, 0, replyError("ERR a key must have 1 to " + strconv.Itoa(gateway.MaxKeySize) + " bytes")
+		}
+	}
+	// A client may repeat a transaction at another node without its WATCH.
+	if slot = slotOf(keys); c.port == ClusterPort && slot != severalSlots && !c.isAsking && len(c.multi.watched) == 0 {
+		err = c.redirect(slot)
+	} else if moved := c.pipeline.moved; moved != nil && slices.ContainsFunc(keys, func(key []byte) bool { return moved[int(partition.SlotOf(key))] != nil }) {
+		err = errBehindFailure
+	}
+	return keys, slot, err
+}
+
+// redirect returns MOVED if another node serves a slot, or did so for an earlier command of the pipeline.
+func (c *conn) redirect(slot int) error {
+	p := &c.pipeline
+	if err := p.moved[slot]; err != nil {
+		return err
+	}
+	err := c.server.redirect(slot)
+	if err != nil && p.moved == nil {
+		p.moved = map[int]error{slot: err}
+	} else if err != nil {
+		p.moved[slot] = err
+	}
+	return err
+}
+
+// slotOf returns the slot of one or more keys, or severalSlots.
+func slotOf(keys [][]byte) int {
+	slot := partition.SlotOf(keys[0])
+	for _, key := range keys[1:] {
+		if partition.SlotOf(key) != slot {
+			return severalSlots
+		}
+	}
+	return int(slot)
+}
+
+// plan parses a command for keys, and judges the caller.
+func (c *conn) plan(cmd *command, args, keys [][]byte) (plan, error) {
+	s := c.client.session
+	p, err := cmd.plan(request{name: cmd.name, args: args, keys: keys, session: s, maxValue: int(c.server.httpLimits.MaxValueBytes)})
+	if err != nil {
+		return p, err
+	}
+	p.keys = keys
+	for i := 0; s != nil && err == nil && i < len(keys); i++ {
+		err = denied(s.CheckKey(p.verbs, string(keys[i])))
+	}
+	return p, err
+}
+
+// request is a command for keys, before it is parsed.
+type request struct {
+	name       string
+	args, keys [][]byte // args[0] is the name as the client has sent it
+	session    *httpaccess.Session
+	maxValue   int // is the size of the largest value, in bytes
+}
+
+// is reports whether an argument is a word, which is in lower case. Only ASCII letters have a case.
+func is(arg []byte, word string) bool {
+	if len(arg) != len(word) {
+		return false
+	}
+	for i, c := range arg {
+		if lower(c) != word[i] {
+			return false
+		}
+	}
+	return true
+}
+
+func lower(c byte) byte {
+	if 'A' <= c && c <= 'Z' {
+		return c + 'a' - 'A'
+	}
+	return c
+}
+
+func parseInt(arg []byte) (int64, error) {
+	n, ok := resp.ParseInt(arg)
+	if !ok {
+		return 0, errNotAnInteger
+	}
+	return n, nil
+}

@@ -1,0 +1,217 @@
+package redis
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// The tests of this package force outcomes with a fake cluster. Package dataplane tests the commands with real nodes.
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// The fake cluster has four partitions, with the primaries n1, n1, n2 and n3. The keys b, c, d and a lie in them.
+const fakePartitions = 4
+
+// fakeCluster is the node n1, and answers for all primaries. A key's name decides what becomes of its operations:
+// see Send.
+type fakeCluster struct {
+	gateway.Backend // the server needs no other methods
+	began           time.Time
+	paused          atomic.Int64 // is added to the clock
+	latency         atomic.Int64 // is the time of an operation
+	requests        atomic.Uint64
+	partitionMap    atomic.Pointer[partition.Map]
+	down            sync.Map // has the nodes that are not live
+
+	mu       sync.Mutex
+	values   map[string]value
+	sequence uint64
+	sent     []replica.Operation
+	before   func(*replica.Operation) // is called before an operation is applied, with mu held; may be nil
+}
+
+func fakeMap(version uint64, primaries ...partition.NodeID) *partition.Map {
+	m := &partition.Map{Version: version, ClusterID: "c", Settings: partition.Settings{Partitions: fakePartitions, ReplicationFactor: 3, MinInSync: 2}}
+	var replicas []partition.Replica
+	for i := range 3 {
+		id := partition.NodeID(fmt.Sprint("n", i+1))
+		m.Nodes = append(m.Nodes, partition.Node{ID: id, Services: map[string]string{ClusterService: string(id) + ":16379"}})
+		replicas = append(replicas, partition.Replica{Node: id})
+	}
+	for i, primary := range primaries {
+		m.Partitions = append(m.Partitions, partition.Configuration{ID: partition.ID(i), Epoch: 1, Lineage: 1, MinInSync: 2, Primary: primary, Replicas: replicas})
+	}
+	return m
+}
+
+func (*fakeCluster) Self() partition.NodeID                         { return "n1" }
+func (*fakeCluster) Fenced() error                                  { return nil }
+func (*fakeCluster) Ready() error                                   { return nil }
+func (*fakeCluster) CloseRequest(entry.RequestID)                   {}
+func (*fakeCluster) Read(*replica.Operation) (replica.Answer, bool) { return replica.Answer{}, false }
+func (f *fakeCluster) Map() *partition.Map                          { return f.partitionMap.Load() }
+
+func (f *fakeCluster) Now() replica.Time {
+	return replica.Time(time.Hour + time.Since(f.began) + time.Duration(f.paused.Load()))
+}
+
+func (*fakeCluster) WaitMap(ctx context.Context, _ uint64) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func (f *fakeCluster) OpenRequest() (entry.RequestID, uint64) {
+	return entry.RequestID{Counter: f.requests.Add(1)}, 1
+}
+
+func (f *fakeCluster) NodeState(id partition.NodeID) string {
+	if _, isDown := f.down.Load(string(id)); isDown {
+		return "unreachable"
+	}
+	return "live"
+}
+
+// slowTime is how long an operation on a slow key takes.
+const slowTime = 400 * time.Millisecond
+
+// Send looks for these words in the first key: stuck, unreachable, overloaded, full, panic and slow.
+func (f *fakeCluster) Send(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+	f.locked(func() { f.sent = append(f.sent, op) })
+	key, a := string(op.Key), replica.Answer{Partition: op.Partition, Epoch: op.Epoch}
+	if op.Transaction != nil {
+		key = string(op.Transaction.Then[0].Key)
+	}
+	switch {
+	case strings.Contains(key, "stuck"):
+	case strings.Contains(key, "unreachable"):
+		done(replica.Answer{}, routing.NeverSent)
+	case strings.Contains(key, "overloaded"):
+		a.Outcome = replica.Overloaded
+		done(a, routing.Replied)
+	case strings.Contains(key, "full"):
+		a.Outcome = replica.DiskFull
+		done(a, routing.Replied)
+	case strings.Contains(key, "panic"):
+		panic("a defect")
+	case strings.Contains(key, "slow"):
+		time.AfterFunc(slowTime, func() { done(f.apply(&op), routing.Replied) })
+	case f.latency.Load() > 0:
+		time.AfterFunc(time.Duration(f.latency.Load()), func() { done(f.apply(&op), routing.Replied) })
+	default:
+		done(f.apply(&op), routing.Replied)
+	}
+}
+
+func (f *fakeCluster) locked(do func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	do()
+}
+
+// apply answers as a primary does. No value expires.
+func (f *fakeCluster) apply(op *replica.Operation) replica.Answer {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.before != nil {
+		f.before(op)
+	}
+	a := replica.Answer{Outcome: replica.NotFound, Partition: op.Partition, Epoch: op.Epoch, Lineage: 1}
+	switch v := f.values[string(op.Key)]; {
+	case op.Action == replica.Get && v.exists:
+		a.Outcome, a.Value, a.ExpiresIn, a.Result.Sequence = replica.Found, v.data, v.ttl, v.etag.Sequence
+	case op.Action == replica.Transact:
+		r := f.transact(op.Transaction)
+		if a.Outcome, a.Value = replica.Decided, r.Encode(); r.FailedCheck == transaction.AllHeld && !op.Transaction.IsReadOnly() {
+			a.Outcome, a.Value, a.Replicas, a.Result = replica.Done, nil, 2, entry.Result{Sequence: f.sequence, Details: string(r.Encode())}
+		}
+	case op.Action != replica.Get:
+		if a.Outcome = replica.PreconditionFailed; f.transact(asTransaction(op)).FailedCheck == transaction.AllHeld {
+			a.Outcome, a.Replicas, a.Result = replica.Done, 2, entry.Result{Sequence: f.sequence, Existed: v.exists}
+		}
+	}
+	a.OmitLongValue(op.MaxValueSize)
+	return a
+}
+
+func asTransaction(op *replica.Operation) *transaction.Transaction {
+	action := transaction.Action(slices.Index(plainActions[:], op.Action))
+	t := &transaction.Transaction{Then: []transaction.Op{{Action: action, Key: op.Key, Value: op.Value, TTL: op.TTL, KeepTTL: op.KeepTTL}}}
+	switch c := op.Condition; {
+	case c.IfNoneMatchAny:
+		t.Checks = []transaction.Check{{Key: op.Key, Condition: transaction.Absent}}
+	case c.IfMatchAny:
+		t.Checks = []transaction.Check{{Key: op.Key, Condition: transaction.Exists}}
+	case c.IfMatch != nil:
+		t.Checks = []transaction.Check{{Key: op.Key, Condition: transaction.HasETag, ETag: c.IfMatch[0]}}
+	}
+	return t
+}
+
+func (f *fakeCluster) transact(t *transaction.Transaction) *transaction.Result {
+	r := &transaction.Result{FailedCheck: slices.IndexFunc(t.Checks, func(c transaction.Check) bool {
+		v := f.values[string(c.Key)]
+		return c.Condition == transaction.HasETag && v.etag != c.ETag || c.Condition != transaction.HasETag && !v.meets(&c)
+	})}
+	for i := 0; r.FailedCheck == transaction.AllHeld && i < len(t.Then); i++ {
+		op := &t.Then[i]
+		v := f.values[string(op.Key)]
+		result := transaction.OperationResult{Existed: v.exists}
+		if op.Writes() {
+			if result, r.Refusal = v.apply(op); r.Refusal != transaction.NotRefused {
+				return r
+			}
+			f.store(string(op.Key), v)
+		} else if v.exists {
+			result.Value = &transaction.Value{Sequence: v.etag.Sequence, ExpiresIn: v.ttl, Data: v.data}
+		}
+		r.Operations = append(r.Operations, result)
+	}
+	return r
+}
+
+// store gives a value a new ETag. The caller holds mu.
+func (f *fakeCluster) store(key string, v value) {
+	f.sequence++
+	if v.etag = (entry.ETag{Lineage: 1, Sequence: f.sequence}); v.exists {
+		f.values[key] = v
+	} else {
+		delete(f.values, key)
+	}
+}
+
+func (f *fakeCluster) put(key string, data []byte) {
+	f.locked(func() { f.store(key, value{exists: true, data: data}) })
+}
+
+func (f *fakeCluster) List(_ context.Context, _ partition.NodeID, q *listing.Query, partitions []partition.ID) (page listing.Page, _ []partition.ID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, key := range slices.Sorted(maps.Keys(f.values)) {
+		switch {
+		case !slices.Contains(partitions, partition.OfString(key, fakePartitions)), !strings.HasPrefix(key, string(q.Prefix)), key <= string(q.After):
+		case q.Count:
+			page.Count++
+		case len(page.Items) == q.Limit:
+			page.More = true
+		default:
+			page.Items = append(page.Items, listing.Item{Name: []byte(key)})
+		}
+	}
+	return page, nil
+}

@@ -1,0 +1,117 @@
+package redis
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
+
+// redisVersion is the version of Redis whose replies the server gives. Clients choose their commands by it.
+const redisVersion = "7.2.0"
+
+func replyOK(*conn, [][]byte) resp.Reply { return resp.OK }
+
+func ping(_ *conn, args [][]byte) resp.Reply {
+	switch len(args) {
+	case 1:
+		return resp.Status("PONG")
+	case 2:
+		return resp.Bytes(args[1])
+	}
+	return wrongArity("ping").reply()
+}
+
+func echo(_ *conn, args [][]byte) resp.Reply { return resp.Bytes(args[1]) }
+
+func wallTime(*conn, [][]byte) resp.Reply {
+	now := time.Now()
+	return resp.Array(resp.Text(strconv.FormatInt(now.Unix(), 10)), resp.Text(strconv.Itoa(now.Nanosecond()/1000)))
+}
+
+// functionFlush has nothing to delete. Test programs begin with it.
+func functionFlush(_ *conn, args [][]byte) resp.Reply {
+	if !isFlushMode(args[2:]) {
+		return resp.Error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
+	}
+	return resp.OK
+}
+
+// mode tells clients that find out by themselves how to use a port.
+func (c *conn) mode() string {
+	if c.port == ClusterPort {
+		return "cluster"
+	}
+	return "standalone"
+}
+
+// fields returns names and values in turn as the lines of INFO.
+func fields(pairs ...any) string {
+	var text strings.Builder
+	for pair := range slices.Chunk(pairs, 2) {
+		fmt.Fprintf(&text, "%v:%v\r\n", pair[0], pair[1])
+	}
+	return text.String()
+}
+
+// info is INFO. It counts the keys only if the section is named: clients send INFO on each connection, and a count
+// waits for all partitions.
+func (c *conn) info(args [][]byte) resp.Reply {
+	s := c.server
+	isNamed := func(names ...string) bool {
+		return slices.ContainsFunc(args[1:], func(arg []byte) bool {
+			return slices.ContainsFunc(names, func(name string) bool { return is(arg, strings.ToLower(name)) })
+		})
+	}
+	_, port, _ := net.SplitHostPort(c.socket.LocalAddr().String()) // only a network in memory has no port
+	loading := 0
+	if m := s.backend.Map(); m == nil || !m.Placed() {
+		loading = 1
+	}
+	var sections []string
+	for _, section := range [][2]string{
+		{"Server", fields("redis_version", redisVersion, "server_name", "holdfast", "holdfast_version", s.version, "holdfast_node", s.backend.Self(), "redis_mode", c.mode(),
+			"arch_bits", strconv.IntSize, "tcp_port", port, "uptime_in_seconds", int(time.Since(s.startedAt).Seconds()))},
+		{"Clients", fields("connected_clients", s.connCount(), "maxclients", s.httpLimits.MaxConnections, "blocked_clients", 0)},
+		{"Memory", fields("maxmemory", 0, "maxmemory_policy", "noeviction")},
+		{"Persistence", fields("loading", loading, "aof_enabled", 1)},
+		{"Replication", fields("role", "master")},
+		{"Cluster", fields("cluster_enabled", 1)},
+	} {
+		if len(args) == 1 || isNamed(section[0], "all", "default", "everything") {
+			sections = append(sections, "# "+section[0]+"\r\n"+section[1])
+		}
+	}
+	if !isNamed("keyspace") {
+		return resp.Verbatim(strings.Join(sections, "\r\n"))
+	}
+	return c.forKeyspace(access.List, everyKey, func(k *keyspace) (resp.Reply, error) {
+		keys, refusal := k.call.Count(k.partitions)
+		section := "# Keyspace\r\n"
+		if keys > 0 {
+			section += fields("db0", "keys="+strconv.FormatInt(keys, 10))
+		}
+		return resp.Verbatim(strings.Join(append(sections, section), "\r\n")), failed(refusal)
+	})
+}
+
+// configGet describes Holdfast with the parameters of Redis that programs ask for.
+func (c *conn) configGet(args [][]byte) resp.Reply {
+	var items []resp.Reply
+	for _, parameter := range [][2]string{
+		{"appendfsync", "always"}, {"appendonly", "yes"}, {"cluster-enabled", "yes"}, {"cluster-require-full-coverage", "no"}, {"databases", "1"},
+		{"maxclients", strconv.Itoa(c.server.httpLimits.MaxConnections)}, {"maxmemory", "0"}, {"maxmemory-policy", "noeviction"}, {"notify-keyspace-events", ""},
+		{"proto-max-bulk-len", strconv.FormatInt(c.server.httpLimits.MaxValueBytes, 10)}, {"save", ""}, {"timeout", "0"},
+	} {
+		if slices.ContainsFunc(args[2:], func(pattern []byte) bool { return matches(bytes.ToLower(pattern), []byte(parameter[0])) }) {
+			items = append(items, resp.Text(parameter[0]), resp.Text(parameter[1]))
+		}
+	}
+	return resp.Map(items...)
+}

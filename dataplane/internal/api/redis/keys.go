@@ -1,0 +1,181 @@
+package redis
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+)
+
+// planDel parses DEL and UNLINK. A key that the caller may not read counts as deleted.
+func planDel(r request) (plan, error) {
+	_, distinct := newCopies(r.keys)
+	ops, isHidden := make([]transaction.Op, len(distinct)), make([]bool, len(distinct))
+	for i, v := range distinct {
+		ops[i], isHidden[i] = transaction.Op{Action: transaction.Delete, Key: v.key}, !r.session.MayRead(string(v.key))
+	}
+	p := writing(nil, ops, func(result *transaction.Result) resp.Reply {
+		deleted := 0
+		for i := range result.Operations {
+			if result.Operations[i].Existed || isHidden[i] {
+				deleted++
+			}
+		}
+		return resp.Int(deleted)
+	})
+	p.hidesAbsence = slices.Contains(isHidden, true)
+	return p, nil
+}
+
+// planExists parses EXISTS and TOUCH: Holdfast evicts nothing, so it has no time of last access.
+func planExists(request) (plan, error) {
+	return inspecting(func(values []*value) resp.Reply {
+		found := 0
+		for _, v := range values {
+			if v.exists {
+				found++
+			}
+		}
+		return resp.Int(found)
+	}), nil
+}
+
+func planType(request) (plan, error) {
+	return inspecting(func(v []*value) resp.Reply {
+		if !v[0].exists {
+			return resp.Status("none")
+		}
+		return resp.Status("string")
+	}), nil
+}
+
+func planRename(request) (plan, error) {
+	return modifying(func(v []*value) resp.Reply {
+		from, to := v[0], v[1]
+		if !from.exists {
+			return resp.Error("ERR no such key")
+		}
+		if from != to {
+			to.setData(from.data)
+			to.setTTL(from.ttl)
+			to.format = from.format
+			from.remove()
+		}
+		return resp.OK
+	}), nil
+}
+
+// timeUnit says how a command counts time.
+type timeUnit struct {
+	milliseconds int64
+	isAbsolute   bool // the time counts from 1970, by this node's wall clock
+}
+
+var (
+	seconds, milliseconds         = timeUnit{1000, false}, timeUnit{1, false}
+	unixSeconds, unixMilliseconds = timeUnit{1000, true}, timeUnit{1, true}
+	// timeUnits has the units of the options of SET.
+	timeUnits = map[string]timeUnit{"ex": seconds, "px": milliseconds, "exat": unixSeconds, "pxat": unixMilliseconds}
+)
+
+// parse returns the time until an expiry, in whole milliseconds. The result is zero if the expiry has passed.
+func (u timeUnit) parse(arg []byte, command string) (time.Duration, error) {
+	n, err := parseInt(arg)
+	if err != nil {
+		return 0, err
+	}
+	now := time.Now().UnixMilli()
+	if n > math.MaxInt64/u.milliseconds || n < math.MinInt64/u.milliseconds || !u.isAbsolute && n*u.milliseconds > math.MaxInt64-now {
+		return 0, invalidExpiry(command)
+	}
+	if n = max(0, n*u.milliseconds); u.isAbsolute {
+		n = max(0, n-now)
+	}
+	if n > gateway.MaxTTL.Milliseconds() {
+		return 0, invalidExpiry(command) + ": a value may expire in at most ten years"
+	}
+	return time.Duration(n) * time.Millisecond, nil
+}
+
+// parsePositive is parse for the commands that refuse a number below 1.
+func (u timeUnit) parsePositive(arg []byte, command string) (time.Duration, error) {
+	if n, ok := resp.ParseInt(arg); ok && n <= 0 {
+		return 0, invalidExpiry(command)
+	}
+	return u.parse(arg, command)
+}
+
+func invalidExpiry(command string) replyError {
+	return replyError("ERR invalid expire time in '" + command + "' command")
+}
+
+// planTTL parses the commands that return an expiry.
+func (u timeUnit) planTTL(request) (plan, error) {
+	return inspecting(func(v []*value) resp.Reply {
+		n := v[0].ttl.Milliseconds()
+		switch {
+		case !v[0].exists:
+			return resp.Int(-2)
+		case v[0].ttl == noTTL:
+			return resp.Int(-1)
+		case u.isAbsolute:
+			n += time.Now().UnixMilli()
+		}
+		return resp.Int((n + u.milliseconds/2) / u.milliseconds)
+	}), nil
+}
+
+// planExpire parses the commands that set an expiry.
+func (u timeUnit) planExpire(r request) (plan, error) {
+	var nx, xx, gt, lt bool
+	for _, option := range r.args[3:] {
+		switch {
+		case is(option, "nx"):
+			nx = true
+		case is(option, "xx"):
+			xx = true
+		case is(option, "gt"):
+			gt = true
+		case is(option, "lt"):
+			lt = true
+		default:
+			return plan{}, replyError(fmt.Sprintf("ERR Unsupported option %.128s", option))
+		}
+	}
+	ttl, err := u.parse(r.args[2], r.name)
+	switch {
+	case nx && (xx || gt || lt):
+		return plan{}, replyError("ERR NX and XX, GT or LT options at the same time are not compatible")
+	case gt && lt:
+		return plan{}, replyError("ERR GT and LT options at the same time are not compatible")
+	case len(r.args) == 3:
+		op := transaction.Op{Action: transaction.Touch, Key: r.keys[0], TTL: ttl}
+		if ttl == 0 {
+			op.Action = transaction.Delete
+		}
+		return writing([]transaction.Check{{Key: op.Key, Condition: transaction.Exists}}, []transaction.Op{op}, oneIfApplied), err
+	}
+	return modifying(func(values []*value) resp.Reply {
+		v := values[0]
+		expires := v.ttl != noTTL
+		if !v.exists || nx && expires || xx && !expires || gt && (!expires || ttl <= v.ttl) || lt && expires && ttl >= v.ttl {
+			return resp.Int(0)
+		}
+		v.expireIn(ttl)
+		return resp.Int(1)
+	}), err
+}
+
+func planPersist(request) (plan, error) {
+	return modifying(func(v []*value) resp.Reply {
+		if v[0].ttl == noTTL {
+			return resp.Int(0)
+		}
+		v[0].setTTL(noTTL)
+		return resp.Int(1)
+	}), nil
+}

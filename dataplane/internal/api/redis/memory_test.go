@@ -1,0 +1,189 @@
+package redis
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+)
+
+const largeSize = 256 << 10
+
+// smallBudgets has room for eight large values.
+var smallBudgets = gateway.Options{Limits: gateway.Limits{MaxValueBytes: largeSize, RequestMemory: 8 * largeSize, ResponseMemory: 8 * largeSize}}
+
+func TestLargeValues(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
+		n.dial(PlainPort).run(strings.ReplaceAll(`
+			SET a LARGE          -> +OK
+			SET a LARGEx         -> -ERR the command is too large...
+			APPEND a x           -> -ERR string exceeds maximum allowed size...
+			SETRANGE b 262144 x  -> -ERR string exceeds maximum allowed size...
+			GET a                -> "LARGE"
+			GETRANGE a -2 -1     -> "vv"
+			STRLEN a             -> :262144
+			MGET a b a           -> ["LARGE" nil "LARGE"]
+			MGET a a a a a       -> -ERR the values are too large...
+			ECHO LARGE           -> "LARGE"
+			RENAME a {a}2        -> +OK
+			MULTI                -> +OK
+			SET a LARGEx         -> -ERR the command is too large...
+			EXEC                 -> -EXECABORT ...
+			GETDEL {a}2          -> "LARGE"`, "LARGE", strings.Repeat("v", largeSize)))
+		n.wantNoMemory()
+	})
+}
+
+// Both directions of the connection are full long before the client reads.
+func TestPipelineThatIsSentBeforeAnyRead(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+		text := strings.Repeat("v", 1000)
+		if took := n.dial(PlainPort).pipeline(strings.Repeat("ECHO "+text+` -> "`+text+"\"\n", 2000)); took > 0 {
+			t.Errorf("took %v", took)
+		}
+		n.wantNoMemory()
+	})
+}
+
+// Together these commands need more than the budget, so each must end without more memory, and release its part.
+func TestLargeValuesDoNotWaitForEachOther(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
+		n.latency.Store(int64(time.Millisecond))
+		var reads, writes string
+		var running sync.WaitGroup
+		for i := range 20 {
+			n.put(fmt.Sprint(i), make([]byte, largeSize))
+			reads, writes = reads+fmt.Sprintf("GETRANGE %d 0 0 -> \"...\n", i), writes+fmt.Sprintf("EXPIRE %d 9 NX -> :1\n", i)
+			c := n.dial(PlainPort)
+			running.Go(func() {
+				if got, err := c.Do("GET", fmt.Sprint(i)); len(got.Text) != largeSize {
+					t.Errorf("got %.50v, %v", got, err)
+				}
+			})
+		}
+		running.Wait()
+		n.dial(PlainPort).pipeline(reads)
+		n.dial(PlainPort).pipeline(writes)
+	})
+}
+
+func TestClientThatDoesNotRead(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
+		n.put("a", make([]byte, largeSize))
+		deaf := n.dial(PlainPort).write(strings.Repeat("GET a\r\n", 100))
+		if got := n.reserved(); got < largeSize || len(n.sent) > 120 {
+			t.Errorf("got %d reserved bytes and %d reads, want that the connection waits", got, len(n.sent))
+		}
+		<-time.After(n.server.httpLimits.WriteStallTimeout + time.Second)
+		n.wantNoMemory()
+		if got, _ := io.Copy(io.Discard, deaf); got > 2*largeSize {
+			t.Errorf("got %d bytes, want the end of the connection", got)
+		}
+
+		for range 4 { // these clients fill the budget, and lose their connections when another one needs it
+			n.dial(PlainPort).write("GET a\r\nGET a\r\n")
+		}
+		<-time.After(2 * time.Second)
+		if got := n.dial(PlainPort).do("MGET", "a", "a"); len(got.Items) != 2 {
+			t.Errorf("got %.100v beside slow clients", got)
+		}
+	})
+}
+
+func TestSlowSendersLoseTheirMemory(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
+		slow := n.dial(PlainPort).run("MULTI -> +OK\n" + strings.Repeat("SET a "+strings.Repeat("v", largeSize)+" -> +QUEUED\n", 7))
+		<-time.After(time.Minute)
+		n.dial(PlainPort).run("SET b " + strings.Repeat("v", largeSize) + " -> +OK\n GET a -> nil")
+		slow.wantEnd()
+		n.wantNoMemory()
+	})
+}
+
+func TestNoMemoryForCommands(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
+		c := n.dial(PlainPort)
+		defer n.takeRequestMemory()()
+		if took := c.pipeline("SET a 1 -> -NOTAPPLIED ...\n SET a 2 -> -...\n SET a 3 -> -..."); took > timeout {
+			t.Errorf("got the replies after %v", took)
+		}
+		c.run("MULTI -> +OK\n SET a 1 -> -TRYAGAIN ...\n PING -> -TRYAGAIN ...\n EXEC -> -EXECABORT ...\n PING -> +PONG")
+		if len(n.sent) > 0 {
+			t.Errorf("got %d operations, want none", len(n.sent))
+		}
+	})
+}
+
+// takeRequestMemory takes all memory for commands, in parts that no budget stops, and returns a function that frees it.
+func (n *testNode) takeRequestMemory() (release func()) {
+	var parts []*gateway.Reservation
+	for size := memoryStep; size > 0; size /= 2 {
+		for ok := true; ok; {
+			r := n.server.gateway.RequestMemory()
+			parts, ok = append(parts, r), r.Grow(n.t.Context(), size, 0)
+		}
+	}
+	return func() {
+		for _, r := range parts {
+			r.Release()
+		}
+	}
+}
+
+// After an error, a client may send MULTI and EXEC again without WATCH.
+func TestWatchedTransactionWithoutMemoryReturnsNull(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
+		c := n.dial(PlainPort).run("WATCH a -> +OK")
+		defer n.takeRequestMemory()()
+		c.run("MULTI -> +OK\n SET a 1 -> -TRYAGAIN ...\n EXEC -> nil")
+	})
+}
+
+func TestAllWaitsOfCommandShareTimeout(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
+		time.AfterFunc(timeout/2, n.takeRequestMemory())
+		if took := n.dial(PlainPort).pipeline("SET stuck 1 -> -OUTCOMEUNKNOWN ..."); took > timeout {
+			t.Errorf("got the reply after %v, with a wait for memory", took)
+		}
+		n.put("a", make([]byte, largeSize))
+		n.latency.Store(int64(timeout * 2 / 3))
+		if took := n.dial(PlainPort).pipeline("GET a -> -TRYAGAIN ..."); took > timeout {
+			t.Errorf("got the reply after %v, with two reads", took)
+		}
+		<-time.After(timeout) // the fake cluster answers the abandoned read
+	})
+}
+
+func TestTransactionsHaveLimits(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+		c, large := n.dial(PlainPort), strings.Repeat("v", maxCommandBytes/3)
+		c.run("MULTI -> +OK")
+		for _, want := range []string{"", "", "ERR"} {
+			if got := c.do("SET", "a", large); got.Code() != want {
+				t.Errorf("got %v, want the code %q", got, want)
+			}
+		}
+		if got := c.run("DISCARD -> +OK").do("MSET", "{a}1", large, "{a}2", large); !strings.Contains(got.Text, "too large") {
+			t.Errorf("got %v for two large values", got)
+		}
+		c.pipeline("MULTI -> +OK\n" + strings.Repeat("CLUSTER SHARDS -> +QUEUED\n", 200) + "INCR b -> +QUEUED")
+		if got := c.do("EXEC").Items; got[0].Code() != "" || got[199].Code() != "ERR" || got[200].Int() != 1 {
+			t.Errorf("got %v and %v, want an error in place of a reply that has no memory", got[0], got[199:])
+		}
+		c.run("DBSIZE -> :1")
+		n.wantNoMemory()
+	})
+}

@@ -1,0 +1,225 @@
+package redis
+
+import (
+	"bytes"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+)
+
+// maxTransactionWork limits the bytes that the commands of a transaction copy and return.
+const maxTransactionWork = 4 * transaction.MaxBytes
+
+// multi is the transaction of a connection: the keys of WATCH, and the commands after MULTI.
+type multi struct {
+	watched []watchedKey
+	isOpen  bool
+	refusal error // says why a command was not queued
+	queued  []queuedCommand
+	bytes   int // is the size of the keys and the commands
+}
+
+// watchedKey is a key with the ETag that WATCH has read. The ETag is zero if the key had no value.
+type watchedKey struct {
+	key  []byte
+	etag entry.ETag
+	// hasChanged means that a later command of the connection has seen another ETag. Only the command that runs for
+	// the key may use the field.
+	hasChanged bool
+}
+
+type queuedCommand struct {
+	*command
+	args [][]byte
+}
+
+func (c *conn) beginMulti([][]byte) resp.Reply {
+	if c.multi.isOpen {
+		return resp.Error("ERR MULTI calls can not be nested")
+	}
+	c.multi.isOpen = true
+	return resp.OK
+}
+
+func (c *conn) discard([][]byte) resp.Reply {
+	if !c.multi.isOpen {
+		return resp.Error("ERR DISCARD without MULTI")
+	}
+	c.multi = multi{}
+	return resp.OK
+}
+
+func (c *conn) unwatch([][]byte) resp.Reply {
+	c.multi = multi{}
+	return resp.OK
+}
+
+// watch reads the ETags of keys. A key that is watched already keeps its first ETag.
+func (c *conn) watch(args [][]byte) resp.Reply {
+	if c.multi.isOpen {
+		return resp.Error("ERR WATCH inside MULTI is not allowed")
+	}
+	cmd := c.server.commands["watch"]
+	keys, _, err := c.locate(cmd, args)
+	if err != nil {
+		return c.errorReply(err, severalSlots)
+	}
+	all := append(c.multi.watchedKeys(), keys...)
+	_, distinct := newCopies(all)
+	j := job{server: c.server, call: c.newCall(), share: maxUnreserved, plan: inspecting(nil), slot: slotOf(all)}
+	defer func() { j.memory.Release() }()
+	err = j.checkAtomic(len(distinct))
+	for i := 0; err == nil && i < len(keys); i++ {
+		err = denied(c.client.session.CheckKey(access.Read, string(keys[i])))
+	}
+	added := distinct[len(c.multi.watched):]
+	if err == nil {
+		err = j.load(added)
+	}
+	if err != nil {
+		return c.errorReply(err, j.slot)
+	}
+	for _, v := range added {
+		c.multi.watched, c.multi.bytes = append(c.multi.watched, watchedKey{key: v.key, etag: v.etag}), c.multi.bytes+len(v.key)
+	}
+	return resp.OK
+}
+
+func (m *multi) watchedKeys() (keys [][]byte) {
+	for _, w := range m.watched {
+		keys = append(keys, w.key)
+	}
+	return keys
+}
+
+// observe makes a plan note changes of watched keys. A missing key has no ETag: if it is set and deleted again, EXEC
+// sees no change. But the client may have read the value in between, and acted on it.
+func (m *multi) observe(p *plan) {
+	watched, run := m.watched, p.onCopies
+	if len(watched) == 0 || run == nil {
+		return
+	}
+	p.onCopies = func(values []*value) resp.Reply {
+		for _, v := range values {
+			for i := range watched { // a copy of an element would read the hasChanged of another command
+				if w := &watched[i]; bytes.Equal(w.key, v.key) && v.etag != w.etag {
+					w.hasChanged = true
+				}
+			}
+		}
+		return run(values)
+	}
+}
+
+// queue adds a command to the transaction. As in Redis, its options are judged only by EXEC.
+func (c *conn) queue(cmd *command, args [][]byte) error {
+	switch {
+	case cmd.flags&notInMulti != 0:
+		return replyError("ERR Command not allowed inside a transaction")
+	case c.multi.bytes+c.commandBytes > maxCommandBytes:
+		return errTooLarge
+	case !c.reserveHeld():
+		return errNoMemory
+	case cmd.plan != nil:
+		keys, _, err := c.locate(cmd, args)
+		if err != nil {
+			return err
+		}
+		if _, err = c.plan(cmd, args, keys); statusOf(err) != 0 {
+			return err
+		}
+	}
+	c.multi.queued = append(c.multi.queued, queuedCommand{cmd, args})
+	c.multi.bytes, c.commandBytes = c.multi.bytes+c.commandBytes, 0
+	c.pipeline.addReply(resp.Status("QUEUED"))
+	return nil
+}
+
+// exec adds the transaction to the pipeline, as one command on copies of all its keys.
+func (c *conn) exec() error {
+	m := c.multi
+	if !m.isOpen {
+		return replyError("ERR EXEC without MULTI")
+	}
+	c.multi, c.commandBytes = multi{}, c.commandBytes+m.bytes
+	j, err := c.transactionJob(&m)
+	if err == nil {
+		c.pipeline.add(j)
+		c.pipeline.run() // its commands without keys change the connection, so they run before the next command
+	}
+	return err
+}
+
+func (c *conn) transactionJob(m *multi) (job, error) {
+	if len(m.watched) > 0 && isRetryable(m.refusal) {
+		return job{}, m.refusal
+	}
+	if m.refusal != nil {
+		return job{}, replyError("EXECABORT Transaction discarded because of previous errors.")
+	}
+	plans, replies := make([]plan, len(m.queued)), make([]resp.Reply, len(m.queued))
+	j := job{plan: modifying(func(values []*value) resp.Reply { return m.run(plans, replies, values) }), isWatched: len(m.watched) > 0}
+	j.keys, j.reply = m.watchedKeys(), resp.Array(replies...)
+	for i, q := range m.queued {
+		if q.plan == nil {
+			continue
+		}
+		p, err := c.plan(q.command, q.args, q.keysOf(q.args))
+		if statusOf(err) != 0 { // the caller has lost a right
+			return job{}, err
+		}
+		if err != nil {
+			replies[i] = resp.Error(err.Error())
+			continue
+		}
+		plans[i], j.keys, j.growth = p, append(j.keys, p.keys...), j.growth+p.growth
+		j.hidesAbsence = j.hidesAbsence || p.hidesAbsence
+	}
+	if len(j.keys) > 0 {
+		j.slot = slotOf(j.keys)
+	}
+	if j.slot == severalSlots && !j.isWatched {
+		return job{}, errCrossSlot + pipelineHint
+	}
+	j.complete = func(reply *resp.Reply) {
+		room := m.bytes + maxUnreserved // a short command such as CLUSTER SLOTS may have a very long reply
+		for i := range reply.Items {    // there are none if the transaction has not run
+			switch q := m.queued[i]; {
+			case q.plan != nil:
+			case room < 0:
+				reply.Items[i] = resp.Error("ERR the replies of the transaction are too large; send this command outside MULTI")
+			default:
+				reply.Items[i] = q.run(c, q.args)
+				room -= reply.Items[i].Size()
+			}
+		}
+	}
+	return j, nil
+}
+
+// run runs the commands that have keys, and sets their replies. values has the watched keys, and then the keys of
+// each plan.
+func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Reply {
+	for i, w := range m.watched {
+		if w.hasChanged || values[i].etag != w.etag {
+			return resp.NullArray
+		}
+	}
+	work, rest := 0, values[len(m.watched):]
+	for i := range plans {
+		p := &plans[i]
+		if len(p.keys) == 0 {
+			continue
+		}
+		replies[i] = p.apply(rest[:len(p.keys)])
+		if work += replies[i].Size(); p.growth > 0 {
+			work += len(rest[0].data)
+		}
+		if rest = rest[len(p.keys):]; work > maxTransactionWork {
+			return errTooLarge.reply()
+		}
+	}
+	return resp.Array(replies...)
+}

@@ -1,0 +1,156 @@
+package redis
+
+import (
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
+
+const (
+	// maxUnreserved is how many bytes of values a pipeline may hold without reserved memory. A socket's send buffer
+	// takes as many.
+	maxUnreserved = 64 << 10
+	// maxSpareBuffer is the largest buffer, in bytes, that a connection keeps for its next replies.
+	maxSpareBuffer = 8 << 10
+)
+
+// output sends the replies of a connection. Many clients send a whole pipeline before they read, so the connection
+// must read on while a write blocks. Therefore another goroutine writes, which exists only while replies wait.
+type output struct {
+	server    *Server
+	socket    net.Conn
+	version   resp.Version
+	next      batch // has the replies since the last flush
+	writer    sync.WaitGroup
+	hasFailed atomic.Bool // nothing more is written
+
+	mu        sync.Mutex
+	waiting   batch // the writer takes this batch next
+	spare     []byte
+	isWriting bool
+}
+
+// batch is encoded replies.
+type batch struct {
+	data   []byte
+	memory *gateway.Reservation // is nil if there are few bytes
+}
+
+func (o *output) init(s *Server, socket net.Conn) { o.server, o.socket, o.version = s, socket, 2 }
+
+// add adds a reply, and takes over the memory that is reserved for it. memory may be nil.
+func (o *output) add(reply *resp.Reply, memory *gateway.Reservation) {
+	if o.next.data = reply.Append(o.next.data, o.version); memory != nil {
+		memory.StopIfSlow(o.abort)
+		o.next.memory = memory
+	}
+	if memory != nil || len(o.next.data) >= maxUnreserved {
+		o.flush()
+	}
+}
+
+// flush hands the replies to the writer. It waits for the client only if that has left very many replies unread, or
+// if there is no memory for them.
+func (o *output) flush() {
+	b := o.next
+	if o.next = (batch{}); len(b.data) == 0 {
+		o.next = b
+		return
+	}
+	if !o.reserve(&b, len(b.data)) {
+		o.abort()
+	}
+	o.mu.Lock()
+	before := o.waiting
+	o.waiting = batch{}
+	o.mu.Unlock()
+	if size := len(before.data) + len(b.data); len(before.data) > 0 {
+		if int64(size) <= o.server.httpLimits.ResponseMemory/4 && o.reserve(&before, size) {
+			b.memory.Release()
+			b = batch{append(before.data, b.data...), before.memory}
+		} else {
+			o.send(before)
+			o.wait()
+		}
+	}
+	o.send(b)
+}
+
+// reserve reserves memory for a batch of a size.
+func (o *output) reserve(b *batch, size int) bool {
+	if size <= 2*maxUnreserved { // add flushes after the reply that exceeds maxUnreserved
+		return true
+	}
+	if b.memory == nil {
+		b.memory = o.server.gateway.ResponseMemory()
+		b.memory.StopIfSlow(o.abort)
+	}
+	return b.memory.Grow(o.server.ctx, size, o.server.limits.Timeout)
+}
+
+func (o *output) send(b batch) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.waiting = b
+	if o.spare != nil {
+		o.next.data, o.spare = o.spare, nil
+	}
+	if !o.isWriting {
+		o.isWriting = true
+		o.writer.Go(o.writeAll)
+	}
+}
+
+// writeAll writes batches until none waits.
+func (o *output) writeAll() {
+	for b := o.take(nil); len(b.data) > 0; b = o.take(b.data) {
+		if !o.write(b) {
+			o.abort()
+			_ = o.socket.Close() // this also ends the reading goroutine
+		}
+		b.memory.Release()
+	}
+}
+
+// take returns the waiting batch, and keeps the buffer of the batch before.
+func (o *output) take(written []byte) (b batch) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if written != nil && cap(written) <= maxSpareBuffer {
+		o.spare = written[:0]
+	}
+	b, o.waiting = o.waiting, batch{}
+	o.isWriting = len(b.data) > 0
+	return b
+}
+
+// write writes a batch. It may take any time while the client makes progress.
+func (o *output) write(b batch) bool {
+	for rest := b.data; len(rest) > 0; {
+		if o.socket.SetWriteDeadline(time.Now().Add(o.server.httpLimits.WriteStallTimeout)) != nil || o.hasFailed.Load() {
+			return false
+		}
+		n, err := o.socket.Write(rest[:min(len(rest), maxUnreserved)])
+		if rest = rest[n:]; err != nil {
+			return false
+		}
+		b.memory.AddProgress(n)
+		o.mu.Lock()
+		o.waiting.memory.AddProgress(n) // a batch is not slow because it waits behind another one
+		o.mu.Unlock()
+	}
+	return true
+}
+
+// wait waits until the flushed replies are written, or the connection has failed.
+func (o *output) wait() { o.writer.Wait() }
+
+// abort ends the connection without its remaining replies. It does not block, and is safe for concurrent use.
+func (o *output) abort() {
+	o.hasFailed.Store(true)
+	_ = o.socket.SetDeadline(aLongTimeAgo) // if this fails, the connection is closed already
+}

@@ -1,0 +1,201 @@
+package redis
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+const timeout = 1500 * time.Millisecond
+
+// Each script is one pipeline at a new node, and gets all its replies within the timeout.
+func TestOutcomes(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		port   Port
+		script string
+		keys   string // these keys have values afterwards
+	}{
+		"no answer to a write":      {PlainPort, `INCR stuck -> -OUTCOMEUNKNOWN ...`, ""},
+		"no answer to a read":       {PlainPort, `GET stuck -> -TRYAGAIN ...`, ""},
+		"no answer before a write":  {PlainPort, `APPEND stuck x -> -TRYAGAIN ...`, ""},
+		"no primary":                {PlainPort, `SET unreachable 1 -> -TRYAGAIN ...`, ""},
+		"overloaded":                {PlainPort, `SET overloaded 1 -> -TRYAGAIN ...`, ""},
+		"full disk":                 {PlainPort, `SET full 1 -> -OOM ...`, ""},
+		"unknown is never moved":    {ClusterPort, `SET {b}stuck 1 -> -OUTCOMEUNKNOWN ...`, ""},
+		"not applied is moved":      {ClusterPort, `SET {b}unreachable 1 -> -MOVED 3300 n2:16379`, ""},
+		"some keys changed":         {PlainPort, `MSET a 1 overloaded 2 -> -OUTCOMEUNKNOWN some keys ...`, `"a"`},
+		"no key changed":            {PlainPort, `MSET overloaded1 1 overloaded2 2 -> -TRYAGAIN ...`, ""},
+		"WAIT after an unknown one": {PlainPort, "SET stuck 1 -> -OUTCOMEUNKNOWN ...\n WAIT 1 0 -> :0\n WAITAOF 1 1 0 -> [:0 :0]", ""},
+		"first of writes":           {PlainPort, "GET overloaded -> -NOTAPPLIED ...\n INCR a -> :1\n GET overloaded2 -> -TRYAGAIN ...", `"a"`},
+		"first of reads":            {PlainPort, "GET overloaded -> -TRYAGAIN ...\n GET a -> nil", ""},
+		"later waves": {PlainPort, `
+			SET a 1      -> +OK
+			SET stuck 1  -> -OUTCOMEUNKNOWN ...
+			SET stuck 2  -> -TRYAGAIN an earlier command ...
+			DEL a        -> -TRYAGAIN an earlier command ...
+			SELECT 0     -> +OK
+			SET b 1      -> -...`, `"a"`},
+		"FLUSHALL after a failure":  {PlainPort, "SET a 1 -> +OK\n SET overloaded 1 -> -TRYAGAIN ...\n FLUSHALL -> -TRYAGAIN an earlier command ...", `"a"`},
+		"FLUSHALL after MOVED":      {ClusterPort, "SET a 1 -> -MOVED ...\n FLUSHALL -> -TRYAGAIN an earlier command ...", ""},
+		"several slots after MOVED": {ClusterPort, "SET a 1 -> -MOVED ...\n MSET a 2 b 2 -> -TRYAGAIN an earlier command ...", ""},
+		"ASKING after MOVED":        {ClusterPort, "SET a 1 -> -MOVED ...\n ASKING -> +OK\n SET a 2 -> -TRYAGAIN an earlier command ...", ""},
+		"after a failed WATCH": {PlainPort, `
+			WATCH overloaded -> -NOTAPPLIED ...
+			MULTI            -> +OK
+			SET a 1          -> +QUEUED
+			EXEC             -> -TRYAGAIN an earlier command ...`, ""},
+		"nothing is moved after WATCH": {ClusterPort, `
+			WATCH b            -> +OK
+			GET a              -> nil
+			GET {b}overloaded  -> -TRYAGAIN ...
+			MULTI              -> +OK
+			SET b 1            -> +QUEUED
+			EXEC               -> nil`, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+				c := n.dial(test.port)
+				if took := c.pipeline(test.script); took > timeout {
+					t.Errorf("got the replies after %v", took)
+				}
+				n.dial(PlainPort).run("KEYS * -> [" + test.keys + "]")
+				c.run("SET c 1 -> +OK")
+			})
+		})
+	}
+}
+
+func TestAttemptsHaveOneRequestID(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+		n.dial(PlainPort).run("INCR unreachable -> -TRYAGAIN ...")
+		if len(n.sent) < 2 || n.requests.Load() != 1 {
+			t.Errorf("got %d attempts with %d IDs, want several with one", len(n.sent), n.requests.Load())
+		}
+	})
+}
+
+func TestOrder(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+		c := n.dial(PlainPort)
+		for _, test := range []struct {
+			steps  time.Duration // so many operations run one after the other
+			script string
+		}{
+			{1, "SET slow1 a -> +OK\n WAIT 1 0 -> :2\n SET slow2 b -> +OK\n PING -> +PONG\n MGET slow3 slow4 -> [nil nil]"},
+			{3, "INCR slow3 -> :1\n INCR slow3 -> :2\n INCR slow4 -> :1\n GET slow3 -> \"2\""},
+			{2, "APPEND slow1 x -> :2\n APPEND slow2 y -> :2"},
+			{3, "SET slow1 c -> +OK\n MGET slow1 slow2 -> [\"c\" \"by\"]\n DEL slow2 -> :1"},
+			{2, "SET slow5 1 -> +OK\n DBSIZE -> :4\n SET slow6 1 -> +OK"},
+		} {
+			if took := c.pipeline(test.script); took != test.steps*slowTime {
+				t.Errorf("%s: took %v, want %v", test.script, took, test.steps*slowTime)
+			}
+		}
+	})
+}
+
+// A client that hears nothing for 2 s sends its pipeline again.
+func TestRepliesOfLongPipelinesDoNotWait(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+		for commands, replies := range map[string]int{"INCR slow\n": 1, "GET slow\n": 1, "MULTI\nINCR slow\nEXEC\n": 3, "SET slow 1\nSELECT 0\n": 2} {
+			c := n.dial(PlainPort).write(strings.Repeat(commands, 10))
+			c.Timeout = timeout
+			for range 10 * replies {
+				if got := c.receive(); got.Code() != "" {
+					t.Errorf("%q: got %v", commands, got)
+				}
+			}
+		}
+	})
+}
+
+// Without turns, all writers would try at once, and each round would have one winner.
+func TestHotKeyTakesTurns(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+		const writers = 50
+		n.latency.Store(int64(time.Millisecond))
+		var running sync.WaitGroup
+		for range writers {
+			c := n.dial(PlainPort)
+			running.Go(func() { c.run("APPEND a x -> :...") })
+		}
+		running.Wait()
+		if len(n.sent) > 4*writers {
+			t.Errorf("got %d operations, want at most two attempts for each of %d writers", len(n.sent), writers)
+		}
+		n.dial(PlainPort).run(fmt.Sprintf("STRLEN a -> :%d", writers))
+	})
+}
+
+func TestConflicts(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+		n.latency.Store(int64(10 * time.Millisecond))
+		interfere := func(times int) { // another client sets the key just before a write
+			n.locked(func() {
+				n.before = func(op *replica.Operation) {
+					if op.Request.Counter != 0 && times > 0 {
+						times--
+						n.store("{a}1", value{exists: true, data: []byte("7")})
+					}
+				}
+			})
+		}
+		c := n.dial(PlainPort)
+		interfere(2)
+		c.run("APPEND {a}1 x -> :2")
+		interfere(1)
+		c.run("MULTI -> +OK\n GET {a}1 -> +QUEUED\n INCR {a}2 -> +QUEUED\n EXEC -> [\"7\" :1]")
+		interfere(1)
+		c.run("WATCH {a}1 -> +OK\n MULTI -> +OK\n INCR {a}2 -> +QUEUED\n EXEC -> nil\n GET {a}2 -> \"1\"")
+		interfere(1000)
+		if took := c.pipeline("APPEND {a}1 x -> -TRYAGAIN ..."); took > timeout {
+			t.Errorf("got the reply after %v", took)
+		}
+		c.run(`GET {a}1 -> "7"`)
+	})
+}
+
+// The key is missing at WATCH and at EXEC, but the client has acted on a value.
+func TestWatchOfMissingKeyNoticesValueInBetween(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+		c, other := n.dial(PlainPort).run("WATCH a -> +OK"), n.dial(PlainPort).run("SET a 1 -> +OK")
+		c.run(`GET a -> "1"`)
+		other.run("DEL a -> :1")
+		c.run("MULTI -> +OK\n SET a 2 -> +QUEUED\n EXEC -> nil")
+	})
+}
+
+// A pipeline can arrive in several parts. The client sends the first SET again, which must not replace the second one.
+func TestFailureOutlastsPartOfPipeline(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+		c := n.dial(PlainPort).write("SET overloaded 1\r\nSET a").write(" 1\r\n")
+		c.want("-NOTAPPLIED ...", "-TRYAGAIN an earlier command ...")
+		c.run("GET a -> nil")
+	})
+}
+
+// The race detector judges this test: the commands run side by side, and each notes a change of its own key.
+func TestCommandsForWatchedKeysRunSideBySide(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+		n.latency.Store(int64(time.Millisecond))
+		c := n.dial(PlainPort).run("WATCH {a}1 {a}2 -> +OK")
+		n.dial(PlainPort).run("MSET {a}1 x {a}2 x -> +OK")
+		c.pipeline("GETEX {a}1 PERSIST -> \"x\"\n GETEX {a}2 PERSIST -> \"x\"")
+		c.run("MULTI -> +OK\n EXEC -> nil")
+	})
+}

@@ -1,0 +1,175 @@
+package redis
+
+import (
+	"bytes"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+)
+
+// plan is a parsed command for keys. It has one of two forms. A write is an operation that the primary can judge.
+// Every other command is a function on copies of its keys.
+type plan struct {
+	keys  [][]byte     // are in the order of the command, and may repeat
+	verbs access.Verbs // the caller needs these rights for each key
+
+	write   *transaction.Transaction // has each key once, and no Else
+	replyTo func(*transaction.Result) resp.Reply
+	// hidesAbsence means that a deletion is logged even if the key has no value. Otherwise its time, or WAIT, would
+	// tell a caller that may not read.
+	hidesAbsence bool
+
+	onCopies    func(values []*value) resp.Reply // gets a value for each key; after an error, nothing is written
+	needsNoData bool                             // onCopies does not look at the bytes of a value
+	growth      int                              // onCopies may allocate so many bytes for padding
+}
+
+// reading returns the plan of a command that changes nothing.
+func reading(f func([]*value) resp.Reply) plan { return plan{verbs: access.Read, onCopies: f} }
+
+// inspecting is reading for a command that needs only the existence, the size or the expiry of values.
+func inspecting(f func([]*value) resp.Reply) plan {
+	return plan{verbs: access.Read, onCopies: f, needsNoData: true}
+}
+
+// modifying returns the plan of a command that may change its copies.
+func modifying(f func([]*value) resp.Reply) plan {
+	return plan{verbs: access.Read | access.Write, onCopies: f}
+}
+
+// writing returns the plan of a write. A condition tells whether a key exists, and so needs the right to read.
+func writing(checks []transaction.Check, ops []transaction.Op, replyTo func(*transaction.Result) resp.Reply) plan {
+	p := plan{verbs: access.Write, write: &transaction.Transaction{Checks: checks, Then: ops}, replyTo: replyTo}
+	if len(checks) > 0 || ops[0].Action == transaction.Touch || ops[0].Action == transaction.Increment {
+		p.verbs |= access.Read
+	}
+	return p
+}
+
+func (p *plan) isRead() bool { return p.verbs == access.Read }
+
+// apply runs a command of either form on copies.
+func (p *plan) apply(values []*value) resp.Reply {
+	if p.write == nil {
+		return p.onCopies(values)
+	}
+	find := func(key []byte) *value {
+		return values[slices.IndexFunc(values, func(v *value) bool { return bytes.Equal(v.key, key) })]
+	}
+	result := transaction.Result{FailedCheck: slices.IndexFunc(p.write.Checks, func(c transaction.Check) bool { return !find(c.Key).meets(&c) })}
+	for i := 0; result.FailedCheck == transaction.AllHeld && i < len(p.write.Then); i++ {
+		op := &p.write.Then[i]
+		var r transaction.OperationResult
+		r, result.Refusal = find(op.Key).apply(op) // only an increment is refused, which is alone
+		result.Operations = append(result.Operations, r)
+	}
+	return p.replyTo(&result)
+}
+
+// noTTL is the ttl of a value that does not expire.
+const noTTL time.Duration = 0
+
+// value is the copy of a key, with the changes of commands.
+type value struct {
+	key         []byte
+	etag        entry.ETag // belongs to what was read; it is zero if the key had no value
+	exists      bool
+	data        []byte // may be appended to, but never changed: replies and storage share it
+	omittedSize int    // is the size of data that was not read
+	format      entry.Format
+	ttl         time.Duration
+
+	hasNewData, hasNewTTL bool
+}
+
+func (v *value) reply() resp.Reply {
+	if !v.exists {
+		return resp.Null
+	}
+	return resp.Bytes(v.data)
+}
+
+// setData keeps the expiry and the format.
+func (v *value) setData(data []byte) { v.exists, v.data, v.hasNewData = true, data, true }
+
+func (v *value) setTTL(ttl time.Duration) { v.ttl, v.hasNewTTL = ttl, true }
+
+// expireIn removes the value if its time has passed.
+func (v *value) expireIn(ttl time.Duration) {
+	if v.setTTL(ttl); ttl <= 0 {
+		v.remove()
+	}
+}
+
+func (v *value) remove() { *v = value{key: v.key, etag: v.etag, hasNewData: true, hasNewTTL: true} }
+
+func (v *value) meets(c *transaction.Check) bool {
+	if c.Condition == transaction.Absent {
+		return !v.exists
+	}
+	return v.exists && (c.Condition == transaction.Exists || bytes.Equal(v.data, c.Value))
+}
+
+// apply does to the copy what the primary would do to the key.
+func (v *value) apply(op *transaction.Op) (transaction.OperationResult, transaction.Refusal) {
+	r := transaction.OperationResult{Existed: v.exists}
+	switch op.Action {
+	case transaction.Put:
+		v.setData(slices.Clip(op.Value))
+		if v.format = ""; !op.KeepTTL {
+			v.setTTL(op.TTL)
+		}
+	case transaction.Touch:
+		if v.exists {
+			v.setTTL(op.TTL)
+		}
+	case transaction.Increment:
+		old, ok := resp.ParseInt(v.data)
+		if v.exists && !ok {
+			return r, transaction.NotAnInteger
+		}
+		if op.Delta > 0 && old > math.MaxInt64-op.Delta || op.Delta < 0 && old < math.MinInt64-op.Delta {
+			return r, transaction.Overflow
+		}
+		r.Sum = old + op.Delta
+		v.setData(strconv.AppendInt(nil, r.Sum, 10))
+	default:
+		v.remove()
+	}
+	return r, transaction.NotRefused
+}
+
+// writeBack returns the transaction that writes the changed copies, if no key has changed since it was read. Each key
+// is in values once.
+func writeBack(values []*value) *transaction.Transaction {
+	t := &transaction.Transaction{}
+	for _, v := range values {
+		check := transaction.Check{Key: v.key, Condition: transaction.HasETag, ETag: v.etag}
+		if v.etag == (entry.ETag{}) {
+			check.Condition = transaction.Absent
+		}
+		t.Checks = append(t.Checks, check)
+		op := transaction.Op{Key: v.key}
+		switch {
+		case !v.hasNewData && !v.hasNewTTL:
+			continue
+		case !v.exists:
+			op.Action = transaction.Delete
+		case !v.hasNewData:
+			op.Action, op.TTL = transaction.Touch, v.ttl
+		default:
+			op.Action, op.Value, op.Format, op.HasFormat = transaction.Put, v.data, v.format, v.format != ""
+			if op.KeepTTL = !v.hasNewTTL; v.hasNewTTL {
+				op.TTL = v.ttl
+			}
+		}
+		t.Then = append(t.Then, op)
+	}
+	return t
+}

@@ -1,0 +1,65 @@
+package redis
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+)
+
+const noDatabase = "-ERR no database is selected..."
+
+func TestFailedSelectRejectsDataCommands(t *testing.T) {
+	t.Parallel()
+	const rejected = `
+		FLUSHDB  -> NODB
+		FLUSHALL -> NODB
+		SET a 2  -> NODB
+		GET a    -> NODB
+		SCAN 0   -> NODB
+		KEYS *   -> NODB
+		DBSIZE   -> NODB
+		WATCH a  -> NODB
+		PING     -> +PONG
+		MULTI    -> +OK
+		SELECT 0 -> +QUEUED
+		DEL a    -> NODB
+		EXEC     -> -EXECABORT ...
+		DEL a    -> NODB
+	`
+	for name, failure := range map[string]string{
+		"another database":      "SELECT 1 -> -ERR DB index ...",
+		"no number":             "select x -> -ERR value is not an integer ...",
+		"two numbers":           "SELECT 0 1 -> -ERR wrong number ...",
+		"skipped by the reader": "SELECT 1" + strings.Repeat("0", largeSize) + " -> -ERR the command is too large...",
+		"in a transaction":      "MULTI -> +OK\n DEL a -> +QUEUED\n SELECT 1 -> -ERR DB index ...\n SELECT 0 -> +QUEUED\n EXEC -> -EXECABORT ...",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
+				for _, end := range []string{"SELECT 0 -> +OK", "RESET -> +RESET", "MULTI -> +OK\n SELECT 0 -> +QUEUED\n EXEC -> [+OK]"} {
+					script := "SET a 1 -> +OK\n" + failure + strings.ReplaceAll(rejected, "NODB", noDatabase) + end + "\nGETDEL a -> \"1\""
+					n.dial(PlainPort).run(script).pipeline(script)
+				}
+			})
+		})
+	}
+}
+
+func TestSelectWithoutMemoryHasFailed(t *testing.T) {
+	t.Parallel()
+	for _, command := range []string{"SELECT 1\r\n", "*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\n"} {
+		withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
+			var held []*gateway.Reservation
+			for r := n.server.gateway.RequestMemory(); r.Grow(t.Context(), memoryStep, 0); r = n.server.gateway.RequestMemory() {
+				held = append(held, r)
+			}
+			c := n.dial(PlainPort).write(command)
+			c.want("-TRYAGAIN a node is short of memory...")
+			for _, r := range held {
+				r.Release()
+			}
+			c.run("FLUSHDB -> " + noDatabase)
+		})
+	}
+}

@@ -1,0 +1,228 @@
+// Package redis serves the protocol of Redis and Redis Cluster on the ports of a data node. It translates commands
+// into the operations that HTTP has too, and hands them to the gateway. The package dataplane creates the Server.
+//
+// The package stores nothing, and talks to no other node. docs/use/redis.md describes the commands for users, and
+// DESIGN.md follows a command through the files.
+package redis
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+)
+
+// Port says what the clients of a listener know.
+type Port uint8
+
+const (
+	// PlainPort is for clients with one address. It serves any key, and never replies MOVED.
+	PlainPort Port = iota
+	// ClusterPort is for clients that know the slots. It serves the partitions whose primary is this node.
+	ClusterPort
+)
+
+// ClusterService is the name under which a node registers the address of its ClusterPort.
+const ClusterService = "redis-cluster"
+
+const (
+	// maxPause is how long the process may not run without losing its connections. Jedis gives up after this time,
+	// and sends its command to another node. The copy that has waited here must not run too.
+	maxPause = 2 * time.Second
+	// closeGrace is how long Close waits for the replies to commands that have been read.
+	closeGrace = 2 * time.Second
+	// acceptBackoff is the wait after an error of a listener, such as too many open files.
+	acceptBackoff = 100 * time.Millisecond
+)
+
+// Limits are the limits for Redis clients, besides those of the gateway. A zero field has the default that ends
+// its comment.
+type Limits struct {
+	Timeout    time.Duration // a command gets its reply within this time: 1.5 s
+	MaxKeys    int           // limits the keys that KEYS returns: 10,000
+	AllowFlush bool          // FLUSHDB and FLUSHALL may delete all keys: false
+}
+
+// WithDefaults returns the limits with defaults for the zero fields.
+func (l Limits) WithDefaults() Limits {
+	l.Timeout = cmp.Or(l.Timeout, 1500*time.Millisecond)
+	l.MaxKeys = cmp.Or(l.MaxKeys, 10_000)
+	return l
+}
+
+// Validate reports everything that is wrong with the limits. Call WithDefaults first.
+func (l Limits) Validate() error {
+	var errs []error
+	if l.Timeout < 10*time.Millisecond || l.Timeout > time.Minute {
+		errs = append(errs, fmt.Errorf("redis-timeout: %v, want 10ms to 1m", l.Timeout))
+	}
+	if l.MaxKeys < 1 {
+		errs = append(errs, fmt.Errorf("redis-max-keys: %d, want more than 0", l.MaxKeys))
+	}
+	return errors.Join(errs...)
+}
+
+// Options configure a Server. Only Gateway is required.
+type Options struct {
+	Gateway *gateway.Gateway
+	Limits  Limits
+	Version string       // is the program's version, for INFO
+	Logger  *slog.Logger // if this is nil, the server does not log
+}
+
+// Server serves Redis clients. It is safe for concurrent use.
+type Server struct {
+	gateway    *gateway.Gateway
+	backend    gateway.Backend
+	limits     Limits
+	httpLimits gateway.Limits
+	version    string
+	log        *slog.Logger
+	startedAt  time.Time
+	commands   commandTable
+	cursors    cursors
+	turns      turns
+	newestMap  mapAge
+	attacks    rate.Sometimes // limits the warnings about HTTP requests
+
+	ctx     context.Context // ends the commands in progress
+	cancel  context.CancelFunc
+	running sync.WaitGroup // counts the connections
+
+	mu        sync.Mutex
+	isClosing bool
+	listeners []net.Listener
+	conns     map[int64]*conn // the keys are those of CLIENT ID
+	lastID    int64
+}
+
+// NewServer returns a server. Call Serve for each port, and Close at the end, before the gateway's Close.
+func NewServer(o Options) *Server {
+	s := &Server{
+		gateway: o.Gateway, backend: o.Gateway.Backend(), limits: o.Limits.WithDefaults(), httpLimits: o.Gateway.Limits(), version: o.Version,
+		log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), startedAt: time.Now(), commands: newCommandTable(), turns: newTurns(),
+		attacks: rate.Sometimes{Interval: time.Minute}, conns: map[int64]*conn{},
+	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	return s
+}
+
+// Serve accepts connections and serves them. It closes l, and returns nil, after Shutdown or Close.
+func (s *Server) Serve(l net.Listener, port Port) error {
+	l = s.gateway.Guard(l, "Redis", maxPause, []byte("-ERR this server has certificates and accepts only TLS: use rediss://, or redis-cli --tls\r\n"))
+	defer l.Close()
+	if !s.unlessClosing(func() { s.listeners = append(s.listeners, l) }) {
+		return nil
+	}
+	for {
+		socket, err := l.Accept()
+		switch {
+		case err == nil:
+			s.start(socket, port)
+		case !s.unlessClosing(func() {}):
+			return nil
+		case errors.Is(err, net.ErrClosed):
+			return fmt.Errorf("redis: serve on %s: %w", l.Addr(), err)
+		default:
+			s.log.Debug("Redis connection not accepted; trying again", slog.Any("err", err))
+			wait(s.ctx, acceptBackoff)
+		}
+	}
+}
+
+// start serves a connection on a goroutine of its own.
+func (s *Server) start(socket net.Conn, port Port) {
+	c := newConn(s, socket, port)
+	isAdded := s.unlessClosing(func() {
+		s.lastID++
+		c.client.id = s.lastID
+		s.conns[c.client.id] = c
+		s.running.Go(func() {
+			c.serve()
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			delete(s.conns, c.client.id)
+		})
+	})
+	if !isAdded {
+		_ = socket.Close() // no command has been read
+	}
+}
+
+// unlessClosing calls f with the lock, and returns true, unless the server accepts no connections any more.
+func (s *Server) unlessClosing(f func()) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.isClosing {
+		f()
+	}
+	return !s.isClosing
+}
+
+func (s *Server) openConns() []*conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.conns))
+}
+
+// Shutdown stops accepting connections and reading commands. It waits until the commands that have been read are
+// answered, and all connections are closed. If ctx ends first, Shutdown returns an error. Call Close in any case.
+func (s *Server) Shutdown(ctx context.Context) error {
+	var listeners []net.Listener
+	s.unlessClosing(func() { s.isClosing, listeners = true, s.listeners })
+	for _, l := range listeners {
+		_ = l.Close() // Serve closes it too
+	}
+	conns := s.openConns()
+	for _, c := range conns {
+		c.stopReading()
+	}
+	for _, c := range conns {
+		select {
+		case <-c.closed:
+		case <-ctx.Done():
+			return fmt.Errorf("redis: shutdown with commands in progress: %w", context.Cause(ctx))
+		}
+	}
+	return nil
+}
+
+// Close is Shutdown for 2 s. Then it abandons the commands in progress, and closes all connections.
+func (s *Server) Close() {
+	for _, grace := range []time.Duration{closeGrace, lingerTime} { // the second round is for the replies to abandoned commands
+		ctx, cancel := context.WithTimeout(context.Background(), grace)
+		_ = s.Shutdown(ctx) // the next step ends what is left
+		cancel()
+		s.cancel()
+	}
+	for _, c := range s.openConns() {
+		c.output.abort()
+	}
+	s.running.Wait()
+}
+
+// wait waits for a time, or until ctx ends.
+func wait(ctx context.Context, d time.Duration) {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+}
+
+func (s *Server) connCount() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.conns)
+}

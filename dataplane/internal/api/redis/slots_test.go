@@ -1,0 +1,182 @@
+package redis
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+func TestPorts(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+		plain := n.dial(PlainPort).run("MSET a 1 b 2 c 3 d 4 -> +OK\n DBSIZE -> :4\n GET a -> \"1\"")
+		c := n.dial(ClusterPort).run(`
+			GET b      -> "2"
+			GET a      -> -MOVED 15495 n3:16379
+			WATCH d    -> -MOVED 11298 n2:16379
+			READONLY   -> +OK
+			DEL d      -> -MOVED 11298 n2:16379
+			ASKING     -> +OK
+			GET a      -> "1"
+			GET a      -> -MOVED ...
+			MGET a b   -> ["1" "2"]
+			MULTI      -> +OK
+			INCR a     -> -MOVED ...
+			EXEC       -> -EXECABORT ...
+			DBSIZE     -> :2
+			KEYS *     -> ["b" "c"]
+			KEYS {a}*  -> []
+			SCAN 0     -> ["0" ["b" "c"]]
+			FLUSHALL   -> +OK`)
+		plain.run(`SCAN 0 -> ["0" ["d" "a"]]`)
+		n.down.Store("n3", true) // n1 now stands in for it
+		c.run("GET a -> \"1\"\n KEYS * -> [\"a\"]")
+		n.down.Store("n2", true)
+		c.run("SET {b}overloaded 1 -> -TRYAGAIN ...")
+		plain.run("FLUSHDB ASYNC -> +OK\n DBSIZE -> :0")
+	})
+}
+
+func TestSlots(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+		m := n.Map()
+		ids := strings.NewReplacer("ID1", nodeName(m, "n1"), "ID2", nodeName(m, "n2"), "ID3", nodeName(m, "n3"))
+		for _, port := range []Port{PlainPort, ClusterPort} {
+			n.dial(port).run(ids.Replace(`
+				CLUSTER SLOTS  -> [[:0 :8191 ["n1" :16379 "ID1" []]] [:8192 :12287 ["n2" :16379 "ID2" []]] [:12288 :16383 ["n3" :16379 "ID3" []]]]
+				CLUSTER SHARDS -> [["slots" [:0 :8191] "nodes" [["id" "ID1" "port" :16379 "ip" "n1" "endpoint" "n1" "role" "master" "replication-offset" :0 "health" "online"]]] ["slots" [:8192 ...
+				CLUSTER MYID   -> "ID1"
+				CLUSTER INFO   -> "cluster_state:ok\r\ncluster_slots_assigned:16384\r\n...`))
+		}
+		n.down.Store("n3", true)
+		c := n.dial(ClusterPort).run(ids.Replace(`
+			CLUSTER SLOTS -> [[:0 :8191 ["n1" :16379 "ID1" []]] [:8192 :12287 ["n2" :16379 "ID2" []]] [:12288 :16383 ["n1" :16379 "ID1" []]]]
+			CLUSTER NODES -> "ID1 n1:16379@0 myself,master - 0 0 1 connected 0-8191 12288-16383\nID2 n2:16379@0 master - 0 0 1 connected 8192-12287\n"`))
+		for _, m := range []*partition.Map{nil, fakeMap(2)} {
+			n.partitionMap.Store(m)
+			c.run(`
+				CLUSTER INFO     -> "cluster_state:fail...
+				INFO persistence -> "# Persistence\r\nloading:1...
+				CLUSTER SLOTS    -> -TRYAGAIN ...
+				DBSIZE           -> -TRYAGAIN ...
+				SET a 1          -> -TRYAGAIN ...`)
+		}
+	})
+}
+
+func TestMovedWaitsForNewMapToSpread(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+		c := n.dial(ClusterPort)
+		n.partitionMap.Store(fakeMap(2, "n2", "n2", "n2", "n2"))
+		for _, want := range []time.Duration{mapSpreadTime, 0} {
+			if took := c.pipeline("GET b -> -MOVED 3300 n2:16379"); took != want {
+				t.Errorf("got MOVED after %v, want %v", took, want)
+			}
+		}
+	})
+}
+
+// The client sends the first SET again, which must not replace the second one.
+func TestSlotStaysMovedInPipeline(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+		time.AfterFunc(slowTime, func() { n.partitionMap.Store(fakeMap(2, "n1", "n1", "n1", "n1")) })
+		c := n.dial(ClusterPort)
+		c.pipeline("SET a 1 -> -MOVED ...\n WATCH {b}slow -> +OK\n UNWATCH -> +OK\n SET a 2 -> -MOVED ...")
+		c.run("GET a -> nil")
+	})
+}
+
+// Between the pages, keys come and go, among them the one of the cursor. Each page comes from one of two nodes.
+func TestScanMissesNoKey(t *testing.T) {
+	t.Parallel()
+	for _, count := range []string{"1", "7", "1000"} {
+		withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+			other, missing := startNode(t, gateway.Options{}), map[string]bool{}
+			other.values = n.values
+			for i := range 60 {
+				n.put(fmt.Sprint("k", i), nil)
+				missing[fmt.Sprint("k", i)] = true
+			}
+			conns := []testConn{n.dial(PlainPort), other.dial(PlainPort)}
+			for page, cursor := 0, ""; cursor != "0"; page++ {
+				got := conns[page/2%2].do("SCAN", cmp.Or(cursor, "0"), "COUNT", count)
+				if cursor = got.Items[0].Text; page > 1000 {
+					t.Fatal("the scan does not end")
+				}
+				keys := got.Items[1].Items
+				for _, key := range keys {
+					delete(missing, key.Text)
+				}
+				if page%3 == 0 && len(keys) > 0 && page < 50 {
+					conns[0].do("DEL", keys[len(keys)-1].Text)
+					n.put(fmt.Sprint("k", page, "new"), nil)
+				}
+			}
+			if len(missing) > 0 {
+				t.Errorf("COUNT %s: missed %v", count, missing)
+			}
+		})
+	}
+}
+
+func TestCursors(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+		after := func(key string) uint64 { return cursorAt(0, []byte(key)) }
+		n.dial(PlainPort).run(fmt.Sprintf(`
+			MSET {b}1 x {b}2 x {b}3 x {b}4 x -> +OK
+			# The node has not returned these cursors.
+			SCAN %[2]d -> ["0" ["{b}3" "{b}4"]]
+			DEL {b}2   -> :1
+			SCAN %[2]d -> ["0" ["{b}1" "{b}3" "{b}4"]]
+			# The node remembers this one.
+			SCAN 0 COUNT 2 -> ["%[3]d" ["{b}1" "{b}3"]]
+			DEL {b}3       -> :1
+			SCAN %[3]d     -> ["0" ["{b}4"]]
+			SCAN %[1]d     -> ["0" []]`, uint64(1<<64-1), after("{b}2"), after("{b}3")))
+		for i := range 3 * rememberedCursors {
+			key := fmt.Append(nil, i)
+			cursor := cursorAt(partition.Slots-1, key)
+			if n.server.cursors.remember(cursor, key); cursor >= 1<<53 {
+				t.Fatalf("got the cursor %d, which is no exact float", cursor)
+			}
+		}
+		if got := len(n.server.cursors.newer) + len(n.server.cursors.older); got < rememberedCursors || got > 2*rememberedCursors {
+			t.Errorf("got %d remembered cursors", got)
+		}
+	})
+}
+
+func TestManyKeys(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+		var pairs, keys []string
+		for i := range 2*maxOperations + 1 {
+			keys = append(keys, fmt.Sprint("{b}", i))
+			pairs = append(pairs, keys[i]+" x")
+		}
+		n.dial(PlainPort).run(`
+			MSETNX ` + strings.Join(pairs[:129], " ") + ` -> -ERR an atomic command or a transaction may have 128 keys...
+			WATCH ` + strings.Join(keys[:129], " ") + `   -> -ERR an atomic command or a transaction may have 128 keys...
+			MSETNX ` + strings.Join(pairs[:128], " ") + ` -> :1
+			MSET ` + strings.Join(pairs, " ") + `         -> +OK
+			EXISTS ` + strings.Join(keys, " ") + `        -> :2001
+			KEYS {b}19??                                  -> ["{b}1900" ...
+			KEYS {b}19?*                                  -> -ERR more than 100 keys match; use SCAN...
+			KEYS ` + strings.Repeat("?", 1025) + `        -> -ERR a pattern may have 1024 bytes
+			DEL ` + strings.Join(keys[:200], " ") + `     -> :200
+			FLUSHALL                                      -> +OK
+			DBSIZE                                        -> :0
+			MSET a 1 b 2                                  -> +OK`)
+		n.put("full", nil)
+		n.dial(PlainPort).run("FLUSHALL -> -OUTCOMEUNKNOWN ...\n FLUSHALL -> -OOM ...")
+	})
+}

@@ -1,0 +1,336 @@
+package redis
+
+import (
+	"bytes"
+	"math"
+	"math/big"
+	"slices"
+	"strconv"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+)
+
+func planGet(request) (plan, error) {
+	return reading(func(v []*value) resp.Reply { return v[0].reply() }), nil
+}
+
+func planMGet(request) (plan, error) {
+	return reading(func(values []*value) resp.Reply {
+		items := make([]resp.Reply, len(values))
+		for i, v := range values {
+			items[i] = v.reply()
+		}
+		return resp.Array(items...)
+	}), nil
+}
+
+func planStrLen(request) (plan, error) {
+	return inspecting(func(v []*value) resp.Reply { return resp.Int(len(v[0].data) + v[0].omittedSize) }), nil
+}
+
+func planGetRange(r request) (plan, error) {
+	start, err := parseInt(r.args[2])
+	if err != nil {
+		return plan{}, err
+	}
+	end, err := parseInt(r.args[3])
+	return reading(func(v []*value) resp.Reply {
+		size := int64(len(v[0].data))
+		position := func(n int64) int64 {
+			if n < 0 {
+				return max(0, size+n)
+			}
+			return n
+		}
+		first, last := position(start), min(position(end), size-1)
+		if first > last || start < 0 && end < 0 && start > end {
+			return resp.Bytes(nil)
+		}
+		return resp.Bytes(v[0].data[first : last+1])
+	}), err
+}
+
+func okOrNull(r *transaction.Result) resp.Reply {
+	if r.FailedCheck != transaction.AllHeld {
+		return resp.Null
+	}
+	return resp.OK
+}
+
+func oneIfApplied(r *transaction.Result) resp.Reply {
+	return resp.Bool(r.FailedCheck == transaction.AllHeld)
+}
+
+// setOptions are the options of SET and GETEX.
+type setOptions struct {
+	check      transaction.Check // has no condition if there is none
+	returnsOld bool
+	expiry     string // is the option that decides the expiry, or ""
+	time       []byte
+}
+
+// parseSetOptions parses the options of a command that allows some of them. As in Redis, an option may repeat.
+// As in Valkey, IFEQ may not.
+func parseSetOptions(args [][]byte, allowed ...string) (o setOptions, err error) {
+	for i := 0; i < len(args); i++ {
+		at := slices.IndexFunc(allowed, func(name string) bool { return is(args[i], name) })
+		if at < 0 {
+			return o, errSyntax
+		}
+		name := allowed[at]
+		var argument []byte
+		if _, isTime := timeUnits[name]; isTime || name == "ifeq" {
+			if i++; i == len(args) {
+				return o, errSyntax
+			}
+			argument = args[i]
+		}
+		switch condition, isCondition := setConditions[name]; {
+		case name == "get":
+			o.returnsOld = true
+		case isCondition && (o.check.Condition == 0 || o.check.Condition == condition && name != "ifeq"):
+			o.check = transaction.Check{Condition: condition, Value: argument}
+		case !isCondition && (o.expiry == "" || o.expiry == name):
+			o.expiry, o.time = name, argument
+		default:
+			return o, errSyntax
+		}
+	}
+	return o, nil
+}
+
+var setConditions = map[string]transaction.Condition{"nx": transaction.Absent, "xx": transaction.Exists, "ifeq": transaction.HasValue}
+
+func planSet(r request) (plan, error) {
+	o, err := parseSetOptions(r.args[3:], "nx", "xx", "ifeq", "get", "keepttl", "ex", "px", "exat", "pxat")
+	if err != nil {
+		return plan{}, err
+	}
+	return o.plan(r, r.args[2], okOrNull)
+}
+
+func planSetNX(r request) (plan, error) {
+	return setOptions{check: transaction.Check{Condition: transaction.Absent}}.plan(r, r.args[2], oneIfApplied)
+}
+
+func planGetSet(r request) (plan, error) {
+	return setOptions{returnsOld: true}.plan(r, r.args[2], okOrNull)
+}
+
+// planSetEx returns the parser of SETEX or PSETEX.
+func planSetEx(expiry string) func(request) (plan, error) {
+	return func(r request) (plan, error) {
+		return setOptions{expiry: expiry, time: r.args[2]}.plan(r, r.args[3], okOrNull)
+	}
+}
+
+// plan returns the plan that sets a value with the options.
+func (o setOptions) plan(r request, data []byte, replyTo func(*transaction.Result) resp.Reply) (p plan, err error) {
+	op := transaction.Op{Action: transaction.Put, Key: r.keys[0], Value: data, KeepTTL: o.expiry == "keepttl"}
+	if unit, ok := timeUnits[o.expiry]; ok {
+		if op.TTL, err = unit.parsePositive(o.time, r.name); err != nil {
+			return p, err
+		}
+		if op.TTL <= 0 { // the value has expired already
+			op = transaction.Op{Action: transaction.Delete, Key: op.Key}
+		}
+	}
+	var checks []transaction.Check
+	if o.check.Key = op.Key; o.check.Condition != 0 {
+		checks = append(checks, o.check)
+	}
+	write := writing(checks, []transaction.Op{op}, replyTo)
+	write.hidesAbsence = op.Action == transaction.Delete && !r.session.MayRead(string(op.Key))
+	if o.returnsOld {
+		return withOldValue(write), nil
+	}
+	return write, nil
+}
+
+// withOldValue returns a plan that does a write, and replies with the value before it.
+func withOldValue(write plan) plan {
+	return modifying(func(v []*value) resp.Reply {
+		old := v[0].reply()
+		write.apply(v)
+		return old
+	})
+}
+
+// planMSet parses MSET and MSETNX. The last value of a repeated key counts.
+func planMSet(r request) (plan, error) {
+	if len(r.args)%2 == 0 {
+		return plan{}, wrongArity(r.name)
+	}
+	var checks []transaction.Check
+	var ops []transaction.Op
+	isSet := make(map[string]bool, len(r.keys))
+	for i, key := range slices.Backward(r.keys) {
+		if !isSet[string(key)] {
+			isSet[string(key)] = true
+			ops = append(ops, transaction.Op{Action: transaction.Put, Key: key, Value: r.args[2*i+2]})
+			checks = append(checks, transaction.Check{Key: key, Condition: transaction.Absent})
+		}
+	}
+	if r.name == "msetnx" {
+		return writing(checks, ops, oneIfApplied), nil
+	}
+	return writing(nil, ops, okOrNull), nil
+}
+
+func planDelIfEq(r request) (plan, error) {
+	check := transaction.Check{Key: r.keys[0], Condition: transaction.HasValue, Value: r.args[2]}
+	return writing([]transaction.Check{check}, []transaction.Op{{Action: transaction.Delete, Key: r.keys[0]}}, oneIfApplied), nil
+}
+
+func planGetDel(request) (plan, error) {
+	return modifying(func(v []*value) resp.Reply {
+		old := v[0].reply()
+		if v[0].exists {
+			v[0].remove()
+		}
+		return old
+	}), nil
+}
+
+func planGetEx(r request) (plan, error) {
+	o, err := parseSetOptions(r.args[2:], "persist", "ex", "px", "exat", "pxat")
+	if err != nil {
+		return plan{}, err
+	}
+	if o.expiry == "" {
+		return planGet(r)
+	}
+	return modifying(func(v []*value) resp.Reply {
+		old := v[0].reply()
+		if unit, ok := timeUnits[o.expiry]; ok && v[0].exists {
+			ttl, err := unit.parsePositive(o.time, r.name) // Redis judges the time only if there is a value
+			if err != nil {
+				return resp.Error(err.Error())
+			}
+			v[0].expireIn(ttl)
+		} else if v[0].ttl != noTTL {
+			v[0].setTTL(noTTL)
+		}
+		return old
+	}), nil
+}
+
+// planIncrement returns the parser of INCR and INCRBY, or of DECR and DECRBY.
+func planIncrement(sign int64) func(request) (plan, error) {
+	return func(r request) (p plan, err error) {
+		delta := int64(1)
+		if len(r.args) > 2 {
+			if delta, err = parseInt(r.args[2]); err == nil && sign < 0 && delta == math.MinInt64 {
+				err = replyError("ERR decrement would overflow")
+			}
+		}
+		return writing(nil, []transaction.Op{{Action: transaction.Increment, Key: r.keys[0], Delta: sign * delta, KeepTTL: true}}, sum), err
+	}
+}
+
+func sum(r *transaction.Result) resp.Reply {
+	switch r.Refusal {
+	case transaction.NotRefused:
+		return resp.Int(r.Operations[0].Sum)
+	case transaction.Overflow:
+		return errOverflow.reply()
+	default:
+		return errNotAnInteger.reply()
+	}
+}
+
+// changingPart returns the plan of a command that changes a part of a value.
+func changingPart(change func(*value) resp.Reply) plan {
+	return modifying(func(v []*value) resp.Reply {
+		if v[0].format.ContentEncoding() != "" {
+			return errEncoded.reply()
+		}
+		return change(v[0])
+	})
+}
+
+func valueTooLarge(limit int) replyError {
+	return replyError("ERR string exceeds maximum allowed size: a value may have " + strconv.Itoa(limit) + " bytes")
+}
+
+func planAppend(r request) (plan, error) {
+	return changingPart(func(v *value) resp.Reply {
+		if len(v.data)+len(r.args[2]) > r.maxValue {
+			return valueTooLarge(r.maxValue).reply()
+		}
+		v.setData(append(v.data, r.args[2]...))
+		return resp.Int(len(v.data))
+	}), nil
+}
+
+func planSetRange(r request) (plan, error) {
+	offset, err := parseInt(r.args[2])
+	part := r.args[3]
+	switch {
+	case err != nil:
+		return plan{}, err
+	case offset < 0:
+		return plan{}, replyError("ERR offset is out of range")
+	case len(part) == 0:
+		return changingPart(func(v *value) resp.Reply { return resp.Int(len(v.data)) }), nil
+	case offset > int64(r.maxValue-len(part)):
+		return plan{}, valueTooLarge(r.maxValue)
+	}
+	end := int(offset) + len(part)
+	p := changingPart(func(v *value) resp.Reply {
+		data := make([]byte, max(len(v.data), end))
+		copy(data, v.data)
+		copy(data[offset:], part)
+		v.setData(data)
+		return resp.Int(len(data))
+	})
+	p.growth = end
+	return p, nil
+}
+
+// Redis computes with the long double of x86-64: its mantissa has 64 bits, and its exponent lies between these.
+const floatBits, minFloatExponent, maxFloatExponent = 64, -16444, 16384
+
+func parseFloat(text []byte) (f *big.Float, ok bool) {
+	if len(text) >= 5<<10 { // as in Redis
+		return nil, false
+	}
+	unsigned, base := bytes.TrimLeft(text, "+-"), 10
+	if len(text)-len(unsigned) <= 1 && (is(unsigned, "inf") || is(unsigned, "infinity")) {
+		return new(big.Float).SetInf(false), true
+	}
+	if len(unsigned) > 2 && is(unsigned[:2], "0x") && !bytes.Contains(text, []byte("_")) {
+		base = 0 // the prefix decides
+	} else if bytes.ContainsAny(text, "pP") { // package big takes a binary exponent also after a decimal number
+		return nil, false
+	}
+	f, _, err := big.ParseFloat(string(text), base, floatBits, big.ToNearestEven)
+	return f, err == nil && !f.IsInf() && f.MantExp(nil) >= minFloatExponent && f.MantExp(nil) <= maxFloatExponent
+}
+
+func planIncrByFloat(r request) (plan, error) {
+	const notFinite replyError = "ERR increment would produce NaN or Infinity"
+	delta, ok := parseFloat(r.args[2])
+	if !ok {
+		return plan{}, errNotAFloat
+	}
+	return changingPart(func(v *value) resp.Reply {
+		old, ok := new(big.Float), true
+		if v.exists {
+			old, ok = parseFloat(v.data)
+		}
+		if !ok {
+			return errNotAFloat.reply()
+		}
+		if old.IsInf() || delta.IsInf() || old.Add(old, delta).MantExp(nil) > maxFloatExponent {
+			return notFinite.reply()
+		}
+		text := bytes.TrimSuffix(bytes.TrimRight(old.Append(nil, 'f', 17), "0"), []byte("."))
+		if string(text) == "-0" {
+			text = text[1:]
+		}
+		v.setData(text)
+		return v.reply()
+	}), nil
+}

@@ -1,0 +1,272 @@
+package entry
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// ErrCorrupt is wrapped by all errors of DecodeEntry. The bytes are truncated, changed, or
+// of a later format.
+var ErrCorrupt = errors.New("corrupt")
+
+// The second byte of an encoded entry has these flags. The first two are the values of
+// Entry.Existed and Entry.Refreshed. Each other flag says that an optional field follows.
+const (
+	flagExisted = 1 << iota
+	flagRefreshed
+	flagExpires
+	flagIdempotency
+	flagRequest
+	flagFormat
+
+	entryFlags = 1<<iota - 1
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// AppendTo appends the entry's encoding to dst and returns the extended slice. The encoding
+// is the same on disk and on the wire. It is self-delimiting and ends with a checksum.
+// DESIGN.md describes it.
+func (e *Entry) AppendTo(dst []byte) []byte {
+	start := len(dst)
+	dst = append(e.appendHead(dst), e.Value...)
+	return binary.LittleEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
+}
+
+// AppendWithoutValue is AppendTo without the value. The caller inserts the value at offset
+// in the result, for example while writing to a connection. The checksum covers the value.
+func (e *Entry) AppendWithoutValue(dst []byte) (out []byte, offset int) {
+	start := len(dst)
+	dst = e.appendHead(dst)
+	sum := crc32.Update(crc32.Checksum(dst[start:], castagnoli), castagnoli, e.Value)
+	return binary.LittleEndian.AppendUint32(dst, sum), len(dst)
+}
+
+// appendHead appends all fields before the value.
+func (e *Entry) appendHead(dst []byte) []byte {
+	flags := byte(0)
+	if e.Existed {
+		flags |= flagExisted
+	}
+	if e.Refreshed {
+		flags |= flagRefreshed
+	}
+	hasRequest := !e.Request.IsZero() || e.LowestOpen != 0
+	if hasRequest {
+		flags |= flagRequest
+	}
+	if e.Expires != Never {
+		flags |= flagExpires
+	}
+	if e.Idempotency != nil {
+		flags |= flagIdempotency
+	}
+	if e.Format != "" {
+		flags |= flagFormat
+	}
+	dst = append(dst, byte(e.Kind), flags, byte(e.Level))
+	dst = binary.AppendUvarint(dst, e.Sequence)
+	dst = binary.AppendUvarint(dst, uint64(e.Epoch))
+	dst = binary.AppendUvarint(dst, uint64(e.LoggedAt))
+	if e.Expires != Never {
+		dst = binary.AppendUvarint(dst, uint64(e.Expires))
+	}
+	if e.Idempotency != nil {
+		dst = append(dst, e.Idempotency.ID[:]...)
+		dst = append(dst, e.Idempotency.Fingerprint[:]...)
+	}
+	if hasRequest {
+		dst = binary.LittleEndian.AppendUint64(dst, uint64(e.Request.Origin))
+		dst = binary.AppendUvarint(dst, e.Request.Incarnation)
+		dst = binary.LittleEndian.AppendUint64(dst, uint64(e.Request.IncarnationID))
+		dst = binary.AppendUvarint(dst, e.Request.Counter)
+		dst = binary.AppendUvarint(dst, e.LowestOpen)
+	}
+	if e.Format != "" {
+		dst = append(binary.AppendUvarint(dst, uint64(len(e.Format))), e.Format...)
+	}
+	dst = binary.AppendUvarint(dst, uint64(len(e.Key)))
+	dst = binary.AppendUvarint(dst, uint64(len(e.Value)))
+	return append(dst, e.Key...)
+}
+
+// DecodeEntry decodes the entry at the start of b and returns the remaining bytes. The entry's key and
+// value share memory with b. DecodeEntry accepts only encodings that AppendTo can produce. Its errors
+// wrap ErrCorrupt.
+func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
+	var r codec.Reader
+	r.Reset("entry", ErrCorrupt, b)
+	e.Kind = Kind(r.Byte("kind"))
+	if e.Kind < Noop || e.Kind > Remember {
+		r.Fail("kind")
+	}
+	flags := r.Byte("flags")
+	if flags&^entryFlags != 0 || e.Kind != Put && flags&(flagRefreshed|flagFormat) != 0 || e.Kind != Put && e.Kind != Remember && flags&flagExpires != 0 ||
+		e.Kind == Noop && flags&flagIdempotency != 0 || e.Kind == Remember && flags&flagIdempotency == 0 || e.Kind == Transaction && flags&flagExisted != 0 {
+		r.Fail("flags")
+	}
+	e.Existed, e.Refreshed = flags&flagExisted != 0, flags&flagRefreshed != 0
+	e.Level = partition.Level(r.Byte("level"))
+	if e.Level > partition.HighestLevel() {
+		r.Fail("level")
+	}
+	e.Sequence = r.Uvarint("sequence")
+	e.Epoch = partition.Epoch(r.Uvarint("epoch"))
+	e.LoggedAt = LoggedTime(r.Uvarint("logged time"))
+	if flags&flagExpires != 0 {
+		if e.Expires = LoggedTime(r.Uvarint("expiry")); e.Expires == Never {
+			r.Fail("expiry")
+		}
+	}
+	if flags&flagIdempotency != 0 {
+		e.Idempotency = new(Idempotency)
+		copy(e.Idempotency.ID[:], r.Bytes(16, "idempotency ID"))
+		copy(e.Idempotency.Fingerprint[:], r.Bytes(16, "fingerprint"))
+	}
+	if flags&flagRequest != 0 {
+		e.decodeRequest(&r)
+	}
+	if flags&flagFormat != 0 {
+		e.decodeFormat(&r)
+	}
+	keySize, valueSize := r.Uvarint("key length"), r.Uvarint("value length")
+	if keySize > 0 {
+		e.Key = r.Bytes(keySize, "key")
+	}
+	if valueSize > 0 {
+		e.Value = r.Bytes(valueSize, "value")
+	}
+	size := r.Offset()
+	sum := r.Uint32("checksum")
+	if err := r.Err(); err != nil {
+		return Entry{}, nil, err
+	}
+	if sum != crc32.Checksum(b[:size], castagnoli) {
+		return Entry{}, nil, fmt.Errorf("entry: %w: wrong checksum", ErrCorrupt)
+	}
+	if e.Kind == Transaction {
+		if err := e.decodeTransaction(); err != nil {
+			return Entry{}, nil, err
+		}
+	}
+	return e, r.Rest(), nil
+}
+
+func (e *Entry) decodeTransaction() error {
+	r := codec.NewReader("transaction", ErrCorrupt, e.Value)
+	e.decodeWrites(&r)
+	if len(e.Key) > 0 {
+		r.Fail("key")
+	}
+	e.Place(e.Position, e.LoggedAt)
+	return r.End()
+}
+
+func (e *Entry) decodeFormat(r *codec.Reader) {
+	size := r.Uvarint("format length")
+	if !IsValidFormatSize(size) {
+		r.Fail("format length")
+		return
+	}
+	e.Format = Format(r.Bytes(size, "format"))
+}
+
+func (e *Entry) decodeRequest(r *codec.Reader) {
+	e.Request.Origin = partition.StoreID(r.Uint64("origin"))
+	e.Request.Incarnation = r.Uvarint("incarnation")
+	e.Request.IncarnationID = partition.IncarnationID(r.Uint64("incarnation ID"))
+	e.Request.Counter = r.Uvarint("counter")
+	e.LowestOpen = r.Uvarint("lowest open")
+	if e.Request.IsZero() && e.LowestOpen == 0 {
+		r.Fail("request")
+	}
+}
+
+// minWriteSize is the smallest encoding of a transaction's write, in bytes: kind, flags and lengths.
+const minWriteSize = 4
+
+// NewTransaction returns an entry that changes several keys at one moment. Each write is a Put or a
+// Delete of another key. details is a part of the remembered result: see Result.
+func NewTransaction(details string, writes []Entry) *Entry {
+	size := len(details) + 2*binary.MaxVarintLen64
+	for i := range writes {
+		size += 32 + len(writes[i].Format) + len(writes[i].Key) + len(writes[i].Value)
+	}
+	b := codec.AppendString(make([]byte, 0, size), details)
+	b = binary.AppendUvarint(b, uint64(len(writes)))
+	for i := range writes {
+		b = writes[i].appendWrite(b)
+	}
+	e := &Entry{Kind: Transaction, Value: b}
+	r := codec.NewReader("transaction", ErrCorrupt, b)
+	e.decodeWrites(&r)
+	return e
+}
+
+func (e *Entry) appendWrite(b []byte) []byte {
+	flags := byte(0)
+	if e.Existed {
+		flags |= flagExisted
+	}
+	if e.Refreshed {
+		flags |= flagRefreshed
+	}
+	if e.Expires != Never {
+		flags |= flagExpires
+	}
+	if e.Format != "" {
+		flags |= flagFormat
+	}
+	b = append(b, byte(e.Kind), flags)
+	if e.Expires != Never {
+		b = binary.AppendUvarint(b, uint64(e.Expires))
+	}
+	if e.Format != "" {
+		b = codec.AppendString(b, e.Format)
+	}
+	return codec.AppendString(codec.AppendString(b, e.Key), e.Value)
+}
+
+// decodeWrites reads the value of a Transaction. The writes share memory with that value.
+func (e *Entry) decodeWrites(r *codec.Reader) {
+	t := &transaction{details: r.String("details")}
+	n := r.Count(minWriteSize, "writes")
+	if n == 0 {
+		r.Fail("writes")
+		return
+	}
+	e.transaction, t.writes = t, make([]Entry, n)
+	for i := range t.writes {
+		t.writes[i].decodeWrite(r)
+	}
+}
+
+func (e *Entry) decodeWrite(r *codec.Reader) {
+	if e.Kind = Kind(r.Byte("kind")); e.Kind != Put && e.Kind != Delete {
+		r.Fail("kind")
+	}
+	flags := r.Byte("flags")
+	if flags&^(flagExisted|flagRefreshed|flagExpires|flagFormat) != 0 || e.Kind != Put && flags&^flagExisted != 0 {
+		r.Fail("flags")
+	}
+	e.Existed, e.Refreshed = flags&flagExisted != 0, flags&flagRefreshed != 0
+	if flags&flagExpires != 0 {
+		if e.Expires = LoggedTime(r.Uvarint("expiry")); e.Expires == Never {
+			r.Fail("expiry")
+		}
+	}
+	if flags&flagFormat != 0 {
+		e.decodeFormat(r)
+	}
+	if e.Key = r.Bytes(r.Uvarint("key length"), "key"); len(e.Key) == 0 {
+		r.Fail("key")
+	}
+	if e.Value = r.Bytes(r.Uvarint("value length"), "value"); len(e.Value) == 0 {
+		e.Value = nil
+	}
+}

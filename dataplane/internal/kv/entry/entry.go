@@ -1,0 +1,352 @@
+// Package entry defines the entries of a partition's log, with their positions, request IDs,
+// results and ETags, and their encoding for disk and wire. The packages replica, storage and wire use
+// package entry, which does no I/O.
+package entry
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+	"unsafe"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Position identifies an entry of a partition's log. Two different entries never have the
+// same position. Two logs that have the same position are equal up to that position.
+type Position struct {
+	Sequence uint64
+	Epoch    partition.Epoch
+}
+
+// Less reports whether a log that ends at p is older than one that ends at q. The epoch
+// counts first, then the sequence.
+func (p Position) Less(q Position) bool {
+	return p.Epoch < q.Epoch || p.Epoch == q.Epoch && p.Sequence < q.Sequence
+}
+
+// Kind says what an entry does to the partition's state.
+type Kind uint8
+
+const (
+	// Noop changes nothing. It is the first entry of a new primary.
+	Noop Kind = iota + 1
+	// Put sets a key to a value.
+	Put
+	// Delete removes a key. If the key has no value, a delete is logged only to remember
+	// its idempotency key.
+	Delete
+	// Transaction changes several keys at one moment: see Entry.Write.
+	Transaction
+	// Remember changes no key. It brings the result of an Idempotency-Key back from a backup: Existed, the
+	// details in Value, and in Expires the logged time at which the result is forgotten.
+	Remember
+)
+
+// RequestID identifies a client request: the incarnation of the node that received it, and a
+// counter (RIFL, Lee et al. 2015). The ID has the incarnation's random number too, because a copied
+// data directory repeats incarnation numbers. Entries without a client request have the zero
+// value.
+type RequestID struct {
+	Origin        partition.StoreID // the store of the node that received the request
+	Incarnation   uint64
+	IncarnationID partition.IncarnationID
+	Counter       uint64 // the first request has 1
+}
+
+// IsZero reports whether there is no request ID.
+func (id RequestID) IsZero() bool { return id == RequestID{} }
+
+// Entry is one entry of a partition's log. It holds the effect of a request, not the request
+// itself (rule W1). Entries are immutable, Key and Value included.
+type Entry struct {
+	Position
+	Kind    Kind
+	Existed bool // the key had a value before; the remembered result says so
+	// Refreshed means that a Put only changes when the value expires. The entry has the value again.
+	Refreshed bool
+	// Level is the cluster's level, as the primary knew it. It decides the entry's form, and all that replicas
+	// compute from the entry, because they learn a new level at different times.
+	Level   partition.Level
+	Request RequestID
+	// LowestOpen is the lowest counter of Request's incarnation that is still in use. The results of
+	// all lower counters are dropped (rule Q3).
+	LowestOpen uint64
+	LoggedAt   LoggedTime
+	// Expires is the logged time at which the value of a Put expires, or Never.
+	Expires LoggedTime
+	// Idempotency is set if the client sent an Idempotency-Key. The result is then
+	// remembered for that key (rule Q2).
+	Idempotency *Idempotency
+	Format      Format // a Put has the format of its value
+	Key         []byte
+	Value       []byte // a Transaction has the encoding of its writes here
+
+	transaction *transaction // only a Transaction has one, so that other entries take 160 bytes instead of 192
+}
+
+// transaction is the decoded value of a Transaction.
+type transaction struct {
+	writes  []Entry
+	details string // see Result.Details
+}
+
+// writes returns the writes of a Transaction; nil for other entries.
+func (e *Entry) writes() []Entry {
+	if e.transaction == nil {
+		return nil
+	}
+	return e.transaction.writes
+}
+
+// Size returns the approximate size of the entry in memory and in messages, in bytes.
+func (e *Entry) Size() int {
+	return 136 + 192*len(e.writes()) + len(e.Format) + len(e.Key) + len(e.Value)
+}
+
+// Version returns the version of the value that a Put sets.
+func (e *Entry) Version() Version {
+	return Version{Sequence: e.Sequence, Expires: e.Expires, Format: e.Format}
+}
+
+// WriteCount returns how many keys the entry changes.
+func (e *Entry) WriteCount() int {
+	switch e.Kind {
+	case Noop, Remember:
+		return 0
+	case Transaction:
+		return len(e.writes())
+	default:
+		return 1
+	}
+}
+
+// Write returns the entry's change of one key: a Put or a Delete at the entry's position. Unless the
+// entry is a Transaction, the change is the entry itself. A Delete without Existed changes nothing.
+func (e *Entry) Write(i int) *Entry {
+	if e.Kind == Transaction {
+		return &e.transaction.writes[i]
+	}
+	return e
+}
+
+// Place gives a new entry its position and its time in the log. All other fields must be set before.
+func (e *Entry) Place(at Position, logged LoggedTime) {
+	e.Position, e.LoggedAt = at, logged
+	for i := range e.writes() {
+		w := &e.transaction.writes[i]
+		w.Position, w.LoggedAt, w.Request, w.Level = at, logged, e.Request, e.Level
+	}
+}
+
+// Clone returns an entry that shares no memory with e.
+func (e *Entry) Clone() *Entry {
+	c := *e
+	data := bytes.Join([][]byte{e.Key, e.Value}, nil)
+	k := len(e.Key)
+	c.Key, c.Value = data[:k:k], data[k:]
+	if len(c.Key) == 0 {
+		c.Key = nil
+	}
+	if len(c.Value) == 0 {
+		c.Value = nil
+	}
+	if e.Kind == Transaction {
+		r := codec.NewReader("transaction", ErrCorrupt, c.Value)
+		c.decodeWrites(&r)
+		c.Place(e.Position, e.LoggedAt)
+	}
+	return &c
+}
+
+// Result returns the result of the entry's request.
+func (e *Entry) Result() Result {
+	r := Result{Sequence: e.Sequence, Existed: e.Existed}
+	if e.transaction != nil {
+		r.Details = e.transaction.details
+	} else if e.Kind == Remember {
+		r.Details = string(e.Value)
+	}
+	return r
+}
+
+// IdempotencyResult returns what a partition remembers of an entry that has an Idempotency.
+func (e *Entry) IdempotencyResult() IdempotencyResult {
+	r := IdempotencyResult{Fingerprint: e.Idempotency.Fingerprint, LoggedAt: e.LoggedAt, Result: e.Result()}
+	if e.Kind == Remember { // a partition that is younger than the result keeps the result longer
+		r.LoggedAt = max(e.Expires, IdempotencyRetention) - IdempotencyRetention
+	}
+	return r
+}
+
+// LoggedTime is a partition's own clock, in milliseconds since the partition was created. The primary
+// advances the logged time by the node's steady clock, and the next primary continues from there.
+// Logged time stands still while no replica is alive (rule Q5).
+type LoggedTime uint64
+
+// Never is the expiry time of a value without a time to live.
+const Never LoggedTime = 0
+
+// IdempotencyRetention is how long a result is remembered for an Idempotency-Key: 10 minutes
+// (rule Q2).
+const IdempotencyRetention LoggedTime = 10 * 60 * 1000
+
+// IdempotencyID is a hash of the caller, the key and the Idempotency-Key.
+type IdempotencyID [16]byte
+
+// Fingerprint is a hash of a request's method, key, body, conditions and ttl. Two requests
+// with the same IdempotencyID but different fingerprints are different requests.
+type Fingerprint [16]byte
+
+// Idempotency identifies a request with an Idempotency-Key (rule Q2).
+type Idempotency struct {
+	ID          IdempotencyID
+	Fingerprint Fingerprint
+}
+
+// IdempotencyResult is the remembered result of a request with an Idempotency-Key.
+type IdempotencyResult struct {
+	Fingerprint Fingerprint
+	LoggedAt    LoggedTime
+	Result      Result
+}
+
+// Version describes a key's current value.
+type Version struct {
+	Sequence uint64     // the entry that set the value; the ETag has this sequence too
+	Expires  LoggedTime // Never if the value has no time to live
+	Format   Format
+}
+
+// TimeLeft returns how long after a logged time the value expires: at least 1 ms, or zero if the value
+// never expires.
+func (v Version) TimeLeft(now LoggedTime) time.Duration {
+	if v.Expires == Never {
+		return 0
+	}
+	return time.Duration(max(v.Expires, now+1)-now) * time.Millisecond
+}
+
+// Result is the result of an applied request (rule Q1).
+type Result struct {
+	Sequence uint64 // the sequence of the request's entry
+	Existed  bool   // the key had a value before
+	// Details is the rest of a transaction's result, as package transaction encodes it; otherwise
+	// empty.
+	Details string
+}
+
+// Record is one record of the log that a node's partitions share. Either Entry or Adopted is
+// set.
+type Record struct {
+	Partition partition.ID
+	Lineage   uint32
+	// Entry replaces all entries of the partition's log from its sequence on.
+	Entry *Entry
+	// Adopted is the highest epoch that the replica has adopted, and Configuration is the
+	// partition's configuration in that epoch.
+	Adopted       partition.Epoch
+	Configuration *partition.Configuration
+	// Mark is the copy's mark from this record on. It is ignored if Entry is set.
+	Mark partition.Mark
+}
+
+// KeyString returns the entry's key as a string, without a copy. That is safe because entries never change.
+func (e *Entry) KeyString() string { return unsafe.String(unsafe.SliceData(e.Key), len(e.Key)) }
+
+// ETag identifies one value of a key for ever. All values that one transaction sets have the same ETag.
+// String returns its text form.
+type ETag struct {
+	Lineage  uint32 // the partition's lineage
+	Sequence uint64 // the entry that set the value
+}
+
+// Walk encodes or decodes the ETag, as a field of a message.
+func (t *ETag) Walk(w *codec.Walker) {
+	codec.Fixed32(w, &t.Lineage, "lineage")
+	codec.Uint(w, &t.Sequence, "sequence")
+}
+
+// ErrBadETag is wrapped by the errors of ParseETag.
+var ErrBadETag = errors.New(`not a Holdfast ETag such as "0badcafe-17"`)
+
+// String returns the ETag as it stands in HTTP headers, with quotes: "0badcafe-17". The
+// lineage has 8 hexadecimal digits, the sequence is decimal.
+func (t ETag) String() string { return string(t.AppendTo(make([]byte, 0, 32))) }
+
+// AppendTo appends the result of String.
+func (t ETag) AppendTo(b []byte) []byte {
+	b = append(b, '"')
+	for shift := 28; shift >= 0; shift -= 4 {
+		b = append(b, "0123456789abcdef"[t.Lineage>>shift&0xf])
+	}
+	b = append(b, '-')
+	b = strconv.AppendUint(b, t.Sequence, 10)
+	return append(b, '"')
+}
+
+// ParseETag parses the result of String. Weak ETags and those of other servers are errors
+// that wrap ErrBadETag.
+func ParseETag(s string) (ETag, error) {
+	bad := func() (ETag, error) { return ETag{}, fmt.Errorf("%w: %q", ErrBadETag, s) }
+	if len(s) < len(`"00000000-0"`) || s[0] != '"' || s[9] != '-' || s[len(s)-1] != '"' {
+		return bad()
+	}
+	lineage, err := strconv.ParseUint(s[1:9], 16, 32)
+	if err != nil {
+		return bad()
+	}
+	sequence, err := strconv.ParseUint(s[10:len(s)-1], 10, 64)
+	if err != nil {
+		return bad()
+	}
+	t := ETag{Lineage: uint32(lineage), Sequence: sequence}
+	if t.String() != s { // s has upper case letters, or leading zeros
+		return bad()
+	}
+	return t, nil
+}
+
+// Format says how clients read a value: its Content-Type, and after a line feed its
+// Content-Encoding. The format is empty if the writer sent neither header. Holdfast does not interpret
+// the format.
+type Format string
+
+const (
+	// MaxFormatField is the greatest length of a Content-Type or a Content-Encoding, in bytes.
+	MaxFormatField = 255
+	maxFormatSize  = 2*MaxFormatField + 1
+)
+
+// NewFormat returns the format of a value. An empty argument means that there is no such field.
+func NewFormat(contentType, contentEncoding string) Format {
+	if contentEncoding == "" {
+		return Format(contentType)
+	}
+	return Format(contentType + "\n" + contentEncoding)
+}
+
+// ContentType returns the Content-Type; "" if there is none.
+func (f Format) ContentType() string {
+	contentType, _, _ := strings.Cut(string(f), "\n")
+	return contentType
+}
+
+// ContentEncoding returns the Content-Encoding; "" if there is none.
+func (f Format) ContentEncoding() string {
+	_, contentEncoding, _ := strings.Cut(string(f), "\n")
+	return contentEncoding
+}
+
+// IsValidFormatSize reports whether an encoded format may have this length.
+func IsValidFormatSize(size uint64) bool { return size > 0 && size <= maxFormatSize }
+
+// Walk encodes or decodes the format, as a field of a message.
+func (f *Format) Walk(w *codec.Walker) {
+	codec.String(w, f, "format")
+	w.Check(len(*f) <= maxFormatSize, "format")
+}

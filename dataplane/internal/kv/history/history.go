@@ -1,0 +1,287 @@
+// Package history keeps the newest committed entries of a node's replicas in memory, so that watches
+// can follow them and continue after a break. Package storage adds the entries that it applies.
+//
+// The entries are kept in their encoding, in blocks without pointers. A node has up to a million of
+// them, and the garbage collector would follow the pointers of each in every cycle. Only large entries
+// are kept as they are.
+package history
+
+import (
+	"sort"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+)
+
+// Log has the histories of all replicas of a node. Together they take at most a number of bytes: the
+// oldest entries are dropped first. It is safe for concurrent use.
+type Log struct {
+	limit   int64       // the most bytes that are kept
+	watched atomic.Bool // the cluster has had a watch, so all of limit is used
+
+	mu      sync.Mutex
+	bytes   int64
+	chunks  []chunk       // the oldest chunk is first
+	changed chan struct{} // the next entries close this channel; nil if no goroutine waits
+	keeping *time.Timer   // ends the time of KeepAllFor; nil outside that time
+}
+
+// chunk is what one call of Add has added.
+type chunk struct {
+	history *History
+	last    uint64 // the sequence of the last entry
+	bytes   int64
+}
+
+// Until a node learns of a watch in the cluster, it keeps 1/unwatchedShare of its limit, and at least
+// minUnwatched bytes. That covers the time until the node learns of one.
+const (
+	unwatchedShare = 32
+	minUnwatched   = 8 << 20
+)
+
+// NewLog returns an empty log. It uses only a part of the limit until MarkWatched or KeepAllFor is called.
+func NewLog(limit int64) *Log { return &Log{limit: limit} }
+
+// MarkWatched makes the log use its whole limit from now on.
+func (l *Log) MarkWatched() { l.watched.Store(true) }
+
+// KeepAllFor makes the log use its whole limit for some time from now on. Then the log drops the excess.
+func (l *Log) KeepAllFor(d time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.keeping != nil {
+		l.keeping.Reset(d)
+		return
+	}
+	l.keeping = time.AfterFunc(d, func() {
+		l.mu.Lock()
+		l.keeping = nil
+		l.trimAndUnlock()
+	})
+}
+
+// currentLimit returns the most bytes that are kept now. The caller holds mu.
+func (l *Log) currentLimit() int64 {
+	if l.watched.Load() || l.keeping != nil {
+		return l.limit
+	}
+	return min(l.limit, max(l.limit/unwatchedShare, minUnwatched))
+}
+
+// Changed returns a channel that is closed when any replica applies entries.
+func (l *Log) Changed() <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.changed == nil {
+		l.changed = make(chan struct{})
+	}
+	return l.changed
+}
+
+// Bytes returns the size of all entries.
+func (l *Log) Bytes() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.bytes
+}
+
+// History has the newest entries of one replica. It is safe for concurrent use.
+type History struct {
+	log  *Log // nil: nothing is kept
+	last atomic.Uint64
+
+	mu     sync.Mutex
+	first  uint64  // the sequence of the oldest entry; above last: there is none
+	blocks []block // the blocks reach last without gaps; the oldest may begin before first
+}
+
+// Begin returns the history of a replica whose state has all entries up to a sequence. It has no
+// entries yet.
+func (l *Log) Begin(applied uint64) *History {
+	h := &History{log: l, first: applied + 1}
+	h.last.Store(applied)
+	return h
+}
+
+// Last returns the sequence of the last applied entry.
+func (h *History) Last() uint64 { return h.last.Load() }
+
+// Add adds the entries that the replica has just applied. They follow the last one without a gap.
+func (h *History) Add(entries []*entry.Entry) {
+	if len(entries) == 0 {
+		return
+	}
+	last := entries[len(entries)-1].Sequence
+	if h.log == nil {
+		h.last.Store(last)
+		return
+	}
+	size := 0
+	h.mu.Lock()
+	for _, e := range entries {
+		if len(e.Value) >= largeValue {
+			h.blocks = append(h.blocks, block{first: e.Sequence, ends: []uint32{0}, large: e})
+			size += e.Size()
+			continue
+		}
+		if n := len(h.blocks); n == 0 || len(h.blocks[n-1].data) >= fullBlock || h.blocks[n-1].large != nil {
+			h.blocks = append(h.blocks, newBlock(e.Sequence, n > 0))
+		}
+		size += h.blocks[len(h.blocks)-1].add(e)
+	}
+	h.last.Store(last)
+	h.mu.Unlock()
+	h.log.add(chunk{h, last, int64(size)})
+}
+
+// add accounts for new entries, drops the oldest ones if there are too many, and wakes those that wait.
+func (l *Log) add(c chunk) {
+	l.mu.Lock()
+	l.chunks = append(l.chunks, c)
+	l.bytes += c.bytes
+	if l.changed != nil {
+		close(l.changed)
+		l.changed = nil
+	}
+	l.trimAndUnlock()
+}
+
+// trimAndUnlock drops the oldest entries beyond the limit. It unlocks mu before the slow part.
+func (l *Log) trimAndUnlock() {
+	dropped := 0
+	for limit := l.currentLimit(); l.bytes > limit && dropped < len(l.chunks); dropped++ {
+		l.bytes -= l.chunks[dropped].bytes
+	}
+	oldest := l.chunks[:dropped]
+	l.chunks = l.chunks[dropped:]
+	l.mu.Unlock()
+	for i := range oldest {
+		oldest[i].history.dropUpTo(oldest[i].last)
+		oldest[i] = chunk{}
+	}
+}
+
+// dropUpTo drops the oldest entries. Calls may come out of order.
+func (h *History) dropUpTo(sequence uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.first = max(h.first, sequence+1)
+	n := 0
+	for n < len(h.blocks) && h.blocks[n].end() <= h.first {
+		h.blocks[n] = block{}
+		n++
+	}
+	h.blocks = h.blocks[n:]
+}
+
+// After returns the entries after a sequence, up to the last applied one, but at most about maxBytes of
+// them, and at least one if there is any. It returns false if the history no longer has all of them, or
+// if the replica has not applied that sequence yet.
+func (h *History) After(sequence uint64, maxBytes int) ([]*entry.Entry, bool) {
+	kept, ok := h.keptAfter(sequence, maxBytes)
+	if !ok {
+		return nil, false
+	}
+	entries := make([]*entry.Entry, len(kept))
+	for i := range kept {
+		if entries[i] = kept[i].large; entries[i] != nil {
+			continue
+		}
+		e, _, err := entry.DecodeEntry(kept[i].encoded)
+		if err != nil {
+			return nil, false // a bit has changed in memory
+		}
+		entries[i] = &e
+	}
+	return entries, true
+}
+
+func (h *History) keptAfter(sequence uint64, maxBytes int) (kept []keptEntry, ok bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	last := h.last.Load()
+	if sequence == last {
+		return nil, true
+	}
+	if sequence > last || sequence+1 < h.first || h.log == nil {
+		return nil, false
+	}
+	next, size := sequence+1, 0
+	i := sort.Search(len(h.blocks), func(i int) bool { return h.blocks[i].end() > next })
+	for ; next <= last; next++ {
+		if next == h.blocks[i].end() {
+			i++
+		}
+		one := keptEntry{h.blocks[i].get(next), h.blocks[i].large}
+		if size += one.size(); size > maxBytes && len(kept) > 0 {
+			break
+		}
+		kept = append(kept, one)
+	}
+	return kept, true
+}
+
+// keptEntry is an entry of a block. One of its fields is set.
+type keptEntry struct {
+	encoded []byte
+	large   *entry.Entry
+}
+
+func (k keptEntry) size() int {
+	if k.large != nil {
+		return k.large.Size()
+	}
+	return len(k.encoded)
+}
+
+// largeValue is the size of a value, in bytes, from which the history shares the entry with the memtable. Copies of
+// values of 8 MiB took 16 % of a node's processor time, and blocked the executor.
+const largeValue = 1 << 20
+
+// fullBlock is the size, in bytes, from which a block gets no more entries. A node with many quiet
+// partitions has a block for each, and the entries that Log has dropped take memory until their whole
+// block is dropped.
+const fullBlock = 4 << 10
+
+// block has encoded entries with consecutive sequences. Its bytes never change after they were added, so
+// they may be read while others are added.
+type block struct {
+	first uint64   // the sequence of the first entry
+	ends  []uint32 // where each entry ends in data
+	data  []byte
+	large *entry.Entry // the only entry of the block, in place of data; or nil
+}
+
+// newBlock returns an empty block. The block of a busy replica has room from the start, so that it need
+// not grow.
+func newBlock(first uint64, busy bool) block {
+	if !busy {
+		return block{first: first}
+	}
+	return block{first: first, data: make([]byte, 0, fullBlock+fullBlock/4), ends: make([]uint32, 0, 32)}
+}
+
+// add adds an entry, and returns how much memory it takes. That includes its share of the block's unused
+// room and of Log.chunks, which is a third for small entries.
+func (b *block) add(e *entry.Entry) (bytes int) {
+	before := len(b.data)
+	b.data = e.AppendTo(b.data)
+	b.ends = append(b.ends, uint32(len(b.data)))
+	size := len(b.data) - before
+	return size + min(size, fullBlock)/3 + 4
+}
+
+// end returns the sequence after the last entry.
+func (b *block) end() uint64 { return b.first + uint64(len(b.ends)) }
+
+// get returns the encoding of an entry that the block has.
+func (b *block) get(sequence uint64) []byte {
+	i, from := sequence-b.first, uint32(0)
+	if i > 0 {
+		from = b.ends[i-1]
+	}
+	return b.data[from:b.ends[i]]
+}

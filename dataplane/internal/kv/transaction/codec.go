@@ -1,0 +1,149 @@
+package transaction
+
+import (
+	"errors"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+)
+
+// ErrMalformed is wrapped by the errors of Decode and DecodeResult.
+var ErrMalformed = errors.New("malformed")
+
+// Encode returns the encoding of a transaction.
+func (t *Transaction) Encode() []byte {
+	size := 64
+	for key := range t.Keys {
+		size += 32 + len(key)
+	}
+	for i := range t.Checks {
+		size += len(t.Checks[i].Value)
+	}
+	for _, branch := range [2][]Op{t.Then, t.Else} {
+		for i := range branch {
+			size += len(branch[i].Value) + len(branch[i].Format)
+		}
+	}
+	w := codec.Walker{Out: make([]byte, 0, size)}
+	t.walk(&w)
+	return w.Out
+}
+
+// Decode decodes a transaction that takes all of b. The transaction shares memory with b.
+func Decode(b []byte) (*Transaction, error) {
+	var w codec.Walker
+	w.Decode("transaction", ErrMalformed, b)
+	t := new(Transaction)
+	t.walk(&w)
+	return t, w.End()
+}
+
+func (t *Transaction) walk(w *codec.Walker) {
+	codec.Bool(w, &t.ReturnCurrent, "return current")
+	for c := range codec.List(w, &t.Checks, "checks") {
+		c.walk(w)
+	}
+	walkBranch(w, &t.Then)
+	walkBranch(w, &t.Else)
+	w.Check(!t.ReturnCurrent || !Writes(t.Else), "return current")
+}
+
+func (c *Check) walk(w *codec.Walker) {
+	codec.Uint(w, &c.Condition, "condition")
+	w.Check(c.Condition >= Absent && c.Condition <= lastCondition, "condition")
+	walkKey(w, &c.Key)
+	switch c.Condition {
+	case HasETag:
+		c.ETag.Walk(w)
+	case HasValue:
+		codec.Bytes(w, &c.Value, "value")
+	case Absent, Exists:
+	}
+}
+
+// walkBranch visits a list of operations. All of them read, or all write.
+func walkBranch(w *codec.Walker, branch *[]Op) {
+	for o := range codec.List(w, branch, "operations") {
+		o.walk(w)
+		w.Check(o.Writes() == (*branch)[0].Writes(), "action")
+	}
+}
+
+func (o *Op) walk(w *codec.Walker) {
+	codec.Uint(w, &o.Action, "action")
+	w.Check(o.Action >= Get && o.Action <= lastAction, "action")
+	walkKey(w, &o.Key)
+	if codec.Bool(w, &o.KeepTTL, "keep ttl") {
+		w.Check(o.Action == Put || o.Action == Increment, "keep ttl")
+	} else {
+		codec.Duration(w, &o.TTL, "ttl")
+	}
+	if codec.Bool(w, &o.HasFormat, "has format") {
+		o.Format.Walk(w)
+	}
+	switch o.Action {
+	case Put:
+		codec.Bytes(w, &o.Value, "value")
+	case Increment:
+		codec.Int(w, &o.Delta, "delta")
+	case Get, Delete, Touch:
+	}
+}
+
+func walkKey(w *codec.Walker, key *[]byte) {
+	codec.Bytes(w, key, "key")
+	w.Check(len(*key) > 0, "key")
+}
+
+// Encode returns the encoding of a result.
+func (t *Result) Encode() []byte {
+	size := 32 + t.Current.size()
+	for i := range t.Operations {
+		size += 16 + t.Operations[i].Value.size()
+	}
+	w := codec.Walker{Out: make([]byte, 0, size)}
+	t.walk(&w)
+	return w.Out
+}
+
+func (v *Value) size() int {
+	if v == nil {
+		return 0
+	}
+	return 40 + len(v.Format) + len(v.Data)
+}
+
+// DecodeResult decodes a result that takes all of b. Its values share memory with b.
+func DecodeResult(b []byte) (*Result, error) {
+	var w codec.Walker
+	w.Decode("transaction result", ErrMalformed, b)
+	t := new(Result)
+	t.walk(&w)
+	return t, w.End()
+}
+
+func (t *Result) walk(w *codec.Walker) {
+	codec.Int(w, &t.FailedCheck, "failed check")
+	w.Check(t.FailedCheck >= AllHeld, "failed check")
+	codec.Uint(w, &t.Refusal, "refusal")
+	w.Check(t.Refusal <= lastRefusal, "refusal")
+	if t.Refusal != NotRefused {
+		codec.Size(w, &t.Refused, "refused operation")
+	}
+	for o := range codec.List(w, &t.Operations, "operations") {
+		codec.Bool(w, &o.Existed, "existed")
+		codec.Int(w, &o.Sum, "sum")
+		walkOptionalValue(w, &o.Value)
+	}
+	walkOptionalValue(w, &t.Current)
+}
+
+func walkOptionalValue(w *codec.Walker, optional **Value) {
+	if !codec.Optional(w, optional, "value") {
+		return
+	}
+	v := *optional
+	codec.Uint(w, &v.Sequence, "sequence")
+	v.Format.Walk(w)
+	codec.Duration(w, &v.ExpiresIn, "expires in")
+	codec.Bytes(w, &v.Data, "value")
+}

@@ -1,0 +1,162 @@
+// Package transaction defines transactions on the keys of one partition, their results, and the
+// encoding of both. A transaction has checks and two lists of operations. If all checks hold, the
+// first list runs, otherwise the second. Package replica judges transactions, and package gateway
+// translates them from and to JSON.
+package transaction
+
+import (
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+)
+
+const (
+	// MaxKeys is the largest number of keys in a transaction.
+	MaxKeys = 128
+	// MaxOperations is the largest number of checks, and of operations in a branch. They run on the
+	// goroutine that also sends the beacons of many partitions.
+	MaxOperations = 128
+	// MaxBytes limits the encoding of a transaction, the values that a branch returns, and those that
+	// it writes, in bytes each.
+	MaxBytes = 8 << 20
+)
+
+// Transaction is a transaction. It is immutable.
+type Transaction struct {
+	Checks     []Check
+	Then, Else []Op
+	// ReturnCurrent asks for the value of the key whose check failed. Else must not write then.
+	ReturnCurrent bool
+}
+
+// Condition is what a Check demands of its key.
+type Condition uint8
+
+const (
+	// Absent means that the key has no value.
+	Absent Condition = iota + 1
+	// Exists means that the key has a value.
+	Exists
+	// HasETag means that the key's value has the ETag.
+	HasETag
+	// HasValue means that the key has this value. An empty value is a value.
+	HasValue
+	lastCondition = HasValue
+)
+
+// Check is a condition that must hold for a key.
+type Check struct {
+	Key       []byte
+	Condition Condition
+	ETag      entry.ETag
+	Value     []byte
+}
+
+// Action is what an Op does.
+type Action uint8
+
+const (
+	// Get returns the value.
+	Get Action = iota + 1
+	// Put sets the value.
+	Put
+	// Delete removes the value.
+	Delete
+	// Touch keeps the value and changes when it expires. It does nothing if there is no value.
+	Touch
+	// Increment adds to the value, which is a decimal number of 64 bits. A missing value counts as 0.
+	Increment
+	lastAction = Increment
+)
+
+// Op reads or writes one key.
+type Op struct {
+	Action Action
+	Key    []byte
+	Value  []byte // the value of a Put
+	// TTL is in whole milliseconds; zero means that the value does not expire.
+	TTL time.Duration
+	// KeepTTL makes a Put or an Increment keep the expiry of the key's value, if there is one. TTL is zero then.
+	KeepTTL bool
+	// Format is that of the new value. Without HasFormat, an Increment keeps the old one.
+	Format    entry.Format
+	HasFormat bool
+	Delta     int64 // what an Increment adds
+}
+
+// Writes reports whether the operation may change its key.
+func (o *Op) Writes() bool { return o.Action != Get }
+
+// Writes reports whether a branch changes keys. A branch either reads or writes.
+func Writes(branch []Op) bool { return len(branch) > 0 && branch[0].Writes() }
+
+// IsReadOnly reports whether neither branch writes.
+func (t *Transaction) IsReadOnly() bool { return !Writes(t.Then) && !Writes(t.Else) }
+
+// LargestValue returns the length of the largest value that a branch puts.
+func (t *Transaction) LargestValue() (size int) {
+	for _, branch := range [2][]Op{t.Then, t.Else} {
+		for i := range branch {
+			size = max(size, len(branch[i].Value))
+		}
+	}
+	return size
+}
+
+// Keys calls yield for the key of each check and operation. Keys may come several times.
+func (t *Transaction) Keys(yield func(key []byte) bool) {
+	for i := range t.Checks {
+		if !yield(t.Checks[i].Key) {
+			return
+		}
+	}
+	for _, branch := range [2][]Op{t.Then, t.Else} {
+		for i := range branch {
+			if !yield(branch[i].Key) {
+				return
+			}
+		}
+	}
+}
+
+// Refusal says why a transaction changed nothing although its branch writes.
+type Refusal uint8
+
+const (
+	// NotRefused means that the branch was run.
+	NotRefused Refusal = iota
+	// NotAnInteger means that the value of an Increment's key is not a canonical decimal number.
+	NotAnInteger
+	// Overflow means that the sum of an Increment does not fit into 64 bits.
+	Overflow
+	// TooLarge means that the values that the branch returns, or writes again, exceed MaxBytes.
+	TooLarge
+	lastRefusal = TooLarge
+)
+
+// AllHeld is the FailedCheck of a transaction whose checks all held.
+const AllHeld = -1
+
+// Result is the result of a transaction.
+type Result struct {
+	FailedCheck int // the index of the first check that did not hold, or AllHeld
+	Refusal     Refusal
+	Refused     int               // the index in its branch of the operation that Refusal is about
+	Operations  []OperationResult // the results of the branch that ran
+	Current     *Value            // with ReturnCurrent, the value of the key whose check failed; nil if the key has none
+}
+
+// OperationResult is the result of one operation.
+type OperationResult struct {
+	Existed bool   // the key had a value before
+	Sum     int64  // the result of an Increment
+	Value   *Value // the result of a Get; nil if the key has no value
+}
+
+// Value is a value that a transaction returns.
+type Value struct {
+	Sequence  uint64 // the sequence of the entry that set the value
+	Format    entry.Format
+	ExpiresIn time.Duration // the time left, in whole milliseconds; 0: the value does not expire
+	Data      []byte
+}

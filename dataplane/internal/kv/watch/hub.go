@@ -1,0 +1,280 @@
+package watch
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// offsetSize is roughly what an offset takes in a message with its cursor, in bytes.
+const offsetSize = 40
+
+// cursorInterval is how often a watch of several partitions gets a cursor while there are changes. The
+// cursor is long, so not every message has one.
+const cursorInterval = time.Second
+
+// largeMessage is the size, in bytes, from which the hub takes a dropped message away from the clients
+// that are still reading it. Each client may keep a smaller message.
+const largeMessage = 16 << 10
+
+// Hub passes committed entries to the watches of a node. Its driver calls Followed, gets the entries of
+// these partitions, and calls Begin, Advance and Flush. All methods are safe for concurrent use.
+type Hub struct {
+	// Behind returns the partitions of a range whose newest changes this node may not know. The driver
+	// sets Behind before the first watch; nil: no partition is behind. Behind must not call the hub.
+	Behind func(first partition.ID, count int) []partition.ID
+
+	limit int64         // the most bytes of all messages
+	wake  chan struct{} // the channel has a token if the result of Followed has changed
+
+	mu     sync.Mutex
+	feeds  []feed // the index is the partition
+	groups map[Target]*group
+	index  index
+	dirty  []*group // these groups have events that are in no message yet
+	all    *Offsets
+	// unknown is the partition whose offset was missing last. Waiting watches ask for that offset again
+	// and again.
+	unknown int
+	bytes   int64
+	queue   []*message // the messages that count for bytes, the oldest first
+	unread  int        // messages at the end of queue that no watch can have sent yet
+}
+
+// feed is the state of one partition.
+type feed struct {
+	groups  int // the number of groups that need the partition
+	isKnown bool
+	at      Offset
+}
+
+// NewHub returns a hub for a cluster with that many partitions. limit is the size of all messages that
+// wait for slow watches, in bytes.
+func NewHub(partitions int, limit int64) *Hub {
+	return &Hub{limit: limit, wake: make(chan struct{}, 1), feeds: make([]feed, partitions), groups: map[Target]*group{}, index: newIndex()}
+}
+
+func (h *Hub) signal() {
+	select {
+	case h.wake <- struct{}{}:
+	default: // the channel has a token already
+	}
+}
+
+// Wake returns a channel with a token after changes of Followed.
+func (h *Hub) Wake() <-chan struct{} { return h.wake }
+
+// Followed is a partition whose entries the hub needs.
+type Followed struct {
+	Partition partition.ID
+	IsKnown   bool // At is set. Otherwise the hub needs any offset to begin with.
+	At        Offset
+}
+
+// Followed appends the partitions that watches need, in order.
+func (h *Hub) Followed(out []Followed) []Followed {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for id := range h.feeds {
+		if f := &h.feeds[id]; f.groups > 0 {
+			out = append(out, Followed{partition.ID(id), f.isKnown, f.at})
+		}
+	}
+	return out
+}
+
+// Watches returns the number of watches.
+func (h *Hub) Watches() (n int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, g := range h.groups {
+		n += g.watches
+	}
+	return n
+}
+
+// Begin sets the offset from which a partition is followed. The offset of any replica will do. Begin
+// has no effect if the hub has an offset. If the partition has a new lineage, all its watches begin
+// again.
+func (h *Hub) Begin(id partition.ID, at Offset) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	f := &h.feeds[id]
+	if f.groups == 0 || f.isKnown && f.at.Lineage == at.Lineage {
+		return
+	}
+	if f.isKnown {
+		h.breakWatches(id)
+	}
+	f.isKnown, f.at, h.all = true, at, nil
+}
+
+// Restart forgets the offset of a partition whose next entries no replica has any more. All its watches
+// begin again.
+func (h *Hub) Restart(id partition.ID) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if f := &h.feeds[id]; f.isKnown {
+		f.isKnown, h.all = false, nil
+		h.breakWatches(id)
+	}
+}
+
+// breakWatches tells the watches of a partition that changes are missing. The caller holds mu.
+func (h *Hub) breakWatches(id partition.ID) {
+	for _, g := range h.groups {
+		if id >= g.first && int(id) < int(g.first)+g.count {
+			g.pending = nil
+			g.owes = false
+			h.append(g, &Content{isBroken: true})
+		}
+	}
+}
+
+// Advance passes on committed entries of a partition. The entries must have the lineage of the hub's offset.
+// Entries that the hub has had are ignored, and so are entries after a gap.
+func (h *Hub) Advance(id partition.ID, lineage uint32, entries []*entry.Entry) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	f := &h.feeds[id]
+	if f.groups == 0 || !f.isKnown || f.at.Lineage != lineage {
+		return
+	}
+	for _, e := range entries {
+		if e.Sequence == f.at.Sequence+1 {
+			f.at.Sequence, h.all = e.Sequence, nil
+			h.dispatch(id, lineage, e)
+		}
+	}
+}
+
+// dispatch gives the changes of an entry to their groups. The caller holds mu.
+func (h *Hub) dispatch(id partition.ID, lineage uint32, e *entry.Entry) {
+	for i := range e.WriteCount() {
+		w, isCopy := e.Write(i), false
+		h.index.match(w.Key, func(g *group) {
+			if !g.target.matches(w) {
+				return
+			}
+			if !isCopy { // a copy does not keep the memory of the neighbouring entries alive
+				w, isCopy = w.Clone(), true
+			}
+			g.pending = append(g.pending, Event{Kind: Changed, Partition: id, Lineage: lineage, Write: w})
+			if !g.isDirty {
+				g.isDirty = true
+				h.dirty = append(h.dirty, g)
+			}
+		})
+	}
+}
+
+// Flush makes messages of all changes since the last call, and sends a cursor to each group that waits
+// for a cursor. It reports whether there were changes.
+func (h *Hub) Flush(now time.Time) (hadChanges bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.unread = 0
+	dirty := h.dirty
+	h.dirty = nil
+	for _, g := range dirty {
+		if g.isDirty = false; g.watches == 0 {
+			continue
+		}
+		if len(g.pending) > 0 {
+			h.flush(g, now)
+			hadChanges = true
+		}
+		if g.owes {
+			g.isDirty = true
+			h.dirty = append(h.dirty, g)
+			if now.Sub(g.cursorAt) >= cursorInterval {
+				h.append(g, &Content{Events: []Event{{Kind: Bookmark, Behind: h.behind(g)}}, Offsets: h.offsetsOf(g)})
+				g.cursorAt, g.owes = now, false
+			}
+		}
+	}
+	return hadChanges
+}
+
+func (h *Hub) behind(g *group) []partition.ID {
+	if h.Behind == nil {
+		return nil
+	}
+	return h.Behind(g.first, g.count)
+}
+
+// flush makes messages of a group's changes. The caller holds mu.
+func (h *Hub) flush(g *group, now time.Time) {
+	parts := split(g.pending)
+	g.pending = nil
+	for i, events := range parts {
+		c := &Content{Events: events}
+		if i == len(parts)-1 && (g.count == 1 || now.Sub(g.cursorAt) >= cursorInterval) {
+			c.Offsets = h.offsetsOf(g)
+		}
+		if g.owes = c.Offsets == nil; !g.owes {
+			g.cursorAt = now
+		}
+		h.append(g, c)
+	}
+}
+
+// append adds a message to a group. If all messages together are too large, append drops the oldest
+// messages. Watches that have not sent these messages yet are too slow. The caller holds mu.
+func (h *Hub) append(g *group, c *Content) {
+	m := newMessage(c)
+	for i := range c.Events {
+		m.size += int64(c.Events[i].size())
+	}
+	if c.Offsets != nil {
+		m.size += int64(offsetSize * len(c.Offsets.List))
+	}
+	if m.size >= largeMessage {
+		c.dropped, c.drop = context.WithCancel(context.Background())
+	}
+	g.tail.next = m
+	close(g.tail.ready)
+	g.tail = m
+	h.bytes += m.size
+	h.queue = append(h.queue, m)
+	h.unread++
+	n := 0
+	for ; h.bytes > h.limit && n < len(h.queue)-h.unread; n++ {
+		h.bytes -= h.queue[n].size
+		if c := h.queue[n].content.Swap(nil); c.drop != nil {
+			c.drop()
+		}
+	}
+	clear(h.queue[:n])
+	h.queue = h.queue[n:]
+}
+
+// offsetsOf returns the present offsets of a group's partitions; nil if one is not known. The caller
+// holds mu.
+func (h *Hub) offsetsOf(g *group) *Offsets {
+	if g.count == 1 {
+		f := &h.feeds[g.first]
+		if !f.isKnown {
+			return nil
+		}
+		return &Offsets{First: g.first, List: []Offset{f.at}}
+	}
+	if h.all == nil {
+		if !h.feeds[h.unknown].isKnown {
+			return nil
+		}
+		list := make([]Offset, len(h.feeds))
+		for i := range h.feeds {
+			if !h.feeds[i].isKnown {
+				h.unknown = i
+				return nil
+			}
+			list[i] = h.feeds[i].at
+		}
+		h.all = &Offsets{List: list}
+	}
+	return h.all
+}

@@ -1,0 +1,202 @@
+package watch
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Reader does for a watch what takes time. All methods block, and return an error when the watch must end.
+type Reader interface {
+	// Page returns the keys that follow the key after; nil: the first keys. The page has the offsets of
+	// its partitions, and is linearizable. If one is true, the page has at most one key.
+	Page(after []byte, one bool) (listing.Page, error)
+	// Changes returns the entries of a partition after a sequence, in order: all entries up to upTo, or
+	// the first of them. The error is ErrNoHistory if no replica has the entries any more.
+	Changes(id partition.ID, lineage uint32, after, upTo uint64) ([]*entry.Entry, error)
+	// Wait waits until the channel is closed, or until a time has passed.
+	Wait(ready <-chan struct{}, atMost time.Duration) error
+	// Now returns the current time.
+	Now() time.Time
+}
+
+var (
+	// ErrNoHistory means that changes are missing, so the watch must begin again.
+	ErrNoHistory = errors.New("the changes are no longer in memory")
+	// ErrSlow means that the client does not read fast enough.
+	ErrSlow = errors.New("the client reads too slowly")
+)
+
+const (
+	// bookmarkInterval is the time between two bookmarks of a quiet watch.
+	bookmarkInterval = 10 * time.Second
+)
+
+// Request is what a client asks for.
+type Request struct {
+	Target
+	Initial bool    // the watch begins with all keys
+	Values  bool    // the initial contents have values
+	Cursor  *Cursor // the watch continues there; nil: it begins now
+	Resync  bool    // the client has lost its cursor, and must begin again
+}
+
+// Run runs a watch until send or the reader returns an error, and returns that error, or ErrSlow.
+func (h *Hub) Run(q Request, r Reader, send func(*Content) error) error {
+	w := watch{hub: h, reader: r, request: q, send: send, group: h.join(q.Target)}
+	defer w.group.leave()
+	resync := q.Resync
+	if q.Cursor != nil {
+		var err error
+		if resync, err = w.resume(); err != nil {
+			return err
+		}
+		w.request.Cursor = nil // a long cursor takes as much memory as the rest of a watch
+	}
+	for {
+		err := w.run(resync)
+		if !errors.Is(err, ErrNoHistory) {
+			return err
+		}
+		w.at, w.queued, w.queuedSize, w.backlog, resync = nil, nil, 0, 0, true
+	}
+}
+
+// watch is one watch. The goroutine of Run owns it.
+type watch struct {
+	hub     *Hub
+	reader  Reader
+	request Request
+	send    func(*Content) error
+	group   *group
+	at      *Offsets // the client has seen everything up to there; nil: it has seen nothing
+
+	queued     []Event // the events of the next message
+	queuedSize int     // the size of queued, in bytes
+	backlog    int     // bytes that were sent since the last message without More
+}
+
+// resume continues at the request's cursor. resync means that the watch cannot continue there, because
+// a partition has another lineage.
+func (w *watch) resume() (resync bool, err error) {
+	_, now, err := w.awaitHub(nil)
+	if err != nil {
+		return false, err
+	}
+	var ok bool
+	if w.at, ok = w.request.Cursor.resolve(now); !ok {
+		return true, nil
+	}
+	// A browser forgets the cursor of its last connection when the first event has none.
+	return false, w.send(&Content{Events: []Event{{Kind: Bookmark}}, Offsets: w.at})
+}
+
+// run sends what the client lacks, and then follows the group. It returns ErrNoHistory if the watch must
+// begin again.
+func (w *watch) run(resync bool) error {
+	isNew := w.at == nil
+	if resync {
+		if err := w.send(&Content{Events: []Event{{Kind: Resync}}}); err != nil {
+			return err
+		}
+	}
+	if isNew {
+		if err := w.readInitial(); err != nil {
+			return err
+		}
+	}
+	last, err := w.catchUp(isNew)
+	if err != nil {
+		return err
+	}
+	if isNew {
+		if err := w.send(&Content{Events: []Event{{Kind: Synced}}, Offsets: w.at}); err != nil {
+			return err
+		}
+	}
+	return w.follow(last)
+}
+
+// readInitial sends the keys page by page. Before each page, readInitial sends the new changes of the
+// keys that the client already has. So after each page the client has these keys as they were at one
+// offset of each partition. Without Initial, it only learns the present offsets.
+func (w *watch) readInitial() error {
+	at := &Offsets{First: w.group.first, List: make([]Offset, w.group.count)}
+	known := make([]bool, w.group.count)
+	var last []byte
+	for {
+		page, err := w.reader.Page(last, !w.request.Initial)
+		if err != nil {
+			return err
+		}
+		for _, p := range page.Offsets {
+			i := int(p.Partition - at.First)
+			next := Offset{p.Lineage, p.Sequence}
+			if known[i] && next.Sequence > at.List[i].Sequence {
+				err := w.eachChange(p.Partition, at.List[i], next, func(_ Offset, changes []Event) error {
+					return w.queue(slices.DeleteFunc(changes, func(e Event) bool { return bytes.Compare(e.Write.Key, last) > 0 }))
+				})
+				if err != nil {
+					return err
+				}
+			}
+			if !known[i] || next.Sequence > at.List[i].Sequence {
+				known[i], at.List[i] = true, next
+			}
+		}
+		if w.request.Initial {
+			items := make([]Event, len(page.Items))
+			for i := range page.Items {
+				items[i] = Event{Kind: Item, Item: &page.Items[i]}
+			}
+			if err := w.queue(items); err != nil {
+				return err
+			}
+		}
+		if err := w.flush(nil, true); err != nil {
+			return err
+		}
+		if !w.request.Initial || !page.More {
+			w.at = at
+			return nil
+		}
+		last = page.Items[len(page.Items)-1].Name
+	}
+}
+
+// follow sends the group's messages after the last one that the client has.
+func (w *watch) follow(last *message) error {
+	for {
+		if err := w.reader.Wait(last.ready, bookmarkInterval); err != nil {
+			return err
+		}
+		select {
+		case <-last.ready:
+		default:
+			end, now := w.group.end(w.reader.Now())
+			if end != last || now == nil {
+				continue
+			}
+			if err := w.send(&Content{Events: []Event{{Kind: Bookmark, Behind: w.hub.behind(w.group)}}, Offsets: now}); err != nil {
+				return err
+			}
+			continue
+		}
+		last = last.next
+		c := last.content.Load()
+		switch {
+		case c == nil:
+			return ErrSlow
+		case c.isBroken:
+			return ErrNoHistory
+		}
+		if err := w.send(c); err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,215 @@
+package watch
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const partitions = 4
+
+var errDone = errors.New("the test is done")
+
+// world has one replica of each partition. It is a Reader too.
+type world struct {
+	t         *testing.T
+	hub       *Hub
+	log       *history.Log
+	histories [partitions]*history.History
+	values    map[string]*entry.Entry
+	lineage   uint32
+	onPage    func() // called after each page was read
+	onChanges func() // called before a watch reads changes
+	pageSize  int
+	stop      chan struct{}
+}
+
+func newWorld(t *testing.T) *world {
+	w := &world{t: t, hub: NewHub(partitions, 1<<20), log: history.NewLog(1 << 20), values: map[string]*entry.Entry{}, lineage: 7, pageSize: 2, stop: make(chan struct{})}
+	for i := range w.histories {
+		w.histories[i] = w.log.Begin(0)
+	}
+	return w
+}
+
+// apply commits an entry.
+func (w *world) apply(e *entry.Entry) {
+	id := partition.Of(e.Write(0).Key, partitions)
+	e.Request.Counter = 1
+	e.Place(entry.Position{Sequence: w.histories[id].Last() + 1, Epoch: 1}, 0)
+	for i := range e.WriteCount() {
+		write := e.Write(i)
+		if delete(w.values, string(write.Key)); write.Kind == entry.Put {
+			w.values[string(write.Key)] = write
+		}
+	}
+	w.histories[id].Add([]*entry.Entry{e})
+}
+
+func (w *world) put(key, value string) {
+	_, existed := w.values[key]
+	w.apply(&entry.Entry{Kind: entry.Put, Existed: existed, Key: []byte(key), Value: []byte(value)})
+}
+
+// feed passes everything on to the watches.
+func (w *world) feed() {
+	for _, f := range w.hub.Followed(nil) {
+		b := ReadBatch(f.Partition, w.lineage, w.histories[f.Partition], f.At)
+		if w.hub.Take(f, &b) {
+			w.hub.Restart(f.Partition)
+			w.hub.Begin(f.Partition, Offset{w.lineage, b.Last})
+		}
+	}
+	w.hub.Flush(time.Now())
+}
+
+// reader is the Reader of one watch.
+type reader struct {
+	*world
+	target Target
+}
+
+func (w reader) Page(after []byte, one bool) (listing.Page, error) {
+	q := &listing.Query{Prefix: []byte(w.target.Text), IsKey: w.target.IsKey, After: after, Limit: w.pageSize, MaxBytes: 1 << 20, Values: true}
+	if one {
+		q.Limit = 1
+	}
+	page, err := listing.Merge(q, []listing.Source{&source{values: w.values}})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	first, count := w.target.Range(partitions)
+	for i := range count {
+		id := first + partition.ID(i)
+		page.Offsets = append(page.Offsets, listing.PartitionOffset{Partition: id, Lineage: w.lineage, Sequence: w.histories[id].Last()})
+	}
+	if w.onPage != nil {
+		w.onPage()
+	}
+	return page, nil
+}
+
+func (w *world) Changes(id partition.ID, lineage uint32, after, upTo uint64) ([]*entry.Entry, error) {
+	if w.onChanges != nil {
+		w.onChanges()
+	}
+	entries, ok := w.histories[id].After(after, 150)
+	if !ok || lineage != w.lineage {
+		return nil, ErrNoHistory
+	}
+	for len(entries) > 0 && entries[len(entries)-1].Sequence > upTo {
+		entries = entries[:len(entries)-1]
+	}
+	return entries, nil
+}
+
+func (w *world) Wait(ready <-chan struct{}, atMost time.Duration) error {
+	select {
+	case <-ready:
+	case <-time.After(atMost):
+	case <-w.stop:
+		return errDone
+	}
+	return nil
+}
+
+func (w *world) Now() time.Time { return time.Now() }
+
+// source has all keys in order.
+type source struct {
+	values map[string]*entry.Entry
+	key    []byte
+}
+
+func (s *source) Seek(key []byte) error {
+	s.key = nil
+	for k := range s.values {
+		if k >= string(key) && (s.key == nil || k < string(s.key)) {
+			s.key = []byte(k)
+		}
+	}
+	return nil
+}
+func (s *source) Next() error { return s.Seek(append(s.key, 0)) }
+func (s *source) Key() []byte { return s.key }
+func (s *source) Item(bool) (listing.Item, error) {
+	return listing.Item{Name: s.key, Value: s.values[string(s.key)].Value}, nil
+}
+
+// text describes events, as in "item a=1".
+func text(c *Content) string {
+	var words []string
+	for _, e := range c.Events {
+		switch e.Kind {
+		case Item:
+			words = append(words, fmt.Sprintf("item %s=%s", e.Item.Name, e.Item.Value))
+		case Changed:
+			words = append(words, fmt.Sprintf("%s=%s", e.Write.Key, e.Write.Value))
+		default:
+			words = append(words, [...]string{Resync: "resync", Synced: "synced", Bookmark: "bookmark", End: "end"}[e.Kind])
+		}
+	}
+	return strings.Join(words, ",")
+}
+
+// watch runs a watch in the background. It returns what the watch sends.
+func (w *world) watch(q Request) (messages chan *Content, end chan error) {
+	messages, end = make(chan *Content, 100), make(chan error, 1)
+	go func() {
+		end <- w.hub.Run(q, reader{w, q.Target}, func(c *Content) error { messages <- c; return nil })
+	}()
+	return messages, end
+}
+
+// collect feeds the hub, and returns all messages until there are no more.
+func (w *world) collect(messages chan *Content) (all []string, cursor string) {
+	for range 5 {
+		w.feed()
+		synctest.Wait()
+		<-time.After(hubCheckInterval)
+		synctest.Wait()
+	}
+	for {
+		select {
+		case c := <-messages:
+			all = append(all, text(c))
+			if c.Offsets != nil {
+				cursor = c.Offsets.Cursor()
+			}
+		default:
+			return all, cursor
+		}
+	}
+}
+
+func (w *world) want(messages chan *Content, want string) (cursor string) {
+	w.t.Helper()
+	got, cursor := w.collect(messages)
+	if strings.Join(got, " | ") != want {
+		w.t.Fatalf("got %s, want %s", strings.Join(got, " | "), want)
+	}
+	return cursor
+}
+
+func run(t *testing.T, test func(t *testing.T, w *world)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		defer func() {
+			close(w.stop)
+			synctest.Wait()
+			if n := w.hub.Watches(); n != 0 {
+				t.Errorf("%d watches are left, want none", n)
+			}
+		}()
+		test(t, w)
+	})
+}

@@ -1,0 +1,66 @@
+// Package capture reads all partitions of a cluster as they were at one instant, while the cluster serves.
+// Run copies the partitions in pieces, and Decode turns the pieces of one partition into keys and results.
+// Server is the part of a node that answers the requests of Run. The package stores nothing: its caller
+// keeps the pieces. DESIGN.md has the steps.
+package capture
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Path is the HTTP route of a Call. The method is POST, both bodies are application/octet-stream, and the
+// caller needs the capability admin.
+const Path = "/v1/capture"
+
+// MaxReplyBytes limits the reply to a Call, and the data of a Piece.
+const MaxReplyBytes = 12 << 20
+
+// Call sends a request to any node of the cluster, and returns the reply. That node asks the others. Each call
+// may go to another node, and should do so after an error. Run makes several calls at a time, gives each a
+// deadline, and repeats failed ones. In a node, Server.Call is a Call.
+type Call func(ctx context.Context, request []byte) (reply []byte, err error)
+
+// ErrRefused ends Run at once if the error of a Call wraps it. It is for errors that another attempt cannot
+// mend, such as the statuses 400, 401, 403 and 404.
+var ErrRefused = errors.New("the cluster refuses the backup")
+
+// ErrCorrupt is wrapped by the errors about pieces that are damaged, incomplete or out of order.
+var ErrCorrupt = errors.New("corrupt copy of a partition")
+
+// Point is the state of a partition at the instant.
+type Point = replica.Point
+
+// Piece is a part of a partition's copy. A copy is two lists of pieces: its snapshot, and the entries that
+// follow the snapshot. The caller of Run keeps the order in each list, and the bounds of each piece.
+type Piece struct {
+	Partition partition.ID
+	IsEntries bool   // the piece belongs to the list of entries
+	IsFirst   bool   // the copy begins anew: all earlier pieces of the partition, in both lists, are void
+	Data      []byte // mostly up to 1 MiB; the receiver may keep it
+}
+
+// Options are the settings of Run. The zero value is valid.
+type Options struct {
+	// Previous is the result of an earlier Run whose pieces the caller still has, or nil. A partition that still
+	// has the same lineage, position and hash is not copied again. Run ignores the result of another cluster.
+	Previous *Result
+	// Rate limits the snapshots, in bytes per second; 0 means no limit. Entries come as fast as clients write.
+	Rate   int64
+	Logger *slog.Logger // may be nil
+}
+
+// Result describes a complete capture.
+type Result struct {
+	ClusterID string
+	Time      time.Time // the instant, by the wall clock of the caller
+	Points    []Point   // by partition
+	// Continues says, by partition, that both lists of pieces begin with those of Options.Previous. Run has then
+	// written no piece, or only entries that clients wrote while it ran.
+	Continues []bool
+}

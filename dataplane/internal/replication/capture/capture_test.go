@@ -1,0 +1,238 @@
+package capture
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"errors"
+	"io"
+	"reflect"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// The tests of Run with real nodes are in package dataplane.
+
+// fakeNode has one partition, whose snapshots have three chunks that are not valid.
+type fakeNode struct {
+	Node
+	level partition.Level
+	open  atomic.Int32
+	stall chan struct{} // if this is set, a snapshot begins when the channel is closed
+}
+
+func (*fakeNode) Self() partition.NodeID { return "n1" }
+
+func (n *fakeNode) Map() *partition.Map {
+	return &partition.Map{ClusterID: "one", Level: n.level, Nodes: []partition.Node{{ID: "n1"}}, Partitions: []partition.Configuration{{Primary: "n1"}}}
+}
+
+func (n *fakeNode) Snapshot(partition.ID) (Snapshot, error) {
+	if n.stall != nil {
+		<-n.stall
+	}
+	n.open.Add(1)
+	return &fakeSnapshot{node: n}, nil
+}
+
+type fakeSnapshot struct {
+	node *fakeNode
+	read byte
+}
+
+func (s *fakeSnapshot) Next() ([]byte, error) {
+	if s.read++; s.read > 3 {
+		return nil, io.EOF
+	}
+	return []byte{s.read}, nil
+}
+
+func (s *fakeSnapshot) Close() error {
+	s.node.open.Add(-1)
+	return nil
+}
+
+func TestSnapshotRepeatsLastPieceAndEndsWithIt(t *testing.T) {
+	t.Parallel()
+	n := &fakeNode{}
+	s := NewServer(n)
+	defer s.Close()
+	for _, index := range []byte{0, 0, 1, 1, 2} {
+		if got := s.answer(&request{kind: kindPiece, index: uint64(index)}); !bytes.Equal(got.data, []byte{1, index + 1}) {
+			t.Errorf("piece %d: got %+v", index, got)
+		}
+	}
+	if got := s.answer(&request{kind: kindPiece, index: 3}); got.failure == "" || n.open.Load() != 0 {
+		t.Errorf("after the end: got %+v and %d open snapshots, want a failure and none", got, n.open.Load())
+	}
+}
+
+func TestRunEndsWhenLevelRisesAboveItsOwn(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := NewServer(&fakeNode{})
+		defer s.Close()
+		later := NewServer(&fakeNode{level: partition.HighestLevel() + 1})
+		defer later.Close()
+		var hasBegun atomic.Bool
+		_, err := Run(t.Context(), func(ctx context.Context, request []byte) ([]byte, error) {
+			if hasBegun.Swap(true) {
+				return later.Call(ctx, request)
+			}
+			return s.Call(ctx, request)
+		}, Options{}, func(Piece) error { return nil })
+		if _, ok := errors.AsType[*partition.LevelError](err); !ok {
+			t.Errorf("got %v, want an error that names the level", err)
+		}
+	})
+}
+
+func TestOpenSnapshotsAreLimited(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := &fakeNode{}
+		s := NewServer(n)
+		for id := range uint64(maxSessions + 1) {
+			if got := s.answer(&request{kind: kindPiece, session: id}); (got.failure != "") != (id == maxSessions) {
+				t.Errorf("snapshot %d: got %+v", id, got)
+			}
+			<-time.After(time.Millisecond) // the timeouts end one after the other
+		}
+		<-time.After(sessionTimeout / 2)
+		s.sessions.keep([]uint64{3})
+		<-time.After(sessionTimeout * 3 / 4)
+		s.sessions.mu.Lock()
+		if len(s.sessions.open) != 1 || s.sessions.open[3] == nil {
+			t.Errorf("got %v, want only the snapshot that was named", s.sessions.open)
+		}
+		s.sessions.mu.Unlock()
+		s.Close()
+	})
+}
+
+func TestStalledDiskIsFailureOfNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := &fakeNode{stall: make(chan struct{})}
+		s := NewServer(n)
+		b, _ := s.Call(t.Context(), (&request{kind: kindPiece}).encode())
+		if _, err := decodeReply(b); !isNodeError(err) {
+			t.Errorf("got %v, want an error after which Run asks another replica", err)
+		}
+		close(n.stall)
+		if s.Close(); n.open.Load() != 0 {
+			t.Errorf("%d snapshots are open after Close", n.open.Load())
+		}
+	})
+}
+
+func TestWrongRequestIsRefused(t *testing.T) {
+	t.Parallel()
+	newer := []byte("\x82\x09\x030.9\x01\x00\x00")
+	for _, q := range [][]byte{nil, newer, (&request{kind: kindLayout, cluster: "two"}).encode(), (&request{kind: kindHold}).encode()} {
+		if _, err := NewServer(&fakeNode{}).Call(t.Context(), q); !errors.Is(err, ErrRefused) {
+			t.Errorf("request %x: got %v, want %v", q, err, ErrRefused)
+		}
+	}
+}
+
+func TestRunGivesUp(t *testing.T) {
+	t.Parallel()
+	broken := errors.New("broken")
+	layoutOnly := func(ctx context.Context, b []byte) ([]byte, error) {
+		if q, _ := decodeRequest(b); q.kind != kindLayout {
+			return nil, broken
+		}
+		return NewServer(&fakeNode{}).Call(ctx, b)
+	}
+	for _, test := range []struct {
+		call  Call
+		want  error
+		after time.Duration
+	}{
+		{func(context.Context, []byte) ([]byte, error) { return nil, ErrRefused }, ErrRefused, 0},
+		{func(context.Context, []byte) ([]byte, error) { return nil, broken }, broken, startPatience},
+		{layoutOnly, broken, patience},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			_, err := Run(t.Context(), test.call, Options{}, nil)
+			if took := time.Since(began).Truncate(time.Second); !errors.Is(err, test.want) || took != test.after {
+				t.Errorf("got %v after %v, want %v after %v", err, took, test.want, test.after)
+			}
+		})
+	}
+}
+
+func TestSecondariesAreReadBeforePrimary(t *testing.T) {
+	t.Parallel()
+	m := &partition.Map{Nodes: []partition.Node{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}}}
+	for range 3 {
+		m.Partitions = append(m.Partitions, partition.Configuration{Primary: "n1", Replicas: []partition.Replica{{Node: "n1"}, {Node: "n2"}, {Node: "n3"}}})
+	}
+	if got, want := layoutOf(m).replicas, [][]uint32{{1, 2, 0}, {1, 2, 0}, {2, 1, 0}}; !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func FuzzDecode(f *testing.F) {
+	for k := kindLayout; k <= kindHold; k++ {
+		f.Add((&request{kind: k, cluster: "one", to: "n1", sessions: []uint64{1}, hold: hold.Request{Partitions: []partition.ID{1}}}).encode())
+	}
+	f.Add((&reply{layout: layoutOf((&fakeNode{}).Map()), data: []byte{1}, answers: []hold.Answer{{Result: replica.Held}}}).encode())
+	f.Add((&entry.Entry{Position: entry.Position{Sequence: 1, Epoch: 1}, Kind: entry.Put, Key: []byte("k")}).AppendTo(beginEntries(1)))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if q, err := decodeRequest(b); err == nil {
+			if again, err := decodeRequest(q.encode()); err != nil || !reflect.DeepEqual(q, again) {
+				t.Errorf("got %+v and %v, want %+v", again, err, q)
+			}
+		}
+		if r, err := decodeReply(b); err == nil {
+			if again, err := decodeReply(r.encode()); err != nil || !reflect.DeepEqual(r, again) {
+				t.Errorf("got %+v and %v, want %+v", again, err, r)
+			}
+		}
+		piece := func(yield func([]byte, error) bool) { yield(b, nil) }
+		for _, entries := range []func(func([]byte, error) bool){piece, func(func([]byte, error) bool) {}} {
+			if err := Decode(0, Point{Hash: 1}, piece, entries, Visitor{}); !errors.Is(err, ErrCorrupt) {
+				t.Errorf("got %v, want %v", err, ErrCorrupt)
+			}
+		}
+	})
+}
+
+// Programs of different releases exchange these bytes. Another form needs a level.
+func TestEncodingIsFixed(t *testing.T) {
+	t.Parallel()
+	encode := func(k kind) []byte {
+		return (&request{
+			kind: k, cluster: "one", to: "n1", highest: 7, session: 8, partition: 9, index: 10, maxBytes: 11,
+			poll: []byte{12}, sessions: []uint64{13}, hold: hold.Request{ID: 14, IsResume: true, Partitions: []partition.ID{15}},
+		}).encode()
+	}
+	answer := hold.Answer{Result: replica.Held, Point: Point{Lineage: 6, Position: entry.Position{Sequence: 7, Epoch: 8}, Hash: 9, Now: 10}}
+	full := reply{failure: "no", layout: layout{cluster: "one", nodes: []partition.NodeID{"n1", "n2"}, replicas: [][]uint32{{1, 0}}}, data: []byte{5}, answers: []hold.Answer{answer}}
+	for i, test := range []struct {
+		got  []byte
+		want string
+	}{
+		{encode(kindLayout), "820201036f6e65026e3107"},
+		{encode(kindPiece), "820202036f6e65026e31070800000000000000090a0b"},
+		{encode(kindRelease), "820203036f6e65026e31070800000000000000090a0b"},
+		{encode(kindFollow), "820204036f6e65026e3107010c010d00000000000000"},
+		{encode(kindInstant), "820205036f6e65026e3107"},
+		{encode(kindHold), "820206036f6e65026e31070e0000000000000001010f"},
+		{full.encode(), "026e6f036f6e6502026e31026e32010201000105010406000000070809000000000000000a"},
+	} {
+		if got := hex.EncodeToString(test.got); got != test.want {
+			t.Errorf("encoding %d: got %s, want %s", i, got, test.want)
+		}
+	}
+}

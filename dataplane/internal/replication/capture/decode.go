@@ -1,0 +1,213 @@
+package capture
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Value is a key with its value at the instant. Its bytes are valid only during the call that gets it.
+type Value struct {
+	Key, Value []byte
+	Format     entry.Format
+	TTL        time.Duration // the time that was left at the instant; 0: the value never expires
+}
+
+// Remembered is the result of a request with an Idempotency-Key. Result.Sequence, and the ETags in
+// Result.Details, belong to the old lineage.
+type Remembered struct {
+	ID          entry.IdempotencyID
+	Fingerprint entry.Fingerprint
+	Result      entry.Result
+	TTL         time.Duration // how much longer the partition would have remembered the result; above 0
+}
+
+// Visitor gets the contents of a partition. A function may be nil. An error of a function ends Decode.
+type Visitor struct {
+	Value      func(Value) error      // gets the keys in their order, without expired values
+	Remembered func(Remembered) error // is called after the last value
+}
+
+// Decode reads the copy of a partition: first all pieces of entries, then all pieces of the snapshot, each list
+// once. Decode keeps the newest entry of each key in memory, but not the snapshot. It verifies all checksums, and
+// that the snapshot's rolling hash, continued over the entries, is that of the point. The visitor may have got
+// a part of the contents before an error.
+func Decode(id partition.ID, at Point, snapshot, entries iter.Seq2[[]byte, error], v Visitor) error {
+	d := &decoder{at: at, visitor: v, writes: map[string]*entry.Entry{}}
+	corrupt := func(err error) error {
+		if d.visitorErr != nil {
+			return d.visitorErr
+		}
+		return fmt.Errorf("%s: %w: %w", id, ErrCorrupt, err)
+	}
+	for piece, err := range entries {
+		if err != nil {
+			return err
+		}
+		if err := d.addEntries(piece); err != nil {
+			return corrupt(err)
+		}
+	}
+	d.keys = slices.Sorted(maps.Keys(d.writes))
+	chunks := partitionfile.SnapshotDecoder{OnValue: d.onValue, OnResult: d.onResult}
+	for piece, err := range snapshot {
+		if err != nil {
+			return err
+		}
+		if err := decodeChunks(&chunks, piece); err != nil {
+			return corrupt(err)
+		}
+	}
+	if err := d.verify(id, &chunks); err != nil {
+		return corrupt(err)
+	}
+	return d.finish()
+}
+
+// decodeChunks decodes a piece of a snapshot: chunks, each after its length as a uvarint.
+func decodeChunks(d *partitionfile.SnapshotDecoder, piece []byte) error {
+	r := codec.NewReader("piece of a snapshot", errMalformed, piece)
+	for {
+		chunk := r.Bytes(r.Uvarint("length"), "chunk")
+		if r.Err() != nil {
+			return r.Err()
+		}
+		if err := d.Decode(chunk); err != nil || len(r.Rest()) == 0 {
+			return err
+		}
+	}
+}
+
+// beginEntries returns the start of a piece of entries: the rolling hash before the first entry, 8 bytes. The
+// encoded entries follow. So a reader can verify the entries before it has the snapshot.
+func beginEntries(hash uint64) []byte { return binary.LittleEndian.AppendUint64(nil, hash) }
+
+// decoder lays the entries of a partition over its snapshot.
+type decoder struct {
+	at         Point
+	visitor    Visitor
+	visitorErr error
+
+	first, last Point                   // the state before the first entry, without its epoch, and after the last
+	writes      map[string]*entry.Entry // the newest write of each key
+	keys        []string                // the keys of writes that the visitor has not got yet, sorted
+	results     partitionfile.IdempotencyResults
+}
+
+func (d *decoder) hasEntries() bool { return d.last.Position.Sequence > 0 }
+
+func (d *decoder) addEntries(piece []byte) error {
+	if len(piece) <= 8 {
+		return fmt.Errorf("a piece of entries has %d bytes", len(piece))
+	}
+	hash, rest := binary.LittleEndian.Uint64(piece), piece[8:]
+	for len(rest) > 0 {
+		e, left, err := entry.DecodeEntry(rest)
+		if rest = left; err != nil {
+			return err
+		}
+		if !d.hasEntries() {
+			d.first = Point{Position: entry.Position{Sequence: e.Sequence - 1}, Hash: hash}
+		} else if e.Sequence != d.last.Position.Sequence+1 || hash != d.last.Hash {
+			return fmt.Errorf("entry %d does not follow entry %d", e.Sequence, d.last.Position.Sequence)
+		}
+		hash = partitionfile.NextHash(hash, &e)
+		d.last = Point{Position: e.Position, Hash: hash}
+		d.results.Remember(&e)
+		for i := range e.WriteCount() {
+			d.writes[string(e.Write(i).Key)] = e.Write(i).Clone()
+		}
+	}
+	return nil
+}
+
+// verify checks that snapshot and entries lead to the point.
+func (d *decoder) verify(id partition.ID, chunks *partitionfile.SnapshotDecoder) error {
+	of, lineage, position, hash := chunks.State()
+	switch {
+	case !chunks.IsComplete():
+		return errors.New("the snapshot lacks its end")
+	case of != id:
+		return fmt.Errorf("the snapshot is of %s", of)
+	case !d.hasEntries():
+	case position.Sequence != d.first.Position.Sequence || hash != d.first.Hash:
+		return fmt.Errorf("entry %d does not follow the snapshot, which ends with entry %d", d.first.Position.Sequence+1, position.Sequence)
+	default:
+		position, hash = d.last.Position, d.last.Hash
+	}
+	return verifyPoint(Point{Lineage: lineage, Position: position, Hash: hash}, d.at)
+}
+
+// verifyPoint checks that a copy ends with the state that the primary has named.
+func verifyPoint(got, want Point) error {
+	if got.Now = want.Now; got == want {
+		return nil
+	}
+	describe := func(p Point) string {
+		return fmt.Sprintf("entry %d of epoch %d and lineage %08x with hash %016x", p.Position.Sequence, p.Position.Epoch, p.Lineage, p.Hash)
+	}
+	return fmt.Errorf("the copy ends with %s, and the primary had %s", describe(got), describe(want))
+}
+
+func (d *decoder) onValue(key, value []byte, v entry.Version) error {
+	if err := d.visitWrites(key); err != nil || d.writes[string(key)] != nil {
+		return err
+	}
+	return d.visitValue(key, value, v)
+}
+
+// visitWrites visits the values of entries up to a key, or all if the key is nil.
+func (d *decoder) visitWrites(upTo []byte) error {
+	for ; len(d.keys) > 0 && (upTo == nil || d.keys[0] <= string(upTo)); d.keys = d.keys[1:] {
+		if e := d.writes[d.keys[0]]; e.Kind == entry.Put {
+			if err := d.visitValue(e.Key, e.Value, e.Version()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (d *decoder) visitValue(key, value []byte, v entry.Version) error {
+	if d.visitor.Value != nil && (v.Expires == entry.Never || v.Expires > d.at.Now) {
+		d.visitorErr = d.visitor.Value(Value{Key: key, Value: value, Format: v.Format, TTL: v.TimeLeft(d.at.Now)})
+	}
+	return d.visitorErr
+}
+
+func (d *decoder) onResult(id entry.IdempotencyID, r entry.IdempotencyResult) error {
+	if _, isReplaced := d.results[id]; isReplaced {
+		return nil
+	}
+	return d.visitResult(id, r)
+}
+
+func (d *decoder) visitResult(id entry.IdempotencyID, r entry.IdempotencyResult) error {
+	if err := d.visitWrites(nil); err != nil {
+		return err
+	}
+	if end := r.LoggedAt + entry.IdempotencyRetention; d.visitor.Remembered != nil && end > d.at.Now {
+		d.visitorErr = d.visitor.Remembered(Remembered{ID: id, Fingerprint: r.Fingerprint, Result: r.Result, TTL: time.Duration(end-d.at.Now) * time.Millisecond})
+	}
+	return d.visitorErr
+}
+
+// finish visits what only the entries have.
+func (d *decoder) finish() error {
+	for _, id := range slices.SortedFunc(maps.Keys(d.results), func(a, b entry.IdempotencyID) int { return bytes.Compare(a[:], b[:]) }) {
+		if err := d.visitResult(id, d.results[id]); err != nil {
+			return err
+		}
+	}
+	return d.visitWrites(nil)
+}

@@ -1,0 +1,241 @@
+package capture
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// followInterval is the time between two requests for a node's entries. In a large cluster it is followGap
+	// for each node.
+	followInterval = 250 * time.Millisecond
+	followGap      = 2 * time.Millisecond
+	// announceInterval is the time between two requests to a node that is no partition's source. Such a request
+	// makes the node keep its whole history, from which a copy may continue.
+	announceInterval = 5 * time.Second
+	// maxFollows is how many nodes Run asks for entries at a time.
+	maxFollows = 16
+	// maxUnwritten limits the entries that Run collects, in bytes. Without collecting them, each partition would have
+	// thousands of tiny pieces.
+	maxUnwritten = 32 << 20
+)
+
+var (
+	errNoReplica  = errors.New("the node has no replica")
+	errNotServing = errors.New("the replica has neither a lease nor a read grant, so it may be out of date")
+	errBehind     = errors.New("the replica has not applied the entries up to the instant")
+	errMissing    = errors.New("the replicas no longer have the entries that follow the snapshot; raise watch-history, or let the backup write faster")
+	errLineage    = errors.New("the partition has a new lineage")
+)
+
+// following is the part of a run that reads entries.
+type following struct {
+	follows   int // the requests on their way
+	unwritten int // the bytes of partitionCopy.entries
+}
+
+// followed is a partition in a request for entries.
+type followed struct {
+	copy     *partitionCopy
+	restarts int
+}
+
+// needsEntries reports whether a copy may lack entries.
+func (r *run) needsEntries(c *partitionCopy) bool {
+	return c.stage != unread && (r.points == nil || c.at.Position.Sequence < r.points[c.id].Position.Sequence)
+}
+
+// requestEntries sends one request to each node whose time has come.
+func (r *run) requestEntries() {
+	interval := max(followInterval, followGap*time.Duration(len(r.sources)))
+	if r.points != nil {
+		interval = tickInterval // secondaries learn of the last commits in a moment
+	}
+	now, due := time.Now(), map[*source][]followed{}
+	for _, s := range r.sources {
+		if !s.isAsked && (s.hasMore || now.Sub(s.askedAt) >= interval) {
+			due[s] = nil
+		}
+	}
+	if len(due) == 0 || r.follows >= maxFollows {
+		return
+	}
+	for i := range r.copies {
+		c := &r.copies[i]
+		if list, ok := due[c.source]; ok && r.needsEntries(c) {
+			due[c.source] = append(list, followed{c, c.restarts})
+		}
+	}
+	for s, list := range due {
+		switch {
+		case len(list) == 0 && now.Sub(s.announcedAt) < announceInterval:
+			s.askedAt, s.hasMore = now, false
+		case r.follows < maxFollows:
+			r.follow(s, list)
+		}
+	}
+}
+
+func (r *run) follow(s *source, list []followed) {
+	var poll watch.Poll
+	for _, f := range list {
+		p := watch.Followed{Partition: f.copy.id}
+		if at := &f.copy.at; f.copy.stage != comparing { // otherwise the node says only where its replica stands
+			p.IsKnown, p.At = true, watch.Offset{Lineage: at.Lineage, Sequence: at.Position.Sequence}
+		}
+		poll.Partitions = append(poll.Partitions, p)
+	}
+	q := &request{kind: kindFollow, to: s.node, poll: wire.AppendPoll(nil, &poll)}
+	for _, t := range r.transfers {
+		if t.source == s {
+			q.sessions = append(q.sessions, t.session)
+		}
+	}
+	s.isAsked, s.announcedAt = true, time.Now()
+	r.follows++
+	r.start(q, func(a *reply, err error) {
+		s.isAsked, s.askedAt, s.hasMore = false, time.Now(), false
+		r.follows--
+		result := new(watch.PollResult)
+		if err == nil {
+			result, err = wire.DecodePollResult(a.data)
+		}
+		if isNodeError(err) {
+			s.failedAt = time.Now()
+		}
+		r.takeResult(s, list, result, err)
+	})
+}
+
+// takeResult handles a node's reply for each of its partitions.
+func (r *run) takeResult(s *source, list []followed, result *watch.PollResult, err error) {
+	batches, others, size := map[partition.ID]*watch.Batch{}, map[partition.ID]bool{}, 0
+	if err == nil {
+		for i := range result.Batches {
+			batches[result.Batches[i].Partition] = &result.Batches[i]
+			for _, e := range result.Batches[i].Entries {
+				size += e.Size()
+			}
+		}
+		for _, id := range result.Others {
+			others[id] = true
+		}
+	}
+	for _, f := range list {
+		switch c := f.copy; {
+		case c.restarts != f.restarts || !r.needsEntries(c):
+		case err != nil:
+			r.failFollow(c, s, err, isNodeError(err))
+		case batches[c.id] != nil:
+			r.takeBatch(c, s, batches[c.id])
+		case !others[c.id]: // the replica serves, and has nothing new
+			r.takeBatch(c, s, &watch.Batch{Lineage: c.at.Lineage, Last: c.at.Position.Sequence, IsServing: true})
+		case size > maxFollowBytes:
+			s.hasMore = true
+			c.noteBehind()
+		default:
+			r.failFollow(c, s, errNoReplica, true)
+		}
+	}
+	if r.unwritten > maxUnwritten {
+		r.writeAllEntries()
+	}
+}
+
+func (c *partitionCopy) noteBehind() {
+	if c.behindSince.IsZero() {
+		c.behindSince = time.Now()
+	}
+}
+
+func (r *run) failFollow(c *partitionCopy, s *source, err error, triesAnother bool) {
+	c.noteBehind()
+	if r.noteFailure(c, &c.failingSince, s, err); triesAnother {
+		r.chooseNext(c)
+	}
+}
+
+// takeBatch continues a copy with what a replica knows. Every applied entry is committed, so any replica of the
+// lineage may give entries. Only a serving replica can say that there are no more.
+func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
+	isOfLineage := b.Lineage == c.at.Lineage
+	switch {
+	case c.stage != comparing && isOfLineage && len(b.Entries) > 0:
+		r.takeEntries(c, s, b)
+	case !b.IsServing:
+		r.failFollow(c, s, errNotServing, true)
+	case c.stage == comparing:
+		c.failingSince, c.behindSince = time.Time{}, time.Time{}
+		if c.continues = isOfLineage && b.Last == c.at.Position.Sequence; c.continues {
+			c.stage = copied // the primary names its hash at the instant
+		} else {
+			c.stage, r.waiting = unread, append(r.waiting, c)
+		}
+	case !isOfLineage:
+		r.restart(c, errLineage)
+	case b.IsMissing:
+		if c.misses++; c.misses >= len(r.layout.replicas[c.id]) {
+			r.restart(c, errMissing)
+		} else {
+			r.failFollow(c, s, errMissing, true)
+		}
+	case r.points != nil && time.Since(r.heldAt) >= maxLag:
+		r.failFollow(c, s, errBehind, true)
+	default:
+		c.failingSince, c.behindSince = time.Time{}, time.Time{}
+	}
+}
+
+// takeEntries takes entries up to the instant, and no further.
+func (r *run) takeEntries(c *partitionCopy, s *source, b *watch.Batch) {
+	c.failingSince, c.misses = time.Time{}, 0
+	for _, e := range b.Entries {
+		if !r.needsEntries(c) {
+			return
+		}
+		if e.Sequence != c.at.Position.Sequence+1 {
+			r.restart(c, fmt.Errorf("node %q sends entry %d after entry %d", s.node, e.Sequence, c.at.Position.Sequence))
+			return
+		}
+		r.add(c, e)
+	}
+	if c.at.Position.Sequence < b.Last {
+		s.hasMore = true
+		c.noteBehind()
+	} else {
+		c.behindSince = time.Time{}
+	}
+}
+
+func (r *run) add(c *partitionCopy, e *entry.Entry) {
+	r.unwritten -= len(c.entries)
+	if c.entries == nil {
+		c.entries = beginEntries(c.at.Hash)
+	}
+	c.entries = e.AppendTo(c.entries)
+	c.at.Position, c.at.Hash = e.Position, partitionfile.NextHash(c.at.Hash, e)
+	if r.unwritten += len(c.entries); len(c.entries) >= maxPieceBytes {
+		r.writeEntries(c)
+	}
+}
+
+func (r *run) writeEntries(c *partitionCopy) {
+	if c.entries != nil {
+		r.unwritten -= len(c.entries)
+		r.emit(Piece{Partition: c.id, IsEntries: true, Data: c.entries})
+		c.entries = nil
+	}
+}
+
+func (r *run) writeAllEntries() {
+	for i := range r.copies {
+		r.writeEntries(&r.copies[i])
+	}
+}

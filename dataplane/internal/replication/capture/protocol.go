@@ -1,0 +1,176 @@
+package capture
+
+import (
+	"errors"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// MaxRequestBytes limits the request of a Call. A poll of 65,536 partitions fits.
+const MaxRequestBytes = 2 << 20
+
+var errMalformed = errors.New("malformed")
+
+// kind says what a request asks for.
+type kind uint8
+
+const (
+	kindLayout  kind = iota + 1 // the replicas of all partitions
+	kindPiece                   // the next piece of a snapshot
+	kindRelease                 // the end of a snapshot that is no longer wanted
+	kindFollow                  // the entries of many partitions
+	kindInstant                 // one attempt to find an instant
+	kindHold                    // a request of such an attempt
+)
+
+// timeout returns how long a node waits for another node. The first piece of a snapshot needs a flush.
+func (k kind) timeout() time.Duration {
+	if k == kindPiece {
+		return 20 * time.Second
+	}
+	return 3 * time.Second
+}
+
+// request is a request to a node. The kind determines which fields are set.
+type request struct {
+	kind    kind
+	cluster string           // the caller has met this cluster before; "" in its first request
+	to      partition.NodeID // this node is to answer; "": the node that gets the request
+	highest partition.Level  // the caller knows no higher level
+
+	session   uint64 // kindPiece, kindRelease: the caller's random number for the snapshot
+	partition partition.ID
+	index     uint64 // the pieces of a snapshot count from 0
+	maxBytes  int    // the piece ends with the chunk that reaches this size
+
+	poll     []byte   // kindFollow: an encoded watch.Poll
+	sessions []uint64 // kindFollow: the caller still wants these snapshots
+
+	hold hold.Request
+}
+
+// encode returns the request, which begins with the level of its form. The reply has the form of the same level.
+func (q *request) encode() []byte {
+	w := codec.Walker{Out: partition.AppendLevel([]byte{wire.CaptureRequest}, partition.FirstLevel)}
+	q.walk(&w)
+	return w.Out
+}
+
+// decodeRequest returns a request that shares memory with b.
+func decodeRequest(b []byte) (*request, error) {
+	if !wire.IsCapture(b) {
+		return nil, errors.New("this is no request of a backup; use holdfast backup create")
+	}
+	_, b, err := partition.ReadLevel(b[1:])
+	if err != nil {
+		return nil, err
+	}
+	var w codec.Walker
+	w.Decode("request of a backup", errMalformed, b)
+	q := new(request)
+	q.walk(&w)
+	return q, w.End()
+}
+
+func (q *request) walk(w *codec.Walker) {
+	codec.Uint(w, &q.kind, "kind")
+	codec.String(w, &q.cluster, "cluster")
+	codec.String(w, &q.to, "node")
+	codec.Uint(w, &q.highest, "highest level")
+	switch q.kind {
+	case kindLayout, kindInstant:
+	case kindPiece, kindRelease:
+		codec.Fixed64(w, &q.session, "session")
+		codec.Uint(w, &q.partition, "partition")
+		codec.Uint(w, &q.index, "index")
+		codec.Size(w, &q.maxBytes, "max bytes")
+	case kindFollow:
+		codec.Bytes(w, &q.poll, "poll")
+		for id := range codec.List(w, &q.sessions, "sessions") {
+			codec.Fixed64(w, id, "session")
+		}
+	case kindHold:
+		codec.Fixed64(w, &q.hold.ID, "hold")
+		codec.Bool(w, &q.hold.IsResume, "is resume")
+		for id := range codec.List(w, &q.hold.Partitions, "partitions") {
+			codec.Uint(w, id, "partition")
+		}
+	default:
+		w.Check(false, "kind")
+	}
+}
+
+// reply is the reply to any request.
+type reply struct {
+	failure string        // why the node could not answer; "": it could
+	layout  layout        // kindLayout
+	data    []byte        // kindPiece: the piece; kindFollow: an encoded watch.PollResult
+	answers []hold.Answer // kindHold; kindInstant: by partition
+}
+
+// layout is what Run needs of the partition map.
+type layout struct {
+	cluster string
+	nodes   []partition.NodeID
+	// replicas has, for each partition, its in-sync replicas as indexes of nodes. The primary is the last.
+	replicas [][]uint32
+}
+
+// failed returns the reply for an error.
+func failed(err error) *reply { return &reply{failure: err.Error()} }
+
+func (r *reply) encode() []byte {
+	w := codec.Walker{Out: make([]byte, 0, len(r.data)+64)}
+	r.walk(&w)
+	return w.Out
+}
+
+// nodeError is the failure in a reply. Other errors of a call concern the way to the cluster.
+type nodeError string
+
+// Error implements error.
+func (e nodeError) Error() string { return string(e) }
+
+// decodeReply returns a reply that shares memory with b, or its failure as a nodeError.
+func decodeReply(b []byte) (*reply, error) {
+	var w codec.Walker
+	w.Decode("reply to a backup", errMalformed, b)
+	r := new(reply)
+	r.walk(&w)
+	if err := w.End(); err != nil {
+		return nil, err
+	}
+	if r.failure != "" {
+		return nil, nodeError(r.failure)
+	}
+	return r, nil
+}
+
+func (r *reply) walk(w *codec.Walker) {
+	codec.String(w, &r.failure, "failure")
+	codec.String(w, &r.layout.cluster, "cluster")
+	for node := range codec.List(w, &r.layout.nodes, "nodes") {
+		codec.String(w, node, "node")
+	}
+	for replicas := range codec.List(w, &r.layout.replicas, "partitions") {
+		for i := range codec.List(w, replicas, "replicas") {
+			codec.Uint(w, i, "replica")
+			w.Check(uint64(*i) < uint64(len(r.layout.nodes)), "replica")
+		}
+	}
+	codec.Bytes(w, &r.data, "data")
+	for a := range codec.List(w, &r.answers, "answers") {
+		codec.Uint(w, &a.Result, "result")
+		w.Check(a.Result <= replica.Held, "result")
+		codec.Fixed32(w, &a.Point.Lineage, "lineage")
+		codec.Uint(w, &a.Point.Position.Sequence, "sequence")
+		codec.Uint(w, &a.Point.Position.Epoch, "epoch")
+		codec.Fixed64(w, &a.Point.Hash, "hash")
+		codec.Uint(w, &a.Point.Now, "logged time")
+	}
+}

@@ -1,0 +1,248 @@
+package capture
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// tickInterval is the time between two looks for work that depends on time.
+	tickInterval = 20 * time.Millisecond
+	// callGrace is the time for a call beyond the time that its node waits for another node.
+	callGrace = 10 * time.Second
+	// retryPause is the time before a failed request is repeated, and between two requests for the layout.
+	retryPause = 250 * time.Millisecond
+	// startPatience is how long Run tries to reach the cluster at first.
+	startPatience = 15 * time.Second
+	// maxLag is how far a copy may be behind its replica when the primaries are held.
+	maxLag = time.Second
+)
+
+// run is the state of Run. One goroutine owns it. Other goroutines make the calls, and return functions that handle
+// the replies.
+type run struct {
+	Options
+	ctx     context.Context
+	call    Call
+	write   func(Piece) error
+	calls   sync.WaitGroup
+	replies chan func()
+	err     error // the first error that ends the run
+
+	cluster       string
+	layout        layout
+	layoutAt      time.Time // when the layout was last requested
+	isLayoutStale bool      // something has failed since then
+
+	copies  []partitionCopy // by partition
+	sources map[partition.NodeID]*source
+	snapshots
+	following
+
+	points      []Point // the instant, by partition; nil: there is none yet, or it is void
+	heldAt      time.Time
+	failedHolds int // in a row
+	nextHoldAt  time.Time
+}
+
+// Run copies all partitions, and returns when each copy has reached the instant and has the primary's rolling
+// hash. Run calls write for each piece, one call at a time. An error of write ends Run. write may block for some
+// seconds; if the nodes forget entries meanwhile, Run copies these partitions again.
+func Run(ctx context.Context, call Call, o Options, write func(Piece) error) (*Result, error) {
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	ctx, cancel := context.WithCancel(ctx)
+	r := &run{Options: o, ctx: ctx, call: call, write: write, replies: make(chan func()), sources: map[partition.NodeID]*source{}}
+	defer r.calls.Wait()
+	defer cancel()
+	defer r.endTransfers()
+	if err := r.begin(); err != nil {
+		return nil, err
+	}
+	ticks := time.NewTicker(tickInterval)
+	defer ticks.Stop()
+	for !r.step() && r.err == nil {
+		select {
+		case handle := <-r.replies:
+			handle()
+		case <-ticks.C:
+		case <-ctx.Done():
+			r.stop(context.Cause(ctx))
+		}
+	}
+	if r.writeAllEntries(); r.err != nil {
+		return nil, r.err
+	}
+	result := &Result{ClusterID: r.cluster, Time: r.heldAt, Points: r.points, Continues: make([]bool, len(r.copies))}
+	for i := range r.copies {
+		result.Continues[i] = r.copies[i].continues
+	}
+	return result, nil
+}
+
+// stop ends the run, unless err is nil.
+func (r *run) stop(err error) {
+	if r.err == nil {
+		r.err = err
+	}
+}
+
+// emit passes a piece to the caller.
+func (r *run) emit(p Piece) {
+	if r.err == nil {
+		r.stop(r.write(p))
+	}
+}
+
+// begin learns the partitions, and plans their copies.
+func (r *run) begin() error {
+	for end := time.Now().Add(startPatience); ; {
+		a, err := r.ask(r.ctx, &request{kind: kindLayout})
+		if err == nil {
+			r.cluster, r.copies = a.layout.cluster, make([]partitionCopy, len(a.layout.replicas))
+			r.setLayout(a.layout)
+			break
+		}
+		if errors.Is(err, ErrRefused) || time.Now().After(end) {
+			return fmt.Errorf("read the partitions of the cluster: %w", err)
+		}
+		select {
+		case <-time.After(retryPause):
+		case <-r.ctx.Done():
+			return context.Cause(r.ctx)
+		}
+	}
+	previous := r.Previous
+	for i := range r.copies {
+		c := &r.copies[i]
+		c.id = partition.ID(i)
+		if r.choose(c); previous != nil && previous.ClusterID == r.cluster && len(previous.Points) == len(r.copies) {
+			c.stage, c.at = comparing, previous.Points[i]
+		} else {
+			r.waiting = append(r.waiting, c)
+		}
+	}
+	return nil
+}
+
+func (r *run) setLayout(l layout) {
+	if len(l.replicas) != len(r.copies) || len(l.replicas) == 0 {
+		r.stop(fmt.Errorf("a node names %d partitions, want %d", len(l.replicas), max(1, len(r.copies))))
+		return
+	}
+	r.layout = l
+	for _, node := range l.nodes {
+		r.source(node)
+	}
+}
+
+// ask makes a call. Any goroutine may call ask.
+func (r *run) ask(ctx context.Context, q *request) (*reply, error) {
+	ctx, cancel := context.WithTimeout(ctx, q.kind.timeout()+callGrace)
+	defer cancel()
+	q.cluster, q.highest = r.cluster, partition.HighestLevel()
+	b, err := r.call(ctx, q.encode())
+	if err != nil {
+		return nil, err
+	}
+	return decodeReply(b)
+}
+
+// start makes a call in the background. The run's goroutine calls handle.
+func (r *run) start(q *request, handle func(*reply, error)) {
+	r.calls.Go(func() {
+		a, err := r.ask(r.ctx, q)
+		next := func() { handle(a, err) }
+		if errors.Is(err, ErrRefused) {
+			next = func() { r.stop(err) }
+		}
+		select {
+		case r.replies <- next:
+		case <-r.ctx.Done():
+		}
+	})
+}
+
+// step begins all work that is due, and reports whether the capture is complete.
+func (r *run) step() (isComplete bool) {
+	if r.err != nil {
+		return false
+	}
+	if r.points == nil && r.mayHold() {
+		r.hold()
+	}
+	if r.points != nil && r.verifyCopies() {
+		return true
+	}
+	r.refreshLayout()
+	r.requestPieces()
+	r.requestEntries()
+	return false
+}
+
+func (r *run) refreshLayout() {
+	if !r.isLayoutStale || time.Since(r.layoutAt) < retryPause {
+		return
+	}
+	r.isLayoutStale, r.layoutAt = false, time.Now()
+	r.start(&request{kind: kindLayout}, func(a *reply, err error) {
+		if err == nil { // otherwise the next failure asks again
+			r.setLayout(a.layout)
+		}
+	})
+}
+
+// mayHold reports whether all partitions are copied, and close to their replicas.
+func (r *run) mayHold() bool {
+	now := time.Now()
+	return len(r.waiting)+len(r.transfers) == 0 && !now.Before(r.nextHoldAt) && !slices.ContainsFunc(r.copies, func(c partitionCopy) bool {
+		return c.stage != copied || !c.behindSince.IsZero() && now.Sub(c.behindSince) >= maxLag
+	})
+}
+
+// hold makes one attempt to find an instant. The run takes no entries meanwhile, because they may be later.
+func (r *run) hold() {
+	a, err := r.ask(r.ctx, &request{kind: kindInstant})
+	if err == nil && len(a.answers) != len(r.copies) {
+		err = fmt.Errorf("got %d positions for %d partitions", len(a.answers), len(r.copies))
+	}
+	switch r.failedHolds++; {
+	case err == nil:
+		r.points, r.heldAt, r.failedHolds = make([]Point, len(a.answers)), time.Now(), 0
+		for i := range a.answers {
+			r.points[i] = a.answers[i].Point
+		}
+	case errors.Is(err, ErrRefused), r.ctx.Err() != nil:
+		r.stop(cmp.Or(context.Cause(r.ctx), err))
+	case r.failedHolds >= hold.MaxAttempts:
+		r.stop(fmt.Errorf("the primaries did not stand still together in %d attempts: %w", r.failedHolds, err))
+	default:
+		pause := hold.RetryAfter(r.failedHolds)
+		r.nextHoldAt = time.Now().Add(pause)
+		r.Logger.Info("primaries not held for the backup; retrying after a pause", slog.Any("err", err), slog.Duration("pause", pause))
+	}
+}
+
+// verifyCopies reports whether all copies have reached the instant. A copy that cannot reach it begins again,
+// and the instant is void.
+func (r *run) verifyCopies() (areComplete bool) {
+	areComplete = true
+	for i, want := range r.points {
+		c := &r.copies[i]
+		if c.at.Lineage == want.Lineage && c.at.Position.Sequence < want.Position.Sequence {
+			areComplete = false
+		} else if err := verifyPoint(c.at, want); err != nil {
+			areComplete = false
+			r.restart(c, err)
+		}
+	}
+	return areComplete
+}

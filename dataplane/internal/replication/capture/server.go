@@ -1,0 +1,220 @@
+package capture
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Node is the data node of a Server. Its methods are safe for concurrent use, and may block.
+type Node interface {
+	Self() partition.NodeID
+	// Map returns the newest map, or nil if the node must not serve. The server calls the methods below only after
+	// it has got a map.
+	Map() *partition.Map
+	// Ask passes a request to Server.Answer on another node, at most once.
+	Ask(ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration) ([]byte, error)
+	// Hold passes a request to this node's replicas.
+	Hold(q *hold.Request) []hold.Answer
+	// Changes answers a poll at once. The result ends with the batch that passes maxBytes.
+	Changes(p *watch.Poll, maxBytes int) *watch.PollResult
+	// Snapshot begins a snapshot of this node's replica.
+	Snapshot(id partition.ID) (Snapshot, error)
+}
+
+// maxFollowBytes is the size of the entries in a reply, without its last batch.
+const maxFollowBytes = 2 << 20
+
+var (
+	errNotReady = errors.New("the node has no partitions yet, is fenced, or reaches no other node")
+	errClosed   = errors.New("the node is closing")
+)
+
+// Server answers the requests of Run on one node. It is safe for concurrent use.
+type Server struct {
+	node     Node
+	sessions sessions
+
+	mu        sync.Mutex // guards isClosed, and the start of goroutines
+	isClosed  bool
+	answering sync.WaitGroup
+}
+
+// NewServer returns a server. Call Close at the end.
+func NewServer(n Node) *Server {
+	return &Server{node: n, sessions: sessions{open: map[uint64]*session{}}}
+}
+
+// Close waits for the requests of Call that use the node, and ends all snapshots. No call of Answer may run.
+func (s *Server) Close() {
+	s.mu.Lock()
+	s.isClosed = true
+	s.mu.Unlock()
+	s.answering.Wait()
+	s.sessions.close()
+}
+
+// Call is a Call. It answers a request, or passes the request on to the node that it names.
+func (s *Server) Call(ctx context.Context, request []byte) ([]byte, error) {
+	q, err := decodeRequest(request)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrRefused, err)
+	}
+	m := s.node.Map()
+	switch {
+	case m == nil || !m.Placed():
+		return nil, errNotReady
+	case q.cluster != "" && q.cluster != m.ClusterID:
+		return nil, fmt.Errorf("%w: node %s belongs to cluster %s, and the backup began in cluster %s; name the nodes of one cluster", ErrRefused, s.node.Self(), m.ClusterID, q.cluster)
+	case q.highest < m.Level: // the caller would take the new entries for damage, and try other replicas for minutes
+		return nil, fmt.Errorf("%w: %w", ErrRefused, &partition.LevelError{Needed: m.Level.Mark(), Highest: q.highest})
+	case q.kind == kindHold: // a caller could repeat it, or never resume
+		return nil, fmt.Errorf("%w: only nodes may hold primaries", ErrRefused)
+	case q.kind == kindInstant:
+		return s.findInstant(context.WithoutCancel(ctx), m) // the primaries resume also if the caller has left
+	}
+	return s.ask(ctx, q, q.kind.timeout()), nil
+}
+
+// ask returns the reply of the node that a request names.
+func (s *Server) ask(ctx context.Context, q *request, timeout time.Duration) []byte {
+	if q.to == "" || q.to == s.node.Self() {
+		return s.answerWithin(ctx, q, timeout).encode()
+	}
+	b, err := s.node.Ask(ctx, q.to, q.encode(), q.kind == kindHold, timeout)
+	if err != nil {
+		return failed(fmt.Errorf("node %s gets no answer from it: %w", s.node.Self(), err)).encode()
+	}
+	return b
+}
+
+// answerWithin is answer with a time limit. So the caller asks another replica if this node's disk stalls.
+func (s *Server) answerWithin(ctx context.Context, q *request, timeout time.Duration) *reply {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	replies := make(chan *reply, 1)
+	s.mu.Lock()
+	if s.isClosed {
+		replies <- failed(errClosed)
+	} else {
+		s.answering.Go(func() { replies <- s.answer(q) })
+	}
+	s.mu.Unlock()
+	select {
+	case r := <-replies:
+		return r
+	case <-ctx.Done():
+		return failed(fmt.Errorf("it has not answered in time: %w", ctx.Err()))
+	}
+}
+
+// Answer returns the reply to a request that another node has passed on. It may wait for the disk.
+func (s *Server) Answer(request []byte) []byte {
+	q, err := decodeRequest(request)
+	if err != nil {
+		return failed(err).encode()
+	}
+	return s.answer(q).encode()
+}
+
+func (s *Server) answer(q *request) *reply {
+	m := s.node.Map()
+	if m == nil || !m.Placed() {
+		return failed(errNotReady)
+	}
+	var r reply
+	var err error
+	switch q.kind {
+	case kindLayout:
+		r.layout = layoutOf(m)
+	case kindPiece:
+		r.data, err = s.sessions.piece(s.node, q)
+	case kindRelease:
+		s.sessions.end(q.session)
+	case kindFollow:
+		r.data, err = s.follow(q)
+	case kindHold:
+		r.answers = s.node.Hold(&q.hold)
+	default:
+		err = errors.New("no node passes on this kind of request")
+	}
+	if err != nil {
+		return failed(err)
+	}
+	return &r
+}
+
+func layoutOf(m *partition.Map) layout {
+	l := layout{cluster: m.ClusterID, replicas: make([][]uint32, len(m.Partitions))}
+	index := map[partition.NodeID]uint32{}
+	for i := range m.Nodes {
+		l.nodes, index[m.Nodes[i].ID] = append(l.nodes, m.Nodes[i].ID), uint32(i)
+	}
+	for i := range m.Partitions {
+		c := &m.Partitions[i]
+		for j := range c.Replicas { // the partitions begin at different secondaries, which so share the work
+			if node := c.Replicas[(i+j)%len(c.Replicas)].Node; node != c.Primary {
+				l.replicas[i] = append(l.replicas[i], index[node])
+			}
+		}
+		if c.Primary != "" {
+			l.replicas[i] = append(l.replicas[i], index[c.Primary])
+		}
+	}
+	return l
+}
+
+func (s *Server) follow(q *request) ([]byte, error) {
+	p, err := wire.DecodePoll(q.poll)
+	if err != nil {
+		return nil, err
+	}
+	s.sessions.keep(q.sessions)
+	return wire.AppendPollResult(nil, s.node.Changes(p, maxFollowBytes)), nil
+}
+
+// findInstant makes one attempt, and returns the points of all partitions. It asks all nodes at the same time.
+// A failed attempt is an error of the call, so that another node makes the next one: this node's map may be old, or
+// one of its links broken.
+func (s *Server) findInstant(ctx context.Context, m *partition.Map) ([]byte, error) {
+	attempt, requests := hold.Begin(rand.Uint64(), m)
+	var (
+		mu     sync.Mutex // guards attempt
+		asking sync.WaitGroup
+		send   func([]hold.Request)
+	)
+	send = func(requests []hold.Request) {
+		for _, q := range requests {
+			asking.Go(func() {
+				var answers []hold.Answer
+				r, err := decodeReply(s.ask(ctx, &request{kind: kindHold, to: q.To, hold: q}, q.Timeout()))
+				if err == nil {
+					answers = r.answers
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				send(attempt.Reply(q, answers, err))
+			})
+		}
+	}
+	send(requests)
+	asking.Wait()
+	points, err := attempt.Result()
+	if err != nil {
+		return nil, err
+	}
+	r := &reply{answers: make([]hold.Answer, len(points))}
+	for i, p := range points {
+		r.answers[i] = hold.Answer{Result: replica.Held, Point: p}
+	}
+	return r.encode(), nil
+}

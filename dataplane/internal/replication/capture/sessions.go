@@ -1,0 +1,148 @@
+package capture
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+)
+
+// Snapshot is a snapshot of a replica, as package storage has it. Its methods are safe for concurrent use.
+type Snapshot interface {
+	// Next returns the next chunk, or io.EOF.
+	Next() ([]byte, error)
+	Close() error
+}
+
+const (
+	// maxPieceBytes is the size from which a piece gets no more chunks or entries.
+	maxPieceBytes = 1 << 20
+	// maxSessions limits the snapshots that a node has open for backups.
+	maxSessions = 4 * maxTransfers
+	// sessionTimeout is how long a node keeps a snapshot without a request that names it. The caller may be
+	// waiting for the upload of an object.
+	sessionTimeout = 2 * time.Minute
+)
+
+var errNoSession = errors.New("the snapshot has ended, or the node has restarted")
+
+// sessions has the open snapshots of a node. It is safe for concurrent use.
+type sessions struct {
+	mu   sync.Mutex
+	open map[uint64]*session
+}
+
+// session is a snapshot that a caller reads piece by piece.
+type session struct {
+	snapshot Snapshot
+	idle     *time.Timer // ends the session
+
+	mu    sync.Mutex // is held while a piece is read, because a caller may repeat its request meanwhile
+	count uint64     // the pieces so far
+	last  []byte     // the last piece, whose reply may get lost
+	ahead []byte     // the next chunk; it shows that the last piece was not the end
+	err   error      // io.EOF after the last chunk
+}
+
+// piece returns a piece of a snapshot: the next one, or the last one again. The first request begins the snapshot.
+// The last piece ends it, so a caller that misses this reply begins again.
+func (s *sessions) piece(n Node, q *request) ([]byte, error) {
+	one := s.get(q.session)
+	if one == nil && q.index == 0 {
+		snapshot, err := n.Snapshot(q.partition)
+		if err != nil {
+			return nil, err
+		}
+		if one, err = s.add(q.session, snapshot); err != nil {
+			return nil, errors.Join(err, snapshot.Close())
+		}
+	}
+	if one == nil {
+		return nil, errNoSession
+	}
+	piece, isLast, err := one.read(q.index, min(q.maxBytes, maxPieceBytes))
+	if isLast || err != nil {
+		s.end(q.session)
+	}
+	return piece, err
+}
+
+func (s *session) read(index uint64, maxBytes int) (piece []byte, isLast bool, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if index == s.count {
+		if s.count == 0 {
+			s.ahead, s.err = s.snapshot.Next()
+		}
+		for s.last = nil; s.err == nil && len(s.last) < max(1, maxBytes); s.ahead, s.err = s.snapshot.Next() {
+			s.last = codec.AppendString(s.last, s.ahead)
+		}
+		s.count++
+	}
+	switch isLast = errors.Is(s.err, io.EOF); {
+	case s.err != nil && !isLast:
+		return nil, false, s.err
+	case index+1 != s.count:
+		return nil, false, fmt.Errorf("the request is for piece %d of the snapshot, and the next one is %d", index, s.count)
+	}
+	return s.last, isLast, nil
+}
+
+// get returns a session and restarts its timeout; nil if there is none.
+func (s *sessions) get(id uint64) *session {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	one := s.open[id]
+	if one != nil {
+		one.idle.Reset(sessionTimeout)
+	}
+	return one
+}
+
+// keep restarts the timeouts of sessions.
+func (s *sessions) keep(ids []uint64) {
+	for _, id := range ids {
+		s.get(id)
+	}
+}
+
+func (s *sessions) add(id uint64, snapshot Snapshot) (*session, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case s.open[id] != nil:
+		return nil, errors.New("an earlier request has begun this snapshot meanwhile")
+	case len(s.open) >= maxSessions:
+		return nil, fmt.Errorf("the node has %d snapshots open for backups already", maxSessions)
+	}
+	s.open[id] = &session{snapshot: snapshot, idle: time.AfterFunc(sessionTimeout, func() { s.end(id) })}
+	return s.open[id], nil
+}
+
+func (s *sessions) end(id uint64) {
+	s.mu.Lock()
+	one := s.open[id]
+	delete(s.open, id)
+	s.mu.Unlock()
+	if one != nil {
+		one.close()
+	}
+}
+
+func (s *sessions) close() {
+	s.mu.Lock()
+	all := s.open
+	s.open = nil
+	s.mu.Unlock()
+	for _, one := range all {
+		one.close()
+	}
+}
+
+func (s *session) close() {
+	s.idle.Stop()
+	_ = s.snapshot.Close() // a reader has nothing to lose
+}

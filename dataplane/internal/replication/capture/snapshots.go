@@ -1,0 +1,132 @@
+package capture
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+)
+
+const (
+	// maxTransfers is how many snapshots Run reads at a time, at most.
+	maxTransfers = 8
+	// minTransferRate is the share of the rate, in bytes per second, that each snapshot gets if Run reads several.
+	// While a snapshot is open, its file cannot reuse free space.
+	minTransferRate = 4 << 20
+	// burst is the time whose bytes Run may take at once, at its rate.
+	burst = 50 * time.Millisecond
+	// releaseTimeout limits the call that ends an unwanted snapshot. The node ends it later in any case.
+	releaseTimeout = time.Second
+)
+
+// snapshots is the part of a run that reads snapshots.
+type snapshots struct {
+	waiting   []*partitionCopy // these partitions need a snapshot
+	transfers []*transfer      // the one that has waited longest is the first
+	paidUntil time.Time        // the pieces so far take until then, at the rate
+}
+
+// transfer is a snapshot that is being read.
+type transfer struct {
+	copy    *partitionCopy
+	source  *source
+	session uint64
+	pieces  uint64 // so many have arrived
+	chunks  partitionfile.SnapshotDecoder
+	isAsked bool
+	retryAt time.Time
+	// failingSince is that of the partition, but replies with entries do not clear it: a proxy may let only them pass.
+	failingSince time.Time
+}
+
+// requestPieces begins snapshots, and asks for their next pieces as far as the rate allows.
+func (r *run) requestPieces() {
+	now, transfers, maxBytes := time.Now(), maxTransfers, maxPieceBytes
+	if r.Rate > 0 {
+		transfers = int(min(maxTransfers, max(1, r.Rate/minTransferRate)))
+		maxBytes = int(min(maxPieceBytes, float64(r.Rate)*burst.Seconds()))
+	}
+	for len(r.transfers) < transfers && len(r.waiting) > 0 && !now.Before(r.waiting[0].retryAt) {
+		c := r.waiting[0]
+		r.choose(c) // its node may have failed meanwhile
+		r.waiting, r.transfers = r.waiting[1:], append(r.transfers, &transfer{copy: c, source: c.source, session: rand.Uint64()})
+	}
+	for _, t := range r.transfers {
+		if t.isAsked || now.Before(t.retryAt) || now.Before(r.paidUntil) {
+			continue
+		}
+		t.isAsked = true
+		q := &request{kind: kindPiece, to: t.source.node, session: t.session, partition: t.copy.id, index: t.pieces, maxBytes: maxBytes}
+		r.start(q, func(a *reply, err error) { r.takePiece(t, a, err) })
+	}
+}
+
+func (r *run) takePiece(t *transfer, a *reply, err error) {
+	at := slices.Index(r.transfers, t)
+	if at < 0 {
+		return // the partition's copy has begun again
+	}
+	c := t.copy
+	t.isAsked = false
+	if err == nil {
+		err = t.decode(a.data)
+	}
+	if err != nil {
+		r.noteFailure(c, &c.failingSince, t.source, err)
+		r.noteFailure(c, &t.failingSince, t.source, err)
+		if t.retryAt = time.Now().Add(retryPause); isNodeError(err) { // after other errors the node still has the piece
+			t.source.failedAt = time.Now()
+			r.restart(c, fmt.Errorf("snapshot of node %q: %w", t.source.node, err))
+		}
+		return
+	}
+	r.pay(len(a.data))
+	r.emit(Piece{Partition: c.id, IsFirst: t.pieces == 0, Data: a.data})
+	if t.pieces++; t.pieces == 1 {
+		_, c.at.Lineage, c.at.Position, c.at.Hash = t.chunks.State()
+	}
+	c.stage, c.failingSince, t.failingSince = copied, time.Time{}, time.Time{}
+	if r.transfers = slices.Delete(r.transfers, at, at+1); !t.chunks.IsComplete() {
+		c.stage, r.transfers = copying, append(r.transfers, t)
+	}
+}
+
+// decode verifies a piece.
+func (t *transfer) decode(piece []byte) error {
+	if err := decodeChunks(&t.chunks, piece); err != nil {
+		return nodeError(err.Error())
+	}
+	if id, _, _, _ := t.chunks.State(); id != t.copy.id {
+		return nodeError("the snapshot is of " + id.String())
+	}
+	return nil
+}
+
+// pay delays the next requests by the time of some bytes. The size of a piece is known only when it has arrived.
+func (r *run) pay(bytes int) {
+	if r.Rate <= 0 {
+		return
+	}
+	if earliest := time.Now().Add(-burst); r.paidUntil.Before(earliest) {
+		r.paidUntil = earliest
+	}
+	r.paidUntil = r.paidUntil.Add(time.Duration(float64(bytes) / float64(r.Rate) * float64(time.Second)))
+}
+
+// release ends a snapshot on its node, also after the end of the run's context.
+func (r *run) release(t *transfer) {
+	r.calls.Go(func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), releaseTimeout)
+		defer cancel()
+		_, _ = r.ask(ctx, &request{kind: kindRelease, to: t.source.node, session: t.session}) // see releaseTimeout
+	})
+}
+
+func (r *run) endTransfers() {
+	for _, t := range r.transfers {
+		r.release(t)
+	}
+}

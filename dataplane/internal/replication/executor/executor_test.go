@@ -1,0 +1,272 @@
+package executor
+
+import (
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/clock"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
+)
+
+// memoryState is a replica's state, without idempotency keys and expiry.
+type memoryState map[string]*entry.Entry
+
+func (s memoryState) Lookup(key []byte) (entry.Version, bool, error) {
+	_, v, ok, err := s.Get(key)
+	return v, ok, err
+}
+
+func (s memoryState) Get(key []byte) ([]byte, entry.Version, bool, error) {
+	e := s[string(key)]
+	if e == nil {
+		return nil, entry.Version{}, false, nil
+	}
+	return e.Value, entry.Version{Sequence: e.Sequence}, true, nil
+}
+
+func (s memoryState) Request(entry.RequestID) (entry.Result, bool, bool) {
+	return entry.Result{}, false, false
+}
+
+func (s memoryState) IdempotencyResult(entry.IdempotencyID) (entry.IdempotencyResult, bool, error) {
+	return entry.IdempotencyResult{}, false, nil
+}
+
+func (s memoryState) NextExpiry() entry.LoggedTime { return 0 }
+
+func (s memoryState) Expired(entry.LoggedTime, int) ([][]byte, error) { return nil, nil }
+
+func (memoryState) Hash() uint64 { return 0 }
+
+func (s memoryState) ForgetDamage() {}
+
+func (s memoryState) SetLoggedNow(entry.LoggedTime) {}
+
+func (s memoryState) Apply(entries []*entry.Entry) {
+	for _, e := range entries {
+		switch e.Kind {
+		case entry.Put:
+			s[string(e.Key)] = e
+		case entry.Delete:
+			delete(s, string(e.Key))
+		}
+	}
+}
+
+// testDisk keeps written records unsynced until the test calls sync.
+type testDisk struct {
+	mu      sync.Mutex
+	waiting []func()
+	records int
+}
+
+func (d *testDisk) Append(records []entry.Record, done func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.records += len(records)
+	d.waiting = append(d.waiting, done)
+}
+
+// sync ends all writes that wait, and returns their number.
+func (d *testDisk) sync() (n int) {
+	d.mu.Lock()
+	waiting := d.waiting
+	d.waiting = nil
+	d.mu.Unlock()
+	for _, done := range waiting {
+		done()
+	}
+	return len(waiting)
+}
+
+// testHost is a node without limits. It puts the functions of Go into reads, and does not run them.
+type testHost struct{ reads chan func() }
+
+func (testHost) Fenced() error                      { return nil }
+func (testHost) Backpressure() replica.Backpressure { return replica.NoBackpressure }
+func (testHost) LearnerLimit() int                  { return replica.Unlimited }
+func (testHost) TakeEntries(int) int                { return replica.Unlimited }
+func (testHost) Report(replica.Finding)             {}
+func (h testHost) Go(read func())                   { h.reads <- read }
+
+// memoryDriver keeps the states of replicas in memory, and publishes nothing.
+type memoryDriver struct{}
+
+func (memoryDriver) Open(partition.ID, uint32) replica.State { return memoryState{} }
+func (memoryDriver) Drop(partition.ID)                       {}
+func (memoryDriver) Publish(partition.ID, *replica.View)     {}
+
+// startExecutor starts the executor of a node that has the only replica of each of 16 partitions.
+func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop func()) {
+	t.Helper()
+	e = New(Config{
+		InboxBytes: limit, Now: clock.Now, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Links: peer.NewLinks(peer.Config{}, nil),
+		Host: testHost{}, Workers: testHost{reads: make(chan func(), 2)}, Log: d, Throttle: testHost{},
+	})
+	self := replica.Peer{Node: "n1", Store: 11, Incarnation: partition.Incarnation{Number: 1, ID: 1}}
+	m := &partition.Map{
+		Version: 1, Settings: partition.Settings{Partitions: 16, ReplicationFactor: 1, MinInSync: 1},
+		Nodes: []partition.Node{{ID: self.Node, Store: self.Store, IncarnationNumber: self.Incarnation.Number, IncarnationID: self.Incarnation.ID}},
+	}
+	for id := range partition.ID(16) {
+		m.Partitions = append(m.Partitions, partition.Configuration{
+			ID: id, Epoch: 1, Lineage: 1, MinInSync: 1, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: 11}},
+		})
+	}
+	for i := range replica.Shards {
+		e.AddShard(i, replica.NewShard(replica.Config{
+			Self: self, Timings: replica.DefaultTimings(), StartedAt: clock.Now(),
+			Owns:   func(id partition.ID) bool { return replica.ShardOf(id) == i },
+			Driver: memoryDriver{},
+		}))
+	}
+	Set{e}.SetMap(m)
+	quit := make(chan struct{})
+	var running sync.WaitGroup
+	running.Go(func() { e.Run(quit) })
+	return e, sync.OnceFunc(func() {
+		close(quit)
+		running.Wait()
+	})
+}
+
+// result has the arguments of an operation's done function.
+type result struct {
+	answer   replica.Answer
+	delivery routing.Delivery
+}
+
+func submitPut(e *Executor, id partition.ID, counter uint64, value []byte) <-chan result {
+	end := make(chan result, 1)
+	e.Submit(replica.Operation{
+		Action: replica.Put, Partition: id, Epoch: 1, Key: []byte("k"), Value: value,
+		Request: entry.RequestID{Origin: 11, Incarnation: 1, Counter: counter}, LowestOpen: 1, Deadline: clock.Now().Add(time.Minute),
+	}, func(a replica.Answer, d routing.Delivery) { end <- result{a, d} })
+	return end
+}
+
+func TestWritesAreAnsweredAfterSync(t *testing.T) {
+	t.Parallel()
+	var d testDisk
+	e, stop := startExecutor(t, 1<<20, &d)
+	defer stop()
+	var results []<-chan result
+	for id := range partition.ID(16) {
+		results = append(results, submitPut(e, id, uint64(id)+1, []byte("v")))
+	}
+	done := make(chan struct{})
+	var syncing sync.WaitGroup
+	syncing.Go(func() {
+		ticks := time.NewTicker(time.Millisecond)
+		defer ticks.Stop()
+		for {
+			select {
+			case <-done:
+				return
+			case <-ticks.C:
+				d.sync()
+			}
+		}
+	})
+	for id, end := range results {
+		if got := <-end; got.delivery != routing.Replied || got.answer.Outcome != replica.Done || got.answer.Partition != partition.ID(id) {
+			t.Errorf("write to %v: got %+v, want Done from that partition", partition.ID(id), got)
+		}
+	}
+	close(done)
+	syncing.Wait()
+	if held := e.held.Load(); held != 0 {
+		t.Errorf("got %d held bytes after all answers, want 0", held)
+	}
+}
+
+func TestOperationsAboveLimitAreRejected(t *testing.T) {
+	t.Parallel()
+	var d testDisk // never syncs, so no write is answered
+	e, stop := startExecutor(t, 10_000, &d)
+	defer stop()
+	first := submitPut(e, 0, 1, make([]byte, 6_000))
+	second := submitPut(e, 0, 2, make([]byte, 6_000))
+	if got := <-second; got.delivery != routing.Replied || got.answer.Outcome != replica.Overloaded || got.answer.Epoch != 0 {
+		t.Errorf("write above the limit: got %+v, want Overloaded without an epoch", got)
+	}
+	stop()
+	if got := <-first; got.delivery == routing.Replied {
+		t.Errorf("write that is not synced, after stop: got %+v, want no reply", got)
+	}
+	if got := <-submitPut(e, 0, 3, nil); got.delivery != routing.NeverSent {
+		t.Errorf("write after stop: got %+v, want NeverSent", got)
+	}
+}
+
+func TestStatusCountsServedPartitions(t *testing.T) {
+	t.Parallel()
+	var d testDisk
+	e, stop := startExecutor(t, 1<<20, &d)
+	defer stop()
+	waittest.Eventually(t, "all partitions served", func() bool {
+		d.sync()
+		s := e.Status()
+		return s.Serving == 16 && s.NotServing == 0
+	})
+}
+
+func TestLongBatchDoesNotDelayNextTick(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		now := func() replica.Time { return replica.Time(time.Now().UnixNano()) }
+		e, began := New(Config{Now: now}), now()
+		e.AddShard(0, replica.NewShard(replica.Config{Timings: replica.DefaultTimings(), StartedAt: began}))
+		time.Sleep(TickInterval / 2) //nolint:forbidigo // the batch takes this long, in virtual time
+		e.scheduleTick(began, true)
+		<-e.ticker.C
+		if got := now().Sub(began); got != TickInterval {
+			t.Errorf("got %v between two ticks, want %v", got, TickInterval)
+		}
+	})
+}
+
+// The disk does not answer the read of a cold operation. That delays no other one, but takes room in the inbox.
+func TestColdOperationDelaysNoOther(t *testing.T) {
+	t.Parallel()
+	var d testDisk
+	e, stop := startExecutor(t, 10_000, &d)
+	defer stop()
+	waittest.Eventually(t, "all partitions served", func() bool {
+		d.sync()
+		return e.Status().Serving == 16
+	})
+	reads := e.Workers.(testHost).reads
+	e.Published = make(Published, 1)
+	e.Published.Install(0, openStorage(t).CreatePartition(0, 1))
+	submit := func(op replica.Operation) <-chan result {
+		end := make(chan result, 1)
+		op.Epoch, op.Key, op.Deadline = 1, []byte("k"), clock.Now().Add(time.Minute)
+		e.Submit(op, func(a replica.Answer, d routing.Delivery) { end <- result{a, d} })
+		return end
+	}
+	cold := replica.Operation{Action: replica.Put, Value: make([]byte, 6_000), Idempotency: &entry.Idempotency{}}
+	first, second := submit(cold), submit(cold)
+	if len(reads) != 1 {
+		t.Fatalf("got %d reads from the disk, want one for the operation that fits", len(reads))
+	}
+	if got := <-second; got.answer.Outcome != replica.Overloaded {
+		t.Errorf("cold write above the limit: got %+v, want Overloaded", got)
+	}
+	if got := <-submit(replica.Operation{Action: replica.Get, Partition: 1}); got.answer.Outcome != replica.NotFound {
+		t.Errorf("read behind the cold write: got %+v, want NotFound", got)
+	}
+	stop()
+	(<-reads)()
+	if got := <-first; got.delivery != routing.NeverSent || e.held.Load() != 0 {
+		t.Errorf("cold write after stop: got %+v and %d held bytes, want NeverSent and 0", got, e.held.Load())
+	}
+}

@@ -1,0 +1,357 @@
+package executor
+
+import (
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Published has what other goroutines may know about the replicas on this node, indexed by
+// partition. It answers reads without the executor. An element is nil if there is no replica. The
+// length never changes, and all methods are safe for concurrent use.
+type Published []atomic.Pointer[publishedReplica]
+
+// publishedReplica is immutable, except for the end of its view's lease or grant. Both fields are replaced
+// together, so a view never comes with the state of another replica.
+type publishedReplica struct {
+	state *storage.Partition
+	view  *replica.View // nil: only stale reads are allowed
+}
+
+// load returns a partition's replica; nil if there is none, or no such partition. A diverged replica counts as none.
+func (p Published) load(id partition.ID) *publishedReplica {
+	if int(id) >= len(p) {
+		return nil
+	}
+	at := p[id].Load()
+	if at != nil && at.view != nil && at.view.Diverged {
+		return nil
+	}
+	return at
+}
+
+// Install publishes the state of a new replica. Its view follows with the next Publish.
+func (p Published) Install(id partition.ID, state *storage.Partition) {
+	p[id].Store(&publishedReplica{state: state})
+}
+
+// Remove removes a deleted replica.
+func (p Published) Remove(id partition.ID) { p[id].Store(nil) }
+
+// Publish replaces the view of a replica, and reports whether the replica begins to serve as
+// primary. Only the partition's executor calls it.
+func (p Published) Publish(id partition.ID, view *replica.View) (begins bool) {
+	old := p[id].Load()
+	if old == nil || view == nil {
+		return false
+	}
+	p[id].Store(&publishedReplica{state: old.state, view: view})
+	return view.Serving && (old.view == nil || !old.view.Serving || old.view.Lineage != view.Lineage)
+}
+
+// Serves reports whether this node's replica answers requests in the epoch of the configuration: as
+// primary, or as a secondary with a read grant. A grant also shows that the primary serves.
+func (p Published) Serves(c *partition.Configuration, self partition.NodeID, now replica.Time) bool {
+	at := p[c.ID].Load()
+	if at == nil || at.view == nil || at.view.Epoch != c.Epoch {
+		return false
+	}
+	if c.Primary == self {
+		return at.view.Serving
+	}
+	return at.view.MayReadClean(now)
+}
+
+// Read answers a linearizable read from this node's replica, if a lease or a read grant allows it.
+// The result is then metrics.ReadLocal. Any other result is the reason to ask the primary.
+//
+// Read takes these steps, in this order (see replica.View):
+//
+//  1. load the published replica
+//  2. on a secondary: check that the key is clean
+//  3. read the value
+//  4. load the published replica again, and check that state and epoch are the same
+//  5. read the clock, and check the lease or the grant
+//
+// Step 4 is for a reader that was paused after step 3. Another node may have been primary in the
+// meantime, and this node may be primary again.
+func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica.Answer, metrics.Read) {
+	before := p.load(op.Partition)
+	if before == nil || before.view == nil {
+		return replica.Answer{}, metrics.ReadForwarded
+	}
+	if v := before.view; !v.Serving {
+		if v.GrantUntil() == replica.NoTime {
+			return replica.Answer{}, metrics.ReadForwarded
+		}
+		if !v.DirtyKeys.IsClean(op.Key) {
+			return replica.Answer{}, metrics.ReadDirty
+		}
+	}
+	a, version, ok := lookup(before.state, op)
+	switch {
+	case !ok:
+		return a, metrics.ReadForwarded
+	case version.Expires != entry.Never:
+		return replica.Answer{}, metrics.ReadTTL
+	}
+	after := p[op.Partition].Load()
+	if !before.validAfter(after, now) {
+		return replica.Answer{}, metrics.ReadForwarded
+	}
+	a.Epoch, a.Lineage = after.view.Epoch, after.view.Lineage
+	return a, metrics.ReadLocal
+}
+
+// validAfter reports whether a value that was read from p is a linearizable answer. The parameter after
+// is what was published after the read, and nil if the replica was removed meanwhile.
+func (p *publishedReplica) validAfter(after *publishedReplica, now func() replica.Time) bool {
+	if after == nil || after.state != p.state || after.view == nil || after.view.Epoch != p.view.Epoch {
+		return false
+	}
+	t := now()
+	return after.view.MayRead(t) || after.view.MayReadClean(t)
+}
+
+// ReadStale answers from this node's replica without a lease, so the value may be old. It returns
+// false if there is no replica.
+func (p Published) ReadStale(op *replica.Operation) (replica.Answer, bool) {
+	at := p.load(op.Partition)
+	if at == nil {
+		return replica.Answer{}, false
+	}
+	a, version, ok := lookup(at.state, op)
+	if version.Expires != entry.Never {
+		a.ExpiresIn = version.TimeLeft(at.state.LoggedNow())
+	}
+	if at.view != nil {
+		a.Epoch, a.Lineage = at.view.Epoch, at.view.Lineage
+	}
+	return a, ok
+}
+
+// lookup reads a value. The version is zero if there is none. ok is false if storage failed. The
+// caller then sends the read to a replica, which answers with the error.
+func lookup(state *storage.Partition, op *replica.Operation) (a replica.Answer, version entry.Version, ok bool) {
+	value, size, version, found, err := state.GetUpTo(op.Key, op.MaxValueSize)
+	if err != nil {
+		return replica.Answer{}, entry.Version{}, false
+	}
+	a = replica.Answer{Outcome: replica.NotFound, Partition: op.Partition}
+	if found {
+		a.Outcome, a.Value = replica.Found, value
+		a.OmittedSize, a.Format = size, version.Format
+		a.Result = entry.Result{Sequence: version.Sequence}
+		return a, version, true
+	}
+	return a, entry.Version{}, true
+}
+
+// Changes returns what this node's replica knows of a followed partition; false if there is none. Applied
+// entries are committed, so no lease is needed.
+func (p Published) Changes(f watch.Followed, now func() replica.Time) (watch.Batch, bool) {
+	for {
+		before := p.load(f.Partition)
+		if before == nil || before.view == nil {
+			return watch.Batch{}, false
+		}
+		b := watch.ReadBatch(f.Partition, before.view.Lineage, before.state.History(), f.At)
+		after := p[f.Partition].Load()
+		if after == nil || after.view == nil || after.view.Lineage != before.view.Lineage || after.state != before.state {
+			continue // the entries may be those of another lineage
+		}
+		t := now()
+		b.IsServing = after.view.MayRead(t) || after.view.MayReadClean(t)
+		return b, true
+	}
+}
+
+// HasNews reports whether Changes may return anything new. HasNews is much cheaper, because it does not
+// read the clock.
+func (p Published) HasNews(f *watch.Followed) bool {
+	if int(f.Partition) >= len(p) {
+		return false
+	}
+	at := p[f.Partition].Load()
+	return at == nil || at.view == nil || !f.IsKnown || f.At.Lineage != at.view.Lineage || at.state.History().Last() > f.At.Sequence
+}
+
+// List returns a linearizable page of the partitions that this node's replicas may serve now, and the
+// other partitions. It takes the steps of Read for each partition. Instead of one key, all keys of a
+// secondary must be clean when its scan begins.
+func (p Published) List(q *listing.Query, partitions []partition.ID, now func() replica.Time) (page listing.Page, others []partition.ID) {
+	// Scans that begin in another order can deadlock with flushes: see storage.Scan.
+	partitions = slices.Compact(slices.Sorted(slices.Values(partitions)))
+	if q.Count {
+		return p.count(partitions, q.Stale, now)
+	}
+	for len(partitions) > 0 {
+		sources := make([]listing.Source, 0, len(partitions))
+		for _, id := range partitions {
+			if s := p.scan(id, q.Stale); s != nil {
+				sources = append(sources, s)
+			} else {
+				others = append(others, id)
+			}
+		}
+		page, err := listing.Merge(q, sources)
+		for _, s := range sources {
+			s.(*replicaScan).Close()
+		}
+		var failed *listing.SourceError
+		errors.As(err, &failed) // storage has reported the error
+		valid := partitions[:0:0]
+		isValid := p.validAfter(sources, now)
+		for i, s := range sources {
+			s := s.(*replicaScan)
+			if failed != nil && failed.Source == s || !q.Stale && !isValid[i] {
+				others = append(others, s.id)
+			} else {
+				valid = append(valid, s.id)
+			}
+		}
+		if len(valid) == len(sources) {
+			if q.Offsets {
+				page.Offsets = offsetsOf(sources)
+			}
+			return page, others
+		}
+		partitions = valid // the page is made again, because it has keys of the other partitions
+	}
+	return listing.Page{}, others
+}
+
+// count is List for a query that asks for the number of keys. It reads no file.
+func (p Published) count(partitions []partition.ID, stale bool, now func() replica.Time) (page listing.Page, others []partition.ID) {
+	type reading struct {
+		id            partition.ID
+		keys          int64
+		before, after *publishedReplica
+	}
+	readings := make([]reading, 0, len(partitions))
+	for _, id := range partitions {
+		at := p.listable(id, stale)
+		if at == nil {
+			others = append(others, id)
+			continue
+		}
+		keys := at.state.Size().Keys
+		readings = append(readings, reading{id, keys, at, p[id].Load()})
+	}
+	t := now()
+	for _, r := range readings {
+		if stale || r.before.validAfter(r.after, func() replica.Time { return t }) {
+			page.Count += uint64(r.keys)
+		} else {
+			others = append(others, r.id)
+		}
+	}
+	return page, others
+}
+
+// validAfter reports for each source whether its keys are a linearizable answer. It reads the clock
+// only once, because each reading is a system call.
+func (p Published) validAfter(sources []listing.Source, now func() replica.Time) []bool {
+	after := make([]*publishedReplica, len(sources))
+	for i, s := range sources {
+		after[i] = p[s.(*replicaScan).id].Load()
+	}
+	t, valid := now(), make([]bool, len(sources))
+	for i, s := range sources {
+		valid[i] = s.(*replicaScan).published.validAfter(after[i], func() replica.Time { return t })
+	}
+	return valid
+}
+
+func offsetsOf(sources []listing.Source) []listing.PartitionOffset {
+	offsets := make([]listing.PartitionOffset, len(sources))
+	for i, s := range sources {
+		s := s.(*replicaScan)
+		offsets[i] = listing.PartitionOffset{Partition: s.id, Lineage: s.lineage, Sequence: s.Applied()}
+	}
+	return offsets
+}
+
+// listable returns a replica whose keys may all be read now; nil if this node may not serve the partition.
+func (p Published) listable(id partition.ID, stale bool) *publishedReplica {
+	at := p.load(id)
+	if at == nil || !stale && (at.view == nil || !at.view.Serving && (at.view.GrantUntil() == replica.NoTime || !at.view.DirtyKeys.AllClean())) {
+		return nil
+	}
+	return at
+}
+
+// scan begins a scan of a replica; nil if this node may not serve the partition.
+func (p Published) scan(id partition.ID, stale bool) *replicaScan {
+	at := p.listable(id, stale)
+	if at == nil {
+		return nil
+	}
+	s, err := at.state.Scan()
+	if err != nil {
+		return nil
+	}
+	out := &replicaScan{Scan: s, id: id, published: at, logged: at.state.LoggedNow()}
+	if at.view != nil {
+		out.lineage = at.view.Lineage
+	}
+	return out
+}
+
+// replicaScan is the scan of a replica as a source of a page.
+type replicaScan struct {
+	*storage.Scan
+	id        partition.ID
+	published *publishedReplica
+	lineage   uint32
+	logged    entry.LoggedTime // the logged time at the start of the scan
+}
+
+// Item implements listing.Source.
+func (s *replicaScan) Item(withValue bool) (listing.Item, error) {
+	i, err := s.Scan.Item(withValue)
+	out := listing.Item{Name: i.Key, ETag: entry.ETag{Lineage: s.lineage, Sequence: i.Version.Sequence}, Format: i.Version.Format, Size: i.Size, Value: i.Value}
+	if expires := i.Version.Expires; expires != entry.Never {
+		out.HasTTL = true
+		out.ExpiresIn = time.Duration(max(expires, s.logged)-s.logged) * time.Millisecond
+	}
+	return out, err
+}
+
+// IsCold reports whether an operation may have to read the partition's file.
+func (p Published) IsCold(op *replica.Operation) bool {
+	at := p.load(op.Partition)
+	return at != nil && (op.Transaction != nil || op.Idempotency != nil || !at.state.IsInMemory(op.Key))
+}
+
+// warm reads what an operation needs into the page cache, so that the executor does not wait for the disk.
+// It may block. It ignores errors: the executor gets the same errors, and reports them.
+func (p Published) warm(op *replica.Operation) {
+	at := p.load(op.Partition)
+	if at == nil {
+		return
+	}
+	state := at.state
+	if op.Idempotency != nil {
+		_, _, _ = state.IdempotencyResult(op.Idempotency.ID)
+	}
+	switch {
+	case op.Transaction != nil:
+		for key := range op.Transaction.Keys {
+			_, _, _ = state.Lookup(key)
+		}
+	case op.Action == replica.Get, op.Action == replica.Touch:
+		_, _, _, _, _ = state.GetUpTo(op.Key, op.MaxValueSize)
+	default:
+		_, _, _ = state.Lookup(op.Key)
+	}
+}

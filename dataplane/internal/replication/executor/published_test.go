@@ -1,0 +1,257 @@
+package executor
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// openStorage opens storage in an empty directory. The end of the test closes it.
+func openStorage(t testing.TB) *storage.Engine {
+	t.Helper()
+	engine, err := storage.Open(storage.Options{Dir: t.TempDir(), NodeID: "n1", AddressSpace: 1 << 30})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := engine.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return engine
+}
+
+func TestReadNeedsViewAndLease(t *testing.T) {
+	t.Parallel()
+	engine := openStorage(t)
+	empty, current := engine.CreatePartition(0, 7), engine.CreatePartition(0, 7)
+	current.Apply([]*entry.Entry{{Position: entry.Position{Sequence: 1, Epoch: 3}, Kind: entry.Put, Key: []byte("k"), Value: []byte("v")}})
+	now := func() replica.Time { return 100 }
+	serving := (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(101)
+
+	p := make(Published, 2)
+	get := func() (replica.Answer, bool) {
+		a, result := p.Read(&replica.Operation{Action: replica.Get, Partition: 0, Key: []byte("k")}, now)
+		return a, result == metrics.ReadLocal
+	}
+	if _, ok := get(); ok {
+		t.Error("read answered without a replica")
+	}
+	p.Install(0, current)
+	if _, ok := get(); ok {
+		t.Error("read answered without a view")
+	}
+	if !p.Publish(0, serving) {
+		t.Error("first serving view: Publish returned false, want true")
+	}
+	a, ok := get()
+	if !ok || a.Outcome != replica.Found || string(a.Value) != "v" || a.Lineage != 7 || a.Epoch != 3 || a.Result.Sequence != 1 {
+		t.Errorf("read with a lease: got %+v, %t", a, ok)
+	}
+	if p.Publish(0, (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(100)) {
+		t.Error("renewed lease: Publish returned true, want false")
+	}
+	if _, ok := get(); ok {
+		t.Error("read answered after the lease ended")
+	}
+	p.Publish(0, &replica.View{Epoch: 3, Lineage: 7, Serving: true, SoleReplica: true})
+	if _, ok := get(); !ok {
+		t.Error("read on the only in-sync replica not answered, want an answer without a lease")
+	}
+	p.Install(0, empty)
+	if _, ok := get(); ok {
+		t.Error("read answered from a new state with the view of the old one")
+	}
+	if a, ok := p.ReadStale(&replica.Operation{Partition: 0, Key: []byte("k")}); !ok || a.Outcome != replica.NotFound {
+		t.Errorf("stale read: got %+v, %t, want NotFound", a, ok)
+	}
+	if _, ok := p.ReadStale(&replica.Operation{Partition: 9}); ok {
+		t.Error("stale read of a partition that does not exist answered")
+	}
+}
+
+// A reader may be paused after it has read a value. A new view does not make that value valid if
+// the state or the epoch has changed.
+func TestReadIsInvalidAfterStateOrEpochChange(t *testing.T) {
+	t.Parallel()
+	state, other := &storage.Partition{}, &storage.Partition{}
+	view := func(epoch partition.Epoch) *replica.View {
+		return &replica.View{Epoch: epoch, Serving: true, SoleReplica: true}
+	}
+	before := &publishedReplica{state: state, view: view(3)}
+	for _, test := range []struct {
+		name  string
+		after *publishedReplica
+		want  bool
+	}{
+		{"no change", before, true},
+		{"newer view of the same epoch", &publishedReplica{state: state, view: view(3)}, true},
+		{"primary again in a later epoch", &publishedReplica{state: state, view: view(5)}, false},
+		{"another state", &publishedReplica{state: other, view: view(3)}, false},
+		{"another state without a view", &publishedReplica{state: other}, false},
+		{"replica removed", nil, false},
+	} {
+		if got := before.validAfter(test.after, func() replica.Time { return 1 }); got != test.want {
+			t.Errorf("%s: got %t, want %t", test.name, got, test.want)
+		}
+	}
+}
+
+// TestReadOnSecondary covers each result of a read on a secondary (R1).
+func TestReadOnSecondary(t *testing.T) {
+	t.Parallel()
+	engine := openStorage(t)
+	put := func(sequence uint64, key string) *entry.Entry {
+		return &entry.Entry{Position: entry.Position{Sequence: sequence, Epoch: 3}, Kind: entry.Put, Key: []byte(key), Value: []byte("v")}
+	}
+	driver := &storageDriver{engine: engine}
+	now := replica.Time(time.Hour)
+	shard := replica.NewShard(replica.Config{
+		Self: replica.Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}}, StartedAt: now,
+		Driver: driver,
+	})
+	conf := partition.Configuration{Epoch: 3, Lineage: 7, MinInSync: 2, Primary: "n2", Replicas: []partition.Replica{{Node: "n1", Store: 1}, {Node: "n2", Store: 2}}}
+	shard.SetMap(now, &partition.Map{
+		Settings:   partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 2},
+		Nodes:      []partition.Node{{ID: "n1", Store: 1, IncarnationNumber: 1}, {ID: "n2", Store: 2, IncarnationNumber: 1}},
+		Partitions: []partition.Configuration{conf},
+	})
+	primary := replica.Peer{Node: "n2", Store: 2, Incarnation: partition.Incarnation{Number: 1}}
+	beacon := func(id, lastReply uint64) {
+		shard.Step(now, primary, &replica.Message{Kind: replica.BeaconMessage, Beacon: &replica.Beacon{
+			ID: id, Lease: time.Second, LastReply: lastReply, Claims: []replica.Claim{{Epoch: 3, Grant: 500 * time.Millisecond}},
+		}})
+	}
+	state := engine.CreatePartition(0, 7)
+	state.Apply([]*entry.Entry{put(1, "k")})
+	p := make(Published, 1)
+	p.Install(0, state)
+	read := func(key string) metrics.Read {
+		p.Publish(0, driver.view)
+		_, result := p.Read(&replica.Operation{Action: replica.Get, Key: []byte(key)}, func() replica.Time { return now })
+		return result
+	}
+	check := func(when, key string, want metrics.Read) {
+		t.Helper()
+		if got := read(key); got != want {
+			t.Errorf("%s: got result %d, want %d", when, got, want)
+		}
+	}
+	check("without a grant", "k", metrics.ReadForwarded)
+	beacon(1, 0)
+	check("with a grant that follows no reply", "k", metrics.ReadForwarded)
+	beacon(2, 1)
+	check("with a grant", "k", metrics.ReadLocal)
+	shard.Step(now, primary, &replica.Message{Kind: replica.Append, Epoch: 3, Entries: []*entry.Entry{put(1, "dirty")}})
+	check("dirty key", "dirty", metrics.ReadDirty)
+	check("clean key, while another one is dirty", "k", metrics.ReadLocal)
+	expiring := put(2, "expiring")
+	expiring.Expires = 1
+	state.Apply([]*entry.Entry{expiring})
+	check("value with a TTL", "expiring", metrics.ReadTTL)
+	now = now.Add(500 * time.Millisecond)
+	check("after the grant ended", "k", metrics.ReadForwarded)
+}
+
+func TestServes(t *testing.T) {
+	t.Parallel()
+	p := make(Published, 1)
+	c := &partition.Configuration{Epoch: 3, MinInSync: 2, Primary: "n1"}
+	for name, test := range map[string]struct {
+		view *replica.View
+		self partition.NodeID
+		want bool
+	}{
+		"serving primary":               {&replica.View{Epoch: 3, Serving: true}, "n1", true},
+		"primary in a takeover":         {&replica.View{Epoch: 3}, "n1", false},
+		"replica in another epoch":      {&replica.View{Epoch: 2, Serving: true}, "n1", false},
+		"secondary with a grant":        {(&replica.View{Epoch: 3}).Until(101), "n2", true},
+		"secondary with an ended grant": {(&replica.View{Epoch: 3}).Until(100), "n2", false},
+		"secondary without a grant":     {&replica.View{Epoch: 3}, "n2", false},
+	} {
+		p.Install(0, &storage.Partition{})
+		p.Publish(0, test.view)
+		if got := p.Serves(c, test.self, 100); got != test.want {
+			t.Errorf("%s: got %t, want %t", name, got, test.want)
+		}
+	}
+	p.Remove(0)
+	if p.Serves(c, "n1", 100) {
+		t.Error("Serves returned true without a replica")
+	}
+}
+
+// storageDriver keeps the states of replicas in an engine, and remembers the last view.
+type storageDriver struct {
+	memoryDriver
+	engine *storage.Engine
+	view   *replica.View
+}
+
+func (d *storageDriver) Open(id partition.ID, lineage uint32) replica.State {
+	return d.engine.CreatePartition(id, lineage)
+}
+
+func (d *storageDriver) Publish(_ partition.ID, view *replica.View) { d.view = view }
+
+// A flush that needs a larger memory map waits for the scans of its file, and blocks new scans. So two lists with
+// opposite orders could wait for each other, and a list with two scans of one file for itself.
+func TestListScansEachPartitionOnceInOrder(t *testing.T) {
+	t.Parallel()
+	engine, p := openStorage(t), make(Published, 3)
+	for id := range partition.ID(len(p)) {
+		p.Install(id, engine.CreatePartition(id, 7))
+	}
+	q := &listing.Query{Limit: 1, MaxBytes: 1 << 10, Stale: true, Offsets: true}
+	page, _ := p.List(q, []partition.ID{2, 0, 1, 2}, func() replica.Time { return 1 })
+	var scanned []partition.ID
+	for _, at := range page.Offsets { // each scan adds one, in the order in which the scans began
+		scanned = append(scanned, at.Partition)
+	}
+	if want := []partition.ID{0, 1, 2}; !slices.Equal(scanned, want) {
+		t.Errorf("got scans of %v, want %v", scanned, want)
+	}
+}
+
+func TestCountHasOnlyPartitionsThatMayBeRead(t *testing.T) {
+	t.Parallel()
+	engine, p := openStorage(t), make(Published, 7)
+	for id, view := range []*replica.View{
+		(&replica.View{Epoch: 3, Serving: true}).Until(101),
+		(&replica.View{Epoch: 3, DirtyKeys: &replica.DirtyKeys{}}).Until(101),
+		(&replica.View{Epoch: 3, Serving: true}).Until(100),                   // the lease has ended
+		(&replica.View{Epoch: 3, DirtyKeys: &replica.DirtyKeys{}}).Until(100), // the grant has ended
+		{Epoch: 3}, // a secondary without a grant
+		nil,
+	} {
+		state := engine.CreatePartition(partition.ID(id), 7)
+		for i := range uint64(1) << id { // so the sum shows which partitions it has
+			state.Apply([]*entry.Entry{{Position: entry.Position{Sequence: i + 1, Epoch: 3}, Kind: entry.Put, Key: []byte{byte(i)}}})
+		}
+		p.Install(partition.ID(id), state)
+		p.Publish(partition.ID(id), view)
+	}
+	page, others := p.List(&listing.Query{Count: true}, []partition.ID{0, 1, 1, 2, 3, 4, 5, 6}, func() replica.Time { return 100 })
+	if slices.Sort(others); page.Count != 1+2 || len(page.Items) != 0 || !slices.Equal(others, []partition.ID{2, 3, 4, 5, 6}) {
+		t.Errorf("got %+v without %v, want the 3 keys of partitions 0 and 1", page, others)
+	}
+}
+
+func BenchmarkCount(b *testing.B) {
+	p, all := make(Published, 16384), make([]partition.ID, 16384)
+	for id := range partition.ID(len(p)) {
+		all[id] = id
+		p.Install(id, &storage.Partition{})
+		p.Publish(id, &replica.View{Serving: true, SoleReplica: true})
+	}
+	for b.Loop() {
+		p.List(&listing.Query{Count: true}, all, func() replica.Time { return 1 })
+	}
+}

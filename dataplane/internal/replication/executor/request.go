@@ -1,0 +1,214 @@
+package executor
+
+import (
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+)
+
+// request is an operation that an executor has accepted and not answered. The request is the
+// operation's Tag, and so comes back with the answer. Either done or reply is set.
+type request struct {
+	done    func(replica.Answer, routing.Delivery) // this node's gateway sent the operation
+	reply   func(body []byte)                      // another node forwarded the operation
+	size    int64                                  // bytes in memory
+	maxSize int                                    // MaxValueSize of the operation
+
+	// The request reserves these bytes in largeWrites until reservedUntil.
+	reserved      int64
+	reservedUntil replica.Time
+
+	// previous and next are the neighbours in requestList.
+	previous, next *request
+}
+
+// Submit gives an operation of this node's gateway to its replica. It calls done once, on any
+// goroutine.
+func (e *Executor) Submit(op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+	e.submit(op, &request{done: done, maxSize: op.MaxValueSize})
+}
+
+// SubmitForwarded gives a forwarded operation of another node to its replica. It calls reply once,
+// on any goroutine.
+func (e *Executor) SubmitForwarded(op replica.Operation, reply func(body []byte)) {
+	e.submit(op, &request{reply: reply, maxSize: op.MaxValueSize})
+}
+
+// submit rejects the operation at once if too many bytes wait already. A cold operation reaches the inbox
+// after another goroutine has waited for the disk.
+func (e *Executor) submit(op replica.Operation, r *request) {
+	r.size = operationSize(&op)
+	op.Tag = r
+	switch {
+	case e.held.Add(r.size) > e.limitFor(&op):
+		e.held.Add(-r.size)
+		e.Metrics.OperationsRefused[metrics.RefusedByInbox].Inc()
+		r.rejectOverloaded(&op)
+	case e.Published.IsCold(&op):
+		cold := op // the copy keeps op on the stack
+		e.Workers.Go(func() {
+			e.Published.warm(&cold)
+			e.enqueue(&cold, r)
+		})
+	default:
+		e.enqueue(&op, r)
+	}
+}
+
+func (e *Executor) enqueue(op *replica.Operation, r *request) {
+	if !e.inbox.addOperation(op) {
+		e.held.Add(-r.size)
+		r.reject(op)
+	}
+}
+
+// limitFor returns how many bytes may wait, the operation included. Large writes leave an eighth of
+// InboxBytes to small ones.
+func (e *Executor) limitFor(op *replica.Operation) int64 {
+	if len(op.Value) >= replica.LargeValue {
+		return e.InboxBytes - e.InboxBytes/8
+	}
+	return e.InboxBytes
+}
+
+// operationOverhead is roughly the memory of an operation without its key and value, in bytes.
+const operationOverhead = 512
+
+func operationSize(op *replica.Operation) int64 {
+	return int64(operationOverhead + len(op.Key) + len(op.Value))
+}
+
+// answer ends the request with its replica's answer.
+func (r *request) answer(a replica.Answer) {
+	a.Tag = nil
+	a.OmitLongValue(r.maxSize)
+	r.finish(&a, routing.Replied)
+}
+
+// finish answers this node's gateway, or the other node. Only the gateway gets the delivery: another
+// node learns the delivery from the end of its call.
+func (r *request) finish(a *replica.Answer, d routing.Delivery) {
+	if r.done != nil {
+		r.done(*a, d)
+		return
+	}
+	peer.Reply(r.reply, a)
+}
+
+// rejectOverloaded ends an operation for which there is no memory. The replica did not look up the
+// request ID. So the answer has no epoch, and proves nothing about other attempts (Q4).
+func (r *request) rejectOverloaded(op *replica.Operation) {
+	r.finish(&replica.Answer{Outcome: replica.Overloaded, Partition: op.Partition}, routing.Replied)
+}
+
+// reject ends an operation that was not logged, because the node is closing. The sender may try
+// again.
+func (r *request) reject(op *replica.Operation) {
+	if r.done != nil {
+		r.done(replica.Answer{}, routing.NeverSent)
+		return
+	}
+	peer.Reply(r.reply, &replica.Answer{Outcome: replica.TimedOut, Partition: op.Partition, Epoch: op.Epoch})
+}
+
+// abandon ends an operation that its replica will not answer any more. The operation may be logged.
+func (r *request) abandon() {
+	if r.done != nil {
+		r.done(replica.Answer{}, routing.MaybeSent)
+		return
+	}
+	peer.Reply(r.reply, &replica.Answer{Outcome: replica.Unknown})
+}
+
+// requestList is a doubly linked ring of requests. Only the executor's goroutine uses it.
+type requestList struct{ root request }
+
+func (l *requestList) init() { l.root.previous, l.root.next = &l.root, &l.root }
+
+func (l *requestList) add(r *request) {
+	r.previous, r.next = l.root.previous, &l.root
+	r.previous.next, r.next.previous = r, r
+}
+
+func (l *requestList) remove(r *request) {
+	r.previous.next, r.next.previous = r.next, r.previous
+	r.previous, r.next = nil, nil
+}
+
+// drain removes all requests, and calls f with each.
+func (l *requestList) drain(f func(*request)) {
+	for r := l.root.next; r != &l.root; r = l.root.next {
+		l.remove(r)
+		f(r)
+	}
+}
+
+const (
+	// maxLargeBytes limits the large writes that an executor's replicas handle at the same time. One
+	// value of the largest size fits. Other writes wait behind large ones on disks and connections.
+	// Without the limit, 16 clients that PUT values of 8 MiB had 128 MiB in flight. Secondaries then
+	// took seconds to acknowledge, and their primaries removed them.
+	maxLargeBytes = 8 << 20
+	// maxReservation is how long a large write delays others. A write that takes longer waits for a
+	// replica or a primary that does not respond.
+	maxReservation = time.Second
+)
+
+// largeWrites limits the bytes of large writes in flight. A write reserves its bytes when it reaches
+// the replica, and releases the bytes with its answer or after maxReservation. Writes that do not fit
+// wait here, in the order of arrival, and are in no log yet. Only the executor's goroutine uses it.
+type largeWrites struct {
+	bytes    int64 // reserved
+	inFlight []*request
+	waiting  []replica.Operation
+}
+
+// admit reports whether the replica may have the operation now. If not, next returns the operation later.
+func (l *largeWrites) admit(now replica.Time, op *replica.Operation) bool {
+	if len(op.Value) < replica.LargeValue {
+		return true
+	}
+	if len(l.waiting) > 0 || !l.fits(op) {
+		l.waiting = append(l.waiting, *op)
+		return false
+	}
+	l.reserve(now, op)
+	return true
+}
+
+func (l *largeWrites) fits(op *replica.Operation) bool {
+	return l.bytes == 0 || l.bytes+int64(len(op.Value)) <= maxLargeBytes
+}
+
+func (l *largeWrites) reserve(now replica.Time, op *replica.Operation) {
+	r := op.Tag.(*request)
+	r.reserved, r.reservedUntil = int64(len(op.Value)), now.Add(maxReservation)
+	l.bytes += r.reserved
+	l.inFlight = append(l.inFlight, r)
+}
+
+func (l *largeWrites) release(r *request) {
+	l.bytes -= r.reserved
+	r.reserved = 0
+}
+
+// next returns the first write that waits, if it fits or its deadline has passed. The replica
+// answers a write whose deadline has passed.
+func (l *largeWrites) next(now replica.Time) (op replica.Operation, ok bool) {
+	for len(l.inFlight) > 0 && (l.inFlight[0].reserved == 0 || now >= l.inFlight[0].reservedUntil) {
+		l.release(l.inFlight[0])
+		l.inFlight[0] = nil
+		l.inFlight = l.inFlight[1:]
+	}
+	if len(l.waiting) == 0 || !l.fits(&l.waiting[0]) && now < l.waiting[0].Deadline {
+		return replica.Operation{}, false
+	}
+	op = l.waiting[0]
+	l.waiting[0] = replica.Operation{}
+	l.waiting = l.waiting[1:]
+	l.reserve(now, &op)
+	return op, true
+}

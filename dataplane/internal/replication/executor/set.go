@@ -1,0 +1,298 @@
+package executor
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Set has all executors of a node. Its methods pass an input to every executor, and wait for the
+// executors only if the method's comment says so. Executors that have stopped ignore the input.
+type Set []*Executor
+
+// Index returns the index of the executor that owns a shard.
+func (s Set) Index(shard int) int { return shard % len(s) }
+
+// Of returns the executor that owns a partition.
+func (s Set) Of(id partition.ID) *Executor { return s[s.Index(replica.ShardOf(id))] }
+
+// askShard is Executor.ask for a query of a partition's shard.
+func (s Set) askShard(id partition.ID, query func(*replica.Shard, replica.Time) bool) bool {
+	e := s.Of(id)
+	return e.ask(func(t replica.Time) bool { return query(e.touch(replica.ShardOf(id)), t) })
+}
+
+// forEachShard calls f with every shard, on the goroutine of its executor.
+func (s Set) forEachShard(f func(shard *replica.Shard, now replica.Time)) {
+	for _, e := range s {
+		e.inbox.addEvent(func(t replica.Time) { e.each(func(shard *replica.Shard) { f(shard, t) }) })
+	}
+}
+
+// SetMap gives the next map to the replicas. The caller must pass the maps in order.
+func (s Set) SetMap(m *partition.Map) {
+	stamp := m.Stamp()
+	for _, e := range s {
+		e.inbox.addEvent(func(t replica.Time) {
+			e.each(func(shard *replica.Shard) { shard.SetMap(t, m) })
+			e.stamp.Store(&stamp)
+		})
+	}
+}
+
+// MapStamp returns the stamp of the newest map that all executors have. The stamp is zero before the
+// first map.
+func (s Set) MapStamp() (oldest partition.Stamp) {
+	for i, e := range s {
+		stamp := e.stamp.Load()
+		if stamp == nil {
+			return partition.Stamp{}
+		}
+		if i == 0 || stamp.Version < oldest.Version {
+			oldest = *stamp
+		}
+	}
+	return oldest
+}
+
+// StuckAfter is how long one batch may take before its executor counts as stuck.
+const StuckAfter = 10 * time.Second
+
+// IsStuck reports whether an executor has been handling one batch for StuckAfter.
+func (s Set) IsStuck(now replica.Time) bool {
+	return slices.ContainsFunc(s, func(e *Executor) bool {
+		began := replica.Time(e.stepAt.Load())
+		return began != replica.NoTime && now.Sub(began) >= StuckAfter
+	})
+}
+
+// SetConnected reports that the data link to a node went up or down.
+func (s Set) SetConnected(node partition.NodeID, up bool) {
+	s.forEachShard(func(shard *replica.Shard, t replica.Time) { shard.SetConnected(t, node, up) })
+}
+
+// Fence fences all replicas (F1): see replica.Shard.Fence.
+func (s Set) Fence() { s.forEachShard(func(shard *replica.Shard, t replica.Time) { shard.Fence(t) }) }
+
+// BeginShutdown prepares the replicas for the end of the process: they return their read grants
+// (L4).
+func (s Set) BeginShutdown() {
+	s.forEachShard(func(shard *replica.Shard, t replica.Time) { shard.BeginShutdown(t) })
+}
+
+// GrantsSettled reports whether no other node has to wait for a read grant when this process ends.
+// It waits for the executors.
+func (s Set) GrantsSettled() bool {
+	for _, e := range s {
+		if e.ask(func(t replica.Time) bool {
+			return slices.ContainsFunc(e.shards, func(shard *ownedShard) bool { return !shard.GrantsSettled(t) })
+		}) {
+			return false
+		}
+	}
+	return true
+}
+
+// Hold passes a request to the replicas of its partitions, and waits for their answers. The executors work at
+// the same time. One that has stopped refuses.
+func (s Set) Hold(q *hold.Request) []hold.Answer {
+	answers := make([]hold.Answer, len(q.Partitions))
+	var asking sync.WaitGroup
+	for _, e := range s {
+		asking.Go(func() {
+			e.ask(func(t replica.Time) bool {
+				for i, id := range q.Partitions {
+					if s.Of(id) == e {
+						answers[i] = q.Answer(e.touch(replica.ShardOf(id)), t, id)
+					}
+				}
+				return true
+			})
+		})
+	}
+	asking.Wait()
+	return answers
+}
+
+// Replicas returns the replicas of all executors, for a registration with the coordinators. Unless
+// frozenUpTo is replica.NotFrozen, the replicas adopt no configuration from then on until a map above
+// that version (see replica.Shard.Freeze). Replicas waits for the executors.
+func (s Set) Replicas(frozenUpTo uint64) (all []partition.StoredReplica) {
+	for _, e := range s {
+		e.ask(func(replica.Time) bool {
+			e.Freeze(frozenUpTo)
+			for _, shard := range e.shards {
+				shard.Copies(func(c replica.Copy) {
+					all = append(all, c.Stored())
+				})
+			}
+			return true
+		})
+	}
+	return all
+}
+
+// Freeze stops the replicas from adopting configurations until a map above that version.
+// replica.NotFrozen changes nothing. Freeze must be called before Run, or on the executor's goroutine.
+func (e *Executor) Freeze(version uint64) {
+	for _, shard := range e.shards {
+		shard.Freeze(version)
+	}
+}
+
+// The methods below call the methods of replica.Shard with the same names, on the goroutine of the
+// partition's executor. The first three implement snapshot.Primaries, the others snapshot.Learners.
+// Methods with a result wait for the executor, and return false if the executor has stopped.
+
+// StartSnapshotSend reports whether the snapshot is still wanted. If so, the replica keeps all later
+// entries for the learner.
+func (s Set) StartSnapshotSend(r replica.SnapshotRequest) bool {
+	return s.askShard(r.Partition, func(shard *replica.Shard, t replica.Time) bool { return shard.StartSnapshotSend(t, r) })
+}
+
+// IsSnapshotSendActive reports whether a snapshot that is being sent is still wanted.
+func (s Set) IsSnapshotSendActive(r replica.SnapshotRequest) bool {
+	return s.askShard(r.Partition, func(shard *replica.Shard, _ replica.Time) bool { return shard.IsSnapshotSendActive(r) })
+}
+
+// FinishSnapshotSend reports the end of a snapshot. err is nil if the learner has installed the snapshot.
+func (s Set) FinishSnapshotSend(r replica.SnapshotRequest, err error) {
+	s.Of(r.Partition).tell(r.Partition, func(shard *replica.Shard, t replica.Time) { shard.FinishSnapshotSend(t, r, err) })
+}
+
+// WantsSnapshot reports whether the learner on this node can use the snapshot.
+func (s Set) WantsSnapshot(meta replica.SnapshotMeta) bool {
+	return s.askShard(meta.Partition, func(shard *replica.Shard, _ replica.Time) bool { return shard.WantsSnapshot(meta) })
+}
+
+// StartSnapshotInstall reports whether storage may replace the replica's files with the snapshot. If
+// so, the replica ignores messages until FinishSnapshotInstall or AbortSnapshotInstall, so that it
+// acknowledges nothing that the replacement removes.
+func (s Set) StartSnapshotInstall(meta replica.SnapshotMeta) bool {
+	return s.askShard(meta.Partition, func(shard *replica.Shard, _ replica.Time) bool { return shard.StartSnapshotInstall(meta) })
+}
+
+// AbortSnapshotInstall reports that the replica's files were not replaced.
+func (s Set) AbortSnapshotInstall(meta replica.SnapshotMeta) {
+	s.Of(meta.Partition).tell(meta.Partition, func(shard *replica.Shard, _ replica.Time) { shard.AbortSnapshotInstall(meta.Partition) })
+}
+
+// FinishSnapshotInstall reports that the snapshot has replaced the replica's files. It returns when the
+// replica uses the new state, or when the executor has stopped.
+func (s Set) FinishSnapshotInstall(meta replica.SnapshotMeta, state *storage.Partition) {
+	e := s.Of(meta.Partition)
+	e.ask(func(t replica.Time) bool {
+		e.Published.Install(meta.Partition, state)
+		meta.LoggedAt = state.Logged()
+		e.touch(replica.ShardOf(meta.Partition)).FinishSnapshotInstall(t, meta, state)
+		return true
+	})
+}
+
+// Status describes the replicas of an executor, for heartbeats and metrics. It is immutable, and
+// replaced within 100 ms of a change.
+type Status struct {
+	// These fields count the replicas in each role. NotServing counts primaries in a takeover.
+	Serving, NotServing, Secondaries, Learners int
+
+	LogBytes         int64  // the size of the replicas' logs in memory
+	LearnerBytes     int    // the most bytes of log that a primary keeps for one learner alone
+	Uncommitted      uint64 // the most uncommitted entries that one partition has
+	PendingTakeovers []PendingTakeover
+	CatchingUp       []mapclient.Learner // the entries lack the progress of snapshots
+	Corrupt          []mapclient.CorruptReplica
+	Unverified       []partition.ID
+	SlowNodes        []partition.NodeID // these nodes delay writes; the list may have duplicates
+}
+
+// PendingTakeover is a partition that this node should serve as primary, and does not serve yet.
+type PendingTakeover struct {
+	Partition partition.ID
+	Epoch     partition.Epoch
+	Since     replica.Time
+}
+
+// ticksPerStatus is the number of ticks between two updates of the status, while a replica has work. A
+// heartbeat comes every 250 ms.
+const ticksPerStatus = 4
+
+// Status returns the latest status.
+func (e *Executor) Status() *Status { return e.status.Load() }
+
+// Answered returns how many operations the executor has answered.
+func (e *Executor) Answered() uint64 { return e.answered.Load() }
+
+// HeldBytes returns the memory of operations that are accepted and not answered.
+func (e *Executor) HeldBytes() int64 { return e.held.Load() }
+
+// PublishStatus updates the status. It must be called before Run, or on the executor's goroutine.
+func (e *Executor) PublishStatus() {
+	var s Status
+	for _, shard := range e.shards {
+		resting := shard.AwakeStatuses(func(r replica.Status) { s.add(&r) })
+		s.Serving, s.Secondaries, s.LogBytes = s.Serving+resting.Serving, s.Secondaries+resting.Secondaries, s.LogBytes+resting.LogBytes
+		s.SlowNodes = append(s.SlowNodes, shard.SlowNodes()...)
+	}
+	e.status.Store(&s)
+}
+
+func (s *Status) add(r *replica.Status) {
+	s.LogBytes += int64(r.LogBytes)
+	switch {
+	case r.Role == replica.Serving:
+		s.Serving++
+	case r.Role >= replica.Waiting:
+		s.NotServing++
+	case r.Role == replica.Secondary:
+		s.Secondaries++
+	case r.Role == replica.Learner:
+		s.Learners++
+		s.CatchingUp = append(s.CatchingUp, mapclient.Learner{Partition: r.Partition, Epoch: r.Epoch, DurableSequence: r.Durable, CommittedSequence: r.KnownCommitted})
+	}
+	if r.Role >= replica.Committing && r.Last > r.Committed {
+		s.Uncommitted = max(s.Uncommitted, r.Last-r.Committed)
+	}
+	if r.NotServingSince != replica.NoTime {
+		s.PendingTakeovers = append(s.PendingTakeovers, PendingTakeover{Partition: r.Partition, Epoch: r.Epoch, Since: r.NotServingSince})
+	}
+	if r.Mark != partition.Unmarked {
+		s.Corrupt = append(s.Corrupt, mapclient.CorruptReplica{Partition: r.Partition, Epoch: r.MarkEpoch, Mark: r.Mark})
+	}
+	if r.Unverified {
+		s.Unverified = append(s.Unverified, r.Partition)
+	}
+	for i := range r.Learners {
+		s.LearnerBytes = max(s.LearnerBytes, r.Learners[i].RetainedBytes)
+	}
+}
+
+// Sum returns the sum of a value over the latest status of each executor.
+func Sum[N int | int64](s Set, value func(*Status) N) (sum N) {
+	for _, e := range s {
+		sum += value(e.Status())
+	}
+	return sum
+}
+
+// Max returns the largest value over the latest status of each executor.
+func Max[N int | uint64](s Set, value func(*Status) N) (largest N) {
+	for _, e := range s {
+		largest = max(largest, value(e.Status()))
+	}
+	return largest
+}
+
+// SlowNodes returns the nodes that this node's primaries measure as slow, sorted.
+func (s Set) SlowNodes() (nodes []partition.NodeID) {
+	for _, e := range s {
+		nodes = append(nodes, e.Status().SlowNodes...)
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes)
+}

@@ -1,0 +1,124 @@
+// Package hold finds one instant of a whole cluster: a position of each partition, at which all partitions stood
+// at the same time. It is the driver of the rules B1 to B3 in ../replica/RULES.md. Package capture and the
+// simulator carry its requests. The package is pure: it has no goroutine, clock, socket or random source.
+package hold
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Request asks a node to hold or to resume its primaries. The caller delivers each request at most once.
+type Request struct {
+	To         partition.NodeID
+	ID         uint64
+	IsResume   bool
+	Partitions []partition.ID
+}
+
+// Timeout returns how long the caller waits for the answers to the request. A later answer to a hold is of no
+// use, because the holds of the other nodes have ended.
+func (q *Request) Timeout() time.Duration {
+	if q.IsResume {
+		return 2 * time.Second
+	}
+	return replica.MaxHold
+}
+
+// Answer is what a node says about one partition of a request.
+type Answer struct {
+	Result replica.HoldResult
+	Point  replica.Point // only the answer to a hold has a point
+}
+
+// Answer passes the request to the replica of one of its partitions.
+func (q *Request) Answer(s *replica.Shard, now replica.Time, id partition.ID) Answer {
+	if q.IsResume {
+		return Answer{Result: s.Resume(now, q.ID, id)}
+	}
+	point, result := s.Hold(now, q.ID, id)
+	return Answer{Result: result, Point: point}
+}
+
+// Attempt is one attempt to find an instant. It is not safe for concurrent use.
+type Attempt struct {
+	holds   []Request
+	replies int // each node replies twice: to the hold, and to the resume
+	points  []replica.Point
+	err     error // the first reason why the points are void
+}
+
+// Begin returns an attempt and its first requests, one for each node with a primary. id is a random number, and m
+// has partitions. If one of them has no primary, the attempt is done at once.
+func Begin(id uint64, m *partition.Map) (*Attempt, []Request) {
+	a := &Attempt{points: make([]replica.Point, len(m.Partitions))}
+	index := map[partition.NodeID]int{}
+	for i := range m.Partitions {
+		c := &m.Partitions[i]
+		if c.Primary == "" {
+			return &Attempt{err: fmt.Errorf("%s has no primary", c.ID)}, nil
+		}
+		at, ok := index[c.Primary]
+		if !ok {
+			at, index[c.Primary] = len(a.holds), len(a.holds)
+			a.holds = append(a.holds, Request{To: c.Primary, ID: id})
+		}
+		a.holds[at].Partitions = append(a.holds[at].Partitions, c.ID)
+	}
+	return a, a.holds
+}
+
+// Reply takes the answers to a request, in the order of its partitions, or the reason why there are none. The
+// caller calls Reply once for each request, and sends the requests that Reply returns.
+func (a *Attempt) Reply(q Request, answers []Answer, err error) []Request {
+	if a.err == nil {
+		a.err = a.record(&q, answers, err)
+	}
+	if a.replies++; a.replies != len(a.holds) { // no primary may go on before the last one has stopped (B2)
+		return nil
+	}
+	resumes := make([]Request, len(a.holds))
+	for i, h := range a.holds {
+		h.IsResume = true
+		resumes[i] = h
+	}
+	return resumes
+}
+
+func (a *Attempt) record(q *Request, answers []Answer, err error) error {
+	if err == nil && len(answers) != len(q.Partitions) {
+		err = fmt.Errorf("got %d answers for %d partitions", len(answers), len(q.Partitions))
+	}
+	if err != nil {
+		return fmt.Errorf("%s on node %s: %w", q.Partitions[0], q.To, err)
+	}
+	for i, id := range q.Partitions {
+		if answers[i].Result != replica.Held {
+			return fmt.Errorf("%s on node %s: %s", id, q.To, answers[i].Result)
+		}
+		if !q.IsResume {
+			a.points[id] = answers[i].Point
+		}
+	}
+	return nil
+}
+
+// IsDone reports whether all requests have their replies.
+func (a *Attempt) IsDone() bool { return a.replies == 2*len(a.holds) }
+
+// Result returns the points of a done attempt, by partition. The error names a partition and the reason.
+func (a *Attempt) Result() ([]replica.Point, error) {
+	if a.err != nil {
+		return nil, a.err
+	}
+	return a.points, nil
+}
+
+// MaxAttempts is how many attempts in a row may fail before a backup does.
+const MaxAttempts = 10
+
+// RetryAfter returns the pause after a number of failed attempts, from 1: 1 s, 2 s, and then 4 s.
+func RetryAfter(failed int) time.Duration { return time.Second << min(failed-1, 2) }

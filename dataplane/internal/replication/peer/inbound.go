@@ -1,0 +1,310 @@
+package peer
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// Listener accepts connections of other nodes.
+type Listener struct {
+	transport.Listener
+	handler *inboundHandler
+}
+
+// Listen accepts connections of other nodes at an address, and answers the address checks of
+// coordinators. Handshakes are refused until the node has joined its cluster.
+func Listen(addr string, c Config, node Handler) (*Listener, error) {
+	h := &inboundHandler{Config: c, node: node, open: map[transport.Conn]struct{}{}}
+	l, err := c.Network.Listen(addr, transport.Options{
+		Certificates: c.Certificates, Logger: c.Logger, MaxMessage: maxFrame, SendBuffer: sendBuffer,
+		Handshake: func() []byte {
+			h := c.newHandshake()
+			return h.append(nil)
+		},
+		Verify: h.verify, Handler: h, HTTPResponse: c.HTTPResponse,
+		Streams: map[byte]func(net.Conn, *certs.Peer){mapclient.AddressCheckStream: func(conn net.Conn, peer *certs.Peer) {
+			if err := peer.Check(certs.Coordinator, ""); err != nil {
+				c.Logger.Warn("address check refused", slog.String("addr", conn.RemoteAddr().String()), slog.Any("err", err))
+				_ = conn.Close()
+				return
+			}
+			mapclient.AnswerAddressCheck(conn, c.Self.Store, c.Self.Incarnation)
+		}},
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &Listener{Listener: l, handler: h}, nil
+}
+
+// SetMap closes the connections of nodes that a new map does not have any more, or that have restarted.
+func (l *Listener) SetMap(m *partition.Map) { l.handler.closeOthers(m) }
+
+// inboundHandler handles the connections that other nodes open. It implements transport.Handler.
+type inboundHandler struct {
+	Config
+	node     Handler
+	sessions atomic.Uint64 // counts the sessions that were accepted
+
+	mu   sync.Mutex // guards open
+	open map[transport.Conn]struct{}
+}
+
+// verify checks the handshake of a node that dialed this one, and returns its Session.
+func (h *inboundHandler) verify(theirs []byte, peer *certs.Peer) (any, error) {
+	hs, err := decodeHandshake(theirs)
+	if err == nil {
+		err = peer.Check(certs.Node, string(hs.Self.Node))
+	}
+	if err != nil && mapclient.IsClusterHandshake(theirs) {
+		return nil, fmt.Errorf("this is the peer address of data node %s, not of a coordinator", h.Self.Node)
+	} else if err != nil {
+		return nil, err
+	}
+	if err := h.node.Fenced(); err != nil {
+		return nil, fmt.Errorf("node %s: %w", h.Self.Node, err)
+	}
+	if err := verifyDialer(&hs, h.Cluster, h.Self); err != nil {
+		if peer == nil && errors.Is(err, errOtherAddr) { // transport logs the refusal of a peer with a certificate
+			h.Logger.Warn("handshake refused", slog.String("reason", err.Error()))
+		}
+		return nil, err
+	}
+	s := &Session{Peer: hs.Self, class: hs.Class, Number: h.sessions.Add(1)}
+	s.partitions = h.Cluster.Map().Settings.Partitions
+	return s, nil
+}
+
+// Up implements transport.Handler.
+func (h *inboundHandler) Up(c transport.Conn) {
+	h.mu.Lock()
+	h.open[c] = struct{}{}
+	h.mu.Unlock()
+	if s, ok := c.Identity().(*Session); ok { // SetMap may have run since the handshake
+		h.closeUnlessInMap(c, s, h.Cluster.Map())
+	}
+}
+
+// Down implements transport.Handler.
+func (h *inboundHandler) Down(c transport.Conn, _ error) {
+	h.mu.Lock()
+	delete(h.open, c)
+	h.mu.Unlock()
+	if s, ok := c.Identity().(*Session); ok && s.class == Bulk {
+		h.node.Snapshots().SessionEnded(s)
+	}
+}
+
+// Message handles a frame of replication messages. Each executor gets its messages in the order in
+// which they were sent.
+func (h *inboundHandler) Message(c transport.Conn, body []byte) {
+	s, ok := c.Identity().(*Session)
+	if !ok || s.class == Bulk || h.node.Fenced() != nil || !h.isInMap(c, s) {
+		return
+	}
+	decode := wire.DecodeMessage
+	if len(body) > transport.OwnedBodySize {
+		decode = func(b []byte) (replica.Message, []byte, error) { return wire.DecodeMessageInPlace(b, len(body)) }
+	}
+	for rest := body; len(rest) > 0; {
+		m, left, err := decode(rest)
+		if err != nil {
+			h.Logger.Warn("malformed message from another node; closing the connection, which the other node dials again",
+				slog.String("node", string(s.Peer.Node)), slog.Any("err", err))
+			_ = c.Close() // the connection is of no use in any case
+			break
+		}
+		size := int64(len(rest) - len(left))
+		rest = left
+		if !h.accepts(s, &m) {
+			continue
+		}
+		shard := replica.ShardOf(m.Partition)
+		b := &s.batches[h.node.Executor(shard)]
+		b.messages = append(b.messages, Message{Shard: shard, From: s.Peer, Message: m})
+		b.bytes += size
+	}
+	h.deliver(s)
+}
+
+// isInMap reports whether the other node is still in the map. If that node was removed, or has restarted, isInMap
+// closes the connection.
+func (h *inboundHandler) isInMap(c transport.Conn, s *Session) bool {
+	m := h.Cluster.Map()
+	if m.Version == s.mapVersion {
+		return true
+	}
+	if !h.closeUnlessInMap(c, s, m) {
+		return false
+	}
+	s.mapVersion = m.Version
+	return true
+}
+
+func (h *inboundHandler) closeUnlessInMap(c transport.Conn, s *Session, m *partition.Map) (isInMap bool) {
+	err := verifyInMap(&handshake{Cluster: h.Cluster.ID(), Self: s.Peer}, h.Cluster.ID(), m)
+	if err != nil {
+		h.Logger.Info("connection of another node closed", slog.Any("reason", err))
+		_ = c.Close() // the connection is of no use in any case
+	}
+	return err == nil
+}
+
+// closeOthers closes the connections of nodes that have left the map, also if those nodes send nothing.
+func (h *inboundHandler) closeOthers(m *partition.Map) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for c := range h.open {
+		if s, ok := c.Identity().(*Session); ok {
+			h.closeUnlessInMap(c, s, m)
+		}
+	}
+}
+
+// deliver passes the messages of a frame to the executors.
+func (h *inboundHandler) deliver(s *Session) {
+	for i := range s.batches {
+		b := &s.batches[i]
+		if len(b.messages) == 0 {
+			continue
+		}
+		if !h.node.Deliver(i, s.class, b.messages, b.bytes) {
+			h.Metrics.MessagesDropped.Add(float64(len(b.messages)))
+		}
+		b.empty()
+	}
+}
+
+// accepts counts a message, and reports whether its partition and kind exist. accepts refuses a beacon
+// with a longer lease than this node's, because the promise for that lease might not hold across a restart
+// (L2).
+func (h *inboundHandler) accepts(s *Session, m *replica.Message) bool {
+	if int(m.Kind) >= len(h.Metrics.MessagesReceived) || h.Metrics.MessagesReceived[m.Kind] == nil {
+		return false
+	}
+	h.Metrics.MessagesReceived[m.Kind].Inc()
+	if m.Beacon != nil && m.Beacon.Lease > h.Lease {
+		s.leaseWarning.Do(func() {
+			h.Logger.Error("another node has longer leases than this one; its beacons are ignored until all nodes run with the same timings",
+				slog.String("node", string(s.Peer.Node)), slog.Duration("lease", m.Beacon.Lease))
+		})
+		return false
+	}
+	if m.Kind == replica.BeaconMessage || m.Kind == replica.BeaconReplyMessage {
+		return m.Partition < replica.Shards
+	}
+	return int(m.Partition) < s.partitions
+}
+
+// Request handles a forwarded operation, or a part of a snapshot. An empty reply means that this
+// node refused the request, and changed nothing.
+func (h *inboundHandler) Request(c transport.Conn, body []byte, reply func(body []byte)) {
+	s, ok := c.Identity().(*Session)
+	switch {
+	case h.node.Fenced() != nil || ok && !h.isInMap(c, s): // the sender tries another node
+		reply(nil)
+	case ok && wire.IsCapture(body):
+		h.node.Capture(bytes.Clone(body), reply)
+	case ok && s.class == Large && wire.IsListRequest(body):
+		h.list(s, body, reply)
+	case ok && s.class == Large && wire.IsPoll(body):
+		h.poll(s, body, reply)
+	case ok && (s.class == Data || s.class == Large):
+		h.operation(s, body, reply)
+	case ok && s.class == Bulk:
+		h.node.Snapshots().Request(s, body, reply)
+	default:
+		reply(nil)
+	}
+}
+
+// list answers a request for a page of keys.
+func (h *inboundHandler) list(s *Session, body []byte, reply func(body []byte)) {
+	q, partitions, err := wire.DecodeListRequest(body)
+	if err != nil || len(partitions) > s.partitions {
+		reply(nil)
+		return
+	}
+	h.node.List(q, partitions, func(p listing.Page, others []partition.ID) { reply(wire.AppendPage(nil, &p, others)) })
+}
+
+func (h *inboundHandler) operation(s *Session, body []byte, reply func(body []byte)) {
+	decode := wire.DecodeOperation
+	if len(body) > transport.OwnedBodySize {
+		decode = wire.DecodeOperationInPlace
+	}
+	op, err := decode(body, h.Now())
+	if err != nil || int(op.Partition) >= s.partitions {
+		reply(nil)
+		return
+	}
+	h.Metrics.OperationsForwarded.Inc()
+	h.node.Operation(op, reply)
+}
+
+// poll answers a request for changes.
+func (h *inboundHandler) poll(s *Session, body []byte, reply func(body []byte)) {
+	p, err := wire.DecodePoll(body)
+	if err != nil || len(p.Partitions) > s.partitions {
+		reply(nil)
+		return
+	}
+	h.node.Poll(p, func(r *watch.PollResult) { reply(wire.AppendPollResult(nil, r)) })
+}
+
+// Session is one connection that another node opened. Only the connection's goroutine uses the
+// unexported fields.
+type Session struct {
+	// Peer is the incarnation of the other node, as the handshake has proved.
+	Peer replica.Peer
+	// Number is higher than that of every earlier session of this process.
+	Number uint64
+
+	class        Class
+	partitions   int       // the cluster has this many partitions
+	mapVersion   uint64    // the other node was last found in the map with this version
+	leaseWarning sync.Once // logs that the other node has longer leases
+	// batches has the messages of the frame that is being read, by executor.
+	batches [replica.Shards]batch
+}
+
+// Message is a replication message with its shard and its sender.
+type Message struct {
+	Shard   int
+	From    replica.Peer
+	Message replica.Message
+}
+
+// batch has messages of one frame for one executor, with their size in bytes.
+type batch struct {
+	messages []Message
+	bytes    int64
+}
+
+// keptCapacity is the largest capacity, in messages, that an emptied batch keeps.
+const keptCapacity = 4096
+
+// empty removes and clears the messages, so that the batch keeps nothing alive.
+func (b *batch) empty() {
+	b.bytes = 0
+	if cap(b.messages) > keptCapacity {
+		b.messages = nil
+		return
+	}
+	b.messages = slices.Delete(b.messages, 0, len(b.messages))
+}

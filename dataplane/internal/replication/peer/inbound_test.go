@@ -1,0 +1,83 @@
+package peer
+
+import (
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/clock"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
+)
+
+func TestInvalidMessagesAreRefused(t *testing.T) {
+	t.Parallel()
+	const partitions, lease = 8, time.Second
+	h := &inboundHandler{Config: Config{Lease: lease, Now: clock.Now, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Logger: slog.New(slog.DiscardHandler)}}
+	s := &Session{partitions: partitions}
+	for name, c := range map[string]struct {
+		m    replica.Message
+		want bool
+	}{
+		"last partition":                         {replica.Message{Kind: replica.Append, Partition: partitions - 1}, true},
+		"partition that does not exist":          {replica.Message{Kind: replica.Append, Partition: partitions}, false},
+		"beacon for the last shard":              {replica.Message{Kind: replica.BeaconMessage, Partition: replica.Shards - 1, Beacon: &replica.Beacon{Lease: lease}}, true},
+		"beacon for a shard that does not exist": {replica.Message{Kind: replica.BeaconMessage, Partition: replica.Shards, Beacon: &replica.Beacon{Lease: lease}}, false},
+		"beacon with a longer lease":             {replica.Message{Kind: replica.BeaconMessage, Beacon: &replica.Beacon{Lease: lease + 1}}, false},
+		"unknown kind":                           {replica.Message{Kind: replica.MessageKind(replica.KindCount)}, false},
+	} {
+		if got := h.accepts(s, &c.m); got != c.want {
+			t.Errorf("%s: got accepted %t, want %t", name, got, c.want)
+		}
+	}
+	refused := false
+	op := replica.Operation{Action: replica.Put, Partition: partitions, Key: []byte("k")}
+	h.operation(s, wire.AppendOperation(nil, &op, time.Minute), func(reply []byte) { refused = len(reply) == 0 })
+	if !refused {
+		t.Error("operation for a partition that does not exist was accepted")
+	}
+}
+
+// closedConn notes that it was closed.
+type closedConn struct {
+	transport.Conn
+	session *Session
+	closed  bool
+}
+
+func (c *closedConn) Identity() any { return c.session }
+
+func (c *closedConn) Close() error { c.closed = true; return nil }
+
+// A node that was removed loses the connections that it has opened.
+func TestRemovedNodeIsDisconnected(t *testing.T) {
+	t.Parallel()
+	h := &inboundHandler{Config: Config{Cluster: testCluster{twoNodes}, Logger: slog.New(slog.DiscardHandler)}}
+	s, conn := &Session{Peer: peerOf("n2", 22, 7)}, &closedConn{}
+	if !h.isInMap(conn, s) || conn.closed {
+		t.Error("a node in the map was disconnected")
+	}
+	silent, late := &closedConn{session: s}, &closedConn{session: s}
+	h.open = map[transport.Conn]struct{}{}
+	if h.Up(silent); silent.closed {
+		t.Error("a node in the map was disconnected at once")
+	}
+	h.Cluster = testCluster{&partition.Map{Version: twoNodes.Version + 1, ClusterID: "c", Nodes: twoNodes.Nodes[:1]}}
+	if h.isInMap(conn, s) || !conn.closed {
+		t.Error("a removed node is still connected")
+	}
+	(&Listener{handler: h}).SetMap(h.Cluster.Map())
+	if !silent.closed {
+		t.Error("a removed node that sends nothing is still connected")
+	}
+	if h.Up(late); !late.closed {
+		t.Error("a node that was removed during its handshake is still connected")
+	}
+	h.Down(late, nil)
+	if h.Down(silent, nil); len(h.open) != 0 {
+		t.Error("a closed connection is kept")
+	}
+}

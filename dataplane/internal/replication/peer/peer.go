@@ -1,0 +1,100 @@
+// Package peer has the connections between data nodes. Links are the connections that a node dials:
+// one of each class to every other node. Listen accepts the connections of other nodes, and passes
+// their messages and requests to the node. Each connection begins with a handshake, in which both
+// sides verify each other. The package decides nothing about the replication protocol.
+package peer
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// Class says what a connection between two nodes carries.
+type Class uint8
+
+const (
+	// noClass is the class in the handshake of a listener.
+	noClass Class = iota
+	// Data connections carry replication messages, and forwarded operations with their answers.
+	// Separate connections for operations cost 10 % more processor time for each put, because two
+	// frames are written and read instead of one.
+	Data
+	// Beacon connections carry beacons and their replies. Leases depend on these messages, which must not
+	// wait behind other messages.
+	Beacon
+	// Large connections carry entries and forwarded operations with large values, so that small messages
+	// do not wait behind large ones.
+	Large
+	// Bulk connections carry snapshots, and what backups read.
+	Bulk
+	lastClass = Bulk
+)
+
+const (
+	// MaxValue is the size of the largest value that nodes can send each other, in bytes.
+	MaxValue = 8 << 20
+	// maxFrame limits a message, in bytes: the largest value, and room for the rest.
+	maxFrame = MaxValue + 4<<20
+	// sendBuffer limits the bytes that wait to be sent on one connection, for each priority.
+	sendBuffer = 32 << 20
+)
+
+// Cluster has what a node knows about its cluster.
+type Cluster interface {
+	// ID returns the cluster's ID, or "" while other nodes must not connect yet.
+	ID() string
+	// Map returns the newest map, or nil before the first.
+	Map() *partition.Map
+}
+
+// Config has what all connections of a node need.
+type Config struct {
+	Self    replica.Peer
+	Cluster Cluster
+	Network transport.Network
+	// Certificates secure the connections with TLS, and belong to Self. Without them, the connections are plain TCP.
+	Certificates *certs.Store
+	Now          func() replica.Time
+	Lease        time.Duration // is the longest lease for which this node gives promises (L2)
+	Metrics      *metrics.Counters
+	Logger       *slog.Logger
+	HTTPResponse []byte // is what HTTP clients get at the peer address
+}
+
+// Handler is the data node that receives what other nodes send. Its methods must not block.
+type Handler interface {
+	// Fenced returns why the node must not answer other nodes any more, or nil.
+	Fenced() error
+	// Executor returns the index of the executor that owns a shard.
+	Executor(shard int) int
+	// Deliver gives messages to an executor, in the order in which they were sent. Deliver returns false if
+	// the executor has no room for them. The slice is reused after the call.
+	Deliver(executor int, c Class, messages []Message, bytes int64) bool
+	// Operation handles a forwarded operation. The backend answers with Reply, once, on any goroutine.
+	Operation(op replica.Operation, reply func(body []byte))
+	// List makes a page of the partitions that the node can serve. The backend calls done once, on another
+	// goroutine, with the other partitions too.
+	List(q *listing.Query, partitions []partition.ID, done func(listing.Page, []partition.ID))
+	// Poll waits for changes of followed partitions. The backend calls done once, on another goroutine.
+	Poll(p *watch.Poll, done func(*watch.PollResult))
+	// Capture answers a request of a backup. The backend keeps the request, and calls reply once, on another goroutine.
+	Capture(request []byte, reply func(body []byte))
+	// Snapshots returns the receiver of the snapshots that other nodes send.
+	Snapshots() SnapshotReceiver
+}
+
+// SnapshotReceiver handles the requests on bulk connections. Its methods must not block.
+type SnapshotReceiver interface {
+	// Request handles one part of a snapshot. body is valid only during the call.
+	Request(from *Session, body []byte, reply func(body []byte))
+	// SessionEnded reports that no more requests will come from a session.
+	SessionEnded(s *Session)
+}

@@ -1,0 +1,292 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// mapState is what the shard knows of the partition map.
+type mapState struct {
+	current       *partition.Map
+	level         partition.Level // the highest level of a map; the shard writes its forms
+	registered    bool            // the map names this incarnation; until then the node acts in no epoch (W4)
+	wasRegistered bool            // some map has named this incarnation
+	fenced        bool            // the shard is fenced for good: see Fence
+	frozenUpTo    uint64          // the replicas adopt nothing before a map above this version, unless it is NotFrozen
+}
+
+// SetMap gives the shard the next map. The driver passes the maps in order. A map that names a
+// superseding incarnation of this node fences the shard (F1).
+func (s *Shard) SetMap(now Time, m *partition.Map) {
+	s.advanceClock(now)
+	if s.fenced {
+		return
+	}
+	if s.supersededBy(m) {
+		s.Fence(now)
+		return
+	}
+	if s.frozenUpTo != NotFrozen {
+		if m.Version <= s.frozenUpTo {
+			return // the map was published before the node reported its copies
+		}
+		// The recovered map may name lower incarnations than the lost history did. These incarnations
+		// are valid.
+		clear(s.peers)
+	}
+	s.current, s.frozenUpTo, s.level = m, NotFrozen, max(s.level, m.Level)
+	s.updateIncarnations(m)
+	if !s.registered {
+		return
+	}
+	for i := range m.Partitions {
+		c := &m.Partitions[i]
+		if s.cfg.Owns != nil && !s.cfg.Owns(c.ID) {
+			continue
+		}
+		r := s.replicas[c.ID]
+		if r == nil && !c.Contains(s.cfg.Self.Node) {
+			continue
+		}
+		if r == nil {
+			r = s.replica(c.ID)
+		}
+		r.wake()
+		r.followMap(c)
+		r.applyMove(m)
+		r.tryDrop()
+	}
+}
+
+// updateIncarnations takes the incarnations of all nodes from the map, unless a newer incarnation is
+// known. It also finds out whether the map names this incarnation.
+func (s *Shard) updateIncarnations(m *partition.Map) {
+	for i := range m.Nodes {
+		n := &m.Nodes[i]
+		if p := s.peers[n.ID]; p.Store != n.Store || p.Incarnation.SupersededBy(n.Incarnation()) {
+			s.peers[n.ID] = Peer{Node: n.ID, Store: n.Store, Incarnation: n.Incarnation()}
+		}
+		if n.ID == s.cfg.Self.Node {
+			// A map restored from a backup may name an earlier incarnation. This incarnation stays
+			// registered.
+			s.registered = n.Store == s.cfg.Self.Store &&
+				(n.Incarnation() == s.cfg.Self.Incarnation || s.registered && n.IncarnationNumber < s.cfg.Self.Incarnation.Number)
+		}
+	}
+	s.wasRegistered = s.wasRegistered || s.registered
+}
+
+// NotFrozen is the version for which Freeze changes nothing.
+const NotFrozen = 0
+
+// Freeze stops the replicas from adopting configurations until SetMap gets a map above version. When
+// the coordinators went back to an old map, the driver calls Freeze and then reports the result of
+// Copies. The coordinators recover the map from these reports. Maps and messages of the lost history
+// may still arrive.
+func (s *Shard) Freeze(version uint64) { s.frozenUpTo = max(s.frozenUpTo, version) }
+
+// adopt switches to a newer configuration (W4). The adoption is not yet on disk when adopt returns.
+// Whatever acts in the new epoch waits for adoptedDurable.
+func (r *replica) adopt(c *partition.Configuration) {
+	if r.conf != nil && c.Epoch <= r.conf.Epoch || c.Epoch < r.adopted || r.shard.frozenUpTo != NotFrozen {
+		return // if the map is behind the disk, the partition waits for an operator
+	}
+	r.switchTo(c)
+}
+
+// switchTo takes the role that a configuration gives this replica.
+func (r *replica) switchTo(c *partition.Configuration) {
+	r.wake()
+	old := r.conf
+	c = c.Clone() // a pointer into the map would keep the whole map in memory
+	c.Primary = r.shard.shared(c.Primary)
+	r.conf = c
+	r.refuseUnlogged()
+	r.follower = follower{}
+	r.change, r.attempts = nil, nil // the higher epoch has decided the change and the attempts (C1, Q4)
+	if c.InSync(r.self()) || c.IsLearner(r.self()) {
+		r.openState()
+		r.adoptLineage()
+		if c.Epoch > r.adopted {
+			r.adopted, r.adoptedConf = c.Epoch, r.conf
+			r.persistAdoption()
+		}
+	}
+	if c.Primary == r.self() && c.InSync(r.self()) {
+		r.adoptAsPrimary(old)
+	} else {
+		r.adoptAsFollower(old)
+	}
+	r.publish()
+	r.retryQueue()
+	r.queueSend()
+}
+
+// followMap adopts the map's configuration. If this replica has another configuration of the same
+// epoch, that configuration came from a copy of the cluster. The replica's entries may come from there
+// too (C9).
+func (r *replica) followMap(c *partition.Configuration) {
+	if r.conf == nil || r.state == nil || c.Epoch != r.conf.Epoch || c.Equal(r.conf) {
+		r.adopt(c)
+		return
+	}
+	r.release = release{} // a takeover in another cluster has ended no lease of this one (L4)
+	r.markCorrupt(partition.Diverged, fmt.Sprintf("it has followed another configuration of epoch %d than the map's: "+
+		"a copy of this cluster has the same addresses, or the coordinators were restored without mark-restored", c.Epoch))
+	r.switchTo(c) // otherwise the replica would pass the other configuration on
+}
+
+// adoptAsPrimary starts a takeover, or continues as primary.
+func (r *replica) adoptAsPrimary(old *partition.Configuration) {
+	r.release = release{}
+	switch {
+	case r.isPrimary() && r.conf.Epoch == old.Epoch+1:
+		r.continueAsPrimary(old)
+	case r.isPrimary():
+		// Another node may have been primary in an epoch between. Replicas may then have replaced
+		// entries that they acknowledged to this node (C6).
+		r.stepDown()
+		r.startTakeover(old)
+	case r.role != Waiting:
+		r.startTakeover(old)
+	case !r.promisesCoverGrants(old):
+		r.unknownGrantsUntil = r.shard.now.Add(r.shard.cfg.Timings.Promise)
+	}
+}
+
+// adoptAsFollower takes the role that the configuration gives this node. A former primary releases its
+// successor from the successor's promises.
+func (r *replica) adoptAsFollower(old *partition.Configuration) {
+	wasPrimary := r.isPrimary()
+	if wasPrimary || r.role == Waiting {
+		r.stepDown()
+	}
+	switch {
+	case r.conf.InSync(r.self()):
+		r.role = Secondary
+	case r.conf.IsLearner(r.self()):
+		r.role = Learner
+	default:
+		r.role = Idle
+	}
+	if wasPrimary {
+		r.release.lastEpoch = old.Epoch
+	}
+	if wasPrimary || r.release.pending {
+		r.startRelease()
+	}
+}
+
+// persistAdoption writes the adopted epoch, its configuration and the mark to the log. The coordinators can
+// recover a lost map from these records.
+func (r *replica) persistAdoption() {
+	r.shard.writeRecords(r, entry.Position{}, r.adopted,
+		entry.Record{Partition: r.id, Lineage: r.lineage, Adopted: r.adopted, Configuration: r.adoptedConf, Mark: r.mark})
+}
+
+func (r *replica) openState() {
+	if r.state == nil {
+		r.lineage = r.conf.Lineage
+		r.state = r.shard.cfg.Driver.Open(r.id, r.lineage)
+		r.unverified = r.conf.Epoch > 1 // the log may have lost all records of an earlier copy
+	}
+}
+
+// adoptLineage handles a new lineage, which an operator or an unsafe recovery gives. In-sync and eligible
+// copies keep their data. Any other copy keeps its old lineage, also on disk, and so is obsolete.
+func (r *replica) adoptLineage() {
+	switch {
+	case r.lineage == r.conf.Lineage:
+	case r.conf.InSync(r.self()) && len(r.conf.Replicas)+len(r.conf.Eligible) == 1: // the operator accepts this copy
+		r.lineage = r.conf.Lineage
+		r.clearMark()
+	case r.conf.InSync(r.self()), r.isEligible():
+		r.lineage = r.conf.Lineage
+	}
+}
+
+// stepDown ends this replica's time as primary. The outcome of logged operations is unknown (Q4).
+// Queued operations stay in the queue. The next call of retryQueue refuses the operations of an earlier
+// epoch, and their senders try the new primary.
+func (r *replica) stepDown() {
+	for _, w := range r.waiters {
+		r.answer(Answer{Tag: w.tag, Outcome: Unknown})
+	}
+	r.endHold()
+	r.resetPrimary()
+}
+
+// Fence ends this incarnation's part in the cluster for good (F1): a newer incarnation has taken over,
+// or the coordinators refuse this incarnation. From now on the shard answers no node, serves nothing,
+// writes nothing, adopts no map and deletes no copy. Data on disk stays as it is. Logged writes get
+// Unknown, all other operations NotPrimary.
+func (s *Shard) Fence(now Time) {
+	s.advanceClock(now)
+	if s.fenced {
+		return
+	}
+	s.fenced, s.registered = true, false
+	for _, r := range s.sorted {
+		r.fence()
+	}
+	s.discardOutput()
+}
+
+// Fenced reports whether the shard is fenced, by Fence or by a map.
+func (s *Shard) Fenced() bool { return s.fenced }
+
+// supersededBy reports whether the next map names a newer incarnation of this node.
+func (s *Shard) supersededBy(next *partition.Map) bool {
+	self := partition.Node{ID: s.cfg.Self.Node, Store: s.cfg.Self.Store, IncarnationNumber: s.cfg.Self.Incarnation.Number, IncarnationID: s.cfg.Self.Incarnation.ID}
+	return s.wasRegistered && s.current != nil && partition.IsSuperseded(s.current, next, &self)
+}
+
+// discardOutput removes all output except for answers to operations.
+func (s *Shard) discardOutput() {
+	s.sendQueue, s.unsynced, s.beacons.due = nil, nil, false
+	s.out = Output{Answers: s.out.Answers}
+}
+
+// fence ends the replica's role, and publishes a view that allows no reads.
+func (r *replica) fence() {
+	r.wake()
+	r.refuseUnlogged()
+	r.stepDown()
+	for _, op := range r.queue {
+		r.answer(Answer{Tag: op.Tag, Outcome: NotPrimary})
+	}
+	r.role, r.change, r.release, r.installingSnapshot = Idle, nil, release{}, false
+	r.follower, r.primary = follower{}, primary{}
+	r.sendQueued = false
+	r.publish()
+}
+
+// tryDrop deletes a copy that is no longer needed (K3): the map lists it in no role, in an epoch
+// that is not older than the copy's, and enough other replicas are in sync. The obligations of this
+// replica stay in memory. The obligations bind a later copy in the same incarnation.
+func (r *replica) tryDrop() {
+	c := r.conf
+	if r.role != Idle || r.state == nil || c == nil || r.isWriting() || r.release.pending || !r.shard.registered ||
+		c.Contains(r.self()) || c.Epoch < r.adopted || len(c.Replicas) < r.shard.current.Settings.ReplicationFactor {
+		return
+	}
+	r.shard.cfg.Driver.Drop(r.id)
+	r.forgetCopy()
+	r.publish()
+}
+
+// isWriting reports whether records or a snapshot of the copy are on the way to the disk.
+func (r *replica) isWriting() bool {
+	return r.installingSnapshot || slices.ContainsFunc(r.shard.unsynced, func(u unsynced) bool { return u.replica == r })
+}
+
+// forgetCopy forgets the log, the state and the mark. The adopted epoch stays.
+func (r *replica) forgetCopy() {
+	r.clearDirtyKeys(r.applied + 1)
+	r.localData = localData{adopted: r.adopted, adoptedConf: r.adoptedConf, adoptedDurable: r.adoptedDurable, dirtyKeys: r.dirtyKeys}
+	r.follower = follower{}
+	r.view = nil // readers need a new view for the next state
+}

@@ -1,0 +1,297 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// change is a change of the configuration that the primary proposed to the coordinators. The change is
+// in flight from its first proposal until the map shows a higher epoch. No timeout or refusal ends a
+// change, because a coordinator may still apply a proposal (C1). changeNotSent is the one exception.
+type change struct {
+	partition.Change
+	proposedAt, retryAt Time
+	possiblySent        int // proposals that a coordinator may have received, or may receive yet
+	addsReplica         bool
+	raisesEpochOnly     bool               // the change is no longer wanted, so the primary proposes only a higher epoch
+	accused             []partition.NodeID // the change removes these nodes, because they do not respond
+	allRespond          bool               // all accused respond again
+}
+
+// addReplicaTimeout is how long the addition of a replica may take before the primary proposes a
+// change that only raises the epoch: the replica may have failed (C1).
+const addReplicaTimeout = time.Second
+
+// maybeProposeChange proposes the most urgent change of the configuration, if none is in flight:
+//
+//  1. remove replicas that do not respond (C3);
+//  2. add learners that have caught up (K2);
+//  3. hand over, or remove a replica, as the map's move says;
+//  4. avoid a slow node (C7, C8).
+func (r *replica) maybeProposeChange() {
+	if r.adoptedDurable < r.conf.Epoch {
+		return
+	}
+	if r.change != nil {
+		r.reconsiderRemoval()
+		r.resendChange()
+		return
+	}
+	if r.shard.now < r.nextChangeAt {
+		return
+	}
+	if accused := r.unresponsive(); len(accused) > 0 {
+		r.proposeRemoval(accused)
+		return
+	}
+	if r.role == Comparing {
+		return
+	}
+	if learners := r.promotableLearners(); len(learners) > 0 {
+		r.proposeAddition(learners)
+		return
+	}
+	switch {
+	case r.role != Serving:
+	case len(r.attempts) >= maxRequestsInDoubt:
+		r.proposeChange(r.conf.Replicas, r.self(), "many writes are in doubt", false)
+	case r.move.successor != noNode:
+		r.handOver(r.move.successor, fmt.Sprintf("move: hand over to %s", r.move.successor))
+	case r.move.outgoing != noNode:
+		if !r.isMarked() { // the outgoing copy may be the only intact one (C9)
+			r.removeReplica(r.move.outgoing, fmt.Sprintf("move: remove %s", r.move.outgoing))
+		}
+	default:
+		r.avoidSlow()
+	}
+}
+
+// proposeRemoval proposes to remove the replicas that do not respond, all in one change (C3).
+func (r *replica) proposeRemoval(accused []partition.NodeID) {
+	kept := slices.DeleteFunc(slices.Clone(r.conf.Replicas), func(c partition.Replica) bool {
+		return slices.Contains(accused, c.Node)
+	})
+	r.proposeChange(kept, r.self(), "the primary gets no response from "+joinNodes(accused), false)
+	r.change.accused = accused
+}
+
+// proposeAddition proposes to add learners to the in-sync set (K2).
+func (r *replica) proposeAddition(learners []*progress) {
+	added := slices.Clone(r.conf.Replicas)
+	names := make([]partition.NodeID, len(learners))
+	for i, pr := range learners {
+		added = append(added, partition.Replica{Node: pr.node, Store: pr.store})
+		names[i] = pr.node
+	}
+	slices.SortFunc(added, func(a, b partition.Replica) int { return compareNodes(a.Node, b.Node) })
+	r.proposeChange(added, r.self(), "caught up: "+joinNodes(names), true)
+}
+
+// proposeChange puts a change in flight. From now on commits and leases need the replicas of both
+// configurations (C2). So commits need a learner before a coordinator can add the learner (L7).
+func (r *replica) proposeChange(replicas []partition.Replica, primary partition.NodeID, reason string, addsReplica bool) {
+	var promoted []partition.Promoted
+	for _, c := range replicas {
+		if pr := r.progressOf(c.Node); pr != nil && !pr.inSync {
+			promoted = append(promoted, partition.Promoted{Node: pr.node, Incarnation: pr.incarnation})
+		}
+	}
+	r.change = &change{
+		Change: partition.Change{
+			Partition: r.id, Epoch: r.conf.Epoch, Primary: primary, Replicas: replicas, Promoted: promoted,
+			Proposer: r.self(), Reason: reason,
+		},
+		proposedAt: r.shard.now, retryAt: r.shard.now, addsReplica: addsReplica,
+	}
+	r.publish()
+	r.resendChange()
+}
+
+// resendChange proposes the change again, with identical content, or proposes only a higher epoch
+// (C1).
+func (r *replica) resendChange() {
+	c := r.change
+	if r.shard.now < c.retryAt {
+		return
+	}
+	c.retryAt = r.shard.now.Add(r.shard.cfg.Timings.ChangeRetry)
+	if c.addsReplica && r.shard.now.Sub(c.proposedAt) >= addReplicaTimeout {
+		c.raisesEpochOnly = true
+	}
+	if !c.raisesEpochOnly {
+		c.possiblySent++
+		r.shard.out.Changes = append(r.shard.out.Changes, c.Change)
+		return
+	}
+	out := c.Change
+	out.Replicas, out.Promoted, out.Reason = r.conf.Replicas, nil, "addition abandoned"
+	if !c.addsReplica {
+		out.Reason = "responds again: " + joinNodes(c.accused)
+	}
+	r.shard.out.Changes = append(r.shard.out.Changes, out)
+}
+
+func joinNodes(nodes []partition.NodeID) string {
+	words := make([]string, len(nodes))
+	for i, n := range nodes {
+		words[i] = string(n)
+	}
+	return strings.Join(words, ", ")
+}
+
+// unresponsive returns the secondaries that must be removed: each has no connection, or has left an
+// entry or a beacon unanswered for too long (C3).
+func (r *replica) unresponsive() []partition.NodeID {
+	now, t := r.shard.now, &r.shard.cfg.Timings
+	var out []partition.NodeID
+	for _, pr := range r.progress {
+		if !pr.inSync {
+			continue
+		}
+		c := r.shard.connections[pr.node]
+		disconnected := !c.up && now.Sub(max(c.since, r.tookOverAt)) >= t.ConnectionTimeout
+		ackLate := now.Sub(pr.progressAt) >= r.ackTimeout(pr) && (r.role == Comparing && !pr.probe.answered || r.role != Comparing && pr.match < r.log.last().Sequence)
+		beaconLate := now.Sub(pr.lease.repliedAt) >= t.SecondaryTimeout
+		if disconnected || ackLate || beaconLate {
+			out = append(out, pr.node)
+		}
+	}
+	return out
+}
+
+// ackTimeout returns how long a secondary may leave entries unanswered. The time is three times as long
+// if an entry has a large value, which may wait behind large values of other partitions. With 16
+// connections that wrote 8 MiB each, healthy secondaries took up to 1.5 s. Beacons still detect a
+// failed node after SecondaryTimeout.
+func (r *replica) ackTimeout(pr *progress) time.Duration {
+	if pr.resumePoint() < pr.lastLarge {
+		return 3 * r.shard.cfg.Timings.SecondaryTimeout
+	}
+	return r.shard.cfg.Timings.SecondaryTimeout
+}
+
+// removeReplica proposes to remove a replica that responds, once no grant is out. Then no commit
+// has to wait for a grant (C3).
+func (r *replica) removeReplica(node partition.NodeID, reason string) {
+	if r.shard.now < max(r.grants.to(node).until, r.unknownGrantsUntil) {
+		return
+	}
+	kept := slices.DeleteFunc(slices.Clone(r.conf.Replicas), func(c partition.Replica) bool { return c.Node == node })
+	r.proposeChange(kept, r.self(), reason, false)
+}
+
+// ChangeNotSent reports that one proposal of Output.Changes was never sent to a coordinator, and
+// will not be. The driver calls ChangeNotSent at most once for each proposal, and never for a proposal that a
+// coordinator may have received.
+func (s *Shard) ChangeNotSent(now Time, notSent partition.Change) {
+	s.advanceClock(now)
+	if r := s.replicas[notSent.Partition]; r != nil {
+		r.changeNotSent(&notSent)
+	}
+}
+
+// changeNotSent withdraws the change when no coordinator can have received any of its proposals.
+// The partition then commits with its present configuration (C1). Proposals that only raise the
+// epoch are not counted, because they do not change the in-sync set.
+func (r *replica) changeNotSent(notSent *partition.Change) {
+	c := r.change
+	if c == nil || notSent.Epoch != c.Epoch || notSent.Primary != c.Primary || !slices.Equal(notSent.Replicas, c.Replicas) {
+		return
+	}
+	if c.possiblySent--; c.possiblySent > 0 {
+		return
+	}
+	r.change = nil
+	r.nextChangeAt = r.shard.now.Add(r.shard.cfg.Timings.ChangeRetry)
+	r.blockCommits() // a learner that was to be added may still hold a grant from its time in sync
+	r.publish()
+	r.resumeCommits()
+}
+
+// reconsiderRemoval checks whether the accused replicas still do not respond. If an accused replica
+// responds again, the removal is no longer wanted. If all respond, commits continue with these replicas
+// (see inSyncCount).
+func (r *replica) reconsiderRemoval() {
+	c := r.change
+	if len(c.accused) == 0 {
+		return
+	}
+	silent := 0
+	for _, node := range r.unresponsive() {
+		if slices.Contains(c.accused, node) {
+			silent++
+		}
+	}
+	c.raisesEpochOnly = silent < len(c.accused)
+	if allRespond := silent == 0; allRespond != c.allRespond {
+		c.allRespond = allRespond
+		r.resumeCommits()
+	}
+}
+
+// resumeCommits commits and answers whatever waited for the previous set of replicas.
+func (r *replica) resumeCommits() {
+	r.maybeCommit()
+	r.retryLeaseWaiters()
+	r.retryQueue()
+	r.queueSend()
+}
+
+// moveTargets are the nodes that the map's move of this partition is about, from the primary's view. A
+// field may be noNode.
+type moveTargets struct {
+	successor partition.NodeID // this node is to become primary
+	outgoing  partition.NodeID // this node is to leave the in-sync set
+	incoming  partition.NodeID // this learner is to join the in-sync set
+	movedAway partition.NodeID // this node has left, or is about to leave, and is not added again
+}
+
+// applyMove takes the partition's move from the map. From now on the primary gives no read grants
+// that the next change would have to wait for.
+func (r *replica) applyMove(m *partition.Map) {
+	last := r.move
+	r.move = r.targetsOfMove(m)
+	if r.move.incoming != last.incoming {
+		r.throttled = false
+		r.queueSend() // the throttle may no longer apply to a learner
+	}
+	if r.move.successor != last.successor || r.move.outgoing != last.outgoing {
+		r.shard.beacons.due = true
+	}
+}
+
+func (r *replica) targetsOfMove(m *partition.Map) (t moveTargets) {
+	move, underway := m.Move(r.id)
+	if !underway || r.conf == nil || r.conf.Primary != r.self() {
+		return t
+	}
+	t.successor = partition.Successor(move, r.conf)
+	t.outgoing = partition.OutgoingReplica(move, r.conf)
+	if move.To == noNode || r.conf.InSync(move.To) {
+		t.movedAway = move.From
+	} else {
+		t.incoming = move.To
+	}
+	return t
+}
+
+// handOver proposes another primary if these conditions hold:
+//
+//   - All read grants have ended, so the successor waits for no grant (L4).
+//   - The successor is in sync, has everything committed, and has answered in this epoch. A successor
+//     that missed epochs may not know their grants, and would then block commits (L6).
+//   - The successor may take partitions over. A node that started recently may not (L5).
+func (r *replica) handOver(successor partition.NodeID, reason string) {
+	pr, reply := r.progressOf(successor), r.shard.beacons.lastReplies[successor]
+	if reply.from != r.shard.peers[successor] || reply.starting {
+		return
+	}
+	if pr == nil || !pr.inSync || !pr.knowsEpoch || pr.state != stateReplicate || pr.match < r.committed || r.shard.now < max(r.lastGrantEnd(), r.unknownGrantsUntil) {
+		return
+	}
+	r.proposeChange(r.conf.Replicas, successor, reason, false)
+}

@@ -1,0 +1,355 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// WaitCause is the reason why a primary does not commit its next entry.
+type WaitCause uint8
+
+const (
+	// NoWait means that nothing prevents a commit.
+	NoWait WaitCause = iota
+	// WaitTakeover means that a new primary waits for promises to end, or compares logs (L4, T1).
+	WaitTakeover
+	// WaitGrants means that a process may hold a read grant, although commits do not need its
+	// acknowledgement (C3, L6).
+	WaitGrants
+	// WaitMinInSync means that too few replicas are in sync (W3, C2).
+	WaitMinInSync
+	// WaitEpoch means that the primary's epoch is not on its disk yet (W4).
+	WaitEpoch
+	// WaitOwnDisk means that the primary has not synced an entry yet (W3).
+	WaitOwnDisk
+	// WaitReplica means that a replica has not acknowledged an entry. The replica is in sync, or the
+	// change in flight adds it (W3, C2).
+	WaitReplica
+	// WaitLearner means that a learner that is about to catch up has not acknowledged an entry (K2).
+	WaitLearner
+	// WaitHold means that a backup holds the primary (B1).
+	WaitHold
+)
+
+var waitCauseNames = [...]string{
+	NoWait: "nothing", WaitTakeover: "the takeover", WaitGrants: "the end of read grants", WaitMinInSync: "more in-sync replicas",
+	WaitEpoch: "the epoch on disk", WaitOwnDisk: "the primary's disk", WaitReplica: "a replica", WaitLearner: "a learner",
+	WaitHold: "the end of a hold",
+}
+
+// String returns what the primary waits for.
+func (c WaitCause) String() string { return waitCauseNames[c] }
+
+// CommitWait says what a primary waits for before it commits more entries.
+type CommitWait struct {
+	Cause WaitCause
+	Node  partition.NodeID // WaitReplica, WaitLearner: the node that is furthest behind
+}
+
+// commitLimit is the commit rule (W3), and answers why a write does not commit. It returns the last entry
+// that the primary may commit now, and what later entries wait for. It changes nothing.
+func (r *replica) commitLimit() (uint64, CommitWait) {
+	switch {
+	case r.role < Committing:
+		return r.committed, CommitWait{Cause: WaitTakeover}
+	case r.shard.now < r.commitsBlockedUntil: // this case precedes the others, so that unblockCommits is armed
+		return r.committed, CommitWait{Cause: WaitGrants}
+	case r.isBelowMinInSync():
+		return r.committed, CommitWait{Cause: WaitMinInSync}
+	case r.adoptedDurable < r.conf.Epoch:
+		return r.committed, CommitWait{Cause: WaitEpoch}
+	case r.isHeld():
+		return r.committed, CommitWait{Cause: WaitHold}
+	}
+	upTo := r.durable
+	wait := CommitWait{Cause: WaitOwnDisk}
+	for _, pr := range r.progress {
+		switch {
+		case pr.match >= upTo:
+		case r.mustWaitFor(pr):
+			upTo, wait = pr.match, CommitWait{Cause: WaitReplica, Node: pr.node}
+		case pr.finish.until != NoTime:
+			upTo, wait = pr.match, CommitWait{Cause: WaitLearner, Node: pr.node}
+		}
+	}
+	switch {
+	case upTo < r.noopSequence: // a new primary commits nothing before its no-op entry (T3)
+		return r.committed, wait
+	case upTo == r.log.last().Sequence:
+		return upTo, CommitWait{Cause: NoWait}
+	}
+	return upTo, wait
+}
+
+// maybeCommit commits and applies the entries that commitLimit allows, and answers their operations.
+func (r *replica) maybeCommit() {
+	upTo, wait := r.commitLimit()
+	if wait.Cause == WaitGrants {
+		r.commitBlocked = true
+	}
+	if upTo <= r.committed {
+		return
+	}
+	r.applyTo(upTo)
+	r.unindexUpTo(upTo)
+	begins := r.role == Committing
+	if begins {
+		r.role = Serving
+		r.publish()
+	}
+	r.answerWaiters(upTo)
+	if begins {
+		r.retryQueue()
+	} else {
+		r.retryStalled()
+	}
+	if r.mayUpdateCommits() {
+		r.queueSend()
+	}
+}
+
+// applyTo applies committed entries up to sequence. If the hash at an earlier sequence is
+// requested, it first applies the entries up to there, and reports the hash.
+func (r *replica) applyTo(sequence uint64) {
+	r.committed = max(r.committed, sequence)
+	if at := r.hashSequence(); r.applied < at && at < r.committed {
+		r.apply(at)
+	}
+	r.apply(r.committed)
+}
+
+func (r *replica) apply(sequence uint64) {
+	if sequence <= r.applied {
+		return
+	}
+	entries := r.log.between(r.applied, sequence)
+	r.state.Apply(entries)
+	for _, e := range entries {
+		r.dirtyKeys.remove(e) // the key stays dirty until the value is readable (R1)
+	}
+	r.applied = sequence
+	r.maybeReportHash()
+}
+
+// hashSequence returns the sequence whose hash is requested from this replica, or noSequence.
+func (r *replica) hashSequence() uint64 {
+	if r.role == Secondary {
+		return r.hashRequest.Sequence
+	}
+	return r.hashCheck.sequence
+}
+
+// maybeReportHash reports the requested hash if exactly the entries up to its sequence are applied.
+func (r *replica) maybeReportHash() {
+	sequence := r.hashSequence()
+	if sequence == noSequence || r.applied != sequence {
+		return
+	}
+	hash := r.state.Hash()
+	if r.role != Secondary {
+		r.hashCheck.hashes[r.self()] = hash
+		return
+	}
+	r.send(r.conf.Primary, Message{Kind: HashReply, Last: r.hashRequest, Hash: hash})
+	r.hashRequest = entry.Position{}
+}
+
+// mustWaitFor reports whether commits need the replica's acknowledgement, and reads need its lease: the
+// replica is in the configuration's in-sync set, or in the set of the change in flight (C2).
+func (r *replica) mustWaitFor(pr *progress) bool {
+	if pr.inSync {
+		return true
+	}
+	if r.change == nil {
+		return false
+	}
+	_, ok := partition.FindReplica(r.change.Replicas, pr.node)
+	return ok
+}
+
+// isBelowMinInSync reports whether too few replicas are in sync to commit anything (W3). The number is that of
+// the present epoch (C10).
+func (r *replica) isBelowMinInSync() bool { return r.inSyncCount() < r.conf.MinInSync }
+
+// inSyncCount returns the number of replicas that min-in-sync is compared with. While a change is
+// in flight, a replica counts only if both configurations have it (C2).
+//
+// If the change only removes replicas, and all these replicas respond again, the whole old set counts.
+// An entry still needs every replica of that set. If the removal happens and the set falls below
+// min-in-sync, the removed replicas stay eligible (C5). So each copy that the map may rely on has the
+// entry.
+func (r *replica) inSyncCount() int {
+	if r.change == nil || r.change.allRespond {
+		return len(r.conf.Replicas)
+	}
+	n := 0
+	for _, c := range r.conf.Replicas {
+		if slices.Contains(r.change.Replicas, c) {
+			n++
+		}
+	}
+	return n
+}
+
+// blockCommits updates commitsBlockedUntil. Commits wait while a process may hold a read grant
+// although commits do not need the process's acknowledgement: the process could return an old value (C3, L6).
+func (r *replica) blockCommits() {
+	if !r.isPrimary() {
+		return
+	}
+	r.commitsBlockedUntil = NoTime
+	for _, g := range r.grants {
+		if pr := r.progressOf(g.node); pr == nil || !r.mustWaitFor(pr) || g.holder != r.shard.peers[g.node].Incarnation {
+			r.commitsBlockedUntil = max(r.commitsBlockedUntil, g.until)
+		}
+	}
+	if r.unknownGrantsUntil > r.shard.now && !r.waitsForAllNodes() {
+		r.commitsBlockedUntil = max(r.commitsBlockedUntil, r.unknownGrantsUntil)
+	}
+}
+
+// waitsForAllNodes reports whether commits need the acknowledgement of every node in the map. Then
+// no other node can hold a grant.
+func (r *replica) waitsForAllNodes() bool {
+	for i := range r.shard.current.Nodes {
+		id := r.shard.current.Nodes[i].ID
+		if pr := r.progressOf(id); id != r.self() && (pr == nil || !r.mustWaitFor(pr)) {
+			return false
+		}
+	}
+	return true
+}
+
+// unblockCommits commits the waiting entries once the blocking grants have ended.
+func (r *replica) unblockCommits() {
+	if r.commitBlocked && r.shard.now >= r.commitsBlockedUntil {
+		r.commitBlocked = false
+		r.maybeCommit()
+	}
+}
+
+// waiter is an operation whose answer waits until the log is committed up to sequence.
+type waiter struct {
+	sequence uint64
+	tag      any
+	deadline Time
+	verdict  *Answer // the answer, if nothing was logged (W5); nil: the entry at sequence is the operation's own
+}
+
+// addWaiter keeps the waiters sorted by sequence. A new waiter is nearly always the last.
+func (r *replica) addWaiter(w waiter) {
+	at := len(r.waiters)
+	for at > 0 && r.waiters[at-1].sequence > w.sequence {
+		at--
+	}
+	r.waiters = slices.Insert(r.waiters, at, w)
+}
+
+// answerWaiters answers the operations that waited for entries up to sequence.
+func (r *replica) answerWaiters(sequence uint64) {
+	n := 0
+	for n < len(r.waiters) && r.waiters[n].sequence <= sequence {
+		n++
+	}
+	done := r.waiters[:n]
+	r.waiters = r.waiters[n:]
+	for _, w := range done {
+		if w.verdict != nil {
+			r.answerUnderLease(w)
+			continue
+		}
+		r.answerCommitted(w.tag, r.log.at(w.sequence).Result())
+	}
+	clear(done) // the tags are freed, although the array may stay
+	if len(r.waiters) == 0 {
+		r.waiters = nil
+		if cap(done) <= maxReusedWaiters {
+			r.waiters = done[:0]
+		}
+	}
+}
+
+// answerCommitted answers a write whose entry is committed. The answer counts the other in-sync replicas that
+// have acknowledged the entry to this primary (W6).
+func (r *replica) answerCommitted(tag any, result entry.Result) {
+	a := Answer{Tag: tag, Outcome: Done, Result: result}
+	for _, pr := range r.progress {
+		if pr.inSync && pr.match >= result.Sequence {
+			a.Replicas++
+		}
+	}
+	r.answer(a)
+}
+
+// maxReusedWaiters is the size of the largest array of waiters that a replica keeps for its next writes.
+const maxReusedWaiters = 4
+
+// uncommittedIndex finds a primary's uncommitted entries.
+type uncommittedIndex struct {
+	uncommitted            map[string]*entry.Entry // the newest entry of each key
+	uncommittedRequests    map[entry.RequestID]*entry.Entry
+	uncommittedIdempotency map[entry.IdempotencyID]*entry.Entry
+	unindexedUpTo          uint64 // entries up to this one are in none of the maps
+}
+
+// indexUncommitted indexes all uncommitted entries of the log.
+func (r *replica) indexUncommitted() {
+	r.uncommitted = map[string]*entry.Entry{}
+	r.uncommittedRequests, r.uncommittedIdempotency = map[entry.RequestID]*entry.Entry{}, nil
+	r.unindexedUpTo = r.committed
+	for s := r.committed + 1; ; s++ {
+		e := r.log.at(s)
+		if e == nil {
+			return
+		}
+		r.indexEntry(e)
+	}
+}
+
+func (r *replica) indexEntry(e *entry.Entry) {
+	for i := range e.WriteCount() {
+		w := e.Write(i)
+		r.uncommitted[w.KeyString()] = w
+	}
+	if !e.Request.IsZero() {
+		r.uncommittedRequests[e.Request] = e
+	}
+	r.indexIdempotency(e)
+}
+
+// unindexUpTo removes the entries up to sequence, which are committed and applied now.
+func (r *replica) unindexUpTo(sequence uint64) {
+	for s := sequence; len(r.uncommitted)+len(r.uncommittedRequests)+len(r.uncommittedIdempotency) > 0; s-- {
+		e := r.log.at(s)
+		if e == nil || s <= r.unindexedUpTo {
+			break
+		}
+		for i := range e.WriteCount() {
+			if w := e.Write(i); r.uncommitted[string(w.Key)] == w {
+				delete(r.uncommitted, string(w.Key))
+			}
+		}
+		if r.uncommittedRequests[e.Request] == e {
+			delete(r.uncommittedRequests, e.Request)
+		}
+		r.unindexIdempotency(e)
+	}
+	r.unindexedUpTo = sequence
+}
+
+func (r *replica) indexIdempotency(e *entry.Entry) {
+	if e.Idempotency != nil {
+		if r.uncommittedIdempotency == nil {
+			r.uncommittedIdempotency = map[entry.IdempotencyID]*entry.Entry{}
+		}
+		r.uncommittedIdempotency[e.Idempotency.ID] = e
+	}
+}
+
+func (r *replica) unindexIdempotency(e *entry.Entry) {
+	if e.Idempotency != nil && r.uncommittedIdempotency[e.Idempotency.ID] == e {
+		delete(r.uncommittedIdempotency, e.Idempotency.ID)
+	}
+}

@@ -1,0 +1,148 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Timings are the protocol's durations, on the node's own clock. A clock may run up to 10 % fast or
+// slow, so Promise must be at least 1.1/0.9 = 1.222 times Lease.
+type Timings struct {
+	Lease             time.Duration // L: a lease lasts this long after its beacon was sent
+	Promise           time.Duration // G: a promise lasts this long after it was given
+	BeaconInterval    time.Duration // the time between two beacons
+	SecondaryTimeout  time.Duration // a secondary that leaves an entry or a beacon unanswered for this long is removed (C3)
+	ConnectionTimeout time.Duration // a secondary without a connection for this long is removed (C3)
+	ResendAfter       time.Duration // messages without an answer for this long are sent again
+	ChangeRetry       time.Duration // the time between two proposals of the same change
+	ReadmitBackoff    time.Duration // a replica removed twice in a minute is readmitted after this long, doubled each time (K3)
+	HashCheckInterval time.Duration // the time between two comparisons of the replicas' hashes
+	SlowReplicaAfter  time.Duration // a replica that is slow for this long is removed, or hands over (C7, C8); negative: never
+	SteadyAfter       time.Duration // a removed slow replica is readmitted after this long without being slow (C7)
+}
+
+// DefaultTimings returns the timings for a cluster in a local network.
+func DefaultTimings() Timings {
+	return Timings{
+		Lease: time.Second, Promise: 1250 * time.Millisecond, BeaconInterval: 250 * time.Millisecond,
+		SecondaryTimeout: time.Second, ConnectionTimeout: 500 * time.Millisecond,
+		ResendAfter: 300 * time.Millisecond, ChangeRetry: 250 * time.Millisecond, ReadmitBackoff: 5 * time.Second,
+		HashCheckInterval: time.Minute, SlowReplicaAfter: 10 * time.Second, SteadyAfter: time.Minute,
+	}
+}
+
+// Config configures a Shard. Self and Driver are required.
+type Config struct {
+	Self                 Peer
+	Timings              Timings
+	MaxAppendBytes       int // an Append has at most these bytes of entries; default 1 MiB
+	MaxInflightBytes     int // the limit of a partition's uncommitted bytes, and of a peer's unacknowledged bytes; default 8 MiB
+	ExpiryBatch          int // the shard removes at most this many expired values in one tick; default 16
+	LogRetention         int // the shard keeps these bytes of log in memory for replicas that return; default 64 MiB
+	DegradedLogRetention int // this limit replaces LogRetention while a replica of the partition is missing; default and minimum: LogRetention
+	// Owns reports which partitions belong to this shard; nil: all.
+	Owns func(partition.ID) bool
+	// StartedAt is when this incarnation started.
+	StartedAt Time
+	// EarlierPromise is the longest promise that an earlier incarnation may have given; zero for a
+	// new store (L2, L5).
+	EarlierPromise time.Duration
+	// Driver keeps the states of the replicas, and gets their views.
+	Driver Driver
+}
+
+// Driver is the part of a shard's driver that the shard calls during an input. All other work is in the
+// Output. The methods must not block, and must not call the shard.
+type Driver interface {
+	// Open returns the empty state of a new replica. If the partition has a copy, that copy goes to the quarantine.
+	// The replacement may reach the disk later, but before the records that follow it.
+	Open(id partition.ID, lineage uint32) State
+	// Drop deletes a replica's data, so that the next Open starts empty. The deletion may reach the disk
+	// later, but before the records that follow it.
+	Drop(id partition.ID)
+	// Publish hands readers the new view of a replica.
+	Publish(id partition.ID, view *View)
+}
+
+// Unlimited is a number of bytes that sets no limit: see SetLearnerLogLimit and AllowCatchUp.
+const Unlimited = -1
+
+func (c *Config) setDefaults() {
+	if c.Timings == (Timings{}) {
+		c.Timings = DefaultTimings()
+	}
+	if c.Timings.HashCheckInterval == 0 {
+		c.Timings.HashCheckInterval = DefaultTimings().HashCheckInterval
+	}
+	if c.Timings.SlowReplicaAfter == 0 {
+		c.Timings.SlowReplicaAfter = DefaultTimings().SlowReplicaAfter
+	}
+	if c.Timings.SteadyAfter == 0 {
+		c.Timings.SteadyAfter = DefaultTimings().SteadyAfter
+	}
+	if c.MaxAppendBytes == 0 {
+		c.MaxAppendBytes = 1 << 20
+	}
+	if c.MaxInflightBytes == 0 {
+		c.MaxInflightBytes = 8 << 20
+	}
+	if c.ExpiryBatch == 0 {
+		c.ExpiryBatch = 16
+	}
+	if c.LogRetention == 0 {
+		c.LogRetention = 64 << 20
+	}
+	c.DegradedLogRetention = max(c.DegradedLogRetention, c.LogRetention)
+}
+
+// State is the applied state of one partition. Storage implements State, and so does the simulator's
+// model of storage. Only the shard's owner calls the methods.
+type State interface {
+	// Lookup returns the version of a key's value, or false if there is no value.
+	Lookup(key []byte) (entry.Version, bool, error)
+	// Get returns the value too. The caller must not change the value.
+	Get(key []byte) ([]byte, entry.Version, bool, error)
+	// Request returns the result of an applied request. forgotten means that the ID is below the
+	// lowest open counter of its origin, so its result is no longer kept.
+	Request(id entry.RequestID) (result entry.Result, applied, forgotten bool)
+	// IdempotencyResult returns the result of an applied request with an Idempotency-Key, for
+	// entry.IdempotencyRetention.
+	IdempotencyResult(id entry.IdempotencyID) (entry.IdempotencyResult, bool, error)
+	// NextExpiry returns a logged time before which no value expires, or entry.Never if no value has a
+	// time to live. Ticks call NextExpiry, so the call must be cheap.
+	NextExpiry() entry.LoggedTime
+	// Expired returns up to limit keys whose values may have expired at that time. Repeated calls
+	// go through all such keys, and then start again.
+	Expired(at entry.LoggedTime, limit int) ([][]byte, error)
+	// Apply applies committed entries, in order and without gaps. The entries are readable when Apply
+	// returns.
+	Apply(entries []*entry.Entry)
+	// SetLoggedNow tells the partition's present logged time, for readers outside the shard. At a
+	// replica that returns, the time of the last entry may be far in the past.
+	SetLoggedNow(t entry.LoggedTime)
+	// Hash returns the rolling hash of all applied entries. Replicas that applied the same entries
+	// have the same hash.
+	Hash() uint64
+	// ForgetDamage says that an operator has cleared the copy's mark. Keys that are not found count as absent again.
+	ForgetDamage()
+}
+
+// Copy is a replica's data on disk, as storage recovered it.
+type Copy struct {
+	Partition     partition.ID
+	Lineage       uint32
+	Adopted       partition.Epoch          // the highest epoch that the copy adopted; zero: none
+	Configuration *partition.Configuration // the configuration of the epoch Adopted; nil: none
+	Applied       entry.Position           // the last entry that State contains
+	LoggedAt      entry.LoggedTime         // the logged time of State
+	Log           []*entry.Entry           // the entries after Applied, without gaps, all of them synced
+	State         State
+	Mark          partition.Mark
+}
+
+// Stored returns the copy as a registration reports it.
+func (c *Copy) Stored() partition.StoredReplica {
+	return partition.StoredReplica{Partition: c.Partition, Epoch: c.Adopted, Lineage: c.Lineage, Configuration: c.Configuration, Mark: c.Mark}
+}

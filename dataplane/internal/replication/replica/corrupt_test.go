@@ -1,0 +1,207 @@
+package replica
+
+import (
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// A corrupt copy is not used any more. The driver gets a finding with the reason, and the status
+// shows the mark until another copy has replaced this one.
+func TestCorruptReplicaIsReported(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name   string
+		happen func(t *testing.T) (*cluster, *testNode)
+	}{
+		{"committed entry differs", func(t *testing.T) (*cluster, *testNode) {
+			c := newCluster(t, 3)
+			c.waitUntilServing("n1")
+			c.do("n1", c.operation("put", Put, "k", "v"))
+			c.advance(time.Second) // n2 learns that it is committed
+			c.configure(func(*partition.Configuration) {})
+			c.settle()
+			c.forge("n1", "n2", Message{Kind: Append, Previous: entry.Position{Sequence: 1, Epoch: 1}, Entries: []*entry.Entry{put(2, 2)}})
+			return c, c.nodes["n2"]
+		}},
+		{"missing entries are flushed elsewhere", func(t *testing.T) (*cluster, *testNode) {
+			c, n2 := clusterFetching(t)
+			c.forge("n3", "n2", Message{Kind: FetchReply, Mismatch: true, First: 90})
+			return c, n2
+		}},
+		{"hash differs", func(t *testing.T) (*cluster, *testNode) {
+			c := newCluster(t, 3)
+			c.waitUntilServing("n1")
+			c.settle()
+			c.forge("n1", "n2", Message{Kind: MarkCorrupt, Last: entry.Position{Sequence: 1, Epoch: 1}})
+			return c, c.nodes["n2"]
+		}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			c, n := test.happen(t)
+			c.settle()
+			if len(n.findings) != 1 || n.findings[0].Kind != CorruptReplica || n.findings[0].Reason == "" {
+				t.Fatalf("got findings %+v, want CorruptReplica with a reason", n.findings)
+			}
+			if s := c.status(n.self.Node); s.Mark != partition.Diverged {
+				t.Errorf("got mark %v, want diverged", s.Mark)
+			}
+			if n.view.GrantUntil() != 0 || n.view.Serving {
+				t.Errorf("got view %+v, want one that allows no reads", n.view)
+			}
+		})
+	}
+}
+
+// A secondary's copy ends with another entry than the primary's log has there. So it does not have
+// what was committed, and must not continue from there.
+func TestReplicaWithDifferentBaseIsCorrupt(t *testing.T) { // T2
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	c.advance(time.Second)
+	n2 := c.nodes["n2"]
+	c.configure(func(*partition.Configuration) {})
+	c.settle()
+	r := n2.shard.replicas[0]
+	r.log.reset(entry.Position{Sequence: r.log.last().Sequence, Epoch: 9}) // as if its file had this epoch
+	c.do("n1", c.operation("more", Put, "k", "w"))
+	c.advance(2 * time.Second)
+	c.want("more", Done)
+	if len(n2.findings) != 1 || n2.findings[0].Kind != CorruptReplica {
+		t.Errorf("got findings %+v, want CorruptReplica; the log ends at %+v", n2.findings, r.log.last())
+	}
+}
+
+// A damaged copy keeps its role until the map removes it. Then it returns as an empty learner.
+func TestDamagedCopyIsReplaced(t *testing.T) { // C9
+	t.Parallel()
+	for _, id := range []partition.NodeID{"n1", "n2"} {
+		c := clusterWithGrants(t, 3)
+		damaged := c.nodes[id].state
+		c.nodes[id].shard.MarkDamaged(c.now, 0, "a bad sector")
+		c.advance(3 * time.Second)
+		c.put("without coordinators")
+		c.setPrimary("n3", "n3")
+		c.advance(3 * time.Second)
+		if s := c.status(id); s.Role != Secondary || s.Mark != partition.Unmarked || c.nodes[id].state == damaged {
+			t.Errorf("%s was damaged: got %+v, want a secondary with a new copy", id, s)
+		}
+	}
+}
+
+// A copy of the cluster has made n3 follow n2, or lead, in an epoch that the map uses too.
+func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
+	t.Parallel()
+	for _, test := range []struct {
+		name                  string
+		primary               partition.NodeID
+		staysInSync, installs bool // in that epoch of the map; a foreign snapshot
+	}{
+		{name: "secondary", primary: "n2"},
+		{name: "primary", primary: "n3"},
+		{name: "removed later", primary: "n2", staysInSync: true},
+		{name: "installs a snapshot", primary: "n2", installs: true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			c := clusterWithGrants(t, 3)
+			c.acceptChanges = false
+			n3, foreign := c.nodes["n3"], c.m.Partitions[0].Clone()
+			old := n3.state
+			foreign.Epoch, foreign.Primary = foreign.Epoch+1, test.primary
+			if test.installs {
+				foreign.Replicas, foreign.Learners = foreign.Replicas[:2], foreign.Replicas[2:]
+			}
+			c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n3", Message: Message{Kind: Probe, Epoch: foreign.Epoch, Configuration: foreign}}})
+			snapshot := SnapshotMeta{Lineage: 7, Epoch: foreign.Epoch, Applied: entry.Position{Sequence: 100, Epoch: foreign.Epoch}}
+			if test.installs && !n3.shard.StartSnapshotInstall(snapshot) {
+				t.Fatal("n3 refuses the foreign snapshot")
+			}
+			if test.staysInSync {
+				c.setPrimary("n1", "n1", "n2", "n3")
+			}
+			c.setPrimary("n1", "n1", "n2")
+			if test.installs {
+				n3.shard.FinishSnapshotInstall(c.now, snapshot, newTestState())
+			}
+			c.settle()
+			if f := n3.findings; len(f) != 1 || f[0].Kind != CorruptReplica {
+				t.Errorf("got findings %+v, want CorruptReplica", f)
+			}
+			if got := n3.shard.replicas[0].conf; !got.Equal(&c.m.Partitions[0]) {
+				t.Errorf("got configuration %+v, want that of the map", got)
+			}
+			c.setPrimary("n1", "n1", "n2") // the coordinators have got the mark
+			c.advance(3 * time.Second)
+			if s := c.status("n3"); n3.state == old || s.Mark != partition.Unmarked || s.Last != c.status("n1").Last {
+				t.Errorf("got %+v, want a new copy with the log of n1", s)
+			}
+			c.put("with n3 as learner")
+		})
+	}
+}
+
+// n3 has taken over in a copy of the cluster. That ends no promise to the real n1.
+func TestForeignPrimaryReleasesNoPromiseToOthers(t *testing.T) { // L4
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	c.acceptChanges = false
+	c.hold = func(from partition.NodeID, _ Envelope) bool { return from == "n3" }
+	n3, foreign := c.nodes["n3"], c.m.Partitions[0].Clone()
+	foreign.Epoch, foreign.Primary = foreign.Epoch+1, "n3"
+	c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n3", Message: Message{Kind: Probe, Epoch: foreign.Epoch, Configuration: foreign}}})
+	c.advance(3 * time.Second)
+	if !n3.shard.replicas[0].isPrimary() {
+		t.Fatal("n3 has not taken over")
+	}
+	c.setPrimary("n2", "n1", "n2")
+	c.setPrimary("n2", "n1", "n2") // the coordinators have got the mark
+	c.advance(3 * time.Second)
+	for _, d := range c.held {
+		if m := d.env.Message; m.Kind == ReleasePromise && m.Last.Epoch != 0 {
+			t.Fatalf("got %+v, want no release of promises to earlier primaries", m)
+		}
+	}
+}
+
+// The replication factor has fallen to 1. The new primary finds its copy damaged.
+func TestDamagedPrimaryKeepsOutgoingReplica(t *testing.T) {
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	c.setMinInSync(1)
+	c.move(partition.Move{Primary: "n2"})
+	c.advance(100 * time.Millisecond)
+	c.nodes["n2"].shard.MarkDamaged(c.now, 0, "a bad sector")
+	c.nodes["n3"].shard.MarkDamaged(c.now, 0, "a bad sector")
+	c.move(partition.Move{From: "n1"})
+	c.advance(3 * time.Second)
+	if conf := c.m.Partitions[0]; conf.Primary != "n2" || !conf.InSync("n1") {
+		t.Errorf("got %+v, want primary n2, and the only intact replica n1 in sync", conf)
+	}
+}
+
+// The coordinators are away when a hash differs, and the replica restarts.
+func TestCopyThatDiffersServesNothingAfterRestart(t *testing.T) {
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	c.dropChanges = true
+	n3 := c.nodes["n3"]
+	n3.state.hash = 1
+	for c.status("n3").Mark != partition.Diverged {
+		c.advance(25 * time.Millisecond)
+	}
+	c.restart("n3")
+	for range 200 {
+		if c.advance(25 * time.Millisecond); c.mayRead("n3") {
+			t.Fatal("n3 has a grant")
+		}
+	}
+	if !n3.view.Diverged {
+		t.Error("n3 allows stale reads")
+	}
+}

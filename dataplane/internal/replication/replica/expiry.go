@@ -1,0 +1,97 @@
+package replica
+
+import (
+	"bytes"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+)
+
+// readExpired answers a read of a key whose applied value has expired. The answer comes from an
+// uncommitted entry, and so waits until that entry commits (W5): a newer entry of the key, or the
+// deletion of the expired value.
+func (r *replica) readExpired(op Operation) {
+	e := r.uncommitted[string(op.Key)]
+	if e == nil || e.Kind == entry.Put && r.isExpired(e.Version()) {
+		if r.role != Serving || r.isCommitStalled() {
+			r.queue = append(r.queue, op)
+			return
+		}
+		e = r.deleteExpired(op.Key)
+	}
+	a := Answer{Tag: op.Tag, Outcome: NotFound}
+	if e.Kind == entry.Put {
+		a.Outcome, a.Value, a.Result = Found, e.Value, entry.Result{Sequence: e.Sequence, Existed: true}
+		a.Format, a.ExpiresIn = e.Format, e.Version().TimeLeft(r.loggedNow())
+	}
+	r.answerUnlogged(&op, e.Sequence, a)
+}
+
+// deleteExpired logs the deletion of an expired value. The primary reports the value as gone only
+// when the deletion is committed, because another primary's logged time may be behind.
+func (r *replica) deleteExpired(key []byte) *entry.Entry {
+	// The entry has a copy of the key, because the key may share an array with a large value.
+	e := &entry.Entry{Kind: entry.Delete, Existed: true, Key: bytes.Clone(key)}
+	r.appendOwnEntry(e)
+	return e
+}
+
+// sweepExpired deletes expired values of the partitions that this node serves: at most ExpiryBatch
+// in each tick, so that many expired values do not delay requests.
+func (s *Shard) sweepExpired(due []*replica) {
+	remaining := s.cfg.ExpiryBatch
+	for i := range due {
+		if remaining <= 0 {
+			s.nextSweep += i // the next tick starts here
+			return
+		}
+		remaining -= due[(s.nextSweep+i)%len(due)].sweepExpired(remaining)
+	}
+}
+
+// timeEntryInterval is how often an idle partition with expiring values logs its time. If all its
+// copies restart, logged time falls back by at most this much (Q5).
+const timeEntryInterval = time.Minute
+
+// nextSweep returns a time before which the sweep has nothing to do for this primary, unless it gets an input.
+func (r *replica) nextSweep() Time {
+	next := r.state.NextExpiry()
+	if next == entry.Never {
+		return never
+	}
+	left := min(next-min(next, r.clock.last), entry.LoggedTime(timeEntryInterval/time.Millisecond))
+	return r.clock.at.Add(time.Duration(left) * time.Millisecond)
+}
+
+// sweepExpired deletes up to limit expired values of this partition, and returns the number of examined
+// keys. The sweep does nothing while operations wait in the queue, or many entries wait to be
+// committed.
+func (r *replica) sweepExpired(limit int) int {
+	if r.role != Serving || r.change != nil || len(r.queue) > 0 || r.isBelowMinInSync() {
+		return 0
+	}
+	next := r.state.NextExpiry()
+	if next == entry.Never {
+		return 0
+	}
+	if r.log.bytes(r.committed, r.log.last().Sequence) > r.shard.cfg.MaxInflightBytes/4 {
+		return 0
+	}
+	if next > r.loggedNow() {
+		if r.shard.now.Sub(r.clock.at) >= timeEntryInterval {
+			r.appendOwnEntry(&entry.Entry{Kind: entry.Noop})
+		}
+		return 0
+	}
+	keys, err := r.state.Expired(r.loggedNow(), limit)
+	if err != nil {
+		return 0 // storage reports the damage itself
+	}
+	for _, key := range keys {
+		version, ok, err := r.newestVersion(key) // an uncommitted entry may have replaced the value
+		if err == nil && ok && r.isExpired(version) {
+			r.deleteExpired(key)
+		}
+	}
+	return len(keys)
+}

@@ -1,0 +1,218 @@
+package replica
+
+import (
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+)
+
+// clusterWithShortTTL returns a cluster with a value that expires after 100 ms, and without sweeps.
+func clusterWithShortTTL(t *testing.T) *cluster {
+	t.Helper()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	for _, n := range c.nodes {
+		n.shard.cfg.ExpiryBatch = 0
+	}
+	put := c.operation("put", Put, "k", "v")
+	put.TTL = 100 * time.Millisecond
+	c.do("n1", put)
+	c.want("put", Done)
+	return c
+}
+
+func TestExpiryIsCommittedBeforeItIsVisible(t *testing.T) {
+	t.Parallel()
+	c := clusterWithShortTTL(t)
+	c.do("n1", c.operation("before", Get, "k", ""))
+	c.want("before", Found)
+	c.advance(100 * time.Millisecond)
+	c.nodes["n2"].stalled = true
+	c.do("n1", c.operation("after", Get, "k", ""))
+	c.wantNoAnswer("after")
+	gone := c.nodes["n1"].shard.replicas[0].log.at(3)
+	if gone == nil || gone.Kind != entry.Delete || !gone.Existed {
+		t.Fatalf("got entry 3 %+v, want the delete of an existing value", gone)
+	}
+	c.do("n1", c.operation("another", Get, "k", "")) // waits for the same entry
+	c.nodes["n2"].stalled = false
+	c.settle()
+	c.want("after", NotFound)
+	c.want("another", NotFound)
+	if last := c.status("n1").Last; last != 3 {
+		t.Fatalf("got a log that ends at %d, want 3", last)
+	}
+}
+
+func TestConditionsTreatExpiredValueAsAbsent(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name string
+		edit func(op *Operation)
+		want Outcome
+	}{
+		{"If-None-Match: *", func(op *Operation) { op.Condition.IfNoneMatchAny = true }, Done},
+		{"If-Match: *", func(op *Operation) { op.Condition.IfMatchAny = true }, PreconditionFailed},
+		{"put", func(*Operation) {}, Done},
+		{"delete", func(op *Operation) { op.Action, op.Value = Delete, nil }, Done},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			c := clusterWithShortTTL(t)
+			c.advance(100 * time.Millisecond)
+			op := c.operation("op", Put, "k", "w")
+			test.edit(&op)
+			c.do("n1", op)
+			if a := c.want("op", test.want); a.Result.Existed {
+				t.Fatalf("got %+v, want a result without an earlier value", a)
+			}
+		})
+	}
+}
+
+func TestPutWithoutTTLClearsTTL(t *testing.T) {
+	t.Parallel()
+	c := clusterWithShortTTL(t)
+	c.do("n1", c.operation("again", Put, "k", "w"))
+	for _, n := range c.nodes {
+		n.shard.cfg.ExpiryBatch = 1
+	}
+	c.advance(time.Second)
+	c.do("n1", c.operation("get", Get, "k", ""))
+	c.want("get", Found)
+}
+
+// A touch keeps the newest value, committed or not, and only changes when it expires.
+func TestTouchKeepsValue(t *testing.T) {
+	t.Parallel()
+	c := clusterWithShortTTL(t)
+	c.nodes["n2"].stalled = true
+	put := c.operation("newer", Put, "k", "w")
+	put.Format = "text/plain"
+	c.do("n1", put)
+	touch := c.operation("touch", Touch, "k", "")
+	touch.TTL = time.Minute
+	c.do("n1", touch)
+	c.wantNoAnswer("touch")
+	c.nodes["n2"].stalled = false
+	c.settle()
+	if a := c.want("touch", Done); a.Result != (entry.Result{Sequence: 4, Existed: true}) {
+		t.Errorf("got %+v, want sequence 4 and an earlier value", a.Result)
+	}
+	c.advance(time.Second)
+	c.do("n1", c.operation("get", Get, "k", ""))
+	a := c.want("get", Found)
+	if string(a.Value) != "w" || a.Format != "text/plain" || a.ExpiresIn < 58*time.Second || a.ExpiresIn > 59*time.Second {
+		t.Errorf("got %q of format %q, which expires in %v; want \"w\" of format text/plain, and 59 s", a.Value, a.Format, a.ExpiresIn)
+	}
+	if e := c.nodes["n1"].shard.replicas[0].log.at(4); e == nil || !e.Refreshed {
+		t.Errorf("got entry 4 %+v, want one that only changes the expiry", e)
+	}
+	c.do("n1", c.operation("without ttl", Touch, "k", ""))
+	c.want("without ttl", Done)
+	c.do("n1", c.operation("last", Get, "k", ""))
+	if a := c.want("last", Found); a.ExpiresIn != 0 {
+		t.Errorf("after a touch without a TTL: the value expires in %v, want never", a.ExpiresIn)
+	}
+}
+
+// A touch of an absent key logs nothing. Its answer waits for the entries that it relies on (W5).
+func TestTouchOfAbsentKey(t *testing.T) {
+	t.Parallel()
+	c := clusterWithShortTTL(t)
+	c.do("n1", c.operation("none", Touch, "other", ""))
+	if a := c.want("none", NotFound); !a.Leased {
+		t.Errorf("got %+v, want a leased answer", a)
+	}
+	c.nodes["n2"].stalled = true
+	c.do("n1", c.operation("delete", Delete, "k", ""))
+	c.do("n1", c.operation("touch", Touch, "k", ""))
+	c.wantNoAnswer("touch")
+	c.nodes["n2"].stalled = false
+	c.settle()
+	c.want("touch", NotFound)
+	if last := c.status("n1").Last; last != 3 {
+		t.Errorf("got a log that ends at %d, want 3", last)
+	}
+}
+
+func TestExpiredValuesAreSweptInBatches(t *testing.T) {
+	t.Parallel()
+	c := clusterWithShortTTL(t)
+	for _, k := range []string{"a", "b", "c"} {
+		op := c.operation(k, Put, k, "v")
+		op.TTL = 100 * time.Millisecond
+		c.do("n1", op)
+	}
+	c.advance(100 * time.Millisecond)
+	for _, n := range c.nodes {
+		n.shard.cfg.ExpiryBatch = 3
+	}
+	before := c.status("n1").Last
+	c.advance(25 * time.Millisecond)
+	if grown := c.status("n1").Last - before; grown != 3 {
+		t.Fatalf("got %d values removed in one tick, want 3", grown)
+	}
+	c.advance(50 * time.Millisecond)
+	if len(c.nodes["n3"].state.values) > 0 {
+		t.Fatalf("n3 still has expired values: %v", c.nodes["n3"].state.values)
+	}
+}
+
+func TestTTLSurvivesFailover(t *testing.T) { // Q5
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	put := c.operation("put", Put, "k", "v")
+	put.TTL = 10 * time.Second
+	c.do("n1", put)
+	c.advance(7 * time.Second)
+	c.kill("n1")
+	c.failOver()
+	c.do("n2", c.operation("before", Get, "k", ""))
+	c.want("before", Found)
+	c.advance(3 * time.Second)
+	c.do("n2", c.operation("after", Get, "k", ""))
+	c.want("after", NotFound)
+}
+
+func TestIdlePartitionWithTTLLogsTime(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	put := c.operation("put", Put, "k", "v")
+	put.TTL = time.Hour
+	c.do("n1", put)
+	before := c.status("n1").Last
+	c.advance(timeEntryInterval + time.Second)
+	if grown := c.status("n1").Last - before; grown != 1 {
+		t.Fatalf("got %d entries in %v, want 1", grown, timeEntryInterval)
+	}
+}
+
+// A put with KeepTTL takes the expiry of the newest value, committed or not. An expired value has none to give.
+func TestPutKeepsExpiry(t *testing.T) {
+	t.Parallel()
+	c := clusterWithShortTTL(t)
+	keep := func(tag string) entry.LoggedTime {
+		op := c.operation(tag, Put, "k", "w")
+		op.KeepTTL = true
+		c.do("n1", op)
+		return c.nodes["n1"].shard.replicas[0].uncommitted["k"].Expires
+	}
+	c.advance(100 * time.Millisecond)
+	c.nodes["n2"].stalled = true
+	if got := keep("after the expiry"); got != entry.Never {
+		t.Errorf("after an expired value: got expiry %d, want none", got)
+	}
+	touch := c.operation("touch", Touch, "k", "")
+	touch.TTL = time.Minute
+	c.do("n1", touch)
+	c.wantNoAnswer("touch")
+	want := c.nodes["n1"].shard.replicas[0].uncommitted["k"].Expires
+	c.advance(10 * time.Millisecond)
+	if got := keep("after the touch"); got != want || want == entry.Never {
+		t.Errorf("after an uncommitted touch: got expiry %d, want %d", got, want)
+	}
+}

@@ -1,0 +1,186 @@
+package replica
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// isFollowing reports whether this replica follows the sender as its primary.
+func (r *replica) isFollowing(from Peer) bool {
+	return (r.role == Secondary || r.role == Learner) && !r.isSilent() && r.conf.Primary == from.Node
+}
+
+// isSilent reports whether the primary must not count on this replica: its copy is diverged or obsolete (C9), or it
+// is a learner on a node that shuts down.
+func (r *replica) isSilent() bool {
+	return r.isDiverged() || r.isObsolete() || (r.role == Learner && r.shard.shuttingDown)
+}
+
+// onProbe reports the end of this log to the primary (T1, K1).
+func (r *replica) onProbe(from Peer) {
+	if !r.isFollowing(from) {
+		return
+	}
+	r.ackedSinceProbe = false
+	r.send(from.Node, Message{Kind: ProbeReply, Last: r.log.last(), First: r.log.base.Sequence + 1, Committed: r.committed})
+}
+
+// onFetch sends a new primary the entries that the primary lacks (T1).
+func (r *replica) onFetch(from Peer, m *Message) {
+	if !r.isFollowing(from) {
+		return
+	}
+	reply := Message{Kind: FetchReply, Previous: m.Previous, Last: r.log.last()}
+	if m.Previous.Sequence < r.log.base.Sequence || !r.log.has(m.Previous) {
+		reply.Mismatch = true
+		reply.First = r.log.base.Sequence + 1
+		if seq := r.log.findConflictByEpoch(m.Previous); seq < m.Previous.Sequence {
+			reply.Previous, _ = r.log.position(seq)
+		} else {
+			reply.Previous, _ = r.log.position(max(seq, 1) - 1)
+		}
+	} else {
+		reply.Entries = r.log.after(m.Previous.Sequence, r.shard.cfg.MaxAppendBytes)
+		reply.Large = slices.ContainsFunc(reply.Entries, hasLargeValue)
+	}
+	r.send(from.Node, reply)
+}
+
+// onAppend adds the primary's entries to the log (W2, T2).
+func (r *replica) onAppend(from Peer, m *Message) {
+	if !r.isFollowing(from) {
+		return
+	}
+	if !isContiguous(m.Previous, m.Entries, r.conf.Epoch) {
+		r.reportInvalidEntries(from, m)
+		r.send(from.Node, Message{Kind: Reject, Previous: m.Previous, Last: r.log.last()})
+		return
+	}
+	if !r.log.has(m.Previous) {
+		r.rejectAppend(from, m)
+		return
+	}
+	last, ok := r.storeEntries(from.Node, m)
+	if !ok {
+		return
+	}
+	r.matched = max(r.matched, last)
+	r.accepted = max(r.accepted, last)
+	r.leaderCommit = max(r.leaderCommit, m.Committed)
+	r.primaryEnd = cmp.Or(r.primaryEnd, m.Last.Sequence)
+	r.maybeVerify()
+	r.applyCommitted()
+	if len(m.Entries) == 0 && r.state != nil { // only a commit update has the time; no entry may follow a snapshot
+		r.clock.observeUpdate(m.Logged, r.shard.now)
+		r.state.SetLoggedNow(r.loggedNow())
+	}
+	switch {
+	case m.Configuration != nil || !r.ackedSinceProbe || r.matched <= r.durable && len(m.Entries) > 0:
+		r.scheduleAck(ackNow)
+	case len(m.Entries) > 0:
+		r.scheduleAck(ackWhenSynced)
+	default:
+		r.scheduleAck(ackLater)
+	}
+}
+
+// rejectAppend answers entries whose previous entry is not in this log, with a hint where the logs
+// may match. If this log has a different committed entry there, the copy is corrupt.
+func (r *replica) rejectAppend(from Peer, m *Message) {
+	if here, known := r.log.position(m.Previous.Sequence); known && here.Sequence <= r.committed {
+		r.markCorrupt(partition.Diverged, fmt.Sprintf("committed entry %d has epoch %d here, and epoch %d on primary %s",
+			here.Sequence, here.Epoch, m.Previous.Epoch, from.Node))
+		return
+	}
+	seq := r.log.findConflictByEpoch(m.Previous)
+	if seq >= m.Previous.Sequence && seq > r.log.base.Sequence {
+		seq = m.Previous.Sequence - 1
+	}
+	hint, _ := r.log.position(seq)
+	r.accepted = min(r.accepted, seq)
+	r.ackedSinceProbe = false
+	r.send(from.Node, Message{Kind: Reject, Previous: m.Previous, Last: hint})
+}
+
+// storeEntries appends the entries that this log lacks, and returns the sequence up to which the log
+// now matches the primary's log. Matching entries are not written again. An entry that differs is
+// dropped, with all later entries, only when its replacement has arrived (T2). A committed entry that
+// differs makes the copy corrupt; ok is false then.
+func (r *replica) storeEntries(primary partition.NodeID, m *Message) (last uint64, ok bool) {
+	last = m.Previous.Sequence
+	for _, e := range m.Entries {
+		last = e.Sequence
+		if r.log.has(e.Position) {
+			continue
+		}
+		if e.Sequence <= r.log.last().Sequence {
+			if e.Sequence <= r.committed {
+				r.markCorrupt(partition.Diverged, fmt.Sprintf("committed entry %d differs from that of primary %s", e.Sequence, primary))
+				return last, false
+			}
+			r.truncateFrom(e.Sequence)
+		}
+		r.appendEntry(e)
+	}
+	return last, true
+}
+
+// applyCommitted applies the entries that the primary has committed, as far as the entries match and
+// are on disk here.
+func (r *replica) applyCommitted() {
+	if r.state != nil && !r.isDiverged() {
+		r.applyTo(min(r.leaderCommit, r.matched, r.durable))
+	}
+}
+
+// ackUrgency says when a follower sends its next acknowledgement. Each acknowledgement costs a frame,
+// and wakes up the primary. So a follower acknowledges entries once, after their sync. The follower
+// acknowledges a commit update together with the next entries.
+type ackUrgency uint8
+
+const (
+	ackNone       ackUrgency = iota
+	ackLater                 // the follower acknowledges a commit update before the primary repeats the update (Timings.ResendAfter)
+	ackWhenSynced            // the follower acknowledges entries after their sync, at the latest with the next tick
+	ackNow
+)
+
+// commitAckDelay returns how long a commit update may stay unacknowledged.
+func (r *replica) commitAckDelay() time.Duration { return r.shard.cfg.Timings.ResendAfter / 2 }
+
+// scheduleAck schedules an acknowledgement, unless a more urgent one is scheduled.
+func (r *replica) scheduleAck(urgency ackUrgency) {
+	if r.ackDue == ackNone {
+		r.ackDueSince = r.shard.now
+	}
+	r.ackDue = max(r.ackDue, urgency)
+	if r.ackDue == ackNow {
+		r.queueSend()
+	}
+}
+
+// tickAck sends the acknowledgements whose time has come.
+func (r *replica) tickAck() {
+	if r.ackDue == ackWhenSynced || r.ackDue == ackLater && r.shard.now.Sub(r.ackDueSince) >= r.commitAckDelay() {
+		r.scheduleAck(ackNow)
+	}
+}
+
+// sendAck acknowledges the entries that are on disk and match the primary's log, once the epoch is
+// on disk too (W2, W4).
+func (r *replica) sendAck() {
+	if r.ackDue != ackNow || r.adoptedDurable < r.conf.Epoch || r.conf.Primary == noNode || r.isSilent() {
+		return
+	}
+	r.ackDue, r.ackedSinceProbe = ackNone, true
+	r.send(r.conf.Primary, Message{
+		Kind:      Ack,
+		Last:      entry.Position{Sequence: min(r.matched, r.durable), Epoch: r.conf.Epoch},
+		Committed: r.committed,
+	})
+}

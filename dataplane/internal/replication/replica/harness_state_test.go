@@ -1,0 +1,100 @@
+package replica
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+)
+
+// testState implements State in memory.
+type testState struct {
+	values      map[string]*entry.Entry
+	requests    map[entry.RequestID]entry.Result
+	idempotency map[entry.IdempotencyID]entry.IdempotencyResult
+	applied     entry.Position
+	logged      entry.LoggedTime
+	loggedNow   entry.LoggedTime // for readers: about the present time
+	hash        uint64
+}
+
+func newTestState() *testState {
+	return &testState{
+		values: map[string]*entry.Entry{}, requests: map[entry.RequestID]entry.Result{},
+		idempotency: map[entry.IdempotencyID]entry.IdempotencyResult{},
+	}
+}
+
+func (s *testState) IdempotencyResult(id entry.IdempotencyID) (entry.IdempotencyResult, bool, error) {
+	r, ok := s.idempotency[id]
+	return r, ok && r.LoggedAt+entry.IdempotencyRetention > s.logged, nil
+}
+
+func (s *testState) NextExpiry() (next entry.LoggedTime) {
+	for _, e := range s.values {
+		if e.Expires != 0 && (next == 0 || e.Expires < next) {
+			next = e.Expires
+		}
+	}
+	return next
+}
+
+func (s *testState) Expired(by entry.LoggedTime, most int) (keys [][]byte, err error) {
+	for _, k := range slices.Sorted(maps.Keys(s.values)) {
+		if e := s.values[k]; e.Expires != 0 && e.Expires <= by && len(keys) < most {
+			keys = append(keys, e.Key)
+		}
+	}
+	return keys, nil
+}
+
+func (s *testState) Lookup(key []byte) (entry.Version, bool, error) {
+	e, ok := s.values[string(key)]
+	if !ok {
+		return entry.Version{}, false, nil
+	}
+	return e.Version(), true, nil
+}
+
+func (s *testState) Get(key []byte) ([]byte, entry.Version, bool, error) {
+	v, ok, err := s.Lookup(key)
+	if !ok {
+		return nil, v, ok, err
+	}
+	return s.values[string(key)].Value, v, true, nil
+}
+
+func (s *testState) Request(id entry.RequestID) (entry.Result, bool, bool) {
+	r, ok := s.requests[id]
+	return r, ok, false
+}
+
+func (s *testState) Hash() uint64 { return s.hash }
+
+func (s *testState) ForgetDamage() {}
+
+func (s *testState) SetLoggedNow(t entry.LoggedTime) { s.loggedNow = t }
+
+func (s *testState) Apply(entries []*entry.Entry) {
+	for _, e := range entries {
+		if e.Sequence != s.applied.Sequence+1 {
+			panic(fmt.Sprintf("Apply got entry %d after %d", e.Sequence, s.applied.Sequence))
+		}
+		s.applied, s.logged, s.loggedNow = e.Position, e.LoggedAt, e.LoggedAt
+		if e.Idempotency != nil {
+			s.idempotency[e.Idempotency.ID] = entry.IdempotencyResult{
+				Fingerprint: e.Idempotency.Fingerprint, LoggedAt: e.LoggedAt, Result: e.Result(),
+			}
+		}
+		for i := range e.WriteCount() {
+			w := e.Write(i)
+			if delete(s.values, string(w.Key)); w.Kind == entry.Put {
+				s.values[string(w.Key)] = w
+			}
+		}
+		if !e.Request.IsZero() {
+			s.requests[e.Request] = e.Result()
+		}
+	}
+}

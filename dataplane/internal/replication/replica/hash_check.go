@@ -1,0 +1,159 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// hashCheckTimeout is how long a primary waits for the hashes of one check.
+const hashCheckTimeout = 5 * time.Second
+
+// hashRecheckDelay is the time until the next check after a secondary has differed. MarkCorrupt may be lost.
+const hashRecheckDelay = time.Second
+
+// hashCheck is the state of a primary's hash checks. A check compares the rolling hashes of all
+// in-sync replicas at one sequence. The hashes differ only if a replica applied other entries than the
+// rest, because of a hardware fault or a defect.
+type hashCheck struct {
+	nextAt    Time   // when the next check starts; NoTime before the first check
+	sequence  uint64 // the running check compares the hashes at this entry; noSequence: no check runs
+	startedAt Time   // when the latest check started
+	hashes    map[partition.NodeID]uint64
+}
+
+// checkHashes starts a check, or ends the one under way.
+func (r *replica) checkHashes() {
+	c, interval, now := &r.hashCheck, r.shard.cfg.Timings.HashCheckInterval, r.shard.now
+	// The first check is at once: a finding of the last primary may be lost. After the first check,
+	// the partitions of a node take turns. Each turn wakes up idle nodes, so there are few turns.
+	if c.nextAt == NoTime {
+		interval = interval / 16 * time.Duration(1+r.id%16)
+	}
+	switch {
+	case c.sequence != noSequence:
+		if now.Sub(c.startedAt) >= hashCheckTimeout || r.hasAllHashes() {
+			r.compareHashes()
+		}
+	case now >= c.nextAt && r.log.last().Sequence > 0 && len(r.conf.Replicas) > 1:
+		*c = hashCheck{
+			nextAt: now.Add(interval), startedAt: now, sequence: r.log.last().Sequence,
+			hashes: map[partition.NodeID]uint64{},
+		}
+		for _, pr := range r.progress {
+			if pr.inSync {
+				r.send(pr.node, Message{Kind: HashCheck, Last: r.log.last()})
+			}
+		}
+		r.maybeReportHash()
+	}
+}
+
+// nextHashCheck returns when checkHashes has work.
+func (r *replica) nextHashCheck() Time {
+	switch {
+	case r.hashCheck.sequence != noSequence:
+		return NoTime
+	case len(r.conf.Replicas) == 1:
+		return never
+	}
+	return r.hashCheck.nextAt
+}
+
+// onHashCheck records the request. A replica that has already applied later entries does not
+// answer.
+func (r *replica) onHashCheck(from Peer, m *Message) {
+	if !r.isFollowing(from) || r.role != Secondary || r.state == nil {
+		return
+	}
+	r.hashRequest = m.Last
+	r.maybeReportHash()
+}
+
+func (r *replica) onHashReply(from Peer, m *Message) {
+	if sender := r.recordReply(from); sender == nil || !sender.inSync || r.hashCheck.sequence == noSequence || m.Last.Sequence != r.hashCheck.sequence {
+		return
+	}
+	r.hashCheck.hashes[from.Node] = m.Hash
+}
+
+// dropStaleHashes removes the hashes of replicas that left the in-sync set during the check. Such a
+// replica may have another copy when it returns.
+func (r *replica) dropStaleHashes(old *partition.Configuration) {
+	for node := range r.hashCheck.hashes {
+		if !old.InSync(node) || !r.conf.InSync(node) {
+			delete(r.hashCheck.hashes, node)
+		}
+	}
+}
+
+func (r *replica) hasAllHashes() bool {
+	return !slices.ContainsFunc(r.conf.Replicas, func(c partition.Replica) bool {
+		_, ok := r.hashCheck.hashes[c.Node]
+		return !ok
+	})
+}
+
+// compareHashes ends a check. A replica that differs from the majority is marked as corrupt, even the
+// primary's own replica.
+func (r *replica) compareHashes() {
+	c := r.hashCheck
+	r.hashCheck.sequence, r.hashCheck.hashes = noSequence, nil
+	counts := map[uint64]int{}
+	majority := uint64(0)
+	for _, node := range r.conf.Replicas {
+		if hash, ok := c.hashes[node.Node]; ok {
+			if counts[hash]++; counts[hash] > counts[majority] {
+				majority = hash
+			}
+		}
+	}
+	finding := Finding{Partition: r.id, Sequence: c.sequence, HashCount: len(c.hashes)}
+	if len(c.hashes) < 2 {
+		return
+	}
+	if len(counts) == 1 {
+		finding.Kind = HashesEqual
+		r.report(finding)
+		return
+	}
+	finding.Kind = HashesDiffer
+	if 2*counts[majority] > len(r.conf.Replicas) {
+		finding.CorruptNode = r.firstOutlier(c.hashes, majority)
+	}
+	r.report(finding)
+	switch finding.CorruptNode {
+	case noNode:
+	case r.self():
+		r.markCorrupt(partition.Diverged, corruptHashReason(c.sequence))
+	default:
+		r.hashCheck.nextAt = r.shard.now.Add(hashRecheckDelay)
+		r.send(finding.CorruptNode, Message{Kind: MarkCorrupt, Last: entry.Position{Sequence: c.sequence, Epoch: r.conf.Epoch}})
+	}
+}
+
+// firstOutlier returns the first replica whose hash differs from that of the majority. The next
+// checks find the others.
+func (r *replica) firstOutlier(hashes map[partition.NodeID]uint64, majority uint64) partition.NodeID {
+	for _, c := range r.conf.Replicas {
+		if hash, ok := hashes[c.Node]; ok && hash != majority {
+			return c.Node
+		}
+	}
+	return noNode
+}
+
+// onMarkCorrupt stops using this copy, because its hash differs from that of the majority.
+func (r *replica) onMarkCorrupt(from Peer, m *Message) {
+	if !r.isFollowing(from) || r.role != Secondary {
+		return
+	}
+	r.markCorrupt(partition.Diverged, corruptHashReason(m.Last.Sequence))
+}
+
+func corruptHashReason(sequence uint64) string {
+	return fmt.Sprintf("hash of entries up to %d differs from that of the other replicas", sequence)
+}

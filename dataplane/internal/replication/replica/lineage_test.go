@@ -1,0 +1,145 @@
+package replica
+
+import (
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// recoverUnsafely makes the node's copy the only one, with a new lineage, like unsafe-recover.
+func (c *cluster) recoverUnsafely(id partition.NodeID, lineage uint32) {
+	c.t.Helper()
+	c.configure(func(conf *partition.Configuration) {
+		all := append(append([]partition.Replica(nil), conf.Replicas...), conf.Learners...)
+		r, _ := partition.FindReplica(all, id)
+		for _, other := range all {
+			if other.Node != id && !conf.IsLearner(other.Node) {
+				conf.Learners = append(conf.Learners, other)
+			}
+		}
+		conf.Lineage, conf.Primary, conf.Replicas = lineage, id, []partition.Replica{r}
+	})
+	c.settle()
+}
+
+// A copy of an old lineage has entries that the new lineage never had. It is discarded when the new primary runs,
+// also after a restart.
+func TestCopyOfOldLineageIsDiscarded(t *testing.T) { // lineages
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	c.acceptChanges = false
+	c.kill("n2")
+	c.recoverUnsafely("n2", 8)
+	c.advance(2 * time.Second)
+	c.kill("n3")
+	c.restart("n3")
+	old := c.nodes["n3"].state
+	c.restart("n2")
+	c.advance(3 * time.Second)
+	if s := c.status("n3"); s.Lineage != 8 || c.nodes["n3"].state == old {
+		t.Fatalf("got n3 %+v, want a new copy of lineage 8", s)
+	}
+}
+
+func TestSecondUnsafeRecoveryMayChooseObsoleteCopy(t *testing.T) { // lineages
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	c.acceptChanges = false
+	c.kill("n2")
+	c.recoverUnsafely("n2", 8)
+	c.advance(time.Second)
+	c.recoverUnsafely("n3", 9)
+	c.advance(2 * time.Second)
+	if s := c.status("n3"); s.Last != 3 || s.Role != Committing || s.Lineage != 9 {
+		t.Fatalf("got n3 %+v, want the old entries in lineage 9, in role committing", s)
+	}
+}
+
+// The map gets a new lineage while a snapshot of the old one is installed.
+func TestSnapshotOfOldLineageLeavesCopyObsolete(t *testing.T) { // K1, lineage
+	t.Parallel()
+	c, meta := clusterWithLearner(t)
+	n3 := c.nodes["n3"]
+	if !n3.shard.StartSnapshotInstall(meta) {
+		t.Fatal("the learner refuses the snapshot")
+	}
+	c.recoverUnsafely("n2", 8)
+	n3.state = newTestState()
+	n3.state.applied = meta.Applied
+	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
+	c.settle()
+	if !n3.shard.replicas[0].isObsolete() {
+		t.Fatal("a snapshot of lineage 7 is valid in lineage 8")
+	}
+	c.advance(2 * time.Second)
+	meta.Lineage, meta.Applied.Sequence = 8, meta.Applied.Sequence+1
+	if !n3.shard.StartSnapshotInstall(meta) {
+		t.Fatal("the learner refuses a snapshot of the new lineage")
+	}
+	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
+	c.settle()
+	last := n3.disk[len(n3.disk)-1]
+	if s := c.status("n3"); s.Lineage != 8 || last.Lineage != 8 || last.Adopted != s.Epoch {
+		t.Fatalf("got n3 %+v, last record %+v; want a valid copy of lineage 8 in both", s, last)
+	}
+}
+
+// An operator makes a replica primary while a snapshot replaces its copy.
+func TestNoTakeoverDuringSnapshotInstall(t *testing.T) { // K1, T1
+	t.Parallel()
+	c, meta := clusterWithLearner(t)
+	n3 := c.nodes["n3"]
+	if !n3.shard.StartSnapshotInstall(meta) {
+		t.Fatal("the learner refuses the snapshot")
+	}
+	if n3.shard.WantsSnapshot(meta) {
+		t.Fatal("WantsSnapshot is true while another snapshot is being installed")
+	}
+	c.kill("n1")
+	c.acceptChanges = false
+	c.recoverUnsafely("n3", 8)
+	c.advance(2 * time.Second)
+	if s := c.status("n3"); s.Role != Waiting {
+		t.Fatalf("n3 is %v during the installation, want waiting", s.Role)
+	}
+	n3.state = newTestState()
+	n3.state.applied = meta.Applied
+	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
+	c.advance(time.Second)
+	if s := c.status("n3"); s.Lineage != 8 || s.Role != Committing || s.Last != meta.Applied.Sequence+1 {
+		t.Fatalf("got n3 %+v, want a valid copy of lineage 8 in role committing", s)
+	}
+}
+
+// clusterWithLearner returns a cluster in which n3 is a learner that lacks entries, and a snapshot
+// that contains them.
+func clusterWithLearner(t *testing.T) (*cluster, SnapshotMeta) {
+	t.Helper()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.acceptChanges = false
+	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
+	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n3" && e.Message.Kind == Append }
+	for _, k := range []string{"a", "b", "c"} {
+		c.do("n1", c.operation(k, Put, k, k))
+		c.want(k, Done)
+	}
+	return c, SnapshotMeta{Epoch: 2, Lineage: 7, ID: 1, Applied: entry.Position{Sequence: 4, Epoch: 1}}
+}
+
+func TestUnsafeRecoveryClearsMarkOfChosenCopy(t *testing.T) { // C9
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	c.nodes["n2"].shard.replicas[0].markCorrupt(partition.Diverged, "a wrong hash")
+	c.recoverUnsafely("n2", 8)
+	c.advance(5 * time.Second)
+	if s := c.status("n2"); s.Mark != partition.Unmarked || !s.Serving {
+		t.Errorf("got n2 %+v, want it to serve without a mark", s)
+	}
+}

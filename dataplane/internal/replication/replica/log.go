@@ -1,0 +1,367 @@
+package replica
+
+import (
+	"cmp"
+	"slices"
+	"sort"
+	"sync/atomic"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// appendEntry adds an entry to the log in memory, and hands it to the disk.
+func (r *replica) appendEntry(e *entry.Entry) {
+	r.clock.observeEntry(e.LoggedAt, r.shard.now)
+	r.dirtyKeys.add(e)
+	r.log.append(e)
+	if r.log.bytes(r.durable, e.Sequence) <= maxTimedBytes {
+		r.diskTimer.start(e.Sequence, r.shard.now)
+	}
+	r.shard.writeRecords(r, e.Position, noEpoch, entry.Record{Partition: r.id, Lineage: r.lineage, Entry: e})
+}
+
+// logBytes returns the size of the log in memory.
+func (r *replica) logBytes() int { return r.log.bytes(r.log.base.Sequence, r.log.last().Sequence) }
+
+// truncateFrom removes the entries from sequence on. The entries stay on disk until the next entry
+// replaces them.
+func (r *replica) truncateFrom(sequence uint64) {
+	r.clearDirtyKeys(max(sequence, r.applied+1))
+	r.clock = loggedClock{at: r.shard.now} // the removed entries may be ahead of those that replace them (Q5)
+	r.log.truncate(sequence - 1)
+	r.diskTimer = stopwatch{}
+	r.durable = min(r.durable, sequence-1)
+	r.accepted = min(r.accepted, sequence-1)
+}
+
+// clearDirtyKeys removes the log's entries from sequence on from the dirty keys. None of these entries
+// is applied.
+func (r *replica) clearDirtyKeys(sequence uint64) {
+	for s := sequence; ; s++ {
+		e := r.log.at(s)
+		if e == nil {
+			return
+		}
+		r.dirtyKeys.remove(e)
+	}
+}
+
+// unsynced describes records of one replica that are not known to be on disk.
+type unsynced struct {
+	record  uint64 // the number of the last record
+	replica *replica
+	last    entry.Position  // the last entry in the records, or zero
+	adopted partition.Epoch // the epoch that the records adopt, or noEpoch
+	mark    partition.Mark  // the mark of the copy after the records
+}
+
+// writeRecords hands records of one replica to the driver.
+func (s *Shard) writeRecords(r *replica, last entry.Position, adopted partition.Epoch, records ...entry.Record) {
+	s.out.Records = append(s.out.Records, records...)
+	s.lastRecord += uint64(len(records))
+	s.unsynced = append(s.unsynced, unsynced{record: s.lastRecord, replica: r, last: last, adopted: adopted, mark: r.mark})
+}
+
+// Synced reports that the records numbered after+1 to upTo are on disk. The records of one
+// partition are synced in order. The records of different partitions may overtake each other.
+func (s *Shard) Synced(now Time, after, upTo uint64) {
+	s.advanceClock(now)
+	first, _ := slices.BinarySearchFunc(s.unsynced, after+1, func(run unsynced, record uint64) int { return cmp.Compare(run.record, record) })
+	n := first
+	for n < len(s.unsynced) && s.unsynced[n].record <= upTo {
+		run := s.unsynced[n]
+		run.replica.wake()
+		run.replica.markDurable = run.mark
+		run.replica.synced(run.last, run.adopted)
+		n++
+	}
+	s.unsynced = slices.Delete(s.unsynced, first, n)
+}
+
+// synced continues what waited for this replica's entries up to last, or for the adoption of an
+// epoch, to be on disk.
+func (r *replica) synced(last entry.Position, adopted partition.Epoch) {
+	if adopted > r.adoptedDurable {
+		r.adoptedDurable = adopted
+		if r.isPrimary() {
+			// The primary sent nothing in this epoch until now, so no replica can have answered
+			// (C3).
+			r.resetTimeouts()
+			r.shard.beacons.due = true
+		}
+	}
+	if last.Sequence > r.durable && r.log.has(last) { // the sync does not count if another entry has replaced the last one
+		r.durable = last.Sequence
+		r.diskTimer.stop(r.durable, r.shard.now, &r.shard.delays.disk)
+	}
+	r.maybeVerify()
+	switch r.role {
+	case Secondary, Learner:
+		r.scheduleAck(ackNow)
+		r.applyCommitted()
+	case Waiting:
+		r.maybeBecomePrimary()
+	case Comparing:
+		r.compareLogs()
+	case Committing, Serving:
+		r.maybeCommit()
+	case Idle:
+	}
+	r.queueSend()
+}
+
+// window is the part of a partition's log that is in memory: the entries after base, without gaps.
+// The entries up to base are committed and flushed, and are the same in every log of the lineage.
+type window struct {
+	base    entry.Position
+	entries []sizedEntry
+}
+
+// sizedEntry is an entry with the size of the log up to its end, so that the size of a range is one
+// subtraction.
+type sizedEntry struct {
+	*entry.Entry
+	cumulativeSize uint64
+}
+
+func (w *window) reset(base entry.Position) { *w = window{base: base} }
+
+func (w *window) last() entry.Position {
+	if n := len(w.entries); n > 0 {
+		return w.entries[n-1].Position
+	}
+	return w.base
+}
+
+// at returns the entry with that sequence; nil outside the window.
+func (w *window) at(sequence uint64) *entry.Entry {
+	if sequence <= w.base.Sequence || sequence > w.last().Sequence {
+		return nil
+	}
+	return w.entries[sequence-w.base.Sequence-1].Entry
+}
+
+// position returns the position of the entry with that sequence, which may be base.
+func (w *window) position(sequence uint64) (entry.Position, bool) {
+	if sequence == w.base.Sequence {
+		return w.base, true
+	}
+	if e := w.at(sequence); e != nil {
+		return e.Position, true
+	}
+	return entry.Position{}, false
+}
+
+// has reports whether the log has the entry at p (T2). Entries before base match every log of the
+// lineage, because they are committed.
+func (w *window) has(p entry.Position) bool {
+	switch {
+	case p.Sequence < w.base.Sequence:
+		return true
+	case p.Sequence == w.base.Sequence:
+		return p.Epoch == w.base.Epoch
+	}
+	e := w.at(p.Sequence)
+	return e != nil && e.Epoch == p.Epoch
+}
+
+// isContiguous reports whether the entries follow previous without a gap or a duplicate, and
+// whether their epochs neither decrease nor exceed highest (W2).
+func isContiguous(previous entry.Position, entries []*entry.Entry, highest partition.Epoch) bool {
+	for _, e := range entries {
+		if e == nil || e.Sequence != previous.Sequence+1 || e.Epoch < previous.Epoch || e.Epoch > highest {
+			return false
+		}
+		previous = e.Position
+	}
+	return true
+}
+
+func (w *window) append(e *entry.Entry) {
+	var total uint64
+	if n := len(w.entries); n > 0 {
+		total = w.entries[n-1].cumulativeSize
+	}
+	w.entries = append(w.entries, sizedEntry{e, total + uint64(e.Size())})
+}
+
+// truncate removes the entries after sequence. Slices that were returned earlier keep their contents.
+func (w *window) truncate(sequence uint64) {
+	if sequence < w.last().Sequence {
+		n := int(sequence - w.base.Sequence)
+		w.entries = w.entries[:n:n]
+	}
+}
+
+// trim drops the entries up to sequence from memory.
+func (w *window) trim(sequence uint64) {
+	if e := w.at(sequence); e != nil {
+		n := sequence - w.base.Sequence
+		w.base = e.Position
+		clear(w.entries[:n]) // the values are freed, although the array may stay
+		w.entries = w.entries[n:]
+		if cap(w.entries) > 64 && len(w.entries) < cap(w.entries)/4 {
+			w.entries = append([]sizedEntry(nil), w.entries...)
+		}
+	}
+}
+
+// bytes returns the size of the entries after from, up to and including to.
+func (w *window) bytes(from, to uint64) int {
+	return int(w.sizeUpTo(to) - w.sizeUpTo(from))
+}
+
+func (w *window) sizeUpTo(sequence uint64) uint64 {
+	switch {
+	case len(w.entries) == 0:
+		return 0
+	case sequence <= w.base.Sequence:
+		return w.entries[0].cumulativeSize - uint64(w.entries[0].Size())
+	case sequence >= w.last().Sequence:
+		return w.entries[len(w.entries)-1].cumulativeSize
+	}
+	return w.entries[sequence-w.base.Sequence-1].cumulativeSize
+}
+
+// after returns the next entries after sequence, at most limit bytes. If the first entry is larger, the
+// result is that entry alone. sequence must not be before base.
+func (w *window) after(sequence uint64, limit int) []*entry.Entry {
+	var out []*entry.Entry
+	size := 0
+	for s := sequence + 1; ; s++ {
+		e := w.at(s)
+		if e == nil || size > 0 && size+e.Size() > limit {
+			return out
+		}
+		if out == nil {
+			out = make([]*entry.Entry, 0, min(w.last().Sequence-sequence, 64))
+		}
+		out = append(out, e)
+		size += e.Size()
+	}
+}
+
+// between returns the entries after from, up to and including to. The window must have all these entries.
+func (w *window) between(from, to uint64) []*entry.Entry {
+	out := make([]*entry.Entry, 0, to-from)
+	for s := from + 1; s <= to; s++ {
+		out = append(out, w.at(s))
+	}
+	return out
+}
+
+// findConflictByEpoch returns the last sequence where this log may match a log that ends at p: the
+// last entry with neither a higher sequence nor a higher epoch than p, but not before base. The search
+// relies on epochs that never decrease along a log.
+func (w *window) findConflictByEpoch(p entry.Position) uint64 {
+	if p.Sequence <= w.base.Sequence {
+		return w.base.Sequence
+	}
+	n := min(len(w.entries), int(p.Sequence-w.base.Sequence))
+	i := sort.Search(n, func(i int) bool { return w.entries[i].Epoch > p.Epoch })
+	return w.base.Sequence + uint64(i)
+}
+
+// loggedClock tells a partition's logged time (Q5): the time of the last entry, plus the time since
+// this replica made or received that entry. So a new primary continues from the present time, and not
+// from the time of the last entry.
+type loggedClock struct {
+	last  entry.LoggedTime // the newest time that is known
+	at    Time             // when this replica learned that time
+	entry entry.LoggedTime // the time of the last entry, or of the applied state; the next entry is not earlier
+}
+
+// now returns the logged time at now.
+func (c *loggedClock) now(now Time) entry.LoggedTime {
+	return c.last + entry.LoggedTime(max(0, now.Sub(c.at))/time.Millisecond)
+}
+
+// advance returns the logged time for a new entry of this primary. Fractions of a millisecond count
+// for the next entry, because entries may follow each other within a millisecond.
+func (c *loggedClock) advance(now Time) entry.LoggedTime {
+	t := c.now(now)
+	c.at = c.at.Add(time.Duration(t-c.last) * time.Millisecond)
+	c.last, c.entry = t, t
+	return t
+}
+
+// observeEntry takes the time of the newest entry. The entry's time may be earlier than the known time,
+// if the primary missed the last commit update of its predecessor. If the clock did not go back then,
+// values would end too early after the next failover.
+func (c *loggedClock) observeEntry(t entry.LoggedTime, now Time) {
+	if c.entry = t; t != c.last {
+		c.last, c.at = t, now
+	}
+}
+
+// observeUpdate takes the time of a commit update, which may be older than the last entry.
+func (c *loggedClock) observeUpdate(t entry.LoggedTime, now Time) {
+	if t >= c.entry {
+		c.last, c.at = t, now
+	}
+}
+
+// loggedNow returns the partition's logged time at this input.
+func (r *replica) loggedNow() entry.LoggedTime { return r.clock.now(r.shard.now) }
+
+// isExpired reports whether a value has expired by this primary's logged time.
+func (r *replica) isExpired(v entry.Version) bool {
+	return v.Expires != entry.Never && v.Expires <= r.loggedNow()
+}
+
+// DirtyKeys tells readers outside the executor which keys have entries that are not applied yet
+// (R1). DirtyKeys counts entries by a hash of their keys. So a clean key may look dirty, but never the
+// other way round. An entry counts from before the disk gets the entry until its value is readable.
+//
+// The replica's owner updates the counters. IsClean is safe for concurrent use.
+type DirtyKeys struct {
+	counts atomic.Pointer[[dirtyKeyCounters]atomic.Uint32] // nil before the first write
+	total  atomic.Uint32
+}
+
+// Under load a partition has some dozens of unapplied entries. With 512 counters, a clean key rarely
+// shares a counter with these entries. The counters take 2 KiB for each replica that had a write.
+const (
+	dirtyKeyBits     = 9
+	dirtyKeyCounters = 1 << dirtyKeyBits
+)
+
+// counterOf returns the index of a key's counter. The keys of one partition share some bits of
+// their hash, so the hash is mixed first.
+func counterOf(key []byte) uint64 {
+	const golden = 0x9e3779b97f4a7c15
+	return xxhash.Sum64(key) * golden >> (64 - dirtyKeyBits)
+}
+
+// IsClean reports whether the key has no unapplied entry. A value that is read from the state after
+// this call was the newest one at some moment since the call.
+func (d *DirtyKeys) IsClean(key []byte) bool {
+	counts := d.counts.Load()
+	return counts == nil || counts[counterOf(key)].Load() == 0
+}
+
+// AllClean reports whether there is no unapplied entry. The state as it is after this call was the
+// newest one at some moment since the call. Lists need AllClean, because a list also shows which keys have
+// no value.
+func (d *DirtyKeys) AllClean() bool { return d.total.Load() == 0 }
+
+func (d *DirtyKeys) add(e *entry.Entry) {
+	for i := range e.WriteCount() {
+		if d.counts.Load() == nil {
+			d.counts.Store(new([dirtyKeyCounters]atomic.Uint32))
+		}
+		d.total.Add(1)
+		d.counts.Load()[counterOf(e.Write(i).Key)].Add(1)
+	}
+}
+
+func (d *DirtyKeys) remove(e *entry.Entry) {
+	for i := range e.WriteCount() {
+		d.counts.Load()[counterOf(e.Write(i).Key)].Add(^uint32(0))
+		d.total.Add(^uint32(0))
+	}
+}

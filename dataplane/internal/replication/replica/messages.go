@@ -1,0 +1,144 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Peer identifies one incarnation of a node, as it named itself in the handshake of its connection.
+type Peer struct {
+	Node        partition.NodeID
+	Store       partition.StoreID
+	Incarnation partition.Incarnation
+}
+
+// MessageKind says which fields of a Message are set.
+type MessageKind uint8
+
+const (
+	// Probe asks a replica for the end of its log (T1, K1).
+	Probe MessageKind = iota + 1
+	// ProbeReply has the end of the log in Last, and First and Committed.
+	ProbeReply
+	// Fetch asks a replica for the entries after Previous (T1).
+	Fetch
+	// FetchReply has these entries. Mismatch is set if Previous is not in the log.
+	FetchReply
+	// Append has the entries after Previous, and Committed (W2, T2). Last is the end of the primary's log (T4).
+	Append
+	// Ack reports that all entries up to Last are on disk, and match the primary's log (W2).
+	Ack
+	// Reject reports that Previous is not in the log. Last is a hint where the logs may match (T2).
+	Reject
+	// WrongEpoch answers a message of another epoch. For a lower epoch the answer has the newer
+	// configuration (W4).
+	WrongEpoch
+	// ReleasePromise ends the promises that the receiver gave to the sender and to earlier
+	// primaries, for a takeover in Epoch. Last.Epoch is the last epoch in which the sender was
+	// primary (L4).
+	ReleasePromise
+	// BeaconMessage has a Beacon (L1).
+	BeaconMessage
+	// BeaconReplyMessage has a BeaconReply.
+	BeaconReplyMessage
+	// HashCheck asks a replica for the hash of its state at Last.
+	HashCheck
+	// HashReply has that hash.
+	HashReply
+	// MarkCorrupt tells a replica that its hash at Last differs from that of the majority.
+	MarkCorrupt
+	lastKind = MarkCorrupt
+)
+
+// KindCount is the number of message kinds, including zero, which is no kind.
+const KindCount = int(lastKind) + 1
+
+var messageKindNames = [KindCount]string{
+	Probe: "probe", ProbeReply: "probe_reply", Fetch: "fetch", FetchReply: "fetch_reply",
+	Append: "append", Ack: "ack", Reject: "reject", WrongEpoch: "wrong_epoch", ReleasePromise: "release_promise",
+	BeaconMessage: "beacon", BeaconReplyMessage: "beacon_reply",
+	HashCheck: "hash_check", HashReply: "hash_reply", MarkCorrupt: "mark_corrupt",
+}
+
+// MessageKindNames returns the names of all kinds, indexed by MessageKind. The name of zero is "".
+func MessageKindNames() []string { return messageKindNames[:] }
+
+// LargeValue is the size, in bytes, from which a value is large. Messages with large values use a
+// connection of their own.
+const LargeValue = 64 << 10
+
+// Message is sent between replicas of different nodes. All messages but beacons are about one
+// partition in one epoch. Messages may be lost, delayed, reordered or duplicated.
+type Message struct {
+	Kind      MessageKind
+	Level     partition.Level // the level that the sender knows; it decides the encoding
+	Partition partition.ID
+	Epoch     partition.Epoch
+	// Configuration belongs to Epoch. Messages carry the configuration until the receiver has answered
+	// in Epoch (W4). A WrongEpoch has the sender's newer configuration.
+	Configuration *partition.Configuration
+	Previous      entry.Position
+	Last          entry.Position
+	First         uint64 // ProbeReply, FetchReply: the first sequence that the log still has in memory
+	Committed     uint64
+	Mismatch      bool
+	Hash          uint64 // HashReply
+	// Logged is the partition's logged time at the primary, in an Append without entries (Q5).
+	Logged  entry.LoggedTime
+	Entries []*entry.Entry
+	// Large means that an entry has a large value, or must not overtake a large value that was sent to the
+	// same node before. The driver may send such messages, in order, on a connection of their own.
+	// The field is not encoded.
+	Large bool
+
+	Beacon *Beacon
+	Reply  *BeaconReply
+}
+
+// Beacon claims partitions for their primary's node. The receiver promises not to take the partitions over
+// before the sender's lease has ended (L1, L2).
+type Beacon struct {
+	ID    uint64        // each beacon of an incarnation has a higher ID than all earlier beacons
+	Lease time.Duration // L of the sender; the promise lasts G/L times as long
+	// LastReply is the ID of the newest beacon whose answer the sender has; zero: none. Grants
+	// count from when that answer was sent (L6).
+	LastReply uint64
+	Claims    []Claim
+}
+
+// NoGrant is the Grant of a claim that gives no read grant, and ends earlier grants (L6).
+const NoGrant time.Duration = 0
+
+// Claim is one partition of a Beacon.
+type Claim struct {
+	Partition     partition.ID
+	Epoch         partition.Epoch
+	Configuration *partition.Configuration // the field is set like Message.Configuration
+	Grant         time.Duration            // the read grant for the receiver, or NoGrant
+}
+
+// BeaconReply answers a Beacon. The sender promises all partitions that Refused does not list.
+type BeaconReply struct {
+	ID           uint64 // the ID of the answered beacon
+	Refused      []RefusedClaim
+	Backpressure Backpressure // the sender lacks these resources
+	// ShuttingDown means that the sender shuts down. The sender has returned all read grants, and
+	// accepts no more in this incarnation (L4, L6).
+	ShuttingDown bool
+	// Starting means that the sender started recently, and cannot take partitions over yet (L5).
+	Starting bool
+}
+
+// RefusedClaim is a claimed partition that the receiver of the beacon does not promise.
+type RefusedClaim struct {
+	Partition     partition.ID
+	Configuration *partition.Configuration // the receiver's configuration, if its epoch is higher than the claim's
+}
+
+// Envelope is a message with its destination.
+type Envelope struct {
+	To      partition.NodeID
+	Message Message
+}

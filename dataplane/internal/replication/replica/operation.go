@@ -1,0 +1,173 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Action is what a client's request does to a key.
+type Action uint8
+
+const (
+	// Get reads the value.
+	Get Action = iota + 1
+	// Put sets the value.
+	Put
+	// Delete removes the value.
+	Delete
+	// Touch keeps the value and changes when it expires.
+	Touch
+	// Transact runs a Transaction.
+	Transact
+	// Remember restores the result of an Idempotency-Key from a backup, for TTL. The first byte of Value is 1 if
+	// the key existed, and the details follow.
+	Remember
+
+	// LastAction is the highest Action.
+	LastAction = Remember
+)
+
+// Condition must hold for a key before a write changes it. The zero value always holds.
+type Condition struct {
+	IfMatch        []entry.ETag // the key's value has one of these ETags
+	IfMatchAny     bool         // If-Match: *, the key has a value
+	IfNoneMatch    []entry.ETag // the key's value has none of these ETags
+	IfNoneMatchAny bool         // If-None-Match: *, the key has no value
+}
+
+// holds evaluates the condition against a key's newest version. ok is false if the key has no
+// value.
+func (c *Condition) holds(v entry.Version, ok bool, lineage uint32) bool {
+	matches := func(tags []entry.ETag) bool {
+		return ok && slices.Contains(tags, entry.ETag{Lineage: lineage, Sequence: v.Sequence})
+	}
+	switch {
+	case c.IfMatchAny && !ok, len(c.IfMatch) > 0 && !matches(c.IfMatch):
+		return false
+	case c.IfNoneMatchAny && ok, len(c.IfNoneMatch) > 0 && matches(c.IfNoneMatch):
+		return false
+	}
+	return true
+}
+
+// Operation is one attempt at a client's request, for the partition's primary. The caller does not
+// change Key and Value after Shard.Propose.
+type Operation struct {
+	Action    Action
+	Partition partition.ID
+	// Epoch is the partition's epoch in the sender's map. The operation is refused in any other
+	// epoch, before it is logged (Q4). A replica in a lower epoch queues the operation until the
+	// replica adopts Epoch.
+	Epoch      partition.Epoch
+	Key, Value []byte // Transact: no key, and the encoding of Transaction
+	Condition  Condition
+	// Transaction is the decoded Value of a Transact, and shares memory with Value.
+	Transaction *transaction.Transaction
+	TTL         time.Duration // a Put or Touch has a time to live, in whole milliseconds; zero: no expiry
+	KeepTTL     bool          // a Put keeps the expiry of the key's value, if there is one; TTL is zero then
+	Format      entry.Format  // a Put has the format of its value
+	// MaxValueSize is the size of the largest value, in bytes, that the sender of a Get has memory
+	// for; zero: any size. The driver omits larger values from the answer. The replica ignores the field.
+	MaxValueSize int
+	Request      entry.RequestID    // only writes have a request ID (Q3)
+	Idempotency  *entry.Idempotency // a write may have a client's Idempotency-Key; nil: it has none (Q2)
+	LowestOpen   uint64             // the lowest open counter of Request's origin and incarnation (Q3)
+	// Attempt counts the attempts of Request, if an earlier attempt in Epoch got no answer; otherwise
+	// Attempt is zero. The primary refuses all earlier attempts from then on (Q4).
+	Attempt  int
+	Deadline Time // the operation is not logged after this time of this node's clock
+	Tag      any  // the driver gets the Tag back in the Answer
+}
+
+// Outcome is the result of an Operation.
+type Outcome uint8
+
+const (
+	// Done means that a write is committed, and applied on this replica. Answer.Result has details.
+	Done Outcome = iota + 1
+	// Found means that a read found a value.
+	Found
+	// NotFound means that a Get or Touch found no value. Nothing was logged.
+	NotFound
+	// PreconditionFailed means that the condition does not hold. Nothing was logged.
+	PreconditionFailed
+	// NotPrimary means that this replica is not the partition's primary in the operation's epoch.
+	// Nothing was logged. Answer.Configuration is the newest that the replica knows.
+	NotPrimary
+	// TimedOut means that the deadline passed, or a later attempt arrived, before the operation was
+	// logged. This attempt will not be logged later.
+	TimedOut
+	// Unknown means that the write was logged, and that this replica cannot tell whether the write commits.
+	Unknown
+	// Forgotten means that the request ID is below its origin's lowest open counter (Q3).
+	Forgotten
+	// StorageFailed means that this replica cannot read its own storage. Nothing was logged.
+	StorageFailed
+	// LeaseExpired means that the answer was delayed past its lease, and so proves nothing. See
+	// Answer.CheckLease.
+	LeaseExpired
+	// Overloaded means that this node, or another node that must log the write, has too little memory.
+	// Nothing was logged. If Answer.Epoch is set, the replica looked up the request ID first. If not,
+	// the operation never reached the replica.
+	Overloaded
+	// DiskFull means that the disk of this node, or of another node that must log the write, is
+	// nearly full. Nothing was logged.
+	DiskFull
+	// InProgress means that another attempt with the same Idempotency-Key is logged and not yet
+	// committed. Nothing was logged for this attempt (Q2).
+	InProgress
+	// KeyReused means that the Idempotency-Key belongs to a different request. Nothing was logged for
+	// this request (Q2).
+	KeyReused
+	// Decided means that a transaction wrote nothing: its branch is empty, reads, or was refused.
+	// Answer.Value has the encoded transaction.Result.
+	Decided
+
+	// LastOutcome is the highest Outcome.
+	LastOutcome = Decided
+)
+
+// Answer ends an Operation. Each operation gets exactly one.
+type Answer struct {
+	Tag       any // the Tag of the Operation
+	Outcome   Outcome
+	Partition partition.ID
+	Epoch     partition.Epoch // the replica answered in this epoch; zero: the replica had no epoch
+	Lineage   uint32
+	// Result is set for Done. For Found and PreconditionFailed, Result.Sequence belongs to the current
+	// value, and is zero if the key has no value.
+	Result entry.Result
+	// Replicas is set for Done if the write was logged: so many other in-sync replicas have the entry on
+	// disk (W6). It is zero if nothing was logged; Result.Sequence is zero then.
+	Replicas      int
+	Value         []byte        // Found, Decided
+	OmittedSize   int           // Found, Decided: the size of a value omitted because of MaxValueSize, else zero
+	Format        entry.Format  // Found
+	ExpiresIn     time.Duration // Found: time until the value expires, in whole milliseconds; zero: the value never expires
+	Configuration *partition.Configuration
+	// Leased means that the answer is valid only before LeaseUntil (L3, W5). See CheckLease.
+	Leased     bool
+	LeaseUntil Time
+}
+
+// OmitLongValue removes a value larger than maxSize bytes, and sets OmittedSize. Zero means no
+// limit.
+func (a *Answer) OmitLongValue(maxSize int) {
+	if maxSize > 0 && len(a.Value) > maxSize {
+		a.Value, a.OmittedSize = nil, len(a.Value)
+	}
+}
+
+// CheckLease returns the answer, or LeaseExpired if the answer's lease has ended. The driver reads
+// the clock after the input that produced the answer, and passes that reading as now. The driver may
+// retry an operation whose lease expired.
+func (a Answer) CheckLease(now Time) Answer {
+	if a.Leased && now >= a.LeaseUntil {
+		return Answer{Tag: a.Tag, Outcome: LeaseExpired, Partition: a.Partition, Epoch: a.Epoch}
+	}
+	return a
+}

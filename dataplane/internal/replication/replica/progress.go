@@ -1,0 +1,187 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// progress is what a primary knows of one other replica.
+type progress struct {
+	node        partition.NodeID
+	store       partition.StoreID
+	incarnation partition.Incarnation // the fields below are about this incarnation; zero: none has answered since the takeover
+	inSync      bool
+	knowsEpoch  bool // the replica has answered in this epoch, so messages need no configuration
+
+	lease peerLease
+	replication
+	snapshot snapshotSend
+	pace     pace
+	finish   finish
+	ackTimer stopwatch
+}
+
+// progressState is the state of replication to one replica, as in etcd/raft.
+type progressState uint8
+
+const (
+	stateProbe     progressState = iota // the end of the replica's log is not known
+	stateReplicate                      // entries are sent
+	stateSnapshot                       // a snapshot is requested or under way
+)
+
+// replication is how far the logs match, and what was sent.
+type replication struct {
+	state progressState
+	probe logProbe
+
+	match         uint64 // entries up to this one match, and are on the replica's disk (W2)
+	next          uint64 // the next entry to send
+	assumedMatch  uint64 // the logs are assumed to match up to here, until a Reject or match says more
+	awaitingMatch bool   // no answer confirms assumedMatch yet: one message at a time
+
+	inflight   bool   // a message is not answered
+	sentAt     Time   // when the oldest such message was sent, or the latest answer since arrived
+	progressAt Time   // when the replica last made progress, or last lacked nothing
+	lastSent   uint64 // the last entry sent, however often; zero after a Reject
+	sentCommit uint64 // the committed sequence that the replica was sent
+
+	lastLarge  uint64 // the last entry with a large value that was sent
+	lastBulk   uint64 // the last entry that was sent with Message.Large
+	backlogEnd uint64 // the end of the log when replication started; the entries up to there are throttled
+}
+
+// logProbe asks a replica for the end of its log.
+type logProbe struct {
+	sentAt   Time
+	answered bool // the replica has answered since the takeover began
+	logEnd   entry.Position
+}
+
+// peerLease is what a replica's answers to beacons allow.
+type peerLease struct {
+	until     Time // the end of the lease that the replica gives this primary (L3)
+	repliedAt Time // when the latest answer arrived
+	// unpromisedUntil is the end of all read grants that were given without this learner's promise
+	// (L7).
+	unpromisedUntil Time
+}
+
+func (r *replica) progressOf(node partition.NodeID) *progress {
+	for _, pr := range r.progress {
+		if pr.node == node {
+			return pr
+		}
+	}
+	return nil
+}
+
+// updateProgress makes the list match the configuration. Replicas that stay keep their progress
+// (C6).
+func (r *replica) updateProgress() {
+	var all []*progress
+	for _, c := range r.conf.Replicas {
+		if c.Node != r.self() {
+			all = append(all, r.nextProgress(c, true))
+		}
+	}
+	for _, c := range r.conf.Learners {
+		if c.Node != r.self() {
+			all = append(all, r.nextProgress(c, false))
+		}
+	}
+	slices.SortFunc(all, func(a, b *progress) int { return compareNodes(a.node, b.node) })
+	r.progress = all
+}
+
+// nextProgress returns the progress of a replica for the next epoch. The progress is new if the node has
+// another store, or another incarnation.
+func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
+	pr := r.progressOf(c.Node)
+	current := r.shard.peers[c.Node].Incarnation
+	if pr == nil || pr.store != c.Store || pr.incarnation != current && (!inSync || !pr.incarnation.IsZero()) {
+		fresh := &progress{node: r.shard.shared(c.Node), store: c.Store}
+		if pr != nil && pr.store == c.Store {
+			fresh.lease.unpromisedUntil = pr.lease.unpromisedUntil
+			if inSync { // the node restarted at the same address, and still keeps its promises (L5)
+				fresh.lease.until = pr.lease.until
+			}
+		}
+		pr = fresh
+	}
+	pr.inSync = inSync
+	pr.knowsEpoch = false
+	if inSync {
+		pr.pace = pace{}
+	} else { // a learner may discard its copy in the new epoch, so its acknowledgements no longer count (K2)
+		pr.sendFrom(pr.resumePoint())
+		pr.match = 0
+	}
+	pr.progressAt, pr.lease.repliedAt, pr.probe.sentAt = r.shard.now, r.shard.now, NoTime
+	pr.resendUnacked(r.shard.now)
+	return pr
+}
+
+// recordReply records that a replica has answered in this epoch. It returns nil if the answer does
+// not count: this replica is no primary, or the sender is not the replica's current store and incarnation.
+func (r *replica) recordReply(from Peer) *progress {
+	pr := r.progressOf(from.Node)
+	if pr == nil || !r.isPrimary() || pr.store != from.Store || from.Incarnation.SupersededBy(pr.incarnation) {
+		return nil
+	}
+	if !pr.incarnation.IsZero() && from.Incarnation != pr.incarnation {
+		// A newer incarnation may have lost unsynced entries, so the logs are compared again.
+		pr.state, pr.match, pr.probe.answered = stateProbe, 0, false
+	}
+	pr.incarnation = from.Incarnation
+	if !pr.knowsEpoch {
+		pr.knowsEpoch = true
+		r.dropStaleGrants(from)
+	}
+	return pr
+}
+
+// resendUnacked sends everything again that is not acknowledged.
+func (pr *progress) resendUnacked(now Time) {
+	if pr.state == stateReplicate {
+		pr.next = pr.resumePoint() + 1
+		pr.sentCommit = 0
+	}
+	pr.inflight = false
+	pr.sentAt = now
+}
+
+// resumePoint returns the entry after which sending resumes: the last acknowledged one or, before
+// the first acknowledgement, assumedMatch.
+func (rp *replication) resumePoint() uint64 { return max(rp.match, rp.assumedMatch) }
+
+// sendFrom sends the entries after sequence: one message first, and the others when an answer
+// confirms that the logs match there. So a gap costs one message, not one for each rejection.
+func (rp *replication) sendFrom(sequence uint64) {
+	rp.next, rp.assumedMatch, rp.awaitingMatch, rp.inflight = sequence+1, sequence, true, false
+}
+
+// retained returns the sequence after which entries must stay in memory for the replica; false if
+// none must.
+func (pr *progress) retained(now Time) (uint64, bool) {
+	switch pr.state {
+	case stateReplicate:
+		return pr.match, true
+	case stateSnapshot:
+		return pr.snapshot.retainAfter, pr.snapshot.started
+	case stateProbe:
+		return pr.snapshot.retainAfter, now < pr.snapshot.retainUntil
+	}
+	return 0, false
+}
+
+// configurationFor returns the configuration until the replica has answered in this epoch, then nil
+// (W4).
+func (r *replica) configurationFor(pr *progress) *partition.Configuration {
+	if pr.knowsEpoch {
+		return nil
+	}
+	return r.conf
+}

@@ -1,0 +1,300 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+)
+
+// propose handles an operation as primary, in the operation's epoch (Q4). If that epoch is higher
+// than this replica's, the operation waits in the queue. If the epoch is lower, or this replica is not
+// primary, the operation is refused.
+func (r *replica) propose(op Operation) {
+	switch {
+	case r.shard.now >= op.Deadline:
+		r.answer(Answer{Tag: op.Tag, Outcome: TimedOut})
+	case r.conf == nil || op.Epoch > r.conf.Epoch || !r.shard.registered:
+		r.queue = append(r.queue, op)
+	case op.Epoch < r.conf.Epoch || r.role < Waiting:
+		r.answer(Answer{Tag: op.Tag, Outcome: NotPrimary, Configuration: r.conf})
+	case op.Action == Get:
+		r.read(op)
+	case r.isEndedAttempt(&op):
+		r.answer(Answer{Tag: op.Tag, Outcome: TimedOut})
+	case op.Action == Transact:
+		r.transact(op)
+	default:
+		r.write(op)
+	}
+}
+
+// retryQueue proposes the queued operations again. Operations that must still wait return to the queue.
+func (r *replica) retryQueue() {
+	if len(r.queue) == 0 {
+		return
+	}
+	queue := r.queue
+	r.queue = nil
+	for _, op := range queue {
+		r.propose(op)
+	}
+}
+
+// retryStalled proposes queued operations from the front, while their entries would commit soon. So a
+// commit takes no time for the operations that still have to wait.
+func (r *replica) retryStalled() {
+	for left := len(r.queue); left > 0 && !r.isCommitStalled(); left-- {
+		op := r.queue[0]
+		r.queue[0], r.queue = Operation{}, r.queue[1:]
+		r.propose(op)
+	}
+}
+
+// isCommitStalled reports whether a new entry would not commit soon: too few replicas are in sync,
+// or too many bytes wait already.
+func (r *replica) isCommitStalled() bool {
+	return r.isBelowMinInSync() || r.log.bytes(r.committed, r.log.last().Sequence) > r.shard.cfg.MaxInflightBytes
+}
+
+// write evaluates a write against the newest state, uncommitted entries included, and logs its
+// effect (W1).
+func (r *replica) write(op Operation) {
+	if r.role < Serving {
+		r.queue = append(r.queue, op)
+		return
+	}
+	if r.answerKnownRequest(&op) || r.answerKnownIdempotencyKey(&op) {
+		return
+	}
+	current, ok, err := r.newestVersion(op.Key)
+	if err != nil {
+		r.answer(Answer{Tag: op.Tag, Outcome: StorageFailed})
+		return
+	}
+	if ok && r.isExpired(current) {
+		if r.isCommitStalled() {
+			r.queue = append(r.queue, op)
+			return
+		}
+		current, ok = entry.Version{Sequence: r.deleteExpired(op.Key).Sequence}, false
+	}
+	if !op.Condition.holds(current, ok, r.lineage) {
+		a := Answer{Tag: op.Tag, Outcome: PreconditionFailed}
+		if ok {
+			a.Result = entry.Result{Sequence: current.Sequence, Existed: true}
+		}
+		r.answerUnlogged(&op, current.Sequence, a)
+		return
+	}
+	if op.Action == Touch && !ok {
+		r.answerUnlogged(&op, current.Sequence, Answer{Tag: op.Tag, Outcome: NotFound})
+		return
+	}
+	if op.Action == Delete && !ok && op.Idempotency == nil {
+		// There is nothing to delete. With an Idempotency-Key the result must be remembered, so the
+		// delete is logged (Q2).
+		r.answerUnlogged(&op, current.Sequence, Answer{Tag: op.Tag, Outcome: Done})
+		return
+	}
+	if outcome := r.backpressure().refusal(&op); outcome != notRefused {
+		r.answer(Answer{Tag: op.Tag, Outcome: outcome})
+		return
+	}
+	if r.isCommitStalled() {
+		r.queue = append(r.queue, op)
+		return
+	}
+	r.logWrite(&op, current, ok)
+}
+
+// logWrite logs the effect of a write. The answer waits until the entry commits. If existed is set,
+// current describes the key's value.
+func (r *replica) logWrite(op *Operation, current entry.Version, existed bool) {
+	e := &entry.Entry{
+		Kind: entry.Put, Existed: existed, Request: op.Request, LowestOpen: op.LowestOpen,
+		Key: op.Key, Value: op.Value, Format: op.Format, Idempotency: op.Idempotency,
+	}
+	switch op.Action {
+	case Delete:
+		e.Kind, e.Value = entry.Delete, nil
+	case Remember:
+		e.Kind, e.Key, e.Existed, e.Value = entry.Remember, nil, op.Value[0] == 1, op.Value[1:]
+	case Touch:
+		value, version, err := r.newestValue(op.Key)
+		if err != nil {
+			r.answer(Answer{Tag: op.Tag, Outcome: StorageFailed})
+			return
+		}
+		e.Refreshed, e.Value, e.Format = true, value, version.Format
+	default:
+	}
+	if op.TTL > 0 {
+		e.Expires = r.loggedNow() + entry.LoggedTime(op.TTL/time.Millisecond)
+	} else if op.KeepTTL && existed {
+		e.Expires = current.Expires
+	}
+	r.appendOwnEntry(e)
+	r.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
+}
+
+// answerKnownRequest handles a write whose request ID is known, and reports whether the ID is known. If
+// the first attempt is not committed yet, this attempt waits for the same entry (Q1, Q3).
+func (r *replica) answerKnownRequest(op *Operation) bool {
+	if op.Request.IsZero() {
+		return false
+	}
+	if e := r.uncommittedRequests[op.Request]; e != nil {
+		r.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
+		return true
+	}
+	switch result, applied, forgotten := r.state.Request(op.Request); {
+	case applied:
+		r.answerCommitted(op.Tag, result)
+		return true
+	case forgotten:
+		r.answer(Answer{Tag: op.Tag, Outcome: Forgotten})
+		return true
+	}
+	return false
+}
+
+// appendOwnEntry gives an entry of this primary its position and time, and logs it.
+func (r *replica) appendOwnEntry(e *entry.Entry) {
+	e.Level = r.shard.level
+	e.Place(entry.Position{Sequence: r.log.last().Sequence + 1, Epoch: r.conf.Epoch}, r.clock.advance(r.shard.now))
+	r.appendEntry(e)
+	r.indexEntry(e)
+	r.queueSend()
+}
+
+// newestVersion returns the newest version of a key, uncommitted entries included. ok is false if
+// the key has no value. The version then has the sequence of the uncommitted delete, or zero.
+func (r *replica) newestVersion(key []byte) (v entry.Version, ok bool, err error) {
+	if e := r.uncommitted[string(key)]; e != nil {
+		return e.Version(), e.Kind == entry.Put, nil
+	}
+	return r.state.Lookup(key)
+}
+
+// newestValue is newestVersion for a key that has a value. It returns the value too.
+func (r *replica) newestValue(key []byte) ([]byte, entry.Version, error) {
+	if e := r.uncommitted[string(key)]; e != nil {
+		return e.Value, e.Version(), nil
+	}
+	value, version, _, err := r.state.Get(key)
+	return value, version, err
+}
+
+// maxRequestsInDoubt is how many requests in doubt a primary remembers. With more requests the primary
+// proposes a higher epoch, which ends all attempts.
+const maxRequestsInDoubt = 10_000
+
+// isEndedAttempt records the operation's attempt, and reports whether a later attempt of its request has
+// arrived in this epoch. Then the operation must not be logged: the later attempt may have been
+// answered with "not applied" (Q4).
+func (r *replica) isEndedAttempt(op *Operation) bool {
+	latest := r.attempts[op.Request]
+	if op.Attempt > latest {
+		if r.attempts == nil {
+			r.attempts = map[entry.RequestID]int{}
+		}
+		r.attempts[op.Request] = op.Attempt
+	}
+	return op.Attempt < latest
+}
+
+// answerKnownIdempotencyKey answers a write whose Idempotency-Key is known, and reports whether the key
+// is known (Q2). The method looks among uncommitted entries first, and then in the state.
+func (r *replica) answerKnownIdempotencyKey(op *Operation) bool {
+	if op.Idempotency == nil {
+		return false
+	}
+	if e := r.uncommittedIdempotency[op.Idempotency.ID]; e != nil {
+		if e.Idempotency.Fingerprint == op.Idempotency.Fingerprint {
+			r.answer(Answer{Tag: op.Tag, Outcome: InProgress})
+		} else {
+			r.answerUnlogged(op, e.Sequence, Answer{Tag: op.Tag, Outcome: KeyReused})
+		}
+		return true
+	}
+	first, found, err := r.state.IdempotencyResult(op.Idempotency.ID)
+	switch {
+	case err != nil:
+		r.answer(Answer{Tag: op.Tag, Outcome: StorageFailed})
+	case !found:
+		return false
+	case first.Fingerprint != op.Idempotency.Fingerprint:
+		r.answerUnlogged(op, noSequence, Answer{Tag: op.Tag, Outcome: KeyReused})
+	default:
+		r.answerCommitted(op.Tag, first.Result)
+	}
+	return true
+}
+
+// Backpressure is the set of resources that a node lacks for more writes. It does not affect
+// safety: a refused write was not logged.
+type Backpressure uint8
+
+const (
+	// MemoryPressure means that too many bytes in memory are not flushed to a file yet.
+	MemoryPressure Backpressure = 1 << iota
+	// DiskPressure means that the disk is nearly full.
+	DiskPressure
+	// LargeValuePressure means that there is no memory for more large values.
+	LargeValuePressure
+
+	// NoBackpressure means that the node lacks nothing.
+	NoBackpressure Backpressure = 0
+	// AllBackpressure has all bits set.
+	AllBackpressure = MemoryPressure | DiskPressure | LargeValuePressure
+)
+
+// SetBackpressure sets what this node lacks. The next answers to beacons tell the primaries on other nodes.
+func (s *Shard) SetBackpressure(now Time, b Backpressure) {
+	s.advanceClock(now)
+	s.backpressure = b
+}
+
+// backpressure returns what this node lacks, or any other node that must log this primary's entries. A
+// secondary cannot refuse entries, so the primary refuses the write.
+func (r *replica) backpressure() Backpressure {
+	b := r.shard.backpressure
+	for _, pr := range r.progress {
+		if a := r.shard.beacons.lastReplies[pr.node]; r.mustWaitFor(pr) && a.from == r.shard.peers[pr.node] {
+			b |= a.backpressure
+		}
+	}
+	return b
+}
+
+// notRefused is the result of refusal for a write that may be logged.
+const notRefused Outcome = 0
+
+// refusal returns the outcome of a write that is refused, or notRefused. Deletes are
+// accepted on a full disk, because their entries are small and free space later. A Touch logs the
+// value again, which may be large.
+func (b Backpressure) refusal(op *Operation) Outcome {
+	switch {
+	case b&DiskPressure != 0 && op.Action != Delete:
+		return DiskFull
+	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && (len(op.Value) >= LargeValue || op.Action == Touch):
+		return Overloaded
+	}
+	return notRefused
+}
+
+// refusalOf is refusal for the writes of a transaction.
+func (b Backpressure) refusalOf(writes []entry.Entry) Outcome {
+	size, deletesOnly := 0, true
+	for i := range writes {
+		size += len(writes[i].Value)
+		deletesOnly = deletesOnly && writes[i].Kind == entry.Delete
+	}
+	switch {
+	case b&DiskPressure != 0 && !deletesOnly:
+		return DiskFull
+	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && size >= LargeValue:
+		return Overloaded
+	}
+	return notRefused
+}

@@ -1,0 +1,196 @@
+package replica
+
+import (
+	"slices"
+	"sync/atomic"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// View is what readers outside the executor may know of a replica. Only the end of its lease or grant changes.
+// For any other change, a replica publishes a new View (Driver.Publish).
+type View struct {
+	Epoch       partition.Epoch
+	Lineage     uint32
+	Serving     bool // the replica is a primary whose no-op entry is committed: its applied values are the newest acknowledged
+	SoleReplica bool // no other replica is in sync, so reads need no lease
+	Diverged    bool // the copy serves nothing, not even stale reads (C9)
+	DirtyKeys   *DirtyKeys
+
+	until atomic.Int64 // the end of the lease if Serving is set, otherwise of the grant
+}
+
+// Until sets the end of the view's lease or grant, and returns the view. Only the replica's owner calls Until.
+func (v *View) Until(end Time) *View {
+	v.until.Store(int64(end))
+	return v
+}
+
+// LeaseUntil returns the end of a serving primary's lease (L3), or NoTime.
+func (v *View) LeaseUntil() Time {
+	if !v.Serving {
+		return NoTime
+	}
+	return Time(v.until.Load())
+}
+
+// GrantUntil returns the end of a secondary's read grant in this epoch (L6), or NoTime. Under a
+// grant, only keys that DirtyKeys reports as clean may be read.
+func (v *View) GrantUntil() Time {
+	if v.Serving {
+		return NoTime
+	}
+	return Time(v.until.Load())
+}
+
+// MayReadClean reports whether a secondary may return a value as a linearizable answer (R1). The
+// reader takes these steps, in this order:
+//
+//  1. load a view that has a grant;
+//  2. check that the key is clean (DirtyKeys.IsClean);
+//  3. read the value;
+//  4. load the view again, v, and check that the epoch is still the same;
+//  5. read the clock, and pass it as now.
+func (v *View) MayReadClean(now Time) bool {
+	return v != nil && now < v.GrantUntil()
+}
+
+// MayRead reports whether a primary may return a value as a linearizable answer (L3). The reader
+// first reads the value, then loads v, then reads the clock and passes it as now.
+func (v *View) MayRead(now Time) bool {
+	return v != nil && v.Serving && (v.SoleReplica || now < v.LeaseUntil())
+}
+
+// publish brings the View of readers outside the executor up to date.
+func (r *replica) publish() {
+	epoch, serving, until, alone := noEpoch, r.role == Serving, NoTime, false
+	if r.conf != nil {
+		epoch = r.conf.Epoch
+	}
+	if serving {
+		until, alone = r.lease()
+	} else if r.role == Secondary {
+		until = r.grantUntil
+	}
+	if v := r.view; v != nil && v.Epoch == epoch && v.Lineage == r.lineage && v.Serving == serving && v.SoleReplica == alone && v.Diverged == r.isDiverged() {
+		v.Until(until)
+		return
+	}
+	r.view = &View{Epoch: epoch, Lineage: r.lineage, Serving: serving, SoleReplica: alone, Diverged: r.isDiverged(), DirtyKeys: r.dirtyKeys}
+	r.shard.cfg.Driver.Publish(r.id, r.view.Until(until))
+}
+
+// read answers a read under the lease (L3). Until the no-op entry is committed, keys with
+// uncommitted entries wait (T3).
+func (r *replica) read(op Operation) {
+	if r.role < Committing || !r.hasLease() || r.role == Committing && r.uncommitted[string(op.Key)] != nil {
+		r.queue = append(r.queue, op)
+		return
+	}
+	value, version, ok, err := r.state.Get(op.Key)
+	if err == nil && ok && r.isExpired(version) {
+		r.readExpired(op)
+		return
+	}
+	a := Answer{Tag: op.Tag, Outcome: Found, Value: value, Result: entry.Result{Sequence: version.Sequence, Existed: ok}}
+	a.Format, a.ExpiresIn = version.Format, version.TimeLeft(r.loggedNow())
+	switch {
+	case err != nil:
+		r.answer(Answer{Tag: op.Tag, Outcome: StorageFailed})
+		return
+	case !ok:
+		a.Outcome = NotFound
+	}
+	r.answerLeased(a)
+}
+
+// lease returns when this primary's lease ends: the earliest end of the leases that commits need
+// (L3, C2). A sole in-sync replica needs no lease.
+func (r *replica) lease() (until Time, alone bool) {
+	if r.isMarked() && len(r.conf.Eligible) > 0 {
+		return NoTime, false // the coordinators may promote an eligible replica, which has promised nothing (C9)
+	}
+	until, alone = 0, true
+	for _, pr := range r.progress {
+		if !r.mustWaitFor(pr) {
+			continue
+		}
+		if alone || pr.lease.until < until {
+			until = pr.lease.until
+		}
+		alone = false
+	}
+	return until, alone
+}
+
+// hasLease reports whether the lease holds at the time of this input. Answers that rely on the lease
+// are marked, and the driver checks the lease again before sending such an answer (Answer.CheckLease).
+func (r *replica) hasLease() bool {
+	until, alone := r.lease()
+	return alone || r.shard.now < until
+}
+
+// answerLeased gives an answer that is valid only under the lease (L3, W5).
+func (r *replica) answerLeased(a Answer) {
+	until, alone := r.lease()
+	a.Leased, a.LeaseUntil = !alone, until
+	r.answer(a)
+}
+
+// Some operations log nothing: a write whose condition fails, a delete or touch of an absent key, a
+// read of an expired value. Their answer, the verdict, is a read at the moment when the operation was
+// evaluated. Later entries of the key do not change the verdict (W5).
+//
+// A verdict is given when two things hold:
+//
+//   - The entries that the verdict relies on are committed, by this primary, in the same epoch.
+//   - The lease holds after that commit. So no other primary has served, and every write that was
+//     acknowledged before the operation arrived was in this log at the evaluation.
+//
+// A higher epoch voids a verdict, even if the primary stays the same. An answer names its epoch,
+// and so proves that no attempt in an earlier epoch was logged (Q4). An older verdict is no such proof:
+// another attempt may have been logged after the verdict.
+
+// answerUnlogged gives a verdict once the log is committed up to sequence, which is the newest entry
+// that the verdict relies on.
+func (r *replica) answerUnlogged(op *Operation, sequence uint64, verdict Answer) {
+	w := waiter{sequence: sequence, tag: op.Tag, deadline: op.Deadline, verdict: &verdict}
+	if sequence > r.committed {
+		r.addWaiter(w)
+		return
+	}
+	r.answerUnderLease(w)
+}
+
+// answerUnderLease gives a verdict now, or when the primary has a lease.
+func (r *replica) answerUnderLease(w waiter) {
+	if !r.hasLease() {
+		r.leaseWaiters = append(r.leaseWaiters, w)
+		return
+	}
+	r.answerLeased(*w.verdict)
+}
+
+// retryLeaseWaiters gives the verdicts that waited for the lease.
+func (r *replica) retryLeaseWaiters() {
+	waiting := r.leaseWaiters
+	r.leaseWaiters = nil
+	for _, w := range waiting {
+		r.answerUnderLease(w)
+	}
+}
+
+// refuseUnlogged refuses all operations whose verdicts wait. Nothing was logged for these operations,
+// so their senders may retry.
+func (r *replica) refuseUnlogged() {
+	refused := func(w waiter) bool {
+		if w.verdict == nil {
+			return false
+		}
+		r.answer(Answer{Tag: w.tag, Outcome: NotPrimary, Configuration: r.conf})
+		return true
+	}
+	r.waiters = slices.DeleteFunc(r.waiters, refused)
+	r.leaseWaiters = slices.DeleteFunc(r.leaseWaiters, refused)
+}

@@ -1,0 +1,257 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Role is what a replica does for its partition. The roles of a primary come last, in the order of
+// a takeover.
+type Role uint8
+
+const (
+	// Idle means that the map does not list this node for the partition.
+	Idle Role = iota
+	// Secondary is an in-sync replica that follows the primary.
+	Secondary
+	// Learner follows the primary, and is not in sync.
+	Learner
+	// Waiting is a new primary that waits for its promises to earlier primaries to end (L4, L5).
+	Waiting
+	// Comparing is a new primary that compares the ends of all in-sync logs (T1).
+	Comparing
+	// Committing is a new primary whose no-op entry is not yet committed (T3).
+	Committing
+	// Serving is a primary that answers reads and writes.
+	Serving
+)
+
+var roleNames = [...]string{"idle", "secondary", "learner", "waiting", "comparing", "committing", "serving"}
+
+// String returns the role's name in lower case.
+func (r Role) String() string { return roleNames[r] }
+
+// These zero values mean that there is no such thing.
+const (
+	noNode     partition.NodeID = ""
+	noEpoch    partition.Epoch  = 0
+	noSequence uint64           = 0 // the first entry of a log has the sequence 1
+	noID       uint64           = 0 // no beacon and no snapshot request has this ID
+)
+
+// replica is this node's replica of one partition.
+type replica struct {
+	shard      *Shard
+	id         partition.ID
+	role       Role
+	conf       *partition.Configuration // the newest adopted configuration; nil before the first
+	view       *View                    // the last published view; nil: none
+	sendQueued bool                     // the replica is in Shard.sendQueue
+
+	slot   int  // the index of the replica in Shard.schedule
+	workAt Time // the result of restsUntil after the last visit; NoTime: the replica is awake
+
+	obligations
+	follower
+	localData
+	primary
+}
+
+// localData is the replica's log and state, on disk or on the way there.
+type localData struct {
+	lineage        uint32
+	adopted        partition.Epoch          // the highest epoch handed to the log
+	adoptedConf    *partition.Configuration // the configuration of that epoch
+	adoptedDurable partition.Epoch          // the highest epoch on disk
+
+	state     State // nil: this node has no copy
+	log       window
+	clock     loggedClock
+	diskTimer stopwatch
+	dirtyKeys *DirtyKeys // readers outside the executor see the keys of the entries after applied
+
+	durable   uint64 // entries up to this sequence are on disk
+	committed uint64
+	applied   uint64
+	flushed   uint64 // entries up to this sequence are in the partition's file
+	// accepted is the last entry that matched a primary's log on arrival. The replica has acknowledged
+	// the entries up to there, or will after their sync, so primaries may rely on these entries.
+	accepted uint64
+
+	mark        partition.Mark  // what is wrong with the copy (C9)
+	markDurable partition.Mark  // the mark on disk
+	markedIn    partition.Epoch // the epoch of the finding; noEpoch: an earlier incarnation set the mark
+
+	// unverified means that the log may have lost its end before this incarnation started (T4).
+	unverified         bool
+	installingSnapshot bool // storage is replacing the copy
+}
+
+// obligations are what this replica has promised and granted to other nodes. The obligations outlive
+// the replica's role and copy.
+type obligations struct {
+	promises []promise
+	release  release
+	grants   issuedGrants
+	// unknownGrantsUntil is the end of all grants that this node does not know of (L6).
+	unknownGrantsUntil Time
+}
+
+// follower is the state of a secondary or learner, in one epoch.
+type follower struct {
+	matched         uint64 // entries up to this sequence match the primary's log
+	leaderCommit    uint64 // the primary has committed up to this sequence
+	primaryEnd      uint64 // the end of the primary's log in its first Append, or noSequence (T4)
+	ackDue          ackUrgency
+	ackDueSince     Time
+	ackedSinceProbe bool           // the follower has sent an acknowledgement since the last Probe or Reject
+	hashRequest     entry.Position // the primary wants the hash of the state there; zero: no request
+	grantUntil      Time           // the end of the read grant of this epoch's primary (L6), or NoTime
+}
+
+// primary is the state of a primary, from Waiting on.
+type primary struct {
+	takeover
+	progress []*progress // each other replica and learner has an element; the list is sorted by node
+	uncommittedIndex
+
+	change       *change // the change in flight; nil: none
+	nextChangeAt Time    // no change is proposed before this time
+	removals     map[partition.NodeID]removals
+	move         moveTargets
+	hashCheck    hashCheck
+	hold         hold
+
+	commitsBlockedUntil Time // the end of the read grants that block commits (C3)
+	commitBlocked       bool // entries wait for commitsBlockedUntil
+	recallingGrants     bool // grants are recalled, so that a learner can be added (L7)
+	throttled           bool // a learner waits for Shard.AllowCatchUp
+
+	attempts map[entry.RequestID]int // the latest attempt of each request that is in doubt in this epoch (Q4)
+
+	queue        []Operation // these operations wait until this replica can handle them
+	waiters      []waiter    // these operations wait for an entry to commit; the list is sorted by sequence
+	leaseWaiters []waiter    // these operations wait for the lease; their entries are committed (W5)
+}
+
+func (r *replica) self() partition.NodeID { return r.shard.cfg.Self.Node }
+
+// isPrimary reports whether this replica acts as primary: it has waited for the end of its
+// promises. A Waiting replica does not act as primary yet.
+func (r *replica) isPrimary() bool { return r.role >= Comparing }
+
+// isEligible reports whether the map relies on this copy although it is not in sync (C5).
+func (r *replica) isEligible() bool { return r.conf.IsEligible(r.self()) }
+
+// resetPrimary forgets the state of a primary, except for queued operations and recent removals.
+func (r *replica) resetPrimary() { r.primary = primary{queue: r.queue, removals: r.removals} }
+
+// step handles a message about this partition. A message of another epoch is answered with
+// WrongEpoch, and has no other effect (W4).
+func (r *replica) step(from Peer, m *Message) {
+	if m.Configuration != nil && m.Configuration.ID == r.id {
+		r.adopt(m.Configuration)
+	}
+	if r.conf == nil {
+		return
+	}
+	if m.Kind == WrongEpoch {
+		r.onWrongEpoch(from, m)
+		return
+	}
+	if m.Epoch < r.conf.Epoch {
+		r.send(from.Node, Message{Kind: WrongEpoch, Configuration: r.conf})
+		return
+	}
+	if m.Epoch > r.conf.Epoch {
+		// The sender repeats the message with its configuration, unless the map brings the
+		// configuration first.
+		r.send(from.Node, Message{Kind: WrongEpoch})
+		return
+	}
+	if from.Node == r.conf.Primary {
+		r.tryDiscard()
+	}
+	switch m.Kind {
+	case Probe:
+		r.onProbe(from)
+	case Append:
+		r.onAppend(from, m)
+	case Fetch:
+		r.onFetch(from, m)
+	case ProbeReply:
+		r.onProbeReply(from, m)
+	case FetchReply:
+		r.onFetchReply(from, m)
+	case Ack:
+		r.onAck(from, m)
+	case Reject:
+		r.onReject(from, m)
+	case ReleasePromise:
+		r.onRelease(from, m.Last.Epoch)
+	case HashCheck:
+		r.onHashCheck(from, m)
+	case HashReply:
+		r.onHashReply(from, m)
+	case MarkCorrupt:
+		r.onMarkCorrupt(from, m)
+	case WrongEpoch, BeaconMessage, BeaconReplyMessage:
+	}
+}
+
+// tick runs everything of one replica that depends on time.
+func (r *replica) tick() {
+	switch r.role {
+	case Waiting:
+		r.maybeBecomePrimary()
+	case Comparing:
+		r.compareLogs()
+		r.maybeProposeChange()
+	case Committing, Serving:
+		r.expireHold()
+		r.unblockCommits()
+		r.checkProgress()
+		r.awaitLearners()
+		r.recallGrants()
+		r.maybeProposeChange()
+		if r.role == Serving {
+			r.checkHashes()
+		}
+	case Idle:
+		r.tryRelease()
+		r.tryDrop()
+	case Secondary, Learner:
+		r.tryRelease()
+		r.tickAck()
+	}
+	r.trim(r.flushed) // a learner may no longer need the entries that were kept for it
+	r.timeOutOperations()
+}
+
+// timeOutOperations answers the operations whose deadline has passed. A logged write may still
+// commit, so its outcome is unknown.
+func (r *replica) timeOutOperations() {
+	now := r.shard.now
+	r.queue = slices.DeleteFunc(r.queue, func(op Operation) bool {
+		if now < op.Deadline {
+			return false
+		}
+		r.answer(Answer{Tag: op.Tag, Outcome: TimedOut})
+		return true
+	})
+	timedOut := func(w waiter) bool {
+		if now < w.deadline {
+			return false
+		}
+		out := Unknown
+		if w.verdict != nil {
+			out = TimedOut
+		}
+		r.answer(Answer{Tag: w.tag, Outcome: out})
+		return true
+	}
+	r.waiters = slices.DeleteFunc(r.waiters, timedOut)
+	r.leaseWaiters = slices.DeleteFunc(r.leaseWaiters, timedOut)
+}

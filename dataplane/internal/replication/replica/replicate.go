@@ -1,0 +1,250 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+)
+
+// broadcastAppend sends each replica a probe, or the replica's missing entries.
+func (r *replica) broadcastAppend() {
+	if r.adoptedDurable < r.conf.Epoch {
+		return
+	}
+	for _, pr := range r.progress {
+		switch {
+		case pr.state == stateSnapshot || r.isPaused(pr):
+		case pr.state == stateProbe || r.role == Comparing:
+			if r.role == Comparing && (!r.comparesWith(pr) || pr.probe.answered) {
+				continue
+			}
+			if pr.probe.sentAt == NoTime || r.shard.now.Sub(pr.probe.sentAt) >= r.shard.cfg.Timings.ResendAfter {
+				pr.probe.sentAt = r.shard.now
+				r.send(pr.node, Message{Kind: Probe, Configuration: r.configurationFor(pr)})
+			}
+		default:
+			r.sendEntries(pr)
+		}
+	}
+	if r.mayUpdateCommits() {
+		r.updateCommits()
+	}
+}
+
+// sendEntries sends all entries from next on, within MaxInflightBytes and the throttle.
+func (r *replica) sendEntries(pr *progress) {
+	last := r.log.last().Sequence
+	for pr.next <= last && !(pr.awaitingMatch && pr.inflight) {
+		if pr.next-1 < r.log.base.Sequence {
+			r.requestSnapshot(pr)
+			return
+		}
+		if r.log.bytes(pr.resumePoint(), pr.next-1) >= r.shard.cfg.MaxInflightBytes {
+			return
+		}
+		if r.waitForThrottle(pr) {
+			return
+		}
+		before, throttled := pr.next-1, r.isThrottledCatchUp(pr)
+		r.sendAppend(pr, r.log.after(before, r.shard.cfg.MaxAppendBytes))
+		if throttled && r.shard.throttle.limited {
+			r.shard.throttle.available -= r.log.bytes(before, pr.next-1)
+		}
+	}
+}
+
+// sendAppend sends entries, starting with next. Without entries it sends a commit update.
+func (r *replica) sendAppend(pr *progress, entries []*entry.Entry) {
+	previous, ok := r.log.position(pr.next - 1)
+	if !ok {
+		r.requestSnapshot(pr)
+		return
+	}
+	if !pr.inflight {
+		pr.inflight, pr.sentAt = true, r.shard.now
+	}
+	pr.next += uint64(len(entries))
+	if len(entries) > 0 && r.log.bytes(pr.resumePoint(), pr.next-1) <= maxTimedBytes {
+		pr.ackTimer.start(pr.next-1, r.shard.now)
+	}
+	pr.lastSent = max(pr.lastSent, pr.next-1)
+	large := slices.ContainsFunc(entries, hasLargeValue)
+	if large {
+		pr.lastLarge = pr.next - 1
+	}
+	// Entries after a large entry take the same connection until the large entry is acknowledged. On a
+	// faster connection the later entries would arrive first, and be rejected because of the gap.
+	if large = large || pr.match < pr.lastBulk; large {
+		pr.lastBulk = pr.next - 1
+	}
+	pr.sentCommit = r.committed
+	m := Message{
+		Kind: Append, Configuration: r.configurationFor(pr),
+		Previous: previous, Entries: entries, Last: r.log.last(), Committed: r.committed, Large: large,
+	}
+	if len(entries) == 0 {
+		m.Logged = r.loggedNow()
+	}
+	r.send(pr.node, m)
+}
+
+func hasLargeValue(e *entry.Entry) bool { return len(e.Value) >= LargeValue }
+
+// learnerIdleTimeout is how long entries stay in memory for a learner without progress.
+const learnerIdleTimeout = 10 * time.Second
+
+// checkProgress resends what was not answered, and sends commit updates to idle replicas.
+func (r *replica) checkProgress() {
+	now, last := r.shard.now, r.log.last().Sequence
+	for _, pr := range r.progress {
+		switch pr.state {
+		case stateProbe:
+			if now.Sub(pr.probe.sentAt) >= r.shard.cfg.Timings.ResendAfter && !r.isPaused(pr) {
+				r.queueSend()
+			}
+		case stateReplicate:
+			if pr.match >= last {
+				pr.progressAt = now
+			}
+			r.waitForThrottle(pr)
+			if !pr.inSync && now.Sub(pr.progressAt) > learnerIdleTimeout {
+				pr.state, pr.match, pr.lastSent = stateProbe, 0, 0 // the primary keeps no more entries for the learner
+				continue
+			}
+			if pr.inflight && now.Sub(pr.sentAt) >= r.shard.cfg.Timings.ResendAfter+transferTime(r.log.bytes(pr.resumePoint(), pr.next-1)) {
+				pr.resendUnacked(now)
+				r.queueSend()
+			}
+			r.updateCommit(pr)
+		case stateSnapshot:
+		}
+	}
+}
+
+// commitUpdateInterval is the shortest time between commit updates that do not wait for a tick. So a
+// write to an idle node is visible at all replicas at once, and a busy node does not send an update for
+// each write.
+const commitUpdateInterval = 5 * time.Millisecond
+
+// mayUpdateCommits reports whether idle replicas may get commit updates before the next tick.
+func (r *replica) mayUpdateCommits() bool {
+	return r.role >= Committing && (r.shard.commitsUpdatedAt == NoTime || r.shard.now.Sub(r.shard.commitsUpdatedAt) >= commitUpdateInterval)
+}
+
+// updateCommits tells idle replicas what is committed.
+func (r *replica) updateCommits() {
+	for _, pr := range r.progress {
+		if pr.state == stateReplicate && pr.knowsEpoch && r.updateCommit(pr) {
+			r.shard.commitsUpdatedAt = r.shard.now
+		}
+	}
+}
+
+// updateCommit tells an idle replica what is committed, and what the epoch is. It returns false if there
+// is nothing to tell.
+func (r *replica) updateCommit(pr *progress) bool {
+	if pr.sentCommit >= r.committed && pr.knowsEpoch || pr.inflight || r.adoptedDurable < r.conf.Epoch || pr.next-1 < r.log.base.Sequence {
+		return false
+	}
+	r.sendAppend(pr, nil)
+	return true
+}
+
+// transferTime returns how long the transfer of that many bytes may take. Entries that are resent
+// sooner wait behind their first copy.
+func transferTime(bytes int) time.Duration {
+	const bytesPerSecond = 32 << 20 // a quarter of a Gbit/s link
+	return time.Duration(bytes) * time.Second / bytesPerSecond
+}
+
+// resetTimeouts restarts all timeouts and measurements. A process that was paused, or whose disk was
+// paused, has sent nothing that the others could have answered (C3).
+func (r *replica) resetTimeouts() {
+	r.diskTimer = stopwatch{}
+	for _, pr := range r.progress {
+		pr.progressAt, pr.lease.repliedAt, pr.sentAt, pr.ackTimer = r.shard.now, r.shard.now, r.shard.now, stopwatch{}
+	}
+}
+
+// onAck records which entries a replica has on disk, and commits what it can (W2, W3).
+func (r *replica) onAck(from Peer, m *Message) {
+	pr := r.recordReply(from)
+	if pr == nil || pr.state != stateReplicate {
+		r.queueSend()
+		return
+	}
+	if m.Last.Sequence > r.log.last().Sequence {
+		return // the acknowledgement is about another log
+	}
+	if m.Last.Sequence >= pr.assumedMatch {
+		pr.awaitingMatch = false
+	}
+	if m.Last.Sequence > pr.match {
+		pr.match = m.Last.Sequence
+		pr.next = max(pr.next, pr.match+1)
+		pr.progressAt, pr.snapshot.failures = r.shard.now, 0
+		r.measureAck(pr)
+	}
+	pr.sentCommit = min(pr.sentCommit, m.Committed) // a later commit update may be lost, so the primary sends the update again
+	if pr.match+1 >= pr.next {
+		pr.inflight = false
+	} else {
+		pr.sentAt = r.shard.now
+	}
+	r.maybeCommit()
+	r.queueSend()
+}
+
+// onReject continues from an earlier entry, where the logs may match (T2). If this log does not
+// reach back that far, the replica needs a snapshot.
+func (r *replica) onReject(from Peer, m *Message) {
+	pr := r.recordReply(from)
+	if pr == nil || r.role == Comparing {
+		return
+	}
+	pr.lastSent = 0
+	if pr.state != stateReplicate || m.Previous.Sequence+1 > pr.next || m.Previous.Sequence <= pr.match ||
+		pr.awaitingMatch && m.Previous.Sequence != pr.assumedMatch {
+		return // the rejection answers an older message
+	}
+	pr.sendFrom(max(min(r.log.findConflictByEpoch(m.Last), m.Previous.Sequence-1), pr.match))
+	if pr.next-1 < r.log.base.Sequence || m.Last.Sequence < r.log.base.Sequence {
+		r.requestSnapshot(pr)
+		return
+	}
+	r.queueSend()
+}
+
+// onWrongEpoch makes the next messages carry the configuration, if the sender is in a lower epoch
+// (W4). A sender in a higher epoch sent its configuration, which step has adopted.
+func (r *replica) onWrongEpoch(from Peer, m *Message) {
+	if pr := r.progressOf(from.Node); pr != nil && m.Epoch < r.conf.Epoch && r.isPrimary() {
+		pr.knowsEpoch = false
+	}
+}
+
+// isPaused reports whether nothing is sent to the learner now. There are no pauses below
+// min-in-sync, because nothing is written then.
+func (r *replica) isPaused(pr *progress) bool {
+	return !pr.inSync && r.shard.now < pr.pace.pausedUntil && !r.isBelowMinInSync()
+}
+
+// isThrottledCatchUp reports whether the next entry for the replica is backlog that the throttle
+// limits.
+func (r *replica) isThrottledCatchUp(pr *progress) bool {
+	return !pr.inSync && pr.node == r.move.incoming && pr.state == stateReplicate && pr.next <= pr.backlogEnd
+}
+
+// waitForThrottle reports whether the next entry must wait for AllowCatchUp. The wait does not
+// count as a lack of progress if the learner has acknowledged all entries that were sent.
+func (r *replica) waitForThrottle(pr *progress) bool {
+	if t := &r.shard.throttle; !r.isThrottledCatchUp(pr) || !t.limited || t.available > 0 {
+		return false
+	}
+	r.shard.throttle.throttled, r.throttled = true, true
+	if pr.lastSent <= pr.match {
+		pr.progressAt = r.shard.now
+	}
+	return true
+}

@@ -1,0 +1,184 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// SnapshotRequest asks the driver to send the partition's state to a learner (K1). The driver calls
+// StartSnapshotSend at the start, and FinishSnapshotSend at the end.
+type SnapshotRequest struct {
+	Partition partition.ID
+	To        partition.NodeID
+	Epoch     partition.Epoch
+	ID        uint64 // the ID is unique in this incarnation
+}
+
+// snapshotSend is the state of the snapshots for one learner.
+type snapshotSend struct {
+	id          uint64 // the ID of the latest request, or noID
+	started     bool   // the driver has begun to send the snapshot
+	retainAfter uint64 // once the snapshot has started, the entries after this sequence stay in memory for the learner
+	retainUntil Time   // after the snapshot, these entries stay until this time, or until the learner answers
+	failures    int    // the number of failures in a row
+	failedAt    Time
+}
+
+// requestSnapshot requests a snapshot for a learner whose log ends before the primary's log in memory
+// begins (K1). An in-sync replica gets no snapshot: such a replica acknowledges nothing, and so is
+// removed first. After a failure the next snapshot waits for snapshotRetryDelay. Meanwhile the primary
+// probes the learner, which may have received the snapshot although the sender saw a failure.
+func (r *replica) requestSnapshot(pr *progress) {
+	if pr.inSync || pr.state == stateSnapshot || r.role < Committing {
+		return
+	}
+	if pr.snapshot.failures > 0 && r.shard.now.Sub(pr.snapshot.failedAt) < r.snapshotRetryDelay(pr) {
+		pr.state, pr.match, pr.lastSent = stateProbe, 0, 0
+		return
+	}
+	pr.state = stateSnapshot
+	pr.match = 0
+	pr.snapshot.started = false
+	r.shard.lastSnapshotID++ // IDs belong to the shard, because a learner that restarts gets a new progress
+	pr.snapshot.id = r.shard.lastSnapshotID
+	r.shard.out.SnapshotRequests = append(r.shard.out.SnapshotRequests, SnapshotRequest{
+		Partition: r.id, To: pr.node, Epoch: r.conf.Epoch, ID: pr.snapshot.id,
+	})
+}
+
+// requestedSnapshot returns the primary and the progress that a request belongs to; nil if the
+// request is no longer valid.
+func (s *Shard) requestedSnapshot(request SnapshotRequest) (*replica, *progress) {
+	r := s.replicas[request.Partition]
+	if r == nil || !r.isPrimary() {
+		return nil, nil
+	}
+	pr := r.progressOf(request.To)
+	if pr == nil || pr.state != stateSnapshot || pr.snapshot.id != request.ID {
+		return nil, nil
+	}
+	return r, pr
+}
+
+// StartSnapshotSend reports whether a request is still valid. If so, the driver sends the present
+// state, and the shard keeps all later entries for the learner. Requests that wait keep nothing: after
+// the loss of a disk, a request waits for each partition of a node.
+func (s *Shard) StartSnapshotSend(now Time, request SnapshotRequest) bool {
+	s.advanceClock(now)
+	r, pr := s.requestedSnapshot(request)
+	if pr == nil {
+		return false
+	}
+	pr.snapshot.started, pr.snapshot.retainAfter = true, r.applied
+	return true
+}
+
+// IsSnapshotSendActive reports whether a snapshot that is being sent is still wanted. The learner may
+// have been paused since the snapshot began.
+func (s *Shard) IsSnapshotSendActive(request SnapshotRequest) bool {
+	_, pr := s.requestedSnapshot(request)
+	return pr != nil
+}
+
+// FinishSnapshotSend reports the end of a snapshot. err is nil if the learner has installed the
+// snapshot. In either case the learner is probed.
+func (s *Shard) FinishSnapshotSend(now Time, request SnapshotRequest, err error) {
+	s.advanceClock(now)
+	_, pr := s.requestedSnapshot(request)
+	if pr == nil {
+		return
+	}
+	pr.state = stateProbe
+	if pr.snapshot.started {
+		pr.snapshot.retainUntil = now.Add(learnerIdleTimeout)
+	}
+	pr.probe.sentAt = s.now // the next probe is delayed, so that a failure is not repeated at once
+	if pr.snapshot.failures++; err == nil {
+		pr.snapshot.failures = 0
+	}
+	pr.snapshot.failedAt = s.now
+}
+
+// The limits of snapshotRetryDelay. A snapshot of a damaged file fails each time, so retries become
+// rare. Retries stay frequent while commits wait for the learner.
+const (
+	maxSnapshotRetryDelay       = 30 * time.Second
+	maxUrgentSnapshotRetryDelay = 2 * time.Second
+)
+
+// snapshotRetryDelay returns how long after a failure the next snapshot is requested. The delay doubles
+// with each failure, until the learner makes progress, reconnects or restarts.
+func (r *replica) snapshotRetryDelay(pr *progress) time.Duration {
+	limit := maxSnapshotRetryDelay
+	if r.isBelowMinInSync() || r.mustWaitFor(pr) {
+		limit = maxUrgentSnapshotRetryDelay
+	}
+	return min(r.shard.cfg.Timings.ResendAfter<<min(pr.snapshot.failures-1, 10), limit)
+}
+
+// SnapshotMeta describes a snapshot: a partition's state at one log position.
+type SnapshotMeta struct {
+	Partition      partition.ID
+	Epoch          partition.Epoch // the epoch of the request
+	Lineage        uint32
+	ID             uint64           // the ID of the request
+	Applied        entry.Position   // the last entry that the state contains
+	LoggedAt       entry.LoggedTime // the state's logged time; the learner's driver sets the field after the installation
+	EstimatedBytes int64            // the rough size of all chunks, for progress displays
+}
+
+// WantsSnapshot reports whether a learner on this node can use a snapshot. A copy never goes backwards, so the
+// snapshot must be ahead of every entry that a primary may rely on (K1). A marked copy is discarded first (C9).
+func (s *Shard) WantsSnapshot(meta SnapshotMeta) bool {
+	r := s.replicas[meta.Partition]
+	if r == nil || r.role != Learner || r.installingSnapshot || r.isMarked() {
+		return false
+	}
+	return meta.Lineage == r.conf.Lineage && meta.Lineage == r.lineage && meta.Applied.Sequence > max(r.applied, r.accepted)
+}
+
+// StartSnapshotInstall reports whether the driver may replace the copy on disk with a snapshot. If
+// so, the replica ignores messages and takes nothing over until FinishSnapshotInstall or
+// AbortSnapshotInstall: what the replica wrote meanwhile would be lost with the old copy.
+func (s *Shard) StartSnapshotInstall(meta SnapshotMeta) bool {
+	if !s.WantsSnapshot(meta) {
+		return false
+	}
+	s.replicas[meta.Partition].installingSnapshot = true
+	return true
+}
+
+// AbortSnapshotInstall reports that the old copy was not replaced.
+func (s *Shard) AbortSnapshotInstall(id partition.ID) {
+	if r := s.replicas[id]; r != nil {
+		r.installingSnapshot = false
+	}
+}
+
+// FinishSnapshotInstall reports that the snapshot has replaced the old copy, and is synced. The map may
+// have a new lineage by now. Then the copy is obsolete, unless the recovery chose this copy.
+func (s *Shard) FinishSnapshotInstall(now Time, meta SnapshotMeta, state State) {
+	s.advanceClock(now)
+	r := s.replica(meta.Partition)
+	r.wake()
+	at := meta.Applied.Sequence
+	r.state, r.lineage = state, meta.Lineage
+	r.installingSnapshot = false
+	r.clearDirtyKeys(r.applied + 1)
+	r.log.reset(meta.Applied)
+	r.clock = loggedClock{last: meta.LoggedAt, at: s.now, entry: meta.LoggedAt} // the old copy's time may be ahead (Q5)
+	r.durable, r.committed, r.applied, r.flushed, r.accepted = at, at, at, at, at
+	r.follower = follower{}
+	// Entries of the old copy that are synced from now on say nothing about the new one.
+	s.unsynced = slices.DeleteFunc(s.unsynced, func(u unsynced) bool { return u.replica == r && u.adopted == noEpoch })
+	if r.conf != nil {
+		r.adoptLineage()
+		r.persistAdoption() // the record of the adopted epoch on disk has the old copy's lineage
+	}
+	r.view = nil // publish must hand out a view even if nothing in the view has changed: readers need the new state
+	r.publish()
+	r.queueSend()
+}

@@ -1,0 +1,243 @@
+package replica
+
+import (
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// takeover is the state of a takeover. DESIGN.md describes its steps.
+type takeover struct {
+	takeoverStartedAt Time             // when the map named this node as primary
+	tookOverAt        Time             // when Waiting ended; beacons sent before give no lease (L3)
+	noopSequence      uint64           // the no-op entry that starts this primary's entries (T3)
+	fetchingFrom      partition.NodeID // this node has a newer log; noNode: no fetch is under way
+	fetchSentAt       Time
+}
+
+// startTakeover makes this replica a waiting primary. From now on it refuses the old primary's
+// beacons (L4).
+func (r *replica) startTakeover(old *partition.Configuration) {
+	r.role = Waiting
+	r.resetPrimary()
+	r.takeoverStartedAt = r.shard.now
+	if !r.promisesCoverGrants(old) {
+		r.unknownGrantsUntil = r.shard.now.Add(r.shard.cfg.Timings.Promise)
+	}
+	r.maybeBecomePrimary()
+}
+
+// promisesCoverGrants reports whether all grants of earlier primaries have ended when the promises of
+// this node have ended. The grants have ended if the node was in sync in the previous epoch: leases
+// bound all grants, and the promises of in-sync replicas bound all leases. The first epoch has no
+// earlier primary. A node that missed several epochs, or that was promoted from outside the in-sync set,
+// cannot tell (L6).
+func (r *replica) promisesCoverGrants(old *partition.Configuration) bool {
+	if r.conf.Epoch == 1 {
+		return true
+	}
+	if old == nil || !old.InSync(r.self()) || old.Lineage != r.conf.Lineage {
+		return false
+	}
+	missed := r.conf.Epoch - old.Epoch - 1
+	// A primary from outside is the only in-sync replica. So any other primary was in sync in the epoch before.
+	return missed == 0 || (missed == 1 && len(r.conf.Replicas) > 1)
+}
+
+// maybeBecomePrimary continues the takeover once all promises have ended or were released, the
+// startup wait is over, and the epoch is on disk (L4, L5).
+func (r *replica) maybeBecomePrimary() {
+	if r.role != Waiting || r.isDiverged() || r.installingSnapshot || r.hasActivePromise() || r.shard.inStartupWait() || r.adoptedDurable < r.conf.Epoch {
+		return
+	}
+	r.role = Comparing
+	r.tookOverAt = r.shard.now
+	r.progress = nil
+	r.updateProgress()
+	r.blockCommits()
+	r.shard.beacons.due = true
+	r.compareLogs()
+	r.queueSend()
+}
+
+// continueAsPrimary moves a primary to the next epoch without a takeover: it keeps its leases and
+// the progress of replicas that stay, and logs no no-op entry (C6). Continuing is safe only if no epoch
+// is skipped.
+func (r *replica) continueAsPrimary(old *partition.Configuration) {
+	r.dropEndedGrants(old)
+	r.updateProgress()
+	r.blockCommits()
+	r.dropStaleHashes(old)
+	for _, c := range old.Replicas {
+		if !r.conf.InSync(c.Node) && c.Node != r.move.movedAway {
+			r.recordRemoval(c.Node)
+		}
+	}
+	if r.role == Comparing {
+		for _, pr := range r.progress {
+			pr.probe.answered = false
+		}
+		r.fetchingFrom = noNode
+		r.compareLogs()
+		return
+	}
+	r.maybeCommit()
+}
+
+// onProbeReply learns the end of a replica's log. A primary that compares logs keeps the position for
+// compareLogs. Any other primary starts to replicate from there.
+func (r *replica) onProbeReply(from Peer, m *Message) {
+	pr := r.recordReply(from)
+	if pr == nil {
+		return
+	}
+	if r.role == Comparing {
+		pr.probe.logEnd, pr.probe.answered = m.Last, true
+		r.compareLogs()
+		r.queueSend()
+		return
+	}
+	if pr.state == stateReplicate || pr.state == stateSnapshot || r.isPaused(pr) {
+		return
+	}
+	r.startReplicating(pr, m.Last)
+}
+
+// startReplicating starts to send entries to a replica whose log ends at last.
+func (r *replica) startReplicating(pr *progress, last entry.Position) {
+	if last.Sequence < r.log.base.Sequence {
+		r.requestSnapshot(pr)
+		return
+	}
+	pr.state, pr.lastSent = stateReplicate, 0
+	pr.match = 0
+	pr.sendFrom(r.log.findConflictByEpoch(last))
+	pr.backlogEnd = r.log.last().Sequence
+	pr.sentCommit = 0
+	pr.progressAt = r.shard.now
+	pr.pace.reset(r.shard.now)
+	r.queueSend()
+	if pr.next > r.log.last().Sequence && r.adoptedDurable >= r.conf.Epoch {
+		r.sendAppend(pr, nil) // no entries are missing, but the logs must be compared
+	}
+}
+
+// compareLogs continues the takeover once every in-sync replica has reported the end of its log (T1), or one
+// eligible replica if needsEligibleLog. If another log is newer, this replica first fetches the entries that it
+// lacks.
+func (r *replica) compareLogs() {
+	if r.role != Comparing || r.adoptedDurable < r.conf.Epoch {
+		return
+	}
+	newest, holder := r.log.last(), noNode
+	hasReply := false
+	for _, pr := range r.progress {
+		if pr.inSync && !pr.probe.answered {
+			r.queueSend()
+			return
+		}
+		if !pr.probe.answered {
+			continue
+		}
+		hasReply = true
+		if newest.Less(pr.probe.logEnd) {
+			newest, holder = pr.probe.logEnd, pr.node
+		}
+	}
+	switch {
+	case !hasReply && r.needsEligibleLog():
+		r.queueSend()
+	case holder == noNode:
+		r.startCommitting()
+	case r.fetchingFrom != holder:
+		r.fetch(holder, r.log.last())
+	case r.shard.now.Sub(r.fetchSentAt) >= r.shard.cfg.Timings.ResendAfter:
+		r.fetch(holder, r.log.last())
+		if !r.conf.InSync(holder) { // no change removes an eligible replica that has failed, so another one may do
+			r.progressOf(holder).probe.answered = false
+		}
+	}
+}
+
+// needsEligibleLog reports whether only an eligible replica can show that this log has lost no entries (T4).
+func (r *replica) needsEligibleLog() bool {
+	return r.unverified && len(r.conf.Replicas) == 1 && len(r.conf.Eligible) > 0
+}
+
+// comparesWith reports whether a new primary asks the replica for the end of its log.
+func (r *replica) comparesWith(pr *progress) bool {
+	return pr.inSync || (r.needsEligibleLog() && r.conf.IsEligible(pr.node))
+}
+
+// maybeVerify notices when the disk has all entries that the primary had at some time in this incarnation (T4).
+func (r *replica) maybeVerify() {
+	hasOwnLog := r.role >= Committing && r.durable >= r.noopSequence
+	hasPrimaryLog := r.primaryEnd != noSequence && min(r.matched, r.durable) >= r.primaryEnd
+	if hasOwnLog || hasPrimaryLog {
+		r.unverified = false
+	}
+}
+
+func (r *replica) fetch(holder partition.NodeID, after entry.Position) {
+	r.fetchingFrom, r.fetchSentAt = holder, r.shard.now
+	r.send(holder, Message{Kind: Fetch, Previous: after})
+}
+
+// onFetchReply appends entries that this log lacked. The new entries replace uncommitted entries where the
+// logs differ.
+func (r *replica) onFetchReply(from Peer, m *Message) {
+	pr := r.recordReply(from)
+	if pr == nil || r.role != Comparing || r.fetchingFrom != from.Node {
+		return
+	}
+	if m.Mismatch {
+		at := r.log.findConflictByEpoch(m.Previous)
+		position, ok := r.log.position(at)
+		if !ok || position.Sequence+1 < m.First {
+			// The other log no longer has the entries in memory that this log lacks. This replica
+			// cannot be primary. The coordinators see the mark, and choose another primary.
+			r.markCorrupt(partition.Diverged, fmt.Sprintf("the log lacks entries that %s no longer has in memory", from.Node))
+			return
+		}
+		r.fetch(from.Node, position)
+		return
+	}
+	if !isContiguous(m.Previous, m.Entries, r.conf.Epoch) {
+		r.reportInvalidEntries(from, m)
+		return
+	}
+	if !r.log.has(m.Previous) {
+		return
+	}
+	for _, e := range m.Entries {
+		if r.log.has(e.Position) {
+			continue
+		}
+		if e.Sequence <= r.committed || e.Sequence > r.log.last().Sequence+1 {
+			return
+		}
+		r.truncateFrom(e.Sequence)
+		r.appendEntry(e)
+		r.accepted = e.Sequence // the entry may be committed, so no snapshot may take it back (K1)
+	}
+	r.fetchingFrom = noNode
+	r.compareLogs()
+}
+
+// startCommitting logs the no-op entry of the new primary, and sends the log to all replicas (T2,
+// T3).
+func (r *replica) startCommitting() {
+	r.role = Committing
+	r.indexUncommitted()
+	noop := &entry.Entry{Kind: entry.Noop}
+	r.appendOwnEntry(noop)
+	r.noopSequence = noop.Sequence
+	for _, pr := range r.progress {
+		if pr.probe.answered {
+			r.startReplicating(pr, pr.probe.logEnd)
+		}
+	}
+	r.retryQueue()
+	r.queueSend()
+}

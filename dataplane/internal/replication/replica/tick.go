@@ -1,0 +1,242 @@
+package replica
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+)
+
+// A tick visits only the replicas that have something due. After its visit, a replica rests until the time
+// that restsUntil returns. Each input that may give the replica work calls wake first. Visits of all replicas
+// took 19 % of a core on an idle node with 16,384 partitions.
+
+// never is after all readings of the clock.
+const never Time = math.MaxInt64
+
+// schedule says when ticks visit each replica of a shard.
+type schedule struct {
+	slots    []slot     // each replica has one; ticks read the slots, and not the replicas
+	earliest Time       // no slot is due before this time
+	allDue   bool       // the next tick visits all replicas
+	visited  []*replica // the replicas of the latest tick
+	lastTick Time
+}
+
+// slot is a replica's place in the schedule.
+type slot struct {
+	replica *replica
+	dueAt   Time // the replica rests until then; NoTime: the replica is awake
+
+	// A resting replica has this role and this size of its log in memory.
+	role     Role
+	logBytes int
+}
+
+const (
+	// maxTickDelay is the longest time between two ticks. After a longer time the shard assumes that the
+	// process was paused, and restarts all timeouts: a paused process receives no answers.
+	maxTickDelay = 500 * time.Millisecond
+	// maxRest is the longest time from a tick to NextTick.
+	maxRest = maxTickDelay / 2
+)
+
+// NextTick returns when the shard needs its next tick. Any input may make that time earlier. While the time
+// has passed, the driver calls Tick every 10 to 50 ms.
+func (s *Shard) NextTick() Time {
+	// The driver reports the end of backpressure with a tick.
+	if s.schedule.allDue || s.beacons.due || !s.registered || s.backpressure != NoBackpressure {
+		return NoTime
+	}
+	return min(s.schedule.earliest, s.beacons.nextAt, s.schedule.lastTick.Add(maxRest))
+}
+
+// Tick runs everything that depends on time. A tick before NextTick is harmless.
+func (s *Shard) Tick(now Time) {
+	s.advanceClock(now)
+	paused := s.now.Sub(s.schedule.lastTick) > maxTickDelay
+	s.schedule.lastTick = s.now
+	if s.fenced {
+		return
+	}
+	if paused {
+		for node, c := range s.connections {
+			c.since = s.now
+			s.connections[node] = c
+		}
+		s.delays.discard()
+		s.schedule.allDue = true
+	}
+	s.compareDelays()
+	due := s.schedule.takeDue(s.now)
+	for _, r := range due {
+		if paused {
+			r.resetTimeouts()
+		}
+		r.tick()
+	}
+	s.sweepExpired(due)
+	for _, r := range due { // this loop follows the sweep, which may log entries
+		r.pauseSlowLearners()
+		r.rest()
+	}
+	if s.registered && s.now >= s.beacons.nextAt {
+		s.beacons.due = true
+	}
+}
+
+// takeDue wakes and returns the replicas that a tick must visit.
+func (c *schedule) takeDue(now Time) []*replica {
+	c.visited = c.visited[:0]
+	earliest := never
+	for i := range c.slots {
+		if slot := &c.slots[i]; c.allDue || slot.dueAt <= now {
+			slot.replica.wake()
+			c.visited = append(c.visited, slot.replica)
+		} else {
+			earliest = min(earliest, slot.dueAt)
+		}
+	}
+	c.earliest, c.allDue = earliest, false
+	return c.visited
+}
+
+// wake makes the next tick visit this replica.
+func (r *replica) wake() {
+	if r.workAt == NoTime {
+		return
+	}
+	c := &r.shard.schedule
+	r.workAt, c.slots[r.slot].dueAt, c.earliest = NoTime, NoTime, NoTime
+	for _, pr := range r.progress {
+		pr.progressAt = r.shard.now // the other replicas lacked nothing during the rest
+	}
+}
+
+// rest ends a visit, and schedules the next one.
+func (r *replica) rest() {
+	c := &r.shard.schedule
+	r.workAt = r.restsUntil()
+	c.slots[r.slot] = slot{replica: r, dueAt: r.dueAt(), role: r.role, logBytes: r.logBytes()}
+	c.earliest = min(c.earliest, c.slots[r.slot].dueAt)
+}
+
+// dueAt returns when a tick must visit this replica: when it has work, or an answer to a beacon is late (C3).
+func (r *replica) dueAt() Time {
+	at := r.workAt
+	for _, pr := range r.progress {
+		at = min(at, pr.lease.repliedAt.Add(r.shard.cfg.Timings.SecondaryTimeout))
+	}
+	return at
+}
+
+// restsUntil returns when this replica has work again if it gets no input, or NoTime if it may have work at
+// any tick. Only a replica in a plain state rests: all of its operations, messages and changes have ended.
+func (r *replica) restsUntil() Time {
+	switch {
+	case len(r.queue)+len(r.waiters)+len(r.leaseWaiters) > 0, r.release.pending, r.isMarked(), r.unverified, r.isHeld():
+		return NoTime
+	case r.role == Idle && r.state == nil, r.role == Secondary && r.ackDue == ackNone:
+		return never
+	case r.role != Serving, r.change != nil, r.commitBlocked, r.move != moveTargets{}, r.shard.delays.disk.slow,
+		len(r.attempts) >= maxRequestsInDoubt, r.committed < r.log.last().Sequence, slices.ContainsFunc(r.progress, r.needsAttention):
+		return NoTime
+	}
+	if at := min(r.nextHashCheck(), r.nextSweep()); at > r.shard.now {
+		return at
+	}
+	return NoTime
+}
+
+// needsAttention reports whether a primary may have to send something to another replica, or propose a change
+// for that replica.
+func (r *replica) needsAttention(pr *progress) bool {
+	return !pr.inSync || pr.state != stateReplicate || !pr.knowsEpoch || pr.inflight ||
+		pr.match < r.committed || pr.sentCommit < r.committed || !r.shard.connections[pr.node].up
+}
+
+// Resting describes the replicas of a shard that have nothing to do.
+type Resting struct {
+	Serving, Secondaries int
+	LogBytes             int64 // the size of their logs in memory
+}
+
+// AwakeStatuses is Statuses for the replicas that do not rest, in no particular order. It returns the sums of
+// the others, which is much cheaper.
+func (s *Shard) AwakeStatuses(yield func(Status)) (sum Resting) {
+	for i := range s.schedule.slots {
+		slot := &s.schedule.slots[i]
+		if slot.dueAt == NoTime {
+			if slot.replica.hasStatus() {
+				yield(slot.replica.status())
+			}
+			continue
+		}
+		sum.LogBytes += int64(slot.logBytes)
+		switch slot.role {
+		case Serving:
+			sum.Serving++
+		case Secondary:
+			sum.Secondaries++
+		default:
+		}
+	}
+	return sum
+}
+
+// CheckSkipped visits each replica that the tick at now has skipped, or all replicas if there was no such tick.
+// It returns an error if a visit has any effect. Tests and the simulator call CheckSkipped; a node does not.
+func (s *Shard) CheckSkipped(now Time) error {
+	s.advanceClock(now)
+	for _, slot := range s.schedule.slots {
+		r := slot.replica
+		if s.fenced || slot.dueAt == NoTime && s.schedule.lastTick == s.now {
+			continue
+		}
+		before := r.effects()
+		before.role, before.logBytes = slot.role, slot.logBytes
+		var array [4]progress
+		saved := array[:0]
+		for _, pr := range r.progress {
+			saved = append(saved, *pr)
+		}
+		r.tick()
+		r.sweepExpired(1)
+		r.pauseSlowLearners()
+		for i, pr := range r.progress {
+			if pr.progressAt = saved[i].progressAt; *pr != saved[i] { // wake sets progressAt
+				return fmt.Errorf("%s was skipped, but a visit changes %+v to %+v", r.id, saved[i], *pr)
+			}
+		}
+		if after := r.effects(); after != before {
+			return fmt.Errorf("%s was skipped, but a visit changes %+v to %+v", r.id, before, after)
+		}
+	}
+	return nil
+}
+
+// effects has what a visit can change, apart from the progress of other replicas.
+type effects struct {
+	role      Role
+	logBytes  int
+	last      entry.Position
+	committed uint64
+	follower  follower
+	release   release
+	change    *change
+	hashing   uint64
+	flags     [6]bool
+	outputs   int
+}
+
+func (r *replica) effects() effects {
+	o := &r.shard.out
+	return effects{
+		role: r.role, logBytes: r.logBytes(), last: r.log.last(), committed: r.committed,
+		follower: r.follower, release: r.release, change: r.change, hashing: r.hashCheck.sequence,
+		flags:   [...]bool{r.state == nil, r.sendQueued, r.commitBlocked, r.recallingGrants, r.throttled, r.shard.beacons.due},
+		outputs: len(o.Records) + len(o.Messages) + len(o.Answers) + len(o.Changes) + len(o.SnapshotRequests) + len(o.Findings),
+	}
+}

@@ -1,0 +1,264 @@
+package replica
+
+import (
+	"math"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+func (c *cluster) transaction(tag string, t transaction.Transaction) Operation {
+	c.t.Helper()
+	op := c.operation(tag, Transact, "", "")
+	op.Key, op.Value = nil, t.Encode()
+	var err error
+	if op.Transaction, err = transaction.Decode(op.Value); err != nil {
+		c.t.Fatal(err)
+	}
+	return op
+}
+
+// transact runs a transaction, and returns its result. With logged, it must have changed something.
+func (c *cluster) transact(tag string, logged bool, t transaction.Transaction) *transaction.Result {
+	c.t.Helper()
+	c.do("n1", c.transaction(tag, t))
+	return c.resultOf(tag, logged)
+}
+
+func (c *cluster) resultOf(tag string, logged bool) *transaction.Result {
+	c.t.Helper()
+	outcome := Decided
+	if logged {
+		outcome = Done
+	}
+	a := c.want(tag, outcome)
+	encoded := a.Value
+	if logged {
+		encoded = []byte(a.Result.Details)
+	}
+	result, err := transaction.DecodeResult(encoded)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return result
+}
+
+func (c *cluster) wantValue(key, value string) {
+	c.t.Helper()
+	for _, n := range c.sorted() {
+		if got, _, ok, _ := n.state.Get([]byte(key)); string(got) != value || ok != (value != "") {
+			c.t.Errorf("%s: %s is %q, want %q", n.self.Node, key, got, value)
+		}
+	}
+}
+
+func putOp(key, value string) transaction.Op {
+	return transaction.Op{Action: transaction.Put, Key: []byte(key), Value: []byte(value)}
+}
+
+func getOp(key string) transaction.Op {
+	return transaction.Op{Action: transaction.Get, Key: []byte(key)}
+}
+
+func addOp(key string, delta int64) transaction.Op {
+	return transaction.Op{Action: transaction.Increment, Key: []byte(key), Delta: delta, KeepTTL: true}
+}
+
+func TestTransactionChangesKeysTogether(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	r := c.transact("first", true, transaction.Transaction{
+		Checks: []transaction.Check{{Key: []byte("a"), Condition: transaction.Absent}},
+		Then:   []transaction.Op{putOp("a", "1"), putOp("b", "x"), {Action: transaction.Delete, Key: []byte("c")}},
+	})
+	if r.FailedCheck != -1 || len(r.Operations) != 3 || r.Operations[0].Existed || r.Operations[2].Existed {
+		t.Errorf("got result %+v, want three operations on absent keys", r)
+	}
+	c.advance(100 * time.Millisecond)
+	c.wantValue("a", "1")
+	c.wantValue("b", "x")
+	c.wantValue("c", "")
+	a, _, _ := c.nodes["n1"].state.Lookup([]byte("a"))
+	b, _, _ := c.nodes["n1"].state.Lookup([]byte("b"))
+	if a.Sequence != b.Sequence {
+		t.Errorf("the values are from sequences %d and %d, want one", a.Sequence, b.Sequence)
+	}
+	r = c.transact("second", false, transaction.Transaction{
+		Checks:        []transaction.Check{{Key: []byte("b"), Condition: transaction.Exists}, {Key: []byte("a"), Condition: transaction.Absent}},
+		Then:          []transaction.Op{putOp("b", "y")},
+		ReturnCurrent: true,
+	})
+	if r.FailedCheck != 1 || r.Current == nil || string(r.Current.Data) != "1" || r.Current.Sequence != a.Sequence {
+		t.Errorf("got result %+v, want the current value of the second check's key", r)
+	}
+	c.wantValue("b", "x")
+}
+
+// An absent key has no value, not even the empty one.
+func TestChecksOfAbsentAndEmptyValues(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.do("n1", c.operation("empty", Put, "empty", ""))
+	for i, test := range []struct {
+		key       string
+		condition transaction.Condition
+		holds     bool
+	}{
+		{"none", transaction.HasValue, false}, {"none", transaction.Exists, false}, {"none", transaction.Absent, true}, {"none", transaction.HasETag, false},
+		{"empty", transaction.HasValue, true}, {"empty", transaction.Exists, true}, {"empty", transaction.Absent, false}, {"empty", transaction.HasETag, false},
+	} {
+		r := c.transact(strconv.Itoa(i), false, transaction.Transaction{
+			Checks: []transaction.Check{{Key: []byte(test.key), Condition: test.condition, Value: []byte{}}},
+			Then:   []transaction.Op{getOp(test.key)},
+		})
+		if (r.FailedCheck == -1) != test.holds {
+			t.Errorf("condition %d of %s: got failed check %d, want it to hold: %v", test.condition, test.key, r.FailedCheck, test.holds)
+		}
+	}
+}
+
+func TestIncrement(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	for i, test := range []struct {
+		value   string
+		delta   int64
+		want    string
+		refusal transaction.Refusal
+	}{
+		{"", 5, "5", 0}, {"41", 1, "42", 0}, {"0", math.MinInt64, "-9223372036854775808", 0}, {"-1", 1, "0", 0}, {"7", 0, "7", 0},
+		{"9223372036854775807", 1, "", transaction.Overflow}, {"-9223372036854775808", -1, "", transaction.Overflow}, {"-1", math.MinInt64, "", transaction.Overflow},
+		{"007", 1, "", transaction.NotAnInteger}, {"+5", 1, "", transaction.NotAnInteger}, {"-0", 1, "", transaction.NotAnInteger},
+		{" 5", 1, "", transaction.NotAnInteger}, {"5\n", 1, "", transaction.NotAnInteger}, {"1e3", 1, "", transaction.NotAnInteger},
+		{"0x10", 1, "", transaction.NotAnInteger}, {"123456789012345678901234567890", 1, "", transaction.NotAnInteger}, {"٣", 1, "", transaction.NotAnInteger},
+	} {
+		key := strconv.Itoa(i)
+		if test.value != "" {
+			c.do("n1", c.operation("put"+key, Put, key, test.value))
+		}
+		r := c.transact(key, test.refusal == 0, transaction.Transaction{Then: []transaction.Op{putOp("other", key), addOp(key, test.delta)}})
+		if r.Refusal != test.refusal || test.refusal != 0 && r.Refused != 1 {
+			t.Errorf("%q %+d: got refusal %d of operation %d, want %d of 1", test.value, test.delta, r.Refusal, r.Refused, test.refusal)
+		}
+		want := test.want
+		if test.refusal != 0 {
+			want = test.value
+		} else if sum := strconv.FormatInt(r.Operations[1].Sum, 10); sum != want {
+			t.Errorf("%q %+d: got sum %s, want %s", test.value, test.delta, sum, want)
+		}
+		c.advance(50 * time.Millisecond)
+		c.wantValue(key, want)
+	}
+}
+
+func TestIncrementKeepsTTLAndFormat(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	op := c.operation("put", Put, "k", "1")
+	op.TTL, op.Format = time.Minute, "text/plain"
+	c.do("n1", op)
+	before, _, _ := c.nodes["n1"].state.Lookup([]byte("k"))
+	c.transact("add", true, transaction.Transaction{Then: []transaction.Op{addOp("k", 1)}})
+	after, _, _ := c.nodes["n1"].state.Lookup([]byte("k"))
+	if after.Expires != before.Expires || after.Format != "text/plain" || before.Expires == 0 {
+		t.Errorf("got version %+v, want expiry and format of %+v", after, before)
+	}
+	add := addOp("k", 1)
+	add.KeepTTL = false
+	c.transact("none", true, transaction.Transaction{Then: []transaction.Op{add}})
+	if after, _, _ = c.nodes["n1"].state.Lookup([]byte("k")); after.Expires != 0 {
+		t.Errorf("the value expires at %d, want never", after.Expires)
+	}
+}
+
+// A transaction is judged on uncommitted entries, and its verdict waits for them. A repeated
+// transaction gets the first result.
+func TestTransactionOnUncommittedState(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == Ack }
+	first := c.transaction("first", transaction.Transaction{Then: []transaction.Op{addOp("n", 1), putOp("k", "v")}})
+	first.Request = entry.RequestID{Origin: 9, Counter: 1}
+	c.do("n1", first)
+	c.do("n1", c.transaction("read", transaction.Transaction{Then: []transaction.Op{getOp("n"), getOp("k")}}))
+	repeated := first
+	repeated.Tag = "repeated"
+	c.do("n1", repeated)
+	for _, tag := range []string{"first", "read", "repeated"} {
+		c.wantNoAnswer(tag)
+	}
+	c.deliverHeld(anyMessage)
+	if r := c.resultOf("read", false); string(r.Operations[0].Value.Data) != "1" || string(r.Operations[1].Value.Data) != "v" {
+		t.Errorf("got result %+v, want the uncommitted values", r)
+	}
+	if a, b := c.want("first", Done).Result, c.want("repeated", Done).Result; a != b || a.Details == "" {
+		t.Errorf("got results %+v and %+v, want the same", a, b)
+	}
+	repeated.Tag = "late"
+	c.do("n1", repeated)
+	if a, b := c.want("first", Done).Result, c.want("late", Done).Result; a != b {
+		t.Errorf("got results %+v and %+v after the commit, want the same", a, b)
+	}
+}
+
+// All keys of a transaction are dirty at a secondary until it has applied the entry.
+func TestKeysOfTransactionAreDirty(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == Ack }
+	c.do("n1", c.transaction("t", transaction.Transaction{Then: []transaction.Op{putOp("a", "1"), putOp("b", "2")}}))
+	dirty := c.nodes["n2"].view.DirtyKeys
+	if dirty.IsClean([]byte("a")) || dirty.IsClean([]byte("b")) || dirty.AllClean() {
+		t.Error("a key of an unapplied transaction is clean, want all dirty")
+	}
+	c.deliverHeld(anyMessage)
+	c.advance(100 * time.Millisecond)
+	if !dirty.IsClean([]byte("a")) || !dirty.IsClean([]byte("b")) || !dirty.AllClean() {
+		t.Error("a key is dirty after the transaction was applied, want all clean")
+	}
+}
+
+func TestTransactionOnExpiredValue(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	op := c.operation("put", Put, "k", "v")
+	op.TTL = time.Millisecond
+	c.do("n1", op)
+	c.now = c.now.Add(2 * time.Millisecond)
+	r := c.transact("t", true, transaction.Transaction{
+		Checks: []transaction.Check{{Key: []byte("k"), Condition: transaction.Absent}},
+		Then:   []transaction.Op{addOp("k", 3)},
+	})
+	if r.FailedCheck != -1 || r.Operations[0].Existed || r.Operations[0].Sum != 3 {
+		t.Errorf("got result %+v, want an absent key", r)
+	}
+}
+
+// Values that a transaction writes again or returns are limited together.
+func TestTransactionThatIsTooLarge(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	half := string(make([]byte, transaction.MaxBytes/2+1))
+	c.do("n1", c.operation("a", Put, "a", half))
+	c.do("n1", c.operation("b", Put, "b", half))
+	touch := func(key string) transaction.Op {
+		return transaction.Op{Action: transaction.Touch, Key: []byte(key), TTL: time.Hour}
+	}
+	for tag, branch := range map[string][]transaction.Op{"read": {getOp("a"), getOp("b")}, "touch": {touch("a"), touch("b")}} {
+		if r := c.transact(tag, false, transaction.Transaction{Then: branch}); r.Refusal != transaction.TooLarge || r.Refused != 1 {
+			t.Errorf("%s: got refusal %d of operation %d, want %d of 1", tag, r.Refusal, r.Refused, transaction.TooLarge)
+		}
+	}
+}

@@ -1,0 +1,300 @@
+// Package routing decides where a client's request goes next: to which node and in which
+// epoch, or whether the request waits for a newer partition map. At the end the package says what is known of
+// the outcome. The gateway and the simulator drive each Request.
+//
+// The package is pure: it has no goroutines, no clock and no I/O. The caller passes in the time.
+package routing
+
+import (
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// The waits between attempts double from minBackoff to maxBackoff and have no jitter,
+// because a run of the simulator must be repeatable. A newer epoch ends a wait early.
+const (
+	minBackoff = 5 * time.Millisecond
+	maxBackoff = 200 * time.Millisecond
+	// maxUnsentBackoff limits the wait after an attempt that did not leave this node. Such
+	// an attempt costs little, and no map says when the connection is back.
+	maxUnsentBackoff = 20 * time.Millisecond
+)
+
+// DeadlineGrace is how long after the deadline a request waits for the answer to its last
+// attempt. The primary checks the deadline by its own clock and then answers TimedOut, which
+// says more than no answer. The grace covers the answer's way back.
+const DeadlineGrace = 500 * time.Millisecond
+
+// mapCheckInterval is how often a request checks the map while it waits for an answer. The
+// primary may be paused or unreachable, and another node may be primary by then.
+const mapCheckInterval = 250 * time.Millisecond
+
+// notInDoubt is Request.inDoubt while no attempt can be in a log.
+const notInDoubt partition.Epoch = 0
+
+// Request is the state of one client request. At most one attempt is in flight. A Request is
+// not safe for concurrent use. Reset starts a request.
+type Request struct {
+	partition partition.ID
+	action    replica.Action
+	deadline  replica.Time // follows the clock of the node that received the request
+
+	// inDoubt is the highest epoch of an attempt that may be in a log, or may still get
+	// there (rule Q4). Reads are always notInDoubt.
+	inDoubt partition.Epoch
+	// newerConf is the newest configuration that an answer contained.
+	newerConf *partition.Configuration
+
+	attempts int
+	last     attempt
+	backoff  time.Duration
+	retryAt  replica.Time // no attempt begins before this time, unless there is a newer epoch
+	reason   Reason       // says why the last attempt did not answer the request
+
+	finished bool
+	result   Decision
+}
+
+// attempt is an attempt at a request.
+type attempt struct {
+	inFlight     bool
+	epoch        partition.Epoch
+	to           partition.NodeID
+	nextMapCheck replica.Time
+}
+
+// Reset starts a new request and reuses the memory of r. The deadline is by the clock of the
+// node that received the request.
+func (r *Request) Reset(id partition.ID, action replica.Action, deadline replica.Time) {
+	*r = Request{partition: id, action: action, deadline: deadline}
+}
+
+func (r *Request) isWrite() bool { return r.action != replica.Get }
+
+// Attempts returns the number of attempts so far.
+func (r *Request) Attempts() int { return r.attempts }
+
+// Next returns what to do now. The caller calls Next at the start, after Answered and Failed,
+// when a newer map arrives, and at Decision.Until. m may be nil.
+func (r *Request) Next(now replica.Time, m *partition.Map) Decision {
+	switch {
+	case r.finished:
+		return r.result
+	case r.last.inFlight && !r.abandonOldPrimary(now, m):
+		return r.waitForAnswer(now)
+	case now >= r.deadline:
+		return r.finishUnanswered(r.reason)
+	case m == nil:
+		return r.finishUnanswered(NoMap)
+	case !isPlaced(m): // an operator must act first, so there is nothing to wait for
+		return r.finishUnanswered(NotPlaced)
+	}
+	c := r.configuration(m)
+	switch {
+	case c == nil:
+		return r.finishUnanswered(NoSuchPartition)
+	case c.Primary == "":
+		r.reason = NoPrimary
+		return r.waitForMap(m, r.deadline)
+	case now < r.retryAt && c.Epoch <= r.last.epoch:
+		return r.waitForMap(m, r.retryAt)
+	}
+	return r.send(now, c)
+}
+
+// abandonOldPrimary gives up the attempt in flight if the map has another primary now. The
+// old primary may be dead. That node may also have logged the write, so the outcome is in doubt.
+func (r *Request) abandonOldPrimary(now replica.Time, m *partition.Map) bool {
+	if now < r.last.nextMapCheck || now >= r.deadline || m == nil || !isPlaced(m) {
+		return false
+	}
+	c := r.configuration(m)
+	if c == nil || c.Epoch <= r.last.epoch || c.Primary == r.last.to || c.Primary == "" {
+		return false
+	}
+	r.Failed(now, true)
+	return true
+}
+
+// configuration returns the partition's newest known configuration, from the map or from an
+// answer. The result is nil if the map does not have the partition. Only the map leads to another
+// lineage: a restore may have begun or ended with it, and the map says which requests are served then.
+func (r *Request) configuration(m *partition.Map) *partition.Configuration {
+	if int(r.partition) >= len(m.Partitions) {
+		return nil
+	}
+	c := &m.Partitions[r.partition]
+	if r.newerConf != nil && r.newerConf.Epoch > c.Epoch && r.newerConf.Lineage == c.Lineage {
+		return r.newerConf
+	}
+	return c
+}
+
+func (r *Request) send(now replica.Time, c *partition.Configuration) Decision {
+	if c.Epoch > r.last.epoch {
+		r.backoff = 0
+	}
+	r.attempts++
+	r.last = attempt{inFlight: true, epoch: c.Epoch, to: c.Primary, nextMapCheck: now.Add(mapCheckInterval)}
+	r.retryAt = 0
+	d := Decision{Step: Send, To: c.Primary, Epoch: c.Epoch, Until: min(r.last.nextMapCheck, r.deadline.Add(DeadlineGrace))}
+	if r.inDoubt == c.Epoch {
+		d.Attempt = r.attempts
+	}
+	return d
+}
+
+func (r *Request) waitForMap(m *partition.Map, until replica.Time) Decision {
+	return Decision{Step: WaitForMap, MapVersion: m.Version, Until: min(until, r.deadline), Reason: r.reason}
+}
+
+// waitForAnswer waits for the attempt in flight, until the grace after the deadline ends.
+func (r *Request) waitForAnswer(now replica.Time) Decision {
+	until := r.deadline.Add(DeadlineGrace)
+	if now < until {
+		if r.last.nextMapCheck <= now {
+			r.last.nextMapCheck = now.Add(mapCheckInterval)
+		}
+		return Decision{Step: WaitForAnswer, Until: min(r.last.nextMapCheck, until)}
+	}
+	r.Failed(now, true)
+	return r.finishUnanswered(NoAnswer)
+}
+
+// finishUnanswered ends the request without an answer. The verdict is Unavailable only if no
+// attempt can be in a log.
+func (r *Request) finishUnanswered(reason Reason) Decision {
+	if r.isWrite() && r.inDoubt != notInDoubt {
+		return r.finish(Decision{Step: Finish, Verdict: OutcomeUnknown, Reason: reason})
+	}
+	return r.finish(Decision{Step: Finish, Verdict: Unavailable, Reason: reason})
+}
+
+func (r *Request) finish(d Decision) Decision {
+	r.finished, r.result = true, d
+	return d
+}
+
+func isPlaced(m *partition.Map) bool { return len(m.Partitions) > 0 }
+
+// Answered takes the answer to the attempt in flight. The node that gave the answer has
+// checked its lease (replica.Answer.CheckLease). Answered ignores answers to attempts that
+// have ended.
+func (r *Request) Answered(now replica.Time, a replica.Answer) {
+	if r.finished || !r.last.inFlight {
+		return
+	}
+	r.last.inFlight = false
+	if c := a.Configuration; c != nil && c.ID == r.partition && (r.newerConf == nil || c.Epoch > r.newerConf.Epoch) {
+		r.newerConf = c
+	}
+	switch a.Outcome {
+	case replica.Done:
+		r.handleDone(now, a)
+	case replica.Found, replica.NotFound:
+		switch {
+		case !r.isWrite():
+			r.finishAnswered(a)
+		case r.action == replica.Touch && a.Outcome == replica.NotFound:
+			r.handleUnlogged(now, a)
+		default: // the answer does not match the request
+			r.retryLater(now, WrongPrimary)
+		}
+	case replica.PreconditionFailed, replica.InProgress, replica.KeyReused, replica.Decided:
+		r.handleUnlogged(now, a)
+	case replica.Overloaded, replica.DiskFull:
+		// There is no retry here: the waiting request would hold its value in memory, which
+		// is what the nodes are short of. The client gets the answer and may try again.
+		r.handleUnlogged(now, a)
+	case replica.NotPrimary:
+		r.retryLater(now, WrongPrimary)
+	case replica.TimedOut:
+		r.retryLater(now, NotReady)
+	case replica.LeaseExpired:
+		r.retryLater(now, LeaseLost)
+	case replica.StorageFailed:
+		r.retryLater(now, ReplicaFailed)
+	case replica.Forgotten:
+		// The request ID was closed, so an earlier attempt may have been applied and its
+		// result dropped. No other attempt can find out more.
+		r.markInDoubt()
+		r.finishUnanswered(NoAnswer)
+	default: // the outcome is Unknown, or one of a later release
+		r.markInDoubt()
+		r.retryLater(now, NoAnswer)
+	}
+}
+
+// handleDone takes the answer to an applied write. A DELETE of a missing key logs nothing
+// (rule W5), so its answer has no sequence and proves as little as a failed condition.
+func (r *Request) handleDone(now replica.Time, a replica.Answer) {
+	switch {
+	case !r.isWrite(): // the answer does not match the request
+		r.retryLater(now, WrongPrimary)
+	case a.Result.Sequence == 0:
+		r.handleUnlogged(now, a)
+	default:
+		r.finishAnswered(a)
+	}
+}
+
+// Failed ends the attempt in flight without an answer. maybeSent says whether the operation
+// may have left this node.
+func (r *Request) Failed(now replica.Time, maybeSent bool) {
+	if r.finished || !r.last.inFlight {
+		return
+	}
+	r.last.inFlight = false
+	if maybeSent {
+		r.markInDoubt()
+		r.retryLater(now, NoAnswer)
+		return
+	}
+	r.retryLater(now, Unreachable)
+	r.backoff = min(r.backoff, maxUnsentBackoff)
+	r.retryAt = now.Add(r.backoff)
+}
+
+// Abandon ends the request because the caller stops waiting. Abandon returns what is known of the
+// outcome. An attempt in flight may still be applied.
+func (r *Request) Abandon(now replica.Time) Decision {
+	r.Failed(now, true)
+	if r.finished {
+		return r.result
+	}
+	return r.finishUnanswered(Abandoned)
+}
+
+// handleUnlogged takes an answer which says that the request is not in the log. The primary
+// looked up the request ID first. That answer is final, because the primary refuses all earlier
+// attempts from then on: by their epoch, or by their number (rule Q4). An answer without an
+// epoch has not come from the primary, and proves nothing.
+func (r *Request) handleUnlogged(now replica.Time, a replica.Answer) {
+	if r.isWrite() && r.inDoubt != notInDoubt {
+		if a.Epoch < r.inDoubt {
+			r.retryLater(now, NoAnswer)
+			return
+		}
+		r.inDoubt = notInDoubt
+	}
+	r.finishAnswered(a)
+}
+
+func (r *Request) finishAnswered(a replica.Answer) {
+	r.finish(Decision{Step: Finish, Verdict: Answered, Answer: a})
+}
+
+func (r *Request) markInDoubt() {
+	if r.isWrite() {
+		r.inDoubt = max(r.inDoubt, r.last.epoch)
+	}
+}
+
+// retryLater sets the time of the next attempt.
+func (r *Request) retryLater(now replica.Time, reason Reason) {
+	r.reason = reason
+	r.backoff = min(max(2*r.backoff, minBackoff), maxBackoff)
+	r.retryAt = now.Add(r.backoff)
+}

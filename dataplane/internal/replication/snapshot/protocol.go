@@ -1,0 +1,235 @@
+// Package snapshot sends the state of a partition to learners on other nodes, and receives it
+// there. Package dataplane creates one Sender and one Receiver for each node. Both reach replicas,
+// storage and connections only through the interfaces in their configurations.
+//
+// The package decides neither when a learner needs a snapshot, nor whether the learner may use the
+// snapshot: package replica does. DESIGN.md describes the protocol between sender and receiver.
+package snapshot
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// partKind is the kind of a part. Each part is one request from the sender to the receiver.
+type partKind uint8
+
+const (
+	partBegin partKind = iota + 1 // the metadata
+	partChunk
+	partEnd
+	partResume // the sender asks how many parts the receiver has
+	partAbort  // the sender has stopped, and does not wait for an answer
+)
+
+// resumeTimeout is how long both sides keep a transfer without a connection. Meanwhile the primary
+// keeps the log entries after the snapshot.
+const resumeTimeout = 10 * time.Second
+
+// idleTimeout is how long a receiver waits for the next part while the connection lasts, in case
+// the sender stopped without an abort. At the lowest throttle, 1 KiB/s, a value of 8 MiB takes 2.3
+// hours, and the sender may serve other learners first.
+const idleTimeout = 6 * time.Hour
+
+// The first byte of an answer. After answerFailed comes an error text, after answerResumeAt the
+// number of parts.
+const (
+	answerOK       = 1
+	answerUnwanted = 2 // the learner cannot use the snapshot
+	answerFailed   = 3
+	answerResumeAt = 4
+	answerUnknown  = 5 // the receiver has no such transfer on this connection
+)
+
+var (
+	errUnwanted  = errors.New("the learner does not need the snapshot")
+	errIdle      = errors.New("the sender stopped sending")
+	errAborted   = errors.New("the sender aborted the transfer")
+	errFailed    = errors.New("the receiver refused a part")
+	errMalformed = errors.New("malformed")
+	errUnknown   = errors.New("the receiver has no such transfer")
+	errEnded     = errors.New("the receiver ended the transfer: a newer one began, its connection did not come back, or the node is closing")
+	errTooMany   = errors.New("the node receives too many snapshots already")
+	errDiskFull  = errors.New("the disk is nearly full; the node receives no snapshots")
+	errNoLink    = errors.New("no connection")
+	errClosing   = errors.New("the node is closing")
+)
+
+// transferID identifies a transfer among the transfers of one incarnation of a sender.
+type transferID struct {
+	partition partition.ID
+	number    uint64 // replica.SnapshotRequest.ID
+}
+
+// appendPart appends the header of a part.
+func appendPart(b []byte, kind partKind, id transferID) []byte {
+	w := codec.Walker{Out: b}
+	walkPart(&w, &kind, &id)
+	return w.Out
+}
+
+// decodePart decodes the header of a part, and returns its body.
+func decodePart(b []byte) (kind partKind, id transferID, body []byte, err error) {
+	var w codec.Walker
+	w.Decode("snapshot part", errMalformed, b)
+	walkPart(&w, &kind, &id)
+	return kind, id, w.Rest(), w.Err()
+}
+
+func walkPart(w *codec.Walker, kind *partKind, id *transferID) {
+	codec.Uint(w, kind, "kind")
+	w.Check(*kind >= partBegin && *kind <= partAbort, "kind")
+	codec.Fixed32(w, &id.partition, "partition")
+	codec.Fixed64(w, &id.number, "number")
+}
+
+func appendMeta(b []byte, m *replica.SnapshotMeta) []byte {
+	w := codec.Walker{Out: b}
+	walkMeta(&w, m)
+	return w.Out
+}
+
+func decodeMeta(id transferID, b []byte) (replica.SnapshotMeta, error) {
+	var w codec.Walker
+	w.Decode("snapshot metadata", errMalformed, b)
+	m := replica.SnapshotMeta{Partition: id.partition, ID: id.number}
+	walkMeta(&w, &m)
+	return m, w.End()
+}
+
+func walkMeta(w *codec.Walker, m *replica.SnapshotMeta) {
+	codec.Uint(w, &m.Epoch, "epoch")
+	codec.Fixed32(w, &m.Lineage, "lineage")
+	codec.Uint(w, &m.Applied.Sequence, "sequence")
+	codec.Uint(w, &m.Applied.Epoch, "epoch")
+	codec.Int(w, &m.EstimatedBytes, "size")
+}
+
+// encodeAnswer encodes the result of a part.
+func encodeAnswer(err error) []byte {
+	switch {
+	case err == nil:
+		return []byte{answerOK}
+	case errors.Is(err, errUnwanted):
+		return []byte{answerUnwanted}
+	case errors.Is(err, errUnknown):
+		return []byte{answerUnknown}
+	}
+	return append([]byte{answerFailed}, err.Error()...)
+}
+
+func decodeAnswer(b []byte) error {
+	switch {
+	case len(b) == 1 && b[0] == answerOK:
+		return nil
+	case len(b) == 1 && b[0] == answerUnwanted:
+		return errUnwanted
+	case len(b) == 1 && b[0] == answerUnknown:
+		return errUnknown
+	case len(b) > 0 && b[0] == answerFailed:
+		return fmt.Errorf("%w: %s", errFailed, b[1:])
+	}
+	return fmt.Errorf("snapshot answer: %w", errMalformed)
+}
+
+// encodeResumeAnswer answers a partResume with the number of parts that the receiver has.
+func encodeResumeAnswer(received uint64) []byte {
+	return binary.LittleEndian.AppendUint64([]byte{answerResumeAt}, received)
+}
+
+func decodeResumeAnswer(b []byte) (received uint64, err error) {
+	if len(b) == 1+8 && b[0] == answerResumeAt {
+		return binary.LittleEndian.Uint64(b[1:]), nil
+	}
+	if err := decodeAnswer(b); err != nil {
+		return 0, err
+	}
+	return 0, fmt.Errorf("snapshot answer: %w", errMalformed)
+}
+
+// Counter counts the transfers of a node.
+type Counter interface {
+	// CountSnapshot counts a transfer that has ended or "resumed". The direction is "in" or "out".
+	CountSnapshot(direction, outcome string)
+}
+
+// outcomeOf returns the metrics label for the end of a transfer.
+func outcomeOf(err error) string {
+	switch {
+	case err == nil:
+		return "done"
+	case errors.Is(err, errUnwanted):
+		return "unwanted"
+	}
+	return "failed"
+}
+
+// The first byte of a chunk on the wire is the encoding of the rest.
+const (
+	chunkPlain = 0
+	chunkZstd  = 1
+)
+
+// maxChunk limits the size of a decompressed chunk, in bytes. The largest chunk has one value of 8
+// MiB.
+const maxChunk = 64 << 20
+
+// Compressor compresses and decompresses the chunks of snapshots. It is safe for concurrent use.
+type Compressor struct {
+	encoder *zstd.Encoder
+	decoder *zstd.Decoder
+}
+
+// NewCompressor returns a compressor. Close stops its goroutines.
+func NewCompressor() (*Compressor, error) {
+	// The encoder uses the fastest level, because the network or a disk should be the limit, not the
+	// processor.
+	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(maxSenders), zstd.WithEncoderCRC(false))
+	if err != nil {
+		return nil, fmt.Errorf("snapshot compression: %w", err)
+	}
+	decoder, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(maxReceived), zstd.WithDecoderMaxMemory(maxChunk))
+	if err != nil {
+		return nil, fmt.Errorf("snapshot compression: %w", err)
+	}
+	return &Compressor{encoder, decoder}, nil
+}
+
+// compress appends a chunk to b. It compresses the chunk if compression saves at least a tenth.
+func (c *Compressor) compress(b, chunk []byte) []byte {
+	start := len(b)
+	b = c.encoder.EncodeAll(chunk, append(b, chunkZstd))
+	if len(b)-start > len(chunk)-len(chunk)/10 {
+		b = append(append(b[:start], chunkPlain), chunk...)
+	}
+	return b
+}
+
+// decompress returns the chunk. The chunk may share memory with b.
+func (c *Compressor) decompress(b []byte) ([]byte, error) {
+	if len(b) == 0 {
+		return nil, fmt.Errorf("snapshot chunk: %w: it is empty", errMalformed)
+	}
+	switch b[0] {
+	case chunkPlain:
+		return b[1:], nil
+	case chunkZstd:
+		chunk, err := c.decoder.DecodeAll(b[1:], nil)
+		if err != nil {
+			return nil, fmt.Errorf("snapshot chunk: %w: %w", errMalformed, err)
+		}
+		return chunk, nil
+	}
+	return nil, fmt.Errorf("snapshot chunk: %w: unknown encoding %d", errMalformed, b[0])
+}
+
+// Close stops the compressor's goroutines.
+func (c *Compressor) Close() { c.decoder.Close() }

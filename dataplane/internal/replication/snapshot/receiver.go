@@ -1,0 +1,390 @@
+package snapshot
+
+import (
+	"bytes"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// maxReceived is how many snapshots a node receives at the same time.
+const maxReceived = 32
+
+// maxWaitingParts is how many parts of one transfer may wait: one from a connection that broke, and
+// a resume from each connection after it.
+const maxWaitingParts = 4
+
+// ReceiverConfig has the parts of a node that a Receiver uses.
+type ReceiverConfig struct {
+	Partitions  int // the cluster has this many partitions
+	Learners    Learners
+	Destination Destination
+	Counter     Counter
+	Compressor  *Compressor
+}
+
+// Learners are the replicas on this node that snapshots replace. The methods may block.
+type Learners interface {
+	// WantsSnapshot reports whether the learner can use the snapshot.
+	WantsSnapshot(meta replica.SnapshotMeta) bool
+	// StartSnapshotInstall reports whether the learner's files may be replaced. If so, the learner
+	// ignores messages until one of the next two methods is called.
+	StartSnapshotInstall(meta replica.SnapshotMeta) bool
+	// FinishSnapshotInstall reports that the learner's files were replaced.
+	FinishSnapshotInstall(meta replica.SnapshotMeta, state *storage.Partition)
+	// AbortSnapshotInstall reports that the learner's files were not replaced.
+	AbortSnapshotInstall(meta replica.SnapshotMeta)
+}
+
+// Destination is the storage that snapshots are written to.
+type Destination interface {
+	DiskFull() bool
+	// Receive creates the files of a new replica.
+	Receive(id partition.ID, lineage uint32, applied entry.Position) (*storage.Installer, error)
+}
+
+// Receiver receives the snapshots that primaries send to the learners on this node. Each transfer
+// has a goroutine of its own, which writes the parts to disk. Methods are safe for concurrent use.
+type Receiver struct {
+	ReceiverConfig
+	idleTimeout time.Duration
+	goroutines  sync.WaitGroup
+
+	mu     sync.Mutex
+	closed bool
+	open   map[incomingKey]*incoming
+	// latest has a channel for each partition. The channel is closed when the partition's latest
+	// transfer has ended.
+	latest map[partition.ID]chan struct{}
+}
+
+var _ peer.SnapshotReceiver = (*Receiver)(nil)
+
+// incomingKey identifies a transfer. The key has the sender's incarnation and not the connection,
+// because the connection may change.
+type incomingKey struct {
+	peer replica.Peer
+	transferID
+}
+
+// NewReceiver returns a receiver without transfers.
+func NewReceiver(c ReceiverConfig) *Receiver {
+	return &Receiver{
+		ReceiverConfig: c, idleTimeout: idleTimeout,
+		open: map[incomingKey]*incoming{}, latest: map[partition.ID]chan struct{}{},
+	}
+}
+
+// Request handles one part. It does not block: the transfer's goroutine answers.
+func (r *Receiver) Request(from *peer.Session, request []byte, reply func([]byte)) {
+	kind, id, body, err := decodePart(request)
+	if err != nil {
+		reply(encodeAnswer(err))
+		return
+	}
+	p := incomingPart{kind: kind, reply: reply}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	key := incomingKey{peer: from.Peer, transferID: id}
+	if kind == partBegin {
+		if err := r.begin(key, from, body, p); err != nil {
+			reply(encodeAnswer(err))
+		}
+		return
+	}
+	in := r.find(key, from, kind, body)
+	if in == nil {
+		reply(encodeAnswer(errUnknown))
+		return
+	}
+	p.body = bytes.Clone(body) // body is valid only during this call
+	select {
+	case in.parts <- p:
+	default:
+		reply(encodeAnswer(fmt.Errorf("%w: part sent before the previous one was answered", errMalformed)))
+	}
+}
+
+// find returns the transfer that a part belongs to, or nil if there is none on this connection.
+// partResume and partAbort move the transfer to their connection, unless the transfer already uses a
+// later connection. The caller holds mu.
+func (r *Receiver) find(key incomingKey, from *peer.Session, kind partKind, body []byte) *incoming {
+	in := r.open[key]
+	if in == nil {
+		return nil
+	}
+	if kind == partResume {
+		if meta, err := decodeMeta(key.transferID, body); err != nil || meta != in.meta {
+			return nil // parts of two snapshots must not be mixed
+		}
+	}
+	if (kind == partResume || kind == partAbort) && from.Number >= in.session.Number {
+		in.session = from
+	}
+	if in.session != from {
+		return nil
+	}
+	return in
+}
+
+// begin checks a partBegin, and starts its transfer. The caller holds mu.
+func (r *Receiver) begin(key incomingKey, from *peer.Session, body []byte, first incomingPart) error {
+	meta, err := decodeMeta(key.transferID, body)
+	switch {
+	case err != nil:
+		return err
+	case int(key.partition) >= r.Partitions:
+		return fmt.Errorf("%w: %v does not exist, the cluster has %d partitions", errMalformed, key.partition, r.Partitions)
+	case r.closed:
+		return errClosing
+	}
+	if err := r.endEarlier(key, &meta); err != nil {
+		return err
+	}
+	if len(r.open) >= maxReceived {
+		return errTooMany
+	}
+	r.start(key, newIncoming(meta, from, first))
+	return nil
+}
+
+// endEarlier ends the partition's earlier transfers. It refuses the new transfer if an open one was
+// requested later. The caller holds mu.
+func (r *Receiver) endEarlier(key incomingKey, meta *replica.SnapshotMeta) error {
+	for other, in := range r.open {
+		if other.partition == key.partition && in.isLaterThan(other.peer, key.peer, meta) {
+			return errUnwanted
+		}
+	}
+	for other, in := range r.open {
+		if other.partition == key.partition {
+			r.end(other, in)
+		}
+	}
+	return nil
+}
+
+// start starts the goroutine of a transfer. The goroutine first waits for the partition's previous transfer,
+// which may be replacing the files. The caller holds mu.
+func (r *Receiver) start(key incomingKey, in *incoming) {
+	r.open[key] = in
+	previous, done := r.latest[key.partition], make(chan struct{})
+	r.latest[key.partition] = done
+	r.goroutines.Go(func() {
+		if previous != nil {
+			<-previous
+		}
+		err := r.receive(in)
+		r.remove(key, in, done)
+		in.answerLate(err)
+		r.Counter.CountSnapshot("in", outcomeOf(err))
+	})
+}
+
+// remove removes a transfer that its goroutine has ended.
+func (r *Receiver) remove(key incomingKey, in *incoming, done chan struct{}) {
+	close(done)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.latest[key.partition] == done {
+		delete(r.latest, key.partition)
+	}
+	if r.open[key] == in {
+		r.end(key, in)
+	}
+}
+
+// end ends a transfer. The transfer's goroutine stops after the waiting parts. The caller holds mu.
+func (r *Receiver) end(key incomingKey, in *incoming) {
+	delete(r.open, key)
+	close(in.parts)
+}
+
+// Progress returns how many bytes of a partition's snapshot have arrived, and roughly how many
+// there are. Both are zero if the node receives no snapshot of the partition.
+func (r *Receiver) Progress(id partition.ID) (received, size int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for key, in := range r.open {
+		if key.partition == id {
+			received = in.bytes.Load()
+			return received, max(received, in.meta.EstimatedBytes)
+		}
+	}
+	return 0, 0
+}
+
+// SessionEnded ends the transfers of a connection, unless the transfers resume on another connection within
+// resumeTimeout.
+func (r *Receiver) SessionEnded(session *peer.Session) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for key, in := range r.open {
+		if in.session != session {
+			continue
+		}
+		time.AfterFunc(resumeTimeout, func() {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			if r.open[key] == in && in.session == session {
+				r.end(key, in)
+			}
+		})
+	}
+}
+
+// Close ends all transfers, and waits for them.
+func (r *Receiver) Close() {
+	r.mu.Lock()
+	r.closed = true
+	for key, in := range r.open {
+		r.end(key, in)
+	}
+	r.mu.Unlock()
+	r.goroutines.Wait()
+}
+
+// incoming is the receiver's side of one snapshot.
+type incoming struct {
+	meta    replica.SnapshotMeta
+	session *peer.Session // the transfer uses this connection; Receiver.mu guards the field
+	bytes   atomic.Int64  // the size of the received chunks
+	parts   chan incomingPart
+
+	// Only the transfer's goroutine uses the fields below.
+	received uint64             // parts that were handled without an error
+	files    *storage.Installer // the field is nil before the first part, and after the last
+}
+
+// incomingPart is a part with the function that answers it.
+type incomingPart struct {
+	kind  partKind
+	body  []byte
+	reply func([]byte)
+}
+
+func newIncoming(meta replica.SnapshotMeta, from *peer.Session, first incomingPart) *incoming {
+	in := &incoming{meta: meta, session: from, parts: make(chan incomingPart, maxWaitingParts)}
+	in.parts <- first
+	return in
+}
+
+// isLaterThan reports whether this transfer was requested after another one: in a later epoch, or
+// later by the same incarnation.
+func (in *incoming) isLaterThan(from, other replica.Peer, meta *replica.SnapshotMeta) bool {
+	return in.meta.Epoch > meta.Epoch || from == other && in.meta.ID > meta.ID
+}
+
+// receive handles the parts of a transfer until it ends. It answers each part when the part is
+// written.
+func (r *Receiver) receive(in *incoming) error {
+	defer func() {
+		if in.files != nil {
+			in.files.Abort()
+		}
+	}()
+	idle := time.NewTimer(r.idleTimeout)
+	defer idle.Stop()
+	for {
+		select {
+		case <-idle.C:
+			return errIdle
+		case p, open := <-in.parts:
+			if !open {
+				return errEnded
+			}
+			err := r.handlePart(in, p)
+			if err == nil && p.kind != partResume {
+				in.received++
+			}
+			in.answer(p, err)
+			if err != nil || p.kind == partEnd {
+				return err
+			}
+		}
+		idle.Reset(r.idleTimeout)
+	}
+}
+
+func (r *Receiver) handlePart(in *incoming, p incomingPart) (err error) {
+	switch {
+	case p.kind == partBegin && in.files == nil:
+		if !r.Learners.WantsSnapshot(in.meta) {
+			return errUnwanted
+		}
+		if r.Destination.DiskFull() {
+			return errDiskFull
+		}
+		if in.files, err = r.Destination.Receive(in.meta.Partition, in.meta.Lineage, in.meta.Applied); err != nil {
+			return fmt.Errorf("receive: %w", err)
+		}
+		return nil
+	case in.files == nil || p.kind == partBegin:
+		return fmt.Errorf("%w: part of kind %d is out of order", errMalformed, p.kind)
+	case p.kind == partChunk:
+		return r.write(in, p.body)
+	case p.kind == partResume:
+		if !r.Learners.WantsSnapshot(in.meta) {
+			return errUnwanted
+		}
+		return nil
+	case p.kind == partAbort:
+		return errAborted
+	}
+	return r.install(in)
+}
+
+func (r *Receiver) write(in *incoming, body []byte) error {
+	chunk, err := r.Compressor.decompress(body)
+	if err != nil {
+		return err
+	}
+	if err := in.files.Write(chunk); err != nil {
+		return fmt.Errorf("write: %w", err)
+	}
+	in.bytes.Add(int64(len(chunk)))
+	return nil
+}
+
+// install replaces the learner's files with the received ones.
+func (r *Receiver) install(in *incoming) error {
+	if !r.Learners.StartSnapshotInstall(in.meta) {
+		return errUnwanted
+	}
+	state, err := in.files.Commit()
+	in.files = nil
+	if err != nil {
+		r.Learners.AbortSnapshotInstall(in.meta)
+		return fmt.Errorf("commit: %w", err)
+	}
+	r.Learners.FinishSnapshotInstall(in.meta, state)
+	return nil
+}
+
+// answer answers a part with its result.
+func (in *incoming) answer(p incomingPart, err error) {
+	if p.kind == partResume && err == nil {
+		p.reply(encodeResumeAnswer(in.received))
+		return
+	}
+	p.reply(encodeAnswer(err))
+}
+
+// answerLate answers the parts that came after the transfer had ended with err. A partResume may
+// come after the last part, if the answer to that part was lost.
+func (in *incoming) answerLate(err error) {
+	for p := range in.parts {
+		if err == nil && p.kind != partResume {
+			p.reply(encodeAnswer(errUnknown))
+			continue
+		}
+		in.answer(p, err)
+	}
+}

@@ -1,0 +1,92 @@
+package snapshot
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+const (
+	// burst limits what the node sends at once: the bytes of this much time at the current rate.
+	// The node sends a burst after a pause, or for entries, which go before snapshots. A burst delays
+	// all other requests on a busy machine: 3 MiB delayed them by 40 ms on two processors.
+	burst = 50 * time.Millisecond
+	// maxPiece is the largest number of bytes for which a snapshot waits at once. A new rate applies
+	// from the next piece on.
+	maxPiece = 64 << 10
+)
+
+// noLimit is the rate of a throttle that limits nothing.
+const noLimit = 0
+
+// pieceBytes returns for how many bytes a snapshot waits at once. The limiter reserves these bytes.
+// All snapshots together must reserve at most half a burst, so that entries always get their share.
+func pieceBytes(rate int64) int {
+	if rate <= noLimit {
+		return maxPiece
+	}
+	return min(maxPiece, max(1, burstBytes(rate)/(2*(maxSenders+maxResumed))))
+}
+
+// burstBytes returns the size of a burst at a rate in bytes per second.
+func burstBytes(rate int64) int { return int(float64(rate) * burst.Seconds()) }
+
+// Throttle limits the bytes per second that a node sends for new replicas: snapshots, and the
+// entries that the incoming replica of a move lacks. It is safe for concurrent use.
+type Throttle struct {
+	limiter *rate.Limiter
+	rate    atomic.Int64 // bytes per second, or noLimit
+}
+
+// NewThrottle returns a throttle without a limit.
+func NewThrottle() *Throttle {
+	return &Throttle{limiter: rate.NewLimiter(rate.Inf, maxPiece)}
+}
+
+// Rate returns the limit in bytes per second. Zero means no limit.
+func (t *Throttle) Rate() int64 { return t.rate.Load() }
+
+// SetRate sets the limit in bytes per second. Zero means no limit.
+func (t *Throttle) SetRate(bytes int64) {
+	if t.rate.Swap(bytes) == bytes {
+		return
+	}
+	limit := rate.Inf
+	if bytes > noLimit {
+		limit = rate.Limit(bytes)
+	}
+	t.limiter.SetLimit(limit)
+	t.limiter.SetBurst(max(maxPiece, burstBytes(bytes))) // the burst is never smaller than a piece that already waits
+}
+
+// wait waits until the node may send the given bytes of a snapshot.
+func (t *Throttle) wait(ctx context.Context, bytes int) error {
+	for bytes > 0 {
+		n := min(bytes, pieceBytes(t.rate.Load()))
+		if err := t.limiter.WaitN(ctx, n); err != nil {
+			return err
+		}
+		bytes -= n
+	}
+	return nil
+}
+
+// TakeEntries returns how many of the given bytes of entries the node may send now, and counts these
+// bytes. Without a limit it returns replica.Unlimited. It does not wait. Entries go before snapshots,
+// because unsent entries stay in memory.
+func (t *Throttle) TakeEntries(bytes int) int {
+	limit := t.rate.Load()
+	if limit <= noLimit {
+		return replica.Unlimited
+	}
+	now := time.Now()
+	n := min(bytes, int(t.limiter.TokensAt(now))+burstBytes(limit), t.limiter.Burst())
+	if n <= 0 || !t.limiter.ReserveN(now, n).OK() {
+		return 0
+	}
+	return n
+}

@@ -1,0 +1,168 @@
+package wire
+
+import (
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+// AppendOperation appends the encoding of an operation, without its Tag. The encoding has the remaining
+// time in place of the deadline, because clocks of different nodes are not compared.
+func AppendOperation(dst []byte, op *replica.Operation, remaining time.Duration) []byte {
+	return AppendOperationDetached(dst, nil, op, remaining)
+}
+
+// IsLarge reports whether AppendOperationDetached leaves out the value.
+func IsLarge(value []byte) bool { return len(value) >= detachedValueSize }
+
+// AppendOperationDetached is AppendOperation, but leaves out a large value and appends it to
+// detached.
+func AppendOperationDetached(dst []byte, detached *[]DetachedValue, op *replica.Operation, remaining time.Duration) []byte {
+	w, valueSize := codec.Walker{Out: dst}, len(op.Value)
+	walkOperation(&w, op, &remaining, &valueSize)
+	if detached == nil || !IsLarge(op.Value) {
+		return append(w.Out, op.Value...)
+	}
+	*detached = append(*detached, DetachedValue{Offset: len(w.Out), Value: op.Value})
+	return w.Out
+}
+
+// DecodeOperation decodes an operation that takes all of b. now is the receiver's clock, by
+// which the operation's deadline is set. The operation shares no memory with b. An empty
+// value is nil.
+func DecodeOperation(b []byte, now replica.Time) (replica.Operation, error) {
+	return decodeOperation(b, now, false)
+}
+
+// DecodeOperationInPlace is DecodeOperation for bytes that the caller gives away. A value
+// that takes at least half of b is not copied: it keeps the memory of b.
+func DecodeOperationInPlace(b []byte, now replica.Time) (replica.Operation, error) {
+	return decodeOperation(b, now, true)
+}
+
+func decodeOperation(b []byte, now replica.Time, isOwned bool) (op replica.Operation, err error) {
+	var w codec.Walker
+	var remaining time.Duration
+	var valueSize int
+	w.Decode("operation", ErrMalformed, b)
+	walkOperation(&w, &op, &remaining, &valueSize)
+	op.Value, op.Deadline = w.Bytes(uint64(valueSize), "value"), deadline(now, remaining)
+	if err := w.End(); err != nil {
+		return replica.Operation{}, err
+	}
+	if !isOwned || valueSize < len(b)/2 {
+		op.Key, op.Value = copyKeyValue(op.Key, op.Value)
+	} else if len(op.Key) == 0 {
+		op.Key = nil
+	}
+	if op.Action == replica.Transact {
+		if op.Transaction, err = transaction.Decode(op.Value); err != nil {
+			return replica.Operation{}, fmt.Errorf("operation: %w: %w", ErrMalformed, err)
+		}
+	}
+	return op, nil
+}
+
+// walkOperation visits all fields except the bytes of the value, which come last.
+func walkOperation(w *codec.Walker, op *replica.Operation, remaining *time.Duration, valueSize *int) {
+	codec.Uint(w, &op.Action, "action")
+	w.Check(op.Action >= replica.Get && op.Action <= replica.LastAction, "action")
+	codec.Uint(w, &op.Partition, "partition")
+	codec.Uint(w, &op.Epoch, "epoch")
+	codec.Duration(w, remaining, "remaining time")
+	codec.Fixed64(w, &op.Request.Origin, "origin")
+	codec.Uint(w, &op.Request.Incarnation, "incarnation")
+	codec.Fixed64(w, &op.Request.IncarnationID, "incarnation ID")
+	codec.Uint(w, &op.Request.Counter, "counter")
+	codec.Uint(w, &op.LowestOpen, "lowest open")
+	codec.Size(w, &op.Attempt, "attempt")
+	if codec.Optional(w, &op.Idempotency, "idempotency") {
+		codec.Array(w, op.Idempotency.ID[:], "idempotency ID")
+		codec.Array(w, op.Idempotency.Fingerprint[:], "fingerprint")
+	}
+	walkETags(w, &op.Condition.IfMatch, &op.Condition.IfMatchAny, "if-match")
+	walkETags(w, &op.Condition.IfNoneMatch, &op.Condition.IfNoneMatchAny, "if-none-match")
+	codec.Duration(w, &op.TTL, "ttl")
+	codec.Bool(w, &op.KeepTTL, "keep ttl")
+	w.Check(!op.KeepTTL || op.Action == replica.Put && op.TTL == 0, "keep ttl")
+	codec.Size(w, &op.MaxValueSize, "max value size")
+	op.Format.Walk(w)
+	codec.Bytes(w, &op.Key, "key")
+	codec.Size(w, valueSize, "value length")
+	w.Check(op.Action != replica.Remember || op.Idempotency != nil && *valueSize > 0 && op.Format == "", "result to remember")
+}
+
+func walkETags(w *codec.Walker, list *[]entry.ETag, matchesAny *bool, field string) {
+	codec.Bool(w, matchesAny, field)
+	for t := range codec.List(w, list, field) {
+		t.Walk(w)
+	}
+}
+
+// deadline returns now + remaining, limited to the largest Time.
+func deadline(now replica.Time, remaining time.Duration) replica.Time {
+	if now > 0 && int64(remaining) > math.MaxInt64-int64(now) {
+		return math.MaxInt64
+	}
+	return now.Add(remaining)
+}
+
+// AppendAnswer appends the encoding of an answer, without Tag, Leased and LeaseUntil. The
+// caller checks a leased answer (replica.Answer.CheckLease) before this call.
+func AppendAnswer(dst []byte, a *replica.Answer) []byte {
+	w := codec.Walker{Out: dst}
+	walkAnswer(&w, a)
+	return w.Out
+}
+
+// DecodeAnswer decodes an answer that takes all of b. The answer shares no memory with b. An
+// empty value is nil.
+func DecodeAnswer(b []byte) (a replica.Answer, err error) {
+	var w codec.Walker
+	w.Decode("answer", ErrMalformed, b)
+	walkAnswer(&w, &a)
+	if err := w.End(); err != nil {
+		return replica.Answer{}, err
+	}
+	_, a.Value = copyKeyValue(nil, a.Value)
+	return a, nil
+}
+
+func walkAnswer(w *codec.Walker, a *replica.Answer) {
+	codec.Uint(w, &a.Outcome, "outcome")
+	w.Check(a.Outcome >= replica.Done && a.Outcome <= replica.LastOutcome, "outcome")
+	codec.Uint(w, &a.Partition, "partition")
+	codec.Uint(w, &a.Epoch, "epoch")
+	codec.Fixed32(w, &a.Lineage, "lineage")
+	walkOptionalConfiguration(w, &a.Configuration)
+	codec.Uint(w, &a.Result.Sequence, "sequence")
+	codec.Bool(w, &a.Result.Existed, "existed")
+	codec.String(w, &a.Result.Details, "details")
+	codec.Size(w, &a.Replicas, "replicas")
+	codec.Size(w, &a.OmittedSize, "omitted size")
+	codec.Duration(w, &a.ExpiresIn, "expires in")
+	a.Format.Walk(w)
+	codec.Bytes(w, &a.Value, "value")
+}
+
+// copyKeyValue copies a key and a value with one allocation. An empty key or value becomes nil.
+func copyKeyValue(key, value []byte) (k, v []byte) {
+	if len(key)+len(value) == 0 {
+		return nil, nil
+	}
+	b := make([]byte, len(key)+len(value))
+	at := copy(b, key)
+	copy(b[at:], value)
+	if at > 0 {
+		k = b[:at:at]
+	}
+	if at < len(b) {
+		v = b[at:]
+	}
+	return k, v
+}

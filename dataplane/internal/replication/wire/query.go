@@ -1,0 +1,177 @@
+package wire
+
+import (
+	"bytes"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// listRequest is the first byte of a request for a page. The first byte of an operation is its action.
+const listRequest = 0x80
+
+// IsListRequest reports whether a request asks for a page.
+func IsListRequest(b []byte) bool { return len(b) > 0 && b[0] == listRequest }
+
+// AppendListRequest appends the encoding of a query for some partitions.
+func AppendListRequest(dst []byte, q *listing.Query, partitions []partition.ID) []byte {
+	w := codec.Walker{Out: dst}
+	walkListRequest(&w, q, &partitions)
+	return w.Out
+}
+
+// DecodeListRequest decodes a request for a page. The query shares no memory with b.
+func DecodeListRequest(b []byte) (q *listing.Query, partitions []partition.ID, err error) {
+	var w codec.Walker
+	w.Decode("list request", ErrMalformed, bytes.Clone(b))
+	q = new(listing.Query)
+	walkListRequest(&w, q, &partitions)
+	return q, partitions, w.End()
+}
+
+func walkListRequest(w *codec.Walker, q *listing.Query, partitions *[]partition.ID) {
+	walkRequestKind(w, listRequest)
+	codec.OptionalBytes(w, &q.Prefix, "prefix")
+	codec.OptionalBytes(w, &q.Delimiter, "delimiter")
+	codec.OptionalBytes(w, &q.After, "after")
+	codec.Bool(w, &q.IsKey, "is key")
+	codec.Bool(w, &q.Values, "values")
+	codec.Bool(w, &q.Stale, "stale")
+	codec.Bool(w, &q.Offsets, "offsets")
+	codec.Bool(w, &q.Count, "count")
+	codec.Size(w, &q.Limit, "limit")
+	codec.Size(w, &q.MaxBytes, "max bytes")
+	w.Check(q.Limit > 0 && q.MaxBytes > 0, "limits")
+	walkPartitions(w, partitions)
+}
+
+// AppendPage appends the encoding of a page, and of the partitions that the page lacks.
+func AppendPage(dst []byte, p *listing.Page, others []partition.ID) []byte {
+	w := codec.Walker{Out: dst}
+	walkPage(&w, p, &others)
+	return w.Out
+}
+
+// DecodePage decodes a page that takes all of b. The page's items keep the memory of b.
+func DecodePage(b []byte) (p listing.Page, others []partition.ID, err error) {
+	var w codec.Walker
+	w.Decode("page", ErrMalformed, b)
+	walkPage(&w, &p, &others)
+	return p, others, w.End()
+}
+
+func walkPage(w *codec.Walker, p *listing.Page, others *[]partition.ID) {
+	walkPartitions(w, others)
+	codec.Bool(w, &p.More, "more")
+	codec.Uint(w, &p.Count, "count")
+	for i := range codec.List(w, &p.Items, "items") {
+		walkItem(w, i)
+	}
+	for at := range codec.List(w, &p.Offsets, "offsets") {
+		codec.Uint(w, &at.Partition, "partition")
+		codec.Fixed32(w, &at.Lineage, "lineage")
+		codec.Uint(w, &at.Sequence, "sequence")
+	}
+}
+
+func walkItem(w *codec.Walker, i *listing.Item) {
+	codec.Bytes(w, &i.Name, "name")
+	if codec.Bool(w, &i.IsPrefix, "is prefix") {
+		return
+	}
+	i.ETag.Walk(w)
+	codec.Size(w, &i.Size, "size")
+	if codec.Bool(w, &i.HasTTL, "has ttl") {
+		codec.Duration(w, &i.ExpiresIn, "expires in")
+	}
+	i.Format.Walk(w)
+	codec.Bool(w, &i.IsOmitted, "is omitted")
+	codec.OptionalBytes(w, &i.Value, "value")
+}
+
+// pollRequest is the first byte of a request for the changes of partitions: see listRequest.
+const pollRequest = 0x81
+
+// IsPoll reports whether a request asks for the changes of partitions.
+func IsPoll(b []byte) bool { return len(b) > 0 && b[0] == pollRequest }
+
+// AppendPoll appends the encoding of a poll.
+func AppendPoll(dst []byte, p *watch.Poll) []byte {
+	w := codec.Walker{Out: dst}
+	walkPoll(&w, p)
+	return w.Out
+}
+
+// DecodePoll decodes a poll that takes all of b.
+func DecodePoll(b []byte) (*watch.Poll, error) {
+	var w codec.Walker
+	w.Decode("poll", ErrMalformed, b)
+	p := new(watch.Poll)
+	walkPoll(&w, p)
+	return p, w.End()
+}
+
+func walkPoll(w *codec.Walker, p *watch.Poll) {
+	walkRequestKind(w, pollRequest)
+	codec.Duration(w, &p.Wait, "wait")
+	for f := range codec.List(w, &p.Partitions, "partitions") {
+		codec.Uint(w, &f.Partition, "partition")
+		if codec.Bool(w, &f.IsKnown, "is known") {
+			codec.Fixed32(w, &f.At.Lineage, "lineage")
+			codec.Uint(w, &f.At.Sequence, "sequence")
+		}
+	}
+}
+
+// AppendPollResult appends the encoding of a poll's result.
+func AppendPollResult(dst []byte, r *watch.PollResult) []byte {
+	w := codec.Walker{Out: dst}
+	walkPollResult(&w, r)
+	return w.Out
+}
+
+// DecodePollResult decodes a poll's result that takes all of b. The result shares no memory with b.
+func DecodePollResult(b []byte) (*watch.PollResult, error) {
+	var w codec.Walker
+	w.Decode("poll result", ErrMalformed, b)
+	r := new(watch.PollResult)
+	walkPollResult(&w, r)
+	return r, w.End()
+}
+
+func walkPollResult(w *codec.Walker, r *watch.PollResult) {
+	walkPartitions(w, &r.Others)
+	for b := range codec.List(w, &r.Batches, "batches") {
+		codec.Uint(w, &b.Partition, "partition")
+		codec.Fixed32(w, &b.Lineage, "lineage")
+		codec.Uint(w, &b.Last, "last")
+		codec.Bool(w, &b.IsMissing, "is missing")
+		codec.Bool(w, &b.IsServing, "is serving")
+		if w.IsDecoding {
+			b.Entries = decodeEntries(&w.Reader, notOwned)
+		} else {
+			w.Out = appendEntries(w.Out, nil, b.Entries)
+		}
+	}
+}
+
+// CaptureRequest is the first byte of a request of a backup: see listRequest. Package capture encodes the rest.
+const CaptureRequest = 0x82
+
+// IsCapture reports whether a request belongs to a backup.
+func IsCapture(b []byte) bool { return len(b) > 0 && b[0] == CaptureRequest }
+
+func walkPartitions(w *codec.Walker, list *[]partition.ID) {
+	for id := range codec.List(w, list, "partitions") {
+		codec.Uint(w, id, "partition")
+	}
+}
+
+// walkRequestKind visits the first byte of a request that is no operation.
+func walkRequestKind(w *codec.Walker, want byte) {
+	kind := [1]byte{want}
+	codec.Array(w, kind[:], "kind")
+	w.Check(kind[0] == want, "kind")
+}

@@ -1,0 +1,127 @@
+package wire
+
+import (
+	"bytes"
+	"reflect"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+func drawListRequest(t *rapid.T) (*listing.Query, []partition.ID) {
+	q := &listing.Query{Prefix: drawBytes(t, 9), Delimiter: drawBytes(t, 3), Limit: 1 + drawSize(t), MaxBytes: 1 + drawSize(t),
+		Values: rapid.Bool().Draw(t, "values"), Stale: rapid.Bool().Draw(t, "stale"),
+		IsKey: rapid.Bool().Draw(t, "is key"), Offsets: rapid.Bool().Draw(t, "positions"), Count: rapid.Bool().Draw(t, "count")}
+	if rapid.Bool().Draw(t, "after") {
+		q.After = append([]byte{}, drawBytes(t, 9)...)
+	}
+	return q, drawList(t, 5, drawPartition)
+}
+
+func drawItem(t *rapid.T) listing.Item {
+	i := listing.Item{Name: rapid.SliceOfN(rapid.Byte(), 1, 20).Draw(t, "name"), IsPrefix: rapid.Bool().Draw(t, "is prefix")}
+	if i.IsPrefix {
+		return i
+	}
+	i.ETag, i.Format, i.Size, i.IsOmitted = drawETag(t), drawFormat(t), drawSize(t), rapid.Bool().Draw(t, "omitted")
+	if rapid.Bool().Draw(t, "ttl") {
+		i.HasTTL, i.ExpiresIn = true, drawDuration(t)
+	}
+	if rapid.Bool().Draw(t, "value") {
+		i.Value = append([]byte{}, drawBytes(t, 30)...)
+	}
+	return i
+}
+
+func TestListRoundTrip(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		sent, partitions := drawListRequest(t)
+		b := AppendListRequest(nil, sent, partitions)
+		got, gotPartitions, err := DecodeListRequest(b)
+		clear(b) // the query must not share its memory
+		if err != nil || !reflect.DeepEqual(got, sent) || !reflect.DeepEqual(gotPartitions, partitions) {
+			t.Fatalf("got  %+v %v, %v\nwant %+v %v", got, gotPartitions, err, sent, partitions)
+		}
+		page, others := listing.Page{Items: drawList(t, 4, drawItem), More: rapid.Bool().Draw(t, "more")}, drawList(t, 5, drawPartition)
+		page.Count = rapid.Uint64().Draw(t, "keys")
+		page.Offsets = drawList(t, 3, func(t *rapid.T) listing.PartitionOffset {
+			at := drawETag(t)
+			return listing.PartitionOffset{Partition: drawPartition(t), Lineage: at.Lineage, Sequence: at.Sequence}
+		})
+		gotPage, gotOthers, err := DecodePage(AppendPage(nil, &page, others))
+		if err != nil || !reflect.DeepEqual(gotPage, page) || !reflect.DeepEqual(gotOthers, others) {
+			t.Fatalf("got  %+v %v, %v\nwant %+v %v", gotPage, gotOthers, err, page, others)
+		}
+	})
+}
+
+func TestPollRoundTrip(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		poll := &watch.Poll{Wait: drawDuration(t), Partitions: drawList(t, 4, func(t *rapid.T) watch.Followed {
+			if rapid.Bool().Draw(t, "known") {
+				return watch.Followed{Partition: drawPartition(t), IsKnown: true, At: watch.Offset(drawETag(t))}
+			}
+			return watch.Followed{Partition: drawPartition(t)}
+		})}
+		if got, err := DecodePoll(AppendPoll(nil, poll)); err != nil || !reflect.DeepEqual(got, poll) {
+			t.Fatalf("got  %+v, %v\nwant %+v", got, err, poll)
+		}
+		result := &watch.PollResult{Others: drawList(t, 3, drawPartition), Batches: drawList(t, 3, func(t *rapid.T) watch.Batch {
+			at := drawETag(t)
+			return watch.Batch{
+				Partition: drawPartition(t), Lineage: at.Lineage, Last: at.Sequence, Entries: drawList(t, 3, drawEntry),
+				IsMissing: rapid.Bool().Draw(t, "missing"), IsServing: rapid.Bool().Draw(t, "serving"),
+			}
+		})}
+		b := AppendPollResult(nil, result)
+		got, err := DecodePollResult(b)
+		clear(b) // the result must not share its memory
+		if err != nil || !reflect.DeepEqual(got, result) {
+			t.Fatalf("got  %+v, %v\nwant %+v", got, err, result)
+		}
+	})
+}
+
+func FuzzPoll(f *testing.F) {
+	f.Add(AppendPoll(nil, &watch.Poll{Wait: time.Second, Partitions: []watch.Followed{{Partition: 1}, {Partition: 2, IsKnown: true}}}))
+	f.Add(AppendPollResult(nil, &watch.PollResult{Others: []partition.ID{3}, Batches: []watch.Batch{{Last: 302, Entries: sample(replica.Append).Entries}}}))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if p, err := DecodePoll(b); err == nil && !bytes.Equal(AppendPoll(nil, p), b) {
+			t.Errorf("encoding %+v again does not give %x", p, b)
+		}
+		if r, err := DecodePollResult(b); err == nil && !bytes.Equal(AppendPollResult(nil, r), b) {
+			t.Errorf("encoding %+v again does not give %x", r, b)
+		}
+	})
+}
+
+func FuzzListRequest(f *testing.F) {
+	f.Add(AppendListRequest(nil, &listing.Query{Prefix: []byte("a/"), After: []byte("a/b"), Delimiter: []byte("/"), Limit: 10, MaxBytes: 1000, Values: true}, []partition.ID{1, 300}))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		q, partitions, err := DecodeListRequest(b)
+		if err == nil && !bytes.Equal(AppendListRequest(nil, q, partitions), b) {
+			t.Errorf("encoding %+v again does not give %x", q, b)
+		}
+	})
+}
+
+func FuzzPage(f *testing.F) {
+	f.Add(AppendPage(nil, &listing.Page{More: true, Items: []listing.Item{
+		{Name: []byte("a/"), IsPrefix: true}, {Name: []byte("b"), ETag: entry.ETag{Lineage: 1, Sequence: 2}, Size: 3, Format: "text/plain", Value: []byte("abc"), HasTTL: true, ExpiresIn: 5},
+	}}, []partition.ID{7}))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		p, others, err := DecodePage(b)
+		if err == nil && !bytes.Equal(AppendPage(nil, &p, others), b) {
+			t.Errorf("encoding %+v again does not give %x", p, b)
+		}
+	})
+}

@@ -1,0 +1,167 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// compaction replaces a partition's file by a copy without free space.
+type compaction struct {
+	engine    *Engine
+	handle    *partitionHandle
+	partition *Partition
+	source    *partitionfile.File
+	copy      *partitionfile.Compaction
+}
+
+// errReplaced is the error of a compaction whose replica or file was replaced meanwhile.
+var errReplaced = errors.New("another file has replaced it")
+
+const compactingSuffix = ".compacting"
+
+// compactingPath returns the path of an unfinished compaction. Open removes such files.
+func compactingPath(dir string, id partition.ID) string {
+	return partitionPath(dir, id) + compactingSuffix
+}
+
+// compactFile compacts a partition's file. It calls throttle with the new file's size after each
+// batch; an error of throttle ends the compaction. After an error the old file stays in use. If the
+// old file is corrupt, compactFile calls Options.OnCorruption.
+func (e *Engine) compactFile(id partition.ID, throttle func(size int64) error) error {
+	c, err := e.newCompaction(id)
+	if err != nil {
+		return err
+	}
+	return c.run(throttle)
+}
+
+// newCompaction begins a compaction. The caller must call run.
+func (e *Engine) newCompaction(id partition.ID) (*compaction, error) {
+	h, p, err := e.lookup(id)
+	if err != nil {
+		return nil, err
+	}
+	h.fileMu.Lock()
+	defer h.fileMu.Unlock()
+	c := &compaction{engine: e, handle: h, partition: p, source: p.currentFile()}
+	if c.source == nil {
+		return nil, errReplaced
+	}
+	if c.copy, err = c.source.BeginCompaction(compactingPath(e.partitionsDir(), id), e.mapSize()); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func (c *compaction) run(throttle func(size int64) error) error {
+	err := c.copy.Copy(throttle)
+	if err == nil {
+		err = c.install()
+	}
+	if err != nil {
+		return errors.Join(c.partition.reportError("compact", err), c.copy.Abort())
+	}
+	c.engine.closeCompacted(c.source, c.partition.id)
+	return nil
+}
+
+// install copies the last changes, verifies the new file and replaces the old one. It blocks
+// flushes until the new name is durable. An earlier crash can give the name back to the old
+// file, which would lack everything that was flushed to the new one.
+func (c *compaction) install() error {
+	c.handle.fileMu.Lock()
+	defer c.handle.fileMu.Unlock()
+	if c.handle.fileGeneration != c.partition.generation || c.partition.currentFile() != c.source {
+		return errReplaced
+	}
+	f, err := c.copy.Finish()
+	if err != nil {
+		return err
+	}
+	path := partitionPath(c.engine.partitionsDir(), c.partition.id)
+	old, _ := os.Stat(path) // after an error old is nil, and SameFile returns false
+	if err := f.Rename(path); err != nil {
+		if now, _ := os.Stat(path); os.SameFile(old, now) {
+			return err // the old file still has its name
+		}
+		return c.failRename(err)
+	}
+	if err := c.engine.syncPartitions(); err != nil {
+		return c.failRename(err)
+	}
+	if !c.partition.replaceFile(f) {
+		return errReplaced // the replica was dropped, and the drop removes the file
+	}
+	return nil
+}
+
+// failRename ends the engine: either file may have the name after a crash, so no flush may write
+// to either file. Both have the same content now.
+func (c *compaction) failRename(err error) error {
+	err = fmt.Errorf("compact %s: %w", c.partition.id, err)
+	c.partition.disableFlush(err)
+	c.engine.fail(err)
+	return err
+}
+
+// closeCompacted closes a file that a compaction has replaced. A snapshot that reads from the
+// file keeps the file open, and keeps its disk space, until the snapshot ends.
+func (e *Engine) closeCompacted(f *partitionfile.File, id partition.ID) {
+	if !f.HasSnapshots() {
+		e.closeReplaced(f, id)
+		return
+	}
+	e.tasks.Go(func() {
+		for f.HasSnapshots() {
+			if !sleep(e.flusher.quit, replacedFilePollInterval) {
+				break
+			}
+		}
+		e.closeReplaced(f, id)
+	})
+}
+
+// CompactionStatus is the progress of the last compaction that Compact requested.
+type CompactionStatus struct {
+	Number      uint64 // how many compactions were requested since the start
+	Running     bool
+	Files       int   // compacted files
+	Candidates  int   // files that were worth a compaction
+	Skipped     int   // files that failed, or for which the disk was too full
+	BytesBefore int64 // size of the compacted files before
+	BytesAfter  int64 // size of the compacted files now
+	Reclaimable int64 // estimate of what more compactions would free, in bytes
+}
+
+// Compact requests a compaction of all partition files with enough free space, and returns at once. If
+// a compaction is running, Compact requests no other.
+func (e *Engine) Compact() CompactionStatus {
+	c := e.compactor
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.status.Running {
+		c.status = CompactionStatus{Number: c.status.Number + 1, Running: true}
+		c.requests <- struct{}{}
+	}
+	return c.status
+}
+
+// CompactionStatus returns the progress of the last requested compaction.
+func (e *Engine) CompactionStatus() CompactionStatus {
+	c := e.compactor
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	status := c.status
+	status.Reclaimable = c.reclaimable.Load()
+	return status
+}
+
+func (c *compactor) updateStatus(change func(*CompactionStatus)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	change(&c.status)
+}

@@ -1,0 +1,341 @@
+package storage
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// compactPollInterval is the time between checks for a full disk.
+	compactPollInterval = time.Second
+	// compactInterval is the time between checks for candidates while the disk has free space.
+	compactInterval = 10 * time.Second
+	// compactRetryDelay is how long a file is skipped after its compaction failed.
+	compactRetryDelay = time.Minute
+	// fullDiskFlushInterval is the time between flushes of all partitions while the disk is full.
+	// Deletes free no pages before their flush, and the log is truncated only after flushes.
+	fullDiskFlushInterval = 5 * time.Second
+	// urgentRateFactor is how many times faster files are compacted while the disk is full, and
+	// on request.
+	urgentRateFactor = 4
+	// replacedFilePollInterval is the time between checks whether a snapshot still reads from a
+	// replaced file.
+	replacedFilePollInterval = 100 * time.Millisecond
+)
+
+// errNoSpace ends a compaction that would take disk space from the log.
+var errNoSpace = errors.New("the disk became too full")
+
+// compactor compacts partition files that have much free space, one at a time. It has one
+// goroutine.
+type compactor struct {
+	engine    *Engine
+	rate      int64 // bytes written a second
+	automatic bool  // if false, only Compact starts compactions
+	quit      <-chan struct{}
+
+	candidates    map[partition.ID]*compactionCandidate
+	lastFlush     time.Time // when flushAll last ended
+	warnedNoSpace bool      // the compactor has logged that the disk is too full for compactions
+	keepFree      int64     // disk space that compactions leave for the log and for flushes, in bytes
+
+	unfinishedBytes atomic.Int64 // size of the file that is being written
+	reclaimable     atomic.Int64 // estimate of what compactions would free, in bytes
+
+	requests chan struct{}
+	mu       sync.Mutex // guards status
+	status   CompactionStatus
+}
+
+func newCompactor(e *Engine) *compactor {
+	c := &compactor{
+		engine: e, rate: e.options.CompactRate, automatic: true, quit: e.flusher.quit,
+		candidates: map[partition.ID]*compactionCandidate{}, requests: make(chan struct{}, 1),
+	}
+	if c.rate < 0 {
+		c.rate, c.automatic = defaultCompactRate, false
+	}
+	return c
+}
+
+func (c *compactor) run() {
+	tick := time.NewTicker(compactPollInterval)
+	defer tick.Stop()
+	var next time.Time
+	for {
+		select {
+		case <-c.quit:
+			return
+		case <-c.requests:
+			c.flushAll()
+			c.compactFiles(urgentThreshold, c.updateStatus)
+			c.updateStatus(func(t *CompactionStatus) { t.Running = false })
+		case now := <-tick.C:
+			switch {
+			case !c.automatic:
+			case c.engine.DiskFull():
+				if time.Since(c.lastFlush) >= fullDiskFlushInterval {
+					c.flushAll()
+				}
+				c.compactFiles(urgentThreshold, nil)
+			case !now.Before(next):
+				c.warnedNoSpace = false
+				c.compactFiles(normalThreshold, nil)
+				next = time.Now().Add(compactInterval)
+			}
+		}
+	}
+}
+
+// flushAll flushes all partitions, the smallest memtable first, until the next one does not fit
+// on the disk.
+func (c *compactor) flushAll() {
+	c.chooseKeepFree(0)
+	defer func() { c.lastFlush = time.Now() }()
+	bytes := map[partition.ID]int64{}
+	for _, id := range c.engine.partitionIDs() {
+		if _, p, err := c.engine.lookup(id); err == nil {
+			if n, unflushed := p.unflushedSize(); unflushed {
+				bytes[id] = n
+			}
+		}
+	}
+	for _, id := range slices.SortedFunc(maps.Keys(bytes), func(a, b partition.ID) int { return cmp.Compare(bytes[a], bytes[b]) }) {
+		if c.isStopped() || bytes[id] > c.freeSpace() {
+			return
+		}
+		_ = c.engine.flush(id, false) // the flusher retries and logs a failed flush
+	}
+}
+
+func (c *compactor) isStopped() bool {
+	select {
+	case <-c.quit:
+		return true
+	default:
+		return false
+	}
+}
+
+// freeSpace returns how many bytes compactions may use now.
+func (c *compactor) freeSpace() int64 {
+	free, err := c.engine.options.FreeSpace(c.engine.options.Dir)
+	if err != nil {
+		return 0
+	}
+	return free - c.keepFree
+}
+
+// chooseKeepFree sets keepFree to a quarter of the disk reserve. If the disk is full and need
+// bytes do not fit, keepFree is a sixteenth, which is four files of the log by default. Flushes of accepted
+// writes may have used the rest, and only a compaction can free space then.
+func (c *compactor) chooseKeepFree(need int64) {
+	c.keepFree = c.engine.options.DiskReserve / 4
+	if need > c.freeSpace() && c.engine.DiskFull() {
+		c.keepFree = c.engine.options.DiskReserve / 16
+	}
+}
+
+// compactFiles compacts the files above a threshold. It begins with the smallest, which frees
+// space for the next one. report takes the progress of a requested compaction; report is nil
+// otherwise.
+func (c *compactor) compactFiles(threshold compactionThreshold, report func(func(*CompactionStatus))) {
+	files, requested := c.findCandidates(threshold), report != nil
+	if !requested {
+		report = func(func(*CompactionStatus)) {}
+	}
+	report(func(t *CompactionStatus) { t.Candidates = len(files) })
+	var done CompactionStatus
+	for i, id := range files {
+		if c.engine.DiskFull() && time.Since(c.lastFlush) >= fullDiskFlushInterval {
+			if !requested {
+				break // deletes since then may have changed the candidates
+			}
+			c.flushAll()
+		}
+		candidate := c.candidates[id]
+		need := candidate.CompactedSize + candidate.CompactedSize/8 + partitionfile.GrowStep
+		if i == 0 {
+			c.chooseKeepFree(need)
+		}
+		if need > c.freeSpace() {
+			c.warnNoSpace(len(files)-i, need)
+			report(func(t *CompactionStatus) { t.Skipped += len(files) - i })
+			break
+		}
+		before, after, err := c.compact(id, candidate, requested)
+		if c.isStopped() {
+			return
+		}
+		if err != nil {
+			report(func(t *CompactionStatus) { t.Skipped++ })
+			continue
+		}
+		report(func(t *CompactionStatus) { t.addFile(before, after) })
+		done.addFile(before, after)
+	}
+	if done.Files > 0 {
+		c.engine.options.Logger.Info("partition files compacted", "files", done.Files, "before", done.BytesBefore, "after", done.BytesAfter)
+	}
+}
+
+func (s *CompactionStatus) addFile(before, after int64) {
+	s.Files, s.BytesBefore, s.BytesAfter = s.Files+1, s.BytesBefore+before, s.BytesAfter+after
+}
+
+// warnNoSpace logs once that compactions cannot free space on a full disk.
+func (c *compactor) warnNoSpace(files int, need int64) {
+	if !c.warnedNoSpace && c.engine.DiskFull() {
+		c.warnedNoSpace = true
+		c.engine.options.Logger.Warn("disk too full to compact partition files: delete more keys, remove other files, or empty the quarantine", "files", files, "need", need, "free", c.engine.DiskFree())
+	}
+}
+
+// compact compacts one file, and returns its size before and after.
+func (c *compactor) compact(id partition.ID, candidate *compactionCandidate, requested bool) (before, after int64, err error) {
+	began, written := time.Now(), int64(0)
+	defer c.unfinishedBytes.Store(0)
+	err = c.engine.compactFile(id, func(size int64) error {
+		c.unfinishedBytes.Store(size)
+		if c.freeSpace() < 0 {
+			return errNoSpace
+		}
+		rate := c.rate
+		if requested || c.engine.DiskFull() {
+			rate *= urgentRateFactor
+		}
+		if !c.throttle(began, size-written, rate) {
+			return ErrClosed
+		}
+		began, written = time.Now(), size
+		return nil
+	})
+	if err != nil {
+		candidate.notBefore = time.Now().Add(compactRetryDelay)
+		if !errors.Is(err, errReplaced) && !errors.Is(err, ErrClosed) && !partitionfile.IsClosed(err) {
+			c.engine.options.Logger.Warn("partition file not compacted; retrying in a minute or later", "partition", id.String(), "err", err)
+		}
+		return 0, 0, err
+	}
+	before = candidate.Size
+	if now := c.inspect(id); now != nil {
+		now.unreclaimableShare = now.ReclaimableShare()
+		after = now.Size
+	}
+	c.updateReclaimable()
+	c.engine.metrics.compactions.Inc()
+	c.engine.metrics.compactedBytes.Add(float64(max(0, before-after)))
+	return before, after, nil
+}
+
+// throttle waits until writing bytes since began keeps the rate. It returns false if the engine
+// closes.
+func (c *compactor) throttle(began time.Time, bytes, rate int64) bool {
+	return sleep(c.quit, time.Duration(float64(bytes)/float64(rate)*float64(time.Second))-time.Since(began))
+}
+
+// compactionThreshold is how much a compaction must free: both in bytes and as a
+// share of the file.
+type compactionThreshold struct {
+	bytes int64
+	share float64
+}
+
+var (
+	// normalThreshold has a share of more than a third, because pages with keys in random order are
+	// always about a third empty.
+	normalThreshold = compactionThreshold{4 << 20, 0.5}
+	// urgentThreshold is for a full disk and for requested compactions.
+	urgentThreshold = compactionThreshold{64 << 10, 0.2}
+)
+
+// compactionCandidate has the measured usage of a partition's file.
+type compactionCandidate struct {
+	file       *partitionfile.File
+	measuredAt *partitionfile.Meta // the file's meta record when Usage was measured; nil before
+	partitionfile.Usage
+	unreclaimableShare float64   // this share was free right after the last compaction: values do not fill their pages
+	notBefore          time.Time // the file is not compacted before this time
+}
+
+// reclaimableBytes returns how many bytes a compaction would free.
+func (c *compactionCandidate) reclaimableBytes() int64 {
+	return max(0, int64((c.ReclaimableShare()-c.unreclaimableShare)*float64(c.Size)))
+}
+
+// updateReclaimable updates the sum over all candidates.
+func (c *compactor) updateReclaimable() {
+	total := int64(0)
+	for _, candidate := range c.candidates {
+		total += candidate.reclaimableBytes()
+	}
+	c.reclaimable.Store(total)
+}
+
+// findCandidates measures the files that have changed, and returns those that are worth a
+// compaction, the smallest first.
+func (c *compactor) findCandidates(threshold compactionThreshold) (files []partition.ID) {
+	ids := c.engine.partitionIDs()
+	present := make(map[partition.ID]bool, len(ids))
+	for _, id := range ids {
+		if c.isStopped() {
+			return nil
+		}
+		present[id] = true
+		candidate := c.inspect(id)
+		if candidate == nil {
+			continue
+		}
+		gain := candidate.reclaimableBytes()
+		if gain >= threshold.bytes && float64(gain) >= threshold.share*float64(candidate.Size) && time.Now().After(candidate.notBefore) && !candidate.file.HasSnapshots() {
+			files = append(files, id)
+		}
+	}
+	maps.DeleteFunc(c.candidates, func(id partition.ID, _ *compactionCandidate) bool { return !present[id] })
+	c.updateReclaimable()
+	slices.SortStableFunc(files, func(a, b partition.ID) int {
+		return cmp.Compare(c.candidates[a].CompactedSize, c.candidates[b].CompactedSize)
+	})
+	return files
+}
+
+// inspect returns the candidate for a partition's file, and measures the file if the file has changed.
+// inspect returns nil if there is no file, or if the file is corrupt.
+func (c *compactor) inspect(id partition.ID) *compactionCandidate {
+	_, p, err := c.engine.lookup(id)
+	if err != nil {
+		return nil
+	}
+	f := p.currentFile()
+	if f == nil || f.IsCorrupt() {
+		return nil
+	}
+	candidate := c.candidates[id]
+	if candidate == nil || candidate.file != f {
+		candidate = &compactionCandidate{file: f}
+		c.candidates[id] = candidate
+	}
+	meta := f.Meta()
+	if candidate.measuredAt != nil && *candidate.measuredAt == meta {
+		return candidate
+	}
+	began := time.Now()
+	u, ok, err := f.Usage()
+	if err != nil {
+		_ = p.reportError("measure", err) // corruption goes to Options.OnCorruption
+		return nil
+	}
+	if ok {
+		candidate.Usage, candidate.measuredAt = u, &meta
+		c.throttle(began, u.BytesRead, c.rate*urgentRateFactor)
+	}
+	return candidate
+}

@@ -1,0 +1,220 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+const (
+	// diskCheckInterval is the time between measurements of the free space. A disk that writes
+	// 200 MB/s fills a twentieth of the default reserve in that time.
+	diskCheckInterval = 100 * time.Millisecond
+	// ampleSpace is the free space above the reserve that snapshots and compactions cannot fill in a restInterval.
+	ampleSpace = 2 << 30
+	// noSpaceDuration is how long the disk counts as full after a write failed for lack of space,
+	// whatever the measured free space is: the measurement does not include quotas. Failed writes are retried
+	// more often, so a disk that stays full keeps counting as full.
+	noSpaceDuration = 3 * flushRetryDelay
+	// minFreeInodes is the number of free inodes below which the disk counts as full.
+	minFreeInodes = 1000
+)
+
+// diskMonitor has the measured state of the data directory's disk.
+type diskMonitor struct {
+	free         atomic.Int64              // free bytes
+	size         atomic.Int64              // bytes of the file system
+	files        atomic.Int64              // bytes of all partition files
+	full         atomic.Bool               // measureDisk has found too little free space
+	lastNoSpace  atomic.Pointer[time.Time] // when a write last failed for lack of space
+	reserveMu    sync.Mutex                // the engine holds reserveMu while it creates or removes the reserve file
+	watchedPaths []watchedPath
+}
+
+// DiskFull reports whether the disk has less free space than Options.DiskReserve. The caller
+// should refuse writes. The caller may accept deletes, which take little space, and compactions then free
+// more.
+func (e *Engine) DiskFull() bool {
+	lastNoSpace := e.disk.lastNoSpace.Load()
+	return e.disk.full.Load() || lastNoSpace != nil && time.Since(*lastNoSpace) < noSpaceDuration
+}
+
+// FreeSpace returns the bytes that an unprivileged process can still write to the disk of dir. It
+// returns 0 if the disk is out of inodes.
+func FreeSpace(dir string) (int64, error) {
+	var s unix.Statfs_t
+	if err := unix.Statfs(dir, &s); err != nil {
+		return 0, err
+	}
+	return availableBytes(&s), nil
+}
+
+func availableBytes(s *unix.Statfs_t) int64 {
+	if s.Files > 0 && s.Ffree < minFreeInodes { // Files is 0 on file systems without a limit
+		return 0
+	}
+	return int64(s.Bavail * uint64(s.Bsize))
+}
+
+// DiskFree returns the free bytes on the disk of the data directory, as last measured.
+func (e *Engine) DiskFree() int64 { return e.disk.free.Load() }
+
+// DiskSize returns the size of the data directory's file system in bytes, or 0 if it is not known yet. The engine
+// measures the size every fileBytesInterval, because an operator may enlarge a volume.
+func (e *Engine) DiskSize() int64 { return e.disk.size.Load() }
+
+func (e *Engine) measureDiskSize() {
+	var s unix.Statfs_t
+	if unix.Statfs(e.options.Dir, &s) == nil { // a disk that does not work fails the next write
+		e.disk.size.Store(int64(s.Blocks * uint64(s.Bsize)))
+	}
+}
+
+// FileBytes returns the size of all partition files. The engine measures the size every fileBytesInterval.
+func (e *Engine) FileBytes() int64 { return e.disk.files.Load() }
+
+const fileBytesInterval = 5 * time.Second
+
+// noteDiskFull records that a write failed for lack of space.
+func (e *Engine) noteDiskFull() {
+	now := time.Now()
+	e.disk.lastNoSpace.Store(&now)
+}
+
+// watchDisk measures the free space, checks that the data directory is still there, and recreates
+// the disk reserve. It returns when quit is closed.
+func (e *Engine) watchDisk(quit <-chan struct{}) {
+	var reserveRetry, filesMeasured time.Time
+	for {
+		interval, idleEnded := diskCheckInterval, e.writer.whileIdle()
+		if idleEnded != nil && !e.DiskFull() && e.DiskFree()-e.options.DiskReserve > ampleSpace {
+			interval = restInterval
+		}
+		select {
+		case <-quit:
+			return
+		case <-idleEnded:
+		case now := <-time.After(interval):
+			if now.Sub(filesMeasured) >= fileBytesInterval {
+				filesMeasured = now
+				e.disk.files.Store(e.measureFiles())
+				e.measureDiskSize()
+				e.enforceQuarantineLimit()
+			}
+			if !e.DiskFull() && now.After(reserveRetry) && e.ensureReserve() != nil {
+				reserveRetry = now.Add(noSpaceDuration)
+			}
+		}
+		if err := e.checkWatchedPaths(); err != nil {
+			e.fail(err)
+			return
+		}
+		e.measureDisk()
+	}
+}
+
+// watchedPath identifies a file or directory that must stay at its path.
+type watchedPath struct {
+	path string
+	info os.FileInfo
+}
+
+func (e *Engine) recordWatchedPaths() error {
+	for _, name := range []string{"lock", "log", "partitions"} {
+		path := filepath.Join(e.options.Dir, name)
+		info, err := os.Stat(path)
+		if err != nil {
+			return err
+		}
+		e.disk.watchedPaths = append(e.disk.watchedPaths, watchedPath{path, info})
+	}
+	return nil
+}
+
+// checkWatchedPaths returns an error if the data directory was removed, moved or replaced. Open
+// files would still work, but the next start would not find what was written to these files.
+func (e *Engine) checkWatchedPaths() error {
+	for _, f := range e.disk.watchedPaths {
+		info, err := os.Stat(f.path)
+		if errors.Is(err, os.ErrNotExist) || err == nil && !os.SameFile(f.info, info) {
+			return fmt.Errorf("data directory %s: %s was removed or replaced while the node runs", e.options.Dir, f.path)
+		}
+	}
+	return nil
+}
+
+// onLogBlocked handles a log write that failed for lack of space or another resource. The log
+// writer retries the write after wait. On a full disk the reserve makes room.
+func (e *Engine) onLogBlocked(wait time.Duration, err error) {
+	if disk.IsFull(err) {
+		e.noteDiskFull()
+		e.releaseReserve()
+	}
+	if wait == minLogRetryDelay {
+		e.options.Logger.Warn("log write failed; retrying, and all writes wait for it", "err", err)
+	}
+}
+
+// measureDisk updates the free space. It is not safe for concurrent use.
+func (e *Engine) measureDisk() {
+	free, err := e.options.FreeSpace(e.options.Dir)
+	if err != nil {
+		return // a disk that does not work fails the next write
+	}
+	e.disk.free.Store(free)
+	needed := e.options.DiskReserve
+	if e.disk.full.Load() {
+		needed = e.options.DiskResume // without this gap, a temporary file could switch writes on and off
+	}
+	// An unfinished compaction frees at least as much space as it takes.
+	full := free+e.compactor.unfinishedBytes.Load() < needed
+	if full == e.disk.full.Swap(full) {
+		return
+	}
+	if full {
+		e.options.Logger.Warn("disk nearly full, or out of inodes; writes are refused until enough space is free", "free", free, "reserve", e.options.DiskReserve, "resume", e.options.DiskResume)
+	} else {
+		e.options.Logger.Info("disk has free space again; writes are accepted", "free", free)
+	}
+}
+
+// reserveFile takes disk space that is freed when the disk is full: enough for one file of the log and
+// the other files that a start writes. So a node can start on a full disk, and deletes still work.
+const reserveFile = "reserve"
+
+func (o *Options) reservePath() string { return filepath.Join(o.Dir, reserveFile) }
+
+// ensureReserve creates the reserve if the reserve does not exist.
+func (e *Engine) ensureReserve() error {
+	e.disk.reserveMu.Lock()
+	defer e.disk.reserveMu.Unlock()
+	path := e.options.reservePath()
+	if _, err := os.Stat(path); err == nil {
+		return nil
+	}
+	f, err := disk.Create(path, e.options.reserveFileBytes)
+	if err != nil {
+		return err
+	}
+	return f.Close()
+}
+
+// releaseReserve removes the reserve. It returns false if there was none.
+func (e *Engine) releaseReserve() bool {
+	e.disk.reserveMu.Lock()
+	defer e.disk.reserveMu.Unlock()
+	if err := os.Remove(e.options.reservePath()); err != nil {
+		return false
+	}
+	_ = disk.SyncDir(e.options.Dir) // some file systems free the blocks only then
+	e.options.Logger.Warn("disk full: reserve file removed to make room for the log", "file", e.options.reservePath())
+	return true
+}

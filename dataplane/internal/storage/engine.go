@@ -1,0 +1,218 @@
+// Package storage keeps the replicas of one data node in one directory: a log that all partitions
+// share (package wal), a memtable for each partition, and a file for each partition (package
+// partitionfile). This package is the engine that puts them together. The data node calls
+// Engine; replicas read and apply through their Partition. The package knows no replication
+// protocol: its callers decide which entries are committed and which epoch is valid. DESIGN.md
+// describes the formats and mechanisms.
+package storage
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/gofrs/flock"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+var (
+	// ErrCorrupt marks data that is not what was written, on disk or in a received snapshot. The
+	// error that wraps ErrCorrupt names the file.
+	ErrCorrupt = disk.ErrCorrupt
+	// ErrNoReplica is the error for a partition that has no replica in the data directory.
+	ErrNoReplica = errors.New("no replica of the partition here")
+	// ErrClosed is the error after Close and after a failed log write, and of a Snapshot that has
+	// ended.
+	ErrClosed = disk.ErrClosed
+	// ErrLocked is the error of Open while another process uses the data directory.
+	ErrLocked = errors.New("in use by another process")
+	// ErrUnsupportedFormat marks data that a version of Holdfast with another format wrote.
+	ErrUnsupportedFormat = disk.ErrUnsupportedFormat
+	// ErrWrongNode is the error of Open for the data directory of another node.
+	ErrWrongNode = errors.New("belongs to another node")
+	// ErrWrongCluster is the error of BindCluster for the data directory of another cluster.
+	ErrWrongCluster = errors.New("belongs to another cluster")
+)
+
+// Engine is an open data directory. All methods are safe for concurrent use.
+type Engine struct {
+	options       Options
+	lock          *flock.Flock
+	identity      *identityFile
+	levels        levels
+	log           *wal.Log
+	manifest      *manifest
+	retention     *retention
+	writer        *logWriter
+	flusher       *flusher
+	compactor     *compactor
+	metrics       *storageMetrics
+	disk          diskMonitor
+	backpressure  backpressure
+	memtableBytes atomic.Int64 // size of all memtables
+	onFlushed     atomic.Pointer[func(id partition.ID, sequence uint64)]
+	failOnce      sync.Once
+	tasks         sync.WaitGroup // all goroutines of the engine; Close waits for each
+
+	mu        sync.Mutex // guards the fields below
+	handles   map[partition.ID]*partitionHandle
+	recovered []RecoveredReplica
+	lost      []LostReplica
+	closed    bool
+}
+
+// RecoveredReplica is a replica that Open found in the data directory.
+type RecoveredReplica struct {
+	Partition     partition.ID
+	Lineage       uint32
+	AdoptedEpoch  partition.Epoch
+	Configuration *partition.Configuration // the configuration of AdoptedEpoch; nil if the replica has adopted none
+	Applied       entry.Position           // the last entry in State
+	Logged        entry.LoggedTime         // logged time of State
+	Log           []*entry.Entry           // the entries after Applied, without gaps; all are synced
+	State         *Partition
+	Mark          partition.Mark
+}
+
+// LostReplica is a replica that was in the data directory and cannot be used. The coordinators
+// treat a lost replica like a replica on a lost disk. Its file is in the quarantine.
+type LostReplica struct {
+	Partition partition.ID
+	Lineage   uint32
+	Reason    error
+}
+
+// TakeRecovered returns the replicas that Open found. Only the first call returns any: the
+// engine does not keep their logs in memory.
+func (e *Engine) TakeRecovered() []RecoveredReplica {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	r := e.recovered
+	e.recovered = nil
+	return r
+}
+
+// LostReplicas returns the replicas that Open found missing or corrupt. A replica stays lost,
+// also after a restart, until its partition is created again, received as a snapshot, or dropped.
+func (e *Engine) LostReplicas() []LostReplica {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.lost
+}
+
+// Append queues records for the log and returns at once. done is called on the log writer's
+// goroutine once all records are synced, and must not block. For one partition, done calls have
+// the order of the Append calls; small records may overtake large values of other partitions.
+// Once Close has returned or a log write has failed, done is never called. The engine keeps the
+// records and never changes a record; nor may the caller.
+func (e *Engine) Append(records []entry.Record, done func()) {
+	for i := range records {
+		if r := &records[i]; r.Entry != nil {
+			raise(&e.levels.queued, r.Entry.Level)
+		}
+	}
+	e.writer.append(appendRequest{records: records, done: done})
+}
+
+// SetOnFlushed sets a callback for flushed entries: the partition's file has all entries up to
+// sequence, and the log need not keep these entries. The flusher's goroutine calls f.
+func (e *Engine) SetOnFlushed(f func(id partition.ID, sequence uint64)) { e.onFlushed.Store(&f) }
+
+// LogQueueAge returns how long the oldest append has waited for its fsync; 0 if none waits.
+func (e *Engine) LogQueueAge() time.Duration { return e.writer.queueAge() }
+
+// LogStall returns how long the disk seems to hang. The result is the larger of two times: the age of the
+// running group commit, and the age of the oldest append minus 3 s. The result is 0 if nothing waits.
+func (e *Engine) LogStall() time.Duration { return e.writer.stall() }
+
+// MemtableBytes returns the size of all memtables.
+func (e *Engine) MemtableBytes() int64 { return e.memtableBytes.Load() }
+
+// MemoryFull reports whether flushes fall behind writes, so that too many unflushed entries are
+// in memory. The caller should refuse writes until MemoryFull returns false.
+func (e *Engine) MemoryFull() bool {
+	return e.backpressure.all.update(e.retention.unflushedBytes.Load())
+}
+
+// MemoryNearlyFull reports whether the caller should refuse large values. The method returns true earlier
+// than MemoryFull.
+func (e *Engine) MemoryNearlyFull() bool {
+	return e.backpressure.large.update(e.retention.unflushedBytes.Load())
+}
+
+// fail reports a failure after which the process must restart. Only the first call counts.
+func (e *Engine) fail(err error) {
+	e.failOnce.Do(func() {
+		e.options.Logger.Error("storage failed; the process must restart", "err", err)
+		e.options.OnFailure(err)
+	})
+}
+
+// Close writes the queued appends to the log, unless the log waits for disk space, and closes the
+// directory. It flushes no memtable: the next Open recovers the entries from the log.
+func (e *Engine) Close() error {
+	e.mu.Lock()
+	if e.closed {
+		e.mu.Unlock()
+		return nil
+	}
+	e.closed = true
+	e.mu.Unlock()
+	close(e.writer.stopped)
+	e.flusher.stop()
+	e.writer.stop()
+	e.tasks.Wait()
+	errs := []error{e.closeFiles()}
+	errs = append(errs, e.identity.update(func(s *storeState) error {
+		s.LogEnd = e.log.LastIndex()
+		return nil
+	}))
+	e.metrics.registry.Close()
+	return errors.Join(append(errs, e.log.Close(), e.lock.Unlock())...)
+}
+
+// sleep waits for a time. It returns false if quit is closed first.
+func sleep(quit <-chan struct{}, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-quit:
+		return false
+	}
+}
+
+// backpressure decides when to refuse writes because of unflushed entries in memory. Large values
+// are refused first, which leaves room for small ones. Writes resume well below the limit, so
+// that the flusher can catch up.
+type backpressure struct{ large, all hysteresis }
+
+// hysteresis turns on above high and off below low. It is safe for concurrent use.
+type hysteresis struct {
+	high, low int64 // both thresholds are bytes
+	exceeded  atomic.Bool
+}
+
+// minHeadroom is the smallest distance between the flush limit and backpressure.all.high, in
+// bytes. With small limits one burst of large values would exceed the limits otherwise.
+const minHeadroom = 64 << 20
+
+// setLimit sets the thresholds for a limit that flushes normally keep.
+func (b *backpressure) setLimit(limit int64) {
+	b.all.high, b.all.low = limit+max(limit/2, minHeadroom), limit+max(limit/4, minHeadroom/2)
+	b.large.high, b.large.low = b.all.low, limit+max(limit/8, minHeadroom/4)
+}
+
+// update takes the current size and reports whether the limit is exceeded.
+func (h *hysteresis) update(bytes int64) bool {
+	exceeded := h.exceeded.Load()
+	if exceeded && bytes < h.low || !exceeded && bytes > h.high {
+		exceeded = !exceeded
+		h.exceeded.Store(exceeded)
+	}
+	return exceeded
+}

@@ -1,0 +1,102 @@
+package storage
+
+import (
+	"container/heap"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+)
+
+// Values with a TTL are indexed by their expiry: those in memtables by an expiryHeap, and those in the
+// file by the file's own index.
+
+// maxPops limits how long a sweep blocks the partition.
+const maxPops = 1000
+
+// expiryHeap has the entries of a memtable that expire, the earliest at the top. A replaced entry
+// stays until it reaches the top.
+type expiryHeap []*entry.Entry
+
+func (h expiryHeap) Len() int           { return len(h) }
+func (h expiryHeap) Less(i, j int) bool { return h[i].Expires < h[j].Expires }
+func (h expiryHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
+
+// Push implements heap.Interface.
+func (h *expiryHeap) Push(x any) { *h = append(*h, x.(*entry.Entry)) }
+
+// Pop implements heap.Interface.
+func (h *expiryHeap) Pop() any {
+	last := len(*h) - 1
+	e := (*h)[last]
+	(*h)[last] = nil
+	*h = (*h)[:last]
+	return e
+}
+
+// popExpired removes the entries that expire by a time, and appends the keys of those that are
+// current. It stops when there are limit keys, or after maxPops entries: many entries
+// are replaced ones after a failover.
+func (h *expiryHeap) popExpired(keys [][]byte, until entry.LoggedTime, limit int, current func(*entry.Entry) bool) [][]byte {
+	for pops := 0; len(*h) > 0 && (*h)[0].Expires <= until && len(keys) < limit && pops < maxPops; pops++ {
+		if e := heap.Pop(h).(*entry.Entry); current(e) {
+			keys = append(keys, e.Key)
+		}
+	}
+	return keys
+}
+
+// Expired returns up to limit keys whose values may have expired by a logged time. It returns
+// each key once, and again only after a flush. The primary then appends deletes. Until the
+// deletes are applied, Get returns the values. Expired is not safe for concurrent use with itself.
+func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, err error) {
+	p.mu.Lock()
+	keys = p.mutable.expiries.popExpired(keys, until, limit, func(e *entry.Entry) bool { return p.mutable.entries[string(e.Key)] == e })
+	keys = p.immutable.expiries.popExpired(keys, until, limit, func(e *entry.Entry) bool {
+		return p.mutable.entries[string(e.Key)] == nil && p.immutable.entries[string(e.Key)] == e
+	})
+	f, scan, flushes := p.file, p.fileExpiries, p.flushCount
+	p.mu.Unlock()
+	if f == nil || scan.Next == partitionfile.Never || scan.Next > until || len(keys) >= limit {
+		return keys, nil
+	}
+	found, scan, err := f.Expired(scan, until, limit-len(keys))
+	if p.wasCompacted(f, err) {
+		return keys, nil // the next call reads the new file
+	}
+	if err != nil {
+		return keys, p.reportError("look for expired values", err)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, k := range found {
+		if p.mutable.entries[string(k)] == nil && p.immutable.entries[string(k)] == nil { // otherwise the value was replaced
+			keys = append(keys, k)
+		}
+	}
+	if p.flushCount == flushes {
+		p.fileExpiries = scan
+	}
+	return keys, nil
+}
+
+// NextExpiry returns a logged time before which no value expires, or partitionfile.Never.
+func (p *Partition) NextExpiry() entry.LoggedTime {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return earliest(earliest(p.mutable.expiries.earliest(), p.immutable.expiries.earliest()), p.fileExpiries.Next)
+}
+
+func earliest(a, b entry.LoggedTime) entry.LoggedTime {
+	if a == partitionfile.Never || b != partitionfile.Never && b < a {
+		return b
+	}
+	return a
+}
+
+// earliest returns the earliest expiry, or Never if the heap is empty.
+func (h expiryHeap) earliest() entry.LoggedTime {
+	if len(h) == 0 {
+		return partitionfile.Never
+	}
+	return h[0].Expires
+}

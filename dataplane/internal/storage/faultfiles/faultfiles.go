@@ -1,0 +1,224 @@
+// Package faultfiles is a file system for the shared log in tests: any operation can fail, and a
+// simulated crash can lose unsynced writes and names. Tests pass it to storage in Options.LogFiles.
+// Production code must not use it.
+package faultfiles
+
+import (
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
+)
+
+// Files implements wal.FileSystem on the operating system's file system. It records unsynced writes and
+// unsynced changes of names for Forget. All its files are in one directory. Its methods are safe for
+// concurrent use.
+type Files struct {
+	os wal.OS
+	// At is called before each operation that changes a file: "create", "open" (for writing), "rename",
+	// "delete", "write" and "sync" (also of the directory). If At returns an error, the operation fails
+	// with that error. At must be set before the files are used.
+	At func(operation string) error
+
+	// operationMu is held during an operation and its call of At. So nothing becomes durable while At
+	// copies the files for a crash.
+	operationMu sync.Mutex
+
+	mu       sync.Mutex                 // guards the fields below
+	unsynced map[string][]unsyncedWrite // the key is the path
+	names    []unsyncedName             // the oldest change is first
+}
+
+// unsyncedName is a change of a name. A creation has no from, and a removal has no to.
+type unsyncedName struct {
+	from, to string
+	content  []byte // the content of a removed file
+}
+
+// unsyncedWrite is a write with the content before it.
+type unsyncedWrite struct {
+	offset        int64
+	before, after []byte
+}
+
+// New returns a file system on which no operation fails.
+func New() *Files {
+	return &Files{At: func(string) error { return nil }, unsynced: map[string][]unsyncedWrite{}}
+}
+
+// Create implements wal.FileSystem.
+func (f *Files) Create(path string, size int64) (wal.WritableFile, error) {
+	f.operationMu.Lock()
+	defer f.operationMu.Unlock()
+	if err := f.At("create"); err != nil {
+		return nil, err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if _, err := os.Stat(path); err != nil {
+		f.names = append(f.names, unsyncedName{to: path})
+	}
+	delete(f.unsynced, path)
+	file, err := f.os.Create(path, size)
+	return &writer{file, f, path}, err
+}
+
+// Open implements wal.FileSystem.
+func (f *Files) Open(path string) (wal.WritableFile, error) {
+	f.operationMu.Lock()
+	defer f.operationMu.Unlock()
+	if err := f.At("open"); err != nil {
+		return nil, err
+	}
+	file, err := f.os.Open(path)
+	return &writer{file, f, path}, err
+}
+
+// Rename implements wal.FileSystem. The file must have no unsynced writes.
+func (f *Files) Rename(from, to string) error {
+	f.operationMu.Lock()
+	defer f.operationMu.Unlock()
+	if err := f.At("rename"); err != nil {
+		return err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err := f.os.Rename(from, to); err != nil {
+		return err
+	}
+	f.names = append(f.names, unsyncedName{from: from, to: to})
+	return nil
+}
+
+// Remove implements wal.FileSystem.
+func (f *Files) Remove(path string) error {
+	f.operationMu.Lock()
+	defer f.operationMu.Unlock()
+	if err := f.At("delete"); err != nil {
+		return err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	f.names = append(f.names, unsyncedName{from: path, content: content})
+	return f.os.Remove(path)
+}
+
+// SyncDir implements wal.FileSystem.
+func (f *Files) SyncDir(dir string) error {
+	f.operationMu.Lock()
+	defer f.operationMu.Unlock()
+	if err := f.At("sync"); err != nil {
+		return err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.names = nil
+	return f.os.SyncDir(dir)
+}
+
+// writer is a file that is open for writing.
+type writer struct {
+	wal.WritableFile
+	f    *Files
+	path string
+}
+
+// WriteAt implements wal.WritableFile.
+func (w *writer) WriteAt(b []byte, offset int64) (int, error) {
+	w.f.operationMu.Lock()
+	defer w.f.operationMu.Unlock()
+	if err := w.f.At("write"); err != nil {
+		return 0, err
+	}
+	u := unsyncedWrite{offset: offset, before: make([]byte, len(b)), after: append([]byte(nil), b...)}
+	_, _ = w.WritableFile.(io.ReaderAt).ReadAt(u.before, offset) // bytes after the end of the file are zero
+	w.f.mu.Lock()
+	w.f.unsynced[w.path] = append(w.f.unsynced[w.path], u)
+	w.f.mu.Unlock()
+	return w.WritableFile.WriteAt(b, offset)
+}
+
+// Sync implements wal.WritableFile.
+func (w *writer) Sync() error {
+	w.f.operationMu.Lock()
+	defer w.f.operationMu.Unlock()
+	if err := w.f.At("sync"); err != nil {
+		return err
+	}
+	if err := w.WritableFile.Sync(); err != nil {
+		return err
+	}
+	w.f.mu.Lock()
+	defer w.f.mu.Unlock()
+	delete(w.f.unsynced, w.path)
+	return nil
+}
+
+// Sector is the size that a disk writes atomically, in bytes.
+const Sector = 512
+
+// Forget changes a copy of a data directory to a state that a crash could have left. original is the
+// directory that was written to; image may be the same, if nothing uses it. Forget calls keep for
+// each unsynced change of a name and for each sector of each unsynced write. If keep returns false,
+// Forget undoes that change.
+func (f *Files) Forget(image, original string, keep func() bool) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	inImage := func(path string) string { return filepath.Join(image, strings.TrimPrefix(path, original)) }
+	for _, n := range slices.Backward(f.names) {
+		var err error
+		switch {
+		case keep():
+		case n.from == "":
+			err = os.Remove(inImage(n.to))
+		case n.to == "":
+			err = os.WriteFile(inImage(n.from), n.content, 0o600)
+		default:
+			err = os.Rename(inImage(n.to), inImage(n.from))
+		}
+		if err != nil && !os.IsNotExist(err) {
+			return err
+		}
+	}
+	for path, writes := range f.unsynced {
+		file, err := os.OpenFile(inImage(path), os.O_RDWR, 0)
+		if os.IsNotExist(err) {
+			continue // the file was deleted since
+		}
+		if err != nil {
+			return err
+		}
+		for _, w := range slices.Backward(writes) {
+			if err := w.undo(file, keep); err != nil {
+				return errors.Join(err, file.Close())
+			}
+		}
+		if err := file.Close(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// undo writes the earlier content of the sectors for which keep returns false.
+func (u *unsyncedWrite) undo(file *os.File, keep func() bool) error {
+	for from := 0; from < len(u.after); {
+		to := min(len(u.after), from+Sector-int((u.offset+int64(from))%Sector))
+		if !keep() {
+			if _, err := file.WriteAt(u.before[from:to], u.offset+int64(from)); err != nil {
+				return err
+			}
+		}
+		from = to
+	}
+	return nil
+}

@@ -1,0 +1,267 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// flushBatch is a running flush.
+type flushBatch struct {
+	partitionfile.Flush
+	keys       int                     // how many keys the entries change
+	retry      bool                    // an earlier attempt has failed
+	nextExpiry entry.LoggedTime        // the earliest expiry in the file after the flush
+	stats      partitionfile.DataStats // the size of the file's data after the flush
+}
+
+// flush writes a partition's memtable to its file, in synced transactions. force creates the
+// file even if nothing was applied. After an error that wraps disk.ErrTransient the same flush must be
+// retried. Corruption and ErrNoReplica concern this replica only. After any other error the engine
+// is closed or has failed.
+func (e *Engine) flush(id partition.ID, force bool) error {
+	h, p, err := e.lookup(id)
+	if err != nil {
+		return err
+	}
+	h.fileMu.Lock()
+	defer h.fileMu.Unlock()
+	for {
+		b, ok := p.beginFlush(force)
+		if !ok {
+			return p.flushFault()
+		}
+		retry := b.retry
+		if err := e.writeFlush(h, p, &b); err != nil {
+			return e.flushFailed(p, &b, err)
+		}
+		if !retry || !force {
+			return nil
+		} // a retried flush lacks the entries that were applied since
+	}
+}
+
+// writeFlush writes the content of a flush. The caller holds the handle's fileMu.
+func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (err error) {
+	start := time.Now()
+	f := p.file // fileMu guards changes of p.file
+	created := f == nil
+	if err := e.storeQueuedLevel(); err != nil { // a learner may apply entries before its log has them
+		return err
+	}
+	if created {
+		if f, err = e.createFile(h, p.id); err != nil {
+			return err
+		}
+	}
+	meta, _ := e.manifest.get(p.id)
+	b.Meta.Level, b.Meta.Store, b.Meta.Lineage, b.Meta.LogEnd = e.Level(), e.identity.get().StoreID, meta.lineage, e.log.LastIndex()
+	b.nextExpiry, err = f.Write(&b.Flush, e.options.flushStepBytes)
+	if err == nil && created {
+		err = e.syncPartitions()
+	}
+	if err != nil {
+		if created {
+			err = disk.MarkTransient(disk.JoinClose(err, f)) // the retry creates another file
+		}
+		return err
+	}
+	h.fileGeneration, b.stats = p.generation, f.Meta().Stats
+	if p.finishFlush(f, b) && created {
+		return f.Close()
+	}
+	e.metrics.flushDone(b.keys, time.Since(start))
+	done := flushDone{id: p.id, generation: p.generation, sequence: b.Meta.Applied.Sequence}
+	e.writer.append(appendRequest{
+		internal: &record{kind: flushedRecord, partition: p.id, generation: p.generation, applied: b.Meta.Applied},
+		done:     func() { e.notifyFlushDone(done) },
+	})
+	return nil
+}
+
+// flushFailed handles an error of writeFlush and returns the error of the flush.
+func (e *Engine) flushFailed(p *Partition, b *flushBatch, err error) error {
+	switch retired := p.flushFault(); {
+	case retired != nil: // the replica was dropped or replaced, and its file closed
+		return retired
+	case errors.Is(err, ErrClosed):
+		return err
+	case disk.IsCorrupt(err):
+		err = p.reportError("flush", err)
+		p.disableFlush(err)
+		return err
+	}
+	err = fmt.Errorf("flush %s: %w", p.id, err)
+	if errors.Is(err, disk.ErrTransient) {
+		if disk.IsFull(err) {
+			e.noteDiskFull()
+		}
+		b.retry = true
+		p.postponeFlush(b)
+		return err
+	}
+	p.disableFlush(err)
+	e.fail(err)
+	return err
+}
+
+// notifyFlushDone tells the flusher that the flushed record is synced. It runs on the log
+// writer's goroutine and must not block.
+func (e *Engine) notifyFlushDone(n flushDone) {
+	f := e.flusher
+	f.mu.Lock()
+	f.flushesDone = append(f.flushesDone, n)
+	f.mu.Unlock()
+	select {
+	case f.wake <- struct{}{}:
+	default: // the channel has a token already
+	}
+}
+
+// createFile creates the partition's file and removes the file of an earlier generation. The caller
+// holds the handle's fileMu.
+func (e *Engine) createFile(h *partitionHandle, id partition.ID) (*partitionfile.File, error) {
+	// The record that replaced the earlier replica must be synced before that replica's file is
+	// removed.
+	if !e.writer.barrier(id) {
+		return nil, ErrClosed
+	}
+	e.quarantineDiscarded(h, id)
+	path := partitionPath(e.partitionsDir(), id)
+	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+	h.fileGeneration = noFile
+	return partitionfile.Create(path, e.mapSize())
+}
+
+// beginFlush makes the mutable memtable immutable and returns what the flush must write. After a
+// failed flush beginFlush returns the same content again; the memtable has stayed immutable and readable.
+// ok is false if there is nothing to flush, or if a flush has found the file corrupt. force makes
+// a flush create the partition's file even if nothing was applied.
+func (p *Partition) beginFlush(force bool) (b flushBatch, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.flushErr != nil {
+		return flushBatch{}, false
+	}
+	if p.postponed != nil && !p.retired {
+		b := *p.postponed
+		p.postponed = nil
+		return b, true
+	}
+	if createsFile := force && p.file == nil; p.retired || p.immutable.entries != nil || p.applied == p.flushed && !createsFile {
+		return flushBatch{}, false
+	}
+	p.immutable, p.mutable = p.mutable, memtable{entries: map[string]*entry.Entry{}}
+	return flushBatch{keys: len(p.immutable.entries), Flush: partitionfile.Flush{
+		Meta:     partitionfile.Meta{Partition: p.id, Generation: p.generation, Applied: p.applied, LoggedTime: p.loggedTime, Hash: p.hash},
+		Entries:  p.immutable.log,
+		Sessions: p.requests.TakeChanged(),
+	}}, true
+}
+
+// finishFlush ends a flush whose content is durable in f. It reports whether the partition was
+// retired meanwhile. Then the caller must close f, if the flush has created f.
+func (p *Partition) finishFlush(f *partitionfile.File, b *flushBatch) (retired bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.file, p.flushed, p.fileStats = f, b.Meta.Applied, b.stats
+	p.fileExpiries, p.flushCount = partitionfile.ExpiryScan{Next: b.nextExpiry}, p.flushCount+1
+	if !p.retired {
+		p.total.Add(-p.immutable.bytes)
+	}
+	p.immutable, p.cachedUntil = memtable{}, time.Time{}
+	if b.stats.Bytes <= min(maxCachedBytes, int64(b.keys)*cachedBytesPerKey) {
+		p.cachedUntil = time.Now().Add(cachedFor)
+	}
+	return p.retired
+}
+
+// A flush that changes a key for each cachedBytesPerKey of data writes nearly all pages. If the file has at most
+// maxCachedBytes of data, it counts as being in the page cache for cachedFor. An operation on any other file
+// takes a goroutine and a second lookup, so that its executor does not wait for the disk.
+const (
+	cachedBytesPerKey = 1 << 10
+	maxCachedBytes    = 256 << 10
+	cachedFor         = time.Minute
+)
+
+// postponeFlush ends a failed flush that is to be retried.
+func (p *Partition) postponeFlush(b *flushBatch) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.postponed = b
+}
+
+// disableFlush makes all later flushes fail with err. The memtables stay readable until another
+// replica replaces this one.
+func (p *Partition) disableFlush(err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.flushErr = err
+}
+
+// flushFault returns why no flush is possible any more, or nil.
+func (p *Partition) flushFault() error {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	if p.retired {
+		return fmt.Errorf("%s: %w", p.id, ErrNoReplica)
+	}
+	return p.flushErr
+}
+
+// unflushedSize returns the memory that a flush would free. unflushed is false if there is
+// nothing to flush, or if a flush is running or has found the file corrupt.
+func (p *Partition) unflushedSize() (bytes int64, unflushed bool) {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	if p.postponed != nil {
+		return p.immutable.bytes, true
+	}
+	return p.mutable.bytes, p.applied != p.flushed && p.immutable.entries == nil
+}
+
+// load initializes the partition from a file and the file's meta record.
+func (p *Partition) load(f *partitionfile.File, o *Options) (err error) {
+	m := f.Meta()
+	p.applied, p.flushed, p.loggedTime, p.hash, p.file = m.Applied, m.Applied, m.LoggedTime, m.Hash, f
+	p.fileStats = m.Stats
+	if p.requests, err = f.Requests(); err != nil {
+		return err
+	}
+	p.loggedSince, p.history = time.Now(), o.History.Begin(m.Applied.Sequence)
+	p.fileExpiries.Next, err = f.NextExpiry()
+	return err
+}
+
+// replaceFile sets the compacted file. It returns false if the partition is retired. The caller
+// holds the handle's fileMu.
+func (p *Partition) replaceFile(f *partitionfile.File) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.retired {
+		return false
+	}
+	p.file, p.cachedUntil = f, time.Time{}
+	return true
+}
+
+// retire takes the partition out of use and returns its file, if there is a file, for closing. The
+// memtables stay readable for callers that still have the partition.
+func (p *Partition) retire() *partitionfile.File {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.retired {
+		p.retired = true
+		p.total.Add(-p.mutable.bytes - p.immutable.bytes)
+	}
+	return p.file
+}

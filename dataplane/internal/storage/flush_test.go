@@ -1,0 +1,344 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/faultfiles"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
+)
+
+// TestFlusherKeepsLimits writes until the flusher must flush and truncate the log by itself, to
+// keep MemtableSize or LogRetention. A restart must recover everything.
+func TestFlusherKeepsLimits(t *testing.T) {
+	t.Parallel()
+	for name, limit := range map[string]func(*Options){
+		"memory": func(o *Options) { o.MemtableSize = 64 << 10 },
+		"log":    func(o *Options) { o.LogRetention, o.logFileBytes = 128<<10, 4<<10 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o := smallOptions(t.TempDir())
+			limit(&o)
+			f := open(t, o)
+			var mu sync.Mutex
+			flushed := map[partition.ID]uint64{}
+			f.SetOnFlushed(func(id partition.ID, sequence uint64) {
+				mu.Lock()
+				defer mu.Unlock()
+				if sequence <= flushed[id] {
+					t.Errorf("%s: flush up to %d reported after %d", id, sequence, flushed[id])
+				}
+				flushed[id] = sequence
+			})
+			partitions := map[partition.ID]*Partition{}
+			const rounds = 40
+			for id := range partition.ID(4) {
+				partitions[id] = f.CreatePartition(id, lineage)
+			}
+			idle := f.CreatePartition(9, lineage)
+			f.sync(entry.Record{Partition: 9, Lineage: lineage, Adopted: 5})
+			f.write(9, idle, puts(1, 1, 10)...)
+			for n := uint64(1); n <= rounds*10; n += 10 {
+				for id, p := range partitions {
+					f.write(id, p, puts(n, n+9, 100)...)
+				}
+			}
+			waittest.Eventually(t, "the limits are kept", func() bool {
+				return f.MemtableBytes() < f.options.MemtableSize && f.retention.bytes() < f.options.LogRetention
+			})
+			f.close()
+			f = open(t, o)
+			mu.Lock()
+			defer mu.Unlock()
+			if len(flushed) == 0 {
+				t.Error("OnFlushed was never called")
+			}
+			for id := range partitions {
+				r := f.recovered(id)
+				if r.Applied.Sequence < flushed[id] || r.Applied.Sequence+uint64(len(r.Log)) != rounds*10 {
+					t.Errorf("%s: recovered file up to %d and %d log entries, want %d together; flushed up to %d", id, r.Applied.Sequence, len(r.Log), rounds*10, flushed[id])
+				}
+				r.State.Apply(r.Log)
+				for _, e := range puts(1, rounds*10, 100) {
+					wantValue(t, r.State, string(e.Key), string(e.Value), e.Sequence)
+				}
+			}
+			if r := f.recovered(9); r.AdoptedEpoch != 5 || r.Applied.Sequence+uint64(len(r.Log)) != 1 {
+				t.Errorf("idle replica: recovered %+v, want epoch 5 and 1 entry", r)
+			}
+		})
+	}
+}
+
+// TestUncommittedEntriesAreRewritten has entries that cannot be flushed, because they are not
+// committed. They must not keep the log of other partitions.
+func TestUncommittedEntriesAreRewritten(t *testing.T) {
+	t.Parallel()
+	o := smallOptions(t.TempDir())
+	o.LogRetention, o.logFileBytes = 128<<10, 4<<10
+	f := open(t, o)
+	stuck := f.CreatePartition(1, lineage)
+	f.write(1, stuck, puts(1, 5, 10)...)
+	f.sync(records(1, puts(6, 12, 10)...)...)
+	f.sync(records(1, inEpoch(2, put(8, "replaced", "x")), inEpoch(2, put(9, "too", "y")))...)
+	busy := f.CreatePartition(2, lineage)
+	n := uint64(0)
+	waittest.Eventually(t, "the log is truncated after the uncommitted entries", func() bool {
+		for range 10 {
+			n++
+			f.write(2, busy, put(n, "key", fmt.Sprintf("%02000d", n)))
+		}
+		return f.log.FirstIndex() > 10
+	})
+	f.flusher.stop() // files must not change while they are copied
+	f.sync()
+	for _, dir := range []string{crashImage(t, f.dir), f.dir} {
+		if dir == f.dir {
+			f.close()
+		}
+		o.Dir = dir
+		r := open(t, o).recovered(1)
+		if r.Applied.Sequence > 5 || r.Applied.Sequence+uint64(len(r.Log)) != 9 {
+			t.Fatalf("recovered file up to %v and log %v, want 9 entries together", r.Applied, sequences(r.Log))
+		}
+		last := r.Log[len(r.Log)-2:]
+		if string(last[0].Key) != "replaced" || last[0].Epoch != 2 || string(last[1].Value) != "y" {
+			t.Errorf("last entries %+v, want those of epoch 2", last)
+		}
+	}
+}
+
+// TestLogOfUncommittedEntriesIsBounded has partitions whose uncommitted entries together exceed
+// LogRetention. The log must stay within a multiple of their size while another partition writes.
+func TestLogOfUncommittedEntriesIsBounded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := smallOptions(t.TempDir())
+		o.LogRetention, o.logFileBytes, o.ScrubRate = 64<<10, 4<<10, -1
+		f := open(t, o)
+		const stuck, each = 8, 20 << 10
+		for id := partition.ID(1); id <= stuck; id++ {
+			f.CreatePartition(id, lineage)
+			f.sync(records(id, puts(1, 20, each/20)...)...)
+		}
+		busy := f.CreatePartition(100, lineage)
+		largest := int64(0)
+		for n := uint64(1); n <= 1000; n++ {
+			f.write(100, busy, put(n, "key", fmt.Sprintf("%05000d", n)))
+			if n%20 == 0 { // the flusher needs time between its steps
+				waittest.Eventually(t, "the log is truncated", func() bool { return f.retention.bytes() < 4*stuck*each })
+			}
+			largest = max(largest, f.retention.bytes())
+		}
+		t.Logf("at most %d KiB of log for %d KiB of uncommitted entries", largest>>10, stuck*each>>10)
+		f.flusher.stop()
+		dir := crashImage(t, f.dir)
+		g := open(t, smallOptions(dir))
+		for id := partition.ID(1); id <= stuck; id++ {
+			if got := len(g.recovered(id).Log); got != 20 {
+				t.Errorf("%v has %d entries, want 20", id, got)
+			}
+		}
+	})
+}
+
+// TestIdleRecordProtectsLastBatch corrupts the last batch with entries after the log was idle.
+// The idle record after it must make that visible.
+func TestIdleRecordProtectsLastBatch(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := open(t, smallOptions(t.TempDir()))
+		f.write(1, f.CreatePartition(1, lineage), puts(1, 1, 10)...)
+		before := f.log.LastIndex()
+		waittest.Eventually(t, "an idle record is written", func() bool { return f.writer.lastIdle.Load() > before })
+		if got := f.log.LastIndex(); got != before+2 {
+			t.Errorf("%d batches written while idle, want 2", got-before)
+		}
+		dir := crashImage(t, f.dir)
+		path := logFiles(t, dir)[0]
+		all := batchOffsets(t, path)
+		editFile(t, path, flipBit(all[len(all)-3][1]-1))
+		wantOpenRefused(t, dir, filepath.Base(path))
+	})
+}
+
+// TestReadsDuringFlush reads keys while they are applied and flushed. Each read must find the
+// key, with a version that never goes back.
+func TestReadsDuringFlush(t *testing.T) {
+	t.Parallel()
+	f := open(t, smallOptions(t.TempDir()))
+	p := f.CreatePartition(1, lineage)
+	const keys, rounds = 50, 15
+	key := func(i uint64) []byte { return fmt.Appendf(nil, "key-%d", i) }
+	first := make([]*entry.Entry, 0, keys)
+	for i := range uint64(keys) {
+		first = append(first, put(i+1, string(key(i)), "0"))
+	}
+	f.write(1, p, first...)
+	var stop atomic.Bool
+	var readers sync.WaitGroup
+	for r := range uint64(3) {
+		readers.Go(func() {
+			last := map[uint64]uint64{}
+			for i := r; !stop.Load(); i++ {
+				k := i % keys
+				_, v, ok, err := p.Get(key(k))
+				if !ok || err != nil || v.Sequence < last[k] {
+					t.Errorf("get key %d: found %v, %v, sequence %d after %d", k, ok, err, v.Sequence, last[k])
+					return
+				}
+				last[k] = v.Sequence
+				if v, ok, err := p.Lookup(key(k)); !ok || err != nil || v.Sequence < last[k] {
+					t.Errorf("look up key %d: found %v, %v, sequence %d after %d", k, ok, err, v.Sequence, last[k])
+					return
+				}
+			}
+		})
+	}
+	n := uint64(keys)
+	for range rounds {
+		var batch []*entry.Entry
+		for i := range uint64(keys / 2) {
+			n++
+			batch = append(batch, put(n, string(key(i*2%keys)), fmt.Sprint(n)))
+		}
+		f.write(1, p, batch...)
+		if err := f.flush(1, false); err != nil {
+			t.Error(err)
+		}
+	}
+	stop.Store(true)
+	readers.Wait()
+	if f.MemtableBytes() != 0 {
+		t.Errorf("%d memtable bytes after a flush, want 0", f.MemtableBytes())
+	}
+}
+
+func TestApplyPanicsOnGap(t *testing.T) {
+	t.Parallel()
+	f := open(t, smallOptions(t.TempDir()))
+	p := f.CreatePartition(1, lineage)
+	defer func() {
+		if recover() == nil {
+			t.Error("no panic for entry 2 without entry 1")
+		}
+	}()
+	p.Apply(puts(2, 2, 1))
+}
+
+// TestFailedLogWriteStopsEngine lets a log write fail. The engine must report that once and
+// acknowledge nothing more. Reads still work.
+func TestFailedLogWriteStopsEngine(t *testing.T) {
+	t.Parallel()
+	o := smallOptions(t.TempDir())
+	var isBroken atomic.Bool
+	files := faultfiles.New()
+	files.At = func(string) error {
+		if isBroken.Load() {
+			return syscall.EIO
+		}
+		return nil
+	}
+	o.LogFiles = files
+	failed := make(chan error, 10)
+	o.OnFailure = func(err error) { failed <- err }
+	e, err := Open(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := e.CreatePartition(1, lineage)
+	synced := make(chan struct{})
+	e.Append(records(1, puts(1, 1, 1)...), func() { close(synced) })
+	<-synced
+	p.Apply(puts(1, 1, 1))
+	isBroken.Store(true)
+	for n := uint64(2); n < 5; n++ {
+		e.Append(records(1, puts(n, n, 1)...), func() { t.Error("acknowledged after a failure") })
+	}
+	if err := <-failed; err == nil {
+		t.Error("OnFailure called without an error")
+	}
+	if err := e.flush(1, false); err == nil {
+		t.Error("a flush creates a file after the log failed")
+	}
+	wantValue(t, p, "key-000001", "1", 1)
+	if err := e.flush(1, false); err != nil {
+		t.Errorf("flush after a failed one: %v", err)
+	}
+	wantValue(t, p, "key-000001", "1", 1)
+	if err := errors.Join(e.Drop(1)); !errors.Is(err, ErrClosed) {
+		t.Errorf("drop after a failed log write: %v, want ErrClosed", err)
+	}
+	if err := e.Close(); err != nil {
+		t.Errorf("close: %v", err)
+	}
+	if len(failed) > 0 {
+		t.Errorf("OnFailure called again with %v", <-failed)
+	}
+	wantValue(t, p, "key-000001", "1", 1)
+}
+
+func TestMetrics(t *testing.T) {
+	t.Parallel()
+	o := smallOptions(t.TempDir())
+	registry := prometheus.NewRegistry()
+	o.Registerer = registry
+	f := open(t, o)
+	f.write(1, f.CreatePartition(1, lineage), puts(1, 3, 10)...)
+	families, err := registry.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	found := map[string]float64{}
+	for _, m := range families {
+		found[m.GetName()] = m.GetMetric()[0].GetGauge().GetValue() + m.GetMetric()[0].GetCounter().GetValue()
+	}
+	for _, name := range []string{"holdfast_storage_log_commits_total", "holdfast_storage_log_bytes", "holdfast_storage_memtable_bytes", "holdfast_storage_log_written_bytes_total"} {
+		if found[name] <= 0 {
+			t.Errorf("%s is %v, want more than 0", name, found[name])
+		}
+	}
+	f.close()
+	open(t, o) // registers the same metrics
+}
+
+// The end of a flush may be handled after the log has the records of the partition's next replica. A received
+// snapshot is in that state until its file is renamed. The flush must not release the entries of that replica.
+func TestFlushReleasesOnlyItsGeneration(t *testing.T) {
+	t.Parallel()
+	f := open(t, smallOptions(t.TempDir()))
+	old := f.CreatePartition(1, lineage)
+	f.write(1, old, puts(1, 10, 10)...)
+	f.writer.append(appendRequest{internal: &record{kind: createdRecord, partition: 1, lineage: lineage, generation: old.generation + 1}})
+	f.sync(records(1, puts(1, 3, 10)...)...)
+	f.flusher.handleFlushDone(flushDone{id: 1, generation: old.generation, sequence: 10})
+	if kept, _ := f.retention.unflushedEntries(1); len(kept) != 3 {
+		t.Errorf("the log keeps %d entries of the new replica, want 3", len(kept))
+	}
+}
+
+// A secondary keeps the replaced entries in its heap of expiries. After a failover, no sweep goes through all.
+func TestFirstSweepIsBounded(t *testing.T) {
+	t.Parallel()
+	p := open(t, smallOptions(t.TempDir())).CreatePartition(1, lineage)
+	for _, e := range puts(1, 3*maxPops, 1) {
+		e.Key, e.Expires = []byte("session"), entry.LoggedTime(e.Sequence)
+		p.Apply([]*entry.Entry{e})
+	}
+	for sweep := 1; sweep <= 3; sweep++ {
+		if keys, err := p.Expired(3*maxPops, 10); err != nil || len(keys) != sweep/3 {
+			t.Errorf("sweep %d: got %q, %v, want the key in the third", sweep, keys, err)
+		}
+	}
+}

@@ -1,0 +1,299 @@
+package storage
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	flushTick = 20 * time.Millisecond
+	// idleFlushTick replaces flushTick while there is nothing to flush.
+	idleFlushTick = 100 * time.Millisecond
+	// minFlushPressure is the pressure below which nothing is flushed. A flush costs bbolt time
+	// for each page that it changes, so one late flush is cheaper than two early ones.
+	minFlushPressure = 0.5
+	// maxRestFactor is the rest after a flush at minFlushPressure, as a multiple of the flush's
+	// duration. At pressure 1 there is no rest.
+	maxRestFactor = 6
+	// rewritePressure is the pressure of the log from which entries that cannot be flushed are rewritten.
+	rewritePressure = 2
+	// rewriteInterval is the rest after unflushed entries were rewritten.
+	rewriteInterval = 100 * time.Millisecond
+	// flushRetryDelay is the time before a flush or a log repair that failed for lack of space is retried.
+	flushRetryDelay = time.Second
+	// measureInterval is how long a result of usefulMemory counts. With 4,096 replicas it costs more than a flush.
+	measureInterval = 250 * time.Millisecond
+	// noRepair is flusher.repairBefore while no log repair runs. No batch has this index.
+	noRepair = 0
+)
+
+// A flush costs two syncs, and writes at most the whole file. So late flushes pay only if a node has many replicas
+// or much data, and other nodes do not use all of MemtableSize. These constants are the terms of usefulMemory.
+const (
+	minUsefulMemory   = 32 << 20
+	memoryPerReplica  = 64 << 10
+	memoryPerDataByte = 2
+)
+
+// flusher flushes memtables, one at a time, and truncates the log. It has one goroutine.
+type flusher struct {
+	engine       *Engine
+	wake         chan struct{}              // wake has a token if there may be something in flushesDone
+	notBefore    time.Time                  // the flusher flushes no partition before this time
+	retryAt      map[partition.ID]time.Time // the flusher does not flush a partition before its time
+	logCorrupt   chan struct{}              // logCorrupt has a token if a log repair was requested
+	memoryLimit  int64                      // the last result of usefulMemory
+	measuredAt   time.Time                  // the time of that result
+	repairBefore uint64                     // a log repair removes the batches before this one; or noRepair
+
+	mu          sync.Mutex
+	flushesDone []flushDone // the flusher has not handled these yet
+
+	stopping sync.Once
+	quit     chan struct{} // stop closes quit, which also ends other goroutines of the engine
+	done     chan struct{}
+}
+
+func newFlusher(e *Engine) *flusher {
+	return &flusher{
+		engine: e, retryAt: map[partition.ID]time.Time{}, wake: make(chan struct{}, 1), logCorrupt: make(chan struct{}, 1),
+		quit: make(chan struct{}), done: make(chan struct{}), memoryLimit: min(minUsefulMemory, e.options.MemtableSize),
+	}
+}
+
+// stop ends the flusher after the running flush, and waits for the end.
+func (f *flusher) stop() {
+	f.stopping.Do(func() { close(f.quit) })
+	<-f.done
+}
+
+// flushDone says that a partition's file has all entries up to sequence, and that the flushed
+// record in the log is synced.
+type flushDone struct {
+	id         partition.ID
+	generation uint64
+	sequence   uint64
+}
+
+func (f *flusher) run() {
+	defer close(f.done)
+	tick := time.NewTimer(flushTick)
+	defer tick.Stop()
+	var idleEnded <-chan struct{}
+	for {
+		logCorrupt := f.logCorrupt
+		if f.repairBefore != noRepair {
+			logCorrupt = nil // each repair reserves a file, so a request waits for the end of the running repair
+		}
+		select {
+		case <-f.quit:
+			return
+		case <-f.wake:
+			f.handleFlushesDone()
+		case <-logCorrupt:
+			f.beginLogRepair()
+		case <-idleEnded:
+			idleEnded = nil
+			tick.Reset(flushTick)
+		case now := <-tick.C:
+			f.engine.writer.writeIdleRecord(now)
+			err := f.flushUntilIdle()
+			if err == nil && f.repairBefore != noRepair && !now.Before(f.notBefore) {
+				err = f.continueLogRepair()
+			}
+			if err != nil {
+				f.engine.fail(err)
+				return
+			}
+			next := f.nextTick()
+			if idleEnded = f.engine.writer.whileIdle(); idleEnded != nil && next == idleFlushTick {
+				next = restInterval
+			}
+			tick.Reset(next)
+		}
+	}
+}
+
+// nextTick returns the time until the next look at the pressure.
+func (f *flusher) nextTick() time.Duration {
+	if memory, log := f.pressure(); max(memory, log) < minFlushPressure && f.repairBefore == noRepair {
+		return idleFlushTick
+	}
+	return flushTick
+}
+
+// pressure returns how full the memory for unflushed entries and the log are. At 1 the two are as large as
+// memoryLimit and LogRetention.
+func (f *flusher) pressure() (memory, log float64) {
+	return float64(f.engine.retention.unflushedBytes.Load()) / float64(f.memoryLimit),
+		float64(f.engine.retention.bytes()) / float64(f.engine.options.LogRetention)
+}
+
+// usefulMemory returns the limit of unflushed entries in memory for the present replicas, in bytes.
+func (e *Engine) usefulMemory() int64 {
+	var sum int64
+	for _, size := range e.Sizes {
+		if sum += memoryPerReplica + memoryPerDataByte*size.Bytes; sum >= e.options.MemtableSize {
+			break
+		}
+	}
+	return min(max(sum, minUsefulMemory), e.options.MemtableSize)
+}
+
+// flushUntilIdle flushes until the pressure is low enough or a rest is due.
+func (f *flusher) flushUntilIdle() error {
+	for !time.Now().Before(f.notBefore) {
+		flushed, err := f.flushNext()
+		if err != nil || !flushed {
+			return err
+		}
+		select {
+		case <-f.quit:
+			return nil
+		default:
+			f.handleFlushesDone()
+		}
+	}
+	return nil
+}
+
+// flushNext flushes one partition if the pressure is high enough, and sets the rest after the flush.
+func (f *flusher) flushNext() (flushed bool, err error) {
+	memory, log := f.pressure()
+	if memory >= minFlushPressure && time.Since(f.measuredAt) >= measureInterval { // an idle node does not visit its replicas
+		f.memoryLimit, f.measuredAt = f.engine.usefulMemory(), time.Now()
+		memory, log = f.pressure()
+	}
+	pressure := max(memory, log)
+	if pressure < minFlushPressure {
+		return false, nil
+	}
+	id, found := partition.ID(0), false
+	if log >= min(memory, rewritePressure) {
+		_, holders := f.engine.retention.oldestHolders()
+		if id, found = f.largestHolder(holders); !found && log >= rewritePressure {
+			f.rewriteOldest()
+		}
+	}
+	if !found && memory >= minFlushPressure {
+		id, found = f.largestMemtable()
+	}
+	if !found {
+		return false, nil
+	}
+	start := time.Now()
+	if flushed, err := f.flush(id); !flushed {
+		return false, err
+	}
+	f.restFor(time.Duration(float64(time.Since(start)) * maxRestFactor * max(0, 1-pressure) / (1 - minFlushPressure)))
+	return true, nil
+}
+
+// flush flushes a partition. An error ends the engine. A flush that failed for lack of space, or
+// because of its replica, returns false.
+func (f *flusher) flush(id partition.ID) (flushed bool, err error) {
+	err = f.engine.flush(id, false)
+	switch {
+	case errors.Is(err, disk.ErrTransient):
+		if _, known := f.retryAt[id]; !known {
+			f.engine.options.Logger.Warn("flush failed; retrying until it succeeds", "partition", id.String(), "err", err)
+		}
+		f.retryAt[id] = time.Now().Add(flushRetryDelay)
+		f.restFor(rewriteInterval) // a smaller partition may fit
+		return false, nil
+	case errors.Is(err, ErrClosed), errors.Is(err, ErrNoReplica), disk.IsCorrupt(err):
+		return false, nil // corruption was reported already
+	case err != nil:
+		return false, err
+	}
+	delete(f.retryAt, id)
+	return true, nil
+}
+
+// restFor delays the next flush of any partition.
+func (f *flusher) restFor(d time.Duration) { f.notBefore = time.Now().Add(d) }
+
+// largestHolder returns the partition with the largest memtable among those whose flush helps to
+// remove the oldest log interval. holders is the result of retention.oldestHolders.
+func (f *flusher) largestHolder(holders map[partition.ID]uint64) (id partition.ID, found bool) {
+	return f.largestWhere(func(id partition.ID, p *Partition) bool {
+		lowest, ok := holders[id]
+		at, _ := p.Applied()
+		return ok && at.Sequence >= lowest
+	})
+}
+
+// largestMemtable returns the partition with the largest memtable.
+func (f *flusher) largestMemtable() (id partition.ID, found bool) {
+	return f.largestWhere(func(partition.ID, *Partition) bool { return true })
+}
+
+// largestWhere returns the partition with the largest memtable among the eligible ones that a
+// flush could write now.
+func (f *flusher) largestWhere(eligible func(partition.ID, *Partition) bool) (best partition.ID, found bool) {
+	f.engine.mu.Lock()
+	defer f.engine.mu.Unlock()
+	largest, now := int64(-1), time.Now()
+	for id, h := range f.engine.handles {
+		if h.current == nil || now.Before(f.retryAt[id]) {
+			continue
+		}
+		if bytes, unflushed := h.current.unflushedSize(); unflushed && bytes > largest && eligible(id, h.current) {
+			best, largest, found = id, bytes, true
+		}
+	}
+	return best, found
+}
+
+// handleFlushesDone releases the entries of all flushes that are done, and truncates the log if the log
+// can be shorter now.
+func (f *flusher) handleFlushesDone() {
+	f.mu.Lock()
+	done := f.flushesDone
+	f.flushesDone = nil
+	f.mu.Unlock()
+	for _, n := range done {
+		f.handleFlushDone(n)
+	}
+	if len(done) > 0 {
+		f.truncateLog()
+	}
+}
+
+// handleFlushDone releases the entries of a flush.
+func (f *flusher) handleFlushDone(n flushDone) {
+	f.engine.mu.Lock()
+	h := f.engine.handles[n.id]
+	current := h != nil && h.current != nil && h.current.generation == n.generation
+	f.engine.mu.Unlock()
+	if !current {
+		return
+	}
+	f.engine.retention.flushed(n.id, n.generation, n.sequence) // the partition may have been created again meanwhile
+	if onFlushed := f.engine.onFlushed.Load(); onFlushed != nil {
+		(*onFlushed)(n.id, n.sequence)
+	}
+}
+
+// truncateLog removes the log intervals that are not needed. The checkpoint at the start of the
+// first remaining interval stands for the removed ones, so the checkpoint must be synced before.
+func (f *flusher) truncateLog() {
+	if at := f.engine.retention.firstNeeded(); at <= f.engine.log.LastIndex() && f.engine.retention.dropBefore(at) {
+		f.truncateBefore(at)
+	}
+}
+
+// truncateBefore removes the log's files before a batch, and reports whether the removal succeeded.
+func (f *flusher) truncateBefore(first uint64) bool {
+	err := f.engine.log.TruncateBefore(first)
+	if errors.Is(err, disk.ErrTransient) {
+		f.engine.options.Logger.Warn("log not truncated; the next truncation also removes these batches", "batch", first, "err", err)
+	} else if err != nil {
+		f.engine.fail(err)
+	}
+	return err == nil
+}

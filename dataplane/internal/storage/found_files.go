@@ -1,0 +1,233 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// foundFiles are the files that Open finds in partitions/. Only the log says which files are
+// valid, and Open reads the log after the files.
+type foundFiles struct {
+	main      map[partition.ID]*foundFile
+	receiving map[partition.ID][]*foundFile
+	errs      map[partition.ID]error  // why a main file could not be opened
+	retained  map[partition.ID]uint64 // generations of lost replicas, whose files are kept
+}
+
+type foundFile struct {
+	file *partitionfile.File
+	meta partitionfile.Meta
+}
+
+var errFileMissing = errors.New("the file is missing")
+
+// readFiles opens all files in partitions/, and removes unfinished compactions.
+func readFiles(dir string, mapSize int64) (*foundFiles, error) {
+	names, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	f := &foundFiles{
+		main: map[partition.ID]*foundFile{}, receiving: map[partition.ID][]*foundFile{},
+		errs: map[partition.ID]error{}, retained: map[partition.ID]uint64{},
+	}
+	for _, n := range names {
+		if err := f.read(filepath.Join(dir, n.Name()), mapSize); err != nil {
+			return nil, errors.Join(err, f.close())
+		}
+	}
+	return f, nil
+}
+
+// read opens one file. A corrupt file is no error: its replica is lost, or its snapshot was not
+// finished.
+func (f *foundFiles) read(path string, mapSize int64) error {
+	if strings.HasSuffix(path, compactingSuffix) {
+		return os.Remove(path)
+	}
+	id, receiving, ok := parseFileName(filepath.Base(path))
+	if !ok {
+		return nil
+	}
+	opened, err := partitionfile.Open(path, mapSize)
+	switch {
+	case errors.Is(err, ErrUnsupportedFormat):
+		return err
+	case errors.Is(err, disk.ErrTransient):
+		return fmt.Errorf("%w; the file is not corrupt and its replica is not lost: remove the cause and start again", err)
+	case err != nil && receiving:
+		// The snapshot is unfinished, and removeUnclaimed removes its file.
+	case err != nil:
+		f.errs[id] = err
+	case receiving:
+		f.receiving[id] = append(f.receiving[id], &foundFile{opened, opened.Meta()})
+	default:
+		f.main[id] = &foundFile{opened, opened.Meta()}
+	}
+	return nil
+}
+
+// parseFileName returns the partition that a file in partitions/ belongs to. receiving is true
+// for the file of a snapshot that was being received.
+func parseFileName(name string) (id partition.ID, receiving, ok bool) {
+	base, rest, found := strings.Cut(name, ".db")
+	n, err := strconv.ParseUint(base, 10, 32)
+	if !found || err != nil || partitionPath("", partition.ID(n)) != base+".db" {
+		return 0, false, false
+	}
+	if rest == "" {
+		return partition.ID(n), false, true
+	}
+	return partition.ID(n), true, strings.HasPrefix(rest, ".") && strings.HasSuffix(rest, ".receiving")
+}
+
+// applied returns the last sequence in the file of a generation; 0 if there is no such file.
+func (f *foundFiles) applied(id partition.ID, generation uint64) uint64 {
+	if found := f.find(id, generation); found != nil {
+		return found.meta.Applied.Sequence
+	}
+	return 0
+}
+
+func (f *foundFiles) find(id partition.ID, generation uint64) *foundFile {
+	if m := f.main[id]; m != nil && m.meta.Generation == generation {
+		return m
+	}
+	for _, r := range f.receiving[id] {
+		if r.meta.Generation == generation {
+			return r
+		}
+	}
+	return nil
+}
+
+// logEnd returns the highest log index that a file of this store records.
+func (f *foundFiles) logEnd(store partition.StoreID) (end uint64) {
+	for _, m := range f.main {
+		if m.meta.Store == store {
+			end = max(end, m.meta.LogEnd)
+		}
+	}
+	return end
+}
+
+// claim syncs and returns the file of a replica; nil if the replica has none. claim finishes an installation
+// that a crash interrupted: if the log has the installed record, the received file gets its final
+// name.
+func (f *foundFiles) claim(dir string, meta replicaMeta) (*foundFile, error) {
+	found := f.find(meta.partition, meta.generation)
+	if found == nil {
+		return nil, nil
+	}
+	// A transaction of a process that crashed may be in the file and not on disk.
+	if err := found.file.Sync(); err != nil {
+		return nil, err
+	}
+	if found.meta.Applied.Sequence > meta.flushed.Sequence { // the log does not say that the last flush was synced
+		if err := found.file.RewriteMetaPages(); err != nil {
+			return nil, err
+		}
+	}
+	if found == f.main[meta.partition] {
+		delete(f.main, meta.partition)
+		return found, nil
+	}
+	if !meta.hasFile {
+		return nil, nil // the crash came before the installed record
+	}
+	if err := f.install(dir, meta.partition, found); err != nil {
+		return nil, err
+	}
+	return found, nil
+}
+
+// install renames a received file to the partition's path, and closes the earlier file.
+func (f *foundFiles) install(dir string, id partition.ID, found *foundFile) error {
+	if err := found.file.Rename(partitionPath(dir, id)); err != nil {
+		return err
+	}
+	if err := disk.SyncDir(dir); err != nil {
+		return err
+	}
+	if old := f.main[id]; old != nil {
+		delete(f.main, id)
+		if err := old.file.Close(); err != nil {
+			return err
+		}
+	}
+	for i, r := range f.receiving[id] {
+		if r == found {
+			f.receiving[id] = append(f.receiving[id][:i:i], f.receiving[id][i+1:]...)
+		}
+	}
+	return nil
+}
+
+// missingReason returns why no file could be claimed for a replica that must have one.
+func (f *foundFiles) missingReason(id partition.ID) error {
+	if err := f.errs[id]; err != nil {
+		return err
+	}
+	if m := f.main[id]; m != nil {
+		return fmt.Errorf("the file has generation %d, of another replica", m.meta.Generation)
+	}
+	return errFileMissing
+}
+
+// retain keeps the file of a lost replica for inspection. The file may be a received file with an
+// installed record in the log.
+func (f *foundFiles) retain(id partition.ID, generation uint64) { f.retained[id] = generation }
+
+// removeUnclaimed removes the files that no replica uses: those of dropped and replaced replicas,
+// and of unfinished snapshots.
+func (f *foundFiles) removeUnclaimed(dir string, handles map[partition.ID]*partitionHandle, logger *slog.Logger) error {
+	if err := f.close(); err != nil {
+		return err
+	}
+	names, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	for _, n := range names {
+		id, receiving, ok := parseFileName(n.Name())
+		if !ok {
+			continue
+		}
+		if generation, kept := f.retained[id]; kept && (!receiving || filepath.Join(dir, n.Name()) == receivingPath(dir, id, generation)) {
+			continue
+		}
+		if h := handles[id]; !receiving && h != nil && h.fileGeneration != noFile {
+			continue
+		}
+		logger.Info("removing a partition file that no replica uses", "partition", id.String(), "file", n.Name())
+		if err := os.Remove(filepath.Join(dir, n.Name())); err != nil {
+			return err
+		}
+	}
+	return disk.SyncDir(dir)
+}
+
+// close closes the files that were not claimed.
+func (f *foundFiles) close() error {
+	var errs []error
+	for _, m := range f.main {
+		errs = append(errs, m.file.Close())
+	}
+	for _, list := range f.receiving {
+		for _, r := range list {
+			errs = append(errs, r.file.Close())
+		}
+	}
+	clear(f.main)
+	clear(f.receiving)
+	return errors.Join(errs...)
+}

@@ -1,0 +1,177 @@
+// Package disk has what the packages of storage share: the kinds of their errors, a few encodings,
+// and durable operations on files and directories. It knows no format of a whole file.
+package disk
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+var (
+	// ErrCorrupt marks data that is not what was written. The error that wraps ErrCorrupt names the
+	// file.
+	ErrCorrupt = errors.New("corrupt")
+	// ErrUnsupportedFormat marks data that a version of Holdfast with another format wrote.
+	ErrUnsupportedFormat = errors.New("written by another version of holdfast")
+	// ErrClosed is the error of an operation on something that has ended.
+	ErrClosed = errors.New("storage is closed")
+	// ErrTransient marks an operation that failed for a reason outside its data: no disk space,
+	// memory or file descriptors, or a lock of another process. Nothing is corrupt, so the caller can
+	// retry the operation.
+	ErrTransient = errors.New("not possible now")
+)
+
+// IsFull reports whether an operation failed for lack of disk space.
+func IsFull(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}
+
+// IsExhausted reports whether the system ran out of disk space, memory or file descriptors, which
+// may become free again.
+func IsExhausted(err error) bool {
+	for _, errno := range []syscall.Errno{
+		syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE,
+	} {
+		if errors.Is(err, errno) {
+			return true
+		}
+	}
+	return false
+}
+
+// MarkTransient wraps an error of an exhausted resource in ErrTransient, unless a sync failed.
+// After a failed sync the system may have dropped the data, and the next sync would succeed all the same.
+func MarkTransient(err error) error {
+	var path *fs.PathError
+	if IsExhausted(err) && !errors.Is(err, ErrTransient) && !(errors.As(err, &path) && path.Op == "sync") {
+		return fmt.Errorf("%w: %w", ErrTransient, err)
+	}
+	return err
+}
+
+// IsCorrupt reports whether an error wraps ErrCorrupt.
+func IsCorrupt(err error) bool { return errors.Is(err, ErrCorrupt) }
+
+// The log's records and the partitions' files have these encodings. Fixed-size integers
+// are little-endian. "uvarint" is a varint of 1 to 10 bytes in its shortest form.
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// Checksum returns the CRC-32C of b.
+func Checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
+
+// ExtendChecksum returns the CRC-32C of the bytes that sum covers, followed by b.
+func ExtendChecksum(sum uint32, b []byte) uint32 { return crc32.Update(sum, castagnoli, b) }
+
+// AppendChecksum appends the checksum of dst[start:], 4 bytes. VerifyChecksum removes the checksum.
+func AppendChecksum(dst []byte, start int) []byte {
+	return binary.LittleEndian.AppendUint32(dst, Checksum(dst[start:]))
+}
+
+// VerifyChecksum returns b without the checksum at its end. The error names what was read.
+func VerifyChecksum(b []byte, what string) ([]byte, error) {
+	if len(b) < 4 {
+		return nil, fmt.Errorf("%s: %w: truncated to %d bytes", what, ErrCorrupt, len(b))
+	}
+	body := b[:len(b)-4]
+	if binary.LittleEndian.Uint32(b[len(body):]) != Checksum(body) {
+		return nil, fmt.Errorf("%s: %w: wrong checksum", what, ErrCorrupt)
+	}
+	return body, nil
+}
+
+// ReadPartition reads the ID of a partition (uvarint).
+func ReadPartition(r *codec.Reader) partition.ID {
+	v := r.Uvarint("partition")
+	if v > math.MaxUint32 {
+		r.Fail("partition")
+	}
+	return partition.ID(v)
+}
+
+// AppendPosition appends a position: sequence (uvarint), epoch (uvarint).
+func AppendPosition(dst []byte, p entry.Position) []byte {
+	dst = binary.AppendUvarint(dst, p.Sequence)
+	return binary.AppendUvarint(dst, uint64(p.Epoch))
+}
+
+// ReadPosition reads what AppendPosition wrote.
+func ReadPosition(r *codec.Reader) entry.Position {
+	return entry.Position{Sequence: r.Uvarint("sequence"), Epoch: partition.Epoch(r.Uvarint("epoch"))}
+}
+
+// JoinClose closes c, and returns err together with the error of Close.
+func JoinClose(err error, c io.Closer) error { return errors.Join(err, c.Close()) }
+
+// SyncDir makes the names in a directory durable.
+func SyncDir(path string) error {
+	d, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return JoinClose(d.Sync(), d)
+}
+
+// MakeDir creates a directory and its parents, if they are missing, and syncs their names.
+func MakeDir(path string) error {
+	parent := filepath.Dir(path)
+	if _, err := os.Stat(parent); errors.Is(err, fs.ErrNotExist) {
+		if err := MakeDir(parent); err != nil {
+			return err
+		}
+	}
+	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return SyncDir(parent)
+}
+
+// Create creates a file of size zeros, in place of any file at the path, and reserves the file's disk
+// space. Create syncs nothing. If the space cannot be reserved, Create removes the file.
+func Create(path string, size int64) (*os.File, error) {
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
+	if err != nil || size == 0 {
+		return f, err
+	}
+	if err = reserveBlocks(f.Fd(), size); err != nil {
+		err = &fs.PathError{Op: "allocate", Path: path, Err: err}
+	} else {
+		err = f.Truncate(size)
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.Close(), os.Remove(path))
+	}
+	return f, nil
+}
+
+// WriteFileAtomic replaces a file's content. After a crash the file has all of the old content or
+// all of the new. Once WriteFileAtomic has returned nil, the file has the new content.
+func WriteFileAtomic(path string, content []byte) error {
+	temporary := path + ".tmp"
+	f, err := os.OpenFile(temporary, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	if _, err := f.Write(content); err != nil {
+		return JoinClose(err, f)
+	}
+	if err := JoinClose(f.Sync(), f); err != nil {
+		return err
+	}
+	if err := os.Rename(temporary, path); err != nil {
+		return err
+	}
+	return SyncDir(filepath.Dir(path))
+}

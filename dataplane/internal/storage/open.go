@@ -1,0 +1,127 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Open opens a data directory, and creates the directory if it is missing. Engine.TakeRecovered and
+// Engine.LostReplicas return the replicas that Open found; all their data is synced.
+//
+// A corrupt partition file makes one replica lost. A corrupt log, which may have lost
+// acknowledged records of any partition, is an error that wraps ErrCorrupt, names the file and
+// says what to do.
+func Open(o Options) (*Engine, error) {
+	o, err := o.withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	if err := disk.MakeDir(o.Dir); err != nil {
+		return nil, fmt.Errorf("open data directory: %w", err)
+	}
+	if fitted := partitionfile.FitAddressSpace(o.AddressSpace); fitted < o.AddressSpace {
+		o.Logger.Info("the system limits the address space; partition files get smaller memory maps", "bytes", fitted)
+		o.AddressSpace = fitted
+	}
+	e := &Engine{
+		options: o, manifest: newManifest(), retention: newRetention(),
+		handles: map[partition.ID]*partitionHandle{},
+	}
+	if e.lock, err = lockDir(o.Dir); err != nil {
+		return nil, err
+	}
+	if err := e.load(); err != nil {
+		retry, err := e.closeAfterFailedLoad(err)
+		if retry {
+			return Open(o)
+		}
+		return nil, err
+	}
+	e.start()
+	return e, nil
+}
+
+// load reads the directory and prepares all components. It starts no goroutine.
+func (e *Engine) load() (err error) {
+	o := &e.options
+	var found bool
+	if e.identity, found, err = readIdentity(o.Dir, o.NodeID); err != nil {
+		return err
+	}
+	e.identity.releaseReserve = e.releaseReserve
+	raise(&e.levels.stored, e.identity.get().Level)
+	if !found {
+		if err := e.createLog(); err != nil {
+			return err
+		}
+	}
+	if err := e.recoverReplicas(); err != nil {
+		return err
+	}
+	e.metrics = newMetrics(o.Registerer)
+	e.writer = newLogWriter(e.log, e.manifest, e.retention, e.metrics, e.fail)
+	e.writer.onBlocked, e.writer.beforeWrite = e.onLogBlocked, e.storeQueuedLevel
+	e.flusher = newFlusher(e)
+	e.compactor = newCompactor(e)
+	e.backpressure.setLimit(max(o.MemtableSize, o.LogRetention))
+	if err := e.recordWatchedPaths(); err != nil {
+		return err
+	}
+	e.enforceQuarantineLimit()
+	e.measureDisk()
+	if err := e.identity.update(func(s *storeState) error {
+		s.nextIncarnation()
+		s.LogEnd = e.log.LastIndex()
+		return nil
+	}); err != nil {
+		return err
+	}
+	return e.metrics.register(e)
+}
+
+// closeAfterFailedLoad closes what load opened. retry is true if load failed because the disk was
+// full, and the reserve has been freed.
+func (e *Engine) closeAfterFailedLoad(err error) (retry bool, _ error) {
+	errs := []error{err, e.closeFiles()}
+	if e.metrics != nil {
+		e.metrics.registry.Close()
+	}
+	if e.log != nil {
+		errs = append(errs, e.log.Close())
+	}
+	retry = errors.Is(err, disk.ErrTransient) && disk.IsFull(err) && e.releaseReserve()
+	return retry, errors.Join(append(errs, e.lock.Unlock())...)
+}
+
+// start starts the engine's goroutines. All these goroutines end in Close.
+func (e *Engine) start() {
+	e.tasks.Go(e.writer.run)
+	e.tasks.Go(e.flusher.run)
+	e.tasks.Go(func() { e.watchDisk(e.flusher.quit) })
+	e.tasks.Go(e.compactor.run)
+	if e.options.ScrubRate > 0 {
+		scrub := scrubber{engine: e, rate: e.options.ScrubRate, quit: e.flusher.quit}
+		e.tasks.Go(scrub.run)
+	}
+}
+
+// createLog creates the log of a new store. It refuses a directory that has data but no store.json:
+// the identity of the data is lost.
+func (e *Engine) createLog() error {
+	files, err := filepath.Glob(filepath.Join(e.partitionsDir(), "*.db"))
+	if err != nil {
+		return err
+	}
+	if len(files) > 0 {
+		err = fmt.Errorf("it has %s", files[0])
+	} else if err = wal.Create(e.options.logOptions(e.identity.get().LogSalt), appendRecord(beginBatch(nil), &record{kind: checkpointRecord})); !errors.Is(err, wal.ErrNotEmpty) {
+		return err
+	}
+	return fmt.Errorf("data directory %s is %w: %w, but %s is missing; %s", e.options.Dir, ErrCorrupt, err, storeFile, corruptLogHelp)
+}

@@ -1,0 +1,177 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Options configure an Engine. A zero field means its default. Sizes are in bytes, rates in bytes
+// a second.
+type Options struct {
+	// Dir is the node's data directory. Open creates the directory if it is missing.
+	Dir string
+	// NodeID is the node's ID. Open refuses the directory of another node.
+	NodeID partition.NodeID
+
+	// MemtableSize limits the unflushed entries in memory. Flushes begin at half of the limit, and run
+	// without a pause above the limit. With few replicas and little data the engine uses a lower limit. Default 256 MiB.
+	MemtableSize int64
+	// LogRetention limits the size of the shared log in the same way, because the log can be
+	// truncated after flushes. Default 256 MiB.
+	LogRetention int64
+	// DiskReserve is the free disk space below which DiskFull returns true. Default 512 MiB.
+	DiskReserve int64
+	// DiskResume is the free disk space from which DiskFull returns false again. Default 5/4 of
+	// DiskReserve.
+	DiskResume int64
+	// ScrubRate limits how fast stored data is read and verified. Default 2 MiB/s. A negative
+	// rate disables the scrub.
+	ScrubRate int64
+	// CompactRate limits how fast compactions write. Default 16 MiB/s. With a negative rate only
+	// Compact starts compactions.
+	CompactRate int64
+	// QuarantineLimit limits the size of all quarantined files. The oldest are removed first.
+	// Default 1 GiB.
+	QuarantineLimit int64
+	// IsWhole reports whether a partition has all its replicas in sync. Until then its quarantined files may be
+	// the last copy, and are not removed. Default: always true.
+	IsWhole func(partition.ID) bool
+	// AddressSpace is divided among the cluster's partitions, for the memory maps of their files.
+	// Addresses take no memory. Open halves the size while the system refuses that size. Default 16 TiB.
+	AddressSpace int64
+
+	// History keeps the entries that the replicas apply, for watches. Default: they are not kept.
+	History *history.Log
+
+	// FreeSpace returns the free bytes on the disk of a directory. Default: FreeSpace of this
+	// package.
+	FreeSpace func(dir string) (int64, error)
+	// Logger takes log messages. Default: none are logged.
+	Logger *slog.Logger
+	// Registerer takes the metrics. Default: they are not exported.
+	Registerer prometheus.Registerer
+
+	// OnFailure is called once, when the log or a partition file could not be written or synced,
+	// or the data directory was removed. The process must then end and restart from disk.
+	// OnFailure must not block or call the engine. Default: panic.
+	OnFailure func(error)
+	// OnCorruption is called for each operation that finds a partition's file corrupt. OnCorruption must
+	// not block. Default: the operation only returns the error.
+	OnCorruption func(partition.ID, error)
+
+	// LogFiles is the file system of the shared log. Default: the operating system's. Tests
+	// inject faults with faultfiles.Files.
+	LogFiles wal.FileSystem
+	// syncPartitionsDir makes the names in partitions/ durable. Default: disk.SyncDir.
+	syncPartitionsDir func(dir string) error
+	// flushStepBytes limits the pages that one transaction of a flush changes. Default 32 MiB.
+	flushStepBytes int64
+	// logFileBytes is the size of a file of the log. Default: LogRetention/32, from 4 KiB to 32 MiB.
+	logFileBytes int64
+	// reserveFileBytes is the size of the reserve file. Default: the largest file of the log, and 256 KiB
+	// for the other files that a start writes.
+	reserveFileBytes int64
+}
+
+const (
+	defaultMemtableSize     = 256 << 20
+	defaultLogRetention     = 256 << 20
+	defaultDiskReserve      = 512 << 20
+	defaultScrubRate        = 2 << 20
+	defaultCompactRate      = 16 << 20
+	defaultQuarantineLimit  = 1 << 30
+	defaultAddressSpace     = 16 << 40
+	defaultFlushStepBytes   = 32 << 20
+	defaultReserveFileBytes = maxLogFileBytes + 256<<10
+
+	minLogFileBytes = 4 << 10
+	maxLogFileBytes = 32 << 20
+)
+
+// withDefaults fills in the defaults. Its error lists everything that is wrong.
+func (o Options) withDefaults() (Options, error) {
+	var faults []error
+	if o.Dir == "" {
+		faults = append(faults, errors.New("the data directory is not set"))
+	}
+	if o.NodeID == "" {
+		faults = append(faults, errors.New("the node ID is not set"))
+	}
+	for _, v := range []struct {
+		name  string
+		value *int64
+		unset int64
+	}{
+		{"memtable size", &o.MemtableSize, defaultMemtableSize},
+		{"log retention", &o.LogRetention, defaultLogRetention},
+		{"size of a flush step", &o.flushStepBytes, defaultFlushStepBytes},
+		{"size of the reserve file", &o.reserveFileBytes, defaultReserveFileBytes},
+		{"disk reserve", &o.DiskReserve, defaultDiskReserve},
+		{"quarantine limit", &o.QuarantineLimit, defaultQuarantineLimit},
+		{"address space", &o.AddressSpace, defaultAddressSpace},
+	} {
+		if *v.value < 0 {
+			faults = append(faults, fmt.Errorf("%s is %d bytes, must not be negative", v.name, *v.value))
+		}
+		if *v.value == 0 {
+			*v.value = v.unset
+		}
+	}
+	if o.DiskResume == 0 {
+		o.DiskResume = o.DiskReserve + o.DiskReserve/4
+	}
+	if o.DiskResume < o.DiskReserve {
+		faults = append(faults, fmt.Errorf("disk resume is %d bytes, must be at least the disk reserve, %d bytes", o.DiskResume, o.DiskReserve))
+	}
+	if o.logFileBytes == 0 {
+		o.logFileBytes = min(max(o.LogRetention/32, minLogFileBytes), maxLogFileBytes)
+	}
+	if o.ScrubRate == 0 {
+		o.ScrubRate = defaultScrubRate
+	}
+	if o.CompactRate == 0 {
+		o.CompactRate = defaultCompactRate
+	}
+	if len(faults) > 0 {
+		return o, fmt.Errorf("storage options: %w", errors.Join(faults...))
+	}
+	return o.withDefaultHooks(), nil
+}
+
+func (o Options) withDefaultHooks() Options {
+	if o.FreeSpace == nil {
+		o.FreeSpace = FreeSpace
+	}
+	if o.LogFiles == nil {
+		o.LogFiles = wal.OS{}
+	}
+	if o.syncPartitionsDir == nil {
+		o.syncPartitionsDir = disk.SyncDir
+	}
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	if o.OnFailure == nil {
+		o.OnFailure = func(err error) { panic(err) }
+	}
+	if o.IsWhole == nil {
+		o.IsWhole = func(partition.ID) bool { return true }
+	}
+	if o.OnCorruption == nil {
+		o.OnCorruption = func(partition.ID, error) {}
+	}
+	return o
+}
+
+func (o *Options) logOptions(salt uint64) wal.Options {
+	return wal.Options{Dir: filepath.Join(o.Dir, "log"), Salt: salt, FileSize: o.logFileBytes, FS: o.LogFiles, Logger: o.Logger}
+}

@@ -1,0 +1,330 @@
+package storage
+
+import (
+	"bytes"
+	"container/heap"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidwall/btree"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Partition is the applied state of one replica: memtables, and the partition's file below the memtables.
+// It implements replica.State. One goroutine calls Apply and Expired; all other methods are safe
+// for concurrent use.
+type Partition struct {
+	id           partition.ID
+	generation   uint64
+	total        *atomic.Int64 // size of all memtables of the engine, in bytes
+	onCorruption func(partition.ID, error)
+	history      *history.History
+
+	mu           sync.RWMutex   // guards the fields below
+	mutable      memtable       // Apply puts the entries here
+	immutable    memtable       // the running flush writes this memtable; it is empty between flushes
+	applied      entry.Position // the last applied entry
+	flushed      entry.Position // the last entry in the file
+	loggedTime   entry.LoggedTime
+	loggedSince  time.Time // when the partition's logged time was loggedTime
+	hash         uint64    // rolling hash of all applied entries
+	requests     partitionfile.Requests
+	fileExpiries partitionfile.ExpiryScan
+	fileStats    partitionfile.DataStats // the file had these when the last flush ended
+	cachedUntil  time.Time               // the page cache is taken to have the whole file until then
+	flushCount   uint64                  // how many flushes have ended
+	postponed    *flushBatch             // a failed flush that is to be retried
+	flushErr     error                   // why no flush is possible any more
+	file         *partitionfile.File     // the file is nil until the first flush
+	retired      bool                    // the replica was dropped or replaced, and total does not count its memtables
+}
+
+// memtable has what was applied since a flush began.
+type memtable struct {
+	entries     map[string]*entry.Entry     // the latest entry of each key; keys alias the entries
+	sorted      *btree.BTreeG[*entry.Entry] // the same entries by key, for scans; nil until sort is called
+	log         []*entry.Entry              // all applied entries, in order, for the steps of a flush
+	bytes       int64                       // memory of log, with its replaced entries, and of idempotency
+	idempotency partitionfile.IdempotencyResults
+	expiries    expiryHeap
+	change      sizeChange
+}
+
+// put sets the latest entry of a key.
+func (t *memtable) put(e *entry.Entry) {
+	t.change.record(t.entries[string(e.Key)], e)
+	t.entries[e.KeyString()] = e
+	if t.sorted != nil {
+		t.sorted.Set(e)
+	} else if len(t.entries) > maxUnsorted {
+		t.sort()
+	}
+	if e.Expires != partitionfile.Never {
+		heap.Push(&t.expiries, e)
+	}
+}
+
+// maxUnsorted is how many entries a memtable leaves unsorted until a scan needs their order. Sorting each entry
+// at once takes a tenth of the processor time of a PUT in a batch, and a flush sorts the keys itself.
+// Sorting maxUnsorted entries for a scan takes about 1 ms, and blocks the partition.
+const maxUnsorted = 4096
+
+// sort sorts the entries. From then on, put keeps them sorted.
+func (t *memtable) sort() {
+	if t.sorted != nil || len(t.entries) == 0 {
+		return
+	}
+	less := func(a, b *entry.Entry) bool { return bytes.Compare(a.Key, b.Key) < 0 }
+	t.sorted = btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})
+	for _, e := range slices.SortedFunc(maps.Values(t.entries), func(a, b *entry.Entry) int { return bytes.Compare(a.Key, b.Key) }) {
+		t.sorted.Load(e)
+	}
+}
+
+func newPartition(id partition.ID, generation uint64, total *atomic.Int64, o *Options) *Partition {
+	return &Partition{
+		id: id, generation: generation, total: total, onCorruption: o.OnCorruption, history: o.History.Begin(0),
+		mutable: memtable{entries: map[string]*entry.Entry{}}, requests: partitionfile.NewRequests(),
+	}
+}
+
+// lookupMemory returns the latest entry of a key in the memtables. If there is none, lookupMemory returns
+// the file to look in, which may be nil.
+func (p *Partition) lookupMemory(key []byte) (*entry.Entry, *partitionfile.File) {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	if e := p.mutable.entries[string(key)]; e != nil {
+		return e, nil
+	}
+	if e := p.immutable.entries[string(key)]; e != nil {
+		return e, nil
+	}
+	return nil, p.file
+}
+
+// Lookup returns the version of a key's value; false if the key has none.
+func (p *Partition) Lookup(key []byte) (entry.Version, bool, error) {
+	for {
+		e, f := p.lookupMemory(key)
+		if e != nil {
+			return e.Version(), e.Kind == entry.Put, nil
+		}
+		if f == nil {
+			return entry.Version{}, false, nil
+		}
+		version, found, err := f.Lookup(key)
+		if p.wasCompacted(f, err) {
+			continue
+		}
+		return version, found, p.reportError("look up", err)
+	}
+}
+
+// IsInMemory reports whether Lookup and Get answer for the key without a wait for the disk: from a memtable, or
+// from a small file that a flush has just rewritten.
+func (p *Partition) IsInMemory(key []byte) bool {
+	p.mu.RLock()
+	cached := time.Until(p.cachedUntil) > 0
+	p.mu.RUnlock()
+	if cached {
+		return true
+	}
+	e, f := p.lookupMemory(key)
+	return e != nil || f == nil
+}
+
+// Get returns a key's value and its version; false if the key has none. The caller must not
+// change the value.
+func (p *Partition) Get(key []byte) ([]byte, entry.Version, bool, error) {
+	value, _, version, found, err := p.GetUpTo(key, partitionfile.AnySize)
+	return value, version, found, err
+}
+
+// GetUpTo is Get for a caller with memory for a value of maxSize bytes, or partitionfile.AnySize. For a
+// larger value GetUpTo returns the size instead, and allocates nothing.
+func (p *Partition) GetUpTo(key []byte, maxSize int) (value []byte, size int, version entry.Version, found bool, err error) {
+	for {
+		e, f := p.lookupMemory(key)
+		if e != nil {
+			value, version = e.Value, e.Version()
+			if maxSize != partitionfile.AnySize && len(value) > maxSize {
+				value, size = nil, len(value)
+			}
+			return value, size, version, e.Kind == entry.Put, nil
+		}
+		if f == nil {
+			return nil, 0, entry.Version{}, false, nil
+		}
+		value, size, version, found, err = f.Get(key, maxSize)
+		if p.wasCompacted(f, err) {
+			continue
+		}
+		return value, size, version, found, p.reportError("read", err)
+	}
+}
+
+// wasCompacted reports whether an operation on f failed only because a compaction has replaced f.
+// The caller repeats the operation with the new file.
+func (p *Partition) wasCompacted(f *partitionfile.File, err error) bool {
+	if err == nil || !partitionfile.IsClosed(err) && !errors.Is(err, ErrClosed) {
+		return false
+	}
+	now := p.currentFile()
+	return now != nil && now != f
+}
+
+// currentFile returns the partition's file; nil if the partition has none or is retired.
+func (p *Partition) currentFile() *partitionfile.File {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	if p.retired {
+		return nil
+	}
+	return p.file
+}
+
+// IsCorrupt reports whether an operation has found this replica's file corrupt.
+func (p *Partition) IsCorrupt() bool {
+	f := p.currentFile()
+	return f != nil && f.IsCorrupt()
+}
+
+// ForgetDamage implements replica.State. A file that a flush has found corrupt is not flushed before a restart, so
+// ForgetDamage reports that damage again.
+func (p *Partition) ForgetDamage() {
+	if f := p.currentFile(); f != nil {
+		f.ClearCorrupt()
+	}
+	_ = p.reportError("clear the mark", p.flushFault()) // corruption goes to Options.OnCorruption
+}
+
+// reportError adds the operation to an error. If the error is corruption, reportError calls
+// Options.OnCorruption.
+func (p *Partition) reportError(operation string, err error) error {
+	if err == nil {
+		return nil
+	}
+	err = fmt.Errorf("%s in %s: %w", operation, p.id, err)
+	if disk.IsCorrupt(err) {
+		if f := p.currentFile(); f != nil { // otherwise the partition has another replica by now
+			f.NoteError(err)
+			p.onCorruption(p.id, err)
+		}
+	}
+	return err
+}
+
+// Request returns the result of an applied request. forgotten is true if the request is older
+// than the lowest open one of its origin, so that its result is not known any more.
+func (p *Partition) Request(id entry.RequestID) (result entry.Result, applied, forgotten bool) {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return p.requests.Lookup(id)
+}
+
+// Applied returns the position of the last applied entry, and the rolling hash of all applied
+// entries. The hash is the same on every replica.
+func (p *Partition) Applied() (at entry.Position, hash uint64) {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return p.applied, p.hash
+}
+
+// Hash implements replica.State.
+func (p *Partition) Hash() uint64 {
+	_, hash := p.Applied()
+	return hash
+}
+
+// Logged returns the logged time of the applied state.
+func (p *Partition) Logged() entry.LoggedTime {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return p.loggedTime
+}
+
+// LoggedNow returns about what the partition's logged time is now: the time since the last entry is
+// added.
+func (p *Partition) LoggedNow() entry.LoggedTime {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	if p.loggedSince.IsZero() {
+		return p.loggedTime
+	}
+	return p.loggedTime + entry.LoggedTime(time.Since(p.loggedSince)/time.Millisecond)
+}
+
+// SetLoggedNow corrects LoggedNow until the next entry.
+func (p *Partition) SetLoggedNow(t entry.LoggedTime) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.loggedSince = time.Now().Add(-time.Duration(max(t, p.loggedTime)-p.loggedTime) * time.Millisecond)
+}
+
+// Apply applies committed entries, in order and without gaps. Reads see the entries when Apply returns. Apply
+// panics on a gap, which is a bug of the caller that would corrupt the state.
+func (p *Partition) Apply(entries []*entry.Entry) {
+	p.apply(entries)
+	p.history.Add(entries)
+}
+
+// History returns the newest applied entries.
+func (p *Partition) History() *history.History { return p.history }
+
+func (p *Partition) apply(entries []*entry.Entry) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var grown int64
+	for _, e := range entries {
+		if e.Sequence != p.applied.Sequence+1 {
+			panic(fmt.Sprintf("storage: %s: entry %d applied after %d", p.id, e.Sequence, p.applied.Sequence))
+		}
+		p.applied, p.loggedTime = e.Position, max(p.loggedTime, e.LoggedAt)
+		p.hash = partitionfile.NextHash(p.hash, e)
+		p.requests.Record(e)
+		grown += unflushedCost(e) + p.mutable.idempotency.Remember(e)
+		for i := range e.WriteCount() {
+			p.mutable.put(e.Write(i))
+		}
+	}
+	p.mutable.log = append(p.mutable.log, entries...)
+	p.loggedSince = time.Now()
+	p.mutable.bytes += grown
+	if !p.retired {
+		p.total.Add(grown)
+	}
+}
+
+// IdempotencyResult returns the result of an applied request with an Idempotency-Key; false if
+// there is none, or if it is forgotten.
+func (p *Partition) IdempotencyResult(id entry.IdempotencyID) (r entry.IdempotencyResult, found bool, err error) {
+	for {
+		p.mu.RLock()
+		r, found = p.mutable.idempotency[id]
+		if !found {
+			r, found = p.immutable.idempotency[id]
+		}
+		logged, f := p.loggedTime, p.file
+		p.mu.RUnlock()
+		if !found && f != nil {
+			r, found, err = f.IdempotencyResult(id)
+			if p.wasCompacted(f, err) {
+				continue
+			}
+			if err != nil {
+				return entry.IdempotencyResult{}, false, p.reportError("look up an idempotency key", err)
+			}
+		}
+		return r, found && r.LoggedAt+entry.IdempotencyRetention > logged, nil
+	}
+}

@@ -1,0 +1,213 @@
+package storage
+
+import (
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+)
+
+// TestMemtableBytesAreReleased checks that a dropped partition leaves no memtable bytes counted,
+// in whatever order flush and drop end.
+func TestMemtableBytesAreReleased(t *testing.T) {
+	t.Parallel()
+	type flushedPartition struct {
+		*Partition
+		b flushBatch
+	}
+	apply := func(p *flushedPartition) { p.Apply(puts(p.applied.Sequence+1, p.applied.Sequence+3, 100)) }
+	begin := func(p *flushedPartition) { p.b, _ = p.beginFlush(true) }
+	finish := func(p *flushedPartition) { p.finishFlush(nil, &p.b) }
+	retire := func(p *flushedPartition) { p.retire() }
+	for name, steps := range map[string][]func(*flushedPartition){
+		"dropped":                                 {apply, retire},
+		"flushed, then dropped":                   {apply, begin, finish, retire},
+		"dropped during a flush":                  {apply, begin, retire, finish},
+		"dropped during a flush and more entries": {apply, begin, apply, retire, finish},
+		"applied to after the drop":               {apply, retire, apply},
+		"dropped twice":                           {apply, retire, retire},
+	} {
+		var total atomic.Int64
+		p := &flushedPartition{Partition: newPartition(1, 1, &total, &Options{})}
+		for _, step := range steps {
+			step(p)
+		}
+		if n := total.Load(); n != 0 {
+			t.Errorf("%s: %d bytes still counted, want 0", name, n)
+		}
+	}
+}
+
+// TestGetUpToOmitsLongValue reads a value with limits above and below its size, from the memtable
+// and from the file.
+func TestGetUpToOmitsLongValue(t *testing.T) {
+	t.Parallel()
+	f := open(t, smallOptions(t.TempDir()))
+	p := f.CreatePartition(1, lineage)
+	value := strings.Repeat("v", 100)
+	f.write(1, p, put(1, "key", value))
+	for _, where := range []string{"memtable", "file"} {
+		for maxSize, want := range map[int]string{0: value, 100: value, 99: ""} {
+			got, size, v, found, err := p.GetUpTo([]byte("key"), maxSize)
+			if err != nil || !found || v.Sequence != 1 || string(got) != want || (size == 100) != (want == "") {
+				t.Errorf("from %s, limit %d: value of %d bytes, size %d, %+v, found %v, %v; want a value of %d bytes", where, maxSize, len(got), size, v, found, err, len(want))
+			}
+		}
+		if err := f.flush(1, false); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// A value keeps its format in the memtable, in the file, and after a restart.
+func TestFormatIsStored(t *testing.T) {
+	t.Parallel()
+	options := smallOptions(t.TempDir())
+	f := open(t, options)
+	p := f.CreatePartition(1, lineage)
+	typed, expiring := put(1, "typed", "v"), put(2, "expiring", "w")
+	typed.Format = entry.NewFormat("text/html", "gzip")
+	expiring.Format, expiring.Expires = "text/plain", 900
+	f.write(1, p, typed, expiring, put(3, "plain", "x"))
+	check := func(when string, p *Partition) {
+		t.Helper()
+		for _, want := range []*entry.Entry{typed, expiring, put(3, "plain", "x")} {
+			value, version, found, err := p.Get(want.Key)
+			if err != nil || !found || string(value) != string(want.Value) || version != want.Version() {
+				t.Errorf("%s: %q is %q, %+v, %v, %v; want %q, %+v", when, want.Key, value, version, found, err, want.Value, want.Version())
+			}
+			if version, found, err := p.Lookup(want.Key); err != nil || !found || version != want.Version() {
+				t.Errorf("%s: the version of %q is %+v, %v, %v; want %+v", when, want.Key, version, found, err, want.Version())
+			}
+		}
+	}
+	check("in the memtable", p)
+	if err := f.flush(1, true); err != nil {
+		t.Fatal(err)
+	}
+	check("in the file", p)
+}
+
+// TestNextExpiryAfterFlush checks NextExpiry with values in the memtable, after flushes, and
+// after deletes.
+func TestNextExpiryAfterFlush(t *testing.T) {
+	t.Parallel()
+	f := open(t, smallOptions(t.TempDir()))
+	p := f.CreatePartition(1, lineage)
+	expiring := func(sequence uint64, key string, at entry.LoggedTime) *entry.Entry {
+		e := put(sequence, key, "v")
+		e.Expires = at
+		return e
+	}
+	want := func(when string, at entry.LoggedTime) {
+		t.Helper()
+		if got := p.NextExpiry(); got != at {
+			t.Errorf("%s: next expiry %d, want %d", when, got, at)
+		}
+	}
+	flush := func() {
+		t.Helper()
+		if err := f.flush(1, true); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f.write(1, p, expiring(1, "late", 900), expiring(2, "early", 500), put(3, "never", "v"))
+	want("in the memtable", 500)
+	flush()
+	want("in the file", 500)
+	f.write(1, p, put(4, "never", "w"))
+	flush()
+	want("after another flush", 500)
+	if keys, err := p.Expired(600, 10); err != nil || len(keys) != 1 || string(keys[0]) != "early" {
+		t.Errorf("expired at 600: %q, %v; want early", keys, err)
+	}
+	f.write(1, p, remove(5, "early"))
+	flush()
+	want("after the first was deleted", 900)
+	f.write(1, p, remove(6, "late"))
+	flush()
+	want("after both were deleted", 0)
+}
+
+func TestSetLoggedNow(t *testing.T) {
+	t.Parallel()
+	f := open(t, smallOptions(t.TempDir()))
+	p := f.CreatePartition(1, lineage)
+	old := put(1, "k", "v")
+	old.LoggedAt = 100
+	f.write(1, p, old)
+	const present = 5_000_000
+	p.SetLoggedNow(present)
+	if got := p.LoggedNow(); got < present || got > present+60_000 || p.Logged() != 100 {
+		t.Errorf("got %d, and %d for the applied state, want %d or a little more, and 100", got, p.Logged(), present)
+	}
+}
+
+// TestIdempotencyResultExpires checks that a result is kept for exactly
+// entry.IdempotencyRetention, in the memtable and in the file.
+func TestIdempotencyResultExpires(t *testing.T) {
+	t.Parallel()
+	f := open(t, smallOptions(t.TempDir()))
+	p := f.CreatePartition(1, lineage)
+	first := put(1, "k", "v")
+	first.LoggedAt, first.Idempotency = 1000, &entry.Idempotency{ID: entry.IdempotencyID{1}}
+	f.write(1, p, first)
+	until := first.LoggedAt + entry.IdempotencyRetention
+	for i, at := range []entry.LoggedTime{1000, until - 1, until} {
+		e := put(uint64(2+i), "other", "v")
+		e.LoggedAt = at
+		f.write(1, p, e)
+		for _, where := range []string{"memtable", "file"} {
+			if _, found, err := p.IdempotencyResult(first.Idempotency.ID); err != nil || found != (at < until) {
+				t.Errorf("%s, %d ms before the end: found %t, %v; want it found only before the end", where, until-at, found, err)
+			}
+			if err := f.flush(1, true); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+func TestRequestsSurviveFlushAndReplay(t *testing.T) {
+	t.Parallel()
+	o := smallOptions(t.TempDir())
+	f := open(t, o)
+	p := f.CreatePartition(1, lineage)
+	entries := puts(1, 20, 10)
+	f.write(1, p, entries[:10]...)
+	if err := f.flush(1, false); err != nil {
+		t.Fatal(err)
+	}
+	f.write(1, p, entries[10:]...)
+	f.close()
+	f = open(t, o)
+	r := f.recovered(1)
+	r.State.Apply(r.Log)
+	for _, e := range entries {
+		result, applied, forgotten := r.State.Request(e.Request)
+		if wantForgotten := e.Sequence < 15; forgotten != wantForgotten || applied == wantForgotten || applied && result.Sequence != e.Sequence {
+			t.Errorf("request %d: %+v, applied %v, forgotten %v; want requests below 15 forgotten, and the result of the others", e.Sequence, result, applied, forgotten)
+		}
+	}
+}
+
+func TestBackpressure(t *testing.T) {
+	t.Parallel()
+	var h backpressure
+	h.setLimit(1 << 30)
+	for _, c := range []struct {
+		bytes int64
+		full  bool
+	}{{3 << 29, false}, {3<<29 + 1, true}, {5 << 28, true}, {5<<28 - 1, false}, {3 << 29, false}} {
+		if got := h.all.update(c.bytes); got != c.full {
+			t.Errorf("%d bytes: full %v, want %v", c.bytes, got, c.full)
+		}
+	}
+	if !h.large.update(5<<28+1) || h.all.update(5<<28+1) {
+		t.Error("large values are not refused before small ones")
+	}
+	if h.large.update(1 << 30) {
+		t.Error("large values are still refused at the flush limit")
+	}
+}

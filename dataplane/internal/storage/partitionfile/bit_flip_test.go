@@ -1,0 +1,131 @@
+package partitionfile
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// TestBitFlipsInPartitionFile flips single bits all over a closed partition file. Then each key
+// has its value, or its read fails, or the file does not open. No read returns another value.
+// Offsets in bbolt's pages have no checksum, so a flip there may hide keys; the scrub must find
+// that.
+func TestBitFlipsInPartitionFile(t *testing.T) {
+	t.Parallel()
+	entries := puts(1, 120, 40)
+	f := newTestFile(t, entries...)
+	if err := f.Close(); err != nil {
+		t.Fatal(err)
+	}
+	path := f.path
+	whole := readFile(t, path)
+	flips, refused, right, corrupt, hidden := 0, 0, 0, 0, 0
+	for at := 0; at < len(whole); at += fullOrShort(31, 499) {
+		page := at / pageSize * pageSize
+		if bytes.Count(whole[page:page+pageSize], []byte{0}) == pageSize {
+			continue // an unused page
+		}
+		flips++
+		writeByte(t, path, at, whole[at]^1<<(at%8))
+		opened, err := Open(path, minMapSize)
+		if err != nil {
+			if !errors.Is(err, disk.ErrCorrupt) && !errors.Is(err, disk.ErrUnsupportedFormat) || !strings.Contains(err.Error(), path) {
+				t.Errorf("flip in byte %d: open: %v, want ErrCorrupt with the path", at, err)
+			}
+			refused++
+			writeByte(t, path, at, whole[at])
+			continue
+		}
+		missing := false
+		for _, e := range entries {
+			value, version, found, err := opened.get(e.Key)
+			switch {
+			case errors.Is(err, disk.ErrCorrupt):
+				corrupt++
+			case err == nil && !found && isPageStructure(whole[page:page+pageSize], at-page):
+				hidden++
+				missing = true
+			case err != nil || !found || string(value) != string(e.Value) || version.Sequence != e.Sequence:
+				t.Fatalf("flip in byte %d: get %q: %q, found %v, %v; want %q or ErrCorrupt", at, e.Key, value, found, err, e.Value)
+			default:
+				right++
+			}
+		}
+		if missing && scrubOnce(opened, 1, 1) == nil {
+			t.Errorf("flip in byte %d: keys are hidden, but the scrub finds no corruption", at)
+		}
+		_ = opened.Close() // bbolt may report its corrupt pages
+		writeByte(t, path, at, whole[at])
+	}
+	if refused == 0 || corrupt == 0 || right == 0 {
+		t.Errorf("%d files refused, %d values corrupt, %d right; want some of each", refused, corrupt, right)
+	}
+	t.Logf("%d flips: %d files refused, %d values corrupt, %d hidden, %d right", flips, refused, corrupt, hidden, right)
+}
+
+// isPageStructure reports whether an offset in a page has no checksum of ours: in the header, in
+// a leaf's elements, or anywhere in a page that is not a leaf.
+func isPageStructure(page []byte, at int) bool {
+	const header, element, leaf = 16, 16, 2
+	count := int(binary.NativeEndian.Uint16(page[10:]))
+	return binary.NativeEndian.Uint16(page[8:]) != leaf || at < header+count*element
+}
+
+func TestBitFlipsInSnapshotChunk(t *testing.T) {
+	t.Parallel()
+	for number, chunk := range newTestFile(t, puts(1, 20, 30)...).chunks() {
+		for at := range chunk {
+			one := append([]byte(nil), chunk...)
+			one[at] ^= 1 << (at % 8)
+			if err := decodeChunk(one, uint64(number), func(*chunkItem) error { return nil }); !errors.Is(err, disk.ErrCorrupt) && !errors.Is(err, disk.ErrUnsupportedFormat) {
+				t.Fatalf("flip in byte %d of chunk %d: %v, want ErrCorrupt", at, number, err)
+			}
+		}
+	}
+}
+
+// TestCorruptKeyIsNotAbsent flips bits of keys. That hides a key, and can mislead the search for
+// others. Each read must return the right value or an error.
+func TestCorruptKeyIsNotAbsent(t *testing.T) {
+	t.Parallel()
+	entries := puts(1, 400, 100)
+	f := newTestFile(t, entries...)
+	path := f.path
+	whole, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	failed := 0
+	for n := 0; n < len(entries); n += fullOrShort(7, 199) {
+		key := entries[n].Key
+		for at := bytes.Index(whole, key); at >= 0; {
+			for bit := range 8 {
+				writeByte(t, path, at+len(key)-1-n%2, whole[at+len(key)-1-n%2]^1<<bit)
+				for _, e := range entries {
+					f.corrupt.Store(false) // as if no read had failed before
+					value, _, found, err := f.get(e.Key)
+					if err == nil && (!found || !bytes.Equal(value, e.Value)) {
+						t.Fatalf("flip of bit %d in key %q at byte %d: get %q: found %v, %v; want its value or an error", bit, key, at, e.Key, found, err)
+					}
+					if err != nil {
+						failed++
+					}
+				}
+			}
+			writeByte(t, path, at+len(key)-1-n%2, whole[at+len(key)-1-n%2])
+			next := bytes.Index(whole[at+1:], key)
+			if next < 0 {
+				break
+			}
+			at += 1 + next
+		}
+	}
+	if failed == 0 {
+		t.Error("no read failed")
+	}
+}

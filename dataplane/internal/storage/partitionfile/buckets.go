@@ -1,0 +1,271 @@
+package partitionfile
+
+import (
+	"errors"
+	"fmt"
+	"math/bits"
+
+	"github.com/cespare/xxhash/v2"
+	"go.etcd.io/bbolt"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// The buckets of a partition's file. The last three are created for the first value that expires,
+// and for the first idempotency result.
+var (
+	dataBucket           = []byte("data")        // key → stored value (value.go)
+	requestBucket        = []byte("requests")    // origin → session (results.go)
+	metaBucket           = []byte("meta")        // metaKey → meta record
+	expiryBucket         = []byte("expiry")      // expiry and key → index value (index.go)
+	idempotencyBucket    = []byte("keyed")       // idempotency ID → result (results.go)
+	idempotencyAgeBucket = []byte("keyed-since") // logged time and idempotency ID → index value (index.go)
+)
+
+// bucketKind numbers the buckets that bucketSums covers: all but the meta bucket. Scrub and
+// compaction read them in this order.
+type bucketKind int
+
+const (
+	dataKind bucketKind = iota
+	expiryKind
+	dedupKind
+	idempotencyKind
+	idempotencyAgeKind
+	numBuckets
+)
+
+var bucketNames = [numBuckets][]byte{dataBucket, expiryBucket, requestBucket, idempotencyBucket, idempotencyAgeBucket}
+
+// bucketSums has for each bucket the sum of itemSum over all its items, modulo 2^64. Every
+// transaction that changes items updates the sums. A sum shows what an item's checksum cannot: a missing
+// item, a duplicate, or an earlier version.
+type bucketSums [numBuckets]uint64
+
+// verify compares the sum over the items that were read with the expected one.
+func (s *bucketSums) verify(kind bucketKind, read uint64) error {
+	if read != s[kind] {
+		return fmt.Errorf("%w: the items of bucket %s have sum %x, want %x", disk.ErrCorrupt, bucketNames[kind], read, s[kind])
+	}
+	return nil
+}
+
+// itemSum returns what an item adds to the sum of its bucket. Of a stored value itemSum reads only the
+// header, which has checksums of the rest.
+func itemSum(kind bucketKind, key, stored []byte) uint64 {
+	if kind == dataKind {
+		size, _ := headSize(stored)
+		stored = stored[:min(len(stored), size+8)]
+	}
+	return bits.RotateLeft64(xxhash.Sum64(key), 31) * (xxhash.Sum64(stored) | 1)
+}
+
+// checkItem verifies an item's own checksum and format.
+func checkItem(kind bucketKind, key, stored []byte) (err error) {
+	switch kind {
+	case dataKind:
+		_, _, err = decodeValue(key, stored)
+	case expiryKind, idempotencyAgeKind:
+		_, err = decodeIndexItem(kind, key, stored)
+	case dedupKind:
+		_, _, err = decodeSessionItem(key, stored)
+	case idempotencyKind:
+		_, _, err = decodeIdempotency(key, stored)
+	case numBuckets:
+	}
+	return err
+}
+
+// sumChange is the change of one key, and how much that change adds to the sum of the bucket.
+type sumChange struct {
+	kind  bucketKind
+	key   string
+	delta uint64
+}
+
+// DataStats counts the keys in the data bucket, and the bytes of keys and values.
+type DataStats struct{ Keys, Bytes int64 }
+
+// addItem adds an item with sign 1, or removes it with sign -1.
+func (s *DataStats) addItem(key, stored []byte, sign int64) {
+	s.Keys += sign
+	s.Bytes += sign * int64(len(key)+valueLength(stored))
+}
+
+// bucketWriter writes items in one transaction and keeps the sums and statistics up to date. All
+// writes to the buckets must go through a bucketWriter.
+type bucketWriter struct {
+	tx            *bbolt.Tx
+	buckets       [numBuckets]*bbolt.Bucket // a bucket is nil until its first use
+	sums          bucketSums
+	stats         DataStats
+	recordChanges bool // the writer fills changes
+	changes       []sumChange
+}
+
+// bucket returns a bucket; nil if it does not exist.
+func (w *bucketWriter) bucket(kind bucketKind) *bbolt.Bucket {
+	if w.buckets[kind] == nil {
+		w.buckets[kind] = w.tx.Bucket(bucketNames[kind])
+	}
+	return w.buckets[kind]
+}
+
+// ensureBucket returns a bucket, and creates the bucket if it does not exist.
+func (w *bucketWriter) ensureBucket(kind bucketKind) (*bbolt.Bucket, error) {
+	if b := w.bucket(kind); b != nil {
+		return b, nil
+	}
+	b, err := w.tx.CreateBucket(bucketNames[kind])
+	w.buckets[kind] = b
+	return b, err
+}
+
+// get returns the value of a key; nil if there is none.
+func (w *bucketWriter) get(kind bucketKind, key []byte) []byte {
+	if b := w.bucket(kind); b != nil {
+		return b.Get(key)
+	}
+	return nil
+}
+
+// put stores an item. old is the present value, as get returns it; nil for a new key. key and
+// stored must not change before the transaction ends.
+func (w *bucketWriter) put(kind bucketKind, key, old, stored []byte) error {
+	b, err := w.ensureBucket(kind)
+	if err != nil {
+		return err
+	}
+	delta := itemSum(kind, key, stored)
+	if old != nil {
+		delta -= itemSum(kind, key, old)
+	}
+	if kind == dataKind {
+		w.stats.addItem(key, stored, 1)
+		if old != nil {
+			w.stats.addItem(key, old, -1)
+		}
+	}
+	w.addChange(kind, key, delta)
+	return b.Put(key, stored)
+}
+
+// delete removes a key. old is its present value; nil if there is none, and then delete does
+// nothing.
+func (w *bucketWriter) delete(kind bucketKind, key, old []byte) error {
+	if old == nil {
+		return nil
+	}
+	if kind == dataKind {
+		w.stats.addItem(key, old, -1)
+	}
+	w.addChange(kind, key, -itemSum(kind, key, old))
+	return w.bucket(kind).Delete(key)
+}
+
+func (w *bucketWriter) addChange(kind bucketKind, key []byte, delta uint64) {
+	w.sums[kind] += delta
+	if w.recordChanges {
+		w.changes = append(w.changes, sumChange{kind, string(key), delta})
+	}
+}
+
+var metaKey = []byte("meta")
+
+// Meta is the meta record of a partition's file. Its encoding:
+//
+//	level        1 or more: see partition.AppendLevel
+//	store        8        store ID
+//	partition    uvarint
+//	lineage      4
+//	generation   uvarint
+//	applied      uvarint  sequence
+//	             uvarint  epoch
+//	logged time  uvarint
+//	hash         8
+//	log end      uvarint
+//	sums         5 × 8    in the order of bucketKind
+//	keys, bytes  uvarint each
+//	checksum     4        of everything before it
+type Meta struct {
+	Level      partition.Level // the level of the file's form
+	Store      partition.StoreID
+	Partition  partition.ID
+	Lineage    uint32
+	Generation uint64
+	Applied    entry.Position   // the last entry in the file
+	LoggedTime entry.LoggedTime // the partition's logged time as of Applied
+	Hash       uint64           // rolling hash of the entries up to Applied
+	LogEnd     uint64           // index of a batch that the shared log had reached
+	Stats      DataStats        // the file counts these itself
+	sums       bucketSums
+}
+
+func (m *Meta) encode() []byte {
+	w := codec.Walker{Out: partition.AppendLevel(nil, m.Level)}
+	m.walk(&w)
+	return disk.AppendChecksum(w.Out, 0)
+}
+
+func decodeMeta(b []byte) (m Meta, err error) {
+	const what = "partition file's meta record"
+	body, err := disk.VerifyChecksum(b, what)
+	if err != nil {
+		return m, err
+	}
+	if m.Level, body, err = readLevel(body, what); err != nil {
+		return m, err
+	}
+	var w codec.Walker
+	w.Decode(what, disk.ErrCorrupt, body)
+	m.walk(&w)
+	return m, w.End()
+}
+
+// readLevel reads the beginning of a meta record or a chunk.
+func readLevel(body []byte, what string) (level partition.Level, rest []byte, err error) {
+	level, rest, err = partition.ReadLevel(body)
+	if errors.As(err, new(*partition.LevelError)) {
+		err = fmt.Errorf("%s: %w: %w", what, disk.ErrUnsupportedFormat, err)
+	} else if err != nil {
+		err = fmt.Errorf("%s: %w: %w", what, disk.ErrCorrupt, err)
+	}
+	return level, rest, err
+}
+
+// walk visits the fields between the level and the checksum.
+func (m *Meta) walk(w *codec.Walker) {
+	codec.Fixed64(w, &m.Store, "store")
+	codec.Uint(w, &m.Partition, "partition")
+	codec.Fixed32(w, &m.Lineage, "lineage")
+	codec.Uint(w, &m.Generation, "generation")
+	codec.Uint(w, &m.Applied.Sequence, "sequence")
+	codec.Uint(w, &m.Applied.Epoch, "epoch")
+	codec.Uint(w, &m.LoggedTime, "logged time")
+	codec.Fixed64(w, &m.Hash, "hash")
+	codec.Uint(w, &m.LogEnd, "log end")
+	if again := m.Hash; m.Level.IsTrial() {
+		codec.Fixed64(w, &again, "trial")
+		w.Check(again == m.Hash, "trial")
+	}
+	for kind := range m.sums {
+		codec.Fixed64(w, &m.sums[kind], "sum")
+	}
+	keys, size := uint64(m.Stats.Keys), uint64(m.Stats.Bytes)
+	codec.Uint(w, &keys, "keys")
+	codec.Uint(w, &size, "bytes")
+	if w.IsDecoding {
+		m.Stats = DataStats{Keys: int64(keys), Bytes: int64(size)}
+	}
+}
+
+func putMeta(tx *bbolt.Tx, m *Meta) error {
+	b, err := tx.CreateBucketIfNotExists(metaBucket)
+	if err != nil {
+		return err
+	}
+	return b.Put(metaKey, m.encode())
+}

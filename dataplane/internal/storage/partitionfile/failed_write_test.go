@@ -1,0 +1,39 @@
+package partitionfile
+
+import (
+	"errors"
+	"os"
+	"syscall"
+	"testing"
+
+	"go.etcd.io/bbolt"
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// A commit on a full disk may be retried, unless the memory map shows the meta page of the failed commit.
+func TestFailedCommitIsRetriedOnlyIfInvisible(t *testing.T) {
+	t.Parallel()
+	for name, visible := range map[string]bool{"visible": true, "invisible": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
+			if err != nil {
+				t.Skipf("needs /dev/full: %v", err)
+			}
+			defer full.Close()
+			f, cache := newTestFile(t, put(1, "key", "old")), newTestFile(t, put(1, "key", "old"))
+			if visible {
+				cache.flush(put(2, "key", "new"))
+			}
+			err = f.update(func(*bbolt.Tx) error {
+				_, err := f.handle.WriteAt(readFile(t, cache.path), 0)
+				return errors.Join(err, unix.Dup2(int(full.Fd()), int(f.handle.Fd())))
+			})
+			if !errors.Is(err, syscall.ENOSPC) || disk.IsCorrupt(err) || errors.Is(err, disk.ErrTransient) == visible {
+				t.Errorf("got %v, want ENOSPC, transient: %t", err, !visible)
+			}
+		})
+	}
+}

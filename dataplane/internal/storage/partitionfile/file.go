@@ -1,0 +1,323 @@
+// Package partitionfile is the file of one partition: a bbolt file with the values and the request
+// results up to a position of the partition's log. Every item has a checksum, and every bucket has a sum.
+// The package reads, flushes, scrubs, compacts, sends and receives one file. The storage engine decides
+// when, and which file belongs to which replica. ../DESIGN.md describes the formats.
+package partitionfile
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"go.etcd.io/bbolt"
+	bboltErrors "go.etcd.io/bbolt/errors"
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// File is a partition's open bbolt file. Many goroutines may read. The caller holds a write lock of its
+// own around Write, Rename and the methods that begin a scrub, a snapshot or a compaction.
+type File struct {
+	path     string // Rename changes the path
+	pageSize int
+	db       *bbolt.DB
+	handle   *os.File             // db's descriptor
+	mapSize  int                  // db's memory map has at least this many bytes
+	meta     atomic.Pointer[Meta] // the last committed meta record
+
+	// committedTx is the ID of the last committed transaction. A read transaction with a lower ID
+	// sees replaced data: see beginRead.
+	committedTx    atomic.Int64
+	corrupt        atomic.Bool // an operation has found the file corrupt
+	metaPagesValid atomic.Bool // both bbolt meta pages were valid when last read or written
+
+	// Write reports its changes to a running scrub and a running compaction. Each pointer is nil
+	// otherwise.
+	scrubScan         atomic.Pointer[scrubScan]
+	compactionChanges atomic.Pointer[changedKeys]
+
+	mu        sync.Mutex                   // guards snapshots
+	snapshots map[*SnapshotReader]struct{} // open snapshots; nil once the file is closed
+
+	// gate admits one goroutine at a time to bbolt.DB.Begin, and none after a panic there.
+	gate struct {
+		sync.Mutex
+		hasPanicked bool
+	}
+
+	// stuck is closed when bbolt panics while a transaction begins or ends. bbolt then keeps a lock that
+	// bbolt.DB.Close waits for.
+	stuck     chan struct{}
+	stuckOnce sync.Once
+}
+
+// Create creates a file at a path that has none. The file is incomplete until the first Write, and the
+// caller must sync its name. The memory map has mapSize bytes, or fewer if the system refuses that many.
+func Create(path string, mapSize int64) (*File, error) {
+	f, err := openFile(path, mapSize)
+	return f, withoutCorruption(err)
+}
+
+// openFile opens a bbolt file, and creates the file if it does not exist.
+func openFile(path string, mapSize int64) (*File, error) {
+	f := &File{path: path, mapSize: int(FitAddressSpace(max(minMapSize, mapSize))), snapshots: map[*SnapshotReader]struct{}{}, stuck: make(chan struct{})}
+	f.meta.Store(&Meta{})
+	err := recoverFault(path, func() (err error) {
+		if f.db, f.handle, err = openBolt(path, f.mapSize); err != nil {
+			return err
+		}
+		f.pageSize = f.db.Info().PageSize
+		return nil
+	})
+	return f, err
+}
+
+// Open opens a file and reads its meta record. A file without a meta record is corrupt: a crash during
+// the file's creation may leave such a file. If the cause of an error is outside the file, the error
+// wraps disk.ErrTransient.
+func Open(path string, mapSize int64) (f *File, err error) {
+	var m Meta
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", disk.ErrTransient, err)
+	}
+	if info.Size() == 0 { // bbolt would initialize the file, which takes disk space
+		return nil, fmt.Errorf("%s: %w: it is empty", path, disk.ErrCorrupt)
+	}
+	if f, err = openFile(path, max(mapSize, 2*info.Size())); err != nil {
+		return nil, err
+	}
+	err = f.view(func(tx *bbolt.Tx) error {
+		if size := tx.Size(); size > info.Size() {
+			return fmt.Errorf("%w: it has %d bytes, want %d", disk.ErrCorrupt, info.Size(), size)
+		}
+		if err := f.checkLoops(tx.ID()); err != nil {
+			return err
+		}
+		b := tx.Bucket(metaBucket)
+		if b == nil || tx.Bucket(dataBucket) == nil || tx.Bucket(requestBucket) == nil {
+			return fmt.Errorf("%w: a bucket is missing", disk.ErrCorrupt)
+		}
+		f.committedTx.Store(int64(tx.ID()))
+		m, err = decodeMeta(b.Get(metaKey))
+		return err
+	})
+	if err != nil {
+		return nil, disk.JoinClose(err, f)
+	}
+	f.meta.Store(&m)
+	return f, nil
+}
+
+// Meta returns the meta record of the last committed transaction.
+func (f *File) Meta() Meta { return *f.meta.Load() }
+
+// MarkCorrupt records that an operation has found the file corrupt. From then on no key counts as absent.
+func (f *File) MarkCorrupt() { f.corrupt.Store(true) }
+
+// ClearCorrupt undoes MarkCorrupt.
+func (f *File) ClearCorrupt() { f.corrupt.Store(false) }
+
+// errMayBeHidden is the error of a read that has found no damage itself, in a file that is marked as corrupt.
+var errMayBeHidden = fmt.Errorf("%w: the damage may hide keys", disk.ErrCorrupt)
+
+// NoteError calls MarkCorrupt if an operation has found damage. An error that only follows from the mark does not
+// count, so a read in progress cannot undo ClearCorrupt.
+func (f *File) NoteError(err error) {
+	if disk.IsCorrupt(err) && !errors.Is(err, errMayBeHidden) {
+		f.MarkCorrupt()
+	}
+}
+
+// IsCorrupt reports whether an operation has found the file corrupt.
+func (f *File) IsCorrupt() bool { return f.corrupt.Load() }
+
+// HasSnapshots reports whether a snapshot reads from the file.
+func (f *File) HasSnapshots() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.snapshots) > 0
+}
+
+// Rename gives the file another path, before other goroutines use the file. The caller must sync the
+// name.
+func (f *File) Rename(path string) error {
+	if err := os.Rename(f.path, path); err != nil {
+		return err
+	}
+	f.path = path
+	return nil
+}
+
+// Sync makes the transactions of an earlier process durable.
+func (f *File) Sync() error { return f.handle.Sync() }
+
+// RewriteMetaPages writes bbolt's meta pages again, and syncs them. If an earlier process ended because a
+// sync had failed, the system may have a meta page only in its cache, and take the page for synced. bbolt
+// has synced all other pages before it wrote the meta page.
+func (f *File) RewriteMetaPages() error {
+	pages := make([]byte, 2*f.pageSize)
+	if _, err := f.handle.ReadAt(pages, 0); err != nil {
+		return err
+	}
+	if _, err := f.handle.WriteAt(pages, 0); err != nil {
+		return disk.MarkTransient(err)
+	}
+	return f.Sync()
+}
+
+// Size returns the file's size in bytes.
+func (f *File) Size() (int64, error) {
+	info, err := f.handle.Stat()
+	if err != nil {
+		return 0, err
+	}
+	return info.Size(), nil
+}
+
+// Close ends the open snapshots and closes the file. If the file is stuck, its memory map remains
+// until the process ends.
+func (f *File) Close() error {
+	f.mu.Lock()
+	open := f.snapshots
+	f.snapshots = nil
+	f.mu.Unlock()
+	for s := range open {
+		s.release()
+	}
+	select {
+	case <-f.stuck:
+		return f.release()
+	default:
+	}
+	closed := make(chan error, 1)
+	go func() { closed <- f.db.Close() }()
+	select {
+	case err := <-closed:
+		return err
+	case <-f.stuck:
+		return f.release()
+	}
+}
+
+// release releases the lock and the descriptor of a stuck file. The lock must be released
+// explicitly, because the memory map keeps the lock.
+func (f *File) release() error {
+	return errors.Join(lockFile(f.handle, unix.LOCK_UN), f.handle.Close())
+}
+
+// lockFile calls flock(2) for an open file. how is unix.LOCK_EX|unix.LOCK_NB or unix.LOCK_UN.
+func lockFile(f *os.File, how int) error {
+	raw, err := f.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var fault error
+	err = raw.Control(func(fd uintptr) { fault = unix.Flock(int(fd), how) })
+	return errors.Join(err, fault)
+}
+
+// withoutCorruption returns err without the disk.ErrCorrupt mark. The faults of a new file say
+// nothing about the replica.
+func withoutCorruption(err error) error {
+	if disk.IsCorrupt(err) {
+		return errors.New(err.Error())
+	}
+	return err
+}
+
+// IsClosed reports whether an operation failed because its file was closed meanwhile.
+func IsClosed(err error) bool {
+	return errors.Is(err, bboltErrors.ErrDatabaseNotOpen) || errors.Is(err, os.ErrClosed)
+}
+
+// recoverFault runs f and turns a panic into an error that wraps disk.ErrCorrupt and names the file.
+// bbolt panics on corrupt pages. A mapped file faults in a truncated part, and in a part that the
+// disk cannot read.
+func recoverFault(path string, f func() error) (err error) {
+	previous := debug.SetPanicOnFault(true)
+	defer func() {
+		debug.SetPanicOnFault(previous)
+		if p := recover(); p != nil {
+			err = fmt.Errorf("%s is %w: %v", path, disk.ErrCorrupt, p)
+		}
+	}()
+	if err := f(); err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	return nil
+}
+
+// bbolt maps a file into memory, and replaces the map when the file outgrows it. For that bbolt
+// waits for all readers and blocks new ones, but a snapshot reads for minutes. So each file gets
+// one map that the file is not likely to outgrow. A map takes addresses, not memory.
+
+const (
+	minMapSize = 8 << 20
+	noMaxSize  = 0 // this bbolt.DB.MaxSize means no limit
+	// GrowStep is how much a file grows at a time, in bytes.
+	GrowStep = 1 << 20
+)
+
+// FitAddressSpace halves size until the system grants twice as many addresses. Maps that took all
+// addresses would leave none for the heap, and Go would end the process.
+func FitAddressSpace(size int64) int64 {
+	for ; size >= 2*minMapSize; size /= 2 {
+		if probe, err := unix.Mmap(-1, 0, int(2*size), unix.PROT_NONE, unix.MAP_PRIVATE|unix.MAP_ANON); err == nil {
+			_ = unix.Munmap(probe) // Munmap fails only for addresses that are not mapped
+			break
+		}
+	}
+	return size
+}
+
+// openBolt opens a bbolt file with a memory map of at least mapSize bytes, and creates the file if it
+// does not exist. handle is bbolt's descriptor.
+func openBolt(path string, mapSize int) (db *bbolt.DB, handle *os.File, err error) {
+	defer func() {
+		if db == nil && handle != nil { // bbolt has closed the handle, unless bbolt panicked over a corrupt page
+			_ = errors.Join(lockFile(handle, unix.LOCK_UN), handle.Close())
+		}
+	}()
+	db, err = bbolt.Open(path, 0o600, &bbolt.Options{
+		Timeout: time.Second, FreelistType: bbolt.FreelistArrayType, InitialMmapSize: mapSize, NoStatistics: true,
+		OpenFile: func(name string, flag int, mode os.FileMode) (_ *os.File, err error) {
+			handle, err = os.OpenFile(name, flag, mode)
+			return handle, err
+		},
+	})
+	if err != nil {
+		return nil, handle, classifyOpenError(err)
+	}
+	db.AllocSize = GrowStep
+	return db, handle, nil
+}
+
+// classifyOpenError marks an error of opening a file with disk.ErrCorrupt if the file's content is the
+// cause, and with disk.ErrTransient otherwise.
+func classifyOpenError(err error) error {
+	var errno syscall.Errno
+	switch {
+	case errors.Is(err, bboltErrors.ErrTimeout):
+		return fmt.Errorf("%w: another process has locked it", disk.ErrTransient)
+	case errors.As(err, &errno) && errno != syscall.EIO && errno != syscall.EBADMSG:
+		return fmt.Errorf("%w: %w", disk.ErrTransient, err)
+	}
+	return fmt.Errorf("%w: %w", disk.ErrCorrupt, err)
+}
+
+// limitGrowth keeps the next commit within the first memory map while a snapshot is open: the
+// commit fails with ErrMaxSizeReached instead of waiting for the snapshot. The caller holds the
+// write lock, so no snapshot begins before the commit has ended.
+func (f *File) limitGrowth() {
+	f.db.MaxSize = f.mapSize
+	if !f.HasSnapshots() {
+		f.db.MaxSize = noMaxSize
+	}
+}

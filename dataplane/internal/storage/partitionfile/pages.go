@@ -1,0 +1,301 @@
+package partitionfile
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"io"
+	"os"
+	"slices"
+	"unsafe"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// bbolt's pages (go.etcd.io/bbolt/internal/common, version 1.5). Numbers have the machine's byte
+// order. Every page starts with a header:
+//
+//	page ID   8
+//	flags     2  branchPage, leafPage, metaPage or freelistPage
+//	count     2  number of elements
+//	overflow  4  number of pages that continue this one
+//
+// A leaf has an element for each item, a branch one for each child. Offsets are from the
+// element's start.
+//
+//	leaf:   flags 4 (bucketElement or 0), offset of the key 4, key size 4, value size 4
+//	branch: offset of the key 4, key size 4, page ID of the child 8
+//
+// The keys and values follow the elements in the same order, without gaps. The value of a bucket
+// element is: root page ID 8, sequence 8. With root 0 the bucket's only page follows inside the
+// value.
+//
+// The two meta pages (IDs 0 and 1) have after the header:
+//
+//	magic 4, version 4, page size 4, flags 4, root bucket 16, freelist's page ID 8,
+//	number of pages in use 8, transaction ID 8, FNV-1a checksum of these fields 8
+const (
+	pageHeaderSize  = 16
+	pageElementSize = 16
+	branchPage      = 0x01
+	leafPage        = 0x02
+	metaPage        = 0x04
+	freelistPage    = 0x10
+	bucketElement   = 0x01
+	boltMagic       = 0xED0CDAED
+	boltVersion     = 2
+	boltMetaSize    = 64
+	bucketHeader    = 16
+	// maxTreeDepth limits the search in a tree. A corrupt branch may point to one of its ancestors.
+	maxTreeDepth = 32
+)
+
+// pageReader reads the pages of a bbolt file without bbolt, and verifies each one: its ID, its
+// kind, and the positions of its items. The caller must have a read transaction open, so that the
+// pages in use do not change.
+type pageReader struct {
+	file        io.ReaderAt
+	pageSize    int
+	pageCount   uint64 // pages from this ID on are not in use
+	bytesRead   int64
+	freelist    *freelist            // if the freelist is set, it must have no page that is read
+	buffers     [maxTreeDepth][]byte // there is one buffer for each level of the tree
+	window      []byte               // consecutive pages that were read together
+	windowStart uint64               // ID of the first page in window
+}
+
+// page is a page with its overflow pages.
+type page struct {
+	id    uint64
+	flags uint16
+	count int
+	b     []byte
+}
+
+func corruptPage(id uint64, why string, args ...any) error {
+	return fmt.Errorf("%w: page %d: %s", disk.ErrCorrupt, id, fmt.Sprintf(why, args...))
+}
+
+// alignedBuffer returns a buffer whose address is a multiple of alignment, for O_DIRECT.
+func alignedBuffer(size, alignment int) []byte {
+	b := make([]byte, size+alignment)
+	skip := (alignment - int(uintptr(unsafe.Pointer(unsafe.SliceData(b)))%uintptr(alignment))) % alignment
+	return b[skip : skip+size]
+}
+
+// readPages fills b with consecutive pages.
+func (r *pageReader) readPages(b []byte, id uint64) error {
+	n, err := r.file.ReadAt(b, int64(id)*int64(r.pageSize))
+	r.bytesRead += int64(n)
+	if err != nil && !errors.Is(err, os.ErrClosed) {
+		return corruptPage(id, "it cannot be read: %v", err)
+	}
+	return err
+}
+
+// readPage reads a page in use. The page is valid until the next one of the same level is read.
+// run is how many consecutive pages the caller will read, beginning with this one; readPage reads
+// these pages together.
+func (r *pageReader) readPage(id uint64, level, run int) (page, error) {
+	if id < 2 || id >= r.pageCount {
+		return page{}, corruptPage(id, "a page refers to it, but the file uses only %d pages", r.pageCount)
+	}
+	if level >= maxTreeDepth {
+		return page{}, corruptPage(id, "it is more than %d levels below its bucket", maxTreeDepth)
+	}
+	if run > 1 && !r.inWindow(id) {
+		if err := r.fillWindow(id, run); err != nil {
+			return page{}, err
+		}
+	}
+	if len(r.buffers[level]) == 0 {
+		r.buffers[level] = alignedBuffer(r.pageSize, r.pageSize)
+	}
+	b := r.buffers[level][:r.pageSize]
+	if r.inWindow(id) {
+		copy(b, r.window[int(id-r.windowStart)*r.pageSize:])
+	} else if err := r.readPages(b, id); err != nil {
+		return page{}, err
+	}
+	return r.finishPage(b, id, level)
+}
+
+func (r *pageReader) inWindow(id uint64) bool {
+	return id >= r.windowStart && id-r.windowStart < uint64(len(r.window)/r.pageSize)
+}
+
+func (r *pageReader) fillWindow(id uint64, run int) error {
+	n := int(min(uint64(run), r.pageCount-id))
+	if cap(r.window) < n*r.pageSize {
+		r.window = alignedBuffer(n*r.pageSize, r.pageSize)
+	}
+	r.window, r.windowStart = r.window[:n*r.pageSize], id
+	err := r.readPages(r.window, id)
+	if err != nil {
+		r.window = r.window[:0]
+	}
+	return err
+}
+
+// finishPage verifies the header of the page in b, and reads its overflow pages.
+func (r *pageReader) finishPage(b []byte, id uint64, level int) (page, error) {
+	p := page{
+		id: binary.NativeEndian.Uint64(b), flags: binary.NativeEndian.Uint16(b[8:]),
+		count: int(binary.NativeEndian.Uint16(b[10:])), b: b,
+	}
+	if p.id != id {
+		return p, corruptPage(id, "its header has ID %d", p.id)
+	}
+	overflow := uint64(binary.NativeEndian.Uint32(b[12:]))
+	if overflow >= r.pageCount-id {
+		return p, corruptPage(id, "its %d overflow pages exceed the file", overflow)
+	}
+	if err := r.freelist.checkNotFree(id, id+overflow); err != nil {
+		return p, err
+	}
+	if overflow == 0 {
+		return p, nil
+	}
+	size := int(overflow+1) * r.pageSize
+	if len(r.buffers[level]) < size {
+		r.buffers[level] = alignedBuffer(size, r.pageSize)
+		copy(r.buffers[level], b)
+	}
+	p.b = r.buffers[level][:size]
+	return p, r.readPages(p.b[r.pageSize:], id+1)
+}
+
+// element is an item of a leaf or a child of a branch.
+type element struct {
+	key, value []byte
+	bucket     bool   // the value is a bucket
+	child      uint64 // page ID
+}
+
+// elements returns the elements of a leaf or branch, in order. The elements alias the page.
+func (p *page) elements(pageSize int) ([]element, error) {
+	if p.flags != leafPage && p.flags != branchPage {
+		return nil, corruptPage(p.id, "it has kind %#x, want a leaf or a branch", p.flags)
+	}
+	next := pageHeaderSize + p.count*pageElementSize
+	if next > len(p.b) {
+		return nil, corruptPage(p.id, "it is too small for %d elements", p.count)
+	}
+	out := make([]element, p.count)
+	for i := range out {
+		at, e := pageHeaderSize+i*pageElementSize, &out[i]
+		offset, keySize, valueSize, err := p.decodeElement(i, e)
+		if err != nil {
+			return nil, err
+		}
+		if at+int(offset) != next || keySize == 0 || int64(next)+int64(keySize)+int64(valueSize) > int64(len(p.b)) {
+			return nil, corruptPage(p.id, "element %d of %d has a wrong position or size", i, p.count)
+		}
+		e.key = p.b[next : next+int(keySize)]
+		next += int(keySize)
+		e.value = p.b[next : next+int(valueSize)]
+		next += int(valueSize)
+		if i > 0 && bytes.Compare(out[i-1].key, e.key) >= 0 {
+			return nil, corruptPage(p.id, "keys out of order: %q is before %q", out[i-1].key, e.key)
+		}
+	}
+	if p.id != 0 && len(p.b)-next >= pageSize {
+		return nil, corruptPage(p.id, "its %d elements take only %d of %d bytes", p.count, next, len(p.b))
+	}
+	return out, nil
+}
+
+// decodeElement decodes element i, except for its key and value. It returns the place of the key and the value.
+func (p *page) decodeElement(i int, e *element) (offset, keySize, valueSize uint32, err error) {
+	h := p.b[pageHeaderSize+i*pageElementSize:][:pageElementSize]
+	if p.flags == branchPage {
+		e.child = p.child(i)
+		return binary.NativeEndian.Uint32(h), binary.NativeEndian.Uint32(h[4:]), 0, nil
+	}
+	flags := binary.NativeEndian.Uint32(h)
+	if flags > bucketElement {
+		return 0, 0, 0, corruptPage(p.id, "element %d has unknown flags %#x", i, flags)
+	}
+	e.bucket = flags == bucketElement
+	return binary.NativeEndian.Uint32(h[4:]), binary.NativeEndian.Uint32(h[8:]), binary.NativeEndian.Uint32(h[12:]), nil
+}
+
+// child returns the page ID in element i of a branch.
+func (p *page) child(i int) uint64 {
+	return binary.NativeEndian.Uint64(p.b[pageHeaderSize+i*pageElementSize+8:])
+}
+
+// boltMeta is the content of a meta page.
+type boltMeta struct {
+	root, freelist uint64 // page IDs
+	pageCount      uint64
+	txID           uint64
+}
+
+// readMetaPage reads meta page 0 or 1. valid is false if its checksum or a fixed field is wrong.
+func (r *pageReader) readMetaPage(which uint64) (m boltMeta, valid bool, err error) {
+	if r.buffers[0] == nil {
+		r.buffers[0] = alignedBuffer(r.pageSize, r.pageSize)
+	}
+	b := r.buffers[0][:r.pageSize]
+	if err := r.readPages(b, which); err != nil {
+		return m, false, err
+	}
+	flags := binary.NativeEndian.Uint16(b[8:])
+	b = b[pageHeaderSize:][:boltMetaSize]
+	sum := fnv.New64a()
+	_, _ = sum.Write(b[:boltMetaSize-8]) // Write never fails
+	m = boltMeta{
+		root: binary.NativeEndian.Uint64(b[16:]), freelist: binary.NativeEndian.Uint64(b[32:]),
+		pageCount: binary.NativeEndian.Uint64(b[40:]), txID: binary.NativeEndian.Uint64(b[48:]),
+	}
+	valid = flags == metaPage && binary.NativeEndian.Uint32(b) == boltMagic && binary.NativeEndian.Uint32(b[4:]) == boltVersion &&
+		binary.NativeEndian.Uint64(b[56:]) == sum.Sum64() && m.txID%2 == which
+	return m, valid, nil
+}
+
+// freelist has the IDs of the free pages, sorted. A nil freelist has none.
+type freelist struct{ ids []uint64 }
+
+// readFreelist reads the freelist: page IDs, 8 bytes each. If there are more than fit into the
+// header's count, the count is 0xFFFF, and the number of IDs (8 bytes) precedes the IDs.
+func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
+	p, err := r.readPage(id, 0, 1)
+	if err != nil {
+		return nil, err
+	}
+	if p.flags != freelistPage {
+		return nil, corruptPage(id, "it has kind %#x, want the freelist", p.flags)
+	}
+	b, count := p.b[pageHeaderSize:], p.count
+	if count == 0xFFFF {
+		count, b = int(min(binary.NativeEndian.Uint64(b), uint64(len(p.b)))), b[8:]
+	}
+	if count*8 > len(b) {
+		return nil, corruptPage(id, "it is too small for a freelist of %d pages", count)
+	}
+	free := &freelist{ids: make([]uint64, count)}
+	for i := range free.ids {
+		free.ids[i] = binary.NativeEndian.Uint64(b[8*i:])
+		if n := free.ids[i]; n < 2 || n >= r.pageCount || i > 0 && n <= free.ids[i-1] {
+			return nil, corruptPage(id, "the freelist is out of order or out of range at page %d", n)
+		}
+	}
+	err = free.checkNotFree(id, id+uint64(len(p.b)/r.pageSize)-1)
+	return free, err
+}
+
+// checkNotFree checks that the pages from first to last, which are in use, are not in the
+// freelist. The next flush would overwrite such pages.
+func (f *freelist) checkNotFree(first, last uint64) error {
+	if f == nil {
+		return nil
+	}
+	low, _ := slices.BinarySearch(f.ids, first)
+	if low < len(f.ids) && f.ids[low] <= last {
+		return corruptPage(f.ids[low], "it is in use, but the freelist has it")
+	}
+	return nil
+}

@@ -1,0 +1,196 @@
+package partitionfile
+
+import (
+	"bytes"
+	"fmt"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// Lookup returns the version of a key's value.
+func (f *File) Lookup(key []byte) (version entry.Version, found bool, err error) {
+	found, err = f.find(dataKind, key, func(stored []byte) (err error) {
+		version, err = decodeVersion(key, stored)
+		return err
+	})
+	return version, found, err
+}
+
+// AnySize is the maxSize of a read without a limit.
+const AnySize = 0
+
+// Get returns a copy of a key's value, and its version. Of a value of more than maxSize bytes, Get
+// returns only the size.
+func (f *File) Get(key []byte, maxSize int) (value []byte, size int, version entry.Version, found bool, err error) {
+	found, err = f.find(dataKind, key, func(stored []byte) (err error) {
+		if value, version, err = decodeValue(key, stored); maxSize != AnySize && len(value) > maxSize {
+			value, size = nil, len(value)
+		}
+		value = bytes.Clone(value)
+		return err
+	})
+	return value, size, version, found, err
+}
+
+// find passes the item of a key to decode, if the bucket has the key. In a file that is known to be corrupt,
+// find reports no key as absent: several corrupt keys, or an item that a flush has moved to another page, can
+// hide a key from findItem.
+func (f *File) find(kind bucketKind, key []byte, decode func(stored []byte) error) (found bool, err error) {
+	err = f.view(func(tx *bbolt.Tx) (err error) {
+		var stored []byte
+		if b := tx.Bucket(bucketNames[kind]); b != nil {
+			stored, err = findItem(b, kind, key)
+		} else if kind == dataKind {
+			err = fmt.Errorf("%w: bucket %s is missing", disk.ErrCorrupt, dataBucket)
+		}
+		if found = stored != nil; found {
+			return decode(stored)
+		}
+		if err == nil && f.corrupt.Load() {
+			return fmt.Errorf("key %q of bucket %s: %w", key, bucketNames[kind], errMayBeHidden)
+		}
+		return err
+	})
+	return found && err == nil, err
+}
+
+// findItem returns the value of a key in a bucket; nil if there is none. findItem reports a key as
+// absent only if the items on both sides are valid and in order: a corrupt key cannot be found,
+// and can mislead the search for others.
+//
+// The offsets in bbolt's pages have no checksum. Corruption there can hide a key until the scrub
+// finds the corruption.
+func findItem(b *bbolt.Bucket, kind bucketKind, key []byte) ([]byte, error) {
+	c := b.Cursor()
+	k, stored := c.Seek(key)
+	if bytes.Equal(k, key) && k != nil {
+		if stored == nil { // a corrupt page marks the item as a bucket
+			return nil, fmt.Errorf("%w: key %q has no value", disk.ErrCorrupt, key)
+		}
+		return stored, nil
+	}
+	previous := c.Prev
+	if k == nil {
+		previous = c.Last
+	} else if err := checkNeighbour(kind, k, stored); err != nil {
+		return nil, fmt.Errorf("key %q cannot be ruled out: %w", key, err)
+	}
+	left, stored := previous()
+	if left != nil {
+		if err := checkNeighbour(kind, left, stored); err != nil {
+			return nil, fmt.Errorf("key %q cannot be ruled out: %w", key, err)
+		}
+	}
+	if left != nil && bytes.Compare(left, key) >= 0 || k != nil && bytes.Compare(k, key) < 0 {
+		return nil, fmt.Errorf("%w: keys out of order: %q is searched between %q and %q", disk.ErrCorrupt, key, left, k)
+	}
+	return nil, nil
+}
+
+// checkNeighbour verifies an item beside an absent key. Of a value, which may be large, checkNeighbour
+// reads only the header.
+func checkNeighbour(kind bucketKind, key, stored []byte) error {
+	if kind != dataKind {
+		return checkItem(kind, key, stored)
+	}
+	_, err := decodeVersion(key, stored)
+	return err
+}
+
+// Iterator reads the values of a file in key order, in one read transaction. The zero value is an
+// iterator without keys. An Iterator is not safe for concurrent use.
+type Iterator struct {
+	file    *File
+	tx      *bbolt.Tx // tx is nil without a file, and after Close
+	cursor  *bbolt.Cursor
+	key     []byte // key is a copy, because a read of the memory map may fail
+	buffer  []byte // the buffer holds key
+	stored  []byte
+	started bool
+}
+
+// Key returns the current key, or nil at the end. The key is valid until the next Seek or Next.
+func (c *Iterator) Key() []byte { return c.key }
+
+// ScanItem is a key of a scan with its value.
+type ScanItem struct {
+	Key     []byte
+	Version entry.Version
+	Size    int    // the value has this many bytes
+	Value   []byte // Value is nil unless the caller asked for it
+}
+
+// Begin begins to read a file. The caller must close the iterator soon: the file cannot reuse free pages
+// meanwhile.
+func (c *Iterator) Begin(f *File) error {
+	c.file = f
+	if f.corrupt.Load() {
+		return fmt.Errorf("%s: %w", f.path, errMayBeHidden)
+	}
+	err := recoverFault(f.path, func() (err error) {
+		if c.tx, err = f.beginRead(); err == nil {
+			c.cursor = c.tx.Bucket(dataBucket).Cursor()
+		}
+		return err
+	})
+	if err != nil {
+		c.Close()
+	}
+	return err
+}
+
+// Close ends the transaction.
+func (c *Iterator) Close() {
+	if c.tx != nil {
+		c.file.endRead(c.tx)
+		c.tx = nil
+	}
+}
+
+// Seek moves to the first key that is not less than the given one.
+func (c *Iterator) Seek(key []byte) error {
+	c.started = false
+	return c.move(func() (k, stored []byte) { return c.cursor.Seek(key) })
+}
+
+// Next moves to the next key.
+func (c *Iterator) Next() error { return c.move(c.cursor.Next) }
+
+// move takes the item that a movement of the cursor finds, and checks the order of the keys.
+func (c *Iterator) move(to func() (key, stored []byte)) error {
+	if c.tx == nil {
+		return nil
+	}
+	return recoverFault(c.file.path, func() error {
+		k, stored := to()
+		if k == nil {
+			c.key = nil
+			return nil
+		}
+		if c.started && bytes.Compare(k, c.buffer) <= 0 {
+			return fmt.Errorf("%w: keys out of order: %q after %q", disk.ErrCorrupt, k, c.buffer)
+		}
+		c.buffer = append(c.buffer[:0], k...)
+		c.key, c.stored, c.started = c.buffer, stored, true
+		return nil
+	})
+}
+
+// Item returns a copy of the current key with its version, and with its value if asked for.
+func (c *Iterator) Item(withValue bool) (i ScanItem, err error) {
+	err = recoverFault(c.file.path, func() (err error) {
+		i.Key = bytes.Clone(c.key)
+		if !withValue {
+			i.Version, err = decodeVersion(c.key, c.stored)
+			i.Size = valueLength(c.stored)
+			return err
+		}
+		i.Value, i.Version, err = decodeValue(c.key, c.stored)
+		i.Value, i.Size = bytes.Clone(i.Value), len(i.Value)
+		return err
+	})
+	return i, err
+}

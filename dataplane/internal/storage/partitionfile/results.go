@@ -1,0 +1,373 @@
+package partitionfile
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Besides the values, an applied entry changes the results of requests. The engine keeps the results
+// in memory as of the last applied entry. A flush computes the results again for each of its steps.
+
+// Requests has the results of applied requests, by the store of the node that took them (rules
+// Q1 and Q3). Only applied entries change the table, so the table is the same on every replica.
+type Requests struct {
+	sessions map[partition.StoreID]*session
+	dirty    map[partition.StoreID]struct{} // these sessions have changed since the last flush
+}
+
+// session has the results for the latest incarnation of one node. Earlier incarnations have no
+// open requests.
+type session struct {
+	incarnation   uint64
+	incarnationID partition.IncarnationID
+	lowestOpen    uint64          // results of lower counters are forgotten
+	results       []sessionResult // the results are sorted by counter
+}
+
+type sessionResult struct {
+	counter uint64
+	result  entry.Result
+}
+
+// NewRequests returns an empty table.
+func NewRequests() Requests {
+	return Requests{sessions: map[partition.StoreID]*session{}, dirty: map[partition.StoreID]struct{}{}}
+}
+
+// Record keeps the result of an entry's request. Record forgets the results of requests that the
+// entry says are closed.
+func (d *Requests) Record(e *entry.Entry) {
+	if e.Request.IsZero() {
+		return
+	}
+	s := d.sessions[e.Request.Origin]
+	if s == nil {
+		s = &session{incarnation: e.Request.Incarnation, incarnationID: e.Request.IncarnationID}
+		d.sessions[e.Request.Origin] = s
+	}
+	if e.Request.Incarnation < s.incarnation {
+		return
+	}
+	d.dirty[e.Request.Origin] = struct{}{}
+	if e.Request.Incarnation > s.incarnation || e.Request.IncarnationID != s.incarnationID {
+		*s = session{incarnation: e.Request.Incarnation, incarnationID: e.Request.IncarnationID}
+	}
+	s.remember(e.Request.Counter, e.Result())
+	s.forget(e.LowestOpen)
+}
+
+// remember keeps the first result of a counter. Counters arrive almost in order, so remember searches
+// from the end.
+func (s *session) remember(counter uint64, result entry.Result) {
+	at := len(s.results)
+	for at > 0 && s.results[at-1].counter > counter {
+		at--
+	}
+	if counter < s.lowestOpen || at > 0 && s.results[at-1].counter == counter {
+		return
+	}
+	s.results = slices.Insert(s.results, at, sessionResult{counter, result})
+}
+
+func (s *session) forget(below uint64) {
+	if below <= s.lowestOpen {
+		return
+	}
+	s.lowestOpen = below
+	n := 0
+	for n < len(s.results) && s.results[n].counter < below {
+		n++
+	}
+	if cap(s.results) <= maxReusedResults {
+		s.results = slices.Delete(s.results, 0, n)
+	} else {
+		s.results = s.results[n:]
+	}
+}
+
+// maxReusedResults is the size of the largest array of results that a session reuses. Most sessions have one or two
+// results, and would allocate an array for each request otherwise.
+const maxReusedResults = 16
+
+// Lookup returns the result of a request. forgotten is true if the request may have been applied,
+// but its result is not known any more.
+func (d *Requests) Lookup(id entry.RequestID) (result entry.Result, applied, forgotten bool) {
+	s := d.sessions[id.Origin]
+	if s == nil || id.Incarnation > s.incarnation {
+		return entry.Result{}, false, false
+	}
+	// The same incarnation number with another ID belongs to another history of the store, such
+	// as a restored copy of the directory. This replica does not know the requests of that history.
+	if id.Incarnation < s.incarnation || id.IncarnationID != s.incarnationID || id.Counter < s.lowestOpen {
+		return entry.Result{}, false, true
+	}
+	i, found := slices.BinarySearchFunc(s.results, id.Counter, func(r sessionResult, c uint64) int { return cmp.Compare(r.counter, c) })
+	if !found {
+		return entry.Result{}, false, false
+	}
+	return s.results[i].result, true, false
+}
+
+// TakeChanged returns the encoded sessions that have changed since its last call.
+func (d *Requests) TakeChanged() map[partition.StoreID][]byte {
+	out := make(map[partition.StoreID][]byte, len(d.dirty))
+	for origin := range d.dirty {
+		out[origin] = d.sessions[origin].encode(origin)
+	}
+	clear(d.dirty)
+	return out
+}
+
+// idempotencyOverhead is the memory of a result in IdempotencyResults, in bytes.
+const idempotencyOverhead = 160
+
+// IdempotencyResults has the results of requests with an Idempotency-Key that are not in the file. The
+// zero value is empty.
+type IdempotencyResults map[entry.IdempotencyID]entry.IdempotencyResult
+
+// Remember keeps the result of an applied entry, if the entry has an Idempotency-Key. Remember returns
+// the memory that the result takes.
+func (r *IdempotencyResults) Remember(e *entry.Entry) (grown int64) {
+	if e.Idempotency == nil {
+		return 0
+	}
+	if _, known := (*r)[e.Idempotency.ID]; !known {
+		grown = idempotencyOverhead + int64(len(e.Result().Details))
+	}
+	if *r == nil {
+		*r = IdempotencyResults{}
+	}
+	(*r)[e.Idempotency.ID] = e.IdempotencyResult()
+	return grown
+}
+
+// Results of requests with an Idempotency-Key (rule Q2) are kept for entry.IdempotencyRetention
+// of logged time: in the memtable first, and then in two buckets of the partition's file. Older
+// results count as forgotten at once, and later flushes delete them.
+//
+// An item of the idempotency bucket:
+//
+//	key:   idempotency ID 16
+//	value: logged time uvarint, fingerprint 16, result (appendResult), checksum 4 of the key and
+//	       everything before it
+//
+// The age index has the ID of each result under its logged time (index.go).
+
+// maxForgottenPerFlush limits how many forgotten results one step of a flush deletes, unless the
+// step adds more than half as many.
+const maxForgottenPerFlush = 20_000
+
+func encodeIdempotency(id entry.IdempotencyID, r *entry.IdempotencyResult) []byte {
+	b := append(make([]byte, 0, 64), id[:]...) // the ID is only for the checksum
+	b = binary.AppendUvarint(b, uint64(r.LoggedAt))
+	b = append(b, r.Fingerprint[:]...)
+	b = appendResult(b, &r.Result)
+	return disk.AppendChecksum(b, 0)[len(id):]
+}
+
+func decodeIdempotency(key, b []byte) (id entry.IdempotencyID, m entry.IdempotencyResult, err error) {
+	const what = "result of an idempotency key"
+	if len(key) != len(id) {
+		return id, m, fmt.Errorf("%s: %w: its ID has %d bytes, want %d", what, disk.ErrCorrupt, len(key), len(id))
+	}
+	copy(id[:], key)
+	body, err := disk.VerifyChecksum(append(append(make([]byte, 0, len(key)+len(b)), key...), b...), what)
+	if err != nil {
+		return id, m, err
+	}
+	if len(body) < len(key) {
+		return id, m, fmt.Errorf("%s: %w: truncated to %d bytes", what, disk.ErrCorrupt, len(b))
+	}
+	r := codec.NewReader(what, disk.ErrCorrupt, body[len(key):])
+	m.LoggedAt = entry.LoggedTime(r.Uvarint("logged time"))
+	copy(m.Fingerprint[:], r.Bytes(uint64(len(m.Fingerprint)), "fingerprint"))
+	m.Result = readResult(&r)
+	return id, m, r.End()
+}
+
+// IdempotencyResult returns a result from the file. In a file that is known to be corrupt,
+// IdempotencyResult reports no result as absent.
+func (f *File) IdempotencyResult(id entry.IdempotencyID) (m entry.IdempotencyResult, found bool, err error) {
+	found, err = f.find(idempotencyKind, id[:], func(stored []byte) (err error) {
+		_, m, err = decodeIdempotency(id[:], stored)
+		return err
+	})
+	return m, found, err
+}
+
+// putIdempotency stores results, and deletes those that are forgotten at the logged time now.
+func putIdempotency(w *bucketWriter, results IdempotencyResults, now entry.LoggedTime) error {
+	if len(results) == 0 && w.bucket(idempotencyKind) == nil {
+		return nil
+	}
+	// bbolt splits pages only at the commit, so items that are not in order take quadratic time.
+	ages := make([][]byte, 0, len(results))
+	for _, id := range slices.SortedFunc(maps.Keys(results), func(a, b entry.IdempotencyID) int { return bytes.Compare(a[:], b[:]) }) {
+		key, r := bytes.Clone(id[:]), results[id]
+		if err := w.put(idempotencyKind, key, w.get(idempotencyKind, key), encodeIdempotency(id, &r)); err != nil {
+			return err
+		}
+		ages = append(ages, indexKey(r.LoggedAt, id[:]))
+	}
+	slices.SortFunc(ages, bytes.Compare)
+	for _, age := range ages {
+		if err := w.put(idempotencyAgeKind, age, w.get(idempotencyAgeKind, age), indexValue(age)); err != nil {
+			return err
+		}
+	}
+	return forgetIdempotency(w, now, max(maxForgottenPerFlush, 2*len(results)))
+}
+
+func forgetIdempotency(w *bucketWriter, now entry.LoggedTime, limit int) error {
+	if w.bucket(idempotencyAgeKind) == nil {
+		return fmt.Errorf("%w: bucket %s is missing", disk.ErrCorrupt, idempotencyAgeBucket)
+	}
+	forgotten, _, err := scanIndex(w.tx, idempotencyAgeKind, nil, limit, func(at entry.LoggedTime) bool { return at+entry.IdempotencyRetention <= now })
+	if err != nil {
+		return err
+	}
+	for _, k := range forgotten {
+		if err := w.delete(idempotencyAgeKind, k, w.get(idempotencyAgeKind, k)); err != nil {
+			return err
+		}
+		stored := w.get(idempotencyKind, k[8:])
+		if stored == nil {
+			continue
+		}
+		_, m, err := decodeIdempotency(k[8:], stored)
+		if err != nil {
+			return err
+		}
+		if uint64(m.LoggedAt) != binary.BigEndian.Uint64(k) {
+			continue // the key was used again, and has a newer result
+		}
+		if err := w.delete(idempotencyKind, k[8:], stored); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// A session is stored in the requests bucket. The key is the origin's store ID, 8 bytes big-endian. The
+// value:
+//
+//	incarnation     uvarint  its number
+//	incarnation ID  8
+//	lowest open     uvarint
+//	count           uvarint
+//	for each result, by counter:
+//	    counter     uvarint  minus that of the result before
+//	    result               see appendResult
+//	checksum        4        of the store ID (8 bytes little-endian) and everything before it
+func (s *session) encode(origin partition.StoreID) []byte {
+	b := binary.LittleEndian.AppendUint64(nil, uint64(origin)) // the origin is only for the checksum
+	b = binary.AppendUvarint(b, s.incarnation)
+	b = binary.LittleEndian.AppendUint64(b, uint64(s.incarnationID))
+	b = binary.AppendUvarint(b, s.lowestOpen)
+	b = binary.AppendUvarint(b, uint64(len(s.results)))
+	previous := uint64(0)
+	for _, r := range s.results {
+		b = binary.AppendUvarint(b, r.counter-previous)
+		b = appendResult(b, &r.result)
+		previous = r.counter
+	}
+	return disk.AppendChecksum(b, 0)[8:]
+}
+
+// decodeSessionItem decodes an item of the requests bucket.
+func decodeSessionItem(key, b []byte) (partition.StoreID, *session, error) {
+	if len(key) != 8 {
+		return 0, nil, fmt.Errorf("%w: the key of a session has %d bytes, want 8", disk.ErrCorrupt, len(key))
+	}
+	origin := partition.StoreID(binary.BigEndian.Uint64(key))
+	s, err := decodeSession(origin, b)
+	return origin, s, err
+}
+
+func decodeSession(origin partition.StoreID, b []byte) (*session, error) {
+	what := fmt.Sprintf("request results of store %s", origin)
+	body, err := disk.VerifyChecksum(append(binary.LittleEndian.AppendUint64(nil, uint64(origin)), b...), what)
+	if err != nil {
+		return nil, err
+	}
+	r := codec.NewReader(what, disk.ErrCorrupt, body[8:])
+	s := &session{incarnation: r.Uvarint("incarnation"), incarnationID: partition.IncarnationID(r.Uint64("incarnation ID")), lowestOpen: r.Uvarint("lowest open")}
+	previous := uint64(0)
+	for i := range r.Count(minResultSize, "count") {
+		counter := previous + r.Uvarint("counter")
+		if i > 0 && counter <= previous {
+			r.Fail("counter")
+		}
+		result := readResult(&r)
+		if r.Err() != nil {
+			break
+		}
+		s.results = append(s.results, sessionResult{counter, result})
+		previous = counter
+	}
+	if err := r.End(); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// minResultSize is the encoded size of a result with every uvarint of 1 byte.
+const minResultSize = 3
+
+// appendResult appends the result of a request: sequence (uvarint), then 1 byte with 1 if the key
+// existed, plus 2 if details follow (uvarint length, text).
+func appendResult(dst []byte, r *entry.Result) []byte {
+	dst = binary.AppendUvarint(dst, r.Sequence)
+	flags := byte(0)
+	if r.Existed {
+		flags = 1
+	}
+	if r.Details == "" {
+		return append(dst, flags)
+	}
+	return codec.AppendString(append(dst, flags|2), r.Details)
+}
+
+func readResult(r *codec.Reader) entry.Result {
+	out := entry.Result{Sequence: r.Uvarint("sequence")}
+	flags := r.Byte("existed")
+	if out.Existed = flags&1 != 0; flags > 3 {
+		r.Fail("existed")
+	}
+	if flags&2 != 0 {
+		if out.Details = r.String("details"); out.Details == "" {
+			r.Fail("details")
+		}
+	}
+	return out
+}
+
+// Requests reads all sessions, and verifies that none is missing.
+func (f *File) Requests() (Requests, error) {
+	r := NewRequests()
+	err := f.view(func(tx *bbolt.Tx) error {
+		sum := uint64(0)
+		err := tx.Bucket(requestBucket).ForEach(func(k, v []byte) error {
+			origin, s, err := decodeSessionItem(k, v)
+			r.sessions[origin] = s
+			sum += itemSum(dedupKind, k, v)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		return f.meta.Load().sums.verify(dedupKind, sum)
+	})
+	return r, err
+}

@@ -1,0 +1,206 @@
+package partitionfile
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"io"
+	"iter"
+	"os"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// SalvagedState is what one transaction has left in a file that may be damaged. A stale page has valid
+// checksums, so only HasSum proves that items belong to the state.
+type SalvagedState struct {
+	Meta     Meta
+	HasMeta  bool
+	IsNewest bool // the meta pages prove that the file had no later state
+
+	pages pageReader // each walk uses a copy, with buffers of its own
+	data  bucketRoot
+}
+
+// SalvagedItem is a key whose version has a valid checksum.
+type SalvagedItem struct {
+	Key        string
+	Version    entry.Version
+	Value      []byte
+	HasValue   bool   // the value's checksum is valid too
+	Sum        uint64 // what the item adds to the sum of its bucket
+	FollowsGap bool   // damage may hide keys between the previous item and this one
+}
+
+// ItemOf returns the item that a flush writes for a Put.
+func ItemOf(e *entry.Entry) SalvagedItem {
+	stored := appendValue(nil, e.Key, e.Version(), e.Value)
+	return SalvagedItem{Key: e.KeyString(), Version: e.Version(), Value: e.Value, HasValue: true, Sum: itemSum(dataKind, e.Key, stored)}
+}
+
+// Salvage returns the newest state of a file, without bbolt. If that state has lost its meta record, an
+// earlier state may follow. Damage is no error, but an unsupported format is.
+func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
+	pages := pageReader{file: file, pageSize: os.Getpagesize(), pageCount: uint64(size) / uint64(os.Getpagesize())}
+	r := pages
+	newest, isValid, _ := r.readMetaPage(0) // an unreadable page is not valid
+	other, isOtherValid, _ := r.readMetaPage(1)
+	if other.txID > newest.txID {
+		newest = other
+	}
+	var states []*SalvagedState
+	if isValid && isOtherValid {
+		s, err := readState(pages, newest.root)
+		s.IsNewest = true
+		s.pages.freelist, _ = r.readFreelist(newest.freelist) // the freelist only helps to avoid stale pages
+		states = append(states, s)
+		if err != nil || s.HasMeta {
+			return states, err
+		}
+	}
+	best := &SalvagedState{pages: pages}
+	for id := range pages.pageCount {
+		s, err := readState(pages, id)
+		if err != nil {
+			return nil, err
+		}
+		if s.HasMeta && s.Meta.Applied.Sequence >= best.Meta.Applied.Sequence {
+			best = s
+		}
+	}
+	if best.HasMeta || len(states) == 0 {
+		states = append(states, best)
+	}
+	return states, nil
+}
+
+// readState returns the state whose list of buckets is in the page root. For any other page, the state has
+// no meta record.
+func readState(pages pageReader, root uint64) (*SalvagedState, error) {
+	buckets, _ := pages.readBuckets(root) // the map is empty after an error
+	s := &SalvagedState{pages: pageReader{file: pages.file, pageSize: pages.pageSize, pageCount: pages.pageCount}, data: buckets[string(dataBucket)]}
+	walk := treeWalk{pages: &pages, item: func(_, stored []byte) error {
+		m, err := decodeMeta(stored)
+		if err == nil {
+			s.Meta = m
+			s.HasMeta = true
+		}
+		return err
+	}}
+	if err := walk.visitBucket(buckets[string(metaBucket)]); errors.Is(err, disk.ErrUnsupportedFormat) {
+		return s, err
+	}
+	return s, nil
+}
+
+// HasSum reports whether items whose sums add up to sum are exactly those of the state.
+func (s *SalvagedState) HasSum(sum uint64) bool { return s.HasMeta && sum == s.Meta.sums[dataKind] }
+
+// Items returns the items in key order. An item without a key follows the last one, and tells whether the
+// end is damaged. A value is valid until the next item.
+func (s *SalvagedState) Items() iter.Seq[SalvagedItem] {
+	return func(yield func(SalvagedItem) bool) {
+		w := salvageWalk{pages: s.pages, yield: yield, visited: make([]bool, s.pages.pageCount)}
+		inline := treeWalk{pages: &w.pages, item: func(key, stored []byte) error {
+			w.visitItem(key, stored)
+			return nil
+		}}
+		if s.data.root != inlineRoot || inline.visitBucket(s.data) != nil {
+			w.visitTree(s.data.root, 0, nil, nil)
+		}
+		if !w.hasStopped {
+			yield(SalvagedItem{FollowsGap: w.isInGap})
+		}
+	}
+}
+
+// salvageWalk visits the data bucket. Unlike treeWalk, it continues after damage.
+type salvageWalk struct {
+	pages      pageReader
+	yield      func(SalvagedItem) bool
+	visited    []bool    // by page ID
+	leaves     []element // first key and page ID of all leaves with values; nil until a page is damaged
+	last       string    // the key of the last item
+	isInGap    bool
+	hasStopped bool
+}
+
+// read returns the elements of a page; none if the page is damaged.
+func (w *salvageWalk) read(id uint64, level int) (all []element, isLeaf bool) {
+	p, err := w.pages.readPage(id, level, 1)
+	if err != nil {
+		return nil, false
+	}
+	all, _ = p.elements(w.pages.pageSize) // there are none after an error
+	return all, p.flags == leafPage
+}
+
+// visitTree visits a page whose keys must be in [low, high); high nil means no upper bound.
+func (w *salvageWalk) visitTree(id uint64, level int, low, high []byte) {
+	all, isLeaf := w.read(id, level)
+	if len(all) == 0 || w.visited[id] || !w.isNext(all[0].key, low, high) {
+		w.visitOrphans(level, low, high)
+		return
+	}
+	w.visited[id] = true
+	for i, e := range all {
+		switch {
+		case w.hasStopped:
+			return
+		case isLeaf:
+			w.visitItem(e.key, e.value)
+		case i+1 < len(all):
+			w.visitTree(e.child, level+1, e.key, all[i+1].key)
+		default:
+			w.visitTree(e.child, level+1, e.key, high)
+		}
+	}
+}
+
+// isNext reports whether a page with this first key continues the walk. One of the bounds may be damaged.
+func (w *salvageWalk) isNext(first, low, high []byte) bool {
+	return bytes.Equal(first, low) || (string(first) > w.last && (high == nil || bytes.Compare(first, high) < 0))
+}
+
+// visitOrphans visits the leaves that a damaged page may have led to.
+func (w *salvageWalk) visitOrphans(level int, low, high []byte) {
+	byKey := func(a, b element) int { return cmp.Or(bytes.Compare(a.key, b.key), cmp.Compare(a.child, b.child)) }
+	if w.leaves == nil {
+		w.leaves = []element{}
+		for id := range w.pages.pageCount {
+			all, _ := w.read(id, level)
+			if i := slices.IndexFunc(all, func(e element) bool { return checkItem(dataKind, e.key, e.value) == nil }); i >= 0 {
+				w.leaves = append(w.leaves, element{key: bytes.Clone(all[i].key), child: id})
+			}
+		}
+		slices.SortFunc(w.leaves, byKey)
+	}
+	w.isInGap = true
+	first, _ := slices.BinarySearchFunc(w.leaves, element{key: low}, byKey)
+	for _, leaf := range w.leaves[first:] {
+		if high != nil && bytes.Compare(leaf.key, high) >= 0 {
+			return
+		}
+		all, _ := w.read(leaf.child, level)
+		for _, e := range all {
+			w.visitItem(e.key, e.value)
+		}
+		w.isInGap = true
+	}
+}
+
+func (w *salvageWalk) visitItem(key, stored []byte) {
+	version, err := decodeVersion(key, stored)
+	if err != nil || string(key) <= w.last || w.hasStopped {
+		w.isInGap = true
+		return
+	}
+	value, _, err := decodeValue(key, stored)
+	w.last = string(key)
+	w.hasStopped = !w.yield(SalvagedItem{
+		Key: w.last, Version: version, Value: value, HasValue: err == nil, Sum: itemSum(dataKind, key, stored), FollowsGap: w.isInGap,
+	})
+	w.isInGap = false
+}

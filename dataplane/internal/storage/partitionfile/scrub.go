@@ -1,0 +1,331 @@
+package partitionfile
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Scrub verifies one partition's file in many steps. It reads the disk, not the page cache. A
+// Scrub is not safe for concurrent use.
+type Scrub struct {
+	file       *File
+	expected   Meta     // only Partition and Generation are set
+	direct     *os.File // direct reads past the page cache; it is nil if the file system cannot do that
+	pages      pageReader
+	batch      int64 // a transaction reads about this many bytes
+	scan       scrubScan
+	freelist   *freelist // the freelist of transaction freelistTx; nil before the scrub has read it
+	freelistTx int
+}
+
+// BeginScrub begins to verify the file, which must be that of a partition's generation. The caller holds
+// the write lock: a running flush would not announce its changes.
+func (f *File) BeginScrub(id partition.ID, generation uint64) (*Scrub, error) {
+	s := &Scrub{file: f, expected: Meta{Partition: id, Generation: generation}, direct: disk.OpenDirect(f.handle)}
+	s.pages = pageReader{file: cmp.Or(s.direct, f.handle), pageSize: f.pageSize}
+	err := s.checkMetaPages()
+	if disk.IsCorrupt(err) && s.direct != nil {
+		_ = s.direct.Sync() // Step says why
+		err = s.checkMetaPages()
+	}
+	if err != nil {
+		s.Close()
+		return nil, err
+	}
+	f.scrubScan.Store(&s.scan)
+	return s, nil
+}
+
+// Close ends the scrub.
+func (s *Scrub) Close() {
+	s.file.scrubScan.Store(nil)
+	if s.direct != nil {
+		_ = s.direct.Close() // the scrub has only read
+	}
+}
+
+// checkMetaPages verifies both of bbolt's meta pages; bbolt needs the older one after a crash. A
+// crash may leave one meta page invalid until the next flush writes that page.
+func (s *Scrub) checkMetaPages() error {
+	valid := 0
+	for which := range uint64(2) {
+		_, ok, err := s.pages.readMetaPage(which)
+		if err != nil {
+			return err
+		}
+		if ok {
+			valid++
+		}
+	}
+	if valid < 2 && s.file.metaPagesValid.Load() {
+		return fmt.Errorf("%s: %w: a meta page has a wrong checksum", s.file.path, disk.ErrCorrupt)
+	}
+	s.file.metaPagesValid.Store(valid == 2)
+	return nil
+}
+
+// Step verifies about batch bytes in one read transaction. It returns how many bytes it read, and whether
+// it reached the file's end.
+func (s *Scrub) Step(batch int64) (read int64, done bool, err error) {
+	s.batch = batch
+	before := s.pages.bytesRead
+	done, err = s.scrubBatch()
+	if disk.IsCorrupt(err) && s.direct != nil {
+		// Flushed pages may not be on the disk yet. So the scrub syncs and reads again before it
+		// reports corruption. It ignores an error of this sync, because the next flush gets the
+		// same error on its own descriptor.
+		_ = s.direct.Sync()
+		s.freelist = nil // the freelist was read before the sync
+		done, err = s.scrubBatch()
+	}
+	return s.pages.bytesRead - before, done, err
+}
+
+// scrubBatch reads one transaction. After an error the scan is where it was.
+func (s *Scrub) scrubBatch() (done bool, err error) {
+	err = recoverFault(s.file.path, func() error {
+		var tx *bbolt.Tx
+		at, sums, err := s.scan.begin(func() (txID int, err error) {
+			if tx, err = s.file.beginRead(); err != nil {
+				return 0, err
+			}
+			return tx.ID(), nil
+		})
+		if err != nil {
+			return err
+		}
+		defer s.file.endRead(tx)
+		defer func() { s.scan.end(at, sums) }()
+		read := sums
+		to, err := s.readFrom(tx.ID(), at, &read)
+		if err == nil {
+			at, sums, done = to, read, to.kind == numBuckets
+		}
+		return err
+	})
+	return done, err
+}
+
+// readFrom reads a transaction, starting at position at, and adds the items to sums. It returns the
+// new position. The position is unchanged if flushes have replaced the transaction's meta page.
+func (s *Scrub) readFrom(txID int, at scanPosition, sums *bucketSums) (scanPosition, error) {
+	s.pages.window = s.pages.window[:0]
+	root, current, err := s.readTx(txID)
+	if err != nil || !current {
+		return at, err
+	}
+	buckets, err := s.pages.readBuckets(root)
+	if err != nil {
+		return at, err
+	}
+	want, err := s.readMeta(buckets)
+	if err != nil {
+		return at, err
+	}
+	for name := range buckets {
+		if !isKnownBucket(name) {
+			return at, fmt.Errorf("%w: it has an unknown bucket %q", disk.ErrCorrupt, name)
+		}
+	}
+	return s.readBuckets(buckets, &want.sums, at, sums)
+}
+
+// readTx reads the meta page of a transaction and returns its root. It verifies the freelist once
+// in each pass. current is false if two later flushes have replaced the meta page.
+func (s *Scrub) readTx(txID int) (root uint64, current bool, err error) {
+	m, valid, err := s.pages.readMetaPage(uint64(txID) % 2)
+	if err != nil {
+		return 0, false, err
+	}
+	if !valid || m.txID != uint64(txID) {
+		if next, valid, err := s.pages.readMetaPage(uint64(txID+1) % 2); err == nil && valid && next.txID > uint64(txID) {
+			return 0, false, nil
+		}
+		return 0, false, fmt.Errorf("%w: the meta page of transaction %d is invalid", disk.ErrCorrupt, txID)
+	}
+	s.pages.pageCount, s.pages.freelist = m.pageCount, nil
+	if s.freelist == nil {
+		free, err := s.pages.readFreelist(m.freelist)
+		if err != nil {
+			return 0, false, err
+		}
+		s.freelist, s.freelistTx = free, txID
+	}
+	if s.freelistTx == txID { // each flush writes a new freelist, for later transactions
+		s.pages.freelist = s.freelist
+	}
+	return m.root, true, nil
+}
+
+// readBuckets reads the items of the buckets from a position on. At the end of each bucket it
+// compares the sum with the wanted one.
+func (s *Scrub) readBuckets(buckets map[string]bucketRoot, want *bucketSums, at scanPosition, sums *bucketSums) (scanPosition, error) {
+	until := s.pages.bytesRead + s.batch
+	for ; at.kind < numBuckets; at = (scanPosition{kind: at.kind + 1}) {
+		w := treeWalk{pages: &s.pages, from: at.key, batch: s.batch, until: until, item: func(k, v []byte) error {
+			sums[at.kind] += itemSum(at.kind, k, v)
+			return checkItem(at.kind, k, v)
+		}}
+		if b, there := buckets[string(bucketNames[at.kind])]; there {
+			if err := w.visitBucket(b); errors.Is(err, errBatchFull) {
+				return scanPosition{at.kind, w.next}, nil
+			} else if err != nil {
+				return at, err
+			}
+		}
+		if err := want.verify(at.kind, sums[at.kind]); err != nil {
+			return at, err
+		}
+	}
+	return at, nil
+}
+
+func isKnownBucket(name string) bool {
+	for _, n := range bucketNames {
+		if name == string(n) {
+			return true
+		}
+	}
+	return name == string(metaBucket)
+}
+
+// readMeta reads the meta record, and verifies that the record belongs to the expected replica.
+func (s *Scrub) readMeta(buckets map[string]bucketRoot) (m Meta, err error) {
+	found := 0
+	w := treeWalk{pages: &s.pages, batch: s.batch, item: func(k, v []byte) error {
+		if found++; !bytes.Equal(k, metaKey) {
+			return fmt.Errorf("%w: bucket %s has an unknown key %q", disk.ErrCorrupt, metaBucket, k)
+		}
+		m, err = decodeMeta(v)
+		return err
+	}}
+	b, there := buckets[string(metaBucket)]
+	if there {
+		w.until = s.pages.bytesRead + s.batch
+		if err := w.visitBucket(b); err != nil {
+			return m, err
+		}
+	}
+	if found != 1 || m.Partition != s.expected.Partition || m.Generation != s.expected.Generation {
+		return m, fmt.Errorf("%w: it has %d meta records, of %s, generation %d; want one of %s, generation %d",
+			disk.ErrCorrupt, found, m.Partition, m.Generation, s.expected.Partition, s.expected.Generation)
+	}
+	return m, nil
+}
+
+// scrubScan is the scrub's position in one file, and the sum of the items before that position. The scrub
+// reads the items in many short transactions, and flushes change the file between the transactions. All the
+// same, each sum must be exact at the end of its bucket:
+//
+//  1. A flush announces its changes before it commits.
+//  2. When the scrub reads a transaction that has the flush, the scrub adds the changes before the
+//     position to the sums. The scrub will read the changes after the position.
+//
+// So a flush causes no false alarm, and the scrub reads every unchanged item once. scrubScan
+// is safe for concurrent use.
+type scrubScan struct {
+	mu       sync.Mutex
+	position scanPosition
+	sums     bucketSums
+	reading  bool              // a transaction is being read; sums does not have its items yet
+	pending  []*announcedFlush // these flushes are not in sums; the oldest is first
+}
+
+// scanPosition is a place in the order of buckets and keys.
+type scanPosition struct {
+	kind bucketKind
+	key  string // "" is the start of the bucket
+}
+
+// hasPassed reports whether a key is before the position.
+func (p scanPosition) hasPassed(kind bucketKind, key string) bool {
+	return kind < p.kind || kind == p.kind && key < p.key
+}
+
+// announcedFlush has the changes of a flush.
+type announcedFlush struct {
+	scan      *scrubScan
+	txID      int
+	changes   []sumChange
+	committed bool
+}
+
+// announce adds the changes of a flush that is about to commit.
+func (s *scrubScan) announce(txID int, changes []sumChange) *announcedFlush {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f := &announcedFlush{scan: s, txID: txID, changes: changes}
+	s.pending = append(s.pending, f)
+	return f
+}
+
+// markCommitted says that the flush is committed: all transactions that begin later have the flush.
+func (f *announcedFlush) markCommitted() {
+	s := f.scan
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f.committed = true
+	s.applyCommittedLocked()
+}
+
+// cancel removes the changes of a flush that has failed.
+func (f *announcedFlush) cancel() {
+	s := f.scan
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pending = slices.DeleteFunc(s.pending, func(other *announcedFlush) bool { return other == f })
+}
+
+// begin begins to read a transaction, which open opens. It returns the position and the sums as
+// of that transaction.
+func (s *scrubScan) begin(open func() (txID int, err error)) (scanPosition, bucketSums, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	txID, err := open()
+	if err != nil {
+		return s.position, s.sums, err
+	}
+	for len(s.pending) > 0 && s.pending[0].txID <= txID {
+		s.applyOldestLocked()
+	}
+	s.reading = true
+	return s.position, s.sums, nil
+}
+
+// end ends the reading of a transaction, with the new position and sums.
+func (s *scrubScan) end(at scanPosition, sums bucketSums) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.position, s.sums, s.reading = at, sums, false
+	s.applyCommittedLocked()
+}
+
+// applyCommittedLocked applies committed flushes between two transactions. The next begin would
+// apply these flushes too, but their changes take memory until then. The caller holds mu.
+func (s *scrubScan) applyCommittedLocked() {
+	for !s.reading && len(s.pending) > 0 && s.pending[0].committed {
+		s.applyOldestLocked()
+	}
+}
+
+// applyOldestLocked adds the changes of the oldest flush that are before the position. The caller
+// holds mu.
+func (s *scrubScan) applyOldestLocked() {
+	changes := s.pending[0].changes
+	s.pending = s.pending[1:]
+	for i := range changes {
+		if c := &changes[i]; s.position.hasPassed(c.kind, c.key) {
+			s.sums[c.kind] += c.delta
+		}
+	}
+}

@@ -1,0 +1,370 @@
+package partitionfile
+
+import (
+	"encoding/binary"
+	"fmt"
+	"io"
+	"sync"
+
+	"go.etcd.io/bbolt"
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// A snapshot is sent as numbered chunks. A chunk:
+//
+//	level     1 or more, that of the sender's file: see partition.AppendLevel
+//	number    uvarint  from 0
+//	items              each: kind 1, and the fields of the kind
+//	checksum  4        of everything before it
+//
+// The items have this order over all chunks:
+//
+//	itemHeader       once: partition uvarint, lineage 4, applied sequence uvarint, applied epoch uvarint,
+//	                 logged time uvarint, rolling hash 8
+//	itemValue        each key: length uvarint, key; length uvarint, stored value (value.go)
+//	itemSession      each session: store ID 8; length uvarint, encoded session (results.go)
+//	itemIdempotency  each result: length uvarint, ID; length uvarint, encoded result (results.go)
+//	itemEnd          once: number of values uvarint, of sessions uvarint, of results uvarint,
+//	                 sum of values 8, sum of sessions and results 8
+const (
+	targetChunkSize = 64 << 10 // a chunk has few bytes, so that building one does not delay requests
+
+	itemHeader      = 1
+	itemValue       = 2
+	itemSession     = 3
+	itemEnd         = 4
+	itemIdempotency = 5
+)
+
+// snapshotHeader identifies the state that a snapshot has.
+type snapshotHeader struct {
+	partition  partition.ID
+	lineage    uint32
+	applied    entry.Position
+	loggedTime entry.LoggedTime
+	hash       uint64
+}
+
+// snapshotTotals has counts and sums over all items. They show what the checksums of chunks
+// cannot: that chunks of two snapshots were mixed.
+type snapshotTotals struct {
+	values, sessions, idempotency uint64
+	valueSum                      uint64 // the sum of itemSum over all values, as in the file's meta record
+	dedupSum                      uint64 // the sum of itemSum over all sessions and idempotency results
+}
+
+// add counts an item.
+func (t *snapshotTotals) add(i *chunkItem) {
+	switch i.kind {
+	case itemValue:
+		t.values++
+		t.valueSum += itemSum(dataKind, i.key, i.stored)
+	case itemSession:
+		t.sessions++
+		t.dedupSum += itemSum(dedupKind, binary.BigEndian.AppendUint64(nil, uint64(i.origin)), i.stored)
+	case itemIdempotency:
+		t.idempotency++
+		t.dedupSum += itemSum(idempotencyKind, i.key, i.stored)
+	}
+}
+
+// chunkItem is one item of a chunk. The kind determines which fields are set.
+type chunkItem struct {
+	level  partition.Level // the level of the chunk
+	kind   byte
+	header snapshotHeader
+	key    []byte // the key of a value, or the ID of an itemIdempotency
+	stored []byte // the value in the file's bucket
+	origin partition.StoreID
+	totals snapshotTotals
+}
+
+func beginChunk(level partition.Level, number uint64, capacity int) []byte {
+	b := partition.AppendLevel(make([]byte, 0, capacity), level)
+	return binary.AppendUvarint(b, number)
+}
+
+func appendItem(b []byte, i *chunkItem) []byte {
+	w := codec.Walker{Out: b}
+	i.walk(&w)
+	return w.Out
+}
+
+// walk visits the kind and the fields of that kind.
+func (i *chunkItem) walk(w *codec.Walker) {
+	codec.Uint(w, &i.kind, "kind")
+	switch i.kind {
+	case itemHeader:
+		codec.Uint(w, &i.header.partition, "partition")
+		codec.Fixed32(w, &i.header.lineage, "lineage")
+		codec.Uint(w, &i.header.applied.Sequence, "sequence")
+		codec.Uint(w, &i.header.applied.Epoch, "epoch")
+		codec.Uint(w, &i.header.loggedTime, "logged time")
+		codec.Fixed64(w, &i.header.hash, "hash")
+	case itemValue, itemIdempotency:
+		codec.Bytes(w, &i.key, "key")
+		w.Check(len(i.key) > 0, "key")
+		codec.Bytes(w, &i.stored, "value")
+	case itemSession:
+		codec.Fixed64(w, &i.origin, "origin")
+		codec.Bytes(w, &i.stored, "session")
+	case itemEnd:
+		codec.Uint(w, &i.totals.values, "values")
+		codec.Uint(w, &i.totals.sessions, "sessions")
+		codec.Uint(w, &i.totals.idempotency, "idempotency results")
+		codec.Fixed64(w, &i.totals.valueSum, "sum of values")
+		codec.Fixed64(w, &i.totals.dedupSum, "sum of requests")
+	default:
+		w.Check(false, "kind")
+	}
+}
+
+// decodeChunk passes the items of a chunk to visit, in order. The items alias b. The chunk must have
+// the given number.
+func decodeChunk(b []byte, number uint64, visit func(*chunkItem) error) error {
+	what := fmt.Sprintf("snapshot chunk %d", number)
+	body, err := disk.VerifyChecksum(b, what)
+	if err != nil {
+		return err
+	}
+	level, body, err := readLevel(body, what)
+	if err != nil {
+		return err
+	}
+	var r codec.Walker
+	r.Decode(what, disk.ErrCorrupt, body)
+	if n := r.Uvarint("number"); r.Err() == nil && n != number {
+		return fmt.Errorf("%s: %w: it has number %d", what, disk.ErrCorrupt, n)
+	}
+	for len(r.Rest()) > 0 {
+		i := chunkItem{level: level}
+		if i.walk(&r); r.Err() != nil {
+			break
+		}
+		if err := visit(&i); err != nil {
+			return fmt.Errorf("%s: %w", what, err)
+		}
+	}
+	return r.End()
+}
+
+// SnapshotReader reads a file's state at one position, in chunks. While a reader is open, the file cannot
+// reuse free space, and a Write that needs a larger memory map fails with disk.ErrTransient. File.Close ends
+// the reader early. The caller must close the reader in any case. All methods are safe for concurrent use.
+type SnapshotReader struct {
+	Applied        entry.Position
+	EstimatedBytes int64 // size of all chunks, roughly
+
+	file  *File
+	level partition.Level
+
+	mu         sync.Mutex // guards the fields below
+	tx         *bbolt.Tx  // tx is nil once the snapshot has ended
+	items      itemReader
+	nextChunk  uint64
+	chunkBytes int64 // size of the chunks so far
+	readahead  readahead
+}
+
+// BeginSnapshot begins a snapshot for a replica of a lineage. The caller holds the write lock: a running
+// flush may be about to replace the memory map.
+func (f *File) BeginSnapshot(lineage uint32) (*SnapshotReader, error) {
+	s := &SnapshotReader{file: f}
+	if err := recoverFault(f.path, func() error { return s.begin(lineage) }); err != nil {
+		s.release()
+		return nil, err
+	}
+	return s, nil
+}
+
+// begin begins the transaction and registers the snapshot with the file.
+func (s *SnapshotReader) begin(lineage uint32) (err error) {
+	// The file's mu is held for both: closing the file waits for all transactions, so the file
+	// must know each snapshot.
+	s.file.mu.Lock()
+	defer s.file.mu.Unlock()
+	if s.file.snapshots == nil {
+		return disk.ErrClosed
+	}
+	if s.tx, err = s.file.beginRead(); err != nil {
+		return err
+	}
+	m, err := decodeMeta(s.tx.Bucket(metaBucket).Get(metaKey))
+	if err != nil {
+		return err
+	}
+	s.Applied, s.EstimatedBytes, s.level = m.Applied, s.tx.Size(), m.Level
+	s.items = itemReader{
+		header: snapshotHeader{partition: m.Partition, lineage: lineage, applied: m.Applied, loggedTime: m.LoggedTime, hash: m.Hash},
+		sums:   m.sums, unread: sentBuckets,
+	}
+	s.file.snapshots[s] = struct{}{}
+	return nil
+}
+
+// Next returns the next chunk, of about 64 KiB or one larger value. The caller owns the chunk.
+// After the last one the error is io.EOF. If the file was closed, the error wraps disk.ErrClosed.
+func (s *SnapshotReader) Next() (chunk []byte, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.items.hasEnded {
+		return nil, io.EOF
+	}
+	if s.tx == nil {
+		return nil, fmt.Errorf("snapshot of %s: %w", s.items.header.partition, disk.ErrClosed)
+	}
+	s.readahead.advance(s.tx, s.chunkBytes)
+	b := beginChunk(s.level, s.nextChunk, targetChunkSize+4096)
+	err = recoverFault(s.file.path, func() error {
+		for len(b) < targetChunkSize && !s.items.hasEnded {
+			i, err := s.items.next(s.tx)
+			if err != nil {
+				return err
+			}
+			b = appendItem(b, &i)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	s.nextChunk++
+	s.chunkBytes += int64(len(b))
+	return disk.AppendChecksum(b, 0), nil
+}
+
+// Close ends the snapshot. It may be called more than once.
+func (s *SnapshotReader) Close() error {
+	s.file.mu.Lock()
+	delete(s.file.snapshots, s)
+	s.file.mu.Unlock()
+	s.release()
+	return nil
+}
+
+// release ends the transaction.
+func (s *SnapshotReader) release() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.tx != nil {
+		s.file.endRead(s.tx)
+		s.tx = nil
+	}
+}
+
+// itemReader reads a partition's file as the items of a snapshot, in the order of the format.
+type itemReader struct {
+	header             snapshotHeader
+	sums               bucketSums // the sums of the file's meta record; totals must match these sums at the end
+	totals             snapshotTotals
+	hasBegun, hasEnded bool // next has returned the header, and the last item
+
+	unread      []sentBucket
+	current     sentBucket
+	cursor      *bbolt.Cursor
+	key, stored []byte // the next item of the current bucket; key is nil at the bucket's end
+}
+
+// sentBucket is a bucket whose items a snapshot has. The receiver builds the indexes itself.
+type sentBucket struct {
+	bucket bucketKind
+	item   byte
+}
+
+var sentBuckets = []sentBucket{{dataKind, itemValue}, {dedupKind, itemSession}, {idempotencyKind, itemIdempotency}}
+
+// next verifies and returns the next item. After an invalid item it returns the same error again.
+func (r *itemReader) next(tx *bbolt.Tx) (chunkItem, error) {
+	if !r.hasBegun {
+		r.hasBegun = true
+		return chunkItem{kind: itemHeader, header: r.header}, nil
+	}
+	for r.key == nil && len(r.unread) > 0 {
+		r.current, r.unread = r.unread[0], r.unread[1:]
+		if b := tx.Bucket(bucketNames[r.current.bucket]); b != nil { // verifyTotals notices a lost bucket
+			r.cursor = b.Cursor()
+			r.key, r.stored = r.cursor.First()
+		}
+	}
+	if r.key == nil {
+		err := r.verifyTotals()
+		r.hasEnded = err == nil
+		return chunkItem{kind: itemEnd, totals: r.totals}, err
+	}
+	if err := checkItem(r.current.bucket, r.key, r.stored); err != nil {
+		return chunkItem{}, err
+	}
+	i := chunkItem{kind: r.current.item, key: r.key, stored: r.stored}
+	if i.kind == itemSession {
+		i.origin = partition.StoreID(binary.BigEndian.Uint64(r.key))
+	}
+	r.totals.add(&i)
+	r.key, r.stored = r.cursor.Next()
+	return i, nil
+}
+
+// verifyTotals checks that the file has hidden no item: its sums must be those of the items that
+// were read.
+func (r *itemReader) verifyTotals() error {
+	if err := r.sums.verify(dataKind, r.totals.valueSum); err != nil {
+		return err
+	}
+	if got, want := r.totals.dedupSum, r.sums[dedupKind]+r.sums[idempotencyKind]; got != want {
+		return fmt.Errorf("%w: the request results have sum %x, want %x", disk.ErrCorrupt, got, want)
+	}
+	return nil
+}
+
+const (
+	// readaheadWindow is the minimum distance between a scan and the end of its readahead, in
+	// bytes. It is small, so that the log's fsyncs do not wait long for these reads.
+	readaheadWindow = 1 << 20
+	// readaheadStep is the size of one request, in bytes: what Linux reads for one madvise call
+	// with the default read_ahead_kb.
+	readaheadStep = 128 << 10
+)
+
+// readahead makes the system read a file before a scan needs the pages. A page that is not in memory is
+// read when the scan touches the page. Each such read blocks one of Go's processors meanwhile.
+// While partitions moved, that happened 600 times a second on each of five nodes and took a sixth
+// of their CPU time.
+type readahead struct {
+	requested int64 // offset up to which the file was requested
+}
+
+// advance requests the next part of the file. bytes is how much the scan has read. The scan reads
+// by key, and only a received snapshot has its keys in file order. So readahead runs through the
+// file twice as fast as the scan.
+func (r *readahead) advance(tx *bbolt.Tx, bytes int64) {
+	if from, to := r.nextRange(bytes, tx.Size()); from < to {
+		_ = willNeed(tx, from, to) // the request is only a hint
+	}
+}
+
+// nextRange returns what to request now. It requests no byte twice, and avoids small requests.
+func (r *readahead) nextRange(bytes, size int64) (from, to int64) {
+	from, to = r.requested, min(size, (2*bytes+readaheadWindow)/readaheadStep*readaheadStep) // madvise needs the start of a page
+	if to < from+2*readaheadStep && to < size {
+		return from, from
+	}
+	r.requested = max(from, to)
+	return from, r.requested
+}
+
+// willNeed asks the system to read a part of a transaction's file soon. from must be the start of
+// a page. The open transaction keeps the memory map at its addresses.
+func willNeed(tx *bbolt.Tx, from, to int64) error {
+	data := tx.DB().Info().Data
+	for ; from < to; from += readaheadStep {
+		_, _, errno := unix.Syscall(unix.SYS_MADVISE, data+uintptr(from), uintptr(min(readaheadStep, to-from)), unix.MADV_WILLNEED)
+		if errno != 0 {
+			return errno
+		}
+	}
+	return nil
+}

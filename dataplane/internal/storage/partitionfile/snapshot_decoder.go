@@ -1,0 +1,92 @@
+package partitionfile
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// SnapshotDecoder verifies the chunks of a snapshot, in their order. The zero value is ready, and is not safe
+// for concurrent use.
+type SnapshotDecoder struct {
+	// OnValue and OnResult get the contents, unless they are nil. The bytes alias the chunk.
+	OnValue  func(key, value []byte, v entry.Version) error
+	OnResult func(entry.IdempotencyID, entry.IdempotencyResult) error
+
+	header    snapshotHeader
+	nextChunk uint64
+	hasHeader bool
+	complete  bool   // the last item was decoded
+	lastKey   []byte // the key of the last value; nil before the first value
+	totals    snapshotTotals
+}
+
+// Decode takes the next chunk. After an error the decoder is of no use.
+func (d *SnapshotDecoder) Decode(chunk []byte) error {
+	return d.decode(chunk, func(*chunkItem) error { return nil })
+}
+
+// State returns what the first chunk says about the snapshot. hash is the rolling hash at the position.
+func (d *SnapshotDecoder) State() (id partition.ID, lineage uint32, applied entry.Position, hash uint64) {
+	return d.header.partition, d.header.lineage, d.header.applied, d.header.hash
+}
+
+// IsComplete reports whether the decoder has got the last chunk.
+func (d *SnapshotDecoder) IsComplete() bool { return d.complete }
+
+// decode passes each verified item to then.
+func (d *SnapshotDecoder) decode(chunk []byte, then func(*chunkItem) error) error {
+	d.nextChunk++
+	return decodeChunk(chunk, d.nextChunk-1, func(i *chunkItem) error {
+		if err := d.verify(i); err != nil {
+			return err
+		}
+		return then(i)
+	})
+}
+
+func (d *SnapshotDecoder) verify(i *chunkItem) error {
+	if d.complete || d.hasHeader == (i.kind == itemHeader) {
+		return fmt.Errorf("%w: item of kind %d out of order", disk.ErrCorrupt, i.kind)
+	}
+	d.totals.add(i)
+	switch i.kind {
+	case itemHeader:
+		d.header, d.hasHeader = i.header, true
+	case itemValue:
+		return d.verifyValue(i)
+	case itemSession:
+		_, err := decodeSession(i.origin, i.stored)
+		return err
+	case itemIdempotency:
+		id, result, err := decodeIdempotency(i.key, i.stored)
+		if err != nil || d.OnResult == nil {
+			return err
+		}
+		return d.OnResult(id, result)
+	case itemEnd:
+		if d.totals != i.totals {
+			return fmt.Errorf("%w: it has %+v, want %+v", disk.ErrCorrupt, d.totals, i.totals)
+		}
+		d.complete = true
+	}
+	return nil
+}
+
+func (d *SnapshotDecoder) verifyValue(i *chunkItem) error {
+	value, version, err := decodeValue(i.key, i.stored)
+	if err != nil {
+		return err
+	}
+	if d.lastKey != nil && bytes.Compare(i.key, d.lastKey) <= 0 {
+		return fmt.Errorf("%w: keys out of order: %q after %q", disk.ErrCorrupt, i.key, d.lastKey)
+	}
+	d.lastKey = append(d.lastKey[:0], i.key...)
+	if d.OnValue == nil {
+		return nil
+	}
+	return d.OnValue(i.key, value, version)
+}

@@ -1,0 +1,169 @@
+package partitionfile
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"testing"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// TestMixedSnapshotChunksAreRefused replaces one chunk by that of another snapshot, which differs
+// in a value or in a request's result. Each chunk is valid by itself.
+func TestMixedSnapshotChunksAreRefused(t *testing.T) {
+	t.Parallel()
+	at := entry.Position{Sequence: 2, Epoch: 1}
+	of := func(value string, sequence uint64) (chunks [][]byte) {
+		results := &session{incarnation: 1, results: []sessionResult{{counter: 3, result: entry.Result{Sequence: sequence}}}}
+		items := []chunkItem{
+			{kind: itemHeader, header: snapshotHeader{partition: 1, lineage: lineage, applied: at}},
+			{kind: itemValue, key: []byte("k"), stored: appendValue(nil, []byte("k"), entry.Version{Sequence: 1}, []byte(value))},
+			{kind: itemSession, origin: 7, stored: results.encode(7)},
+			{kind: itemEnd},
+		}
+		for n := range items {
+			items[3].totals.add(&items[n])
+			chunks = append(chunks, disk.AppendChecksum(appendItem(beginChunk(partition.FirstLevel, uint64(n), 0), &items[n]), 0))
+		}
+		return chunks
+	}
+	install := func(chunks [][]byte) (err error) {
+		r := newWriter(t, at)
+		for _, c := range chunks {
+			err = errors.Join(err, r.Write(c))
+		}
+		_, commit := r.Finish(0)
+		return errors.Join(err, commit)
+	}
+	one := of("one", 1)
+	for what, other := range map[string][][]byte{"values": of("two", 1), "requests": of("one", 2)} {
+		for n := 1; n < len(one); n++ {
+			mixed := slices.Clone(one)
+			mixed[n] = other[n]
+			if differs := !bytes.Equal(one[n], other[n]); differs != errors.Is(install(mixed), disk.ErrCorrupt) {
+				t.Errorf("%s: chunk %d of another snapshot, different: %v; want ErrCorrupt only if it is", what, n, differs)
+			}
+		}
+		if err := install(other); err != nil {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+}
+
+// TestSnapshotValuesMustBeInOrder sends a key twice, or out of order, with matching totals.
+func TestSnapshotValuesMustBeInOrder(t *testing.T) {
+	t.Parallel()
+	at := entry.Position{Sequence: 2, Epoch: 1}
+	install := func(keys ...string) (err error) {
+		end := chunkItem{kind: itemEnd}
+		r := newWriter(t, at)
+		write := func(i *chunkItem) {
+			end.totals.add(i)
+			err = errors.Join(err, r.Write(disk.AppendChecksum(appendItem(beginChunk(partition.FirstLevel, r.decoder.nextChunk, 0), i), 0)))
+		}
+		write(&chunkItem{kind: itemHeader, header: snapshotHeader{partition: 1, lineage: lineage, applied: at}})
+		for _, k := range keys {
+			write(&chunkItem{kind: itemValue, key: []byte(k), stored: appendValue(nil, []byte(k), entry.Version{Sequence: 1}, []byte("v"))})
+		}
+		write(&end)
+		_, commit := r.Finish(0)
+		return errors.Join(err, commit)
+	}
+	for _, keys := range [][]string{{"k", "k"}, {"l", "k"}} {
+		if err := install(keys...); !errors.Is(err, disk.ErrCorrupt) {
+			t.Errorf("install keys %q: %v, want ErrCorrupt", keys, err)
+		}
+	}
+	if err := install("k", "l"); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestSnapshotWriterRefusesNonEmptyFile(t *testing.T) {
+	t.Parallel()
+	from := newTestFile(t, puts(1, 50, 100)...)
+	r, all := newWriter(t, from.Meta().Applied), from.chunks()
+	if err := r.file.update(func(tx *bbolt.Tx) error { _, err := tx.CreateBucket(dataBucket); return err }); err != nil {
+		t.Fatal(err)
+	}
+	if err := r.Write(all[0]); err == nil {
+		t.Error("Write succeeds in a file that has a bucket already")
+	}
+}
+
+// TestClosedSnapshotIsReleased closes snapshots after some chunks or all of them. Neither a
+// transaction nor a registration may remain.
+func TestClosedSnapshotIsReleased(t *testing.T) {
+	t.Parallel()
+	f := newTestFile(t, puts(1, 50, 5000)...)
+	for _, read := range []int{0, 1, 1 << 20} {
+		s, err := f.BeginSnapshot(lineage)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range read {
+			if _, err := s.Next(); err != nil {
+				break
+			}
+		}
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+		registered, open := len(f.snapshots), s.tx != nil
+		if registered != 0 || open {
+			t.Errorf("after %d chunks: %d snapshots registered, transaction open: %t; want none", read, registered, open)
+		}
+	}
+}
+
+// TestReadaheadRanges checks that readahead requests each byte once, stays ahead of the scan, and
+// has requested the whole file when half of it is scanned.
+func TestReadaheadRanges(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int64{1, 4096, readaheadWindow - 1, readaheadWindow, 7<<20 + 4096, 1 << 30} {
+		var a readahead
+		requested, calls := int64(0), int64(0)
+		for read := int64(0); read < size; read += 64 << 10 {
+			from, to := a.nextRange(read, size)
+			if from < to {
+				if calls++; from != requested || to > size {
+					t.Fatalf("file of %d bytes, %d read: request %d to %d, want it to begin at %d", size, read, from, to, requested)
+				}
+				requested = to
+			}
+			if requested < min(size, read+readaheadWindow/2) || read >= size/2 && requested < size {
+				t.Fatalf("file of %d bytes, %d read: requested only %d", size, read, requested)
+			}
+		}
+		if calls > 2+size/(2*readaheadStep) {
+			t.Errorf("file of %d bytes: %d requests, want fewer", size, calls)
+		}
+	}
+}
+
+// TestWillNeed checks that the system accepts the requests of a scan.
+func TestWillNeed(t *testing.T) {
+	t.Parallel()
+	f := newTestFile(t, puts(1, 4000, 1000)...)
+	var size int64
+	err := f.view(func(tx *bbolt.Tx) error {
+		size = tx.Size()
+		var a readahead
+		for read := int64(0); read < size; read += targetChunkSize + 77 {
+			if from, to := a.nextRange(read, size); from < to {
+				if err := willNeed(tx, from, to); err != nil {
+					t.Errorf("request %d to %d of %d bytes: %v", from, to, size, err)
+				}
+			}
+		}
+		return nil
+	})
+	if err != nil || size < 4*readaheadWindow {
+		t.Fatalf("file has %d bytes, %v; want at least %d", size, err, 4*readaheadWindow)
+	}
+}

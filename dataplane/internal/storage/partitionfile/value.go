@@ -1,0 +1,126 @@
+package partitionfile
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// A stored value, the value of a key in the data bucket:
+//
+//	sequence        8  of the entry that set the value; its two highest bits are the flags
+//	expires         8  only with expiresFlag: the logged time at which the value expires
+//	format          2  only with formatFlag: its length, then the format (entry.Format)
+//	head checksum   4  of the key and the fields before this one
+//	value checksum  4  of the key, the fields before the head checksum, and the value
+//	value              the rest
+//
+// bbolt checks only its two meta pages, so every item has its own checksum. The head checksum
+// lets Lookup verify a version without reading the value.
+const (
+	valueHeaderSize = 8 + 4 + 4
+	expiresFlag     = 1 << 63
+	formatFlag      = 1 << 62
+)
+
+// storedSize returns the size of a stored value.
+func storedSize(v entry.Version, value []byte) int {
+	return valueHeaderSize + 8 + 2 + len(v.Format) + len(value)
+}
+
+func appendValue(dst, key []byte, v entry.Version, value []byte) []byte {
+	start, first := len(dst), v.Sequence
+	if v.Expires != Never {
+		first |= expiresFlag
+	}
+	if v.Format != "" {
+		first |= formatFlag
+	}
+	dst = binary.LittleEndian.AppendUint64(dst, first)
+	if v.Expires != Never {
+		dst = binary.LittleEndian.AppendUint64(dst, uint64(v.Expires))
+	}
+	if v.Format != "" {
+		dst = append(binary.LittleEndian.AppendUint16(dst, uint16(len(v.Format))), v.Format...)
+	}
+	head, whole := valueChecksums(key, dst[start:], value)
+	dst = binary.LittleEndian.AppendUint32(dst, head)
+	dst = binary.LittleEndian.AppendUint32(dst, whole)
+	return append(dst, value...)
+}
+
+// valueLength returns the length of the value in a stored value, without its header. The result is
+// undefined if the header is corrupt.
+func valueLength(stored []byte) int {
+	size, _ := headSize(stored)
+	return len(stored) - size - 8
+}
+
+// headSize returns the size of the fields before the head checksum. It returns false if stored is too
+// short for these fields and the checksums.
+func headSize(stored []byte) (int, bool) {
+	size := 8
+	if len(stored) < valueHeaderSize {
+		return size, false
+	}
+	if stored[7]&(expiresFlag>>56) != 0 {
+		size += 8
+	}
+	if stored[7]&(formatFlag>>56) != 0 {
+		if len(stored) < size+2 {
+			return size, false
+		}
+		size += 2 + int(binary.LittleEndian.Uint16(stored[size:]))
+	}
+	return size, len(stored) >= size+8
+}
+
+func valueChecksums(key, version, value []byte) (head, whole uint32) {
+	head = disk.ExtendChecksum(disk.Checksum(key), version)
+	return head, disk.ExtendChecksum(head, value)
+}
+
+// decodeVersion verifies the header of a stored value and returns its version.
+func decodeVersion(key, stored []byte) (entry.Version, error) {
+	v, _, err := decodeValueHeader(key, stored)
+	return v, err
+}
+
+// decodeValueHeader also returns the size of the fields before the head checksum.
+func decodeValueHeader(key, stored []byte) (v entry.Version, size int, err error) {
+	corrupt := func() (entry.Version, int, error) {
+		return entry.Version{}, 0, fmt.Errorf("version of key %q: %w: wrong checksum", key, disk.ErrCorrupt)
+	}
+	size, ok := headSize(stored)
+	if !ok || disk.ExtendChecksum(disk.Checksum(key), stored[:size]) != binary.LittleEndian.Uint32(stored[size:]) {
+		return corrupt()
+	}
+	first, rest := binary.LittleEndian.Uint64(stored), stored[8:size]
+	v.Sequence = first &^ (expiresFlag | formatFlag)
+	if first&expiresFlag != 0 {
+		if v.Expires, rest = entry.LoggedTime(binary.LittleEndian.Uint64(rest)), rest[8:]; v.Expires == Never {
+			return corrupt()
+		}
+	}
+	if first&formatFlag != 0 {
+		if v.Format = entry.Format(rest[2:]); !entry.IsValidFormatSize(uint64(len(v.Format))) {
+			return corrupt()
+		}
+	}
+	return v, size, nil
+}
+
+// decodeValue verifies a stored value and returns the value, which aliases stored.
+func decodeValue(key, stored []byte) (value []byte, v entry.Version, err error) {
+	v, size, err := decodeValueHeader(key, stored)
+	if err != nil {
+		return nil, v, err
+	}
+	value = stored[size+8:]
+	if _, whole := valueChecksums(key, stored[:size], value); whole != binary.LittleEndian.Uint32(stored[size+4:]) {
+		return nil, entry.Version{}, fmt.Errorf("value of key %q: %w: wrong checksum", key, disk.ErrCorrupt)
+	}
+	return value, v, nil
+}

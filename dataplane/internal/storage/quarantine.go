@@ -1,0 +1,171 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// QuarantineDir is the name of the quarantine in the data directory. The quarantine has the files of lost
+// and discarded replicas, for inspection and salvage. A file stays at least until its partition is whole.
+const QuarantineDir = "quarantine"
+
+// quarantineName is the format of a file's name in the quarantine: its partition, and its generation.
+const quarantineName = "%05d.%d.db"
+
+// quarantineLogName is the same for a file of the log: the lost partition, and the file's first batch.
+const quarantineLogName = "%05d.%d.log"
+
+// parseQuarantineName returns the two numbers of a name, if the name has the format.
+func parseQuarantineName(format, name string) (id partition.ID, number uint64, ok bool) {
+	_, err := fmt.Sscanf(name, format, &id, &number)
+	return id, number, err == nil
+}
+
+// quarantineLog links the files of the log to the quarantine, because a truncation would remove the
+// unflushed entries of a lost replica. An error does not stop the node: a salvage notices the gap.
+func (e *Engine) quarantineLog(id partition.ID) {
+	dir := filepath.Join(e.options.Dir, QuarantineDir)
+	paths, err := wal.Paths(e.options.logOptions(0))
+	for first, path := range paths {
+		linkErr := os.Link(path, filepath.Join(dir, fmt.Sprintf(quarantineLogName, uint32(id), first)))
+		if linkErr != nil && !errors.Is(linkErr, os.ErrExist) {
+			err = linkErr
+		}
+	}
+	if err := errors.Join(err, disk.SyncDir(dir)); err != nil {
+		e.options.Logger.Warn("log of a lost replica not kept in the quarantine; a later salvage may lack its last writes", "partition", id.String(), "err", err)
+	}
+}
+
+// quarantine links the partition's file to the quarantine, durably. The file may be missing, or be there already.
+func (e *Engine) quarantine(id partition.ID, generation uint64) error {
+	dir := filepath.Join(e.options.Dir, QuarantineDir)
+	if err := disk.MakeDir(dir); err != nil {
+		return disk.MarkTransient(err)
+	}
+	from := partitionPath(e.partitionsDir(), id)
+	to := filepath.Join(dir, fmt.Sprintf(quarantineName, uint32(id), generation))
+	err := os.Link(from, to)
+	if err != nil && !errors.Is(err, os.ErrExist) { // some file systems have no hard links
+		err = os.Rename(from, to)
+	}
+	if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, os.ErrExist) {
+		return disk.MarkTransient(err)
+	}
+	return disk.SyncDir(dir)
+}
+
+// finishDiscard calls quarantineDiscarded as soon as the log has the replacement of the replica.
+func (e *Engine) finishDiscard(h *partitionHandle, id partition.ID) {
+	if !e.writer.barrier(id) {
+		return
+	}
+	h.fileMu.Lock()
+	defer h.fileMu.Unlock()
+	e.quarantineDiscarded(h, id)
+}
+
+// quarantineDiscarded moves the partition's file to the quarantine, if CreatePartition has replaced its replica.
+// Another node has a complete copy then, so an error does not stop the repair. The caller holds fileMu.
+func (e *Engine) quarantineDiscarded(h *partitionHandle, id partition.ID) {
+	if h.fileGeneration == noFile || h.fileGeneration > h.discarded.Load() {
+		return
+	}
+	err := e.quarantine(id, h.fileGeneration)
+	if err == nil {
+		h.fileGeneration = noFile
+		err = os.Remove(partitionPath(e.partitionsDir(), id))
+	}
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		e.options.Logger.Warn("file of a discarded replica not moved to the quarantine; the new replica replaces it", "partition", id.String(), "err", err)
+	}
+}
+
+// QuarantinedFile is a file in the quarantine.
+type QuarantinedFile struct {
+	Partition partition.ID
+	Path      string // the path is relative to the data directory
+	Bytes     int64
+	Modified  time.Time
+}
+
+// QuarantinedFiles returns the files in the quarantine, the oldest first.
+func (e *Engine) QuarantinedFiles() ([]QuarantinedFile, error) {
+	dir := filepath.Join(e.options.Dir, QuarantineDir)
+	names, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+	var files []QuarantinedFile
+	for _, n := range names {
+		id, _, ok := parseQuarantineName(quarantineName, n.Name())
+		if !ok {
+			id, _, ok = parseQuarantineName(quarantineLogName, n.Name())
+		}
+		info, err := n.Info()
+		if !ok || err != nil { // the file is no partition's, or was removed meanwhile
+			continue
+		}
+		files = append(files, QuarantinedFile{Partition: id, Path: filepath.Join(QuarantineDir, n.Name()), Bytes: info.Size(), Modified: info.ModTime()})
+	}
+	slices.SortStableFunc(files, func(a, b QuarantinedFile) int { return a.Modified.Compare(b.Modified) })
+	return files, nil
+}
+
+// EmptyQuarantine removes the files of all partitions that are whole, and returns these files.
+func (e *Engine) EmptyQuarantine() (removed []QuarantinedFile, err error) {
+	files, err := e.QuarantinedFiles()
+	for _, f := range files {
+		if !e.options.IsWhole(f.Partition) {
+			continue
+		}
+		if removeErr := os.Remove(filepath.Join(e.options.Dir, f.Path)); removeErr != nil && !errors.Is(removeErr, os.ErrNotExist) {
+			err = errors.Join(err, removeErr)
+			continue
+		}
+		removed = append(removed, f)
+	}
+	if err != nil {
+		err = fmt.Errorf("empty quarantine: %w", err)
+	}
+	return removed, err
+}
+
+// enforceQuarantineLimit removes the oldest files of whole partitions until the quarantine is within
+// Options.QuarantineLimit.
+func (e *Engine) enforceQuarantineLimit() {
+	files, err := e.QuarantinedFiles()
+	if err != nil {
+		e.options.Logger.Warn("quarantine cannot be read; its limit is not enforced", "err", err)
+	}
+	total := totalBytes(files)
+	for _, f := range files {
+		if total <= e.options.QuarantineLimit {
+			return
+		}
+		if !e.options.IsWhole(f.Partition) {
+			continue
+		}
+		total -= f.Bytes
+		if err := os.Remove(filepath.Join(e.options.Dir, f.Path)); err != nil {
+			e.options.Logger.Warn("quarantine over its limit, but its oldest file cannot be removed; removing the next one", "file", f.Path, "err", err)
+			continue
+		}
+		e.options.Logger.Warn("quarantine over its limit; oldest file removed", "file", f.Path, "bytes", f.Bytes, "limit", e.options.QuarantineLimit)
+	}
+}
+
+func totalBytes(files []QuarantinedFile) (sum int64) {
+	for _, f := range files {
+		sum += f.Bytes
+	}
+	return sum
+}

@@ -1,0 +1,206 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// corruptLogHelp ends the errors about a corrupt log. The text tells the operator what to do.
+const corruptLogHelp = "acknowledged records may be lost, so the node cannot use this data directory. Keep it: it may have the last copy of some keys. " +
+	"If holdfast status shows a primary on another node for every partition, rename the directory and start the node again. " +
+	"Otherwise start the other nodes, or save the data with holdfast salvage"
+
+// recoverReplicas reads the partition files and replays the log.
+func (e *Engine) recoverReplicas() (err error) {
+	if err := disk.MakeDir(e.partitionsDir()); err != nil {
+		return fmt.Errorf("open data directory: %w", err)
+	}
+	files, err := readFiles(e.partitionsDir(), e.mapSize())
+	if err != nil {
+		return fmt.Errorf("open data directory: %w", err)
+	}
+	defer func() { err = errors.Join(err, files.close()) }()
+	r := &replay{manifest: e.manifest, retention: e.retention, applied: files.applied, logs: map[partition.ID]*recoveredLog{}}
+	logEnd := max(e.identity.get().LogEnd, files.logEnd(e.identity.get().StoreID))
+	if e.log, err = wal.Open(e.options.logOptions(e.identity.get().LogSalt), logEnd, r.batch); disk.IsCorrupt(err) {
+		return fmt.Errorf("open log: %w; %s", err, corruptLogHelp)
+	} else if err != nil {
+		return fmt.Errorf("open log: %w", err)
+	}
+	if err := e.recoverPartitions(r, files); err != nil {
+		return fmt.Errorf("open data directory %s: %w", e.options.Dir, err)
+	}
+	return nil
+}
+
+// recoverPartitions combines log and files into replicas, completes what a crash interrupted, and
+// removes files that no replica uses.
+func (e *Engine) recoverPartitions(r *replay, files *foundFiles) error {
+	for _, meta := range e.manifest.sorted() {
+		h := e.handleLocked(meta.partition)
+		h.generation = meta.generation
+		if !meta.exists {
+			continue
+		}
+		if err := e.recoverPartition(meta, h, r.logs[meta.partition], files); err != nil {
+			return err
+		}
+	}
+	return files.removeUnclaimed(e.partitionsDir(), e.handles, e.options.Logger)
+}
+
+// recoverPartition adds one replica to the recovered ones or to the lost ones. l has the log
+// entries that the replica's file lacks; nil means none.
+func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recoveredLog, files *foundFiles) error {
+	if l == nil {
+		l = &recoveredLog{}
+	}
+	p, lost, err := e.loadReplica(meta, l, files)
+	if err != nil {
+		return err
+	}
+	if lost != nil {
+		e.lost = append(e.lost, LostReplica{Partition: meta.partition, Lineage: meta.lineage, Reason: lost})
+		e.retention.forget(meta.partition)
+		files.retain(meta.partition, meta.generation)
+		err := e.quarantine(meta.partition, meta.generation)
+		if err == nil && (l.hasGap || len(l.entries) > 0) {
+			e.quarantineLog(meta.partition)
+		}
+		return err
+	}
+	e.retention.flushed(meta.partition, meta.generation, p.applied.Sequence)
+	h.current = p
+	if p.file != nil {
+		h.fileGeneration = meta.generation
+		if meta.mark != partition.Unmarked {
+			p.file.MarkCorrupt()
+		}
+	} else if replaced := files.main[meta.partition]; replaced != nil { // a crash has interrupted CreatePartition
+		if err := e.quarantine(meta.partition, replaced.meta.Generation); err != nil {
+			return err
+		}
+	}
+	e.recovered = append(e.recovered, RecoveredReplica{
+		Partition: meta.partition, Lineage: meta.lineage, AdoptedEpoch: meta.adoptedEpoch, Configuration: meta.configuration,
+		Applied: p.applied, Logged: p.loggedTime, Log: l.entries, State: p, Mark: meta.mark,
+	})
+	return nil
+}
+
+// loadReplica returns a replica in the state of its file. lost says why the replica cannot be
+// used. err ends the start.
+func (e *Engine) loadReplica(meta replicaMeta, l *recoveredLog, files *foundFiles) (p *Partition, lost, err error) {
+	found, err := files.claim(e.partitionsDir(), meta)
+	if err != nil {
+		return nil, nil, err
+	}
+	path := partitionPath(e.partitionsDir(), meta.partition)
+	if found == nil && meta.hasFile {
+		return nil, fmt.Errorf("%s: %w: %w", path, ErrCorrupt, files.missingReason(meta.partition)), nil
+	}
+	p = newPartition(meta.partition, meta.generation, &e.memtableBytes, &e.options)
+	if found != nil {
+		if m := found.meta; m.Store != e.identity.get().StoreID || m.Partition != meta.partition {
+			return nil, errors.Join(fmt.Errorf("%s: %w: it belongs to %s of store %s", path, ErrCorrupt, m.Partition, m.Store), found.file.Close()), nil
+		}
+		if err := p.load(found.file, &e.options); err != nil {
+			return nil, errors.Join(err, found.file.Close()), nil
+		}
+	}
+	if end := p.applied.Sequence + uint64(len(l.entries)); !l.hasGap && end >= meta.flushed.Sequence {
+		return p, nil, nil
+	}
+	lost = fmt.Errorf("%s: %w: it has entries up to %d, and the log lacks the next one", path, ErrCorrupt, p.applied.Sequence)
+	if p.file != nil {
+		lost = errors.Join(lost, p.file.Close())
+	}
+	return nil, lost, nil
+}
+
+// replay applies the batches of the log to manifest and retention, and collects the log of each
+// replica.
+type replay struct {
+	manifest  *manifest
+	retention *retention
+	// applied returns the last sequence in a replica's file. Entries up to that sequence are not collected.
+	applied func(id partition.ID, generation uint64) uint64
+	logs    map[partition.ID]*recoveredLog
+	parts   partJoiner
+}
+
+// recoveredLog is the part of a replica's log that its file does not have.
+type recoveredLog struct {
+	entries []*entry.Entry // the entries have no gaps
+	hasGap  bool           // the log has a later entry, but lacks the next one
+}
+
+// batch applies the next batch. It keeps no reference to the payload.
+func (r *replay) batch(batch wal.StoredBatch) error {
+	if len(batch.Payload) == 0 {
+		return fmt.Errorf("%w: the batch has no records", ErrCorrupt)
+	}
+	if batch.BeginsFile {
+		r.retention.beginInterval(batch.Index)
+		r.parts.reset() // the parts of an entry are in one file
+	}
+	for b, wantCheckpoint := batch.Payload, batch.BeginsFile; len(b) > 0; wantCheckpoint = false {
+		rec, rest, err := decodeRecord(b)
+		if err == nil && rec.kind == partRecord {
+			rec, err = r.parts.join(&rec)
+		}
+		if err != nil {
+			return err
+		}
+		b = rest
+		if (rec.kind == checkpointRecord) != wantCheckpoint {
+			return fmt.Errorf("log record: %w: a checkpoint is missing, or is not the first record of its file", ErrCorrupt)
+		}
+		switch r.manifest.apply(&rec) {
+		case noEffect:
+		case addsEntry:
+			r.add(rec.partition, rec.entry, rec.kind == copyRecord)
+		case discardsEntries:
+			r.retention.forget(rec.partition)
+			delete(r.logs, rec.partition)
+		}
+	}
+	r.retention.addBytes(wal.HeaderSize + len(batch.Payload))
+	return nil
+}
+
+// add adds an entry to a replica's log. The entry replaces all entries from its sequence on, unless it is a
+// copy.
+func (r *replay) add(id partition.ID, e *entry.Entry, isCopy bool) {
+	l := r.logs[id]
+	if l == nil {
+		l = &recoveredLog{}
+		r.logs[id] = l
+	}
+	meta, _ := r.manifest.get(id)
+	base := r.applied(id, meta.generation)
+	end := base + uint64(len(l.entries))
+	switch {
+	case isCopy && e.Sequence <= end:
+		return
+	case e.Sequence > end+1:
+		// The log lacks the entries in between. If a rewrite copied these entries before the
+		// truncation, the copies follow later in the log, together with a copy of e. Otherwise the gap
+		// stays, and the replica is lost.
+		l.hasGap = true
+		return
+	case e.Sequence <= base:
+		l.entries = nil
+		r.retention.forget(id)
+	default:
+		e = e.Clone()
+		l.entries = append(l.entries[:e.Sequence-base-1], e)
+		r.retention.add(id, e)
+	}
+	l.hasGap = false
+}

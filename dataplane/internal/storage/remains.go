@@ -1,0 +1,365 @@
+package storage
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"github.com/gofrs/flock"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Remains reads the data directory of a stopped node for package salvage. It tolerates damage, and never writes.
+type Remains struct {
+	Dir string
+	// ClusterID, Store and Settings are zero if store.json is damaged or missing.
+	ClusterID string
+	Store     partition.StoreID
+	Settings  partition.Settings
+	LogBytes  int64
+
+	lock     *flock.Flock
+	log      wal.Options
+	logEnd   uint64
+	logPaths map[uint64]string
+	files    []remainingFile
+}
+
+type remainingFile struct {
+	path                       string
+	partition                  partition.ID
+	generation                 uint64 // only a quarantined file has its generation in its name
+	isQuarantined, isReceiving bool
+}
+
+// Copy is what remains of one generation of a replica.
+type Copy struct {
+	Lineage       uint32
+	Configuration *partition.Configuration // the last one that the copy is known to have adopted, or nil
+	Mark          partition.Mark
+	Flushed       entry.Position
+	// Runs has the entries in the log, also replaced ones. No record is missing between the entries of a run.
+	Runs [][]*entry.Entry
+	// HasEnd means that no record is missing after the copy's last entry.
+	HasEnd        bool
+	IsQuarantined bool
+	States        []*partitionfile.SalvagedState
+
+	generation uint64 // 0 if it is unknown
+	isInRun    bool
+}
+
+// OpenRemains locks a data directory, and lists its files.
+func OpenRemains(dir string) (*Remains, error) {
+	s, err := readRemainingIdentity(filepath.Join(dir, storeFile))
+	if err != nil {
+		return nil, err
+	}
+	r := &Remains{
+		Dir: dir, ClusterID: s.ClusterID, Store: s.StoreID, Settings: s.Settings, logEnd: s.LogEnd,
+		log:  (&Options{Dir: dir}).logOptions(s.LogSalt),
+		lock: flock.New(filepath.Join(dir, lockFile), flock.SetFlag(os.O_RDONLY)),
+	}
+	if isLocked, err := r.lock.TryRLock(); ignoreMissing(err) != nil {
+		return nil, fmt.Errorf("lock data directory %s: %w", dir, err)
+	} else if err == nil && !isLocked {
+		return nil, fmt.Errorf("data directory %s is %w: stop its node first", dir, ErrLocked)
+	}
+	if err := r.list(); err != nil {
+		return nil, errors.Join(err, r.Close())
+	}
+	return r, nil
+}
+
+var checksumField = regexp.MustCompile(`"checksum": \d+`)
+
+// readRemainingIdentity returns the zero state if store.json is damaged or missing. One flipped bit can name
+// another level, so the checksum comes first.
+func readRemainingIdentity(path string) (storeState, error) {
+	b, err := os.ReadFile(path)
+	if errors.Is(err, os.ErrPermission) {
+		return storeState{}, err
+	}
+	sum := disk.Checksum(checksumField.ReplaceAll(bytes.TrimSuffix(b, []byte("\n")), []byte(`"checksum": 0`)))
+	if string(checksumField.Find(b)) != fmt.Sprintf(`"checksum": %d`, sum) {
+		return storeState{}, nil
+	}
+	s, err := decodeStoreState(b)
+	switch {
+	case errors.Is(err, ErrUnsupportedFormat):
+		return s, fmt.Errorf("store identity %s: %w", path, err)
+	case err != nil:
+		s = storeState{}
+	}
+	return s, nil
+}
+
+// Close releases the directory's lock.
+func (r *Remains) Close() error { return r.lock.Unlock() }
+
+func ignoreMissing(err error) error {
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+func (r *Remains) list() error {
+	paths, logErr := wal.Paths(r.log)
+	quarantined, quarantineErr := os.ReadDir(filepath.Join(r.Dir, QuarantineDir))
+	current, err := os.ReadDir(filepath.Join(r.Dir, partitionsDirName))
+	if err := errors.Join(ignoreMissing(logErr), ignoreMissing(quarantineErr), ignoreMissing(err)); err != nil {
+		return err
+	}
+	for _, n := range quarantined {
+		path := filepath.Join(r.Dir, QuarantineDir, n.Name())
+		if id, generation, ok := parseQuarantineName(quarantineName, n.Name()); ok {
+			r.files = append(r.files, remainingFile{path: path, partition: id, generation: generation, isQuarantined: true})
+		} else if _, first, ok := parseQuarantineName(quarantineLogName, n.Name()); ok && paths[first] == "" {
+			paths[first] = path
+		}
+	}
+	for _, n := range current {
+		if id, isReceiving, ok := parseFileName(n.Name()); ok {
+			r.files = append(r.files, remainingFile{path: filepath.Join(r.Dir, partitionsDirName, n.Name()), partition: id, isReceiving: isReceiving})
+		}
+	}
+	r.logPaths = paths
+	for _, path := range paths {
+		info, err := os.Stat(path)
+		if err != nil {
+			return err
+		}
+		r.LogBytes += info.Size()
+	}
+	if r.Store == 0 && len(paths)+len(r.files) == 0 {
+		return fmt.Errorf("%s is not the data directory of a node: it has no log and no partition file", r.Dir)
+	}
+	return nil
+}
+
+// pathReader opens its file for each read, so that thousands of partitions need no descriptors.
+type pathReader string
+
+func (p pathReader) ReadAt(b []byte, offset int64) (int, error) {
+	file, err := os.Open(string(p))
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	return file.ReadAt(b, offset)
+}
+
+// states returns the states in the file, unless the file belongs to another store or partition.
+func (f *remainingFile) states(store partition.StoreID) ([]*partitionfile.SalvagedState, error) {
+	file, err := os.Open(f.path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	size, err := file.Seek(0, io.SeekEnd)
+	if err != nil {
+		return nil, err
+	}
+	states, err := partitionfile.Salvage(pathReader(f.path), size)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", f.path, err)
+	}
+	return slices.DeleteFunc(states, func(s *partitionfile.SalvagedState) bool {
+		if !s.HasMeta {
+			return f.isReceiving // the snapshot is unfinished
+		}
+		return s.Meta.Partition != f.partition || (store != 0 && s.Meta.Store != store)
+	}), nil
+}
+
+// Copies returns the copies of the wanted partitions, the oldest first. Their log entries are in memory.
+func (r *Remains) Copies(isWanted func(partition.ID) bool) (map[partition.ID][]*Copy, error) {
+	p := remainsReplay{isWanted: isWanted, copies: map[partition.ID][]*Copy{}, unlogged: map[partition.ID][]*Copy{}}
+	reached := r.logEnd
+	for _, f := range r.files {
+		states, err := f.states(r.Store)
+		if err != nil {
+			return nil, err
+		}
+		for _, s := range states {
+			reached = max(reached, s.Meta.LogEnd)
+		}
+		if isWanted(f.partition) && len(states) > 0 {
+			p.addFile(f, states)
+		}
+	}
+	hasEnd, err := wal.Salvage(r.log, r.logPaths, reached, p.batch)
+	if !hasEnd {
+		p.gap()
+	}
+	for id, unlogged := range p.unlogged {
+		for _, c := range unlogged {
+			if last := p.current(id); last != nil && !c.IsQuarantined { // the file may belong to that copy
+				c.Mark = last.Mark
+			}
+		}
+		p.copies[id] = append(unlogged, p.copies[id]...)
+	}
+	return p.copies, err
+}
+
+// remainsReplay assigns records to copies. Unlike replay, it continues after a gap, and keeps void entries.
+type remainsReplay struct {
+	isWanted func(partition.ID) bool
+	copies   map[partition.ID][]*Copy // in the order of the log
+	unlogged map[partition.ID][]*Copy // the copies with a file that the log has not named yet
+	parts    partJoiner
+}
+
+func (p *remainsReplay) addFile(f remainingFile, states []*partitionfile.SalvagedState) {
+	c := &Copy{generation: f.generation, IsQuarantined: f.isQuarantined, States: states}
+	if s := states[len(states)-1]; s.HasMeta {
+		c.generation = s.Meta.Generation
+		c.Lineage = s.Meta.Lineage
+	}
+	if same := p.takeUnlogged(f.partition, c.generation); same != nil { // a lost file has two names
+		c.IsQuarantined = c.IsQuarantined || same.IsQuarantined
+		c.States = append(c.States, same.States...)
+	}
+	p.unlogged[f.partition] = append(p.unlogged[f.partition], c)
+}
+
+func (p *remainsReplay) takeUnlogged(id partition.ID, generation uint64) *Copy {
+	for i, c := range p.unlogged[id] {
+		if c.generation == generation {
+			p.unlogged[id] = slices.Delete(p.unlogged[id], i, i+1)
+			return c
+		}
+	}
+	return nil
+}
+
+func (p *remainsReplay) current(id partition.ID) *Copy {
+	if all := p.copies[id]; len(all) > 0 {
+		return all[len(all)-1]
+	}
+	return nil
+}
+
+// begin makes the copy of a generation the current one.
+func (p *remainsReplay) begin(id partition.ID, generation uint64, lineage uint32) *Copy {
+	c := p.current(id)
+	if c == nil || c.generation != generation {
+		c = p.takeUnlogged(id, generation)
+		if c == nil {
+			c = &Copy{generation: generation}
+		}
+		p.copies[id] = append(p.copies[id], c)
+	}
+	c.Lineage = lineage
+	return c
+}
+
+// owner returns the copy of a record that has no generation. After a gap, another lineage may mean another copy.
+func (p *remainsReplay) owner(rec *record) *Copy {
+	c := p.current(rec.partition)
+	if c == nil || (c.Lineage != rec.lineage && !c.HasEnd) {
+		c = &Copy{Lineage: rec.lineage}
+		p.copies[rec.partition] = append(p.copies[rec.partition], c)
+	}
+	return c
+}
+
+// gap notes that records of any partition may be missing.
+func (p *remainsReplay) gap() {
+	p.parts.reset()
+	for id := range p.copies {
+		c := p.current(id)
+		c.HasEnd = false
+		c.isInRun = false
+	}
+}
+
+func (p *remainsReplay) batch(batch wal.SalvagedBatch) {
+	if batch.FollowsGap {
+		p.gap()
+	}
+	for b := batch.Payload; len(b) > 0; {
+		rec, rest, err := decodeRecord(b)
+		if err == nil && rec.kind == partRecord {
+			rec, err = p.parts.join(&rec)
+		}
+		b = rest
+		switch {
+		case err != nil:
+			p.gap()
+		case rec.kind == checkpointRecord:
+			p.checkpoint(rec.replicas, batch.BeginsLog)
+		case rec.kind.hasPartition() && p.isWanted(rec.partition):
+			p.apply(&rec)
+		}
+	}
+}
+
+func (p *remainsReplay) checkpoint(replicas []replicaMeta, beginsLog bool) {
+	for _, m := range replicas {
+		if !p.isWanted(m.partition) {
+			continue
+		}
+		c := p.begin(m.partition, m.generation, m.lineage)
+		c.Configuration = m.configuration
+		c.Mark = m.mark
+		c.Flushed = m.flushed
+		// A truncation removes only entries that the file has, unless the replica was lost.
+		hasFile := slices.ContainsFunc(c.States, func(s *partitionfile.SalvagedState) bool { return s.IsNewest && s.HasMeta })
+		if beginsLog && !c.IsQuarantined && (hasFile || (!m.hasFile && len(c.States) == 0)) {
+			c.HasEnd = true
+		}
+	}
+}
+
+func (p *remainsReplay) apply(rec *record) {
+	previous := p.current(rec.partition)
+	switch rec.kind {
+	case entryRecord, copyRecord:
+		if c := p.owner(rec); c.Lineage == rec.lineage {
+			c.add(rec.entry.Clone())
+			c.HasEnd = c.HasEnd || rec.kind == entryRecord
+		}
+	case adoptedRecord:
+		if c := p.owner(rec); c.Configuration == nil || rec.epoch >= c.Configuration.Epoch {
+			c.Lineage = rec.lineage
+			c.Configuration = rec.configuration
+			c.Mark = rec.mark
+		}
+	case flushedRecord:
+		if previous != nil && previous.generation == rec.generation {
+			previous.Flushed = rec.applied
+		}
+	default: // the record begins or ends a replica
+		if previous != nil && rec.generation < previous.generation {
+			return
+		}
+		c := p.begin(rec.partition, rec.generation, rec.lineage)
+		c.Flushed = rec.applied
+		c.HasEnd = true
+		if rec.kind == installedRecord && previous != nil {
+			c.Configuration = previous.Configuration
+			c.Mark = previous.Mark
+		}
+	}
+}
+
+func (c *Copy) add(e *entry.Entry) {
+	if !c.isInRun {
+		c.Runs = append(c.Runs, nil)
+		c.isInRun = true
+	}
+	c.Runs[len(c.Runs)-1] = append(c.Runs[len(c.Runs)-1], e)
+}

@@ -1,0 +1,160 @@
+package storage
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/transport/waittest"
+)
+
+// failFlushes puts a partition into the state after a flush that found its file corrupt.
+func failFlushes(f *fixture, p *Partition) {
+	b, _ := p.beginFlush(true)
+	_ = f.flushFailed(p, &b, ErrCorrupt) // returns the corruption
+}
+
+// wantLog checks the entries that a restart recovers for partition 1.
+func wantLog(t *testing.T, what, dir string, want []*entry.Entry) {
+	t.Helper()
+	f := open(t, smallOptions(dir))
+	defer f.close()
+	got := f.recovered(1).Log
+	if !slices.EqualFunc(got, want, func(a, b *entry.Entry) bool { return a.Position == b.Position && slices.Equal(a.Value, b.Value) }) {
+		t.Fatalf("%s: recovered the entries %v, want %v with their epochs and values", what, sequences(got), sequences(want))
+	}
+}
+
+// TestCorruptPartitionDoesNotKeepLog has a partition that cannot be flushed, with more entries than
+// fit into a few batches. The log must be truncated all the same, and keep these entries.
+func TestCorruptPartitionDoesNotKeepLog(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := smallOptions(t.TempDir())
+		o.logFileBytes, o.LogRetention, o.MemtableSize, o.ScrubRate = 256<<10, 8<<20, 1<<20, -1
+		f := open(t, o)
+		corrupt, busy := f.CreatePartition(1, lineage), f.CreatePartition(2, lineage)
+		failFlushes(f, corrupt)
+		value := strings.Repeat("v", 1<<20)
+		var entries []*entry.Entry
+		for s := range fullOrShort[uint64](34, 9) {
+			entries = append(entries, put(s+1, fmt.Sprint(s), value))
+		}
+		f.write(1, corrupt, entries...)
+		written := f.log.LastIndex()
+		for s := range uint64(len(entries) + 2) {
+			f.write(2, busy, put(s+1, "key", value))
+		}
+		waittest.Eventually(t, "the log is truncated", func() bool {
+			return f.log.FirstIndex() > written
+		})
+		f.close()
+		wantLog(t, "restart", f.dir, entries)
+	})
+}
+
+// A log repair rewrites the entries of a corrupt partition, also if they are most of the log.
+func TestLogRepairRewritesCorruptPartition(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := smallOptions(t.TempDir())
+		o.LogRetention, o.logFileBytes, o.ScrubRate = 64<<10, 4<<10, -1
+		f := open(t, o)
+		p, entries := f.CreatePartition(1, lineage), puts(1, 100, 1000)
+		failFlushes(f, p)
+		f.write(1, p, entries...)
+		written := f.log.LastIndex()
+		f.flusher.requestLogRepair()
+		waittest.Eventually(t, "the log is repaired", func() bool {
+			return f.log.FirstIndex() > written
+		})
+		f.close()
+		wantLog(t, "restart", f.dir, entries)
+	})
+}
+
+// TestCrashDuringRewrite crashes between the batches of a rewrite, and after the truncation. Between the
+// batches the partition appends entries, and replaces some that are copied and some that are not.
+func TestCrashDuringRewrite(t *testing.T) {
+	t.Parallel()
+	for name, between := range map[string][]*entry.Entry{
+		"nothing":            nil,
+		"append":             puts(21, 23, 100),
+		"replace copied":     {inEpoch(2, put(3, "a", "new")), inEpoch(2, put(4, "b", "new"))},
+		"replace not copied": {inEpoch(2, put(15, "a", "new"))},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := open(t, smallOptions(t.TempDir()))
+			f.flusher.stop() // the test takes its steps
+			f.CreatePartition(1, lineage)
+			want := puts(1, 20, 100)
+			f.sync(records(1, want...)...)
+			f.writer.append(appendRequest{internal: &record{kind: idleRecord}, newInterval: true})
+			f.sync()
+			first := f.retention.lastInterval()
+			r := &rewriteProgress{partition: 1, batchBytes: 5 * want[0].Size()}
+			for batch := 1; batch <= 2; batch++ {
+				f.writer.append(appendRequest{rewrite: r})
+				f.sync()
+				if batch == 1 && between != nil {
+					f.sync(records(1, between...)...)
+					want = append(want[:between[0].Sequence-1], between...)
+				}
+				f.flusher.truncateLog()
+				wantLog(t, fmt.Sprintf("crash after batch %d", batch), crashImage(t, f.dir), want)
+			}
+			if !f.flusher.rewrite(r) {
+				t.Fatal("the rewrite failed")
+			}
+			wantLog(t, "crash before the truncation", crashImage(t, f.dir), want)
+			f.flusher.truncateLog()
+			if got := f.log.FirstIndex(); got != first {
+				t.Fatalf("the log begins with batch %d, want %d", got, first)
+			}
+			wantLog(t, "crash after the truncation", crashImage(t, f.dir), want)
+		})
+	}
+}
+
+// A rewrite copies nothing that does not fit on the disk, or that a flush has just written.
+func TestNeedlessRewriteIsLeftOut(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name                       string
+		full, quota, flushed, want bool
+	}{{name: "stuck", want: true}, {name: "full disk", full: true}, {name: "quota", quota: true}, {name: "flushed", flushed: true}} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			o := smallOptions(t.TempDir())
+			if test.full {
+				o.FreeSpace = func(string) (int64, error) { return 1000, nil }
+			}
+			f := open(t, o)
+			f.flusher.stop() // the test takes its steps
+			f.write(1, f.CreatePartition(1, lineage), puts(1, 20, 100)...)
+			f.writer.append(appendRequest{internal: &record{kind: idleRecord}, newInterval: true})
+			f.sync()
+			if test.flushed {
+				if _, err := f.flusher.flush(1); err != nil {
+					t.Fatal(err)
+				}
+				f.sync()
+			}
+			if test.quota { // the file system still reports free space
+				later := time.Now().Add(time.Hour) // so that a slow test does not outlast the failure
+				f.flusher.retryAt[1] = later
+				f.disk.lastNoSpace.Store(&later)
+			}
+			before := f.log.LastIndex()
+			f.flusher.rewriteOldest()
+			if got := f.log.LastIndex() > before; got != test.want {
+				t.Errorf("the log has grown: got %t, want %t", got, test.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,163 @@
+package storage
+
+import (
+	"bytes"
+
+	"github.com/tidwall/btree"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+)
+
+// Scan reads a partition's keys in order, as they were at one instant. Its user must close it soon,
+// and must not wait for anything else meanwhile: the file cannot reuse free space, and a flush that
+// needs a larger memory map waits. That flush blocks new scans, so a user of several scans must
+// begin the scans in the order of their partitions. A Scan is not safe for concurrent use.
+type Scan struct {
+	partition *Partition
+	tables    [2]tableCursor // these read the mutable and the immutable memtable
+	file      partitionfile.Iterator
+	applied   uint64       // the sequence of the last entry that the scan shows
+	key       []byte       // the current key; nil at the end
+	entry     *entry.Entry // the entry of the current key; nil if the key is in the file
+}
+
+// Scan begins a scan. Seek moves the scan to its first key.
+func (p *Partition) Scan() (*Scan, error) {
+	for {
+		p.mu.RLock()
+		f, flushes := p.file, p.flushCount
+		p.mu.RUnlock()
+		s := &Scan{partition: p}
+		if f != nil {
+			if err := s.file.Begin(f); p.wasCompacted(f, err) {
+				continue
+			} else if err != nil {
+				return nil, p.reportError("scan", err)
+			}
+		}
+		// A flush that ends now would move entries from a memtable to the file, after the file's
+		// transaction has begun.
+		if s.copyTables(f, flushes) {
+			return s, nil
+		}
+		s.Close()
+	}
+}
+
+// copyTables takes the memtables, unless the partition's file has changed since the number of flushes
+// was read.
+func (s *Scan) copyTables(f *partitionfile.File, flushes uint64) bool {
+	p := s.partition
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.file != f || p.flushCount != flushes {
+		return false
+	}
+	s.applied = p.applied.Sequence
+	for i, t := range [2]*memtable{&p.mutable, &p.immutable} {
+		if t.sort(); t.sorted != nil {
+			s.tables[i].iterator = t.sorted.Copy().Iter()
+			s.tables[i].exists = true
+		}
+	}
+	return true
+}
+
+// Close ends the scan.
+func (s *Scan) Close() { s.file.Close() }
+
+// Applied returns the sequence of the last entry that the scan shows.
+func (s *Scan) Applied() uint64 { return s.applied }
+
+// Key returns the current key, or nil at the end. The key is valid until the next call of Seek or Next.
+func (s *Scan) Key() []byte { return s.key }
+
+// Seek moves to the first key that is not less than the given one.
+func (s *Scan) Seek(key []byte) error {
+	for i := range s.tables {
+		s.tables[i].seek(key)
+	}
+	if err := s.file.Seek(key); err != nil {
+		return s.partition.reportError("scan", err)
+	}
+	return s.skipDeleted()
+}
+
+// Next moves to the next key.
+func (s *Scan) Next() error {
+	if err := s.pass(); err != nil {
+		return err
+	}
+	return s.skipDeleted()
+}
+
+// skipDeleted makes the smallest key that has a value the current one.
+func (s *Scan) skipDeleted() error {
+	for {
+		s.key, s.entry = nil, nil
+		for i := range s.tables {
+			if e := s.tables[i].current; e != nil && (s.key == nil || bytes.Compare(e.Key, s.key) < 0) {
+				s.key, s.entry = e.Key, e
+			}
+		}
+		if k := s.file.Key(); k != nil && (s.key == nil || bytes.Compare(k, s.key) < 0) {
+			s.key, s.entry = k, nil
+		}
+		if s.entry == nil || s.entry.Kind == entry.Put {
+			return nil
+		}
+		if err := s.pass(); err != nil {
+			return err
+		}
+	}
+}
+
+// pass moves all cursors beyond the current key.
+func (s *Scan) pass() error {
+	inFile := s.file.Key() != nil && bytes.Equal(s.file.Key(), s.key)
+	for i := range s.tables {
+		if t := &s.tables[i]; t.current != nil && bytes.Equal(t.current.Key, s.key) {
+			t.next()
+		}
+	}
+	if !inFile {
+		return nil
+	}
+	return s.partition.reportError("scan", s.file.Next())
+}
+
+// Item returns the current key with its version, and with its value if asked for. The caller must
+// not change the key or the value.
+func (s *Scan) Item(withValue bool) (partitionfile.ScanItem, error) {
+	if e := s.entry; e != nil {
+		i := partitionfile.ScanItem{Key: e.Key, Version: e.Version(), Size: len(e.Value)}
+		if withValue {
+			i.Value = e.Value
+		}
+		return i, nil
+	}
+	i, err := s.file.Item(withValue)
+	return i, s.partition.reportError("scan", err)
+}
+
+// tableCursor reads a copy of a memtable.
+type tableCursor struct {
+	exists   bool
+	iterator btree.IterG[*entry.Entry]
+	current  *entry.Entry // current is nil at the end
+}
+
+func (t *tableCursor) seek(key []byte) {
+	if t.exists {
+		t.take(t.iterator.Seek(&entry.Entry{Key: key}))
+	}
+}
+
+func (t *tableCursor) next() { t.take(t.iterator.Next()) }
+
+func (t *tableCursor) take(found bool) {
+	if t.current = nil; found {
+		t.current = t.iterator.Item()
+	}
+}

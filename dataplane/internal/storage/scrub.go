@@ -1,0 +1,168 @@
+package storage
+
+import (
+	"errors"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// A scrub pass takes at least minScrubPass, and at least minScrubPerReplica for each replica. A pass over 16,384
+// empty replicas takes 20 ms of CPU time.
+const (
+	minScrubPass       = time.Second
+	minScrubPerReplica = 2 * time.Millisecond
+)
+
+// scrubBatchBytes is about how many bytes of a partition's file are read in one transaction. Longer
+// transactions would make the file grow.
+const scrubBatchBytes = 128 << 10
+
+// scrubber reads all stored data in passes, at a limited rate, and verifies the data. Otherwise a node
+// would notice corruption of rarely read data only when the other replicas are lost. The scrubber has one
+// goroutine.
+type scrubber struct {
+	engine   *Engine
+	rate     int64 // bytes a second
+	quit     chan struct{}
+	owedRest time.Duration                         // the scrubber owes this rest for the bytes since its last rest
+	readTime time.Duration                         // how long reading those bytes took
+	due      time.Time                             // start of the pass, plus the time that the bytes read since then take at the rate
+	pass     struct{ read, total, replicas int64 } // bytes read in the running pass, an estimate of all bytes, and the visited replicas
+}
+
+func (s *scrubber) run() {
+	for {
+		began := time.Now()
+		if !s.runPass() {
+			return
+		}
+		took := time.Since(began)
+		s.engine.metrics.scrubPassDone(took, time.Now())
+		if !sleep(s.quit, max(minScrubPass, time.Duration(s.pass.replicas)*minScrubPerReplica)-took) {
+			return
+		}
+	}
+}
+
+// runPass reads everything once: partition files, the log, store.json. It returns false if the
+// engine closes, as do the other methods below.
+func (s *scrubber) runPass() bool {
+	s.due, s.owedRest, s.readTime, s.pass.read, s.pass.total = time.Now(), 0, 0, 0, s.engine.measureFiles()+s.engine.retention.bytes()
+	ids := s.engine.partitionIDs()
+	s.pass.replicas = int64(len(ids))
+	for _, id := range ids {
+		if !s.scrubPartition(id) {
+			return false
+		}
+	}
+	return s.scrubLog() && s.scrubIdentity()
+}
+
+// throttle rests so that reading keeps the rate. If reading was slow or waited for a flush, later
+// rests are shorter, by half at most, until the delay is made up for. A rest is never shorter
+// than the preceding reads: a slow disk has other work.
+func (s *scrubber) throttle(bytes int64, took time.Duration) bool {
+	s.pass.read += bytes
+	s.engine.metrics.scrubProgressed(bytes, s.pass.read, s.pass.total)
+	cost := time.Duration(float64(bytes) / float64(s.rate) * float64(time.Second))
+	s.due, s.owedRest, s.readTime = s.due.Add(cost), s.owedRest+cost, s.readTime+took
+	if s.owedRest < 10*time.Millisecond {
+		return true
+	}
+	d := max(s.readTime, min(s.owedRest, max(s.owedRest/2, time.Until(s.due))))
+	s.owedRest, s.readTime = 0, 0
+	return sleep(s.quit, d)
+}
+
+// scrubPartition verifies a partition's file. It starts over if a compaction replaces the file.
+func (s *scrubber) scrubPartition(id partition.ID) bool {
+	for {
+		compacted, running := s.scrubFile(id)
+		if !compacted || !running {
+			return running
+		}
+	}
+}
+
+func (s *scrubber) scrubFile(id partition.ID) (compacted, running bool) {
+	h, p, err := s.engine.lookup(id)
+	if err != nil {
+		return false, !errors.Is(err, ErrClosed)
+	}
+	// fileMu excludes a running flush, which would not announce its changes.
+	h.fileMu.Lock()
+	f := p.currentFile()
+	if f == nil {
+		h.fileMu.Unlock()
+		return false, true
+	}
+	w, err := f.BeginScrub(id, p.generation)
+	h.fileMu.Unlock()
+	if err != nil {
+		s.reportCorruption(p, err)
+		return false, true
+	}
+	defer w.Close()
+	for done := false; !done; {
+		began, read := time.Now(), int64(0)
+		if read, done, err = w.Step(scrubBatchBytes); p.wasCompacted(f, err) {
+			compacted, done = true, true
+		} else if err != nil {
+			s.reportCorruption(p, err)
+			done = true
+		}
+		if !s.throttle(read, time.Since(began)) {
+			return false, false
+		}
+	}
+	return compacted, true
+}
+
+// reportCorruption marks a partition's file as corrupt, and calls Options.OnCorruption. The scrub changes no
+// such file, and continues with the next one.
+func (s *scrubber) reportCorruption(p *Partition, err error) {
+	if partitionfile.IsClosed(err) {
+		return // the replica was replaced
+	}
+	s.engine.metrics.scrubFaults.Inc()
+	_ = p.reportError("scrub", err) // the error goes to Options.OnCorruption
+}
+
+// scrubLog verifies the log. Open refuses a directory with a corrupt log, so the flusher repairs the
+// log at once: the entries that the log must keep are all in memory.
+func (s *scrubber) scrubLog() bool {
+	began := time.Now()
+	err := s.engine.log.Verify(func(bytes int64) error {
+		if !s.throttle(bytes, time.Since(began)) {
+			return ErrClosed
+		}
+		began = time.Now()
+		return nil
+	})
+	switch {
+	case disk.IsCorrupt(err):
+		s.engine.metrics.scrubFaults.Inc()
+		s.engine.options.Logger.Error("log is corrupt; repairing it from memory", "err", err)
+		s.engine.flusher.requestLogRepair()
+	case errors.Is(err, wal.ErrUnexpectedFile):
+		s.engine.metrics.scrubFaults.Inc()
+		s.engine.options.Logger.Error("unexpected file in the log's directory; move the file away, or the next start refuses the log", "err", err)
+	case errors.Is(err, disk.ErrTransient):
+		s.engine.options.Logger.Warn("log not scrubbed in this pass; the next pass reads it", "err", err)
+	}
+	return !errors.Is(err, ErrClosed)
+}
+
+// scrubIdentity verifies store.json, and rewrites the file from memory if it is corrupt.
+func (s *scrubber) scrubIdentity() bool {
+	read, err := s.engine.identity.repair()
+	if err != nil {
+		s.engine.metrics.scrubFaults.Inc()
+		s.engine.options.Logger.Error("store identity is corrupt; rewriting it from memory", "err", err)
+	}
+	return s.throttle(read, 0)
+}

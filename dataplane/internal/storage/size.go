@@ -1,0 +1,62 @@
+package storage
+
+import (
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// sizeChange is how a memtable changes the size of the data below it. An entry says whether its key had a value, so
+// the number of keys is exact without a read of the file. An entry does not have the size of that value, so the
+// bytes are an estimate until the flush: an overwritten value had the same size, and a deleted one the average size.
+type sizeChange struct {
+	added   partitionfile.DataStats
+	deleted int64 // the memtable deletes this many keys of the data below it
+}
+
+// record counts an entry. old is the memtable's previous entry of the key, or nil.
+func (c *sizeChange) record(old, e *entry.Entry) {
+	switch {
+	case old != nil:
+		c.add(old, -1)
+		c.add(e, 1)
+	case !e.Existed:
+		c.add(e, 1)
+	case e.Kind == entry.Delete:
+		c.deleted++
+	}
+}
+
+func (c *sizeChange) add(e *entry.Entry, sign int64) {
+	if e.Kind == entry.Put {
+		c.added.Keys += sign
+		c.added.Bytes += sign * int64(len(e.Key)+len(e.Value))
+	}
+}
+
+// appliedTo returns the size of the memtable and the data below it together.
+func (c *sizeChange) appliedTo(below partitionfile.DataStats) partitionfile.DataStats {
+	keys := below.Keys + c.added.Keys - c.deleted
+	if keys <= 0 {
+		return partitionfile.DataStats{}
+	}
+	deletedBytes := int64(float64(below.Bytes) * float64(c.deleted) / float64(max(1, below.Keys)))
+	return partitionfile.DataStats{Keys: keys, Bytes: max(keys, below.Bytes+c.added.Bytes-deletedBytes)} // a key has at least one byte
+}
+
+// Size returns the number of keys, and about the bytes of keys and values. An expired value counts until its
+// deletion is applied. Size does not read the file.
+func (p *Partition) Size() partitionfile.DataStats {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return p.mutable.change.appliedTo(p.immutable.change.appliedTo(p.fileStats))
+}
+
+// Sizes calls yield with the Size of each replica, in the order of the partitions.
+func (e *Engine) Sizes(yield func(partition.ID, partitionfile.DataStats) bool) {
+	for _, id := range e.partitionIDs() {
+		if _, p, err := e.lookup(id); err == nil && !yield(id, p.Size()) {
+			return
+		}
+	}
+}

@@ -1,0 +1,212 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Snapshot is a partition's state at one position, which is read in chunks. While the snapshot is open, the
+// partition's file cannot reuse free space, and flushes that need a larger memory map are
+// postponed. The engine ends a snapshot early when the replica is dropped or replaced. The caller
+// must close the snapshot in any case. All methods are safe for concurrent use.
+type Snapshot struct {
+	Applied        entry.Position
+	Lineage        uint32
+	EstimatedBytes int64 // size of all chunks, roughly
+
+	partition *Partition
+	reader    *partitionfile.SnapshotReader
+}
+
+// Snapshot begins a snapshot of a partition. It flushes the memtable first, so it waits for the
+// disk.
+func (e *Engine) Snapshot(id partition.ID) (*Snapshot, error) {
+	if err := e.flush(id, true); err != nil {
+		return nil, fmt.Errorf("snapshot: %w", err)
+	}
+	h, p, err := e.lookup(id)
+	if err != nil {
+		return nil, fmt.Errorf("snapshot: %w", err)
+	}
+	h.fileMu.Lock()
+	defer h.fileMu.Unlock()
+	f := p.currentFile()
+	if f == nil {
+		return nil, fmt.Errorf("snapshot: %s: %w", id, ErrNoReplica) // the replica was replaced after the flush
+	}
+	meta, _ := e.manifest.get(id)
+	r, err := f.BeginSnapshot(meta.lineage)
+	if err != nil {
+		return nil, fmt.Errorf("snapshot: %w", p.reportError("begin", err))
+	}
+	return &Snapshot{Applied: r.Applied, Lineage: meta.lineage, EstimatedBytes: r.EstimatedBytes, partition: p, reader: r}, nil
+}
+
+// Next returns the next chunk, of about 64 KiB or one larger value. The caller owns the chunk.
+// After the last one the error is io.EOF. If the engine has ended the snapshot, the error wraps
+// ErrClosed, and the caller may begin another snapshot. If the file is corrupt, Next calls
+// Options.OnCorruption.
+func (s *Snapshot) Next() ([]byte, error) {
+	chunk, err := s.reader.Next()
+	if errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	return chunk, s.partition.reportError("snapshot", err)
+}
+
+// Close ends the snapshot. The caller may call Close more than once.
+func (s *Snapshot) Close() error { return s.reader.Close() }
+
+// Installer receives a snapshot and installs it as the partition's replica. The caller must end the
+// installer with Commit or Abort. An Installer is not safe for concurrent use.
+type Installer struct {
+	engine *Engine
+	id     partition.ID
+	writer *partitionfile.SnapshotWriter
+	// isLogged is true once the log may have the installedRecord. Then the next start needs the received
+	// file, also if Commit fails.
+	isLogged bool
+}
+
+// Receive begins to receive a snapshot of a partition at a position. An existing replica stays in
+// use until Commit. If Receive, CreatePartition or Drop is called for the partition before Commit,
+// Commit fails.
+func (e *Engine) Receive(id partition.ID, lineage uint32, applied entry.Position) (*Installer, error) {
+	e.mu.Lock()
+	if e.closed {
+		e.mu.Unlock()
+		return nil, fmt.Errorf("receive snapshot of %s: %w", id, ErrClosed)
+	}
+	h := e.handleLocked(id)
+	h.generation++
+	generation := h.generation
+	e.mu.Unlock()
+	// The log does not record the generation of an unfinished snapshot, so a snapshot after a crash
+	// can have the same generation. The writer replaces the earlier file.
+	meta := partitionfile.Meta{Store: e.identity.get().StoreID, Partition: id, Lineage: lineage, Generation: generation, Applied: applied}
+	w, err := partitionfile.NewSnapshotWriter(receivingPath(e.partitionsDir(), id, generation), e.mapSize(), meta)
+	if err != nil {
+		return nil, fmt.Errorf("receive snapshot of %s: %w", id, err)
+	}
+	w.OnLevel = e.RaiseLevel // the sender may know a level before this node does
+	return &Installer{engine: e, id: id, writer: w}, nil
+}
+
+// Write takes the next chunk. After an error the caller must call Abort.
+func (r *Installer) Write(chunk []byte) error { return r.writer.Write(chunk) }
+
+// Commit installs the snapshot as the partition's replica, durably, if the snapshot is complete. After an
+// error the earlier replica is still there; if the engine has failed, the next start recovers either replica.
+// Commit waits for the disk, and ends the installer in both cases.
+func (r *Installer) Commit() (*Partition, error) {
+	p, err := r.commit()
+	if err != nil {
+		r.Abort()
+		return nil, fmt.Errorf("install snapshot of %s: %w", r.id, err)
+	}
+	return p, nil
+}
+
+func (r *Installer) commit() (*Partition, error) {
+	e := r.engine
+	f, err := r.writer.Finish(e.log.LastIndex())
+	if err != nil {
+		return nil, err
+	}
+	p := newPartition(r.id, f.Meta().Generation, &e.memtableBytes, &e.options)
+	if err := p.load(f, &e.options); err != nil {
+		return nil, err
+	}
+	if err = r.install(p); err != nil && r.isLogged {
+		err = disk.JoinClose(err, f)
+	}
+	return p, err
+}
+
+// Abort ends the installer and removes what it has received.
+func (r *Installer) Abort() {
+	if r.writer == nil || r.isLogged {
+		return
+	}
+	if err := r.writer.Abort(); err != nil {
+		r.engine.options.Logger.Warn("unfinished snapshot not removed; the next start removes it", "partition", r.id.String(), "err", err)
+	}
+}
+
+// install replaces the partition's replica by a received one, whose file is complete and
+// synced.
+//
+//  1. It syncs the name of the received file.
+//  2. It appends an installedRecord and waits for its sync. From then on the received file is the
+//     replica: after a crash, Open finishes the installation. Without the record, Open removes
+//     the file.
+//  3. It renames the file to the partition's path and syncs the name.
+func (r *Installer) install(p *Partition) error {
+	e := r.engine
+	if err := e.syncPartitions(); err != nil {
+		return err
+	}
+	e.mu.Lock()
+	h := e.handleLocked(p.id)
+	e.mu.Unlock()
+	h.fileMu.Lock()
+	defer h.fileMu.Unlock()
+	if err := r.appendInstalled(h, p); err != nil {
+		return err
+	}
+	if err := e.renameReceived(h, p); err != nil {
+		e.fail(fmt.Errorf("install snapshot of %s: %w", p.id, err)) // the log says that the snapshot is installed
+		return err
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if h.generation != p.generation {
+		return errSuperseded
+	}
+	e.retireLocked(h)
+	h.current = p
+	return nil
+}
+
+// errSuperseded is the error of an installation if the partition was created, received or dropped
+// again meanwhile.
+var errSuperseded = errors.New("a later replica of the partition has replaced it")
+
+// appendInstalled appends the installedRecord and waits for its sync.
+func (r *Installer) appendInstalled(h *partitionHandle, p *Partition) error {
+	e, synced := r.engine, make(chan struct{})
+	e.mu.Lock()
+	if e.closed {
+		e.mu.Unlock()
+		return ErrClosed
+	}
+	if h.generation != p.generation {
+		e.mu.Unlock()
+		return errSuperseded
+	}
+	r.isLogged = true
+	e.writer.append(appendRequest{
+		internal: &record{kind: installedRecord, partition: p.id, lineage: p.file.Meta().Lineage, generation: p.generation, applied: p.applied},
+		done:     func() { close(synced) },
+	})
+	e.mu.Unlock()
+	if !e.writer.waitSynced(synced) {
+		return ErrClosed
+	}
+	return nil
+}
+
+func (e *Engine) renameReceived(h *partitionHandle, p *Partition) error {
+	e.quarantineDiscarded(h, p.id)
+	if err := p.file.Rename(partitionPath(e.partitionsDir(), p.id)); err != nil {
+		return err
+	}
+	h.fileGeneration = p.generation
+	return e.syncPartitions()
+}

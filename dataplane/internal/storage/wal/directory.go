@@ -1,0 +1,85 @@
+package wal
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// Each name in the log's directory is the index of a batch and a suffix.
+const (
+	// fileSuffix marks a file of the log. The index is that of the file's first batch.
+	fileSuffix = ".log"
+	// startSuffix marks the start marker, an empty file. The index is that of the log's first batch.
+	// Without the marker, a lost first file would look like a truncation.
+	startSuffix = ".start"
+)
+
+func (o *Options) path(index uint64, suffix string) string {
+	return filepath.Join(o.Dir, fmt.Sprintf("%020d%s", index, suffix))
+}
+
+// list returns the indexes of the names with a suffix, in order.
+func (o *Options) list(suffix string) (indexes []uint64, err error) {
+	names, err := os.ReadDir(o.Dir)
+	for _, n := range names {
+		index, err := strconv.ParseUint(strings.TrimSuffix(n.Name(), suffix), 10, 64)
+		if err == nil && n.Name() == filepath.Base(o.path(index, suffix)) {
+			indexes = append(indexes, index)
+		}
+	}
+	return indexes, err
+}
+
+// createStart creates the start marker. The caller syncs the directory.
+func createStart(o *Options, first uint64) error {
+	f, err := o.FS.Create(o.path(first, startSuffix), 0)
+	if err != nil {
+		return err
+	}
+	return disk.JoinClose(f.Sync(), f)
+}
+
+// FileSystem has all operations that change the log's files. Tests replace it to inject faults. The log
+// reads through the operating system.
+type FileSystem interface {
+	// Create creates a file of size zeros, in place of any file at the path, and reserves the file's
+	// disk space.
+	Create(path string, size int64) (WritableFile, error)
+	// Open opens a file for writing.
+	Open(path string) (WritableFile, error)
+	Rename(from, to string) error
+	Remove(path string) error
+	// SyncDir makes the names in a directory durable.
+	SyncDir(dir string) error
+}
+
+// WritableFile is a file that is open for writing.
+type WritableFile interface {
+	io.WriterAt
+	io.Closer
+	Sync() error
+}
+
+// OS is the file system of the operating system.
+type OS struct{}
+
+// Create implements FileSystem.
+func (OS) Create(path string, size int64) (WritableFile, error) { return disk.Create(path, size) }
+
+// Open implements FileSystem.
+func (OS) Open(path string) (WritableFile, error) { return os.OpenFile(path, os.O_RDWR, 0) }
+
+// Rename implements FileSystem.
+func (OS) Rename(from, to string) error { return os.Rename(from, to) }
+
+// Remove implements FileSystem.
+func (OS) Remove(path string) error { return os.Remove(path) }
+
+// SyncDir implements FileSystem.
+func (OS) SyncDir(dir string) error { return disk.SyncDir(dir) }

@@ -1,0 +1,168 @@
+package wal
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// A file has a header, at least one batch, and an end mark if another file follows. Zeros fill the
+// rest. Integers are little-endian. The header of a file:
+//
+//	salt      8  Options.Salt, so that no payload and no file of another log can pass for a part of this log
+//	size      8  bytes that the file had when it was created; a shorter file is corrupt
+//	checksum  4  of the 16 bytes before
+//
+// A batch:
+//
+//	salt      8
+//	index     8
+//	length    4  of the payload
+//	checksum  4  of the payload
+//	checksum  4  of the 24 bytes before
+//	payload
+//
+// An end mark is the header of a batch with the length endMarkLength. Its index is that of the next
+// file's first batch.
+const (
+	fileHeaderSize = 8 + 8 + 4
+	// HeaderSize is the space that a batch must leave before its payload, in bytes.
+	HeaderSize    = 8 + 8 + 4 + 4 + 4
+	endMarkLength = math.MaxUint32
+)
+
+func fileHeader(salt uint64, size int64) []byte {
+	b := binary.LittleEndian.AppendUint64(nil, salt)
+	return disk.AppendChecksum(binary.LittleEndian.AppendUint64(b, uint64(size)), 0)
+}
+
+// batchHeader is the header of a batch, or an end mark.
+type batchHeader struct {
+	salt, index      uint64
+	length, checksum uint32 // both describe the payload
+}
+
+func (h batchHeader) appendTo(b []byte) []byte {
+	start := len(b)
+	b = binary.LittleEndian.AppendUint64(b, h.salt)
+	b = binary.LittleEndian.AppendUint64(b, h.index)
+	b = binary.LittleEndian.AppendUint32(b, h.length)
+	b = binary.LittleEndian.AppendUint32(b, h.checksum)
+	return disk.AppendChecksum(b, start)
+}
+
+// putBatchHeader overwrites the first HeaderSize bytes of a batch.
+func putBatchHeader(batch []byte, salt, index uint64) {
+	payload := batch[HeaderSize:]
+	batchHeader{salt, index, uint32(len(payload)), disk.Checksum(payload)}.appendTo(batch[:0])
+}
+
+func endMark(salt, next uint64) []byte {
+	return batchHeader{salt: salt, index: next, length: endMarkLength}.appendTo(nil)
+}
+
+// decodeBatchHeader decodes the header at the start of b.
+func decodeBatchHeader(b []byte, salt uint64) (h batchHeader, isValid bool) {
+	if len(b) < HeaderSize {
+		return h, false
+	}
+	h = batchHeader{binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:]), binary.LittleEndian.Uint32(b[16:]), binary.LittleEndian.Uint32(b[20:])}
+	return h, h.salt == salt && binary.LittleEndian.Uint32(b[24:]) == disk.Checksum(b[:24])
+}
+
+// findLater searches b for a batch or an end mark with an index greater than above.
+func findLater(b []byte, salt, above uint64) (index uint64, found bool) {
+	want := binary.LittleEndian.AppendUint64(nil, salt)
+	for {
+		at := bytes.Index(b, want)
+		if at < 0 {
+			return 0, false
+		}
+		if h, isValid := decodeBatchHeader(b[at:], salt); isValid && h.index > above {
+			return h.index, true
+		}
+		b = b[at+1:]
+	}
+}
+
+// readBytes is how many bytes a fileReader reads at once.
+const readBytes = 128 << 10
+
+// errEndMark is the result of fileReader.next at the end mark.
+var errEndMark = errors.New("end mark")
+
+// fileReader verifies a file batch by batch. Its errors wrap disk.ErrCorrupt if the file's content is
+// the cause.
+type fileReader struct {
+	in     *bufio.Reader
+	length int64 // the file has this many bytes
+
+	salt       uint64 // the salt in the file's header
+	size       int64  // the size in the file's header
+	index      uint64 // the index of the next batch
+	start, end int64  // offsets of the last valid batch, and after that batch
+	header     [HeaderSize]byte
+	payload    []byte
+}
+
+// newFileReader reads the header of a file that has length bytes and begins with batch first.
+func newFileReader(file io.Reader, length int64, first uint64) (*fileReader, error) {
+	r := &fileReader{in: bufio.NewReaderSize(file, int(min(length, readBytes))), length: length, index: first, end: fileHeaderSize}
+	header := r.header[:fileHeaderSize]
+	if err := r.read(header); err != nil {
+		return nil, err
+	}
+	if _, err := disk.VerifyChecksum(header, "header"); err != nil {
+		return nil, err
+	}
+	r.salt, r.size = binary.LittleEndian.Uint64(header), int64(binary.LittleEndian.Uint64(header[8:]))
+	if length < r.size {
+		return nil, fmt.Errorf("%w: the file has %d bytes, but was created with %d", disk.ErrCorrupt, length, r.size)
+	}
+	return r, nil
+}
+
+// next returns the payload of the next batch, which is valid until the next call. The reader must not
+// be used after an error.
+func (r *fileReader) next() ([]byte, error) {
+	if err := r.read(r.header[:]); err != nil {
+		return nil, err
+	}
+	h, isValid := decodeBatchHeader(r.header[:], r.salt)
+	switch {
+	case !isValid || h.index != r.index:
+		return nil, r.invalid("has no valid header")
+	case h.length == endMarkLength:
+		return nil, errEndMark
+	case int64(h.length) > r.length-r.end-HeaderSize:
+		return nil, r.invalid("exceeds the file")
+	}
+	r.payload = slices.Grow(r.payload[:0], int(h.length))[:h.length]
+	if err := r.read(r.payload); err != nil {
+		return nil, err
+	}
+	if disk.Checksum(r.payload) != h.checksum {
+		return nil, r.invalid("has a wrong checksum")
+	}
+	r.index, r.start, r.end = r.index+1, r.end, r.end+HeaderSize+int64(h.length)
+	return r.payload, nil
+}
+
+func (r *fileReader) read(b []byte) error {
+	_, err := io.ReadFull(r.in, b)
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return r.invalid("exceeds the file")
+	}
+	return err
+}
+
+func (r *fileReader) invalid(why string) error {
+	return fmt.Errorf("%w: batch %d at byte %d %s", disk.ErrCorrupt, r.index, r.end, why)
+}

@@ -1,0 +1,282 @@
+package wal
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// ErrNotEmpty is the error of Create for a directory that has a used log.
+var ErrNotEmpty = errors.New("has batches")
+
+// Create creates a log with one batch, durably. It replaces a log that has no more than that batch,
+// which an interrupted start may have left. The batch is as for Log.Append.
+func Create(o Options, batch []byte) error {
+	firsts, err := o.list(fileSuffix)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	for _, first := range firsts {
+		path := o.path(first, fileSuffix)
+		rest, err := readFrom(path, int64(fileHeaderSize+len(batch)))
+		if err != nil {
+			return err
+		}
+		if first != 1 || len(trimZeros(rest)) > 0 {
+			return fmt.Errorf("%s %w", path, ErrNotEmpty)
+		}
+	}
+	if err := disk.MakeDir(o.Dir); err != nil {
+		return err
+	}
+	if err := createStart(&o, 1); err != nil {
+		return err
+	}
+	tail, err := createFile(&o, 1, batch)
+	if err != nil {
+		return err
+	}
+	return tail.file.Close()
+}
+
+// StoredBatch is a batch that Open has read.
+type StoredBatch struct {
+	Index      uint64
+	BeginsFile bool
+	Payload    []byte // the payload aliases a buffer that Open reuses
+}
+
+// Open opens a log and passes its batches to yield, in order. The batches are durable once Open has
+// returned. Open removes an unfinished write at the end of the log.
+//
+// The caller knows that the log had reached the batch with the index reached. If the log may have lost
+// a durable batch, the error wraps disk.ErrCorrupt and names the file, and Open has changed nothing.
+func Open(o Options, reached uint64, yield func(StoredBatch) error) (*Log, error) {
+	r := recovery{options: &o, yield: yield}
+	if err := r.readFiles(); err != nil {
+		return nil, err
+	}
+	tail := r.files[len(r.files)-1]
+	if tail.next <= reached {
+		return nil, fmt.Errorf("%s: %w: the log ends with batch %d, but had reached batch %d", tail.path, disk.ErrCorrupt, tail.next-1, reached)
+	}
+	l := &Log{options: o}
+	for _, f := range r.files {
+		l.firsts = append(l.firsts, f.first)
+	}
+	l.last.Store(tail.next - 1)
+	file, err := o.FS.Open(tail.path)
+	if err != nil {
+		return nil, disk.MarkTransient(err)
+	}
+	l.tail = &tailFile{file: file, size: tail.size, end: tail.end}
+	if err := r.repair(l); err != nil {
+		return nil, disk.JoinClose(err, l)
+	}
+	return l, nil
+}
+
+// recovery is the state of Open.
+type recovery struct {
+	options *Options
+	yield   func(StoredBatch) error
+
+	files      []foundFile // the valid files so far, in order
+	lastBatch  []byte      // the last valid batch with its header, as it was verified
+	unfinished string      // path of a last file that a crash left half created; "" if there is none
+}
+
+// foundFile describes the valid part of a file.
+type foundFile struct {
+	path        string
+	first, next uint64 // index of the first batch, and the index after the last valid batch
+	size        int64  // the size in the file's header
+	start, end  int64  // offsets of the last valid batch, and after that batch
+	stop        error  // why no batch follows: errEndMark, or an error that wraps disk.ErrCorrupt
+}
+
+func (f *foundFile) hasEndMark() bool { return errors.Is(f.stop, errEndMark) }
+
+// readFiles reads all files from the start marker on.
+func (r *recovery) readFiles() error {
+	starts, err := r.options.list(startSuffix)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	if len(starts) != 1 {
+		return fmt.Errorf("%s: %w: want one file that ends in %s, found those of the batches %020d", r.options.Dir, disk.ErrCorrupt, startSuffix, starts)
+	}
+	firsts, err := r.options.list(fileSuffix)
+	if err != nil {
+		return err
+	}
+	truncated, _ := slices.BinarySearch(firsts, starts[0])
+	firsts = firsts[truncated:]
+	// The start marker proves that the first file must exist, as an end mark does for the next file.
+	previous := foundFile{next: starts[0], stop: errEndMark}
+	for i, first := range firsts {
+		switch path := r.options.path(first, fileSuffix); {
+		case first < previous.next:
+			return fmt.Errorf("%s: %w: %w: %s has that batch", path, disk.ErrCorrupt, ErrUnexpectedFile, previous.path)
+		case first > previous.next && previous.hasEndMark():
+			return r.missingFile(previous.next)
+		case first > previous.next:
+			return fmt.Errorf("%s: %w, and the next file is %s", previous.path, previous.stop, path)
+		}
+		f, err := r.readFile(first)
+		if err != nil {
+			return fmt.Errorf("%s: %w", f.path, err)
+		}
+		if f.next == first {
+			if previous.hasEndMark() || i < len(firsts)-1 {
+				return fmt.Errorf("%s: %w: the file has no valid batch: %w", f.path, disk.ErrCorrupt, f.stop)
+			}
+			r.unfinished = f.path
+			return checkUnfinished(&f, r.options.Salt)
+		}
+		r.files, previous = append(r.files, f), f
+	}
+	if previous.hasEndMark() {
+		return r.missingFile(previous.next)
+	}
+	return checkUnfinished(&previous, r.options.Salt)
+}
+
+// missingFile returns the error for a log that lacks the file that begins with a batch.
+func (r *recovery) missingFile(first uint64) error {
+	return fmt.Errorf("%s: %w: the file is missing", r.options.path(first, fileSuffix), disk.ErrCorrupt)
+}
+
+// readFile passes the valid batches of a file to yield. Invalid content is no error: it ends the valid
+// part.
+func (r *recovery) readFile(first uint64) (foundFile, error) {
+	f := foundFile{path: r.options.path(first, fileSuffix), first: first, next: first}
+	file, err := os.Open(f.path)
+	if err != nil {
+		return f, err
+	}
+	defer file.Close()
+	in, err := readHeader(file, first)
+	if err == nil && in.salt != r.options.Salt {
+		return f, errOtherLog
+	}
+	for err == nil {
+		var payload []byte
+		if payload, err = in.next(); err != nil {
+			break
+		}
+		if err := r.yield(StoredBatch{Index: f.next, BeginsFile: f.next == first, Payload: payload}); err != nil {
+			return f, fmt.Errorf("batch %d at byte %d: %w", f.next, in.start, err)
+		}
+		f.next, f.size, f.start, f.end = in.index, in.size, in.start, in.end
+		r.lastBatch = append(append(r.lastBatch[:0], in.header[:]...), payload...)
+	}
+	if !errors.Is(err, errEndMark) && !errors.Is(err, disk.ErrCorrupt) {
+		return f, err
+	}
+	f.stop = err
+	return f, nil
+}
+
+var errOtherLog = fmt.Errorf("%w: the file belongs to another log", disk.ErrCorrupt)
+
+func readHeader(file *os.File, first uint64) (*fileReader, error) {
+	info, err := file.Stat()
+	if err != nil {
+		return nil, err
+	}
+	return newFileReader(file, info.Size(), first)
+}
+
+// checkUnfinished checks that only an unfinished write follows the valid part of the last file. The
+// log writes a batch only after the previous batch is synced. So a later batch proves that the invalid
+// batch was durable.
+func checkUnfinished(f *foundFile, salt uint64) error {
+	rest, err := readFrom(f.path, f.end)
+	if err != nil {
+		return err
+	}
+	if later, found := findLater(rest, salt, f.next); found {
+		return fmt.Errorf("%s: %w, but the log continues with batch %d", f.path, f.stop, later)
+	}
+	return nil
+}
+
+// repair makes everything durable that readFiles has accepted, and removes the rest. It keeps the
+// order of Log.BeginFile, so a crash during the repair does no harm.
+//
+// If an earlier process ended because a sync had failed, the system may have the last writes only in
+// its cache, and take them for synced. So repair writes the last batch and the last end mark again.
+func (r *recovery) repair(l *Log) error {
+	if err := r.rewriteTail(l.tail.file); err != nil {
+		return err
+	}
+	if r.unfinished != "" {
+		r.options.Logger.Warn("unfinished or damaged file at the end of the log removed; the replicas compare their logs with other nodes", "file", r.unfinished)
+		if err := r.options.FS.Remove(r.unfinished); err != nil {
+			return disk.MarkTransient(err)
+		}
+	}
+	if err := l.removeTruncated(); err != nil { // this call also syncs the directory
+		return disk.MarkTransient(err)
+	}
+	if len(r.files) == 1 {
+		return nil
+	}
+	previous := &r.files[len(r.files)-2]
+	file, err := r.options.FS.Open(previous.path)
+	if err != nil {
+		return disk.MarkTransient(err)
+	}
+	return disk.JoinClose(writeSynced(file, endMark(r.options.Salt, previous.next), previous.end), file)
+}
+
+// rewriteTail writes the last batch again, and overwrites an unfinished write after it with zeros. It does
+// not read the batch again: the system may have evicted pages that never reached the disk.
+func (r *recovery) rewriteTail(file WritableFile) error {
+	tail := &r.files[len(r.files)-1]
+	from, content := tail.start, r.lastBatch
+	if from == fileHeaderSize { // one sync covered the file's header and its first batch
+		from, content = 0, append(fileHeader(r.options.Salt, tail.size), content...)
+	}
+	rest, err := readFrom(tail.path, tail.end)
+	if err != nil {
+		return err
+	}
+	unfinished := trimZeros(rest)
+	if len(unfinished) > 0 {
+		r.options.Logger.Warn("unfinished or damaged write at the end of the log removed; the replicas compare their logs with other nodes",
+			"file", tail.path, "offset", tail.end, "bytes", len(unfinished), "batch", tail.next)
+		clear(unfinished)
+	}
+	return writeSynced(file, append(content, unfinished...), from)
+}
+
+// readFrom returns the content of a file from an offset on.
+func readFrom(path string, offset int64) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return nil, err
+	}
+	content := make([]byte, max(0, info.Size()-offset))
+	_, err = io.ReadFull(io.NewSectionReader(file, offset, int64(len(content))), content)
+	return content, err
+}
+
+// trimZeros returns b without the zeros at its end.
+func trimZeros(b []byte) []byte {
+	if bytes.Count(b, []byte{0}) == len(b) { // the usual case; Count is many times faster than TrimRight
+		return nil
+	}
+	return bytes.TrimRight(b, "\x00")
+}

@@ -1,0 +1,104 @@
+package wal
+
+import (
+	"bytes"
+	"encoding/binary"
+	"iter"
+	"maps"
+	"os"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// Paths returns the paths of the files in the log's directory, by the index of their first batch.
+func Paths(o Options) (map[uint64]string, error) {
+	firsts, err := o.list(fileSuffix)
+	paths := map[uint64]string{}
+	for _, first := range firsts {
+		paths[first] = o.path(first, fileSuffix)
+	}
+	return paths, err
+}
+
+// SalvagedBatch is a valid batch of a log that may be damaged.
+type SalvagedBatch struct {
+	Payload    []byte
+	FollowsGap bool // the previous batch is damaged or truncated
+	BeginsLog  bool // the start marker names the batch
+}
+
+// Salvage passes the valid batches of some files to yield, in order, and changes nothing. paths is as
+// Paths returns it, and reached is as for Open. If Options.Salt is 0, each file's own salt counts.
+// hasEnd is false if the log shows that batches may have followed the last valid one.
+func Salvage(o Options, paths map[uint64]string, reached uint64, yield func(SalvagedBatch)) (hasEnd bool, err error) {
+	starts, _ := o.list(startSuffix) // without a start marker, no batch begins the log
+	last := uint64(0)
+	for _, first := range slices.Sorted(maps.Keys(paths)) {
+		content, isReadable, err := readBlocks(paths[first])
+		if err != nil {
+			return false, err
+		}
+		salt := o.Salt
+		if salt == 0 && len(content) >= fileHeaderSize {
+			salt = binary.LittleEndian.Uint64(content)
+		}
+		end := 0
+		for at, h := range validBatches(content, salt) {
+			if h.index <= last {
+				continue
+			}
+			end = at + int(h.length)
+			yield(SalvagedBatch{Payload: content[at:end], FollowsGap: h.index != last+1, BeginsLog: slices.Equal(starts, []uint64{h.index})})
+			last = h.index
+		}
+		_, headerErr := newFileReader(bytes.NewReader(content), int64(len(content)), first)
+		hasEnd = isReadable && headerErr == nil && len(trimZeros(content[end:])) == 0
+	}
+	return hasEnd && last >= reached, nil
+}
+
+// validBatches returns the offset of each valid batch's payload, and the batch's header. It finds the
+// next batch by the salt.
+func validBatches(content []byte, salt uint64) iter.Seq2[int, batchHeader] {
+	return func(yield func(int, batchHeader) bool) {
+		want := binary.LittleEndian.AppendUint64(nil, salt)
+		for at := 0; ; at++ {
+			skip := bytes.Index(content[at:], want)
+			if skip < 0 {
+				return
+			}
+			at += skip
+			h, isValid := decodeBatchHeader(content[at:], salt)
+			start := at + HeaderSize
+			if !isValid || int64(h.length) > int64(len(content)-start) || disk.Checksum(content[start:][:h.length]) != h.checksum {
+				continue
+			}
+			if !yield(start, h) {
+				return
+			}
+		}
+	}
+}
+
+// readBlocks returns the content of a file, with zeros for the blocks that the disk cannot read.
+func readBlocks(path string) (content []byte, isReadable bool, err error) {
+	const blockSize = 4096
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, false, err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return nil, false, err
+	}
+	content = make([]byte, info.Size())
+	isReadable = true
+	for at := 0; at < len(content); at += blockSize {
+		n, err := file.ReadAt(content[at:], int64(at))
+		isReadable = isReadable && err == nil
+		at += n
+	}
+	return content, isReadable, nil
+}

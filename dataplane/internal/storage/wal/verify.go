@@ -1,0 +1,120 @@
+package wal
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// ErrUnexpectedFile marks a file that has a name of the log, but is no part of the log. Open refuses a log
+// with such a file.
+var ErrUnexpectedFile = errors.New("unexpected file")
+
+// Verify reads the start marker and all durable batches, while the log is written and truncated. It
+// calls throttle after about every 128 KiB, with the number of bytes. An error of throttle ends Verify.
+//
+// If the log is damaged, the error wraps disk.ErrCorrupt and names the file. A truncation beyond the
+// present last file repairs any damage. If the system lacks a resource, the error wraps
+// disk.ErrTransient. An undamaged log with a stray file causes ErrUnexpectedFile, which no truncation repairs.
+func (l *Log) Verify(throttle func(bytes int64) error) error {
+	if err := l.verifyStart(); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	bounds := append(slices.Clone(l.firsts), l.last.Load()+1)
+	l.mu.Unlock()
+	for i, first := range bounds[:len(bounds)-1] {
+		err := l.verifyFile(first, bounds[i+1], i == len(bounds)-2, throttle)
+		if errors.Is(err, disk.ErrCorrupt) && first < l.FirstIndex() {
+			continue // a truncation has removed the file meanwhile
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", l.options.path(first, fileSuffix), err)
+		}
+	}
+	return l.verifyNames()
+}
+
+// verifyNames looks for unexpected files. It lists the directory first, so a new file is either in firsts,
+// or begins with the next batch.
+func (l *Log) verifyNames() error {
+	l.truncateMu.Lock()
+	defer l.truncateMu.Unlock()
+	starts, startsErr := l.options.list(startSuffix)
+	firsts, err := l.options.list(fileSuffix)
+	if err := errors.Join(startsErr, err); err != nil {
+		return classifyReadError(err)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, start := range starts {
+		if start != l.firsts[0] {
+			return fmt.Errorf("%s: %w", l.options.path(start, startSuffix), ErrUnexpectedFile)
+		}
+	}
+	for _, first := range firsts {
+		if first > l.firsts[0] && first != l.last.Load()+1 && !slices.Contains(l.firsts, first) {
+			return fmt.Errorf("%s: %w", l.options.path(first, fileSuffix), ErrUnexpectedFile)
+		}
+	}
+	return nil
+}
+
+func (l *Log) verifyStart() error {
+	l.truncateMu.Lock()
+	defer l.truncateMu.Unlock()
+	_, err := os.Stat(l.options.path(l.FirstIndex(), startSuffix))
+	return classifyReadError(err)
+}
+
+// verifyFile verifies the batches of a file from first to before next. Unless the file is the tail,
+// verifyFile reads the disk and not the page cache, and also verifies the end mark.
+func (l *Log) verifyFile(first, next uint64, isTail bool, throttle func(bytes int64) error) error {
+	file, err := os.Open(l.options.path(first, fileSuffix))
+	if err != nil {
+		return classifyReadError(err)
+	}
+	defer file.Close()
+	if !isTail {
+		disk.DropPageCache(file)
+	}
+	in, err := readHeader(file, first)
+	if err != nil {
+		return classifyReadError(err)
+	}
+	if in.salt != l.options.Salt {
+		return errOtherLog
+	}
+	for reported := int64(0); in.index < next; {
+		if _, err := in.next(); err != nil {
+			return classifyReadError(err)
+		}
+		if in.end-reported >= readBytes || in.index == next {
+			if err := throttle(in.end - reported); err != nil {
+				return err
+			}
+			reported = in.end
+		}
+	}
+	if isTail {
+		return nil
+	}
+	switch _, err := in.next(); {
+	case err == nil:
+		return fmt.Errorf("%w: the file has batch %d, which belongs to the next file", disk.ErrCorrupt, next)
+	case !errors.Is(err, errEndMark):
+		return classifyReadError(err)
+	}
+	return nil
+}
+
+// classifyReadError marks an error of a read as corruption, unless the system lacks a resource.
+func classifyReadError(err error) error {
+	if err == nil || errors.Is(err, disk.ErrCorrupt) || disk.IsExhausted(err) {
+		return disk.MarkTransient(err)
+	}
+	return fmt.Errorf("%w: %w", disk.ErrCorrupt, err)
+}

@@ -1,0 +1,290 @@
+// Package golden records the logs and messages of a release, and checks that a later build reads them in the same way.
+// scripts/golden stores the records.
+package golden
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
+	"github.com/holdfast-io/holdfast/dataplane/simulation"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Schedules is how many schedules of the simulator give their Raft logs. Each has other faults, and so other commands.
+const Schedules = 16
+
+// Logs are what a release has written and computed. Archives have these types, so their fields stay.
+type Logs struct {
+	Raft       []raftLog
+	Partitions []partitionLog
+	Messages   map[string][][]byte // see simulation.Recording
+	Samples    map[string][]byte   // see samples
+}
+
+// raftLog is a log of the coordinators, with their state.Machine.Hash after each entry.
+type raftLog struct {
+	Commands []simulation.RecordedCommand
+	Hashes   []uint64
+	Snapshot []byte // the state after the last entry
+}
+
+// partitionLog is the log of a partition, with the hash of the state after each entry.
+type partitionLog struct {
+	Entries [][]byte
+	Hashes  []uint64
+	Chunks  [][]byte // a snapshot after the last entry
+}
+
+// Record runs the simulator. It keeps the Raft logs of all schedules, and the longest log of a partition of every
+// fourth one.
+func Record(schedules int, dir string) (*Logs, error) {
+	l := &Logs{Samples: samples(), Messages: map[string][][]byte{"handshake": {protocol.Handshake{Role: protocol.RoleNode, Name: "n1", Levels: partition.OwnLevels(partition.LatestLevel)}.Encode()}}}
+	for seed := uint64(1); len(l.Raft) < schedules; seed++ {
+		result := simulation.Run(simulation.Options{Seed: seed, Record: true})
+		r := result.Recording
+		if result.Failure != "" {
+			return nil, fmt.Errorf("%s: %s", result.Replay(), result.Failure)
+		} else if r == nil {
+			continue
+		}
+		maps.Copy(l.Messages, r.Messages)
+		raft, p := raftLog{Commands: r.Commands}, partitionLog{}
+		err := raft.addAccessChanges()
+		if err == nil {
+			raft.Hashes, raft.Snapshot, err = raft.replay()
+		}
+		if len(l.Raft)%4 == 0 && err == nil {
+			for _, e := range slices.MaxFunc(r.Logs, func(a, b []*entry.Entry) int { return len(a) - len(b) }) {
+				p.Entries = append(p.Entries, e.AppendTo(nil))
+			}
+			p.Hashes, p.Chunks, err = p.replay(dir)
+			l.Partitions = append(l.Partitions, p)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("seed %d: %w", seed, err)
+		}
+		l.Raft = append(l.Raft, raft)
+	}
+	return l, nil
+}
+
+// addAccessChanges appends commands that the simulator does not have.
+func (l *raftLog) addAccessChanges() error {
+	for _, change := range []access.Change{
+		access.SetRole{Role: access.Role{Name: "r", Grants: []access.Grant{{Prefix: "a/", Verbs: access.Read}}}},
+		access.SetUser{User: access.User{Name: "u", Role: "r"}},
+		access.CreateToken{Token: access.Token{ID: "t", Role: "r", Secret: access.Hash{1}, CreatedAt: 1}},
+		access.RevokeCertificate{Revocation: access.Revocation{Subject: "client/x", RevokedAt: 2}},
+		access.RevokeToken{ID: "t"},
+	} {
+		next := l.Commands[len(l.Commands)-1]
+		encoded, err := state.EncodeAt(partition.LatestLevel, state.ChangeAccess{Change: change, Time: 3, SigningKey: access.SigningKey{1}})
+		if err != nil {
+			return err
+		}
+		next.Index, next.Entry = next.Index+1, encoded
+		l.Commands = append(l.Commands, next)
+	}
+	return nil
+}
+
+// Check returns the first difference between what this build computes and what the release has computed.
+func (l *Logs) Check(dir string) error {
+	if len(l.Raft) == 0 || len(l.Partitions) == 0 || len(l.Messages) == 0 || len(l.Samples) == 0 {
+		return errors.New("the archive lacks logs or messages")
+	}
+	for i := range l.Raft {
+		if err := l.Raft[i].check(); err != nil {
+			return fmt.Errorf("log %d of the coordinators: %w", i, err)
+		}
+	}
+	for i := range l.Partitions {
+		if err := l.Partitions[i].check(dir); err != nil {
+			return fmt.Errorf("log %d of a partition: %w", i, err)
+		}
+	}
+	for kind, list := range l.Messages {
+		for _, b := range list {
+			if err := checkMessage(kind, b); err != nil {
+				return err
+			}
+		}
+	}
+	return checkSamples(l.Samples)
+}
+
+// firstDifference returns the first index at which two lists of hashes differ, or false.
+func firstDifference(got, want []uint64) (int, bool) {
+	i := 0
+	for i < min(len(got), len(want)) && got[i] == want[i] {
+		i++
+	}
+	return i, i < max(len(got), len(want))
+}
+
+func (l *raftLog) replay() (hashes []uint64, snapshot []byte, err error) {
+	m := state.New()
+	for _, c := range l.Commands {
+		if _, err := m.ApplyEntry(c.Term, c.Index, c.Time, c.Entry); err != nil {
+			return nil, nil, fmt.Errorf("entry %d: %w", c.Index, err)
+		}
+		hashes = append(hashes, m.Hash())
+	}
+	return hashes, m.Snapshot(), nil
+}
+
+func (l *raftLog) check() error {
+	hashes, _, err := l.replay()
+	if err != nil {
+		return err
+	}
+	if i, differs := firstDifference(hashes, l.Hashes); differs {
+		c, _ := state.Decode(l.Commands[i].Entry)
+		return fmt.Errorf("the state differs after entry %d: %T %+v", l.Commands[i].Index, c, c)
+	}
+	m, err := state.Restore(l.Snapshot)
+	if err == nil && !bytes.Equal(m.Snapshot(), l.Snapshot) {
+		err = errors.New("its snapshot is restored as another state")
+	}
+	return err
+}
+
+// The partition that gets the entries.
+const (
+	partitionID = 0
+	lineage     = 1
+)
+
+// withEngine calls use with an empty storage engine below dir.
+func withEngine(dir string, use func(*storage.Engine) error) error {
+	dir, err := os.MkdirTemp(dir, "engine-")
+	if err != nil {
+		return err
+	}
+	e, err := storage.Open(storage.Options{Dir: dir, NodeID: "n1", DiskReserve: 1 << 20, OnFailure: func(error) {}})
+	if err != nil {
+		return err
+	}
+	return errors.Join(use(e), e.Close(), os.RemoveAll(dir))
+}
+
+func (l *partitionLog) decode() (entries []*entry.Entry, err error) {
+	for _, b := range l.Entries {
+		e, _, err := entry.DecodeEntry(b)
+		if err != nil || !bytes.Equal(e.AppendTo(nil), b) {
+			return nil, errors.Join(fmt.Errorf("entry %x is not decoded, or encoded differently", b), err)
+		}
+		entries = append(entries, &e)
+	}
+	return entries, nil
+}
+
+func (l *partitionLog) replay(dir string) (hashes []uint64, chunks [][]byte, err error) {
+	entries, err := l.decode()
+	if err != nil {
+		return nil, nil, err
+	}
+	err = withEngine(dir, func(engine *storage.Engine) error {
+		p, records, synced := engine.CreatePartition(partitionID, lineage), []entry.Record{}, make(chan struct{})
+		for _, e := range entries {
+			records = append(records, entry.Record{Partition: partitionID, Lineage: lineage, Entry: e})
+		}
+		engine.Append(records, func() { close(synced) })
+		select {
+		case <-synced:
+		case <-time.After(time.Minute):
+			return errors.New("the log is not written")
+		}
+		for i := range entries {
+			p.Apply(entries[i : i+1])
+			hash, err := hashState(p, entries[i])
+			if err != nil {
+				return err
+			}
+			hashes = append(hashes, hash)
+		}
+		s, err := engine.Snapshot(partitionID)
+		if err != nil {
+			return err
+		}
+		defer s.Close() //nolint:errcheck // the snapshot was only read
+		for {
+			chunk, err := s.Next()
+			if errors.Is(err, io.EOF) {
+				return nil
+			} else if err != nil {
+				return err
+			}
+			chunks = append(chunks, chunk)
+		}
+	})
+	return hashes, chunks, err
+}
+
+// hashState hashes what a replica has computed up to an entry: the rolling hash, the logged time, the keys that have
+// expired, the entry's values, and its remembered results.
+func hashState(p *storage.Partition, e *entry.Entry) (uint64, error) {
+	h := xxhash.New()
+	expired, err := p.Expired(p.Logged(), 1000)
+	slices.SortFunc(expired, bytes.Compare)
+	fmt.Fprintln(h, p.Hash(), uint64(p.Logged()), expired)
+	for i := range e.WriteCount() {
+		value, v, found, errGet := p.Get(e.Write(i).Key)
+		if err = errors.Join(err, errGet); found {
+			fmt.Fprintln(h, string(value), v.Sequence, uint64(v.Expires), string(v.Format))
+		}
+	}
+	result, applied, forgotten := p.Request(e.Request)
+	fmt.Fprintln(h, result.Sequence, result.Existed, result.Details, applied, forgotten)
+	if e.Idempotency != nil {
+		r, found, errResult := p.IdempotencyResult(e.Idempotency.ID)
+		err = errors.Join(err, errResult)
+		fmt.Fprintln(h, found, string(r.Fingerprint[:]), uint64(r.LoggedAt), r.Result.Sequence, r.Result.Existed, r.Result.Details)
+	}
+	return h.Sum64(), err
+}
+
+func (l *partitionLog) check(dir string) error {
+	hashes, _, err := l.replay(dir)
+	if err != nil {
+		return err
+	}
+	entries, _ := l.decode()
+	if i, differs := firstDifference(hashes, l.Hashes); differs {
+		return fmt.Errorf("the state differs after entry %+v", *entries[i])
+	}
+	last := entries[len(entries)-1]
+	return withEngine(dir, func(engine *storage.Engine) error {
+		installer, err := engine.Receive(partitionID, lineage, last.Position)
+		if err != nil {
+			return err
+		}
+		for _, chunk := range l.Chunks {
+			if err := installer.Write(chunk); err != nil {
+				installer.Abort()
+				return err
+			}
+		}
+		p, err := installer.Commit()
+		if err != nil {
+			return err
+		}
+		if hash, err := hashState(p, last); err != nil || hash != hashes[len(hashes)-1] {
+			return errors.Join(errors.New("its snapshot is installed as another state"), err)
+		}
+		return nil
+	})
+}

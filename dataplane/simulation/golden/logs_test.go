@@ -1,0 +1,34 @@
+package golden
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+)
+
+func TestDifferencesAreNoticed(t *testing.T) {
+	t.Parallel()
+	recorded, err := Record(1, t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	encoded, _ := json.Marshal(recorded)
+	for want, change := range map[string]func(l *Logs){
+		"":                                    func(*Logs) {},
+		"coordinators: the state differs":     func(l *Logs) { l.Raft[0].Hashes[3]++ },
+		"restore snapshot":                    func(l *Logs) { l.Raft[0].Snapshot = l.Raft[0].Snapshot[:99] },
+		"partition: the state differs":        func(l *Logs) { l.Partitions[0].Hashes[0]++ },
+		"page: the sample is encoded as":      func(l *Logs) { l.Samples["page"][1]++ },
+		"receive snapshot":                    func(l *Logs) { l.Partitions[0].Chunks[0][1]++ },
+		"is decoded, and encoded again, as 0": func(l *Logs) { l.Messages["handshake"][0] = []byte{0, 0x91, 1} }, // a field was added
+	} {
+		var l Logs
+		if err := json.Unmarshal(encoded, &l); err != nil {
+			t.Fatal(err)
+		}
+		change(&l)
+		if err := l.Check(t.TempDir()); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}

@@ -1,0 +1,130 @@
+package golden
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// samples returns the messages between nodes that the simulator does not encode, and the numbers of constants in
+// messages. A name begins with a family of recode. Archives have the samples, so a sample never changes: add another one.
+func samples() map[string][]byte {
+	ids, tag, key := []partition.ID{1, 300}, entry.ETag{Lineage: 2, Sequence: 3}, []byte("key")
+	put := &entry.Entry{Position: entry.Position{Sequence: 4, Epoch: 5}, Kind: entry.Put, Key: key, Value: []byte("value")}
+	value := &transaction.Value{Sequence: 4, Format: "text/plain", ExpiresIn: 5, Data: []byte("value")}
+	return map[string][]byte{
+		"list of values": wire.AppendListRequest(nil, &listing.Query{
+			Prefix: []byte("a/"), Delimiter: []byte("/"), After: []byte("a/b"), Values: true, Stale: true, Limit: 4, MaxBytes: 5,
+		}, ids),
+		"list with offsets": wire.AppendListRequest(nil, &listing.Query{Prefix: key, Stale: true, Offsets: true, Limit: 4, MaxBytes: 5}, ids),
+		"list that counts":  wire.AppendListRequest(nil, &listing.Query{Count: true, Limit: 1, MaxBytes: 1}, ids),
+		"page with a count": wire.AppendPage(nil, &listing.Page{Count: 300}, ids),
+		"page": wire.AppendPage(nil, &listing.Page{More: true, Offsets: []listing.PartitionOffset{{Partition: 4, Lineage: 5, Sequence: 6}}, Items: []listing.Item{
+			{Name: []byte("a/"), IsPrefix: true},
+			{Name: key, ETag: tag, Size: 5, HasTTL: true, ExpiresIn: 7, Format: "text/plain", Value: []byte("value")},
+			{Name: []byte("large"), ETag: tag, Size: 1 << 20, IsOmitted: true},
+		}}, ids),
+		"poll": wire.AppendPoll(nil, &watch.Poll{Wait: 4, Partitions: []watch.Followed{{Partition: 5}, {Partition: 6, IsKnown: true, At: watch.Offset(tag)}}}),
+		"changes": wire.AppendPollResult(nil, &watch.PollResult{Others: ids, Batches: []watch.Batch{
+			{Partition: 2, Lineage: 3, Last: 4, IsServing: true, Entries: []*entry.Entry{put}}, {Partition: 5, IsMissing: true},
+		}}),
+		"transaction": (&transaction.Transaction{ReturnCurrent: true, Checks: []transaction.Check{
+			{Key: key, Condition: transaction.Absent}, {Key: key, Condition: transaction.Exists},
+			{Key: key, Condition: transaction.HasETag, ETag: tag}, {Key: key, Condition: transaction.HasValue, Value: []byte("old")},
+		}, Then: []transaction.Op{
+			{Action: transaction.Put, Key: key, KeepTTL: true, HasFormat: true, Format: "text/plain", Value: []byte("value")},
+			{Action: transaction.Delete, Key: key}, {Action: transaction.Touch, Key: key, TTL: 4}, {Action: transaction.Increment, Key: key, Delta: -5},
+		}, Else: []transaction.Op{{Action: transaction.Get, Key: key}}}).Encode(),
+		"result":                (&transaction.Result{FailedCheck: 1, Current: value, Operations: []transaction.OperationResult{{Existed: true, Sum: -2, Value: value}}}).Encode(),
+		"result with a refusal": (&transaction.Result{FailedCheck: transaction.AllHeld, Refusal: transaction.Overflow, Refused: 3}).Encode(),
+
+		"numbers of messages": numbers(replica.Probe, replica.ProbeReply, replica.Fetch, replica.FetchReply, replica.Append, replica.Ack, replica.Reject,
+			replica.WrongEpoch, replica.ReleasePromise, replica.BeaconMessage, replica.BeaconReplyMessage, replica.HashCheck, replica.HashReply, replica.MarkCorrupt),
+		"numbers of actions": numbers(replica.Get, replica.Put, replica.Delete, replica.Touch, replica.Transact, replica.Remember),
+		"numbers of outcomes": numbers(replica.Done, replica.Found, replica.NotFound, replica.PreconditionFailed, replica.NotPrimary, replica.TimedOut, replica.Unknown,
+			replica.Forgotten, replica.StorageFailed, replica.LeaseExpired, replica.Overloaded, replica.DiskFull, replica.InProgress, replica.KeyReused, replica.Decided),
+		"numbers of holds":    numbers(replica.HoldNotServing, replica.HoldBusy, replica.HoldOver, replica.HoldNoLease, replica.Held),
+		"numbers of refusals": numbers(transaction.NotAnInteger, transaction.Overflow, transaction.TooLarge),
+	}
+}
+
+func numbers[T ~uint8](constants ...T) (b []byte) {
+	for _, c := range constants {
+		b = append(b, byte(c))
+	}
+	return b
+}
+
+// checkSamples checks that this build encodes the samples as a release did, and decodes them.
+func checkSamples(released map[string][]byte) error {
+	own := samples()
+	for name, b := range released {
+		if !bytes.Equal(own[name], b) {
+			return fmt.Errorf("%s: the sample is encoded as %x, want %x", name, own[name], b)
+		}
+		if err := checkMessage(name, b); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkMessage(kind string, b []byte) error {
+	if again, err := recode(kind, b); err != nil || !bytes.Equal(again, b) {
+		return errors.Join(fmt.Errorf("%s: %x is decoded, and encoded again, as %x", kind, b, again), err)
+	}
+	return nil
+}
+
+// recode decodes a message, and encodes it at the same level. An older process must get the same bytes from this build.
+func recode(kind string, b []byte) ([]byte, error) {
+	switch family, _, _ := strings.Cut(kind, " "); family {
+	case "message":
+		m, _, err := wire.DecodeMessage(b)
+		return wire.AppendMessage(nil, &m), err
+	case "operation":
+		op, err := wire.DecodeOperation(b, 0)
+		return wire.AppendOperation(nil, &op, op.Deadline.Sub(0)), err
+	case "answer":
+		a, err := wire.DecodeAnswer(b)
+		return wire.AppendAnswer(nil, &a), err
+	case "list":
+		q, partitions, err := wire.DecodeListRequest(b)
+		return wire.AppendListRequest(nil, q, partitions), err
+	case "page":
+		p, others, err := wire.DecodePage(b)
+		return wire.AppendPage(nil, &p, others), err
+	case "poll":
+		p, err := wire.DecodePoll(b)
+		return wire.AppendPoll(nil, p), err
+	case "changes":
+		r, err := wire.DecodePollResult(b)
+		return wire.AppendPollResult(nil, r), err
+	case "transaction":
+		t, err := transaction.Decode(b)
+		return t.Encode(), err
+	case "result":
+		r, err := transaction.DecodeResult(b)
+		return r.Encode(), err
+	case "numbers":
+		return b, nil
+	case "handshake":
+		h, err := protocol.DecodeHandshake(b)
+		return h.Encode(), err
+	}
+	m, err := protocol.Decode(b)
+	if err != nil {
+		return nil, err
+	}
+	return protocol.EncodeAt(partition.Level(b[0]), m), nil
+}

@@ -1,0 +1,77 @@
+// Package model has what the simulator and the random walk share: the invariants of replication, and the heartbeat
+// of a modelled node. It knows neither driver, and has no state.
+package model
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// SameEntry reports whether two entries have the same position and content.
+func SameEntry(a, b *entry.Entry) bool {
+	if a == b {
+		return true
+	}
+	return a.Position == b.Position && a.Kind == b.Kind && a.Existed == b.Existed && a.Refreshed == b.Refreshed &&
+		a.Format == b.Format && a.Request == b.Request && a.LowestOpen == b.LowestOpen && a.LoggedAt == b.LoggedAt &&
+		a.Expires == b.Expires && SameIdempotency(a.Idempotency, b.Idempotency) && bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
+}
+
+// SameIdempotency reports whether both are nil, or have the same key and fingerprint.
+func SameIdempotency(a, b *entry.Idempotency) bool {
+	return a == b || (a != nil && b != nil && *a == *b)
+}
+
+// CheckApplied checks an entry that a replica applies: it is in the committed log, or continues that log (W3, Q5).
+func CheckApplied(committed []*entry.Entry, e *entry.Entry) error {
+	n := uint64(len(committed))
+	switch {
+	case e.Sequence > n+1:
+		return fmt.Errorf("the last committed entry is %d", n)
+	case e.Sequence <= n && !SameEntry(committed[e.Sequence-1], e):
+		return fmt.Errorf("another entry %d is committed, of epoch %d", e.Sequence, committed[e.Sequence-1].Epoch)
+	case e.Sequence > n && n > 0 && e.LoggedAt < committed[n-1].LoggedAt:
+		return fmt.Errorf("logged time goes back from %d to %d", committed[n-1].LoggedAt, e.LoggedAt)
+	}
+	return nil
+}
+
+// CheckComplete checks that each in-sync and eligible replica has all committed entries on disk (W3, C5). onDisk
+// returns how many of them a replica has, and false if a fault has removed some.
+func CheckComplete(c *partition.Configuration, committed uint64, onDisk func(partition.Replica) (uint64, bool)) error {
+	for _, list := range [2][]partition.Replica{c.Replicas, c.Eligible} {
+		for _, r := range list {
+			if has, isIntact := onDisk(r); isIntact && has < committed {
+				return fmt.Errorf("%s has %d of %d committed entries on disk (epoch %d, in sync %v, eligible %v)",
+					r.Node, has, committed, c.Epoch, partition.NodeIDs(c.Replicas), partition.NodeIDs(c.Eligible))
+			}
+		}
+	}
+	return nil
+}
+
+// CheckDiscard checks that the map does not rely on a copy that its node deletes or replaces (C9, K3).
+func CheckDiscard(c *partition.Configuration, discarded partition.Replica) error {
+	for _, r := range c.Complete() {
+		if r == discarded {
+			return fmt.Errorf("%s discards a copy that is in sync or eligible in epoch %d", r.Node, c.Epoch)
+		}
+	}
+	return nil
+}
+
+// CheckReader checks a replica's view while another node serves in an epoch, with that many committed entries. No
+// earlier primary may read (L3), nor a secondary whose log lacks a committed entry (R1). now is the reader's clock.
+func CheckReader(v *replica.View, now replica.Time, logEnd uint64, epoch partition.Epoch, committed uint64) error {
+	switch {
+	case v.MayRead(now) && v.Epoch < epoch:
+		return fmt.Errorf("it may read as the primary of epoch %d, but epoch %d is served", v.Epoch, epoch)
+	case v.MayReadClean(now) && logEnd < committed:
+		return fmt.Errorf("it may read under a grant of epoch %d with %d of %d committed entries", v.Epoch, logEnd, committed)
+	}
+	return nil
+}

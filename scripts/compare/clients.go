@@ -1,0 +1,193 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/cli"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/transport/wait"
+)
+
+// clientsCommand runs programs on Redis clients against Holdfast and Redis Cluster at the same time, while the
+// servers of both restart and are killed. docs/reference/benchmarks.md says how the errors are compared.
+type clientsCommand struct {
+	Libraries []string      `default:"go-redis,rueidis,ioredis,node-redis,redis-py,redis-cli" enum:"go-redis,rueidis,ioredis,node-redis,redis-py,redis-cli" help:"Clients to try."`
+	Pause     time.Duration `default:"100ms" help:"Pause between a reply and a program's next request."`
+	Down      time.Duration `default:"5s" help:"Time for which a killed server stays down."`
+	Scripts   string        `default:"scripts/compare/clients" type:"existingdir" help:"Directory of the programs in other languages, after npm ci."`
+	Dir       string        `help:"Directory for data and logs. Default: a temporary directory, which is kept after a failure."`
+	Verbose   bool          `help:"Print each error that a program sees."`
+}
+
+// chanceErrors is how many more errors than with Redis a program may see. Whether a kill hits a request in
+// flight is chance with both stores, and so is the fate of the request that then waits for a connection.
+const chanceErrors = 2 * 3 // there are three kills
+
+// Run prints a line for each program, and fails if Holdfast has broken a promise.
+func (c *clientsCommand) Run(ctx context.Context) error {
+	logging.Disable() // go-redis logs each failed dial
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
+	defer cancel()
+	return cli.InDirectory(c.Dir, false, func(dir string) error {
+		var ours, theirs []*user
+		both, ctx := errgroup.WithContext(ctx)
+		both.Go(func() error {
+			return cluster.Run(ctx, cluster.Options{Dir: dir, Redis: true}, func(holdfast *cluster.Cluster) (err error) {
+				ours, err = c.try(ctx, holdfastStore(holdfast))
+				return errors.Join(err, holdfast.UnexpectedExit())
+			})
+		})
+		both.Go(func() error {
+			return withRedisStore(ctx, dir, func(s *store) (err error) {
+				theirs, err = c.try(ctx, s)
+				return err
+			})
+		})
+		if err := both.Wait(); err != nil {
+			return err
+		}
+		return judge(ours, theirs)
+	})
+}
+
+// try runs all programs side by side against a store, and returns what each has seen.
+func (c *clientsCommand) try(ctx context.Context, s *store) ([]*user, error) {
+	ctx, cancel := context.WithCancel(ctx) // the programs end with it
+	defer cancel()
+	var users []*user
+	for _, library := range c.Libraries {
+		for _, v := range []settings{{library, false, true}, {library, false, false}, {library, true, true}, {library, true, false}} {
+			p, err := startProgram(ctx, v, s, c.Scripts)
+			if err != nil {
+				return nil, fmt.Errorf("%s: start %s: %w", s.name, v, err)
+			}
+			u := &user{settings: v, program: p, prefix: v.String() + ":", values: map[string]string{}}
+			if !v.isCluster {
+				u.prefix += s.tag
+			}
+			users = append(users, u)
+		}
+	}
+	// eventually repeats a step until it succeeds for each user: a client without repeats fails at each MOVED.
+	eventually := func(what string, step func(*user, context.Context) error) error {
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		var all errgroup.Group
+		for _, u := range users {
+			all.Go(func() error {
+				var last error // the timeout must not hide the reason
+				return wait.Until(ctx, fmt.Sprintf("%s: %s %s", s.name, u, what), func(ctx context.Context) error {
+					if err := step(u, ctx); err == nil || last == nil || ctx.Err() == nil {
+						last = err
+					}
+					return last
+				})
+			})
+		}
+		return all.Wait()
+	}
+	if err := eventually("runs the commands", (*user).tryCommands); err != nil {
+		return nil, err
+	}
+	fmt.Printf("%s: strings, pipelines, transactions and SCAN work in %d programs\n", s.name, len(users))
+	if err := c.writeDuringFaults(ctx, s, users); err != nil {
+		return nil, fmt.Errorf("%s: %w", s.name, err)
+	}
+	reader := redis.NewClusterClient(&redis.ClusterOptions{Addrs: s.addresses})
+	defer reader.Close()
+	return users, eventually("writes after the faults", func(u *user, ctx context.Context) error {
+		if err := errors.Join(u.write(ctx), u.write(ctx), u.write(ctx)); err != nil {
+			return err
+		}
+		u.twice = 0
+		return u.verify(ctx, reader)
+	})
+}
+
+// writeDuringFaults makes a rolling restart, and then kills each server in turn.
+func (c *clientsCommand) writeDuringFaults(ctx context.Context, s *store, users []*user) error {
+	var isAiming, isOver atomic.Bool
+	// aim lets the programs write without a pause for a moment, so that the next fault hits requests in flight.
+	aim := func() {
+		isAiming.Store(true)
+		wait.Sleep(ctx, 2*c.Pause)
+		isAiming.Store(false)
+	}
+	began := time.Now()
+	note := func(text string) { fmt.Printf("%5.1f s  %s: %s\n", time.Since(began).Seconds(), s.name, text) }
+	var load errgroup.Group
+	for _, u := range users {
+		load.Go(func() error {
+			for !isOver.Load() {
+				err := u.write(ctx)
+				if err != nil {
+					u.count(err, s)
+					if first, _, _ := strings.Cut(err.Error(), "\n"); c.Verbose {
+						note(u.String() + ": " + first)
+					}
+				}
+				if err != nil || !isAiming.Load() {
+					wait.Sleep(ctx, c.Pause)
+				}
+			}
+			return nil
+		})
+	}
+	defer func() {
+		isOver.Store(true)
+		_ = load.Wait()
+	}()
+	for i, server := range s.servers {
+		note("restart " + server.Name)
+		if err := s.restart(ctx, i, aim); err != nil {
+			return err
+		}
+		wait.Sleep(ctx, time.Second) // programs reconnect
+	}
+	for i, server := range s.servers {
+		aim()
+		note("kill -9 " + server.Name)
+		if err := server.Kill(); err != nil {
+			return err
+		}
+		wait.Sleep(ctx, c.Down)
+		if err := server.Start(); err != nil {
+			return err
+		}
+		if err := s.settle(ctx, i); err != nil {
+			return err
+		}
+		wait.Sleep(ctx, time.Second)
+	}
+	return nil
+}
+
+// judge prints the results of each program with Holdfast and with Redis, and returns Holdfast's failures.
+func judge(ours, theirs []*user) error {
+	fmt.Println("\n| client | mode | repeats | requests: Holdfast; Redis | errors | refused at the only address | writes lost | INCRs beyond those sent |\n|---|---|---|---|---|---|---|---|")
+	var failures []error
+	for i, u := range ours {
+		r := theirs[i]
+		fmt.Printf("| %s | %s | %s | %d; %d | %d; %d | %d; %d | %d; %d | %d; %d |\n", u.library, u.mode(), u.repeats(),
+			u.requests, r.requests, len(u.errors), len(r.errors), u.refused, r.refused, len(u.lost), len(r.lost), u.twice, r.twice)
+		if len(u.lost) > 0 {
+			failures = append(failures, fmt.Errorf("%s has lost writes: %s", u, strings.Join(u.lost, "; ")))
+		}
+		if u.twice > 0 && !u.hasDefaults {
+			failures = append(failures, fmt.Errorf("%s: the counters have %d INCRs beyond those sent", u, u.twice))
+		}
+		if len(u.errors) > len(r.errors)+chanceErrors && u.hasDefaults {
+			failures = append(failures, fmt.Errorf("%s saw %d errors, and %d with Redis:\n%w", u, len(u.errors), len(r.errors), errors.Join(u.errors...)))
+		}
+	}
+	return errors.Join(failures...)
+}

@@ -1,0 +1,172 @@
+package installtest
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/moby/buildkit/frontend/dockerfile/instructions"
+	"github.com/moby/buildkit/frontend/dockerfile/parser"
+	"github.com/moby/patternmatcher"
+	"github.com/moby/patternmatcher/ignorefile"
+)
+
+// buildImage builds the Dockerfile's image. An instruction that it does not know fails the test.
+func buildImage(t *testing.T) v1.Image {
+	t.Helper()
+	parsed, err := parser.Parse(strings.NewReader(readFile(t, repository, "Dockerfile")))
+	check(t, err)
+	stages, _, err := instructions.Parse(parsed.AST, nil)
+	check(t, err)
+	if len(stages) != 2 || stages[1].BaseName != "scratch" {
+		t.Fatalf("got %d stages, want one that builds and one FROM scratch", len(stages))
+	}
+	tag, _ := strings.CutPrefix(stages[0].BaseName, "golang:")
+	if !strings.Contains(readFile(t, repository, "go.mod"), "\ngo "+tag+".") {
+		t.Fatalf("got the image %s, want golang with the version in go.mod", stages[0].BaseName)
+	}
+	built := runBuildStage(t, stages[0])
+
+	image, config := empty.Image, v1.Config{ExposedPorts: map[string]struct{}{}}
+	for _, command := range stages[1].Commands {
+		switch c := command.(type) {
+		case *instructions.CopyCommand:
+			if c.From != stages[0].Name || len(c.SourcePaths) != 1 || c.Chmod != "" {
+				t.Fatalf("%s: want one source from the stage %s, and no --chmod", c, stages[0].Name)
+			}
+			image, err = mutate.AppendLayers(image, newLayer(t, filepath.Join(built, c.SourcePaths[0]), c.DestPath, cmp.Or(c.Chown, "0:0")))
+			check(t, err)
+		case *instructions.EnvCommand:
+			config.Env = appendVariables(config.Env, c)
+		case *instructions.UserCommand:
+			config.User = c.User
+		case *instructions.WorkdirCommand:
+			config.WorkingDir = c.Path
+		case *instructions.ExposeCommand:
+			for _, port := range c.Ports {
+				config.ExposedPorts[port+"/tcp"] = struct{}{}
+			}
+		case *instructions.HealthCheckCommand:
+			config.Healthcheck = &v1.HealthConfig{Test: c.Health.Test, Interval: c.Health.Interval, Timeout: c.Health.Timeout, StartPeriod: c.Health.StartPeriod}
+		case *instructions.EntrypointCommand:
+			config.Entrypoint = commandLine(c.ShellDependantCmdLine)
+		case *instructions.CmdCommand:
+			config.Cmd = commandLine(c.ShellDependantCmdLine)
+		default:
+			t.Fatalf("the test cannot build %s", command)
+		}
+	}
+	image, err = mutate.Config(image, config)
+	check(t, err)
+	return image
+}
+
+// runBuildStage runs a stage in a directory, and returns it. This machine's Go stands in for the
+// base image, so the stage's commands must write only to relative paths.
+func runBuildStage(t *testing.T, stage instructions.Stage) (root string) {
+	t.Helper()
+	root = t.TempDir()
+	dir, env := root, os.Environ()
+	for _, command := range stage.Commands {
+		switch c := command.(type) {
+		case *instructions.WorkdirCommand:
+			dir = filepath.Join(root, c.Path)
+		case *instructions.ArgCommand:
+			for _, arg := range c.Args {
+				env = append(env, arg.Key+"="+arg.ValueString())
+			}
+		case *instructions.EnvCommand:
+			env = appendVariables(env, c)
+		case *instructions.CopyCommand:
+			for _, source := range c.SourcePaths {
+				copyFromContext(t, source, filepath.Join(dir, c.DestPath))
+			}
+		case *instructions.RunCommand:
+			args := commandLine(c.ShellDependantCmdLine)
+			cmd := exec.Command(args[0], args[1:]...)
+			cmd.Dir, cmd.Env = dir, env
+			run(t, cmd)
+		default:
+			t.Fatalf("the test cannot build %s", command)
+		}
+	}
+	return root
+}
+
+// copyFromContext copies what .dockerignore leaves of a source in the repository's root.
+func copyFromContext(t *testing.T, source, to string) {
+	t.Helper()
+	patterns, err := ignorefile.ReadAll(strings.NewReader(readFile(t, repository, ".dockerignore")))
+	check(t, err)
+	ignore, err := patternmatcher.New(patterns)
+	check(t, err)
+	check(t, os.MkdirAll(to, 0o755))
+	walk(t, filepath.Join(repository, source), func(relative string, info fs.FileInfo) error {
+		path := filepath.Join(source, relative)
+		switch isIgnored, err := ignore.MatchesOrParentMatches(path); {
+		case err != nil || isIgnored:
+			return err
+		case info.IsDir():
+			return os.MkdirAll(filepath.Join(to, path), 0o755)
+		}
+		return os.WriteFile(filepath.Join(to, path), []byte(readFile(t, repository, path)), info.Mode())
+	})
+}
+
+// newLayer returns a layer that has a file or directory at the path to. owner is UID:GID.
+func newLayer(t *testing.T, source, to, owner string) v1.Layer {
+	t.Helper()
+	uid, gid := parseOwner(t, owner)
+	var content bytes.Buffer
+	archive := tar.NewWriter(&content)
+	walk(t, source, func(relative string, info fs.FileInfo) error {
+		header := &tar.Header{Name: filepath.Join(".", to, relative), Mode: int64(info.Mode().Perm()), Uid: uid, Gid: gid}
+		if info.IsDir() {
+			header.Typeflag = tar.TypeDir
+			return archive.WriteHeader(header)
+		}
+		header.Size = info.Size()
+		check(t, archive.WriteHeader(header))
+		_, err := io.WriteString(archive, readFile(t, source, relative))
+		return err
+	})
+	check(t, archive.Close())
+	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(content.Bytes())), nil })
+	check(t, err)
+	return layer
+}
+
+// parseOwner accepts only numbers: the image has no /etc/passwd.
+func parseOwner(t *testing.T, owner string) (uid, gid int) {
+	t.Helper()
+	if _, err := fmt.Sscanf(owner, "%d:%d", &uid, &gid); err != nil {
+		t.Fatalf("got the user %q, want UID:GID", owner)
+	}
+	return uid, gid
+}
+
+func appendVariables(env []string, c *instructions.EnvCommand) []string {
+	for _, v := range c.Env {
+		env = append(env, v.Key+"="+v.Value)
+	}
+	return env
+}
+
+func commandLine(c instructions.ShellDependantCmdLine) []string {
+	if c.PrependShell {
+		return []string{"/bin/sh", "-c", strings.Join(c.CmdLine, " ")}
+	}
+	return c.CmdLine
+}

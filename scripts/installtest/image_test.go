@@ -1,0 +1,157 @@
+package installtest
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+)
+
+// imageName is what the Compose file and the manifests call the image.
+const imageName = "holdfast:latest"
+
+func TestImage(t *testing.T) {
+	t.Parallel()
+	image := unpack(t, buildImage(t))
+	for name, test := range map[string]func(*testing.T, unpackedImage){"health check": testHealthCheck, "compose": testCompose, "kubernetes": testKubernetes} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, image)
+		})
+	}
+}
+
+// The image's own check passes for a node without coordinators, and fails if no server listens.
+func testHealthCheck(t *testing.T, image unpackedImage) {
+	c := image.start(t, newNetwork(t), containerSpec{
+		host: 1, volume: image.newVolume(t, "/data"), mountPath: "/data",
+		args: []string{"node", "--id=n1", "--data-dir=/data/holdfast", "--coordinators=127.0.0.1:7081"},
+	})
+	if image.Healthcheck == nil {
+		t.Fatal("the image has no health check")
+	}
+	succeeds(t, func() *exec.Cmd { return c.healthCheck(t, image.Healthcheck.Test) })
+	if status := readFile(t, "/proc", fmt.Sprint(c.cmd.Process.Pid), "status"); strings.Contains(status, "\nUid:\t0\t") || !strings.Contains(status, "Name:\tholdfast\n") {
+		t.Errorf("got the process\n%s\nwant holdfast, not as root", status)
+	}
+	c.env = append(c.env, "HOLDFAST_SERVER=127.0.0.1:7080")
+	if _, err := try(c.healthCheck(t, image.Healthcheck.Test)); err == nil {
+		t.Error("the health check passed at an address without a server")
+	}
+	if !strings.Contains(readFile(t, image.root, "usr/share/doc/holdfast/THIRD-PARTY-LICENSES"), "github.com/hashicorp/raft@") {
+		t.Error("the image lacks the licences of its modules")
+	}
+}
+
+// unpackedImage is an image whose layers lie in a directory.
+type unpackedImage struct {
+	v1.Config
+	root     string
+	uid, gid int
+}
+
+func unpack(t *testing.T, image v1.Image) unpackedImage {
+	t.Helper()
+	file, err := image.ConfigFile()
+	check(t, err)
+	u := unpackedImage{Config: file.Config, root: filepath.Join(t.TempDir(), "root")}
+	u.uid, u.gid = parseOwner(t, u.User)
+	layers := mutate.Extract(image)
+	defer layers.Close()
+	// An engine adds /proc and /etc/hosts.
+	extract := shell(`umask 022; mkdir "$1"; cd "$1"; tar -x --numeric-owner; mkdir proc etc; touch etc/hosts`, u.root)
+	extract.Stdin = layers
+	run(t, extract)
+	return u
+}
+
+// newVolume returns a directory that begins as a copy of the image's, as a named volume of Docker does.
+func (u unpackedImage) newVolume(t *testing.T, path string) string {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "volume")
+	run(t, exec.Command("cp", "-a", filepath.Join(u.root, path), dir))
+	return dir
+}
+
+type containerSpec struct {
+	host              int            // see address
+	names             map[string]int // the host of each name
+	args, env         []string
+	volume, mountPath string
+}
+
+type container struct {
+	*process
+	image unpackedImage
+	env   []string
+}
+
+// start runs the image in a chroot, as its user and without privileges. Only the volume is writable.
+func (u unpackedImage) start(t *testing.T, n network, spec containerSpec) *container {
+	t.Helper()
+	hosts, lines := filepath.Join(t.TempDir(), "hosts"), "127.0.0.1 localhost\n"
+	for name, host := range spec.names {
+		lines += address(host) + " " + name + "\n"
+	}
+	check(t, os.WriteFile(hosts, []byte(lines), 0o644))
+	c := &container{image: u, env: slices.Concat(u.Env, spec.env)}
+	unshare, err := exec.LookPath("unshare")
+	check(t, err)
+	c.process = n.start(t, spec.host, `
+		mount --bind -o ro "$1" "$1"
+		mount -t proc proc "$1/proc"
+		mount --bind -o ro "$2" "$1/etc/hosts"
+		mount --bind "$3" "$1$4"
+		shift 4
+		exec setpriv --no-new-privs env -i "$@"`,
+		slices.Concat([]string{u.root, hosts, spec.volume, spec.mountPath}, c.env,
+			[]string{unshare, "--root", u.root, "--wd", u.WorkingDir}, u.userFlags(), u.Entrypoint, spec.args)...)
+	return c
+}
+
+// userFlags are the flags of unshare and nsenter for the image's user.
+func (u unpackedImage) userFlags() []string {
+	return []string{fmt.Sprint("--setuid=", u.uid), fmt.Sprint("--setgid=", u.gid)}
+}
+
+// command is docker exec.
+func (c *container) command(args ...string) *exec.Cmd {
+	cmd := c.enter(c.image.userFlags(), args...)
+	cmd.Env = c.env
+	return cmd
+}
+
+func (c *container) healthCheck(t *testing.T, test []string) *exec.Cmd {
+	t.Helper()
+	if len(test) < 2 || test[0] != "CMD" {
+		t.Fatalf("got the health check %q, want CMD: the image has no shell", test)
+	}
+	return c.command(test[1:]...)
+}
+
+// stop sends SIGTERM to all containers. Each must end well within its grace period.
+func stop(t *testing.T, grace map[*container]time.Duration) {
+	t.Helper()
+	began := time.Now()
+	for c := range grace {
+		check(t, c.cmd.Process.Signal(syscall.SIGTERM))
+	}
+	for c, period := range grace {
+		select {
+		case <-c.ended:
+		case <-time.After(time.Until(began.Add(period))):
+			t.Fatalf("a container still runs %v after SIGTERM", period)
+		}
+		if !c.cmd.ProcessState.Success() {
+			t.Errorf("after SIGTERM: %v", c.cmd.ProcessState)
+		}
+	}
+}
