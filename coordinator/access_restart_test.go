@@ -27,7 +27,9 @@ func TestRestartedCoordinatorPassesOnNoCommandsOfRevokedTokens(t *testing.T) {
 		g := coordinatortest.New(t, 3)
 		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
 		g.Configure = func(c *coordinator.Config) {
-			c.Authorization.Enabled, c.SnapshotEntries, c.Timings.RaftSnapshotInterval = true, 2, 5*time.Millisecond
+			c.Authorization.Enabled = true
+			c.SnapshotEntries = 2
+			c.Timings.RaftSnapshotInterval = 5 * time.Millisecond
 		}
 		g.Start()
 		leader := g.Leader()
@@ -77,7 +79,8 @@ func TestRestartedCoordinatorPassesOnNoCommandsOfRevokedTokens(t *testing.T) {
 		g.Heal()
 		requests.Wait()
 		var users string
-		if requestAsAdmin(t, leader, http.MethodGet, "/v1/users", "", &users); strings.Contains(users, "evil") {
+		requestAsAdmin(t, leader, http.MethodGet, "/v1/users", "", &users)
+		if strings.Contains(users, "evil") {
 			t.Errorf("the leader has applied commands of a revoked token: %s", users)
 		}
 	})

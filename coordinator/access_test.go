@@ -65,7 +65,8 @@ func (s *accessStore) newest() *access.Table {
 func joinWithAccess(t *testing.T, g *coordinatortest.Group, n int, incarnation uint64, s *accessStore) *mapclient.Client {
 	t.Helper()
 	c := dataNodeConfig(nodeConfig(g, n, numbered(incarnation), numbered(incarnation-1)))
-	c.AccessTable, c.OnAccessTable = s.newest(), s.store
+	c.AccessTable = s.newest()
+	c.OnAccessTable = s.store
 	var client atomic.Pointer[mapclient.Client]
 	c.CurrentReplicas = func(uint64) (replicas []partition.StoredReplica) { // recover-map needs them
 		if joined := client.Load(); joined != nil {
@@ -233,7 +234,8 @@ func TestAccessCommands(t *testing.T) {
 			"/v1/certificates": `{"revoked":[{"subject":"0xc1",`,
 		} {
 			var got string
-			if requestAsAdmin(t, leader, http.MethodGet, path, "", &got); !strings.Contains(got, want) || strings.Contains(got, secret) {
+			requestAsAdmin(t, leader, http.MethodGet, path, "", &got)
+			if !strings.Contains(got, want) || strings.Contains(got, secret) {
 				t.Errorf("%s: got %s, want %s in it, and no secret", path, got, want)
 			}
 		}
@@ -243,7 +245,8 @@ func TestAccessCommands(t *testing.T) {
 		changeAccess(t, leader, "/v1/roles/reader/delete", `{"force":true}`)
 		changeAccess(t, leader, "/v1/roles/reader", `{"grants":[{"prefix":"","verbs":["read"]}]}`)
 		var got string
-		if requestAsAdmin(t, leader, http.MethodGet, "/v1/tokens", "", &got); !strings.Contains(got, `"tokens":[]`) {
+		requestAsAdmin(t, leader, http.MethodGet, "/v1/tokens", "", &got)
+		if !strings.Contains(got, `"tokens":[]`) {
 			t.Errorf("tokens of a role that was deleted and made again: got %s, want none", got)
 		}
 	})
@@ -255,7 +258,8 @@ func TestRightsOfRoutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
 		leader := g.Leader()
-		capabilities, tokens := []string{"none", "view", "operate"}, []string{}
+		capabilities := []string{"none", "view", "operate"}
+		tokens := []string{}
 		for i, capability := range capabilities {
 			token, text := access.NewToken(access.TokenRandomness{byte(i)})
 			secret, _ := token.Secret.MarshalText()
@@ -263,7 +267,8 @@ func TestRightsOfRoutes(t *testing.T) {
 			changeAccess(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":%q,"secret_sha256":%q,"role":%q}`, token.ID, secret, capability))
 			tokens = append(tokens, text)
 		}
-		routes, needed := 0, map[string]int{"none": 0, "any": 0, "view": 1, "operate": 2, "admin": 3}
+		routes := 0
+		needed := map[string]int{"none": 0, "any": 0, "view": 1, "operate": 2, "admin": 3}
 		err := chi.Walk(leader.Handler().(chi.Routes), func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
 			if method == http.MethodHead { // a response to HEAD has no detail; the route has the handler of GET
 				return nil
@@ -443,7 +448,8 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-silent.ended
-		if <-later.ended; later.got.Load() {
+		<-later.ended
+		if later.got.Load() {
 			t.Error("a removed node got the access table")
 		}
 		coordinatortest.Eventually(t, "the removed node to end", func() bool { return removed.Fenced() != nil })
@@ -458,10 +464,12 @@ func TestReadinessReasons(t *testing.T) {
 		g.Configure = func(c *coordinator.Config) { c.Authorization.Enabled = true }
 		g.Start("c1")
 		var p problem
-		if request(t, g.Coordinator("c1"), http.MethodGet, "/readyz", "", &p); p.Code != "not-ready" || strings.Contains(p.Detail, "c2") {
+		request(t, g.Coordinator("c1"), http.MethodGet, "/readyz", "", &p)
+		if p.Code != "not-ready" || strings.Contains(p.Detail, "c2") {
 			t.Errorf("without a credential: got %+v, want no reason", p)
 		}
-		if requestAsAdmin(t, g.Coordinator("c1"), http.MethodGet, "/readyz", "", &p); !strings.Contains(p.Detail, "c2") {
+		requestAsAdmin(t, g.Coordinator("c1"), http.MethodGet, "/readyz", "", &p)
+		if !strings.Contains(p.Detail, "c2") {
 			t.Errorf("as admin: got %+v, want that c2 is missing", p)
 		}
 	})
@@ -527,14 +535,18 @@ func TestRecreatedCoordinatorsKeepUsers(t *testing.T) {
 		for _, one := range g.IDs {
 			g.RemoveDataDir(one)
 		}
-		g.Configure = func(c *coordinator.Config) { c.Authorization.Enabled, c.ClusterID = true, id }
+		g.Configure = func(c *coordinator.Config) {
+			c.Authorization.Enabled = true
+			c.ClusterID = id
+		}
 		g.PermitBootstrap("c1")
 		g.Start()
 		var answer string
 		coordinatortest.Eventually(t, "recover-map to be applied", func() bool {
 			return requestAsAdmin(t, g.Leader(), http.MethodPost, "/v1/recover-map", `{"confirm":true}`, &answer) == http.StatusOK
 		})
-		if requestAsAdmin(t, g.Leader(), http.MethodGet, "/v1/users", "", &answer); !strings.Contains(answer, `"ci"`) {
+		requestAsAdmin(t, g.Leader(), http.MethodGet, "/v1/users", "", &answer)
+		if !strings.Contains(answer, `"ci"`) {
 			t.Errorf("after recover-map: got %s, want the user ci", answer)
 		}
 	})

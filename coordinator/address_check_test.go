@@ -47,7 +47,8 @@ func TestNodeWithWrongAddressIsNotAccepted(t *testing.T) {
 		joinRefused := func(name, want string, change func(*mapclient.Config)) (joined chan error) {
 			t.Helper()
 			c := dataNodeConfig(nodeConfig(g, 4, newIncarnation(1, 14), partition.Incarnation{}))
-			c.AnswersAddressChecks, c.HTTPAddr = true, httpAddr
+			c.AnswersAddressChecks = true
+			c.HTTPAddr = httpAddr
 			reasons := make(chan string, 1)
 			var refusals atomic.Int64
 			c.OnRefused = func(r *mapclient.RefusedError) {
@@ -82,8 +83,16 @@ func TestNodeWithWrongAddressIsNotAccepted(t *testing.T) {
 			}
 			return joined
 		}
-		silent := joinRefused("the address of a node that is down", "its peer address n1:1 does not lead to it", func(c *mapclient.Config) { c.NodeID, c.Store, c.PeerAddr = "n5", 105, "n1:1" })
-		taken := joinRefused("the address of another node", "its peer address n2:1 does not lead to it: another process answers there", func(c *mapclient.Config) { c.NodeID, c.Store, c.PeerAddr = "n6", 106, "n2:1" })
+		silent := joinRefused("the address of a node that is down", "its peer address n1:1 does not lead to it", func(c *mapclient.Config) {
+			c.NodeID = "n5"
+			c.Store = 105
+			c.PeerAddr = "n1:1"
+		})
+		taken := joinRefused("the address of another node", "its peer address n2:1 does not lead to it: another process answers there", func(c *mapclient.Config) {
+			c.NodeID = "n6"
+			c.Store = 106
+			c.PeerAddr = "n2:1"
+		})
 		late := joinRefused("its own address, before it listens", "its peer address n4:1 does not lead to it", func(*mapclient.Config) {})
 		answerAddressChecks(t, g, "n4:1", 104, newIncarnation(1, 14))
 		if err := <-late; err != nil {

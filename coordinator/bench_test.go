@@ -106,7 +106,8 @@ func benchmarkNodeFailover(b *testing.B, timeout time.Duration, crashing string)
 		if crashing != "node+leader" {
 			id = others(g, leader)[0]
 		}
-		watcher, victim := nodes[others(g, id)[0]], nodes[id].NodeID()
+		watcher := nodes[others(g, id)[0]]
+		victim := nodes[id].NodeID()
 		coordinatortest.Eventually(b, "the node to be a primary, and all replicas to be in sync", func() bool {
 			m := watcher.Map()
 			return m.Placed() && !slices.ContainsFunc(m.Partitions, func(p partition.Configuration) bool { return len(p.Replicas) < 3 }) &&

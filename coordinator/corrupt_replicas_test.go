@@ -71,7 +71,8 @@ func TestUnusableReplicaDoesNotStayEligible(t *testing.T) {
 			return cluster.Report{CorruptReplicas: []cluster.CorruptReplica{{Epoch: current().Epoch, Mark: partition.Diverged}}}
 		}
 		mustJoin(t, c)
-		if pass(3 * time.Second); len(current().Eligible) != 1 {
+		pass(3 * time.Second)
+		if len(current().Eligible) != 1 {
 			t.Fatalf("got %+v, want n1 to stay eligible while it is usable", current())
 		}
 		unusable.Store(true)

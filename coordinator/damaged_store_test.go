@@ -69,7 +69,8 @@ func TestDamagedLogIsRefused(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				config := embedded(t, 1)
-				config.SnapshotEntries, config.Timings.RaftSnapshotInterval = 2, 5*time.Millisecond
+				config.SnapshotEntries = 2
+				config.Timings.RaftSnapshotInterval = 5 * time.Millisecond
 				c, err := coordinator.Start(t.Context(), config)
 				if err != nil {
 					t.Fatal(err)

@@ -55,10 +55,12 @@ func TestOneCoordinatorLeadsWithSlowDisks(t *testing.T) {
 			}
 		}
 		g.Start()
-		leader, since := "", time.Now()
+		leader := ""
+		since := time.Now()
 		coordinatortest.Eventually(t, "a coordinator to lead for two seconds", func() bool {
 			if now := g.Leader().ID(); now != leader {
-				leader, since = now, time.Now()
+				leader = now
+				since = time.Now()
 			}
 			return time.Since(since) > 2*time.Second
 		})

@@ -180,7 +180,8 @@ func TestEventOfWrongSettings(t *testing.T) {
 			return got.Refused
 		}
 		c := nodeConfig(g, 1, numbered(1), partition.Incarnation{})
-		c.ClusterID, c.Coordinators = "another", []string{coordinatortest.PeerAddr(others(g, leader.ID())[0])}
+		c.ClusterID = "another"
+		c.Coordinators = []string{coordinatortest.PeerAddr(others(g, leader.ID())[0])}
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 		if _, err := cluster.Join(ctx, c); err == nil {
@@ -220,7 +221,8 @@ func TestEventsQuery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, leader := startUnreplicatedGroup(t)
 		get := func(query, etag string) *httptest.ResponseRecorder {
-			r, w := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/events?"+query, nil), httptest.NewRecorder()
+			r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/events?"+query, nil)
+			w := httptest.NewRecorder()
 			r.Header.Set("If-None-Match", etag)
 			leader.Handler().ServeHTTP(w, r)
 			return w
@@ -260,7 +262,8 @@ func TestEventsOfCoordinatorsCertificates(t *testing.T) {
 		}
 		g := coordinatortest.New(t, 3)
 		g.Configure = func(c *coordinator.Config) {
-			dir, life := t.TempDir(), map[string]time.Duration{"c1": time.Hour, "c2": 2 * time.Hour, "c3": 100 * 24 * time.Hour}[c.ID]
+			dir := t.TempDir()
+			life := map[string]time.Duration{"c1": time.Hour, "c2": 2 * time.Hour, "c3": 100 * 24 * time.Hour}[c.ID]
 			_, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: certs.Coordinator, Name: c.ID}, nil, life, false)
 			if err == nil {
 				c.Certificates, err = certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: certs.Coordinator, Name: c.ID})

@@ -11,7 +11,8 @@ import (
 
 // addGauges adds the metrics that are computed when they are read.
 func (c *Coordinator) addGauges(detector *loops.Detector) {
-	m, f := c.metrics, c.fsm
+	m := c.metrics
+	f := c.fsm
 	m.Gauge("leading", "1 if this coordinator leads.", func() float64 { return boolValue(c.member.Leading()) })
 	m.Gauge("map_behind", "1 while the map is frozen, because nodes have a newer one or the coordinators were restored.",
 		func() float64 { return boolValue(f.IsFrozen()) })
@@ -72,7 +73,8 @@ func reportNodeFaults(health map[partition.NodeID]liveness.Health, report func(n
 }
 
 func reportMemberFaults(members []mapjson.Coordinator, report func(member, fault string)) {
-	voters, leader := len(members), ""
+	voters := len(members)
+	leader := ""
 	for _, one := range members {
 		switch one.State {
 		case "leader":

@@ -194,7 +194,8 @@ func TestDirectoryInUseIsRefused(t *testing.T) {
 		}
 		g.Stop("c1")
 		other := g.Config("c1")
-		other.ID, other.InitialCluster = "c9", map[string]string{"c9": other.PeerAddr}
+		other.ID = "c9"
+		other.InitialCluster = map[string]string{"c9": other.PeerAddr}
 		if _, err := coordinator.Start(t.Context(), other); err == nil || !strings.Contains(err.Error(), "c1") {
 			t.Errorf("another coordinator: got error %v, want one that names c1", err)
 		}
@@ -209,7 +210,9 @@ func TestChangedSettingsAreRefused(t *testing.T) {
 		waitSameCluster(t, g)
 		waitSavedSettings(t, g, "c3")
 		g.Stop("c3")
-		g.Settings.Partitions, g.Settings.ReplicationFactor, g.Application = 16, 5, "other"
+		g.Settings.Partitions = 16
+		g.Settings.ReplicationFactor = 5
+		g.Application = "other"
 		_, err := g.TryStart("c3")
 		if err == nil {
 			t.Fatal("got no error")
@@ -222,7 +225,8 @@ func TestChangedSettingsAreRefused(t *testing.T) {
 		if strings.Contains(err.Error(), "replication-factor") {
 			t.Errorf("got error %v, want nothing about replication-factor, which counts only at the creation", err)
 		}
-		g.Settings.Partitions, g.Application = 0, ""
+		g.Settings.Partitions = 0
+		g.Application = ""
 		g.Start("c3")
 	})
 }
@@ -241,14 +245,16 @@ func TestIgnoredFlagsAreLogged(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 1)
-		g.Settings.ReplicationFactor, g.Settings.MinInSync = 3, 2
+		g.Settings.ReplicationFactor = 3
+		g.Settings.MinInSync = 2
 		g.Start()
 		waitSameCluster(t, g)
 		g.Stop("c1")
 		for _, tc := range []struct{ factor, minInSync, want int }{{0, 0, 0}, {3, 2, 0}, {2, 0, 1}, {3, 1, 1}} {
 			var got warnings
 			config := g.Config("c1")
-			config.Settings.ReplicationFactor, config.Settings.MinInSync = tc.factor, tc.minInSync
+			config.Settings.ReplicationFactor = tc.factor
+			config.Settings.MinInSync = tc.minInSync
 			config.Logger = slog.New(slog.NewTextHandler(&got, nil))
 			c, err := coordinator.Start(t.Context(), config)
 			if err != nil {

@@ -32,11 +32,13 @@ type growingGroup struct {
 
 func startGrowingGroup(t *testing.T, founders int) *growingGroup {
 	g := &growingGroup{Group: coordinatortest.New(t, founders), t: t, hosts: map[string]string{}}
-	g.Settings.ReplicationFactor, g.initial = 1, g.Config("c1").InitialCluster
+	g.Settings.ReplicationFactor = 1
+	g.initial = g.Config("c1").InitialCluster
 	g.Configure = func(c *coordinator.Config) {
 		c.InitialCluster = maps.Clone(g.initial)
 		if host := g.hosts[c.ID]; host != "" {
-			c.PeerAddr, c.Network = coordinatortest.PeerAddr(host), g.Host(host)
+			c.PeerAddr = coordinatortest.PeerAddr(host)
+			c.Network = g.Host(host)
 		}
 	}
 	g.Start()
@@ -88,7 +90,8 @@ func (g *growingGroup) mustCommit() {
 func (g *growingGroup) join(file string) *cluster.Client {
 	g.t.Helper()
 	config := g.ClusterConfig("n1")
-	config.Coordinators, config.CoordinatorsFile = []string{coordinatortest.PeerAddr("c1")}, file
+	config.Coordinators = []string{coordinatortest.PeerAddr("c1")}
+	config.CoordinatorsFile = file
 	ctx, cancel := context.WithTimeout(g.t.Context(), coordinatortest.Timeout)
 	defer cancel()
 	node, err := cluster.Join(ctx, config)
@@ -114,7 +117,8 @@ func (g *growingGroup) waitFollows(node *cluster.Client, hosts ...string) {
 func TestGroupGrowsAndShrinks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		g, file := startGrowingGroup(t, 1), filepath.Join(t.TempDir(), "coordinators.json")
+		g := startGrowingGroup(t, 1)
+		file := filepath.Join(t.TempDir(), "coordinators.json")
 		node := g.join(file)
 		g.change("remove", "c1", "", http.StatusConflict, "last coordinator")
 		g.add("c2", "c3", "c4", "c5")
@@ -138,7 +142,9 @@ func TestGroupGrowsAndShrinks(t *testing.T) {
 		// With other flags, or in another cluster, the program may be a copy.
 		for _, other := range []cluster.Config{{Coordinators: []string{"copy:7081"}}, {Coordinators: []string{coordinatortest.PeerAddr("c1")}, ClusterID: "fork"}} {
 			config := g.ClusterConfig("n2")
-			config.Coordinators, config.ClusterID, config.CoordinatorsFile = other.Coordinators, other.ClusterID, file
+			config.Coordinators = other.Coordinators
+			config.ClusterID = other.ClusterID
+			config.CoordinatorsFile = file
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 			if _, err := cluster.Join(ctx, config); err == nil || strings.Contains(err.Error(), coordinatortest.PeerAddr(g.IDs[0])) {
 				t.Errorf("%+v: got error %v, want one without the stored address", other.Coordinators, err)
@@ -219,7 +225,8 @@ func TestEmptiedFounderFoundsNoSecondGroup(t *testing.T) {
 // growFromCopy lets a sole founder with a node grow to three, and stops all coordinators. The founder then has
 // its directory of the time when it was alone, and would lead itself.
 func growFromCopy(t *testing.T, file string) (*growingGroup, *cluster.Client) {
-	g, old := startGrowingGroup(t, 1), t.TempDir()
+	g := startGrowingGroup(t, 1)
+	old := t.TempDir()
 	node := g.join(file)
 	coordinatortest.WaitPlaced(t, node)
 	g.Stop("c1")
@@ -271,7 +278,9 @@ func TestNodeRefusesOldDirectoryOfFounder(t *testing.T) {
 		_ = node.Close(t.Context())
 		g.Start("c1")
 		config := g.ClusterConfig("n1")
-		config.Coordinators, config.CoordinatorsFile, config.ClusterID = []string{coordinatortest.PeerAddr("c1")}, file, node.Map().ClusterID
+		config.Coordinators = []string{coordinatortest.PeerAddr("c1")}
+		config.CoordinatorsFile = file
+		config.ClusterID = node.Map().ClusterID
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if _, err := cluster.Join(ctx, config); !errors.Is(err, context.DeadlineExceeded) {
@@ -378,7 +387,9 @@ func TestCoordinatorsMove(t *testing.T) {
 
 		follower := others(g.Group, g.Leader().ID())[0]
 		clone := g.Config(follower)
-		clone.DataDir, clone.PeerAddr, clone.Network = t.TempDir(), coordinatortest.PeerAddr("clone"), g.Host("clone")
+		clone.DataDir = t.TempDir()
+		clone.PeerAddr = coordinatortest.PeerAddr("clone")
+		clone.Network = g.Host("clone")
 		synctest.Wait()
 		if err := os.CopyFS(clone.DataDir, os.DirFS(g.DataDir(follower))); err != nil {
 			t.Fatal(err)
@@ -440,7 +451,8 @@ func TestChangedFlagsMoveWholeGroup(t *testing.T) {
 		<-time.After(time.Second) // member.json follows the group at each tick
 		g.Stop(g.IDs...)
 		for _, id := range g.IDs {
-			g.hosts[id], g.initial[id] = "new-"+id, coordinatortest.PeerAddr("new-"+id)
+			g.hosts[id] = "new-" + id
+			g.initial[id] = coordinatortest.PeerAddr("new-" + id)
 			if id != "c1" {
 				continue
 			}

@@ -104,7 +104,8 @@ func sendCommand(t *testing.T, c *coordinator.Coordinator, operation, path, body
 	if err := json.Unmarshal(raw, into); err != nil {
 		t.Fatalf("%s: %v", raw, err)
 	}
-	result.status, result.operation = answer.StatusCode, answer.Header.Get(coordinator.OperationHeader)
+	result.status = answer.StatusCode
+	result.operation = answer.Header.Get(coordinator.OperationHeader)
 	return result
 }
 

@@ -156,7 +156,8 @@ func TestInvalidRequestsAreRefused(t *testing.T) {
 			}
 		}
 		var p problem
-		if request(t, leader, http.MethodGet, "/v1/kv/k", "", &p); p.Code != "unavailable" || !strings.Contains(p.Detail, "node n1") {
+		request(t, leader, http.MethodGet, "/v1/kv/k", "", &p)
+		if p.Code != "unavailable" || !strings.Contains(p.Detail, "node n1") {
 			t.Errorf("a request for a key: got %+v, want a problem that names the node that does not answer", p)
 		}
 		// None of them is in Raft's log, where it would stop all coordinators.

@@ -25,7 +25,8 @@ func changeVoter(t *testing.T, g *coordinatortest.Group, id, action string) (sta
 	t.Helper()
 	coordinatortest.Eventually(t, "an answer to "+action+" "+id, func() bool {
 		o := sendCommand(t, g.Leader(id), "", "/v1/coordinators/"+id+"/"+action, bodyOf(action, id))
-		status, body = o.status, o.Detail
+		status = o.status
+		body = o.Detail
 		return status != http.StatusServiceUnavailable
 	})
 	return status, body
@@ -51,7 +52,8 @@ func TestEmptiedCoordinatorIsReplaced(t *testing.T) {
 		g := coordinatortest.New(t, 3)
 		g.Start()
 		followers := others(g, g.Leader().ID())
-		lost, other := followers[0], followers[1]
+		lost := followers[0]
+		other := followers[1]
 		if status, body := changeVoter(t, g, lost, "add"); status != http.StatusConflict || !strings.Contains(body, "a member already") {
 			t.Errorf("add a voter: got %d %s, want 409 because it is a member", status, body)
 		}

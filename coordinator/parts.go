@@ -20,14 +20,16 @@ import (
 // before it. No part opens a port or starts a goroutine yet.
 func newCoordinator(config Config) (*Coordinator, error) {
 	c := &Coordinator{config: config, metrics: metrics.New(), httpClient: httprelay.NewClient(config.Certificates, config.DialHTTP)}
-	log, t := config.Logger.With("coordinator", config.ID), config.Timings
+	log := config.Logger.With("coordinator", config.ID)
+	t := config.Timings
 	c.scope = lifecycle.New(log, c.shutDown)
 	authorizer, err := admin.NewAuthorizer(config.Authorization, config.Certificates, log, c.metrics)
 	if err != nil {
 		return nil, err
 	}
 	c.fsm = fsm.New(c.scope.Fail, authorizer.SetTable)
-	detector, leases := loops.NewDetector(c.scope, c.fsm, t.TickInterval), loops.NewLeases(c.scope)
+	detector := loops.NewDetector(c.scope, c.fsm, t.TickInterval)
+	leases := loops.NewLeases(c.scope)
 	c.member = c.newMember(detector, leases)
 	c.loops = loops.New(loops.Config{
 		ID: config.ID, TickInterval: t.TickInterval, ReplaceAfter: t.ReplaceAfter, LeaderTimeout: t.LeaderTimeout, ExpiringCertificate: c.expiringCertificate,

@@ -46,7 +46,8 @@ func TestPlanAvoidsSlowAndStuckNodes(t *testing.T) {
 		var joined atomic.Pointer[cluster.Client]
 		n2.Report = func() (r cluster.Report) {
 			if c := joined.Load(); c != nil {
-				r.MapVersion, r.MapHistory = c.Map().Version, c.Map().Stamp().History
+				r.MapVersion = c.Map().Version
+				r.MapHistory = c.Map().Stamp().History
 			}
 			if isSlow.Load() {
 				r.SlowNodes = []partition.NodeID{"n2"}

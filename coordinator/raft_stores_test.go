@@ -52,7 +52,8 @@ func TestCoordinatorStopsWhenDiskFails(t *testing.T) {
 					c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
 						disk := &failingStores{LogStore: s.Log, StableStore: s.Stable}
 						disks.Store(c.ID, disk)
-						s.Log, s.Stable = disk, disk
+						s.Log = disk
+						s.Stable = disk
 						return s
 					}
 				}
@@ -106,7 +107,8 @@ func TestCoordinatorRestartsFromSnapshot(t *testing.T) {
 		g := coordinatortest.New(t, 1)
 		var stores coordinator.RaftStores
 		g.Configure = func(c *coordinator.Config) {
-			c.SnapshotEntries, c.Timings.RaftSnapshotInterval = 2, 5*time.Millisecond
+			c.SnapshotEntries = 2
+			c.Timings.RaftSnapshotInterval = 5 * time.Millisecond
 			c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
 				stores = s
 				return s

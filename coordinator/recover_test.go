@@ -22,7 +22,8 @@ func TestRecoverPartitions(t *testing.T) {
 		g.Start()
 		leader := g.Leader()
 		follower := g.Coordinator(others(g, leader.ID())[0])
-		n1, n2 := join(t, g, 1, 1), join(t, g, 2, 1)
+		n1 := join(t, g, 1, 1)
+		n2 := join(t, g, 2, 1)
 		coordinatortest.Eventually(t, "the first placement", func() bool { return n1.Map().Placed() && n2.Map().Placed() })
 		_ = n1.Close(t.Context())
 		coordinatortest.Eventually(t, "n1 to be removed from partition 0", func() bool {

@@ -32,7 +32,9 @@ func testReplacedDirectory(t *testing.T, replacements int) {
 	g.Start()
 	leader := g.Leader().ID()
 	followers := others(g, leader)
-	replaced, behind, old := followers[0], followers[1], ""
+	replaced := followers[0]
+	behind := followers[1]
+	old := ""
 	for range replacements {
 		waitSavedSettings(t, g, replaced)
 		g.Stop(replaced)

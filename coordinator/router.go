@@ -63,7 +63,8 @@ func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func()
 	request := protocol.Encode(m)
 	var unknown *protocol.Reply
 	for {
-		leading, version := rt.member.Leading(), rt.fsm.AccessVersion() // the version is read first, so check has at least this table
+		leading := rt.member.Leading()
+		version := rt.fsm.AccessVersion() // the version is read first, so check has at least this table
 		if err := check(); err != nil {
 			if unknown != nil {
 				return *unknown, nil

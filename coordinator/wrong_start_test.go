@@ -93,7 +93,9 @@ func TestCoordinatorsShareRegistry(t *testing.T) {
 		registry := prometheus.NewRegistry()
 		start := func(id string) error {
 			config := embedded(t, 1)
-			config.ID, config.InitialCluster, config.Registerer = id, map[string]string{id: config.PeerAddr}, registry
+			config.ID = id
+			config.InitialCluster = map[string]string{id: config.PeerAddr}
+			config.Registerer = registry
 			c, err := coordinator.Start(t.Context(), config)
 			if err == nil {
 				t.Cleanup(func() { _ = c.Close(context.Background()) })
@@ -142,7 +144,8 @@ func TestMissingMembersAreNamed(t *testing.T) {
 func TestDirectoryOfOtherClusterIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		g, other := coordinatortest.New(t, 3), coordinatortest.New(t, 3)
+		g := coordinatortest.New(t, 3)
+		other := coordinatortest.New(t, 3)
 		for _, group := range []*coordinatortest.Group{g, other} {
 			group.Start()
 			waitSameCluster(t, group)

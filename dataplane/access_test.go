@@ -80,7 +80,8 @@ func TestTokensNeedCoordinators(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 1, 8, func(c *Config) {
-			c.Authorization.Enabled, c.Authorization.TableTimeout = true, 1200*time.Millisecond // the node confirms the table every second
+			c.Authorization.Enabled = true
+			c.Authorization.TableTimeout = 1200 * time.Millisecond // the node confirms the table every second
 		})
 		table, text := newAccessTable()
 		if err := c.clusterClient("n1").config.OnAccessTable(table); err != nil {

@@ -119,7 +119,7 @@ func (b backend) LeaderAt() time.Time { return b.coordinatorStatus().LeaderAt }
 
 // NodeState implements gateway.Backend.
 func (b backend) NodeState(id partition.NodeID) string {
-	if id == b.cfg.NodeID || b.ready.Load() && b.isConnected(id) {
+	if id == b.cfg.NodeID || (b.ready.Load() && b.isConnected(id)) {
 		return "live"
 	}
 	return "unreachable"

@@ -31,7 +31,7 @@ func TestRequestIDsMatchModel(t *testing.T) {
 		var open []uint64 // sorted
 		maxOpen := 1 << random.IntN(15)
 		for range 40_000 {
-			if len(open) == 0 || len(open) < maxOpen && random.IntN(3) > 0 {
+			if len(open) == 0 || (len(open) < maxOpen && random.IntN(3) > 0) {
 				want := r.newest + 1
 				if len(open) > 0 {
 					want = open[0]
@@ -165,7 +165,8 @@ func TestCountAndPagesOfSomePartitions(t *testing.T) {
 				got = append(got, string(i.Name))
 			}
 			want := slices.DeleteFunc(all, func(key string) bool { return !strings.HasPrefix(key, prefix) })
-			if slices.Sort(want); err != nil || page.More || !slices.Equal(got, want) {
+			slices.Sort(want)
+			if err != nil || page.More || !slices.Equal(got, want) {
 				t.Errorf("keys %q of %v at %s: got %q, %v, want %q", prefix, ids, at, got, err, want)
 			}
 		}

@@ -23,7 +23,8 @@ func TestCaptureNamesPartitionThatIsNotHeld(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.makePrimary("n3")
 		c.putAll(0, 1, "n1")
-		turn, other := make(chan struct{}, 1), hold.Request{ID: 1, Partitions: []partition.ID{0}}
+		turn := make(chan struct{}, 1)
+		other := hold.Request{ID: 1, Partitions: []partition.ID{0}}
 		call := func(ctx context.Context, request []byte) ([]byte, error) { // another backup is always there first
 			turn <- struct{}{}
 			defer func() { <-turn }()

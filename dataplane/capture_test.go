@@ -60,19 +60,23 @@ func (c *testCluster) capture(call capture.Call, rate int64, previous *captured,
 	got := &captured{snapshots: map[partition.ID][][]byte{}, entries: map[partition.ID][][]byte{}}
 	o := capture.Options{Rate: rate}
 	if previous != nil {
-		o.Previous, got.snapshots, got.entries = previous.Result, maps.Clone(previous.snapshots), maps.Clone(previous.entries)
+		o.Previous = previous.Result
+		got.snapshots = maps.Clone(previous.snapshots)
+		got.entries = maps.Clone(previous.entries)
 	}
 	var err error
 	got.Result, err = capture.Run(c.t.Context(), call, o, func(p capture.Piece) error {
 		if p.IsFirst {
 			got.begun++
-			got.snapshots[p.Partition], got.entries[p.Partition] = nil, nil
+			got.snapshots[p.Partition] = nil
+			got.entries[p.Partition] = nil
 		}
 		list := got.snapshots
 		if p.IsEntries {
 			list = got.entries
 		}
-		if list[p.Partition] = append(slices.Clip(list[p.Partition]), p.Data); onPiece != nil {
+		list[p.Partition] = append(slices.Clip(list[p.Partition]), p.Data)
+		if onPiece != nil {
 			onPiece(p)
 		}
 		return nil
@@ -95,13 +99,15 @@ func (c *captured) contents(t *testing.T) (values map[string]capture.Value, resu
 	t.Helper()
 	values = map[string]capture.Value{}
 	for i, at := range c.Points {
-		id, last := partition.ID(i), ""
+		id := partition.ID(i)
+		last := ""
 		err := capture.Decode(id, at, eachPiece(c.snapshots[id]), eachPiece(c.entries[id]), capture.Visitor{
 			Value: func(v capture.Value) error {
 				if string(v.Key) <= last {
 					t.Errorf("%s: got key %s after %s", id, v.Key, last)
 				}
-				last, v.Value = string(v.Key), bytes.Clone(v.Value)
+				last = string(v.Key)
+				v.Value = bytes.Clone(v.Value)
 				values[last] = v
 				return nil
 			},
@@ -190,7 +196,9 @@ func TestCaptureHasOneInstant(t *testing.T) {
 						return reply, err
 					}
 				}
-				before, began, fault := acknowledged.Load(), time.Now(), sync.OnceFunc(func() { test.fault(c) })
+				before := acknowledged.Load()
+				began := time.Now()
+				fault := sync.OnceFunc(func() { test.fault(c) })
 				got := c.capture(call, rate, nil, func(p capture.Piece) {
 					if !p.IsFirst {
 						fault()
@@ -209,7 +217,8 @@ func TestCaptureHasOneInstant(t *testing.T) {
 					n, _ := strconv.Atoi(string(values[fmt.Sprint("number-", i)].Value))
 					all = append(all, n)
 				}
-				if slices.Sort(all); len(values) != numbers+fillers || all[numbers-1]-all[0] != numbers-1 || int64(all[0]) <= before {
+				slices.Sort(all)
+				if len(values) != numbers+fillers || all[numbers-1]-all[0] != numbers-1 || int64(all[0]) <= before {
 					t.Errorf("got %d keys and the numbers %v, want %d keys and consecutive numbers above %d", len(values), all, numbers+fillers, before)
 				}
 			})
@@ -224,7 +233,8 @@ func TestCaptureSkipsUnchangedPartitions(t *testing.T) {
 		c.putAll(0, 20, "n1")
 		call := c.node("n1").captures.Call
 		first := c.capture(call, 0, nil, nil)
-		changed, late := partition.OfString("key-0", 4), 1
+		changed := partition.OfString("key-0", 4)
+		late := 1
 		for partition.OfString(fmt.Sprint("key-", late), 4) == changed {
 			late++
 		}
@@ -276,7 +286,8 @@ func TestCaptureHasTimeLeftAndResults(t *testing.T) {
 		if values, results := got.contents(t); len(values)+len(results) > 0 {
 			t.Errorf("an hour later: got %+v and %+v, want nothing", values, results)
 		}
-		snapshot, entries := got.snapshots[0], got.entries[0]
+		snapshot := got.snapshots[0]
+		entries := got.entries[0]
 		flipped := bytes.Clone(entries[0])
 		flipped[0]++
 		for name, pieces := range map[string][2][][]byte{
@@ -294,7 +305,10 @@ func TestLongestHoldIsMeasured(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		registry := prometheus.NewRegistry()
-		c := newConfiguredCluster(t, 1, 1, func(c *Config) { c.Registerer, c.Gatherer = registry, registry })
+		c := newConfiguredCluster(t, 1, 1, func(c *Config) {
+			c.Registerer = registry
+			c.Gatherer = registry
+		})
 		c.putAll(0, 1, "n1")
 		<-time.After(time.Second) // the primary rests
 		c.node("n1").executors.Hold(&hold.Request{ID: 1, Partitions: []partition.ID{0}})

@@ -208,7 +208,9 @@ func nextConfiguration(m *partition.Map, p partition.Configuration, primary part
 	}
 	slices.SortFunc(learners, func(a, b partition.Replica) int { return strings.Compare(string(a.Node), string(b.Node)) })
 	p.Epoch++
-	p.Primary, p.Replicas, p.Learners = primary, inSync, learners
+	p.Primary = primary
+	p.Replicas = inSync
+	p.Learners = learners
 	return p
 }
 
@@ -304,7 +306,10 @@ func (c *testCluster) checkLarge(at partition.NodeID, prefix string, count int) 
 var largeValue = bytes.Repeat([]byte("v"), 2<<10)
 
 // smallLimits makes nodes flush early and keep little log, so that learners need snapshots.
-func smallLimits(c *Config) { c.MemtableSize, c.LogRetention = 64<<10, 16<<10 }
+func smallLimits(c *Config) {
+	c.MemtableSize = 64 << 10
+	c.LogRetention = 16 << 10
+}
 
 // metric returns the sum of a node's counters or gauges with that name and these label values.
 func (c *testCluster) metric(id partition.NodeID, name string, labels ...string) float64 {

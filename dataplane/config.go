@@ -206,7 +206,8 @@ func (c Config) WithDefaults() Config {
 	}
 	if c.Registerer == nil && c.Gatherer == nil {
 		registry := prometheus.NewRegistry()
-		c.Registerer, c.Gatherer = registry, registry
+		c.Registerer = registry
+		c.Gatherer = registry
 	}
 	return c
 }

@@ -116,7 +116,8 @@ func (c *fakeClient) Map() *partition.Map { return c.coordinators.currentMap() }
 func (c *fakeClient) WaitMap(ctx context.Context, after uint64) error {
 	for {
 		c.coordinators.mu.Lock()
-		version, changed := c.coordinators.current.Version, c.coordinators.changed
+		version := c.coordinators.current.Version
+		changed := c.coordinators.changed
 		c.coordinators.mu.Unlock()
 		if version > after {
 			return nil

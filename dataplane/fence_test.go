@@ -19,7 +19,8 @@ func TestFencedNodeServesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 8)
 		c.putAll(0, 20, "n1", "n2", "n3")
-		n1, client := c.nodes["n1"], c.clusterClient("n1")
+		n1 := c.nodes["n1"]
+		client := c.clusterClient("n1")
 		waittest.Eventually(t, "n1 ready", func() bool {
 			status, _ := c.request(n1, http.MethodGet, "/readyz", nil)
 			return status == http.StatusOK
@@ -91,7 +92,8 @@ func TestFenceEndsWritesInProgress(t *testing.T) {
 		if status, body := c.do("n1", http.MethodPut, key, []byte("v")); status/100 != 2 {
 			t.Fatalf("put: got %d %s, want 2xx", status, body)
 		}
-		n1, client := c.nodes["n1"], c.clusterClient("n1")
+		n1 := c.nodes["n1"]
+		client := c.clusterClient("n1")
 		c.stop("n2")
 		c.stop("n3")
 		type response struct {
@@ -119,7 +121,8 @@ func TestFencedNodeFailsWhenAcceptedAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 4)
-		n1, client := c.nodes["n1"], c.clusterClient("n1")
+		n1 := c.nodes["n1"]
+		client := c.clusterClient("n1")
 		client.fence(errors.New("another incarnation runs at elsewhere:1"))
 		c.coordinators.changeMap(func(*partition.Map) {})
 		select {
@@ -140,7 +143,8 @@ func TestTemporarilyRefusedNodeServes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 4)
-		n, client := c.nodes["n1"], c.clusterClient("n1")
+		n := c.nodes["n1"]
+		client := c.clusterClient("n1")
 		client.config.OnRefused(&mapclient.RefusedError{Node: "n1", Reason: "the map is behind", Temporary: true})
 		if n.Fenced() != nil {
 			t.Errorf("Fenced: got %v, want nil", n.Fenced())

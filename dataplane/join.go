@@ -31,7 +31,8 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 	if err != nil {
 		return err
 	}
-	identity, recovered := n.storage.Identity(), n.recoveredReplicas()
+	identity := n.storage.Identity()
+	recovered := n.recoveredReplicas()
 	config := mapclient.Config{
 		NodeID: n.cfg.NodeID, Coordinators: n.cfg.Coordinators, Application: n.cfg.Application, Zone: n.cfg.Zone,
 		CoordinatorsFile: filepath.Join(n.cfg.DataDir, "coordinators.json"),
@@ -45,7 +46,8 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 		Certificates: n.cfg.Certificates, Insecure: n.cfg.Insecure, Network: n.cfg.Network, Logger: n.cfg.Logger,
 	}
 	if n.cfg.Authorization.Enabled {
-		config.AccessTable, config.OnAccessTable = n.accessTable, n.setAccessTable
+		config.AccessTable = n.accessTable
+		config.OnAccessTable = n.setAccessTable
 	}
 	c, err := join(ctx, config)
 	if err != nil {

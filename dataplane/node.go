@@ -176,7 +176,8 @@ func (n *DataNode) openStorage(context.Context) error {
 	if err != nil {
 		return fmt.Errorf("open %s: %w", n.cfg.DataDir, err)
 	}
-	n.storage, n.recovered = engine, engine.TakeRecovered()
+	n.storage = engine
+	n.recovered = engine.TakeRecovered()
 	identity := engine.Identity()
 	n.self = replica.Peer{Node: n.cfg.NodeID, Store: identity.StoreID, Incarnation: identity.Incarnation}
 	n.requests = newRequestIDs(identity.StoreID, identity.Incarnation)

@@ -63,7 +63,8 @@ func TestRepeatedRegistrationHasCurrentEpochs(t *testing.T) {
 		c.stop("n1")
 		c.start("n1")
 		c.checkAll(0, 8, "n1")
-		config, m := c.clusterClient("n1").config, c.coordinators.currentMap()
+		config := c.clusterClient("n1").config
+		m := c.coordinators.currentMap()
 		if len(config.StoredReplicas) != 8 || config.StoredReplicas[0].Epoch != 1 {
 			t.Fatalf("replicas at the start: got %+v, want 8 in epoch 1", config.StoredReplicas)
 		}

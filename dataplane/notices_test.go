@@ -38,7 +38,8 @@ func TestHeartbeatRepeatsNewestFindings(t *testing.T) {
 		for id := range partition.ID(100) {
 			replicaHost{n}.Report(replica.Finding{Kind: replica.LearnerPaused, Partition: id, Learner: "n2"})
 		}
-		got, newest := n.heartbeat(nil).Notices, mapclient.Notice{Kind: mapclient.LearnerGivenUp, Partition: 99, Learner: "n2"}
+		got := n.heartbeat(nil).Notices
+		newest := mapclient.Notice{Kind: mapclient.LearnerGivenUp, Partition: 99, Learner: "n2"}
 		if len(got) != mapclient.MaxNotices || !slices.Contains(got, newest) {
 			t.Errorf("got %+v, want %d notices with %+v", got, mapclient.MaxNotices, newest)
 		}

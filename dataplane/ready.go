@@ -76,7 +76,8 @@ func (b backend) InSync() error {
 	if err := b.Ready(); err != nil {
 		return err
 	}
-	m, status := b.Map(), b.coordinatorStatus()
+	m := b.Map()
+	status := b.coordinatorStatus()
 	switch {
 	case m == nil: // the node was fenced after Ready returned
 		return errJoining
@@ -122,7 +123,7 @@ func (c *catchUp) check(m *partition.Map, self partition.NodeID, serves func(*pa
 	for id := range c.pending {
 		p := &m.Partitions[id]
 		isServed := p.InSync(self) && p.Primary != "" && len(p.Replicas) >= p.MinInSync && serves(p)
-		if isServed || !p.InSync(self) && !p.IsLearner(self) {
+		if isServed || (!p.InSync(self) && !p.IsLearner(self)) {
 			delete(c.pending, id)
 		}
 	}
@@ -137,7 +138,9 @@ func (c *catchUp) check(m *partition.Map, self partition.NodeID, serves func(*pa
 // one in-sync replica more than writes need, as far as the settings and the number of nodes allow.
 func checkRedundancy(m *partition.Map, self partition.NodeID, suspected []partition.NodeID, serves func(*partition.Configuration) bool) error {
 	possible := min(m.Settings.ReplicationFactor, m.ActiveNodes())
-	behind, endangered, wanted := 0, 0, 0
+	behind := 0
+	endangered := 0
+	wanted := 0
 	for i := range m.Partitions {
 		p := &m.Partitions[i]
 		live := 0
@@ -147,12 +150,13 @@ func checkRedundancy(m *partition.Map, self partition.NodeID, suspected []partit
 			}
 		}
 		isMissing := p.IsLearner(self) && len(p.Replicas) < m.Settings.ReplicationFactor
-		if isMissing || p.InSync(self) && !serves(p) {
+		if isMissing || (p.InSync(self) && !serves(p)) {
 			behind++
 		}
 		want := max(p.MinInSync, min(p.MinInSync+1, possible))
 		if live < want || p.Primary == "" || slices.Contains(suspected, p.Primary) {
-			endangered, wanted = endangered+1, max(wanted, want)
+			endangered = endangered + 1
+			wanted = max(wanted, want)
 		}
 	}
 	switch {

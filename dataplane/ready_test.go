@@ -37,14 +37,17 @@ func TestNodeIsReadyAfterCatchUp(t *testing.T) {
 	check(false, "learner of one partition, other one not served")
 	serving = true
 	check(false, "learner of one partition")
-	m.Partitions[0].Replicas, m.Partitions[0].Learners = on("n1", "n2"), nil
+	m.Partitions[0].Replicas = on("n1", "n2")
+	m.Partitions[0].Learners = nil
 	m.Partitions[0].Primary = ""
 	check(false, "partition without a primary")
-	m.Partitions[0].Primary, m.Partitions[0].Replicas = "n2", on("n1")
+	m.Partitions[0].Primary = "n2"
+	m.Partitions[0].Replicas = on("n1")
 	check(false, "partition with too few replicas in sync")
 	m.Partitions[0].Replicas = on("n1", "n2")
 	check(true, "all partitions in sync")
-	m.Partitions[0].Replicas, m.Partitions[0].Learners = on("n2", "n3"), on("n1")
+	m.Partitions[0].Replicas = on("n2", "n3")
+	m.Partitions[0].Learners = on("n1")
 	m.Partitions[2].Learners = on("n1")
 	check(true, "learner again later, and of another partition")
 	m.Nodes[0].Membership = partition.Removing
@@ -72,7 +75,8 @@ func TestNodeWithoutPrimariesIsNotReady(t *testing.T) {
 		}
 		waittest.Eventually(t, "all nodes in sync", allNodes(backend.InSync))
 		m := backend{c.nodes["n1"]}.Map()
-		first, primary := all[0], m.Partitions[0].Primary
+		first := all[0]
+		primary := m.Partitions[0].Primary
 		if primary == first {
 			first = all[1]
 		}
@@ -122,6 +126,7 @@ func TestCheckRedundancy(t *testing.T) {
 	check(false, "learner of a partition that lacks a replica")
 	m.Partitions[1].Primary = ""
 	check(false, "partition without a primary")
-	m.Partitions, m.Nodes = []partition.Configuration{{MinInSync: 2, Primary: "n1", Replicas: on("n1", "n2")}}, m.Nodes[:2]
+	m.Partitions = []partition.Configuration{{MinInSync: 2, Primary: "n1", Replicas: on("n1", "n2")}}
+	m.Nodes = m.Nodes[:2]
 	check(true, "fewer nodes than the replication factor")
 }

@@ -87,7 +87,8 @@ func TestWipedNodeIsRebuiltWhileConnectionsBreak(t *testing.T) {
 		})
 		checks := 0
 		waittest.Eventually(t, "n2 in sync again", func() bool {
-			if checks++; checks%20 == 0 && checks < 300 {
+			checks++
+			if checks%20 == 0 && checks < 300 {
 				c.network.Break("n1", "n2")
 				c.network.Break("n3", "n2")
 			}

@@ -46,7 +46,8 @@ func (c *Config) setRedisDefaults() {
 	if checkAddress(c.RedisClusterAddr) != nil {
 		return
 	}
-	if host, text, _ = net.SplitHostPort(c.RedisClusterAddr); isUnspecified(c.RedisClusterAddr) {
+	host, text, _ = net.SplitHostPort(c.RedisClusterAddr)
+	if isUnspecified(c.RedisClusterAddr) {
 		host, _, _ = net.SplitHostPort(cmp.Or(c.AdvertiseHTTPAddr, c.HTTPAddr))
 	}
 	setDefault(&c.AdvertiseRedisClusterAddr, net.JoinHostPort(host, text))

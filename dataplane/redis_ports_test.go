@@ -94,7 +94,9 @@ func TestSharedRedisClusterAddressIsLogged(t *testing.T) {
 			var log bytes.Buffer
 			logger := slog.New(slog.NewTextHandler(&log, nil))
 			c := newConfiguredCluster(t, 2, 8, func(c *Config) {
-				c.RedisAddr, c.AdvertiseRedisClusterAddr, c.Logger = "127.0.0.1:0", addr, logger
+				c.RedisAddr = "127.0.0.1:0"
+				c.AdvertiseRedisClusterAddr = addr
+				c.Logger = logger
 			})
 			c.stop("n1")
 			c.stop("n2")

@@ -19,11 +19,13 @@ const unreachableAfter = 3 * time.Second
 // during join, when only the registered replicas are known.
 func (n *DataNode) heartbeat(registered []partition.StoredReplica) mapclient.Report {
 	r := mapclient.Report{OldestFsync: n.storage.LogStall(), OldestUnsynced: n.storage.LogQueueAge()}
-	r.Load.FreeBytes, r.Load.DiskFull = uint64(max(0, n.storage.DiskFree())), n.storage.DiskFull()
+	r.Load.FreeBytes = uint64(max(0, n.storage.DiskFree()))
+	r.Load.DiskFull = n.storage.DiskFull()
 	// The headroom is a share of the space that this node can use, not of the disk, which others may fill.
 	stored := n.storage.FileBytes()
 	usable := max(0, stored+n.storage.DiskFree()-n.cfg.DiskReserve)
-	r.Load.StoredBytes, r.Load.HeadroomBytes = uint64(stored), uint64(max(0, n.cfg.DiskReserve)+usable/100*int64(n.cfg.DiskHeadroom))
+	r.Load.StoredBytes = uint64(stored)
+	r.Load.HeadroomBytes = uint64(max(0, n.cfg.DiskReserve) + usable/100*int64(n.cfg.DiskHeadroom))
 	// A node that failed may still send heartbeats for a while. Such a node must not count as alive:
 	// the coordinators would believe the heartbeats, and not the accusations of other nodes (C4).
 	r.Leaving = n.leaving.grantsSettled.Load() || n.Err() != nil
@@ -32,8 +34,11 @@ func (n *DataNode) heartbeat(registered []partition.StoredReplica) mapclient.Rep
 		return r
 	}
 	stamp := n.executors.MapStamp()
-	r.MapVersion, r.MapHistory = stamp.Version, stamp.History
-	r.CorruptReplicas, r.UnreachableNodes, r.SlowNodes = n.corruptReplicas(), n.links.Unreachable(unreachableAfter), n.executors.SlowNodes()
+	r.MapVersion = stamp.Version
+	r.MapHistory = stamp.History
+	r.CorruptReplicas = n.corruptReplicas()
+	r.UnreachableNodes = n.links.Unreachable(unreachableAfter)
+	r.SlowNodes = n.executors.SlowNodes()
 	now := n.cfg.Clock()
 	r.Stuck = n.isStuck()
 	r.Notices = n.notices(now)

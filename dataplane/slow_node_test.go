@@ -22,7 +22,8 @@ func TestSlowNodeIsReportedAndRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 3, 1, func(c *Config) {
 			c.Timings = replica.DefaultTimings()
-			c.Timings.SlowReplicaAfter, c.Timings.SteadyAfter = time.Second, 2*time.Second
+			c.Timings.SlowReplicaAfter = time.Second
+			c.Timings.SteadyAfter = 2 * time.Second
 		})
 		c.coordinators.changeMap(func(m *partition.Map) {
 			p := &m.Partitions[0]
@@ -67,7 +68,9 @@ func TestNoWriteIsRefusedForASlowLearner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 4, 2, func(c *Config) {
-			c.MemtableSize, c.LogRetention, c.LearnerMemory = 256<<10, 256<<10, 1536<<10
+			c.MemtableSize = 256 << 10
+			c.LogRetention = 256 << 10
+			c.LearnerMemory = 1536 << 10
 			c.Timings = replica.DefaultTimings()
 			c.Timings.ReadmitBackoff = time.Second
 		})
@@ -76,7 +79,9 @@ func TestNoWriteIsRefusedForASlowLearner(t *testing.T) {
 				for i := range m.Partitions {
 					p := &m.Partitions[i]
 					p.Epoch++
-					p.Primary, p.Replicas, p.Learners = "n1", nil, nil
+					p.Primary = "n1"
+					p.Replicas = nil
+					p.Learners = nil
 					for _, n := range m.Nodes[:3] {
 						p.Replicas = append(p.Replicas, partition.Replica{Node: n.ID, Store: n.Store})
 					}

@@ -50,7 +50,8 @@ func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
 	defer cancel()
 	q := &listing.Query{Prefix: []byte(r.request.Text), IsKey: r.request.IsKey, After: after, Limit: watchPageKeys, MaxBytes: watchPageBytes, Values: r.request.Values, Offsets: true}
 	if one {
-		q.Limit, q.Values = 1, false
+		q.Limit = 1
+		q.Values = false
 	}
 	return listing.Gather(ctx, r, q, func(int) bool { return true })
 }
@@ -93,7 +94,8 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 // message.
 func nodesOf(replicas []partition.Replica, self partition.NodeID) (nodes []partition.NodeID) {
 	for _, c := range replicas {
-		if nodes = append(nodes, c.Node); c.Node == self {
+		nodes = append(nodes, c.Node)
+		if c.Node == self {
 			last := len(nodes) - 1
 			nodes[0], nodes[last] = nodes[last], nodes[0]
 		}

@@ -68,14 +68,17 @@ func (w *watches) run() {
 	var followed []watch.Followed
 	messages := 0 // the messages in a row
 	for {
-		changed, tick := w.node.history.Changed(), ticks.C
+		changed := w.node.history.Changed()
+		tick := ticks.C
 		if followed = w.hub.Followed(followed[:0]); len(followed) == 0 {
-			changed, tick = nil, nil // writes and time need not wake this goroutine
+			changed = nil
+			tick = nil // writes and time need not wake this goroutine
 		}
 		w.feed(followed)
 		interval := pollCheckInterval
 		if w.hub.Flush(time.Now()) {
-			if messages++; messages <= steadyMessages {
+			messages++
+			if messages <= steadyMessages {
 				interval = messageInterval
 			} else {
 				interval = busyInterval
@@ -116,7 +119,7 @@ func (w *watches) feed(followed []watch.Followed) {
 	w.announce(m, now)
 	for _, f := range followed {
 		confirmed := replica.Time(w.confirmed[f.Partition].Load())
-		if w.asked[f.Partition] || now.Sub(confirmed) < confirmInterval && !w.node.published.HasNews(&f) {
+		if w.asked[f.Partition] || (now.Sub(confirmed) < confirmInterval && !w.node.published.HasNews(&f)) {
 			continue
 		}
 		c := &m.Partitions[f.Partition]
@@ -182,7 +185,8 @@ func (w *watches) take(a pollAnswer) {
 		w.asked[f.Partition] = false
 		unchanged[f.Partition] = f
 	}
-	m, now := w.node.cluster.Map(), w.node.cfg.Clock()
+	m := w.node.cluster.Map()
+	now := w.node.cfg.Clock()
 	if a.result == nil || !m.Placed() {
 		return
 	}

@@ -64,7 +64,8 @@ func (w *watcher) receive(c *watch.Content) error {
 		switch e.Kind {
 		case watch.Resync:
 			w.resyncs++
-			w.isSynced, w.keys = false, map[string]string{}
+			w.isSynced = false
+			w.keys = map[string]string{}
 		case watch.Item:
 			w.keys[string(e.Item.Name)] = string(e.Item.Value)
 		case watch.Synced:

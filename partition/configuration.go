@@ -102,9 +102,9 @@ func compareReplicas(a, b Replica) int { return cmp.Compare(a.Node, b.Node) }
 
 // Equal reports whether two configurations are the same in every field.
 func (c *Configuration) Equal(d *Configuration) bool {
-	return c == d || c.ID == d.ID && c.Epoch == d.Epoch && c.Lineage == d.Lineage && c.Primary == d.Primary && c.MinInSync == d.MinInSync &&
+	return c == d || (c.ID == d.ID && c.Epoch == d.Epoch && c.Lineage == d.Lineage && c.Primary == d.Primary && c.MinInSync == d.MinInSync &&
 		slices.Equal(c.Replicas, d.Replicas) && slices.Equal(c.Learners, d.Learners) &&
-		slices.Equal(c.Eligible, d.Eligible) && slices.Equal(c.Unavailable, d.Unavailable)
+		slices.Equal(c.Eligible, d.Eligible) && slices.Equal(c.Unavailable, d.Unavailable))
 }
 
 // IsEligible reports whether the node has an eligible replica.
@@ -217,7 +217,7 @@ func compareMoves(a, b Move) int { return cmp.Compare(a.Partition, b.Partition) 
 // complete a move, or "". The replica is removed once its replacement is in sync and
 // min-in-sync replicas remain. It is never the primary: the primary hands over first.
 func OutgoingReplica(move *Move, c *Configuration) NodeID {
-	if move.From == "" || move.From == c.Primary || !c.InSync(move.From) || move.To != "" && !c.InSync(move.To) ||
+	if move.From == "" || move.From == c.Primary || !c.InSync(move.From) || (move.To != "" && !c.InSync(move.To)) ||
 		len(c.Replicas)-1 < max(1, c.MinInSync) {
 		return ""
 	}

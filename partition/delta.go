@@ -84,9 +84,13 @@ func (m *Map) Apply(d Delta) (*Map, error) {
 		return nil, fmt.Errorf("apply delta from version %d to %d at version %d: %w", d.BaseVersion, d.Version, m.Version, ErrGap)
 	}
 	next := *m
-	next.Version, next.History, next.Level = d.Version, d.History, d.Level
+	next.Version = d.Version
+	next.History = d.History
+	next.Level = d.Level
 	if d.Cluster != nil {
-		next.ClusterID, next.Application, next.Settings = d.Cluster.ClusterID, d.Cluster.Application, d.Cluster.Settings
+		next.ClusterID = d.Cluster.ClusterID
+		next.Application = d.Cluster.Application
+		next.Settings = d.Cluster.Settings
 	}
 	if len(d.Nodes) > 0 || len(d.RemovedNodes) > 0 {
 		next.Nodes = merge(m.Nodes, d.Nodes, d.RemovedNodes, func(n Node) NodeID { return n.ID })
@@ -192,7 +196,7 @@ func diffNodes(old, new []Node) []NodeDiff {
 	var out []NodeDiff
 	for len(old) > 0 || len(new) > 0 {
 		switch {
-		case len(new) == 0 || len(old) > 0 && old[0].ID < new[0].ID:
+		case len(new) == 0 || (len(old) > 0 && old[0].ID < new[0].ID):
 			out = append(out, NodeDiff{Old: &old[0]})
 			old = old[1:]
 		case len(old) == 0 || new[0].ID < old[0].ID:

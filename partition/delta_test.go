@@ -22,7 +22,8 @@ func randomNext(t *rapid.T, m *Map) *Map {
 		if rapid.Bool().Draw(t, "changes") {
 			c := &next.Partitions[i]
 			c.Epoch++
-			c.Learners, c.Replicas = c.Replicas[:1:1], c.Replicas[1:]
+			c.Learners = c.Replicas[:1:1]
+			c.Replicas = c.Replicas[1:]
 			c.Primary = ""
 		}
 	}
@@ -146,7 +147,8 @@ func TestDeltaDoesNotRetainMap(t *testing.T) {
 		return NewDelta(old, next), weak.Make(next)
 	}()
 	for range 20 {
-		if runtime.GC(); whole.Value() == nil {
+		runtime.GC()
+		if whole.Value() == nil {
 			break
 		}
 	}

@@ -28,7 +28,7 @@ func TestLevelRangeIsChecked(t *testing.T) {
 		"a peer of a withdrawn level":          {LevelRange{Highest: 1, Cluster: LevelMark{1, "0.2.0"}}, FirstLevel, "withdrawn"},
 		"the real level in place of the trial": {LevelRange{Highest: TrialLevel, Cluster: LevelMark{TrialLevel, "7.0.0"}}, FirstLevel, `"7.0.0"`},
 	} {
-		if err := test.theirs.Check(test.cluster); (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
+		if err := test.theirs.Check(test.cluster); (err == nil) != (test.want == "") || (err != nil && !strings.Contains(err.Error(), test.want)) {
 			t.Errorf("%s: got %v, want %q", name, err, test.want)
 		}
 	}

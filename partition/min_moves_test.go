@@ -7,7 +7,8 @@ package partition
 func fewestMoves(m *Map) int {
 	p := newPlan(m, PlanOptions{})
 	g := &flow{}
-	source, sink := g.node(), g.node()
+	source := g.node()
+	sink := g.node()
 	nodes := make([]int, len(p.nodes))
 	mandatory := 0
 	for i := range p.nodes {
@@ -75,12 +76,15 @@ func (g *flow) edge(from, to, room, cost int) {
 // minimumCost sends the maximum flow by successive shortest paths and returns its cost.
 func (g *flow) minimumCost(source, sink int) (total int) {
 	for {
-		distance, by := make([]int, len(g.out)), make([]int, len(g.out))
+		distance := make([]int, len(g.out))
+		by := make([]int, len(g.out))
 		for i := range distance {
-			distance[i], by[i] = 1<<30, -1
+			distance[i] = 1 << 30
+			by[i] = -1
 		}
 		distance[source] = 0
-		queue, queued := []int{source}, map[int]bool{}
+		queue := []int{source}
+		queued := map[int]bool{}
 		for len(queue) > 0 {
 			n := queue[0]
 			queue = queue[1:]
@@ -88,7 +92,8 @@ func (g *flow) minimumCost(source, sink int) (total int) {
 			for _, e := range g.out[n] {
 				to := g.edges[e].to
 				if d := distance[n] + g.edges[e].cost; g.edges[e].capacity > 0 && d < distance[to] {
-					distance[to], by[to] = d, e
+					distance[to] = d
+					by[to] = e
 					if !queued[to] {
 						queued[to] = true
 						queue = append(queue, to)

@@ -21,7 +21,7 @@ const MaxNameSize = 255
 // used in URLs, lists and messages.
 func (n NodeID) IsValid() bool {
 	return n != "" && len(n) <= MaxNameSize && !strings.ContainsFunc(string(n), func(r rune) bool {
-		return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '.' || r == '_' || r == '-')
+		return !((r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '.' || r == '_' || r == '-')
 	})
 }
 
@@ -81,9 +81,9 @@ func (n *Node) Clone() *Node {
 
 // Equal reports whether two nodes are the same in every field.
 func (n *Node) Equal(o *Node) bool {
-	return n == o || n.ID == o.ID && n.Store == o.Store && n.Incarnation() == o.Incarnation() && n.Zone == o.Zone &&
+	return n == o || (n.ID == o.ID && n.Store == o.Store && n.Incarnation() == o.Incarnation() && n.Zone == o.Zone &&
 		n.HTTPAddr == o.HTTPAddr && n.PeerAddr == o.PeerAddr && n.Weight == o.Weight && n.Membership == o.Membership && maps.Equal(n.Services, o.Services) &&
-		n.HighestLevel == o.HighestLevel && n.Trial == o.Trial && n.MetadataRevision == o.MetadataRevision && maps.Equal(n.Metadata, o.Metadata)
+		n.HighestLevel == o.HighestLevel && n.Trial == o.Trial && n.MetadataRevision == o.MetadataRevision && maps.Equal(n.Metadata, o.Metadata))
 }
 
 // IncarnationID is the random number that one incarnation of a node draws. It tells apart
@@ -143,7 +143,7 @@ func (s *Incarnation) UnmarshalText(text []byte) error {
 // store, has replaced s. It is false if s has the higher number: then the map does not show
 // the registration of s yet.
 func (s Incarnation) SupersededBy(current Incarnation) bool {
-	return s.Number < current.Number || s.Number == current.Number && s.ID != current.ID
+	return s.Number < current.Number || (s.Number == current.Number && s.ID != current.ID)
 }
 
 // Incarnation returns the incarnation that the map names for the node.
@@ -186,7 +186,7 @@ func (n *Node) SameAddress(o *Node) bool {
 //     was removed.
 func IsSuperseded(old, next *Map, self *Node) bool {
 	after, known := next.Node(self.ID)
-	if !known || next.Version <= old.Version || after.Store == self.Store && !self.Incarnation().SupersededBy(after.Incarnation()) {
+	if !known || next.Version <= old.Version || (after.Store == self.Store && !self.Incarnation().SupersededBy(after.Incarnation())) {
 		return false
 	}
 	before, known := old.Node(self.ID)

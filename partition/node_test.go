@@ -21,7 +21,7 @@ func TestValidateMetadata(t *testing.T) {
 		"an invalid value":  {map[string]string{"k": "\xff"}, `"k": want`},
 	} {
 		err := ValidateMetadata(test.metadata)
-		if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
+		if (err == nil) != (test.want == "") || (err != nil && !strings.Contains(err.Error(), test.want)) {
 			t.Errorf("%s: got %v, want %q", name, err, test.want)
 		}
 	}

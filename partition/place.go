@@ -99,7 +99,10 @@ func newPlacer(nodes []Node, s Settings) *placer {
 	p := &placer{nodes: slices.Clone(nodes), factor: s.ReplicationFactor, total: s.Partitions}
 	slices.SortFunc(p.nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
 	n := len(p.nodes)
-	p.weights, p.zone, p.quota, p.isChosen = make([]int, n), make([]int, n), make([]int, n), make([]bool, n)
+	p.weights = make([]int, n)
+	p.zone = make([]int, n)
+	p.quota = make([]int, n)
+	p.isChosen = make([]bool, n)
 	p.sharedPartitions = make([][]int, n)
 	numbers := map[string]int{}
 	var sizes []int
@@ -115,7 +118,8 @@ func newPlacer(nodes []Node, s Settings) *placer {
 		p.zone[i] = z
 		sizes[z]++
 	}
-	p.zoneQuota, p.inZone = make([]int, len(sizes)), make([]int, len(sizes))
+	p.zoneQuota = make([]int, len(sizes))
+	p.inZone = make([]int, len(sizes))
 	p.zoneLimit = smallestZoneLimit(sizes, p.factor)
 	return p
 }
@@ -179,7 +183,8 @@ func (p *placer) choose(i int) {
 // leastShared returns the allowed node that shares the fewest partitions with the nodes
 // chosen so far. Among equals it returns the node with the highest quota.
 func (p *placer) leastShared(allowed func(i int) bool) int {
-	best, bestScore := noNode, 0
+	best := noNode
+	bestScore := 0
 	for i, q := range p.quota {
 		if q == 0 || p.isChosen[i] || !allowed(i) {
 			continue
@@ -188,8 +193,9 @@ func (p *placer) leastShared(allowed func(i int) bool) int {
 		for _, j := range p.chosen {
 			score += p.sharedPartitions[i][j]
 		}
-		if best == noNode || score < bestScore || score == bestScore && q > p.quota[best] {
-			best, bestScore = i, score
+		if best == noNode || score < bestScore || (score == bestScore && q > p.quota[best]) {
+			best = i
+			bestScore = score
 		}
 	}
 	return best

@@ -10,11 +10,13 @@ import (
 // countReplicas counts the replicas and primaries of each node. inZone is the maximum
 // number of a partition's replicas in one zone.
 func countReplicas(nodes []Node, list []Configuration) (replicas, primaries map[NodeID]int, inZone int) {
-	replicas, primaries = map[NodeID]int{}, map[NodeID]int{}
+	replicas = map[NodeID]int{}
+	primaries = map[NodeID]int{}
 	zones := map[NodeID]string{}
 	for _, n := range nodes {
 		zones[n.ID] = n.Zone
-		replicas[n.ID], primaries[n.ID] = 0, 0
+		replicas[n.ID] = 0
+		primaries[n.ID] = 0
 	}
 	for _, c := range list {
 		primaries[c.Primary]++

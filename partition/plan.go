@@ -118,7 +118,9 @@ func newPlan(m *Map, o PlanOptions) *plan {
 		full := o.IsFull != nil && o.IsFull(n.ID)
 		mayLead := !full && (o.IsLive == nil || o.IsLive(n.ID))
 		accepts := mayLead && (o.HasNoRoom == nil || !o.HasNoRoom(n.ID))
-		p.mayLead, p.accepts, p.full = append(p.mayLead, mayLead), append(p.accepts, accepts), append(p.full, full)
+		p.mayLead = append(p.mayLead, mayLead)
+		p.accepts = append(p.accepts, accepts)
+		p.full = append(p.full, full)
 		avoid := o.ShouldAvoid != nil && o.ShouldAvoid(n.ID)
 		if accepts && avoid {
 			p.avoided = append(p.avoided, len(p.nodes)-1)
@@ -141,8 +143,11 @@ func (p *plan) setQuotas() {
 // ignores learners on full nodes, because they may never get in sync.
 func (p *plan) loadPlacement() {
 	total := len(p.m.Partitions)
-	p.current, p.planned, p.pinned = make([][]int, total), make([][]int, total), make([]bool, total)
-	p.hosted, p.replicaCount = make([][]ID, len(p.nodes)), make([]int, len(p.nodes))
+	p.current = make([][]int, total)
+	p.planned = make([][]int, total)
+	p.pinned = make([]bool, total)
+	p.hosted = make([][]ID, len(p.nodes))
+	p.replicaCount = make([]int, len(p.nodes))
 	inProgress := map[ID]Move{}
 	for _, v := range p.m.Moves {
 		inProgress[v.Partition] = v
@@ -192,7 +197,7 @@ func (p *plan) canPlace(id ID, node, replaced int) bool {
 	if !p.accepts[node] || p.pinned[id] || slices.Contains(p.planned[id], node) {
 		return false
 	}
-	return replaced != noNode && p.zone[replaced] == p.zone[node] || p.countInZone(id, p.zone[node]) < p.zoneLimit
+	return (replaced != noNode && p.zone[replaced] == p.zone[node]) || p.countInZone(id, p.zone[node]) < p.zoneLimit
 }
 
 func (p *plan) addReplica(id ID, node int) {

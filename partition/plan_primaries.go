@@ -39,7 +39,8 @@ func (p *plan) balancePrimaries() []Move {
 	if !p.allMayLead || len(p.m.Moves) > 0 {
 		return nil
 	}
-	sets, current := make([][]int, len(p.planned)), make([]int, len(p.planned))
+	sets := make([][]int, len(p.planned))
+	current := make([]int, len(p.planned))
 	for i := range p.m.Partitions {
 		c := &p.m.Partitions[i]
 		current[i] = noNode

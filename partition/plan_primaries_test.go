@@ -20,7 +20,7 @@ func TestPlanRelievesFullNodes(t *testing.T) {
 	}
 	placeOn(m, 0, "n01", "n02")
 	for _, v := range Plan(m, PlanOptions{IsFull: full}) {
-		if v.Primary != "" && v.Partition == 0 || full(v.To) {
+		if (v.Primary != "" && v.Partition == 0) || full(v.To) {
 			t.Errorf("planned %v, but no replica of the partition is on a node with room", v)
 		}
 	}
@@ -90,7 +90,8 @@ func TestEveryHandoverImprovesBalance(t *testing.T) {
 			c := &m.Partitions[id]
 			c.Primary = c.Replicas[rapid.IntRange(0, len(c.Replicas)-1).Draw(t, "primary")].Node
 		}
-		moves, before := Plan(m, PlanOptions{}), primarySpread(m)
+		moves := Plan(m, PlanOptions{})
+		before := primarySpread(m)
 		for n := range len(moves) + 1 {
 			next := applyMoves(t, m, moves[:n])
 			if after := primarySpread(next); after > before {

@@ -22,7 +22,7 @@ func (p *plan) addMissing() {
 func (p *plan) addBeyondZoneLimit(id ID) bool {
 	isBetter := func(a, b int) bool {
 		order := cmp.Or(p.countInZone(id, p.zone[a])-p.countInZone(id, p.zone[b]), p.moveCost(id, a)-p.moveCost(id, b))
-		return order < 0 || order == 0 && p.hasMoreExcess(b, a)
+		return order < 0 || (order == 0 && p.hasMoreExcess(b, a))
 	}
 	best := noNode
 	for n := range p.nodes {
@@ -170,13 +170,15 @@ func (p *plan) balance() {
 // moveDirectly moves one replica to a node below its quota, from the node with the most
 // excess that has a suitable partition.
 func (p *plan) moveDirectly(to int) bool {
-	from, partition := noNode, ID(0)
+	from := noNode
+	partition := ID(0)
 	for n := range p.nodes {
-		if p.replicaCount[n] <= p.quota[n] || from != noNode && !p.hasMoreExcess(n, from) {
+		if p.replicaCount[n] <= p.quota[n] || (from != noNode && !p.hasMoreExcess(n, from)) {
 			continue
 		}
 		if id, ok := p.partitionToGive(n, to); ok {
-			from, partition = n, id
+			from = n
+			partition = id
 		}
 	}
 	if from == noNode {
@@ -194,7 +196,9 @@ func (p *plan) partitionToGive(from, to int) (id ID, ok bool) {
 		if !p.canPlace(candidate, to, from) {
 			continue
 		}
-		if id, ok = candidate, true; p.m.Partitions[candidate].Primary != p.nodes[from].ID {
+		id = candidate
+		ok = true
+		if p.m.Partitions[candidate].Primary != p.nodes[from].ID {
 			return id, true
 		}
 	}
@@ -309,7 +313,8 @@ func (s *pathSearch) expand(node int) {
 // a hop that earlier hops of the chain made impossible, and where the chain returns to a
 // node. The hops applied until then are valid on their own.
 func (s *pathSearch) applyChain(end int) bool {
-	p, moved := s.p, false
+	p := s.p
+	moved := false
 	seen := map[int]bool{}
 	for node := end; !seen[node]; {
 		seen[node] = true
@@ -317,7 +322,7 @@ func (s *pathSearch) applyChain(end int) bool {
 		if h.to == noNode {
 			return moved
 		}
-		if !p.canPlace(h.id, h.to, h.from) || h.from != noNode && !slices.Contains(p.planned[h.id], h.from) {
+		if !p.canPlace(h.id, h.to, h.from) || (h.from != noNode && !slices.Contains(p.planned[h.id], h.from)) {
 			return moved
 		}
 		if h.from != noNode {

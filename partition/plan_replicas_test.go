@@ -30,7 +30,7 @@ func TestAvoidedNodeGetsOnlyMissingReplicas(t *testing.T) {
 			placeOn(m, ID(id), c.on...)
 		}
 		moves := Plan(m, avoid)
-		if want := 3; c.to != "" && len(moves) != want || c.to == "" && len(moves) > 0 {
+		if want := 3; (c.to != "" && len(moves) != want) || (c.to == "" && len(moves) > 0) {
 			t.Errorf("%s: got %v, want a replica of each partition on %q", name, moves, c.to)
 		}
 		for _, v := range moves {
@@ -96,7 +96,8 @@ func TestMissingReplicaIsAddedToZoneAboveLimit(t *testing.T) {
 func TestPlansWithFullNodesConverge(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		factor, zones := rapid.IntRange(1, 4).Draw(t, "factor"), rapid.IntRange(1, 4).Draw(t, "zones")
+		factor := rapid.IntRange(1, 4).Draw(t, "factor")
+		zones := rapid.IntRange(1, 4).Draw(t, "zones")
 		names := make([]string, rapid.IntRange(factor, 9).Draw(t, "nodes"))
 		for i := range names {
 			names[i] = string(rune('a' + i%zones))
@@ -143,7 +144,8 @@ func applyPlansInSteps(t rapid.TB, m *Map, o PlanOptions) *Map {
 // placeOn places a partition on the nodes. The first node is its primary.
 func placeOn(m *Map, id ID, nodes ...NodeID) {
 	c := &m.Partitions[id]
-	c.Primary, c.Replicas = nodes[0], nil
+	c.Primary = nodes[0]
+	c.Replicas = nil
 	for _, name := range nodes {
 		n, _ := m.Node(name)
 		c.Replicas = append(c.Replicas, Replica{Node: name, Store: n.Store})
@@ -191,8 +193,10 @@ func TestPlanSkipsPinnedPartitions(t *testing.T) {
 	for name, wait := range map[string]func(m *Map, c *Configuration){
 		"without a primary": func(_ *Map, c *Configuration) { c.Primary = "" },
 		"without a replica": func(_ *Map, c *Configuration) {
-			c.Learners, c.Unavailable = c.Replicas, slices.Clone(c.Replicas[:1])
-			c.Primary, c.Replicas = "", nil
+			c.Learners = c.Replicas
+			c.Unavailable = slices.Clone(c.Replicas[:1])
+			c.Primary = ""
+			c.Replicas = nil
 		},
 		"moving": func(m *Map, c *Configuration) {
 			m.Moves = []Move{{Partition: c.ID, From: "n02", To: "n04", StartVersion: 1}}

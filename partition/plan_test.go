@@ -131,7 +131,8 @@ func checkBalanced(t rapid.TB, m *Map) {
 // replaced, and replicas are lost or become learners.
 func randomChanges(t *rapid.T, m *Map, zones int) *Map {
 	next := *m
-	next.Nodes, next.Partitions = slices.Clone(m.Nodes), slices.Clone(m.Partitions)
+	next.Nodes = slices.Clone(m.Nodes)
+	next.Partitions = slices.Clone(m.Partitions)
 	for i := range rapid.IntRange(0, 3).Draw(t, "joins") {
 		n := Node{
 			ID: NodeID(fmt.Sprintf("new%d", i)), Store: StoreID(1000 + i), IncarnationNumber: 1,
@@ -154,7 +155,7 @@ func randomChanges(t *rapid.T, m *Map, zones int) *Map {
 			n, _ := next.Node(r.Node)
 			// A replaced node usually has no in-sync replicas.
 			lost := rapid.IntRange(0, 9).Draw(t, "lost")
-			if len(c.Replicas) == 1 || n.Membership != Replaced && lost > 0 {
+			if len(c.Replicas) == 1 || (n.Membership != Replaced && lost > 0) {
 				continue
 			}
 			c.Replicas = slices.DeleteFunc(slices.Clone(c.Replicas), func(o Replica) bool { return o == r })

@@ -49,7 +49,8 @@ func (c SettingsChange) ApplyTo(s Settings) (Settings, error) {
 	next := s
 	setIfGiven(&next.ReplicationFactor, c.ReplicationFactor)
 	if c.MinInSync != nil {
-		next.MinInSync, next.FixedMinInSync = *c.MinInSync, *c.MinInSync != FollowMajority
+		next.MinInSync = *c.MinInSync
+		next.FixedMinInSync = *c.MinInSync != FollowMajority
 	}
 	if !next.FixedMinInSync {
 		next.MinInSync = Majority(max(1, next.ReplicationFactor))

@@ -86,7 +86,7 @@ func (v *validator) checkMoves() {
 		if _, placed := v.m.Partition(move.Partition); !placed {
 			v.addFault("move of %v: the partition is not placed", move.Partition)
 		}
-		if move.Primary == "" && move.From == "" && move.To == "" || move.StartVersion == 0 {
+		if (move.Primary == "" && move.From == "" && move.To == "") || move.StartVersion == 0 {
 			v.addFault("move of %v: want a node and a start version", move.Partition)
 		}
 	}

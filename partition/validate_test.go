@@ -18,16 +18,23 @@ func TestValidateFindsEveryFault(t *testing.T) {
 		{"as placed", func(*Map, *Configuration) {}, ""},
 		{"without a primary", func(_ *Map, c *Configuration) { c.Primary = "" }, ""},
 		{"last in-sync replica lost", func(_ *Map, c *Configuration) {
-			c.Primary, c.Replicas, c.Unavailable = "", nil, []Replica{{"n01", 5}}
+			c.Primary = ""
+			c.Replicas = nil
+			c.Unavailable = []Replica{{"n01", 5}}
 			c.Learners = []Replica{r(1), r(2), r(3)}
 			c.Eligible = []Replica{r(2)}
 		}, ""},
 		{"below min-in-sync", func(_ *Map, c *Configuration) {
-			c.Primary, c.Replicas, c.Learners, c.Eligible = "n01", []Replica{r(1)}, []Replica{r(2), r(3)}, []Replica{r(3)}
+			c.Primary = "n01"
+			c.Replicas = []Replica{r(1)}
+			c.Learners = []Replica{r(2), r(3)}
+			c.Eligible = []Replica{r(3)}
 		}, ""},
 		{"primary without a replica", func(_ *Map, c *Configuration) { c.Primary = "n09" }, "is not in sync"},
 		{"primary is a learner", func(_ *Map, c *Configuration) {
-			c.Primary, c.Replicas, c.Learners = "n03", []Replica{r(1), r(2)}, []Replica{r(3)}
+			c.Primary = "n03"
+			c.Replicas = []Replica{r(1), r(2)}
+			c.Learners = []Replica{r(3)}
 		}, "is not in sync"},
 		{"in sync and learner", func(_ *Map, c *Configuration) { c.Learners = []Replica{r(2)} }, "node \"n02\" is both a learner and in sync"},
 		{"not sorted", func(_ *Map, c *Configuration) { slices.Reverse(c.Replicas) }, "not sorted"},
@@ -40,10 +47,15 @@ func TestValidateFindsEveryFault(t *testing.T) {
 			c.Primary = ""
 		}, "without a store"},
 		{"eligible but not a learner", func(_ *Map, c *Configuration) {
-			c.Primary, c.Replicas, c.Eligible = "n01", []Replica{r(1)}, []Replica{r(2)}
+			c.Primary = "n01"
+			c.Replicas = []Replica{r(1)}
+			c.Eligible = []Replica{r(2)}
 		}, "is not a learner"},
 		{"eligible at min-in-sync", func(_ *Map, c *Configuration) {
-			c.Primary, c.Replicas, c.Learners, c.Eligible = "n01", []Replica{r(1), r(2)}, []Replica{r(3)}, []Replica{r(3)}
+			c.Primary = "n01"
+			c.Replicas = []Replica{r(1), r(2)}
+			c.Learners = []Replica{r(3)}
+			c.Eligible = []Replica{r(3)}
 		}, "want fewer than min-in-sync"},
 		{"unavailable beside in sync", func(_ *Map, c *Configuration) { c.Unavailable = []Replica{{"n04", 5}} }, "both unavailable and in-sync"},
 		{"epoch zero", func(_ *Map, c *Configuration) { c.Epoch = 0 }, "must be set"},
@@ -60,7 +72,8 @@ func TestValidateFindsEveryFault(t *testing.T) {
 			t.Parallel()
 			m := placedMap(t, nodesIn("", "", "", ""), settings(2, 3))
 			c := &m.Partitions[0]
-			c.Primary, c.Replicas = "n01", []Replica{r(1), r(2), r(3)}
+			c.Primary = "n01"
+			c.Replicas = []Replica{r(1), r(2), r(3)}
 			test.spoil(m, c)
 			err := m.Validate()
 			switch {
@@ -76,7 +89,8 @@ func TestValidateFindsEveryFault(t *testing.T) {
 func TestValidateReportsAllFaults(t *testing.T) {
 	t.Parallel()
 	m := placedMap(t, nodesIn("", "", ""), settings(2, 3))
-	m.Partitions[0].Epoch, m.Partitions[1].Primary = 0, "n09"
+	m.Partitions[0].Epoch = 0
+	m.Partitions[1].Primary = "n09"
 	err := m.Validate()
 	if err == nil || !strings.Contains(err.Error(), "partition-0") || !strings.Contains(err.Error(), "partition-1") {
 		t.Errorf("got %v, want faults of both partitions", err)

@@ -43,7 +43,9 @@ func (t *callTable) add(done func([]byte, error), deadline int64, offset uint64)
 		t.slots = append(t.slots, call{})
 	}
 	c := &t.slots[slot]
-	c.done, c.deadline, c.offset = done, deadline, offset
+	c.done = done
+	c.deadline = deadline
+	c.offset = offset
 	t.count++
 	t.earliest = min(t.earliest, deadline)
 	return uint64(c.generation)<<slotBits | uint64(slot), true
@@ -67,7 +69,8 @@ func (t *callTable) release(slot int) {
 	c := &t.slots[slot]
 	c.done = nil
 	c.generation++
-	c.nextFree, t.firstFree = t.firstFree, int32(slot)+1
+	c.nextFree = t.firstFree
+	t.firstFree = int32(slot) + 1
 	t.count--
 }
 

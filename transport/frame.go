@@ -77,7 +77,8 @@ func (f *frameReader) next() (k kind, id uint64, body []byte, err error) {
 	}
 	length := int(binary.LittleEndian.Uint32(header[4:]))
 	word := binary.LittleEndian.Uint64(header[8:])
-	k, id = kind(word>>idBits), word&idMask
+	k = kind(word >> idBits)
+	id = word & idMask
 	if k == 0 || k > lastKind {
 		return 0, 0, nil, fmt.Errorf("%w: frame of unknown kind %d", ErrProtocol, k)
 	}
@@ -140,14 +141,17 @@ func (f *frameReader) makeRoom(n int) {
 		f.resize(min(2*held, max(n, minBufferSize)))
 	case f.start > 0 && (held == 0 || f.start+n > len(f.buf) || f.end == len(f.buf)):
 		copy(f.buf, f.buf[f.start:f.end])
-		f.start, f.end = 0, held
+		f.start = 0
+		f.end = held
 	}
 }
 
 func (f *frameReader) resize(size int) {
 	buf := make([]byte, size)
 	f.end = copy(buf, f.buf[f.start:f.end])
-	f.start, f.buf, f.underused = 0, buf, 0
+	f.start = 0
+	f.buf = buf
+	f.underused = 0
 }
 
 // unexpectedEOF returns io.ErrUnexpectedEOF for io.EOF, and other errors unchanged.
@@ -174,11 +178,12 @@ func (f *frameReader) startLarge(id uint64, body []byte) error {
 		return fmt.Errorf("%w: malformed announcement of a large message, %d bytes", ErrProtocol, len(body))
 	}
 	a := &f.largeMessages[body[0]]
-	k, size := kind(body[1]), int(binary.LittleEndian.Uint32(body[2:]))
+	k := kind(body[1])
+	size := int(binary.LittleEndian.Uint32(body[2:]))
 	switch {
 	case a.size > 0:
 		return fmt.Errorf("%w: a large message starts before the previous one has ended", ErrProtocol)
-	case k != messageFrame && k != requestFrame && k != replyFrame || size <= pieceBytes:
+	case (k != messageFrame && k != requestFrame && k != replyFrame) || size <= pieceBytes:
 		return fmt.Errorf("%w: a message of kind %d and %d bytes must not come in pieces", ErrProtocol, k, size)
 	case size > f.maxBody:
 		return fmt.Errorf("%w: message of %d bytes, the limit is %d", ErrProtocol, size, f.maxBody)
@@ -205,7 +210,8 @@ func (f *frameReader) readPiece(header [headerSize]byte, length int) (k kind, id
 	f.start += n
 	for n < length {
 		read, err := f.r.Read(room[n:])
-		if n += read; err != nil && n < length {
+		n += read
+		if err != nil && n < length {
 			return 0, 0, nil, unexpectedEOF(err)
 		}
 	}
@@ -217,7 +223,9 @@ func (f *frameReader) readPiece(header [headerSize]byte, length int) (k kind, id
 	if a.body = a.body[:len(a.body)+length]; len(a.body) < a.size {
 		return pieceFrame, 0, nil, nil
 	}
-	k, id, body = a.kind, a.id, a.body
+	k = a.kind
+	id = a.id
+	body = a.body
 	*a = assembly{}
 	f.openLarge--
 	return k, id, body, nil

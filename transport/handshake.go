@@ -116,6 +116,7 @@ func newVerifiedConn(o *Options, nc, raw net.Conn, secured *certs.Conn, in *fram
 		closed: make(chan struct{}), wake: make(chan struct{}, 1), calls: newCallTable(),
 	}
 	c.outputQueued.L = &c.mu
-	in.r, in.maxBody = c, o.MaxMessage
+	in.r = c
+	in.maxBody = o.MaxMessage
 	return c, nil
 }

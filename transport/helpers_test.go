@@ -37,11 +37,17 @@ func (r *recorder) record(change func()) {
 }
 
 func (r *recorder) Up(c Conn) {
-	r.record(func() { r.conn, r.events = c, append(r.events, "up") })
+	r.record(func() {
+		r.conn = c
+		r.events = append(r.events, "up")
+	})
 }
 
 func (r *recorder) Down(_ Conn, err error) {
-	r.record(func() { r.downs, r.events = append(r.downs, err), append(r.events, "down") })
+	r.record(func() {
+		r.downs = append(r.downs, err)
+		r.events = append(r.events, "down")
+	})
 }
 
 func (r *recorder) Message(c Conn, body []byte) {
@@ -166,7 +172,8 @@ func (p *connPair) listen(o Options) {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	p.listener, p.addr = l, l.Addr()
+	p.listener = l
+	p.addr = l.Addr()
 	p.t.Cleanup(func() { _ = l.Close() })
 }
 

@@ -40,7 +40,8 @@ func (l *Limiter) Release(source string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.used--
-	if l.of[source]--; l.of[source] == 0 {
+	l.of[source]--
+	if l.of[source] == 0 {
 		delete(l.of, source)
 	}
 }

@@ -114,7 +114,8 @@ func TestSourceNetwork(t *testing.T) {
 func TestSlowFrameTimesOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m, r := memnet.New(), newRecorder()
+		m := memnet.New()
+		r := newRecorder()
 		got := make(chan int, 1)
 		r.onMessage = func(_ Conn, body []byte) { got <- len(body) }
 		const idle = 10 * time.Second

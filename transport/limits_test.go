@@ -30,7 +30,8 @@ func TestSendBufferPerPriority(t *testing.T) {
 					if errors.Is(err, ErrBacklog) {
 						return true
 					}
-					if sent++; err != nil || sent > 10_000 {
+					sent++
+					if err != nil || sent > 10_000 {
 						t.Fatalf("priority %d: got %v after %d messages, want ErrBacklog", priority, err, sent)
 					}
 				}

@@ -72,7 +72,8 @@ func (l *link) serveUntilReplaced(ctx context.Context, c *conn) (next *conn) {
 		l.err.Store(&err)
 		l.current.CompareAndSwap(c, nil) // another connection may have replaced this one
 	}
-	renew, ended := make(chan struct{}, 1), make(chan struct{})
+	renew := make(chan struct{}, 1)
+	ended := make(chan struct{})
 	if c.secured != nil {
 		c.onRenew = func() { signal(renew) }
 	}

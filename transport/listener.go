@@ -35,7 +35,8 @@ func newListener(nl net.Listener, o Options) *listener {
 	l := &listener{options: o.withDefaults(), nl: nl, withoutTLS: rate.Sometimes{First: 10, Interval: time.Minute}}
 	l.atLimit.Interval = time.Minute
 	total := min(l.options.MaxConns, OpenFileLimit()/4) // the other files are for clients and data
-	l.byAddress, l.byPeer = NewLimiter(total, total), NewLimiter(2*total, l.options.MaxConnsPerPeer)
+	l.byAddress = NewLimiter(total, total)
+	l.byPeer = NewLimiter(2*total, l.options.MaxConnsPerPeer)
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.wg.Go(l.accept)
 	return l

@@ -108,7 +108,7 @@ func CheckExposure(certificates *certs.Store, insecure bool, addrs ...string) er
 func IsLoopback(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.Unmap().IsLoopback()
+	return host == "localhost" || (err == nil && ip.Unmap().IsLoopback())
 }
 
 // ReachesOtherMachines reports whether the addresses of a network are those of machines. Networks

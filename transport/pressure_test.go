@@ -165,7 +165,8 @@ func TestSilentPeerIsDisconnected(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := &connPair{t: t, serverSide: newRecorder(), clientSide: newRecorder(), addr: "server:0"}
 				m := memnet.New()
-				p.server, p.client = New(m.Host("server")), New(m.Host("client"))
+				p.server = New(m.Host("server"))
+				p.client = New(m.Host("client"))
 				p.connect(Options{}, Options{})
 
 				// an idle connection stays up
@@ -207,7 +208,8 @@ func TestStalledWriteDisconnects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &connPair{t: t, serverSide: newRecorder(), clientSide: newRecorder(), addr: "server:0"}
 		m := memnet.New()
-		p.server, p.client = New(m.Host("server")), New(m.Host("client"))
+		p.server = New(m.Host("server"))
+		p.client = New(m.Host("client"))
 		p.connect(Options{}, Options{})
 		m.Throttle("client", "server", 1) // the peer sends pings but accepts almost nothing
 		if err := p.link.Send(make([]byte, 4*memnet.Window)); err != nil {
@@ -228,7 +230,8 @@ func TestDelayedCallSucceeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &connPair{t: t, serverSide: newRecorder(), clientSide: newRecorder(), addr: "server:0"}
 		m := memnet.New()
-		p.server, p.client = New(m.Host("server")), New(m.Host("client"))
+		p.server = New(m.Host("server"))
+		p.client = New(m.Host("client"))
 		m.Delay("client", "server", 300*time.Millisecond)
 		m.Delay("server", "client", 200*time.Millisecond)
 		p.connect(Options{}, Options{})
@@ -262,7 +265,8 @@ func TestPriorities(t *testing.T) {
 				body = make([]byte, large)
 			}
 			for n := range count {
-				body[0], body[1] = byte(priority), byte(n)
+				body[0] = byte(priority)
+				body[1] = byte(n)
 				if err := p.link.SendPriority(priority, body); err != nil {
 					t.Fatal(err)
 				}
@@ -279,7 +283,7 @@ func TestPriorities(t *testing.T) {
 			before[m[0]] = next[PriorityNormal]
 		}
 		// Messages that the sockets hold cannot be passed.
-		if before[PriorityUrgent] > count/2 || before[PriorityHigh] == count && before[PriorityUrgent] == count {
+		if before[PriorityUrgent] > count/2 || (before[PriorityHigh] == count && before[PriorityUrgent] == count) {
 			t.Errorf("got %d and %d of %d normal messages before the last high and urgent one, want fewer", before[PriorityHigh], before[PriorityUrgent], count)
 		}
 	})

@@ -99,8 +99,9 @@ func (c *conn) enqueue(priority Priority, k kind, id uint64, body []byte, shared
 func (c *conn) handleRequest(id uint64, body []byte) error {
 	cost := int64(requestOverhead + len(body))
 	c.mu.Lock()
-	backlog, held := c.backlog(), c.requestBytes.Load()
-	isRejected := backlog > c.options.SendBuffer || held > 0 && held+cost > int64(c.options.RequestBuffer)
+	backlog := c.backlog()
+	held := c.requestBytes.Load()
+	isRejected := backlog > c.options.SendBuffer || (held > 0 && held+cost > int64(c.options.RequestBuffer))
 	if isRejected {
 		c.enqueue(PriorityNormal, rejectedFrame, id, nil)
 	}
@@ -208,7 +209,8 @@ func (c *conn) addChecksums() {
 // the progress after each.
 func (c *conn) writeBatch(batch net.Buffers) error {
 	for len(batch) > 0 {
-		n, size := 1, len(batch[0])
+		n := 1
+		size := len(batch[0])
 		for c.nc == c.raw && n < len(batch) && size+len(batch[n]) <= maxWriteSize {
 			size += len(batch[n])
 			n++
@@ -310,7 +312,8 @@ func (q *queue) takeBatch(priority Priority, batch net.Buffers, limit int) net.B
 	for ; n < len(q.items); n++ {
 		c := &q.items[n]
 		if c.large != nil {
-			if batch = q.takePieces(priority, c.large, batch, limit); c.large.remaining > 0 {
+			batch = q.takePieces(priority, c.large, batch, limit)
+			if c.large.remaining > 0 {
 				break
 			}
 			continue
@@ -341,7 +344,9 @@ func (q *queue) finishBatch() {
 		q.inFlight[i] = nil
 	}
 	clear(q.pieces)
-	q.inFlight, q.pieces, q.writing = q.inFlight[:0], q.pieces[:0], 0
+	q.inFlight = q.inFlight[:0]
+	q.pieces = q.pieces[:0]
+	q.writing = 0
 }
 
 // recycle returns the buffer if it should be reused. A large buffer that was mostly empty
@@ -351,7 +356,8 @@ func (q *queue) recycle(b []byte) []byte {
 		q.underused = 0
 		return b
 	}
-	if q.underused++; q.underused < shrinkAfter {
+	q.underused++
+	if q.underused < shrinkAfter {
 		return b
 	}
 	q.underused = 0

@@ -15,7 +15,8 @@ import (
 func newSyncPair(t *testing.T) (*connPair, *memnet.Network) {
 	m := memnet.New()
 	p := &connPair{t: t, serverSide: newRecorder(), clientSide: newRecorder(), addr: "server:0"}
-	p.server, p.client = New(m.Host("server")), New(m.Host("client"))
+	p.server = New(m.Host("server"))
+	p.client = New(m.Host("client"))
 	return p, m
 }
 

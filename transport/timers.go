@@ -45,7 +45,8 @@ const (
 func (c *conn) retire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.retiredAt, c.nextCheck = c.now(), 0
+	c.retiredAt = c.now()
+	c.nextCheck = 0
 	signal(c.wake)
 }
 
@@ -56,7 +57,7 @@ func (c *conn) checkRetired(now int64) (next int64) {
 		return never
 	}
 	isUsed := c.calls.count > 0 || c.requestBytes.Load() > 0 || c.writing || c.queuedBytes() > 0
-	if age := time.Duration(now - c.retiredAt); age >= minRetirement && !isUsed || age >= maxRetirement {
+	if age := time.Duration(now - c.retiredAt); (age >= minRetirement && !isUsed) || age >= maxRetirement {
 		c.close()
 	}
 	return now + int64(minRetirement/4)
@@ -65,7 +66,8 @@ func (c *conn) checkRetired(now int64) (next int64) {
 // checkTimers handles all timeouts that are due and returns the time of the next check.
 func (c *conn) checkTimers(now int64) (expired []func([]byte, error), next int64, err error) {
 	idle := int64(c.options.IdleTimeout)
-	lastRead, lastWrite := c.lastRead.Load(), c.lastWrite.Load()
+	lastRead := c.lastRead.Load()
+	lastWrite := c.lastWrite.Load()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	expired = c.calls.expire(now)

@@ -49,7 +49,8 @@ func TestCallsInBothDirections(t *testing.T) {
 			held := slices.Clone(body)
 			go reply(held)
 		}
-		p.serverSide.onRequest, p.clientSide.onRequest = answer, answer
+		p.serverSide.onRequest = answer
+		p.clientSide.onRequest = answer
 		p.connect(Options{}, Options{})
 		var wg sync.WaitGroup
 		for i := range 8 {

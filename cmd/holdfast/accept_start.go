@@ -71,7 +71,8 @@ func (c *acceptStartCommand) acceptAll(ctx context.Context, t *terminal) error {
 	results := []coordinator.AdminResult{}
 	for _, start := range starts {
 		var done coordinator.AdminResult
-		node, body := string(start.Node), map[string]string{"store_id": start.Store.String()}
+		node := string(start.Node)
+		body := map[string]string{"store_id": start.Store.String()}
 		if err := c.forPart(node).apply(ctx, nodePath(node, "accept-start"), body, &done); err != nil {
 			return fmt.Errorf("stopped after %s: %w", plural(len(results), "node", "nodes"), err)
 		}

@@ -156,7 +156,7 @@ func (f serverFlags) firstAnswer(ctx context.Context, request func(ctx context.C
 		switch isAnswer := errors.As(err, &p); {
 		case isAnswer && refusesRequest(p.Status):
 			return usageError(p)
-		case err == nil || isAnswer && p.Status != http.StatusServiceUnavailable:
+		case err == nil || (isAnswer && p.Status != http.StatusServiceUnavailable):
 			return err
 		}
 		errs = append(errs, err)

@@ -18,7 +18,8 @@ import (
 // ready, fail or hang, and leaves time for the others.
 func TestFirstAnswerSkipsServersThatDoNotAnswer(t *testing.T) {
 	t.Parallel()
-	notReady, refused := &problem{Status: http.StatusServiceUnavailable}, &problem{Status: http.StatusConflict}
+	notReady := &problem{Status: http.StatusServiceUnavailable}
+	refused := &problem{Status: http.StatusConflict}
 	broken := errors.New("connection refused")
 	hangs := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 	answers := func(err error) func(context.Context) error {

@@ -123,7 +123,7 @@ func (a *adminRequest) sendOnce(ctx context.Context, server string, body []byte,
 	}
 	resp, err := credentialsOf(ctx).do(req)
 	var dial *net.OpError
-	if errors.As(err, &dial) && dial.Op == "dial" || errors.Is(err, client.ErrTokenNotSent) || errors.Is(err, certs.ErrWrongServer) {
+	if (errors.As(err, &dial) && dial.Op == "dial") || errors.Is(err, client.ErrTokenNotSent) || errors.Is(err, certs.ErrWrongServer) {
 		return fmt.Errorf("%w: %w", errNotSent, err)
 	}
 	if err != nil {
@@ -147,7 +147,8 @@ func refusesRequest(status int) bool {
 // classify records the outcome of an attempt. done says that it is the outcome of the command.
 func (a *adminRequest) classify(err error) (done bool, result error) {
 	var p *problem
-	if a.lastErr = err; !errors.As(err, &p) {
+	a.lastErr = err
+	if !errors.As(err, &p) {
 		if err != nil && !errors.Is(err, errNotSent) {
 			a.unknownErr = err
 		}

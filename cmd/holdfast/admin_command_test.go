@@ -208,7 +208,8 @@ func TestDrainWaitsUntilNodeIsEmpty(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				s := newFakeCoordinator(t, c.nodes, applied)
-				begin, timeout := time.Now(), "1s"
+				begin := time.Now()
+				timeout := "1s"
 				if c.code != exitOutcomeUnknown { // it ends by itself
 					timeout = "30s"
 				}

@@ -121,7 +121,9 @@ func (s *httpSource) Describe(ctx context.Context) (c backup.Cluster, err error)
 			var cluster mapjson.Cluster
 			c = backup.Cluster{}
 			err := cmp.Or(getJSON(ctx, server+"/v1/access-table", &c.Access), getJSON(ctx, server+"/v1/cluster", &cluster))
-			c.ID, c.Level, c.Restore = cluster.ID, cluster.Level, cluster.Restore
+			c.ID = cluster.ID
+			c.Level = cluster.Level
+			c.Restore = cluster.Restore
 			return err
 		})
 		if exitCodeOf(err) != exitNotApplied || sleep(ctx, pollInterval) != nil {
@@ -146,7 +148,7 @@ func (s *httpSource) Capture(ctx context.Context, o backup.CaptureOptions, write
 		if err == nil {
 			err = decodeResponse(resp, &reply)
 		}
-		if p, isProblem := errors.AsType[*problem](err); isProblem && p.Code != "" && (refusesRequest(p.Status) || p.Status == http.StatusNotFound && resp.Header.Get(nodeHeader) != "") {
+		if p, isProblem := errors.AsType[*problem](err); isProblem && p.Code != "" && (refusesRequest(p.Status) || (p.Status == http.StatusNotFound && resp.Header.Get(nodeHeader) != "")) {
 			return nil, fmt.Errorf("%w: %w", backup.ErrRefused, err)
 		}
 		if err != nil {

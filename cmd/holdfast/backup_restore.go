@@ -41,7 +41,8 @@ func (c *backupRestoreCommand) validate() error {
 
 // Run restores a backup, or a prefix of it.
 func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
-	began, r := time.Now(), c.repository()
+	began := time.Now()
+	r := c.repository()
 	if err := c.validate(); err != nil {
 		return usageError(err)
 	}
@@ -82,7 +83,8 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, server *cli
 
 func (c *backupRestoreCommand) restoreAll(ctx context.Context, t *terminal, job *restore.Restore, cluster *mapjson.Cluster) (backup.Totals, error) {
 	m := job.Manifest
-	names, lacksRights := accessNamesOf(&m.Access), false
+	names := accessNamesOf(&m.Access)
+	lacksRights := false
 	switch {
 	case names.isEmpty():
 	case !c.Access:
@@ -115,7 +117,8 @@ func (c *backupRestoreCommand) restoreAll(ctx context.Context, t *terminal, job 
 // newRestore returns the restore of a backup into the cluster of the servers.
 func (f serverFlags) newRestore(ctx context.Context, r backup.Repository, m *backup.Manifest) *restore.Restore {
 	config := f.clientConfig(ctx)
-	config.RoundRobin, config.FailFast = true, false
+	config.RoundRobin = true
+	config.FailFast = false
 	return &restore.Restore{Repository: r, Manifest: m, Client: config, Step: f.sendRestoreStep}
 }
 
@@ -169,7 +172,8 @@ func (c *backupRestoreCommand) restoreAccess(ctx context.Context, t *terminal, t
 		body := map[string]any{"id": k.ID, "role": k.Role, "secret_sha256": k.Secret}
 		if k.ExpiresAt != access.Never {
 			left := time.Until(time.UnixMilli(int64(k.ExpiresAt))).Truncate(time.Second)
-			if body["ttl"] = left.String(); left <= 0 {
+			body["ttl"] = left.String()
+			if left <= 0 {
 				continue
 			}
 		}

@@ -46,7 +46,8 @@ func (c *backupVerifyCommand) Run(ctx context.Context, t *terminal) error {
 }
 
 func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name string) error {
-	began, r := time.Now(), c.repository()
+	began := time.Now()
+	r := c.repository()
 	m, err := r.Open(ctx, name)
 	if err != nil {
 		return backupError(err)
@@ -148,7 +149,8 @@ func restoreOnTrial(ctx context.Context, t *terminal, r backup.Repository, m *ba
 		return err
 	}
 	flags := serverFlags{Server: []string{layout.Nodes[0].HTTP}, Timeout: 6 * client.DefaultTimeout}
-	job, began := flags.newRestore(ctx, r, m), time.Now()
+	job := flags.newRestore(ctx, r, m)
+	began := time.Now()
 	if _, err := job.All(ctx); err != nil {
 		return err
 	}

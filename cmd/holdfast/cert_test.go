@@ -14,7 +14,8 @@ import (
 // Each command makes a directory with which its process can start.
 func TestCertCommands(t *testing.T) {
 	t.Parallel()
-	dir, began := t.TempDir(), time.Now()
+	dir := t.TempDir()
+	began := time.Now()
 	at := func(name string) string { return filepath.Join(dir, name) }
 	mustExecute := func(args ...string) string {
 		t.Helper()

@@ -75,7 +75,8 @@ func parseConfig(text []byte, app, selected *kong.Node) (configValues, error) {
 	for _, c := range app.Children {
 		commands[c.Name] = c
 	}
-	out, ignored := configValues{}, configValues{}
+	out := configValues{}
+	ignored := configValues{}
 	var errs []error
 	top := map[string]any{}
 	for key, value := range document {

@@ -70,7 +70,7 @@ func TestConfigurationIsDocumented(t *testing.T) {
 func writeFlagTables(b *bytes.Buffer, flags []*kong.Flag) {
 	var group *kong.Group
 	for i, f := range slices.DeleteFunc(slices.Clone(flags), func(f *kong.Flag) bool { return f.Hidden || f.Name == "help" }) {
-		if i == 0 || f.Group != nil && (group == nil || f.Group.Key != group.Key) {
+		if i == 0 || (f.Group != nil && (group == nil || f.Group.Key != group.Key)) {
 			group = f.Group
 			writeTableHead(b, group)
 		}

@@ -71,9 +71,11 @@ func (f serverFlags) refreshFromLeader(ctx context.Context, cluster *mapjson.Clu
 		if one.ID != cluster.Leader || one.HTTPAddr == "" {
 			continue
 		}
-		f.Server, f.Timeout = []string{f.sameScheme(one.HTTPAddr)}, min(f.Timeout/4, leaderTimeout)
+		f.Server = []string{f.sameScheme(one.HTTPAddr)}
+		f.Timeout = min(f.Timeout/4, leaderTimeout)
 		if seen, err := queryCluster(ctx, f, (*client.Client).Cluster); err == nil && seen.Leader == one.ID {
-			cluster.Coordinators, cluster.ForeignNodes = seen.Coordinators, seen.ForeignNodes
+			cluster.Coordinators = seen.Coordinators
+			cluster.ForeignNodes = seen.ForeignNodes
 		}
 		return
 	}

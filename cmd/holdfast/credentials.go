@@ -58,7 +58,8 @@ func credentialsWith(certificates *certs.Store, token *client.Token, transport h
 func (c *credentials) keepAlive() (_ *credentials, release func()) {
 	kept := credentialsWith(c.certificates, c.token, c.transport)
 	if own, ok := kept.connections.(*http.Transport); ok && c.transport == nil {
-		own.DisableKeepAlives, own.MaxIdleConnsPerHost = false, 64
+		own.DisableKeepAlives = false
+		own.MaxIdleConnsPerHost = 64
 		return kept, own.CloseIdleConnections
 	}
 	return kept, func() {}
@@ -88,13 +89,15 @@ func (c *credentials) close() {
 
 // newToken returns the token in a file, or that of the environment, or nil.
 func newToken(file string) (*client.Token, error) {
-	name, token := "--token-file", client.TokenFile(file)
+	name := "--token-file"
+	token := client.TokenFile(file)
 	if file == "" {
 		text := os.Getenv(tokenVariable)
 		if text == "" {
 			return nil, nil
 		}
-		name, token = tokenVariable, client.NewToken(text)
+		name = tokenVariable
+		token = client.NewToken(text)
 	}
 	if err := token.Validate(); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)

@@ -59,7 +59,8 @@ func TestTokensOfRealCoordinator(t *testing.T) {
 		g := coordinatortest.New(t, 1)
 		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
 		g.Configure = func(c *coordinator.Config) {
-			c.Authorization.Enabled, c.AdvertiseHTTPAddr = true, server.Listener.Addr().String()
+			c.Authorization.Enabled = true
+			c.AdvertiseHTTPAddr = server.Listener.Addr().String()
 		}
 		g.Start()
 		server.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

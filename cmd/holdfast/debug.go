@@ -131,7 +131,8 @@ func (d *debugArchive) collect(ctx context.Context, expected, server string) {
 	files := slices.Clone(processFiles)
 	if hasView {
 		nodes, _, err := d.get(ctx, server+"/v1/nodes", 0)
-		if d.visitMembers(ctx, cluster, nodes); !d.add(name+"/nodes.json", nodes, err) {
+		d.visitMembers(ctx, cluster, nodes)
+		if !d.add(name+"/nodes.json", nodes, err) {
 			return
 		}
 		files = append(files, viewFiles...)
@@ -181,7 +182,8 @@ func (d *debugArchive) claim(name string, isNode bool) (isNew, hasView bool) {
 func (d *debugArchive) visitMembers(ctx context.Context, clusterJSON, nodesJSON []byte) {
 	var cluster mapjson.Cluster
 	var nodes mapjson.Nodes
-	_, _ = json.Unmarshal(clusterJSON, &cluster), json.Unmarshal(nodesJSON, &nodes) // a missing response names no process
+	_ = json.Unmarshal(clusterJSON, &cluster)
+	_ = json.Unmarshal(nodesJSON, &nodes) // a missing response names no process
 	addrs := map[string]string{}
 	for _, c := range cluster.Coordinators {
 		addrs["coordinator-"+cmp.Or(c.ID, c.PeerAddr)] = c.HTTPAddr
@@ -221,7 +223,8 @@ func (d *debugArchive) add(name string, content []byte, err error) (hasAnswered 
 		d.write(name, content)
 		return true
 	}
-	d.lastErr, d.result.Missing[name] = err, err.Error()
+	d.lastErr = err
+	d.result.Missing[name] = err.Error()
 	if _, hasAnswered = errors.AsType[*problem](err); !hasAnswered {
 		d.result.Missing[name] += "; the process was not asked again"
 	}

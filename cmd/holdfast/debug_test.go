@@ -38,7 +38,8 @@ func TestStuckProcessesDelayDebugOnce(t *testing.T) {
 				}
 			})).Close()
 		}
-		file, began := filepath.Join(t.TempDir(), "debug.zip"), time.Now()
+		file := filepath.Join(t.TempDir(), "debug.zip")
+		began := time.Now()
 		code, out, errOut := execute(t, "", "debug", file, "--server", addrs[0], "--server", addrs[99], "--timeout", "5s")
 		if code != exitOK || time.Since(began) != 5*time.Second || !strings.Contains(out, "files of 60 processes") || !strings.Contains(out, "Missing: node-n39: ") ||
 			!strings.Contains(out, "Missing: node-n40/") || views.Load() > maxNodeViews {

@@ -32,8 +32,10 @@ func (c *deleteCommand) Run(ctx context.Context, t *terminal, server *client.Cli
 	if err != nil {
 		return dataError(err)
 	}
-	out, route := newDataResult(c.Key, d.Info), explainRoute(d.Info, d.Existed)
-	if out.Existed = &d.Existed; !d.Existed {
+	out := newDataResult(c.Key, d.Info)
+	route := explainRoute(d.Info, d.Existed)
+	out.Existed = &d.Existed
+	if !d.Existed {
 		route += "\nthe key did not exist"
 	}
 	return c.printWrite(t, out, route)
@@ -80,7 +82,8 @@ func previewKeys(ctx context.Context, t *terminal, server *client.Client, prefix
 		if err != nil {
 			return 0, dataError(err)
 		}
-		if count++; count <= previewedKeys {
+		count++
+		if count <= previewedKeys {
 			first = append(first, keyText(i.Key))
 		}
 	}

@@ -94,7 +94,8 @@ func decodeDeployed[T any](t *testing.T, name string) (all []T) {
 // addresses and paths that the servers have.
 func TestKubernetesManifests(t *testing.T) {
 	t.Parallel()
-	peers, sets := map[string]bool{}, 0
+	peers := map[string]bool{}
+	sets := 0
 	all := decodeDeployed[kubernetesManifest](t, "kubernetes.yaml")
 	for _, m := range all {
 		for i := range m.Spec.Replicas {
@@ -109,9 +110,11 @@ func TestKubernetesManifests(t *testing.T) {
 		pod := m.Spec.Template.Spec
 		c := pod.Containers[0]
 		line := mustParse(t, strings.Split(strings.ReplaceAll(strings.Join(c.Args, "\n"), "$(POD)", m.Metadata.Name+"-0"), "\n"))
-		http, named := line.Coordinator.HTTPAddr, line.Coordinator.InitialCluster
+		http := line.Coordinator.HTTPAddr
+		named := line.Coordinator.InitialCluster
 		if m.Metadata.Name == "node" {
-			http, named = line.Node.HTTPAddr, map[string]string{}
+			http = line.Node.HTTPAddr
+			named = map[string]string{}
 			for _, c := range line.Node.Coordinators {
 				named[c] = c
 			}

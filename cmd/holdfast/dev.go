@@ -43,7 +43,8 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP) // the terminal closes
 		defer stop()
 	}
-	dir, isTemporary := string(c.DataDir), c.DataDir == ""
+	dir := string(c.DataDir)
+	isTemporary := c.DataDir == ""
 	if isTemporary {
 		var remove func() error
 		if dir, remove, err = devcluster.CreateTempDir(os.TempDir()); err != nil {
@@ -96,7 +97,8 @@ func runDevCluster(ctx context.Context, out io.Writer, config devcluster.Config,
 	if err != nil {
 		return err
 	}
-	if config.DiskReserve = reserve; reserve < dataplane.DefaultDiskReserve {
+	config.DiskReserve = reserve
+	if reserve < dataplane.DefaultDiskReserve {
 		fmt.Fprintf(out, "The disk of %s has only %v free. PUTs fail when less than %v is free.\n", config.Dir, byteSize(free), byteSize(reserve))
 	}
 	c := devcluster.New(config)
@@ -162,9 +164,12 @@ type devGuide struct {
 
 // print prints the servers' addresses, and commands to try.
 func (g devGuide) print(w io.Writer) {
-	scheme, curl, redisCLI := "http", "curl", "redis-cli"
+	scheme := "http"
+	curl := "curl"
+	redisCLI := "redis-cli"
 	if g.clientDir != "" {
-		scheme, curl = "https", "curl --cacert $c/"+certs.AuthoritiesFile+" --cert $c/"+certs.ClientFile+" --key $c/"+certs.ClientKeyFile
+		scheme = "https"
+		curl = "curl --cacert $c/" + certs.AuthoritiesFile + " --cert $c/" + certs.ClientFile + " --key $c/" + certs.ClientKeyFile
 		redisCLI += " --tls" + strings.TrimPrefix(curl, "curl") // both programs have these flags
 	}
 	fmt.Fprintf(w, "Holdfast is running: %d coordinators and %s in this process.\n\n", len(g.Coordinators), plural(len(g.Nodes), "node", "nodes"))

@@ -29,7 +29,10 @@ func (f *fakeEvents) set(ids ...uint64) {
 	for _, id := range ids {
 		e := mapjson.Event{ID: id, Time: time.Now(), Kind: "node", Level: "info", Subject: "n2", Text: fmt.Sprint("event ", id)}
 		if id%2 == 0 {
-			e.Kind, e.Subject, e.Partitions, e.Took = "failover", "n1", []partition.ID{5}, mapjson.Seconds(1432*time.Millisecond)
+			e.Kind = "failover"
+			e.Subject = "n1"
+			e.Partitions = []partition.ID{5}
+			e.Took = mapjson.Seconds(1432 * time.Millisecond)
 		}
 		events.Events = append(events.Events, e)
 	}
@@ -80,7 +83,8 @@ func TestEventsCommand(t *testing.T) {
 func TestFollowPrintsEachEventOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		named, other := &fakeEvents{}, &fakeEvents{}
+		named := &fakeEvents{}
+		other := &fakeEvents{}
 		named.set(2, 1)
 		other.set(1)
 		first, second := memhttp.NewServer(named), memhttp.NewServer(other)

@@ -25,7 +25,8 @@ type exportLine struct {
 func newExportLine(i *client.Item) exportLine {
 	line := exportLine{listedItem: newListedItem(i, true)}
 	if i.HasTTL {
-		line.ExpiresIn, line.ExpiresAt = nil, time.Now().Add(i.ExpiresIn).UTC().Truncate(time.Millisecond)
+		line.ExpiresIn = nil
+		line.ExpiresAt = time.Now().Add(i.ExpiresIn).UTC().Truncate(time.Millisecond)
 	}
 	return line
 }

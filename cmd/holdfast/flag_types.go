@@ -17,13 +17,16 @@ type byteSize int64
 // UnmarshalText implements encoding.TextUnmarshaler. A number without a unit is in bytes, and
 // must be at least 1 MiB. A smaller one is probably a mistake.
 func (s *byteSize) UnmarshalText(text []byte) error {
-	digits, unit, named := string(text), int64(1), false
+	digits := string(text)
+	unit := int64(1)
+	named := false
 	for _, u := range []struct {
 		suffix string
 		bytes  int64
 	}{{"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"TiB", 1 << 40}, {"B", 1}} {
 		if rest, ok := strings.CutSuffix(digits, u.suffix); ok {
-			digits, unit = strings.TrimSpace(rest), u.bytes
+			digits = strings.TrimSpace(rest)
+			unit = u.bytes
 			named = true
 			break
 		}
@@ -42,9 +45,11 @@ func (s *byteSize) UnmarshalText(text []byte) error {
 // String formats the size with one decimal, in the largest unit that is not above it.
 func (s byteSize) String() string {
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
-	n, unit := float64(s), 0
+	n := float64(s)
+	unit := 0
 	for n >= 1024 && unit < len(units)-1 {
-		n, unit = n/1024, unit+1
+		n = n / 1024
+		unit = unit + 1
 	}
 	return strings.TrimSuffix(strconv.FormatFloat(n, 'f', 1, 64), ".0") + " " + units[unit]
 }

@@ -23,8 +23,12 @@ func TestFlagsReachServerConfiguration(t *testing.T) {
 		t.Parallel()
 		checkEachFlag(t, "node", []string{"--id", "n1", "--data-dir", "/d", "--coordinators", "a:1"}, func(line *commandLine) any {
 			c := line.Node.config(slog.New(slog.DiscardHandler), nil)
-			c.Registerer, c.Gatherer, c.Logger = nil, nil, nil
-			c.Failed, c.Clock, c.ListenHTTP = nil, nil, nil
+			c.Registerer = nil
+			c.Gatherer = nil
+			c.Logger = nil
+			c.Failed = nil
+			c.Clock = nil
+			c.ListenHTTP = nil
 			return c
 		})
 	})
@@ -32,7 +36,9 @@ func TestFlagsReachServerConfiguration(t *testing.T) {
 		t.Parallel()
 		checkEachFlag(t, "coordinator", []string{"--id", "c1", "--data-dir", "/d", "--initial-cluster", "c1=a:1"}, func(line *commandLine) any {
 			c := line.Coordinator.config(slog.New(slog.DiscardHandler))
-			c.Registerer, c.Gatherer, c.Logger = nil, nil, nil
+			c.Registerer = nil
+			c.Gatherer = nil
+			c.Logger = nil
 			return c
 		})
 	})
@@ -49,7 +55,8 @@ func checkEachFlag(t *testing.T, command string, required []string, config func(
 		}
 		return config(line)
 	}
-	defaults, tried := configOf(), 0
+	defaults := configOf()
+	tried := 0
 	if !reflect.DeepEqual(configOf(), defaults) { // functions are never equal
 		t.Fatalf("two configurations from the same flags differ: %+v", defaults)
 	}

@@ -113,7 +113,8 @@ func completions(app *kong.Node, line string) (out []string) {
 	if strings.HasSuffix(line, " ") || len(words) == 0 {
 		words = append(words, "")
 	}
-	prefix, command := words[len(words)-1], app
+	prefix := words[len(words)-1]
+	command := app
 	for _, word := range words[min(1, len(words)-1) : len(words)-1] {
 		if i := slices.IndexFunc(command.Children, func(n *kong.Node) bool { return n.Name == word }); i >= 0 {
 			command = command.Children[i]

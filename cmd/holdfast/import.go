@@ -110,13 +110,15 @@ func (i *importer) run(ctx context.Context, in io.Reader) (complete bool, err er
 		isEnd := line == exportEnd
 		if len(lines) > 0 && (isEnd || err != nil || len(lines) == batchLines || bytes+len(line) > batchBytes) {
 			batches <- lines
-			lines, bytes = nil, 0
+			lines = nil
+			bytes = 0
 		}
 		if isEnd {
 			return true, nil
 		}
 		if line != "" {
-			lines, bytes = append(lines, line), bytes+len(line)
+			lines = append(lines, line)
+			bytes = bytes + len(line)
 		}
 		if err == nil {
 			continue
@@ -160,7 +162,8 @@ func (i *importer) note(line string, err error) {
 		i.expired++
 		return
 	}
-	if i.failures++; i.firstErr == nil {
+	i.failures++
+	if i.firstErr == nil {
 		i.firstErr = err
 	}
 	fmt.Fprintln(i.failed, line)

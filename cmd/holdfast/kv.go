@@ -112,9 +112,13 @@ func (c *getCommand) Run(ctx context.Context, t *terminal, server *client.Client
 }
 
 func newGetResult(key string, v *client.Value, absent bool) dataResult {
-	out, found := newDataResult(key, v.Info), !absent
-	out.Found, out.ETag = &found, v.ETag
-	out.ContentType, out.Encoding, out.ExpiresIn = v.ContentType, v.ContentEncoding, mapjson.Seconds(v.ExpiresIn)
+	out := newDataResult(key, v.Info)
+	found := !absent
+	out.Found = &found
+	out.ETag = v.ETag
+	out.ContentType = v.ContentType
+	out.Encoding = v.ContentEncoding
+	out.ExpiresIn = mapjson.Seconds(v.ExpiresIn)
 	if found {
 		out.valueJSON = newValueJSON(v.Data)
 	}
@@ -140,7 +144,8 @@ func (f writeFlags) options() (options []client.Option, err error) {
 	case len(f.IfMatch) > 0:
 		tags := make([]string, len(f.IfMatch))
 		for i, tag := range f.IfMatch {
-			if tags[i] = tag; tag != "*" && tag[:min(1, len(tag))] != `"` {
+			tags[i] = tag
+			if tag != "*" && tag[:min(1, len(tag))] != `"` {
 				tags[i] = `"` + tag + `"` // the shell has removed the quotes
 			}
 		}
@@ -192,7 +197,8 @@ func (c *putCommand) Run(ctx context.Context, t *terminal, server *client.Client
 		return dataError(err)
 	}
 	out := newDataResult(c.Key, w.Info)
-	out.Created, out.ETag = &w.Created, w.ETag
+	out.Created = &w.Created
+	out.ETag = w.ETag
 	return c.printWrite(t, out, explainRoute(w.Info, true))
 }
 

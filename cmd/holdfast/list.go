@@ -72,7 +72,8 @@ func (c *listCommand) print(ctx context.Context, server *client.Client, out *buf
 		if err := c.printItem(out, &i); err != nil {
 			return err
 		}
-		if printed++; printed == c.Limit {
+		printed++
+		if printed == c.Limit {
 			break
 		}
 	}

@@ -61,7 +61,8 @@ func requestNode(ctx context.Context, method, address string, into any) (id stri
 func forEachNode[T any](ctx context.Context, t *terminal, f nodeSetFlags, servers []string, request func(ctx context.Context, server string) (id string, answer T, err error), print func(id string, answer T) error) error {
 	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
 	defer cancel()
-	answers, errs := map[string]T{}, []error{}
+	answers := map[string]T{}
+	errs := []error{}
 	for _, server := range servers {
 		id, answer, err := request(ctx, server)
 		switch {
@@ -114,7 +115,7 @@ func waitForCompaction(ctx context.Context, server string) (id string, status da
 	for {
 		id, err = requestNode(ctx, http.MethodGet, server+"/v1/compact", &status)
 		switch {
-		case err != nil || status.Number > 0 && !status.Running:
+		case err != nil || (status.Number > 0 && !status.Running):
 			return id, status, err
 		case status.Number == 0:
 			return id, status, errors.New("the node restarted; run holdfast compact again")
@@ -163,7 +164,8 @@ type quarantineListCommand struct{ nodeSetFlags }
 
 // Run lists the files.
 func (c *quarantineListCommand) Run(ctx context.Context, t *terminal) error {
-	rows, answers := table{{"NODE", "PARTITION", "SIZE", "MODIFIED", "FILE IN THE DATA DIRECTORY"}}, 0
+	rows := table{{"NODE", "PARTITION", "SIZE", "MODIFIED", "FILE IN THE DATA DIRECTORY"}}
+	answers := 0
 	err := c.askQuarantines(ctx, t, http.MethodGet, "/v1/quarantine", func(id string, q quarantineAnswer) error {
 		answers++
 		for _, f := range q.Files {

@@ -53,7 +53,8 @@ func TestCompactWaitsForNodes(t *testing.T) {
 			io.WriteString(w, `{"code":"local-only","detail":"run it there"}`)
 		}))
 		defer elsewhere.Close()
-		n1, n2 := newCompactingNode(t, "n1", &commands, elsewhere.URL), newCompactingNode(t, "n2", &commands)
+		n1 := newCompactingNode(t, "n1", &commands, elsewhere.URL)
+		n2 := newCompactingNode(t, "n2", &commands)
 		code, out, errOut := execute(t, "", "compact", "--server", n1, "--server", n2)
 		for _, name := range []string{"n1", "n2"} {
 			if want := name + ": freed 2 MiB: compacted 2 files from 3 MiB to 1 MiB; skipped 1 file"; !strings.Contains(out, want) {

@@ -27,7 +27,7 @@ func TestMetricsMatchDocument(t *testing.T) {
 		served := registeredMetrics(t, registry)
 		for name, want := range documented {
 			got, isServed := served[name]
-			switch isListed := kind == "node" && want.OnNodes || kind == "coordinator" && want.OnCoordinators; {
+			switch isListed := (kind == "node" && want.OnNodes) || (kind == "coordinator" && want.OnCoordinators); {
 			case isListed && isServed:
 				compareMetric(t, got, want)
 				delete(served, name)
@@ -108,7 +108,8 @@ func registeredMetrics(t *testing.T, registry *prometheus.Registry) map[string]m
 		if !isDescribed {
 			t.Fatalf("the collector of %s does not describe it", family.GetName())
 		}
-		m.Type, m.AppearsLater = strings.ToLower(family.GetType().String()), false
+		m.Type = strings.ToLower(family.GetType().String())
+		m.AppearsLater = false
 		for _, series := range family.GetMetric() {
 			for _, label := range series.GetLabel() {
 				if values := m.Labels[label.GetName()]; !slices.Contains(values, label.GetValue()) {
@@ -135,7 +136,7 @@ func compareMetric(t *testing.T, got, want metricstest.Metric) {
 	for label, listed := range want.Labels {
 		has := got.Labels[label]
 		isUnlisted := slices.ContainsFunc(has, func(value string) bool { return !slices.Contains(listed, value) })
-		if listed != nil && (isUnlisted || !want.AppearsLater && len(has) != len(listed)) {
+		if listed != nil && (isUnlisted || (!want.AppearsLater && len(has) != len(listed))) {
 			t.Errorf("the label %s of %s has the values %v, docs/reference/metrics.md lists %v", label, got.Name, has, listed)
 		}
 	}

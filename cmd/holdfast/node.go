@@ -196,7 +196,8 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 		Failed: fail,
 	}.WithDefaults()
 	config.Timings.HashCheckInterval = c.HashCheckInterval
-	if config.Timings.SlowReplicaAfter = c.SlowReplicaAfter; c.SlowReplicaAfter <= 0 {
+	config.Timings.SlowReplicaAfter = c.SlowReplicaAfter
+	if c.SlowReplicaAfter <= 0 {
 		config.Timings.SlowReplicaAfter = -1 // no replica is ever removed for being slow
 	}
 	return config

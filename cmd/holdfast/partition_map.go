@@ -67,7 +67,9 @@ func (f serverFlags) nodeSummaries(ctx context.Context) ([]nodeSummary, uint64, 
 
 // countReplicas returns how many primaries, replicas in sync and learners each node has.
 func countReplicas(partitions []mapjson.Partition) (primaries, replicas, learners map[partition.NodeID]int) {
-	primaries, replicas, learners = map[partition.NodeID]int{}, map[partition.NodeID]int{}, map[partition.NodeID]int{}
+	primaries = map[partition.NodeID]int{}
+	replicas = map[partition.NodeID]int{}
+	learners = map[partition.NodeID]int{}
 	for _, p := range partitions {
 		primaries[p.Primary]++
 		for _, id := range p.Replicas {

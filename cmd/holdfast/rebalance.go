@@ -104,7 +104,8 @@ func (c *movesListCommand) watch(ctx context.Context, t *terminal) error {
 			}
 			left = plan.Underway + len(plan.Moves)
 		}
-		if quiet++; left > 0 {
+		quiet++
+		if left > 0 {
 			quiet = 0
 		}
 		if err := sleep(ctx, pollInterval); err != nil {

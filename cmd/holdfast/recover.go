@@ -150,7 +150,8 @@ func (c *unsafeRecoverCommand) previewAll(ctx context.Context, t *terminal) (pre
 			isUnverified[id] = true
 		}
 	}
-	losses, refusals := newPartitionGroups(), newPartitionGroups()
+	losses := newPartitionGroups()
+	refusals := newPartitionGroups()
 	for _, p := range all.Partitions {
 		if isLive[p.Primary] && !isUnverified[p.ID] { // the last replica stays primary when its node dies
 			continue

@@ -53,7 +53,8 @@ func (c *recoverMapCommand) Run(ctx context.Context, t *terminal) error {
 		}
 	}
 	// The revision makes the coordinators refuse the request if another node has reported since.
-	request.ReportsRevision, request.Confirm = preview.ReportsRevision, true
+	request.ReportsRevision = preview.ReportsRevision
+	request.Confirm = true
 	var done coordinator.MapRecovery
 	if err := c.apply(ctx, "/v1/recover-map", request, &done); err != nil {
 		return err

@@ -77,7 +77,7 @@ func splitAddress(address string) (host string, err error) {
 // isUnspecified reports whether a host means all interfaces: "", 0.0.0.0 or ::.
 func isUnspecified(host string) bool {
 	ip, err := netip.ParseAddr(host)
-	return host == "" || err == nil && ip.WithZone("").Unmap().IsUnspecified()
+	return host == "" || (err == nil && ip.WithZone("").Unmap().IsUnspecified())
 }
 
 // checkAboveZero returns an error if a flag's value is zero or negative. The configuration
@@ -184,7 +184,8 @@ func (f logFlags) open(t *terminal, flags func(*commandLine) logFlags) (log *slo
 
 // onHangup calls reload after each SIGHUP. stop ends the calls, and waits for the last one.
 func onHangup(reload func()) (stop func()) {
-	hangups, done := make(chan os.Signal, 1), make(chan struct{})
+	hangups := make(chan os.Signal, 1)
+	done := make(chan struct{})
 	signal.Notify(hangups, syscall.SIGHUP)
 	go func() {
 		defer close(done)

@@ -11,7 +11,9 @@ func TestExposedServersNeedCertificates(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	node := []string{"node", "--id", "n1", "--data-dir", filepath.Join(dir, "n1"), "--coordinators", "127.0.0.1:1"}
-	ca, ofNode, ofCoordinator := filepath.Join(dir, "ca"), filepath.Join(dir, "n1.certs"), filepath.Join(dir, "c1.certs")
+	ca := filepath.Join(dir, "ca")
+	ofNode := filepath.Join(dir, "n1.certs")
+	ofCoordinator := filepath.Join(dir, "c1.certs")
 	for _, args := range [][]string{
 		{"create-ca", "--cluster-name", "shop", "--certs-dir", ca},
 		{"create-node", "n1", "--certs-dir", ofNode, "--ca-key", filepath.Join(ca, "ca.key")},

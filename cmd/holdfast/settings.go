@@ -128,7 +128,8 @@ func (c *settingsSetCommand) wait(ctx context.Context, progress io.Writer, chang
 	unknown := func(err error) error {
 		return exitError{fmt.Errorf("%s is set, but may not hold yet: %w; to follow the change: holdfast settings", c.Name, err), exitOutcomeUnknown}
 	}
-	followed, shown := false, ""
+	followed := false
+	shown := ""
 	for answeredAt, shownAt := time.Now(), time.Now(); ; {
 		var s mapjson.Settings
 		switch err := c.getFromCoordinators(ctx, "/v1/settings", &s); {
@@ -151,7 +152,8 @@ func (c *settingsSetCommand) wait(ctx context.Context, progress io.Writer, chang
 				if shown == "" {
 					fmt.Fprintln(progress, "The cluster goes on without this command. If nothing changes, see holdfast status and holdfast moves.")
 				}
-				shown, shownAt = left, time.Now()
+				shown = left
+				shownAt = time.Now()
 			}
 		}
 		if err := sleep(ctx, pollInterval); err != nil {

@@ -50,7 +50,8 @@ func readUntil(t *testing.T, from io.Reader, text string) {
 	t.Helper()
 	var all strings.Builder
 	for lines := bufio.NewScanner(from); lines.Scan(); {
-		if all.WriteString(lines.Text() + "\n"); strings.Contains(lines.Text(), text) {
+		all.WriteString(lines.Text() + "\n")
+		if strings.Contains(lines.Text(), text) {
 			return
 		}
 	}
@@ -62,7 +63,8 @@ func readUntil(t *testing.T, from io.Reader, text string) {
 func TestServerOutlivesItsTerminal(t *testing.T) {
 	t.Parallel()
 	port := freePorts(t)
-	address, peer := "127.0.0.1:"+strconv.Itoa(port), "127.0.0.1:"+strconv.Itoa(port+1)
+	address := "127.0.0.1:" + strconv.Itoa(port)
+	peer := "127.0.0.1:" + strconv.Itoa(port+1)
 	config := writeConfig(t, "log-level: info\n")
 	dir := filepath.Join(t.TempDir(), "c1")
 	if code, _, errOut := execute(t, "", "coordinators", "bootstrap", "--data-dir", dir); code != 0 {
@@ -102,7 +104,8 @@ func TestDevDeletesItsDirectoryWhenItsTerminalCloses(t *testing.T) {
 	t.Parallel()
 	dev, out, errOut := startProgram(t, "dev", "--nodes", "1", "--redis-port", "0", "--port", strconv.Itoa(freePorts(t)))
 	readUntil(t, out, "Press Ctrl-C to stop.")
-	_, _ = out.Close(), errOut.Close()
+	_ = out.Close()
+	_ = errOut.Close()
 	if err := dev.Process.Signal(syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}

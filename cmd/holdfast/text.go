@@ -89,7 +89,8 @@ func partitionList(ids []partition.ID) string {
 // becomes: received by n4, which has no replica of partition-12; forwarded to n2, the primary; stored on
 // n2, n1 and n3; 1.2 ms.
 func explainRoute(r client.ResponseInfo, wrote bool) string {
-	received, server := "received by "+r.Node, r.Node
+	received := "received by " + r.Node
+	server := r.Node
 	switch r.Role {
 	case "primary":
 		received += ", the primary of " + r.Partition

@@ -137,13 +137,16 @@ func newWatchedEvent(e *client.Event, withValue bool) watchedEvent {
 		return out
 	}
 	item := newListedItem(&e.Item, withValue && e.Value != nil)
-	out.Key, out.listedItem = &item.Key, &item
+	out.Key = &item.Key
+	out.listedItem = &item
 	if e.Kind != client.EventItem {
-		out.Partition, out.Sequence = &e.Partition, e.Sequence
+		out.Partition = &e.Partition
+		out.Sequence = e.Sequence
 	}
 	if e.Kind == client.EventDelete {
 		out.listedItem = nil
-		if out.Reason = "deleted"; e.Expired {
+		out.Reason = "deleted"
+		if e.Expired {
 			out.Reason = "expired"
 		}
 	}

@@ -53,7 +53,8 @@ func (n *watchedNode) serve(w http.ResponseWriter, r *http.Request) {
 	n.got = append(n.got, body)
 	stream := ""
 	if len(n.streams) > 0 {
-		stream, n.streams = n.streams[0], n.streams[1:]
+		stream = n.streams[0]
+		n.streams = n.streams[1:]
 	}
 	n.mu.Unlock()
 	w.Header().Set("Content-Type", "application/x-ndjson")
@@ -84,7 +85,8 @@ func watch(t *testing.T, until string, args ...string) (out, errOut string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	printed, notes := &stopWriter{text: until, stop: cancel}, &bytes.Buffer{}
+	printed := &stopWriter{text: until, stop: cancel}
+	notes := &bytes.Buffer{}
 	if code := runInMemory(ctx, append([]string{"watch"}, args...), strings.NewReader(""), printed, notes); code != exitOK || !strings.Contains(printed.String(), until) {
 		t.Fatalf("%q: got exit code %d and %q, want 0 and %q in it: %s", args, code, printed, until, notes)
 	}

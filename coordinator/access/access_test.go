@@ -18,7 +18,9 @@ func testTable(t testing.TB) (table *Table, token, expiring string) {
 	t.Helper()
 	first, token := NewToken(TokenRandomness{1, 24: 1})
 	second, expiring := NewToken(TokenRandomness{2, 24: 2})
-	first.Role, second.Role, second.ExpiresAt = "reader", "reader", now+1000
+	first.Role = "reader"
+	second.Role = "reader"
+	second.ExpiresAt = now + 1000
 	table = &Table{Version: 1}
 	for _, c := range []Change{
 		SetRole{Role{Name: "reader", Capability: View, Grants: []Grant{{"a/", Read | List}, {"a/b/", Watch}}}},
@@ -64,8 +66,9 @@ func TestTokenHasRightsOfItsRole(t *testing.T) {
 		{func() error { return c.CheckCapability(View) }, ""},
 		{func() error { return c.CheckCapability(Operate) }, "capability operate"},
 	} {
-		err, denied := test.check(), new(DeniedError)
-		if test.missing == "" && err != nil || test.missing != "" && (!errors.As(err, &denied) || !strings.Contains(err.Error(), test.missing)) {
+		err := test.check()
+		denied := new(DeniedError)
+		if (test.missing == "" && err != nil) || (test.missing != "" && (!errors.As(err, &denied) || !strings.Contains(err.Error(), test.missing))) {
 			t.Errorf("got %v, want %q missing", err, test.missing)
 		}
 	}
@@ -267,7 +270,8 @@ func TestEncodeAndSignature(t *testing.T) {
 	if !got.HasSignature(key) || got.HasSignature(SigningKey{8}) {
 		t.Error("the signature does not depend on the key alone")
 	}
-	if got.Users[0].Role = "reader"; got.HasSignature(key) {
+	got.Users[0].Role = "reader"
+	if got.HasSignature(key) {
 		t.Error("a changed table still has the signature")
 	}
 	for _, bad := range []string{

@@ -45,7 +45,8 @@ type AcceptCertificate struct{ Subject string }
 // refused change returns an error that says what would be right.
 func (t *Table) Apply(c Change, version uint64, now Time) (*Table, error) {
 	next := *t
-	next.Version, next.Signature = version, Hash{}
+	next.Version = version
+	next.Signature = Hash{}
 	next.Tokens = without(t.Tokens, func(k *Token) bool { return k.ExpiresAt != Never && k.ExpiresAt+keepExpired < now })
 	if err := c.apply(&next); err != nil {
 		return nil, err
@@ -60,7 +61,8 @@ func (t *Table) Apply(c Change, version uint64, now Time) (*Table, error) {
 // result is the next version, without a signature. A table that would be too large stays as it is.
 func (t *Table) WithRevocations(more []Revocation) *Table {
 	next := *t
-	next.Version, next.Signature = t.Version+1, Hash{}
+	next.Version = t.Version + 1
+	next.Signature = Hash{}
 	for _, r := range more {
 		if !t.IsRevoked(r.Subject, "") {
 			next.Revocations = with(next.Revocations, r, revokedSubject)
@@ -113,7 +115,8 @@ func (c DeleteRole) apply(t *Table) (err error) {
 	if used := len(t.Users) - len(users) + len(t.Tokens) - len(tokens); used > 0 && !c.Force {
 		return fmt.Errorf("role %.80q: %w: %d; force deletes these too", c.Name, ErrRoleInUse, used)
 	}
-	t.Users, t.Tokens = users, tokens
+	t.Users = users
+	t.Tokens = tokens
 	t.Roles, err = remove(t.Roles, c.Name, roleName, "role")
 	return err
 }
@@ -151,7 +154,8 @@ func (t *Table) requireRole(name string) error {
 // with returns a copy of a sorted list with an element added or replaced.
 func with[E any](list []E, e E, nameOf func(*E) string) []E {
 	i, found := find(list, nameOf(&e), nameOf)
-	if list = slices.Clone(list); !found {
+	list = slices.Clone(list)
+	if !found {
 		return slices.Insert(list, i, e)
 	}
 	list[i] = e

@@ -80,7 +80,8 @@ func TestRandomChanges(t *testing.T) {
 				t.Fatalf("got %+v, %v, want %+v", got, err, table)
 			}
 		}
-		user, key := rapid.SampledFrom(names).Draw(t, "client"), rapid.SampledFrom(prefixes).Draw(t, "key")+rapid.SampledFrom([]string{"", "/", "z"}).Draw(t, "rest")
+		user := rapid.SampledFrom(names).Draw(t, "client")
+		key := rapid.SampledFrom(prefixes).Draw(t, "key") + rapid.SampledFrom([]string{"", "/", "z"}).Draw(t, "rest")
 		c, err := table.Authenticate(Identity{Name: "client/" + user}, now)
 		if err != nil && !errors.Is(err, ErrRevoked) {
 			t.Fatal(err)

@@ -22,7 +22,8 @@ var tokenEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithP
 // NewToken returns a new token with its text, hf_ID_SECRET. Only the text has the secret. Set the role,
 // and the times if there are any.
 func NewToken(random TokenRandomness) (t Token, text string) {
-	id, secret := tokenEncoding.EncodeToString(random[:idBytes]), tokenEncoding.EncodeToString(random[idBytes:])
+	id := tokenEncoding.EncodeToString(random[:idBytes])
+	secret := tokenEncoding.EncodeToString(random[idBytes:])
 	return Token{ID: id, Secret: sha256.Sum256([]byte(secret))}, tokenPrefix + id + "_" + secret
 }
 

@@ -97,7 +97,8 @@ func BenchmarkLookups(b *testing.B) {
 func BenchmarkLookupsDuringChanges(b *testing.B) {
 	c := largeClient(b)
 	lookUpAll(b, c)
-	stop, stopped := make(chan struct{}), make(chan struct{})
+	stop := make(chan struct{})
+	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
 		for ticks := time.NewTicker(time.Millisecond); ; {

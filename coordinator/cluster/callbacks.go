@@ -44,7 +44,8 @@ func (c *callbacks) add(name string, n int) {
 	if c.running == nil {
 		c.running = make(map[string]int)
 	}
-	if c.running[name] += n; c.running[name] == 0 {
+	c.running[name] += n
+	if c.running[name] == 0 {
 		delete(c.running, name)
 	}
 }

@@ -110,7 +110,8 @@ func TestHookTimeout(t *testing.T) {
 		stopNode(t, nodes[2], nodes[0])
 		var log logBuffer
 		config := configWithNewDisk(g, 3)
-		config.HookTimeout, config.Logger = 100*time.Millisecond, slog.New(slog.NewTextHandler(&log, nil))
+		config.HookTimeout = 100 * time.Millisecond
+		config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		n3 := join(t, config)
 
 		release := make(chan struct{})

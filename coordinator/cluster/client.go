@@ -145,7 +145,8 @@ func newClient(ctx context.Context, config Config) *Client {
 	c.copies.init(config.StoredReplicas)
 	c.leaderships.init(c)
 	c.owners.init(c)
-	c.lease.c, c.releases.c = c, c
+	c.lease.c = c
+	c.releases.c = c
 	c.maps = newMapClient(c)
 	return c
 }

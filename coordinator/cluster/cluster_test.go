@@ -20,8 +20,10 @@ import (
 func config(g *coordinatortest.Group, n int) cluster.Config {
 	id := fmt.Sprintf("n%d", n)
 	c := g.ClusterConfig(partition.NodeID(id))
-	c.HTTPAddr, c.PeerAddr = id+":7070", id+":7071"
-	c.Store, c.Incarnation = partition.StoreID(100+n), partition.Incarnation{Number: 1, ID: 1}
+	c.HTTPAddr = id + ":7070"
+	c.PeerAddr = id + ":7071"
+	c.Store = partition.StoreID(100 + n)
+	c.Incarnation = partition.Incarnation{Number: 1, ID: 1}
 	return c
 }
 
@@ -77,7 +79,8 @@ func TestJoinAndPlacement(t *testing.T) {
 		if err != nil || p.ID != p.Number.String() || p.Epoch != 1 {
 			t.Fatalf("GetPartition = %+v, %v, want epoch 1", p, err)
 		}
-		primaries, replicas := 0, 0
+		primaries := 0
+		replicas := 0
 		for _, c := range nodes {
 			if c.IsPrimary(p) {
 				primaries++
@@ -149,7 +152,8 @@ func TestFailedNodeIsRemovedAndRejoins(t *testing.T) {
 
 		// n3 returns with its disk. It is in sync once its hooks have run.
 		back := config(g, 3)
-		back.AcceptedIncarnation, back.Incarnation = back.Incarnation, partition.Incarnation{Number: 2, ID: 2}
+		back.AcceptedIncarnation = back.Incarnation
+		back.Incarnation = partition.Incarnation{Number: 2, ID: 2}
 		for i := range m.Partitions {
 			c := &m.Partitions[i]
 			back.StoredReplicas = append(back.StoredReplicas, cluster.StoredReplica{Partition: c.ID, Epoch: c.Epoch - 1, Lineage: c.Lineage})
@@ -180,7 +184,8 @@ func TestFailedHookIsRetried(t *testing.T) {
 		wiped.Store = 999 // an empty disk
 		c := join(t, wiped)
 		var mu sync.Mutex
-		calls, running := map[partition.ID]int{}, map[partition.ID]bool{}
+		calls := map[partition.ID]int{}
+		running := map[partition.ID]bool{}
 		c.OnPartitionEvent(func(ctx context.Context, e cluster.PartitionEvent) error {
 			mu.Lock()
 			if running[e.Partition] {
@@ -277,7 +282,8 @@ func TestJoinRefused(t *testing.T) {
 			"other application": {func(c *cluster.Config) { c.Application = "other" }, `"holdfast"`},
 			"other cluster":     {func(c *cluster.Config) { c.ClusterID = "0123" }, "cluster 0123"},
 			"ID of another node": {func(c *cluster.Config) {
-				c.NodeID, c.Store = "n2", 77
+				c.NodeID = "n2"
+				c.Store = 77
 			}, "at its known address"},
 		} {
 			c := config(g, 9)

@@ -195,7 +195,8 @@ func (c *Config) forMapClient() mapclient.Config {
 func (c Config) withDefaults() Config {
 	if c.Store == 0 {
 		c.startsEmpty = true
-		c.Store, c.Incarnation = randomStore(), partition.Incarnation{Number: 1, ID: partition.IncarnationID(randomStore())}
+		c.Store = randomStore()
+		c.Incarnation = partition.Incarnation{Number: 1, ID: partition.IncarnationID(randomStore())}
 	}
 	c.HookTimeout = cmp.Or(c.HookTimeout, DefaultHookTimeout)
 	c.ReleaseTimeout = cmp.Or(c.ReleaseTimeout, DefaultReleaseTimeout)

@@ -52,7 +52,8 @@ func (r *copyRequests) run() {
 			wait = requestRetryMin
 		case <-again:
 		}
-		if again = nil; r.send() {
+		again = nil
+		if r.send() {
 			again = time.After(wait)
 			wait = min(2*wait, requestRetryMax)
 		}
@@ -69,7 +70,7 @@ func (r *copyRequests) send() bool {
 			r.c.sendHints(via, to, part)
 		}
 	}
-	return len(requests) > 0 || missingHooks && !r.warned
+	return len(requests) > 0 || (missingHooks && !r.warned)
 }
 
 // nextCoordinator returns the connected coordinators in turn, so that one that cannot reach

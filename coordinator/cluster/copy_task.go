@@ -65,7 +65,8 @@ func (h *partitionHooks) runHooks(task *copyTask) {
 			h.mu.Unlock()
 			return
 		}
-		event, attempt := task.event, task.attempt
+		event := task.event
+		attempt := task.attempt
 		hook := h.mu.hooks[task.hooksDone]
 		ctx, cancel := context.WithCancel(h.c.ctx)
 		task.cancel = cancel

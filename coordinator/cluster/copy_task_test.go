@@ -41,7 +41,8 @@ func TestNothingToCopyIsPromotedWithoutHook(t *testing.T) {
 		stopNode(t, nodes[2], nodes[0])
 		var log logBuffer
 		c := configWithNewDisk(g, 3)
-		c.NothingToCopy, c.Logger = true, slog.New(slog.NewTextHandler(&log, nil))
+		c.NothingToCopy = true
+		c.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		join(t, c)
 		coordinatortest.Eventually(t, "n3 to be in sync", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
 		if !log.has("nothing to copy") {

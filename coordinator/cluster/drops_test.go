@@ -12,7 +12,8 @@ import (
 
 // movedAway is a change for mapAtEpoch: three other nodes have the partition.
 func movedAway(c *partition.Configuration) {
-	c.Primary, c.Learners = "n2", nil
+	c.Primary = "n2"
+	c.Learners = nil
 	c.Replicas = []partition.Replica{{Node: "n2", Store: 2}, {Node: "n3", Store: 3}, {Node: "n4", Store: 4}}
 }
 
@@ -20,7 +21,8 @@ func movedAway(c *partition.Configuration) {
 // drop hook.
 func newDropper(t *testing.T, hook DropHook) (c *Client, calls *int) {
 	t.Helper()
-	c, calls = newPrimary(t), new(int)
+	c = newPrimary(t)
+	calls = new(int)
 	go c.deliverMaps()
 	c.redeliver()
 	c.OnDrop(func(ctx context.Context, id partition.ID) error {
@@ -131,7 +133,8 @@ func TestDropWaitsForWrite(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, calls := newDropper(t, dropAtOnce)
-		proceed, done := make(chan bool), make(chan error)
+		proceed := make(chan bool)
+		done := make(chan error)
 		go func() {
 			done <- c.Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error {
 				<-proceed
@@ -183,7 +186,8 @@ func TestCopyWaitsForDrop(t *testing.T) {
 		c := newPrimary(t)
 		c.config.ManagesReplication = true
 		go c.deliverMaps()
-		proceed, running := make(chan bool), ""
+		proceed := make(chan bool)
+		running := ""
 		run := func(name string) error {
 			if running != "" {
 				t.Errorf("the %s hook was called while the %s hook ran", name, running)
@@ -263,7 +267,10 @@ func TestPrimaryOpensNoCopyDuringDrop(t *testing.T) {
 		result := make(chan error)
 		c, _ := newDropper(t, func(context.Context, partition.ID) error { return <-result })
 		publishAndWait(c, mapAtEpoch(6, movedAway))
-		publishAndWait(c, mapAtEpoch(9, func(c *partition.Configuration) { c.Lineage, c.Replicas = 8, c.Replicas[:1] }))
+		publishAndWait(c, mapAtEpoch(9, func(c *partition.Configuration) {
+			c.Lineage = 8
+			c.Replicas = c.Replicas[:1]
+		}))
 		if _, open := c.leaderships.handleRequest(n3, copyRequested(9, 0)); open {
 			t.Error("a copy was opened during the hook")
 		}

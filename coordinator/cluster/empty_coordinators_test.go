@@ -84,7 +84,8 @@ func TestEmptyCoordinatorsRespectOldCluster(t *testing.T) {
 		if err := n.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		c.Store, c.Incarnation = 500, partition.Incarnation{Number: 1, ID: 6}
+		c.Store = 500
+		c.Incarnation = partition.Incarnation{Number: 1, ID: 6}
 		n = join(t, c)
 		if n.ClusterID() == old {
 			t.Error("the node is in the old cluster, want a new one")

@@ -40,7 +40,9 @@ func newEphemeralCluster(t *testing.T) (*coordinatortest.Group, []*cluster.Clien
 // ephemeralConfig returns the configuration of a server at a new address.
 func ephemeralConfig(g *coordinatortest.Group, id, address string) cluster.Config {
 	c := g.ClusterConfig(partition.NodeID(id))
-	c.Application, c.NothingToCopy, c.Network = "cache", true, g.Host(id+address)
+	c.Application = "cache"
+	c.NothingToCopy = true
+	c.Network = g.Host(id + address)
 	c.Services = map[string]string{"cache": id + address + ":80"}
 	return c
 }
@@ -179,7 +181,8 @@ func TestEphemeralClusterRefusesStores(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, _ := newEphemeralCluster(t)
 		c := ephemeralConfig(g, "n4", "host")
-		c.Store, c.Incarnation = 9, partition.Incarnation{Number: 1, ID: 1}
+		c.Store = 9
+		c.Incarnation = partition.Incarnation{Number: 1, ID: 1}
 		ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 		defer cancel()
 		if client, err := cluster.Join(ctx, c); !errors.Is(err, cluster.ErrFenced) {

@@ -29,7 +29,8 @@ func TestAcceptRejectsStaleEpochs(t *testing.T) {
 		t.Error(err)
 	}
 	without := mapAtEpoch(10, func(conf *partition.Configuration) {
-		conf.Primary, conf.Replicas = "n2", conf.Replicas[1:]
+		conf.Primary = "n2"
+		conf.Replicas = conf.Replicas[1:]
 	})
 	c.publish(without)
 	if err := c.Accept(p, 10); !errors.Is(err, ErrNotReplica) {

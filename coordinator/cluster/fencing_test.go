@@ -33,7 +33,8 @@ func (r *refusalLog) watch(c *cluster.Config) {
 	c.OnRefused = func(err *cluster.RefusedError) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.events, r.last = append(r.events, "refused"), err
+		r.events = append(r.events, "refused")
+		r.last = err
 	}
 }
 
@@ -61,10 +62,14 @@ func countOwned(c *cluster.Client, partitions []*cluster.Partition) (primary, re
 func TestSecondProcessWithSameIDFencesFirst(t *testing.T) {
 	t.Parallel()
 	for name, second := range map[string]func(*cluster.Config){
-		"without a store":    func(c *cluster.Config) { c.Store, c.Incarnation = 0, partition.Incarnation{} },
+		"without a store": func(c *cluster.Config) {
+			c.Store = 0
+			c.Incarnation = partition.Incarnation{}
+		},
 		"with another store": func(c *cluster.Config) { c.Store = 999 },
 		"with a copy of the store": func(c *cluster.Config) {
-			c.AcceptedIncarnation, c.Incarnation = c.Incarnation, partition.Incarnation{Number: 2, ID: 77}
+			c.AcceptedIncarnation = c.Incarnation
+			c.Incarnation = partition.Incarnation{Number: 2, ID: 77}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -169,7 +174,8 @@ func TestFencedBeforeMapIsPublished(t *testing.T) {
 		ready.Done()
 		waitPlaced(t, first)
 		two := config(g, 1)
-		two.AcceptedIncarnation, two.Incarnation = two.Incarnation, partition.Incarnation{Number: 2, ID: 77}
+		two.AcceptedIncarnation = two.Incarnation
+		two.Incarnation = partition.Incarnation{Number: 2, ID: 77}
 		two.Network = g.Host("n1b")
 		ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 		defer cancel()
@@ -244,7 +250,8 @@ func TestRefusedProgramIsFenced(t *testing.T) {
 		g, _ := newCluster(t)
 		var refusals refusalLog
 		c := config(g, 9)
-		c.NodeID, c.Store = "n2", 77
+		c.NodeID = "n2"
+		c.Store = 77
 		refusals.watch(&c)
 		_, err := cluster.Join(t.Context(), c)
 		if !errors.Is(err, cluster.ErrFenced) {

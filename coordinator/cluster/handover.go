@@ -58,7 +58,8 @@ func (c *Client) changeForMove(m *partition.Map, v *partition.Move) (change part
 		Partition: p.ID, Epoch: p.Epoch, Primary: p.Primary, Replicas: p.Replicas, Proposer: c.config.NodeID,
 	}
 	if successor := partition.Successor(v, p); successor != "" {
-		change.Primary, change.Reason = successor, fmt.Sprintf("hands over to %s", successor)
+		change.Primary = successor
+		change.Reason = fmt.Sprintf("hands over to %s", successor)
 		return change, true
 	}
 	outgoing := partition.OutgoingReplica(v, p)
@@ -78,7 +79,8 @@ func (l *leadership) readyToHandOver(now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.pausedEpoch != l.mu.p.Epoch { // an epoch has only one pause
-		l.mu.pausedEpoch, l.mu.pauseEnds = l.mu.p.Epoch, now.Add(maxHandoverPause)
+		l.mu.pausedEpoch = l.mu.p.Epoch
+		l.mu.pauseEnds = now.Add(maxHandoverPause)
 	}
 	return len(l.mu.open) == 0 || !now.Before(l.mu.pauseEnds)
 }

@@ -13,7 +13,9 @@ func TestHandoverWaitsForOpenWrites(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newPrimary(t)
-		proceed, done, second := make(chan bool), make(chan error), make(chan error, 1)
+		proceed := make(chan bool)
+		done := make(chan error)
+		second := make(chan error, 1)
 		go func() {
 			done <- c.Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error {
 				<-proceed
@@ -70,7 +72,8 @@ func TestHandoverPauseIsLimited(t *testing.T) {
 		if waited := time.Since(began); waited != maxHandoverPause {
 			t.Errorf("the write waited %v, want %v", waited, maxHandoverPause)
 		}
-		proceed, done := make(chan bool), make(chan error)
+		proceed := make(chan bool)
+		done := make(chan error)
 		go func() {
 			done <- c.Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error {
 				<-proceed

@@ -38,7 +38,8 @@ func TestHooksMayCallEveryMethod(t *testing.T) {
 				g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1}
 				g.Start()
 				c := config(g, 1)
-				c.NothingToCopy, c.ReleaseTimeout = true, time.Second
+				c.NothingToCopy = true
+				c.ReleaseTimeout = time.Second
 				client := join(t, c)
 				waitPlaced(t, client)
 				p := partitionOf(t, client, 0)

@@ -96,7 +96,8 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	key, tried := f.Key(r), false
+	key := f.Key(r)
+	tried := false
 	for {
 		version := f.Client.Map().Version
 		route, err := f.Client.Route(r.Context(), key, "")
@@ -117,7 +118,7 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				return
 			}
 		}
-		if tried && r.GetBody == nil || !f.waitToRepeat(waiting, version) {
+		if (tried && r.GetBody == nil) || !f.waitToRepeat(waiting, version) {
 			w.Header().Set("Retry-After", "1")
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
@@ -231,7 +232,7 @@ func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Rou
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			err = fmt.Errorf("forward the request to %s at %s: %w", route.Node.ID, target.Host, err)
 			var network *net.OpError
-			if errors.Is(err, errNotServed) || errors.As(err, &network) && network.Op == "dial" || sent.hasNoConnection() {
+			if errors.Is(err, errNotServed) || (errors.As(err, &network) && network.Op == "dial") || sent.hasNoConnection() {
 				failed = err
 				return
 			}
@@ -278,7 +279,7 @@ func (q *forwardedRequest) hasNoConnection() bool { return q.dialed.Load() && !q
 func (c *Client) hasFailed(n *Node) bool {
 	known, _ := c.Map().Node(n.ID)
 	last := c.maps.Keepalive()
-	return known == nil || !sameIncarnation(known, n) || last != nil && slices.Contains(last.SuspectedNodes, n.ID)
+	return known == nil || !sameIncarnation(known, n) || (last != nil && slices.Contains(last.SuspectedNodes, n.ID))
 }
 
 // serviceURL returns the URL of a node's service.

@@ -43,8 +43,12 @@ func answerWithLoopback(conn net.Conn) {
 func TestHTTPForwarderOutlivesNameServer(t *testing.T) {
 	var isDown atomic.Bool
 	names := net.DefaultResolver
-	t.Cleanup(func() { names.PreferGo, names.Dial = false, nil })
-	names.PreferGo, names.Dial = true, func(context.Context, string, string) (net.Conn, error) {
+	t.Cleanup(func() {
+		names.PreferGo = false
+		names.Dial = nil
+	})
+	names.PreferGo = true
+	names.Dial = func(context.Context, string, string) (net.Conn, error) {
 		if isDown.Load() {
 			return nil, errors.New("the name server is down")
 		}
@@ -63,7 +67,8 @@ func TestHTTPForwarderOutlivesNameServer(t *testing.T) {
 	g.Start()
 	second := config(g, 2)
 	second.Services = map[string]string{"kv": strings.Replace(primary.URL, "127.0.0.1", "n2.test.", 1)}
-	n1, n2 := join(t, config(g, 1)), join(t, second)
+	n1 := join(t, config(g, 1))
+	n2 := join(t, second)
 	waitPlaced(t, n1, n2)
 	key := "key"
 	for i := 0; n1.Map().Partitions[partition.OfString(key, 2)].Primary != "n2"; i++ {

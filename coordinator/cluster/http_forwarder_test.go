@@ -135,7 +135,8 @@ func TestHTTPForwarder(t *testing.T) {
 			if test.status != 0 {
 				stop = listenAt(t, addr, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(test.status) })).Close
 			}
-			got, isRight := "", false
+			got := ""
+			isRight := false
 			for try := 0; try < 2 && !isRight; try++ { // the first request may take the connection that the last program is closing
 				answer, body := post(t, first.URL+"/"+keys["n2"], "")
 				got = fmt.Sprintf("%d %q", answer.StatusCode, body)
@@ -157,7 +158,8 @@ func TestHTTPForwarderRepeatsRequests(t *testing.T) {
 		g := coordinatortest.New(t, 3)
 		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 1}
 		g.Start()
-		clients, servers := make([]*cluster.Client, 3), make([]*httptest.Server, 3)
+		clients := make([]*cluster.Client, 3)
+		servers := make([]*httptest.Server, 3)
 		for i := range clients {
 			clients[i], servers[i] = startHTTPNode(t, g, i+1, coordinatortest.Timeout)
 		}
@@ -169,7 +171,7 @@ func TestHTTPForwarderRepeatsRequests(t *testing.T) {
 		_ = clients[first].Close(t.Context())
 
 		large := strings.Repeat("x", 128<<10) // it is not repeated. net/http reads up to 256 KiB of a request that gets an early answer
-		if answer, body := postBody(t, other.URL+"/key", "", strings.NewReader(large)); answer.StatusCode == http.StatusAccepted && !strings.HasSuffix(body, large) || answer.StatusCode != http.StatusAccepted && answer.StatusCode != http.StatusServiceUnavailable {
+		if answer, body := postBody(t, other.URL+"/key", "", strings.NewReader(large)); (answer.StatusCode == http.StatusAccepted && !strings.HasSuffix(body, large)) || (answer.StatusCode != http.StatusAccepted && answer.StatusCode != http.StatusServiceUnavailable) {
 			t.Errorf("large request: got %d with %d bytes, want the whole answer or 503", answer.StatusCode, len(body))
 		}
 		answer, body := post(t, other.URL+"/key", "")

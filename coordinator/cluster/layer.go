@@ -19,7 +19,8 @@ type layer struct {
 // newMapClient returns the client of the coordinators. It calls the program's functions through c.callbacks, so
 // that these may call Close.
 func newMapClient(c *Client) *mapclient.Client {
-	own, config := &c.config, c.config.forMapClient()
+	own := &c.config
+	config := c.config.forMapClient()
 	config.Report = c.report
 	config.OnFenced = func(reason error) {
 		if own.OnFenced != nil {
@@ -81,7 +82,8 @@ func (l *layer) TakeHints(m protocol.CopyHints) protocol.CopyHints {
 		if hint.Kind == protocol.CopyOpened {
 			c.hooks.copyOpened(m.From, hint)
 		} else if sequence, open := c.leaderships.handleRequest(m.From, hint); open {
-			hint.Kind, hint.Sequence = protocol.CopyOpened, sequence
+			hint.Kind = protocol.CopyOpened
+			hint.Sequence = sequence
 			answer.List = append(answer.List, hint)
 		}
 	}
@@ -92,8 +94,10 @@ func (l *layer) TakeHints(m protocol.CopyHints) protocol.CopyHints {
 // has no copy that the drop hook was called for.
 func (l *layer) AmendRegistration(r *protocol.Register, frozenUpTo uint64) {
 	c, described := l.c, l.c.metadata.Load()
-	r.Node.Services, r.Node.Weight = c.config.Services, c.config.Weight
-	r.Node.Metadata, r.Node.MetadataRevision = described.values, described.revision
+	r.Node.Services = c.config.Services
+	r.Node.Weight = c.config.Weight
+	r.Node.Metadata = described.values
+	r.Node.MetadataRevision = described.revision
 	r.StartsEmpty = c.config.startsEmpty
 	c.keepCopies(frozenUpTo)
 	if frozenUpTo != mapclient.NotFrozen && c.config.CurrentReplicas == nil {
@@ -151,7 +155,8 @@ func (c *Client) deliverMaps() {
 	var last *partition.Map
 	again := false
 	for {
-		changed, m := c.maps.Changed(), c.Map()
+		changed := c.maps.Changed()
+		m := c.Map()
 		isNew := m != last && m.Version > 0
 		if isNew && c.config.OnMap != nil {
 			c.callbacks.call("OnMap", func() { c.config.OnMap(m) })

@@ -77,14 +77,16 @@ func (l *leadership) advance(p *Partition) bool {
 	case p.Epoch != was.Epoch+1:
 		return false // another node may have been primary in between
 	}
-	l.mu.p, l.mu.pendingAdditions = p, 0
+	l.mu.p = p
+	l.mu.pendingAdditions = 0
 	learners := make(map[partition.NodeID]*learner, len(p.learners))
 	for _, n := range p.learners {
 		lr := l.mu.learners[n.ID]
 		if lr == nil || !sameIncarnation(lr.node, n) || was.Configuration.InSync(n.ID) {
 			lr = &learner{node: n} // a replica that was in sync until now starts a new copy too
 		}
-		if lr.maybeInSync = false; l.mu.failedNodes[n.ID] {
+		lr.maybeInSync = false
+		if l.mu.failedNodes[n.ID] {
 			lr.reset(time.Now())
 		}
 		learners[n.ID] = lr

@@ -129,7 +129,8 @@ func TestStaleHintsAreIgnored(t *testing.T) {
 		t.Errorf("got write %d with %d targets, want a sequence above %d and 2 targets", w.Sequence, len(w.Targets()), first)
 	}
 	for _, hint := range []protocol.CopyHint{copyRequested(5, first), copyFinished(5, first-1), copyFinished(5, first+1), copyFinished(6, first)} {
-		if c.leaderships.handleRequest(n3, hint); proposedReplicas(t, c) != nil {
+		c.leaderships.handleRequest(n3, hint)
+		if proposedReplicas(t, c) != nil {
 			t.Errorf("the learner was proposed after %+v", hint)
 		}
 	}
@@ -146,7 +147,8 @@ func TestStaleHintsAreIgnored(t *testing.T) {
 	// The node was in sync and was removed again. Its earlier copy is invalid.
 	c.publish(mapAtEpoch(7, allInSync))
 	c.publish(mapAtEpoch(8, nil))
-	if c.leaderships.handleRequest(n3, copyFinished(8, first)); proposedReplicas(t, c) != nil {
+	c.leaderships.handleRequest(n3, copyFinished(8, first))
+	if proposedReplicas(t, c) != nil {
 		t.Error("the learner was proposed for a copy from before it was in sync")
 	}
 	if second, open := c.leaderships.handleRequest(n3, copyRequested(8, first)); !open || second <= first {
@@ -154,7 +156,8 @@ func TestStaleHintsAreIgnored(t *testing.T) {
 	}
 	// The client missed an epoch, in which another node may have been primary.
 	c.publish(mapAtEpoch(10, nil))
-	if c.leaderships.handleRequest(n3, copyFinished(10, first)); proposedReplicas(t, c) != nil {
+	c.leaderships.handleRequest(n3, copyFinished(10, first))
+	if proposedReplicas(t, c) != nil {
 		t.Error("the learner was proposed for a copy of an earlier leadership")
 	}
 }
@@ -176,7 +179,8 @@ func TestInvalidCopyIsNotPromoted(t *testing.T) {
 	if l, _ := c.leaderships.leadership(0); l.mu.learners["n3"].failures != 1 {
 		t.Errorf("one failed copy counts as %d failures, want 1: its next copy would wait too long", l.mu.learners["n3"].failures)
 	}
-	if c.leaderships.handleRequest(n3, copyFinished(5, first)); proposedReplicas(t, c) != nil {
+	c.leaderships.handleRequest(n3, copyFinished(5, first))
+	if proposedReplicas(t, c) != nil {
 		t.Error("the learner was proposed although it lacks a write")
 	}
 	if w := write(t, c); len(w.Targets()) != 1 {
@@ -202,7 +206,8 @@ func TestProposedLearnerIsRemovedAfterFailure(t *testing.T) {
 			if len(proposedReplicas(t, c)) != 3 {
 				t.Fatal("the learner was not proposed")
 			}
-			failed, done := make(chan bool), make(chan error, 1)
+			failed := make(chan bool)
+			done := make(chan error, 1)
 			go func() {
 				done <- c.Write(t.Context(), partitionZero(t, c), func(_ context.Context, w *Write) error {
 					w.MarkFailed(w.Targets()[1])

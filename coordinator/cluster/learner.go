@@ -34,7 +34,9 @@ type learner struct {
 func (l *learner) reset(now time.Time) {
 	l.retry = now.Add(min(learnerRetryMin<<min(l.failures, 16), learnerRetryMax))
 	l.failures++
-	l.copySequence, l.copyOpened, l.copyReady = noSequence, false, false
+	l.copySequence = noSequence
+	l.copyOpened = false
+	l.copyReady = false
 }
 
 // handleRequest handles a learner's request. If the copy is open and the learner does not know this yet,
@@ -99,7 +101,8 @@ func (l *leadership) proposalDropped(change *partition.Change) {
 	if l.mu.ended || len(change.Promoted) == 0 || change.Epoch != l.mu.p.Epoch {
 		return
 	}
-	if l.mu.pendingAdditions--; l.mu.pendingAdditions > 0 {
+	l.mu.pendingAdditions--
+	if l.mu.pendingAdditions > 0 {
 		return
 	}
 	for id, lr := range l.mu.learners {

@@ -113,7 +113,8 @@ func (l *leaderships) pauseWrites(m *partition.Map, until time.Time) (idle bool)
 func (l *leadership) pauseWrites(until time.Time) (idle bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.pausedEpoch, l.mu.pauseEnds = l.mu.p.Epoch, until
+	l.mu.pausedEpoch = l.mu.p.Epoch
+	l.mu.pauseEnds = until
 	return len(l.mu.open) == 0
 }
 
@@ -125,7 +126,7 @@ func (c *Client) hasHandedOver(m *partition.Map) bool {
 		if m.Settings.Ephemeral && len(p.Replicas) == 1 {
 			continue // the partition starts empty elsewhere when this node has left
 		}
-		if p.Primary == c.config.NodeID || p.InSync(c.config.NodeID) && len(p.Replicas) > p.MinInSync {
+		if p.Primary == c.config.NodeID || (p.InSync(c.config.NodeID) && len(p.Replicas) > p.MinInSync) {
 			return false
 		}
 	}

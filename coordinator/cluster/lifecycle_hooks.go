@@ -82,7 +82,8 @@ func (c *Client) OnNodeEvent(hook func(ctx context.Context, e NodeEvent) error) 
 			case d.Old == nil:
 				e.Kind = NodeJoined
 			case d.New == nil:
-				e.Kind, e.Node = NodeLeft, e.Previous
+				e.Kind = NodeLeft
+				e.Node = e.Previous
 			case !sameIncarnation(d.Old, d.New):
 				e.Kind = NodeRejoined
 			default:
@@ -152,10 +153,12 @@ func (c *Client) OnRebalanceComplete(hook func()) {
 // again whenever the health changes. It is called like the hook of OnNodeEvent.
 func (c *Client) OnHealthEvent(hook func(ctx context.Context, h Health) error) {
 	s := &subscription[Health]{c: c, name: "health", hook: hook}
-	notified, last := false, Health{}
+	notified := false
+	last := Health{}
 	c.observe(func(_ *partition.Map, h Health) {
 		if !notified || !h.equals(last) {
-			notified, last = true, h
+			notified = true
+			last = h
 			s.add(h)
 		}
 	})

@@ -69,7 +69,8 @@ func TestLifecycleHooks(t *testing.T) {
 		watcher := nodes[0]
 		failed := 0
 		watcher.OnNodeEvent(func(_ context.Context, e cluster.NodeEvent) error {
-			if failed++; failed == 2 {
+			failed++
+			if failed == 2 {
 				panic("second call")
 			}
 			seen.record("%s %s", e.Node.ID, names[e.Kind])
@@ -101,7 +102,8 @@ func TestLifecycleHooks(t *testing.T) {
 
 		again := config(g, 2)
 		_ = nodes[1].Close(t.Context())
-		again.AcceptedIncarnation, again.Incarnation = again.Incarnation, partition.Incarnation{Number: 2, ID: 2}
+		again.AcceptedIncarnation = again.Incarnation
+		again.Incarnation = partition.Incarnation{Number: 2, ID: 2}
 		join(t, again)
 		wait("n2 rejoined")
 		if seen.has("n1 rejoined") || seen.has("n3 left") {

@@ -52,7 +52,9 @@ func (l *localCopies) init(stored []StoredReplica) {
 	defer l.mu.Unlock()
 	for i := range stored {
 		own := l.get(stored[i].Partition)
-		own.state, own.epoch, own.lineage = copyHeld, stored[i].Epoch, stored[i].Lineage
+		own.state = copyHeld
+		own.epoch = stored[i].Epoch
+		own.lineage = stored[i].Lineage
 		own.copied = stored[i].Lineage
 	}
 }
@@ -81,7 +83,8 @@ func (l *localCopies) addRoles(m *partition.Map, self partition.NodeID) {
 			continue
 		}
 		own := l.get(cur.ID)
-		own.epoch, own.lineage = max(own.epoch, cur.Epoch), cur.Lineage
+		own.epoch = max(own.epoch, cur.Epoch)
+		own.lineage = cur.Lineage
 		switch own.state {
 		case copyUnknown:
 			own.state = copyHeld
@@ -207,12 +210,14 @@ func (c *Client) Accept(p *Partition, epoch partition.Epoch) error {
 	if expired != nil {
 		return fmt.Errorf("accept for %s at epoch %d: %w: %w", p.ID, epoch, ErrNotReplica, expired)
 	}
-	if !c.namesSelf(m) || !cur.InSync(c.config.NodeID) && !cur.IsLearner(c.config.NodeID) {
+	if !c.namesSelf(m) || (!cur.InSync(c.config.NodeID) && !cur.IsLearner(c.config.NodeID)) {
 		return fmt.Errorf("accept for %s at epoch %d: %w", p.ID, epoch, ErrNotReplica)
 	}
 	if own.state == copyDropping {
 		return fmt.Errorf("accept for %s at epoch %d: %w: %w", p.ID, epoch, ErrNotReplica, errDropping)
 	}
-	own.state, own.epoch, own.lineage = copyHeld, epoch, cur.Lineage
+	own.state = copyHeld
+	own.epoch = epoch
+	own.lineage = cur.Lineage
 	return nil
 }

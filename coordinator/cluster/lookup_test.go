@@ -73,12 +73,14 @@ func TestSupersededIncarnationHasNoRole(t *testing.T) {
 		g, nodes := newCluster(t)
 		earlier := nodes[0]
 		again := config(g, 1)
-		again.AcceptedIncarnation, again.Incarnation = again.Incarnation, partition.Incarnation{Number: 2, ID: 2}
+		again.AcceptedIncarnation = again.Incarnation
+		again.Incarnation = partition.Incarnation{Number: 2, ID: 2}
 		for i := range earlier.Map().Partitions {
 			p := &earlier.Map().Partitions[i]
 			again.StoredReplicas = append(again.StoredReplicas, cluster.StoredReplica{Partition: p.ID, Epoch: p.Epoch, Lineage: p.Lineage})
 		}
-		again.Network, again.NothingToCopy = g.Host("n1b"), true
+		again.Network = g.Host("n1b")
+		again.NothingToCopy = true
 		cutOff(t, g, nodes[1], "n1")
 		later := join(t, again)
 		g.Heal()

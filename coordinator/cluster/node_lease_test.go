@@ -25,7 +25,8 @@ func TestRemovedNodeDoesNotWait(t *testing.T) {
 			waited := make(chan error, 1)
 			go func() { waited <- c.maps.WaitFor(ctx, func(*partition.Map) bool { return false }) }()
 			next := mapAtEpoch(6, nil)
-			next.Settings.Ephemeral, next.Nodes = true, next.Nodes[1:]
+			next.Settings.Ephemeral = true
+			next.Nodes = next.Nodes[1:]
 			c.publish(next)
 			if err := <-waited; !errors.Is(err, ErrFenced) {
 				t.Errorf("got %v, want ErrFenced", err)

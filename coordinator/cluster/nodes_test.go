@@ -40,9 +40,12 @@ func TestNodesAndMetadata(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 3)
 		g.Start()
-		one, two := config(g, 1), config(g, 2)
+		one := config(g, 1)
+		two := config(g, 2)
 		one.Metadata = map[string]string{"role": "a"}
-		n1, n2, n3 := join(t, one), join(t, two), join(t, config(g, 3))
+		n1 := join(t, one)
+		n2 := join(t, two)
+		n3 := join(t, config(g, 3))
 		waitPlaced(t, n1, n2, n3)
 		waitNodes(t, n2, "n1:a:true n2::true n3::true")
 		if a, b := n2.Nodes(), n2.Nodes(); &a[0] != &b[0] {
@@ -71,7 +74,8 @@ func TestNodesAndMetadata(t *testing.T) {
 		// A restarted node has the metadata of its new configuration.
 		_ = n2.Close(t.Context())
 		waitNodes(t, n1, "n1:a:true n2:c:false n3::true")
-		two.AcceptedIncarnation, two.Incarnation = two.Incarnation, partition.Incarnation{Number: 2, ID: 2}
+		two.AcceptedIncarnation = two.Incarnation
+		two.Incarnation = partition.Incarnation{Number: 2, ID: 2}
 		two.Metadata = map[string]string{"role": "d"}
 		n2 = join(t, two)
 		if err := setRole(t, n2, "e"); err != nil {

@@ -103,7 +103,8 @@ func (o *owners) renewIfDue() (wait time.Duration, watchesMap bool) {
 	watchesMap = len(o.mu.waiting)+len(o.mu.working) > 0
 	due := o.mu.dueAt(o.mu.holder.HasRequests())
 	if !isIdle && now >= due {
-		o.mu.sentAt, o.mu.requestAt = now, now+maxOwnerPause
+		o.mu.sentAt = now
+		o.mu.requestAt = now + maxOwnerPause
 		o.send(o.mu.holder.Renew(now))
 		due = o.mu.dueAt(o.mu.holder.HasRequests())
 	}

@@ -36,10 +36,12 @@ type ownerCall struct {
 }
 
 func (o *owners) init(c *Client) {
-	o.c, o.wake = c, make(chan struct{}, 1)
+	o.c = c
+	o.wake = make(chan struct{}, 1)
 	o.closing, o.close = context.WithCancel(c.ctx)
 	o.mu.holder = ownership.NewHolder(c.config.NodeID, c.config.Incarnation, func() uint64 { return uint64(randomStore()) })
-	o.mu.waiting, o.mu.working = map[partition.ID][]*ownerCall{}, map[partition.ID]*Ownership{}
+	o.mu.waiting = map[partition.ID][]*ownerCall{}
+	o.mu.working = map[partition.ID]*Ownership{}
 	o.mu.changed = make(chan struct{})
 }
 
@@ -115,7 +117,8 @@ func (o *owners) begin(held *ownership.Ownership) {
 	granted := &Ownership{owners: o, held: held, ctx: ownerContext{Context: ctx, cancel: cancel, held: held, clock: o.c.config.Clock}}
 	o.mu.working[held.Partition] = granted
 	calls[0].granted <- granted
-	if o.mu.waiting[held.Partition] = calls[1:]; len(calls) == 1 {
+	o.mu.waiting[held.Partition] = calls[1:]
+	if len(calls) == 1 {
 		delete(o.mu.waiting, held.Partition)
 	}
 	context.AfterFunc(ctx, func() { o.revoke(granted) })
@@ -189,7 +192,7 @@ func (o *owners) closeAll(ctx context.Context, wait bool) {
 		o.updateWanted() // nothing is wanted any more
 		changed := o.mu.changed
 		canTell := o.c.maps.Fenced() == nil && !o.mu.holder.IsIdle()
-		done := len(o.mu.working) == 0 && !canTell || o.mu.holder.Remaining(o.c.config.Clock()) == 0
+		done := (len(o.mu.working) == 0 && !canTell) || o.mu.holder.Remaining(o.c.config.Clock()) == 0
 		o.mu.Unlock()
 		if done {
 			return

@@ -68,7 +68,8 @@ func TestOwnFailsWhenFenced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newPrimary(t)
-		p, result := partitionZero(t, c), make(chan error)
+		p := partitionZero(t, c)
+		result := make(chan error)
 		go func() {
 			_, err := c.Own(t.Context(), p)
 			result <- err
@@ -147,7 +148,8 @@ func TestAcceptNeedsLeaseInEphemeralCluster(t *testing.T) {
 	if err := c.Accept(p, 5); !errors.Is(err, ErrStaleEpoch) || errors.Is(err, ErrNotReplica) {
 		t.Errorf("an old epoch without a lease: got %v, want %v", err, ErrStaleEpoch)
 	}
-	if c.lease.extend(c.config.Clock()); c.Accept(p, 6) != nil {
+	c.lease.extend(c.config.Clock())
+	if c.Accept(p, 6) != nil {
 		t.Errorf("with a lease: got %v", c.Accept(p, 6))
 	}
 }

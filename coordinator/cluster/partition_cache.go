@@ -67,7 +67,8 @@ func (c *partitionCache) partition(v *view, id partition.ID) *Partition {
 // viewOf returns the view of a map that follows last. It already has all Partitions that lookups
 // have found in last, so a lookup allocates nothing after a change either.
 func (c *partitionCache) viewOf(m *partition.Map, last *view) *view {
-	v, changed := &view{m: m, generation: last.generation}, changedNodes(last.m, m)
+	v := &view{m: m, generation: last.generation}
+	changed := changedNodes(last.m, m)
 	if changed != nil {
 		v.generation++
 	}
@@ -85,8 +86,9 @@ func (c *partitionCache) viewOf(m *partition.Map, last *view) *view {
 		if p == nil {
 			continue
 		}
-		before, cur := &last.m.Partitions[i], &m.Partitions[i]
-		if before.Epoch != cur.Epoch || changed != nil && (!before.Equal(cur) || namesAny(cur, changed)) {
+		before := &last.m.Partitions[i]
+		cur := &m.Partitions[i]
+		if before.Epoch != cur.Epoch || (changed != nil && (!before.Equal(cur) || namesAny(cur, changed))) {
 			p = c.newPartition(m, cur)
 		}
 		next[i].Store(p)

@@ -42,7 +42,8 @@ func TestPartitionDoesNotRetainMap(t *testing.T) {
 		return p
 	}()
 	for range 100 {
-		if runtime.GC(); collected.Load() == 2 {
+		runtime.GC()
+		if collected.Load() == 2 {
 			break
 		}
 	}

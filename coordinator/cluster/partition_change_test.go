@@ -44,7 +44,8 @@ func TestPartitionChangeWithoutSource(t *testing.T) {
 				}
 				calls := 0
 				c.OnPartitionChange(func(id string, from, to *Node) {
-					if calls++; id != "partition-0" || from != nil || to.ID != "n1" {
+					calls++
+					if id != "partition-0" || from != nil || to.ID != "n1" {
 						t.Errorf("got %s from %v to %v", id, from, to)
 					}
 				})

@@ -232,7 +232,8 @@ func (c *Client) OnPartitionChange(hook func(partitionID string, copyFrom, copyT
 	c.observe(func(m *partition.Map, _ Health) {
 		for i := range m.Partitions {
 			p := &m.Partitions[i]
-			last, inSync := seen[p.ID], p.InSync(c.config.NodeID)
+			last := seen[p.ID]
+			inSync := p.InSync(c.config.NodeID)
 			if inSync && last.lineage != p.Lineage && c.startsEmpty(m, p, last) {
 				s.add(p.ID)
 			}
@@ -255,5 +256,5 @@ func (c *Client) startsEmpty(m *partition.Map, p *partition.Configuration, last 
 	if m.Settings.Ephemeral { // a new lineage has no old data
 		return copied != p.Lineage
 	}
-	return p.Epoch == 1 || copied == noLineage && !last.held
+	return p.Epoch == 1 || (copied == noLineage && !last.held)
 }

@@ -23,7 +23,8 @@ func TestOutdatedHookDoesNotCount(t *testing.T) {
 	learner.Primary, learner.Replicas, learner.Learners = "n2", learner.Replicas[1:], learner.Replicas[:1]
 	c.current.Store(c.partitions.viewOf(m, &view{m: &partition.Map{}}))
 
-	calls, release := make(chan uint64), make(chan struct{})
+	calls := make(chan uint64)
+	release := make(chan struct{})
 	c.OnPartitionEvent(func(_ context.Context, e PartitionEvent) error {
 		calls <- e.Sequence
 		<-release

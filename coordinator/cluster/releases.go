@@ -67,7 +67,7 @@ func (r *releases) isDone(p *partition.Configuration, reason uint64) bool {
 		return true
 	}
 	call := r.calls[p.ID]
-	if call == nil || call.reason != reason && call.returned { // two hooks never run at a time
+	if call == nil || (call.reason != reason && call.returned) { // two hooks never run at a time
 		call = &releaseCall{reason: reason}
 		if r.calls == nil {
 			r.calls = make(map[partition.ID]*releaseCall)

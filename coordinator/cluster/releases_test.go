@@ -20,9 +20,11 @@ func TestHandoverWaitsForReleaseHook(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newPrimary(t)
-		proceed, calls := make(chan bool), 0
+		proceed := make(chan bool)
+		calls := 0
 		c.OnReleaseEvent(func(context.Context, ReleaseEvent) error {
-			if calls++; calls == 1 {
+			calls++
+			if calls == 1 {
 				return errors.New("not yet")
 			}
 			<-proceed
@@ -53,9 +55,11 @@ func TestReleaseHookThatHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newPrimary(t)
-		running, proceed := 0, make(chan bool)
+		running := 0
+		proceed := make(chan bool)
 		c.OnReleaseEvent(func(ctx context.Context, _ ReleaseEvent) error {
-			if running++; running > 1 {
+			running++
+			if running > 1 {
 				t.Error("two hooks run at a time")
 			}
 			<-ctx.Done()

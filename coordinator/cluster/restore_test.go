@@ -72,14 +72,16 @@ func TestRestoreFromBackup(t *testing.T) {
 		first := config(g, 1)
 		var asked, frozenReports atomic.Int32
 		first.CurrentReplicas = func(frozenUpTo uint64) []cluster.StoredReplica {
-			if asked.Add(1); frozenUpTo != 0 {
+			asked.Add(1)
+			if frozenUpTo != 0 {
 				frozenReports.Add(1)
 			}
 			return []cluster.StoredReplica{{Partition: 0, Epoch: 7, Lineage: 5, Configuration: &partition.Configuration{
 				Epoch: 7, Lineage: 5, MinInSync: 1, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: first.Store}},
 			}}}
 		}
-		first.Store, first.Incarnation = 77, partition.Incarnation{Number: 1, ID: 5}
+		first.Store = 77
+		first.Incarnation = partition.Incarnation{Number: 1, ID: 5}
 		n := join(t, first)
 		coordinatortest.Eventually(t, "the placement", func() bool { return n.Map().Placed() })
 		restore := backupCoordinators(t, g)

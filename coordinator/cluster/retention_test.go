@@ -24,7 +24,8 @@ func versionOf(m *partition.Map) version {
 func countAlive(versions []version, wanted int) (partitions, nodes int) {
 	for range 20 {
 		runtime.GC()
-		partitions, nodes = 0, 0
+		partitions = 0
+		nodes = 0
 		for _, v := range versions {
 			if v.partitions.Value() != nil {
 				partitions++
@@ -74,7 +75,8 @@ func TestHooksDoNotRetainMaps(t *testing.T) {
 		versions = append(versions, versionOf(m))
 		c.hooks.handleMap(m)
 		c.lifecycle.handleMap(m, Health{})
-		changed, restarted := m.Partitions[i%partitions], m.Nodes[1]
+		changed := m.Partitions[i%partitions]
+		restarted := m.Nodes[1]
 		changed.Epoch++
 		restarted.IncarnationNumber++
 		next, err := m.Apply(partition.Delta{

@@ -30,7 +30,8 @@ func TestRoute(t *testing.T) {
 			restarted.IncarnationID++
 			later := cluster.Route{Partition: route.Partition, Node: &restarted}
 			for _, receiver := range nodes {
-				want, self := cluster.ErrMisdirected, receiver.NodeID() == route.Node.ID
+				want := cluster.ErrMisdirected
+				self := receiver.NodeID() == route.Node.ID
 				if self {
 					want = nil
 				}
@@ -48,7 +49,7 @@ func TestRoute(t *testing.T) {
 		for _, c := range nodes {
 			self, _ := c.Self()
 			own := cluster.Route{Partition: p, Node: self}
-			if _, err := c.Route(t.Context(), "key", own.String()); c.IsPrimary(p) != (err == nil) || err != nil && !errors.Is(err, cluster.ErrNotPrimary) {
+			if _, err := c.Route(t.Context(), "key", own.String()); c.IsPrimary(p) != (err == nil) || (err != nil && !errors.Is(err, cluster.ErrNotPrimary)) {
 				t.Errorf("%s is the primary: %t; got %v", c.NodeID(), c.IsPrimary(p), err)
 			}
 			for _, malformed := range []string{"/", "x", cluster.Receiver(self), cluster.Receiver(self) + "/", cluster.Receiver(self) + "/-1"} {

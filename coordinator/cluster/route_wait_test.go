@@ -31,7 +31,8 @@ func TestRouteWaitsForSendersEpoch(t *testing.T) {
 					m := smallMap()
 					m.Version = uint64(epoch)
 					for i := range m.Partitions {
-						m.Partitions[i].Epoch, m.Partitions[i].Primary = epoch, primary
+						m.Partitions[i].Epoch = epoch
+						m.Partitions[i].Primary = primary
 					}
 					return m
 				}

@@ -43,12 +43,17 @@ func TestProgramsWithSameIDDoNotAlternate(t *testing.T) {
 	t.Parallel()
 	for name, configure := range map[string]func(c *cluster.Config, start int){
 		"copies of an image without a store": func(c *cluster.Config, _ int) {
-			c.Store, c.Incarnation, c.PeerAddr, c.HTTPAddr = 0, partition.Incarnation{}, "", ""
+			c.Store = 0
+			c.Incarnation = partition.Incarnation{}
+			c.PeerAddr = ""
+			c.HTTPAddr = ""
 			c.Services = map[string]string{"kv": "app:10080"}
 		},
 		"with copies of a store": func(c *cluster.Config, start int) {
-			if c.Incarnation = (partition.Incarnation{Number: 1, ID: 1}); start > 1 {
-				c.AcceptedIncarnation, c.Incarnation = c.Incarnation, partition.Incarnation{Number: 2, ID: partition.IncarnationID(start)}
+			c.Incarnation = (partition.Incarnation{Number: 1, ID: 1})
+			if start > 1 {
+				c.AcceptedIncarnation = c.Incarnation
+				c.Incarnation = partition.Incarnation{Number: 2, ID: partition.IncarnationID(start)}
 			}
 		},
 	} {
@@ -65,7 +70,8 @@ func TestProgramsWithSameIDDoNotAlternate(t *testing.T) {
 					configure(&c, starts)
 					return c
 				}
-				first, n2 := join(t, program("a")), join(t, config(g, 2))
+				first := join(t, program("a"))
+				n2 := join(t, config(g, 2))
 				waitPlaced(t, first, n2, join(t, config(g, 3)))
 				var log incarnationLog
 				follower, err := cluster.Follow(t.Context(), cluster.FollowConfig{Coordinators: g.PeerAddrs(), Network: g.Host("f"), OnMap: log.record})

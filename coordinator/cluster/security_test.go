@@ -21,14 +21,17 @@ func TestRemoteAddressesNeedCertificates(t *testing.T) {
 	if err := c.Validate(); err != nil {
 		t.Errorf("with Insecure: %v", err)
 	}
-	c.Insecure, c.Coordinators = false, c.Coordinators[:1]
-	c.HTTPAddr, c.PeerAddr = "127.0.0.1:7070", "localhost:7071"
+	c.Insecure = false
+	c.Coordinators = c.Coordinators[:1]
+	c.HTTPAddr = "127.0.0.1:7070"
+	c.PeerAddr = "localhost:7071"
 	if err := c.Validate(); err != nil {
 		t.Errorf("on loopback: %v", err)
 	}
 	for _, own := range []*string{&c.HTTPAddr, &c.PeerAddr} {
 		local := *own
-		if *own = "10.0.0.1:7070"; !errors.Is(c.Validate(), transport.ErrExposed) {
+		*own = "10.0.0.1:7070"
+		if !errors.Is(c.Validate(), transport.ErrExposed) {
 			t.Errorf("HTTPAddr %s, PeerAddr %s: got %v, want %v", c.HTTPAddr, c.PeerAddr, c.Validate(), transport.ErrExposed)
 		}
 		*own = local

@@ -66,7 +66,8 @@ func (c *Client) Health() Health { return c.healthOf(c.Map()) }
 func (c *Client) healthOf(m *partition.Map) Health {
 	h := Health{}
 	if b := c.maps.Keepalive(); b != nil {
-		h.Leader, h.Suspected = b.Leader, slices.Clone(b.SuspectedNodes)
+		h.Leader = b.Leader
+		h.Suspected = slices.Clone(b.SuspectedNodes)
 		slices.Sort(h.Suspected)
 	}
 	for i := range m.Partitions {

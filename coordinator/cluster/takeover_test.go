@@ -24,7 +24,8 @@ func TestTakeoverPrecedesFirstWrite(t *testing.T) {
 		}
 		return err
 	})
-	if c.leaderships.handleRequest(n3, copyRequested(5, 0)); len(takeovers) != 0 {
+	c.leaderships.handleRequest(n3, copyRequested(5, 0))
+	if len(takeovers) != 0 {
 		t.Error("a learner's request caused a takeover")
 	}
 	err = errors.New("takeover failed")
@@ -38,12 +39,14 @@ func TestTakeoverPrecedesFirstWrite(t *testing.T) {
 		}
 	}
 	c.publish(mapAtEpoch(6, nil)) // the same primary
-	if write(t, c); len(takeovers) != 2 {
+	write(t, c)
+	if len(takeovers) != 2 {
 		t.Errorf("got %d takeovers in the next epoch, want 2", len(takeovers))
 	}
 	c.publish(mapAtEpoch(7, func(conf *partition.Configuration) { conf.Primary = "n2" }))
 	c.publish(mapAtEpoch(8, nil))
-	if write(t, c); len(takeovers) != 3 {
+	write(t, c)
+	if len(takeovers) != 3 {
 		t.Errorf("got %d takeovers after another primary, want 3", len(takeovers))
 	}
 }
@@ -52,7 +55,8 @@ func TestTakeoverPrecedesFirstWrite(t *testing.T) {
 func TestWritesWaitForTakeover(t *testing.T) {
 	t.Parallel()
 	c := newPrimary(t)
-	started, proceed := make(chan bool), make(chan bool)
+	started := make(chan bool)
+	proceed := make(chan bool)
 	c.OnTakeover(func(context.Context, *Write) error {
 		close(started) // panics if the hook runs twice
 		<-proceed

@@ -173,7 +173,9 @@ func (l *leadership) write(ctx context.Context, takeover bool, function func(ctx
 // false if no further attempt can succeed.
 func (l *leadership) waitAfterRejection(ctx context.Context, epoch partition.Epoch) bool {
 	l.mu.Lock()
-	changed, known, ended := l.mu.changed, l.mu.p.Epoch > epoch, l.mu.ended
+	changed := l.mu.changed
+	known := l.mu.p.Epoch > epoch
+	ended := l.mu.ended
 	l.mu.Unlock()
 	if !known && !ended {
 		select {
@@ -263,7 +265,8 @@ func (l *leadership) targets(p *Partition) []*Node {
 func (l *leadership) waitReplicated(ctx context.Context, w *Write) error {
 	for {
 		l.mu.Lock()
-		changed, err := l.mu.changed, l.failure(w)
+		changed := l.mu.changed
+		err := l.failure(w)
 		waits := err == nil && len(l.mu.failedNodes) > 0
 		l.mu.Unlock()
 		if !waits {

@@ -97,7 +97,7 @@ func TestWriteErrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			err := test.do(t, newPrimary(t))
-			if err == nil || test.want != nil && !errors.Is(err, test.want) || errors.Is(err, ErrOutcomeUnknown) == test.not {
+			if err == nil || (test.want != nil && !errors.Is(err, test.want)) || errors.Is(err, ErrOutcomeUnknown) == test.not {
 				t.Errorf("got %v, want %v and ErrOutcomeUnknown %t", err, test.want, !test.not)
 			}
 		})

@@ -24,7 +24,8 @@ func stopNode(t *testing.T, c, seenBy *cluster.Client) {
 // configWithNewDisk returns the configuration of a node that lost its disk.
 func configWithNewDisk(g *coordinatortest.Group, n int) cluster.Config {
 	c := config(g, n)
-	c.Store, c.Incarnation = partition.StoreID(900+n), partition.Incarnation{Number: 5, ID: 5}
+	c.Store = partition.StoreID(900 + n)
+	c.Incarnation = partition.Incarnation{Number: 5, ID: 5}
 	return c
 }
 
@@ -44,7 +45,8 @@ func TestNewReplicaHasWritesDuringCopy(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		copied, proceed := make(chan bool), make(chan bool)
+		copied := make(chan bool)
+		proceed := make(chan bool)
 		var once sync.Once
 		all.copyFromPrimary(n3)
 		n3.c.OnPartitionEvent(func(_ context.Context, e cluster.PartitionEvent) error { // called after the first hook
@@ -88,7 +90,9 @@ func TestCopyOpensAfterEarlierWrites(t *testing.T) {
 		if p, err = primary.c.GetPartition("k"); err != nil {
 			t.Fatal(err)
 		}
-		started, proceed, ended := make(chan uint64), make(chan bool), make(chan error)
+		started := make(chan uint64)
+		proceed := make(chan bool)
+		ended := make(chan error)
 		go func() {
 			ended <- primary.c.Write(t.Context(), p, func(_ context.Context, w *cluster.Write) error {
 				defer func() { <-proceed }()
@@ -162,7 +166,7 @@ func TestFailedReplicaIsRemovedBeforeAck(t *testing.T) {
 		}
 		ctx, cancel = context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		if err := all.put(ctx, primary, "other", "1"); errors.Is(err, cluster.ErrOutcomeUnknown) || err == nil && partition.OfString("other", 8) == p.Number {
+		if err := all.put(ctx, primary, "other", "1"); errors.Is(err, cluster.ErrOutcomeUnknown) || (err == nil && partition.OfString("other", 8) == p.Number) {
 			t.Errorf("second write: got %v, want it not to start", err)
 		}
 		g.Start()

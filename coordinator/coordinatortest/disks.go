@@ -64,13 +64,16 @@ func (d *Disk) Repair() {
 	if d.mu.stalled != nil {
 		close(d.mu.stalled)
 	}
-	d.mu.delay, d.mu.fails, d.mu.stalled = 0, false, nil
+	d.mu.delay = 0
+	d.mu.fails = false
+	d.mu.stalled = nil
 }
 
 // beforeWrite delays a write, or returns its error.
 func (d *Disk) beforeWrite() error {
 	d.mu.Lock()
-	delay, stalled := d.mu.delay, d.mu.stalled
+	delay := d.mu.delay
+	stalled := d.mu.stalled
 	d.mu.Unlock()
 	if delay > 0 {
 		<-time.After(delay)
@@ -90,7 +93,8 @@ func (d *Disk) beforeWrite() error {
 // test starts itself, use it as coordinator.Config.WrapRaftStores.
 func (d *Disk) Wrap(s coordinator.RaftStores) coordinator.RaftStores {
 	faulty := &faultyStores{LogStore: s.Log, StableStore: s.Stable, disk: d}
-	s.Log, s.Stable = faulty, faulty
+	s.Log = faulty
+	s.Stable = faulty
 	return s
 }
 

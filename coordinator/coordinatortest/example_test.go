@@ -92,7 +92,8 @@ func TestFailover(t *testing.T) {
 		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 1}
 		g.Start()
 
-		servers, takeovers := map[partition.NodeID]*server{}, make(chan partition.NodeID, 2)
+		servers := map[partition.NodeID]*server{}
+		takeovers := make(chan partition.NodeID, 2)
 		for _, node := range []partition.NodeID{"n1", "n2"} {
 			s := start(t, g, node, servers)
 			s.client.OnTakeover(func(_ context.Context, w *cluster.Write) error {

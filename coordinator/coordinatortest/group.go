@@ -108,7 +108,8 @@ func (g *Group) Config(id string) coordinator.Config {
 		ID: id, DataDir: g.DataDir(id), HTTPAddr: "127.0.0.1:0", PeerAddr: PeerAddr(id), InitialCluster: initial,
 		Settings: g.Settings, Application: g.Application, Network: g.Host(id), ListenHTTP: memhttp.Listen, DialHTTP: memhttp.Dial, Logger: Logger(g.t),
 	}
-	c.Timings.FoundingDelay, c.Timings.LeaderTimeout = -1, coordinator.DedicatedLeaderTimeout
+	c.Timings.FoundingDelay = -1
+	c.Timings.LeaderTimeout = coordinator.DedicatedLeaderTimeout
 	if g.Configure != nil {
 		g.Configure(&c)
 	}

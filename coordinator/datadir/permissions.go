@@ -19,7 +19,7 @@ func Restrict(dir string, log *slog.Logger) {
 		return e.Name() == PermitFile || e.Name() == "lost+found" // every new ext4 has lost+found
 	})
 	isOurs := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return owners[Kind(e.Name())] != "" })
-	if err != nil || len(entries) > 0 && !isOurs {
+	if err != nil || (len(entries) > 0 && !isOurs) {
 		return
 	}
 	if err := os.Chmod(dir, 0o700); err != nil { //nolint:gosec // a directory needs its execute bits

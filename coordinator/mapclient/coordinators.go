@@ -171,7 +171,7 @@ func (c *Client) updateCoordinators() {
 	group := c.group()
 	var links, removed []*coordinator
 	for _, l := range c.coordinators() {
-		if l.configured || l.isIn(group) && !c.isDuplicate(l) {
+		if l.configured || (l.isIn(group) && !c.isDuplicate(l)) {
 			links = append(links, l)
 		} else {
 			removed = append(removed, l)
@@ -180,7 +180,8 @@ func (c *Client) updateCoordinators() {
 	dialed := false
 	for _, m := range group {
 		if !slices.ContainsFunc(links, func(l *coordinator) bool { return l.addr == m.PeerAddr || l.hasName(m.ID) }) {
-			links, dialed = append(links, c.dial(m.PeerAddr, false)), true
+			links = append(links, c.dial(m.PeerAddr, false))
+			dialed = true
 		}
 	}
 	if len(removed) == 0 && !dialed {

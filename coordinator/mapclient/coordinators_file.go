@@ -58,7 +58,7 @@ func (c *Client) takeGroup(m *protocol.Keepalive) {
 // earlier one: the client has connected before it knew better.
 func (c *Client) takeGeneration(from *coordinator, m *protocol.Keepalive) bool {
 	sender, _ := from.identity()
-	if c.ClusterID() == "" || sender.ClusterID != c.ClusterID() && from != c.stream.coordinator() {
+	if c.ClusterID() == "" || (sender.ClusterID != c.ClusterID() && from != c.stream.coordinator()) {
 		return true // the sender may belong to another cluster
 	}
 	for known := c.generation.Load(); m.Generation > known; known = c.generation.Load() {

@@ -15,7 +15,8 @@ import (
 // A former coordinator that leads a group of its own must not make a node forget the real group.
 func TestOnlyCurrentCoordinatorRemovesAddresses(t *testing.T) {
 	t.Parallel()
-	c1, c2 := knownCoordinator{"c1", "a1"}, knownCoordinator{"c2", "a2"}
+	c1 := knownCoordinator{"c1", "a1"}
+	c2 := knownCoordinator{"c2", "a2"}
 	for name, test := range map[string]struct {
 		keepalive protocol.Keepalive
 		accepted  uint64
@@ -32,7 +33,8 @@ func TestOnlyCurrentCoordinatorRemovesAddresses(t *testing.T) {
 		c.announced.Store(&[]knownCoordinator{c2})
 		test.keepalive.Coordinators = []protocol.CoordinatorAddrs{{ID: c1.ID, PeerAddr: c1.PeerAddr}}
 		for range 2 {
-			if c.takeGroup(&test.keepalive); !slices.Equal(c.group(), test.want) {
+			c.takeGroup(&test.keepalive)
+			if !slices.Equal(c.group(), test.want) {
 				t.Errorf("%s: got %v, want %v", name, c.group(), test.want)
 			}
 		}

@@ -64,7 +64,8 @@ func (c *Client) sendHeartbeat(pending *undeliveredMap, gap *leaderGap) {
 	}
 	if r.MapVersion == 0 {
 		applied := c.layer.AppliedMap()
-		r.MapVersion, r.MapHistory = applied.Version, applied.History
+		r.MapVersion = applied.Version
+		r.MapHistory = applied.History
 	}
 	r.MapPending = pending.pendingFor(time.Now(), r.MapVersion, c.Map().Version)
 	r.Leaderless = gap.length(time.Now(), c.stream.leaderAt())
@@ -84,7 +85,8 @@ type undeliveredMap struct {
 // has acted on. acted and newest are the versions of the two maps.
 func (u *undeliveredMap) pendingFor(now time.Time, acted, newest uint64) time.Duration {
 	if acted >= u.version {
-		u.version, u.seen = newest, now
+		u.version = newest
+		u.seen = now
 	}
 	if acted >= newest {
 		return 0
@@ -114,7 +116,8 @@ func (g *leaderGap) length(now, leaderAt time.Time) time.Duration {
 		return 0
 	}
 	if ended := leaderAt.Sub(g.leaderAt); !g.leaderAt.IsZero() && ended > minLeaderGap+heartbeatInterval {
-		g.last, g.endedAt = ended, now
+		g.last = ended
+		g.endedAt = now
 	}
 	g.leaderAt = leaderAt
 	if now.Sub(g.endedAt) > reportGapFor {

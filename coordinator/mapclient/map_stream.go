@@ -109,12 +109,14 @@ func (c *Client) recordActivity(conn transport.Conn, m protocol.Message) bool {
 	}
 	c.stream.mu.lastMessage = now
 	if _, is := m.(protocol.Chunk); is {
-		c.stream.mu.lastLeader, c.stream.mu.lastCurrent = now, now // keepalives follow after the map
-		c.stream.mu.newer.since = now                              // this chunk may belong to the newer map
+		c.stream.mu.lastLeader = now
+		c.stream.mu.lastCurrent = now // keepalives follow after the map
+		c.stream.mu.newer.since = now // this chunk may belong to the newer map
 	}
 	if b, is := m.(protocol.Keepalive); is {
 		if b.Leader != "" {
-			c.stream.mu.lastLeader, c.stream.mu.leaderAt = now, now
+			c.stream.mu.lastLeader = now
+			c.stream.mu.leaderAt = now
 		}
 		if b.Version >= c.Map().Version || b.FrozenSince != 0 {
 			c.stream.mu.lastCurrent = now
@@ -167,7 +169,8 @@ func (s *mapStream) endRollback(version uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.rollback != noRollback && version > s.mu.rollback.version {
-		s.mu.recovered, s.mu.rollback = s.mu.rollback, noRollback
+		s.mu.recovered = s.mu.rollback
+		s.mu.rollback = noRollback
 	}
 }
 
@@ -176,10 +179,14 @@ func (c *Client) startStream(from *coordinator, conn transport.Conn) {
 	now := time.Now()
 	c.stream.mu.Lock()
 	old := c.stream.mu.conn
-	c.stream.mu.coordinator, c.stream.mu.conn = from, conn
+	c.stream.mu.coordinator = from
+	c.stream.mu.conn = conn
 	c.stream.mu.streamCount++
-	c.stream.mu.lastMessage, c.stream.mu.lastLeader, c.stream.mu.lastCurrent = now, now, now
-	if c.stream.mu.newer.since = now; c.stream.mu.newer.from == from {
+	c.stream.mu.lastMessage = now
+	c.stream.mu.lastLeader = now
+	c.stream.mu.lastCurrent = now
+	c.stream.mu.newer.since = now
+	if c.stream.mu.newer.from == from {
 		c.stream.mu.newer = newerMap{}
 	}
 	c.stream.mu.Unlock()

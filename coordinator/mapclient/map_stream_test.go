@@ -72,7 +72,8 @@ func TestRollbackEndsWithNewMap(t *testing.T) {
 		t.Errorf("got %v, want that nothing is sent for the earlier report", err)
 	}
 	c.stream.mu.streamCount++ // another restore ends the stream
-	if c.stream.recordRollback(&old); c.stream.rollback().id != 9 {
+	c.stream.recordRollback(&old)
+	if c.stream.rollback().id != 9 {
 		t.Error("the next restore is ignored")
 	}
 }
@@ -100,11 +101,13 @@ func TestMapIsAppliedAfterOnMap(t *testing.T) {
 		c := New(t.Context(), Config{IsFollower: true, OnMap: func(*partition.Map) { <-proceed }}, nil)
 		go c.deliverMaps()
 		c.publish(mapAtVersion(5))
-		if synctest.Wait(); c.layer.AppliedMap().Version != 0 {
+		synctest.Wait()
+		if c.layer.AppliedMap().Version != 0 {
 			t.Error("the map counts as applied while OnMap runs")
 		}
 		close(proceed)
-		if synctest.Wait(); c.layer.AppliedMap().Version != 5 {
+		synctest.Wait()
+		if c.layer.AppliedMap().Version != 5 {
 			t.Error("the map does not count as applied after OnMap has returned")
 		}
 	})
@@ -118,7 +121,8 @@ func TestNodeIsFencedBeforeLayerTakesMap(t *testing.T) {
 	c.layer = mapTaker{take: func() { reason = c.Fenced() }}
 	later := mapAtVersion(6)
 	later.Nodes[0].IncarnationNumber = 2
-	if c.publish(later); reason == nil || !errors.Is(reason, ErrFenced) {
+	c.publish(later)
+	if reason == nil || !errors.Is(reason, ErrFenced) {
 		t.Errorf("got %v, want ErrFenced", reason)
 	}
 }

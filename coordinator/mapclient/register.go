@@ -24,14 +24,16 @@ const (
 // registers once each time the coordinators went back to an old map, to report this node's
 // replicas.
 func (c *Client) registerLoop() {
-	first, reported := true, noRollback
+	first := true
+	reported := noRollback
 	logged := "" // the last reason of a coordinator that was logged as a warning
 	for c.ctx.Err() == nil && c.refusedForGood() == nil {
 		changed := c.Changed()
-		m, back := c.Map(), c.stream.rollback()
+		m := c.Map()
+		back := c.stream.rollback()
 		first = first && !c.accepted.Load() // the reply to the first registration may be lost
 		// The first registration does not wait for a map.
-		if c.namesSelf(m) && (back == noRollback || reported == back) || !first && m.Version == 0 {
+		if (c.namesSelf(m) && (back == noRollback || reported == back)) || (!first && m.Version == 0) {
 			select {
 			case <-changed:
 			case <-c.ctx.Done():
@@ -52,7 +54,8 @@ func (c *Client) registerLoop() {
 			}
 			reported = back
 			// handleRefusal has closed changed.
-			if changed = c.Changed(); c.Map() == m {
+			changed = c.Changed()
+			if c.Map() == m {
 				c.pause(refusedRetry, changed)
 			}
 		case err != nil:
@@ -65,7 +68,8 @@ func (c *Client) registerLoop() {
 			c.registerError.Store(&err)
 			c.pause(registerRetry, nil)
 		default:
-			first, reported = false, back
+			first = false
+			reported = back
 			c.refused.Store(nil)
 			c.registerError.Store(nil)
 			c.waitRegistered(reply.Version)
@@ -79,7 +83,9 @@ func (c *Client) register(first bool, back rollback) (protocol.Reply, error) {
 	if c.BestCoordinator() == nil {
 		return protocol.Reply{}, errNotConnected
 	}
-	current, replicas, frozenUpTo := c.Map(), c.config.StoredReplicas, NotFrozen
+	current := c.Map()
+	replicas := c.config.StoredReplicas
+	frozenUpTo := NotFrozen
 	if c.stream.rollback() != back {
 		return protocol.Reply{}, errors.New("the coordinators' map was recovered, or is another one")
 	}

@@ -46,7 +46,9 @@ func (c *Client) Status() Status {
 	for _, l := range c.coordinators() {
 		s := CoordinatorStatus{ID: known[l.addr].ID, PeerAddr: l.addr, HTTPAddr: known[l.addr].HTTPAddr, Err: l.conn.Err(), Unlisted: !l.isIn(c.group())}
 		if h, connected := l.identity(); connected {
-			s.ID, s.HTTPAddr, s.Connected = h.Name, h.HTTPAddr, true
+			s.ID = h.Name
+			s.HTTPAddr = h.HTTPAddr
+			s.Connected = true
 			live = true
 		}
 		out.Coordinators = append(out.Coordinators, s)
@@ -80,10 +82,12 @@ func (c *Client) reportUnreachable(now time.Time) {
 		switch {
 		case l.conn.Connected():
 			changed = changed || !l.wasConnected
-			l.wasConnected, l.warned = true, time.Time{}
-		case err != nil && (l.warned.IsZero() || now.Sub(l.warned) >= warnInterval && l.isIn(c.group())):
+			l.wasConnected = true
+			l.warned = time.Time{}
+		case err != nil && (l.warned.IsZero() || (now.Sub(l.warned) >= warnInterval && l.isIn(c.group()))):
 			changed = changed || l.wasConnected || l.warned.IsZero()
-			l.wasConnected, l.warned = false, now
+			l.wasConnected = false
+			l.warned = now
 			c.log.Warn("coordinator unreachable; retrying", "addr", l.addr, "err", err)
 		}
 	}

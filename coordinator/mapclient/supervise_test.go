@@ -35,7 +35,9 @@ func TestNextCheckOfStream(t *testing.T) {
 	} {
 		s := &mapStream{}
 		s.mu.conn = transport.Conn(&sentMessages{})
-		s.mu.lastMessage, s.mu.lastLeader, s.mu.lastCurrent = now, now, now
+		s.mu.lastMessage = now
+		s.mu.lastLeader = now
+		s.mu.lastCurrent = now
 		test.change(s)
 		if got := s.nextCheck(now, version); got != test.want {
 			t.Errorf("%s: got %v, want %v", name, got, test.want)
@@ -54,8 +56,10 @@ func (l brokenLink) Err() error { return l.err }
 // After holdfast remove --revoke, a slow node may never reach a coordinator again. It must not try forever.
 func TestRemovedNodeWithRevokedCertificateEnds(t *testing.T) {
 	t.Parallel()
-	refused, unreachable := fmt.Errorf("connect: %w", certs.ErrRefused), errors.New("connection refused")
-	without, with := mapAtVersion(6), mapAtVersion(6)
+	refused := fmt.Errorf("connect: %w", certs.ErrRefused)
+	unreachable := errors.New("connection refused")
+	without := mapAtVersion(6)
+	with := mapAtVersion(6)
 	without.Nodes = without.Nodes[1:]
 	for name, test := range map[string]struct {
 		next *partition.Map

@@ -201,10 +201,12 @@ func (c *creation) continueNewest(ctx context.Context, files map[string]File, cl
 	for id, p := range base.Partitions {
 		if !slices.ContainsFunc(p.blocks(), isUnfit) {
 			previous.Points[id] = p.point()
-			c.writer.blocks[list{partition.ID(id), false}], c.writer.blocks[list{partition.ID(id), true}] = p.Snapshot, p.Entries
+			c.writer.blocks[list{partition.ID(id), false}] = p.Snapshot
+			c.writer.blocks[list{partition.ID(id), true}] = p.Entries
 		}
 	}
-	c.writer.objects, c.firstNew = base.Objects, len(base.Objects)
+	c.writer.objects = base.Objects
+	c.firstNew = len(base.Objects)
 	return previous, nil
 }
 

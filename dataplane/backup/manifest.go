@@ -104,7 +104,8 @@ func CheckName(name string) error {
 
 // checkSize limits the JSON of a manifest, and the elements of its lists: two bytes can become a whole struct.
 func checkSize(text []byte, limit int) error {
-	elements, isInString := 0, false
+	elements := 0
+	isInString := false
 	for i := 0; i < len(text) && len(text) <= limit; i++ {
 		switch c := text[i]; {
 		case c == '"':
@@ -225,10 +226,12 @@ func (m *Manifest) dropUnusedObjects(firstNew int) {
 	var kept []Object
 	index := make([]int, len(m.Objects))
 	for i, used := range m.usedBytes() {
-		if index[i] = len(kept); used > 0 {
+		index[i] = len(kept)
+		if used > 0 {
 			kept = append(kept, m.Objects[i])
 		}
-		if m.Bytes += used; i >= firstNew {
+		m.Bytes += used
+		if i >= firstNew {
 			m.NewBytes += used
 		}
 	}

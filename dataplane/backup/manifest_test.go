@@ -46,7 +46,8 @@ func TestManifestIsLimited(t *testing.T) {
 func TestLongManifestOfLaterLevelNamesVersion(t *testing.T) {
 	t.Parallel()
 	m := Manifest{Summary: Summary{ID: "a"}, Partitions: make([]Partition, 64)}
-	m.Level, m.Release = 200, "9.1.0"
+	m.Level = 200
+	m.Release = "9.1.0"
 	data, err := m.encode(maxManifestBytes)
 	if err != nil {
 		t.Fatal(err)

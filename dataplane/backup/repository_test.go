@@ -56,7 +56,8 @@ func (b *memoryBucket) do(verb, name string, run func() error) error {
 
 func (b *memoryBucket) Put(_ context.Context, name string, data []byte) error {
 	return b.do("put", name, func() error {
-		b.data[name], b.files[name] = bytes.Clone(data), File{int64(len(data)), time.Now()}
+		b.data[name] = bytes.Clone(data)
+		b.files[name] = File{int64(len(data)), time.Now()}
 		return nil
 	})
 }
@@ -121,7 +122,8 @@ func (c *fakeCluster) Capture(_ context.Context, o capture.Options, write func(c
 	c.copied = nil
 	for id, sequence := range c.sequences {
 		at := capture.Point{Lineage: 7, Position: entry.Position{Sequence: sequence, Epoch: 2}, Hash: 1<<63 + sequence, Now: 9}
-		if result.Points = append(result.Points, at); o.Previous == nil || o.Previous.Points[id] != at {
+		result.Points = append(result.Points, at)
+		if o.Previous == nil || o.Previous.Points[id] != at {
 			c.copied = append(c.copied, partition.ID(id))
 		}
 	}
@@ -243,7 +245,8 @@ func TestDeletionKeepsWhatAnotherBackupNeeds(t *testing.T) {
 			inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
 				mustCreate(t, r, c, "old", defaultSizes)
 				c.sequences[0]++
-				inner, outer := func() { mustCreate(t, r, c, "new", defaultSizes) }, func() {
+				inner := func() { mustCreate(t, r, c, "new", defaultSizes) }
+				outer := func() {
 					if _, err := r.Delete(t.Context(), "old"); err != nil {
 						t.Error(err)
 					}
@@ -253,14 +256,16 @@ func TestDeletionKeepsWhatAnotherBackupNeeds(t *testing.T) {
 				}
 				left := step
 				hasRun, b.before = false, func(string, string) error {
-					if left--; left == -1 {
+					left--
+					if left == -1 {
 						inner()
 						hasRun = true
 					}
 					return nil
 				}
 				outer()
-				if b.before = nil; hasRun && check(t, r, "new") != nil {
+				b.before = nil
+				if hasRun && check(t, r, "new") != nil {
 					t.Errorf("interrupted at step %d: %v", step, check(t, r, "new"))
 				}
 			})

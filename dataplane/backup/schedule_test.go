@@ -77,11 +77,13 @@ func TestScheduleMakesEachBackupOnce(t *testing.T) {
 
 		setPrimary(second)
 		isFull.Store(true)
-		if after(2*time.Hour, 3, "01", "02"); !strings.Contains(scheduler.Failure(), "no space") {
+		after(2*time.Hour, 3, "01", "02")
+		if !strings.Contains(scheduler.Failure(), "no space") {
 			t.Errorf("the failure is %q", scheduler.Failure())
 		}
 		isFull.Store(false)
-		if after(5*time.Minute, 4, "02", "04"); scheduler.Failure() != "" {
+		after(5*time.Minute, 4, "02", "04")
+		if scheduler.Failure() != "" {
 			t.Errorf("the failure is still %q", scheduler.Failure())
 		}
 	})
@@ -147,7 +149,8 @@ func TestScheduleLosesNoBackupInSilence(t *testing.T) {
 		}
 
 		m := mustCreate(t, r, c, "future", defaultSizes)
-		m.IsScheduled, m.Time = true, m.Time.AddDate(1, 0, 0)
+		m.IsScheduled = true
+		m.Time = m.Time.AddDate(1, 0, 0)
 		data, _ := m.encode(maxManifestBytes)
 		b.Put(t.Context(), manifestPath(m.Name), data)
 		if err := s.makeAndPrune(t.Context(), "now"); err != nil || check(t, r, "now") != nil {
@@ -189,14 +192,15 @@ func TestPruningContinuesBesideUnreadableBackup(t *testing.T) {
 			for i := range uint64(3) {
 				c.sequences = [8]uint64(slices.Repeat([]uint64{i + 2}, 8))
 				name, err := next()
-				if err == nil || !strings.Contains(err.Error(), "holdfast backup delete URL "+bad) && isDamaged {
+				if err == nil || (!strings.Contains(err.Error(), "holdfast backup delete URL "+bad) && isDamaged) {
 					t.Errorf("got %v, want an error, which for damage names the way out", err)
 				}
 				if err := check(t, r, name); err != nil || len(b.files) != 3+2 {
 					t.Errorf("got %v and %v, want the files of %s and %s", err, slices.Sorted(maps.Keys(b.files)), bad, name)
 				}
 			}
-			if toggle(); check(t, r, bad) != nil {
+			toggle()
+			if check(t, r, bad) != nil {
 				t.Errorf("when the manifest is back: %v", check(t, r, bad))
 			}
 			if _, err := next(); err != nil || len(b.files) != 2 {

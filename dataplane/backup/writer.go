@@ -105,8 +105,12 @@ func (w *writer) store(ctx context.Context) error {
 	if err := w.wait(); err != nil || len(w.object) == 0 {
 		return err
 	}
-	o, data, done := Object{Name: fmt.Sprintf("%s-%06d", w.id, len(w.objects)), Size: int64(len(w.object))}, w.object, make(chan error, 1)
-	w.objects, w.object, w.storing = append(w.objects, o), nil, done
+	o := Object{Name: fmt.Sprintf("%s-%06d", w.id, len(w.objects)), Size: int64(len(w.object))}
+	data := w.object
+	done := make(chan error, 1)
+	w.objects = append(w.objects, o)
+	w.object = nil
+	w.storing = done
 	go func() { done <- w.bucket.Put(ctx, o.path(), data) }()
 	return nil
 }
@@ -114,7 +118,8 @@ func (w *writer) store(ctx context.Context) error {
 // wait returns when no Put runs.
 func (w *writer) wait() (err error) {
 	if w.storing != nil {
-		err, w.storing = <-w.storing, nil
+		err = <-w.storing
+		w.storing = nil
 	}
 	return err
 }

@@ -40,7 +40,9 @@ func (e *BatchError) Unwrap() []error { return e.errs }
 func (c *Client) Batch(ctx context.Context, operations []Op) ([]OpResult, error) {
 	ctx, cancel := c.withDefaultTimeout(ctx)
 	defer cancel()
-	results, pending, delays := make([]OpResult, len(operations)), make([]int, len(operations)), newDelays(firstRetryDelay, maxRetryDelay)
+	results := make([]OpResult, len(operations))
+	pending := make([]int, len(operations))
+	delays := newDelays(firstRetryDelay, maxRetryDelay)
 	for i := range pending {
 		pending[i] = i
 	}
@@ -68,8 +70,11 @@ func noteUnknown(err error, operations []Op, pending []int, results []OpResult) 
 		return
 	}
 	for _, i := range pending {
-		o, one := &operations[i], *e
-		one.Operation, one.Key, one.Kind = o.name, o.key, (&operation{write: o.isWrite()}).kindWithoutResponse()
+		o := &operations[i]
+		one := *e
+		one.Operation = o.name
+		one.Key = o.key
+		one.Kind = (&operation{write: o.isWrite()}).kindWithoutResponse()
 		results[i] = OpResult{Err: &one}
 	}
 }
@@ -79,7 +84,8 @@ func newBatchError(results []OpResult) error {
 	e := &BatchError{Operations: len(results)}
 	for i := range results {
 		if err := results[i].Err; err != nil && !isReadResult(err) {
-			e.Failed, e.errs = append(e.Failed, i), append(e.errs, err)
+			e.Failed = append(e.Failed, i)
+			e.errs = append(e.errs, err)
 		}
 	}
 	if len(e.errs) == 0 {
@@ -102,7 +108,8 @@ func repeatable(pending []int, results []OpResult) (again []int, wait time.Durat
 		if !errors.As(results[i].Err, &e) || !e.retryable || e.isUnknown() {
 			continue
 		}
-		if again = append(again, i); e.Status != http.StatusServiceUnavailable {
+		again = append(again, i)
+		if e.Status != http.StatusServiceUnavailable {
 			wait = overloadDelay
 		}
 	}
@@ -150,11 +157,13 @@ func (o *Op) batchResult(r *opResult) OpResult {
 	if r.Status == http.StatusOK {
 		out, err := r.result(o)
 		if err != nil {
-			e.Cause, out.Err = err, e
+			e.Cause = err
+			out.Err = e
 		}
 		return out
 	}
-	if e.ETag = r.ETag; r.Status == http.StatusNotModified && !op.write {
+	e.ETag = r.ETag
+	if r.Status == http.StatusNotModified && !op.write {
 		e.Kind = ErrNotModified
 	} else {
 		op.classifyStatus(e)

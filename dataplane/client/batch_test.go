@@ -38,7 +38,7 @@ func TestOnlyUnappliedOperationsAreRepeated(t *testing.T) {
 				url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
 					body, err := io.ReadAll(r.Body)
 					n := int(requests.Add(1))
-					if err != nil || n > len(test.answers) || r.Header.Get("Idempotency-Key") != "" || n == 2 && strings.Count(string(body), `"op"`) != strings.Count(test.answers[0], "503") {
+					if err != nil || n > len(test.answers) || r.Header.Get("Idempotency-Key") != "" || (n == 2 && strings.Count(string(body), `"op"`) != strings.Count(test.answers[0], "503")) {
 						t.Errorf("request %d: got body %s with %v, %v", n, body, r.Header, err)
 					}
 					if n > len(test.answers) || test.answers[n-1] == "" {

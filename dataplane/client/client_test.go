@@ -72,7 +72,8 @@ func TestRequestFormat(t *testing.T) {
 		var body string
 		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
 			b, _ := io.ReadAll(r.Body)
-			saw, body = r, string(b)
+			saw = r
+			body = string(b)
 			w.Header().Set("ETag", `"0000002a-7"`)
 			w.Header().Set("Holdfast-Node", "n4")
 			w.Header().Set("Holdfast-Partition", "partition-12")

@@ -82,7 +82,8 @@ func (c Config) withDefaults() (Config, error) {
 	if len(c.Servers) == 0 {
 		errs = append(errs, errors.New("no servers: name at least one node as HOST:PORT"))
 	}
-	c.Timeout, c.MaxWatches = cmp.Or(c.Timeout, DefaultTimeout), cmp.Or(c.MaxWatches, defaultMaxWatches)
+	c.Timeout = cmp.Or(c.Timeout, DefaultTimeout)
+	c.MaxWatches = cmp.Or(c.MaxWatches, defaultMaxWatches)
 	if c.Timeout < 0 {
 		errs = append(errs, fmt.Errorf("timeout %v: it must not be negative", c.Timeout))
 	}
@@ -128,7 +129,7 @@ func (c Config) withDefaults() (Config, error) {
 // headerFault says what is wrong with a header field; "": nothing.
 func headerFault(name string, values []string) string {
 	for _, value := range values {
-		if strings.ContainsFunc(value, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }) {
+		if strings.ContainsFunc(value, func(r rune) bool { return (r < ' ' && r != '\t') || r == 0x7f }) {
 			return fmt.Sprintf("%s %.64q contains a control character", name, value)
 		}
 	}
@@ -143,7 +144,7 @@ func ParseServer(text, scheme string) (string, error) {
 		full = scheme + "://" + strings.Replace(full, "%", "%25", 1) // the address has an IPv6 zone, as in [fe80::1%eth0]:7070
 	}
 	u, err := url.Parse(full)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
 		return "", fmt.Errorf("server %q: want HOST:PORT, http://HOST:PORT or https://HOST:PORT", text)
 	}
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host}).String(), nil

@@ -49,7 +49,8 @@ func (c *connections) current() *http.Client {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p, generation := c.latest.Load(), c.generation()
+	p := c.latest.Load()
+	generation := c.generation()
 	if p == nil || p.generation != generation {
 		old := p
 		p = &pool{generation: generation, Client: http.Client{

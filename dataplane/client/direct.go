@@ -104,7 +104,7 @@ func (d *directRouter) awaitFirstMap(ctx context.Context) {
 // the node has another role for the key, or cannot be reached.
 func (d *directRouter) observe(a *response, e *Error, write bool) {
 	switch {
-	case a != nil && (a.info.Role == "none" || write && a.info.Role == "replica"):
+	case a != nil && (a.info.Role == "none" || (write && a.info.Role == "replica")):
 	case a == nil && e != nil && (e.Status == 0 || e.fromIntermediary || e.Status == http.StatusServiceUnavailable || e.Status == http.StatusGatewayTimeout):
 	default:
 		return
@@ -125,7 +125,8 @@ func (d *directRouter) refresh() <-chan struct{} {
 		close(done)
 		return done
 	}
-	d.refreshing, d.lastRefresh = done, time.Now()
+	d.refreshing = done
+	d.lastRefresh = time.Now()
 	d.refreshes.Go(func() {
 		ctx, cancel := context.WithTimeout(d.ctx, refreshTimeout)
 		defer cancel()

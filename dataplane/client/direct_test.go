@@ -128,7 +128,8 @@ func TestDirectRoutingFollowsTheMap(t *testing.T) {
 			t.Fatalf("first write: got node %s, want n1", at)
 		}
 		m.mu.Lock()
-		m.version, m.primary = 2, "n2"
+		m.version = 2
+		m.primary = "n2"
 		m.mu.Unlock()
 		put() // n1 forwards it and answers with the role replica
 		deadline := time.Now().Add(5 * time.Second)

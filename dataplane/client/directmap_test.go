@@ -16,7 +16,8 @@ func TestDirectRoutingIgnoresOlderMap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := newFakeCluster(t, "n1", "n2")
-		m.version, m.primary = 2, "n2"
+		m.version = 2
+		m.primary = "n2"
 		c := m.client(t, "n1")
 		put := func() string {
 			t.Helper()
@@ -30,7 +31,8 @@ func TestDirectRoutingIgnoresOlderMap(t *testing.T) {
 			t.Fatalf("first write: got node %s, want n2", at)
 		}
 		m.mu.Lock()
-		m.version, m.primary = 1, "n1" // n2 now answers with the role replica, so the client fetches the map
+		m.version = 1
+		m.primary = "n1" // n2 now answers with the role replica, so the client fetches the map
 		m.mu.Unlock()
 		before := m.mapRequests.Load()
 		for deadline := time.Now().Add(10 * time.Second); m.mapRequests.Load() < before+3; pass(10 * time.Millisecond) {

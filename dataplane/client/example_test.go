@@ -57,7 +57,8 @@ func Example() {
 }
 
 func ExampleClient_Get() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	value, err := c.Get(ctx, "missing")
@@ -73,7 +74,8 @@ func ExampleClient_Get() {
 }
 
 func ExampleClient_Put() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	put, err := c.Put(ctx, "session/7", []byte(`{"user":"ada"}`), client.ContentType("application/json"), client.TTL(30*time.Minute))
@@ -89,7 +91,8 @@ func ExampleClient_Put() {
 }
 
 func ExampleClient_Touch() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	if _, err := c.Touch(ctx, "cart/7", time.Hour); err != nil {
@@ -104,7 +107,8 @@ func ExampleClient_Touch() {
 }
 
 func ExampleClient_Delete() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	for range 2 {
@@ -120,7 +124,8 @@ func ExampleClient_Delete() {
 }
 
 func ExampleClient_List() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	for item, err := range c.List(ctx, "docs/", client.Delimiter("/")) {
@@ -135,7 +140,8 @@ func ExampleClient_List() {
 }
 
 func ExampleClient_DeletePrefix() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	deleted, err := c.DeletePrefix(ctx, "docs/old/")
@@ -148,7 +154,8 @@ func ExampleClient_DeletePrefix() {
 
 // Some operations of a batch may fail. The others are applied.
 func ExampleClient_Batch() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	operations := []client.Op{
@@ -173,7 +180,8 @@ func ExampleClient_Batch() {
 
 // A transfer between two accounts happens as a whole or not at all. Both keys have the same hash tag.
 func ExampleClient_Txn() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	const savings, current = "{ada}savings", "{ada}current"
@@ -198,7 +206,8 @@ func ExampleClient_Txn() {
 }
 
 func ExampleClient_Locate() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	at, err := c.Locate(ctx, "greeting")
@@ -210,7 +219,8 @@ func ExampleClient_Locate() {
 }
 
 func ExampleClient_Partition() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	p, err := c.Partition(ctx, 6)
@@ -222,7 +232,8 @@ func ExampleClient_Partition() {
 }
 
 func ExampleClient_Nodes() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	nodes, err := c.Nodes(ctx)
@@ -236,7 +247,8 @@ func ExampleClient_Nodes() {
 }
 
 func ExampleClient_Cluster() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	cluster, err := c.Cluster(ctx)
@@ -249,7 +261,8 @@ func ExampleClient_Cluster() {
 
 // A program that has a transaction as text can send it as it is.
 func ExampleClient_TxnJSON() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	result, err := c.TxnJSON(ctx, []byte(`{"checks":[{"key":"greeting","absent":true}],"then":[{"op":"delete","key":"greeting"}]}`))
@@ -262,7 +275,8 @@ func ExampleClient_TxnJSON() {
 
 // Only one client can create a key with IfAbsent.
 func ExampleIfAbsent() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	for _, owner := range []string{"worker-1", "worker-2"} {
@@ -285,7 +299,8 @@ func ExampleIfAbsent() {
 
 // An update that another client has overtaken fails, and can begin again with the new value.
 func ExampleIfMatch() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	value, err := c.Get(ctx, "greeting")
@@ -303,7 +318,8 @@ func ExampleIfMatch() {
 
 // A program that has a copy of a value reads it again only if it has changed.
 func ExampleIfNoneMatch() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	known, err := c.Get(ctx, "greeting")

@@ -11,7 +11,8 @@ import (
 
 // A watch begins with the present contents, and then shows every change.
 func ExampleClient_Watch() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	for event, err := range c.Watch(ctx, "docs/", client.WithInitial()) {
@@ -43,7 +44,8 @@ func ExampleClient_Watch() {
 
 // A program that saves the cursor gets all changes, also those from the time when it did not run.
 func ExampleFromCursor() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	saved := "" // in a file or a database
@@ -55,7 +57,8 @@ func ExampleFromCursor() {
 			if event.Kind == client.EventPut {
 				fmt.Println(string(event.Value))
 			}
-			if saved = event.Cursor; event.Kind == client.EventPut || event.Kind == client.EventSynced {
+			saved = event.Cursor
+			if event.Kind == client.EventPut || event.Kind == client.EventSynced {
 				break // the program stops
 			}
 		}
@@ -68,7 +71,8 @@ func ExampleFromCursor() {
 
 // A mirror answers reads from memory.
 func ExampleClient_Mirror() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	docs, err := c.Mirror(ctx, "docs/")
@@ -86,7 +90,8 @@ func ExampleClient_Mirror() {
 
 // A program applies its configuration at the start, and again after each change.
 func ExampleMirror_Views() {
-	c, ctx := connect(), context.Background()
+	c := connect()
+	ctx := context.Background()
 	defer c.Close()
 
 	config, err := c.Mirror(ctx, "config/")

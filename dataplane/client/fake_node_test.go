@@ -77,7 +77,8 @@ func (n *fakeNode) apply(operations ...fakeOperation) (results []fakeResult) {
 	var entry fakeEntry
 	for _, o := range operations {
 		result, event := n.applyOne(o)
-		if results = append(results, result); event != nil {
+		results = append(results, result)
+		if event != nil {
 			entry = append(entry, *event)
 		}
 	}
@@ -105,7 +106,7 @@ func (n *fakeNode) applyOne(o fakeOperation) (fakeResult, *fakeEvent) {
 	old, existed := n.items[key]
 	isNamed := func(etags string) bool { return existed && (etags == "*" || strings.Contains(etags, old.ETag)) }
 	switch {
-	case o.IfMatch != "" && !isNamed(o.IfMatch) || o.Op != "get" && isNamed(o.IfNoneMatch):
+	case (o.IfMatch != "" && !isNamed(o.IfMatch)) || (o.Op != "get" && isNamed(o.IfNoneMatch)):
 		return fakeResult{Status: http.StatusPreconditionFailed, Code: "precondition-failed", Detail: "the condition does not hold", fakeItem: fakeItem{ETag: old.ETag}}, nil
 	case o.Op == "get" && isNamed(o.IfNoneMatch):
 		return fakeResult{Status: http.StatusNotModified, fakeItem: fakeItem{ETag: old.ETag}}, nil
@@ -121,7 +122,9 @@ func (n *fakeNode) applyOne(o fakeOperation) (fakeResult, *fakeEvent) {
 			return fakeResult{Status: http.StatusOK}, nil
 		}
 		delete(n.items, key)
-		event.Type, event.Reason, event.Key = "delete", "deleted", key
+		event.Type = "delete"
+		event.Reason = "deleted"
+		event.Key = key
 		return fakeResult{Status: http.StatusOK, Existed: true}, event
 	}
 	item := fakeItem{Key: key, ETag: fmt.Sprintf(`"0badcafe-%d"`, event.Sequence), ContentType: o.ContentType, Value: old.Value}
@@ -144,7 +147,10 @@ func (n *fakeNode) applyOne(o fakeOperation) (fakeResult, *fakeEvent) {
 	}
 	item.Size = len(*item.Value)
 	n.items[key] = item
-	event.Type, event.Created, event.Refreshed, event.fakeItem = "put", !existed, o.Op == "touch", item
+	event.Type = "put"
+	event.Created = !existed
+	event.Refreshed = o.Op == "touch"
+	event.fakeItem = item
 	result := fakeResult{Status: http.StatusOK, Existed: existed, fakeItem: fakeItem{ETag: item.ETag}}
 	if o.Op == "increment" {
 		result.Value = item.Value
@@ -218,9 +224,10 @@ func (n *fakeNode) await(r *http.Request, o fakeOperation, wait time.Duration) f
 	defer timer.Stop()
 	for {
 		n.mu.Lock()
-		result, changed := n.apply(o)[0], n.nextChange()
+		result := n.apply(o)[0]
+		changed := n.nextChange()
 		n.mu.Unlock()
-		if wait == 0 || result.Status == http.StatusOK || result.Status == http.StatusNotFound && o.IfNoneMatch != "" {
+		if wait == 0 || result.Status == http.StatusOK || (result.Status == http.StatusNotFound && o.IfNoneMatch != "") {
 			return result
 		}
 		select {
@@ -258,7 +265,8 @@ func (n *fakeNode) serveList(w http.ResponseWriter, r *http.Request) {
 		}
 		page.Items = append(page.Items, withoutValue(item, q.Get("values") == "true"))
 	}
-	if page.CommonPrefixes = slices.Compact(page.CommonPrefixes); r.Method == http.MethodDelete {
+	page.CommonPrefixes = slices.Compact(page.CommonPrefixes)
+	if r.Method == http.MethodDelete {
 		for _, item := range page.Items {
 			n.apply(fakeOperation{Op: "delete", Text: item.Key})
 		}
@@ -307,7 +315,8 @@ func (n *fakeNode) serveOperations(w http.ResponseWriter, r *http.Request) {
 	}
 	failed := slices.IndexFunc(q.Checks, func(c fakeOperation) bool { return !n.holds(c) })
 	if out.Succeeded = failed < 0; !out.Succeeded {
-		out.FailedCheck, q.Then = &failed, q.Else
+		out.FailedCheck = &failed
+		q.Then = q.Else
 	}
 	out.Results = append(out.Results, n.apply(q.Then...)...)
 	result, _ := json.Marshal(out)

@@ -111,7 +111,8 @@ func (s *fakeStream) matches(key string) bool {
 func (s *fakeStream) sendChanges() {
 	n := s.node
 	n.mu.Lock()
-	changed, before := n.nextChange(), s.at
+	changed := n.nextChange()
+	before := s.at
 	var events []fakeEvent
 	for id := range s.at {
 		for _, entry := range n.log[id][s.at[id]:] {

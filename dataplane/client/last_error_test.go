@@ -5,8 +5,10 @@ import "testing"
 // A deadline that ends the last attempt does not hide why the attempts before have failed.
 func TestLastErrorSaysMost(t *testing.T) {
 	t.Parallel()
-	notApplied, unknown := &Error{Kind: ErrNotApplied, Status: 503}, &Error{Kind: ErrOutcomeUnknown, Status: 502}
-	notSent, noAnswer := &Error{Kind: ErrNotApplied}, &Error{Kind: ErrOutcomeUnknown}
+	notApplied := &Error{Kind: ErrNotApplied, Status: 503}
+	unknown := &Error{Kind: ErrOutcomeUnknown, Status: 502}
+	notSent := &Error{Kind: ErrNotApplied}
+	noAnswer := &Error{Kind: ErrOutcomeUnknown}
 	for name, c := range map[string]struct{ before, last, want *Error }{
 		"only one attempt":                        {nil, noAnswer, noAnswer},
 		"the last one was not sent":               {notApplied, notSent, notApplied},

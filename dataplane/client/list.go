@@ -106,7 +106,8 @@ func (c *Client) DeletePrefix(ctx context.Context, prefix string, options ...Opt
 // unknown outcome: the earlier one could delete keys that were written since.
 func newListOperation(name, method, prefix string, options []Option) *operation {
 	op := newOperation(name, method, listRoute, options)
-	op.write, op.once = method == http.MethodDelete, method == http.MethodDelete
+	op.write = method == http.MethodDelete
+	op.once = method == http.MethodDelete
 	op.query.Set("prefix", prefix)
 	return op
 }
@@ -129,7 +130,8 @@ func (j *listItem) item() Item {
 		item.Value = []byte(*j.Value)
 	}
 	if j.ExpiresIn != nil {
-		item.HasTTL, item.ExpiresIn = true, time.Duration(*j.ExpiresIn)
+		item.HasTTL = true
+		item.ExpiresIn = time.Duration(*j.ExpiresIn)
 	}
 	return item
 }

@@ -103,7 +103,8 @@ func (m *Mirror) Age() time.Duration { return elapsed(*m.currentAt.Load()) }
 // take applies the events of a message.
 func (m *Mirror) take(events []Event) bool {
 	now := time.Now()
-	hasChanged, isBehind := false, false
+	hasChanged := false
+	isBehind := false
 	for i := range events {
 		hasChanged = m.next.apply(&events[i], now) || hasChanged
 		isBehind = isBehind || len(events[i].Behind) > 0

@@ -35,15 +35,18 @@ func (op *operation) classify(a *response) *Error {
 	}
 	e := &Error{Operation: op.name, Key: op.key, Status: a.status, Kind: op.kindWithoutResponse(), retryable: true}
 	if a.fromIntermediary {
-		e.fromIntermediary, e.Detail = true, a.describe()
+		e.fromIntermediary = true
+		e.Detail = a.describe()
 		return e
 	}
-	e.ETag, e.RetryAfter = a.header.Get("ETag"), parseRetryAfter(a.header)
+	e.ETag = a.header.Get("ETag")
+	e.RetryAfter = parseRetryAfter(a.header)
 	e.Code, e.Detail = a.parseProblem()
 	isConditionalRead := op.method == http.MethodGet && op.header.Get("If-None-Match") != ""
 	switch {
 	case a.status == http.StatusNotModified && isConditionalRead && a.info.Node != "" && e.ETag != "":
-		e.Kind, e.retryable = ErrNotModified, false
+		e.Kind = ErrNotModified
+		e.retryable = false
 	case e.Code == "" && a.status != http.StatusTooManyRequests: // over HTTP/2, a 429 may have no body
 		e.Detail = a.describe()
 	default:
@@ -56,12 +59,15 @@ func (op *operation) classify(a *response) *Error {
 func (op *operation) classifyStatus(e *Error) {
 	switch {
 	case e.Status == http.StatusNotFound && e.Code == "key-not-found":
-		e.Kind, e.retryable = ErrNotFound, false
+		e.Kind = ErrNotFound
+		e.retryable = false
 	case e.Status == http.StatusPreconditionFailed:
-		e.Kind, e.retryable = ErrPreconditionFailed, false
+		e.Kind = ErrPreconditionFailed
+		e.retryable = false
 	case isNotApplied(e.Status):
 		// A connection with an old certificate is refused. The next one has the new certificate.
-		e.Kind, e.retryable = op.kindNotApplied(), isRetryable(e.Status) || e.Code == "certificate-refused"
+		e.Kind = op.kindNotApplied()
+		e.retryable = isRetryable(e.Status) || e.Code == "certificate-refused"
 		e.refusal = refusalOf(e.Status)
 	}
 }
@@ -98,8 +104,9 @@ func (op *operation) isSuccess(a *response) bool {
 		return a.status == http.StatusNoContent && (existed == "true" || existed == "false" || existed == "unknown")
 	}
 	// A proxy may have encoded or decoded the value.
-	coding, stored := a.header.Get("Content-Encoding"), a.header.Get("Holdfast-Content-Encoding")
-	return a.status == http.StatusOK && a.header.Get("ETag") != "" && (coding == stored || coding == "identity" && stored == "")
+	coding := a.header.Get("Content-Encoding")
+	stored := a.header.Get("Holdfast-Content-Encoding")
+	return a.status == http.StatusOK && a.header.Get("ETag") != "" && (coding == stored || (coding == "identity" && stored == ""))
 }
 
 // isNotApplied reports whether an error status of a Holdfast server means that the write was

@@ -77,7 +77,9 @@ func newOperation(name, method, path string, options []Option) *operation {
 // newKeyOperation returns a request for one key. A write gets an Idempotency-Key, unless an option has set one.
 func newKeyOperation(name, method, key string, body []byte, options []Option) *operation {
 	op := newOperation(name, method, keyRoute+url.PathEscape(key), options)
-	op.key, op.body, op.write = key, body, method != http.MethodGet
+	op.key = key
+	op.body = body
+	op.write = method != http.MethodGet
 	if _, hasKey := op.header[idempotencyHeader]; op.write && !hasKey {
 		op.header.Set(idempotencyHeader, rand.Text())
 	}
@@ -87,7 +89,8 @@ func newKeyOperation(name, method, key string, body []byte, options []Option) *o
 // newPostOperation returns a request with a JSON body.
 func newPostOperation(name, path string, body []byte, write bool, options []Option) *operation {
 	op := newOperation(name, http.MethodPost, path, options)
-	op.body, op.write = body, write
+	op.body = body
+	op.write = write
 	op.header.Set("Content-Type", "application/json")
 	return op
 }
@@ -129,7 +132,8 @@ func (at *attempt) url(ctx context.Context) (address string, serverTimeout time.
 	serverTimeout = min(max(left-min(grace, left/4), time.Millisecond), maxServerTimeout)
 	parameter := "timeout"
 	if at.op.waits {
-		parameter, serverTimeout = "wait", min(serverTimeout, maxWait)
+		parameter = "wait"
+		serverTimeout = min(serverTimeout, maxWait)
 	}
 	query := maps.Clone(at.op.query)
 	query.Set(parameter, serverTimeout.Round(time.Microsecond).String())

@@ -158,7 +158,8 @@ func (i ResponseInfo) ParseRoute() (Route, bool) {
 		}
 		switch {
 		case hasRole:
-			r.ServedBy, r.Role = name, role
+			r.ServedBy = name
+			r.Role = role
 		case r.ServedBy != "":
 			r.StoredBy = strings.Split(hop, ", ")
 		}

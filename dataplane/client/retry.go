@@ -77,7 +77,9 @@ func (c *Client) newRetrier(ctx context.Context, op *operation) *retrier {
 func (r *retrier) beginAgain() {
 	last := (r.attempts - 1) % len(r.servers)
 	r.servers = slices.Concat(r.servers[last:], r.servers[:last])
-	r.attempts, r.lastErr, r.startedAt = 0, nil, time.Now()
+	r.attempts = 0
+	r.lastErr = nil
+	r.startedAt = time.Now()
 	r.delays.Reset()
 }
 
@@ -98,7 +100,8 @@ func (r *retrier) try(ctx context.Context) (*response, *Error) {
 		r.client.router.observe(resp, e, r.op.write)
 	}
 	if resp != nil {
-		resp.info.Duration, resp.info.Attempts = time.Since(r.startedAt), r.attempts
+		resp.info.Duration = time.Since(r.startedAt)
+		resp.info.Attempts = r.attempts
 	}
 	if resp != nil && e != nil {
 		e.Info = resp.info
@@ -107,7 +110,7 @@ func (r *retrier) try(ctx context.Context) (*response, *Error) {
 		resp.info.unknown = r.unknown.err
 		return resp, nil
 	}
-	r.reached = r.reached || !errors.Is(e, errNotSent) && (r.op.write || !e.isPermanent())
+	r.reached = r.reached || (!errors.Is(e, errNotSent) && (r.op.write || !e.isPermanent()))
 	return resp, r.unknown.combine(e, startedAt)
 }
 
@@ -125,7 +128,7 @@ func (r *retrier) tryWithinWindow(ctx context.Context, at *attempt) (*response, 
 // the operation.
 func (r *retrier) prepareRetry(ctx context.Context, e *Error) error {
 	triedAll := r.attempts >= len(r.servers)
-	if !e.retryable || r.op.once && r.unknown.err != nil || !r.reached && r.client.failFast && triedAll {
+	if !e.retryable || (r.op.once && r.unknown.err != nil) || (!r.reached && r.client.failFast && triedAll) {
 		return e
 	}
 	if ctx.Err() != nil {
@@ -188,14 +191,16 @@ func (d *unknownAttempt) combine(e *Error, startedAt time.Time) *Error {
 	switch {
 	case e.isUnknown():
 		if d.err == nil {
-			d.err, d.since = e, startedAt
+			d.err = e
+			d.since = startedAt
 		}
 		return e
 	case d.err == nil:
 		return e
 	}
 	unknown := *e
-	unknown.Kind, unknown.Cause = ErrOutcomeUnknown, d.err
+	unknown.Kind = ErrOutcomeUnknown
+	unknown.Cause = d.err
 	return &unknown
 }
 
@@ -216,7 +221,8 @@ func elapsed(since time.Time) time.Duration {
 
 // contextError returns why the context ended: its error, and the cause that the caller set.
 func contextError(ctx context.Context) error {
-	err, cause := ctx.Err(), context.Cause(ctx)
+	err := ctx.Err()
+	cause := context.Cause(ctx)
 	if errors.Is(err, cause) {
 		return err
 	}

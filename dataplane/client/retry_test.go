@@ -255,7 +255,7 @@ func TestErrorsSayWhatHelps(t *testing.T) {
 			url, _ := serve(t, problem(test.status, test.code))
 			v, err := newClient(t, url).Get(t.Context(), "k")
 			var e *client.Error
-			if v != nil || !errors.Is(err, test.reason) || !errors.As(err, &e) || e.Retryable() != test.retryable || test.retryable && errors.Is(err, client.ErrInvalid) {
+			if v != nil || !errors.Is(err, test.reason) || !errors.As(err, &e) || e.Retryable() != test.retryable || (test.retryable && errors.Is(err, client.ErrInvalid)) {
 				t.Errorf("%d: got %v, %v, want no value, %v, and retryable %t", test.status, v, err, test.reason, test.retryable)
 			}
 		})

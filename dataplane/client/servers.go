@@ -42,11 +42,13 @@ func (l *serverList) order(mayRepeat bool) []string {
 		url   string
 		until int64
 	}
-	first, last, now := make([]string, 0, len(l.urls)), []avoided(nil), int64(time.Since(l.createdAt))
+	first := make([]string, 0, len(l.urls))
+	last := []avoided(nil)
+	now := int64(time.Since(l.createdAt))
 	for i := range l.urls {
 		url := l.urls[(start+i)%len(l.urls)]
 		until := l.avoidUntil[url].Load()
-		if until == 0 || mayRepeat && len(first) == 0 && now >= until && l.avoidUntil[url].CompareAndSwap(until, now+int64(avoidTime)) {
+		if until == 0 || (mayRepeat && len(first) == 0 && now >= until && l.avoidUntil[url].CompareAndSwap(until, now+int64(avoidTime))) {
 			first = append(first, url)
 		} else {
 			last = append(last, avoided{url, until})

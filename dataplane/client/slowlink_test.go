@@ -73,9 +73,11 @@ func newLinkedClient(t *testing.T, servers ...*slowServer) *Client {
 	var addresses []string
 	byAddress := map[string]*slowServer{}
 	for i, l := range servers {
-		l.conns, l.closed = make(chan net.Conn), make(chan struct{})
+		l.conns = make(chan net.Conn)
+		l.closed = make(chan struct{})
 		address := fmt.Sprintf("n%d:1", i+1)
-		addresses, byAddress[address] = append(addresses, address), l
+		addresses = append(addresses, address)
+		byAddress[address] = l
 		server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Holdfast-Node", fmt.Sprintf("n%d", i+1))
 			l.handler(w, r)
@@ -247,7 +249,8 @@ func (n *dedupServer) put(r *http.Request) {
 	if since, ok := n.seenKeys[key]; ok && at-since <= 10 {
 		return
 	}
-	n.seenKeys[key], n.value = at, string(b)
+	n.seenKeys[key] = at
+	n.value = string(b)
 	n.applied++
 }
 

@@ -71,7 +71,9 @@ func (s *stallDetector) stop() {
 func (s *stallDetector) watchConn(c net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.conn, s.unacked, s.lastProgress = c, 0, time.Now()
+	s.conn = c
+	s.unacked = 0
+	s.lastProgress = time.Now()
 }
 
 // progress notes that bytes of the request or the response have moved.
@@ -90,7 +92,8 @@ func (s *stallDetector) check() {
 	// The operating system buffers a large part of the request. If the unacknowledged part
 	// changes, the server still receives.
 	if n := unackedBytes(s.conn); n != s.unacked {
-		s.unacked, s.lastProgress = n, time.Now()
+		s.unacked = n
+		s.lastProgress = time.Now()
 	}
 	left := s.timeout - time.Since(s.lastProgress)
 	if left <= 0 {

@@ -45,7 +45,8 @@ func (c *Client) openStream(ctx context.Context, at *attempt, timeout time.Durat
 		return nil, at.op.streamError(err)
 	}
 	s.silence.Stop()
-	s.body, s.limit.R = resp.Body, readerFunc(s.read)
+	s.body = resp.Body
+	s.limit.R = readerFunc(s.read)
 	if e := s.refusal(at.op, resp); e != nil {
 		s.close()
 		return nil, e
@@ -60,7 +61,8 @@ func (s *stream) refusal(op *operation, resp *http.Response) *Error {
 	if a.status == http.StatusOK && a.info.Node != "" && strings.HasPrefix(a.header.Get("Content-Type"), linesType) {
 		return nil
 	}
-	if s.limit.N = maxProblemBytes; a.fromIntermediary {
+	s.limit.N = maxProblemBytes
+	if a.fromIntermediary {
 		s.limit.N = maxQuoteBytes
 	}
 	a.body, _ = io.ReadAll(&s.limit) // a part of the explanation is better than none
@@ -82,7 +84,8 @@ func (s *stream) request(c *Client, at *attempt) (*http.Response, error) {
 	at.op.fillRequest(req, c.header, &requestBody{onRead: func() {}})
 	resp, err := c.http.do(req)
 	if err != nil {
-		if err = s.explain(err); !sent.Load() {
+		err = s.explain(err)
+		if !sent.Load() {
 			err = fmt.Errorf("%w: %w", errNotSent, err)
 		}
 	}

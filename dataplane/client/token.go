@@ -163,7 +163,7 @@ func withToken(r *http.Request, text string) *http.Request {
 // checkTokenURL returns an error if others could read a token on the way to the server.
 func checkTokenURL(u *url.URL) error {
 	ip, err := netip.ParseAddr(u.Hostname())
-	isLocal := err == nil && ip.Unmap().IsLoopback() || u.Hostname() == "localhost"
+	isLocal := (err == nil && ip.Unmap().IsLoopback()) || u.Hostname() == "localhost"
 	if u.Scheme == "https" || isLocal {
 		return nil
 	}

@@ -73,7 +73,8 @@ func TestTokenIsSentOnlyOverTLS(t *testing.T) {
 		"https://10.0.0.1:7070": true, "http://127.0.0.1:7070": true, "http://[::1]:7070": true, "http://localhost:7070": true,
 		"http://10.0.0.1:7070": false, "http://node:7070": false, "http://localhost.example.com": false, "http://[fe80::1%25eth0]:7070": false,
 	} {
-		r, token := &recorder{}, client.NewToken("hf_a_b")
+		r := &recorder{}
+		token := client.NewToken("hf_a_b")
 		if err := sendTo(t, token.Transport(r), url); len(r.sent) > 0 != isSent || errors.Is(err, client.ErrTokenNotSent) == isSent {
 			t.Errorf("%s: sent %q, %v; want that it is sent: %v", url, r.sent, err, isSent)
 		}

@@ -110,7 +110,8 @@ func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 		options = append([]Option{IdempotencyKey(t.idempotencyKey)}, options...)
 	}
 	op := newPostOperation("txn", txnRoute, body, writes, options)
-	op.key, op.earlier = t.firstKey(), t.unknown
+	op.key = t.firstKey()
+	op.earlier = t.unknown
 	if t.isDone {
 		return nil, op.invalidError("this transaction has run; make another one for the next")
 	}
@@ -129,7 +130,8 @@ func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 	if e := info.doubt(op, slices.ContainsFunc(ran, func(o Op) bool { return o.isWrite() })); writes && e != nil {
 		return nil, e
 	}
-	t.isDone, out.Info = true, info
+	t.isDone = true
+	out.Info = info
 	return out, nil
 }
 

@@ -50,7 +50,8 @@ func TestUnackedBytesAreNotAStall(t *testing.T) {
 	if unackedBytes(near) < mebibyte/4 {
 		t.Skipf("the system buffers only %d bytes", unackedBytes(near))
 	}
-	part, ticker := make([]byte, 24<<10), time.NewTicker(timeout/16)
+	part := make([]byte, 24<<10)
+	ticker := time.NewTicker(timeout / 16)
 	defer ticker.Stop()
 	started := time.Now()
 	for unackedBytes(near) > 0 {

@@ -26,7 +26,8 @@ func (c *Client) Wait(ctx context.Context, key, etag string, options ...Option) 
 	}
 	defer c.watches.remove()
 	op := newKeyOperation("wait", http.MethodGet, key, nil, options)
-	if op.waits = true; etag != "" {
+	op.waits = true
+	if etag != "" {
 		IfNoneMatch(etag)(op)
 	}
 	if e := op.validate(); e != nil {
@@ -37,7 +38,7 @@ func (c *Client) Wait(ctx context.Context, key, etag string, options ...Option) 
 	cancel()
 	for ; ; r.beginAgain() {
 		value, err := r.waitOnce(ctx)
-		isUnchanged := errors.Is(err, ErrNotModified) || etag == "" && errors.Is(err, ErrNotFound)
+		isUnchanged := errors.Is(err, ErrNotModified) || (etag == "" && errors.Is(err, ErrNotFound))
 		if !isUnchanged {
 			return value, err
 		}

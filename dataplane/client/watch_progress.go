@@ -64,13 +64,16 @@ func (p *watchProgress) take(m *watchMessage) (events []Event, end *streamEnd) {
 			events[len(events)-1].Cursor = m.Cursor
 		}
 	}
-	p.hasBegun, p.isFirst = p.hasBegun || len(events) > 0, false
+	p.hasBegun = p.hasBegun || len(events) > 0
+	p.isFirst = false
 	return events, end
 }
 
 // resync forgets what the program has seen.
 func (p *watchProgress) resync() Event {
-	p.cursor, p.isSynced, p.hasKeys = "", false, false
+	p.cursor = ""
+	p.isSynced = false
+	p.hasKeys = false
 	clear(p.seen)
 	return Event{Kind: EventResync}
 }
@@ -106,7 +109,8 @@ func (b *behindCount) isTooLong(isBehind bool) bool {
 		*b = behindCount{limit: 1}
 		return false
 	}
-	if b.bookmarks++; b.bookmarks <= b.limit {
+	b.bookmarks++
+	if b.bookmarks <= b.limit {
 		return false
 	}
 	*b = behindCount{limit: min(2*b.limit, maxBehindLimit)}

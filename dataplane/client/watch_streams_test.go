@@ -125,7 +125,8 @@ func TestWatchContinuesExactly(t *testing.T) {
 				t.Fatal(err)
 			}
 			if e.Kind == client.EventPut {
-				keys, cursors = append(keys, e.Key), append(cursors, e.Cursor)
+				keys = append(keys, e.Key)
+				cursors = append(cursors, e.Cursor)
 			}
 			if e.Key == "e" {
 				break
@@ -258,7 +259,8 @@ func TestWatchErrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			inMemory(t, func(t *testing.T, c *client.Client, _ *memnet.Network) {
-				startedAt, last := time.Now(), error(nil)
+				startedAt := time.Now()
+				last := error(nil)
 				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 				defer cancel()
 				for e, err := range c.Watch(ctx, "a/") {
@@ -299,7 +301,8 @@ func TestWatchIsRefusedLater(t *testing.T) {
 			t.Error("the mirror has lost its contents")
 		}
 	}, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if streams++; streams == 1 {
+		streams++
+		if streams == 1 {
 			script(func(_ string, send func(cursor, events string), _ context.Context) { send("c1", synced) }).ServeHTTP(w, r)
 			return
 		}

@@ -78,7 +78,8 @@ func (n *fakeNode) values() map[string]string {
 func (n *fakeNode) change(random *rand.Rand, changes int) {
 	for range changes {
 		pass(rand.N(200 * time.Millisecond))
-		tag, value := random.IntN(4), fmt.Appendf(nil, "%d", random.IntN(1000))
+		tag := random.IntN(4)
+		value := fmt.Appendf(nil, "%d", random.IntN(1000))
 		var transaction []fakeOperation
 		for i := range 1 + random.IntN(3) {
 			name := []string{"put", "put", "put", "touch", "delete"}[random.IntN(5)]
@@ -101,7 +102,8 @@ type follower struct {
 func (f *follower) take(e *client.Event) error {
 	switch e.Kind {
 	case client.EventResync:
-		f.contents, f.isSynced = map[string]string{}, false
+		f.contents = map[string]string{}
+		f.isSynced = false
 		f.resyncs++
 	case client.EventItem:
 		f.contents[e.Key] = string(e.Value)
@@ -112,10 +114,11 @@ func (f *follower) take(e *client.Event) error {
 		}
 	case client.EventPut, client.EventDelete:
 		last := &f.seen[e.Partition]
-		if !f.isSynced || int(e.Sequence) != *last && int(e.Sequence) != *last+1 {
+		if !f.isSynced || (int(e.Sequence) != *last && int(e.Sequence) != *last+1) {
 			return fmt.Errorf("got change %d of partition %d after change %d", e.Sequence, e.Partition, *last)
 		}
-		if *last = int(e.Sequence); e.Kind == client.EventDelete {
+		*last = int(e.Sequence)
+		if e.Kind == client.EventDelete {
 			delete(f.contents, e.Key)
 		} else if !e.Refreshed {
 			f.contents[e.Key] = string(e.Value)

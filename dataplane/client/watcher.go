@@ -86,11 +86,11 @@ func (w *watcher) run(ctx context.Context, show func([]Event) bool) error {
 
 // prepareRetry waits until the next stream. If there is to be none, prepareRetry returns the error of the watch.
 func (w *watcher) prepareRetry(ctx context.Context, e *Error, attempts int, delay time.Duration) error {
-	w.reached = w.reached || !errors.Is(e, errNotSent) && !e.isPermanent()
+	w.reached = w.reached || (!errors.Is(e, errNotSent) && !e.isPermanent())
 	if ctx.Err() != nil {
 		return e.withStopReason(contextError(ctx))
 	}
-	if !e.retryable || !w.reached && w.client.failFast && attempts >= len(w.servers) {
+	if !e.retryable || (!w.reached && w.client.failFast && attempts >= len(w.servers)) {
 		return e
 	}
 	if !w.progress.hasBegun {
@@ -110,7 +110,8 @@ var errNotBegun = fmt.Errorf("no node has begun the watch in time: %w", context.
 // follow opens stream number n, and shows its events until the stream ends. follow returns nil if show has
 // returned false.
 func (w *watcher) follow(ctx context.Context, n int, show func([]Event) bool) *Error {
-	op, server := w.operation(), w.servers[n%len(w.servers)]
+	op := w.operation()
+	server := w.servers[n%len(w.servers)]
 	s, e := w.client.openStream(ctx, &attempt{op: op, server: server}, w.openTimeout(n+1))
 	if ctx.Err() == nil {
 		w.client.servers.observe(server, e == nil || e.Status != 0)

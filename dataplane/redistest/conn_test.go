@@ -34,7 +34,7 @@ func TestDo(t *testing.T) {
 		}()
 		got, err := NewConn(client).Do("GET", "")
 		client.Close()
-		if !errors.Is(err, c.err) || err == nil && got.String() != c.want {
+		if !errors.Is(err, c.err) || (err == nil && got.String() != c.want) {
 			t.Errorf("%q: reply %v, error %v; want %s, %v", c.wire, got, err, c.want, c.err)
 		}
 		if sent := <-received; sent != command {

@@ -59,7 +59,8 @@ func readReply(in *bufio.Reader) (Reply, error) {
 	if len(line) < 3 || line[len(line)-2] != '\r' {
 		return Reply{}, malformed(line)
 	}
-	r, text := Reply{Type: line[0]}, line[1:len(line)-2]
+	r := Reply{Type: line[0]}
+	text := line[1 : len(line)-2]
 	switch {
 	case line == "_\r\n" || line == "$-1\r\n" || line == "*-1\r\n":
 		r.IsNull = true

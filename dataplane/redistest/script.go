@@ -30,7 +30,7 @@ func ParseScript(script string) (steps []Step) {
 
 // Check returns an error unless a reply is the one that the step wants.
 func (s Step) Check(r Reply) error {
-	if prefix, isOpen := strings.CutSuffix(s.Want, "..."); r.String() == s.Want || isOpen && strings.HasPrefix(r.String(), prefix) {
+	if prefix, isOpen := strings.CutSuffix(s.Want, "..."); r.String() == s.Want || (isOpen && strings.HasPrefix(r.String(), prefix)) {
 		return nil
 	}
 	return fmt.Errorf("%.200s: got %.300s, want %.300s", strings.Join(s.Command, " "), r, s.Want)

@@ -15,7 +15,8 @@ func (w *world) checkCommand(c state.Command, before, after *partition.Map) {
 		if before != after {
 			a.recordApplied()
 		}
-		seenMap, c = a.seenMap, admin.Command
+		seenMap = a.seenMap
+		c = admin.Command
 	}
 	if before == after {
 		return
@@ -89,7 +90,8 @@ func (w *world) checkNodeChange(id partition.NodeID, before, after *partition.Ma
 		return
 	}
 	want := *was
-	if change(&want); want.Membership != is.Membership || want.Weight != is.Weight || want.Store != is.Store || want.IncarnationNumber != is.IncarnationNumber {
+	change(&want)
+	if want.Membership != is.Membership || want.Weight != is.Weight || want.Store != is.Store || want.IncarnationNumber != is.IncarnationNumber {
 		w.fail("%s is %v with weight %d, want %v with %d", id, is.Membership, is.Weight, want.Membership, want.Weight)
 	}
 }

@@ -59,7 +59,8 @@ func slowestCall(t *testing.T, w *world, except *node) (slowest time.Duration) {
 // checkSlowest reports a slowest call that took longer than allowed.
 func checkSlowest(t *testing.T, slowest, limit time.Duration) {
 	t.Helper()
-	if t.Logf("the slowest call took %v", slowest); slowest > limit {
+	t.Logf("the slowest call took %v", slowest)
+	if slowest > limit {
 		t.Errorf("the slowest call took %v, want at most %v", slowest, limit)
 	}
 }

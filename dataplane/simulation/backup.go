@@ -35,7 +35,8 @@ func (w *world) runBackups() {
 // probeBackup repeats attempts as a backup does. After the faults one of them must succeed.
 func (w *world) probeBackup(failed int) {
 	w.findInstant(func(err error) {
-		if w.backupErr = err; err != nil {
+		w.backupErr = err
+		if err != nil {
 			w.after(hold.RetryAfter(failed+1), func() { w.probeBackup(failed + 1) })
 		}
 	})
@@ -74,7 +75,9 @@ func (w *world) findInstant(done func(error)) {
 
 // askToHold sends a request, and calls reply once: with the answers, or after the timeout.
 func (p *process) askToHold(q hold.Request, reply func([]hold.Answer, error)) {
-	w, to, isOpen := p.n.w, p.machineOf(q.To), true
+	w := p.n.w
+	to := p.machineOf(q.To)
+	isOpen := true
 	once := func(answers []hold.Answer, err error) {
 		if isOpen {
 			isOpen = false
@@ -83,9 +86,11 @@ func (p *process) askToHold(q hold.Request, reply func([]hold.Answer, error)) {
 	}
 	carry := w.net.sendOnce
 	if q.To == p.n.id {
-		to, carry = p.n.index, func(_, _ int, arrive func()) { arrive() }
+		to = p.n.index
+		carry = func(_, _ int, arrive func()) { arrive() }
 	}
-	timeout, delay := q.Timeout(), time.Duration(0)
+	timeout := q.Timeout()
+	delay := time.Duration(0)
 	if !w.healed && w.chance(slowHolds) {
 		delay = w.between(0, 5*replica.MaxHold)
 		timeout += delay
@@ -104,7 +109,8 @@ func (p *process) askToHold(q hold.Request, reply func([]hold.Answer, error)) {
 }
 
 func (p *process) answerHold(q *hold.Request) []hold.Answer {
-	w, answers := p.n.w, make([]hold.Answer, len(q.Partitions))
+	w := p.n.w
+	answers := make([]hold.Answer, len(q.Partitions))
 	for i, id := range q.Partitions {
 		p.shard(id).input(func(g *replica.Shard, now replica.Time) { answers[i] = q.Answer(g, now, id) })
 		switch answers[i].Result {
@@ -124,18 +130,21 @@ func (p *process) answerHold(q *hold.Request) []hold.Answer {
 // after the commit with the number began.
 func (w *world) checkInstant(points []replica.Point, began uint64) {
 	w.coverage[instantsFound]++
-	from, until := began, uint64(math.MaxUint64)
+	from := began
+	until := uint64(math.MaxUint64)
 	for id, p := range points {
-		t, at := w.truth[id], p.Position.Sequence
+		t := w.truth[id]
+		at := p.Position.Sequence
 		if t.recoveredAt != never {
 			continue // an unsafe recovery has replaced the partition's history
 		}
 		if at == 0 || at > uint64(len(t.log)) || t.log[at-1].Position != p.Position || t.log[at-1].LoggedAt > p.Now ||
-			t.hashes[at-1] != p.Hash && !w.hadCorruptHash(t.id) {
+			(t.hashes[at-1] != p.Hash && !w.hadCorruptHash(t.id)) {
 			w.fail("a backup has %s at %+v, which is no committed state", t.id, p)
 			return
 		}
-		if from = max(from, t.commitNumbers[at-1]); at < uint64(len(t.log)) {
+		from = max(from, t.commitNumbers[at-1])
+		if at < uint64(len(t.log)) {
 			until = min(until, t.commitNumbers[at])
 		}
 	}

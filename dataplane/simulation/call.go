@@ -125,7 +125,8 @@ func (w *world) startCall() {
 	case x < w.profile.reads+0.2:
 		c.action = replica.Touch
 	default:
-		c.action, c.format = replica.Put, [...]entry.Format{"", "text/plain", "text/html\ngzip"}[w.pick(3)]
+		c.action = replica.Put
+		c.format = [...]entry.Format{"", "text/plain", "text/html\ngzip"}[w.pick(3)]
 	}
 	if c.action != replica.Get && w.chance(w.profile.conditional) {
 		c.condition = c.randomCondition()
@@ -136,7 +137,8 @@ func (w *world) startCall() {
 		c.keepTTL = w.chance(w.profile.ttls)
 	}
 	if w.chance(0.1) {
-		c.condition, c.format = replica.Condition{}, ""
+		c.condition = replica.Condition{}
+		c.format = ""
 		c.drawTransaction()
 	}
 	if !c.isRead() && w.chance(w.profile.idempotent) {
@@ -166,15 +168,24 @@ func (c *call) setIdempotencyKey() {
 	case earlier == nil:
 		w.idempotentCalls = append(w.idempotentCalls, c)
 	case w.chance(0.1):
-		c.key, c.condition, id.ID = earlier.key, replica.Condition{}, earlier.idempotency.ID // c's ETags belong to another key
+		c.key = earlier.key
+		c.condition = replica.Condition{}
+		id.ID = earlier.idempotency.ID // c's ETags belong to another key
 		if c.transaction != nil {
-			c.action, c.transaction = replica.Put, nil // the transaction's keys may be in another partition
+			c.action = replica.Put
+			c.transaction = nil // the transaction's keys may be in another partition
 		}
 		w.coverage[keysReused]++
 	default:
-		c.key, c.action, c.value = earlier.key, earlier.action, earlier.value
-		c.condition, c.ttl, c.format, id = earlier.condition, earlier.ttl, earlier.format, earlier.idempotency
-		c.transaction, c.keepTTL = earlier.transaction, earlier.keepTTL
+		c.key = earlier.key
+		c.action = earlier.action
+		c.value = earlier.value
+		c.condition = earlier.condition
+		c.ttl = earlier.ttl
+		c.format = earlier.format
+		id = earlier.idempotency
+		c.transaction = earlier.transaction
+		c.keepTTL = earlier.keepTTL
 		w.coverage[repeatedCalls]++
 	}
 	c.idempotency = id
@@ -207,7 +218,8 @@ func (w *world) sendCall(c *call, n *node) {
 		c.value = fmt.Appendf(nil, "value-%d", c.index)
 	}
 	c.startedAt = w.now
-	c.minSequence, c.partitionSequence = w.truth[c.key.partition].key(c.key.name).lastSeen, w.truth[c.key.partition].lastSeen
+	c.minSequence = w.truth[c.key.partition].key(c.key.name).lastSeen
+	c.partitionSequence = w.truth[c.key.partition].lastSeen
 	w.calls = append(w.calls, c)
 	w.coverage[callsMade]++
 	p := n.process
@@ -228,15 +240,21 @@ func (c *call) handleAnswer(v routing.Verdict, a replica.Answer) {
 			w.fail("%s: a read has an unknown outcome, want an answer or unavailable", c)
 		}
 	case a.Outcome == replica.Done:
-		c.outcome, c.sequence, c.existed = callApplied, a.Result.Sequence, a.Result.Existed
+		c.outcome = callApplied
+		c.sequence = a.Result.Sequence
+		c.existed = a.Result.Existed
 	case a.Outcome == replica.Decided:
 		c.outcome = callDecided
 	case a.Outcome == replica.Found:
-		c.outcome, c.sequence, c.readValue, c.readFormat = callFound, a.Result.Sequence, a.Value, a.Format
+		c.outcome = callFound
+		c.sequence = a.Result.Sequence
+		c.readValue = a.Value
+		c.readFormat = a.Format
 	case a.Outcome == replica.NotFound:
 		c.outcome = callAbsent
 	case a.Outcome == replica.PreconditionFailed:
-		c.outcome, c.sequence = callConditionFailed, a.Result.Sequence
+		c.outcome = callConditionFailed
+		c.sequence = a.Result.Sequence
 	case a.Outcome == replica.InProgress || a.Outcome == replica.KeyReused:
 		c.outcome = callNotApplied
 	case a.Outcome == replica.Overloaded, a.Outcome == replica.DiskFull:

@@ -39,7 +39,9 @@ func (c *clock) read(at instant) replica.Time {
 
 // setRate changes the rate. The reading does not jump.
 func (c *clock) setRate(now instant, rate float64) {
-	c.base, c.since, c.rate = c.read(now), now, rate
+	c.base = c.read(now)
+	c.since = now
+	c.rate = rate
 }
 
 // timeUntil returns how much true time passes before the clock shows t.

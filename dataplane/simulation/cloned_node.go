@@ -80,7 +80,9 @@ func (w *world) startClone(n *node) {
 		return
 	}
 	w.coverage[faultClonedDirectory]++
-	s.id, s.disk, s.address = n.id, n.disk.clone(), w.newAddress()
+	s.id = n.id
+	s.disk = n.disk.clone()
+	s.address = w.newAddress()
 	w.logf("a clone of %s is started at %s", n.id, s.peerAddr())
 	switch w.pick(3) {
 	case 0:
@@ -113,9 +115,11 @@ func (w *world) resolveClone() {
 		base.adoptDisk(s.disk)
 	} else {
 		w.coverage[clonesStopped]++
-		base.stoppedClones, base.cloneStoppedAt = append(base.stoppedClones, s.disk), w.now
+		base.stoppedClones = append(base.stoppedClones, s.disk)
+		base.cloneStoppedAt = w.now
 	}
-	s.id, s.disk = "", w.newDisk()
+	s.id = ""
+	s.disk = w.newDisk()
 	base.start()
 }
 
@@ -126,7 +130,11 @@ func (n *node) adoptDisk(d *disk) {
 	w.logf("%s uses its cloned directory from now on", n.id)
 	n.crash(false)
 	w.lostDisks = append(w.lostDisks, n.disk)
-	n.disk, n.backup, n.originalDisk, n.stoppedClones, n.address = d, nil, nil, nil, w.newAddress()
+	n.disk = d
+	n.backup = nil
+	n.originalDisk = nil
+	n.stoppedClones = nil
+	n.address = w.newAddress()
 	n.start()
 }
 

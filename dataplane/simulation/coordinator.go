@@ -37,7 +37,8 @@ type coordinator struct {
 
 func (w *world) newCoordinator(i int) *coordinator {
 	c := &coordinator{w: w, index: len(w.nodes) + i, clock: w.newClock(), snapshotInterval: 20 + w.pick(300)}
-	c.voter, c.program = true, w.drawProgram()
+	c.voter = true
+	c.program = w.drawProgram()
 	c.start()
 	return c
 }
@@ -50,10 +51,14 @@ func (c *coordinator) start() {
 	if c.isDiskLost {
 		return
 	}
-	c.up, c.highestLevel = true, c.program
+	c.up = true
+	c.highestLevel = c.program
 	c.detector = liveness.New(leaderTickInterval)
 	c.rebalancer = rebalance.New(c.w.profile.replaceAfter)
-	c.committed, c.applyPausedUntil, c.writesDoneAt, c.isVerifying = 0, 0, 0, false
+	c.committed = 0
+	c.applyPausedUntil = 0
+	c.writesDoneAt = 0
+	c.isVerifying = false
 	c.restoreSnapshot(c.snapshot, c.snapshotIndex)
 	c.resetElectionTimer()
 }
@@ -61,7 +66,8 @@ func (c *coordinator) start() {
 // stop ends the process and its connections.
 func (c *coordinator) stop() {
 	c.stepDown()
-	c.up, c.raftLeader = false, nil
+	c.up = false
+	c.raftLeader = nil
 	c.pid++
 	for _, n := range c.w.nodes {
 		if n.up {

@@ -48,9 +48,11 @@ func (w *world) restoreFromBackup() {
 	}
 	w.restore.pending = true
 	b := w.raft.backUp()
-	marked, recreate := w.chance(0.5), w.chance(0.35)
+	marked := w.chance(0.5)
+	recreate := w.chance(0.35)
 	if recreate {
-		b, marked = w.recreatedBackup(), false
+		b = w.recreatedBackup()
+		marked = false
 	}
 	last := w.now.add(9 * time.Second)
 	var try func()
@@ -63,7 +65,7 @@ func (w *world) restoreFromBackup() {
 		if w.healed || w.hasFailed() {
 			return
 		}
-		marked = marked || !recreate && !w.isUndisturbed()
+		marked = marked || (!recreate && !w.isUndisturbed())
 		w.coverage[faultCoordinatorsRestored]++
 		if recreate {
 			w.coverage[faultCoordinatorsRecreated]++
@@ -83,9 +85,11 @@ func (w *world) recreatedBackup() backup {
 		w.fail("encode the command that creates the cluster again: %v", err)
 		return backup{}
 	}
-	m, e := state.New(), &logEntry{term: 1, command: raw}
+	m := state.New()
+	e := &logEntry{term: 1, command: raw}
 	m.Apply(1, create)
-	e.mapStamp, e.lastEvent = m.Map().Stamp(), m.LastEvent()
+	e.mapStamp = m.Map().Stamp()
+	e.lastEvent = m.LastEvent()
 	b := backup{machine: m.Snapshot(), log: []*logEntry{e}}
 	for i := range b.members {
 		b.members[i] = raftDirectory{term: 1, log: slices.Clip(b.log)}
@@ -109,7 +113,8 @@ func (w *world) startFromBackup(b *backup, marked bool) {
 	w.suspendLeadership(w.between(300*time.Millisecond, time.Second))
 	w.restore.count++
 	newest := r.machine.Map()
-	r.machine, r.log = m, b.log
+	r.machine = m
+	r.log = b.log
 	switch {
 	case marked:
 		w.coverage[faultRestoredMarked]++
@@ -120,11 +125,18 @@ func (w *world) startFromBackup(b *backup, marked bool) {
 	if !marked {
 		w.restore.undisturbedUntil = w.now.add(undisturbedTime)
 	}
-	w.restore.marked, w.restore.reported, w.restore.lastTerm, w.restore.mustFreeze = 0, false, 0, false
+	w.restore.marked = 0
+	w.restore.reported = false
+	w.restore.lastTerm = 0
+	w.restore.mustFreeze = false
 	for i, c := range w.coordinators {
 		d := &b.members[i]
 		w.restore.lastTerm = max(w.restore.lastTerm, d.term)
-		c.term, c.log, c.snapshot, c.snapshotIndex, c.restoreMark = d.term, d.log, d.snapshot, d.snapshotIndex, notMarked
+		c.term = d.term
+		c.log = d.log
+		c.snapshot = d.snapshot
+		c.snapshotIndex = d.snapshotIndex
+		c.restoreMark = notMarked
 		if marked && (i == 0 || w.chance(0.8)) {
 			w.restore.marked++
 			w.restore.mustFreeze = w.restore.mustFreeze || len(c.log) >= lastReportIndex(b.log)
@@ -226,7 +238,7 @@ func (p *process) reportIfMapBehind() {
 func (c *coordinator) compareMap(node partition.NodeID, have partition.Stamp) {
 	isKnown := c.machine.CompareStamp(have) == state.KnownStamp
 	c.detector.RecordMapComparison(c.now(), node, isKnown)
-	if b := c.machine.FrozenMap(); isKnown || !c.isLeading || c.isVerifying || b.Since != 0 && b.HighestVersion >= have.Version {
+	if b := c.machine.FrozenMap(); isKnown || !c.isLeading || c.isVerifying || (b.Since != 0 && b.HighestVersion >= have.Version) {
 		return
 	}
 	c.isVerifying = true
@@ -245,7 +257,7 @@ func (c *coordinator) mayPropose(command state.Command) bool {
 	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap:
 		return true
 	}
-	return c.machine.FrozenMap().Since != 0 || c.isLeading && c.detector.AllMapsCompared(c.now(), c.machine.Map())
+	return c.machine.FrozenMap().Since != 0 || (c.isLeading && c.detector.AllMapsCompared(c.now(), c.machine.Map()))
 }
 
 // advanceBeyond has the restored coordinators apply commands until their map reaches a
@@ -253,7 +265,8 @@ func (c *coordinator) mayPropose(command state.Command) bool {
 // were restored.
 func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
 	r.w.coverage[faultHistoryOvertaken]++
-	term, m := uint64(0), r.machine
+	term := uint64(0)
+	m := r.machine
 	for i := range b.members {
 		term = max(term, b.members[i].term+1)
 	}
@@ -271,10 +284,12 @@ func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
 			r.w.fail("the restored coordinators refuse a weight for %s: %v", id, result.Err)
 			return
 		}
-		e.mapStamp, e.lastEvent = m.Map().Stamp(), m.LastEvent()
+		e.mapStamp = m.Map().Stamp()
+		e.lastEvent = m.LastEvent()
 	}
 	for i := range b.members {
-		b.members[i].term, b.members[i].log = term, slices.Clip(r.log)
+		b.members[i].term = term
+		b.members[i].log = slices.Clip(r.log)
 	}
 }
 

@@ -32,8 +32,12 @@ func runCoordinatorScenario(t *testing.T, scenario func(w *world, leader *coordi
 // proposeWeight proposes a weight for n1. result and answered are set when the proposal is
 // answered.
 func (c *coordinator) proposeWeight(weight uint32) (result **state.Result, answered *bool) {
-	result, answered = new(*state.Result), new(bool)
-	c.propose(state.SetWeight{Node: "n1", Weight: weight}, func(r *state.Result) { *result, *answered = r, true })
+	result = new(*state.Result)
+	answered = new(bool)
+	c.propose(state.SetWeight{Node: "n1", Weight: weight}, func(r *state.Result) {
+		*result = r
+		*answered = true
+	})
 	return result, answered
 }
 
@@ -100,7 +104,7 @@ func TestNewLeaderCatchesUpFirst(t *testing.T) {
 		leader.proposeWeight(5)
 		w.after(500*time.Millisecond, leader.stop)
 		w.after(2500*time.Millisecond, func() {
-			if !others[0].isRaftLeader && !others[1].isRaftLeader || w.raft.leader() != nil {
+			if (!others[0].isRaftLeader && !others[1].isRaftLeader) || w.raft.leader() != nil {
 				t.Errorf("seed %d: want an elected leader that does not lead yet", w.seed)
 			}
 		})

@@ -71,7 +71,9 @@ func (p *process) hearCopy(m *partition.Map) {
 			continue
 		}
 		foreign := c.Clone()
-		foreign.Primary, foreign.Replicas, foreign.Unavailable = "", nil, c.Replicas
+		foreign.Primary = ""
+		foreign.Replicas = nil
+		foreign.Unavailable = c.Replicas
 		sender, _ := m.Node(c.Primary)
 		n.hearsCopy = false
 		w.foreignConfigurations = append(w.foreignConfigurations, foreign)
@@ -127,7 +129,7 @@ func (w *world) staysBelowMinInSync(id partition.ID) bool {
 // partition cannot get.
 func (w *world) isStoppedByDamage(c *call) bool {
 	id := c.key.partition
-	return w.staysBelowMinInSync(id) || w.hasOnlyDamagedReplicas(id) && !isInIntactPart(c.key.name)
+	return w.staysBelowMinInSync(id) || (w.hasOnlyDamagedReplicas(id) && !isInIntactPart(c.key.name))
 }
 
 // scrub reads all files, again and again.
@@ -148,7 +150,7 @@ func (w *world) checkCorruptRemoved() {
 			continue
 		}
 		for _, r := range c.Replicas {
-			if d := &w.machineOf(r.Node).disk.copies[c.ID]; d.unreadable || d.hashCorruption != intactHash && len(c.Replicas) > 2 {
+			if d := &w.machineOf(r.Node).disk.copies[c.ID]; d.unreadable || (d.hashCorruption != intactHash && len(c.Replicas) > 2) {
 				w.fail("CORRUPT COPY IN SYNC: %v after the last fault, at %s: %s", w.recoveryPeriod, r.Node, w.describePartition(c.ID))
 			}
 		}
@@ -157,7 +159,8 @@ func (w *world) checkCorruptRemoved() {
 
 // handleFinding checks and counts a finding.
 func (p *process) handleFinding(f replica.Finding) {
-	w, n := p.n.w, p.n
+	w := p.n.w
+	n := p.n
 	w.logf("%s finding %d: %s at sequence %d, %d hashes compared, corrupt node %q, slow node %q", n.id, f.Kind, f.Partition, f.Sequence, f.HashCount, f.CorruptNode, f.Slow)
 	switch f.Kind {
 	case replica.HoldEnded: // only the metrics of a node use it
@@ -177,7 +180,8 @@ func (p *process) handleFinding(f replica.Finding) {
 			w.coverage[slowNodesFound]++
 		}
 	case replica.CorruptReplica:
-		if w.corruptAt[f.Partition] = w.now; !n.disk.copies[f.Partition].isCorrupt() && !slices.Contains(p.shard(f.Partition).justDropped, f.Partition) {
+		w.corruptAt[f.Partition] = w.now
+		if !n.disk.copies[f.Partition].isCorrupt() && !slices.Contains(p.shard(f.Partition).justDropped, f.Partition) {
 			w.fail("%s gives up its copy of %s, which is not corrupt: %s", n.id, f.Partition, f.Reason)
 		}
 	case replica.InvalidEntries:
@@ -188,7 +192,7 @@ func (p *process) handleFinding(f replica.Finding) {
 // hasCorruptCopy reports whether some copy of the partition is corrupt.
 func (w *world) hasCorruptCopy(id partition.ID) bool {
 	return slices.ContainsFunc(w.nodes, func(n *node) bool {
-		return n.disk.copies[id].isCorrupt() || n.originalDisk != nil && n.originalDisk.copies[id].isCorrupt()
+		return n.disk.copies[id].isCorrupt() || (n.originalDisk != nil && n.originalDisk.copies[id].isCorrupt())
 	})
 }
 

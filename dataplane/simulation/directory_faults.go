@@ -51,7 +51,8 @@ func (w *world) restoreDirectory(n *node) {
 	}
 	w.coverage[faultRestoredDirectory]++
 	n.crash(false)
-	n.originalDisk, n.disk = n.disk, b.clone()
+	n.originalDisk = n.disk
+	n.disk = b.clone()
 	w.logf("the directory of %s is restored from a copy made before incarnation %v", n.id, n.originalDisk.incarnations.latest)
 	w.restart(n, w.between(10*time.Millisecond, 500*time.Millisecond))
 	original := n.originalDisk
@@ -70,7 +71,8 @@ func (n *node) restoreOriginalDisk() {
 		return
 	}
 	n.crash(false)
-	n.disk, n.originalDisk = n.originalDisk, nil
+	n.disk = n.originalDisk
+	n.originalDisk = nil
 	n.w.logf("%s gets its original directory back", n.id)
 }
 

@@ -107,7 +107,9 @@ func (d *disk) isDropping(id partition.ID) bool {
 func (d *disk) neutralizeRecords(id partition.ID, lineage uint32) {
 	for i := range d.pending {
 		if r := &d.pending[i]; r.Partition == id {
-			r.opened, r.dropped, r.Lineage = false, false, lineage
+			r.opened = false
+			r.dropped = false
+			r.Lineage = lineage
 		}
 	}
 }
@@ -244,7 +246,8 @@ func (d *disk) crash() {
 	for i := range d.pending[:keep] {
 		d.write(&d.pending[i])
 	}
-	d.pending, d.syncing = nil, false
+	d.pending = nil
+	d.syncing = false
 }
 
 // write makes one record durable. A new lineage (after an unsafe recovery) does not change
@@ -262,7 +265,8 @@ func (d *disk) write(r *pendingRecord) {
 	// A foreign configuration is left out. If a crash made that configuration the last record, the next start would freeze
 	// the map, and only schedules with restored coordinators have an operator for that.
 	if r.Adopted > 0 && r.Adopted >= c.adopted && !slices.ContainsFunc(d.w.foreignConfigurations, r.Configuration.Equal) {
-		c.adopted, c.configuration = r.Adopted, r.Configuration
+		c.adopted = r.Adopted
+		c.configuration = r.Configuration
 	}
 	if r.Adopted > 0 {
 		c.mark = r.Mark

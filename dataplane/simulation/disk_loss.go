@@ -37,7 +37,7 @@ func (w *world) hasOtherCopies(n *node, excused func(c *partition.Configuration)
 			for _, r := range list {
 				other := w.machineOf(r.Node)
 				d := &other.disk.copies[i]
-				if other.disk.store != r.Store || d.damaged || d.isCorrupt() && other != n || !other.isAtMappedAddress() || other.isReplaced() {
+				if other.disk.store != r.Store || d.damaged || (d.isCorrupt() && other != n) || !other.isAtMappedAddress() || other.isReplaced() {
 					return false
 				}
 				if other != n && d.exists {
@@ -69,7 +69,8 @@ func (w *world) injectWipe(n *node) {
 // wipe ends a node's process and replaces the disk by an empty one.
 func (n *node) wipe() {
 	n.crash(true)
-	n.originalDisk, n.backup = nil, nil
+	n.originalDisk = nil
+	n.backup = nil
 	n.useMappedAddress() // an empty disk must start where the lost one ran
 	n.w.lostDisks = append(n.w.lostDisks, n.disk)
 	n.disk = n.w.newDisk()

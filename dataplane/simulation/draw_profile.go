@@ -23,12 +23,14 @@ func (w *world) drawProfile() {
 	if p.restoredCoordinators = w.chance(0.2) && !p.unsafeRecovery; p.restoredCoordinators {
 		p.faultWeights[kindCoordinatorsRestored] = max(1, p.faultWeights[kindCoordinatorsRestored])
 	}
-	p.upgrades, p.faultWeights[kindUpgrade] = w.chance(0.3), w.oneOf(10, 30) // an upgrade takes many steps
+	p.upgrades = w.chance(0.3)
+	p.faultWeights[kindUpgrade] = w.oneOf(10, 30) // an upgrade takes many steps
 	p.dropImpossibleFaults()
 	p.historyBytes = int64(w.oneOf(1000, 10_000, 1<<20, 1<<20))
 	w.timings = replica.DefaultTimings()
 	w.timings.HashCheckInterval = time.Duration(w.oneOf(1, 3) * float64(time.Second))
-	w.timings.SlowReplicaAfter, w.timings.SteadyAfter = 3*time.Second, 4*time.Second
+	w.timings.SlowReplicaAfter = 3 * time.Second
+	w.timings.SteadyAfter = 4 * time.Second
 }
 
 // oneOf draws one of the values.
@@ -88,7 +90,8 @@ func (w *world) drawFaults(p *profile) {
 	} {
 		p.faultWeights[kind] *= factor
 	}
-	p.unsafeRecovery, p.newLineages = w.chance(0.1), w.chance(0.1)
+	p.unsafeRecovery = w.chance(0.1)
+	p.newLineages = w.chance(0.1)
 	p.replaceAfter = time.Duration(w.oneOf(1, 3, 8) * float64(time.Second))
 	p.unreliableAdmin = w.oneOf(0, 0.1, 0.4)
 	p.rebalancing = w.chance(0.6)

@@ -37,7 +37,9 @@ func (c *coordinator) isBlocked() bool { return c.stalledUntil > c.w.now && len(
 // sendRaftHeartbeats sends a leader's heartbeat to all other members. A leader steps down
 // if it has not heard from a majority within its lease.
 func (c *coordinator) sendRaftHeartbeats() {
-	w, reached, all := c.w, 0, 0
+	w := c.w
+	reached := 0
+	all := 0
 	for i, o := range w.coordinators {
 		if !o.voter {
 			continue
@@ -49,7 +51,8 @@ func (c *coordinator) sendRaftHeartbeats() {
 		}
 		p := &c.peers[i]
 		if o.up && !w.net.isCut(c.index, o.index) {
-			accepts, replies := o.acceptLeader(c), !w.net.isCut(o.index, c.index)
+			accepts := o.acceptLeader(c)
+			replies := !w.net.isCut(o.index, c.index)
 			switch {
 			case accepts && replies:
 				p.lastHeard = w.now
@@ -75,20 +78,22 @@ func (c *coordinator) sendRaftHeartbeats() {
 // acceptLeader handles a leader's heartbeat, and reports whether the member follows that leader. A
 // new term must be written to disk first, so a member with a stalled disk refuses the term.
 func (c *coordinator) acceptLeader(leader *coordinator) bool {
-	if c.term > leader.term || c.term < leader.term && c.stalledUntil > c.w.now {
+	if c.term > leader.term || (c.term < leader.term && c.stalledUntil > c.w.now) {
 		return false
 	}
 	if c.term < leader.term {
 		c.stepDown()
 		c.term = leader.term
 	}
-	c.raftLeader, c.lastHeard = leader, c.w.now
+	c.raftLeader = leader
+	c.lastHeard = c.w.now
 	return true
 }
 
 // resetElectionTimer starts the time after which the member stands for election.
 func (c *coordinator) resetElectionTimer() {
-	c.lastHeard, c.electionTimeout = c.w.now, c.w.between(raftElectionTimeout, 2*raftElectionTimeout)
+	c.lastHeard = c.w.now
+	c.electionTimeout = c.w.between(raftElectionTimeout, 2*raftElectionTimeout)
 }
 
 // campaign asks for votes if the member has heard from no leader for too long.
@@ -103,13 +108,14 @@ func (c *coordinator) campaign() {
 		return
 	}
 	var voters []*coordinator
-	term, all := c.term, 0
+	term := c.term
+	all := 0
 	for _, o := range w.coordinators {
 		if !o.voter {
 			continue
 		}
 		all++
-		if o == c || o.up && w.net.isConnected(c.index, o.index) && o.grantsVote(c) {
+		if o == c || (o.up && w.net.isConnected(c.index, o.index) && o.grantsVote(c)) {
 			voters = append(voters, o)
 			term = max(term, o.term)
 		}
@@ -118,7 +124,8 @@ func (c *coordinator) campaign() {
 		return
 	}
 	for _, o := range voters {
-		o.term, o.raftLeader = term+1, nil
+		o.term = term + 1
+		o.raftLeader = nil
 		o.resetElectionTimer()
 	}
 	c.becomeRaftLeader()
@@ -130,8 +137,9 @@ func (c *coordinator) grantsVote(candidate *coordinator) bool {
 	if c.isRaftLeader || c.raftLeader != nil || c.stalledUntil > c.w.now {
 		return false
 	}
-	own, other := c.lastLogTerm(), candidate.lastLogTerm()
-	return own < other || own == other && len(c.log) <= len(candidate.log)
+	own := c.lastLogTerm()
+	other := candidate.lastLogTerm()
+	return own < other || (own == other && len(c.log) <= len(candidate.log))
 }
 
 func (c *coordinator) lastLogTerm() uint64 {
@@ -153,7 +161,8 @@ func (c *coordinator) becomeRaftLeader() {
 			w.logf("%s has not stepped down yet", o.name())
 		}
 	}
-	c.isRaftLeader, c.raftLeader = true, c
+	c.isRaftLeader = true
+	c.raftLeader = c
 	for i := range c.peers {
 		c.peers[i] = peer{lastHeard: w.now}
 	}
@@ -196,10 +205,14 @@ func (c *coordinator) stepDown() {
 	if !c.isRaftLeader {
 		return
 	}
-	c.isRaftLeader, c.isLeading, c.raftLeader = false, false, nil
+	c.isRaftLeader = false
+	c.isLeading = false
+	c.raftLeader = nil
 	c.resetElectionTimer()
-	waiting, writes := c.pendingResults, c.pendingWrites
-	c.pendingResults, c.pendingWrites = nil, nil
+	waiting := c.pendingResults
+	writes := c.pendingWrites
+	c.pendingResults = nil
+	c.pendingWrites = nil
 	for _, next := range waiting {
 		next.reply(nil)
 	}
@@ -218,6 +231,8 @@ func (w *world) suspendLeadership(d time.Duration) {
 			continue
 		}
 		c.stepDown()
-		c.raftLeader, c.lastHeard, c.electionTimeout = nil, w.now, d+w.between(0, raftTick)
+		c.raftLeader = nil
+		c.lastHeard = w.now
+		c.electionTimeout = d + w.between(0, raftTick)
 	}
 }

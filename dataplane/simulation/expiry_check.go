@@ -66,9 +66,11 @@ func (t *groundTruth) checkKeptExpiry(k *keyHistory, e *entry.Entry) *call {
 	if c == nil || !c.keepTTL || e.Kind != entry.Put || e.Refreshed {
 		return c
 	}
-	want, from := entry.Never, c
+	want := entry.Never
+	from := c
 	if n := len(k.versions); n > 0 && k.versions[n-1].present {
-		want, from = k.versions[n-1].put.Expires, k.versions[n-1].ttlFrom
+		want = k.versions[n-1].put.Expires
+		from = k.versions[n-1].ttlFrom
 	}
 	if e.Expires != want {
 		t.w.fail("%s: %s gives %q the expiry %d at sequence %d, want %d", t.id, c, e.Key, e.Expires, e.Sequence, want)
@@ -119,7 +121,8 @@ func (n *node) recordLastCopyStart() {
 // checkExpiredRemoved checks that expired values are deleted, even if no client reads them.
 func (w *world) checkExpiredRemoved() {
 	for i := range w.keys {
-		name, t := w.keys[i].name, w.truth[w.keys[i].partition]
+		name := w.keys[i].name
+		t := w.truth[w.keys[i].partition]
 		k := t.key(name)
 		if n := len(k.versions); n > 0 && !w.dataLossExpected(t.id) && !w.hasOnlyDamagedReplicas(t.id) && w.isOverdue(t, &k.versions[n-1], w.now) {
 			w.fail("%s: the value of %q has not expired, though its TTL has passed", t.id, name)

@@ -53,7 +53,7 @@ func (w *world) scheduleFaults() {
 }
 
 func (w *world) injectScheduledFault(number int) {
-	if !w.allowsFaults() || w.onlyFaults != nil && !slices.Contains(w.onlyFaults, number) {
+	if !w.allowsFaults() || (w.onlyFaults != nil && !slices.Contains(w.onlyFaults, number)) {
 		return
 	}
 	random := rand.New(rand.NewPCG(w.seed, 0x94d049bb133111eb+uint64(number)))

@@ -30,7 +30,7 @@ func (w *world) pickNode() *node {
 
 // isTakingOver reports whether the node is taking over a partition.
 func (p *process) isTakingOver() (yes bool) {
-	p.statuses(func(s replica.Status) { yes = yes || s.Role >= replica.Waiting && s.Role < replica.Serving })
+	p.statuses(func(s replica.Status) { yes = yes || (s.Role >= replica.Waiting && s.Role < replica.Serving) })
 	return yes
 }
 
@@ -60,9 +60,11 @@ func (w *world) injectFault(number int) {
 
 // injectPause pauses a node. A long pause outlasts the leases.
 func (w *world) injectPause(n *node, long bool) {
-	c, d := faultPause, w.drawDuration(900*time.Millisecond)
+	c := faultPause
+	d := w.drawDuration(900 * time.Millisecond)
 	if long {
-		c, d = faultLongPause, w.between(w.timings.Lease, 4*time.Second)
+		c = faultLongPause
+		d = w.between(w.timings.Lease, 4*time.Second)
 	}
 	if n.up && !n.paused {
 		w.coverage[c]++
@@ -178,7 +180,8 @@ func (w *world) injectSpuriousChange(remove bool) {
 func (w *world) heal() {
 	w.checkOnlyFaults()
 	w.logf("all faults end")
-	w.healed, w.healedAt = true, w.now
+	w.healed = true
+	w.healedAt = w.now
 	w.net.heal()
 	w.healCoordinators()
 	for _, n := range w.nodes {
@@ -186,7 +189,9 @@ func (w *world) heal() {
 		if n == w.spare() {
 			w.resolveClone()
 		}
-		n.disk.slowUntil, n.disk.verySlowUntil, n.backpressure = 0, 0, 0
+		n.disk.slowUntil = 0
+		n.disk.verySlowUntil = 0
+		n.backpressure = 0
 		n.start()
 		n.reportBackpressure()
 		n.resume()

@@ -17,7 +17,7 @@ import (
 // registers again, which shows that the map is old.
 func (p *process) detectSuperseded(m *partition.Map) {
 	mapped, known := m.Node(p.n.id)
-	if p.superseded || !p.wasRegistered || !known || mapped.Store == p.self.Store && mapped.Incarnation() == p.self.Incarnation {
+	if p.superseded || !p.wasRegistered || !known || (mapped.Store == p.self.Store && mapped.Incarnation() == p.self.Incarnation) {
 		return
 	}
 	if p.n.w.restore.count > 0 && mapped.Store == p.self.Store && !p.self.Incarnation.SupersededBy(mapped.Incarnation()) {
@@ -128,13 +128,16 @@ func (w *world) registerSecondProcess(n *node, copied bool) {
 	}
 	if copied {
 		w.mapNamesMissingProcess = true
-		r.AcceptedIncarnation, r.SilentIncarnation = mapped.Incarnation(), mapped.Incarnation()
-		second.IncarnationNumber, second.PeerAddr = mapped.IncarnationNumber+1, "elsewhere:7071"
+		r.AcceptedIncarnation = mapped.Incarnation()
+		r.SilentIncarnation = mapped.Incarnation()
+		second.IncarnationNumber = mapped.IncarnationNumber + 1
+		second.PeerAddr = "elsewhere:7071"
 		for _, c := range n.process.reportedCopies {
 			r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.Partition, Epoch: c.Epoch, Lineage: c.Lineage})
 		}
 	} else {
-		second.Store, second.IncarnationNumber = partition.StoreID(w.random.Uint64()|1), 1
+		second.Store = partition.StoreID(w.random.Uint64() | 1)
+		second.IncarnationNumber = 1
 	}
 	r.Node = second
 	w.raft.propose(r)

@@ -16,10 +16,11 @@ func TestSupersededProcessIsSilent(t *testing.T) {
 	for name, cloned := range map[string]bool{"with another store": false, "on a clone of the directory": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			superseded, calls := 0, 0
+			superseded := 0
+			calls := 0
 			runScript(t, 8, func(w *world) {
 				primary, secondaries, _, ready := w.roles()
-				if !ready || cloned && w.coverage[processesFenced] > 0 {
+				if !ready || (cloned && w.coverage[processesFenced] > 0) {
 					return // a node that a clone has replaced does not return
 				}
 				n := primary
@@ -75,7 +76,8 @@ func TestNoDiskIsLostBeforeSecondProcessRegisters(t *testing.T) {
 			if n.pid == n.replacedPID || !w.raft.isRegistrationPending(n.id) {
 				return
 			}
-			if checked++; w.canWipe(primary) {
+			checked++
+			if w.canWipe(primary) {
 				t.Error("another disk may be lost")
 			}
 		})
@@ -95,16 +97,20 @@ func TestEarlierCloneRegistersLate(t *testing.T) {
 		if !ready || w.coverage[faultClonedDirectory] > 0 {
 			return
 		}
-		n, s := secondaries[0], w.spare()
-		if w.startClone(n); s.isIdle() {
+		n := secondaries[0]
+		s := w.spare()
+		w.startClone(n)
+		if s.isIdle() {
 			return
 		}
 		s.start()
-		first, late := s.disk, s.process.registration()
+		first := s.disk
+		late := s.process.registration()
 		w.resolveClone()
 		w.startClone(n)
 		s.start()
-		late.SilentIncarnation, late.LiveNodes = n.process.self.Incarnation, []partition.NodeID{primary.id}
+		late.SilentIncarnation = n.process.self.Incarnation
+		late.LiveNodes = []partition.NodeID{primary.id}
 		w.raft.propose(late)
 		w.after(faultsEnd, func() {
 			if n.disk == first && w.coverage[clonesStopped] == 2 {

@@ -96,7 +96,9 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 		}
 		return
 	}
-	t.log, t.hashes, t.committedBy = append(t.log, e), append(t.hashes, by.hash), by.owner
+	t.log = append(t.log, e)
+	t.hashes = append(t.hashes, by.hash)
+	t.committedBy = by.owner
 	w.coverage[entriesCommitted]++
 	t.commitNumbers = append(t.commitNumbers, w.coverage[entriesCommitted])
 	if e.Kind == entry.Noop {
@@ -221,7 +223,8 @@ func (t *groundTruth) checkAnswer(q *request, a replica.Answer) {
 	at, ok := t.requests[q.op.Request]
 	if e := t.idempotentEntry(q.op.Idempotency, a.Result.Sequence); e != nil && e.Request != q.op.Request {
 		w.coverage[answersRepeated]++
-		at, ok = e.Sequence, true
+		at = e.Sequence
+		ok = true
 	}
 	if !ok && q.call.startedAt < t.recoveredAt {
 		return // an old primary repeats the result of a write that an unsafe recovery has lost
@@ -253,14 +256,16 @@ func (t *groundTruth) checkReturned(c *call) {
 		return
 	}
 	if c.action != replica.Get && c.outcome == callApplied && c.sequence != 0 {
-		k.lastSeen, t.lastSeen = max(k.lastSeen, c.sequence), max(t.lastSeen, c.sequence)
+		k.lastSeen = max(k.lastSeen, c.sequence)
+		t.lastSeen = max(t.lastSeen, c.sequence)
 		return // checkAnswer has checked the write
 	}
 	// Find the newest version that fits the answer, and the sequence that replaced that version.
-	fits, until := false, ^uint64(0)
+	fits := false
+	until := ^uint64(0)
 	for i := len(k.versions) - 1; i >= 0 && !fits; i-- {
 		s := &k.versions[i]
-		fits = s.present && s.sequence == c.sequence || !s.present && c.sequence == 0
+		fits = (s.present && s.sequence == c.sequence) || (!s.present && c.sequence == 0)
 		if fits && c.outcome == callFound && (!bytes.Equal(s.value, c.readValue) || s.put.Format != c.readFormat) {
 			w.fail("%s returns %q of format %q, but the value with sequence %d is %q of format %q", c, c.readValue, c.readFormat, s.sequence, s.value, s.put.Format)
 		}
@@ -268,7 +273,8 @@ func (t *groundTruth) checkReturned(c *call) {
 			until = s.sequence
 		}
 	}
-	k.lastSeen, t.lastSeen = max(k.lastSeen, c.sequence), max(t.lastSeen, c.sequence)
+	k.lastSeen = max(k.lastSeen, c.sequence)
+	t.lastSeen = max(t.lastSeen, c.sequence)
 	if c.probe && c.outcome == callFound && c.sequence != 0 {
 		for i := range k.versions {
 			if s := &k.versions[i]; s.sequence == c.sequence && w.isOverdue(t, s, c.startedAt) {
@@ -287,8 +293,8 @@ func (t *groundTruth) checkReturned(c *call) {
 // recordFinished records the end of a request at the node that received it. After "not
 // applied" the write must never be applied.
 func (w *world) recordFinished(q *request, v routing.Verdict, a replica.Answer) {
-	notApplied := v == routing.Unavailable || v == routing.Answered &&
-		(a.Outcome == replica.NotFound || a.Outcome == replica.PreconditionFailed || a.Outcome == replica.InProgress || a.Outcome == replica.KeyReused || a.Outcome == replica.Decided || a.Outcome == replica.Overloaded || a.Outcome == replica.DiskFull || a.Outcome == replica.Done && a.Result.Sequence == 0)
+	notApplied := v == routing.Unavailable || (v == routing.Answered &&
+		(a.Outcome == replica.NotFound || a.Outcome == replica.PreconditionFailed || a.Outcome == replica.InProgress || a.Outcome == replica.KeyReused || a.Outcome == replica.Decided || a.Outcome == replica.Overloaded || a.Outcome == replica.DiskFull || (a.Outcome == replica.Done && a.Result.Sequence == 0)))
 	if notApplied && !q.call.isRead() {
 		w.truth[q.op.Partition].recordNotApplied(q.call)
 	}
@@ -308,7 +314,8 @@ const maxMessagesPerSecond = 20_000
 // checkMessageRate checks the number of messages between replicas in the current second.
 func (w *world) checkMessageRate() {
 	if second := w.now / instant(time.Second); second != w.currentSecond {
-		w.currentSecond, w.sentBeforeSecond = second, w.coverage[messagesSent]
+		w.currentSecond = second
+		w.sentBeforeSecond = w.coverage[messagesSent]
 	}
 	if w.coverage[messagesSent]-w.sentBeforeSecond > maxMessagesPerSecond {
 		w.fail("replicas sent more than %d messages in one second", maxMessagesPerSecond)

@@ -22,7 +22,8 @@ type register struct{ sequence, latest uint64 }
 var registerModel = porcupine.Model{
 	Init: func() any { return register{} },
 	Step: func(state, input, _ any) (bool, any) {
-		s, now := input.(*span), state.(register)
+		s := input.(*span)
+		now := state.(register)
 		if s.isPlaced && s.previousWrite != now.latest {
 			return false, now
 		}
@@ -80,7 +81,8 @@ func (w *world) checkHistories() {
 		if c.outcome == callApplied && c.sequence != 0 && w.truth[c.key.partition].log[c.sequence-1].Request != c.request {
 			// Another call with the same Idempotency-Key was applied, and is in the history.
 			// This call may have been applied too, after the result had been forgotten.
-			if s.end = math.MaxInt64; !c.resolveOutcome() {
+			s.end = math.MaxInt64
+			if !c.resolveOutcome() {
 				continue
 			}
 		}
@@ -149,6 +151,8 @@ func (c *call) resolveOutcome() bool {
 	if !applied || c.request.IsZero() {
 		return false
 	}
-	c.outcome, c.sequence, c.existed = callApplied, at, t.log[at-1].Existed
+	c.outcome = callApplied
+	c.sequence = at
+	c.existed = t.log[at-1].Existed
 	return true
 }

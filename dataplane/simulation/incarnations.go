@@ -29,5 +29,7 @@ func (s *incarnations) contains(incarnation partition.Incarnation) bool {
 
 // acceptLatest records that a map names the latest incarnation.
 func (s *incarnations) acceptLatest(version uint64) {
-	s.accepted, s.acceptedVersion, s.unaccepted = s.latest, version, nil
+	s.accepted = s.latest
+	s.acceptedVersion = version
+	s.unaccepted = nil
 }

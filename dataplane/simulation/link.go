@@ -26,7 +26,8 @@ const redialInterval = 150 * time.Millisecond
 func (p *process) dial(to int) {
 	w := p.n.w
 	p.later(w.between(redialInterval/10, redialInterval), func() {
-		l, other := &p.links[to], w.nodes[to]
+		l := &p.links[to]
+		other := w.nodes[to]
 		switch {
 		case l.up:
 			return
@@ -37,7 +38,10 @@ func (p *process) dial(to int) {
 			return
 		}
 		w.connectionCount++
-		l.up, l.pid, l.id, l.node = true, other.pid, w.connectionCount, other.id
+		l.up = true
+		l.pid = other.pid
+		l.id = w.connectionCount
+		l.node = other.id
 		p.forEachShard(func(g *replica.Shard, now replica.Time) { g.SetConnected(now, other.id, true) })
 	})
 }
@@ -96,11 +100,13 @@ func (w *world) breakCutLinks(a, b int, d time.Duration) {
 		return
 	}
 	for _, pair := range [2][2]int{{a, b}, {b, a}} {
-		n, to := w.nodes[pair[0]], pair[1]
+		n := w.nodes[pair[0]]
+		to := pair[1]
 		if !n.up || w.chance(0.3) {
 			continue
 		}
-		p, pid := n.process, n.process.links[to].pid
+		p := n.process
+		pid := n.process.links[to].pid
 		p.later(w.between(10*time.Millisecond, d+d/4), func() {
 			if p.links[to].pid == pid && !w.net.isConnected(pair[0], pair[1]) {
 				p.disconnect(to)

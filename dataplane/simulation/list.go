@@ -7,7 +7,8 @@ import (
 // startList lists the keys of a random partition at a random node. The list must have all keys as they
 // were at one moment, and all writes that a client had seen before.
 func (w *world) startList() {
-	n, id := w.nodes[w.pick(len(w.nodes))], partition.ID(w.pick(w.settings.Partitions))
+	n := w.nodes[w.pick(len(w.nodes))]
+	id := partition.ID(w.pick(w.settings.Partitions))
 	if n.up {
 		n.process.later(0, func() { n.process.list(id, w.truth[id].lastSeen) })
 	}
@@ -18,15 +19,16 @@ func (w *world) startList() {
 func (p *process) list(id partition.ID, seen uint64) {
 	w := p.n.w
 	before := p.views[id]
-	if before == nil || p.isFenced() || !before.Serving && (before.GrantUntil() == 0 || !before.DirtyKeys.AllClean()) {
+	if before == nil || p.isFenced() || (!before.Serving && (before.GrantUntil() == 0 || !before.DirtyKeys.AllClean())) {
 		return
 	}
 	t := p.states[id]
 	p.maybePauseBefore(func() {
 		listed := t.clone(nil)
 		p.maybePauseBefore(func() {
-			after, now := p.views[id], p.now()
-			if p.states[id] != t || after.Epoch != before.Epoch || !after.MayRead(now) && !after.MayReadClean(now) || p.isFenced() {
+			after := p.views[id]
+			now := p.now()
+			if p.states[id] != t || after.Epoch != before.Epoch || (!after.MayRead(now) && !after.MayReadClean(now)) || p.isFenced() {
 				return
 			}
 			w.coverage[listsMade]++

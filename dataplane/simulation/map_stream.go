@@ -25,7 +25,7 @@ func (c *coordinator) sendMap(p *process) {
 		return
 	}
 	m := c.machine.Map()
-	if m.ClusterID == "" || p.currentMap != nil && (c.machine.CompareStamp(p.currentMap.Stamp()) != state.KnownStamp || c.machine.FrozenMap().Since != 0 || c.restoreMark.Index != 0) {
+	if m.ClusterID == "" || (p.currentMap != nil && (c.machine.CompareStamp(p.currentMap.Stamp()) != state.KnownStamp || c.machine.FrozenMap().Since != 0 || c.restoreMark.Index != 0)) {
 		return // this map may not be a successor of the node's
 	}
 	if m.Version < w.raft.machine.Map().Version {

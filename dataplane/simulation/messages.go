@@ -53,7 +53,10 @@ func (p *process) withBeaconFaults(m *replica.Message, send func()) {
 // delivery returns the function that hands a message to the process at the other end of the
 // link.
 func (p *process) delivery(body []byte, l link, to int) func() {
-	w, from, pid, index := p.n.w, p.self, p.n.pid, p.n.index
+	w := p.n.w
+	from := p.self
+	pid := p.n.pid
+	index := p.n.index
 	other := w.nodes[to]
 	return func() {
 		if !other.up || other.pid != l.pid {

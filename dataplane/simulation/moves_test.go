@@ -16,8 +16,10 @@ func TestMovesCauseNoPause(t *testing.T) {
 	slowest := time.Duration(0)
 	runSeeds(t, 12, func(w *world) {
 		withoutFaults(w, func() { w.drainInTurn(0) })
-		w.profile.nodes, w.settings.ExpectNodes = 5, 5
-		w.profile.rebalancing, w.profile.slowCommits = true, 0
+		w.profile.nodes = 5
+		w.settings.ExpectNodes = 5
+		w.profile.rebalancing = true
+		w.profile.slowCommits = 0
 	}, func(w *world, r *Result) {
 		if r.Coverage[movesDone] < 20 {
 			t.Errorf("seed %d: %d moves, want at least 20", r.Seed, r.Coverage[movesDone])
@@ -48,9 +50,12 @@ func TestRollingRestartCausesNoPause(t *testing.T) {
 	slowest := time.Duration(0)
 	runSeeds(t, 12, func(w *world) {
 		withoutFaults(w, func() { w.restartInTurn(0) })
-		w.profile.nodes, w.settings.ExpectNodes = 5, 5
+		w.profile.nodes = 5
+		w.settings.ExpectNodes = 5
 		w.settings.Partitions = 16
-		w.profile.rebalancing, w.profile.slowCommits, w.profile.reads = true, 0, 0
+		w.profile.rebalancing = true
+		w.profile.slowCommits = 0
+		w.profile.reads = 0
 		w.profile.callInterval = 10 * time.Millisecond
 	}, func(w *world, r *Result) {
 		if r.Coverage[gracefulShutdowns] < 5 || r.Coverage[handoversRequested] == 0 {

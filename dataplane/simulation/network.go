@@ -86,7 +86,7 @@ func (n *network) send(from, to int, arrive func()) {
 // sendOnce is send for requests and responses, which are never duplicated.
 func (n *network) sendOnce(from, to int, arrive func()) {
 	w := n.w
-	if n.isCut(from, to) || !w.healed && w.chance(w.profile.loss) {
+	if n.isCut(from, to) || (!w.healed && w.chance(w.profile.loss)) {
 		w.coverage[messagesCut]++
 		return
 	}

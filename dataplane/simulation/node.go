@@ -51,7 +51,8 @@ func (w *world) newNode(index int) *node {
 // newSpare makes the machine that clones run on.
 func (w *world) newSpare() *node {
 	n := w.newNode(w.profile.nodes)
-	if n.id = ""; w.profile.upgrades {
+	n.id = ""
+	if w.profile.upgrades {
 		n.program = newProgram
 	}
 	return n
@@ -63,7 +64,9 @@ func (n *node) start() {
 		return
 	}
 	w := n.w
-	n.up, n.paused, n.deferred = true, false, nil
+	n.up = true
+	n.paused = false
+	n.deferred = nil
 	n.pid++
 	n.startedAt = w.now
 	w.replaceIfTooOld(n.program, &n.program, n.disk.level)
@@ -98,7 +101,9 @@ func (n *node) crash(powerLoss bool) {
 	}
 	w := n.w
 	w.logf("%s crashes", n.id)
-	n.up, n.paused, n.deferred = false, false, nil
+	n.up = false
+	n.paused = false
+	n.deferred = nil
 	n.disk.crash()
 	for _, q := range n.process.requests {
 		q.loseConnection()

@@ -40,7 +40,8 @@ const tickInterval = 30 * time.Millisecond
 
 // newProcess makes a process with its shards, and without copies.
 func (n *node) newProcess() *process {
-	w, starts := n.w, &n.disk.incarnations
+	w := n.w
+	starts := &n.disk.incarnations
 	p := &process{
 		n: n, highestLevel: n.program, self: replica.Peer{Node: n.id, Store: n.disk.store, Incarnation: starts.latest},
 		states: make([]*replicaState, w.settings.Partitions), views: make([]*replica.View, w.settings.Partitions),
@@ -194,7 +195,8 @@ func (p *process) flushOne() {
 	if state == nil || state.applied.Sequence == 0 {
 		return
 	}
-	image, disk := state.clone(nil), p.n.disk
+	image := state.clone(nil)
+	disk := p.n.disk
 	n, pid := p.n, p.n.pid
 	w.after(w.between(time.Millisecond, 50*time.Millisecond), func() {
 		c := &disk.copies[id]

@@ -9,7 +9,8 @@ import (
 // cutCoordinators cuts a coordinator, mostly the leader, off from one of the others or from
 // both.
 func (w *world) cutCoordinators(kind int) {
-	c, d := w.pickCoordinator(), w.drawDuration(5*time.Second)
+	c := w.pickCoordinator()
+	d := w.drawDuration(5 * time.Second)
 	others := []*coordinator{w.coordinators[(c.position()+1)%coordinatorCount], w.coordinators[(c.position()+2)%coordinatorCount]}
 	first := w.pick(2)
 	switch kind {
@@ -162,7 +163,8 @@ func (w *world) stallDisk(c *coordinator, d time.Duration) {
 func (w *world) healCoordinators() {
 	w.raft.noElectionBefore = w.now
 	for _, c := range w.coordinators {
-		c.stalledUntil, c.applyPausedUntil = w.now, w.now
+		c.stalledUntil = w.now
+		c.applyPausedUntil = w.now
 		if !c.up {
 			c.start()
 		}

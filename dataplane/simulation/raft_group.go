@@ -78,7 +78,9 @@ func (r *raftGroup) commit(term uint64, log []*logEntry) {
 			}
 			r.applyCommitted(e)
 		}
-		e.mapStamp, e.lastEvent, e.snapshotHash = r.machine.Map().Stamp(), r.machine.LastEvent(), notHashed
+		e.mapStamp = r.machine.Map().Stamp()
+		e.lastEvent = r.machine.LastEvent()
+		e.snapshotHash = notHashed
 		if len(r.log)%fullCheckInterval == 0 {
 			e.snapshotHash = snapshotHash(r.machine)
 		}
@@ -96,7 +98,9 @@ func (r *raftGroup) checkLeader(c *coordinator) {
 func (r *raftGroup) applyCommitted(e *logEntry) {
 	w := r.w
 	c := w.decodeCommand(e)
-	before, upgrade, frozen := r.machine.Map(), r.machine.Upgrade(), r.machine.FrozenMap()
+	before := r.machine.Map()
+	upgrade := r.machine.Upgrade()
+	frozen := r.machine.FrozenMap()
 	result, err := r.machine.ApplyEntry(e.term, uint64(len(r.log)), e.time, e.command)
 	if err != nil {
 		w.fail("apply %T: %v", c, err)

@@ -69,7 +69,8 @@ func (c *coordinator) whileRunning(run func()) func() {
 // completeWrites appends the entries that the leader's disk has written by now, and
 // replicates them. The leader sends nothing earlier.
 func (c *coordinator) completeWrites() {
-	w, before := c.w, len(c.log)
+	w := c.w
+	before := len(c.log)
 	for len(c.pendingWrites) > 0 && c.pendingWrites[0].doneAt <= w.now && c.stalledUntil <= w.now {
 		next := c.pendingWrites[0]
 		c.pendingWrites = c.pendingWrites[1:]
@@ -77,7 +78,8 @@ func (c *coordinator) completeWrites() {
 			next.reply(nil)
 			continue
 		}
-		next.entry.term, next.entry.time = c.term, access.Time(time.Duration(w.now).Milliseconds())
+		next.entry.term = c.term
+		next.entry.time = access.Time(time.Duration(w.now).Milliseconds())
 		c.log = append(c.log, next.entry)
 		c.pendingResults = append(c.pendingResults, pendingResult{len(c.log), next.reply})
 	}
@@ -91,7 +93,8 @@ func (c *coordinator) completeWrites() {
 // replicate sends a member the leader's log. A message that is lost is sent again with the
 // next heartbeat.
 func (c *coordinator) replicate(to *coordinator) {
-	w, p := c.w, &c.peers[to.position()]
+	w := c.w
+	p := &c.peers[to.position()]
 	if to == c || !to.voter || p.inFlight {
 		return
 	}
@@ -140,13 +143,15 @@ func (c *coordinator) countOverwritten(by []*logEntry) {
 // handleAppendReply handles a member's reply at the leader. The leader commits an entry
 // when a majority has the entry, and the entry's term is the leader's own.
 func (c *coordinator) handleAppendReply(by *coordinator, n int) {
-	w, term := c.w, c.term
+	w := c.w
+	term := c.term
 	w.after(w.between(200*time.Microsecond, 2*time.Millisecond), c.whileRunning(func() {
 		if !c.isRaftLeader || c.term != term || w.net.isCut(by.index, c.index) {
 			return
 		}
 		p := &c.peers[by.position()]
-		p.lastHeard, p.matched = w.now, max(p.matched, n)
+		p.lastHeard = w.now
+		p.matched = max(p.matched, n)
 		for n := p.matched; n > c.committed && n <= len(c.log) && c.log[n-1].term == term; n-- {
 			if c.isOnMajority(n) {
 				w.raft.commit(term, c.log[:n])
@@ -159,7 +164,8 @@ func (c *coordinator) handleAppendReply(by *coordinator, n int) {
 
 // isOnMajority reports whether a majority of the voters has the first n entries on disk.
 func (c *coordinator) isOnMajority(n int) bool {
-	have, all := 0, 0
+	have := 0
+	all := 0
 	for i, o := range c.w.coordinators {
 		if !o.voter {
 			continue

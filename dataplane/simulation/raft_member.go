@@ -102,7 +102,10 @@ func (w *world) loseCoordinator() {
 	w.logf("%s loses its disk", c.name())
 	c.stop()
 	c.isDiskLost = true
-	c.term, c.log, c.snapshot, c.snapshotIndex = 0, nil, nil, 0
+	c.term = 0
+	c.log = nil
+	c.snapshot = nil
+	c.snapshotIndex = 0
 	w.after(w.drawDuration(3*time.Second), func() { w.removeCoordinator(c) })
 }
 
@@ -144,7 +147,8 @@ func (w *world) addCoordinator(c *coordinator) {
 	}
 	w.coverage[coordinatorAdded]++
 	w.logf("%s is added", c.name())
-	c.voter, c.isDiskLost = true, false
+	c.voter = true
+	c.isDiskLost = false
 	c.start()
 }
 

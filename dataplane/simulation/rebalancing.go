@@ -79,7 +79,8 @@ func (w *world) pauseMoves() {
 	}
 	w.coverage[faultPauseMoves]++
 	limits := partition.RebalanceSettings{MaxConcurrentMoves: 1 + w.pick(3), MaxConcurrentMovesPerNode: 1}
-	paused, resumed := true, false
+	paused := true
+	resumed := false
 	// Two commands at the same time change different settings: neither may undo the other.
 	w.runAdminCommand(state.SetRebalance{Change: partition.RebalanceChange{Paused: &paused}})
 	w.runAdminCommand(state.SetRebalance{Change: partition.RebalanceChange{MaxConcurrentMoves: &limits.MaxConcurrentMoves, MaxConcurrentMovesPerNode: &limits.MaxConcurrentMovesPerNode}})
@@ -111,7 +112,8 @@ func (c *Coverage) countMoves(command state.Command, before, after *partition.Ma
 	if a, admin := command.(state.AdminCommand); admin {
 		command = a.Command
 	}
-	begun, ended := 0, 0
+	begun := 0
+	ended := 0
 	for _, d := range partition.Diff(&partition.Map{Moves: before.Moves}, &partition.Map{Moves: after.Moves}).Moves {
 		if d.Old != nil {
 			ended++

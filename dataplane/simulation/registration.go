@@ -77,7 +77,8 @@ func (p *process) registration() state.RegisterNode {
 		HTTPAddr: fmt.Sprintf("%s-%d:7070", p.n.id, p.n.address), PeerAddr: p.n.peerAddr(), Weight: 1, HighestLevel: p.highestLevel,
 	}, Level: p.n.disk.level, AcceptedIncarnation: p.accepted, AcceptedMapVersion: p.acceptedVersion, LaterIncarnations: p.unaccepted}
 	if p.currentMap != nil {
-		r.MapStamp, r.Level = p.currentMap.Stamp(), max(r.Level, p.currentMap.Level)
+		r.MapStamp = p.currentMap.Stamp()
+		r.Level = max(r.Level, p.currentMap.Level)
 	}
 	r.Settings = p.n.disk.settings
 	r.Replicas = p.reportedCopies
@@ -140,7 +141,8 @@ func (p *process) adoptMap(m *partition.Map) {
 	if p.currentMap != nil && m.Version <= p.currentMap.Version {
 		return
 	}
-	p.currentMap, p.n.disk.settings = m, m.Settings
+	p.currentMap = m
+	p.n.disk.settings = m.Settings
 	p.n.w.logf("%s has map version %d", p.n.id, m.Version)
 	if p.isRegistered() {
 		if p.n.originalDisk != nil {
@@ -211,7 +213,8 @@ func (p *process) healthReport() liveness.Report {
 	// A record may have waited for the end of the previous sync too.
 	r := liveness.Report{OldestFsync: pending, OldestUnsynced: 2 * pending, Leaving: p.grantsReleased}
 	if p.currentMap != nil {
-		r.MapVersion, r.MapHistory = p.currentMap.Version, p.currentMap.History
+		r.MapVersion = p.currentMap.Version
+		r.MapHistory = p.currentMap.History
 	}
 	model.ReportReplicas(&r, p.now(), p.statuses)
 	return r

@@ -61,7 +61,9 @@ func (s *replicaState) Hash() uint64 { return s.hash ^ s.owner.n.disk.copies[s.i
 // clone copies the state for another owner, or for a disk.
 func (s *replicaState) clone(owner *process) *replicaState {
 	c := *s
-	if c.owner, c.history = owner, nil; owner != nil {
+	c.owner = owner
+	c.history = nil
+	if owner != nil {
 		c.history = owner.watches.log.Begin(c.applied.Sequence)
 	}
 	c.values = append([]storedValue(nil), s.values...)
@@ -185,7 +187,8 @@ func (s *replicaState) Apply(entries []*entry.Entry) {
 }
 
 func (s *replicaState) apply(e *entry.Entry) {
-	s.applied, s.logged = e.Position, max(s.logged, e.LoggedAt)
+	s.applied = e.Position
+	s.logged = max(s.logged, e.LoggedAt)
 	if e.Idempotency != nil {
 		s.idempotency = append(s.idempotency, idempotencyResult{e.Idempotency.ID, entry.IdempotencyResult{
 			Fingerprint: e.Idempotency.Fingerprint, LoggedAt: e.LoggedAt, Result: e.Result(),
@@ -218,7 +221,8 @@ func (s *replicaState) apply(e *entry.Entry) {
 func (s *replicaState) write(e *entry.Entry) {
 	switch v := s.find(e.Key); {
 	case e.Kind == entry.Put && v != nil:
-		v.value, v.version = e.Value, e.Version()
+		v.value = e.Value
+		v.version = e.Version()
 	case e.Kind == entry.Put:
 		s.values = append(s.values, storedValue{string(e.Key), e.Value, e.Version()})
 	case v != nil:

@@ -62,10 +62,11 @@ func (p *process) handleCall(c *call) {
 // view, the value, the view again, and then the clock. A secondary first checks that the key is
 // clean. The process may pause before the value is read, and before the last check.
 func (p *process) readLocally(q *request) {
-	w, id := p.n.w, q.op.Partition
+	w := p.n.w
+	id := q.op.Partition
 	before := p.views[id]
 	switch {
-	case before == nil || !before.Serving && before.GrantUntil() == 0:
+	case before == nil || (!before.Serving && before.GrantUntil() == 0):
 		q.advance()
 		return
 	case !before.Serving && !before.DirtyKeys.IsClean(q.op.Key):
@@ -76,18 +77,22 @@ func (p *process) readLocally(q *request) {
 	t := p.states[id]
 	p.maybePauseBefore(func() {
 		value, version, found, err := t.Get(q.op.Key)
-		if err != nil || found && version.Expires != 0 {
+		if err != nil || (found && version.Expires != 0) {
 			q.advance() // only the primary decides whether a value has expired
 			return
 		}
 		a := replica.Answer{Outcome: replica.NotFound, Partition: id, Epoch: before.Epoch, Lineage: before.Lineage}
 		if found {
-			a.Outcome, a.Value, a.Format, a.Result.Sequence = replica.Found, value, version.Format, version.Sequence
+			a.Outcome = replica.Found
+			a.Value = value
+			a.Format = version.Format
+			a.Result.Sequence = version.Sequence
 		}
 		p.maybePauseBefore(func() {
-			after, now := p.views[id], p.now()
+			after := p.views[id]
+			now := p.now()
 			switch {
-			case p.states[id] != t || after.Epoch != before.Epoch || !after.MayRead(now) && !after.MayReadClean(now):
+			case p.states[id] != t || after.Epoch != before.Epoch || (!after.MayRead(now) && !after.MayReadClean(now)):
 				w.coverage[localReadsRejected]++
 				q.advance()
 				return
@@ -158,7 +163,10 @@ func (q *request) send(d routing.Decision) {
 	a := &attempt{q: q, to: p.machineOf(d.To)}
 	q.attempt = a
 	op := q.op
-	op.Epoch, op.Attempt, op.LowestOpen, op.Tag = d.Epoch, d.Attempt, p.lowestOpen(), a
+	op.Epoch = d.Epoch
+	op.Attempt = d.Attempt
+	op.LowestOpen = p.lowestOpen()
+	op.Tag = a
 	w.logf("%s sends %s to %s in epoch %d", p.n.id, q.call, d.To, d.Epoch)
 	if d.To == p.n.id {
 		p.later(0, func() { p.execute(op) })

@@ -12,10 +12,18 @@ func TestImpossibleFaultsAreRejected(t *testing.T) {
 		adjust func(p *profile)
 		want   string
 	}{
-		"drain without a rebalancer":      {nil, func(p *profile) { p.rebalancing, p.faultWeights[kindDrain] = false, 1 }, `"drain" has no effect in this schedule: it needs rebalancing`},
-		"changed clock rate without skew": {nil, func(p *profile) { p.clockSkew, p.faultWeights[kindClockRate] = false, 1 }, "it needs clocks with different rates"},
+		"drain without a rebalancer": {nil, func(p *profile) {
+			p.rebalancing = false
+			p.faultWeights[kindDrain] = 1
+		}, `"drain" has no effect in this schedule: it needs rebalancing`},
+		"changed clock rate without skew": {nil, func(p *profile) {
+			p.clockSkew = false
+			p.faultWeights[kindClockRate] = 1
+		}, "it needs clocks with different rates"},
 		"clone while the map may be old": {nil, func(p *profile) {
-			p.unsafeRecovery, p.restoredCoordinators, p.faultWeights[kindClonedDirectory] = false, true, 1
+			p.unsafeRecovery = false
+			p.restoredCoordinators = true
+			p.faultWeights[kindClonedDirectory] = 1
 		}, "it needs no restored coordinators"},
 		"all weights are 0":    {nil, func(p *profile) { p.faultWeights = [faultKinds]float64{} }, "the weights of all kinds of fault are 0"},
 		"unknown fault number": {[]int{0, 1_000_000}, func(*profile) {}, "there is no fault 1000000"},
@@ -39,8 +47,11 @@ func TestEveryFaultKindCanBeInjected(t *testing.T) {
 		r := run(Options{Seed: 3}, func(w *world) {
 			w.profile.faultWeights = [faultKinds]float64{}
 			w.profile.faultWeights[kind] = 1
-			w.profile.rebalancing, w.profile.clockSkew, w.profile.newLineages = true, true, true
-			w.profile.unsafeRecovery, w.profile.restoredCoordinators = kind == kindAllInSyncLost, kind == kindCoordinatorsRestored
+			w.profile.rebalancing = true
+			w.profile.clockSkew = true
+			w.profile.newLineages = true
+			w.profile.unsafeRecovery = kind == kindAllInSyncLost
+			w.profile.restoredCoordinators = kind == kindCoordinatorsRestored
 			w.profile.upgrades = true
 			w.startFaults = func() { w.injectFault(0) }
 		})

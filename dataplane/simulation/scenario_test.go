@@ -40,19 +40,23 @@ var scenarios = []scenario{
 	{"a learner acknowledges entries that it lacks", only(kindSlowDisk, kindPowerLoss, kindWipedDisk), snapshotsInstalled},
 	{"a snapshot resumes after its connection broke", elastic(func(w *world) {
 		only(kindWipedDisk, kindCutBothWays, kindIsolation, kindDrain)(w)
-		w.profile.snapshotTime, w.profile.logRetention = time.Second, 1
+		w.profile.snapshotTime = time.Second
+		w.profile.logRetention = 1
 	}), snapshotsResumed},
 	{"a change that may have been sent is withdrawn", func(w *world) {
 		only(kindAllCoordinatorsCrash, kindFalseSuspicion, kindIsolation, kindCrash)(w)
-		w.profile.droppedProposals, w.profile.unreceivedProposals = 0.5, 0.5
+		w.profile.droppedProposals = 0.5
+		w.profile.unreceivedProposals = 0.5
 	}, proposalsDropped},
 	{"a learner is slower than the writes", func(w *world) {
 		only(kindSlowLearner, kindWipedDisk, kindFalseSuspicion)(w)
-		w.profile.learnerLogLimit, w.profile.logRetention = 500, 1
+		w.profile.learnerLogLimit = 500
+		w.profile.logRetention = 1
 	}, learnersGivenUp},
 	{"parts of two snapshots are mixed after a learner restarted", func(w *world) {
 		only(kindWipedDisk, kindSnapshotInterrupted)(w)
-		w.profile.snapshotTime, w.profile.logRetention = time.Second, 1
+		w.profile.snapshotTime = time.Second
+		w.profile.logRetention = 1
 	}, snapshotsResumed},
 	{"delayed messages arrive in a later epoch", only(kindDelayStorm, kindMovePrimary, kindReset), sentRefusals},
 	{"a write is acknowledged before the removal of a replica is committed", only(kindIsolation, kindCutOneWay, kindFalseSuspicion), replicasRemoved},
@@ -76,11 +80,14 @@ var scenarios = []scenario{
 func only(kinds ...int) func(w *world) {
 	return func(w *world) {
 		w.profile.faultWeights = [faultKinds]float64{}
-		w.profile.unsafeRecovery, w.profile.restoredCoordinators = false, false
+		w.profile.unsafeRecovery = false
+		w.profile.restoredCoordinators = false
 		for _, kind := range kinds {
 			w.profile.faultWeights[kind] = 1
 		}
-		w.profile.burstInterval, w.profile.burstSize, w.profile.faultGap = time.Second, 3, 200*time.Millisecond
+		w.profile.burstInterval = time.Second
+		w.profile.burstSize = 3
+		w.profile.faultGap = 200 * time.Millisecond
 	}
 }
 
@@ -88,7 +95,8 @@ func only(kinds ...int) func(w *world) {
 func elastic(adjust func(w *world)) func(w *world) {
 	return func(w *world) {
 		adjust(w)
-		w.profile.rebalancing, w.profile.replaceAfter = true, 3*time.Second
+		w.profile.rebalancing = true
+		w.profile.replaceAfter = 3 * time.Second
 	}
 }
 
@@ -99,11 +107,13 @@ func TestScenarios(t *testing.T) {
 			t.Parallel()
 			var sum Coverage
 			// Four schedules, and up to 24 if the event has not happened by then.
-			for seed := uint64(1); seed <= 4 || seed <= 24 && sum[s.event] == 0; seed++ {
+			for seed := uint64(1); seed <= 4 || (seed <= 24 && sum[s.event] == 0); seed++ {
 				r := run(Options{Seed: seed}, func(w *world) {
 					s.adjust(w)
 					w.profile.nodes = max(w.profile.nodes, 4)
-					w.settings.ReplicationFactor, w.settings.MinInSync, w.settings.ExpectNodes = 3, 2, w.profile.nodes
+					w.settings.ReplicationFactor = 3
+					w.settings.MinInSync = 2
+					w.settings.ExpectNodes = w.profile.nodes
 				})
 				sum.Add(&r.Coverage)
 				if r.Failure != "" {

@@ -37,7 +37,7 @@ func newScheduler(seed uint64) *scheduler {
 }
 
 func (a *event) before(b *event) bool {
-	return a.at < b.at || a.at == b.at && a.order < b.order
+	return a.at < b.at || (a.at == b.at && a.order < b.order)
 }
 
 // after schedules run for a time d from now.

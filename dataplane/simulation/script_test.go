@@ -16,11 +16,23 @@ func runScript(t *testing.T, seeds uint64, round func(w *world)) {
 	for seed := uint64(1); seed <= seeds; seed++ {
 		r := run(Options{Seed: seed}, func(w *world) {
 			p := &w.profile
-			p.nodes, p.keys, p.rebalancing, p.unsafeRecovery = 4, 2, false, false
+			p.nodes = 4
+			p.keys = 2
+			p.rebalancing = false
+			p.unsafeRecovery = false
 			p.faultWeights = [faultKinds]float64{}
-			p.loss, p.duplicate, p.delayed, p.badBeacons, p.stuckForwards, p.pausedChecks = 0, 0, 0, 0, 0, 0
-			p.slowSyncs, p.slowCommits, p.lateTicks = 0, 0, 0
-			p.callInterval, p.idempotent, p.ttls = time.Hour, 0, 0
+			p.loss = 0
+			p.duplicate = 0
+			p.delayed = 0
+			p.badBeacons = 0
+			p.stuckForwards = 0
+			p.pausedChecks = 0
+			p.slowSyncs = 0
+			p.slowCommits = 0
+			p.lateTicks = 0
+			p.callInterval = time.Hour
+			p.idempotent = 0
+			p.ttls = 0
 			w.settings = partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 4}
 			w.startFaults = func() {
 				for at := time.Duration(0); at < faultsEnd-faultsStart-4*time.Second; at += 4 * time.Second {

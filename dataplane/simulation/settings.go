@@ -67,7 +67,7 @@ func (w *world) checkSettingsFollowed() {
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		isSettled := len(c.Replicas) >= m.Settings.ReplicationFactor && w.now > w.configuredAt[c.ID].add(replacementTime) && !w.mapNamesMissingProcess
-		if _, moving := m.Move(c.ID); isSettled && (c.MinInSync != m.Settings.MinInSync || !moving && w.profile.rebalancing && len(c.Replicas) > m.Settings.ReplicationFactor) {
+		if _, moving := m.Move(c.ID); isSettled && (c.MinInSync != m.Settings.MinInSync || (!moving && w.profile.rebalancing && len(c.Replicas) > m.Settings.ReplicationFactor)) {
 			w.fail("SETTINGS NOT FOLLOWED: %+v: %s", m.Settings, w.describePartition(c.ID))
 		}
 	}

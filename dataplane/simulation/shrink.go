@@ -28,7 +28,9 @@ func shrink(o Options, adjust func(w *world)) (r Result, runs int) {
 				continue
 			}
 			// Faults after the failure are not needed either.
-			r, remaining, shrunk = smaller, faultNumbers(smaller.Faults), true
+			r = smaller
+			remaining = faultNumbers(smaller.Faults)
+			shrunk = true
 		}
 		if size == 1 && !shrunk {
 			break

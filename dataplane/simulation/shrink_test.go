@@ -10,7 +10,8 @@ import (
 func TestShrink(t *testing.T) {
 	t.Parallel()
 	adjust := func(w *world) {
-		w.profile.burstInterval, w.profile.burstSize = time.Second, 4
+		w.profile.burstInterval = time.Second
+		w.profile.burstSize = 4
 		w.at(instant(20*time.Second), func() {
 			injected := 0
 			for _, f := range w.injectedFaults {

@@ -16,7 +16,8 @@ const (
 // heartbeats say that it leaves. The process ends when the node is in no in-sync set, or
 // after shutdownTimeout.
 func (n *node) shutDown() {
-	w, p := n.w, n.process
+	w := n.w
+	p := n.process
 	if !n.up || p.shuttingDown {
 		return
 	}

@@ -23,12 +23,14 @@ const (
 // TestFreshSeeds runs schedules with new seeds each time.
 func TestFreshSeeds(t *testing.T) {
 	t.Parallel()
-	count, budget := *seeds, time.Duration(0)
+	count := *seeds
+	budget := time.Duration(0)
 	if n, err := strconv.Atoi(os.Getenv("HOLDFAST_SEEDS")); err == nil && count == 0 {
 		count = n
 	}
 	if count == 0 {
-		count, budget = freshSeeds, freshBudget
+		count = freshSeeds
+		budget = freshBudget
 	}
 	base := uint64(time.Now().UnixNano())
 	t.Logf("base seed %d", base)
@@ -43,7 +45,7 @@ func TestFreshSeeds(t *testing.T) {
 		wait.Go(func() {
 			for {
 				mu.Lock()
-				stop := t.Failed() || next >= uint64(count) || budget > 0 && time.Since(startedAt) > budget
+				stop := t.Failed() || next >= uint64(count) || (budget > 0 && time.Since(startedAt) > budget)
 				seed := base + next
 				next++
 				mu.Unlock()
@@ -83,8 +85,10 @@ func TestReplay(t *testing.T) {
 func TestSameSeedSameSchedule(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(3) {
-		a, b := Run(Options{Seed: seed + 1}), Run(Options{Seed: seed + 1, Trace: true})
-		a.Coverage[historiesUndecided], b.Coverage[historiesUndecided] = 0, 0 // this counter depends on real time
+		a := Run(Options{Seed: seed + 1})
+		b := Run(Options{Seed: seed + 1, Trace: true})
+		a.Coverage[historiesUndecided] = 0
+		b.Coverage[historiesUndecided] = 0 // this counter depends on real time
 		if a.Hash != b.Hash || a.Coverage != b.Coverage || a.Failure != b.Failure {
 			t.Errorf("seed %d: the first run has hash %x and failure %q, the second %x and %q", seed+1, a.Hash, a.Failure, b.Hash, b.Failure)
 		}

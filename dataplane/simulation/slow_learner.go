@@ -26,7 +26,8 @@ func (w *world) slowLearner(n *node) {
 	learner := false
 	for i := range m.Partitions {
 		for _, r := range m.Partitions[i].Learners {
-			n, learner = w.machineOf(r.Node), true
+			n = w.machineOf(r.Node)
+			learner = true
 		}
 	}
 	w.coverage[faultSlowLearner]++

@@ -20,7 +20,9 @@ func TestSlowLearnerDelaysNoWrites(t *testing.T) {
 			n.throttle = learnerThrottle{until: w.now.add(20 * time.Second), bytesPerSecond: 300}
 			w.removeReplica(m, n.id)
 		})
-		w.profile.learnerLogLimit, w.profile.logRetention, w.profile.flushInterval = 1500, 1, 200*time.Millisecond
+		w.profile.learnerLogLimit = 1500
+		w.profile.logRetention = 1
+		w.profile.flushInterval = 200 * time.Millisecond
 		w.recoveryPeriod = 45 * time.Second // the period is longer than any pause of a learner
 	}, func(w *world, r *Result) {
 		checkSlowest(t, slowestCall(t, w, nil), 1500*time.Millisecond)
@@ -40,17 +42,23 @@ func TestSlowLearnerDelaysNoWrites(t *testing.T) {
 // second move has to wait for it. The schedule ends with all three replicas in sync.
 func TestMoveWaitsForPausedLearner(t *testing.T) {
 	t.Parallel()
-	pause, paused := 36*time.Second, uint64(0)
+	pause := 36 * time.Second
+	paused := uint64(0)
 	runSeeds(t, 8, func(w *world) {
 		withoutFaults(w, func() {
 			w.runAdminCommand(state.ChangeSettings{Change: partition.SettingsChange{ReplicationFactor: new(3)}})
 		})
 		w.settings = partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 3}
 		p := &w.profile
-		p.nodes, p.rebalancing, p.snapshotTime = 3, true, time.Second
-		p.learnerLogLimit, p.logRetention, p.flushInterval = 1, 1, 200*time.Millisecond
+		p.nodes = 3
+		p.rebalancing = true
+		p.snapshotTime = time.Second
+		p.learnerLogLimit = 1
+		p.logRetention = 1
+		p.flushInterval = 200 * time.Millisecond
 		pause += time.Second
-		w.timings.ReadmitBackoff, w.recoveryPeriod = pause, recoveryTime
+		w.timings.ReadmitBackoff = pause
+		w.recoveryPeriod = recoveryTime
 	}, func(w *world, r *Result) {
 		if c := &w.raft.machine.Map().Partitions[0]; len(c.Replicas) < 3 {
 			t.Errorf("seed %d: %d replicas are in sync at the end, want 3: %s", r.Seed, len(c.Replicas), describeConfiguration(c))
@@ -89,7 +97,9 @@ func TestSlowNodeDelaysWritesBriefly(t *testing.T) {
 					}
 					slow.start(w, slowNode)
 				})
-				w.settings.Partitions, w.profile.rebalancing, w.profile.replaceAfter = 1, true, 2*time.Second
+				w.settings.Partitions = 1
+				w.profile.rebalancing = true
+				w.profile.replaceAfter = 2 * time.Second
 			}, func(w *world, r *Result) {
 				checkNothingReplaced(t, r)
 				for _, c := range w.calls {
@@ -117,17 +127,20 @@ func checkNothingReplaced(t *testing.T, r *Result) {
 // answers calls at once, and no replica is removed or made again.
 func TestSuspendedCluster(t *testing.T) {
 	t.Parallel()
-	slowest, removed := time.Duration(0), uint64(0)
+	slowest := time.Duration(0)
+	removed := uint64(0)
 	var resumedAt instant
 	var removedAtStart uint64 // replicas that were removed while the nodes first connected
 	runSeeds(t, 12, func(w *world) {
 		withoutFaults(w, func() {
 			w.after(5*time.Second, func() {
 				w.suspendAll(time.Minute)
-				resumedAt, removedAtStart = w.now, w.coverage[replicasRemoved]
+				resumedAt = w.now
+				removedAtStart = w.coverage[replicasRemoved]
 			})
 		})
-		w.profile.rebalancing, w.profile.replaceAfter = true, 10*time.Second
+		w.profile.rebalancing = true
+		w.profile.replaceAfter = 10 * time.Second
 	}, func(w *world, r *Result) {
 		checkNothingReplaced(t, r)
 		removed += r.Coverage[replicasRemoved] - removedAtStart
@@ -136,7 +149,8 @@ func TestSuspendedCluster(t *testing.T) {
 			if c.startedAt < resumedAt {
 				continue
 			}
-			if after++; c.outcome == callUnknown || c.outcome == callNotApplied {
+			after++
+			if c.outcome == callUnknown || c.outcome == callNotApplied {
 				t.Errorf("seed %d: %s, %v after the cluster resumed, ended with %q, want an answer", r.Seed, c, time.Duration(c.startedAt-resumedAt), callOutcomeNames[c.outcome])
 			}
 			slowest = max(slowest, time.Duration(c.returnedAt-c.startedAt))

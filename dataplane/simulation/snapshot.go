@@ -51,7 +51,8 @@ func (v *storedValue) part() snapshotPart {
 func (p *process) sendReliably(to int, pid uint64, d time.Duration, arrive func(q *process)) {
 	w := p.n.w
 	w.after(d, func() {
-		l, other := &p.links[to], w.nodes[to]
+		l := &p.links[to]
+		other := w.nodes[to]
 		connected := p.isAlive() && l.up && l.pid == pid
 		switch {
 		case !other.up || other.pid != pid:

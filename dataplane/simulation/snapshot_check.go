@@ -10,9 +10,11 @@ import (
 // checkSnapshot checks a snapshot that replaces a copy: the snapshot must be exactly the committed
 // state at its position.
 func (t *groundTruth) checkSnapshot(by *process, image *replicaState) {
-	w, at, log := t.w, image.applied.Sequence, t.log
+	w := t.w
+	at := image.applied.Sequence
+	log := t.log
 	switch old := t.recoveredAt != never && image.lineage != t.lineage; {
-	case old && (image.lineage != t.before.lineage || by.n.id != t.recoverySource && at > uint64(len(t.before.log))):
+	case old && (image.lineage != t.before.lineage || (by.n.id != t.recoverySource && at > uint64(len(t.before.log)))):
 		return // the snapshot has an older lineage, whose history is not kept
 	case old && by.n.id != t.recoverySource:
 		log = t.before.log

@@ -59,9 +59,12 @@ func (in *incomingSnapshot) addPart(o *outgoingSnapshot, number snapshotPart) er
 			return errSnapshotBroken
 		}
 		in.image = from.clone(nil)
-		in.image.values, in.image.requests, in.image.idempotency = nil, nil, nil
+		in.image.values = nil
+		in.image.requests = nil
+		in.image.idempotency = nil
 	case partOtherValues:
-		in.image.requests, in.image.idempotency = from.requests, from.idempotency
+		in.image.requests = from.requests
+		in.image.idempotency = from.idempotency
 	case partBegin, partEnd:
 	}
 	for i := range from.values {
@@ -125,7 +128,9 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 	c.file = image
 	c.log = nil
 	c.mark = partition.Unmarked // the record that discards a marked copy may have been pending
-	c.hashCorruption, c.unreadable, c.isForeign = intactHash, false, false
+	c.hashCorruption = intactHash
+	c.unreadable = false
+	c.isForeign = false
 	c.matched = min(c.matched, meta.Applied.Sequence)
 	w.coverage[snapshotsInstalled]++
 	w.logf("%s installs a snapshot of %s at sequence %d epoch %d", p.n.id, meta.Partition, meta.Applied.Sequence, meta.Applied.Epoch)

@@ -64,7 +64,8 @@ func (o *outgoingSnapshot) sendNext() {
 		o.sendPart(w.net.delay())
 		return
 	}
-	pause, d := w.between(0, w.profile.snapshotTime/2), w.net.delay()+w.between(0, w.profile.snapshotTime/2)
+	pause := w.between(0, w.profile.snapshotTime/2)
+	d := w.net.delay() + w.between(0, w.profile.snapshotTime/2)
 	if w.pendingInterruptions > 0 && !w.healed {
 		w.pendingInterruptions--
 		w.after(w.between(0, (pause+d)*5/4), o.injectInterruption)
@@ -90,7 +91,9 @@ func (o *outgoingSnapshot) sendNext() {
 }
 
 func (o *outgoingSnapshot) sendPart(d time.Duration) {
-	p, connection, number := o.p, o.connection, o.nextPart
+	p := o.p
+	connection := o.connection
+	number := o.nextPart
 	pid := p.links[o.to].pid
 	p.sendReliably(o.to, pid, d, func(q *process) {
 		err := q.receivePart(o, connection, number)
@@ -140,7 +143,8 @@ func (o *outgoingSnapshot) handleDisconnect() {
 		return
 	}
 	if !o.isQuerying {
-		o.isQuerying, o.brokenAt = true, w.now
+		o.isQuerying = true
+		o.brokenAt = w.now
 	}
 	o.queryLater()
 }

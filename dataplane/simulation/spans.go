@@ -71,7 +71,8 @@ func orderWrites(history []*span) (writes []*span) {
 		case s.isWrite():
 			writes = append(writes, s)
 		case s.sequence != 0:
-			s.previousWrite, s.isPlaced = s.sequence, true
+			s.previousWrite = s.sequence
+			s.isPlaced = true
 		}
 	}
 	slices.SortFunc(writes, func(a, b *span) int { return cmp.Compare(a.sequence, b.sequence) })
@@ -92,7 +93,8 @@ func guessPositions(history, writes []*span) {
 			continue
 		}
 		for i := -1; i < len(writes); i++ {
-			begins, ends := int64(0), int64(1)<<62
+			begins := int64(0)
+			ends := int64(1) << 62
 			if i >= 0 {
 				begins = writes[i].start
 			}
@@ -100,7 +102,8 @@ func guessPositions(history, writes []*span) {
 				ends = writes[i+1].end
 			}
 			if (i < 0 || writes[i].isDelete()) && begins < s.end && s.start < ends {
-				s.isPlaced, s.previousWrite = true, 0
+				s.isPlaced = true
+				s.previousWrite = 0
 				if i >= 0 {
 					s.previousWrite = writes[i].sequence
 				}

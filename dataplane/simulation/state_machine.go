@@ -48,7 +48,8 @@ func (c *coordinator) apply() {
 	}
 	c.checkOwnLevel()
 	if c.applied-c.snapshotIndex >= c.snapshotInterval {
-		c.snapshot, c.snapshotIndex = c.machine.Snapshot(), c.applied
+		c.snapshot = c.machine.Snapshot()
+		c.snapshotIndex = c.applied
 	}
 	if c.machine.Map() != before {
 		c.publishMap()
@@ -58,7 +59,7 @@ func (c *coordinator) apply() {
 // checkMachine checks that the state after an entry is the same as at the other
 // coordinators.
 func (c *coordinator) checkMachine(e *logEntry) {
-	if s := c.machine.Map().Stamp(); s != e.mapStamp || c.machine.LastEvent() != e.lastEvent || e.snapshotHash != notHashed && e.snapshotHash != snapshotHash(c.machine) {
+	if s := c.machine.Map().Stamp(); s != e.mapStamp || c.machine.LastEvent() != e.lastEvent || (e.snapshotHash != notHashed && e.snapshotHash != snapshotHash(c.machine)) {
 		c.w.fail("%s has a different state than the other coordinators after entry %d: map %v, want %v", c.name(), c.applied, s, e.mapStamp)
 	}
 }
@@ -84,5 +85,9 @@ func (c *coordinator) restoreSnapshot(snapshot []byte, covered int) {
 			return
 		}
 	}
-	c.machine, c.snapshot, c.snapshotIndex, c.applied, c.committed = m, snapshot, covered, covered, max(c.committed, covered)
+	c.machine = m
+	c.snapshot = snapshot
+	c.snapshotIndex = covered
+	c.applied = covered
+	c.committed = max(c.committed, covered)
 }

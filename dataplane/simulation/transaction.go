@@ -24,9 +24,11 @@ func (c *call) drawTransaction() {
 	for range w.pick(3) {
 		t.Checks = append(t.Checks, w.drawCheck(keys[w.pick(len(keys))]))
 	}
-	t.Then, t.Else = c.drawBranch(keys), c.drawBranch(keys)
+	t.Then = c.drawBranch(keys)
+	t.Else = c.drawBranch(keys)
 	t.ReturnCurrent = !transaction.Writes(t.Else) && w.chance(0.5)
-	c.action, c.transaction = replica.Transact, t
+	c.action = replica.Transact
+	c.transaction = t
 }
 
 func (w *world) drawCheck(k *key) transaction.Check {
@@ -57,9 +59,11 @@ func (c *call) drawBranch(keys []*key) (branch []transaction.Op) {
 			o = transaction.Op{Action: transaction.Action(2 + w.pick(4)), Key: k.name, TTL: c.ttl}
 			switch o.Action {
 			case transaction.Put:
-				o.Value, o.KeepTTL = []byte(strconv.Itoa(w.pick(3))), c.keepTTL
+				o.Value = []byte(strconv.Itoa(w.pick(3)))
+				o.KeepTTL = c.keepTTL
 			case transaction.Increment:
-				o.Delta, o.KeepTTL = [...]int64{1, -1, 0, math.MaxInt64}[w.pick(4)], c.keepTTL
+				o.Delta = [...]int64{1, -1, 0, math.MaxInt64}[w.pick(4)]
+				o.KeepTTL = c.keepTTL
 			default:
 			}
 		}
@@ -70,12 +74,13 @@ func (c *call) drawBranch(keys []*key) (branch []transaction.Op) {
 
 // isRead reports whether the call cannot change anything.
 func (c *call) isRead() bool {
-	return c.action == replica.Get || c.transaction != nil && c.transaction.IsReadOnly()
+	return c.action == replica.Get || (c.transaction != nil && c.transaction.IsReadOnly())
 }
 
 // setTransaction makes the operation that of the call's transaction, as the node's gateway does.
 func (c *call) setTransaction(op *replica.Operation) {
-	op.Key, op.Value = nil, c.transaction.Encode()
+	op.Key = nil
+	op.Value = c.transaction.Encode()
 	var err error
 	if op.Transaction, err = transaction.Decode(op.Value); err != nil {
 		c.w.fail("%s: decode the transaction: %v", c, err)
@@ -130,7 +135,8 @@ func (t *groundTruth) sawKey(name []byte, at uint64) {
 	k := t.key(name)
 	if versions := k.versionsUpTo(at); len(versions) > 0 {
 		newest := versions[len(versions)-1].sequence
-		k.lastSeen, t.lastSeen = max(k.lastSeen, newest), max(t.lastSeen, newest)
+		k.lastSeen = max(k.lastSeen, newest)
+		t.lastSeen = max(t.lastSeen, newest)
 	}
 }
 
@@ -152,7 +158,8 @@ func (t *groundTruth) checkWrites(c *call, e *entry.Entry, want []keyVersion) {
 // evaluate returns the result of a transaction on the committed state after a sequence, and the writes
 // of its branch. The function is independent of the product's code.
 func (t *groundTruth) evaluate(tx *transaction.Transaction, at uint64) (*transaction.Result, []keyVersion) {
-	result, branch := &transaction.Result{FailedCheck: -1}, tx.Then
+	result := &transaction.Result{FailedCheck: -1}
+	branch := tx.Then
 	for i := range tx.Checks {
 		c := &tx.Checks[i]
 		now := t.versionAt(c.Key, at)
@@ -168,7 +175,8 @@ func (t *groundTruth) evaluate(tx *transaction.Transaction, at uint64) (*transac
 			holds = now.present && bytes.Equal(now.value, c.Value)
 		}
 		if !holds {
-			result.FailedCheck, branch = i, tx.Else
+			result.FailedCheck = i
+			branch = tx.Else
 			if tx.ReturnCurrent && now.present {
 				result.Current = &transaction.Value{Sequence: now.sequence, Data: now.value}
 			}
@@ -177,7 +185,8 @@ func (t *groundTruth) evaluate(tx *transaction.Transaction, at uint64) (*transac
 	}
 	var writes []keyVersion
 	for i := range branch {
-		o, now := &branch[i], t.versionAt(branch[i].Key, at)
+		o := &branch[i]
+		now := t.versionAt(branch[i].Key, at)
 		r := transaction.OperationResult{Existed: now.present}
 		next := keyVersion{put: &entry.Entry{Key: o.Key}}
 		switch o.Action {
@@ -186,9 +195,11 @@ func (t *groundTruth) evaluate(tx *transaction.Transaction, at uint64) (*transac
 				r.Value = &transaction.Value{Sequence: now.sequence, Data: now.value}
 			}
 		case transaction.Put:
-			next.present, next.value = true, o.Value
+			next.present = true
+			next.value = o.Value
 		case transaction.Touch:
-			next.present, next.value = now.present, now.value
+			next.present = now.present
+			next.value = now.value
 		case transaction.Increment:
 			text := "0"
 			if now.present {
@@ -196,14 +207,16 @@ func (t *groundTruth) evaluate(tx *transaction.Transaction, at uint64) (*transac
 			}
 			old, err := strconv.ParseInt(text, 10, 64)
 			sum := old + o.Delta
-			if err != nil || (sum > old) != (o.Delta > 0) && o.Delta != 0 {
+			if err != nil || ((sum > old) != (o.Delta > 0) && o.Delta != 0) {
 				refusal := transaction.Overflow
 				if err != nil {
 					refusal = transaction.NotAnInteger
 				}
 				return &transaction.Result{FailedCheck: result.FailedCheck, Refusal: refusal, Refused: i}, nil
 			}
-			r.Sum, next.present, next.value = sum, true, []byte(strconv.FormatInt(sum, 10))
+			r.Sum = sum
+			next.present = true
+			next.value = []byte(strconv.FormatInt(sum, 10))
 		case transaction.Delete:
 		}
 		result.Operations = append(result.Operations, r)
@@ -236,7 +249,7 @@ func sameResult(a, b *transaction.Result) bool {
 }
 
 func sameValue(a, b *transaction.Value) bool {
-	return a == b || a != nil && b != nil && a.Sequence == b.Sequence && bytes.Equal(a.Data, b.Data)
+	return a == b || (a != nil && b != nil && a.Sequence == b.Sequence && bytes.Equal(a.Data, b.Data))
 }
 
 // transactionSpans returns the writes of committed transactions to a key, as calls of their own.
@@ -255,7 +268,8 @@ func (w *world) transactionSpans(k *key) (out []*span) {
 			if !bytes.Equal(write.Key, k.name) {
 				continue
 			}
-			action, end := replica.Put, int64(math.MaxInt64)
+			action := replica.Put
+			end := int64(math.MaxInt64)
 			if write.Kind == entry.Delete {
 				action = replica.Delete
 			}

@@ -28,12 +28,14 @@ func (w *world) recoverUnsafely(c *partition.Configuration) {
 		if !learner || !n.up || n.disk.store != r.Store || !d.exists {
 			continue
 		}
-		has, state := d.matchCommitted(w.truth[c.ID]), n.process.states[c.ID]
+		has := d.matchCommitted(w.truth[c.ID])
+		state := n.process.states[c.ID]
 		if state == nil || state.applied.Sequence > has {
 			continue // the copy has an older lineage, whose history is not kept
 		}
 		if best == nil || has > at {
-			best, at = n, has
+			best = n
+			at = has
 		}
 	}
 	if best != nil {
@@ -52,12 +54,15 @@ func (t *groundTruth) startLineage(old, c *partition.Configuration) {
 	n := w.nodes[w.nodeIndex(c.Primary)]
 	has := n.disk.copies[t.id].matchCommitted(t)
 	w.logf("%s is recovered from %s: %d of %d committed entries remain", t.id, n.id, has, len(t.log))
-	t.recoverySource, t.lineage, t.recoveredAt = n.id, c.Lineage, w.now
+	t.recoverySource = n.id
+	t.lineage = c.Lineage
+	t.recoveredAt = w.now
 	t.before = beforeRecovery{lineage: old.Lineage, kept: has, log: t.log, hashes: t.hashes, versions: map[*keyHistory][]keyVersion{}}
 	for _, e := range t.log[has:] {
 		delete(t.requests, e.Request)
 	}
-	t.log, t.hashes = t.log[:has:has], t.hashes[:has:has]
+	t.log = t.log[:has:has]
+	t.hashes = t.hashes[:has:has]
 	clear(t.idempotent)
 	for _, e := range t.log {
 		if e.Idempotency != nil {
@@ -115,7 +120,8 @@ func (t *groundTruth) extendRecovered(at uint64) {
 			t.idempotent[e.Idempotency.ID] = append(t.idempotent[e.Idempotency.ID], e)
 		}
 	}
-	t.log, t.hashes = t.before.log[:at:at], t.before.hashes[:at:at]
+	t.log = t.before.log[:at:at]
+	t.hashes = t.before.hashes[:at:at]
 	for k, changes := range t.before.versions {
 		k.versions = changes
 		k.versions = k.versionsUpTo(at)

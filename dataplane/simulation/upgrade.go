@@ -30,7 +30,8 @@ func (w *world) drawProgram() partition.Level {
 // stepUpgrade does what the operator of an upgrade does next, or lets a day pass.
 func (w *world) stepUpgrade(n *node) {
 	w.coverage[faultUpgrade]++
-	m, u := w.raft.machine.Map(), w.raft.machine.Upgrade()
+	m := w.raft.machine.Map()
+	u := w.raft.machine.Upgrade()
 	oldNode := slices.IndexFunc(w.regularNodes(), func(n *node) bool { return n.program == oldProgram })
 	oldCoordinator := slices.IndexFunc(w.coordinators, func(c *coordinator) bool { return c.program == oldProgram })
 	switch x := w.random.Float64(); {
@@ -59,7 +60,8 @@ func (w *world) stepUpgrade(n *node) {
 // install restarts a node with a program.
 func (w *world) install(n *node, program partition.Level) {
 	w.logf("%s gets the program of level %d", n.id, program)
-	if n.program = program; w.chance(0.7) {
+	n.program = program
+	if w.chance(0.7) {
 		n.shutDown()
 	} else {
 		w.injectCrash(n, false)
@@ -121,7 +123,8 @@ func (d *disk) raiseLevel(level partition.Level) {
 
 // recordLevels proposes the coordinators' levels if they have changed, as the leader.
 func (c *coordinator) recordLevels() {
-	w, recorded := c.w, c.machine.Upgrade().Coordinators
+	w := c.w
+	recorded := c.machine.Upgrade().Coordinators
 	levels := make([]state.ProcessLevel, len(w.coordinators))
 	for i, o := range w.coordinators {
 		levels[i] = state.ProcessLevel{Name: o.name(), Highest: c.machine.Map().Level}
@@ -166,7 +169,7 @@ func (w *world) checkClusterLevel(c state.Command, u state.Upgrade, frozen state
 		w.fail("%T lowers the level", c)
 	case after.Level > before.Level && before.ClusterID != "":
 		w.coverage[levelsRaised]++
-		if u.Held && !byOperator || len(u.Coordinators) == 0 || slices.ContainsFunc(u.Coordinators, func(p state.ProcessLevel) bool { return p.Highest < after.Level }) {
+		if (u.Held && !byOperator) || len(u.Coordinators) == 0 || slices.ContainsFunc(u.Coordinators, func(p state.ProcessLevel) bool { return p.Highest < after.Level }) {
 			w.fail("the level rises, although it is held or a coordinator does not know it: %+v", u)
 		}
 	}

@@ -36,7 +36,8 @@ func (w *world) startWatchers() {
 		t := &watcher{w: w, initial: w.chance(0.7)}
 		t.target.IgnoreTTL = w.chance(0.2)
 		if i == 1 {
-			t.target.IsKey, t.target.Text = true, string(w.keys[w.pick(len(w.keys))].name)
+			t.target.IsKey = true
+			t.target.Text = string(w.keys[w.pick(len(w.keys))].name)
 		}
 		w.watchers = append(w.watchers, t)
 		w.after(w.between(0, time.Second), t.connect)
@@ -156,7 +157,8 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 			done := false
 			once := func(answer *watch.Batch) {
 				if !done {
-					done, b = true, answer
+					done = true
+					b = answer
 					resume()
 				}
 			}
@@ -191,9 +193,11 @@ func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
 	if one {
 		q.Limit = 1
 	}
-	first, count := partition.ID(0), w.settings.Partitions
+	first := partition.ID(0)
+	count := w.settings.Partitions
 	if q.IsKey {
-		first, count = partition.Of(q.Prefix, count), 1
+		first = partition.Of(q.Prefix, count)
+		count = 1
 	}
 	var sources []listing.Source
 	var offsets []listing.PartitionOffset
@@ -221,7 +225,8 @@ func (r *watchReader) scan(id partition.ID) (state *replicaState, lineage uint32
 			}
 		}
 		if q.canList(id) {
-			before, t := q.views[id], q.states[id]
+			before := q.views[id]
+			t := q.states[id]
 			listed := t.clone(nil)
 			if err := r.await(func(resume func()) { r.p.later(w.exponential(time.Millisecond), resume) }); err != nil {
 				return nil, 0, err
@@ -240,7 +245,7 @@ func (r *watchReader) scan(id partition.ID) (state *replicaState, lineage uint32
 // canList reports whether the process may begin a list of a partition.
 func (p *process) canList(id partition.ID) bool {
 	v := p.views[id]
-	return p.isAlive() && !p.n.paused && p.states[id] != nil && v != nil && !p.isFenced() && (v.Serving || v.GrantUntil() != 0 && v.DirtyKeys.AllClean())
+	return p.isAlive() && !p.n.paused && p.states[id] != nil && v != nil && !p.isFenced() && (v.Serving || (v.GrantUntil() != 0 && v.DirtyKeys.AllClean()))
 }
 
 // stateSource has the values of a replica's state in the order of their keys.

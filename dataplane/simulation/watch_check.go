@@ -67,7 +67,8 @@ func (t *watcher) receive(c *watch.Content) error {
 	if c.Offsets != nil {
 		t.checkLineages(c.Offsets)
 		t.checkOffsets(c.Offsets)
-		t.cursor, t.at = c.Offsets.Cursor(), c.Offsets
+		t.cursor = c.Offsets.Cursor()
+		t.at = c.Offsets
 	}
 	return nil
 }
@@ -77,9 +78,12 @@ func (t *watcher) isChecked(id partition.ID) bool { return t.w.truth[id].recover
 
 // checkChange checks that a change is committed, and that no earlier change is missing.
 func (t *watcher) checkChange(e *watch.Event) {
-	w, h, sequence := t.w, &t.seen, e.Write.Sequence
+	w := t.w
+	h := &t.seen
+	sequence := e.Write.Sequence
 	w.coverage[changesWatched]++
-	if h.have[string(e.Write.Key)] = sequence; e.Write.Kind == entry.Delete {
+	h.have[string(e.Write.Key)] = sequence
+	if e.Write.Kind == entry.Delete {
 		delete(h.have, string(e.Write.Key))
 	}
 	if !t.isChecked(e.Partition) {
@@ -93,8 +97,9 @@ func (t *watcher) checkChange(e *watch.Event) {
 	if !h.isSynced {
 		return
 	}
-	s, key := &h.seen[e.Partition], string(e.Write.Key)
-	if sequence < s.upTo || sequence == s.upTo && (s.isAll || slices.Contains(s.shown, key)) {
+	s := &h.seen[e.Partition]
+	key := string(e.Write.Key)
+	if sequence < s.upTo || (sequence == s.upTo && (s.isAll || slices.Contains(s.shown, key))) {
 		w.fail("a watch at %s shows %q at sequence %d of %s again: the client has seen sequence %d", t.p.n.id, key, sequence, e.Partition, s.upTo)
 	}
 	if sequence > s.upTo {
@@ -116,7 +121,8 @@ func hasWrite(e, write *entry.Entry) bool {
 // checkNothingMissed checks that no change of the watched keys lies between what the client has seen and a
 // sequence.
 func (t *watcher) checkNothingMissed(id partition.ID, upTo uint64) {
-	truth, seen := t.w.truth[id], &t.seen.seen[id]
+	truth := t.w.truth[id]
+	seen := &t.seen.seen[id]
 	for s := max(1, seen.upTo); s <= min(upTo, uint64(len(truth.log))); s++ {
 		e := truth.log[s-1]
 		for i := range e.WriteCount() {
@@ -168,7 +174,8 @@ func (t *watcher) checkOffsets(p *watch.Offsets) {
 // checkSynced checks that the client has exactly the keys that the partitions had at the offsets, and
 // that these include what any client had seen before the watch was asked for.
 func (t *watcher) checkSynced(p *watch.Offsets) {
-	w, h := t.w, &t.seen
+	w := t.w
+	h := &t.seen
 	h.isSynced = true
 	for i, at := range p.List {
 		id := p.First + partition.ID(i)
@@ -184,7 +191,7 @@ func (t *watcher) checkSynced(p *watch.Offsets) {
 		}
 		for k := range w.keys {
 			name := string(w.keys[k].name)
-			if w.keys[k].partition != id || t.target.IsKey && name != t.target.Text {
+			if w.keys[k].partition != id || (t.target.IsKey && name != t.target.Text) {
 				continue
 			}
 			want := uint64(0)

@@ -69,7 +69,8 @@ func (p *process) takeBatch(f watch.Followed, b *watch.Batch) {
 
 // readBatch returns what the process's replica knows, or nil if the process has no replica.
 func (p *process) readBatch(id partition.ID, at watch.Offset) *watch.Batch {
-	state, view := p.states[id], p.views[id]
+	state := p.states[id]
+	view := p.views[id]
 	if state == nil || view == nil || p.isFenced() {
 		return nil
 	}

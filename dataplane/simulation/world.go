@@ -94,8 +94,11 @@ type checkState struct {
 
 func newWorld(o Options, adjust func(w *world)) *world {
 	w := &world{scheduler: newScheduler(o.Seed), faultSchedule: newFaultSchedule(o.Seed, o.OnlyFaults), seed: o.Seed}
-	w.callsByRequest, w.commands = map[entry.RequestID]*call{}, map[string]*adminCommand{}
-	w.removals, w.lostWrongHash, w.pausedLearners = map[removal]int{}, map[partition.ID]bool{}, map[partition.ID]int{}
+	w.callsByRequest = map[entry.RequestID]*call{}
+	w.commands = map[string]*adminCommand{}
+	w.removals = map[removal]int{}
+	w.lostWrongHash = map[partition.ID]bool{}
+	w.pausedLearners = map[partition.ID]int{}
 	w.trace.text = o.Trace
 	if o.Record {
 		w.recording = &Recording{Messages: map[string][][]byte{}}
@@ -105,7 +108,8 @@ func newWorld(o Options, adjust func(w *world)) *world {
 		w.scheduleFaults()
 		w.runBackups()
 	}
-	w.recoveryPeriod, w.backupErr = recoveryTime, errNotDone
+	w.recoveryPeriod = recoveryTime
+	w.backupErr = errNotDone
 	if w.profile.faultWeights[kindHashCorruption]+w.profile.faultWeights[kindDamagedFile] > 0 {
 		w.recoveryPeriod += replacementTime
 	}
@@ -113,10 +117,12 @@ func newWorld(o Options, adjust func(w *world)) *world {
 		adjust(w)
 	}
 	w.checkRequirements()
-	w.corruptAt, w.configuredAt = make([]instant, w.settings.Partitions), make([]instant, w.settings.Partitions)
+	w.corruptAt = make([]instant, w.settings.Partitions)
+	w.configuredAt = make([]instant, w.settings.Partitions)
 	w.profile.shards = max(1, w.profile.shards)
 	w.net = newNetwork(w, w.profile.nodes+1+coordinatorCount)
-	w.raft, w.lowestMinInSync = newRaftGroup(w), w.settings.MinInSync
+	w.raft = newRaftGroup(w)
+	w.lowestMinInSync = w.settings.MinInSync
 	for i := range w.profile.nodes {
 		w.nodes = append(w.nodes, w.newNode(i))
 	}

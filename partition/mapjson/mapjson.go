@@ -280,7 +280,8 @@ func MovesOf(m *partition.Map, progress func(partition.ID, partition.NodeID) Pro
 		if c, placed := m.Partition(v.Partition); placed {
 			switch {
 			case v.To != "" && !c.InSync(v.To):
-				v.Step, v.Progress = StepCopy, progress(v.Partition, v.To)
+				v.Step = StepCopy
+				v.Progress = progress(v.Partition, v.To)
 			case partition.Successor(&m.Moves[i], c) != "":
 				v.Step = StepHandOver
 			}

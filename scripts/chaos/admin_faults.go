@@ -55,7 +55,8 @@ func (n *nemesis) drain(ctx context.Context, kind string) error {
 func (n *nemesis) changeWeight(ctx context.Context, kind string) error {
 	m := n.anyNode()
 	command := nodeCommand(m, "weight")
-	if command.Body = `{"weight": 4}`; !n.request(ctx, command) {
+	command.Body = `{"weight": 4}`
+	if !n.request(ctx, command) {
 		return nil
 	}
 	defer n.record(kind, m.Name+" gets four times the weight")()

@@ -68,7 +68,10 @@ func (b *backups) writeNumbers(ctx context.Context) error {
 		}
 		for ctx.Err() == nil && o.Outcome != history.Applied { // all attempts are one write
 			if w, err := c.Put(ctx, o.Key, []byte(o.Value), client.IdempotencyKey(o.Value)); err == nil {
-				o.Outcome, o.Node, o.ETag, o.Found = history.Applied, w.Info.Node, w.ETag, !w.Created
+				o.Outcome = history.Applied
+				o.Node = w.Info.Node
+				o.ETag = w.ETag
+				o.Found = !w.Created
 				b.acknowledged.Store(n)
 			} else {
 				wait.Sleep(ctx, 20*time.Millisecond)
@@ -90,12 +93,14 @@ func (b *backups) run(ctx context.Context) (err error) {
 	}
 	r := backup.Repository{Bucket: files}
 	var kept []string
-	attempts, lastAt := 0, time.Now()
+	attempts := 0
+	lastAt := time.Now()
 	defer func() {
 		fmt.Printf("%d backups had %d consecutive numbers, of %d in all; %d attempts ended without a backup\n", b.made.Load(), numberKeys, b.acknowledged.Load(), attempts-int(b.made.Load()))
 	}()
 	for wait.Sleep(ctx, 10*time.Millisecond) {
-		name, before := strconv.Itoa(attempts), b.acknowledged.Load()
+		name := strconv.Itoa(attempts)
+		before := b.acknowledged.Load()
 		if before < numberKeys {
 			continue
 		}
@@ -103,8 +108,10 @@ func (b *backups) run(ctx context.Context) (err error) {
 		if ctx.Err() != nil {
 			break
 		}
-		if attempts++; err != nil {
-			if b.log("backup %s failed: %.300s", name, strings.TrimSpace(string(out))); time.Since(lastAt) > backupPatience {
+		attempts++
+		if err != nil {
+			b.log("backup %s failed: %.300s", name, strings.TrimSpace(string(out)))
+			if time.Since(lastAt) > backupPatience {
 				return fmt.Errorf("no backup for %v: %w", backupPatience, err)
 			}
 			continue
@@ -115,7 +122,8 @@ func (b *backups) run(ctx context.Context) (err error) {
 		if err = errors.Join(err, checkNumbers(context.WithoutCancel(ctx), r, name, before, after+1)); err != nil {
 			return err
 		}
-		kept, lastAt = []string{name}, time.Now()
+		kept = []string{name}
+		lastAt = time.Now()
 		b.made.Add(1)
 	}
 	return nil
@@ -168,7 +176,9 @@ func checkNumbers(ctx context.Context, r backup.Repository, name string, lowest,
 
 // printHolds prints how long the backups have stopped commits, as far as the running processes know it.
 func printHolds(ctx context.Context, nodes []*cluster.Member) {
-	all, short, longest := uint64(0), uint64(0), 0.0
+	all := uint64(0)
+	short := uint64(0)
+	longest := 0.0
 	for _, m := range nodes {
 		metrics, _ := m.Metrics(ctx) // a node that does not answer is left out
 		longest = max(longest, metrics.Sum("holdfast_longest_hold_seconds"))

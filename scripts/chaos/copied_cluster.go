@@ -118,7 +118,8 @@ func (n *nemesis) awaitSteadyMap(ctx context.Context) (steady mapjson.Partitions
 	err = await(ctx, n.cluster, "the map is steady", func(ctx context.Context) error {
 		now, err := n.cluster.Partitions(ctx)
 		if err = errors.Join(err, n.cluster.FullyReplicated(ctx)); err != nil || now.Version != steady.Version {
-			steady, since = now, time.Now()
+			steady = now
+			since = time.Now()
 		}
 		if err == nil && time.Since(since) < 2*time.Second {
 			return fmt.Errorf("version %d is new", now.Version)

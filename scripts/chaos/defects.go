@@ -118,9 +118,11 @@ func (f *commonFlags) trialsOfDefects(defects []defect, newTrial func(d *defect)
 	var trials []trial
 	var names []string
 	for _, d := range defects {
-		if names = append(names, d.name); f.Sabotage == d.name || f.Sabotage == "all" {
+		names = append(names, d.name)
+		if f.Sabotage == d.name || f.Sabotage == "all" {
 			t := newTrial(&d)
-			t.name, t.defect = d.name, &d
+			t.name = d.name
+			t.defect = &d
 			trials = append(trials, t)
 		}
 	}

@@ -13,7 +13,8 @@ import (
 
 func slowDisk(choose victims) injector {
 	return func(n *nemesis, ctx context.Context, kind string) error {
-		m, by := choose(n)[0], workload.Between(n.random, 50*time.Millisecond, 750*time.Millisecond)
+		m := choose(n)[0]
+		by := workload.Between(n.random, 50*time.Millisecond, 750*time.Millisecond)
 		defer n.record(kind, fmt.Sprintf("each fsync of %s takes %v longer", m.Name, by))()
 		n.disks.Faults(m.Name).Delay(powerfs.Sync, by)
 		defer n.disks.Faults(m.Name).Delay(powerfs.Sync, 0)
@@ -52,13 +53,16 @@ func (n *nemesis) exceedQuota(ctx context.Context, kind string) error {
 // stallLeader stalls the disk of the leading coordinator, and kills members meanwhile.
 func stallLeader(choose victims) injector {
 	return func(n *nemesis, ctx context.Context, kind string) error {
-		leader, killed := n.cluster.Leader(ctx, nil), choose(n)
+		leader := n.cluster.Leader(ctx, nil)
+		killed := choose(n)
 		if leader == nil {
 			return nil
 		}
-		description, shortest := "no fsync of "+leader.Name+", the leader, returns", time.Second
+		description := "no fsync of " + leader.Name + ", the leader, returns"
+		shortest := time.Second
 		if len(killed) > 0 {
-			description, shortest = description+"; kill -9 "+namesOf(killed), 5*time.Second // a failover takes less
+			description = description + "; kill -9 " + namesOf(killed)
+			shortest = 5 * time.Second // a failover takes less
 		}
 		defer n.record(kind, description)()
 		defer n.disks.Faults(leader.Name).Hold(powerfs.Sync)()

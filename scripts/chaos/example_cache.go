@@ -33,7 +33,9 @@ type cacheTest struct {
 }
 
 func prepareCache(e *exampleTest, o *cluster.Options) (func(context.Context) error, error) {
-	o.Nodes, o.Replicas, o.CoordinatorFlags = 5, 2, append(o.CoordinatorFlags, "--min-in-sync", "1")
+	o.Nodes = 5
+	o.Replicas = 2
+	o.CoordinatorFlags = append(o.CoordinatorFlags, "--min-in-sync", "1")
 	e.makeEphemeral(o)
 	e.arguments = func(m *cluster.Member) []string { return []string{"-addr", m.HTTP} }
 	t := &cacheTest{keyTest: newKeyTest(e), lineages: make([]uint32, examplePartitions), losses: map[partition.ID][]history.Operation{}}
@@ -111,7 +113,8 @@ func (t *cacheTest) restartOneByOne(ctx context.Context) error {
 		}
 		written[o.Key] = o.Value
 	}
-	began, last := time.Now(), len(t.cluster.Nodes)-1
+	began := time.Now()
+	last := len(t.cluster.Nodes) - 1
 	restart := func(m *cluster.Member) error { return t.restartUntilReady(ctx, m) }
 	slow, stop := context.WithCancel(ctx)
 	var slowing errgroup.Group

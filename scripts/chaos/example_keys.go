@@ -50,7 +50,8 @@ func newKeyTest(e *exampleTest) *keyTest {
 
 // prepareStore returns the test that the store loses no acknowledged write.
 func prepareStore(e *exampleTest, o *cluster.Options) (func(context.Context) error, error) {
-	o.Nodes, o.Replicas = 4, 3
+	o.Nodes = 4
+	o.Replicas = 3
 	e.arguments = func(m *cluster.Member) []string { return []string{"-addr", m.HTTP, "-dir", m.Data} }
 	t := newKeyTest(e)
 	return func(ctx context.Context) error {
@@ -95,7 +96,8 @@ func (t *keyTest) sendToAny(client int, kind history.Kind, key string) history.O
 	o := history.Operation{Client: client, Node: to.Name, Kind: kind, Key: key, Blind: kind == history.Put, Call: time.Since(t.start)}
 	method := http.MethodGet
 	if kind == history.Put {
-		method, o.Value = http.MethodPut, fmt.Sprintf("%d", t.values.Add(1))
+		method = http.MethodPut
+		o.Value = fmt.Sprintf("%d", t.values.Add(1))
 	}
 	o.Outcome, o.Detail = t.send(to, method, &o)
 	o.Return = time.Since(t.start)
@@ -127,7 +129,8 @@ func (t *keyTest) send(to *cluster.Member, method string, o *history.Operation) 
 	case response.StatusCode == http.StatusNoContent && o.Kind == history.Put, response.StatusCode == http.StatusNotFound && o.Kind == history.Get:
 		return history.Applied, ""
 	case response.StatusCode == http.StatusOK && o.Kind == history.Get:
-		o.Found, o.Read = true, string(body)
+		o.Found = true
+		o.Read = string(body)
 		return history.Applied, ""
 	}
 	return history.Unknown, response.Status + ": " + string(body)

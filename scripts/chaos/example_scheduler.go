@@ -36,10 +36,12 @@ const schedulerSource = exampleSources + "scheduler/scheduler.go"
 
 func prepareScheduler(e *exampleTest, o *cluster.Options) (func(context.Context) error, error) {
 	t := &schedulerTest{exampleTest: e}
-	o.Nodes, o.Replicas = 4, 1
+	o.Nodes = 4
+	o.Replicas = 1
 	e.makeEphemeral(o)
 	e.arguments = func(*cluster.Member) []string { return []string{"-jobs", t.jobsFile()} }
-	e.recovered, e.separatesFaults = t.checkOwners, true
+	e.recovered = t.checkOwners
+	e.separatesFaults = true
 	if err := os.MkdirAll(t.records(), 0o700); err != nil {
 		return nil, err
 	}
@@ -138,7 +140,8 @@ func (t *schedulerTest) checkJobs() error {
 
 // checkGaps prints for how long partitions had no owner, by the fault before.
 func (t *schedulerTest) checkGaps(gaps []ownerlog.Gap) error {
-	byKind, start := map[string][]time.Duration{}, bootclock.Now()-time.Since(t.start)
+	byKind := map[string][]time.Duration{}
+	start := bootclock.Now() - time.Since(t.start)
 	for _, g := range gaps {
 		kind := "no fault"
 		for _, f := range t.faults {

@@ -52,7 +52,8 @@ func (c *examplesCommand) Run(ctx context.Context) error {
 func (c *examplesCommand) newTrial(name string) trial {
 	return trial{name: name, example: name, prepare: func(n *nemesis, o *cluster.Options) (func(context.Context) error, error) {
 		e := &exampleTest{flags: c, nemesis: n}
-		o.Partitions, o.CoordinatorFlags = examplePartitions, append(o.CoordinatorFlags, "--application", name)
+		o.Partitions = examplePartitions
+		o.CoordinatorFlags = append(o.CoordinatorFlags, "--application", name)
 		o.Server = func(m *cluster.Member, coordinators []string) []string {
 			if n.isEphemeral {
 				m.ExpectExit(removedText)
@@ -78,7 +79,8 @@ type exampleTest struct {
 }
 
 func (e *exampleTest) makeEphemeral(o *cluster.Options) {
-	e.isEphemeral, o.CoordinatorFlags = true, append(o.CoordinatorFlags, "--ephemeral")
+	e.isEphemeral = true
+	o.CoordinatorFlags = append(o.CoordinatorFlags, "--ephemeral")
 }
 
 // revive starts the servers that the coordinators have removed, as a service manager does.

@@ -80,9 +80,11 @@ func (c *faultsCommand) Run(ctx context.Context) error {
 	}
 	var trials []trial
 	for _, name := range c.Only {
-		before, names := len(trials), []string{"long"}
+		before := len(trials)
+		names := []string{"long"}
 		for _, k := range kinds {
-			if names = append(names, k.name); k.name == name || k.isLong && name == "long" {
+			names = append(names, k.name)
+			if k.name == name || (k.isLong && name == "long") {
 				trials = append(trials, c.newTrial(&k))
 			}
 		}
@@ -105,7 +107,10 @@ func (c *faultsCommand) newTrial(only *kind) trial {
 		if c.Secure && only.isLong {
 			return nil, errors.New("-secure: long kinds run without certificates")
 		}
-		o.Nodes, o.Partitions, o.Secure, o.Redis = c.Nodes, c.Partitions, c.Secure, c.Redis > 0
+		o.Nodes = c.Nodes
+		o.Partitions = c.Partitions
+		o.Secure = c.Secure
+		o.Redis = c.Redis > 0
 		o.NodeFlags = []string{"--hash-check-interval", "2s", "--shutdown-delay", "0s"}
 		if c.Small {
 			o.NodeFlags = append(o.NodeFlags, "--memtable-size", "256KiB", "--log-retention", "256KiB")
@@ -160,7 +165,8 @@ func (t *faultsTest) run(ctx context.Context) error {
 	outages := printReport(os.Stdout, operations, append(t.faults, t.starved...), took)
 	fmt.Printf("%d writes were repeated with their Idempotency-Key, and got the first response\n", t.workload.Repeats.Load())
 	findings := workload.Check(operations, streams, f.Partitions, f.CheckTimeout, filepath.Join(t.dir, pictureFile))
-	if err = errors.Join(err, checkFindings(findings)); f.Longest != noLimit {
+	err = errors.Join(err, checkFindings(findings))
+	if f.Longest != noLimit {
 		err = errors.Join(err, checkOutages(outages, f.Longest))
 	}
 	if err != nil {
@@ -223,7 +229,7 @@ func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
 func (t *faultsTest) injectNext(ctx context.Context) error {
 	inject := func(needs need, isAlone bool) error {
 		return t.injectAny(ctx, func(k *kind) int {
-			if k.needs != needs || k.isAlone && !isAlone || k.wipes && !t.flags.Wipes {
+			if k.needs != needs || (k.isAlone && !isAlone) || (k.wipes && !t.flags.Wipes) {
 				return 0
 			}
 			return k.weight
@@ -265,9 +271,11 @@ func (t *faultsTest) checkService(ctx context.Context, watching *workload.Watchi
 // checkEnough returns an error if too little happened: fewer than 1000 acknowledged writes, or
 // fewer than five faults a minute. A long kind is one fault.
 func (t *faultsTest) checkEnough() error {
-	wantWrites, wantFaults := 1000, max(2, int(t.flags.Duration/(12*time.Second)))
+	wantWrites := 1000
+	wantFaults := max(2, int(t.flags.Duration/(12*time.Second)))
 	if t.only.isLong {
-		wantWrites, wantFaults = 200, 1
+		wantWrites = 200
+		wantFaults = 1
 	}
 	if n := countAcknowledged(t.history.Operations()); n < wantWrites || len(t.faults) < wantFaults {
 		return inconclusive("%d acknowledged writes and %d faults, want at least %d and %d", n, len(t.faults), wantWrites, wantFaults)

@@ -31,7 +31,8 @@ func nodeAndCoordinators(n *nemesis) (first, second []*cluster.Member) {
 
 func twoSetsOfNodes(n *nemesis) (smaller, larger []*cluster.Member) {
 	at := 1 + n.random.IntN(len(n.cluster.Nodes)-1)
-	smaller, larger = n.cluster.Nodes[:at], n.cluster.Nodes[at:]
+	smaller = n.cluster.Nodes[:at]
+	larger = n.cluster.Nodes[at:]
 	if len(smaller) > len(larger) {
 		return larger, smaller
 	}

@@ -144,9 +144,12 @@ func (n *nemesis) failCoordinatorDisk(ctx context.Context, kind string) error {
 // failDisk makes a member's writes or fsyncs fail, and calls write. The member must end with the disk's error.
 // Then the member starts again, on the repaired disk.
 func (n *nemesis) failDisk(kind string, m *cluster.Member, write func() error) error {
-	disk, operation, what := n.disks.Faults(m.Name), powerfs.Write, "write"
+	disk := n.disks.Faults(m.Name)
+	operation := powerfs.Write
+	what := "write"
 	if n.random.IntN(2) == 0 {
-		operation, what = powerfs.Sync, "fsync"
+		operation = powerfs.Sync
+		what = "fsync"
 	}
 	defer n.record(kind, "each "+what+" of "+m.Name+" fails")()
 	m.ExpectExit(syscall.EIO.Error())

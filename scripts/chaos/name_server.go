@@ -127,7 +127,8 @@ func respond(query []byte) []byte {
 	var record []byte
 	if rest[0] == 0 && rest[1] == 1 { // the question has type A
 		// The record has a pointer to the question's name, type, class, a TTL of 5 s, and the address.
-		answers, record = 1, []byte{0xc0, header, 0, 1, 0, 1, 0, 0, 0, 5, 0, 4, 127, 0, 0, 1}
+		answers = 1
+		record = []byte{0xc0, header, 0, 1, 0, 1, 0, 0, 0, 5, 0, 4, 127, 0, 0, 1}
 	}
 	flagsAndCounts := []byte{0x81, 0x80, 0, 1, 0, answers, 0, 0, 0, 0}
 	return slices.Concat(query[:2], flagsAndCounts, name, []byte{0}, rest[:typeAndClass], record)

@@ -27,7 +27,8 @@ func TestFaultsGoOnUntilEnoughHasHappened(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := &nemesis{output: t.Output(), cluster: &cluster.Cluster{}, start: time.Now(), awaitRecovery: func(context.Context) error { return nil }}
 				step := func(ctx context.Context) error {
-					if wait.Sleep(ctx, 300*time.Millisecond); time.Since(n.start) >= c.violationAt {
+					wait.Sleep(ctx, 300*time.Millisecond)
+					if time.Since(n.start) >= c.violationAt {
 						return errViolation
 					}
 					return nil

@@ -33,7 +33,8 @@ func (p *powerLosses) add(lost map[string]powerfs.Loss, members []*cluster.Membe
 	p.count++
 	var words []string
 	for _, m := range members {
-		total, loss := &p.coordinators, lost[m.Name]
+		total := &p.coordinators
+		loss := lost[m.Name]
 		if m.Node {
 			total = &p.nodes
 		}

@@ -41,7 +41,10 @@ func (c *powerLossCommand) Run(ctx context.Context) error {
 
 func (c *powerLossCommand) newTrial(restoreEvery int) trial {
 	return trial{name: "power losses", needs: failingDisks, prepare: func(n *nemesis, o *cluster.Options) (func(context.Context) error, error) {
-		o.Nodes, o.Partitions, o.Redis, n.power.restoreEvery = c.Nodes, c.Partitions, true, restoreEvery
+		o.Nodes = c.Nodes
+		o.Partitions = c.Partitions
+		o.Redis = true
+		n.power.restoreEvery = restoreEvery
 		// With small limits, the nodes flush memtables and remove files of the log all the time.
 		o.NodeFlags = []string{"--hash-check-interval", "500ms", "--memtable-size", "1MiB", "--log-retention", "4MiB", "--shutdown-timeout", "1s"}
 		return (&powerLossTest{flags: c, nemesis: n}).run, nil
@@ -70,7 +73,8 @@ func (t *powerLossTest) run(ctx context.Context) (err error) {
 		{Nodes: t.cluster.Nodes, Start: t.start, History: t.history, Prefix: "large", Keys: 16, Pause: 20 * time.Millisecond, ValueSize: 64 << 10},
 	}
 	err = t.runRounds(ctx)
-	p, acknowledged := &t.power, countAcknowledged(t.history.Operations())
+	p := &t.power
+	acknowledged := countAcknowledged(t.history.Operations())
 	fmt.Printf("\n%d power losses in %.0f s, %d of them with coordinators from an earlier backup; %d acknowledged writes\n",
 		p.count, time.Since(t.start).Seconds(), p.restored, acknowledged)
 	fmt.Printf("Unsynced data that was lost: %d bytes and %d names of coordinators, %d bytes and %d names of nodes\n",
@@ -98,7 +102,7 @@ func (p *powerLosses) checkEnough(acknowledged int) error {
 }
 
 func (t *powerLossTest) runRounds(ctx context.Context) error {
-	for p := &t.power; p.count < t.flags.Losses || p.count < 2*t.flags.Losses && p.checkEnough(countAcknowledged(t.history.Operations())) != nil; {
+	for p := &t.power; p.count < t.flags.Losses || (p.count < 2*t.flags.Losses && p.checkEnough(countAcknowledged(t.history.Operations())) != nil); {
 		if err := errors.Join(t.cutPowerUnderLoad(ctx), ctx.Err()); err != nil {
 			return err
 		}
@@ -116,7 +120,8 @@ func (t *powerLossTest) cutPowerUnderLoad(ctx context.Context) error {
 	for _, w := range t.workloads {
 		for i := range 12 {
 			t.clients++
-			number, run := t.clients, w.RunClient
+			number := t.clients
+			run := w.RunClient
 			if i < 2 {
 				run = w.RunRedisClient
 			}

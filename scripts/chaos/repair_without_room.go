@@ -25,14 +25,16 @@ const diskReserve = 16 << 20
 // configureSmallDisks puts the first and the last of four nodes into one zone, so each has half of the
 // partitions. Values reach the partitions' files soon.
 func configureSmallDisks(o *cluster.Options) {
-	o.Nodes, o.Zones = 4, 3
+	o.Nodes = 4
+	o.Zones = 3
 	o.NodeFlags = append(o.NodeFlags, "--disk-reserve", fmt.Sprint(diskReserve), "--memtable-size", "1MiB", "--log-retention", "1MiB")
 }
 
 // repairWithoutRoom kills a node whose replicas do not all fit on the other node of its zone. The repair must
 // copy some, and then wait, while writes go on. The repair must end when the disk has grown.
 func (n *nemesis) repairWithoutRoom(ctx context.Context, kind string) error {
-	lost, small := n.cluster.Nodes[0], n.cluster.Nodes[3]
+	lost := n.cluster.Nodes[0]
+	small := n.cluster.Nodes[3]
 	if err := n.fill(ctx); err != nil {
 		return err
 	}
@@ -41,7 +43,8 @@ func (n *nemesis) repairWithoutRoom(ctx context.Context, kind string) error {
 	if err != nil {
 		return err
 	}
-	room, disk := stored/2, n.disks.Faults(small.Name)
+	room := stored / 2
+	disk := n.disks.Faults(small.Name)
 	defer n.record(kind, fmt.Sprintf("kill -9 %s; %s has %d MiB of replicas, and room for %d MiB more", lost.Name, small.Name, stored>>20, room>>20))()
 	disk.Resize(disk.Used() + diskReserve + room)
 	if err := lost.Kill(); err != nil {

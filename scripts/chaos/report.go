@@ -41,7 +41,8 @@ func findOutages(operations []history.Operation, faults []*fault) (out []outage)
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(acknowledged)) {
-		writes, calls := acknowledged[key], attempts[key]
+		writes := acknowledged[key]
+		calls := attempts[key]
 		slices.SortFunc(writes, func(a, b *history.Operation) int { return cmp.Compare(a.Return, b.Return) })
 		slices.Sort(calls)
 		for i, o := range writes[1:] {
@@ -62,14 +63,16 @@ func findOutages(operations []history.Operation, faults []*fault) (out []outage)
 func (o *outage) explain(faults []*fault) {
 	o.cause = "no fault"
 	for _, f := range faults {
-		if f.start >= o.end || f.end != notYet && f.recovered != notYet && max(f.end+2500*time.Millisecond, f.recovered) <= o.start {
+		if f.start >= o.end || (f.end != notYet && f.recovered != notYet && max(f.end+2500*time.Millisecond, f.recovered) <= o.start) {
 			continue
 		}
 		if o.cause != "no fault" {
-			o.fault, o.cause = nil, "several faults"
+			o.fault = nil
+			o.cause = "several faults"
 			return
 		}
-		o.fault, o.cause = f, f.kind
+		o.fault = f
+		o.cause = f.kind
 	}
 }
 
@@ -78,7 +81,8 @@ func (o *outage) isTooLong(longest time.Duration) bool {
 	if o.fault == nil || o.fault.kind == starvation {
 		return false
 	}
-	limit, start := kindNamed(o.fault.kind).outage, o.start
+	limit := kindNamed(o.fault.kind).outage
+	start := o.start
 	if limit.afterRepair {
 		start = max(start, o.fault.end)
 	}
@@ -124,7 +128,8 @@ func printReport(w io.Writer, operations []history.Operation, faults []*fault, t
 	}
 	fmt.Fprintln(w, "\nLongest time without a write of a key, by cause:")
 	for _, cause := range slices.Sorted(maps.Keys(longest)) {
-		o, lasted := longest[cause], ""
+		o := longest[cause]
+		lasted := ""
 		if o.fault != nil && o.fault.end != notYet {
 			lasted = fmt.Sprintf("; the fault lasted %.1f s", (o.fault.end - o.fault.start).Seconds())
 		}

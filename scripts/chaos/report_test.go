@@ -11,7 +11,9 @@ import (
 
 // operation returns an operation that lasts from start to end, in milliseconds.
 func operation(start, end int, o history.Operation) history.Operation {
-	o.Key, o.Call, o.Return = "k", time.Duration(start)*time.Millisecond, time.Duration(end)*time.Millisecond
+	o.Key = "k"
+	o.Call = time.Duration(start) * time.Millisecond
+	o.Return = time.Duration(end) * time.Millisecond
 	if o.Outcome == "" {
 		o.Outcome = history.Applied
 	}

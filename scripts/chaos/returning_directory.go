@@ -27,8 +27,11 @@ func (n *nemesis) returnDirectories(ctx context.Context, kind string) error {
 // returnDirectory commits a change without one coordinator. Then only this coordinator runs, and a second
 // one on its replaced directory. The two must elect no leader: neither has the change.
 func (n *nemesis) returnDirectory(ctx context.Context, kind string, round int) error {
-	replaced, behind, current := n.cluster.Coordinators[0], n.cluster.Coordinators[1], n.cluster.Coordinators[2]
-	old, replacement := replaced.Data+".old", replaced.Data+".new"
+	replaced := n.cluster.Coordinators[0]
+	behind := n.cluster.Coordinators[1]
+	current := n.cluster.Coordinators[2]
+	old := replaced.Data + ".old"
+	replacement := replaced.Data + ".new"
 	defer n.record(kind, fmt.Sprintf("%s is replaced, and its directory number %d returns", replaced.Name, round))()
 	if err := n.replaceKeepingDirectory(ctx, replaced, old); err != nil {
 		return err
@@ -91,7 +94,7 @@ func (n *nemesis) awaitFollowers(ctx context.Context) error {
 				return err
 			}
 			for _, c := range view.Coordinators {
-				if view.Leader == "" || c.State != "leader" && c.State != "follower" {
+				if view.Leader == "" || (c.State != "leader" && c.State != "follower") {
 					return fmt.Errorf("%s says that %s is %s, and the leader is %q", m.Name, c.ID, c.State, view.Leader)
 				}
 			}

@@ -19,7 +19,8 @@ import (
 // The node must close both connections without an answer.
 func (n *nemesis) sendStaleRequests(ctx context.Context, kind string) error {
 	const key = "stale"
-	paused, other := n.cluster.Nodes[0], n.cluster.Nodes[1]
+	paused := n.cluster.Nodes[0]
+	other := n.cluster.Nodes[1]
 	accepted, err := dialUntilAccepted(paused.HTTP)
 	if err != nil {
 		return err

@@ -68,7 +68,7 @@ func (t *trial) run(ctx context.Context, f *commonFlags, dir string) (err error)
 		}
 		o.Data = n.disks.Dir()
 		defer func() {
-			if err != nil && t.defect == nil || f.Keep { // the files are gone with the file system
+			if (err != nil && t.defect == nil) || f.Keep { // the files are gone with the file system
 				err = errors.Join(err, os.CopyFS(filepath.Join(dir, "data"), os.DirFS(n.disks.Dir())))
 			}
 			err = errors.Join(err, n.disks.Close())
@@ -78,7 +78,8 @@ func (t *trial) run(ctx context.Context, f *commonFlags, dir string) (err error)
 		if n.names, err = startNameServer(dir); err != nil {
 			return err
 		}
-		o.Domain, o.Place = "holdfast.test", n.names.place
+		o.Domain = "holdfast.test"
+		o.Place = n.names.place
 		defer n.names.close()
 	}
 	if n.history, err = history.NewRecorder(filepath.Join(dir, historyFile)); err != nil {
@@ -127,7 +128,7 @@ func (t *trial) build(ctx context.Context, f *commonFlags, dir string) (binary s
 		edits = t.defect.edits
 	}
 	var flags []string
-	if f.Race || t.defect != nil && t.defect.isRace {
+	if f.Race || (t.defect != nil && t.defect.isRace) {
 		flags = []string{"-race"}
 	}
 	if t.example != "" {

@@ -35,11 +35,12 @@ type upgradeCommand struct {
 
 // Run runs one trial, or one for each defect.
 func (c *upgradeCommand) Run(ctx context.Context) error {
-	if len(c.Only) > 0 || c.Sabotage != "" && c.Old != "" {
+	if len(c.Only) > 0 || (c.Sabotage != "" && c.Old != "") {
 		return errors.New("upgrade takes no -only, and no -sabotage together with -old")
 	}
 	if !c.Faults {
-		c.Network, c.Grey = "none", false
+		c.Network = "none"
+		c.Grey = false
 	}
 	if err := c.probeNetwork(); err != nil {
 		return err
@@ -83,7 +84,8 @@ func (u *upgrade) findPrograms(ctx context.Context, o *cluster.Options, d *defec
 			return err
 		}
 	}
-	u.old, u.new = program{name: "old", path: cmp.Or(u.flags.Old, o.Binary)}, program{name: "new", path: o.Binary}
+	u.old = program{name: "old", path: cmp.Or(u.flags.Old, o.Binary)}
+	u.new = program{name: "new", path: o.Binary}
 	if u.flags.Old == "" {
 		u.new.path = filepath.Join(o.Dir, "holdfast-next")
 		if err := overlay.Build(ctx, o.Dir, d.edits, "./cmd/holdfast", u.new.path, "-tags=nextlevel", fmt.Sprint("-race=", u.flags.Race)); err != nil {
@@ -283,7 +285,8 @@ func checkNoRequestFailed(operations []history.Operation, clients int) error {
 		if o.Client > clients || !workload.KnowsAllNodes(o.Client) {
 			continue
 		}
-		if count++; o.Outcome != history.Applied && o.Outcome != history.ConditionFailed {
+		count++
+		if o.Outcome != history.Applied && o.Outcome != history.ConditionFailed {
 			return violation("a request failed at %.1f s: %s: %s", o.Call.Seconds(), o.Key, o.Detail)
 		}
 	}

@@ -137,7 +137,8 @@ func (d *demo) holdfast(ctx context.Context, at *cluster.Member, prefix string, 
 	var out, errOut bytes.Buffer
 	command := exec.CommandContext(ctx, d.cluster.Options.Binary, append(args, "--server", at.HTTP)...)
 	command.Env = append(os.Environ(), d.credentials(args[0])...)
-	command.Stdout, command.Stderr = &out, &errOut
+	command.Stdout = &out
+	command.Stderr = &errOut
 	err := command.Run()
 	text := errOut.String()
 	if text == "" {
@@ -232,7 +233,8 @@ func (d *demo) printSpread(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	primaries, others := map[partition.NodeID]int{}, map[partition.NodeID]int{}
+	primaries := map[partition.NodeID]int{}
+	others := map[partition.NodeID]int{}
 	for _, one := range p.Partitions {
 		for _, r := range one.Replicas {
 			others[r]++
@@ -255,7 +257,8 @@ func (d *demo) waitForMoves(ctx context.Context, nodes int, change func() error)
 	if err != nil {
 		return err
 	}
-	movedBefore, start := d.moves(ctx), time.Now()
+	movedBefore := d.moves(ctx)
+	start := time.Now()
 	if err := change(); err != nil {
 		return err
 	}

@@ -34,7 +34,9 @@ func (d *demo) useKeys(ctx context.Context, write bool) error {
 	group.SetLimit(32)
 	for i := range keys {
 		group.Go(func() error {
-			c, key, value := clients[rand.IntN(len(clients))], fmt.Sprintf("user:%04d", i), fmt.Sprintf("the value of user %d", i)
+			c := clients[rand.IntN(len(clients))]
+			key := fmt.Sprintf("user:%04d", i)
+			value := fmt.Sprintf("the value of user %d", i)
 			var info client.ResponseInfo
 			if write {
 				result, err := c.Put(ctx, key, []byte(value))
@@ -72,7 +74,8 @@ func (d *demo) startLoad(ctx context.Context) (stop func() error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var group errgroup.Group
 	var mu sync.Mutex
-	requests, slowest := 0, time.Duration(0)
+	requests := 0
+	slowest := time.Duration(0)
 	servers := d.cluster.HTTPAddresses()
 	for i := range 8 {
 		group.Go(func() error {

@@ -84,7 +84,7 @@ func (d *demo) showRefusal(ctx context.Context, key string) error {
 	}
 	defer c.Close()
 	var refusal *client.Error
-	if _, err = c.Get(ctx, key); !errors.As(err, &refusal) || refusal.Status != 401 && refusal.Status != 403 {
+	if _, err = c.Get(ctx, key); !errors.As(err, &refusal) || (refusal.Status != 401 && refusal.Status != 403) {
 		return fmt.Errorf("get %s: got %w, want a refusal", key, err)
 	}
 	fmt.Printf("   get %s: %d: %s\n", key, refusal.Status, refusal.Detail)

@@ -108,7 +108,7 @@ func TestLinksOfMonitoringLeadSomewhere(t *testing.T) {
 			t.Errorf("%s has no links (%v)", name, err)
 		}
 		for _, m := range links {
-			if document, exists := documents[m[1]]; !exists || m[2] != "" && !anchors(document)[m[2]] {
+			if document, exists := documents[m[1]]; !exists || (m[2] != "" && !anchors(document)[m[2]]) {
 				t.Errorf("%s links to %s, which does not exist", name, m[0])
 			}
 		}

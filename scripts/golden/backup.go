@@ -33,7 +33,8 @@ type source struct {
 func (s *source) Describe(ctx context.Context) (c backup.Cluster, err error) {
 	var described mapjson.Cluster
 	err = errors.Join(s.node.Get(ctx, "/v1/access-table", &c.Access), s.node.Get(ctx, "/v1/cluster", &described))
-	c.ID, c.Level = described.ID, described.Level
+	c.ID = described.ID
+	c.Level = described.Level
 	return c, err
 }
 
@@ -95,7 +96,8 @@ func checkBackup(ctx context.Context, c *cluster.Cluster, requests [][]byte, rig
 	if err != nil {
 		return err
 	}
-	if m.Access.Signature = rights.Signature; !reflect.DeepEqual(&m.Access, rights) { // a backup has no signature
+	m.Access.Signature = rights.Signature
+	if !reflect.DeepEqual(&m.Access, rights) { // a backup has no signature
 		return fmt.Errorf("the backup has the rights %+v, want %+v", m.Access, rights)
 	}
 	if out, err := exec.CommandContext(ctx, c.Options.Binary, "backup", "verify", "--restore", dir).CombinedOutput(); err != nil {

@@ -51,7 +51,10 @@ const keys = 60
 func withCluster(ctx context.Context, o cluster.Options, use func(ctx context.Context, c *cluster.Cluster) error) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	o.Coordinators, o.Nodes, o.Partitions, o.Secure = 1, 1, 4, true // only a secure cluster has rights
+	o.Coordinators = 1
+	o.Nodes = 1
+	o.Partitions = 4
+	o.Secure = true // only a secure cluster has rights
 	o.NodeFlags = []string{"--memtable-size", "256KiB", "--log-retention", "256KiB", "--disk-reserve", "1MiB", "--shutdown-delay", "0s"}
 	c, err := cluster.New(o)
 	if err != nil {

@@ -36,7 +36,8 @@ type writeCommand struct {
 
 // Run writes the archive of a release, and checks it.
 func (c *writeCommand) Run(ctx context.Context) error {
-	path, first := filepath.Join(archives, c.Version+".zip"), partition.LatestLevel.Mark().Release
+	path := filepath.Join(archives, c.Version+".zip")
+	first := partition.LatestLevel.Mark().Release
 	if _, err := os.Stat(filepath.Join(archives, first+".zip")); err != nil && c.Version != first {
 		return fmt.Errorf("level %d says that it begins with version %s, which is not released: release that, or change the name in partition/level.go", partition.LatestLevel, first)
 	}

@@ -35,7 +35,8 @@ func TestReleaseNeedsTheLastRelease(t *testing.T) {
 		{two, "", "0.9.1", "v0.10.0 is released: want a higher version"},
 	} {
 		cmd := exec.CommandContext(t.Context(), "bash", "-ec", repository)
-		cmd.Dir, cmd.Stdin = t.TempDir(), bytes.NewReader(script)
+		cmd.Dir = t.TempDir()
+		cmd.Stdin = bytes.NewReader(script)
 		cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "ARCHIVES=" + archives, "RELEASES=" + c.releases, "TAGS=" + c.tags, "VERSION=" + c.version}
 		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), c.want) {
 			t.Errorf("version %s with the tags %q: got %v and %q, want an error and %q", c.version, c.tags, err, out, c.want)

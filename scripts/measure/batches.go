@@ -50,7 +50,8 @@ func (b *batchesCommand) Run(ctx context.Context) error {
 		first := &results[0]
 		for i, size := range b.Sizes {
 			f := &results[i]
-			puts, cpu := f.MedianRate()*float64(size), float64(f.CPUEach().Nanoseconds())/float64(size)/1000
+			puts := f.MedianRate() * float64(size)
+			cpu := float64(f.CPUEach().Nanoseconds()) / float64(size) / 1000
 			fmt.Printf("%17d %v %11.0f %10.1f µs %8.1fx %8.1fx\n", size, f, puts, cpu,
 				puts/(first.MedianRate()*float64(b.Sizes[0])), float64(first.CPUEach().Nanoseconds())/float64(b.Sizes[0])/1000/cpu)
 		}

@@ -34,7 +34,11 @@ func (e *elasticCommand) Run(ctx context.Context) error {
 	return cluster.Run(ctx, e.Options(4), func(c *cluster.Cluster) error {
 		e.cluster = c
 		fill := e.load()
-		fill.Connections, fill.Rate, fill.InOrder, fill.Count, fill.Reads = 64, 0, true, e.Keys, 0
+		fill.Connections = 64
+		fill.Rate = 0
+		fill.InOrder = true
+		fill.Count = e.Keys
+		fill.Reads = 0
 		filled, err := load.Run(ctx, fill)
 		if err != nil {
 			return err
@@ -149,7 +153,11 @@ func (e *elasticCommand) returns(ctx context.Context) error {
 		return err
 	}
 	writes := e.load()
-	writes.Connections, writes.Rate, writes.Reads, writes.Count, writes.Targets = 32, 0, 0, 10_000, addressesWithout(e.cluster, n)
+	writes.Connections = 32
+	writes.Rate = 0
+	writes.Reads = 0
+	writes.Count = 10_000
+	writes.Targets = addressesWithout(e.cluster, n)
 	r, err := load.Run(ctx, writes)
 	if err != nil {
 		return err

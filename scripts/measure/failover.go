@@ -34,7 +34,8 @@ func (f *failoverCommand) Run(ctx context.Context) error {
 			return fmt.Errorf("build the example program: %w: %s", err, out)
 		}
 		o := f.Options(f.Servers)
-		o.Dir, o.Partitions = dir, f.Partitions
+		o.Dir = dir
+		o.Partitions = f.Partitions
 		o.CoordinatorFlags = append(o.CoordinatorFlags, "--application", "store")
 		o.Server = func(m *cluster.Member, coordinators []string) []string {
 			return []string{binary, "-id", m.Name, "-addr", m.HTTP, "-coordinators", strings.Join(coordinators, ",")}
@@ -46,7 +47,8 @@ func (f *failoverCommand) Run(ctx context.Context) error {
 func (f *failoverCommand) steps(ctx context.Context, c *cluster.Cluster) error {
 	values := storedValues{keys: make([]storedValue, f.Keys)}
 	killed := c.Nodes[f.Servers/2]
-	all, others := c.Nodes, slices.DeleteFunc(slices.Clone(c.Nodes), func(m *cluster.Member) bool { return m == killed })
+	all := c.Nodes
+	others := slices.DeleteFunc(slices.Clone(c.Nodes), func(m *cluster.Member) bool { return m == killed })
 	fmt.Printf("%d servers, %d keys           right  failed  wrong     time  longest\n", f.Servers, f.Keys)
 	values.write(ctx, "writes", all)
 	values.read(ctx, "reads", all)
@@ -109,7 +111,9 @@ func (v *storedValues) read(ctx context.Context, step string, servers []*cluster
 
 // each calls do for every key and prints a line.
 func (v *storedValues) each(step string, do func(i int) error) (wrong int) {
-	failed, longest, start := 0, time.Duration(0), time.Now()
+	failed := 0
+	longest := time.Duration(0)
+	start := time.Now()
 	for i := range v.keys {
 		began := time.Now()
 		switch err := do(i); {

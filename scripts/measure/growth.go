@@ -62,7 +62,8 @@ func (g *growthCommand) Run(ctx context.Context) error {
 	fmt.Println("    keys nodes    value  parts.|    /s   CPU µs       x  p99 ms      x    keys |    /s   CPU µs       x  p99 ms      x | resident  anon.     MiB   took")
 	var first *cost
 	for _, w := range g.sizes() {
-		o, start := g.Options(w.nodes), time.Now()
+		o := g.Options(w.nodes)
+		start := time.Now()
 		o.Partitions = w.partitions
 		if g.Memtables > 0 {
 			size := fmt.Sprintf("%dMiB", g.Memtables/w.nodes)
@@ -115,7 +116,8 @@ func (g *growthCommand) measure(ctx context.Context, c *cluster.Cluster, w workS
 	if err := g.measurePuts(ctx, c, w, requests, into); err != nil {
 		return err
 	}
-	requests.Reads, requests.Duration = 1, g.Duration
+	requests.Reads = 1
+	requests.Duration = g.Duration
 	for range 2 { // the first round maps the pages of the files
 		into.gets = bench.Figures{}
 		err := into.gets.Add(c.Processes(), func() (*load.Round, error) {
@@ -157,7 +159,8 @@ func (g *growthCommand) measurePuts(ctx context.Context, c *cluster.Cluster, w w
 		if err != nil {
 			return nil, err
 		}
-		if into.refused += r.Errors["status 429"]; r.Failed() > r.Errors["status 429"] {
+		into.refused += r.Errors["status 429"]
+		if r.Failed() > r.Errors["status 429"] {
 			return nil, fmt.Errorf("PUTs failed: %v", r.Errors)
 		}
 		return &r.Round, nil

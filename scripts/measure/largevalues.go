@@ -76,7 +76,8 @@ func (l *largeValuesCommand) Run(ctx context.Context) error {
 // round measures a new cluster. rows has an element for each number of connections with large values.
 func (l *largeValuesCommand) round(ctx context.Context, c *cluster.Cluster, rows []largeValuesRow) error {
 	fill := l.small(c, l.Writes, 0)
-	fill.InOrder, fill.Count = true, fill.Keys
+	fill.InOrder = true
+	fill.Count = fill.Keys
 	if _, err := load.Run(ctx, fill); err != nil {
 		return err
 	}
@@ -116,7 +117,9 @@ func (l *largeValuesCommand) measure(ctx context.Context, c *cluster.Cluster, be
 		group.Go(func() (err error) { puts, err = load.Run(ctx, l.small(c, l.Writes, 0)); return err })
 		if beside > 0 {
 			config := l.small(c, beside, 0)
-			config.Keys, config.KeyPrefix, config.ValueSize = 64, "large-", l.ValueSize
+			config.Keys = 64
+			config.KeyPrefix = "large-"
+			config.ValueSize = l.ValueSize
 			group.Go(func() (err error) { large, err = load.Run(ctx, config); return err })
 		}
 		return group.Wait()
@@ -127,11 +130,13 @@ func (l *largeValuesCommand) measure(ctx context.Context, c *cluster.Cluster, be
 	if err := errors.Join(err, errAllocated, errMap, errMemory); err != nil {
 		return err
 	}
-	allocatedEach, mapChanges := 0.0, mapAfter.Version-mapBefore.Version
+	allocatedEach := 0.0
+	mapChanges := mapAfter.Version - mapBefore.Version
 	if n := large.Operations(); n > 0 {
 		allocatedEach = (allocatedAfter - allocatedBefore) / float64(n)
 	}
-	getP99, putP99 := gets.All.Milliseconds(99), puts.All.Milliseconds(99)
+	getP99 := gets.All.Milliseconds(99)
+	putP99 := puts.All.Milliseconds(99)
 	fmt.Printf("  beside %2d: GET %6.0f/s p99 %.1f ms, PUT %5.0f/s p50 %.1f p95 %.1f p99 %.1f ms, %d failed; ",
 		beside, gets.Rate(), getP99, puts.Rate(), puts.All.Milliseconds(50), puts.All.Milliseconds(95), putP99, gets.Failed()+puts.Failed())
 	fmt.Printf("large %5.2f/s p99 %.0f ms, %d failed, %.0f MiB allocated for each; ", large.Rate(), large.All.Milliseconds(99), large.Failed(), allocatedEach/(1<<20))

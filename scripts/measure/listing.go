@@ -79,7 +79,8 @@ func printStream(ctx context.Context, c *cluster.Cluster, from *cluster.Member, 
 	if err != nil {
 		return err
 	}
-	largest, ended := before, make(chan struct{})
+	largest := before
+	ended := make(chan struct{})
 	watching, stop := context.WithCancel(ctx)
 	go func() {
 		defer close(ended)
@@ -89,7 +90,8 @@ func printStream(ctx context.Context, c *cluster.Cluster, from *cluster.Member, 
 			}
 		}
 	}()
-	start, lines := time.Now(), 0
+	start := time.Now()
+	lines := 0
 	cpu, err := bench.CPUDuring(c.Processes, func() (err error) { lines, err = readLines(from.HTTP, path); return err })
 	elapsed := time.Since(start)
 	stop()
@@ -124,7 +126,8 @@ func readLines(target, path string) (lines int, err error) {
 		return 0, err
 	}
 	defer response.Body.Close()
-	in, last := bufio.NewReaderSize(response.Body, 256<<10), ""
+	in := bufio.NewReaderSize(response.Body, 256<<10)
+	last := ""
 	for {
 		line, err := in.ReadSlice('\n')
 		switch {
@@ -136,7 +139,8 @@ func readLines(target, path string) (lines int, err error) {
 			return lines, err
 		}
 		lines++
-		if last = ""; bytes.HasPrefix(line, []byte(`{"e`)) { // the line is the end, or an error
+		last = ""
+		if bytes.HasPrefix(line, []byte(`{"e`)) { // the line is the end, or an error
 			last = string(line)
 		}
 	}

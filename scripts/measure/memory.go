@@ -42,7 +42,10 @@ func (m *memoryCommand) Run(ctx context.Context) error {
 		start := time.Now()
 		for i := range 10 { // each line reports a tenth of the keys
 			l := m.load(c.HTTPAddresses())
-			l.Reads, l.InOrder, l.Keys, l.FirstKey = 0, true, max(m.Keys/10, 1), m.Keys/10*i
+			l.Reads = 0
+			l.InOrder = true
+			l.Keys = max(m.Keys/10, 1)
+			l.FirstKey = m.Keys / 10 * i
 			l.Count = l.Keys
 			if err := printInterval(ctx, c, "fill", start, l); err != nil {
 				return err

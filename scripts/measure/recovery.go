@@ -63,7 +63,8 @@ func (r *recoveryCommand) Run(ctx context.Context) error {
 // before the fault. use gets the batches a second that the cluster took. data is as in cluster.Options.
 func (r *recoveryCommand) inCluster(ctx context.Context, data string, use func(c *cluster.Cluster, capacity float64) error) error {
 	o := r.Options(recoverySize.nodes)
-	o.Data, o.Partitions = data, recoverySize.partitions
+	o.Data = data
+	o.Partitions = recoverySize.partitions
 	return cluster.Run(ctx, o, func(c *cluster.Cluster) error {
 		capacity, err := recoverySize.writeCycle(ctx, c, r.Connections, 10*time.Minute)
 		if err != nil {
@@ -149,7 +150,8 @@ func (r *recoveryCommand) observe(ctx context.Context, c *cluster.Cluster, fault
 	}
 	err := bench.Beside(ctx, steady, func(ctx context.Context) error {
 		rateDuring := func(d time.Duration) float64 {
-			before, start := written.Load(), time.Now()
+			before := written.Load()
+			start := time.Now()
 			wait.Sleep(ctx, d)
 			return math.Round(float64(written.Load()-before) / time.Since(start).Seconds())
 		}

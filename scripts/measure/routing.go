@@ -108,7 +108,7 @@ func (f *routingRow) request(ctx context.Context, user *client.Client, key strin
 		}
 		info = value.Info
 	}
-	if info.Role == "none" || f.write && info.Role == "replica" {
+	if info.Role == "none" || (f.write && info.Role == "replica") {
 		f.forwarded.Add(1)
 	}
 	return nil

@@ -97,7 +97,8 @@ func (w workSize) batchSize() int { return min(200, w.keys, max(1, 256<<10/w.val
 // randomBatch returns a call that writes a batch. A batch must not have a key twice, so each of its keys
 // comes from another part of the range.
 func (w workSize) randomBatch(s bench.Store) load.Call {
-	value, keys := w.value(), make([]string, w.batchSize())
+	value := w.value()
+	keys := make([]string, w.batchSize())
 	part := w.keys / len(keys)
 	return func(ctx context.Context, _ int) error {
 		for i := range keys {

@@ -81,7 +81,8 @@ func follow(t *testing.T, m *processes.Member, client *http.Client, authorizatio
 		if authorization != "" {
 			request.Header.Set("Authorization", "Bearer "+authorization)
 		}
-		l, begun := longRequest{name: path, ended: make(chan longResponse, 1)}, make(chan struct{}, 100)
+		l := longRequest{name: path, ended: make(chan longResponse, 1)}
+		begun := make(chan struct{}, 100)
 		go func() {
 			response, err := client.Do(request)
 			if err != nil {
@@ -163,7 +164,8 @@ func TestRightsOfClients(t *testing.T) {
 
 	n := c.Nodes[1]
 	expiring := c.newToken("--ttl", "4s")
-	expired, requests := time.Now().Add(4*time.Second), follow(t, n, n.HTTPClient(), expiring)
+	expired := time.Now().Add(4 * time.Second)
+	requests := follow(t, n, n.HTTPClient(), expiring)
 	wantEnd(t, "token expired", expired, "unauthenticated", requests)
 	revoked := c.newToken()
 	requests = follow(t, n, n.HTTPClient(), revoked)
@@ -210,7 +212,8 @@ func checkNodeIsNoClient(t *testing.T, m *processes.Member) {
 	for path, want := range map[string]int{"/v1/kv/app/k": http.StatusForbidden, "/v1/debug/settings": http.StatusForbidden, "/metrics": http.StatusOK, "/v1/partitions": http.StatusOK} {
 		response, err := asNode.Get(m.URL() + path)
 		must(t, err)
-		if response.Body.Close(); response.StatusCode != want {
+		response.Body.Close()
+		if response.StatusCode != want {
 			t.Errorf("%s with a node's certificate: got %d, want %d", path, response.StatusCode, want)
 		}
 	}
@@ -224,7 +227,8 @@ func (c *accessCluster) removeAndRevoke() {
 	own, err := certs.Open(certs.Config{Dir: n4.Certs, Cluster: processes.ClusterName, Role: certs.Node, Name: n4.Name})
 	must(t, err)
 	defer own.Close()
-	toNode, toCoordinator := nodeHandshake(t, c.Cluster, "n4", "n1"), handshakeToCoordinator("n4")()
+	toNode := nodeHandshake(t, c.Cluster, "n4", "n1")
+	toCoordinator := handshakeToCoordinator("n4")()
 	connect := func() []error {
 		return []error{dialPeer(t, c.Nodes[0].Peer, own, toNode), dialPeer(t, c.Coordinators[0].Peer, own, toCoordinator)}
 	}

@@ -79,7 +79,8 @@ func TestBackupInS3SurvivesBrokenConnections(t *testing.T) {
 func TestBackupOnFullDiskFailsCleanly(t *testing.T) {
 	t.Parallel()
 	disks := powerfs.MountForTest(t)
-	dir, disk := filepath.Join(disks.Dir(), "backups"), disks.Faults("backups")
+	dir := filepath.Join(disks.Dir(), "backups")
+	disk := disks.Faults("backups")
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
 	mustRun(t, c.Nodes, "put", "k", "v")
 	runBackup(t, c.Nodes, 0, "", "create", dir, "--name", "small")

@@ -61,7 +61,8 @@ func (b *balancer) add(nodes ...*cluster.Member) {
 			for wait.Sleep(b.ctx, b.interval) {
 				err := t.Get(b.ctx, "/readyz", nil)
 				b.mu.Lock()
-				if t.failed++; err == nil {
+				t.failed++
+				if err == nil {
 					t.failed = 0
 				}
 				b.mu.Unlock()
@@ -89,7 +90,8 @@ func (b *balancer) setPaused(m *cluster.Member, paused bool) {
 	defer b.mu.Unlock()
 	for _, t := range b.targets {
 		if t.Member == m {
-			t.paused, t.failed = paused, b.threshold
+			t.paused = paused
+			t.failed = b.threshold
 		}
 	}
 }

@@ -80,7 +80,8 @@ func TestExportAndImport(t *testing.T) {
 	user := newClient(t, client.Config{RoundRobin: true}, c.Nodes...)
 	want := map[string]string{}
 	for i := range 300 {
-		key, value := fmt.Sprintf("dir/%03d\xff", i), strings.Repeat(fmt.Sprintf("\x00%d ", i), 1+i*i%1000)
+		key := fmt.Sprintf("dir/%03d\xff", i)
+		value := strings.Repeat(fmt.Sprintf("\x00%d ", i), 1+i*i%1000)
 		if i%3 == 0 {
 			key, value = fmt.Sprintf("dir/%03d", i), ""
 		}
@@ -162,7 +163,8 @@ func TestIdempotencyKeysAndTTLsSurviveKills(t *testing.T) {
 		must(t, err)
 		return r.Status, r.Header.Get("ETag")
 	}
-	all, etags := keys("key", 16), map[string]string{}
+	all := keys("key", 16)
+	etags := map[string]string{}
 	for i, key := range all {
 		status, etag := put(c.Nodes[i%3], key, "v")
 		if status != http.StatusCreated {

@@ -296,15 +296,18 @@ func (f *faultyProxy) start(t *testing.T, m *cluster.Member) (address string) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		if key := r.Request.Header.Get("Idempotency-Key"); key != "" {
-			if f.keys, f.losses = append(f.keys, key), f.losses-1; f.losses >= 0 {
+			f.keys = append(f.keys, key)
+			f.losses = f.losses - 1
+			if f.losses >= 0 {
 				return errors.New("the response is lost")
 			}
 		}
 		if r.Request.URL.Path == "/v1/watch" {
-			r.Body, f.events = struct {
+			r.Body = struct {
 				io.Reader
 				io.Closer
-			}{io.MultiReader(strings.NewReader(f.events), r.Body), r.Body}, ""
+			}{io.MultiReader(strings.NewReader(f.events), r.Body), r.Body}
+			f.events = ""
 		}
 		return nil
 	}
@@ -346,7 +349,8 @@ func TestConsoleFollowsKeys(t *testing.T) {
 	p.setHidden(true)
 	waitUntil(t, browserTimeout, "the watch of a hidden tab ends", func() (err error) {
 		proxy.with(func() {
-			if proxy.events = `{"events":[{"type":"resync"}]}` + "\n"; proxy.watches > 0 {
+			proxy.events = `{"events":[{"type":"resync"}]}` + "\n"
+			if proxy.watches > 0 {
 				err = errors.New("it is open")
 			}
 		})

@@ -25,7 +25,8 @@ func TestConsoleShowsFailures(t *testing.T) {
 	plainOnly(t)
 	b := newBrowser(t)
 	c := start(t, cluster.Options{})
-	server, victim := c.Nodes[0], c.Nodes[2]
+	server := c.Nodes[0]
+	victim := c.Nodes[2]
 	waitForExitCode(t, c.Nodes[:1], 0, []string{"Healthy"}, "status")
 
 	// The browser's first page starts its helper processes, and reads the fonts. That is not the console's time.
@@ -66,7 +67,8 @@ func TestConsoleShowsFailures(t *testing.T) {
 		other.setHidden(true)
 		asked = append(asked, len(other.asked("/v1/")))
 	}
-	polls, began := len(p.asked("/v1/status")), time.Now()
+	polls := len(p.asked("/v1/status"))
+	began := time.Now()
 	killAll(t, c.Coordinators...)
 	p.waitForText(".connection .old", "s old")
 	p.waitForText("main", "No coordinator leads")
@@ -153,7 +155,9 @@ func TestConsoleFollowsRights(t *testing.T) {
 	server := c.Nodes[0]
 	c.run("role", "set", "app", "--grant", "read,list:app/")
 	tokenOf := func(role string) string { return tokenText.FindString(c.run("token", "create", "--role", role)) }
-	viewer, operator, app := tokenOf("viewer"), tokenOf("operator"), tokenOf("app")
+	viewer := tokenOf("viewer")
+	operator := tokenOf("operator")
+	app := tokenOf("app")
 
 	p := b.open(server.URL(), "#/nodes")
 	p.waitForText("h1", "Enter a token")
@@ -200,13 +204,15 @@ func TestConsoleBehindFailingProxy(t *testing.T) {
 	t.Parallel()
 	b := newBrowser(t)
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 1})
-	proxy, operations := proxyOf(t, c.Nodes[0]), make(chan string, 10)
+	proxy := proxyOf(t, c.Nodes[0])
+	operations := make(chan string, 10)
 	var hangs atomic.Bool
 	var held, tagged atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.Method == http.MethodPost:
-			if operations <- r.Header.Get("Holdfast-Operation-Id"); len(operations) == 1 {
+			operations <- r.Header.Get("Holdfast-Operation-Id")
+			if len(operations) == 1 {
 				proxy.ServeHTTP(httptest.NewRecorder(), r)
 				w.WriteHeader(http.StatusGatewayTimeout)
 				return

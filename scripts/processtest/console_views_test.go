@@ -150,7 +150,8 @@ func enlarged(t *testing.T, m *cluster.Member) http.Handler {
 	t.Helper()
 	var s status.Status
 	must(t, m.Get(t.Context(), "/v1/status", &s))
-	s.Cluster.Application, s.Nodes = "sessions", make([]status.Node, 100)
+	s.Cluster.Application = "sessions"
+	s.Nodes = make([]status.Node, 100)
 	s.Cluster.Settings = partition.Settings{Partitions: partition.MaxPartitions, ReplicationFactor: 3, MinInSync: 2}
 	name := func(i int) partition.NodeID { return partition.NodeID("n" + strconv.Itoa(i%len(s.Nodes)+1)) }
 	for i := range s.Nodes {

@@ -42,7 +42,8 @@ func TestRestoredDataDirectoryIsRefused(t *testing.T) {
 	l := startLoad(t, keys("key", 16), inTurn(c.Nodes[:2]...))
 	l.waitForWrites(t, 100)
 	must(t, n3.Kill())
-	old, newest := n3.Data+".old", n3.Data+".newest"
+	old := n3.Data + ".old"
+	newest := n3.Data + ".newest"
 	must(t, os.CopyFS(old, os.DirFS(n3.Data)), n3.Start())
 	waitForReplicas(t, c)
 	l.waitForWrites(t, 200)

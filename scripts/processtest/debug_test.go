@@ -29,7 +29,9 @@ func TestRelayAndDebugArchive(t *testing.T) {
 }
 
 func checkRelay(c *accessCluster, token, audit string) {
-	t, node, coordinator := c.t, c.Nodes[0], c.Coordinators[0]
+	t := c.t
+	node := c.Nodes[0]
+	coordinator := c.Coordinators[0]
 	for m, path := range map[*processes.Member]string{node: "/v1/new-lineage", coordinator: "/v1/txn"} {
 		if r, err := m.Do(t.Context(), http.MethodPost, path, ""); err != nil || r.Status != http.StatusUnauthorized || !strings.Contains(r.Body, "token-required") {
 			t.Errorf("%s at %s with a certificate: got %v, %v, want token-required", path, m.Name, r, err)
@@ -51,7 +53,8 @@ func checkRelay(c *accessCluster, token, audit string) {
 func checkDebugArchive(c *accessCluster, token string) {
 	t, dir := c.t, c.t.TempDir()
 	const key, value = "app/planted-key", "planted-value"
-	tokenFile, file := filepath.Join(dir, "token"), filepath.Join(dir, "debug.zip")
+	tokenFile := filepath.Join(dir, "token")
+	file := filepath.Join(dir, "debug.zip")
 	must(t, os.WriteFile(tokenFile, []byte(token), 0o600))
 	asApp := []string{"--certs-dir", c.ClientCerts, "--token-file", tokenFile}
 	mustRun(t, c.Coordinators, append([]string{"put", key, value}, asApp...)...)

@@ -39,7 +39,8 @@ func shownCommands(t *testing.T, path string) (commands []shownCommand) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	inBlock, block := false, shownCommand{}
+	inBlock := false
+	block := shownCommand{}
 	for i, line := range strings.Split(string(text), "\n") {
 		last := len(commands) - 1
 		switch {
@@ -53,7 +54,8 @@ func shownCommands(t *testing.T, path string) (commands []shownCommand) {
 		case !inBlock:
 		case strings.HasPrefix(line, "$ "):
 			command := block
-			command.line, command.text = i+1, line[2:]
+			command.line = i + 1
+			command.text = line[2:]
 			commands = append(commands, command)
 		case strings.HasPrefix(line, "> ") && last >= 0 && len(commands[last].want) == 0:
 			commands[last].text += "\n" + line[2:]
@@ -98,7 +100,9 @@ func startShell(t *testing.T, dir string) *shell {
 		t.Fatal(err)
 	}
 	cmd := exec.Command("bash", "--norc")
-	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, w, w
+	cmd.Dir = dir
+	cmd.Stdout = w
+	cmd.Stderr = w
 	cmd.Env = append(os.Environ(), "TMPDIR="+t.TempDir())
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	stdin, err := cmd.StdinPipe()

@@ -125,7 +125,8 @@ func writeToEveryPartition(t *testing.T, c *cluster.Cluster) {
 
 // keyOfEachPartition returns a key of each partition.
 func keyOfEachPartition() []string {
-	out, found := make([]string, defaultPartitions), 0
+	out := make([]string, defaultPartitions)
+	found := 0
 	for i := 0; found < defaultPartitions; i++ {
 		key := fmt.Sprintf("partition-key-%d", i)
 		if id := partition.OfString(key, defaultPartitions); out[id] == "" {

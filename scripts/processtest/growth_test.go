@@ -42,7 +42,8 @@ func TestClusterGrowsUnderLoad(t *testing.T) {
 	if out := mustRun(t, c.Nodes, "settings", "set", "replication-factor", "3"); !strings.Contains(out, "Each partition has 3 replicas. A write needs 2 in sync.") {
 		t.Errorf("got %q, want three replicas and their majority", out)
 	}
-	c.Options.Nodes, c.Options.Replicas = 3, 3
+	c.Options.Nodes = 3
+	c.Options.Replicas = 3
 	wantReplicas(t, c, 3, 2)
 	l.waitForEveryKey(t)
 

@@ -103,7 +103,8 @@ func (l *load) use(number int, key string) {
 		l.lowest[key] = value
 		l.writes++
 		if gap := time.Since(last); gap > l.longest {
-			l.longest, l.slowest = gap, key
+			l.longest = gap
+			l.slowest = key
 		}
 		l.mu.Unlock()
 		last = time.Now()
@@ -125,7 +126,8 @@ func (l *load) send(i int, method, key, value string) (string, error) {
 	m := l.choose(i)
 	l.open[m]++
 	l.mu.Unlock()
-	body, err := "", errors.New("no node is ready")
+	body := ""
+	err := errors.New("no node is ready")
 	if m != nil {
 		body, err = l.sendOnce(m, method, key, value)
 	}

@@ -70,7 +70,7 @@ func newCluster(t *testing.T, o cluster.Options) *cluster.Cluster {
 	if o.Partitions == 0 && o.Server == nil {
 		o.Partitions = defaultPartitions
 	}
-	o.Secure = o.Secure || allSecure() && o.Server == nil
+	o.Secure = o.Secure || (allSecure() && o.Server == nil)
 	c, err := cluster.New(o)
 	must(t, err)
 	t.Cleanup(func() {

@@ -273,7 +273,7 @@ func (e *exchange) check(t *testing.T, document *openapi3.T) {
 	if response.StatusCode != e.status {
 		t.Errorf("%s: got %d %s, want %d", name, response.StatusCode, body, e.status)
 	}
-	if accepted, refused := response.StatusCode < 400, response.StatusCode == http.StatusBadRequest; accepted && invalid != nil || refused && invalid == nil {
+	if accepted, refused := response.StatusCode < 400, response.StatusCode == http.StatusBadRequest; (accepted && invalid != nil) || (refused && invalid == nil) {
 		t.Errorf("%s: got %d for a request that the document finds valid: %t (%v)", name, response.StatusCode, invalid == nil, invalid)
 	}
 	parts := []string{string(body)}

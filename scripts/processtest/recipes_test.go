@@ -44,7 +44,8 @@ func (s *shell) want(command string, output ...string) {
 // and then loses the first one. applied is closed when the node has answered the first request.
 func startLateProxy(t *testing.T, node *cluster.Member) (addr string, applied <-chan struct{}, resume func()) {
 	t.Helper()
-	answered, resumed := make(chan struct{}), make(chan struct{})
+	answered := make(chan struct{})
+	resumed := make(chan struct{})
 	var responses atomic.Int32
 	proxy := httptest.NewServer(&httputil.ReverseProxy{
 		Transport: &http.Transport{DisableKeepAlives: true},

@@ -84,7 +84,9 @@ func TestEligibleReplicaIsPromoted(t *testing.T) {
 			t.Parallel()
 			c := start(t, cluster.Options{Nodes: 3, Partitions: recoverable})
 			written := writeKeys(t, c, "before")
-			n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+			n1 := c.Nodes[0]
+			n2 := c.Nodes[1]
+			n3 := c.Nodes[2]
 			must(t, n3.Kill())
 			written = append(written, writeKeys(t, c, "without-n3")...)
 			waitForInSync(t, c, 2)
@@ -110,7 +112,9 @@ func TestUnsafeRecoverPromotesOldReplica(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3, Partitions: recoverable})
 	written := writeKeys(t, c, "before")
-	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+	n1 := c.Nodes[0]
+	n2 := c.Nodes[1]
+	n3 := c.Nodes[2]
 	must(t, n3.Kill())
 	writeKeys(t, c, "without-n3")
 	waitForInSync(t, c, 2)
@@ -213,7 +217,9 @@ func TestRestoredCoordinatorsWaitForAllNodes(t *testing.T) {
 	c := start(t, cluster.Options{Nodes: 3})
 	written := writeKeys(t, c, "before")
 	backup := backUpCoordinators(t, c)
-	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+	n1 := c.Nodes[0]
+	n2 := c.Nodes[1]
+	n3 := c.Nodes[2]
 	must(t, n3.Kill())
 	written = append(written, writeKeys(t, c, "without-n3")...)
 

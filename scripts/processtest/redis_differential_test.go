@@ -22,20 +22,24 @@ func TestRepliesEqualThoseOfRedis(t *testing.T) {
 	plainOnly(t)
 	socket := startReferenceRedis(t)
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Redis: true, NodeFlags: []string{"--redis-timeout", "1m", "--redis-allow-flush"}})
-	first, seeds := uint64(0), uint64(20)
+	first := uint64(0)
+	seeds := uint64(20)
 	if isNightly() {
-		first, seeds = rand.Uint64N(1<<32), 400
+		first = rand.Uint64N(1 << 32)
+		seeds = 400
 	}
 	for seed := first; seed < first+seeds; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			redis, node := dialCompared(t, "unix", socket), dialCompared(t, "tcp", c.Nodes[0].RedisAddr)
+			redis := dialCompared(t, "unix", socket)
+			node := dialCompared(t, "tcp", c.Nodes[0].RedisAddr)
 			g := newRandomCommands(seed)
 			for _, conn := range []comparedConn{redis, node} {
 				conn.pipeline([]string{"HELLO", fmt.Sprint(2 + seed%2)}, []string{"FLUSHALL"})
 			}
 			for range 20 {
 				commands := g.pipeline()
-				want, got := redis.pipeline(commands...), node.pipeline(commands...)
+				want := redis.pipeline(commands...)
+				got := node.pipeline(commands...)
 				var queued [][]string
 				var log strings.Builder
 				for i, command := range commands {

@@ -79,7 +79,8 @@ func putAnyKey(ctx context.Context, user *client.Client, n int) {
 func testDiskFull(t *testing.T) {
 	c, disks := startOnDisks(t, cluster.Options{Partitions: 8, NodeFlags: []string{"--disk-reserve", "64MiB"}})
 	i := expectIncident(t, c, "disk-full", "HoldfastDiskFull")
-	n3, user := c.Nodes[2], newClient(t, client.Config{Timeout: 900 * time.Millisecond}, c.Nodes[0])
+	n3 := c.Nodes[2]
+	user := newClient(t, client.Config{Timeout: 900 * time.Millisecond}, c.Nodes[0])
 	disk := disks.Faults(n3.Name)
 	disk.Resize(disk.Used() + 32<<20)
 	waitForRefusals(t, user)
@@ -223,7 +224,8 @@ func testHotKey(t *testing.T) {
 func testWrongSettings(t *testing.T) {
 	c := start(t, cluster.Options{Partitions: 8})
 	i := expectIncident(t, c, "wrong-settings", "HoldfastSettingsDoNotMatch")
-	n3, foreign := c.Nodes[2], filepath.Join(t.TempDir(), "n3")
+	n3 := c.Nodes[2]
+	foreign := filepath.Join(t.TempDir(), "n3")
 	must(t, n3.Terminate(t.Context()), os.CopyFS(foreign, os.DirFS(n3.Data)))
 	mustRun(t, nil, "fork", "--cluster-id", "staging", foreign)
 	dataDir := &n3.Args[slices.Index(n3.Args, "--data-dir")+1]

@@ -94,7 +94,9 @@ const renewalLimit = 10 * time.Second
 // replaceAuthority replaces the authority of a cluster and all certificates, in the documented order.
 func replaceAuthority(t *testing.T, c *processes.Cluster, hangup bool) {
 	t.Helper()
-	began, old, oldClient := time.Now(), c.Authority, t.TempDir()
+	began := time.Now()
+	old := c.Authority
+	oldClient := t.TempDir()
 	must(t, processes.WriteCertificate(old, oldClient, certs.Client, "admin"), processes.WriteCertificate(old, oldClient, certs.Node, "n1"))
 	next, err := authority.Create(filepath.Join(t.TempDir(), certs.AuthorityKeyFile), processes.ClusterName, time.Hour)
 	must(t, err)
@@ -257,7 +259,9 @@ func TestEachRoleHasItsOwnCertificate(t *testing.T) {
 	checkExpired(t, c)
 
 	// Raft talks to the members only.
-	others["n1"], others["a coordinator of no group"], others["a member"] = n1, own(certs.Coordinator, "c9"), own(certs.Coordinator, "c2")
+	others["n1"] = n1
+	others["a coordinator of no group"] = own(certs.Coordinator, "c9")
+	others["a member"] = own(certs.Coordinator, "c2")
 	for name, s := range others {
 		if s == nil {
 			continue // refused above
@@ -269,7 +273,8 @@ func TestEachRoleHasItsOwnCertificate(t *testing.T) {
 		must(t, conn.SetReadDeadline(time.Now().Add(time.Second)))
 		_, err = conn.Read(make([]byte, 1))
 		waits := errors.Is(err, os.ErrDeadlineExceeded) // for the group's token
-		if conn.Close(); waits != (name == "a member") {
+		conn.Close()
+		if waits != (name == "a member") {
 			t.Errorf("raft connection of %s: got %v", name, err)
 		}
 	}
@@ -301,7 +306,8 @@ func checkExpired(t *testing.T, c *processes.Cluster) {
 			conn := tls.Client(dial(t, addr), &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{pair}})
 			must(t, conn.SetDeadline(time.Now().Add(20*time.Second)))
 			_, err := conn.Read(make([]byte, 1)) // in TLS 1.3, the refusal arrives after the client's handshake
-			if conn.Close(); err == nil || !strings.Contains(err.Error(), "bad certificate") {
+			conn.Close()
+			if err == nil || !strings.Contains(err.Error(), "bad certificate") {
 				t.Errorf("expired certificate at %s of %s: got %v, want a refusal", addr, m.Name, err)
 			}
 		}

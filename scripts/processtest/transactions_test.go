@@ -161,7 +161,7 @@ func TestBatchWithoutSomePrimaries(t *testing.T) {
 		var e *client.Error
 		errors.As(result.Err, &e)
 		switch {
-		case isLost[i] && (e == nil || e.Status != 503 && e.Status != 504), i == existing && (e == nil || e.Status != 412),
+		case isLost[i] && (e == nil || (e.Status != 503 && e.Status != 504)), i == existing && (e == nil || e.Status != 412),
 			!isLost[i] && i != existing && e != nil:
 			t.Errorf("operation %d: got error %v; its partition has no primary: %t", i, e, isLost[i])
 		}

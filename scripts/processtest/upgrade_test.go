@@ -21,12 +21,14 @@ func TestLevelRisesAndSurvivesRestore(t *testing.T) {
 	t.Parallel()
 	plainOnly(t)
 	nightlyOnly(t) // it compiles the program again
-	dir, trial := t.TempDir(), partition.TrialLevel
+	dir := t.TempDir()
+	trial := partition.TrialLevel
 	next := filepath.Join(dir, "holdfast")
 	shortDay := []overlay.Edit{{File: "../../coordinator/core/state/levels.go", Old: "24 * time.Hour", New: "time.Second"}}
 	must(t, overlay.Build(t.Context(), dir, shortDay, "../../cmd/holdfast", next, "-tags=nextlevel"))
 	c := start(t, cluster.Options{Nodes: 1, Partitions: 4})
-	old, c3 := c.Options.Binary, c.Coordinators[2]
+	old := c.Options.Binary
+	c3 := c.Coordinators[2]
 	restart := func(binary string, members ...*cluster.Member) {
 		t.Helper()
 		killAll(t, members...)

@@ -25,7 +25,9 @@ func TestWatchesSurviveKills(t *testing.T) {
 	var background sync.WaitGroup
 	defer background.Wait()
 	background.Go(func() {
-		last, complete, resyncs := map[string]int{}, 0, 0
+		last := map[string]int{}
+		complete := 0
+		resyncs := 0
 		for e, err := range user.Watch(t.Context(), "watched-", client.WithInitial(), client.WithValues()) {
 			if err != nil {
 				t.Errorf("the watch ended: %v", err)
@@ -39,14 +41,16 @@ func TestWatchesSurviveKills(t *testing.T) {
 				}
 			case client.EventResync:
 				resyncs++
-				last, complete = map[string]int{}, 0
+				last = map[string]int{}
+				complete = 0
 			case client.EventPut:
 				if value != last[e.Key]+1 && (resyncs == 0 || last[e.Key] != 0) {
 					t.Errorf("%s: got value %d after %d", e.Key, value, last[e.Key])
 				}
 			}
 			if e.Kind == client.EventPut || e.Kind == client.EventItem {
-				if last[e.Key] = value; value == values {
+				last[e.Key] = value
+				if value == values {
 					complete++
 				}
 			}

@@ -75,7 +75,8 @@ func (u *unit) count(outcome string) (n int) {
 func (u *unit) compare(want unit) (differences []string) {
 	rest := slices.Clone(want.results)
 	for i := range u.results {
-		got, listed := &u.results[i], result{outcome: "no such test"}
+		got := &u.results[i]
+		listed := result{outcome: "no such test"}
 		if j := slices.IndexFunc(rest, func(r result) bool { return r.test == got.test }); j >= 0 {
 			listed = rest[j]
 			rest = slices.Delete(rest, j, j+1) // some tests have the same name

@@ -61,7 +61,8 @@ func (s source) download(ctx context.Context, dir string) ([]byte, error) {
 	for _, args := range [][]string{{"update"}, {"source", "--download-only", s.name}} {
 		cmd := exec.CommandContext(ctx, "apt-get", "-o", "Dir::Etc::SourceList="+list, "-o", "Dir::Etc::SourceParts=-",
 			"-o", "Dir::State::Lists="+filepath.Join(dir, "lists"), "-o", "Dir::Cache="+dir)
-		cmd.Dir, cmd.Args = dir, append(cmd.Args, args...)
+		cmd.Dir = dir
+		cmd.Args = append(cmd.Args, args...)
 		if err := run(cmd); err != nil {
 			return nil, err
 		}

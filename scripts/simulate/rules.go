@@ -48,7 +48,8 @@ func (c *ruleCheck) run() error {
 	program := filepath.Join(dir, "simulate")
 	var unnoticed []string
 	for _, r := range selected {
-		build, search := []string{"build", "./scripts/simulate"}, c.search
+		build := []string{"build", "./scripts/simulate"}
+		search := c.search
 		for test, rules := range testedRules {
 			if slices.ContainsFunc(rules, func(o rule) bool { return o.name == r.name }) {
 				build = []string{"test", "-c", "./" + test.dir}
@@ -122,7 +123,8 @@ func (c *ruleCheck) runTest(program string, t test) (result string, isNoticed bo
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, "-test.run", t.pattern)
-	cmd.Dir, cmd.Env = t.dir, append(os.Environ(), fmt.Sprint("HOLDFAST_TEST_SCHEDULES=", c.maxSchedules))
+	cmd.Dir = t.dir
+	cmd.Env = append(os.Environ(), fmt.Sprint("HOLDFAST_TEST_SCHEDULES=", c.maxSchedules))
 	out, _ := cmd.Output() // the test fails if it notices
 	if found := t.result.FindSubmatch(out); found != nil {
 		return string(found[1]), true

@@ -52,7 +52,7 @@ func (s *search) run(workers int) error {
 func (s *search) nextSeed() (uint64, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.count > 0 && s.started >= s.count || s.maxTime > 0 && time.Since(s.startedAt) > s.maxTime || s.failures >= s.maxFailures {
+	if (s.count > 0 && s.started >= s.count) || (s.maxTime > 0 && time.Since(s.startedAt) > s.maxTime) || s.failures >= s.maxFailures {
 		return 0, false
 	}
 	s.started++
@@ -64,7 +64,8 @@ func (s *search) report(r simulation.Result) {
 	defer s.mu.Unlock()
 	s.coverage.Add(&r.Coverage)
 	if r.Failure != "" {
-		if s.failures++; s.failures == 1 {
+		s.failures++
+		if s.failures == 1 {
 			s.first = r
 		}
 		fmt.Printf("seed %d: %s\n  replay: %s\n", r.Seed, r.Failure, r.Replay())

@@ -11,8 +11,10 @@ import (
 // BenchmarkHTTPHandshake measures a new connection of a client with a certificate: both sides, in one process.
 func BenchmarkHTTPHandshake(b *testing.B) {
 	a, _ := newAuthority(b)
-	n1, admin := identity(certs.Node, "n1"), identity(certs.Client, "admin")
-	server, client := open(b, newDir(b, a, n1), n1), open(b, newDir(b, a, admin), admin)
+	n1 := identity(certs.Node, "n1")
+	admin := identity(certs.Client, "admin")
+	server := open(b, newDir(b, a, n1), n1)
+	client := open(b, newDir(b, a, admin), admin)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(b, err)
 	defer l.Close()

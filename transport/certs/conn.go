@@ -41,7 +41,7 @@ type Peer struct {
 // Check returns an error unless the peer has this role and this name. An empty name means any.
 // Without certificates, p is nil, and every peer is accepted.
 func (p *Peer) Check(role Role, name string) error {
-	if p == nil || p.Identity.Role == role && (name == "" || p.Identity.Name == name) {
+	if p == nil || (p.Identity.Role == role && (name == "" || p.Identity.Name == name)) {
 		return nil
 	}
 	want := string(role)
@@ -121,7 +121,8 @@ func (c *Conn) verifyChain(chain []*x509.Certificate) (err error) {
 	if len(chain) == 0 {
 		return errors.New("the other side has no certificate: start both processes with --certs-dir")
 	}
-	c.chain, c.verified = chain, c.store.current.Load()
+	c.chain = chain
+	c.verified = c.store.current.Load()
 	c.ends, err = c.verified.verifyChain(chain, c.usage, time.Now())
 	return err
 }
@@ -157,7 +158,8 @@ func (c *Conn) logRefusal(err error) error {
 	c.store.refused.Add(1)
 	r := Refusal{Addr: c.remote, Err: err}
 	if len(c.chain) > 0 {
-		r.Identity, r.Serial = ownerOf(c.chain[0]), serialOf(c.chain[0])
+		r.Identity = ownerOf(c.chain[0])
+		r.Serial = serialOf(c.chain[0])
 	}
 	if report := c.store.onRefusal.Load(); report == nil || (*report)(r) {
 		c.store.log.Warn("TLS handshake refused because of the other side's certificate",
@@ -201,7 +203,8 @@ func (c *Conn) check(now time.Time) error {
 // and is called again every few seconds. Both functions must not block.
 func (c *Conn) Watch(renew func(), end func(reason error)) (stop func()) {
 	c.mu.Lock()
-	c.renew, c.end = renew, end
+	c.renew = renew
+	c.end = end
 	if ends := c.earliestEnd(); !ends.IsZero() {
 		c.renewAt = ends.Add(-min(renewBefore, time.Until(ends)/10))
 	}
@@ -220,7 +223,7 @@ func (c *Conn) unwatch() {
 
 // earliestEnd returns when the first certificate of the two sides ends.
 func (c *Conn) earliestEnd() time.Time {
-	if c.set.own == nil || len(c.chain) > 0 && c.ends.Before(c.set.ends) {
+	if c.set.own == nil || (len(c.chain) > 0 && c.ends.Before(c.set.ends)) {
 		return c.ends
 	}
 	return c.set.ends
@@ -245,7 +248,8 @@ func (c *Conn) recheck(now time.Time) {
 	if latest := c.store.current.Load(); latest != c.set && !bytes.Equal(latest.files.certificate, c.set.files.certificate) {
 		c.renewSoon(now)
 	}
-	renew, end := c.renew, c.end
+	renew := c.renew
+	end := c.end
 	if c.renewAt.IsZero() || now.Before(c.renewAt) {
 		renew = nil
 	} else {

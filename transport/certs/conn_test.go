@@ -59,8 +59,10 @@ func connect(t *testing.T, server, client func(context.Context, net.Conn) (*cert
 func TestProcessesIdentifyEachOther(t *testing.T) {
 	t.Parallel()
 	a, key := newAuthority(t)
-	n1, c1 := identity(certs.Node, "n1"), identity(certs.Coordinator, "c1")
-	node, coordinator := open(t, newDir(t, a, n1), n1), open(t, newDir(t, a, c1), c1)
+	n1 := identity(certs.Node, "n1")
+	c1 := identity(certs.Coordinator, "c1")
+	node := open(t, newDir(t, a, n1), n1)
+	coordinator := open(t, newDir(t, a, c1), c1)
 	atServer, atClient := connect(t, coordinator.Server, node.Client)
 	must(t, atServer.err, atClient.err)
 	if got := atServer.conn.Peer().Identity; got != n1 {
@@ -130,25 +132,31 @@ func watch(c *certs.Conn) *watched {
 func TestConnectionsEndWithTheirCertificates(t *testing.T) {
 	t.Parallel()
 	a, _ := newAuthority(t)
-	n1, n2 := identity(certs.Node, "n1"), identity(certs.Node, "n2")
-	one, two := open(t, newDir(t, a, n1), n1), open(t, newDir(t, a, n2), n2)
+	n1 := identity(certs.Node, "n1")
+	n2 := identity(certs.Node, "n2")
+	one := open(t, newDir(t, a, n1), n1)
+	two := open(t, newDir(t, a, n2), n2)
 	atServer, atClient := connect(t, one.Server, two.Client)
 	must(t, atServer.err, atClient.err)
 
 	w := watch(atClient.conn)
-	if atClient.conn.Recheck(58 * time.Minute); w.end != nil || w.renewals != 0 {
+	atClient.conn.Recheck(58 * time.Minute)
+	if w.end != nil || w.renewals != 0 {
 		t.Errorf("early: got %+v, want nothing", w)
 	}
-	if atClient.conn.Recheck(59*time.Minute + 30*time.Second); w.end != nil || w.renewals != 1 {
+	atClient.conn.Recheck(59*time.Minute + 30*time.Second)
+	if w.end != nil || w.renewals != 1 {
 		t.Errorf("shortly before the end: got %+v, want a renewal", w)
 	}
-	if atClient.conn.Recheck(61 * time.Minute); w.end == nil || !strings.Contains(w.end.Error(), "ended") {
+	atClient.conn.Recheck(61 * time.Minute)
+	if w.end == nil || !strings.Contains(w.end.Error(), "ended") {
 		t.Errorf("after the end: got %v, want that the certificate ended", w.end)
 	}
 
 	w = watch(atServer.conn)
 	one.SetRevocations(revokedSerial(atServer.conn.Peer().Serial))
-	if atServer.conn.Recheck(0); w.end == nil || !strings.Contains(w.end.Error(), "revoked") {
+	atServer.conn.Recheck(0)
+	if w.end == nil || !strings.Contains(w.end.Error(), "revoked") {
 		t.Errorf("revoked: got %v, want the end", w.end)
 	}
 	if atServer, _ := connect(t, one.Server, two.Client); atServer.err == nil {
@@ -161,12 +169,16 @@ func TestConnectionsOfReplacedAuthorityEnd(t *testing.T) {
 	t.Parallel()
 	a, _ := newAuthority(t)
 	next, nextKey := newAuthority(t)
-	n1, n2 := identity(certs.Node, "n1"), identity(certs.Node, "n2")
-	dir1, dir2 := newDir(t, a, n1), newDir(t, a, n2)
-	one, two := open(t, dir1, n1), open(t, dir2, n2)
+	n1 := identity(certs.Node, "n1")
+	n2 := identity(certs.Node, "n2")
+	dir1 := newDir(t, a, n1)
+	dir2 := newDir(t, a, n2)
+	one := open(t, dir1, n1)
+	two := open(t, dir2, n2)
 	atServer, atClient := connect(t, one.Server, two.Client)
 	must(t, atServer.err, atClient.err)
-	server, client := watch(atServer.conn), watch(atClient.conn)
+	server := watch(atServer.conn)
+	client := watch(atClient.conn)
 
 	old, err := os.ReadFile(filepath.Join(dir1, certs.AuthoritiesFile))
 	must(t, err)
@@ -186,17 +198,20 @@ func TestConnectionsOfReplacedAuthorityEnd(t *testing.T) {
 	_, err = next.Write(dir2, n2, nil, time.Hour, true)
 	must(t, err, one.Reload(), two.Reload())
 	atClient.conn.Recheck(0) // plans the renewal
-	if atClient.conn.Recheck(6 * time.Second); client.renewals != 1 || client.end != nil {
+	atClient.conn.Recheck(6 * time.Second)
+	if client.renewals != 1 || client.end != nil {
 		t.Errorf("new certificate: got %+v, want a renewal", client)
 	}
 	for _, dir := range []string{dir1, dir2} {
 		must(t, os.WriteFile(filepath.Join(dir, certs.AuthoritiesFile), added, 0o600))
 	}
 	must(t, one.Reload(), two.Reload())
-	if atServer.conn.Recheck(0); server.end != nil || atServer.conn.Err() == nil {
+	atServer.conn.Recheck(0)
+	if server.end != nil || atServer.conn.Err() == nil {
 		t.Errorf("old authority gone: got %v, want that the connection stays open, and an error for new requests", server.end)
 	}
-	if atServer.conn.Recheck(45 * time.Second); server.end == nil {
+	atServer.conn.Recheck(45 * time.Second)
+	if server.end == nil {
 		t.Error("old authority gone for 45 s: the connection stays open")
 	}
 	atServer, atClient = connect(t, one.Server, two.Client)
@@ -207,8 +222,11 @@ func TestConnectionsOfReplacedAuthorityEnd(t *testing.T) {
 func TestConnectionsOfReplacedCertificateAreCounted(t *testing.T) {
 	t.Parallel()
 	a, _ := newAuthority(t)
-	n1, n2 := identity(certs.Node, "n1"), identity(certs.Node, "n2")
-	dir, registry, log := newDir(t, a, n1), prometheus.NewRegistry(), new(bytes.Buffer)
+	n1 := identity(certs.Node, "n1")
+	n2 := identity(certs.Node, "n2")
+	dir := newDir(t, a, n1)
+	registry := prometheus.NewRegistry()
+	log := new(bytes.Buffer)
 	one, err := certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: certs.Node, Logger: slog.New(slog.NewTextHandler(log, nil))})
 	must(t, err)
 	defer one.Close()
@@ -231,7 +249,9 @@ func TestConnectionsOfReplacedCertificateAreCounted(t *testing.T) {
 			t.Errorf("got the connections %v, want %v", got, counts)
 		}
 	}
-	old, first, second := serial(), connection(), connection()
+	old := serial()
+	first := connection()
+	second := connection()
 	want(map[string]float64{old: 2})
 	_, err = a.Write(dir, n1, nil, time.Hour, true)
 	must(t, err, one.Reload())
@@ -256,7 +276,8 @@ func TestConnectionsOfReplacedCertificateAreCounted(t *testing.T) {
 func TestHTTPClients(t *testing.T) {
 	t.Parallel()
 	a, _ := newAuthority(t)
-	n1, admin := identity(certs.Node, "n1"), identity(certs.Client, "admin")
+	n1 := identity(certs.Node, "n1")
+	admin := identity(certs.Client, "admin")
 	server := open(t, newDir(t, a, n1), n1)
 	client := func(s *certs.Store) func(context.Context, net.Conn) (*certs.Conn, error) {
 		return func(ctx context.Context, raw net.Conn) (*certs.Conn, error) {
@@ -357,8 +378,10 @@ func TestNoSessionTickets(t *testing.T) {
 func TestRevokedIntermediateAuthority(t *testing.T) {
 	t.Parallel()
 	a, key := newAuthority(t)
-	n1, n2 := identity(certs.Node, "n1"), identity(certs.Node, "n2")
-	one, dir := open(t, newDir(t, a, n1), n1), newDir(t, a, n2)
+	n1 := identity(certs.Node, "n1")
+	n2 := identity(certs.Node, "n2")
+	one := open(t, newDir(t, a, n1), n1)
+	dir := newDir(t, a, n2)
 	intermediate := insertIntermediate(t, dir, key)
 	two := open(t, dir, n2)
 	if !two.HasIssuer(intermediate) || one.HasIssuer(intermediate) {
@@ -368,7 +391,8 @@ func TestRevokedIntermediateAuthority(t *testing.T) {
 	must(t, atServer.err, atClient.err)
 	w := watch(atServer.conn)
 	one.SetRevocations(revokedSerial(intermediate))
-	if atServer.conn.Recheck(0); w.end == nil {
+	atServer.conn.Recheck(0)
+	if w.end == nil {
 		t.Error("the connection stays open")
 	}
 	if atServer, _ := connect(t, one.Server, two.Client); atServer.err == nil {

@@ -106,7 +106,7 @@ func parseCertificates(text []byte) (all []*x509.Certificate, err error) {
 		}
 		text = text[begin:]
 		end := bytes.Index(text, endMark)
-		if next := bytes.Index(text[1:], beginMark); end < 0 || next >= 0 && next+1 < end {
+		if next := bytes.Index(text[1:], beginMark); end < 0 || (next >= 0 && next+1 < end) {
 			return nil, fmt.Errorf("certificate %d has no end: the file is truncated", len(all)+1)
 		}
 		if newline := bytes.IndexByte(text[end:], '\n'); newline >= 0 {
@@ -122,6 +122,7 @@ func parseCertificates(text []byte) (all []*x509.Certificate, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("certificate %d: %w", len(all)+1, err)
 		}
-		all, text = append(all, certificate), text[end:]
+		all = append(all, certificate)
+		text = text[end:]
 	}
 }

@@ -102,7 +102,11 @@ func insertIntermediate(t testing.TB, dir, authorityKey string) (serial string) 
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(t, err)
 	template := *root
-	template.SerialNumber, template.Subject.CommonName, template.SubjectKeyId, template.MaxPathLen, template.MaxPathLenZero = big.NewInt(0xabc), "intermediate", nil, 0, true
+	template.SerialNumber = big.NewInt(0xabc)
+	template.Subject.CommonName = "intermediate"
+	template.SubjectKeyId = nil
+	template.MaxPathLen = 0
+	template.MaxPathLenZero = true
 	above, err := x509.CreateCertificate(rand.Reader, &template, root, key.Public(), rootKey)
 	must(t, err)
 	parent, err := x509.ParseCertificate(above)
@@ -110,7 +114,8 @@ func insertIntermediate(t testing.TB, dir, authorityKey string) (serial string) 
 	path := filepath.Join(dir, certs.NodeFile)
 	leaf, err := x509.ParseCertificate(decode(path))
 	must(t, err)
-	leaf.AuthorityKeyId, leaf.ExtraExtensions = nil, nil
+	leaf.AuthorityKeyId = nil
+	leaf.ExtraExtensions = nil
 	signed, err := x509.CreateCertificate(rand.Reader, leaf, parent, leaf.PublicKey, key)
 	must(t, err)
 	var text []byte

@@ -44,7 +44,7 @@ func (s *set) addAuthorities(now time.Time) (err error) {
 		return fmt.Errorf("%s has no certificate", AuthoritiesFile)
 	}
 	for i, a := range s.authorities {
-		if !a.IsCA || !a.BasicConstraintsValid || a.KeyUsage != 0 && a.KeyUsage&x509.KeyUsageCertSign == 0 {
+		if !a.IsCA || !a.BasicConstraintsValid || (a.KeyUsage != 0 && a.KeyUsage&x509.KeyUsageCertSign == 0) {
 			return fmt.Errorf("%s: certificate %d, %s, is not the certificate of an authority", AuthoritiesFile, i+1, a.Subject)
 		}
 		s.pool.AddCert(a)
@@ -70,7 +70,9 @@ func (s *set) addOwn(c *Config, now time.Time) error {
 	if err != nil {
 		return fault("%s does not belong to it: %w", keyName, err)
 	}
-	pair.Leaf, s.own, s.serial = chain[0], &pair, serialOf(chain[0])
+	pair.Leaf = chain[0]
+	s.own = &pair
+	s.serial = serialOf(chain[0])
 	errs := []error{checkDates(chain[0], now)}
 	if errs[0] == nil {
 		for _, usage := range usages(c.Role) {

@@ -108,7 +108,8 @@ func (s *Store) Close() {
 }
 
 func (s *Store) run(ctx context.Context) {
-	poll, check := time.NewTicker(pollInterval), time.NewTicker(checkInterval)
+	poll := time.NewTicker(pollInterval)
+	check := time.NewTicker(checkInterval)
 	defer poll.Stop()
 	defer check.Stop()
 	for {
@@ -128,7 +129,8 @@ func (s *Store) run(ctx context.Context) {
 func (s *Store) Reload() error {
 	s.reload.Lock()
 	defer s.reload.Unlock()
-	now, old := time.Now(), s.current.Load()
+	now := time.Now()
+	old := s.current.Load()
 	next, err := load(&s.config, now)
 	switch {
 	case err != nil:
@@ -239,7 +241,8 @@ func (s *Store) HasIssuer(serial string) bool {
 // certificate any more.
 func (s *Store) checkConns(now time.Time) {
 	s.mu.Lock()
-	all, unused := make([]*Conn, 0, len(s.conns)), maps.Clone(s.replaced)
+	all := make([]*Conn, 0, len(s.conns))
+	unused := maps.Clone(s.replaced)
 	for c := range s.conns {
 		all = append(all, c)
 		delete(unused, c.set.serial)

@@ -104,7 +104,9 @@ func TestBadCertificatesAreRefused(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			dir, registry, log := newDir(t, a, identity(certs.Node, "n1")), prometheus.NewRegistry(), new(bytes.Buffer)
+			dir := newDir(t, a, identity(certs.Node, "n1"))
+			registry := prometheus.NewRegistry()
+			log := new(bytes.Buffer)
 			config := certs.Config{Dir: dir, Cluster: "shop", Role: certs.Node, Name: "n1", Hosts: []string{"n1.example"}, Logger: slog.New(slog.NewTextHandler(log, nil))}
 			s, err := certs.Open(config)
 			must(t, err)
@@ -148,7 +150,8 @@ func TestEndedAuthorityIsNoFault(t *testing.T) {
 func TestSymbolicLinksAreFollowed(t *testing.T) {
 	t.Parallel()
 	a, _ := newAuthority(t)
-	dir, links := t.TempDir(), t.TempDir()
+	dir := t.TempDir()
+	links := t.TempDir()
 	swap := func(version string) {
 		t.Helper()
 		target := filepath.Join(dir, version)
@@ -173,9 +176,11 @@ func TestSymbolicLinksAreFollowed(t *testing.T) {
 func TestFilesArriveOneAfterAnother(t *testing.T) {
 	t.Parallel()
 	a, _ := newAuthority(t)
-	dir, next := newDir(t, a, identity(certs.Node, "n1")), newDir(t, a, identity(certs.Node, "n1"))
+	dir := newDir(t, a, identity(certs.Node, "n1"))
+	next := newDir(t, a, identity(certs.Node, "n1"))
 	s := open(t, dir, identity(certs.Node, "n1"))
-	before, old := s.Generation(), time.Now().Add(-time.Hour)
+	before := s.Generation()
+	old := time.Now().Add(-time.Hour)
 	move := func(name string) {
 		path := filepath.Join(dir, name)
 		must(t, os.Rename(filepath.Join(next, name), path), os.Chtimes(path, old, old))

@@ -49,7 +49,9 @@ func TestPortsShareSlotsButNotPauses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var paused atomic.Int64
-		network, steady, refused := memnet.New(), steadyClock(), 0
+		network := memnet.New()
+		steady := steadyClock()
+		refused := 0
 		first := NewListener(listenAt(t, network, "server:80"), 2, func() time.Duration { return steady() + time.Duration(paused.Load()) }, slog.New(slog.DiscardHandler))
 		defer first.Close()
 		first.OnRefused = func() { refused++ }
@@ -59,7 +61,8 @@ func TestPortsShareSlotsButNotPauses(t *testing.T) {
 			dialFrom(t, network, from, l)
 			return acceptFrom(t, l)
 		}
-		patient, impatient := ConnOf(connect("a", first)), ConnOf(connect("b", second))
+		patient := ConnOf(connect("a", first))
+		impatient := ConnOf(connect("b", second))
 		if patient.IsSpare() || impatient.IsSpare() || !ConnOf(connect("c", first)).IsSpare() || !ConnOf(connect("d", second)).IsSpare() {
 			t.Error("want a slot for the first two connections only")
 		}
@@ -86,7 +89,9 @@ func TestCertificatesAtPortWithoutHTTP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, err := authority.New("shop", 24*time.Hour)
 		noError(t, err)
-		serverDir, clientDir, log := t.TempDir(), t.TempDir(), slog.New(slog.DiscardHandler)
+		serverDir := t.TempDir()
+		clientDir := t.TempDir()
+		log := slog.New(slog.DiscardHandler)
 		write := func(dir string, role certs.Role, name string) {
 			_, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: role, Name: name}, nil, time.Hour, true)
 			noError(t, err)
@@ -119,7 +124,8 @@ func TestCertificatesAtPortWithoutHTTP(t *testing.T) {
 		c.OnOutdated(func() { isOutdated.Store(true) })
 		write(serverDir, certs.Node, "n1")
 		noError(t, store.Reload())
-		if <-time.After(10 * time.Second); !isOutdated.Load() {
+		<-time.After(10 * time.Second)
+		if !isOutdated.Load() {
 			t.Error("an idle connection does not learn of the server's new certificate")
 		}
 		store.SetRevocations(revokedAll{})

@@ -32,7 +32,8 @@ func (c *limitedConn) Read(b []byte) (int, error) {
 		return 0, &net.OpError{Op: "read", Err: net.ErrClosed} // net/http sends no response for such an error
 	}
 	if n > 0 && !c.hasData {
-		if c.hasData = true; b[0] == certs.FirstByte && !c.l.isSecure {
+		c.hasData = true
+		if b[0] == certs.FirstByte && !c.l.isSecure {
 			c.l.wrongTLS.Do(func() {
 				c.l.log.Warn("a client uses TLS, but this server has no certificates: set --certs-dir, or connect without TLS", slog.String("protocol", c.l.protocol), slog.String("addr", c.from))
 			})
@@ -113,7 +114,8 @@ var tooManyConnections = Refusal{http.StatusTooManyRequests, "too-many-connectio
 // Over HTTP/2, a connection's slot covers one request. Each further request in progress takes a slot
 // of its own, because a request takes as much memory as a connection.
 func Admit(w http.ResponseWriter, r *http.Request, serve func()) {
-	c, isHTTP2 := connOf(r.Context()), r.ProtoMajor >= 2
+	c := connOf(r.Context())
+	isHTTP2 := r.ProtoMajor >= 2
 	switch {
 	case c == nil, !c.isSpare && !isHTTP2:
 		serve()

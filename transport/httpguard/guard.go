@@ -78,7 +78,7 @@ var crossOrigin = http.NewCrossOriginProtection()
 // another origin, else nil.
 func CheckOrigin(r *http.Request) *Refusal {
 	// Only browsers send these headers. Without them there is nothing to check.
-	if r.Method == http.MethodGet || r.Header["Origin"] == nil && r.Header["Sec-Fetch-Site"] == nil || crossOrigin.Check(r) == nil {
+	if r.Method == http.MethodGet || (r.Header["Origin"] == nil && r.Header["Sec-Fetch-Site"] == nil) || crossOrigin.Check(r) == nil {
 		return nil
 	}
 	return &badOrigin

@@ -105,7 +105,8 @@ func (l *Listener) Accept() (net.Conn, error) {
 func (l *Listener) add(c *limitedConn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.closeAllIfPaused(); l.pauses.drainTicks > 0 || l.closed {
+	l.closeAllIfPaused()
+	if l.pauses.drainTicks > 0 || l.closed {
 		return false
 	}
 	l.conns[c] = struct{}{}

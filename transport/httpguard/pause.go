@@ -26,7 +26,8 @@ type pauseDetector struct {
 }
 
 func (l *Listener) startTicks(limit time.Duration) {
-	l.pauses.limit, l.pauses.interval = limit, min(tickInterval, limit/5)
+	l.pauses.limit = limit
+	l.pauses.interval = min(tickInterval, limit/5)
 	l.pauses.ranAt.Store(int64(l.clock()))
 	time.AfterFunc(l.pauses.interval, l.tick)
 }

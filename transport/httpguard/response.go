@@ -36,7 +36,8 @@ func (r Refusal) Problem() *Problem {
 
 // Write responds with the refusal. All errors of nodes and coordinators have this form.
 func (r Refusal) Write(w http.ResponseWriter) {
-	body, h := MarshalJSON(r.Problem()), w.Header()
+	body := MarshalJSON(r.Problem())
+	h := w.Header()
 	h["Cache-Control"] = []string{"no-store"}
 	h["Content-Type"] = []string{"application/problem+json"}
 	h["Content-Length"] = []string{strconv.Itoa(len(body))}
@@ -80,7 +81,8 @@ func (c *ResponseCache[State]) Get(state State, encode func() []byte) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.body == nil || c.state != state {
-		c.state, c.body = state, encode()
+		c.state = state
+		c.body = encode()
 	}
 	return c.body
 }

@@ -31,7 +31,8 @@ func TestConnectionsWithOldCertificateEnd(t *testing.T) {
 		}
 		a, err := authority.New("shop", time.Hour)
 		must(err)
-		dir, registry := t.TempDir(), prometheus.NewRegistry()
+		dir := t.TempDir()
+		registry := prometheus.NewRegistry()
 		replace := func() error {
 			_, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: certs.Node, Name: "n1"}, nil, time.Hour, true)
 			return err

@@ -65,7 +65,8 @@ func (f *flow) fail(err error) {
 	if f.err == nil {
 		f.err = err
 	}
-	f.segments, f.size = nil, 0
+	f.segments = nil
+	f.size = 0
 	f.cond.Broadcast()
 }
 

@@ -111,14 +111,16 @@ func (r *resolver) startLookup(ctx context.Context, host string) *name {
 	if n.done != nil {
 		return n
 	}
-	n.done, n.startedAt = make(chan struct{}), time.Now()
+	n.done = make(chan struct{})
+	n.startedAt = time.Now()
 	go func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookupTimeout)
 		defer cancel()
 		addrs, err := r.lookUp(ctx, "ip", host)
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if n.err = err; err == nil {
+		n.err = err
+		if err == nil {
 			n.addrs = addrs
 		}
 		close(n.done)

@@ -69,7 +69,8 @@ func (c *Cluster) Start(ctx context.Context) error {
 }
 
 func (c *Cluster) startCoordinator(ctx context.Context, a Addresses) error {
-	registry, nodes := c.cfg.NewRegistry(), len(c.cfg.Layout.Nodes)
+	registry := c.cfg.NewRegistry()
+	nodes := len(c.cfg.Layout.Nodes)
 	certificates, err := c.openCertificates(certs.Coordinator, a.Name, registry)
 	if err != nil {
 		return err
@@ -95,7 +96,8 @@ func (c *Cluster) startCoordinator(ctx context.Context, a Addresses) error {
 // startNodes starts all nodes at the same time, because each waits for the others.
 func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 	all := c.cfg.Layout.Nodes
-	nodes, errs := make([]*dataplane.DataNode, len(all)), make([]error, len(all))
+	nodes := make([]*dataplane.DataNode, len(all))
+	errs := make([]error, len(all))
 	var starting sync.WaitGroup
 	for i, a := range all {
 		config := c.nodeConfig(a, memoryLimit)
@@ -125,14 +127,17 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 // addRedis gives the node with an index its Redis ports. The layout does not store them: a Redis server may
 // have taken a port since the last start.
 func (c *Cluster) addRedis(config *dataplane.Config, index int) {
-	port, clusterPort := 0, 0
+	port := 0
+	clusterPort := 0
 	if c.cfg.RedisPort != 0 {
-		port, clusterPort = c.cfg.RedisPort+index, c.cfg.RedisPort+index+dataplane.RedisClusterPortOffset
+		port = c.cfg.RedisPort + index
+		clusterPort = c.cfg.RedisPort + index + dataplane.RedisClusterPortOffset
 	}
 	if clusterPort > math.MaxUint16 {
 		clusterPort = 0
 	}
-	config.RedisAddr, config.RedisClusterAddr = loopback(port), loopback(clusterPort)
+	config.RedisAddr = loopback(port)
+	config.RedisClusterAddr = loopback(clusterPort)
 	config.Redis.AllowFlush = true // the tests of applications begin with it
 	wanted := map[string]int{config.RedisAddr: port, config.RedisClusterAddr: clusterPort}
 	config.ListenHTTP = func(addr string) (net.Listener, error) {

@@ -14,7 +14,8 @@ func TestNodesShareMemoryLimit(t *testing.T) {
 	const mib = 1 << 20
 	for limit, want := range map[int64]int64{0: 256, 2048: 51, 256: 16} {
 		c := dataplane.Config{Executors: 1, Logger: slog.New(slog.DiscardHandler)}.WithDefaults()
-		if shareMemory(&c, limit*mib, 3); c.MemtableSize/mib != want {
+		shareMemory(&c, limit*mib, 3)
+		if c.MemtableSize/mib != want {
 			t.Errorf("%d MiB for three nodes: got a memtable of %d MiB, want %d", limit, c.MemtableSize/mib, want)
 		}
 	}

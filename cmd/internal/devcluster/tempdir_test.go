@@ -15,7 +15,8 @@ func TestTempDirsOfKilledClustersAreRemoved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	killed, other := filepath.Join(parent, lockedDirPrefix+"killed"), filepath.Join(parent, lockedDirPrefix+"other")
+	killed := filepath.Join(parent, lockedDirPrefix+"killed")
+	other := filepath.Join(parent, lockedDirPrefix+"other")
 	for _, dir := range []string{killed, other} {
 		if err := os.MkdirAll(filepath.Join(dir, "n1"), 0o700); err != nil {
 			t.Fatal(err)

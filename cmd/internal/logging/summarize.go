@@ -168,7 +168,9 @@ func (g *recordGroup) write() {
 		g.last.AddAttrs(slog.Int("records", g.pending))
 	}
 	_ = g.next.Handle(context.Background(), g.last) // a Writer does not fail
-	g.pending, g.attributes, g.partitions = 0, nil, nil
+	g.pending = 0
+	g.attributes = nil
+	g.partitions = nil
 }
 
 // close writes the summaries of all groups. Later records are written at once.

@@ -62,7 +62,8 @@ func memoryCgroup(m *procfs.MountInfo, groups []procfs.Cgroup) (file, group stri
 		if _, ok := m.SuperOptions["memory"]; !ok {
 			return "", ""
 		}
-		file, isMember = "memory.limit_in_bytes", func(g procfs.Cgroup) bool { return slices.Contains(g.Controllers, "memory") }
+		file = "memory.limit_in_bytes"
+		isMember = func(g procfs.Cgroup) bool { return slices.Contains(g.Controllers, "memory") }
 	default:
 		return "", ""
 	}

@@ -41,7 +41,9 @@ func TestBudgetsFitMemoryLimit(t *testing.T) {
 		if err == nil && test.limit != 0 && sum > test.limit*testMiB*3/4 {
 			t.Errorf("%s: got budgets of %d MiB, want at most 3/4 of the limit", name, sum/testMiB)
 		}
-		c.NodeID, c.DataDir, c.Coordinators = "n1", "d", []string{"c1:1"}
+		c.NodeID = "n1"
+		c.DataDir = "d"
+		c.Coordinators = []string{"c1:1"}
 		if err := c.Validate(); err != nil {
 			t.Errorf("%s: the fitted configuration is not valid: %v", name, err)
 		}
@@ -78,7 +80,8 @@ func TestWatchesFitMemoryLimit(t *testing.T) {
 func TestMemoryNeededFollowsSettings(t *testing.T) {
 	t.Parallel()
 	c := dataplane.Config{LearnerMemory: 900, Executors: 2, InboxBytes: 10}
-	c.Limits.RequestMemory, c.Limits.ResponseMemory = 1000, 500
+	c.Limits.RequestMemory = 1000
+	c.Limits.ResponseMemory = 500
 	if got, want := memoryNeeded(&c, 0), int64(baseMemory+900+1500+40); got != want {
 		t.Errorf("got %d, want %d", got, want)
 	}

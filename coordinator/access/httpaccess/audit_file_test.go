@@ -16,7 +16,8 @@ type smallDisk struct {
 
 func (d *smallDisk) Write(b []byte) (int, error) {
 	n, _ := d.Buffer.Write(b[:min(len(b), d.room)])
-	if d.room -= n; n < len(b) {
+	d.room -= n
+	if n < len(b) {
 		return n, syscall.ENOSPC
 	}
 	return n, nil
@@ -27,7 +28,8 @@ func (*smallDisk) Close() error { return nil }
 func TestAuditLogOnFullDisk(t *testing.T) {
 	t.Parallel()
 	var logged bytes.Buffer
-	disk, lost := &smallDisk{room: 10}, 0
+	disk := &smallDisk{room: 10}
+	lost := 0
 	audit := slog.New(slog.NewJSONHandler(newAuditFile(disk, &Server{Logger: slog.New(slog.NewTextHandler(&logged, nil)), OnAuditError: func() { lost++ }}), nil))
 	audit.Info("torn")
 	audit.Info("lost")

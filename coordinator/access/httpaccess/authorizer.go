@@ -208,9 +208,11 @@ func RefusalOf(err error) *httpguard.Refusal {
 	case errors.Is(err, errTokenRequired):
 		r = tokenRequired
 	case errors.As(err, &denied):
-		r.Status, r.Code = http.StatusForbidden, "permission-denied"
+		r.Status = http.StatusForbidden
+		r.Code = "permission-denied"
 	case errors.Is(err, access.ErrNoTable), errors.Is(err, errTableTimeout):
-		r.Status, r.Code = http.StatusServiceUnavailable, "unavailable"
+		r.Status = http.StatusServiceUnavailable
+		r.Code = "unavailable"
 	}
 	return &r
 }
@@ -237,7 +239,7 @@ func (a *Authorizer) Require(right Right, next http.HandlerFunc) http.HandlerFun
 		}
 		r = r.WithContext(context.WithValue(r.Context(), sessionKey{}, s))
 		if right.capability < access.Operate || r.Method == http.MethodGet || r.Method == http.MethodHead ||
-			right.isRepeated && a.refusals.isRepetition(s.caller.String()) {
+			(right.isRepeated && a.refusals.isRepetition(s.caller.String())) {
 			next(w, r)
 			return
 		}

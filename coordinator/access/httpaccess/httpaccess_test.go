@@ -40,7 +40,8 @@ type testServer struct {
 func newTestServer(t *testing.T, settings Settings, ttl time.Duration) *testServer {
 	t.Helper()
 	s := &testServer{router: chi.NewRouter()}
-	settings.Enabled, settings.AuditLog = true, filepath.Join(t.TempDir(), "audit.log")
+	settings.Enabled = true
+	settings.AuditLog = filepath.Join(t.TempDir(), "audit.log")
 	var err error
 	s.Authorizer, err = New(settings, Server{
 		Logger: slog.New(slog.NewTextHandler(&s.log, nil)),
@@ -62,7 +63,9 @@ func newTestServer(t *testing.T, settings Settings, ttl time.Duration) *testServ
 		ok(w, r)
 	})
 	token, text := access.NewToken(access.TokenRandomness{1})
-	token.Role, s.token, s.table = "reader", text, &access.Table{}
+	token.Role = "reader"
+	s.token = text
+	s.table = &access.Table{}
 	if ttl > 0 {
 		token.ExpiresAt = access.TimeOf(time.Now().Add(ttl))
 	}
@@ -359,7 +362,8 @@ func TestAuditedRefusals(t *testing.T) {
 		}, `"msg":"certificate refused","claims":"holdfast://shop/node/n1","serial":"ab","addr":"192.0.2.7:99"`},
 	} {
 		before := len(s.audited(t))
-		if test.do(); !strings.Contains(s.audited(t)[before:], test.want) {
+		test.do()
+		if !strings.Contains(s.audited(t)[before:], test.want) {
 			t.Errorf("got %s, want %s", s.audited(t)[before:], test.want)
 		}
 	}
@@ -393,7 +397,8 @@ func TestForwardedAddresses(t *testing.T) {
 	} {
 		a := &Authorizer{settings: Settings{TrustedProxies: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}}
 		r := httptest.NewRequest("GET", "/", http.NoBody)
-		if r.RemoteAddr = test.remote; test.forwarded != "" {
+		r.RemoteAddr = test.remote
+		if test.forwarded != "" {
 			r.Header.Set("X-Forwarded-For", test.forwarded)
 		}
 		if got := a.Session(r).address(); got != test.want {

@@ -55,12 +55,14 @@ func (s *Session) identifyRequest() error {
 
 // identify finds the caller by its token, or else by its certificate.
 func (s *Session) identify(token string, hasToken bool) (err error) {
-	t, now := s.authorizer.table.Load(), access.TimeOf(time.Now())
+	t := s.authorizer.table.Load()
+	now := access.TimeOf(time.Now())
 	if hasToken {
 		if err := s.authorizer.checkTableAge(now); err != nil {
 			return err
 		}
-		s.hasToken, token = true, strings.TrimSpace(token)
+		s.hasToken = true
+		token = strings.TrimSpace(token)
 		if s.caller, err = t.AuthenticateToken(token, now); err != nil {
 			s.claim = access.TokenSubject(token)
 		}

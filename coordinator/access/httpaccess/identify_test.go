@@ -54,7 +54,8 @@ func TestOpen(t *testing.T) {
 func TestWrongTokensOfAllProtocolsCountTogether(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, began := newTestServer(t, Settings{}, 0), time.Now()
+		s := newTestServer(t, Settings{}, 0)
+		began := time.Now()
 		for range freeFailures / 2 {
 			s.do("GET", "/view", "Bearer wrong")
 			_, _ = s.Open(t.Context(), withToken("wrong"))

@@ -76,11 +76,13 @@ func (f *refusals) note(address string, isFailure bool, err error, attributes fu
 		return
 	}
 	if isFailure {
-		if w.failed++; w.failed == 1 {
+		w.failed++
+		if w.failed == 1 {
 			f.log.Warn("client with a wrong credential refused; more from this address are counted for a minute", slog.String("addr", address), slog.Any("err", err))
 		}
 	}
-	if w.refused++; w.refused <= auditedRefusals {
+	w.refused++
+	if w.refused <= auditedRefusals {
 		f.audit.Warn("refused", attributes(slog.Any("err", err))...)
 	}
 }
@@ -90,7 +92,8 @@ func (f *refusals) isRepetition(caller string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if time.Since(f.callersSince) >= refusalWindow {
-		f.callers, f.callersSince = map[string]bool{}, time.Now()
+		f.callers = map[string]bool{}
+		f.callersSince = time.Now()
 	}
 	isKnown := f.callers[caller]
 	f.callers[caller] = true
@@ -105,7 +108,8 @@ func (f *refusals) noteCertificate(r *certs.Refusal) (mayLog bool) {
 	if w == nil {
 		return true
 	}
-	if w.refused++; w.refused <= auditedRefusals {
+	w.refused++
+	if w.refused <= auditedRefusals {
 		f.audit.Warn("certificate refused", slog.String("claims", r.Identity), slog.String("serial", r.Serial), slog.String("addr", r.Addr), slog.Any("err", r.Err))
 	}
 	w.certs++

@@ -148,7 +148,8 @@ func (s *Session) SetCommand(name string) {
 
 // attributes describes a request for the audit log: who, what, and from where.
 func (s *Session) attributes(more ...any) []any {
-	out, r := []any{slog.String("caller", s.caller.String()), slog.String("addr", s.address())}, s.request
+	out := []any{slog.String("caller", s.caller.String()), slog.String("addr", s.address())}
+	r := s.request
 	if r != nil {
 		out = append(out, slog.String("method", r.Method), slog.String("path", access.HideSecrets(r.URL.Path)))
 	} else {
@@ -204,7 +205,8 @@ func (s *Session) Follow(ctx context.Context, check func(*access.Caller) error) 
 		l.expiry = time.AfterFunc(time.Until(time.UnixMilli(int64(end))), func() {
 			a.mu.Lock()
 			defer a.mu.Unlock()
-			if l.judge(); ctx.Err() == nil {
+			l.judge()
+			if ctx.Err() == nil {
 				l.expiry.Reset(time.Second) // the wall clock was set back
 			}
 		})

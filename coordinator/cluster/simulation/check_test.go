@@ -34,7 +34,8 @@ func (w *world) acknowledge(p *process, id partition.ID, a attempt) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	isOnGivenUpDisk := p.hasLostAddress && a.isAlone && a.lineage != a.newestLineage
-	if w.counts.writes++; a.began.After(w.givenUp[id]) && !isOnGivenUpDisk {
+	w.counts.writes++
+	if a.began.After(w.givenUp[id]) && !isOnGivenUpDisk {
 		w.acked[id] = append(w.acked[id], ack{a.key, a.sequence, time.Now()})
 	}
 }
@@ -105,7 +106,8 @@ func (w *world) checkDrop(ctx context.Context, p *process, id partition.ID, line
 	w.trace.add("%s deletes %v", p.name, id)
 	w.mu.Lock()
 	w.counts.drops++
-	replaced, disks := p.replaced, maps.Clone(w.disks)
+	replaced := p.replaced
+	disks := maps.Clone(w.disks)
 	w.mu.Unlock()
 	if !replaced.IsZero() && time.Since(replaced) > settled && ctx.Err() == nil {
 		w.report("%s deletes %v, but another process took its place %v ago", p.id, id, time.Since(replaced))
@@ -121,10 +123,11 @@ func (w *world) checkDrop(ctx context.Context, p *process, id partition.ID, line
 	if lineage != 0 && lineage != conf.Lineage {
 		w.report("%s deletes %v of lineage %d, but the cluster has lost that data", p.id, id, lineage)
 	}
-	copies, acked := 0, w.ackedBefore(id, time.Now().Add(-settled))
+	copies := 0
+	acked := w.ackedBefore(id, time.Now().Add(-settled))
 	for _, node := range w.nodes() {
 		d := disks[node]
-		if node != p.id && (d != nil && d.missing(id, acked) == "" || conf.InSync(node)) {
+		if node != p.id && ((d != nil && d.missing(id, acked) == "") || conf.InSync(node)) {
 			copies++ // an in-sync replica may have failed since, which this process does not know yet
 		}
 	}

@@ -91,7 +91,8 @@ func (c *coordinators) currentMap() *partition.Map {
 
 // sendMap sends the newest map to a client, as coordinator.mapStream does.
 func (c *coordinators) sendMap(l *link) {
-	have, m := l.stamp, c.machine.Map()
+	have := l.stamp
+	m := c.machine.Map()
 	switch {
 	case !l.follows || l.to.isCutOff || have == m.Stamp():
 	case c.machine.CompareStamp(have) != state.KnownStamp:
@@ -139,7 +140,8 @@ func (c *coordinators) message(from *link, body []byte) {
 	switch m := m.(type) {
 	case protocol.Follow:
 		c.trace.add("%s follows: %t", from.name, !m.Stop)
-		from.follows, from.stamp = !m.Stop, m.Stamp
+		from.follows = !m.Stop
+		from.stamp = m.Stamp
 		c.sendMap(from)
 	case protocol.Heartbeat:
 		if c.w.kind.ephemeral {
@@ -189,7 +191,8 @@ func (c *coordinators) propose(d dice, k *coordinator, proposer partition.NodeID
 	var command state.ChangePartitions
 	for _, change := range changes {
 		isDecided := true
-		if change.Proposer = proposer; c.w.kind.ephemeral {
+		change.Proposer = proposer
+		if c.w.kind.ephemeral {
 			change, isDecided = k.detector.JudgeAccusation(k.now(), k.m, change)
 		}
 		if isDecided {
@@ -251,7 +254,9 @@ func (c *coordinators) restore(d dice) {
 		panic(err)
 	}
 	last := state.RaftPosition{Term: c.term, Index: b.index}
-	c.machine, c.index, c.backups = m, b.index, nil
+	c.machine = m
+	c.index = b.index
+	c.backups = nil
 	c.trace.add("the coordinators go back to command %d", b.index)
 	for _, k := range c.members {
 		k.restart()

@@ -48,7 +48,8 @@ func pause(d time.Duration) { <-time.After(d) }
 // newClock returns the clock of a process. Most clocks are nearly as fast or as slow as the leases allow.
 func newClock(d dice) func() time.Duration {
 	const slowest, fastest = 0.905, 1.095
-	start, first := time.Now(), time.Minute+d.upTo(time.Hour)
+	start := time.Now()
+	first := time.Minute + d.upTo(time.Hour)
 	rate := pick(d, []float64{slowest, fastest, slowest + d.Float64()*(fastest-slowest)})
 	return func() time.Duration { return first + time.Duration(rate*float64(time.Since(start))) }
 }

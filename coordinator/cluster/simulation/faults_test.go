@@ -57,7 +57,8 @@ func (w *world) suspect(d dice) { w.removeFromReplicas(pick(d, w.nodes())) }
 
 // removeFromReplicas does what the coordinators do after a node's failure.
 func (w *world) removeFromReplicas(id partition.NodeID) {
-	live, m := w.liveNodes(), w.c.currentMap()
+	live := w.liveNodes()
+	m := w.c.currentMap()
 	n, known := m.Node(id)
 	if !known {
 		return
@@ -101,7 +102,8 @@ func (w *world) disturbLinks(p *process, f func(*link)) {
 // isolate cuts a primary off from the coordinators. They often name another primary, and then elect another leader.
 // The server may still reach the old leader, if that one is cut off too.
 func (w *world) isolate(d dice) {
-	id, duration := pick(d, w.c.currentMap().Partitions).Primary, d.upTo(8*time.Second)
+	id := pick(d, w.c.currentMap().Partitions).Primary
+	duration := d.upTo(8 * time.Second)
 	w.trace.add("%s is isolated for %v", id, duration)
 	w.c.mu.Lock()
 	spared := w.c.cutOff()
@@ -210,7 +212,8 @@ func (w *world) operate(d dice) {
 		return
 	}
 	w.forget(lost...)
-	m, live := w.c.currentMap(), w.liveNodes()
+	m := w.c.currentMap()
+	live := w.liveNodes()
 	for _, n := range m.Nodes {
 		if !slices.Contains(live, n.ID) && !w.c.isConnected(&n) {
 			w.removeFromReplicas(n.ID)

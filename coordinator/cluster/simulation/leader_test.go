@@ -33,7 +33,8 @@ type coordinator struct {
 
 // restart begins another process of the coordinator.
 func (k *coordinator) restart() {
-	k.leads, k.isCutOff = false, false
+	k.leads = false
+	k.isCutOff = false
 	k.lessor = ownership.NewLessor(k.now() + ownership.Expiry)
 	k.detector = liveness.New(leaderTick)
 	k.rebalancer = rebalance.New(rebalance.DefaultReplaceAfter)
@@ -43,7 +44,9 @@ func (k *coordinator) restart() {
 func (c *coordinators) catchUp() {
 	for _, k := range c.members {
 		if !k.isCutOff {
-			k.term, k.m, k.owners = c.term, c.machine.Map(), c.machine.Owners()
+			k.term = c.term
+			k.m = c.machine.Map()
+			k.owners = c.machine.Owners()
 			k.leads = k == c.leader
 		}
 	}
@@ -140,9 +143,10 @@ func (c *coordinators) renew(d dice, k *coordinator, r *ownership.Renewal) proto
 		result, isCommitted := c.commit(d, k, needed)
 		isChanged = isCommitted && result.Err == nil
 	}
-	votes, isConfirmed := ownership.NewTermVotes(term, len(c.members)), false
+	votes := ownership.NewTermVotes(term, len(c.members))
+	isConfirmed := false
 	for _, voter := range c.members {
-		if voter == k || !k.isCutOff && !voter.isCutOff || d.oneIn(2) { // the question has its own connection
+		if voter == k || (!k.isCutOff && !voter.isCutOff) || d.oneIn(2) { // the question has its own connection
 			isConfirmed = votes.Add(voter.name, voter.term)
 		}
 	}

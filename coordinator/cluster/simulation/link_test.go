@@ -45,7 +45,8 @@ func (n network) Dial(addr string, o transport.Options) transport.Link {
 	w.mu.Lock()
 	p.links = append(p.links, l)
 	if !w.kind.hasStores { // the client has drawn the identity
-		p.disk.store, p.disk.incarnation = l.client.Store, l.client.Incarnation
+		p.disk.store = l.client.Store
+		p.disk.incarnation = l.client.Incarnation
 	}
 	w.disks[p.id] = p.disk
 	w.mu.Unlock()
@@ -157,16 +158,19 @@ func (l *link) Call(body []byte, timeout time.Duration, done func(reply []byte, 
 	if err != nil {
 		panic(err)
 	}
-	w, kind := l.p.w, fmt.Sprintf("%T", m)
+	w := l.p.w
+	kind := fmt.Sprintf("%T", m)
 	d := w.seed.dice(kind, l.name)
 	w.trace.add("%s sends %s", l.name, kind)
 	timer := time.AfterFunc(timeout+d.upTo(time.Millisecond), func() { done(nil, transport.ErrTimeout) })
 	go func() {
-		if pause(d.upTo(5 * time.Millisecond)); l.isClosed() || l.requestsLost.remaining() > 0 {
+		pause(d.upTo(5 * time.Millisecond))
+		if l.isClosed() || l.requestsLost.remaining() > 0 {
 			return
 		}
 		reply := w.c.request(d, l, m)
-		if pause(d.upTo(5 * time.Millisecond)); l.answersLate.remaining() > 0 {
+		pause(d.upTo(5 * time.Millisecond))
+		if l.answersLate.remaining() > 0 {
 			pause(d.upTo(timeout))
 		}
 		if d.oneIn(30) || w.c.losesReplies.Load() || l.answersLost.remaining() > 0 || !timer.Stop() {

@@ -51,7 +51,8 @@ func (p *process) copyAndPropose(_ context.Context, e cluster.PartitionEvent) er
 	pause(d.upTo(300 * time.Millisecond))
 	p.disk.mu.Lock()
 	r := p.disk.replica(e.Partition)
-	if maps.Copy(r.values, content); p.ended {
+	maps.Copy(r.values, content)
+	if p.ended {
 		clear(r.values)
 	}
 	r.incomplete = false

@@ -110,7 +110,8 @@ func (p *process) handleMap(m *partition.Map) {
 	for i := range m.Partitions {
 		if conf := &m.Partitions[i]; conf.Contains(p.id) {
 			r := p.disk.replica(conf.ID)
-			if r.lineage = conf.Lineage; !r.incomplete {
+			r.lineage = conf.Lineage
+			if !r.incomplete {
 				r.configuration = conf.Clone()
 			}
 		}
@@ -149,7 +150,8 @@ func (p *process) store(id partition.ID, epoch partition.Epoch, change func(r *r
 	}
 	err = change(r)
 	if r.configuration == nil && !r.incomplete {
-		r.configuration, r.lineage = part.Configuration, part.Configuration.Lineage
+		r.configuration = part.Configuration
+		r.lineage = part.Configuration.Lineage
 	}
 	return err
 }
@@ -159,7 +161,8 @@ func (p *process) store(id partition.ID, epoch partition.Epoch, change func(r *r
 func (p *process) use(id partition.ID) (finish func()) {
 	p.disk.mu.Lock()
 	defer p.disk.mu.Unlock()
-	if p.users[id]++; p.dropping[id] {
+	p.users[id]++
+	if p.dropping[id] {
 		p.w.report("%s uses %v while it deletes its data", p.id, id)
 	}
 	return func() {
@@ -185,7 +188,8 @@ func (p *process) replace(content map[int]uint64, sequence uint64) func(r *repli
 		if sequence < r.snapshot {
 			return cluster.ErrStaleEpoch
 		}
-		r.snapshot, r.incomplete = sequence, false
+		r.snapshot = sequence
+		r.incomplete = false
 		maps.DeleteFunc(r.values, func(_ int, own uint64) bool { return own < sequence })
 		for key, v := range content {
 			r.values[key] = max(r.values[key], v)
@@ -225,7 +229,8 @@ func (p *process) write(d dice, id partition.ID) (last attempt, err error) {
 		defer p.use(id)()
 		last = attempt{began: time.Now(), key: key, sequence: w.Sequence, lineage: w.Partition.Configuration.Lineage}
 		last.isAlone = len(w.Partition.Configuration.Replicas) == 1
-		last.copies, last.minInSync = 1+len(w.Targets()), w.Partition.Configuration.MinInSync
+		last.copies = 1 + len(w.Targets())
+		last.minInSync = w.Partition.Configuration.MinInSync
 		if newest, placed := p.w.c.currentMap().Partition(id); placed {
 			last.newestLineage = newest.Lineage
 		}
@@ -242,7 +247,8 @@ func (p *process) write(d dice, id partition.ID) (last attempt, err error) {
 func (p *process) takeOver(ctx context.Context, w *cluster.Write) error {
 	defer p.use(w.Partition.Number)()
 	d := p.w.seed.dice("takeover", p.name, w.Partition.Number)
-	if pause(d.upTo(time.Millisecond)); d.oneIn(4) {
+	pause(d.upTo(time.Millisecond))
+	if d.oneIn(4) {
 		pause(d.upTo(5 * time.Second))
 	}
 	return p.sendToAll(ctx, d, w, p.replace(p.content(w.Partition.Number), w.Sequence))
@@ -287,7 +293,9 @@ func (p *process) dropPartition(ctx context.Context, id partition.ID) error {
 	p.disk.mu.Lock()
 	r := p.disk.replica(id)
 	lineage := r.lineage
-	r.configuration, r.incomplete, p.dropping[id] = nil, true, true
+	r.configuration = nil
+	r.incomplete = true
+	p.dropping[id] = true
 	if p.users[id] > 0 {
 		p.w.report("%s deletes %v while another function uses the data", p.id, id)
 	}

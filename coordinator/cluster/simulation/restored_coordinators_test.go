@@ -27,9 +27,12 @@ func TestCopiesReportedToRestoredCoordinators(t *testing.T) {
 				w.c.losesReplies.Store(false)
 				pause(time.Second)
 				w.c.backUp()
-				p, proceed, calls := w.process(w.c.currentMap().Partitions[0].Primary), make(chan bool), 0
+				p := w.process(w.c.currentMap().Partitions[0].Primary)
+				proceed := make(chan bool)
+				calls := 0
 				p.client.OnDrop(func(_ context.Context, id partition.ID) error {
-					if calls++; hookRuns && id == 0 {
+					calls++
+					if hookRuns && id == 0 {
 						<-proceed
 					}
 					return nil

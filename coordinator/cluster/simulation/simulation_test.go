@@ -76,7 +76,8 @@ func search(t *testing.T, kinds []kind, schedules int, hasTested func(counts) bo
 					t.Fatalf("found by schedule %d; replay: %s=%d go test ./coordinator/cluster/simulation -v -run '%s$'", n+1, seedVariable, s, t.Name())
 				}
 			}
-			if t.Logf("%+v", sum); !hasTested(sum) {
+			t.Logf("%+v", sum)
+			if !hasTested(sum) {
 				t.Error("the schedules tested nothing")
 			}
 		})
@@ -117,7 +118,8 @@ func runSchedule(t *testing.T, k kind, s seed) (events []event, c counts) {
 		w.run()
 		events = w.trace.sorted()
 		end()
-		violations, c = w.violations, w.counts
+		violations = w.violations
+		c = w.counts
 	})
 	for _, violation := range violations {
 		t.Error(violation)
@@ -148,10 +150,12 @@ func (w *world) run() {
 	for range 150 {
 		pause(d.upTo(time.Second))
 		pick(d, faults)(w.seed.dice("fault"))
-		if pause(d.upTo(time.Microsecond)); !w.kind.ephemeral && d.oneIn(40) {
+		pause(d.upTo(time.Microsecond))
+		if !w.kind.ephemeral && d.oneIn(40) {
 			w.c.restore(d)
 		}
-		if w.checkReplicas("during the faults"); w.hasFailed() {
+		w.checkReplicas("during the faults")
+		if w.hasFailed() {
 			return
 		}
 	}
@@ -192,7 +196,8 @@ func (w *world) every(name string, interval time.Duration, f func(dice)) {
 	d := w.seed.dice(name)
 	w.wg.Go(func() {
 		for {
-			if pause(interval - d.upTo(interval/10)); w.ctx.Err() != nil {
+			pause(interval - d.upTo(interval/10))
+			if w.ctx.Err() != nil {
 				return
 			}
 			f(d)

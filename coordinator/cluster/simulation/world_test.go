@@ -134,10 +134,17 @@ func (w *world) start(id partition.NodeID) {
 	}
 	if w.kind.hasStores {
 		d.forgetIncompleteLineages()
-		config.Store, config.Incarnation, config.AcceptedIncarnation = d.store, d.incarnation, d.accepted
-		config.StoredReplicas, config.CurrentReplicas = d.stored(), p.currentReplicas
+		config.Store = d.store
+		config.Incarnation = d.incarnation
+		config.AcceptedIncarnation = d.accepted
+		config.StoredReplicas = d.stored()
+		config.CurrentReplicas = p.currentReplicas
 		config.LaterIncarnations = slices.Clone(d.later)
-		config.OnAccepted = func(uint64) error { d.accepted, d.later = config.Incarnation, nil; return nil }
+		config.OnAccepted = func(uint64) error {
+			d.accepted = config.Incarnation
+			d.later = nil
+			return nil
+		}
 	}
 	client, err := cluster.Join(w.ctx, config)
 	pause(dice.upTo(time.Millisecond))
@@ -164,7 +171,8 @@ func (w *world) start(id partition.NodeID) {
 		client.OnPartitionEvent(p.copyPartition)
 	}
 	w.mu.Lock()
-	w.running[id], w.joined = p, append(w.joined, p)
+	w.running[id] = p
+	w.joined = append(w.joined, p)
 	w.mu.Unlock()
 	for id := range partition.ID(partitions) {
 		w.wg.Go(func() { p.own(id) })
@@ -196,7 +204,8 @@ func (p *process) restartWhenFenced() {
 		}
 	}
 	d := p.w.seed.dice("fenced", p.name)
-	if pause(d.upTo(time.Second)); !p.hasEnded() {
+	pause(d.upTo(time.Second))
+	if !p.hasEnded() {
 		p.w.stop(p)
 		p.w.startLater(d, p.id, true)
 	}
@@ -272,7 +281,8 @@ func (w *world) load(d dice) {
 
 // place makes the first placement.
 func (w *world) place() {
-	m, d := w.c.currentMap(), w.seed.dice("placement")
+	m := w.c.currentMap()
+	d := w.seed.dice("placement")
 	list, err := partition.Place(m.Nodes, m.Settings, func() uint32 { return 1 + d.Uint32N(1<<30) })
 	if err != nil {
 		w.t.Fatal(err)

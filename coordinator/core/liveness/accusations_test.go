@@ -122,7 +122,7 @@ func TestJudgeAccusation(t *testing.T) {
 			case fmt.Sprint(result) == fmt.Sprint(c):
 				got = unchanged
 			}
-			if got != test.want || decided && result.Epoch != c.Epoch {
+			if got != test.want || (decided && result.Epoch != c.Epoch) {
 				t.Errorf("got %s in epoch %d, want %s in epoch %d", got, result.Epoch, test.want, c.Epoch)
 			}
 			if got != undecided && got != unchanged {
@@ -138,7 +138,8 @@ func TestStalledDisksKeepMinInSync(t *testing.T) {
 	t.Parallel()
 	w := newTestDetector(t, 3, 2, "n1 n2 n3")
 	stall := func(d time.Duration) {
-		w.reports["n2"], w.reports["n3"] = Report{OldestFsync: d}, Report{OldestFsync: d}
+		w.reports["n2"] = Report{OldestFsync: d}
+		w.reports["n3"] = Report{OldestFsync: d}
 		w.sendHeartbeats()
 	}
 	w.mustStayIdle(2 * time.Second)
@@ -165,7 +166,8 @@ func TestPrimariesOfAccuserAreSpread(t *testing.T) {
 	counts := map[partition.NodeID]int{}
 	for _, p := range w.m.Map().Partitions {
 		c := proposal("n1", "n1")
-		c.Partition, c.Epoch = p.ID, p.Epoch
+		c.Partition = p.ID
+		c.Epoch = p.Epoch
 		got, _ := w.d.JudgeAccusation(w.now, w.m.Map(), c)
 		counts[got.Primary]++
 	}

@@ -110,7 +110,10 @@ func New(tickInterval time.Duration) *Detector {
 // ensureStarted records the time of the detector's first call.
 func (d *Detector) ensureStarted(now time.Duration) {
 	if !d.isStarted {
-		d.isStarted, d.startedAt, d.resetAt, d.lastTick = true, now, now, now
+		d.isStarted = true
+		d.startedAt = now
+		d.resetAt = now
+		d.lastTick = now
 	}
 }
 
@@ -119,10 +122,13 @@ func (d *Detector) ensureStarted(now time.Duration) {
 func (d *Detector) BecameLeader(now time.Duration) {
 	d.ensureStarted(now)
 	d.reset(now)
-	d.electedAt, d.mapsCompared = now, false
-	d.previousComparisons, d.comparisons = d.comparisons, map[partition.NodeID]mapComparison{}
+	d.electedAt = now
+	d.mapsCompared = false
+	d.previousComparisons = d.comparisons
+	d.comparisons = map[partition.NodeID]mapComparison{}
 	for _, n := range d.nodes {
-		n.confirmAttempts, n.nextConfirm = 0, 0
+		n.confirmAttempts = 0
+		n.nextConfirm = 0
 	}
 }
 
@@ -138,7 +144,8 @@ func (d *Detector) resetAfterPause(now time.Duration) {
 }
 
 func (d *Detector) reset(now time.Duration) {
-	d.resetAt, d.lastTick = now, now
+	d.resetAt = now
+	d.lastTick = now
 	d.versions = nil
 	clear(d.unservedPartitions)
 	d.idleSituation = situation{}
@@ -155,9 +162,11 @@ func (d *Detector) Heartbeat(now time.Duration, key NodeIncarnation, r Report) {
 	if now-b.lastHeartbeat > suspectAfter {
 		b.continuousSince = now
 	}
-	b.lastHeartbeat, b.report = now, r
+	b.lastHeartbeat = now
+	b.report = r
 	if applied := d.placedVersion != 0 && r.MapVersion >= d.placedVersion; applied != b.hasApplied {
-		b.hasApplied, b.appliedSince = applied, now
+		b.hasApplied = applied
+		b.appliedSince = now
 	}
 	if n := d.nodes[key.Node]; n != nil {
 		n.everHeard = true
@@ -204,7 +213,8 @@ func (d *Detector) observeNode(now time.Duration, mapNode *partition.Node) {
 		n = &nodeState{incarnation: IncarnationOf(mapNode), registeredAt: now}
 		d.nodes[mapNode.ID] = n
 	case n.incarnation != IncarnationOf(mapNode):
-		n.incarnation, n.registeredAt = IncarnationOf(mapNode), now
+		n.incarnation = IncarnationOf(mapNode)
+		n.registeredAt = now
 	default:
 		return
 	}
@@ -285,7 +295,8 @@ func (d *Detector) AllMapsCompared(now time.Duration, m *partition.Map) bool {
 	}
 	for i := range m.Nodes {
 		id := m.Nodes[i].ID
-		c, since := d.comparisons[id], d.electedAt
+		c := d.comparisons[id]
+		since := d.electedAt
 		if last := d.previousComparisons[id]; last.sameHistory {
 			since = max(last.at, d.electedAt-mapCompareTimeout/4)
 		}

@@ -44,7 +44,8 @@ func situationOf(m *partition.Map, health map[partition.NodeID]Health) situation
 	var unverified [][]partition.ID
 	for i := range m.Nodes {
 		h := health[m.Nodes[i].ID]
-		if states[i] = byte(h.State); h.isStalled {
+		states[i] = byte(h.State)
+		if h.isStalled {
 			states[i] = ^states[i]
 		}
 		corrupt = append(corrupt, h.CorruptReplicas)
@@ -203,7 +204,8 @@ func (p *failoverPlanner) addChange(failed partition.NodeID, change partition.Ch
 		f = &state.FailNode{Node: failed}
 		if n, known := p.m.Node(failed); known {
 			f.IncarnationNumber = n.IncarnationNumber
-			f.Suspicion, f.Silence = p.health[failed].Suspicion(n), p.health[failed].failedFor
+			f.Suspicion = p.health[failed].Suspicion(n)
+			f.Silence = p.health[failed].failedFor
 		}
 		p.failures[failed] = f
 	}
@@ -232,15 +234,17 @@ func (p *failoverPlanner) choosePrimary(id partition.ID, replicas []partition.Re
 	if p.primaryCounts == nil {
 		p.primaryCounts = p.m.PrimaryCounts()
 	}
-	best, bestReady := partition.NodeID(""), false
+	best := partition.NodeID("")
+	bestReady := false
 	for _, r := range replicas {
 		mark := p.health[r.Node].Mark(id)
 		if p.health[r.Node].State != Live || mark == partition.Diverged {
 			continue
 		}
 		ready := mark == partition.Unmarked && !p.health[r.Node].DiskFull && p.isReadyToLead(r.Node)
-		if best == "" || ready && !bestReady || ready == bestReady && p.primaryCounts[r.Node] < p.primaryCounts[best] {
-			best, bestReady = r.Node, ready
+		if best == "" || (ready && !bestReady) || (ready == bestReady && p.primaryCounts[r.Node] < p.primaryCounts[best]) {
+			best = r.Node
+			bestReady = ready
 		}
 	}
 	return best
@@ -259,7 +263,8 @@ const maxConfirmAttempts = 3
 func (d *Detector) proposeConfirmations(now time.Duration, m *partition.Map, health map[partition.NodeID]Health) []state.Command {
 	var ready []partition.Replica
 	for i := range m.Nodes {
-		n, b := d.nodes[m.Nodes[i].ID], d.incarnations[IncarnationOf(&m.Nodes[i])]
+		n := d.nodes[m.Nodes[i].ID]
+		b := d.incarnations[IncarnationOf(&m.Nodes[i])]
 		if b == nil || !b.hasApplied || health[m.Nodes[i].ID].State != Live || n.confirmAttempts == maxConfirmAttempts {
 			continue
 		}
@@ -276,7 +281,8 @@ func (d *Detector) proposeConfirmations(now time.Duration, m *partition.Map, hea
 	}
 	for _, r := range ready {
 		n := d.nodes[r.Node]
-		n.confirmAttempts, n.nextConfirm = n.confirmAttempts+1, now+2*confirmAfter
+		n.confirmAttempts = n.confirmAttempts + 1
+		n.nextConfirm = now + 2*confirmAfter
 	}
 	return []state.Command{state.ConfirmReplicas{Nodes: ready}}
 }

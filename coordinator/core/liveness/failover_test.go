@@ -14,7 +14,8 @@ import (
 func replaceDiskOfN1(w *testDetector) {
 	n, _ := w.m.Map().Node("n1")
 	r := state.RegisterNode{Node: *n}
-	r.Node.Store, r.Node.IncarnationNumber = 77, 1
+	r.Node.Store = 77
+	r.Node.IncarnationNumber = 1
 	w.apply(r)
 }
 

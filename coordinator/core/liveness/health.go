@@ -126,8 +126,12 @@ func (d *Detector) addReports(m *partition.Map, health map[partition.NodeID]Heal
 	for i := range m.Nodes {
 		if b := d.incarnations[IncarnationOf(&m.Nodes[i])]; b != nil {
 			h := health[m.Nodes[i].ID]
-			h.DiskFull, h.FreeBytes, h.Learners = b.report.Load.DiskFull, b.report.Load.FreeBytes, b.report.Learners
-			h.StoredBytes, h.HeadroomBytes, h.CorruptReplicas = b.report.Load.StoredBytes, b.report.Load.HeadroomBytes, b.report.CorruptReplicas
+			h.DiskFull = b.report.Load.DiskFull
+			h.FreeBytes = b.report.Load.FreeBytes
+			h.Learners = b.report.Learners
+			h.StoredBytes = b.report.Load.StoredBytes
+			h.HeadroomBytes = b.report.Load.HeadroomBytes
+			h.CorruptReplicas = b.report.CorruptReplicas
 			h.UnverifiedReplicas = b.report.UnverifiedReplicas
 			health[m.Nodes[i].ID] = h
 		}

@@ -46,8 +46,8 @@ func (d *Detector) JudgeClaim(now time.Duration, m *partition.Map, claimant *par
 	sameAddress := exists && claimant.SameAddress(current)
 	switch {
 	case !exists, IncarnationOf(current) == key, // the claimant replaces nothing
-		sameAddress && (!connected && claimant.HasAddress() || d.isSilent(now, IncarnationOf(current))), // the incarnation in the map has ended
-		!sameAddress && current.Store != claimant.Store:                                                 // the state machine refuses the claimant
+		sameAddress && ((!connected && claimant.HasAddress()) || d.isSilent(now, IncarnationOf(current))), // the incarnation in the map has ended
+		!sameAddress && current.Store != claimant.Store:                                                   // the state machine refuses the claimant
 		delete(d.claims, key)
 		return ClaimGranted, partition.Incarnation{}
 	}

@@ -44,7 +44,9 @@ func TestClaimFromOtherAddress(t *testing.T) {
 		w.advance(2 * time.Second)
 		n, _ := w.m.Map().Node("n2")
 		claimant := *n
-		claimant.IncarnationNumber, claimant.IncarnationID, claimant.PeerAddr = 2, 22, "elsewhere"
+		claimant.IncarnationNumber = 2
+		claimant.IncarnationID = 22
+		claimant.PeerAddr = "elsewhere"
 		return w, &claimant
 	}
 	t.Run("the first process runs", func(t *testing.T) {
@@ -84,7 +86,8 @@ func TestClaimFromOtherAddress(t *testing.T) {
 		t.Parallel()
 		w, claimant := newClaim(t)
 		third := *claimant
-		third.IncarnationNumber, third.IncarnationID = 1, 99
+		third.IncarnationNumber = 1
+		third.IncarnationID = 99
 		w.silentNodes["n2"] = true
 		w.wantClaim(claimant, ClaimPending)
 		for range 6 {
@@ -105,7 +108,8 @@ func TestClaimFromSameAddress(t *testing.T) {
 		w.connected = connected
 		n, _ := w.m.Map().Node("n2")
 		claimant := *n
-		claimant.IncarnationNumber, claimant.IncarnationID = 2, 22
+		claimant.IncarnationNumber = 2
+		claimant.IncarnationID = 22
 		return w, &claimant
 	}
 	t.Run("the first process is not connected", func(t *testing.T) {
@@ -143,9 +147,11 @@ func TestClaimFromSameAddress(t *testing.T) {
 		t.Parallel()
 		w, claimant := newClaim(t, false) // the first may connect again
 		claimant.Store++
-		claimant.HTTPAddr, claimant.PeerAddr = "", ""
+		claimant.HTTPAddr = ""
+		claimant.PeerAddr = ""
 		n, _ := w.m.Map().Node("n2")
-		n.HTTPAddr, n.PeerAddr = "", ""
+		n.HTTPAddr = ""
+		n.PeerAddr = ""
 		w.wantClaim(claimant, ClaimPending)
 		w.advance(300 * ms)
 		w.wantClaim(claimant, ClaimRejected)

@@ -35,7 +35,9 @@ func TestMarkedReplicaIsLostBesideBetterCopy(t *testing.T) { // C9
 			w := newTestDetector(t, 3, 2, "n1 n2 n3")
 			w.setReplicas(0, "n1", []string{"n1", "n2", "n3"}[:test.inSync]...)
 			w.mustStayIdle(2 * time.Second)
-			w.reports["n1"], w.reports["n2"], w.reports["n3"] = test.n1, test.n2, test.n3
+			w.reports["n1"] = test.n1
+			w.reports["n2"] = test.n2
+			w.reports["n3"] = test.n3
 			w.mustPropose(time.Second, test.want...)
 		})
 	}

@@ -24,7 +24,8 @@ func BenchmarkReleaseMany(b *testing.B) {
 			h.Release(o)
 		}
 		r = h.Renew(start)
-		if h.Take(start, &r, &Answer{Changed: true, Matches: true}); !h.IsIdle() {
+		h.Take(start, &r, &Answer{Changed: true, Matches: true})
+		if !h.IsIdle() {
 			b.Fatal("not all partitions are given back")
 		}
 	}

@@ -46,8 +46,10 @@ func (l *Lessor) renewNode(now time.Duration, m *partition.Map, r *Renewal) bool
 	if _, ended := l.nodes.ended[p]; ended || !m.Settings.Ephemeral || !known || n.Incarnation() != p.incarnation {
 		return false
 	}
-	if l.nodes.renewed[p] = now; r.Resign {
-		l.nodes.renewed[p], l.nodes.ended[p] = now-Expiry, struct{}{}
+	l.nodes.renewed[p] = now
+	if r.Resign {
+		l.nodes.renewed[p] = now - Expiry
+		l.nodes.ended[p] = struct{}{}
 	}
 	return !r.Resign
 }
@@ -58,7 +60,8 @@ func (l *Lessor) ExpiredNodes(now time.Duration, m *partition.Map, live []partit
 	if !m.Settings.Ephemeral {
 		return nil
 	}
-	renewed, ended := map[process]time.Duration{}, map[process]struct{}{}
+	renewed := map[process]time.Duration{}
+	ended := map[process]struct{}{}
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		p := process{n.ID, n.Incarnation()}
@@ -66,12 +69,14 @@ func (l *Lessor) ExpiredNodes(now time.Duration, m *partition.Map, live []partit
 		if !known {
 			last = now
 		}
-		if renewed[p] = last; now-last >= Expiry {
+		renewed[p] = last
+		if now-last >= Expiry {
 			ended[p] = struct{}{}
 			commands = append(commands, state.ExpireNode{Node: n.ID, Incarnation: n.Incarnation(), LiveNodes: live, Term: l.term})
 		}
 	}
-	l.nodes.renewed, l.nodes.ended = renewed, ended
+	l.nodes.renewed = renewed
+	l.nodes.ended = ended
 	return commands
 }
 
@@ -88,7 +93,8 @@ func (l *Lessor) LostPartitions(now time.Duration, m *partition.Map, live []part
 	anyLeft := false
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
-		if anyLeft = anyLeft || slices.ContainsFunc(c.Replicas, isLive); len(c.Replicas) == 0 {
+		anyLeft = anyLeft || slices.ContainsFunc(c.Replicas, isLive)
+		if len(c.Replicas) == 0 {
 			lost = append(lost, c)
 		}
 	}

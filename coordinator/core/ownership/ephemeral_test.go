@@ -20,7 +20,8 @@ func ephemeralMap(partitions int, lost ...int) *partition.Map {
 		m.Partitions = append(m.Partitions, partition.Configuration{ID: partition.ID(i), Epoch: 1, Lineage: 1, MinInSync: 1, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: 1}}})
 	}
 	for _, i := range lost {
-		m.Partitions[i].Primary, m.Partitions[i].Replicas = "", nil
+		m.Partitions[i].Primary = ""
+		m.Partitions[i].Replicas = nil
 	}
 	return m
 }
@@ -38,7 +39,8 @@ func newLessor(now time.Duration) *Lessor {
 
 func TestNodeExpiresAfterItsLease(t *testing.T) {
 	t.Parallel()
-	l, m := newLessor(start), ephemeralMap(1)
+	l := newLessor(start)
+	m := ephemeralMap(1)
 	expired := func(now time.Duration) string { return fmt.Sprint(len(l.ExpiredNodes(now, m, nil))) }
 	if got := expired(start); got != "0" {
 		t.Errorf("when the leader sees the nodes first: got %s expired", got)
@@ -65,7 +67,8 @@ func TestNodeExpiresAfterItsLease(t *testing.T) {
 
 func TestOnlyCurrentIncarnationIsRenewed(t *testing.T) {
 	t.Parallel()
-	l, m := newLessor(start), ephemeralMap(1)
+	l := newLessor(start)
+	m := ephemeralMap(1)
 	earlier := renewalOf("n1")
 	earlier.Session.Incarnation.ID++
 	if l.Answer(start, m, nil, earlier).NodeRenewed || l.Answer(start, m, nil, renewalOf("n9")).NodeRenewed {
@@ -76,7 +79,8 @@ func TestOnlyCurrentIncarnationIsRenewed(t *testing.T) {
 // A renewal that was sent before may arrive later.
 func TestResignedNodeExpiresAtOnce(t *testing.T) {
 	t.Parallel()
-	l, m := newLessor(start), ephemeralMap(1)
+	l := newLessor(start)
+	m := ephemeralMap(1)
 	r := renewalOf("n1")
 	r.Resign = true
 	if l.Answer(start, m, nil, r).NodeRenewed || l.Answer(start, m, nil, renewalOf("n1")).NodeRenewed {
@@ -89,7 +93,9 @@ func TestResignedNodeExpiresAtOnce(t *testing.T) {
 
 func TestLostPartitionsAreSpread(t *testing.T) {
 	t.Parallel()
-	l, m, lineage := newLessor(start), ephemeralMap(7, 1, 2, 3, 4, 5), uint32(0)
+	l := newLessor(start)
+	m := ephemeralMap(7, 1, 2, 3, 4, 5)
+	lineage := uint32(0)
 	m.Partitions[5].Eligible = []partition.Replica{{Node: "n3", Store: 3}}
 	m.Partitions[4].Eligible = []partition.Replica{{Node: "n9", Store: 9}}
 	commands := l.LostPartitions(start, m, []partition.NodeID{"n1", "n2", "n3"}, func() uint32 { lineage++; return lineage })
@@ -108,7 +114,8 @@ func TestLostPartitionsAreSpread(t *testing.T) {
 // A node may be cut off from the leader only. It then renews its lease through other coordinators.
 func TestEligibleReplicaNeedsOnlyALease(t *testing.T) {
 	t.Parallel()
-	l, m := newLessor(start), ephemeralMap(2, 1)
+	l := newLessor(start)
+	m := ephemeralMap(2, 1)
 	m.Partitions[1].Eligible = []partition.Replica{{Node: "n2", Store: 2}}
 	lost := func(now time.Duration) []state.Command {
 		return l.LostPartitions(now, m, []partition.NodeID{"n1", "n3"}, func() uint32 { return 9 })
@@ -126,8 +133,10 @@ func TestEligibleReplicaNeedsOnlyALease(t *testing.T) {
 // process still lasts.
 func TestLostClusterWaitsForItsNodes(t *testing.T) {
 	t.Parallel()
-	l, m := newLessor(start), ephemeralMap(3, 0, 1)
-	two, three := []partition.NodeID{"n2", "n3"}, []partition.NodeID{"n2", "n3", "n4"}
+	l := newLessor(start)
+	m := ephemeralMap(3, 0, 1)
+	two := []partition.NodeID{"n2", "n3"}
+	three := []partition.NodeID{"n2", "n3", "n4"}
 	lost := func(now time.Duration, live []partition.NodeID) int {
 		return len(l.LostPartitions(now, m, live, func() uint32 { return 9 }))
 	}
@@ -145,7 +154,8 @@ func TestLostClusterWaitsForItsNodes(t *testing.T) {
 // A program registers again if the reply was lost.
 func TestRegistrationBeginsLease(t *testing.T) {
 	t.Parallel()
-	l, m := newLessor(start), ephemeralMap(1)
+	l := newLessor(start)
+	m := ephemeralMap(1)
 	l.ExpiredNodes(start, m, nil)
 	if !l.Registered(start+Lease, m, &m.Nodes[0]) {
 		t.Error("a registered node has no lease")
@@ -169,11 +179,13 @@ func TestNodeLeaseBeginsAgainUnlessResigned(t *testing.T) {
 	if !l.IsValid(start+Lease-tick) || l.IsValid(start+Lease) {
 		t.Error("the lease does not last from the sending of the request")
 	}
-	if l.Extend(start + Lease); !l.IsValid(start + Lease) {
+	l.Extend(start + Lease)
+	if !l.IsValid(start + Lease) {
 		t.Error("the lease does not begin again")
 	}
 	l.Resign()
-	if l.Extend(start + Lease); l.IsValid(start + Lease) {
+	l.Extend(start + Lease)
+	if l.IsValid(start + Lease) {
 		t.Error("a late answer renews the lease of a node that has resigned")
 	}
 }
@@ -181,7 +193,8 @@ func TestNodeLeaseBeginsAgainUnlessResigned(t *testing.T) {
 // The last live node may be removed after the coordinator asked which nodes are live.
 func TestLostPartitionsWithoutLiveNodeInMap(t *testing.T) {
 	t.Parallel()
-	l, m := newLessor(start), ephemeralMap(2, 0, 1)
+	l := newLessor(start)
+	m := ephemeralMap(2, 0, 1)
 	m.Nodes = nil
 	if got := l.LostPartitions(start+time.Hour, m, []partition.NodeID{"n1"}, func() uint32 { return 9 }); len(got) != 0 {
 		t.Errorf("got %+v, want nothing before a node is there", got)

@@ -141,7 +141,9 @@ func (h *Holder) Expire(now time.Duration) (lost []*Ownership) {
 		lost = append(lost, o)
 	}
 	clear(h.owned)
-	h.lease, h.session.ID, h.answered = nil, h.random(), h.sent
+	h.lease = nil
+	h.session.ID = h.random()
+	h.answered = h.sent
 	return lost
 }
 
@@ -149,7 +151,7 @@ func (h *Holder) Expire(now time.Duration) (lost []*Ownership) {
 // An answer that comes late or out of order counts for nothing.
 func (h *Holder) Take(now time.Duration, r *SentRenewal, a *Answer) (gained, lost []*Ownership) {
 	lost = h.Expire(now)
-	if r.Session != h.session || r.number <= h.answered || a.Matches && r.gained != h.gained {
+	if r.Session != h.session || r.number <= h.answered || (a.Matches && r.gained != h.gained) {
 		return nil, lost // in the last case, the leader has not confirmed the newest ownerships
 	}
 	end := r.SentAt + Lease

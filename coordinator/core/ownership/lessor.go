@@ -86,7 +86,8 @@ func (l *Lessor) Answer(now time.Duration, m *partition.Map, owners []state.Owne
 	}
 	a := Answer{NodeRenewed: l.renewNode(now, m, r), Matches: digest == r.Digest}
 	if !a.Matches {
-		a.Owned, a.FirstToken = owned, l.firstToken
+		a.Owned = owned
+		a.FirstToken = l.firstToken
 	}
 	return a
 }
@@ -96,13 +97,15 @@ func (l *Lessor) Answer(now time.Duration, m *partition.Map, owners []state.Owne
 func (l *Lessor) Expired(now time.Duration, owners []state.Owner) (state.EndOwners, bool) {
 	l.observeRevoked(now, owners)
 	command := state.EndOwners{Term: l.term}
-	sessions, tokens := map[uint64]struct{}{}, map[uint64]struct{}{}
+	sessions := map[uint64]struct{}{}
+	tokens := map[uint64]struct{}{}
 	for id := range owners {
 		o := &owners[id]
 		if o.Token == noOwner {
 			continue
 		}
-		sessions[o.Session.ID], tokens[o.Token] = struct{}{}, struct{}{}
+		sessions[o.Session.ID] = struct{}{}
+		tokens[o.Token] = struct{}{}
 		// The command may have failed, and the session may have asked for the partition again since.
 		if _, proposed := l.ended[o.Token]; proposed || now-l.lastListed(o) >= Expiry {
 			l.ended[o.Token] = struct{}{}

@@ -101,7 +101,8 @@ func TestLeaderWaitsLongerThanTheLease(t *testing.T) {
 	if o.IsValid(start+Lease) || p.expired() != 0 {
 		t.Error("the leader ends the ownership before its wait is over")
 	}
-	if p.now += tick; p.expired() != 1 {
+	p.now += tick
+	if p.expired() != 1 {
 		t.Error("the leader does not end the ownership")
 	}
 }
@@ -159,7 +160,8 @@ func TestRevokedOwnershipIsLost(t *testing.T) {
 	if p.expired() != 0 {
 		t.Error("the leader ends the ownership before its wait is over")
 	}
-	if p.now += tick; p.expired() != 1 {
+	p.now += tick
+	if p.expired() != 1 {
 		t.Error("the leader does not end the revoked ownership while the session goes on")
 	}
 }

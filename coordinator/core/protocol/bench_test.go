@@ -14,7 +14,8 @@ func benchmarkMap() *partition.Map {
 	m := &partition.Map{Version: 1, ClusterID: "c", Application: "holdfast", Settings: settings, Rebalance: partition.DefaultRebalance}
 	for i := range 10 {
 		n := node
-		n.ID, n.Store = partition.NodeID(fmt.Sprint("node-", i)), partition.StoreID(1<<60+i)
+		n.ID = partition.NodeID(fmt.Sprint("node-", i))
+		n.Store = partition.StoreID(1<<60 + i)
 		m.Nodes = append(m.Nodes, n)
 	}
 	for i := range partition.MaxPartitions {

@@ -40,9 +40,11 @@ var (
 func sampleMessages() []Message {
 	self := CoordinatorIdentity{ID: "c1", Store: 77}
 	incarnation := partition.Incarnation{Number: 3, ID: 5}
-	rebalance, moves := partition.DefaultRebalance, []partition.Move{{Partition: 3, From: "n1", To: "n2", Primary: "n3", Reason: "uneven", StartVersion: 9}}
+	rebalance := partition.DefaultRebalance
+	moves := []partition.Move{{Partition: 3, From: "n1", To: "n2", Primary: "n3", Reason: "uneven", StartVersion: 9}}
 	mapWithMoves := *sampleMap
-	mapWithMoves.Rebalance, mapWithMoves.Moves = rebalance, moves
+	mapWithMoves.Rebalance = rebalance
+	mapWithMoves.Moves = moves
 	return []Message{
 		Heartbeat{Report: Report{
 			MapVersion: 4, MapHistory: 5, MapPending: time.Hour, OldestFsync: time.Second, OldestUnsynced: time.Minute, Leaving: true,

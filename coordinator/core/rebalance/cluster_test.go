@@ -138,7 +138,8 @@ func (w *testCluster) actAsPrimaries(acts func() bool) {
 		change := partition.Change{Partition: c.ID, Epoch: c.Epoch, Primary: c.Primary, Replicas: c.Replicas, Proposer: c.Primary, Reason: "test"}
 		w.addLearner(m, c, &change)
 		if v, moving := m.Move(c.ID); moving && len(change.Replicas) == len(c.Replicas) {
-			successor, outgoing := partition.Successor(v, c), partition.OutgoingReplica(v, c)
+			successor := partition.Successor(v, c)
+			outgoing := partition.OutgoingReplica(v, c)
 			switch {
 			case successor != "":
 				change.Primary = successor
@@ -218,7 +219,8 @@ func (w *testCluster) checkLimits(before, after *partition.Map) {
 		w.t.Fatalf("got %d moves under way, want at most %d", n, limit)
 	}
 	for i := range after.Partitions {
-		was, is := &before.Partitions[i], &after.Partitions[i]
+		was := &before.Partitions[i]
+		is := &after.Partitions[i]
 		if len(is.Replicas) < len(was.Replicas) && len(is.Replicas) < min(after.Settings.ReplicationFactor, len(was.Replicas)-1) {
 			w.t.Fatalf("too few replicas: %+v became %+v", was, is)
 		}

@@ -23,7 +23,8 @@ func (r *Rebalancer) finishedMoves(now time.Duration, m *partition.Map, health N
 		end := state.MoveEnd{Partition: v.Partition, StartVersion: v.StartVersion, Reason: "done"}
 		switch {
 		case removesNeededReplica(c, v, health):
-			end.Cancel, end.Reason = true, fmt.Sprintf("the partition needs the replica on %s, because another one is corrupt", v.From)
+			end.Cancel = true
+			end.Reason = fmt.Sprintf("the partition needs the replica on %s, because another one is corrupt", v.From)
 			out = append(out, end)
 		case !isDone(c, v):
 			end.Cancel = true
@@ -67,7 +68,7 @@ func isDone(c *partition.Configuration, v *partition.Move) bool {
 	if v.Primary != "" {
 		return c.Primary == v.Primary
 	}
-	if v.To != "" && !c.InSync(v.To) || v.From != "" && c.Primary == v.From {
+	if (v.To != "" && !c.InSync(v.To)) || (v.From != "" && c.Primary == v.From) {
 		return false
 	}
 	if _, eligible := partition.FindReplica(c.Eligible, v.From); eligible {
@@ -80,10 +81,11 @@ func isDone(c *partition.Configuration, v *partition.Move) bool {
 // min-in-sync intact ones, and no replacement is being copied. It may be the only copy of some keys.
 func removesNeededReplica(c *partition.Configuration, v *partition.Move, health NodeHealth) bool {
 	_, eligible := partition.FindReplica(c.Eligible, v.From)
-	if !c.InSync(v.From) && !eligible || isCopying(c, v) || health[v.From].IsCorrupt(c.ID) {
+	if (!c.InSync(v.From) && !eligible) || isCopying(c, v) || health[v.From].IsCorrupt(c.ID) {
 		return false
 	}
-	intact, hasCorrupt := 0, false
+	intact := 0
+	hasCorrupt := false
 	for _, r := range c.Replicas {
 		if health[r.Node].IsCorrupt(c.ID) {
 			hasCorrupt = true
@@ -152,7 +154,7 @@ func ineligibleReason(m *partition.Map, id partition.NodeID) string {
 // countOtherReplicas is countActiveReplicas without the replica on a node.
 func countOtherReplicas(m *partition.Map, c *partition.Configuration, node partition.NodeID, health NodeHealth) int {
 	count := countActiveReplicas(m, c, health)
-	if c.InSync(node) || c.IsLearner(node) && !health[node].DiskFull {
+	if c.InSync(node) || (c.IsLearner(node) && !health[node].DiskFull) {
 		if ineligibleReason(m, node) == "" {
 			count--
 		}
@@ -281,7 +283,8 @@ func (s *stalls) observe(m *partition.Map, health NodeHealth) {
 		current := moveProgress{epoch: c.Epoch}
 		for _, l := range health[v.To].Learners {
 			if l.Partition == v.Partition {
-				current.entries, current.bytes = l.DurableSequence, l.CopiedBytes
+				current.entries = l.DurableSequence
+				current.bytes = l.CopiedBytes
 			}
 		}
 		id := moveID{v.Partition, v.StartVersion}
@@ -290,7 +293,8 @@ func (s *stalls) observe(m *partition.Map, health NodeHealth) {
 		switch {
 		case !known || current != previous:
 			current.since = s.watchedTime
-			s.lastReceived[v.To], s.lastSent[c.Primary] = s.watchedTime, s.watchedTime
+			s.lastReceived[v.To] = s.watchedTime
+			s.lastSent[c.Primary] = s.watchedTime
 		case v.To != "" && health[v.To].State != liveness.Live:
 			current.since += s.elapsed
 		}

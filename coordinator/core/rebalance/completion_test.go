@@ -187,11 +187,13 @@ func TestCorruptReplicaGetsNoPrimaryRole(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newTestCluster(t, 2, partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 2, ExpectNodes: 2})
-			primary, secondary := nodeID(1), nodeID(2)
+			primary := nodeID(1)
+			secondary := nodeID(2)
 			if w.m.Map().Partitions[0].Primary != primary {
 				primary, secondary = secondary, primary
 			}
-			if w.health[primary] = (liveness.Health{State: liveness.Live, DiskFull: isFull}); !isFull {
+			w.health[primary] = (liveness.Health{State: liveness.Live, DiskFull: isFull})
+			if !isFull {
 				w.apply(state.SetWeight{Node: secondary, Weight: 2})
 			}
 			wantMovesWith := func(when string, corrupt []liveness.CorruptReplica, want int) {
@@ -217,7 +219,8 @@ func TestCorruptReplicaGetsNoPrimaryRole(t *testing.T) {
 func TestWatchAvoidsNoNode(t *testing.T) {
 	t.Parallel()
 	w := newStuckCluster(t)
-	old, ends := w.m.Map(), state.EndMoves{}
+	old := w.m.Map()
+	ends := state.EndMoves{}
 	for _, v := range old.Moves {
 		ends.Moves = append(ends.Moves, state.MoveEnd{Partition: v.Partition, StartVersion: v.StartVersion, Cancel: true, Reason: "test"})
 	}

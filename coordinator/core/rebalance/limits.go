@@ -113,9 +113,12 @@ func newMoveThrottle() *moveThrottle { return &moveThrottle{debt: map[partition.
 // advance pays debts off for the time since the last call, at the present throttle.
 func (p *moveThrottle) advance(now time.Duration, r partition.RebalanceSettings) {
 	paid := (now - p.now).Seconds() * float64(r.Throttle)
-	p.now, p.rate, p.minDebt = now, r.Throttle, -moveCost*float64(r.MaxConcurrentMovesPerNode)
+	p.now = now
+	p.rate = r.Throttle
+	p.minDebt = -moveCost * float64(r.MaxConcurrentMovesPerNode)
 	for id, owed := range p.debt {
-		if p.debt[id] = owed - paid; owed-paid <= p.minDebt || r.Throttle == 0 {
+		p.debt[id] = owed - paid
+		if owed-paid <= p.minDebt || r.Throttle == 0 {
 			delete(p.debt, id)
 		}
 	}
@@ -143,7 +146,8 @@ type room struct {
 // roomOf returns the room that the nodes have reported.
 func (r *Rebalancer) roomOf(m *partition.Map, health NodeHealth) room {
 	if r.countedMap != m {
-		r.countedMap, r.replicaCounts = m, map[partition.NodeID]int64{}
+		r.countedMap = m
+		r.replicaCounts = map[partition.NodeID]int64{}
 		for i := range m.Partitions {
 			for _, c := range m.Partitions[i].Replicas {
 				r.replicaCounts[c.Node]++
@@ -154,7 +158,8 @@ func (r *Rebalancer) roomOf(m *partition.Map, health NodeHealth) room {
 	var stored, replicas int64
 	for id, h := range health {
 		if count := r.replicaCounts[id]; count > 0 && h.StoredBytes > 0 {
-			stored, replicas = stored+int64(h.StoredBytes), replicas+count
+			stored = stored + int64(h.StoredBytes)
+			replicas = replicas + count
 		}
 		if h.HeadroomBytes > 0 {
 			free.left[id] = int64(h.FreeBytes) - int64(h.HeadroomBytes)
@@ -199,9 +204,11 @@ func (s *cooldown) observe(now time.Duration, m *partition.Map) {
 	for i := range m.Partitions {
 		switch epoch := m.Partitions[i].Epoch; {
 		case i == len(s.epochs):
-			s.epochs, s.changedAt = append(s.epochs, epoch), append(s.changedAt, now-time.Hour)
+			s.epochs = append(s.epochs, epoch)
+			s.changedAt = append(s.changedAt, now-time.Hour)
 		case s.epochs[i] != epoch:
-			s.epochs[i], s.changedAt[i] = epoch, now
+			s.epochs[i] = epoch
+			s.changedAt[i] = now
 		}
 	}
 }

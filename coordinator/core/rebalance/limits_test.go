@@ -61,8 +61,10 @@ func TestMovesAreThrottled(t *testing.T) {
 func TestNewThrottleAppliesAtOnce(t *testing.T) {
 	t.Parallel()
 	p := newMoveThrottle()
-	slow, fast := partition.DefaultRebalance, partition.DefaultRebalance
-	slow.Throttle, fast.Throttle = 64<<10, moveCost
+	slow := partition.DefaultRebalance
+	fast := partition.DefaultRebalance
+	slow.Throttle = 64 << 10
+	fast.Throttle = moveCost
 	p.advance(time.Second, slow)
 	for range slow.MaxConcurrentMovesPerNode {
 		p.charge("n1", 1)
@@ -82,7 +84,8 @@ func TestNewThrottleAppliesAtOnce(t *testing.T) {
 	p.charge("n1", 1)
 	p.charge("n1", 1)
 	fast.Throttle = 0
-	if p.advance(12*time.Second, fast); !p.allows("n1") {
+	p.advance(12*time.Second, fast)
+	if !p.allows("n1") {
 		t.Error("no move is allowed without a throttle")
 	}
 }
@@ -102,8 +105,11 @@ func TestRepairLeavesHeadroom(t *testing.T) {
 				stored += replica
 			}
 		}
-		h.StoredBytes, h.FreeBytes, h.HeadroomBytes = stored, disk-stored, headroom
-		if w.health[id] = h; h.FreeBytes < headroom {
+		h.StoredBytes = stored
+		h.FreeBytes = disk - stored
+		h.HeadroomBytes = headroom
+		w.health[id] = h
+		if h.FreeBytes < headroom {
 			t.Fatalf("%s has %d bytes free, want %d", id, h.FreeBytes, headroom)
 		}
 		w.tick()
@@ -158,7 +164,9 @@ func TestNodeWithoutRoomTakesPrimaries(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t, 3, threeReplicas(8))
 	for id, h := range w.health {
-		h.FreeBytes, h.HeadroomBytes, h.DiskFull = 100, 500, id == nodeID(1)
+		h.FreeBytes = 100
+		h.HeadroomBytes = 500
+		h.DiskFull = id == nodeID(1)
 		w.health[id] = h
 	}
 	w.run(time.Minute)

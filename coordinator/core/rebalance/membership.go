@@ -64,11 +64,14 @@ func isLargeLoss(m *partition.Map, health NodeHealth, zone string) bool {
 		if health[n.ID].State == liveness.Suspected {
 			isAway = 1
 		}
-		if all, away = all+1, away+isAway; n.Zone == zone {
-			inZone, awayInZone = inZone+1, awayInZone+isAway
+		all = all + 1
+		away = away + isAway
+		if n.Zone == zone {
+			inZone = inZone + 1
+			awayInZone = awayInZone + isAway
 		}
 	}
-	return !m.Settings.Ephemeral && (away > 1 && 5*away > all || zone != "" && inZone > 1 && awayInZone == inZone)
+	return !m.Settings.Ephemeral && ((away > 1 && 5*away > all) || (zone != "" && inZone > 1 && awayInZone == inZone))
 }
 
 // setMembership returns the command that changes the membership of this incarnation of a node.

@@ -59,7 +59,8 @@ func TestMinInSyncChangesInBatches(t *testing.T) {
 	w.apply(state.SetRebalance{Change: partition.RebalanceChange{Paused: new(true)}})
 	w.changeSettings(partition.SettingsChange{MinInSync: new(3)})
 	for _, want := range []int{1048, 48, 0} {
-		if w.tick(); w.progress().OtherMinInSync != want {
+		w.tick()
+		if w.progress().OtherMinInSync != want {
 			t.Fatalf("got %+v, want %d partitions with another min-in-sync", w.progress(), want)
 		}
 	}

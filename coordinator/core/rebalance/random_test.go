@@ -48,7 +48,8 @@ func (w *testCluster) randomEvent(t *rapid.T, nodes *int) {
 	kind := rapid.IntRange(0, 13).Draw(t, "event")
 	m := w.m.Map()
 	n := m.Nodes[rapid.IntRange(0, len(m.Nodes)-1).Draw(t, "node")]
-	otherLive, otherActive := 0, 0
+	otherLive := 0
+	otherActive := 0
 	for _, o := range m.Nodes {
 		if w.health[o.ID].State == liveness.Live && o.ID != n.ID {
 			otherLive++

@@ -151,7 +151,9 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 
 // planOptions returns which nodes a plan may use. The result is immutable.
 func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health NodeHealth, room room) partition.PlanOptions {
-	live, hasNoRoom, avoided := map[partition.NodeID]bool{}, map[partition.NodeID]bool{}, map[partition.NodeID]bool{}
+	live := map[partition.NodeID]bool{}
+	hasNoRoom := map[partition.NodeID]bool{}
+	avoided := map[partition.NodeID]bool{}
 	for id, h := range health {
 		live[id] = h.State == liveness.Live && now >= r.avoided.afterFailure[id]
 		hasNoRoom[id] = !room.fits(id)

@@ -63,7 +63,8 @@ func (w *testCluster) runRound(moveTime time.Duration) []partition.Move {
 	w.now += moveTime
 	w.changeAll(func(c *partition.Configuration, next *partition.Change) bool {
 		v, moving := m.Move(c.ID)
-		if next.Proposer = c.Primary; moving && v.Primary != "" {
+		next.Proposer = c.Primary
+		if moving && v.Primary != "" {
 			next.Primary = v.Primary
 		} else if moving {
 			w.addLearner(m, c, next)
@@ -90,7 +91,8 @@ func TestRepairOfLargeClusterIsLimitedByNodes(t *testing.T) {
 		for round := 1; missing > 0; round++ {
 			moves := w.runRound(10 * time.Second)
 			t.Logf("%d nodes lost, round %d: %d of %d copies", test.lost, round, len(moves), missing)
-			if missing -= len(moves); missing > 0 && round == test.rounds {
+			missing -= len(moves)
+			if missing > 0 && round == test.rounds {
 				t.Fatalf("%d nodes lost: %d replicas are missing after %d rounds of copies", test.lost, missing, round)
 			}
 		}

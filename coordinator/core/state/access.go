@@ -43,7 +43,8 @@ func (t *txn) changeAccess(c ChangeAccess) error {
 
 // setAccess signs a table, if there is a key.
 func (m *bookkeeping) setAccess(t *access.Table) {
-	if m.Access = t; m.SigningKey != (access.SigningKey{}) {
+	m.Access = t
+	if m.SigningKey != (access.SigningKey{}) {
 		m.Access = t.Signed(m.SigningKey)
 	}
 }
@@ -77,7 +78,7 @@ func (m *bookkeeping) checkAdoptAccess(t *access.Table) error {
 func (m *Machine) HasLostAccess() bool { return m.bookkeeping.hasLostAccess() }
 
 func (m *bookkeeping) hasLostAccess() bool {
-	isRestored := m.Frozen.Since == m.LastRestore.Index || m.Recreated && m.RecoveredVersion == 0
+	isRestored := m.Frozen.Since == m.LastRestore.Index || (m.Recreated && m.RecoveredVersion == 0)
 	return m.Frozen.IsFrozen() && isRestored && m.SigningKey == (access.SigningKey{})
 }
 

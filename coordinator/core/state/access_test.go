@@ -29,7 +29,8 @@ func TestAccessTableHasItsOwnVersion(t *testing.T) {
 		t.Errorf("before the cluster exists: got %+v, want none", got)
 	}
 	c := threeReplicas(t, 3)
-	first, before := c.m.Access(), c.m.Map()
+	first := c.m.Access()
+	before := c.m.Map()
 	if first.Version != 1 {
 		t.Errorf("got version %d, want 1", first.Version)
 	}

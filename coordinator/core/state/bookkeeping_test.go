@@ -204,7 +204,8 @@ func TestForeignConfigurationFreezesMap(t *testing.T) {
 		c.mustApply(c.nextIncarnation(3))
 		c.apply(ReportForeignMap{Stamp: old.Stamp()})
 		r := reportOf(old, 1, true)
-		r.Node.IncarnationNumber, r.AcceptedIncarnation = 1+c.m.Map().Nodes[0].IncarnationNumber, c.m.Map().Nodes[0].Incarnation()
+		r.Node.IncarnationNumber = 1 + c.m.Map().Nodes[0].IncarnationNumber
+		r.AcceptedIncarnation = c.m.Map().Nodes[0].Incarnation()
 		c.apply(r)
 		if b := c.m.FrozenMap(); b.Since != 0 {
 			t.Fatalf("got %+v, want a map that is not frozen", b)

@@ -80,11 +80,14 @@ func TestInvalidChangeIsRefused(t *testing.T) {
 		{"the same replica twice", func(ch *partition.Change) { ch.Replicas = replicas(1, 1) }, ErrInvalid},
 		{"no primary", func(ch *partition.Change) { ch.Primary = "" }, ErrNotInSync},
 		{"a learner as primary", func(ch *partition.Change) {
-			ch.Primary, ch.Replicas, ch.Promoted = "n3", replicas(1, 2, 3), []partition.Promoted{{Node: "n3", Incarnation: firstIncarnation(3)}}
+			ch.Primary = "n3"
+			ch.Replicas = replicas(1, 2, 3)
+			ch.Promoted = []partition.Promoted{{Node: "n3", Incarnation: firstIncarnation(3)}}
 		}, ErrNotInSync},
 		{"a learner without its incarnation", func(ch *partition.Change) { ch.Replicas = replicas(1, 2, 3) }, ErrNotLearner},
 		{"another incarnation of a learner", func(ch *partition.Change) {
-			ch.Replicas, ch.Promoted = replicas(1, 2, 3), []partition.Promoted{{Node: "n3", Incarnation: newIncarnation(1, 77)}}
+			ch.Replicas = replicas(1, 2, 3)
+			ch.Promoted = []partition.Promoted{{Node: "n3", Incarnation: newIncarnation(1, 77)}}
 		}, ErrNotLearner},
 		{"a primary that is not in the new set", func(ch *partition.Change) { ch.Replicas = replicas(2) }, ErrNotInSync},
 		{"a node without a replica", func(ch *partition.Change) { ch.Replicas = replicas(1, 2, 4) }, ErrNotLearner},
@@ -92,9 +95,18 @@ func TestInvalidChangeIsRefused(t *testing.T) {
 		{"another store of an in-sync replica", func(ch *partition.Change) { ch.Replicas[1].Store++ }, ErrUnknownStore},
 		{"another store of a learner", func(ch *partition.Change) { ch.Replicas = replicas(1, 2, 3); ch.Replicas[2].Store++ }, ErrUnknownStore},
 		{"proposed by a node without a replica", func(ch *partition.Change) { ch.Proposer = "n4" }, ErrProposerNotAllowed},
-		{"a learner that a secondary proposes", func(ch *partition.Change) { ch.Proposer, ch.Replicas = "n2", replicas(1, 2, 3) }, ErrProposerNotAllowed},
-		{"a learner that proposes itself", func(ch *partition.Change) { ch.Proposer, ch.Replicas = "n3", replicas(1, 2, 3) }, ErrProposerNotAllowed},
-		{"a learner that the coordinators propose", func(ch *partition.Change) { ch.Proposer, ch.Replicas = "", replicas(1, 2, 3) }, ErrProposerNotAllowed},
+		{"a learner that a secondary proposes", func(ch *partition.Change) {
+			ch.Proposer = "n2"
+			ch.Replicas = replicas(1, 2, 3)
+		}, ErrProposerNotAllowed},
+		{"a learner that proposes itself", func(ch *partition.Change) {
+			ch.Proposer = "n3"
+			ch.Replicas = replicas(1, 2, 3)
+		}, ErrProposerNotAllowed},
+		{"a learner that the coordinators propose", func(ch *partition.Change) {
+			ch.Proposer = ""
+			ch.Replicas = replicas(1, 2, 3)
+		}, ErrProposerNotAllowed},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -110,7 +122,8 @@ func TestInvalidChangeIsRefused(t *testing.T) {
 func TestCommandRaisesEpochOnce(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
-	first, second := c.changePartition("n1", 1, 2).Changes[0], c.changePartition("n1", 1, 3).Changes[0]
+	first := c.changePartition("n1", 1, 2).Changes[0]
+	second := c.changePartition("n1", 1, 3).Changes[0]
 	next := second
 	next.Epoch++
 	r := c.apply(ChangePartitions{[]partition.Change{first, second, next}})

@@ -18,8 +18,11 @@ import (
 func sampleCommands() []Command {
 	change := partition.Change{Partition: 3, Epoch: 1 << 40, Primary: "n1", Replicas: replicas(1, 2), Promoted: []partition.Promoted{{Node: "n2", Incarnation: partition.Incarnation{Number: 3, ID: 1 << 60}}}, Proposer: "n2", Reason: "slow"}
 	full := node(1)
-	full.Zone, full.Weight, full.Services = "z", 4, map[string]string{"kv": ":1", "admin": ":2"}
-	full.Metadata, full.MetadataRevision = map[string]string{"version": "1.2", "canary": ""}, 3
+	full.Zone = "z"
+	full.Weight = 4
+	full.Services = map[string]string{"kv": ":1", "admin": ":2"}
+	full.Metadata = map[string]string{"version": "1.2", "canary": ""}
+	full.MetadataRevision = 3
 	return []Command{
 		CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{Partitions: 256, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 5}},
 		RegisterNode{Node: full, Replicas: []partition.StoredReplica{{Partition: 1, Epoch: 2, Lineage: 3}, {Partition: 2, Epoch: 5, Lineage: 4, Configuration: &partition.Configuration{
@@ -113,7 +116,8 @@ func TestSamplesHaveEveryKindOfCommand(t *testing.T) {
 // The order and the types of the fields are the format of Raft's log and snapshots.
 func TestFormatIsUnchanged(t *testing.T) {
 	t.Parallel()
-	entries, snapshots := packtest.Format{}, packtest.Format{}
+	entries := packtest.Format{}
+	snapshots := packtest.Format{}
 	packtest.AddKinds(entries, commands)
 	packtest.AddKinds(entries, pack.AccessChanges)
 	entries.Compare(t, "testdata/entries.txt")
@@ -148,7 +152,8 @@ func TestEveryFieldOfSnapshotSurvives(t *testing.T) {
 	m.current.Store(want.Map)
 	var got snapshot
 	d := pack.NewDecoder(m.Snapshot()) // Restore would refuse the invalid map
-	if d.Read(&got); d.Finish() != nil || !reflect.DeepEqual(got, want) {
+	d.Read(&got)
+	if d.Finish() != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\n%+v, %v, want %+v\n%+v", got.Map, got.Bookkeeping, d.Finish(), want.Map, want.Bookkeeping)
 	}
 }

@@ -258,7 +258,7 @@ type RaftPosition struct {
 // voted in the backups' terms, and a new leader needs the vote of one of them. So the term
 // decides, and indices are compared only within a term.
 func (p RaftPosition) IsAfter(q RaftPosition) bool {
-	return p.Term > q.Term || p.Term == q.Term && p.Index > q.Index
+	return p.Term > q.Term || (p.Term == q.Term && p.Index > q.Index)
 }
 
 // RecoverMap ends the time in which the map is frozen. Each partition continues from the

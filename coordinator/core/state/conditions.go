@@ -122,7 +122,8 @@ func (l *eventLog) record(m *partition.Map, c RecordEvents) {
 		l.Term = e.Term
 		event := Event{Kind: "coordinator", Subject: e.Leader, Text: fmt.Sprintf("Elected leader in term %d", e.Term), Took: e.Leaderless}
 		if e.IsOutage {
-			event.Level, event.Code = levelWarning, "no-leader"
+			event.Level = levelWarning
+			event.Code = "no-leader"
 			event.Text += ". Before, the coordinators had no leader, so no failover was possible"
 		}
 		l.add(event)
@@ -131,7 +132,7 @@ func (l *eventLog) record(m *partition.Map, c RecordEvents) {
 		l.end(m, e)
 	}
 	for _, b := range c.Begun {
-		if n, known := m.Node(partition.NodeID(b.Subject)); known && n.IncarnationNumber == b.IncarnationNumber || !known && b.IncarnationNumber == 0 {
+		if n, known := m.Node(partition.NodeID(b.Subject)); (known && n.IncarnationNumber == b.IncarnationNumber) || (!known && b.IncarnationNumber == 0) {
 			l.begin(m, b)
 		}
 	}
@@ -146,8 +147,10 @@ func (l *eventLog) findCondition(kind ConditionKind, subject string) (int, bool)
 // begin remembers a condition, with an event if the condition has a text. A condition that goes on has
 // another event only if it has spread to more partitions.
 func (l *eventLog) begin(m *partition.Map, c Condition) {
-	c.Subject, c.Text = printable(c.Subject, partition.MaxNameSize), printable(c.Text, maxEventText)
-	c.Partitions, c.Since = firstOf(c.Partitions, maxEventPartitions), l.Now
+	c.Subject = printable(c.Subject, partition.MaxNameSize)
+	c.Text = printable(c.Text, maxEventText)
+	c.Partitions = firstOf(c.Partitions, maxEventPartitions)
+	c.Since = l.Now
 	d, isKind := conditionEvents[c.Kind]
 	i, goesOn := l.findCondition(c.Kind, c.Subject)
 	switch {
@@ -203,7 +206,7 @@ func (l *eventLog) endSettled(m *partition.Map) {
 	for _, c := range open {
 		n, known := m.Node(partition.NodeID(c.Subject))
 		switch {
-		case known && (c.Kind == outOfSync && isBehind[n.ID] || c.Kind == draining && hasReplicas[n.ID]):
+		case known && ((c.Kind == outOfSync && isBehind[n.ID]) || (c.Kind == draining && hasReplicas[n.ID])):
 		case !known, c.Kind == outOfSync && n.Membership != partition.Active: // its learners may have moved away
 			l.forget(c.Kind, c.Subject)
 		default:
@@ -216,7 +219,8 @@ func (l *eventLog) endSettled(m *partition.Map) {
 // replicaHolders returns the nodes with a learner that no move has brought. With all, it also returns those with
 // any replica, which takes much longer.
 func replicaHolders(m *partition.Map, all bool) (isBehind, hasReplicas map[partition.NodeID]bool) {
-	isBehind, hasReplicas = map[partition.NodeID]bool{}, map[partition.NodeID]bool{}
+	isBehind = map[partition.NodeID]bool{}
+	hasReplicas = map[partition.NodeID]bool{}
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		for _, r := range c.Learners {

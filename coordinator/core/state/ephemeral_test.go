@@ -35,7 +35,8 @@ func TestNextIncarnationWaitsForLease(t *testing.T) {
 	t.Parallel()
 	c := ephemeralCluster(t)
 	next := RegisterNode{Node: node(1), StartsEmpty: true, Stateless: true}
-	next.Node.Store, next.Node.IncarnationID = 999, 999
+	next.Node.Store = 999
+	next.Node.IncarnationID = 999
 	c.mustRefuse(next, ErrPreviousMayRun)
 	c.mustApply(expire(1))
 	c.mustApply(next)
@@ -88,7 +89,10 @@ func TestLostPartitionStartsEmpty(t *testing.T) {
 		t.Log(name)
 		c.mustRefuse(place(change), ErrInvalid)
 	}
-	c.mustRefuse(place(func(p *partition.Configuration) { p.Primary, p.Replicas = "n3", replicas(3) }), ErrUnknownStore)
+	c.mustRefuse(place(func(p *partition.Configuration) {
+		p.Primary = "n3"
+		p.Replicas = replicas(3)
+	}), ErrUnknownStore)
 	c.mustApply(place(asItIs))
 	c.wantPartition("3 n2 [n2] [] [] []")
 }

@@ -91,7 +91,9 @@ func (l *eventLog) add(e Event) {
 		e.Level = levelInfo
 	}
 	e.ID = max(l.lastID()+1, uint64(max(0, l.Now)))
-	e.Subject, e.Text, e.Took = printable(e.Subject, partition.MaxNameSize), printable(e.Text, maxEventText), max(0, e.Took)
+	e.Subject = printable(e.Subject, partition.MaxNameSize)
+	e.Text = printable(e.Text, maxEventText)
+	e.Took = max(0, e.Took)
 	e.Nodes = slices.DeleteFunc(firstOf(e.Nodes, maxEventNodes), func(n partition.NodeID) bool { return !n.IsValid() })
 	e.Partitions = firstOf(e.Partitions, maxEventPartitions)
 	for len(l.Events) >= MaxEvents {
@@ -103,10 +105,13 @@ func (l *eventLog) add(e Event) {
 // dropOne drops an event of the older half: the oldest one of the kind that is most frequent there. So a long
 // rebalancing or a flapping node replaces its own events before rare ones.
 func (l *eventLog) dropOne() {
-	older, counts, most := l.Events[:len(l.Events)/2], map[string]int{}, ""
+	older := l.Events[:len(l.Events)/2]
+	counts := map[string]int{}
+	most := ""
 	for i := range older {
 		kind := older[i].Kind
-		if counts[kind]++; counts[kind] > counts[most] {
+		counts[kind]++
+		if counts[kind] > counts[most] {
 			most = kind
 		}
 	}
@@ -126,11 +131,15 @@ func (l *eventLog) gather(what string, node partition.NodeID, id partition.ID, t
 			l.endBatches()
 		}
 		e, many := begin()
-		e.Time, e.Subject, e.Text = l.Now, string(node), printable(e.Text, maxEventText)
-		i, l.Batches = len(l.Batches), append(l.Batches, eventBatch{What: what, Event: e, Many: printable(many, maxEventText)})
+		e.Time = l.Now
+		e.Subject = string(node)
+		e.Text = printable(e.Text, maxEventText)
+		i = len(l.Batches)
+		l.Batches = append(l.Batches, eventBatch{What: what, Event: e, Many: printable(many, maxEventText)})
 	}
 	b := &l.Batches[i]
-	b.Count, b.Event.Took = b.Count+1, max(b.Event.Took, took)
+	b.Count = b.Count + 1
+	b.Event.Took = max(b.Event.Took, took)
 	if len(b.Event.Partitions) < maxEventPartitions {
 		b.Event.Partitions = append(b.Event.Partitions, id)
 	}

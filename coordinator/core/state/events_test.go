@@ -50,7 +50,8 @@ func (s *story) tell(c Command, want ...string) {
 		if e.Code != "" {
 			line += " [" + e.Code + "]"
 		}
-		got, s.last = append(got, line), e.ID
+		got = append(got, line)
+		s.last = e.ID
 	}
 	if !reflect.DeepEqual(got, want) {
 		s.t.Errorf("%T: got\n%s\nwant\n%s", c, strings.Join(got, "\n"), strings.Join(want, "\n"))
@@ -167,7 +168,8 @@ func TestEventsOfOperators(t *testing.T) {
 func TestEventsAreLimited(t *testing.T) {
 	t.Parallel()
 	s := newStory(t, 1)
-	before, rare := s.m.Map(), len(s.m.Events())
+	before := s.m.Map()
+	rare := len(s.m.Events())
 	flap := RecordEvents{
 		Ended: []ConditionEnd{{Kind: KeyHot, Subject: "n1"}},
 		Begun: []Condition{{Kind: KeyHot, Subject: "n1", IncarnationNumber: 1, Text: strings.Repeat("\x1b[2J", 1000), Partitions: make([]partition.ID, 1000)}},
@@ -201,7 +203,8 @@ func TestEventsAreLimited(t *testing.T) {
 func TestEventIDsRiseOverRestore(t *testing.T) {
 	t.Parallel()
 	s := newStory(t, 1)
-	backup, index := s.m.Snapshot(), s.index
+	backup := s.m.Snapshot()
+	index := s.index
 	for i := range uint32(5) {
 		s.tell(SetWeight{Node: "n1", Weight: i + 2}, fmt.Sprintf("setting info n1: Weight changed from %d to %d", i+1, i+2))
 	}
@@ -229,12 +232,15 @@ func TestHashLeavesOutOnlyWording(t *testing.T) {
 		"no refusal":        {func(b *bookkeeping) { b.Operations[0].Refused = "" }, true},
 	} {
 		m := newStory(t, 1).m
-		m.bookkeeping.Operations, m.bookkeeping.Events.Batches = []OperationRecord{{Refused: "no"}}, []eventBatch{{What: "what"}}
-		snapshot, before := m.Snapshot(), m.Hash()
+		m.bookkeeping.Operations = []OperationRecord{{Refused: "no"}}
+		m.bookkeeping.Events.Batches = []eventBatch{{What: "what"}}
+		snapshot := m.Snapshot()
+		before := m.Hash()
 		if !bytes.Equal(m.Snapshot(), snapshot) {
 			t.Error("Hash has changed the state")
 		}
-		if test.change(&m.bookkeeping); (m.Hash() != before) != test.differs {
+		test.change(&m.bookkeeping)
+		if (m.Hash() != before) != test.differs {
 			t.Errorf("%s: the hash differs: got %t, want %t", name, !test.differs, test.differs)
 		}
 	}

@@ -75,7 +75,8 @@ func (t *txn) reportForeignMap(stamp partition.Stamp) {
 	b := &t.bookkeeping.Frozen
 	t.freeze()
 	if stamp.Version > b.HighestVersion {
-		b.HighestVersion, b.ReportsRevision = stamp.Version, t.index
+		b.HighestVersion = stamp.Version
+		b.ReportsRevision = t.index
 	}
 }
 
@@ -183,7 +184,8 @@ func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) err
 		return err
 	}
 	if approved {
-		r.AddressChanged, r.Approved = true, true
+		r.AddressChanged = true
+		r.Approved = true
 	} else {
 		t.detectAddressChange(&r, c)
 	}
@@ -202,7 +204,8 @@ func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) err
 
 // checkNextReport decides whether a report may replace an earlier one of the same node.
 func checkNextReport(previous, n *partition.Node, c *RegisterNode) error {
-	sameStore, sameAddress := previous.Store == n.Store, n.SameAddress(previous)
+	sameStore := previous.Store == n.Store
+	sameAddress := n.SameAddress(previous)
 	switch {
 	case sameStore && n.IncarnationNumber < previous.IncarnationNumber:
 		return fmt.Errorf("%w: %v, this one is %v", ErrOldIncarnation, previous.Incarnation(), n.Incarnation())
@@ -229,13 +232,15 @@ func (t *txn) latestNode(id partition.NodeID) (*partition.Node, bool) {
 func (t *txn) detectAddressChange(r *RecoveryReport, c *RegisterNode) {
 	n := &r.Node
 	if previous, reported := t.bookkeeping.Frozen.report(n.ID); reported && previous.Node.Store == n.Store {
-		r.AddressChanged, r.Approved = previous.AddressChanged, previous.Approved
+		r.AddressChanged = previous.AddressChanged
+		r.Approved = previous.Approved
 	}
 	previous, known := t.latestNode(n.ID)
-	if !known || previous.Store != n.Store || previous.Incarnation() == n.Incarnation() || n.SameAddress(previous) && c.SilentIncarnation != previous.Incarnation() {
+	if !known || previous.Store != n.Store || previous.Incarnation() == n.Incarnation() || (n.SameAddress(previous) && c.SilentIncarnation != previous.Incarnation()) {
 		return
 	}
-	r.AddressChanged, r.Approved = true, false
+	r.AddressChanged = true
+	r.Approved = false
 	t.addUnsettled(c, false, true)
 	r.Approved = t.isApproved(c)
 }
@@ -272,7 +277,7 @@ func (b *FrozenMap) report(id partition.NodeID) (*RecoveryReport, bool) {
 func (b *FrozenMap) WithReported(m *partition.Map, registering *partition.Node) *partition.Map {
 	r, reported := b.report(registering.ID)
 	known, ok := m.Node(registering.ID)
-	if !reported || ok && known.Store == registering.Store && known.Incarnation() == registering.Incarnation() {
+	if !reported || (ok && known.Store == registering.Store && known.Incarnation() == registering.Incarnation()) {
 		return m
 	}
 	t := &txn{old: m}

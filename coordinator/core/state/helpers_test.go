@@ -171,7 +171,8 @@ func (c *cluster) removeNode(id partition.NodeID) RemoveNode {
 func (c *cluster) removeLostNode(id partition.NodeID, live ...partition.NodeID) RemoveNode {
 	c.t.Helper()
 	r := c.removeNode(id)
-	r.DiskLost, r.LiveNodes = true, live
+	r.DiskLost = true
+	r.LiveNodes = live
 	return r
 }
 

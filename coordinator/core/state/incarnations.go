@@ -151,7 +151,7 @@ func (t *txn) addUnsettled(c *RegisterNode, conflicting, addressChanged bool) (h
 	if known, ok := t.bookkeeping.unsettledIncarnation(unsettled.Node, unsettled.Store); ok {
 		unsettled.HighestIncarnation = max(unsettled.HighestIncarnation, known.HighestIncarnation)
 		// A repeated registration comes from the same address.
-		unsettled.AddressChanged = addressChanged || !conflicting && known.AddressChanged && known.continues(c)
+		unsettled.AddressChanged = addressChanged || (!conflicting && known.AddressChanged && known.continues(c))
 		unsettled.Approved = known.Approved && known.continues(c) && known.Conflicting == conflicting && known.AddressChanged == unsettled.AddressChanged
 		if unsettled.Approved { // a registration that comes too early must not raise the number
 			unsettled.HighestIncarnation = known.HighestIncarnation
@@ -207,7 +207,9 @@ func (t *txn) adoptDirectory(unsettled *UnsettledIncarnation) {
 	if exists {
 		n = *known
 	}
-	n.Store, n.IncarnationNumber, n.IncarnationID = unsettled.Store, unsettled.AcceptedIncarnation.Number, unsettled.AcceptedIncarnation.ID
+	n.Store = unsettled.Store
+	n.IncarnationNumber = unsettled.AcceptedIncarnation.Number
+	n.IncarnationID = unsettled.AcceptedIncarnation.ID
 	b := &nodeUpdate{txn: t, node: n}
 	if exists && known.Store != unsettled.Store {
 		t.bookkeeping.retireStore(known)

@@ -12,7 +12,8 @@ import (
 // directory knows to be accepted; later are those after it.
 func (c *cluster) registration(i int, number uint64, id partition.IncarnationID, accepted partition.Incarnation, later ...partition.Incarnation) RegisterNode {
 	n := node(i)
-	n.IncarnationNumber, n.IncarnationID = number, id
+	n.IncarnationNumber = number
+	n.IncarnationID = id
 	r := RegisterNode{Node: n, AcceptedIncarnation: accepted, LaterIncarnations: later}
 	if cur, placed := c.m.Map().Partition(0); placed {
 		r.Replicas = []partition.StoredReplica{{Partition: 0, Epoch: cur.Epoch, Lineage: cur.Lineage}}
@@ -248,7 +249,8 @@ func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 			first := c.nextIncarnation(1)
 			first.Node.IncarnationID += 500
 			r := c.nextIncarnation(1)
-			r.Node.PeerAddr, r.SilentIncarnation = "other:7071", r.AcceptedIncarnation
+			r.Node.PeerAddr = "other:7071"
+			r.SilentIncarnation = r.AcceptedIncarnation
 			c.mustRefuse(r, ErrOnlyReplica)
 			if u := c.m.UnsettledIncarnations(); len(u) != 1 || !u[0].AddressChanged || u[0].PeerAddr != "other:7071" {
 				t.Fatalf("got unsettled %+v, want one with a changed address", u)
@@ -256,13 +258,16 @@ func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 			c.wantPartition(test.was)
 			c.mustApply(AcceptIncarnation{Node: "n1", Store: r.Node.Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation})
 			another := r // another copy of the directory
-			another.Node.IncarnationID, another.Node.PeerAddr = 4711, "third:7071"
+			another.Node.IncarnationID = 4711
+			another.Node.PeerAddr = "third:7071"
 			c.mustRefuse(another, ErrOnlyReplica)
 			c.mustRefuse(AcceptIncarnation{Node: "n1", Store: r.Node.Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation}, ErrStale)
 			c.mustRefuse(r, ErrOnlyReplica) // it must be approved again, as the last one that tried to register
 			c.mustApply(AcceptIncarnation{Node: "n1", Store: r.Node.Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation})
 			later := r
-			later.Node.IncarnationNumber, later.Node.IncarnationID, later.LaterIncarnations = 3, 4712, []partition.Incarnation{r.Node.Incarnation()}
+			later.Node.IncarnationNumber = 3
+			later.Node.IncarnationID = 4712
+			later.LaterIncarnations = []partition.Incarnation{r.Node.Incarnation()}
 			c.mustApply(later)
 			c.wantPartition(test.then)
 			if u := c.m.UnsettledIncarnations(); len(u) != 0 {
@@ -277,7 +282,8 @@ func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 		c.mustApply(emptyStore(c, 2))
 		c.mustApply(emptyStore(c, 3))
 		r := c.nextIncarnation(1)
-		r.Node.PeerAddr, r.SilentIncarnation = "other:7071", r.AcceptedIncarnation
+		r.Node.PeerAddr = "other:7071"
+		r.SilentIncarnation = r.AcceptedIncarnation
 		c.mustRefuse(r, ErrOnlyReplica)
 		c.mustApply(c.nextIncarnation(1))
 		c.wantPartition("4 n1 [n1] [n2 n3] [] []")

@@ -27,7 +27,9 @@ func TestLastReplicaIsRemoved(t *testing.T) {
 		c.mustApply(PlacePartitions{Configurations: []partition.Configuration{{Epoch: 1, Lineage: 7, MinInSync: 1, Primary: "n1", Replicas: replicas(1)}}})
 		c.mustApply(c.removeLostNode("n1"))
 		replacement := RegisterNode{Node: node(1)} // the runbook says so
-		replacement.Node.Store, replacement.Node.IncarnationID, replacement.Node.PeerAddr = 999, 999, "host9:7071"
+		replacement.Node.Store = 999
+		replacement.Node.IncarnationID = 999
+		replacement.Node.PeerAddr = "host9:7071"
 		c.mustApply(replacement)
 		c.mustApply(c.unsafeRecoverPartition("n1", 8))
 		c.wantPartition("4 n1 [n1] [] [] []")

@@ -64,7 +64,8 @@ func (u Upgrade) processes(m *partition.Map) []ProcessLevel {
 
 // Behind returns the highest level that any process knows, and the processes that do not know it.
 func (u Upgrade) Behind(m *partition.Map) (highest partition.Level, names []string) {
-	highest, all := m.Level, u.processes(m)
+	highest = m.Level
+	all := u.processes(m)
 	for _, p := range all {
 		highest = max(highest, p.Highest)
 	}
@@ -111,7 +112,8 @@ func (u *Upgrade) update(m *partition.Map, now access.Time) {
 		common = min(common, p.Highest)
 	}
 	if common != u.Common {
-		u.Common, u.Since = common, now
+		u.Common = common
+		u.Since = now
 	}
 }
 
@@ -127,7 +129,8 @@ func (t *txn) setLevel(c SetLevel) error {
 	case !c.ByOperator && (u.Held || u.Since != c.Since):
 		return fmt.Errorf("set level %d: %w: the level is held, or a process has gone back meanwhile", c.To.Level, ErrStale)
 	}
-	t.level, u.Held = c.To.Level, false
+	t.level = c.To.Level
+	u.Held = false
 	return nil
 }
 

@@ -21,7 +21,8 @@ const (
 // restartWith returns the registration of a node that has started with a program that knows a level.
 func (c *cluster) restartWith(i int, highest partition.Level) RegisterNode {
 	r := c.nextIncarnation(i)
-	r.Node.HighestLevel, r.Trial = highest, true
+	r.Node.HighestLevel = highest
+	r.Trial = true
 	return r
 }
 

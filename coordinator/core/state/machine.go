@@ -244,7 +244,8 @@ func (t *txn) createCluster(c CreateCluster) error {
 	if c.Settings.Ephemeral && c.Application == DataNodeApplication {
 		return fmt.Errorf("create cluster %q: %w: data nodes store their data, so their cluster cannot be ephemeral", c.ClusterID, ErrInvalid)
 	}
-	t.created, t.level = &c, c.Level
+	t.created = &c
+	t.level = c.Level
 	t.bookkeeping.raiseGeneration()
 	if c.Recreated {
 		t.bookkeeping.Recreated = true
@@ -301,8 +302,11 @@ func (m *Machine) Snapshot() []byte {
 func (m *Machine) Hash() uint64 {
 	plain := Machine{bookkeeping: m.bookkeeping}
 	plain.current.Store(m.Map())
-	b, l := &plain.bookkeeping, &plain.bookkeeping.Events
-	b.Operations, l.Events, l.Batches = slices.Clone(b.Operations), slices.Clone(l.Events), slices.Clone(l.Batches)
+	b := &plain.bookkeeping
+	l := &plain.bookkeeping.Events
+	b.Operations = slices.Clone(b.Operations)
+	l.Events = slices.Clone(l.Events)
+	l.Batches = slices.Clone(l.Batches)
 	for i := range b.Operations {
 		if o := &b.Operations[i]; o.Refused != "" {
 			o.Refused = "refused"
@@ -312,7 +316,9 @@ func (m *Machine) Hash() uint64 {
 		l.Events[i].Text = ""
 	}
 	for i := range l.Batches {
-		l.Batches[i].What, l.Batches[i].Many, l.Batches[i].Event.Text = "", "", ""
+		l.Batches[i].What = ""
+		l.Batches[i].Many = ""
+		l.Batches[i].Event.Text = ""
 	}
 	return xxhash.Sum64(plain.Snapshot())
 }

@@ -18,7 +18,7 @@ func (t *txn) setMembership(c SetMembership) error {
 		return fmt.Errorf("set node %q to %v: %w", c.Node, c.Membership, ErrUnknownNode)
 	case !c.Membership.IsValid():
 		return fmt.Errorf("set node %q to %v: %w", c.Node, c.Membership, ErrInvalid)
-	case named && (c.Store != n.Store || c.IncarnationNumber != n.IncarnationNumber || n.Membership != c.PreviousMembership && n.Membership != c.Membership):
+	case named && (c.Store != n.Store || c.IncarnationNumber != n.IncarnationNumber || (n.Membership != c.PreviousMembership && n.Membership != c.Membership)):
 		return fmt.Errorf("set node %q to %v, proposed for store %v, incarnation %d, %v: %w: it has store %v, incarnation %d, and is %v",
 			c.Node, c.Membership, c.Store, c.IncarnationNumber, c.PreviousMembership, ErrStale, n.Store, n.IncarnationNumber, n.Membership)
 	case c.Membership == partition.Replaced && !named:
@@ -79,7 +79,8 @@ func (t *txn) setMetadata(c SetMetadata) error {
 		return nil
 	}
 	next := *n
-	next.Metadata, next.MetadataRevision = maps.Clone(c.Metadata), c.Revision
+	next.Metadata = maps.Clone(c.Metadata)
+	next.MetadataRevision = c.Revision
 	t.setNode(next)
 	return nil
 }
@@ -98,7 +99,7 @@ func (t *txn) removeNode(c RemoveNode) error {
 	if !known {
 		return fmt.Errorf("remove node %q: %w", c.Node, ErrUnknownNode)
 	}
-	if c.Store != n.Store || c.IncarnationNumber != n.IncarnationNumber || c.Membership != n.Membership || !c.DiskLost && n.Membership != partition.Removing {
+	if c.Store != n.Store || c.IncarnationNumber != n.IncarnationNumber || c.Membership != n.Membership || (!c.DiskLost && n.Membership != partition.Removing) {
 		return fmt.Errorf("remove node %q, proposed for store %v, incarnation %d, %v: %w: it has store %v, incarnation %d, and is %v",
 			c.Node, c.Store, c.IncarnationNumber, c.Membership, ErrStale, n.Store, n.IncarnationNumber, n.Membership)
 	}

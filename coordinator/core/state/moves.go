@@ -54,7 +54,7 @@ func (t *txn) checkMove(c *partition.Configuration, move *partition.Move) error 
 		}
 		return nil
 	}
-	if move.From == "" && move.To == "" || move.From == move.To {
+	if (move.From == "" && move.To == "") || move.From == move.To {
 		return fmt.Errorf("%w: it moves nothing", ErrInvalid)
 	}
 	if move.From != "" && !c.InSync(move.From) && !c.IsLearner(move.From) {
@@ -165,7 +165,7 @@ func (t *txn) completeMove(c *partition.Configuration, move partition.Move) erro
 // again (rule C6).
 func (t *txn) completeMoveWith(cur, next *partition.Configuration) {
 	move, moving := t.move(cur.ID)
-	if !moving || move.From == "" || !cur.InSync(move.From) || next.InSync(move.From) || move.To != "" && !next.InSync(move.To) ||
+	if !moving || move.From == "" || !cur.InSync(move.From) || next.InSync(move.From) || (move.To != "" && !next.InSync(move.To)) ||
 		len(next.Replicas) < next.MinInSync {
 		return
 	}

@@ -166,7 +166,8 @@ func TestMembershipSurvivesRestart(t *testing.T) {
 	c.mustApply(SetMembership{Node: "n2", Membership: partition.Draining})
 	c.mustApply(SetWeight{Node: "n2", Weight: 5})
 	next := c.nextIncarnation(2)
-	next.Node.Weight, next.Node.Membership = 0, partition.Active
+	next.Node.Weight = 0
+	next.Node.Membership = partition.Active
 	c.mustApply(next)
 	if n, _ := c.m.Map().Node("n2"); n.Membership != partition.Draining || n.Weight != 5 {
 		t.Errorf("after a restart: got %v with weight %d, want %v with 5", n.Membership, n.Weight, partition.Draining)
@@ -191,7 +192,9 @@ func TestRemovedStoreCannotRegister(t *testing.T) {
 	c.mustRefuse(next, ErrStoreRemoved)
 	next.Node.ID = "n7"
 	c.mustRefuse(next, ErrStoreRemoved)
-	next.Node.ID, next.Node.Store, next.AcceptedIncarnation = "n3", 777, partition.Incarnation{}
+	next.Node.ID = "n3"
+	next.Node.Store = 777
+	next.AcceptedIncarnation = partition.Incarnation{}
 	c.mustApply(next)
 }
 

@@ -100,20 +100,27 @@ func (n *narrator) recovery(c Command, r Result) {
 	e := Event{Kind: "recovery", Subject: "cluster"}
 	switch c := c.(type) {
 	case RecoverPartition:
-		e.Subject, e.Nodes, e.Partitions = c.Partition.String(), []partition.NodeID{c.Node}, []partition.ID{c.Partition}
+		e.Subject = c.Partition.String()
+		e.Nodes = []partition.NodeID{c.Node}
+		e.Partitions = []partition.ID{c.Partition}
 		e.Text = fmt.Sprintf("Recovered on %s, without loss", c.Node)
 	case UnsafeRecoverPartition:
-		e.Subject, e.Nodes, e.Partitions = c.Partition.String(), []partition.NodeID{c.Node}, []partition.ID{c.Partition}
-		e.Level, e.Text = levelCritical, fmt.Sprintf("Recovered on %s, with possible loss of acknowledged writes", c.Node)
+		e.Subject = c.Partition.String()
+		e.Nodes = []partition.NodeID{c.Node}
+		e.Partitions = []partition.ID{c.Partition}
+		e.Level = levelCritical
+		e.Text = fmt.Sprintf("Recovered on %s, with possible loss of acknowledged writes", c.Node)
 	case PlaceEmpty:
 		for _, p := range r.Partitions {
 			if p.Err == nil {
 				e.Partitions = append(e.Partitions, p.Partition)
 			}
 		}
-		e.Level, e.Text = levelWarning, count(len(e.Partitions), "partition has", "partitions have")+" started empty: all replicas were lost"
+		e.Level = levelWarning
+		e.Text = count(len(e.Partitions), "partition has", "partitions have") + " started empty: all replicas were lost"
 	case RecoverMap:
-		e.Nodes, e.Text = c.LostNodes, "The map was rebuilt from the nodes' reports"
+		e.Nodes = c.LostNodes
+		e.Text = "The map was rebuilt from the nodes' reports"
 	case SetRestore:
 		if e.Text = describeRestore(n.old.Restore, n.next.Restore); e.Text == "" {
 			return
@@ -134,7 +141,8 @@ func (n *narrator) say(e Event) {
 
 // sayOf is say for an event about a node.
 func (n *narrator) sayOf(node partition.NodeID, e Event) {
-	e.Subject, e.Nodes = string(node), []partition.NodeID{node}
+	e.Subject = string(node)
+	e.Nodes = []partition.NodeID{node}
 	n.say(e)
 }
 
@@ -162,7 +170,8 @@ func (n *narrator) registerNode(c *RegisterNode, r Result) {
 		e.Took = n.since(down.Since)
 	}
 	if before.Store != c.Node.Store && !c.StartsEmpty && !c.Stateless {
-		e.Level, e.Text = levelWarning, "Restarted with another data directory: all its replicas are copied again"
+		e.Level = levelWarning
+		e.Text = "Restarted with another data directory: all its replicas are copied again"
 	}
 	n.sayOf(id, e)
 	if len(r.Partitions) > 0 {
@@ -186,7 +195,8 @@ func (n *narrator) setMembership(c SetMembership) {
 	case partition.Removing:
 		e.Text = "Draining, to be removed"
 	case partition.Replaced:
-		e.Level, e.Text = levelWarning, "Away for too long: other nodes get its replicas"
+		e.Level = levelWarning
+		e.Text = "Away for too long: other nodes get its replicas"
 	}
 	n.sayOf(c.Node, e)
 	if c.Membership == partition.Draining || c.Membership == partition.Removing {
@@ -234,7 +244,8 @@ func describeRate(rate int64) string {
 	}
 	units := []string{"B/s", "KiB/s", "MiB/s", "GiB/s"}
 	for len(units) > 1 && rate%1024 == 0 {
-		rate, units = rate/1024, units[1:]
+		rate = rate / 1024
+		units = units[1:]
 	}
 	return fmt.Sprint(rate, " ", units[0])
 }

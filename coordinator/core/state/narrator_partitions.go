@@ -52,16 +52,20 @@ func (n *narrator) allPartitions(reason string) {
 // partition records a partition's new primary, and its replicas that are no longer in sync.
 func (n *narrator) partition(id partition.ID, reason string, failure *FailNode) {
 	before, after := &n.old.Partitions[id], &n.next.Partitions[id]
-	level, took := levelWarning, time.Duration(0)
+	level := levelWarning
+	took := time.Duration(0)
 	isShutdown := failure != nil && failure.Suspicion == nil
 	if isShutdown {
-		level, reason = levelInfo, string(failure.Node)+" is shutting down"
+		level = levelInfo
+		reason = string(failure.Node) + " is shutting down"
 	} else if failure != nil {
-		took, reason = failure.Silence, string(failure.Node)+" has failed" // the event of the suspicion says how
+		took = failure.Silence
+		reason = string(failure.Node) + " has failed" // the event of the suspicion says how
 	}
 	gather := func(e Event, node partition.NodeID, took time.Duration, one, many string) {
 		n.gather(one, node, id, took, func() (Event, string) {
-			e.Nodes, e.Text = []partition.NodeID{node}, withReason("1 "+one, reason)
+			e.Nodes = []partition.NodeID{node}
+			e.Text = withReason("1 "+one, reason)
 			return e, withReason(many, reason)
 		})
 	}
@@ -140,14 +144,17 @@ func (n *narrator) endMove(v *partition.Move, cancelReason string) {
 // gatherMove adds a move to the batch of the node that the move leads to.
 func (n *narrator) gatherMove(v *partition.Move, step, reason string, took time.Duration) {
 	node := cmp.Or(v.To, v.Primary, v.From)
-	one, many := "Move of a replica from %[1]s to %[2]s", "moves of replicas to %[2]s"
+	one := "Move of a replica from %[1]s to %[2]s"
+	many := "moves of replicas to %[2]s"
 	switch {
 	case v.Primary != "":
-		one, many = "Move of the primary to %[2]s", "moves of primaries to %[2]s"
+		one = "Move of the primary to %[2]s"
+		many = "moves of primaries to %[2]s"
 	case v.From == "":
 		one = "Move of a new replica to %[2]s"
 	case v.To == "":
-		one, many = "Removal of the replica on %[2]s", "removals of replicas on %[2]s"
+		one = "Removal of the replica on %[2]s"
+		many = "removals of replicas on %[2]s"
 	}
 	e := n.gather(many+step, node, v.Partition, took, func() (Event, string) {
 		describe := func(format string) string {

@@ -53,7 +53,8 @@ func (m *Machine) Operation(id string) (OperationRecord, bool) {
 func (m *Machine) Removal(store partition.StoreID) (begun, finished bool) {
 	for i := range m.bookkeeping.Operations {
 		if o := &m.bookkeeping.Operations[i]; o.RemovedStore == store {
-			begun, finished = true, finished || !o.Unfinished && o.Refused == ""
+			begun = true
+			finished = finished || (!o.Unfinished && o.Refused == "")
 		}
 	}
 	return begun, finished
@@ -85,11 +86,14 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 	case !known:
 		operation = OperationRecord{ID: c.ID, Fingerprint: c.Fingerprint, RemovedStore: c.RemovedStore}
 	}
-	operation.Unfinished, operation.Refused = c.Unfinished, truncate(c.Refused)
-	operation.Node, operation.Note = c.Node, truncate(c.Note)
+	operation.Unfinished = c.Unfinished
+	operation.Refused = truncate(c.Refused)
+	operation.Node = c.Node
+	operation.Note = truncate(c.Note)
 	if c.Command != nil && c.Refused == "" {
 		if r := m.apply(index, c.Command, c.Operator); r.Err != nil {
-			operation.Unfinished, operation.Refused = false, truncate(r.Err.Error())
+			operation.Unfinished = false
+			operation.Refused = truncate(r.Err.Error())
 		}
 	}
 	if c.Unfinished || c.Event != "" { // only changes of the coordinators have such steps
@@ -99,9 +103,12 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 		(&narrator{eventLog: &m.bookkeeping.Events, operator: c.Operator}).say(Event{Kind: "coordinator", Subject: string(c.Node), Text: truncate(c.Event)})
 	}
 	after := m.Map()
-	operation.Version, operation.Rebalance, operation.Level = after.Version, after.Rebalance, after.Level
+	operation.Version = after.Version
+	operation.Rebalance = after.Rebalance
+	operation.Level = after.Level
 	if n, exists := after.Node(c.Node); exists {
-		operation.Membership, operation.Weight = n.Membership, n.Weight
+		operation.Membership = n.Membership
+		operation.Weight = n.Weight
 	}
 	if p, placed := after.Partition(c.Partition); placed {
 		operation.Epoch = p.Epoch

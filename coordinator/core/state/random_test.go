@@ -56,7 +56,8 @@ func drawCommand(t *rapid.T, m *partition.Map) Command {
 	case 7:
 		a := SetMembership{Node: drawNode(t), Membership: partition.Membership(rapid.IntRange(0, 3).Draw(t, "membership"))}
 		if n, known := m.Node(a.Node); known && rapid.Bool().Draw(t, "start") {
-			a.Store, a.IncarnationNumber = n.Store, n.IncarnationNumber+rapid.Uint64Range(0, 1).Draw(t, "incarnation")
+			a.Store = n.Store
+			a.IncarnationNumber = n.IncarnationNumber + rapid.Uint64Range(0, 1).Draw(t, "incarnation")
 		}
 		return a
 	case 16:
@@ -75,13 +76,16 @@ func drawCommand(t *rapid.T, m *partition.Map) Command {
 	case 8:
 		r := RemoveNode{Node: drawNode(t), DiskLost: rapid.Bool().Draw(t, "lost"), LiveNodes: []partition.NodeID{drawNode(t), drawNode(t)}}
 		if n, known := m.Node(r.Node); known {
-			r.Store, r.IncarnationNumber, r.Membership = n.Store, n.IncarnationNumber, n.Membership
+			r.Store = n.Store
+			r.IncarnationNumber = n.IncarnationNumber
+			r.Membership = n.Membership
 		}
 		return r
 	case 20:
 		s := SetMetadata{Node: drawNode(t), Metadata: map[string]string{"role": rapid.SampledFrom([]string{"a", "b"}).Draw(t, "role")}, Revision: rapid.Uint64Range(0, 3).Draw(t, "revision")}
 		if n, known := m.Node(s.Node); known {
-			s.Store, s.Incarnation = n.Store, n.Incarnation()
+			s.Store = n.Store
+			s.Incarnation = n.Incarnation()
 		}
 		return s
 	case 13:
@@ -170,7 +174,8 @@ func drawRegister(t *rapid.T, m *partition.Map) RegisterNode {
 				later := *c
 				later.Epoch += 2
 				later.Replicas = later.Replicas[:min(1, len(later.Replicas))]
-				later.Eligible, later.Unavailable = nil, nil
+				later.Eligible = nil
+				later.Unavailable = nil
 				r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.ID, Epoch: later.Epoch, Lineage: c.Lineage, Configuration: &later})
 			}
 		default:
@@ -221,7 +226,8 @@ func drawMoves(t *rapid.T) []partition.Move {
 		case 2:
 			v.From = drawNode(t)
 		default:
-			v.From, v.To = drawNode(t), drawNode(t)
+			v.From = drawNode(t)
+			v.To = drawNode(t)
 		}
 		out = append(out, v)
 	}
@@ -276,19 +282,21 @@ func checkTransition(t *rapid.T, cmd Command, old, next *partition.Map, m *Machi
 	}
 	if _, ends := cmd.(EndMoves); ends {
 		for i := range next.Partitions {
-			was, is := &old.Partitions[i], &next.Partitions[i]
+			was := &old.Partitions[i]
+			is := &next.Partitions[i]
 			if len(is.Replicas) < len(was.Replicas) && len(is.Replicas) < is.MinInSync {
 				t.Fatalf("%+v left fewer than min-in-sync replicas: %+v after %+v", cmd, is, was)
 			}
 		}
 	}
 	for i := range next.Partitions {
-		was, is := &old.Partitions[i], &next.Partitions[i]
+		was := &old.Partitions[i]
+		is := &next.Partitions[i]
 		succeedsLost := len(was.Replicas) == 0 && was.IsEligible(is.Primary)
 		switch {
 		case is.Epoch == was.Epoch && !is.Equal(was):
 			t.Fatalf("%+v changed %+v to %+v in the same epoch", cmd, was, is)
-		case is.Epoch < was.Epoch || is.Epoch > was.Epoch+1 && !unsafe:
+		case is.Epoch < was.Epoch || (is.Epoch > was.Epoch+1 && !unsafe):
 			t.Fatalf("%+v took %v from epoch %d to %d", cmd, is.ID, was.Epoch, is.Epoch)
 		case is.Primary != "" && !was.InSync(is.Primary) && !unsafe && !recovers && !succeedsLost:
 			t.Fatalf("%+v promoted %q, which was not in sync: %+v", cmd, is.Primary, was)
@@ -311,7 +319,7 @@ func checkTransition(t *rapid.T, cmd Command, old, next *partition.Map, m *Machi
 			}
 		}
 	}
-	if old == next && old.Version != next.Version || old != next && old.Version >= next.Version {
+	if (old == next && old.Version != next.Version) || (old != next && old.Version >= next.Version) {
 		t.Fatalf("%+v changed the version from %d to %d", cmd, old.Version, next.Version)
 	}
 }

@@ -64,7 +64,10 @@ func (t *txn) recoverMap(c RecoverMap) error {
 		return fmt.Errorf("recover-map: %w", ErrBadSignature)
 	}
 	next := *t.old
-	next.Nodes, next.Partitions, next.Moves, next.Settings = p.nodes, nil, nil, p.Settings
+	next.Nodes = p.nodes
+	next.Partitions = nil
+	next.Moves = nil
+	next.Settings = p.Settings
 	for i := range p.Partitions {
 		next.Partitions = append(next.Partitions, p.Partitions[i].After)
 	}
@@ -76,7 +79,11 @@ func (t *txn) recoverMap(c RecoverMap) error {
 			t.bookkeeping.retireStore(&t.old.Nodes[i])
 		}
 	}
-	t.nodes, t.partitions, t.moves, t.movesChanged, t.version = next.Nodes, next.Partitions, nil, true, p.Version
+	t.nodes = next.Nodes
+	t.partitions = next.Partitions
+	t.moves = nil
+	t.movesChanged = true
+	t.version = p.Version
 	t.settings = &next.Settings
 	for i := range t.bookkeeping.Frozen.Reports {
 		t.bookkeeping.forgetUnsettled(t.bookkeeping.Frozen.Reports[i].Node.ID, allStores)
@@ -87,7 +94,8 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	if c.Access != nil {
 		t.bookkeeping.restoreAccess(c.Access)
 	}
-	t.bookkeeping.Frozen, t.bookkeeping.RecoveredVersion = FrozenMap{}, p.Version
+	t.bookkeeping.Frozen = FrozenMap{}
+	t.bookkeeping.RecoveredVersion = p.Version
 	t.bookkeeping.History.RecentStamps = nil // the nodes still have maps of the lost history
 	t.bookkeeping.supersedeAccess()
 	return nil
@@ -106,12 +114,14 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 	p := RecoveryPlan{ReportsRevision: b.ReportsRevision, Version: max(b.HighestVersion, t.old.Version, t.index) + recoveryVersionGap, LostNodes: slices.Sorted(maps.Keys(v.lostNodes))}
 	for i := range b.Reports {
 		if r := &b.Reports[i]; v.counts(r.Node.ID) {
-			v.reports, v.reportOf[r.Node.ID] = append(v.reports, r), r
+			v.reports = append(v.reports, r)
+			v.reportOf[r.Node.ID] = r
 		}
 	}
 	v.newSettings = v.planSettings()
 	v.lowestSetting = v.lowestMinInSync()
-	p.nodes, p.Settings = v.planNodes(), v.newSettings
+	p.nodes = v.planNodes()
+	p.Settings = v.newSettings
 	sources, err := v.findSources()
 	if err != nil {
 		return RecoveryPlan{}, err
@@ -277,7 +287,7 @@ func (v *recoveryPlanner) addLostDisks(c *partition.Configuration, lost map[part
 		if !reported {
 			continue
 		}
-		if replica, ok := r.replica(c.ID); r.Node.Store != m.Store || ok && replica.IsLost() {
+		if replica, ok := r.replica(c.ID); r.Node.Store != m.Store || (ok && replica.IsLost()) {
 			lost[m.Node] = true
 		}
 	}

@@ -11,7 +11,8 @@ import (
 // movedReport returns the report of node i from another address, after its incarnation there was found silent.
 func movedReport(m *partition.Map, i int, silent partition.Incarnation) RegisterNode {
 	r := reportOf(m, i, true)
-	r.Node.PeerAddr, r.SilentIncarnation = "other:7071", silent
+	r.Node.PeerAddr = "other:7071"
+	r.SilentIncarnation = silent
 	return r
 }
 
@@ -55,7 +56,8 @@ func TestRecoverMapWithMovedNode(t *testing.T) {
 		h, later := frozen(t, 1)
 		r := movedReport(later, 1, firstIncarnation(1))
 		r.AcceptedIncarnation = partition.Incarnation{Number: 6, ID: 66} // after the backup
-		r.Node.IncarnationNumber, r.Node.IncarnationID = 7, 77
+		r.Node.IncarnationNumber = 7
+		r.Node.IncarnationID = 77
 		for range 3 {
 			h.mustRefuse(r, ErrMapFrozen)
 		}
@@ -93,7 +95,8 @@ func TestRecoverMapWithMovedNode(t *testing.T) {
 		h.apply(again)
 		back := again
 		back.LaterIncarnations = append(slices.Clone(back.LaterIncarnations), again.Node.Incarnation())
-		back.Node.IncarnationNumber, back.Node.IncarnationID = 9, 99 // started again at the new address
+		back.Node.IncarnationNumber = 9
+		back.Node.IncarnationID = 99 // started again at the new address
 		h.apply(back)
 		if p, err := h.m.PlanRecovery(nil); err != nil || !slices.Equal(p.UnapprovedNodes, []partition.NodeID{"n1"}) {
 			t.Errorf("got unapproved %v, %v, want n1", p.UnapprovedNodes, err)
@@ -131,7 +134,9 @@ func TestOtherProcessCannotReportForNode(t *testing.T) {
 		return h, later
 	}
 	other := RegisterNode{Node: node(1)}
-	other.Node.Store, other.Node.IncarnationID, other.Node.PeerAddr = 500, 5, "b:1"
+	other.Node.Store = 500
+	other.Node.IncarnationID = 5
+	other.Node.PeerAddr = "b:1"
 	t.Run("an empty directory", func(t *testing.T) {
 		t.Parallel()
 		h, later := frozen(t)
@@ -165,7 +170,9 @@ func TestNodeMovesTwiceWhileMapIsFrozen(t *testing.T) {
 	h.mustRefuse(runs, ErrMapFrozen)
 	for i, addr := range []string{"b:1", "c:1"} {
 		r := reportOf(later, 1, true)
-		r.Node.PeerAddr, r.Node.IncarnationNumber, r.Node.IncarnationID = addr, uint64(7+i), partition.IncarnationID(70+i)
+		r.Node.PeerAddr = addr
+		r.Node.IncarnationNumber = uint64(7 + i)
+		r.Node.IncarnationID = partition.IncarnationID(70 + i)
 		h.mustRefuse(r, ErrPreviousMayRun) // the earlier incarnation was not found silent yet
 		b := h.m.FrozenMap()
 		against, _ := b.WithReported(h.m.Map(), &r.Node).Node("n1")
@@ -202,7 +209,8 @@ func TestOperatorChoosesHistoryWhileMapIsFrozen(t *testing.T) {
 		h.mustApply(AcceptIncarnation{Node: "n1", Store: node(1).Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation})
 		h.mustRefuse(r, ErrConflictingIncarnations) // it needs a higher number
 		r.LaterIncarnations = []partition.Incarnation{r.Node.Incarnation()}
-		r.Node.IncarnationNumber, r.Node.IncarnationID = result.HighestIncarnation+1, 99
+		r.Node.IncarnationNumber = result.HighestIncarnation + 1
+		r.Node.IncarnationID = 99
 		h.mustRefuse(r, ErrMapFrozen)
 		return h, r
 	}

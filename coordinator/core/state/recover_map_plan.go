@@ -86,7 +86,8 @@ func (v *recoveryPlanner) findSources() ([]partitionSource, error) {
 	for i := range out {
 		s := &out[i]
 		if cur, placed := v.old.Partition(partition.ID(i)); placed {
-			s.configuration, s.highestEpoch = cur, cur.Epoch
+			s.configuration = cur
+			s.highestEpoch = cur.Epoch
 		}
 		for j := range v.bookkeeping.Frozen.Reports {
 			r := &v.bookkeeping.Frozen.Reports[j]
@@ -100,7 +101,8 @@ func (v *recoveryPlanner) findSources() ([]partitionSource, error) {
 			}
 		}
 		if s.configuration == nil && len(v.lostNodes) > 0 {
-			s.isEmpty, s.configuration = true, v.placeEmpty(partition.ID(i))
+			s.isEmpty = true
+			s.configuration = v.placeEmpty(partition.ID(i))
 		}
 		if s.configuration == nil {
 			return nil, fmt.Errorf("%w: no node has reported a replica of %v, and the map is from before the first placement; start the nodes that have one, restore a later backup, or name the nodes whose disks are lost with --lost. If the cluster has never had data, start all its processes with empty data directories",
@@ -116,7 +118,9 @@ func (v *recoveryPlanner) checkSettings() error {
 	if !v.bookkeeping.Recreated || len(v.old.Partitions) > 0 {
 		return nil
 	}
-	configured, known, count := v.old.Settings, false, 0
+	configured := v.old.Settings
+	known := false
+	count := 0
 	for i := range v.bookkeeping.Frozen.Reports {
 		r := &v.bookkeeping.Frozen.Reports[i]
 		if !v.counts(r.Node.ID) && !v.lostNodes[r.Node.ID] {
@@ -129,7 +133,8 @@ func (v *recoveryPlanner) checkSettings() error {
 		if s == (partition.Settings{}) {
 			continue
 		}
-		if known = true; s.Partitions != configured.Partitions {
+		known = true
+		if s.Partitions != configured.Partitions {
 			return fmt.Errorf("%w: node %s knows other settings of the cluster; start the coordinators again with empty data directories and --partitions %d",
 				ErrInvalid, r.Node.ID, s.Partitions)
 		}
@@ -145,13 +150,15 @@ func (v *recoveryPlanner) checkSettings() error {
 func (v *recoveryPlanner) considerReplica(s *partitionSource, replica *partition.StoredReplica) {
 	c := replica.Configuration
 	switch {
-	case c == nil || s.configuration != nil && c.Epoch < s.configuration.Epoch:
+	case c == nil || (s.configuration != nil && c.Epoch < s.configuration.Epoch):
 	case s.configuration == nil || c.Epoch > s.configuration.Epoch:
-		s.configuration, s.isForked = c, false
+		s.configuration = c
+		s.isForked = false
 	case !c.Equal(s.configuration):
 		// Two histories have used the same epoch. Writes were acknowledged only in a configuration
 		// that all its in-sync replicas have adopted.
-		candidateAdopted, currentAdopted := v.isAdoptedByAll(c), v.isAdoptedByAll(s.configuration)
+		candidateAdopted := v.isAdoptedByAll(c)
+		currentAdopted := v.isAdoptedByAll(s.configuration)
 		switch {
 		case candidateAdopted && currentAdopted:
 			s.isForked = true
@@ -232,7 +239,8 @@ func (v *recoveryPlanner) planPartition(s *partitionSource, primaries map[partit
 	}
 	next.Learners = v.planLearners(base, &next, union(restarted, exclude(moved, next.Replicas)))
 	if hasNoReplica(&next) {
-		s.isEmpty, next.Learners = true, v.placeEmpty(base.ID).Learners
+		s.isEmpty = true
+		next.Learners = v.placeEmpty(base.ID).Learners
 	}
 	switch {
 	case len(next.Replicas) == 0 && len(base.Replicas) == 0:

@@ -51,11 +51,14 @@ func TestRecreatedCoordinators(t *testing.T) {
 		know   bool  // the nodes know the settings
 		fault  string
 	}{
-		"the same settings":   {func(*partition.Settings) {}, []int{1, 2}, true, ""},
-		"fewer partitions":    {func(s *partition.Settings) { s.Partitions = 1 }, []int{1, 2}, true, right},
-		"more partitions":     {func(s *partition.Settings) { s.Partitions = 3 }, []int{1, 2}, true, right},
-		"another min-in-sync": {func(s *partition.Settings) { s.ReplicationFactor, s.MinInSync = 2, 2 }, []int{1, 2}, true, ""},
-		"no reports":          {func(*partition.Settings) {}, nil, true, "start the nodes"},
+		"the same settings": {func(*partition.Settings) {}, []int{1, 2}, true, ""},
+		"fewer partitions":  {func(s *partition.Settings) { s.Partitions = 1 }, []int{1, 2}, true, right},
+		"more partitions":   {func(s *partition.Settings) { s.Partitions = 3 }, []int{1, 2}, true, right},
+		"another min-in-sync": {func(s *partition.Settings) {
+			s.ReplicationFactor = 2
+			s.MinInSync = 2
+		}, []int{1, 2}, true, ""},
+		"no reports": {func(*partition.Settings) {}, nil, true, "start the nodes"},
 		"only a node without replicas has reported": {func(*partition.Settings) {}, []int{3}, true, "start the nodes"},
 		"only one node with replicas has reported":  {func(*partition.Settings) {}, []int{1}, true, "start the nodes"},
 		"unknown settings":                          {func(*partition.Settings) {}, []int{1, 2}, false, ""},

@@ -89,7 +89,8 @@ func TestOldMapIsFrozen(t *testing.T) {
 			later := h.restoreBackup()
 			if name == "a replica of a partition that is not placed" {
 				fresh := newCluster(t, later.Settings, 3)
-				h.m, h.index = fresh.m, fresh.index
+				h.m = fresh.m
+				h.index = fresh.index
 			}
 			before := h.m.Map()
 			command := proof(h, later)
@@ -210,7 +211,10 @@ func TestRecoverMapWithLostDisk(t *testing.T) {
 		h.apply(reportOf(later, 1, true))
 		h.apply(reportOf(later, 3, true))
 		empty := reportOf(later, 2, false)
-		empty.Node.Store, empty.Node.IncarnationNumber, empty.Replicas, empty.MapStamp = 500, 1, nil, partition.Stamp{}
+		empty.Node.Store = 500
+		empty.Node.IncarnationNumber = 1
+		empty.Replicas = nil
+		empty.MapStamp = partition.Stamp{}
 		empty.AcceptedIncarnation = partition.Incarnation{}
 		h.apply(empty)
 		h.recoverMap()
@@ -342,8 +346,11 @@ func TestReportsOfRevokedNodesDoNotCount(t *testing.T) {
 	forged := reportOf(later, 3, false)
 	for i := range forged.Replicas {
 		c := *forged.Replicas[i].Configuration
-		c.Epoch, c.Primary, c.Replicas = c.Epoch+1000, "n3", replicas(3)
-		forged.Replicas[i].Epoch, forged.Replicas[i].Configuration = c.Epoch, &c
+		c.Epoch = c.Epoch + 1000
+		c.Primary = "n3"
+		c.Replicas = replicas(3)
+		forged.Replicas[i].Epoch = c.Epoch
+		forged.Replicas[i].Configuration = &c
 	}
 	for _, r := range []RegisterNode{reportOf(later, 1, false), reportOf(later, 2, false), forged} {
 		h.apply(r)

@@ -14,7 +14,8 @@ import (
 func (t *txn) registerNode(c RegisterNode) Result {
 	n := c.Node
 	n.Weight = max(1, n.Weight)
-	n.Services, n.Metadata = maps.Clone(n.Services), maps.Clone(n.Metadata)
+	n.Services = maps.Clone(n.Services)
+	n.Metadata = maps.Clone(n.Metadata)
 	n.Membership = partition.Active
 	if n.ID == "" || n.Store == 0 || n.IncarnationNumber == 0 {
 		return Result{Err: fmt.Errorf("%w: node ID %q, store %v and incarnation %d must be set", ErrInvalid, n.ID, n.Store, n.IncarnationNumber)}
@@ -55,7 +56,8 @@ func (t *txn) registerNode(c RegisterNode) Result {
 	}
 	if err := t.checkRegistration(&n, known, &c, incarnationErr); err != nil {
 		r := Result{Err: err}
-		conflicting, onlyReplica := errors.Is(err, ErrConflictingIncarnations), errors.Is(err, ErrOnlyReplica)
+		conflicting := errors.Is(err, ErrConflictingIncarnations)
+		onlyReplica := errors.Is(err, ErrOnlyReplica)
 		if conflicting || onlyReplica {
 			r.HighestIncarnation = t.addUnsettled(&c, conflicting, onlyReplica)
 		}
@@ -74,8 +76,10 @@ func (t *txn) acceptRegistration(n partition.Node, known *partition.Node, c *Reg
 	}
 	lostDisk := exists && known.Store != n.Store
 	t.bookkeeping.forgetUnsettled(n.ID, allStores)
-	if n.Trial = 0; t.old.Level.IsTrial() && c.Trial {
-		if n.Trial = 1; exists {
+	n.Trial = 0
+	if t.old.Level.IsTrial() && c.Trial {
+		n.Trial = 1
+		if exists {
 			n.Trial += known.Trial
 		}
 	}

@@ -49,8 +49,10 @@ func TestSetMetadata(t *testing.T) {
 	want("index")
 	c.wantPartition("1 n1 [n1 n2 n3] [] [] []")
 
-	late, next := set("late", 3), c.nextIncarnation(2)
-	next.Node.Metadata, next.Node.MetadataRevision = map[string]string{"role": "new"}, 0
+	late := set("late", 3)
+	next := c.nextIncarnation(2)
+	next.Node.Metadata = map[string]string{"role": "new"}
+	next.Node.MetadataRevision = 0
 	c.mustApply(next)
 	c.mustRefuse(late, ErrStale)
 	want("new")
@@ -65,9 +67,11 @@ func TestSetMetadata(t *testing.T) {
 	for i := 1; i <= 3; i++ { // each node reports what it has now
 		n, _ := c.m.Map().Node(node(i).ID)
 		r := c.nextIncarnation(i)
-		r.Node, r.AcceptedIncarnation = *n, n.Incarnation()
+		r.Node = *n
+		r.AcceptedIncarnation = n.Incarnation()
 		if i == 2 {
-			r.Node.Metadata, r.Node.MetadataRevision = map[string]string{"role": "reported"}, 2
+			r.Node.Metadata = map[string]string{"role": "reported"}
+			r.Node.MetadataRevision = 2
 		}
 		c.mustRefuse(r, ErrMapFrozen)
 	}
@@ -114,11 +118,17 @@ func TestInvalidRegistrationIsRefused(t *testing.T) {
 	}{
 		{"an earlier incarnation", func(r *RegisterNode) { r.Node.IncarnationNumber = 1 }, ErrOldIncarnation},
 		{"another store at another address", func(r *RegisterNode) {
-			r.Node.Store, r.Node.PeerAddr, r.AcceptedIncarnation = 55, "other:7071", partition.Incarnation{}
+			r.Node.Store = 55
+			r.Node.PeerAddr = "other:7071"
+			r.AcceptedIncarnation = partition.Incarnation{}
 		}, ErrNodeIDTaken},
-		{"the address of a live node", func(r *RegisterNode) { r.Node.PeerAddr, r.LiveNodes = node(3).PeerAddr, []partition.NodeID{"n3"} }, ErrAddressTaken},
+		{"the address of a live node", func(r *RegisterNode) {
+			r.Node.PeerAddr = node(3).PeerAddr
+			r.LiveNodes = []partition.NodeID{"n3"}
+		}, ErrAddressTaken},
 		{"a new node at a live node's address", func(r *RegisterNode) {
-			r.Node, r.LiveNodes = node(9), []partition.NodeID{"n3"}
+			r.Node = node(9)
+			r.LiveNodes = []partition.NodeID{"n3"}
 			r.Node.PeerAddr = node(3).PeerAddr
 		}, ErrAddressTaken},
 		{"another node's store", func(r *RegisterNode) { r.Node.Store = node(3).Store }, ErrStoreTaken},
@@ -139,7 +149,8 @@ func TestInvalidRegistrationIsRefused(t *testing.T) {
 		t.Parallel()
 		c := threeReplicas(t, 3)
 		r := c.nextIncarnation(2)
-		r.Node.PeerAddr, r.LiveNodes = node(3).PeerAddr, []partition.NodeID{"n1"} // n3 is not live
+		r.Node.PeerAddr = node(3).PeerAddr
+		r.LiveNodes = []partition.NodeID{"n1"} // n3 is not live
 		r.SilentIncarnation = r.AcceptedIncarnation
 		c.mustApply(r)
 	})

@@ -25,7 +25,8 @@ var earlierPhases = map[partition.RestorePhase][]partition.RestorePhase{
 }
 
 func (t *txn) setRestore(c SetRestore) error {
-	current, next := t.old.Restore, c.Step.Restore
+	current := t.old.Restore
+	next := c.Step.Restore
 	earlier, isPhase := earlierPhases[next.Phase]
 	isOther := next.ID != current.ID || next.Backup != current.Backup
 	switch {

@@ -42,14 +42,15 @@ func (t *txn) changeSettings(c ChangeSettings) error {
 // CanAdjustMinInSync reports whether a partition has another min-in-sync than the settings, and may get
 // theirs now. A higher one needs as many in-sync replicas (rule C10).
 func CanAdjustMinInSync(c *partition.Configuration, s *partition.Settings) bool {
-	return s.MinInSync < c.MinInSync || s.MinInSync > c.MinInSync && len(c.Replicas) >= s.MinInSync
+	return s.MinInSync < c.MinInSync || (s.MinInSync > c.MinInSync && len(c.Replicas) >= s.MinInSync)
 }
 
 func (t *txn) adjustMinInSync(c AdjustMinInSync) {
 	for _, id := range c.Partitions {
 		if cur, placed := t.partition(id); placed && CanAdjustMinInSync(cur, &t.old.Settings) {
 			next := *cur
-			next.Epoch, next.MinInSync = cur.Epoch+1, t.old.Settings.MinInSync
+			next.Epoch = cur.Epoch + 1
+			next.MinInSync = t.old.Settings.MinInSync
 			if len(next.Replicas) >= next.MinInSync {
 				next.Eligible = nil // commits go on without them (rule C5)
 			}
@@ -62,12 +63,15 @@ func (t *txn) adjustMinInSync(c AdjustMinInSync) {
 // the backup, the rebalancer would undo the changes since, and delete replicas. The flags of recreated
 // coordinators count only if no node knows the settings.
 func (v *recoveryPlanner) planSettings() partition.Settings {
-	newest, areFlags := v.old.Settings, v.areSettingsFlags()
+	newest := v.old.Settings
+	areFlags := v.areSettingsFlags()
 	for _, r := range v.reports {
 		s := r.Settings
-		s.Partitions, s.Ephemeral = newest.Partitions, newest.Ephemeral
+		s.Partitions = newest.Partitions
+		s.Ephemeral = newest.Ephemeral
 		if s.Validate() == nil && (areFlags || s.Revision > newest.Revision) {
-			newest, areFlags = s, false
+			newest = s
+			areFlags = false
 		}
 	}
 	return newest
@@ -80,13 +84,16 @@ func (v *recoveryPlanner) areSettingsFlags() bool { return v.bookkeeping.Recreat
 // keeps a low number after the setting has risen again, while it has too few replicas in sync. A revision that
 // neither the map nor a node has may have had any number.
 func (v *recoveryPlanner) lowestMinInSync() int {
-	lowest, revisions := v.newSettings.MinInSync, map[uint64]bool{}
+	lowest := v.newSettings.MinInSync
+	revisions := map[uint64]bool{}
 	if !v.areSettingsFlags() {
-		lowest, revisions[v.old.Settings.Revision] = min(lowest, v.old.Settings.MinInSync), true
+		lowest = min(lowest, v.old.Settings.MinInSync)
+		revisions[v.old.Settings.Revision] = true
 	}
 	for _, r := range v.reports {
 		if s := r.Settings; s.MinInSync > 0 && s.Revision >= v.old.Settings.Revision {
-			lowest, revisions[s.Revision] = min(lowest, s.MinInSync), true
+			lowest = min(lowest, s.MinInSync)
+			revisions[s.Revision] = true
 		}
 	}
 	for revision := range revisions {

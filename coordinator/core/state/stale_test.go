@@ -43,7 +43,8 @@ func TestRemovalIsRefusedAfterUndrain(t *testing.T) {
 func TestCommandForEarlierIncarnationIsRefused(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 5)
-	removal, replaced := c.removeLostNode("n3"), markReplaced(3, 1)
+	removal := c.removeLostNode("n3")
+	replaced := markReplaced(3, 1)
 	c.mustApply(emptyStore(c, 3))
 	if n, _ := c.m.Map().Node("n3"); n.IncarnationNumber != 1 {
 		t.Fatalf("got incarnation %d on the new disk, want 1, as on the old one", n.IncarnationNumber)
@@ -107,11 +108,13 @@ func TestSecondDrainIsRefused(t *testing.T) {
 func TestRebalanceChangesAreIndependent(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
-	paused, throttle := true, int64(1<<20)
+	paused := true
+	throttle := int64(1 << 20)
 	c.mustApply(SetRebalance{Change: partition.RebalanceChange{Paused: &paused}})
 	c.mustApply(SetRebalance{Change: partition.RebalanceChange{Throttle: &throttle}})
 	want := partition.DefaultRebalance
-	want.Paused, want.Throttle = paused, throttle
+	want.Paused = paused
+	want.Throttle = throttle
 	if got := c.m.Map().Rebalance; got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}

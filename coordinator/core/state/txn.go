@@ -35,15 +35,20 @@ func (t *txn) commit() *partition.Map {
 	}
 	next := *t.old
 	// After a RecoverMap, the map's version is higher than the index.
-	if next.Version = max(t.index, t.old.Version+1); t.version != 0 {
+	next.Version = max(t.index, t.old.Version+1)
+	if t.version != 0 {
 		next.Version = t.version
 	}
-	next.History, next.Level = t.bookkeeping.History.Hash, max(t.old.Level, t.level)
+	next.History = t.bookkeeping.History.Hash
+	next.Level = max(t.old.Level, t.level)
 	if t.created != nil {
-		next.ClusterID, next.Application, next.Settings = t.created.ClusterID, t.created.Application, t.created.Settings
+		next.ClusterID = t.created.ClusterID
+		next.Application = t.created.Application
+		next.Settings = t.created.Settings
 		next.Rebalance = partition.DefaultRebalance
 		if t.created.Settings.Ephemeral { // a restarted server is empty, and its data is in memory
-			next.Rebalance.MaxConcurrentMoves, next.Rebalance.MaxConcurrentMovesPerNode = partition.ConcurrentMovesLimit, partition.ConcurrentMovesLimit
+			next.Rebalance.MaxConcurrentMoves = partition.ConcurrentMovesLimit
+			next.Rebalance.MaxConcurrentMovesPerNode = partition.ConcurrentMovesLimit
 			next.Rebalance.Throttle = 0
 		}
 	}
@@ -122,7 +127,8 @@ func (t *txn) move(id partition.ID) (*partition.Move, bool) {
 // setMove sets a partition's move, or deletes it if v is nil.
 func (t *txn) setMove(id partition.ID, v *partition.Move) {
 	if !t.movesChanged {
-		t.moves, t.movesChanged = slices.Clone(t.old.Moves), true
+		t.moves = slices.Clone(t.old.Moves)
+		t.movesChanged = true
 	}
 	i, known := slices.BinarySearchFunc(t.moves, id, func(o partition.Move, id partition.ID) int { return cmp.Compare(o.Partition, id) })
 	switch {

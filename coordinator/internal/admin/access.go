@@ -63,14 +63,17 @@ func (c *Commands) changeAccess(ctx context.Context, m protocol.ChangeAccessRequ
 // could bring back a revoked token for good. Nodes whose certificates are revoked do not count: they cannot connect
 // before a change accepts them again.
 func (c *Commands) checkNodesReported(current *access.Table) error {
-	m, reported := c.FSM.Map(), c.Nodes.ReportedNodes()
-	n, all := 0, 0
+	m := c.FSM.Map()
+	reported := c.Nodes.ReportedNodes()
+	n := 0
+	all := 0
 	for i := range m.Nodes {
 		id := string(m.Nodes[i].ID)
 		if current.IsRevoked(access.NodeSubject(id), "") {
 			continue
 		}
-		if all++; reported[id] {
+		all++
+		if reported[id] {
 			n++
 		}
 	}
@@ -101,7 +104,8 @@ func (c *Commands) judges() (names []string) {
 // applyAccessChange applies a new command, or records why it is refused. The error for an unknown role
 // is not recorded: the role may be created next.
 func (c *Commands) applyAccessChange(ctx context.Context, op *operation, m *protocol.ChangeAccessRequest) (state.OperationRecord, error) {
-	current, now := c.FSM.Access(), access.TimeOf(time.Now())
+	current := c.FSM.Access()
+	now := access.TimeOf(time.Now())
 	switch {
 	case current == nil:
 		return state.OperationRecord{}, state.ErrNoCluster
@@ -153,7 +157,8 @@ func (c *Commands) checkRevocation(change access.Change) error {
 func withTimes(change access.Change, now access.Time, ttl time.Duration) access.Change {
 	switch change := change.(type) {
 	case access.CreateToken:
-		if change.Token.CreatedAt = now; ttl > 0 {
+		change.Token.CreatedAt = now
+		if ttl > 0 {
 			change.Token.ExpiresAt = now + access.Time(ttl.Milliseconds())
 		}
 		return change

@@ -131,8 +131,10 @@ func (c *Commands) lookUpOperation(op *operation) (recorded state.OperationRecor
 // applyOperation commits a step of the operation. If the operation already has a result, it returns
 // that and changes nothing.
 func (c *Commands) applyOperation(ctx context.Context, op *operation, step state.AdminCommand) (state.OperationRecord, error) {
-	step.ID, step.Fingerprint = op.id, op.fingerprint
-	step.Partition, step.Operator = op.partition, raftgroup.OperatorOf(ctx)
+	step.ID = op.id
+	step.Fingerprint = op.fingerprint
+	step.Partition = op.partition
+	step.Operator = raftgroup.OperatorOf(ctx)
 	if step.Node == "" {
 		step.Node = op.node
 	}

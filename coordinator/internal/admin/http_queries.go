@@ -65,8 +65,11 @@ func (s *Server) nodes(m *partition.Map) mapjson.Nodes {
 		n := &nodes.Nodes[i]
 		h := health[n.ID]
 		report := s.Detector.Report(&m.Nodes[i])
-		n.CorruptReplicas, n.DiskFree, n.DiskFull = report.CorruptPartitions(), h.FreeBytes, h.DiskFull
-		n.UnreachableFrom, n.ReportedSlowBy = h.UnreachableFrom, h.ReportedSlowBy
+		n.CorruptReplicas = report.CorruptPartitions()
+		n.DiskFree = h.FreeBytes
+		n.DiskFull = h.DiskFull
+		n.UnreachableFrom = h.UnreachableFrom
+		n.ReportedSlowBy = h.ReportedSlowBy
 		n.DivergedReplicas = slices.DeleteFunc(report.CorruptPartitions(), func(id partition.ID) bool { return h.Mark(id) != partition.Diverged })
 		for _, id := range h.UnverifiedReplicas {
 			if c, placed := m.Partition(id); placed && liveness.AwaitsComparison(c, n.ID, health) {
@@ -86,7 +89,8 @@ func (s *Server) cluster(m *partition.Map) mapjson.Cluster {
 	for _, n := range s.Member.Discovery().ForeignCallers() {
 		cluster.ForeignNodes = append(cluster.ForeignNodes, mapjson.ForeignNode(n))
 	}
-	cluster.Refused, cluster.Upgrade = RefusedProcesses(s.FSM), describeUpgrade(m, s.FSM.Upgrade())
+	cluster.Refused = RefusedProcesses(s.FSM)
+	cluster.Upgrade = describeUpgrade(m, s.FSM.Upgrade())
 	cluster.Security = mapjson.SecurityOf(s.Certificates != nil, s.Insecure)
 	if err := s.Member.Discovery().BootstrapBlocked(); err != nil {
 		cluster.BootstrapBlocked = err.Error()
@@ -193,7 +197,8 @@ func (s *Server) getMoves(w http.ResponseWriter, _ *http.Request) { writeJSON(w,
 func (s *Server) moves(m *partition.Map) mapjson.Moves {
 	moves := mapjson.MovesOf(m, s.learnerProgress)
 	outlook := s.Rebalancer.Outlook()
-	moves.NoRoom, moves.NotReplaced = outlook.NoRoom, outlook.NotReplaced
+	moves.NoRoom = outlook.NoRoom
+	moves.NotReplaced = outlook.NotReplaced
 	for i := range moves.Moves {
 		moves.Moves[i].StuckReason = outlook.StuckMoves[moves.Moves[i].Partition]
 	}

@@ -107,7 +107,8 @@ func (s *Server) Listen() error {
 	clients := httpguard.Secure(limited, httpguard.SecureOptions{
 		Certificates: s.Certificates, Timeout: 5 * time.Second, Header: "Holdfast-Coordinator: " + s.ID, Logger: s.log,
 	})
-	s.addr, s.listener = l.Addr().String(), clients
+	s.addr = l.Addr().String()
+	s.listener = clients
 	s.server = &http.Server{
 		Handler: s.checkClient(s.Handler(true)), ConnContext: httpguard.ConnContext, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
 		WriteTimeout: protocol.MaxRequestTimeout + 5*time.Second, IdleTimeout: s.IdleTimeout, MaxHeaderBytes: 16 << 10,

@@ -63,7 +63,8 @@ const maxPlanDelay = 5 * time.Second
 // countPlannedMoves returns the length of the last plan, or nil if that is old. The plan of a large map takes
 // long. So no report waits for it, and plans take at most a tenth of the time.
 func (s *Server) countPlannedMoves(m *partition.Map) *int {
-	p, now := &s.responses.planCount, s.Scope.Now()
+	p := &s.responses.planCount
+	now := s.Scope.Now()
 	p.Lock()
 	defer p.Unlock()
 	if p.isRunning || now < p.next {
@@ -76,7 +77,9 @@ func (s *Server) countPlannedMoves(m *partition.Map) *int {
 		count := len(partition.Plan(m, s.Rebalancer.Outlook().Options))
 		p.Lock()
 		defer p.Unlock()
-		p.count, p.isRunning, p.next = &count, false, now+max(time.Second/2, 10*(s.Scope.Now()-now))
+		p.count = &count
+		p.isRunning = false
+		p.next = now + max(time.Second/2, 10*(s.Scope.Now()-now))
 	})
 	return p.count
 }

@@ -33,7 +33,7 @@ func (c *Commands) runAdminCommand(ctx context.Context, o protocol.AdminRequest)
 	op := adminOperation(&o)
 	answer := func(recorded state.OperationRecord) any { return newAdminResult(&op, recorded) }
 	recorded, found, err := c.lookUpOperation(&op)
-	if err != nil || found && !recorded.Unfinished {
+	if err != nil || (found && !recorded.Unfinished) {
 		return operationReply(&op, recorded, err, answer)
 	}
 	if o.Action == protocol.ActionAddCoordinator || o.Action == protocol.ActionRemoveCoordinator || o.Action == protocol.ActionMoveCoordinator {
@@ -83,7 +83,9 @@ func adminOperation(o *protocol.AdminRequest) operation {
 		op.name += " at " + o.PeerAddr
 	}
 	request := *o
-	request.Operation, request.Confirmed, request.IncarnationNumber = "", false, 0
+	request.Operation = ""
+	request.Confirmed = false
+	request.IncarnationNumber = 0
 	op.fingerprint = fingerprintOf(request)
 	return op
 }
@@ -122,7 +124,8 @@ func (c *Commands) planAdminCommand(m *partition.Map, o *protocol.AdminRequest, 
 	if !known {
 		return nil, fmt.Errorf("%w; want one of %v", state.ErrUnknownNode, nodeIDs(m))
 	}
-	preview.Membership, preview.Weight = n.Membership, n.Weight
+	preview.Membership = n.Membership
+	preview.Weight = n.Weight
 	switch o.Action {
 	case protocol.ActionDrain:
 		return state.SetMembership{Node: n.ID, Membership: partition.Draining}, nil
@@ -148,7 +151,8 @@ func (c *Commands) planDiskRemoval(m *partition.Map, n *partition.Node, o *proto
 	if o.IncarnationNumber != 0 && o.IncarnationNumber != n.IncarnationNumber {
 		return nil, fmt.Errorf("%w: the node was restarted: it has incarnation %d, and the preview had %d", state.ErrStale, n.IncarnationNumber, o.IncarnationNumber)
 	}
-	preview.MayLose, preview.Incarnation = lossWithoutNode(m, n.ID), n.IncarnationNumber
+	preview.MayLose = lossWithoutNode(m, n.ID)
+	preview.Incarnation = n.IncarnationNumber
 	if c.Detector.Health(m)[n.ID].State == liveness.Live {
 		preview.MayLose += "; the node is live: without --lost its replicas move away first"
 	}
@@ -159,7 +163,8 @@ func (c *Commands) planDiskRemoval(m *partition.Map, n *partition.Node, o *proto
 
 // lossWithoutNode describes what may be lost with a node's disk.
 func lossWithoutNode(m *partition.Map, id partition.NodeID) string {
-	onlyReplicas, belowMin := 0, 0
+	onlyReplicas := 0
+	belowMin := 0
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		switch {
@@ -199,7 +204,7 @@ func validateRebalance(m *partition.Map, change *partition.RebalanceChange) erro
 func (c *Commands) chooseIncarnation(o *protocol.AdminRequest) (state.Command, error) {
 	var command *state.AcceptIncarnation
 	for _, u := range c.FSM.Unsettled() {
-		if !u.Conflicting && !u.AddressChanged || u.Node != o.Node || o.Store != partition.NoStore && u.Store != o.Store {
+		if (!u.Conflicting && !u.AddressChanged) || u.Node != o.Node || (o.Store != partition.NoStore && u.Store != o.Store) {
 			continue
 		}
 		if command != nil {

@@ -53,7 +53,8 @@ type MapRecoveryPartition struct {
 
 // previewMapRecovery returns what recover-map would do if these nodes are lost.
 func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
-	m, frozen := c.FSM.Map(), c.FSM.FrozenMap()
+	m := c.FSM.Map()
+	frozen := c.FSM.FrozenMap()
 	out := MapRecovery{
 		Behind: frozen.IsFrozen(), Version: m.Version, Settings: m.Settings,
 		Reported: []partition.NodeID{}, Missing: []partition.NodeID{}, UnapprovedNodes: []partition.NodeID{}, Waiting: []partition.NodeID{},
@@ -79,7 +80,9 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 		out.Problem = err.Error()
 		return out
 	}
-	out.ReportsRevision, out.Missing, out.Settings = plan.ReportsRevision, plan.MissingNodes, plan.Settings
+	out.ReportsRevision = plan.ReportsRevision
+	out.Missing = plan.MissingNodes
+	out.Settings = plan.Settings
 	out.UnapprovedNodes = append(out.UnapprovedNodes, plan.UnapprovedNodes...)
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
@@ -105,7 +108,10 @@ func (c *Commands) recoverMap(ctx context.Context, m protocol.RecoverMapRequest)
 	c.Nodes.WaitForOffers(ctx)
 	done := c.previewMapRecovery(m.LostNodes)
 	answer := func(recorded state.OperationRecord) any {
-		done.Done, done.Behind, done.Version, done.Operation = true, false, recorded.Version, recorded.ID
+		done.Done = true
+		done.Behind = false
+		done.Version = recorded.Version
+		done.Operation = recorded.ID
 		return done
 	}
 	if err != nil || found {

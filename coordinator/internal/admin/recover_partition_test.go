@@ -15,7 +15,8 @@ import (
 func TestRecoverPromotesNoCorruptReplica(t *testing.T) {
 	t.Parallel()
 	config := &partition.Configuration{Eligible: []partition.Replica{{Node: "n2"}, {Node: "n3"}}}
-	intact, down := liveness.Health{State: liveness.Live}, liveness.Health{State: liveness.Suspected}
+	intact := liveness.Health{State: liveness.Live}
+	down := liveness.Health{State: liveness.Suspected}
 	corrupt := liveness.Health{State: liveness.Live, CorruptReplicas: []liveness.CorruptReplica{{Mark: partition.Damaged}}}
 	corruptAndDown := liveness.Health{State: liveness.Suspected, CorruptReplicas: corrupt.CorruptReplicas}
 	for name, test := range map[string]struct {
@@ -43,7 +44,8 @@ func TestRecoverPromotesNoCorruptReplica(t *testing.T) {
 // The best replica is not known while a node has not reported how much its replica has.
 func TestUnreportedCandidates(t *testing.T) {
 	t.Parallel()
-	full, empty := candidate{node: "n1", live: true, hasReported: true, entries: 5}, candidate{node: "n2", live: true, hasReported: true}
+	full := candidate{node: "n1", live: true, hasReported: true, entries: 5}
+	empty := candidate{node: "n2", live: true, hasReported: true}
 	for _, test := range []struct {
 		name       string
 		candidates []candidate

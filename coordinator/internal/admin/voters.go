@@ -35,7 +35,7 @@ func (c *Commands) changeVoters(ctx context.Context, op *operation, o *protocol.
 		return state.OperationRecord{}, fmt.Errorf("%w: another change of the coordinators is under way: %w", raftgroup.ErrNotApplied, ctx.Err())
 	}
 	known, _, err := c.lookUpOperation(op) // a copy of this request may have finished
-	if err != nil || known.ID != "" && !known.Unfinished {
+	if err != nil || (known.ID != "" && !known.Unfinished) {
 		return known, err
 	}
 	switch o.Action {
@@ -107,7 +107,7 @@ func (c *Commands) addCoordinator(ctx context.Context, op *operation, progress s
 	switch {
 	case !isMember:
 		m, err = c.checkAddition(ctx, members, string(op.node), addr)
-	case m.Addr != addr || !m.Joining && !progress.Unfinished:
+	case m.Addr != addr || (!m.Joining && !progress.Unfinished):
 		err = refused("it is a member already, at %s. If its data directory is lost, first run holdfast coordinators remove %s", m.DialAddr(), m.ID)
 	}
 	if err != nil {

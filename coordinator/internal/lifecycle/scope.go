@@ -116,7 +116,8 @@ func (s *Scope) Stop(ctx context.Context, reason error) (first bool) {
 	s.stopOnce.Do(func() {
 		first = true
 		s.running.Lock()
-		s.running.ended, s.running.err = true, reason
+		s.running.ended = true
+		s.running.err = reason
 		s.running.Unlock()
 		if reason != nil {
 			s.cancel()
@@ -228,7 +229,8 @@ func (s *Scope) Step(name string, do func() error) error {
 
 // PendingSteps returns the steps under way with their durations, or "".
 func (s *Scope) PendingSteps() string {
-	w, now := &s.steps, time.Now()
+	w := &s.steps
+	now := time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var steps []string

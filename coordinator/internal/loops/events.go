@@ -49,7 +49,8 @@ func quietTime(kind state.ConditionKind) time.Duration {
 func (l *Loops) eventsLoop() {
 	var r *recorder
 	for l.Scope.WaitTick(eventsInterval) {
-		term, now := l.Member.Term(), l.Scope.Now()
+		term := l.Member.Term()
+		now := l.Scope.Now()
 		l.Member.StoreLevel()
 		if !l.Member.Leading() {
 			l.sendReport()
@@ -158,7 +159,8 @@ func newRecorder(term uint64, now time.Duration) *recorder {
 
 // command returns the command that records the differences. It returns false if there are none.
 func (r *recorder) command(now time.Duration, recorded state.EventState, v *survey) (c state.RecordEvents, isNeeded bool) {
-	fresh, seen := maps.Clone(v.conditions), make(map[conditionKey]sighting, len(recorded.Conditions))
+	fresh := maps.Clone(v.conditions)
+	seen := make(map[conditionKey]sighting, len(recorded.Conditions))
 	for _, open := range recorded.Conditions {
 		if open.Kind > state.LastReportedCondition {
 			continue
@@ -174,7 +176,7 @@ func (r *recorder) command(now time.Duration, recorded state.EventState, v *surv
 		} else {
 			delete(fresh, key)
 		}
-		if goesOn || v.unknown[open.Subject] && open.Kind != state.ProcessRefused {
+		if goesOn || (v.unknown[open.Subject] && open.Kind != state.ProcessRefused) {
 			s.seenAt = now
 		} else if now-s.seenAt >= quietTime(open.Kind) && len(c.Ended) < maxConditionChanges {
 			c.Ended = append(c.Ended, state.ConditionEnd{Kind: open.Kind, Subject: open.Subject, Ago: now - s.seenAt})
@@ -187,7 +189,7 @@ func (r *recorder) command(now time.Duration, recorded state.EventState, v *surv
 			c.Begun = append(c.Begun, *fresh[key])
 		}
 	}
-	isNeeded = len(c.Begun)+len(c.Ended) > 0 || recorded.HasBatches && now-r.batchesAt >= batchTime
+	isNeeded = len(c.Begun)+len(c.Ended) > 0 || (recorded.HasBatches && now-r.batchesAt >= batchTime)
 	if isNeeded || !recorded.HasBatches {
 		r.batchesAt = now
 	}

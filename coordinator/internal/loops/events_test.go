@@ -37,12 +37,14 @@ func TestSurveyBelievesOnlyPrimaryAboutLearner(t *testing.T) {
 // A new leader needs 30 s to find that a move is still stuck.
 func TestNewLeaderDoesNotRepeatStuckMove(t *testing.T) {
 	t.Parallel()
-	stuck, free := surveyOf(liveness.Report{}, map[partition.ID]string{1: "no progress"}), surveyOf(liveness.Report{}, nil)
+	stuck := surveyOf(liveness.Report{}, map[partition.ID]string{1: "no progress"})
+	free := surveyOf(liveness.Report{}, nil)
 	first, _ := newRecorder(1, 0).command(0, state.EventState{}, stuck)
 	if len(first.Begun) != 1 || first.Begun[0].Kind != state.MoveStuck || first.Begun[0].Subject != "n2" {
 		t.Fatalf("got %+v, want a stuck move to n2", first)
 	}
-	r, recorded := newRecorder(2, 0), state.EventState{Conditions: first.Begun}
+	r := newRecorder(2, 0)
+	recorded := state.EventState{Conditions: first.Begun}
 	for i, v := range []*survey{free, free, stuck, stuck, free} {
 		if c, isNeeded := r.command(time.Duration(i)*31*time.Second, recorded, v); isNeeded {
 			t.Errorf("step %d: got %+v, want nothing", i, c)
@@ -57,7 +59,8 @@ func TestSpreadingConditionIsReportedSeldom(t *testing.T) {
 	t.Parallel()
 	r := newRecorder(1, 0)
 	recorded := state.EventState{Conditions: []state.Condition{{Kind: state.ReplicaCorrupt, Subject: "n1", Partitions: []partition.ID{0}}}}
-	v, reports := surveyOf(liveness.Report{CorruptReplicas: []liveness.CorruptReplica{{Partition: 1}}}, nil), 0
+	v := surveyOf(liveness.Report{CorruptReplicas: []liveness.CorruptReplica{{Partition: 1}}}, nil)
+	reports := 0
 	for now := time.Duration(0); now < 3*spreadInterval; now += eventsInterval {
 		c, _ := r.command(now, recorded, v)
 		reports += len(c.Begun)

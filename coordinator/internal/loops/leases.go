@@ -75,7 +75,8 @@ func (l *Loops) RenewOwnership(ctx context.Context, r *ownership.Renewal) protoc
 		return l.Member.NotLeaderReply()
 	}
 	reply := protocol.Reply{Code: protocol.OK, Ownership: l.Leases.lessor.Answer(l.Scope.Now(), l.FSM.Map(), l.FSM.Owners(), r)}
-	if reply.Ownership.Changed = failed == nil; failed != nil {
+	reply.Ownership.Changed = failed == nil
+	if failed != nil {
 		reply.Text = fmt.Sprintf("change owners: %v", failed)
 	}
 	return reply
@@ -84,7 +85,7 @@ func (l *Loops) RenewOwnership(ctx context.Context, r *ownership.Renewal) protoc
 // ownersLoop ends the ownerships whose leases have run out, as the leader.
 func (l *Loops) ownersLoop() {
 	for l.Scope.WaitTick(ownersInterval) {
-		if m := l.FSM.Map(); l.FSM.Owners() == nil && !m.Settings.Ephemeral || !l.mayChangeMap() {
+		if m := l.FSM.Map(); (l.FSM.Owners() == nil && !m.Settings.Ephemeral) || !l.mayChangeMap() {
 			continue
 		}
 		for _, command := range l.expiredLeases() {
@@ -101,7 +102,9 @@ func (l *Loops) expiredLeases() (commands []state.Command) {
 	live := l.Detector.LiveNodes()
 	l.Leases.mu.Lock()
 	defer l.Leases.mu.Unlock()
-	lessor, now, m := l.Leases.lessor, l.Scope.Now(), l.FSM.Map()
+	lessor := l.Leases.lessor
+	now := l.Scope.Now()
+	m := l.FSM.Map()
 	if command, any := lessor.Expired(now, l.FSM.Owners()); any {
 		l.log.Info("leases of owners have run out", "partitions", len(command.Tokens))
 		commands = append(commands, command)

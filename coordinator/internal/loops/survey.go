@@ -49,7 +49,8 @@ func (v *survey) add(kind state.ConditionKind, subject, text string, partitions 
 
 // addNode adds the conditions that follow from a node's health and its last heartbeat.
 func (v *survey) addNode(n *partition.Node, report liveness.Report) {
-	id, h := string(n.ID), v.health[n.ID]
+	id := string(n.ID)
+	h := v.health[n.ID]
 	if c := h.Suspicion(n); c != nil {
 		if report.Leaving && c.Kind == state.NodeDown {
 			c.Text = "Stopped"

@@ -41,7 +41,8 @@ func listenAsC2(t *testing.T, g *coordinatortest.Group, refusal error) {
 
 func send(t *testing.T, g *coordinatortest.Group, method, path, body string) *httptest.ResponseRecorder {
 	t.Helper()
-	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body))
+	w := httptest.NewRecorder()
+	r := httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body))
 	r.Header.Set("Content-Type", "application/json")
 	g.Leader().Handler().ServeHTTP(w, r)
 	return w
@@ -109,7 +110,7 @@ func TestOldCoordinatorWithEmptyDirectoryStops(t *testing.T) {
 					case <-time.After(c.delay + time.Minute):
 					}
 				}
-				if stops := errors.Is(c.refusal, tooOld); stops != (err != nil) || stops && !strings.Contains(err.Error(), `needs holdfast version "7.0.0"`) {
+				if stops := errors.Is(c.refusal, tooOld); stops != (err != nil) || (stops && !strings.Contains(err.Error(), `needs holdfast version "7.0.0"`)) {
 					t.Errorf("got %v after the refusal %q, want it to stop only if it is too old, with the version", err, c.refusal)
 				}
 			})

@@ -35,7 +35,8 @@ func (c *callers) record(h protocol.Handshake) bool {
 	switch h.Role {
 	case protocol.RoleNode:
 	case protocol.RoleFollower:
-		if name = ""; h.ClusterID == "" {
+		name = ""
+		if h.ClusterID == "" {
 			return false // a follower without a cluster may follow any
 		}
 	case protocol.RoleCoordinator:

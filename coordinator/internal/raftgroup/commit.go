@@ -138,7 +138,8 @@ func (g *runningRaft) ask(ctx context.Context, request func() raft.Future) error
 		g.unanswered.Add(-1)
 		return fmt.Errorf("%w: %w", ErrNotApplied, err)
 	}
-	future, answered := request(), make(chan error, 1)
+	future := request()
+	answered := make(chan error, 1)
 	go func() {
 		defer g.unanswered.Add(-1)
 		answered <- future.Error()

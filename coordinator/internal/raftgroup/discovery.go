@@ -115,11 +115,13 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		if decision.founders != nil {
 			defer d.waiting.Store(nil)
 			return d.dir.update(func(m *memberRecord) {
-				m.Founders, m.Members, m.InitialCluster = decision.founders, decision.members, d.config.InitialCluster
+				m.Founders = decision.founders
+				m.Members = decision.members
+				m.InitialCluster = d.config.InitialCluster
 			})
 		}
 		d.waiting.Store(&decision)
-		if timeout != noTimeout && d.allUnreachable(decision) || ctx.Err() != nil {
+		if (timeout != noTimeout && d.allUnreachable(decision)) || ctx.Err() != nil {
 			return fmt.Errorf("%w: missing are %v", errGroupIncomplete, decision.missing)
 		}
 		if time.Now().After(nextWarning) {

@@ -66,7 +66,8 @@ func (l *writeTimer) writeState(now time.Time) (waiting, idle time.Duration) {
 // diskLoop gives up leadership while the disk of Raft's log does not respond. It also updates which
 // followers lag.
 func (mb *Member) diskLoop() {
-	stallLimit, yieldedAt := mb.config.DiskStallTimeout, time.Time{}
+	stallLimit := mb.config.DiskStallTimeout
+	yieldedAt := time.Time{}
 	for mb.scope.WaitTick(mb.config.TickInterval) {
 		g := mb.running.Load()
 		if g == nil {
@@ -86,7 +87,8 @@ func (mb *Member) diskLoop() {
 		switch {
 		case waiting > stallLimit:
 			if mb.yieldLeadership(g, waiting) {
-				stallLimit, yieldedAt = min(2*stallLimit, 16*mb.config.DiskStallTimeout), time.Now()
+				stallLimit = min(2*stallLimit, 16*mb.config.DiskStallTimeout)
+				yieldedAt = time.Now()
 			}
 		case waiting == 0 && mb.leadership.diskStalled.Load():
 			select {

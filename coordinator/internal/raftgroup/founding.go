@@ -55,7 +55,8 @@ func decideGroup(self protocol.CoordinatorIdentity, initial, asked map[string]st
 	if _, isNamed := initial[self.ID]; !isNamed {
 		return groupDecision{awaitsOperator: true}, nil
 	}
-	group, missing := Group{{ID: self.ID, Store: self.Store, Addr: initial[self.ID]}}, []string(nil)
+	group := Group{{ID: self.ID, Store: self.Store, Addr: initial[self.ID]}}
+	missing := []string(nil)
 	for _, id := range slices.Sorted(maps.Keys(asked)) {
 		switch a, answered := answers[id]; {
 		case id == self.ID:
@@ -83,7 +84,8 @@ func existingGroup(self protocol.CoordinatorIdentity, initial map[string]string,
 	var founders, members Group
 	isFree := false
 	for _, id := range slices.Sorted(maps.Keys(answers)) {
-		theirs, current := decodeGroup(answers[id].Founders), decodeGroup(answers[id].Members)
+		theirs := decodeGroup(answers[id].Founders)
+		current := decodeGroup(answers[id].Members)
 		if len(theirs) == 0 {
 			continue
 		}

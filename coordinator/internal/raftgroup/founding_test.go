@@ -23,8 +23,10 @@ func TestDecideGroup(t *testing.T) {
 	answer := func(id string, store partition.StoreID, group ...protocol.GroupMember) protocol.DiscoveryResponse {
 		return protocol.DiscoveryResponse{Self: identity(id, store), Founders: group, Members: group}
 	}
-	removed, added := answer("c1", 1, group...), answer("c2", 2, group...)
-	removed.Members, added.Members = group[:2], []protocol.GroupMember{member("c1", 1), member("c2", 2), member("c3", 33)}
+	removed := answer("c1", 1, group...)
+	added := answer("c2", 2, group...)
+	removed.Members = group[:2]
+	added.Members = []protocol.GroupMember{member("c1", 1), member("c2", 2), member("c3", 33)}
 	for name, test := range map[string]struct {
 		store   partition.StoreID // of c3, which decides
 		answers map[string]protocol.DiscoveryResponse
@@ -53,7 +55,7 @@ func TestDecideGroup(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			got, err := decideGroup(identity("c3", test.store), initial, initial, test.answers)
-			if wantErr := test.emptied || test.err != ""; errors.Is(err, ErrDataDirEmptied) != test.emptied || (err != nil) != wantErr || err != nil && !strings.Contains(err.Error(), test.err) {
+			if wantErr := test.emptied || test.err != ""; errors.Is(err, ErrDataDirEmptied) != test.emptied || (err != nil) != wantErr || (err != nil && !strings.Contains(err.Error(), test.err)) {
 				t.Fatalf("got error %v, want ErrDataDirEmptied: %v, or %q", err, test.emptied, test.err)
 			}
 			var stores []partition.StoreID

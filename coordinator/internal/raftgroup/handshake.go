@@ -23,7 +23,8 @@ const (
 func (d *Discovery) handshake() []byte {
 	m := d.dir.record()
 	if applied := d.fsm.Map(); applied.ClusterID != "" { // member.json is written a little later
-		m.ClusterID, m.Application = applied.ClusterID, applied.Application
+		m.ClusterID = applied.ClusterID
+		m.Application = applied.Application
 	}
 	h := protocol.Handshake{
 		Role: protocol.RoleCoordinator, Name: d.config.ID, Store: m.Store, Incarnation: d.incarnation,
@@ -120,7 +121,8 @@ func (d *Discovery) peersRefusing(text string) (ids []string, last error) {
 	for _, id := range slices.Sorted(maps.Keys(peers)) {
 		var refusal *transport.RefusedError
 		if errors.As(peers[id].link.Err(), &refusal) && refusal.ByPeer && strings.Contains(refusal.Reason, text) {
-			ids, last = append(ids, id), refusal
+			ids = append(ids, id)
+			last = refusal
 		}
 	}
 	return ids, last

@@ -141,7 +141,8 @@ func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
 		member string
 		term   uint64
 	}
-	replies, asked := make(chan vote, len(voters)), 0
+	replies := make(chan vote, len(voters))
+	asked := 0
 	question := protocol.Encode(protocol.ConfirmTerm{})
 	for id, p := range mb.peers.all() {
 		if h, _ := p.link.Identity().(protocol.Handshake); !voters.has(protocol.CoordinatorIdentity{ID: id, Store: h.Store}) {

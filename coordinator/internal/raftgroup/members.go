@@ -35,7 +35,7 @@ func (m GroupMember) DialAddr() string { return cmp.Or(m.FlagAddr, m.Addr) }
 // CheckAddr returns an error if addr cannot be the peer address of a member.
 func CheckAddr(addr string) error {
 	host, port, err := net.SplitHostPort(addr)
-	if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
+	if ip := net.ParseIP(host); err == nil && (host == "" || (ip != nil && ip.IsUnspecified())) {
 		return errors.New("other coordinators cannot reach this address; want a host")
 	} else if err == nil && (port == "" || strings.Contains(addr, "/")) {
 		return errors.New("want HOST:PORT")
@@ -96,7 +96,8 @@ func decodeGroup(members []protocol.GroupMember) (g Group) {
 // not run, or its configuration lacks this coordinator: a joining one passes through all earlier
 // configurations. The result is empty until the coordinator has a group.
 func (mb *Member) Members() Group {
-	own, g := mb.dir.record(), mb.running.Load()
+	own := mb.dir.record()
+	g := mb.running.Load()
 	if g == nil {
 		return own.Members
 	}
@@ -119,7 +120,8 @@ func (mb *Member) Members() Group {
 // So unchanged flags never undo a move, and a group that was restored or copied to other machines does not call
 // the old ones. For that reason, flags that keep no member at its address must name all members.
 func (g Group) withChangedFlags(before, now map[string]string) (Group, error) {
-	next, kept := slices.Clone(g), 0
+	next := slices.Clone(g)
+	kept := 0
 	var unnamed []string
 	for i, m := range g {
 		switch addr, isNamed := now[m.ID]; {
@@ -159,7 +161,10 @@ func (d *directory) applyChangedFlags() error {
 			d.log.Warn("initial-cluster overrides the address that the group has for a coordinator; holdfast coordinators move records it", "peer", m.ID, "addr", m.FlagAddr)
 		}
 	}
-	return d.update(func(m *memberRecord) { m.Members, m.InitialCluster = members, d.config.InitialCluster })
+	return d.update(func(m *memberRecord) {
+		m.Members = members
+		m.InitialCluster = d.config.InitialCluster
+	})
 }
 
 // membersLoop follows Raft's configuration with the links and with member.json. It also finds out
@@ -172,12 +177,18 @@ func (mb *Member) membersLoop() {
 		}
 		mb.updatePeers()
 		var err error
-		own, members, generation := mb.dir.record(), mb.Members(), mb.discovery.generation()
+		own := mb.dir.record()
+		members := mb.Members()
+		generation := mb.discovery.generation()
 		if !slices.Equal(members, own.Members) || generation != own.Generation {
-			err = mb.dir.update(func(m *memberRecord) { m.Members, m.Generation = members, generation })
+			err = mb.dir.update(func(m *memberRecord) {
+				m.Members = members
+				m.Generation = generation
+			})
 		}
 		if mb.Leader() != "" {
-			sawLeader, err = true, cmp.Or(err, mb.checkGeneration())
+			sawLeader = true
+			err = cmp.Or(err, mb.checkGeneration())
 		} else if err == nil {
 			err = mb.checkMembership(sawLeader)
 		}
@@ -210,7 +221,9 @@ func (mb *Member) checkGeneration() error {
 // checkMembership returns an error if a member says that this data directory is no member. Unless this
 // coordinator has seen a leader, it also returns one if most members say that it belongs to another cluster.
 func (mb *Member) checkMembership(sawLeader bool) error {
-	d, id, dir := mb.discovery, mb.config.ID, mb.config.DataDir
+	d := mb.discovery
+	id := mb.config.ID
+	dir := mb.config.DataDir
 	if refusing, _ := d.peersRefusing(otherClusterText); !sawLeader && len(refusing) > len(mb.Members())/2 {
 		return fmt.Errorf("data directory %s belongs to cluster %s, but coordinators %s belong to another one: use the directory of their cluster, or correct initial-cluster",
 			dir, d.ClusterID(), strings.Join(refusing, ", "))

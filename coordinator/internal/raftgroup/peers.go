@@ -82,7 +82,8 @@ func (mb *Member) updatePeers() {
 		ps.mu.Unlock()
 		return
 	}
-	old, next := ps.all(), map[string]*peer{}
+	old := ps.all()
+	next := map[string]*peer{}
 	for id, addr := range mb.addresses() {
 		if p := old[id]; p != nil && p.addr == addr {
 			next[id] = p
@@ -257,7 +258,9 @@ func (mb *Member) NotLeaderReply() protocol.Reply {
 
 // Coordinators returns the state of all coordinators in this one's view, sorted by ID.
 func (mb *Member) Coordinators() []mapjson.Coordinator {
-	leader, members, addrs := mb.Leader(), mb.Members(), mb.addresses()
+	leader := mb.Leader()
+	members := mb.Members()
+	addrs := mb.addresses()
 	var out []mapjson.Coordinator
 	for _, id := range slices.Sorted(maps.Keys(addrs)) {
 		v := mapjson.Coordinator{ID: id, PeerAddr: addrs[id], State: "follower"}

@@ -101,7 +101,7 @@ func (s *failStop) GetLog(index uint64, log *raft.Log) error {
 // it has applied them, or a snapshot with them.
 func (s *failStop) isMissing(index uint64) bool {
 	last, err := s.LastIndex()
-	return err != nil || index <= last && index > s.applied()
+	return err != nil || (index <= last && index > s.applied())
 }
 
 // StoreLog implements raft.LogStore.

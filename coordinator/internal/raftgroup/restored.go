@@ -140,7 +140,7 @@ func (mb *Member) CheckRollback(seen partition.Stamp) {
 	if g == nil || !mb.Leading() {
 		return
 	}
-	if b := mb.fsm.FrozenMap(); b.IsFrozen() && b.HighestVersion >= seen.Version || !mb.leadership.checkingRollback.CompareAndSwap(false, true) {
+	if b := mb.fsm.FrozenMap(); (b.IsFrozen() && b.HighestVersion >= seen.Version) || !mb.leadership.checkingRollback.CompareAndSwap(false, true) {
 		return
 	}
 	mb.scope.Go(func() {

@@ -64,7 +64,9 @@ func (mb *Member) saveClusterSettings() {
 		return
 	}
 	err := mb.dir.update(func(v *memberRecord) {
-		v.ClusterID, v.Application, v.Settings = m.ClusterID, m.Application, m.Settings
+		v.ClusterID = m.ClusterID
+		v.Application = m.Application
+		v.Settings = m.Settings
 	})
 	if err == nil {
 		err = mb.dir.checkSettings(mb.dir.record())
@@ -84,7 +86,8 @@ func (mb *Member) warnOfIgnoredSettings() {
 		if mb.Ready() != nil {
 			continue
 		}
-		given, is := mb.config.Settings, mb.fsm.Map().Settings
+		given := mb.config.Settings
+		is := mb.fsm.Map().Settings
 		if cmp.Or(given.ReplicationFactor, is.ReplicationFactor) != is.ReplicationFactor || cmp.Or(given.MinInSync, is.MinInSync) != is.MinInSync {
 			mb.log.Warn("replication-factor and min-in-sync ignored: they count only when the cluster is created; holdfast settings set changes them",
 				"replication_factor", is.ReplicationFactor, "min_in_sync", is.MinInSync)

@@ -121,7 +121,8 @@ func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(A
 	defer cancel()
 	for {
 		answers := Answers{} // earlier answers do not count: a member may have failed since
-		members, latest := mb.Members(), mb.discovery.askPeers()
+		members := mb.Members()
+		latest := mb.discovery.askPeers()
 		latest[mb.config.ID] = mb.describe()
 		for id, a := range latest {
 			if a.Applied < index {

@@ -97,7 +97,8 @@ func checkHTTPAddr(ctx context.Context, n *partition.Node, certificates *certs.S
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	if certificates != nil {
-		address.Scheme, client.Transport = "https", &http.Transport{DisableKeepAlives: true, DialTLSContext: certificates.DialHTTP}
+		address.Scheme = "https"
+		client.Transport = &http.Transport{DisableKeepAlives: true, DialTLSContext: certificates.DialHTTP}
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address.String(), nil)
 	if err != nil {
@@ -136,7 +137,7 @@ type slowAddressChecks struct {
 func (s *slowAddressChecks) replyCode(of partition.Incarnation, err error) protocol.Code {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, os.ErrDeadlineExceeded) || s.timedOut[of] {
+	if (!errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, os.ErrDeadlineExceeded)) || s.timedOut[of] {
 		return protocol.Wait
 	}
 	if len(s.timedOut) >= 1000 {

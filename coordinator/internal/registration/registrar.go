@@ -77,7 +77,7 @@ func New(c Config) *Registrar { return &Registrar{Config: c} }
 func (r *Registrar) Register(ctx context.Context, m protocol.Register) protocol.Reply {
 	reply := r.register(ctx, m)
 	// A frozen map makes every node wait, and an ephemeral cluster refuses each program whose lease has run out.
-	isRefused := reply.Code == protocol.Refused || reply.Code == protocol.Invalid || reply.Code == protocol.Wait && !r.State.IsFrozen()
+	isRefused := reply.Code == protocol.Refused || reply.Code == protocol.Invalid || (reply.Code == protocol.Wait && !r.State.IsFrozen())
 	if isRefused && !(r.State.Map().Settings.Ephemeral && strings.Contains(reply.Text, state.ErrOldIncarnation.Error())) {
 		r.NoteRefusal(string(m.Node.ID), strings.TrimPrefix(reply.Text, fmt.Sprintf("register node %s: ", m.Node.ID)))
 	}
@@ -196,7 +196,8 @@ func checkReported(current *partition.Map, m *protocol.Register) error {
 		return fmt.Errorf("the coordinators are too old: %w", err)
 	}
 	for i := range m.Replicas {
-		reported, own := &m.Replicas[i], partition.Epoch(0)
+		reported := &m.Replicas[i]
+		own := partition.Epoch(0)
 		if c, placed := current.Partition(reported.Partition); placed {
 			own = c.Epoch
 		}

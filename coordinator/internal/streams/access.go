@@ -122,7 +122,8 @@ func (o *accessOffers) add(node partition.NodeID, t *access.Table) {
 func (o *accessOffers) choose(nodes []partition.NodeID) (t *access.Table, from []partition.NodeID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	owners, tables := map[string][]partition.NodeID{}, map[string]*access.Table{}
+	owners := map[string][]partition.NodeID{}
+	tables := map[string]*access.Table{}
 	for _, id := range slices.Sorted(maps.Keys(o.tables)) {
 		encoded, err := o.tables[id].Encode()
 		if err == nil && slices.Contains(nodes, id) {

@@ -51,7 +51,9 @@ type accessNode struct {
 
 func newAccessStream(current func() *access.Table, isLeading func() bool) *accessStream {
 	s := &accessStream{current: current, isLeading: isLeading, wake: make(chan struct{}, 1), published: make(chan struct{}, 1)}
-	s.mu.nodes, s.mu.changed, s.mu.claims = map[transport.Conn]*accessNode{}, make(chan struct{}), map[string]time.Time{}
+	s.mu.nodes = map[transport.Conn]*accessNode{}
+	s.mu.changed = make(chan struct{})
+	s.mu.claims = map[string]time.Time{}
 	return s
 }
 
@@ -203,7 +205,7 @@ func (s *accessStream) waitStored(ctx context.Context, version uint64, judges fu
 		}
 		for _, n := range s.mu.nodes {
 			connected[n.name] = true
-			if n.stored < version || n.stored > newest && !n.isPeer {
+			if n.stored < version || (n.stored > newest && !n.isPeer) {
 				missing = append(missing, n.name)
 			}
 		}

@@ -83,7 +83,10 @@ func TestAccessStream(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go s.run(ctx, changed)
-		same, old, newer, slow := &accessConn{}, &accessConn{}, &accessConn{}, &accessConn{full: true}
+		same := &accessConn{}
+		old := &accessConn{}
+		newer := &accessConn{}
+		slow := &accessConn{full: true}
 		s.setStored(same, protocol.Handshake{Role: protocol.RoleNode, Name: "n1"}, 5)
 		s.setStored(old, protocol.Handshake{Role: protocol.RoleNode, Name: "n2"}, 3)
 		s.setStored(newer, protocol.Handshake{Role: protocol.RoleNode, Name: "n3"}, 9)

@@ -20,7 +20,9 @@ import (
 // A node with a stolen key may offer any table, with the highest version. Two others have the real one.
 func TestChooseAccessTable(t *testing.T) {
 	t.Parallel()
-	genuine, forged, older := &access.Table{Version: 7}, &access.Table{Version: 1 << 60}, &access.Table{Version: 6}
+	genuine := &access.Table{Version: 7}
+	forged := &access.Table{Version: 1 << 60}
+	older := &access.Table{Version: 6}
 	for name, test := range map[string]struct {
 		offers  map[partition.NodeID]*access.Table
 		counted []partition.NodeID
@@ -38,7 +40,7 @@ func TestChooseAccessTable(t *testing.T) {
 			o.add(id, table)
 		}
 		got, from := o.choose(test.counted)
-		if (got == nil) != (test.want == nil) || got != nil && got.Version != test.want.Version || !slices.Equal(from, test.from) {
+		if (got == nil) != (test.want == nil) || (got != nil && got.Version != test.want.Version) || !slices.Equal(from, test.from) {
 			t.Errorf("%s: got %+v from %v, want %+v from %v", name, got, from, test.want, test.from)
 		}
 	}

@@ -34,7 +34,8 @@ func (n *nodeConns) add(conn transport.Conn) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.open[conn], n.newest[sender.NodeIncarnation()] = &trackedConn{sender: sender, since: time.Now()}, conn
+	n.open[conn] = &trackedConn{sender: sender, since: time.Now()}
+	n.newest[sender.NodeIncarnation()] = conn
 }
 
 // remove removes a connection. The node may have a newer one, which stays.

@@ -33,7 +33,10 @@ func TestHintsReachTheirIncarnation(t *testing.T) {
 		}}
 	}
 	r := newNodeConns()
-	sender, receiver, other, follower := connect("n1", 1), connect("n2", 1), connect("n2", 2), connect("n2", 3)
+	sender := connect("n1", 1)
+	receiver := connect("n2", 1)
+	other := connect("n2", 2)
+	follower := connect("n2", 3)
 	follower.handshake.Role = protocol.RoleFollower
 	for _, c := range []*nodeConn{sender, receiver, other, follower} {
 		r.add(c)

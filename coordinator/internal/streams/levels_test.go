@@ -11,7 +11,8 @@ func init() { partition.EnableTrialLevel() }
 
 func TestFollowerGetsMapInItsLevel(t *testing.T) {
 	t.Parallel()
-	s, trial := newMapStream(mapSource{}), partition.TrialLevel
+	s := newMapStream(mapSource{})
+	trial := partition.TrialLevel
 	for version := range uint64(2) {
 		m := protocol.MapSnapshot{Map: &partition.Map{Version: version, Level: trial, Nodes: []partition.Node{{ID: "n1", Trial: 1}}}}
 		for h, want := range map[protocol.Handshake]partition.Level{

@@ -163,7 +163,8 @@ func (s *mapStream) run(ctx context.Context, changed <-chan struct{}, interval t
 			keepalive := s.source.keepalive(s.last)
 			s.frozen = keepalive.FrozenSince != 0
 			if encoded := protocol.Encode(keepalive); !bytes.Equal(encoded, s.keepalive) {
-				s.keepalive, s.newKeepalive = encoded, time.Now()
+				s.keepalive = encoded
+				s.newKeepalive = time.Now()
 			}
 			retry = s.sendAll(s.keepalive)
 			continue
@@ -206,7 +207,8 @@ func (s *mapStream) resetVerified() {
 func (s *mapStream) sendAll(keepalive []byte) (retry <-chan time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, mayBeStale := time.Now(), s.source.mayBeStale()
+	now := time.Now()
+	mayBeStale := s.source.mayBeStale()
 	for conn, f := range s.mu.followers {
 		if !f.retryAt.IsZero() && now.Before(f.retryAt) {
 			continue
@@ -265,7 +267,7 @@ func (s *mapStream) catchUp(f *follower, mayBeStale bool) error {
 	if f.have == newest && !f.wantsSnapshot {
 		return nil
 	}
-	if !f.verified && !s.verify(f) || mayBeStale && f.have.Version > 0 {
+	if (!f.verified && !s.verify(f)) || (mayBeStale && f.have.Version > 0) {
 		return nil
 	}
 	if f.retryAt.IsZero() && !f.wantsSnapshot {
@@ -279,7 +281,8 @@ func (s *mapStream) catchUp(f *follower, mayBeStale bool) error {
 		}
 	}
 	if s.snapshot == nil || s.snapshotStamp != newest {
-		s.snapshot, s.snapshotStamp = protocol.EncodeAt(s.last.Level, protocol.MapSnapshot{Map: s.last}), newest
+		s.snapshot = protocol.EncodeAt(s.last.Level, protocol.MapSnapshot{Map: s.last})
+		s.snapshotStamp = newest
 	}
 	err := s.send(f, s.snapshot, newest)
 	if err == nil || f.unsent != nil {
@@ -293,7 +296,8 @@ func (s *mapStream) catchUp(f *follower, mayBeStale bool) error {
 func (s *mapStream) verify(f *follower) bool {
 	switch s.source.compareStamp(f.have) {
 	case state.KnownStamp:
-		f.verified, f.foreign = true, false
+		f.verified = true
+		f.foreign = false
 	case state.NewerStamp:
 		s.source.onUnknownMap(f.conn, f.have)
 	case state.ForeignStamp:
@@ -322,7 +326,9 @@ func (s *mapStream) send(f *follower, body []byte, stamp partition.Stamp) error 
 		return err
 	}
 	if len(body) > s.messageLimit {
-		f.unsent, f.unsentOffset, f.unsentStamp = body, 0, stamp
+		f.unsent = body
+		f.unsentOffset = 0
+		f.unsentStamp = stamp
 		return s.sendChunks(f)
 	}
 	if err := f.conn.Send(body); err != nil {
@@ -348,7 +354,8 @@ func (s *mapStream) translate(body []byte, to transport.Conn) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		t.from, t.to = body, protocol.EncodeAt(h.Levels.Highest, m)
+		t.from = body
+		t.to = protocol.EncodeAt(h.Levels.Highest, m)
 	}
 	return s.translated.to, nil
 }
@@ -366,6 +373,7 @@ func (s *mapStream) sendChunks(f *follower) error {
 		}
 		f.unsentOffset = to
 	}
-	f.unsent, f.have = nil, f.unsentStamp
+	f.unsent = nil
+	f.have = f.unsentStamp
 	return nil
 }

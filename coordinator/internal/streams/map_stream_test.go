@@ -54,7 +54,8 @@ func TestRequestedSnapshotIsSentOnce(t *testing.T) {
 func TestStaleMapIsSentOnlyToFollowersWithoutMap(t *testing.T) {
 	t.Parallel()
 	s, source := runStream(t, nil)
-	old, empty := newReader(t), newReader(t)
+	old := newReader(t)
+	empty := newReader(t)
 	s.follow(old, protocol.Follow{})
 	old.waitForVersion(100)
 	source.mayBeStale.Store(true)
@@ -69,7 +70,8 @@ func TestStaleMapIsSentOnlyToFollowersWithoutMap(t *testing.T) {
 func TestSlowFollowerGetsSnapshot(t *testing.T) {
 	t.Parallel()
 	s, source := runStream(t, nil)
-	slow, quick := newReader(t), newReader(t)
+	slow := newReader(t)
+	quick := newReader(t)
 	s.follow(slow, protocol.Follow{})
 	s.follow(quick, protocol.Follow{})
 	slow.waitForVersion(100)
@@ -92,8 +94,11 @@ func TestLargeMapIsSentInChunks(t *testing.T) {
 	s.mu.Lock()
 	s.messageLimit = 100
 	s.mu.Unlock()
-	quick, slow := newReader(t), newReader(t)
-	quick.limit, slow.limit, slow.capacity = 150, 150, 1
+	quick := newReader(t)
+	slow := newReader(t)
+	quick.limit = 150
+	slow.limit = 150
+	slow.capacity = 1
 	s.follow(quick, protocol.Follow{})
 	s.follow(slow, protocol.Follow{})
 	quick.waitForVersion(100)
@@ -154,7 +159,9 @@ func TestFollowerOfAnotherHistoryGetsNothing(t *testing.T) {
 		}
 		reported.Add(1)
 	})
-	sameVersion, behind, known := newReader(t), newReader(t), newReader(t)
+	sameVersion := newReader(t)
+	behind := newReader(t)
+	known := newReader(t)
 	s.follow(sameVersion, protocol.Follow{Stamp: partition.Stamp{Version: 100, History: 7}})
 	s.follow(behind, protocol.Follow{Stamp: partition.Stamp{Version: 50, History: 7}, WantSnapshot: true})
 	s.follow(known, protocol.Follow{})

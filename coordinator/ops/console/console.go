@@ -65,7 +65,8 @@ var embeddedSite = sync.OnceValues(func() (*site, error) { return loadSite(embed
 
 // loadSite reads the directory page. Its index.html is a template, in which {{.Base}} is the path of the other files.
 func loadSite(source fs.FS) (*site, error) {
-	s, sum := &site{files: map[string]*file{}}, sha256.New()
+	s := &site{files: map[string]*file{}}
+	sum := sha256.New()
 	err := fs.WalkDir(source, "page", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
@@ -136,7 +137,8 @@ func (s *site) find(urlPath string) (f *file, caching string) {
 }
 
 func (f *file) write(w http.ResponseWriter, r *http.Request) {
-	h, body := w.Header(), f.plain
+	h := w.Header()
+	body := f.plain
 	if acceptsGzip(r) {
 		body = f.compressed()
 		h.Set("Content-Encoding", "gzip")

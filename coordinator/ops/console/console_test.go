@@ -17,7 +17,8 @@ import (
 
 // request calls the handler as a server does, which has set its policy.
 func request(method, url string, change ...func(*http.Request)) *httptest.ResponseRecorder {
-	w, r := httptest.NewRecorder(), httptest.NewRequest(method, url, http.NoBody)
+	w := httptest.NewRecorder()
+	r := httptest.NewRequest(method, url, http.NoBody)
 	for _, c := range change {
 		c(r)
 	}

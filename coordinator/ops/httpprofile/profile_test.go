@@ -23,7 +23,8 @@ func serve(t *testing.T, isOpen bool) *httptest.Server {
 	router := chi.NewRouter()
 	router.Get(Route, Handler(isOpen))
 	s := httptest.NewUnstartedServer(router)
-	s.Config.ReadTimeout, s.Config.WriteTimeout = busyTimeout+300*time.Millisecond, busyTimeout+300*time.Millisecond
+	s.Config.ReadTimeout = busyTimeout + 300*time.Millisecond
+	s.Config.WriteTimeout = busyTimeout + 300*time.Millisecond
 	s.Start()
 	t.Cleanup(s.Close)
 	return s

@@ -107,13 +107,15 @@ func (c *Client) send(to Server, r *http.Request) (*http.Response, error) {
 	// net/http pools connections by the URL's host. With the identity in the host, a connection that was verified
 	// for one server is not used for its successor at the same address. connect adds TLS.
 	pooled := *r.URL
-	pooled.Scheme, pooled.Host = "http", fmt.Sprintf("%x", to.String())
-	r.URL, r.Host = &pooled, to.Addr
+	pooled.Scheme = "http"
+	pooled.Host = fmt.Sprintf("%x", to.String())
+	r.URL = &pooled
+	r.Host = to.Addr
 	response, err := c.transport.RoundTrip(r)
 	if err != nil {
 		return nil, certs.Explain(err)
 	}
-	if id := response.Header.Get(to.idHeader()); id == "" || to.ID != "" && id != to.ID {
+	if id := response.Header.Get(to.idHeader()); id == "" || (to.ID != "" && id != to.ID) {
 		_ = response.Body.Close()
 		return nil, errOtherServer
 	}

@@ -48,7 +48,8 @@ func TestClientChecksIdentity(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t)
-		n1, n2 := c.start(certs.Node, "n1"), c.start(certs.Node, "n2")
+		n1 := c.start(certs.Node, "n1")
+		n2 := c.start(certs.Node, "n2")
 		requests := 0
 		n1.handle("/", httpaccess.Public, func(http.ResponseWriter, *http.Request) { requests++ })
 		must(t, n2.client.GetJSON(t.Context(), n1.Server, "/", nil)) // the connection stays open
@@ -81,7 +82,8 @@ func TestClientWithoutTLS(t *testing.T) {
 			}
 		}))
 		defer server.Close()
-		client, addr := NewClient(nil, memhttp.Dial), server.Listener.Addr().String()
+		client := NewClient(nil, memhttp.Dial)
+		addr := server.Listener.Addr().String()
 		defer client.Close()
 		must(t, client.GetJSON(t.Context(), Server{certs.Node, "n1", addr}, "/", nil))
 		if err := client.GetJSON(t.Context(), Server{certs.Node, "n2", addr}, "/", nil); !errors.Is(err, errOtherServer) {

@@ -80,7 +80,9 @@ type testServer struct {
 }
 
 func (c *testCluster) start(role certs.Role, id string) *testServer {
-	t, store, log := c.t, c.certificates(role, id), slog.New(slog.DiscardHandler)
+	t := c.t
+	store := c.certificates(role, id)
+	log := slog.New(slog.DiscardHandler)
 	t.Helper()
 	raw, err := memhttp.Listen("")
 	must(t, err)

@@ -32,7 +32,8 @@ func (s *testServer) relayTo(receivers ...Server) {
 
 // startNode starts a node that is ready, and judges and counts the requests for its handler.
 func (c *testCluster) startNode(id string, handler http.HandlerFunc) (*testServer, *atomic.Int32) {
-	n, requests := c.start(certs.Node, id), &atomic.Int32{}
+	n := c.start(certs.Node, id)
+	requests := &atomic.Int32{}
 	n.handle("/readyz", httpaccess.Public, func(http.ResponseWriter, *http.Request) {})
 	n.handle("/v1/", httpaccess.CanView, func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
@@ -88,7 +89,8 @@ func TestReceiverJudgesOnlyTheToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t)
 		n1, requests := c.startNode("n1", respondOK)
-		c1, careless := c.start(certs.Coordinator, "c1"), c.start(certs.Coordinator, "c2")
+		c1 := c.start(certs.Coordinator, "c1")
+		careless := c.start(certs.Coordinator, "c2")
 		c1.relayTo(n1.Server)
 		careless.authorizer = nil // this server relays requests without a token too
 		careless.relayTo(n1.Server)
@@ -104,7 +106,8 @@ func TestReceiverJudgesOnlyTheToken(t *testing.T) {
 		admin.want(401, "unauthenticated", careless, "GET", "/v1/kv")
 
 		token, text := access.NewToken(access.TokenRandomness{2})
-		token.Role, admin.token = "nothing", text
+		token.Role = "nothing"
+		admin.token = text
 		c.change(access.SetRole{Role: access.Role{Name: "nothing"}})
 		c.change(access.CreateToken{Token: token})
 		admin.want(403, "needs the capability view", c1, "GET", "/v1/kv") // the certificates of both hops have view
@@ -120,7 +123,8 @@ func TestAuditLogHasAddressOfCaller(t *testing.T) {
 		c := newTestCluster(t)
 		n1, _ := c.startNode("n1", respondOK)
 		n1.handle("/v1/txn", httpaccess.CanOperate, respondOK)
-		c1, front := c.start(certs.Coordinator, "c1"), http.NewServeMux()
+		c1 := c.start(certs.Coordinator, "c1")
+		front := http.NewServeMux()
 		c1.relayTo(n1.Server)
 		relaying := c1.mux
 		front.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
@@ -165,7 +169,8 @@ func TestRequestAndResponseAreUnchanged(t *testing.T) {
 			w.WriteHeader(http.StatusInsufficientStorage)
 			fmt.Fprint(w, r.RequestURI, " ", r.Header.Get("Idempotency-Key"), " ", string(body))
 		})
-		c1, b := c.start(certs.Coordinator, "c1"), c.newBrowser("anna")
+		c1 := c.start(certs.Coordinator, "c1")
+		b := c.newBrowser("anna")
 		c1.relayTo(n1.Server)
 		const path = "/v1/kv/a%2F%FF?prefix=a;b"
 		response := b.open(c1, "PUT", path, strings.NewReader("value"), "Idempotency-Key", "k", "Origin", "https://"+c1.Addr, "Expect", "100-continue")
@@ -191,7 +196,9 @@ func TestDeadAndStuckServersAreSkipped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t)
-		dead, stuck, notReady := Server{certs.Node, "n1", memhttp.FreeAddr()}, c.start(certs.Node, "n2"), c.start(certs.Node, "n3")
+		dead := Server{certs.Node, "n1", memhttp.FreeAddr()}
+		stuck := c.start(certs.Node, "n2")
+		notReady := c.start(certs.Node, "n3")
 		stuck.handle("/", httpaccess.Public, func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path != "/readyz" {
 				t.Errorf("the stuck server has got %s, and could apply it later", r.URL)
@@ -214,9 +221,11 @@ func TestDeadAndStuckServersAreSkipped(t *testing.T) {
 			{slices.Repeat([]Server{stuck.Server}, 1000), 503, "Nothing was applied"},
 			{nil, 503, "knows no address"},
 		} {
-			relay, began := c.start(certs.Coordinator, fmt.Sprint("c", i)), time.Now()
+			relay := c.start(certs.Coordinator, fmt.Sprint("c", i))
+			began := time.Now()
 			relay.relayTo(test.receivers...)
-			if b.want(test.status, test.text, relay, "DELETE", "/v1/kv/a"); time.Since(began) > maxProbes*probeTimeout {
+			b.want(test.status, test.text, relay, "DELETE", "/v1/kv/a")
+			if time.Since(began) > maxProbes*probeTimeout {
 				t.Errorf("case %d took %v", i, time.Since(began))
 			}
 		}
@@ -239,7 +248,8 @@ func TestLostResponseIsOutcomeUnknown(t *testing.T) {
 				c := newTestCluster(t)
 				n1, first := c.startNode("n1", handler)
 				n2, second := c.startNode("n2", respondOK)
-				c1, b := c.start(certs.Coordinator, "c1"), c.newBrowser("anna")
+				c1 := c.start(certs.Coordinator, "c1")
+				b := c.newBrowser("anna")
 				c1.relayTo(n1.Server, n2.Server)
 				b.want(504, "outcome-unknown", c1, "DELETE", "/v1/kv/a", "Idempotency-Key", "k")
 				if first.Load() != 1 || second.Load() != 0 {
@@ -260,7 +270,8 @@ func TestServerThatTakesNoBodyIsGivenUp(t *testing.T) {
 			<-time.After(2 * exchangeTimeout)
 			panic(http.ErrAbortHandler)
 		})
-		c1, began := c.start(certs.Coordinator, "c1"), time.Now()
+		c1 := c.start(certs.Coordinator, "c1")
+		began := time.Now()
 		c1.relayTo(n1.Server)
 		response := c.newBrowser("anna").open(c1, "PUT", "/v1/kv/a", strings.NewReader(strings.Repeat("x", 8<<20)))
 		defer response.Body.Close()
@@ -299,7 +310,8 @@ func TestWatchStreamsUntilRevocation(t *testing.T) {
 		c := newTestCluster(t)
 		var n1 *testServer
 		n1, _ = c.startNode("n1", watchUntilRefused(&n1))
-		c1, b := c.start(certs.Coordinator, "c1"), c.newBrowser("anna")
+		c1 := c.start(certs.Coordinator, "c1")
+		b := c.newBrowser("anna")
 		c1.relayTo(n1.Server)
 		began := time.Now()
 		if _, err := io.ReadAll(b.open(c1, "GET", "/v1/watch?stuck", nil).Body); err == nil || time.Since(began) != silenceTimeout {
@@ -308,7 +320,8 @@ func TestWatchStreamsUntilRevocation(t *testing.T) {
 		for _, body := range []string{"", "{}"} {
 			response := b.open(c1, "POST", "/v1/watch", strings.NewReader(body))
 			defer response.Body.Close()
-			lines, began := bufio.NewReader(response.Body), time.Now()
+			lines := bufio.NewReader(response.Body)
+			began := time.Now()
 			for i := range 30 { // this is longer than all timeouts of the server
 				if line, err := lines.ReadString('\n'); line != "bookmark\n" || time.Since(began) != time.Duration(i)*10*time.Second {
 					t.Fatalf("line %d: got %q, %v after %v, want each line at once", i, line, err, time.Since(began))
@@ -344,7 +357,8 @@ func TestRelayIsBounded(t *testing.T) {
 				memhttp.Hang(w, r)
 			}
 		})
-		c1, b := c.start(certs.Coordinator, "c1"), c.newBrowser("anna")
+		c1 := c.start(certs.Coordinator, "c1")
+		b := c.newBrowser("anna")
 		c1.relayTo(n1.Server)
 		endless.Store(true)
 		defer b.open(c1, "GET", "/v1/kv/large", nil).Body.Close()
@@ -352,7 +366,8 @@ func TestRelayIsBounded(t *testing.T) {
 			defer b.open(c1, "GET", "/v1/watch", nil).Body.Close()
 		}
 		b.want(429, "overloaded", c1, "GET", "/v1/watch")
-		if synctest.Wait(); written.Load() > 4<<20 {
+		synctest.Wait()
+		if written.Load() > 4<<20 {
 			t.Errorf("the relay has taken %d bytes that its caller does not read", written.Load())
 		}
 		endless.Store(false)

@@ -29,7 +29,8 @@ func Read(t testing.TB, path string) map[string]Metric {
 	if err != nil {
 		t.Fatal(err)
 	}
-	metrics, section := map[string]Metric{}, ""
+	metrics := map[string]Metric{}
+	section := ""
 	for line := range strings.SplitSeq(string(text), "\n") {
 		if heading, ok := strings.CutPrefix(line, "## "); ok {
 			section = strings.ToLower(heading)
@@ -57,7 +58,8 @@ func parseLabels(cell string) map[string][]string {
 	labels := map[string][]string{}
 	for label := range strings.SplitSeq(cell, ";") {
 		name, values, hasValues := strings.Cut(strings.TrimSpace(label), ": ")
-		if name = strings.Trim(name, "`"); hasValues {
+		name = strings.Trim(name, "`")
+		if hasValues {
 			labels[name] = strings.Split(values, ", ")
 		} else if name != "" {
 			labels[name] = nil

@@ -31,7 +31,8 @@ func TestOpenAPIDocumentIsValid(t *testing.T) {
 // The document has the problems that servers send, with their statuses, and no others.
 func TestOpenAPIDocumentHasAllProblems(t *testing.T) {
 	t.Parallel()
-	documented, sent := documentedProblems(t), sentProblems(t)
+	documented := documentedProblems(t)
+	sent := sentProblems(t)
 	for _, problem := range slices.Sorted(maps.Keys(sent)) {
 		_, code, _ := strings.Cut(problem, " ")
 		if !documented[problem] && !documented["default "+code] {

@@ -73,10 +73,14 @@ func (d *diagnosis) checkLeader() {
 	switch {
 	case d.report.ID != "" && d.report.isOfLeader():
 		f.Title = fmt.Sprintf("%s does not hear the leading coordinator, %s.", d.self, d.report.ID)
-		f.Detail, f.Wait = "The leader answers over HTTP, so this status may have an old partition map.", d.self+" tries again all the time."
-		f.ToDo, f.Risk = fmt.Sprintf("If it lasts, check the network from %s to the coordinators' peer addresses.", d.self), ""
+		f.Detail = "The leader answers over HTTP, so this status may have an old partition map."
+		f.Wait = d.self + " tries again all the time."
+		f.ToDo = fmt.Sprintf("If it lasts, check the network from %s to the coordinators' peer addresses.", d.self)
+		f.Risk = ""
 	case c.ID == "": // a coordinator that starts without a leader applies nothing of its log
-		f.Level, f.Wait, f.Risk = Critical, "Nodes that run serve on, but a node that starts serves nothing.", ""
+		f.Level = Critical
+		f.Wait = "Nodes that run serve on, but a node that starts serves nothing."
+		f.Risk = ""
 		f.Detail += fmt.Sprintf(" Without a leader, %s does not know the cluster's state. A node that runs knows more.", d.self)
 	case d.isAllServed():
 		f.Title += " All requests are served."
@@ -90,7 +94,7 @@ func (d *diagnosis) checkLeader() {
 // has applied the log. Its status must not say that the cluster is healthy.
 func (d *diagnosis) checkOwnMap() {
 	c := &d.out.Cluster
-	if c.Leader == "" || c.BootstrapBlocked != "" || c.ID != "" && !d.isBehind {
+	if c.Leader == "" || c.BootstrapBlocked != "" || (c.ID != "" && !d.isBehind) {
 		return
 	}
 	f := Fault{
@@ -157,7 +161,10 @@ func (d *diagnosis) checkReports() {
 		ToDo:   "Ask a coordinator: `holdfast status --server ADDRESS`. Check the coordinators' `--advertise-http-addr`, and the firewall.",
 	}
 	if d.isHasty && len(errs) < len(d.coordinators) {
-		f.Level, f.Title, f.ToDo, f.Runbook = Info, "No coordinator has answered yet.", "Wait a second.", ""
+		f.Level = Info
+		f.Title = "No coordinator has answered yet."
+		f.ToDo = "Wait a second."
+		f.Runbook = ""
 	}
 	d.add(f)
 }
@@ -202,13 +209,15 @@ func (d *diagnosis) checkWaitingStarts() {
 	single := d.out.WaitingStarts
 	if len(moved) > 1 {
 		single = slices.DeleteFunc(slices.Clone(single), func(start state.UnsettledIncarnation) bool { return !start.Conflicting })
-		f.Nodes, f.Title = moved, fmt.Sprintf("%d nodes run at new addresses, and wait for approval.", len(moved))
+		f.Nodes = moved
+		f.Title = fmt.Sprintf("%d nodes run at new addresses, and wait for approval.", len(moved))
 		f.Detail = fmt.Sprintf("They are %s. A copy of a cluster looks the same.", list(moved))
 		f.ToDo = "If this is the original, and the earlier processes are stopped: `holdfast accept-start --all`."
 		d.addCause(f)
 	}
 	for _, start := range single {
-		f.Nodes, f.Title = []partition.NodeID{start.Node}, fmt.Sprintf("Node %s waits for approval.", start.Node)
+		f.Nodes = []partition.NodeID{start.Node}
+		f.Title = fmt.Sprintf("Node %s waits for approval.", start.Node)
 		f.Detail = fmt.Sprintf("It runs at a new address, %s, and no other live node has an in-sync replica of some of its partitions.", start.PeerAddr)
 		if start.Conflicting {
 			f.Detail = "Its data directory and the partition map have different histories."

@@ -102,9 +102,12 @@ func (f *facts) bestReport() *CoordinatorReport {
 // describeCluster takes the coordinators' states from the leader, because only it knows the members of the Raft group.
 func (d *diagnosis) describeCluster() {
 	c := d.local.Cluster
-	c.ForeignNodes, c.BootstrapBlocked, c.Refused = nil, "", d.report.Cluster.Refused
+	c.ForeignNodes = nil
+	c.BootstrapBlocked = ""
+	c.Refused = d.report.Cluster.Refused
 	if d.report.ID != "" {
-		c.Level, c.Upgrade = d.report.Cluster.Level, d.report.Cluster.Upgrade
+		c.Level = d.report.Cluster.Level
+		c.Upgrade = d.report.Cluster.Upgrade
 	}
 	for _, r := range d.reports() {
 		c.BootstrapBlocked = cmp.Or(c.BootstrapBlocked, r.Cluster.BootstrapBlocked)
@@ -118,7 +121,8 @@ func (d *diagnosis) describeCluster() {
 	if c.Leader != "" {
 		d.out.MapTime = d.now
 		if d.report.ID == c.Leader && d.report.isOfLeader() {
-			c.Coordinators, d.out.PlannedMoves = d.report.Cluster.Coordinators, d.report.PlannedMoves
+			c.Coordinators = d.report.Cluster.Coordinators
+			d.out.PlannedMoves = d.report.PlannedMoves
 		}
 	}
 	d.out.Cluster = c
@@ -132,7 +136,8 @@ func (d *diagnosis) describeNodes() {
 	d.out.Nodes = make([]Node, len(own))
 	for i := range own {
 		n := &d.out.Nodes[i]
-		n.Node, d.byID[own[i].ID] = own[i], n
+		n.Node = own[i]
+		d.byID[own[i].ID] = n
 		if report := d.nodes[string(n.ID)].value; report != nil {
 			n.Figures = &report.Figures
 		}
@@ -140,9 +145,13 @@ func (d *diagnosis) describeNodes() {
 	for i := range d.report.Nodes {
 		known := &d.report.Nodes[i]
 		if n := d.byID[known.ID]; n != nil {
-			n.CorruptReplicas, n.DiskFree, n.DiskFull = known.CorruptReplicas, known.DiskFree, known.DiskFull
-			n.UnreachableFrom, n.ReportedSlowBy = known.UnreachableFrom, known.ReportedSlowBy
-			n.DivergedReplicas, n.UnverifiedReplicas = known.DivergedReplicas, known.UnverifiedReplicas
+			n.CorruptReplicas = known.CorruptReplicas
+			n.DiskFree = known.DiskFree
+			n.DiskFull = known.DiskFull
+			n.UnreachableFrom = known.UnreachableFrom
+			n.ReportedSlowBy = known.ReportedSlowBy
+			n.DivergedReplicas = known.DivergedReplicas
+			n.UnverifiedReplicas = known.UnverifiedReplicas
 			if known.State != live || len(known.UnreachableFrom) > 0 {
 				n.State = known.State
 			}
@@ -197,7 +206,8 @@ func (d *diagnosis) describeMoves() {
 func (d *diagnosis) findWaitingStarts() {
 	d.out.WaitingStarts = []state.UnsettledIncarnation{}
 	for _, start := range d.report.Unsettled {
-		n, frozen := d.byID[start.Node], d.report.FrozenMap
+		n := d.byID[start.Node]
+		frozen := d.report.FrozenMap
 		moved := start.AddressChanged && (frozen == nil || slices.Contains(frozen.UnapprovedNodes, start.Node))
 		if (start.Conflicting || moved) && !start.Approved && (n == nil || n.State != live) {
 			d.out.WaitingStarts = append(d.out.WaitingStarts, start)

@@ -35,8 +35,10 @@ func healthyScene() *scene {
 		ClusterID: "abc", Version: 7, Rebalance: partition.DefaultRebalance,
 		Settings: partition.Settings{Partitions: 4, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3},
 	}}
-	s.now, s.self = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC), "n1"
-	s.nodes, s.coordinators = map[string]answer[Report]{}, map[string]answer[CoordinatorReport]{}
+	s.now = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
+	s.self = "n1"
+	s.nodes = map[string]answer[Report]{}
+	s.coordinators = map[string]answer[CoordinatorReport]{}
 	for i := range 4 {
 		id := partition.NodeID(fmt.Sprint("n", i+1))
 		s.m.Nodes = append(s.m.Nodes, partition.Node{ID: id, HTTPAddr: fmt.Sprintf("10.0.0.%d:7070", i+1), PeerAddr: fmt.Sprintf("10.0.0.%d:7071", i+1)})
@@ -77,7 +79,9 @@ func (s *scene) leaveSync(n int) {
 		p := &s.m.Partitions[i]
 		if at := slices.IndexFunc(p.Replicas, func(r partition.Replica) bool { return r.Node == s.node(n).ID }); at >= 0 {
 			p.Learners = append(p.Learners, p.Replicas[at])
-			if p.Replicas, p.Primary = slices.Delete(p.Replicas, at, at+1), ""; len(p.Replicas) > 0 {
+			p.Replicas = slices.Delete(p.Replicas, at, at+1)
+			p.Primary = ""
+			if len(p.Replicas) > 0 {
 				p.Primary = p.Replicas[0].Node
 			}
 		}
@@ -92,8 +96,10 @@ func (s *scene) kill(nodes ...int) {
 }
 
 func (s *scene) killCoordinators() {
-	s.local.Cluster.Leader, s.local.LeaderAt = "", s.now.Add(-3*time.Minute)
-	s.local.Cluster.Coordinators[0].State, s.local.Cluster.Coordinators[1].State = "unreachable", "unreachable"
+	s.local.Cluster.Leader = ""
+	s.local.LeaderAt = s.now.Add(-3 * time.Minute)
+	s.local.Cluster.Coordinators[0].State = "unreachable"
+	s.local.Cluster.Coordinators[1].State = "unreachable"
 	s.coordinators["c1"] = answer[CoordinatorReport]{err: errors.New("connection refused")}
 }
 
@@ -111,18 +117,22 @@ var faultCases = map[string]struct {
 }{
 	"healthy": {func(*scene) {}, "", nil},
 	"coordinator that has applied nothing": {func(s *scene) {
-		*s.m, s.self = partition.Map{}, "c2"
+		*s.m = partition.Map{}
+		s.self = "c2"
 		s.local.Cluster.ID = ""
 	}, "warning old-map", []string{"c2 does not have the current partition map"}},
 	"disk full": {func(s *scene) {
-		s.node(3).DiskFull, s.node(3).DiskFree, s.leader.Moves.NoRoom = true, 2<<20, []partition.NodeID{"n3"}
+		s.node(3).DiskFull = true
+		s.node(3).DiskFree = 2 << 20
+		s.leader.Moves.NoRoom = []partition.NodeID{"n3"}
 	}, "critical disk-full", []string{"The disk of node n3 is full", "status 507", "2 MiB free", "`holdfast quarantine empty --server 10.0.0.3:7070`"}},
 	"no room":            {func(s *scene) { s.leader.Moves.NoRoom = []partition.NodeID{"n3"} }, "info no-room", []string{"would wait for room", "fits on n3"}},
 	"no room for repair": {func(s *scene) { s.leader.Moves.NoRoom = []partition.NodeID{"n3"}; s.kill(4) }, "warning node-down, warning no-room", []string{"Repairs may wait"}},
 	"slow disk": {func(s *scene) { s.node(3).ReportedSlowBy = []partition.NodeID{"n1", "n2"}; s.leaveSync(3) },
 		"warning slow-node", []string{"Node n3 is slow. All requests are served.", "n1 and n2 report that n3 delays writes", "3 partitions have fewer than 3", "`holdfast drain n3`"}},
 	"slow disk, and no node to drain to": {func(s *scene) {
-		s.node(3).ReportedSlowBy, s.m.Nodes[3].Membership = []partition.NodeID{"n1"}, partition.Draining
+		s.node(3).ReportedSlowBy = []partition.NodeID{"n1"}
+		s.m.Nodes[3].Membership = partition.Draining
 	}, "warning slow-node", []string{"n1 reports that n3", "`iostat -x 1`.\n"}},
 	"stalled disk": {func(s *scene) { s.kill(2); s.node(2).State = "suspected: an fsync takes over 1s" },
 		"warning slow-node", []string{"The disk of n2 stalls: an fsync takes over 1s."}},
@@ -140,13 +150,15 @@ var faultCases = map[string]struct {
 		"critical node-down", []string{"Nodes n3 and n4 are down. 2 partitions refuse writes.", "cannot be written: partition-0 and partition-1", "away together"}},
 	"all replicas gone": {func(s *scene) { s.kill(2, 3, 4) }, "critical node-down", []string{"1 partition serves nothing", "cannot be read or written: partition-0"}},
 	"node replaced": {func(s *scene) {
-		s.m.Nodes, s.unreachable = append(s.m.Nodes, partition.Node{ID: "n5", Membership: partition.Replaced}), []partition.NodeID{"n5"}
+		s.m.Nodes = append(s.m.Nodes, partition.Node{ID: "n5", Membership: partition.Replaced})
+		s.unreachable = []partition.NodeID{"n5"}
 	}, "info node-replaced", []string{"`holdfast remove n5 --lost`"}},
 	"node back": {func(s *scene) { s.leaveSync(4) }, "warning under-replicated", []string{"catching up", "3 partitions have fewer than 3"}},
 	"no primary": {func(s *scene) { s.m.Partitions[1] = partition.Configuration{ID: 1, MinInSync: 2} },
 		"critical no-primary", []string{"cannot be read or written: partition-1", "holdfast unsafe-recover"}},
 	"wrong peer address": {func(s *scene) {
-		s.node(3).UnreachableFrom, s.unreachable = []partition.NodeID{"n1", "n2"}, []partition.NodeID{"n3"}
+		s.node(3).UnreachableFrom = []partition.NodeID{"n1", "n2"}
+		s.unreachable = []partition.NodeID{"n3"}
 		s.leaveSync(3)
 	}, "warning node-unreachable", []string{"n1 and n2 cannot connect to n3 at 10.0.0.3:7071", "--advertise-peer-addr"}},
 	"wrong HTTP address": {func(s *scene) {
@@ -160,7 +172,11 @@ var faultCases = map[string]struct {
 	"no majority, and a node gone": {func(s *scene) { s.killCoordinators(); s.unreachable = []partition.NodeID{"n4"} },
 		"critical node-down, warning no-leader", []string{"3 partitions serve nothing", "Start a majority of the coordinators first"}},
 	"cut off from the leader": {func(s *scene) { s.local.Cluster.Leader = "" }, "warning no-leader", []string{"n1 does not hear the leading coordinator, c1"}},
-	"coordinator that has started alone": {func(s *scene) { s.killCoordinators(); *s.m, s.local.Cluster.ID = partition.Map{}, "" },
+	"coordinator that has started alone": {func(s *scene) {
+		s.killCoordinators()
+		*s.m = partition.Map{}
+		s.local.Cluster.ID = ""
+	},
 		"critical no-leader", []string{"does not know the cluster's state"}},
 	"not bootstrapped": {func(s *scene) {
 		s.local.Cluster.Leader = ""
@@ -178,9 +194,15 @@ var faultCases = map[string]struct {
 	}, "warning coordinator-joins", []string{"`holdfast coordinators remove c4`"}},
 	"no coordinator answers": {func(s *scene) { s.coordinators["c1"] = answer[CoordinatorReport]{err: errors.New("c1: refused")} },
 		"warning no-report", []string{"whether the partition map is frozen", "c1: refused"}},
-	"no coordinator has answered a page yet": {func(s *scene) { s.coordinators["c1"], s.isHasty = answer[CoordinatorReport]{}, true }, "info no-report", nil},
-	"no coordinator has answered in time":    {func(s *scene) { s.coordinators["c1"] = answer[CoordinatorReport]{} }, "warning no-report", nil},
-	"before the first placement":             {func(s *scene) { s.m.Partitions, s.m.Nodes = nil, s.m.Nodes[:1] }, "critical not-placed", []string{"waits for 3 nodes, has 1", "expect-nodes"}},
+	"no coordinator has answered a page yet": {func(s *scene) {
+		s.coordinators["c1"] = answer[CoordinatorReport]{}
+		s.isHasty = true
+	}, "info no-report", nil},
+	"no coordinator has answered in time": {func(s *scene) { s.coordinators["c1"] = answer[CoordinatorReport]{} }, "warning no-report", nil},
+	"before the first placement": {func(s *scene) {
+		s.m.Partitions = nil
+		s.m.Nodes = s.m.Nodes[:1]
+	}, "critical not-placed", []string{"waits for 3 nodes, has 1", "expect-nodes"}},
 	"frozen map": {func(s *scene) {
 		s.leader.FrozenMap = &FrozenMap{Frozen: []partition.ID{3}, Waiting: []partition.NodeID{"n2"}, Missing: []partition.NodeID{"n3"}}
 		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", AddressChanged: true}} // recover-map does not ask for its approval
@@ -208,10 +230,12 @@ var faultCases = map[string]struct {
 		"The certificate of node n2 ends in 12 days", "`holdfast cert create-node n2 10.0.0.2 --certs-dir n2 --ca-key ca/ca.key --overwrite`",
 	}},
 	"certificate of a coordinator": {func(s *scene) {
-		s.leader.Certificates.Own, s.figures(2).CertificateExpires = s.now.Add(3*time.Hour), s.now.Add(12*day)
+		s.leader.Certificates.Own = s.now.Add(3 * time.Hour)
+		s.figures(2).CertificateExpires = s.now.Add(12 * day)
 	}, "warning certificate-expiring", []string{"coordinator c1 ends in 3 hours", "cert create-coordinator c1 10.0.1.1", "node n2 is valid until 2030-01-13 12:00 UTC"}},
 	"certificate authority": {func(s *scene) {
-		s.leader.Certificates.Authority, s.figures(2).CertificateExpires = s.now.Add(3*day), s.now.Add(3*day)
+		s.leader.Certificates.Authority = s.now.Add(3 * day)
+		s.figures(2).CertificateExpires = s.now.Add(3 * day)
 	}, "warning certificate-expiring", []string{"The certificate authority ends in 3 days", "holdfast cert create-ca"}},
 	"hot key": {func(s *scene) { s.figures(2).HotPartition = &HotPartition{Partition: 3, Requests: 1840, Share: 0.31} },
 		"info hot-key", []string{"A key in partition-3 is hot", "1840 requests per second, 31 %", "Hot keys"}},
@@ -271,7 +295,10 @@ var faultCases = map[string]struct {
 		s.happened(5*time.Minute, mapjson.Event{Subject: "n3", Code: "corrupt-replica", Partitions: []partition.ID{1}})
 	}, "info corrupt-replica", []string{"Node n3 had corrupt data", "5 min ago, in partition-1", "`holdfast quarantine list --server 10.0.0.3:7070`"}},
 
-	"too many connections": {func(s *scene) { s.figures(2).Connections, s.figures(2).RefusedConnections = 50, 7 },
+	"too many connections": {func(s *scene) {
+		s.figures(2).Connections = 50
+		s.figures(2).RefusedConnections = 7
+	},
 		"critical too-many-connections", []string{"n2 has too many connections", "50 of 100", "refused 7", "sport = :7070"}},
 	"too many connections for a report": {func(s *scene) { s.nodes["n2"] = answer[Report]{err: errAtLimit, at: s.now} },
 		"critical too-many-connections", []string{"n2 has refused a connection of n1"}},
@@ -283,7 +310,8 @@ var faultCases = map[string]struct {
 
 func TestFaultsSayWhatToDo(t *testing.T) {
 	t.Parallel()
-	runbooks, reference := readDocument(t, "operate/runbooks.md"), readDocument(t, "reference/http-api.md")
+	runbooks := readDocument(t, "operate/runbooks.md")
+	reference := readDocument(t, "reference/http-api.md")
 	for name, c := range faultCases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -295,7 +323,7 @@ func TestFaultsSayWhatToDo(t *testing.T) {
 			for _, f := range status.Faults {
 				faults = append(faults, fmt.Sprint(f.Level, " ", f.Code))
 				text += strings.Join([]string{f.Title, f.Detail, f.ToDo, f.Wait, f.Risk}, "\n") + "\n"
-				if f.Title == "" || f.ToDo == "" || f.Nodes == nil || f.Runbook == "" && f.Level != Info {
+				if f.Title == "" || f.ToDo == "" || f.Nodes == nil || (f.Runbook == "" && f.Level != Info) {
 					t.Errorf("got %+v, want a title, a remedy, a list of nodes and a runbook", f)
 				}
 				if f.Runbook != "" && !strings.Contains(runbooks, "\n## "+f.Runbook+"\n") {

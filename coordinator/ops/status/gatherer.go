@@ -120,9 +120,11 @@ func (g *Gatherer) status(ctx context.Context, maxAge, patience time.Duration) (
 	}
 	return g.response.Get(key, func() []byte {
 		f := g.collectFacts(local)
-		f.isHasty, f.isBehind = patience < fullPatience, key.isBehind
+		f.isHasty = patience < fullPatience
+		f.isBehind = key.isBehind
 		s := diagnose(f)
-		if g.estimateRates(s); s.IsDegraded() {
+		g.estimateRates(s)
+		if s.IsDegraded() {
 			g.endRests()
 		}
 		return httpguard.MarshalJSON(s)
@@ -214,7 +216,9 @@ func (g *Gatherer) estimateRates(s *Status) {
 		if v.Step == mapjson.StepCopy {
 			e := cmp.Or(g.rates[v.Move.Move], &RateEstimator{})
 			rate, left := e.Update(s.Time, v.Progress)
-			v.Rate, v.TimeLeft, rates[v.Move.Move] = rate, mapjson.Seconds(left), e
+			v.Rate = rate
+			v.TimeLeft = mapjson.Seconds(left)
+			rates[v.Move.Move] = e
 		}
 	}
 	g.rates = rates
@@ -236,11 +240,13 @@ func (g *Gatherer) parts(ctx context.Context, part string) (*gatheredParts, erro
 	}
 	p := g.partPollers[part]
 	p.poll(time.Now(), "", func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report?with=" + part }).wait(ctx, fullPatience)
-	out, answers := &gatheredParts{Map: local.Map, Missing: []partition.NodeID{}}, p.answers()
+	out := &gatheredParts{Map: local.Map, Missing: []partition.NodeID{}}
+	answers := p.answers()
 	for i := range local.Map.Nodes {
 		id := local.Map.Nodes[i].ID
 		if a := answers[string(id)]; a.value != nil && a.value.Node == id { // a node does not speak for another
-			out.Reports, out.ArrivedAt = append(out.Reports, a.value), append(out.ArrivedAt, a.at)
+			out.Reports = append(out.Reports, a.value)
+			out.ArrivedAt = append(out.ArrivedAt, a.at)
 		} else {
 			out.Missing = append(out.Missing, id)
 		}

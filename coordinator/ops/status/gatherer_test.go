@@ -48,7 +48,8 @@ func newGathering(t *testing.T, nodes int) *gathering {
 	g := &gathering{scene: healthyScene(), t: t, routes: chi.NewRouter()}
 	g.coordinator = g.serve("Holdfast-Coordinator", "c1", *g.leader)
 	g.local.Cluster.Coordinators = []mapjson.Coordinator{{ID: "c1", HTTPAddr: g.coordinator.addr, State: "leader"}}
-	g.m.Nodes, g.local.HasDataNodes = nil, true
+	g.m.Nodes = nil
+	g.local.HasDataNodes = true
 	for i := range nodes {
 		id := fmt.Sprint("n", i+1)
 		g.servers = append(g.servers, g.serve("Holdfast-Node", id, Report{Node: partition.NodeID(id)}))
@@ -88,7 +89,8 @@ func (g *gathering) count(change int) {
 }
 
 func (g *gathering) get(path, etag string) *httptest.ResponseRecorder {
-	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, path, nil)
+	w := httptest.NewRecorder()
+	r := httptest.NewRequest(http.MethodGet, path, nil)
 	r.Header.Set("If-None-Match", etag)
 	g.routes.ServeHTTP(w, r)
 	return w
@@ -232,7 +234,8 @@ func TestThousandNodesAreAskedInTurn(t *testing.T) {
 		var total int64
 		for i, s := range g.servers {
 			n := s.requests.Load()
-			if total += n; i == 6 && n > 0 || i != 6 && n < 2 {
+			total += n
+			if (i == 6 && n > 0) || (i != 6 && n < 2) {
 				t.Errorf("n%d got %d requests in %v", i+1, n, time.Since(began))
 			}
 		}

@@ -32,8 +32,11 @@ type HotKey struct {
 
 // SetName sets the key's name. The empty name hides it.
 func (k *HotKey) SetName(name string) {
-	if k.Key, k.KeyBase64 = name, nil; !utf8.ValidString(name) {
-		k.Key, k.KeyBase64 = "", []byte(name)
+	k.Key = name
+	k.KeyBase64 = nil
+	if !utf8.ValidString(name) {
+		k.Key = ""
+		k.KeyBase64 = []byte(name)
 	}
 }
 
@@ -56,7 +59,9 @@ func mergeHotKeys(parts *gatheredParts) *HotKeys {
 	out := &HotKeys{MissingNodes: parts.Missing}
 	for _, r := range parts.Reports {
 		if h := r.HotKeys; h != nil {
-			out.Window, out.Requests, out.Traffic = max(out.Window, h.Window), Round(out.Requests+h.Requests), Round(out.Traffic+h.Traffic)
+			out.Window = max(out.Window, h.Window)
+			out.Requests = Round(out.Requests + h.Requests)
+			out.Traffic = Round(out.Traffic + h.Traffic)
 			out.Keys = append(out.Keys, h.Keys...)
 		}
 	}
@@ -67,14 +72,17 @@ func mergeHotKeys(parts *gatheredParts) *HotKeys {
 // MergeKeys sums the rates of equal keys. It returns the limit keys with the most requests and the limit keys with
 // the most traffic, by requests. The result is never nil. Keys without names are not summed.
 func MergeKeys(keys []HotKey, limit int) []HotKey {
-	merged, indices := []HotKey{}, map[string]int{}
+	merged := []HotKey{}
+	indices := map[string]int{}
 	for _, k := range keys {
 		i, isKnown := indices[k.name()]
 		if !isKnown || k.name() == "" {
-			indices[k.name()], merged = len(merged), append(merged, k)
+			indices[k.name()] = len(merged)
+			merged = append(merged, k)
 		} else if m := &merged[i]; m.Requests+k.Requests > 0 {
 			m.ReadShare = (m.ReadShare*m.Requests + k.ReadShare*k.Requests) / (m.Requests + k.Requests)
-			m.Requests, m.Traffic = m.Requests+k.Requests, m.Traffic+k.Traffic
+			m.Requests = m.Requests + k.Requests
+			m.Traffic = m.Traffic + k.Traffic
 		}
 	}
 	slices.SortStableFunc(merged, func(a, b HotKey) int { return cmp.Compare(b.Traffic, a.Traffic) })
@@ -88,7 +96,9 @@ func MergeKeys(keys []HotKey, limit int) []HotKey {
 	slices.SortStableFunc(merged, byRequests)
 	for i := range merged {
 		k := &merged[i]
-		k.Requests, k.Traffic, k.ReadShare = Round(k.Requests), Round(k.Traffic), Round(k.ReadShare)
+		k.Requests = Round(k.Requests)
+		k.Traffic = Round(k.Traffic)
+		k.ReadShare = Round(k.ReadShare)
 	}
 	return merged
 }

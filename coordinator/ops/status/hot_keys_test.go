@@ -61,7 +61,8 @@ func TestHotKeysShowNamesByCallersRights(t *testing.T) {
 			return Local{Map: m, NodeState: func(partition.NodeID) string { return "live" }, HasDataNodes: true}, nil
 		}})
 		defer g.Close()
-		router, table := chi.NewRouter(), &access.Table{}
+		router := chi.NewRouter()
+		table := &access.Table{}
 		g.AddRoutes(authorizer.Routes(router, http.NotFound))
 
 		for i, c := range []struct {
@@ -80,7 +81,8 @@ func TestHotKeysShowNamesByCallersRights(t *testing.T) {
 				}
 			}
 			authorizer.SetTable(table)
-			w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "/v1/hot-keys", http.NoBody)
+			w := httptest.NewRecorder()
+			r := httptest.NewRequest("GET", "/v1/hot-keys", http.NoBody)
 			r.Header.Set("Authorization", "Bearer "+text)
 			router.ServeHTTP(w, r)
 			var got HotKeys

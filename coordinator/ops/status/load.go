@@ -24,12 +24,14 @@ func mergeLoad(parts *gatheredParts) *Load {
 		}
 		for _, size := range r.Load.Replicas {
 			if id := size.Partition; int(id) < n && partitions[id].InSync(r.Node) && (out.Keys[id] == nil || partitions[id].Primary == r.Node) {
-				out.Keys[id], out.Bytes[id] = &size.Keys, &size.Bytes
+				out.Keys[id] = &size.Keys
+				out.Bytes[id] = &size.Bytes
 			}
 		}
 		for _, rate := range r.Load.Rates {
 			if id := rate.Partition; int(id) < n {
-				out.Requests[id], out.Traffic[id] = Round(out.Requests[id]+rate.Requests), Round(out.Traffic[id]+rate.Traffic)
+				out.Requests[id] = Round(out.Requests[id] + rate.Requests)
+				out.Traffic[id] = Round(out.Traffic[id] + rate.Traffic)
 			}
 		}
 	}

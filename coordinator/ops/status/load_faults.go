@@ -27,7 +27,9 @@ func (d *diagnosis) checkConnections() {
 	var names, addrs, details []string
 	mildTitle := "come close to the limit of connections" // is for a fault that is only a note
 	add := func(name, addr string, level Level, detail string) {
-		names, addrs, details = append(names, name), append(addrs, addr), append(details, detail)
+		names = append(names, name)
+		addrs = append(addrs, addr)
+		details = append(details, detail)
 		if f.Level != Critical && level != Info {
 			f.Level = level
 		}
@@ -40,7 +42,8 @@ func (d *diagnosis) checkConnections() {
 		case own != nil && own.RefusedConnections > 0:
 			level := Critical
 			if 4*own.Connections < own.MaxConnections { // one address may have half of them, so they have been closed
-				level, mildTitle = Info, "been at or near the limit of connections in the last minute"
+				level = Info
+				mildTitle = "been at or near the limit of connections in the last minute"
 			}
 			add(string(n.ID), n.HTTPAddr, level, fmt.Sprintf("%s has %d of %d connections, and has refused %d in the last minute.",
 				n.ID, own.Connections, own.MaxConnections, own.RefusedConnections))
@@ -80,7 +83,8 @@ func (d *diagnosis) checkHotKeys() {
 	isListed := map[partition.ID]bool{}
 	for _, id := range hot {
 		if p := d.byID[id].Figures.HotPartition.Partition; !isListed[p] {
-			partitions, isListed[p] = append(partitions, p), true
+			partitions = append(partitions, p)
+			isListed[p] = true
 		}
 	}
 	d.add(Fault{

@@ -114,7 +114,7 @@ func (d *diagnosis) downSince(n *Node) (since time.Time, isKnown bool) {
 		case e.Subject != string(n.ID):
 		case e.Code == "node-down" && e.Kind == "node":
 			return e.Time, true
-		case e.Kind == "restart" || e.Kind == "node" && e.Took > 0:
+		case e.Kind == "restart" || (e.Kind == "node" && e.Took > 0):
 			return since, false
 		}
 	}
@@ -123,7 +123,8 @@ func (d *diagnosis) downSince(n *Node) (since time.Time, isKnown bool) {
 
 // describeReplacement says whether other nodes get the replicas of nodes that stay down, and when.
 func (d *diagnosis) describeReplacement(down []partition.NodeID) string {
-	first, m := d.byID[down[0]], d.local.Map
+	first := d.byID[down[0]]
+	m := d.local.Map
 	others := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active && n.State == live })
 	copies := "copies of " + choose(len(down), "its", "their") + " replicas"
 	after := time.Duration(d.report.ReplaceAfter)
@@ -150,7 +151,7 @@ func (d *diagnosis) describeReplacement(down []partition.NodeID) string {
 // checkSlowNodes finds the nodes that delay writes, and those whose disks have stalled.
 func (d *diagnosis) checkSlowNodes() {
 	isStalled := func(n *Node) bool { return strings.Contains(n.State, "fsync") } // see liveness.Health.Reason
-	slow := d.nodesWhere(func(n *Node) bool { return isStalled(n) || n.State == live && len(n.ReportedSlowBy) > 0 })
+	slow := d.nodesWhere(func(n *Node) bool { return isStalled(n) || (n.State == live && len(n.ReportedSlowBy) > 0) })
 	if len(slow) == 0 {
 		return
 	}
@@ -203,7 +204,8 @@ func (d *diagnosis) checkDisks() {
 			Wait: "Reads and deletes go on. A node accepts writes again by itself when it has room.",
 		}
 		if slices.ContainsFunc(full, func(id partition.NodeID) bool { return d.byID[id].Replicas > 0 }) {
-			f.Level, f.Title = Critical, f.Title+" Writes to "+choose(len(full), "its", "their")+" partitions get status 507."
+			f.Level = Critical
+			f.Title = f.Title + " Writes to " + choose(len(full), "its", "their") + " partitions get status 507."
 		}
 		d.addCause(f)
 	}
@@ -216,7 +218,8 @@ func (d *diagnosis) checkDisks() {
 			Runbook: "Writes fail with 507: the disk is full",
 		}
 		if d.out.Served.ReplicasInSync < d.out.Served.Replicas {
-			f.Level, f.Title = Warning, "Repairs may wait for room."
+			f.Level = Warning
+			f.Title = "Repairs may wait for room."
 		}
 		d.add(f)
 	}
@@ -229,7 +232,8 @@ func (d *diagnosis) checkCorruptReplicas() {
 	const cause = "Check the disk and the memory of %s, for example with `smartctl -a DEVICE` and `dmesg`."
 	f := Fault{Code: "corrupt-replica", Runbook: "A replica is corrupt", Risk: "A machine that has changed data once may do so again."}
 	if f.Nodes = d.nodesWhere(func(n *Node) bool { return len(n.CorruptReplicas) > 0 }); len(f.Nodes) > 0 {
-		f.Level, f.Title = Warning, fmt.Sprintf(choose(len(f.Nodes), "Node %s has", "Nodes %s have"), list(f.Nodes))+" corrupt data."
+		f.Level = Warning
+		f.Title = fmt.Sprintf(choose(len(f.Nodes), "Node %s has", "Nodes %s have"), list(f.Nodes)) + " corrupt data."
 		f.Detail = d.eachNode(f.Nodes, func(n *Node) string {
 			return fmt.Sprintf("%s has %s: %s.", n.ID, plural(len(n.CorruptReplicas), "corrupt replica", "corrupt replicas"), list(n.CorruptReplicas))
 		})
@@ -247,13 +251,15 @@ func (d *diagnosis) checkCorruptReplicas() {
 	f.Nodes = nil
 	for _, e := range d.recentEvents(f.Code, corruptionMemory) {
 		if n := d.byID[partition.NodeID(e.Subject)]; n != nil && len(n.CorruptReplicas) == 0 {
-			if past = append(past, e); !slices.Contains(f.Nodes, n.ID) {
+			past = append(past, e)
+			if !slices.Contains(f.Nodes, n.ID) {
 				f.Nodes = append(f.Nodes, n.ID)
 			}
 		}
 	}
 	if len(past) > 0 {
-		f.Level, f.Title = Info, fmt.Sprintf(choose(len(f.Nodes), "Node %s", "Nodes %s"), list(f.Nodes))+" had corrupt data in the last hour."
+		f.Level = Info
+		f.Title = fmt.Sprintf(choose(len(f.Nodes), "Node %s", "Nodes %s"), list(f.Nodes)) + " had corrupt data in the last hour."
 		f.Detail = each(past, func(e *mapjson.Event) string {
 			return fmt.Sprintf("%s found it %s, in %s.", e.Subject, d.ago(e.Time), list(e.Partitions))
 		})

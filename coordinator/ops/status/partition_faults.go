@@ -17,10 +17,13 @@ type weakPartition struct {
 // countPartitions counts the replicas of each node and what is served, and finds the weak partitions. It does not
 // wait until the map shows that a node is down: without a leader, the map never does.
 func (d *diagnosis) countPartitions() {
-	m, served := d.local.Map, &d.out.Served
-	served.Partitions, served.Replicas = len(m.Partitions), len(m.Partitions)*m.Settings.ReplicationFactor
+	m := d.local.Map
+	served := &d.out.Served
+	served.Partitions = len(m.Partitions)
+	served.Replicas = len(m.Partitions) * m.Settings.ReplicationFactor
 	for i := range m.Partitions {
-		p, hasFullDisk := weakPartition{Configuration: &m.Partitions[i]}, false
+		p := weakPartition{Configuration: &m.Partitions[i]}
+		hasFullDisk := false
 		if n := d.byID[p.Primary]; n != nil {
 			n.Primaries++
 		}
@@ -31,8 +34,10 @@ func (d *diagnosis) countPartitions() {
 		}
 		for _, r := range p.Replicas {
 			if n := d.byID[r.Node]; n != nil {
-				if n.Replicas++; !isDown(n.State) {
-					p.inSync, hasFullDisk = p.inSync+1, hasFullDisk || n.DiskFull
+				n.Replicas++
+				if !isDown(n.State) {
+					p.inSync = p.inSync + 1
+					hasFullDisk = hasFullDisk || n.DiskFull
 				}
 			}
 		}
@@ -157,7 +162,8 @@ func (d *diagnosis) withEffects(f Fault, weak []weakPartition) Fault {
 		case !p.canRead:
 			unreadable = append(unreadable, p.ID)
 		case !p.canWrite:
-			unwritable, needed = append(unwritable, p.ID), max(needed, p.MinInSync)
+			unwritable = append(unwritable, p.ID)
+			needed = max(needed, p.MinInSync)
 		default:
 			others = append(others, p.ID)
 		}
@@ -169,10 +175,12 @@ func (d *diagnosis) withEffects(f Fault, weak []weakPartition) Fault {
 	}
 	switch {
 	case len(unreadable) > 0:
-		f.Level, f.Title = Critical, sentences(f.Title, plural(len(unreadable), "partition serves", "partitions serve")+" nothing.")
+		f.Level = Critical
+		f.Title = sentences(f.Title, plural(len(unreadable), "partition serves", "partitions serve")+" nothing.")
 		f.Risk = sentences("Acknowledged writes may exist only on the missing replicas. Keep their data directories.", f.Risk)
 	case len(unwritable) > 0:
-		f.Level, f.Title = Critical, sentences(f.Title, plural(len(unwritable), "partition refuses", "partitions refuse")+" writes.")
+		f.Level = Critical
+		f.Title = sentences(f.Title, plural(len(unwritable), "partition refuses", "partitions refuse")+" writes.")
 		f.Risk = sentences("A partition that also loses its last replica in sync serves nothing.", f.Risk)
 	case len(others) > 0:
 		if f.Level == Info {
@@ -201,7 +209,8 @@ func partitionsHave(ids []partition.ID, what string) string {
 
 // riskOfNextFailure says how many of the partitions the failure of one more node can stop.
 func (d *diagnosis) riskOfNextFailure(weak []weakPartition) string {
-	needed, most := map[partition.NodeID]int{}, 0
+	needed := map[partition.NodeID]int{}
+	most := 0
 	for _, p := range weak {
 		for _, r := range p.Replicas {
 			if n := d.byID[r.Node]; p.inSync <= p.MinInSync && n != nil && !isDown(n.State) {
@@ -229,12 +238,15 @@ func (d *diagnosis) checkOtherPartitions() {
 	active := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active })
 	switch factor := d.local.Map.Settings.ReplicationFactor; {
 	case slices.ContainsFunc(d.weak, d.hasNoSuccessor):
-		f.Code, f.Title, f.Runbook = "no-primary", "No replica can become primary.", "A partition has no primary"
+		f.Code = "no-primary"
+		f.Title = "No replica can become primary."
+		f.Runbook = "A partition has no primary"
 		f.ToDo = "Start the nodes that had the partitions without a primary. If their files are damaged, save the rest with `holdfast salvage`. If their data is lost: `holdfast unsafe-recover --all-lost`, which asks first."
 		f.Wait = "Only a replica that has every acknowledged write becomes primary without an operator."
 	case len(active) < factor:
 		f.Title = fmt.Sprintf("The cluster has %s for %d replicas of each partition.", plural(len(active), "active node", "active nodes"), factor)
-		f.ToDo, f.Wait = "Add a node, or end a drain with `holdfast undrain NODE`.", "Nothing changes."
+		f.ToDo = "Add a node, or end a drain with `holdfast undrain NODE`."
+		f.Wait = "Nothing changes."
 	}
 	d.add(d.withEffects(f, d.weak))
 }

@@ -87,7 +87,8 @@ func (p *poller[T]) poll(now time.Time, restless string, question func() (server
 	r := &round{began: now, done: make(chan struct{})}
 	var awaited sync.WaitGroup
 	for _, s := range servers {
-		a, ended := known[s], func() {}
+		a := known[s]
+		ended := func() {}
 		isResting := a.value != nil && s.ID != restless && now.Before(a.restsUntil)
 		if isResting || a.isPending || p.client == nil || !p.limiter.AllowN(now, 1) {
 			continue
@@ -96,7 +97,9 @@ func (p *poller[T]) poll(now time.Time, restless string, question func() (server
 			awaited.Add(1)
 			ended = awaited.Done
 		}
-		a.askedAt, a.restsUntil, a.isPending = now, now.Add(restTime), true
+		a.askedAt = now
+		a.restsUntil = now.Add(restTime)
+		a.isPending = true
 		if !p.workers.start(func() { defer ended(); p.ask(s, path, a) }) {
 			ended()
 		}
@@ -104,7 +107,8 @@ func (p *poller[T]) poll(now time.Time, restless string, question func() (server
 	if !p.workers.start(func() { awaited.Wait(); close(r.done) }) {
 		close(r.done)
 	}
-	p.mu.round, p.mu.servers = r, known
+	p.mu.round = r
+	p.mu.servers = known
 	p.forgetAfter(r)
 	return r
 }
@@ -139,10 +143,14 @@ func (p *poller[T]) ask(s httprelay.Server, path string, a *answer[T]) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if a.at = time.Now(); a.err == nil {
+	a.at = time.Now()
+	if a.err == nil {
 		a.failingSince = a.at
 	}
-	if a.value, a.err, a.isPending = value, err, false; err != nil {
+	a.value = value
+	a.err = err
+	a.isPending = false
+	if err != nil {
 		a.value = nil
 	}
 }

@@ -34,7 +34,8 @@ func Done(p mapjson.Progress) (done, total int64) {
 func (e *RateEstimator) Update(now time.Time, p mapjson.Progress) (rate float64, left time.Duration) {
 	done, total := Done(p)
 	if inBytes := p.TotalBytes > 0; inBytes != e.inBytes {
-		e.inBytes, e.samples = inBytes, nil
+		e.inBytes = inBytes
+		e.samples = nil
 	}
 	last := sample{at: now, done: done, left: total - done}
 	e.samples = append(e.samples, last)

@@ -34,11 +34,13 @@ func (g *Gatherer) AddRoutes(r httpaccess.Routes) {
 }
 
 func (g *Gatherer) getStatus(w http.ResponseWriter, r *http.Request) {
-	maxAge, patience := maxStatusAge, pagePatience
+	maxAge := maxStatusAge
+	patience := pagePatience
 	switch r.URL.Query().Get("fresh") {
 	case "", "false":
 	case "true":
-		maxAge, patience = 0, fullPatience
+		maxAge = 0
+		patience = fullPatience
 		g.endRests()
 	default:
 		writeBadQuery(w, "fresh: want true or false")
@@ -105,7 +107,8 @@ func writeJSON(w http.ResponseWriter, r *http.Request, value any) {
 }
 
 func writeBody(w http.ResponseWriter, r *http.Request, body []byte) {
-	h, etag := w.Header(), `"`+strconv.FormatUint(xxhash.Sum64(body), 16)+`"`
+	h := w.Header()
+	etag := `"` + strconv.FormatUint(xxhash.Sum64(body), 16) + `"`
 	h.Set("Cache-Control", "no-store")
 	h.Set("ETag", etag)
 	if strings.Contains(r.Header.Get("If-None-Match"), etag) { // also in a list, and after a proxy has made it weak

@@ -49,9 +49,13 @@ func (d *diagnosis) checkRefusals() {
 // addRefusal adds the fault of a refused process. If a node of that name is absent, the refusal is the cause. Otherwise
 // the cluster lacks nothing, and the process may have exited long ago.
 func (d *diagnosis) addRefusal(name string, f Fault) {
-	f.Code, f.Runbook, f.Wait = wrongSettings, settingsRunbook, "The process stays outside the cluster, and changes no data. This message ends ten minutes after its last attempt to join."
+	f.Code = wrongSettings
+	f.Runbook = settingsRunbook
+	f.Wait = "The process stays outside the cluster, and changes no data. This message ends ten minutes after its last attempt to join."
 	if n := d.byID[partition.NodeID(name)]; n != nil && n.State != live {
-		f.Nodes, f.Level, f.Detail = []partition.NodeID{n.ID}, Warning, sentences(f.Detail, d.describeAbsence(n))
+		f.Nodes = []partition.NodeID{n.ID}
+		f.Level = Warning
+		f.Detail = sentences(f.Detail, d.describeAbsence(n))
 	}
 	d.addCause(f)
 }
@@ -116,7 +120,8 @@ func (d *diagnosis) checkSettings() {
 
 // checkUpgrade says which processes are behind, and until when the way back is open.
 func (d *diagnosis) checkUpgrade() {
-	level, u := d.out.Cluster.Level, d.out.Cluster.Upgrade
+	level := d.out.Cluster.Level
+	u := d.out.Cluster.Upgrade
 	if u == nil {
 		return
 	}
@@ -152,7 +157,7 @@ func (d *diagnosis) insecureServers() (names []string) {
 	security := d.out.Cluster.Security
 	add := func(name string, addrs ...string) {
 		isOpen := slices.ContainsFunc(addrs, func(addr string) bool { return addr != "" && !transport.IsLoopback(addr) })
-		if security != mapjson.SecurityTLS && isOpen || security == mapjson.SecurityNone && name == d.self {
+		if (security != mapjson.SecurityTLS && isOpen) || (security == mapjson.SecurityNone && name == d.self) {
 			names = append(names, name)
 		}
 	}

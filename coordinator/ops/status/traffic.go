@@ -70,10 +70,14 @@ func (s *trafficSums) merge(parts *gatheredParts, now time.Time, steady time.Dur
 	defer s.mu.Unlock()
 	// If the wall clock was set, or the machine slept, the slots are in the wrong places. The nodes send their pasts again.
 	if origin := now.Round(0).Add(-steady); s.slots == nil || origin.Sub(s.origin).Abs() > TrafficStep/2 {
-		s.origin, s.slots, s.first, s.cursors = origin, map[int64]*Counts{}, math.MaxInt64, map[partition.NodeID]trafficCursor{}
+		s.origin = origin
+		s.slots = map[int64]*Counts{}
+		s.first = math.MaxInt64
+		s.cursors = map[partition.NodeID]trafficCursor{}
 	}
 	current := now.Unix() / stepSeconds
-	end, missing := current, slices.Clone(parts.Missing)
+	end := current
+	missing := slices.Clone(parts.Missing)
 	for i, r := range parts.Reports {
 		if r.Traffic == nil || !s.add(r.Node, r.Traffic, parts.ArrivedAt[i], now) {
 			missing = append(missing, r.Node)
@@ -103,7 +107,8 @@ func (s *trafficSums) add(node partition.NodeID, t *NodeTraffic, arrivedAt, now 
 	began := now.Add(-now.Sub(arrivedAt) - time.Duration(t.Age)) // the wall clock may have been set since the arrival
 	slot := float64(began.UnixMilli()) / float64(TrafficStep.Milliseconds())
 	if c.run != t.Run {
-		c, isKnown = trafficCursor{run: t.Run}, false
+		c = trafficCursor{run: t.Run}
+		isKnown = false
 	}
 	if t.From > c.next {
 		return false
@@ -120,8 +125,10 @@ func (s *trafficSums) add(node partition.NodeID, t *NodeTraffic, arrivedAt, now 
 			s.slots[step.Number+c.shift].Add(&step.Counts, 1)
 		}
 	}
-	c.next, c.at = max(c.next, t.Next), arrivedAt
-	s.cursors[node], s.first = c, min(s.first, c.shift)
+	c.next = max(c.next, t.Next)
+	c.at = arrivedAt
+	s.cursors[node] = c
+	s.first = min(s.first, c.shift)
 	return true
 }
 
@@ -137,12 +144,17 @@ func (t *Traffic) append(slot int64, c *Counts, isKnown bool) {
 		return new(float64(count) / float64(stepSeconds))
 	}
 	t.Time = append(t.Time, (slot+1)*stepSeconds)
-	t.Reads, t.Writes = append(t.Reads, rate(c.Reads)), append(t.Writes, rate(c.Writes))
-	t.Overloaded, t.Unavailable = append(t.Overloaded, rate(c.Overloaded)), append(t.Unavailable, rate(c.Unavailable))
-	t.Unknown, t.DiskFull = append(t.Unknown, rate(c.Unknown)), append(t.DiskFull, rate(c.DiskFull))
+	t.Reads = append(t.Reads, rate(c.Reads))
+	t.Writes = append(t.Writes, rate(c.Writes))
+	t.Overloaded = append(t.Overloaded, rate(c.Overloaded))
+	t.Unavailable = append(t.Unavailable, rate(c.Unavailable))
+	t.Unknown = append(t.Unknown, rate(c.Unknown))
+	t.DiskFull = append(t.DiskFull, rate(c.DiskFull))
 	t.Refused = append(t.Refused, rate(c.RefusedConnections))
-	t.ReadP50, t.ReadP99 = append(t.ReadP50, c.ReadLatency.quantile(0.5)), append(t.ReadP99, c.ReadLatency.quantile(0.99))
-	t.WriteP50, t.WriteP99 = append(t.WriteP50, c.WriteLatency.quantile(0.5)), append(t.WriteP99, c.WriteLatency.quantile(0.99))
+	t.ReadP50 = append(t.ReadP50, c.ReadLatency.quantile(0.5))
+	t.ReadP99 = append(t.ReadP99, c.ReadLatency.quantile(0.99))
+	t.WriteP50 = append(t.WriteP50, c.WriteLatency.quantile(0.5))
+	t.WriteP99 = append(t.WriteP99, c.WriteLatency.quantile(0.99))
 }
 
 // quantile returns a quantile in seconds, or nil without requests. Like histogram_quantile of Prometheus, it interpolates
@@ -155,13 +167,17 @@ func (b *Buckets) quantile(q float64) *float64 {
 	if total <= 0 {
 		return nil
 	}
-	rank, lower, upper := q*total, 0.0, FirstLatencyBound
+	rank := q * total
+	lower := 0.0
+	upper := FirstLatencyBound
 	for _, count := range b[:LatencyBounds] {
 		if rank <= float64(count) {
 			lower += (upper - lower) * rank / float64(count)
 			break
 		}
-		rank, lower, upper = rank-float64(count), upper, upper*LatencyFactor
+		rank = rank - float64(count)
+		lower = upper
+		upper = upper * LatencyFactor
 	}
 	return new(max(1, math.Round(lower*1e6)) / 1e6)
 }

@@ -23,7 +23,8 @@ func newTestSums() *testSums { return &testSums{now: time.Unix(1_000_003, 0)} }
 
 // after lets time pass, and merges reports that arrive then.
 func (s *testSums) after(d time.Duration, reports ...*Report) *Traffic {
-	s.now, s.steady = s.now.Add(d), s.steady+d
+	s.now = s.now.Add(d)
+	s.steady = s.steady + d
 	return s.merge(&gatheredParts{Reports: reports, ArrivedAt: slices.Repeat([]time.Time{s.now}, len(reports))}, s.now, s.steady)
 }
 
@@ -57,7 +58,8 @@ func TestTrafficHasRefusedConnections(t *testing.T) {
 func TestTrafficCountsEachStepOnce(t *testing.T) {
 	t.Parallel()
 	s := newTestSums()
-	n1, n2 := readsReport("n1", "A", 0, 3, 10, 20, 30), readsReport("n2", "B", 0, 3, 100)
+	n1 := readsReport("n1", "A", 0, 3, 10, 20, 30)
+	n2 := readsReport("n2", "B", 0, 3, 100)
 	wantNewestReads(t, s.after(0, n1, n2), 1_000_000, 4, "[null,1,2,13]")
 	wantNewestReads(t, s.after(0, n1, n2), 1_000_000, 4, "[null,1,2,13]")
 	if got := s.query("n1"); got != "&from=A.3" {
@@ -67,7 +69,8 @@ func TestTrafficCountsEachStepOnce(t *testing.T) {
 	wantNewestReads(t, s.after(TrafficStep, readsReport("n1", "A", 3, 3, 40)), 1_000_010, 4, "[1,2,13,4]")
 	wantNewestReads(t, s.after(TrafficStep, readsReport("n1", "C", 0, 3, 50), readsReport("n2", "B", 0, 3, 100, 200, 300)), 1_000_020, 5, "[1,2,13,24,35]")
 	wantNewestReads(t, s.after(TrafficStep, readsReport("n2", "B", 3, 3, 400)), 1_000_030, 6, "[1,2,13,24,35,40]")
-	if s.after(3 * time.Hour); len(s.slots)+len(s.cursors) != 0 {
+	s.after(3 * time.Hour)
+	if len(s.slots)+len(s.cursors) != 0 {
 		t.Errorf("got %d slots and %d cursors after three hours, want none", len(s.slots), len(s.cursors))
 	}
 }
@@ -95,10 +98,13 @@ func TestTrafficIsFetchedAgainAfterWallClockIsSet(t *testing.T) {
 
 func TestPercentilesComeFromSummedBuckets(t *testing.T) {
 	t.Parallel()
-	fast, slow := readsReport("n1", "A", 0, 3, 980), readsReport("n2", "B", 0, 3, 20)
-	fast.Traffic.Steps[0].ReadLatency[0], slow.Traffic.Steps[0].ReadLatency[3] = 980, 20
+	fast := readsReport("n1", "A", 0, 3, 980)
+	slow := readsReport("n2", "B", 0, 3, 20)
+	fast.Traffic.Steps[0].ReadLatency[0] = 980
+	slow.Traffic.Steps[0].ReadLatency[3] = 20
 	slow.Traffic.Steps[0].WriteLatency[LatencyBounds] = 1
-	got, last := newTestSums().after(0, fast, slow), TrafficSteps-1
+	got := newTestSums().after(0, fast, slow)
+	last := TrafficSteps - 1
 	// Bucket 0 ends at 50 µs, and bucket 3 reaches from 312.5 to 781.25 µs.
 	if text := fmt.Sprint(*got.ReadP50[last], *got.ReadP99[last], *got.WriteP99[last]); text != "2.6e-05 0.000547 46.566129" || got.ReadP50[last-1] != nil {
 		t.Errorf("got %s, want 26 µs, 547 µs and the highest bound, and nothing without requests", text)
@@ -123,7 +129,8 @@ func TestMergeLoad(t *testing.T) {
 	if got, _ := json.Marshal(mergeLoad(parts)); string(got) != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	if parts.Reports = parts.Reports[2:]; *mergeLoad(parts).Keys[0] != 3 {
+	parts.Reports = parts.Reports[2:]
+	if *mergeLoad(parts).Keys[0] != 3 {
 		t.Error("without the primary: want the keys of another in-sync replica")
 	}
 }
@@ -145,7 +152,8 @@ func FuzzMergeReports(f *testing.F) {
 func TestTrafficKeepsNoStepsOfTheFuture(t *testing.T) {
 	t.Parallel()
 	s := newTestSums()
-	if s.after(0, readsReport("n1", "A", 0, -1e6, 10, 20)); len(s.slots) > 0 {
+	s.after(0, readsReport("n1", "A", 0, -1e6, 10, 20))
+	if len(s.slots) > 0 {
 		t.Errorf("got %d slots, want none: they would never be dropped", len(s.slots))
 	}
 }

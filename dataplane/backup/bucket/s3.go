@@ -52,7 +52,7 @@ func openS3(text string) (backup.Bucket, error) {
 		return nil, errors.New("the URL has an unknown parameter: want only endpoint and region")
 	}
 	endpoint, err := url.Parse(address)
-	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || strings.Trim(endpoint.Path, "/") != "" {
+	if err != nil || (endpoint.Scheme != "http" && endpoint.Scheme != "https") || strings.Trim(endpoint.Path, "/") != "" {
 		return nil, fmt.Errorf("endpoint %q: want https://HOST:PORT or http://HOST:PORT", address)
 	}
 	client, err := minio.New(endpoint.Host, &minio.Options{

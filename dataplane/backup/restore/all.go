@@ -120,7 +120,8 @@ func (u *run) begin(ctx context.Context) error {
 // fenceClients commits an entry without a key in each partition, in an epoch of the restore. Each write of a
 // client is then committed before that entry, or never.
 func (u *run) fenceClients(ctx context.Context) error {
-	b, result := u.newBatcher(), capture.Remembered{TTL: time.Second}
+	b := u.newBatcher()
+	result := capture.Remembered{TTL: time.Second}
 	_, _ = rand.Read(result.ID[:]) // it never fails
 	for _, tag := range u.tags {
 		if err := b.remember(ctx, tag, result); err != nil {
@@ -141,7 +142,8 @@ func (u *run) writeAll(ctx context.Context, first int) error {
 	p := progress{run: u, complete: first, isDone: make([]bool, count), recordedAt: time.Now()}
 	err := u.Manifest.EachPartition(ctx, first, func(ctx context.Context, id partition.ID) error {
 		results, err := u.writeKeys(ctx, u.newBatcher(), id, nil, "", &u.written)
-		if hasNoResults[id] = results == 0; err == nil {
+		hasNoResults[id] = results == 0
+		if err == nil {
 			p.add(ctx, id)
 		}
 		return err
@@ -181,7 +183,8 @@ func (p *progress) add(ctx context.Context, id partition.ID) {
 	for p.isDone[id] = true; p.complete < len(p.isDone) && p.isDone[p.complete]; {
 		p.complete++
 	}
-	complete, isDue := p.complete, time.Since(p.recordedAt) >= progressInterval
+	complete := p.complete
+	isDue := time.Since(p.recordedAt) >= progressInterval
 	if isDue {
 		p.recordedAt = time.Now()
 	}

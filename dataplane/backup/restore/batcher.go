@@ -45,7 +45,8 @@ func (b *batcher) add(ctx context.Context, op client.Op, size int) error {
 			return err
 		}
 	}
-	b.operations, b.bytes = append(b.operations, op), b.bytes+size
+	b.operations = append(b.operations, op)
+	b.bytes = b.bytes + size
 	return nil
 }
 
@@ -80,7 +81,8 @@ func (b *batcher) remember(ctx context.Context, key string, m capture.Remembered
 // flush sends the batch. It also repeats operations of unknown outcome: a restore gives each key only one value.
 func (b *batcher) flush(ctx context.Context) error {
 	operations := b.operations
-	b.operations, b.bytes = nil, 0
+	b.operations = nil
+	b.bytes = 0
 	for began := time.Now(); len(operations) > 0; {
 		attempt, cancel := context.WithTimeout(ctx, batchTimeout)
 		results, err := b.client.Batch(attempt, operations)

@@ -41,7 +41,8 @@ func (r *Restore) Compare(ctx context.Context, began time.Time) error {
 			} else {
 				expiring.Add(1)
 			}
-			v.Key, v.Value = bytes.Clone(v.Key), bytes.Clone(v.Value)
+			v.Key = bytes.Clone(v.Key)
+			v.Value = bytes.Clone(v.Value)
 			want = append(want, v)
 			return b.add(ctx, client.GetOp(string(v.Key)), len(v.Key)+len(v.Value))
 		}})

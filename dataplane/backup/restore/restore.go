@@ -61,7 +61,8 @@ func (r *Restore) writeKeys(ctx context.Context, b batcher, id partition.ID, pre
 			if !isWanted {
 				return nil
 			}
-			own.Keys, own.Bytes = own.Keys+1, own.Bytes+int64(len(v.Key)+len(v.Value))
+			own.Keys = own.Keys + 1
+			own.Bytes = own.Bytes + int64(len(v.Key)+len(v.Value))
 			return b.put(ctx, to+string(rest), v)
 		},
 		Remembered: func(capture.Remembered) error { results++; return nil },
@@ -106,7 +107,8 @@ func hashTags(partitions int) []string {
 	for n, missing := 0, partitions; missing > 0; n++ {
 		tag := "{" + strconv.Itoa(n) + "}"
 		if id := partition.OfString(tag, partitions); tags[id] == "" {
-			tags[id], missing = tag, missing-1
+			tags[id] = tag
+			missing = missing - 1
 		}
 	}
 	return tags

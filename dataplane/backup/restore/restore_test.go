@@ -123,7 +123,8 @@ func fakeNode(t *testing.T, list func() string, write func(key string) string) c
 func TestUncommittedWriteOfClientIsFound(t *testing.T) {
 	t.Parallel()
 	for _, key := range hashTags(4) {
-		committed, phase := "", partition.RestorePhase("")
+		committed := ""
+		phase := partition.RestorePhase("")
 		r := Restore{Manifest: &backup.Manifest{}, Step: func(_ context.Context, s partition.RestoreStep) error { phase = s.Restore.Phase; return nil }}
 		r.Client = fakeNode(t, func() string { return committed }, func(written string) string {
 			if partition.OfString(written, 4) == partition.OfString(key, 4) {
@@ -142,7 +143,8 @@ func TestRestoredKeyIsNotWrittenAgain(t *testing.T) {
 	t.Parallel()
 	written := make(chan string, 10)
 	c, err := client.New(fakeNode(t, nil, func(key string) string {
-		if written <- key; len(written) == 2 {
+		written <- key
+		if len(written) == 2 {
 			return `{"status":504,"code":"outcome-unknown"}`
 		}
 		return `{"status":200}`

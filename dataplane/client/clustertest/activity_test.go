@@ -40,7 +40,8 @@ func requestsIn(rates []*float64) (count int) {
 func TestActivityOfAllNodesIsSummed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		g, began := coordinatortest.New(t, 1), time.Now()
+		g := coordinatortest.New(t, 1)
+		began := time.Now()
 		g.Settings = partition.Settings{Partitions: 2, ReplicationFactor: 2, ExpectNodes: 2}
 		g.Start()
 		var nodes []*dataplane.DataNode
@@ -73,7 +74,8 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 			request(nodes[i%2], "PUT", "123")
 			request(nodes[i%2], "GET", "")
 		}
-		servers, home := []string{nodes[0].HTTPAddr(), g.Leader().HTTPAddr()}, partition.OfString("a", 2)
+		servers := []string{nodes[0].HTTPAddr(), g.Leader().HTTPAddr()}
+		home := partition.OfString("a", 2)
 		wantTraffic := func(reads, writes int, missing ...partition.NodeID) {
 			t.Helper()
 			<-time.After(status.TrafficStep)
@@ -86,13 +88,15 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 		}
 		wantTraffic(10, 10)
 		for _, addr := range servers {
-			load, hot := getJSON[status.Load](t, addr, "/v1/load"), getJSON[status.HotKeys](t, addr, "/v1/hot-keys")
+			load := getJSON[status.Load](t, addr, "/v1/load")
+			hot := getJSON[status.HotKeys](t, addr, "/v1/hot-keys")
 			if *load.Keys[home] != 1 || *load.Bytes[home] != 4 || *load.Keys[1-home] != 0 || load.Requests[1-home] != 0 {
 				t.Errorf("%s: got %+v, want one key of 4 bytes in %v", addr, load, home)
 			}
 			want := []status.HotKey{{Key: "a", Partition: home, Requests: load.Requests[home], Traffic: load.Traffic[home], ReadShare: 0.5}}
 			// Each node divides by the time since its own start: at least one step, and at most the window. Rates are rounded.
-			lowest, highest := 20/time.Duration(hot.Window).Seconds()-0.001, 20/status.TrafficStep.Seconds()
+			lowest := 20/time.Duration(hot.Window).Seconds() - 0.001
+			highest := 20 / status.TrafficStep.Seconds()
 			if !reflect.DeepEqual(hot.Keys, want) || hot.Requests < lowest || hot.Requests > highest {
 				t.Errorf("%s: got %+v, want %+v from 20 requests", addr, hot, want)
 			}

@@ -13,7 +13,8 @@ import (
 func TestBatch(t *testing.T) {
 	t.Parallel()
 	c := newRealClient(t, client.Config{})
-	ctx, prefix := t.Context(), rand.Text()+"/" // other keys in each run
+	ctx := t.Context()
+	prefix := rand.Text() + "/" // other keys in each run
 	all := make([]byte, 256)
 	for i := range all {
 		all[i] = byte(i)

@@ -61,7 +61,8 @@ func TestConsoleLoadsInEveryState(t *testing.T) {
 		checkConsole(t, c.HTTPAddr())
 		for want, handler := range map[int]http.Handler{404: c.Handler(), 200: c.HandlerWithConsole()} {
 			w := httptest.NewRecorder()
-			if handler.ServeHTTP(w, httptest.NewRequest("GET", "/", http.NoBody)); w.Code != want {
+			handler.ServeHTTP(w, httptest.NewRequest("GET", "/", http.NoBody))
+			if w.Code != want {
 				t.Errorf("a program's own server: got %d, want %d", w.Code, want)
 			}
 		}
@@ -69,7 +70,8 @@ func TestConsoleLoadsInEveryState(t *testing.T) {
 		checkConsole(t, node)
 
 		ctx, cancel := context.WithCancel(t.Context())
-		addr, ended := memhttp.FreeAddr(), make(chan error)
+		addr := memhttp.FreeAddr()
+		ended := make(chan error)
 		go func() {
 			_, err := dataplane.Start(ctx, dataplane.Config{
 				NodeID: "n2", DataDir: t.TempDir(), HTTPAddr: addr, PeerAddr: "n2:7071", Coordinators: g.PeerAddrs(), Network: g.Host("n2"),

@@ -34,7 +34,8 @@ func startInBubble(t *testing.T) string {
 // startWithCoordinator is startInBubble, and also returns the node's coordinator.
 func startWithCoordinator(t *testing.T) (*coordinatortest.Group, string) {
 	t.Helper()
-	g, began := coordinatortest.New(t, 1), time.Now()
+	g := coordinatortest.New(t, 1)
+	began := time.Now()
 	g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1, ExpectNodes: 1}
 	g.Start()
 	n, err := dataplane.Start(t.Context(), dataplane.Config{
@@ -71,7 +72,9 @@ func (d *delayedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if d.next == nil || r.Method != http.MethodPost {
 		return d.Transport.RoundTrip(r)
 	}
-	f, sent, responses := d.next(), bufferedRequest(r), make(chan *http.Response, 1)
+	f := d.next()
+	sent := bufferedRequest(r)
+	responses := make(chan *http.Response, 1)
 	d.pending.Go(func() {
 		defer close(responses)
 		<-time.After(f.request)
@@ -80,7 +83,8 @@ func (d *delayedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 			return
 		}
 		bufferResponse(response)
-		if <-time.After(f.response); !f.isLost {
+		<-time.After(f.response)
+		if !f.isLost {
 			responses <- response
 		}
 	})
@@ -126,7 +130,8 @@ func delayedClient(t *testing.T, server string, next func() fault) *client.Clien
 func TestLateAnswerGivesNoLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		server, options := startInBubble(t), lock.Options{TTL: 5 * time.Second}
+		server := startInBubble(t)
+		options := lock.Options{TTL: 5 * time.Second}
 		var attempts atomic.Int32
 		slow := delayedClient(t, server, func() fault {
 			if attempts.Add(1) == 1 {
@@ -227,7 +232,8 @@ func TestElection(t *testing.T) {
 		if _, err := c.Delete(ctx, "{shop}lock"); err != nil {
 			t.Fatal(err)
 		}
-		if <-second.Context().Done(); !errors.Is(second.Err(), lock.ErrLost) {
+		<-second.Context().Done()
+		if !errors.Is(second.Err(), lock.ErrLost) {
 			t.Errorf("after the deletion of its key: got %v, want %v", second.Err(), lock.ErrLost)
 		}
 		cancel()

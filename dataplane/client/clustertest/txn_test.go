@@ -15,7 +15,8 @@ func TestTxn(t *testing.T) {
 	c := newRealClient(t, client.Config{Routing: client.Direct})
 	ctx := t.Context()
 	tag := "{" + rand.Text() + "}" // another one in each run
-	name, count := tag+"\xffname", tag+"count"
+	name := tag + "\xffname"
+	count := tag + "count"
 	created, err := c.Txn().If(client.Absent(name), client.Absent(count)).
 		Then(client.PutOp(name, []byte("a"), client.ContentType("text/x"), client.TTL(time.Hour)), client.IncrementOp(count, math.MinInt64)).Do(ctx, client.Explain())
 	if err != nil || !created.Succeeded || created.Results[1].Sum != math.MinInt64 || created.Results[0].Existed || created.Info.Partition == "" || created.Info.Route == "" {
@@ -53,7 +54,8 @@ func TestTxn(t *testing.T) {
 
 func TestKeepTTL(t *testing.T) {
 	t.Parallel()
-	c, ctx := newRealClient(t, client.Config{}), t.Context()
+	c := newRealClient(t, client.Config{})
+	ctx := t.Context()
 	for name, put := range map[string]func(key string, options ...client.Option) error{
 		"put": func(key string, options ...client.Option) error {
 			_, err := c.Put(ctx, key, []byte("v"), options...)

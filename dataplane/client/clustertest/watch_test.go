@@ -46,7 +46,8 @@ func TestWatch(t *testing.T) {
 		if e.Expired {
 			text += " expired"
 		}
-		if got = append(got, text); e.Kind == client.EventSynced {
+		got = append(got, text)
+		if e.Kind == client.EventSynced {
 			put("b", "")
 			if _, err := c.Touch(ctx, tag+"b", time.Hour); err != nil {
 				t.Fatal(err)
@@ -63,7 +64,7 @@ func TestWatch(t *testing.T) {
 		t.Errorf("got %q, want %q", fmt.Sprint(got), want)
 	}
 	for e, err := range c.Watch(ctx, tag, client.FromCursor(cursor)) {
-		if err != nil || e.Kind == client.EventDelete && e.Key == tag+"a" {
+		if err != nil || (e.Kind == client.EventDelete && e.Key == tag+"a") {
 			break
 		}
 		if e.Kind != client.EventBookmark {

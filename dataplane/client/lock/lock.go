@@ -125,7 +125,8 @@ func TryAcquire(ctx context.Context, c *client.Client, name string, o Options) (
 	case err == nil && l.timeLeft() <= 0:
 		err = ErrLost
 	case err == nil:
-		l.token, l.stopped = result.Results[1].Sum, make(chan struct{})
+		l.token = result.Results[1].Sum
+		l.stopped = make(chan struct{})
 		l.ctx, l.end = context.WithCancelCause(context.WithoutCancel(ctx))
 		go l.renew()
 		return l, nil
@@ -175,7 +176,8 @@ func (l *Lock) delete(ctx context.Context) error {
 // timeLeft returns how long the lock is certain to last. A fifth of the TTL is the margin for clock rates. The
 // wall clock counts too, because the monotonic one may stop while the machine sleeps.
 func (l *Lock) timeLeft() time.Duration {
-	sentAt, now := *l.sentAt.Load(), time.Now()
+	sentAt := *l.sentAt.Load()
+	now := time.Now()
 	return l.ttl*4/5 - max(now.Sub(sentAt), now.Round(0).Sub(sentAt.Round(0)))
 }
 

@@ -33,11 +33,13 @@ func (k keys) read(ctx context.Context, c *client.Client) (owner Owner, etag str
 	if err != nil {
 		return Owner{}, "", fmt.Errorf("read lock %q: %w", k.name, err)
 	}
-	lock, token := result.Results[0].Value, result.Results[1].Value
+	lock := result.Results[0].Value
+	token := result.Results[1].Value
 	if lock == nil {
 		return Owner{}, "", nil
 	}
-	if _, owner.Value, _ = strings.Cut(string(lock.Data), " "); token != nil {
+	_, owner.Value, _ = strings.Cut(string(lock.Data), " ")
+	if token != nil {
 		owner.Token, _ = strconv.ParseInt(string(token.Data), 10, 64)
 	}
 	if owner.Token <= 0 {

@@ -78,7 +78,8 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 			"1 if this node is connected to the coordinator at that address, otherwise 0.", "addr"),
 	}
 	messages := r.CounterVec("replication_messages_total", "Replication messages, by direction (in, out) and kind.", "direction", "kind")
-	n.MessagesSent, n.MessagesReceived = make([]prometheus.Counter, len(messageKinds)), make([]prometheus.Counter, len(messageKinds))
+	n.MessagesSent = make([]prometheus.Counter, len(messageKinds))
+	n.MessagesReceived = make([]prometheus.Counter, len(messageKinds))
 	for kind, name := range messageKinds {
 		if name != "" {
 			n.MessagesSent[kind] = messages.WithLabelValues("out", name)
@@ -98,7 +99,8 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 		n.OperationsRefused[cause] = refused.WithLabelValues(name)
 	}
 	checks := r.CounterVec("hash_checks_total", "Comparisons of the hashes of a partition's replicas, by result.", "result")
-	n.HashesEqual, n.HashesDiffer = checks.WithLabelValues("equal"), checks.WithLabelValues("different")
+	n.HashesEqual = checks.WithLabelValues("equal")
+	n.HashesDiffer = checks.WithLabelValues("different")
 	return n
 }
 

@@ -31,7 +31,9 @@ func newBusyPartition(t *testing.T, o Options, seed uint64) *busyPartition {
 	t.Helper()
 	b := &busyPartition{random: rand.New(rand.NewPCG(seed, 0)), next: 1, registry: prometheus.NewRegistry()}
 	if o.Registerer == nil {
-		o.Registerer, o.OnCorruption, o.ScrubRate = b.registry, func(partition.ID, error) { b.corruptionReports.Add(1) }, -1
+		o.Registerer = b.registry
+		o.OnCorruption = func(partition.ID, error) { b.corruptionReports.Add(1) }
+		o.ScrubRate = -1
 	}
 	b.fixture = open(t, o)
 	f := b.fixture
@@ -52,8 +54,10 @@ func newBusyPartition(t *testing.T, o Options, seed uint64) *busyPartition {
 // stores, an idempotency key.
 func (b *busyPartition) nextEntry(key string, expires entry.LoggedTime) *entry.Entry {
 	e := put(b.next, key, fmt.Sprintf("%0*d", 60+b.random.IntN(80), b.next))
-	e.LoggedAt, e.Expires = entry.LoggedTime(b.next), expires
-	e.Request.Origin, e.LowestOpen = partition.StoreID(b.next*0x9e3779b97f4a7c15>>32%300+1), 0
+	e.LoggedAt = entry.LoggedTime(b.next)
+	e.Expires = expires
+	e.Request.Origin = partition.StoreID(b.next*0x9e3779b97f4a7c15>>32%300 + 1)
+	e.LowestOpen = 0
 	e.Idempotency = &entry.Idempotency{Fingerprint: entry.Fingerprint{byte(b.next)}}
 	binary.BigEndian.PutUint64(e.Idempotency.ID[:], b.next*0x9e3779b97f4a7c15)
 	b.next++
@@ -78,7 +82,8 @@ func (b *busyPartition) flushSome() {
 		e := b.nextEntry(fmt.Sprintf("%c-%02d", "0cmz"[b.random.IntN(4)], b.random.IntN(30)), 0)
 		switch b.random.IntN(4) {
 		case 0:
-			e.Kind, e.Value = entry.Delete, nil
+			e.Kind = entry.Delete
+			e.Value = nil
 		case 1:
 			e.Expires = entry.LoggedTime(b.random.IntN(2_000_000) + 1)
 		}

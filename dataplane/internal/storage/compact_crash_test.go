@@ -54,7 +54,8 @@ func TestPowerLossDuringCompaction(t *testing.T) {
 	written := p.content[compactingPath(f.partitionsDir(), 1)]
 	batches := 0
 	err = c.run(func(int64) error {
-		if batches++; batches < 4 {
+		batches++
+		if batches < 4 {
 			write()
 			p.flush(f)
 		}
@@ -145,7 +146,8 @@ func TestUnsyncedCompactionStopsEngine(t *testing.T) {
 	p := e.CreatePartition(1, lineage)
 	write := func(first, last uint64) {
 		t.Helper()
-		entries, done := puts(first, last, 1000), make(chan struct{})
+		entries := puts(first, last, 1000)
+		done := make(chan struct{})
 		e.Append(records(1, entries...), func() { close(done) })
 		<-done
 		p.Apply(entries)

@@ -229,7 +229,7 @@ func TestReplicaReplacedDuringCompaction(t *testing.T) {
 			f.close()
 			g := open(t, o)
 			r, found := g.find(1)
-			if found != (what == "created") || found && (r.Applied.Sequence != 0 || r.Lineage != lineage+1) || len(g.LostReplicas()) > 0 {
+			if found != (what == "created") || (found && (r.Applied.Sequence != 0 || r.Lineage != lineage+1)) || len(g.LostReplicas()) > 0 {
 				t.Errorf("after a restart: recovered %v, lost %v", r, g.LostReplicas())
 			}
 		})
@@ -264,7 +264,8 @@ func TestLookupsSucceedDuringCompactions(t *testing.T) {
 	t.Parallel()
 	f := open(t, smallOptions(t.TempDir()))
 	p := f.CreatePartition(1, lineage)
-	e, id := put(1, "key", "value"), entry.IdempotencyID{1}
+	e := put(1, "key", "value")
+	id := entry.IdempotencyID{1}
 	e.Idempotency = &entry.Idempotency{ID: id}
 	f.write(1, p, e)
 	if err := f.flush(1, true); err != nil {

@@ -61,7 +61,8 @@ func newCompactor(e *Engine) *compactor {
 		candidates: map[partition.ID]*compactionCandidate{}, requests: make(chan struct{}, 1),
 	}
 	if c.rate < 0 {
-		c.rate, c.automatic = defaultCompactRate, false
+		c.rate = defaultCompactRate
+		c.automatic = false
 	}
 	return c
 }
@@ -148,7 +149,8 @@ func (c *compactor) chooseKeepFree(need int64) {
 // space for the next one. report takes the progress of a requested compaction; report is nil
 // otherwise.
 func (c *compactor) compactFiles(threshold compactionThreshold, report func(func(*CompactionStatus))) {
-	files, requested := c.findCandidates(threshold), report != nil
+	files := c.findCandidates(threshold)
+	requested := report != nil
 	if !requested {
 		report = func(func(*CompactionStatus)) {}
 	}
@@ -188,7 +190,9 @@ func (c *compactor) compactFiles(threshold compactionThreshold, report func(func
 }
 
 func (s *CompactionStatus) addFile(before, after int64) {
-	s.Files, s.BytesBefore, s.BytesAfter = s.Files+1, s.BytesBefore+before, s.BytesAfter+after
+	s.Files = s.Files + 1
+	s.BytesBefore = s.BytesBefore + before
+	s.BytesAfter = s.BytesAfter + after
 }
 
 // warnNoSpace logs once that compactions cannot free space on a full disk.
@@ -201,7 +205,8 @@ func (c *compactor) warnNoSpace(files int, need int64) {
 
 // compact compacts one file, and returns its size before and after.
 func (c *compactor) compact(id partition.ID, candidate *compactionCandidate, requested bool) (before, after int64, err error) {
-	began, written := time.Now(), int64(0)
+	began := time.Now()
+	written := int64(0)
 	defer c.unfinishedBytes.Store(0)
 	err = c.engine.compactFile(id, func(size int64) error {
 		c.unfinishedBytes.Store(size)
@@ -215,7 +220,8 @@ func (c *compactor) compact(id partition.ID, candidate *compactionCandidate, req
 		if !c.throttle(began, size-written, rate) {
 			return ErrClosed
 		}
-		began, written = time.Now(), size
+		began = time.Now()
+		written = size
 		return nil
 	})
 	if err != nil {
@@ -334,7 +340,8 @@ func (c *compactor) inspect(id partition.ID) *compactionCandidate {
 		return nil
 	}
 	if ok {
-		candidate.Usage, candidate.measuredAt = u, &meta
+		candidate.Usage = u
+		candidate.measuredAt = &meta
 		c.throttle(began, u.BytesRead, c.rate*urgentRateFactor)
 	}
 	return candidate

@@ -42,7 +42,11 @@ func TestDeletesFreeFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const reserve = 24 << 20
 		o := smallOptions(t.TempDir())
-		o.MemtableSize, o.LogRetention, o.DiskReserve, o.ScrubRate, o.CompactRate = 1<<20, 1<<20, reserve, -1, 0
+		o.MemtableSize = 1 << 20
+		o.LogRetention = 1 << 20
+		o.DiskReserve = reserve
+		o.ScrubRate = -1
+		o.CompactRate = 0
 		o.FreeSpace = smallDisk(64 << 20)
 		f := open(t, o)
 		partitions := map[partition.ID]*Partition{1: f.CreatePartition(1, lineage), 2: f.CreatePartition(2, lineage), 3: f.CreatePartition(3, lineage)}

@@ -96,7 +96,8 @@ func crashEveryNth(t *testing.T, batches, n int) {
 	files := faultfiles.New()
 	dir := t.TempDir()
 	var acked atomic.Uint64
-	operations, images := 0, 0
+	operations := 0
+	images := 0
 	files.At = func(operation string) error {
 		operations++
 		if operations%n != 0 {

@@ -79,9 +79,11 @@ func TestDamagedBlockOfLog(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				o := smallOptions(t.TempDir())
-				o.logFileBytes, o.ScrubRate = fileBytes, -1
+				o.logFileBytes = fileBytes
+				o.ScrubRate = -1
 				dir, want, truncated := logWithTruncatedPart(t, o)
-				ignored, noticed := 0, 0
+				ignored := 0
+				noticed := 0
 				for n, path := range logFiles(t, dir) {
 					content := readFile(t, path)
 					for at := 0; at < len(bytes.TrimRight(content, "\x00")); at += diskBlockSize {
@@ -115,7 +117,8 @@ func TestRepairedLogSurvivesRestarts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := smallOptions(t.TempDir())
-		o.logFileBytes, o.ScrubRate = 1<<20, -1
+		o.logFileBytes = 1 << 20
+		o.ScrubRate = -1
 		f := open(t, o)
 		p := f.CreatePartition(1, lineage)
 		for _, e := range puts(1, 10, 500) {

@@ -44,7 +44,7 @@ type diskMonitor struct {
 // more.
 func (e *Engine) DiskFull() bool {
 	lastNoSpace := e.disk.lastNoSpace.Load()
-	return e.disk.full.Load() || lastNoSpace != nil && time.Since(*lastNoSpace) < noSpaceDuration
+	return e.disk.full.Load() || (lastNoSpace != nil && time.Since(*lastNoSpace) < noSpaceDuration)
 }
 
 // FreeSpace returns the bytes that an unprivileged process can still write to the disk of dir. It
@@ -94,7 +94,8 @@ func (e *Engine) noteDiskFull() {
 func (e *Engine) watchDisk(quit <-chan struct{}) {
 	var reserveRetry, filesMeasured time.Time
 	for {
-		interval, idleEnded := diskCheckInterval, e.writer.whileIdle()
+		interval := diskCheckInterval
+		idleEnded := e.writer.whileIdle()
 		if idleEnded != nil && !e.DiskFull() && e.DiskFree()-e.options.DiskReserve > ampleSpace {
 			interval = restInterval
 		}
@@ -144,7 +145,7 @@ func (e *Engine) recordWatchedPaths() error {
 func (e *Engine) checkWatchedPaths() error {
 	for _, f := range e.disk.watchedPaths {
 		info, err := os.Stat(f.path)
-		if errors.Is(err, os.ErrNotExist) || err == nil && !os.SameFile(f.info, info) {
+		if errors.Is(err, os.ErrNotExist) || (err == nil && !os.SameFile(f.info, info)) {
 			return fmt.Errorf("data directory %s: %s was removed or replaced while the node runs", e.options.Dir, f.path)
 		}
 	}

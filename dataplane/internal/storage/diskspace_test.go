@@ -20,7 +20,8 @@ func TestDiskFull(t *testing.T) {
 	t.Parallel()
 	var free atomic.Int64
 	o := smallOptions(t.TempDir())
-	o.DiskReserve, o.DiskResume = 1000, 1500
+	o.DiskReserve = 1000
+	o.DiskResume = 1500
 	o.FreeSpace = func(string) (int64, error) { return free.Load(), nil }
 	free.Store(1000)
 	f := open(t, o)

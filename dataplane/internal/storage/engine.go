@@ -203,14 +203,16 @@ const minHeadroom = 64 << 20
 
 // setLimit sets the thresholds for a limit that flushes normally keep.
 func (b *backpressure) setLimit(limit int64) {
-	b.all.high, b.all.low = limit+max(limit/2, minHeadroom), limit+max(limit/4, minHeadroom/2)
-	b.large.high, b.large.low = b.all.low, limit+max(limit/8, minHeadroom/4)
+	b.all.high = limit + max(limit/2, minHeadroom)
+	b.all.low = limit + max(limit/4, minHeadroom/2)
+	b.large.high = b.all.low
+	b.large.low = limit + max(limit/8, minHeadroom/4)
 }
 
 // update takes the current size and reports whether the limit is exceeded.
 func (h *hysteresis) update(bytes int64) bool {
 	exceeded := h.exceeded.Load()
-	if exceeded && bytes < h.low || !exceeded && bytes > h.high {
+	if (exceeded && bytes < h.low) || (!exceeded && bytes > h.high) {
 		exceeded = !exceeded
 		h.exceeded.Store(exceeded)
 	}

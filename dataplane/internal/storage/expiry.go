@@ -54,7 +54,9 @@ func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, e
 	keys = p.immutable.expiries.popExpired(keys, until, limit, func(e *entry.Entry) bool {
 		return p.mutable.entries[string(e.Key)] == nil && p.immutable.entries[string(e.Key)] == e
 	})
-	f, scan, flushes := p.file, p.fileExpiries, p.flushCount
+	f := p.file
+	scan := p.fileExpiries
+	flushes := p.flushCount
 	p.mu.Unlock()
 	if f == nil || scan.Next == partitionfile.Never || scan.Next > until || len(keys) >= limit {
 		return keys, nil
@@ -87,7 +89,7 @@ func (p *Partition) NextExpiry() entry.LoggedTime {
 }
 
 func earliest(a, b entry.LoggedTime) entry.LoggedTime {
-	if a == partitionfile.Never || b != partitionfile.Never && b < a {
+	if a == partitionfile.Never || (b != partitionfile.Never && b < a) {
 		return b
 	}
 	return a

@@ -41,7 +41,8 @@ func newFaultyDB(db *bbolt.DB) faultyDB {
 func (f faultyDB) failWrite(n int, fault error, count *int) {
 	write := *f.writeAt
 	*f.writeAt = func(b []byte, offset int64) (int, error) {
-		if *count++; *count < n {
+		*count++
+		if *count < n {
 			return write(b, offset)
 		}
 		done, err := write(b[:len(b)/2], offset)
@@ -51,10 +52,12 @@ func (f faultyDB) failWrite(n int, fault error, count *int) {
 
 // failSync makes the sync after the n-th write fail, and all later ones.
 func (f faultyDB) failSync(t *testing.T, n int) {
-	write, count := *f.writeAt, 0
+	write := *f.writeAt
+	count := 0
 	*f.writeAt = func(b []byte, offset int64) (int, error) {
 		done, err := write(b, offset)
-		if count++; count == n {
+		count++
+		if count == n {
 			f.swap(t, os.DevNull) // which cannot be synced
 		}
 		return done, err

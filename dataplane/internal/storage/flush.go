@@ -61,7 +61,10 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 		}
 	}
 	meta, _ := e.manifest.get(p.id)
-	b.Meta.Level, b.Meta.Store, b.Meta.Lineage, b.Meta.LogEnd = e.Level(), e.identity.get().StoreID, meta.lineage, e.log.LastIndex()
+	b.Meta.Level = e.Level()
+	b.Meta.Store = e.identity.get().StoreID
+	b.Meta.Lineage = meta.lineage
+	b.Meta.LogEnd = e.log.LastIndex()
 	b.nextExpiry, err = f.Write(&b.Flush, e.options.flushStepBytes)
 	if err == nil && created {
 		err = e.syncPartitions()
@@ -72,7 +75,8 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 		}
 		return err
 	}
-	h.fileGeneration, b.stats = p.generation, f.Meta().Stats
+	h.fileGeneration = p.generation
+	b.stats = f.Meta().Stats
 	if p.finishFlush(f, b) && created {
 		return f.Close()
 	}
@@ -156,10 +160,11 @@ func (p *Partition) beginFlush(force bool) (b flushBatch, ok bool) {
 		p.postponed = nil
 		return b, true
 	}
-	if createsFile := force && p.file == nil; p.retired || p.immutable.entries != nil || p.applied == p.flushed && !createsFile {
+	if createsFile := force && p.file == nil; p.retired || p.immutable.entries != nil || (p.applied == p.flushed && !createsFile) {
 		return flushBatch{}, false
 	}
-	p.immutable, p.mutable = p.mutable, memtable{entries: map[string]*entry.Entry{}}
+	p.immutable = p.mutable
+	p.mutable = memtable{entries: map[string]*entry.Entry{}}
 	return flushBatch{keys: len(p.immutable.entries), Flush: partitionfile.Flush{
 		Meta:     partitionfile.Meta{Partition: p.id, Generation: p.generation, Applied: p.applied, LoggedTime: p.loggedTime, Hash: p.hash},
 		Entries:  p.immutable.log,
@@ -172,12 +177,16 @@ func (p *Partition) beginFlush(force bool) (b flushBatch, ok bool) {
 func (p *Partition) finishFlush(f *partitionfile.File, b *flushBatch) (retired bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.file, p.flushed, p.fileStats = f, b.Meta.Applied, b.stats
-	p.fileExpiries, p.flushCount = partitionfile.ExpiryScan{Next: b.nextExpiry}, p.flushCount+1
+	p.file = f
+	p.flushed = b.Meta.Applied
+	p.fileStats = b.stats
+	p.fileExpiries = partitionfile.ExpiryScan{Next: b.nextExpiry}
+	p.flushCount = p.flushCount + 1
 	if !p.retired {
 		p.total.Add(-p.immutable.bytes)
 	}
-	p.immutable, p.cachedUntil = memtable{}, time.Time{}
+	p.immutable = memtable{}
+	p.cachedUntil = time.Time{}
 	if b.stats.Bytes <= min(maxCachedBytes, int64(b.keys)*cachedBytesPerKey) {
 		p.cachedUntil = time.Now().Add(cachedFor)
 	}
@@ -232,12 +241,17 @@ func (p *Partition) unflushedSize() (bytes int64, unflushed bool) {
 // load initializes the partition from a file and the file's meta record.
 func (p *Partition) load(f *partitionfile.File, o *Options) (err error) {
 	m := f.Meta()
-	p.applied, p.flushed, p.loggedTime, p.hash, p.file = m.Applied, m.Applied, m.LoggedTime, m.Hash, f
+	p.applied = m.Applied
+	p.flushed = m.Applied
+	p.loggedTime = m.LoggedTime
+	p.hash = m.Hash
+	p.file = f
 	p.fileStats = m.Stats
 	if p.requests, err = f.Requests(); err != nil {
 		return err
 	}
-	p.loggedSince, p.history = time.Now(), o.History.Begin(m.Applied.Sequence)
+	p.loggedSince = time.Now()
+	p.history = o.History.Begin(m.Applied.Sequence)
 	p.fileExpiries.Next, err = f.NextExpiry()
 	return err
 }
@@ -250,7 +264,8 @@ func (p *Partition) replaceFile(f *partitionfile.File) bool {
 	if p.retired {
 		return false
 	}
-	p.file, p.cachedUntil = f, time.Time{}
+	p.file = f
+	p.cachedUntil = time.Time{}
 	return true
 }
 

@@ -15,7 +15,8 @@ import (
 
 // failWritesWithNoSpace makes all writes to an open file fail with ENOSPC, until undo is called.
 func failWritesWithNoSpace(f *partitionfile.File) (undo func()) {
-	db, count := newFaultyDB(boltOf(f)), 0
+	db := newFaultyDB(boltOf(f))
+	count := 0
 	write := *db.writeAt
 	db.failWrite(1, syscall.ENOSPC, &count)
 	return func() { *db.writeAt = write }
@@ -87,9 +88,11 @@ func TestFlusherRetriesFailedFlush(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := smallOptions(t.TempDir())
-		o.MemtableSize, o.ScrubRate = 64<<10, -1
+		o.MemtableSize = 64 << 10
+		o.ScrubRate = -1
 		f := open(t, o)
-		one, two := f.CreatePartition(1, lineage), f.CreatePartition(2, lineage)
+		one := f.CreatePartition(1, lineage)
+		two := f.CreatePartition(2, lineage)
 		f.write(1, one, put(1, "a", "1"))
 		if err := f.flush(1, true); err != nil {
 			t.Fatal(err)
@@ -149,7 +152,7 @@ func TestReplicaReplacedDuringFlush(t *testing.T) {
 			})
 		}
 		f.manifest.mu.Unlock()
-		if err := <-done; hasFile && !errors.Is(err, ErrNoReplica) || !hasFile && err != nil {
+		if err := <-done; (hasFile && !errors.Is(err, ErrNoReplica)) || (!hasFile && err != nil) {
 			t.Errorf("flush returns %v, with a file before: %v", err, hasFile)
 		}
 	}
@@ -167,7 +170,8 @@ func TestNoFlushIsForgotten(t *testing.T) {
 			t.Fatal("not flushed:", err)
 		}
 	}
-	called, resume := make(chan struct{}, 10), make(chan struct{})
+	called := make(chan struct{}, 10)
+	resume := make(chan struct{})
 	f.SetOnFlushed(func(partition.ID, uint64) { called <- struct{}{}; <-resume })
 	flush()
 	<-called // the flusher is busy

@@ -26,7 +26,8 @@ func mixedEntries(last uint64) (entries []*entry.Entry) {
 		} else if s%3 == 0 {
 			e.Expires = entry.LoggedTime(1_000_000 + s)
 		}
-		e.LoggedAt, e.Request.Origin = entry.LoggedTime(s), partition.StoreID(1+s/25)
+		e.LoggedAt = entry.LoggedTime(s)
+		e.Request.Origin = partition.StoreID(1 + s/25)
 		if s%4 == 0 {
 			e.Idempotency = &entry.Idempotency{ID: entry.IdempotencyID{byte(s)}}
 		}
@@ -45,7 +46,8 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 	t.Parallel()
 	const first, last = 20, 100
 	entries := mixedEntries(last)
-	whole, want := open(t, smallOptions(t.TempDir())), map[uint64]partitionfile.Meta{}
+	whole := open(t, smallOptions(t.TempDir()))
+	want := map[uint64]partitionfile.Meta{}
 	reference := whole.CreatePartition(1, lineage)
 	for _, e := range entries {
 		reference.Apply([]*entry.Entry{e})
@@ -57,7 +59,9 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 	check := func(what string, f *partitionfile.File) {
 		t.Helper()
 		got, want := f.Meta(), want[f.Meta().Applied.Sequence]
-		if got.Store, got.LogEnd = want.Store, want.LogEnd; got != want {
+		got.Store = want.Store
+		got.LogEnd = want.LogEnd
+		if got != want {
 			t.Fatalf("%s: the file has %+v, want %+v", what, got, want)
 		}
 		if err := scrubOnce(f, 1, got.Generation); err != nil {
@@ -68,7 +72,8 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 	positions := map[uint64]bool{}
 	for n, failed := 1, true; failed; n += fullOrShort(3, 11) {
 		o := smallOptions(t.TempDir())
-		o.ScrubRate, o.flushStepBytes = -1, 48<<10
+		o.ScrubRate = -1
+		o.flushStepBytes = 48 << 10
 		f := open(t, o)
 		p := f.CreatePartition(1, lineage)
 		f.write(1, p, entries[:first]...)
@@ -76,10 +81,12 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 			t.Fatal(err)
 		}
 		f.write(1, p, entries[first:]...)
-		db, count := newFaultyDB(boltOf(p.file)), 0
+		db := newFaultyDB(boltOf(p.file))
+		count := 0
 		write := *db.writeAt
 		*db.writeAt = func(b []byte, offset int64) (int, error) {
-			if count++; count >= n {
+			count++
+			if count >= n {
 				return 0, &fs.PathError{Op: "write", Path: db.path, Err: syscall.ENOSPC}
 			}
 			return write(b, offset)
@@ -143,9 +150,11 @@ func TestFlushStepsAreBounded(t *testing.T) {
 	t.Parallel()
 	for _, size := range []uint64{100, 10_000} {
 		o := smallOptions(t.TempDir())
-		o.ScrubRate, o.flushStepBytes = -1, 128<<10
+		o.ScrubRate = -1
+		o.flushStepBytes = 128 << 10
 		f := open(t, o)
-		p, keys := f.CreatePartition(1, lineage), 1_000_000/size
+		p := f.CreatePartition(1, lineage)
+		keys := 1_000_000 / size
 		p.Apply(puts(1, keys, int(size)))
 		if err := f.flush(1, false); err != nil {
 			t.Fatal(err)
@@ -153,7 +162,8 @@ func TestFlushStepsAreBounded(t *testing.T) {
 		for i := range keys / 4 {
 			p.Apply([]*entry.Entry{put(keys+1+i, fmt.Sprintf("key-%06d", 1+i*148%keys), "new")})
 		}
-		db, written := newFaultyDB(boltOf(p.file)), map[uint64]int64{} // by the last entry of the transaction before
+		db := newFaultyDB(boltOf(p.file))
+		written := map[uint64]int64{} // by the last entry of the transaction before
 		write := *db.writeAt
 		*db.writeAt = func(b []byte, offset int64) (int, error) {
 			written[p.file.Meta().Applied.Sequence] += int64(len(b))
@@ -174,11 +184,13 @@ func TestFlushStepsAreBounded(t *testing.T) {
 // write those steps again.
 func TestFirstFlushIsRetriedFromItsStart(t *testing.T) {
 	t.Parallel()
-	o, fault := smallOptions(t.TempDir()), error(syscall.ENOSPC)
+	o := smallOptions(t.TempDir())
+	fault := error(syscall.ENOSPC)
 	o.flushStepBytes = 16 << 10
 	o.syncPartitionsDir = func(string) error { return fault }
 	f := open(t, o)
-	p, entries := f.CreatePartition(1, lineage), puts(1, 50, 500)
+	p := f.CreatePartition(1, lineage)
+	entries := puts(1, 50, 500)
 	f.write(1, p, entries...)
 	if err := f.flush(1, false); !errors.Is(err, disk.ErrTransient) {
 		t.Fatalf("flush on a full disk: %v, want an error that is retried", err)

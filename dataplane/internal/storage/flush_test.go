@@ -24,7 +24,10 @@ func TestFlusherKeepsLimits(t *testing.T) {
 	t.Parallel()
 	for name, limit := range map[string]func(*Options){
 		"memory": func(o *Options) { o.MemtableSize = 64 << 10 },
-		"log":    func(o *Options) { o.LogRetention, o.logFileBytes = 128<<10, 4<<10 },
+		"log": func(o *Options) {
+			o.LogRetention = 128 << 10
+			o.logFileBytes = 4 << 10
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -86,7 +89,8 @@ func TestFlusherKeepsLimits(t *testing.T) {
 func TestUncommittedEntriesAreRewritten(t *testing.T) {
 	t.Parallel()
 	o := smallOptions(t.TempDir())
-	o.LogRetention, o.logFileBytes = 128<<10, 4<<10
+	o.LogRetention = 128 << 10
+	o.logFileBytes = 4 << 10
 	f := open(t, o)
 	stuck := f.CreatePartition(1, lineage)
 	f.write(1, stuck, puts(1, 5, 10)...)
@@ -125,7 +129,9 @@ func TestLogOfUncommittedEntriesIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := smallOptions(t.TempDir())
-		o.LogRetention, o.logFileBytes, o.ScrubRate = 64<<10, 4<<10, -1
+		o.LogRetention = 64 << 10
+		o.logFileBytes = 4 << 10
+		o.ScrubRate = -1
 		f := open(t, o)
 		const stuck, each = 8, 20 << 10
 		for id := partition.ID(1); id <= stuck; id++ {
@@ -333,7 +339,8 @@ func TestFirstSweepIsBounded(t *testing.T) {
 	t.Parallel()
 	p := open(t, smallOptions(t.TempDir())).CreatePartition(1, lineage)
 	for _, e := range puts(1, 3*maxPops, 1) {
-		e.Key, e.Expires = []byte("session"), entry.LoggedTime(e.Sequence)
+		e.Key = []byte("session")
+		e.Expires = entry.LoggedTime(e.Sequence)
 		p.Apply([]*entry.Entry{e})
 	}
 	for sweep := 1; sweep <= 3; sweep++ {

@@ -137,7 +137,8 @@ func (f *flusher) pressure() (memory, log float64) {
 func (e *Engine) usefulMemory() int64 {
 	var sum int64
 	for _, size := range e.Sizes {
-		if sum += memoryPerReplica + memoryPerDataByte*size.Bytes; sum >= e.options.MemtableSize {
+		sum += memoryPerReplica + memoryPerDataByte*size.Bytes
+		if sum >= e.options.MemtableSize {
 			break
 		}
 	}
@@ -165,14 +166,16 @@ func (f *flusher) flushUntilIdle() error {
 func (f *flusher) flushNext() (flushed bool, err error) {
 	memory, log := f.pressure()
 	if memory >= minFlushPressure && time.Since(f.measuredAt) >= measureInterval { // an idle node does not visit its replicas
-		f.memoryLimit, f.measuredAt = f.engine.usefulMemory(), time.Now()
+		f.memoryLimit = f.engine.usefulMemory()
+		f.measuredAt = time.Now()
 		memory, log = f.pressure()
 	}
 	pressure := max(memory, log)
 	if pressure < minFlushPressure {
 		return false, nil
 	}
-	id, found := partition.ID(0), false
+	id := partition.ID(0)
+	found := false
 	if log >= min(memory, rewritePressure) {
 		_, holders := f.engine.retention.oldestHolders()
 		if id, found = f.largestHolder(holders); !found && log >= rewritePressure {
@@ -237,13 +240,16 @@ func (f *flusher) largestMemtable() (id partition.ID, found bool) {
 func (f *flusher) largestWhere(eligible func(partition.ID, *Partition) bool) (best partition.ID, found bool) {
 	f.engine.mu.Lock()
 	defer f.engine.mu.Unlock()
-	largest, now := int64(-1), time.Now()
+	largest := int64(-1)
+	now := time.Now()
 	for id, h := range f.engine.handles {
 		if h.current == nil || now.Before(f.retryAt[id]) {
 			continue
 		}
 		if bytes, unflushed := h.current.unflushedSize(); unflushed && bytes > largest && eligible(id, h.current) {
-			best, largest, found = id, bytes, true
+			best = id
+			largest = bytes
+			found = true
 		}
 	}
 	return best, found

@@ -123,7 +123,9 @@ func put(sequence uint64, key, value string) *entry.Entry {
 
 func remove(sequence uint64, key string) *entry.Entry {
 	e := put(sequence, key, "")
-	e.Kind, e.Existed, e.Value = entry.Delete, true, nil
+	e.Kind = entry.Delete
+	e.Existed = true
+	e.Value = nil
 	return e
 }
 

@@ -55,7 +55,10 @@ func (e *Engine) Identity() StoreIdentity {
 // returned.
 func (e *Engine) AcceptIncarnation(mapVersion uint64) error {
 	return e.identity.update(func(s *storeState) error {
-		s.Accepted, s.AcceptedMapVersion, s.LaterIncarnations, s.IncarnationFloor = s.Incarnation, mapVersion, nil, 0
+		s.Accepted = s.Incarnation
+		s.AcceptedMapVersion = mapVersion
+		s.LaterIncarnations = nil
+		s.IncarnationFloor = 0
 		return nil
 	})
 }
@@ -77,7 +80,8 @@ func (e *Engine) BindCluster(id string, settings partition.Settings) error {
 		if s.ClusterID != "" && s.ClusterID != id {
 			return fmt.Errorf("data directory %s %w: its cluster is %q, this one is %q", e.options.Dir, ErrWrongCluster, s.ClusterID, id)
 		}
-		s.ClusterID, s.Settings = id, settings
+		s.ClusterID = id
+		s.Settings = settings
 		return nil
 	})
 }
@@ -113,7 +117,8 @@ func Fork(clusterID string, dirs []string) (settings partition.Settings, err err
 		default:
 			return settings, fmt.Errorf("data directory %s %w: its cluster is %q, that of the others is %q", dir, ErrWrongCluster, id, from)
 		}
-		files, settings = append(files, f), f.state.Settings
+		files = append(files, f)
+		settings = f.state.Settings
 	}
 	if from == "" {
 		return settings, fmt.Errorf("the directories belong to cluster %q already: either they are forked, or this is the original's ID", clusterID)

@@ -41,7 +41,8 @@ func TestLaterIncarnations(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.close()
-	fourth, fifth := next(), next()
+	fourth := next()
+	fifth := next()
 	if fourth.Accepted != third.Incarnation || len(fourth.LaterIncarnations) > 0 ||
 		fifth.Accepted != third.Incarnation || !slices.Equal(fifth.LaterIncarnations, []partition.Incarnation{fourth.Incarnation}) {
 		t.Errorf("starts after the accepted incarnation %v: %+v, then %+v", third.Incarnation, fourth, fifth)

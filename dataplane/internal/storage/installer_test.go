@@ -38,7 +38,8 @@ func TestReceiverRemovesOldFile(t *testing.T) {
 
 func TestInvalidSnapshotIsRefused(t *testing.T) {
 	t.Parallel()
-	from, to := open(t, smallOptions(t.TempDir())), open(t, smallOptions(t.TempDir()))
+	from := open(t, smallOptions(t.TempDir()))
+	to := open(t, smallOptions(t.TempDir()))
 	source := from.CreatePartition(1, lineage)
 	from.write(1, source, puts(1, 200, 3000)...)
 	s, all := chunks(t, from.Engine, 1)
@@ -84,7 +85,8 @@ func TestInvalidSnapshotIsRefused(t *testing.T) {
 
 func TestLaterReplicaSupersedesReceiver(t *testing.T) {
 	t.Parallel()
-	from, to := open(t, smallOptions(t.TempDir())), open(t, smallOptions(t.TempDir()))
+	from := open(t, smallOptions(t.TempDir()))
+	to := open(t, smallOptions(t.TempDir()))
 	from.write(1, from.CreatePartition(1, lineage), puts(1, 10, 10)...)
 	s, all := chunks(t, from.Engine, 1)
 	r, err := to.Receive(1, s.Lineage, s.Applied)
@@ -117,7 +119,8 @@ func TestLaterReplicaSupersedesReceiver(t *testing.T) {
 // renamed yet.
 func TestCrashDuringInstall(t *testing.T) {
 	t.Parallel()
-	from, to := open(t, smallOptions(t.TempDir())), open(t, smallOptions(t.TempDir()))
+	from := open(t, smallOptions(t.TempDir()))
+	to := open(t, smallOptions(t.TempDir()))
 	source := from.CreatePartition(1, lineage)
 	from.write(1, source, puts(1, 50, 100)...)
 	s, all := chunks(t, from.Engine, 1)
@@ -172,14 +175,16 @@ func TestFailureAfterInstalledRecord(t *testing.T) {
 		t.Run(failing, func(t *testing.T) {
 			t.Parallel()
 			var failsSync atomic.Bool
-			o, files := smallOptions(t.TempDir()), faultfiles.New()
+			o := smallOptions(t.TempDir())
+			files := faultfiles.New()
 			files.At = func(operation string) error {
 				if operation == "sync" && failsSync.Load() {
 					return syscall.EIO
 				}
 				return nil
 			}
-			o.LogFiles, o.OnFailure = files, func(error) {}
+			o.LogFiles = files
+			o.OnFailure = func(error) {}
 			e, err := Open(o)
 			if err != nil {
 				t.Fatal(err)
@@ -221,7 +226,8 @@ func moveFile(t *testing.T, from, to string) {
 // replica. The next snapshot, which may have the same generation, must begin with an empty file.
 func TestUnfinishedSnapshotIsDiscarded(t *testing.T) {
 	t.Parallel()
-	from, to := open(t, smallOptions(t.TempDir())), open(t, smallOptions(t.TempDir()))
+	from := open(t, smallOptions(t.TempDir()))
+	to := open(t, smallOptions(t.TempDir()))
 	source := from.CreatePartition(9, lineage)
 	from.write(9, source, puts(1, 400, 5000)...)
 	s, all := chunks(t, from.Engine, 9)
@@ -279,7 +285,8 @@ func TestUnfinishedSnapshotIsDiscarded(t *testing.T) {
 // next start must recover the replica.
 func TestLockedReceivedFileIsKept(t *testing.T) {
 	t.Parallel()
-	from, to := open(t, smallOptions(t.TempDir())), open(t, smallOptions(t.TempDir()))
+	from := open(t, smallOptions(t.TempDir()))
+	to := open(t, smallOptions(t.TempDir()))
 	source := from.CreatePartition(1, lineage)
 	from.write(1, source, puts(1, 50, 100)...)
 	s, all := chunks(t, from.Engine, 1)

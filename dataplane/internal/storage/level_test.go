@@ -19,7 +19,8 @@ func TestDirectoryHasLevelBeforeItsData(t *testing.T) {
 	t.Parallel()
 	o := smallOptions(t.TempDir())
 	from, to := open(t, o), open(t, smallOptions(t.TempDir()))
-	p, entries := from.CreatePartition(9, lineage), puts(1, 2, 10)
+	p := from.CreatePartition(9, lineage)
+	entries := puts(1, 2, 10)
 	entries[0].Level = partition.FirstLevel
 	entries[1].Level = partition.TrialLevel
 	for _, e := range entries {

@@ -53,7 +53,8 @@ func batchOffsets(t *testing.T, path string) (out [][2]int) {
 		if end > len(b) {
 			break // this is the end mark
 		}
-		out, at = append(out, [2]int{at, end}), end
+		out = append(out, [2]int{at, end})
+		at = end
 	}
 	return out
 }
@@ -108,7 +109,7 @@ func TestCorruptLogIsRefused(t *testing.T) {
 		name := filepath.Base(path)
 		tail := n == len(files)-1
 		for i, b := range all {
-			if tail && i == len(all)-1 || i > 2 && i < len(all)-3 {
+			if (tail && i == len(all)-1) || (i > 2 && i < len(all)-3) {
 				continue
 			}
 			for what, change := range map[string]func([]byte) []byte{
@@ -253,7 +254,8 @@ func TestShortenedLogIsRefused(t *testing.T) {
 // TestLogOfAnotherStoreIsRefused replaces the only file of a log by a longer one of another store.
 func TestLogOfAnotherStoreIsRefused(t *testing.T) {
 	t.Parallel()
-	f, other := open(t, smallOptions(t.TempDir())), open(t, smallOptions(t.TempDir()))
+	f := open(t, smallOptions(t.TempDir()))
+	other := open(t, smallOptions(t.TempDir()))
 	other.write(1, other.CreatePartition(1, lineage), put(1, "other", "x"))
 	dir := crashImage(t, f.dir)
 	path := logFiles(t, dir)[0]

@@ -80,7 +80,8 @@ func (w *logWriter) addInParts(r *appendRequest, rec record) error {
 			return err
 		}
 		w.add(record{kind: partRecord, offset: offset, part: part})
-		w.isInParts, offset = true, offset+uint64(len(part))
+		w.isInParts = true
+		offset = offset + uint64(len(part))
 	}
 	w.isInParts = false
 	w.apply(&rec)
@@ -111,7 +112,8 @@ func (w *logWriter) isBatchFull(large *appendRequest) bool {
 func (w *logWriter) commitWithOvertakers(large *appendRequest) error {
 	w.mu.Lock()
 	small, rest := overtakers(large, w.queue)
-	w.queue, w.oldestAppend = rest, large.queuedAt
+	w.queue = rest
+	w.oldestAppend = large.queuedAt
 	if len(w.added) > 0 {
 		w.oldestAppend = w.added[0].queuedAt
 	}
@@ -167,7 +169,8 @@ func (j *partJoiner) join(part *record) (record, error) {
 		return *part, nil
 	}
 	whole, rest, err := decodeRecord(j.whole)
-	if j.reset(); err == nil && (len(rest) > 0 || whole.kind != entryRecord) {
+	j.reset()
+	if err == nil && (len(rest) > 0 || whole.kind != entryRecord) {
 		err = fmt.Errorf("log record: %w: its parts are not one entry", ErrCorrupt)
 	}
 	return whole, err

@@ -28,7 +28,8 @@ func TestPowerLossWhileAppendsOvertake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // no append reaches maxPartsAge
 		p := newPowerLoss(t)
 		f := open(t, p.options())
-		f.writer.largeBytes, f.writer.lastSmall = partSize, time.Now()
+		f.writer.largeBytes = partSize
+		f.writer.lastSmall = time.Now()
 		var acked [partitions + 1]atomic.Uint64
 		for id := partition.ID(1); id <= partitions; id++ {
 			f.CreatePartition(id, lineage)
@@ -68,16 +69,19 @@ func TestPowerLossWhileAppendsOvertake(t *testing.T) {
 			}
 		})
 		var all sync.WaitGroup
-		overtaken, newest := false, 0
+		overtaken := false
+		newest := 0
 		for n := range appends {
-			id, sequence := partition.ID(n%partitions+1), uint64(n/partitions+1)
+			id := partition.ID(n%partitions + 1)
+			sequence := uint64(n/partitions + 1)
 			all.Add(1)
 			f.Append(records(id, entryOf(id, sequence)), func() {
 				defer all.Done()
 				if before := acked[id].Swap(sequence); before != sequence-1 {
 					t.Errorf("%s: entry %d acknowledged after entry %d", id, sequence, before)
 				}
-				overtaken, newest = overtaken || n < newest, max(newest, n)
+				overtaken = overtaken || n < newest
+				newest = max(newest, n)
 			})
 		}
 		all.Wait()
@@ -96,7 +100,9 @@ func TestSmallAppendWaitsForOnePart(t *testing.T) {
 		const fast, slow = 10 * time.Millisecond, 300 * time.Millisecond
 		files := &slowFiles{}
 		o := smallOptions(t.TempDir())
-		o.LogFiles, o.logFileBytes, o.ScrubRate = files, 32<<20, -1
+		o.LogFiles = files
+		o.logFileBytes = 32 << 20
+		o.ScrubRate = -1
 		f := open(t, o)
 		f.CreatePartition(1, lineage)
 		f.CreatePartition(2, lineage)
@@ -165,7 +171,9 @@ func TestQueueAgeCountsLargeAppends(t *testing.T) {
 		const tenth = 40 * time.Millisecond // of a sync
 		files := &slowFiles{}
 		o := smallOptions(t.TempDir())
-		o.LogFiles, o.logFileBytes, o.ScrubRate = files, 32<<20, -1
+		o.LogFiles = files
+		o.logFileBytes = 32 << 20
+		o.ScrubRate = -1
 		f := open(t, o)
 		files.sync.Store(int64(10 * tenth))
 		f.CreatePartition(1, lineage)

@@ -33,7 +33,8 @@ func (w *logWriter) append(r appendRequest) {
 	}
 	r.queuedAt = time.Now()
 	if w.commitStart.IsZero() {
-		w.commitStart, w.oldestAppend = r.queuedAt, r.queuedAt
+		w.commitStart = r.queuedAt
+		w.oldestAppend = r.queuedAt
 	}
 	w.queue = append(w.queue, r)
 	if w.idleEnded != nil {
@@ -87,7 +88,8 @@ func (w *logWriter) takeQueue(spare []appendRequest) []appendRequest {
 	w.queue = append(spare[:0], deferred...)
 	clear(deferred) // the memory of batch becomes the next spare, and must keep no values
 	if len(batch) > 0 {
-		w.commitStart, w.oldestAppend = time.Now(), batch[0].queuedAt
+		w.commitStart = time.Now()
+		w.oldestAppend = batch[0].queuedAt
 	}
 	return batch
 }

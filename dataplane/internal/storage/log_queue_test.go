@@ -26,7 +26,8 @@ func TestSmallAppendsOvertakeLargeAppends(t *testing.T) {
 			case 0:
 				r.internal = &record{kind: flushedRecord, partition: partition.ID(rapid.IntRange(0, 4).Draw(t, "partition"))}
 			case 1:
-				r.internal, r.newInterval = &record{kind: idleRecord}, rapid.Bool().Draw(t, "new interval")
+				r.internal = &record{kind: idleRecord}
+				r.newInterval = rapid.Bool().Draw(t, "new interval")
 			case 2:
 				r.rewrite = &rewriteProgress{partition: partition.ID(rapid.IntRange(0, 4).Draw(t, "partition"))}
 			case 3: // a barrier
@@ -59,14 +60,16 @@ func TestSmallAppendsOvertakeLargeAppends(t *testing.T) {
 			if len(now)+len(later) != len(queue) {
 				t.Fatalf("%d appends written and %d deferred, want %d together", len(now), len(later), len(queue))
 			}
-			written, queue = append(written, now...), later
+			written = append(written, now...)
+			queue = later
 		}
 		if len(written) != all {
 			t.Fatalf("%d appends written, want %d", len(written), all)
 		}
 		for i := range written {
 			for j := range i {
-				r, b := &written[j], &written[i]
+				r := &written[j]
+				b := &written[i]
 				shared := slices.ContainsFunc(r.partitions(), func(id partition.ID) bool { return slices.Contains(b.partitions(), id) })
 				if b.queuedAt.Before(r.queuedAt) && (shared || len(r.partitions()) == 0 || len(b.partitions()) == 0) {
 					t.Fatalf("append of %v is written after the one of %v, which has the same partition or none", b.queuedAt.Sub(start), r.queuedAt.Sub(start))
@@ -105,7 +108,10 @@ func TestLogStallIgnoresShortQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		files := &slowFiles{}
 		o := smallOptions(t.TempDir())
-		o.LogFiles, o.logFileBytes, o.MemtableSize, o.LogRetention = files, 128<<20, 1<<30, 1<<30 // one file, so one sync for each batch
+		o.LogFiles = files
+		o.logFileBytes = 128 << 20
+		o.MemtableSize = 1 << 30
+		o.LogRetention = 1 << 30 // one file, so one sync for each batch
 		f := open(t, o)
 		f.CreatePartition(1, lineage)
 		f.sync(records(1, puts(1, 1, 10)...)...)

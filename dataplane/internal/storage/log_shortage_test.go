@@ -36,8 +36,10 @@ func newShortageFiles() *shortageFiles {
 // reasons. The full disk must free the reserve. The write must succeed in the end, and be in the log.
 func TestLogContinuesAfterRepeatedFailures(t *testing.T) {
 	t.Parallel()
-	o, s := smallOptions(t.TempDir()), newShortageFiles()
-	o.ScrubRate, o.LogFiles = -1, s
+	o := smallOptions(t.TempDir())
+	s := newShortageFiles()
+	o.ScrubRate = -1
+	o.LogFiles = s
 	f := open(t, o)
 	p := f.CreatePartition(1, lineage)
 	f.write(1, p, puts(1, 20, 1000)...) // fills the file
@@ -70,7 +72,8 @@ func TestLogContinuesAfterRepeatedFailures(t *testing.T) {
 func TestCloseWhileLogWaitsForSpace(t *testing.T) {
 	t.Parallel()
 	o := smallOptions(t.TempDir())
-	o.ScrubRate, o.MemtableSize = -1, 64<<10
+	o.ScrubRate = -1
+	o.MemtableSize = 64 << 10
 	s := newShortageFiles()
 	o.LogFiles = s
 	f := open(t, o)
@@ -107,7 +110,9 @@ func TestAppendLargerThanGroupCommit(t *testing.T) {
 	for failing := range int64(3) {
 		files := faultfiles.New()
 		o := smallOptions(t.TempDir())
-		o.logFileBytes, o.ScrubRate, o.LogFiles = 64<<20, -1, files
+		o.logFileBytes = 64 << 20
+		o.ScrubRate = -1
+		o.LogFiles = files
 		o.OnFailure = func(error) {}
 		e, err := Open(o)
 		if err != nil {

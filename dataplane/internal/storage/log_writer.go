@@ -77,7 +77,8 @@ func (w *logWriter) run() {
 		}
 		if err := w.write(batch); err != nil {
 			w.mu.Lock()
-			w.closing, w.queue = true, nil // appends that came since are never written
+			w.closing = true
+			w.queue = nil // appends that came since are never written
 			w.mu.Unlock()
 			if !errors.Is(err, errStopped) {
 				w.onFailure(err)
@@ -154,7 +155,7 @@ const (
 func (w *logWriter) add(r record) {
 	if len(w.buf) == 0 {
 		w.buf = beginBatch(w.buf)
-		if w.beginsInterval = w.beginsInterval || w.log.IsFileFull() && !w.isInParts; w.beginsInterval {
+		if w.beginsInterval = w.beginsInterval || (w.log.IsFileFull() && !w.isInParts); w.beginsInterval {
 			w.retention.beginInterval(w.log.LastIndex() + 1)
 			w.buf = appendRecord(w.buf, &record{kind: checkpointRecord, replicas: w.manifest.sorted()})
 		}
@@ -229,7 +230,9 @@ func (w *logWriter) commit() error {
 	w.metrics.commitSeconds.Observe(time.Since(start).Seconds())
 	w.retention.addBytes(len(w.buf))
 	w.metrics.logBytes.Set(float64(w.retention.bytes()))
-	w.buf, w.recordCount, w.beginsInterval = w.buf[:0], 0, false
+	w.buf = w.buf[:0]
+	w.recordCount = 0
+	w.beginsInterval = false
 	return nil
 }
 
@@ -291,7 +294,8 @@ func (w *logWriter) whileIdle() <-chan struct{} {
 func (w *logWriter) writeIdleRecord(now time.Time) {
 	last := w.log.LastIndex()
 	if last != w.idle.last {
-		w.idle.last, w.idle.since = last, now
+		w.idle.last = last
+		w.idle.since = now
 	}
 	if last == w.lastIdle.Load() || last == w.idle.requested || now.Sub(w.idle.since) < idleAfter {
 		return

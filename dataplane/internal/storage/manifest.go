@@ -69,7 +69,8 @@ func decodeReplicaMeta(r *codec.Reader) replicaMeta {
 	if flags&^(flagExists|flagHasFile) != 0 {
 		r.Fail("flags")
 	}
-	meta.exists, meta.hasFile = flags&flagExists != 0, flags&flagHasFile != 0
+	meta.exists = flags&flagExists != 0
+	meta.hasFile = flags&flagHasFile != 0
 	meta.lineage = r.Uint32("lineage")
 	meta.adoptedEpoch = partition.Epoch(r.Uvarint("epoch"))
 	meta.configuration = readConfiguration(r, meta.partition, meta.adoptedEpoch)
@@ -146,7 +147,9 @@ func (m *manifest) apply(r *record) effect {
 // caller holds mu.
 func (m *manifest) adoptLocked(r *record) {
 	if f := m.replicas[r.partition]; f.exists && r.epoch >= f.adoptedEpoch {
-		f.adoptedEpoch, f.lineage, f.configuration = r.epoch, r.lineage, r.configuration
+		f.adoptedEpoch = r.epoch
+		f.lineage = r.lineage
+		f.configuration = r.configuration
 		f.mark = r.mark
 		m.replicas[r.partition] = f
 	}
@@ -155,7 +158,8 @@ func (m *manifest) adoptLocked(r *record) {
 // flushedLocked applies a flushedRecord, unless the record is of an earlier replica. The caller holds mu.
 func (m *manifest) flushedLocked(r *record) {
 	if f := m.replicas[r.partition]; f.generation == r.generation && f.exists {
-		f.hasFile, f.flushed = true, r.applied
+		f.hasFile = true
+		f.flushed = r.applied
 		m.replicas[r.partition] = f
 	}
 }
@@ -169,12 +173,15 @@ func (m *manifest) replaceLocked(r *record) effect {
 	}
 	n := replicaMeta{partition: r.partition, generation: r.generation}
 	if r.kind != droppedRecord {
-		n.exists, n.lineage = true, r.lineage
+		n.exists = true
+		n.lineage = r.lineage
 	}
 	if r.kind == installedRecord { // the new replica keeps the adopted epoch
-		n.adoptedEpoch, n.configuration = f.adoptedEpoch, f.configuration
+		n.adoptedEpoch = f.adoptedEpoch
+		n.configuration = f.configuration
 		n.mark = f.mark
-		n.hasFile, n.flushed = true, r.applied
+		n.hasFile = true
+		n.flushed = r.applied
 	}
 	m.replicas[r.partition] = n
 	return discardsEntries

@@ -47,7 +47,8 @@ func TestOverwritesAreFlushedEarly(t *testing.T) {
 	o := smallOptions(t.TempDir())
 	o.logFileBytes = maxLogFileBytes
 	f := open(t, o)
-	hot, other := f.CreatePartition(0, lineage), f.CreatePartition(1, lineage)
+	hot := f.CreatePartition(0, lineage)
+	other := f.CreatePartition(1, lineage)
 	f.write(1, other, puts(1, 2, 256<<10)...)
 	f.write(0, hot, overwrites(minUsefulMemory/2/(256<<10), make([]byte, 256<<10))...)
 	waittest.Eventually(t, "the overwritten key is flushed", func() bool { return hot.currentFile() != nil })

@@ -35,8 +35,10 @@ func TestModel(t *testing.T) {
 			rt.Fatal(err)
 		}
 		m := &machine{t: t, o: smallOptions(dir), models: map[partition.ID]*model{}}
-		m.o.LogRetention, m.o.logFileBytes = 32<<10, 4<<10 // truncates the log often
-		m.o.MemtableSize, m.o.flushStepBytes = 1<<40, 16<<10
+		m.o.LogRetention = 32 << 10
+		m.o.logFileBytes = 4 << 10 // truncates the log often
+		m.o.MemtableSize = 1 << 40
+		m.o.flushStepBytes = 16 << 10
 		m.open(rt)
 		defer func() {
 			if err := m.e.Close(); err != nil {
@@ -180,7 +182,8 @@ func (m *machine) apply(rt *rapid.T) {
 	n := rapid.IntRange(1, len(p.pending)).Draw(rt, "entries")
 	p.state.Apply(p.pending[:n])
 	for _, e := range p.pending[:n] {
-		p.applied, p.appliedTime = e.Position, max(p.appliedTime, e.LoggedAt)
+		p.applied = e.Position
+		p.appliedTime = max(p.appliedTime, e.LoggedAt)
 		if e.Idempotency != nil {
 			p.idempotency[e.Idempotency.ID] = entry.IdempotencyResult{
 				Fingerprint: e.Idempotency.Fingerprint, LoggedAt: e.LoggedAt, Result: e.Result(),
@@ -188,7 +191,8 @@ func (m *machine) apply(rt *rapid.T) {
 		}
 		for i := range e.WriteCount() {
 			w := e.Write(i)
-			if delete(p.values, string(w.Key)); w.Kind == entry.Put {
+			delete(p.values, string(w.Key))
+			if w.Kind == entry.Put {
 				p.values[string(w.Key)] = w
 			}
 		}
@@ -320,7 +324,7 @@ func (m *machine) check(rt *rapid.T) {
 		}
 		for id, want := range p.idempotency {
 			got, ok, err := p.state.IdempotencyResult(id)
-			if kept := want.LoggedAt+entry.IdempotencyRetention > p.appliedTime; err != nil || ok != kept || ok && got != want {
+			if kept := want.LoggedAt+entry.IdempotencyRetention > p.appliedTime; err != nil || ok != kept || (ok && got != want) {
 				rt.Fatalf("result of idempotency key %x: %+v, found %v, %v; want %+v, found %v", id, got, ok, err, want, kept)
 			}
 		}
@@ -328,7 +332,7 @@ func (m *machine) check(rt *rapid.T) {
 			key := fmt.Sprintf("key-%d", i)
 			want := p.values[key]
 			value, v, ok, err := p.state.Get([]byte(key))
-			if err != nil || ok != (want != nil) || ok && (v.Sequence != want.Sequence || v.Expires != want.Expires || string(value) != string(want.Value)) {
+			if err != nil || ok != (want != nil) || (ok && (v.Sequence != want.Sequence || v.Expires != want.Expires || string(value) != string(want.Value))) {
 				rt.Fatalf("%s: get %s: %q at %d, found %v, %v; want %v", id, key, value, v.Sequence, ok, err, want)
 			}
 		}

@@ -66,7 +66,8 @@ func (e *Engine) load() (err error) {
 	}
 	e.metrics = newMetrics(o.Registerer)
 	e.writer = newLogWriter(e.log, e.manifest, e.retention, e.metrics, e.fail)
-	e.writer.onBlocked, e.writer.beforeWrite = e.onLogBlocked, e.storeQueuedLevel
+	e.writer.onBlocked = e.onLogBlocked
+	e.writer.beforeWrite = e.storeQueuedLevel
 	e.flusher = newFlusher(e)
 	e.compactor = newCompactor(e)
 	e.backpressure.setLimit(max(o.MemtableSize, o.LogRetention))

@@ -156,7 +156,8 @@ func (p *Partition) GetUpTo(key []byte, maxSize int) (value []byte, size int, ve
 	for {
 		e, f := p.lookupMemory(key)
 		if e != nil {
-			value, version = e.Value, e.Version()
+			value = e.Value
+			version = e.Version()
 			if maxSize != partitionfile.AnySize && len(value) > maxSize {
 				value, size = nil, len(value)
 			}
@@ -176,7 +177,7 @@ func (p *Partition) GetUpTo(key []byte, maxSize int) (value []byte, size int, ve
 // wasCompacted reports whether an operation on f failed only because a compaction has replaced f.
 // The caller repeats the operation with the new file.
 func (p *Partition) wasCompacted(f *partitionfile.File, err error) bool {
-	if err == nil || !partitionfile.IsClosed(err) && !errors.Is(err, ErrClosed) {
+	if err == nil || (!partitionfile.IsClosed(err) && !errors.Is(err, ErrClosed)) {
 		return false
 	}
 	now := p.currentFile()
@@ -289,7 +290,8 @@ func (p *Partition) apply(entries []*entry.Entry) {
 		if e.Sequence != p.applied.Sequence+1 {
 			panic(fmt.Sprintf("storage: %s: entry %d applied after %d", p.id, e.Sequence, p.applied.Sequence))
 		}
-		p.applied, p.loggedTime = e.Position, max(p.loggedTime, e.LoggedAt)
+		p.applied = e.Position
+		p.loggedTime = max(p.loggedTime, e.LoggedAt)
 		p.hash = partitionfile.NextHash(p.hash, e)
 		p.requests.Record(e)
 		grown += unflushedCost(e) + p.mutable.idempotency.Remember(e)
@@ -314,7 +316,8 @@ func (p *Partition) IdempotencyResult(id entry.IdempotencyID) (r entry.Idempoten
 		if !found {
 			r, found = p.immutable.idempotency[id]
 		}
-		logged, f := p.loggedTime, p.file
+		logged := p.loggedTime
+		f := p.file
 		p.mu.RUnlock()
 		if !found && f != nil {
 			r, found, err = f.IdempotencyResult(id)

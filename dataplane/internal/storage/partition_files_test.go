@@ -31,7 +31,8 @@ func exampleConfiguration(id partition.ID, epoch partition.Epoch) *partition.Con
 func truncatedLogDir(t *testing.T) string {
 	t.Helper()
 	o := smallOptions(t.TempDir())
-	o.LogRetention, o.logFileBytes = 128<<10, 4<<10 // log intervals of 4 KiB
+	o.LogRetention = 128 << 10
+	o.logFileBytes = 4 << 10 // log intervals of 4 KiB
 	f := open(t, o)
 	for _, id := range []partition.ID{1, 2} {
 		p := f.CreatePartition(id, lineage)
@@ -215,7 +216,8 @@ func TestCorruptValueIsReported(t *testing.T) {
 	}
 	err := boltOf(p.file).Update(func(tx *bbolt.Tx) error {
 		b := tx.Bucket(dataBucket)
-		value, version := bytes.Clone(b.Get([]byte("corrupt value"))), bytes.Clone(b.Get([]byte("corrupt version")))
+		value := bytes.Clone(b.Get([]byte("corrupt value")))
+		version := bytes.Clone(b.Get([]byte("corrupt version")))
 		value[len(value)-1] ^= 4
 		version[0] ^= 4
 		return errors.Join(b.Put([]byte("corrupt value"), value), b.Put([]byte("corrupt version"), version))

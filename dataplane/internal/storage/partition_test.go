@@ -66,9 +66,11 @@ func TestFormatIsStored(t *testing.T) {
 	options := smallOptions(t.TempDir())
 	f := open(t, options)
 	p := f.CreatePartition(1, lineage)
-	typed, expiring := put(1, "typed", "v"), put(2, "expiring", "w")
+	typed := put(1, "typed", "v")
+	expiring := put(2, "expiring", "w")
 	typed.Format = entry.NewFormat("text/html", "gzip")
-	expiring.Format, expiring.Expires = "text/plain", 900
+	expiring.Format = "text/plain"
+	expiring.Expires = 900
 	f.write(1, p, typed, expiring, put(3, "plain", "x"))
 	check := func(when string, p *Partition) {
 		t.Helper()
@@ -151,7 +153,8 @@ func TestIdempotencyResultExpires(t *testing.T) {
 	f := open(t, smallOptions(t.TempDir()))
 	p := f.CreatePartition(1, lineage)
 	first := put(1, "k", "v")
-	first.LoggedAt, first.Idempotency = 1000, &entry.Idempotency{ID: entry.IdempotencyID{1}}
+	first.LoggedAt = 1000
+	first.Idempotency = &entry.Idempotency{ID: entry.IdempotencyID{1}}
 	f.write(1, p, first)
 	until := first.LoggedAt + entry.IdempotencyRetention
 	for i, at := range []entry.LoggedTime{1000, until - 1, until} {
@@ -186,7 +189,7 @@ func TestRequestsSurviveFlushAndReplay(t *testing.T) {
 	r.State.Apply(r.Log)
 	for _, e := range entries {
 		result, applied, forgotten := r.State.Request(e.Request)
-		if wantForgotten := e.Sequence < 15; forgotten != wantForgotten || applied == wantForgotten || applied && result.Sequence != e.Sequence {
+		if wantForgotten := e.Sequence < 15; forgotten != wantForgotten || applied == wantForgotten || (applied && result.Sequence != e.Sequence) {
 			t.Errorf("request %d: %+v, applied %v, forgotten %v; want requests below 15 forgotten, and the result of the others", e.Sequence, result, applied, forgotten)
 		}
 	}

@@ -47,7 +47,9 @@ func newPowerLoss(t *testing.T) *powerLoss {
 // options returns options for an engine in the directory.
 func (p *powerLoss) options() Options {
 	o := smallOptions(p.dir)
-	o.ScrubRate, o.LogFiles, o.syncPartitionsDir = -1, p.log, p.syncNames
+	o.ScrubRate = -1
+	o.LogFiles = p.log
+	o.syncPartitionsDir = p.syncNames
 	return o
 }
 
@@ -337,7 +339,8 @@ func TestPowerLossDuringLogTruncation(t *testing.T) {
 	t.Parallel()
 	p := newPowerLoss(t)
 	o := p.options()
-	o.LogRetention, o.logFileBytes = 128<<10, 4<<10 // log intervals of 4 KiB
+	o.LogRetention = 128 << 10
+	o.logFileBytes = 4 << 10 // log intervals of 4 KiB
 	f := open(t, o)
 	state := f.CreatePartition(1, lineage)
 	f.write(1, state, puts(1, 20, 300)...)

@@ -232,7 +232,8 @@ func readConfiguration(r *codec.Reader, id partition.ID, epoch partition.Epoch) 
 		}
 	}
 	minInSync := r.Uvarint("min-in-sync")
-	if c.MinInSync = int(minInSync); minInSync > math.MaxInt32 {
+	c.MinInSync = int(minInSync)
+	if minInSync > math.MaxInt32 {
 		r.Fail("min-in-sync")
 	}
 	if r.Err() != nil {

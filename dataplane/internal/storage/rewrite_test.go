@@ -35,9 +35,13 @@ func TestCorruptPartitionDoesNotKeepLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := smallOptions(t.TempDir())
-		o.logFileBytes, o.LogRetention, o.MemtableSize, o.ScrubRate = 256<<10, 8<<20, 1<<20, -1
+		o.logFileBytes = 256 << 10
+		o.LogRetention = 8 << 20
+		o.MemtableSize = 1 << 20
+		o.ScrubRate = -1
 		f := open(t, o)
-		corrupt, busy := f.CreatePartition(1, lineage), f.CreatePartition(2, lineage)
+		corrupt := f.CreatePartition(1, lineage)
+		busy := f.CreatePartition(2, lineage)
 		failFlushes(f, corrupt)
 		value := strings.Repeat("v", 1<<20)
 		var entries []*entry.Entry
@@ -62,9 +66,12 @@ func TestLogRepairRewritesCorruptPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := smallOptions(t.TempDir())
-		o.LogRetention, o.logFileBytes, o.ScrubRate = 64<<10, 4<<10, -1
+		o.LogRetention = 64 << 10
+		o.logFileBytes = 4 << 10
+		o.ScrubRate = -1
 		f := open(t, o)
-		p, entries := f.CreatePartition(1, lineage), puts(1, 100, 1000)
+		p := f.CreatePartition(1, lineage)
+		entries := puts(1, 100, 1000)
 		failFlushes(f, p)
 		f.write(1, p, entries...)
 		written := f.log.LastIndex()

@@ -26,7 +26,8 @@ type Scan struct {
 func (p *Partition) Scan() (*Scan, error) {
 	for {
 		p.mu.RLock()
-		f, flushes := p.file, p.flushCount
+		f := p.file
+		flushes := p.flushCount
 		p.mu.RUnlock()
 		s := &Scan{partition: p}
 		if f != nil {
@@ -56,7 +57,8 @@ func (s *Scan) copyTables(f *partitionfile.File, flushes uint64) bool {
 	}
 	s.applied = p.applied.Sequence
 	for i, t := range [2]*memtable{&p.mutable, &p.immutable} {
-		if t.sort(); t.sorted != nil {
+		t.sort()
+		if t.sorted != nil {
 			s.tables[i].iterator = t.sorted.Copy().Iter()
 			s.tables[i].exists = true
 		}
@@ -95,14 +97,17 @@ func (s *Scan) Next() error {
 // skipDeleted makes the smallest key that has a value the current one.
 func (s *Scan) skipDeleted() error {
 	for {
-		s.key, s.entry = nil, nil
+		s.key = nil
+		s.entry = nil
 		for i := range s.tables {
 			if e := s.tables[i].current; e != nil && (s.key == nil || bytes.Compare(e.Key, s.key) < 0) {
-				s.key, s.entry = e.Key, e
+				s.key = e.Key
+				s.entry = e
 			}
 		}
 		if k := s.file.Key(); k != nil && (s.key == nil || bytes.Compare(k, s.key) < 0) {
-			s.key, s.entry = k, nil
+			s.key = k
+			s.entry = nil
 		}
 		if s.entry == nil || s.entry.Kind == entry.Put {
 			return nil
@@ -157,7 +162,8 @@ func (t *tableCursor) seek(key []byte) {
 func (t *tableCursor) next() { t.take(t.iterator.Next()) }
 
 func (t *tableCursor) take(found bool) {
-	if t.current = nil; found {
+	t.current = nil
+	if found {
 		t.current = t.iterator.Item()
 	}
 }

@@ -18,7 +18,8 @@ func TestScanIsOneMoment(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		f := open(t, smallOptions(t.TempDir()))
 		p := f.CreatePartition(1, lineage)
-		values, sequence := map[string]string{}, uint64(0)
+		values := map[string]string{}
+		sequence := uint64(0)
 		write := func() {
 			for range rapid.IntRange(1, 20).Draw(rt, "writes") {
 				sequence++

@@ -51,7 +51,11 @@ func (s *scrubber) run() {
 // runPass reads everything once: partition files, the log, store.json. It returns false if the
 // engine closes, as do the other methods below.
 func (s *scrubber) runPass() bool {
-	s.due, s.owedRest, s.readTime, s.pass.read, s.pass.total = time.Now(), 0, 0, 0, s.engine.measureFiles()+s.engine.retention.bytes()
+	s.due = time.Now()
+	s.owedRest = 0
+	s.readTime = 0
+	s.pass.read = 0
+	s.pass.total = s.engine.measureFiles() + s.engine.retention.bytes()
 	ids := s.engine.partitionIDs()
 	s.pass.replicas = int64(len(ids))
 	for _, id := range ids {
@@ -69,12 +73,15 @@ func (s *scrubber) throttle(bytes int64, took time.Duration) bool {
 	s.pass.read += bytes
 	s.engine.metrics.scrubProgressed(bytes, s.pass.read, s.pass.total)
 	cost := time.Duration(float64(bytes) / float64(s.rate) * float64(time.Second))
-	s.due, s.owedRest, s.readTime = s.due.Add(cost), s.owedRest+cost, s.readTime+took
+	s.due = s.due.Add(cost)
+	s.owedRest = s.owedRest + cost
+	s.readTime = s.readTime + took
 	if s.owedRest < 10*time.Millisecond {
 		return true
 	}
 	d := max(s.readTime, min(s.owedRest, max(s.owedRest/2, time.Until(s.due))))
-	s.owedRest, s.readTime = 0, 0
+	s.owedRest = 0
+	s.readTime = 0
 	return sleep(s.quit, d)
 }
 
@@ -108,9 +115,11 @@ func (s *scrubber) scrubFile(id partition.ID) (compacted, running bool) {
 	}
 	defer w.Close()
 	for done := false; !done; {
-		began, read := time.Now(), int64(0)
+		began := time.Now()
+		read := int64(0)
 		if read, done, err = w.Step(scrubBatchBytes); p.wasCompacted(f, err) {
-			compacted, done = true, true
+			compacted = true
+			done = true
 		} else if err != nil {
 			s.reportCorruption(p, err)
 			done = true

@@ -28,7 +28,8 @@ func BenchmarkWriteBesideScrub(b *testing.B) {
 			if err := e.flush(0, false); err != nil {
 				b.Fatal(err)
 			}
-			s, scrubbed := uint64(keys), counterValue(b, registry, "holdfast_storage_scrubbed_bytes_total")
+			s := uint64(keys)
+			scrubbed := counterValue(b, registry, "holdfast_storage_scrubbed_bytes_total")
 			b.ResetTimer()
 			before := processorTime()
 			for done := 0; done < b.N; {
@@ -58,7 +59,8 @@ func BenchmarkScrub(b *testing.B) {
 	if err := e.flush(0, false); err != nil {
 		b.Fatal(err)
 	}
-	read, before := int64(0), processorTime()
+	read := int64(0)
+	before := processorTime()
 	for b.Loop() {
 		s, err := p.currentFile().BeginScrub(0, p.generation)
 		if err != nil {

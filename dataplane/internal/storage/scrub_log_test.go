@@ -40,7 +40,9 @@ func TestScrubRepairsCorruptLog(t *testing.T) {
 				registry := prometheus.NewRegistry()
 				o := smallOptions(t.TempDir())
 				logged := &logBuffer{}
-				o.Registerer, o.ScrubRate, o.Logger = registry, -1, slog.New(slog.NewTextHandler(logged, nil))
+				o.Registerer = registry
+				o.ScrubRate = -1
+				o.Logger = slog.New(slog.NewTextHandler(logged, nil))
 				f := open(t, o)
 				for id := range partition.ID(3) { // half of partition 2 is not committed and cannot be flushed
 					p := f.CreatePartition(id, lineage)
@@ -87,8 +89,10 @@ func TestWaitingLogRepairBeginsOneFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var free atomic.Int64
 		o := smallOptions(t.TempDir())
-		o.ScrubRate, o.FreeSpace = -1, func(string) (int64, error) { return 1000 + free.Load(), nil }
-		f, entries := open(t, o), puts(1, 10, 500)
+		o.ScrubRate = -1
+		o.FreeSpace = func(string) (int64, error) { return 1000 + free.Load(), nil }
+		f := open(t, o)
+		entries := puts(1, 10, 500)
 		f.CreatePartition(1, lineage)
 		f.sync(records(1, entries...)...) // the entries are not committed
 		corruptBatch(t, logFiles(t, f.dir)[0], 0)
@@ -114,14 +118,18 @@ func TestLogRepairRetriesTruncation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var hasSpace atomic.Bool
-		o, files, logged := smallOptions(t.TempDir()), faultfiles.New(), &logBuffer{}
+		o := smallOptions(t.TempDir())
+		files := faultfiles.New()
+		logged := &logBuffer{}
 		files.At = func(operation string) error {
 			if operation == "rename" && !hasSpace.Load() {
 				return syscall.ENOSPC
 			}
 			return nil
 		}
-		o.ScrubRate, o.LogFiles, o.Logger = -1, files, slog.New(slog.NewTextHandler(logged, nil))
+		o.ScrubRate = -1
+		o.LogFiles = files
+		o.Logger = slog.New(slog.NewTextHandler(logged, nil))
 		f := open(t, o)
 		f.flusher.requestLogRepair()
 		waittest.Eventually(t, "the truncation fails", func() bool { return logged.has("log not truncated") })
@@ -137,8 +145,10 @@ func TestLogRepairRetriesTruncation(t *testing.T) {
 // The scrub reports a stray file, but requests no repair, because a repair would not remove the file.
 func TestScrubReportsUnexpectedLogFile(t *testing.T) {
 	t.Parallel()
-	o, logged := smallOptions(t.TempDir()), &logBuffer{}
-	o.ScrubRate, o.Logger = -1, slog.New(slog.NewTextHandler(logged, nil))
+	o := smallOptions(t.TempDir())
+	logged := &logBuffer{}
+	o.ScrubRate = -1
+	o.Logger = slog.New(slog.NewTextHandler(logged, nil))
 	f := open(t, o)
 	stray := filepath.Join(f.dir, "log", "00000000000000009999.log")
 	copyFile(t, logFiles(t, f.dir)[0], stray)
@@ -152,7 +162,9 @@ func TestScrubLogDuringWrites(t *testing.T) {
 	t.Parallel()
 	registry := prometheus.NewRegistry()
 	o := smallOptions(t.TempDir())
-	o.Registerer, o.ScrubRate, o.LogRetention = registry, -1, 64<<10
+	o.Registerer = registry
+	o.ScrubRate = -1
+	o.LogRetention = 64 << 10
 	f := open(t, o)
 	p := f.CreatePartition(1, lineage)
 	var writing sync.WaitGroup
@@ -203,7 +215,8 @@ func TestScrubRepairsStoreFile(t *testing.T) {
 	t.Parallel()
 	registry := prometheus.NewRegistry()
 	o := smallOptions(t.TempDir())
-	o.Registerer, o.ScrubRate = registry, -1
+	o.Registerer = registry
+	o.ScrubRate = -1
 	f := open(t, o)
 	path := filepath.Join(f.dir, storeFile)
 	whole := readFile(t, path)

@@ -105,7 +105,9 @@ func TestScrubFindsHiddenKeyDuringFlushes(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	o := smallOptions(t.TempDir())
 	var reported atomic.Int64
-	o.Registerer, o.ScrubRate, o.OnCorruption = registry, 4<<20, func(partition.ID, error) { reported.Add(1) }
+	o.Registerer = registry
+	o.ScrubRate = 4 << 20
+	o.OnCorruption = func(partition.ID, error) { reported.Add(1) }
 	b := newBusyPartition(t, o, 1)
 	b.write(1, b.state, b.stableEntries(1000)...)
 	if err := b.flush(1, false); err != nil {

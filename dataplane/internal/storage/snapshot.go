@@ -180,7 +180,8 @@ var errSuperseded = errors.New("a later replica of the partition has replaced it
 
 // appendInstalled appends the installedRecord and waits for its sync.
 func (r *Installer) appendInstalled(h *partitionHandle, p *Partition) error {
-	e, synced := r.engine, make(chan struct{})
+	e := r.engine
+	synced := make(chan struct{})
 	e.mu.Lock()
 	if e.closed {
 		e.mu.Unlock()

@@ -60,7 +60,8 @@ func receive(t *testing.T, e *Engine, id partition.ID, s *Snapshot, chunks [][]b
 
 func TestSnapshotRoundTrip(t *testing.T) {
 	t.Parallel()
-	from, to := open(t, smallOptions(t.TempDir())), open(t, smallOptions(t.TempDir()))
+	from := open(t, smallOptions(t.TempDir()))
+	to := open(t, smallOptions(t.TempDir()))
 	source := from.CreatePartition(9, lineage)
 	entries := append(puts(1, 200, 5000), remove(201, "key-000007"))
 	from.write(9, source, entries...)
@@ -119,7 +120,8 @@ func TestSnapshotRoundTrip(t *testing.T) {
 
 func TestEmptySnapshot(t *testing.T) {
 	t.Parallel()
-	from, to := open(t, smallOptions(t.TempDir())), open(t, smallOptions(t.TempDir()))
+	from := open(t, smallOptions(t.TempDir()))
+	to := open(t, smallOptions(t.TempDir()))
 	from.CreatePartition(1, lineage)
 	s, all := chunks(t, from.Engine, 1)
 	p := receive(t, to.Engine, 1, s, all)
@@ -133,7 +135,8 @@ func TestEmptySnapshot(t *testing.T) {
 // snapshot must have the old values.
 func TestSnapshotIsConsistentDuringWrites(t *testing.T) {
 	t.Parallel()
-	from, to := open(t, smallOptions(t.TempDir())), open(t, smallOptions(t.TempDir()))
+	from := open(t, smallOptions(t.TempDir()))
+	to := open(t, smallOptions(t.TempDir()))
 	source := from.CreatePartition(1, lineage)
 	from.write(1, source, puts(1, 300, 3000)...)
 	s, err := from.Snapshot(1)

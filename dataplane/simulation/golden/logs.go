@@ -61,7 +61,8 @@ func Record(schedules int, dir string) (*Logs, error) {
 			continue
 		}
 		maps.Copy(l.Messages, r.Messages)
-		raft, p := raftLog{Commands: r.Commands}, partitionLog{}
+		raft := raftLog{Commands: r.Commands}
+		p := partitionLog{}
 		err := raft.addAccessChanges()
 		if err == nil {
 			raft.Hashes, raft.Snapshot, err = raft.replay()
@@ -95,7 +96,8 @@ func (l *raftLog) addAccessChanges() error {
 		if err != nil {
 			return err
 		}
-		next.Index, next.Entry = next.Index+1, encoded
+		next.Index = next.Index + 1
+		next.Entry = encoded
 		l.Commands = append(l.Commands, next)
 	}
 	return nil
@@ -198,7 +200,9 @@ func (l *partitionLog) replay(dir string) (hashes []uint64, chunks [][]byte, err
 		return nil, nil, err
 	}
 	err = withEngine(dir, func(engine *storage.Engine) error {
-		p, records, synced := engine.CreatePartition(partitionID, lineage), []entry.Record{}, make(chan struct{})
+		p := engine.CreatePartition(partitionID, lineage)
+		records := []entry.Record{}
+		synced := make(chan struct{})
 		for _, e := range entries {
 			records = append(records, entry.Record{Partition: partitionID, Lineage: lineage, Entry: e})
 		}
@@ -243,7 +247,8 @@ func hashState(p *storage.Partition, e *entry.Entry) (uint64, error) {
 	fmt.Fprintln(h, p.Hash(), uint64(p.Logged()), expired)
 	for i := range e.WriteCount() {
 		value, v, found, errGet := p.Get(e.Write(i).Key)
-		if err = errors.Join(err, errGet); found {
+		err = errors.Join(err, errGet)
+		if found {
 			fmt.Fprintln(h, string(value), v.Sequence, uint64(v.Expires), string(v.Format))
 		}
 	}

@@ -27,7 +27,7 @@ func TestDifferencesAreNoticed(t *testing.T) {
 			t.Fatal(err)
 		}
 		change(&l)
-		if err := l.Check(t.TempDir()); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if err := l.Check(t.TempDir()); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}

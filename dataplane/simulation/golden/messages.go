@@ -19,7 +19,9 @@ import (
 // samples returns the messages between nodes that the simulator does not encode, and the numbers of constants in
 // messages. A name begins with a family of recode. Archives have the samples, so a sample never changes: add another one.
 func samples() map[string][]byte {
-	ids, tag, key := []partition.ID{1, 300}, entry.ETag{Lineage: 2, Sequence: 3}, []byte("key")
+	ids := []partition.ID{1, 300}
+	tag := entry.ETag{Lineage: 2, Sequence: 3}
+	key := []byte("key")
 	put := &entry.Entry{Position: entry.Position{Sequence: 4, Epoch: 5}, Kind: entry.Put, Key: key, Value: []byte("value")}
 	value := &transaction.Value{Sequence: 4, Format: "text/plain", ExpiresIn: 5, Data: []byte("value")}
 	return map[string][]byte{

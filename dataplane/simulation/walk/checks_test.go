@@ -183,7 +183,8 @@ func (w *walk) advance() {
 
 // serves reports whether a write and a read succeed now.
 func (w *walk) serves() bool {
-	w.reads, w.writes = 0, 0
+	w.reads = 0
+	w.writes = 0
 	for _, n := range w.nodes {
 		n.request(replica.Put)
 		n.request(replica.Get)

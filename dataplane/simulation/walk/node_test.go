@@ -169,7 +169,8 @@ func (n *node) installSnapshot(meta replica.SnapshotMeta) {
 	}
 	n.w.notef("%s installs a snapshot of %d entries", n, meta.Applied.Sequence)
 	n.sync(len(n.unsynced))
-	n.disk.Applied, n.disk.LoggedAt = meta.Applied, meta.LoggedAt
+	n.disk.Applied = meta.Applied
+	n.disk.LoggedAt = meta.LoggedAt
 	n.disk.Log = nil
 	n.disk.file = new(file)
 	n.later(snapshotEvent, func() { n.shard.FinishSnapshotInstall(n.now, meta, n.newState(meta.Applied.Sequence, n.disk.file)) })

@@ -30,7 +30,8 @@ func (d *disk) write(r entry.Record) {
 		d.Log = append(d.Log[:r.Entry.Sequence-d.Applied.Sequence-1], r.Entry)
 		return
 	}
-	d.Adopted, d.Configuration = r.Adopted, r.Configuration
+	d.Adopted = r.Adopted
+	d.Configuration = r.Configuration
 	d.Mark = r.Mark
 }
 

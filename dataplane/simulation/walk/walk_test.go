@@ -43,7 +43,8 @@ func TestWalk(t *testing.T) {
 		return
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(1600)) // a walk keeps little memory
-	walks, commits := 0, 0
+	walks := 0
+	commits := 0
 	for ; cpuTime(t) < *searchTime; walks++ {
 		seed := rand.Uint64()
 		w := run(seed, false)

@@ -123,7 +123,8 @@ func unknownMatchers(metric, matchers string, has labels) (unknown []string) {
 
 func TestExpressionsUseMetricsOfServers(t *testing.T) {
 	t.Parallel()
-	series, expressions := knownSeries(t), dashboardExpressions(t)
+	series := knownSeries(t)
+	expressions := dashboardExpressions(t)
 	for _, r := range readAlerts(t) {
 		expressions = append(expressions, expression{"alert " + r.Alert, r.Expr, r.Annotations["summary"] + r.Annotations["description"]})
 	}

@@ -154,7 +154,7 @@ func TestPanelsAreComplete(t *testing.T) {
 		}
 		for _, other := range panels[:i] {
 			a, b := p.GridPos, other.GridPos
-			if p.ID == other.ID || a.X < b.X+b.W && b.X < a.X+a.W && a.Y < b.Y+b.H && b.Y < a.Y+a.H {
+			if p.ID == other.ID || (a.X < b.X+b.W && b.X < a.X+a.W && a.Y < b.Y+b.H && b.Y < a.Y+a.H) {
 				t.Errorf("the panels %q and %q have the same ID, or overlap", p.Title, other.Title)
 			}
 		}

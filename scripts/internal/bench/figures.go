@@ -36,9 +36,11 @@ func (f *Figures) Add(processes []*cluster.Process, run func() (*load.Round, err
 		if err != nil {
 			return err
 		}
-		memory, anonymous = memory+resident, anonymous+own
+		memory = memory + resident
+		anonymous = anonymous + own
 	}
-	f.Memory, f.Anonymous = max(f.Memory, memory), max(f.Anonymous, anonymous)
+	f.Memory = max(f.Memory, memory)
+	f.Anonymous = max(f.Anonymous, anonymous)
 	return nil
 }
 

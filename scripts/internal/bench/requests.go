@@ -20,7 +20,8 @@ type Requests struct {
 func (r *Requests) Fill(ctx context.Context, systems []*System) error {
 	for _, s := range systems {
 		fill := r.load(s, "put", min(256, max(1, 512<<10/max(1, r.ValueSize))))
-		fill.Count, fill.InOrder = r.Keys, true
+		fill.Count = r.Keys
+		fill.InOrder = true
 		if err := s.WhileResumed(ctx, func() error { _, err := RunLoad(ctx, fill); return err }); err != nil {
 			return fmt.Errorf("fill %s: %w", s.Name, err)
 		}
@@ -30,15 +31,20 @@ func (r *Requests) Fill(ctx context.Context, systems []*System) error {
 
 func (r *Requests) load(s *System, operation string, connections int) load.Config {
 	c := s.Client
-	c.Targets, c.Connections, c.Duration = s.Targets, connections, r.Duration
-	c.Keys, c.KeyPrefix, c.ValueSize = r.Keys, SpreadPrefix, r.ValueSize
+	c.Targets = s.Targets
+	c.Connections = connections
+	c.Duration = r.Duration
+	c.Keys = r.Keys
+	c.KeyPrefix = SpreadPrefix
+	c.ValueSize = r.ValueSize
 	switch operation {
 	case "get":
 		c.Reads = 1
 	case "mix":
 		c.Reads = 0.5
 	case "connect":
-		c.Reads, c.Reconnect = 1, true
+		c.Reads = 1
+		c.Reconnect = true
 	}
 	return c
 }

@@ -147,8 +147,12 @@ func newHoldfast(dir string, o cluster.Options) (*System, error) {
 func (s *System) WaitForWrites(ctx context.Context) error {
 	return wait.Until(ctx, s.Name+" applies writes", func(ctx context.Context) error {
 		c := s.Client
-		c.Targets, c.Connections, c.Count = s.Targets, len(s.Targets), 20*len(s.Targets)
-		c.Keys, c.KeyPrefix, c.Timeout = 100, "warm-", 300*time.Millisecond
+		c.Targets = s.Targets
+		c.Connections = len(s.Targets)
+		c.Count = 20 * len(s.Targets)
+		c.Keys = 100
+		c.KeyPrefix = "warm-"
+		c.Timeout = 300 * time.Millisecond
 		_, err := RunLoad(ctx, c)
 		return err
 	})

@@ -38,7 +38,8 @@ func (c *Cluster) secure(m *Member, host string) error {
 		}
 		return nil
 	}
-	m.Client, m.ClientCerts = c.Client, c.ClientCerts
+	m.Client = c.Client
+	m.ClientCerts = c.ClientCerts
 	m.Certs = filepath.Join(c.Options.Dir, "certs", m.Name)
 	m.security = []string{"--certs-dir", m.Certs, "--cluster-name", ClusterName}
 	m.https = &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialTLSContext: c.Client.DialHTTP}}

@@ -110,7 +110,8 @@ func New(o Options) (*Cluster, error) {
 		}
 	}
 	o.Data = cmp.Or(o.Data, o.Dir)
-	o.Coordinators, o.Nodes = cmp.Or(o.Coordinators, 3), cmp.Or(o.Nodes, 3)
+	o.Coordinators = cmp.Or(o.Coordinators, 3)
+	o.Nodes = cmp.Or(o.Nodes, 3)
 	if err := os.MkdirAll(filepath.Join(o.Dir, "logs"), 0o755); err != nil {
 		return nil, err
 	}

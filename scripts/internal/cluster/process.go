@@ -51,13 +51,17 @@ func (p *Process) Start() error {
 	}
 	defer log.Close()
 	cmd := exec.Command(p.Args[0], p.Args[1:]...)
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = sysProcAttr()
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", p.Name, err)
 	}
 	exited := make(chan struct{})
-	p.cmd, p.exited, p.paused, p.ending = cmd, exited, false, noSignal
+	p.cmd = cmd
+	p.exited = exited
+	p.paused = false
+	p.ending = noSignal
 	go func() { // the goroutine ends with the process
 		_ = cmd.Wait() // ProcessState says how the process ended
 		close(exited)
@@ -129,7 +133,7 @@ func (p *Process) exitedByItself() bool {
 		return false
 	}
 	// If the process had crashed before the SIGKILL, it has an exit code.
-	return p.ending == noSignal || p.ending == syscall.SIGKILL && p.cmd.ProcessState.ExitCode() != -1
+	return p.ending == noSignal || (p.ending == syscall.SIGKILL && p.cmd.ProcessState.ExitCode() != -1)
 }
 
 // ExpectExit allows the process to end by itself, if its last log lines contain the text. Then the exit is

@@ -55,14 +55,16 @@ func Check(operations []Operation, timeout time.Duration, picture string) Verdic
 		switch result {
 		case porcupine.Ok:
 		case porcupine.Illegal:
-			out.Result, out.Key = result, name
+			out.Result = result
+			out.Key = name
 			if err := porcupine.VisualizePath(model, info, picture); err == nil {
 				out.Picture = picture
 			}
 			return out
 		default:
 			if out.Result == porcupine.Ok {
-				out.Result, out.Key = result, name
+				out.Result = result
+				out.Key = name
 			}
 		}
 	}
@@ -80,7 +82,7 @@ func reusedETags(operations []Operation) []string {
 			if o.WritesValue() {
 				value = o.Value
 			}
-			if o.ETag == "" || o.Outcome != Applied || o.Blind || o.Kind == Delete || o.Kind == Touch || o.Kind == Get && !o.Found {
+			if o.ETag == "" || o.Outcome != Applied || o.Blind || o.Kind == Delete || o.Kind == Touch || (o.Kind == Get && !o.Found) {
 				continue
 			}
 			before, ok := values[named{o.Key, o.ETag}]

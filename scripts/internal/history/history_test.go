@@ -11,7 +11,8 @@ import (
 
 // at returns the operation with a call and a return time, in milliseconds.
 func at(from, to int, o Operation) Operation {
-	o.Call, o.Return = time.Duration(from)*time.Millisecond, time.Duration(to)*time.Millisecond
+	o.Call = time.Duration(from) * time.Millisecond
+	o.Return = time.Duration(to) * time.Millisecond
 	if o.Key == "" && o.Kind != List {
 		o.Key = "k"
 	}

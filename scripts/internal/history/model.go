@@ -36,7 +36,7 @@ func (s content) matches(o *Operation) (matches, maybe bool) {
 
 // maybeAbsent reports whether an operation may find no value in this state.
 func (s content) maybeAbsent(o *Operation) bool {
-	return !s.exists || s.mayEnd != never && o.Return >= s.mayEnd
+	return !s.exists || (s.mayEnd != never && o.Return >= s.mayEnd)
 }
 
 // agrees reports whether the operation's answer fits this state.
@@ -120,7 +120,7 @@ func (s content) increment(o *Operation) (bool, content) {
 	}
 	sum := strconv.FormatInt(old+o.Delta, 10)
 	known := o.Outcome != Unknown
-	return !known || s.agrees(o) && o.Read == sum, content{exists: true, value: sum, etag: o.ETag, touched: o.ETag == unknownETag}
+	return !known || (s.agrees(o) && o.Read == sum), content{exists: true, value: sum, etag: o.ETag, touched: o.ETag == unknownETag}
 }
 
 // conditional is the step of a conditional write. Both mayHold and mayFail are true if the

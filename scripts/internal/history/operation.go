@@ -129,7 +129,8 @@ func (o *Operation) request() string {
 	case Put, Create:
 		text += " " + o.Value
 	case Get, Increment:
-		if text += fmt.Sprintf(" %+d", o.Delta); o.Kind == Get {
+		text += fmt.Sprintf(" %+d", o.Delta)
+		if o.Kind == Get {
 			text = "get"
 		}
 		if o.Read != "" {

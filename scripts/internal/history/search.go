@@ -77,7 +77,8 @@ func (u *unit) steps(by order) []porcupine.Operation {
 		slices.SortStableFunc(q, func(a, b queued) int { return cmp.Compare(a.rank, b.rank) })
 		for i := 1; i < len(q); i++ {
 			if q[i-1].Return >= q[i].Call { // otherwise their times order them
-				q[i-1].next, q[i].waits = q[i].place, true
+				q[i-1].next = q[i].place
+				q[i].waits = true
 			}
 		}
 	}
@@ -99,7 +100,7 @@ func (u *unit) take(s state, st *step) (bool, state) {
 	}
 	ok, contents := u.apply(s.contents, st.input)
 	// An operation of unknown outcome that changes nothing here may as well come after the end.
-	if !ok || st.Outcome == Unknown && slices.Equal(contents, s.contents) {
+	if !ok || (st.Outcome == Unknown && slices.Equal(contents, s.contents)) {
 		return false, s
 	}
 	if st.next != 0 {
@@ -115,7 +116,8 @@ func (u *unit) model() porcupine.Model {
 		Init: func() any { return state{contents: make([]content, len(u.keys))} },
 		Step: func(s, st, _ any) (bool, any) { return u.take(s.(state), st.(*step)) },
 		Equal: func(a, b any) bool {
-			s, t := a.(state), b.(state)
+			s := a.(state)
+			t := b.(state)
 			return slices.Equal(s.contents, t.contents) && slices.Equal(s.due, t.due) && s.hasEnded == t.hasEnded
 		},
 		DescribeOperation: func(st, _ any) string {

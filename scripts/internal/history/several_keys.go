@@ -97,7 +97,11 @@ func (o *Operation) Parts() (parts []Operation) {
 	case o.Transaction != nil:
 		etag := ""
 		for _, p := range o.Transaction.Branch() {
-			p.Client, p.Node, p.Call, p.Return, p.Outcome = o.Client, o.Node, o.Call, o.Return, o.Outcome
+			p.Client = o.Client
+			p.Node = o.Node
+			p.Call = o.Call
+			p.Return = o.Return
+			p.Outcome = o.Outcome
 			if p.IsWrite() && p.ETag != "" {
 				etag = p.ETag
 			}
@@ -118,7 +122,10 @@ func (o *Operation) Parts() (parts []Operation) {
 func (o *Operation) read(key string, item *Item) Operation {
 	get := Operation{Client: o.Client, Node: o.Node, Kind: Get, Key: key, Call: o.Call, Return: o.Return, Outcome: o.Outcome}
 	if item != nil {
-		get.Found, get.Read, get.ETag, get.Blind = true, item.Value, item.ETag, !item.HasValue
+		get.Found = true
+		get.Read = item.Value
+		get.ETag = item.ETag
+		get.Blind = !item.HasValue
 	}
 	return get
 }

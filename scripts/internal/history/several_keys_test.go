@@ -57,7 +57,8 @@ func existed(o Operation) Operation {
 
 func TestCheckOperationsOnSeveralKeys(t *testing.T) {
 	t.Parallel()
-	tag, all := Page{Prefix: "{t}"}, Page{}
+	tag := Page{Prefix: "{t}"}
+	all := Page{}
 	for name, c := range map[string]struct {
 		history []Operation
 		good    bool

@@ -75,7 +75,7 @@ func collect(operations []Operation) map[string]*unit {
 	for i := range operations {
 		o := &operations[i]
 		switch {
-		case o.Outcome == NotApplied || !o.IsWrite() && o.Outcome != Applied:
+		case o.Outcome == NotApplied || (!o.IsWrite() && o.Outcome != Applied):
 			// It had no effect. If a write had one after all, later reads do not fit.
 		case o.Page != nil:
 			addPage(units, keys, values, o)
@@ -110,7 +110,8 @@ func addPage(units map[string]*unit, keys []string, values map[Item]string, o *O
 		}
 		get := o.read(key, found[key])
 		if value, ok := values[Item{Key: key, ETag: get.ETag}]; get.Blind && ok {
-			get.Read, get.Blind = value, false
+			get.Read = value
+			get.Blind = false
 		}
 		if o.Page.IsStream { // a stream has several pages, so each key is a read of its own
 			units[unitOf(key)].add(&input{Operation: &get})
@@ -157,7 +158,8 @@ func (u *unit) run(s []content, operations []Operation) (bool, []content) {
 // right for a key that may have expired only if Else writes nothing: then the transaction may as well
 // never have been run.
 func (u *unit) transact(s []content, o *Operation) (bool, []content) {
-	t, branch := o.Transaction, o.Transaction.Then
+	t := o.Transaction
+	branch := o.Transaction.Then
 	now := slices.Clone(s) // states are immutable
 	for i := range t.Checks {
 		c := &t.Checks[i]
@@ -166,7 +168,7 @@ func (u *unit) transact(s []content, o *Operation) (bool, []content) {
 		fails := i+1 == t.Failed
 		if o.Outcome == Unknown {
 			fails = !mayHold
-		} else if fails && !mayFail || !fails && !mayHold {
+		} else if (fails && !mayFail) || (!fails && !mayHold) {
 			return false, s
 		}
 		if o.Outcome != Unknown && fails != c.Absent && (c.Absent || c.Value+c.ETag == "") {
@@ -179,7 +181,9 @@ func (u *unit) transact(s []content, o *Operation) (bool, []content) {
 	}
 	operations := slices.Clone(branch)
 	for i := range operations {
-		operations[i].Call, operations[i].Return, operations[i].Outcome = o.Call, o.Return, o.Outcome
+		operations[i].Call = o.Call
+		operations[i].Return = o.Return
+		operations[i].Outcome = o.Outcome
 	}
 	return u.run(now, operations)
 }

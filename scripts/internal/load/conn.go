@@ -58,7 +58,8 @@ func (c *Conn) dial() (err error) {
 		c.conn = nil
 		return err
 	}
-	c.in, c.out = bufio.NewReader(c.conn), bufio.NewWriter(c.conn)
+	c.in = bufio.NewReader(c.conn)
+	c.out = bufio.NewWriter(c.conn)
 	return nil
 }
 

@@ -146,7 +146,8 @@ func TestRateIsKept(t *testing.T) {
 		t.Fatalf("%+v, %v; want 200 requests in about 200 ms", r, err)
 	}
 	c.Targets = serve(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-time.After(20 * time.Millisecond) }))
-	c.Connections, c.Count = 1, 20
+	c.Connections = 1
+	c.Count = 20
 	if r, err = load.Run(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}

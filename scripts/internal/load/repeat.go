@@ -66,7 +66,8 @@ func (p Pace) run(ctx context.Context, workers int, send func(ctx context.Contex
 	for worker := range workers {
 		group.Go(func() error {
 			for round.Err() == nil {
-				number, due := int(started.Add(1))-1, time.Now()
+				number := int(started.Add(1)) - 1
+				due := time.Now()
 				if p.Count > 0 && number >= p.Count {
 					break
 				}

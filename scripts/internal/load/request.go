@@ -43,14 +43,16 @@ func (r *run) send(ctx context.Context, conn *Conn, key string, read bool) (foun
 	switch {
 	case r.Etcd:
 		entry := map[string][]byte{"key": []byte(key), "value": r.value}
-		request.Method, request.Path = http.MethodPost, "/v3/kv/put"
+		request.Method = http.MethodPost
+		request.Path = "/v3/kv/put"
 		if read {
 			request.Path = "/v3/kv/range" // etcd's reads are linearizable by default
 			delete(entry, "value")
 		}
 		request.Body, _ = json.Marshal(entry) // etcd wants base64, which byte slices become
 	case read:
-		request.Method, request.Body = http.MethodGet, nil
+		request.Method = http.MethodGet
+		request.Body = nil
 	}
 	body, err := conn.Do(&request)
 	var status *StatusError

@@ -76,7 +76,8 @@ func newChecker(root string, mutations []Mutation) (*checker, error) {
 	}
 	args := append([]string{"list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles,DepOnly"}, slices.Sorted(maps.Keys(folders))...)
 	list := exec.Command("go", args...)
-	list.Dir, list.Stderr = root, os.Stderr
+	list.Dir = root
+	list.Stderr = os.Stderr
 	out, err := list.Output()
 	if err != nil {
 		return nil, fmt.Errorf("go list: %w", err)

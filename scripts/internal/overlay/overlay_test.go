@@ -11,7 +11,8 @@ import (
 
 func TestEditsOfOneFileAddUp(t *testing.T) {
 	t.Parallel()
-	source, dir := sourceFile(t, "one two three"), t.TempDir()
+	source := sourceFile(t, "one two three")
+	dir := t.TempDir()
 	path, err := overlay.Write(dir, []overlay.Edit{
 		{File: source, Old: "one", New: "1"},
 		{File: source, Old: "1 two", New: "1 2"},

@@ -53,7 +53,8 @@ func (w *watcher) bookmark(positions map[int]uint64) {
 	for id, at := range positions {
 		if at >= w.upTo[id] {
 			w.checkNothingMissed(id, at)
-			w.upTo[id], w.shown[id] = at, nil
+			w.upTo[id] = at
+			w.shown[id] = nil
 		}
 		w.newest[id] = max(w.newest[id], at)
 	}
@@ -62,7 +63,9 @@ func (w *watcher) bookmark(positions map[int]uint64) {
 // synced checks that the client has exactly the keys that the partitions had at the positions, and that
 // these are not older than what clients had seen before the stream was asked for.
 func (w *watcher) synced(positions map[int]uint64) {
-	w.isSynced, w.upTo, w.shown = true, positions, map[int][]string{}
+	w.isSynced = true
+	w.upTo = positions
+	w.shown = map[int][]string{}
 	for id, at := range positions {
 		w.newest[id] = max(w.newest[id], at)
 		if before := w.log.partitions[id].seenBefore(w.stream.Call); w.log.partitions[id].isKnown() && at < before {

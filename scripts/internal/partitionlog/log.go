@@ -62,7 +62,8 @@ type span struct{ from, to uint64 }
 func New(partitions int, operations []history.Operation, streams []*Stream) *Log {
 	l := &Log{partitions: make([]partitionState, partitions), keys: map[string]*key{}, ran: map[string]history.Outcome{}}
 	for i := range l.partitions {
-		l.partitions[i].lineages, l.partitions[i].writers = map[string]bool{}, map[uint64]*history.Operation{}
+		l.partitions[i].lineages = map[string]bool{}
+		l.partitions[i].writers = map[uint64]*history.Operation{}
 	}
 	for i := range operations {
 		l.addOperation(&operations[i])
@@ -109,7 +110,7 @@ func (l *Log) addOperation(o *history.Operation) {
 	for _, part := range o.Parts() {
 		k := l.key(part.Key)
 		lineage, sequence, ok := history.ParseETag(part.ETag)
-		k.hasRemoval = k.hasRemoval || !ok && part.Kind == history.Delete && part.Found
+		k.hasRemoval = k.hasRemoval || (!ok && part.Kind == history.Delete && part.Found)
 		if part.Outcome != history.Applied || !ok {
 			continue
 		}
@@ -134,7 +135,8 @@ func (l *Log) addOperation(o *history.Operation) {
 func (l *Log) noteRequest(o *history.Operation) {
 	requests := []history.Operation{*o}
 	if t := o.Transaction; t != nil {
-		if requests = slices.Concat(t.Then, t.Else); o.Outcome == history.Applied {
+		requests = slices.Concat(t.Then, t.Else)
+		if o.Outcome == history.Applied {
 			requests = t.Branch()
 		}
 	}
@@ -153,7 +155,7 @@ func (l *Log) noteRequest(o *history.Operation) {
 		k.isIncremented = k.isIncremented || r.Kind == history.Increment
 		k.isDeleted = k.isDeleted || r.Kind == history.Delete
 		k.isExpiring = k.isExpiring || r.TTL > 0
-		k.hasRemoval = k.hasRemoval || r.TTL > 0 || r.Kind == history.Delete && o.Outcome == history.Unknown
+		k.hasRemoval = k.hasRemoval || r.TTL > 0 || (r.Kind == history.Delete && o.Outcome == history.Unknown)
 	}
 }
 
@@ -167,14 +169,15 @@ func (l *Log) merge(k *key) {
 			continue
 		}
 		m := &merged[len(merged)-1]
-		if m.isRemoval != c.isRemoval || m.hasValue && c.hasValue && m.value != c.value {
+		if m.isRemoval != c.isRemoval || (m.hasValue && c.hasValue && m.value != c.value) {
 			if l.partitions[k.partition].isKnown() {
 				l.fail("%s has two contents at sequence %d of partition %d: %s and %s", c.key, c.sequence, k.partition, m.content(), c.content())
 			}
 			continue
 		}
 		if !m.hasValue {
-			m.hasValue, m.value = c.hasValue, c.value
+			m.hasValue = c.hasValue
+			m.value = c.value
 		}
 		m.acknowledged = cmp.Or(m.acknowledged, c.acknowledged)
 	}

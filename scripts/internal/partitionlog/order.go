@@ -69,9 +69,10 @@ func (l *Log) addAnswers(answers [][]*answer, o *history.Operation) {
 	byPartition := map[int]*answer{}
 	get := func(id int) *answer {
 		a := byPartition[id]
-		if a == nil || o.Page != nil && o.Page.IsStream { // the keys of a stream are from different moments
+		if a == nil || (o.Page != nil && o.Page.IsStream) { // the keys of a stream are from different moments
 			a = &answer{call: o.Call, end: o.Return, operation: o}
-			byPartition[id], answers[id] = a, append(answers[id], a)
+			byPartition[id] = a
+			answers[id] = append(answers[id], a)
 		}
 		return a
 	}
@@ -129,14 +130,16 @@ func (l *Log) checkPartition(id int, answers []*answer) {
 			next = min(next, e.answer.write)
 		}
 	}
-	now, p := uint64(0), &l.partitions[id]
+	now := uint64(0)
+	p := &l.partitions[id]
 	for _, e := range events {
 		a := e.answer
 		if !e.isReturn {
 			a.low = now
 			continue
 		}
-		position, wrong := a.write, ""
+		position := a.write
+		wrong := ""
 		if a.write == 0 {
 			position, wrong = l.position(a)
 		} else if a.write <= a.low {

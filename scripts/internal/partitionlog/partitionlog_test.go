@@ -16,7 +16,8 @@ import (
 
 // at returns an applied operation from one millisecond to another.
 func at(from, to int, o history.Operation) history.Operation {
-	o.Call, o.Return = time.Duration(from)*time.Millisecond, time.Duration(to)*time.Millisecond
+	o.Call = time.Duration(from) * time.Millisecond
+	o.Return = time.Duration(to) * time.Millisecond
 	if o.Outcome == "" {
 		o.Outcome = history.Applied
 	}
@@ -40,7 +41,8 @@ func get(key string, sequence int) history.Operation {
 func list(found ...any) history.Operation {
 	p := &history.Page{}
 	for i := 0; i < len(found); i += 2 {
-		key, sequence := found[i].(string), found[i+1].(int)
+		key := found[i].(string)
+		sequence := found[i+1].(int)
 		p.Items = append(p.Items, history.Item{Key: key, ETag: etag(sequence), Value: fmt.Sprint(key, sequence), HasValue: true})
 	}
 	return history.Operation{Kind: history.List, Page: p}
@@ -104,7 +106,7 @@ func TestCheckOrder(t *testing.T) {
 func compare(t *testing.T, name string, faults []string, want string) {
 	t.Helper()
 	got := strings.Join(faults, "\n")
-	if want == "" && got != "" || !strings.Contains(got, want) {
+	if (want == "" && got != "") || !strings.Contains(got, want) {
 		t.Errorf("%s: got %q, want %q", name, got, want)
 	}
 }
@@ -146,7 +148,8 @@ func message(at int, events ...string) Message {
 		sequence := 0
 		if len(f) > 1 {
 			_, _ = fmt.Sscan(f[2], &sequence)
-			e.Key, e.Partition = f[1], PartitionOf(f[1], 4)
+			e.Key = f[1]
+			e.Partition = PartitionOf(f[1], 4)
 		}
 		switch {
 		case text[0] == '@':
@@ -155,11 +158,16 @@ func message(at int, events ...string) Message {
 			continue
 		case e.Type == "item":
 			e.Partition = 0
-			e.ETag, e.Value = etag(sequence), fmt.Sprint(e.Key, sequence)
+			e.ETag = etag(sequence)
+			e.Value = fmt.Sprint(e.Key, sequence)
 		case e.Type == "put":
-			e.ETag, e.Value, e.Sequence, e.Created = etag(sequence), fmt.Sprint(e.Key, sequence), uint64(sequence), len(f) > 3
+			e.ETag = etag(sequence)
+			e.Value = fmt.Sprint(e.Key, sequence)
+			e.Sequence = uint64(sequence)
+			e.Created = len(f) > 3
 		case e.Type == "delete":
-			e.Sequence, e.Reason = uint64(sequence), f[3]
+			e.Sequence = uint64(sequence)
+			e.Reason = f[3]
 		}
 		m.Events = append(m.Events, e)
 	}

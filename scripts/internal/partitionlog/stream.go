@@ -59,9 +59,11 @@ func (l *Log) positions(s *Stream, cursor string) (map[int]uint64, error) {
 	if err != nil || len(b) < 9 {
 		return nil, fmt.Errorf("%w: %q", errBadCursor, cursor)
 	}
-	id, count := 0, len(l.partitions)
+	id := 0
+	count := len(l.partitions)
 	if open := strings.IndexByte(s.Prefix, '{'); open >= 0 && strings.IndexByte(s.Prefix[open+1:], '}') > 0 {
-		id, count = PartitionOf(s.Prefix, count), 1
+		id = PartitionOf(s.Prefix, count)
+		count = 1
 	}
 	positions := map[int]uint64{}
 	for b = b[9:]; len(b) > 0; id++ {
@@ -69,7 +71,8 @@ func (l *Log) positions(s *Stream, cursor string) (map[int]uint64, error) {
 		if size <= 0 {
 			return nil, fmt.Errorf("%w: %q", errBadCursor, cursor)
 		}
-		positions[id], b = sequence, b[size:]
+		positions[id] = sequence
+		b = b[size:]
 	}
 	if len(positions) != count {
 		return nil, fmt.Errorf("the cursor %q has %d positions, want %d", cursor, len(positions), count)

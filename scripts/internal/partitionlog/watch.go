@@ -48,7 +48,8 @@ func (l *Log) addStream(s *Stream) {
 			case e.Type == "resync":
 				isSynced = false
 			case e.Type == "synced":
-				isSynced, positions = true, next
+				isSynced = true
+				positions = next
 			case e.isChange() && e.Partition < len(l.partitions):
 				k := l.key(e.Key)
 				k.changes = append(k.changes, e.change())
@@ -78,7 +79,8 @@ func (l *Log) addStream(s *Stream) {
 // after a cursor, and all of them. CheckOrder must have run before. The streams of a client must be in
 // order.
 func (l *Log) CheckWatches(streams []*Stream) *WatchSummary {
-	out, others := &WatchSummary{}, l.Faults
+	out := &WatchSummary{}
+	others := l.Faults
 	l.Faults = nil
 	watchers := map[int]*watcher{}
 	for _, s := range streams {
@@ -100,20 +102,27 @@ func (w *watcher) fail(format string, args ...any) {
 
 // restart forgets everything: the stream begins with all keys.
 func (w *watcher) restart() {
-	w.isSynced, w.hasAll = false, true
-	w.have, w.newest, w.last = map[string]uint64{}, map[int]uint64{}, map[int]uint64{}
-	w.upTo, w.shown = map[int]uint64{}, map[int][]string{}
+	w.isSynced = false
+	w.hasAll = true
+	w.have = map[string]uint64{}
+	w.newest = map[int]uint64{}
+	w.last = map[int]uint64{}
+	w.upTo = map[int]uint64{}
+	w.shown = map[int][]string{}
 }
 
 // follow checks the messages of a stream.
 func (w *watcher) follow(s *Stream) {
-	w.stream, w.at, w.last = s, s.Call, map[int]uint64{}
+	w.stream = s
+	w.at = s.Call
+	w.last = map[int]uint64{}
 	w.summary.Streams++
 	if s.Cursor == "" {
 		w.restart()
 	} else if w.upTo, w.shown = w.positionsOf(s.Cursor), map[int][]string{}; len(s.Messages) > 0 {
 		first := &s.Messages[0]
-		if w.summary.Resumed++; first.Events[0].Type != "resync" && first.Events[0].Type != "end" && (first.Events[0].Type != "bookmark" || first.Cursor != s.Cursor) {
+		w.summary.Resumed++
+		if first.Events[0].Type != "resync" && first.Events[0].Type != "end" && (first.Events[0].Type != "bookmark" || first.Cursor != s.Cursor) {
 			w.at = first.At
 			w.fail("it continues at cursor %s, but begins with %q at cursor %q, want a bookmark of the same cursor", s.Cursor, first.Events[0].Type, first.Cursor)
 		}
@@ -173,7 +182,7 @@ func (w *watcher) checkValue(e *Event) {
 	switch {
 	case !strings.HasPrefix(e.Key, w.stream.Prefix):
 		w.fail("it shows %q", e.Key)
-	case e.Type == "delete" && (e.Reason == "expired" && !k.isExpiring || e.Reason == "deleted" && !k.isDeleted || e.Reason != "expired" && e.Reason != "deleted"):
+	case e.Type == "delete" && ((e.Reason == "expired" && !k.isExpiring) || (e.Reason == "deleted" && !k.isDeleted) || (e.Reason != "expired" && e.Reason != "deleted")):
 		w.fail("%s is gone (%q), but no client has done that", e.Key, e.Reason)
 	case e.Type == "delete" || e.Refreshed || k.isIncremented:
 	case !wasSent || outcome == history.NotApplied || outcome == history.ConditionFailed:
@@ -186,31 +195,35 @@ func (w *watcher) checkValue(e *Event) {
 
 // change checks that a change comes in order, that no earlier change is missing, and that the change is not repeated.
 func (w *watcher) change(m *Message, e *Event) {
-	id, isNew := e.Partition, e.Sequence > w.newest[e.Partition]
+	id := e.Partition
+	isNew := e.Sequence > w.newest[e.Partition]
 	if e.Sequence < w.last[id] {
 		w.fail("it shows sequence %d of partition %d after %d", e.Sequence, id, w.last[id])
 	}
 	w.last[id] = max(w.last[id], e.Sequence)
 	if w.isSynced {
-		if e.Sequence < w.upTo[id] || e.Sequence == w.upTo[id] && (len(w.shown[id]) == 0 || slices.Contains(w.shown[id], e.Key)) {
+		if e.Sequence < w.upTo[id] || (e.Sequence == w.upTo[id] && (len(w.shown[id]) == 0 || slices.Contains(w.shown[id], e.Key))) {
 			w.fail("it shows %s at sequence %d of partition %d again", e.Key, e.Sequence, id)
 		}
 		if e.Sequence > w.upTo[id] {
 			w.checkNothingMissed(id, e.Sequence-1)
-			w.upTo[id], w.shown[id] = e.Sequence, nil
+			w.upTo[id] = e.Sequence
+			w.shown[id] = nil
 		}
-		if w.shown[id] = append(w.shown[id], e.Key); isNew {
+		w.shown[id] = append(w.shown[id], e.Key)
+		if isNew {
 			w.checkTransaction(m, e)
 		}
 	}
 	_, had := w.have[e.Key]
-	if w.isSynced && isNew && w.hasAll && (e.Type == "delete" && !had || e.Type == "put" && e.Created == had) {
+	if w.isSynced && isNew && w.hasAll && ((e.Type == "delete" && !had) || (e.Type == "put" && e.Created == had)) {
 		w.fail("%s of %s (created: %t) at sequence %d of partition %d, but the client had a value: %t", e.Type, e.Key, e.Created, e.Sequence, id, had)
 	}
 	if !isNew && w.isSynced {
 		return // a stream repeats what follows its cursor
 	}
-	if w.have[e.Key] = e.Sequence; e.Type == "delete" {
+	w.have[e.Key] = e.Sequence
+	if e.Type == "delete" {
 		delete(w.have, e.Key)
 	}
 	if c := w.log.find(e); c != nil && c.acknowledged != nil && w.isSynced && isNew && c.acknowledged.Return > w.stream.Messages[0].At {

@@ -123,7 +123,8 @@ func TestAcknowledgedWritesSurviveUnderLoad(t *testing.T) {
 				if _, err := open.WriteAt([]byte{byte(n)}, int64(n-1)*1000); err != nil || open.Sync() != nil {
 					return
 				}
-				if acknowledged[u] = n; n == 50 && u == 0 {
+				acknowledged[u] = n
+				if n == 50 && u == 0 {
 					f.Cut()
 					if _, err := f.Lose(nil); err != nil {
 						t.Error(err)

@@ -135,7 +135,8 @@ func (i *inode) loseWrites(survives func() bool) (lost int64, err error) {
 			}
 		}
 		bytes, err := i.undo(w, survives)
-		if lost += bytes; err != nil {
+		lost += bytes
+		if err != nil {
 			return lost, err
 		}
 	}

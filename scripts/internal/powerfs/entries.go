@@ -39,7 +39,8 @@ func (i *inode) applyEntries(entries map[string]*inode) {
 			delete(i.entries, name)
 		} else {
 			to.links++
-			to.parent, to.name = i, name
+			to.parent = i
+			to.name = name
 			i.entries[name] = to
 		}
 		if before != nil {
@@ -86,7 +87,8 @@ func (i *inode) loseEntries(survives func() bool) (lost int) {
 
 // rename renames within the directory. It must be called with FS.mu held.
 func (i *inode) rename(from, to string) syscall.Errno {
-	moved, replaced := i.entries[from], i.entries[to]
+	moved := i.entries[from]
+	replaced := i.entries[to]
 	switch {
 	case moved == nil:
 		return syscall.ENOENT

@@ -124,7 +124,8 @@ func (d *Faults) reserve(bytes int64) syscall.Errno {
 func (d *Faults) wait(o Operation, lost <-chan struct{}) syscall.Errno {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	held, delay := d.held[o], d.delay[o]
+	held := d.held[o]
+	delay := d.delay[o]
 	if held != nil || delay > 0 {
 		d.waiting++
 		d.mu.Unlock()

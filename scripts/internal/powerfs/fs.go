@@ -46,12 +46,14 @@ func Mount(dir string) (*FS, error) {
 		return nil, err
 	}
 	f.gate.changed = make(chan struct{})
-	f.mu.all, f.mu.faults = map[*inode]bool{}, map[string]*Faults{}
+	f.mu.all = map[*inode]bool{}
+	f.mu.faults = map[string]*Faults{}
 	f.mu.root = f.newInode(nil, "", modeDir, 0o755)
 	f.mu.root.links = 1
 	// Only this kernel changes the files, so it may cache attributes. It may not cache
 	// names: after a power loss a name may have another inode, or none.
-	always, never := time.Hour, time.Duration(0)
+	always := time.Hour
+	never := time.Duration(0)
 	options := &fs.Options{
 		AttrTimeout: &always, EntryTimeout: &never, NegativeTimeout: &never, RootStableAttr: &fs.StableAttr{Ino: f.mu.root.number},
 		MountOptions: fuse.MountOptions{

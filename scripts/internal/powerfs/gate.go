@@ -53,7 +53,8 @@ func (g *gate) set(to power, do func()) {
 	if g.power == to {
 		return
 	}
-	if g.power = to; to == powerOff {
+	g.power = to
+	if to == powerOff {
 		g.losses++
 	}
 	close(g.changed)

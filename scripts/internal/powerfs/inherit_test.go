@@ -20,7 +20,8 @@ func TestChildrenInheritNoDescriptors(t *testing.T) {
 	dir := t.TempDir()
 	var running []*exec.Cmd
 	var starting sync.WaitGroup
-	begun, ended := make(chan struct{}), make(chan struct{})
+	begun := make(chan struct{})
+	ended := make(chan struct{})
 	begin := sync.OnceFunc(func() { close(begun) })
 	starting.Go(func() {
 		defer begin()

@@ -48,7 +48,8 @@ type inode struct {
 func (f *FS) newInode(parent *inode, name string, kind, mode uint32) *inode {
 	f.mu.lastNumber++
 	i := &inode{fs: f, kind: kind, number: f.mu.lastNumber, parent: parent, name: name}
-	i.mu.mode, i.mu.modified = mode, time.Now()
+	i.mu.mode = mode
+	i.mu.modified = time.Now()
 	switch {
 	case parent == nil:
 	case parent.parent == nil:
@@ -70,7 +71,8 @@ func (i *inode) isDir() bool { return i.kind == modeDir }
 func (i *inode) path() string {
 	var path string
 	for at := i; at.parent != nil; at = at.parent {
-		if path = at.name + path; at.parent.parent != nil {
+		path = at.name + path
+		if at.parent.parent != nil {
 			path = "/" + path
 		}
 	}
@@ -107,9 +109,14 @@ func (f *FS) free(i *inode) error {
 func (i *inode) attributes(out *fuse.Attr) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	out.Ino, out.Mode, out.Nlink = i.number, i.kind|i.mu.mode, uint32(i.links)
-	out.Size, out.Blocks, out.Blksize = uint64(i.mu.size), uint64(i.mu.size+511)/512, 4096
-	out.Uid, out.Gid = i.mu.uid, i.mu.gid
+	out.Ino = i.number
+	out.Mode = i.kind | i.mu.mode
+	out.Nlink = uint32(i.links)
+	out.Size = uint64(i.mu.size)
+	out.Blocks = uint64(i.mu.size+511) / 512
+	out.Blksize = 4096
+	out.Uid = i.mu.uid
+	out.Gid = i.mu.gid
 	out.SetTimes(&i.mu.modified, &i.mu.modified, &i.mu.modified)
 	if i.isDir() {
 		out.Nlink++

@@ -43,7 +43,8 @@ func (f *FS) lose(survives func() bool, losses map[string]Loss) error {
 		i.mu.Lock()
 		if i.mu.content != nil {
 			bytes, err := i.loseWrites(survives)
-			errs, loss.Bytes = append(errs, err), loss.Bytes+bytes
+			errs = append(errs, err)
+			loss.Bytes = loss.Bytes + bytes
 		}
 		i.mu.Unlock()
 		losses[i.process] = loss
@@ -63,7 +64,8 @@ func (f *FS) inodes() []*inode {
 func (f *FS) renumber() {
 	all := f.inodes()
 	for _, i := range all {
-		i.links, i.pinned = 0, 0
+		i.links = 0
+		i.pinned = 0
 	}
 	f.mu.root.links = 1
 	reached := map[*inode]bool{f.mu.root: true}
@@ -71,7 +73,8 @@ func (f *FS) renumber() {
 		dir := queue[0]
 		for name, i := range dir.entries {
 			i.links++
-			i.parent, i.name = dir, name
+			i.parent = dir
+			i.name = name
 			if !reached[i] {
 				reached[i] = true
 				queue = append(queue, i)

@@ -147,7 +147,7 @@ func (n *node) Rmdir(_ context.Context, name string) syscall.Errno  { return n.r
 // Rename renames within one directory only. What a power loss leaves of a rename between
 // two directories is not modelled.
 func (n *node) Rename(_ context.Context, name string, parent fs.InodeEmbedder, to string, flags uint32) syscall.Errno {
-	if into, ok := parent.(*node); !ok || into.inode != n.inode || n.inode.parent == nil && name != to {
+	if into, ok := parent.(*node); !ok || into.inode != n.inode || (n.inode.parent == nil && name != to) {
 		return syscall.EXDEV
 	}
 	if flags != 0 {
@@ -207,7 +207,8 @@ func (n *node) Statfs(_ context.Context, out *fuse.StatfsOut) syscall.Errno {
 		}
 		out.FromStatfsT(&s)
 		if used, size := n.inode.faults.space(); size > 0 {
-			out.Bsize, out.Frsize = 4096, 4096
+			out.Bsize = 4096
+			out.Frsize = 4096
 			out.Blocks = uint64(size) / 4096
 			out.Bfree = uint64(max(0, size-used)) / 4096
 			out.Bavail = out.Bfree

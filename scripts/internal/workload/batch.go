@@ -22,10 +22,12 @@ func (c *SeveralKeys) batch(keys *KeySet) error {
 	}
 	for _, key := range names[:1+c.Random.IntN(min(12, len(names)))] {
 		o := c.Choose(key)
-		if o.IsBatch = true; o.WritesValue() && c.Random.IntN(20) == 0 {
+		o.IsBatch = true
+		if o.WritesValue() && c.Random.IntN(20) == 0 {
 			o.Size = c.Random.IntN(100 << 10)
 		}
-		operations, body.Operations = append(operations, o), append(body.Operations, newJSONOperation(&o))
+		operations = append(operations, o)
+		body.Operations = append(body.Operations, newJSONOperation(&o))
 	}
 	var request history.Operation
 	r := c.send(&request, "/v1/batch", url.Values{}, body)
@@ -39,7 +41,10 @@ func (c *SeveralKeys) batch(keys *KeySet) error {
 	}
 	for i := range operations {
 		o := &operations[i]
-		o.Client, o.Node, o.Call, o.Return = request.Client, request.Node, request.Call, request.Return
+		o.Client = request.Client
+		o.Node = request.Node
+		o.Call = request.Call
+		o.Return = request.Return
 		unexpected := false
 		if r.status == 200 {
 			unexpected = setBatchResult(o, &results.Results[i])
@@ -47,7 +52,8 @@ func (c *SeveralKeys) batch(keys *KeySet) error {
 			o.Outcome, o.Detail, unexpected = r.outcome(o.IsWrite())
 		}
 		c.remember(o)
-		if c.Record(*o); unexpected {
+		c.Record(*o)
+		if unexpected {
 			return contradiction(o, o.Detail)
 		}
 	}
@@ -61,7 +67,8 @@ func setBatchResult(o *history.Operation, r *jsonResult) (unexpected bool) {
 	switch {
 	case r.Status == 200:
 		setResult(o, r)
-		if o.Outcome = history.Applied; o.Kind == history.Touch {
+		o.Outcome = history.Applied
+		if o.Kind == history.Touch {
 			o.Found = true
 		}
 	case r.Status == 404 && (o.Kind == history.Get || o.Kind == history.Touch):
@@ -69,7 +76,8 @@ func setBatchResult(o *history.Operation, r *jsonResult) (unexpected bool) {
 	case r.Status == 412 && isConditional:
 		o.Outcome = history.ConditionFailed
 	case r.Status == 413 && o.Kind == history.Get:
-		o.Outcome, o.Detail = history.NotApplied, r.Code // the response would be too large
+		o.Outcome = history.NotApplied
+		o.Detail = r.Code // the response would be too large
 	default:
 		o.Outcome, o.Detail, unexpected = outcomeOf(r.Status, r.Code, r.Detail, o.IsWrite())
 	}

@@ -46,7 +46,8 @@ type storedValue struct {
 func (v storedValue) result(existed bool) map[string]any {
 	out := map[string]any{"status": 200, "existed": existed}
 	if v.sequence > 0 {
-		out["etag"], out["value"] = fmt.Sprintf(`"00000001-%d"`, v.sequence), v.value
+		out["etag"] = fmt.Sprintf(`"00000001-%d"`, v.sequence)
+		out["value"] = v.value
 	}
 	return out
 }
@@ -64,7 +65,8 @@ func (s *fakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		Operations []jsonOperation `json:"operations"`
 	}
 	out := map[string]any{}
-	switch _ = json.Unmarshal(body, &request); r.URL.Path {
+	_ = json.Unmarshal(body, &request)
+	switch r.URL.Path {
 	case "/v1/batch":
 		var results []any
 		for i := range request.Operations {
@@ -78,8 +80,10 @@ func (s *fakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		out["succeeded"] = true
 		for i, c := range request.Checks {
 			v, exists := s.values[c.Key]
-			if c.Absent && exists || !c.Absent && !exists || c.Value != "" && c.Value != v.value || c.ETag != "" && c.ETag != v.result(true)["etag"] {
-				branch, out["succeeded"], out["failed_check"] = request.Else, false, i
+			if (c.Absent && exists) || (!c.Absent && !exists) || (c.Value != "" && c.Value != v.value) || (c.ETag != "" && c.ETag != v.result(true)["etag"]) {
+				branch = request.Else
+				out["succeeded"] = false
+				out["failed_check"] = i
 				break
 			}
 		}
@@ -132,7 +136,8 @@ func (s *fakeStore) list(w http.ResponseWriter, r *http.Request) {
 			continue
 		}
 		item := s.values[key].result(true)
-		if item["key"] = key; q.Get("values") == "" {
+		item["key"] = key
+		if q.Get("values") == "" {
 			delete(item, "value")
 		}
 		items = append(items, item)

@@ -101,7 +101,9 @@ func WaitForHashChecks(ctx context.Context, c *cluster.Cluster, partitions int, 
 	before := -1.0
 	return c.Wait(ctx, "all replicas are compared", func(ctx context.Context) error {
 		wait.Sleep(ctx, 250*time.Millisecond) // the metrics cost the nodes much processor time
-		equal, different, corrupt := 0.0, 0.0, 0.0
+		equal := 0.0
+		different := 0.0
+		corrupt := 0.0
 		for _, m := range c.Nodes {
 			metrics, err := m.Metrics(ctx)
 			if err != nil {

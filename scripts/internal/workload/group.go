@@ -40,7 +40,8 @@ func CheckGroups(operations []history.Operation) (faults []string, checked int) 
 	counters := map[group]*counter{}
 	for i := range operations {
 		o := &operations[i]
-		if faults = append(faults, countIncrements(counters, o)...); o.Outcome != history.Applied || o.IsWrite() && o.IsAcknowledged() {
+		faults = append(faults, countIncrements(counters, o)...)
+		if o.Outcome != history.Applied || (o.IsWrite() && o.IsAcknowledged()) {
 			continue
 		}
 		seen := map[group]map[string]string{}
@@ -58,7 +59,7 @@ func CheckGroups(operations []history.Operation) (faults []string, checked int) 
 			}
 		}
 		for g, values := range seen {
-			if o.Page != nil && !o.Page.IsStream || o.Transaction != nil {
+			if (o.Page != nil && !o.Page.IsStream) || o.Transaction != nil {
 				checked++
 				faults = append(faults, g.check(o, values)...)
 			}
@@ -133,7 +134,8 @@ func countIncrements(counters map[group]*counter, o *history.Operation) (faults 
 			faults = append(faults, fmt.Sprintf("two increments of %s returned %s", p.Key, p.Read))
 		default:
 			c.results[p.Read] = true
-			c.applied, c.end = c.applied+1, max(c.end, o.Return)
+			c.applied = c.applied + 1
+			c.end = max(c.end, o.Return)
 		}
 	}
 	return faults
@@ -141,7 +143,7 @@ func countIncrements(counters map[group]*counter, o *history.Operation) (faults 
 
 func (c *counter) check(g group) []string {
 	got, _ := strconv.Atoi(c.read.Read)
-	if c.read.Call <= c.end || got >= c.applied && got <= c.applied+c.unknown {
+	if c.read.Call <= c.end || (got >= c.applied && got <= c.applied+c.unknown) {
 		return nil
 	}
 	return []string{fmt.Sprintf("%scount is %d at the end, but %d increments were acknowledged, and %d have an unknown outcome", g, got, c.applied, c.unknown)}

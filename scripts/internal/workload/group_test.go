@@ -46,7 +46,7 @@ func TestCheckGroups(t *testing.T) {
 		"two increments, one result": {[]history.Operation{add(history.Applied, "1"), add(history.Applied, "1")}, "two increments"},
 	} {
 		faults, checked := CheckGroups(test.operations)
-		if got := strings.Join(faults, "\n"); test.want == "" && got != "" || !strings.Contains(got, test.want) {
+		if got := strings.Join(faults, "\n"); (test.want == "" && got != "") || !strings.Contains(got, test.want) {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}
 		if checked == 0 && !strings.Contains(name, "two increments") {

@@ -18,7 +18,10 @@ func (c *SeveralKeys) list(keys *KeySet) error {
 	case p < 5:
 		q.prefix = string(keys.group(c.Random.IntN(groupsPerSet)))
 	case p == 5:
-		q.prefix, q.after, q.limit, q.pages = "", keys.Prefix, 20, 3 // a long run has many keys
+		q.prefix = ""
+		q.after = keys.Prefix
+		q.limit = 20
+		q.pages = 3 // a long run has many keys
 	case p < 8:
 		q.limit = 1 + c.Random.IntN(20)
 	case p == 8:
@@ -32,10 +35,12 @@ func (c *SeveralKeys) list(keys *KeySet) error {
 func (c *SeveralKeys) listThrough(name, address string) error {
 	defer closeIdleConnections()
 	c.isPatient = true
-	record, failed := c.Record, (*history.Operation)(nil)
+	record := c.Record
+	failed := (*history.Operation)(nil)
 	c.Node = func() (string, string) { return name, address }
 	c.Record = func(o history.Operation) {
-		if record(o); o.Outcome != history.Applied {
+		record(o)
+		if o.Outcome != history.Applied {
 			failed = &o
 		}
 	}
@@ -80,7 +85,8 @@ func (c *SeveralKeys) listPages(q listQuery) error {
 			}
 			o.Page.Last = next
 		}
-		if c.Record(o); err != nil || o.Outcome != history.Applied || next == "" {
+		c.Record(o)
+		if err != nil || o.Outcome != history.Applied || next == "" {
 			return err
 		}
 		q.after = next
@@ -155,7 +161,8 @@ func (c *SeveralKeys) readStream(o *history.Operation, query url.Values, hasValu
 		case line.End:
 			return "", nil
 		case line.Error != nil && line.Next == "":
-			o.Outcome, o.Detail = history.NotApplied, line.Error.Detail // the stream shows no key
+			o.Outcome = history.NotApplied
+			o.Detail = line.Error.Detail // the stream shows no key
 			return "", nil
 		case line.Error != nil:
 			return line.Next, nil

@@ -60,14 +60,16 @@ func (w *Workload) RunRedisClient(ctx context.Context, number int, seed uint64) 
 
 // useKey sends one command for a key, or a pipeline with up to two writes.
 func (c *redisClient) useKey(key string) error {
-	commands, writes := make([]redisCommand, max(1, c.Random.IntN(9)-4)), 0
+	commands := make([]redisCommand, max(1, c.Random.IntN(9)-4))
+	writes := 0
 	for i := range commands {
 		o := c.Choose(key)
 		if c.isInDoubt[key] || writes == 2 {
 			o = history.Operation{Kind: history.Get, Key: key}
 		}
 		if o.IsWrite() {
-			writes, o.Size = writes+1, c.w.ValueSize
+			writes = writes + 1
+			o.Size = c.w.ValueSize
 		}
 		commands[i] = c.drawCommand(o)
 	}
@@ -76,7 +78,8 @@ func (c *redisClient) useKey(key string) error {
 
 // useGroup runs a transaction. For a check, the client watches the key, reads it, and chooses the branch itself.
 func (c *redisClient) useGroup(g group) error {
-	t, m := c.drawTransaction(g), c.nodeOf(g.tag())
+	t := c.drawTransaction(g)
+	m := c.nodeOf(g.tag())
 	if c.Random.IntN(6) == 0 {
 		t = &history.Transaction{Then: []history.Operation{{Kind: history.Increment, Key: string(g) + count, Delta: 1}}}
 	}
@@ -94,7 +97,8 @@ func (c *redisClient) useGroup(g group) error {
 		if read[0].Found == check.Absent {
 			t.Then = t.Else
 		}
-		t.Checks, t.Else = []history.Condition{{Key: check.Key, Absent: !read[0].Found, Value: read[0].Read}}, nil
+		t.Checks = []history.Condition{{Key: check.Key, Absent: !read[0].Found, Value: read[0].Read}}
+		t.Else = nil
 	}
 	return c.exchange(m, []redisCommand{c.groupCommand(g, t)})
 }
@@ -119,14 +123,20 @@ func (c *redisClient) exchange(m *cluster.Member, commands []redisCommand) (cont
 	}
 	for i := range commands {
 		o := &commands[i]
-		o.Client, o.Node, o.Call, o.IsRedis, o.Outcome = c.Number, m.Name, call, true, history.NotApplied
+		o.Client = c.Number
+		o.Node = m.Name
+		o.Call = call
+		o.IsRedis = true
+		o.Outcome = history.NotApplied
 		if broken == nil {
 			var wrong error
 			broken, wrong = c.receive(conn, o)
 			contradictions = errors.Join(contradictions, wrong)
 		}
-		if o.Return = time.Since(c.Start); broken != nil {
-			if o.Detail = broken.Error(); conn != nil && o.IsWrite() {
+		o.Return = time.Since(c.Start)
+		if broken != nil {
+			o.Detail = broken.Error()
+			if conn != nil && o.IsWrite() {
 				o.Outcome = history.Unknown
 			}
 		}
@@ -196,7 +206,8 @@ func (c *redisClient) connect(m *cluster.Member) (*redistest.Conn, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), operationTimeout)
 	defer cancel()
-	address, dial := m.RedisAddr, new(net.Dialer).DialContext
+	address := m.RedisAddr
+	dial := new(net.Dialer).DialContext
 	if c.usesClusterPort() {
 		address = m.RedisClusterAddr
 	}

@@ -53,9 +53,11 @@ func (s *Session) plainCommand(o history.Operation) redisCommand {
 // so the server reads, changes and writes back.
 func (s *Session) drawCommand(o history.Operation) redisCommand {
 	if o.Kind == history.Swap && s.seen[o.Key].size > maxCompared {
-		o.Kind, o.Expected = history.Put, ""
+		o.Kind = history.Put
+		o.Expected = ""
 	}
-	c, p := s.plainCommand(o), s.Random.IntN(4)
+	c := s.plainCommand(o)
+	p := s.Random.IntN(4)
 	switch {
 	case o.Kind == history.Put && p == 0:
 		exists := &history.Transaction{Checks: []history.Condition{{Key: o.Key}}, Then: []history.Operation{o}}
@@ -87,17 +89,20 @@ func (s *Session) groupCommand(g group, t *history.Transaction) redisCommand {
 	case isShort && isOnly(history.Get):
 		c.words = append([]string{"MGET"}, c.Keys()...)
 	case isShort && isOnly(history.Put):
-		c.words, c.note = []string{"MSET"}, noteAll
+		c.words = []string{"MSET"}
+		c.note = noteAll
 		for i := range t.Then {
 			c.words = append(c.words, t.Then[i].Key, t.Then[i].Value)
 		}
 	case len(t.Then) == 1 && isOnly(history.Increment) && first.Delta == 1:
-		c.words, c.note = []string{"INCR", first.Key}, noteAll
+		c.words = []string{"INCR", first.Key}
+		c.note = noteAll
 		if !isShort {
 			c.words = []string{"INCRBYFLOAT", first.Key, "1"}
 		}
 	default:
-		c.words, c.queued = []string{"EXEC"}, [][]string{{"MULTI"}}
+		c.words = []string{"EXEC"}
+		c.queued = [][]string{{"MULTI"}}
 		for _, o := range t.Then {
 			c.queued = append(c.queued, s.plainCommand(o).words)
 		}
@@ -109,14 +114,17 @@ func (s *Session) groupCommand(g group, t *history.Transaction) redisCommand {
 func noteResult(o *history.Operation, r redistest.Reply) bool {
 	switch o.Kind {
 	case history.Get:
-		o.Found, o.Read, o.Size = !r.IsNull, unpad(r.Text), len(r.Text)
+		o.Found = !r.IsNull
+		o.Read = unpad(r.Text)
+		o.Size = len(r.Text)
 		return r.IsNull || r.Type == '$'
 	case history.Delete, history.Touch:
 		o.Found = r.Text == "1"
 		return r.Type == ':' && (o.Found || r.Text == "0")
 	case history.Increment:
-		o.Blind, o.Read = true, r.Text
-		return r.Type == ':' || r.Type == '$' && !r.IsNull
+		o.Blind = true
+		o.Read = r.Text
+		return r.Type == ':' || (r.Type == '$' && !r.IsNull)
 	default:
 	}
 	if r.IsNull && o.Kind != history.Put {
@@ -152,7 +160,8 @@ func noteAll(o *history.Operation, r redistest.Reply) bool {
 func noteItems(o *history.Operation, r redistest.Reply) bool {
 	t := o.Transaction
 	if r.IsNull && len(t.Checks) > 0 {
-		o.Outcome, o.Detail = history.NotApplied, "a watched key has changed"
+		o.Outcome = history.NotApplied
+		o.Detail = "a watched key has changed"
 		return true
 	}
 	fits := len(r.Items) == len(t.Then)
@@ -167,14 +176,17 @@ func noteItems(o *history.Operation, r redistest.Reply) bool {
 func (c *redisCommand) noteReply(r redistest.Reply) error {
 	switch code := r.Code(); {
 	case code == "":
-		if c.Outcome = history.Applied; c.note(&c.Operation, r) {
+		c.Outcome = history.Applied
+		if c.note(&c.Operation, r) {
 			return nil
 		}
-	case isRefusal(r) || code == "EXECABORT" && c.queued != nil:
-		c.Outcome, c.Detail = history.NotApplied, r.Text+": "+code
+	case isRefusal(r) || (code == "EXECABORT" && c.queued != nil):
+		c.Outcome = history.NotApplied
+		c.Detail = r.Text + ": " + code
 		return nil
 	case code == "OUTCOMEUNKNOWN" && c.IsWrite():
-		c.Outcome, c.Detail = history.Unknown, r.Text
+		c.Outcome = history.Unknown
+		c.Detail = r.Text
 		return nil
 	}
 	c.Outcome = history.Unknown

@@ -18,7 +18,9 @@ func TestRedisRepliesBecomeOutcomes(t *testing.T) {
 		history.Outcome
 		turn int
 	}
-	applied, refused, unknown := outcome{history.Applied, 1}, outcome{history.NotApplied, 0}, outcome{history.Unknown, 0}
+	applied := outcome{history.Applied, 1}
+	refused := outcome{history.NotApplied, 0}
+	unknown := outcome{history.Unknown, 0}
 	for replies, test := range map[string]struct {
 		want    [3]outcome // of SET, SET NX and GET in one pipeline
 		isWrong bool

@@ -51,9 +51,11 @@ func newJSONOperation(o *history.Operation) jsonOperation {
 	out := jsonOperation{Op: string(o.Kind), Key: o.Key, KeepTTL: o.KeepTTL}
 	switch o.Kind {
 	case history.Create:
-		out.Op, out.IfNoneMatch = "put", "*"
+		out.Op = "put"
+		out.IfNoneMatch = "*"
 	case history.Swap:
-		out.Op, out.IfMatch = "put", o.IfMatch
+		out.Op = "put"
+		out.IfMatch = o.IfMatch
 	case history.Touch:
 		out.TTL = "none"
 	case history.Increment:
@@ -90,13 +92,15 @@ func closeIdleConnections() { httpClient.CloseIdleConnections() }
 
 // send sends a request to a node, once. Without a body it is a GET. headers are names and values in turn.
 func send(ctx context.Context, address, path string, body any, headers ...string) response {
-	method, content := http.MethodGet, []byte(nil)
+	method := http.MethodGet
+	content := []byte(nil)
 	if body != nil {
 		var err error
 		if content, err = json.Marshal(body); err != nil {
 			return response{err: err}
 		}
-		method, headers = http.MethodPost, append(headers, "Content-Type", "application/json")
+		method = http.MethodPost
+		headers = append(headers, "Content-Type", "application/json")
 	}
 	request, err := http.NewRequestWithContext(ctx, method, address+path, bytes.NewReader(content))
 	if err != nil {
@@ -161,7 +165,8 @@ func setResult(o *history.Operation, r *jsonResult) {
 			o.Read = unpad(r.value())
 		}
 	case history.Increment:
-		o.Found, o.Read = r.Existed, r.value()
+		o.Found = r.Existed
+		o.Read = r.value()
 	default:
 		o.Found = r.Existed
 	}

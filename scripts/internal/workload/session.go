@@ -47,12 +47,14 @@ func (s *Session) Choose(key string) history.Operation {
 	case p < 88 || !known:
 		o.Kind = history.Create
 	default:
-		o.Kind, o.Expected, o.IfMatch = history.Swap, last.value, last.etag
+		o.Kind = history.Swap
+		o.Expected = last.value
+		o.IfMatch = last.etag
 	}
 	if o.WritesValue() {
 		o.Value = s.NewValue()
 	}
-	if o.WritesValue() && s.Random.IntN(6) == 0 || o.Kind == history.Touch && s.Random.IntN(2) == 0 {
+	if (o.WritesValue() && s.Random.IntN(6) == 0) || (o.Kind == history.Touch && s.Random.IntN(2) == 0) {
 		o.TTL = Between(s.Random, 50*time.Millisecond, 3*time.Second)
 	} else if o.Kind == history.Put || o.Kind == history.Swap {
 		o.KeepTTL = s.Random.IntN(4) == 0
@@ -117,7 +119,8 @@ func (s *Session) send(o *history.Operation, timeout time.Duration, options []cl
 	case history.Get:
 		var got *client.Value
 		if got, err = s.Client.Get(ctx, o.Key, options...); got != nil {
-			o.Node, o.ETag = got.Info.Node, got.ETag
+			o.Node = got.Info.Node
+			o.ETag = got.ETag
 		}
 		if o.Found = err == nil; o.Found {
 			o.Read = string(got.Data)
@@ -125,17 +128,22 @@ func (s *Session) send(o *history.Operation, timeout time.Duration, options []cl
 	case history.Delete:
 		var deleted *client.DeleteResult
 		if deleted, err = s.Client.Delete(ctx, o.Key, options...); err == nil {
-			o.Node, o.Found = deleted.Info.Node, deleted.Existed
+			o.Node = deleted.Info.Node
+			o.Found = deleted.Existed
 		}
 	case history.Touch:
 		var touched *client.TouchResult
 		if touched, err = s.Client.Touch(ctx, o.Key, o.TTL, options...); err == nil {
-			o.Node, o.ETag, o.Found = touched.Info.Node, touched.ETag, true
+			o.Node = touched.Info.Node
+			o.ETag = touched.ETag
+			o.Found = true
 		}
 	default:
 		var written *client.PutResult
 		if written, err = s.Client.Put(ctx, o.Key, value, options...); err == nil {
-			o.Node, o.ETag, o.Found = written.Info.Node, written.ETag, !written.Created
+			o.Node = written.Info.Node
+			o.ETag = written.ETag
+			o.Found = !written.Created
 		}
 	}
 	o.Return = time.Since(s.Start)
@@ -162,7 +170,8 @@ func noteOutcome(o *history.Operation, err error) error {
 		o.Detail = ""
 		return nil
 	case errors.Is(kind, client.ErrPreconditionFailed) && conditional:
-		o.Outcome, o.Detail = history.ConditionFailed, ""
+		o.Outcome = history.ConditionFailed
+		o.Detail = ""
 	case errors.Is(kind, client.ErrNotApplied) && o.IsWrite(), errors.Is(kind, client.ErrUnavailable) && !o.IsWrite(), e == nil && errors.Is(err, context.DeadlineExceeded):
 		o.Outcome = history.NotApplied
 	case errors.Is(kind, client.ErrOutcomeUnknown) && o.IsWrite():
@@ -177,11 +186,13 @@ func noteOutcome(o *history.Operation, err error) error {
 // repeat sends a write again with its Idempotency-Key. After an acknowledged write the
 // response must be the same. After a write of unknown outcome, the response may report the outcome.
 func (s *Session) repeat(o *history.Operation, timeout time.Duration, options []client.Option) error {
-	if o.Outcome != history.Applied && o.Outcome != history.Unknown || o.Kind == history.Touch && o.Outcome == history.Applied && !o.Found {
+	if (o.Outcome != history.Applied && o.Outcome != history.Unknown) || (o.Kind == history.Touch && o.Outcome == history.Applied && !o.Found) {
 		return nil // the servers do not remember the write, and would apply it now
 	}
 	second := *o
-	second.ETag, second.Found, second.Detail = "", false, ""
+	second.ETag = ""
+	second.Found = false
+	second.Detail = ""
 	if err := s.send(&second, max(timeout, time.Second), options); err != nil {
 		return err
 	}

@@ -39,7 +39,7 @@ func TestClientErrorsBecomeOutcomes(t *testing.T) {
 	} {
 		o := history.Operation{Kind: test.kind}
 		err := noteOutcome(&o, test.err)
-		if (err != nil) != test.wantError || !test.wantError && o.Outcome != test.want {
+		if (err != nil) != test.wantError || (!test.wantError && o.Outcome != test.want) {
 			t.Errorf("%s with %v: got %s, %v; want %s, error %t", test.kind, test.err, o.Outcome, err, test.want, test.wantError)
 		}
 	}

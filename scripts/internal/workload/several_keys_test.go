@@ -51,7 +51,7 @@ func TestBatchResultsBecomeOutcomes(t *testing.T) {
 		{kind: history.Put, result: jsonResult{Status: 500}, unexpected: true},
 	} {
 		o := history.Operation{Kind: test.kind}
-		if unexpected := setBatchResult(&o, &test.result); unexpected != test.unexpected || !unexpected && (o.Outcome != test.want || o.Found != test.found) {
+		if unexpected := setBatchResult(&o, &test.result); unexpected != test.unexpected || (!unexpected && (o.Outcome != test.want || o.Found != test.found)) {
 			t.Errorf("%s with %+v: got %s, found %t, unexpected %t", test.kind, test.result, o.Outcome, o.Found, unexpected)
 		}
 	}
@@ -98,7 +98,7 @@ func TestTransactionResults(t *testing.T) {
 				Else: []history.Operation{{Kind: history.Get, Key: "a"}, {Kind: history.Get, Key: "b"}},
 			}}
 			_, err := c.sendTransaction(&o, newJSONTransaction(o.Transaction), "name")
-			if (err != nil) != test.wrong || err == nil && o.Transaction.Failed != test.failed {
+			if (err != nil) != test.wrong || (err == nil && o.Transaction.Failed != test.failed) {
 				t.Fatalf("got %s, %v, want failed check %d, error %t", &o, err, test.failed, test.wrong)
 			}
 			if test.failed > 0 && (o.Transaction.Else[0].Read != "7" || !o.Transaction.Else[0].Found || o.Transaction.Else[1].Found) {
@@ -152,7 +152,7 @@ func TestLists(t *testing.T) {
 			for _, o := range *recorded {
 				got = append(got, o.String())
 			}
-			if text := strings.Join(got, ", ") + fmt.Sprint(err); !strings.Contains(text, test.want) || err == nil && next != len(test.pages) {
+			if text := strings.Join(got, ", ") + fmt.Sprint(err); !strings.Contains(text, test.want) || (err == nil && next != len(test.pages)) {
 				t.Errorf("got %s after %d requests, want %s", text, next, test.want)
 			}
 		})

@@ -29,7 +29,8 @@ func newJSONTransaction(t *history.Transaction) (out jsonTransaction) {
 	for _, c := range t.Checks {
 		check := jsonCheck{Key: c.Key, Absent: c.Absent, ETag: c.ETag}
 		if c.ETag == "" {
-			check.Value, check.Exists = c.Value, c.Value == "" && !c.Absent
+			check.Value = c.Value
+			check.Exists = c.Value == "" && !c.Absent
 		}
 		out.Checks = append(out.Checks, check)
 	}
@@ -108,7 +109,8 @@ func (s *Session) drawTransaction(g group) *history.Transaction {
 // known one it sometimes does, with the same Idempotency-Key.
 func (c *SeveralKeys) transact(ctx context.Context, g group) error {
 	o := transaction(g.tag(), c.drawTransaction(g))
-	body, name := newJSONTransaction(o.Transaction), fmt.Sprintf("%d-%s-%d", c.Number, g, c.Values.Add(1))
+	body := newJSONTransaction(o.Transaction)
+	name := fmt.Sprintf("%d-%s-%d", c.Number, g, c.Values.Add(1))
 	first, err := c.sendTransaction(&o, body, name)
 	for tries := 0; err == nil && tries < 4 && c.Random.IntN(4) > 0 && o.Outcome == history.Unknown && ctx.Err() == nil; tries++ {
 		second := o
@@ -170,7 +172,8 @@ func (c *SeveralKeys) sendTransaction(o *history.Operation, body jsonTransaction
 		if result.FailedCheck == nil || *result.FailedCheck >= len(t.Checks) {
 			return nil, contradiction(o, string(r.body))
 		}
-		t.Failed, branch = *result.FailedCheck+1, &t.Else
+		t.Failed = *result.FailedCheck + 1
+		branch = &t.Else
 	}
 	if len(result.Results) != len(*branch) {
 		return nil, contradiction(o, string(r.body))

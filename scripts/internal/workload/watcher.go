@@ -52,7 +52,8 @@ func (w *Watcher) Run(ctx context.Context) error {
 		// The second stream always continues the first, because a short test has few streams.
 		if len(w.streams) > 1 && w.Random.IntN(4) == 0 && float64(w.items) < maxItemRate*time.Since(w.Start).Seconds() {
 			w.mu.Lock()
-			w.cursor, w.seen = "", nil
+			w.cursor = ""
+			w.seen = nil
 			w.mu.Unlock()
 		}
 		name, address := w.Node()
@@ -161,16 +162,19 @@ func (w *Watcher) receive(s *partitionlog.Stream, text string) (ended bool, err 
 	defer w.mu.Unlock()
 	for i := range m.Events {
 		e := &m.Events[i]
-		switch e.Value = unpad(e.Value); e.Type {
+		e.Value = unpad(e.Value)
+		switch e.Type {
 		case "resync":
-			w.cursor, w.seen = "", nil
+			w.cursor = ""
+			w.seen = nil
 		case "end":
 			ended = true
 		case "item", "put":
 			if w.seen == nil {
 				w.seen = map[string]string{}
 			}
-			if w.seen[e.Key] = e.Value; e.Type == "item" {
+			w.seen[e.Key] = e.Value
+			if e.Type == "item" {
 				w.items++
 			}
 		}

@@ -58,7 +58,8 @@ func lastKeys(prefix string, partitions int, watchers []*Watcher) (keys []string
 	for i := 0; len(found) < partitions && len(watchers) > 0; i++ {
 		key := fmt.Sprintf("%slast-%d", prefix, i)
 		if id := partitionlog.PartitionOf(key, partitions); !found[id] {
-			found[id], keys = true, append(keys, key)
+			found[id] = true
+			keys = append(keys, key)
 		}
 	}
 	for _, w := range watchers {

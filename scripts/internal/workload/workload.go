@@ -89,7 +89,8 @@ func (w *Workload) newClient(number int, seed uint64) (*Client, error) {
 		c.clients = map[*cluster.Member]*client.Client{}
 		for _, m := range w.Nodes {
 			one, failed := client.New(client.Config{Servers: []string{m.HTTP}, Certificates: w.Certificates})
-			c.clients[m], err = one, errors.Join(err, failed)
+			c.clients[m] = one
+			err = errors.Join(err, failed)
 		}
 	}
 	return c, err

@@ -51,7 +51,8 @@ func New(cluster string, lifetime time.Duration) (*Authority, error) {
 		return nil, err
 	}
 	template := newTemplate(pkix.Name{Organization: []string{organization}, CommonName: cluster}, lifetime)
-	template.IsCA, template.BasicConstraintsValid = true, true
+	template.IsCA = true
+	template.BasicConstraintsValid = true
 	template.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
 	certificate, err := sign(template, template, key.Public(), key)
 	if err != nil {

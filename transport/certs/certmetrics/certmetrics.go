@@ -35,7 +35,8 @@ func (collector) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(out chan<- prometheus.Metric) {
-	stats, failed := c.store.Stats(), 0.0
+	stats := c.store.Stats()
+	failed := 0.0
 	if stats.ReloadFailed {
 		failed = 1
 	}

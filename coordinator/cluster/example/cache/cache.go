@@ -97,7 +97,10 @@ func (c *cache) copyPartition(ctx context.Context, e cluster.PartitionEvent) err
 // replicate sends an update to all servers that need the update. This server applies the update last, so
 // every value that can be read is on all these servers.
 func (c *cache) replicate(ctx context.Context, w *cluster.Write, u update) error {
-	u.Partition, u.Epoch, u.Lineage, u.Sequence = w.Partition.Number, w.Epoch, w.Partition.Configuration.Lineage, w.Sequence
+	u.Partition = w.Partition.Number
+	u.Epoch = w.Epoch
+	u.Lineage = w.Partition.Configuration.Lineage
+	u.Sequence = w.Sequence
 	rejections := make([]error, len(w.Targets()))
 	var sending sync.WaitGroup
 	for i, target := range w.Targets() {
@@ -163,7 +166,9 @@ func (c *cache) lock(id partition.ID, epoch partition.Epoch, lineage uint32) (*s
 		return nil, err
 	}
 	if s.lineage != lineage {
-		s.lineage, s.snapshot, s.entries = lineage, 0, map[string]entry{}
+		s.lineage = lineage
+		s.snapshot = 0
+		s.entries = map[string]entry{}
 	}
 	return s, nil
 }

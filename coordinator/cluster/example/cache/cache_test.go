@@ -67,7 +67,8 @@ func request(t *testing.T, g *coordinatortest.Group, id, method, path, body stri
 		}
 		defer response.Body.Close()
 		text, err := io.ReadAll(response.Body)
-		status, answer = response.StatusCode, string(text)
+		status = response.StatusCode
+		answer = string(text)
 		return err == nil && status < 500
 	})
 	return status, answer
@@ -78,7 +79,8 @@ func TestValuesOutliveServers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 1)
-		g.Application, g.Settings = "cache", partition.Settings{Partitions: 4, ReplicationFactor: 2, MinInSync: 1, ExpectNodes: 3, Ephemeral: true}
+		g.Application = "cache"
+		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 2, MinInSync: 1, ExpectNodes: 3, Ephemeral: true}
 		g.Start()
 		ids := []string{"n1", "n2", "n3"}
 		servers := map[string]*server{}
@@ -127,7 +129,8 @@ func TestValuesOfOldLineageDoNotReturn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 1)
-		g.Application, g.Settings = "cache", partition.Settings{Partitions: 1, ReplicationFactor: 1, ExpectNodes: 2, Ephemeral: true}
+		g.Application = "cache"
+		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1, ExpectNodes: 2, Ephemeral: true}
 		g.Start()
 		servers := map[string]*server{"n1": startServer(t, g, "n1"), "n2": startServer(t, g, "n2")}
 		request(t, g, "n1", http.MethodPut, "/kv/key", "old")
@@ -169,7 +172,8 @@ func TestRemovedServerEndsWithError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 1)
-		g.Application, g.Settings = "cache", partition.Settings{Partitions: 4, ReplicationFactor: 2, MinInSync: 1, ExpectNodes: 2, Ephemeral: true}
+		g.Application = "cache"
+		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 2, MinInSync: 1, ExpectNodes: 2, Ephemeral: true}
 		g.Start()
 		first, second := startServer(t, g, "n1"), startServer(t, g, "n2")
 		request(t, g, "n2", http.MethodGet, "/syncz", "")

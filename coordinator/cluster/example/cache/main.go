@@ -58,7 +58,8 @@ func run(ctx context.Context, config cluster.Config, listener net.Listener, peer
 	defer listener.Close()
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	config.Application, config.OnFenced = "cache", stop
+	config.Application = "cache"
+	config.OnFenced = stop
 	config.Services = map[string]string{service: listener.Addr().String()}
 	client, err := cluster.Join(ctx, config)
 	if err != nil {

@@ -70,7 +70,9 @@ func run(ctx context.Context, config cluster.Config, path string, transport http
 	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	config.Application, config.NothingToCopy, config.OnFenced = "scheduler", true, stop
+	config.Application = "scheduler"
+	config.NothingToCopy = true
+	config.OnFenced = stop
 	client, err := cluster.Join(ctx, config)
 	if err != nil {
 		return err

@@ -89,11 +89,13 @@ func TestJobContinuesAtNextServer(t *testing.T) {
 			return tokens[len(tokens)-1]
 		}
 		g := coordinatortest.New(t, 1)
-		g.Application, g.Settings = "scheduler", partition.Settings{Partitions: 1, ReplicationFactor: 1, ExpectNodes: 2, Ephemeral: true}
+		g.Application = "scheduler"
+		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1, ExpectNodes: 2, Ephemeral: true}
 		g.Configure = func(c *coordinator.Config) { c.Settings = g.Settings }
 		g.Start()
 		jobs := writeJobs(t, "report 10ms "+web.URL)
-		stops, ended := map[partition.NodeID]context.CancelFunc{}, make(chan error, 2)
+		stops := map[partition.NodeID]context.CancelFunc{}
+		ended := make(chan error, 2)
 		for _, id := range []partition.NodeID{"n1", "n2"} {
 			ctx, stop := context.WithCancel(t.Context())
 			stops[id] = stop

@@ -113,10 +113,13 @@ func (w *testCluster) startAt(addr string, id partition.NodeID, old *node) {
 	config := w.g.ClusterConfig(id)
 	config.PeerAddr = string(id) + ":1"
 	if old != nil {
-		n.store, n.incarnation.Number = old.store, old.incarnation.Number+1
-		config.AcceptedIncarnation, config.StoredReplicas = old.incarnation, old.inSync()
+		n.store = old.store
+		n.incarnation.Number = old.incarnation.Number + 1
+		config.AcceptedIncarnation = old.incarnation
+		config.StoredReplicas = old.inSync()
 	}
-	config.Store, config.Incarnation = n.store, n.incarnation
+	config.Store = n.store
+	config.Incarnation = n.incarnation
 	peers := slowTransport{memhttp.NewTransport(), 8 * time.Millisecond}
 	if w.omitted.copiesAtOnce { // slower writes, so that the copy misses some
 		peers.maxDelay = 100 * time.Millisecond
@@ -128,7 +131,8 @@ func (w *testCluster) startAt(addr string, id partition.NodeID, old *node) {
 	n.server = s
 	if old != nil {
 		for i := range s.replicas {
-			s.replicas[i].snapshotSequence, s.replicas[i].values = old.replicas[i].snapshotSequence, old.replicas[i].content()
+			s.replicas[i].snapshotSequence = old.replicas[i].snapshotSequence
+			s.replicas[i].values = old.replicas[i].content()
 		}
 	}
 	w.registerHooks(n)

@@ -29,7 +29,8 @@ func openReplica(t *testing.T, dir string, id partition.ID, fail func(error)) *r
 
 func TestDiskKeepsWrites(t *testing.T) {
 	t.Parallel()
-	dir, fail := t.TempDir(), func(err error) { t.Error(err) }
+	dir := t.TempDir()
+	fail := func(err error) { t.Error(err) }
 	r := openReplica(t, dir, 1, fail)
 	restart := func(wantValues int) {
 		t.Helper()

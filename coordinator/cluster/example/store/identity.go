@@ -54,9 +54,14 @@ func openIdentity(d *disk, config *cluster.Config) error {
 	if len(i.Started) > 0 {
 		last = i.Started[len(i.Started)-1]
 	}
-	config.Store, config.Incarnation = i.Store, partition.Incarnation{Number: last.Number + 1, ID: partition.IncarnationID(randomID())}
-	config.AcceptedIncarnation, config.AcceptedMapVersion, config.LaterIncarnations = i.Accepted, i.AcceptedMapVersion, i.Started
-	config.ClusterID, config.Settings, config.StoredReplicas = i.ClusterID, i.Settings, i.Replicas
+	config.Store = i.Store
+	config.Incarnation = partition.Incarnation{Number: last.Number + 1, ID: partition.IncarnationID(randomID())}
+	config.AcceptedIncarnation = i.Accepted
+	config.AcceptedMapVersion = i.AcceptedMapVersion
+	config.LaterIncarnations = i.Started
+	config.ClusterID = i.ClusterID
+	config.Settings = i.Settings
+	config.StoredReplicas = i.Replicas
 	config.OnAccepted = func(mapVersion uint64) error { return i.accept(config.Incarnation, mapVersion) }
 	config.OnMap = func(m *partition.Map) { i.handleMap(config.NodeID, m) }
 	i.Started = append(slices.Clone(i.Started), config.Incarnation)
@@ -68,7 +73,9 @@ func randomID() uint64 { return 1 + rand.Uint64N(1<<63) }
 func (i *identity) accept(started partition.Incarnation, mapVersion uint64) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.Accepted, i.AcceptedMapVersion, i.Started = started, mapVersion, nil
+	i.Accepted = started
+	i.AcceptedMapVersion = mapVersion
+	i.Started = nil
 	return i.save()
 }
 
@@ -90,7 +97,9 @@ func (i *identity) handleMap(node partition.NodeID, m *partition.Map) {
 	if i.ClusterID == m.ClusterID && slices.EqualFunc(i.Replicas, replicas, isSame) {
 		return
 	}
-	i.ClusterID, i.Settings, i.Replicas = m.ClusterID, m.Settings, replicas
+	i.ClusterID = m.ClusterID
+	i.Settings = m.Settings
+	i.Replicas = replicas
 	_ = i.save() // a failure of the disk ends the server
 }
 

@@ -85,7 +85,9 @@ func (s *server) load(d *disk) error {
 		if err != nil {
 			return err
 		}
-		r.disk, r.snapshotSequence, r.values = d, content.Sequence, content.Values
+		r.disk = d
+		r.snapshotSequence = content.Sequence
+		r.values = content.Values
 	}
 	return nil
 }

@@ -25,7 +25,8 @@ func TestStopFinishesRequests(t *testing.T) {
 			t.Fatal(err)
 		}
 		go func() { ended <- run(ctx, w.g.ClusterConfig("n4"), "", listener, memhttp.NewTransport()) }()
-		transport, addr := memhttp.NewTransport(), listener.Addr().String()
+		transport := memhttp.NewTransport()
+		addr := listener.Addr().String()
 		transport.ExpectContinueTimeout = coordinatortest.Timeout
 		defer transport.CloseIdleConnections()
 		coordinatortest.Eventually(t, "n4 to answer", func() bool {

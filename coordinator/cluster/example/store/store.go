@@ -107,7 +107,8 @@ func (r *replica) setContent(s snapshot) error {
 	if err := r.disk.replace(r.id, s); err != nil {
 		return err
 	}
-	r.snapshotSequence, r.values = s.Sequence, s.Values
+	r.snapshotSequence = s.Sequence
+	r.values = s.Values
 	return nil
 }
 

@@ -85,17 +85,21 @@ func layoutOf(t reflect.Type) *layout {
 	case kind == reflect.Array && t.Elem() == reflect.TypeFor[byte]():
 		l.shape = arrayShape
 	case kind == reflect.Struct:
-		l.shape, l.fields = structShape, fieldsOf(t)
+		l.shape = structShape
+		l.fields = fieldsOf(t)
 	case kind == reflect.Slice:
-		l.shape, l.elem = sliceShape, layoutOf(t.Elem())
+		l.shape = sliceShape
+		l.elem = layoutOf(t.Elem())
 	case t == reflect.TypeFor[map[string]string]():
-		l.shape, l.elem = mapShape, layoutOf(t.Elem())
+		l.shape = mapShape
+		l.elem = layoutOf(t.Elem())
 	case kind == reflect.Pointer:
-		l.shape, l.elem = pointerShape, layoutOf(t.Elem())
+		l.shape = pointerShape
+		l.elem = layoutOf(t.Elem())
 	default:
 		panic(fmt.Sprintf("pack: %v cannot be encoded", t))
 	}
-	l.hasChecks = l.check != nil || l.elem != nil && l.elem.hasChecks
+	l.hasChecks = l.check != nil || (l.elem != nil && l.elem.hasChecks)
 	for _, f := range l.fields {
 		l.hasChecks = l.hasChecks || f.layout.hasChecks
 	}

@@ -167,7 +167,8 @@ func (k Kinds[T]) Read(d *Decoder) (v T) {
 		return v
 	}
 	into := reflect.New(reflect.TypeOf(k[kind]))
-	if d.Read(into.Interface()); d.err != nil {
+	d.Read(into.Interface())
+	if d.err != nil {
 		return v
 	}
 	return into.Elem().Interface().(T)

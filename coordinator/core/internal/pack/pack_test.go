@@ -93,9 +93,11 @@ func TestEqualValuesHaveEqualEncodings(t *testing.T) {
 	if got, want := encode(empty), encode(lists{&sample{}, [][]uint64{nil}}); !bytes.Equal(got, want) {
 		t.Errorf("empty lists: got %x, want %x as for nil", got, want)
 	}
-	rising, falling := map[string]string{}, map[string]string{}
+	rising := map[string]string{}
+	falling := map[string]string{}
 	for i := range 100 {
-		rising[fmt.Sprint(i)], falling[fmt.Sprint(99-i)] = "x", "x"
+		rising[fmt.Sprint(i)] = "x"
+		falling[fmt.Sprint(99-i)] = "x"
 	}
 	if got, want := encode(sample{Map: rising}), encode(sample{Map: falling}); !bytes.Equal(got, want) {
 		t.Errorf("equal maps: got %x and %x", got, want)
@@ -159,7 +161,7 @@ func TestMalformedEncodingIsRefused(t *testing.T) {
 		{"a byte after the value", "90 00", nil},
 	} {
 		_, err := decode[sample](unhex(t, "02"+test.encoding))
-		if err == nil || test.want != nil && !errors.Is(err, test.want) {
+		if err == nil || (test.want != nil && !errors.Is(err, test.want)) {
 			t.Errorf("%s: got %v, want the error %v", test.name, err, test.want)
 		}
 	}
@@ -204,7 +206,8 @@ func TestManySmallElementsAreAccepted(t *testing.T) {
 		"nodes with maps": slices.Repeat([]partition.Node{{Services: tiny, Metadata: tiny}}, n),
 	} {
 		d := NewDecoder(encode(v))
-		if d.Read(reflect.New(reflect.TypeOf(v)).Interface()); d.Finish() != nil {
+		d.Read(reflect.New(reflect.TypeOf(v)).Interface())
+		if d.Finish() != nil {
 			t.Errorf("%s: %v", name, d.Finish())
 		}
 	}
@@ -222,7 +225,8 @@ func TestInvalidValuesAreRefusedAnywhere(t *testing.T) {
 		access.SetRole{Role: access.Role{Grants: []access.Grant{{Verbs: access.AllVerbs + 1}}}},
 	} {
 		d := NewDecoder(encode(v))
-		if d.Read(reflect.New(reflect.TypeOf(v)).Interface()); d.Finish() == nil {
+		d.Read(reflect.New(reflect.TypeOf(v)).Interface())
+		if d.Finish() == nil {
 			t.Errorf("%+v: got no error", v)
 		}
 	}
@@ -256,7 +260,8 @@ func TestDecodedNodeIDsAreShared(t *testing.T) {
 	}})
 	var m partition.Map
 	d := NewDecoder(b)
-	if d.Read(&m); d.Finish() != nil {
+	d.Read(&m)
+	if d.Finish() != nil {
 		t.Fatal(d.Finish())
 	}
 	first, second := m.Partitions[0], m.Partitions[1]

@@ -152,7 +152,8 @@ func (s *scanner) scanElements(l *layout, n, depth int) error {
 	var fields []field
 	var elem *layout
 	if l != nil {
-		fields, elem = l.fields, l.elem
+		fields = l.fields
+		elem = l.elem
 		if l.shape == sliceShape {
 			s.memory += int64(n) * elem.size
 		}
@@ -183,7 +184,8 @@ func (s *scanner) dropLaterFields(start int, l *layout, depth int) error {
 	if err := s.scanElements(l, kept, depth); err != nil {
 		return err
 	}
-	end, rest := s.at, scanner{b: s.b, at: s.at}
+	end := s.at
+	rest := scanner{b: s.b, at: s.at}
 	err := rest.scanElements(nil, len(l.fields)-kept, depth)
 	s.at = rest.at
 	s.replace(end)
@@ -213,15 +215,20 @@ func (s *scanner) readHeader() (f family, n int, err error) {
 	case first == nilByte:
 		return nilFamily, 0, nil
 	case first <= 0x8f:
-		f, length = mapFamily, uint64(first&0x0f)
+		f = mapFamily
+		length = uint64(first & 0x0f)
 	case first <= 0x9f:
-		f, length = arrayFamily, uint64(first&0x0f)
+		f = arrayFamily
+		length = uint64(first & 0x0f)
 	case first <= 0xbf:
-		f, length = rawFamily, uint64(first&0x1f)
+		f = rawFamily
+		length = uint64(first & 0x1f)
 	case first >= 0xcc && first <= 0xd3: // uint and int of 8, 16, 32 and 64 bits
-		f, length = scalarFamily, 1<<(first&3)
+		f = scalarFamily
+		length = 1 << (first & 3)
 	case first >= 0xda: // raw, array and map, each with a length of 16 and of 32 bits
-		f, lengthBytes = rawFamily+family(first-0xda)/2, 2<<(first&1)
+		f = rawFamily + family(first-0xda)/2
+		lengthBytes = 2 << (first & 1)
 	default:
 		return 0, 0, errWrongType
 	}

@@ -44,7 +44,8 @@ func Load(t testing.TB) *openapi3.T {
 // missing in either, because it works wherever GET does.
 func CheckRoutes(t testing.TB, tag string, routes chi.Routes) {
 	t.Helper()
-	documented, served := map[string]bool{}, map[string]bool{}
+	documented := map[string]bool{}
+	served := map[string]bool{}
 	for path, item := range Load(t).Paths.Map() {
 		for method, operation := range item.Operations() {
 			if method != http.MethodHead && slices.Contains(operation.Tags, tag) {
@@ -91,7 +92,8 @@ func CheckSchema(t testing.TB, name string, value any) {
 		t.Errorf("coordinator/ops/openapi/openapi.yaml has no schema %s", name)
 		return
 	}
-	documented, served := map[string]bool{}, map[string]bool{}
+	documented := map[string]bool{}
+	served := map[string]bool{}
 	addProperties(schema.Value, documented)
 	addFields(reflect.TypeOf(value), served)
 	checkSame(t, "fields of schema "+name+" (true: required)", documented, served)

@@ -51,12 +51,14 @@ func Count[Key string | []byte](r *Recorder, key Key, o Operation) {
 		r.partitions.CompareAndSwap(counters, new(make([]partitionCounter, max(o.Partitions, int(o.Partition)+1))))
 		counters = r.partitions.Load()
 	}
-	bytes, c := len(key)+o.ValueBytes, &(*counters)[o.Partition]
+	bytes := len(key) + o.ValueBytes
+	c := &(*counters)[o.Partition]
 	c.requests.Add(1)
 	c.bytes.Add(int64(bytes))
 
 	// A large value is more likely to be a sample, because few of them can be most of the traffic.
-	chances, interval := uint64(1+bytes/bytesPerChance), uint64(1)<<r.sampler.level.Load()
+	chances := uint64(1 + bytes/bytesPerChance)
+	interval := uint64(1) << r.sampler.level.Load()
 	if rand.Uint64()>>bits.LeadingZeros64(interval-1) < chances {
 		r.sampler.add(string(key), &o, float64(bytes), float64(interval)/float64(min(chances, interval)))
 	}
@@ -116,7 +118,9 @@ func (r *Recorder) PartitionRates(nodes int) []status.PartitionRate {
 	all := r.recentPartitions()
 	r.mu.Unlock()
 
-	total, limit, rates := sum(all), maxClusterRates/max(1, nodes), []status.PartitionRate{}
+	total := sum(all)
+	limit := maxClusterRates / max(1, nodes)
+	rates := []status.PartitionRate{}
 	for id, a := range all {
 		chance := 1.0
 		if len(all) > limit {
@@ -135,7 +139,8 @@ func (r *Recorder) PartitionRates(nodes int) []status.PartitionRate {
 func (r *Recorder) HotKeys() *status.HotKeys {
 	r.mu.Lock()
 	window := r.window(r.advance())
-	total, counts := sum(r.recentPartitions()), r.sampler.peek()
+	total := sum(r.recentPartitions())
+	counts := r.sampler.peek()
 	for _, step := range r.recent {
 		counts = append(counts, step.keys...)
 	}
@@ -163,11 +168,13 @@ func findHot(step *recentStep, took time.Duration, before *status.HotPartition) 
 	if i < 0 {
 		return nil
 	}
-	c, factor := &step.keys[i], 1.0
+	c := &step.keys[i]
+	factor := 1.0
 	if before != nil && before.Partition == c.partition {
 		factor = 0.5
 	}
-	rate, share := c.requests/took.Seconds(), c.requests/max(c.requests, sum(step.partitions).requests)
+	rate := c.requests / took.Seconds()
+	share := c.requests / max(c.requests, sum(step.partitions).requests)
 	if rate < factor*hotRate || share < factor*hotShare {
 		return nil
 	}

@@ -40,10 +40,12 @@ func TestFewRequestsAreCountedExactly(t *testing.T) {
 			t.Errorf("got %+v, want %+v", got, rates)
 		}
 
-		if pass(time.Minute); len(n.HotKeys().Keys) != 1 {
+		pass(time.Minute)
+		if len(n.HotKeys().Keys) != 1 {
 			t.Errorf("after a minute: got %+v, want only the last key", n.HotKeys())
 		}
-		if pass(status.TrafficStep); len(n.HotKeys().Keys)+len(n.PartitionRates(1)) != 0 {
+		pass(status.TrafficStep)
+		if len(n.HotKeys().Keys)+len(n.PartitionRates(1)) != 0 {
 			t.Errorf("got %+v and %+v, want nothing", n.HotKeys(), n.PartitionRates(1))
 		}
 	})
@@ -56,10 +58,12 @@ func TestHeavyKeysAreFoundAmongMany(t *testing.T) {
 		n := startTestNode(t)
 		pass(time.Second)
 		for i := range 200_000 {
-			key, size := "cold/"+strconv.Itoa(i), 100
+			key := "cold/" + strconv.Itoa(i)
+			size := 100
 			switch {
 			case i%10_000 == 1:
-				key, size = "large", 4<<20
+				key = "large"
+				size = 4 << 20
 			case i%4 == 0:
 				key = "busy"
 			}
@@ -118,7 +122,7 @@ func TestWhenKeyIsHot(t *testing.T) {
 						pass(time.Second)
 					}
 					hot := n.HotPartition()
-					if (hot != nil) != s.isHot || s.isHot && hot.Partition != 2 {
+					if (hot != nil) != s.isHot || (s.isHot && hot.Partition != 2) {
 						t.Fatalf("%+v: got %+v", s, hot)
 					}
 					if s.isHot {
@@ -143,7 +147,8 @@ func TestRatesOfLargeClusterAreSampled(t *testing.T) {
 		if got := len(n.PartitionRates(16)); got != partitions {
 			t.Errorf("16 nodes: got %d rates, want all", got)
 		}
-		rates, others := n.PartitionRates(250), 0.0
+		rates := n.PartitionRates(250)
+		others := 0.0
 		for _, r := range rates {
 			if r.Partition != 7 {
 				others += r.Requests
@@ -151,7 +156,8 @@ func TestRatesOfLargeClusterAreSampled(t *testing.T) {
 				wantAbout(t, "the large rate", r.Requests, partitions+1, 0)
 			}
 		}
-		if wantAbout(t, "sum of the small rates", others, partitions-1, 0.3); len(rates) > maxClusterRates/250 {
+		wantAbout(t, "sum of the small rates", others, partitions-1, 0.3)
+		if len(rates) > maxClusterRates/250 {
 			t.Errorf("250 nodes: got %d rates, want at most %d", len(rates), maxClusterRates/250)
 		}
 	})

@@ -108,7 +108,8 @@ func (r *Recorder) advance() (now time.Duration) {
 	}
 	ended := reading{r.config.Totals(), now}
 	step := status.Step{Number: r.next, Counts: ended.Counts}
-	if step.Add(&r.began.Counts, -1); step.Counts != (status.Counts{}) {
+	step.Add(&r.began.Counts, -1)
+	if step.Counts != (status.Counts{}) {
 		r.hour = append(r.hour, step)
 	}
 	details := recentStep{number: r.next, partitions: r.takePartitions(), keys: r.sampler.take()}
@@ -117,7 +118,8 @@ func (r *Recorder) advance() (now time.Duration) {
 
 	r.hour = slices.DeleteFunc(r.hour, func(s status.Step) bool { return s.Number < next-status.TrafficSteps })
 	r.recent = slices.DeleteFunc(append(r.recent, details), func(s recentStep) bool { return s.number < next-recentSteps })
-	r.next, r.began = next, ended
+	r.next = next
+	r.began = ended
 	r.mark(ended)
 	return now
 }

@@ -24,7 +24,8 @@ type testNode struct {
 }
 
 func newTestNode() *testNode {
-	n, began := &testNode{}, time.Now()
+	n := &testNode{}
+	began := time.Now()
 	n.totals.Reads = 1000 // an earlier node of the process has counted these
 	n.Recorder = NewRecorder(Config{
 		Now: func() time.Duration {
@@ -151,7 +152,8 @@ func TestRefusedConnectionsCountForOneMinute(t *testing.T) {
 			after time.Duration
 			want  int
 		}{{0, 3}, {time.Minute, 3}, {status.TrafficStep, 0}} {
-			if pass(c.after); n.RefusedConnections(3) != c.want {
+			pass(c.after)
+			if n.RefusedConnections(3) != c.want {
 				t.Errorf("after %v more: got %d, want %d", c.after, n.RefusedConnections(3), c.want)
 			}
 		}

@@ -53,7 +53,8 @@ func (s *sampler) add(key string, o *Operation, bytes, scale float64) {
 			c.reads += scale
 		}
 	}
-	if s.samples++; s.samples%samplesPerLevel == 0 {
+	s.samples++
+	if s.samples%samplesPerLevel == 0 {
 		s.level.Add(1)
 	}
 }
@@ -119,13 +120,15 @@ func (s *summary) makeRoom() (index int) {
 		s.indices = map[string]int{}
 	}
 	if len(s.counts) < summarySize {
-		s.counts, s.weights = append(s.counts, keyCount{}), append(s.weights, 0)
+		s.counts = append(s.counts, keyCount{})
+		s.weights = append(s.weights, 0)
 		return len(s.counts) - 1
 	}
 	least := s.weights[0]
 	for i, w := range s.weights {
 		if w < least {
-			index, least = i, w
+			index = i
+			least = w
 		}
 	}
 	delete(s.indices, s.counts[index].key)
@@ -135,7 +138,8 @@ func (s *summary) makeRoom() (index int) {
 // reset removes all keys, and keeps the memory.
 func (s *summary) reset() {
 	clear(s.indices)
-	s.counts, s.weights = s.counts[:0], s.weights[:0]
+	s.counts = s.counts[:0]
+	s.weights = s.weights[:0]
 }
 
 // top returns copies of the keptKeys largest counts, in order. It leaves out estimates from too few samples.

@@ -31,7 +31,8 @@ func TestAppendItem(t *testing.T) {
 		if rapid.Bool().Draw(t, "empty value") {
 			i.Value = []byte{}
 		}
-		got, want := appendItem(nil, i), bytes.TrimSpace(httpguard.MarshalJSON(newListItem(i)))
+		got := appendItem(nil, i)
+		want := bytes.TrimSpace(httpguard.MarshalJSON(newListItem(i)))
 		if !bytes.Equal(got, want) {
 			t.Fatalf("got  %s\nwant %s", got, want)
 		}

@@ -82,7 +82,8 @@ func (req *batchRequest) execute() (p *problem) {
 	req.w.expectLongWait()
 	t := running.add(nil)
 	isAdmitted := running.reserve(req.r.Context(), t, count)
-	if running.remove(t); !isAdmitted {
+	running.remove(t)
+	if !isAdmitted {
 		return overloaded.with("this node runs too many operations of batches; try again after Retry-After. Nothing was applied")
 	}
 	defer func() {
@@ -115,12 +116,16 @@ func (req *batchRequest) prepare() *problem {
 	if p != nil {
 		return p
 	}
-	req.partitions, req.restore = len(m.Partitions), req.r.Header.Get(headerRestore)
-	deadline, s := req.newDeadline(req.gateway.backend.Now()), req.session()
-	req.conditions, req.pending = make([]replica.Condition, len(req.operations)), make([]int, 0, len(req.operations))
+	req.partitions = len(m.Partitions)
+	req.restore = req.r.Header.Get(headerRestore)
+	deadline := req.newDeadline(req.gateway.backend.Now())
+	s := req.session()
+	req.conditions = make([]replica.Condition, len(req.operations))
+	req.pending = make([]int, 0, len(req.operations))
 	for i := range req.operations {
 		op := &req.operations[i]
-		op.Partition, op.Deadline = partition.Of(op.Key, len(m.Partitions)), deadline
+		op.Partition = partition.Of(op.Key, len(m.Partitions))
+		op.Deadline = deadline
 		if p := denied(s.CheckKey(verbsFor(op.Action, isConditional(&op.Condition)), string(op.Key))); p != nil {
 			req.results[i] = problemResult(p)
 			continue
@@ -135,7 +140,9 @@ func (req *batchRequest) prepare() *problem {
 		}
 		if op.Action == replica.Get {
 			req.reads++
-			op.MaxValueSize, req.conditions[i], op.Condition = firstReadSize, op.Condition, replica.Condition{}
+			op.MaxValueSize = firstReadSize
+			req.conditions[i] = op.Condition
+			op.Condition = replica.Condition{}
 		} else if !s.MayRead(string(op.Key)) {
 			hideAbsence(op)
 		}
@@ -222,7 +229,8 @@ func (req *batchRequest) valuesRight(c *access.Caller) (err error) {
 
 // take notes the result of an operation, or reserves memory to read its value.
 func (req *batchRequest) take(i int, d *routing.Decision) {
-	op, condition := &req.operations[i], &req.conditions[i]
+	op := &req.operations[i]
+	condition := &req.conditions[i]
 	if d.Verdict != routing.Answered || d.Answer.OmittedSize == 0 || readStatus(condition, etagOf(&d.Answer)) != http.StatusOK {
 		req.results[i] = newBatchResult(op, condition, d)
 		size := len(op.Value)
@@ -238,15 +246,18 @@ func (req *batchRequest) take(i int, d *routing.Decision) {
 		return
 	}
 	before := req.largeBytes
-	if req.largeBytes += d.Answer.OmittedSize; op.MaxValueSize > firstReadSize {
+	req.largeBytes += d.Answer.OmittedSize
+	if op.MaxValueSize > firstReadSize {
 		req.largeBytes -= op.MaxValueSize // the value has grown since
 	}
 	switch {
 	case req.largeBytes > maxLargeValues:
-		req.results[i], req.largeBytes = problemResult(answerTooLarge), before
+		req.results[i] = problemResult(answerTooLarge)
+		req.largeBytes = before
 	case req.isShort || !req.reserveResponse(req.responseBytes()):
 		req.isShort = true
-		req.results[i], req.largeBytes = problemResult(overloaded), before
+		req.results[i] = problemResult(overloaded)
+		req.largeBytes = before
 	default:
 		op.MaxValueSize = d.Answer.OmittedSize
 		req.pending = append(req.pending, i)

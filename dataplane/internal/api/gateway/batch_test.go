@@ -210,7 +210,7 @@ func TestBatchResponseIsLimited(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i, want := range []int{200, 200, 413} {
-			if got.Results[i].Status != want || want == 200 && *got.Results[i].Value != value {
+			if got.Results[i].Status != want || (want == 200 && *got.Results[i].Value != value) {
 				t.Errorf("value %d: got status %d, want %d", i, got.Results[i].Status, want)
 			}
 		}
@@ -260,7 +260,7 @@ func TestRunningOperationsAreLimited(t *testing.T) {
 func TestValueInJSON(t *testing.T) {
 	t.Parallel()
 	for value, isText := range map[string]bool{"": true, "a\tb\n": true, "<&>": true, "\x1b[1mbold text\x1b[0m in a terminal": true, "\xff": false, "\x00\x01\x02": false} {
-		if text, base64 := jsonValueOf([]byte(value)); (text != nil) != isText || isText && *text != value || !isText && string(base64) != value {
+		if text, base64 := jsonValueOf([]byte(value)); (text != nil) != isText || (isText && *text != value) || (!isText && string(base64) != value) {
 			t.Errorf("%q: got text %v and base64 %q, want text: %v", value, text, base64, isText)
 		}
 	}

@@ -92,7 +92,8 @@ func benchmarkServer(b *testing.B, serve func(net.Listener) error, request strin
 		b.Fatal(err)
 	}
 	defer c.Close()
-	batch, in := []byte(strings.Repeat(request, depth)), bufio.NewReaderSize(c, 64<<10)
+	batch := []byte(strings.Repeat(request, depth))
+	in := bufio.NewReaderSize(c, 64<<10)
 	b.ReportAllocs()
 	b.ResetTimer()
 	for n := 0; n < b.N; n += depth {

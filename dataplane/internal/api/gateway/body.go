@@ -46,7 +46,8 @@ func (e *exchange) readBody(limit int64) *problem {
 
 // handOverBody returns the bytes of requestMemory that the body holds. The caller releases them.
 func (e *exchange) handOverBody() (reserved int64) {
-	reserved, e.body = e.body.reserved, body{}
+	reserved = e.body.reserved
+	e.body = body{}
 	return reserved
 }
 
@@ -94,7 +95,8 @@ func (b bodyReader) reserveSmall(size int64) bool {
 
 // readSmall fills the buffer of a small body.
 func (b bodyReader) readSmall() error {
-	conn, startedAt := http.NewResponseController(b.w), time.Now()
+	conn := http.NewResponseController(b.w)
+	startedAt := time.Now()
 	for rest := b.body.bytes; len(rest) > 0; {
 		arrived := int64(len(b.body.bytes) - len(rest))
 		_ = conn.SetReadDeadline(b.gateway.limits.bodyDeadline(startedAt, arrived)) // if this fails, the server's ReadTimeout applies
@@ -173,7 +175,7 @@ func (b bodyReader) readGrowing(t *transfer, conn *http.ResponseController) erro
 // buffer as large as the declared length.
 func (b bodyReader) grow(t *transfer, limit int64) bool {
 	size := max(4*int64(cap(b.body.bytes)), smallBodySize)
-	if size > limit || b.r.ContentLength > 0 && len(b.body.bytes) >= preallocateAfter {
+	if size > limit || (b.r.ContentLength > 0 && len(b.body.bytes) >= preallocateAfter) {
 		size = limit
 	}
 	more := size - int64(cap(b.body.bytes))
@@ -219,7 +221,8 @@ func (l *Limits) bodyTime(size int64) time.Duration {
 // pauseBody clears the read deadline of an unread body until resume is called. The deadline must not pass while
 // the node itself waits, because net/http does not extend a deadline that has passed.
 func (e *exchange) pauseBody() (resume func()) {
-	conn, timeout := http.NewResponseController(e.w), e.gateway.limits.BodyStallTimeout
+	conn := http.NewResponseController(e.w)
+	timeout := e.gateway.limits.BodyStallTimeout
 	_ = conn.SetReadDeadline(noDeadline) // if this fails, the server's ReadTimeout applies
 	return func() { _ = conn.SetReadDeadline(time.Now().Add(timeout)) }
 }

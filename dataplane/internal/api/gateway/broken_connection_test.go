@@ -30,9 +30,11 @@ func TestAttemptsAfterBrokenConnectionAreNumbered(t *testing.T) {
 			replica.Answer{Outcome: replica.Decided, Value: result.Encode()}, `"succeeded":false`},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			f, attempts := newFakeBackend("n4"), map[entry.RequestID]int{}
+			f := newFakeBackend("n4")
+			attempts := map[entry.RequestID]int{}
 			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
-				if attempts[op.Request]++; attempts[op.Request] == 1 {
+				attempts[op.Request]++
+				if attempts[op.Request] == 1 {
 					done(replica.Answer{}, routing.MaybeSent)
 					return
 				}
@@ -40,7 +42,9 @@ func TestAttemptsAfterBrokenConnectionAreNumbered(t *testing.T) {
 					t.Errorf("%s: attempt %d has the number %d", test.path, attempts[op.Request], op.Attempt)
 				}
 				a := test.answer
-				a.Epoch, a.Lineage, a.Partition = op.Epoch, lineage, op.Partition
+				a.Epoch = op.Epoch
+				a.Lineage = lineage
+				a.Partition = op.Partition
 				a.OmitLongValue(op.MaxValueSize)
 				done(a, routing.Replied)
 			}

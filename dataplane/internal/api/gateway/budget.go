@@ -59,7 +59,7 @@ func (b *memoryBudget) fits(n, large int64, oldest bool) bool {
 	if oldest && b.oldestExtra > 0 {
 		return b.usedLarge+large <= b.largeLimit+b.oldestExtra
 	}
-	return large == 0 || b.usedLarge+large <= b.largeLimit && b.used+n <= b.size
+	return large == 0 || (b.usedLarge+large <= b.largeLimit && b.used+n <= b.size)
 }
 
 // tryReserve reserves n bytes for a small body, and does not wait.
@@ -140,7 +140,8 @@ func (b *memoryBudget) reserve(ctx context.Context, t *transfer, n int64) bool {
 func (b *memoryBudget) tryGrant(t *transfer, n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	t.requested, t.requestedAt = n, time.Now()
+	t.requested = n
+	t.requestedAt = time.Now()
 	b.waiting++
 	b.grantWaiting()
 	if t.requested != notWaiting {
@@ -193,7 +194,7 @@ func (b *memoryBudget) grantWaiting() {
 			continue
 		}
 		large := largeBytes(t.reserved+t.requested) - largeBytes(t.reserved)
-		if large > 0 && largeFull || !b.fits(t.requested, large, element == b.transfers.Front()) {
+		if (large > 0 && largeFull) || !b.fits(t.requested, large, element == b.transfers.Front()) {
 			largeFull = largeFull || large > 0
 			continue
 		}

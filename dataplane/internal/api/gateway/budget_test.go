@@ -110,7 +110,8 @@ func TestOnlySlowTransfersAreStopped(t *testing.T) {
 				t.Fatalf("%d bytes were granted, want a full budget", n)
 			}
 			b.stopSlowTransfers()
-			if b.cancelRequest(late); strings.Join(slices.Sorted(maps.Keys(stopped)), " ") != want {
+			b.cancelRequest(late)
+			if strings.Join(slices.Sorted(maps.Keys(stopped)), " ") != want {
 				t.Errorf("request for %d bytes: stopped %v, want %s", n, stopped, want)
 			}
 		}

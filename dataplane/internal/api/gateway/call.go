@@ -77,7 +77,8 @@ func (c *Call) servingMap() (*partition.Map, *problem) {
 // Do runs operations side by side, each for itself, and sets their results. It sets the partitions and the
 // deadlines of the operations. The node may keep their keys and values.
 func (c *Call) Do(ops []replica.Operation, results []Result) {
-	began, running := time.Now(), Reservation{budget: &c.gateway.runningOperations}
+	began := time.Now()
+	running := Reservation{budget: &c.gateway.runningOperations}
 	defer running.Release()
 	m, p := c.servingMap()
 	if p == nil && len(ops) > 1 && !running.Grow(c.ctx, len(ops), c.TimeLeft()) {
@@ -102,10 +103,12 @@ const SizeOnly = 1
 
 // run answers reads from this node's replicas if possible, and forwards the other operations.
 func (c *Call) run(partitions int, ops []replica.Operation, results []Result) {
-	g, sent := c.gateway, make([]int, 0, 16)
+	g := c.gateway
+	sent := make([]int, 0, 16)
 	for i := range ops {
 		op := &ops[i]
-		op.Partition, op.Deadline = partition.Of(firstKey(op), partitions), c.deadline.Add(-c.answerTime())
+		op.Partition = partition.Of(firstKey(op), partitions)
+		op.Deadline = c.deadline.Add(-c.answerTime())
 		if op.Action == replica.Get {
 			if a, ok := g.backend.Read(op); ok {
 				results[i] = Result{Answer: a}

@@ -36,7 +36,7 @@ func parseETags(lines []string, weak bool) (tags []entry.ETag, star, ok bool) {
 				return nil, false, false
 			}
 			t, err := entry.ParseETag(tag)
-			if err != nil || isWeak && !weak {
+			if err != nil || (isWeak && !weak) {
 				t = foreignETag
 			}
 			tags = append(tags, t)
@@ -66,7 +66,8 @@ func hasWeakTag(lines []string) bool {
 // cutETag splits the first entity tag from a list. after begins with the comma.
 func cutETag(s string) (tag string, weak bool, after string, ok bool) {
 	if after, found := strings.CutPrefix(s, "W/"); found {
-		weak, s = true, after
+		weak = true
+		s = after
 	}
 	if s == "" || s[0] != '"' {
 		return "", false, "", false
@@ -81,7 +82,8 @@ func cutETag(s string) (tag string, weak bool, after string, ok bool) {
 	if end == len(s) {
 		return "", false, "", false
 	}
-	tag, after = s[:end+1], strings.TrimLeft(s[end+1:], " \t")
+	tag = s[:end+1]
+	after = strings.TrimLeft(s[end+1:], " \t")
 	if after != "" && after[0] != ',' {
 		return "", false, "", false
 	}

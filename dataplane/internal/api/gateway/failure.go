@@ -76,7 +76,8 @@ func (req *keyRequest) verdictProblem(o *forwarded) *problem {
 
 // unavailableReason says why an operation was not served.
 func (g *Gateway) unavailableReason(o *forwarded, waited time.Duration) string {
-	name, timeout := o.op.Partition.String(), waited.String()
+	name := o.op.Partition.String()
+	timeout := waited.String()
 	switch o.decision.Reason {
 	case routing.NoMap, routing.NotPlaced:
 		return g.notPlacedReason()

@@ -182,9 +182,10 @@ func (f *fakeBackend) List(_ context.Context, node partition.NodeID, q *listing.
 
 // page returns a page of the partitions that a node can serve. The caller holds mu.
 func (f *fakeBackend) page(node partition.NodeID, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
-	source, others := &fakeSource{values: f.values}, []partition.ID(nil)
+	source := &fakeSource{values: f.values}
+	others := []partition.ID(nil)
 	for _, id := range partitions {
-		if f.listFails || id%2 == 1 && node != "n2" {
+		if f.listFails || (id%2 == 1 && node != "n2") {
 			others = append(others, id)
 			continue
 		}
@@ -254,7 +255,10 @@ func (f *fakeBackend) apply(op *replica.Operation) replica.Answer {
 	c := op.Condition
 	switch {
 	case op.Action == replica.Get && existed:
-		a.Outcome, a.Value, a.Format, a.ExpiresIn = replica.Found, old.value, old.format, old.ttl
+		a.Outcome = replica.Found
+		a.Value = old.value
+		a.Format = old.format
+		a.ExpiresIn = old.ttl
 	case op.Action == replica.Get:
 		a.Outcome = replica.NotFound
 	case c.IfMatchAny && !existed, c.IfNoneMatchAny && existed,
@@ -264,21 +268,25 @@ func (f *fakeBackend) apply(op *replica.Operation) replica.Answer {
 	case op.Action == replica.Put:
 		f.lastSequence++
 		f.values[string(op.Key)] = fakeValue{op.Value, f.lastSequence, op.Format, op.TTL}
-		a.Outcome, a.Result.Sequence = replica.Done, f.lastSequence
+		a.Outcome = replica.Done
+		a.Result.Sequence = f.lastSequence
 		f.watches.add(f.lastSequence, op, existed)
 	case op.Action == replica.Touch && !existed:
 		a.Outcome = replica.NotFound
 	case op.Action == replica.Touch:
 		f.lastSequence++
 		f.values[string(op.Key)] = fakeValue{old.value, f.lastSequence, old.format, op.TTL}
-		a.Outcome, a.Result.Sequence = replica.Done, f.lastSequence
+		a.Outcome = replica.Done
+		a.Result.Sequence = f.lastSequence
 		refresh := *op
-		refresh.Value, refresh.Format = old.value, old.format
+		refresh.Value = old.value
+		refresh.Format = old.format
 		f.watches.add(f.lastSequence, &refresh, true)
 	case existed:
 		f.lastSequence++
 		delete(f.values, string(op.Key))
-		a.Outcome, a.Result.Sequence = replica.Done, f.lastSequence
+		a.Outcome = replica.Done
+		a.Result.Sequence = f.lastSequence
 		f.watches.add(f.lastSequence, op, true)
 	default:
 		a.Outcome = replica.Done
@@ -308,9 +316,11 @@ func serve(t testing.TB, f *fakeBackend, limits Limits, configure ...func(*Optio
 	if err != nil {
 		t.Fatal(err)
 	}
-	listen, dial := memhttp.Listen, memhttp.Dial
+	listen := memhttp.Listen
+	dial := memhttp.Dial
 	if f.overTCP {
-		listen, dial = transport.ListenTCP, new(net.Dialer).DialContext
+		listen = transport.ListenTCP
+		dial = new(net.Dialer).DialContext
 	}
 	l, err := listen("127.0.0.1:0")
 	if err != nil {
@@ -389,7 +399,7 @@ func inBackground[T any](t *testing.T, f func() T) (wait func() T) {
 // want checks the status, and the code of a problem unless it is "".
 func (r response) want(t testing.TB, status int, code string) response {
 	t.Helper()
-	if r.StatusCode != status || code != "" && !bytes.Contains(r.body, []byte(`"code":"`+code+`"`)) {
+	if r.StatusCode != status || (code != "" && !bytes.Contains(r.body, []byte(`"code":"`+code+`"`))) {
 		t.Fatalf("%s %s: got %d %s, want %d %s", r.Request.Method, r.Request.URL, r.StatusCode, r.body, status, code)
 	}
 	if isProblem := r.Header.Get("Content-Type") == "application/problem+json"; isProblem != (status >= 400) {

@@ -91,7 +91,8 @@ func (w *fakeWatches) run(stop chan struct{}) {
 func (w *fakeWatches) count(n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	switch w.open += n; {
+	w.open += n
+	switch {
 	case n > 0 && w.open == 1:
 		w.stop = make(chan struct{})
 		go w.run(w.stop)

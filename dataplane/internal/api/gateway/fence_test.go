@@ -31,7 +31,7 @@ func TestFencedNodeServesNothing(t *testing.T) {
 		sent := f.attempts()
 		for _, method := range []string{"GET", "HEAD", "PUT", "DELETE"} {
 			r := n.do(method, "/v1/kv/k", "")
-			if r.StatusCode != http.StatusServiceUnavailable || method != "HEAD" && !strings.Contains(string(r.body), fenceReason) {
+			if r.StatusCode != http.StatusServiceUnavailable || (method != "HEAD" && !strings.Contains(string(r.body), fenceReason)) {
 				t.Errorf("%s: got %d %s, want 503 with the reason", method, r.StatusCode, r.body)
 			}
 			if role := r.Header.Get("Holdfast-Role"); role != "none" {

@@ -121,7 +121,10 @@ func (f *forwarder) unref() {
 	clear(f.operations)
 	clear(f.ends)
 	clear(f.taken)
-	f.operations, f.ends, f.trace, f.restore = f.operations[:0], f.ends[:0], nil, ""
+	f.operations = f.operations[:0]
+	f.ends = f.ends[:0]
+	f.trace = nil
+	f.restore = ""
 	f.gateway.forwarders.Put(f)
 }
 
@@ -132,7 +135,8 @@ func (f *forwarder) run(ctx context.Context, now replica.Time) {
 		o := &f.operations[i]
 		action := replica.Get
 		if !isRead(&o.op) {
-			action, o.isOpen = o.op.Action, true
+			action = o.op.Action
+			o.isOpen = true
 			o.op.Request, o.op.LowestOpen = backend.OpenRequest()
 		}
 		o.request.Reset(o.op.Partition, action, o.op.Deadline)
@@ -140,11 +144,13 @@ func (f *forwarder) run(ctx context.Context, now replica.Time) {
 	}
 	f.pending = len(f.operations)
 	for f.wakeAt = atOnce; backend.Fenced() == nil; {
-		if f.step(now); f.pending == 0 {
+		f.step(now)
+		if f.pending == 0 {
 			return
 		}
 		f.wait(ctx, now)
-		if now = backend.Now(); ctx.Err() != nil {
+		now = backend.Now()
+		if ctx.Err() != nil {
 			break
 		}
 	}
@@ -164,7 +170,7 @@ func (f *forwarder) abandon(now replica.Time) {
 
 // isRead reports whether an operation cannot change anything.
 func isRead(op *replica.Operation) bool {
-	return op.Action == replica.Get || op.Transaction != nil && op.Transaction.IsReadOnly()
+	return op.Action == replica.Get || (op.Transaction != nil && op.Transaction.IsReadOnly())
 }
 
 // wait waits until an attempt ends, an operation is due, or ctx ends.
@@ -247,7 +253,8 @@ func (f *forwarder) hasNewerMap() bool {
 
 // advanceAll takes the next step of each operation.
 func (f *forwarder) advanceAll(now replica.Time) {
-	f.wakeAt, f.mapVersion = never, noMapAwaited
+	f.wakeAt = never
+	f.mapVersion = noMapAwaited
 	for i := range f.operations {
 		f.advance(now, i)
 	}
@@ -284,7 +291,9 @@ func (f *forwarder) advance(now replica.Time, index int) {
 func (f *forwarder) send(index int) {
 	o := &f.operations[index]
 	o.attempt++
-	o.op.Epoch, o.op.Attempt, o.target = o.decision.Epoch, o.decision.Attempt, o.decision.To
+	o.op.Epoch = o.decision.Epoch
+	o.op.Attempt = o.decision.Attempt
+	o.target = o.decision.To
 	attempt := o.attempt
 	f.refs.Add(1)
 	f.isSending = true

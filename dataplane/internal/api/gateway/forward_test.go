@@ -39,7 +39,8 @@ func answeredWith(o replica.Outcome) attemptResult {
 
 func TestForwardingOutcomes(t *testing.T) {
 	t.Parallel()
-	maybeSent, neverSent := attemptResult{delivery: routing.MaybeSent}, attemptResult{delivery: routing.NeverSent}
+	maybeSent := attemptResult{delivery: routing.MaybeSent}
+	neverSent := attemptResult{delivery: routing.NeverSent}
 	for _, test := range []struct {
 		name, method string
 		results      []attemptResult
@@ -127,7 +128,8 @@ func TestRequestsBeforePlacement(t *testing.T) {
 		f := newFakeBackend("n4")
 		n := serve(t, f, Limits{})
 		m := newFakeMap(2, 1, "")
-		m.Partitions, m.Nodes = nil, m.Nodes[:2]
+		m.Partitions = nil
+		m.Nodes = m.Nodes[:2]
 		f.setMap(m)
 		for _, path := range []string{"/v1/kv/a", "/v1/partitions/1", "/v1/locate/a"} {
 			if r := n.do("GET", path, "").want(t, 503, "unavailable"); !strings.Contains(string(r.body), "waits for 3 nodes, has 2") {
@@ -193,7 +195,8 @@ func TestClientDisconnect(t *testing.T) {
 	t.Parallel()
 	f := newFakeBackend("n4")
 	f.overTCP = true
-	sent, answer := make(chan struct{}), make(chan struct{})
+	sent := make(chan struct{})
+	answer := make(chan struct{})
 	f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
 		go func() {
 			close(sent)
@@ -334,7 +337,8 @@ func TestNewMapEndsWaitForPrimary(t *testing.T) {
 		`{"operations":[{"op":"delete","key":"a"},{"op":"delete","key":"b"}]}`: mapCheckInterval,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			f, m := newFakeBackend("n4"), newFakeMap(2, 2, "n2")
+			f := newFakeBackend("n4")
+			m := newFakeMap(2, 2, "n2")
 			m.Partitions[partition.OfString("a", fakePartitions)].Primary = ""
 			f.setMap(m)
 			sent := make(chan struct{})
@@ -345,7 +349,8 @@ func TestNewMapEndsWaitForPrimary(t *testing.T) {
 				go func() { <-sent; done(f.apply(&op), routing.Replied) }()
 			}
 			const delay = 1001 * time.Millisecond
-			n, began := serve(t, f, Limits{}), time.Now()
+			n := serve(t, f, Limits{})
+			began := time.Now()
 			time.AfterFunc(delay, func() { f.setMap(newFakeMap(3, 3, "n2")) })
 			n.do("POST", "/v1/batch", body, "Content-Type", jsonHeader).want(t, 200, "")
 			if late := time.Since(began) - delay; late < 0 || late > limit {

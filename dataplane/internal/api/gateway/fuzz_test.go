@@ -44,7 +44,7 @@ func FuzzKey(f *testing.F) {
 			t.Fatalf("%q: got key %q, want %q", path, fake.sent[0].Key, want)
 		}
 		valid := len(want) >= 1 && len(want) <= MaxKeySize
-		if served := w.Code == 201 || w.Code == 200; served && !valid || valid && !served && u.RawQuery == "" {
+		if served := w.Code == 201 || w.Code == 200; (served && !valid) || (valid && !served && u.RawQuery == "") {
 			t.Fatalf("%q: got status %d; the key is valid: %v", path, w.Code, valid)
 		}
 	})
@@ -58,7 +58,7 @@ func FuzzETags(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, line string) {
 		tags, star, ok := parseETags([]string{line}, compareWeak)
-		if ok && star == (len(tags) > 0) || !ok && (star || len(tags) > 0) {
+		if (ok && star == (len(tags) > 0)) || (!ok && (star || len(tags) > 0)) {
 			t.Fatalf("%q: got tags %v, star %v, ok %v", line, tags, star, ok)
 		}
 		for _, tag := range tags {

@@ -82,7 +82,9 @@ func FuzzTransaction(f *testing.F) {
 		result := transaction.Result{FailedCheck: -1, Operations: make([]transaction.OperationResult, len(branch))}
 		a := replica.Answer{Outcome: replica.Decided, Partition: op.Partition, Epoch: op.Epoch, Lineage: lineage, Value: result.Encode()}
 		if transaction.Writes(branch) {
-			a.Outcome, a.Value, a.Result = replica.Done, nil, entry.Result{Sequence: 1, Details: string(result.Encode())}
+			a.Outcome = replica.Done
+			a.Value = nil
+			a.Result = entry.Result{Sequence: 1, Details: string(result.Encode())}
 		}
 		return a
 	}

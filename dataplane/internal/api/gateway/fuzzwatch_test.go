@@ -38,7 +38,7 @@ func (b *endingBackend) serveWatch(t *testing.T, g *Gateway, r *http.Request) (c
 	if err := json.Unmarshal(w.Body.Bytes(), &m); err != nil || w.Code != http.StatusOK || len(m.Events) != 1 || m.Events[0].Type != "end" || b.got == nil {
 		t.Fatalf("%s %s: got %d %s (%v), want a problem or the end of a watch", r.Method, r.URL, w.Code, w.Body, err)
 	}
-	if n := len(b.got.Text); n > MaxKeySize || b.got.IsKey && n == 0 {
+	if n := len(b.got.Text); n > MaxKeySize || (b.got.IsKey && n == 0) {
 		t.Fatalf("%s %s: got a target of %d bytes, want at most %d", r.Method, r.URL, n, MaxKeySize)
 	}
 	return m.Cursor, true

@@ -49,7 +49,8 @@ func TestGetPutDelete(t *testing.T) {
 			t.Fatalf("DELETE of a missing key: got %v, want Holdfast-Existed: false", d.Header)
 		}
 		n.do("HEAD", "/v1/kv/a", "").want(t, 404, "")
-		if n.fakeBackend.mu.Lock(); len(n.fakeBackend.openRequests) != 0 {
+		n.fakeBackend.mu.Lock()
+		if len(n.fakeBackend.openRequests) != 0 {
 			t.Errorf("open request IDs: got %v, want none", n.fakeBackend.openRequests)
 		}
 		n.fakeBackend.mu.Unlock()

@@ -40,12 +40,15 @@ func TestFingerprint(t *testing.T) {
 		}
 	}
 	tags := []entry.ETag{{Lineage: 1, Sequence: 2}, {Lineage: 1, Sequence: 3}, {Lineage: 0, Sequence: 9}}
-	one, two := base(), base()
-	one.Condition.IfMatch, two.Condition.IfMatch = tags, []entry.ETag{tags[2], tags[1], tags[0], tags[1]}
+	one := base()
+	two := base()
+	one.Condition.IfMatch = tags
+	two.Condition.IfMatch = []entry.ETag{tags[2], tags[1], tags[0], tags[1]}
 	if a, b := newIdempotency("", "name", &one), newIdempotency("", "name", &two); *a != *b {
 		t.Errorf("same tags in another order: got %v and %v, want the same", a, b)
 	}
-	repeated, other := base(), base()
+	repeated := base()
+	other := base()
 	other.Key = []byte("l")
 	if got := newIdempotency("", "name", &repeated); *got != *was {
 		t.Errorf("same request: got %v, want %v", got, was)
@@ -80,7 +83,8 @@ func TestTTLAndIdempotencyKey(t *testing.T) {
 		n.do("PUT", "/v1/kv/a?ttl=1m30s", "v", "Idempotency-Key", "name").want(t, 201, "")
 		n.do("PUT", "/v1/kv/a", "v").want(t, 200, "")
 		f.mu.Lock()
-		with, without := f.sent[0], f.sent[1]
+		with := f.sent[0]
+		without := f.sent[1]
 		f.mu.Unlock()
 		if with.TTL != 90*time.Second || with.Idempotency == nil || without.TTL != 0 || without.Idempotency != nil {
 			t.Errorf("with both: sent %v and %v; without: sent %v and %v", with.TTL, with.Idempotency, without.TTL, without.Idempotency)

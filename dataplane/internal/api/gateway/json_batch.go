@@ -106,7 +106,8 @@ func newBatchResult(op *replica.Operation, condition *replica.Condition, d *rout
 	case replica.Done:
 		out := batchResult{Status: http.StatusOK}
 		existed := a.Result.Existed // the result outlives the forwarder, which owns the answer
-		if out.Existed = &existed; op.Action != replica.Delete {
+		out.Existed = &existed
+		if op.Action != replica.Delete {
 			out.ETag = etagOf(a).String()
 		}
 		return out

@@ -22,7 +22,8 @@ type jsonKey struct {
 
 // bytes returns the key.
 func (k *jsonKey) bytes() (key []byte, err error) {
-	if key = k.KeyBase64; k.Key != nil {
+	key = k.KeyBase64
+	if k.Key != nil {
 		key = *k.Key
 	}
 	switch {

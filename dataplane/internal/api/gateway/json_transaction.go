@@ -58,7 +58,8 @@ func parseTransaction(body []byte) (t *transaction.Transaction, p *problem) {
 		from []jsonOperation
 		to   *[]transaction.Op
 	}{{"then", j.Then, &t.Then}, {"else", j.Else, &t.Else}} {
-		branch, writes := make([]transaction.Op, len(b.from)), map[string]int{}
+		branch := make([]transaction.Op, len(b.from))
+		writes := map[string]int{}
 		for i := range branch {
 			if err := b.from[i].fillTransaction(&branch[i]); err != nil {
 				return invalid(b.name, i, err)
@@ -156,7 +157,7 @@ func (o *jsonOperation) fillTransaction(to *transaction.Op) (err error) {
 	if to.TTL, err = o.ttl(); err != nil {
 		return err
 	}
-	to.KeepTTL = o.KeepTTL != nil || to.Action == transaction.Increment && o.TTL == nil
+	to.KeepTTL = o.KeepTTL != nil || (to.Action == transaction.Increment && o.TTL == nil)
 	to.HasFormat = o.ContentType != nil || o.ContentEncoding != nil
 	to.Format, err = o.format()
 	return err

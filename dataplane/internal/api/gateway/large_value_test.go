@@ -21,7 +21,7 @@ func TestMemoryIsReservedBeforeLargeRead(t *testing.T) {
 		read := func(method string, status int, headers ...string) (sizes []int) {
 			t.Helper()
 			before := f.attempts()
-			if r := n.do(method, "/v1/kv/a", "", headers...); r.StatusCode != status || status == 200 && r.ContentLength != value {
+			if r := n.do(method, "/v1/kv/a", "", headers...); r.StatusCode != status || (status == 200 && r.ContentLength != value) {
 				t.Errorf("%s %v: got %d with %d bytes, want %d", method, headers, r.StatusCode, r.ContentLength, status)
 			}
 			f.mu.Lock()

@@ -53,7 +53,8 @@ func (req *listRequest) serve() (p *problem) {
 	body := encodePage(&page, req.query.After)
 	req.setConnection()
 	setBodyHeaders(req.w.Header(), jsonType, len(body))
-	if req.outcome = outcomeOK; req.write(body) != nil {
+	req.outcome = outcomeOK
+	if req.write(body) != nil {
 		req.outcome = outcomeTruncated
 	}
 	return nil
@@ -69,7 +70,8 @@ func (req *listRequest) stream() *problem {
 	}
 	req.setConnection()
 	h := req.w.Header()
-	h[headerCacheControl], h[headerContentType] = noStore, linesType
+	h[headerCacheControl] = noStore
+	h[headerContentType] = linesType
 	for req.outcome = outcomeTruncated; p == nil; page, p = req.next() {
 		if req.write(encodeLines(&page)) != nil {
 			return nil
@@ -145,7 +147,9 @@ type listQuery struct {
 // misspelt prefix, the request would be for all keys. It also refuses confirm=all with a prefix: a script that
 // sends both would delete everything if its prefix is empty, or if the shell cuts the URL at a &.
 func (g *Gateway) parseListQuery(r *http.Request) (q listQuery, p *problem) {
-	q.timeout, q.Limit, q.MaxBytes = g.limits.DefaultTimeout, defaultListLimit, maxNodePage
+	q.timeout = g.limits.DefaultTimeout
+	q.Limit = defaultListLimit
+	q.MaxBytes = maxNodePage
 	values, p := queryValues(r)
 	if p != nil {
 		return q, p

@@ -60,7 +60,8 @@ func (req *listRequest) serveDeletion() *problem {
 }
 
 func (req *listRequest) parseDeletion() (p *problem) {
-	switch req.query, p = req.gateway.parseListQuery(req.r); {
+	req.query, p = req.gateway.parseListQuery(req.r)
+	switch {
 	case p != nil:
 		return p
 	case len(req.query.Delimiter) > 0:
@@ -108,7 +109,8 @@ func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout t
 	if m == nil { // the node was fenced after the list
 		return deletionCounts{unavailable: len(items)}
 	}
-	f, now := g.acquireForwarder(0), g.backend.Now()
+	f := g.acquireForwarder(0)
+	now := g.backend.Now()
 	defer f.finish()
 	httpguard.AbortIfPaused(ctx)
 	f.operations = slices.Grow(f.operations, len(items))

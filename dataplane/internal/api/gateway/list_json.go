@@ -78,7 +78,8 @@ func newListNext(after []byte) listNext {
 
 // encodePage returns the JSON of a page that ends with the key after. The rest of the page is small, and surrounds the items.
 func encodePage(page *listing.Page, after []byte) []byte {
-	rest, body := listPage{Items: []listItem{}}, make([]byte, 0, page.Bytes())
+	rest := listPage{Items: []listItem{}}
+	body := make([]byte, 0, page.Bytes())
 	body = append(body, `{"items":[`...)
 	for i := range page.Items {
 		switch item := &page.Items[i]; {
@@ -177,7 +178,9 @@ func isPlain(s []byte) bool {
 	for ; len(s) >= 8; s = s[8:] {
 		// A subtraction sets the highest bit of the first byte that is smaller than the subtrahend.
 		eight := binary.LittleEndian.Uint64(s)
-		isControl, isQuote, isBackslash := eight-' '*ones, (eight^'"'*ones)-ones, (eight^'\\'*ones)-ones
+		isControl := eight - ' '*ones
+		isQuote := (eight ^ '"'*ones) - ones
+		isBackslash := (eight ^ '\\'*ones) - ones
 		if (eight|isControl|isQuote|isBackslash)&high != 0 {
 			return false
 		}

@@ -180,12 +180,14 @@ func TestDeletePrefix(t *testing.T) {
 func TestWaitingListsLeaveMemoryToReads(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f, m := newFakeBackend("n2"), newFakeMap(2, 1, "n2")
+		f := newFakeBackend("n2")
+		m := newFakeMap(2, 1, "n2")
 		for i := len(m.Nodes); i < 130; i++ {
 			m.Nodes = append(m.Nodes, partition.Node{ID: partition.NodeID(fmt.Sprint("x", i))})
 		}
 		f.setMap(m)
-		f.values["healthy"], f.listFails = fakeValue{value: make([]byte, 100<<10), sequence: 1}, true
+		f.values["healthy"] = fakeValue{value: make([]byte, 100<<10), sequence: 1}
+		f.listFails = true
 		n := serve(t, f, Limits{})
 		var lists sync.WaitGroup
 		for range 200 {

@@ -125,7 +125,8 @@ func newMetrics(to prometheus.Registerer) (*gatewayMetrics, error) {
 	}
 	operations := r.CounterVec("gateway_batch_operations_total", "Operations of batches that got a result, by access (read, write) and outcome.", "access", "outcome")
 	for o, label := range outcomeNames {
-		m.batchReads[o], m.batchWrites[o] = operations.WithLabelValues("read", label), operations.WithLabelValues("write", label)
+		m.batchReads[o] = operations.WithLabelValues("read", label)
+		m.batchWrites[o] = operations.WithLabelValues("write", label)
 	}
 	for route, label := range routeNames {
 		m.served[route] = served.WithLabelValues(label)

@@ -61,7 +61,7 @@ func queryValues(r *http.Request) (url.Values, *problem) {
 	}
 	for name, list := range values {
 		text, isBase64 := strings.CutSuffix(name, "_base64")
-		if len(list) > 1 || isBase64 && values.Has(text) {
+		if len(list) > 1 || (isBase64 && values.Has(text)) {
 			return nil, badParameter.with("the query has " + quoteInput(text) + " more than once; send it once")
 		}
 	}
@@ -100,7 +100,7 @@ func (g *Gateway) parseQuery(r *http.Request, kind requestKind) (q query, p *pro
 			}
 		case "consistency":
 			q.stale = list[0] == "stale"
-			if !q.stale && list[0] != "linearizable" || q.stale && kind != kindGet {
+			if (!q.stale && list[0] != "linearizable") || (q.stale && kind != kindGet) {
 				return q, badConsistency
 			}
 		case "ttl":
@@ -111,7 +111,8 @@ func (g *Gateway) parseQuery(r *http.Request, kind requestKind) (q query, p *pro
 				return q, badTTL.with(err.Error())
 			}
 		case "keep_ttl":
-			if q.keepTTL = true; kind != kindPut || list[0] != "true" || values.Has("ttl") {
+			q.keepTTL = true
+			if kind != kindPut || list[0] != "true" || values.Has("ttl") {
 				return q, badTTL.with("keep_ttl can only be true, in a PUT without ttl")
 			}
 		case "wait":
@@ -278,7 +279,8 @@ func isByteRanges(lines []string) bool {
 
 // parseFormat returns the Content-Type and the Content-Encoding of a value.
 func parseFormat(h http.Header) (f entry.Format, p *problem) {
-	types, encodings := h[headerContentType], h[headerContentEncoding]
+	types := h[headerContentType]
+	encodings := h[headerContentEncoding]
 	if len(types)+len(encodings) == 0 {
 		return f, nil
 	}

@@ -15,9 +15,11 @@ func TestShutdownServesAcceptedConnections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n2"), Limits{})
-		late, _ := n.dial(t), n.dial(t)
+		late := n.dial(t)
+		_ = n.dial(t)
 		synctest.Wait()
-		began, shutDown := time.Now(), make(chan error, 1)
+		began := time.Now()
+		shutDown := make(chan error, 1)
 		go func() { shutDown <- n.gateway.Shutdown(t.Context()) }()
 		<-time.After(drainTime / 2)
 		if c, err := memhttp.Dial(t.Context(), "tcp", strings.TrimPrefix(n.url, "http://")); err == nil {
@@ -54,7 +56,8 @@ func TestDrainedPortFailsOnlyAtClose(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p, failed := newPort(l), make(chan error, 1)
+		p := newPort(l)
+		failed := make(chan error, 1)
 		go func() {
 			_, err := p.Accept()
 			failed <- err

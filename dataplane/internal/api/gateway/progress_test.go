@@ -93,9 +93,11 @@ func TestSlowReaderGetsWholeValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n2")
 		const value = 8 << 20
-		f.values["large"], f.values["small"] = fakeValue{value: make([]byte, value), sequence: 1}, fakeValue{value: []byte("s"), sequence: 2}
+		f.values["large"] = fakeValue{value: make([]byte, value), sequence: 1}
+		f.values["small"] = fakeValue{value: []byte("s"), sequence: 2}
 		_, c := servePipes(t, f, Limits{})
-		in, began := bufio.NewReader(c), time.Now()
+		in := bufio.NewReader(c)
+		began := time.Now()
 		for range 2 {
 			r := sendGet(t, c, in, "large")
 			for left := value; left > 0; left -= writeChunkSize {
@@ -133,7 +135,8 @@ func TestStalledReaderIsDisconnectedOnAnyRequest(t *testing.T) {
 	for before := range 3 {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeBackend("n2")
-			f.values["large"], f.values["small"] = fakeValue{value: make([]byte, 1<<20), sequence: 1}, fakeValue{value: []byte("s"), sequence: 2}
+			f.values["large"] = fakeValue{value: make([]byte, 1<<20), sequence: 1}
+			f.values["small"] = fakeValue{value: []byte("s"), sequence: 2}
 			g, c := servePipes(t, f, Limits{WriteStallTimeout: time.Minute})
 			in := bufio.NewReader(c)
 			for range before {
@@ -165,7 +168,8 @@ func TestGrowingBodiesDoNotDeadlock(t *testing.T) {
 		for range 40 {
 			go func() {
 				tr := b.add(func() { t.Error("the budget stopped a transfer") })
-				ok, held := true, int64(0)
+				ok := true
+				held := int64(0)
 				for size := int64(smallBodySize); ok && held < value; size *= 4 {
 					ok = b.reserve(t.Context(), tr, min(size, value)-held)
 					held = tr.reserved
@@ -194,7 +198,9 @@ func TestMemoryIsGrantedInOrder(t *testing.T) {
 	b := newBudget(2*value, 0)
 	b.largeLimit = value
 	begin := func() *transfer { return b.add(func() {}) }
-	holder, first, second := begin(), begin(), begin()
+	holder := begin()
+	first := begin()
+	second := begin()
 	if !b.tryGrant(holder, value) || b.tryGrant(second, value/8) || b.tryGrant(first, value) {
 		t.Fatal("want memory for holder only")
 	}
@@ -281,7 +287,8 @@ func TestBodyTimeLimitsDoNotDependOnSize(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if r.Body.Close(); r.StatusCode != status {
+				r.Body.Close()
+				if r.StatusCode != status {
 					t.Errorf("%d bytes in %d parts: got %d, want %d", size, parts, r.StatusCode, status)
 				}
 			})
@@ -300,7 +307,8 @@ func TestSmallBodyMustNotStall(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r.Body.Close(); r.StatusCode != 408 || time.Since(began) != time.Second {
+		r.Body.Close()
+		if r.StatusCode != 408 || time.Since(began) != time.Second {
 			t.Errorf("got %d after %v, want 408 after 1s", r.StatusCode, time.Since(began))
 		}
 	})

@@ -50,7 +50,8 @@ func (req *readRequest) parseHeader() (q query, p *problem) {
 	if q, p = req.gateway.parseQuery(req.r, kindGet); p != nil {
 		return q, p
 	}
-	req.timeout, req.isStale = q.timeout, q.stale
+	req.timeout = q.timeout
+	req.isStale = q.stale
 	req.condition, p = parseConditions(req.r)
 	return q, p
 }
@@ -82,7 +83,11 @@ func (req *readRequest) fetch(a *replica.Answer) *problem {
 	defer f.finish()
 	f.keyBuffer = append(f.keyBuffer[:0], req.key...)
 	op := &f.addEmpty().op
-	op.Action, op.Partition, op.Epoch, op.Key, op.MaxValueSize = replica.Get, req.partition.id, req.partition.epoch, f.keyBuffer, req.unreservedSize()
+	op.Action = replica.Get
+	op.Partition = req.partition.id
+	op.Epoch = req.partition.epoch
+	op.Key = f.keyBuffer
+	op.MaxValueSize = req.unreservedSize()
 	req.trace.endPhase(phaseBody)
 	for {
 		if p := req.fetchOnce(f, a); p != nil || !req.needsValue(a) {
@@ -97,7 +102,8 @@ func (req *readRequest) fetch(a *replica.Answer) *problem {
 
 // fetchOnce asks this node's replica. If that replica cannot answer at once, fetchOnce asks the primary.
 func (req *readRequest) fetchOnce(f *forwarder, a *replica.Answer) *problem {
-	op, isLocal := &f.operations[0].op, false
+	op := &f.operations[0].op
+	isLocal := false
 	if req.isStale {
 		*a, isLocal = req.gateway.backend.ReadStale(op)
 	} else {

@@ -34,7 +34,8 @@ func (g *Gateway) connections() (open, limit int) { return g.slots.Open(), g.slo
 
 // getReport returns the node's own figures, and the parts that the parameter "with" names.
 func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
-	query, report := r.URL.Query(), status.Report{Node: g.backend.Self(), Figures: g.figures()}
+	query := r.URL.Query()
+	report := status.Report{Node: g.backend.Self(), Figures: g.figures()}
 	run, step, _ := strings.Cut(cmp.Or(query.Get("from"), ".0"), ".")
 	from, err := strconv.ParseInt(step, 10, 64)
 	if err != nil {
@@ -73,7 +74,9 @@ func (g *Gateway) FaultFigures() status.Figures {
 // figures returns all current figures. It does not wait for the disk.
 func (g *Gateway) figures() status.Figures {
 	f := g.FaultFigures()
-	f.Started, f.Version, f.Requests = g.activity.Started().UTC().Truncate(time.Millisecond), g.version, status.Round(g.activity.RequestRate())
+	f.Started = g.activity.Started().UTC().Truncate(time.Millisecond)
+	f.Version = g.version
+	f.Requests = status.Round(g.activity.RequestRate())
 	f.MemoryUsed, f.MemoryLimit = processMemory()
 	if g.storage != nil {
 		f.DiskUsed, f.DiskTotal = g.storage.Disk()
@@ -118,9 +121,11 @@ var kindTraits = [kindCount]struct{ isWrite, isTimed bool }{
 func (m *gatewayMetrics) totals() status.Counts {
 	t := status.Counts{RefusedConnections: valueOf(m.connectionsRefused)}
 	for kind := range kindCount {
-		served, latency := &t.Reads, &t.ReadLatency
+		served := &t.Reads
+		latency := &t.ReadLatency
 		if kindTraits[kind].isWrite {
-			served, latency = &t.Writes, &t.WriteLatency
+			served = &t.Writes
+			latency = &t.WriteLatency
 		}
 		if kind == kindBatch || kind == kindReadBatch {
 			served = new(int64) // the operations of a served batch count instead
@@ -148,7 +153,8 @@ func addOutcomes(c *status.Counts, served *int64, counters *[outcomeCount]promet
 }
 
 func addBuckets(sum *status.Buckets, h prometheus.Histogram) {
-	histogram, below := readMetric(h).GetHistogram(), uint64(0)
+	histogram := readMetric(h).GetHistogram()
+	below := uint64(0)
 	for i, bucket := range histogram.GetBucket() {
 		sum[i] += int64(bucket.GetCumulativeCount() - below)
 		below = bucket.GetCumulativeCount()

@@ -76,9 +76,11 @@ func TestWhatCountsAsRequest(t *testing.T) {
 			switch {
 			case op.Transaction != nil && op.Transaction.IsReadOnly():
 				read := []transaction.OperationResult{{Existed: true, Value: &transaction.Value{Sequence: 1, Data: []byte("1234")}}}
-				a.Outcome, a.Value = replica.Decided, (&transaction.Result{FailedCheck: transaction.AllHeld, Operations: read}).Encode()
+				a.Outcome = replica.Decided
+				a.Value = (&transaction.Result{FailedCheck: transaction.AllHeld, Operations: read}).Encode()
 			case op.Transaction != nil:
-				a.Outcome, a.Value = replica.Decided, (&transaction.Result{FailedCheck: 0}).Encode()
+				a.Outcome = replica.Decided
+				a.Value = (&transaction.Result{FailedCheck: 0}).Encode()
 			case string(op.Key) != "full":
 				a = f.apply(&op)
 			}

@@ -80,7 +80,8 @@ func (e *exchange) writeBody(body []byte) {
 	} else {
 		err = e.sendReserved(body)
 	}
-	if e.outcome = outcomeOK; err != nil {
+	e.outcome = outcomeOK
+	if err != nil {
 		e.outcome = outcomeTruncated
 	}
 }
@@ -140,7 +141,7 @@ func (g *Gateway) newKeyRequest(w http.ResponseWriter, r *http.Request, kind req
 
 // findPartition sets a key's partition if the map has partitions, and no restore keeps the request out. m may be nil.
 func (req *keyRequest) findPartition(m *partition.Map, key string) {
-	if m == nil || len(m.Partitions) == 0 || m.Restore.IsRunning() && req.checkRestore(m) != nil {
+	if m == nil || len(m.Partitions) == 0 || (m.Restore.IsRunning() && req.checkRestore(m) != nil) {
 		return
 	}
 	id := partition.OfString(key, len(m.Partitions))
@@ -162,13 +163,16 @@ func (req *keyRequest) awaitPartition(key string) *problem {
 // forward sends the forwarder's only operation to the nodes that can serve it, until there is a verdict. The
 // forwarder owns the answer.
 func (req *keyRequest) forward(f *forwarder) (*replica.Answer, *problem) {
-	g, ctx := req.gateway, req.r.Context()
-	o, now := &f.operations[0], g.backend.Now()
+	g := req.gateway
+	ctx := req.r.Context()
+	o := &f.operations[0]
+	now := g.backend.Now()
 	if req.deadline == deadlineNotSet {
 		req.deadline = req.newDeadline(now)
 	}
 	req.w.expectWait(req.deadline.Sub(now) + routing.DeadlineGrace)
-	o.op.Deadline, f.trace = req.deadline, req.trace
+	o.op.Deadline = req.deadline
+	f.trace = req.trace
 	f.run(ctx, now)
 	g.countRetries(o)
 	req.route = g.routeOf(o)

@@ -70,7 +70,8 @@ func (r *Reservation) Release() {
 // StopIfSlow lets the budget call stop if the client is slow from now on, while others wait for memory. stop must
 // not block, and must lead to Release.
 func (r *Reservation) StopIfSlow(stop func()) {
-	if r.stop = stop; r.transfer != nil {
+	r.stop = stop
+	if r.transfer != nil {
 		r.budget.restartClock(r.transfer, stop)
 	}
 }

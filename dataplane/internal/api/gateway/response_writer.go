@@ -53,7 +53,8 @@ func (w *responseWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter 
 // expectWait says that the handler may now wait for up to d. The server's deadline stays while it leaves
 // the client half of the timeout.
 func (w *responseWriter) expectWait(d time.Duration) {
-	if w.expectedWaits += d; w.expectedWaits > w.timeout/2 {
+	w.expectedWaits += d
+	if w.expectedWaits > w.timeout/2 {
 		w.expectLongWait()
 	}
 }
@@ -123,7 +124,8 @@ func (w *responseWriter) beginWrite(timeout time.Duration) (isInTime bool) {
 	defer w.mu.Unlock()
 	now := time.Now()
 	if w.timeLeft > 0 {
-		w.endsAt, w.timeLeft = earlier(w.endsAt, now.Add(w.timeLeft)), 0
+		w.endsAt = earlier(w.endsAt, now.Add(w.timeLeft))
+		w.timeLeft = 0
 	}
 	w.deadline = earlier(w.endsAt, now.Add(timeout))
 	w.setDeadline(w.deadline)
@@ -135,7 +137,8 @@ func (w *responseWriter) endWrite() (isInTime bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	isInTime = time.Now().Before(w.deadline)
-	if w.deadline = noDeadline; isInTime {
+	w.deadline = noDeadline
+	if isInTime {
 		w.setDeadline(noDeadline)
 	}
 	return isInTime

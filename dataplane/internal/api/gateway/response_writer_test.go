@@ -55,7 +55,8 @@ func TestWriteDeadlineDoesNotPassBetweenWrites(t *testing.T) {
 			if err != nil {
 				t.Fatalf("got %v, want %d", err, status)
 			}
-			if r.Body.Close(); r.StatusCode != status {
+			r.Body.Close()
+			if r.StatusCode != status {
 				t.Fatalf("got %d, want %d", r.StatusCode, status)
 			}
 			for i := 0; i < 2 && status == 100; i++ {
@@ -72,7 +73,8 @@ func TestPauseDoesNotEndResponseOverTLS(t *testing.T) {
 		n := serveSecure(t, newFakeBackend("n4"), Limits{WriteStallTimeout: time.Second})
 		n.gateway.router.Get("/pauses", pausingHandler)
 		for _, client := range []*http.Client{n.testNode.client, n.http2Client(t)} {
-			client.Timeout, n.testNode.client = 0, client
+			client.Timeout = 0
+			n.testNode.client = client
 			if r := n.do("GET", "/pauses", ""); string(r.body) != "ab" {
 				t.Errorf("%s: got %q, want %q", r.Proto, r.body, "ab")
 			}
@@ -109,7 +111,8 @@ func TestPassedDeadlineFailsResponse(t *testing.T) {
 			t.Errorf("got %v, want %v", err, os.ErrDeadlineExceeded)
 		}
 	}
-	if w.finish(); !below.deadline.Equal(aLongTimeAgo) {
+	w.finish()
+	if !below.deadline.Equal(aLongTimeAgo) {
 		t.Errorf("got the deadline %v, want the one that has passed", below.deadline)
 	}
 }
@@ -173,7 +176,8 @@ func TestHTTP2ResponseEndsWithoutNewDeadline(t *testing.T) {
 	for _, isHTTP2 := range []bool{false, true} {
 		r := &deadlineRecorder{}
 		w := responseWriter{ResponseWriter: r, isHTTP2: isHTTP2, timeout: time.Minute}
-		if w.finish(); r.deadline.IsZero() != isHTTP2 {
+		w.finish()
+		if r.deadline.IsZero() != isHTTP2 {
 			t.Errorf("HTTP/2 %v: got the deadline %v, want one only over HTTP/1.1", isHTTP2, r.deadline)
 		}
 	}

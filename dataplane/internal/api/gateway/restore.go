@@ -56,6 +56,7 @@ func splitResult(op *replica.Operation) error {
 	}
 	copy(i.ID[:], op.Value)
 	copy(i.Fingerprint[:], op.Value[len(i.ID):])
-	op.Idempotency, op.Value = &i, op.Value[size:]
+	op.Idempotency = &i
+	op.Value = op.Value[size:]
 	return nil
 }

@@ -75,7 +75,9 @@ func TestWriteCrossesNeitherEndOfRestore(t *testing.T) {
 	} {
 		for _, getsMap := range []bool{true, false} {
 			synctest.Test(t, func(t *testing.T) {
-				f, old, next := newFakeBackend("n4"), restoringMap(), newFakeMap(3, 2, "n2")
+				f := newFakeBackend("n4")
+				old := restoringMap()
+				next := newFakeMap(3, 2, "n2")
 				if c.headers == nil {
 					old.Restore, next.Restore = next.Restore, old.Restore
 				}

@@ -82,7 +82,8 @@ func (e *exchange) stopWithRight(needed right) (end func()) {
 		return func() {}
 	}
 	unfollow := e.follow(needed)
-	ctx, w := e.r.Context(), e.w
+	ctx := e.r.Context()
+	w := e.w
 	cancel := context.AfterFunc(ctx, func() {
 		if lostRight(ctx) != nil { // after Close, the client still gets its results
 			w.stop()
@@ -145,7 +146,8 @@ func watchRight(q *watch.Request) right {
 
 // listRight returns what a list needs for its whole prefix.
 func listRight(q *listing.Query) right {
-	verbs, prefix := access.List, string(q.Prefix)
+	verbs := access.List
+	prefix := string(q.Prefix)
 	if q.Values {
 		verbs |= access.Read
 	}

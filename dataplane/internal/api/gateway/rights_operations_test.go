@@ -28,7 +28,8 @@ func (n *protectedNode) runTransactions() {
 			for i := range result.Operations {
 				result.Operations[i].Existed = true
 			}
-			a.Outcome, a.Value = replica.Decided, result.Encode()
+			a.Outcome = replica.Decided
+			a.Value = result.Encode()
 		}
 		done(a, routing.Replied)
 	}
@@ -100,7 +101,7 @@ func TestNestedResultsHideExistence(t *testing.T) {
 		} {
 			for role, isShown := range map[string]bool{"write": false, "read-write": true} {
 				got := n.as(role, "POST", path, body, "Content-Type", jsonHeader, "Holdfast-Explain", "1").want(t, 200, "")
-				if strings.Contains(string(got.body), `"existed"`) != isShown || path == "/v1/txn" && (got.Header.Get("Holdfast-Route") != "") != isShown {
+				if strings.Contains(string(got.body), `"existed"`) != isShown || (path == "/v1/txn" && (got.Header.Get("Holdfast-Route") != "") != isShown) {
 					t.Errorf("%s as %s: got %s %v, want existed and the route: %v", path, role, got.body, got.Header, isShown)
 				}
 			}

@@ -62,7 +62,8 @@ func addTokens(node *testNode, grants []access.Verbs) *protectedNode {
 func (n *protectedNode) addToken(role string, c access.Capability, grants ...access.Grant) {
 	n.t.Helper()
 	token, text := access.NewToken(access.TokenRandomness{byte(len(n.tokens))})
-	token.Role, n.tokens[role] = role, text
+	token.Role = role
+	n.tokens[role] = text
 	n.change(access.SetRole{Role: access.Role{Name: role, Capability: c, Grants: grants}})
 	n.change(access.CreateToken{Token: token})
 }
@@ -96,9 +97,11 @@ func TestRightsOfRoutes(t *testing.T) {
 			right := openapitest.RightOf(t, method, route)
 			path := strings.NewReplacer("{id}", "3", "{profile}", "goroutine", "*", "a").Replace(route) + queries[strings.Replace(method, "HEAD", "GET", 1)+" "+route]
 			for _, role := range []string{"", "none", "view", "operate"} {
-				body, headers := "", []string{}
+				body := ""
+				headers := []string{}
 				if method == http.MethodPost && bodies[route] != "" {
-					body, headers = bodies[route], []string{"Content-Type", jsonHeader}
+					body = bodies[route]
+					headers = []string{"Content-Type", jsonHeader}
 				}
 				if role != "" {
 					headers = append(headers, "Authorization", "Bearer "+n.tokens[role])
@@ -180,7 +183,8 @@ func TestResponsesHideExistence(t *testing.T) {
 					if method != "PATCH" {
 						path = ""
 					}
-					exists, absent := comparable(n.as(role, method, "/v1/kv/a/exists"+path, "", headers...)), comparable(n.as(role, method, "/v1/kv/a/absent"+path, "", headers...))
+					exists := comparable(n.as(role, method, "/v1/kv/a/exists"+path, "", headers...))
+					absent := comparable(n.as(role, method, "/v1/kv/a/absent"+path, "", headers...))
 					if exists != absent {
 						t.Errorf("%s %s %v: got %s for a key that exists, and %s for one that does not", role, method, headers, exists, absent)
 					}
@@ -225,7 +229,8 @@ func TestStreamEndsWithRight(t *testing.T) {
 		for i := range maxListLimit + 1 {
 			n.values[fmt.Sprintf("a/%05d", i)] = fakeValue{value: []byte("v"), sequence: 1}
 		}
-		started, proceed := make(chan struct{}), make(chan struct{})
+		started := make(chan struct{})
+		proceed := make(chan struct{})
 		n.beforeList = func(page int) {
 			if page == 2 {
 				close(started)
@@ -443,7 +448,8 @@ func TestReadinessReasons(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := protect(t)
-		n.readyError, n.syncError = fmt.Errorf("n2 is down"), fmt.Errorf("n2 is down")
+		n.readyError = fmt.Errorf("n2 is down")
+		n.syncError = fmt.Errorf("n2 is down")
 		for _, path := range []string{"/readyz", "/syncz"} {
 			if got := string(n.do("GET", path, "").body); strings.Contains(got, "n2") {
 				t.Errorf("%s: got %s without a credential, want no reason", path, got)

@@ -33,7 +33,8 @@ func TestMethodsOfEveryRoute(t *testing.T) {
 		n := serve(t, f, Limits{})
 		eachRoute(t, n, func(method, path string) {
 			if method == http.MethodGet && path != "/v1/watch" { // a watch has no end
-				get, head := n.do("GET", path, ""), n.do("HEAD", path, "")
+				get := n.do("GET", path, "")
+				head := n.do("HEAD", path, "")
 				if get.StatusCode != 200 || head.StatusCode != 200 || head.Header.Get("Content-Type") != get.Header.Get("Content-Type") {
 					t.Errorf("%s: got %d for GET and %d for HEAD with %v, want 200 with the same Content-Type", path, get.StatusCode, head.StatusCode, head.Header)
 				}
@@ -89,7 +90,7 @@ func TestCrossOriginRequestsAreRejected(t *testing.T) {
 			for range 2 { // the second time on the same connection
 				n.do("GET", "/livez", "").want(t, 200, "")
 				r.Host = "evil.example:7070"
-				if got := n.sendRequest(r); got.StatusCode != 421 || len(got.body) > 0 && !strings.Contains(string(got.body), "host-not-allowed") {
+				if got := n.sendRequest(r); got.StatusCode != 421 || (len(got.body) > 0 && !strings.Contains(string(got.body), "host-not-allowed")) {
 					t.Errorf("%s %s with another Host: got %d %s, want 421", method, path, got.StatusCode, got.body)
 				}
 			}

@@ -103,7 +103,8 @@ func TestConcurrentStreams(t *testing.T) {
 	for i := range 100 {
 		requests.Go(func() {
 			team := fmt.Sprintf("team%d", i%teams)
-			key, foreign := fmt.Sprintf("%s/key-%d", team, i), fmt.Sprintf("team%d/key-%d", (i+1)%teams, i+1)
+			key := fmt.Sprintf("%s/key-%d", team, i)
+			foreign := fmt.Sprintf("team%d/key-%d", (i+1)%teams, i+1)
 			value := strings.Repeat(fmt.Sprint(i), 1+i*i)
 			for _, test := range []struct {
 				method, key string
@@ -115,7 +116,7 @@ func TestConcurrentStreams(t *testing.T) {
 				}
 				got := n.as(team, test.method, "/v1/kv/"+test.key, body)
 				partitionOfKey := partition.Of([]byte(test.key), len(n.Map().Partitions)).String()
-				if got.ProtoMajor != 2 || got.StatusCode != test.status || test.status == 200 && string(got.body) != value || got.Header.Get("Holdfast-Partition") != partitionOfKey {
+				if got.ProtoMajor != 2 || got.StatusCode != test.status || (test.status == 200 && string(got.body) != value) || got.Header.Get("Holdfast-Partition") != partitionOfKey {
 					t.Errorf("%s %s as %s: got %s %s for %s, want %d for %s", test.method, test.key, team, got.Proto, got.Status, got.Header.Get("Holdfast-Partition"), test.status, partitionOfKey)
 				}
 			}
@@ -131,7 +132,8 @@ func TestStalledStreamIsReset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n2")
 		const value = 64 << 20 // the value is larger than the client's window
-		f.values["a"], f.values["b"] = fakeValue{value: make([]byte, value), sequence: 1}, fakeValue{value: []byte("b"), sequence: 2}
+		f.values["a"] = fakeValue{value: make([]byte, value), sequence: 1}
+		f.values["b"] = fakeValue{value: []byte("b"), sequence: 2}
 		n := serveSecure(t, f, Limits{MaxValueBytes: value, RequestMemory: value, ResponseMemory: value, WriteStallTimeout: time.Second})
 		client := n.http2Client(t)
 		stalled, err := client.Get(n.url + "/v1/kv/a")
@@ -341,12 +343,14 @@ func testPause(t *testing.T, protocol string, request [3]string, isRead bool) {
 	n := serve(t, b.fakeBackend, Limits{}, pausable)
 	if protocol != "HTTP/1.1" {
 		secure := serveSecure(t, b.fakeBackend, Limits{}, pausable)
-		if n = secure.testNode; protocol == "HTTP/2" {
+		n = secure.testNode
+		if protocol == "HTTP/2" {
 			n.client = secure.http2Client(t)
 		}
 	}
 	n.do("GET", "/livez", "").want(t, 200, "") // opens the connection
-	if b.pausesAtMap.Store(isRead); !isRead {
+	b.pausesAtMap.Store(isRead)
+	if !isRead {
 		b.paused.Add(int64(time.Hour))
 	}
 	r, _ := http.NewRequest(request[0], n.url+request[1], strings.NewReader(request[2]))
@@ -355,7 +359,8 @@ func testPause(t *testing.T, protocol string, request [3]string, isRead bool) {
 		response.Body.Close()
 		t.Errorf("%s over %s: got %s, want no response", request, protocol, response.Status)
 	}
-	if synctest.Wait(); b.attempts() > 0 {
+	synctest.Wait()
+	if b.attempts() > 0 {
 		t.Errorf("%s over %s: it was sent to a replica", request, protocol)
 	}
 }

@@ -107,7 +107,8 @@ func TestCloseWaitsForRequestInFlight(t *testing.T) {
 			sent <- func() { done(f.apply(&op), routing.Replied) }
 		}
 		n := serve(t, f, Limits{})
-		unused, used := n.dial(t), n.dial(t)
+		unused := n.dial(t)
+		used := n.dial(t)
 		fmt.Fprint(used, "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nv")
 		answer := <-sent
 		closed := make(chan error, 1)
@@ -195,7 +196,8 @@ func TestStopAfterLastWriteIsHarmless(t *testing.T) {
 	t.Parallel()
 	f := newFakeBackend("n2")
 	const value = writeChunkSize + 100 // the last bytes stay in net/http's buffer until the handler returns
-	f.values["large"], f.values["small"] = fakeValue{value: make([]byte, value), sequence: 1}, fakeValue{value: []byte("s"), sequence: 2}
+	f.values["large"] = fakeValue{value: make([]byte, value), sequence: 1}
+	f.values["small"] = fakeValue{value: []byte("s"), sequence: 2}
 	g, c := servePipes(t, f, Limits{})
 	in := bufio.NewReader(c)
 	r := sendGet(t, c, in, "large")

@@ -53,7 +53,8 @@ func (t *trace) startAttempt(to partition.NodeID, c *partition.Configuration) {
 		return
 	}
 	t.endPhase(phaseWait)
-	t.target, t.replicas = to, nil
+	t.target = to
+	t.replicas = nil
 	t.attempts++
 	if c.Primary == to {
 		t.replicas = c.Replicas
@@ -79,10 +80,12 @@ func (t *trace) routeText(self partition.NodeID, role []string, a *replica.Answe
 	if t.attempts == 0 || t.target == self {
 		text = fmt.Sprintf("%s (%s)", self, role[0])
 	}
-	separator, isStored := " > ", a.Outcome == replica.Done && a.Result.Sequence != 0
+	separator := " > "
+	isStored := a.Outcome == replica.Done && a.Result.Sequence != 0
 	for _, r := range t.replicas {
 		if isStored && r.Node != t.target {
-			text, separator = text+separator+string(r.Node), ", "
+			text = text + separator + string(r.Node)
+			separator = ", "
 		}
 	}
 	return text

@@ -139,9 +139,11 @@ func (req *transactionRequest) respond(a *replica.Answer) *problem {
 		}
 		return p.with("the primary sent a result that this node does not understand; run the same version of holdfast everywhere")
 	}
-	name, branch := "then", req.transaction.Then
+	name := "then"
+	branch := req.transaction.Then
 	if result.FailedCheck >= 0 {
-		name, branch = "else", req.transaction.Else
+		name = "else"
+		branch = req.transaction.Else
 	}
 	req.countOperations(branch, result.Operations)
 	if len(branch) == 0 && result.FailedCheck >= 0 && result.FailedCheck < len(req.transaction.Checks) { // clients may compete for the check's key

@@ -22,7 +22,9 @@ func serveTransactions(t *testing.T, a replica.Answer) (n *testNode, got *replic
 	f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
 		*got = op
 		a := a
-		a.Epoch, a.Lineage, a.Partition = op.Epoch, lineage, op.Partition
+		a.Epoch = op.Epoch
+		a.Lineage = lineage
+		a.Partition = op.Partition
 		a.OmitLongValue(op.MaxValueSize)
 		done(a, routing.Replied)
 	}
@@ -100,7 +102,8 @@ func TestAppliedTransactionWithMalformedResultHasUnknownOutcome(t *testing.T) {
 		f := newFakeBackend("n4")
 		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
 			a := replica.Answer{Outcome: replica.Done, Epoch: op.Epoch, Partition: op.Partition}
-			a.Result.Sequence, a.Result.Details = 7, "\xff\xff\xff"
+			a.Result.Sequence = 7
+			a.Result.Details = "\xff\xff\xff"
 			done(a, routing.Replied)
 		}
 		if r := serve(t, f, Limits{}).post("/v1/txn", `{"then":[{"op":"put","key":"w","value":"v"}]}`); r.StatusCode != http.StatusGatewayTimeout {

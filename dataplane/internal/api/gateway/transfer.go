@@ -45,7 +45,9 @@ func (t *transfer) addProgress(n int) { t.transferred.Add(int64(n)) }
 func (b *memoryBudget) restartClock(t *transfer, stop func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	t.stop, t.startedAt, t.waitTime = stop, time.Now(), 0
+	t.stop = stop
+	t.startedAt = time.Now()
+	t.waitTime = 0
 }
 
 // isStopped reports whether the budget has stopped the transfer.
@@ -81,7 +83,8 @@ func (b *memoryBudget) stopSlowTransfers() {
 		rate float64
 	}
 	var list []slow
-	missing, now := int64(0), time.Now()
+	missing := int64(0)
+	now := time.Now()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for element := b.transfers.Front(); element != nil; element = element.Next() {

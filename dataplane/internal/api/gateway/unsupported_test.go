@@ -101,7 +101,7 @@ func TestRangeReadsReturnWholeValue(t *testing.T) {
 		} {
 			for _, method := range []string{"GET", "HEAD"} {
 				got := n.do(method, "/v1/kv/k", "", headers...).want(t, 200, "")
-				if got.Header.Get("Content-Length") != "15" || method == "GET" && string(got.body) != "the whole value" {
+				if got.Header.Get("Content-Length") != "15" || (method == "GET" && string(got.body) != "the whole value") {
 					t.Errorf("%s with %q: got %q with %v, want the whole value", method, headers, got.body, got.Header)
 				}
 			}
@@ -170,7 +170,7 @@ func TestEveryResponseNamesTheNode(t *testing.T) {
 			"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
 		} {
 			r, body := n.sendRaw(t, raw)
-			if got := r.Header.Get("Holdfast-Node"); got != "n4" || r.StatusCode/100 != 2 && !strings.Contains(body, `"code":"`) {
+			if got := r.Header.Get("Holdfast-Node"); got != "n4" || (r.StatusCode/100 != 2 && !strings.Contains(body, `"code":"`)) {
 				t.Errorf("%.60q: got %d %s with Holdfast-Node %q, want a problem of n4", raw, r.StatusCode, body, got)
 			}
 		}

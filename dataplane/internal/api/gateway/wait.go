@@ -72,7 +72,8 @@ func (req *waitRequest) awaitChange() {
 		}
 		return nil
 	})
-	switch why = endOfContext(ctx); {
+	why = endOfContext(ctx)
+	switch {
 	case errors.Is(err, errHasAnswer):
 	case why != nil:
 		req.endEarly(why)

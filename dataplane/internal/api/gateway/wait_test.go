@@ -37,7 +37,8 @@ func TestWaitForChange(t *testing.T) {
 						var headers []string
 						if test.before != "" {
 							tag := n.do("PUT", "/v1/kv/a", test.before).want(t, 201, "").Header.Get("ETag")
-							if headers = []string{"If-None-Match", test.match}; test.match == "tag" {
+							headers = []string{"If-None-Match", test.match}
+							if test.match == "tag" {
 								headers[1] = tag
 							}
 						}
@@ -46,13 +47,13 @@ func TestWaitForChange(t *testing.T) {
 						waittest.Within(t, soon, "the request waits", func() bool { return n.gateway.openWatches() == 1 || len(got) == 1 })
 						test.change(n)
 						r := <-got
-						if r.StatusCode != test.status || method == "GET" && test.body != "" && string(r.body) != test.body {
+						if r.StatusCode != test.status || (method == "GET" && test.body != "" && string(r.body) != test.body) {
 							t.Errorf("%s at %s: got %d %s, want %d %s", method, self, r.StatusCode, r.body, test.status, test.body)
 						}
 						if got := r.Header.Get("Cache-Control"); got != "no-store" {
 							t.Errorf("%s at %s: got Cache-Control %q, want no-store", method, self, got)
 						}
-						if r.Header.Get("Holdfast-Partition") == "" || r.StatusCode < 400 && r.Header.Get("ETag") == "" {
+						if r.Header.Get("Holdfast-Partition") == "" || (r.StatusCode < 400 && r.Header.Get("ETag") == "") {
 							t.Errorf("%s at %s: got header %v, want that of an ordinary response", method, self, r.Header)
 						}
 					}

@@ -115,7 +115,8 @@ func (w *slowWriter) SetWriteDeadline(t time.Time) error {
 
 func (w *slowWriter) Write(b []byte) (int, error) {
 	w.mu.Lock()
-	blocked, expired := w.blocked, w.expired
+	blocked := w.blocked
+	expired := w.expired
 	w.mu.Unlock()
 	if blocked {
 		<-expired
@@ -287,7 +288,8 @@ func TestReadsOfMissedChangesAreLimited(t *testing.T) {
 		}
 		first := startWatch(t, g, "?prefix=", cursor(0))
 		advance(time.Second)
-		second, third := startWatch(t, g, "?prefix=", cursor(0)), startWatch(t, g, "?prefix=", cursor(changes-1))
+		second := startWatch(t, g, "?prefix=", cursor(0))
+		third := startWatch(t, g, "?prefix=", cursor(changes-1))
 		advance(3 * time.Second)
 		close(release)
 		advance(time.Second)

@@ -103,7 +103,8 @@ func encodeChange(e *watch.Event, withValues bool) any {
 		Name: w.Key, ETag: entry.ETag{Lineage: e.Lineage, Sequence: w.Sequence}, Format: w.Format, Size: len(w.Value),
 		HasTTL: w.Expires != 0, ExpiresIn: w.Version().TimeLeft(w.LoggedAt),
 	}
-	if item.Value = w.Value; !withValues || w.Refreshed {
+	item.Value = w.Value
+	if !withValues || w.Refreshed {
 		item.Value = nil
 	} else if w.Value == nil {
 		item.Value = []byte{} // the value is empty

@@ -50,7 +50,10 @@ func (s *stream) parse() (q watch.Request, p *problem) {
 	if !isCursorText(w.Cursor) { // the stream may send the cursor back before the node can parse it
 		return q, badCursor
 	}
-	q.Values, q.Initial, s.values, s.position = w.Values, w.Initial, w.Values, w.Cursor
+	q.Values = w.Values
+	q.Initial = w.Initial
+	s.values = w.Values
+	s.position = w.Cursor
 	return q, nil
 }
 
@@ -130,7 +133,8 @@ func (w *watchBody) target(invalid *problem) (t watch.Target, p *problem) {
 	}{{false, (*[]byte)(w.Prefix)}, {false, w.PrefixBase64}, {true, (*[]byte)(w.Key)}, {true, w.KeyBase64}} {
 		if text.value != nil {
 			given++
-			t.Text, t.IsKey = string(*text.value), text.isKey
+			t.Text = string(*text.value)
+			t.IsKey = text.isKey
 		}
 	}
 	switch {

@@ -50,7 +50,9 @@ type stream struct {
 func (s *stream) setHeaders() {
 	h := s.w.Header()
 	s.setConnection()
-	h[headerCacheControl], h[headerAccelBuffering], h[headerContentType] = noStoreNoTransform, bufferingOff, eventsType
+	h[headerCacheControl] = noStoreNoTransform
+	h[headerAccelBuffering] = bufferingOff
+	h[headerContentType] = eventsType
 	if s.isLines {
 		h[headerContentType] = linesType
 	}
@@ -176,7 +178,8 @@ func (s *stream) write(data []byte, end string, fields ...string) {
 	s.gateway.metrics.watchBytes.Add(float64(len(data)))
 	for s.err == nil && len(data) > timedPart {
 		s.err = s.w.within(messageTimeout, func() error { return s.writePart(fields, data[:timedPart]) })
-		fields, data = nil, data[timedPart:]
+		fields = nil
+		data = data[timedPart:]
 	}
 	s.err = s.w.within(messageTimeout, func() error {
 		if err := s.writePart(fields, data); err != nil {

@@ -193,7 +193,8 @@ func TestWatchEvents(t *testing.T) {
 			}
 			var with, without map[string][]map[string]any
 			if json.Unmarshal([]byte(got), &with) == nil && json.Unmarshal([]byte(withoutValues.line()), &without) == nil {
-				if delete(with["events"][0], "value"); !reflect.DeepEqual(with, without) {
+				delete(with["events"][0], "value")
+				if !reflect.DeepEqual(with, without) {
 					t.Errorf("without values: got %v, want %v", without, with)
 				}
 			}
@@ -215,7 +216,8 @@ func TestWatchResumes(t *testing.T) {
 		n.do("PUT", "/v1/kv/{t}a", "v").want(t, 201, "")
 		first.want("put:{t}a")
 		second := n.watch(t, "GET", path, "", "Last-Event-ID", id)
-		if second.want("bookmark"); second.lastID != id {
+		second.want("bookmark")
+		if second.lastID != id {
 			t.Errorf("got ID %q, want the one that was sent, %q", second.lastID, id)
 		}
 		second.want("put:{t}a")
@@ -223,13 +225,16 @@ func TestWatchResumes(t *testing.T) {
 		third.want("bookmark put:{t}a")
 		n.watches.loseHistory()
 		for _, s := range []*testStream{first, second} {
-			if s.want("resync"); s.lastID != noCursor {
+			s.want("resync")
+			if s.lastID != noCursor {
 				t.Errorf("after resync: got ID %q, want %q", s.lastID, noCursor)
 			}
-			if s.want("item:{t}a"); s.lastID != noCursor {
+			s.want("item:{t}a")
+			if s.lastID != noCursor {
 				t.Errorf("in the initial contents: got ID %q, want %q", s.lastID, noCursor)
 			}
-			if s.want("synced"); s.lastID == noCursor {
+			s.want("synced")
+			if s.lastID == noCursor {
 				t.Error("synced has no cursor")
 			}
 		}

@@ -70,7 +70,8 @@ type watches struct {
 func (s *watches) begin(ctx context.Context, addr string) (_ context.Context, remove func(), why *watchEnd) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	slots, source := s.slots, transport.SourceNetwork(addr)
+	slots := s.slots
+	source := transport.SourceNetwork(addr)
 	switch {
 	case s.ended != nil:
 		return nil, nil, s.ended

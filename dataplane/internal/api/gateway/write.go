@@ -41,7 +41,8 @@ func (req *writeRequest) serve() *problem {
 	f := req.gateway.acquireForwarder(req.handOverBody())
 	defer f.finish()
 	op := &f.add(req.op).op
-	op.Partition, op.Key = req.partition.id, []byte(req.key)
+	op.Partition = req.partition.id
+	op.Key = []byte(req.key)
 	switch {
 	case req.idempotencyKey != noIdempotencyKey:
 		op.Idempotency = newIdempotency(req.session().Role(), req.idempotencyKey, op)
@@ -73,7 +74,9 @@ func (req *writeRequest) parseHeader() (p *problem) {
 	if p != nil {
 		return p
 	}
-	req.timeout, req.op.TTL, req.op.KeepTTL = q.timeout, q.ttl, q.keepTTL
+	req.timeout = q.timeout
+	req.op.TTL = q.ttl
+	req.op.KeepTTL = q.keepTTL
 	if req.op.Condition, p = parseConditions(req.r); p != nil {
 		return p
 	}
@@ -100,7 +103,8 @@ func (req *writeRequest) authorize() *problem {
 		return p
 	}
 	if !s.MayRead(req.key) {
-		req.hidesExistence, req.trace = true, nil // the route shows whether a DELETE was stored
+		req.hidesExistence = true
+		req.trace = nil // the route shows whether a DELETE was stored
 	}
 	return nil
 }
@@ -134,7 +138,8 @@ func (req *writeRequest) respond(a *replica.Answer) {
 	req.outcome = outcomeOK
 	h := req.setHeaders(a)
 	if req.kind == kindDelete {
-		switch h[headerExisted] = valueFalse; {
+		h[headerExisted] = valueFalse
+		switch {
 		case req.hidesExistence:
 			h[headerExisted] = valueUnknown
 		case a.Result.Existed:

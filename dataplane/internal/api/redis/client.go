@@ -35,12 +35,15 @@ type client struct {
 }
 
 func (cl *client) init(c *conn) {
-	cl.conn, cl.addr, cl.connectedAt, cl.version = c, c.socket.RemoteAddr().String(), time.Now(), c.output.version
+	cl.conn = c
+	cl.addr = c.socket.RemoteAddr().String()
+	cl.connectedAt = time.Now()
+	cl.version = c.output.version
 }
 
 // isTrusted reports whether the client may send large commands, and stay idle.
 func (cl *client) isTrusted() bool {
-	return cl.session != nil && !cl.isRevoked || cl.conn.server.gateway.Authorizer() == nil || cl.conn.guard.Certificate() != nil
+	return (cl.session != nil && !cl.isRevoked) || cl.conn.server.gateway.Authorizer() == nil || cl.conn.guard.Certificate() != nil
 }
 
 // begin judges the caller of a command by the newest access table.
@@ -75,10 +78,13 @@ func (cl *client) identify(command string) error {
 // open finds the caller by a token, or by the certificate. After an error, the caller stays the same.
 func (cl *client) open(who httpaccess.Client) error {
 	s := cl.conn.server
-	who.Addr, who.Protocol, who.Certificate = cl.addr, "redis", cl.conn.guard.Certificate()
+	who.Addr = cl.addr
+	who.Protocol = "redis"
+	who.Certificate = cl.conn.guard.Certificate()
 	session, err := s.gateway.Authorizer().Open(s.ctx, who)
 	if err == nil {
-		cl.session, cl.isRevoked = session, false
+		cl.session = session
+		cl.isRevoked = false
 		cl.update(func() { cl.user = session.Name() })
 	}
 	return err
@@ -152,7 +158,8 @@ func (c *conn) hello(args [][]byte) resp.Reply {
 
 // greet applies the arguments of HELLO. After an error nothing has changed.
 func (cl *client) greet(args [][]byte) (err error) {
-	version, ok := int64(cl.conn.output.version), true
+	version := int64(cl.conn.output.version)
+	ok := true
 	if len(args) > 0 {
 		version, ok = resp.ParseInt(args[0])
 		args = args[1:]
@@ -167,9 +174,11 @@ func (cl *client) greet(args [][]byte) (err error) {
 	for len(args) > 0 {
 		switch {
 		case is(args[0], "auth") && len(args) >= 3:
-			password, args = args[2], args[3:]
+			password = args[2]
+			args = args[3:]
 		case is(args[0], "setname") && len(args) >= 2:
-			name, args = args[1], args[2:]
+			name = args[1]
+			args = args[2:]
 		default:
 			return replyError(fmt.Sprintf("ERR Syntax error in HELLO option '%.128s'", args[0]))
 		}
@@ -182,7 +191,8 @@ func (cl *client) greet(args [][]byte) (err error) {
 	if err != nil {
 		return err
 	}
-	if cl.setVersion(resp.Version(version)); name != nil {
+	cl.setVersion(resp.Version(version))
+	if name != nil {
 		cl.update(func() { cl.name = string(name) })
 	}
 	return nil
@@ -217,9 +227,13 @@ func (c *conn) selectDatabase([][]byte) resp.Reply {
 
 func (c *conn) reset([][]byte) resp.Reply {
 	c.hasFailedSelect = false
-	c.multi, c.client.session = multi{}, nil
+	c.multi = multi{}
+	c.client.session = nil
 	c.client.setVersion(2)
-	c.client.update(func() { c.client.name, c.client.user = "", "" })
+	c.client.update(func() {
+		c.client.name = ""
+		c.client.user = ""
+	})
 	return resp.Status("RESET")
 }
 
@@ -276,7 +290,8 @@ func (c *conn) clientList(args [][]byte) resp.Reply {
 		isNamed := map[int64]bool{}
 		for _, arg := range options[1:] {
 			id, ok := resp.ParseInt(arg)
-			if isNamed[id] = true; !ok {
+			isNamed[id] = true
+			if !ok {
 				return resp.Error("ERR Invalid client ID")
 			}
 		}

@@ -59,7 +59,8 @@ func TestVerbsOfCommands(t *testing.T) {
 			l | w: "FLUSHDB,FLUSHALL",
 		}
 		for _, has := range []access.Verbs{r, w, l, r | w, r | l, w | l} {
-			c, elsewhere := n.dialWith(n.newToken(has, "")), n.dialWith(n.newToken(has, "other/"))
+			c := n.dialWith(n.newToken(has, ""))
+			elsewhere := n.dialWith(n.newToken(has, "other/"))
 			for verbs, commands := range needs {
 				for command := range strings.SplitSeq(commands, ",") {
 					if got := c.do(strings.Fields(command)...); (got.Code() == "NOPERM") == (has&verbs == verbs) {
@@ -162,7 +163,9 @@ func TestLimitsBeforeAuth(t *testing.T) {
 	withNode(t, authorized, func(t *testing.T, n *testNode) {
 		n.dial(PlainPort).write("*11\r\n").wantEnd("-ERR Protocol error: unauthenticated multibulk length")
 		n.dial(PlainPort).write("*1\r\n$16385\r\n").wantEnd("-ERR Protocol error: unauthenticated bulk length")
-		known, idle, deaf := n.dial(PlainPort), n.dial(PlainPort), n.dial(PlainPort)
+		known := n.dial(PlainPort)
+		idle := n.dial(PlainPort)
+		deaf := n.dial(PlainPort)
 		known.pipeline("AUTH " + n.newToken(access.Write, "") + " -> +OK\n SET a " + strings.Repeat("v", 20<<10) + " -> +OK")
 		go func() { _, _ = io.WriteString(deaf, strings.Repeat("PING\r\n", 100_000)) }() // the server closes the connection
 		if got := n.reserved(); got > 256<<10 {
@@ -185,7 +188,9 @@ func TestCertificates(t *testing.T) {
 			noError(t, err)
 			return dir
 		}
-		o, dir, nodeDir := authorized, write(certs.Client, "admin"), write(certs.Node, "n1")
+		o := authorized
+		dir := write(certs.Client, "admin")
+		nodeDir := write(certs.Node, "n1")
 		o.Certificates, err = certs.Open(certs.Config{Dir: nodeDir, Cluster: "shop", Role: certs.Node})
 		noError(t, err)
 		t.Cleanup(o.Certificates.Close)

@@ -23,7 +23,8 @@ func withMap(describe func(*Server, *partition.Map) resp.Reply) func(*conn, [][]
 
 func (s *Server) clusterSlots(m *partition.Map) resp.Reply {
 	var items []resp.Reply
-	t, width := s.slotTable(m), partition.Slots/len(m.Partitions)
+	t := s.slotTable(m)
+	width := partition.Slots / len(m.Partitions)
 	for first, end := 0, 0; first < len(t.owners); first = end {
 		e := t.owners[first]
 		for end < len(t.owners) && t.owners[end] == e {
@@ -59,7 +60,8 @@ func (s *Server) clusterNodes(m *partition.Map) resp.Reply {
 		}
 		fmt.Fprintf(&text, "%s %s@0 %s - 0 0 %d connected", e.id, e.addr(), flags, m.Version)
 		for _, r := range e.ranges {
-			if fmt.Fprintf(&text, " %d", r[0]); r[1] > r[0] {
+			fmt.Fprintf(&text, " %d", r[0])
+			if r[1] > r[0] {
 				fmt.Fprintf(&text, "-%d", r[1])
 			}
 		}
@@ -74,9 +76,15 @@ func (s *Server) clusterMyID(m *partition.Map) resp.Reply {
 
 func (c *conn) clusterInfo([][]byte) resp.Reply {
 	var t slotTable
-	state, slots, epoch, call := "fail", 0, uint64(0), c.newCall()
+	state := "fail"
+	slots := 0
+	epoch := uint64(0)
+	call := c.newCall()
 	if m, refusal := call.Map(); refusal == nil {
-		t, state, slots, epoch = c.server.slotTable(m), "ok", partition.Slots, m.Version
+		t = c.server.slotTable(m)
+		state = "ok"
+		slots = partition.Slots
+		epoch = m.Version
 	}
 	known := len(t.endpoints)
 	size := len(slices.DeleteFunc(t.endpoints, func(e *endpoint) bool { return len(e.ranges) == 0 }))

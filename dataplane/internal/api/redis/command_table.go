@@ -19,7 +19,8 @@ func newCommandTable() commandTable {
 	t := commandTable{}
 	for group, commands := range commandGroups() {
 		for _, cmd := range commands {
-			cmd.group, t[cmd.name] = group, cmd
+			cmd.group = group
+			t[cmd.name] = cmd
 			if parent, _, ok := strings.Cut(cmd.name, "|"); ok {
 				t[parent].subcommands = append(t[parent].subcommands, cmd)
 			}
@@ -49,7 +50,7 @@ func (t commandTable) find(args [][]byte) (*command, error) {
 			return nil, unknownCommand(args[:2], string(name))
 		}
 	}
-	if len(args) < -cmd.arity || cmd.arity > 0 && len(args) != cmd.arity {
+	if len(args) < -cmd.arity || (cmd.arity > 0 && len(args) != cmd.arity) {
 		return nil, wrongArity(cmd.name)
 	}
 	return cmd, nil
@@ -125,9 +126,12 @@ func infoOf(commands []*command) resp.Reply {
 		access := "RO"
 		switch {
 		case cmd.flags&reads != 0:
-			flags, categories = append(flags, resp.Status("readonly")), append(categories, resp.Status("@read"))
+			flags = append(flags, resp.Status("readonly"))
+			categories = append(categories, resp.Status("@read"))
 		case cmd.flags&writes != 0:
-			flags, categories, access = append(flags, resp.Status("write")), append(categories, resp.Status("@write")), "RW"
+			flags = append(flags, resp.Status("write"))
+			categories = append(categories, resp.Status("@write"))
+			access = "RW"
 		case cmd.flags&noAuth != 0:
 			flags = append(flags, resp.Status("no_auth"))
 		}

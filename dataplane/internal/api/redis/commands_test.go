@@ -18,11 +18,13 @@ func TestEachCommandIsDocumentedAndTested(t *testing.T) {
 	noError(t, err)
 	_, rows, _ := strings.Cut(string(document), "\n| command | |")
 	rows, _, _ = strings.Cut(rows, "\n\n")
-	commands, documented := newCommandTable(), map[string]bool{}
+	commands := newCommandTable()
+	documented := map[string]bool{}
 	for _, row := range strings.Split(rows, "\n")[2:] {
 		for i, quoted := range strings.Split(strings.Split(row, "|")[1], "`") {
 			if name := strings.ToLower(strings.ReplaceAll(quoted, " ", "|")); i%2 == 1 {
-				if documented[name] = true; commands[name] == nil {
+				documented[name] = true
+				if commands[name] == nil {
 					t.Errorf("%s has %s, which is no command", page, quoted)
 				}
 			}

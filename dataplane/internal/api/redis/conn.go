@@ -113,7 +113,9 @@ func (c *conn) Read(b []byte) (int, error) {
 	c.pipeline.run()
 	c.output.flush()
 	if !c.reader.IsInsideCommand() { // otherwise the client's pipeline goes on
-		c.pipeline.hasFailed, c.pipeline.moved, c.memoryWait = false, nil, 0
+		c.pipeline.hasFailed = false
+		c.pipeline.moved = nil
+		c.memoryWait = 0
 	}
 	c.memory.Shrink(c.heldBytes())
 	if !c.client.isTrusted() {
@@ -155,7 +157,8 @@ func (c *conn) reserveHeld() bool {
 	if needed <= c.memory.Bytes() {
 		return true
 	}
-	began, timeout := time.Now(), c.server.limits.Timeout-c.memoryWait
+	began := time.Now()
+	timeout := c.server.limits.Timeout - c.memoryWait
 	if c.pipeline.hasFailed {
 		timeout = 0
 	}

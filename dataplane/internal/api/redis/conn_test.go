@@ -28,7 +28,8 @@ func TestConnectionEnds(t *testing.T) {
 func TestIdleAndStalledConnections(t *testing.T) {
 	t.Parallel()
 	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
-		idle, began := n.dial(PlainPort).run("SET a 1 -> +OK"), time.Now()
+		idle := n.dial(PlainPort).run("SET a 1 -> +OK")
+		began := time.Now()
 		n.dial(PlainPort).write("PING\r\n*2\r\n$3\r\nDEL\r\n$2\r\na").wantEnd("+PONG")
 		if got := time.Since(began); got != n.server.httpLimits.BodyStallTimeout {
 			t.Errorf("a stalled command has ended after %v", got)
@@ -53,7 +54,8 @@ func TestConnectionLimit(t *testing.T) {
 func TestShutdownAnswersWhatWasRead(t *testing.T) {
 	t.Parallel()
 	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
-		idle, busy := n.dial(ClusterPort).run("PING -> +PONG"), n.dial(PlainPort).write("INCR slow\r\nINCR slow\r\nSET a")
+		idle := n.dial(ClusterPort).run("PING -> +PONG")
+		busy := n.dial(PlainPort).write("INCR slow\r\nINCR slow\r\nSET a")
 		ctx, cancel := context.WithTimeout(t.Context(), slowTime/2)
 		defer cancel()
 		if n.server.Shutdown(ctx) == nil {
@@ -62,7 +64,8 @@ func TestShutdownAnswersWhatWasRead(t *testing.T) {
 		busy.write(" 1\r\nINCR slow\r\n")
 		noError(t, n.server.Shutdown(t.Context()))
 		idle.wantEnd()
-		if busy.wantEnd(":1", ":2"); len(n.sent) != 2 {
+		busy.wantEnd(":1", ":2")
+		if len(n.sent) != 2 {
 			t.Errorf("got %d operations, want 2", len(n.sent))
 		}
 	})
@@ -73,9 +76,11 @@ func TestCloseAbandonsCommands(t *testing.T) {
 	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
 		n.put("large", make([]byte, 1<<20))
 		n.dial(PlainPort).write("GET large\r\n") // this client never reads
-		c, began := n.dial(PlainPort).write(strings.Repeat("INCR slow\r\n", 4)+"SET stuck 1\r\nINCR slow\r\n"), time.Now()
+		c := n.dial(PlainPort).write(strings.Repeat("INCR slow\r\n", 4) + "SET stuck 1\r\nINCR slow\r\n")
+		began := time.Now()
 		d := n.dial(PlainPort).write(strings.Repeat("INCR slow2\r\nSELECT 0\r\n", 4) + "SET stuck 1\r\n")
-		if n.server.Close(); time.Since(began) > closeGrace+2*lingerTime {
+		n.server.Close()
+		if time.Since(began) > closeGrace+2*lingerTime {
 			t.Errorf("Close took %v", time.Since(began))
 		}
 		c.wantEnd(":1", "-TRYAGAIN ...", "-TRYAGAIN ...", "-TRYAGAIN ...", "-OUTCOMEUNKNOWN ...", "-TRYAGAIN ...")
@@ -87,7 +92,8 @@ func TestCloseAbandonsCommands(t *testing.T) {
 func TestCommandsDoNotRunAfterPause(t *testing.T) {
 	t.Parallel()
 	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
-		unread, read := n.dial(PlainPort).run("PING -> +PONG"), n.dial(PlainPort).write("INCR slow\r\nINCR slow\r\nINCR slow\r\n")
+		unread := n.dial(PlainPort).run("PING -> +PONG")
+		read := n.dial(PlainPort).write("INCR slow\r\nINCR slow\r\nINCR slow\r\n")
 		n.paused.Add(int64(maxPause))
 		unread.write("INCR a\r\n").wantEnd()
 		read.wantEnd()

@@ -36,7 +36,8 @@ func (c *conn) dispatch(args [][]byte) {
 	}
 	switch {
 	case cmd == nil && is(args[0], "exec"): // as in Redis, an EXEC with arguments ends the transaction
-		c.multi, err = multi{}, replyError("EXECABORT Transaction discarded because of: "+strings.TrimPrefix(err.Error(), "ERR "))
+		c.multi = multi{}
+		err = replyError("EXECABORT Transaction discarded because of: " + strings.TrimPrefix(err.Error(), "ERR "))
 	case err != nil:
 	case c.multi.isOpen && cmd.flags&neverQueued == 0:
 		err = c.queue(cmd, args)
@@ -58,7 +59,7 @@ func (c *conn) dispatch(args [][]byte) {
 	} else if err != nil {
 		c.refuse(args, err)
 	}
-	c.isAsking = err == nil && cmd.name == "asking" || c.isAsking && c.multi.isOpen
+	c.isAsking = (err == nil && cmd.name == "asking") || (c.isAsking && c.multi.isOpen)
 }
 
 // refuse replies with an error. An open transaction will not run. args has what is known of the command.

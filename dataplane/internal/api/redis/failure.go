@@ -99,7 +99,8 @@ func (c *conn) errorReply(err error, slot int) resp.Reply {
 			return moved(slot, addr).reply()
 		}
 	}
-	status, text := statusOf(err), err.Error()
+	status := statusOf(err)
+	text := err.Error()
 	if status == http.StatusTooManyRequests { // the text of HTTP names a header
 		text = "a node is short of memory; nothing was applied"
 	}

@@ -93,7 +93,8 @@ const slowTime = 400 * time.Millisecond
 // Send looks for these words in the first key: stuck, unreachable, overloaded, full, panic and slow.
 func (f *fakeCluster) Send(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
 	f.locked(func() { f.sent = append(f.sent, op) })
-	key, a := string(op.Key), replica.Answer{Partition: op.Partition, Epoch: op.Epoch}
+	key := string(op.Key)
+	a := replica.Answer{Partition: op.Partition, Epoch: op.Epoch}
 	if op.Transaction != nil {
 		key = string(op.Transaction.Then[0].Key)
 	}
@@ -134,15 +135,26 @@ func (f *fakeCluster) apply(op *replica.Operation) replica.Answer {
 	a := replica.Answer{Outcome: replica.NotFound, Partition: op.Partition, Epoch: op.Epoch, Lineage: 1}
 	switch v := f.values[string(op.Key)]; {
 	case op.Action == replica.Get && v.exists:
-		a.Outcome, a.Value, a.ExpiresIn, a.Result.Sequence = replica.Found, v.data, v.ttl, v.etag.Sequence
+		a.Outcome = replica.Found
+		a.Value = v.data
+		a.ExpiresIn = v.ttl
+		a.Result.Sequence = v.etag.Sequence
 	case op.Action == replica.Transact:
 		r := f.transact(op.Transaction)
-		if a.Outcome, a.Value = replica.Decided, r.Encode(); r.FailedCheck == transaction.AllHeld && !op.Transaction.IsReadOnly() {
-			a.Outcome, a.Value, a.Replicas, a.Result = replica.Done, nil, 2, entry.Result{Sequence: f.sequence, Details: string(r.Encode())}
+		a.Outcome = replica.Decided
+		a.Value = r.Encode()
+		if r.FailedCheck == transaction.AllHeld && !op.Transaction.IsReadOnly() {
+			a.Outcome = replica.Done
+			a.Value = nil
+			a.Replicas = 2
+			a.Result = entry.Result{Sequence: f.sequence, Details: string(r.Encode())}
 		}
 	case op.Action != replica.Get:
-		if a.Outcome = replica.PreconditionFailed; f.transact(asTransaction(op)).FailedCheck == transaction.AllHeld {
-			a.Outcome, a.Replicas, a.Result = replica.Done, 2, entry.Result{Sequence: f.sequence, Existed: v.exists}
+		a.Outcome = replica.PreconditionFailed
+		if f.transact(asTransaction(op)).FailedCheck == transaction.AllHeld {
+			a.Outcome = replica.Done
+			a.Replicas = 2
+			a.Result = entry.Result{Sequence: f.sequence, Existed: v.exists}
 		}
 	}
 	a.OmitLongValue(op.MaxValueSize)
@@ -166,7 +178,7 @@ func asTransaction(op *replica.Operation) *transaction.Transaction {
 func (f *fakeCluster) transact(t *transaction.Transaction) *transaction.Result {
 	r := &transaction.Result{FailedCheck: slices.IndexFunc(t.Checks, func(c transaction.Check) bool {
 		v := f.values[string(c.Key)]
-		return c.Condition == transaction.HasETag && v.etag != c.ETag || c.Condition != transaction.HasETag && !v.meets(&c)
+		return (c.Condition == transaction.HasETag && v.etag != c.ETag) || (c.Condition != transaction.HasETag && !v.meets(&c))
 	})}
 	for i := 0; r.FailedCheck == transaction.AllHeld && i < len(t.Then); i++ {
 		op := &t.Then[i]
@@ -188,7 +200,8 @@ func (f *fakeCluster) transact(t *transaction.Transaction) *transaction.Result {
 // store gives a value a new ETag. The caller holds mu.
 func (f *fakeCluster) store(key string, v value) {
 	f.sequence++
-	if v.etag = (entry.ETag{Lineage: 1, Sequence: f.sequence}); v.exists {
+	v.etag = (entry.ETag{Lineage: 1, Sequence: f.sequence})
+	if v.exists {
 		f.values[key] = v
 	} else {
 		delete(f.values, key)

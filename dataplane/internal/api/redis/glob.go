@@ -3,25 +3,31 @@ package redis
 // matches reports whether a key matches a pattern of Redis: * for any bytes, ? for one, [a-c] or [^a-c] for one of a
 // set, and \ before a byte that stands for itself. It takes at most the product of both lengths in steps.
 func matches(pattern, key []byte) bool {
-	p, k := 0, 0
-	afterStar, starTook := -1, 0 // the last * stands for the key up to starTook
+	p := 0
+	k := 0
+	afterStar := -1
+	starTook := 0 // the last * stands for the key up to starTook
 	for k < len(key) {
 		if p < len(pattern) && pattern[p] == '*' {
-			if p++; p == len(pattern) {
+			p++
+			if p == len(pattern) {
 				return true
 			}
-			afterStar, starTook = p, k
+			afterStar = p
+			starTook = k
 			continue
 		}
 		if n := matchByte(pattern[p:], key[k]); n > 0 {
-			p, k = p+n, k+1
+			p = p + n
+			k = k + 1
 			continue
 		}
 		if afterStar < 0 {
 			return false
 		}
 		starTook++
-		p, k = afterStar, starTook
+		p = afterStar
+		k = starTook
 	}
 	for p < len(pattern) && pattern[p] == '*' {
 		p++
@@ -48,7 +54,9 @@ func matchByte(pattern []byte, c byte) int {
 
 // matchSet is matchByte for a set. The end of the pattern ends the set too.
 func matchSet(pattern []byte, c byte) int {
-	i, isNegated, isMember := 1, len(pattern) > 1 && pattern[1] == '^', false
+	i := 1
+	isNegated := len(pattern) > 1 && pattern[1] == '^'
+	isMember := false
 	if isNegated {
 		i++
 	}
@@ -61,7 +69,7 @@ func matchSet(pattern []byte, c byte) int {
 			i += 2
 			high = pattern[i]
 		}
-		isMember = isMember || min(low, high) <= c && c <= max(low, high)
+		isMember = isMember || (min(low, high) <= c && c <= max(low, high))
 	}
 	if isMember == isNegated {
 		return 0

@@ -59,7 +59,8 @@ func (j *job) onlyOperation() (op replica.Operation, ok bool) {
 func (j *job) finish(op *replica.Operation, r *gateway.Result) {
 	if j.write != nil {
 		result, err := j.resultOf(op, r)
-		if j.err = err; err == nil {
+		j.err = err
+		if err == nil {
 			j.reply = j.replyTo(&result)
 		}
 	} else {
@@ -109,7 +110,8 @@ func (j *job) checkAtomic(keys int) error {
 func (j *job) writeEach() (resp.Reply, error) {
 	all := transaction.Result{FailedCheck: transaction.AllHeld}
 	for writes := range slices.Chunk(j.write.Then, maxOperations) {
-		ops, results := make([]replica.Operation, len(writes)), make([]gateway.Result, len(writes))
+		ops := make([]replica.Operation, len(writes))
+		results := make([]gateway.Result, len(writes))
 		for i := range writes {
 			ops[i], _ = j.operationFor(&transaction.Transaction{Then: writes[i : i+1]}) // one write is never too large
 		}
@@ -117,7 +119,8 @@ func (j *job) writeEach() (resp.Reply, error) {
 		var failure error
 		for i := range ops {
 			result, err := j.resultOf(&ops[i], &results[i])
-			if all.Operations = append(all.Operations, result.Operations...); err != nil {
+			all.Operations = append(all.Operations, result.Operations...)
+			if err != nil {
 				failure = err
 			}
 		}

@@ -14,9 +14,11 @@ import (
 // planDel parses DEL and UNLINK. A key that the caller may not read counts as deleted.
 func planDel(r request) (plan, error) {
 	_, distinct := newCopies(r.keys)
-	ops, isHidden := make([]transaction.Op, len(distinct)), make([]bool, len(distinct))
+	ops := make([]transaction.Op, len(distinct))
+	isHidden := make([]bool, len(distinct))
 	for i, v := range distinct {
-		ops[i], isHidden[i] = transaction.Op{Action: transaction.Delete, Key: v.key}, !r.session.MayRead(string(v.key))
+		ops[i] = transaction.Op{Action: transaction.Delete, Key: v.key}
+		isHidden[i] = !r.session.MayRead(string(v.key))
 	}
 	p := writing(nil, ops, func(result *transaction.Result) resp.Reply {
 		deleted := 0
@@ -89,10 +91,11 @@ func (u timeUnit) parse(arg []byte, command string) (time.Duration, error) {
 		return 0, err
 	}
 	now := time.Now().UnixMilli()
-	if n > math.MaxInt64/u.milliseconds || n < math.MinInt64/u.milliseconds || !u.isAbsolute && n*u.milliseconds > math.MaxInt64-now {
+	if n > math.MaxInt64/u.milliseconds || n < math.MinInt64/u.milliseconds || (!u.isAbsolute && n*u.milliseconds > math.MaxInt64-now) {
 		return 0, invalidExpiry(command)
 	}
-	if n = max(0, n*u.milliseconds); u.isAbsolute {
+	n = max(0, n*u.milliseconds)
+	if u.isAbsolute {
 		n = max(0, n-now)
 	}
 	if n > gateway.MaxTTL.Milliseconds() {
@@ -162,7 +165,7 @@ func (u timeUnit) planExpire(r request) (plan, error) {
 	return modifying(func(values []*value) resp.Reply {
 		v := values[0]
 		expires := v.ttl != noTTL
-		if !v.exists || nx && expires || xx && !expires || gt && (!expires || ttl <= v.ttl) || lt && expires && ttl >= v.ttl {
+		if !v.exists || (nx && expires) || (xx && !expires) || (gt && (!expires || ttl <= v.ttl)) || (lt && expires && ttl >= v.ttl) {
 			return resp.Int(0)
 		}
 		v.expireIn(ttl)

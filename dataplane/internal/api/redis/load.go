@@ -17,7 +17,8 @@ func newCopies(keys [][]byte) (values, distinct []*value) {
 		v := byKey[string(key)]
 		if v == nil {
 			v = &value{key: key}
-			byKey[string(key)], distinct = v, append(distinct, v)
+			byKey[string(key)] = v
+			distinct = append(distinct, v)
 		}
 		values = append(values, v)
 	}
@@ -30,9 +31,11 @@ func (j *job) load(values []*value) error {
 		return j.loadTogether(values)
 	}
 	for chunk := range slices.Chunk(values, maxOperations) {
-		ops, results := make([]replica.Operation, len(chunk)), make([]gateway.Result, len(chunk))
+		ops := make([]replica.Operation, len(chunk))
+		results := make([]gateway.Result, len(chunk))
 		for i, v := range chunk {
-			if ops[i] = j.get(v.key); len(values) > 1 {
+			ops[i] = j.get(v.key)
+			if len(values) > 1 {
 				ops[i].MaxValueSize = min(ops[i].MaxValueSize, minShare)
 			}
 		}
@@ -59,7 +62,10 @@ func (j *job) loadTogether(values []*value) error {
 	result, err := j.resultOf(&op, r)
 	for i := 0; err == nil && i < len(values); i++ {
 		if found, v := result.Operations[i].Value, values[i]; found != nil {
-			v.exists, v.data, v.format, v.ttl = true, slices.Clip(found.Data), found.Format, found.ExpiresIn
+			v.exists = true
+			v.data = slices.Clip(found.Data)
+			v.format = found.Format
+			v.ttl = found.ExpiresIn
 			v.etag = entry.ETag{Lineage: r.Answer.Lineage, Sequence: found.Sequence}
 		}
 	}
@@ -81,7 +87,11 @@ func (j *job) fill(v *value, op *replica.Operation, r *gateway.Result) error {
 		return err
 	}
 	if a := &r.Answer; a.Outcome == replica.Found {
-		v.exists, v.data, v.omittedSize, v.format, v.ttl = true, slices.Clip(a.Value), a.OmittedSize, a.Format, a.ExpiresIn
+		v.exists = true
+		v.data = slices.Clip(a.Value)
+		v.omittedSize = a.OmittedSize
+		v.format = a.Format
+		v.ttl = a.ExpiresIn
 		v.etag = entry.ETag{Lineage: a.Lineage, Sequence: a.Result.Sequence}
 	}
 	return nil
@@ -91,13 +101,15 @@ func (j *job) fill(v *value, op *replica.Operation, r *gateway.Result) error {
 func (j *job) readLarge(op *replica.Operation, r *gateway.Result) (*gateway.Result, error) {
 	before := j.held
 	for r.Answer.OmittedSize > 0 && op.MaxValueSize != gateway.SizeOnly {
-		j.held, op.MaxValueSize = before, r.Answer.OmittedSize
+		j.held = before
+		op.MaxValueSize = r.Answer.OmittedSize
 		if err := j.hold(op.MaxValueSize); err != nil {
 			return nil, err
 		}
 		r = j.do(*op)
 	}
-	if j.held = before; r.Failure != nil {
+	j.held = before
+	if r.Failure != nil {
 		return nil, failure{r.Failure}
 	}
 	return r, j.hold(len(r.Answer.Value))
@@ -105,7 +117,8 @@ func (j *job) readLarge(op *replica.Operation, r *gateway.Result) (*gateway.Resu
 
 // hold counts more bytes of values, and reserves memory for them and their encoding.
 func (j *job) hold(bytes int) error {
-	switch j.held += bytes; {
+	j.held += bytes
+	switch {
 	case j.held <= j.share:
 		return nil
 	case int64(j.held) > max(j.server.httpLimits.ResponseMemory/2, 2*j.server.httpLimits.MaxValueBytes):

@@ -60,7 +60,8 @@ func TestLargeValuesDoNotWaitForEachOther(t *testing.T) {
 		var running sync.WaitGroup
 		for i := range 20 {
 			n.put(fmt.Sprint(i), make([]byte, largeSize))
-			reads, writes = reads+fmt.Sprintf("GETRANGE %d 0 0 -> \"...\n", i), writes+fmt.Sprintf("EXPIRE %d 9 NX -> :1\n", i)
+			reads = reads + fmt.Sprintf("GETRANGE %d 0 0 -> \"...\n", i)
+			writes = writes + fmt.Sprintf("EXPIRE %d 9 NX -> :1\n", i)
 			c := n.dial(PlainPort)
 			running.Go(func() {
 				if got, err := c.Do("GET", fmt.Sprint(i)); len(got.Text) != largeSize {
@@ -130,7 +131,8 @@ func (n *testNode) takeRequestMemory() (release func()) {
 	for size := memoryStep; size > 0; size /= 2 {
 		for ok := true; ok; {
 			r := n.server.gateway.RequestMemory()
-			parts, ok = append(parts, r), r.Grow(n.t.Context(), size, 0)
+			parts = append(parts, r)
+			ok = r.Grow(n.t.Context(), size, 0)
 		}
 	}
 	return func() {
@@ -169,7 +171,8 @@ func TestAllWaitsOfCommandShareTimeout(t *testing.T) {
 func TestTransactionsHaveLimits(t *testing.T) {
 	t.Parallel()
 	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
-		c, large := n.dial(PlainPort), strings.Repeat("v", maxCommandBytes/3)
+		c := n.dial(PlainPort)
+		large := strings.Repeat("v", maxCommandBytes/3)
 		c.run("MULTI -> +OK")
 		for _, want := range []string{"", "", "ERR"} {
 			if got := c.do("SET", "a", large); got.Code() != want {

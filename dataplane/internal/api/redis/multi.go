@@ -82,7 +82,8 @@ func (c *conn) watch(args [][]byte) resp.Reply {
 		return c.errorReply(err, j.slot)
 	}
 	for _, v := range added {
-		c.multi.watched, c.multi.bytes = append(c.multi.watched, watchedKey{key: v.key, etag: v.etag}), c.multi.bytes+len(v.key)
+		c.multi.watched = append(c.multi.watched, watchedKey{key: v.key, etag: v.etag})
+		c.multi.bytes = c.multi.bytes + len(v.key)
 	}
 	return resp.OK
 }
@@ -97,7 +98,8 @@ func (m *multi) watchedKeys() (keys [][]byte) {
 // observe makes a plan note changes of watched keys. A missing key has no ETag: if it is set and deleted again, EXEC
 // sees no change. But the client may have read the value in between, and acted on it.
 func (m *multi) observe(p *plan) {
-	watched, run := m.watched, p.onCopies
+	watched := m.watched
+	run := p.onCopies
 	if len(watched) == 0 || run == nil {
 		return
 	}
@@ -132,7 +134,8 @@ func (c *conn) queue(cmd *command, args [][]byte) error {
 		}
 	}
 	c.multi.queued = append(c.multi.queued, queuedCommand{cmd, args})
-	c.multi.bytes, c.commandBytes = c.multi.bytes+c.commandBytes, 0
+	c.multi.bytes = c.multi.bytes + c.commandBytes
+	c.commandBytes = 0
 	c.pipeline.addReply(resp.Status("QUEUED"))
 	return nil
 }
@@ -143,7 +146,8 @@ func (c *conn) exec() error {
 	if !m.isOpen {
 		return replyError("ERR EXEC without MULTI")
 	}
-	c.multi, c.commandBytes = multi{}, c.commandBytes+m.bytes
+	c.multi = multi{}
+	c.commandBytes = c.commandBytes + m.bytes
 	j, err := c.transactionJob(&m)
 	if err == nil {
 		c.pipeline.add(j)
@@ -159,9 +163,11 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	if m.refusal != nil {
 		return job{}, replyError("EXECABORT Transaction discarded because of previous errors.")
 	}
-	plans, replies := make([]plan, len(m.queued)), make([]resp.Reply, len(m.queued))
+	plans := make([]plan, len(m.queued))
+	replies := make([]resp.Reply, len(m.queued))
 	j := job{plan: modifying(func(values []*value) resp.Reply { return m.run(plans, replies, values) }), isWatched: len(m.watched) > 0}
-	j.keys, j.reply = m.watchedKeys(), resp.Array(replies...)
+	j.keys = m.watchedKeys()
+	j.reply = resp.Array(replies...)
 	for i, q := range m.queued {
 		if q.plan == nil {
 			continue
@@ -174,7 +180,9 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 			replies[i] = resp.Error(err.Error())
 			continue
 		}
-		plans[i], j.keys, j.growth = p, append(j.keys, p.keys...), j.growth+p.growth
+		plans[i] = p
+		j.keys = append(j.keys, p.keys...)
+		j.growth = j.growth + p.growth
 		j.hidesAbsence = j.hidesAbsence || p.hidesAbsence
 	}
 	if len(j.keys) > 0 {
@@ -207,17 +215,20 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 			return resp.NullArray
 		}
 	}
-	work, rest := 0, values[len(m.watched):]
+	work := 0
+	rest := values[len(m.watched):]
 	for i := range plans {
 		p := &plans[i]
 		if len(p.keys) == 0 {
 			continue
 		}
 		replies[i] = p.apply(rest[:len(p.keys)])
-		if work += replies[i].Size(); p.growth > 0 {
+		work += replies[i].Size()
+		if p.growth > 0 {
 			work += len(rest[0].data)
 		}
-		if rest = rest[len(p.keys):]; work > maxTransactionWork {
+		rest = rest[len(p.keys):]
+		if work > maxTransactionWork {
 			return errTooLarge.reply()
 		}
 	}

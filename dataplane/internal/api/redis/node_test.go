@@ -44,7 +44,8 @@ func withNode(t *testing.T, o gateway.Options, test func(*testing.T, *testNode))
 func startNode(t *testing.T, o gateway.Options) *testNode {
 	n := &testNode{t: t, fakeCluster: &fakeCluster{began: time.Now(), values: map[string]value{}}, metrics: prometheus.NewRegistry()}
 	n.partitionMap.Store(fakeMap(1, "n1", "n1", "n2", "n3"))
-	o.Backend, o.Registerer = n.fakeCluster, n.metrics
+	o.Backend = n.fakeCluster
+	o.Registerer = n.metrics
 	g, err := gateway.New(o)
 	noError(t, err)
 	n.server = NewServer(Options{Gateway: g, Limits: Limits{MaxKeys: 100, AllowFlush: true}, Logger: slog.New(slog.NewTextHandler(n, &slog.HandlerOptions{Level: slog.LevelError}))})

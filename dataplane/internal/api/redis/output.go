@@ -40,11 +40,16 @@ type batch struct {
 	memory *gateway.Reservation // is nil if there are few bytes
 }
 
-func (o *output) init(s *Server, socket net.Conn) { o.server, o.socket, o.version = s, socket, 2 }
+func (o *output) init(s *Server, socket net.Conn) {
+	o.server = s
+	o.socket = socket
+	o.version = 2
+}
 
 // add adds a reply, and takes over the memory that is reserved for it. memory may be nil.
 func (o *output) add(reply *resp.Reply, memory *gateway.Reservation) {
-	if o.next.data = reply.Append(o.next.data, o.version); memory != nil {
+	o.next.data = reply.Append(o.next.data, o.version)
+	if memory != nil {
 		memory.StopIfSlow(o.abort)
 		o.next.memory = memory
 	}
@@ -57,7 +62,8 @@ func (o *output) add(reply *resp.Reply, memory *gateway.Reservation) {
 // if there is no memory for them.
 func (o *output) flush() {
 	b := o.next
-	if o.next = (batch{}); len(b.data) == 0 {
+	o.next = (batch{})
+	if len(b.data) == 0 {
 		o.next = b
 		return
 	}
@@ -97,7 +103,8 @@ func (o *output) send(b batch) {
 	defer o.mu.Unlock()
 	o.waiting = b
 	if o.spare != nil {
-		o.next.data, o.spare = o.spare, nil
+		o.next.data = o.spare
+		o.spare = nil
 	}
 	if !o.isWriting {
 		o.isWriting = true
@@ -123,7 +130,8 @@ func (o *output) take(written []byte) (b batch) {
 	if written != nil && cap(written) <= maxSpareBuffer {
 		o.spare = written[:0]
 	}
-	b, o.waiting = o.waiting, batch{}
+	b = o.waiting
+	o.waiting = batch{}
 	o.isWriting = len(b.data) > 0
 	return b
 }
@@ -135,7 +143,8 @@ func (o *output) write(b batch) bool {
 			return false
 		}
 		n, err := o.socket.Write(rest[:min(len(rest), maxUnreserved)])
-		if rest = rest[n:]; err != nil {
+		rest = rest[n:]
+		if err != nil {
 			return false
 		}
 		b.memory.AddProgress(n)

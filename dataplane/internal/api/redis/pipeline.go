@@ -62,8 +62,10 @@ func (p *pipeline) add(j job) {
 	for _, key := range j.keys {
 		p.lastWave[maphash.Bytes(keySeed, key)] = j.wave
 	}
-	p.jobs, p.waves = append(p.jobs, j), max(p.waves, j.wave)
-	p.bytes, p.conn.commandBytes = p.bytes+p.conn.commandBytes, 0
+	p.jobs = append(p.jobs, j)
+	p.waves = max(p.waves, j.wave)
+	p.bytes = p.bytes + p.conn.commandBytes
+	p.conn.commandBytes = 0
 	if len(p.jobs) == maxPipeline {
 		p.run()
 	}
@@ -83,25 +85,31 @@ func (p *pipeline) run() {
 
 // runWave sends the commands that are one operation together. Each other command gets a goroutine.
 func (p *pipeline) runWave(wave int) {
-	call, share := p.conn.newCall(), max(minShare, maxUnreserved/len(p.jobs))
+	call := p.conn.newCall()
+	share := max(minShare, maxUnreserved/len(p.jobs))
 	var others []*job
 	for i := p.answered; i < len(p.jobs); i++ {
 		j := &p.jobs[i]
 		if j.wave != wave {
 			continue
 		}
-		j.server, j.call, j.share = p.conn.server, call, share
+		j.server = p.conn.server
+		j.call = call
+		j.share = share
 		if p.hasFailed {
-			j.err, j.isDone = errBehindFailure, true
+			j.err = errBehindFailure
+			j.isDone = true
 		} else if op, ok := j.onlyOperation(); ok {
-			p.singles, p.ops = append(p.singles, j), append(p.ops, op)
+			p.singles = append(p.singles, j)
+			p.ops = append(p.ops, op)
 		} else {
 			others = append(others, j)
 		}
 	}
 	waitForOthers := p.start(others)
 	defer waitForOthers() // after a panic too, they must end before their memory is released
-	if p.results = slices.Grow(p.results, len(p.ops))[:len(p.ops)]; len(p.ops) > 0 {
+	p.results = slices.Grow(p.results, len(p.ops))[:len(p.ops)]
+	if len(p.ops) > 0 {
 		call.Do(p.ops, p.results)
 	}
 	waitForOthers()
@@ -121,7 +129,9 @@ func (p *pipeline) runWave(wave int) {
 	p.answer()
 	clear(p.ops)
 	clear(p.results)
-	p.singles, p.ops, p.results = p.singles[:0], p.ops[:0], p.results[:0]
+	p.singles = p.singles[:0]
+	p.ops = p.ops[:0]
+	p.results = p.results[:0]
 }
 
 // start runs jobs in the background, and returns a function that waits for them.
@@ -180,10 +190,14 @@ func (p *pipeline) release() {
 	for i := range r.jobs {
 		r.jobs[i].memory.Release()
 	}
-	if p.round, p.bytes = nil, 0; len(r.lastWave) <= 2*maxPipeline && r.answered == len(r.jobs) {
+	p.round = nil
+	p.bytes = 0
+	if len(r.lastWave) <= 2*maxPipeline && r.answered == len(r.jobs) {
 		clear(r.jobs)
 		clear(r.lastWave)
-		r.jobs, r.answered, r.waves = r.jobs[:0], 0, 0
+		r.jobs = r.jobs[:0]
+		r.answered = 0
+		r.waves = 0
 		rounds.Put(r)
 	}
 }

@@ -171,7 +171,8 @@ func TestConflicts(t *testing.T) {
 func TestWatchOfMissingKeyNoticesValueInBetween(t *testing.T) {
 	t.Parallel()
 	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
-		c, other := n.dial(PlainPort).run("WATCH a -> +OK"), n.dial(PlainPort).run("SET a 1 -> +OK")
+		c := n.dial(PlainPort).run("WATCH a -> +OK")
+		other := n.dial(PlainPort).run("SET a 1 -> +OK")
 		c.run(`GET a -> "1"`)
 		other.run("DEL a -> :1")
 		c.run("MULTI -> +OK\n SET a 2 -> +QUEUED\n EXEC -> nil")

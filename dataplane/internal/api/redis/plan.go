@@ -96,13 +96,21 @@ func (v *value) reply() resp.Reply {
 }
 
 // setData keeps the expiry and the format.
-func (v *value) setData(data []byte) { v.exists, v.data, v.hasNewData = true, data, true }
+func (v *value) setData(data []byte) {
+	v.exists = true
+	v.data = data
+	v.hasNewData = true
+}
 
-func (v *value) setTTL(ttl time.Duration) { v.ttl, v.hasNewTTL = ttl, true }
+func (v *value) setTTL(ttl time.Duration) {
+	v.ttl = ttl
+	v.hasNewTTL = true
+}
 
 // expireIn removes the value if its time has passed.
 func (v *value) expireIn(ttl time.Duration) {
-	if v.setTTL(ttl); ttl <= 0 {
+	v.setTTL(ttl)
+	if ttl <= 0 {
 		v.remove()
 	}
 }
@@ -122,7 +130,8 @@ func (v *value) apply(op *transaction.Op) (transaction.OperationResult, transact
 	switch op.Action {
 	case transaction.Put:
 		v.setData(slices.Clip(op.Value))
-		if v.format = ""; !op.KeepTTL {
+		v.format = ""
+		if !op.KeepTTL {
 			v.setTTL(op.TTL)
 		}
 	case transaction.Touch:
@@ -134,7 +143,7 @@ func (v *value) apply(op *transaction.Op) (transaction.OperationResult, transact
 		if v.exists && !ok {
 			return r, transaction.NotAnInteger
 		}
-		if op.Delta > 0 && old > math.MaxInt64-op.Delta || op.Delta < 0 && old < math.MinInt64-op.Delta {
+		if (op.Delta > 0 && old > math.MaxInt64-op.Delta) || (op.Delta < 0 && old < math.MinInt64-op.Delta) {
 			return r, transaction.Overflow
 		}
 		r.Sum = old + op.Delta
@@ -162,10 +171,15 @@ func writeBack(values []*value) *transaction.Transaction {
 		case !v.exists:
 			op.Action = transaction.Delete
 		case !v.hasNewData:
-			op.Action, op.TTL = transaction.Touch, v.ttl
+			op.Action = transaction.Touch
+			op.TTL = v.ttl
 		default:
-			op.Action, op.Value, op.Format, op.HasFormat = transaction.Put, v.data, v.format, v.format != ""
-			if op.KeepTTL = !v.hasNewTTL; v.hasNewTTL {
+			op.Action = transaction.Put
+			op.Value = v.data
+			op.Format = v.format
+			op.HasFormat = v.format != ""
+			op.KeepTTL = !v.hasNewTTL
+			if v.hasNewTTL {
 				op.TTL = v.ttl
 			}
 		}

@@ -155,7 +155,8 @@ func parseScan(args [][]byte) (o scanOptions, err error) {
 			if err != nil {
 				return o, err
 			}
-			if o.count = int(min(count, maxPage)); count < 1 {
+			o.count = int(min(count, maxPage))
+			if count < 1 {
 				return o, errSyntax
 			}
 		default:
@@ -196,7 +197,10 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 		if err != nil {
 			return 0, nil, err
 		}
-		if keys, count, after = k.appendMatches(keys, &page), count-len(page.Items), nil; page.More {
+		keys = k.appendMatches(keys, &page)
+		count = count - len(page.Items)
+		after = nil
+		if page.More {
 			next = cursorAt(rest[0], lastKey(&page))
 			s.cursors.remember(next, lastKey(&page))
 			return next, keys, nil
@@ -229,7 +233,8 @@ func (c *conn) allKeys(args [][]byte) resp.Reply {
 		var keys []resp.Reply
 		for after := []byte(nil); ; {
 			page, err := k.list(k.partitions, after, maxPage)
-			switch keys = k.appendMatches(keys, &page); {
+			keys = k.appendMatches(keys, &page)
+			switch {
 			case len(keys) > c.server.limits.MaxKeys:
 				return resp.Null, replyError("ERR more than " + strconv.Itoa(c.server.limits.MaxKeys) + " keys match; use SCAN, or raise --redis-max-keys")
 			case !page.More:
@@ -264,7 +269,8 @@ func (c *conn) flush(args [][]byte) resp.Reply {
 		j := job{server: c.server, slot: severalSlots}
 		err := c.deleteAll(k, &j)
 		if err != nil && j.written != notWritten {
-			j.written, err = inDoubt, errPartial
+			j.written = inDoubt
+			err = errPartial
 		}
 		c.pipeline.lastWrite = cmp.Or(j.written, c.pipeline.lastWrite)
 		return resp.OK, err
@@ -277,7 +283,8 @@ func (c *conn) deleteAll(k *keyspace, j *job) error {
 		if err != nil || len(page.Items) == 0 {
 			return err
 		}
-		ops, results := make([]replica.Operation, len(page.Items)), make([]gateway.Result, len(page.Items))
+		ops := make([]replica.Operation, len(page.Items))
+		results := make([]gateway.Result, len(page.Items))
 		for i := range ops {
 			ops[i] = replica.Operation{Action: replica.Delete, Key: page.Items[i].Name}
 		}
@@ -293,12 +300,13 @@ func (c *conn) deleteAll(k *keyspace, j *job) error {
 				err = denied(s.CheckPrefix(access.List|access.Write, ""))
 			}
 		}
-		if after = lastKey(&page); err != nil || !page.More {
+		after = lastKey(&page)
+		if err != nil || !page.More {
 			return err
 		}
 	}
 }
 
 func isFlushMode(args [][]byte) bool {
-	return len(args) == 0 || len(args) == 1 && (is(args[0], "sync") || is(args[0], "async"))
+	return len(args) == 0 || (len(args) == 1 && (is(args[0], "sync") || is(args[0], "async")))
 }

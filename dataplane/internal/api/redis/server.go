@@ -179,7 +179,10 @@ func (s *Server) openConns() []*conn {
 // answered, and all connections are closed. If ctx ends first, Shutdown returns an error. Call Close in any case.
 func (s *Server) Shutdown(ctx context.Context) error {
 	var listeners []net.Listener
-	s.unlessClosing(func() { s.isClosing, listeners = true, s.listeners })
+	s.unlessClosing(func() {
+		s.isClosing = true
+		listeners = s.listeners
+	})
 	for _, l := range listeners {
 		_ = l.Close() // Serve closes it too
 	}

@@ -57,7 +57,8 @@ func (s *Server) slotTable(m *partition.Map) (t slotTable) {
 	byNode := map[partition.NodeID]*endpoint{}
 	for i := range m.Nodes {
 		if e := s.endpointOf(m, m.Nodes[i].ID); e != nil {
-			byNode[e.node], t.endpoints = e, append(t.endpoints, e)
+			byNode[e.node] = e
+			t.endpoints = append(t.endpoints, e)
 		}
 	}
 	for id := 0; len(t.endpoints) > 0 && id < len(m.Partitions); id++ {
@@ -73,7 +74,8 @@ func (s *Server) slotTable(m *partition.Map) (t slotTable) {
 		if id == 0 || t.owners[id-1] != e {
 			e.ranges = append(e.ranges, [2]int{id * width, 0})
 		}
-		e.ranges[len(e.ranges)-1][1], t.owners = (id+1)*width-1, append(t.owners, e)
+		e.ranges[len(e.ranges)-1][1] = (id+1)*width - 1
+		t.owners = append(t.owners, e)
 	}
 	return t
 }
@@ -144,7 +146,8 @@ func (a *mapAge) age(version uint64) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if version > a.version {
-		a.version, a.seenAt = version, time.Now()
+		a.version = version
+		a.seenAt = time.Now()
 	}
 	return time.Since(a.seenAt)
 }

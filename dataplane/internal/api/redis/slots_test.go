@@ -99,7 +99,8 @@ func TestScanMissesNoKey(t *testing.T) {
 	t.Parallel()
 	for _, count := range []string{"1", "7", "1000"} {
 		withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
-			other, missing := startNode(t, gateway.Options{}), map[string]bool{}
+			other := startNode(t, gateway.Options{})
+			missing := map[string]bool{}
 			other.values = n.values
 			for i := range 60 {
 				n.put(fmt.Sprint("k", i), nil)
@@ -108,7 +109,8 @@ func TestScanMissesNoKey(t *testing.T) {
 			conns := []testConn{n.dial(PlainPort), other.dial(PlainPort)}
 			for page, cursor := 0, ""; cursor != "0"; page++ {
 				got := conns[page/2%2].do("SCAN", cmp.Or(cursor, "0"), "COUNT", count)
-				if cursor = got.Items[0].Text; page > 1000 {
+				cursor = got.Items[0].Text
+				if page > 1000 {
 					t.Fatal("the scan does not end")
 				}
 				keys := got.Items[1].Items
@@ -145,7 +147,8 @@ func TestCursors(t *testing.T) {
 		for i := range 3 * rememberedCursors {
 			key := fmt.Append(nil, i)
 			cursor := cursorAt(partition.Slots-1, key)
-			if n.server.cursors.remember(cursor, key); cursor >= 1<<53 {
+			n.server.cursors.remember(cursor, key)
+			if cursor >= 1<<53 {
 				t.Fatalf("got the cursor %d, which is no exact float", cursor)
 			}
 		}

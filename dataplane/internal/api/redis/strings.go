@@ -44,7 +44,7 @@ func planGetRange(r request) (plan, error) {
 			return n
 		}
 		first, last := position(start), min(position(end), size-1)
-		if first > last || start < 0 && end < 0 && start > end {
+		if first > last || (start < 0 && end < 0 && start > end) {
 			return resp.Bytes(nil)
 		}
 		return resp.Bytes(v[0].data[first : last+1])
@@ -81,7 +81,8 @@ func parseSetOptions(args [][]byte, allowed ...string) (o setOptions, err error)
 		name := allowed[at]
 		var argument []byte
 		if _, isTime := timeUnits[name]; isTime || name == "ifeq" {
-			if i++; i == len(args) {
+			i++
+			if i == len(args) {
 				return o, errSyntax
 			}
 			argument = args[i]
@@ -89,10 +90,11 @@ func parseSetOptions(args [][]byte, allowed ...string) (o setOptions, err error)
 		switch condition, isCondition := setConditions[name]; {
 		case name == "get":
 			o.returnsOld = true
-		case isCondition && (o.check.Condition == 0 || o.check.Condition == condition && name != "ifeq"):
+		case isCondition && (o.check.Condition == 0 || (o.check.Condition == condition && name != "ifeq")):
 			o.check = transaction.Check{Condition: condition, Value: argument}
 		case !isCondition && (o.expiry == "" || o.expiry == name):
-			o.expiry, o.time = name, argument
+			o.expiry = name
+			o.time = argument
 		default:
 			return o, errSyntax
 		}
@@ -137,7 +139,8 @@ func (o setOptions) plan(r request, data []byte, replyTo func(*transaction.Resul
 		}
 	}
 	var checks []transaction.Check
-	if o.check.Key = op.Key; o.check.Condition != 0 {
+	o.check.Key = op.Key
+	if o.check.Condition != 0 {
 		checks = append(checks, o.check)
 	}
 	write := writing(checks, []transaction.Op{op}, replyTo)
@@ -296,7 +299,8 @@ func parseFloat(text []byte) (f *big.Float, ok bool) {
 	if len(text) >= 5<<10 { // as in Redis
 		return nil, false
 	}
-	unsigned, base := bytes.TrimLeft(text, "+-"), 10
+	unsigned := bytes.TrimLeft(text, "+-")
+	base := 10
 	if len(text)-len(unsigned) <= 1 && (is(unsigned, "inf") || is(unsigned, "infinity")) {
 		return new(big.Float).SetInf(false), true
 	}
@@ -316,7 +320,8 @@ func planIncrByFloat(r request) (plan, error) {
 		return plan{}, errNotAFloat
 	}
 	return changingPart(func(v *value) resp.Reply {
-		old, ok := new(big.Float), true
+		old := new(big.Float)
+		ok := true
 		if v.exists {
 			old, ok = parseFloat(v.data)
 		}

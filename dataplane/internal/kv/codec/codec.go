@@ -27,7 +27,11 @@ func NewReader(format string, malformed error, b []byte) Reader {
 // Reset makes r a new reader of b. Its arguments are those of NewReader. In a hot path,
 // Reset on a local variable saves the copy of the Reader that NewReader returns.
 func (r *Reader) Reset(format string, malformed error, b []byte) {
-	r.b, r.offset, r.format, r.malformed, r.err = b, 0, format, malformed, nil
+	r.b = b
+	r.offset = 0
+	r.format = format
+	r.malformed = malformed
+	r.err = nil
 }
 
 // Fail stops the reader with an error that names the malformed field.
@@ -101,7 +105,7 @@ func (r *Reader) Uvarint(field string) uint64 {
 		return uint64(r.b[r.offset-1])
 	}
 	v, n := binary.Uvarint(r.b[r.offset:])
-	if n <= 0 || n > 1 && r.b[r.offset+n-1] == 0 {
+	if n <= 0 || (n > 1 && r.b[r.offset+n-1] == 0) {
 		r.Fail(field)
 		return 0
 	}

@@ -41,7 +41,8 @@ func Uint[T ~uint8 | ~uint32 | ~uint64](w *Walker, v *T, field string) {
 // Int visits a number that may be negative, as a zigzag varint.
 func Int[T ~int | ~int64](w *Walker, v *T, field string) {
 	n := uint64(*v)<<1 ^ uint64(int64(*v)>>63)
-	if Uint(w, &n, field); w.IsDecoding {
+	Uint(w, &n, field)
+	if w.IsDecoding {
 		signed := int64(n>>1) ^ -int64(n&1)
 		*v = T(signed)
 		w.Check(int64(*v) == signed, field)

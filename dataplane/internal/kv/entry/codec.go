@@ -106,11 +106,12 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 		r.Fail("kind")
 	}
 	flags := r.Byte("flags")
-	if flags&^entryFlags != 0 || e.Kind != Put && flags&(flagRefreshed|flagFormat) != 0 || e.Kind != Put && e.Kind != Remember && flags&flagExpires != 0 ||
-		e.Kind == Noop && flags&flagIdempotency != 0 || e.Kind == Remember && flags&flagIdempotency == 0 || e.Kind == Transaction && flags&flagExisted != 0 {
+	if flags&^entryFlags != 0 || (e.Kind != Put && flags&(flagRefreshed|flagFormat) != 0) || (e.Kind != Put && e.Kind != Remember && flags&flagExpires != 0) ||
+		(e.Kind == Noop && flags&flagIdempotency != 0) || (e.Kind == Remember && flags&flagIdempotency == 0) || (e.Kind == Transaction && flags&flagExisted != 0) {
 		r.Fail("flags")
 	}
-	e.Existed, e.Refreshed = flags&flagExisted != 0, flags&flagRefreshed != 0
+	e.Existed = flags&flagExisted != 0
+	e.Refreshed = flags&flagRefreshed != 0
 	e.Level = partition.Level(r.Byte("level"))
 	if e.Level > partition.HighestLevel() {
 		r.Fail("level")
@@ -134,7 +135,8 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	if flags&flagFormat != 0 {
 		e.decodeFormat(&r)
 	}
-	keySize, valueSize := r.Uvarint("key length"), r.Uvarint("value length")
+	keySize := r.Uvarint("key length")
+	valueSize := r.Uvarint("value length")
 	if keySize > 0 {
 		e.Key = r.Bytes(keySize, "key")
 	}
@@ -240,7 +242,8 @@ func (e *Entry) decodeWrites(r *codec.Reader) {
 		r.Fail("writes")
 		return
 	}
-	e.transaction, t.writes = t, make([]Entry, n)
+	e.transaction = t
+	t.writes = make([]Entry, n)
 	for i := range t.writes {
 		t.writes[i].decodeWrite(r)
 	}
@@ -251,10 +254,11 @@ func (e *Entry) decodeWrite(r *codec.Reader) {
 		r.Fail("kind")
 	}
 	flags := r.Byte("flags")
-	if flags&^(flagExisted|flagRefreshed|flagExpires|flagFormat) != 0 || e.Kind != Put && flags&^flagExisted != 0 {
+	if flags&^(flagExisted|flagRefreshed|flagExpires|flagFormat) != 0 || (e.Kind != Put && flags&^flagExisted != 0) {
 		r.Fail("flags")
 	}
-	e.Existed, e.Refreshed = flags&flagExisted != 0, flags&flagRefreshed != 0
+	e.Existed = flags&flagExisted != 0
+	e.Refreshed = flags&flagRefreshed != 0
 	if flags&flagExpires != 0 {
 		if e.Expires = LoggedTime(r.Uvarint("expiry")); e.Expires == Never {
 			r.Fail("expiry")

@@ -32,7 +32,8 @@ func exampleTransaction() Entry {
 		{Kind: Put, Key: []byte("b"), Refreshed: true},
 		{Kind: Delete, Key: []byte("c")},
 	})
-	e.Request, e.LowestOpen = RequestID{Origin: 5, Counter: 3}, 2
+	e.Request = RequestID{Origin: 5, Counter: 3}
+	e.LowestOpen = 2
 	e.Place(Position{7, 7}, 55)
 	return *e
 }

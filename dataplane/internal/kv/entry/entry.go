@@ -26,7 +26,7 @@ type Position struct {
 // Less reports whether a log that ends at p is older than one that ends at q. The epoch
 // counts first, then the sequence.
 func (p Position) Less(q Position) bool {
-	return p.Epoch < q.Epoch || p.Epoch == q.Epoch && p.Sequence < q.Sequence
+	return p.Epoch < q.Epoch || (p.Epoch == q.Epoch && p.Sequence < q.Sequence)
 }
 
 // Kind says what an entry does to the partition's state.
@@ -136,10 +136,14 @@ func (e *Entry) Write(i int) *Entry {
 
 // Place gives a new entry its position and its time in the log. All other fields must be set before.
 func (e *Entry) Place(at Position, logged LoggedTime) {
-	e.Position, e.LoggedAt = at, logged
+	e.Position = at
+	e.LoggedAt = logged
 	for i := range e.writes() {
 		w := &e.transaction.writes[i]
-		w.Position, w.LoggedAt, w.Request, w.Level = at, logged, e.Request, e.Level
+		w.Position = at
+		w.LoggedAt = logged
+		w.Request = e.Request
+		w.Level = e.Level
 	}
 }
 
@@ -148,7 +152,8 @@ func (e *Entry) Clone() *Entry {
 	c := *e
 	data := bytes.Join([][]byte{e.Key, e.Value}, nil)
 	k := len(e.Key)
-	c.Key, c.Value = data[:k:k], data[k:]
+	c.Key = data[:k:k]
+	c.Value = data[k:]
 	if len(c.Key) == 0 {
 		c.Key = nil
 	}

@@ -209,14 +209,16 @@ func (h *History) keptAfter(sequence uint64, maxBytes int) (kept []keptEntry, ok
 	if sequence > last || sequence+1 < h.first || h.log == nil {
 		return nil, false
 	}
-	next, size := sequence+1, 0
+	next := sequence + 1
+	size := 0
 	i := sort.Search(len(h.blocks), func(i int) bool { return h.blocks[i].end() > next })
 	for ; next <= last; next++ {
 		if next == h.blocks[i].end() {
 			i++
 		}
 		one := keptEntry{h.blocks[i].get(next), h.blocks[i].large}
-		if size += one.size(); size > maxBytes && len(kept) > 0 {
+		size += one.size()
+		if size > maxBytes && len(kept) > 0 {
 			break
 		}
 		kept = append(kept, one)
@@ -279,7 +281,8 @@ func (b *block) end() uint64 { return b.first + uint64(len(b.ends)) }
 
 // get returns the encoding of an entry that the block has.
 func (b *block) get(sequence uint64) []byte {
-	i, from := sequence-b.first, uint32(0)
+	i := sequence - b.first
+	from := uint32(0)
 	if i > 0 {
 		from = b.ends[i-1]
 	}

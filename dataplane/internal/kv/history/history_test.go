@@ -30,8 +30,10 @@ func sequences(list []*entry.Entry) (first, last uint64) {
 // TestLargeEntryIsShared adds a large entry between small ones. The history must count it, and must not copy it.
 func TestLargeEntryIsShared(t *testing.T) {
 	t.Parallel()
-	l, list := NewLog(2*largeValue), entries(1, 4)
-	list[1].Value, list[3].Value = make([]byte, largeValue), make([]byte, largeValue)
+	l := NewLog(2 * largeValue)
+	list := entries(1, 4)
+	list[1].Value = make([]byte, largeValue)
+	list[3].Value = make([]byte, largeValue)
 	h := l.Begin(0)
 	h.Add(list[:3])
 	if got, ok := h.After(0, 2*largeValue); !ok || len(got) != 3 || got[0].Sequence != 1 || got[1] != list[1] || got[2].Sequence != 3 {
@@ -85,7 +87,8 @@ func TestHistoriesShareLimit(t *testing.T) {
 	t.Parallel()
 	size := int64(sizeOf(entries(1, 1)[0]))
 	l := NewLog(10 * size)
-	quiet, busy := l.Begin(0), l.Begin(0)
+	quiet := l.Begin(0)
+	busy := l.Begin(0)
 	quiet.Add(entries(1, 5))
 	busy.Add(entries(1, 5))
 	if _, ok := quiet.After(0, 1); !ok {
@@ -103,7 +106,8 @@ func TestUnwatchedNodeKeepsLess(t *testing.T) {
 	t.Parallel()
 	const limit = 2 * minUnwatched
 	l := NewLog(limit)
-	h, value := l.Begin(0), make([]byte, 256<<10)
+	h := l.Begin(0)
+	value := make([]byte, 256<<10)
 	for _, want := range []int64{minUnwatched, limit} {
 		for range limit / len(value) {
 			h.Add([]*entry.Entry{{Kind: entry.Put, Value: value, Position: entry.Position{Sequence: h.Last() + 1}}})
@@ -119,7 +123,8 @@ func TestHistoryShrinksAfterBackup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLog(2 * minUnwatched)
-		h, value := l.Begin(0), make([]byte, largeValue)
+		h := l.Begin(0)
+		value := make([]byte, largeValue)
 		for _, isWatched := range []bool{false, false, true} {
 			l.KeepAllFor(time.Minute)
 			for range 12 {
@@ -158,7 +163,8 @@ func TestChanged(t *testing.T) {
 
 func BenchmarkAdd(b *testing.B) {
 	l := NewLog(1 << 20)
-	h, list := l.Begin(0), entries(1, 1)
+	h := l.Begin(0)
+	list := entries(1, 1)
 	b.ReportAllocs()
 	for b.Loop() {
 		h.Add(list)

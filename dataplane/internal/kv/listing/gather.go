@@ -83,7 +83,8 @@ func GatherFrom(ctx context.Context, c Cluster, q *Query, partitions []partition
 		large := &page.Items[0]
 		// The next key of its partition may be another one now.
 		one := *q
-		one.Limit, one.MaxBytes = 1, large.Size+largeItemOverhead
+		one.Limit = 1
+		one.MaxBytes = large.Size + largeItemOverhead
 		if pages, err = ask(ctx, c, &one, []partition.ID{partition.Of(large.Name, count)}, hold); err != nil {
 			return Page{}, err
 		}

@@ -146,7 +146,8 @@ func (b *builder) add(i Item) bool {
 	case len(b.items) > 0:
 		return false
 	default:
-		i.Value, i.IsOmitted = nil, true
+		i.Value = nil
+		i.IsOmitted = true
 	}
 	if n := len(b.items); n == cap(b.items) { // append would copy a large page more often
 		b.items = slices.Grow(b.items, min(max(64, 3*n), b.limit-n))
@@ -189,10 +190,11 @@ func Combine(q *Query, pages []Page) Page {
 			return Page{Items: b.items, More: bound != nil, Offsets: offsets}
 		}
 		i := pages[first].Items[next[first]]
-		if next[first]++; i.IsPrefix && b.isLast(i.Name) {
+		next[first]++
+		if i.IsPrefix && b.isLast(i.Name) {
 			continue
 		}
-		if bound != nil && bytes.Compare(i.Name, bound) > 0 || i.IsOmitted && len(b.items) > 0 || !b.add(i) || i.IsOmitted {
+		if (bound != nil && bytes.Compare(i.Name, bound) > 0) || (i.IsOmitted && len(b.items) > 0) || !b.add(i) || i.IsOmitted {
 			return Page{Items: b.items, More: true, Offsets: offsets}
 		}
 	}

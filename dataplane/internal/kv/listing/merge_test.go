@@ -116,7 +116,7 @@ func onePage(t *rapid.T, q *Query, nodes [][]Source) Page {
 		parts = append(parts, p)
 	}
 	page := Combine(q, parts)
-	if len(page.Items) > q.Limit || page.More && len(page.Items) == 0 {
+	if len(page.Items) > q.Limit || (page.More && len(page.Items) == 0) {
 		t.Fatalf("got a page of %d items, more: %v; want at most %d, and one if there are more", len(page.Items), page.More, q.Limit)
 	}
 	return page

@@ -34,7 +34,8 @@ func (w *watch) catchUp(isNew bool) (*message, error) {
 		if err := w.sendMissed(now, isNew); err != nil {
 			return nil, err
 		}
-		if w.at = now; w.reader.Now().Sub(startedAt) < closeBehind {
+		w.at = now
+		if w.reader.Now().Sub(startedAt) < closeBehind {
 			return last, nil
 		}
 	}
@@ -43,7 +44,8 @@ func (w *watch) catchUp(isNew bool) (*message, error) {
 // sendMissed sends the changes between the client's offsets and later ones.
 func (w *watch) sendMissed(upTo *Offsets, isNew bool) error {
 	at := &Offsets{First: upTo.First, List: slices.Clone(w.at.List)}
-	cursorAt, hasSent := w.reader.Now(), false
+	cursorAt := w.reader.Now()
+	hasSent := false
 	for i := range upTo.List {
 		err := w.eachChange(upTo.First+partition.ID(i), at.List[i], upTo.List[i], func(next Offset, changes []Event) error {
 			hasSent = hasSent || len(changes) > 0
@@ -102,7 +104,8 @@ func (w *watch) queue(events []Event) error {
 	for i := range events {
 		w.queuedSize += events[i].size()
 	}
-	if w.queued = append(w.queued, events...); w.queuedSize < maxMessageBytes {
+	w.queued = append(w.queued, events...)
+	if w.queuedSize < maxMessageBytes {
 		return nil
 	}
 	return w.flush(nil, true)
@@ -112,7 +115,8 @@ func (w *watch) queue(events []Event) error {
 // its cursor, unless at is nil. more means that the watch has a backlog after these messages.
 func (w *watch) flush(at *Offsets, more bool) error {
 	events := w.queued
-	w.queued, w.queuedSize = nil, 0
+	w.queued = nil
+	w.queuedSize = 0
 	if len(events) == 0 {
 		if at == nil {
 			return nil
@@ -126,7 +130,8 @@ func (w *watch) flush(at *Offsets, more bool) error {
 		}
 		c := &Content{Events: part, Backlog: w.backlog, More: true}
 		if i == len(parts)-1 {
-			c.Offsets, c.More = at, more
+			c.Offsets = at
+			c.More = more
 		}
 		if !c.More {
 			w.backlog = 0
@@ -144,7 +149,8 @@ func (w *watch) awaitHub(at *Offsets) (*message, *Offsets, error) {
 	var interval, unknown time.Duration
 	for waited := time.Duration(0); ; waited += interval {
 		last, now := w.group.end(w.reader.Now())
-		if interval = hubCheckInterval; now == nil {
+		interval = hubCheckInterval
+		if now == nil {
 			interval = min(max(interval, unknown/8), maxUnknownInterval)
 			unknown += interval
 		}

@@ -139,7 +139,7 @@ func (t *Target) Partitions(all int) int {
 
 // matches reports whether a watch of the target gets a write.
 func (t *Target) matches(w *entry.Entry) bool {
-	if t.IgnoreTTL && w.Refreshed || w.Kind == entry.Delete && !w.Existed {
+	if (t.IgnoreTTL && w.Refreshed) || (w.Kind == entry.Delete && !w.Existed) {
 		return false
 	}
 	if t.IsKey {
@@ -154,15 +154,19 @@ const maxMessageBytes = 1 << 20
 // split returns the events in parts of at most about maxMessageBytes. The changes of one entry stay
 // together, because a transaction must not be seen in parts.
 func split(events []Event) (parts [][]Event) {
-	size, start, entryStart := 0, 0, 0
+	size := 0
+	start := 0
+	entryStart := 0
 	for i := range events {
 		e := &events[i]
 		if i == 0 || e.Write == nil || events[i-1].Write == nil || e.Partition != events[i-1].Partition || e.Write.Sequence != events[i-1].Write.Sequence {
 			entryStart = i
 		}
-		if size += e.size(); size > maxMessageBytes && entryStart > start {
+		size += e.size()
+		if size > maxMessageBytes && entryStart > start {
 			parts = append(parts, events[start:entryStart])
-			start, size = entryStart, 0
+			start = entryStart
+			size = 0
 			for j := start; j <= i; j++ {
 				size += events[j].size()
 			}

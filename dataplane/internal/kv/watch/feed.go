@@ -47,7 +47,8 @@ func ReadBatch(id partition.ID, lineage uint32, h *history.History, after Offset
 		return b
 	}
 	entries, ok := h.After(after.Sequence, MaxBatchBytes)
-	b.Entries, b.IsMissing = entries, !ok
+	b.Entries = entries
+	b.IsMissing = !ok
 	return b
 }
 
@@ -114,7 +115,8 @@ func (s *Sources) Take(h *Hub, f Followed, b *Batch, c *partition.Configuration,
 		delete(s.misses, f.Partition)
 		return
 	}
-	if s.misses[f.Partition]++; s.misses[f.Partition] >= len(s.candidates(c, self, selfServes)) {
+	s.misses[f.Partition]++
+	if s.misses[f.Partition] >= len(s.candidates(c, self, selfServes)) {
 		delete(s.misses, f.Partition)
 		h.Restart(f.Partition)
 	}

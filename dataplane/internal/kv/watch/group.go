@@ -45,7 +45,8 @@ func (g *group) leave() {
 	h := g.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if g.watches--; g.watches > 0 {
+	g.watches--
+	if g.watches > 0 {
 		return
 	}
 	delete(h.groups, g.target)
@@ -57,8 +58,12 @@ func (g *group) leave() {
 			f.groups--
 		}
 	}
-	if h.all = nil; len(h.groups) == 0 {
-		h.bytes, h.queue, h.unread, h.dirty = 0, nil, 0, nil
+	h.all = nil
+	if len(h.groups) == 0 {
+		h.bytes = 0
+		h.queue = nil
+		h.unread = 0
+		h.dirty = nil
 	}
 	h.signal()
 }
@@ -104,7 +109,8 @@ func (x *index) add(g *group) {
 }
 
 func (x *index) remove(g *group) {
-	text, in := g.target.Text, x.prefixes
+	text := g.target.Text
+	in := x.prefixes
 	if g.target.IsKey {
 		in = x.keys
 	}
@@ -115,7 +121,8 @@ func (x *index) remove(g *group) {
 		return
 	}
 	at, _ := slices.BinarySearchFunc(x.lengths, len(text), func(l prefixLength, n int) int { return l.length - n })
-	if x.lengths[at].groups--; x.lengths[at].groups == 0 {
+	x.lengths[at].groups--
+	if x.lengths[at].groups == 0 {
 		x.lengths = slices.Delete(x.lengths, at, at+1)
 	}
 }

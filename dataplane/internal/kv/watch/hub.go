@@ -103,13 +103,15 @@ func (h *Hub) Begin(id partition.ID, at Offset) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f := &h.feeds[id]
-	if f.groups == 0 || f.isKnown && f.at.Lineage == at.Lineage {
+	if f.groups == 0 || (f.isKnown && f.at.Lineage == at.Lineage) {
 		return
 	}
 	if f.isKnown {
 		h.breakWatches(id)
 	}
-	f.isKnown, f.at, h.all = true, at, nil
+	f.isKnown = true
+	f.at = at
+	h.all = nil
 }
 
 // Restart forgets the offset of a partition whose next entries no replica has any more. All its watches
@@ -118,7 +120,8 @@ func (h *Hub) Restart(id partition.ID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if f := &h.feeds[id]; f.isKnown {
-		f.isKnown, h.all = false, nil
+		f.isKnown = false
+		h.all = nil
 		h.breakWatches(id)
 	}
 }
@@ -145,7 +148,8 @@ func (h *Hub) Advance(id partition.ID, lineage uint32, entries []*entry.Entry) {
 	}
 	for _, e := range entries {
 		if e.Sequence == f.at.Sequence+1 {
-			f.at.Sequence, h.all = e.Sequence, nil
+			f.at.Sequence = e.Sequence
+			h.all = nil
 			h.dispatch(id, lineage, e)
 		}
 	}
@@ -154,13 +158,15 @@ func (h *Hub) Advance(id partition.ID, lineage uint32, entries []*entry.Entry) {
 // dispatch gives the changes of an entry to their groups. The caller holds mu.
 func (h *Hub) dispatch(id partition.ID, lineage uint32, e *entry.Entry) {
 	for i := range e.WriteCount() {
-		w, isCopy := e.Write(i), false
+		w := e.Write(i)
+		isCopy := false
 		h.index.match(w.Key, func(g *group) {
 			if !g.target.matches(w) {
 				return
 			}
 			if !isCopy { // a copy does not keep the memory of the neighbouring entries alive
-				w, isCopy = w.Clone(), true
+				w = w.Clone()
+				isCopy = true
 			}
 			g.pending = append(g.pending, Event{Kind: Changed, Partition: id, Lineage: lineage, Write: w})
 			if !g.isDirty {
@@ -180,7 +186,8 @@ func (h *Hub) Flush(now time.Time) (hadChanges bool) {
 	dirty := h.dirty
 	h.dirty = nil
 	for _, g := range dirty {
-		if g.isDirty = false; g.watches == 0 {
+		g.isDirty = false
+		if g.watches == 0 {
 			continue
 		}
 		if len(g.pending) > 0 {
@@ -192,7 +199,8 @@ func (h *Hub) Flush(now time.Time) (hadChanges bool) {
 			h.dirty = append(h.dirty, g)
 			if now.Sub(g.cursorAt) >= cursorInterval {
 				h.append(g, &Content{Events: []Event{{Kind: Bookmark, Behind: h.behind(g)}}, Offsets: h.offsetsOf(g)})
-				g.cursorAt, g.owes = now, false
+				g.cursorAt = now
+				g.owes = false
 			}
 		}
 	}

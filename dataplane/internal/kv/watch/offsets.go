@@ -79,13 +79,14 @@ func ParseCursor(text string, partitions int) (*Cursor, error) {
 	c := &Cursor{lineages: binary.LittleEndian.Uint64(b[1:]), sequences: make([]uint64, 0, min(partitions, len(b)))}
 	for b = b[9:]; len(b) > 0; {
 		sequence, n := binary.Uvarint(b)
-		if n <= 0 || n > 1 && b[n-1] == 0 {
+		if n <= 0 || (n > 1 && b[n-1] == 0) {
 			return nil, ErrBadCursor
 		}
 		if len(c.sequences) == partitions {
 			return &Cursor{}, nil
 		}
-		c.sequences, b = append(c.sequences, sequence), b[n:]
+		c.sequences = append(c.sequences, sequence)
+		b = b[n:]
 	}
 	if len(c.sequences) != partitions {
 		return &Cursor{}, nil

@@ -63,7 +63,11 @@ func (h *Hub) Run(q Request, r Reader, send func(*Content) error) error {
 		if !errors.Is(err, ErrNoHistory) {
 			return err
 		}
-		w.at, w.queued, w.queuedSize, w.backlog, resync = nil, nil, 0, 0, true
+		w.at = nil
+		w.queued = nil
+		w.queuedSize = 0
+		w.backlog = 0
+		resync = true
 	}
 }
 
@@ -146,7 +150,8 @@ func (w *watch) readInitial() error {
 				}
 			}
 			if !known[i] || next.Sequence > at.List[i].Sequence {
-				known[i], at.List[i] = true, next
+				known[i] = true
+				at.List[i] = next
 			}
 		}
 		if w.request.Initial {

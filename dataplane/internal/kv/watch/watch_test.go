@@ -195,7 +195,8 @@ func TestWatchCatchesUpWhileKeysChange(t *testing.T) {
 			w.feed()
 		}
 		q.Cursor = c
-		got, cursors := 0, 0
+		got := 0
+		cursors := 0
 		err = w.hub.Run(q, reader{w, q.Target}, func(c *Content) error {
 			for _, e := range c.Events {
 				if e.Kind == Changed {

@@ -47,7 +47,8 @@ func (w *world) apply(e *entry.Entry) {
 	e.Place(entry.Position{Sequence: w.histories[id].Last() + 1, Epoch: 1}, 0)
 	for i := range e.WriteCount() {
 		write := e.Write(i)
-		if delete(w.values, string(write.Key)); write.Kind == entry.Put {
+		delete(w.values, string(write.Key))
+		if write.Kind == entry.Put {
 			w.values[string(write.Key)] = write
 		}
 	}
@@ -162,7 +163,8 @@ func text(c *Content) string {
 
 // watch runs a watch in the background. It returns what the watch sends.
 func (w *world) watch(q Request) (messages chan *Content, end chan error) {
-	messages, end = make(chan *Content, 100), make(chan error, 1)
+	messages = make(chan *Content, 100)
+	end = make(chan error, 1)
 	go func() {
 		end <- w.hub.Run(q, reader{w, q.Target}, func(c *Content) error { messages <- c; return nil })
 	}()

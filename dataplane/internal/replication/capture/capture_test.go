@@ -48,7 +48,8 @@ type fakeSnapshot struct {
 }
 
 func (s *fakeSnapshot) Next() ([]byte, error) {
-	if s.read++; s.read > 3 {
+	s.read++
+	if s.read > 3 {
 		return nil, io.EOF
 	}
 	return []byte{s.read}, nil
@@ -127,7 +128,8 @@ func TestStalledDiskIsFailureOfNode(t *testing.T) {
 			t.Errorf("got %v, want an error after which Run asks another replica", err)
 		}
 		close(n.stall)
-		if s.Close(); n.open.Load() != 0 {
+		s.Close()
+		if n.open.Load() != 0 {
 			t.Errorf("%d snapshots are open after Close", n.open.Load())
 		}
 	})

@@ -109,7 +109,8 @@ func (r *run) noteFailure(c *partitionCopy, since *time.Time, from *source, err 
 // snapshot may be later.
 func (r *run) restart(c *partitionCopy, reason error) {
 	if c.stage != unread {
-		if c.restarts++; c.restarts >= maxCopies {
+		c.restarts++
+		if c.restarts >= maxCopies {
 			r.stop(fmt.Errorf("%s was copied %d times in vain: %w", c.id, c.restarts, reason))
 		}
 		r.Logger.Info("copy for the backup broken off; copying the partition again", slog.String("partition", c.id.String()), slog.Any("err", reason))
@@ -119,12 +120,18 @@ func (r *run) restart(c *partitionCopy, reason error) {
 		r.transfers = slices.Delete(r.transfers, i, i+1)
 	}
 	r.unwritten -= len(c.entries)
-	c.stage, c.continues, c.entries, c.misses, c.behindSince = unread, false, nil, 0, time.Time{}
+	c.stage = unread
+	c.continues = false
+	c.entries = nil
+	c.misses = 0
+	c.behindSince = time.Time{}
 	c.retryAt = time.Now().Add(retryPause << min(c.restarts, 4))
 	r.chooseNext(c)
-	if r.points = nil; isNodeError(reason) { // the wait behind other partitions would use up the patience
+	r.points = nil
+	if isNodeError(reason) { // the wait behind other partitions would use up the patience
 		r.waiting = slices.Insert(r.waiting, 0, c)
 	} else { // a replica has answered
-		r.waiting, c.failingSince = append(r.waiting, c), time.Time{}
+		r.waiting = append(r.waiting, c)
+		c.failingSince = time.Time{}
 	}
 }

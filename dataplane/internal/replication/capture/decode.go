@@ -110,10 +110,12 @@ func (d *decoder) addEntries(piece []byte) error {
 	if len(piece) <= 8 {
 		return fmt.Errorf("a piece of entries has %d bytes", len(piece))
 	}
-	hash, rest := binary.LittleEndian.Uint64(piece), piece[8:]
+	hash := binary.LittleEndian.Uint64(piece)
+	rest := piece[8:]
 	for len(rest) > 0 {
 		e, left, err := entry.DecodeEntry(rest)
-		if rest = left; err != nil {
+		rest = left
+		if err != nil {
 			return err
 		}
 		if !d.hasEntries() {
@@ -143,14 +145,16 @@ func (d *decoder) verify(id partition.ID, chunks *partitionfile.SnapshotDecoder)
 	case position.Sequence != d.first.Position.Sequence || hash != d.first.Hash:
 		return fmt.Errorf("entry %d does not follow the snapshot, which ends with entry %d", d.first.Position.Sequence+1, position.Sequence)
 	default:
-		position, hash = d.last.Position, d.last.Hash
+		position = d.last.Position
+		hash = d.last.Hash
 	}
 	return verifyPoint(Point{Lineage: lineage, Position: position, Hash: hash}, d.at)
 }
 
 // verifyPoint checks that a copy ends with the state that the primary has named.
 func verifyPoint(got, want Point) error {
-	if got.Now = want.Now; got == want {
+	got.Now = want.Now
+	if got == want {
 		return nil
 	}
 	describe := func(p Point) string {

@@ -58,7 +58,8 @@ func (r *run) requestEntries() {
 	if r.points != nil {
 		interval = tickInterval // secondaries learn of the last commits in a moment
 	}
-	now, due := time.Now(), map[*source][]followed{}
+	now := time.Now()
+	due := map[*source][]followed{}
 	for _, s := range r.sources {
 		if !s.isAsked && (s.hasMore || now.Sub(s.askedAt) >= interval) {
 			due[s] = nil
@@ -76,7 +77,8 @@ func (r *run) requestEntries() {
 	for s, list := range due {
 		switch {
 		case len(list) == 0 && now.Sub(s.announcedAt) < announceInterval:
-			s.askedAt, s.hasMore = now, false
+			s.askedAt = now
+			s.hasMore = false
 		case r.follows < maxFollows:
 			r.follow(s, list)
 		}
@@ -88,7 +90,8 @@ func (r *run) follow(s *source, list []followed) {
 	for _, f := range list {
 		p := watch.Followed{Partition: f.copy.id}
 		if at := &f.copy.at; f.copy.stage != comparing { // otherwise the node says only where its replica stands
-			p.IsKnown, p.At = true, watch.Offset{Lineage: at.Lineage, Sequence: at.Position.Sequence}
+			p.IsKnown = true
+			p.At = watch.Offset{Lineage: at.Lineage, Sequence: at.Position.Sequence}
 		}
 		poll.Partitions = append(poll.Partitions, p)
 	}
@@ -98,10 +101,13 @@ func (r *run) follow(s *source, list []followed) {
 			q.sessions = append(q.sessions, t.session)
 		}
 	}
-	s.isAsked, s.announcedAt = true, time.Now()
+	s.isAsked = true
+	s.announcedAt = time.Now()
 	r.follows++
 	r.start(q, func(a *reply, err error) {
-		s.isAsked, s.askedAt, s.hasMore = false, time.Now(), false
+		s.isAsked = false
+		s.askedAt = time.Now()
+		s.hasMore = false
 		r.follows--
 		result := new(watch.PollResult)
 		if err == nil {
@@ -116,7 +122,9 @@ func (r *run) follow(s *source, list []followed) {
 
 // takeResult handles a node's reply for each of its partitions.
 func (r *run) takeResult(s *source, list []followed, result *watch.PollResult, err error) {
-	batches, others, size := map[partition.ID]*watch.Batch{}, map[partition.ID]bool{}, 0
+	batches := map[partition.ID]*watch.Batch{}
+	others := map[partition.ID]bool{}
+	size := 0
 	if err == nil {
 		for i := range result.Batches {
 			batches[result.Batches[i].Partition] = &result.Batches[i]
@@ -157,7 +165,8 @@ func (c *partitionCopy) noteBehind() {
 
 func (r *run) failFollow(c *partitionCopy, s *source, err error, triesAnother bool) {
 	c.noteBehind()
-	if r.noteFailure(c, &c.failingSince, s, err); triesAnother {
+	r.noteFailure(c, &c.failingSince, s, err)
+	if triesAnother {
 		r.chooseNext(c)
 	}
 }
@@ -172,16 +181,19 @@ func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
 	case !b.IsServing:
 		r.failFollow(c, s, errNotServing, true)
 	case c.stage == comparing:
-		c.failingSince, c.behindSince = time.Time{}, time.Time{}
+		c.failingSince = time.Time{}
+		c.behindSince = time.Time{}
 		if c.continues = isOfLineage && b.Last == c.at.Position.Sequence; c.continues {
 			c.stage = copied // the primary names its hash at the instant
 		} else {
-			c.stage, r.waiting = unread, append(r.waiting, c)
+			c.stage = unread
+			r.waiting = append(r.waiting, c)
 		}
 	case !isOfLineage:
 		r.restart(c, errLineage)
 	case b.IsMissing:
-		if c.misses++; c.misses >= len(r.layout.replicas[c.id]) {
+		c.misses++
+		if c.misses >= len(r.layout.replicas[c.id]) {
 			r.restart(c, errMissing)
 		} else {
 			r.failFollow(c, s, errMissing, true)
@@ -189,13 +201,15 @@ func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
 	case r.points != nil && time.Since(r.heldAt) >= maxLag:
 		r.failFollow(c, s, errBehind, true)
 	default:
-		c.failingSince, c.behindSince = time.Time{}, time.Time{}
+		c.failingSince = time.Time{}
+		c.behindSince = time.Time{}
 	}
 }
 
 // takeEntries takes entries up to the instant, and no further.
 func (r *run) takeEntries(c *partitionCopy, s *source, b *watch.Batch) {
-	c.failingSince, c.misses = time.Time{}, 0
+	c.failingSince = time.Time{}
+	c.misses = 0
 	for _, e := range b.Entries {
 		if !r.needsEntries(c) {
 			return
@@ -220,8 +234,10 @@ func (r *run) add(c *partitionCopy, e *entry.Entry) {
 		c.entries = beginEntries(c.at.Hash)
 	}
 	c.entries = e.AppendTo(c.entries)
-	c.at.Position, c.at.Hash = e.Position, partitionfile.NextHash(c.at.Hash, e)
-	if r.unwritten += len(c.entries); len(c.entries) >= maxPieceBytes {
+	c.at.Position = e.Position
+	c.at.Hash = partitionfile.NextHash(c.at.Hash, e)
+	r.unwritten += len(c.entries)
+	if len(c.entries) >= maxPieceBytes {
 		r.writeEntries(c)
 	}
 }

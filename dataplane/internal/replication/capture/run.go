@@ -78,7 +78,8 @@ func Run(ctx context.Context, call Call, o Options, write func(Piece) error) (*R
 			r.stop(context.Cause(ctx))
 		}
 	}
-	if r.writeAllEntries(); r.err != nil {
+	r.writeAllEntries()
+	if r.err != nil {
 		return nil, r.err
 	}
 	result := &Result{ClusterID: r.cluster, Time: r.heldAt, Points: r.points, Continues: make([]bool, len(r.copies))}
@@ -107,7 +108,8 @@ func (r *run) begin() error {
 	for end := time.Now().Add(startPatience); ; {
 		a, err := r.ask(r.ctx, &request{kind: kindLayout})
 		if err == nil {
-			r.cluster, r.copies = a.layout.cluster, make([]partitionCopy, len(a.layout.replicas))
+			r.cluster = a.layout.cluster
+			r.copies = make([]partitionCopy, len(a.layout.replicas))
 			r.setLayout(a.layout)
 			break
 		}
@@ -124,8 +126,10 @@ func (r *run) begin() error {
 	for i := range r.copies {
 		c := &r.copies[i]
 		c.id = partition.ID(i)
-		if r.choose(c); previous != nil && previous.ClusterID == r.cluster && len(previous.Points) == len(r.copies) {
-			c.stage, c.at = comparing, previous.Points[i]
+		r.choose(c)
+		if previous != nil && previous.ClusterID == r.cluster && len(previous.Points) == len(r.copies) {
+			c.stage = comparing
+			c.at = previous.Points[i]
 		} else {
 			r.waiting = append(r.waiting, c)
 		}
@@ -148,7 +152,8 @@ func (r *run) setLayout(l layout) {
 func (r *run) ask(ctx context.Context, q *request) (*reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, q.kind.timeout()+callGrace)
 	defer cancel()
-	q.cluster, q.highest = r.cluster, partition.HighestLevel()
+	q.cluster = r.cluster
+	q.highest = partition.HighestLevel()
 	b, err := r.call(ctx, q.encode())
 	if err != nil {
 		return nil, err
@@ -192,7 +197,8 @@ func (r *run) refreshLayout() {
 	if !r.isLayoutStale || time.Since(r.layoutAt) < retryPause {
 		return
 	}
-	r.isLayoutStale, r.layoutAt = false, time.Now()
+	r.isLayoutStale = false
+	r.layoutAt = time.Now()
 	r.start(&request{kind: kindLayout}, func(a *reply, err error) {
 		if err == nil { // otherwise the next failure asks again
 			r.setLayout(a.layout)
@@ -204,7 +210,7 @@ func (r *run) refreshLayout() {
 func (r *run) mayHold() bool {
 	now := time.Now()
 	return len(r.waiting)+len(r.transfers) == 0 && !now.Before(r.nextHoldAt) && !slices.ContainsFunc(r.copies, func(c partitionCopy) bool {
-		return c.stage != copied || !c.behindSince.IsZero() && now.Sub(c.behindSince) >= maxLag
+		return c.stage != copied || (!c.behindSince.IsZero() && now.Sub(c.behindSince) >= maxLag)
 	})
 }
 
@@ -214,9 +220,12 @@ func (r *run) hold() {
 	if err == nil && len(a.answers) != len(r.copies) {
 		err = fmt.Errorf("got %d positions for %d partitions", len(a.answers), len(r.copies))
 	}
-	switch r.failedHolds++; {
+	r.failedHolds++
+	switch {
 	case err == nil:
-		r.points, r.heldAt, r.failedHolds = make([]Point, len(a.answers)), time.Now(), 0
+		r.points = make([]Point, len(a.answers))
+		r.heldAt = time.Now()
+		r.failedHolds = 0
 		for i := range a.answers {
 			r.points[i] = a.answers[i].Point
 		}

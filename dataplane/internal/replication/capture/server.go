@@ -157,7 +157,8 @@ func layoutOf(m *partition.Map) layout {
 	l := layout{cluster: m.ClusterID, replicas: make([][]uint32, len(m.Partitions))}
 	index := map[partition.NodeID]uint32{}
 	for i := range m.Nodes {
-		l.nodes, index[m.Nodes[i].ID] = append(l.nodes, m.Nodes[i].ID), uint32(i)
+		l.nodes = append(l.nodes, m.Nodes[i].ID)
+		index[m.Nodes[i].ID] = uint32(i)
 	}
 	for i := range m.Partitions {
 		c := &m.Partitions[i]

@@ -82,7 +82,8 @@ func (s *session) read(index uint64, maxBytes int) (piece []byte, isLast bool, e
 		}
 		s.count++
 	}
-	switch isLast = errors.Is(s.err, io.EOF); {
+	isLast = errors.Is(s.err, io.EOF)
+	switch {
 	case s.err != nil && !isLast:
 		return nil, false, s.err
 	case index+1 != s.count:

@@ -44,7 +44,9 @@ type transfer struct {
 
 // requestPieces begins snapshots, and asks for their next pieces as far as the rate allows.
 func (r *run) requestPieces() {
-	now, transfers, maxBytes := time.Now(), maxTransfers, maxPieceBytes
+	now := time.Now()
+	transfers := maxTransfers
+	maxBytes := maxPieceBytes
 	if r.Rate > 0 {
 		transfers = int(min(maxTransfers, max(1, r.Rate/minTransferRate)))
 		maxBytes = int(min(maxPieceBytes, float64(r.Rate)*burst.Seconds()))
@@ -52,7 +54,8 @@ func (r *run) requestPieces() {
 	for len(r.transfers) < transfers && len(r.waiting) > 0 && !now.Before(r.waiting[0].retryAt) {
 		c := r.waiting[0]
 		r.choose(c) // its node may have failed meanwhile
-		r.waiting, r.transfers = r.waiting[1:], append(r.transfers, &transfer{copy: c, source: c.source, session: rand.Uint64()})
+		r.waiting = r.waiting[1:]
+		r.transfers = append(r.transfers, &transfer{copy: c, source: c.source, session: rand.Uint64()})
 	}
 	for _, t := range r.transfers {
 		if t.isAsked || now.Before(t.retryAt) || now.Before(r.paidUntil) {
@@ -77,7 +80,8 @@ func (r *run) takePiece(t *transfer, a *reply, err error) {
 	if err != nil {
 		r.noteFailure(c, &c.failingSince, t.source, err)
 		r.noteFailure(c, &t.failingSince, t.source, err)
-		if t.retryAt = time.Now().Add(retryPause); isNodeError(err) { // after other errors the node still has the piece
+		t.retryAt = time.Now().Add(retryPause)
+		if isNodeError(err) { // after other errors the node still has the piece
 			t.source.failedAt = time.Now()
 			r.restart(c, fmt.Errorf("snapshot of node %q: %w", t.source.node, err))
 		}
@@ -85,12 +89,17 @@ func (r *run) takePiece(t *transfer, a *reply, err error) {
 	}
 	r.pay(len(a.data))
 	r.emit(Piece{Partition: c.id, IsFirst: t.pieces == 0, Data: a.data})
-	if t.pieces++; t.pieces == 1 {
+	t.pieces++
+	if t.pieces == 1 {
 		_, c.at.Lineage, c.at.Position, c.at.Hash = t.chunks.State()
 	}
-	c.stage, c.failingSince, t.failingSince = copied, time.Time{}, time.Time{}
-	if r.transfers = slices.Delete(r.transfers, at, at+1); !t.chunks.IsComplete() {
-		c.stage, r.transfers = copying, append(r.transfers, t)
+	c.stage = copied
+	c.failingSince = time.Time{}
+	t.failingSince = time.Time{}
+	r.transfers = slices.Delete(r.transfers, at, at+1)
+	if !t.chunks.IsComplete() {
+		c.stage = copying
+		r.transfers = append(r.transfers, t)
 	}
 }
 

@@ -58,7 +58,8 @@ func BenchmarkList(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			p, ids := make(Published, partitions), make([]partition.ID, partitions)
+			p := make(Published, partitions)
+			ids := make([]partition.ID, partitions)
 			view := (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(clock.Now() + replica.Time(1<<60))
 			for i := range p {
 				ids[i] = partition.ID(i)

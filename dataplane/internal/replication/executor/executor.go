@@ -224,14 +224,16 @@ func (e *Executor) scheduleTick(t replica.Time, ticked bool) {
 	if !ticked {
 		return
 	}
-	if e.ticks++; e.ticks%ticksPerStatus == 0 || next > soonest {
+	e.ticks++
+	if e.ticks%ticksPerStatus == 0 || next > soonest {
 		e.PublishStatus()
 	}
 }
 
 // tick lets all shards check their timers, and sets their limits.
 func (e *Executor) tick(t replica.Time) {
-	pressure, limit := e.Host.Backpressure(), e.Host.LearnerLimit()
+	pressure := e.Host.Backpressure()
+	limit := e.Host.LearnerLimit()
 	e.each(func(shard *replica.Shard) {
 		shard.SetBackpressure(t, pressure)
 		shard.SetLearnerLogLimit(t, limit)
@@ -293,7 +295,9 @@ func (e *Executor) handleOutput() {
 // write appends a shard's records to the log. The log reads the slice until the records are synced,
 // so the shard gets another slice for its next records.
 func (e *Executor) write(s *ownedShard) {
-	number, last, records := s.number, s.output.LastRecord, s.output.Records
+	number := s.number
+	last := s.output.LastRecord
+	records := s.output.Records
 	before := last - uint64(len(records))
 	s.output.Records = nil
 	if spare, ok := recordsPool.Get().(*[]entry.Record); ok {

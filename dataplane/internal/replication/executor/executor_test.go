@@ -223,7 +223,8 @@ func TestLongBatchDoesNotDelayNextTick(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		now := func() replica.Time { return replica.Time(time.Now().UnixNano()) }
-		e, began := New(Config{Now: now}), now()
+		e := New(Config{Now: now})
+		began := now()
 		e.AddShard(0, replica.NewShard(replica.Config{Timings: replica.DefaultTimings(), StartedAt: began}))
 		time.Sleep(TickInterval / 2) //nolint:forbidigo // the batch takes this long, in virtual time
 		e.scheduleTick(began, true)
@@ -249,7 +250,9 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 	e.Published.Install(0, openStorage(t).CreatePartition(0, 1))
 	submit := func(op replica.Operation) <-chan result {
 		end := make(chan result, 1)
-		op.Epoch, op.Key, op.Deadline = 1, []byte("k"), clock.Now().Add(time.Minute)
+		op.Epoch = 1
+		op.Key = []byte("k")
+		op.Deadline = clock.Now().Add(time.Minute)
 		e.Submit(op, func(a replica.Answer, d routing.Delivery) { end <- result{a, d} })
 		return end
 	}

@@ -108,7 +108,8 @@ func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica
 	if !before.validAfter(after, now) {
 		return replica.Answer{}, metrics.ReadForwarded
 	}
-	a.Epoch, a.Lineage = after.view.Epoch, after.view.Lineage
+	a.Epoch = after.view.Epoch
+	a.Lineage = after.view.Lineage
 	return a, metrics.ReadLocal
 }
 
@@ -134,7 +135,8 @@ func (p Published) ReadStale(op *replica.Operation) (replica.Answer, bool) {
 		a.ExpiresIn = version.TimeLeft(at.state.LoggedNow())
 	}
 	if at.view != nil {
-		a.Epoch, a.Lineage = at.view.Epoch, at.view.Lineage
+		a.Epoch = at.view.Epoch
+		a.Lineage = at.view.Lineage
 	}
 	return a, ok
 }
@@ -148,8 +150,10 @@ func lookup(state *storage.Partition, op *replica.Operation) (a replica.Answer, 
 	}
 	a = replica.Answer{Outcome: replica.NotFound, Partition: op.Partition}
 	if found {
-		a.Outcome, a.Value = replica.Found, value
-		a.OmittedSize, a.Format = size, version.Format
+		a.Outcome = replica.Found
+		a.Value = value
+		a.OmittedSize = size
+		a.Format = version.Format
 		a.Result = entry.Result{Sequence: version.Sequence}
 		return a, version, true
 	}
@@ -213,7 +217,7 @@ func (p Published) List(q *listing.Query, partitions []partition.ID, now func() 
 		isValid := p.validAfter(sources, now)
 		for i, s := range sources {
 			s := s.(*replicaScan)
-			if failed != nil && failed.Source == s || !q.Stale && !isValid[i] {
+			if (failed != nil && failed.Source == s) || (!q.Stale && !isValid[i]) {
 				others = append(others, s.id)
 			} else {
 				valid = append(valid, s.id)
@@ -265,7 +269,8 @@ func (p Published) validAfter(sources []listing.Source, now func() replica.Time)
 	for i, s := range sources {
 		after[i] = p[s.(*replicaScan).id].Load()
 	}
-	t, valid := now(), make([]bool, len(sources))
+	t := now()
+	valid := make([]bool, len(sources))
 	for i, s := range sources {
 		valid[i] = s.(*replicaScan).published.validAfter(after[i], func() replica.Time { return t })
 	}
@@ -284,7 +289,7 @@ func offsetsOf(sources []listing.Source) []listing.PartitionOffset {
 // listable returns a replica whose keys may all be read now; nil if this node may not serve the partition.
 func (p Published) listable(id partition.ID, stale bool) *publishedReplica {
 	at := p.load(id)
-	if at == nil || !stale && (at.view == nil || !at.view.Serving && (at.view.GrantUntil() == replica.NoTime || !at.view.DirtyKeys.AllClean())) {
+	if at == nil || (!stale && (at.view == nil || (!at.view.Serving && (at.view.GrantUntil() == replica.NoTime || !at.view.DirtyKeys.AllClean())))) {
 		return nil
 	}
 	return at

@@ -31,7 +31,8 @@ func openStorage(t testing.TB) *storage.Engine {
 func TestReadNeedsViewAndLease(t *testing.T) {
 	t.Parallel()
 	engine := openStorage(t)
-	empty, current := engine.CreatePartition(0, 7), engine.CreatePartition(0, 7)
+	empty := engine.CreatePartition(0, 7)
+	current := engine.CreatePartition(0, 7)
 	current.Apply([]*entry.Entry{{Position: entry.Position{Sequence: 1, Epoch: 3}, Kind: entry.Put, Key: []byte("k"), Value: []byte("v")}})
 	now := func() replica.Time { return 100 }
 	serving := (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(101)
@@ -81,7 +82,8 @@ func TestReadNeedsViewAndLease(t *testing.T) {
 // the state or the epoch has changed.
 func TestReadIsInvalidAfterStateOrEpochChange(t *testing.T) {
 	t.Parallel()
-	state, other := &storage.Partition{}, &storage.Partition{}
+	state := &storage.Partition{}
+	other := &storage.Partition{}
 	view := func(epoch partition.Epoch) *replica.View {
 		return &replica.View{Epoch: epoch, Serving: true, SoleReplica: true}
 	}
@@ -205,7 +207,8 @@ func (d *storageDriver) Publish(_ partition.ID, view *replica.View) { d.view = v
 // opposite orders could wait for each other, and a list with two scans of one file for itself.
 func TestListScansEachPartitionOnceInOrder(t *testing.T) {
 	t.Parallel()
-	engine, p := openStorage(t), make(Published, 3)
+	engine := openStorage(t)
+	p := make(Published, 3)
 	for id := range partition.ID(len(p)) {
 		p.Install(id, engine.CreatePartition(id, 7))
 	}
@@ -222,7 +225,8 @@ func TestListScansEachPartitionOnceInOrder(t *testing.T) {
 
 func TestCountHasOnlyPartitionsThatMayBeRead(t *testing.T) {
 	t.Parallel()
-	engine, p := openStorage(t), make(Published, 7)
+	engine := openStorage(t)
+	p := make(Published, 7)
 	for id, view := range []*replica.View{
 		(&replica.View{Epoch: 3, Serving: true}).Until(101),
 		(&replica.View{Epoch: 3, DirtyKeys: &replica.DirtyKeys{}}).Until(101),
@@ -239,13 +243,15 @@ func TestCountHasOnlyPartitionsThatMayBeRead(t *testing.T) {
 		p.Publish(partition.ID(id), view)
 	}
 	page, others := p.List(&listing.Query{Count: true}, []partition.ID{0, 1, 1, 2, 3, 4, 5, 6}, func() replica.Time { return 100 })
-	if slices.Sort(others); page.Count != 1+2 || len(page.Items) != 0 || !slices.Equal(others, []partition.ID{2, 3, 4, 5, 6}) {
+	slices.Sort(others)
+	if page.Count != 1+2 || len(page.Items) != 0 || !slices.Equal(others, []partition.ID{2, 3, 4, 5, 6}) {
 		t.Errorf("got %+v without %v, want the 3 keys of partitions 0 and 1", page, others)
 	}
 }
 
 func BenchmarkCount(b *testing.B) {
-	p, all := make(Published, 16384), make([]partition.ID, 16384)
+	p := make(Published, 16384)
+	all := make([]partition.ID, 16384)
 	for id := range partition.ID(len(p)) {
 		all[id] = id
 		p.Install(id, &storage.Partition{})

@@ -126,16 +126,23 @@ func (r *request) abandon() {
 // requestList is a doubly linked ring of requests. Only the executor's goroutine uses it.
 type requestList struct{ root request }
 
-func (l *requestList) init() { l.root.previous, l.root.next = &l.root, &l.root }
+func (l *requestList) init() {
+	l.root.previous = &l.root
+	l.root.next = &l.root
+}
 
 func (l *requestList) add(r *request) {
-	r.previous, r.next = l.root.previous, &l.root
-	r.previous.next, r.next.previous = r, r
+	r.previous = l.root.previous
+	r.next = &l.root
+	r.previous.next = r
+	r.next.previous = r
 }
 
 func (l *requestList) remove(r *request) {
-	r.previous.next, r.next.previous = r.next, r.previous
-	r.previous, r.next = nil, nil
+	r.previous.next = r.next
+	r.next.previous = r.previous
+	r.previous = nil
+	r.next = nil
 }
 
 // drain removes all requests, and calls f with each.
@@ -185,7 +192,8 @@ func (l *largeWrites) fits(op *replica.Operation) bool {
 
 func (l *largeWrites) reserve(now replica.Time, op *replica.Operation) {
 	r := op.Tag.(*request)
-	r.reserved, r.reservedUntil = int64(len(op.Value)), now.Add(maxReservation)
+	r.reserved = int64(len(op.Value))
+	r.reservedUntil = now.Add(maxReservation)
 	l.bytes += r.reserved
 	l.inFlight = append(l.inFlight, r)
 }
@@ -203,7 +211,7 @@ func (l *largeWrites) next(now replica.Time) (op replica.Operation, ok bool) {
 		l.inFlight[0] = nil
 		l.inFlight = l.inFlight[1:]
 	}
-	if len(l.waiting) == 0 || !l.fits(&l.waiting[0]) && now < l.waiting[0].Deadline {
+	if len(l.waiting) == 0 || (!l.fits(&l.waiting[0]) && now < l.waiting[0].Deadline) {
 		return replica.Operation{}, false
 	}
 	op = l.waiting[0]

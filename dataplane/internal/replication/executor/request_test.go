@@ -49,7 +49,8 @@ func TestLargeWritesInFlightAreLimited(t *testing.T) {
 // only.
 func TestReservationOfLargeWriteEnds(t *testing.T) {
 	t.Parallel()
-	now, large := replica.Time(1), largeWrites{}
+	now := replica.Time(1)
+	large := largeWrites{}
 	write := func(deadline replica.Time) *replica.Operation {
 		return &replica.Operation{Value: make([]byte, maxLargeBytes), Deadline: deadline, Tag: &request{}}
 	}

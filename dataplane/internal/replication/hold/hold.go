@@ -63,7 +63,8 @@ func Begin(id uint64, m *partition.Map) (*Attempt, []Request) {
 		}
 		at, ok := index[c.Primary]
 		if !ok {
-			at, index[c.Primary] = len(a.holds), len(a.holds)
+			at = len(a.holds)
+			index[c.Primary] = len(a.holds)
 			a.holds = append(a.holds, Request{To: c.Primary, ID: id})
 		}
 		a.holds[at].Partitions = append(a.holds[at].Partitions, c.ID)
@@ -77,7 +78,8 @@ func (a *Attempt) Reply(q Request, answers []Answer, err error) []Request {
 	if a.err == nil {
 		a.err = a.record(&q, answers, err)
 	}
-	if a.replies++; a.replies != len(a.holds) { // no primary may go on before the last one has stopped (B2)
+	a.replies++
+	if a.replies != len(a.holds) { // no primary may go on before the last one has stopped (B2)
 		return nil
 	}
 	resumes := make([]Request, len(a.holds))

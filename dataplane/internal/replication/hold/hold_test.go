@@ -42,12 +42,13 @@ func TestAttemptResumesAllAfterLastAnswer(t *testing.T) { // B2
 		if len(early) != 0 || len(resumes) != 2 || !resumes[1].IsResume || resumes[1].ID != 7 {
 			t.Fatalf("got %+v and then %+v, want both resumes after the last answer", early, resumes)
 		}
-		if a.Reply(resumes[0], []Answer{held(0), held(0)}, nil); a.IsDone() {
+		a.Reply(resumes[0], []Answer{held(0), held(0)}, nil)
+		if a.IsDone() {
 			t.Error("the attempt is done before the last confirmation")
 		}
 		a.Reply(resumes[1], test.resume, nil)
 		points, err := a.Result()
-		if !a.IsDone() || fmt.Sprint(err) != test.want || err == nil && !slices.Equal(points, []replica.Point{{Hash: 10}, {Hash: 11}, {Hash: 12}}) {
+		if !a.IsDone() || fmt.Sprint(err) != test.want || (err == nil && !slices.Equal(points, []replica.Point{{Hash: 10}, {Hash: 11}, {Hash: 12}})) {
 			t.Errorf("got %+v and %v, want error %s", points, err, test.want)
 		}
 	}

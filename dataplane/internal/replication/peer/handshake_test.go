@@ -51,7 +51,10 @@ func TestVerifyDialer(t *testing.T) {
 	}{
 		{"same as in the map", func(*handshake) {}, "c", nil},
 		{"newer incarnation than in the map", func(h *handshake) { h.Self.Incarnation.Number = 8 }, "c", nil},
-		{"newer incarnation in a copy of the cluster", func(h *handshake) { h.Self.Incarnation.Number, h.Addr = 8, "copy:1" }, "c", errOtherAddr},
+		{"newer incarnation in a copy of the cluster", func(h *handshake) {
+			h.Self.Incarnation.Number = 8
+			h.Addr = "copy:1"
+		}, "c", errOtherAddr},
 		{"earlier incarnation", func(h *handshake) { h.Self.Incarnation.Number = 6 }, "c", errSuperseded},
 		{"other incarnation with the same number", func(h *handshake) { h.Self.Incarnation.ID = 6 }, "c", errSuperseded},
 		{"other store", func(h *handshake) { h.Self.Store = 23 }, "c", errUnknown},

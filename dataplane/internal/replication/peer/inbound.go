@@ -216,7 +216,7 @@ func (h *inboundHandler) accepts(s *Session, m *replica.Message) bool {
 func (h *inboundHandler) Request(c transport.Conn, body []byte, reply func(body []byte)) {
 	s, ok := c.Identity().(*Session)
 	switch {
-	case h.node.Fenced() != nil || ok && !h.isInMap(c, s): // the sender tries another node
+	case h.node.Fenced() != nil || (ok && !h.isInMap(c, s)): // the sender tries another node
 		reply(nil)
 	case ok && wire.IsCapture(body):
 		h.node.Capture(bytes.Clone(body), reply)

@@ -56,13 +56,16 @@ func (c *closedConn) Close() error { c.closed = true; return nil }
 func TestRemovedNodeIsDisconnected(t *testing.T) {
 	t.Parallel()
 	h := &inboundHandler{Config: Config{Cluster: testCluster{twoNodes}, Logger: slog.New(slog.DiscardHandler)}}
-	s, conn := &Session{Peer: peerOf("n2", 22, 7)}, &closedConn{}
+	s := &Session{Peer: peerOf("n2", 22, 7)}
+	conn := &closedConn{}
 	if !h.isInMap(conn, s) || conn.closed {
 		t.Error("a node in the map was disconnected")
 	}
-	silent, late := &closedConn{session: s}, &closedConn{session: s}
+	silent := &closedConn{session: s}
+	late := &closedConn{session: s}
 	h.open = map[transport.Conn]struct{}{}
-	if h.Up(silent); silent.closed {
+	h.Up(silent)
+	if silent.closed {
 		t.Error("a node in the map was disconnected at once")
 	}
 	h.Cluster = testCluster{&partition.Map{Version: twoNodes.Version + 1, ClusterID: "c", Nodes: twoNodes.Nodes[:1]}}
@@ -73,11 +76,13 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 	if !silent.closed {
 		t.Error("a removed node that sends nothing is still connected")
 	}
-	if h.Up(late); !late.closed {
+	h.Up(late)
+	if !late.closed {
 		t.Error("a node that was removed during its handshake is still connected")
 	}
 	h.Down(late, nil)
-	if h.Down(silent, nil); len(h.open) != 0 {
+	h.Down(silent, nil)
+	if len(h.open) != 0 {
 		t.Error("a closed connection is kept")
 	}
 }

@@ -215,7 +215,8 @@ func (l *Links) Call(ctx context.Context, to partition.NodeID, c Class, request 
 	var reply []byte
 	done := make(chan error, 1)
 	link.Call(request, timeout, func(body []byte, err error) {
-		if reply = bytes.Clone(body); err == nil && len(body) == 0 {
+		reply = bytes.Clone(body)
+		if err == nil && len(body) == 0 {
 			err = errRefused
 		}
 		done <- err
@@ -236,7 +237,8 @@ func (l *Links) SetMap(m *partition.Map) {
 	if l.closed {
 		return
 	}
-	old, next := maps.Clone(*l.nodes.Load()), make(remotes, len(m.Nodes))
+	old := maps.Clone(*l.nodes.Load())
+	next := make(remotes, len(m.Nodes))
 	for i := range m.Nodes {
 		n := m.Nodes[i]
 		if n.ID == l.Self.Node || n.PeerAddr == "" {
@@ -276,7 +278,9 @@ func (l *Links) dial(n partition.Node) *remote {
 			Certificates: l.Certificates, Logger: l.Logger, MaxMessage: maxFrame, SendBuffer: sendBuffer,
 			Handshake: func() []byte {
 				h := l.newHandshake()
-				h.Class, h.Target, h.TargetStore = c, n.ID, n.Store
+				h.Class = c
+				h.Target = n.ID
+				h.TargetStore = n.Store
 				if self, known := l.Cluster.Map().Node(l.Self.Node); known {
 					h.Addr = self.PeerAddr
 				}
@@ -339,7 +343,7 @@ func (h linkHandler) Request(_ transport.Conn, _ []byte, reply func(body []byte)
 func (l *Links) setConnected(r *remote, c transport.Conn, up bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if (*l.nodes.Load())[r.node.ID] != r || !up && r.conn != c {
+	if (*l.nodes.Load())[r.node.ID] != r || (!up && r.conn != c) {
 		return
 	}
 	r.conn = c

@@ -37,7 +37,9 @@ func (s *Shard) SetMap(now Time, m *partition.Map) {
 		// are valid.
 		clear(s.peers)
 	}
-	s.current, s.frozenUpTo, s.level = m, NotFrozen, max(s.level, m.Level)
+	s.current = m
+	s.frozenUpTo = NotFrozen
+	s.level = max(s.level, m.Level)
 	s.updateIncarnations(m)
 	if !s.registered {
 		return
@@ -73,7 +75,7 @@ func (s *Shard) updateIncarnations(m *partition.Map) {
 			// A map restored from a backup may name an earlier incarnation. This incarnation stays
 			// registered.
 			s.registered = n.Store == s.cfg.Self.Store &&
-				(n.Incarnation() == s.cfg.Self.Incarnation || s.registered && n.IncarnationNumber < s.cfg.Self.Incarnation.Number)
+				(n.Incarnation() == s.cfg.Self.Incarnation || (s.registered && n.IncarnationNumber < s.cfg.Self.Incarnation.Number))
 		}
 	}
 	s.wasRegistered = s.wasRegistered || s.registered
@@ -91,7 +93,7 @@ func (s *Shard) Freeze(version uint64) { s.frozenUpTo = max(s.frozenUpTo, versio
 // adopt switches to a newer configuration (W4). The adoption is not yet on disk when adopt returns.
 // Whatever acts in the new epoch waits for adoptedDurable.
 func (r *replica) adopt(c *partition.Configuration) {
-	if r.conf != nil && c.Epoch <= r.conf.Epoch || c.Epoch < r.adopted || r.shard.frozenUpTo != NotFrozen {
+	if (r.conf != nil && c.Epoch <= r.conf.Epoch) || c.Epoch < r.adopted || r.shard.frozenUpTo != NotFrozen {
 		return // if the map is behind the disk, the partition waits for an operator
 	}
 	r.switchTo(c)
@@ -106,12 +108,14 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	r.conf = c
 	r.refuseUnlogged()
 	r.follower = follower{}
-	r.change, r.attempts = nil, nil // the higher epoch has decided the change and the attempts (C1, Q4)
+	r.change = nil
+	r.attempts = nil // the higher epoch has decided the change and the attempts (C1, Q4)
 	if c.InSync(r.self()) || c.IsLearner(r.self()) {
 		r.openState()
 		r.adoptLineage()
 		if c.Epoch > r.adopted {
-			r.adopted, r.adoptedConf = c.Epoch, r.conf
+			r.adopted = c.Epoch
+			r.adoptedConf = r.conf
 			r.persistAdoption()
 		}
 	}
@@ -228,7 +232,8 @@ func (s *Shard) Fence(now Time) {
 	if s.fenced {
 		return
 	}
-	s.fenced, s.registered = true, false
+	s.fenced = true
+	s.registered = false
 	for _, r := range s.sorted {
 		r.fence()
 	}
@@ -246,7 +251,9 @@ func (s *Shard) supersededBy(next *partition.Map) bool {
 
 // discardOutput removes all output except for answers to operations.
 func (s *Shard) discardOutput() {
-	s.sendQueue, s.unsynced, s.beacons.due = nil, nil, false
+	s.sendQueue = nil
+	s.unsynced = nil
+	s.beacons.due = false
 	s.out = Output{Answers: s.out.Answers}
 }
 
@@ -258,8 +265,12 @@ func (r *replica) fence() {
 	for _, op := range r.queue {
 		r.answer(Answer{Tag: op.Tag, Outcome: NotPrimary})
 	}
-	r.role, r.change, r.release, r.installingSnapshot = Idle, nil, release{}, false
-	r.follower, r.primary = follower{}, primary{}
+	r.role = Idle
+	r.change = nil
+	r.release = release{}
+	r.installingSnapshot = false
+	r.follower = follower{}
+	r.primary = primary{}
 	r.sendQueued = false
 	r.publish()
 }

@@ -46,7 +46,8 @@ func TestFrozenShardAdoptsNothingBeforeNextMap(t *testing.T) {
 	n := c.nodes["n2"]
 	n.shard.Freeze(c.m.Version + 1)
 	later := c.m.Partitions[0]
-	later.Epoch, later.Replicas = later.Epoch+1, later.Replicas[:2]
+	later.Epoch = later.Epoch + 1
+	later.Replicas = later.Replicas[:2]
 	n.shard.Step(c.now, c.nodes["n1"].self, &Message{Kind: Probe, Epoch: later.Epoch, Configuration: &later})
 	old := *c.m // published before the report, and delivered after it
 	old.Version++
@@ -150,7 +151,8 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m, now = next, now.Add(100*time.Millisecond)
+		m = next
+		now = now.Add(100 * time.Millisecond)
 		take()
 		shard.Tick(now)
 	}
@@ -183,7 +185,9 @@ func (c *cluster) supersede(id partition.NodeID, store partition.StoreID, incarn
 	m.Nodes = slices.Clone(m.Nodes)
 	for i := range m.Nodes {
 		if m.Nodes[i].ID == id {
-			m.Nodes[i].Store, m.Nodes[i].IncarnationNumber, m.Nodes[i].IncarnationID = store, incarnation, 0
+			m.Nodes[i].Store = store
+			m.Nodes[i].IncarnationNumber = incarnation
+			m.Nodes[i].IncarnationID = 0
 		}
 	}
 	c.nodes[id].shard.SetMap(c.now, &m)
@@ -342,8 +346,10 @@ func TestUnlistedCopyIsKeptWhileReplicasAreMissing(t *testing.T) { // K3
 		t.Fatal("n4's copy was deleted with 2 other replicas in sync, want 3 for that")
 	}
 	lowered := *c.m
-	lowered.Version, lowered.Settings.ReplicationFactor = lowered.Version+1, 2
-	if c.nodes["n4"].shard.SetMap(c.now, &lowered); c.hasCopy("n4") {
+	lowered.Version = lowered.Version + 1
+	lowered.Settings.ReplicationFactor = 2
+	c.nodes["n4"].shard.SetMap(c.now, &lowered)
+	if c.hasCopy("n4") {
 		t.Fatal("n4 keeps its copy with a replication factor of 2")
 	}
 }
@@ -378,7 +384,9 @@ func TestPromisesOutliveDeletedCopy(t *testing.T) { // L2, K3
 		t.Fatal("n4 still has its copy")
 	}
 	c.nodes["n1"].withoutMap = true
-	c.cut[[2]partition.NodeID{"n2", "n1"}], c.cut[[2]partition.NodeID{"n3", "n1"}], c.cut[[2]partition.NodeID{"n4", "n1"}] = true, true, true
+	c.cut[[2]partition.NodeID{"n2", "n1"}] = true
+	c.cut[[2]partition.NodeID{"n3", "n1"}] = true
+	c.cut[[2]partition.NodeID{"n4", "n1"}] = true
 	conf := c.m.Partitions[0]
 	conf.Epoch++
 	conf.Primary = "n4"

@@ -72,7 +72,8 @@ func (s *Shard) sendBeacons() {
 	s.beacons.due = false
 	// All shards send at the same times of the node's clock, so their beacons share frames and wake-ups.
 	interval := Time(s.cfg.Timings.BeaconInterval)
-	s.beacons.lastSentAt, s.beacons.nextAt = s.now, s.now-s.now%interval+interval
+	s.beacons.lastSentAt = s.now
+	s.beacons.nextAt = s.now - s.now%interval + interval
 	s.beacons.lastID++ // all beacons of this call share the ID
 	recipients := map[partition.NodeID]*recipient{}
 	for _, r := range s.sorted {
@@ -120,7 +121,8 @@ func (s *Shard) recipient(node partition.NodeID) *recipient {
 		takesGrants: s.connections[node].up && !s.shuttingDown && !s.beacons.lastReplies[node].shuttingDown,
 	}
 	if sent := s.beacons.sent[node]; len(sent) > 0 {
-		to.claims.all, to.replicas.all = sent[len(sent)-1].claims, sent[len(sent)-1].replicas
+		to.claims.all = sent[len(sent)-1].claims
+		to.replicas.all = sent[len(sent)-1].replicas
 	}
 	return to
 }
@@ -155,7 +157,7 @@ func (s *Shard) onBeaconReply(from Peer, a *BeaconReply) {
 	if last := s.beacons.lastReplies[from.Node]; last.from != from || last.beaconID < sent.id {
 		s.beacons.lastReplies[from.Node] = peerReply{
 			from: from, beaconID: sent.id, backpressure: a.Backpressure,
-			shuttingDown: a.ShuttingDown || last.from == from && last.shuttingDown, starting: a.Starting,
+			shuttingDown: a.ShuttingDown || (last.from == from && last.shuttingDown), starting: a.Starting,
 		}
 	}
 	if a.ShuttingDown {

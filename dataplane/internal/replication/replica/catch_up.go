@@ -31,7 +31,8 @@ func (r *replica) trim(flushed uint64) {
 			upTo = min(upTo, retained)
 		}
 	}
-	base, last := r.log.base.Sequence, r.log.last().Sequence
+	base := r.log.base.Sequence
+	last := r.log.last().Sequence
 	if upTo <= base || r.log.bytes(base, last) <= retention {
 		return
 	}
@@ -66,7 +67,10 @@ type pace struct {
 }
 
 // reset restarts the measurement.
-func (p *pace) reset(now Time) { p.minLag, p.minLagAt = math.MaxInt, now }
+func (p *pace) reset(now Time) {
+	p.minLag = math.MaxInt
+	p.minLagAt = now
+}
 
 // SetLearnerLogLimit sets how many bytes of its log a primary keeps in memory for one learner
 // alone, from the next tick on. The default is Unlimited.
@@ -102,7 +106,8 @@ func (r *replica) pauseSlowLearners() {
 		retained := r.retainedFor(pr)
 		lag := r.log.bytes(pr.match, r.log.last().Sequence)
 		if retained == 0 || pr.state != stateReplicate || r.isThrottledCatchUp(pr) || lag < pr.pace.minLag {
-			pr.pace.minLag, pr.pace.minLagAt = lag, r.shard.now
+			pr.pace.minLag = lag
+			pr.pace.minLagAt = r.shard.now
 		}
 		if retained > r.shard.learnerLogLimit || r.shard.now.Sub(pr.pace.minLagAt) >= learnerStallTimeout {
 			r.pauseLearner(pr, retained)
@@ -116,8 +121,13 @@ func (r *replica) pauseSlowLearners() {
 func (r *replica) pauseLearner(pr *progress, retained int) {
 	pause := r.shard.cfg.Timings.ReadmitBackoff << min(pr.pace.pauses, 3)
 	pr.pace = pace{pauses: pr.pace.pauses + 1, pausedUntil: r.shard.now.Add(pause), minLagAt: r.shard.now}
-	pr.state, pr.match, pr.lastSent, pr.ackTimer = stateProbe, 0, 0, stopwatch{}
-	pr.snapshot.id, pr.snapshot.started, pr.snapshot.retainUntil = noID, false, NoTime
+	pr.state = stateProbe
+	pr.match = 0
+	pr.lastSent = 0
+	pr.ackTimer = stopwatch{}
+	pr.snapshot.id = noID
+	pr.snapshot.started = false
+	pr.snapshot.retainUntil = NoTime
 	r.report(Finding{
 		Kind: LearnerPaused, Partition: r.id, Sequence: r.log.last().Sequence, Learner: pr.node,
 		Reason: fmt.Sprintf("slower than the writes: %d bytes of log were kept in memory for it", retained), Pause: pause,
@@ -143,7 +153,7 @@ func (s *Shard) AllowCatchUp(now Time, bytes int) {
 	} else {
 		t.available = 0
 	}
-	if !t.throttled || t.limited && t.available <= 0 {
+	if !t.throttled || (t.limited && t.available <= 0) {
 		return
 	}
 	t.throttled = false

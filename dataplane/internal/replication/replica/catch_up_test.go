@@ -43,7 +43,8 @@ func TestLearnerBehindLogGetsSnapshot(t *testing.T) { // K1
 		c.do("n1", c.operation(k, Put, k, k))
 	}
 	r := c.nodes["n1"].shard.replicas[0]
-	r.shard.cfg.LogRetention, r.shard.cfg.DegradedLogRetention = 1, 1
+	r.shard.cfg.LogRetention = 1
+	r.shard.cfg.DegradedLogRetention = 1
 	r.progress = slices.DeleteFunc(r.progress, func(pr *progress) bool { return pr.node == "n3" })
 	c.nodes["n1"].shard.Trim(0, 4)
 	if r.log.base.Sequence != 4 {
@@ -70,7 +71,8 @@ func TestLearnerBehindLogGetsSnapshot(t *testing.T) { // K1
 		t.Fatalf("n3 is not in sync: %+v", c.status("n1"))
 	}
 	// No entry follows the snapshot, but the learner knows the time (Q5).
-	primary, learner := r.loggedNow(), n3.shard.replicas[0].loggedNow()
+	primary := r.loggedNow()
+	learner := n3.shard.replicas[0].loggedNow()
 	if learner > primary || primary-learner > 100 {
 		t.Errorf("got logged time %d at the learner, want that of the primary, %d", learner, primary)
 	}
@@ -87,9 +89,13 @@ func TestNewStoreRestartsIncarnations(t *testing.T) {
 	}
 	c.kill("n3")
 	n3 := c.nodes["n3"]
-	n3.disk, n3.self.Store, n3.self.Incarnation = nil, 999, partition.Incarnation{Number: 0, ID: 999}
+	n3.disk = nil
+	n3.self.Store = 999
+	n3.self.Incarnation = partition.Incarnation{Number: 0, ID: 999}
 	c.m.Nodes = slices.Clone(c.m.Nodes)
-	c.m.Nodes[2].Store, c.m.Nodes[2].IncarnationNumber, c.m.Nodes[2].IncarnationID = 999, 0, 999
+	c.m.Nodes[2].Store = 999
+	c.m.Nodes[2].IncarnationNumber = 0
+	c.m.Nodes[2].IncarnationID = 999
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	conf := &c.m.Partitions[0]
 	conf.Learners = []partition.Replica{{Node: "n3", Store: 999}}
@@ -130,7 +136,8 @@ func TestEntriesAreRetainedForMissingReplica(t *testing.T) { // K1
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	r := c.nodes["n1"].shard.replicas[0]
-	r.shard.cfg.LogRetention, r.shard.cfg.DegradedLogRetention = 1, 1<<20
+	r.shard.cfg.LogRetention = 1
+	r.shard.cfg.DegradedLogRetention = 1 << 20
 	c.kill("n3")
 	c.advance(time.Second)
 	before := c.status("n1").Last
@@ -160,7 +167,8 @@ func TestRetainedLogIsFreedWithoutFlush(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterWithoutN3(t)
 	shard := c.nodes["n1"].shard
-	shard.cfg.LogRetention, shard.cfg.DegradedLogRetention = 1000, 4000
+	shard.cfg.LogRetention = 1000
+	shard.cfg.DegradedLogRetention = 4000
 	r := shard.replicas[0]
 	c.startSnapshot(r.progressOf("n3"))
 	for i := range 100 {
@@ -185,7 +193,8 @@ func TestEntriesAfterSnapshotAreRetained(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterWithoutN3(t)
 	shard := c.nodes["n1"].shard
-	shard.cfg.LogRetention, shard.cfg.DegradedLogRetention = 1, 1
+	shard.cfg.LogRetention = 1
+	shard.cfg.DegradedLogRetention = 1
 	r := shard.replicas[0]
 	pr := r.progressOf("n3")
 	request := c.startSnapshot(pr)
@@ -232,7 +241,8 @@ func TestQueuedSnapshotRetainsNothing(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterWithoutN3(t)
 	shard := c.nodes["n1"].shard
-	shard.cfg.LogRetention, shard.cfg.DegradedLogRetention = 1, 1
+	shard.cfg.LogRetention = 1
+	shard.cfg.DegradedLogRetention = 1
 	r := shard.replicas[0]
 	write := func(what string) {
 		for i := range 20 {
@@ -264,7 +274,8 @@ func clusterWithStalledLearner(t *testing.T, limit int, writes int) *cluster {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	n1 := c.nodes["n1"]
-	n1.shard.cfg.LogRetention, n1.shard.cfg.DegradedLogRetention = 1, 1
+	n1.shard.cfg.LogRetention = 1
+	n1.shard.cfg.DegradedLogRetention = 1
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	n1.shard.SetLearnerLogLimit(c.now, limit)
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n3" && e.Message.Kind == Append }
@@ -332,7 +343,8 @@ func TestPausedLearnerCancelsSnapshot(t *testing.T) { // K1
 	if len(c.snapshotRequests) == 0 {
 		t.Fatal("got no snapshot request")
 	}
-	shard, request := c.nodes["n1"].shard, c.snapshotRequests[len(c.snapshotRequests)-1]
+	shard := c.nodes["n1"].shard
+	request := c.snapshotRequests[len(c.snapshotRequests)-1]
 	if !shard.StartSnapshotSend(c.now, request) || !shard.IsSnapshotSendActive(request) {
 		t.Fatal("the snapshot request is not valid")
 	}
@@ -351,7 +363,8 @@ func TestLearnerWithoutProgressIsPaused(t *testing.T) { // K1
 	c := clusterWithStalledLearner(t, Unlimited, 3)
 	// The learner gets one message at a time, and more is written meanwhile.
 	n1 := c.nodes["n1"]
-	n1.shard.cfg.MaxInflightBytes, n1.shard.cfg.MaxAppendBytes = 1, 1
+	n1.shard.cfg.MaxInflightBytes = 1
+	n1.shard.cfg.MaxAppendBytes = 1
 	for range 300 {
 		c.write(10)
 		if len(c.held) > 0 {

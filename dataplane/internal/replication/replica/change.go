@@ -128,7 +128,9 @@ func (r *replica) resendChange() {
 		return
 	}
 	out := c.Change
-	out.Replicas, out.Promoted, out.Reason = r.conf.Replicas, nil, "addition abandoned"
+	out.Replicas = r.conf.Replicas
+	out.Promoted = nil
+	out.Reason = "addition abandoned"
 	if !c.addsReplica {
 		out.Reason = "responds again: " + joinNodes(c.accused)
 	}
@@ -146,7 +148,8 @@ func joinNodes(nodes []partition.NodeID) string {
 // unresponsive returns the secondaries that must be removed: each has no connection, or has left an
 // entry or a beacon unanswered for too long (C3).
 func (r *replica) unresponsive() []partition.NodeID {
-	now, t := r.shard.now, &r.shard.cfg.Timings
+	now := r.shard.now
+	t := &r.shard.cfg.Timings
 	var out []partition.NodeID
 	for _, pr := range r.progress {
 		if !pr.inSync {
@@ -154,7 +157,7 @@ func (r *replica) unresponsive() []partition.NodeID {
 		}
 		c := r.shard.connections[pr.node]
 		disconnected := !c.up && now.Sub(max(c.since, r.tookOverAt)) >= t.ConnectionTimeout
-		ackLate := now.Sub(pr.progressAt) >= r.ackTimeout(pr) && (r.role == Comparing && !pr.probe.answered || r.role != Comparing && pr.match < r.log.last().Sequence)
+		ackLate := now.Sub(pr.progressAt) >= r.ackTimeout(pr) && ((r.role == Comparing && !pr.probe.answered) || (r.role != Comparing && pr.match < r.log.last().Sequence))
 		beaconLate := now.Sub(pr.lease.repliedAt) >= t.SecondaryTimeout
 		if disconnected || ackLate || beaconLate {
 			out = append(out, pr.node)
@@ -202,7 +205,8 @@ func (r *replica) changeNotSent(notSent *partition.Change) {
 	if c == nil || notSent.Epoch != c.Epoch || notSent.Primary != c.Primary || !slices.Equal(notSent.Replicas, c.Replicas) {
 		return
 	}
-	if c.possiblySent--; c.possiblySent > 0 {
+	c.possiblySent--
+	if c.possiblySent > 0 {
 		return
 	}
 	r.change = nil
@@ -286,7 +290,8 @@ func (r *replica) targetsOfMove(m *partition.Map) (t moveTargets) {
 //     that missed epochs may not know their grants, and would then block commits (L6).
 //   - The successor may take partitions over. A node that started recently may not (L5).
 func (r *replica) handOver(successor partition.NodeID, reason string) {
-	pr, reply := r.progressOf(successor), r.shard.beacons.lastReplies[successor]
+	pr := r.progressOf(successor)
+	reply := r.shard.beacons.lastReplies[successor]
 	if reply.from != r.shard.peers[successor] || reply.starting {
 		return
 	}

@@ -192,7 +192,8 @@ func TestStalledDiskRemovesNoReplica(t *testing.T) { // C3
 
 // cutOff cuts every link between two nodes.
 func (c *cluster) cutOff(a, b partition.NodeID) {
-	c.cut[[2]partition.NodeID{a, b}], c.cut[[2]partition.NodeID{b, a}] = true, true
+	c.cut[[2]partition.NodeID{a, b}] = true
+	c.cut[[2]partition.NodeID{b, a}] = true
 }
 
 // Without coordinators, the primary loses the links to both secondaries for a moment, and proposes
@@ -205,7 +206,8 @@ func TestWritesContinueWhenSecondariesRespondAgain(t *testing.T) { // C1, C2
 			t.Parallel()
 			c := newCluster(t, 3)
 			c.waitUntilServing("n1")
-			c.acceptChanges, c.dropChanges = false, known
+			c.acceptChanges = false
+			c.dropChanges = known
 			c.cutOff("n1", "n2")
 			c.cutOff("n1", "n3")
 			c.advance(1100 * time.Millisecond)
@@ -218,7 +220,8 @@ func TestWritesContinueWhenSecondariesRespondAgain(t *testing.T) { // C1, C2
 			c.want("put", Done)
 			c.do("n1", c.operation("get", Get, "k", ""))
 			c.want("get", Found)
-			c.acceptChanges, c.dropChanges = true, false
+			c.acceptChanges = true
+			c.dropChanges = false
 			c.advance(time.Second)
 			if got := len(c.m.Partitions[0].Replicas); got != 3 {
 				t.Errorf("got %d replicas in sync once the coordinators are back, want 3: %+v", got, c.m.Partitions[0])
@@ -233,7 +236,8 @@ func clusterAddingLearner(t *testing.T, drop bool) *cluster {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
-	c.acceptChanges, c.dropChanges = false, drop
+	c.acceptChanges = false
+	c.dropChanges = drop
 	c.advance(500 * time.Millisecond)
 	if !slices.ContainsFunc(c.proposed, func(p partition.Change) bool { return len(p.Replicas) == 3 }) {
 		t.Fatalf("got proposals %+v, want one that adds n3", c.proposed)
@@ -282,7 +286,8 @@ func TestGrantBindsAfterChangeIsWithdrawn(t *testing.T) { // C1, C3
 	r.proposeChange(slices.Clone(c.m.Partitions[0].Replicas), "n1", "adds n3", true)
 	r.change.Replicas = append(r.change.Replicas, c.m.Partitions[0].Learners...)
 	r.grants = issuedGrants{{node: "n3", epoch: 1, holder: c.nodes["n3"].self.Incarnation, until: c.now.Add(time.Second)}}
-	if r.blockCommits(); r.commitsBlockedUntil != 0 {
+	r.blockCommits()
+	if r.commitsBlockedUntil != 0 {
 		t.Fatal("commits are blocked by the grant of a replica whose acknowledgement they need")
 	}
 	c.nodes["n1"].shard.ChangeNotSent(c.now, r.change.Change)

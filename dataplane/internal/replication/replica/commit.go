@@ -69,9 +69,11 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 		switch {
 		case pr.match >= upTo:
 		case r.mustWaitFor(pr):
-			upTo, wait = pr.match, CommitWait{Cause: WaitReplica, Node: pr.node}
+			upTo = pr.match
+			wait = CommitWait{Cause: WaitReplica, Node: pr.node}
 		case pr.finish.until != NoTime:
-			upTo, wait = pr.match, CommitWait{Cause: WaitLearner, Node: pr.node}
+			upTo = pr.match
+			wait = CommitWait{Cause: WaitLearner, Node: pr.node}
 		}
 	}
 	switch {
@@ -297,7 +299,8 @@ type uncommittedIndex struct {
 // indexUncommitted indexes all uncommitted entries of the log.
 func (r *replica) indexUncommitted() {
 	r.uncommitted = map[string]*entry.Entry{}
-	r.uncommittedRequests, r.uncommittedIdempotency = map[entry.RequestID]*entry.Entry{}, nil
+	r.uncommittedRequests = map[entry.RequestID]*entry.Entry{}
+	r.uncommittedIdempotency = nil
 	r.unindexedUpTo = r.committed
 	for s := r.committed + 1; ; s++ {
 		e := r.log.at(s)

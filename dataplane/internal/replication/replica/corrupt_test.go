@@ -111,9 +111,11 @@ func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
 			t.Parallel()
 			c := clusterWithGrants(t, 3)
 			c.acceptChanges = false
-			n3, foreign := c.nodes["n3"], c.m.Partitions[0].Clone()
+			n3 := c.nodes["n3"]
+			foreign := c.m.Partitions[0].Clone()
 			old := n3.state
-			foreign.Epoch, foreign.Primary = foreign.Epoch+1, test.primary
+			foreign.Epoch = foreign.Epoch + 1
+			foreign.Primary = test.primary
 			if test.installs {
 				foreign.Replicas, foreign.Learners = foreign.Replicas[:2], foreign.Replicas[2:]
 			}
@@ -152,8 +154,10 @@ func TestForeignPrimaryReleasesNoPromiseToOthers(t *testing.T) { // L4
 	c := clusterWithGrants(t, 3)
 	c.acceptChanges = false
 	c.hold = func(from partition.NodeID, _ Envelope) bool { return from == "n3" }
-	n3, foreign := c.nodes["n3"], c.m.Partitions[0].Clone()
-	foreign.Epoch, foreign.Primary = foreign.Epoch+1, "n3"
+	n3 := c.nodes["n3"]
+	foreign := c.m.Partitions[0].Clone()
+	foreign.Epoch = foreign.Epoch + 1
+	foreign.Primary = "n3"
 	c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n3", Message: Message{Kind: Probe, Epoch: foreign.Epoch, Configuration: foreign}}})
 	c.advance(3 * time.Second)
 	if !n3.shard.replicas[0].isPrimary() {
@@ -197,7 +201,8 @@ func TestCopyThatDiffersServesNothingAfterRestart(t *testing.T) {
 	}
 	c.restart("n3")
 	for range 200 {
-		if c.advance(25 * time.Millisecond); c.mayRead("n3") {
+		c.advance(25 * time.Millisecond)
+		if c.mayRead("n3") {
 			t.Fatal("n3 has a grant")
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // deletion of the expired value.
 func (r *replica) readExpired(op Operation) {
 	e := r.uncommitted[string(op.Key)]
-	if e == nil || e.Kind == entry.Put && r.isExpired(e.Version()) {
+	if e == nil || (e.Kind == entry.Put && r.isExpired(e.Version())) {
 		if r.role != Serving || r.isCommitStalled() {
 			r.queue = append(r.queue, op)
 			return
@@ -21,8 +21,11 @@ func (r *replica) readExpired(op Operation) {
 	}
 	a := Answer{Tag: op.Tag, Outcome: NotFound}
 	if e.Kind == entry.Put {
-		a.Outcome, a.Value, a.Result = Found, e.Value, entry.Result{Sequence: e.Sequence, Existed: true}
-		a.Format, a.ExpiresIn = e.Format, e.Version().TimeLeft(r.loggedNow())
+		a.Outcome = Found
+		a.Value = e.Value
+		a.Result = entry.Result{Sequence: e.Sequence, Existed: true}
+		a.Format = e.Format
+		a.ExpiresIn = e.Version().TimeLeft(r.loggedNow())
 	}
 	r.answerUnlogged(&op, e.Sequence, a)
 }

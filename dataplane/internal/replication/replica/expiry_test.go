@@ -55,7 +55,10 @@ func TestConditionsTreatExpiredValueAsAbsent(t *testing.T) {
 		{"If-None-Match: *", func(op *Operation) { op.Condition.IfNoneMatchAny = true }, Done},
 		{"If-Match: *", func(op *Operation) { op.Condition.IfMatchAny = true }, PreconditionFailed},
 		{"put", func(*Operation) {}, Done},
-		{"delete", func(op *Operation) { op.Action, op.Value = Delete, nil }, Done},
+		{"delete", func(op *Operation) {
+			op.Action = Delete
+			op.Value = nil
+		}, Done},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()

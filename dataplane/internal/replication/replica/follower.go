@@ -80,7 +80,7 @@ func (r *replica) onAppend(from Peer, m *Message) {
 		r.state.SetLoggedNow(r.loggedNow())
 	}
 	switch {
-	case m.Configuration != nil || !r.ackedSinceProbe || r.matched <= r.durable && len(m.Entries) > 0:
+	case m.Configuration != nil || !r.ackedSinceProbe || (r.matched <= r.durable && len(m.Entries) > 0):
 		r.scheduleAck(ackNow)
 	case len(m.Entries) > 0:
 		r.scheduleAck(ackWhenSynced)
@@ -166,7 +166,7 @@ func (r *replica) scheduleAck(urgency ackUrgency) {
 
 // tickAck sends the acknowledgements whose time has come.
 func (r *replica) tickAck() {
-	if r.ackDue == ackWhenSynced || r.ackDue == ackLater && r.shard.now.Sub(r.ackDueSince) >= r.commitAckDelay() {
+	if r.ackDue == ackWhenSynced || (r.ackDue == ackLater && r.shard.now.Sub(r.ackDueSince) >= r.commitAckDelay()) {
 		r.scheduleAck(ackNow)
 	}
 }
@@ -177,7 +177,8 @@ func (r *replica) sendAck() {
 	if r.ackDue != ackNow || r.adoptedDurable < r.conf.Epoch || r.conf.Primary == noNode || r.isSilent() {
 		return
 	}
-	r.ackDue, r.ackedSinceProbe = ackNone, true
+	r.ackDue = ackNone
+	r.ackedSinceProbe = true
 	r.send(r.conf.Primary, Message{
 		Kind:      Ack,
 		Last:      entry.Position{Sequence: min(r.matched, r.durable), Epoch: r.conf.Epoch},

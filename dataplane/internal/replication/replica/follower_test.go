@@ -130,8 +130,10 @@ func TestLostCommitUpdateIsResent(t *testing.T) {
 	if len(c.held) == 0 {
 		t.Fatal("no commit update was sent")
 	}
-	c.hold, c.held = nil, nil
-	n1, n3 := c.status("n1"), c.nodes["n3"]
+	c.hold = nil
+	c.held = nil
+	n1 := c.status("n1")
+	n3 := c.nodes["n3"]
 	c.nodes["n1"].shard.Step(c.now, n3.self, &Message{
 		Kind: Ack, Epoch: n1.Epoch, Last: entry.Position{Sequence: n1.Last, Epoch: n1.Epoch}, Committed: n1.Committed - 1,
 	})
@@ -180,7 +182,8 @@ func TestEntriesThatAreNotContiguousAreRefused(t *testing.T) { // W2
 			c.configure(func(*partition.Configuration) {})
 			c.do("n1", c.operation("second", Put, "k", "w")) // sequence 3, epoch 2
 			n2 := c.nodes["n2"]
-			written, before := len(n2.disk), c.status("n2")
+			written := len(n2.disk)
+			before := c.status("n2")
 			c.hold = func(from partition.NodeID, _ Envelope) bool { return from == "n2" }
 			c.forge("n1", "n2", Message{Kind: Append, Previous: test.previous, Entries: test.entries, Committed: 9})
 			after := c.status("n2")

@@ -78,10 +78,14 @@ func (r *replica) issueGrant(pr *progress, to *recipient, beacon uint64) time.Du
 	}
 	i := r.grants.index(pr.node)
 	if i < 0 {
-		i, r.grants = len(r.grants), append(r.grants, issuedGrant{node: pr.node})
+		i = len(r.grants)
+		r.grants = append(r.grants, issuedGrant{node: pr.node})
 	}
 	g := &r.grants[i]
-	g.epoch, g.holder, g.beaconID, g.until = r.conf.Epoch, pr.incarnation, beacon, max(outstandingUntil, g.until)
+	g.epoch = r.conf.Epoch
+	g.holder = pr.incarnation
+	g.beaconID = beacon
+	g.until = max(outstandingUntil, g.until)
 	return length
 }
 

@@ -62,7 +62,8 @@ func TestGrantMayReturnBeforeFirstAckOfEpoch(t *testing.T) { // C3, L6
 func TestDuplicateOfForgottenBeaconExtendsNoGrant(t *testing.T) { // L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
-	n1, n2 := c.nodes["n1"], c.nodes["n2"]
+	n1 := c.nodes["n1"]
+	n2 := c.nodes["n2"]
 	id := n1.shard.beacons.lastID
 	conf := c.m.Partitions[0]
 	beacon := func(id, lastReply uint64, grant time.Duration) {
@@ -73,7 +74,8 @@ func TestDuplicateOfForgottenBeaconExtendsNoGrant(t *testing.T) { // L6
 	x := id + 1
 	beacon(x, 0, 0) // answered now
 	// n1 sends y now. It has the answer to x, and a lease for 1 s.
-	y, d := x+2, time.Second
+	y := x + 2
+	d := time.Second
 	out := c.now.Add(n1.shard.promiseDuration(d))
 	c.now = c.now.Add(2 * time.Second) // the other beacons are late
 	beacon(x+1, 0, 0)                  // x is forgotten
@@ -154,7 +156,9 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 		m.Version++
 		conf := m.Partitions[0]
 		conf.Epoch++
-		conf.Primary, conf.Replicas, conf.Learners = primary, list(replicas), list(learners)
+		conf.Primary = primary
+		conf.Replicas = list(replicas)
+		conf.Learners = list(learners)
 		m.Partitions = []partition.Configuration{conf}
 		c.m = &m
 		for _, n := range c.sorted() {
@@ -165,8 +169,10 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 	}
 	type ids = []partition.NodeID
 	// n2 is removed and stays eligible. Its promise to n1 ends. n4 is a learner.
-	c.cut[[2]partition.NodeID{"n2", "n1"}], c.cut[[2]partition.NodeID{"n1", "n2"}] = true, true
-	c.cut[[2]partition.NodeID{"n4", "n1"}], c.cut[[2]partition.NodeID{"n1", "n4"}] = true, true
+	c.cut[[2]partition.NodeID{"n2", "n1"}] = true
+	c.cut[[2]partition.NodeID{"n1", "n2"}] = true
+	c.cut[[2]partition.NodeID{"n4", "n1"}] = true
+	c.cut[[2]partition.NodeID{"n1", "n4"}] = true
 	set("n1", ids{"n1", "n3"}, ids{"n2", "n4"})
 	c.advance(1500 * time.Millisecond)
 	for was := c.nodes["n3"].view.GrantUntil(); c.nodes["n3"].view.GrantUntil() == was; {
@@ -262,7 +268,7 @@ func TestNoGrantToUncomparedIncarnation(t *testing.T) { // L6, W2
 	c.nodes["n1"].withoutMap = true
 	c.hold = func(from partition.NodeID, e Envelope) bool {
 		data := e.Message.Kind != BeaconMessage && e.Message.Kind != BeaconReplyMessage
-		return data && (from == "n3" || e.To == "n3") || from == "n3" && e.To == "n1" && c.m.Partitions[0].Epoch != r.conf.Epoch
+		return (data && (from == "n3" || e.To == "n3")) || (from == "n3" && e.To == "n1" && c.m.Partitions[0].Epoch != r.conf.Epoch)
 	}
 	n3 := c.nodes["n3"]
 	n3.disk = n3.disk[:len(n3.disk)-10]

@@ -26,7 +26,8 @@ func (c *cluster) mayRead(id partition.NodeID) bool { return c.nodes[id].view.Ma
 // isolate cuts a node off from all other nodes, and from the map.
 func (c *cluster) isolate(id partition.NodeID) {
 	for other := range c.nodes {
-		c.cut[[2]partition.NodeID{id, other}], c.cut[[2]partition.NodeID{other, id}] = true, true
+		c.cut[[2]partition.NodeID{id, other}] = true
+		c.cut[[2]partition.NodeID{other, id}] = true
 	}
 	c.nodes[id].withoutMap = true
 }
@@ -149,7 +150,9 @@ func TestPrimaryFromOutsideWaitsForUnknownGrants(t *testing.T) { // L6
 	c.isolate("n3") // it keeps its grant
 	c.kill("n1")
 	c.configure(func(conf *partition.Configuration) {
-		conf.Primary, conf.Replicas, conf.MinInSync = "n2", conf.Replicas[1:2], 1
+		conf.Primary = "n2"
+		conf.Replicas = conf.Replicas[1:2]
+		conf.MinInSync = 1
 	})
 	// As after an operator's recovery: n2 was not in sync in the previous epoch.
 	n2 := c.nodes["n2"]
@@ -178,7 +181,10 @@ func TestLearnerWaitsForUnpromisedGrants(t *testing.T) { // L7
 	if pr.lease.unpromisedUntil <= c.now {
 		t.Fatal("unpromisedUntil does not cover the grant that n2 got without n3's promise")
 	}
-	pr.state, pr.knowsEpoch, pr.match, pr.lease.until = stateReplicate, true, r.log.last().Sequence, c.now.Add(time.Second)
+	pr.state = stateReplicate
+	pr.knowsEpoch = true
+	pr.match = r.log.last().Sequence
+	pr.lease.until = c.now.Add(time.Second)
 	if len(r.promotableLearners()) > 0 {
 		t.Fatal("n3 is promotable although n2 has a grant without n3's promise")
 	}
@@ -255,7 +261,8 @@ func TestGrantEndsWithLease(t *testing.T) { // L6
 	}
 	for range 30 {
 		c.advance(25 * time.Millisecond)
-		lease, grant := c.nodes["n1"].view.LeaseUntil(), c.nodes["n2"].view.GrantUntil()
+		lease := c.nodes["n1"].view.LeaseUntil()
+		grant := c.nodes["n2"].view.GrantUntil()
 		if c.nodes["n1"].view.SoleReplica || lease == 0 {
 			t.Fatal("n1 needs no lease from n3")
 		}
@@ -274,7 +281,8 @@ func TestPrimaryCountsGrantLongerThanHolder(t *testing.T) { // L6
 	if granted == 0 {
 		t.Fatal("issueGrant gave no grant")
 	}
-	out, timings := r.grants.to("n2").until.Sub(r.shard.now), r.shard.cfg.Timings
+	out := r.grants.to("n2").until.Sub(r.shard.now)
+	timings := r.shard.cfg.Timings
 	if least := time.Duration(float64(granted) * float64(timings.Promise) / float64(timings.Lease)); out < least {
 		t.Fatalf("the primary counts a grant of %v for %v, want at least %v", granted, out, least)
 	}

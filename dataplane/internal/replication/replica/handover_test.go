@@ -81,7 +81,8 @@ func TestSuccessorMustKnowItIsInSync(t *testing.T) { // L4, L6
 	if p := c.m.Partitions[0]; !p.InSync("n4") || p.Primary != "n1" {
 		t.Fatalf("got %+v, want n4 in sync and n1 primary", p)
 	}
-	c.hold, n4.withoutMap = nil, false
+	c.hold = nil
+	n4.withoutMap = false
 	c.advance(200 * time.Millisecond)
 	if p := c.m.Partitions[0]; p.Primary != "n4" || c.status("n4").Role != Serving {
 		t.Fatalf("n4 is %v in %+v, want the serving primary", c.status("n4").Role, p)

@@ -121,7 +121,8 @@ func (c *cluster) restartAs(id partition.NodeID, edit func(*partition.Configurat
 	m.Nodes = slices.Clone(m.Nodes)
 	for i := range m.Nodes {
 		if m.Nodes[i].ID == id {
-			m.Nodes[i].IncarnationNumber, m.Nodes[i].IncarnationID = n.self.Incarnation.Number, n.self.Incarnation.ID
+			m.Nodes[i].IncarnationNumber = n.self.Incarnation.Number
+			m.Nodes[i].IncarnationID = n.self.Incarnation.ID
 		}
 	}
 	c.m = &m

@@ -81,7 +81,9 @@ func (s *testState) Apply(entries []*entry.Entry) {
 		if e.Sequence != s.applied.Sequence+1 {
 			panic(fmt.Sprintf("Apply got entry %d after %d", e.Sequence, s.applied.Sequence))
 		}
-		s.applied, s.logged, s.loggedNow = e.Position, e.LoggedAt, e.LoggedAt
+		s.applied = e.Position
+		s.logged = e.LoggedAt
+		s.loggedNow = e.LoggedAt
 		if e.Idempotency != nil {
 			s.idempotency[e.Idempotency.ID] = entry.IdempotencyResult{
 				Fingerprint: e.Idempotency.Fingerprint, LoggedAt: e.LoggedAt, Result: e.Result(),
@@ -89,7 +91,8 @@ func (s *testState) Apply(entries []*entry.Entry) {
 		}
 		for i := range e.WriteCount() {
 			w := e.Write(i)
-			if delete(s.values, string(w.Key)); w.Kind == entry.Put {
+			delete(s.values, string(w.Key))
+			if w.Kind == entry.Put {
 				s.values[string(w.Key)] = w
 			}
 		}

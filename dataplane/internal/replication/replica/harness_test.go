@@ -100,7 +100,10 @@ func (n *testNode) Publish(_ partition.ID, v *View) { n.view = v }
 
 // start starts a new shard from the node's disk.
 func (n *testNode) start(earlierPromise time.Duration) {
-	n.down, n.pending, n.lastRecord, n.view = false, nil, 0, nil
+	n.down = false
+	n.pending = nil
+	n.lastRecord = 0
+	n.view = nil
 	n.shard = NewShard(Config{
 		Self: n.self, StartedAt: n.c.now, EarlierPromise: earlierPromise,
 		Driver: n,
@@ -110,7 +113,8 @@ func (n *testNode) start(earlierPromise time.Duration) {
 		n.state = cp.State.(*testState)
 		for _, rec := range n.disk {
 			if rec.Adopted >= cp.Adopted && rec.Adopted != 0 {
-				cp.Adopted, cp.Lineage = rec.Adopted, rec.Lineage
+				cp.Adopted = rec.Adopted
+				cp.Lineage = rec.Lineage
 				cp.Mark = rec.Mark
 			}
 			if e := rec.Entry; e != nil && rec.Lineage == cp.Lineage {
@@ -162,7 +166,8 @@ func (c *cluster) settle() {
 				}
 			}
 			if len(n.pending) > 0 && !n.stalled {
-				n.disk, n.pending = append(n.disk, n.pending...), nil
+				n.disk = append(n.disk, n.pending...)
+				n.pending = nil
 				n.shard.Synced(c.now, 0, n.lastRecord)
 				busy = true
 			}
@@ -278,7 +283,8 @@ func firstIncarnationID(id partition.NodeID) partition.IncarnationID {
 // deliverHeld delivers the wanted held messages, and no longer holds such messages.
 func (c *cluster) deliverHeld(wanted func(d delivery) bool) {
 	c.t.Helper()
-	held, hold := c.held, c.hold
+	held := c.held
+	hold := c.hold
 	c.held = nil
 	c.hold = func(from partition.NodeID, e Envelope) bool {
 		return hold(from, e) && !wanted(delivery{c.nodes[from].self, e})

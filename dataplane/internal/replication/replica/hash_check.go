@@ -27,7 +27,9 @@ type hashCheck struct {
 
 // checkHashes starts a check, or ends the one under way.
 func (r *replica) checkHashes() {
-	c, interval, now := &r.hashCheck, r.shard.cfg.Timings.HashCheckInterval, r.shard.now
+	c := &r.hashCheck
+	interval := r.shard.cfg.Timings.HashCheckInterval
+	now := r.shard.now
 	// The first check is at once: a finding of the last primary may be lost. After the first check,
 	// the partitions of a node take turns. Each turn wakes up idle nodes, so there are few turns.
 	if c.nextAt == NoTime {
@@ -101,12 +103,14 @@ func (r *replica) hasAllHashes() bool {
 // primary's own replica.
 func (r *replica) compareHashes() {
 	c := r.hashCheck
-	r.hashCheck.sequence, r.hashCheck.hashes = noSequence, nil
+	r.hashCheck.sequence = noSequence
+	r.hashCheck.hashes = nil
 	counts := map[uint64]int{}
 	majority := uint64(0)
 	for _, node := range r.conf.Replicas {
 		if hash, ok := c.hashes[node.Node]; ok {
-			if counts[hash]++; counts[hash] > counts[majority] {
+			counts[hash]++
+			if counts[hash] > counts[majority] {
 				majority = hash
 			}
 		}

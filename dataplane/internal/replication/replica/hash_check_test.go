@@ -74,7 +74,8 @@ func TestHashesAreComparedAtOneSequence(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
-	n1, n2 := c.nodes["n1"], c.nodes["n2"]
+	n1 := c.nodes["n1"]
+	n2 := c.nodes["n2"]
 	for i := 0; len(n1.findings) == 0 && i < 2000; i++ {
 		n2.stalled = i%2 == 0
 		c.do("n1", c.operation(fmt.Sprint(i), Put, "k", "v"))

@@ -92,7 +92,8 @@ func TestIncarnationWithSameNumberIsIgnored(t *testing.T) { // W2, L3
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
-	c.nodes["n2"].stalled, c.nodes["n3"].stalled = true, true
+	c.nodes["n2"].stalled = true
+	c.nodes["n3"].stalled = true
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	r := c.nodes["n1"].shard.replicas[0]
 	for _, id := range []partition.NodeID{"n2", "n3"} {

@@ -19,7 +19,9 @@ func (c *cluster) recoverUnsafely(id partition.NodeID, lineage uint32) {
 				conf.Learners = append(conf.Learners, other)
 			}
 		}
-		conf.Lineage, conf.Primary, conf.Replicas = lineage, id, []partition.Replica{r}
+		conf.Lineage = lineage
+		conf.Primary = id
+		conf.Replicas = []partition.Replica{r}
 	})
 	c.settle()
 }
@@ -78,7 +80,8 @@ func TestSnapshotOfOldLineageLeavesCopyObsolete(t *testing.T) { // K1, lineage
 		t.Fatal("a snapshot of lineage 7 is valid in lineage 8")
 	}
 	c.advance(2 * time.Second)
-	meta.Lineage, meta.Applied.Sequence = 8, meta.Applied.Sequence+1
+	meta.Lineage = 8
+	meta.Applied.Sequence = meta.Applied.Sequence + 1
 	if !n3.shard.StartSnapshotInstall(meta) {
 		t.Fatal("the learner refuses a snapshot of the new lineage")
 	}

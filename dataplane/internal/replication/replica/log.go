@@ -234,7 +234,7 @@ func (w *window) after(sequence uint64, limit int) []*entry.Entry {
 	size := 0
 	for s := sequence + 1; ; s++ {
 		e := w.at(s)
-		if e == nil || size > 0 && size+e.Size() > limit {
+		if e == nil || (size > 0 && size+e.Size() > limit) {
 			return out
 		}
 		if out == nil {
@@ -285,7 +285,8 @@ func (c *loggedClock) now(now Time) entry.LoggedTime {
 func (c *loggedClock) advance(now Time) entry.LoggedTime {
 	t := c.now(now)
 	c.at = c.at.Add(time.Duration(t-c.last) * time.Millisecond)
-	c.last, c.entry = t, t
+	c.last = t
+	c.entry = t
 	return t
 }
 
@@ -293,15 +294,18 @@ func (c *loggedClock) advance(now Time) entry.LoggedTime {
 // if the primary missed the last commit update of its predecessor. If the clock did not go back then,
 // values would end too early after the next failover.
 func (c *loggedClock) observeEntry(t entry.LoggedTime, now Time) {
-	if c.entry = t; t != c.last {
-		c.last, c.at = t, now
+	c.entry = t
+	if t != c.last {
+		c.last = t
+		c.at = now
 	}
 }
 
 // observeUpdate takes the time of a commit update, which may be older than the last entry.
 func (c *loggedClock) observeUpdate(t entry.LoggedTime, now Time) {
 	if t >= c.entry {
-		c.last, c.at = t, now
+		c.last = t
+		c.at = now
 	}
 }
 

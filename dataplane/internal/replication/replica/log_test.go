@@ -59,7 +59,8 @@ func TestLoggedTimeFollowsReplacedEntries(t *testing.T) { // Q5, T2
 	began := r.clock.last
 	add := func(epoch partition.Epoch, logged entry.LoggedTime) {
 		e := &entry.Entry{Kind: entry.Put, Key: []byte("k"), LoggedAt: logged}
-		e.Sequence, e.Epoch = 2, epoch
+		e.Sequence = 2
+		e.Epoch = epoch
 		r.appendEntry(e)
 	}
 	add(1, began+60_000)
@@ -101,12 +102,14 @@ func TestLateAppendDoesNotSetLoggedTimeBack(t *testing.T) { // Q5
 	r := n3.shard.replicas[0]
 	resent := Message{Kind: Append, Epoch: 2, Previous: entry.Position{Sequence: 1, Epoch: 1}, Entries: c.nodes["n1"].shard.replicas[0].log.between(1, 2)}
 	for name, late := range map[string]Message{"entries": resent, "a commit update": {Kind: Append, Epoch: 2, Previous: resent.Previous, Logged: 5}} {
-		if c.forge("n1", "n3", late); r.loggedNow() < meta.LoggedAt {
+		c.forge("n1", "n3", late)
+		if r.loggedNow() < meta.LoggedAt {
 			t.Fatalf("after %s: got logged time %d, want at least that of the snapshot, %d", name, r.loggedNow(), meta.LoggedAt)
 		}
 	}
 	r.clock.entry = 0 // as if the last entry were from the partition's first millisecond
-	if c.forge("n1", "n3", resent); r.loggedNow() < meta.LoggedAt {
+	c.forge("n1", "n3", resent)
+	if r.loggedNow() < meta.LoggedAt {
 		t.Errorf("got logged time %d from a message that has no time", r.loggedNow())
 	}
 }
@@ -121,7 +124,8 @@ func TestReturningReplicaTellsPresentTime(t *testing.T) { // Q5
 	c.restart("n3")
 	c.addLearner("n3")
 	c.advance(time.Second)
-	primary, returned := c.nodes["n1"].shard.replicas[0], c.nodes["n3"].state
+	primary := c.nodes["n1"].shard.replicas[0]
+	returned := c.nodes["n3"].state
 	if returned.applied != primary.log.last() {
 		t.Fatalf("n3 has applied %+v, want %+v", returned.applied, primary.log.last())
 	}
@@ -160,7 +164,8 @@ func TestLogIsNotTruncatedToCommitted(t *testing.T) { // T2
 	}
 	c.kill("n1")
 	c.configure(func(conf *partition.Configuration) {
-		conf.Primary, conf.Replicas = "n3", conf.Replicas[1:]
+		conf.Primary = "n3"
+		conf.Replicas = conf.Replicas[1:]
 	})
 	if after := c.status("n2"); after.Last < before.Last {
 		t.Fatalf("n2 truncated its log from %d to %d", before.Last, after.Last)

@@ -101,7 +101,7 @@ func (r *replica) updateProgress() {
 func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 	pr := r.progressOf(c.Node)
 	current := r.shard.peers[c.Node].Incarnation
-	if pr == nil || pr.store != c.Store || pr.incarnation != current && (!inSync || !pr.incarnation.IsZero()) {
+	if pr == nil || pr.store != c.Store || (pr.incarnation != current && (!inSync || !pr.incarnation.IsZero())) {
 		fresh := &progress{node: r.shard.shared(c.Node), store: c.Store}
 		if pr != nil && pr.store == c.Store {
 			fresh.lease.unpromisedUntil = pr.lease.unpromisedUntil
@@ -119,7 +119,9 @@ func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 		pr.sendFrom(pr.resumePoint())
 		pr.match = 0
 	}
-	pr.progressAt, pr.lease.repliedAt, pr.probe.sentAt = r.shard.now, r.shard.now, NoTime
+	pr.progressAt = r.shard.now
+	pr.lease.repliedAt = r.shard.now
+	pr.probe.sentAt = NoTime
 	pr.resendUnacked(r.shard.now)
 	return pr
 }
@@ -133,7 +135,9 @@ func (r *replica) recordReply(from Peer) *progress {
 	}
 	if !pr.incarnation.IsZero() && from.Incarnation != pr.incarnation {
 		// A newer incarnation may have lost unsynced entries, so the logs are compared again.
-		pr.state, pr.match, pr.probe.answered = stateProbe, 0, false
+		pr.state = stateProbe
+		pr.match = 0
+		pr.probe.answered = false
 	}
 	pr.incarnation = from.Incarnation
 	if !pr.knowsEpoch {
@@ -160,7 +164,10 @@ func (rp *replication) resumePoint() uint64 { return max(rp.match, rp.assumedMat
 // sendFrom sends the entries after sequence: one message first, and the others when an answer
 // confirms that the logs match there. So a gap costs one message, not one for each rejection.
 func (rp *replication) sendFrom(sequence uint64) {
-	rp.next, rp.assumedMatch, rp.awaitingMatch, rp.inflight = sequence+1, sequence, true, false
+	rp.next = sequence + 1
+	rp.assumedMatch = sequence
+	rp.awaitingMatch = true
+	rp.inflight = false
 }
 
 // retained returns the sequence after which entries must stay in memory for the replica; false if

@@ -38,7 +38,8 @@ func (r *replica) promise(to Peer, epoch partition.Epoch, length time.Duration) 
 	}
 	for i := range r.promises {
 		if p := &r.promises[i]; p.to == to {
-			p.until, p.epoch = max(p.until, until), max(p.epoch, epoch)
+			p.until = max(p.until, until)
+			p.epoch = max(p.epoch, epoch)
 			return
 		}
 	}

@@ -50,7 +50,9 @@ func TestReleaseAfterNewPromiseCoversOnlySender(t *testing.T) { // L4
 	c.waitUntilServing("n1")
 	c.advance(time.Second)
 	c.acceptChanges = false
-	apart := func(from, to partition.NodeID) bool { return from == "n1" && to == "n2" || from == "n2" && to == "n1" }
+	apart := func(from, to partition.NodeID) bool {
+		return (from == "n1" && to == "n2") || (from == "n2" && to == "n1")
+	}
 	c.hold = func(from partition.NodeID, e Envelope) bool { return apart(from, e.To) }
 	c.advance(time.Second) // most of n2's promise to n1 has passed
 	c.nodes["n1"].withoutMap = true
@@ -58,7 +60,8 @@ func TestReleaseAfterNewPromiseCoversOnlySender(t *testing.T) { // L4
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
 	c.settle()
 	late := slices.IndexFunc(c.held, func(d delivery) bool { // n1's last beacon, which n3 has answered
-		b, sent := d.env.Message.Beacon, c.nodes["n1"].shard.beacons.sent["n2"]
+		b := d.env.Message.Beacon
+		sent := c.nodes["n1"].shard.beacons.sent["n2"]
 		return d.env.To == "n2" && b != nil && b.ID == sent[len(sent)-1].id
 	})
 	for c.status("n2").Role < Comparing {
@@ -75,7 +78,10 @@ func TestReleaseAfterNewPromiseCoversOnlySender(t *testing.T) { // L4
 		t.Fatal("n1 has no lease")
 	}
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n1" }
-	c.configure(func(conf *partition.Configuration) { conf.Primary, conf.Replicas = "n3", conf.Replicas[1:] })
+	c.configure(func(conf *partition.Configuration) {
+		conf.Primary = "n3"
+		conf.Replicas = conf.Replicas[1:]
+	})
 	c.settle()
 	if role := c.status("n3").Role; role != Waiting {
 		t.Fatalf("n3 is %v, want waiting: n1 may still read", role)
@@ -132,7 +138,8 @@ func TestPromiseLengthFollowsLease(t *testing.T) { // L2
 	t.Parallel()
 	c := newCluster(t, 3)
 	timings := DefaultTimings()
-	timings.Lease, timings.Promise = 20*time.Second, 25*time.Second
+	timings.Lease = 20 * time.Second
+	timings.Promise = 25 * time.Second
 	shard := NewShard(Config{
 		Self: c.nodes["n2"].self, Timings: timings, StartedAt: c.now,
 		Driver: &testNode{},

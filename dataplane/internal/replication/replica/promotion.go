@@ -53,14 +53,16 @@ func (r *replica) awaitLearners() {
 		case !mayAdd, pr.state != stateReplicate, !pr.knowsEpoch, !r.mayBeAdded(pr), r.shard.beacons.lastReplies[pr.node].shuttingDown,
 			f.until != NoTime && now >= f.until:
 			waited := f.until != NoTime
-			if *f = (finish{}); waited {
+			*f = (finish{})
+			if waited {
 				r.maybeCommit()
 			}
 		case f.until != NoTime, pr.match < f.mark:
 		case f.mark != noSequence && now.Sub(f.markedAt) <= closeLearnerLag:
 			f.until = now.Add(learnerWait)
 		default:
-			f.mark, f.markedAt = r.committed, now
+			f.mark = r.committed
+			f.markedAt = now
 		}
 	}
 }

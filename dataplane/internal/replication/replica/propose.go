@@ -45,7 +45,8 @@ func (r *replica) retryQueue() {
 func (r *replica) retryStalled() {
 	for left := len(r.queue); left > 0 && !r.isCommitStalled(); left-- {
 		op := r.queue[0]
-		r.queue[0], r.queue = Operation{}, r.queue[1:]
+		r.queue[0] = Operation{}
+		r.queue = r.queue[1:]
 		r.propose(op)
 	}
 }
@@ -76,7 +77,8 @@ func (r *replica) write(op Operation) {
 			r.queue = append(r.queue, op)
 			return
 		}
-		current, ok = entry.Version{Sequence: r.deleteExpired(op.Key).Sequence}, false
+		current = entry.Version{Sequence: r.deleteExpired(op.Key).Sequence}
+		ok = false
 	}
 	if !op.Condition.holds(current, ok, r.lineage) {
 		a := Answer{Tag: op.Tag, Outcome: PreconditionFailed}
@@ -116,16 +118,22 @@ func (r *replica) logWrite(op *Operation, current entry.Version, existed bool) {
 	}
 	switch op.Action {
 	case Delete:
-		e.Kind, e.Value = entry.Delete, nil
+		e.Kind = entry.Delete
+		e.Value = nil
 	case Remember:
-		e.Kind, e.Key, e.Existed, e.Value = entry.Remember, nil, op.Value[0] == 1, op.Value[1:]
+		e.Kind = entry.Remember
+		e.Key = nil
+		e.Existed = op.Value[0] == 1
+		e.Value = op.Value[1:]
 	case Touch:
 		value, version, err := r.newestValue(op.Key)
 		if err != nil {
 			r.answer(Answer{Tag: op.Tag, Outcome: StorageFailed})
 			return
 		}
-		e.Refreshed, e.Value, e.Format = true, value, version.Format
+		e.Refreshed = true
+		e.Value = value
+		e.Format = version.Format
 	default:
 	}
 	if op.TTL > 0 {
@@ -285,7 +293,8 @@ func (b Backpressure) refusal(op *Operation) Outcome {
 
 // refusalOf is refusal for the writes of a transaction.
 func (b Backpressure) refusalOf(writes []entry.Entry) Outcome {
-	size, deletesOnly := 0, true
+	size := 0
+	deletesOnly := true
 	for i := range writes {
 		size += len(writes[i].Value)
 		deletesOnly = deletesOnly && writes[i].Kind == entry.Delete

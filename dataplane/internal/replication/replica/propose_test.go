@@ -292,7 +292,8 @@ func TestIdempotencyKeySurvivesFailover(t *testing.T) { // Q2, T2
 	applied := c.want("applied", Done)
 	c.isolate("n1")
 	c.kill("n1")
-	c.nodes["n2"].withoutMap, c.nodes["n3"].withoutMap = false, false
+	c.nodes["n2"].withoutMap = false
+	c.nodes["n3"].withoutMap = false
 	c.failOver()
 	c.do("n2", c.keyedPut("again", 2, 1, 1))
 	if got := c.want("again", Done); got.Result != applied.Result {
@@ -306,7 +307,8 @@ func TestDeleteOfAbsentKeyIsRemembered(t *testing.T) { // Q2, W5
 	c.waitUntilServing("n1")
 	remove := func(tag string, counter uint64) Operation {
 		op := c.keyedPut(tag, counter, 1, 1)
-		op.Action, op.Value = Delete, nil
+		op.Action = Delete
+		op.Value = nil
 		return op
 	}
 	c.do("n1", remove("first", 1))

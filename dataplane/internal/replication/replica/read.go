@@ -64,7 +64,10 @@ func (v *View) MayRead(now Time) bool {
 
 // publish brings the View of readers outside the executor up to date.
 func (r *replica) publish() {
-	epoch, serving, until, alone := noEpoch, r.role == Serving, NoTime, false
+	epoch := noEpoch
+	serving := r.role == Serving
+	until := NoTime
+	alone := false
 	if r.conf != nil {
 		epoch = r.conf.Epoch
 	}
@@ -84,7 +87,7 @@ func (r *replica) publish() {
 // read answers a read under the lease (L3). Until the no-op entry is committed, keys with
 // uncommitted entries wait (T3).
 func (r *replica) read(op Operation) {
-	if r.role < Committing || !r.hasLease() || r.role == Committing && r.uncommitted[string(op.Key)] != nil {
+	if r.role < Committing || !r.hasLease() || (r.role == Committing && r.uncommitted[string(op.Key)] != nil) {
 		r.queue = append(r.queue, op)
 		return
 	}
@@ -94,7 +97,8 @@ func (r *replica) read(op Operation) {
 		return
 	}
 	a := Answer{Tag: op.Tag, Outcome: Found, Value: value, Result: entry.Result{Sequence: version.Sequence, Existed: ok}}
-	a.Format, a.ExpiresIn = version.Format, version.TimeLeft(r.loggedNow())
+	a.Format = version.Format
+	a.ExpiresIn = version.TimeLeft(r.loggedNow())
 	switch {
 	case err != nil:
 		r.answer(Answer{Tag: op.Tag, Outcome: StorageFailed})
@@ -111,7 +115,8 @@ func (r *replica) lease() (until Time, alone bool) {
 	if r.isMarked() && len(r.conf.Eligible) > 0 {
 		return NoTime, false // the coordinators may promote an eligible replica, which has promised nothing (C9)
 	}
-	until, alone = 0, true
+	until = 0
+	alone = true
 	for _, pr := range r.progress {
 		if !r.mustWaitFor(pr) {
 			continue
@@ -134,7 +139,8 @@ func (r *replica) hasLease() bool {
 // answerLeased gives an answer that is valid only under the lease (L3, W5).
 func (r *replica) answerLeased(a Answer) {
 	until, alone := r.lease()
-	a.Leased, a.LeaseUntil = !alone, until
+	a.Leased = !alone
+	a.LeaseUntil = until
 	r.answer(a)
 }
 

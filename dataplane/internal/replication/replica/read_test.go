@@ -261,7 +261,8 @@ func TestReusedIdempotencyKeyIsRefusedUnderLease(t *testing.T) { // Q2, W5
 	keyed := func(tag string, fingerprint byte) Operation {
 		op := c.operation(tag, Put, "k", tag)
 		op.Idempotency = &entry.Idempotency{}
-		op.Idempotency.ID[0], op.Idempotency.Fingerprint[0] = 1, fingerprint
+		op.Idempotency.ID[0] = 1
+		op.Idempotency.Fingerprint[0] = fingerprint
 		return op
 	}
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == Ack }
@@ -310,7 +311,8 @@ func TestLaterAttemptEndsEarlierOnes(t *testing.T) {
 	first := c.createIfAbsent("first")
 	first.Request = entry.RequestID{Origin: 1, Incarnation: 1, Counter: 1}
 	second := first
-	second.Tag, second.Attempt = "second", 2
+	second.Tag = "second"
+	second.Attempt = 2
 	c.do("n1", second)
 	c.want("second", PreconditionFailed)
 	c.do("n1", c.operation("delete", Delete, "k", ""))
@@ -318,7 +320,9 @@ func TestLaterAttemptEndsEarlierOnes(t *testing.T) {
 	c.want("first", TimedOut)
 
 	for i := range uint64(maxRequestsInDoubt) {
-		second.Tag, second.Request.Counter, second.Action = fmt.Sprint(i), 2+i, Touch
+		second.Tag = fmt.Sprint(i)
+		second.Request.Counter = 2 + i
+		second.Action = Touch
 		c.nodes["n1"].shard.Propose(c.now, second)
 	}
 	c.advance(50 * time.Millisecond)

@@ -46,7 +46,8 @@ func (r *replica) sendEntries(pr *progress) {
 		if r.waitForThrottle(pr) {
 			return
 		}
-		before, throttled := pr.next-1, r.isThrottledCatchUp(pr)
+		before := pr.next - 1
+		throttled := r.isThrottledCatchUp(pr)
 		r.sendAppend(pr, r.log.after(before, r.shard.cfg.MaxAppendBytes))
 		if throttled && r.shard.throttle.limited {
 			r.shard.throttle.available -= r.log.bytes(before, pr.next-1)
@@ -62,7 +63,8 @@ func (r *replica) sendAppend(pr *progress, entries []*entry.Entry) {
 		return
 	}
 	if !pr.inflight {
-		pr.inflight, pr.sentAt = true, r.shard.now
+		pr.inflight = true
+		pr.sentAt = r.shard.now
 	}
 	pr.next += uint64(len(entries))
 	if len(entries) > 0 && r.log.bytes(pr.resumePoint(), pr.next-1) <= maxTimedBytes {
@@ -96,7 +98,8 @@ const learnerIdleTimeout = 10 * time.Second
 
 // checkProgress resends what was not answered, and sends commit updates to idle replicas.
 func (r *replica) checkProgress() {
-	now, last := r.shard.now, r.log.last().Sequence
+	now := r.shard.now
+	last := r.log.last().Sequence
 	for _, pr := range r.progress {
 		switch pr.state {
 		case stateProbe:
@@ -109,7 +112,9 @@ func (r *replica) checkProgress() {
 			}
 			r.waitForThrottle(pr)
 			if !pr.inSync && now.Sub(pr.progressAt) > learnerIdleTimeout {
-				pr.state, pr.match, pr.lastSent = stateProbe, 0, 0 // the primary keeps no more entries for the learner
+				pr.state = stateProbe
+				pr.match = 0
+				pr.lastSent = 0 // the primary keeps no more entries for the learner
 				continue
 			}
 			if pr.inflight && now.Sub(pr.sentAt) >= r.shard.cfg.Timings.ResendAfter+transferTime(r.log.bytes(pr.resumePoint(), pr.next-1)) {
@@ -144,7 +149,7 @@ func (r *replica) updateCommits() {
 // updateCommit tells an idle replica what is committed, and what the epoch is. It returns false if there
 // is nothing to tell.
 func (r *replica) updateCommit(pr *progress) bool {
-	if pr.sentCommit >= r.committed && pr.knowsEpoch || pr.inflight || r.adoptedDurable < r.conf.Epoch || pr.next-1 < r.log.base.Sequence {
+	if (pr.sentCommit >= r.committed && pr.knowsEpoch) || pr.inflight || r.adoptedDurable < r.conf.Epoch || pr.next-1 < r.log.base.Sequence {
 		return false
 	}
 	r.sendAppend(pr, nil)
@@ -163,7 +168,10 @@ func transferTime(bytes int) time.Duration {
 func (r *replica) resetTimeouts() {
 	r.diskTimer = stopwatch{}
 	for _, pr := range r.progress {
-		pr.progressAt, pr.lease.repliedAt, pr.sentAt, pr.ackTimer = r.shard.now, r.shard.now, r.shard.now, stopwatch{}
+		pr.progressAt = r.shard.now
+		pr.lease.repliedAt = r.shard.now
+		pr.sentAt = r.shard.now
+		pr.ackTimer = stopwatch{}
 	}
 }
 
@@ -183,7 +191,8 @@ func (r *replica) onAck(from Peer, m *Message) {
 	if m.Last.Sequence > pr.match {
 		pr.match = m.Last.Sequence
 		pr.next = max(pr.next, pr.match+1)
-		pr.progressAt, pr.snapshot.failures = r.shard.now, 0
+		pr.progressAt = r.shard.now
+		pr.snapshot.failures = 0
 		r.measureAck(pr)
 	}
 	pr.sentCommit = min(pr.sentCommit, m.Committed) // a later commit update may be lost, so the primary sends the update again
@@ -205,7 +214,7 @@ func (r *replica) onReject(from Peer, m *Message) {
 	}
 	pr.lastSent = 0
 	if pr.state != stateReplicate || m.Previous.Sequence+1 > pr.next || m.Previous.Sequence <= pr.match ||
-		pr.awaitingMatch && m.Previous.Sequence != pr.assumedMatch {
+		(pr.awaitingMatch && m.Previous.Sequence != pr.assumedMatch) {
 		return // the rejection answers an older message
 	}
 	pr.sendFrom(max(min(r.log.findConflictByEpoch(m.Last), m.Previous.Sequence-1), pr.match))
@@ -242,7 +251,8 @@ func (r *replica) waitForThrottle(pr *progress) bool {
 	if t := &r.shard.throttle; !r.isThrottledCatchUp(pr) || !t.limited || t.available > 0 {
 		return false
 	}
-	r.shard.throttle.throttled, r.throttled = true, true
+	r.shard.throttle.throttled = true
+	r.throttled = true
 	if pr.lastSent <= pr.match {
 		pr.progressAt = r.shard.now
 	}

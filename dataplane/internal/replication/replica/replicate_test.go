@@ -16,7 +16,8 @@ func TestLostAppendIsResentOnce(t *testing.T) { // T2
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	const puts = 50
-	n1, n3 := c.nodes["n1"], c.nodes["n3"]
+	n1 := c.nodes["n1"]
+	n3 := c.nodes["n3"]
 	sent := 0
 	take := func() (toN3 []delivery) { // n1's messages to n3
 		n1.shard.TakeOutput(&n1.out)
@@ -93,7 +94,8 @@ func TestEntriesStayBehindLargeEntry(t *testing.T) {
 	for _, tag := range []string{"before", "large", "behind"} {
 		c.want(tag, Done)
 	}
-	c.hold, held = hold, true
+	c.hold = hold
+	held = true
 	put("after", "v")
 	if large, other := countHeld(); large != 0 || other != 2 {
 		t.Errorf("after the acknowledgement: got %d large and %d other messages, want 0 and 2", large, other)

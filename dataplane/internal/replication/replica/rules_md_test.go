@@ -24,7 +24,8 @@ func TestRulesAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rule, file := regexp.MustCompile(`\b[CFKLQRTW][1-9]\b`), regexp.MustCompile("`(\\w+\\.go)`")
+	rule := regexp.MustCompile(`\b[CFKLQRTW][1-9]\b`)
+	file := regexp.MustCompile("`(\\w+\\.go)`")
 	for _, path := range append(sources, "DESIGN.md", "RULES.md") {
 		text := read(path)
 		for _, name := range rule.FindAllString(text, -1) {

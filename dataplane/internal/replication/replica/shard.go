@@ -95,9 +95,12 @@ func NewShard(cfg Config) *Shard {
 func (s *Shard) Load(c Copy) {
 	r := s.replica(c.Partition)
 	r.lineage = c.Lineage
-	r.adopted, r.adoptedDurable, r.adoptedConf = c.Adopted, c.Adopted, c.Configuration
+	r.adopted = c.Adopted
+	r.adoptedDurable = c.Adopted
+	r.adoptedConf = c.Configuration
 	r.state = c.State
-	r.mark, r.markDurable = c.Mark, c.Mark
+	r.mark = c.Mark
+	r.markDurable = c.Mark
 	r.unverified = true
 	r.log.reset(c.Applied)
 	r.clock.observeEntry(c.LoggedAt, s.cfg.StartedAt)
@@ -108,7 +111,8 @@ func (s *Shard) Load(c Copy) {
 	}
 	r.durable = r.log.last().Sequence
 	r.accepted = r.durable
-	r.committed, r.applied = c.Applied.Sequence, c.Applied.Sequence
+	r.committed = c.Applied.Sequence
+	r.applied = c.Applied.Sequence
 	r.flushed = c.Applied.Sequence
 	if r.isDiverged() {
 		r.publish() // stale reads need no view
@@ -165,7 +169,8 @@ func (s *Shard) SetConnected(now Time, node partition.NodeID, up bool) {
 		if pr == nil {
 			continue
 		}
-		if r.wake(); up && r.isPrimary() {
+		r.wake()
+		if up && r.isPrimary() {
 			pr.resendUnacked(s.now)
 			pr.snapshot.failures = 0
 			r.queueSend()
@@ -189,7 +194,8 @@ func (s *Shard) replica(id partition.ID) *replica {
 	r := &replica{shard: s, id: id, slot: len(s.schedule.slots)}
 	s.schedule.slots = append(s.schedule.slots, slot{replica: r})
 	s.schedule.allDue = true // each log may keep less in memory now
-	r.dirtyKeys, r.clock = new(DirtyKeys), loggedClock{at: s.now}
+	r.dirtyKeys = new(DirtyKeys)
+	r.clock = loggedClock{at: s.now}
 	s.replicas[id] = r
 	at, _ := slices.BinarySearchFunc(s.sorted, id, func(r *replica, id partition.ID) int {
 		return int(int64(r.id) - int64(id))
@@ -266,7 +272,8 @@ func (r *replica) sendPending() {
 }
 
 func (r *replica) answer(a Answer) {
-	a.Partition, a.Lineage = r.id, r.lineage
+	a.Partition = r.id
+	a.Lineage = r.lineage
 	if r.conf != nil {
 		a.Epoch = r.conf.Epoch
 	}

@@ -77,7 +77,8 @@ func (s *Shard) compareDelays() {
 	maps.DeleteFunc(s.delays.nodes, func(id partition.NodeID, d *delay) bool { return !d.slow && !s.connections[id].up })
 	quickest := time.Duration(0)
 	for _, d := range s.delays.nodes {
-		if d.endInterval(); d.ackTime > 0 && (quickest == 0 || d.ackTime < quickest) {
+		d.endInterval()
+		if d.ackTime > 0 && (quickest == 0 || d.ackTime < quickest) {
 			quickest = d.ackTime
 		}
 	}
@@ -152,7 +153,8 @@ type stopwatch struct {
 // start times an entry, unless another entry is being timed.
 func (w *stopwatch) start(sequence uint64, now Time) {
 	if w.sequence == noSequence {
-		w.sequence, w.since = sequence, now
+		w.sequence = sequence
+		w.since = now
 	}
 }
 
@@ -178,7 +180,8 @@ type delay struct {
 
 func (d *delay) add(took time.Duration) {
 	s := float64(max(took, 1)) // zero would count as no measurement
-	d.sum, d.squares = d.sum+s, d.squares+s*s
+	d.sum = d.sum + s
+	d.squares = d.squares + s*s
 }
 
 // endInterval computes ackTime, and starts the next interval. ackTime is a mean weighted by
@@ -192,7 +195,10 @@ func (d *delay) endInterval() {
 }
 
 // discard forgets the times of this interval.
-func (d *delay) discard() { d.sum, d.squares = 0, 0 }
+func (d *delay) discard() {
+	d.sum = 0
+	d.squares = 0
+}
 
 func (d *delay) isMuchSlowerThan(others time.Duration) bool {
 	return others > 0 && d.ackTime >= slowAck && d.ackTime >= slowAckFactor*others
@@ -203,12 +209,14 @@ func (d *delay) update(slow bool, now Time, t *Timings) (becameSlow bool) {
 	switch {
 	case !d.measured:
 	case slow:
-		d.slowFor, d.slowAt = d.slowFor+slowCheckInterval, now
+		d.slowFor = d.slowFor + slowCheckInterval
+		d.slowAt = now
 	default:
 		d.slowFor = max(0, d.slowFor-slowCheckInterval)
 	}
 	if d.slow {
-		d.slowFor, d.slow = 0, now.Sub(d.slowAt) < t.SteadyAfter
+		d.slowFor = 0
+		d.slow = now.Sub(d.slowAt) < t.SteadyAfter
 		return false
 	}
 	d.slow = d.slowFor >= t.SlowReplicaAfter

@@ -39,7 +39,8 @@ func newSlowDisks(t *testing.T, n int) *slowDisks {
 func (s *slowDisks) write(d time.Duration) {
 	s.t.Helper()
 	for end := s.now.Add(d); s.now < end; {
-		if s.writes++; s.writes%4 == 0 {
+		s.writes++
+		if s.writes%4 == 0 {
 			s.do(s.m.Partitions[0].Primary, s.operation(fmt.Sprint("write ", s.writes), Put, "k", "v"))
 		}
 		s.idle(25 * time.Millisecond)
@@ -159,7 +160,8 @@ func TestSlowReplicaIsKeptAtMinInSync(t *testing.T) { // C7
 func TestReplicaAsSlowAsOthersIsKept(t *testing.T) { // C7
 	t.Parallel()
 	s := newSlowDisks(t, 3)
-	s.ackDelay["n2"], s.ackDelay["n3"] = 600*time.Millisecond, 700*time.Millisecond
+	s.ackDelay["n2"] = 600 * time.Millisecond
+	s.ackDelay["n3"] = 700 * time.Millisecond
 	s.write(30 * time.Second)
 	if s.fewestInSync < 3 {
 		t.Errorf("got proposals %+v, want none", s.proposed)
@@ -189,7 +191,8 @@ func TestPrimaryWithSlowDiskHandsOver(t *testing.T) { // C8
 func TestNodeThatLeftMakesNoOtherSlow(t *testing.T) {
 	t.Parallel()
 	s := newSlowDisks(t, 3)
-	s.ackDelay["n1"], s.ackDelay["n2"] = 200*time.Millisecond, 200*time.Millisecond
+	s.ackDelay["n1"] = 200 * time.Millisecond
+	s.ackDelay["n2"] = 200 * time.Millisecond
 	s.write(3 * time.Second)
 	s.kill("n3")
 	s.write(30 * time.Second)

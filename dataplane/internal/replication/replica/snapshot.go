@@ -36,7 +36,9 @@ func (r *replica) requestSnapshot(pr *progress) {
 		return
 	}
 	if pr.snapshot.failures > 0 && r.shard.now.Sub(pr.snapshot.failedAt) < r.snapshotRetryDelay(pr) {
-		pr.state, pr.match, pr.lastSent = stateProbe, 0, 0
+		pr.state = stateProbe
+		pr.match = 0
+		pr.lastSent = 0
 		return
 	}
 	pr.state = stateSnapshot
@@ -72,7 +74,8 @@ func (s *Shard) StartSnapshotSend(now Time, request SnapshotRequest) bool {
 	if pr == nil {
 		return false
 	}
-	pr.snapshot.started, pr.snapshot.retainAfter = true, r.applied
+	pr.snapshot.started = true
+	pr.snapshot.retainAfter = r.applied
 	return true
 }
 
@@ -96,7 +99,8 @@ func (s *Shard) FinishSnapshotSend(now Time, request SnapshotRequest, err error)
 		pr.snapshot.retainUntil = now.Add(learnerIdleTimeout)
 	}
 	pr.probe.sentAt = s.now // the next probe is delayed, so that a failure is not repeated at once
-	if pr.snapshot.failures++; err == nil {
+	pr.snapshot.failures++
+	if err == nil {
 		pr.snapshot.failures = 0
 	}
 	pr.snapshot.failedAt = s.now
@@ -165,12 +169,17 @@ func (s *Shard) FinishSnapshotInstall(now Time, meta SnapshotMeta, state State) 
 	r := s.replica(meta.Partition)
 	r.wake()
 	at := meta.Applied.Sequence
-	r.state, r.lineage = state, meta.Lineage
+	r.state = state
+	r.lineage = meta.Lineage
 	r.installingSnapshot = false
 	r.clearDirtyKeys(r.applied + 1)
 	r.log.reset(meta.Applied)
 	r.clock = loggedClock{last: meta.LoggedAt, at: s.now, entry: meta.LoggedAt} // the old copy's time may be ahead (Q5)
-	r.durable, r.committed, r.applied, r.flushed, r.accepted = at, at, at, at, at
+	r.durable = at
+	r.committed = at
+	r.applied = at
+	r.flushed = at
+	r.accepted = at
 	r.follower = follower{}
 	// Entries of the old copy that are synced from now on say nothing about the new one.
 	s.unsynced = slices.DeleteFunc(s.unsynced, func(u unsynced) bool { return u.replica == r && u.adopted == noEpoch })

@@ -117,20 +117,22 @@ func TestLearnerWithOtherEntriesGetsSnapshotBelowMinInSync(t *testing.T) { // K1
 	c.waitUntilServing("n1")
 	c.acceptChanges = false
 	c.hold = func(from partition.NodeID, e Envelope) bool {
-		return from == "n1" && e.Message.Kind == Append || e.To == "n1"
+		return (from == "n1" && e.Message.Kind == Append) || e.To == "n1"
 	}
 	for i := range 9 {
 		c.do("n1", c.operation(fmt.Sprint("lost", i), Put, "k", "v"))
 	}
 	c.failOver()
 	shard := c.nodes["n2"].shard
-	shard.cfg.LogRetention, shard.cfg.DegradedLogRetention = 1, 1
+	shard.cfg.LogRetention = 1
+	shard.cfg.DegradedLogRetention = 1
 	c.do("n2", c.operation("committed", Put, "k", "v"))
 	shard.Trim(0, shard.replicas[0].applied)
 	c.kill("n3")
 	c.do("n2", c.operation("waiting", Put, "k", "v"))
 	c.setPrimary("n2", "n2")
-	c.hold, c.acceptChanges = nil, true
+	c.hold = nil
+	c.acceptChanges = true
 	c.advance(3 * time.Second)
 	if epoch := c.m.Partitions[0].Epoch; len(c.snapshotRequests) != 1 || epoch > 4 {
 		t.Errorf("got %+v in epoch %d, want a snapshot after one more epoch at most", c.snapshotRequests, epoch)
@@ -144,7 +146,8 @@ func clusterNeedingSnapshot(t *testing.T, onlyPrimary bool) *cluster {
 	t.Helper()
 	c := clusterWithoutN3(t)
 	shard := c.nodes["n1"].shard
-	shard.cfg.LogRetention, shard.cfg.DegradedLogRetention = 1, 1
+	shard.cfg.LogRetention = 1
+	shard.cfg.DegradedLogRetention = 1
 	for i := range 20 {
 		c.put(fmt.Sprint(i))
 	}
@@ -168,12 +171,14 @@ func (c *cluster) put(key string) {
 // failSnapshots moves the clock, and makes every snapshot fail. It returns the number of snapshot
 // requests, and the longest time between two.
 func (c *cluster) failSnapshots(d time.Duration) (requests int, longest time.Duration) {
-	shard, last := c.nodes["n1"].shard, c.now
+	shard := c.nodes["n1"].shard
+	last := c.now
 	for end := c.now.Add(d); c.now < end; {
 		c.advance(25 * time.Millisecond)
 		for _, o := range c.snapshotRequests {
 			requests++
-			longest, last = max(longest, c.now.Sub(last)), c.now
+			longest = max(longest, c.now.Sub(last))
+			last = c.now
 			shard.StartSnapshotSend(c.now, o)
 			shard.FinishSnapshotSend(c.now, o, errors.New("damaged"))
 		}
@@ -214,15 +219,18 @@ func TestFailedSnapshotIsRetriedSoonWhenCommitsWait(t *testing.T) { // K1
 func TestInstalledSnapshotIsNotSentAgain(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterNeedingSnapshot(t, false)
-	n1, n3 := c.nodes["n1"], c.nodes["n3"]
-	failed, installed := 0, 0
+	n1 := c.nodes["n1"]
+	n3 := c.nodes["n3"]
+	failed := 0
+	installed := 0
 	for end, key := c.now.Add(10*time.Minute), 100; c.now < end && !c.m.Partitions[0].InSync("n3"); key++ {
 		c.advance(250 * time.Millisecond)
 		c.put(fmt.Sprint(key))
 		n1.shard.Trim(0, n1.shard.replicas[0].applied)
 		for _, o := range c.snapshotRequests {
 			n1.shard.StartSnapshotSend(c.now, o)
-			if failed++; failed > 7 {
+			failed++
+			if failed > 7 {
 				meta := SnapshotMeta{Epoch: o.Epoch, Lineage: 7, ID: o.ID, Applied: n1.state.applied}
 				if !n3.shard.StartSnapshotInstall(meta) {
 					t.Fatal("the learner refuses the snapshot")
@@ -257,10 +265,14 @@ func TestFailedSnapshotBacksOffWhenLogsDiffer(t *testing.T) { // K1
 		c.settle()
 	}
 	c.kill("n1")
-	c.configure(func(conf *partition.Configuration) { conf.Primary, conf.Replicas = "n2", conf.Replicas[1:] })
+	c.configure(func(conf *partition.Configuration) {
+		conf.Primary = "n2"
+		conf.Replicas = conf.Replicas[1:]
+	})
 	c.waitUntilServing("n2")
 	shard := c.nodes["n2"].shard
-	shard.cfg.LogRetention, shard.cfg.DegradedLogRetention = 1, 1
+	shard.cfg.LogRetention = 1
+	shard.cfg.DegradedLogRetention = 1
 	for i := range 30 {
 		key := fmt.Sprint("w", i)
 		c.do("n2", c.operation(key, Put, key, "v"))
@@ -303,7 +315,8 @@ func TestSnapshotIsUrgentWhenCommitsWait(t *testing.T) { // K1, C2
 func TestProgressEndsSnapshotBackoff(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterNeedingSnapshot(t, false)
-	n1, n3 := c.nodes["n1"], c.nodes["n3"]
+	n1 := c.nodes["n1"]
+	n3 := c.nodes["n3"]
 	c.failSnapshots(time.Minute)
 	pr := n1.shard.replicas[0].progressOf("n3")
 	if pr.snapshot.failures < 5 {

@@ -93,7 +93,8 @@ func (r *replica) onProbeReply(from Peer, m *Message) {
 		return
 	}
 	if r.role == Comparing {
-		pr.probe.logEnd, pr.probe.answered = m.Last, true
+		pr.probe.logEnd = m.Last
+		pr.probe.answered = true
 		r.compareLogs()
 		r.queueSend()
 		return
@@ -110,7 +111,8 @@ func (r *replica) startReplicating(pr *progress, last entry.Position) {
 		r.requestSnapshot(pr)
 		return
 	}
-	pr.state, pr.lastSent = stateReplicate, 0
+	pr.state = stateReplicate
+	pr.lastSent = 0
 	pr.match = 0
 	pr.sendFrom(r.log.findConflictByEpoch(last))
 	pr.backlogEnd = r.log.last().Sequence
@@ -130,7 +132,8 @@ func (r *replica) compareLogs() {
 	if r.role != Comparing || r.adoptedDurable < r.conf.Epoch {
 		return
 	}
-	newest, holder := r.log.last(), noNode
+	newest := r.log.last()
+	holder := noNode
 	hasReply := false
 	for _, pr := range r.progress {
 		if pr.inSync && !pr.probe.answered {
@@ -142,7 +145,8 @@ func (r *replica) compareLogs() {
 		}
 		hasReply = true
 		if newest.Less(pr.probe.logEnd) {
-			newest, holder = pr.probe.logEnd, pr.node
+			newest = pr.probe.logEnd
+			holder = pr.node
 		}
 	}
 	switch {
@@ -180,7 +184,8 @@ func (r *replica) maybeVerify() {
 }
 
 func (r *replica) fetch(holder partition.NodeID, after entry.Position) {
-	r.fetchingFrom, r.fetchSentAt = holder, r.shard.now
+	r.fetchingFrom = holder
+	r.fetchSentAt = r.shard.now
 	r.send(holder, Message{Kind: Fetch, Previous: after})
 }
 

@@ -233,7 +233,8 @@ func TestLearnerReceivingOnlySmallMessagesIsDropped(t *testing.T) { // K1
 		c, _ := clusterWithThrottledLearner(t, sizes...)
 		shard := c.nodes["n1"].shard
 		shard.cfg.MaxAppendBytes = 2 * one.size
-		breaks, probed := -1, c.now
+		breaks := -1
+		probed := c.now
 		longest := time.Duration(0)
 		c.hold = func(_ partition.NodeID, e Envelope) bool {
 			if e.To == "n3" && e.Message.Kind == Probe {
@@ -253,7 +254,8 @@ func TestLearnerReceivingOnlySmallMessagesIsDropped(t *testing.T) { // K1
 			} else if n > 0 {
 				shard.AllowCatchUp(c.now, min(n, one.allowed))
 			}
-			if breaks--; breaks == 0 {
+			breaks--
+			if breaks == 0 {
 				shard.SetConnected(c.now, "n3", false)
 				shard.SetConnected(c.now, "n3", true)
 			}

@@ -99,7 +99,8 @@ func (c *schedule) takeDue(now Time) []*replica {
 			earliest = min(earliest, slot.dueAt)
 		}
 	}
-	c.earliest, c.allDue = earliest, false
+	c.earliest = earliest
+	c.allDue = false
 	return c.visited
 }
 
@@ -109,7 +110,9 @@ func (r *replica) wake() {
 		return
 	}
 	c := &r.shard.schedule
-	r.workAt, c.slots[r.slot].dueAt, c.earliest = NoTime, NoTime, NoTime
+	r.workAt = NoTime
+	c.slots[r.slot].dueAt = NoTime
+	c.earliest = NoTime
 	for _, pr := range r.progress {
 		pr.progressAt = r.shard.now // the other replicas lacked nothing during the rest
 	}
@@ -192,11 +195,12 @@ func (s *Shard) CheckSkipped(now Time) error {
 	s.advanceClock(now)
 	for _, slot := range s.schedule.slots {
 		r := slot.replica
-		if s.fenced || slot.dueAt == NoTime && s.schedule.lastTick == s.now {
+		if s.fenced || (slot.dueAt == NoTime && s.schedule.lastTick == s.now) {
 			continue
 		}
 		before := r.effects()
-		before.role, before.logBytes = slot.role, slot.logBytes
+		before.role = slot.role
+		before.logBytes = slot.logBytes
 		var array [4]progress
 		saved := array[:0]
 		for _, pr := range r.progress {
@@ -206,7 +210,8 @@ func (s *Shard) CheckSkipped(now Time) error {
 		r.sweepExpired(1)
 		r.pauseSlowLearners()
 		for i, pr := range r.progress {
-			if pr.progressAt = saved[i].progressAt; *pr != saved[i] { // wake sets progressAt
+			pr.progressAt = saved[i].progressAt
+			if *pr != saved[i] { // wake sets progressAt
 				return fmt.Errorf("%s was skipped, but a visit changes %+v to %+v", r.id, saved[i], *pr)
 			}
 		}

@@ -51,7 +51,9 @@ func (r *replica) transact(op Operation) {
 		return
 	}
 	e := entry.NewTransaction(string(j.result.Encode()), writes)
-	e.Request, e.LowestOpen, e.Idempotency = op.Request, op.LowestOpen, op.Idempotency
+	e.Request = op.Request
+	e.LowestOpen = op.LowestOpen
+	e.Idempotency = op.Idempotency
 	r.appendOwnEntry(e)
 	r.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
 }
@@ -150,7 +152,8 @@ func (j *judgement) run(branch []transaction.Op) ([]entry.Entry, error) {
 	}
 	j.result.Operations = make([]transaction.OperationResult, len(branch))
 	for i := range branch {
-		o, result := &branch[i], &j.result.Operations[i]
+		o := &branch[i]
+		result := &j.result.Operations[i]
 		version, ok, err := j.version(o.Key)
 		if err != nil {
 			return nil, err
@@ -182,7 +185,10 @@ func (j *judgement) run(branch []transaction.Op) ([]entry.Entry, error) {
 }
 
 func (j *judgement) refuse(why transaction.Refusal, operation int) {
-	j.result.Refusal, j.result.Refused, j.result.Operations, j.result.Current = why, operation, nil, nil
+	j.result.Refusal = why
+	j.result.Refused = operation
+	j.result.Operations = nil
+	j.result.Current = nil
 }
 
 // fill sets the effect of a writing operation. version describes the key's value, if the key has a value.
@@ -199,14 +205,18 @@ func (j *judgement) fill(w *entry.Entry, o *transaction.Op, version entry.Versio
 	case transaction.Touch:
 		if w.Existed {
 			value, _, err := j.newestValue(o.Key)
-			w.Refreshed, w.Value, w.Format = true, value, version.Format
+			w.Refreshed = true
+			w.Value = value
+			w.Format = version.Format
 			return transaction.NotRefused, err
 		}
 	case transaction.Increment:
 		return j.increment(w, o, version, result)
 	default:
 	}
-	w.Kind, w.Expires, w.Format = entry.Delete, entry.Never, ""
+	w.Kind = entry.Delete
+	w.Expires = entry.Never
+	w.Format = ""
 	return transaction.NotRefused, nil
 }
 
@@ -224,7 +234,7 @@ func (j *judgement) increment(w *entry.Entry, o *transaction.Op, version entry.V
 			w.Format = version.Format
 		}
 	}
-	if o.Delta > 0 && old > math.MaxInt64-o.Delta || o.Delta < 0 && old < math.MinInt64-o.Delta {
+	if (o.Delta > 0 && old > math.MaxInt64-o.Delta) || (o.Delta < 0 && old < math.MinInt64-o.Delta) {
 		return transaction.Overflow, nil
 	}
 	result.Sum = old + o.Delta

@@ -14,7 +14,8 @@ import (
 func (c *cluster) transaction(tag string, t transaction.Transaction) Operation {
 	c.t.Helper()
 	op := c.operation(tag, Transact, "", "")
-	op.Key, op.Value = nil, t.Encode()
+	op.Key = nil
+	op.Value = t.Encode()
 	var err error
 	if op.Transaction, err = transaction.Decode(op.Value); err != nil {
 		c.t.Fatal(err)
@@ -144,7 +145,7 @@ func TestIncrement(t *testing.T) {
 			c.do("n1", c.operation("put"+key, Put, key, test.value))
 		}
 		r := c.transact(key, test.refusal == 0, transaction.Transaction{Then: []transaction.Op{putOp("other", key), addOp(key, test.delta)}})
-		if r.Refusal != test.refusal || test.refusal != 0 && r.Refused != 1 {
+		if r.Refusal != test.refusal || (test.refusal != 0 && r.Refused != 1) {
 			t.Errorf("%q %+d: got refusal %d of operation %d, want %d of 1", test.value, test.delta, r.Refusal, r.Refused, test.refusal)
 		}
 		want := test.want
@@ -163,7 +164,8 @@ func TestIncrementKeepsTTLAndFormat(t *testing.T) {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	op := c.operation("put", Put, "k", "1")
-	op.TTL, op.Format = time.Minute, "text/plain"
+	op.TTL = time.Minute
+	op.Format = "text/plain"
 	c.do("n1", op)
 	before, _, _ := c.nodes["n1"].state.Lookup([]byte("k"))
 	c.transact("add", true, transaction.Transaction{Then: []transaction.Op{addOp("k", 1)}})

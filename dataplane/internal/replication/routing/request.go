@@ -173,7 +173,8 @@ func (r *Request) finishUnanswered(reason Reason) Decision {
 }
 
 func (r *Request) finish(d Decision) Decision {
-	r.finished, r.result = true, d
+	r.finished = true
+	r.result = d
 	return d
 }
 

@@ -19,7 +19,8 @@ func TestVerdictsAreProven(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		action := rapid.SampledFrom([]replica.Action{replica.Get, replica.Put, replica.Delete}).Draw(t, "action")
 		m := placedMap(1, 1, "n1")
-		now, deadline := replica.Time(0), 1000*ms
+		now := replica.Time(0)
+		deadline := 1000 * ms
 		r := new(Request)
 		r.Reset(0, action, deadline)
 		inDoubt := partition.Epoch(0) // the highest epoch of an attempt that may be in a log

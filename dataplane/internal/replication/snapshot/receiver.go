@@ -175,7 +175,8 @@ func (r *Receiver) endEarlier(key incomingKey, meta *replica.SnapshotMeta) error
 // which may be replacing the files. The caller holds mu.
 func (r *Receiver) start(key incomingKey, in *incoming) {
 	r.open[key] = in
-	previous, done := r.latest[key.partition], make(chan struct{})
+	previous := r.latest[key.partition]
+	done := make(chan struct{})
 	r.latest[key.partition] = done
 	r.goroutines.Go(func() {
 		if previous != nil {
@@ -279,7 +280,7 @@ func newIncoming(meta replica.SnapshotMeta, from *peer.Session, first incomingPa
 // isLaterThan reports whether this transfer was requested after another one: in a later epoch, or
 // later by the same incarnation.
 func (in *incoming) isLaterThan(from, other replica.Peer, meta *replica.SnapshotMeta) bool {
-	return in.meta.Epoch > meta.Epoch || from == other && in.meta.ID > meta.ID
+	return in.meta.Epoch > meta.Epoch || (from == other && in.meta.ID > meta.ID)
 }
 
 // receive handles the parts of a transfer until it ends. It answers each part when the part is

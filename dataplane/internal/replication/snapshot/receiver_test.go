@@ -199,7 +199,8 @@ func TestTransferWaitsForPreviousOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestReceiver(t)
 		node := &slowInstaller{Learners: r.Learners, proceed: make(chan struct{})}
-		r.Learners, r.Destination = node, node
+		r.Learners = node
+		r.Destination = node
 		request := func(from *peer.Session, kind partKind, id uint64, meta []byte) {
 			r.Request(from, append(appendPart(nil, kind, transferID{partition: 5, number: id}), meta...), func([]byte) {})
 			synctest.Wait()

@@ -25,7 +25,8 @@ func TestTransferResumesAtBrokenPart(t *testing.T) {
 			t.Run(fmt.Sprintf("part %d: %s", at, how), func(t *testing.T) {
 				t.Parallel()
 				p := newPair(t)
-				p.breakAt, p.breakHow = at, how
+				p.breakAt = at
+				p.breakHow = how
 				p.sender.Send(replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 1})
 				err := <-p.finished
 				p.checkInstalled(t)
@@ -61,7 +62,8 @@ func TestTransferResumesAtBrokenPart(t *testing.T) {
 func TestSenderLearnsOfInstallOnNextConnection(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
-	p.breakAt, p.breakHow = 5, partUnderWay
+	p.breakAt = 5
+	p.breakHow = partUnderWay
 	resumed := make(chan struct{})
 	p.resumed = resumed
 	p.mayInstall = resumed
@@ -81,7 +83,8 @@ func TestTransferEndsWithoutNewConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t)
-		p.breakAt, p.breakHow = 3, partLost
+		p.breakAt = 3
+		p.breakHow = partLost
 		first := p.session
 		began := time.Now()
 		p.link = func(partition.NodeID) transport.Link {
@@ -162,7 +165,9 @@ func TestLateResumeKeepsNewerConnection(t *testing.T) {
 	p := newPair(t)
 	transfer := newTransfer(1, 1, 9)
 	session := func(number uint64) *peer.Session { return &peer.Session{Peer: p.session.Peer, Number: number} }
-	first, second, third := session(1), session(2), session(3)
+	first := session(1)
+	second := session(2)
+	third := session(3)
 	if err := decodeAnswer(p.request(first, transfer.metaPart(partBegin))); err != nil {
 		t.Fatal(err)
 	}
@@ -208,7 +213,8 @@ func (silentLink) Call([]byte, time.Duration, func([]byte, error)) {}
 func TestResumedTransferDoesNotWaitForOthers(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
-	p.breakAt, p.breakHow = 2, partLost
+	p.breakAt = 2
+	p.breakHow = partLost
 	p.link = func(to partition.NodeID) transport.Link {
 		if to != "n2" {
 			return silentLink{}

@@ -294,7 +294,8 @@ func (t *transfer) open(source Source) (err error) {
 		Partition: t.request.Partition, Epoch: t.request.Epoch, ID: t.request.ID,
 		Lineage: t.snapshot.Lineage, Applied: t.snapshot.Applied, EstimatedBytes: t.snapshot.EstimatedBytes,
 	}
-	t.part, t.parts = t.metaPart(partBegin), 1
+	t.part = t.metaPart(partBegin)
+	t.parts = 1
 	return nil
 }
 
@@ -309,7 +310,8 @@ func (t *transfer) next(ctx context.Context, c *Compressor, throttle *Throttle) 
 	chunk, err := t.snapshot.Next()
 	switch {
 	case errors.Is(err, io.EOF):
-		t.part, t.isLast = appendPart(t.part[:0], partEnd, t.id()), true
+		t.part = appendPart(t.part[:0], partEnd, t.id())
+		t.isLast = true
 	case err != nil:
 		return fmt.Errorf("read: %w", err)
 	default:
@@ -319,7 +321,9 @@ func (t *transfer) next(ctx context.Context, c *Compressor, throttle *Throttle) 
 		t.part = c.compress(appendPart(t.part[:0], partChunk, t.id()), chunk)
 	}
 	t.parts++
-	t.breaks, t.stops, t.delivered = 0, 0, false
+	t.breaks = 0
+	t.stops = 0
+	t.delivered = false
 	return nil
 }
 

@@ -67,7 +67,8 @@ func drawPosition(t *rapid.T) entry.Position {
 func drawRequest(t *rapid.T) (id entry.RequestID, lowestOpen uint64) {
 	if rapid.Bool().Draw(t, "request") {
 		id.Origin = partition.StoreID(rapid.Uint64().Draw(t, "origin"))
-		id.Incarnation, id.IncarnationID = rapid.Uint64().Draw(t, "incarnation"), partition.IncarnationID(rapid.Uint64().Draw(t, "incarnation ID"))
+		id.Incarnation = rapid.Uint64().Draw(t, "incarnation")
+		id.IncarnationID = partition.IncarnationID(rapid.Uint64().Draw(t, "incarnation ID"))
 		id.Counter = rapid.Uint64().Draw(t, "counter")
 		lowestOpen = rapid.Uint64().Draw(t, "lowest open")
 	}
@@ -96,7 +97,8 @@ func drawEntry(t *rapid.T) *entry.Entry {
 	e.Place(e.Position, entry.LoggedTime(rapid.Uint64().Draw(t, "logged")))
 	if e.Kind == entry.Put {
 		e.Expires = entry.LoggedTime(rapid.Uint64().Draw(t, "expires"))
-		e.Refreshed, e.Format = rapid.Bool().Draw(t, "refreshed"), drawFormat(t)
+		e.Refreshed = rapid.Bool().Draw(t, "refreshed")
+		e.Format = drawFormat(t)
 	}
 	if e.Kind != entry.Noop {
 		e.Idempotency = drawOptionalIdempotency(t)
@@ -130,7 +132,8 @@ func drawMessage(t *rapid.T) replica.Message {
 		Mismatch: rapid.Bool().Draw(t, "mismatch"), Entries: drawList(t, 5, drawEntry), Logged: entry.LoggedTime(rapid.Uint64().Draw(t, "logged")),
 	}
 	if rapid.Bool().Draw(t, "positions") {
-		m.Previous, m.Last = drawPosition(t), drawPosition(t)
+		m.Previous = drawPosition(t)
+		m.Last = drawPosition(t)
 	}
 	switch m.Kind {
 	case replica.HashReply:
@@ -169,8 +172,11 @@ func drawOperation(t *rapid.T) replica.Operation {
 		},
 	}
 	op.Request, op.LowestOpen = drawRequest(t)
-	op.Idempotency, op.TTL = drawOptionalIdempotency(t), drawDuration(t)
-	op.MaxValueSize, op.Format, op.Attempt = drawSize(t), drawFormat(t), drawSize(t)
+	op.Idempotency = drawOptionalIdempotency(t)
+	op.TTL = drawDuration(t)
+	op.MaxValueSize = drawSize(t)
+	op.Format = drawFormat(t)
+	op.Attempt = drawSize(t)
 	if rapid.IntRange(0, 3).Draw(t, "transaction") == 0 {
 		key := append(drawBytes(t, 5), 'k')
 		encoded := (&transaction.Transaction{
@@ -181,10 +187,14 @@ func drawOperation(t *rapid.T) replica.Operation {
 		if err != nil {
 			t.Fatal(err)
 		}
-		op.Action, op.Key, op.Value, op.Transaction = replica.Transact, nil, encoded, decoded
+		op.Action = replica.Transact
+		op.Key = nil
+		op.Value = encoded
+		op.Transaction = decoded
 	}
 	if op.Action == replica.Put && rapid.Bool().Draw(t, "keep ttl") {
-		op.TTL, op.KeepTTL = 0, true
+		op.TTL = 0
+		op.KeepTTL = true
 	}
 	return op
 }

@@ -76,8 +76,10 @@ func DecodeMessageInPlace(b []byte, frameSize int) (m replica.Message, rest []by
 // walkMessage visits all fields except the entries, which come last.
 func walkMessage(w *codec.Walker, m *replica.Message) {
 	head := uint32(m.Level)<<kindBits | uint32(m.Kind)
-	if codec.Uint(w, &head, "kind"); w.IsDecoding {
-		m.Level, m.Kind = partition.Level(head>>kindBits), replica.MessageKind(head&(1<<kindBits-1))
+	codec.Uint(w, &head, "kind")
+	if w.IsDecoding {
+		m.Level = partition.Level(head >> kindBits)
+		m.Kind = replica.MessageKind(head & (1<<kindBits - 1))
 	}
 	w.Check(m.Kind >= replica.Probe && int(m.Kind) < replica.KindCount, "kind")
 	w.Check(head>>kindBits <= uint32(partition.HighestLevel()), "level")
@@ -131,10 +133,12 @@ func walkBeaconReply(w *codec.Walker, a *replica.BeaconReply) {
 // appendEntries appends the number of entries. If there are any, their total length and the entries follow.
 // With the total length, a decoder can copy all entries at once.
 func appendEntries(dst []byte, detached *[]DetachedValue, entries []*entry.Entry) []byte {
-	if dst = binary.AppendUvarint(dst, uint64(len(entries))); len(entries) == 0 {
+	dst = binary.AppendUvarint(dst, uint64(len(entries)))
+	if len(entries) == 0 {
 		return dst
 	}
-	start, detachedSize := len(dst), 0
+	start := len(dst)
+	detachedSize := 0
 	dst = append(dst, 0, 0, 0, 0)
 	for _, e := range entries {
 		if detached == nil || len(e.Value) < detachedValueSize {
@@ -166,7 +170,8 @@ func decodeEntries(r *codec.Reader, ownedSize int) []*entry.Entry {
 	if ownedSize == notOwned || len(b) < ownedSize/2 {
 		b = append(make([]byte, 0, len(b)), b...)
 	}
-	values, list := make([]entry.Entry, n), make([]*entry.Entry, n)
+	values := make([]entry.Entry, n)
+	list := make([]*entry.Entry, n)
 	for i := range values {
 		var err error
 		if values[i], b, err = entry.DecodeEntry(b); err != nil {

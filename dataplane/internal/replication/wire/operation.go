@@ -23,7 +23,8 @@ func IsLarge(value []byte) bool { return len(value) >= detachedValueSize }
 // AppendOperationDetached is AppendOperation, but leaves out a large value and appends it to
 // detached.
 func AppendOperationDetached(dst []byte, detached *[]DetachedValue, op *replica.Operation, remaining time.Duration) []byte {
-	w, valueSize := codec.Walker{Out: dst}, len(op.Value)
+	w := codec.Walker{Out: dst}
+	valueSize := len(op.Value)
 	walkOperation(&w, op, &remaining, &valueSize)
 	if detached == nil || !IsLarge(op.Value) {
 		return append(w.Out, op.Value...)
@@ -51,7 +52,8 @@ func decodeOperation(b []byte, now replica.Time, isOwned bool) (op replica.Opera
 	var valueSize int
 	w.Decode("operation", ErrMalformed, b)
 	walkOperation(&w, &op, &remaining, &valueSize)
-	op.Value, op.Deadline = w.Bytes(uint64(valueSize), "value"), deadline(now, remaining)
+	op.Value = w.Bytes(uint64(valueSize), "value")
+	op.Deadline = deadline(now, remaining)
 	if err := w.End(); err != nil {
 		return replica.Operation{}, err
 	}
@@ -89,12 +91,12 @@ func walkOperation(w *codec.Walker, op *replica.Operation, remaining *time.Durat
 	walkETags(w, &op.Condition.IfNoneMatch, &op.Condition.IfNoneMatchAny, "if-none-match")
 	codec.Duration(w, &op.TTL, "ttl")
 	codec.Bool(w, &op.KeepTTL, "keep ttl")
-	w.Check(!op.KeepTTL || op.Action == replica.Put && op.TTL == 0, "keep ttl")
+	w.Check(!op.KeepTTL || (op.Action == replica.Put && op.TTL == 0), "keep ttl")
 	codec.Size(w, &op.MaxValueSize, "max value size")
 	op.Format.Walk(w)
 	codec.Bytes(w, &op.Key, "key")
 	codec.Size(w, valueSize, "value length")
-	w.Check(op.Action != replica.Remember || op.Idempotency != nil && *valueSize > 0 && op.Format == "", "result to remember")
+	w.Check(op.Action != replica.Remember || (op.Idempotency != nil && *valueSize > 0 && op.Format == ""), "result to remember")
 }
 
 func walkETags(w *codec.Walker, list *[]entry.ETag, matchesAny *bool, field string) {

@@ -30,9 +30,13 @@ func drawItem(t *rapid.T) listing.Item {
 	if i.IsPrefix {
 		return i
 	}
-	i.ETag, i.Format, i.Size, i.IsOmitted = drawETag(t), drawFormat(t), drawSize(t), rapid.Bool().Draw(t, "omitted")
+	i.ETag = drawETag(t)
+	i.Format = drawFormat(t)
+	i.Size = drawSize(t)
+	i.IsOmitted = rapid.Bool().Draw(t, "omitted")
 	if rapid.Bool().Draw(t, "ttl") {
-		i.HasTTL, i.ExpiresIn = true, drawDuration(t)
+		i.HasTTL = true
+		i.ExpiresIn = drawDuration(t)
 	}
 	if rapid.Bool().Draw(t, "value") {
 		i.Value = append([]byte{}, drawBytes(t, 30)...)
@@ -50,7 +54,8 @@ func TestListRoundTrip(t *testing.T) {
 		if err != nil || !reflect.DeepEqual(got, sent) || !reflect.DeepEqual(gotPartitions, partitions) {
 			t.Fatalf("got  %+v %v, %v\nwant %+v %v", got, gotPartitions, err, sent, partitions)
 		}
-		page, others := listing.Page{Items: drawList(t, 4, drawItem), More: rapid.Bool().Draw(t, "more")}, drawList(t, 5, drawPartition)
+		page := listing.Page{Items: drawList(t, 4, drawItem), More: rapid.Bool().Draw(t, "more")}
+		others := drawList(t, 5, drawPartition)
 		page.Count = rapid.Uint64().Draw(t, "keys")
 		page.Offsets = drawList(t, 3, func(t *rapid.T) listing.PartitionOffset {
 			at := drawETag(t)

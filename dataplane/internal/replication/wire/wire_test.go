@@ -65,7 +65,8 @@ func TestLargeMessageValuesAreNotCopied(t *testing.T) {
 	var b, want []byte
 	var detached []DetachedValue
 	for i := range sent {
-		b, want = AppendMessageDetached(b, &detached, &sent[i]), AppendMessage(want, &sent[i])
+		b = AppendMessageDetached(b, &detached, &sent[i])
+		want = AppendMessage(want, &sent[i])
 	}
 	if len(detached) != 2 || len(b) > 1000 {
 		t.Fatalf("%d detached values and %d other bytes, want 2 values and at most 1000 bytes", len(detached), len(b))
@@ -97,7 +98,8 @@ func TestLargeOperationValueIsNotCopied(t *testing.T) {
 	large := bytes.Repeat([]byte("large"), 100_000)
 	op := replica.Operation{Action: replica.Put, Partition: 1, Epoch: 2, Key: []byte("k"), Value: large}
 	var detached []DetachedValue
-	b, want := AppendOperationDetached(nil, &detached, &op, time.Second), AppendOperation(nil, &op, time.Second)
+	b := AppendOperationDetached(nil, &detached, &op, time.Second)
+	want := AppendOperation(nil, &op, time.Second)
 	if len(detached) != 1 || !bytes.Equal(insertDetached(b, detached), want) {
 		t.Fatalf("%d detached values, want 1 and the encoding of AppendOperation", len(detached))
 	}
@@ -114,7 +116,8 @@ func TestOperationRoundTrip(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		sent := drawOperation(t)
-		remaining, now := time.Duration(rapid.Int64Range(0, 1<<50).Draw(t, "remaining")), replica.Time(rapid.Int64Range(0, 1<<50).Draw(t, "now"))
+		remaining := time.Duration(rapid.Int64Range(0, 1<<50).Draw(t, "remaining"))
+		now := replica.Time(rapid.Int64Range(0, 1<<50).Draw(t, "now"))
 		b := AppendOperation(nil, &sent, remaining)
 		got, err := DecodeOperation(b, now)
 		if err != nil {

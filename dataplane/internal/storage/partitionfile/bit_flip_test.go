@@ -24,7 +24,11 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 	}
 	path := f.path
 	whole := readFile(t, path)
-	flips, refused, right, corrupt, hidden := 0, 0, 0, 0, 0
+	flips := 0
+	refused := 0
+	right := 0
+	corrupt := 0
+	hidden := 0
 	for at := 0; at < len(whole); at += fullOrShort(31, 499) {
 		page := at / pageSize * pageSize
 		if bytes.Count(whole[page:page+pageSize], []byte{0}) == pageSize {
@@ -34,7 +38,7 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 		writeByte(t, path, at, whole[at]^1<<(at%8))
 		opened, err := Open(path, minMapSize)
 		if err != nil {
-			if !errors.Is(err, disk.ErrCorrupt) && !errors.Is(err, disk.ErrUnsupportedFormat) || !strings.Contains(err.Error(), path) {
+			if (!errors.Is(err, disk.ErrCorrupt) && !errors.Is(err, disk.ErrUnsupportedFormat)) || !strings.Contains(err.Error(), path) {
 				t.Errorf("flip in byte %d: open: %v, want ErrCorrupt with the path", at, err)
 			}
 			refused++

@@ -254,7 +254,8 @@ func (m *Meta) walk(w *codec.Walker) {
 	for kind := range m.sums {
 		codec.Fixed64(w, &m.sums[kind], "sum")
 	}
-	keys, size := uint64(m.Stats.Keys), uint64(m.Stats.Bytes)
+	keys := uint64(m.Stats.Keys)
+	size := uint64(m.Stats.Bytes)
 	codec.Uint(w, &keys, "keys")
 	codec.Uint(w, &size, "bytes")
 	if w.IsDecoding {

@@ -44,7 +44,8 @@ func newFileBuilder(path string, mapSize int64) (*fileBuilder, error) {
 		_ = os.Remove(path) // if the removal fails, the next start removes the file
 		return nil, err
 	}
-	f.db.NoSync, f.db.NoGrowSync = true, true // write and finish sync the file
+	f.db.NoSync = true
+	f.db.NoGrowSync = true // write and finish sync the file
 	return &fileBuilder{path: path, file: f}, nil
 }
 
@@ -74,7 +75,7 @@ func (b *fileBuilder) begin() (err error) {
 // transaction, so that finish has little left to sync.
 func (b *fileBuilder) write(last bool) error {
 	b.unsynced += b.pending
-	if err := b.commit(); err != nil || b.unsynced < buildSyncBytes && !last {
+	if err := b.commit(); err != nil || (b.unsynced < buildSyncBytes && !last) {
 		return err
 	}
 	b.unsynced = 0
@@ -86,8 +87,11 @@ func (b *fileBuilder) commit() error {
 		return nil
 	}
 	tx := b.tx
-	b.sums, b.stats = b.writer.sums, b.writer.stats
-	b.tx, b.writer, b.pending = nil, nil, 0
+	b.sums = b.writer.sums
+	b.stats = b.writer.stats
+	b.tx = nil
+	b.writer = nil
+	b.pending = 0
 	txID := tx.ID()
 	if err := b.file.stickOnPanic(tx.Commit); err != nil {
 		return err
@@ -103,13 +107,15 @@ func (b *fileBuilder) finish(meta Meta) error {
 		if err := b.begin(); err != nil {
 			return err
 		}
-		meta.sums, meta.Stats = b.writer.sums, b.writer.stats
+		meta.sums = b.writer.sums
+		meta.Stats = b.writer.stats
 		b.file.meta.Store(&meta)
 		if err := putMeta(b.tx, &meta); err != nil {
 			return err
 		}
 		db := b.file.db
-		db.NoSync, db.NoGrowSync = false, false
+		db.NoSync = false
+		db.NoGrowSync = false
 		return b.commit()
 	})
 }

@@ -36,8 +36,10 @@ func newBusyFile(t *testing.T, seed uint64) *busyFile {
 // stores, an idempotency key.
 func (b *busyFile) nextEntry(key string, expires entry.LoggedTime) *entry.Entry {
 	e := put(b.sequence, key, fmt.Sprintf("%0*d", 60+b.random.IntN(80), b.sequence))
-	e.LoggedAt, e.Expires = entry.LoggedTime(b.sequence), expires
-	e.Request.Origin, e.LowestOpen = partition.StoreID(b.sequence*0x9e3779b97f4a7c15>>32%300+1), 0
+	e.LoggedAt = entry.LoggedTime(b.sequence)
+	e.Expires = expires
+	e.Request.Origin = partition.StoreID(b.sequence*0x9e3779b97f4a7c15>>32%300 + 1)
+	e.LowestOpen = 0
 	e.Idempotency = &entry.Idempotency{Fingerprint: entry.Fingerprint{byte(b.sequence)}}
 	binary.BigEndian.PutUint64(e.Idempotency.ID[:], b.sequence*0x9e3779b97f4a7c15)
 	b.sequence++
@@ -52,7 +54,8 @@ func (b *busyFile) flushSome() {
 		e := b.nextEntry(fmt.Sprintf("%c-%02d", "0cmz"[b.random.IntN(4)], b.random.IntN(30)), 0)
 		switch b.random.IntN(4) {
 		case 0:
-			e.Kind, e.Value = entry.Delete, nil
+			e.Kind = entry.Delete
+			e.Value = nil
 		case 1:
 			e.Expires = entry.LoggedTime(b.random.IntN(2_000_000) + 1)
 		}
@@ -188,7 +191,8 @@ var corruptions = []corruption{
 		b.writeBytes(id, at, page[at]+1)
 	}},
 	{"children of a branch swapped", true, func(b *busyFile, _ bucketKind, page []byte, id int) {
-		one, two := pageHeaderSize+pageElementSize+8, pageHeaderSize+2*pageElementSize+8
+		one := pageHeaderSize + pageElementSize + 8
+		two := pageHeaderSize + 2*pageElementSize + 8
 		b.writeBytes(id, one, page[two:two+8]...)
 		b.writeBytes(id, two, page[one:one+8]...)
 	}},

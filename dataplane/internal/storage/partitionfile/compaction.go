@@ -197,7 +197,8 @@ func (c *Compaction) catchUp() error {
 // replaceItems overwrites or deletes items.
 func replaceItems(w *bucketWriter, items []copiedItem) (err error) {
 	for i := range items {
-		item, key := &items[i], []byte(items[i].key)
+		item := &items[i]
+		key := []byte(items[i].key)
 		old := w.get(item.kind, key)
 		if item.stored == nil {
 			err = w.delete(item.kind, key, old)
@@ -270,7 +271,8 @@ func (c *changedKeys) take() []changedKey {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	keys := maps.Keys(c.keys)
-	c.keys, c.bytes = nil, 0
+	c.keys = nil
+	c.bytes = 0
 	return slices.SortedFunc(keys, func(a, b changedKey) int {
 		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.key, b.key))
 	})
@@ -321,7 +323,8 @@ func (f *File) Usage() (u Usage, ok bool, err error) {
 // fullness returns how full the pages in use are on average, from 0 to 1.
 func (r *pageReader) fullness(free *freelist) (float64, error) {
 	b := make([]byte, r.pageSize)
-	sum, samples := 0.0, 0
+	sum := 0.0
+	samples := 0
 	for id := uint64(2); id < r.pageCount; id += max(1, r.pageCount/usageSamples) {
 		if free.checkNotFree(id, id) != nil {
 			continue
@@ -329,7 +332,8 @@ func (r *pageReader) fullness(free *freelist) (float64, error) {
 		if err := r.readPages(b, id); err != nil {
 			return 0, err
 		}
-		sum, samples = sum+pageFullness(b, id), samples+1
+		sum = sum + pageFullness(b, id)
+		samples = samples + 1
 	}
 	if samples == 0 {
 		return 1, nil
@@ -340,7 +344,9 @@ func (r *pageReader) fullness(free *freelist) (float64, error) {
 // pageFullness returns how full a leaf or branch page is, from 0 to 1. It returns 1 for a page
 // that belongs to a large value.
 func pageFullness(b []byte, id uint64) float64 {
-	flags, count, overflow := binary.NativeEndian.Uint16(b[8:]), int(binary.NativeEndian.Uint16(b[10:])), binary.NativeEndian.Uint32(b[12:])
+	flags := binary.NativeEndian.Uint16(b[8:])
+	count := int(binary.NativeEndian.Uint16(b[10:]))
+	overflow := binary.NativeEndian.Uint32(b[12:])
 	last := pageHeaderSize + (count-1)*pageElementSize
 	if binary.NativeEndian.Uint64(b) != id || overflow > 0 || count == 0 || last+pageElementSize > len(b) {
 		return 1

@@ -23,7 +23,8 @@ func TestFailedCommitIsRetriedOnlyIfInvisible(t *testing.T) {
 				t.Skipf("needs /dev/full: %v", err)
 			}
 			defer full.Close()
-			f, cache := newTestFile(t, put(1, "key", "old")), newTestFile(t, put(1, "key", "old"))
+			f := newTestFile(t, put(1, "key", "old"))
+			cache := newTestFile(t, put(1, "key", "old"))
 			if visible {
 				cache.flush(put(2, "key", "new"))
 			}

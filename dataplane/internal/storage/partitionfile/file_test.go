@@ -91,7 +91,7 @@ func TestClassifyOpenError(t *testing.T) {
 		{bboltErrors.ErrChecksum, true},
 		{errors.New("file size too small 12"), true},
 	} {
-		if err := classifyOpenError(c.err); disk.IsCorrupt(err) != c.corrupt || errors.Is(err, disk.ErrTransient) == c.corrupt || !errors.Is(err, c.err) && c.err != bboltErrors.ErrTimeout {
+		if err := classifyOpenError(c.err); disk.IsCorrupt(err) != c.corrupt || errors.Is(err, disk.ErrTransient) == c.corrupt || (!errors.Is(err, c.err) && c.err != bboltErrors.ErrTimeout) {
 			t.Errorf("%v is classified as %v, want corruption: %v", c.err, err, c.corrupt)
 		}
 	}

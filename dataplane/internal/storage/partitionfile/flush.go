@@ -109,16 +109,20 @@ func (s *flushStep) add(e *entry.Entry) {
 // endAfter sets the meta record and the sessions of a step that is not the last one. The flush
 // has both only as of its last entry, so endAfter applies the step's entries to those of the file.
 func (s *flushStep) endAfter(f *File, entries []*entry.Entry) (err error) {
-	before, dedup := f.meta.Load(), NewRequests()
+	before := f.meta.Load()
+	dedup := NewRequests()
 	if before.Applied.Sequence > 0 { // a new file has no buckets
 		if dedup, err = f.Requests(); err != nil {
 			return err
 		}
 	}
 	m := &s.meta
-	m.LoggedTime, m.Hash = before.LoggedTime, before.Hash
+	m.LoggedTime = before.LoggedTime
+	m.Hash = before.Hash
 	for _, e := range entries {
-		m.Applied, m.LoggedTime, m.Hash = e.Position, max(m.LoggedTime, e.LoggedAt), NextHash(m.Hash, e)
+		m.Applied = e.Position
+		m.LoggedTime = max(m.LoggedTime, e.LoggedAt)
+		m.Hash = NextHash(m.Hash, e)
 		dedup.Record(e)
 	}
 	s.sessions = dedup.TakeChanged()
@@ -160,7 +164,8 @@ func (s *flushStep) put(w *bucketWriter) (err error) {
 	if s.nextExpiry, err = nextExpiry(w.tx); err != nil {
 		return err
 	}
-	s.meta.sums, s.meta.Stats = w.sums, w.stats
+	s.meta.sums = w.sums
+	s.meta.Stats = w.stats
 	return putMeta(w.tx, &s.meta)
 }
 
@@ -180,7 +185,8 @@ func (f *File) writeStep(step *flushStep) error {
 	f.limitGrowth()
 	var a *announcedFlush
 	var txID int
-	before, compactionChanges := f.meta.Load(), f.compactionChanges.Load()
+	before := f.meta.Load()
+	compactionChanges := f.compactionChanges.Load()
 	w := &bucketWriter{sums: before.sums, stats: before.Stats, recordChanges: compactionChanges != nil || f.scrubScan.Load() != nil}
 	err := f.update(func(tx *bbolt.Tx) error {
 		w.tx = tx
@@ -279,7 +285,8 @@ func NextHash(hash uint64, e *entry.Entry) uint64 {
 	binary.LittleEndian.PutUint64(b[48:], e.LowestOpen)
 	binary.LittleEndian.PutUint64(b[56:], xxhash.Sum64(e.Key))
 	binary.LittleEndian.PutUint64(b[64:], xxhash.Sum64(e.Value))
-	b[72], b[76] = byte(e.Kind), byte(e.Level)
+	b[72] = byte(e.Kind)
+	b[76] = byte(e.Level)
 	binary.LittleEndian.PutUint64(b[120:], uint64(e.Request.IncarnationID))
 	if e.Existed {
 		b[73] = 1

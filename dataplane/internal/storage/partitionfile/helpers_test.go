@@ -53,10 +53,13 @@ func (f *testFile) tryFlush(entries ...*entry.Entry) error {
 	}
 	m := &f.next.Meta
 	for _, e := range entries {
-		m.Applied, m.LoggedTime, m.Hash = e.Position, max(m.LoggedTime, e.LoggedAt), NextHash(m.Hash, e)
+		m.Applied = e.Position
+		m.LoggedTime = max(m.LoggedTime, e.LoggedAt)
+		m.Hash = NextHash(m.Hash, e)
 		f.requests.Record(e)
 	}
-	f.next.Entries, f.next.Sessions = entries, f.requests.TakeChanged()
+	f.next.Entries = entries
+	f.next.Sessions = f.requests.TakeChanged()
 	_, f.failed = f.Write(&f.next, 32<<20)
 	return f.failed
 }

@@ -30,7 +30,7 @@ func decodeIndexItem(kind bucketKind, k, stored []byte) (entry.LoggedTime, error
 	if len(stored) != 4 || binary.LittleEndian.Uint32(stored) != disk.Checksum(k) {
 		return 0, fmt.Errorf("item %x of bucket %s: %w: wrong checksum", k, bucketNames[kind], disk.ErrCorrupt)
 	}
-	if len(k) <= 8 || kind == idempotencyAgeKind && len(k) != 8+len(entry.IdempotencyID{}) {
+	if len(k) <= 8 || (kind == idempotencyAgeKind && len(k) != 8+len(entry.IdempotencyID{})) {
 		return 0, fmt.Errorf("item of bucket %s: %w: its key has %d bytes", bucketNames[kind], disk.ErrCorrupt, len(k))
 	}
 	return entry.LoggedTime(binary.BigEndian.Uint64(k)), nil

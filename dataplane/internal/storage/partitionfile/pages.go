@@ -131,7 +131,8 @@ func (r *pageReader) fillWindow(id uint64, run int) error {
 	if cap(r.window) < n*r.pageSize {
 		r.window = alignedBuffer(n*r.pageSize, r.pageSize)
 	}
-	r.window, r.windowStart = r.window[:n*r.pageSize], id
+	r.window = r.window[:n*r.pageSize]
+	r.windowStart = id
 	err := r.readPages(r.window, id)
 	if err != nil {
 		r.window = r.window[:0]
@@ -185,7 +186,8 @@ func (p *page) elements(pageSize int) ([]element, error) {
 	}
 	out := make([]element, p.count)
 	for i := range out {
-		at, e := pageHeaderSize+i*pageElementSize, &out[i]
+		at := pageHeaderSize + i*pageElementSize
+		e := &out[i]
 		offset, keySize, valueSize, err := p.decodeElement(i, e)
 		if err != nil {
 			return nil, err
@@ -269,9 +271,11 @@ func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
 	if p.flags != freelistPage {
 		return nil, corruptPage(id, "it has kind %#x, want the freelist", p.flags)
 	}
-	b, count := p.b[pageHeaderSize:], p.count
+	b := p.b[pageHeaderSize:]
+	count := p.count
 	if count == 0xFFFF {
-		count, b = int(min(binary.NativeEndian.Uint64(b), uint64(len(p.b)))), b[8:]
+		count = int(min(binary.NativeEndian.Uint64(b), uint64(len(p.b))))
+		b = b[8:]
 	}
 	if count*8 > len(b) {
 		return nil, corruptPage(id, "it is too small for a freelist of %d pages", count)
@@ -279,7 +283,7 @@ func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
 	free := &freelist{ids: make([]uint64, count)}
 	for i := range free.ids {
 		free.ids[i] = binary.NativeEndian.Uint64(b[8*i:])
-		if n := free.ids[i]; n < 2 || n >= r.pageCount || i > 0 && n <= free.ids[i-1] {
+		if n := free.ids[i]; n < 2 || n >= r.pageCount || (i > 0 && n <= free.ids[i-1]) {
 			return nil, corruptPage(id, "the freelist is out of order or out of range at page %d", n)
 		}
 	}

@@ -84,7 +84,7 @@ func findItem(b *bbolt.Bucket, kind bucketKind, key []byte) ([]byte, error) {
 			return nil, fmt.Errorf("key %q cannot be ruled out: %w", key, err)
 		}
 	}
-	if left != nil && bytes.Compare(left, key) >= 0 || k != nil && bytes.Compare(k, key) < 0 {
+	if (left != nil && bytes.Compare(left, key) >= 0) || (k != nil && bytes.Compare(k, key) < 0) {
 		return nil, fmt.Errorf("%w: keys out of order: %q is searched between %q and %q", disk.ErrCorrupt, key, left, k)
 	}
 	return nil, nil
@@ -174,7 +174,9 @@ func (c *Iterator) move(to func() (key, stored []byte)) error {
 			return fmt.Errorf("%w: keys out of order: %q after %q", disk.ErrCorrupt, k, c.buffer)
 		}
 		c.buffer = append(c.buffer[:0], k...)
-		c.key, c.stored, c.started = c.buffer, stored, true
+		c.key = c.buffer
+		c.stored = stored
+		c.started = true
 		return nil
 	})
 }

@@ -74,7 +74,7 @@ func (s *session) remember(counter uint64, result entry.Result) {
 	for at > 0 && s.results[at-1].counter > counter {
 		at--
 	}
-	if counter < s.lowestOpen || at > 0 && s.results[at-1].counter == counter {
+	if counter < s.lowestOpen || (at > 0 && s.results[at-1].counter == counter) {
 		return
 	}
 	s.results = slices.Insert(s.results, at, sessionResult{counter, result})
@@ -214,7 +214,8 @@ func putIdempotency(w *bucketWriter, results IdempotencyResults, now entry.Logge
 	// bbolt splits pages only at the commit, so items that are not in order take quadratic time.
 	ages := make([][]byte, 0, len(results))
 	for _, id := range slices.SortedFunc(maps.Keys(results), func(a, b entry.IdempotencyID) int { return bytes.Compare(a[:], b[:]) }) {
-		key, r := bytes.Clone(id[:]), results[id]
+		key := bytes.Clone(id[:])
+		r := results[id]
 		if err := w.put(idempotencyKind, key, w.get(idempotencyKind, key), encodeIdempotency(id, &r)); err != nil {
 			return err
 		}
@@ -342,7 +343,8 @@ func appendResult(dst []byte, r *entry.Result) []byte {
 func readResult(r *codec.Reader) entry.Result {
 	out := entry.Result{Sequence: r.Uvarint("sequence")}
 	flags := r.Byte("existed")
-	if out.Existed = flags&1 != 0; flags > 3 {
+	out.Existed = flags&1 != 0
+	if flags > 3 {
 		r.Fail("existed")
 	}
 	if flags&2 != 0 {

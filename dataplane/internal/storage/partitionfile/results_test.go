@@ -118,7 +118,8 @@ func TestFlushWritesResultsInOrder(t *testing.T) {
 	t.Parallel()
 	var results IdempotencyResults
 	for _, e := range puts(1, 50, 1) {
-		e.LoggedAt, e.Idempotency = entry.LoggedTime(200-e.Sequence), &entry.Idempotency{ID: entry.IdempotencyID{byte(e.Sequence)}}
+		e.LoggedAt = entry.LoggedTime(200 - e.Sequence)
+		e.Idempotency = &entry.Idempotency{ID: entry.IdempotencyID{byte(e.Sequence)}}
 		results.Remember(e)
 	}
 	w := &bucketWriter{recordChanges: true}
@@ -138,12 +139,14 @@ func TestFlushWritesResultsInOrder(t *testing.T) {
 // is written in small transactions.
 func TestManyIdempotencyResults(t *testing.T) {
 	t.Parallel()
-	f, n := newTestFile(t), fullOrShort[uint64](maxForgottenPerFlush+1000, 500)
+	f := newTestFile(t)
+	n := fullOrShort[uint64](maxForgottenPerFlush+1000, 500)
 	for round := range uint64(2) {
 		var entries []*entry.Entry
 		for s := round*n + 1; s <= (round+1)*n; s++ {
 			e := put(s, "key", "value")
-			e.LoggedAt, e.Idempotency = entry.LoggedTime(round+1)*11*60*1000, &entry.Idempotency{}
+			e.LoggedAt = entry.LoggedTime(round+1) * 11 * 60 * 1000
+			e.Idempotency = &entry.Idempotency{}
 			binary.BigEndian.PutUint64(e.Idempotency.ID[:], s)
 			entries = append(entries, e)
 		}

@@ -109,7 +109,9 @@ func (s *Scrub) scrubBatch() (done bool, err error) {
 		read := sums
 		to, err := s.readFrom(tx.ID(), at, &read)
 		if err == nil {
-			at, sums, done = to, read, to.kind == numBuckets
+			at = to
+			sums = read
+			done = to.kind == numBuckets
 		}
 		return err
 	})
@@ -153,13 +155,15 @@ func (s *Scrub) readTx(txID int) (root uint64, current bool, err error) {
 		}
 		return 0, false, fmt.Errorf("%w: the meta page of transaction %d is invalid", disk.ErrCorrupt, txID)
 	}
-	s.pages.pageCount, s.pages.freelist = m.pageCount, nil
+	s.pages.pageCount = m.pageCount
+	s.pages.freelist = nil
 	if s.freelist == nil {
 		free, err := s.pages.readFreelist(m.freelist)
 		if err != nil {
 			return 0, false, err
 		}
-		s.freelist, s.freelistTx = free, txID
+		s.freelist = free
+		s.freelistTx = txID
 	}
 	if s.freelistTx == txID { // each flush writes a new freelist, for later transactions
 		s.pages.freelist = s.freelist
@@ -203,7 +207,8 @@ func isKnownBucket(name string) bool {
 func (s *Scrub) readMeta(buckets map[string]bucketRoot) (m Meta, err error) {
 	found := 0
 	w := treeWalk{pages: &s.pages, batch: s.batch, item: func(k, v []byte) error {
-		if found++; !bytes.Equal(k, metaKey) {
+		found++
+		if !bytes.Equal(k, metaKey) {
 			return fmt.Errorf("%w: bucket %s has an unknown key %q", disk.ErrCorrupt, metaBucket, k)
 		}
 		m, err = decodeMeta(v)
@@ -249,7 +254,7 @@ type scanPosition struct {
 
 // hasPassed reports whether a key is before the position.
 func (p scanPosition) hasPassed(kind bucketKind, key string) bool {
-	return kind < p.kind || kind == p.kind && key < p.key
+	return kind < p.kind || (kind == p.kind && key < p.key)
 }
 
 // announcedFlush has the changes of a flush.
@@ -306,7 +311,9 @@ func (s *scrubScan) begin(open func() (txID int, err error)) (scanPosition, buck
 func (s *scrubScan) end(at scanPosition, sums bucketSums) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.position, s.sums, s.reading = at, sums, false
+	s.position = at
+	s.sums = sums
+	s.reading = false
 	s.applyCommittedLocked()
 }
 

@@ -112,7 +112,8 @@ func TestScrubFindsCorruptionDuringFlushes(t *testing.T) {
 			t.Run(fmt.Sprintf("%s %s", bucketNames[kind], h.what), func(t *testing.T) {
 				t.Parallel()
 				b := newBusyFile(t, uint64(kind))
-				at, corrupted := 1+b.random.IntN(80), false
+				at := 1 + b.random.IntN(80)
+				corrupted := false
 				_, err := b.pass(func(step int) {
 					if !corrupted {
 						b.flushSome()

@@ -18,7 +18,8 @@ func (b *busyFile) newestMeta() (which int, m boltMeta) {
 			b.t.Fatal(err)
 		}
 		if ok && one.txID > m.txID {
-			which, m = int(n), one
+			which = int(n)
+			m = one
 		}
 	}
 	return which, m

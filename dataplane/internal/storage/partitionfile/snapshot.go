@@ -143,7 +143,8 @@ func decodeChunk(b []byte, number uint64, visit func(*chunkItem) error) error {
 	}
 	for len(r.Rest()) > 0 {
 		i := chunkItem{level: level}
-		if i.walk(&r); r.Err() != nil {
+		i.walk(&r)
+		if r.Err() != nil {
 			break
 		}
 		if err := visit(&i); err != nil {
@@ -198,7 +199,9 @@ func (s *SnapshotReader) begin(lineage uint32) (err error) {
 	if err != nil {
 		return err
 	}
-	s.Applied, s.EstimatedBytes, s.level = m.Applied, s.tx.Size(), m.Level
+	s.Applied = m.Applied
+	s.EstimatedBytes = s.tx.Size()
+	s.level = m.Level
 	s.items = itemReader{
 		header: snapshotHeader{partition: m.Partition, lineage: lineage, applied: m.Applied, loggedTime: m.LoggedTime, hash: m.Hash},
 		sums:   m.sums, unread: sentBuckets,
@@ -285,7 +288,8 @@ func (r *itemReader) next(tx *bbolt.Tx) (chunkItem, error) {
 		return chunkItem{kind: itemHeader, header: r.header}, nil
 	}
 	for r.key == nil && len(r.unread) > 0 {
-		r.current, r.unread = r.unread[0], r.unread[1:]
+		r.current = r.unread[0]
+		r.unread = r.unread[1:]
 		if b := tx.Bucket(bucketNames[r.current.bucket]); b != nil { // verifyTotals notices a lost bucket
 			r.cursor = b.Cursor()
 			r.key, r.stored = r.cursor.First()
@@ -348,7 +352,8 @@ func (r *readahead) advance(tx *bbolt.Tx, bytes int64) {
 
 // nextRange returns what to request now. It requests no byte twice, and avoids small requests.
 func (r *readahead) nextRange(bytes, size int64) (from, to int64) {
-	from, to = r.requested, min(size, (2*bytes+readaheadWindow)/readaheadStep*readaheadStep) // madvise needs the start of a page
+	from = r.requested
+	to = min(size, (2*bytes+readaheadWindow)/readaheadStep*readaheadStep) // madvise needs the start of a page
 	if to < from+2*readaheadStep && to < size {
 		return from, from
 	}

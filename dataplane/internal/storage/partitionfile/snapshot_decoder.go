@@ -55,7 +55,8 @@ func (d *SnapshotDecoder) verify(i *chunkItem) error {
 	d.totals.add(i)
 	switch i.kind {
 	case itemHeader:
-		d.header, d.hasHeader = i.header, true
+		d.header = i.header
+		d.hasHeader = true
 	case itemValue:
 		return d.verifyValue(i)
 	case itemSession:

@@ -87,7 +87,8 @@ func TestSnapshotValuesMustBeInOrder(t *testing.T) {
 func TestSnapshotWriterRefusesNonEmptyFile(t *testing.T) {
 	t.Parallel()
 	from := newTestFile(t, puts(1, 50, 100)...)
-	r, all := newWriter(t, from.Meta().Applied), from.chunks()
+	r := newWriter(t, from.Meta().Applied)
+	all := from.chunks()
 	if err := r.file.update(func(tx *bbolt.Tx) error { _, err := tx.CreateBucket(dataBucket); return err }); err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +115,8 @@ func TestClosedSnapshotIsReleased(t *testing.T) {
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
-		registered, open := len(f.snapshots), s.tx != nil
+		registered := len(f.snapshots)
+		open := s.tx != nil
 		if registered != 0 || open {
 			t.Errorf("after %d chunks: %d snapshots registered, transaction open: %t; want none", read, registered, open)
 		}
@@ -127,16 +129,18 @@ func TestReadaheadRanges(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int64{1, 4096, readaheadWindow - 1, readaheadWindow, 7<<20 + 4096, 1 << 30} {
 		var a readahead
-		requested, calls := int64(0), int64(0)
+		requested := int64(0)
+		calls := int64(0)
 		for read := int64(0); read < size; read += 64 << 10 {
 			from, to := a.nextRange(read, size)
 			if from < to {
-				if calls++; from != requested || to > size {
+				calls++
+				if from != requested || to > size {
 					t.Fatalf("file of %d bytes, %d read: request %d to %d, want it to begin at %d", size, read, from, to, requested)
 				}
 				requested = to
 			}
-			if requested < min(size, read+readaheadWindow/2) || read >= size/2 && requested < size {
+			if requested < min(size, read+readaheadWindow/2) || (read >= size/2 && requested < size) {
 				t.Fatalf("file of %d bytes, %d read: requested only %d", size, read, requested)
 			}
 		}

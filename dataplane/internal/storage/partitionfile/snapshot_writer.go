@@ -95,7 +95,9 @@ func (r *SnapshotWriter) addItem(i *chunkItem) (err error) {
 }
 
 func (r *SnapshotWriter) setHeader(got snapshotHeader, level partition.Level) error {
-	r.meta.Level, r.meta.LoggedTime, r.meta.Hash = level, got.loggedTime, got.hash
+	r.meta.Level = level
+	r.meta.LoggedTime = got.loggedTime
+	r.meta.Hash = got.hash
 	if r.OnLevel != nil {
 		if err := r.OnLevel(level); err != nil {
 			return err

@@ -31,7 +31,8 @@ func storedSize(v entry.Version, value []byte) int {
 }
 
 func appendValue(dst, key []byte, v entry.Version, value []byte) []byte {
-	start, first := len(dst), v.Sequence
+	start := len(dst)
+	first := v.Sequence
 	if v.Expires != Never {
 		first |= expiresFlag
 	}
@@ -97,10 +98,13 @@ func decodeValueHeader(key, stored []byte) (v entry.Version, size int, err error
 	if !ok || disk.ExtendChecksum(disk.Checksum(key), stored[:size]) != binary.LittleEndian.Uint32(stored[size:]) {
 		return corrupt()
 	}
-	first, rest := binary.LittleEndian.Uint64(stored), stored[8:size]
+	first := binary.LittleEndian.Uint64(stored)
+	rest := stored[8:size]
 	v.Sequence = first &^ (expiresFlag | formatFlag)
 	if first&expiresFlag != 0 {
-		if v.Expires, rest = entry.LoggedTime(binary.LittleEndian.Uint64(rest)), rest[8:]; v.Expires == Never {
+		v.Expires = entry.LoggedTime(binary.LittleEndian.Uint64(rest))
+		rest = rest[8:]
+		if v.Expires == Never {
 			return corrupt()
 		}
 	}

@@ -32,7 +32,7 @@ func (w *treeWalk) visitTree(id uint64, level, run int, low, high []byte) error 
 	if err != nil {
 		return err
 	}
-	if n := len(all); n > 0 && (bytes.Compare(all[0].key, low) < 0 || high != nil && bytes.Compare(all[n-1].key, high) >= 0) {
+	if n := len(all); n > 0 && (bytes.Compare(all[0].key, low) < 0 || (high != nil && bytes.Compare(all[n-1].key, high) >= 0)) {
 		return corruptPage(id, "its keys are %q to %q, but its parent sets the bounds %q and %q", all[0].key, all[n-1].key, low, high)
 	}
 	if p.flags == leafPage {
@@ -60,7 +60,8 @@ func (w *treeWalk) visitTree(id uint64, level, run int, low, high []byte) error 
 // IDs, so that they can be read together. It assumes one page for each, and returns at most half
 // a batch.
 func (w *treeWalk) contiguousChildren(children []element) int {
-	n, limit := 1, min(len(children), int(w.batch)/2/w.pages.pageSize)
+	n := 1
+	limit := min(len(children), int(w.batch)/2/w.pages.pageSize)
 	for n < limit && children[n].child == children[n-1].child+1 {
 		n++
 	}
@@ -80,7 +81,8 @@ func (w *treeWalk) visitLeaf(id uint64, items []element, high []byte) error {
 			return err
 		}
 	}
-	if w.next = string(high); high != nil && w.pages.bytesRead >= w.until && !w.pages.inWindow(id+1) {
+	w.next = string(high)
+	if high != nil && w.pages.bytesRead >= w.until && !w.pages.inWindow(id+1) {
 		return errBatchFull
 	}
 	return nil

@@ -122,7 +122,8 @@ func newFileReader(file io.Reader, length int64, first uint64) (*fileReader, err
 	if _, err := disk.VerifyChecksum(header, "header"); err != nil {
 		return nil, err
 	}
-	r.salt, r.size = binary.LittleEndian.Uint64(header), int64(binary.LittleEndian.Uint64(header[8:]))
+	r.salt = binary.LittleEndian.Uint64(header)
+	r.size = int64(binary.LittleEndian.Uint64(header[8:]))
 	if length < r.size {
 		return nil, fmt.Errorf("%w: the file has %d bytes, but was created with %d", disk.ErrCorrupt, length, r.size)
 	}
@@ -151,7 +152,9 @@ func (r *fileReader) next() ([]byte, error) {
 	if disk.Checksum(r.payload) != h.checksum {
 		return nil, r.invalid("has a wrong checksum")
 	}
-	r.index, r.start, r.end = r.index+1, r.end, r.end+HeaderSize+int64(h.length)
+	r.index = r.index + 1
+	r.start = r.end
+	r.end = r.end + HeaderSize + int64(h.length)
 	return r.payload, nil
 }
 

@@ -91,7 +91,8 @@ func (l *Log) BeginFile(batch []byte) (err error) {
 		return l.writeFailed(index, err)
 	}
 	_ = l.tail.file.Close() // the file is synced
-	l.tail, l.begun = l.begun, nil
+	l.tail = l.begun
+	l.begun = nil
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.firsts = append(l.firsts, index)
@@ -125,7 +126,8 @@ func (l *Log) TruncateBefore(first uint64) error {
 // moveStart renames the start marker. A rename needs no free inode. The caller holds truncateMu.
 func (l *Log) moveStart(first uint64) error {
 	l.mu.Lock()
-	from, files := l.firsts[0], slices.Index(l.firsts, first)
+	from := l.firsts[0]
+	files := slices.Index(l.firsts, first)
 	l.mu.Unlock()
 	if first <= from {
 		return nil

@@ -117,7 +117,9 @@ func wantRefused(t *testing.T, what, dir, path string) {
 // crashes returns a file system that crashes before each of its operations in dir, while *dir is not "".
 // check gets several states that each crash can leave.
 func crashes(t *testing.T, dir *string, states int, check func(image, what string)) *faultfiles.Files {
-	files, random, count := faultfiles.New(), rand.New(rand.NewPCG(1, 2)), 0
+	files := faultfiles.New()
+	random := rand.New(rand.NewPCG(1, 2))
+	count := 0
 	files.At = func(operation string) error {
 		count++
 		for state := 0; state < states && *dir != ""; state++ {
@@ -161,7 +163,8 @@ func TestCrashAtEveryOperation(t *testing.T) {
 	}))
 	for dir = created; last < 12; {
 		must(t, write(l))
-		if last++; len(logFiles(t, dir)) == 3 {
+		last++
+		if len(logFiles(t, dir)) == 3 {
 			first = last
 			must(t, l.TruncateBefore(first))
 		}
@@ -177,10 +180,13 @@ func TestOneOperationFails(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []error{syscall.ENOSPC, syscall.EIO} {
 		for n, hasFailed := 1, true; hasFailed; n++ {
-			files, count, failed := faultfiles.New(), 0, ""
+			files := faultfiles.New()
+			count := 0
+			failed := ""
 			l, dir := create(t, files)
 			files.At = func(operation string) error {
-				if count++; count != n {
+				count++
+				if count != n {
 					return nil
 				}
 				failed = operation
@@ -191,7 +197,7 @@ func TestOneOperationFails(t *testing.T) {
 				err = write(l)
 			}
 			what := fmt.Sprintf("operation %d (%s) fails with %v", n, failed, fault)
-			if mustFail := failed == "sync"; mustFail && err == nil || !mustFail && fault == syscall.ENOSPC && err != nil {
+			if mustFail := failed == "sync"; (mustFail && err == nil) || (!mustFail && fault == syscall.ENOSPC && err != nil) {
 				t.Errorf("%s: got %v", what, err)
 			}
 			if next := batch(l.LastIndex() + 1); err != nil && (l.Append(next) == nil || l.BeginFile(next) == nil) {
@@ -217,9 +223,11 @@ func TestEveryDamagedByte(t *testing.T) {
 	writeUpTo(t, l, last)
 	paths := logFiles(t, dir)
 	for n, path := range paths {
-		whole, isTail := readFile(t, path), n == len(paths)-1
+		whole := readFile(t, path)
+		isTail := n == len(paths)-1
 		end := len(bytes.TrimRight(whole, "\x00"))
-		harmless, want := bytes.LastIndex(whole, whole[:8]), uint64(last) // each batch and end mark begins with the salt
+		harmless := bytes.LastIndex(whole, whole[:8])
+		want := uint64(last) // each batch and end mark begins with the salt
 		if isTail {
 			want--
 		}

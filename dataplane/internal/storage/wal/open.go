@@ -139,7 +139,8 @@ func (r *recovery) readFiles() error {
 			r.unfinished = f.path
 			return checkUnfinished(&f, r.options.Salt)
 		}
-		r.files, previous = append(r.files, f), f
+		r.files = append(r.files, f)
+		previous = f
 	}
 	if previous.hasEndMark() {
 		return r.missingFile(previous.next)
@@ -173,7 +174,10 @@ func (r *recovery) readFile(first uint64) (foundFile, error) {
 		if err := r.yield(StoredBatch{Index: f.next, BeginsFile: f.next == first, Payload: payload}); err != nil {
 			return f, fmt.Errorf("batch %d at byte %d: %w", f.next, in.start, err)
 		}
-		f.next, f.size, f.start, f.end = in.index, in.size, in.start, in.end
+		f.next = in.index
+		f.size = in.size
+		f.start = in.start
+		f.end = in.end
 		r.lastBatch = append(append(r.lastBatch[:0], in.header[:]...), payload...)
 	}
 	if !errors.Is(err, errEndMark) && !errors.Is(err, disk.ErrCorrupt) {
@@ -240,9 +244,11 @@ func (r *recovery) repair(l *Log) error {
 // not read the batch again: the system may have evicted pages that never reached the disk.
 func (r *recovery) rewriteTail(file WritableFile) error {
 	tail := &r.files[len(r.files)-1]
-	from, content := tail.start, r.lastBatch
+	from := tail.start
+	content := r.lastBatch
 	if from == fileHeaderSize { // one sync covered the file's header and its first batch
-		from, content = 0, append(fileHeader(r.options.Salt, tail.size), content...)
+		from = 0
+		content = append(fileHeader(r.options.Salt, tail.size), content...)
 	}
 	rest, err := readFrom(tail.path, tail.end)
 	if err != nil {

@@ -37,10 +37,12 @@ func written(t *testing.T, path string) []byte {
 func TestKillThenPowerLoss(t *testing.T) {
 	t.Parallel()
 	for n, isKilled := 1, true; isKilled; n++ {
-		files, count := faultfiles.New(), 0
+		files := faultfiles.New()
+		count := 0
 		l, dir := create(t, files)
 		files.At = func(string) error {
-			if count++; count >= n {
+			count++
+			if count >= n {
 				return syscall.EIO
 			}
 			return nil
@@ -51,7 +53,8 @@ func TestKillThenPowerLoss(t *testing.T) {
 				err = l.TruncateBefore(l.LastIndex())
 			}
 		}
-		isKilled, files.At = err != nil, func(string) error { return nil }
+		isKilled = err != nil
+		files.At = func(string) error { return nil }
 		restarted, err := open(options(dir, files))
 		must(t, err)
 		must(t, restarted.Close(), files.Forget(dir, dir, func() bool { return false }))

@@ -16,7 +16,8 @@ func (r *Reader) inline(line []byte, l Limits) (args [][]byte, err error) {
 		if word, line, err = cutWord(line); err != nil {
 			return nil, err
 		}
-		args, total = append(args, word), total+ArgumentOverhead+len(word)
+		args = append(args, word)
+		total = total + ArgumentOverhead + len(word)
 		switch {
 		case l.IsUntrusted && (len(args) > untrustedArguments || len(word) > untrustedBytes):
 			return nil, ProtocolError("unauthenticated inline request")
@@ -33,7 +34,8 @@ func (r *Reader) inline(line []byte, l Limits) (args [][]byte, err error) {
 // cutWord returns the first word of a line without its quotes, and the rest of the line.
 func cutWord(line []byte) (word, rest []byte, err error) {
 	const unbalanced = ProtocolError("unbalanced quotes in request")
-	word, quote := []byte{}, byte(0)
+	word = []byte{}
+	quote := byte(0)
 	for i := 0; i < len(line); i++ {
 		switch c := line[i]; {
 		case quote == 0 && isSpace(c):
@@ -45,9 +47,10 @@ func cutWord(line []byte) (word, rest []byte, err error) {
 				return nil, nil, unbalanced
 			}
 			return word, line[i+1:], nil
-		case c == '\\' && i+1 < len(line) && (quote == '"' || quote == '\'' && line[i+1] == quote):
+		case c == '\\' && i+1 < len(line) && (quote == '"' || (quote == '\'' && line[i+1] == quote)):
 			escaped, n := unescape(line[i+1:])
-			word, i = append(word, escaped), i+n
+			word = append(word, escaped)
+			i = i + n
 		default:
 			word = append(word, c)
 		}

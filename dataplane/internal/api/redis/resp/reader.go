@@ -72,7 +72,8 @@ func (r *Reader) Read(l Limits) (args [][]byte, err error) {
 		if line, err = r.line(); err != nil {
 			return nil, err
 		}
-		if r.isInside = true; len(line) > 0 && line[0] == '*' {
+		r.isInside = true
+		if len(line) > 0 && line[0] == '*' {
 			args, err = r.array(line[1:], l)
 		} else {
 			args, err = r.inline(line, l)
@@ -91,7 +92,8 @@ func (r *Reader) array(length []byte, l Limits) ([][]byte, error) {
 	case l.IsUntrusted && count > untrustedArguments:
 		return nil, ProtocolError("unauthenticated multibulk length")
 	}
-	args, total := make([][]byte, 0, max(0, min(count, 8))), 0
+	args := make([][]byte, 0, max(0, min(count, 8)))
+	total := 0
 	var skipped error
 	for range count {
 		size, err := r.argumentSize(l)
@@ -106,7 +108,9 @@ func (r *Reader) array(length []byte, l Limits) ([][]byte, error) {
 			if arg, err = r.argument(size, total+ArgumentOverhead); err != nil {
 				return nil, err
 			}
-			if args, total = append(args, arg), total+ArgumentOverhead+size; arg == nil || len(arg) < size {
+			args = append(args, arg)
+			total = total + ArgumentOverhead + size
+			if arg == nil || len(arg) < size {
 				skipped = ErrNoMemory
 			}
 		}
@@ -159,7 +163,8 @@ func (r *Reader) argument(size, held int) (arg []byte, err error) {
 			}
 			arg = append(make([]byte, 0, room), arg...)
 		}
-		free, n := arg[len(arg):cap(arg)], 0
+		free := arg[len(arg):cap(arg)]
+		n := 0
 		switch {
 		case r.start < r.end || len(free) == 0:
 			n = copy(free, r.buffer[r.start:r.end])
@@ -169,7 +174,8 @@ func (r *Reader) argument(size, held int) (arg []byte, err error) {
 		default:
 			err = r.fill()
 		}
-		if arg = arg[:len(arg)+n]; err != nil && n == 0 {
+		arg = arg[:len(arg)+n]
+		if err != nil && n == 0 {
 			return nil, err
 		}
 	}
@@ -180,14 +186,17 @@ func (r *Reader) argument(size, held int) (arg []byte, err error) {
 func (r *Reader) endArgument(rest int) error {
 	for {
 		n := min(rest, r.end-r.start)
-		if r.start, rest = r.start+n, rest-n; r.end-r.start >= 2 {
+		r.start = r.start + n
+		rest = rest - n
+		if r.end-r.start >= 2 {
 			break
 		}
 		if err := r.fill(); err != nil {
 			return err
 		}
 	}
-	if r.start += 2; r.buffer[r.start-2] != '\r' || r.buffer[r.start-1] != '\n' {
+	r.start += 2
+	if r.buffer[r.start-2] != '\r' || r.buffer[r.start-1] != '\n' {
 		return ProtocolError("an argument is longer than its length says")
 	}
 	return nil
@@ -219,9 +228,12 @@ func (r *Reader) fill() error {
 	case size > minBuffer && max(r.lastRead, len(unread)) < size/8:
 		r.buffer = make([]byte, size/2)
 	}
-	r.start, r.end = 0, copy(r.buffer, unread)
+	r.start = 0
+	r.end = copy(r.buffer, unread)
 	n, err := r.source.Read(r.buffer[r.end:])
-	if r.end, r.lastRead = r.end+n, n; n > 0 {
+	r.end = r.end + n
+	r.lastRead = n
+	if n > 0 {
 		return nil // the next read returns the error again
 	}
 	return err
@@ -230,7 +242,7 @@ func (r *Reader) fill() error {
 // ParseInt parses a decimal number of 64 bits as Redis does: without a plus sign, spaces or leading zeros.
 func ParseInt(b []byte) (n int64, ok bool) {
 	digits := bytes.TrimPrefix(b, []byte{'-'})
-	if len(digits) == 0 || len(b) > 20 || digits[0] == '+' || digits[0] == '0' && len(b) > 1 {
+	if len(digits) == 0 || len(b) > 20 || digits[0] == '+' || (digits[0] == '0' && len(b) > 1) {
 		return 0, false
 	}
 	n, err := strconv.ParseInt(string(b), 10, 64)

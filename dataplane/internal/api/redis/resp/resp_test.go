@@ -47,7 +47,8 @@ func readAll(t *testing.T, source io.Reader, l Limits, memory int) (lines []stri
 func TestRead(t *testing.T) {
 	t.Parallel()
 	const ping = `["PING"]`
-	large, untrusted := strings.Repeat("x", 90<<10), Limits{ArgumentBytes: 1 << 20, CommandBytes: 1 << 20, IsUntrusted: true}
+	large := strings.Repeat("x", 90<<10)
+	untrusted := Limits{ArgumentBytes: 1 << 20, CommandBytes: 1 << 20, IsUntrusted: true}
 	for _, c := range []struct {
 		name, input string
 		limits      Limits
@@ -99,7 +100,8 @@ func FuzzRead(f *testing.F) {
 	f.Add(encode("SET", strings.Repeat("x", 100))+"*2\r\n$536870912\r\n", true)
 	f.Fuzz(func(t *testing.T, input string, isUntrusted bool) {
 		l := Limits{ArgumentBytes: 64, CommandBytes: 2000, IsUntrusted: isUntrusted}
-		whole, bytewise := readAll(t, strings.NewReader(input), l, 1500), readAll(t, iotest.OneByteReader(strings.NewReader(input)), l, 1500)
+		whole := readAll(t, strings.NewReader(input), l, 1500)
+		bytewise := readAll(t, iotest.OneByteReader(strings.NewReader(input)), l, 1500)
 		if !slices.Equal(whole, bytewise) {
 			t.Fatalf("at once: %q; byte by byte: %q", whole, bytewise)
 		}
