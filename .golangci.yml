@@ -80,702 +80,161 @@ linters:
     staticcheck:
       checks: [all, -ST1000, -ST1016, -QF1001, -QF1008]
 
-    # A package imports only what stands below it. `$` ends an exact name;
+    # A folder decides what its packages may import. `$` ends an exact name;
     # without it a whole tree is meant. Tests may reach further.
     depguard:
       rules:
-        partition:
+        partition: # the map and placement
           list-mode: lax
-          files: ["**/partition/*.go", "!$test"]
+          files: ["**/partition/**", "!$test"]
           deny: &project
             - pkg: github.com/holdfast-io/holdfast
-              desc: a package imports only what stands below it
-        access:
+              desc: a layer imports only the layers below it
+          allow:
+            - github.com/holdfast-io/holdfast/partition
+        transport: # connections, without knowledge of the cluster
           list-mode: lax
-          files: ["**/access/*.go", "!$test"]
-          deny: *project
-        transport:
-          list-mode: lax
-          files: ["**/transport/*.go", "!$test"]
+          files: ["**/transport/**", "!$test"]
           deny: *project
           allow:
-            - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/transport/resolver$
-        resolver:
+            - github.com/holdfast-io/holdfast/transport
+        coordinator: # it also serves clusters without data nodes
           list-mode: lax
-          files: ["**/transport/resolver/*.go", "!$test"]
+          files: ["**/coordinator/**", "!$test"]
           deny: *project
-        certs:
+          allow:
+            - github.com/holdfast-io/holdfast/coordinator
+            - github.com/holdfast-io/holdfast/partition
+            - github.com/holdfast-io/holdfast/transport
+        access: # RBAC
           list-mode: lax
-          files: ["**/transport/certs/*.go", "!$test"]
+          files: ["**/coordinator/access/**", "!$test"]
           deny: *project
-          allow: [github.com/holdfast-io/holdfast/transport/resolver$]
-        certmetrics:
+          allow:
+            - github.com/holdfast-io/holdfast/coordinator/access
+            - github.com/holdfast-io/holdfast/transport
+        core: # the coordinators' decisions
           list-mode: lax
-          files: ["**/transport/certs/certmetrics/*.go", "!$test"]
-          deny: *project
-          allow: [github.com/holdfast-io/holdfast/transport/certs$]
-        lock:
-          list-mode: lax
-          files: ["**/dataplane/client/lock/*.go"]
-          deny: *project
-          allow: [github.com/holdfast-io/holdfast/dataplane/client]
-        certs-authority:
-          list-mode: lax
-          files: ["**/transport/certs/authority/*.go", "!$test"]
-          deny: *project
-          allow: [github.com/holdfast-io/holdfast/transport/certs$]
-        authority-users:
-          list-mode: lax
-          files: ["!**/cmd/**/*.go", "!**/scripts/**/*.go", "!$test"]
-          deny:
-            - pkg: github.com/holdfast-io/holdfast/transport/certs/authority
-              desc: a server never has the key of the certificate authority
-        httpaccess:
-          list-mode: lax
-          files: ["**/coordinator/access/httpaccess/*.go", "!$test"]
+          files: ["**/coordinator/core/**", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/coordinator/access$
-            - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/transport/httpguard$
-        httprelay:
-          list-mode: lax
-          files: ["**/coordinator/ops/httprelay/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/transport/resolver$
-            - github.com/holdfast-io/holdfast/transport/httpguard$
-            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
-        console:
-          list-mode: lax
-          files: ["**/coordinator/ops/console/*.go", "!$test"]
-          deny: *project
-          allow: [github.com/holdfast-io/holdfast/transport/httpguard$]
-        httpprofile:
-          list-mode: lax
-          files: ["**/coordinator/ops/httpprofile/*.go", "!$test"]
-          deny: *project
-          allow: [github.com/holdfast-io/holdfast/transport/httpguard$]
-        memnet:
-          list-mode: lax
-          files: ["**/transport/memnet/*.go", "!$test"]
-          deny: *project
-        memhttp:
-          list-mode: lax
-          files: ["**/transport/memnet/memhttp/*.go", "!$test"]
-          deny: *project
-          allow: [github.com/holdfast-io/holdfast/transport/memnet$]
-        datadir:
-          list-mode: lax
-          files: ["**/coordinator/datadir/*.go", "!$test"]
-          deny: *project
-        docs:
-          list-mode: lax
-          files: ["**/docs/*.go", "!$test"]
-          deny: *project
-        openapitest-users:
-          list-mode: lax
-          files: ["!**/coordinator/ops/openapi/openapitest/*.go", "!$test"]
-          deny:
-            - pkg: github.com/holdfast-io/holdfast/coordinator/ops/openapi/openapitest
-              desc: only tests compare servers with the OpenAPI document
-            - pkg: github.com/getkin/kin-openapi
-              desc: only tests compare servers with the OpenAPI document
-        metricstest-users:
-          list-mode: lax
-          files: ["!$test"]
-          deny:
-            - pkg: github.com/holdfast-io/holdfast/coordinator/ops/metricstest
-              desc: only tests read the list of metrics
-        memnet-users:
-          list-mode: lax
-          files: ["!**/coordinator/coordinatortest/*.go", "!**/memhttp/*.go", "!$test"]
-          deny:
-            - pkg: github.com/holdfast-io/holdfast/transport/memnet
-              desc: only tests run on a network in memory
-            - pkg: github.com/holdfast-io/holdfast/transport/waittest
-              desc: only tests wait for conditions by polling
-        logging:
-          list-mode: lax
-          files: ["**/internal/logging/*.go", "!$test"]
-          deny: *project
-        codec:
-          list-mode: lax
-          files: ["**/dataplane/internal/kv/codec/*.go", "!$test"]
-          deny: *project
-        entry:
-          list-mode: lax
-          files: ["**/dataplane/internal/kv/entry/*.go", "!$test"]
-          deny: *project
-          allow:
+            - github.com/holdfast-io/holdfast/coordinator/core
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
-        transaction:
+        ops: # what every server offers operators
           list-mode: lax
-          files: ["**/dataplane/internal/kv/transaction/*.go", "!$test"]
+          files: ["**/coordinator/ops/**", "!$test"]
           deny: *project
           allow:
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
-        history:
-          list-mode: lax
-          files: ["**/dataplane/internal/kv/history/*.go", "!$test"]
-          deny: *project
-          allow: [github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$]
-        watch:
-          list-mode: lax
-          files: ["**/dataplane/internal/kv/watch/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/history$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/listing$
-        replica:
-          list-mode: lax
-          files: ["**/dataplane/internal/replication/replica/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction$
-        storage:
-          list-mode: lax
-          files: ["**/dataplane/internal/storage/**/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/coordinator/datadir$
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/history$
-            - github.com/holdfast-io/holdfast/dataplane/internal/metrics$
-            - github.com/holdfast-io/holdfast/dataplane/internal/storage
-        storage-engine:
-          list-mode: lax
-          files: ["**/dataplane/internal/storage/*.go", "!$test"]
-          deny:
-            - pkg: go.etcd.io/bbolt
-              desc: only partitionfile knows bbolt
-        wal:
-          list-mode: lax
-          files: ["**/dataplane/internal/storage/wal/*.go", "!$test"]
-          deny: *project
-          allow: [github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk$]
-        partitionfile:
-          list-mode: lax
-          files: ["**/dataplane/internal/storage/partitionfile/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
-            - github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk$
-        routing:
-          list-mode: lax
-          files: ["**/dataplane/internal/replication/routing/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
-        wire:
-          list-mode: lax
-          files: ["**/dataplane/internal/replication/wire/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/listing$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/watch$
-        listing:
-          list-mode: lax
-          files: ["**/dataplane/internal/kv/listing/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
-        clock:
-          list-mode: lax
-          files: ["**/dataplane/internal/replication/clock/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
-            - github.com/holdfast-io/holdfast/coordinator/bootclock$
-        metrics:
-          list-mode: lax
-          files: ["**/dataplane/internal/metrics/*.go", "!$test"]
-          deny: *project
-        peer:
-          list-mode: lax
-          files: ["**/dataplane/internal/replication/peer/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/coordinator/mapclient$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/listing$
-            - github.com/holdfast-io/holdfast/dataplane/internal/metrics$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/routing$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/watch$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/wire$
-        snapshot:
-          list-mode: lax
-          files: ["**/dataplane/internal/replication/snapshot/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/peer$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
-            - github.com/holdfast-io/holdfast/dataplane/internal/storage$
-        hold:
-          list-mode: lax
-          files: ["**/dataplane/internal/replication/hold/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
-        capture:
-          list-mode: lax
-          files: ["**/dataplane/internal/replication/capture/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/hold$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
-            - github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/watch$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/wire$
-        executor:
-          list-mode: lax
-          files: ["**/dataplane/internal/replication/executor/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/coordinator/mapclient$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/hold$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/listing$
-            - github.com/holdfast-io/holdfast/dataplane/internal/metrics$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/peer$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/routing$
-            - github.com/holdfast-io/holdfast/dataplane/internal/storage$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/watch$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/wire$
-        activity:
-          list-mode: lax
-          files: ["**/dataplane/internal/api/activity/*.go", "!$test"]
-          deny: *project
-          allow:
+            - github.com/holdfast-io/holdfast/coordinator/access
+            - github.com/holdfast-io/holdfast/coordinator/core/state$
+            - github.com/holdfast-io/holdfast/coordinator/ops
             - github.com/holdfast-io/holdfast/partition
-            - github.com/holdfast-io/holdfast/coordinator/ops/status$
-        gateway:
+            - github.com/holdfast-io/holdfast/transport
+        client: # applications link it, and go mod tidy also fetches what its tests import
           list-mode: lax
-          files: ["**/dataplane/internal/api/gateway/**/*.go", "!$test"]
+          files: ["**/dataplane/client/**", "!**/clustertest/**"]
           deny: *project
           allow:
-            - github.com/holdfast-io/holdfast/coordinator/ops/console$
-            - github.com/holdfast-io/holdfast/coordinator/ops/httprelay$
-            - github.com/holdfast-io/holdfast/docs$
+            - github.com/holdfast-io/holdfast/dataplane/client
+            - github.com/holdfast-io/holdfast/partition
             - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/partition
-            - github.com/holdfast-io/holdfast/coordinator/access$
-            - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/transport/httpguard$
-            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
-            - github.com/holdfast-io/holdfast/coordinator/ops/httpprofile$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/capture$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/listing$
-            - github.com/holdfast-io/holdfast/dataplane/internal/metrics$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/watch$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/routing$
-            - github.com/holdfast-io/holdfast/dataplane/internal/api/activity$
-            - github.com/holdfast-io/holdfast/coordinator/ops/status$
-            - github.com/holdfast-io/holdfast/dataplane/internal/api/gateway
-        dataplane-client:
-          list-mode: lax
-          files: ["**/dataplane/client/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/transport/resolver$
-            - github.com/holdfast-io/holdfast/partition
-        # go mod tidy adds what these tests import to the go.sum of programs that use the client.
-        dataplane-client-tests:
-          list-mode: lax
-          files: ["**/dataplane/client/*_test.go"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/transport/wait$
-            - github.com/holdfast-io/holdfast/partition
             - github.com/holdfast-io/holdfast/transport/memnet
-            - github.com/holdfast-io/holdfast/dataplane/client$
-        redis:
-          list-mode: lax
-          files: ["**/dataplane/internal/api/redis/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/coordinator/access$
-            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
-            - github.com/holdfast-io/holdfast/transport/httpguard$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
-            - github.com/holdfast-io/holdfast/dataplane/internal/api/gateway$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/listing$
-            - github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction$
-        resp:
-          list-mode: lax
-          files: ["**/dataplane/internal/api/redis/resp/*.go", "!$test"]
-          deny: *project
-        dataplane:
-          list-mode: lax
-          files: ["**/dataplane/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/coordinator/ops/console$
-            - github.com/holdfast-io/holdfast/coordinator/ops/httprelay$
-            - github.com/holdfast-io/holdfast/coordinator/datadir$
-            - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
-            - github.com/holdfast-io/holdfast/partition
-            - github.com/holdfast-io/holdfast/coordinator/access$
-            - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/coordinator/mapclient$
-            - github.com/holdfast-io/holdfast/dataplane
-            - github.com/holdfast-io/holdfast/coordinator/ops/status$
-        backup:
-          list-mode: lax
-          files: ["**/dataplane/backup/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/coordinator/access$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/capture$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/codec$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
-            - github.com/holdfast-io/holdfast/dataplane/internal/metrics$
-        backup-bucket:
-          list-mode: lax
-          files: ["**/dataplane/backup/bucket/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/dataplane/backup$
-        backup-restore:
-          list-mode: lax
-          files: ["**/dataplane/backup/restore/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/backup$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/capture$
-            - github.com/holdfast-io/holdfast/dataplane/client$
-        gofakes3-users:
-          list-mode: lax
-          files: ["!$test"]
-          deny:
-            - pkg: github.com/johannesboyne/gofakes3
-              desc: only tests need a fake S3
-        memlimit:
-          list-mode: lax
-          files: ["**/cmd/internal/memlimit/*.go", "!$test"]
-          deny: *project
-          allow: [github.com/holdfast-io/holdfast/dataplane$]
-        simulation:
-          list-mode: lax
-          files: ["**/dataplane/simulation/*.go", "**/dataplane/simulation/internal/model/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/dataplane/simulation/internal/model$
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/hold$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/entry$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/listing$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/history$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction$
-            - github.com/holdfast-io/holdfast/dataplane/internal/kv/watch$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/wire$
-            - github.com/holdfast-io/holdfast/dataplane/internal/replication/routing$
-            - github.com/holdfast-io/holdfast/coordinator/core/state$
-            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
-            - github.com/holdfast-io/holdfast/coordinator/core/rebalance$
-            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/access$
-        redistest:
-          list-mode: lax
-          files: ["**/dataplane/redistest/*.go"]
-          deny: *project
-        redistest-users:
-          list-mode: lax
-          files: ["!**/scripts/**/*.go", "!**/.ci/**/*.go", "!$test"]
-          deny:
-            - pkg: github.com/holdfast-io/holdfast/dataplane/redistest
-              desc: only tests and scripts are clients of the Redis ports
-        wait-users:
-          list-mode: lax
-          files: ["!**/scripts/**/*.go", "!$test"]
-          deny:
-            - pkg: github.com/holdfast-io/holdfast/transport/wait$
-              desc: only tests and scripts poll for conditions
-        simulation-users:
-          list-mode: lax
-          files: ["!**/dataplane/simulation/*.go", "!**/scripts/simulate/*.go", "!**/scripts/golden/*.go", "!$test"]
-          deny:
-            - pkg: github.com/holdfast-io/holdfast/dataplane/simulation
-              desc: only tests, scripts/simulate and scripts/golden run the simulator
-        faultfiles-users:
-          list-mode: lax
-          files: ["!$test"]
-          deny:
-            - pkg: github.com/holdfast-io/holdfast/dataplane/internal/storage/faultfiles
-              desc: only tests have disks that fail
-        packtest-users:
-          list-mode: lax
-          files: ["!$test"]
-          deny:
-            - pkg: github.com/holdfast-io/holdfast/coordinator/core/internal/pack/packtest
-              desc: only tests compare the types with their recorded format
-        coordinator-pack:
-          list-mode: lax
-          files: ["**/coordinator/core/internal/pack/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/coordinator/access$
-        coordinator-state:
-          list-mode: lax
-          files: ["**/coordinator/core/state/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/coordinator/access$
-            - github.com/holdfast-io/holdfast/coordinator/core/internal/pack$
-        coordinator-liveness:
-          list-mode: lax
-          files: ["**/coordinator/core/liveness/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/coordinator/core/state$
-        coordinator-rebalance:
-          list-mode: lax
-          files: ["**/coordinator/core/rebalance/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/coordinator/core/state$
-            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
-        coordinator-ownership:
-          list-mode: lax
-          files: ["**/coordinator/core/ownership/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/coordinator/core/state$
-        coordinator-protocol:
-          list-mode: lax
-          files: ["**/coordinator/core/protocol/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/coordinator/access$
-            - github.com/holdfast-io/holdfast/coordinator/core/internal/pack$
-            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
-            - github.com/holdfast-io/holdfast/coordinator/core/ownership$
-        coordinator-mapclient:
-          list-mode: lax
-          files: ["**/coordinator/mapclient/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/coordinator/datadir$
-            - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/coordinator/access$
-            - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
-        coordinator-status:
-          list-mode: lax
-          files: ["**/coordinator/ops/status/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/partition/mapjson$
-            - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
-            - github.com/holdfast-io/holdfast/transport/httpguard$
-            - github.com/holdfast-io/holdfast/coordinator/ops/httprelay$
-            - github.com/holdfast-io/holdfast/coordinator/core/state$
-        coordinator-cluster:
-          list-mode: lax
-          files: ["**/coordinator/cluster/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/transport/resolver$
-            - github.com/holdfast-io/holdfast/coordinator/mapclient$
-            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
-            - github.com/holdfast-io/holdfast/coordinator/core/ownership$
+            - github.com/holdfast-io/holdfast/transport/wait$
+        api: # HTTP and Redis
+          list-mode: lax
+          files: ["**/dataplane/internal/api/**", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/coordinator/access
+            - github.com/holdfast-io/holdfast/coordinator/ops
+            - github.com/holdfast-io/holdfast/dataplane/internal/api
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv
+            - github.com/holdfast-io/holdfast/dataplane/internal/metrics
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication
+            - github.com/holdfast-io/holdfast/partition
+            - github.com/holdfast-io/holdfast/transport
+        replication: # the protocol and its I/O
+          list-mode: lax
+          files: ["**/dataplane/internal/replication/**", "!$test"]
+          deny: *project
+          allow:
             - github.com/holdfast-io/holdfast/coordinator/bootclock$
-        cluster-users:
+            - github.com/holdfast-io/holdfast/coordinator/mapclient$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv
+            - github.com/holdfast-io/holdfast/dataplane/internal/metrics
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication
+            - github.com/holdfast-io/holdfast/dataplane/internal/storage
+            - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/transport
+        protocol: # the state machines that the simulator runs
+          list-mode: lax
+          files: ["**/dataplane/internal/replication/{replica,routing,hold}/**", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/hold$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/replica$
+            - github.com/holdfast-io/holdfast/dataplane/internal/replication/routing$
+            - github.com/holdfast-io/holdfast/partition$
+        storage: # the WAL and the partition files
+          list-mode: lax
+          files: ["**/dataplane/internal/storage/**", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/coordinator/datadir$
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv
+            - github.com/holdfast-io/holdfast/dataplane/internal/metrics
+            - github.com/holdfast-io/holdfast/dataplane/internal/storage
+            - github.com/holdfast-io/holdfast/partition$
+        kv: # the data model
+          list-mode: lax
+          files: ["**/dataplane/internal/kv/**", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/dataplane/internal/kv
+            - github.com/holdfast-io/holdfast/partition$
+
+        without-http:
+          list-mode: lax
+          files: ["**/internal/api/{redis,request}/**", "!$test"]
+          deny:
+            - { pkg: github.com/holdfast-io/holdfast/dataplane/internal/api/gateway, desc: HTTP and Redis are siblings }
+            - { pkg: net/http, desc: HTTP and Redis are siblings }
+        bbolt-users:
+          list-mode: lax
+          files: ["**/dataplane/**", "!**/partitionfile/**", "!$test"]
+          deny:
+            - { pkg: go.etcd.io/bbolt, desc: only partitionfile knows bbolt }
+        ca-users:
+          list-mode: lax
+          files: ["!**/cmd/**", "!**/scripts/**", "!$test"]
+          deny:
+            - { pkg: github.com/holdfast-io/holdfast/transport/certs/authority, desc: a server never has the key of the CA }
+        library-users:
           list-mode: lax
           files: ["**/dataplane/**", "**/cmd/**", "!$test"]
           deny:
-            - pkg: github.com/holdfast-io/holdfast/coordinator/cluster
-              desc: the library is for other people's servers; a data node uses coordinator/mapclient
-        coordinator-lifecycle:
+            - { pkg: github.com/holdfast-io/holdfast/coordinator/cluster, desc: a data node uses coordinator/mapclient }
+        tests-only:
           list-mode: lax
-          files: ["**/coordinator/internal/lifecycle/*.go", "!$test"]
-          deny: *project
-        coordinator-metrics:
+          files: ["!**/{coordinatortest,memhttp,openapitest}/**", "!$test"]
+          deny:
+            - { pkg: github.com/getkin/kin-openapi, desc: only for tests }
+            - { pkg: github.com/johannesboyne/gofakes3, desc: only for tests }
+            - { pkg: github.com/holdfast-io/holdfast/coordinator/core/internal/pack/packtest, desc: only for tests }
+            - { pkg: github.com/holdfast-io/holdfast/coordinator/ops/metricstest, desc: only for tests }
+            - { pkg: github.com/holdfast-io/holdfast/coordinator/ops/openapi/openapitest, desc: only for tests }
+            - { pkg: github.com/holdfast-io/holdfast/dataplane/internal/storage/faultfiles, desc: only for tests }
+            - { pkg: github.com/holdfast-io/holdfast/transport/memnet, desc: only for tests }
+        tests-and-scripts-only:
           list-mode: lax
-          files: ["**/coordinator/internal/metrics/*.go", "!$test"]
-          deny: *project
-        coordinator-fsm:
-          list-mode: lax
-          files: ["**/coordinator/internal/fsm/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/coordinator/access$
-            - github.com/holdfast-io/holdfast/coordinator/core/state$
-            - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
-        coordinator-raftgroup:
-          list-mode: lax
-          files: ["**/coordinator/internal/raftgroup/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/partition/mapjson$
-            - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/coordinator/datadir$
-            - github.com/holdfast-io/holdfast/coordinator/core/state$
-            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/core/ownership$
-            - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
-            - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
-            - github.com/holdfast-io/holdfast/coordinator/internal/metrics$
-        coordinator-loops:
-          list-mode: lax
-          files: ["**/coordinator/internal/loops/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/coordinator/access$
-            - github.com/holdfast-io/holdfast/coordinator/core/state$
-            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
-            - github.com/holdfast-io/holdfast/coordinator/core/rebalance$
-            - github.com/holdfast-io/holdfast/coordinator/core/ownership$
-            - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
-            - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
-            - github.com/holdfast-io/holdfast/coordinator/internal/metrics$
-            - github.com/holdfast-io/holdfast/coordinator/internal/raftgroup$
-        coordinator-streams:
-          list-mode: lax
-          files: ["**/coordinator/internal/streams/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/partition/mapjson$
-            - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/coordinator/access$
-            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
-            - github.com/holdfast-io/holdfast/coordinator/core/state$
-            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
-            - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
-            - github.com/holdfast-io/holdfast/coordinator/internal/raftgroup$
-        coordinator-registration:
-          list-mode: lax
-          files: ["**/coordinator/internal/registration/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/transport/resolver$
-            - github.com/holdfast-io/holdfast/coordinator/core/state$
-            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
-            - github.com/holdfast-io/holdfast/coordinator/internal/raftgroup$
-        coordinator-admin:
-          list-mode: lax
-          files: ["**/coordinator/internal/admin/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/coordinator/ops/console$
-            - github.com/holdfast-io/holdfast/coordinator/ops/httprelay$
-            - github.com/holdfast-io/holdfast/docs$
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/partition/mapjson$
-            - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/coordinator/access$
-            - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
-            - github.com/holdfast-io/holdfast/transport/httpguard$
-            - github.com/holdfast-io/holdfast/coordinator/ops/httpprofile$
-            - github.com/holdfast-io/holdfast/coordinator/core/state$
-            - github.com/holdfast-io/holdfast/coordinator/ops/status$
-            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
-            - github.com/holdfast-io/holdfast/coordinator/core/rebalance$
-            - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
-            - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
-            - github.com/holdfast-io/holdfast/coordinator/internal/metrics$
-            - github.com/holdfast-io/holdfast/coordinator/internal/raftgroup$
-        coordinator:
-          list-mode: lax
-          files: ["**/coordinator/*.go", "!$test"]
-          deny: *project
-          allow:
-            - github.com/holdfast-io/holdfast/coordinator/ops/console$
-            - github.com/holdfast-io/holdfast/coordinator/ops/httprelay$
-            - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/partition/mapjson$
-            - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/coordinator/access/httpaccess$
-            - github.com/holdfast-io/holdfast/transport/httpguard$
-            - github.com/holdfast-io/holdfast/coordinator/core/state$
-            - github.com/holdfast-io/holdfast/coordinator/core/liveness$
-            - github.com/holdfast-io/holdfast/coordinator/core/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
-            - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
-            - github.com/holdfast-io/holdfast/coordinator/internal/metrics$
-            - github.com/holdfast-io/holdfast/coordinator/internal/raftgroup$
-            - github.com/holdfast-io/holdfast/coordinator/internal/loops$
-            - github.com/holdfast-io/holdfast/coordinator/internal/streams$
-            - github.com/holdfast-io/holdfast/coordinator/internal/registration$
-            - github.com/holdfast-io/holdfast/coordinator/internal/admin$
-            - github.com/holdfast-io/holdfast/coordinator/ops/status$
-        # The protocol has no I/O: whatever these know of the world, they are told.
+          files: ["!**/scripts/**", "!**/dataplane/simulation/**", "!$test"]
+          deny:
+            - { pkg: github.com/holdfast-io/holdfast/dataplane/redistest, desc: only for tests and scripts }
+            - { pkg: github.com/holdfast-io/holdfast/dataplane/simulation, desc: only for tests and scripts }
+        # These packages do no I/O, so the simulator can run them.
         pure:
           files:
             - "**/access/*.go"
@@ -830,7 +289,7 @@ linters:
     warn-unused: false
     rules:
       # The clock is forbidden in the pure packages only (their tests included).
-      - path-except: ^(access|partition|dataplane/internal/kv/entry|dataplane/internal/replication/hold|dataplane/internal/replication/replica|dataplane/internal/replication/routing|coordinator/core/state|coordinator/core/liveness|coordinator/core/rebalance|coordinator/core/ownership)/
+      - path-except: ^(partition/|coordinator/access/[^/]*$|coordinator/core/|dataplane/internal/(kv/entry|replication/(hold|replica|routing))/)
         linters: [forbidigo]
         text: a pure package is told the time
       # Commands are what standard output and exit codes are for.
