@@ -101,7 +101,7 @@ const checksumSize = 8
 // entryChecksum covers all fields of an entry, and the index under which it is stored.
 func entryChecksum(index uint64, l *raft.Log) []byte {
 	h := xxhash.New()
-	fmt.Fprintln(h, index, l.Index, l.Term, uint8(l.Type), l.AppendedAt.Unix(), l.AppendedAt.Nanosecond(), l.Extensions)
+	fmt.Fprintln(h, index, l.Index, l.Term, uint8(l.Type), l.AppendedAt.Unix(), l.AppendedAt.Nanosecond(), len(l.Extensions), string(l.Extensions))
 	_, _ = h.Write(l.Data) // a hash never fails
 	return h.Sum(nil)
 }

@@ -137,7 +137,7 @@ func (files image) load(t *testing.T) (string, error) {
 		for index := first; index <= s.last.Index; index++ {
 			var l raft.Log
 			must(t, s.log.GetLog(index, &l))
-			fmt.Fprintln(&out, l.Index, l.Term, l.Type, l.Data, l.Extensions, l.AppendedAt.UnixNano())
+			fmt.Fprintln(&out, l.Index, l.Term, l.Type, string(l.Data), string(l.Extensions), l.AppendedAt.UnixNano())
 		}
 		return nil
 	})
