@@ -128,6 +128,9 @@ func drawDamage(random *rand.Rand, m *cluster.Member, files image, earlier []ima
 	d := damage{member: m, kind: pick(random, weighted)}
 	for { // a deletion always changes the image
 		d.harm = pick(random, harms)
+		if d.kind == logTail && random.IntN(3) > 0 { // only small damage looks like an unfinished write
+			d.harm = flippedBit
+		}
 		d.path = pick(random, paths[d.kind])
 		damaged := d.apply(random, files, pick(random, earlier))
 		if !maps.EqualFunc(files, damaged, bytes.Equal) {
