@@ -223,7 +223,7 @@ nightly() {
   stage "process tests" scripts/test.sh process -skip "$alone"
   stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 HOLDFAST_BACKUP_KEYS=2000 SKIPPED= scripts/test.sh process -skip "$alone" # some have run without them
   stage "installation" make install-test
-  stage "Redis clients" make redis-clients
+  stage "Redis clients" make compare WHAT=clients
   stage "chaos" chaos -duration 6m
   stage "chaos with the race detector" full_chaos -duration 6m
   stage "chaos with certificates" chaos "${race_flags[@]}" -secure -duration 3m

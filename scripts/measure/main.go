@@ -1,6 +1,6 @@
 // Command measure starts clusters on this machine, sends requests to them, and prints
-// what it measured. Each kind of measurement is a subcommand; the Makefile has a target
-// for each. Only recovery judges its figures; the others fail only if a measurement could not be made.
+// what it measured. Each kind of measurement is a subcommand; make measure WHAT=growth
+// runs one. Only recovery checks its figures; the others fail only if a measurement could not be made.
 package main
 
 import (
