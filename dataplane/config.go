@@ -5,7 +5,7 @@
 //
 // The package decides nothing about the replication protocol: that is the work of package replica.
 // DESIGN.md describes the parts, and follows a write, a read and a move through them. Names
-// such as L2 in comments are rules of the protocol: see replica/RULES.md.
+// such as L2 in comments are rules of the protocol: see internal/replication/replica/RULES.md.
 package dataplane
 
 import (

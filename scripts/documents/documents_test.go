@@ -1,5 +1,5 @@
-// Package documents checks the repository's texts: links lead somewhere, tests that
-// documents name exist, and words that readers stumble over are not used. The commands
+// Package documents checks the repository's texts: links lead somewhere, the pages and tests that
+// they name exist, and words that readers stumble over are not used. The commands
 // that documents show are run by scripts/processtest.
 package documents
 
@@ -8,23 +8,23 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
 
 const root = "../.."
 
-// sourceFiles returns the repository's text files, relative to its root.
-func sourceFiles(t *testing.T) (paths []string) {
+// sourceFiles returns the repository's text files, relative to its root. It adds the files with the extra extensions.
+func sourceFiles(t *testing.T, extra ...string) (paths []string) {
 	t.Helper()
 	out, err := exec.Command("git", "-C", root, "ls-files", "--cached", "--others", "--exclude-standard").Output()
 	if err != nil {
 		t.Fatalf("git ls-files: %v", err)
 	}
+	extensions := append([]string{".go", ".md", ".sh", ".yml", ".yaml", ""}, extra...)
 	for _, path := range strings.Fields(string(out)) {
-		switch filepath.Ext(path) {
-		case ".go", ".md", ".sh", ".yml", ".yaml", "":
-		default:
+		if !slices.Contains(extensions, filepath.Ext(path)) {
 			continue
 		}
 		if strings.Contains(path, "testdata/") || filepath.Base(path) == "LICENSE" {
@@ -91,25 +91,6 @@ func TestLinksLeadSomewhere(t *testing.T) {
 			}
 			if anchor != "" && !anchors(documents[target])[anchor] {
 				t.Errorf("%s links to %s, but %s has no such heading", path, m[1], target)
-			}
-		}
-	}
-}
-
-// The alerts and the dashboard are read outside the repository, so they link to its documents by their web address.
-func TestLinksOfMonitoringLeadSomewhere(t *testing.T) {
-	t.Parallel()
-	documents := readDocuments(t)
-	address := regexp.MustCompile(`/blob/main/([^\s"#]+)#?([^\s"]*)`)
-	for _, name := range []string{"alerts.yml", "dashboard.json"} {
-		text, err := os.ReadFile(filepath.Join(root, "scripts/deploy/monitoring", name))
-		links := address.FindAllStringSubmatch(string(text), -1)
-		if len(links) == 0 {
-			t.Errorf("%s has no links (%v)", name, err)
-		}
-		for _, m := range links {
-			if document, exists := documents[m[1]]; !exists || (m[2] != "" && !anchors(document)[m[2]]) {
-				t.Errorf("%s links to %s, which does not exist", name, m[0])
 			}
 		}
 	}

@@ -32,7 +32,7 @@ func allRules() []rule {
 }
 
 // nodeRules has the rules of data nodes. Without one of them the cluster loses a write, returns an
-// old value, applies a write twice, or blocks a partition. The DESIGN.md beside each file explains them.
+// old value, applies a write twice, or blocks a partition. The design document beside each file explains them.
 var nodeRules = []rule{
 	// Replicas, storage and routing.
 	{"W2 a replica acknowledges entries before they are synced", []edit{{replicaDir + "follower.go",

@@ -244,7 +244,7 @@ func supersededBy(current *partition.Map, m *protocol.Register) (*partition.Node
 	return n, n.Store != m.Node.Store || m.Node.Incarnation().SupersededBy(n.Incarnation())
 }
 
-// registrationCode returns the reply code for a failed registration. DESIGN.md says what the node does
+// registrationCode returns the reply code for a failed registration. coordinator/DESIGN.md says what the node does
 // for each code.
 func registrationCode(err error) protocol.Code {
 	switch {

@@ -1,7 +1,7 @@
 // Package activity remembers what the clients of one data node ask for: the requests of the last hour, and the
 // load of partitions and keys in the last minute. The gateway counts, and returns the results at /v1/report.
 // Package status merges the reports of all nodes. Nothing here is stored, and no request depends on it.
-// ../DESIGN.md describes the steps and the sampling.
+// dataplane/DESIGN.md#activity describes the steps and the sampling.
 package activity
 
 import (
