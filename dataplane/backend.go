@@ -25,13 +25,13 @@ type backend struct{ *DataNode }
 
 var _ gateway.Backend = backend{}
 
-// Self implements gateway.Backend.
+// Self implements request.Backend.
 func (b backend) Self() partition.NodeID { return b.cfg.NodeID }
 
-// Now implements gateway.Backend.
+// Now implements request.Backend.
 func (b backend) Now() replica.Time { return b.cfg.Clock() }
 
-// Map implements gateway.Backend. It returns nil for a fenced node, because the map describes another
+// Map implements request.Backend. It returns nil for a fenced node, because the map describes another
 // incarnation of the node.
 func (b backend) Map() *partition.Map {
 	if !b.ready.Load() || b.Fenced() != nil {
@@ -40,7 +40,7 @@ func (b backend) Map() *partition.Map {
 	return b.cluster.client().Map()
 }
 
-// WaitMap implements gateway.Backend. Shortly after the start, it also waits for the node to join.
+// WaitMap implements request.Backend. Shortly after the start, it also waits for the node to join.
 func (b backend) WaitMap(ctx context.Context, after uint64) error {
 	select {
 	case <-b.started:
@@ -59,7 +59,7 @@ func (b backend) WaitMap(ctx context.Context, after uint64) error {
 	return b.cluster.client().WaitMap(ctx, after)
 }
 
-// Read implements gateway.Backend.
+// Read implements request.Backend.
 func (b backend) Read(op *replica.Operation) (replica.Answer, bool) {
 	if !b.ready.Load() {
 		return replica.Answer{}, false
@@ -78,7 +78,7 @@ func (b backend) ReadStale(op *replica.Operation) (replica.Answer, bool) {
 	return a, ok && b.Fenced() == nil
 }
 
-// Send implements gateway.Backend.
+// Send implements request.Backend.
 func (b backend) Send(to partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
 	switch {
 	case !b.ready.Load() || int(op.Partition) >= len(b.published) || b.Fenced() != nil:
@@ -90,10 +90,10 @@ func (b backend) Send(to partition.NodeID, op replica.Operation, done func(repli
 	}
 }
 
-// OpenRequest implements gateway.Backend.
+// OpenRequest implements request.Backend.
 func (b backend) OpenRequest() (id entry.RequestID, lowestOpen uint64) { return b.requests.open() }
 
-// CloseRequest implements gateway.Backend.
+// CloseRequest implements request.Backend.
 func (b backend) CloseRequest(id entry.RequestID) { b.requests.close(id.Counter) }
 
 // Coordinators implements gateway.Backend.
@@ -117,7 +117,7 @@ func (b backend) Coordinators() (leader string, all []mapjson.Coordinator) {
 // LeaderAt implements gateway.Backend.
 func (b backend) LeaderAt() time.Time { return b.coordinatorStatus().LeaderAt }
 
-// NodeState implements gateway.Backend.
+// NodeState implements request.Backend.
 func (b backend) NodeState(id partition.NodeID) string {
 	if id == b.cfg.NodeID || (b.ready.Load() && b.isConnected(id)) {
 		return "live"
@@ -148,7 +148,7 @@ func (n *DataNode) listReplicas(ctx context.Context, q *listing.Query, partition
 	return page, others
 }
 
-// List implements gateway.Backend.
+// List implements request.Backend.
 func (b backend) List(ctx context.Context, node partition.NodeID, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
 	if node == b.cfg.NodeID {
 		return b.listReplicas(ctx, q, partitions)

@@ -23,8 +23,8 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/clock"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -57,7 +57,7 @@ const (
 const maxDefaultExecutors = 4
 
 // Limits restrict requests and connections. docs/reference/limits.md lists them with their defaults.
-type Limits = gateway.Limits
+type Limits = request.Limits
 
 // RedisLimits restrict the commands on the Redis ports.
 type RedisLimits = redis.Limits

@@ -121,9 +121,9 @@ func (n *DataNode) loadAccessTable() {
 	n.accessTable = t
 }
 
-// setAccessTable gives a newer table to the gateway, and stores the table.
+// setAccessTable gives a newer table to the authorizer, and stores the table.
 func (n *DataNode) setAccessTable(t *access.Table) error {
-	n.gateway.SetAccessTable(t) // the gateway gets the table first, so that a full disk keeps no revoked token alive
+	n.requestService.Authorizer.SetTable(t) // the authorizer gets the table first, so that a full disk keeps no revoked token alive
 	encoded, err := t.Encode()
 	return errors.Join(err, n.storage.SaveAccessTable(encoded))
 }
@@ -135,7 +135,7 @@ func (n *DataNode) confirmAccessTable() {
 	defer ticks.Stop()
 	for {
 		if status := n.coordinatorStatus(); status.Leader != "" {
-			n.gateway.ConfirmAccessTable(status.LeaderAt)
+			n.requestService.Authorizer.ConfirmTable(status.LeaderAt)
 		}
 		select {
 		case <-ticks.C:

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
@@ -42,15 +43,16 @@ type DataNode struct {
 	registry    *metrics.Registry
 	backups     *backup.Scheduler
 
-	listener      *peer.Listener
-	closeListener func() error // the function closes listener once
-	links         *peer.Links
-	snapshots     snapshots
-	captures      *capture.Server // answers the requests of backups
-	gateway       *gateway.Gateway
-	http          net.Listener
-	redis         redisPorts
-	httpClient    *httprelay.Client // calls the HTTP ports of other servers
+	listener       *peer.Listener
+	closeListener  func() error // the function closes listener once
+	links          *peer.Links
+	snapshots      snapshots
+	captures       *capture.Server // answers the requests of backups
+	requestService *request.Service
+	gateway        *gateway.Gateway
+	http           net.Listener
+	redis          redisPorts
+	httpClient     *httprelay.Client // calls the HTTP ports of other servers
 
 	// startReplicas sets these fields before ready. They do not change afterwards.
 	published executor.Published
@@ -142,6 +144,7 @@ func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 	for _, step := range []func(context.Context) error{
 		n.openStorage,
 		n.listen, // the node listens before it joins, because it registers its actual ports
+		n.startRequestService,
 		n.serveHTTP,
 		n.serveRedis,
 		func(ctx context.Context) error { return n.join(ctx, join) },
@@ -209,6 +212,19 @@ func (n *DataNode) listen(context.Context) (err error) {
 	return nil
 }
 
+// startRequestService creates the service that the HTTP and Redis ports share.
+func (n *DataNode) startRequestService(context.Context) (err error) {
+	n.requestService, err = request.New(request.Options{
+		Backend: backend{n}, Limits: n.cfg.Limits, Logger: n.cfg.Logger, Registerer: n.cfg.Registerer,
+		Certificates: n.cfg.Certificates, Authorization: n.cfg.Authorization,
+	})
+	if err != nil {
+		return err
+	}
+	n.requestService.Authorizer.SetTable(n.accessTable)
+	return nil
+}
+
 // serveHTTP starts the gateway. The gateway answers 503 until the node is ready.
 func (n *DataNode) serveHTTP(context.Context) error {
 	var err error
@@ -216,15 +232,14 @@ func (n *DataNode) serveHTTP(context.Context) error {
 		return fmt.Errorf("listen on HTTP address %s: %w", n.cfg.HTTPAddr, err)
 	}
 	n.gateway, err = gateway.New(gateway.Options{
-		Backend: backend{n}, HTTPClient: n.httpClient, NodeConfig: n.cfg, StorageAdmin: storageAdmin{n.storage}, Capture: n.captures.Call, Limits: n.cfg.Limits, Logger: n.cfg.Logger,
+		Backend: backend{n}, Requests: n.requestService, HTTPClient: n.httpClient, NodeConfig: n.cfg, StorageAdmin: storageAdmin{n.storage}, Capture: n.captures.Call, Logger: n.cfg.Logger,
 		Registerer: n.cfg.Registerer, Gatherer: n.cfg.Gatherer, Version: n.cfg.Version,
-		Certificates: n.cfg.Certificates, Insecure: n.cfg.Insecure, Authorization: n.cfg.Authorization, BackupFailure: n.backups.Failure,
+		Insecure: n.cfg.Insecure, BackupFailure: n.backups.Failure,
 		Hosts: slices.Concat(n.cfg.AllowedHosts, []string{n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr}),
 	})
 	if err != nil {
 		return errors.Join(err, n.http.Close())
 	}
-	n.gateway.SetAccessTable(n.accessTable)
 	n.background.Go(func() {
 		if err := n.gateway.Serve(n.http); err != nil {
 			n.fail(err)

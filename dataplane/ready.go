@@ -38,7 +38,7 @@ func (b backend) Live() error {
 
 func (n *DataNode) isStuck() bool { return n.ready.Load() && n.executors.IsStuck(n.cfg.Clock()) }
 
-// Ready implements gateway.Backend. A node that is ready stays ready if coordinators or other nodes
+// Ready implements request.Backend. A node that is ready stays ready if coordinators or other nodes
 // fail, because it still serves requests.
 func (b backend) Ready() error {
 	switch {

@@ -74,7 +74,7 @@ func (n *DataNode) serveRedis(context.Context) (err error) {
 		return nil
 	}
 	r := &n.redis
-	r.server = redis.NewServer(redis.Options{Gateway: n.gateway, Limits: n.cfg.Redis, Version: n.cfg.Version, Logger: n.cfg.Logger})
+	r.server = redis.NewServer(redis.Options{Requests: n.requestService, Limits: n.cfg.Redis, Version: n.cfg.Version, Logger: n.cfg.Logger})
 	if r.addr, err = n.serveRedisPort(n.cfg.RedisAddr, redis.PlainPort); err != nil {
 		return err
 	}

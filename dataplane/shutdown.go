@@ -178,6 +178,9 @@ func (n *DataNode) close() error {
 	if n.gateway != nil {
 		note("gateway", n.gateway.Close())
 	}
+	if n.requestService != nil {
+		n.requestService.Close()
+	}
 	n.ready.Store(false)
 	n.cancel()
 	if c := n.cluster.client(); c != nil {

@@ -39,7 +39,7 @@ var faultDefects = []defect{
 	// Most failovers end within a command's timeout, so the timeout is shorter too.
 	{name: "redis-unknown-as-refused", noticedBy: "pause node", edits: append(
 		edit("dataplane/internal/api/redis/failure.go", `"OUTCOMEUNKNOWN "`, `"TRYAGAIN "`),
-		edit("dataplane/internal/api/gateway/call.go", "deadline: g.backend.Now().Add(timeout)", "deadline: g.backend.Now().Add(timeout / 5)")...)},
+		edit("dataplane/internal/api/request/call.go", "deadline: s.Backend.Now().Add(timeout)", "deadline: s.Backend.Now().Add(timeout / 5)")...)},
 	{name: "redis-one-wave", noticedBy: "restart node", edits: edit("dataplane/internal/api/redis/pipeline.go",
 		"j.wave = max(j.wave, p.lastWave[maphash.Bytes(keySeed, key)]+1)", "j.wave = min(1, len(key))")},
 	{name: "data-race", noticedBy: "kill everything", isRace: true, edits: edit("cmd/holdfast/node.go",

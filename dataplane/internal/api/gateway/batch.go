@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
@@ -20,10 +21,6 @@ const (
 	firstReadSize = 4 << 10
 	// maxLargeValues limits these larger values together, in bytes.
 	maxLargeValues = 16 << 20
-	// maxRunningOperations limits the operations of all batches that a node decodes and runs at a time. A small
-	// body is much work. Without the limit, five times the load that three nodes can take delayed their
-	// heartbeats until two were suspected, and writes were back only 19 s after the load had ended.
-	maxRunningOperations = 8 << 10
 	// abandonedTime is how long the operations of a batch still count after its client has left. They are in the
 	// executors' inboxes, and impatient clients would otherwise fill those. Their end may never be reported.
 	abandonedTime = 2 * time.Second
@@ -37,14 +34,14 @@ type batchRequest struct {
 	results    []batchResult
 	pending    []int  // these operations have no result yet
 	partitions int    // the cluster has this many partitions
-	restore    string // is the ID of the restore that sends the batch, or ""
+	restore    string // the ID of the restore that sends the batch, or ""
 	reads      int
-	largeBytes int  // is the size of the response's values above firstReadSize
+	largeBytes int  // the size of the response's values above firstReadSize
 	isShort    bool // the batch has got no memory, and does not wait for memory again
 }
 
 func (g *Gateway) batch(w http.ResponseWriter, r *http.Request) {
-	req := batchRequest{exchange: g.newExchange(w, r, kindBatch)}
+	req := batchRequest{exchange: g.newExchange(w, r, request.MethodBatch)}
 	defer req.finish()
 	req.fail(req.serve())
 }
@@ -71,33 +68,33 @@ func (req *batchRequest) read() *problem {
 	if idempotencyKey != noIdempotencyKey {
 		return badIdempotencyKey.with("a batch has no Idempotency-Key; make its operations safe to repeat with conditions. Nothing was applied")
 	}
-	return req.readBody(maxJSONBytes)
+	return req.readBody(request.MaxJSONBytes)
 }
 
 // execute waits until the node may run more operations. Then it decodes the batch, and gets its results.
 func (req *batchRequest) execute() (p *problem) {
 	// Decoding is too costly for a batch that is refused. The braces count at least each operation.
 	count := int64(min(max(1, bytes.Count(req.body.bytes, []byte("{"))), maxBatchOperations))
-	running := &req.gateway.runningOperations
+	running := req.gateway.requests.RunningOperations
 	req.w.expectLongWait()
-	t := running.add(nil)
-	isAdmitted := running.reserve(req.r.Context(), t, count)
-	running.remove(t)
+	t := running.Add(nil)
+	isAdmitted := running.Reserve(req.r.Context(), t, count)
+	running.Remove(t)
 	if !isAdmitted {
 		return overloaded.with("this node runs too many operations of batches; try again after Retry-After. Nothing was applied")
 	}
 	defer func() {
 		if req.r.Context().Err() != nil {
-			time.AfterFunc(abandonedTime, func() { running.release(count) })
+			time.AfterFunc(abandonedTime, func() { running.Release(count) })
 			return
 		}
-		running.release(count)
+		running.Release(count)
 	}()
 	if req.operations, p = parseBatch(req.body.bytes); p != nil {
 		return p
 	}
 	if !slices.ContainsFunc(req.operations, func(op replica.Operation) bool { return op.Action != replica.Get }) {
-		req.kind = kindReadBatch
+		req.method = request.MethodReadBatch
 	}
 	req.results = make([]batchResult, len(req.operations))
 	if len(req.operations) == 0 {
@@ -168,9 +165,9 @@ func (req *batchRequest) run() {
 
 // runRound runs the operations with the given indices once.
 func (req *batchRequest) runRound(indices []int) {
-	f := req.gateway.acquireForwarder(req.handOverBody())
-	defer f.finish()
-	f.restore = req.restore
+	f := req.gateway.requests.AcquireForwarder(req.handOverBody())
+	defer f.Finish()
+	f.Restore = req.restore
 	sent := make([]int, 0, len(indices))
 	large := map[int]replica.Answer{} // these local reads need memory, for which the writes must not wait
 	for n, i := range indices {
@@ -185,13 +182,13 @@ func (req *batchRequest) runRound(indices []int) {
 				continue
 			}
 		}
-		f.operations = slices.Grow(f.operations, len(indices)-n)
-		f.add(*op)
+		f.Operations = slices.Grow(f.Operations, len(indices)-n)
+		f.Add(*op)
 		sent = append(sent, i)
 	}
-	f.run(req.r.Context(), req.gateway.backend.Now())
+	f.Run(req.r.Context(), req.gateway.backend.Now())
 	for n, i := range sent {
-		req.take(i, &f.operations[n].decision)
+		req.take(i, &f.Operations[n].Decision)
 	}
 	for _, i := range slices.Sorted(maps.Keys(large)) {
 		req.take(i, &routing.Decision{Verdict: routing.Answered, Answer: large[i]})
@@ -200,7 +197,7 @@ func (req *batchRequest) runRound(indices []int) {
 
 // countResults counts the operations by their outcomes. The batch itself succeeds even if all operations fail.
 func (req *batchRequest) countResults() {
-	var reads, writes [outcomeCount]float64
+	var reads, writes request.OutcomeCounts
 	for i := range req.results {
 		o := outcomeOf(req.results[i].Status)
 		if req.operations[i].Action == replica.Get {
@@ -209,12 +206,7 @@ func (req *batchRequest) countResults() {
 			writes[o]++
 		}
 	}
-	for o := range outcomeCount {
-		if reads[o]+writes[o] > 0 {
-			req.gateway.metrics.batchReads[o].Add(reads[o])
-			req.gateway.metrics.batchWrites[o].Add(writes[o])
-		}
-	}
+	req.gateway.requests.Metrics.CountBatch(&reads, &writes)
 }
 
 // valuesRight returns an error if a caller has lost the right to a value in the response.
@@ -237,7 +229,7 @@ func (req *batchRequest) take(i int, d *routing.Decision) {
 		if op.Action == replica.Get && req.results[i].Status == http.StatusOK {
 			size = len(d.Answer.Value)
 		}
-		activity.Count(req.gateway.activity, op.Key, activity.Operation{
+		activity.Count(req.gateway.requests.Activity, op.Key, activity.Operation{
 			Partition: op.Partition, Partitions: req.partitions, IsRead: op.Action == replica.Get, ValueBytes: size, From: req.r.RemoteAddr,
 		})
 		if op.Action != replica.Get && !req.session().MayRead(string(op.Key)) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
@@ -190,8 +191,8 @@ func TestBodyOfBatchIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{})
 		for _, path := range []string{"/v1/batch", "/v1/txn"} {
-			n.post(path, strings.Repeat(" ", maxJSONBytes)).want(t, 400, "bad-body")
-			n.post(path, strings.Repeat(" ", maxJSONBytes+1)).want(t, 413, "value-too-large")
+			n.post(path, strings.Repeat(" ", request.MaxJSONBytes)).want(t, 400, "bad-body")
+			n.post(path, strings.Repeat(" ", request.MaxJSONBytes+1)).want(t, 413, "value-too-large")
 		}
 	})
 }
@@ -230,7 +231,7 @@ func TestRunningOperationsAreLimited(t *testing.T) {
 		body := `{"operations":[` + strings.Join(operations, ",") + `]}`
 		post := func() response { return n.post("/v1/batch", body) }
 		var admitted []func() response
-		for range maxRunningOperations / maxBatchOperations {
+		for range request.MaxRunningOperations / maxBatchOperations {
 			admitted = append(admitted, inBackground(t, post))
 		}
 		synctest.Wait()
@@ -249,10 +250,10 @@ func TestRunningOperationsAreLimited(t *testing.T) {
 		r := httptest.NewRequestWithContext(ctx, "POST", "http://localhost/v1/batch", strings.NewReader(body))
 		r.Header.Set("Content-Type", jsonHeader)
 		n.gateway.serveDirectly(httptest.NewRecorder(), r)
-		if used := n.gateway.runningOperations.inUse(); used != maxBatchOperations {
+		if used := n.gateway.requests.RunningOperations.InUse(); used != maxBatchOperations {
 			t.Errorf("%d operations count as running, want those of the batch whose client has left", used)
 		}
-		waittest.Within(t, 2*abandonedTime, "no operation counts as running", func() bool { return n.gateway.runningOperations.inUse() == 0 })
+		waittest.Within(t, 2*abandonedTime, "no operation counts as running", func() bool { return n.gateway.requests.RunningOperations.InUse() == 0 })
 	})
 }
 
@@ -275,10 +276,10 @@ func TestWritesOfBatchDoNotWaitForMemoryOfItsReads(t *testing.T) {
 		f := newFakeBackend("n2")
 		f.values["big"] = fakeValue{value: make([]byte, 4<<20), sequence: 1}
 		n := serve(t, f, Limits{})
-		memory := &n.gateway.responseMemory
-		other := memory.add(nil)
-		_ = memory.reserve(t.Context(), other, memory.size-1<<20)
-		defer func() { memory.remove(other); memory.release(other.reserved) }()
+		memory := n.gateway.requests.ResponseMemory
+		other := memory.Add(nil)
+		_ = memory.Reserve(t.Context(), other, n.gateway.limits.ResponseMemory-1<<20)
+		defer func() { memory.Remove(other); memory.Release(other.Reserved()) }()
 		r := n.post("/v1/batch?timeout=1s", `{"operations":[{"op":"put","key":"w","value":"v"},{"op":"get","key":"big"}]}`)
 		if !strings.HasPrefix(string(r.body), `{"results":[{"status":200`) {
 			t.Errorf("got %.300s, want 200 for the write", r.body)

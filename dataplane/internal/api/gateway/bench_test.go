@@ -46,7 +46,7 @@ func (s *instantBackend) CloseRequest(entry.RequestID) {}
 // "bare" is a chi handler that does nothing.
 func BenchmarkGateway(b *testing.B) {
 	value := strings.Repeat("v", 100)
-	g, err := New(Options{Backend: &instantBackend{newFakeBackend("n2"), []byte(value)}, Hosts: []string{"a"}})
+	g, err := newGateway(testOptions{Backend: &instantBackend{newFakeBackend("n2"), []byte(value)}, Hosts: []string{"a"}})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -68,7 +68,7 @@ func BenchmarkGateway(b *testing.B) {
 // BenchmarkLargeValues sends one request at a time.
 func BenchmarkLargeValues(b *testing.B) {
 	value := strings.Repeat("v", 8<<20)
-	g, err := New(Options{Backend: &instantBackend{newFakeBackend("n2"), []byte(value)}, Hosts: []string{"a"}})
+	g, err := newGateway(testOptions{Backend: &instantBackend{newFakeBackend("n2"), []byte(value)}, Hosts: []string{"a"}})
 	if err != nil {
 		b.Fatal(err)
 	}

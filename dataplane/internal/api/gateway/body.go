@@ -9,13 +9,11 @@ import (
 	"os"
 	"strconv"
 	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
 const (
-	// smallBodySize is the largest body, in bytes, whose memory is reserved and allocated at
-	// once. For a larger body, memory is reserved as the bytes arrive. So a stalled upload does
-	// not hold all the memory that its header declares.
-	smallBodySize = 16 << 10
 	// preallocateAfter is how many bytes must arrive before the whole declared length is
 	// allocated.
 	preallocateAfter = 256 << 10
@@ -29,7 +27,7 @@ var errBodyTooLarge = errors.New("the body is larger than the limit")
 // body is a request body in memory.
 type body struct {
 	bytes    []byte
-	reserved int64 // the body holds these bytes of requestMemory
+	reserved int64 // the body holds these bytes of RequestMemory
 }
 
 // readBody reads a request body of up to limit bytes. The caller may lose its rights during a slow body. So
@@ -44,14 +42,14 @@ func (e *exchange) readBody(limit int64) *problem {
 	return denied(e.session().Renew())
 }
 
-// handOverBody returns the bytes of requestMemory that the body holds. The caller releases them.
+// handOverBody returns the bytes of RequestMemory that the body holds. The caller releases them.
 func (e *exchange) handOverBody() (reserved int64) {
 	reserved = e.body.reserved
 	e.body = body{}
 	return reserved
 }
 
-func (e *exchange) releaseBody() { e.gateway.requestMemory.release(e.handOverBody()) }
+func (e *exchange) releaseBody() { e.gateway.requests.RequestMemory.Release(e.handOverBody()) }
 
 // bodyReader reads the body of an exchange.
 type bodyReader struct {
@@ -67,11 +65,11 @@ func (b bodyReader) read() error {
 		return errBodyTooLarge
 	case size == 0:
 		return nil
-	case size < 0 || size > smallBodySize:
+	case size < 0 || size > request.SmallBodySize:
 		b.w.expectLongWait()
 		return b.readLarge()
 	}
-	b.w.expectWait(memoryTimeout + b.gateway.limits.bodyTime(size))
+	b.w.expectWait(request.MemoryTimeout + b.gateway.bodyTime(size))
 	if !b.reserveSmall(size) {
 		return overloaded
 	}
@@ -81,11 +79,11 @@ func (b bodyReader) read() error {
 
 // reserveSmall reserves memory for a small body. The request waits if necessary.
 func (b bodyReader) reserveSmall(size int64) bool {
-	budget := &b.gateway.requestMemory
-	if !budget.tryReserve(size) {
-		t := budget.add(func() {})
-		defer budget.remove(t)
-		if !budget.reserve(b.r.Context(), t, size) {
+	budget := b.gateway.requests.RequestMemory
+	if !budget.TryReserve(size) {
+		t := budget.Add(func() {})
+		defer budget.Remove(t)
+		if !budget.Reserve(b.r.Context(), t, size) {
 			return false
 		}
 	}
@@ -99,9 +97,10 @@ func (b bodyReader) readSmall() error {
 	startedAt := time.Now()
 	for rest := b.body.bytes; len(rest) > 0; {
 		arrived := int64(len(b.body.bytes) - len(rest))
-		_ = conn.SetReadDeadline(b.gateway.limits.bodyDeadline(startedAt, arrived)) // if this fails, the server's ReadTimeout applies
+		_ = conn.SetReadDeadline(b.gateway.bodyDeadline(startedAt, arrived)) // if this fails, the server's ReadTimeout applies
 		n, err := b.readPart(rest)
-		if rest = rest[n:]; err != nil && len(rest) > 0 {
+		rest = rest[n:]
+		if err != nil && len(rest) > 0 {
 			return err // the deadline stays: net/http reads the rest of the body
 		}
 	}
@@ -125,9 +124,9 @@ func (b bodyReader) readPart(part []byte) (n int, err error) {
 // readLarge reads a large body, or one of unknown length.
 func (b bodyReader) readLarge() error {
 	conn := http.NewResponseController(b.w)
-	t := b.gateway.requestMemory.add(func() { _ = conn.SetReadDeadline(aLongTimeAgo) }) // if this fails, the body's own deadline ends the read
+	t := b.gateway.requests.RequestMemory.Add(func() { _ = conn.SetReadDeadline(aLongTimeAgo) }) // if this fails, the body's own deadline ends the read
 	err := b.readGrowing(t, conn)
-	if stopped := b.gateway.requestMemory.remove(t); stopped {
+	if stopped := b.gateway.requests.RequestMemory.Remove(t); stopped {
 		// The whole body may have arrived just before. Even then the deadline may have failed a read of the
 		// connection, and net/http cancels this request and all later ones on such a connection.
 		if !b.w.isHTTP2 {
@@ -139,7 +138,7 @@ func (b bodyReader) readLarge() error {
 }
 
 // readGrowing reads the body into a buffer that grows as the body arrives.
-func (b bodyReader) readGrowing(t *transfer, conn *http.ResponseController) error {
+func (b bodyReader) readGrowing(t *request.Transfer, conn *http.ResponseController) error {
 	limit := b.limit
 	if b.r.ContentLength > 0 {
 		limit = b.r.ContentLength
@@ -150,18 +149,18 @@ func (b bodyReader) readGrowing(t *transfer, conn *http.ResponseController) erro
 			if int64(len(b.body.bytes)) == limit {
 				return expectEOF(b.r.Body)
 			}
-			t.ifNotStopped(func() { _ = conn.SetReadDeadline(noDeadline) }) // the deadline must not pass while the body waits for memory
+			t.IfNotStopped(func() { _ = conn.SetReadDeadline(noDeadline) }) // the deadline must not pass while the body waits for memory
 			hasRoom = b.grow(t, limit)
 		}
-		t.ifNotStopped(func() {
-			_ = conn.SetReadDeadline(b.gateway.limits.bodyDeadline(t.startedAt.Add(t.waitTime), t.transferred.Load())) // if this fails, the server's ReadTimeout applies
+		t.IfNotStopped(func() {
+			_ = conn.SetReadDeadline(b.gateway.bodyDeadline(t.ActiveSince(), t.Transferred())) // if this fails, the server's ReadTimeout applies
 		})
 		if !hasRoom {
 			return overloaded
 		}
 		n, err := b.readPart(b.body.bytes[len(b.body.bytes):cap(b.body.bytes)])
 		b.body.bytes = b.body.bytes[:len(b.body.bytes)+n]
-		t.addProgress(n)
+		t.AddProgress(n)
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
@@ -173,13 +172,13 @@ func (b bodyReader) readGrowing(t *transfer, conn *http.ResponseController) erro
 
 // grow makes the buffer four times as large. After preallocateAfter bytes it makes the
 // buffer as large as the declared length.
-func (b bodyReader) grow(t *transfer, limit int64) bool {
-	size := max(4*int64(cap(b.body.bytes)), smallBodySize)
+func (b bodyReader) grow(t *request.Transfer, limit int64) bool {
+	size := max(4*int64(cap(b.body.bytes)), request.SmallBodySize)
 	if size > limit || (b.r.ContentLength > 0 && len(b.body.bytes) >= preallocateAfter) {
 		size = limit
 	}
 	more := size - int64(cap(b.body.bytes))
-	if !b.gateway.requestMemory.reserve(b.r.Context(), t, more) {
+	if !b.gateway.requests.RequestMemory.Reserve(b.r.Context(), t, more) {
 		return false
 	}
 	b.body.reserved += more
@@ -205,17 +204,17 @@ func expectEOF(r io.Reader) error {
 // bodyDeadline returns the deadline for the next bytes of a body that began at startedAt.
 // arrived is the number of its bytes so far. The next bytes must arrive within BodyStallTimeout,
 // and earlier if the body as a whole is slower than MinBodyRate.
-func (l *Limits) bodyDeadline(startedAt time.Time, arrived int64) time.Time {
-	stall := time.Now().Add(l.BodyStallTimeout)
-	if slowest := startedAt.Add(l.bodyTime(arrived)); slowest.Before(stall) {
+func (g *Gateway) bodyDeadline(startedAt time.Time, arrived int64) time.Time {
+	stall := time.Now().Add(g.limits.BodyStallTimeout)
+	if slowest := startedAt.Add(g.bodyTime(arrived)); slowest.Before(stall) {
 		return slowest
 	}
 	return stall
 }
 
 // bodyTime returns how long a body of a size may take.
-func (l *Limits) bodyTime(size int64) time.Duration {
-	return l.BodyStallTimeout + time.Duration(float64(size)/float64(l.MinBodyRate)*float64(time.Second))
+func (g *Gateway) bodyTime(size int64) time.Duration {
+	return g.limits.BodyStallTimeout + time.Duration(float64(size)/float64(g.limits.MinBodyRate)*float64(time.Second))
 }
 
 // pauseBody clears the read deadline of an unread body until resume is called. The deadline must not pass while

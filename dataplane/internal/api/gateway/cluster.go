@@ -28,7 +28,7 @@ func (g *Gateway) getPartition(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		badPartition.write(w)
 	case len(m.Partitions) == 0:
-		unavailable.with(g.notPlacedReason()).write(w)
+		unavailable.with(g.requests.NotPlacedReason()).write(w)
 	case int(id) >= len(m.Partitions):
 		noSuchPartition.with("the cluster has no " + id.String() + "; use 0 to " + strconv.Itoa(len(m.Partitions)-1)).write(w)
 	default:
@@ -67,7 +67,7 @@ func (g *Gateway) getLocation(w http.ResponseWriter, r *http.Request) {
 	}
 	location, ok := mapjson.Locate(m, []byte(key))
 	if !ok {
-		unavailable.with(g.notPlacedReason()).write(w)
+		unavailable.with(g.requests.NotPlacedReason()).write(w)
 		return
 	}
 	writeJSON(w, location)
@@ -76,9 +76,9 @@ func (g *Gateway) getLocation(w http.ResponseWriter, r *http.Request) {
 // requireMap returns the newest map. If there is none, or the node is fenced, requireMap responds with
 // the reason and returns nil.
 func (g *Gateway) requireMap(w http.ResponseWriter) *partition.Map {
-	m, p := g.newestMap()
-	if p != nil {
-		p.write(w)
+	m, err := g.requests.NewestMap()
+	if err != nil {
+		problemOf(err).write(w)
 	}
 	return m
 }

@@ -1,13 +1,32 @@
 package gateway
 
 import (
-	"fmt"
-	"time"
-
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
-	"github.com/holdfast-io/holdfast/partition"
 )
+
+// kindProblems has the problem, and so the status, for each kind of error.
+var kindProblems = map[request.Kind]*problem{
+	request.KindUnavailable:      unavailable,
+	request.KindOutcomeUnknown:   outcomeUnknown,
+	request.KindOverloaded:       overloaded,
+	request.KindDiskFull:         diskFull,
+	request.KindUnauthenticated:  unauthenticated,
+	request.KindPermissionDenied: permissionDenied,
+}
+
+// problemOf returns the problem for an error, or nil if err is nil.
+func problemOf(err *request.Error) *problem {
+	if err == nil {
+		return nil
+	}
+	p := kindProblems[err.Kind]
+	if p == overloaded { // the problem's own detail names Retry-After
+		return p
+	}
+	return p.with(err.Detail)
+}
 
 // answerProblem returns the problem for an answer that is no success.
 func answerProblem(a *replica.Answer) *problem {
@@ -56,10 +75,10 @@ func (req *keyRequest) conditionProblem(a *replica.Answer) *problem {
 }
 
 // verdictProblem returns the problem for an operation that got no answer.
-func (req *keyRequest) verdictProblem(o *forwarded) *problem {
-	if o.decision.Verdict == routing.Unavailable {
-		detail := req.gateway.unavailableReason(o, req.timeout)
-		if !isRead(&o.op) {
+func (req *keyRequest) verdictProblem(o *request.Forwarded) *problem {
+	if o.Decision.Verdict == routing.Unavailable {
+		detail := req.gateway.requests.UnavailableReason(o, req.timeout)
+		if !request.IsRead(&o.Op) {
 			detail += "; the write was not applied, and never will be"
 		}
 		return unavailable.with(detail)
@@ -68,81 +87,8 @@ func (req *keyRequest) verdictProblem(o *forwarded) *problem {
 	if len(req.r.Header[headerIdempotencyKey]) > 0 {
 		detail += ", or send the request again with its Idempotency-Key"
 	}
-	if o.decision.Reason == routing.Abandoned {
-		detail = req.gateway.abandonReason() + "; " + detail
+	if o.Decision.Reason == routing.Abandoned {
+		detail = req.gateway.requests.AbandonReason() + "; " + detail
 	}
 	return outcomeUnknown.with(detail)
-}
-
-// unavailableReason says why an operation was not served.
-func (g *Gateway) unavailableReason(o *forwarded, waited time.Duration) string {
-	name := o.op.Partition.String()
-	timeout := waited.String()
-	switch o.decision.Reason {
-	case routing.NoMap, routing.NotPlaced:
-		return g.notPlacedReason()
-	case routing.NoSuchPartition:
-		return "the partition map has no " + name
-	case routing.NoPrimary:
-		return name + " had no primary within " + timeout
-	case routing.Unreachable:
-		return "the primary of " + name + " could not be reached within " + timeout
-	case routing.ReplicaFailed:
-		return "the primary of " + name + " cannot read its storage"
-	case routing.Abandoned:
-		return g.abandonReason()
-	default: // the primary is reachable
-	}
-	if m := g.backend.Map(); m != nil && !isRead(&o.op) && int(o.op.Partition) < len(m.Partitions) {
-		if c := &m.Partitions[o.op.Partition]; len(c.Replicas) < c.MinInSync {
-			return fmt.Sprintf("%s accepts no writes: it has %d in-sync replicas and needs %d", name, len(c.Replicas), c.MinInSync)
-		}
-	}
-	return "the primary of " + name + " could not serve the request within " + timeout
-}
-
-// abandonReason says why this node gave up a request.
-func (g *Gateway) abandonReason() string {
-	if err := g.backend.Fenced(); err != nil {
-		return err.Error()
-	}
-	if m := g.backend.Map(); m != nil && m.Restore.IsRunning() {
-		return "a backup is being restored"
-	}
-	return "this node is shutting down"
-}
-
-const noMapReason = "this node has not received the partition map from the coordinators yet; to see why, run holdfast status with --server at a coordinator"
-
-// newestMap returns the newest map, unless the node has none or is fenced.
-func (g *Gateway) newestMap() (*partition.Map, *problem) {
-	m := g.backend.Map()
-	if err := g.backend.Fenced(); err != nil {
-		return nil, unavailable.with(err.Error() + "; the request was not served: send it to another node")
-	}
-	if m == nil {
-		return nil, unavailable.with(noMapReason)
-	}
-	return m, nil
-}
-
-// placedMap is newestMap for a request that needs partitions.
-func (g *Gateway) placedMap() (*partition.Map, *problem) {
-	m, p := g.newestMap()
-	if p == nil && len(m.Partitions) == 0 {
-		return nil, unavailable.with(g.notPlacedReason())
-	}
-	return m, p
-}
-
-// notPlacedReason says why the cluster has no partitions yet.
-func (g *Gateway) notPlacedReason() string {
-	m := g.backend.Map()
-	if m == nil {
-		return noMapReason
-	}
-	if err := g.backend.Ready(); err != nil {
-		return err.Error()
-	}
-	return "the cluster " + m.PlacementStatus(nil)
 }

@@ -15,18 +15,21 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-io/holdfast/transport"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
-
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 func TestMain(m *testing.M) {
@@ -305,14 +308,45 @@ type testNode struct {
 	t       testing.TB
 }
 
-func serve(t testing.TB, f *fakeBackend, limits Limits, configure ...func(*Options)) *testNode {
+type Limits = request.Limits
+
+// testOptions has the fields of Options and request.Options that tests set.
+type testOptions struct {
+	Backend       Backend
+	StorageAdmin  StorageAdmin
+	Capture       capture.Call
+	Limits        Limits
+	Registerer    prometheus.Registerer
+	Gatherer      prometheus.Gatherer
+	Logger        *slog.Logger
+	Certificates  *certs.Store
+	Version       string
+	Hosts         []string
+	Authorization httpaccess.Settings
+}
+
+// newGateway returns a gateway with its own request.Service. Close the service too if it has an authorizer.
+func newGateway(o testOptions) (*Gateway, error) {
+	requests, err := request.New(request.Options{
+		Backend: o.Backend, Limits: o.Limits, Registerer: o.Registerer, Logger: o.Logger, Certificates: o.Certificates, Authorization: o.Authorization,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return New(Options{
+		Backend: o.Backend, Requests: requests, StorageAdmin: o.StorageAdmin, Capture: o.Capture,
+		Registerer: o.Registerer, Gatherer: o.Gatherer, Logger: o.Logger, Version: o.Version, Hosts: o.Hosts,
+	})
+}
+
+func serve(t testing.TB, f *fakeBackend, limits Limits, configure ...func(*testOptions)) *testNode {
 	t.Helper()
 	registry := prometheus.NewRegistry()
-	o := Options{Backend: f, StorageAdmin: &fakeStorage{}, Capture: func(context.Context, []byte) ([]byte, error) { return nil, nil }, Limits: limits, Registerer: registry, Gatherer: registry, Hosts: []string{"a", "x"}, Logger: f.log}
+	o := testOptions{Backend: f, StorageAdmin: &fakeStorage{}, Capture: func(context.Context, []byte) ([]byte, error) { return nil, nil }, Limits: limits, Registerer: registry, Gatherer: registry, Hosts: []string{"a", "x"}, Logger: f.log}
 	for _, c := range configure {
 		c(&o)
 	}
-	g, err := New(o)
+	g, err := newGateway(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -334,6 +368,7 @@ func serve(t testing.TB, f *fakeBackend, limits Limits, configure ...func(*Optio
 		if err := g.Close(); err != nil {
 			t.Error(err)
 		}
+		g.requests.Close()
 		if err := <-served; err != nil {
 			t.Error(err)
 		}

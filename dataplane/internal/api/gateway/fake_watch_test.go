@@ -18,7 +18,7 @@ import (
 type fakeWatches struct {
 	hub       *watch.Hub
 	log       *history.Log
-	histories []*history.History // has one history for each partition
+	histories []*history.History // one history for each partition
 
 	mu      sync.Mutex
 	lineage uint32

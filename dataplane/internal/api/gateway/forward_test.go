@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
@@ -27,6 +28,12 @@ func scriptedSends(results ...attemptResult) func(partition.NodeID, replica.Oper
 		result.answer.Epoch = op.Epoch
 		go done(result.answer, result.delivery)
 	}
+}
+
+// attemptResult is how an attempt ends.
+type attemptResult struct {
+	answer   replica.Answer
+	delivery routing.Delivery
 }
 
 func answeredWith(o replica.Outcome) attemptResult {
@@ -290,7 +297,7 @@ func TestFirstMapArrivesDuringRequest(t *testing.T) {
 	for without := range int32(3) {
 		backend := &lateMapBackend{fakeBackend: newFakeBackend("n2")}
 		backend.missing.Store(without)
-		g, err := New(Options{Backend: backend})
+		g, err := newGateway(testOptions{Backend: backend})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -329,12 +336,12 @@ func TestShutdownWaitsForRequests(t *testing.T) {
 }
 
 // A new primary gets an operation at once. While other operations of a batch wait for answers, it may take one
-// mapCheckInterval.
+// request.MapCheckInterval.
 func TestNewMapEndsWaitForPrimary(t *testing.T) {
 	t.Parallel()
 	for body, limit := range map[string]time.Duration{
 		`{"operations":[{"op":"delete","key":"a"}]}`:                           0,
-		`{"operations":[{"op":"delete","key":"a"},{"op":"delete","key":"b"}]}`: mapCheckInterval,
+		`{"operations":[{"op":"delete","key":"a"},{"op":"delete","key":"b"}]}`: request.MapCheckInterval,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeBackend("n4")

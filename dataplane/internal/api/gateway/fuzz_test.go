@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
@@ -18,7 +19,7 @@ func FuzzKey(f *testing.F) {
 		f.Add(path)
 	}
 	fake := newFakeBackend("n4")
-	g, err := New(Options{Backend: fake})
+	g, err := newGateway(testOptions{Backend: fake})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -43,7 +44,7 @@ func FuzzKey(f *testing.F) {
 		if len(fake.sent) == 1 && string(fake.sent[0].Key) != want {
 			t.Fatalf("%q: got key %q, want %q", path, fake.sent[0].Key, want)
 		}
-		valid := len(want) >= 1 && len(want) <= MaxKeySize
+		valid := len(want) >= 1 && len(want) <= request.MaxKeySize
 		if served := w.Code == 201 || w.Code == 200; (served && !valid) || (valid && !served && u.RawQuery == "") {
 			t.Fatalf("%q: got status %d; the key is valid: %v", path, w.Code, valid)
 		}
@@ -78,12 +79,12 @@ func FuzzQuery(f *testing.F) {
 	for _, query := range []string{"", "timeout=1s", "timeout=1ms&consistency=stale", "timeout=9999999h", "timeout=1e9s", "a", "ttl=3s", "&&", "timeout=1s;x", "%zz"} {
 		f.Add(query)
 	}
-	g, err := New(Options{Backend: newFakeBackend("n4")})
+	g, err := newGateway(testOptions{Backend: newFakeBackend("n4")})
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Fuzz(func(t *testing.T, raw string) {
-		q, p := g.parseQuery(&http.Request{URL: &url.URL{RawQuery: raw}}, kindGet)
+		q, p := g.parseQuery(&http.Request{URL: &url.URL{RawQuery: raw}}, request.MethodGet)
 		if p == nil && (q.timeout <= 0 || q.timeout > time.Minute) {
 			t.Fatalf("%q: got timeout %v, want up to 1m", raw, q.timeout)
 		}

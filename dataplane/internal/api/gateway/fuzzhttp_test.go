@@ -81,7 +81,7 @@ func checkResponse(t *testing.T, raw []byte, answer *http.Response) {
 }
 
 func serveFuzz(f *testing.F, backend Backend) string {
-	g, err := New(Options{Backend: backend, Hosts: []string{"*"}, Limits: Limits{}.WithDefaults()})
+	g, err := newGateway(testOptions{Backend: backend, Hosts: []string{"*"}, Limits: Limits{}.WithDefaults()})
 	if err != nil {
 		f.Fatal(err)
 	}

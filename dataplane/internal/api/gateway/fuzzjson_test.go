@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -21,7 +22,7 @@ func fuzzJSON(f *testing.F, path string, apply func(*fakeBackend, replica.Operat
 	fake.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
 		done(apply(fake, op), routing.Replied)
 	}
-	g, err := New(Options{Backend: fake})
+	g, err := newGateway(testOptions{Backend: fake})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -60,8 +61,8 @@ func FuzzBatch(f *testing.F) {
 	fuzzJSON(f, "/v1/batch", func(fake *fakeBackend, op replica.Operation) replica.Answer { return fake.apply(&op) }, func(t *testing.T, body []byte, sent []replica.Operation) {
 		keys := map[string]bool{}
 		for i := range sent {
-			if key := string(sent[i].Key); key == "" || len(key) > MaxKeySize || keys[key] {
-				t.Fatalf("%q: ran an operation on key %q, want each once with 1 to %d bytes", body, key, MaxKeySize)
+			if key := string(sent[i].Key); key == "" || len(key) > request.MaxKeySize || keys[key] {
+				t.Fatalf("%q: ran an operation on key %q, want each once with 1 to %d bytes", body, key, request.MaxKeySize)
 			}
 			keys[string(sent[i].Key)] = true
 		}
@@ -93,8 +94,8 @@ func FuzzTransaction(f *testing.F) {
 			t.Fatalf("%q: %d operations were sent, want 1", body, len(sent))
 		}
 		for key := range sent[0].Transaction.Keys {
-			if partition.Of(key, 8) != sent[0].Partition || len(key) > MaxKeySize {
-				t.Fatalf("%q: key %q was sent to %s, want its own partition, and 1 to %d bytes", body, key, sent[0].Partition, MaxKeySize)
+			if partition.Of(key, 8) != sent[0].Partition || len(key) > request.MaxKeySize {
+				t.Fatalf("%q: key %q was sent to %s, want its own partition, and 1 to %d bytes", body, key, sent[0].Partition, request.MaxKeySize)
 			}
 		}
 	})

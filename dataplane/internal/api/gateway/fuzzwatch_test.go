@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 )
 
@@ -38,15 +39,15 @@ func (b *endingBackend) serveWatch(t *testing.T, g *Gateway, r *http.Request) (c
 	if err := json.Unmarshal(w.Body.Bytes(), &m); err != nil || w.Code != http.StatusOK || len(m.Events) != 1 || m.Events[0].Type != "end" || b.got == nil {
 		t.Fatalf("%s %s: got %d %s (%v), want a problem or the end of a watch", r.Method, r.URL, w.Code, w.Body, err)
 	}
-	if n := len(b.got.Text); n > MaxKeySize || (b.got.IsKey && n == 0) {
-		t.Fatalf("%s %s: got a target of %d bytes, want at most %d", r.Method, r.URL, n, MaxKeySize)
+	if n := len(b.got.Text); n > request.MaxKeySize || (b.got.IsKey && n == 0) {
+		t.Fatalf("%s %s: got a target of %d bytes, want at most %d", r.Method, r.URL, n, request.MaxKeySize)
 	}
 	return m.Cursor, true
 }
 
 func newEndingGateway(f *testing.F) (*endingBackend, *Gateway) {
 	b := &endingBackend{fakeBackend: newFakeBackend("n2")}
-	g, err := New(Options{Backend: b})
+	g, err := newGateway(testOptions{Backend: b})
 	if err != nil {
 		f.Fatal(err)
 	}

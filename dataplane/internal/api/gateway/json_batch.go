@@ -22,9 +22,9 @@ type batchResponse struct {
 
 // batchResult is the result of an operation of a batch.
 type batchResult struct {
-	Status int `json:"status"` // is the status that a request for one key would get
+	Status int `json:"status"` // the status that a request for one key would get
 	operationResult
-	Code   string `json:"code,omitempty"` // is the code of a problem
+	Code   string `json:"code,omitempty"` // the code of a problem
 	Detail string `json:"detail,omitempty"`
 }
 

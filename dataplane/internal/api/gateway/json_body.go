@@ -15,16 +15,13 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 )
 
-// maxJSONBytes is the largest JSON body, in bytes.
-const maxJSONBytes = 16 << 20
-
 // maxJSONElements limits each list while it is decoded. No list may have as many, but a list that is only a
 // little too long gets a better error afterwards.
 const maxJSONElements = 10 * maxBatchOperations
 
 // parseJSONHeader parses the query and the header of a batch or a transaction.
 func (e *exchange) parseJSONHeader() (idempotencyKey string, p *problem) {
-	q, p := e.gateway.parseQuery(e.r, e.kind)
+	q, p := e.gateway.parseQuery(e.r, e.method)
 	if p != nil {
 		return noIdempotencyKey, p
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -31,7 +32,7 @@ func (k *jsonKey) bytes() (key []byte, err error) {
 		return nil, errors.New("it has both key and key_base64; send one")
 	case len(key) == 0:
 		return nil, errors.New("it has no key; add one of 1 to 1024 bytes")
-	case len(key) > MaxKeySize:
+	case len(key) > request.MaxKeySize:
 		return nil, errors.New("its key is too long; use 1 to 1024 bytes")
 	}
 	return key, nil

@@ -43,10 +43,10 @@ func TestMemoryIsReservedBeforeLargeRead(t *testing.T) {
 			t.Errorf("HEAD: sent %d reads, want 1", len(sizes))
 		}
 		waittest.Within(t, soon, "all memory is released", n.isMemoryFree)
-		if !n.gateway.responseMemory.tryReserve(1) {
-			t.Fatal("tryReserve failed with an empty budget")
+		if !n.gateway.requests.ResponseMemory.TryReserve(1) {
+			t.Fatal("TryReserve failed with an empty budget")
 		}
-		defer n.gateway.responseMemory.release(1)
+		defer n.gateway.requests.ResponseMemory.Release(1)
 		if sizes := read("GET", 429); len(sizes) != 1 {
 			t.Errorf("GET without memory: sent %d reads, want 1", len(sizes))
 		}

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
 func TestLimitsAreInclusive(t *testing.T) {
@@ -21,9 +23,9 @@ func TestLimitsAreInclusive(t *testing.T) {
 			{"timeout=0s", false},
 			{"timeout=" + (longest + 1).String(), false},
 			{"ttl=" + minTTL.String(), true},
-			{"ttl=" + MaxTTL.String(), true},
+			{"ttl=" + request.MaxTTL.String(), true},
 			{"ttl=" + (minTTL - 1).String(), false},
-			{"ttl=" + (MaxTTL + time.Millisecond).String(), false},
+			{"ttl=" + (request.MaxTTL + time.Millisecond).String(), false},
 			{"ttl=1001us", false},
 		} {
 			// A very short timeout is allowed, but the status may then be 503 or 504.

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
@@ -23,7 +24,7 @@ type listRequest struct {
 
 // list serves a page of keys, or all keys as a stream of lines.
 func (g *Gateway) list(w http.ResponseWriter, r *http.Request) {
-	req := listRequest{exchange: g.newExchange(w, r, kindList)}
+	req := listRequest{exchange: g.newExchange(w, r, request.MethodList)}
 	defer req.finish()
 	req.fail(req.serve())
 }
@@ -53,9 +54,9 @@ func (req *listRequest) serve() (p *problem) {
 	body := encodePage(&page, req.query.After)
 	req.setConnection()
 	setBodyHeaders(req.w.Header(), jsonType, len(body))
-	req.outcome = outcomeOK
+	req.outcome = request.OutcomeOK
 	if req.write(body) != nil {
-		req.outcome = outcomeTruncated
+		req.outcome = request.OutcomeTruncated
 	}
 	return nil
 }
@@ -72,12 +73,12 @@ func (req *listRequest) stream() *problem {
 	h := req.w.Header()
 	h[headerCacheControl] = noStore
 	h[headerContentType] = linesType
-	for req.outcome = outcomeTruncated; p == nil; page, p = req.next() {
+	for req.outcome = request.OutcomeTruncated; p == nil; page, p = req.next() {
 		if req.write(encodeLines(&page)) != nil {
 			return nil
 		}
 		if !page.More {
-			req.outcome = outcomeOK
+			req.outcome = request.OutcomeOK
 			_, _ = req.w.Write(httpguard.MarshalJSON(endLine{End: true})) // if the write fails, the client has gone
 			return nil
 		}
@@ -107,13 +108,13 @@ func (req *listRequest) readPage() (page listing.Page, p *problem) {
 	ctx, cancel := context.WithTimeout(req.r.Context(), req.query.timeout)
 	defer cancel()
 	page, err := listing.Gather(ctx, req.gateway.backend, &req.query.Query, req.hold)
-	return page, listProblem(err)
+	return page, problemOf(request.ListError(err))
 }
 
 // hold sets how much memory is reserved for the present page.
 func (req *listRequest) hold(bytes int) bool {
-	if req.memory != nil && int64(bytes) < req.memory.reserved {
-		req.gateway.responseMemory.shrink(req.memory, int64(bytes))
+	if req.memory != nil && int64(bytes) < req.memory.Reserved() {
+		req.gateway.requests.ResponseMemory.Shrink(req.memory, int64(bytes))
 	}
 	return req.reserveResponse(bytes)
 }
@@ -121,7 +122,7 @@ func (req *listRequest) hold(bytes int) bool {
 // write sends the present page. If the budget stops the response, the client gets a truncated list and a closed
 // connection.
 func (req *listRequest) write(page []byte) error {
-	defer req.gateway.responseMemory.restartClock(req.memory, nil) // the read of the next page does not count
+	defer req.gateway.requests.ResponseMemory.RestartClock(req.memory, nil) // the read of the next page does not count
 	if err := req.sendReserved(page); err != nil {
 		return err
 	}
@@ -131,9 +132,7 @@ func (req *listRequest) write(page []byte) error {
 const (
 	defaultListLimit = 1000
 	maxListLimit     = 10_000
-	maxDelimiter     = 64 // is a length in bytes
-	// maxNodePage is roughly the largest part of a page that one node adds, in bytes.
-	maxNodePage = 1 << 20
+	maxDelimiter     = 64 // a length in bytes
 )
 
 // listQuery is the parsed query of a request for many keys.
@@ -149,7 +148,7 @@ type listQuery struct {
 func (g *Gateway) parseListQuery(r *http.Request) (q listQuery, p *problem) {
 	q.timeout = g.limits.DefaultTimeout
 	q.Limit = defaultListLimit
-	q.MaxBytes = maxNodePage
+	q.MaxBytes = request.MaxNodePage
 	values, p := queryValues(r)
 	if p != nil {
 		return q, p
@@ -157,7 +156,9 @@ func (g *Gateway) parseListQuery(r *http.Request) (q listQuery, p *problem) {
 	texts := map[string]*[]byte{"prefix": &q.Prefix, "after": &q.After, "delimiter": &q.Delimiter}
 	for name, list := range values {
 		var err error
-		switch value, text := list[0], texts[strings.TrimSuffix(name, "_base64")]; {
+		value := list[0]
+		text := texts[strings.TrimSuffix(name, "_base64")]
+		switch {
 		case text != nil:
 			if *text, p = parameterBytes(name, value); p != nil {
 				return q, p

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
@@ -25,7 +26,7 @@ type deletedKeys struct {
 // request with the returned position, until there is none. After an error some keys may be
 // deleted, and the client can repeat the request.
 func (g *Gateway) deletePrefix(w http.ResponseWriter, r *http.Request) {
-	req := listRequest{exchange: g.newExchange(w, r, kindDeletePrefix)}
+	req := listRequest{exchange: g.newExchange(w, r, request.MethodDeletePrefix)}
 	defer req.finish()
 	req.fail(req.serveDeletion())
 }
@@ -53,7 +54,7 @@ func (req *listRequest) serveDeletion() *problem {
 	if page.More {
 		out.listNext = newListNext(req.query.After)
 	}
-	req.outcome = outcomeOK
+	req.outcome = request.OutcomeOK
 	req.setConnection()
 	writeJSON(req.w, out)
 	return nil
@@ -109,18 +110,18 @@ func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout t
 	if m == nil { // the node was fenced after the list
 		return deletionCounts{unavailable: len(items)}
 	}
-	f := g.acquireForwarder(0)
+	f := g.requests.AcquireForwarder(0)
 	now := g.backend.Now()
-	defer f.finish()
+	defer f.Finish()
 	httpguard.AbortIfPaused(ctx)
-	f.operations = slices.Grow(f.operations, len(items))
+	f.Operations = slices.Grow(f.Operations, len(items))
 	for i := range items {
 		key := items[i].Name
-		f.add(replica.Operation{Action: replica.Delete, Partition: partition.Of(key, len(m.Partitions)), Key: key, Deadline: now.Add(timeout)})
+		f.Add(replica.Operation{Action: replica.Delete, Partition: partition.Of(key, len(m.Partitions)), Key: key, Deadline: now.Add(timeout)})
 	}
-	f.run(ctx, now)
-	for i := range f.operations {
-		switch d := &f.operations[i].decision; {
+	f.Run(ctx, now)
+	for i := range f.Operations {
+		switch d := &f.Operations[i].Decision; {
 		case d.Verdict == routing.OutcomeUnknown:
 			counts.unknown++
 		case d.Verdict == routing.Answered && d.Answer.Outcome == replica.Overloaded:

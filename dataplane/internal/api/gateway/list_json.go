@@ -18,11 +18,11 @@ import (
 type listItem struct {
 	mapjson.Key
 	ETag            string           `json:"etag"`
-	Size            int              `json:"size"` // is the value's length in bytes
+	Size            int              `json:"size"` // the value's length in bytes
 	ContentType     string           `json:"content_type,omitempty"`
 	ContentEncoding string           `json:"content_encoding,omitempty"`
 	ExpiresIn       *mapjson.Seconds `json:"expires_in,omitempty"`
-	Value           *string          `json:"value,omitempty"` // is set if the client has asked for values: see jsonValueOf
+	Value           *string          `json:"value,omitempty"` // set if the client has asked for values: see jsonValueOf
 	ValueBase64     []byte           `json:"value_base64,omitempty"`
 }
 

@@ -96,7 +96,7 @@ func TestStalledUploads(t *testing.T) {
 			})
 		}
 		stalled.Wait()
-		waittest.Within(t, soon, "the uploads have used up the memory", n.gateway.requestMemory.hasWaiting)
+		waittest.Within(t, soon, "the uploads have used up the memory", hasWaiting(n.gateway.requests.RequestMemory))
 		waittest.Within(t, soon, "a small value is accepted", func() bool { return n.do("PUT", "/v1/kv/small", "v").StatusCode < 300 })
 		large := strings.Repeat("y", value)
 		waittest.Within(t, soon, "a large value is accepted", func() bool { return n.do("PUT", "/v1/kv/large", large).StatusCode < 300 })

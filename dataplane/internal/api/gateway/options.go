@@ -1,96 +1,31 @@
 package gateway
 
 import (
-	"cmp"
-	"errors"
-	"fmt"
 	"log/slog"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
-	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// Limits are the limits for clients. Sizes are in bytes. A zero field has the default that ends its comment.
-type Limits struct {
-	MaxValueBytes     int64         // limits a value: 8 MiB
-	RequestMemory     int64         // limits all request bodies together: 256 MiB
-	ResponseMemory    int64         // limits all large values that clients are reading: 128 MiB
-	MaxHeaderBytes    int           // limits a request header: 32 KiB
-	ReadHeaderTimeout time.Duration // a request header must arrive within this time: 10 s
-	IdleTimeout       time.Duration // a connection may have no request for this time: 2 min
-	BodyStallTimeout  time.Duration // the next bytes of a body must arrive within this time: 10 s
-	MinBodyRate       int64         // a body must arrive at this average rate, per second: 1 KiB
-	MaxConnections    int           // limits open connections, which also get at most half of the process's files: 10,000, or 5/4 of MaxWatches if that is more
-	MaxWatches        int           // limits watches and waiting GETs, which also get at most 4/5 of the connections: 8,000
-	MaxInitialReads   int           // limits the watches that read initial contents, or many missed changes, at a time: 16
-	WriteStallTimeout time.Duration // a client must take the next 64 KiB of a response within this time: 60 s
-	DefaultTimeout    time.Duration // applies to requests that set no timeout: 10 s
-	MaxTimeout        time.Duration // limits the timeout that a request may set: 60 s
-}
-
-// WithDefaults returns the limits with defaults for the zero fields.
-func (l Limits) WithDefaults() Limits {
-	l.MaxValueBytes = cmp.Or(l.MaxValueBytes, 8<<20)
-	l.RequestMemory = cmp.Or(l.RequestMemory, 256<<20)
-	l.ResponseMemory = cmp.Or(l.ResponseMemory, 128<<20)
-	l.MaxHeaderBytes = cmp.Or(l.MaxHeaderBytes, 32<<10)
-	l.ReadHeaderTimeout = cmp.Or(l.ReadHeaderTimeout, 10*time.Second)
-	l.IdleTimeout = cmp.Or(l.IdleTimeout, 2*time.Minute)
-	l.BodyStallTimeout = cmp.Or(l.BodyStallTimeout, 10*time.Second)
-	l.MinBodyRate = cmp.Or(l.MinBodyRate, 1<<10)
-	l.WriteStallTimeout = cmp.Or(l.WriteStallTimeout, time.Minute)
-	l.MaxWatches = cmp.Or(l.MaxWatches, 8_000)
-	l.MaxInitialReads = cmp.Or(l.MaxInitialReads, 16)
-	l.MaxConnections = cmp.Or(l.MaxConnections, max(10_000, l.MaxWatches/4*5))
-	l.DefaultTimeout = cmp.Or(l.DefaultTimeout, 10*time.Second)
-	l.MaxTimeout = cmp.Or(l.MaxTimeout, time.Minute)
-	return l
-}
-
-// Validate reports everything that is wrong with the limits. Call WithDefaults first.
-func (l Limits) Validate() error {
-	var errs []error
-	check := func(ok bool, format string, args ...any) {
-		if !ok {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	check(l.MaxValueBytes > 0, "largest value: %d bytes, want more than 0", l.MaxValueBytes)
-	check(l.RequestMemory >= l.MaxValueBytes, "request-memory: %d bytes, want at least the largest value, %d bytes", l.RequestMemory, l.MaxValueBytes)
-	check(l.ResponseMemory >= l.MaxValueBytes, "response-memory: %d bytes, want at least the largest value, %d bytes", l.ResponseMemory, l.MaxValueBytes)
-	check(l.MaxHeaderBytes >= 4<<10, "largest request header: %d bytes, want at least 4096", l.MaxHeaderBytes)
-	check(l.ReadHeaderTimeout > 0 && l.IdleTimeout > 0 && l.BodyStallTimeout > 0 && l.MinBodyRate > 0 && l.WriteStallTimeout > 0 && l.MaxConnections > 0,
-		"timeouts, lowest body rate and connections: want more than 0")
-	check(l.MaxWatches > 0, "max-watches: %d, want more than 0", l.MaxWatches)
-	check(l.MaxInitialReads > 0, "max-initial-reads: %d, want more than 0", l.MaxInitialReads)
-	check(l.DefaultTimeout > 0 && l.MaxTimeout >= l.DefaultTimeout, "longest request timeout: %v, want at least the default, %v", l.MaxTimeout, l.DefaultTimeout)
-	return errors.Join(errs...)
-}
-
-// Options configure a Gateway. Only Backend is required.
+// Options configure a Gateway. Only Backend and Requests are required.
 type Options struct {
 	Backend      Backend
-	StorageAdmin StorageAdmin      // if this is nil, the gateway has no routes for storage commands
-	HTTPClient   *httprelay.Client // calls other servers; if this is nil, the paths of coordinators get 404
-	Capture      capture.Call      // answers the requests of backups; if this is nil, there is no such route
-	Limits       Limits
-	NodeConfig   any                   // is the struct that /v1/debug/settings shows, or nil
+	Requests     *request.Service      // the service must have the same backend
+	StorageAdmin StorageAdmin          // if this is nil, the gateway has no routes for storage commands
+	HTTPClient   *httprelay.Client     // calls other servers; if this is nil, the paths of coordinators get 404
+	Capture      capture.Call          // answers the requests of backups; if this is nil, there is no such route
+	NodeConfig   any                   // the struct that /v1/debug/settings shows, or nil
 	Registerer   prometheus.Registerer // gets the gateway's metrics, and may be nil
 	Gatherer     prometheus.Gatherer   // serves /metrics; if this is nil, there is no such route
 	Logger       *slog.Logger          // if this is nil, the gateway does not log
-	Certificates *certs.Store          // if this is nil, the gateway serves plain HTTP
 	Insecure     bool                  // the operator has accepted that there is no TLS
-	Version      string                // is the program's version, for /v1/report
+	Version      string                // the program's version, for /v1/report
 	// BackupFailure, if set, returns why the node's last scheduled backup has failed, or "". It is for /v1/report.
 	BackupFailure func() string
 	// Hosts are the host names that clients may use for this node. IP addresses and localhost
 	// are always allowed. "*" allows all names.
 	Hosts []string
-	// Authorization limits clients to the rights of their role. The zero value switches authorization off.
-	Authorization httpaccess.Settings
 }

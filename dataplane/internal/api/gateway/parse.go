@@ -8,12 +8,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
-
-// MaxKeySize is the length of the longest key, in bytes.
-const MaxKeySize = 1024
 
 // These paths end with a key.
 const (
@@ -29,7 +27,7 @@ func parseKey(r *http.Request, prefix string) (string, *problem) {
 	switch {
 	case len(path) <= len(prefix):
 		return "", emptyKey
-	case len(path) > len(prefix)+MaxKeySize:
+	case len(path) > len(prefix)+request.MaxKeySize:
 		return "", keyTooLong
 	}
 	return path[len(prefix):], nil
@@ -39,17 +37,15 @@ func parseKey(r *http.Request, prefix string) (string, *problem) {
 const (
 	noTTL  time.Duration = 0 // the value does not expire
 	minTTL               = time.Millisecond
-	// MaxTTL is the longest time to live: ten years.
-	MaxTTL = 10 * 365 * 24 * time.Hour
 )
 
 // query is the parsed query of a request for a key.
 type query struct {
 	timeout   time.Duration
 	stale     bool
-	ttl       time.Duration // is the time to live of a PUT or PATCH, or noTTL
+	ttl       time.Duration // the time to live of a PUT or PATCH, or noTTL
 	keepTTL   bool          // a PUT keeps the expiry of the key's value
-	wait      time.Duration // is how long a GET waits for a change, or noWait
+	wait      time.Duration // how long a GET waits for a change, or noWait
 	ignoreTTL bool          // a GET does not wait for a new time of expiry
 }
 
@@ -82,9 +78,9 @@ func parameterBytes(name, value string) ([]byte, *problem) {
 
 // parseQuery parses the query of a request for a key. It refuses unknown parameters: a misspelt
 // timeout must not silently mean the default.
-func (g *Gateway) parseQuery(r *http.Request, kind requestKind) (q query, p *problem) {
+func (g *Gateway) parseQuery(r *http.Request, method request.Method) (q query, p *problem) {
 	q.timeout = g.limits.DefaultTimeout
-	if r.URL.RawQuery == "" && kind != kindPatch {
+	if r.URL.RawQuery == "" && method != request.MethodPatch {
 		return q, nil
 	}
 	values, p := queryValues(r)
@@ -100,11 +96,11 @@ func (g *Gateway) parseQuery(r *http.Request, kind requestKind) (q query, p *pro
 			}
 		case "consistency":
 			q.stale = list[0] == "stale"
-			if (!q.stale && list[0] != "linearizable") || (q.stale && kind != kindGet) {
+			if (!q.stale && list[0] != "linearizable") || (q.stale && method != request.MethodGet) {
 				return q, badConsistency
 			}
 		case "ttl":
-			if kind != kindPut && kind != kindPatch {
+			if method != request.MethodPut && method != request.MethodPatch {
 				return q, badTTL.with("ttl is only supported for PUT and PATCH; leave it out")
 			}
 			if q.ttl, err = parseTTL(list[0]); err != nil {
@@ -112,7 +108,7 @@ func (g *Gateway) parseQuery(r *http.Request, kind requestKind) (q query, p *pro
 			}
 		case "keep_ttl":
 			q.keepTTL = true
-			if kind != kindPut || list[0] != "true" || values.Has("ttl") {
+			if method != request.MethodPut || list[0] != "true" || values.Has("ttl") {
 				return q, badTTL.with("keep_ttl can only be true, in a PUT without ttl")
 			}
 		case "wait":
@@ -120,17 +116,18 @@ func (g *Gateway) parseQuery(r *http.Request, kind requestKind) (q query, p *pro
 				return q, badTimeout.with(err.Error())
 			}
 		case "ignore":
-			if q.ignoreTTL = list[0] == "ttl"; !q.ignoreTTL {
+			q.ignoreTTL = list[0] == "ttl"
+			if !q.ignoreTTL {
 				return q, badParameter.with("ignore " + quoteInput(list[0]) + " is not supported; use ttl")
 			}
 		default:
 			return q, badParameter.with("unknown query parameter " + quoteInput(name) + "; use timeout, consistency, ttl, keep_ttl, wait or ignore")
 		}
 	}
-	if p = checkWait(values, kind); p != nil {
+	if p = checkWait(values, method); p != nil {
 		return q, p
 	}
-	if kind == kindPatch && !values.Has("ttl") {
+	if method == request.MethodPatch && !values.Has("ttl") {
 		return q, badTTL.with("a PATCH changes the ttl of a value; add one such as ?ttl=30s, or ?ttl=none")
 	}
 	return q, nil
@@ -145,7 +142,7 @@ func parseTTL(s string) (time.Duration, error) {
 	switch {
 	case err != nil:
 		return 0, errors.New("ttl " + quoteInput(s) + " is not a duration; use one such as 500ms or 24h, or none")
-	case d < minTTL || d > MaxTTL:
+	case d < minTTL || d > request.MaxTTL:
 		return 0, errors.New("ttl " + quoteInput(s) + " is out of range; use 1ms to 87600h")
 	case d%time.Millisecond != 0:
 		return 0, errors.New("ttl " + quoteInput(s) + " is not a whole number of milliseconds")
@@ -169,12 +166,12 @@ func parseWait(s string) (time.Duration, error) {
 }
 
 // checkWait checks the parameters of a GET that waits.
-func checkWait(values url.Values, kind requestKind) *problem {
+func checkWait(values url.Values, method request.Method) *problem {
 	switch {
 	case !values.Has("wait") && values.Has("ignore"):
 		return badParameter.with("ignore has no meaning without wait; leave it out")
 	case !values.Has("wait"):
-	case kind != kindGet:
+	case method != request.MethodGet:
 		return badParameter.with("wait is only supported for GET and HEAD; leave it out")
 	case values.Has("timeout"):
 		return badParameter.with("wait replaces timeout; send one of them")

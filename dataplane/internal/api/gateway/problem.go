@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -63,8 +64,8 @@ var (
 	unavailable         = &problem{503, "unavailable", "the request could not be served in time; it was not applied, and never will be", true}
 	notReady            = &problem{503, "not-ready", "this node is not ready", true}
 	notInSync           = &problem{503, "not-in-sync", "another node must not be stopped now", true}
-	diskFull            = &problem{507, "disk-full", "the disk of a replica is nearly full; nothing was applied. Reads and deletes still work", true}
-	outcomeUnknown      = &problem{504, "outcome-unknown", "the write may have been applied, or may yet be; read the key to find out", false}
+	diskFull            = &problem{507, "disk-full", request.ErrDiskFull.Detail, true}
+	outcomeUnknown      = &problem{504, "outcome-unknown", request.ErrOutcomeUnknown.Detail, false}
 )
 
 // Error implements error.
@@ -78,29 +79,29 @@ func (p *problem) with(detail string) *problem {
 }
 
 // outcome returns the label of the metrics for a request that ends with the problem.
-func (p *problem) outcome() outcome { return outcomeOf(p.status) }
+func (p *problem) outcome() request.Outcome { return outcomeOf(p.status) }
 
 // outcomeOf returns the label of the metrics for a problem's status, or for the status of an operation of a batch.
-func outcomeOf(status int) outcome {
+func outcomeOf(status int) request.Outcome {
 	switch status {
 	case http.StatusOK:
-		return outcomeOK
+		return request.OutcomeOK
 	case http.StatusNotModified:
-		return outcomeNotModified
+		return request.OutcomeNotModified
 	case http.StatusNotFound:
-		return outcomeNotFound
+		return request.OutcomeNotFound
 	case http.StatusPreconditionFailed:
-		return outcomePrecondition
+		return request.OutcomePrecondition
 	case http.StatusTooManyRequests:
-		return outcomeOverloaded
+		return request.OutcomeOverloaded
 	case http.StatusServiceUnavailable:
-		return outcomeUnavailable
+		return request.OutcomeUnavailable
 	case http.StatusGatewayTimeout:
-		return outcomeIndeterminate
+		return request.OutcomeIndeterminate
 	case http.StatusInsufficientStorage:
-		return outcomeDiskFull
+		return request.OutcomeDiskFull
 	}
-	return outcomeRejected
+	return request.OutcomeRejected
 }
 
 // refusal returns the problem in the form that nodes and coordinators share.

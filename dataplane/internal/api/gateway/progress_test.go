@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
@@ -53,7 +54,7 @@ func servePipes(t *testing.T, f *fakeBackend, limits Limits) (g *Gateway, c net.
 // serveWrappedPipes is servePipes with a wrapper around the server's end of the connection.
 func serveWrappedPipes(t *testing.T, f *fakeBackend, limits Limits, wrap func(net.Conn) net.Conn) (g *Gateway, c net.Conn) {
 	t.Helper()
-	g, err := New(Options{Backend: f, Limits: limits})
+	g, err := newGateway(testOptions{Backend: f, Limits: limits})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,74 +148,15 @@ func TestStalledReaderIsDisconnectedOnAnyRequest(t *testing.T) {
 			}
 			sendGet(t, c, in, "large")
 			synctest.Wait()
-			if g.responseMemory.inUse() == 0 {
+			if g.requests.ResponseMemory.InUse() == 0 {
 				t.Fatal("no memory is reserved for the response")
 			}
 			advance(time.Minute + time.Second)
 			synctest.Wait()
-			if g.responseMemory.inUse() != 0 {
-				t.Errorf("after %d requests: %d bytes are still reserved after the write timeout", before, g.responseMemory.inUse())
+			if g.requests.ResponseMemory.InUse() != 0 {
+				t.Errorf("after %d requests: %d bytes are still reserved after the write timeout", before, g.requests.ResponseMemory.InUse())
 			}
 		})
-	}
-}
-
-func TestGrowingBodiesDoNotDeadlock(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		const value = 1 << 20
-		b := newBudget(2*value, value)
-		done := make(chan bool)
-		for range 40 {
-			go func() {
-				tr := b.add(func() { t.Error("the budget stopped a transfer") })
-				ok := true
-				held := int64(0)
-				for size := int64(smallBodySize); ok && held < value; size *= 4 {
-					ok = b.reserve(t.Context(), tr, min(size, value)-held)
-					held = tr.reserved
-					advance(time.Millisecond)
-				}
-				b.remove(tr)
-				b.release(tr.reserved)
-				done <- ok
-			}()
-		}
-		for range 40 {
-			if !<-done {
-				t.Error("a body got no memory in time")
-			}
-		}
-		if b.inUse() != 0 || b.usedLarge != 0 {
-			t.Errorf("%d bytes are reserved at the end, %d of them large, want 0", b.used, b.usedLarge)
-		}
-	})
-}
-
-// The oldest transfer gets memory first. Small bodies do not wait behind large ones.
-func TestMemoryIsGrantedInOrder(t *testing.T) {
-	t.Parallel()
-	const value = 1 << 20
-	b := newBudget(2*value, 0)
-	b.largeLimit = value
-	begin := func() *transfer { return b.add(func() {}) }
-	holder := begin()
-	first := begin()
-	second := begin()
-	if !b.tryGrant(holder, value) || b.tryGrant(second, value/8) || b.tryGrant(first, value) {
-		t.Fatal("want memory for holder only")
-	}
-	small := begin() // a body of unknown length
-	if !b.tryReserve(smallBodySize) || !b.tryGrant(small, smallBodySize) {
-		t.Error("a small body waits behind large ones")
-	}
-	b.remove(small)
-	b.release(smallBodySize)
-	b.release(smallBodySize)
-	b.remove(holder)
-	b.release(value)
-	if first.requested != 0 || second.requested == 0 {
-		t.Errorf("first waits for %d bytes and second for %d, want only second to wait", first.requested, second.requested)
 	}
 }
 
@@ -231,7 +173,8 @@ func TestReaderIsNotStoppedForSlowPrimary(t *testing.T) {
 		f.values["large"] = fakeValue{value: make([]byte, value), sequence: 1}
 		fetched := make(chan func(), 1)
 		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
-			if a := f.apply(&op); op.MaxValueSize > smallValueSize {
+			a := f.apply(&op)
+			if op.MaxValueSize > smallValueSize {
 				fetched <- func() { done(a, routing.Replied) }
 			} else {
 				done(a, routing.Replied)
@@ -240,18 +183,18 @@ func TestReaderIsNotStoppedForSlowPrimary(t *testing.T) {
 		g, c := servePipes(t, f, Limits{MaxValueBytes: value, RequestMemory: value, ResponseMemory: value})
 		fmt.Fprint(c, "GET /v1/kv/large HTTP/1.1\r\nHost: localhost\r\n\r\n")
 		answer := <-fetched
-		advance(2 * minAge)
+		advance(2 * request.MinAge)
 		granted := make(chan bool)
 		go func() {
-			other := g.responseMemory.add(nil)
-			defer g.responseMemory.remove(other)
-			ok := g.responseMemory.reserve(t.Context(), other, value)
-			g.responseMemory.release(other.reserved)
+			other := g.requests.ResponseMemory.Add(nil)
+			defer g.requests.ResponseMemory.Remove(other)
+			ok := g.requests.ResponseMemory.Reserve(t.Context(), other, value)
+			g.requests.ResponseMemory.Release(other.Reserved())
 			granted <- ok
 		}()
-		advance(2 * stopSlowInterval)
+		advance(2 * request.StopSlowInterval)
 		answer()
-		advance(2 * stopSlowInterval)
+		advance(2 * request.StopSlowInterval)
 		r, err := http.ReadResponse(bufio.NewReader(c), nil)
 		if err != nil {
 			t.Fatal(err)

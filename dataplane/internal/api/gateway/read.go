@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
@@ -22,7 +23,7 @@ type readRequest struct {
 }
 
 func (g *Gateway) get(w http.ResponseWriter, r *http.Request) {
-	req := readRequest{keyRequest: g.newKeyRequest(w, r, kindGet)}
+	req := readRequest{keyRequest: g.newKeyRequest(w, r, request.MethodGet)}
 	q, p := req.parseHeader()
 	if p == nil && q.wait != noWait {
 		serveWait(req, q)
@@ -47,7 +48,7 @@ func (req *readRequest) parseHeader() (q query, p *problem) {
 	if p = denied(req.session().CheckKey(access.Read, req.key)); p != nil {
 		return q, p
 	}
-	if q, p = req.gateway.parseQuery(req.r, kindGet); p != nil {
+	if q, p = req.gateway.parseQuery(req.r, request.MethodGet); p != nil {
 		return q, p
 	}
 	req.timeout = q.timeout
@@ -70,23 +71,23 @@ func (req *readRequest) read() *problem {
 // count counts the read for the load of its key, after the response.
 func (req *readRequest) count(a *replica.Answer) {
 	size := 0
-	if req.outcome == outcomeOK && req.r.Method != http.MethodHead {
+	if req.outcome == request.OutcomeOK && req.r.Method != http.MethodHead {
 		size = len(a.Value)
 	}
-	activity.Count(req.gateway.activity, req.key, req.operation(true, size))
+	activity.Count(req.gateway.requests.Activity, req.key, req.operation(true, size))
 }
 
 // fetch gets the answer of a replica. It reads a large value in two steps: the first step returns only the size.
 // After memory is reserved for the value, the second step returns the value.
 func (req *readRequest) fetch(a *replica.Answer) *problem {
-	f := req.gateway.acquireForwarder(0)
-	defer f.finish()
-	f.keyBuffer = append(f.keyBuffer[:0], req.key...)
-	op := &f.addEmpty().op
+	f := req.gateway.requests.AcquireForwarder(0)
+	defer f.Finish()
+	f.KeyBuffer = append(f.KeyBuffer[:0], req.key...)
+	op := &f.AddEmpty().Op
 	op.Action = replica.Get
 	op.Partition = req.partition.id
 	op.Epoch = req.partition.epoch
-	op.Key = f.keyBuffer
+	op.Key = f.KeyBuffer
 	op.MaxValueSize = req.unreservedSize()
 	req.trace.endPhase(phaseBody)
 	for {
@@ -101,8 +102,8 @@ func (req *readRequest) fetch(a *replica.Answer) *problem {
 }
 
 // fetchOnce asks this node's replica. If that replica cannot answer at once, fetchOnce asks the primary.
-func (req *readRequest) fetchOnce(f *forwarder, a *replica.Answer) *problem {
-	op := &f.operations[0].op
+func (req *readRequest) fetchOnce(f *request.Forwarder, a *replica.Answer) *problem {
+	op := &f.Operations[0].Op
 	isLocal := false
 	if req.isStale {
 		*a, isLocal = req.gateway.backend.ReadStale(op)
@@ -110,7 +111,7 @@ func (req *readRequest) fetchOnce(f *forwarder, a *replica.Answer) *problem {
 		*a, isLocal = req.gateway.backend.Read(op)
 	}
 	if isLocal {
-		req.route = routeLocal
+		req.route = request.RouteLocal
 		return nil
 	}
 	forwarded, p := req.forward(f)
@@ -138,18 +139,18 @@ func (req *readRequest) respond(a *replica.Answer) *problem {
 	}
 	h := req.setHeaders(a)
 	h[headerETag] = []string{tag.String()}
-	if req.kind != kindWait { // a cache may keep a value and ask whether its ETag holds, but must not answer a wait
+	if req.method != request.MethodWait { // a cache may keep a value and ask whether its ETag holds, but must not answer a wait
 		h[headerCacheControl] = noCache
 	}
 	if status == http.StatusNotModified {
-		req.outcome = outcomeNotModified
+		req.outcome = request.OutcomeNotModified
 		req.w.WriteHeader(status)
 		return nil
 	}
 	req.setValueHeaders(h, a)
 	req.w.WriteHeader(status)
 	if req.r.Method == http.MethodHead {
-		req.outcome = outcomeOK
+		req.outcome = request.OutcomeOK
 		return nil
 	}
 	if req.memory != nil {

@@ -36,7 +36,7 @@ func TestReportHasFigures(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		started := time.Now()
-		n := serveSecure(t, newFakeBackend("n4"), Limits{MaxConnections: 50}, func(o *Options) { o.Version = "1.2" })
+		n := serveSecure(t, newFakeBackend("n4"), Limits{MaxConnections: 50}, func(o *testOptions) { o.Version = "1.2" })
 		for range 20 {
 			n.do("PUT", "/v1/kv/a", "v")
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
@@ -19,32 +20,28 @@ type exchange struct {
 	gateway   *Gateway
 	w         *responseWriter
 	r         *http.Request
-	kind      requestKind
+	method    request.Method
 	startedAt time.Time
-	outcome   outcome
+	outcome   request.Outcome
 
 	timeout time.Duration // the request may wait this long for the cluster
 	mapWait time.Duration // the request has waited this long for the node's first map
 
-	body   body      // the exchange holds the body's memory until a forwarder takes it
-	memory *transfer // is reserved for a large response; nil if the response is small
+	body   body              // the exchange holds the body's memory until a forwarder takes it
+	memory *request.Transfer // reserved for a large response; nil if the response is small
 }
 
 // newExchange begins a request. Defer finish. w comes from serveHTTP.
-func (g *Gateway) newExchange(w http.ResponseWriter, r *http.Request, kind requestKind) exchange {
-	return exchange{gateway: g, w: w.(*responseWriter), r: r, kind: kind, startedAt: time.Now(), timeout: g.limits.DefaultTimeout}
+func (g *Gateway) newExchange(w http.ResponseWriter, r *http.Request, method request.Method) exchange {
+	return exchange{gateway: g, w: w.(*responseWriter), r: r, method: method, startedAt: time.Now(), timeout: g.limits.DefaultTimeout}
 }
 
 // finish counts the request and releases its memory. If the handler has panicked, the outcome is
-// still outcomeFailed.
+// still request.OutcomeFailed.
 func (e *exchange) finish() {
 	e.releaseBody()
 	e.releaseResponse()
-	m := e.gateway.metrics
-	m.requests[e.kind][e.outcome].Inc()
-	if e.kind != kindWatch { // the client chooses the duration of a watch
-		m.duration[e.kind].Observe(time.Since(e.startedAt).Seconds())
-	}
+	e.gateway.requests.Metrics.CountRequest(e.method, e.outcome, time.Since(e.startedAt))
 }
 
 // fail responds with a problem, unless p is nil.
@@ -80,9 +77,9 @@ func (e *exchange) writeBody(body []byte) {
 	} else {
 		err = e.sendReserved(body)
 	}
-	e.outcome = outcomeOK
+	e.outcome = request.OutcomeOK
 	if err != nil {
-		e.outcome = outcomeTruncated
+		e.outcome = request.OutcomeTruncated
 	}
 }
 
@@ -115,9 +112,9 @@ func (e *exchange) newDeadline(now replica.Time) replica.Time {
 type keyRequest struct {
 	exchange
 	partition keyPartition
-	deadline  replica.Time // is deadlineNotSet until the first attempt
-	route     servedRoute
-	trace     *trace // is nil unless the client asked for one
+	deadline  replica.Time // deadlineNotSet until the first attempt
+	route     request.Route
+	trace     *trace // nil unless the client asked for one
 }
 
 // deadlineNotSet is the zero value of keyRequest.deadline.
@@ -129,14 +126,14 @@ type keyPartition struct {
 	id    partition.ID
 	count int // the cluster has this many partitions
 	epoch partition.Epoch
-	role  []string // is this node's role, as a header value
+	role  []string // this node's role, as a header value
 }
 
 // isKnown is false for the zero keyPartition.
 func (p *keyPartition) isKnown() bool { return p.count > 0 }
 
-func (g *Gateway) newKeyRequest(w http.ResponseWriter, r *http.Request, kind requestKind) keyRequest {
-	return keyRequest{exchange: g.newExchange(w, r, kind), trace: newTrace(r)}
+func (g *Gateway) newKeyRequest(w http.ResponseWriter, r *http.Request, method request.Method) keyRequest {
+	return keyRequest{exchange: g.newExchange(w, r, method), trace: newTrace(r)}
 }
 
 // findPartition sets a key's partition if the map has partitions, and no restore keeps the request out. m may be nil.
@@ -162,27 +159,29 @@ func (req *keyRequest) awaitPartition(key string) *problem {
 
 // forward sends the forwarder's only operation to the nodes that can serve it, until there is a verdict. The
 // forwarder owns the answer.
-func (req *keyRequest) forward(f *forwarder) (*replica.Answer, *problem) {
+func (req *keyRequest) forward(f *request.Forwarder) (*replica.Answer, *problem) {
 	g := req.gateway
 	ctx := req.r.Context()
-	o := &f.operations[0]
+	o := &f.Operations[0]
 	now := g.backend.Now()
 	if req.deadline == deadlineNotSet {
 		req.deadline = req.newDeadline(now)
 	}
 	req.w.expectWait(req.deadline.Sub(now) + routing.DeadlineGrace)
-	o.op.Deadline = req.deadline
-	f.trace = req.trace
-	f.run(ctx, now)
-	g.countRetries(o)
-	req.route = g.routeOf(o)
+	o.Op.Deadline = req.deadline
+	if req.trace != nil {
+		f.Tracer = req.trace
+	}
+	f.Run(ctx, now)
+	g.requests.Metrics.CountRetries(o)
+	req.route = g.requests.RouteOf(o)
 	if ctx.Err() != nil && lostRight(ctx) == nil {
 		g.metrics.disconnects.Inc()
 	}
-	if o.decision.Verdict != routing.Answered {
+	if o.Decision.Verdict != routing.Answered {
 		return nil, req.verdictProblem(o)
 	}
-	return &o.decision.Answer, nil
+	return &o.Decision.Answer, nil
 }
 
 // operation describes an operation of the request, for the load of its key.
@@ -191,7 +190,7 @@ func (req *keyRequest) operation(isRead bool, valueBytes int) activity.Operation
 }
 
 // countServed counts a request whose response has a replica's answer.
-func (req *keyRequest) countServed() { req.gateway.metrics.served[req.route].Inc() }
+func (req *keyRequest) countServed() { req.gateway.requests.Metrics.CountServed(req.route) }
 
 // fail responds with a problem and the headers of a response for a key, unless p is nil.
 func (req *keyRequest) fail(p *problem) {

@@ -34,7 +34,7 @@ type responseWriter struct {
 	status            int           // the handler has passed this status to WriteHeader
 	mayBuffer         bool          // the handler has written since the last flush
 	hasServerDeadline bool          // the deadline of http.Server.WriteTimeout still runs
-	expectedWaits     time.Duration // is the sum of the arguments of expectWait
+	expectedWaits     time.Duration // the sum of the arguments of expectWait
 	err               error         // a write has failed, so all later writes fail
 
 	mu       sync.Mutex

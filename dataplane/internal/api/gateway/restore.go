@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
@@ -14,17 +15,17 @@ import (
 const headerRestore = "Holdfast-Restore"
 
 var (
-	restoring    = unavailable.with("a backup is being restored; the cluster serves requests when holdfast backup restore is complete. Nothing was applied")
+	restoring    = problemOf(request.ErrRestoring)
 	notRestoring = unavailable.with("this node knows no running restore with the ID in " + headerRestore + ". Nothing was applied")
 )
 
-// servingMap is placedMap for a request for keys.
+// servingMap is PlacedMap for a request for keys.
 func (e *exchange) servingMap() (*partition.Map, *problem) {
-	m, p := e.gateway.placedMap()
-	if p == nil {
-		p = e.checkRestore(m)
+	m, err := e.gateway.requests.PlacedMap()
+	if err != nil {
+		return nil, problemOf(err)
 	}
-	if p != nil {
+	if p := e.checkRestore(m); p != nil {
 		return nil, p
 	}
 	return m, nil

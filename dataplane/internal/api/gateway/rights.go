@@ -2,50 +2,22 @@ package gateway
 
 import (
 	"context"
-	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// SetAccessTable judges requests with another access table from now on. Without authorization, the call
-// does nothing.
-func (g *Gateway) SetAccessTable(t *access.Table) { g.authorizer.SetTable(t) }
-
-// ConfirmAccessTable says when a coordinator has last confirmed the access table.
-func (g *Gateway) ConfirmAccessTable(at time.Time) { g.authorizer.ConfirmTable(at) }
-
-// AccessTable returns the present users, tokens, roles and revoked certificates, for a backup. The table has no
-// signature. Without authorization, it is empty.
-func (g *Gateway) AccessTable() (t access.Table) {
-	if current := g.authorizer.Table(); current != nil {
-		t = *current
-	}
-	t.Signature = access.Hash{}
-	return t
-}
-
 // session returns the caller of a request, which judges each decoded key. Without authorization, the session is nil
 // and allows everything.
 func (e *exchange) session() *httpaccess.Session { return e.gateway.authorizer.Session(e.r) }
 
 // denied returns the problem for an error of a session, or nil if err is nil.
-func denied(err error) *problem {
-	if err == nil {
-		return nil
-	}
-	refusal := httpaccess.RefusalOf(err)
-	for _, p := range []*problem{unauthenticated, permissionDenied} {
-		if p.code == refusal.Code {
-			return p.with(refusal.Detail)
-		}
-	}
-	return unavailable.with(refusal.Detail)
-}
+func denied(err error) *problem { return problemOf(request.AccessError(err)) }
 
 // right judges a caller. A long request asks again when the access table changes.
 type right func(*access.Caller) error

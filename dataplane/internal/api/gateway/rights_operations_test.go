@@ -201,7 +201,7 @@ func TestWatchEndsWithRightDuringLargeMessage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n4")
-		node := serve(t, f, Limits{}, withAuthorization, func(o *Options) { o.Backend = largeMessageBackend{f} })
+		node := serve(t, f, Limits{}, withAuthorization, func(o *testOptions) { o.Backend = largeMessageBackend{f} })
 		n := addTokens(node, []access.Verbs{access.Read | access.Watch})
 		s := n.watch(t, "GET", "/v1/watch?key=a/x&values=true", "", "Authorization", "Bearer "+n.tokens["read-watch"])
 		synctest.Wait()

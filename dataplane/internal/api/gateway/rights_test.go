@@ -28,7 +28,7 @@ import (
 type protectedNode struct {
 	*testNode
 	table  *access.Table
-	tokens map[string]string // has a token for each role
+	tokens map[string]string // a token for each role
 }
 
 // protect starts a node with a role and a token for each grant, named after its verbs. The grants are for
@@ -46,7 +46,7 @@ func protectHTTP2(t *testing.T, grants ...access.Verbs) *protectedNode {
 	return addTokens(n.testNode, grants)
 }
 
-func withAuthorization(o *Options) { o.Authorization.Enabled = true }
+func withAuthorization(o *testOptions) { o.Authorization.Enabled = true }
 
 func addTokens(node *testNode, grants []access.Verbs) *protectedNode {
 	node.t.Helper()
@@ -75,7 +75,7 @@ func (n *protectedNode) change(c access.Change) {
 		n.t.Fatal(err)
 	}
 	n.table = next
-	n.gateway.SetAccessTable(next)
+	n.gateway.authorizer.SetTable(next)
 }
 
 // as sends a request with the token of a role.
@@ -389,7 +389,8 @@ func TestLargeResultsEndWithRight(t *testing.T) {
 				n.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
 					a := replica.Answer{Outcome: replica.Decided, Value: result.Encode()}
 					if op.MaxValueSize < len(a.Value) {
-						a.Value, a.OmittedSize = nil, len(a.Value)
+						a.OmittedSize = len(a.Value)
+						a.Value = nil
 					}
 					done(a, routing.Replied)
 				}

@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/coordinator/ops/httpprofile"
 	"github.com/holdfast-io/holdfast/coordinator/ops/openapi"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
@@ -22,7 +23,7 @@ func (g *Gateway) addRoutes(o Options) {
 	g.keyRoutes = map[string]http.HandlerFunc{}
 	for method, handler := range map[string]http.HandlerFunc{
 		http.MethodGet: g.get, http.MethodHead: g.get,
-		http.MethodPut: g.write(kindPut, replica.Put), http.MethodPatch: g.write(kindPatch, replica.Touch), http.MethodDelete: g.write(kindDelete, replica.Delete),
+		http.MethodPut: g.write(request.MethodPut, replica.Put), http.MethodPatch: g.write(request.MethodPatch, replica.Touch), http.MethodDelete: g.write(request.MethodDelete, replica.Delete),
 	} {
 		routes.Add(method+" "+kvPrefix+"*", httpaccess.PerKey, handler)
 		g.keyRoutes[method] = g.authorizer.Require(httpaccess.PerKey, handler)
@@ -41,7 +42,7 @@ func (g *Gateway) addRoutes(o Options) {
 	routes.Add("GET /v1/locate/*", httpaccess.Identified, g.getLocation)
 	routes.Add("GET /v1/caller", httpaccess.Identified, g.authorizer.ServeCaller)
 	routes.Add("GET /v1/report", httpaccess.CanView, g.getReport)
-	routes.Add("GET /v1/access-table", httpaccess.CanAdmin, func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, g.AccessTable()) })
+	routes.Add("GET /v1/access-table", httpaccess.CanAdmin, func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, g.requests.AccessTable()) })
 
 	routes.Add("GET /livez", httpaccess.Public, g.livez)
 	routes.Add("GET /startupz", httpaccess.Public, g.startupz)

@@ -47,14 +47,14 @@ func openCertificates(t *testing.T, a *authority.Authority, role certs.Role, nam
 	return s
 }
 
-func serveSecure(t *testing.T, f *fakeBackend, limits Limits, configure ...func(*Options)) *secureNode {
+func serveSecure(t *testing.T, f *fakeBackend, limits Limits, configure ...func(*testOptions)) *secureNode {
 	t.Helper()
 	a, err := authority.New("shop", time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
 	client := openCertificates(t, a, certs.Client, "admin")
-	configure = append(configure, func(o *Options) { o.Certificates = openCertificates(t, a, certs.Node, "n4") })
+	configure = append(configure, func(o *testOptions) { o.Certificates = openCertificates(t, a, certs.Node, "n4") })
 	n := &secureNode{testNode: serve(t, f, limits, configure...), client: client}
 	n.addr = strings.TrimPrefix(n.url, "http://")
 	n.url = "https://" + n.addr
@@ -339,7 +339,7 @@ func testPause(t *testing.T, protocol string, request [3]string, isRead bool) {
 	t.Helper()
 	b := &pausedBackend{fakeBackend: newFakeBackend("n2")}
 	b.values["a"] = fakeValue{value: []byte("newer"), sequence: 1}
-	pausable := func(o *Options) { o.Backend = b }
+	pausable := func(o *testOptions) { o.Backend = b }
 	n := serve(t, b.fakeBackend, Limits{}, pausable)
 	if protocol != "HTTP/1.1" {
 		secure := serveSecure(t, b.fakeBackend, Limits{}, pausable)

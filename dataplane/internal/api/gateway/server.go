@@ -29,7 +29,7 @@ const (
 type server struct {
 	http           http.Server
 	gateway        *Gateway
-	handlers       context.Context // is the parent of all requests' contexts
+	handlers       context.Context // the parent of all requests' contexts
 	cancelHandlers context.CancelFunc
 	openConns      sync.WaitGroup
 	unusedConns    sync.Map // the keys are the connections that have had no request yet
@@ -110,10 +110,10 @@ func ResponseAtPeerPort(node partition.NodeID) []byte {
 func (g *Gateway) Serve(l net.Listener) error {
 	p := newPort(l)
 	g.server.port.Store(p)
-	limited := g.slots.HTTP(p)
+	limited := g.requests.Slots.HTTP(p)
 	recording, stopRecording := context.WithCancel(context.Background())
 	var recorder sync.WaitGroup
-	recorder.Go(func() { g.activity.Run(recording) })
+	recorder.Go(func() { g.requests.Activity.Run(recording) })
 	defer recorder.Wait()
 	defer stopRecording()
 	g.watches.setLimit(min(g.limits.MaxWatches, limited.Limit()*4/5)) // other requests need connections too
@@ -127,21 +127,12 @@ func (g *Gateway) Serve(l net.Listener) error {
 	return fmt.Errorf("gateway: serve on %s: %w", l.Addr(), err)
 }
 
-// Guard protects a port whose protocol is not HTTP. The port gets the node's certificates, and its connections count
-// for Limits.MaxConnections. httpguard.ConnOf describes them. They are closed if the process does not run for maxPause.
-// plainReply answers a client that should use TLS and does not. The caller closes the result.
-func (g *Gateway) Guard(l net.Listener, protocol string, maxPause time.Duration, plainReply []byte) net.Listener {
-	return httpguard.Secure(g.slots.Share(l, protocol, maxPause), httpguard.SecureOptions{
-		Certificates: g.certificates, Timeout: g.limits.ReadHeaderTimeout, PlainReply: plainReply, Logger: g.log,
-	})
-}
-
 // Shutdown ends all watches, and stops accepting connections. Open connections may begin a request for 250 ms more.
 // Then Shutdown waits for all requests in progress. If ctx ends first, it returns an error. Call Close in any case.
 func (g *Gateway) Shutdown(ctx context.Context) error {
 	g.watches.endAll(endLeaving)
 	if p := g.server.port.Load(); p != nil {
-		p.drain(ctx, g.slots.Open)
+		p.drain(ctx, g.requests.Slots.Open)
 	}
 	if err := g.server.http.Shutdown(ctx); err != nil {
 		return fmt.Errorf("gateway: shutdown with requests in progress: %w", err)
@@ -154,7 +145,6 @@ func (g *Gateway) Shutdown(ctx context.Context) error {
 func (g *Gateway) Close() error {
 	defer g.metrics.registry.Close()
 	g.watches.endAll(endLeaving)
-	defer g.authorizer.Close()
 	g.status.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownGrace)
 	defer cancel()

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
 // A client that reads a list slowly must not keep the memory that others wait for.
@@ -36,13 +38,13 @@ func TestSlowListIsStopped(t *testing.T) {
 					_, err = io.CopyN(io.Discard, r.Body, 8<<10)
 				}
 			})
-			advance(2 * minAge)
-			other := g.responseMemory.add(nil)
-			if !g.responseMemory.reserve(t.Context(), other, value) {
+			advance(2 * request.MinAge)
+			other := g.requests.ResponseMemory.Add(nil)
+			if !g.requests.ResponseMemory.Reserve(t.Context(), other, value) {
 				t.Errorf("%s: a reader got no memory, because the client of a list is slow", accept)
 			}
-			g.responseMemory.remove(other)
-			g.responseMemory.release(other.reserved)
+			g.requests.ResponseMemory.Remove(other)
+			g.requests.ResponseMemory.Release(other.Reserved())
 		})
 	}
 }

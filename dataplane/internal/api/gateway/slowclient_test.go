@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
@@ -140,7 +141,7 @@ func TestStalledReadersDoNotBlockOthers(t *testing.T) {
 		for range 20 {
 			fmt.Fprint(n.dial(t), "GET /v1/kv/large HTTP/1.1\r\nHost: a\r\n\r\n")
 		}
-		waittest.Within(t, soon, "the memory for responses is used up", n.gateway.responseMemory.hasWaiting)
+		waittest.Within(t, soon, "the memory for responses is used up", hasWaiting(n.gateway.requests.ResponseMemory))
 		n.do("PUT", "/v1/kv/small", "v").want(t, 201, "")
 		n.do("PUT", "/v1/kv/other", strings.Repeat("x", value)).want(t, 201, "")
 		n.do("GET", "/v1/kv/small", "").want(t, 200, "")
@@ -173,18 +174,14 @@ func TestHalfClosedClientGetsNoResponse(t *testing.T) {
 // another request, because net/http would cancel it.
 func TestStopAfterLastReadClosesConnection(t *testing.T) {
 	t.Parallel()
-	const value = 3 * smallBodySize
+	const value = 3 * request.SmallBodySize
 	g, c := servePipes(t, newFakeBackend("n4"), Limits{})
 	fmt.Fprintf(c, "PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", value)
 	c.Write(make([]byte, value-1)) // the write returns when the buffer has its final size
-	func() {
-		g.requestMemory.mu.Lock() // the transfer cannot end meanwhile
-		defer g.requestMemory.mu.Unlock()
+	g.requests.RequestMemory.StopOldestForTest(func(upload *request.Transfer) {
 		c.Write([]byte{0})
-		upload := g.requestMemory.transfers.Front().Value.(*transfer)
-		waittest.Within(t, soon, "the whole body is read", func() bool { return upload.transferred.Load() == value })
-		upload.ifNotStopped(func() { upload.stopped = true; upload.stop() })
-	}()
+		waittest.Within(t, soon, "the whole body is read", func() bool { return upload.Transferred() == value })
+	})
 	if r, body := readResponse(t, c); r.StatusCode != 429 || !r.Close {
 		t.Errorf("got %d %s %v, want 429 and Connection: close", r.StatusCode, body, r.Header)
 	}
@@ -201,16 +198,12 @@ func TestStopAfterLastWriteIsHarmless(t *testing.T) {
 	g, c := servePipes(t, f, Limits{})
 	in := bufio.NewReader(c)
 	r := sendGet(t, c, in, "large")
-	func() {
-		g.responseMemory.mu.Lock() // the transfer cannot end meanwhile
-		defer g.responseMemory.mu.Unlock()
+	g.requests.ResponseMemory.StopOldestForTest(func(reader *request.Transfer) {
 		if _, err := io.CopyN(io.Discard, r.Body, writeChunkSize); err != nil {
 			t.Fatal(err)
 		}
-		reader := g.responseMemory.transfers.Front().Value.(*transfer)
-		waittest.Within(t, soon, "the whole value is written", func() bool { return reader.transferred.Load() == value })
-		reader.ifNotStopped(func() { reader.stopped = true; reader.stop() })
-	}()
+		waittest.Within(t, soon, "the whole value is written", func() bool { return reader.Transferred() == value })
+	})
 	if rest, err := io.ReadAll(r.Body); err != nil || len(rest) != value-writeChunkSize {
 		t.Fatalf("rest of the value: got %d bytes, %v, want %d", len(rest), err, value-writeChunkSize)
 	}

@@ -13,7 +13,7 @@ const leaderSilence = 2 * time.Second
 // newGatherer returns the part that answers /v1/status.
 func (g *Gateway) newGatherer(o Options) *status.Gatherer {
 	return status.NewGatherer(status.Config{
-		Self: string(g.backend.Self()), Client: o.HTTPClient, Certificates: o.Certificates, Authorizer: g.authorizer,
+		Self: string(g.backend.Self()), Client: o.HTTPClient, Certificates: g.certificates, Authorizer: g.authorizer,
 		Local: g.localStatus,
 	})
 }

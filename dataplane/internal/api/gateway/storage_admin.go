@@ -41,7 +41,7 @@ type CompactionStatus struct {
 // QuarantinedFile is a file of a corrupt replica.
 type QuarantinedFile struct {
 	Partition partition.ID `json:"partition"`
-	Path      string       `json:"path"` // is relative to the data directory
+	Path      string       `json:"path"` // relative to the data directory
 	Bytes     int64        `json:"bytes"`
 	Modified  time.Time    `json:"modified"`
 }

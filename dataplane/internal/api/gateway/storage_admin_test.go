@@ -74,7 +74,7 @@ func TestStorageAdminRoutes(t *testing.T) {
 func TestStorageAdminRequiresLocalCaller(t *testing.T) {
 	t.Parallel()
 	d := &fakeStorage{err: errors.New("test error")}
-	g, err := New(Options{Backend: newFakeBackend("n2"), StorageAdmin: d})
+	g, err := newGateway(testOptions{Backend: newFakeBackend("n2"), StorageAdmin: d})
 	if err != nil {
 		t.Fatal(err)
 	}

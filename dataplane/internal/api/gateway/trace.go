@@ -9,13 +9,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// trace records the route and the timing of a request with the header Holdfast-Explain. Its
-// methods may be called on nil and then do nothing.
+// trace records the route and the timing of a request with the header Holdfast-Explain. endPhase
+// and setHeaders may be called on nil and then do nothing.
 type trace struct {
 	lastMark  time.Time // the last phase ended at this time
 	durations [phaseCount]time.Duration
 	target    partition.NodeID    // the last attempt went to this node
-	replicas  []partition.Replica // were in sync at the last attempt, as far as this node knew
+	replicas  []partition.Replica // the in-sync replicas at the last attempt, as far as this node knew
 	attempts  int
 }
 
@@ -47,11 +47,11 @@ func (t *trace) endPhase(p phase) {
 	}
 }
 
-// startAttempt notes the target of an attempt.
-func (t *trace) startAttempt(to partition.NodeID, c *partition.Configuration) {
-	if t == nil {
-		return
-	}
+// EndAttemptWait implements request.Tracer.
+func (t *trace) EndAttemptWait() { t.endPhase(phaseAttempt) }
+
+// StartAttempt implements request.Tracer.
+func (t *trace) StartAttempt(to partition.NodeID, c *partition.Configuration) {
 	t.endPhase(phaseWait)
 	t.target = to
 	t.replicas = nil

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -14,8 +15,8 @@ import (
 // transactionResponse is the result of a transaction.
 type transactionResponse struct {
 	Succeeded   bool              `json:"succeeded"`              // all checks held, and then has run
-	FailedCheck *int              `json:"failed_check,omitempty"` // is the index of the first check that did not hold
-	Current     *operationResult  `json:"current,omitempty"`      // is what that check's key has, with return_current
+	FailedCheck *int              `json:"failed_check,omitempty"` // the index of the first check that did not hold
+	Current     *operationResult  `json:"current,omitempty"`      // what that check's key has, with return_current
 	Results     []operationResult `json:"results"`                // belong to the operations that have run
 }
 
@@ -23,11 +24,11 @@ type transactionResponse struct {
 type transactionRequest struct {
 	keyRequest
 	transaction    *transaction.Transaction
-	idempotencyKey string // is noIdempotencyKey if the client has sent none
+	idempotencyKey string // noIdempotencyKey if the client has sent none
 }
 
 func (g *Gateway) transact(w http.ResponseWriter, r *http.Request) {
-	req := transactionRequest{keyRequest: g.newKeyRequest(w, r, kindTransaction)}
+	req := transactionRequest{keyRequest: g.newKeyRequest(w, r, request.MethodTransaction)}
 	defer req.finish()
 	req.fail(req.serve())
 }
@@ -37,14 +38,14 @@ func (req *transactionRequest) serve() (p *problem) {
 	if req.idempotencyKey, p = req.parseJSONHeader(); p != nil {
 		return p
 	}
-	if p = req.readBody(maxJSONBytes); p != nil {
+	if p = req.readBody(request.MaxJSONBytes); p != nil {
 		return p
 	}
 	if req.transaction, p = parseTransaction(req.body.bytes); p != nil {
 		return p
 	}
 	if req.transaction.IsReadOnly() {
-		req.kind = kindReadTransaction
+		req.method = request.MethodReadTransaction
 	}
 	if p = req.authorize(); p != nil {
 		return p
@@ -79,9 +80,9 @@ func (req *transactionRequest) authorize() *problem {
 // run sends the transaction to the primary. If the result is large, run reserves memory and sends the
 // transaction again: a transaction with such a result has changed nothing.
 func (req *transactionRequest) run() *problem {
-	f := req.gateway.acquireForwarder(req.handOverBody())
-	defer f.finish()
-	op := &f.addEmpty().op
+	f := req.gateway.requests.AcquireForwarder(req.handOverBody())
+	defer f.Finish()
+	op := &f.AddEmpty().Op
 	if p := req.fill(op); p != nil {
 		return p
 	}
@@ -147,7 +148,7 @@ func (req *transactionRequest) respond(a *replica.Answer) *problem {
 	}
 	req.countOperations(branch, result.Operations)
 	if len(branch) == 0 && result.FailedCheck >= 0 && result.FailedCheck < len(req.transaction.Checks) { // clients may compete for the check's key
-		activity.Count(req.gateway.activity, req.transaction.Checks[result.FailedCheck].Key, req.operation(true, 0))
+		activity.Count(req.gateway.requests.Activity, req.transaction.Checks[result.FailedCheck].Key, req.operation(true, 0))
 	}
 	if result.Refusal != transaction.NotRefused {
 		return refusalProblem(result, branch, fmt.Sprintf("%s[%d]", name, result.Refused))
@@ -165,7 +166,7 @@ func (req *transactionRequest) countOperations(branch []transaction.Op, results 
 		if i < len(results) && results[i].Value != nil {
 			size = len(results[i].Value.Data)
 		}
-		activity.Count(req.gateway.activity, branch[i].Key, req.operation(!branch[i].Writes(), size))
+		activity.Count(req.gateway.requests.Activity, branch[i].Key, req.operation(!branch[i].Writes(), size))
 	}
 }
 

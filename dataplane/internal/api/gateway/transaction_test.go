@@ -48,7 +48,10 @@ func TestTransactionOperation(t *testing.T) {
 		if got.Action != replica.Transact || got.Idempotency == nil || got.Request.IsZero() || len(tx.Checks) != 2 || tx.Checks[0].Condition != transaction.HasValue || tx.Checks[1].ETag.Sequence != 17 {
 			t.Errorf("got operation %+v with transaction %+v", got, tx)
 		}
-		if p, i, touch := tx.Then[0], tx.Then[1], tx.Then[2]; p.TTL != time.Minute || p.KeepTTL || !i.KeepTTL || i.Delta != math.MinInt64 || touch.KeepTTL || touch.TTL != 0 {
+		p := tx.Then[0]
+		i := tx.Then[1]
+		touch := tx.Then[2]
+		if p.TTL != time.Minute || p.KeepTTL || !i.KeepTTL || i.Delta != math.MinInt64 || touch.KeepTTL || touch.TTL != 0 {
 			t.Errorf("got operations %+v", tx.Then)
 		}
 		if got.Partition != partition.OfString("{a}9", 8) {

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
@@ -20,13 +21,13 @@ type waitRequest struct {
 	wait      time.Duration
 	ignoreTTL bool // a new time of expiry is no change
 
-	answer  replica.Answer // is the answer to the latest read
-	problem *problem       // is set if the latest read has failed, or if the wait has ended early
+	answer  replica.Answer // the answer to the latest read
+	problem *problem       // set if the latest read has failed, or if the wait has ended early
 }
 
 func serveWait(read readRequest, q query) {
 	req := waitRequest{readRequest: read, wait: q.wait, ignoreTTL: q.ignoreTTL}
-	req.kind = kindWait
+	req.method = request.MethodWait
 	defer req.finish()
 	req.w.expectLongWait()
 	defer req.follow(readRight(req.key))()
@@ -86,7 +87,8 @@ func (req *waitRequest) awaitChange() {
 
 // endEarly leaves an answer or a problem after the node has ended the watch.
 func (req *waitRequest) endEarly(why *watchEnd) {
-	if req.problem = why.problem; req.problem == nil {
+	req.problem = why.problem
+	if req.problem == nil {
 		req.problem = req.fetch(&req.answer)
 	}
 }

@@ -8,13 +8,14 @@ import (
 	"os"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 )
 
 // watch serves a stream of changes. If the request is valid, its status is always 200, and the last
 // message says why the stream ends: a browser gives up after any other status.
 func (g *Gateway) watch(w http.ResponseWriter, r *http.Request) {
-	s := &stream{exchange: g.newExchange(w, r, kindWatch), isLines: strings.Contains(r.Header.Get("Accept"), "application/x-ndjson")}
+	s := &stream{exchange: g.newExchange(w, r, request.MethodWatch), isLines: strings.Contains(r.Header.Get("Accept"), "application/x-ndjson")}
 	defer s.finish()
 	s.fail(s.serve())
 }
@@ -38,7 +39,7 @@ func (s *stream) serve() *problem {
 	}
 	switch {
 	case s.r.Method == http.MethodHead:
-		s.outcome = outcomeOK
+		s.outcome = request.OutcomeOK
 		s.setHeaders()
 	case refusal != nil:
 		s.outcome = s.refuse(cmp.Or(endOfContext(s.r.Context()), endOf(refusal)))
@@ -50,7 +51,8 @@ func (s *stream) serve() *problem {
 
 // setStart sets where the watch begins. A cursor depends on the number of partitions.
 func (s *stream) setStart(q *watch.Request, partitions int) *problem {
-	if q.Resync = s.position == noCursor; q.Resync || s.position == noPosition {
+	q.Resync = s.position == noCursor
+	if q.Resync || s.position == noPosition {
 		return nil
 	}
 	var err error
@@ -61,14 +63,14 @@ func (s *stream) setStart(q *watch.Request, partitions int) *problem {
 }
 
 // refuse sends a stream that ends at once.
-func (s *stream) refuse(why *watchEnd) outcome {
+func (s *stream) refuse(why *watchEnd) request.Outcome {
 	s.begin()
 	s.end(why)
 	return s.gateway.outcomeOf(why)
 }
 
 // run sends the changes until the watch ends.
-func (s *stream) run(q watch.Request) outcome {
+func (s *stream) run(q watch.Request) request.Outcome {
 	ctx, remove, why := s.gateway.watches.begin(s.r.Context(), s.r.RemoteAddr)
 	if why != nil {
 		return s.refuse(why)
@@ -91,7 +93,7 @@ func (s *stream) run(q watch.Request) outcome {
 	if errors.Is(s.err, os.ErrDeadlineExceeded) {
 		why = endSlow
 	} else if s.err != nil {
-		return outcomeOK // the client has disconnected
+		return request.OutcomeOK // the client has disconnected
 	}
 	return s.gateway.outcomeOf(why)
 }
@@ -132,10 +134,10 @@ func (s *stream) beginRead() error {
 	if s.read != nil {
 		return nil
 	}
-	reads := &s.gateway.initialReads
-	t := reads.add(nil)
-	if reads.waitingTransfers() >= maxWaitingReads || !reads.reserve(s.ctx, t, 1) {
-		reads.remove(t)
+	reads := s.gateway.initialReads
+	t := reads.Add(nil)
+	if reads.WaitingTransfers() >= maxWaitingReads || !reads.Reserve(s.ctx, t, 1) {
+		reads.Remove(t)
 		return endTooBusy
 	}
 	s.mu.Lock()
@@ -149,8 +151,8 @@ func (s *stream) endRead() {
 	defer s.mu.Unlock()
 	s.stopQuiet() // after a panic, nothing else ends the stream's bookmarks
 	if s.read != nil {
-		s.gateway.initialReads.remove(s.read)
-		s.gateway.initialReads.release(s.read.reserved)
+		s.gateway.initialReads.Remove(s.read)
+		s.gateway.initialReads.Release(s.read.Reserved())
 		s.read = nil
 	}
 }
@@ -172,15 +174,15 @@ func (s *stream) whyEnded(err error) *watchEnd {
 }
 
 // outcomeOf returns the end of a watch as a label of the metrics.
-func (g *Gateway) outcomeOf(why *watchEnd) outcome {
+func (g *Gateway) outcomeOf(why *watchEnd) request.Outcome {
 	switch {
 	case why == endSlow:
 		g.metrics.slowWatches.Inc()
-		return outcomeTruncated
+		return request.OutcomeTruncated
 	case why == nil || why.problem == nil:
-		return outcomeOK
+		return request.OutcomeOK
 	case why.reason == unauthenticated.code || why.reason == permissionDenied.code:
-		return outcomeTruncated
+		return request.OutcomeTruncated
 	}
 	return why.problem.outcome()
 }

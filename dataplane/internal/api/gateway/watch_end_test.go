@@ -165,7 +165,7 @@ func (w *bubbleWatch) hasEnded() bool {
 
 func newBubbleGateway(t *testing.T, f *fakeBackend, limits Limits) *Gateway {
 	t.Helper()
-	g, err := New(Options{Backend: f, Limits: limits})
+	g, err := newGateway(testOptions{Backend: f, Limits: limits})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -40,7 +40,7 @@ type putEvent struct {
 type deleteEvent struct {
 	Type string `json:"type"`
 	mapjson.Key
-	Reason    string       `json:"reason"` // is "deleted" or "expired"
+	Reason    string       `json:"reason"` // "deleted" or "expired"
 	Partition partition.ID `json:"partition"`
 	Sequence  uint64       `json:"sequence"`
 }
@@ -54,7 +54,7 @@ type bookmarkEvent struct {
 // endEvent is the last event.
 type endEvent struct {
 	Type       string          `json:"type"`
-	Reason     string          `json:"reason"` // is the reason of a watchEnd
+	Reason     string          `json:"reason"` // the reason of a watchEnd
 	Detail     string          `json:"detail"`
 	RetryAfter mapjson.Seconds `json:"retry_after"`
 }

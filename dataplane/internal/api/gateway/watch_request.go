@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 )
 
@@ -142,7 +143,7 @@ func (w *watchBody) target(invalid *problem) (t watch.Target, p *problem) {
 		return t, invalid.with("a watch has one of prefix, prefix_base64, key and key_base64; an empty prefix means all keys")
 	case t.IsKey && t.Text == "":
 		return t, emptyKey.with("the key is empty; use 1 to 1024 bytes")
-	case len(t.Text) > MaxKeySize:
+	case len(t.Text) > request.MaxKeySize:
 		return t, keyTooLong.with("the key or prefix is too long; it may have 1024 bytes")
 	case w.Ignore != nil && *w.Ignore != "ttl":
 		return t, invalid.with("ignore " + quoteInput(*w.Ignore) + " is not supported; use ttl")

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
@@ -39,12 +40,12 @@ type stream struct {
 	isLines bool
 	values  bool // the client wants values
 
-	mu       sync.Mutex  // is held while the response is written
-	position string      // says where the client can continue: a cursor, noCursor, or noPosition
-	sentID   string      // is the last ID that the client got in this response
-	quiet    *time.Timer // sends bookmarks until there is a cursor, and is nil afterwards
-	read     *transfer   // is set while the watch reads initial contents, or many missed changes
-	err      error       // a write has failed, so the client has gone
+	mu       sync.Mutex        // held while the response is written
+	position string            // says where the client can continue: a cursor, noCursor, or noPosition
+	sentID   string            // the last ID that the client got in this response
+	quiet    *time.Timer       // sends bookmarks until there is a cursor, and is nil afterwards
+	read     *request.Transfer // set while the watch reads initial contents, or many missed changes
+	err      error             // a write has failed, so the client has gone
 }
 
 func (s *stream) setHeaders() {
@@ -172,8 +173,8 @@ func (s *stream) write(data []byte, end string, fields ...string) {
 		return
 	}
 	if s.read != nil { // the budget stops a read for a slow client, but not for a slow cluster
-		s.gateway.initialReads.restartClock(s.read, s.w.stop)
-		defer s.gateway.initialReads.restartClock(s.read, nil)
+		s.gateway.initialReads.RestartClock(s.read, s.w.stop)
+		defer s.gateway.initialReads.RestartClock(s.read, nil)
 	}
 	s.gateway.metrics.watchBytes.Add(float64(len(data)))
 	for s.err == nil && len(data) > timedPart {
@@ -204,7 +205,7 @@ func (s *stream) writePart(fields []string, data []byte) error {
 			return err
 		}
 		if s.read != nil {
-			s.read.addProgress(len(part))
+			s.read.AddProgress(len(part))
 		}
 	}
 	return nil

@@ -25,7 +25,7 @@ type testStream struct {
 	t        *testing.T
 	response *http.Response
 	in       *bufio.Reader
-	lastID   string // is the last ID of the server-sent events
+	lastID   string // the last ID of the server-sent events
 	retry    string
 }
 
@@ -319,7 +319,7 @@ func TestWatchesShareEncoding(t *testing.T) {
 // A cursor that is too long for a header is only in the data.
 func TestLongCursorIsNoID(t *testing.T) {
 	t.Parallel()
-	g, err := New(Options{Backend: newFakeBackend("n2")})
+	g, err := newGateway(testOptions{Backend: newFakeBackend("n2")})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
@@ -12,14 +13,14 @@ type writeRequest struct {
 	keyRequest
 	key            string
 	op             replica.Operation
-	idempotencyKey string // is noIdempotencyKey if the client has sent none
+	idempotencyKey string // noIdempotencyKey if the client has sent none
 	hidesExistence bool   // the caller must not learn whether the key exists
 }
 
 // write returns the handler for a kind of write.
-func (g *Gateway) write(kind requestKind, action replica.Action) http.HandlerFunc {
+func (g *Gateway) write(method request.Method, action replica.Action) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		req := writeRequest{keyRequest: g.newKeyRequest(w, r, kind)}
+		req := writeRequest{keyRequest: g.newKeyRequest(w, r, method)}
 		req.op.Action = action
 		defer req.finish()
 		req.fail(req.serve())
@@ -37,10 +38,10 @@ func (req *writeRequest) serve() *problem {
 	if p := req.readValue(); p != nil {
 		return p
 	}
-	activity.Count(req.gateway.activity, req.key, req.operation(false, len(req.op.Value)))
-	f := req.gateway.acquireForwarder(req.handOverBody())
-	defer f.finish()
-	op := &f.add(req.op).op
+	activity.Count(req.gateway.requests.Activity, req.key, req.operation(false, len(req.op.Value)))
+	f := req.gateway.requests.AcquireForwarder(req.handOverBody())
+	defer f.Finish()
+	op := &f.Add(req.op).Op
 	op.Partition = req.partition.id
 	op.Key = []byte(req.key)
 	switch {
@@ -70,7 +71,7 @@ func (req *writeRequest) parseHeader() (p *problem) {
 	if p = req.authorize(); p != nil {
 		return p
 	}
-	q, p := req.gateway.parseQuery(req.r, req.kind)
+	q, p := req.gateway.parseQuery(req.r, req.method)
 	if p != nil {
 		return p
 	}
@@ -83,7 +84,7 @@ func (req *writeRequest) parseHeader() (p *problem) {
 	if p = checkWriteFields(req.r); p != nil {
 		return p
 	}
-	if req.kind == kindPut {
+	if req.method == request.MethodPut {
 		if req.op.Format, p = parseFormat(req.r.Header); p != nil {
 			return p
 		}
@@ -119,10 +120,10 @@ func (req *writeRequest) awaitPartition() *problem {
 
 // readValue reads the body of a PUT.
 func (req *writeRequest) readValue() *problem {
-	if req.kind == kindPatch && req.r.ContentLength != 0 {
+	if req.method == request.MethodPatch && req.r.ContentLength != 0 {
 		return badBody.with("a PATCH only changes the ttl and takes no body; use PUT for a new value. Nothing was applied")
 	}
-	if req.kind != kindPut {
+	if req.method != request.MethodPut {
 		return nil
 	}
 	if p := req.readBody(req.gateway.limits.MaxValueBytes); p != nil {
@@ -135,9 +136,9 @@ func (req *writeRequest) readValue() *problem {
 // respond responds to an applied write.
 func (req *writeRequest) respond(a *replica.Answer) {
 	req.countServed()
-	req.outcome = outcomeOK
+	req.outcome = request.OutcomeOK
 	h := req.setHeaders(a)
-	if req.kind == kindDelete {
+	if req.method == request.MethodDelete {
 		h[headerExisted] = valueFalse
 		switch {
 		case req.hidesExistence:

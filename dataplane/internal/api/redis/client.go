@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
 // maxName is the length of the longest name of a client or of its library, in bytes.
@@ -24,9 +24,9 @@ type client struct {
 	id          int64
 	addr        string
 	connectedAt time.Time
-	session     *httpaccess.Session     // is nil without authorization, and until the caller is known
+	session     *httpaccess.Session     // nil without authorization, and until the caller is known
 	isRevoked   bool                    // the session's token had ended at the last command
-	lastCommand atomic.Pointer[command] // is nil before the first one
+	lastCommand atomic.Pointer[command] // nil before the first one
 
 	mu                            sync.Mutex
 	name, library, libraryVersion string
@@ -43,7 +43,7 @@ func (cl *client) init(c *conn) {
 
 // isTrusted reports whether the client may send large commands, and stay idle.
 func (cl *client) isTrusted() bool {
-	return (cl.session != nil && !cl.isRevoked) || cl.conn.server.gateway.Authorizer() == nil || cl.conn.guard.Certificate() != nil
+	return (cl.session != nil && !cl.isRevoked) || cl.conn.server.requests.Authorizer == nil || cl.conn.guard.Certificate() != nil
 }
 
 // begin judges the caller of a command by the newest access table.
@@ -53,7 +53,7 @@ func (cl *client) begin(cmd *command) error {
 		cl.conn.isEnding = true
 		return replyError("NOAUTH your certificate is not valid any more: " + err.Error())
 	}
-	if cmd.flags&noAuth != 0 || cl.conn.server.gateway.Authorizer() == nil {
+	if cmd.flags&noAuth != 0 || cl.conn.server.requests.Authorizer == nil {
 		return nil
 	}
 	return cl.identify(cmd.name)
@@ -64,7 +64,7 @@ func (cl *client) identify(command string) error {
 	if cl.session != nil {
 		cl.session.SetCommand(command)
 		err := denied(cl.session.Renew())
-		cl.isRevoked = statusOf(err) == http.StatusUnauthorized
+		cl.isRevoked = request.KindOf(err) == request.KindUnauthenticated
 		return err
 	}
 	err := cl.open(httpaccess.Client{})
@@ -81,7 +81,7 @@ func (cl *client) open(who httpaccess.Client) error {
 	who.Addr = cl.addr
 	who.Protocol = "redis"
 	who.Certificate = cl.conn.guard.Certificate()
-	session, err := s.gateway.Authorizer().Open(s.ctx, who)
+	session, err := s.requests.Authorizer.Open(s.ctx, who)
 	if err == nil {
 		cl.session = session
 		cl.isRevoked = false
@@ -93,7 +93,7 @@ func (cl *client) open(who httpaccess.Client) error {
 // authenticate takes a password as a token. Without authorization, every password is right.
 func (cl *client) authenticate(password []byte) error {
 	err := cl.open(httpaccess.Client{Token: string(password), HasToken: true})
-	if statusOf(denied(err)) == http.StatusUnauthorized {
+	if request.KindOf(denied(err)) == request.KindUnauthenticated {
 		return replyError("WRONGPASS the password must be a token: " + err.Error())
 	}
 	return denied(err)
@@ -185,7 +185,7 @@ func (cl *client) greet(args [][]byte) (err error) {
 	}
 	if err = checkName("Client names", name); err == nil && password != nil {
 		err = cl.authenticate(password)
-	} else if err == nil && cl.conn.server.gateway.Authorizer() != nil {
+	} else if err == nil && cl.conn.server.requests.Authorizer != nil {
 		err = cl.identify("hello")
 	}
 	if err != nil {

@@ -16,25 +16,25 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/certs/authority"
 )
 
-var authorized = gateway.Options{Authorization: httpaccess.Settings{Enabled: true}}
+var authorized = request.Options{Authorization: httpaccess.Settings{Enabled: true}}
 
 func (n *testNode) changeAccess(c access.Change) {
-	table := n.server.gateway.AccessTable()
+	table := n.server.requests.AccessTable()
 	next, err := table.Apply(c, table.Version+1, access.TimeOf(time.Now()))
 	noError(n.t, err)
-	n.server.gateway.SetAccessTable(next)
+	n.server.requests.Authorizer.SetTable(next)
 }
 
 // newToken returns a token whose role has some verbs for the keys with a prefix.
 func (n *testNode) newToken(verbs access.Verbs, prefix string) string {
-	number := n.server.gateway.AccessTable().Version
+	number := n.server.requests.AccessTable().Version
 	token, text := access.NewToken(access.TokenRandomness{byte(number)})
 	token.Role = fmt.Sprint("role", number)
 	n.changeAccess(access.SetRole{Role: access.Role{Name: token.Role, Grants: []access.Grant{{Prefix: prefix, Verbs: verbs}}}})
@@ -124,7 +124,7 @@ func TestWatchedTransactionWithOldRightsReturnsNull(t *testing.T) {
 	o := authorized
 	o.Authorization.TableTimeout = time.Minute
 	withNode(t, o, func(_ *testing.T, n *testNode) {
-		n.server.gateway.Authorizer().ConfirmTable(time.Now())
+		n.server.requests.Authorizer.ConfirmTable(time.Now())
 		c := n.dialWith(n.newToken(access.Read|access.Write, "")).run("WATCH a -> +OK\n MULTI -> +OK\n SET a 1 -> +QUEUED")
 		<-time.After(time.Minute + time.Second)
 		c.run("EXEC -> nil\n GET a -> -TRYAGAIN ...")
@@ -171,7 +171,7 @@ func TestLimitsBeforeAuth(t *testing.T) {
 		if got := n.reserved(); got > 256<<10 {
 			t.Errorf("got %d bytes for unread replies", got)
 		}
-		<-time.After(n.server.httpLimits.IdleTimeout)
+		<-time.After(n.server.requests.Limits.IdleTimeout)
 		idle.wantEnd()
 		known.run("PING -> +PONG")
 	})

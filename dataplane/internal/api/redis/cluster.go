@@ -15,7 +15,7 @@ func withMap(describe func(*Server, *partition.Map) resp.Reply) func(*conn, [][]
 		call := c.newCall()
 		m, refusal := call.Map()
 		if refusal != nil {
-			return c.errorReply(failure{refusal}, severalSlots)
+			return c.errorReply(refusal, severalSlots)
 		}
 		return describe(c.server, m)
 	}
@@ -108,7 +108,8 @@ func (c *conn) wait(args [][]byte) resp.Reply {
 			return resp.Error("ERR timeout is negative")
 		}
 	}
-	if m := c.server.backend.Map(); c.pipeline.lastWrite == notWritten && m != nil { // no replica lacks a write of this connection
+	m := c.server.backend.Map()
+	if c.pipeline.lastWrite == notWritten && m != nil { // no replica lacks a write of this connection
 		return resp.Int(m.Settings.ReplicationFactor - 1)
 	}
 	return resp.Int(max(0, int(c.pipeline.lastWrite)-1))

@@ -1,6 +1,8 @@
 package redis
 
-import "github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+import (
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
 
 // command is a command, or a subcommand such as "client|id". It has a plan, a run or subcommands. COMMAND
 // has two of them, and EXEC none.
@@ -10,7 +12,7 @@ type command struct {
 	flags       flags
 	keys        keyRange
 	summary     string
-	plan        func(request) (plan, error)
+	plan        func(invocation) (plan, error)
 	run         func(c *conn, args [][]byte) resp.Reply
 	group       string
 	subcommands []*command
@@ -35,7 +37,7 @@ const (
 // usesData reports whether the command reads, changes or watches keys.
 func (cmd *command) usesData() bool { return cmd.flags&(reads|writes) != 0 || cmd.keys.first > 0 }
 
-func forKeys(name string, arity int, f flags, keys keyRange, parse func(request) (plan, error), summary string) *command {
+func forKeys(name string, arity int, f flags, keys keyRange, parse func(invocation) (plan, error), summary string) *command {
 	return &command{name: name, arity: arity, flags: f, keys: keys, plan: parse, summary: summary}
 }
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
 // The table of docs/use/redis.md names each command, and no others. The script with the replies uses each too.
@@ -22,7 +22,8 @@ func TestEachCommandIsDocumentedAndTested(t *testing.T) {
 	documented := map[string]bool{}
 	for _, row := range strings.Split(rows, "\n")[2:] {
 		for i, quoted := range strings.Split(strings.Split(row, "|")[1], "`") {
-			if name := strings.ToLower(strings.ReplaceAll(quoted, " ", "|")); i%2 == 1 {
+			name := strings.ToLower(strings.ReplaceAll(quoted, " ", "|"))
+			if i%2 == 1 {
 				documented[name] = true
 				if commands[name] == nil {
 					t.Errorf("%s has %s, which is no command", page, quoted)
@@ -40,7 +41,7 @@ func TestEachCommandIsDocumentedAndTested(t *testing.T) {
 
 func TestCommandsWithAnyNumberOfArguments(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		c := n.dial(PlainPort)
 		for name := range n.server.commands {
 			for count := 0; count < 6 && name != "quit"; count++ {

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
@@ -53,14 +53,14 @@ type conn struct {
 
 	hasFailedSelect bool // the client may believe that it uses another database than 0
 
-	memory       *gateway.Reservation // covers the pipeline, the transaction, and the command that is being read
-	commandBytes int                  // is the size of that command so far
-	memoryWait   time.Duration        // has been spent waiting for that memory; the next call has less time
+	memory       *request.Reservation // covers the pipeline, the transaction, and the command that is being read
+	commandBytes int                  // the size of that command so far
+	memoryWait   time.Duration        // time spent waiting for that memory; the next call has less time
 	isStopped    atomic.Bool          // nothing more is read from the socket
 }
 
 func newConn(s *Server, socket net.Conn, port Port) *conn {
-	c := &conn{server: s, socket: socket, guard: httpguard.ConnOf(socket), port: port, memory: s.gateway.RequestMemory(), closed: make(chan struct{})}
+	c := &conn{server: s, socket: socket, guard: httpguard.ConnOf(socket), port: port, memory: s.requests.RequestMemory.NewReservation(), closed: make(chan struct{})}
 	c.reader = resp.NewReader(c, c.reserve)
 	c.output.init(s, socket)
 	c.client.init(c)
@@ -78,8 +78,8 @@ func (c *conn) serve() {
 		c.isEnding = true
 	}
 	for !c.isEnding && !c.output.hasFailed.Load() {
-		limits := resp.Limits{ArgumentBytes: int(c.server.httpLimits.MaxValueBytes), IsUntrusted: !c.client.isTrusted()}
-		limits.CommandBytes = max(maxCommandBytes, limits.ArgumentBytes+gateway.MaxKeySize+8*resp.ArgumentOverhead)
+		limits := resp.Limits{ArgumentBytes: int(c.server.requests.Limits.MaxValueBytes), IsUntrusted: !c.client.isTrusted()}
+		limits.CommandBytes = max(maxCommandBytes, limits.ArgumentBytes+request.MaxKeySize+8*resp.ArgumentOverhead)
 		args, err := c.reader.Read(limits)
 		if err == nil {
 			c.dispatch(args)
@@ -98,7 +98,7 @@ func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {
 	case errors.Is(err, resp.ErrTooLarge):
 		c.refuse(args, replyError(fmt.Sprintf("ERR the command is too large; a value may have %d bytes, and a command %d", limits.ArgumentBytes, limits.CommandBytes)))
 	case errors.Is(err, resp.ErrNoMemory):
-		c.refuse(args, errNoMemory)
+		c.refuse(args, request.ErrOverloaded)
 	case errors.As(err, &malformed):
 		c.refuse(args, replyError("ERR "+malformed.Error()))
 		c.isEnding = true
@@ -122,7 +122,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		c.output.wait() // unread replies must not pile up before AUTH
 	}
 	var deadline time.Time // pools keep idle connections
-	switch limits := &c.server.httpLimits; {
+	switch limits := &c.server.requests.Limits; {
 	case c.reader.IsInsideCommand():
 		deadline = time.Now().Add(limits.BodyStallTimeout)
 	case !c.client.isTrusted():
@@ -171,17 +171,17 @@ func (c *conn) reserveHeld() bool {
 // newCall begins a request to the cluster. It first sends the replies that have waited, because a client that hears
 // nothing repeats its commands. After a pause of the process, the call has no time: the client may have sent its
 // commands to another node.
-func (c *conn) newCall() gateway.Call {
+func (c *conn) newCall() request.Call {
 	s := c.server
 	if now := s.backend.Now(); now.Sub(c.flushedAt) >= maxReplyDelay {
 		c.flushedAt = now
 		c.output.flush()
 	}
-	call := s.gateway.NewCall(s.ctx, c.client.addr, max(0, s.limits.Timeout-c.memoryWait))
+	call := s.requests.NewCall(s.ctx, c.client.addr, max(0, s.limits.Timeout-c.memoryWait))
 	c.memoryWait = 0
 	if c.guard.WasPaused() { // a later pause ends the call by its deadline
 		c.isEnding = true
-		return s.gateway.NewCall(s.ctx, c.client.addr, 0)
+		return s.requests.NewCall(s.ctx, c.client.addr, 0)
 	}
 	return call
 }

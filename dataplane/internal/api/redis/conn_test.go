@@ -7,12 +7,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
 func TestConnectionEnds(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		for input, replies := range map[string][]string{
 			"POST / HTTP/1.1\r\n":               nil,
 			"GET / HTTP/1.1\r\nhOsT: a\r\n\r\n": {"-ERR wrong number of arguments..."},
@@ -27,14 +27,14 @@ func TestConnectionEnds(t *testing.T) {
 
 func TestIdleAndStalledConnections(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		idle := n.dial(PlainPort).run("SET a 1 -> +OK")
 		began := time.Now()
 		n.dial(PlainPort).write("PING\r\n*2\r\n$3\r\nDEL\r\n$2\r\na").wantEnd("+PONG")
-		if got := time.Since(began); got != n.server.httpLimits.BodyStallTimeout {
+		if got := time.Since(began); got != n.server.requests.Limits.BodyStallTimeout {
 			t.Errorf("a stalled command has ended after %v", got)
 		}
-		<-time.After(2 * n.server.httpLimits.IdleTimeout)
+		<-time.After(2 * n.server.requests.Limits.IdleTimeout)
 		n.wantNoMemory()
 		idle.run(`GET a -> "1"`)
 	})
@@ -42,7 +42,7 @@ func TestIdleAndStalledConnections(t *testing.T) {
 
 func TestConnectionLimit(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{Limits: gateway.Limits{MaxConnections: 1}}, func(_ *testing.T, n *testNode) {
+	withNode(t, request.Options{Limits: request.Limits{MaxConnections: 1}}, func(_ *testing.T, n *testNode) {
 		first := n.dial(PlainPort).run("PING -> +PONG")
 		n.dial(ClusterPort).write("SET b 1\r\n").wantEnd("-ERR max number of clients reached")
 		first.write("QUIT\r\n").wantEnd("+OK")
@@ -53,7 +53,7 @@ func TestConnectionLimit(t *testing.T) {
 
 func TestShutdownAnswersWhatWasRead(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		idle := n.dial(ClusterPort).run("PING -> +PONG")
 		busy := n.dial(PlainPort).write("INCR slow\r\nINCR slow\r\nSET a")
 		ctx, cancel := context.WithTimeout(t.Context(), slowTime/2)
@@ -73,7 +73,7 @@ func TestShutdownAnswersWhatWasRead(t *testing.T) {
 
 func TestCloseAbandonsCommands(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.put("large", make([]byte, 1<<20))
 		n.dial(PlainPort).write("GET large\r\n") // this client never reads
 		c := n.dial(PlainPort).write(strings.Repeat("INCR slow\r\n", 4) + "SET stuck 1\r\nINCR slow\r\n")
@@ -91,7 +91,7 @@ func TestCloseAbandonsCommands(t *testing.T) {
 // The clients have sent these commands to other nodes meanwhile.
 func TestCommandsDoNotRunAfterPause(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		unread := n.dial(PlainPort).run("PING -> +PONG")
 		read := n.dial(PlainPort).write("INCR slow\r\nINCR slow\r\nINCR slow\r\n")
 		n.paused.Add(int64(maxPause))
@@ -104,7 +104,7 @@ func TestCommandsDoNotRunAfterPause(t *testing.T) {
 
 func TestPanicEndsOnlyItsConnection(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.put("slow", make([]byte, 1<<20))
 		for _, input := range []string{"GET panic\r\nAPPEND slow x\r\n", "APPEND panic x\r\nGET slow\r\n"} {
 			n.dial(PlainPort).write(input).wantEnd()
@@ -130,7 +130,7 @@ func FuzzConnection(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, input string, isCluster bool) {
 		port := map[bool]Port{true: ClusterPort}[isCluster]
-		withNode(t, gateway.Options{Limits: gateway.Limits{MaxValueBytes: 80 << 10, RequestMemory: 1 << 20, ResponseMemory: 1 << 20}}, func(_ *testing.T, n *testNode) {
+		withNode(t, request.Options{Limits: request.Limits{MaxValueBytes: 80 << 10, RequestMemory: 1 << 20, ResponseMemory: 1 << 20}}, func(_ *testing.T, n *testNode) {
 			c := n.dialRaw(port)
 			go func() {
 				_, _ = io.WriteString(c, strings.ReplaceAll(input, "panic", "")) // the server may close first

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -93,12 +93,13 @@ func (c *conn) addForKeys(cmd *command, args [][]byte) error {
 func (c *conn) locate(cmd *command, args [][]byte) (keys [][]byte, slot int, err error) {
 	keys = cmd.keysOf(args)
 	for _, key := range keys {
-		if len(key) == 0 || len(key) > gateway.MaxKeySize {
-			return nil, 0, replyError("ERR a key must have 1 to " + strconv.Itoa(gateway.MaxKeySize) + " bytes")
+		if len(key) == 0 || len(key) > request.MaxKeySize {
+			return nil, 0, replyError("ERR a key must have 1 to " + strconv.Itoa(request.MaxKeySize) + " bytes")
 		}
 	}
 	// A client may repeat a transaction at another node without its WATCH.
-	if slot = slotOf(keys); c.port == ClusterPort && slot != severalSlots && !c.isAsking && len(c.multi.watched) == 0 {
+	slot = slotOf(keys)
+	if c.port == ClusterPort && slot != severalSlots && !c.isAsking && len(c.multi.watched) == 0 {
 		err = c.redirect(slot)
 	} else if moved := c.pipeline.moved; moved != nil && slices.ContainsFunc(keys, func(key []byte) bool { return moved[int(partition.SlotOf(key))] != nil }) {
 		err = errBehindFailure
@@ -135,7 +136,7 @@ func slotOf(keys [][]byte) int {
 // plan parses a command for keys, and judges the caller.
 func (c *conn) plan(cmd *command, args, keys [][]byte) (plan, error) {
 	s := c.client.session
-	p, err := cmd.plan(request{name: cmd.name, args: args, keys: keys, session: s, maxValue: int(c.server.httpLimits.MaxValueBytes)})
+	p, err := cmd.plan(invocation{name: cmd.name, args: args, keys: keys, session: s, maxValue: int(c.server.requests.Limits.MaxValueBytes)})
 	if err != nil {
 		return p, err
 	}
@@ -146,12 +147,12 @@ func (c *conn) plan(cmd *command, args, keys [][]byte) (plan, error) {
 	return p, err
 }
 
-// request is a command for keys, before it is parsed.
-type request struct {
+// invocation is a command for keys, before it is parsed.
+type invocation struct {
 	name       string
 	args, keys [][]byte // args[0] is the name as the client has sent it
 	session    *httpaccess.Session
-	maxValue   int // is the size of the largest value, in bytes
+	maxValue   int // the size of the largest value, in bytes
 }
 
 // is reports whether an argument is a word, which is in lower case. Only ASCII letters have a case.

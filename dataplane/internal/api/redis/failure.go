@@ -1,12 +1,8 @@
 package redis
 
 import (
-	"errors"
-	"net/http"
-
-	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
-	"github.com/holdfast-io/holdfast/transport/httpguard"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
 // page is the document that errors name.
@@ -34,60 +30,37 @@ const (
 	errTooLarge    replyError = "ERR the values are too large for one command or transaction; use fewer keys. Nothing was applied"
 )
 
-// failure is what the gateway, or the authorizer, has answered in place of a result. It has the status of HTTP.
-type failure struct{ *httpguard.Refusal }
-
-// Error implements error.
-func (f failure) Error() string { return f.Detail }
-
 var (
-	errNoMemory      = failure{&httpguard.Refusal{Status: http.StatusTooManyRequests}}
-	errBehindFailure = unavailable("an earlier command of the pipeline has failed; this one was not applied")
-	errConflict      = unavailable("other clients changed the keys again and again; nothing was applied")
-	errPartial       = failure{&httpguard.Refusal{Status: http.StatusGatewayTimeout, Detail: "some keys may have been changed, and others not; read them to find out"}}
+	errBehindFailure = request.NewUnavailable("an earlier command of the pipeline has failed; this one was not applied")
+	errConflict      = request.NewUnavailable("other clients changed the keys again and again; nothing was applied")
+	errPartial       = &request.Error{Kind: request.KindOutcomeUnknown, Detail: "some keys may have been changed, and others not; read them to find out"}
 )
 
-func unavailable(detail string) failure {
-	return failure{&httpguard.Refusal{Status: http.StatusServiceUnavailable, Detail: detail}}
-}
-
-// failed returns the error for a refusal of the gateway, or nil.
-func failed(r *httpguard.Refusal) error {
-	if r == nil {
+// failed converts e to an error that is nil if e is nil.
+func failed(e *request.Error) error {
+	if e == nil {
 		return nil
 	}
-	return failure{r}
+	return e
 }
 
 // denied returns the error for an error of a session, or nil.
-func denied(err error) error {
-	if err == nil {
-		return nil
-	}
-	return failure{httpaccess.RefusalOf(err)}
-}
-
-// statusOf returns the status of a failure, or 0 for other errors.
-func statusOf(err error) int {
-	if f, ok := errors.AsType[failure](err); ok {
-		return f.Status
-	}
-	return 0
-}
+func denied(err error) error { return failed(request.AccessError(err)) }
 
 // isRetryable reports whether a command was not applied, and may succeed soon.
 func isRetryable(err error) bool {
-	return statusOf(err) == http.StatusTooManyRequests || statusOf(err) == http.StatusServiceUnavailable
+	kind := request.KindOf(err)
+	return kind == request.KindOverloaded || kind == request.KindUnavailable
 }
 
-// errorCodes has the first word of the reply for each status.
-var errorCodes = map[int]string{
-	http.StatusUnauthorized:        "NOAUTH ",
-	http.StatusForbidden:           "NOPERM ",
-	http.StatusTooManyRequests:     "TRYAGAIN ",
-	http.StatusServiceUnavailable:  "TRYAGAIN ",
-	http.StatusGatewayTimeout:      "OUTCOMEUNKNOWN ",
-	http.StatusInsufficientStorage: "OOM ",
+// errorCodes has the first word of the reply for each kind of error.
+var errorCodes = map[request.Kind]string{
+	request.KindUnauthenticated:  "NOAUTH ",
+	request.KindPermissionDenied: "NOPERM ",
+	request.KindOverloaded:       "TRYAGAIN ",
+	request.KindUnavailable:      "TRYAGAIN ",
+	request.KindOutcomeUnknown:   "OUTCOMEUNKNOWN ",
+	request.KindDiskFull:         "OOM ",
 }
 
 // errorReply returns the reply for the error of a command for a slot. Not all clients of a cluster repeat a command
@@ -99,13 +72,9 @@ func (c *conn) errorReply(err error, slot int) resp.Reply {
 			return moved(slot, addr).reply()
 		}
 	}
-	status := statusOf(err)
 	text := err.Error()
-	if status == http.StatusTooManyRequests { // the text of HTTP names a header
-		text = "a node is short of memory; nothing was applied"
-	}
 	if isRetryable(err) && c.pipeline.isFirstOfWrites() { // after TRYAGAIN, go-redis would send the whole pipeline again
 		return resp.Error("NOTAPPLIED " + text)
 	}
-	return resp.Error(errorCodes[status] + text)
+	return resp.Error(errorCodes[request.KindOf(err)] + text)
 }

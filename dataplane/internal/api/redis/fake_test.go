@@ -13,7 +13,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
@@ -31,19 +31,19 @@ const fakePartitions = 4
 // fakeCluster is the node n1, and answers for all primaries. A key's name decides what becomes of its operations:
 // see Send.
 type fakeCluster struct {
-	gateway.Backend // the server needs no other methods
+	request.Backend // the server needs no other methods
 	began           time.Time
-	paused          atomic.Int64 // is added to the clock
-	latency         atomic.Int64 // is the time of an operation
+	paused          atomic.Int64 // added to the clock
+	latency         atomic.Int64 // the time of an operation
 	requests        atomic.Uint64
 	partitionMap    atomic.Pointer[partition.Map]
-	down            sync.Map // has the nodes that are not live
+	down            sync.Map // the nodes that are not live
 
 	mu       sync.Mutex
 	values   map[string]value
 	sequence uint64
 	sent     []replica.Operation
-	before   func(*replica.Operation) // is called before an operation is applied, with mu held; may be nil
+	before   func(*replica.Operation) // called before an operation is applied, with mu held; may be nil
 }
 
 func fakeMap(version uint64, primaries ...partition.NodeID) *partition.Map {

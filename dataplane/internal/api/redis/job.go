@@ -1,12 +1,11 @@
 package redis
 
 import (
-	"net/http"
 	"slices"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
@@ -22,12 +21,12 @@ type job struct {
 	// complete, if set, finishes the reply on the connection's goroutine, after all commands before it.
 	complete func(*resp.Reply)
 
-	wave   int // is 0 for a command without keys
+	wave   int // 0 for a command without keys
 	server *Server
-	call   gateway.Call
+	call   request.Call
 	share  int                  // the job may hold so many bytes of values without reserved memory
 	held   int                  // counts the bytes of its values
-	memory *gateway.Reservation // is nil within the share
+	memory *request.Reservation // nil within the share
 
 	isDone  bool
 	reply   resp.Reply
@@ -56,7 +55,7 @@ func (j *job) onlyOperation() (op replica.Operation, ok bool) {
 }
 
 // finish ends a job with the result of its only operation.
-func (j *job) finish(op *replica.Operation, r *gateway.Result) {
+func (j *job) finish(op *replica.Operation, r *request.Result) {
 	if j.write != nil {
 		result, err := j.resultOf(op, r)
 		j.err = err
@@ -111,7 +110,7 @@ func (j *job) writeEach() (resp.Reply, error) {
 	all := transaction.Result{FailedCheck: transaction.AllHeld}
 	for writes := range slices.Chunk(j.write.Then, maxOperations) {
 		ops := make([]replica.Operation, len(writes))
-		results := make([]gateway.Result, len(writes))
+		results := make([]request.Result, len(writes))
 		for i := range writes {
 			ops[i], _ = j.operationFor(&transaction.Transaction{Then: writes[i : i+1]}) // one write is never too large
 		}
@@ -197,8 +196,8 @@ func (j *job) tryOnCopies() (reply resp.Reply, isDone bool, err error) {
 	return reply, result.FailedCheck == transaction.AllHeld, err
 }
 
-func (j *job) do(op replica.Operation) *gateway.Result {
-	results := make([]gateway.Result, 1)
+func (j *job) do(op replica.Operation) *request.Result {
+	results := make([]request.Result, 1)
 	j.call.Do([]replica.Operation{op}, results)
 	return &results[0]
 }
@@ -223,7 +222,8 @@ func (j *job) operationFor(t *transaction.Transaction) (replica.Operation, error
 	if isPlain {
 		return op, nil
 	}
-	if op = (replica.Operation{Action: replica.Transact, Transaction: t, Value: t.Encode()}); len(op.Value) > transaction.MaxBytes {
+	op = replica.Operation{Action: replica.Transact, Transaction: t, Value: t.Encode()}
+	if len(op.Value) > transaction.MaxBytes {
 		return op, errTooLarge
 	}
 	return op, nil
@@ -233,17 +233,18 @@ func (j *job) operationFor(t *transaction.Transaction) (replica.Operation, error
 var plainActions = [...]replica.Action{transaction.Put: replica.Put, transaction.Delete: replica.Delete, transaction.Touch: replica.Touch, transaction.Increment: 0}
 
 // resultOf returns the result of an operation in the form of a transaction's, and notes a write.
-func (j *job) resultOf(op *replica.Operation, r *gateway.Result) (transaction.Result, error) {
+func (j *job) resultOf(op *replica.Operation, r *request.Result) (transaction.Result, error) {
 	a := &r.Answer
-	if r.Failure != nil && r.Failure.Status == http.StatusGatewayTimeout {
+	d := durability(1 + a.Replicas)
+	if r.Failure != nil && r.Failure.Kind == request.KindOutcomeUnknown {
 		j.written = inDoubt
-	} else if d := durability(1 + a.Replicas); a.Outcome == replica.Done && a.Result.Sequence != 0 && (j.written == notWritten || d < j.written) {
+	} else if a.Outcome == replica.Done && a.Result.Sequence != 0 && (j.written == notWritten || d < j.written) {
 		j.written = d
 	}
 	encoded := a.Value
 	switch {
 	case r.Failure != nil:
-		return transaction.Result{}, failure{r.Failure}
+		return transaction.Result{}, r.Failure
 	case a.Outcome == replica.PreconditionFailed:
 		return transaction.Result{FailedCheck: 0}, nil
 	case op.Transaction == nil:

@@ -6,13 +6,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
 // planDel parses DEL and UNLINK. A key that the caller may not read counts as deleted.
-func planDel(r request) (plan, error) {
+func planDel(r invocation) (plan, error) {
 	_, distinct := newCopies(r.keys)
 	ops := make([]transaction.Op, len(distinct))
 	isHidden := make([]bool, len(distinct))
@@ -34,7 +34,7 @@ func planDel(r request) (plan, error) {
 }
 
 // planExists parses EXISTS and TOUCH: Holdfast evicts nothing, so it has no time of last access.
-func planExists(request) (plan, error) {
+func planExists(invocation) (plan, error) {
 	return inspecting(func(values []*value) resp.Reply {
 		found := 0
 		for _, v := range values {
@@ -46,7 +46,7 @@ func planExists(request) (plan, error) {
 	}), nil
 }
 
-func planType(request) (plan, error) {
+func planType(invocation) (plan, error) {
 	return inspecting(func(v []*value) resp.Reply {
 		if !v[0].exists {
 			return resp.Status("none")
@@ -55,7 +55,7 @@ func planType(request) (plan, error) {
 	}), nil
 }
 
-func planRename(request) (plan, error) {
+func planRename(invocation) (plan, error) {
 	return modifying(func(v []*value) resp.Reply {
 		from, to := v[0], v[1]
 		if !from.exists {
@@ -78,8 +78,9 @@ type timeUnit struct {
 }
 
 var (
-	seconds, milliseconds         = timeUnit{1000, false}, timeUnit{1, false}
-	unixSeconds, unixMilliseconds = timeUnit{1000, true}, timeUnit{1, true}
+	seconds, milliseconds = timeUnit{1000, false}, timeUnit{1, false}
+	unixSeconds           = timeUnit{1000, true}
+	unixMilliseconds      = timeUnit{1, true}
 	// timeUnits has the units of the options of SET.
 	timeUnits = map[string]timeUnit{"ex": seconds, "px": milliseconds, "exat": unixSeconds, "pxat": unixMilliseconds}
 )
@@ -98,7 +99,7 @@ func (u timeUnit) parse(arg []byte, command string) (time.Duration, error) {
 	if u.isAbsolute {
 		n = max(0, n-now)
 	}
-	if n > gateway.MaxTTL.Milliseconds() {
+	if n > request.MaxTTL.Milliseconds() {
 		return 0, invalidExpiry(command) + ": a value may expire in at most ten years"
 	}
 	return time.Duration(n) * time.Millisecond, nil
@@ -117,7 +118,7 @@ func invalidExpiry(command string) replyError {
 }
 
 // planTTL parses the commands that return an expiry.
-func (u timeUnit) planTTL(request) (plan, error) {
+func (u timeUnit) planTTL(invocation) (plan, error) {
 	return inspecting(func(v []*value) resp.Reply {
 		n := v[0].ttl.Milliseconds()
 		switch {
@@ -133,7 +134,7 @@ func (u timeUnit) planTTL(request) (plan, error) {
 }
 
 // planExpire parses the commands that set an expiry.
-func (u timeUnit) planExpire(r request) (plan, error) {
+func (u timeUnit) planExpire(r invocation) (plan, error) {
 	var nx, xx, gt, lt bool
 	for _, option := range r.args[3:] {
 		switch {
@@ -173,7 +174,7 @@ func (u timeUnit) planExpire(r request) (plan, error) {
 	}), err
 }
 
-func planPersist(request) (plan, error) {
+func planPersist(invocation) (plan, error) {
 	return modifying(func(v []*value) resp.Reply {
 		if v[0].ttl == noTTL {
 			return resp.Int(0)

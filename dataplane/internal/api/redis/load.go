@@ -3,8 +3,8 @@ package redis
 import (
 	"slices"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -32,7 +32,7 @@ func (j *job) load(values []*value) error {
 	}
 	for chunk := range slices.Chunk(values, maxOperations) {
 		ops := make([]replica.Operation, len(chunk))
-		results := make([]gateway.Result, len(chunk))
+		results := make([]request.Result, len(chunk))
 		for i, v := range chunk {
 			ops[i] = j.get(v.key)
 			if len(values) > 1 {
@@ -61,7 +61,9 @@ func (j *job) loadTogether(values []*value) error {
 	}
 	result, err := j.resultOf(&op, r)
 	for i := 0; err == nil && i < len(values); i++ {
-		if found, v := result.Operations[i].Value, values[i]; found != nil {
+		found := result.Operations[i].Value
+		v := values[i]
+		if found != nil {
 			v.exists = true
 			v.data = slices.Clip(found.Data)
 			v.format = found.Format
@@ -75,13 +77,13 @@ func (j *job) loadTogether(values []*value) error {
 // get returns the first read of a key.
 func (j *job) get(key []byte) replica.Operation {
 	if j.needsNoData {
-		return replica.Operation{Action: replica.Get, Key: key, MaxValueSize: gateway.SizeOnly}
+		return replica.Operation{Action: replica.Get, Key: key, MaxValueSize: request.SizeOnly}
 	}
 	return replica.Operation{Action: replica.Get, Key: key, MaxValueSize: j.share}
 }
 
 // fill fills a copy with the result of get.
-func (j *job) fill(v *value, op *replica.Operation, r *gateway.Result) error {
+func (j *job) fill(v *value, op *replica.Operation, r *request.Result) error {
 	r, err := j.readLarge(op, r)
 	if err != nil {
 		return err
@@ -98,9 +100,9 @@ func (j *job) fill(v *value, op *replica.Operation, r *gateway.Result) error {
 }
 
 // readLarge reads again if the first read has returned only a size. It reserves the memory first.
-func (j *job) readLarge(op *replica.Operation, r *gateway.Result) (*gateway.Result, error) {
+func (j *job) readLarge(op *replica.Operation, r *request.Result) (*request.Result, error) {
 	before := j.held
-	for r.Answer.OmittedSize > 0 && op.MaxValueSize != gateway.SizeOnly {
+	for r.Answer.OmittedSize > 0 && op.MaxValueSize != request.SizeOnly {
 		j.held = before
 		op.MaxValueSize = r.Answer.OmittedSize
 		if err := j.hold(op.MaxValueSize); err != nil {
@@ -110,7 +112,7 @@ func (j *job) readLarge(op *replica.Operation, r *gateway.Result) (*gateway.Resu
 	}
 	j.held = before
 	if r.Failure != nil {
-		return nil, failure{r.Failure}
+		return nil, r.Failure
 	}
 	return r, j.hold(len(r.Answer.Value))
 }
@@ -121,13 +123,13 @@ func (j *job) hold(bytes int) error {
 	switch {
 	case j.held <= j.share:
 		return nil
-	case int64(j.held) > max(j.server.httpLimits.ResponseMemory/2, 2*j.server.httpLimits.MaxValueBytes):
+	case int64(j.held) > max(j.server.requests.Limits.ResponseMemory/2, 2*j.server.requests.Limits.MaxValueBytes):
 		return errTooLarge
 	case j.memory == nil:
-		j.memory = j.server.gateway.ResponseMemory()
+		j.memory = j.server.requests.ResponseMemory.NewReservation()
 	}
 	if !j.memory.Grow(j.server.ctx, 2*j.held, j.call.TimeLeft()) {
-		return errNoMemory
+		return request.ErrOverloaded
 	}
 	return nil
 }

@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
 const largeSize = 256 << 10
 
 // smallBudgets has room for eight large values.
-var smallBudgets = gateway.Options{Limits: gateway.Limits{MaxValueBytes: largeSize, RequestMemory: 8 * largeSize, ResponseMemory: 8 * largeSize}}
+var smallBudgets = request.Options{Limits: request.Limits{MaxValueBytes: largeSize, RequestMemory: 8 * largeSize, ResponseMemory: 8 * largeSize}}
 
 func TestLargeValues(t *testing.T) {
 	t.Parallel()
@@ -42,7 +42,7 @@ func TestLargeValues(t *testing.T) {
 // Both directions of the connection are full long before the client reads.
 func TestPipelineThatIsSentBeforeAnyRead(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		text := strings.Repeat("v", 1000)
 		if took := n.dial(PlainPort).pipeline(strings.Repeat("ECHO "+text+` -> "`+text+"\"\n", 2000)); took > 0 {
 			t.Errorf("took %v", took)
@@ -83,7 +83,7 @@ func TestClientThatDoesNotRead(t *testing.T) {
 		if got := n.reserved(); got < largeSize || len(n.sent) > 120 {
 			t.Errorf("got %d reserved bytes and %d reads, want that the connection waits", got, len(n.sent))
 		}
-		<-time.After(n.server.httpLimits.WriteStallTimeout + time.Second)
+		<-time.After(n.server.requests.Limits.WriteStallTimeout + time.Second)
 		n.wantNoMemory()
 		if got, _ := io.Copy(io.Discard, deaf); got > 2*largeSize {
 			t.Errorf("got %d bytes, want the end of the connection", got)
@@ -127,10 +127,10 @@ func TestNoMemoryForCommands(t *testing.T) {
 
 // takeRequestMemory takes all memory for commands, in parts that no budget stops, and returns a function that frees it.
 func (n *testNode) takeRequestMemory() (release func()) {
-	var parts []*gateway.Reservation
+	var parts []*request.Reservation
 	for size := memoryStep; size > 0; size /= 2 {
 		for ok := true; ok; {
-			r := n.server.gateway.RequestMemory()
+			r := n.server.requests.RequestMemory.NewReservation()
 			parts = append(parts, r)
 			ok = r.Grow(n.t.Context(), size, 0)
 		}
@@ -170,7 +170,7 @@ func TestAllWaitsOfCommandShareTimeout(t *testing.T) {
 
 func TestTransactionsHaveLimits(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		c := n.dial(PlainPort)
 		large := strings.Repeat("v", maxCommandBytes/3)
 		c.run("MULTI -> +OK")

@@ -5,6 +5,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
@@ -18,7 +19,7 @@ type multi struct {
 	isOpen  bool
 	refusal error // says why a command was not queued
 	queued  []queuedCommand
-	bytes   int // is the size of the keys and the commands
+	bytes   int // the size of the keys and the commands
 }
 
 // watchedKey is a key with the ETag that WATCH has read. The ETag is zero if the key had no value.
@@ -123,13 +124,13 @@ func (c *conn) queue(cmd *command, args [][]byte) error {
 	case c.multi.bytes+c.commandBytes > maxCommandBytes:
 		return errTooLarge
 	case !c.reserveHeld():
-		return errNoMemory
+		return request.ErrOverloaded
 	case cmd.plan != nil:
 		keys, _, err := c.locate(cmd, args)
 		if err != nil {
 			return err
 		}
-		if _, err = c.plan(cmd, args, keys); statusOf(err) != 0 {
+		if _, err = c.plan(cmd, args, keys); request.KindOf(err) != request.KindNone {
 			return err
 		}
 	}
@@ -173,7 +174,7 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 			continue
 		}
 		p, err := c.plan(q.command, q.args, q.keysOf(q.args))
-		if statusOf(err) != 0 { // the caller has lost a right
+		if request.KindOf(err) != request.KindNone { // the caller has lost a right
 			return job{}, err
 		}
 		if err != nil {

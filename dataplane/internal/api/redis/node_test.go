@@ -13,7 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
@@ -24,7 +24,7 @@ type testNode struct {
 	t       *testing.T
 	server  *Server
 	metrics *prometheus.Registry
-	addrs   [2]string // has the address of each Port
+	addrs   [2]string // the address of each Port
 	panics  atomic.Int32
 }
 
@@ -36,19 +36,19 @@ func (n *testNode) Write(line []byte) (int, error) {
 }
 
 // withNode runs a test in virtual time. At the end no memory may be reserved, and no command may have panicked.
-func withNode(t *testing.T, o gateway.Options, test func(*testing.T, *testNode)) {
+func withNode(t *testing.T, o request.Options, test func(*testing.T, *testNode)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { test(t, startNode(t, o)) })
 }
 
-func startNode(t *testing.T, o gateway.Options) *testNode {
+func startNode(t *testing.T, o request.Options) *testNode {
 	n := &testNode{t: t, fakeCluster: &fakeCluster{began: time.Now(), values: map[string]value{}}, metrics: prometheus.NewRegistry()}
 	n.partitionMap.Store(fakeMap(1, "n1", "n1", "n2", "n3"))
 	o.Backend = n.fakeCluster
 	o.Registerer = n.metrics
-	g, err := gateway.New(o)
+	requests, err := request.New(o)
 	noError(t, err)
-	n.server = NewServer(Options{Gateway: g, Limits: Limits{MaxKeys: 100, AllowFlush: true}, Logger: slog.New(slog.NewTextHandler(n, &slog.HandlerOptions{Level: slog.LevelError}))})
+	n.server = NewServer(Options{Requests: requests, Limits: Limits{MaxKeys: 100, AllowFlush: true}, Logger: slog.New(slog.NewTextHandler(n, &slog.HandlerOptions{Level: slog.LevelError}))})
 	served := make(chan error, len(n.addrs))
 	for port := range n.addrs {
 		l, err := memhttp.Listen("")
@@ -59,7 +59,8 @@ func startNode(t *testing.T, o gateway.Options) *testNode {
 	t.Cleanup(func() {
 		n.server.Close()
 		n.wantNoMemory()
-		if err := errors.Join(<-served, <-served, g.Close()); err != nil || n.panics.Load() != 0 {
+		requests.Close()
+		if err := errors.Join(<-served, <-served); err != nil || n.panics.Load() != 0 {
 			t.Errorf("got %v and %d panics at the end", err, n.panics.Load())
 		}
 	})

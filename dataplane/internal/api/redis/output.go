@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
 const (
@@ -24,7 +24,7 @@ type output struct {
 	server    *Server
 	socket    net.Conn
 	version   resp.Version
-	next      batch // has the replies since the last flush
+	next      batch // the replies since the last flush
 	writer    sync.WaitGroup
 	hasFailed atomic.Bool // nothing more is written
 
@@ -37,7 +37,7 @@ type output struct {
 // batch is encoded replies.
 type batch struct {
 	data   []byte
-	memory *gateway.Reservation // is nil if there are few bytes
+	memory *request.Reservation // nil if there are few bytes
 }
 
 func (o *output) init(s *Server, socket net.Conn) {
@@ -47,7 +47,7 @@ func (o *output) init(s *Server, socket net.Conn) {
 }
 
 // add adds a reply, and takes over the memory that is reserved for it. memory may be nil.
-func (o *output) add(reply *resp.Reply, memory *gateway.Reservation) {
+func (o *output) add(reply *resp.Reply, memory *request.Reservation) {
 	o.next.data = reply.Append(o.next.data, o.version)
 	if memory != nil {
 		memory.StopIfSlow(o.abort)
@@ -74,8 +74,9 @@ func (o *output) flush() {
 	before := o.waiting
 	o.waiting = batch{}
 	o.mu.Unlock()
-	if size := len(before.data) + len(b.data); len(before.data) > 0 {
-		if int64(size) <= o.server.httpLimits.ResponseMemory/4 && o.reserve(&before, size) {
+	size := len(before.data) + len(b.data)
+	if len(before.data) > 0 {
+		if int64(size) <= o.server.requests.Limits.ResponseMemory/4 && o.reserve(&before, size) {
 			b.memory.Release()
 			b = batch{append(before.data, b.data...), before.memory}
 		} else {
@@ -92,7 +93,7 @@ func (o *output) reserve(b *batch, size int) bool {
 		return true
 	}
 	if b.memory == nil {
-		b.memory = o.server.gateway.ResponseMemory()
+		b.memory = o.server.requests.ResponseMemory.NewReservation()
 		b.memory.StopIfSlow(o.abort)
 	}
 	return b.memory.Grow(o.server.ctx, size, o.server.limits.Timeout)
@@ -139,7 +140,7 @@ func (o *output) take(written []byte) (b batch) {
 // write writes a batch. It may take any time while the client makes progress.
 func (o *output) write(b batch) bool {
 	for rest := b.data; len(rest) > 0; {
-		if o.socket.SetWriteDeadline(time.Now().Add(o.server.httpLimits.WriteStallTimeout)) != nil || o.hasFailed.Load() {
+		if o.socket.SetWriteDeadline(time.Now().Add(o.server.requests.Limits.WriteStallTimeout)) != nil || o.hasFailed.Load() {
 			return false
 		}
 		n, err := o.socket.Write(rest[:min(len(rest), maxUnreserved)])

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
@@ -22,8 +22,8 @@ const (
 // wave after the last earlier command with one of its keys. The commands of a wave run side by side.
 type pipeline struct {
 	conn      *conn
-	*round               // is nil while there are no commands
-	bytes     int        // is the size of the commands
+	*round               // nil while there are no commands
+	bytes     int        // the size of the commands
 	lastWrite durability // belongs to the last command that has written
 	// These fields keep commands from overtaking one that the client will send again. They last until the
 	// connection has answered all that has arrived, and no command has arrived in part.
@@ -36,10 +36,10 @@ type round struct {
 	jobs     []job
 	answered int            // so many jobs have their replies in the output
 	waves    int            // so many waves have jobs
-	lastWave map[uint64]int // has the hashes of keys; keys with equal hashes only wait for each other
+	lastWave map[uint64]int // the hashes of keys; keys with equal hashes only wait for each other
 	singles  []*job         // these jobs of the present wave begin with one operation
 	ops      []replica.Operation
-	results  []gateway.Result
+	results  []request.Result
 }
 
 var (

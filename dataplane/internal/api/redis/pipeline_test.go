@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
@@ -60,7 +60,7 @@ func TestOutcomes(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+			withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 				c := n.dial(test.port)
 				if took := c.pipeline(test.script); took > timeout {
 					t.Errorf("got the replies after %v", took)
@@ -74,7 +74,7 @@ func TestOutcomes(t *testing.T) {
 
 func TestAttemptsHaveOneRequestID(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.dial(PlainPort).run("INCR unreachable -> -TRYAGAIN ...")
 		if len(n.sent) < 2 || n.requests.Load() != 1 {
 			t.Errorf("got %d attempts with %d IDs, want several with one", len(n.sent), n.requests.Load())
@@ -84,7 +84,7 @@ func TestAttemptsHaveOneRequestID(t *testing.T) {
 
 func TestOrder(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		c := n.dial(PlainPort)
 		for _, test := range []struct {
 			steps  time.Duration // so many operations run one after the other
@@ -106,7 +106,7 @@ func TestOrder(t *testing.T) {
 // A client that hears nothing for 2 s sends its pipeline again.
 func TestRepliesOfLongPipelinesDoNotWait(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		for commands, replies := range map[string]int{"INCR slow\n": 1, "GET slow\n": 1, "MULTI\nINCR slow\nEXEC\n": 3, "SET slow 1\nSELECT 0\n": 2} {
 			c := n.dial(PlainPort).write(strings.Repeat(commands, 10))
 			c.Timeout = timeout
@@ -122,7 +122,7 @@ func TestRepliesOfLongPipelinesDoNotWait(t *testing.T) {
 // Without turns, all writers would try at once, and each round would have one winner.
 func TestHotKeyTakesTurns(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		const writers = 50
 		n.latency.Store(int64(time.Millisecond))
 		var running sync.WaitGroup
@@ -140,7 +140,7 @@ func TestHotKeyTakesTurns(t *testing.T) {
 
 func TestConflicts(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.latency.Store(int64(10 * time.Millisecond))
 		interfere := func(times int) { // another client sets the key just before a write
 			n.locked(func() {
@@ -170,7 +170,7 @@ func TestConflicts(t *testing.T) {
 // The key is missing at WATCH and at EXEC, but the client has acted on a value.
 func TestWatchOfMissingKeyNoticesValueInBetween(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		c := n.dial(PlainPort).run("WATCH a -> +OK")
 		other := n.dial(PlainPort).run("SET a 1 -> +OK")
 		c.run(`GET a -> "1"`)
@@ -182,7 +182,7 @@ func TestWatchOfMissingKeyNoticesValueInBetween(t *testing.T) {
 // A pipeline can arrive in several parts. The client sends the first SET again, which must not replace the second one.
 func TestFailureOutlastsPartOfPipeline(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		c := n.dial(PlainPort).write("SET overloaded 1\r\nSET a").write(" 1\r\n")
 		c.want("-NOTAPPLIED ...", "-TRYAGAIN an earlier command ...")
 		c.run("GET a -> nil")
@@ -192,7 +192,7 @@ func TestFailureOutlastsPartOfPipeline(t *testing.T) {
 // The race detector judges this test: the commands run side by side, and each notes a change of its own key.
 func TestCommandsForWatchedKeysRunSideBySide(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		n.latency.Store(int64(time.Millisecond))
 		c := n.dial(PlainPort).run("WATCH {a}1 {a}2 -> +OK")
 		n.dial(PlainPort).run("MSET {a}1 x {a}2 x -> +OK")

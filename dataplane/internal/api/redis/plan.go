@@ -16,10 +16,10 @@ import (
 // plan is a parsed command for keys. It has one of two forms. A write is an operation that the primary can judge.
 // Every other command is a function on copies of its keys.
 type plan struct {
-	keys  [][]byte     // are in the order of the command, and may repeat
+	keys  [][]byte     // in the order of the command; a key may repeat
 	verbs access.Verbs // the caller needs these rights for each key
 
-	write   *transaction.Transaction // has each key once, and no Else
+	write   *transaction.Transaction // the transaction has each key once, and no Else
 	replyTo func(*transaction.Result) resp.Reply
 	// hidesAbsence means that a deletion is logged even if the key has no value. Otherwise its time, or WAIT, would
 	// tell a caller that may not read.
@@ -81,7 +81,7 @@ type value struct {
 	etag        entry.ETag // belongs to what was read; it is zero if the key had no value
 	exists      bool
 	data        []byte // may be appended to, but never changed: replies and storage share it
-	omittedSize int    // is the size of data that was not read
+	omittedSize int    // the size of data that was not read
 	format      entry.Format
 	ttl         time.Duration
 

@@ -10,8 +10,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
@@ -45,7 +45,8 @@ func (c *cursors) remember(cursor uint64, key []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.newer == nil || len(c.newer) == rememberedCursors {
-		c.newer, c.older = map[uint64][]byte{}, c.newer
+		c.older = c.newer
+		c.newer = map[uint64][]byte{}
 	}
 	c.newer[cursor] = bytes.Clone(key)
 }
@@ -62,25 +63,25 @@ func (c *cursors) key(cursor uint64) []byte {
 
 // keyspace is what a command for all keys covers.
 type keyspace struct {
-	call       gateway.Call
-	partitions []partition.ID // are in order
+	call       request.Call
+	partitions []partition.ID // sorted
 	pattern    []byte
 	prefix     []byte               // all keys that match the pattern have this prefix
-	memory     *gateway.Reservation // covers the present page
+	memory     *request.Reservation // covers the present page
 }
 
 // openKeyspace judges the caller, and returns the keys of the port that match a pattern. Release its memory.
 func (c *conn) openKeyspace(verbs access.Verbs, pattern []byte) (*keyspace, error) {
-	k := &keyspace{call: c.newCall(), pattern: pattern, prefix: literalPrefix(pattern), memory: c.server.gateway.ResponseMemory()}
-	if len(pattern) > gateway.MaxKeySize {
-		return nil, replyError("ERR a pattern may have " + strconv.Itoa(gateway.MaxKeySize) + " bytes")
+	k := &keyspace{call: c.newCall(), pattern: pattern, prefix: literalPrefix(pattern), memory: c.server.requests.ResponseMemory.NewReservation()}
+	if len(pattern) > request.MaxKeySize {
+		return nil, replyError("ERR a pattern may have " + strconv.Itoa(request.MaxKeySize) + " bytes")
 	}
 	if err := denied(c.client.session.CheckPrefix(verbs, string(k.prefix))); err != nil {
 		return nil, err
 	}
 	m, refusal := k.call.Map()
 	if refusal != nil {
-		return nil, failure{refusal}
+		return nil, refusal
 	}
 	var slots slotTable
 	if c.port == ClusterPort {
@@ -205,7 +206,8 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 			s.cursors.remember(next, lastKey(&page))
 			return next, keys, nil
 		}
-		if rest = rest[1:]; len(rest) > 0 && (count <= 0 || k.call.TimeLeft() < s.limits.Timeout*3/4) {
+		rest = rest[1:]
+		if len(rest) > 0 && (count <= 0 || k.call.TimeLeft() < s.limits.Timeout*3/4) {
 			return cursorAt(rest[0], nil), keys, nil
 		}
 	}
@@ -284,7 +286,7 @@ func (c *conn) deleteAll(k *keyspace, j *job) error {
 			return err
 		}
 		ops := make([]replica.Operation, len(page.Items))
-		results := make([]gateway.Result, len(page.Items))
+		results := make([]request.Result, len(page.Items))
 		for i := range ops {
 			ops[i] = replica.Operation{Action: replica.Delete, Key: page.Items[i].Name}
 		}
@@ -295,7 +297,8 @@ func (c *conn) deleteAll(k *keyspace, j *job) error {
 				err = failure
 			}
 		}
-		if s := c.client.session; err == nil && page.More {
+		s := c.client.session
+		if err == nil && page.More {
 			if err = denied(s.Renew()); err == nil {
 				err = denied(s.CheckPrefix(access.List|access.Write, ""))
 			}

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
 const noDatabase = "-ERR no database is selected..."
@@ -50,8 +50,8 @@ func TestSelectWithoutMemoryHasFailed(t *testing.T) {
 	t.Parallel()
 	for _, command := range []string{"SELECT 1\r\n", "*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\n"} {
 		withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
-			var held []*gateway.Reservation
-			for r := n.server.gateway.RequestMemory(); r.Grow(t.Context(), memoryStep, 0); r = n.server.gateway.RequestMemory() {
+			var held []*request.Reservation
+			for r := n.server.requests.RequestMemory.NewReservation(); r.Grow(t.Context(), memoryStep, 0); r = n.server.requests.RequestMemory.NewReservation() {
 				held = append(held, r)
 			}
 			c := n.dial(PlainPort).write(command)

@@ -1,5 +1,5 @@
 // Package redis serves the protocol of Redis and Redis Cluster on the ports of a data node. It translates commands
-// into the operations that HTTP has too, and hands them to the gateway. The package dataplane creates the Server.
+// into the operations that HTTP has too, and hands them to package request. The package dataplane creates the Server.
 //
 // The package stores nothing, and talks to no other node. docs/use/redis.md describes the commands for users, and
 // DESIGN.md follows a command through the files.
@@ -19,7 +19,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
 // Port says what the clients of a listener know.
@@ -45,7 +45,7 @@ const (
 	acceptBackoff = 100 * time.Millisecond
 )
 
-// Limits are the limits for Redis clients, besides those of the gateway. A zero field has the default that ends
+// Limits are the limits for Redis clients, besides request.Limits. A zero field has the default that ends
 // its comment.
 type Limits struct {
 	Timeout    time.Duration // a command gets its reply within this time: 1.5 s
@@ -72,28 +72,27 @@ func (l Limits) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Options configure a Server. Only Gateway is required.
+// Options configure a Server. Only Requests is required.
 type Options struct {
-	Gateway *gateway.Gateway
-	Limits  Limits
-	Version string       // is the program's version, for INFO
-	Logger  *slog.Logger // if this is nil, the server does not log
+	Requests *request.Service
+	Limits   Limits
+	Version  string       // the program's version, for INFO
+	Logger   *slog.Logger // if this is nil, the server does not log
 }
 
 // Server serves Redis clients. It is safe for concurrent use.
 type Server struct {
-	gateway    *gateway.Gateway
-	backend    gateway.Backend
-	limits     Limits
-	httpLimits gateway.Limits
-	version    string
-	log        *slog.Logger
-	startedAt  time.Time
-	commands   commandTable
-	cursors    cursors
-	turns      turns
-	newestMap  mapAge
-	attacks    rate.Sometimes // limits the warnings about HTTP requests
+	requests  *request.Service
+	backend   request.Backend
+	limits    Limits
+	version   string
+	log       *slog.Logger
+	startedAt time.Time
+	commands  commandTable
+	cursors   cursors
+	turns     turns
+	newestMap mapAge
+	attacks   rate.Sometimes // limits the warnings about HTTP requests
 
 	ctx     context.Context // ends the commands in progress
 	cancel  context.CancelFunc
@@ -106,10 +105,10 @@ type Server struct {
 	lastID    int64
 }
 
-// NewServer returns a server. Call Serve for each port, and Close at the end, before the gateway's Close.
+// NewServer returns a server. Call Serve for each port, and Close at the end, before that of Options.Requests.
 func NewServer(o Options) *Server {
 	s := &Server{
-		gateway: o.Gateway, backend: o.Gateway.Backend(), limits: o.Limits.WithDefaults(), httpLimits: o.Gateway.Limits(), version: o.Version,
+		requests: o.Requests, backend: o.Requests.Backend, limits: o.Limits.WithDefaults(), version: o.Version,
 		log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), startedAt: time.Now(), commands: newCommandTable(), turns: newTurns(),
 		attacks: rate.Sometimes{Interval: time.Minute}, conns: map[int64]*conn{},
 	}
@@ -119,7 +118,7 @@ func NewServer(o Options) *Server {
 
 // Serve accepts connections and serves them. It closes l, and returns nil, after Shutdown or Close.
 func (s *Server) Serve(l net.Listener, port Port) error {
-	l = s.gateway.Guard(l, "Redis", maxPause, []byte("-ERR this server has certificates and accepts only TLS: use rediss://, or redis-cli --tls\r\n"))
+	l = s.requests.Guard(l, "Redis", maxPause, []byte("-ERR this server has certificates and accepts only TLS: use rediss://, or redis-cli --tls\r\n"))
 	defer l.Close()
 	if !s.unlessClosing(func() { s.listeners = append(s.listeners, l) }) {
 		return nil

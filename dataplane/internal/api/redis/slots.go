@@ -17,11 +17,11 @@ const mapSpreadTime = 50 * time.Millisecond
 // endpoint is a node to which the clients of a cluster can connect.
 type endpoint struct {
 	node   partition.NodeID
-	id     string // has 40 hexadecimal digits, as clients expect
+	id     string // 40 hexadecimal digits, as clients expect
 	host   string
 	port   int
 	isSelf bool
-	ranges [][2]int // has the first and the last slot of each range
+	ranges [][2]int // the first and the last slot of each range
 }
 
 // addr returns the address as Redis writes it: without brackets, also for IPv6.
@@ -49,7 +49,7 @@ func (s *Server) endpointOf(m *partition.Map, id partition.NodeID) *endpoint {
 // slotTable says which node the clients of a cluster should ask for each slot.
 type slotTable struct {
 	endpoints []*endpoint
-	owners    []*endpoint // has an element for each partition, or none if there are no endpoints
+	owners    []*endpoint // an element for each partition, or none if there are no endpoints
 }
 
 // slotTable names the primary of each partition. If that is down, it names another replica, or else any node.

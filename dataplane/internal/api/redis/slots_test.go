@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 func TestPorts(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		plain := n.dial(PlainPort).run("MSET a 1 b 2 c 3 d 4 -> +OK\n DBSIZE -> :4\n GET a -> \"1\"")
 		c := n.dial(ClusterPort).run(`
 			GET b      -> "2"
@@ -44,7 +44,7 @@ func TestPorts(t *testing.T) {
 
 func TestSlots(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		m := n.Map()
 		ids := strings.NewReplacer("ID1", nodeName(m, "n1"), "ID2", nodeName(m, "n2"), "ID3", nodeName(m, "n3"))
 		for _, port := range []Port{PlainPort, ClusterPort} {
@@ -72,7 +72,7 @@ func TestSlots(t *testing.T) {
 
 func TestMovedWaitsForNewMapToSpread(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		c := n.dial(ClusterPort)
 		n.partitionMap.Store(fakeMap(2, "n2", "n2", "n2", "n2"))
 		for _, want := range []time.Duration{mapSpreadTime, 0} {
@@ -86,7 +86,7 @@ func TestMovedWaitsForNewMapToSpread(t *testing.T) {
 // The client sends the first SET again, which must not replace the second one.
 func TestSlotStaysMovedInPipeline(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		time.AfterFunc(slowTime, func() { n.partitionMap.Store(fakeMap(2, "n1", "n1", "n1", "n1")) })
 		c := n.dial(ClusterPort)
 		c.pipeline("SET a 1 -> -MOVED ...\n WATCH {b}slow -> +OK\n UNWATCH -> +OK\n SET a 2 -> -MOVED ...")
@@ -98,8 +98,8 @@ func TestSlotStaysMovedInPipeline(t *testing.T) {
 func TestScanMissesNoKey(t *testing.T) {
 	t.Parallel()
 	for _, count := range []string{"1", "7", "1000"} {
-		withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
-			other := startNode(t, gateway.Options{})
+		withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+			other := startNode(t, request.Options{})
 			missing := map[string]bool{}
 			other.values = n.values
 			for i := range 60 {
@@ -131,7 +131,7 @@ func TestScanMissesNoKey(t *testing.T) {
 
 func TestCursors(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		after := func(key string) uint64 { return cursorAt(0, []byte(key)) }
 		n.dial(PlainPort).run(fmt.Sprintf(`
 			MSET {b}1 x {b}2 x {b}3 x {b}4 x -> +OK
@@ -160,7 +160,7 @@ func TestCursors(t *testing.T) {
 
 func TestManyKeys(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		var pairs, keys []string
 		for i := range 2*maxOperations + 1 {
 			keys = append(keys, fmt.Sprint("{b}", i))

@@ -11,11 +11,11 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
-func planGet(request) (plan, error) {
+func planGet(invocation) (plan, error) {
 	return reading(func(v []*value) resp.Reply { return v[0].reply() }), nil
 }
 
-func planMGet(request) (plan, error) {
+func planMGet(invocation) (plan, error) {
 	return reading(func(values []*value) resp.Reply {
 		items := make([]resp.Reply, len(values))
 		for i, v := range values {
@@ -25,11 +25,11 @@ func planMGet(request) (plan, error) {
 	}), nil
 }
 
-func planStrLen(request) (plan, error) {
+func planStrLen(invocation) (plan, error) {
 	return inspecting(func(v []*value) resp.Reply { return resp.Int(len(v[0].data) + v[0].omittedSize) }), nil
 }
 
-func planGetRange(r request) (plan, error) {
+func planGetRange(r invocation) (plan, error) {
 	start, err := parseInt(r.args[2])
 	if err != nil {
 		return plan{}, err
@@ -64,9 +64,9 @@ func oneIfApplied(r *transaction.Result) resp.Reply {
 
 // setOptions are the options of SET and GETEX.
 type setOptions struct {
-	check      transaction.Check // has no condition if there is none
+	check      transaction.Check // without a condition if the command has none
 	returnsOld bool
-	expiry     string // is the option that decides the expiry, or ""
+	expiry     string // the option that decides the expiry, or ""
 	time       []byte
 }
 
@@ -104,7 +104,7 @@ func parseSetOptions(args [][]byte, allowed ...string) (o setOptions, err error)
 
 var setConditions = map[string]transaction.Condition{"nx": transaction.Absent, "xx": transaction.Exists, "ifeq": transaction.HasValue}
 
-func planSet(r request) (plan, error) {
+func planSet(r invocation) (plan, error) {
 	o, err := parseSetOptions(r.args[3:], "nx", "xx", "ifeq", "get", "keepttl", "ex", "px", "exat", "pxat")
 	if err != nil {
 		return plan{}, err
@@ -112,23 +112,23 @@ func planSet(r request) (plan, error) {
 	return o.plan(r, r.args[2], okOrNull)
 }
 
-func planSetNX(r request) (plan, error) {
+func planSetNX(r invocation) (plan, error) {
 	return setOptions{check: transaction.Check{Condition: transaction.Absent}}.plan(r, r.args[2], oneIfApplied)
 }
 
-func planGetSet(r request) (plan, error) {
+func planGetSet(r invocation) (plan, error) {
 	return setOptions{returnsOld: true}.plan(r, r.args[2], okOrNull)
 }
 
 // planSetEx returns the parser of SETEX or PSETEX.
-func planSetEx(expiry string) func(request) (plan, error) {
-	return func(r request) (plan, error) {
+func planSetEx(expiry string) func(invocation) (plan, error) {
+	return func(r invocation) (plan, error) {
 		return setOptions{expiry: expiry, time: r.args[2]}.plan(r, r.args[3], okOrNull)
 	}
 }
 
 // plan returns the plan that sets a value with the options.
-func (o setOptions) plan(r request, data []byte, replyTo func(*transaction.Result) resp.Reply) (p plan, err error) {
+func (o setOptions) plan(r invocation, data []byte, replyTo func(*transaction.Result) resp.Reply) (p plan, err error) {
 	op := transaction.Op{Action: transaction.Put, Key: r.keys[0], Value: data, KeepTTL: o.expiry == "keepttl"}
 	if unit, ok := timeUnits[o.expiry]; ok {
 		if op.TTL, err = unit.parsePositive(o.time, r.name); err != nil {
@@ -161,7 +161,7 @@ func withOldValue(write plan) plan {
 }
 
 // planMSet parses MSET and MSETNX. The last value of a repeated key counts.
-func planMSet(r request) (plan, error) {
+func planMSet(r invocation) (plan, error) {
 	if len(r.args)%2 == 0 {
 		return plan{}, wrongArity(r.name)
 	}
@@ -181,12 +181,12 @@ func planMSet(r request) (plan, error) {
 	return writing(nil, ops, okOrNull), nil
 }
 
-func planDelIfEq(r request) (plan, error) {
+func planDelIfEq(r invocation) (plan, error) {
 	check := transaction.Check{Key: r.keys[0], Condition: transaction.HasValue, Value: r.args[2]}
 	return writing([]transaction.Check{check}, []transaction.Op{{Action: transaction.Delete, Key: r.keys[0]}}, oneIfApplied), nil
 }
 
-func planGetDel(request) (plan, error) {
+func planGetDel(invocation) (plan, error) {
 	return modifying(func(v []*value) resp.Reply {
 		old := v[0].reply()
 		if v[0].exists {
@@ -196,7 +196,7 @@ func planGetDel(request) (plan, error) {
 	}), nil
 }
 
-func planGetEx(r request) (plan, error) {
+func planGetEx(r invocation) (plan, error) {
 	o, err := parseSetOptions(r.args[2:], "persist", "ex", "px", "exat", "pxat")
 	if err != nil {
 		return plan{}, err
@@ -220,8 +220,8 @@ func planGetEx(r request) (plan, error) {
 }
 
 // planIncrement returns the parser of INCR and INCRBY, or of DECR and DECRBY.
-func planIncrement(sign int64) func(request) (plan, error) {
-	return func(r request) (p plan, err error) {
+func planIncrement(sign int64) func(invocation) (plan, error) {
+	return func(r invocation) (p plan, err error) {
 		delta := int64(1)
 		if len(r.args) > 2 {
 			if delta, err = parseInt(r.args[2]); err == nil && sign < 0 && delta == math.MinInt64 {
@@ -257,7 +257,7 @@ func valueTooLarge(limit int) replyError {
 	return replyError("ERR string exceeds maximum allowed size: a value may have " + strconv.Itoa(limit) + " bytes")
 }
 
-func planAppend(r request) (plan, error) {
+func planAppend(r invocation) (plan, error) {
 	return changingPart(func(v *value) resp.Reply {
 		if len(v.data)+len(r.args[2]) > r.maxValue {
 			return valueTooLarge(r.maxValue).reply()
@@ -267,7 +267,7 @@ func planAppend(r request) (plan, error) {
 	}), nil
 }
 
-func planSetRange(r request) (plan, error) {
+func planSetRange(r invocation) (plan, error) {
 	offset, err := parseInt(r.args[2])
 	part := r.args[3]
 	switch {
@@ -313,7 +313,7 @@ func parseFloat(text []byte) (f *big.Float, ok bool) {
 	return f, err == nil && !f.IsInf() && f.MantExp(nil) >= minFloatExponent && f.MantExp(nil) <= maxFloatExponent
 }
 
-func planIncrByFloat(r request) (plan, error) {
+func planIncrByFloat(r invocation) (plan, error) {
 	const notFinite replyError = "ERR increment would produce NaN or Infinity"
 	delta, ok := parseFloat(r.args[2])
 	if !ok {

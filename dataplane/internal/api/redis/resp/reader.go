@@ -13,11 +13,13 @@ import (
 
 const (
 	// The buffer of a Reader grows and shrinks between these sizes, in bytes. A line must fit into it.
-	minBuffer, maxBuffer = 4 << 10, 32 << 10
+	minBuffer = 4 << 10
+	maxBuffer = 32 << 10
 	// maxAnnounced is the longest argument that a client may announce, in bytes, as in Redis.
 	maxAnnounced = 512 << 20
 	// A client that is not authenticated may send so many arguments of so many bytes, as in Redis.
-	untrustedArguments, untrustedBytes = 10, 16 << 10
+	untrustedArguments = 10
+	untrustedBytes     = 16 << 10
 	// maxSkippedName limits the name that is kept of a skipped command, in bytes. No memory is reserved for it.
 	maxSkippedName = 32
 	// ArgumentOverhead is what an argument counts beside its bytes: the server needs memory for each key.
@@ -210,7 +212,8 @@ func (r *Reader) line() ([]byte, error) {
 			r.start += searched + n + 1
 			return bytes.TrimSuffix(unread[:searched+n], []byte{'\r'}), nil
 		}
-		if searched = len(unread); searched == maxBuffer {
+		searched = len(unread)
+		if searched == maxBuffer {
 			return nil, ProtocolError("too big inline request")
 		}
 		if err := r.fill(); err != nil {

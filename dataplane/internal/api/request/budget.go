@@ -1,4 +1,4 @@
-package gateway
+package request
 
 import (
 	"container/list"
@@ -10,23 +10,27 @@ import (
 )
 
 const (
-	// memoryTimeout is how long a request waits for memory. The Go client tries another
+	// SmallBodySize is the largest body, in bytes, whose memory is reserved and allocated at
+	// once. For a larger body, memory is reserved as the bytes arrive. So a stalled upload does
+	// not hold all the memory that its header declares.
+	SmallBodySize = 16 << 10
+	// MemoryTimeout is how long a request waits for memory. The Go client tries another
 	// node after the same time.
-	memoryTimeout = 2 * time.Second
-	// stopSlowInterval is how often a waiting request looks for slow transfers to stop.
-	stopSlowInterval = 250 * time.Millisecond
+	MemoryTimeout = 2 * time.Second
+	// StopSlowInterval is how often a waiting request looks for slow transfers to stop.
+	StopSlowInterval = 250 * time.Millisecond
 )
 
-// memoryBudget limits the memory of request bodies, or of responses. A transfer that finds no
+// Budget limits the memory of request bodies, or of responses. A transfer that finds no
 // free memory waits. Waiting transfers get memory in the order in which they started.
 //
 // A body grows while its bytes arrive, so bodies that wait for each other could use up the budget
 // together. The oldest transfer may therefore exceed the budget by oldestExtra bytes, which is
 // enough for the largest body. That transfer can always complete, and then the next one is the oldest.
 //
-// Memory beyond the first smallBodySize bytes of a body counts as large. largeLimit keeps a
+// Memory beyond the first SmallBodySize bytes of a body counts as large. largeLimit keeps a
 // part of the budget for small bodies.
-type memoryBudget struct {
+type Budget struct {
 	size        int64 // all limits are in bytes
 	largeLimit  int64
 	oldestExtra int64
@@ -35,24 +39,36 @@ type memoryBudget struct {
 
 	mu        sync.Mutex
 	used      int64
-	usedLarge int64     // is a part of used
-	transfers list.List // has *transfer, the oldest first
+	usedLarge int64     // a part of used
+	transfers list.List // *Transfer values, the oldest first
 	waiting   int       // this many transfers wait for memory
 }
 
-// waitingTransfers returns how many transfers wait for memory.
-func (b *memoryBudget) waitingTransfers() int {
+// NewBudget returns a budget of size units, such as operations. It has no room for large transfers.
+func NewBudget(size int64, used prometheus.Gauge, rejected prometheus.Counter) *Budget {
+	return &Budget{size: size, usedGauge: used, rejected: rejected}
+}
+
+// InUse returns how much is reserved.
+func (b *Budget) InUse() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.used
+}
+
+// WaitingTransfers returns how many transfers wait for memory.
+func (b *Budget) WaitingTransfers() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.waiting
 }
 
 // largeBytes returns how many of a body's n bytes count as large.
-func largeBytes(n int64) int64 { return max(0, n-smallBodySize) }
+func largeBytes(n int64) int64 { return max(0, n-SmallBodySize) }
 
 // fits reports whether n more bytes are free. large is how many of them count as large. The
 // caller holds mu.
-func (b *memoryBudget) fits(n, large int64, oldest bool) bool {
+func (b *Budget) fits(n, large int64, oldest bool) bool {
 	if small := n - large; small > 0 && b.used+small > b.size && b.used-b.usedLarge+small > b.size-b.largeLimit {
 		return false
 	}
@@ -62,8 +78,8 @@ func (b *memoryBudget) fits(n, large int64, oldest bool) bool {
 	return large == 0 || (b.usedLarge+large <= b.largeLimit && b.used+n <= b.size)
 }
 
-// tryReserve reserves n bytes for a small body, and does not wait.
-func (b *memoryBudget) tryReserve(n int64) bool {
+// TryReserve reserves n bytes for a small body, and does not wait.
+func (b *Budget) TryReserve(n int64) bool {
 	b.mu.Lock()
 	ok := b.fits(n, 0, false)
 	if ok {
@@ -76,8 +92,8 @@ func (b *memoryBudget) tryReserve(n int64) bool {
 	return ok
 }
 
-// release releases all n bytes of a body or a response.
-func (b *memoryBudget) release(n int64) {
+// Release releases all n bytes of a body or a response.
+func (b *Budget) Release(n int64) {
 	if n == 0 {
 		return
 	}
@@ -89,8 +105,8 @@ func (b *memoryBudget) release(n int64) {
 	b.usedGauge.Sub(float64(n))
 }
 
-// shrink releases what a transfer has reserved beyond size bytes.
-func (b *memoryBudget) shrink(t *transfer, size int64) {
+// Shrink releases what a transfer has reserved beyond size bytes.
+func (b *Budget) Shrink(t *Transfer, size int64) {
 	b.mu.Lock()
 	freed := t.reserved - size
 	b.used -= freed
@@ -101,22 +117,22 @@ func (b *memoryBudget) shrink(t *transfer, size int64) {
 	b.usedGauge.Sub(float64(freed))
 }
 
-// add registers a transfer. The budget calls stop to end the transfer early and get its memory back. If
-// stop is nil, the transfer is not stopped before restartClock.
-func (b *memoryBudget) add(stop func()) *transfer { return b.addHolding(0, stop) }
+// Add registers a transfer. The budget calls stop to end the transfer early and get its memory back. If
+// stop is nil, the transfer is not stopped before RestartClock.
+func (b *Budget) Add(stop func()) *Transfer { return b.addHolding(0, stop) }
 
-// addHolding is add for a transfer that has got some bytes from tryReserve.
-func (b *memoryBudget) addHolding(reserved int64, stop func()) *transfer {
-	t := &transfer{reserved: reserved, stop: stop, startedAt: time.Now(), granted: make(chan struct{}, 1)}
+// addHolding is Add for a transfer that has got some bytes from TryReserve.
+func (b *Budget) addHolding(reserved int64, stop func()) *Transfer {
+	t := &Transfer{reserved: reserved, stop: stop, startedAt: time.Now(), granted: make(chan struct{}, 1)}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t.element = b.transfers.PushBack(t)
 	return t
 }
 
-// remove unregisters a transfer and reports whether the budget has stopped that transfer. The memory of
-// the transfer stays reserved until release.
-func (b *memoryBudget) remove(t *transfer) (stopped bool) {
+// Remove unregisters a transfer and reports whether the budget has stopped that transfer. The memory of
+// the transfer stays reserved until Release.
+func (b *Budget) Remove(t *Transfer) (stopped bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.transfers.Remove(t.element)
@@ -124,9 +140,9 @@ func (b *memoryBudget) remove(t *transfer) (stopped bool) {
 	return t.isStopped()
 }
 
-// reserve reserves n more bytes for a transfer. The call waits up to memoryTimeout, and stops slow
+// Reserve reserves n more bytes for a transfer. The call waits up to MemoryTimeout, and stops slow
 // transfers meanwhile.
-func (b *memoryBudget) reserve(ctx context.Context, t *transfer, n int64) bool {
+func (b *Budget) Reserve(ctx context.Context, t *Transfer, n int64) bool {
 	if !b.tryGrant(t, n) && !b.awaitGrant(ctx, t) {
 		b.rejected.Inc()
 		return false
@@ -137,7 +153,7 @@ func (b *memoryBudget) reserve(ctx context.Context, t *transfer, n int64) bool {
 
 // tryGrant requests n bytes and reports whether the bytes were granted at once. Otherwise the
 // transfer waits for the grant.
-func (b *memoryBudget) tryGrant(t *transfer, n int64) bool {
+func (b *Budget) tryGrant(t *Transfer, n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t.requested = n
@@ -152,10 +168,10 @@ func (b *memoryBudget) tryGrant(t *transfer, n int64) bool {
 }
 
 // awaitGrant waits for the requested memory.
-func (b *memoryBudget) awaitGrant(ctx context.Context, t *transfer) bool {
-	ctx, cancel := context.WithTimeout(ctx, memoryTimeout)
+func (b *Budget) awaitGrant(ctx context.Context, t *Transfer) bool {
+	ctx, cancel := context.WithTimeout(ctx, MemoryTimeout)
 	defer cancel()
-	ticker := time.NewTicker(stopSlowInterval)
+	ticker := time.NewTicker(StopSlowInterval)
 	defer ticker.Stop()
 	for {
 		b.stopSlowTransfers()
@@ -171,7 +187,7 @@ func (b *memoryBudget) awaitGrant(ctx context.Context, t *transfer) bool {
 
 // cancelRequest withdraws a transfer's request, and reports whether the memory has just been
 // granted.
-func (b *memoryBudget) cancelRequest(t *transfer) (granted bool) {
+func (b *Budget) cancelRequest(t *Transfer) (granted bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if t.requested == notWaiting {
@@ -186,10 +202,10 @@ func (b *memoryBudget) cancelRequest(t *transfer) (granted bool) {
 
 // grantWaiting grants memory to waiting transfers, the oldest first. Small bodies do not wait
 // behind large ones. The caller holds mu.
-func (b *memoryBudget) grantWaiting() {
+func (b *Budget) grantWaiting() {
 	largeFull := false // an older transfer waits for large memory
 	for element := b.transfers.Front(); element != nil && b.waiting > 0; element = element.Next() {
-		t := element.Value.(*transfer)
+		t := element.Value.(*Transfer)
 		if t.requested == notWaiting {
 			continue
 		}

@@ -1,24 +1,21 @@
-package gateway
+package request
 
 import (
 	"context"
 	"time"
 )
 
-// Reservation is memory of one of the gateway's budgets, for a client of another protocol. One goroutine at a
+// Reservation is a part of a Budget that grows and shrinks. It manages its own Transfer. One goroutine at a
 // time may use it. Release, AddProgress and Bytes may be called on nil.
 type Reservation struct {
-	budget   *memoryBudget
+	budget   *Budget
 	bytes    int64
 	stop     func()
-	transfer *transfer // is nil while the reservation is small, and has not waited
+	transfer *Transfer // nil while the reservation is small, and has not waited
 }
 
-// RequestMemory returns an empty reservation for what a client sends.
-func (g *Gateway) RequestMemory() *Reservation { return &Reservation{budget: &g.requestMemory} }
-
-// ResponseMemory returns an empty reservation for what a client receives.
-func (g *Gateway) ResponseMemory() *Reservation { return &Reservation{budget: &g.responseMemory} }
+// NewReservation returns an empty reservation.
+func (b *Budget) NewReservation() *Reservation { return &Reservation{budget: b} }
 
 // Bytes returns how much is reserved.
 func (r *Reservation) Bytes() int {
@@ -34,13 +31,13 @@ func (r *Reservation) Grow(ctx context.Context, bytes int, timeout time.Duration
 	if more <= 0 {
 		return true
 	}
-	if r.transfer == nil && (r.bytes+more > smallBodySize || !r.budget.tryReserve(more)) {
+	if r.transfer == nil && (r.bytes+more > SmallBodySize || !r.budget.TryReserve(more)) {
 		r.transfer = r.budget.addHolding(r.bytes, r.stop)
 	}
 	if r.transfer != nil {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		if !r.budget.reserve(ctx, r.transfer, more) {
+		if !r.budget.Reserve(ctx, r.transfer, more) {
 			return false
 		}
 	}
@@ -52,9 +49,12 @@ func (r *Reservation) Grow(ctx context.Context, bytes int, timeout time.Duration
 func (r *Reservation) Shrink(bytes int) {
 	size := min(int64(bytes), r.bytes)
 	if r.transfer == nil {
-		r.budget.release(r.bytes - size)
-	} else if r.budget.shrink(r.transfer, size); size <= smallBodySize {
-		r.budget.remove(r.transfer)
+		r.budget.Release(r.bytes - size)
+	} else {
+		r.budget.Shrink(r.transfer, size)
+	}
+	if r.transfer != nil && size <= SmallBodySize {
+		r.budget.Remove(r.transfer)
 		r.transfer = nil
 	}
 	r.bytes = size
@@ -72,13 +72,13 @@ func (r *Reservation) Release() {
 func (r *Reservation) StopIfSlow(stop func()) {
 	r.stop = stop
 	if r.transfer != nil {
-		r.budget.restartClock(r.transfer, stop)
+		r.budget.RestartClock(r.transfer, stop)
 	}
 }
 
 // AddProgress notes that the client has sent or received so many bytes.
 func (r *Reservation) AddProgress(bytes int) {
 	if r != nil && r.transfer != nil {
-		r.transfer.addProgress(bytes)
+		r.transfer.AddProgress(bytes)
 	}
 }

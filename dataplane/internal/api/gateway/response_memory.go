@@ -1,0 +1,46 @@
+package gateway
+
+// smallValueSize is the largest value, in bytes, that needs no reserved memory. Such a value fits into the
+// socket's send buffer, so a slow client does not hold the value in the gateway's memory.
+const smallValueSize = 64 << 10
+
+// unreservedSize returns the largest value that the response may have without reserved memory. Over HTTP/2, a
+// response waits in memory until the client asks for it, so the size is that of net/http's own buffer.
+func (e *exchange) unreservedSize() int {
+	if e.w.isHTTP2 {
+		return 4 << 10
+	}
+	return smallValueSize
+}
+
+// reserveResponse reserves memory for a large response before a replica reads the values. The reservation never
+// shrinks.
+func (e *exchange) reserveResponse(size int) bool {
+	e.w.expectLongWait()
+	budget := e.gateway.requests.ResponseMemory
+	if e.memory == nil {
+		e.memory = budget.Add(nil)
+	}
+	more := min(int64(size), e.gateway.limits.ResponseMemory) - e.memory.Reserved()
+	return more <= 0 || budget.Reserve(e.r.Context(), e.memory, more)
+}
+
+// releaseResponse releases the memory of reserveResponse, if there is any.
+func (e *exchange) releaseResponse() {
+	if e.memory != nil {
+		e.gateway.requests.ResponseMemory.Remove(e.memory)
+		e.gateway.requests.ResponseMemory.Release(e.memory.Reserved())
+		e.memory = nil
+	}
+}
+
+// sendReserved writes bytes for which reserveResponse has reserved memory. If the client is slow while other
+// transfers wait for memory, the budget stops the response.
+func (e *exchange) sendReserved(data []byte) (err error) {
+	e.gateway.requests.ResponseMemory.RestartClock(e.memory, e.w.stop)
+	for n := 0; err == nil && len(data) > 0; data = data[n:] {
+		n, err = e.w.Write(data[:min(len(data), writeChunkSize)])
+		e.memory.AddProgress(n)
+	}
+	return err
+}

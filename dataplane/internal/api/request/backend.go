@@ -1,0 +1,51 @@
+package request
+
+import (
+	"context"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Backend is the data node that serves requests. All methods are safe for concurrent use. Only WaitMap and List block.
+type Backend interface {
+	// Self returns this node's ID.
+	Self() partition.NodeID
+	// Map returns the newest partition map, or nil if the node has none yet.
+	Map() *partition.Map
+	// Now returns the node's steady clock.
+	Now() replica.Time
+	// WaitMap waits for a map whose version is above after. WaitMap returns an error if ctx ends,
+	// or if the node expects no newer map soon.
+	WaitMap(ctx context.Context, after uint64) error
+
+	// Read answers a linearizable read from this node's replica. Read returns false if the
+	// replica cannot answer at once; the caller then uses Send.
+	Read(op *replica.Operation) (replica.Answer, bool)
+	// Send sends the operation to the replica on a node, which may be this one. Send calls done
+	// exactly once, on any goroutine and possibly before Send returns. done does not block.
+	// The answer is valid only if the delivery is routing.Replied.
+	//
+	// The backend may keep a write's key and value. The backend does not use a read's key after done.
+	Send(to partition.NodeID, op replica.Operation, done func(a replica.Answer, delivery routing.Delivery))
+
+	// List returns a page of the partitions that a node can serve now, and the other partitions. The
+	// node may be this one. List blocks until ctx ends.
+	List(ctx context.Context, node partition.NodeID, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID)
+
+	// OpenRequest returns a new request ID and the lowest counter of this incarnation that is
+	// still open. The ID is open until CloseRequest (rule Q3).
+	OpenRequest() (id entry.RequestID, lowestOpen uint64)
+	// CloseRequest says that no more attempts will be made with the ID.
+	CloseRequest(id entry.RequestID)
+
+	// Fenced returns why this node must not serve requests any more, or nil.
+	Fenced() error
+	// Ready returns why this node should not receive requests now, or nil.
+	Ready() error
+	// NodeState returns the state of a node as this node sees it: "live" or "unreachable".
+	NodeState(id partition.NodeID) string
+}

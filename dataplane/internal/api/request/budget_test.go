@@ -1,0 +1,118 @@
+package request
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+func newBudget(size, oldestExtra int64) *Budget {
+	return &Budget{size: size, largeLimit: size, oldestExtra: oldestExtra,
+		usedGauge: prometheus.NewGauge(prometheus.GaugeOpts{}), rejected: prometheus.NewCounter(prometheus.CounterOpts{})}
+}
+
+func TestGrowingBodiesDoNotDeadlock(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const value = 1 << 20
+		b := newBudget(2*value, value)
+		done := make(chan bool)
+		for range 40 {
+			go func() {
+				tr := b.Add(func() { t.Error("the budget stopped a transfer") })
+				ok := true
+				held := int64(0)
+				for size := int64(SmallBodySize); ok && held < value; size *= 4 {
+					ok = b.Reserve(t.Context(), tr, min(size, value)-held)
+					held = tr.reserved
+					<-time.After(time.Millisecond)
+				}
+				b.Remove(tr)
+				b.Release(tr.reserved)
+				done <- ok
+			}()
+		}
+		for range 40 {
+			if !<-done {
+				t.Error("a body got no memory in time")
+			}
+		}
+		if b.InUse() != 0 || b.usedLarge != 0 {
+			t.Errorf("%d bytes are reserved at the end, %d of them large, want 0", b.used, b.usedLarge)
+		}
+	})
+}
+
+// The oldest transfer gets memory first. Small bodies do not wait behind large ones.
+func TestMemoryIsGrantedInOrder(t *testing.T) {
+	t.Parallel()
+	const value = 1 << 20
+	b := newBudget(2*value, 0)
+	b.largeLimit = value
+	begin := func() *Transfer { return b.Add(func() {}) }
+	holder := begin()
+	first := begin()
+	second := begin()
+	if !b.tryGrant(holder, value) || b.tryGrant(second, value/8) || b.tryGrant(first, value) {
+		t.Fatal("want memory for holder only")
+	}
+	small := begin() // a body of unknown length
+	if !b.TryReserve(SmallBodySize) || !b.tryGrant(small, SmallBodySize) {
+		t.Error("a small body waits behind large ones")
+	}
+	b.Remove(small)
+	b.Release(SmallBodySize)
+	b.Release(SmallBodySize)
+	b.Remove(holder)
+	b.Release(value)
+	if first.requested != 0 || second.requested == 0 {
+		t.Errorf("first waits for %d bytes and second for %d, want only second to wait", first.requested, second.requested)
+	}
+}
+
+func TestOnlySlowTransfersAreStopped(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const minute, part = 60, 1 << 20
+		b := newBudget(5*part, 0)
+		stopped := map[string]bool{}
+		begin := func(name string, age time.Duration, moved int) *Transfer {
+			tr := b.Add(func() { stopped[name] = true })
+			if !b.Reserve(t.Context(), tr, part) {
+				t.Fatalf("%s: no memory, want %d bytes", name, part)
+			}
+			tr.startedAt = tr.startedAt.Add(-age)
+			tr.AddProgress(moved)
+			return tr
+		}
+		begin("fast", minute*time.Second, 2*minute*minRate)
+		begin("new", MinAge/4, 0)
+		begin("paused", minute*time.Second, 2*minute*minRate) // the system has taken its last bytes long ago
+		begin("slow", minute*time.Second, minute*minRate/2)
+		slower := begin("slower", minute*time.Second, minute*minRate/4)
+		request := func(n int64, want string) {
+			t.Helper()
+			late := b.Add(func() {})
+			defer b.Remove(late)
+			if b.tryGrant(late, n) {
+				t.Fatalf("%d bytes were granted, want a full budget", n)
+			}
+			b.stopSlowTransfers()
+			b.cancelRequest(late)
+			if strings.Join(slices.Sorted(maps.Keys(stopped)), " ") != want {
+				t.Errorf("request for %d bytes: stopped %v, want %s", n, stopped, want)
+			}
+		}
+		request(part, "slower")
+		request(part, "slower") // the stopped transfer's memory will be enough
+		request(100*part, "slow slower")
+		if !b.Remove(slower) {
+			t.Error("remove returned false for a stopped transfer")
+		}
+	})
+}

@@ -1,0 +1,216 @@
+package request
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Call is a client's request with a deadline. Its methods route operations, and count them in the metrics. They do
+// not authorize. A Call is immutable.
+type Call struct {
+	service  *Service
+	ctx      context.Context
+	from     string
+	timeout  time.Duration
+	deadline replica.Time
+}
+
+// Result is the result of an operation of a Call.
+type Result struct {
+	Answer  replica.Answer // set if Failure is nil; a missing key or a failed condition is an answer too
+	Failure *Error         // unavailable, outcome unknown, overloaded or disk full
+}
+
+// NewCall begins a request of the client at an address. All methods of the call return within the timeout, counted
+// from now, or when ctx ends.
+func (s *Service) NewCall(ctx context.Context, from string, timeout time.Duration) Call {
+	return Call{service: s, ctx: ctx, from: from, timeout: timeout, deadline: s.Backend.Now().Add(timeout)}
+}
+
+// TimeLeft returns the time until the call's deadline. A little later, the call abandons operations without an answer.
+func (c *Call) TimeLeft() time.Duration {
+	return c.deadline.Sub(c.service.Backend.Now()) - c.answerTime()
+}
+
+// answerTime is the part of the timeout that is left for the primary's answer to an operation that has timed out.
+func (c *Call) answerTime() time.Duration { return min(c.timeout/16, routing.DeadlineGrace) }
+
+func (c *Call) context() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(c.ctx, c.deadline.Sub(c.service.Backend.Now()))
+}
+
+// Map returns the newest map, if the cluster serves clients. It waits for the node's first map.
+func (c *Call) Map() (*partition.Map, *Error) {
+	if backend := c.service.Backend; backend.Map() == nil && backend.Fenced() == nil {
+		ctx, cancel := c.context()
+		defer cancel()
+		_ = backend.WaitMap(ctx, 0) // a map may arrive in the same moment as an error
+	}
+	m, err := c.service.PlacedMap()
+	if err == nil && m.Restore.IsRunning() {
+		return nil, ErrRestoring
+	}
+	return m, err
+}
+
+// Do runs operations side by side, each for itself, and sets their results. It sets the partitions and the
+// deadlines of the operations. The node may keep their keys and values.
+func (c *Call) Do(ops []replica.Operation, results []Result) {
+	began := time.Now()
+	running := Reservation{budget: c.service.RunningOperations}
+	defer running.Release()
+	m, err := c.Map()
+	if err == nil && len(ops) > 1 && !running.Grow(c.ctx, len(ops), c.TimeLeft()) {
+		err = ErrOverloaded
+	}
+	if err == nil {
+		c.run(len(m.Partitions), ops, results)
+	}
+	took := time.Since(began)
+	for i := range ops {
+		if err != nil {
+			results[i] = Result{Failure: err}
+		}
+		if results[i].Answer.OmittedSize == 0 || ops[i].MaxValueSize == SizeOnly { // otherwise the operation comes again
+			c.service.Metrics.CountRequest(methodOf(&ops[i]), results[i].outcome(), took)
+		}
+	}
+}
+
+// SizeOnly is the MaxValueSize of a read that needs no value.
+const SizeOnly = 1
+
+// run answers reads from this node's replicas if possible, and forwards the other operations.
+func (c *Call) run(partitions int, ops []replica.Operation, results []Result) {
+	s := c.service
+	sent := make([]int, 0, 16)
+	for i := range ops {
+		op := &ops[i]
+		op.Partition = partition.Of(firstKey(op), partitions)
+		op.Deadline = c.deadline.Add(-c.answerTime())
+		if op.Action == replica.Get {
+			if a, ok := s.Backend.Read(op); ok {
+				results[i] = Result{Answer: a}
+				c.countServed(op, &a, RouteLocal, partitions)
+				continue
+			}
+		}
+		sent = append(sent, i)
+	}
+	if len(sent) == 0 {
+		return
+	}
+	f := s.AcquireForwarder(0)
+	defer f.Finish()
+	f.Operations = slices.Grow(f.Operations, len(sent))
+	for _, i := range sent {
+		f.Add(ops[i])
+	}
+	ctx, cancel := c.context()
+	defer cancel()
+	f.Run(ctx, s.Backend.Now())
+	for n, i := range sent {
+		o := &f.Operations[n]
+		results[i] = c.result(o)
+		if results[i].Failure == nil {
+			c.countServed(&ops[i], &results[i].Answer, s.RouteOf(o), partitions)
+		}
+		s.Metrics.CountRetries(o)
+	}
+}
+
+func (c *Call) result(o *Forwarded) Result {
+	switch d := &o.Decision; {
+	case d.Verdict == routing.OutcomeUnknown:
+		return Result{Failure: ErrOutcomeUnknown}
+	case d.Verdict != routing.Answered:
+		if d.Reason == routing.Abandoned && c.TimeLeft() <= 0 {
+			d.Reason = routing.NoAnswer
+		}
+		return Result{Failure: NewUnavailable(c.service.UnavailableReason(o, c.timeout))}
+	case d.Answer.Outcome == replica.Overloaded:
+		return Result{Failure: ErrOverloaded}
+	case d.Answer.Outcome == replica.DiskFull:
+		return Result{Failure: ErrDiskFull}
+	default:
+		return Result{Answer: d.Answer}
+	}
+}
+
+// List returns a page of the keys of some partitions. The memory of the page is reserved in memory.
+func (c *Call) List(q listing.Query, partitions []partition.ID, memory *Reservation) (page listing.Page, failure *Error) {
+	q.MaxBytes = MaxNodePage
+	failure = c.query(func(ctx context.Context) (err error) {
+		page, err = listing.GatherFrom(ctx, c.service.Backend, &q, partitions, func(bytes int) bool {
+			memory.Shrink(bytes)
+			return memory.Grow(ctx, bytes, MemoryTimeout)
+		})
+		return err
+	})
+	return page, failure
+}
+
+// Count returns the number of keys in some partitions.
+func (c *Call) Count(partitions []partition.ID) (keys int64, failure *Error) {
+	failure = c.query(func(ctx context.Context) (err error) {
+		keys, err = listing.Count(ctx, c.service.Backend, partitions)
+		return err
+	})
+	return keys, failure
+}
+
+// query runs a read of many partitions.
+func (c *Call) query(read func(context.Context) error) *Error {
+	began := time.Now()
+	_, err := c.Map()
+	if err == nil {
+		ctx, cancel := c.context()
+		defer cancel()
+		err = ListError(read(ctx))
+	}
+	r := Result{Failure: err}
+	c.service.Metrics.CountRequest(MethodList, r.outcome(), time.Since(began))
+	return r.Failure
+}
+
+// countServed counts an operation that got an answer, also for the load of its key.
+func (c *Call) countServed(op *replica.Operation, a *replica.Answer, route Route, partitions int) {
+	c.service.Metrics.CountServed(route)
+	activity.Count(c.service.Activity, firstKey(op), activity.Operation{
+		Partition: op.Partition, Partitions: partitions, IsRead: IsRead(op), ValueBytes: len(op.Value) + len(a.Value), From: c.from,
+	})
+}
+
+func (r *Result) outcome() Outcome {
+	switch {
+	case r.Failure != nil:
+		return kindOutcomes[r.Failure.Kind]
+	case r.Answer.Outcome == replica.NotFound:
+		return OutcomeNotFound
+	case r.Answer.Outcome == replica.PreconditionFailed:
+		return OutcomePrecondition
+	}
+	return OutcomeOK
+}
+
+func methodOf(op *replica.Operation) Method {
+	if op.Transaction != nil && op.Transaction.IsReadOnly() {
+		return MethodReadTransaction
+	}
+	return [...]Method{replica.Get: MethodGet, replica.Put: MethodPut, replica.Delete: MethodDelete, replica.Touch: MethodPatch, replica.Transact: MethodTransaction}[op.Action]
+}
+
+// firstKey returns the key of an operation. The first operation of a transaction stands for all.
+func firstKey(op *replica.Operation) []byte {
+	if op.Transaction != nil {
+		return op.Transaction.Then[0].Key
+	}
+	return op.Key
+}

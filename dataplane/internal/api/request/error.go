@@ -1,0 +1,87 @@
+package request
+
+import (
+	"errors"
+
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+)
+
+// Kind says why a request has failed. Only after KindOutcomeUnknown may a write have been applied.
+type Kind uint8
+
+// These are the kinds. Each protocol must map all of them.
+const (
+	KindNone             Kind = iota // KindOf returns this for nil, and for errors of other types
+	KindUnavailable                  // the request was not applied, and never will be; a retry may succeed
+	KindOutcomeUnknown               // the write may have been applied, or may yet be
+	KindOverloaded                   // a node is short of memory; a retry may succeed
+	KindDiskFull                     // the disk of a replica is nearly full
+	KindUnauthenticated              // the caller has no valid credential
+	KindPermissionDenied             // the caller lacks a permission
+)
+
+// Error is the failure of a request. It is immutable. Functions return *Error and not error, so that the compiler
+// rejects a failure without a kind.
+type Error struct {
+	Kind   Kind
+	Detail string // the text for the client
+}
+
+// Error implements error.
+func (e *Error) Error() string { return e.Detail }
+
+// These errors always have the same detail.
+var (
+	ErrOutcomeUnknown = &Error{KindOutcomeUnknown, "the write may have been applied, or may yet be; read the key to find out"}
+	ErrOverloaded     = &Error{KindOverloaded, "a node is short of memory; nothing was applied"}
+	ErrDiskFull       = &Error{KindDiskFull, "the disk of a replica is nearly full; nothing was applied. Reads and deletes still work"}
+	ErrRestoring      = NewUnavailable("a backup is being restored; the cluster serves requests when holdfast backup restore is complete. Nothing was applied")
+)
+
+// NewUnavailable returns an error of KindUnavailable.
+func NewUnavailable(detail string) *Error { return &Error{KindUnavailable, detail} }
+
+// KindOf returns the kind of the Error in err's chain, or KindNone.
+func KindOf(err error) Kind {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Kind
+	}
+	return KindNone
+}
+
+// AccessError converts an error of the authorizer or of a session. It returns nil for nil.
+func AccessError(err error) *Error {
+	if err == nil {
+		return nil
+	}
+	refusal := httpaccess.RefusalOf(err)
+	switch refusal.Code {
+	case "unauthenticated":
+		return &Error{KindUnauthenticated, refusal.Detail}
+	case "permission-denied":
+		return &Error{KindPermissionDenied, refusal.Detail}
+	}
+	return NewUnavailable(refusal.Detail)
+}
+
+// ListError converts an error of package listing. It returns nil for nil.
+func ListError(err error) *Error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, listing.ErrNoMemory):
+		return ErrOverloaded
+	}
+	return NewUnavailable(err.Error())
+}
+
+// kindOutcomes has the label of the metrics for each kind.
+var kindOutcomes = map[Kind]Outcome{
+	KindUnavailable:      OutcomeUnavailable,
+	KindOutcomeUnknown:   OutcomeIndeterminate,
+	KindOverloaded:       OutcomeOverloaded,
+	KindDiskFull:         OutcomeDiskFull,
+	KindUnauthenticated:  OutcomeRejected,
+	KindPermissionDenied: OutcomeRejected,
+}

@@ -1,0 +1,337 @@
+package request
+
+import (
+	"context"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// atOnce is before, and never is after every other time.
+	atOnce = replica.Time(math.MinInt64)
+	never  = replica.Time(math.MaxInt64)
+	// noMapAwaited is forwarder.mapVersion while no operation waits for a map.
+	noMapAwaited = math.MaxUint64
+	// MapCheckInterval is how often a forwarder looks for a newer map while it also waits for answers.
+	MapCheckInterval = 20 * time.Millisecond
+)
+
+// Forwarder sends the operations of a client request to the nodes that routing chooses, until each has a
+// verdict. The handler's goroutine drives all operations: a goroutine for each would take 3 µs and some KiB.
+//
+// A forwarder goes back to the service's pool when no attempt can call back any more.
+type Forwarder struct {
+	Operations []Forwarded
+	Tracer     Tracer // nil unless the client asked for a trace
+	Restore    string // the ID of the restore that sends the operations, or ""
+	KeyBuffer  []byte // space for the key of a read, which is reused with the forwarder
+
+	service *Service
+	timer   *time.Timer
+
+	pending    int          // this many operations have no verdict
+	wakeAt     replica.Time // no operation is due before this time
+	mapVersion uint64       // the operations that wait for a newer map have seen this version
+	isSending  bool         // a call of Backend.Send has not returned
+
+	// refs counts the handler and the attempts that have not ended: the backend may still use the
+	// request's body. The last of them releases the body's memory.
+	refs     atomic.Int32
+	reserved atomic.Int64 // the body holds these bytes of RequestMemory
+
+	wake  chan struct{} // the channel has a token if there may be results
+	taken []attemptEnd  // takeEnds swaps this list with ends
+	mu    sync.Mutex
+	ends  []attemptEnd
+}
+
+// Tracer observes the attempts of a Forwarder.
+type Tracer interface {
+	// StartAttempt is called before an attempt is sent to a node.
+	StartAttempt(to partition.NodeID, c *partition.Configuration)
+	// EndAttemptWait is called after each wait for an attempt.
+	EndAttemptWait()
+}
+
+// Forwarded is an operation with the state of its attempts.
+type Forwarded struct {
+	Op       replica.Operation
+	Decision routing.Decision // the latest decision; after Run, it has the verdict
+
+	request routing.Request
+	isOpen  bool             // the operation has a request ID that is open
+	attempt int              // the number of the latest attempt; the ends of earlier ones are ignored
+	target  partition.NodeID // the latest attempt went to this node
+}
+
+// attemptEnd is the result of one attempt at one operation.
+type attemptEnd struct {
+	index, attempt int
+	answer         replica.Answer // valid if delivery is Replied
+	delivery       routing.Delivery
+}
+
+func newForwarder(s *Service) *Forwarder {
+	f := &Forwarder{service: s, timer: time.NewTimer(time.Hour), wake: make(chan struct{}, 1)}
+	f.timer.Stop()
+	return f
+}
+
+// AcquireForwarder returns a forwarder without operations. The forwarder releases the reserved bytes of
+// RequestMemory. Call Finish at the end.
+func (s *Service) AcquireForwarder(reserved int64) *Forwarder {
+	f := s.forwarders.Get().(*Forwarder)
+	f.reserved.Store(reserved)
+	f.refs.Store(1)
+	return f
+}
+
+// Add adds an operation. The result is valid until the next call.
+func (f *Forwarder) Add(op replica.Operation) *Forwarded {
+	o := f.AddEmpty()
+	o.Op = op
+	return o
+}
+
+// AddEmpty is Add for a caller that fills the operation in place.
+func (f *Forwarder) AddEmpty() *Forwarded {
+	f.Operations = append(f.Operations, Forwarded{})
+	return &f.Operations[len(f.Operations)-1]
+}
+
+// Finish releases the handler's reference. After a panic, it also releases what Run has left.
+func (f *Forwarder) Finish() {
+	for i := range f.Operations {
+		f.closeRequest(&f.Operations[i])
+	}
+	if f.isSending { // the backend may never end this attempt
+		f.service.RequestMemory.Release(f.reserved.Swap(0))
+	}
+	f.unref()
+}
+
+func (f *Forwarder) unref() {
+	if f.refs.Add(-1) > 0 {
+		return
+	}
+	f.service.RequestMemory.Release(f.reserved.Load())
+	if cap(f.Operations) > 1 || f.isSending { // the pool must not keep the lists of a batch
+		return
+	}
+	clear(f.Operations)
+	clear(f.ends)
+	clear(f.taken)
+	f.Operations = f.Operations[:0]
+	f.ends = f.ends[:0]
+	f.Tracer = nil
+	f.Restore = ""
+	f.service.forwarders.Put(f)
+}
+
+// Run makes attempts until each operation has a verdict. Each call gives the writes new request IDs.
+func (f *Forwarder) Run(ctx context.Context, now replica.Time) {
+	backend := f.service.Backend
+	for i := range f.Operations {
+		o := &f.Operations[i]
+		action := replica.Get
+		if !IsRead(&o.Op) {
+			action = o.Op.Action
+			o.isOpen = true
+			o.Op.Request, o.Op.LowestOpen = backend.OpenRequest()
+		}
+		o.request.Reset(o.Op.Partition, action, o.Op.Deadline)
+		o.Decision = routing.Decision{}
+	}
+	f.pending = len(f.Operations)
+	for f.wakeAt = atOnce; backend.Fenced() == nil; {
+		f.step(now)
+		if f.pending == 0 {
+			return
+		}
+		f.wait(ctx, now)
+		now = backend.Now()
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	f.abandon(now)
+}
+
+// abandon ends the operations that have no verdict, with what is known of them.
+func (f *Forwarder) abandon(now replica.Time) {
+	f.takeEnds(now)
+	for i := range f.Operations {
+		if o := &f.Operations[i]; o.Decision.Step != routing.Finish {
+			o.Decision = o.request.Abandon(now)
+			f.closeRequest(o)
+		}
+	}
+}
+
+// IsRead reports whether an operation cannot change anything.
+func IsRead(op *replica.Operation) bool {
+	return op.Action == replica.Get || (op.Transaction != nil && op.Transaction.IsReadOnly())
+}
+
+// wait waits until an attempt ends, an operation is due, or ctx ends.
+func (f *Forwarder) wait(ctx context.Context, now replica.Time) {
+	if !f.hasAttemptInFlight() {
+		f.waitMap(ctx, f.wakeAt.Sub(now))
+		return
+	}
+	timeout := f.wakeAt.Sub(now)
+	if f.mapVersion != noMapAwaited {
+		timeout = min(timeout, MapCheckInterval)
+	}
+	f.timer.Reset(timeout)
+	select {
+	case <-f.wake:
+	case <-f.timer.C:
+	case <-ctx.Done():
+	}
+	f.timer.Stop()
+	if f.Tracer != nil {
+		f.Tracer.EndAttemptWait()
+	}
+}
+
+func (f *Forwarder) hasAttemptInFlight() bool {
+	for i := range f.Operations {
+		if step := f.Operations[i].Decision.Step; step == routing.Send || step == routing.WaitForAnswer {
+			return true
+		}
+	}
+	return false
+}
+
+// waitMap waits for a newer map, until the timeout or the end of ctx.
+func (f *Forwarder) waitMap(ctx context.Context, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if f.service.Backend.WaitMap(ctx, f.mapVersion) != nil && f.service.Backend.Fenced() == nil {
+		<-ctx.Done() // the node receives no maps now; without this wait, Run would spin
+	}
+	f.wakeAt = atOnce
+}
+
+// step takes the next steps of the operations whose attempts have ended, or that are due.
+func (f *Forwarder) step(now replica.Time) {
+	f.takeEnds(now)
+	if now >= f.wakeAt || f.hasNewerMap() {
+		f.advanceAll(now)
+		return
+	}
+	for i := range f.taken {
+		f.advance(now, f.taken[i].index)
+	}
+}
+
+// takeEnds gives the results of the attempts that have ended to their operations.
+func (f *Forwarder) takeEnds(now replica.Time) {
+	clear(f.taken)
+	f.mu.Lock()
+	f.taken, f.ends = f.ends, f.taken[:0]
+	f.mu.Unlock()
+	for i := range f.taken {
+		end := &f.taken[i]
+		switch o := &f.Operations[end.index]; {
+		case o.attempt != end.attempt:
+		case end.delivery == routing.Replied:
+			o.request.Answered(now, end.answer)
+		default:
+			o.request.Failed(now, end.delivery != routing.NeverSent)
+		}
+	}
+}
+
+// hasNewerMap reports whether a map has arrived that an operation waits for.
+func (f *Forwarder) hasNewerMap() bool {
+	if f.mapVersion == noMapAwaited {
+		return false
+	}
+	m := f.service.Backend.Map()
+	return m != nil && m.Version > f.mapVersion
+}
+
+// advanceAll takes the next step of each operation.
+func (f *Forwarder) advanceAll(now replica.Time) {
+	f.wakeAt = never
+	f.mapVersion = noMapAwaited
+	for i := range f.Operations {
+		f.advance(now, i)
+	}
+}
+
+// advance takes the next step of an operation, unless the operation has a verdict.
+func (f *Forwarder) advance(now replica.Time, index int) {
+	o := &f.Operations[index]
+	if o.Decision.Step == routing.Finish {
+		return
+	}
+	m := f.service.Backend.Map()
+	if m != nil && !m.Restore.Admits(f.Restore) {
+		o.Decision = o.request.Abandon(now) // a restore has begun or ended since the request arrived
+	} else {
+		o.Decision = o.request.Next(now, m)
+	}
+	switch d := &o.Decision; d.Step {
+	case routing.Send:
+		if f.Tracer != nil {
+			f.Tracer.StartAttempt(d.To, &m.Partitions[o.Op.Partition])
+		}
+		f.send(index)
+	case routing.WaitForMap:
+		f.mapVersion = min(f.mapVersion, d.MapVersion)
+	case routing.WaitForAnswer:
+	case routing.Finish:
+		f.pending--
+		f.closeRequest(o)
+		return
+	}
+	f.wakeAt = min(f.wakeAt, o.Decision.Until)
+}
+
+// send starts an attempt. The operation's earlier attempts count no more.
+func (f *Forwarder) send(index int) {
+	o := &f.Operations[index]
+	o.attempt++
+	o.Op.Epoch = o.Decision.Epoch
+	o.Op.Attempt = o.Decision.Attempt
+	o.target = o.Decision.To
+	attempt := o.attempt
+	f.refs.Add(1)
+	f.isSending = true
+	f.service.Backend.Send(o.target, o.Op, func(a replica.Answer, d routing.Delivery) {
+		f.mu.Lock()
+		f.ends = append(f.ends, attemptEnd{index, attempt, a, d})
+		f.mu.Unlock()
+		select {
+		case f.wake <- struct{}{}:
+		default: // the channel has a token already
+		}
+		f.unref()
+	})
+	f.isSending = false
+}
+
+// closeRequest says that an operation gets no more attempts with its request ID.
+func (f *Forwarder) closeRequest(o *Forwarded) {
+	if o.isOpen {
+		o.isOpen = false
+		f.service.Backend.CloseRequest(o.Op.Request)
+	}
+}
+
+// RouteOf says which node got the last attempt at an operation.
+func (s *Service) RouteOf(o *Forwarded) Route {
+	if o.target == s.Backend.Self() {
+		return RoutePrimary
+	}
+	return RouteForwarded
+}

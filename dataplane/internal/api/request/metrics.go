@@ -1,0 +1,156 @@
+package request
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+)
+
+// Outcome is the result of a request, as a label of the metrics.
+type Outcome uint8
+
+// These are the outcomes.
+const (
+	OutcomeFailed Outcome = iota // the handler panicked; all others are set explicitly
+	OutcomeOK
+	OutcomeNotFound
+	OutcomeNotModified
+	OutcomePrecondition
+	OutcomeRejected // the request is not valid
+	OutcomeOverloaded
+	OutcomeDiskFull
+	OutcomeUnavailable
+	OutcomeIndeterminate
+	OutcomeTruncated // the client received only a part of the value
+	outcomeCount
+)
+
+// outcomeNames are the labels. If a problem has the same meaning, the label is its code.
+var outcomeNames = [outcomeCount]string{
+	"failed", "ok", "key-not-found", "not-modified", "precondition-failed", "rejected", "overloaded", "disk-full", "unavailable", "outcome-unknown", "truncated",
+}
+
+// Method is what a client asks for. The metrics have it as the label "method".
+type Method uint8
+
+// These are the methods.
+const (
+	MethodGet  Method = iota
+	MethodWait        // a GET waits for a change
+	MethodPut
+	MethodPatch
+	MethodDelete
+	MethodTransaction
+	MethodReadTransaction // neither branch writes
+	MethodBatch
+	MethodReadBatch // no operation writes
+	MethodList
+	MethodDeletePrefix
+	MethodWatch
+	methodCount
+)
+
+var methodNames = [methodCount]string{"get", "wait", "put", "patch", "delete", "txn", "read-txn", "batch", "read-batch", "list", "delete-prefix", "watch"}
+
+// Route says which node served a request.
+type Route uint8
+
+// These are the routes.
+const (
+	RouteLocal     Route = iota // this node's replica answered without its executor
+	RoutePrimary                // this node's replica answered as the primary
+	RouteForwarded              // another node answered
+	routeCount
+)
+
+var routeNames = [routeCount]string{"local", "primary", "forwarded"}
+
+// Metrics has a counter for each combination of labels. Finding the counter for each request would
+// cost more than counting.
+type Metrics struct {
+	requests                [methodCount][outcomeCount]prometheus.Counter
+	duration                [methodCount]prometheus.Histogram
+	batchReads, batchWrites [outcomeCount]prometheus.Counter // count operations
+	connectionsRefused      prometheus.Counter
+	served                  [routeCount]prometheus.Counter
+	retries                 prometheus.Counter
+	refused                 *prometheus.CounterVec // labelled by error code
+	auditErrors             prometheus.Counter
+	requestMemory           prometheus.Gauge
+	bodiesRejected          prometheus.Counter
+	responseMemory          prometheus.Gauge
+	responsesRejected       prometheus.Counter
+	runningOperations       prometheus.Gauge
+	batchesRejected         prometheus.Counter
+}
+
+func newMetrics(r *metrics.Registry) *Metrics {
+	m := &Metrics{
+		retries:            r.Counter("gateway_retries_total", "Repeated attempts to serve client requests."),
+		refused:            r.CounterVec("gateway_requests_refused_total", "Requests refused because of their caller's rights, by error code.", "code"),
+		connectionsRefused: r.Counter("gateway_connections_refused_total", "HTTP connections that were beyond the limit."),
+		auditErrors:        r.Counter("gateway_audit_errors_total", "Lines that could not be written to the audit log."),
+		requestMemory:      r.Gauge("gateway_request_memory_bytes", "Memory of request bodies."),
+		bodiesRejected:     r.Counter("gateway_requests_rejected_total", "Requests rejected because there was no memory for their bodies."),
+		responseMemory:     r.Gauge("gateway_response_memory_bytes", "Memory of large values while clients read them."),
+		responsesRejected:  r.Counter("gateway_responses_rejected_total", "Reads rejected because there was no memory for their large values."),
+		runningOperations:  r.Gauge("gateway_batch_operations_running", "Operations of the batches that this node runs."),
+		batchesRejected:    r.Counter("gateway_batches_rejected_total", "Batches rejected because too many operations of other batches were running."),
+	}
+	requests := r.CounterVec("gateway_requests_total", "Client requests for keys, by method and outcome.", "method", "outcome")
+	duration := r.HistogramVec("gateway_request_duration_seconds", "Time from a request's header to its response, body included.",
+		prometheus.ExponentialBuckets(status.FirstLatencyBound, status.LatencyFactor, status.LatencyBounds), "method")
+	served := r.CounterVec("gateway_served_total", "Client requests that got an answer, by the node that served them.", "route")
+	for method, name := range methodNames {
+		for o, label := range outcomeNames {
+			m.requests[method][o] = requests.WithLabelValues(name, label)
+		}
+		m.duration[method] = duration.WithLabelValues(name).(prometheus.Histogram)
+	}
+	operations := r.CounterVec("gateway_batch_operations_total", "Operations of batches that got a result, by access (read, write) and outcome.", "access", "outcome")
+	for o, label := range outcomeNames {
+		m.batchReads[o] = operations.WithLabelValues("read", label)
+		m.batchWrites[o] = operations.WithLabelValues("write", label)
+	}
+	for route, label := range routeNames {
+		m.served[route] = served.WithLabelValues(label)
+	}
+	return m
+}
+
+// CountRequest counts a request that has ended.
+func (m *Metrics) CountRequest(method Method, o Outcome, took time.Duration) {
+	m.requests[method][o].Inc()
+	if method != MethodWatch { // the client chooses the duration of a watch
+		m.duration[method].Observe(took.Seconds())
+	}
+}
+
+// OutcomeCounts has a number of operations for each Outcome.
+type OutcomeCounts [outcomeCount]float64
+
+// CountBatch counts the operations of a batch.
+func (m *Metrics) CountBatch(reads, writes *OutcomeCounts) {
+	for o := range outcomeCount {
+		if reads[o]+writes[o] > 0 {
+			m.batchReads[o].Add(reads[o])
+			m.batchWrites[o].Add(writes[o])
+		}
+	}
+}
+
+// CountServed counts a request that got a replica's response.
+func (m *Metrics) CountServed(route Route) { m.served[route].Inc() }
+
+// CountRetries counts the attempts at an operation after the first one.
+func (m *Metrics) CountRetries(o *Forwarded) {
+	if n := o.request.Attempts(); n > 1 {
+		m.retries.Add(float64(n - 1))
+	}
+}
+
+// RefusedConnections returns how many connections were beyond the limit.
+func (m *Metrics) RefusedConnections() int64 { return valueOf(m.connectionsRefused) }

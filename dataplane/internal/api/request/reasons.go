@@ -1,0 +1,82 @@
+package request
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// UnavailableReason says why an operation was not served.
+func (s *Service) UnavailableReason(o *Forwarded, waited time.Duration) string {
+	name := o.Op.Partition.String()
+	timeout := waited.String()
+	switch o.Decision.Reason {
+	case routing.NoMap, routing.NotPlaced:
+		return s.NotPlacedReason()
+	case routing.NoSuchPartition:
+		return "the partition map has no " + name
+	case routing.NoPrimary:
+		return name + " had no primary within " + timeout
+	case routing.Unreachable:
+		return "the primary of " + name + " could not be reached within " + timeout
+	case routing.ReplicaFailed:
+		return "the primary of " + name + " cannot read its storage"
+	case routing.Abandoned:
+		return s.AbandonReason()
+	default: // the primary is reachable
+	}
+	if m := s.Backend.Map(); m != nil && !IsRead(&o.Op) && int(o.Op.Partition) < len(m.Partitions) {
+		if c := &m.Partitions[o.Op.Partition]; len(c.Replicas) < c.MinInSync {
+			return fmt.Sprintf("%s accepts no writes: it has %d in-sync replicas and needs %d", name, len(c.Replicas), c.MinInSync)
+		}
+	}
+	return "the primary of " + name + " could not serve the request within " + timeout
+}
+
+// AbandonReason says why this node gave up a request.
+func (s *Service) AbandonReason() string {
+	if err := s.Backend.Fenced(); err != nil {
+		return err.Error()
+	}
+	if m := s.Backend.Map(); m != nil && m.Restore.IsRunning() {
+		return "a backup is being restored"
+	}
+	return "this node is shutting down"
+}
+
+const noMapReason = "this node has not received the partition map from the coordinators yet; to see why, run holdfast status with --server at a coordinator"
+
+// NewestMap returns the newest map, unless the node has none or is fenced.
+func (s *Service) NewestMap() (*partition.Map, *Error) {
+	m := s.Backend.Map()
+	if err := s.Backend.Fenced(); err != nil {
+		return nil, NewUnavailable(err.Error() + "; the request was not served: send it to another node")
+	}
+	if m == nil {
+		return nil, NewUnavailable(noMapReason)
+	}
+	return m, nil
+}
+
+// PlacedMap is NewestMap for a request that needs partitions.
+func (s *Service) PlacedMap() (*partition.Map, *Error) {
+	m, err := s.NewestMap()
+	if err == nil && len(m.Partitions) == 0 {
+		return nil, NewUnavailable(s.NotPlacedReason())
+	}
+	return m, err
+}
+
+// NotPlacedReason says why the cluster has no partitions yet.
+func (s *Service) NotPlacedReason() string {
+	m := s.Backend.Map()
+	if m == nil {
+		return noMapReason
+	}
+	if err := s.Backend.Ready(); err != nil {
+		return err.Error()
+	}
+	return "the cluster " + m.PlacementStatus(nil)
+}

@@ -1,0 +1,139 @@
+// Package request takes a client's request to the replicas, whatever its protocol. It has what the HTTP gateway and
+// the Redis server share: forwarding and retries, memory budgets, the connection limit, the authorizer and the
+// request metrics. The package dataplane creates one Service for each node, and passes it to both.
+//
+// The package parses no request and writes no response. Its errors have a Kind, which each protocol maps in one
+// table. DESIGN.md describes the parts.
+package request
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+// Options configure a Service. Only Backend is required.
+type Options struct {
+	Backend      Backend
+	Limits       Limits
+	Registerer   prometheus.Registerer // if this is nil, the metrics are not exported
+	Logger       *slog.Logger          // if this is nil, the service does not log
+	Certificates *certs.Store          // if this is nil, clients connect without TLS
+	// Authorization limits clients to the permissions of their role. The zero value switches authorization off.
+	Authorization httpaccess.Settings
+}
+
+// Service is the state that all protocols of a node share. It is safe for concurrent use. Its fields do not change
+// after New.
+type Service struct {
+	Backend      Backend
+	Limits       Limits                 // the defaults are filled in
+	Certificates *certs.Store           // nil without TLS
+	Authorizer   *httpaccess.Authorizer // nil if authorization is off
+	Slots        *httpguard.Slots       // the connection limit of all ports together
+	Activity     *activity.Recorder     // the gateway runs the recorder, and serves its reports
+	Metrics      *Metrics
+
+	RequestMemory     *Budget // bytes that clients send
+	ResponseMemory    *Budget // bytes of large responses
+	RunningOperations *Budget // operations of batches and pipelines
+
+	log        *slog.Logger
+	registry   *metrics.Registry
+	forwarders sync.Pool // idle *Forwarder values
+}
+
+// New returns a service. Call Close after all servers that use the service are closed.
+func New(o Options) (*Service, error) {
+	if o.Backend == nil {
+		return nil, errors.New("request: Options.Backend is nil")
+	}
+	limits := o.Limits.WithDefaults()
+	if err := limits.Validate(); err != nil {
+		return nil, fmt.Errorf("request limits: %w", err)
+	}
+	s := &Service{
+		Backend: o.Backend, Limits: limits, Certificates: o.Certificates,
+		log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), registry: metrics.NewRegistry(o.Registerer),
+	}
+	s.forwarders.New = func() any { return newForwarder(s) }
+	s.Metrics = newMetrics(s.registry)
+	now := func() time.Duration { return time.Duration(s.Backend.Now()) }
+	s.Activity = activity.NewRecorder(activity.Config{Now: now, Totals: s.Metrics.totals})
+	s.Slots = httpguard.NewSlots(limits.MaxConnections, now, s.log)
+	s.Slots.OnRefused = s.Metrics.connectionsRefused.Inc
+	s.createBudgets()
+	s.registerGauges()
+	err := s.registry.Err()
+	if err != nil {
+		s.registry.Close()
+		return nil, fmt.Errorf("request metrics: %w", err)
+	}
+	s.Authorizer, err = httpaccess.New(o.Authorization, httpaccess.Server{
+		Certificates: o.Certificates, Logger: s.log, OnAuditError: s.Metrics.auditErrors.Inc,
+		OnRefused: func(code string) { s.Metrics.refused.WithLabelValues(code).Inc() },
+	})
+	if err != nil {
+		s.registry.Close()
+		return nil, fmt.Errorf("authorization: %w", err)
+	}
+	return s, nil
+}
+
+func (s *Service) createBudgets() {
+	m := s.Metrics
+	s.RequestMemory = NewBudget(s.Limits.RequestMemory, m.requestMemory, m.bodiesRejected)
+	s.RequestMemory.largeLimit = s.Limits.RequestMemory - s.Limits.RequestMemory/8
+	s.RequestMemory.oldestExtra = max(s.Limits.MaxValueBytes, MaxJSONBytes)
+	s.ResponseMemory = NewBudget(s.Limits.ResponseMemory, m.responseMemory, m.responsesRejected)
+	s.ResponseMemory.largeLimit = s.Limits.ResponseMemory
+	s.RunningOperations = NewBudget(MaxRunningOperations, m.runningOperations, m.batchesRejected)
+}
+
+func (s *Service) registerGauges() {
+	hot := func() *status.HotPartition { return cmp.Or(s.Activity.HotPartition(), &status.HotPartition{}) }
+	r := s.registry
+	r.GaugeFunc("hot_key_requests_per_second", "Requests of this node's clients for a hot key; 0 while no key is hot.", func() float64 { return hot().Requests })
+	r.GaugeFunc("hot_key_share", "Part of the operations of this node's clients that a hot key gets; 0 while no key is hot.", func() float64 { return hot().Share })
+	r.GaugeFunc("gateway_connections", "Open connections of clients, HTTP and Redis.", func() float64 { return float64(s.Slots.Open()) })
+	r.GaugeFunc("gateway_max_connections", "Most connections of clients that may be open.", func() float64 { return float64(s.Slots.Limit()) })
+}
+
+// Close closes the authorizer and unregisters the gauges.
+func (s *Service) Close() {
+	s.Authorizer.Close()
+	s.registry.Close()
+}
+
+// Guard protects a port whose protocol is not HTTP. The port gets the node's certificates, and its connections count
+// for Limits.MaxConnections. httpguard.ConnOf describes them. They are closed if the process does not run for maxPause.
+// plainReply answers a client that should use TLS and does not. The caller closes the result.
+func (s *Service) Guard(l net.Listener, protocol string, maxPause time.Duration, plainReply []byte) net.Listener {
+	return httpguard.Secure(s.Slots.Share(l, protocol, maxPause), httpguard.SecureOptions{
+		Certificates: s.Certificates, Timeout: s.Limits.ReadHeaderTimeout, PlainReply: plainReply, Logger: s.log,
+	})
+}
+
+// AccessTable returns the present users, tokens, roles and revoked certificates, for a backup. The table has no
+// signature. Without authorization, it is empty.
+func (s *Service) AccessTable() (t access.Table) {
+	if current := s.Authorizer.Table(); current != nil {
+		t = *current
+	}
+	t.Signature = access.Hash{}
+	return t
+}

@@ -1,0 +1,137 @@
+package request
+
+import (
+	"cmp"
+	"container/list"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// MinAge and minRate define a slow transfer.
+// When memory runs short, a transfer may be stopped if it is older than MinAge, and has moved fewer than
+// minRate bytes per second on average. A pause says nothing: the system takes a steady download in bursts.
+const (
+	MinAge  = time.Second
+	minRate = 64 << 10
+)
+
+// notWaiting is transfer.requested while the transfer waits for no memory.
+const notWaiting = 0
+
+// Transfer is a large request body or response. Only the request that has added it may call its methods.
+type Transfer struct {
+	stop        func() // ends the transfer early, with mu held; nil while the transfer must not be stopped
+	startedAt   time.Time
+	transferred atomic.Int64 // counts bytes
+
+	// The budget's lock guards these fields, which change only while the transfer waits for memory.
+	element     *list.Element
+	reserved    int64 // the transfer holds these bytes of the budget
+	requested   int64 // how many more bytes the transfer waits for, or notWaiting
+	requestedAt time.Time
+	waitTime    time.Duration // the transfer has waited this long for memory
+	granted     chan struct{} // receives when the request is granted
+
+	mu      sync.Mutex
+	stopped bool // the budget has called stop
+}
+
+// Reserved returns how many bytes of the budget the transfer holds.
+func (t *Transfer) Reserved() int64 { return t.reserved }
+
+// Transferred returns the sum of the arguments of AddProgress.
+func (t *Transfer) Transferred() int64 { return t.transferred.Load() }
+
+// ActiveSince returns the start of the transfer, plus the time that it has waited for memory.
+func (t *Transfer) ActiveSince() time.Time { return t.startedAt.Add(t.waitTime) }
+
+// AddProgress notes that n bytes were transferred.
+func (t *Transfer) AddProgress(n int) { t.transferred.Add(int64(n)) }
+
+// RestartClock starts the time of a response when the client can begin to read. From then
+// on the transfer may be stopped.
+func (b *Budget) RestartClock(t *Transfer, stop func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	t.stop = stop
+	t.startedAt = time.Now()
+	t.waitTime = 0
+}
+
+// isStopped reports whether the budget has stopped the transfer.
+func (t *Transfer) isStopped() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.stopped
+}
+
+// IfNotStopped calls f, unless the transfer is stopped. The budget does not stop the transfer during the
+// call.
+func (t *Transfer) IfNotStopped(f func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.stopped {
+		f()
+	}
+}
+
+// stopOnce stops the transfer, unless it is stopped already. The caller holds the budget's lock.
+func (t *Transfer) stopOnce() {
+	t.IfNotStopped(func() {
+		t.stopped = true
+		t.stop()
+	})
+}
+
+// rate returns the transfer's average rate in bytes per second, without the time of its
+// waits for memory. slow reports whether the transfer may be stopped.
+func (t *Transfer) rate(now time.Time) (rate float64, slow bool) {
+	active := now.Sub(t.startedAt) - t.waitTime
+	rate = float64(t.transferred.Load()) / active.Seconds()
+	return rate, active > MinAge && rate < minRate
+}
+
+// stopSlowTransfers stops slow transfers, the slowest first, until their memory is enough for
+// the waiting ones.
+func (b *Budget) stopSlowTransfers() {
+	type slow struct {
+		*Transfer
+		rate float64
+	}
+	var list []slow
+	missing := int64(0)
+	now := time.Now()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for element := b.transfers.Front(); element != nil; element = element.Next() {
+		t := element.Value.(*Transfer)
+		switch rate, isSlow := t.rate(now); {
+		case t.requested != notWaiting:
+			missing += t.requested
+		case t.isStopped():
+			missing -= t.reserved // the transfer releases its memory soon
+		case isSlow && t.reserved > 0 && t.stop != nil:
+			list = append(list, slow{t, rate})
+		}
+	}
+	slices.SortFunc(list, func(a, b slow) int { return cmp.Compare(a.rate, b.rate) })
+	for _, t := range list {
+		if missing <= 0 {
+			return
+		}
+		t.stopOnce()
+		missing -= t.reserved
+	}
+}
+
+// StopOldestForTest calls before, and then stops the oldest transfer. The transfer cannot be removed in between.
+// The tests of a protocol use this to stop a transfer just after its last byte.
+func (b *Budget) StopOldestForTest(before func(*Transfer)) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	t := b.transfers.Front().Value.(*Transfer)
+	before(t)
+	t.stopOnce()
+}
