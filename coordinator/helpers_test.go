@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // problem is an error response of the HTTP interface.
@@ -37,7 +37,7 @@ func request(t *testing.T, c *coordinator.Coordinator, method, path, body string
 	if body != "" {
 		req.Header.Set("Content-Type", "application/json")
 	}
-	answer, err := memhttp.NewClient().Do(req)
+	answer, err := memnet.NewHTTPClient().Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +88,7 @@ func sendCommand(t *testing.T, c *coordinator.Coordinator, operation, path, body
 	if operation != "" {
 		r.Header.Set(coordinator.OperationHeader, operation)
 	}
-	answer, err := memhttp.NewClient().Do(r)
+	answer, err := memnet.NewHTTPClient().Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}

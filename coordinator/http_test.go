@@ -24,7 +24,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/certs/authority"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func TestHTTPBeforePlacement(t *testing.T) {
@@ -180,7 +180,7 @@ func sendRaw(t *testing.T, c *coordinator.Coordinator, method, path, host string
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}
-	answer, err := memhttp.NewClient().Do(r)
+	answer, err := memnet.NewHTTPClient().Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -255,7 +255,7 @@ func TestConnectionsAreLimited(t *testing.T) {
 		follower := g.IDs[(slices.Index(g.IDs, leader.ID())+1)%len(g.IDs)]
 		const most = 500
 		for n := 1; n <= most+1; n++ {
-			c, err := memhttp.Dial(t.Context(), "tcp", g.Coordinator(follower).HTTPAddr())
+			c, err := memnet.DialHTTP(t.Context(), "tcp", g.Coordinator(follower).HTTPAddr())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -301,13 +301,13 @@ func TestSecureCoordinator(t *testing.T) {
 			raw, err := io.ReadAll(answer.Body)
 			return answer.StatusCode, string(raw), err
 		}
-		http2 := &http.Transport{DialContext: memhttp.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}
+		http2 := &http.Transport{DialContext: memnet.DialHTTP, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}
 		defer http2.CloseIdleConnections()
 		if status, body, err := request(http2, "miracles"); status != http.StatusExpectationFailed || !strings.Contains(body, `"code":"expectation-failed"`) {
 			t.Errorf("unknown expectation: got %d %s, %v, want 417", status, body, err)
 		}
 		http1 := &http.Transport{DialTLSContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-			raw, err := memhttp.Dial(ctx, "tcp", addr)
+			raw, err := memnet.DialHTTP(ctx, "tcp", addr)
 			if err != nil {
 				return nil, err
 			}
@@ -358,7 +358,7 @@ func TestSecondStartKeepsRevocations(t *testing.T) {
 		leader := g.Leader()
 		isAccepted := func() bool {
 			transport := &http.Transport{DisableKeepAlives: true, DialTLSContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-				raw, err := memhttp.Dial(ctx, "tcp", addr)
+				raw, err := memnet.DialHTTP(ctx, "tcp", addr)
 				if err != nil {
 					return nil, err
 				}

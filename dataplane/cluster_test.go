@@ -20,7 +20,6 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/memnet"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // testCluster has the nodes n1, n2 and so on in this process. They use fake coordinators, and
@@ -49,7 +48,7 @@ func newConfiguredCluster(t *testing.T, nodes, partitions int, configure func(*C
 	t.Helper()
 	c := &testCluster{
 		t: t, dir: t.TempDir(), network: memnet.New(), configure: configure, nodes: map[partition.NodeID]*DataNode{}, dirs: map[partition.NodeID]string{},
-		client: &http.Client{Transport: memhttp.NewTransport()}, began: time.Now(),
+		client: &http.Client{Transport: memnet.NewHTTPTransport()}, began: time.Now(),
 		coordinators: newFakeCoordinators(&partition.Map{Version: 1, ClusterID: "test cluster", Settings: partition.Settings{
 			Partitions: partitions, ReplicationFactor: min(nodes, 3), MinInSync: min(nodes, 2), ExpectNodes: nodes,
 		}}),
@@ -116,7 +115,7 @@ func (c *testCluster) start(id partition.NodeID) {
 	c.mu.Unlock()
 	config := Config{
 		NodeID: id, DataDir: dir, HTTPAddr: "127.0.0.1:0", PeerAddr: string(id) + ":7071", AddressSpace: 4 << 30,
-		Coordinators: []string{"none:1"}, Network: transport.New(c.network.Host(string(id))), ListenHTTP: memhttp.Listen, DialHTTP: memhttp.Dial, Clock: c.now,
+		Coordinators: []string{"none:1"}, Network: transport.New(c.network.Host(string(id))), ListenHTTP: memnet.ListenHTTP, DialHTTP: memnet.DialHTTP, Clock: c.now,
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("node", string(id)),
 	}
 	c.configure(&config)

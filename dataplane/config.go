@@ -21,11 +21,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/coordinator/bootclock"
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/clock"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
@@ -126,7 +126,7 @@ type Config struct {
 	// FreeSpace returns the free bytes on the disk of a directory. Default: the file system's answer.
 	FreeSpace func(dir string) (int64, error)
 	// Clock reads the steady clock for leases, promises, grants, logged time and deadlines. It never
-	// goes back, and never returns 0. Default: clock.Now. Tests use a clock in virtual time.
+	// goes back, and never returns 0. Default: bootclock.Now. Tests use a clock in virtual time.
 	Clock func() replica.Time
 	// AllowedHosts are the names by which clients may call the node, besides IP addresses, localhost
 	// and the advertised name. "*" allows any name.
@@ -196,7 +196,7 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.Timings, replica.DefaultTimings())
 	setDefault(&c.Logger, slog.New(slog.DiscardHandler))
 	if c.Clock == nil {
-		c.Clock = clock.Now
+		c.Clock = func() replica.Time { return replica.Time(bootclock.Now()) }
 	}
 	if c.Network == nil {
 		c.Network = transport.TCP()

@@ -11,7 +11,6 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/memnet"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // The coordinators' client may call OnMap after Join has returned. A node that started without a map would crash.
@@ -26,7 +25,7 @@ func TestNodeStartsWithMap(t *testing.T) {
 		}
 		n, err := start(t.Context(), Config{
 			NodeID: "n1", DataDir: t.TempDir(), HTTPAddr: "127.0.0.1:0", PeerAddr: "n1:7071", AddressSpace: 4 << 30, Coordinators: []string{"none:1"},
-			Network: transport.New(memnet.New().Host("n1")), ListenHTTP: memhttp.Listen, Logger: slog.New(slog.DiscardHandler),
+			Network: transport.New(memnet.New().Host("n1")), ListenHTTP: memnet.ListenHTTP, Logger: slog.New(slog.DiscardHandler),
 		}, joinLate)
 		if err != nil {
 			t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // withRedisCluster runs a test with three nodes that have the Redis ports.
@@ -31,7 +31,7 @@ func withRedisCluster(t *testing.T, test func(*testing.T, *testCluster)) {
 
 func (c *testCluster) dialRedis(id partition.NodeID) *redistest.Conn {
 	c.t.Helper()
-	raw, err := memhttp.Dial(c.t.Context(), "tcp", c.node(id).RedisAddr())
+	raw, err := memnet.DialHTTP(c.t.Context(), "tcp", c.node(id).RedisAddr())
 	if err != nil {
 		c.t.Fatal(err)
 	}

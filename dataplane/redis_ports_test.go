@@ -12,7 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis"
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func TestRedisAddresses(t *testing.T) {
@@ -61,7 +61,7 @@ func TestRedisPortsFollowNode(t *testing.T) {
 		synctest.Wait()
 		var conns []*redistest.Conn
 		for _, addr := range []string{n.RedisAddr(), n.RedisClusterAddr()} {
-			raw, err := memhttp.Dial(t.Context(), "tcp", addr)
+			raw, err := memnet.DialHTTP(t.Context(), "tcp", addr)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -115,7 +115,7 @@ func TestRedisWatchNoticesValueThatWasRead(t *testing.T) {
 		synctest.Wait()
 		var conns [2]*redistest.Conn
 		for i := range conns {
-			raw, err := memhttp.Dial(t.Context(), "tcp", c.node("n1").RedisAddr())
+			raw, err := memnet.DialHTTP(t.Context(), "tcp", c.node("n1").RedisAddr())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -143,7 +143,7 @@ func TestLeavingNodeRedirectsRedisClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 3, 8, func(c *Config) { c.RedisAddr = "127.0.0.1:0" })
 		n := c.node("n1")
-		raw, err := memhttp.Dial(t.Context(), "tcp", n.RedisClusterAddr())
+		raw, err := memnet.DialHTTP(t.Context(), "tcp", n.RedisClusterAddr())
 		if err != nil {
 			t.Fatal(err)
 		}

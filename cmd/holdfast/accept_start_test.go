@@ -9,7 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // All nodes have new addresses, and only a forwarded port leads to a coordinator. The command
@@ -18,11 +18,11 @@ func TestAcceptAllStartsThroughForwardedPort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		answers := map[string]string{
-			"/v1/cluster": fmt.Sprintf(clusterJSON, "c1", memhttp.FreeAddr(), "follower"),
+			"/v1/cluster": fmt.Sprintf(clusterJSON, "c1", memnet.FreeHTTPAddr(), "follower"),
 			"/v1/status":  `{"source":"c1","waiting_starts":[` + waitingStart("n1", 1, "address_changed") + "," + waitingStart("n2", 2, "address_changed") + "," + waitingStart("n3", 3, "conflicting") + `]}`,
 		}
 		var accepted []string
-		server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Holdfast-Coordinator", "c1")
 			w.Header().Set("Holdfast-Operation-Id", r.Header.Get("Holdfast-Operation-Id"))
 			if r.Method != http.MethodPost {

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // newAccessCoordinator is the only coordinator of a cluster. It records the last admin command, and
@@ -22,7 +22,7 @@ func newAccessCoordinator(t *testing.T, status int, body string) (url string, la
 	t.Helper()
 	last = new(string)
 	var server *httptest.Server
-	server = memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server = memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Holdfast-Coordinator", "c1")
 		if r.URL.Path == "/v1/cluster" {
 			fmt.Fprintf(w, clusterJSON, "c1", strings.TrimPrefix(server.URL, "http://"), "leader")

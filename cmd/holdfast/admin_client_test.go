@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // firstAnswer returns the first response, even if it is an error. It skips servers that are not
@@ -84,7 +84,7 @@ func TestDataCommandsSendTheirOptions(t *testing.T) {
 			{[]string{"get", "k", "--timeout", "40s"}, []string{"timeout=39."}}, // earlier than the client's own
 		} {
 			var got string
-			server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				var text strings.Builder
 				text.WriteString(r.URL.RawQuery + "\n")
 				_ = r.Header.Write(&text)

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // fakeCoordinator is the only coordinator of a cluster. It answers each admin command with the next of
@@ -41,7 +41,7 @@ type response struct {
 func newFakeCoordinator(t *testing.T, nodes string, responses ...response) *fakeCoordinator {
 	t.Helper()
 	s := &fakeCoordinator{}
-	s.Server = memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s.Server = memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Holdfast-Coordinator", "c1")
 		switch r.URL.Path {
 		case "/v1/cluster":
@@ -67,7 +67,7 @@ func newFakeCoordinator(t *testing.T, nodes string, responses ...response) *fake
 		s.operations = append(s.operations, operation)
 		s.mu.Unlock()
 		if now.hang {
-			memhttp.Hang(w, r)
+			memnet.Hang(w, r)
 		}
 		if !now.notCoordinator {
 			w.Header().Set("Holdfast-Operation-Id", operation)
@@ -158,7 +158,7 @@ func TestAnAdminCommandReportsItsOutcome(t *testing.T) {
 func TestAdminCommandWithoutCoordinatorsIsNotApplied(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		gone := memhttp.FreeAddr()
+		gone := memnet.FreeHTTPAddr()
 		server := newFakeNode(t, map[string]string{"GET /v1/cluster": fmt.Sprintf(clusterJSON, "c1", gone, "follower")}, 200)
 		if code, _, errOut := execute(t, "", "pause", "--server", server, "--timeout", "1s"); code != exitNotApplied || !strings.Contains(errOut, "nothing was changed") {
 			t.Errorf("got exit code %d, want %d: %s", code, exitNotApplied, errOut)

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func tokenFileWith(t *testing.T, text string) string {
@@ -29,7 +29,7 @@ func TestCommandsSendToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		t.Setenv("HOLDFAST_TOKEN", "from-variable\n")
 		var got string
-		server := memhttp.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.Header.Get("Authorization") }))
+		server := memnet.NewHTTPServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.Header.Get("Authorization") }))
 		defer server.Close()
 		file := tokenFileWith(t, "from-file\r\n")
 		for _, command := range []string{"get k", "status", "quarantine list", "wait-ready", "token list"} {
@@ -55,7 +55,7 @@ func TestCommandsSendToken(t *testing.T) {
 func TestTokensOfRealCoordinator(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		server := memhttp.NewServer(nil)
+		server := memnet.NewHTTPServer(nil)
 		g := coordinatortest.New(t, 1)
 		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
 		g.Configure = func(c *coordinator.Config) {

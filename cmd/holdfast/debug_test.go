@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // Of 100 nodes, 40 never answer, and one stops while it is asked. All of them together cost one timeout.
@@ -22,15 +22,15 @@ func TestStuckProcessesDelayDebugOnce(t *testing.T) {
 		var addrs, nodes []string
 		var views atomic.Int32
 		for i := range 100 {
-			addrs = append(addrs, memhttp.FreeAddr())
+			addrs = append(addrs, memnet.FreeHTTPAddr())
 			nodes = append(nodes, fmt.Sprintf(`{"id":"n%d","http_addr":%q}`, i, addrs[i]))
 		}
 		for i, addr := range addrs {
-			defer memhttp.NewServerAt(addr, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			defer memnet.NewHTTPServerAt(addr, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				w.Header().Set(nodeHeader, fmt.Sprint("n", i))
 				switch {
 				case i < 40, i == 40 && r.URL.Path != "/v1/cluster":
-					memhttp.Hang(w, r)
+					memnet.Hang(w, r)
 				case r.URL.Path == "/v1/status":
 					views.Add(1)
 				case r.URL.Path == "/v1/nodes":
@@ -62,7 +62,7 @@ func TestStuckProcessesDelayDebugOnce(t *testing.T) {
 func TestDebugWithoutAnswerLeavesNoFile(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "debug.zip")
-	code, _, errOut := execute(t, "", "debug", file, "--server", memhttp.FreeAddr())
+	code, _, errOut := execute(t, "", "debug", file, "--server", memnet.FreeHTTPAddr())
 	if _, err := os.Stat(file); code != exitNotApplied || !os.IsNotExist(err) {
 		t.Errorf("got exit code %d, %s and %v, want %d and no file", code, errOut, err, exitNotApplied)
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // fakeEvents is a coordinator whose events a test sets. It does not serve while it has none.
@@ -57,7 +57,7 @@ func TestEventsCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeEvents{}
 		f.set(4, 3, 2, 1)
-		server := memhttp.NewServer(f)
+		server := memnet.NewHTTPServer(f)
 		defer server.Close()
 		now := time.Now().Format(time.DateTime)
 		want := "TIME                 LEVEL     KIND         SUBJECT            TOOK  EVENT\n" +
@@ -87,7 +87,7 @@ func TestFollowPrintsEachEventOnce(t *testing.T) {
 		other := &fakeEvents{}
 		named.set(2, 1)
 		other.set(1)
-		first, second := memhttp.NewServer(named), memhttp.NewServer(other)
+		first, second := memnet.NewHTTPServer(named), memnet.NewHTTPServer(other)
 		defer first.Close()
 		defer second.Close()
 		named.other = strings.TrimPrefix(second.URL, "http://")

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // The lines that failed are an export again.
@@ -77,7 +77,7 @@ func TestImportRepeatsOnlyFailedKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		node := &batchNode{written: map[string]int{}}
-		server := memhttp.NewServer(node)
+		server := memnet.NewHTTPServer(node)
 		t.Cleanup(server.Close)
 		line := func(key string) string { return fmt.Sprintf(`{"key":%q,"value":"v"}`, key) }
 		const keys = 1000
@@ -144,7 +144,7 @@ func TestImportKeepsTimeOfExpiry(t *testing.T) {
 		_, export, _ := execute(t, "", "export", "--server", source)
 		<-time.After(8 * time.Second)
 		var batch []byte
-		target := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		target := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			batch, _ = io.ReadAll(r.Body)
 			w.Header().Set("Holdfast-Node", "n1")
 			io.WriteString(w, `{"results":[{"status":200,"etag":"\"0000002a-7\""}]}`)

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // fakeKVNode is a node that stores values by the bytes of the request path.
@@ -26,7 +26,7 @@ type fakeKVNode struct {
 func newFakeKVNode(t *testing.T) *fakeKVNode {
 	t.Helper()
 	s := &fakeKVNode{values: map[string]string{}}
-	s.Server = memhttp.NewServer(http.HandlerFunc(s.handle))
+	s.Server = memnet.NewHTTPServer(http.HandlerFunc(s.handle))
 	t.Cleanup(s.Close)
 	return s
 }
@@ -65,7 +65,7 @@ func (s *fakeKVNode) handle(w http.ResponseWriter, r *http.Request) {
 func TestPutSendsItsFlags(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		s := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Query().Get("keep_ttl") != "true" || r.Header.Get("Content-Encoding") != "gzip" {
 				t.Errorf("got %s with %v, want keep_ttl and the encoding", r.URL, r.Header)
 			}
@@ -162,7 +162,7 @@ func checkKeyInJSON(t *testing.T, key, text string) {
 func TestEmptyIdempotencyKeyIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Holdfast-Node", "n1")
 			if key, named := r.Header["Idempotency-Key"]; !named || key[0] != "" {
 				w.Header().Set("ETag", `"0000002a-7"`)
@@ -191,7 +191,7 @@ func TestExitCodesForProxyResponses(t *testing.T) {
 		t.Run(fmt.Sprint(status), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 					w.Header().Set("ETag", `"0000002a-7"`)
 					w.Header().Set("Server", "nginx")
 					w.WriteHeader(status)

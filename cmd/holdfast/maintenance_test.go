@@ -10,7 +10,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // newCompactingNode starts a node whose compaction is done at the third request for its progress.
@@ -19,7 +19,7 @@ func newCompactingNode(t *testing.T, name string, commands *atomic.Int64, others
 	t.Helper()
 	var asked atomic.Int64
 	var server *httptest.Server
-	server = memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server = memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Holdfast-Node", name)
 		switch r.Method + " " + r.URL.Path {
 		case "GET /v1/nodes":
@@ -47,7 +47,7 @@ func TestCompactWaitsForNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var commands atomic.Int64
-		elsewhere := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		elsewhere := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Holdfast-Node", "n9")
 			w.WriteHeader(http.StatusForbidden)
 			io.WriteString(w, `{"code":"local-only","detail":"run it there"}`)
@@ -71,7 +71,7 @@ func TestCompactWaitsForNodes(t *testing.T) {
 		if code, out, errOut = execute(t, "", "compact", "--json", "--server", n2); code != exitOK || !strings.Contains(out, `"bytes_after": 1048576`) {
 			t.Errorf("--json: got exit code %d, want 0: %s%s", code, out, errOut)
 		}
-		if code, _, errOut = execute(t, "", "compact", "--server", memhttp.FreeAddr()); code != exitNotApplied {
+		if code, _, errOut = execute(t, "", "compact", "--server", memnet.FreeHTTPAddr()); code != exitNotApplied {
 			t.Errorf("no node: got exit code %d, want %d: %s", code, exitNotApplied, errOut)
 		}
 	})

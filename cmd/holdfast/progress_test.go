@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // throttledLeader is a leading coordinator whose throttle delays moves. Most responses have no move in
@@ -34,7 +34,7 @@ func newThrottledLeader(t *testing.T, moves int64) *throttledLeader {
 			t.Error(err)
 		}
 	}
-	w.Server = memhttp.NewServer(http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
+	w.Server = memnet.NewHTTPServer(http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
 		move := partition.Move{Partition: 3, To: "n4", StartVersion: uint64(w.left.Load()), Reason: "n4 holds too little"}
 		to.Header().Set("Holdfast-Coordinator", "c1")
 		switch r.URL.Path {
@@ -76,7 +76,7 @@ func TestWatchWaitsForThrottledMoves(t *testing.T) {
 func TestCoordinatorStatesComeFromLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		leader := memhttp.NewServer(nil)
+		leader := memnet.NewHTTPServer(nil)
 		defer leader.Close()
 		cluster := func(state string) string {
 			return fmt.Sprintf(`{"leader":"c1","coordinators":[{"id":"c1","http_addr":%q,"state":"leader"},{"id":"c3","state":%q}],"settings":{}}`,

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func TestRecoverAndUnsafeRecover(t *testing.T) {
@@ -21,7 +21,7 @@ func TestRecoverAndUnsafeRecover(t *testing.T) {
 		var requests []string
 		status := http.StatusOK
 		var url string
-		server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Holdfast-Coordinator", "c1")
 			if r.URL.Path == "/v1/cluster" {
 				fmt.Fprintf(w, clusterJSON, "c1", strings.TrimPrefix(url, "http://"), "follower")
@@ -106,7 +106,7 @@ func TestUnsafeRecoverOfAllLostPartitions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := &clusterWithLostPartitions{}
-		server := memhttp.NewServer(l)
+		server := memnet.NewHTTPServer(l)
 		defer server.Close()
 		l.url = server.URL
 		command := []string{"unsafe-recover", "--all-lost", "--operation-id", "op", "--server", l.url}

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 const restoredMapJSON = `{"behind":true,"reports_revision":77,"version":50,"reported":["n1","n2"],"missing":[%s],"waiting":["n2"],"lost":[],"frozen":[3],
@@ -26,7 +26,7 @@ const restoredMapJSON = `{"behind":true,"reports_revision":77,"version":50,"repo
 func newRestoredCoordinator(t *testing.T, missing, mayLose string) (url string, requests func() string) {
 	t.Helper()
 	var got []string
-	server := memhttp.NewServer(nil)
+	server := memnet.NewHTTPServer(nil)
 	t.Cleanup(server.Close)
 	server.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Holdfast-Coordinator", "c1")

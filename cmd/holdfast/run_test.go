@@ -16,7 +16,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func TestMain(m *testing.M) {
@@ -26,9 +26,9 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// runInMemory runs a command that reaches the servers of package memhttp.
+// runInMemory runs a command that reaches the servers of package memnet.
 func runInMemory(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer) (code int) {
-	transport := memhttp.NewTransport()
+	transport := memnet.NewHTTPTransport()
 	defer transport.CloseIdleConnections()
 	return runCommand(ctx, &terminal{in: in, out: out, err: errOut, args: args}, transport)
 }
@@ -44,7 +44,7 @@ func execute(t *testing.T, input string, args ...string) (code int, out, errOut 
 // newFakeNode starts an HTTP server that answers requests, such as "GET /v1/nodes", with these bodies.
 func newFakeNode(t *testing.T, answers map[string]string, status int) string {
 	t.Helper()
-	server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Holdfast-Node", "n4")
 		body, ok := answers[r.Method+" "+r.URL.Path]
@@ -111,7 +111,7 @@ func TestExitCodesOfDataCommands(t *testing.T) {
 			})
 		})
 	}
-	if code, _, _ := execute(t, "", "put", "k", "v", "--server", memhttp.FreeAddr(), "--timeout", "100ms"); code != exitNotApplied {
+	if code, _, _ := execute(t, "", "put", "k", "v", "--server", memnet.FreeHTTPAddr(), "--timeout", "100ms"); code != exitNotApplied {
 		t.Errorf("no server: got exit code %d, want %d", code, exitNotApplied)
 	}
 }
@@ -120,7 +120,7 @@ func TestGetPrintsRawValue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := newFakeNode(t, map[string]string{"GET /v1/kv/k": "a\x00b\n"}, 200)
-		code, out, errOut := execute(t, "", "get", "k", "-v", "--server", memhttp.FreeAddr(), "--server", server)
+		code, out, errOut := execute(t, "", "get", "k", "-v", "--server", memnet.FreeHTTPAddr(), "--server", server)
 		if code != 0 || out != "a\x00b\n" || !strings.HasPrefix(errOut, "received by n4, which has no replica of partition-12; forwarded to n2, the primary; read on n2; 2 attempts; ") {
 			t.Errorf("got exit code %d: %q %q", code, out, errOut)
 		}
@@ -150,7 +150,7 @@ func TestPutReadsStandardInput(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var got []string
-		server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			b, _ := io.ReadAll(r.Body)
 			got = append(got, string(b))
 			w.Header().Set("Holdfast-Node", "n4")

@@ -12,7 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // The command is applied in version 9. It must end with the last of the answers, and not before.
@@ -45,7 +45,7 @@ func TestSettingsSetWaits(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				var asked atomic.Int64
-				server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					w.Header().Set("Holdfast-Coordinator", "c1")
 					w.Header().Set("Holdfast-Operation-Id", r.Header.Get("Holdfast-Operation-Id"))
 					switch {

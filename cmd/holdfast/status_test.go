@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 const (
@@ -60,7 +60,7 @@ Partitions    2 with 3 replicas each; a write needs 2 in sync
 
 func TestStatusWithoutServer(t *testing.T) {
 	t.Parallel()
-	if code, _, errOut := execute(t, "", "status", "--server", memhttp.FreeAddr()); code != exitNotApplied || !strings.Contains(errOut, "connection refused") {
+	if code, _, errOut := execute(t, "", "status", "--server", memnet.FreeHTTPAddr()); code != exitNotApplied || !strings.Contains(errOut, "connection refused") {
 		t.Errorf("got exit code %d, want %d: %s", code, exitNotApplied, errOut)
 	}
 }

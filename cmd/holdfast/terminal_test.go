@@ -11,7 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // endlessReader is a standard input without an end, such as /dev/zero.
@@ -47,7 +47,7 @@ func TestSignalEndsWaitForInput(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var confirmed atomic.Bool
-		server := memhttp.NewServer(nil)
+		server := memnet.NewHTTPServer(nil)
 		server.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			b, _ := io.ReadAll(r.Body)
 			if r.Method == http.MethodPut || strings.Contains(string(b), `"confirm":true`) {

@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // watchedNode is a fake node. Each watch gets the next of its streams.
@@ -29,7 +29,7 @@ type watchedNode struct {
 func newWatchedNode(t *testing.T, streams ...string) *watchedNode {
 	t.Helper()
 	n := &watchedNode{streams: streams}
-	n.Server = memhttp.NewServer(http.HandlerFunc(n.serve))
+	n.Server = memnet.NewHTTPServer(http.HandlerFunc(n.serve))
 	t.Cleanup(n.Close)
 	return n
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // The servers of the library have no /v1/report. Any coordinator describes their cluster.
@@ -25,7 +25,7 @@ func TestCoordinatorsDescribeClusterOfLibrary(t *testing.T) {
 			codes = append(codes, "insecure") // the addresses in memory are not those of the loopback interface
 			for _, id := range g.IDs {
 				coordinatortest.Eventually(t, id+" to report the faults", func() bool {
-					r, err := memhttp.NewClient().Get("http://" + g.Coordinator(id).HTTPAddr() + "/v1/status?fresh=true")
+					r, err := memnet.NewHTTPClient().Get("http://" + g.Coordinator(id).HTTPAddr() + "/v1/status?fresh=true")
 					if err != nil {
 						t.Fatal(err)
 					}

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // restartEmptied starts a cluster with one node and restarts all coordinators with empty
@@ -39,7 +39,7 @@ func restartEmptied(t *testing.T, listen time.Duration, before func(*coordinator
 // clusterSeenBy returns the answer of a coordinator to /v1/cluster.
 func clusterSeenBy(t *testing.T, c *coordinator.Coordinator) (out mapjson.Cluster) {
 	t.Helper()
-	r, err := memhttp.NewClient().Get("http://" + c.HTTPAddr() + "/v1/cluster")
+	r, err := memnet.NewHTTPClient().Get("http://" + c.HTTPAddr() + "/v1/cluster")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,12 +18,12 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // listenAt starts an HTTP server at an address, or at a free one if addr is "".
 func listenAt(t *testing.T, addr string, handler http.Handler) *httptest.Server {
-	s := memhttp.NewServerAt(addr, handler)
+	s := memnet.NewHTTPServerAt(addr, handler)
 	t.Cleanup(s.Close)
 	return s
 }
@@ -31,7 +31,7 @@ func listenAt(t *testing.T, addr string, handler http.Handler) *httptest.Server 
 // startHTTPNode starts a node that answers each request with its ID, the path and the body.
 func startHTTPNode(t *testing.T, g *coordinatortest.Group, n int, retryTimeout time.Duration) (*cluster.Client, *httptest.Server) {
 	t.Helper()
-	transport := memhttp.NewTransport()
+	transport := memnet.NewHTTPTransport()
 	t.Cleanup(transport.CloseIdleConnections)
 	var handler atomic.Pointer[cluster.HTTPForwarder]
 	s := listenAt(t, "", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler.Load().ServeHTTP(w, r) }))
@@ -67,7 +67,7 @@ func postBody(t *testing.T, url, receiver string, content io.Reader) (*http.Resp
 	if receiver != "" {
 		r.Header.Set(cluster.ReceiverHeader, receiver)
 	}
-	answer, err := memhttp.NewClient().Do(r)
+	answer, err := memnet.NewHTTPClient().Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,7 +196,7 @@ func TestHTTPForwarderGivesUpLostMachine(t *testing.T) {
 		primary, _ := clients[0].Map().Partition(0)
 		first := slices.IndexFunc(clients, func(c *cluster.Client) bool { return c.NodeID() == primary.Primary })
 		lost, _ := clients[0].Map().Node(primary.Primary)
-		silent, err := memhttp.Listen("") // accepts nothing
+		silent, err := memnet.ListenHTTP("") // accepts nothing
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -206,14 +206,14 @@ func TestHTTPForwarderGivesUpLostMachine(t *testing.T) {
 		for name, dial := range map[string]func(ctx context.Context) (net.Conn, error){
 			"no connection": func(ctx context.Context) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() },
 			"an open connection": func(ctx context.Context) (net.Conn, error) {
-				return memhttp.Dial(ctx, "tcp", silent.Addr().String())
+				return memnet.DialHTTP(ctx, "tcp", silent.Addr().String())
 			},
 		} {
 			transport := &http.Transport{DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
 				if addr == lost.Services["kv"] {
 					return dial(ctx)
 				}
-				return memhttp.Dial(ctx, network, addr)
+				return memnet.DialHTTP(ctx, network, addr)
 			}}
 			defer transport.CloseIdleConnections()
 			client := clients[(first+1)%3]

@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // backupCoordinators copies the directories of all coordinators while they are stopped.
@@ -49,7 +49,7 @@ func backupCoordinators(t *testing.T, g *coordinatortest.Group) (restore func())
 // recoverMap sends a request to /v1/recover-map of the leader.
 func recoverMap(t *testing.T, g *coordinatortest.Group, body string) (out coordinator.MapRecovery, status int) {
 	t.Helper()
-	r, err := memhttp.NewClient().Post("http://"+g.Leader().HTTPAddr()+"/v1/recover-map", "application/json", bytes.NewBufferString(body))
+	r, err := memnet.NewHTTPClient().Post("http://"+g.Leader().HTTPAddr()+"/v1/recover-map", "application/json", bytes.NewBufferString(body))
 	if err != nil {
 		t.Fatal(err)
 	}

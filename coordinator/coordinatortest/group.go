@@ -1,6 +1,6 @@
 // Package coordinatortest runs coordinators inside a test. Use it to test a server that
 // joins a cluster with package cluster. All their connections are in memory, so a test can run
-// in the virtual time of testing/synctest. Package transport/memnet/memhttp has clients for their
+// in the virtual time of testing/synctest. Package transport/memnet has clients for their
 // HTTP ports. Only tests import this package.
 package coordinatortest
 
@@ -20,7 +20,6 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/memnet"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
@@ -106,7 +105,7 @@ func (g *Group) Config(id string) coordinator.Config {
 	}
 	c := coordinator.Config{
 		ID: id, DataDir: g.DataDir(id), HTTPAddr: "127.0.0.1:0", PeerAddr: PeerAddr(id), InitialCluster: initial,
-		Settings: g.Settings, Application: g.Application, Network: g.Host(id), ListenHTTP: memhttp.Listen, DialHTTP: memhttp.Dial, Logger: Logger(g.t),
+		Settings: g.Settings, Application: g.Application, Network: g.Host(id), ListenHTTP: memnet.ListenHTTP, DialHTTP: memnet.DialHTTP, Logger: Logger(g.t),
 	}
 	c.Timings.FoundingDelay = -1
 	c.Timings.LeaderTimeout = coordinator.DedicatedLeaderTimeout

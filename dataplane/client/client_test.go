@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // serve runs a server that identifies itself as node n1, and counts its requests.
@@ -28,7 +28,7 @@ func serve(t *testing.T, handler http.HandlerFunc) (url string, requests *atomic
 func serveIntermediary(t *testing.T, handler http.HandlerFunc) (url string, requests *atomic.Int32) {
 	t.Helper()
 	requests = new(atomic.Int32)
-	server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
 		handler(w, r)
 	}))

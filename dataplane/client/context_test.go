@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // The caller's context ends an operation at once, whatever the operation waits for.
@@ -25,7 +25,7 @@ func TestContextErrorIsReported(t *testing.T) {
 			w.Header().Set("Retry-After", "5")
 			problem(429, "overloaded")(w, r)
 		},
-		"no answer": memhttp.Hang,
+		"no answer": memnet.Hang,
 		"truncated answer": func(w http.ResponseWriter, r *http.Request) {
 			io.Copy(io.Discard, r.Body)
 			w.Header().Set("Content-Length", "1000")

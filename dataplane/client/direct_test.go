@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // fakeCluster is a cluster with one partition. It counts the requests of each node.
@@ -166,7 +166,7 @@ func TestDirectRoutingSkipsDeadNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := newFakeCluster(t, "n1", "n2", "n3")
-		m.urls["n1"] = "http://" + memhttp.FreeAddr()
+		m.urls["n1"] = "http://" + memnet.FreeHTTPAddr()
 		c := m.client(t, "n3")
 		for range 3 {
 			w, err := c.Put(t.Context(), "k", nil)

@@ -8,14 +8,14 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // servers returns the address of a node that the examples and some tests share. Your programs name nodes of
 // your cluster, as in "10.0.0.1:7070".
 func servers() []string { return []string{sharedNode().URL} }
 
-var sharedNode = sync.OnceValue(func() *httptest.Server { return memhttp.NewServer(newFakeNode()) })
+var sharedNode = sync.OnceValue(func() *httptest.Server { return memnet.NewHTTPServer(newFakeNode()) })
 
 // withNode stops the shared node after the tests.
 type withNode struct{ *testing.M }
@@ -27,6 +27,6 @@ func (m withNode) Run() int {
 }
 
 func TestMain(m *testing.M) {
-	*client.DialTCP = memhttp.Dial
+	*client.DialTCP = memnet.DialHTTP
 	goleak.VerifyTestMain(withNode{m})
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // After an attempt with an unknown outcome, the error of a later attempt says nothing about
@@ -54,12 +54,12 @@ func TestUnreachableServerIsSkipped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		url, asked := serve(t, succeed)
-		c := newClient(t, memhttp.FreeAddr(), url)
+		c := newClient(t, memnet.FreeHTTPAddr(), url)
 		w, err := c.Put(t.Context(), "k", []byte("v"))
 		if err != nil || w.Info.Attempts != 2 || asked.Load() != 1 {
 			t.Errorf("got %+v, %v, want a success at the second server", w, err)
 		}
-		alone := newClient(t, memhttp.FreeAddr())
+		alone := newClient(t, memnet.FreeHTTPAddr())
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		if _, err := alone.Put(ctx, "k", []byte("v")); !errors.Is(err, client.ErrNotApplied) {
@@ -71,7 +71,7 @@ func TestUnreachableServerIsSkipped(t *testing.T) {
 func TestFailFast(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, err := client.New(client.Config{Servers: []string{memhttp.FreeAddr(), memhttp.FreeAddr()}, FailFast: true, Timeout: time.Hour})
+		c, err := client.New(client.Config{Servers: []string{memnet.FreeHTTPAddr(), memnet.FreeHTTPAddr()}, FailFast: true, Timeout: time.Hour})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -199,7 +199,7 @@ func TestHangingServerIsAvoided(t *testing.T) {
 			node := newFakeNode()
 			hanging, asked := serve(t, func(w http.ResponseWriter, r *http.Request) {
 				if !isBack.Load() {
-					memhttp.Hang(w, r)
+					memnet.Hang(w, r)
 				}
 				succeed(w, r)
 			})

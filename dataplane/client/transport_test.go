@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func contains(b []byte, text string) bool { return bytes.Contains(b, []byte(text)) }
@@ -38,8 +38,8 @@ func TestCustomTransport(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hidden := roundTripper(func(*http.Request) (*http.Response, error) { return nil, errors.New("no connection") })
-		for transport, want := range map[http.RoundTripper]error{memhttp.NewTransport(): client.ErrNotApplied, &hidden: client.ErrOutcomeUnknown} {
-			c, err := client.New(client.Config{Servers: []string{memhttp.FreeAddr()}, Transport: transport, Timeout: 500 * time.Millisecond})
+		for transport, want := range map[http.RoundTripper]error{memnet.NewHTTPTransport(): client.ErrNotApplied, &hidden: client.ErrOutcomeUnknown} {
+			c, err := client.New(client.Config{Servers: []string{memnet.FreeHTTPAddr()}, Transport: transport, Timeout: 500 * time.Millisecond})
 			if err != nil {
 				t.Fatal(err)
 			}

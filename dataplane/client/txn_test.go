@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // A transaction is applied once, however often the client or the program sends it.
@@ -19,9 +19,9 @@ func TestTxnIsAppliedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const key = "{once}"
-		transport := &lossyTransport{Transport: memhttp.NewTransport()}
+		transport := &lossyTransport{Transport: memnet.NewHTTPTransport()}
 		t.Cleanup(transport.CloseIdleConnections)
-		node := memhttp.NewServer(newFakeNode())
+		node := memnet.NewHTTPServer(newFakeNode())
 		defer node.Close()
 		c, err := client.New(client.Config{Servers: []string{node.URL}, Transport: transport, Timeout: time.Second})
 		if err != nil {

@@ -15,7 +15,6 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/transport/memnet"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -251,7 +250,7 @@ func TestWatchErrors(t *testing.T) {
 		"unavailable":  {node(problem(503, "unavailable")), 8 * time.Second, "unavailable"},
 		"login page":   {htmlPage(200), 8 * time.Second, "not a Holdfast server"},
 		"other answer": {node(htmlPage(200)), 8 * time.Second, "unexpected response from node n1"},
-		"no answer":    {memhttp.Hang, 8 * time.Second, "sent nothing"},
+		"no answer":    {memnet.Hang, 8 * time.Second, "sent nothing"},
 		"too many": {script(func(_ string, send func(cursor, events string), _ context.Context) {
 			send("", `{"type":"end","reason":"too-many-watchers","detail":"the node has too many","retry_after":3}`)
 		}).ServeHTTP, 8 * time.Second, "too-many-watchers"},

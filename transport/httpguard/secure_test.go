@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/certs/authority"
 	"github.com/holdfast-io/holdfast/transport/certs/certmetrics"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // After a server has got a new certificate, its connections end after their next response. That includes
@@ -47,13 +47,13 @@ func TestConnectionsWithOldCertificateEnd(t *testing.T) {
 				t.Errorf("got %v, want no refusal", refusal)
 			}
 		})}
-		raw, err := memhttp.Listen("")
+		raw, err := memnet.ListenHTTP("")
 		must(err)
 		l := Secure(NewListener(raw, 10, steadyClock(), slog.New(slog.DiscardHandler)), SecureOptions{Certificates: store, Timeout: time.Minute, Logger: slog.New(slog.DiscardHandler)})
 		ended := make(chan error, 1)
 		go func() { ended <- server.Serve(l) }()
 		defer func() { server.Close(); <-ended }()
-		client := http.Client{Transport: &http.Transport{DialContext: memhttp.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
+		client := http.Client{Transport: &http.Transport{DialContext: memnet.DialHTTP, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 		defer client.CloseIdleConnections()
 		isLast := func() bool {
 			response, err := client.Get("https://" + l.Addr().String())

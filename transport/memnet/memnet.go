@@ -2,6 +2,8 @@
 // applies to one direction between two hosts. Connections are streams like TCP's: what a
 // cut delays arrives once the cut is healed, unless one side has closed the connection. All
 // timers come from package time, so the network works in a testing/synctest bubble.
+//
+// The package also has HTTP servers and clients in memory. They need no Network: see ListenHTTP.
 package memnet
 
 import (

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func TestServersMayViewAndNoMore(t *testing.T) {
@@ -36,7 +36,7 @@ func TestServersMayViewAndNoMore(t *testing.T) {
 				t.Errorf("%s: got %v, want permission-denied", caller.ID, err)
 			}
 		}
-		follower := NewClient(c.certificates(certs.Follower, "f"), memhttp.Dial)
+		follower := NewClient(c.certificates(certs.Follower, "f"), memnet.DialHTTP)
 		defer follower.Close()
 		if err := follower.GetJSON(t.Context(), n1.Server, "/view", nil); !errors.As(err, &refusal) || refusal.Status != 403 {
 			t.Errorf("a follower: got %v, want 403", err)
@@ -75,14 +75,14 @@ func TestClientChecksIdentity(t *testing.T) {
 func TestClientWithoutTLS(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Holdfast-Node", "n1")
 			if r.URL.Path == "/stuck" {
-				memhttp.Hang(w, r)
+				memnet.Hang(w, r)
 			}
 		}))
 		defer server.Close()
-		client := NewClient(nil, memhttp.Dial)
+		client := NewClient(nil, memnet.DialHTTP)
 		addr := server.Listener.Addr().String()
 		defer client.Close()
 		must(t, client.GetJSON(t.Context(), Server{certs.Node, "n1", addr}, "/", nil))

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/certs/authority"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -84,9 +84,9 @@ func (c *testCluster) start(role certs.Role, id string) *testServer {
 	store := c.certificates(role, id)
 	log := slog.New(slog.DiscardHandler)
 	t.Helper()
-	raw, err := memhttp.Listen("")
+	raw, err := memnet.ListenHTTP("")
 	must(t, err)
-	s := &testServer{Server: Server{role, id, raw.Addr().String()}, mux: http.NewServeMux(), client: NewClient(store, memhttp.Dial), auditLog: filepath.Join(t.TempDir(), "audit")}
+	s := &testServer{Server: Server{role, id, raw.Addr().String()}, mux: http.NewServeMux(), client: NewClient(store, memnet.DialHTTP), auditLog: filepath.Join(t.TempDir(), "audit")}
 	s.authorizer, err = httpaccess.New(httpaccess.Settings{Enabled: true, AuditLog: s.auditLog}, httpaccess.Server{Certificates: store})
 	must(t, err)
 	s.authorizer.SetTable(c.table)

@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/coordinator/ops/openapi/openapitest"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // relayTo makes the server relay requests for keys.
@@ -50,7 +50,7 @@ type browser struct {
 }
 
 func (c *testCluster) newBrowser(user string) *browser {
-	b := &browser{c.t, NewClient(c.certificates(certs.Client, user), memhttp.Dial), c.token}
+	b := &browser{c.t, NewClient(c.certificates(certs.Client, user), memnet.DialHTTP), c.token}
 	b.client.transport.ResponseHeaderTimeout = 0
 	c.t.Cleanup(b.client.Close)
 	return b
@@ -196,14 +196,14 @@ func TestDeadAndStuckServersAreSkipped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t)
-		dead := Server{certs.Node, "n1", memhttp.FreeAddr()}
+		dead := Server{certs.Node, "n1", memnet.FreeHTTPAddr()}
 		stuck := c.start(certs.Node, "n2")
 		notReady := c.start(certs.Node, "n3")
 		stuck.handle("/", httpaccess.Public, func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path != "/readyz" {
 				t.Errorf("the stuck server has got %s, and could apply it later", r.URL)
 			}
-			memhttp.Hang(w, r)
+			memnet.Hang(w, r)
 		})
 		notReady.handle("/", httpaccess.Public, func(w http.ResponseWriter, _ *http.Request) {
 			http.Error(w, `{"code":"not-ready","detail":"its reason"}`, http.StatusServiceUnavailable)
@@ -240,7 +240,7 @@ func TestLostResponseIsOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	for name, handler := range map[string]http.HandlerFunc{
 		"dies":     func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
-		"is stuck": memhttp.Hang,
+		"is stuck": memnet.Hang,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -354,7 +354,7 @@ func TestRelayIsBounded(t *testing.T) {
 				}
 			}
 			if endless.Load() {
-				memhttp.Hang(w, r)
+				memnet.Hang(w, r)
 			}
 		})
 		c1 := c.start(certs.Coordinator, "c1")

@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // fakeServer answers every request with its value, after a delay.
@@ -55,7 +55,7 @@ func newGathering(t *testing.T, nodes int) *gathering {
 		g.servers = append(g.servers, g.serve("Holdfast-Node", id, Report{Node: partition.NodeID(id)}))
 		g.m.Nodes = append(g.m.Nodes, partition.Node{ID: partition.NodeID(id), HTTPAddr: g.servers[i].addr})
 	}
-	client := httprelay.NewClient(nil, memhttp.Dial)
+	client := httprelay.NewClient(nil, memnet.DialHTTP)
 	gatherer := NewGatherer(Config{Self: "n1", Client: client, Local: func() (Local, error) { return g.local, nil }})
 	t.Cleanup(func() { gatherer.Close(); client.Close() })
 	gatherer.AddRoutes((*httpaccess.Authorizer)(nil).Routes(g.routes, http.NotFound))
@@ -65,7 +65,7 @@ func newGathering(t *testing.T, nodes int) *gathering {
 func (g *gathering) serve(header, id string, value any) *fakeServer {
 	s := &fakeServer{}
 	s.value.Store(value)
-	server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.requests.Add(1)
 		g.count(1)
 		defer g.count(-1)

@@ -19,7 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func TestMergeKeys(t *testing.T) {
@@ -44,7 +44,7 @@ func TestMergeKeys(t *testing.T) {
 func TestHotKeysShowNamesByCallersRights(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		node := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		node := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Holdfast-Node", "n1")
 			w.Write(httpguard.MarshalJSON(Report{Node: "n1", HotKeys: &HotKeys{Keys: []HotKey{{Key: "a/1", Requests: 2}, {KeyBase64: []byte("b/\xff"), Requests: 1}}}}))
 		}))
@@ -54,7 +54,7 @@ func TestHotKeysShowNamesByCallersRights(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer authorizer.Close()
-		client := httprelay.NewClient(nil, memhttp.Dial)
+		client := httprelay.NewClient(nil, memnet.DialHTTP)
 		defer client.Close()
 		m := &partition.Map{Nodes: []partition.Node{{ID: "n1", HTTPAddr: node.Listener.Addr().String()}}}
 		g := NewGatherer(Config{Client: client, Authorizer: authorizer, Local: func() (Local, error) {

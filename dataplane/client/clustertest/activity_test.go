@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
@@ -49,7 +49,7 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 		for _, id := range []string{"n1", "n2"} {
 			n, err := dataplane.Start(t.Context(), dataplane.Config{
 				NodeID: partition.NodeID(id), DataDir: t.TempDir(), HTTPAddr: "127.0.0.1:0", PeerAddr: id + ":7071", Coordinators: g.PeerAddrs(), Network: g.Host(id),
-				ListenHTTP: memhttp.Listen, DialHTTP: memhttp.Dial, Clock: func() replica.Time { return replica.Time(time.Hour + time.Since(began)) },
+				ListenHTTP: memnet.ListenHTTP, DialHTTP: memnet.DialHTTP, Clock: func() replica.Time { return replica.Time(time.Hour + time.Since(began)) },
 				ScrubRate: -1, Logger: coordinatortest.Logger(t),
 			})
 			if err != nil {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/dataplane"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
@@ -27,7 +27,7 @@ func send(t *testing.T, method, addr, path, body string, headers ...string) (*ht
 		r.Header.Set(headers[i], headers[i+1])
 	}
 	r.Host = r.Header.Get("Host")
-	response, err := memhttp.NewClient().Do(r)
+	response, err := memnet.NewHTTPClient().Do(r)
 	if err != nil {
 		return &http.Response{}, err.Error()
 	}
@@ -70,12 +70,12 @@ func TestConsoleLoadsInEveryState(t *testing.T) {
 		checkConsole(t, node)
 
 		ctx, cancel := context.WithCancel(t.Context())
-		addr := memhttp.FreeAddr()
+		addr := memnet.FreeHTTPAddr()
 		ended := make(chan error)
 		go func() {
 			_, err := dataplane.Start(ctx, dataplane.Config{
 				NodeID: "n2", DataDir: t.TempDir(), HTTPAddr: addr, PeerAddr: "n2:7071", Coordinators: g.PeerAddrs(), Network: g.Host("n2"),
-				ListenHTTP: memhttp.Listen, DialHTTP: memhttp.Dial, ScrubRate: -1, Logger: coordinatortest.Logger(t),
+				ListenHTTP: memnet.ListenHTTP, DialHTTP: memnet.DialHTTP, ScrubRate: -1, Logger: coordinatortest.Logger(t),
 			})
 			ended <- err
 		}()

@@ -21,7 +21,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/client/lock"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // startInBubble starts a node in virtual time, and returns its HTTP address.
@@ -40,7 +40,7 @@ func startWithCoordinator(t *testing.T) (*coordinatortest.Group, string) {
 	g.Start()
 	n, err := dataplane.Start(t.Context(), dataplane.Config{
 		NodeID: "n1", DataDir: t.TempDir(), HTTPAddr: "127.0.0.1:0", PeerAddr: "n1:7071", Coordinators: g.PeerAddrs(), Network: g.Host("n1"),
-		ListenHTTP: memhttp.Listen, DialHTTP: memhttp.Dial, Clock: func() replica.Time { return replica.Time(time.Hour + time.Since(began)) }, ScrubRate: -1, Logger: coordinatortest.Logger(t),
+		ListenHTTP: memnet.ListenHTTP, DialHTTP: memnet.DialHTTP, Clock: func() replica.Time { return replica.Time(time.Hour + time.Since(began)) }, ScrubRate: -1, Logger: coordinatortest.Logger(t),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -114,7 +114,7 @@ func bufferResponse(r *http.Response) {
 
 func delayedClient(t *testing.T, server string, next func() fault) *client.Client {
 	t.Helper()
-	d := &delayedTransport{Transport: memhttp.NewTransport(), next: next}
+	d := &delayedTransport{Transport: memnet.NewHTTPTransport(), next: next}
 	c, err := client.New(client.Config{Servers: []string{server}, Transport: d})
 	if err != nil {
 		t.Fatal(err)

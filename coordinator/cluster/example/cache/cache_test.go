@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -31,12 +31,12 @@ func startServer(t *testing.T, g *coordinatortest.Group, id string) *server {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
 	s := &server{stop: stop, ended: make(chan error, 1)}
-	listener, err := memhttp.Listen("")
+	listener, err := memnet.ListenHTTP("")
 	if err != nil {
 		t.Fatal(err)
 	}
 	go func() {
-		s.ended <- run(ctx, g.ClusterConfig(partition.NodeID(id)), listener, memhttp.NewTransport())
+		s.ended <- run(ctx, g.ClusterConfig(partition.NodeID(id)), listener, memnet.NewHTTPTransport())
 	}()
 	return s
 }
@@ -61,7 +61,7 @@ func request(t *testing.T, g *coordinatortest.Group, id, method, path, body stri
 		if err != nil {
 			t.Fatal(err)
 		}
-		response, err := memhttp.NewClient().Do(r)
+		response, err := memnet.NewHTTPClient().Do(r)
 		if err != nil {
 			return false
 		}

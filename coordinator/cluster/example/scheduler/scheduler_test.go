@@ -19,7 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -73,7 +73,7 @@ func TestJobContinuesAtNextServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		var tokens []uint64
-		web := memhttp.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		web := memnet.NewHTTPServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			token, _ := strconv.ParseUint(r.Header.Get(tokenHeader), 10, 64)
 			mu.Lock()
 			defer mu.Unlock()
@@ -99,7 +99,7 @@ func TestJobContinuesAtNextServer(t *testing.T) {
 		for _, id := range []partition.NodeID{"n1", "n2"} {
 			ctx, stop := context.WithCancel(t.Context())
 			stops[id] = stop
-			go func() { ended <- run(ctx, g.ClusterConfig(id), jobs, memhttp.NewClient().Transport) }()
+			go func() { ended <- run(ctx, g.ClusterConfig(id), jobs, memnet.NewHTTPClient().Transport) }()
 		}
 		coordinatortest.Eventually(t, "the job to run", func() bool { return latest() > 0 })
 		first := latest()

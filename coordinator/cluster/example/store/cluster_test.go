@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -105,7 +105,7 @@ func (w *testCluster) startAt(addr string, id partition.NodeID, old *node) {
 	var handler http.Handler
 	var ready sync.WaitGroup
 	ready.Add(1)
-	web := memhttp.NewServerAt(addr, http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+	web := memnet.NewHTTPServerAt(addr, http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		ready.Wait()
 		handler.ServeHTTP(rw, r)
 	}))
@@ -120,7 +120,7 @@ func (w *testCluster) startAt(addr string, id partition.NodeID, old *node) {
 	}
 	config.Store = n.store
 	config.Incarnation = n.incarnation
-	peers := slowTransport{memhttp.NewTransport(), 8 * time.Millisecond}
+	peers := slowTransport{memnet.NewHTTPTransport(), 8 * time.Millisecond}
 	if w.omitted.copiesAtOnce { // slower writes, so that the copy misses some
 		peers.maxDelay = 100 * time.Millisecond
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -74,7 +74,7 @@ func (w *testCluster) startLoad(ctx context.Context) *sync.WaitGroup {
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {
-			web := &http.Client{Timeout: 4 * time.Second, Transport: memhttp.NewTransport()}
+			web := &http.Client{Timeout: 4 * time.Second, Transport: memnet.NewHTTPTransport()}
 			defer web.CloseIdleConnections()
 			for n := 0; ctx.Err() == nil; n++ {
 				o := operation{key: anyKey(), put: rand.IntN(10) < 6}

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -37,7 +37,7 @@ func (w *testCluster) reuseInOtherCluster() {
 	other := w.serverOfOtherCluster(id)
 	old := w.kill(id)
 	handler := other.handler()
-	web := memhttp.NewServerAt(old.http.Listener.Addr().String(), http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+	web := memnet.NewHTTPServerAt(old.http.Listener.Addr().String(), http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		if r.Header.Get(cluster.ReceiverHeader) == "" { // a late request of a client, which cannot know whose server this is
 			http.Error(rw, "another cluster", http.StatusServiceUnavailable)
 			return

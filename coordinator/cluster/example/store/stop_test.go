@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // A server that stops finishes the requests that it has begun to read. It forwards them to the next
@@ -20,12 +20,12 @@ func TestStopFinishesRequests(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		ended := make(chan error, 1)
-		listener, err := memhttp.Listen("")
+		listener, err := memnet.ListenHTTP("")
 		if err != nil {
 			t.Fatal(err)
 		}
-		go func() { ended <- run(ctx, w.g.ClusterConfig("n4"), "", listener, memhttp.NewTransport()) }()
-		transport := memhttp.NewTransport()
+		go func() { ended <- run(ctx, w.g.ClusterConfig("n4"), "", listener, memnet.NewHTTPTransport()) }()
+		transport := memnet.NewHTTPTransport()
 		addr := listener.Addr().String()
 		transport.ExpectContinueTimeout = coordinatortest.Timeout
 		defer transport.CloseIdleConnections()
@@ -61,7 +61,7 @@ func TestStopFinishesRequests(t *testing.T) {
 		_, _ = io.WriteString(rest, "the beginning, ") // the client sends it when n4 reads the request
 		stop()
 		coordinatortest.Eventually(t, "n4 to accept no connection", func() bool {
-			conn, err := memhttp.Dial(t.Context(), "tcp", addr)
+			conn, err := memnet.DialHTTP(t.Context(), "tcp", addr)
 			if err == nil {
 				_ = conn.Close()
 			}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // A primary dies after its last write has reached only one replica. If a read at the next
@@ -50,7 +50,7 @@ func replicasAgreeAfterTakeover(t *testing.T, without omittedRules) bool {
 		t.Fatal(err)
 	}
 	w.kill(p.Configuration.Primary)
-	web := &http.Client{Timeout: 4 * time.Second, Transport: memhttp.NewTransport()}
+	web := &http.Client{Timeout: 4 * time.Second, Transport: memnet.NewHTTPTransport()}
 	defer web.CloseIdleConnections()
 	coordinatortest.Eventually(t, "the next primary to answer", func() bool { return w.do(web, &operation{key: key}) })
 	for _, n := range others {

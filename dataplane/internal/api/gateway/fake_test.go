@@ -29,7 +29,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func TestMain(m *testing.M) {
@@ -350,8 +350,8 @@ func serve(t testing.TB, f *fakeBackend, limits Limits, configure ...func(*testO
 	if err != nil {
 		t.Fatal(err)
 	}
-	listen := memhttp.Listen
-	dial := memhttp.Dial
+	listen := memnet.ListenHTTP
+	dial := memnet.DialHTTP
 	if f.overTCP {
 		listen = transport.ListenTCP
 		dial = new(net.Dialer).DialContext

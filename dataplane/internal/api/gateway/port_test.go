@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // Two clients have connected just before the shutdown. One sends its request late, and the other never.
@@ -22,7 +22,7 @@ func TestShutdownServesAcceptedConnections(t *testing.T) {
 		shutDown := make(chan error, 1)
 		go func() { shutDown <- n.gateway.Shutdown(t.Context()) }()
 		<-time.After(drainTime / 2)
-		if c, err := memhttp.Dial(t.Context(), "tcp", strings.TrimPrefix(n.url, "http://")); err == nil {
+		if c, err := memnet.DialHTTP(t.Context(), "tcp", strings.TrimPrefix(n.url, "http://")); err == nil {
 			c.Close()
 			t.Error("got a new connection during the shutdown, want it refused")
 		}
@@ -52,7 +52,7 @@ func TestShutdownWithoutConnectionsIsQuick(t *testing.T) {
 func TestDrainedPortFailsOnlyAtClose(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, err := memhttp.Listen("127.0.0.1:0")
+		l, err := memnet.ListenHTTP("127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -22,7 +22,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/certs/authority"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
@@ -83,7 +83,7 @@ func (n *secureNode) dialTLS(t *testing.T) *tls.Conn {
 // http2Client returns a client with one connection for HTTP/2.
 func (n *secureNode) http2Client(t *testing.T) *http.Client {
 	t.Helper()
-	transport := &http.Transport{DialContext: memhttp.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}
+	transport := &http.Transport{DialContext: memnet.DialHTTP, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}
 	t.Cleanup(transport.CloseIdleConnections)
 	return &http.Client{Transport: transport}
 }
@@ -230,7 +230,7 @@ func TestPlainRequestToSecureNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := serveSecure(t, newFakeBackend("n4"), Limits{})
-		client := memhttp.NewClient()
+		client := memnet.NewHTTPClient()
 		resp, err := client.Get("http://" + n.addr + "/v1/kv/a")
 		if err != nil {
 			t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
-	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // testNode is a server with both ports in front of a fake cluster.
@@ -51,7 +51,7 @@ func startNode(t *testing.T, o request.Options) *testNode {
 	n.server = NewServer(Options{Requests: requests, Limits: Limits{MaxKeys: 100, AllowFlush: true}, Logger: slog.New(slog.NewTextHandler(n, &slog.HandlerOptions{Level: slog.LevelError}))})
 	served := make(chan error, len(n.addrs))
 	for port := range n.addrs {
-		l, err := memhttp.Listen("")
+		l, err := memnet.ListenHTTP("")
 		noError(t, err)
 		n.addrs[port] = l.Addr().String()
 		go func() { served <- n.server.Serve(l, Port(port)) }()
@@ -101,7 +101,7 @@ type testConn struct {
 }
 
 func (n *testNode) dialRaw(port Port) net.Conn {
-	c, err := memhttp.Dial(n.t.Context(), "tcp", n.addrs[port])
+	c, err := memnet.DialHTTP(n.t.Context(), "tcp", n.addrs[port])
 	noError(n.t, err)
 	n.t.Cleanup(func() { c.Close() })
 	return c

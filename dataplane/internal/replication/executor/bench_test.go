@@ -9,7 +9,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/clock"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
 	"github.com/holdfast-io/holdfast/partition"
@@ -28,7 +27,7 @@ func BenchmarkRead(b *testing.B) {
 			Position: entry.Position{Sequence: uint64(i + 1), Epoch: 3}, Kind: entry.Put, Key: names[i], Value: make([]byte, 100),
 		}})
 	}
-	end := clock.Now() + replica.Time(1<<60)
+	end := readClock() + replica.Time(1<<60)
 	for name, view := range map[string]*replica.View{
 		"primary":   (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(end),
 		"secondary": (&replica.View{Epoch: 3, Lineage: 7, DirtyKeys: new(replica.DirtyKeys)}).Until(end),
@@ -41,7 +40,7 @@ func BenchmarkRead(b *testing.B) {
 			op := replica.Operation{Action: replica.Get}
 			for i := 0; b.Loop(); i++ {
 				op.Key = names[i%keys]
-				if _, result := p.Read(&op, clock.Now); result != metrics.ReadLocal {
+				if _, result := p.Read(&op, readClock); result != metrics.ReadLocal {
 					b.Fatal(result)
 				}
 			}
@@ -60,7 +59,7 @@ func BenchmarkList(b *testing.B) {
 			}
 			p := make(Published, partitions)
 			ids := make([]partition.ID, partitions)
-			view := (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(clock.Now() + replica.Time(1<<60))
+			view := (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(readClock() + replica.Time(1<<60))
 			for i := range p {
 				ids[i] = partition.ID(i)
 				state := engine.CreatePartition(ids[i], 7)
@@ -86,7 +85,7 @@ func BenchmarkList(b *testing.B) {
 				b.ReportAllocs()
 				for b.Loop() {
 					q := listing.Query{After: keyNumber(rand.IntN(keys - pageSize)), Limit: pageSize, MaxBytes: 1 << 20, Values: true}
-					if page, others := p.List(&q, ids, clock.Now); len(page.Items) != pageSize || len(others) > 0 {
+					if page, others := p.List(&q, ids, readClock); len(page.Items) != pageSize || len(others) > 0 {
 						b.Fatalf("got %d keys, want %d; %d partitions are missing", len(page.Items), pageSize, len(others))
 					}
 				}

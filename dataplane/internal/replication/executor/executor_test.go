@@ -6,9 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/bootclock"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/clock"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
@@ -108,7 +108,7 @@ func (memoryDriver) Publish(partition.ID, *replica.View)     {}
 func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop func()) {
 	t.Helper()
 	e = New(Config{
-		InboxBytes: limit, Now: clock.Now, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Links: peer.NewLinks(peer.Config{}, nil),
+		InboxBytes: limit, Now: readClock, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Links: peer.NewLinks(peer.Config{}, nil),
 		Host: testHost{}, Workers: testHost{reads: make(chan func(), 2)}, Log: d, Throttle: testHost{},
 	})
 	self := replica.Peer{Node: "n1", Store: 11, Incarnation: partition.Incarnation{Number: 1, ID: 1}}
@@ -123,7 +123,7 @@ func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop fu
 	}
 	for i := range replica.Shards {
 		e.AddShard(i, replica.NewShard(replica.Config{
-			Self: self, Timings: replica.DefaultTimings(), StartedAt: clock.Now(),
+			Self: self, Timings: replica.DefaultTimings(), StartedAt: readClock(),
 			Owns:   func(id partition.ID) bool { return replica.ShardOf(id) == i },
 			Driver: memoryDriver{},
 		}))
@@ -148,7 +148,7 @@ func submitPut(e *Executor, id partition.ID, counter uint64, value []byte) <-cha
 	end := make(chan result, 1)
 	e.Submit(replica.Operation{
 		Action: replica.Put, Partition: id, Epoch: 1, Key: []byte("k"), Value: value,
-		Request: entry.RequestID{Origin: 11, Incarnation: 1, Counter: counter}, LowestOpen: 1, Deadline: clock.Now().Add(time.Minute),
+		Request: entry.RequestID{Origin: 11, Incarnation: 1, Counter: counter}, LowestOpen: 1, Deadline: readClock().Add(time.Minute),
 	}, func(a replica.Answer, d routing.Delivery) { end <- result{a, d} })
 	return end
 }
@@ -252,7 +252,7 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 		end := make(chan result, 1)
 		op.Epoch = 1
 		op.Key = []byte("k")
-		op.Deadline = clock.Now().Add(time.Minute)
+		op.Deadline = readClock().Add(time.Minute)
 		e.Submit(op, func(a replica.Answer, d routing.Delivery) { end <- result{a, d} })
 		return end
 	}
@@ -273,3 +273,6 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 		t.Errorf("cold write after stop: got %+v and %d held bytes, want NeverSent and 0", got, e.held.Load())
 	}
 }
+
+// readClock reads the default clock of a node.
+func readClock() replica.Time { return replica.Time(bootclock.Now()) }

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/bootclock"
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/clock"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
 	"github.com/holdfast-io/holdfast/partition"
@@ -16,7 +16,7 @@ import (
 func TestInvalidMessagesAreRefused(t *testing.T) {
 	t.Parallel()
 	const partitions, lease = 8, time.Second
-	h := &inboundHandler{Config: Config{Lease: lease, Now: clock.Now, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Logger: slog.New(slog.DiscardHandler)}}
+	h := &inboundHandler{Config: Config{Lease: lease, Now: readClock, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Logger: slog.New(slog.DiscardHandler)}}
 	s := &Session{partitions: partitions}
 	for name, c := range map[string]struct {
 		m    replica.Message
@@ -86,3 +86,6 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 		t.Error("a closed connection is kept")
 	}
 }
+
+// readClock reads the default clock of a node.
+func readClock() replica.Time { return replica.Time(bootclock.Now()) }
