@@ -1,7 +1,7 @@
 // Package datadir protects the data directory of a server. The server commands call Prepare before
 // they start a server. It refuses the directory of another kind of server. Nodes and coordinators call
 // Restrict when they open their directory, also in programs that embed them. The package also replaces
-// small files durably, and gives them checksums. It does not create or lock the directory.
+// files atomically, syncs directories, and gives small files checksums. It does not create or lock the directory.
 package datadir
 
 import (

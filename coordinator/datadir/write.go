@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -9,18 +10,25 @@ import (
 // WriteFileAtomic replaces a file durably, with one that only its owner can read. After an error or a crash,
 // the file has the old content or the new one. Calls for the same path must not overlap.
 func WriteFileAtomic(path string, content []byte) error {
-	temporary := path + ".new"
-	f, err := os.OpenFile(temporary, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+	temporary, err := os.OpenFile(path+".tmp", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
-	if _, err = f.Write(content); err == nil {
-		err = f.Sync()
+	return WriteAndRename(context.Background(), temporary, path, content)
+}
+
+// WriteAndRename is WriteFileAtomic with the caller's temporary file, which must be empty and in the directory
+// of path. It closes that file, and does not remove it after an error. If ctx ends before the rename, path
+// keeps its old content.
+func WriteAndRename(ctx context.Context, temporary *os.File, path string, content []byte) error {
+	_, err := temporary.Write(content)
+	if err == nil {
+		err = temporary.Sync()
 	}
-	if err = errors.Join(err, f.Close()); err != nil {
+	if err := errors.Join(err, temporary.Close(), ctx.Err()); err != nil {
 		return err
 	}
-	if err := os.Rename(temporary, path); err != nil {
+	if err := os.Rename(temporary.Name(), path); err != nil {
 		return err
 	}
 	return SyncDir(filepath.Dir(path))

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 )
 
@@ -44,17 +45,14 @@ func (d directory) Put(ctx context.Context, name string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	partial := f.Name()
-	if _, err = f.Write(data); err == nil {
-		err = f.Sync()
+	err = datadir.WriteAndRename(ctx, f, path, data) // once ctx has ended, the caller may have cleaned up
+	if err == nil {
+		return nil
 	}
-	if err = errors.Join(err, f.Close(), ctx.Err()); err == nil { // the caller may have left, and cleaned up
-		err = os.Rename(partial, path)
+	if removeErr := os.Remove(f.Name()); !errors.Is(removeErr, fs.ErrNotExist) {
+		return errors.Join(err, removeErr)
 	}
-	if err != nil {
-		return errors.Join(err, os.Remove(partial))
-	}
-	return syncDirectory(filepath.Dir(path))
+	return err
 }
 
 // makeDirectory is os.MkdirAll that syncs the new names.
@@ -68,16 +66,7 @@ func makeDirectory(path string) error {
 	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return syncDirectory(filepath.Dir(path))
-}
-
-func syncDirectory(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	return f.Sync()
+	return datadir.SyncDir(filepath.Dir(path))
 }
 
 // Get implements backup.Bucket.
@@ -121,5 +110,5 @@ func (d directory) Delete(_ context.Context, name string) error {
 	} else if err != nil {
 		return err
 	}
-	return syncDirectory(filepath.Dir(d.path(name)))
+	return datadir.SyncDir(filepath.Dir(d.path(name)))
 }

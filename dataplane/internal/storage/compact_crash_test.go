@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
@@ -137,7 +138,7 @@ func TestUnsyncedCompactionStopsEngine(t *testing.T) {
 		if broken.Load() {
 			return syscall.EIO
 		}
-		return disk.SyncDir(dir)
+		return datadir.SyncDir(dir)
 	}
 	e, err := Open(o)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
@@ -215,7 +216,7 @@ func (e *Engine) releaseReserve() bool {
 	if err := os.Remove(e.options.reservePath()); err != nil {
 		return false
 	}
-	_ = disk.SyncDir(e.options.Dir) // some file systems free the blocks only then
+	_ = datadir.SyncDir(e.options.Dir) // some file systems free the blocks only then
 	e.options.Logger.Warn("disk full: reserve file removed to make room for the log", "file", e.options.reservePath())
 	return true
 }

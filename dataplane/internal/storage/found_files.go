@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
@@ -155,7 +156,7 @@ func (f *foundFiles) install(dir string, id partition.ID, found *foundFile) erro
 	if err := found.file.Rename(partitionPath(dir, id)); err != nil {
 		return err
 	}
-	if err := disk.SyncDir(dir); err != nil {
+	if err := datadir.SyncDir(dir); err != nil {
 		return err
 	}
 	if old := f.main[id]; old != nil {
@@ -213,7 +214,7 @@ func (f *foundFiles) removeUnclaimed(dir string, handles map[partition.ID]*parti
 			return err
 		}
 	}
-	return disk.SyncDir(dir)
+	return datadir.SyncDir(dir)
 }
 
 // close closes the files that were not claimed.

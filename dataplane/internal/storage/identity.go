@@ -157,7 +157,7 @@ const accessFile = "access.json"
 // SaveAccessTable replaces the stored access table durably. Storage does not interpret the table.
 func (e *Engine) SaveAccessTable(encoded []byte) error {
 	content := disk.AppendChecksum(append(make([]byte, 0, len(encoded)+4), encoded...), 0)
-	if err := disk.WriteFileAtomic(filepath.Join(e.options.Dir, accessFile), content); err != nil {
+	if err := datadir.WriteFileAtomic(filepath.Join(e.options.Dir, accessFile), content); err != nil {
 		return fmt.Errorf("write the access table: %w", err)
 	}
 	return nil
@@ -305,9 +305,9 @@ func (f *identityFile) update(change func(*storeState) error) error {
 	if err != nil {
 		return fmt.Errorf("write store identity: %w", err)
 	}
-	err = disk.MarkTransient(disk.WriteFileAtomic(f.path, b))
+	err = disk.MarkTransient(datadir.WriteFileAtomic(f.path, b))
 	for errors.Is(err, disk.ErrTransient) && disk.IsFull(err) && f.releaseReserve() {
-		err = disk.MarkTransient(disk.WriteFileAtomic(f.path, b))
+		err = disk.MarkTransient(datadir.WriteFileAtomic(f.path, b))
 	}
 	if err != nil {
 		return fmt.Errorf("write store identity: %w", err)
@@ -334,7 +334,7 @@ func (f *identityFile) repair() (read int64, corruption error) {
 	default:
 		return int64(len(b)), nil
 	}
-	return int64(len(b)), errors.Join(corruption, disk.WriteFileAtomic(f.path, want))
+	return int64(len(b)), errors.Join(corruption, datadir.WriteFileAtomic(f.path, want))
 }
 
 const lockFile = "lock"

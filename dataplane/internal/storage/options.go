@@ -8,8 +8,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
-	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -71,7 +71,7 @@ type Options struct {
 	// LogFiles is the file system of the shared log. Default: the operating system's. Tests
 	// inject faults with faultfiles.Files.
 	LogFiles wal.FileSystem
-	// syncPartitionsDir makes the names in partitions/ durable. Default: disk.SyncDir.
+	// syncPartitionsDir makes the names in partitions/ durable. Default: datadir.SyncDir.
 	syncPartitionsDir func(dir string) error
 	// flushStepBytes limits the pages that one transaction of a flush changes. Default 32 MiB.
 	flushStepBytes int64
@@ -155,7 +155,7 @@ func (o Options) withDefaultHooks() Options {
 		o.LogFiles = wal.OS{}
 	}
 	if o.syncPartitionsDir == nil {
-		o.syncPartitionsDir = disk.SyncDir
+		o.syncPartitionsDir = datadir.SyncDir
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)

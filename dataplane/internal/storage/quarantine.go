@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
 	"github.com/holdfast-io/holdfast/partition"
@@ -40,7 +41,7 @@ func (e *Engine) quarantineLog(id partition.ID) {
 			err = linkErr
 		}
 	}
-	if err := errors.Join(err, disk.SyncDir(dir)); err != nil {
+	if err := errors.Join(err, datadir.SyncDir(dir)); err != nil {
 		e.options.Logger.Warn("log of a lost replica not kept in the quarantine; a later salvage may lack its last writes", "partition", id.String(), "err", err)
 	}
 }
@@ -60,7 +61,7 @@ func (e *Engine) quarantine(id partition.ID, generation uint64) error {
 	if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, os.ErrExist) {
 		return disk.MarkTransient(err)
 	}
-	return disk.SyncDir(dir)
+	return datadir.SyncDir(dir)
 }
 
 // finishDiscard calls quarantineDiscarded as soon as the log has the replacement of the replica.

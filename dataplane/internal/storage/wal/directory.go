@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
@@ -82,4 +83,4 @@ func (OS) Rename(from, to string) error { return os.Rename(from, to) }
 func (OS) Remove(path string) error { return os.Remove(path) }
 
 // SyncDir implements FileSystem.
-func (OS) SyncDir(dir string) error { return disk.SyncDir(dir) }
+func (OS) SyncDir(dir string) error { return datadir.SyncDir(dir) }

@@ -1,5 +1,5 @@
 // Package disk has what the packages of storage share: the kinds of their errors, a few encodings,
-// and durable operations on files and directories. It knows no format of a whole file.
+// and the creation of files and directories. It knows no format of a whole file.
 package disk
 
 import (
@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/partition"
@@ -115,15 +116,6 @@ func ReadPosition(r *codec.Reader) entry.Position {
 // JoinClose closes c, and returns err together with the error of Close.
 func JoinClose(err error, c io.Closer) error { return errors.Join(err, c.Close()) }
 
-// SyncDir makes the names in a directory durable.
-func SyncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return JoinClose(d.Sync(), d)
-}
-
 // MakeDir creates a directory and its parents, if they are missing, and syncs their names.
 func MakeDir(path string) error {
 	parent := filepath.Dir(path)
@@ -135,7 +127,7 @@ func MakeDir(path string) error {
 	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return SyncDir(parent)
+	return datadir.SyncDir(parent)
 }
 
 // Create creates a file of size zeros, in place of any file at the path, and reserves the file's disk
@@ -154,24 +146,4 @@ func Create(path string, size int64) (*os.File, error) {
 		return nil, errors.Join(err, f.Close(), os.Remove(path))
 	}
 	return f, nil
-}
-
-// WriteFileAtomic replaces a file's content. After a crash the file has all of the old content or
-// all of the new. Once WriteFileAtomic has returned nil, the file has the new content.
-func WriteFileAtomic(path string, content []byte) error {
-	temporary := path + ".tmp"
-	f, err := os.OpenFile(temporary, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	if _, err := f.Write(content); err != nil {
-		return JoinClose(err, f)
-	}
-	if err := JoinClose(f.Sync(), f); err != nil {
-		return err
-	}
-	if err := os.Rename(temporary, path); err != nil {
-		return err
-	}
-	return SyncDir(filepath.Dir(path))
 }
