@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/loops"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/internal/registration"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // router takes each request to the leader, and there to the part that answers it. It has no state.
@@ -84,13 +85,11 @@ func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func()
 		case protocol.OK, protocol.Refused, protocol.Invalid, protocol.NodeRemoved, protocol.OperationReused, protocol.Wait, protocol.UnknownRole:
 			return r, nil
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, raftgroup.RetryInterval) {
 			if unknown != nil {
 				return *unknown, nil
 			}
 			return r, nil
-		case <-time.After(raftgroup.RetryInterval):
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // peerNode is the part of the node that package peer uses. The embedded DataNode has the method Fenced.
@@ -96,10 +97,7 @@ func (n *DataNode) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollR
 				return r
 			}
 		}
-		select {
-		case <-time.After(pollCheckInterval):
-		case <-ctx.Done():
-		}
+		wait.Sleep(ctx, pollCheckInterval)
 		select {
 		case <-changed:
 		case <-ctx.Done():

@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 const (
@@ -79,9 +80,7 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 		if unknown == 0 {
 			return nil, watch.ErrNoHistory
 		}
-		select {
-		case <-time.After(watchRetryInterval):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, watchRetryInterval) {
 			if r.ctx.Err() != nil {
 				return nil, context.Cause(r.ctx)
 			}

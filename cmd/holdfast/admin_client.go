@@ -181,15 +181,3 @@ func (f serverFlags) sameScheme(addr string) string {
 
 // pollInterval is the time between two requests of a command that waits.
 const pollInterval = 300 * time.Millisecond
-
-// sleep waits for d. It returns an error if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
-}

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // adminFlags are the flags of admin commands, which change the cluster.
@@ -83,7 +84,7 @@ func (f adminFlags) send(ctx context.Context, a *adminRequest, body, into any) e
 				return err
 			}
 		}
-		if a.unknownErr == nil || sleep(ctx, retryInterval) != nil {
+		if a.unknownErr == nil || !wait.Sleep(ctx, retryInterval) {
 			return a.timeoutError()
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 type backupCommand struct {
@@ -126,7 +127,7 @@ func (s *httpSource) Describe(ctx context.Context) (c backup.Cluster, err error)
 			c.Restore = cluster.Restore
 			return err
 		})
-		if exitCodeOf(err) != exitNotApplied || sleep(ctx, pollInterval) != nil {
+		if exitCodeOf(err) != exitNotApplied || !wait.Sleep(ctx, pollInterval) {
 			break
 		}
 	}

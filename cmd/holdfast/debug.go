@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 type debugCommand struct {
@@ -207,7 +208,7 @@ func (d *debugArchive) get(ctx context.Context, address string, takes time.Durat
 	defer cancel()
 	for {
 		header, err = ask(ctx, http.MethodGet, address, &body)
-		if p, ok := errors.AsType[*problem](err); !ok || p.Code != "profile-in-progress" || sleep(ctx, pollInterval) != nil {
+		if p, ok := errors.AsType[*problem](err); !ok || p.Code != "profile-in-progress" || !wait.Sleep(ctx, pollInterval) {
 			return body, header, err
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 type devCommand struct {
@@ -129,7 +130,7 @@ func waitUntilReady(ctx context.Context, layout *devcluster.Layout) error {
 			if err == nil {
 				break
 			}
-			if sleep(ctx, 50*time.Millisecond) != nil {
+			if !wait.Sleep(ctx, 50*time.Millisecond) {
 				return fmt.Errorf("node %s is not ready: %w", node.Name, err)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 type eventsCommand struct {
@@ -65,7 +66,7 @@ func (c *eventsCommand) follow(ctx context.Context, t *terminal, query url.Value
 		servers.Server = slices.Concat(c.Server, coordinators.Server)
 	}
 	isWaiting := false
-	for sleep(ctx, followInterval) == nil {
+	for wait.Sleep(ctx, followInterval) {
 		query.Set("after", strconv.FormatUint(last, 10))
 		events, err := servers.getEvents(ctx, query)
 		servers.Server = slices.Concat(servers.Server[1:], servers.Server[:1])

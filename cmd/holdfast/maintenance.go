@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane"
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // nodeSetFlags select the nodes that a command asks.
@@ -120,8 +121,8 @@ func waitForCompaction(ctx context.Context, server string) (id string, status da
 		case status.Number == 0:
 			return id, status, errors.New("the node restarted; run holdfast compact again")
 		}
-		if err := sleep(ctx, compactPollInterval); err != nil {
-			return id, status, fmt.Errorf("%d of %d files compacted; the node continues: %w", status.Files, status.Candidates, err)
+		if !wait.Sleep(ctx, compactPollInterval) {
+			return id, status, fmt.Errorf("%d of %d files compacted; the node continues: %w", status.Files, status.Candidates, ctx.Err())
 		}
 	}
 }

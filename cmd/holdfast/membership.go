@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // nodeFlags are the flags of admin commands for one node.
@@ -147,8 +148,8 @@ func (f nodeFlags) waitForMembership(ctx context.Context, t *terminal, detach bo
 				shown.update(moves)
 			}
 		}
-		if err := sleep(ctx, pollInterval); err != nil {
-			return f.progressUnknown(err)
+		if !wait.Sleep(ctx, pollInterval) {
+			return f.progressUnknown(ctx.Err())
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 type planCommand struct {
@@ -108,8 +109,8 @@ func (c *movesListCommand) watch(ctx context.Context, t *terminal) error {
 		if left > 0 {
 			quiet = 0
 		}
-		if err := sleep(ctx, pollInterval); err != nil {
-			return err
+		if !wait.Sleep(ctx, pollInterval) {
+			return ctx.Err()
 		}
 	}
 	shown.close()

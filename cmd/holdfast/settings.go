@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 type settingsCommand struct {
@@ -156,8 +157,8 @@ func (c *settingsSetCommand) wait(ctx context.Context, progress io.Writer, chang
 				shownAt = time.Now()
 			}
 		}
-		if err := sleep(ctx, pollInterval); err != nil {
-			return s.Settings, unknown(err)
+		if !wait.Sleep(ctx, pollInterval) {
+			return s.Settings, unknown(ctx.Err())
 		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 type waitReadyCommand struct {
@@ -61,7 +63,7 @@ func (s serverState) wait(ctx context.Context, server string) error {
 		case errors.As(err, &p) && p.Code == "no-such-route":
 			return usageError(fmt.Errorf("%s has no %s, because it is a coordinator: use --for ready", server, s.path))
 		}
-		if sleep(ctx, readyPollInterval) != nil {
+		if !wait.Sleep(ctx, readyPollInterval) {
 			return exitError{fmt.Errorf("%s is not %s: %w", server, s.name, err), exitNotApplied}
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // Client follows a cluster's partition map. If [Join] returned the Client, the program is also a
@@ -233,10 +234,7 @@ func (c *Client) Close(ctx context.Context) error {
 
 // pause waits for a duration, or until the client is closed.
 func (c *Client) pause(d time.Duration) {
-	select {
-	case <-c.ctx.Done():
-	case <-time.After(d):
-	}
+	wait.Sleep(c.ctx, d)
 }
 
 // gatherTime is how long a loop that sends to the coordinators waits after it was woken.

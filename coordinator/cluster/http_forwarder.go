@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/resolver"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 const (
@@ -262,10 +263,7 @@ func (q *forwardedRequest) watch(ctx context.Context) (context.Context, context.
 			if q.client.hasFailed(q.to) {
 				cancel(errPrimaryFailed)
 			}
-			select {
-			case <-ctx.Done():
-			case <-time.After(primaryCheckInterval):
-			}
+			wait.Sleep(ctx, primaryCheckInterval)
 		}
 	})
 	return ctx, func() { check.Stop(); cancel(nil) }

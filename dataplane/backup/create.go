@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // Source is the cluster of a backup.
@@ -78,7 +79,7 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 	running, stop := context.WithCancel(ctx)
 	var renewing sync.WaitGroup
 	renewing.Go(func() {
-		for sleep(running, pendingInterval) {
+		for wait.Sleep(running, pendingInterval) {
 			if began := time.Now(); r.Bucket.Put(ctx, pending, nil) == nil && !c.hasLapsed() {
 				c.renewedAt.Store(began.UnixNano())
 			}
@@ -251,16 +252,4 @@ func (c *creation) commit(ctx context.Context, m *Manifest) error {
 		return fmt.Errorf("%w; the manifest may be stored, so the data stays: holdfast backup delete URL removes it unless a backup needs it", err)
 	}
 	return nil
-}
-
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
-	}
 }

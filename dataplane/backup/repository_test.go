@@ -25,6 +25,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -299,7 +300,7 @@ func TestFailedBackupLeavesNothing(t *testing.T) {
 				}
 				return nil
 			}
-			c.during = func() error { sleep(context.Background(), 2*pendingTimeout); return nil }
+			c.during = func() error { wait.Sleep(context.Background(), 2*pendingTimeout); return nil }
 		},
 		"unknown level": func(_ *memoryBucket, c *fakeCluster) { c.cluster.Level = 200 },
 		"lost objects": func(b *memoryBucket, c *fakeCluster) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // Schedule says when a cluster makes backups by itself. All nodes have the same. The zero value makes none.
@@ -81,7 +82,7 @@ func (s *Scheduler) Failure() string {
 // Run makes backups until ctx ends. Of the backups that were missed, it makes the last one.
 func (s *Scheduler) Run(ctx context.Context) {
 	var done, retryAt time.Time
-	for s.Every > 0 && sleep(ctx, checkInterval) {
+	for s.Every > 0 && wait.Sleep(ctx, checkInterval) {
 		planned := time.Now().Truncate(s.Every)
 		if !s.node.MakesBackups() {
 			s.failure.Store(nil)
@@ -111,7 +112,7 @@ func (s *Scheduler) whileResponsible(ctx context.Context, name string) error {
 	defer watching.Wait()
 	defer stop()
 	watching.Go(func() {
-		for sleep(ctx, checkInterval) {
+		for wait.Sleep(ctx, checkInterval) {
 			if !s.node.MakesBackups() {
 				stop()
 			}

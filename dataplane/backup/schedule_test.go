@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // fakeNode takes a minute for a capture.
@@ -25,7 +26,7 @@ type fakeNode struct {
 func (n *fakeNode) MakesBackups() bool { return n.isPrimary.Load() }
 
 func (n *fakeNode) Capture(ctx context.Context, o capture.Options, write func(capture.Piece) error) (*capture.Result, error) {
-	if !sleep(ctx, time.Minute) {
+	if !wait.Sleep(ctx, time.Minute) {
 		return nil, ctx.Err()
 	}
 	n.captures.Add(1)
@@ -56,7 +57,7 @@ func TestScheduleMakesEachBackupOnce(t *testing.T) {
 		second, scheduler := start()
 		after := func(d time.Duration, captures int32, hours ...string) {
 			t.Helper()
-			sleep(t.Context(), d)
+			wait.Sleep(t.Context(), d)
 			want := []string{"by-hand", "of-another-cluster"}
 			for _, hour := range hours {
 				want = append(want, "2000-01-01T"+hour+"0000Z")
@@ -109,7 +110,7 @@ func TestScheduleFreesTheSpaceOfFailedBackups(t *testing.T) {
 		n.isPrimary.Store(true)
 		s := NewScheduler(Schedule{Bucket: b, Every: time.Hour}, n, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
 		go s.Run(t.Context())
-		sleep(t.Context(), 10*time.Minute)
+		wait.Sleep(t.Context(), 10*time.Minute)
 		if err := check(t, r, "2000-01-01T000000Z"); err != nil || manifests.Load() != 2 {
 			t.Errorf("got %v after %d manifests, want the backup with the second; the failure is %q", err, manifests.Load(), s.Failure())
 		}
@@ -131,7 +132,7 @@ func TestScheduleReportsRemainsThatItCannotRemove(t *testing.T) {
 		n.isPrimary.Store(true)
 		s := NewScheduler(Schedule{Bucket: b, Every: time.Hour}, n, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
 		go s.Run(t.Context())
-		sleep(t.Context(), 10*time.Minute)
+		wait.Sleep(t.Context(), 10*time.Minute)
 		if got := s.Failure(); !strings.Contains(got, "no space") || !strings.Contains(got, "permission denied") {
 			t.Errorf("the failure is %q, want the full disk and the refused deletion", got)
 		}
@@ -165,7 +166,7 @@ func TestPruningContinuesBesideUnreadableBackup(t *testing.T) {
 		inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
 			s := NewScheduler(Schedule{Bucket: b, Every: time.Hour, Keep: 1}, &fakeNode{fakeCluster: c}, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
 			next := func() (name string, err error) {
-				sleep(t.Context(), time.Hour)
+				wait.Sleep(t.Context(), time.Hour)
 				name = NameOf(time.Now())
 				return name, s.makeAndPrune(t.Context(), name)
 			}

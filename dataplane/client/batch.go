@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"net/http"
 	"time"
+
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // overloadDelay is how long a batch waits before it repeats operations that a node had no room for.
@@ -54,8 +56,8 @@ func (c *Client) Batch(ctx context.Context, operations []Op) ([]OpResult, error)
 			noteUnknown(err, operations, pending, results)
 			break
 		}
-		var wait time.Duration
-		if pending, wait = repeatable(pending, results); len(pending) == 0 || !mayWait(ctx, max(wait, delays.NextBackOff())) {
+		var pause time.Duration
+		if pending, pause = repeatable(pending, results); len(pending) == 0 || !mayWait(ctx, max(pause, delays.NextBackOff())) {
 			break
 		}
 	}
@@ -102,7 +104,7 @@ func isReadResult(err error) bool {
 
 // repeatable returns the operations that were not applied and may succeed later, and how long to wait at
 // least.
-func repeatable(pending []int, results []OpResult) (again []int, wait time.Duration) {
+func repeatable(pending []int, results []OpResult) (again []int, pause time.Duration) {
 	for _, i := range pending {
 		var e *Error
 		if !errors.As(results[i].Err, &e) || !e.retryable || e.isUnknown() {
@@ -110,17 +112,17 @@ func repeatable(pending []int, results []OpResult) (again []int, wait time.Durat
 		}
 		again = append(again, i)
 		if e.Status != http.StatusServiceUnavailable {
-			wait = overloadDelay
+			pause = overloadDelay
 		}
 	}
-	return again, wait
+	return again, pause
 }
 
 // mayWait waits, and reports whether there is time for another attempt afterwards. If the deadline ended that one
 // early, operations that were not applied would have an unknown outcome.
-func mayWait(ctx context.Context, wait time.Duration) bool {
+func mayWait(ctx context.Context, pause time.Duration) bool {
 	deadline, _ := ctx.Deadline()
-	return time.Until(deadline) >= wait+batchGrace && sleep(ctx, wait) == nil
+	return time.Until(deadline) >= pause+batchGrace && wait.Sleep(ctx, pause)
 }
 
 // sendBatch runs the pending operations, and sets their results. After an error there are none.

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
+
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // resendWindow is how long a write may be repeated after its first attempt with an unknown
@@ -135,48 +137,36 @@ func (r *retrier) prepareRetry(ctx context.Context, e *Error) error {
 		return moreInformative(r.lastErr, e).withStopReason(contextError(ctx))
 	}
 	r.lastErr = e
-	wait := retryDelay(e)
+	pause := retryDelay(e)
 	if triedAll {
-		wait = max(wait, r.delays.NextBackOff())
+		pause = max(pause, r.delays.NextBackOff())
 	}
-	if err := r.wait(ctx, wait); err != nil {
+	if err := r.wait(ctx, pause); err != nil {
 		return e.withStopReason(err)
 	}
 	return nil
 }
 
 // wait waits before the next attempt. The error says why there is to be none.
-func (r *retrier) wait(ctx context.Context, wait time.Duration) error {
-	if r.unknown.resendTimeLeft() <= wait {
+func (r *retrier) wait(ctx context.Context, pause time.Duration) error {
+	if r.unknown.resendTimeLeft() <= pause {
 		return errIdempotencyKeyExpired
 	}
 	// If the deadline ended the next attempt early, the outcome would be unknown. It is
 	// better to report what is known now.
-	if deadline, _ := ctx.Deadline(); r.op.write && time.Until(deadline) < wait+responseGrace {
+	if deadline, _ := ctx.Deadline(); r.op.write && time.Until(deadline) < pause+responseGrace {
 		return errNoTimeLeft
 	}
-	if wait == 0 {
+	if pause == 0 {
 		return nil
 	}
-	if err := sleep(ctx, wait); err != nil {
-		return err
+	if !wait.Sleep(ctx, pause) {
+		return contextError(ctx)
 	}
 	if r.unknown.resendTimeLeft() <= 0 { // the machine was suspended
 		return errIdempotencyKeyExpired
 	}
 	return nil
-}
-
-// sleep waits. It returns an error if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return contextError(ctx)
-	case <-timer.C:
-		return nil
-	}
 }
 
 // unknownAttempt is the first attempt of a write with an unknown outcome.

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 	"unicode/utf8"
+
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 const (
@@ -99,8 +101,8 @@ func (w *watcher) prepareRetry(ctx context.Context, e *Error, attempts int, dela
 	if delay = max(delay, retryDelay(e), e.RetryAfter); !w.progress.hasBegun && time.Until(w.begunBy) < delay {
 		return e.withStopReason(errNotBegun)
 	}
-	if err := sleep(ctx, delay); err != nil {
-		return e.withStopReason(err)
+	if !wait.Sleep(ctx, delay) {
+		return e.withStopReason(contextError(ctx))
 	}
 	return nil
 }

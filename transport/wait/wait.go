@@ -1,5 +1,5 @@
-// Package wait has the two ways in which tests and the programs under scripts wait with a context: for a
-// time, and for a condition. The product does not use the package.
+// Package wait waits with a context: for a time, or for a condition. Only tests and scripts poll
+// for conditions. The package imports only the standard library, because the Go client uses it.
 package wait
 
 import (

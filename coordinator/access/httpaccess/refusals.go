@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 const (
@@ -160,12 +161,7 @@ func (f *refusals) delay(ctx context.Context, address string) {
 	if !waits {
 		return
 	}
-	timer := time.NewTimer(failureDelay)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
+	wait.Sleep(ctx, failureDelay)
 }
 
 // callerAddr returns the address of the client, HOST:PORT. A trusted proxy adds that address to X-Forwarded-For. What

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // errStopping means that the coordinator has begun to stop.
@@ -170,10 +172,7 @@ func (s *Scope) Err() error {
 
 // Sleep waits for d, or until the coordinator stops.
 func (s *Scope) Sleep(d time.Duration) {
-	select {
-	case <-s.ctx.Done():
-	case <-time.After(d):
-	}
+	wait.Sleep(s.ctx, d)
 }
 
 // WaitTick waits until Now is the next multiple of interval. So loops with related intervals share their

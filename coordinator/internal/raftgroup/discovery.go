@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // errGroupIncomplete means that the coordinators have not founded their group yet.
@@ -100,10 +101,7 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		}
 		decision, err := decideGroup(own.identity(), d.config.InitialCluster, d.candidates(), answers)
 		if errors.Is(err, ErrDataDirEmptied) && time.Since(began) < removalDelay && ctx.Err() == nil {
-			select {
-			case <-ctx.Done():
-			case <-time.After(discoveryInterval):
-			}
+			wait.Sleep(ctx, discoveryInterval)
 			continue
 		}
 		if err != nil {

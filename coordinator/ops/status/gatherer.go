@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 const (
@@ -103,12 +104,10 @@ func (g *Gatherer) status(ctx context.Context, maxAge, patience time.Duration) (
 	oldest := time.Now().Add(-maxAge)
 	local, r, err := g.pollCoordinators()
 	for err == nil && r.began.Before(oldest) {
-		select {
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, time.Until(r.began.Add(statusInterval))) {
 			return nil, context.Cause(ctx)
-		case <-time.After(time.Until(r.began.Add(statusInterval))):
-			local, r, err = g.pollCoordinators()
 		}
+		local, r, err = g.pollCoordinators()
 	}
 	if err != nil {
 		return nil, err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // A batch has at most batchOperations operations, and about batchBytes bytes. A larger value is sent alone.
@@ -104,10 +105,8 @@ func (b *batcher) flush(ctx context.Context) error {
 				return err
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, batchPause) {
 			return errors.Join(ctx.Err(), err)
-		case <-time.After(batchPause):
 		}
 	}
 	return nil

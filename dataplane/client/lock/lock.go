@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 const (
@@ -96,7 +97,7 @@ func Acquire(ctx context.Context, c *client.Client, name string, o Options) (*Lo
 			return nil, fmt.Errorf("acquire lock %q: %w", name, ctx.Err())
 		case err == nil, errors.Is(err, client.ErrNotFound):
 		case errors.Is(err, ErrLost), errors.Is(err, client.ErrNotModified), isTemporary(err):
-			pause(ctx, retryDelay)
+			wait.Sleep(ctx, retryDelay)
 		default:
 			return nil, err
 		}
@@ -185,7 +186,7 @@ func (l *Lock) timeLeft() time.Duration {
 func (l *Lock) renew() {
 	defer close(l.stopped)
 	for {
-		pause(l.ctx, min(l.timeLeft(), max(retryDelay, l.ttl/4-time.Since(*l.sentAt.Load()))))
+		wait.Sleep(l.ctx, min(l.timeLeft(), max(retryDelay, l.ttl/4-time.Since(*l.sentAt.Load()))))
 		if l.Err() != nil {
 			return
 		}
@@ -207,11 +208,4 @@ func (l *Lock) renew() {
 func isTemporary(err error) bool {
 	var e *client.Error
 	return errors.As(err, &e) && e.Retryable()
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

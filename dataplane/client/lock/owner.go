@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // Owner is the owner of a lock, or the leader of an election. The zero value means that there is none.
@@ -68,7 +69,7 @@ func Observe(ctx context.Context, c *client.Client, name string) iter.Seq2[Owner
 			case ctx.Err() != nil:
 				return
 			case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrNotModified), isTemporary(err):
-				pause(ctx, retryDelay)
+				wait.Sleep(ctx, retryDelay)
 				err = nil
 			}
 		}

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // Port says what the clients of a listener know.
@@ -134,7 +135,7 @@ func (s *Server) Serve(l net.Listener, port Port) error {
 			return fmt.Errorf("redis: serve on %s: %w", l.Addr(), err)
 		default:
 			s.log.Debug("Redis connection not accepted; trying again", slog.Any("err", err))
-			wait(s.ctx, acceptBackoff)
+			wait.Sleep(s.ctx, acceptBackoff)
 		}
 	}
 }
@@ -211,16 +212,6 @@ func (s *Server) Close() {
 		c.output.abort()
 	}
 	s.running.Wait()
-}
-
-// wait waits for a time, or until ctx ends.
-func wait(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
 }
 
 func (s *Server) connCount() int {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // mapSpreadTime is how long a new map may take to reach the other nodes.
@@ -109,7 +110,7 @@ func (s *Server) redirect(slot int) error {
 		if left <= 0 || hasWaited {
 			return moved(slot, primary.addr())
 		}
-		wait(s.ctx, left)
+		wait.Sleep(s.ctx, left)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // Cluster is what Gather needs from a node. All methods are safe for concurrent use.
@@ -164,9 +165,7 @@ func ask(ctx context.Context, c Cluster, q *Query, missing []partition.ID, hold 
 		if missing = append(unasked, others...); len(missing) == 0 {
 			return pages, nil
 		}
-		select {
-		case <-time.After(backoff):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, backoff) {
 			return nil, fmt.Errorf("%d partitions did not answer in time, %s among them", len(missing), missing[0])
 		}
 	}

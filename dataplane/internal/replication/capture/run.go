@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 const (
@@ -116,9 +117,7 @@ func (r *run) begin() error {
 		if errors.Is(err, ErrRefused) || time.Now().After(end) {
 			return fmt.Errorf("read the partitions of the cluster: %w", err)
 		}
-		select {
-		case <-time.After(retryPause):
-		case <-r.ctx.Done():
+		if !wait.Sleep(r.ctx, retryPause) {
 			return context.Cause(r.ctx)
 		}
 	}
