@@ -11,15 +11,16 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// plural returns a number with its wording: "1 partition has". Unlike english.Plural, it puts no commas
+// into the number.
 func plural(n int, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return fmt.Sprintf("%d %s", n, many)
+	return strconv.Itoa(n) + " " + english.PluralWord(n, one, many)
 }
 
 // nodeList returns the nodes in their order, for a cell of a table.
@@ -106,7 +107,7 @@ func explainRoute(r client.ResponseInfo, wrote bool) string {
 		parts = append(parts, "forwarded to "+server+", the primary")
 	}
 	if wrote {
-		parts = append(parts, "stored on "+joinNames(append([]string{server}, route.StoredBy...)))
+		parts = append(parts, "stored on "+english.WordSeries(append([]string{server}, route.StoredBy...), "and"))
 	} else {
 		parts = append(parts, "read on "+server)
 	}
@@ -114,15 +115,6 @@ func explainRoute(r client.ResponseInfo, wrote bool) string {
 		parts = append(parts, fmt.Sprintf("%d attempts", r.Attempts))
 	}
 	return strings.Join(append(parts, milliseconds(r.Duration)), "; ")
-}
-
-// joinNames joins names for a sentence: "n1, n3 and n5".
-func joinNames(names []string) string {
-	last := len(names) - 1
-	if last == 0 {
-		return names[0]
-	}
-	return strings.Join(names[:last], ", ") + " and " + names[last]
 }
 
 func milliseconds(d time.Duration) string {

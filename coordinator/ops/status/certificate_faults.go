@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
@@ -87,7 +89,7 @@ func (d *diagnosis) serverCertificatesFault(ending []endingCertificate) Fault {
 	})
 	f.ToDo = fmt.Sprintf("Create a new one, on the computer with the authority's key: `holdfast cert create-%s %s %s --certs-dir %[2]s --ca-key ca/ca.key --overwrite`. Copy it into the server's `--certs-dir`. The server reads it within 10 s, without a restart.",
 		first.role, first.id, host)
-	f.ToDo = sentences(f.ToDo, choose(len(ending), "", "Do the same for the others."))
+	f.ToDo = sentences(f.ToDo, english.PluralWord(len(ending), "", "Do the same for the others."))
 	f.Risk = "When a certificate ends, its server loses all connections."
 	for _, c := range ending {
 		if c.role == certs.Node {

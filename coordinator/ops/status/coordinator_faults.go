@@ -8,6 +8,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -68,7 +70,7 @@ func (d *diagnosis) checkLeader() {
 	}
 	if lacking := majority - (len(c.Coordinators) - len(missing)); lacking > 0 {
 		f.ToDo = fmt.Sprintf("Start %s, with the same data %s. A leader needs %d of the %d coordinators. Do not restart nodes until one leads.",
-			list(missing), choose(len(missing), "directory", "directories"), majority, len(c.Coordinators))
+			list(missing), english.PluralWord(len(missing), "directory", "directories"), majority, len(c.Coordinators))
 	}
 	switch {
 	case d.report.ID != "" && d.report.isOfLeader():
@@ -120,7 +122,7 @@ func (d *diagnosis) checkCoordinators() {
 		if len(names) > 0 {
 			d.add(Fault{
 				Code: code, Level: Warning, Runbook: "One coordinator lags or fails", ToDo: each(names, todo),
-				Title: fmt.Sprintf(choose(len(names), "Coordinator %s is ", "Coordinators %s are "), list(names)) + title,
+				Title: fmt.Sprintf(english.PluralWord(len(names), "Coordinator %s is ", "Coordinators %s are "), list(names)) + title,
 				Wait:  "The other coordinators go on, and no request waits for them.",
 				Risk:  "Without a majority of the coordinators, no node takes over from one that fails.",
 			})

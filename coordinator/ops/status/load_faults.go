@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -62,9 +64,9 @@ func (d *diagnosis) checkConnections() {
 	if len(names) == 0 {
 		return
 	}
-	f.Title = fmt.Sprintf("%s %s too many connections, and new clients get status 429.", list(names), choose(len(names), "has", "have"))
+	f.Title = fmt.Sprintf("%s %s too many connections, and new clients get status 429.", list(names), english.PluralWord(len(names), "has", "have"))
 	if f.Level == Info {
-		f.Title = fmt.Sprintf("%s %s %s.", list(names), choose(len(names), "has", "have"), mildTitle)
+		f.Title = fmt.Sprintf("%s %s %s.", list(names), english.PluralWord(len(names), "has", "have"), mildTitle)
 	}
 	_, port, _ := net.SplitHostPort(addrs[0])
 	f.Detail = each(details, sentence) + " The clients at one address get at most half of the limit."
@@ -89,7 +91,7 @@ func (d *diagnosis) checkHotKeys() {
 	}
 	d.add(Fault{
 		Code: "hot-key", Level: Info, Nodes: hot, Runbook: "A key is hot",
-		Title: fmt.Sprintf(choose(len(partitions), "A key in %s is hot.", "Keys in %s are hot."), list(partitions)),
+		Title: fmt.Sprintf(english.PluralWord(len(partitions), "A key in %s is hot.", "Keys in %s are hot."), list(partitions)),
 		Detail: d.eachNode(hot, func(n *Node) string {
 			key := n.Figures.HotPartition
 			return fmt.Sprintf("At %s, one key of %v gets %.0f requests per second, %.0f %% of all.", n.ID, key.Partition, key.Requests, 100*key.Share)

@@ -8,13 +8,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // nodesAre returns the beginning of a sentence: "Nodes n1 and n2 are".
 func nodesAre(ids []partition.NodeID) string {
-	return fmt.Sprintf(choose(len(ids), "Node %s is", "Nodes %s are"), list(ids))
+	return fmt.Sprintf(english.PluralWord(len(ids), "Node %s is", "Nodes %s are"), list(ids))
 }
 
 // withHost returns a text such as "n1 on 10.0.0.1".
@@ -58,7 +60,7 @@ func (d *diagnosis) checkAbsentNodes() {
 	if len(replaced) > 0 {
 		d.add(Fault{
 			Code: "node-replaced", Level: Info, Nodes: replaced, Runbook: "A machine was replaced",
-			Title: nodesAre(replaced) + " away, and other nodes have " + choose(len(replaced), "its", "their") + " replicas.",
+			Title: nodesAre(replaced) + " away, and other nodes have " + english.PluralWord(len(replaced), "its", "their") + " replicas.",
 			ToDo: d.eachNode(replaced, func(n *Node) string {
 				return fmt.Sprintf("If %s will not return: `holdfast remove %[1]s --lost`.", n.ID)
 			}),
@@ -79,7 +81,7 @@ func (d *diagnosis) nodesDown(down []partition.NodeID, weak []weakPartition) Fau
 	case slices.ContainsFunc(weak, func(p weakPartition) bool { return !p.canRead }):
 		f.Runbook = "A partition has no primary"
 	case d.isAllServed():
-		f.ToDo += fmt.Sprintf(" If the machine is gone for good: `holdfast remove %s --lost`.", choose(len(down), string(down[0]), "NODE"))
+		f.ToDo += fmt.Sprintf(" If the machine is gone for good: `holdfast remove %s --lost`.", english.PluralWord(len(down), string(down[0]), "NODE"))
 	}
 	if s := d.local.Map.Settings; s.MinInSync == s.ReplicationFactor && s.MinInSync > 1 {
 		f.Detail += fmt.Sprintf(" `min-in-sync` is %d, so a write needs every replica.", s.MinInSync)
@@ -126,7 +128,7 @@ func (d *diagnosis) describeReplacement(down []partition.NodeID) string {
 	first := d.byID[down[0]]
 	m := d.local.Map
 	others := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active && n.State == live })
-	copies := "copies of " + choose(len(down), "its", "their") + " replicas"
+	copies := "copies of " + english.PluralWord(len(down), "its", "their") + " replicas"
 	after := time.Duration(d.report.ReplaceAfter)
 	switch since, isKnown := d.downSince(first); {
 	case !d.canChangeMap():
@@ -166,7 +168,7 @@ func (d *diagnosis) checkSlowNodes() {
 			if isStalled(n) {
 				return fmt.Sprintf("The disk of %s stalls: %s.", n.ID, strings.TrimPrefix(n.State, "suspected: "))
 			}
-			return fmt.Sprintf("%s %s that %s delays writes.", list(n.ReportedSlowBy), choose(len(n.ReportedSlowBy), "reports", "report"), n.ID)
+			return fmt.Sprintf("%s %s that %s delays writes.", list(n.ReportedSlowBy), english.PluralWord(len(n.ReportedSlowBy), "reports", "report"), n.ID)
 		}),
 		ToDo: todo,
 		Wait: "Writes do not wait for a slow node if enough other replicas are in sync. The node returns by itself when it is fast again.",
@@ -195,7 +197,7 @@ func (d *diagnosis) checkDisks() {
 	if full := d.nodesWhere(func(n *Node) bool { return n.DiskFull && !isDown(n.State) }); len(full) > 0 {
 		f := Fault{
 			Code: "disk-full", Level: Warning, Nodes: full, Runbook: "Writes fail with 507: the disk is full",
-			Title: fmt.Sprintf(choose(len(full), "The disk of node %s is full.", "The disks of nodes %s are full."), list(full)),
+			Title: fmt.Sprintf(english.PluralWord(len(full), "The disk of node %s is full.", "The disks of nodes %s are full."), list(full)),
 			Detail: d.eachNode(full, func(n *Node) string {
 				return fmt.Sprintf("%s has %d MiB free, too little for its `--disk-reserve`.", n.ID, n.DiskFree>>20)
 			}),
@@ -205,7 +207,7 @@ func (d *diagnosis) checkDisks() {
 		}
 		if slices.ContainsFunc(full, func(id partition.NodeID) bool { return d.byID[id].Replicas > 0 }) {
 			f.Level = Critical
-			f.Title = f.Title + " Writes to " + choose(len(full), "its", "their") + " partitions get status 507."
+			f.Title = f.Title + " Writes to " + english.PluralWord(len(full), "its", "their") + " partitions get status 507."
 		}
 		d.addCause(f)
 	}
@@ -233,7 +235,7 @@ func (d *diagnosis) checkCorruptReplicas() {
 	f := Fault{Code: "corrupt-replica", Runbook: "A replica is corrupt", Risk: "A machine that has changed data once may do so again."}
 	if f.Nodes = d.nodesWhere(func(n *Node) bool { return len(n.CorruptReplicas) > 0 }); len(f.Nodes) > 0 {
 		f.Level = Warning
-		f.Title = fmt.Sprintf(choose(len(f.Nodes), "Node %s has", "Nodes %s have"), list(f.Nodes)) + " corrupt data."
+		f.Title = fmt.Sprintf(english.PluralWord(len(f.Nodes), "Node %s has", "Nodes %s have"), list(f.Nodes)) + " corrupt data."
 		f.Detail = d.eachNode(f.Nodes, func(n *Node) string {
 			return fmt.Sprintf("%s has %s: %s.", n.ID, plural(len(n.CorruptReplicas), "corrupt replica", "corrupt replicas"), list(n.CorruptReplicas))
 		})
@@ -259,7 +261,7 @@ func (d *diagnosis) checkCorruptReplicas() {
 	}
 	if len(past) > 0 {
 		f.Level = Info
-		f.Title = fmt.Sprintf(choose(len(f.Nodes), "Node %s", "Nodes %s"), list(f.Nodes)) + " had corrupt data in the last hour."
+		f.Title = fmt.Sprintf(english.PluralWord(len(f.Nodes), "Node %s", "Nodes %s"), list(f.Nodes)) + " had corrupt data in the last hour."
 		f.Detail = each(past, func(e *mapjson.Event) string {
 			return fmt.Sprintf("%s found it %s, in %s.", e.Subject, d.ago(e.Time), list(e.Partitions))
 		})

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -107,7 +109,7 @@ func (d *diagnosis) checkUnverifiedReplicas() {
 	awaited = slices.DeleteFunc(slices.Compact(awaited), func(id partition.NodeID) bool { return slices.Contains(nodes, id) })
 	d.add(Fault{
 		Code: "unverified-replica", Level: Critical, Nodes: nodes, Runbook: "A restarted node waits for another replica",
-		Title:  fmt.Sprintf(choose(len(nodes), "Node %s has restarted, and waits", "Nodes %s have restarted, and wait"), list(nodes)) + " for another replica.",
+		Title:  fmt.Sprintf(english.PluralWord(len(nodes), "Node %s has restarted, and waits", "Nodes %s have restarted, and wait"), list(nodes)) + " for another replica.",
 		Detail: sentences("A node cannot tell whether its log has lost the last writes.", partitionsHave(waiting, "no other log to compare it with")),
 		ToDo:   fmt.Sprintf("Start %s. One more replica of each partition is enough. If they are gone for good, accept the risk: `holdfast unsafe-recover --all-lost`, which asks first.", list(awaited)),
 		Wait:   "These partitions serve nothing.",
@@ -222,7 +224,7 @@ func (d *diagnosis) riskOfNextFailure(weak []weakPartition) string {
 	if most == 0 {
 		return "Writes go on even if one more node fails."
 	}
-	return fmt.Sprintf("If another node fails, %s refuse writes.", choose(len(weak), "it may", fmt.Sprintf("up to %d of them will", most)))
+	return fmt.Sprintf("If another node fails, %s refuse writes.", english.PluralWord(len(weak), "it may", fmt.Sprintf("up to %d of them will", most)))
 }
 
 // checkOtherPartitions tells of the weak partitions that no fault of a node explains.

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport"
@@ -111,7 +113,7 @@ func (d *diagnosis) checkSettings() {
 	if servers := d.insecureServers(); len(servers) > 0 {
 		d.add(Fault{
 			Code: "insecure", Level: Info, Title: "Servers run without TLS and authorization.",
-			Detail: fmt.Sprintf("%s %s started with `--insecure`.", list(servers), choose(len(servers), "was", "were")),
+			Detail: fmt.Sprintf("%s %s started with `--insecure`.", list(servers), english.PluralWord(len(servers), "was", "were")),
 			ToDo:   "Create certificates with `holdfast cert`, and start all servers with `--certs-dir`.",
 			Risk:   "Every machine that reaches their ports can read and change all data.",
 		})
@@ -131,7 +133,7 @@ func (d *diagnosis) checkUpgrade() {
 		Risk: "After the level has risen, only a backup leads back to the old version.",
 	}
 	if n := len(u.Behind); n > 0 {
-		f.Detail = fmt.Sprintf("%s %s behind.", list(u.Behind), choose(n, "is", "are"))
+		f.Detail = fmt.Sprintf("%s %s behind.", list(u.Behind), english.PluralWord(n, "is", "are"))
 		f.ToDo = fmt.Sprintf("Restart %s with the new version, one process after another. A process that is gone counts until it is removed.", list(u.Behind))
 	}
 	switch {

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/dustin/go-humanize/english"
 )
 
 // maxListed is how many partitions, moves or servers a sentence lists.
@@ -20,10 +22,7 @@ func list[T any](items []T) string {
 	if more := len(items) - maxListed; more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
-	if last := len(names) - 1; last > 0 {
-		return strings.Join(names[:last], ", ") + " and " + names[last]
-	}
-	return strings.Join(names, "")
+	return english.WordSeries(names, "and")
 }
 
 // each returns the sentences about the first items, and says how many are left out.
@@ -51,16 +50,11 @@ func sentence(text string) string {
 	return strings.TrimSuffix(text, ".") + "."
 }
 
-// choose returns the wording for one or for many.
-func choose(n int, one, many string) string {
-	if n == 1 {
-		return one
-	}
-	return many
+// plural returns a number with its wording: "1 partition has". Unlike english.Plural, it puts no commas
+// into the number.
+func plural(n int, one, many string) string {
+	return strconv.Itoa(n) + " " + english.PluralWord(n, one, many)
 }
-
-// plural returns a number with its wording: "1 partition has".
-func plural(n int, one, many string) string { return strconv.Itoa(n) + " " + choose(n, one, many) }
 
 // duration returns a duration in the largest unit that fits into it twice.
 func duration(d time.Duration) string {
