@@ -5,4 +5,6 @@
 //
 // Authenticate or AuthenticateToken returns a Caller. Its methods judge one right each, and name the
 // missing one. A Table and everything in it is immutable: Apply returns the next one.
+//
+// This package is not a supported API: it may change in any release.
 package access

@@ -1,5 +1,7 @@
 // Package bootclock reads the steady clock that leases use. On Linux the clock also runs while the
 // machine sleeps, because a lease must not survive that. It is not the wall clock.
+//
+// This package is not a supported API: it may change in any release.
 package bootclock
 
 import "time"

@@ -4,6 +4,8 @@
 // waits for the coordinators.
 //
 // DESIGN.md explains how the client follows the map, and when it fences a node.
+//
+// This package is not a supported API: it may change in any release.
 package mapclient
 
 import (

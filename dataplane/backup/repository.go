@@ -3,6 +3,8 @@
 // calls it, and so does the node that makes the scheduled backups.
 //
 // The package never writes to a cluster: package restore does. DESIGN.md has the format.
+//
+// This package is not a supported API: it may change in any release.
 package backup
 
 import (

@@ -4,4 +4,6 @@
 //
 // Its own tests and scripts/simulate call the package. It uses models of disks, clocks and networks,
 // never real ones. See DESIGN.md.
+//
+// This package is not a supported API: it may change in any release.
 package simulation

@@ -3,6 +3,8 @@
 // With certificates the package adds TLS, and says who sent a request.
 // A port with another protocol may share the guard: see Slots.Share and ConnOf.
 // Data nodes and coordinators use the package, which has the form of their errors and serves no routes.
+//
+// This package is not a supported API: it may change in any release.
 package httpguard
 
 import (

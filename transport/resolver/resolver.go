@@ -1,6 +1,8 @@
 // Package resolver dials host names, and remembers their last addresses. So processes that have reached
 // each other once do so again while the name server is silent. Coordinators, data nodes and the Go client
 // dial with this package. Addresses are remembered in memory only.
+//
+// This package is not a supported API: it may change in any release.
 package resolver
 
 import (

@@ -1,5 +1,7 @@
 // Package wait waits with a context: for a time, or for a condition. Only tests and scripts poll
 // for conditions. The package imports only the standard library, because the Go client uses it.
+//
+// This package is not a supported API: it may change in any release.
 package wait
 
 import (

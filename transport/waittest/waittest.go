@@ -1,4 +1,6 @@
 // Package waittest lets tests wait for a condition instead of a fixed time. Only tests and test kits use it.
+//
+// This package is not a supported API: it may change in any release.
 package waittest
 
 import (

@@ -19,6 +19,8 @@
 //
 // All methods may be called on a nil Authorizer and its nil Session. A nil Authorizer means that authorization is
 // off: everything is allowed.
+//
+// This package is not a supported API: it may change in any release.
 package httpaccess
 
 import (

@@ -3,6 +3,8 @@
 // what Tick returns. It is a pure state machine: the caller passes the time, and the package has
 // no I/O, clock or goroutine. A wrong suspicion is harmless: leases and promises between the
 // nodes keep reads and writes correct.
+//
+// This package is not a supported API: it may change in any release.
 package liveness
 
 import (

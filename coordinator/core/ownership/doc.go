@@ -2,4 +2,6 @@
 // the leading coordinator, Holder is the part of a node. Both are pure state machines: their
 // callers pass in the time, and send the messages. DESIGN.md explains why two nodes never own a
 // partition at the same time.
+//
+// This package is not a supported API: it may change in any release.
 package ownership

@@ -1,6 +1,8 @@
 // Package protocol defines the messages between coordinators, nodes and followers of the
 // partition map. The coordinators and package mapclient encode and decode them with
 // it. It opens no connections: package transport does. DESIGN.md lists the messages.
+//
+// This package is not a supported API: it may change in any release.
 package protocol
 
 import (

@@ -3,6 +3,8 @@
 // it, in package coordinator; the simulator does the same. Each command is checked when
 // it is applied, so it may come late, twice, or from an old map. The machine is
 // deterministic: it has no I/O, clock, goroutine or random source.
+//
+// This package is not a supported API: it may change in any release.
 package state
 
 import (

@@ -3,6 +3,8 @@
 // state its server is in.
 //
 // Nodes and coordinators call Handler for the paths that their API does not have.
+//
+// This package is not a supported API: it may change in any release.
 package console
 
 import (

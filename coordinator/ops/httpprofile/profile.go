@@ -1,6 +1,8 @@
 // Package httpprofile serves the profiles of Go's runtime: what a process uses memory and processors for, and
 // where it waits. It also serves the settings of a server. Data nodes and coordinators add its handlers to their
 // routes, and decide who may call them. The package judges no credentials.
+//
+// This package is not a supported API: it may change in any release.
 package httpprofile
 
 import (

@@ -2,6 +2,8 @@
 // server's own name. A Relay passes on the request of a caller, with the caller's token.
 //
 // Nodes and coordinators use the package for the console. Requests for keys between nodes never pass through it.
+//
+// This package is not a supported API: it may change in any release.
 package httprelay
 
 import (

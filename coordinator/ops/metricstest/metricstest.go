@@ -1,5 +1,7 @@
 // Package metricstest reads the tables of docs/reference/metrics.md. Tests compare them with running servers, and with the
 // alerts and the dashboard. Only tests use the package.
+//
+// This package is not a supported API: it may change in any release.
 package metricstest
 
 import (

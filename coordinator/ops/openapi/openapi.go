@@ -1,4 +1,6 @@
 // Package openapi embeds the OpenAPI document that the servers serve.
+//
+// This package is not a supported API: it may change in any release.
 package openapi
 
 import _ "embed"

@@ -3,6 +3,8 @@
 // show its words unchanged.
 //
 // The package changes nothing in the cluster, and no request for a key depends on it. See DESIGN.md.
+//
+// This package is not a supported API: it may change in any release.
 package status
 
 import (

@@ -1,6 +1,8 @@
 // Package bucket has the places where backups are kept: a directory, and a prefix in S3. Both implement
 // backup.Bucket. Only the holdfast command imports the package, so other programs and tests do without the
 // client of S3.
+//
+// This package is not a supported API: it may change in any release.
 package bucket
 
 import (

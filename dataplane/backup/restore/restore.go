@@ -1,6 +1,8 @@
 // Package restore writes a backup into a cluster, and compares a cluster with a backup. It uses the batches
 // of the HTTP interface, so the cluster may have any nodes and any number of partitions. The holdfast command
 // calls it. The package never changes a backup. ../DESIGN.md has the steps.
+//
+// This package is not a supported API: it may change in any release.
 package restore
 
 import (

@@ -1,5 +1,7 @@
 // Package golden records the logs and messages of a release, and checks that a later build reads them in the same way.
 // scripts/golden stores the records.
+//
+// This package is not a supported API: it may change in any release.
 package golden
 
 import (

@@ -1,5 +1,7 @@
 // Package ownerlog records when servers owned partitions, and checks that no two of them did so at the
 // same time. scripts/chaos builds the scheduler example with an added call of Record.
+//
+// This package is not a supported API: it may change in any release.
 package ownerlog
 
 import (

@@ -1,6 +1,8 @@
 // Package authority creates certificates for package certs: those of a certificate authority, and those
 // that the authority signs. The command holdfast cert, holdfast dev and tests use the package. Servers
 // never do, because whoever has the authority's key can add nodes to the cluster.
+//
+// This package is not a supported API: it may change in any release.
 package authority
 
 import (

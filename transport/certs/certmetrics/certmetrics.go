@@ -1,5 +1,7 @@
 // Package certmetrics has the Prometheus metrics of a process's certificates. It is not part of package
 // certs, because programs with the Go client import certs, and should not get Prometheus too.
+//
+// This package is not a supported API: it may change in any release.
 package certmetrics
 
 import (

@@ -1,4 +1,6 @@
 // Package openapitest compares servers with coordinator/ops/openapi/openapi.yaml. Only tests use it.
+//
+// This package is not a supported API: it may change in any release.
 package openapitest
 
 import (

@@ -1,0 +1,67 @@
+package documents
+
+import (
+	"go/parser"
+	"go/token"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// supportedPackages are the Go API for applications.
+var supportedPackages = []string{
+	"coordinator",
+	"coordinator/cluster",
+	"coordinator/coordinatortest",
+	"dataplane",
+	"dataplane/client",
+	"dataplane/client/lock",
+	"partition",
+	"partition/mapjson",
+	"transport",
+	"transport/certs",
+	"transport/memnet",
+}
+
+// unsupportedNotice is in the package comment of every other importable package.
+const unsupportedNotice = "This package is not a supported API: it may change in any release."
+
+func TestUnsupportedPackagesSaySo(t *testing.T) {
+	t.Parallel()
+	comments := importablePackages(t)
+	for _, dir := range supportedPackages {
+		if _, ok := comments[dir]; !ok {
+			t.Errorf("%s is listed as supported, but is not an importable package", dir)
+		}
+	}
+	for dir, comment := range comments {
+		supported := slices.Contains(supportedPackages, dir)
+		hasNotice := strings.Contains(comment, unsupportedNotice)
+		if supported && hasNotice {
+			t.Errorf("%s is supported, but its package comment says %q", dir, unsupportedNotice)
+		}
+		if !supported && !hasNotice {
+			t.Errorf("%s: make the package internal, or add %q to its package comment", dir, unsupportedNotice)
+		}
+	}
+}
+
+// importablePackages returns the comments of the packages that another module can import, by directory.
+func importablePackages(t *testing.T) map[string]string {
+	t.Helper()
+	comments := map[string]string{}
+	for _, path := range sourceFiles(t) {
+		if filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") || strings.Contains("/"+path, "/internal/") {
+			continue
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, path), nil, parser.PackageClauseOnly|parser.ParseComments)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if file.Name.Name != "main" {
+			comments[filepath.Dir(path)] += file.Doc.Text()
+		}
+	}
+	return comments
+}
