@@ -138,6 +138,7 @@ var wordBoundary = regexp.MustCompile(`([a-z])([A-Z])`)
 func allCommands() *kong.Node { return newParser(&commandLine{}, io.Discard, io.Discard).Model.Node }
 
 // usageHint explains how to write a duration, or to pass a key or a value that begins with a dash.
+// It matches texts, because kong has one error type for all parse errors.
 func usageHint(err error) string {
 	var parse *kong.ParseError
 	switch {

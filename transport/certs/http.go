@@ -115,6 +115,8 @@ var ErrRefused = errors.New("the other side refused this process's certificate, 
 
 // Explain adds ErrRefused to an alert about this process's certificate. In TLS 1.3, a client may get the
 // alert only after the handshake, when the client has already sent something.
+//
+// Explain matches a text, because crypto/tls does not export the type of an alert that it receives over TCP.
 func Explain(err error) error {
 	var alert *net.OpError
 	if errors.As(err, &alert) && alert.Op == "remote error" && strings.Contains(alert.Error(), "certificate") {

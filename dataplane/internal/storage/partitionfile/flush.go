@@ -253,7 +253,7 @@ func putSessions(w *bucketWriter, sessions map[partition.StoreID][]byte) error {
 //
 // After a failed sync the commit must not be retried: the system may have dropped the data, and the next
 // sync would succeed all the same. bbolt returns a failed sync as a bare errno, a failed write as
-// a PathError, and a failed file growth as text.
+// a PathError, and a failed file growth only as text, which this function must therefore match.
 func classifyCommitError(err error) error {
 	var write *fs.PathError
 	switch {
