@@ -73,7 +73,7 @@ type LevelError struct {
 	Highest Level // the highest level that the program knows
 }
 
-// Error implements error. The last three words must stay: a coordinator of an earlier release knows the refusal by them.
+// Error implements error.
 func (e *LevelError) Error() string {
 	if e.Needed.Level < FirstLevel {
 		return fmt.Sprintf("level %d is a withdrawn format: run the cluster with the old binary, save its keys with the old binary's holdfast export, "+

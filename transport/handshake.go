@@ -48,11 +48,11 @@ func serverHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer)
 
 // expectFrame returns the body of the next frame, which must be of a kind or a refusal.
 func expectFrame(in *frameReader, want kind, name string) ([]byte, error) {
-	switch k, _, body, err := in.next(); {
+	switch k, id, body, err := in.next(); {
 	case err != nil:
 		return nil, unexpectedEOF(err)
 	case k == refuseFrame:
-		return nil, &RefusedError{Reason: string(body), ByPeer: true}
+		return nil, &RefusedError{Code: RejectCode(id), Reason: string(body), ByPeer: true}
 	case k != want:
 		return nil, fmt.Errorf("%w: got a frame of kind %d, want %s", ErrProtocol, k, name)
 	default:
@@ -88,17 +88,19 @@ func verifyHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer)
 		if peer != nil && !errors.Is(err, ErrNotJoined) {
 			o.Logger.Warn("handshake refused", "addr", nc.RemoteAddr().String(), "identity", peer.Identity.String(), "serial", peer.Serial, "reason", err.Error())
 		}
-		return nil, refuse(nc, err.Error())
+		return nil, refuse(nc, err)
 	}
 	return identity, nil
 }
 
-// refuse sends the reason of a refusal to the peer and returns the reason as an error.
-func refuse(nc net.Conn, reason string) error {
+// refuse sends the code and the text of cause to the peer, and returns them as a *RefusedError.
+func refuse(nc net.Conn, cause error) error {
+	code := RejectCodeOf(cause)
+	reason := cause.Error()
 	reason = reason[:min(len(reason), maxHandshake)]
 	// The refusal stands even if the peer does not receive the reason.
-	_, _ = nc.Write(appendFrame([]byte(preamble), refuseFrame, 0, []byte(reason)))
-	return &RefusedError{Reason: reason}
+	_, _ = nc.Write(appendFrame([]byte(preamble), refuseFrame, uint64(code), []byte(reason)))
+	return &RefusedError{Code: code, Reason: reason}
 }
 
 // newFrameReader returns a reader for the handshake. It accepts only small frames, because

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -80,4 +81,33 @@ func TestHandshakeTooLarge(t *testing.T) {
 			t.Fatalf("got %v, want ErrTooLarge", err)
 		}
 	})
+}
+
+func TestRejectionCarriesCode(t *testing.T) {
+	t.Parallel()
+	rejects := Options{Verify: func([]byte, *certs.Peer) (any, error) {
+		return nil, fmt.Errorf("wrapped: %w", WithRejectCode(RejectStale, errors.New("any text")))
+	}}
+	for name, c := range map[string]struct {
+		server, client Options
+		byPeer         bool
+	}{
+		"by the server": {server: rejects, byPeer: true},
+		"by the client": {client: rejects},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			forEachNetwork(t, func(t *testing.T, p *connPair) {
+				p.listen(c.server)
+				failed := make(chan error, 100)
+				client := c.client
+				client.OnDialError = func(err error) { failed <- err }
+				p.dial(client)
+				want := RefusedError{Code: RejectStale, Reason: "wrapped: any text", ByPeer: c.byPeer}
+				if got, ok := errors.AsType[*RefusedError](<-failed); !ok || *got != want {
+					t.Errorf("got %#v, want %#v", got, want)
+				}
+			})
+		})
+	}
 }

@@ -18,8 +18,8 @@ type Options struct {
 	// is called for each connection. Default: no data.
 	Handshake func() []byte
 	// Verify checks the peer's handshake data and returns an identity for Conn.Identity. If Verify returns an
-	// error, the connection is closed and the peer receives the error's text. peer is the owner of the other
-	// side's certificate, which belongs to the same cluster; Verify must check that the handshake data names
+	// error, the connection is closed and the peer receives the error's text and RejectCode. peer is the owner of
+	// the other side's certificate, which belongs to the same cluster; Verify must check that the handshake data names
 	// no other process. Without Certificates, peer is nil. Verify must not block. Default: every peer is
 	// accepted.
 	Verify func(theirs []byte, peer *certs.Peer) (identity any, err error)

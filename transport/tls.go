@@ -79,7 +79,7 @@ func (l *listener) refuseProtocol(raw net.Conn, reason error) error {
 	l.withoutTLS.Do(func() {
 		l.options.Logger.Warn("connection refused: only one side uses TLS", "addr", raw.RemoteAddr().String(), "reason", "this process: "+reason.Error())
 	})
-	err := refuse(raw, reason.Error())
+	err := refuse(raw, reason)
 	ReadRest(raw)
 	return err
 }

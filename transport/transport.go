@@ -141,7 +141,9 @@ var (
 
 // RefusedError says why a handshake was rejected, and by which side.
 type RefusedError struct {
-	// Reason is the text of the error that Verify returned.
+	// Code is the code of the error that Verify returned: see WithRejectCode.
+	Code RejectCode
+	// Reason is the text of that error, for people.
 	Reason string
 	// ByPeer is true if the peer rejected our handshake, false if we rejected the peer's.
 	ByPeer bool

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
@@ -110,13 +109,11 @@ func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 		return nil, err
 	}
 	if h.ClusterID != "" && h.Generation < c.generation.Load() {
-		return nil, fmt.Errorf("coordinator %s %s", h.Name, outdatedText)
+		err := fmt.Errorf("coordinator %s lacks the last change or restore of the coordinators: it lags, or has an old data directory", h.Name)
+		return nil, transport.WithRejectCode(transport.RejectStale, err)
 	}
 	return &session{theirs: h}, nil
 }
-
-// outdatedText is in the refusal of a coordinator of an earlier generation. It may still catch up.
-const outdatedText = "lacks the last change or restore of the coordinators: it lags, or has an old data directory"
 
 // allRefused returns the reason if every coordinator refused this client's handshake, or
 // the client refused theirs for good.
@@ -124,7 +121,7 @@ func (c *Client) allRefused() (string, bool) {
 	reason := ""
 	for _, l := range c.members() {
 		var refusal *transport.RefusedError
-		if err := l.conn.Err(); err == nil || !errors.As(err, &refusal) || strings.Contains(refusal.Reason, outdatedText) {
+		if err := l.conn.Err(); err == nil || !errors.As(err, &refusal) || refusal.Code == transport.RejectStale {
 			return "", false
 		}
 		reason = refusal.Reason

@@ -80,16 +80,18 @@ func TestOldCoordinatorIsNotAdded(t *testing.T) {
 // A coordinator with an empty directory learns the cluster's level only from the refusal of a member.
 func TestOldCoordinatorWithEmptyDirectoryStops(t *testing.T) {
 	t.Parallel()
-	tooOld := &partition.LevelError{Needed: partition.LevelMark{Level: 7, Release: "7.0.0"}, Highest: partition.HighestLevel()}
+	withoutCode := &partition.LevelError{Needed: partition.LevelMark{Level: 7, Release: "7.0.0"}, Highest: partition.HighestLevel()}
+	tooOld := transport.WithRejectCode(transport.RejectBinaryTooOld, errors.New(`reworded: it needs holdfast version "7.0.0"`))
 	for name, c := range map[string]struct {
 		id      string
 		delay   time.Duration // until c2 listens
 		refusal error
 	}{
-		"a founder":               {"c1", 0, tooOld},
-		"a coordinator to add":    {"c4", 0, tooOld},
-		"a member that is late":   {"c4", time.Minute, tooOld},
-		"another kind of refusal": {"c1", 0, errors.New("not now")},
+		"a founder":                 {"c1", 0, tooOld},
+		"a coordinator to add":      {"c4", 0, tooOld},
+		"a member that is late":     {"c4", time.Minute, tooOld},
+		"another kind of refusal":   {"c1", 0, errors.New("not now")},
+		"the text without the code": {"c1", 0, withoutCode},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -89,7 +90,7 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 	nextWarning := began.Add(2 * time.Second) // a first start that goes well has ended by then
 	for {
 		d.updatePeers()
-		if _, err := d.peersRefusing(tooOldText); err != nil {
+		if _, err := d.peersRefusing(transport.RejectBinaryTooOld); err != nil {
 			return err // a cluster's level never falls
 		}
 		answers := d.askPeers() // earlier answers do not count: a member may have restarted with another directory

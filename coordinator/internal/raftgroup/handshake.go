@@ -5,18 +5,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
-)
-
-// A refusal is only a text. These parts of it tell the caller why it is refused, so all releases keep them.
-const (
-	otherClusterText = "belongs to another cluster than"
-	tooOldText       = "install that version" // the end of a partition.LevelError
 )
 
 // handshake returns this coordinator's side of a handshake.
@@ -57,7 +50,7 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("coordinator %s: %w", d.config.ID, err)
+		return nil, fmt.Errorf("coordinator %s: %w", d.config.ID, withVersionCode(err))
 	}
 	isNew := d.callers.record(h)
 	if d.IsForeign(h) {
@@ -69,11 +62,12 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 			d.NoteRefusal(h.Name, fmt.Sprintf("it belongs to cluster %s. It has the wrong addresses of coordinators, or the wrong data directory", h.ClusterID))
 		}
 		// The error does not name this cluster's ID: a caller could use it to get in.
-		return nil, fmt.Errorf("coordinator %s %s %s, which belongs to cluster %s", d.config.ID, otherClusterText, h.Name, h.ClusterID)
+		err := fmt.Errorf("coordinator %s belongs to another cluster than %s, which belongs to cluster %s", d.config.ID, h.Name, h.ClusterID)
+		return nil, transport.WithRejectCode(transport.RejectOtherCluster, err)
 	}
 	if err := d.checkLevels(h); err != nil {
 		d.NoteRefusal(h.Name, err.Error())
-		return nil, fmt.Errorf("coordinator %s refuses %s: %w", d.config.ID, h.Name, err)
+		return nil, fmt.Errorf("coordinator %s refuses %s: %w", d.config.ID, h.Name, withVersionCode(err))
 	}
 	if h.ClusterID == d.ClusterID() && h.Generation > d.generation() {
 		switch h.Role {
@@ -85,6 +79,14 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 		}
 	}
 	return h, nil
+}
+
+// withVersionCode adds RejectBinaryTooOld to an error that a newer binary would fix.
+func withVersionCode(err error) error {
+	if e, ok := errors.AsType[*partition.LevelError](err); ok && e.Needed.Level >= partition.FirstLevel {
+		return transport.WithRejectCode(transport.RejectBinaryTooOld, err)
+	}
+	return err
 }
 
 // generation returns the newest generation of the group that this data directory has.
@@ -115,12 +117,12 @@ func (d *Discovery) IsMember(sender protocol.Handshake) bool {
 	return isNamed && sender.Name != d.config.ID && sender.Role == protocol.RoleCoordinator
 }
 
-// peersRefusing returns the peers that refuse this coordinator with a text, and the last of these refusals.
-func (d *Discovery) peersRefusing(text string) (ids []string, last error) {
+// peersRefusing returns the peers that refuse this coordinator with a code, and the last of these refusals.
+func (d *Discovery) peersRefusing(code transport.RejectCode) (ids []string, last error) {
 	peers := d.peers.all()
 	for _, id := range slices.Sorted(maps.Keys(peers)) {
 		var refusal *transport.RefusedError
-		if errors.As(peers[id].link.Err(), &refusal) && refusal.ByPeer && strings.Contains(refusal.Reason, text) {
+		if errors.As(peers[id].link.Err(), &refusal) && refusal.ByPeer && refusal.Code == code {
 			ids = append(ids, id)
 			last = refusal
 		}

@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
@@ -29,5 +31,18 @@ func TestHandshakeMustFitCertificate(t *testing.T) {
 	}
 	if err := checkOwner(node, nil); err != nil {
 		t.Errorf("without TLS: got %v", err)
+	}
+}
+
+func TestOnlyOldBinaryGetsVersionCode(t *testing.T) {
+	t.Parallel()
+	for err, want := range map[error]transport.RejectCode{
+		(partition.HighestLevel() + 1).Mark().Check(): transport.RejectBinaryTooOld,
+		(partition.FirstLevel - 1).Mark().Check():     transport.RejectUnspecified,
+		protocol.ErrMalformed:                         transport.RejectUnspecified,
+	} {
+		if got := transport.RejectCodeOf(withVersionCode(err)); got != want {
+			t.Errorf("%v: got code %d, want %d", err, got, want)
+		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
 )
 
 // ErrRemoved means that the group has no member with this coordinator's data directory any more.
@@ -224,7 +225,7 @@ func (mb *Member) checkMembership(sawLeader bool) error {
 	d := mb.discovery
 	id := mb.config.ID
 	dir := mb.config.DataDir
-	if refusing, _ := d.peersRefusing(otherClusterText); !sawLeader && len(refusing) > len(mb.Members())/2 {
+	if refusing, _ := d.peersRefusing(transport.RejectOtherCluster); !sawLeader && len(refusing) > len(mb.Members())/2 {
 		return fmt.Errorf("data directory %s belongs to cluster %s, but coordinators %s belong to another one: use the directory of their cluster, or correct initial-cluster",
 			dir, d.ClusterID(), strings.Join(refusing, ", "))
 	}
