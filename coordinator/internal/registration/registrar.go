@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync"
 
 	"github.com/cespare/xxhash/v2"
@@ -75,35 +74,48 @@ func New(c Config) *Registrar { return &Registrar{Config: c} }
 
 // Register adds a node's incarnation to the map, as the leader.
 func (r *Registrar) Register(ctx context.Context, m protocol.Register) protocol.Reply {
-	reply := r.register(ctx, m)
-	// A frozen map makes every node wait, and an ephemeral cluster refuses each program whose lease has run out.
-	isRefused := reply.Code == protocol.Refused || reply.Code == protocol.Invalid || (reply.Code == protocol.Wait && !r.State.IsFrozen())
-	if isRefused && !(r.State.Map().Settings.Ephemeral && strings.Contains(reply.Text, state.ErrOldIncarnation.Error())) {
-		r.NoteRefusal(string(m.Node.ID), strings.TrimPrefix(reply.Text, fmt.Sprintf("register node %s: ", m.Node.ID)))
+	reply, cause := r.register(ctx, m)
+	if reply.Code == protocol.OK {
+		return reply
 	}
+	if r.needsOperator(reply.Code, cause) {
+		r.NoteRefusal(string(m.Node.ID), reply.Text)
+	}
+	reply.Text = fmt.Sprintf("register node %s: %s", m.Node.ID, reply.Text)
 	return reply
 }
 
-func (r *Registrar) register(ctx context.Context, m protocol.Register) protocol.Reply {
-	operation := fmt.Sprintf("register node %s", m.Node.ID)
+// needsOperator reports whether a failed registration shows a problem of the node that an operator must fix.
+func (r *Registrar) needsOperator(code protocol.Code, cause error) bool {
+	if errors.Is(cause, state.ErrOldIncarnation) && r.State.Map().Settings.Ephemeral {
+		return false // an ephemeral cluster rejects every process whose lease has expired
+	}
+	if code == protocol.Wait {
+		return !r.State.IsFrozen() // a frozen map makes every node wait
+	}
+	return code == protocol.Refused || code == protocol.Invalid
+}
+
+// register always returns a reply. If it has made the reply from an error, it also returns that error.
+func (r *Registrar) register(ctx context.Context, m protocol.Register) (protocol.Reply, error) {
 	current := r.State.Map()
 	if err := errors.Join(partition.ValidateMetadata(m.Node.Metadata), checkSize(&m), checkReported(current, &m)); err != nil {
-		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", operation, err)}
+		return protocol.Reply{Code: protocol.Invalid, Text: err.Error()}, err
 	}
-	if refusal := checkIdentity(current, &m, operation); refusal != nil {
-		return *refusal
+	if refusal := checkIdentity(current, &m); refusal != nil {
+		return *refusal, nil
 	}
 	silent, refusal := r.checkPreviousIncarnation(&m.Node)
 	if refusal != nil {
-		return *refusal
+		return *refusal, nil
 	}
 	// A removed node learns that it was removed, also if its certificate is already revoked, and no address check reaches the node.
 	if !r.State.IsFrozen() && !r.State.IsRemoved(m.Node.ID, m.Node.Store) {
 		if err := r.checkAddresses(ctx, current, &m); err != nil {
-			return protocol.Reply{Code: r.slowAddressChecks.replyCode(m.Node.Incarnation(), err), Text: fmt.Sprintf("%s: %v", operation, err)}
+			return protocol.Reply{Code: r.slowAddressChecks.replyCode(m.Node.Incarnation(), err), Text: err.Error()}, err
 		}
 		if silent, refusal = r.checkPreviousIncarnation(&m.Node); refusal != nil { // the earlier incarnation may have sent a heartbeat meanwhile
-			return *refusal
+			return *refusal, nil
 		}
 	}
 	command := state.RegisterNode{
@@ -113,11 +125,11 @@ func (r *Registrar) register(ctx context.Context, m protocol.Register) protocol.
 		Level: m.Level, Trial: true,
 	}
 	if err := r.State.CheckLease(&command); err != nil {
-		return protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err)}
+		return protocol.Reply{Code: registrationCode(err), Text: err.Error()}, err
 	}
 	situation := r.situationOf(command)
 	if reply, isRepeated := r.refusals.get(m.Node.Store, situation); isRepeated {
-		return reply
+		return reply, nil
 	}
 	result, err := r.Member.Commit(ctx, command)
 	if errors.Is(err, state.ErrMapFrozen) {
@@ -125,11 +137,11 @@ func (r *Registrar) register(ctx context.Context, m protocol.Register) protocol.
 			"node", m.Node.ID, "store", m.Node.Store.String(), "incarnation", m.Node.Incarnation().String(), "err", err)
 	}
 	if err != nil {
-		reply := protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err), HighestIncarnation: result.HighestIncarnation}
+		reply := protocol.Reply{Code: registrationCode(err), Text: err.Error(), HighestIncarnation: result.HighestIncarnation}
 		if reply.Code == protocol.Wait && r.situationOf(command) == situation {
 			r.refusals.set(m.Node.Store, situation, reply)
 		}
-		return reply
+		return reply, err
 	}
 	for _, v := range result.Partitions {
 		if v.Err != nil {
@@ -137,10 +149,10 @@ func (r *Registrar) register(ctx context.Context, m protocol.Register) protocol.
 		}
 	}
 	if !r.Leases.Registered(r.State.Map(), &m.Node) {
-		return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("%s: its lease has run out; the coordinators are removing it", operation)}
+		return protocol.Reply{Code: protocol.Retry, Text: "its lease has run out; the coordinators are removing it"}, nil
 	}
 	r.Logger.Info("node registered", "node", m.Node.ID, "store", m.Node.Store.String(), "incarnation", m.Node.Incarnation().String(), "addr", m.Node.PeerAddr)
-	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
+	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}, nil
 }
 
 // checkPreviousIncarnation decides whether a registering incarnation may replace the one in the map.
@@ -155,10 +167,10 @@ func (r *Registrar) checkPreviousIncarnation(node *partition.Node) (silent parti
 	switch verdict {
 	case liveness.ClaimPending:
 		return silent, &protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf(
-			"register node %s: waiting until its incarnation %v at %s is silent; it may still run", node.ID, previous.Incarnation(), previous.Address())}
+			"waiting until its incarnation %v at %s is silent; it may still run", previous.Incarnation(), previous.Address())}
 	case liveness.ClaimRejected:
 		return silent, &protocol.Reply{Code: protocol.Refused, Text: fmt.Sprintf(
-			"register node %s: its incarnation %v runs at %s, or on a copy of the data directory: stop one of the two processes", node.ID, previous.Incarnation(), previous.Address())}
+			"its incarnation %v runs at %s, or on a copy of the data directory: stop one of the two processes", previous.Incarnation(), previous.Address())}
 	case liveness.ClaimGranted:
 	}
 	return silent, nil
@@ -214,10 +226,10 @@ func checkReported(current *partition.Map, m *protocol.Register) error {
 
 // checkIdentity returns a refusal if the node belongs to another application or cluster, or if another
 // incarnation has replaced it.
-func checkIdentity(current *partition.Map, m *protocol.Register, operation string) *protocol.Reply {
+func checkIdentity(current *partition.Map, m *protocol.Register) *protocol.Reply {
 	if m.Application != "" && m.Application != current.Application {
 		return &protocol.Reply{Code: protocol.Refused, Text: fmt.Sprintf(
-			"%s: it is for application %q, but the cluster serves %q", operation, m.Application, current.Application)}
+			"it is for application %q, but the cluster serves %q", m.Application, current.Application)}
 	}
 	if m.ClusterID != "" && m.ClusterID != current.ClusterID {
 		code := protocol.Refused
@@ -225,11 +237,11 @@ func checkIdentity(current *partition.Map, m *protocol.Register, operation strin
 			code = protocol.Retry // the node already runs in its cluster, and continues
 		}
 		return &protocol.Reply{Code: code, Text: fmt.Sprintf(
-			"%s: its data directory belongs to cluster %s, but these coordinators belong to another one", operation, m.ClusterID)}
+			"its data directory belongs to cluster %s, but these coordinators belong to another one", m.ClusterID)}
 	}
 	if other, superseded := supersededBy(current, m); superseded {
 		return &protocol.Reply{Code: protocol.Refused, Text: fmt.Sprintf(
-			"%s: another incarnation of the node has replaced it: %v on store %v at %s; stop one of the two processes", operation, other.Incarnation(), other.Store, other.Address())}
+			"another incarnation of the node has replaced it: %v on store %v at %s; stop one of the two processes", other.Incarnation(), other.Store, other.Address())}
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package registration
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -115,5 +116,30 @@ func TestOversizedRegistrationIsRefused(t *testing.T) {
 	replica := partition.StoredReplica{Configuration: &partition.Configuration{Primary: five[0].Node, Replicas: five}}
 	if err := checkSize(&protocol.Register{Replicas: slices.Repeat([]partition.StoredReplica{replica}, partition.MaxPartitions)}); err != nil {
 		t.Errorf("all partitions, with five replicas on nodes with long names: %v", err)
+	}
+}
+
+// rewordedError wraps an error, and hides its text.
+type rewordedError struct{ cause error }
+
+func (rewordedError) Error() string   { return "reworded" }
+func (e rewordedError) Unwrap() error { return e.cause }
+
+func TestExpiredLeaseIsKnownByType(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		cause           error
+		ephemeral, want bool
+	}{
+		"an expired lease":      {rewordedError{state.ErrOldIncarnation}, true, false},
+		"an old data directory": {rewordedError{state.ErrOldIncarnation}, false, true},
+		"only the same text":    {errors.New(state.ErrOldIncarnation.Error()), true, true},
+	} {
+		m := &partition.Map{}
+		m.Settings.Ephemeral = test.ephemeral
+		r := New(Config{State: fixedMap{m: m}})
+		if got := r.needsOperator(protocol.Refused, test.cause); got != test.want {
+			t.Errorf("%s: needs an operator: got %v, want %v", name, got, test.want)
+		}
 	}
 }
