@@ -56,7 +56,7 @@ type eventLog struct {
 // eventBatch is an event that still collects partitions. Many commands in a row often do the same to
 // different partitions, because each primary proposes for itself.
 type eventBatch struct {
-	What  string // with Event.Subject, it identifies the batch
+	Code  string // Code and Event.Subject identify the batch. Snapshots store the codes, so they never change
 	Event Event  // the event if one partition remains the only one
 	Many  string // the text that follows the number of several partitions
 	Count int
@@ -119,11 +119,11 @@ func (l *eventLog) dropOne() {
 	l.Events = slices.Delete(l.Events, i, i+1)
 }
 
-// gather adds a partition to the batch that says the same about the node, and returns the batch's event. For a
+// gather adds a partition to the batch with this code and node, and returns the batch's event. For a
 // new batch it calls begin, which returns the event of this partition alone, and the text for several ones.
-func (l *eventLog) gather(what string, node partition.NodeID, id partition.ID, took time.Duration, begin func() (one Event, many string)) *Event {
+func (l *eventLog) gather(code string, node partition.NodeID, id partition.ID, took time.Duration, begin func() (one Event, many string)) *Event {
 	i := len(l.Batches) - 1
-	for i >= 0 && (l.Batches[i].What != what || l.Batches[i].Event.Subject != string(node)) {
+	for i >= 0 && (l.Batches[i].Code != code || l.Batches[i].Event.Subject != string(node)) {
 		i--
 	}
 	if i < 0 {
@@ -135,7 +135,7 @@ func (l *eventLog) gather(what string, node partition.NodeID, id partition.ID, t
 		e.Subject = string(node)
 		e.Text = printable(e.Text, maxEventText)
 		i = len(l.Batches)
-		l.Batches = append(l.Batches, eventBatch{What: what, Event: e, Many: printable(many, maxEventText)})
+		l.Batches = append(l.Batches, eventBatch{Code: code, Event: e, Many: printable(many, maxEventText)})
 	}
 	b := &l.Batches[i]
 	b.Count = b.Count + 1

@@ -225,15 +225,16 @@ func TestHashLeavesOutOnlyWording(t *testing.T) {
 		differs bool
 	}{
 		"text of an event":  {func(b *bookkeeping) { b.Events.Events[0].Text = "other" }, false},
-		"texts of a batch":  {func(b *bookkeeping) { b.Events.Batches[0] = eventBatch{What: "a", Many: "b", Event: Event{Text: "c"}} }, false},
+		"texts of a batch":  {func(b *bookkeeping) { b.Events.Batches[0] = eventBatch{Code: "a", Many: "b", Event: Event{Text: "c"}} }, false},
 		"text of a refusal": {func(b *bookkeeping) { b.Operations[0].Refused = "other" }, false},
 		"kind of an event":  {func(b *bookkeeping) { b.Events.Events[0].Kind = "other" }, true},
 		"size of a batch":   {func(b *bookkeeping) { b.Events.Batches[0].Count++ }, true},
+		"code of a batch":   {func(b *bookkeeping) { b.Events.Batches[0].Code = "other" }, true},
 		"no refusal":        {func(b *bookkeeping) { b.Operations[0].Refused = "" }, true},
 	} {
 		m := newStory(t, 1).m
 		m.bookkeeping.Operations = []OperationRecord{{Refused: "no"}}
-		m.bookkeeping.Events.Batches = []eventBatch{{What: "what"}}
+		m.bookkeeping.Events.Batches = []eventBatch{{Code: "a"}}
 		snapshot := m.Snapshot()
 		before := m.Hash()
 		if !bytes.Equal(m.Snapshot(), snapshot) {
@@ -244,4 +245,16 @@ func TestHashLeavesOutOnlyWording(t *testing.T) {
 			t.Errorf("%s: the hash differs: got %t, want %t", name, !test.differs, test.differs)
 		}
 	}
+}
+
+// A snapshot of a release with other wording may hold an open batch. The next command must continue that batch.
+func TestRewordedBatchContinues(t *testing.T) {
+	t.Parallel()
+	s := newStory(t, 2)
+	s.m.bookkeeping.Events.Batches = []eventBatch{{
+		Code: "out-of-sync", Count: 1, Many: "replicas lag",
+		Event: Event{Kind: "replica", Level: levelWarning, Subject: "n3", Text: "1 replica lags"},
+	}}
+	s.tell(s.change(1, 2, "slow", "n1", 1, 2))
+	s.tell(RecordEvents{}, "replica warning n3: 2 replicas lag")
 }

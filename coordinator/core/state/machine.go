@@ -318,7 +318,6 @@ func (m *Machine) Hash() uint64 {
 		l.Events[i].Text = ""
 	}
 	for i := range l.Batches {
-		l.Batches[i].What = ""
 		l.Batches[i].Many = ""
 		l.Batches[i].Event.Text = ""
 	}

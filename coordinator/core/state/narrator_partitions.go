@@ -62,8 +62,8 @@ func (n *narrator) partition(id partition.ID, reason string, failure *FailNode) 
 		took = failure.Silence
 		reason = string(failure.Node) + " has failed" // the event of the suspicion says how
 	}
-	gather := func(e Event, node partition.NodeID, took time.Duration, one, many string) {
-		n.gather(one, node, id, took, func() (Event, string) {
+	gather := func(code string, e Event, node partition.NodeID, took time.Duration, one, many string) {
+		n.gather(code, node, id, took, func() (Event, string) {
 			e.Nodes = []partition.NodeID{node}
 			e.Text = withReason("1 "+one, reason)
 			return e, withReason(many, reason)
@@ -73,16 +73,16 @@ func (n *narrator) partition(id partition.ID, reason string, failure *FailNode) 
 	switch {
 	case before.Primary == after.Primary:
 	case after.Primary == "":
-		gather(Event{Kind: "failover", Level: levelCritical}, before.Primary, 0, "partition has no primary", "partitions have no primary")
+		gather("no-primary", Event{Kind: "failover", Level: levelCritical}, before.Primary, 0, "partition has no primary", "partitions have no primary")
 	case isShutdown:
-		gather(Event{Kind: "restart"}, before.Primary, 0, "partition was handed over", "partitions were handed over")
+		gather("handover", Event{Kind: "restart"}, before.Primary, 0, "partition was handed over", "partitions were handed over")
 	case failure == nil && moving && partition.Successor(move, before) == after.Primary: // the move has the event
 	default:
-		gather(Event{Kind: "failover", Level: level}, cmp.Or(before.Primary, after.Primary), took, "partition has a new primary", "partitions have a new primary")
+		gather("new-primary", Event{Kind: "failover", Level: level}, cmp.Or(before.Primary, after.Primary), took, "partition has a new primary", "partitions have a new primary")
 	}
 	for _, r := range before.Replicas {
 		if after.IsLearner(r.Node) {
-			gather(Event{Kind: "replica", Level: level}, r.Node, 0, "replica is out of sync", "replicas are out of sync")
+			gather("out-of-sync", Event{Kind: "replica", Level: level}, r.Node, 0, "replica is out of sync", "replicas are out of sync")
 			if _, goesOn := n.findCondition(outOfSync, string(r.Node)); !goesOn {
 				n.begin(n.next, Condition{Kind: outOfSync, Subject: string(r.Node)})
 			}
@@ -108,7 +108,7 @@ func (n *narrator) moves(c Command) {
 			n.endMove(d.Old, cancelled[d.Old.Partition])
 		}
 		if d.New != nil {
-			n.gatherMove(d.New, "begun", d.New.Reason, 0)
+			n.gatherMove(d.New, moveBegun, d.New.Reason, 0)
 			if i, known := n.findMoveStart(d.New); !known {
 				n.MoveStarts = slices.Insert(n.MoveStarts, i, moveStart{d.New.StartVersion, n.Now})
 			}
@@ -135,30 +135,42 @@ func (n *narrator) endMove(v *partition.Move, cancelReason string) {
 	}
 	c, placed := n.next.Partition(v.Partition)
 	if cancelReason == "" && placed && (v.To == "" || c.InSync(v.To)) && !c.Contains(v.From) && (v.Primary == "" || c.Primary == v.Primary) {
-		n.gatherMove(v, "completed", "", took)
+		n.gatherMove(v, moveCompleted, "", took)
 		return
 	}
-	n.gatherMove(v, "cancelled", cmp.Or(cancelReason, "one of its nodes was removed, or is active again"), took)
+	n.gatherMove(v, moveCancelled, cmp.Or(cancelReason, "one of its nodes was removed, or is active again"), took)
 }
 
+// moveStep is what happened to a move. The code is a part of eventBatch.Code; the text is for people.
+type moveStep struct{ code, text string }
+
+var (
+	moveBegun     = moveStep{code: "begin", text: "begun"}
+	moveCompleted = moveStep{code: "complete", text: "completed"}
+	moveCancelled = moveStep{code: "cancel", text: "cancelled"}
+)
+
 // gatherMove adds a move to the batch of the node that the move leads to.
-func (n *narrator) gatherMove(v *partition.Move, step, reason string, took time.Duration) {
+func (n *narrator) gatherMove(v *partition.Move, step moveStep, reason string, took time.Duration) {
 	node := cmp.Or(v.To, v.Primary, v.From)
+	code := "move-replica"
 	one := "Move of a replica from %[1]s to %[2]s"
 	many := "moves of replicas to %[2]s"
 	switch {
 	case v.Primary != "":
+		code = "move-primary"
 		one = "Move of the primary to %[2]s"
 		many = "moves of primaries to %[2]s"
 	case v.From == "":
 		one = "Move of a new replica to %[2]s"
 	case v.To == "":
+		code = "remove-replica"
 		one = "Removal of the replica on %[2]s"
 		many = "removals of replicas on %[2]s"
 	}
-	e := n.gather(many+step, node, v.Partition, took, func() (Event, string) {
+	e := n.gather(code+"/"+step.code, node, v.Partition, took, func() (Event, string) {
 		describe := func(format string) string {
-			return withReason(n.withOperator(fmt.Sprintf(format, v.From, node)+" "+step), reason)
+			return withReason(n.withOperator(fmt.Sprintf(format, v.From, node)+" "+step.text), reason)
 		}
 		return Event{Kind: "move", Nodes: []partition.NodeID{node}, Text: describe(one)}, describe(many)
 	})
