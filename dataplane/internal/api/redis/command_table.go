@@ -39,6 +39,18 @@ func appendLower(name, arg []byte) []byte {
 
 // find returns the command of some arguments, if it has as many as it needs.
 func (t commandTable) find(args [][]byte) (*command, error) {
+	cmd, err := t.lookUp(args)
+	if err != nil {
+		return nil, err
+	}
+	if !cmd.acceptsArity(len(args)) {
+		return nil, wrongArity(cmd.name)
+	}
+	return cmd, nil
+}
+
+// lookUp returns the command or subcommand that the arguments name.
+func (t commandTable) lookUp(args [][]byte) (*command, error) {
 	name := appendLower(make([]byte, 0, maxCommandName+1), args[0])
 	cmd := t[string(name)]
 	if cmd == nil || slices.Contains(name, '|') {
@@ -50,10 +62,15 @@ func (t commandTable) find(args [][]byte) (*command, error) {
 			return nil, unknownCommand(args[:2], string(name))
 		}
 	}
-	if len(args) < -cmd.arity || (cmd.arity > 0 && len(args) != cmd.arity) {
-		return nil, wrongArity(cmd.name)
-	}
 	return cmd, nil
+}
+
+// acceptsArity reports whether the command takes n arguments, including its name.
+func (cmd *command) acceptsArity(n int) bool {
+	if cmd.arity > 0 {
+		return n == cmd.arity
+	}
+	return n >= -cmd.arity
 }
 
 // unknownCommand begins with the words that libraries look for.
@@ -184,11 +201,11 @@ func docsOf(commands []*command) resp.Reply {
 }
 
 func (c *conn) commandGetKeys(args [][]byte) resp.Reply {
-	cmd, err := c.server.commands.find(args[2:])
+	cmd, err := c.server.commands.lookUp(args[2:])
 	switch {
-	case err != nil && strings.HasPrefix(err.Error(), "ERR unknown"):
-		return resp.Error("ERR Invalid command specified")
 	case err != nil:
+		return resp.Error("ERR Invalid command specified")
+	case !cmd.acceptsArity(len(args[2:])):
 		return resp.Error("ERR Invalid number of arguments specified for command")
 	case cmd.keys.first == 0:
 		return resp.Error("ERR The command has no key arguments")
