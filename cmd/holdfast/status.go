@@ -94,8 +94,7 @@ func coordinatorStates(c *mapjson.Cluster) string {
 }
 
 func nodeState(n *status.Node) string {
-	state, _, _ := strings.Cut(n.State, ":") // the node's fault has the reason
-	text := fmt.Sprintf("%s is %s", n.ID, state)
+	text := fmt.Sprintf("%s is %s", n.ID, n.State) // the node's fault has the reason
 	if n.Membership != partition.Active {
 		text += ", " + n.Membership.String() + ","
 	}

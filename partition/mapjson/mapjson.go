@@ -41,10 +41,12 @@ type Node struct {
 	Zone              string                  `json:"zone"`
 	HTTPAddr          string                  `json:"http_addr"`
 	PeerAddr          string                  `json:"peer_addr"`
-	State             string                  `json:"state"` // "live" or "suspected"
+	State             string                  `json:"state"` // "live", "suspected", "leaving", "unknown" or "unreachable"
 	Membership        partition.Membership    `json:"membership"`
 	Weight            uint32                  `json:"weight"`
 	HighestLevel      partition.Level         `json:"highest_level"` // the highest level that the node's program knows
+	// Reason says why a coordinator does not find the node live.
+	Reason StateReason `json:"reason,omitzero"`
 	// Services and Metadata are those that the server registered.
 	Services map[string]string `json:"services,omitempty"`
 	Metadata map[string]string `json:"metadata,omitempty"`
@@ -67,6 +69,26 @@ type Node struct {
 	// include the node itself.
 	ReportedSlowBy []partition.NodeID `json:"reported_slow_by,omitempty"`
 }
+
+// StateText returns the node's state with its reason, for people.
+func (n *Node) StateText() string {
+	if n.Reason.Text == "" {
+		return n.State
+	}
+	return n.State + ": " + n.Reason.Text
+}
+
+// StateReason explains the state of a node. Clients decide by Code, because Text may change in any release.
+type StateReason struct {
+	Code string `json:"code,omitempty"`
+	Text string `json:"text"`
+}
+
+// The values of StateReason.Code. Other reasons have no code.
+const (
+	ReasonNoHeartbeat = "no-heartbeat"
+	ReasonSlowFsync   = "slow-fsync"
+)
 
 // Nodes is the answer to /v1/nodes.
 type Nodes struct {

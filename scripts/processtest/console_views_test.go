@@ -157,7 +157,7 @@ func enlarged(t *testing.T, m *cluster.Member) http.Handler {
 	for i := range s.Nodes {
 		s.Nodes[i].Node = mapjson.Node{ID: name(i), State: "live", Weight: 1}
 	}
-	s.Nodes[6].State = "suspected: no heartbeat"
+	s.Nodes[6].State = "suspected"
 	all := mapjson.Partitions{Partitions: make([]mapjson.Partition, partition.MaxPartitions)}
 	for i := range all.Partitions {
 		all.Partitions[i] = mapjson.Partition{

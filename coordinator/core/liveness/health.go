@@ -32,6 +32,8 @@ func (s State) String() string { return [...]string{"unknown", "live", "suspecte
 type Health struct {
 	State  State
 	Reason string // the reason for people
+	// NoHeartbeat and SlowFsync give two of the reasons in a form that code can test.
+	NoHeartbeat, SlowFsync bool
 	// DiskFull says that the disk has less room than the node's reserve. The node takes no writes,
 	// so it should get no replica and no primary role.
 	DiskFull bool
@@ -49,8 +51,7 @@ type Health struct {
 
 	// isStalled says that the node is suspected only because of an fsync that may end soon.
 	isStalled bool
-	// isSlow says that the node is suspected because of an fsync. failedFor is how long the fault has lasted.
-	isSlow    bool
+	// failedFor is how long the fault has lasted.
 	failedFor time.Duration
 }
 
@@ -86,7 +87,7 @@ func (h Health) Suspicion(n *partition.Node) *state.Condition {
 		return nil
 	}
 	c := &state.Condition{Kind: state.NodeDown, Subject: string(n.ID), IncarnationNumber: n.IncarnationNumber, Text: "Suspected: " + h.Reason}
-	if h.isSlow {
+	if h.SlowFsync {
 		c.Kind = state.NodeSlow
 	}
 	return c
@@ -175,12 +176,12 @@ func (d *Detector) judgeHeartbeats(now time.Duration, mapNode *partition.Node) H
 		return h
 	}
 	if silent := now - b.lastHeartbeat; silent > suspectAfter {
-		return Health{State: Suspected, Reason: fmt.Sprintf("no heartbeat for over %v", suspectAfter), failedFor: silent}
+		return Health{State: Suspected, NoHeartbeat: true, Reason: fmt.Sprintf("no heartbeat for over %v", suspectAfter), failedFor: silent}
 	}
 	if min(b.report.OldestFsync, now-b.continuousSince) > suspectAfter {
 		return Health{
 			State: Suspected, Reason: fmt.Sprintf("an fsync takes over %v", suspectAfter),
-			isStalled: b.report.OldestFsync < diskFailedAfter, isSlow: true, failedFor: b.report.OldestFsync,
+			isStalled: b.report.OldestFsync < diskFailedAfter, SlowFsync: true, failedFor: b.report.OldestFsync,
 		}
 	}
 	if b.report.Stuck && now-b.continuousSince > suspectAfter { // a process seems stuck for a moment after a pause
@@ -199,15 +200,15 @@ func (d *Detector) judgeHeartbeats(now time.Duration, mapNode *partition.Node) H
 // restarted.
 func (d *Detector) judgeUnheard(now time.Duration, n *nodeState) Health {
 	if now-max(d.resetAt, n.registeredAt) <= suspectAfter {
-		return Health{State: Unknown, Reason: "no heartbeat yet"}
+		return Health{State: Unknown, NoHeartbeat: true, Reason: "no heartbeat yet"}
 	}
 	if n.everHeard {
-		return Health{State: Suspected, Reason: fmt.Sprintf("no heartbeat for over %v", suspectAfter)}
+		return Health{State: Suspected, NoHeartbeat: true, Reason: fmt.Sprintf("no heartbeat for over %v", suspectAfter)}
 	}
 	if now-max(d.startedAt, n.registeredAt) <= neverHeardAfter {
-		return Health{State: Unknown, Reason: "no heartbeat yet"}
+		return Health{State: Unknown, NoHeartbeat: true, Reason: "no heartbeat yet"}
 	}
-	return Health{State: Suspected, Reason: fmt.Sprintf("no heartbeat in the first %v", neverHeardAfter)}
+	return Health{State: Suspected, NoHeartbeat: true, Reason: fmt.Sprintf("no heartbeat in the first %v", neverHeardAfter)}
 }
 
 // mapLag returns why a node that has not applied the newest map is suspected, or "".

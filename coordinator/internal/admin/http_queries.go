@@ -50,21 +50,34 @@ func (s *Server) getNodes(w http.ResponseWriter, _ *http.Request) { writeJSON(w,
 
 // nodeStates returns a function that gives the state of a node, for mapjson.Node.
 func nodeStates(health map[partition.NodeID]liveness.Health) func(partition.NodeID) string {
-	return func(id partition.NodeID) string {
-		if h := health[id]; h.State != liveness.Live {
-			return h.State.String() + ": " + h.Reason
+	return func(id partition.NodeID) string { return health[id].State.String() }
+}
+
+// stateReasons returns the reason of each node that is not live.
+func stateReasons(health map[partition.NodeID]liveness.Health) map[partition.NodeID]mapjson.StateReason {
+	reasons := map[partition.NodeID]mapjson.StateReason{}
+	for id, h := range health {
+		switch {
+		case h.NoHeartbeat:
+			reasons[id] = mapjson.StateReason{Code: mapjson.ReasonNoHeartbeat, Text: h.Reason}
+		case h.SlowFsync:
+			reasons[id] = mapjson.StateReason{Code: mapjson.ReasonSlowFsync, Text: h.Reason}
+		case h.State != liveness.Live:
+			reasons[id] = mapjson.StateReason{Text: h.Reason}
 		}
-		return liveness.Live.String()
 	}
+	return reasons
 }
 
 func (s *Server) nodes(m *partition.Map) mapjson.Nodes {
 	health := s.Detector.Health(m)
 	nodes := mapjson.NodesOf(m, nodeStates(health))
+	reasons := stateReasons(health)
 	for i := range nodes.Nodes {
 		n := &nodes.Nodes[i]
 		h := health[n.ID]
 		report := s.Detector.Report(&m.Nodes[i])
+		n.Reason = reasons[n.ID]
 		n.CorruptReplicas = report.CorruptPartitions()
 		n.DiskFree = h.FreeBytes
 		n.DiskFull = h.DiskFull

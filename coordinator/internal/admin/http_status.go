@@ -21,8 +21,9 @@ func (s *Server) newGatherer() *status.Gatherer {
 
 func (s *Server) localStatus() (status.Local, error) {
 	m := s.FSM.Map()
+	health := s.Detector.Health(m)
 	return status.Local{
-		Map: m, Cluster: s.cluster(m), NodeState: nodeStates(s.Detector.Health(m)), LeaderAt: s.Member.LeaderAt(),
+		Map: m, Cluster: s.cluster(m), NodeState: nodeStates(health), NodeReasons: stateReasons(health), LeaderAt: s.Member.LeaderAt(),
 		HasDataNodes: m.Application == state.DataNodeApplication,
 	}, nil
 }

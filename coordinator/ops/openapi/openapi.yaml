@@ -2363,8 +2363,14 @@ components:
         state:
           type: string
           description: |
-            Nodes report `live` or `unreachable`. Coordinators report `live`, or `suspected`, `leaving` or
-            `unknown` with the reason.
+            Nodes report `live` or `unreachable`. Coordinators report `live`, `suspected`, `leaving` or `unknown`.
+        reason:
+          type: object
+          description: Why a coordinator does not find the node live.
+          required: [text]
+          properties:
+            code: { type: string, description: "`no-heartbeat` or `slow-fsync`. Other reasons have no code." }
+            text: { type: string, description: For people. It may change in any release. }
         membership: { $ref: "#/components/schemas/Membership" }
         weight: { type: integer, description: The node's share of the replicas. }
         highest_level: { type: integer, description: The highest level that the node's program knows. }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
@@ -137,6 +136,7 @@ func (d *diagnosis) describeNodes() {
 	for i := range own {
 		n := &d.out.Nodes[i]
 		n.Node = own[i]
+		n.Reason = d.local.NodeReasons[n.ID]
 		d.byID[own[i].ID] = n
 		if report := d.nodes[string(n.ID)].value; report != nil {
 			n.Figures = &report.Figures
@@ -154,6 +154,7 @@ func (d *diagnosis) describeNodes() {
 			n.UnverifiedReplicas = known.UnverifiedReplicas
 			if known.State != live || len(known.UnreachableFrom) > 0 {
 				n.State = known.State
+				n.Reason = known.Reason
 			}
 		}
 	}
@@ -170,7 +171,7 @@ const live = "live"
 
 // isDown reports whether a node in this state serves nothing, as far as a server knows.
 func isDown(state string) bool {
-	return state == "unreachable" || strings.HasPrefix(state, "suspected")
+	return state == "unreachable" || state == "suspected"
 }
 
 // nodesWhere returns the IDs of the nodes that meet a condition.

@@ -17,10 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-const (
-	day    = 24 * time.Hour
-	silent = "suspected: no heartbeat for over 1s"
-)
+const day = 24 * time.Hour
 
 // scene has the facts of a cluster as node n1 sees them. Partition i lacks node i+1 of four. c1 leads.
 type scene struct {
@@ -88,9 +85,14 @@ func (s *scene) leaveSync(n int) {
 	}
 }
 
+func (s *scene) silence(n int) {
+	s.node(n).State = "suspected"
+	s.node(n).Reason = mapjson.StateReason{Code: mapjson.ReasonNoHeartbeat, Text: "no heartbeat for over 1s"}
+}
+
 func (s *scene) kill(nodes ...int) {
 	for _, n := range nodes {
-		s.node(n).State = silent
+		s.silence(n)
 		s.leaveSync(n)
 	}
 }
@@ -134,8 +136,19 @@ var faultCases = map[string]struct {
 		s.node(3).ReportedSlowBy = []partition.NodeID{"n1"}
 		s.m.Nodes[3].Membership = partition.Draining
 	}, "warning slow-node", []string{"n1 reports that n3", "`iostat -x 1`.\n"}},
-	"stalled disk": {func(s *scene) { s.kill(2); s.node(2).State = "suspected: an fsync takes over 1s" },
-		"warning slow-node", []string{"The disk of n2 stalls: an fsync takes over 1s."}},
+	"stalled disk": {func(s *scene) {
+		s.kill(2)
+		s.node(2).Reason = mapjson.StateReason{Code: mapjson.ReasonSlowFsync, Text: "an fsync takes over 1s"}
+	}, "warning slow-node", []string{"The disk of n2 stalls: an fsync takes over 1s."}},
+	"stalled disk, reworded": {func(s *scene) {
+		s.kill(2)
+		s.node(2).Reason = mapjson.StateReason{Code: mapjson.ReasonSlowFsync, Text: "reworded"}
+	}, "warning slow-node", []string{"The disk of n2 stalls: reworded."}},
+	"node gone, reworded": {func(s *scene) {
+		s.kill(2)
+		s.node(2).Reason.Text = "silent since its last fsync"
+		s.happened(time.Minute, mapjson.Event{Kind: "node", Code: "node-down", Subject: "n2"})
+	}, "warning node-down", []string{"The heartbeats of n2 stopped"}},
 	"node gone": {func(s *scene) {
 		s.kill(4)
 		s.happened(time.Minute, mapjson.Event{Kind: "node", Subject: "n4", Code: "node-down"})
@@ -206,7 +219,7 @@ var faultCases = map[string]struct {
 	"frozen map": {func(s *scene) {
 		s.leader.FrozenMap = &FrozenMap{Frozen: []partition.ID{3}, Waiting: []partition.NodeID{"n2"}, Missing: []partition.NodeID{"n3"}}
 		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", AddressChanged: true}} // recover-map does not ask for its approval
-		s.node(2).State = silent
+		s.silence(2)
 	}, "critical map-frozen", []string{"map is frozen. 3 partitions serve nothing", "`holdfast recover-map`", "1 partition is frozen", "partition-3", "1 node serves no requests before the recovery: n2", "has not reported its replicas: n3"}},
 	"start that waits": {func(s *scene) {
 		s.kill(2)

@@ -52,6 +52,8 @@ type Local struct {
 	Cluster mapjson.Cluster
 	// NodeState returns a node's state as the server sees it: see mapjson.Node.
 	NodeState func(partition.NodeID) string
+	// NodeReasons says why nodes are not live. Only a coordinator knows that.
+	NodeReasons map[partition.NodeID]mapjson.StateReason
 	// LeaderAt is when the server last heard of a leader. It is zero if the server never did.
 	LeaderAt time.Time
 	// HasDataNodes is false if the nodes are other programs, which have no /v1/report.

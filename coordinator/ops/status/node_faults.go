@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
@@ -94,10 +93,10 @@ func (d *diagnosis) describeAbsence(n *Node) string {
 	if n.State == "unreachable" {
 		return fmt.Sprintf("%s cannot connect to %s.", d.self, n.ID)
 	}
-	text := fmt.Sprintf("%s is %s.", n.ID, n.State)
+	text := fmt.Sprintf("%s is %s.", n.ID, n.StateText())
 	if since, isKnown := d.downSince(n); isKnown {
 		text += fmt.Sprintf(" That began %s.", d.ago(since))
-		if strings.Contains(n.State, "no heartbeat") { // see liveness.Health.Reason
+		if n.Reason.Code == mapjson.ReasonNoHeartbeat {
 			text = fmt.Sprintf("The heartbeats of %s stopped %s.", n.ID, d.ago(since))
 		}
 		for i := range d.events.Events {
@@ -152,7 +151,7 @@ func (d *diagnosis) describeReplacement(down []partition.NodeID) string {
 
 // checkSlowNodes finds the nodes that delay writes, and those whose disks have stalled.
 func (d *diagnosis) checkSlowNodes() {
-	isStalled := func(n *Node) bool { return strings.Contains(n.State, "fsync") } // see liveness.Health.Reason
+	isStalled := func(n *Node) bool { return n.Reason.Code == mapjson.ReasonSlowFsync }
 	slow := d.nodesWhere(func(n *Node) bool { return isStalled(n) || (n.State == live && len(n.ReportedSlowBy) > 0) })
 	if len(slow) == 0 {
 		return
@@ -166,7 +165,7 @@ func (d *diagnosis) checkSlowNodes() {
 		Code: "slow-node", Level: Warning, Nodes: slow, Title: nodesAre(slow) + " slow.", Runbook: "A node is slow",
 		Detail: d.eachNode(slow, func(n *Node) string {
 			if isStalled(n) {
-				return fmt.Sprintf("The disk of %s stalls: %s.", n.ID, strings.TrimPrefix(n.State, "suspected: "))
+				return fmt.Sprintf("The disk of %s stalls: %s.", n.ID, n.Reason.Text)
 			}
 			return fmt.Sprintf("%s %s that %s delays writes.", list(n.ReportedSlowBy), english.PluralWord(len(n.ReportedSlowBy), "reports", "report"), n.ID)
 		}),

@@ -16,7 +16,7 @@ export const can = (caller, capability) => CAPABILITIES.indexOf(caller.capabilit
 export const hasKeys = (status) => ['holdfast', ''].includes(status.cluster.application);
 
 // isLive is false for a node that serves nothing, as far as the server knows. A node that is leaving still serves.
-export const isLive = (node) => !/^(unreachable|suspected)/.test(node.state);
+export const isLive = (node) => !['unreachable', 'suspected'].includes(node.state);
 
 // Formats. Numbers have at most three digits that matter.
 export const count = (n) => Math.round(n).toLocaleString('en');

@@ -16,9 +16,9 @@ const faultsOf = (status, n) => status.faults.filter((f) => f.nodes?.includes(n.
 // levelOf returns the class of the worst fault that names a node.
 export const levelOf = (status, n) => LEVELS[faultsOf(status, n)[0]?.level] ?? (isLive(n) ? '' : 'warn');
 
-// stateOf returns a node's state in a word or two. The server may add a reason after a colon.
+// stateOf returns a node's state in a word or two.
 export function stateOf(n) {
-  if (n.state !== 'live') return n.state.split(':')[0];
+  if (n.state !== 'live') return n.state;
   if (n.disk_full) return 'disk full';
   if (n.reported_slow_by?.length) return 'slow';
   if (n.unreachable_from?.length) return 'cut off';
@@ -60,7 +60,7 @@ function NodeTable({ status, rows, selected, zones }) {
   const columns = [
     ['Node', (n) => html`<a href=${link('nodes', { node: n.id })} aria-current=${n === selected ? 'true' : null}><b>${n.id}</b></a>`],
     ['State', (n) => html`<span class="state">${stateOf(n)}</span>
-      ${n.since && stateOf(n) === n.state.split(':')[0] && html` <span class="muted wide">for ${since(status, n.since)}</span>`}`, 'gauge'],
+      ${n.since && stateOf(n) === n.state && html` <span class="muted wide">for ${since(status, n.since)}</span>`}`, 'gauge'],
     ...(zones ? [['Zone', (n) => n.zone, 'wide']] : []),
     ['Weight', (n) => n.weight, 'number wide'],
     ['Primaries', (n) => count(n.primaries), 'number'],
