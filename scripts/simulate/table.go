@@ -57,7 +57,7 @@ var nodeRules = []rule{
 	{"W6 an answer counts replicas that lack the entry", []edit{{replicaDir + "commit.go",
 		"if pr.inSync && pr.match >= result.Sequence {", "if pr != nil {"}}},
 	{"C1 a proposal that was never sent withdraws one that may have been sent", []edit{{replicaDir + "change.go",
-		"if c.possiblySent--; c.possiblySent > 0 {", "if c.possiblySent--; false {"}}},
+		"if c.possiblySent > 0 {", "if false {"}}},
 	{"C2 a commit needs the replicas of the new set only", []edit{{replicaDir + "commit.go",
 		"	if pr.inSync {\n		return true\n	}\n	if r.change == nil {\n		return false\n	}",
 		"	if r.change == nil {\n		return pr.inSync\n	}"}}},
@@ -84,7 +84,7 @@ var nodeRules = []rule{
 	{"T2 the log is truncated to the known commit position", []edit{{replicaDir + "adopt.go",
 		"		r.role = Secondary\n", "		r.role = Secondary\n		r.truncateFrom(max(r.committed, r.log.base.Sequence) + 1)\n"}}},
 	{"T3 a new primary answers reads of keys with uncommitted entries", []edit{{replicaDir + "read.go",
-		" || r.role == Committing && r.uncommitted[string(op.Key)] != nil", ""}}},
+		" || (r.role == Committing && r.uncommitted[string(op.Key)] != nil)", ""}}},
 	{"L2 a secondary gives no promise", []edit{{replicaDir + "beacon.go",
 		"		r.promise(from, c.Epoch, length)\n", "		_ = length\n"}}},
 	{"L2 a promise is as short as the lease", []edit{{replicaDir + "beacon.go",
@@ -150,7 +150,7 @@ var nodeRules = []rule{
 	{"Q1 a repeated transaction is applied again", []edit{{replicaDir + "transact.go",
 		"if r.answerKnownRequest(&op) || r", "if r"}}},
 	{"Q2 a transaction is not remembered under its Idempotency-Key", []edit{{replicaDir + "transact.go",
-		"	e.Request, e.LowestOpen, e.Idempotency = op.Request, op.LowestOpen, op.Idempotency\n", "	e.Request, e.LowestOpen = op.Request, op.LowestOpen\n"}}},
+		"	e.Idempotency = op.Idempotency\n", ""}}},
 	{"Q3 a request below the lowest open ID is applied", []edit{{replicaDir + "propose.go",
 		"	case forgotten:\n", "	case forgotten && false:\n"}}},
 	{"Q4 backpressure refuses a request before its ID is looked up", []edit{{replicaDir + "propose.go",
@@ -178,7 +178,7 @@ var nodeRules = []rule{
 		"	r.sendQueued = false\n	r.publish()\n", "	r.sendQueued = false\n"}}},
 	{"F1 a fenced process acknowledges writes", []edit{
 		{replicaDir + "adopt.go", "		r.fence()\n", "		_ = r\n"},
-		{replicaDir + "adopt.go", "	s.sendQueue, s.unsynced, s.beacons.due = nil, nil, false\n	s.out = Output{Answers: s.out.Answers}\n", ""},
+		{replicaDir + "adopt.go", "	s.sendQueue = nil\n	s.unsynced = nil\n	s.beacons.due = false\n	s.out = Output{Answers: s.out.Answers}\n", ""},
 	}},
 
 	// A backup has one instant.
@@ -189,7 +189,7 @@ var nodeRules = []rule{
 	{"B2 a hold that has ended counts", []edit{{replicaDir + "hold.go",
 		"r.hold.id != id {\n		return HoldOver\n", "r.hold.id != id {\n		return result\n"}}},
 	{"B2 a node resumes before the last one has answered", []edit{{holdDir + "hold.go",
-		"	if a.replies++; a.replies != len(a.holds) {", "	if a.replies++; !q.IsResume {\n		q.IsResume = true\n		return []Request{q}\n	} else if true {"}}},
+		"	if a.replies != len(a.holds) {", "	if !q.IsResume {\n		q.IsResume = true\n		return []Request{q}\n	} else if true {"}}},
 
 	// Watches miss no change, and repeat none.
 	{"10 a replica applies entries, and so shows them to watches, before they are committed", []edit{{replicaDir + "follower.go",

@@ -27,7 +27,7 @@ var walkRules = []rule{
 	{"C9 a mark is reported before it is on disk", []edit{{replicaDir + "status.go",
 		"min(r.mark, r.markDurable)", "r.mark"}}},
 	{"C9 a restart forgets the mark", []edit{{replicaDir + "shard.go",
-		"\tr.mark, r.markDurable = c.Mark, c.Mark\n", ""}}},
+		"\tr.mark = c.Mark\n\tr.markDurable = c.Mark\n", ""}}},
 	{"C9 a marked copy stays at min-in-sync", []edit{{livenessDir + "repair.go",
 		"if report.Epoch != c.Epoch ||", "if len(c.Replicas) <= c.MinInSync || report.Epoch != c.Epoch ||"}}},
 	{"C9 a marked learner gets no new epoch", []edit{{livenessDir + "repair.go",
