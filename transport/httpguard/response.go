@@ -11,7 +11,7 @@ import (
 
 // Refusal says why a request is rejected.
 type Refusal struct {
-	Status int    // is an HTTP status
+	Status int    // an HTTP status code
 	Code   string // programs decide by the code, which never changes
 	Detail string // people read the detail
 }
@@ -81,8 +81,8 @@ func (c *ResponseCache[State]) Get(state State, encode func() []byte) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.body == nil || c.state != state {
+		c.body = encode() // encode runs first: if it panics, the old body keeps the old state
 		c.state = state
-		c.body = encode()
 	}
 	return c.body
 }
