@@ -409,8 +409,11 @@ func TestFollowerGetsNoAccessTable(t *testing.T) {
 			}
 			if want {
 				coordinatortest.Eventually(t, "an access table", l.got.Load)
-			} else if <-l.ended; l.got.Load() {
-				t.Error("a follower got the access table")
+			} else {
+				<-l.ended
+				if l.got.Load() {
+					t.Error("a follower got the access table")
+				}
 			}
 			if err := link.Close(); err != nil {
 				t.Error(err)

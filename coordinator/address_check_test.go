@@ -57,7 +57,9 @@ func TestNodeWithWrongAddressIsNotAccepted(t *testing.T) {
 				}
 			}
 			t.Cleanup(func() {
-				if n, limit := refusals.Load(), 2*int64(coordinatortest.Timeout/time.Second); n > limit {
+				n := refusals.Load()
+				limit := 2 * int64(coordinatortest.Timeout/time.Second)
+				if n > limit {
 					t.Errorf("%s: got %d registrations, want at most %d", name, n, limit)
 				}
 			})

@@ -117,7 +117,7 @@ func benchmarkNodeFailover(b *testing.B, timeout time.Duration, crashing string)
 		if strings.Contains(crashing, "+") {
 			crash(g.Coordinator(id))
 		}
-		_ = nodes[id].Close(b.Context()) // does not hand over
+		_ = nodes[id].Close(b.Context()) // Close does not hand over
 		coordinatortest.Eventually(b, "other primaries", func() bool {
 			return !slices.ContainsFunc(watcher.Map().Partitions, func(p partition.Configuration) bool { return p.Primary == victim || p.Primary == "" })
 		})

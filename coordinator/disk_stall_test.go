@@ -104,7 +104,7 @@ func TestLeaderShowsLaggingFollower(t *testing.T) {
 		}
 		waitForState("follower")
 		g.Disk(slow).Stall()
-		join(t, g, 1, 1) // changes the map
+		join(t, g, 1, 1) // the join changes the map
 		waitForState("lagging")
 		g.Disk(slow).Repair()
 		waitForState("follower")

@@ -419,7 +419,7 @@ func TestMoveWaitsUntilAllCoordinatorsReachTheAddress(t *testing.T) {
 	for _, movesLeader := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			g := &growingGroup{Group: coordinatortest.New(t, 3), t: t}
-			var aliases sync.Map // has the address behind the second name, by the ID of the caller
+			var aliases sync.Map // aliases has the address behind the second name, by the ID of the caller
 			g.Configure = func(c *coordinator.Config) {
 				c.Network = transport.New(aliasHost{g.Network.Host(c.ID), func(addr string) string {
 					if target, isKnown := aliases.Load(c.ID); isKnown && addr == coordinatortest.PeerAddr("alias") {

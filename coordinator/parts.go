@@ -64,7 +64,8 @@ func (c *Coordinator) expiringCertificate() time.Time {
 }
 
 func (c *Coordinator) newMember(detector *loops.Detector, leases *loops.Leases) *raftgroup.Member {
-	config, t := c.config, c.config.Timings
+	config := c.config
+	t := config.Timings
 	return raftgroup.New(raftgroup.Config{
 		ID: config.ID, DataDir: config.DataDir, AdvertisePeerAddr: config.AdvertisePeerAddr, InitialCluster: config.InitialCluster,
 		ClusterID: config.ClusterID, Application: config.Application, Settings: config.Settings,

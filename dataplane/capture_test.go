@@ -187,7 +187,9 @@ func TestCaptureHasOneInstant(t *testing.T) {
 				c.fill(fillers)
 				acknowledged, stop := c.countUp(numbers)
 				call := c.captureCall("n1")
-				if whole, seen := call, new(sync.Map); test.losesReplies {
+				if test.losesReplies {
+					whole := call
+					seen := new(sync.Map)
 					call = func(ctx context.Context, request []byte) ([]byte, error) {
 						reply, err := whole(ctx, request)
 						if _, isRepeated := seen.LoadOrStore(string(request), true); len(reply) > 64<<10 && !isRepeated {

@@ -30,7 +30,7 @@ type testCluster struct {
 	network      *memnet.Network
 	began        time.Time
 	client       *http.Client
-	dir          string // has the data directories of all nodes
+	dir          string // dir has the data directories of all nodes
 	configure    func(*Config)
 
 	mu    sync.Mutex

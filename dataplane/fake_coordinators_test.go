@@ -18,7 +18,7 @@ type fakeCoordinators struct {
 	changed chan struct{} // closed with each new map
 	current *partition.Map
 	clients []*fakeClient
-	propose func(partition.Change) // handles the nodes' proposals; called without mu
+	propose func(partition.Change) // propose handles the nodes' proposals; called without mu
 	// isAway means that no node has contact with a coordinator.
 	isAway atomic.Bool
 }

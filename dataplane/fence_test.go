@@ -55,7 +55,7 @@ func TestFencedNodeServesNothing(t *testing.T) {
 		default:
 		}
 		began := time.Now()
-		n1.Leave(t.Context()) // returns at once
+		n1.Leave(t.Context()) // Leave returns at once
 		client.config.OnRefused(&mapclient.RefusedError{Node: "n1", Reason: "another incarnation runs at elsewhere:1"})
 		<-n1.Done()
 		var refused *mapclient.RefusedError

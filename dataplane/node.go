@@ -47,12 +47,12 @@ type DataNode struct {
 	closeListener  func() error // the function closes listener once
 	links          *peer.Links
 	snapshots      snapshots
-	captures       *capture.Server // answers the requests of backups
+	captures       *capture.Server // captures answers the requests of backups
 	requestService *request.Service
 	gateway        *gateway.Gateway
 	http           net.Listener
 	redis          redisPorts
-	httpClient     *httprelay.Client // calls the HTTP ports of other servers
+	httpClient     *httprelay.Client // httpClient calls the HTTP ports of other servers
 
 	// startReplicas sets these fields before ready. They do not change afterwards.
 	published executor.Published

@@ -44,7 +44,7 @@ func TestForwardedColdReadDoesNotBlockConnection(t *testing.T) {
 		}
 		// Otherwise an executor would answer both reads, and the test would show nothing.
 		waittest.Eventually(t, "a key in the memtable read by the connection's goroutine", blocksConnection)
-		s, err := n.storage.Snapshot(0) // flushes the key
+		s, err := n.storage.Snapshot(0) // Snapshot flushes the key
 		if err != nil {
 			t.Fatal(err)
 		}

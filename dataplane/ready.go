@@ -155,7 +155,7 @@ func checkRedundancy(m *partition.Map, self partition.NodeID, suspected []partit
 		}
 		want := max(p.MinInSync, min(p.MinInSync+1, possible))
 		if live < want || p.Primary == "" || slices.Contains(suspected, p.Primary) {
-			endangered = endangered + 1
+			endangered++
 			wanted = max(wanted, want)
 		}
 	}

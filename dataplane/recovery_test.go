@@ -144,7 +144,7 @@ func TestUnsafeRecoveryRemovesLostWritesEverywhere(t *testing.T) {
 			}
 		})
 		for _, id := range []partition.NodeID{"n1", "n2"} {
-			c.start(id) // gets the map, but no data, because n3 is down
+			c.start(id) // the node gets the map, but no data, because n3 is down
 			n := c.nodes[id]
 			waittest.Eventually(t, "the new epochs adopted by "+string(id), func() bool {
 				return !slices.ContainsFunc(c.coordinators.currentMap().Partitions, func(p partition.Configuration) bool {

@@ -19,7 +19,7 @@ func TestRedisAddresses(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		addr, cluster, advertise string
-		want                     string // is the cluster port's address and the advertised one, or the beginning of the error
+		want                     string // want is the cluster port's address and the advertised one, or the beginning of the error
 	}{
 		{"", "", "", " "},
 		{"10.0.0.1:6379", "", "", "10.0.0.1:16379 10.0.0.1:16379"},

@@ -102,7 +102,7 @@ func TestNoWriteIsRefusedForASlowLearner(t *testing.T) {
 		})
 		// The learner has much to copy from the start. Otherwise it could get in sync before the first
 		// writes, and n4 would then be removed as a slow node.
-		random := make([]byte, 8<<10) // cannot be compressed
+		random := make([]byte, 8<<10) // random bytes cannot be compressed
 		_, _ = rand.Read(random)
 		value := string(random)
 		for i := range 40 {

@@ -71,8 +71,9 @@ func (w *watches) run() {
 		changed := w.node.history.Changed()
 		tick := ticks.C
 		if followed = w.hub.Followed(followed[:0]); len(followed) == 0 {
+			// Writes and time need not wake this goroutine.
 			changed = nil
-			tick = nil // writes and time need not wake this goroutine
+			tick = nil
 		}
 		w.feed(followed)
 		interval := pollCheckInterval

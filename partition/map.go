@@ -32,7 +32,7 @@ type Map struct {
 type Restore struct {
 	Backup     string       `json:"backup"`     // the ID of the backup
 	Partitions int          `json:"partitions"` // the keys of so many partitions of the backup, from the first on, are restored
-	ID         string       `json:"id"`         // is random, so that two restores of one backup differ
+	ID         string       `json:"id"`         // ID is random, so that two restores of one backup differ
 	Phase      RestorePhase `json:"phase"`
 }
 

@@ -12,7 +12,7 @@ func TestPlanRelievesFullNodes(t *testing.T) {
 	t.Parallel()
 	m := placedMap(t, nodesIn("", "", "", ""), settings(2, 3))
 	placeOn(m, 0, "n01", "n02", "n03")
-	placeOn(m, 1, "n02", "n03") // lacks one replica
+	placeOn(m, 1, "n02", "n03") // the partition lacks one replica
 	full := func(id NodeID) bool { return id == "n01" || id == "n02" }
 	moves := Plan(m, PlanOptions{IsFull: full})
 	if len(moves) != 3 || moves[0].Primary != "n03" || moves[1].Primary != "n03" || moves[2].To != "n04" {
@@ -32,7 +32,8 @@ func TestPlanReplacesLearnerOnFullNode(t *testing.T) {
 	m := placedMap(t, nodesIn("", "", "", ""), settings(1, 3))
 	placeOn(m, 0, "n01", "n02", "n03")
 	c := &m.Partitions[0]
-	c.Replicas, c.Learners = c.Replicas[:2:2], c.Replicas[2:]
+	c.Learners = c.Replicas[2:]
+	c.Replicas = c.Replicas[:2:2]
 	full := []NodeID{"n03"}
 	o := PlanOptions{IsFull: func(id NodeID) bool { return slices.Contains(full, id) }}
 	moves := Plan(m, o)
@@ -65,7 +66,8 @@ func TestPrimariesAreBalancedLast(t *testing.T) {
 		},
 		"a partition has a learner": func(m *Map) []Move {
 			c := &m.Partitions[5]
-			c.Replicas, c.Learners = c.Replicas[:2:2], c.Replicas[2:]
+			c.Learners = c.Replicas[2:]
+			c.Replicas = c.Replicas[:2:2]
 			return Plan(m, PlanOptions{})
 		},
 		"a node is not live": func(m *Map) []Move {

@@ -86,7 +86,7 @@ func TestCloseDoesNotWaitForDeadPeer(t *testing.T) {
 		m, p := newMemoryPair(t)
 		p.connect(Options{}, Options{})
 		m.CutBoth("client", "server")
-		if err := p.link.Send(make([]byte, 2*memnet.Window)); err != nil { // blocks the writer
+		if err := p.link.Send(make([]byte, 2*memnet.Window)); err != nil { // this message blocks the writer
 			t.Fatal(err)
 		}
 		for _, c := range []interface{ Close() error }{p.link, p.listener} {
@@ -161,7 +161,9 @@ func TestPausedHostExchangesNothing(t *testing.T) {
 		m.HealAll()
 		time.Sleep(5 * time.Second) //nolint:forbidigo // the bubble's clock
 		synctest.Wait()
-		if to, from := p.serverSide.eventList(), p.clientSide.eventList(); len(to) != 1 || len(from) != 1 {
+		to := p.serverSide.eventList()
+		from := p.clientSide.eventList()
+		if len(to) != 1 || len(from) != 1 {
 			t.Fatalf("got %q and %q during the pause, want no messages", to, from)
 		}
 		m.Resume("server")

@@ -70,7 +70,8 @@ func (l *largeMessage) nextPiece(priority Priority, n int) (p piece, size int) {
 	for n > size && len(l.parts) > 0 {
 		part := l.parts[0]
 		if more := n - size; len(part) > more {
-			part, l.parts[0] = part[:more], part[more:]
+			l.parts[0] = part[more:]
+			part = part[:more]
 		} else {
 			l.parts = l.parts[1:]
 		}

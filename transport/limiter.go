@@ -27,7 +27,9 @@ func NewLimiter(total, perSource int) *Limiter {
 func (l *Limiter) Acquire(source string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if has, free := l.of[source], l.total-l.used; has >= min(free, l.perSource) {
+	has := l.of[source]
+	free := l.total - l.used
+	if has >= min(free, l.perSource) {
 		return fmt.Errorf("%s has %d, and %d of %d are free", source, has, free, l.total)
 	}
 	l.used++

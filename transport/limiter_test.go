@@ -131,7 +131,7 @@ func TestSlowFrameTimesOut(t *testing.T) {
 		if _, err := nc.Write(appendFrame(start, acceptFrame, 0, nil)); err != nil {
 			t.Fatal(err)
 		}
-		go func() { // reads the server's pings
+		go func() { // this goroutine reads the server's pings
 			for b := make([]byte, 1<<10); ; {
 				if _, err := nc.Read(b); err != nil {
 					return

@@ -17,7 +17,7 @@ func TestSendBufferPerPriority(t *testing.T) {
 		blocked := make(chan struct{})
 		p.serverSide.onMessage = func(Conn, []byte) { <-blocked }
 		p.connect(Options{}, Options{SendBuffer: 100_000})
-		t.Cleanup(func() { close(blocked) }) // runs before the cleanups of connect
+		t.Cleanup(func() { close(blocked) }) // this cleanup runs before those of connect
 		body := make([]byte, 10_000)
 		for priority := range priorityCount {
 			if err := p.link.SendPriority(priority, body); err != nil {

@@ -31,7 +31,9 @@ func TestSlowReaderIsNotIdle(t *testing.T) {
 		start := time.Now()
 		ended := make(chan error, 1)
 		p.link.Call([]byte("x"), time.Hour, func(_ []byte, err error) { ended <- err })
-		if err, took := <-ended, time.Since(start); err != nil || took < 30*time.Second {
+		err := <-ended
+		took := time.Since(start)
+		if err != nil || took < 30*time.Second {
 			t.Errorf("got %v after %v, want a reply after at least 30s", err, took)
 		}
 		_ = p.link.Close()

@@ -140,7 +140,7 @@ func TestCallTimeout(t *testing.T) {
 		if took := time.Since(start); took != 30*time.Millisecond {
 			t.Fatalf("timed out after %s, want 30ms", took)
 		}
-		(<-held)([]byte("late")) // must not reach the next call, which reuses the slot
+		(<-held)([]byte("late")) // this reply must not reach the next call, which reuses the slot
 		if got, err := callAndWait(p.link, "next", time.Minute); got != "next" || err != nil {
 			t.Fatalf("got %q, %v", got, err)
 		}

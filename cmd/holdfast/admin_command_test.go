@@ -34,7 +34,7 @@ func (s *fakeCoordinator) operationIDs() []string {
 type response struct {
 	status         int
 	body           string
-	hang           bool // do not answer
+	hang           bool // the server does not answer
 	notCoordinator bool // answer without the operation ID, as a proxy does
 }
 

@@ -90,7 +90,7 @@ func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, server *clie
 
 // httpSource is a cluster that the command reaches over HTTP.
 type httpSource struct {
-	flags   serverFlags // has only servers that are nodes
+	flags   serverFlags // the servers in flags are all nodes
 	servers []string
 	current atomic.Int64 // calls go to this one of the servers, until a call fails
 }

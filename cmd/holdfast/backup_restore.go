@@ -154,7 +154,8 @@ func (c *backupRestoreCommand) restoreAccess(ctx context.Context, t *terminal, t
 		}
 	}
 	for _, r := range table.Revocations { // a user's revoked certificate must never have the user's role
-		if subject := access.CertificateSubject(r.Subject); strings.HasPrefix(r.Subject, "node/") || strings.HasPrefix(r.Subject, "coordinator/") {
+		subject := access.CertificateSubject(r.Subject)
+		if strings.HasPrefix(r.Subject, "node/") || strings.HasPrefix(r.Subject, "coordinator/") {
 			fmt.Fprintf(t.err, "Warning: %v is not revoked here, because a server of this cluster may have that name.\n", subject)
 		} else {
 			change(false, "/v1/certificates/revoke", map[string]any{"subject": subject})

@@ -30,7 +30,7 @@ type credentials struct {
 	http *http.Client
 	// transport replaces the connections of clients; nil: each has its own.
 	transport   http.RoundTripper
-	connections http.RoundTripper // is the transport of http, without the token
+	connections http.RoundTripper // the transport of http, without the token
 }
 
 type credentialsKey struct{}

@@ -36,7 +36,8 @@ func TestCommandsSendToken(t *testing.T) {
 			args := append(strings.Split(command, " "), "--server", server.URL, "--timeout", "250ms")
 			for want, more := range map[string][]string{"Bearer from-variable": nil, "Bearer from-file": {"--token-file", file}} {
 				got = ""
-				if _, _, errOut := execute(t, "", append(args, more...)...); got != want {
+				_, _, errOut := execute(t, "", append(args, more...)...)
+				if got != want {
 					t.Errorf("%s %v: sent %q, want %q: %s", command, more, got, want, errOut)
 				}
 			}

@@ -52,7 +52,7 @@ type debugResult struct {
 	Time      time.Time         `json:"time"`
 	Version   string            `json:"version"` // the command has this version
 	Processes []string          `json:"processes"`
-	Missing   map[string]string `json:"missing"` // has the reason for each process or file
+	Missing   map[string]string `json:"missing"` // Missing has the reason for each process or file
 }
 
 // Run writes the archive. It fails only if the archive would be empty, or cannot be written.
@@ -92,14 +92,14 @@ func (c *debugCommand) Run(ctx context.Context, t *terminal) error {
 type debugArchive struct {
 	command   *debugCommand
 	visits    sync.WaitGroup
-	downloads chan struct{} // has an element for each process whose files are being fetched
+	downloads chan struct{} // downloads has an element for each process whose files are being fetched
 
-	mu        sync.Mutex // guards the fields below
+	mu        sync.Mutex // mu guards the fields below
 	zip       *zip.Writer
 	visited   map[string]bool // the keys are the arguments of visit
 	nodeViews int
 	files     int
-	lastErr   error // is the error of the last request that failed
+	lastErr   error // the error of the last request that failed
 	writeErr  error
 	result    debugResult
 }
@@ -183,8 +183,9 @@ func (d *debugArchive) claim(name string, isNode bool) (isNew, hasView bool) {
 func (d *debugArchive) visitMembers(ctx context.Context, clusterJSON, nodesJSON []byte) {
 	var cluster mapjson.Cluster
 	var nodes mapjson.Nodes
+	// A missing response names no process.
 	_ = json.Unmarshal(clusterJSON, &cluster)
-	_ = json.Unmarshal(nodesJSON, &nodes) // a missing response names no process
+	_ = json.Unmarshal(nodesJSON, &nodes)
 	addrs := map[string]string{}
 	for _, c := range cluster.Coordinators {
 		addrs["coordinator-"+cmp.Or(c.ID, c.PeerAddr)] = c.HTTPAddr

@@ -49,7 +49,7 @@ func (s byteSize) String() string {
 	unit := 0
 	for n >= 1024 && unit < len(units)-1 {
 		n = n / 1024
-		unit = unit + 1
+		unit++
 	}
 	return strings.TrimSuffix(strconv.FormatFloat(n, 'f', 1, 64), ".0") + " " + units[unit]
 }

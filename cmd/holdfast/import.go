@@ -77,7 +77,7 @@ type importer struct {
 	server   *client.Client
 	progress *importProgress
 
-	mu       sync.Mutex // guards the fields below
+	mu       sync.Mutex // mu guards the fields below
 	failed   io.Writer  // the lines that failed are written here
 	done     int
 	expired  int
@@ -118,7 +118,7 @@ func (i *importer) run(ctx context.Context, in io.Reader) (complete bool, err er
 		}
 		if line != "" {
 			lines = append(lines, line)
-			bytes = bytes + len(line)
+			bytes += len(line)
 		}
 		if err == nil {
 			continue

@@ -130,8 +130,10 @@ func compareMetric(t *testing.T, got, want metricstest.Metric) {
 	if got.AppearsLater && !want.AppearsLater {
 		t.Errorf(`%s has no series yet: say in docs/reference/metrics.md when it "Appears"`, got.Name)
 	}
-	if has, listed := slices.Sorted(maps.Keys(got.Labels)), slices.Sorted(maps.Keys(want.Labels)); !slices.Equal(has, listed) {
-		t.Errorf("%s has the labels %v, docs/reference/metrics.md lists %v", got.Name, has, listed)
+	gotNames := slices.Sorted(maps.Keys(got.Labels))
+	wantNames := slices.Sorted(maps.Keys(want.Labels))
+	if !slices.Equal(gotNames, wantNames) {
+		t.Errorf("%s has the labels %v, docs/reference/metrics.md lists %v", got.Name, gotNames, wantNames)
 	}
 	for label, listed := range want.Labels {
 		has := got.Labels[label]

@@ -72,7 +72,9 @@ func printFault(w io.Writer, f *status.Fault) {
 	for _, line := range [][2]string{
 		{"", f.Detail}, {"To do: ", f.ToDo}, {"If you wait: ", f.Wait}, {"Risk: ", f.Risk}, {"Runbook: ", f.Runbook},
 	} {
-		if label, text := line[0], line[1]; text != "" {
+		label := line[0]
+		text := line[1]
+		if text != "" {
 			fmt.Fprintf(w, "  %s%s\n", label, keyText(strings.ReplaceAll(text, "\n", "; ")))
 		}
 	}

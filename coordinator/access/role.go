@@ -31,7 +31,10 @@ var builtInRoles = []Role{
 // BuiltInRoles returns the roles that exist in every cluster.
 func BuiltInRoles() []Role { return slices.Clone(builtInRoles) }
 
-var adminRole, viewerRole = &builtInRoles[0], &builtInRoles[2]
+var (
+	adminRole  = &builtInRoles[0]
+	viewerRole = &builtInRoles[2]
+)
 
 // verbsFor returns the verbs that the role has for all keys with a prefix. A key is such a prefix
 // too.

@@ -46,7 +46,7 @@ func largeClient(tb testing.TB) *Client {
 // lookups are the calls that a server makes for each request.
 var lookups = []struct {
 	name string
-	call func(c *Client, p *Partition) bool // returns false if it found nothing
+	call func(c *Client, p *Partition) bool // call returns false if it found nothing
 }{
 	{"GetPartition", func(c *Client, _ *Partition) bool {
 		p, err := c.GetPartition("user:00000000000000000000000000000000042")

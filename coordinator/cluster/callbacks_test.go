@@ -38,7 +38,7 @@ func movesSeenBy(t *testing.T, c *coordinator.Coordinator) []mapjson.Move {
 // A callback may close the client. Another Close then still waits for the callback.
 func TestCloseInsideCallback(t *testing.T) {
 	t.Parallel()
-	type closer func() // closes the client that the callback belongs to
+	type closer func() // a closer closes the client that the callback belongs to
 	for name, register := range map[string]func(c *cluster.Config, close closer) (afterJoin func(*cluster.Client)){
 		"OnMap": func(c *cluster.Config, close closer) func(*cluster.Client) {
 			c.OnMap = func(*partition.Map) { close() }

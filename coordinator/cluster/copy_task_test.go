@@ -105,7 +105,7 @@ func TestCopyRestartsWithNewPrimary(t *testing.T) {
 			}
 			calls <- e
 			<-ctx.Done()
-			return nil // must not count for the next copy
+			return nil // this result must not count for the next copy
 		})
 		first := <-calls
 		old := primaryOf(t, nodes[:2], p.Number)

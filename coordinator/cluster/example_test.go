@@ -85,7 +85,7 @@ func ExampleClient_OnPartitionChange() {
 	defer coordinators.stop()
 	first := coordinators.join("node-1")
 	defer first.Close(context.Background())
-	lookup(first, "user:42") // waits for the first placement
+	lookup(first, "user:42") // lookup waits for the first placement
 
 	second := coordinators.join("node-2")
 	defer second.Close(context.Background())
@@ -103,7 +103,7 @@ func ExampleClient_OnDrop() {
 	defer coordinators.stop()
 	first := coordinators.join("node-1")
 	defer first.Close(context.Background())
-	lookup(first, "user:42") // waits for the first placement
+	lookup(first, "user:42") // lookup waits for the first placement
 
 	deleted := make(chan partition.ID, len(first.Map().Partitions))
 	first.OnDrop(func(_ context.Context, id partition.ID) error {
@@ -112,7 +112,7 @@ func ExampleClient_OnDrop() {
 	})
 	second := coordinators.join("node-2")
 	defer second.Close(context.Background())
-	second.OnPartitionEvent(func(context.Context, cluster.PartitionEvent) error { return nil }) // copies the data
+	second.OnPartitionEvent(func(context.Context, cluster.PartitionEvent) error { return nil }) // a real hook copies the data
 	moved, _ := first.GetPartitionByID(<-deleted)
 	fmt.Println("deleted on node-1, now on", first.GetPrimary(moved).ID)
 	// Output: deleted on node-1, now on node-2

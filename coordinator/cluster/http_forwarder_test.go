@@ -196,7 +196,7 @@ func TestHTTPForwarderGivesUpLostMachine(t *testing.T) {
 		primary, _ := clients[0].Map().Partition(0)
 		first := slices.IndexFunc(clients, func(c *cluster.Client) bool { return c.NodeID() == primary.Primary })
 		lost, _ := clients[0].Map().Node(primary.Primary)
-		silent, err := memnet.ListenHTTP("") // accepts nothing
+		silent, err := memnet.ListenHTTP("") // this listener accepts nothing
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -93,7 +93,8 @@ func (l *layer) TakeHints(m protocol.CopyHints) protocol.CopyHints {
 // AmendRegistration implements mapclient.Layer. The coordinators may rely on each reported copy, so the report
 // has no copy that the drop hook was called for.
 func (l *layer) AmendRegistration(r *protocol.Register, frozenUpTo uint64) {
-	c, described := l.c, l.c.metadata.Load()
+	c := l.c
+	described := c.metadata.Load()
 	r.Node.Services = c.config.Services
 	r.Node.Weight = c.config.Weight
 	r.Node.Metadata = described.values

@@ -20,7 +20,9 @@ func TestOutdatedHookDoesNotCount(t *testing.T) {
 	}()
 	m := smallMap()
 	learner := &m.Partitions[0]
-	learner.Primary, learner.Replicas, learner.Learners = "n2", learner.Replicas[1:], learner.Replicas[:1]
+	learner.Learners = learner.Replicas[:1]
+	learner.Replicas = learner.Replicas[1:]
+	learner.Primary = "n2"
 	c.current.Store(c.partitions.viewOf(m, &view{m: &partition.Map{}}))
 
 	calls := make(chan uint64)

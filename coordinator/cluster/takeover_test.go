@@ -58,7 +58,7 @@ func TestWritesWaitForTakeover(t *testing.T) {
 	started := make(chan bool)
 	proceed := make(chan bool)
 	c.OnTakeover(func(context.Context, *Write) error {
-		close(started) // panics if the hook runs twice
+		close(started) // close panics if the hook runs twice
 		<-proceed
 		return nil
 	})

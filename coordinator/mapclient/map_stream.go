@@ -109,8 +109,9 @@ func (c *Client) recordActivity(conn transport.Conn, m protocol.Message) bool {
 	}
 	c.stream.mu.lastMessage = now
 	if _, is := m.(protocol.Chunk); is {
+		// Keepalives follow after the map.
 		c.stream.mu.lastLeader = now
-		c.stream.mu.lastCurrent = now // keepalives follow after the map
+		c.stream.mu.lastCurrent = now
 		c.stream.mu.newer.since = now // this chunk may belong to the newer map
 	}
 	if b, is := m.(protocol.Keepalive); is {

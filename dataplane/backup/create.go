@@ -38,7 +38,7 @@ type Cluster struct {
 // Options are the settings of one backup. Only Name is required.
 type Options struct {
 	Name        string
-	Rate        int64 // limits the copying, in bytes per second; 0 means no limit
+	Rate        int64 // Rate limits the copying, in bytes per second; 0 means no limit
 	IsFull      bool  // unchanged partitions are copied too
 	IsScheduled bool
 	Logger      *slog.Logger
@@ -80,7 +80,8 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 	var renewing sync.WaitGroup
 	renewing.Go(func() {
 		for wait.Sleep(running, pendingInterval) {
-			if began := time.Now(); r.Bucket.Put(ctx, pending, nil) == nil && !c.hasLapsed() {
+			began := time.Now()
+			if r.Bucket.Put(ctx, pending, nil) == nil && !c.hasLapsed() {
 				c.renewedAt.Store(began.UnixNano())
 			}
 		}

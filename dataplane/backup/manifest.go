@@ -31,7 +31,7 @@ const (
 type Summary struct {
 	partition.LevelMark           // a program must know this level to read the backup
 	Name                string    `json:"name"`
-	ID                  string    `json:"id"` // differs between two backups of the same name
+	ID                  string    `json:"id"` // ID differs between two backups of the same name
 	ClusterID           string    `json:"cluster_id"`
 	Time                time.Time `json:"time"`      // the instant
 	IsScheduled         bool      `json:"scheduled"` // a node has made the backup, and will delete it

@@ -115,8 +115,8 @@ func (r Repository) Verify(ctx context.Context, m *Manifest) (Totals, error) {
 				if other := partition.Of(v.Key, len(m.Partitions)); other != id {
 					return fmt.Errorf("%w: the key %q belongs to %v", ErrCorrupt, v.Key, other)
 				}
-				own.Keys = own.Keys + 1
-				own.Bytes = own.Bytes + int64(len(v.Key)+len(v.Value))
+				own.Keys++
+				own.Bytes += int64(len(v.Key) + len(v.Value))
 				return nil
 			},
 			Remembered: func(capture.Remembered) error { own.Results++; return nil },

@@ -32,7 +32,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // memoryBucket is a Bucket whose operations a test can intercept.
 type memoryBucket struct {
-	before func(verb, name string) error // may be nil
+	before func(verb, name string) error // before may be nil
 
 	mu    sync.Mutex
 	data  map[string][]byte
@@ -100,7 +100,7 @@ type fakeCluster struct {
 	cluster   Cluster
 	sequences [8]uint64
 	copied    []partition.ID // the partitions that the last capture has copied
-	during    func() error   // is called in each capture; may be nil
+	during    func() error   // during is called in each capture; may be nil
 }
 
 func newFakeCluster(id string) *fakeCluster { return &fakeCluster{cluster: Cluster{ID: id}} }
@@ -256,7 +256,8 @@ func TestDeletionKeepsWhatAnotherBackupNeeds(t *testing.T) {
 					inner, outer = outer, inner
 				}
 				left := step
-				hasRun, b.before = false, func(string, string) error {
+				hasRun = false
+				b.before = func(string, string) error {
 					left--
 					if left == -1 {
 						inner()

@@ -20,7 +20,7 @@ type Schedule struct {
 	Bucket Bucket
 	Every  time.Duration // backups are planned at the multiples of this time, in UTC
 	Keep   int           // so many scheduled backups of the cluster are kept; 0 means all
-	Rate   int64         // limits the copying, in bytes per second; 0 means no limit
+	Rate   int64         // Rate limits the copying, in bytes per second; 0 means no limit
 }
 
 // Validate reports everything that is wrong, with the names of the flags.

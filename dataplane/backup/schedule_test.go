@@ -20,7 +20,7 @@ import (
 type fakeNode struct {
 	*fakeCluster
 	isPrimary atomic.Bool
-	captures  atomic.Int32 // counts the complete captures
+	captures  atomic.Int32 // captures counts the complete captures
 }
 
 func (n *fakeNode) MakesBackups() bool { return n.isPrimary.Load() }

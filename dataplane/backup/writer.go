@@ -49,7 +49,7 @@ type writer struct {
 	buffers  map[list][]byte // the pieces that are in no block yet, each with its length
 	buffered int             // the size of all buffers
 	object   []byte          // the blocks of the next object
-	storing  chan error      // gets the result of the running Put; nil if none runs
+	storing  chan error      // storing gets the result of the running Put; nil if none runs
 }
 
 // add takes the next piece.

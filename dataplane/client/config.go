@@ -103,7 +103,8 @@ func (c Config) withDefaults() (Config, error) {
 		var err error
 		if servers[i], err = ParseServer(text, scheme); err != nil {
 			errs = append(errs, err)
-		} else if u, err := url.Parse(servers[i]); c.Token != nil {
+		} else if c.Token != nil {
+			u, err := url.Parse(servers[i])
 			errs = append(errs, err, checkTokenURL(u))
 		}
 	}

@@ -31,8 +31,9 @@ func TestDirectRoutingIgnoresOlderMap(t *testing.T) {
 			t.Fatalf("first write: got node %s, want n2", at)
 		}
 		m.mu.Lock()
+		// n2 now answers with the role replica, so the client fetches the map.
 		m.version = 1
-		m.primary = "n1" // n2 now answers with the role replica, so the client fetches the map
+		m.primary = "n1"
 		m.mu.Unlock()
 		before := m.mapRequests.Load()
 		for deadline := time.Now().Add(10 * time.Second); m.mapRequests.Load() < before+3; pass(10 * time.Millisecond) {

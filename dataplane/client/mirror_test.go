@@ -160,7 +160,7 @@ func TestMirrorEnds(t *testing.T) {
 			t.Errorf("the mirror is %v old, want that it goes on", m.Age())
 		}
 		m.Close()
-		m.Close() // has no effect
+		m.Close() // this Close has no effect
 		for _, err := range m.Views(t.Context()) {
 			if err != nil && !strings.Contains(err.Error(), "the mirror is closed") {
 				t.Errorf("after Close: got %v, want an error that says so", err)

@@ -132,7 +132,7 @@ func TestSlowTransferIsNotAStall(t *testing.T) {
 				links = append(links, &slowServer{handler: k.handle, rate: mebibyte})
 			}
 			c := newLinkedClient(t, links...)
-			value := bytes.Repeat([]byte("holdfast"), mebibyte) // takes 8 s of the default timeout of 10 s
+			value := bytes.Repeat([]byte("holdfast"), mebibyte) // the transfer takes 8 s of the default timeout of 10 s
 			w, err := c.Put(t.Context(), "k", value)
 			if err != nil || w.Info.Attempts != 1 || w.Info.Duration < 8*time.Second {
 				t.Fatalf("Put with %d servers: got %+v, %v, want a success at the first attempt after 8s", servers, w, err)

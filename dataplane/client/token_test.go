@@ -152,7 +152,7 @@ func TestWatchReconnectsWithNewToken(t *testing.T) {
 		var sent []string
 		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
 			if sent = append(sent, r.Header.Get("Authorization")); len(sent) > 1 {
-				problem(http.StatusBadRequest, "bad-body")(w, r) // ends the watch
+				problem(http.StatusBadRequest, "bad-body")(w, r) // this error ends the watch
 				return
 			}
 			w.Header().Set("Content-Type", "application/x-ndjson")

@@ -177,7 +177,7 @@ func TestWatchBeginsAnewWithResync(t *testing.T) {
 	}, script(func(_ string, send func(cursor, events string), ctx context.Context) {
 		streams++
 		switch streams {
-		case 1: // ends before the contents are complete
+		case 1: // the stream ends before the contents are complete
 			send("", `{"type":"item","key":"a"}`)
 		case 2: // the node itself begins anew, and ends
 			send("", `{"type":"item","key":"b"}`)

@@ -169,8 +169,8 @@ func (c *call) setIdempotencyKey() {
 		w.idempotentCalls = append(w.idempotentCalls, c)
 	case w.chance(0.1):
 		c.key = earlier.key
-		c.condition = replica.Condition{}
-		id.ID = earlier.idempotency.ID // c's ETags belong to another key
+		c.condition = replica.Condition{} // c's ETags belong to another key
+		id.ID = earlier.idempotency.ID
 		if c.transaction != nil {
 			c.action = replica.Put
 			c.transaction = nil // the transaction's keys may be in another partition

@@ -60,7 +60,8 @@ func (w *world) damageFile(n *node) {
 // map makes the node a learner. The copy's configuration of that epoch has no primary: with two primaries
 // in one epoch, no promise would hold.
 func (p *process) hearCopy(m *partition.Map) {
-	n, w := p.n, p.n.w
+	n := p.n
+	w := n.w
 	if !n.hearsCopy || w.healed || !p.isRegistered() {
 		return
 	}

@@ -168,7 +168,9 @@ func (d *disk) sync(p *process) {
 		return
 	}
 	d.syncing = true
-	w, n, pid := d.w, p.n, p.n.pid
+	w := d.w
+	n := p.n
+	pid := p.n.pid
 	batch := d.reorderPending()
 	w.after(d.syncTime(), func() {
 		if !n.up || n.pid != pid || n.disk != d {

@@ -163,7 +163,8 @@ func (w *world) injectSpuriousChange(remove bool) {
 		return
 	}
 	change := partition.Change{Partition: c.ID, Epoch: c.Epoch, Replicas: slices.Clone(c.Replicas), Reason: "injected fault"}
-	if at := w.pick(len(c.Replicas)); remove {
+	at := w.pick(len(c.Replicas))
+	if remove {
 		w.coverage[faultFalseSuspicion]++
 		change.Replicas = slices.Delete(change.Replicas, at, at+1)
 	} else {

@@ -95,7 +95,8 @@ func (n *network) sendOnce(from, to int, arrive func()) {
 
 func (n *network) deliver(from, to int, arrive func()) {
 	at := n.w.now.add(n.delay())
-	if last := &n.lastArrival[from*n.size+to]; n.w.profile.inOrder || n.w.healed || n.w.chance(0.8) {
+	if n.w.profile.inOrder || n.w.healed || n.w.chance(0.8) {
+		last := &n.lastArrival[from*n.size+to]
 		at = max(at, *last)
 		*last = at
 	}

@@ -33,7 +33,8 @@ func (w *world) runOperator() {
 		unusable := w.onlyUnusableReplica(c)
 		switch {
 		case len(c.Eligible) > 0:
-			if r := c.Eligible[w.pick(len(c.Eligible))]; len(c.Replicas) == 0 && !w.healed { // the command races the coordinators' own promotion
+			r := c.Eligible[w.pick(len(c.Eligible))]
+			if len(c.Replicas) == 0 && !w.healed { // the command races the coordinators' own promotion
 				w.runAdminCommand(state.RecoverPartition{Partition: c.ID, Node: r.Node, Epoch: c.Epoch})
 			}
 		case len(c.Replicas) == 0 && w.profile.unsafeRecovery:

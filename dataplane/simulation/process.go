@@ -78,7 +78,8 @@ func (p *process) loadCopies() {
 func (p *process) later(d time.Duration, run func()) { p.n.w.after(d, p.whileRunning(run)) }
 
 func (p *process) whileRunning(run func()) func() {
-	n, pid := p.n, p.n.pid
+	n := p.n
+	pid := n.pid
 	return func() {
 		switch {
 		case !n.up || n.pid != pid:
@@ -155,7 +156,8 @@ func (p *process) endCopy(id partition.ID) {
 	if p.n.disk.copies[id].hashCorruption != intactHash {
 		p.n.w.lostWrongHash[id] = true
 	}
-	if s := p.shard(id); p.n.disk.copies[id].isCorrupt() {
+	if p.n.disk.copies[id].isCorrupt() {
+		s := p.shard(id)
 		s.justDropped = append(s.justDropped, id)
 	}
 }
@@ -197,7 +199,8 @@ func (p *process) flushOne() {
 	}
 	image := state.clone(nil)
 	disk := p.n.disk
-	n, pid := p.n, p.n.pid
+	n := p.n
+	pid := n.pid
 	w.after(w.between(time.Millisecond, 50*time.Millisecond), func() {
 		c := &disk.copies[id]
 		if !n.up || n.pid != pid || p.states[id] != state || c.lineage != state.lineage || c.file.applied.Sequence > image.applied.Sequence {

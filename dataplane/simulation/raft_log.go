@@ -99,7 +99,9 @@ func (c *coordinator) replicate(to *coordinator) {
 		return
 	}
 	p.inFlight = true
-	term, pid, receiver := c.term, c.pid, to.pid
+	term := c.term
+	pid := c.pid
+	receiver := to.pid
 	w.after(w.between(time.Millisecond, 6*time.Millisecond), func() {
 		if c.pid == pid {
 			p.inFlight = false

@@ -87,8 +87,9 @@ func TestSameSeedSameSchedule(t *testing.T) {
 	for seed := range uint64(3) {
 		a := Run(Options{Seed: seed + 1})
 		b := Run(Options{Seed: seed + 1, Trace: true})
+		// This counter depends on real time.
 		a.Coverage[historiesUndecided] = 0
-		b.Coverage[historiesUndecided] = 0 // this counter depends on real time
+		b.Coverage[historiesUndecided] = 0
 		if a.Hash != b.Hash || a.Coverage != b.Coverage || a.Failure != b.Failure {
 			t.Errorf("seed %d: the first run has hash %x and failure %q, the second %x and %q", seed+1, a.Hash, a.Failure, b.Hash, b.Failure)
 		}

@@ -115,7 +115,8 @@ func (o *outgoingSnapshot) sendPart(d time.Duration) {
 // injectInterruption injects a fault while a part is in flight: the connection breaks, or
 // the learner's process restarts.
 func (o *outgoingSnapshot) injectInterruption() {
-	p, w := o.p, o.p.n.w
+	p := o.p
+	w := p.n.w
 	to := w.nodes[o.to]
 	if !p.isAlive() || o.connection == noConnection || w.healed {
 		return
@@ -155,7 +156,8 @@ func (o *outgoingSnapshot) queryLater() {
 
 // queryProgress asks the receiver how many parts have arrived, once there is a connection.
 func (o *outgoingSnapshot) queryProgress() {
-	p, w := o.p, o.p.n.w
+	p := o.p
+	w := p.n.w
 	l := p.links[o.to]
 	switch {
 	case w.now > o.brokenAt.add(snapshotRetention):

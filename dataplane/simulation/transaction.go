@@ -33,7 +33,8 @@ func (c *call) drawTransaction() {
 
 func (w *world) drawCheck(k *key) transaction.Check {
 	check := transaction.Check{Key: k.name, Condition: transaction.Condition(1 + w.pick(4))}
-	switch n := len(k.etags); check.Condition {
+	n := len(k.etags)
+	switch check.Condition {
 	case transaction.HasETag:
 		if n > 0 {
 			check.ETag = k.etags[n-1]

@@ -231,7 +231,9 @@ func (r *watchReader) scan(id partition.ID) (state *replicaState, lineage uint32
 			if err := r.await(func(resume func()) { r.p.later(w.exponential(time.Millisecond), resume) }); err != nil {
 				return nil, 0, err
 			}
-			if after, now := q.views[id], q.now(); q.isAlive() && q.states[id] == t && after.Epoch == before.Epoch && (after.MayRead(now) || after.MayReadClean(now)) && !q.isFenced() {
+			after := q.views[id]
+			now := q.now()
+			if q.isAlive() && q.states[id] == t && after.Epoch == before.Epoch && (after.MayRead(now) || after.MayReadClean(now)) && !q.isFenced() {
 				return listed, after.Lineage, nil
 			}
 		}

@@ -80,7 +80,8 @@ func (p *process) readBatch(id partition.ID, at watch.Offset) *watch.Batch {
 
 // askForEntries asks another process. The answer may get lost.
 func (p *process) askForEntries(to int, id partition.ID, at watch.Offset, answer func(*watch.Batch)) {
-	w, other := p.n.w, p.n.w.nodes[to]
+	w := p.n.w
+	other := w.nodes[to]
 	w.net.sendOnce(p.n.index, to, func() {
 		if !other.up {
 			return

@@ -31,7 +31,7 @@ const notYet time.Duration = 0
 // nemesis injects one fault after another into a cluster, and repairs each.
 type nemesis struct {
 	dir      string
-	output   io.Writer // gets a line for each step
+	output   io.Writer // output gets a line for each step
 	cluster  *cluster.Cluster
 	network  *network.Network // nil: links cannot be cut
 	disks    *powerfs.FS      // nil: disks cannot fail

@@ -190,7 +190,8 @@ func (u *upgrade) replace(ctx context.Context, m *cluster.Member, p *program) er
 	}
 	u.install(m, p)
 	var err error
-	if kind := "restart with the " + p.name + " program"; u.flags.Faults && u.random.IntN(3) == 0 {
+	kind := "restart with the " + p.name + " program"
+	if u.flags.Faults && u.random.IntN(3) == 0 {
 		err = kill(func(*nemesis) []*cluster.Member { return []*cluster.Member{m} }, time.Second)(u.nemesis, ctx, kind)
 	} else {
 		err = u.restart(kind, m, 30*time.Second)

@@ -67,7 +67,8 @@ func (b *benchCommand) Run(ctx context.Context) error {
 
 // compare measures all systems at one operation and number of connections.
 func (b *benchCommand) compare(ctx context.Context, systems []*bench.System, operation string, connections int) error {
-	results, byName := make([]*result, len(systems)), map[string]*result{}
+	results := make([]*result, len(systems))
+	byName := map[string]*result{}
 	for i, s := range systems {
 		results[i] = &result{counters: map[string]float64{}}
 		byName[s.Name] = results[i]
@@ -99,7 +100,8 @@ func (b *benchCommand) measure(ctx context.Context, s *bench.System, operation s
 	before, errBefore := cluster.CPUTime(os.Getpid())
 	sent, err := b.Measure(ctx, s, operation, connections, &r.Figures)
 	after, errAfter := cluster.CPUTime(os.Getpid())
-	r.sent, r.client = r.sent+sent, r.client+after-before
+	r.sent += sent
+	r.client = r.client + after - before
 	return errors.Join(err, errBefore, errAfter, r.addCounters(ctx, counted, 1))
 }
 
@@ -121,7 +123,8 @@ func (r *result) addCounters(ctx context.Context, nodes []*cluster.Member, sign 
 
 // print prints the figures, and their ratios to those of two systems, which are nil if they were not measured.
 func (r *result) print(etcd, handler *result) {
-	rate, p99 := r.MedianRate(), r.Latencies.Milliseconds(99)
+	rate := r.MedianRate()
+	p99 := r.Latencies.Milliseconds(99)
 	fmt.Printf("%11.0f %5.0f%% %7.2f %7.2f %8.1f %7.1f %9d %9d", rate, (slices.Max(r.Rates)-slices.Min(r.Rates))/rate*100,
 		r.Latencies.Milliseconds(50), p99, r.CPUEach().Seconds()*1e6, r.client.Seconds()*1e6/float64(r.sent), r.Memory>>20, r.Anonymous>>20)
 	if etcd != nil {

@@ -131,7 +131,8 @@ func (c *clientsCommand) writeDuringFaults(ctx context.Context, s *store, users 
 				err := u.write(ctx)
 				if err != nil {
 					u.count(err, s)
-					if first, _, _ := strings.Cut(err.Error(), "\n"); c.Verbose {
+					if c.Verbose {
+						first, _, _ := strings.Cut(err.Error(), "\n")
 						note(u.String() + ": " + first)
 					}
 				}

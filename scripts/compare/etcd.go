@@ -32,7 +32,7 @@ type etcdCommand struct {
 	bench.ClusterFlags
 	peerFlags
 
-	writers int // counts the calls that write transactions; each call has keys of its own
+	writers int // writers counts the calls that write transactions; each call has keys of its own
 }
 
 // interfaceOf is an interface of a system.

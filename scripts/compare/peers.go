@@ -60,7 +60,9 @@ func (f *peerFlags) newEtcd(dir string) (*bench.System, error) {
 		initial = append(initial, fmt.Sprintf("e%d=http://%s", i+1, addresses[3+i]))
 	}
 	for i := range 3 {
-		name, client, peer := "e"+strconv.Itoa(i+1), "http://"+addresses[i], "http://"+addresses[3+i]
+		name := "e" + strconv.Itoa(i+1)
+		client := "http://" + addresses[i]
+		peer := "http://" + addresses[3+i]
 		s.Processes = append(s.Processes, &cluster.Process{Name: name, Log: filepath.Join(dir, name+".log"), Args: []string{
 			f.Etcd, "--name", name, "--data-dir", filepath.Join(dir, name),
 			"--listen-client-urls", client, "--advertise-client-urls", client,
@@ -75,7 +77,8 @@ func (f *peerFlags) newEtcdGRPC(dir string) (*bench.System, error) {
 	s, err := f.newEtcd(dir)
 	if err == nil {
 		gateway := *s // etcd's client would log each request that a resumed member loses
-		s.Ready, s.Client = gateway.WaitForWrites, load.Config{Send: grpcSender(s.Targets)}
+		s.Ready = gateway.WaitForWrites
+		s.Client = load.Config{Send: grpcSender(s.Targets)}
 	}
 	return s, err
 }

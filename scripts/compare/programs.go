@@ -133,7 +133,9 @@ func redisCLI(s settings, addresses []string) program {
 		return replies, err
 	}
 	return func(ctx context.Context, request ...string) (string, error) {
-		key, commands, skip := request[1], []string{strings.Join(request, " ")}, 0
+		key := request[1]
+		commands := []string{strings.Join(request, " ")}
+		skip := 0
 		switch request[0] {
 		case "pipeline": // redis-cli has no pipeline that shows its replies
 			commands = nil

@@ -22,7 +22,9 @@ func replyText(reply any, err error) (string, error) {
 func startGoRedis(ctx context.Context, s settings, address string) program {
 	options := &redis.UniversalOptions{Addrs: []string{address}, IsClusterMode: s.isCluster, Username: userName, Password: password}
 	if !s.hasDefaults {
-		options.Protocol, options.MaxRetries, options.MaxRedirects = 2, -1, -1
+		options.Protocol = 2
+		options.MaxRetries = -1
+		options.MaxRedirects = -1
 	}
 	client := redis.NewUniversalClient(options)
 	context.AfterFunc(ctx, func() { _ = client.Close() })
@@ -37,7 +39,8 @@ func startGoRedis(ctx context.Context, s settings, address string) program {
 		return counts, err
 	}
 	return func(ctx context.Context, request ...string) (string, error) {
-		switch key := request[1]; request[0] {
+		key := request[1]
+		switch request[0] {
 		case "pipeline":
 			return replyText(increment(ctx, client.Pipeline(), request[1:]...))
 		case "transaction":
@@ -96,7 +99,8 @@ func startRueidis(ctx context.Context, s settings, address string) (program, err
 	context.AfterFunc(ctx, client.Close)
 	incr := func(key string) rueidis.Completed { return client.B().Incr().Key(key).Build() }
 	return func(ctx context.Context, request ...string) (string, error) {
-		switch key := request[1]; request[0] {
+		key := request[1]
+		switch request[0] {
 		case "pipeline":
 			var commands rueidis.Commands
 			for _, key := range request[1:] {

@@ -73,7 +73,8 @@ func (c *redisCommand) Run(ctx context.Context) error {
 			return errors.Join(fmt.Errorf("%s is not on a disk, so an fsync would cost nothing: set -dir or TMPDIR", dir), err)
 		}
 		o := c.Options(3)
-		o.Dir, o.Redis = dir, true
+		o.Dir = dir
+		o.Redis = true
 		return bench.WithSystems(ctx, []string{"holdfast", "redis"}, o, bench.Peers{"redis": newRedis}, func(systems []*bench.System) error {
 			if len(systems) < 2 {
 				return errors.New("there is nothing to compare Holdfast with")
@@ -138,8 +139,10 @@ func (c *redisCommand) compare(ctx context.Context, systems [2]*redisSystem, l r
 		rate := bench.Median(r.rates)
 		fmt.Printf("%-4s %7d %5d  %-9s %10.0f %5.0f%% %8.1f %7.1f", l.operation, l.connections, l.pipeline, systems[i].Name, rate,
 			(slices.Max(r.rates)-slices.Min(r.rates))/rate*100, r.servers.Seconds()*1e6/float64(r.commands), r.client.Seconds()*1e6/float64(r.commands))
-		if ratio := rate / bench.Median(results[1].rates); i == 0 {
-			if fmt.Printf(" %6.2fx", ratio); l.goal() > 0 {
+		if i == 0 {
+			ratio := rate / bench.Median(results[1].rates)
+			fmt.Printf(" %6.2fx", ratio)
+			if l.goal() > 0 {
 				fmt.Printf("  goal %.1fx: %s", l.goal(), map[bool]string{true: "met", false: "MISSED"}[ratio >= l.goal()])
 			}
 		}

@@ -44,7 +44,8 @@ func (s *redisSystem) readSlots(ctx context.Context) (primaries []primary, owner
 		address := net.JoinHostPort(r.Items[2].Items[0].Text, r.Items[2].Items[1].Text)
 		i := slices.IndexFunc(primaries, func(p primary) bool { return p.address == address })
 		if i < 0 {
-			i, primaries = len(primaries), append(primaries, primary{address, r.Items[0].Int()})
+			i = len(primaries)
+			primaries = append(primaries, primary{address, r.Items[0].Int()})
 		}
 		for slot := r.Items[0].Int(); slot <= r.Items[1].Int(); slot++ {
 			owners[slot] = i
@@ -83,7 +84,8 @@ func (c *redisCommand) measureSets(ctx context.Context, s *redisSystem, l redisL
 	if err != nil {
 		return err
 	}
-	keys, value := make([][]string, len(primaries)), strings.Repeat("v", c.ValueSize)
+	keys := make([][]string, len(primaries))
+	value := strings.Repeat("v", c.ValueSize)
 	for i := range c.Keys {
 		key := bench.KeyName(bench.SpreadPrefix, i)
 		owner := owners[int(partition.SlotOf([]byte(key)))]
@@ -101,7 +103,8 @@ func (c *redisCommand) measureSets(ctx context.Context, s *redisSystem, l redisL
 			return err
 		}
 		defer conn.Close()
-		own, drawn := keys[i%len(primaries)], make([]string, l.pipeline)
+		own := keys[i%len(primaries)]
+		drawn := make([]string, l.pipeline)
 		calls[i] = func(context.Context, int) error {
 			for j := range drawn {
 				drawn[j] = own[rand.IntN(len(own))]
@@ -127,7 +130,9 @@ func (c *redisCommand) measureSets(ctx context.Context, s *redisSystem, l redisL
 	}
 	applied := round.Operations()*int64(l.pipeline) - refused.Load()
 	r.rates = append(r.rates, float64(applied)/round.Elapsed.Seconds())
-	r.commands, r.refused, r.client = r.commands+applied, r.refused+refused.Load(), r.client+after-before
+	r.commands += applied
+	r.refused += refused.Load()
+	r.client = r.client + after - before
 	return nil
 }
 
@@ -141,7 +146,8 @@ func (r *redisResult) addCPU(s *redisSystem, do func() error) error {
 // measureGets adds a round to the result. redis-benchmark takes a number of commands, not a duration. So the
 // rate of the round before, or of a warm-up, decides the number.
 func (c *redisCommand) measureGets(ctx context.Context, s *redisSystem, l redisLoad, r *redisResult) error {
-	rate, err := 0.0, c.fill(ctx, s)
+	rate := 0.0
+	err := c.fill(ctx, s)
 	if len(r.rates) > 0 {
 		rate = r.rates[len(r.rates)-1]
 	} else if err == nil {
@@ -153,7 +159,9 @@ func (c *redisCommand) measureGets(ctx context.Context, s *redisSystem, l redisL
 	count := max(l.connections*l.pipeline, int(rate*c.Duration.Seconds()))
 	return r.addCPU(s, func() error {
 		rate, cpu, err := s.runBenchmark(ctx, l, c.Keys, count)
-		r.rates, r.commands, r.client = append(r.rates, rate), r.commands+int64(count), r.client+cpu
+		r.rates = append(r.rates, rate)
+		r.commands += int64(count)
+		r.client += cpu
 		return err
 	})
 }

@@ -39,7 +39,8 @@ func restartProcess(ctx context.Context, p *cluster.Process) error {
 func holdfastStore(c *cluster.Cluster) *store {
 	s := &store{name: "Holdfast"}
 	for _, n := range c.Nodes {
-		s.addresses, s.clusterAddresses = append(s.addresses, n.RedisAddr), append(s.clusterAddresses, n.RedisClusterAddr)
+		s.addresses = append(s.addresses, n.RedisAddr)
+		s.clusterAddresses = append(s.clusterAddresses, n.RedisClusterAddr)
 		s.servers = append(s.servers, n.Process)
 	}
 	s.settle = func(ctx context.Context, _ int) error { return c.WaitFullyReplicated(ctx) }

@@ -71,7 +71,8 @@ func (u *user) tryCommands(ctx context.Context) error {
 // write sends the next request of the load: a SET, an INCR, or a pipeline of three INCRs.
 func (u *user) write(ctx context.Context) error {
 	u.requests++
-	switch n := u.requests / 3; u.requests % 3 {
+	n := u.requests / 3
+	switch u.requests % 3 {
 	case 0:
 		key, value := u.prefix+"value:"+strconv.Itoa(n), strconv.Itoa(n)
 		reply, err := u.program(ctx, "SET", key, value)
@@ -110,7 +111,8 @@ func (u *user) increment(ctx context.Context, name string, numbers ...int) error
 		if count <= c.last {
 			u.lost = append(u.lost, fmt.Sprintf("INCR %s returned %d after %d", u.counterKey(i), count, c.last))
 		}
-		c.answered, c.last = c.answered+1, count
+		c.answered++
+		c.last = count
 	}
 	return nil
 }

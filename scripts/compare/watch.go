@@ -31,11 +31,15 @@ func (e *etcdCommand) compareWatches(ctx context.Context, all []interfaceOf) err
 	fmt.Printf("\n%.0f writes/s      watches    writes/s   CPU of a core   CPU of an event   against the first\n", e.Writes)
 	for number, watches := range numbers {
 		for n := range all {
-			f, alone, first, firstAlone := &results[number][n], &results[0][n], &results[number][0], &results[0][0]
+			f := &results[number][n]
+			alone := &results[0][n]
+			first := &results[number][0]
+			firstAlone := &results[0][0]
 			core := f.CPUEach().Seconds() * f.MedianRate()
 			fmt.Printf("%-16s %10d %11.0f %14.1f%%", all[n].name, watches, f.MedianRate(), 100*core)
 			if watches > 0 {
-				event, firstEvent := f.CPUEach()-alone.CPUEach(), first.CPUEach()-firstAlone.CPUEach()
+				event := f.CPUEach() - alone.CPUEach()
+				firstEvent := first.CPUEach() - firstAlone.CPUEach()
 				fmt.Printf(" %14.2f µs", float64(event.Nanoseconds())/1000/float64(watches))
 				fmt.Printf(" %9.2fx, with the writes %.2fx", float64(event)/float64(firstEvent), float64(f.CPUEach())/float64(first.CPUEach()))
 			}

@@ -22,9 +22,11 @@ func semanticVersion(described string, committed time.Time) (string, error) {
 	case m != nil && m[2] == "":
 		version = m[1]
 	case m != nil:
-		version, metadata = m[1], m[2:]
+		version = m[1]
+		metadata = m[2:]
 	case withoutTag.MatchString(clean):
-		version, metadata = "0.0.0", []string{committed.Format("20060102150405"), "g" + clean}
+		version = "0.0.0"
+		metadata = []string{committed.Format("20060102150405"), "g" + clean}
 	default:
 		return "", fmt.Errorf("version %q: want a tag such as v1.2.3 or v1.2.3-rc.1, or the output of git describe", described)
 	}

@@ -26,7 +26,7 @@ const (
 // source is a cluster that takes a write before each request of its backup. So the backup has entries, besides snapshots.
 type source struct {
 	node     *cluster.Member
-	mu       sync.Mutex // guards requests
+	mu       sync.Mutex // mu guards requests
 	requests [][]byte
 }
 

@@ -109,7 +109,8 @@ func requests(token string) (all []exchange) {
 		all = append(all, exchange{Method: method, Path: path, Body: body, Headers: append(headers, "Idempotency-Key", fmt.Sprint("golden-", len(all)))})
 	}
 	for i := range keys {
-		switch path := fmt.Sprint("/v1/kv/key-", i); i % 3 {
+		path := fmt.Sprint("/v1/kv/key-", i)
+		switch i % 3 {
 		case 0:
 			write(http.MethodPut, path, fmt.Sprint("value ", i))
 		case 1:

@@ -18,7 +18,8 @@ const console = "http://127.0.0.1:7070"
 // The cluster accepts a write as soon as its health checks pass. After down and up, the
 // containers have other addresses, and the key is still there.
 func testCompose(t *testing.T, image unpackedImage) {
-	project, n := loadCompose(t), newNetwork(t)
+	project := loadCompose(t)
+	n := newNetwork(t)
 	volumes := map[string]string{}
 	for _, service := range project.Services {
 		volumes[service.Volumes[0].Source] = image.newVolume(t, service.Volumes[0].Target)
@@ -51,7 +52,7 @@ func loadCompose(t *testing.T) *types.Project {
 		if s.Build != nil {
 			contexts = append(contexts, s.Build.Context)
 		}
-		if s.Image != imageName || s.PullPolicy != types.PullPolicyNever && s.PullPolicy != types.PullPolicyBuild {
+		if s.Image != imageName || (s.PullPolicy != types.PullPolicyNever && s.PullPolicy != types.PullPolicyBuild) {
 			t.Errorf("%s: got the image %s with the policy %q, want %s and no pull", name, s.Image, s.PullPolicy, imageName)
 		}
 		if !s.ReadOnly || s.User != "" || !slices.Equal(s.CapDrop, []string{"ALL"}) || len(s.Volumes) != 1 || s.Volumes[0].Type != types.VolumeTypeVolume {
@@ -88,7 +89,8 @@ func composeUp(t *testing.T, project *types.Project, image unpackedImage, n netw
 			host: names[name], names: names, args: s.Command, env: s.Environment.ToMapping().Values(),
 			volume: volumes[s.Volumes[0].Source], mountPath: s.Volumes[0].Target,
 		})
-		cluster.containers[name], cluster.grace[c] = c, time.Duration(*s.StopGracePeriod)
+		cluster.containers[name] = c
+		cluster.grace[c] = time.Duration(*s.StopGracePeriod)
 		for _, port := range s.Ports {
 			if "http://"+net.JoinHostPort(port.HostIP, port.Published) == console {
 				cluster.published = fmt.Sprint(address(names[name]), ":", port.Target)

@@ -26,7 +26,8 @@ func TestDistIsReproducible(t *testing.T) {
 		git -C "$2" reset --quiet "$(git rev-parse HEAD)"
 		git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | tar -x --touch --no-same-permissions -C "$2"
 		TZ=Asia/Tokyo make -C "$2" dist`, repository, other).Args...)...))
-	got, want := readFile(t, other, "bin/dist/SHA256SUMS"), readFile(t, repository, "bin/dist/SHA256SUMS")
+	got := readFile(t, other, "bin/dist/SHA256SUMS")
+	want := readFile(t, repository, "bin/dist/SHA256SUMS")
 	if got != want {
 		t.Errorf("the second build has\n%s\nthe first has\n%s", got, want)
 	}
@@ -35,7 +36,8 @@ func TestDistIsReproducible(t *testing.T) {
 func TestChecksumsCoverAllFiles(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(repository, "bin/dist")
-	checked, all := run(t, shell(`cd "$1"; sha256sum -c --strict SHA256SUMS | wc -l`, dir)), run(t, shell(`ls "$1" | grep -vc SHA256SUMS`, dir))
+	checked := run(t, shell(`cd "$1"; sha256sum -c --strict SHA256SUMS | wc -l`, dir))
+	all := run(t, shell(`ls "$1" | grep -vc SHA256SUMS`, dir))
 	if checked != "10" || all != "10" {
 		t.Errorf("got %s checksums for %s files, want 10: three archives, three SBOMs, four packages", checked, all)
 	}
@@ -94,7 +96,8 @@ func platformOf(t *testing.T, program string) string {
 func TestPackageContents(t *testing.T) {
 	t.Parallel()
 	for arch, rpmArch := range map[string]string{"amd64": "x86_64", "arm64": "aarch64"} {
-		deb, rpm := distFile(t, "*_"+arch+".deb"), distFile(t, "*."+rpmArch+".rpm")
+		deb := distFile(t, "*_"+arch+".deb")
+		rpm := distFile(t, "*."+rpmArch+".rpm")
 		sum := run(t, shell(`tar -xzOf "$1" --wildcards '*/holdfast' | sha256sum | cut -c -64`, distFile(t, "*_linux_"+arch+".tar.gz")))
 		for _, c := range []struct{ script, want string }{
 			{`dpkg-deb --field "$1" Architecture`, arch},

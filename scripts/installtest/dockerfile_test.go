@@ -39,7 +39,8 @@ func buildImage(t *testing.T) v1.Image {
 	}
 	built := runBuildStage(t, stages[0])
 
-	image, config := empty.Image, v1.Config{ExposedPorts: map[string]struct{}{}}
+	image := empty.Image
+	config := v1.Config{ExposedPorts: map[string]struct{}{}}
 	for _, command := range stages[1].Commands {
 		switch c := command.(type) {
 		case *instructions.CopyCommand:
@@ -78,7 +79,8 @@ func buildImage(t *testing.T) v1.Image {
 func runBuildStage(t *testing.T, stage instructions.Stage) (root string) {
 	t.Helper()
 	root = t.TempDir()
-	dir, env := root, os.Environ()
+	dir := root
+	env := os.Environ()
 	for _, command := range stage.Commands {
 		switch c := command.(type) {
 		case *instructions.WorkdirCommand:
@@ -96,7 +98,8 @@ func runBuildStage(t *testing.T, stage instructions.Stage) (root string) {
 		case *instructions.RunCommand:
 			args := commandLine(c.ShellDependantCmdLine)
 			cmd := exec.Command(args[0], args[1:]...)
-			cmd.Dir, cmd.Env = dir, env
+			cmd.Dir = dir
+			cmd.Env = env
 			run(t, cmd)
 		default:
 			t.Fatalf("the test cannot build %s", command)

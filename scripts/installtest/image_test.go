@@ -97,7 +97,8 @@ type container struct {
 // start runs the image in a chroot, as its user and without privileges. Only the volume is writable.
 func (u unpackedImage) start(t *testing.T, n network, spec containerSpec) *container {
 	t.Helper()
-	hosts, lines := filepath.Join(t.TempDir(), "hosts"), "127.0.0.1 localhost\n"
+	hosts := filepath.Join(t.TempDir(), "hosts")
+	lines := "127.0.0.1 localhost\n"
 	for name, host := range spec.names {
 		lines += address(host) + " " + name + "\n"
 	}

@@ -26,7 +26,8 @@ type manifests struct {
 
 // decodeManifests refuses unknown kinds, and unknown, repeated or mistyped fields.
 func decodeManifests(text string) (manifests, error) {
-	m, scheme := manifests{services: map[string]*core.Service{}}, runtime.NewScheme()
+	m := manifests{services: map[string]*core.Service{}}
+	scheme := runtime.NewScheme()
 	if err := errors.Join(apps.AddToScheme(scheme), core.AddToScheme(scheme), policy.AddToScheme(scheme)); err != nil {
 		return m, err
 	}
@@ -144,7 +145,8 @@ func (p pod) start(t *testing.T, image unpackedImage, n network, names map[strin
 		if v.ValueFrom != nil && v.ValueFrom.FieldRef.FieldPath == "metadata.name" {
 			v.Value = p.name
 		}
-		spec.env, references = append(spec.env, v.Name+"="+v.Value), append(references, "$("+v.Name+")", v.Value)
+		spec.env = append(spec.env, v.Name+"="+v.Value)
+		references = append(references, "$("+v.Name+")", v.Value)
 	}
 	for _, arg := range c.Args {
 		spec.args = append(spec.args, strings.NewReplacer(references...).Replace(arg))

@@ -45,7 +45,8 @@ func readFile(t *testing.T, path ...string) string {
 // try runs a command, and returns its standard output without spaces at the ends. The error has all output.
 func try(cmd *exec.Cmd) (string, error) {
 	var out, errOut bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &errOut
+	cmd.Stdout = &out
+	cmd.Stderr = &errOut
 	if err := cmd.Run(); err != nil {
 		return "", fmt.Errorf("%s: %w\n%s%s", cmd, err, &out, &errOut)
 	}

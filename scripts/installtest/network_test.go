@@ -61,7 +61,8 @@ func (n network) start(t *testing.T, host int, script string, args ...string) *p
 	run(t, own.shell(`ip address add "$1/24" dev eth0; ip link set eth0 up`, address(host)))
 	var log bytes.Buffer
 	p := &process{own.shell(script, args...), make(chan struct{})}
-	p.cmd.Stdout, p.cmd.Stderr = &log, &log
+	p.cmd.Stdout = &log
+	p.cmd.Stderr = &log
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS, Unshareflags: unix.CLONE_NEWNS}
 	check(t, p.cmd.Start())
 	go func() {

@@ -21,7 +21,8 @@ const (
 // the units with all restrictions.
 func TestInstallationWithSystemd(t *testing.T) {
 	t.Parallel()
-	debian, n := newDebian(t), newNetwork(t)
+	debian := newDebian(t)
+	n := newNetwork(t)
 	rpmArch := map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH]
 	forThisMachine := strings.NewReplacer("amd64", runtime.GOARCH, "x86_64", rpmArch, "apt install", "apt install -y",
 		"dnf install", "rpm --install --nodeps") // Debian's files are not in rpm's database
@@ -35,7 +36,9 @@ func TestInstallationWithSystemd(t *testing.T) {
 		check(t, m.prints("systemd-analyze verify holdfast-coordinator.service holdfast-node.service 2>&1", ""))
 		machines = append(machines, m)
 	}
-	deb, rpm, archive := machines[0], machines[1], machines[2]
+	deb := machines[0]
+	rpm := machines[1]
+	archive := machines[2]
 	startServers(t, machines)
 	succeeds(t, func() *exec.Cmd { return deb.shell(documented(t, "install.md", "holdfast status")) })
 	run(t, deb.shell("holdfast put greeting hello"+client))

@@ -182,7 +182,9 @@ func TestRightsOfClients(t *testing.T) {
 	// Without coordinators.
 	killAll(t, c.Coordinators...)
 	for _, m := range c.Nodes {
-		if known, ended := statusOf(t, m, token, "app/k"), statusOf(t, m, revoked, "app/k"); known != http.StatusOK || ended != http.StatusUnauthorized {
+		known := statusOf(t, m, token, "app/k")
+		ended := statusOf(t, m, revoked, "app/k")
+		if known != http.StatusOK || ended != http.StatusUnauthorized {
 			t.Errorf("%s without coordinators: got %d for a valid token and %d for a revoked one, want 200 and 401", m.Name, known, ended)
 		}
 	}
@@ -192,13 +194,17 @@ func TestRightsOfClients(t *testing.T) {
 	}
 	for _, m := range c.Nodes { // they cannot serve keys yet, but they judge
 		waitUntil(t, 30*time.Second, m.Name+" answers", func() error { return m.Get(t.Context(), "/livez", nil) })
-		if known, ended := statusOf(t, m, token, "app/k"), statusOf(t, m, revoked, "app/k"); known != http.StatusServiceUnavailable || ended != http.StatusUnauthorized {
+		known := statusOf(t, m, token, "app/k")
+		ended := statusOf(t, m, revoked, "app/k")
+		if known != http.StatusServiceUnavailable || ended != http.StatusUnauthorized {
 			t.Errorf("%s restarted without coordinators: got %d for a valid token and %d for a revoked one, want 503 and 401", m.Name, known, ended)
 		}
 	}
 	must(t, c.Start())
 	waitForReplicas(t, c.Cluster)
-	if known, ended := statusOf(t, n, token, "app/k"), statusOf(t, n, revoked, "app/k"); known != http.StatusOK || ended != http.StatusUnauthorized {
+	known := statusOf(t, n, token, "app/k")
+	ended := statusOf(t, n, revoked, "app/k")
+	if known != http.StatusOK || ended != http.StatusUnauthorized {
 		t.Errorf("after the restart: got %d for a valid token and %d for a revoked one, want 200 and 401", known, ended)
 	}
 }

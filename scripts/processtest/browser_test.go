@@ -31,9 +31,9 @@ type site struct {
 	node  *cluster.Member
 	pages *strings.Replacer
 
-	finished chan struct{} // gets a value from each page that has done its worst
+	finished chan struct{} // finished gets a value from each page that has done its worst
 
-	mu        sync.Mutex // guards the fields below
+	mu        sync.Mutex // mu guards the fields below
 	reports   []string   // of scripts that should not have run, or have read something
 	forwarded int        // requests to the node by the name rebound
 }

@@ -30,7 +30,7 @@ const wide, phone = 1440, 400
 // browser is a headless Chromium that ends with its test.
 type browser struct {
 	t       *testing.T
-	context func(...chromedp.ContextOption) (context.Context, context.CancelFunc) // returns the context of a new tab
+	context func(...chromedp.ContextOption) (context.Context, context.CancelFunc) // context returns the context of a new tab
 }
 
 // newBrowser starts Chromium, or skips the test without it. The browser accepts the certificate of any server.
@@ -61,7 +61,7 @@ type tab struct {
 	t   *testing.T
 	ctx context.Context // chromedp identifies a tab by its context
 
-	mu       sync.Mutex // guards the fields below
+	mu       sync.Mutex // mu guards the fields below
 	requests []string   // URLs, in their order
 	errors   []string   // exceptions, errors that scripts logged, and violations of the security policy
 }

@@ -276,7 +276,7 @@ func TestConsoleKeepsBytes(t *testing.T) {
 
 // faultyProxy stands between the page and a server. It loses responses to writes, and adds events to watches.
 type faultyProxy struct {
-	mu      sync.Mutex // guards the fields below
+	mu      sync.Mutex // mu guards the fields below
 	losses  int        // the number of responses still to lose
 	keys    []string   // the Idempotency-Key of each write
 	watches int        // the number of open watches
@@ -297,7 +297,7 @@ func (f *faultyProxy) start(t *testing.T, m *cluster.Member) (address string) {
 		defer f.mu.Unlock()
 		if key := r.Request.Header.Get("Idempotency-Key"); key != "" {
 			f.keys = append(f.keys, key)
-			f.losses = f.losses - 1
+			f.losses--
 			if f.losses >= 0 {
 				return errors.New("the response is lost")
 			}

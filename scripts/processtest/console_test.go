@@ -72,7 +72,9 @@ func TestConsoleShowsFailures(t *testing.T) {
 	killAll(t, c.Coordinators...)
 	p.waitForText(".connection .old", "s old")
 	p.waitForText("main", "No coordinator leads")
-	if got, most := len(p.asked("/v1/status"))-polls, int(time.Since(began).Seconds())+2; got < 2 || got > most {
+	got := len(p.asked("/v1/status")) - polls
+	most := int(time.Since(began).Seconds()) + 2
+	if got < 2 || got > most {
 		t.Errorf("the visible page has asked %d times in %v, want once a second", got, time.Since(began))
 	}
 	for i, other := range tabs[1:] {
@@ -184,7 +186,9 @@ func TestConsoleFollowsRights(t *testing.T) {
 	before := len(p.asked("/v1/status"))
 	p.signIn(app)
 	p.waitForText("main.data", "app")
-	if views, asked := p.text("header nav"), len(p.asked("/v1/status"))-before; views != "Data" || asked > 0 {
+	views := p.text("header nav")
+	asked := len(p.asked("/v1/status")) - before
+	if views != "Data" || asked > 0 {
 		t.Errorf("a role without view has the views %q, and has asked for the status %d times", views, asked)
 	}
 

@@ -51,7 +51,8 @@ func checkRelay(c *accessCluster, token, audit string) {
 }
 
 func checkDebugArchive(c *accessCluster, token string) {
-	t, dir := c.t, c.t.TempDir()
+	t := c.t
+	dir := t.TempDir()
 	const key, value = "app/planted-key", "planted-value"
 	tokenFile := filepath.Join(dir, "token")
 	file := filepath.Join(dir, "debug.zip")

@@ -26,7 +26,7 @@ import (
 // load writes increasing numbers to keys, and reads each number back. One goroutine uses
 // each key. Each request is sent once, to one server.
 type load struct {
-	choose    func(i int) *cluster.Member // returns the server for a request; nil: none is ready
+	choose    func(i int) *cluster.Member // choose returns the server for a request; nil: none is ready
 	transport *http.Transport
 	// certificates are those of the last server, if it has any.
 	certificates atomic.Pointer[certs.Store]

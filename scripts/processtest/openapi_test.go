@@ -185,7 +185,7 @@ func nodeExchanges(n *cluster.Member) []exchange {
 		{n, "GET /v1/compact", "", "", "", 200, nil},
 		{n, "POST /v1/compact", "", "", "", 200, nil},
 		{n, "POST /v1/compact", "", "", "", 403, []string{"Via", "1.1 proxy"}},
-		{n, "POST /v1/capture", "", "", "\x82\x02\x01\x00\x00\x7f", 200, []string{"Content-Type", "application/octet-stream"}}, // asks for the replicas, and knows all levels
+		{n, "POST /v1/capture", "", "", "\x82\x02\x01\x00\x00\x7f", 200, []string{"Content-Type", "application/octet-stream"}}, // the request asks for the replicas, and knows all levels
 		{n, "POST /v1/capture", "", "", "", 400, nil},
 		{n, "GET /v1/quarantine", "", "", "", 200, nil},
 		{n, "POST /v1/quarantine/empty", "", "", "", 200, nil},
@@ -273,7 +273,9 @@ func (e *exchange) check(t *testing.T, document *openapi3.T) {
 	if response.StatusCode != e.status {
 		t.Errorf("%s: got %d %s, want %d", name, response.StatusCode, body, e.status)
 	}
-	if accepted, refused := response.StatusCode < 400, response.StatusCode == http.StatusBadRequest; (accepted && invalid != nil) || (refused && invalid == nil) {
+	accepted := response.StatusCode < 400
+	refused := response.StatusCode == http.StatusBadRequest
+	if (accepted && invalid != nil) || (refused && invalid == nil) {
 		t.Errorf("%s: got %d for a request that the document finds valid: %t (%v)", name, response.StatusCode, invalid == nil, invalid)
 	}
 	parts := []string{string(body)}

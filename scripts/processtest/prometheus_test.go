@@ -23,7 +23,7 @@ import (
 // prometheusServer is a real Prometheus that scrapes a cluster. It ends with the test.
 type prometheusServer struct {
 	*cluster.Member
-	token string // has the role viewer; "" without certificates
+	token string // token has the role viewer; "" without certificates
 }
 
 // startPrometheus starts Prometheus with the files in scripts/deploy/monitoring. The alerts with these names

@@ -266,7 +266,7 @@ func TestConnectionsOfReplacedCertificateAreCounted(t *testing.T) {
 	second.Close()
 	want(map[string]float64{serial(): 1})
 	one.CheckConns()
-	one.CheckConns() // logs nothing more
+	one.CheckConns() // this check logs nothing more
 	one.Close()
 	if got := log.String(); strings.Count(got, "has ended") != 1 || !strings.Contains(got, "has ended\" serial="+old+" after=") {
 		t.Errorf("got the log %s, want one line about the end of the last connection with %s", got, old)
@@ -363,7 +363,7 @@ func TestNoSessionTickets(t *testing.T) {
 					return nil, err
 				}
 				must(t, raw.SetReadDeadline(time.Now().Add(50*time.Millisecond)))
-				_, _ = c.Read(make([]byte, 1)) // would receive a ticket
+				_, _ = c.Read(make([]byte, 1)) // this read would receive a ticket
 				return nil, nil
 			})
 			must(t, atServer.err)

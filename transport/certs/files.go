@@ -40,7 +40,8 @@ type files struct {
 // readFiles reads a directory. A new version may replace the files at any moment, so the files may not fit
 // together: newSet checks whether they fit.
 func readFiles(dir string, role Role) (f files, err error) {
-	if path := filepath.Join(dir, AuthorityKeyFile); role != Client {
+	if role != Client {
+		path := filepath.Join(dir, AuthorityKeyFile)
 		if _, err := os.Lstat(path); err == nil {
 			return f, fmt.Errorf("%s is in the directory of a server: whoever has it can add nodes to the cluster. Move it to a safe place", path)
 		}

@@ -10,8 +10,8 @@ import (
 // Conn is what this package knows of an accepted connection. A server whose protocol is not HTTP judges its commands
 // with a Conn. It is safe for concurrent use.
 type Conn struct {
-	limited *limitedConn // is nil if no Listener has accepted the connection
-	client  *clientConn  // is nil without TLS
+	limited *limitedConn // limited is nil if no Listener has accepted the connection
+	client  *clientConn  // client is nil without TLS
 }
 
 // ConnOf describes a connection that a Listener or Secure has returned.

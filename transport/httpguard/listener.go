@@ -29,8 +29,8 @@ type Slots struct {
 	OnRefused func()
 
 	mu    sync.Mutex     // also guards the fields of the Listeners
-	open  int            // counts the connections that have a slot
-	spare []*limitedConn // has the oldest connection first
+	open  int            // open counts the connections that have a slot
+	spare []*limitedConn // spare has the oldest connection first
 }
 
 // Listener guards the connections of a net.Listener, below TLS. A Listener counts them in its Slots, and closes
@@ -38,7 +38,7 @@ type Slots struct {
 type Listener struct {
 	net.Listener
 	*Slots
-	protocol string // is for the log
+	protocol string // the protocol's name in the log
 	pauses   pauseDetector
 	conns    map[*limitedConn]struct{} // mu guards the field
 	closed   bool                      // mu guards the field

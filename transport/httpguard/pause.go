@@ -21,7 +21,7 @@ const (
 // pauseDetector is the part of a Listener that notices pauses.
 type pauseDetector struct {
 	limit, interval time.Duration // see maxPause and tickInterval
-	ranAt           atomic.Int64  // follows Slots.clock, and changes only under Listener.mu, after old connections are marked
+	ranAt           atomic.Int64  // ranAt follows Slots.clock, and changes only under Listener.mu, after old connections are marked
 	drainTicks      int           // this many ticks are left; Listener.mu guards the field
 }
 

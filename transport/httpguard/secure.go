@@ -20,8 +20,8 @@ import (
 // SecureOptions configure Secure.
 type SecureOptions struct {
 	Certificates *certs.Store  // if this is nil, there is no TLS
-	Timeout      time.Duration // limits a TLS handshake
-	Header       string        // is a header field of the answer to a client that does not use TLS
+	Timeout      time.Duration // Timeout limits a TLS handshake
+	Header       string        // Header is a header field of the answer to a client that does not use TLS
 	// PlainReply, if set, says that the port's protocol is not HTTP. These bytes answer a client that does not use TLS.
 	PlainReply []byte
 	Logger     *slog.Logger
@@ -46,8 +46,8 @@ type secureListener struct {
 	*Listener
 	SecureOptions
 	accepted   chan acceptResult
-	plain      rate.Sometimes  // limits the warnings about clients without TLS
-	ctx        context.Context // ends with Close
+	plain      rate.Sometimes  // plain limits the warnings about clients without TLS
+	ctx        context.Context // ctx ends with Close
 	cancel     context.CancelFunc
 	goroutines sync.WaitGroup
 }
@@ -161,7 +161,7 @@ type clientConn struct {
 	net.Conn
 	raw      net.Conn // the Listener has accepted this connection
 	secured  *certs.Conn
-	stop     func()      // ends secured.Watch; is nil before the end of the handshake
+	stop     func()      // stop ends secured.Watch; nil before the end of the handshake
 	outdated atomic.Bool // the client should open another connection, because of a certificate
 
 	onOutdated atomic.Pointer[func()] // see Conn.OnOutdated

@@ -118,7 +118,7 @@ func TestRecordAfterPauseIsWrittenAtOnce(t *testing.T) {
 func TestBlockedReaderDoesNotBlockLogger(t *testing.T) {
 	t.Parallel()
 	reader, writer := io.Pipe()
-	timeout := time.AfterFunc(30*time.Second, func() { _ = reader.Close() }) // ends a test that fails
+	timeout := time.AfterFunc(30*time.Second, func() { _ = reader.Close() }) // the timer ends a test that fails
 	defer timeout.Stop()
 	log := New(writer, slog.LevelInfo, false)
 	for i := range 3 * maxBuffered / 1000 {

@@ -74,7 +74,8 @@ func (w *Writer) count(lines []byte, err error) (lost int) {
 		w.lost += bytes.Count(lines, newline)
 		return 0
 	}
-	lost, w.lost = w.lost, 0
+	lost = w.lost
+	w.lost = 0
 	return lost
 }
 

@@ -13,7 +13,7 @@ import (
 type auditFile struct {
 	io.WriteCloser
 	log     *slog.Logger
-	onError func() // counts a lost line, and may be nil
+	onError func() // onError counts a lost line, and may be nil
 	errors  rate.Sometimes
 	isTorn  bool // the file ends in the middle of a line
 }

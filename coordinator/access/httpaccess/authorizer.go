@@ -73,13 +73,13 @@ type Authorizer struct {
 	settings    Settings
 	server      Server
 	table       atomic.Pointer[access.Table]
-	confirmedAt atomic.Int64 // is when a coordinator last confirmed the table, in milliseconds since 1970
+	confirmedAt atomic.Int64 // confirmedAt is when a coordinator last confirmed the table, in milliseconds since 1970
 	refusals    refusals
-	release     func() // releases Server.Certificates; is nil without them
+	release     func() // release frees Server.Certificates; nil without them
 
-	mu       sync.Mutex // is held while long requests are judged
+	mu       sync.Mutex // mu is held while long requests are judged
 	sessions map[*longRequest]struct{}
-	oldTable *time.Timer // calls endWithOldTable; is nil without Settings.TableTimeout, and after Close
+	oldTable *time.Timer // oldTable calls endWithOldTable; nil without Settings.TableTimeout, and after Close
 }
 
 // New returns an Authorizer without an access table, or nil if authorization is off. Call Close at the

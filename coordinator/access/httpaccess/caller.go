@@ -10,9 +10,9 @@ import (
 // CallerRights is the response to GET /v1/caller.
 type CallerRights struct {
 	Authorization bool              `json:"authorization"` // if this is false, every caller may do everything
-	Credential    string            `json:"credential"`    // is "token", "certificate" or "none"
-	Subject       string            `json:"subject"`       // is "token/ID" or "client/NAME", or "" without a credential
-	Role          string            `json:"role"`          // is "" if the caller has no role
+	Credential    string            `json:"credential"`    // Credential is "token", "certificate" or "none"
+	Subject       string            `json:"subject"`       // Subject is "token/ID" or "client/NAME", or "" without a credential
+	Role          string            `json:"role"`          // Role is "" if the caller has no role
 	Capability    access.Capability `json:"capability"`
 	Grants        []access.Grant    `json:"grants"`
 }

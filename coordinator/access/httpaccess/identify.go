@@ -12,11 +12,11 @@ import (
 
 // Client is the other side of a connection whose protocol is not HTTP.
 type Client struct {
-	Addr        string // is the remote address, HOST:PORT
-	Protocol    string // is for the audit log, such as "redis"
+	Addr        string // Addr is the remote address, HOST:PORT
+	Protocol    string // Protocol is for the audit log, such as "redis"
 	Token       string
 	HasToken    bool        // an empty token is a wrong token, not a missing one
-	Certificate *certs.Peer // is nil if the client has shown none
+	Certificate *certs.Peer // Certificate is nil if the client has shown none
 }
 
 // Open returns the session of a connection. Open identifies the client by its token, or else by its certificate. A nil

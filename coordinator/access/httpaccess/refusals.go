@@ -35,7 +35,7 @@ const (
 // refusals counts refused requests and certificates by address, and summarizes them.
 type refusals struct {
 	log, audit *slog.Logger
-	auditFile  *auditFile // is nil if there is no audit log
+	auditFile  *auditFile // the protocol's name in the audit log, such as "redis"
 
 	mu     sync.Mutex
 	closed bool
@@ -47,9 +47,9 @@ type refusals struct {
 
 // window has what was refused of one address.
 type window struct {
-	refused int // counts requests and certificates
-	failed  int // counts requests with a wrong token or certificate
-	certs   int // counts certificates that were refused in the TLS handshake
+	refused int // refused counts requests and certificates
+	failed  int // failed counts requests with a wrong token or certificate
+	certs   int // certs counts certificates that were refused in the TLS handshake
 	end     *time.Timer
 }
 

@@ -20,10 +20,10 @@ type Right struct {
 
 // Each route requires one of these rights.
 var (
-	Public     = Right{isPublic: true}   // needs no credential
-	Identified = Right{}                 // needs any valid credential
+	Public     = Right{isPublic: true}   // Public needs no credential
+	Identified = Right{}                 // Identified needs any valid credential
 	PerKey     = Identified              // the handler judges the keys with the Session
-	HasToken   = Right{needsToken: true} // needs a valid token, because the request is relayed
+	HasToken   = Right{needsToken: true} // HasToken needs a valid token, because the request is relayed
 	CanView    = Right{capability: access.View}
 	CanOperate = Right{capability: access.Operate}
 	CanAdmin   = Right{capability: access.Admin}

@@ -15,12 +15,12 @@ import (
 // and everything is allowed.
 type Session struct {
 	authorizer *Authorizer
-	caller     access.Caller // has no role if the caller is not known
+	caller     access.Caller // caller has no role if the caller is not known
 	hasToken   bool          // otherwise the caller has a certificate, or no credential
-	claim      string        // tells the audit log whose token or certificate was refused
+	claim      string        // claim tells the audit log whose token or certificate was refused
 	right      Right         // the route needs this right
-	request    *http.Request // is nil for a connection
-	client     *Client       // is nil for an HTTP request
+	request    *http.Request // request is nil for a connection
+	client     *Client       // client is nil for an HTTP request
 	command    string        // SetCommand has set this name
 }
 
@@ -178,9 +178,9 @@ type longRequest struct {
 	caller     access.Caller
 	hasToken   bool
 	check      func(*access.Caller) error
-	note       func(error) // counts a refusal of the request, once
+	note       func(error) // note counts a refusal of the request, once
 	cancel     context.CancelCauseFunc
-	expiry     *time.Timer // is nil if the credential does not end
+	expiry     *time.Timer // expiry is nil if the credential does not end
 }
 
 // Follow returns a context for a request that runs for long. The context ends when ctx ends, and when the caller
@@ -243,7 +243,7 @@ func (a *Authorizer) renew(c *access.Caller, hasToken bool) (access.Caller, erro
 // lostRight is the cause with which a context of Follow ends.
 type lostRight struct {
 	error
-	note func(error) // counts the refusal, once
+	note func(error) // note counts the refusal, once
 }
 
 // Unwrap returns the reason.

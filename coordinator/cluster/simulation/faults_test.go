@@ -82,7 +82,8 @@ func (w *world) removeFromReplicas(id partition.NodeID) {
 // delayMaps lets a process continue with an old map.
 func (w *world) delayMaps(d dice) {
 	for _, node := range w.liveNodes() {
-		if delay := d.upTo(4 * time.Second); d.oneIn(3) {
+		delay := d.upTo(4 * time.Second)
+		if d.oneIn(3) {
 			w.disturbLinks(w.process(node), func(l *link) { l.mapsHeld.last(delay) })
 		}
 	}
@@ -143,7 +144,8 @@ func (w *world) changeLeader(d dice) { w.c.replaceLeader(d, d.upTo(time.Second))
 
 // disturbCoordinators stalls all commits, or leaves the coordinators without a leader for seconds.
 func (w *world) disturbCoordinators(d dice) {
-	if duration := d.upTo(5 * time.Second); d.oneIn(2) {
+	duration := d.upTo(5 * time.Second)
+	if d.oneIn(2) {
 		w.c.stall(duration)
 	} else {
 		w.c.replaceLeader(d, duration)

@@ -138,7 +138,9 @@ func (c *coordinators) commit(d dice, k *coordinator, command state.Command) (r 
 
 // renew answers a node's renewal, as coordinator k does if it takes itself for the leader. The caller holds mu.
 func (c *coordinators) renew(d dice, k *coordinator, r *ownership.Renewal) protocol.Reply {
-	lessor, term, isChanged := k.lessor, k.lessor.Term(), true
+	lessor := k.lessor
+	term := lessor.Term()
+	isChanged := true
 	if needed, any := c.machine.NeededOwnerChanges(lessor.Changes(k.now(), r, uint64(time.Now().UnixMicro()))); any {
 		result, isCommitted := c.commit(d, k, needed)
 		isChanged = isCommitted && result.Err == nil

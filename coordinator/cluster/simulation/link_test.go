@@ -28,7 +28,8 @@ func (network) DialStream(context.Context, string, byte, *certs.Store, func(*cer
 }
 
 func (n network) Dial(addr string, o transport.Options) transport.Link {
-	p, w := n.p, n.p.w
+	p := n.p
+	w := p.w
 	to := w.c.members[slices.IndexFunc(w.c.members, func(k *coordinator) bool { return k.name+":1" == addr })]
 	l := &link{
 		p: p, to: to, name: p.name + "-" + to.name, handler: o.Handler,

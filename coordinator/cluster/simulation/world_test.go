@@ -236,7 +236,8 @@ func (w *world) send(d dice, to *cluster.Node, f func(*process) error) error {
 		return errUnreachable
 	}
 	if d.oneIn(100) && !w.calm.Load() {
-		if delay := d.upTo(3 * time.Second); d.oneIn(2) {
+		delay := d.upTo(3 * time.Second)
+		if d.oneIn(2) {
 			w.wg.Go(func() {
 				pause(delay)
 				_ = f(p)

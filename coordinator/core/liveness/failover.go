@@ -281,7 +281,7 @@ func (d *Detector) proposeConfirmations(now time.Duration, m *partition.Map, hea
 	}
 	for _, r := range ready {
 		n := d.nodes[r.Node]
-		n.confirmAttempts = n.confirmAttempts + 1
+		n.confirmAttempts++
 		n.nextConfirm = now + 2*confirmAfter
 	}
 	return []state.Command{state.ConfirmReplicas{Nodes: ready}}

@@ -31,8 +31,8 @@ func TestFailover(t *testing.T) {
 		name       string
 		nodes      int
 		partitions []string
-		corrupt    func(w *testDetector) // adds corrupt replicas to the heartbeats
-		prepare    func(w *testDetector) // runs when the silent nodes are about to be suspected
+		corrupt    func(w *testDetector) // corrupt adds corrupt replicas to the heartbeats
+		prepare    func(w *testDetector) // prepare runs when the silent nodes are about to be suspected
 		silent     []partition.NodeID
 		want       []string // commands
 	}{

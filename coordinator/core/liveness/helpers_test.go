@@ -101,7 +101,8 @@ func (w *testDetector) setReplicas(id partition.ID, primary string, inSync ...st
 		Partition: id, Epoch: current.Epoch, Primary: partition.NodeID(primary), Replicas: w.replicasOf(inSync...), Proposer: current.Primary,
 	}
 	for _, r := range change.Replicas {
-		if n, _ := w.m.Map().Node(r.Node); !current.InSync(r.Node) {
+		if !current.InSync(r.Node) {
+			n, _ := w.m.Map().Node(r.Node)
 			change.Promoted = append(change.Promoted, partition.Promoted{Node: r.Node, Incarnation: n.Incarnation()})
 		}
 	}

@@ -48,7 +48,7 @@ func TestRandomFailures(t *testing.T) {
 			health := func() map[partition.NodeID]Health { return w.d.Survey(w.now, w.m.Map()) }
 			for _, c := range w.runUntilCommands(time.Duration(rapid.IntRange(0, 30).Draw(t, "time")) * 50 * ms) {
 				checkFailure(t, w.m.Map(), health(), c)
-				w.apply(c) // fails the test if the command is refused
+				w.apply(c) // apply fails the test if the command is refused
 			}
 			if err := w.m.Map().Validate(); err != nil {
 				t.Fatal(err)

@@ -66,7 +66,9 @@ func TestClaimFromOtherAddress(t *testing.T) {
 		w.advance(900 * ms)
 		w.wantClaim(claimant, ClaimPending)
 		w.advance(300 * ms)
-		if silent, want := w.wantClaim(claimant, ClaimGranted), w.incarnationInMap(); silent != want {
+		silent := w.wantClaim(claimant, ClaimGranted)
+		want := w.incarnationInMap()
+		if silent != want {
 			t.Errorf("got silent incarnation %v, want %v", silent, want)
 		}
 	})

@@ -8,7 +8,7 @@ func TestEndOfOwnershipIsProposedAgain(t *testing.T) {
 	p := newPair(t)
 	p.want(0)
 	r := p.holder.Renew(p.now)
-	p.answer(&r) // is lost, so the session goes on
+	p.answer(&r) // the response is lost, so the session goes on
 	p.now += Expiry
 	if p.expired() != 1 {
 		t.Fatal("the leader does not end the ownership")

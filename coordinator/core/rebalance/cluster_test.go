@@ -215,7 +215,9 @@ func (w *testCluster) checkLimits(before, after *partition.Map) {
 		}
 		return n
 	}
-	if n, limit := count(after), max(count(before), after.Rebalance.MaxConcurrentMoves); n > limit {
+	n := count(after)
+	limit := max(count(before), after.Rebalance.MaxConcurrentMoves)
+	if n > limit {
 		w.t.Fatalf("got %d moves under way, want at most %d", n, limit)
 	}
 	for i := range after.Partitions {

@@ -158,8 +158,8 @@ func (r *Rebalancer) roomOf(m *partition.Map, health NodeHealth) room {
 	var stored, replicas int64
 	for id, h := range health {
 		if count := r.replicaCounts[id]; count > 0 && h.StoredBytes > 0 {
-			stored = stored + int64(h.StoredBytes)
-			replicas = replicas + count
+			stored += int64(h.StoredBytes)
+			replicas += count
 		}
 		if h.HeadroomBytes > 0 {
 			free.left[id] = int64(h.FreeBytes) - int64(h.HeadroomBytes)

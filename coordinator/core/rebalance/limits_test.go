@@ -51,7 +51,9 @@ func TestMovesAreThrottled(t *testing.T) {
 				t.Errorf("drain %v, throttle %d: got %d moves in %d s, want %d to %d", drain, throttle, got, seconds, limit*3/4, limit)
 			}
 		}
-		if free, throttled := countBegun(t, 0, drain, seconds*time.Second), countBegun(t, 2*moveCost, drain, seconds*time.Second); free < 3*throttled {
+		free := countBegun(t, 0, drain, seconds*time.Second)
+		throttled := countBegun(t, 2*moveCost, drain, seconds*time.Second)
+		if free < 3*throttled {
 			t.Errorf("drain %v: got %d moves without a throttle and %d with one, want three times as many", drain, free, throttled)
 		}
 	}

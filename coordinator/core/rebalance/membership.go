@@ -64,11 +64,11 @@ func isLargeLoss(m *partition.Map, health NodeHealth, zone string) bool {
 		if health[n.ID].State == liveness.Suspected {
 			isAway = 1
 		}
-		all = all + 1
-		away = away + isAway
+		all++
+		away += isAway
 		if n.Zone == zone {
-			inZone = inZone + 1
-			awayInZone = awayInZone + isAway
+			inZone++
+			awayInZone += isAway
 		}
 	}
 	return !m.Settings.Ephemeral && ((away > 1 && 5*away > all) || (zone != "" && inZone > 1 && awayInZone == inZone))

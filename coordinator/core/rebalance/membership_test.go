@@ -12,7 +12,9 @@ import (
 // wantMembership checks a node's membership, and whether it has replicas.
 func (w *testCluster) wantMembership(when string, id partition.NodeID, want partition.Membership, wantReplicas bool) {
 	w.t.Helper()
-	if got, replicas := w.membership(id), w.replicaCount(id); got != want || replicas > 0 != wantReplicas {
+	got := w.membership(id)
+	replicas := w.replicaCount(id)
+	if got != want || replicas > 0 != wantReplicas {
 		w.t.Fatalf("%s: node %s is %v with %d replicas, want %v, with replicas: %v", when, id, got, replicas, want, wantReplicas)
 	}
 }

@@ -42,7 +42,9 @@ func TestMoveToDeadNodeIsCancelled(t *testing.T) {
 	}
 	w.suspect(nodeID(4))
 	w.tick()
-	if moves, replicas := w.m.Map().Moves, w.replicaCount(nodeID(4)); len(moves) > 0 || replicas > 0 {
+	moves := w.m.Map().Moves
+	replicas := w.replicaCount(nodeID(4))
+	if len(moves) > 0 || replicas > 0 {
 		t.Errorf("got moves %v and %d replicas on the dead node, want none", moves, replicas)
 	}
 }
@@ -65,7 +67,9 @@ func TestSlowNodeGetsNoPrimaries(t *testing.T) {
 	w.health[slow] = liveness.Health{State: liveness.Live, ReportedSlowBy: []partition.NodeID{nodeID(1)}}
 	had := w.replicaCount(slow)
 	w.run(5 * time.Minute) // longer than ReplaceAfter
-	if primaries, replicas := w.m.Map().PrimaryCounts()[slow], w.replicaCount(slow); primaries > 0 || replicas != had || had == 0 {
+	primaries := w.m.Map().PrimaryCounts()[slow]
+	replicas := w.replicaCount(slow)
+	if primaries > 0 || replicas != had || had == 0 {
 		t.Errorf("got %d primaries and %d replicas on the slow node, want 0 and %d", primaries, replicas, had)
 	}
 	w.health[slow] = liveness.Health{State: liveness.Live}

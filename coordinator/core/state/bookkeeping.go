@@ -115,7 +115,8 @@ func (m *bookkeeping) retireStore(n *partition.Node) {
 			count++
 		}
 	}
-	if oldest := slices.IndexFunc(m.RetiredStores, func(r retiredStore) bool { return r.Node == n.ID }); count > maxRetiredStores {
+	if count > maxRetiredStores {
+		oldest := slices.IndexFunc(m.RetiredStores, func(r retiredStore) bool { return r.Node == n.ID })
 		m.RetiredStores = slices.Delete(m.RetiredStores, oldest, oldest+1)
 	}
 	m.Unconfirmed = slices.DeleteFunc(m.Unconfirmed, func(u partition.Replica) bool { return u.Node == n.ID })

@@ -229,8 +229,8 @@ func (t *txn) newLineage(c NewLineage) error {
 		}
 	}
 	for _, p := range t.old.Partitions {
-		p.Epoch = p.Epoch + 1
-		p.Lineage = p.Lineage ^ c.Mask
+		p.Epoch++
+		p.Lineage ^= c.Mask
 		t.setPartition(p)
 	}
 	t.bookkeeping.LineageMasks = append(slices.Clip(t.bookkeeping.LineageMasks), c.Mask)

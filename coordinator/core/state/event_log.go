@@ -138,7 +138,7 @@ func (l *eventLog) gather(code string, node partition.NodeID, id partition.ID, t
 		l.Batches = append(l.Batches, eventBatch{Code: code, Event: e, Many: printable(many, maxEventText)})
 	}
 	b := &l.Batches[i]
-	b.Count = b.Count + 1
+	b.Count++
 	b.Event.Took = max(b.Event.Took, took)
 	if len(b.Event.Partitions) < maxEventPartitions {
 		b.Event.Partitions = append(b.Event.Partitions, id)

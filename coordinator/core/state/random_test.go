@@ -62,7 +62,8 @@ func drawCommand(t *rapid.T, m *partition.Map) Command {
 		return a
 	case 16:
 		a := AdminCommand{ID: rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "operation"), Unfinished: rapid.Bool().Draw(t, "unfinished"), Node: drawNode(t)}
-		if inner := drawCommand(t, m); rapid.Bool().Draw(t, "command inside") {
+		inner := drawCommand(t, m)
+		if rapid.Bool().Draw(t, "command inside") {
 			if _, again := inner.(AdminCommand); !again {
 				a.Command = inner
 			}
@@ -268,7 +269,9 @@ func checkTransition(t *rapid.T, cmd Command, old, next *partition.Map, m *Machi
 	}
 	if _, whole := cmd.(RecoverMap); whole {
 		for i := range next.Partitions {
-			if was, is := &old.Partitions[i], &next.Partitions[i]; next != old && is.Epoch < was.Epoch+recoveryEpochGap {
+			was := &old.Partitions[i]
+			is := &next.Partitions[i]
+			if next != old && is.Epoch < was.Epoch+recoveryEpochGap {
 				t.Fatalf("%+v took %v from epoch %d to %d", cmd, is.ID, was.Epoch, is.Epoch)
 			}
 		}

@@ -162,7 +162,8 @@ func (v *recoveryPlanner) planLearners(from, next *partition.Configuration, rest
 			}
 		}
 	}
-	if s := v.unlistedReplicas(from, next, out); len(next.Replicas) == 0 {
+	if len(next.Replicas) == 0 {
+		s := v.unlistedReplicas(from, next, out)
 		out = union(out, s)
 	}
 	return out

@@ -95,8 +95,9 @@ func TestRecoverMapWithMovedNode(t *testing.T) {
 		h.apply(again)
 		back := again
 		back.LaterIncarnations = append(slices.Clone(back.LaterIncarnations), again.Node.Incarnation())
+		// Started again at the new address.
 		back.Node.IncarnationNumber = 9
-		back.Node.IncarnationID = 99 // started again at the new address
+		back.Node.IncarnationID = 99
 		h.apply(back)
 		if p, err := h.m.PlanRecovery(nil); err != nil || !slices.Equal(p.UnapprovedNodes, []partition.NodeID{"n1"}) {
 			t.Errorf("got unapproved %v, %v, want n1", p.UnapprovedNodes, err)

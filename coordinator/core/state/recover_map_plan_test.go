@@ -16,7 +16,7 @@ func TestRecoverMapWithTwoConfigurationsOfOneEpoch(t *testing.T) {
 		h := newBackupCluster(threeReplicas(t, 3))
 		h.mustApply(h.changePartition("n2", 2, 3))
 		later := h.restoreBackup()
-		h.mustApply(h.nextIncarnation(1)) // raises the epoch too, before a node proves that the map is old
+		h.mustApply(h.nextIncarnation(1)) // the restart raises the epoch too, before a node proves that the map is old
 		mine := h.m.Map()
 		h.apply(reportOf(mine, 1, false))
 		h.apply(reportOf(later, 2, true))

@@ -346,7 +346,7 @@ func TestReportsOfRevokedNodesDoNotCount(t *testing.T) {
 	forged := reportOf(later, 3, false)
 	for i := range forged.Replicas {
 		c := *forged.Replicas[i].Configuration
-		c.Epoch = c.Epoch + 1000
+		c.Epoch += 1000
 		c.Primary = "n3"
 		c.Replicas = replicas(3)
 		forged.Replicas[i].Epoch = c.Epoch

@@ -88,7 +88,9 @@ func TestReportsFromBeforeRestoreAreDropped(t *testing.T) {
 		h.apply(reportOf(later, i+1, false))
 	}
 	h.recoverMap()
-	if got, was := h.partition(0).Epoch, later.Partitions[0].Epoch; got <= was {
+	got := h.partition(0).Epoch
+	was := later.Partitions[0].Epoch
+	if got <= was {
 		t.Errorf("got epoch %d, want one above %d", got, was)
 	}
 }

@@ -72,7 +72,7 @@ type Server struct {
 
 	responses cachedResponses
 	status    *status.Gatherer
-	refusal   atomic.Pointer[refusedConnection] // is the last one, or nil
+	refusal   atomic.Pointer[refusedConnection] // the last refused connection, or nil
 
 	// Listen sets the fields below, if an address is configured.
 	addr     string

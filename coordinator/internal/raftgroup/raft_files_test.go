@@ -117,7 +117,8 @@ func (files image) load(t *testing.T) (string, error) {
 	dir := t.TempDir()
 	defer os.RemoveAll(dir)
 	for name, content := range files {
-		if path := filepath.Join(dir, name); content != nil {
+		if content != nil {
+			path := filepath.Join(dir, name)
 			must(t, os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, content, 0o600))
 		}
 	}

@@ -148,7 +148,8 @@ func (mb *Member) CheckRollback(seen partition.Stamp) {
 		if err := mb.barrier(mb.scope.Context(), g); err != nil {
 			return
 		}
-		if version := mb.fsm.Map().Version; mb.fsm.CompareStamp(seen) != state.KnownStamp {
+		version := mb.fsm.Map().Version
+		if mb.fsm.CompareStamp(seen) != state.KnownStamp {
 			if _, err := mb.CommitInternal(state.ReportForeignMap{Stamp: seen}); err == nil {
 				mb.log.Error("the coordinators have an older map than the nodes: it is frozen until holdfast recover-map", "version", version, "seen", seen.Version)
 			}

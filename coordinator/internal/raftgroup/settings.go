@@ -16,7 +16,8 @@ import (
 func SettingsWithDefaults(s partition.Settings) partition.Settings {
 	s.Partitions = cmp.Or(s.Partitions, 256)
 	s.ReplicationFactor = cmp.Or(s.ReplicationFactor, 3)
-	s.MinInSync, s.FixedMinInSync = cmp.Or(s.MinInSync, partition.Majority(s.ReplicationFactor)), s.MinInSync != 0
+	s.FixedMinInSync = s.MinInSync != 0
+	s.MinInSync = cmp.Or(s.MinInSync, partition.Majority(s.ReplicationFactor))
 	s.ExpectNodes = cmp.Or(s.ExpectNodes, s.ReplicationFactor)
 	return s
 }

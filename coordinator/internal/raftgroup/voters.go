@@ -111,7 +111,9 @@ func (a Answers) IsReady(id string) bool { return a[id].Applied != 0 }
 // Survey ends when check returns nil, or after the timeout: unmet is the last result of check. err means that
 // the entry was not committed, or that the term has ended.
 func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(Answers) error) (unmet, err error) {
-	mb, g, term := v.mb, v.mb.running.Load(), v.mb.Term()
+	mb := v.mb
+	g := mb.running.Load()
+	term := mb.Term()
 	if err := mb.barrier(ctx, g); err != nil {
 		return nil, err
 	}

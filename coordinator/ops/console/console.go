@@ -57,7 +57,7 @@ func newFile(name string, content []byte) *file {
 
 // site has all files of the page. It is immutable.
 type site struct {
-	hash  string // covers the names and contents of all files
+	hash  string // hash covers the names and contents of all files
 	index *file
 	files map[string]*file
 }

@@ -35,9 +35,9 @@ const (
 
 // Server is a server of the cluster.
 type Server struct {
-	Role certs.Role // is certs.Node or certs.Coordinator
+	Role certs.Role // Role is certs.Node or certs.Coordinator
 	ID   string
-	Addr string // is the advertised HTTP address, HOST:PORT
+	Addr string // Addr is the advertised HTTP address, HOST:PORT
 }
 
 // String returns a text such as "node n1 at 10.0.0.1:7070".

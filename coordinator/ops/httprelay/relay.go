@@ -52,8 +52,8 @@ var (
 // neither the request nor the response in memory. So the receiver's status means for the caller what it says.
 type Relay struct {
 	Client     *Client
-	Authorizer *httpaccess.Authorizer // is nil if authorization is off
-	Paths      []string               // is CoordinatorPaths or NodePaths
+	Authorizer *httpaccess.Authorizer // Authorizer is nil if authorization is off
+	Paths      []string               // Paths is CoordinatorPaths or NodePaths
 	// Receivers returns the servers that have these paths, the most promising one first. It must not block.
 	Receivers func() []Server
 	Logger    *slog.Logger

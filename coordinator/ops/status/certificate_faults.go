@@ -22,7 +22,7 @@ const (
 // CertificateEnds says when the certificates of a server end. Both times are zero without TLS.
 type CertificateEnds struct {
 	Own       time.Time `json:"own,omitzero"`
-	Authority time.Time `json:"authority,omitzero"` // is the earliest end in ca.crt
+	Authority time.Time `json:"authority,omitzero"` // Authority is the earliest end in ca.crt
 }
 
 // EndsOf returns the ends of the certificates in a store, which may be nil.

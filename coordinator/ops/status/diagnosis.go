@@ -19,7 +19,7 @@ type facts struct {
 	coordinators map[string]answer[CoordinatorReport] // the keys are IDs
 	nodes        map[string]answer[Report]
 	events       mapjson.Events
-	certificates CertificateEnds // are those of this server
+	certificates CertificateEnds // the expiry times of this server's certificates
 	isHasty      bool            // the caller has not waited long for answers, and asks again soon
 	isBehind     bool            // the server lacks a map that a coordinator has reported
 }
@@ -28,7 +28,7 @@ type facts struct {
 type diagnosis struct {
 	*facts
 	out    *Status
-	report *CoordinatorReport // is the best one, or empty
+	report *CoordinatorReport // the best coordinator's report, or an empty one
 	byID   map[partition.NodeID]*Node
 	weak   []weakPartition // no fault has explained these yet
 	// explained are the absent nodes for which a fault has better advice than to start them.

@@ -295,12 +295,14 @@ var faultCases = map[string]struct {
 	}, "critical corrupt-replica", []string{"1 partition has no intact replica: partition-1", "`holdfast salvage`"}},
 	"damaged primary beside eligible replicas": {func(s *scene) {
 		p := &s.m.Partitions[0]
-		p.Replicas, p.Eligible = p.Replicas[:1], p.Replicas[1:]
+		p.Eligible = p.Replicas[1:]
+		p.Replicas = p.Replicas[:1]
 		s.node(2).CorruptReplicas = []partition.ID{0}
 	}, "critical corrupt-replica", []string{"1 partition serves nothing"}},
 	"restarted primary without another replica": {func(s *scene) {
 		p := &s.m.Partitions[0]
-		p.Replicas, p.Eligible = p.Replicas[:1], p.Replicas[1:]
+		p.Eligible = p.Replicas[1:]
+		p.Replicas = p.Replicas[:1]
 		s.node(2).UnverifiedReplicas = []partition.ID{0}
 	}, "critical unverified-replica", []string{"Node n2 has restarted, and waits", "partition-0", "`holdfast unsafe-recover --all-lost`"}},
 	"corrupt replica that was replaced": {func(s *scene) {

@@ -36,10 +36,10 @@ const (
 
 // Config says where a Gatherer gets its facts. Its functions are safe for concurrent use, and do not block.
 type Config struct {
-	Self         string                 // is the ID of the server
+	Self         string                 // Self is the ID of the server
 	Client       *httprelay.Client      // if this is nil, no other server is asked
-	Certificates *certs.Store           // is nil without TLS
-	Authorizer   *httpaccess.Authorizer // is nil if authorization is off
+	Certificates *certs.Store           // Certificates is nil without TLS
+	Authorizer   *httpaccess.Authorizer // Authorizer is nil if authorization is off
 	// Local returns what the server knows without asking, or why it cannot describe the cluster.
 	Local func() (Local, error)
 	// OwnReport returns the report of a coordinator, with the events after an ID. It is nil at a node.
@@ -72,7 +72,7 @@ type Gatherer struct {
 	response httpguard.ResponseCache[statusKey]
 	rates    map[partition.Move]*RateEstimator // the lock of response guards rates
 
-	partPollers map[string]*poller[Report] // has a poller for each optional part of a report
+	partPollers map[string]*poller[Report] // partPollers has a poller for each optional part of a report
 	traffic     trafficSums
 	started     time.Time
 }
@@ -228,8 +228,8 @@ func (g *Gatherer) estimateRates(s *Status) {
 // gatheredParts are the nodes' reports with one of the optional parts. They must not be modified.
 type gatheredParts struct {
 	Map       *partition.Map
-	Reports   []*Report          // are sorted by node
-	ArrivedAt []time.Time        // has the time of each report
+	Reports   []*Report          // Reports are sorted by node
+	ArrivedAt []time.Time        // ArrivedAt has the time of each report
 	Missing   []partition.NodeID // these nodes did not answer
 }
 

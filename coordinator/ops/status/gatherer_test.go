@@ -38,7 +38,7 @@ type gathering struct {
 	t           *testing.T
 	routes      *chi.Mux
 	coordinator *fakeServer
-	servers     []*fakeServer // are the nodes
+	servers     []*fakeServer // one server for each node
 
 	mu                   sync.Mutex
 	underWay, mostAtOnce int
@@ -126,7 +126,9 @@ func TestPagesShareOneRoundASecond(t *testing.T) {
 		}
 		pages.Wait()
 		pass(time.Hour)
-		if leader, node := g.coordinator.requests.Load(), g.servers[3].requests.Load(); leader != 10 || node != 4 {
+		leader := g.coordinator.requests.Load()
+		node := g.servers[3].requests.Load()
+		if leader != 10 || node != 4 {
 			t.Errorf("8 pages looked for 10 s: the leader got %d requests, and a node %d; want 10 and 4", leader, node)
 		}
 	})

@@ -13,9 +13,9 @@ import (
 // HotKeys is the response to GET /v1/hot-keys, and a part of a node's Report. Rates are per second.
 type HotKeys struct {
 	Window   mapjson.Seconds `json:"window"`   // the rates are averages over this time
-	Requests float64         `json:"requests"` // counts the operations on all keys
-	Traffic  float64         `json:"traffic"`  // counts the bytes of their keys and values
-	Keys     []HotKey        `json:"keys"`     // has the key with the most requests first
+	Requests float64         `json:"requests"` // Requests counts the operations on all keys
+	Traffic  float64         `json:"traffic"`  // Traffic counts the bytes of their keys and values
+	Keys     []HotKey        `json:"keys"`     // Keys has the key with the most requests first
 	// MissingNodes did not answer, so the requests of their clients are not counted.
 	MissingNodes []partition.NodeID `json:"missing_nodes,omitzero"`
 }
@@ -23,11 +23,11 @@ type HotKeys struct {
 // HotKey has the estimated rates of a key. A key that the caller may not list has no name.
 type HotKey struct {
 	Key       string       `json:"key,omitempty"`
-	KeyBase64 []byte       `json:"key_base64,omitempty"` // is the name if that is not UTF-8
+	KeyBase64 []byte       `json:"key_base64,omitempty"` // KeyBase64 is the name if that is not UTF-8
 	Partition partition.ID `json:"partition"`
 	Requests  float64      `json:"requests"`
 	Traffic   float64      `json:"traffic"`
-	ReadShare float64      `json:"read_share"` // is the part of the requests that are reads, from 0 to 1
+	ReadShare float64      `json:"read_share"` // ReadShare is the part of the requests that are reads, from 0 to 1
 }
 
 // SetName sets the key's name. The empty name hides it.
@@ -81,8 +81,8 @@ func MergeKeys(keys []HotKey, limit int) []HotKey {
 			merged = append(merged, k)
 		} else if m := &merged[i]; m.Requests+k.Requests > 0 {
 			m.ReadShare = (m.ReadShare*m.Requests + k.ReadShare*k.Requests) / (m.Requests + k.Requests)
-			m.Requests = m.Requests + k.Requests
-			m.Traffic = m.Traffic + k.Traffic
+			m.Requests += k.Requests
+			m.Traffic += k.Traffic
 		}
 	}
 	slices.SortStableFunc(merged, func(a, b HotKey) int { return cmp.Compare(b.Traffic, a.Traffic) })

@@ -27,7 +27,7 @@ func (d *diagnosis) checkConnections() {
 		Wait: "Open connections still work. New ones get status 429 until others are closed, or have been idle for `--http-idle-timeout`.",
 	}
 	var names, addrs, details []string
-	mildTitle := "come close to the limit of connections" // is for a fault that is only a note
+	mildTitle := "come close to the limit of connections" // the title of a fault that is only a note
 	add := func(name, addr string, level Level, detail string) {
 		names = append(names, name)
 		addrs = append(addrs, addr)

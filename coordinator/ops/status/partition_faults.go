@@ -12,7 +12,7 @@ import (
 // weakPartition is a partition with fewer replicas in sync than it should have, or without a primary.
 type weakPartition struct {
 	*partition.Configuration
-	inSync            int // leaves out replicas on nodes that are down
+	inSync            int // inSync leaves out replicas on nodes that are down
 	canRead, canWrite bool
 }
 
@@ -38,7 +38,7 @@ func (d *diagnosis) countPartitions() {
 			if n := d.byID[r.Node]; n != nil {
 				n.Replicas++
 				if !isDown(n.State) {
-					p.inSync = p.inSync + 1
+					p.inSync++
 					hasFullDisk = hasFullDisk || n.DiskFull
 				}
 			}

@@ -30,7 +30,7 @@ const (
 type poller[T any] struct {
 	workers  *workers
 	client   *httprelay.Client
-	interval time.Duration // is the least time between two rounds
+	interval time.Duration // interval is the least time between two rounds
 	slots    chan struct{}
 	limiter  *rate.Limiter
 	query    func(httprelay.Server) string // if set, it returns the end of the path for a server
@@ -39,14 +39,14 @@ type poller[T any] struct {
 		sync.Mutex
 		round   *round
 		servers map[httprelay.Server]*answer[T]
-		forget  *time.Timer // drops the answers when they are too old
+		forget  *time.Timer // forget drops the answers when they are too old
 	}
 }
 
 // round is one request to each server that is due.
 type round struct {
 	began time.Time
-	done  chan struct{} // is closed when all have answered or failed, except those that were stuck before
+	done  chan struct{} // done is closed when all servers have answered or failed, except those that were stuck before
 }
 
 // answer is the result of the last request to a server. It has a value or an error, or neither before the
@@ -205,7 +205,7 @@ type workers struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	mu      sync.Mutex // orders start and stop
+	mu      sync.Mutex // mu orders start and stop
 	running sync.WaitGroup
 }
 

@@ -74,8 +74,8 @@ type Figures struct {
 // HotPartition describes a hot key without its name, which needs the right to list the key.
 type HotPartition struct {
 	Partition partition.ID `json:"partition"`
-	Requests  float64      `json:"requests"` // is the key's rate at this node
-	Share     float64      `json:"share"`    // is the key's part of all operations at this node, from 0 to 1
+	Requests  float64      `json:"requests"` // Requests is the key's rate at this node
+	Share     float64      `json:"share"`    // Share is the key's part of all operations at this node, from 0 to 1
 }
 
 const (
@@ -88,11 +88,11 @@ const (
 // NodeTraffic is the last hour of a node. The node numbers its steps from 0 by its steady clock, and reports no
 // time of day. So the node's wall clock may be wrong, or be set.
 type NodeTraffic struct {
-	Run   string          `json:"run"`   // differs for each start of the node
+	Run   string          `json:"run"`   // Run differs for each start of the node
 	From  int64           `json:"from"`  // the steps before this number are left out
-	Next  int64           `json:"next"`  // is the number of the step in progress
-	Age   mapjson.Seconds `json:"age"`   // is the time since that step began
-	Steps []Step          `json:"steps"` // has the oldest step first, and no step without requests
+	Next  int64           `json:"next"`  // Next is the number of the step in progress
+	Age   mapjson.Seconds `json:"age"`   // Age is the time since that step began
+	Steps []Step          `json:"steps"` // Steps has the oldest step first, and no step without requests
 }
 
 // Step has the requests that a node has finished in one TrafficStep.
@@ -149,7 +149,7 @@ func (c *Counts) Requests() int64 {
 // NodeLoad has what a node knows of the load of partitions.
 type NodeLoad struct {
 	Replicas []ReplicaSize   `json:"replicas"`
-	Rates    []PartitionRate `json:"rates"` // has the requests of this node's clients in the last minute
+	Rates    []PartitionRate `json:"rates"` // Rates has the requests of this node's clients in the last minute
 }
 
 // ReplicaSize has the number of keys of a replica, and the bytes of its keys and values.

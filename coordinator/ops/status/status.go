@@ -19,14 +19,14 @@ import (
 // Status is the response to GET /v1/status.
 type Status struct {
 	Time time.Time `json:"time"`
-	Via  string    `json:"via"` // is the server that answered
+	Via  string    `json:"via"` // Via is the server that answered
 	// MapTime is when that server last knew that its map was the leader's. It is zero if the server never did.
 	MapTime time.Time `json:"map_time,omitzero"`
 	// Source is the coordinator whose report the status has used. It is "" if none answered.
 	Source  string          `json:"source,omitempty"`
 	Cluster mapjson.Cluster `json:"cluster"`
 	Faults  []Fault         `json:"faults"`  // the worst comes first
-	Summary string          `json:"summary"` // is "" if the cluster is degraded
+	Summary string          `json:"summary"` // Summary is "" if the cluster is degraded
 	Served  Served          `json:"served"`
 	Nodes   []Node          `json:"nodes"`
 	// WaitingStarts are the starts of nodes that wait for holdfast accept-start.
@@ -60,9 +60,9 @@ type Fault struct {
 	Title   string             `json:"title"`
 	Detail  string             `json:"detail,omitempty"`
 	ToDo    string             `json:"todo"`
-	Wait    string             `json:"wait,omitempty"` // says what happens if the operator does nothing
+	Wait    string             `json:"wait,omitempty"` // Wait says what happens if the operator does nothing
 	Risk    string             `json:"risk,omitempty"`
-	Runbook string             `json:"runbook,omitempty"` // is a heading of docs/operate/runbooks.md
+	Runbook string             `json:"runbook,omitempty"` // Runbook is a heading of docs/operate/runbooks.md
 }
 
 // Served counts what the cluster still serves.
@@ -71,23 +71,23 @@ type Served struct {
 	Readable       int `json:"readable"`
 	Writable       int `json:"writable"`
 	Replicas       int `json:"replicas"`         // the partitions should have so many
-	ReplicasInSync int `json:"replicas_in_sync"` // leaves out those on nodes that are down
+	ReplicasInSync int `json:"replicas_in_sync"` // ReplicasInSync leaves out replicas on nodes that are down
 }
 
 // Node is a node with the numbers of its replicas, and with its own figures.
 type Node struct {
 	mapjson.Node
-	Since     time.Time `json:"since,omitzero"` // is the time of the last event about its state
+	Since     time.Time `json:"since,omitzero"` // Since is the time of the last event about the node's state
 	Primaries int       `json:"primaries"`
-	Replicas  int       `json:"replicas"` // counts those that the map has in sync
+	Replicas  int       `json:"replicas"` // Replicas counts the replicas that the map has in sync
 	Learners  int       `json:"learners"`
-	Figures   *Figures  `json:"figures,omitempty"` // is nil if the node did not answer
+	Figures   *Figures  `json:"figures,omitempty"` // Figures is nil if the node did not answer
 }
 
 // Move is a move in progress. Rate and TimeLeft are zero while they are unknown.
 type Move struct {
 	mapjson.Move
-	Rate     float64         `json:"rate,omitempty"` // is in bytes per second
+	Rate     float64         `json:"rate,omitempty"` // Rate is in bytes per second
 	TimeLeft mapjson.Seconds `json:"time_left,omitempty"`
 }
 
@@ -103,7 +103,7 @@ type CoordinatorReport struct {
 	FrozenMap    *FrozenMap                   `json:"frozen_map,omitempty"`
 	Unsettled    []state.UnsettledIncarnation `json:"unsettled_incarnations"`
 	Certificates CertificateEnds              `json:"certificates"`
-	Events       mapjson.Events               `json:"events"` // has those that the caller lacks
+	Events       mapjson.Events               `json:"events"` // the events that the caller lacks
 }
 
 // isOfLeader reports whether the leader has made the report.

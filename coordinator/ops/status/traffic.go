@@ -15,7 +15,7 @@ import (
 // Traffic is the response to GET /v1/traffic: the last hour of all nodes, with the oldest step first. Rates are per
 // second, and latencies are seconds. A value is nil if no known node ran then, and so is a latency without requests.
 type Traffic struct {
-	Time        []int64    `json:"time"` // has the end of each step, in Unix seconds
+	Time        []int64    `json:"time"` // Time has the end of each step, in Unix seconds
 	Reads       []*float64 `json:"reads"`
 	Writes      []*float64 `json:"writes"`
 	Overloaded  []*float64 `json:"overloaded"`
@@ -42,7 +42,7 @@ const (
 // pasts, and the past of a dead node stays. It is safe for concurrent use.
 type trafficSums struct {
 	mu      sync.Mutex
-	origin  time.Time // is the wall clock's time at which the steady clock was 0
+	origin  time.Time // origin is the wall clock's time at which the steady clock was 0
 	slots   map[int64]*Counts
 	first   int64 // no known node ran before this slot
 	cursors map[partition.NodeID]trafficCursor
@@ -175,7 +175,7 @@ func (b *Buckets) quantile(q float64) *float64 {
 			lower += (upper - lower) * rank / float64(count)
 			break
 		}
-		rank = rank - float64(count)
+		rank -= float64(count)
 		lower = upper
 		upper = upper * LatencyFactor
 	}

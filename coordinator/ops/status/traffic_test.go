@@ -24,7 +24,7 @@ func newTestSums() *testSums { return &testSums{now: time.Unix(1_000_003, 0)} }
 // after lets time pass, and merges reports that arrive then.
 func (s *testSums) after(d time.Duration, reports ...*Report) *Traffic {
 	s.now = s.now.Add(d)
-	s.steady = s.steady + d
+	s.steady += d
 	return s.merge(&gatheredParts{Reports: reports, ArrivedAt: slices.Repeat([]time.Time{s.now}, len(reports))}, s.now, s.steady)
 }
 

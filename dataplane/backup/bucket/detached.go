@@ -20,7 +20,7 @@ const (
 type detached struct {
 	bucket backup.Bucket
 	url    string
-	calls  chan struct{} // has an element for each call that has not returned
+	calls  chan struct{} // calls has an element for each call that has not returned
 }
 
 func detach(b backup.Bucket, url string) detached {

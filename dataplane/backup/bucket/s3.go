@@ -34,7 +34,7 @@ const (
 type s3 struct {
 	client *minio.Client
 	bucket string
-	prefix string // is empty, or ends with a slash
+	prefix string // prefix is empty, or ends with a slash
 }
 
 // openS3 takes the credentials from where the tools of AWS take them.

@@ -47,7 +47,7 @@ func (b *batcher) add(ctx context.Context, op client.Op, size int) error {
 		}
 	}
 	b.operations = append(b.operations, op)
-	b.bytes = b.bytes + size
+	b.bytes += size
 	return nil
 }
 

@@ -25,7 +25,7 @@ var ErrRefused = errors.New("nothing was restored")
 type Restore struct {
 	Repository backup.Repository
 	Manifest   *backup.Manifest
-	Client     client.Config // says how to reach the cluster
+	Client     client.Config // Client says how to reach the cluster
 	// Step sends a command to the coordinators. Only All needs it.
 	Step func(context.Context, partition.RestoreStep) error
 	// BeforeEnd, if set, is called by All when the cluster has all keys, and does not serve clients yet.
@@ -63,8 +63,8 @@ func (r *Restore) writeKeys(ctx context.Context, b batcher, id partition.ID, pre
 			if !isWanted {
 				return nil
 			}
-			own.Keys = own.Keys + 1
-			own.Bytes = own.Bytes + int64(len(v.Key)+len(v.Value))
+			own.Keys++
+			own.Bytes += int64(len(v.Key) + len(v.Value))
 			return b.put(ctx, to+string(rest), v)
 		},
 		Remembered: func(capture.Remembered) error { results++; return nil },
@@ -110,7 +110,7 @@ func hashTags(partitions int) []string {
 		tag := "{" + strconv.Itoa(n) + "}"
 		if id := partition.OfString(tag, partitions); tags[id] == "" {
 			tags[id] = tag
-			missing = missing - 1
+			missing--
 		}
 	}
 	return tags

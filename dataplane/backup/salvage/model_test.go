@@ -74,7 +74,9 @@ func runHistory(c *cluster, random *rand.Rand) (older map[string][]byte) {
 	for range 150 {
 		id := partition.ID(random.IntN(partitions))
 		i := random.IntN(len(c.nodes))
-		switch n, step := c.nodes[i], random.IntN(100); {
+		n := c.nodes[i]
+		step := random.IntN(100)
+		switch {
 		case step < 5:
 			propose(id)
 			c.adopt(slices.DeleteFunc(slices.Clone(c.nodes), func(m *node) bool { return m == n && step < 3 && len(c.nodes) > 1 })...)

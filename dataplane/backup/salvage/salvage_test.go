@@ -105,7 +105,8 @@ func TestQuarantineKeepsUnflushedEntries(t *testing.T) {
 		c := newFlushedCluster(t, 1)
 		c.edit(0, firstFile, zeroMetaPages)
 		c.start(0)
-		if n := c.nodes[0]; isReplaced {
+		if isReplaced {
+			n := c.nodes[0]
 			c.recreate(n, 0)
 			self := []partition.Replica{n.replica}
 			n.sync(entry.Record{Lineage: c.lineage, Adopted: 2, Configuration: &partition.Configuration{Lineage: c.lineage, Epoch: 2, Learners: self, Unavailable: self, MinInSync: 1}})

@@ -79,7 +79,8 @@ func TestCompactionFreesSpace(t *testing.T) {
 	check := func(p *Partition) {
 		t.Helper()
 		for n := uint64(1); n <= 200; n++ {
-			if key := fmt.Sprintf("key-%06d", n); n%10 == 0 {
+			key := fmt.Sprintf("key-%06d", n)
+			if n%10 == 0 {
 				wantValue(t, p, key, fmt.Sprintf("%01000d", n), n)
 			} else {
 				wantAbsent(t, p, key)
@@ -140,7 +141,7 @@ func TestFlushesDuringCompactionAreKept(t *testing.T) {
 				if err != nil || batches < 8 {
 					t.Fatalf("compaction with %d batches: %v; want at least 8 and no error", batches, err)
 				}
-				b.scrubber().scrubPartition(1) // verifies the sums of all buckets
+				b.scrubber().scrubPartition(1) // the scrub verifies the sums of all buckets
 				if n := b.corruptionReports.Load(); n > 0 {
 					t.Fatalf("corruption reported %d times, want 0", n)
 				}

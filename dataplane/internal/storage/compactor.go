@@ -51,7 +51,7 @@ type compactor struct {
 	reclaimable     atomic.Int64 // estimate of what compactions would free, in bytes
 
 	requests chan struct{}
-	mu       sync.Mutex // guards status
+	mu       sync.Mutex // mu guards status
 	status   CompactionStatus
 }
 
@@ -190,9 +190,9 @@ func (c *compactor) compactFiles(threshold compactionThreshold, report func(func
 }
 
 func (s *CompactionStatus) addFile(before, after int64) {
-	s.Files = s.Files + 1
-	s.BytesBefore = s.BytesBefore + before
-	s.BytesAfter = s.BytesAfter + after
+	s.Files++
+	s.BytesBefore += before
+	s.BytesAfter += after
 }
 
 // warnNoSpace logs once that compactions cannot free space on a full disk.

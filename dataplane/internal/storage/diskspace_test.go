@@ -88,7 +88,7 @@ func TestRemovedDataDirectoryStopsEngine(t *testing.T) {
 			case <-time.After(10 * time.Second):
 				t.Error("the engine still runs after 10 s")
 			}
-			_ = e.Close() // may fail on the missing files
+			_ = e.Close() // Close may fail on the missing files
 		})
 	}
 }

@@ -59,7 +59,7 @@ type Engine struct {
 	failOnce      sync.Once
 	tasks         sync.WaitGroup // all goroutines of the engine; Close waits for each
 
-	mu        sync.Mutex // guards the fields below
+	mu        sync.Mutex // mu guards the fields below
 	handles   map[partition.ID]*partitionHandle
 	recovered []RecoveredReplica
 	lost      []LostReplica

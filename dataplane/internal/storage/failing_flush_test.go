@@ -153,7 +153,7 @@ func checkFailedFlush(t *testing.T, random *rand.Rand, size int, what string, in
 
 	crashed := crashImage(t, f.dir)
 	after := readFile(t, path)
-	_ = f.Close() // may fail on the faulty file
+	_ = f.Close() // Close may fail on the faulty file
 	pages, meta := diffPages(before, after)
 	metaWritten := string(before[meta*pageSize:(meta+1)*pageSize]) != string(after[meta*pageSize:(meta+1)*pageSize])
 	for _, tenths := range []int{0, 5, 10} { // the share of unsynced pages that are on the disk

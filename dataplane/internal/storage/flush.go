@@ -181,7 +181,7 @@ func (p *Partition) finishFlush(f *partitionfile.File, b *flushBatch) (retired b
 	p.flushed = b.Meta.Applied
 	p.fileStats = b.stats
 	p.fileExpiries = partitionfile.ExpiryScan{Next: b.nextExpiry}
-	p.flushCount = p.flushCount + 1
+	p.flushCount++
 	if !p.retired {
 		p.total.Add(-p.immutable.bytes)
 	}

@@ -134,7 +134,7 @@ func TestReplicaReplacedDuringFlush(t *testing.T) {
 			}
 		}
 		p.Apply(puts(21, 120, 40))
-		f.manifest.mu.Lock() // blocks the flush after beginFlush
+		f.manifest.mu.Lock() // the lock blocks the flush after beginFlush
 		done := make(chan error, 1)
 		go func() { done <- f.flush(1, false) }()
 		waittest.Eventually(t, "the flush has begun", func() bool {

@@ -316,7 +316,7 @@ func TestMetrics(t *testing.T) {
 		}
 	}
 	f.close()
-	open(t, o) // registers the same metrics
+	open(t, o) // this engine registers the same metrics
 }
 
 // The end of a flush may be handled after the log has the records of the partition's next replica. A received

@@ -236,7 +236,7 @@ func TestUnfinishedSnapshotIsDiscarded(t *testing.T) {
 	if err := to.flush(9, false); err != nil {
 		t.Fatal(err)
 	}
-	to.sync(records(9, put(2, "more", "x"))...) // makes the flushed record durable
+	to.sync(records(9, put(2, "more", "x"))...) // the sync makes the flushed record durable
 	for _, whole := range []bool{false, true} { // the first is aborted, and its generation is in no log
 		r, err := to.Receive(9, s.Lineage, s.Applied)
 		if err != nil {

@@ -81,7 +81,7 @@ func (w *logWriter) addInParts(r *appendRequest, rec record) error {
 		}
 		w.add(record{kind: partRecord, offset: offset, part: part})
 		w.isInParts = true
-		offset = offset + uint64(len(part))
+		offset += uint64(len(part))
 	}
 	w.isInParts = false
 	w.apply(&rec)

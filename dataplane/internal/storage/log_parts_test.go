@@ -50,7 +50,9 @@ func TestPowerLossWhileAppendsOvertake(t *testing.T) {
 				logs[r.Partition] = r.Log
 			}
 			for id := partition.ID(1); id <= partitions; id++ {
-				if has, want := uint64(len(logs[id])), acked[id].Load(); has < want {
+				has := uint64(len(logs[id]))
+				want := acked[id].Load()
+				if has < want {
 					t.Errorf("%s: %s has entries up to %d, want at least %d, which were acknowledged", when, id, has, want)
 				}
 				if slices.ContainsFunc(logs[id], func(e *entry.Entry) bool { return !bytes.Equal(e.Value, entryOf(id, e.Sequence).Value) }) {

@@ -108,10 +108,11 @@ func TestLogStallIgnoresShortQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		files := &slowFiles{}
 		o := smallOptions(t.TempDir())
+		// One file, so one sync for each batch.
 		o.LogFiles = files
 		o.logFileBytes = 128 << 20
 		o.MemtableSize = 1 << 30
-		o.LogRetention = 1 << 30 // one file, so one sync for each batch
+		o.LogRetention = 1 << 30
 		f := open(t, o)
 		f.CreatePartition(1, lineage)
 		f.sync(records(1, puts(1, 1, 10)...)...)

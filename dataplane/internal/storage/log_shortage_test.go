@@ -42,7 +42,7 @@ func TestLogContinuesAfterRepeatedFailures(t *testing.T) {
 	o.LogFiles = s
 	f := open(t, o)
 	p := f.CreatePartition(1, lineage)
-	f.write(1, p, puts(1, 20, 1000)...) // fills the file
+	f.write(1, p, puts(1, 20, 1000)...) // these writes fill the file
 	if err := f.ensureReserve(); err != nil {
 		t.Fatal(err)
 	}
@@ -90,9 +90,9 @@ func TestCloseWhileLogWaitsForSpace(t *testing.T) {
 	s.failWrite.Store(true)
 	f.Append(records(1, puts(61, 61, 10)...), func() {})
 	<-blocked
-	p.Apply(entries) // makes the flusher create the partition's file
+	p.Apply(entries) // the flusher now creates the partition's file
 	closed := make(chan struct{})
-	go func() { defer close(closed); _ = f.Close() }() // returns that the log had no space
+	go func() { defer close(closed); _ = f.Close() }() // Close reports that the log had no space
 	select {
 	case <-closed:
 	case <-time.After(20 * time.Second):

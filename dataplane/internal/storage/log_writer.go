@@ -33,7 +33,7 @@ type logWriter struct {
 	lastIdle atomic.Uint64 // index of the last batch that has only idle records
 	idle     idleTimer     // writeIdleRecord owns the timer
 
-	mu           sync.Mutex // guards the fields up to closing
+	mu           sync.Mutex // mu guards the fields up to closing
 	wake         *sync.Cond
 	queue        []appendRequest
 	commitStart  time.Time     // when the running group commit began; zero if the writer is idle

@@ -30,7 +30,7 @@ type Partition struct {
 	onCorruption func(partition.ID, error)
 	history      *history.History
 
-	mu           sync.RWMutex   // guards the fields below
+	mu           sync.RWMutex   // mu guards the fields below
 	mutable      memtable       // Apply puts the entries here
 	immutable    memtable       // the running flush writes this memtable; it is empty between flushes
 	applied      entry.Position // the last applied entry
@@ -159,7 +159,8 @@ func (p *Partition) GetUpTo(key []byte, maxSize int) (value []byte, size int, ve
 			value = e.Value
 			version = e.Version()
 			if maxSize != partitionfile.AnySize && len(value) > maxSize {
-				value, size = nil, len(value)
+				size = len(value)
+				value = nil
 			}
 			return value, size, version, e.Kind == entry.Put, nil
 		}

@@ -31,8 +31,9 @@ func exampleConfiguration(id partition.ID, epoch partition.Epoch) *partition.Con
 func truncatedLogDir(t *testing.T) string {
 	t.Helper()
 	o := smallOptions(t.TempDir())
+	// Log intervals of 4 KiB.
 	o.LogRetention = 128 << 10
-	o.logFileBytes = 4 << 10 // log intervals of 4 KiB
+	o.logFileBytes = 4 << 10
 	f := open(t, o)
 	for _, id := range []partition.ID{1, 2} {
 		p := f.CreatePartition(id, lineage)

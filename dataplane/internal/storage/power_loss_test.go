@@ -296,7 +296,7 @@ func TestPowerLossAfterFlush(t *testing.T) {
 func TestPowerLossDuringInstall(t *testing.T) {
 	t.Parallel()
 	from := open(t, smallOptions(t.TempDir()))
-	from.write(1, from.CreatePartition(1, lineage), puts(1, 300, 2000)...) // needs several transactions
+	from.write(1, from.CreatePartition(1, lineage), puts(1, 300, 2000)...) // this much data needs several transactions
 	s, all := chunks(t, from.Engine, 1)
 
 	p := newPowerLoss(t)
@@ -339,8 +339,9 @@ func TestPowerLossDuringLogTruncation(t *testing.T) {
 	t.Parallel()
 	p := newPowerLoss(t)
 	o := p.options()
+	// Log intervals of 4 KiB.
 	o.LogRetention = 128 << 10
-	o.logFileBytes = 4 << 10 // log intervals of 4 KiB
+	o.logFileBytes = 4 << 10
 	f := open(t, o)
 	state := f.CreatePartition(1, lineage)
 	f.write(1, state, puts(1, 20, 300)...)
@@ -350,10 +351,10 @@ func TestPowerLossDuringLogTruncation(t *testing.T) {
 		return len(entries) == 0
 	})
 	adopted := entry.Record{Partition: 1, Lineage: lineage, Adopted: 2, Configuration: exampleConfiguration(1, 2)}
-	f.sync(slices.Repeat([]entry.Record{adopted}, 100)...) // fills a log interval with records that need not be kept
+	f.sync(slices.Repeat([]entry.Record{adopted}, 100)...) // these records fill a log interval, and need not be kept
 	check := func(dir, when string) { wantEntries(t, dir, when, 20, 300) }
 	p.check.Store(&check)
-	f.manifest.mu.Lock() // blocks the checkpoint
+	f.manifest.mu.Lock() // the lock blocks the checkpoint
 	done := make(chan struct{})
 	f.Append([]entry.Record{adopted}, func() { close(done) })
 	begun := func() bool { return f.retention.lastInterval() > f.log.LastIndex() }

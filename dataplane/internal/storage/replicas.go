@@ -150,8 +150,8 @@ func (e *Engine) currentFiles() (files []*partitionfile.File) {
 func (e *Engine) dataStats() (all partitionfile.DataStats) {
 	for _, f := range e.currentFiles() {
 		stats := f.Meta().Stats
-		all.Keys = all.Keys + stats.Keys
-		all.Bytes = all.Bytes + stats.Bytes
+		all.Keys += stats.Keys
+		all.Bytes += stats.Bytes
 	}
 	return all
 }

@@ -74,8 +74,8 @@ func (s *scrubber) throttle(bytes int64, took time.Duration) bool {
 	s.engine.metrics.scrubProgressed(bytes, s.pass.read, s.pass.total)
 	cost := time.Duration(float64(bytes) / float64(s.rate) * float64(time.Second))
 	s.due = s.due.Add(cost)
-	s.owedRest = s.owedRest + cost
-	s.readTime = s.readTime + took
+	s.owedRest += cost
+	s.readTime += took
 	if s.owedRest < 10*time.Millisecond {
 		return true
 	}

@@ -98,7 +98,7 @@ func (l *raftLog) addAccessChanges() error {
 		if err != nil {
 			return err
 		}
-		next.Index = next.Index + 1
+		next.Index++
 		next.Entry = encoded
 		l.Commands = append(l.Commands, next)
 	}

@@ -20,7 +20,8 @@ func Beside(ctx context.Context, background, do func(context.Context) error) err
 	group, ctx := errgroup.WithContext(ctx)
 	running, stop := context.WithCancel(ctx)
 	group.Go(func() error {
-		if err := background(running); running.Err() == nil {
+		err := background(running)
+		if running.Err() == nil {
 			return errors.Join(errors.New("the work in the background ended too early"), err)
 		}
 		return nil

@@ -36,8 +36,8 @@ func (f *Figures) Add(processes []*cluster.Process, run func() (*load.Round, err
 		if err != nil {
 			return err
 		}
-		memory = memory + resident
-		anonymous = anonymous + own
+		memory += resident
+		anonymous += own
 	}
 	f.Memory = max(f.Memory, memory)
 	f.Anonymous = max(f.Anonymous, anonymous)

@@ -53,7 +53,8 @@ func (r *Requests) load(s *System, operation string, connections int) load.Confi
 // Measure returns how many requests it sent, with those of the warm-up.
 func (r *Requests) Measure(ctx context.Context, s *System, operation string, connections int, f *Figures) (sent int64, err error) {
 	c := r.load(s, operation, connections)
-	if warmUp := c; r.WarmUp > 0 {
+	if r.WarmUp > 0 {
+		warmUp := c
 		warmUp.Duration = r.WarmUp
 		result, err := load.Run(ctx, warmUp)
 		if err != nil {

@@ -99,7 +99,8 @@ func startSystems(ctx context.Context, names []string, o cluster.Options, peers 
 			return out, err
 		}
 		var s *System
-		switch other := o; {
+		other := o
+		switch {
 		case name == "holdfast" || name == "secure":
 			other.Secure = o.Secure || name == "secure"
 			s, err = newHoldfast(dir, other)

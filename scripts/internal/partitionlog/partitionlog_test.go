@@ -120,7 +120,10 @@ func TestKeysOfTestsAreInExpectedPartitions(t *testing.T) {
 			}
 		}
 	}
-	if a, b, other := PartitionOf("a", 4), PartitionOf("e", 4), PartitionOf("other", 4); a != b || a == other {
+	a := PartitionOf("a", 4)
+	b := PartitionOf("e", 4)
+	other := PartitionOf("other", 4)
+	if a != b || a == other {
 		t.Errorf("got partitions %d, %d and %d, want the first two equal", a, b, other)
 	}
 }

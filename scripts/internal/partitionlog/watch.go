@@ -119,12 +119,16 @@ func (w *watcher) follow(s *Stream) {
 	w.summary.Streams++
 	if s.Cursor == "" {
 		w.restart()
-	} else if w.upTo, w.shown = w.positionsOf(s.Cursor), map[int][]string{}; len(s.Messages) > 0 {
-		first := &s.Messages[0]
-		w.summary.Resumed++
-		if first.Events[0].Type != "resync" && first.Events[0].Type != "end" && (first.Events[0].Type != "bookmark" || first.Cursor != s.Cursor) {
-			w.at = first.At
-			w.fail("it continues at cursor %s, but begins with %q at cursor %q, want a bookmark of the same cursor", s.Cursor, first.Events[0].Type, first.Cursor)
+	} else {
+		w.upTo = w.positionsOf(s.Cursor)
+		w.shown = map[int][]string{}
+		if len(s.Messages) > 0 {
+			first := &s.Messages[0]
+			w.summary.Resumed++
+			if first.Events[0].Type != "resync" && first.Events[0].Type != "end" && (first.Events[0].Type != "bookmark" || first.Cursor != s.Cursor) {
+				w.at = first.At
+				w.fail("it continues at cursor %s, but begins with %q at cursor %q, want a bookmark of the same cursor", s.Cursor, first.Events[0].Type, first.Cursor)
+			}
 		}
 	}
 	for i := range s.Messages {

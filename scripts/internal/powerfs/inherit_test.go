@@ -16,7 +16,7 @@ import (
 // Child processes that start during a mount, or after it, have no descriptor of the file
 // system. With one they would keep it from being unmounted.
 func TestChildrenInheritNoDescriptors(t *testing.T) {
-	mount(t) // skips the test without root
+	mount(t) // mount skips the test without root
 	dir := t.TempDir()
 	var running []*exec.Cmd
 	var starting sync.WaitGroup

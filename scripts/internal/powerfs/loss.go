@@ -44,7 +44,7 @@ func (f *FS) lose(survives func() bool, losses map[string]Loss) error {
 		if i.mu.content != nil {
 			bytes, err := i.loseWrites(survives)
 			errs = append(errs, err)
-			loss.Bytes = loss.Bytes + bytes
+			loss.Bytes += bytes
 		}
 		i.mu.Unlock()
 		losses[i.process] = loss

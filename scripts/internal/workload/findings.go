@@ -33,14 +33,14 @@ func Check(operations []history.Operation, streams []*partitionlog.Stream, parti
 		switch {
 		case o.Outcome != history.Applied:
 		case o.IsRedis:
-			f.RedisCommands = f.RedisCommands + 1
-			f.Pipelined = f.Pipelined + min(1, o.Turn)
+			f.RedisCommands++
+			f.Pipelined += min(1, o.Turn)
 			if o.Transaction != nil && strings.HasPrefix(o.Key, "{") {
 				f.RedisTransactions++
 			}
 		case o.Page != nil:
-			f.Pages = f.Pages + 1
-			f.Items = f.Items + len(o.Page.Items)
+			f.Pages++
+			f.Items += len(o.Page.Items)
 		case o.Transaction != nil:
 			f.Transactions++
 		case o.IsBatch:

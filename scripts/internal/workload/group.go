@@ -134,7 +134,7 @@ func countIncrements(counters map[group]*counter, o *history.Operation) (faults 
 			faults = append(faults, fmt.Sprintf("two increments of %s returned %s", p.Key, p.Read))
 		default:
 			c.results[p.Read] = true
-			c.applied = c.applied + 1
+			c.applied++
 			c.end = max(c.end, o.Return)
 		}
 	}

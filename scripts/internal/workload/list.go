@@ -18,10 +18,11 @@ func (c *SeveralKeys) list(keys *KeySet) error {
 	case p < 5:
 		q.prefix = string(keys.group(c.Random.IntN(groupsPerSet)))
 	case p == 5:
+		// A long run has many keys.
 		q.prefix = ""
 		q.after = keys.Prefix
 		q.limit = 20
-		q.pages = 3 // a long run has many keys
+		q.pages = 3
 	case p < 8:
 		q.limit = 1 + c.Random.IntN(20)
 	case p == 8:

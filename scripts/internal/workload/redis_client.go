@@ -49,7 +49,8 @@ func (w *Workload) RunRedisClient(ctx context.Context, number int, seed uint64) 
 		}
 	}()
 	for err == nil && wait.Sleep(ctx, Between(c.Random, 0, 2*w.Pause+time.Millisecond)) {
-		if keys := w.keys(time.Since(c.Start)); w.HasGroups && c.Random.IntN(3) == 0 {
+		keys := w.keys(time.Since(c.Start))
+		if w.HasGroups && c.Random.IntN(3) == 0 {
 			err = c.useGroup(keys.group(c.Random.IntN(groupsPerSet)))
 		} else {
 			err = c.useKey(keys.Keys[c.Random.IntN(len(keys.Keys))])
@@ -68,7 +69,7 @@ func (c *redisClient) useKey(key string) error {
 			o = history.Operation{Kind: history.Get, Key: key}
 		}
 		if o.IsWrite() {
-			writes = writes + 1
+			writes++
 			o.Size = c.w.ValueSize
 		}
 		commands[i] = c.drawCommand(o)

@@ -85,7 +85,9 @@ func (s *Session) groupCommand(g group, t *history.Transaction) redisCommand {
 	isOnly := func(kind history.Kind) bool {
 		return len(t.Checks) == 0 && !slices.ContainsFunc(t.Then, func(o history.Operation) bool { return o.Kind != kind })
 	}
-	switch first, isShort := t.Then[0], s.Random.IntN(3) > 0; {
+	first := t.Then[0]
+	isShort := s.Random.IntN(3) > 0
+	switch {
 	case isShort && isOnly(history.Get):
 		c.words = append([]string{"MGET"}, c.Keys()...)
 	case isShort && isOnly(history.Put):

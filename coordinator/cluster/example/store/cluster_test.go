@@ -50,7 +50,7 @@ type node struct {
 	http           *httptest.Server
 	store          partition.StoreID
 	incarnation    partition.Incarnation
-	stopBackground context.CancelFunc // ends the goroutines in wg
+	stopBackground context.CancelFunc // stopBackground ends the goroutines in wg
 	wg             sync.WaitGroup
 }
 

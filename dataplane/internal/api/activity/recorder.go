@@ -36,19 +36,19 @@ type Recorder struct {
 	config    Config
 	run       string
 	started   time.Time
-	startedAt time.Duration // is started on the steady clock
+	startedAt time.Duration // the value of started on the steady clock
 	origin    time.Duration // step 0 began at this time of the steady clock
 
-	partitions atomic.Pointer[[]partitionCounter] // has the step in progress; nil before the first operation
+	partitions atomic.Pointer[[]partitionCounter] // partitions has the step in progress; nil before the first operation
 	sampler    sampler
 	hot        atomic.Pointer[status.HotPartition]
 
 	mu     sync.Mutex
-	next   int64         // is the number of the step in progress
-	began  reading       // was read when that step began
+	next   int64         // next is the number of the step in progress
+	began  reading       // the reading at the start of that step
 	marks  [2]reading    // RequestRate measures from the older, first mark
-	hour   []status.Step // has the finished steps with requests
-	recent []recentStep  // has the finished steps of the last minute
+	hour   []status.Step // hour has the finished steps with requests
+	recent []recentStep  // recent has the finished steps of the last minute
 }
 
 // reading has the totals at a time of the steady clock.
@@ -60,7 +60,7 @@ type reading struct {
 // recentStep has the details of a step, which are kept for a minute.
 type recentStep struct {
 	number     int64
-	partitions []amount // is nil for a step without operations
+	partitions []amount // partitions is nil for a step without operations
 	keys       []keyCount
 }
 

@@ -160,7 +160,7 @@ func (s *summary) top(size func(*amount) float64) (top []keyCount) {
 // clients notices whether several clients use a key: from two hosts, or on two connections in turn. A
 // new port alone proves nothing, because a client may open a connection for each request.
 type clients struct {
-	last, before string // are the last two different addresses
+	last, before string // the last two different addresses
 	areSeveral   bool
 }
 
@@ -169,7 +169,8 @@ func (c *clients) add(addr string) {
 		return
 	}
 	c.areSeveral = c.last != "" && (addr == c.before || hostOf(addr) != hostOf(c.last))
-	c.last, c.before = addr, c.last
+	c.before = c.last
+	c.last = addr
 }
 
 func hostOf(addr string) string { return addr[:max(0, strings.LastIndexByte(addr, ':'))] }

@@ -63,7 +63,9 @@ func TestMalformedFieldStopsReader(t *testing.T) {
 		if !errors.Is(err, errMalformed) || !strings.Contains(err.Error(), "bad x") {
 			t.Errorf("%s: got error %v, want one that names field x", name, err)
 		}
-		if later, end := r.Byte("later"), r.End(); later != 0 || end != err {
+		later := r.Byte("later")
+		end := r.End()
+		if later != 0 || end != err {
 			t.Errorf("%s: after the error, Byte = %d and End = %v, want 0 and the same error", name, later, end)
 		}
 	}

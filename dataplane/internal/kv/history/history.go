@@ -25,7 +25,7 @@ type Log struct {
 	bytes   int64
 	chunks  []chunk       // the oldest chunk is first
 	changed chan struct{} // the next entries close this channel; nil if no goroutine waits
-	keeping *time.Timer   // ends the time of KeepAllFor; nil outside that time
+	keeping *time.Timer   // keeping ends the time of KeepAllFor; nil outside that time
 }
 
 // chunk is what one call of Add has added.

@@ -73,7 +73,7 @@ func TestAfter(t *testing.T) {
 			t.Errorf("After(%d, %d): got %d to %d, %v, want %d to %d, %v", test.after, test.maxBytes, first, last, ok, test.first, test.last, test.ok)
 		}
 	}
-	h.Add(entries(16, 16)) // drops the first chunk
+	h.Add(entries(16, 16)) // Add drops the first chunk
 	if _, ok := h.After(8, 1000); ok {
 		t.Error("the history claims to have entries that were dropped")
 	}

@@ -52,7 +52,7 @@ type Options struct {
 	Previous *Result
 	// Rate limits the snapshots, in bytes per second; 0 means no limit. Entries come as fast as clients write.
 	Rate   int64
-	Logger *slog.Logger // may be nil
+	Logger *slog.Logger // Logger may be nil
 }
 
 // Result describes a complete capture.

@@ -34,8 +34,8 @@ type Remembered struct {
 
 // Visitor gets the contents of a partition. A function may be nil. An error of a function ends Decode.
 type Visitor struct {
-	Value      func(Value) error      // gets the keys in their order, without expired values
-	Remembered func(Remembered) error // is called after the last value
+	Value      func(Value) error      // Value gets the keys in their order, without expired values
+	Remembered func(Remembered) error // Remembered is called after the last value
 }
 
 // Decode reads the copy of a partition: first all pieces of entries, then all pieces of the snapshot, each list

@@ -89,7 +89,8 @@ func (r *run) follow(s *source, list []followed) {
 	var poll watch.Poll
 	for _, f := range list {
 		p := watch.Followed{Partition: f.copy.id}
-		if at := &f.copy.at; f.copy.stage != comparing { // otherwise the node says only where its replica stands
+		if f.copy.stage != comparing { // otherwise the node says only where its replica stands
+			at := &f.copy.at
 			p.IsKnown = true
 			p.At = watch.Offset{Lineage: at.Lineage, Sequence: at.Position.Sequence}
 		}

@@ -44,7 +44,7 @@ type Server struct {
 	node     Node
 	sessions sessions
 
-	mu        sync.Mutex // guards isClosed, and the start of goroutines
+	mu        sync.Mutex // mu guards isClosed, and the start of goroutines
 	isClosed  bool
 	answering sync.WaitGroup
 }
@@ -189,7 +189,7 @@ func (s *Server) follow(q *request) ([]byte, error) {
 func (s *Server) findInstant(ctx context.Context, m *partition.Map) ([]byte, error) {
 	attempt, requests := hold.Begin(rand.Uint64(), m)
 	var (
-		mu     sync.Mutex // guards attempt
+		mu     sync.Mutex // mu guards attempt
 		asking sync.WaitGroup
 		send   func([]hold.Request)
 	)

@@ -38,9 +38,9 @@ type sessions struct {
 // session is a snapshot that a caller reads piece by piece.
 type session struct {
 	snapshot Snapshot
-	idle     *time.Timer // ends the session
+	idle     *time.Timer // idle ends the session
 
-	mu    sync.Mutex // is held while a piece is read, because a caller may repeat its request meanwhile
+	mu    sync.Mutex // mu is held while a piece is read, because a caller may repeat its request meanwhile
 	count uint64     // the pieces so far
 	last  []byte     // the last piece, whose reply may get lost
 	ahead []byte     // the next chunk; it shows that the last piece was not the end

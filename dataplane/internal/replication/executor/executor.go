@@ -102,7 +102,7 @@ type Executor struct {
 	large    largeWrites
 	touched  []*ownedShard // these shards had an input in this batch
 	ticks    int
-	ticker   *time.Timer // fires at tickAt
+	ticker   *time.Timer // ticker fires at tickAt
 	tickAt   replica.Time
 }
 

@@ -236,9 +236,9 @@ func (e *Executor) PublishStatus() {
 	var s Status
 	for _, shard := range e.shards {
 		resting := shard.AwakeStatuses(func(r replica.Status) { s.add(&r) })
-		s.Serving = s.Serving + resting.Serving
-		s.Secondaries = s.Secondaries + resting.Secondaries
-		s.LogBytes = s.LogBytes + resting.LogBytes
+		s.Serving += resting.Serving
+		s.Secondaries += resting.Secondaries
+		s.LogBytes += resting.LogBytes
 		s.SlowNodes = append(s.SlowNodes, shard.SlowNodes()...)
 	}
 	e.status.Store(&s)

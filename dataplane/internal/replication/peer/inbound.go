@@ -59,9 +59,9 @@ func (l *Listener) SetMap(m *partition.Map) { l.handler.closeOthers(m) }
 type inboundHandler struct {
 	Config
 	node     Handler
-	sessions atomic.Uint64 // counts the sessions that were accepted
+	sessions atomic.Uint64 // sessions counts the sessions that were accepted
 
-	mu   sync.Mutex // guards open
+	mu   sync.Mutex // mu guards open
 	open map[transport.Conn]struct{}
 }
 
@@ -278,7 +278,7 @@ type Session struct {
 	class        Class
 	partitions   int       // the cluster has this many partitions
 	mapVersion   uint64    // the other node was last found in the map with this version
-	leaseWarning sync.Once // logs that the other node has longer leases
+	leaseWarning sync.Once // leaseWarning logs that the other node has longer leases
 	// batches has the messages of the frame that is being read, by executor.
 	batches [replica.Shards]batch
 }

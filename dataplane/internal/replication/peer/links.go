@@ -31,7 +31,7 @@ type Links struct {
 
 	nodes atomic.Pointer[remotes] // the map is immutable
 
-	mu      sync.Mutex // guards changes of nodes, and closed
+	mu      sync.Mutex // mu guards changes of nodes, and closed
 	closed  bool
 	closing sync.WaitGroup
 }
@@ -40,13 +40,13 @@ type remotes map[partition.NodeID]*remote
 
 // remote is another node with the links to its address.
 type remote struct {
-	node  partition.Node // is the entry of the map when the links were dialed
+	node  partition.Node // node is the entry of the map when the links were dialed
 	links [lastClass + 1]transport.Link
 
 	// Links.mu guards these fields.
-	incarnation partition.Incarnation // is the latest in the map
-	conn        transport.Conn        // is the newest connection of the data link
-	downSince   time.Time             // the data link went down at this time; is zero while the link is up
+	incarnation partition.Incarnation // the node's latest incarnation in the map
+	conn        transport.Conn        // conn is the newest connection of the data link
+	downSince   time.Time             // the data link went down at this time; zero while the link is up
 }
 
 // NewLinks returns links to no node: SetMap dials. Links calls onChange when the data link to a

@@ -238,7 +238,7 @@ func TestReplacedConnectionIsNoDisconnect(t *testing.T) {
 
 type testConn struct {
 	transport.Conn
-	_ byte // gives each value an address of its own
+	_ byte // this field gives each value an address of its own
 }
 
 // Log entries must not wait behind a large reply.

@@ -63,10 +63,10 @@ type Config struct {
 	// Certificates secure the connections with TLS, and belong to Self. Without them, the connections are plain TCP.
 	Certificates *certs.Store
 	Now          func() replica.Time
-	Lease        time.Duration // is the longest lease for which this node gives promises (L2)
+	Lease        time.Duration // Lease is the longest lease for which this node gives promises (L2)
 	Metrics      *metrics.Counters
 	Logger       *slog.Logger
-	HTTPResponse []byte // is what HTTP clients get at the peer address
+	HTTPResponse []byte // HTTPResponse is what HTTP clients get at the peer address
 }
 
 // Handler is the data node that receives what other nodes send. Its methods must not block.

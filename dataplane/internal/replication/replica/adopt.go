@@ -108,8 +108,9 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	r.conf = c
 	r.refuseUnlogged()
 	r.follower = follower{}
+	// The higher epoch has decided the change and the attempts (C1, Q4).
 	r.change = nil
-	r.attempts = nil // the higher epoch has decided the change and the attempts (C1, Q4)
+	r.attempts = nil
 	if c.InSync(r.self()) || c.IsLearner(r.self()) {
 		r.openState()
 		r.adoptLineage()

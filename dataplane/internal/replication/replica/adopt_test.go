@@ -46,7 +46,7 @@ func TestFrozenShardAdoptsNothingBeforeNextMap(t *testing.T) {
 	n := c.nodes["n2"]
 	n.shard.Freeze(c.m.Version + 1)
 	later := c.m.Partitions[0]
-	later.Epoch = later.Epoch + 1
+	later.Epoch++
 	later.Replicas = later.Replicas[:2]
 	n.shard.Step(c.now, c.nodes["n1"].self, &Message{Kind: Probe, Epoch: later.Epoch, Configuration: &later})
 	old := *c.m // published before the report, and delivered after it
@@ -346,7 +346,7 @@ func TestUnlistedCopyIsKeptWhileReplicasAreMissing(t *testing.T) { // K3
 		t.Fatal("n4's copy was deleted with 2 other replicas in sync, want 3 for that")
 	}
 	lowered := *c.m
-	lowered.Version = lowered.Version + 1
+	lowered.Version++
 	lowered.Settings.ReplicationFactor = 2
 	c.nodes["n4"].shard.SetMap(c.now, &lowered)
 	if c.hasCopy("n4") {

@@ -114,10 +114,11 @@ func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
 			n3 := c.nodes["n3"]
 			foreign := c.m.Partitions[0].Clone()
 			old := n3.state
-			foreign.Epoch = foreign.Epoch + 1
+			foreign.Epoch++
 			foreign.Primary = test.primary
 			if test.installs {
-				foreign.Replicas, foreign.Learners = foreign.Replicas[:2], foreign.Replicas[2:]
+				foreign.Learners = foreign.Replicas[2:]
+				foreign.Replicas = foreign.Replicas[:2]
 			}
 			c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n3", Message: Message{Kind: Probe, Epoch: foreign.Epoch, Configuration: foreign}}})
 			snapshot := SnapshotMeta{Lineage: 7, Epoch: foreign.Epoch, Applied: entry.Position{Sequence: 100, Epoch: foreign.Epoch}}
@@ -156,7 +157,7 @@ func TestForeignPrimaryReleasesNoPromiseToOthers(t *testing.T) { // L4
 	c.hold = func(from partition.NodeID, _ Envelope) bool { return from == "n3" }
 	n3 := c.nodes["n3"]
 	foreign := c.m.Partitions[0].Clone()
-	foreign.Epoch = foreign.Epoch + 1
+	foreign.Epoch++
 	foreign.Primary = "n3"
 	c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n3", Message: Message{Kind: Probe, Epoch: foreign.Epoch, Configuration: foreign}}})
 	c.advance(3 * time.Second)

@@ -35,7 +35,7 @@ func TestExpiryIsCommittedBeforeItIsVisible(t *testing.T) {
 	if gone == nil || gone.Kind != entry.Delete || !gone.Existed {
 		t.Fatalf("got entry 3 %+v, want the delete of an existing value", gone)
 	}
-	c.do("n1", c.operation("another", Get, "k", "")) // waits for the same entry
+	c.do("n1", c.operation("another", Get, "k", "")) // this read waits for the same entry
 	c.nodes["n2"].stalled = false
 	c.settle()
 	c.want("after", NotFound)

@@ -22,7 +22,7 @@ type cluster struct {
 	cut              map[[2]partition.NodeID]bool
 	acceptChanges    bool                                         // proposed changes are applied
 	dropChanges      bool                                         // the driver reports proposed changes as not sent
-	hold             func(from partition.NodeID, e Envelope) bool // moves a message to held; nil: none
+	hold             func(from partition.NodeID, e Envelope) bool // hold moves a message to held; nil: none
 	held             []delivery
 	answers          map[string]Answer
 	proposed         []partition.Change

@@ -81,7 +81,7 @@ func TestSnapshotOfOldLineageLeavesCopyObsolete(t *testing.T) { // K1, lineage
 	}
 	c.advance(2 * time.Second)
 	meta.Lineage = 8
-	meta.Applied.Sequence = meta.Applied.Sequence + 1
+	meta.Applied.Sequence++
 	if !n3.shard.StartSnapshotInstall(meta) {
 		t.Fatal("the learner refuses a snapshot of the new lineage")
 	}

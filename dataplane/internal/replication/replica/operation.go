@@ -158,7 +158,8 @@ type Answer struct {
 // limit.
 func (a *Answer) OmitLongValue(maxSize int) {
 	if maxSize > 0 && len(a.Value) > maxSize {
-		a.Value, a.OmittedSize = nil, len(a.Value)
+		a.OmittedSize = len(a.Value)
+		a.Value = nil
 	}
 }
 

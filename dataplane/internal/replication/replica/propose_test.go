@@ -278,7 +278,9 @@ func TestIdempotencyKeyInUseIsInProgress(t *testing.T) { // Q2
 	c.wantNoAnswer("another") // until the first attempt is committed
 	c.nodes["n2"].stalled = false
 	c.settle()
-	if first, retry := c.want("first", Done), c.want("own retry", Done); first.Result != retry.Result {
+	first := c.want("first", Done)
+	retry := c.want("own retry", Done)
+	if first.Result != retry.Result {
 		t.Fatalf("got result %+v for the retry, want %+v", retry.Result, first.Result)
 	}
 	c.want("another", KeyReused)

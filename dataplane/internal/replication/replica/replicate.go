@@ -112,9 +112,10 @@ func (r *replica) checkProgress() {
 			}
 			r.waitForThrottle(pr)
 			if !pr.inSync && now.Sub(pr.progressAt) > learnerIdleTimeout {
+				// The primary keeps no more entries for the learner.
 				pr.state = stateProbe
 				pr.match = 0
-				pr.lastSent = 0 // the primary keeps no more entries for the learner
+				pr.lastSent = 0
 				continue
 			}
 			if pr.inflight && now.Sub(pr.sentAt) >= r.shard.cfg.Timings.ResendAfter+transferTime(r.log.bytes(pr.resumePoint(), pr.next-1)) {

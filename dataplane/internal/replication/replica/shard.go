@@ -246,10 +246,12 @@ func (s *Shard) TakeOutput(out *Output) {
 	if len(s.out.Records) > 0 {
 		s.out.LastRecord = s.lastRecord
 	}
-	*out, s.out = s.out, Output{
+	empty := Output{
 		Records: out.Records[:0], Messages: out.Messages[:0], Answers: out.Answers[:0],
 		Changes: out.Changes[:0], SnapshotRequests: out.SnapshotRequests[:0], Findings: out.Findings[:0],
 	}
+	*out = s.out
+	s.out = empty
 }
 
 // queueSend makes the next TakeOutput call sendPending.

@@ -180,8 +180,8 @@ type delay struct {
 
 func (d *delay) add(took time.Duration) {
 	s := float64(max(took, 1)) // zero would count as no measurement
-	d.sum = d.sum + s
-	d.squares = d.squares + s*s
+	d.sum += s
+	d.squares += s * s
 }
 
 // endInterval computes ackTime, and starts the next interval. ackTime is a mean weighted by
@@ -209,7 +209,7 @@ func (d *delay) update(slow bool, now Time, t *Timings) (becameSlow bool) {
 	switch {
 	case !d.measured:
 	case slow:
-		d.slowFor = d.slowFor + slowCheckInterval
+		d.slowFor += slowCheckInterval
 		d.slowAt = now
 	default:
 		d.slowFor = max(0, d.slowFor-slowCheckInterval)

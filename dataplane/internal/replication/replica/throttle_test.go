@@ -249,7 +249,8 @@ func TestLearnerReceivingOnlySmallMessagesIsDropped(t *testing.T) { // K1
 		for end := c.now.Add(2 * time.Minute); c.now < end; {
 			c.advance(tick)
 			c.held = nil
-			if n := shard.CatchUpBacklog(); one.allowed < 0 {
+			n := shard.CatchUpBacklog()
+			if one.allowed < 0 {
 				shard.AllowCatchUp(c.now, -1)
 			} else if n > 0 {
 				shard.AllowCatchUp(c.now, min(n, one.allowed))

@@ -85,7 +85,8 @@ func walkMessage(w *codec.Walker, m *replica.Message) {
 	w.Check(head>>kindBits <= uint32(partition.HighestLevel()), "level")
 	codec.Uint(w, &m.Partition, "partition")
 	codec.Uint(w, &m.Epoch, "epoch")
-	if again := m.Epoch; m.Level.IsTrial() {
+	if m.Level.IsTrial() {
+		again := m.Epoch
 		codec.Fixed64(w, &again, "trial")
 		w.Check(again == m.Epoch, "trial")
 	}

@@ -29,7 +29,7 @@ type Files struct {
 	// copies the files for a crash.
 	operationMu sync.Mutex
 
-	mu       sync.Mutex                 // guards the fields below
+	mu       sync.Mutex                 // mu guards the fields below
 	unsynced map[string][]unsyncedWrite // the key is the path
 	names    []unsyncedName             // the oldest change is first
 }

@@ -247,7 +247,8 @@ func (m *Meta) walk(w *codec.Walker) {
 	codec.Uint(w, &m.LoggedTime, "logged time")
 	codec.Fixed64(w, &m.Hash, "hash")
 	codec.Uint(w, &m.LogEnd, "log end")
-	if again := m.Hash; m.Level.IsTrial() {
+	if m.Level.IsTrial() {
+		again := m.Hash
 		codec.Fixed64(w, &again, "trial")
 		w.Check(again == m.Hash, "trial")
 	}

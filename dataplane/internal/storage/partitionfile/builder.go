@@ -44,8 +44,9 @@ func newFileBuilder(path string, mapSize int64) (*fileBuilder, error) {
 		_ = os.Remove(path) // if the removal fails, the next start removes the file
 		return nil, err
 	}
+	// write and finish sync the file.
 	f.db.NoSync = true
-	f.db.NoGrowSync = true // write and finish sync the file
+	f.db.NoGrowSync = true
 	return &fileBuilder{path: path, file: f}, nil
 }
 

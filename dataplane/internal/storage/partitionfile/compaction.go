@@ -332,8 +332,8 @@ func (r *pageReader) fullness(free *freelist) (float64, error) {
 		if err := r.readPages(b, id); err != nil {
 			return 0, err
 		}
-		sum = sum + pageFullness(b, id)
-		samples = samples + 1
+		sum += pageFullness(b, id)
+		samples++
 	}
 	if samples == 0 {
 		return 1, nil

@@ -42,7 +42,7 @@ type File struct {
 	scrubScan         atomic.Pointer[scrubScan]
 	compactionChanges atomic.Pointer[changedKeys]
 
-	mu        sync.Mutex                   // guards snapshots
+	mu        sync.Mutex                   // mu guards snapshots
 	snapshots map[*SnapshotReader]struct{} // open snapshots; nil once the file is closed
 
 	// gate admits one goroutine at a time to bbolt.DB.Begin, and none after a panic there.

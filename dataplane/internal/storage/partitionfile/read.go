@@ -27,7 +27,8 @@ const AnySize = 0
 func (f *File) Get(key []byte, maxSize int) (value []byte, size int, version entry.Version, found bool, err error) {
 	found, err = f.find(dataKind, key, func(stored []byte) (err error) {
 		if value, version, err = decodeValue(key, stored); maxSize != AnySize && len(value) > maxSize {
-			value, size = nil, len(value)
+			size = len(value)
+			value = nil
 		}
 		value = bytes.Clone(value)
 		return err
@@ -191,7 +192,8 @@ func (c *Iterator) Item(withValue bool) (i ScanItem, err error) {
 			return err
 		}
 		i.Value, i.Version, err = decodeValue(c.key, c.stored)
-		i.Value, i.Size = bytes.Clone(i.Value), len(i.Value)
+		i.Size = len(i.Value)
+		i.Value = bytes.Clone(i.Value)
 		return err
 	})
 	return i, err

@@ -164,7 +164,7 @@ type SnapshotReader struct {
 	file  *File
 	level partition.Level
 
-	mu         sync.Mutex // guards the fields below
+	mu         sync.Mutex // mu guards the fields below
 	tx         *bbolt.Tx  // tx is nil once the snapshot has ended
 	items      itemReader
 	nextChunk  uint64

@@ -152,7 +152,7 @@ func (r *fileReader) next() ([]byte, error) {
 	if disk.Checksum(r.payload) != h.checksum {
 		return nil, r.invalid("has a wrong checksum")
 	}
-	r.index = r.index + 1
+	r.index++
 	r.start = r.end
 	r.end = r.end + HeaderSize + int64(h.length)
 	return r.payload, nil

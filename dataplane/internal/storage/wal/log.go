@@ -39,7 +39,7 @@ type Log struct {
 	// truncateMu is held during I/O: while the start marker is renamed or checked.
 	truncateMu sync.Mutex
 
-	mu     sync.Mutex // guards firsts, and changes of last that belong to a new file
+	mu     sync.Mutex // mu guards firsts, and changes of last that belong to a new file
 	firsts []uint64   // index of the first batch of each file, in order; never empty
 }
 

@@ -226,8 +226,8 @@ func TestEveryDamagedByte(t *testing.T) {
 		whole := readFile(t, path)
 		isTail := n == len(paths)-1
 		end := len(bytes.TrimRight(whole, "\x00"))
-		harmless := bytes.LastIndex(whole, whole[:8])
-		want := uint64(last) // each batch and end mark begins with the salt
+		harmless := bytes.LastIndex(whole, whole[:8]) // each batch and end mark begins with the salt
+		want := uint64(last)
 		if isTail {
 			want--
 		}

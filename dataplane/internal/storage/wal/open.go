@@ -120,7 +120,8 @@ func (r *recovery) readFiles() error {
 	// The start marker proves that the first file must exist, as an end mark does for the next file.
 	previous := foundFile{next: starts[0], stop: errEndMark}
 	for i, first := range firsts {
-		switch path := r.options.path(first, fileSuffix); {
+		path := r.options.path(first, fileSuffix)
+		switch {
 		case first < previous.next:
 			return fmt.Errorf("%s: %w: %w: %s has that batch", path, disk.ErrCorrupt, ErrUnexpectedFile, previous.path)
 		case first > previous.next && previous.hasEndMark():
