@@ -48,6 +48,12 @@ linters:
       disable-all: true
       enabled-checks:
         - evalOrder # return v, f(&v) relies on an order that Go does not promise
+        - initClause # one statement does one thing
+        - ruleguard
+      settings:
+        ruleguard:
+          failOn: all
+          rules: ${base-path}/scripts/lint/rules.go
     gosec:
       excludes:
         - G103 # unsafe: three places, each with its reason beside it
@@ -315,6 +321,9 @@ linters:
       - path: (^scripts/|_test\.go$)
         linters: [revive]
         text: exported|package-comments
+      - source: ^\s*// # such a line may continue a sentence
+        linters: [gocritic]
+        text: a trailing comment needs a subject
 
 issues:
   max-issues-per-linter: 0
