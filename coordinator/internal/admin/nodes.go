@@ -151,9 +151,10 @@ func (c *Commands) planDiskRemoval(m *partition.Map, n *partition.Node, o *proto
 	if o.IncarnationNumber != 0 && o.IncarnationNumber != n.IncarnationNumber {
 		return nil, fmt.Errorf("%w: the node was restarted: it has incarnation %d, and the preview had %d", state.ErrStale, n.IncarnationNumber, o.IncarnationNumber)
 	}
-	preview.MayLose = lossWithoutNode(m, n.ID)
+	health := c.Detector.Health(m)
+	preview.MayLose = lossWithoutNode(m, n.ID, health)
 	preview.Incarnation = n.IncarnationNumber
-	if c.Detector.Health(m)[n.ID].State == liveness.Live {
+	if health[n.ID].State == liveness.Live {
 		preview.MayLose += "; the node is live: without --lost its replicas move away first"
 	}
 	return state.RemoveNode{
@@ -162,14 +163,17 @@ func (c *Commands) planDiskRemoval(m *partition.Map, n *partition.Node, o *proto
 }
 
 // lossWithoutNode describes what may be lost with a node's disk.
-func lossWithoutNode(m *partition.Map, id partition.NodeID) string {
+func lossWithoutNode(m *partition.Map, id partition.NodeID, health map[partition.NodeID]liveness.Health) string {
 	onlyReplicas := 0
+	doubtful := 0
 	belowMin := 0
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		switch {
 		case len(c.Replicas) == 0 && len(c.Eligible) == 1 && c.Eligible[0].Node == id: // the eligible replica has every acknowledged write
 			onlyReplicas++
+		case leavesDoubtfulReplicas(c, id, health):
+			doubtful++
 		case !c.InSync(id):
 		case len(c.Replicas) == 1 && len(c.Eligible) == 0:
 			onlyReplicas++
@@ -180,10 +184,22 @@ func lossWithoutNode(m *partition.Map, id partition.NodeID) string {
 	switch {
 	case onlyReplicas > 0:
 		return fmt.Sprintf("%d partitions without another replica that has every acknowledged write; each then needs unsafe-recover", onlyReplicas)
+	case doubtful > 0:
+		return fmt.Sprintf("acknowledged writes of %d partitions whose other replicas are corrupt, or have restarted and may lack the end of their log", doubtful)
 	case belowMin > 0:
 		return fmt.Sprintf("no acknowledged write; %d partitions accept no writes until they have another replica", belowMin)
 	}
 	return "no acknowledged write"
+}
+
+// leavesDoubtfulReplicas reports whether a node has one of several in-sync or eligible replicas, and all others are
+// corrupt or unverified.
+func leavesDoubtfulReplicas(c *partition.Configuration, id partition.NodeID, health map[partition.NodeID]liveness.Health) bool {
+	nodes := partition.NodeIDs(c.Complete())
+	isOtherIntact := func(n partition.NodeID) bool {
+		return n != id && !health[n].IsCorrupt(c.ID) && !health[n].IsUnverified(c.ID)
+	}
+	return len(nodes) > 1 && slices.Contains(nodes, id) && !slices.ContainsFunc(nodes, isOtherIntact)
 }
 
 // minThrottle is the lowest throttle that an admin command may set, in bytes per second. At 64 KiB/s

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/partition"
@@ -24,7 +25,7 @@ func TestLossWithoutNode(t *testing.T) {
 		for _, n := range strings.Fields(replicas) {
 			m.Partitions[0].Replicas = append(m.Partitions[0].Replicas, partition.Replica{Node: partition.NodeID(n), Store: 1})
 		}
-		if got := lossWithoutNode(m, "n1"); got != want {
+		if got := lossWithoutNode(m, "n1", nil); got != want {
 			t.Errorf("in sync are %s: got %q, want %q", replicas, got, want)
 		}
 	}
@@ -43,15 +44,32 @@ func TestLossWithoutLastEligibleReplica(t *testing.T) {
 		for _, n := range strings.Fields(eligible) {
 			m.Partitions[0].Eligible = append(m.Partitions[0].Eligible, partition.Replica{Node: partition.NodeID(n), Store: 1})
 		}
-		if got := lossWithoutNode(m, "n1"); got != want {
+		if got := lossWithoutNode(m, "n1", nil); got != want {
 			t.Errorf("eligible are %s: got %q, want %q", eligible, got, want)
 		}
 	}
 	m := &partition.Map{Partitions: []partition.Configuration{{
 		MinInSync: 2, Replicas: []partition.Replica{{Node: "n1", Store: 1}}, Eligible: []partition.Replica{{Node: "n2", Store: 1}},
 	}}}
-	if got := lossWithoutNode(m, "n1"); !strings.HasPrefix(got, "no acknowledged write") {
+	if got := lossWithoutNode(m, "n1", nil); !strings.HasPrefix(got, "no acknowledged write") {
 		t.Errorf("n1 is in sync and n2 eligible: got %q, want no acknowledged write", got)
+	}
+}
+
+func TestLossBesideDoubtfulReplica(t *testing.T) {
+	t.Parallel()
+	m := &partition.Map{Partitions: []partition.Configuration{{
+		MinInSync: 2, Replicas: []partition.Replica{{Node: "n1", Store: 1}}, Eligible: []partition.Replica{{Node: "n2", Store: 1}},
+	}}}
+	for _, h := range []liveness.Health{
+		{UnverifiedReplicas: []partition.ID{0}},
+		{CorruptReplicas: []liveness.CorruptReplica{{Mark: partition.Damaged}}},
+	} {
+		for lost, other := range map[partition.NodeID]partition.NodeID{"n1": "n2", "n2": "n1"} {
+			if got := lossWithoutNode(m, lost, map[partition.NodeID]liveness.Health{other: h}); !strings.HasPrefix(got, "acknowledged writes") {
+				t.Errorf("%s is lost, and %s has %+v: got %q, want a warning", lost, other, h, got)
+			}
+		}
 	}
 }
 

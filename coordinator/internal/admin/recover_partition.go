@@ -259,7 +259,8 @@ func (a candidate) possibleLoss() string {
 	case a.corrupt:
 		text += ", and whatever is corrupt in it"
 	case a.unverified && (a.inSync || a.eligible):
-		text = "the last writes before its node restarted, if the disk has damaged the end of the log"
+		text = "the last writes before its node restarted, if the disk has damaged the end of the log; " +
+			"a learner may still have them, so first copy its data directory for holdfast salvage"
 	case a.inSync:
 		text = "no acknowledged write, because the replica is in sync"
 	case a.eligible:
