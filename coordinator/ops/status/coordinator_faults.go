@@ -32,7 +32,7 @@ func (d *diagnosis) checkLeader() {
 		d.add(Fault{
 			Code: "no-leader", Level: Critical, Title: "The coordinators have empty data directories, and create no cluster.",
 			Detail: "Reason: " + c.BootstrapBlocked, Runbook: "A coordinator waits with an empty directory",
-			ToDo: "Find out whether the cluster exists on other machines. Run `holdfast coordinators bootstrap` only if it has no other coordinators.",
+			ToDo: "Find out whether the cluster exists on other machines. Run `holdfast coordinators bootstrap` only for a new cluster. If nodes have data and all coordinators are lost, set `--cluster-id` first, as the runbook says.",
 			Wait: "Nothing changes.",
 		})
 		return

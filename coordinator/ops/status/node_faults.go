@@ -265,7 +265,7 @@ func (d *diagnosis) checkCorruptReplicas() {
 			return fmt.Sprintf("%s found it %s, in %s.", e.Subject, d.ago(e.Time), list(e.Partitions))
 		})
 		f.ToDo = fmt.Sprintf(cause+" To see the damaged files: `holdfast quarantine list --server %s`.", d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].HTTPAddr)
-		f.Wait = "The damaged replicas have been removed, unless `unsafe-recover` has accepted them. This note ends after an hour."
+		f.Wait = "The damaged replicas have been removed, unless `unsafe-recover` has accepted them. A last copy stays in the quarantine for `holdfast salvage`. This note ends after an hour."
 		d.addCause(f)
 	}
 }

@@ -107,10 +107,12 @@ func (d *diagnosis) checkUnverifiedReplicas() {
 	}
 	slices.Sort(awaited)
 	awaited = slices.DeleteFunc(slices.Compact(awaited), func(id partition.NodeID) bool { return slices.Contains(nodes, id) })
+	// The fault explains these partitions, so no other one claims that they catch up.
+	d.weak = slices.DeleteFunc(d.weak, func(p weakPartition) bool { return slices.Contains(waiting, p.ID) })
 	d.add(Fault{
 		Code: "unverified-replica", Level: Critical, Nodes: nodes, Runbook: "A restarted node waits for another replica",
 		Title:  fmt.Sprintf(english.PluralWord(len(nodes), "Node %s has restarted, and waits", "Nodes %s have restarted, and wait"), list(nodes)) + " for another replica.",
-		Detail: sentences("A node cannot tell whether its log has lost the last writes.", partitionsHave(waiting, "no other log to compare it with")),
+		Detail: sentences("A node cannot tell whether its log has lost the last writes.", partitionsHave(waiting, "no in-sync or eligible replica to compare it with")),
 		ToDo:   fmt.Sprintf("Start %s. One more replica of each partition is enough. If they are gone for good, accept the risk: `holdfast unsafe-recover --all-lost`, which asks first.", list(awaited)),
 		Wait:   "These partitions serve nothing.",
 		Risk:   "If the end of the log is damaged, `unsafe-recover` loses the last acknowledged writes.",
