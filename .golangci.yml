@@ -166,7 +166,6 @@ linters:
           files: ["**/dataplane/internal/replication/**", "!$test"]
           deny: *project
           allow:
-            - github.com/holdfast-io/holdfast/coordinator/bootclock$
             - github.com/holdfast-io/holdfast/coordinator/mapclient$
             - github.com/holdfast-io/holdfast/dataplane/internal/kv
             - github.com/holdfast-io/holdfast/dataplane/internal/metrics
@@ -201,6 +200,7 @@ linters:
           allow:
             - github.com/holdfast-io/holdfast/dataplane/internal/kv
             - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/transport/wait$
 
         without-http:
           list-mode: lax
@@ -225,7 +225,7 @@ linters:
             - { pkg: github.com/holdfast-io/holdfast/coordinator/cluster, desc: a data node uses coordinator/mapclient }
         tests-only:
           list-mode: lax
-          files: ["!**/{coordinatortest,memhttp,openapitest}/**", "!$test"]
+          files: ["!**/{coordinatortest,openapitest}/**", "!$test"]
           deny:
             - { pkg: github.com/getkin/kin-openapi, desc: only for tests }
             - { pkg: github.com/johannesboyne/gofakes3, desc: only for tests }
