@@ -86,7 +86,7 @@ linters:
     staticcheck:
       checks: [all, -ST1000, -ST1016, -QF1001, -QF1008]
 
-    # A folder decides what its packages may import. `$` ends an exact name;
+    # A directory decides what its packages may import. `$` ends an exact name;
     # without it a whole tree is meant. Tests may reach further.
     depguard:
       rules:
@@ -217,7 +217,7 @@ linters:
           list-mode: lax
           files: ["!**/cmd/**", "!**/scripts/**", "!$test"]
           deny:
-            - { pkg: github.com/holdfast-io/holdfast/transport/certs/authority, desc: a server never has the key of the CA }
+            - { pkg: github.com/holdfast-io/holdfast/transport/certs/ca, desc: a server never has the key of the CA }
         library-users:
           list-mode: lax
           files: ["**/dataplane/**", "**/cmd/**", "!$test"]

@@ -1,4 +1,4 @@
-# The image has the program, its licences and an empty /data. docs/operate/containers.md describes how to run it.
+# The image has the binary, its licences and an empty /data. docs/operate/containers.md describes how to run it.
 
 FROM golang:1.26 AS build
 WORKDIR /src

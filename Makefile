@@ -130,7 +130,7 @@ endif
 dist: ## build reproducible archives, deb, rpm, SBOMs and checksums in bin/dist
 	@go run -C scripts/dist . -version '$(VERSION)'
 
-# In namespaces of their own, the tests leave no process and no mount, however they end.
+# In namespaces of their own, the tests leave no process and no mount, however they exit.
 install-test: dist ## install and run the packages, image, Compose file and manifests (root)
 	@go test -C scripts/dist .
 	@go test -C scripts/installtest -count=1 -parallel 4 -exec 'unshare --pid --mount-proc --kill-child' $(INSTALL_TEST) .

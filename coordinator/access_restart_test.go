@@ -86,9 +86,9 @@ func TestRestartedCoordinatorPassesOnNoCommandsOfRevokedTokens(t *testing.T) {
 	})
 }
 
-// The leader accepts what an older table than its own allows, unless a caller has lost a right since. Otherwise
+// The leader accepts what an older policy than its own allows, unless a caller has lost a permission since. Otherwise
 // commands at other coordinators would wait while many users are added.
-func TestForwardedCommandsWaitForLostRights(t *testing.T) {
+func TestForwardedCommandsWaitForLostPermissions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 3)
@@ -109,15 +109,15 @@ func TestForwardedCommandsWaitForLostRights(t *testing.T) {
 		}
 		first := changeAccess(t, leader, "/v1/users/ann", `{"role":"admin"}`).Version
 		changeAccess(t, leader, "/v1/users/bob", `{"role":"admin"}`)
-		if code := forward(first); code != protocol.Refused {
-			t.Errorf("after a new user: got code %v, want the answer that there is no such node", code)
+		if code := forward(first); code != protocol.Rejected {
+			t.Errorf("after a new user: got code %v, want the reply that there is no such node", code)
 		}
 		last := changeAccess(t, leader, "/v1/users/ann", `{"role":"viewer"}`).Version
 		if code := forward(last - 1); code != protocol.Retry {
-			t.Errorf("after a user has lost rights: got code %v, want Retry", code)
+			t.Errorf("after a user has lost permissions: got code %v, want Retry", code)
 		}
-		if code := forward(last); code != protocol.Refused {
-			t.Errorf("with the newest table: got code %v, want the answer that there is no such node", code)
+		if code := forward(last); code != protocol.Rejected {
+			t.Errorf("with the newest policy: got code %v, want the reply that there is no such node", code)
 		}
 	})
 }

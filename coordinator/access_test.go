@@ -29,23 +29,23 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// accessStore is what a data node does with access tables.
+// accessStore is what a data node does with RBAC policies.
 type accessStore struct {
-	mu    sync.Mutex
-	table *access.Table
-	full  bool // the disk
+	mu     sync.Mutex
+	policy *access.Policy
+	full   bool // the disk
 }
 
-func (s *accessStore) store(t *access.Table) error {
+func (s *accessStore) store(t *access.Policy) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.full {
 		return errors.New("the disk is full")
 	}
-	if s.table != nil && t.Version <= s.table.Version {
-		return errors.New("the table goes back") // it would be called again, and the test would time out
+	if s.policy != nil && t.Version <= s.policy.Version {
+		return errors.New("the policy goes back") // it would be called again, and the test would time out
 	}
-	s.table = t
+	s.policy = t
 	return nil
 }
 
@@ -55,18 +55,18 @@ func (s *accessStore) setFull(full bool) {
 	s.full = full
 }
 
-func (s *accessStore) newest() *access.Table {
+func (s *accessStore) newest() *access.Policy {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.table
+	return s.policy
 }
 
-// joinWithAccess starts node n, which stores access tables in s.
+// joinWithAccess starts node n, which stores RBAC policies in s.
 func joinWithAccess(t *testing.T, g *coordinatortest.Group, n int, incarnation uint64, s *accessStore) *mapclient.Client {
 	t.Helper()
 	c := dataNodeConfig(nodeConfig(g, n, numbered(incarnation), numbered(incarnation-1)))
-	c.AccessTable = s.newest()
-	c.OnAccessTable = s.store
+	c.RBACPolicy = s.newest()
+	c.OnRBACPolicy = s.store
 	var client atomic.Pointer[mapclient.Client]
 	c.CurrentReplicas = func(uint64) (replicas []partition.StoredReplica) { // recover-map needs them
 		if joined := client.Load(); joined != nil {
@@ -108,13 +108,13 @@ func requestAsAdmin(t *testing.T, c *coordinator.Coordinator, method, path, body
 }
 
 // requestWithToken is request for a client with a token.
-func requestWithToken(t *testing.T, c *coordinator.Coordinator, token, method, path string) (status int, answer string) {
+func requestWithToken(t *testing.T, c *coordinator.Coordinator, token, method, path string) (status int, responseBody string) {
 	t.Helper()
-	status = requestWith(t, c, method, path, "", &answer, func(r *http.Request) *http.Request {
+	status = requestWith(t, c, method, path, "", &responseBody, func(r *http.Request) *http.Request {
 		r.Header.Set("Authorization", "Bearer "+token)
 		return r
 	})
-	return status, answer
+	return status, responseBody
 }
 
 // requestWith sends a changed request to the coordinator's handler.
@@ -165,7 +165,7 @@ func TestAccessChangeWaitsForNodes(t *testing.T) {
 		var n1, n2 accessStore
 		leaving := joinWithAccess(t, g, 1, 1, &n1)
 		joinWithAccess(t, g, 2, 1, &n2)
-		join(t, g, 3, 1) // a server that judges no clients
+		join(t, g, 3, 1) // a server that authorizes no clients
 		for _, id := range g.IDs {
 			coordinatortest.Eventually(t, id+" to have the cluster", func() bool { return g.Coordinator(id).Map().ClusterID != "" })
 			result := changeAccess(t, g.Coordinator(id), "/v1/users/ci-"+id, `{"role":"viewer"}`)
@@ -188,7 +188,7 @@ func TestAccessChangeWaitsForNodes(t *testing.T) {
 		})
 		var n4 accessStore
 		joinWithAccess(t, g, 4, 1, &n4)
-		coordinatortest.Eventually(t, "a new node to get the table", func() bool { s := n4.newest(); return s != nil && s.Version > result.Version })
+		coordinatortest.Eventually(t, "a new node to get the policy", func() bool { s := n4.newest(); return s != nil && s.Version > result.Version })
 	})
 }
 
@@ -205,24 +205,24 @@ func TestAccessCommands(t *testing.T) {
 			{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `"}`, "unknown-role", "want one of admin, operator, viewer", 422},
 			{"/v1/roles/reader", `{"capability":"view","grants":[{"prefix":"a/","verbs":["read","list"]},{"prefix":"team1","verbs":["read"]}]}`, "", "", 200},
 			{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `","ttl":"720h"}`, "", "", 200},
-			{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `"}`, "refused", "exists already", 409},
+			{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `"}`, "rejected", "exists already", 409},
 			{"/v1/tokens", `{"id":"b","role":"reader"}`, "bad-request", "secret_sha256", 400},
 			{"/v1/tokens", `{"id":"b","role":"reader","secret_sha256":"` + secret + `","ttl":"30d"}`, "bad-request", "720h", 400},
 			{"/v1/tokens", `{"id":"b","role":"reader","secret_sha256":"00"}`, "bad-request", "64", 400},
 			{"/v1/users/ci", `{"role":"reader"}`, "", "", 200},
 			{"/v1/users/ci", `{"role":"readr"}`, "unknown-role", "reader", 422},
-			{"/v1/users/admin", `{"role":"reader"}`, "refused", "admin", 409},
-			{"/v1/roles/reader/delete", ``, "refused", "2; force", 409},
+			{"/v1/users/admin", `{"role":"reader"}`, "rejected", "admin", 409},
+			{"/v1/roles/reader/delete", ``, "rejected", "2; force", 409},
 			{"/v1/roles/writer", `{"grants":[{"verbs":["write"]}]}`, "bad-request", "prefix", 400},
 			{"/v1/roles/writer", `{"grants":[{"prefix":"","verbs":["writ"]}]}`, "bad-request", "want read, write, list or watch", 400},
 			{"/v1/certificates/revoke", `{"subject":"client/ci"}`, "", "", 200},
 			{"/v1/certificates/accept", `{"subject":"client/ci"}`, "", "", 200},
-			{"/v1/certificates/revoke", `{"subject":"coordinator/c2"}`, "refused", "serial number", 409}, // with another one, there would be no majority
+			{"/v1/certificates/revoke", `{"subject":"coordinator/c2"}`, "rejected", "serial number", 409}, // with another one, there would be no majority
 			{"/v1/certificates/revoke", `{"subject":"coordinator/c9"}`, "", "", 200}, {"/v1/certificates/accept", `{"subject":"coordinator/c9"}`, "", "", 200},
 			{"/v1/certificates/revoke", `{"subject":"c1"}`, "bad-request", "coordinator/c1", 400}, // it is also a hexadecimal number
 			{"/v1/certificates/accept", `{"subject":"c1"}`, "bad-request", "coordinator/c1", 400},
 			{"/v1/certificates/revoke", `{"subject":"0xc1"}`, "", "", 200},
-			{"/v1/tokens/none/revoke", ``, "refused", "not found", 409},
+			{"/v1/tokens/none/revoke", ``, "rejected", "not found", 409},
 		} {
 			var p problem
 			if status := requestAsAdmin(t, leader, http.MethodPost, test.path, test.body, &p); status != test.status || p.Code != test.code || !strings.Contains(p.Detail, test.detail) {
@@ -252,8 +252,8 @@ func TestAccessCommands(t *testing.T) {
 	})
 }
 
-// Each route requires the right that the OpenAPI document names. A new route needs its right there.
-func TestRightsOfRoutes(t *testing.T) {
+// Each route requires the permission that the OpenAPI document names. A new route needs its permission there.
+func TestPermissionsOfRoutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
@@ -274,16 +274,16 @@ func TestRightsOfRoutes(t *testing.T) {
 				return nil
 			}
 			routes++
-			right := openapitest.RightOf(t, method, route)
+			permission := openapitest.PermissionOf(t, method, route)
 			path := strings.NewReplacer("{id}", "1", "{profile}", "goroutine", "*", "a").Replace(route)
 			var got string
-			if status := requestWith(t, leader, method, path, "", &got, func(r *http.Request) *http.Request { return r }); (status == http.StatusUnauthorized) != (right != "none") {
-				t.Errorf("%s %s without a credential: got %d %s, and it needs %s", method, route, status, got, right)
+			if status := requestWith(t, leader, method, path, "", &got, func(r *http.Request) *http.Request { return r }); (status == http.StatusUnauthorized) != (permission != "none") {
+				t.Errorf("%s %s without a credential: got %d %s, and it needs %s", method, route, status, got, permission)
 			}
 			for i, token := range tokens {
 				status, got := requestWithToken(t, leader, token, method, path)
-				if isRefused := status == http.StatusForbidden && strings.Contains(got, "needs the capability"); isRefused != (i < needed[right]) {
-					t.Errorf("%s %s needs %s: got %d %s with the capability %s", method, route, right, status, got, capabilities[i])
+				if isDenied := status == http.StatusForbidden && strings.Contains(got, "needs the capability"); isDenied != (i < needed[permission]) {
+					t.Errorf("%s %s needs %s: got %d %s with the capability %s", method, route, permission, status, got, capabilities[i])
 				}
 			}
 			return nil
@@ -334,9 +334,9 @@ func TestAccessCommandsNeedAuthorization(t *testing.T) {
 	})
 }
 
-// Coordinators restored from a backup have an old table. A token that was revoked since must stay
+// Coordinators restored from a backup have an old policy. A token that was revoked since must stay
 // revoked.
-func TestRestoredCoordinatorsTakeAccessTableFromNodes(t *testing.T) {
+func TestRestoredCoordinatorsTakeRBACPolicyFromNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
@@ -362,7 +362,7 @@ func TestRestoredCoordinatorsTakeAccessTableFromNodes(t *testing.T) {
 		}
 		g.Start()
 		leader := g.Leader()
-		coordinatortest.Eventually(t, "the coordinators to take over the node's table", func() bool {
+		coordinatortest.Eventually(t, "the coordinators to take over the node's policy", func() bool {
 			var users string
 			requestAsAdmin(t, leader, http.MethodGet, "/v1/users", "", &users)
 			return strings.Contains(users, `"users":[]`)
@@ -373,7 +373,7 @@ func TestRestoredCoordinatorsTakeAccessTableFromNodes(t *testing.T) {
 	})
 }
 
-// accessListener records whether a connection gets an access table, and when it ends.
+// accessListener records whether a connection gets an RBAC policy, and when it closes.
 type accessListener struct {
 	ended chan struct{} // closed with the first connection
 	once  sync.Once
@@ -385,21 +385,21 @@ func (l *accessListener) Down(transport.Conn, error)                       { l.o
 func (*accessListener) Request(_ transport.Conn, _ []byte, _ func([]byte)) {}
 func (l *accessListener) Message(_ transport.Conn, body []byte) {
 	if m, err := protocol.Decode(body); err == nil {
-		if _, is := m.(protocol.AccessTable); is {
+		if _, is := m.(protocol.RBACPolicy); is {
 			l.got.Store(true)
 		}
 	}
 }
 
-// A follower of the map gets no access table, and is disconnected when it asks for one.
-func TestFollowerGetsNoAccessTable(t *testing.T) {
+// A follower of the map gets no RBAC policy, and is disconnected when it asks for one.
+func TestFollowerGetsNoRBACPolicy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
 		for role, want := range map[protocol.Role]bool{protocol.RoleNode: true, protocol.RoleFollower: false} {
 			l := &accessListener{ended: make(chan struct{})}
 			link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
-				Handshake: protocol.Handshake{Role: role, Name: "n9", Store: 9, Incarnation: numbered(1), Levels: ownLevels}.Encode, Handler: l,
+				Handshake: protocol.Handshake{Role: role, Name: "n9", Store: 9, Incarnation: numbered(1), ClusterVersions: ownClusterVersions}.Encode, Handler: l,
 			})
 			coordinatortest.Eventually(t, "a connection", link.Connected)
 			for _, m := range []protocol.Message{protocol.Follow{}, protocol.AccessVersion{}} {
@@ -408,11 +408,11 @@ func TestFollowerGetsNoAccessTable(t *testing.T) {
 				}
 			}
 			if want {
-				coordinatortest.Eventually(t, "an access table", l.got.Load)
+				coordinatortest.Eventually(t, "an RBAC policy", l.got.Load)
 			} else {
 				<-l.ended
 				if l.got.Load() {
-					t.Error("a follower got the access table")
+					t.Error("a follower got the RBAC policy")
 				}
 			}
 			if err := link.Close(); err != nil {
@@ -422,7 +422,7 @@ func TestFollowerGetsNoAccessTable(t *testing.T) {
 	})
 }
 
-// A removed node gets no access table any more, and its connections end, also if it sends nothing.
+// A removed node gets no RBAC policy any more, and its connections close, also if it sends nothing.
 func TestRemovedNodeIsDisconnected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -433,7 +433,7 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 		dial := func() (*accessListener, transport.Link) {
 			l := &accessListener{ended: make(chan struct{})}
 			link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
-				Handshake: protocol.Handshake{Role: protocol.RoleNode, Name: "n2", Store: 102, Incarnation: numbered(1), Levels: ownLevels}.Encode, Handler: l,
+				Handshake: protocol.Handshake{Role: protocol.RoleNode, Name: "n2", Store: 102, Incarnation: numbered(1), ClusterVersions: ownClusterVersions}.Encode, Handler: l,
 			})
 			t.Cleanup(func() { _ = link.Close() })
 			coordinatortest.Eventually(t, "a connection", link.Connected)
@@ -453,9 +453,9 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 		<-silent.ended
 		<-later.ended
 		if later.got.Load() {
-			t.Error("a removed node got the access table")
+			t.Error("a removed node got the RBAC policy")
 		}
-		coordinatortest.Eventually(t, "the removed node to end", func() bool { return removed.Fenced() != nil })
+		coordinatortest.Eventually(t, "the removed node to exit", func() bool { return removed.Fenced() != nil })
 	})
 }
 
@@ -478,7 +478,7 @@ func TestReadinessReasons(t *testing.T) {
 	})
 }
 
-// Nodes may have a newer table than coordinators from a backup. So these change nothing before they have heard from
+// Nodes may have a newer policy than coordinators from a backup. So these change nothing before they have heard from
 // half of the nodes. Otherwise a revoked admin could raise the version, and stay admin.
 func TestAccessChangesNeedHalfOfNodes(t *testing.T) {
 	t.Parallel()
@@ -493,7 +493,7 @@ func TestAccessChangesNeedHalfOfNodes(t *testing.T) {
 		for _, n := range nodes[1:] {
 			n.Close(context.Background())
 		}
-		coordinatortest.Eventually(t, "a change to be refused", func() bool {
+		coordinatortest.Eventually(t, "a change to be rejected", func() bool {
 			var p problem
 			status := requestAsAdmin(t, g.Leader(), http.MethodPost, "/v1/certificates/revoke?timeout=100ms", `{"subject":"client/x"}`, &p)
 			return status == http.StatusServiceUnavailable && strings.Contains(p.Detail, "only 1 of 3 nodes")
@@ -515,7 +515,7 @@ func TestRevokedNodesCanBeAcceptedAgain(t *testing.T) {
 		}
 		for i, n := range nodes[:2] {
 			changeAccess(t, g.Leader(), "/v1/certificates/revoke", fmt.Sprintf(`{"subject":"node/n%d"}`, i+1))
-			n.Close(context.Background()) // as the end of its connections, without TLS
+			n.Close(context.Background()) // this closes its connections, without TLS
 		}
 		changeAccess(t, g.Leader(), "/v1/certificates/accept", `{"subject":"node/n2"}`)
 	})
@@ -544,13 +544,13 @@ func TestRecreatedCoordinatorsKeepUsers(t *testing.T) {
 		}
 		g.PermitBootstrap("c1")
 		g.Start()
-		var answer string
+		var responseBody string
 		coordinatortest.Eventually(t, "recover-map to be applied", func() bool {
-			return requestAsAdmin(t, g.Leader(), http.MethodPost, "/v1/recover-map", `{"confirm":true}`, &answer) == http.StatusOK
+			return requestAsAdmin(t, g.Leader(), http.MethodPost, "/v1/recover-map", `{"confirm":true}`, &responseBody) == http.StatusOK
 		})
-		requestAsAdmin(t, g.Leader(), http.MethodGet, "/v1/users", "", &answer)
-		if !strings.Contains(answer, `"ci"`) {
-			t.Errorf("after recover-map: got %s, want the user ci", answer)
+		requestAsAdmin(t, g.Leader(), http.MethodGet, "/v1/users", "", &responseBody)
+		if !strings.Contains(responseBody, `"ci"`) {
+			t.Errorf("after recover-map: got %s, want the user ci", responseBody)
 		}
 	})
 }

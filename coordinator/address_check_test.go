@@ -18,12 +18,12 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// answerAddressChecks starts a process that answers address checks at a peer address.
-func answerAddressChecks(t *testing.T, g *coordinatortest.Group, addr string, store partition.StoreID, incarnation partition.Incarnation) {
+// serveAddressChecks starts a process that replies to address checks at a peer address.
+func serveAddressChecks(t *testing.T, g *coordinatortest.Group, addr string, store partition.StoreID, incarnation partition.Incarnation) {
 	t.Helper()
 	host, _, _ := strings.Cut(addr, ":")
 	l, err := g.Host(host).Listen(addr, transport.Options{Streams: map[byte]func(net.Conn, *certs.Peer){
-		mapclient.AddressCheckStream: func(c net.Conn, _ *certs.Peer) { mapclient.AnswerAddressCheck(c, store, incarnation) },
+		mapclient.AddressCheckStream: func(c net.Conn, _ *certs.Peer) { mapclient.ServeAddressCheck(c, store, incarnation) },
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -40,24 +40,24 @@ func TestNodeWithWrongAddressIsNotAccepted(t *testing.T) {
 	httpAddr := server.Listener.Addr().String()
 	synctest.Test(t, func(t *testing.T) {
 		g, leader := startUnreplicatedGroup(t)
-		answerAddressChecks(t, g, "n2:1", 102, newIncarnation(1, 12))
+		serveAddressChecks(t, g, "n2:1", 102, newIncarnation(1, 12))
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
-		// joinRefused starts a node whose registration is refused, and returns the result of mapclient.Join.
-		joinRefused := func(name, want string, change func(*mapclient.Config)) (joined chan error) {
+		// joinRejected starts a node whose registration is rejected, and returns the result of mapclient.Join.
+		joinRejected := func(name, want string, change func(*mapclient.Config)) (joined chan error) {
 			t.Helper()
 			c := dataNodeConfig(nodeConfig(g, 4, newIncarnation(1, 14), partition.Incarnation{}))
-			c.AnswersAddressChecks = true
+			c.ServesAddressChecks = true
 			c.HTTPAddr = httpAddr
 			reasons := make(chan string, 1)
-			var refusals atomic.Int64
-			c.OnRefused = func(r *mapclient.RefusedError) {
-				if refusals.Add(1) == 1 {
+			var rejections atomic.Int64
+			c.OnRejected = func(r *mapclient.RejectedError) {
+				if rejections.Add(1) == 1 {
 					reasons <- r.Reason
 				}
 			}
 			t.Cleanup(func() {
-				n := refusals.Load()
+				n := rejections.Load()
 				limit := 2 * int64(coordinatortest.Timeout/time.Second)
 				if n > limit {
 					t.Errorf("%s: got %d registrations, want at most %d", name, n, limit)
@@ -85,18 +85,18 @@ func TestNodeWithWrongAddressIsNotAccepted(t *testing.T) {
 			}
 			return joined
 		}
-		silent := joinRefused("the address of a node that is down", "its peer address n1:1 does not lead to it", func(c *mapclient.Config) {
+		silent := joinRejected("the address of a node that is down", "its peer address n1:1 does not lead to it", func(c *mapclient.Config) {
 			c.NodeID = "n5"
 			c.Store = 105
 			c.PeerAddr = "n1:1"
 		})
-		taken := joinRefused("the address of another node", "its peer address n2:1 does not lead to it: another process answers there", func(c *mapclient.Config) {
+		taken := joinRejected("the address of another node", "its peer address n2:1 does not lead to it: another process responds there", func(c *mapclient.Config) {
 			c.NodeID = "n6"
 			c.Store = 106
 			c.PeerAddr = "n2:1"
 		})
-		late := joinRefused("its own address, before it listens", "its peer address n4:1 does not lead to it", func(*mapclient.Config) {})
-		answerAddressChecks(t, g, "n4:1", 104, newIncarnation(1, 14))
+		late := joinRejected("its own address, before it listens", "its peer address n4:1 does not lead to it", func(*mapclient.Config) {})
+		serveAddressChecks(t, g, "n4:1", 104, newIncarnation(1, 14))
 		if err := <-late; err != nil {
 			t.Errorf("when the node listens: %v", err)
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// crash ends a coordinator as the end of its process does: it does not hand leadership over.
+// crash stops a coordinator as the death of its process does: it does not hand leadership over.
 func crash(c *coordinator.Coordinator) {
 	now, end := context.WithCancel(context.Background())
 	end()

@@ -67,7 +67,7 @@ func TestExistingGroupVoidsPermit(t *testing.T) {
 		configure := g.Configure
 		g.Configure = func(c *coordinator.Config) {
 			configure(c)
-			c.Timings.FoundingDelay = 0 // the default
+			c.Timings.BootstrapDelay = 0 // the default
 		}
 		c, err := g.TryStart("c1")
 		if err == nil {

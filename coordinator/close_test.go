@@ -29,7 +29,7 @@ func wantFreeAddrs(t *testing.T, config coordinator.Config) {
 	}
 }
 
-// embedded returns the configuration of one of several coordinators that run in other programs. Both its
+// embedded returns the configuration of one of several coordinators that run in other applications. Both its
 // addresses are in one network in memory.
 func embedded(t *testing.T, members int) coordinator.Config {
 	t.Helper()
@@ -38,7 +38,7 @@ func embedded(t *testing.T, members int) coordinator.Config {
 		ID: "c1", DataDir: t.TempDir(), PeerAddr: "127.0.0.1:7081", HTTPAddr: "127.0.0.1:7080", InitialCluster: map[string]string{},
 		Network: transport.New(host), ListenHTTP: host.Listen,
 		Settings: partition.Settings{Partitions: 8, ReplicationFactor: 1}, Logger: coordinatortest.Logger(t),
-		Timings: coordinator.Timings{FoundingDelay: -1, LeaderTimeout: coordinator.DedicatedLeaderTimeout},
+		Timings: coordinator.Timings{BootstrapDelay: -1, LeaderTimeout: coordinator.DedicatedLeaderTimeout},
 	}
 	for i := range members {
 		c.InitialCluster[fmt.Sprint("c", i+1)] = fmt.Sprint("127.0.0.1:", 7081+i)
@@ -100,7 +100,7 @@ func TestContextOfStart(t *testing.T) {
 		ended, end := context.WithCancel(t.Context())
 		end()
 		if _, err := coordinator.Start(ended, config); !errors.Is(err, context.Canceled) {
-			t.Errorf("with an ended context: got error %v, want context.Canceled", err)
+			t.Errorf("with a cancelled context: got error %v, want context.Canceled", err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		c, err := coordinator.Start(ctx, config) // its ports and its directory are free again
@@ -115,7 +115,7 @@ func TestContextOfStart(t *testing.T) {
 	})
 }
 
-// If a disk hangs, Close returns when its context ends. The ports are free then, but the directory is not:
+// If a disk hangs, Close returns when its context is done. The ports are free then, but the directory is not:
 // a write may still reach it. When the disk responds, the directory is free too.
 func TestCloseWhileDiskHangs(t *testing.T) {
 	t.Parallel()
@@ -157,7 +157,7 @@ func TestCloseWhileDiskHangs(t *testing.T) {
 	})
 }
 
-// Start returns when its context ends, even if a disk hangs.
+// Start returns when its context is done, even if a disk hangs.
 func TestStartWhileDiskHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -35,7 +35,7 @@ const MaxRequestTimeout = protocol.MaxRequestTimeout
 // DefaultApplication is the application that a cluster is created for by default.
 const DefaultApplication = state.DataNodeApplication
 
-// Config configures a coordinator. Start reports all faults in it at once.
+// Config configures a coordinator. Start reports all errors in it at once.
 type Config struct {
 	ID       string // the coordinator's name in the group, for example "c1"
 	DataDir  string // Start creates the directory if it is missing, and locks it
@@ -51,14 +51,14 @@ type Config struct {
 	// IP addresses, localhost and the advertised name. "*" allows any name.
 	AllowedHosts []string
 
-	// Authorization makes HTTP clients prove who they are, and limits them to the rights of their role.
+	// Authorization makes HTTP clients authenticate, and limits them to the permissions of their role.
 	// With Certificates, it is always on.
 	Authorization httpaccess.Settings
 
-	// InitialCluster maps the ID of every founding member to its advertised peer address. A coordinator
-	// that it does not name founds nothing, and waits until an operator adds it. Later the group knows its
+	// InitialCluster maps the ID of every initial member to its advertised peer address. A coordinator
+	// that it does not name bootstraps nothing, and waits until an operator adds it. Later the group knows its
 	// members itself, and only an address that has changed since the last start has an effect.
-	// A single founder, or a majority on one host, also needs PermitBootstrap.
+	// A single initial member, or a majority on one host, also needs PermitBootstrap.
 	InitialCluster map[string]string
 	// Settings apply when the cluster is created. Later, Partitions and Ephemeral must be zero or match the
 	// cluster's. The others are ignored then, because an operator can change them.
@@ -105,20 +105,20 @@ type RaftStores struct {
 type Timings struct {
 	// LeaderTimeout is how long the other coordinators hear nothing from the leader before they elect
 	// another one. After the same time without a majority, a leader steps down. Default 1 s, so that a
-	// program with much else to do keeps leadership while its garbage collector delays it. A process that
+	// process with much else to do keeps leadership while its garbage collector delays it. A process that
 	// runs only a coordinator can use DedicatedLeaderTimeout.
 	LeaderTimeout        time.Duration
 	RaftSnapshotInterval time.Duration // the time between checks whether a snapshot is due; default 30 s
 	TickInterval         time.Duration // the time between ticks of the failure detector; default 100 ms
 	KeepaliveInterval    time.Duration // the time between keepalives to followers of the map; default 250 ms
 	RequestTimeout       time.Duration // how long a request waits for a leader; default 5 s
-	ReplaceAfter         time.Duration // how long a node is away before others get its replicas; default 5 min
+	ReplaceAfter         time.Duration // how long a node is down before others get its replicas; default 5 min
 	DiskStallTimeout     time.Duration // how long a write of Raft's log may take before the leader gives up leadership; default 1 s
 	HTTPIdleTimeout      time.Duration // how long an HTTP connection stays open without a request; default 2 min
-	// FoundingDelay is how long coordinators with empty directories wait for nodes of an existing
+	// BootstrapDelay is how long coordinators with empty directories wait for nodes of an existing
 	// cluster to call, before they create a new one. It ends early when enough nodes without a cluster
 	// have called. Default 1.5 s; a negative value means no wait.
-	FoundingDelay time.Duration
+	BootstrapDelay time.Duration
 }
 
 func (t Timings) withDefaults() Timings {
@@ -129,7 +129,7 @@ func (t Timings) withDefaults() Timings {
 	t.RequestTimeout = cmp.Or(t.RequestTimeout, 5*time.Second)
 	t.DiskStallTimeout = cmp.Or(t.DiskStallTimeout, time.Second)
 	t.HTTPIdleTimeout = cmp.Or(t.HTTPIdleTimeout, 2*time.Minute)
-	t.FoundingDelay = cmp.Or(t.FoundingDelay, 1500*time.Millisecond)
+	t.BootstrapDelay = cmp.Or(t.BootstrapDelay, 1500*time.Millisecond)
 	return t
 }
 
@@ -163,22 +163,22 @@ func trimMembers(members map[string]string) map[string]string {
 	return out
 }
 
-// Validate returns all faults of the configuration, joined.
+// Validate returns all errors in the configuration, joined.
 func (c Config) Validate() error {
 	c.InitialCluster = trimMembers(c.InitialCluster)
 	var errs []error
-	fault := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+	addError := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if !partition.NodeID(c.ID).IsValid() {
-		fault("id %q: want at most %d letters, digits, '.', '_' and '-'", c.ID, partition.MaxNameSize)
+		addError("id %q: want at most %d letters, digits, '.', '_' and '-'", c.ID, partition.MaxNameSize)
 	}
 	if c.DataDir == "" {
-		fault("data-dir is missing")
+		addError("data-dir is missing")
 	}
 	if c.PeerAddr == "" {
-		fault("peer-addr is missing")
+		addError("peer-addr is missing")
 	}
 	if own, ok := c.InitialCluster[c.ID]; ok && c.AdvertisePeerAddr != "" && c.AdvertisePeerAddr != own {
-		fault("advertise-peer-addr is %s, but initial-cluster has %s=%s: want the same address", c.AdvertisePeerAddr, c.ID, own)
+		addError("advertise-peer-addr is %s, but initial-cluster has %s=%s: want the same address", c.AdvertisePeerAddr, c.ID, own)
 	}
 	errs = append(errs, validateMembers(c.InitialCluster)...)
 	errs = append(errs, c.validateSecurity())
@@ -186,10 +186,10 @@ func (c Config) Validate() error {
 		errs = append(errs, err)
 	}
 	if n := c.Settings.Partitions; n > 0 && n <= partition.MaxPartitions && n&(n-1) != 0 { // partitions would have different numbers of hash slots
-		fault("%d partitions: want a power of two, such as %d", n, 1<<(bits.Len(uint(n))-1))
+		addError("%d partitions: want a power of two, such as %d", n, 1<<(bits.Len(uint(n))-1))
 	}
 	if c.Settings.Ephemeral && (c.Application == "" || c.Application == DefaultApplication) {
-		fault("ephemeral: data nodes store their data; want an application of your own")
+		addError("ephemeral: data nodes store their data; want an application of your own")
 	}
 	return errors.Join(errs...)
 }
@@ -209,21 +209,21 @@ func (c *Config) validateSecurity() error {
 	return transport.CheckExposure(c.Certificates, c.Insecure, exposed...)
 }
 
-// validateMembers returns the faults of initial-cluster.
+// validateMembers returns the errors in initial-cluster.
 func validateMembers(members map[string]string) (errs []error) {
-	fault := func(format string, args ...any) { errs = append(errs, fmt.Errorf("initial-cluster"+format, args...)) }
+	addError := func(format string, args ...any) { errs = append(errs, fmt.Errorf("initial-cluster"+format, args...)) }
 	idOf := map[string]string{}
 	for id, addr := range members {
 		if err := raftgroup.CheckAddr(addr); err != nil {
-			fault(": %s=%s: %w", id, addr, err)
+			addError(": %s=%s: %w", id, addr, err)
 		}
 		if other, duplicate := idOf[addr]; duplicate {
-			fault(": %s and %s have the same address %s", other, id, addr)
+			addError(": %s and %s have the same address %s", other, id, addr)
 		}
 		idOf[addr] = id
 	}
 	if n := len(members); n == 0 || n > raftgroup.MaxMembers {
-		fault(" has %d members: want 1 to %d", n, raftgroup.MaxMembers)
+		addError(" has %d members: want 1 to %d", n, raftgroup.MaxMembers)
 	}
 	return errs
 }

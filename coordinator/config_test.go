@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-func TestValidateReportsAllFaults(t *testing.T) {
+func TestValidateReportsAllErrors(t *testing.T) {
 	t.Parallel()
 	c := Config{
 		ID: "c 1", AdvertisePeerAddr: "h:2", InitialCluster: map[string]string{"c 1": "h:1", "c2": "0.0.0.0:5"},
@@ -19,7 +19,7 @@ func TestValidateReportsAllFaults(t *testing.T) {
 	}
 	for _, part := range []string{"id", "data-dir", "peer-addr", "h:2", "0.0.0.0:5", "min-in-sync"} {
 		if !strings.Contains(err.Error(), part) {
-			t.Errorf("got %v, want a fault about %s", err, part)
+			t.Errorf("got %v, want an error about %s", err, part)
 		}
 	}
 }

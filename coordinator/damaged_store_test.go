@@ -42,8 +42,8 @@ func damage(t *testing.T, path string, fromPage int, toPage ...int) {
 	}
 }
 
-// A damaged or truncated log is an error. It does not end the process, although bbolt and Raft panic.
-func TestDamagedLogIsRefused(t *testing.T) {
+// A damaged or truncated log is an error. It does not crash the process, although bbolt and Raft panic.
+func TestDamagedLogIsRejected(t *testing.T) {
 	t.Parallel()
 	for name, spoil := range map[string]func(t *testing.T, path string){
 		"all pages":             func(t *testing.T, path string) { damage(t, path, 0) },
@@ -110,7 +110,7 @@ func TestAnyDamagedPage(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		refused := 0
+		rejected := 0
 		intact := os.DirFS(config.DataDir)
 		for page := range int(info.Size()) / pageSize {
 			config.DataDir = t.TempDir()
@@ -120,22 +120,22 @@ func TestAnyDamagedPage(t *testing.T) {
 			damage(t, filepath.Join(config.DataDir, "raft.db"), page, page+1)
 			started, err := coordinator.Start(t.Context(), config)
 			if err != nil {
-				refused++
+				rejected++
 				continue
 			}
 			coordinatortest.Eventually(t, "the coordinator to be ready or to stop", func() bool { return started.Ready() == nil || started.Err() != nil })
 			if started.Err() != nil {
-				refused++
+				rejected++
 			}
 			_ = started.Close(t.Context())
 		}
-		if refused == 0 {
+		if rejected == 0 {
 			t.Error("no damage was noticed")
 		}
 	})
 }
 
-// If the log is damaged while the coordinator runs, the coordinator stops, and the process goes on.
+// If the log is damaged while the coordinator runs, the coordinator stops, and the process keeps running.
 func TestDamageWhileCoordinatorRuns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -89,7 +89,7 @@ func TestSingleCoordinatorLeadsAgainAfterStall(t *testing.T) {
 	})
 }
 
-// A follower with a stalled disk still answers heartbeats, but its log lags.
+// A follower with a stalled disk still replies to heartbeats, but its log lags.
 func TestLeaderShowsLaggingFollower(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/ca"
 )
 
 // eventsAt returns a coordinator's events for a query.
@@ -138,7 +138,7 @@ func TestEventsOfReportedFaults(t *testing.T) {
 		leader = g.Leader(leader.ID())
 		pass(12 * time.Second)
 		isFaulty.Store(false)
-		if e := waitEvent(t, leader, "kind=disk", "room again"); time.Duration(e.Took) < 11*time.Second || time.Duration(e.Took) > 14*time.Second {
+		if e := waitEvent(t, leader, "kind=disk", "space again"); time.Duration(e.Took) < 11*time.Second || time.Duration(e.Took) > 14*time.Second {
 			t.Errorf("got %+v, want about 12 s", e)
 		}
 		for _, code := range []string{"disk-full", "slow-node", "corrupt-replica", "hot-key", "certificate-expiring", "too-many-connections"} {
@@ -174,10 +174,10 @@ func TestEventOfWrongSettings(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, leader := startUnreplicatedGroup(t)
-		refused := func() []mapjson.RefusedProcess {
+		rejected := func() []mapjson.RejectedProcess {
 			var got mapjson.Cluster
 			request(t, leader, http.MethodGet, "/v1/cluster", "", &got)
-			return got.Refused
+			return got.Rejected
 		}
 		c := nodeConfig(g, 1, numbered(1), partition.Incarnation{})
 		c.ClusterID = "another"
@@ -188,16 +188,16 @@ func TestEventOfWrongSettings(t *testing.T) {
 			t.Fatal("a node of another cluster has joined")
 		}
 		waitEvent(t, leader, "node=n1", "belongs to cluster another")
-		pass(5 * time.Second) // the follower may have refused a second connection, and reports that later
+		pass(5 * time.Second) // the follower may have rejected a second connection, and reports that later
 		c = nodeConfig(g, 2, numbered(1), partition.Incarnation{})
 		c.Store = 101
 		join(t, g, 1, 1)
 		if _, err := tryJoin(t, c); err == nil {
 			t.Fatal("a node with the store of another has joined")
 		}
-		waitEvent(t, leader, "node=n2", "Refused: the store belongs to another node")
-		if got := refused(); len(got) != 1 || got[0].Name != "n2" || countCode(eventsAt(t, leader, ""), "wrong-settings") != 2 {
-			t.Errorf("got %+v and events %+v, want only n2 refused now, and two events", got, eventsAt(t, leader, "kind=setting"))
+		waitEvent(t, leader, "node=n2", "Rejected: the store belongs to another node")
+		if got := rejected(); len(got) != 1 || got[0].Name != "n2" || countCode(eventsAt(t, leader, ""), "wrong-settings") != 2 {
+			t.Errorf("got %+v and events %+v, want only n2 rejected now, and two events", got, eventsAt(t, leader, "kind=setting"))
 		}
 	})
 }
@@ -256,7 +256,7 @@ func TestEventsQuery(t *testing.T) {
 func TestEventsOfCoordinatorsCertificates(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		a, err := authority.New("shop", 365*24*time.Hour)
+		a, err := ca.New("shop", 365*24*time.Hour)
 		if err != nil {
 			t.Fatal(err)
 		}

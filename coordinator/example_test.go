@@ -16,15 +16,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// program is one process of a service that needs no other servers: it runs a coordinator and a node. To keep
-// the example short, the three programs run in one process and call each other directly. There is one
+// instance is one process of a service that needs no other servers: it runs a coordinator and a node. To keep
+// the example short, the three instances run in one process and call each other directly. There is one
 // partition, and each write sends all of its values.
-type program struct {
+type instance struct {
 	coordinator *coordinator.Coordinator
 	node        *cluster.Client
-	others      map[partition.NodeID]*program
+	others      map[partition.NodeID]*instance
 
-	writing sync.Mutex // held while this program writes
+	writing sync.Mutex // held while this instance writes
 	mu      sync.Mutex
 	content content
 }
@@ -36,7 +36,7 @@ type content struct {
 }
 
 // start starts the coordinator first, because Join waits for the coordinators.
-func (p *program) start(ctx context.Context, id, dir string, coordinators map[string]string) (err error) {
+func (p *instance) start(ctx context.Context, id, dir string, coordinators map[string]string) (err error) {
 	p.coordinator, err = coordinator.Start(ctx, coordinator.Config{
 		ID: id, DataDir: filepath.Join(dir, id), PeerAddr: coordinators[id], InitialCluster: coordinators, Application: "shop",
 		Settings: partition.Settings{Partitions: 1},
@@ -59,8 +59,8 @@ func (p *program) start(ctx context.Context, id, dir string, coordinators map[st
 	return nil
 }
 
-// stop hands everything over and ends the program. If ctx has ended, nothing is handed over, as in a crash.
-func (p *program) stop(ctx context.Context) {
+// stop hands everything over and stops the instance. If ctx is done, nothing is handed over, as in a crash.
+func (p *instance) stop(ctx context.Context) {
 	if ctx.Err() == nil {
 		_ = p.node.Leave(ctx)
 	}
@@ -68,8 +68,8 @@ func (p *program) stop(ctx context.Context) {
 	_ = p.coordinator.Close(ctx)
 }
 
-// put writes a value. This program must be the primary.
-func (p *program) put(ctx context.Context, key, value string) error {
+// put writes a value. This instance must be the primary.
+func (p *instance) put(ctx context.Context, key, value string) error {
 	p.writing.Lock()
 	defer p.writing.Unlock()
 	place, err := p.node.GetPartition(key)
@@ -84,7 +84,7 @@ func (p *program) put(ctx context.Context, key, value string) error {
 }
 
 // replicate stores values on all targets of a write, and here last.
-func (p *program) replicate(w *cluster.Write, values map[string]string) error {
+func (p *instance) replicate(w *cluster.Write, values map[string]string) error {
 	for _, target := range w.Targets() {
 		switch err := p.others[target.ID].store(w, values); {
 		case errors.Is(err, cluster.ErrStaleEpoch), errors.Is(err, cluster.ErrNotReplica):
@@ -96,7 +96,7 @@ func (p *program) replicate(w *cluster.Write, values map[string]string) error {
 	return p.store(w, values)
 }
 
-func (p *program) store(w *cluster.Write, values map[string]string) error {
+func (p *instance) store(w *cluster.Write, values map[string]string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err := p.node.Accept(w.Partition, w.Epoch); err != nil {
@@ -109,7 +109,7 @@ func (p *program) store(w *cluster.Write, values map[string]string) error {
 }
 
 // keepNewest stores a copy, unless a newer write has arrived.
-func (p *program) keepNewest(c content) {
+func (p *instance) keepNewest(c content) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if c.sequence > p.content.sequence {
@@ -117,57 +117,57 @@ func (p *program) keepNewest(c content) {
 	}
 }
 
-func (p *program) read() content {
+func (p *instance) read() content {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.content
 }
 
-// Three programs each run a coordinator and a node. When one crashes with both, the other two elect a new
-// leader of the coordinators, take over its partitions, and go on writing.
+// Three instances each run a coordinator and a node. When one crashes with both, the other two elect a new
+// leader of the coordinators, take over its partitions, and continue writing.
 func ExampleStart() {
 	ctx := context.Background()
 	dir, _ := os.MkdirTemp("", "shop")
 	defer os.RemoveAll(dir)
 	coordinators := map[string]string{"c1": freePort(), "c2": freePort(), "c3": freePort()}
-	programs := map[partition.NodeID]*program{}
+	instances := map[partition.NodeID]*instance{}
 	for id := range coordinators {
-		programs[partition.NodeID("node-"+id)] = &program{others: programs, content: content{values: map[string]string{}}}
+		instances[partition.NodeID("node-"+id)] = &instance{others: instances, content: content{values: map[string]string{}}}
 	}
 	var starting sync.WaitGroup // the first start needs all coordinators
 	for id := range coordinators {
 		starting.Go(func() {
-			if err := programs[partition.NodeID("node-"+id)].start(ctx, id, dir, coordinators); err != nil {
+			if err := instances[partition.NodeID("node-"+id)].start(ctx, id, dir, coordinators); err != nil {
 				panic(err)
 			}
 		})
 	}
 	starting.Wait()
 
-	first := write(ctx, programs, "greeting", "hello")
+	first := write(ctx, instances, "greeting", "hello")
 	crashed, end := context.WithCancel(ctx)
 	end()
 	first.stop(crashed)
 
-	second := write(ctx, programs, "greeting", "hello again")
-	write(ctx, programs, "name", "world")
-	fmt.Println("written by another program:", second != first)
-	for _, p := range programs {
+	second := write(ctx, instances, "greeting", "hello again")
+	write(ctx, instances, "name", "world")
+	fmt.Println("written by another instance:", second != first)
+	for _, p := range instances {
 		if p != first {
 			fmt.Println(p.read().values["greeting"], p.read().values["name"])
 			defer p.stop(crashed)
 		}
 	}
 	// Output:
-	// written by another program: true
+	// written by another instance: true
 	// hello again world
 	// hello again world
 }
 
-// write tries all programs until the primary has written the value, and returns that one.
-func write(ctx context.Context, programs map[partition.NodeID]*program, key, value string) *program {
+// write tries all instances until the primary has written the value, and returns that one.
+func write(ctx context.Context, instances map[partition.NodeID]*instance, key, value string) *instance {
 	for {
-		for _, p := range programs {
+		for _, p := range instances {
 			if p.put(ctx, key, value) == nil {
 				return p
 			}

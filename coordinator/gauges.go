@@ -17,9 +17,9 @@ func (c *Coordinator) addGauges(detector *loops.Detector) {
 	m.Gauge("map_behind", "1 while the map is frozen, because nodes have a newer one or the coordinators were restored.",
 		func() float64 { return boolValue(f.IsFrozen()) })
 	m.Gauge("map_version", "Version of the newest map applied here.", func() float64 { return float64(f.Map().Version) })
-	m.Gauge("level", "Level of the cluster in the newest map applied here.", func() float64 { return float64(f.Map().Level) })
+	m.Gauge("cluster_version", "Cluster version in the newest map applied here.", func() float64 { return float64(f.Map().ClusterVersion) })
 	m.Gauge("followers", "Nodes and followers that receive the map from this coordinator.", func() float64 { return float64(c.streams.Followers()) })
-	m.Gauge("owned_partitions", "Partitions that a program owns alone.", func() float64 {
+	m.Gauge("owned_partitions", "Partitions that a process owns alone.", func() float64 {
 		return countIf(f.Owners(), func(o *state.Owner) bool { return !o.IsZero() })
 	})
 
@@ -51,10 +51,10 @@ func (c *Coordinator) addGauges(detector *loops.Detector) {
 		return countIf(now.Partitions, func(p *partition.Configuration) bool { return len(p.Replicas) < now.Settings.ReplicationFactor })
 	})
 
-	m.Gauge("refused_processes", "Nodes and coordinators that were refused because of their settings, cluster or address, in the last ten minutes.",
-		func() float64 { return float64(len(admin.RefusedProcesses(f))) })
+	m.Gauge("rejected_processes", "Nodes and coordinators that were rejected because of their settings, cluster or address, in the last ten minutes.",
+		func() float64 { return float64(len(admin.RejectedProcesses(f))) })
 	m.Gauge("moves_underway", "Moves of replicas and primaries under way.", func() float64 { return float64(len(f.Map().Moves)) })
-	m.Gauge("moves_stuck", "Moves that make no progress.", func() float64 { return float64(len(c.loops.Outlook().StuckMoves)) })
+	m.Gauge("moves_stuck", "Moves that make no progress.", func() float64 { return float64(len(c.loops.PlanState().StuckMoves)) })
 	m.Gauge("moves_paused", "1 while an operator has paused the moves.", func() float64 { return boolValue(f.Map().Rebalance.Paused) })
 }
 

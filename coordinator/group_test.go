@@ -63,7 +63,7 @@ func TestMembersStartInAnyOrder(t *testing.T) {
 	})
 }
 
-func TestGroupIsFoundedByAllMembers(t *testing.T) {
+func TestGroupIsBootstrappedByAllMembers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 3)
@@ -92,8 +92,8 @@ func TestSingleMember(t *testing.T) {
 }
 
 // A member wrote the group to member.json and crashed, before or after it created Raft's files. When it
-// starts again, it completes the founding.
-func TestCrashWhileGroupIsFounded(t *testing.T) {
+// starts again, it completes the bootstrap.
+func TestCrashWhileGroupIsBootstrapped(t *testing.T) {
 	t.Parallel()
 	for name, hasRaftFile := range map[string]bool{"before Raft's file": false, "after Raft's file": true} {
 		t.Run(name, func(t *testing.T) {
@@ -115,8 +115,8 @@ func TestCrashWhileGroupIsFounded(t *testing.T) {
 				for _, later := range []string{"started", "cluster_id", "application", "settings", "checksum"} {
 					delete(fields, later)
 				}
-				founding, err := datadir.EncodeJSON(fields)
-				if err := errors.Join(err, os.WriteFile(path, founding, 0o600), os.Remove(filepath.Join(g.DataDir("c2"), "progress"))); err != nil {
+				unfinished, err := datadir.EncodeJSON(fields)
+				if err := errors.Join(err, os.WriteFile(path, unfinished, 0o600), os.Remove(filepath.Join(g.DataDir("c2"), "progress"))); err != nil {
 					t.Fatal(err)
 				}
 				if !hasRaftFile {
@@ -131,7 +131,7 @@ func TestCrashWhileGroupIsFounded(t *testing.T) {
 	}
 }
 
-func TestEmptiedMemberIsRefused(t *testing.T) {
+func TestEmptiedMemberIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 3)
@@ -144,7 +144,7 @@ func TestEmptiedMemberIsRefused(t *testing.T) {
 			t.Fatalf("got error %v, want ErrDataDirEmptied with a way out", err)
 		}
 
-		// While no other member runs, it waits. The first one that starts ends it.
+		// While no other member runs, it waits. The first one that starts stops it.
 		g.Stop("c1", "c2")
 		c, err := g.TryStart("c3")
 		if err != nil {
@@ -158,7 +158,7 @@ func TestEmptiedMemberIsRefused(t *testing.T) {
 	})
 }
 
-func TestDirectoryWithMissingFilesIsRefused(t *testing.T) {
+func TestDirectoryWithMissingFilesIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 3)
@@ -183,7 +183,7 @@ func TestDirectoryWithMissingFilesIsRefused(t *testing.T) {
 	})
 }
 
-func TestDirectoryInUseIsRefused(t *testing.T) {
+func TestDirectoryInUseIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 1)
@@ -202,7 +202,7 @@ func TestDirectoryInUseIsRefused(t *testing.T) {
 	})
 }
 
-func TestChangedSettingsAreRefused(t *testing.T) {
+func TestChangedSettingsAreRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 3)
@@ -318,7 +318,7 @@ func TestIsolatedLeaderIsReplaced(t *testing.T) {
 	})
 }
 
-// The files of a program that embeds a coordinator are private too.
+// The files of an application that embeds a coordinator are private too.
 func TestExistingDirectoryIsClosedToOtherUsers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -22,7 +22,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
-// growingGroup is a group in which coordinators keep the InitialCluster of the founders, and may run on other hosts.
+// growingGroup is a group in which coordinators keep the InitialCluster of the initial members, and may run on other hosts.
 type growingGroup struct {
 	*coordinatortest.Group
 	t       *testing.T
@@ -30,8 +30,8 @@ type growingGroup struct {
 	hosts   map[string]string // the host of a coordinator, if it is not its ID
 }
 
-func startGrowingGroup(t *testing.T, founders int) *growingGroup {
-	g := &growingGroup{Group: coordinatortest.New(t, founders), t: t, hosts: map[string]string{}}
+func startGrowingGroup(t *testing.T, initialMembers int) *growingGroup {
+	g := &growingGroup{Group: coordinatortest.New(t, initialMembers), t: t, hosts: map[string]string{}}
 	g.Settings.ReplicationFactor = 1
 	g.initial = g.Config("c1").InitialCluster
 	g.Configure = func(c *coordinator.Config) {
@@ -67,12 +67,12 @@ func (g *growingGroup) add(ids ...string) {
 	}
 }
 
-// remove removes coordinators that run, and waits for their end.
+// remove removes coordinators that run, and waits until they stop.
 func (g *growingGroup) remove(ids ...string) {
 	g.t.Helper()
 	for _, id := range ids {
 		g.change("remove", id, "", http.StatusOK, "")
-		coordinatortest.Eventually(g.t, id+" to end", func() bool { return errors.Is(g.Coordinator(id).Err(), coordinator.ErrRemoved) })
+		coordinatortest.Eventually(g.t, id+" to stop", func() bool { return errors.Is(g.Coordinator(id).Err(), coordinator.ErrRemoved) })
 		g.Stop(id)
 		g.IDs = others(g.Group, id)
 	}
@@ -139,7 +139,7 @@ func TestGroupGrowsAndShrinks(t *testing.T) {
 		restarted := g.join(file)
 		g.waitFollows(restarted, g.IDs...)
 
-		// With other flags, or in another cluster, the program may be a copy.
+		// With other flags, or in another cluster, the process may be a copy.
 		for _, other := range []cluster.Config{{Coordinators: []string{"copy:7081"}}, {Coordinators: []string{coordinatortest.PeerAddr("c1")}, ClusterID: "fork"}} {
 			config := g.ClusterConfig("n2")
 			config.Coordinators = other.Coordinators
@@ -184,7 +184,7 @@ func TestFaultyCoordinatorGetsNoVote(t *testing.T) {
 	}
 }
 
-// A coordinator was away while all others were exchanged. It follows a leader that it has never known.
+// A coordinator was down while all others were exchanged. It follows a leader that it has never known.
 func TestCoordinatorReturnsToExchangedGroup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -200,8 +200,8 @@ func TestCoordinatorReturnsToExchangedGroup(t *testing.T) {
 	})
 }
 
-// The founder of a group that has grown loses its directory. Its flags would found another group.
-func TestEmptiedFounderFoundsNoSecondGroup(t *testing.T) {
+// The initial member of a group that has grown loses its directory. Its flags would bootstrap another group.
+func TestEmptiedInitialMemberBootstrapsNoSecondGroup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGrowingGroup(t, 1)
@@ -209,11 +209,11 @@ func TestEmptiedFounderFoundsNoSecondGroup(t *testing.T) {
 		g.Stop("c1")
 		g.RemoveDataDir("c1")
 		config := g.Config("c1")
-		config.Timings.FoundingDelay = 0 // the default
+		config.Timings.BootstrapDelay = 0 // the default
 		c, err := coordinator.Start(t.Context(), config)
 		if err == nil {
 			defer c.Close(context.Background())
-			coordinatortest.Eventually(t, "c1 to end", func() bool { return c.Err() != nil })
+			coordinatortest.Eventually(t, "c1 to stop", func() bool { return c.Err() != nil })
 			err = c.Err()
 		}
 		if !errors.Is(err, coordinator.ErrDataDirEmptied) {
@@ -222,7 +222,7 @@ func TestEmptiedFounderFoundsNoSecondGroup(t *testing.T) {
 	})
 }
 
-// growFromCopy lets a sole founder with a node grow to three, and stops all coordinators. The founder then has
+// growFromCopy lets a sole initial member with a node grow to three, and stops all coordinators. That member then has
 // its directory of the time when it was alone, and would lead itself.
 func growFromCopy(t *testing.T, file string) (*growingGroup, *cluster.Client) {
 	g := startGrowingGroup(t, 1)
@@ -244,9 +244,9 @@ func growFromCopy(t *testing.T, file string) (*growingGroup, *cluster.Client) {
 	return g, node
 }
 
-func (g *growingGroup) waitEnds(id, reason string) {
+func (g *growingGroup) waitStops(id, reason string) {
 	g.t.Helper()
-	coordinatortest.Eventually(g.t, id+" to end", func() bool { return g.Coordinator(id).Err() != nil })
+	coordinatortest.Eventually(g.t, id+" to stop", func() bool { return g.Coordinator(id).Err() != nil })
 	if err := g.Coordinator(id).Err(); !strings.Contains(err.Error(), reason) {
 		g.t.Errorf("%s: got error %v, want one with %q", id, err, reason)
 	}
@@ -254,7 +254,7 @@ func (g *growingGroup) waitEnds(id, reason string) {
 }
 
 // The old directory does not know the other members, but must not tell them that they were removed.
-func TestOldDirectoryOfFounderEndsNoMember(t *testing.T) {
+func TestOldDirectoryOfInitialMemberStopsNoMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, node := growFromCopy(t, "")
@@ -262,14 +262,14 @@ func TestOldDirectoryOfFounderEndsNoMember(t *testing.T) {
 		g.Start("c1")
 		g.Leader()
 		g.Start("c2")
-		g.waitEnds("c1", "second group")
+		g.waitStops("c1", "second group")
 		g.Start("c3")
 		g.mustCommit()
 	})
 }
 
 // Only a node can tell that the directory is old. The node has restarted, so it has no map to compare.
-func TestNodeRefusesOldDirectoryOfFounder(t *testing.T) {
+func TestNodeRejectsOldDirectoryOfInitialMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "coordinators.json")
@@ -286,14 +286,14 @@ func TestNodeRefusesOldDirectoryOfFounder(t *testing.T) {
 		if _, err := cluster.Join(ctx, config); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("got error %v, want a node that waits", err)
 		}
-		g.waitEnds("c1", "second group")
+		g.waitStops("c1", "second group")
 		g.Start("c2", "c3")
 		g.join(file)
 	})
 }
 
 // With a mark, the old directory is the backup of a group that is lost.
-func TestNodeFollowsMarkedDirectoryOfFounder(t *testing.T) {
+func TestNodeFollowsMarkedDirectoryOfInitialMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, node := growFromCopy(t, "")
@@ -308,8 +308,8 @@ func TestNodeFollowsMarkedDirectoryOfFounder(t *testing.T) {
 	})
 }
 
-// A coordinator was removed while it was away. The only member that it still knows does not lead.
-func TestRemovedCoordinatorEndsWithoutLeader(t *testing.T) {
+// A coordinator was removed while it was down. The only member that it still knows does not lead.
+func TestRemovedCoordinatorStopsWithoutLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGrowingGroup(t, 3)
@@ -318,7 +318,7 @@ func TestRemovedCoordinatorEndsWithoutLeader(t *testing.T) {
 		<-time.After(time.Second) // c2 applies the removal
 		g.Stop("c1")
 		g.Start("c3")
-		g.waitEnds("c3", coordinator.ErrRemoved.Error())
+		g.waitStops("c3", coordinator.ErrRemoved.Error())
 	})
 }
 
@@ -413,7 +413,7 @@ func (h aliasHost) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return h.Host.Dial(ctx, h.resolve(addr))
 }
 
-// A coordinator gets a second name while its first one still answers. One other coordinator cannot resolve it.
+// A coordinator gets a second name while its first one still responds. One other coordinator cannot resolve it.
 func TestMoveWaitsUntilAllCoordinatorsReachTheAddress(t *testing.T) {
 	t.Parallel()
 	for _, movesLeader := range []bool{true, false} {
@@ -471,7 +471,7 @@ func TestChangedFlagsMoveWholeGroup(t *testing.T) {
 	})
 }
 
-func TestEvenGroupIsNotFounded(t *testing.T) {
+func TestEvenGroupIsNotBootstrapped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 2)

@@ -37,25 +37,25 @@ func request(t *testing.T, c *coordinator.Coordinator, method, path, body string
 	if body != "" {
 		req.Header.Set("Content-Type", "application/json")
 	}
-	answer, err := memnet.NewHTTPClient().Do(req)
+	response, err := memnet.NewHTTPClient().Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	raw, err := io.ReadAll(answer.Body)
+	defer response.Body.Close()
+	raw, err := io.ReadAll(response.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
 	contentType := "application/json"
-	if answer.StatusCode >= 400 {
+	if response.StatusCode >= 400 {
 		contentType = "application/problem+json"
 	}
 	if path == "/metrics" {
-		contentType = answer.Header.Get("Content-Type")
+		contentType = response.Header.Get("Content-Type")
 	}
 	for name, want := range map[string]string{"Content-Type": contentType, "Cache-Control": "no-store", "Holdfast-Coordinator": c.ID()} {
-		if got := answer.Header.Get(name); got != want {
-			t.Errorf("%s %s: %d with %s %q, want %q", method, path, answer.StatusCode, name, got, want)
+		if got := response.Header.Get(name); got != want {
+			t.Errorf("%s %s: %d with %s %q, want %q", method, path, response.StatusCode, name, got, want)
 		}
 	}
 	switch v := into.(type) {
@@ -66,7 +66,7 @@ func request(t *testing.T, c *coordinator.Coordinator, method, path, body string
 			t.Errorf("%s %s: %s: %v", method, path, raw, err)
 		}
 	}
-	return answer.StatusCode
+	return response.StatusCode
 }
 
 // commandResult is a coordinator's response to an admin command.
@@ -88,24 +88,24 @@ func sendCommand(t *testing.T, c *coordinator.Coordinator, operation, path, body
 	if operation != "" {
 		r.Header.Set(coordinator.OperationHeader, operation)
 	}
-	answer, err := memnet.NewHTTPClient().Do(r)
+	response, err := memnet.NewHTTPClient().Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	raw, err := io.ReadAll(answer.Body)
+	defer response.Body.Close()
+	raw, err := io.ReadAll(response.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
 	into := any(&result.AdminResult)
-	if answer.StatusCode != http.StatusOK {
+	if response.StatusCode != http.StatusOK {
 		into = &result.problem
 	}
 	if err := json.Unmarshal(raw, into); err != nil {
 		t.Fatalf("%s: %v", raw, err)
 	}
-	result.status = answer.StatusCode
-	result.operation = answer.Header.Get(coordinator.OperationHeader)
+	result.status = response.StatusCode
+	result.operation = response.Header.Get(coordinator.OperationHeader)
 	return result
 }
 

@@ -23,7 +23,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/ca"
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
@@ -115,7 +115,7 @@ func checkLocate(t *testing.T, c *coordinator.Coordinator) {
 	}
 }
 
-func TestInvalidRequestsAreRefused(t *testing.T) {
+func TestInvalidRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, leader := startUnreplicatedGroup(t)
@@ -136,18 +136,18 @@ func TestInvalidRequestsAreRefused(t *testing.T) {
 			{"POST", "/v1/recover", "{", "bad-request", 400},
 			{"POST", "/v1/recover", "{}", "bad-request", 400},
 			{"POST", "/v1/recover", `{"partition":1,"extra":2}`, "bad-request", 400},
-			{"POST", "/v1/recover", `{"partition":1}`, "refused", 409},
-			{"POST", "/v1/recover", `{"partition":99}`, "refused", 409},
+			{"POST", "/v1/recover", `{"partition":1}`, "rejected", 409},
+			{"POST", "/v1/recover", `{"partition":99}`, "rejected", 409},
 			{"POST", "/v1/settings", `{}`, "bad-request", 400},
 			{"POST", "/v1/settings", `{"partitions":8}`, "bad-request", 400},
-			{"POST", "/v1/settings", `{"min_in_sync":4}`, "refused", 409},
-			{"POST", "/v1/settings", `{"replication_factor":9000000000000000000}`, "refused", 409},
-			{"POST", "/v1/rebalance", `{"throttle":-5}`, "refused", 409},
-			{"POST", "/v1/rebalance", `{"throttle":10}`, "refused", 409},
-			{"POST", "/v1/rebalance", `{"throttle":9000000000000000000}`, "refused", 409},
-			{"POST", "/v1/rebalance", `{"max_concurrent_moves":-2}`, "refused", 409},
-			{"POST", "/v1/rebalance", `{"max_concurrent_moves_per_node":9000000000000000000}`, "refused", 409},
-			{"POST", "/v1/moves/cancel", "", "refused", 409},
+			{"POST", "/v1/settings", `{"min_in_sync":4}`, "rejected", 409},
+			{"POST", "/v1/settings", `{"replication_factor":9000000000000000000}`, "rejected", 409},
+			{"POST", "/v1/rebalance", `{"throttle":-5}`, "rejected", 409},
+			{"POST", "/v1/rebalance", `{"throttle":10}`, "rejected", 409},
+			{"POST", "/v1/rebalance", `{"throttle":9000000000000000000}`, "rejected", 409},
+			{"POST", "/v1/rebalance", `{"max_concurrent_moves":-2}`, "rejected", 409},
+			{"POST", "/v1/rebalance", `{"max_concurrent_moves_per_node":9000000000000000000}`, "rejected", 409},
+			{"POST", "/v1/moves/cancel", "", "rejected", 409},
 			{"POST", "/v1/moves/cancel", `{"partitions":[-1]}`, "bad-request", 400},
 		} {
 			var p problem
@@ -158,7 +158,7 @@ func TestInvalidRequestsAreRefused(t *testing.T) {
 		var p problem
 		request(t, leader, http.MethodGet, "/v1/kv/k", "", &p)
 		if p.Code != "unavailable" || !strings.Contains(p.Detail, "node n1") {
-			t.Errorf("a request for a key: got %+v, want a problem that names the node that does not answer", p)
+			t.Errorf("a request for a key: got %+v, want a problem that names the node that does not respond", p)
 		}
 		// None of them is in Raft's log, where it would stop all coordinators.
 		var result coordinator.AdminResult
@@ -180,21 +180,21 @@ func sendRaw(t *testing.T, c *coordinator.Coordinator, method, path, host string
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}
-	answer, err := memnet.NewHTTPClient().Do(r)
+	response, err := memnet.NewHTTPClient().Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
+	defer response.Body.Close()
 	var p problem
-	if method != http.MethodHead && answer.StatusCode >= 400 {
-		if err := json.NewDecoder(answer.Body).Decode(&p); err != nil {
+	if method != http.MethodHead && response.StatusCode >= 400 {
+		if err := json.NewDecoder(response.Body).Decode(&p); err != nil {
 			t.Errorf("%s %s: %v", method, path, err)
 		}
 	}
-	if h := answer.Header; h.Get("X-Content-Type-Options") != "nosniff" || h.Get("Holdfast-Coordinator") != c.ID() {
+	if h := response.Header; h.Get("X-Content-Type-Options") != "nosniff" || h.Get("Holdfast-Coordinator") != c.ID() {
 		t.Errorf("%s %s: got headers %v, want nosniff and %s", method, path, h, c.ID())
 	}
-	return answer, p
+	return response, p
 }
 
 // The OpenAPI document has each route. HEAD works for each route with GET, 405 lists the methods, and
@@ -262,11 +262,11 @@ func TestConnectionsAreLimited(t *testing.T) {
 			defer c.Close()
 			io.WriteString(c, "GET /v1/cluster HTTP/1.1\r\nHost: localhost\r\n\r\n")
 			if line, _ := bufio.NewReader(c).ReadString('\n'); strings.Contains(line, "429") {
-				if e := waitEvent(t, leader, "node="+follower, "Refuses connections"); e.Code != "too-many-connections" {
+				if e := waitEvent(t, leader, "node="+follower, "Rejects connections"); e.Code != "too-many-connections" {
 					t.Errorf("got %+v, want the code too-many-connections", e)
 				}
 				pass(time.Minute)
-				waitEvent(t, leader, "node="+follower, "No longer refuses")
+				waitEvent(t, leader, "node="+follower, "No longer rejects")
 				return
 			}
 		}
@@ -278,8 +278,8 @@ type revokedAdmin struct{}
 
 func (revokedAdmin) Revoked(p *certs.Peer) bool { return p.Subject == "client/admin" }
 
-// Every request judges the client's certificate again. Over HTTP/2, a request with an unknown expectation is
-// refused.
+// Every request verifies the client's certificate again. Over HTTP/2, a request with an unknown expectation is
+// rejected.
 func TestSecureCoordinator(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -293,13 +293,13 @@ func TestSecureCoordinator(t *testing.T) {
 				t.Fatal(err)
 			}
 			r.Header.Set("Expect", expect)
-			answer, err := transport.RoundTrip(r)
+			response, err := transport.RoundTrip(r)
 			if err != nil {
 				return 0, "", err
 			}
-			defer answer.Body.Close()
-			raw, err := io.ReadAll(answer.Body)
-			return answer.StatusCode, string(raw), err
+			defer response.Body.Close()
+			raw, err := io.ReadAll(response.Body)
+			return response.StatusCode, string(raw), err
 		}
 		http2 := &http.Transport{DialContext: memnet.DialHTTP, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}
 		defer http2.CloseIdleConnections()
@@ -318,8 +318,8 @@ func TestSecureCoordinator(t *testing.T) {
 			t.Errorf("valid certificate: got %d %s, %v, want 200", status, body, err)
 		}
 		server.SetRevocations(revokedAdmin{})
-		// An error means that the connection has just ended.
-		if status, body, err := request(http1, ""); err == nil && (status != http.StatusUnauthorized || !strings.Contains(body, `"code":"certificate-refused"`)) {
+		// An error means that the connection has just closed.
+		if status, body, err := request(http1, ""); err == nil && (status != http.StatusUnauthorized || !strings.Contains(body, `"code":"certificate-rejected"`)) {
 			t.Errorf("revoked certificate: got %d %s, want 401", status, body)
 		}
 	})
@@ -328,7 +328,7 @@ func TestSecureCoordinator(t *testing.T) {
 // openCertificates returns the certificates of coordinator c1 and of a user.
 func openCertificates(t *testing.T, user string) (server, client *certs.Store) {
 	t.Helper()
-	a, err := authority.New("shop", time.Hour)
+	a, err := ca.New("shop", time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -368,15 +368,15 @@ func TestSecondStartKeepsRevocations(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			answer, err := transport.RoundTrip(r)
+			response, err := transport.RoundTrip(r)
 			if err != nil {
 				return false
 			}
-			defer answer.Body.Close()
-			return answer.StatusCode == http.StatusOK
+			defer response.Body.Close()
+			return response.StatusCode == http.StatusOK
 		}
 		if !isAccepted() {
-			t.Fatal("a valid certificate is refused")
+			t.Fatal("a valid certificate is rejected")
 		}
 		changeAccess(t, leader, "/v1/certificates/revoke", `{"subject":"client/alice"}`)
 		if _, err := g.TryStart("c1"); !errors.Is(err, certs.ErrInUse) {

@@ -15,28 +15,28 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// wantRefused joins, and waits until the coordinators refuse the node for this reason.
-func wantRefused(t *testing.T, c cluster.Config, want string) *cluster.RefusedError {
+// wantRejected joins, and waits until the coordinators reject the node for this reason.
+func wantRejected(t *testing.T, c cluster.Config, want string) *cluster.RejectedError {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 	defer cancel()
-	refusals := make(chan *cluster.RefusedError, 1)
-	c.OnRefused = func(r *cluster.RefusedError) {
+	rejections := make(chan *cluster.RejectedError, 1)
+	c.OnRejected = func(r *cluster.RejectedError) {
 		if strings.Contains(r.Reason, want) {
 			select {
-			case refusals <- r:
-				cancel() // Join would go on waiting after a temporary refusal
+			case rejections <- r:
+				cancel() // Join would continue waiting after a temporary rejection
 			default:
 			}
 		}
 	}
 	if joined, err := cluster.Join(ctx, c); err == nil {
 		_ = joined.Close(t.Context())
-		t.Fatalf("the node joined, want a refusal with %q", want)
-	} else if len(refusals) == 0 {
-		t.Fatalf("got error %v, want a refusal with %q", err, want)
+		t.Fatalf("the node joined, want a rejection with %q", want)
+	} else if len(rejections) == 0 {
+		t.Fatalf("got error %v, want a rejection with %q", err, want)
 	}
-	return <-refusals
+	return <-rejections
 }
 
 // OnAccepted runs before Join returns, so that the node can record the incarnation on disk.
@@ -59,7 +59,7 @@ func TestAcceptedIncarnationIsReported(t *testing.T) {
 }
 
 // A data directory was restored from before the node's last incarnation.
-func TestRestoredDirectoryIsRefused(t *testing.T) {
+func TestRestoredDirectoryIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, leader := startUnreplicatedGroup(t)
@@ -68,7 +68,7 @@ func TestRestoredDirectoryIsRefused(t *testing.T) {
 		_ = first.Close(t.Context())
 		second := mustJoin(t, nodeConfig(g, 1, newIncarnation(2, 22), newIncarnation(1, 11)))
 		_ = second.Close(t.Context())
-		wantRefused(t, nodeConfig(g, 1, newIncarnation(2, 99), newIncarnation(1, 11)), "restored from an earlier copy")
+		wantRejected(t, nodeConfig(g, 1, newIncarnation(2, 99), newIncarnation(1, 11)), "restored from an earlier copy")
 		if n, _ := leader.Map().Node("n1"); n.Incarnation() != newIncarnation(2, 22) || !leader.Map().Partitions[0].InSync("n1") {
 			t.Errorf("got %+v in the map, want the second incarnation in sync", n)
 		}
@@ -84,11 +84,11 @@ func TestCopiedDirectoryWaitsForFirstProcess(t *testing.T) {
 		first := mustJoin(t, nodeConfig(g, 1, newIncarnation(1, 11), partition.Incarnation{}))
 		copied := nodeConfig(g, 1, newIncarnation(2, 22), newIncarnation(1, 11))
 		copied.PeerAddr = "elsewhere:1"
-		wantRefused(t, copied, "runs at n1:1, or on a copy")
+		wantRejected(t, copied, "runs at n1:1, or on a copy")
 		_ = first.Close(t.Context())
 
 		// It has the only replica of each partition, so an operator must confirm the directory.
-		wantRefused(t, copied, "holdfast accept-start n1")
+		wantRejected(t, copied, "holdfast accept-start n1")
 		var result coordinator.AdminResult
 		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", "", &result); status != http.StatusOK || !result.Done {
 			t.Fatalf("accept-start: got %d %+v, want it done", status, result)
@@ -109,11 +109,11 @@ func TestOperatorChoosesHistory(t *testing.T) {
 		_ = first.Close(t.Context())
 		var p problem
 		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", "", &p); status != http.StatusConflict || !strings.Contains(p.Detail, "start the node with the right data directory") {
-			t.Fatalf("accept-start without a refused incarnation: got %d %+v, want 409", status, p)
+			t.Fatalf("accept-start without a rejected incarnation: got %d %+v, want 409", status, p)
 		}
-		refused := wantRefused(t, nodeConfig(g, 1, newIncarnation(2, 88), newIncarnation(1, 77)), "holdfast accept-start n1")
-		if refused.HighestIncarnation != 2 {
-			t.Errorf("got highest incarnation %d, want 2", refused.HighestIncarnation)
+		rejected := wantRejected(t, nodeConfig(g, 1, newIncarnation(2, 88), newIncarnation(1, 77)), "holdfast accept-start n1")
+		if rejected.HighestIncarnation != 2 {
+			t.Errorf("got highest incarnation %d, want 2", rejected.HighestIncarnation)
 		}
 		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", `{"store_id":"0000000000000009"}`, &p); status != http.StatusConflict {
 			t.Fatalf("accept-start with an unknown store: got %d, want 409", status)
@@ -122,16 +122,16 @@ func TestOperatorChoosesHistory(t *testing.T) {
 		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", `{"store_id":"0000000000000065"}`, &result); status != http.StatusOK || !result.Done {
 			t.Fatalf("accept-start: got %d %+v, want it done", status, result)
 		}
-		chosen := mustJoin(t, nodeConfig(g, 1, newIncarnation(refused.HighestIncarnation+1, 99), newIncarnation(1, 77), newIncarnation(2, 88)))
+		chosen := mustJoin(t, nodeConfig(g, 1, newIncarnation(rejected.HighestIncarnation+1, 99), newIncarnation(1, 77), newIncarnation(2, 88)))
 		other := nodeConfig(g, 1, newIncarnation(2, 55), newIncarnation(1, 11))
-		wantRefused(t, other, "runs at n1:1, or on a copy") // it has the same address, as a cloned machine does
+		wantRejected(t, other, "runs at n1:1, or on a copy") // it has the same address, as a cloned machine does
 		_ = chosen.Close(t.Context())
-		wantRefused(t, other, "restored from an earlier copy")
+		wantRejected(t, other, "restored from an earlier copy")
 	})
 }
 
-// A node that waits for an operator registers again and again.
-func TestRepeatedRefusalWritesNothing(t *testing.T) {
+// A node that waits for an operator registers repeatedly.
+func TestDuplicateRejectionWritesNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, leader := startUnreplicatedGroup(t)

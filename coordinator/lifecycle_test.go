@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// A panic of one of the coordinator's goroutines stops it, and the process goes on.
+// A panic of one of the coordinator's goroutines stops it, and the process keeps running.
 func TestPanicOfGoroutineStopsCoordinator(t *testing.T) {
 	t.Parallel()
 	c, err := Start(t.Context(), Config{
@@ -15,9 +15,9 @@ func TestPanicOfGoroutineStopsCoordinator(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.scope.Go(func() { panic("a fault") })
+	c.scope.Go(func() { panic("a bug") })
 	<-c.Done()
-	if err := c.Err(); err == nil || !strings.Contains(err.Error(), "a fault") || !strings.Contains(err.Error(), "lifecycle_test.go") {
+	if err := c.Err(); err == nil || !strings.Contains(err.Error(), "a bug") || !strings.Contains(err.Error(), "lifecycle_test.go") {
 		t.Errorf("got error %v, want the panic with its place", err)
 	}
 	if err := c.Close(context.Background()); err != nil {

@@ -23,7 +23,7 @@ func bodyOf(action, host string) string {
 // changeVoter sends the command "add" or "remove" to a leader other than the coordinator itself.
 func changeVoter(t *testing.T, g *coordinatortest.Group, id, action string) (status int, body string) {
 	t.Helper()
-	coordinatortest.Eventually(t, "an answer to "+action+" "+id, func() bool {
+	coordinatortest.Eventually(t, "a reply to "+action+" "+id, func() bool {
 		o := sendCommand(t, g.Leader(id), "", "/v1/coordinators/"+id+"/"+action, bodyOf(action, id))
 		status = o.status
 		body = o.Detail
@@ -32,7 +32,7 @@ func changeVoter(t *testing.T, g *coordinatortest.Group, id, action string) (sta
 	return status, body
 }
 
-// mustChangeVoter repeats changeVoter until it succeeds.
+// mustChangeVoter retries changeVoter until it succeeds.
 func mustChangeVoter(t *testing.T, g *coordinatortest.Group, id, action string) {
 	t.Helper()
 	coordinatortest.Eventually(t, action+" "+id, func() bool {
@@ -80,7 +80,7 @@ func TestEmptiedCoordinatorIsReplaced(t *testing.T) {
 		g.Leader(lost)
 		g.Stop(lost)
 		g.RemoveDataDir(lost)
-		coordinatortest.Eventually(t, lost+" to be refused with another empty directory", func() bool {
+		coordinatortest.Eventually(t, lost+" to be rejected with another empty directory", func() bool {
 			c, err := g.TryStart(lost)
 			if err == nil {
 				g.Stop(c.ID())
@@ -105,14 +105,14 @@ func TestCoordinatorIsNotRemovedWithoutMajority(t *testing.T) {
 			t.Errorf("got %+v, want 409 because too few would remain", o)
 		}
 		if o := sendCommand(t, leader, "pause-1", "/v1/rebalance", `{"paused":true}`); o.status != http.StatusOK {
-			t.Errorf("a command after the refusal: got %+v, want 200", o)
+			t.Errorf("a command after the rejection: got %+v, want 200", o)
 		}
 		g.Start(followers[0])
 	})
 }
 
 // A follower applies a removal a moment after the leader has acknowledged it. A coordinator that starts
-// in that moment, and reaches only the follower, must not be refused.
+// in that moment, and reaches only the follower, must not be rejected.
 func TestStartRightAfterRemoval(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -139,8 +139,8 @@ func TestStartRightAfterRemoval(t *testing.T) {
 	})
 }
 
-// A removal that is repeated after the coordinator was added again returns its first result.
-func TestRepeatedRemovalIsNotAppliedAgain(t *testing.T) {
+// A removal that is retried after the coordinator was added again returns its first result.
+func TestRetriedRemovalIsNotAppliedAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 3)
@@ -166,7 +166,7 @@ func TestRepeatedRemovalIsNotAppliedAgain(t *testing.T) {
 			for operation, want := range map[string]commandResult{"remove-1": removed, "add-1": added} {
 				action, _, _ := strings.Cut(operation, "-")
 				if got := sendCommand(t, g.Coordinator(id), operation, path+"/"+action, bodyOf(action, lost)); got.status != http.StatusOK || got.AdminResult != want.AdminResult {
-					t.Errorf("%s repeated at %s: got %+v, want %+v", operation, id, got, want)
+					t.Errorf("%s retried at %s: got %+v, want %+v", operation, id, got, want)
 				}
 			}
 		}
@@ -198,7 +198,7 @@ func TestInterruptedRemovalIsCompleted(t *testing.T) {
 			return first.status == http.StatusOK
 		})
 		if got := sendCommand(t, leader, "remove-1", path, ""); got.AdminResult != first.AdminResult {
-			t.Errorf("repeated: got %+v, want %+v", got, first)
+			t.Errorf("retried: got %+v, want %+v", got, first)
 		}
 		if o := sendCommand(t, leader, "remove-2", path, ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "no member") {
 			t.Errorf("another removal: got %+v, want 409 because it was already removed", o)
@@ -206,7 +206,7 @@ func TestInterruptedRemovalIsCompleted(t *testing.T) {
 	})
 }
 
-// A removal is interrupted at its first step, and another coordinator fails meanwhile. The repeated command
+// A removal is interrupted at its first step, and another coordinator fails meanwhile. The retried command
 // must check the majority again.
 func TestInterruptedRemovalIsCheckedAgain(t *testing.T) {
 	t.Parallel()

@@ -29,7 +29,7 @@ func wantMembership(t *testing.T, c *coordinator.Coordinator, want partition.Mem
 	}
 }
 
-// waitForDrain repeats a command that drains n4, until it succeeds.
+// waitForDrain retries a command that drains n4, until it succeeds.
 func waitForDrain(t *testing.T, c *coordinator.Coordinator, operation string) (o commandResult) {
 	t.Helper()
 	coordinatortest.Eventually(t, "the drain's result", func() bool {
@@ -72,9 +72,9 @@ func TestCommandAppliedAfterTimeout(t *testing.T) {
 			t.Errorf("undrain without an operation ID: got %+v, want 200 with a random ID", o)
 		}
 		for _, id := range g.IDs {
-			repeated := sendCommand(t, g.Coordinator(id), "drain-1", "/v1/nodes/n4/drain", "")
-			if repeated.status != http.StatusOK || repeated.AdminResult != first.AdminResult {
-				t.Errorf("repeated at %s: got %+v, want %+v", id, repeated, first)
+			retried := sendCommand(t, g.Coordinator(id), "drain-1", "/v1/nodes/n4/drain", "")
+			if retried.status != http.StatusOK || retried.AdminResult != first.AdminResult {
+				t.Errorf("retried at %s: got %+v, want %+v", id, retried, first)
 			}
 		}
 		wantMembership(t, g.Leader(), partition.Active)
@@ -130,19 +130,19 @@ func TestForwardedRequestKeepsTimeout(t *testing.T) {
 // call sends a request to a coordinator's peer port, and returns the response.
 func call(t *testing.T, g *coordinatortest.Group, c *coordinator.Coordinator, sender protocol.Handshake, request protocol.Message) protocol.Message {
 	t.Helper()
-	sender.Levels = ownLevels
+	sender.ClusterVersions = ownClusterVersions
 	link := g.Host("other").Dial(coordinatortest.PeerAddr(c.ID()), transport.Options{Handshake: sender.Encode})
 	defer link.Close()
 	coordinatortest.Eventually(t, "a connection", link.Connected)
-	answers := make(chan protocol.Message, 1)
+	replies := make(chan protocol.Message, 1)
 	link.Call(protocol.Encode(request), coordinatortest.Timeout, func(raw []byte, err error) {
 		m, decodeErr := protocol.Decode(raw)
 		if err != nil || decodeErr != nil {
 			t.Errorf("%T: %v, %v", request, err, decodeErr)
 		}
-		answers <- m
+		replies <- m
 	})
-	return <-answers
+	return <-replies
 }
 
 // A leader loses its leadership with a drain in its log. The next leader may commit the drain.
@@ -206,23 +206,23 @@ func TestConcurrentCommandsAreBothApplied(t *testing.T) {
 	})
 }
 
-// A refused operation stays refused when the reason is gone, and its ID cannot be used for another
+// A rejected operation stays rejected when the reason is gone, and its ID cannot be used for another
 // command.
-func TestRefusalIsRecorded(t *testing.T) {
+func TestRejectionIsRecorded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupWithNodes(t, 3)
 		leader := g.Leader()
-		refused := sendCommand(t, leader, "drain-1", "/v1/nodes/n3/drain", "")
-		if refused.status != http.StatusConflict || !strings.Contains(refused.Detail, "too few other nodes") {
-			t.Errorf("drain one of three nodes: got %+v, want 409 because too few others are left", refused)
+		rejected := sendCommand(t, leader, "drain-1", "/v1/nodes/n3/drain", "")
+		if rejected.status != http.StatusConflict || !strings.Contains(rejected.Detail, "too few other nodes") {
+			t.Errorf("drain one of three nodes: got %+v, want 409 because too few others are left", rejected)
 		}
 		unknown := sendCommand(t, leader, "drain-9", "/v1/nodes/n9/drain", "")
 		join(t, g, 4, 1)
-		for operation, want := range map[string]commandResult{"drain-1": refused, "drain-9": unknown} {
+		for operation, want := range map[string]commandResult{"drain-1": rejected, "drain-9": unknown} {
 			node := map[string]string{"drain-1": "n3", "drain-9": "n9"}[operation]
 			if got := sendCommand(t, leader, operation, "/v1/nodes/"+node+"/drain", ""); got != want {
-				t.Errorf("repeated %s: got %+v, want %+v", operation, got, want)
+				t.Errorf("retried %s: got %+v, want %+v", operation, got, want)
 			}
 		}
 		if o := sendCommand(t, leader, "drain-1", "/v1/nodes/n4/drain", ""); o.status != http.StatusUnprocessableEntity || o.Code != "operation-id-reused" {
@@ -268,9 +268,9 @@ func TestRemovalIsForPreviewedIncarnation(t *testing.T) {
 		if first.status != http.StatusOK || !first.Done {
 			t.Fatalf("got %+v, want it done", first)
 		}
-		// A caller that repeats the command asks for a preview first. It gets the result.
+		// A caller that retries the command asks for a preview first. It gets the result.
 		if got := sendCommand(t, leader, "remove-2", "/v1/nodes/n4/remove", `{"lost": true}`); got != first {
-			t.Errorf("repeated: got %+v, want %+v", got, first)
+			t.Errorf("retried: got %+v, want %+v", got, first)
 		}
 	})
 }

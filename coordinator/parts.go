@@ -27,7 +27,7 @@ func newCoordinator(config Config) (*Coordinator, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.fsm = fsm.New(c.scope.Fail, authorizer.SetTable)
+	c.fsm = fsm.New(c.scope.Fail, authorizer.SetPolicy)
 	detector := loops.NewDetector(c.scope, c.fsm, t.TickInterval)
 	leases := loops.NewLeases(c.scope)
 	c.member = c.newMember(detector, leases)
@@ -55,7 +55,7 @@ func newCoordinator(config Config) (*Coordinator, error) {
 	return c, err
 }
 
-// expiringCertificate returns the earliest end of this coordinator's certificates if it is a fault, or else zero.
+// expiringCertificate returns the earliest expiry of this coordinator's certificates if it is near, or else zero.
 func (c *Coordinator) expiringCertificate() time.Time {
 	if s := c.config.Certificates; s != nil && time.Until(s.Expires()) < status.CertificateWarning {
 		return s.Expires()
@@ -70,7 +70,7 @@ func (c *Coordinator) newMember(detector *loops.Detector, leases *loops.Leases) 
 		ID: config.ID, DataDir: config.DataDir, AdvertisePeerAddr: config.AdvertisePeerAddr, InitialCluster: config.InitialCluster,
 		ClusterID: config.ClusterID, Application: config.Application, Settings: config.Settings,
 		LeaderTimeout: t.LeaderTimeout, SnapshotInterval: t.RaftSnapshotInterval, TickInterval: t.TickInterval, RequestTimeout: t.RequestTimeout,
-		DiskStallTimeout: t.DiskStallTimeout, FoundingDelay: t.FoundingDelay, SnapshotEntries: config.SnapshotEntries,
+		DiskStallTimeout: t.DiskStallTimeout, BootstrapDelay: t.BootstrapDelay, SnapshotEntries: config.SnapshotEntries,
 		Certificates: config.Certificates, Network: config.Network,
 		WrapStores: func(s raftgroup.Stores) raftgroup.Stores {
 			return raftgroup.Stores(config.WrapRaftStores(RaftStores(s)))
@@ -79,13 +79,13 @@ func (c *Coordinator) newMember(detector *loops.Detector, leases *loops.Leases) 
 	})
 }
 
-// newRouter returns the router, with the parts that only answer requests.
+// newRouter returns the router, with the parts that only serve requests.
 func (c *Coordinator) newRouter(detector *loops.Detector, leases *loops.Leases) *router {
 	config := c.config
 	registrar := registration.New(registration.Config{
 		Network: config.Network, Certificates: config.Certificates, Logger: c.scope.Logger(),
 		State: c.fsm, Member: c.member, Detector: detector, Leases: leases, Connections: c.streams,
-		NoteRefusal: c.member.Discovery().NoteRefusal,
+		NoteRejection: c.member.Discovery().NoteRejection,
 	})
 	commands := admin.NewCommands(admin.CommandsConfig{
 		ID: config.ID, IsAuthorizing: config.Authorization.Enabled, Certificates: config.Certificates,

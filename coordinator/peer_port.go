@@ -81,12 +81,12 @@ func (p *peerPort) Message(conn transport.Conn, body []byte) {
 			return
 		}
 		p.streams.ForwardHints(sender, m)
-	case protocol.AccessVersion, protocol.AccessTable:
+	case protocol.AccessVersion, protocol.RBACPolicy:
 		if _, isVersion := m.(protocol.AccessVersion); sender.Role != protocol.RoleNode && !(isVersion && sender.Role == protocol.RoleCoordinator) {
 			p.closeMalformed(conn, fmt.Errorf("%w: %T from a %s, want a node", protocol.ErrMalformed, m, sender.Role))
 			return
 		}
-		if sender.Role == protocol.RoleNode || p.discovery.IsMember(sender) { // a new member repeats its message
+		if sender.Role == protocol.RoleNode || p.discovery.IsMember(sender) { // a new member resends its message
 			p.streams.HandleAccess(conn, sender, m)
 		}
 	case protocol.Follow:
@@ -105,7 +105,7 @@ func (p *peerPort) Request(conn transport.Conn, body []byte, reply func([]byte))
 	defer p.scope.StopOnPanic()
 	m, err := protocol.Decode(body)
 	if err != nil {
-		p.refuseMalformed(conn, err, reply)
+		p.rejectMalformed(conn, err, reply)
 		return
 	}
 	sender, _ := conn.Identity().(protocol.Handshake)
@@ -115,17 +115,17 @@ func (p *peerPort) Request(conn transport.Conn, body []byte, reply func([]byte))
 		return
 	}
 	if err = checkRole(sender, m); err != nil {
-		p.refuseMalformed(conn, err, reply)
+		p.rejectMalformed(conn, err, reply)
 		return
 	}
 	if _, discovers := m.(protocol.DiscoveryRequest); sender.Role == protocol.RoleCoordinator && !discovers && !p.discovery.IsMember(sender) {
-		// The sender may have just been added or removed. Invalid would end a node whose registration it forwards.
+		// The sender may have just been added or removed. Invalid would stop a node whose registration it forwards.
 		reply(protocol.Encode(protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("coordinator %q is no member of the group", sender.Name)}))
 		return
 	}
 	switch m := m.(type) {
 	case protocol.DiscoveryRequest:
-		p.member.AnswerDiscovery(m, func(a protocol.DiscoveryResponse) { reply(protocol.Encode(a)) })
+		p.member.HandleDiscovery(m, func(a protocol.DiscoveryResponse) { reply(protocol.Encode(a)) })
 	case protocol.ConfirmTerm:
 		reply(protocol.Encode(protocol.Reply{Code: protocol.OK, Term: p.member.Term()}))
 	case protocol.ForwardedRequest:
@@ -140,7 +140,7 @@ func (p *peerPort) Request(conn transport.Conn, body []byte, reply func([]byte))
 	}
 }
 
-// handleTimed answers a request that says how long its sender waits.
+// handleTimed handles a request that says how long its sender waits.
 func (p *peerPort) handleTimed(conn transport.Conn, timeout time.Duration, request []byte, reply func([]byte), handle func(context.Context, protocol.Message) protocol.Reply) {
 	sender, _ := conn.Identity().(protocol.Handshake)
 	m, err := protocol.Decode(request)
@@ -148,7 +148,7 @@ func (p *peerPort) handleTimed(conn transport.Conn, timeout time.Duration, reque
 		err = checkRole(sender, m)
 	}
 	if err != nil {
-		p.refuseMalformed(conn, err, reply)
+		p.rejectMalformed(conn, err, reply)
 		return
 	}
 	setProposer(sender, m)
@@ -165,7 +165,7 @@ func setProposer(sender protocol.Handshake, m protocol.Message) {
 	}
 }
 
-func (p *peerPort) refuseMalformed(conn transport.Conn, err error, reply func([]byte)) {
+func (p *peerPort) rejectMalformed(conn transport.Conn, err error, reply func([]byte)) {
 	reply(protocol.Encode(protocol.Reply{Code: protocol.Invalid, Text: err.Error()}))
 	p.closeMalformed(conn, err)
 }
@@ -196,7 +196,7 @@ func (p *peerPort) takeSlot(m protocol.Message) bool {
 	}
 }
 
-// serveRequest answers a request on its own goroutine.
+// serveRequest handles a request on its own goroutine.
 func (p *peerPort) serveRequest(timeout time.Duration, m protocol.Message, reply func([]byte), handle func(context.Context, protocol.Message) protocol.Reply) {
 	ctx, cancel := p.router.requestContext(p.scope.Context(), timeout)
 	if !p.takeSlot(m) {
@@ -216,7 +216,7 @@ func (p *peerPort) serveRequest(timeout time.Duration, m protocol.Message, reply
 }
 
 // checkRole returns an error if a caller's role does not allow a request. Nodes register and propose
-// for themselves only. Discovery and forwarding are for coordinators, because discovery answers
+// for themselves only. Discovery and forwarding are for coordinators, because discovery responses
 // contain the token of Raft's connections. Followers make no requests.
 func checkRole(sender protocol.Handshake, m protocol.Message) error {
 	allowed := false

@@ -56,11 +56,11 @@ func TestRecoverPartitions(t *testing.T) {
 		// If no node is live, recover promotes none: the partition would only wait for another node.
 		epoch := back.Map().Partitions[0].Epoch
 		_ = back.Close(t.Context())
-		coordinatortest.Eventually(t, "recover to refuse", func() bool {
+		coordinatortest.Eventually(t, "recover to be rejected", func() bool {
 			return request(t, follower, http.MethodPost, "/v1/recover", `{"partition":0}`, &p) == http.StatusConflict && strings.Contains(p.Detail, "no node is live")
 		})
 		if got := leader.Map().Partitions[0].Epoch; got != epoch {
-			t.Errorf("after the refusal: got epoch %d, want %d", got, epoch)
+			t.Errorf("after the rejection: got epoch %d, want %d", got, epoch)
 		}
 	})
 }

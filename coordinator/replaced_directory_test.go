@@ -14,7 +14,7 @@ import (
 
 // A volume was not mounted, so the coordinator was replaced. After a power loss of all, the old volume is
 // mounted again. Its directory must not elect the coordinator that lacks a change: it does not know what
-// the new one has acknowledged. It is the founding directory, or the second of three.
+// the new one has acknowledged. It is the initial directory, or the second of three.
 func TestReplacedDirectoryDoesNotVote(t *testing.T) {
 	t.Parallel()
 	for replacements := 1; replacements <= 2; replacements++ {

@@ -17,23 +17,23 @@ func TestMarkRestored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 3)
-		wantRefused := func(dir, want string) {
+		wantRejected := func(dir, want string) {
 			t.Helper()
 			if m, err := coordinator.MarkRestored(dir); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %+v and error %v, want an error with %q", m, err, want)
 			}
 		}
 		empty := t.TempDir()
-		wantRefused(empty, "not a coordinator's data directory")
+		wantRejected(empty, "not a coordinator's data directory")
 		if list, err := os.ReadDir(empty); err != nil || len(list) > 0 {
-			t.Errorf("got files %v and error %v in the refused directory, want none", list, err)
+			t.Errorf("got files %v and error %v in the rejected directory, want none", list, err)
 		}
 		g.Start("c1")
 		g.Stop("c1")
-		wantRefused(g.DataDir("c1"), "has not joined a group")
+		wantRejected(g.DataDir("c1"), "has not joined a group")
 		g.Start()
 		waitSameCluster(t, g)
-		wantRefused(g.DataDir("c1"), "in use")
+		wantRejected(g.DataDir("c1"), "in use")
 		g.Stop("c1")
 		first, err := coordinator.MarkRestored(g.DataDir("c1"))
 		if err != nil || first.ID != "c1" || first.Last.Index == 0 || first.Last.Term == 0 {
@@ -57,7 +57,7 @@ func TestMarkRestored(t *testing.T) {
 		if err := os.Remove(filepath.Join(g.DataDir("c1"), "raft.db")); err != nil {
 			t.Fatal(err)
 		}
-		wantRefused(g.DataDir("c1"), "raft.db is damaged")
+		wantRejected(g.DataDir("c1"), "raft.db is damaged")
 		if _, err := g.TryStart("c1"); !errors.Is(err, coordinator.ErrDataDirDamaged) {
 			t.Errorf("start without raft.db: got error %v, want ErrDataDirDamaged", err)
 		}

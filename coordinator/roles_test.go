@@ -75,8 +75,8 @@ func TestRequestsNeedTheirRole(t *testing.T) {
 					t.Errorf("%s: got %+v, want it allowed: %v", name, m, test.allowed)
 				}
 			case protocol.DiscoveryResponse:
-				if !test.allowed || len(m.Founders) == 0 {
-					t.Errorf("%s: got %+v, want it allowed: %v, with the founders", name, m, test.allowed)
+				if !test.allowed || len(m.InitialMembers) == 0 {
+					t.Errorf("%s: got %+v, want it allowed: %v, with the initial members", name, m, test.allowed)
 				}
 			default:
 				t.Errorf("%s: got %T, want a reply", name, m)
@@ -85,8 +85,8 @@ func TestRequestsNeedTheirRole(t *testing.T) {
 	})
 }
 
-// ownLevels are the levels in the handshake of a program that has seen no map.
-var ownLevels = partition.OwnLevels(partition.FirstLevel)
+// ownClusterVersions are the cluster versions in the handshake of a process that has seen no map.
+var ownClusterVersions = partition.OwnClusterVersions(partition.FirstClusterVersion)
 
 // keepalives counts the keepalives that a connection gets.
 type keepalives struct {
@@ -104,7 +104,7 @@ func (k *keepalives) Message(_ transport.Conn, body []byte) {
 	}
 }
 
-// A map that the coordinators do not know freezes theirs if a node has it. A program that only follows the map
+// A map that the coordinators do not know freezes theirs if a node has it. A process that only follows the map
 // can change nothing.
 func TestFollowerCannotFreezeMap(t *testing.T) {
 	t.Parallel()
@@ -123,7 +123,7 @@ func TestFollowerCannotFreezeMap(t *testing.T) {
 			follow := func(stamp partition.Stamp) *keepalives {
 				k := &keepalives{}
 				link := g.Host("other").Dial(coordinatortest.PeerAddr(leader.ID()), transport.Options{
-					Handshake: protocol.Handshake{Role: test.role, Name: "n9", Store: 9, Incarnation: numbered(1), Levels: ownLevels}.Encode, Handler: k,
+					Handshake: protocol.Handshake{Role: test.role, Name: "n9", Store: 9, Incarnation: numbered(1), ClusterVersions: ownClusterVersions}.Encode, Handler: k,
 				})
 				t.Cleanup(func() { _ = link.Close() })
 				coordinatortest.Eventually(t, "a connection", link.Connected)
@@ -144,14 +144,14 @@ func TestFollowerCannotFreezeMap(t *testing.T) {
 	})
 }
 
-// A refused caller must not learn the cluster's ID, because it could use that to get in.
-func TestRefusalDoesNotNameCluster(t *testing.T) {
+// A rejected caller must not learn the cluster's ID, because it could use that to get in.
+func TestRejectionDoesNotNameCluster(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupWithNodes(t, 4, slowElections)
 		failed := make(chan error, 100)
 		link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
-			Handshake:   protocol.Handshake{Role: protocol.RoleNode, Name: "n9", ClusterID: "guess", Levels: ownLevels}.Encode,
+			Handshake:   protocol.Handshake{Role: protocol.RoleNode, Name: "n9", ClusterID: "guess", ClusterVersions: ownClusterVersions}.Encode,
 			OnDialError: func(err error) { failed <- err },
 		})
 		defer link.Close()
@@ -161,7 +161,7 @@ func TestRefusalDoesNotNameCluster(t *testing.T) {
 				t.Errorf("got error %v, want one about another cluster, without %q", err, own)
 			}
 		case <-time.After(coordinatortest.Timeout):
-			t.Error("the connection was not refused")
+			t.Error("the connection was not rejected")
 		}
 	})
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// router takes each request to the leader, and there to the part that answers it. It has no state.
+// router takes each request to the leader, and there to the part that handles it. It has no state.
 type router struct {
 	requestTimeout time.Duration
 	isAuthorizing  bool
@@ -29,7 +29,7 @@ type router struct {
 }
 
 // requestContext returns a context for a request with this timeout. The context also
-// ends with the coordinator.
+// is cancelled with the coordinator.
 func (rt *router) requestContext(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout == protocol.DefaultTimeout {
 		timeout = rt.requestTimeout
@@ -40,8 +40,8 @@ func (rt *router) requestContext(ctx context.Context, timeout time.Duration) (co
 }
 
 // route handles a request if this coordinator leads, and otherwise forwards it to the leader. It
-// retries until ctx ends if there is no leader, or if the outcome is unknown: every request may be
-// repeated.
+// retries until ctx is done if there is no leader, or if the outcome is unknown: every request may be
+// retried.
 //
 // Once an attempt had an unknown outcome, a later Retry says nothing about that attempt. Only a result ends the
 // request then.
@@ -57,15 +57,15 @@ func (rt *router) RouteCommand(ctx context.Context, timeout time.Duration, m pro
 	return rt.routeFor(ctx, m, check)
 }
 
-// routeFor is route for a caller that may lose its right while the request waits for a leader. A coordinator that
-// has just started also has an old access table until then. So check judges the caller before each attempt.
+// routeFor is route for a caller that may lose its permission while the request waits for a leader. A coordinator that
+// has just started also has an old RBAC policy until then. So check authorizes the caller before each attempt.
 // routeFor returns the error of check if nothing was applied.
 func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func() error) (protocol.Reply, error) {
 	request := protocol.Encode(m)
 	var unknown *protocol.Reply
 	for {
 		leading := rt.member.Leading()
-		version := rt.fsm.AccessVersion() // the version is read first, so check has at least this table
+		version := rt.fsm.AccessVersion() // the version is read first, so check has at least this policy
 		if err := check(); err != nil {
 			if unknown != nil {
 				return *unknown, nil
@@ -82,7 +82,7 @@ func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func()
 		case protocol.Retry:
 		case protocol.OutcomeUnknown:
 			unknown = &r
-		case protocol.OK, protocol.Refused, protocol.Invalid, protocol.NodeRemoved, protocol.OperationReused, protocol.Wait, protocol.UnknownRole:
+		case protocol.OK, protocol.Rejected, protocol.Invalid, protocol.NodeRemoved, protocol.OperationReused, protocol.Wait, protocol.UnknownRole:
 			return r, nil
 		}
 		if !wait.Sleep(ctx, raftgroup.RetryInterval) {
@@ -94,14 +94,14 @@ func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func()
 	}
 }
 
-// handleForwarded handles a request that another coordinator has forwarded. That coordinator has judged the
-// caller, but perhaps by an old access table, from before the caller lost its right.
+// handleForwarded handles a request that another coordinator has forwarded. That coordinator has authorized the
+// caller, but perhaps against an old RBAC policy, from before the caller lost its permission.
 func (rt *router) handleForwarded(ctx context.Context, m protocol.Message, version uint64) protocol.Reply {
 	if !rt.member.Leading() {
 		return rt.member.NotLeaderReply()
 	}
-	if lost := rt.fsm.RightsLostAt(); rt.isAuthorizing && admin.IsCommand(m) && version < lost {
-		return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("this coordinator has access table %d, and needs version %d, which takes rights away", version, lost)}
+	if lost := rt.fsm.PermissionsLostAt(); rt.isAuthorizing && admin.IsCommand(m) && version < lost {
+		return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("this coordinator has RBAC policy %d, and needs version %d, which removes permissions", version, lost)}
 	}
 	return rt.handleAsLeader(ctx, m)
 }

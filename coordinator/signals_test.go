@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 )
 
-// A coordinator leaves signals to its program: SIGTERM ends a program that does not handle it.
+// A coordinator leaves signals to its application: SIGTERM terminates a process that does not handle it.
 func TestSignalsAreNotCaught(t *testing.T) {
 	t.Parallel()
 	const isChild = "HOLDFAST_TEST_SIGNALS"
@@ -26,7 +26,7 @@ func TestSignalsAreNotCaught(t *testing.T) {
 		defer c.Close(context.Background())
 		coordinatortest.Eventually(t, "the coordinator to be ready", func() bool { return c.Ready() == nil })
 		_, _ = os.Stdout.WriteString("ready\n")
-		<-time.After(coordinatortest.Timeout) // the signal ends the process first
+		<-time.After(coordinatortest.Timeout) // the signal terminates the process first
 		return
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
@@ -41,13 +41,13 @@ func TestSignalsAreNotCaught(t *testing.T) {
 		t.Fatal(err)
 	}
 	if line, err := bufio.NewReader(out).ReadString('\n'); err != nil || line != "ready\n" {
-		t.Errorf("got %q from the program, %v, want ready", line, err)
+		t.Errorf("got %q from the process, %v, want ready", line, err)
 	}
 	if err := child.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Error(err)
 	}
 	var exit *exec.ExitError
 	if err := child.Wait(); !errors.As(err, &exit) || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGTERM {
-		t.Errorf("got %v, want that the signal ends the program", err)
+		t.Errorf("got %v, want that the signal terminates the process", err)
 	}
 }

@@ -141,7 +141,7 @@ func TestMissingMembersAreNamed(t *testing.T) {
 }
 
 // A coordinator with the directory of another cluster stops, and says so.
-func TestDirectoryOfOtherClusterIsRefused(t *testing.T) {
+func TestDirectoryOfOtherClusterIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 3)

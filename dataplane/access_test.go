@@ -29,20 +29,20 @@ func (c *testCluster) getWithToken(path, token string) int {
 	return response.StatusCode
 }
 
-// newAccessTable returns a table with a token that may read the keys below "a/", and the token's text.
-func newAccessTable() (t *access.Table, text string) {
+// newRBACPolicy returns a policy with a token that may read the keys below "a/", and the token's text.
+func newRBACPolicy() (t *access.Policy, text string) {
 	token, text := access.NewToken(access.TokenRandomness{1})
 	token.Role = "r"
-	return &access.Table{Version: 7, Tokens: []access.Token{token}, Roles: []access.Role{{Name: "r", Grants: []access.Grant{{Prefix: "a/", Verbs: access.Read}}}}}, text
+	return &access.Policy{Version: 7, Tokens: []access.Token{token}, Roles: []access.Role{{Name: "r", Grants: []access.Grant{{Prefix: "a/", Verbs: access.Read}}}}}, text
 }
 
-// A node judges requests with the table on its disk: also after a restart, and before it gets one from a
-// coordinator. Without a table it lets no token in.
-func TestAccessTableSurvivesRestart(t *testing.T) {
+// A node authorizes requests against the policy on its disk: also after a restart, and before it gets one from a
+// coordinator. Without a policy it lets no token in.
+func TestRBACPolicySurvivesRestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 1, 8, func(c *Config) { c.Authorization.Enabled = true })
-		table, text := newAccessTable()
+		policy, text := newRBACPolicy()
 		check := func(when string, wantOwn, wantOther int) {
 			t.Helper()
 			for path, want := range map[string]int{"/v1/kv/a/k": wantOwn, "/v1/kv/b": wantOther} {
@@ -51,11 +51,11 @@ func TestAccessTableSurvivesRestart(t *testing.T) {
 				}
 			}
 		}
-		check("before the first table", http.StatusServiceUnavailable, http.StatusServiceUnavailable)
-		if got := c.clusterClient("n1").config; got.AccessTable != nil || got.OnAccessTable(table) != nil {
-			t.Fatalf("got table %+v at the first start, want none", got.AccessTable)
+		check("before the first policy", http.StatusServiceUnavailable, http.StatusServiceUnavailable)
+		if got := c.clusterClient("n1").config; got.RBACPolicy != nil || got.OnRBACPolicy(policy) != nil {
+			t.Fatalf("got policy %+v at the first start, want none", got.RBACPolicy)
 		}
-		check("with a table", http.StatusNotFound, http.StatusForbidden)
+		check("with a policy", http.StatusNotFound, http.StatusForbidden)
 		c.stop("n1")
 		path := filepath.Join(c.dirs["n1"], "access.json")
 		if content, err := os.ReadFile(path); err != nil || strings.Contains(string(content), text[12:]) {
@@ -63,32 +63,32 @@ func TestAccessTableSurvivesRestart(t *testing.T) {
 		}
 		c.start("n1")
 		check("after a restart", http.StatusNotFound, http.StatusForbidden)
-		if got := c.clusterClient("n1").config.AccessTable; got == nil || got.Version != 7 {
-			t.Errorf("got table %+v for the coordinators, want version 7", got)
+		if got := c.clusterClient("n1").config.RBACPolicy; got == nil || got.Version != 7 {
+			t.Errorf("got policy %+v for the coordinators, want version 7", got)
 		}
 		c.stop("n1")
 		if err := os.WriteFile(path, []byte("damaged"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		c.start("n1")
-		check("with a damaged table", http.StatusServiceUnavailable, http.StatusServiceUnavailable)
+		check("with a damaged policy", http.StatusServiceUnavailable, http.StatusServiceUnavailable)
 	})
 }
 
-// With --access-table-timeout, a node without contact to the coordinators soon lets no token in.
+// With --rbac-policy-timeout, a node without contact to the coordinators soon lets no token in.
 func TestTokensNeedCoordinators(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 1, 8, func(c *Config) {
 			c.Authorization.Enabled = true
-			c.Authorization.TableTimeout = 1200 * time.Millisecond // the node confirms the table every second
+			c.Authorization.PolicyTimeout = 1200 * time.Millisecond // the node confirms the policy every second
 		})
-		table, text := newAccessTable()
-		if err := c.clusterClient("n1").config.OnAccessTable(table); err != nil {
+		policy, text := newRBACPolicy()
+		if err := c.clusterClient("n1").config.OnRBACPolicy(policy); err != nil {
 			t.Fatal(err)
 		}
 		waittest.Eventually(t, "the token to be valid", func() bool { return c.getWithToken("/v1/kv/a/k", text) == http.StatusNotFound })
-		c.coordinators.isAway.Store(true)
-		waittest.Eventually(t, "the token to be refused", func() bool { return c.getWithToken("/v1/kv/a/k", text) == http.StatusServiceUnavailable })
+		c.coordinators.isDown.Store(true)
+		waittest.Eventually(t, "the token to be rejected", func() bool { return c.getWithToken("/v1/kv/a/k", text) == http.StatusServiceUnavailable })
 	})
 }

@@ -60,9 +60,9 @@ func (b backend) WaitMap(ctx context.Context, after uint64) error {
 }
 
 // Read implements request.Backend.
-func (b backend) Read(op *replica.Operation) (replica.Answer, bool) {
+func (b backend) Read(op *replica.Operation) (replica.Response, bool) {
 	if !b.ready.Load() {
-		return replica.Answer{}, false
+		return replica.Response{}, false
 	}
 	a, read := b.published.Read(op, b.cfg.Clock)
 	b.metrics.Reads[read].Inc()
@@ -70,19 +70,19 @@ func (b backend) Read(op *replica.Operation) (replica.Answer, bool) {
 }
 
 // ReadStale implements gateway.Backend.
-func (b backend) ReadStale(op *replica.Operation) (replica.Answer, bool) {
+func (b backend) ReadStale(op *replica.Operation) (replica.Response, bool) {
 	if !b.ready.Load() {
-		return replica.Answer{}, false
+		return replica.Response{}, false
 	}
 	a, ok := b.published.ReadStale(op)
 	return a, ok && b.Fenced() == nil
 }
 
 // Send implements request.Backend.
-func (b backend) Send(to partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+func (b backend) Send(to partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 	switch {
 	case !b.ready.Load() || int(op.Partition) >= len(b.published) || b.Fenced() != nil:
-		done(replica.Answer{}, routing.NeverSent)
+		done(replica.Response{}, routing.NeverSent)
 	case to == b.cfg.NodeID:
 		b.executors.Of(op.Partition).Submit(op, done)
 	default:
@@ -185,7 +185,7 @@ func (r *requestIDs) open() (id entry.RequestID, lowestOpen uint64) {
 func (r *requestIDs) lowest() uint64 { return r.newest + 1 - uint64(len(r.isOpen)) }
 
 // close closes the request with that number. It must be called once, after the last attempt.
-// Replicas refuse an attempt that arrives later.
+// Replicas reject an attempt that arrives later.
 func (r *requestIDs) close(number uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

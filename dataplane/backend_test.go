@@ -86,7 +86,7 @@ func BenchmarkRequestIDs(b *testing.B) {
 	})
 }
 
-// The connection to the primary breaks while a write is on its way, or its answer. The write's condition
+// The connection to the primary breaks while a write is on its way, or its response. The write's condition
 // does not hold. The client learns that, and not that the outcome is unknown (Q4).
 func TestConditionFailsAfterBrokenConnection(t *testing.T) {
 	t.Parallel()
@@ -118,7 +118,7 @@ func TestConditionFailsAfterBrokenConnection(t *testing.T) {
 					if test.method == http.MethodPut {
 						r.Header.Set("If-None-Match", "*")
 					}
-					synctest.Wait() // the next write is the request, or its answer
+					synctest.Wait() // the next write is the request, or its response
 					c.network.Drop(string(lost[0]), string(lost[1]))
 					response, err := c.client.Do(r)
 					if err != nil {

@@ -105,7 +105,7 @@ func TestCaptureLeavesNodeThatIsCutOff(t *testing.T) {
 	}
 }
 
-// The snapshots take longer than Run's patience with a partition, and each request fails once.
+// The snapshots take longer than Run's timeout for a partition, and each request fails once.
 func TestSlowCaptureHasOneSnapshotOpenAndSurvivesFailures(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -114,7 +114,7 @@ func TestSlowCaptureHasOneSnapshotOpenAndSurvivesFailures(t *testing.T) {
 		var seen sync.Map
 		var isDamaged atomic.Bool
 		call := func(ctx context.Context, request []byte) ([]byte, error) {
-			if _, isRepeated := seen.LoadOrStore(string(request), true); !isRepeated {
+			if _, isRetry := seen.LoadOrStore(string(request), true); !isRetry {
 				return nil, io.ErrUnexpectedEOF
 			}
 			reply, err := c.node("n1").captures.Call(ctx, request)

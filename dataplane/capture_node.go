@@ -19,7 +19,7 @@ const historyAfterBackup = 5 * time.Minute
 // captureNode is the part of the node that backups use. The embedded backend has the method Self.
 type captureNode struct{ backend }
 
-// Map implements capture.Node. A node that needs other nodes and reaches none refuses, so that the caller uses
+// Map implements capture.Node. A node that needs other nodes and reaches none returns an error, so that the caller uses
 // another node.
 func (n captureNode) Map() *partition.Map {
 	m := n.backend.Map()
@@ -40,7 +40,7 @@ func (n captureNode) Ask(ctx context.Context, to partition.NodeID, request []byt
 }
 
 // Hold implements capture.Node.
-func (n captureNode) Hold(q *hold.Request) []hold.Answer { return n.executors.Hold(q) }
+func (n captureNode) Hold(q *hold.Request) []hold.Reply { return n.executors.Hold(q) }
 
 // Changes implements capture.Node. A backup needs as much history as a watch.
 func (n captureNode) Changes(p *watch.Poll, maxBytes int) *watch.PollResult {

@@ -151,7 +151,7 @@ func (c *testCluster) fill(count int) {
 	}
 }
 
-func TestCaptureHasOneInstant(t *testing.T) {
+func TestCaptureHasOnePointInTime(t *testing.T) {
 	t.Parallel()
 	const partitions, numbers, fillers, rate = 4, 8, 40, 512 << 10
 	for _, test := range []struct {
@@ -192,7 +192,7 @@ func TestCaptureHasOneInstant(t *testing.T) {
 					seen := new(sync.Map)
 					call = func(ctx context.Context, request []byte) ([]byte, error) {
 						reply, err := whole(ctx, request)
-						if _, isRepeated := seen.LoadOrStore(string(request), true); len(reply) > 64<<10 && !isRepeated {
+						if _, isRetry := seen.LoadOrStore(string(request), true); len(reply) > 64<<10 && !isRetry {
 							return nil, io.ErrUnexpectedEOF
 						}
 						return reply, err

@@ -37,8 +37,8 @@ type clusterState struct {
 	// coordinators says which coordinators the node is connected to. The field is set from the start of
 	// join on.
 	coordinators atomic.Pointer[[]mapclient.CoordinatorStatus]
-	// refused is the latest temporary refusal of the coordinators, or nil.
-	refused atomic.Pointer[mapclient.RefusedError]
+	// rejected is the latest temporary rejection by the coordinators, or nil.
+	rejected atomic.Pointer[mapclient.RejectedError]
 
 	mu    sync.Mutex
 	onMap func(m *partition.Map) // follow sets the function
@@ -118,8 +118,8 @@ func (n *DataNode) setMap(m *partition.Map) {
 		n.checkAccepted()
 		return
 	}
-	if err := n.storage.RaiseLevel(m.Level); err != nil {
-		n.cfg.Logger.Warn("level not stored; retrying before the first write in its form", slog.Any("err", err))
+	if err := n.storage.RaiseClusterVersion(m.ClusterVersion); err != nil {
+		n.cfg.Logger.Warn("cluster version not stored; retrying before the first write in its format", slog.Any("err", err))
 	}
 	n.links.SetMap(m)
 	n.listener.SetMap(m)
@@ -160,30 +160,30 @@ func (n *DataNode) isConnected(id partition.NodeID) bool {
 }
 
 // fence records that this incarnation must not serve (F1, F3): the map names another one, or the
-// coordinators refuse this one. The data of a fenced node stays as it is.
+// coordinators reject this one. The data of a fenced node stays as it is.
 type fence struct {
 	reason atomic.Pointer[error] // the pointer is nil while the node is not fenced
-	ctx    context.Context       // the context ends when the node is fenced or closes
+	ctx    context.Context       // the context is cancelled when the node is fenced or closes
 	cancel context.CancelFunc
 
 	replicasOnce sync.Once // see fenceReplicas
 	failOnce     sync.Once // see failSoon
 }
 
-// fenceLinger is how long a fenced node answers 503 with the reason before it fails, so that
+// fenceLinger is how long a fenced node returns 503 with the reason before it fails, so that
 // clients and load balancers notice.
 const fenceLinger = 2 * time.Second
 
 var (
 	errFenced = errors.New("this process is fenced")
-	// errAcceptedAgain ends a fenced process that the coordinators accept again, because its replicas
+	// errAcceptedAgain stops a fenced process that the coordinators accept again, because its replicas
 	// have missed maps.
 	errAcceptedAgain = errors.New("the map named another incarnation of this node for a while; the process must restart")
 )
 
 // Fenced returns nil, or the reason why this incarnation no longer acts for its node: the map names
-// another one, or the coordinators refuse this one for good. A fenced node serves no requests, and
-// its replicas answer no other node.
+// another one, or the coordinators reject this one permanently. A fenced node serves no requests, and
+// its replicas reply to no other node.
 func (n *DataNode) Fenced() error {
 	if reason := n.fence.reason.Load(); reason != nil {
 		return *reason
@@ -199,7 +199,7 @@ func (n *DataNode) setFenced(reason error) {
 	if n.fence.reason.Swap(&reason) != nil {
 		return // the node was fenced before; only the reason is new
 	}
-	n.cfg.Logger.Warn("node is fenced: it serves nothing and answers no other node; its data stays on disk",
+	n.cfg.Logger.Warn("node is fenced: it serves nothing and replies to no other node; its data stays on disk",
 		slog.String("node", string(n.cfg.NodeID)), slog.Any("err", reason))
 	n.fence.cancel()
 	n.gateway.DisableKeepAlives()
@@ -215,27 +215,27 @@ func (n *DataNode) fenceReplicas() {
 		n.executors.Fence()
 		n.background.Go(func() {
 			if err := n.closeListener(); err != nil {
-				n.cfg.Logger.Warn("peer listener of the fenced node not closed; its replicas answer nothing anyway", slog.Any("err", err))
+				n.cfg.Logger.Warn("peer listener of the fenced node not closed; its replicas send no replies anyway", slog.Any("err", err))
 			}
 		})
 	})
 }
 
-// onRefused handles a refusal of the coordinators. If the refusal is temporary, the node is not ready, and
-// the coordinators' client tries again. Otherwise the node fails.
-func (n *DataNode) onRefused(refused *mapclient.RefusedError) {
-	if refused.HighestIncarnation > 0 {
-		if err := n.storage.AdvanceIncarnation(refused.HighestIncarnation); err != nil {
-			n.cfg.Logger.Error("incarnation number not raised; the next start may be refused as well", slog.Any("err", err))
+// onRejected handles a rejection by the coordinators. If the rejection is temporary, the node is not ready, and
+// the coordinators' client retries. Otherwise the node fails.
+func (n *DataNode) onRejected(rejected *mapclient.RejectedError) {
+	if rejected.HighestIncarnation > 0 {
+		if err := n.storage.AdvanceIncarnation(rejected.HighestIncarnation); err != nil {
+			n.cfg.Logger.Error("incarnation number not raised; the next start may be rejected as well", slog.Any("err", err))
 		}
 	}
-	if refused.Temporary {
-		n.cluster.refused.Store(refused)
+	if rejected.Temporary {
+		n.cluster.rejected.Store(rejected)
 		n.endJoinWait()
 		return
 	}
-	n.setFenced(refused)
-	n.failSoon(refused)
+	n.setFenced(rejected)
+	n.failSoon(rejected)
 }
 
 // failSoon fails the node after fenceLinger. Only the first call counts.

@@ -307,7 +307,7 @@ var largeValue = bytes.Repeat([]byte("v"), 2<<10)
 // smallLimits makes nodes flush early and keep little log, so that learners need snapshots.
 func smallLimits(c *Config) {
 	c.MemtableSize = 64 << 10
-	c.LogRetention = 16 << 10
+	c.WALRetention = 16 << 10
 }
 
 // metric returns the sum of a node's counters or gauges with that name and these label values.

@@ -1,6 +1,6 @@
 // Package dataplane assembles a data node from its parts: storage, replicas, connections to other
-// nodes, the client of the coordinators, and the HTTP gateway. A program creates a node with Start
-// and ends it with Close. One process can run several nodes, because the package has no global
+// nodes, the client of the coordinators, and the HTTP gateway. An application creates a node with Start
+// and stops it with Close. One process can run several nodes, because the package has no global
 // state.
 //
 // The package decides nothing about the replication protocol: that is the work of package replica.
@@ -42,7 +42,7 @@ const (
 	DefaultPeerAddr        = "127.0.0.1:7071"
 	DefaultApplication     = "holdfast"
 	DefaultMemtableSize    = 256 << 20
-	DefaultLogRetention    = 256 << 20
+	DefaultWALRetention    = 256 << 20
 	DefaultInboxBytes      = 64 << 20
 	DefaultWatchHistory    = 256 << 20
 	DefaultDiskReserve     = 512 << 20
@@ -81,30 +81,30 @@ type Config struct {
 	// listens on every address, the default has the host of the advertised HTTP address.
 	AdvertiseRedisClusterAddr string
 	// Coordinators are peer addresses of coordinators. The node learns the other addresses from any
-	// coordinator that answers.
+	// coordinator that responds.
 	Coordinators []string
 	// Application must be the one for which the cluster was created.
 	Application string
 	// Zone is a label for nodes that may fail together.
 	Zone string
-	// Version is the program's version, which the node reports.
+	// Version is the binary's version, which the node reports.
 	Version string
 
 	// MemtableSize limits the memtables, in bytes for the whole node.
 	MemtableSize int64
-	// LogRetention limits the log that is kept for replicas that return, in bytes for the whole node.
-	LogRetention int64
+	// WALRetention limits the write-ahead log that is kept for replicas that return, in bytes for the whole node.
+	WALRetention int64
 	// LearnerMemory limits the logs in memory, in bytes. Above the limit the node pauses the learners
 	// that keep entries in memory. Default: three times the larger of the two limits above, at least
 	// 192 MiB.
 	LearnerMemory int64
 	// InboxBytes limits the operations that wait for one executor, in bytes. Operations above the
-	// limit are refused before they are logged.
+	// limit are rejected before they are logged.
 	InboxBytes int64
 	// WatchHistory limits the newest changes that the node keeps in memory for watches that continue
 	// after a break, in bytes.
 	WatchHistory int64
-	// DiskReserve is the disk space to keep free, in bytes. With less free space the node refuses PUTs,
+	// DiskReserve is the disk space to keep free, in bytes. With less free space the node rejects PUTs,
 	// until more than DiskResume is free. Default of DiskResume: 5/4 of DiskReserve.
 	DiskReserve, DiskResume int64
 	// DiskHeadroom is the share of the node's disk space, in percent, that new replicas must leave free for
@@ -123,23 +123,23 @@ type Config struct {
 	// AddressSpace is divided among the partitions, for the memory maps of their files, in bytes.
 	// Default 16 TiB. Nodes that share a process should set less.
 	AddressSpace int64
-	// FreeSpace returns the free bytes on the disk of a directory. Default: the file system's answer.
+	// FreeSpace returns the free bytes on the disk of a directory. Default: the file system's response.
 	FreeSpace func(dir string) (int64, error)
-	// Clock reads the steady clock for leases, promises, grants, logged time and deadlines. It never
+	// Clock reads the monotonic clock for leases, promises, grants, logged time and deadlines. It never
 	// goes back, and never returns 0. Default: bootclock.Now. Tests use a clock in virtual time.
 	Clock func() replica.Time
 	// AllowedHosts are the names by which clients may call the node, besides IP addresses, localhost
 	// and the advertised name. "*" allows any name.
 	AllowedHosts []string
-	// Authorization makes HTTP clients prove who they are, and limits them to the rights of their role.
+	// Authorization makes HTTP clients authenticate, and limits them to the permissions of their role.
 	// With Certificates, it is always on.
 	Authorization httpaccess.Settings
 	// Limits limit the requests of HTTP clients.
 	Limits Limits
 	// Redis has the further limits of Redis clients.
 	Redis RedisLimits
-	// Executors is the number of goroutines that drive replicas, at most replica.Shards. Default: one
-	// for two processors, at most 4.
+	// Executors is the number of goroutines that drive replicas, at most replica.ExecutorGroups. Default: one
+	// for two CPUs, at most 4.
 	Executors int
 	// Backup says where and when the cluster makes backups by itself. All nodes should have the same.
 	Backup backup.Schedule
@@ -164,7 +164,7 @@ type Config struct {
 	// Gatherer collects the metrics for /metrics.
 	Gatherer prometheus.Gatherer
 	// Failed, if set, is called once when the node cannot continue, for example because its disk
-	// failed. The process should then end. Close waits for Failed, so Failed must not call Close.
+	// failed. The process should then exit. Close waits for Failed, so Failed must not call Close.
 	Failed func(err error)
 }
 
@@ -175,9 +175,9 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.Application, DefaultApplication)
 	c.Coordinators = mapclient.Addresses(c.Coordinators)
 	setDefault(&c.MemtableSize, DefaultMemtableSize)
-	setDefault(&c.LogRetention, DefaultLogRetention)
+	setDefault(&c.WALRetention, DefaultWALRetention)
 	// Without learners, the logs need less memory than this.
-	setDefault(&c.LearnerMemory, 3*max(c.MemtableSize, c.LogRetention, 64<<20))
+	setDefault(&c.LearnerMemory, 3*max(c.MemtableSize, c.WALRetention, 64<<20))
 	setDefault(&c.InboxBytes, DefaultInboxBytes)
 	setDefault(&c.WatchHistory, DefaultWatchHistory)
 	setDefault(&c.DiskReserve, DefaultDiskReserve)
@@ -189,7 +189,7 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.QuarantineLimit, DefaultQuarantineLimit)
 	c.Limits = c.Limits.WithDefaults()
 	c.setRedisDefaults()
-	// Fewer executors handle larger batches. The rest of the node needs several times the processor
+	// Fewer executors handle larger batches. The rest of the node needs several times the CPU
 	// time of the executors.
 	setDefault(&c.Executors, min(max(runtime.GOMAXPROCS(0)/2, 1), maxDefaultExecutors))
 	c.Authorization.Enabled = c.Authorization.Enabled || c.Certificates != nil
@@ -219,48 +219,48 @@ func setDefault[T comparable](field *T, value T) {
 	}
 }
 
-// Validate returns all faults of a configuration that has its defaults. Errors begin with the name
+// Validate returns all errors in a configuration that has its defaults. Errors begin with the name
 // of the flag.
 func (c Config) Validate() error {
-	var faults []error
-	fault := func(bad bool, format string, args ...any) {
+	var errs []error
+	errorIf := func(bad bool, format string, args ...any) {
 		if bad {
-			faults = append(faults, fmt.Errorf(format, args...))
+			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	fault(c.NodeID == "", "id: not set")
-	fault(c.NodeID != "" && !c.NodeID.IsValid(), "id %q: want at most %d letters, digits, '.', '_' and '-'", c.NodeID, partition.MaxNameSize)
-	fault(len(c.Zone) > partition.MaxNameSize, "zone: got %d bytes, want at most %d", len(c.Zone), partition.MaxNameSize)
-	fault(c.DataDir == "", "data-dir: not set")
-	fault(len(c.Coordinators) == 0, "coordinators: not set; want the peer address of at least one")
+	errorIf(c.NodeID == "", "id: not set")
+	errorIf(c.NodeID != "" && !c.NodeID.IsValid(), "id %q: want at most %d letters, digits, '.', '_' and '-'", c.NodeID, partition.MaxNameSize)
+	errorIf(len(c.Zone) > partition.MaxNameSize, "zone: got %d bytes, want at most %d", len(c.Zone), partition.MaxNameSize)
+	errorIf(c.DataDir == "", "data-dir: not set")
+	errorIf(len(c.Coordinators) == 0, "coordinators: not set; want the peer address of at least one")
 	for _, addr := range c.Coordinators {
 		if err := checkAddress(addr); err != nil {
-			faults = append(faults, fmt.Errorf("coordinators: %w", err))
+			errs = append(errs, fmt.Errorf("coordinators: %w", err))
 		}
 	}
-	faults = append(faults,
+	errs = append(errs,
 		checkAdvertised("http-addr", c.HTTPAddr, "advertise-http-addr", c.AdvertiseHTTPAddr),
 		checkAdvertised("peer-addr", c.PeerAddr, "advertise-peer-addr", c.AdvertisePeerAddr))
-	faults = append(faults, c.checkRedis(), c.Redis.Validate(), c.checkSecurity(), c.Backup.Validate())
-	fault(c.MemtableSize < 0, "memtable-size: %d is negative", c.MemtableSize)
-	fault(c.LogRetention < 0, "log-retention: %d is negative", c.LogRetention)
-	fault(c.ExpiryRate < 0, "expiry-rate: %d is negative", c.ExpiryRate)
-	fault(c.DiskHeadroom < 1 || c.DiskHeadroom > 90, "disk-headroom: got %d, want 1 to 90", c.DiskHeadroom)
-	fault(c.QuarantineLimit < 0, "quarantine-limit: %d is negative", c.QuarantineLimit)
-	fault(c.WatchHistory < MinWatchHistory, "watch-history: got %d, want at least %d", c.WatchHistory, MinWatchHistory)
-	fault(c.DiskReserve < 0, "disk-reserve: %d is negative", c.DiskReserve)
-	fault(c.DiskResume < c.DiskReserve, "disk-resume: got %d, want at least disk-reserve, %d", c.DiskResume, c.DiskReserve)
+	errs = append(errs, c.checkRedis(), c.Redis.Validate(), c.checkSecurity(), c.Backup.Validate())
+	errorIf(c.MemtableSize < 0, "memtable-size: %d is negative", c.MemtableSize)
+	errorIf(c.WALRetention < 0, "wal-retention: %d is negative", c.WALRetention)
+	errorIf(c.ExpiryRate < 0, "expiry-rate: %d is negative", c.ExpiryRate)
+	errorIf(c.DiskHeadroom < 1 || c.DiskHeadroom > 90, "disk-headroom: got %d, want 1 to 90", c.DiskHeadroom)
+	errorIf(c.QuarantineLimit < 0, "quarantine-limit: %d is negative", c.QuarantineLimit)
+	errorIf(c.WatchHistory < MinWatchHistory, "watch-history: got %d, want at least %d", c.WatchHistory, MinWatchHistory)
+	errorIf(c.DiskReserve < 0, "disk-reserve: %d is negative", c.DiskReserve)
+	errorIf(c.DiskResume < c.DiskReserve, "disk-resume: got %d, want at least disk-reserve, %d", c.DiskResume, c.DiskReserve)
 	if err := c.Limits.Validate(); err != nil {
-		faults = append(faults, fmt.Errorf("limits: %w", err))
+		errs = append(errs, fmt.Errorf("limits: %w", err))
 	}
-	fault(c.Limits.MaxValueBytes > peer.MaxValue, "limits: got values of %d bytes, want at most %d", c.Limits.MaxValueBytes, peer.MaxValue)
-	fault(c.InboxBytes < 2*c.Limits.MaxValueBytes, "inbox-memory: got %d, want at least two values of the largest size, %d", c.InboxBytes, 2*c.Limits.MaxValueBytes)
-	fault(c.Executors < 1 || c.Executors > replica.Shards, "executors: got %d, want 1 to %d", c.Executors, replica.Shards)
-	fault(c.Timings.Promise*9 < c.Timings.Lease*11, // clock rates may differ by 10 %
+	errorIf(c.Limits.MaxValueBytes > peer.MaxValue, "limits: got values of %d bytes, want at most %d", c.Limits.MaxValueBytes, peer.MaxValue)
+	errorIf(c.InboxBytes < 2*c.Limits.MaxValueBytes, "inbox-memory: got %d, want at least two values of the largest size, %d", c.InboxBytes, 2*c.Limits.MaxValueBytes)
+	errorIf(c.Executors < 1 || c.Executors > replica.ExecutorGroups, "executors: got %d, want 1 to %d", c.Executors, replica.ExecutorGroups)
+	errorIf(c.Timings.Promise*9 < c.Timings.Lease*11, // clock rates may differ by 10 %
 		"timings: got a promise of %v, want at least 11/9 of the lease of %v", c.Timings.Promise, c.Timings.Lease)
-	fault(c.Timings.BeaconInterval <= 0 || c.Timings.BeaconInterval*2 > c.Timings.Lease,
+	errorIf(c.Timings.BeaconInterval <= 0 || c.Timings.BeaconInterval*2 > c.Timings.Lease,
 		"timings: got a beacon interval of %v, want at most half of the lease of %v", c.Timings.BeaconInterval, c.Timings.Lease)
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // checkSecurity returns an error if the certificates belong to another process, or if there are none

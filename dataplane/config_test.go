@@ -53,11 +53,11 @@ func TestAdvertisedAddrHasBoundPort(t *testing.T) {
 	}
 }
 
-func TestValidateReturnsAllFaults(t *testing.T) {
+func TestValidateReturnsAllErrors(t *testing.T) {
 	t.Parallel()
 	good := Config{NodeID: "n1", DataDir: "d", Coordinators: []string{"127.0.0.1:7081"}}.WithDefaults()
 	if err := good.Validate(); err != nil {
-		t.Fatalf("defaults: got %v, want no fault", err)
+		t.Fatalf("defaults: got %v, want no error", err)
 	}
 	bad := Config{
 		HTTPAddr: "0.0.0.0:80", PeerAddr: "nonsense", Coordinators: []string{"a"}, Executors: 99,
@@ -81,7 +81,7 @@ func TestInvalidNodeIDs(t *testing.T) {
 	t.Parallel()
 	for id, isValid := range map[partition.NodeID]bool{"n1": true, "rack-2_node.7": true, "n 5/x": false, "ünode": false, "a\nb": false} {
 		err := Config{NodeID: id}.WithDefaults().Validate()
-		if isRefused := strings.Contains(err.Error(), "letters, digits"); isRefused == isValid {
+		if isRejected := strings.Contains(err.Error(), "letters, digits"); isRejected == isValid {
 			t.Errorf("ID %q: got %v, want valid %t", id, err, isValid)
 		}
 	}

@@ -41,10 +41,10 @@ func (c *testCluster) waitReplaced(id partition.NodeID) {
 	})
 }
 
-// corruptLog replaces the last entry of a partition in the log of a stopped node by another one
+// corruptWAL replaces the last entry of a partition in the WAL of a stopped node by another one
 // with the same position. Its checksum is correct, as if the hardware had changed the entry before
 // the checksum was computed.
-func (c *testCluster) corruptLog(id partition.NodeID) {
+func (c *testCluster) corruptWAL(id partition.NodeID) {
 	c.t.Helper()
 	c.mu.Lock()
 	dir := c.dirs[id]
@@ -86,7 +86,7 @@ func TestReplicaThatDiffersIsReplaced(t *testing.T) {
 				equal := func(id partition.NodeID) float64 { return c.metric(id, "holdfast_hash_checks_total", "equal") }
 				waittest.Eventually(t, "a hash check with equal hashes", func() bool { return equal("n1")+equal("n2") > 0 })
 				c.stop(id)
-				c.corruptLog(id)
+				c.corruptWAL(id)
 				c.start(id)
 				c.waitReplaced(id)
 				c.checkAll(0, 50, id)

@@ -19,15 +19,15 @@ type fakeCoordinators struct {
 	current *partition.Map
 	clients []*fakeClient
 	propose func(partition.Change) // propose handles the nodes' proposals; called without mu
-	// isAway means that no node has contact with a coordinator.
-	isAway atomic.Bool
+	// isDown means that no node has contact with a coordinator.
+	isDown atomic.Bool
 }
 
 // fakeClient is the clusterClient of one node.
 type fakeClient struct {
 	coordinators *fakeCoordinators
 	config       mapclient.Config
-	refused      atomic.Pointer[error] // the result of Err
+	rejected     atomic.Pointer[error] // the result of Err
 }
 
 func newFakeCoordinators(m *partition.Map) *fakeCoordinators {
@@ -139,14 +139,14 @@ func (c *fakeClient) ProposeNotify(change partition.Change, _ func()) {
 }
 
 func (c *fakeClient) Err() error {
-	if err := c.refused.Load(); err != nil {
+	if err := c.rejected.Load(); err != nil {
 		return *err
 	}
 	return nil
 }
 
 func (c *fakeClient) Status() mapclient.Status {
-	if c.coordinators.isAway.Load() {
+	if c.coordinators.isDown.Load() {
 		return mapclient.Status{}
 	}
 	return mapclient.Status{Leader: "c1", LeaderAt: time.Now()}
@@ -166,6 +166,6 @@ func (c *fakeClient) Close(context.Context) error {
 
 // fence does what mapclient.Client does when the map names another incarnation of the node.
 func (c *fakeClient) fence(err error) {
-	c.refused.Store(&err)
+	c.rejected.Store(&err)
 	c.config.OnFenced(err)
 }

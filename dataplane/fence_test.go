@@ -51,19 +51,19 @@ func TestFencedNodeServesNothing(t *testing.T) {
 
 		select {
 		case <-n1.Done():
-			t.Error("fenced node failed before the coordinators refused it")
+			t.Error("fenced node failed before the coordinators rejected it")
 		default:
 		}
 		began := time.Now()
 		n1.Leave(t.Context()) // Leave returns at once
-		client.config.OnRefused(&mapclient.RefusedError{Node: "n1", Reason: "another incarnation runs at elsewhere:1"})
+		client.config.OnRejected(&mapclient.RejectedError{Node: "n1", Reason: "another incarnation runs at elsewhere:1"})
 		<-n1.Done()
-		var refused *mapclient.RefusedError
-		if err := n1.Err(); !errors.As(err, &refused) || refused.Removed {
-			t.Errorf("Err: got %v, want a RefusedError for a node that was not removed", err)
+		var rejected *mapclient.RejectedError
+		if err := n1.Err(); !errors.As(err, &rejected) || rejected.Removed {
+			t.Errorf("Err: got %v, want a RejectedError for a node that was not removed", err)
 		}
 		if took := time.Since(began); took > 5*fenceLinger {
-			t.Errorf("refused node failed after %v, want about %v", took, fenceLinger)
+			t.Errorf("rejected node failed after %v, want about %v", took, fenceLinger)
 		}
 		c.stop("n1")
 		c.start("n1") // with the same data directory
@@ -105,7 +105,7 @@ func TestFenceEndsWritesInProgress(t *testing.T) {
 			status, body := c.request(n1, http.MethodPut, "/v1/kv/"+key+"?timeout=50s", nil)
 			responses <- response{status, body}
 		}()
-		waittest.Eventually(t, "the write in the log", func() bool {
+		waittest.Eventually(t, "the write in the WAL", func() bool {
 			return n1.executors.Of(partition.OfString(key, 8)).Status().Uncommitted > 0
 		})
 		client.fence(errors.New("another incarnation runs at elsewhere:1"))
@@ -130,7 +130,7 @@ func TestFencedNodeFailsWhenAcceptedAgain(t *testing.T) {
 			t.Error("node failed while the coordinators did not accept it")
 		default:
 		}
-		client.refused.Store(nil)
+		client.rejected.Store(nil)
 		c.coordinators.changeMap(func(*partition.Map) {})
 		<-n1.Done()
 		if err := n1.Err(); !errors.Is(err, errAcceptedAgain) {
@@ -139,13 +139,13 @@ func TestFencedNodeFailsWhenAcceptedAgain(t *testing.T) {
 	})
 }
 
-func TestTemporarilyRefusedNodeServes(t *testing.T) {
+func TestTemporarilyRejectedNodeServes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 4)
 		n := c.nodes["n1"]
 		client := c.clusterClient("n1")
-		client.config.OnRefused(&mapclient.RefusedError{Node: "n1", Reason: "the map is behind", Temporary: true})
+		client.config.OnRejected(&mapclient.RejectedError{Node: "n1", Reason: "the map is behind", Temporary: true})
 		if n.Fenced() != nil {
 			t.Errorf("Fenced: got %v, want nil", n.Fenced())
 		}

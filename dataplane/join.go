@@ -36,18 +36,18 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 	config := mapclient.Config{
 		NodeID: n.cfg.NodeID, Coordinators: n.cfg.Coordinators, Application: n.cfg.Application, Zone: n.cfg.Zone,
 		CoordinatorsFile: filepath.Join(n.cfg.DataDir, "coordinators.json"),
-		HTTPAddr:         httpAddr, PeerAddr: peerAddr, Services: n.redis.services(), AnswersAddressChecks: true,
+		HTTPAddr:         httpAddr, PeerAddr: peerAddr, Services: n.redis.services(), ServesAddressChecks: true,
 		Store: identity.StoreID, Incarnation: identity.Incarnation,
 		AcceptedIncarnation: identity.Accepted, AcceptedMapVersion: identity.AcceptedMapVersion, LaterIncarnations: identity.LaterIncarnations,
-		OnAccepted: n.storage.AcceptIncarnation, ClusterID: identity.ClusterID, Settings: identity.Settings, StoredLevel: n.storage.Level,
+		OnAccepted: n.storage.AcceptIncarnation, ClusterID: identity.ClusterID, Settings: identity.Settings, StoredClusterVersion: n.storage.ClusterVersion,
 		StoredReplicas: recovered, CurrentReplicas: func(frozenUpTo uint64) []partition.StoredReplica { return n.currentReplicas(recovered, frozenUpTo) },
 		Report: func() mapclient.Report { return n.heartbeat(recovered) },
-		OnMap:  n.cluster.setMap, OnFenced: n.setFenced, OnRefused: n.onRefused, OnCoordinatorStatus: n.setCoordinatorStatus,
+		OnMap:  n.cluster.setMap, OnFenced: n.setFenced, OnRejected: n.onRejected, OnCoordinatorStatus: n.setCoordinatorStatus,
 		Certificates: n.cfg.Certificates, Insecure: n.cfg.Insecure, Network: n.cfg.Network, Logger: n.cfg.Logger,
 	}
 	if n.cfg.Authorization.Enabled {
-		config.AccessTable = n.accessTable
-		config.OnAccessTable = n.setAccessTable
+		config.RBACPolicy = n.rbacPolicy
+		config.OnRBACPolicy = n.setRBACPolicy
 	}
 	c, err := join(ctx, config)
 	if err != nil {
@@ -80,7 +80,7 @@ func (n *DataNode) recoveredReplicas() []partition.StoredReplica {
 }
 
 // freeze is the map version up to which the replicas must adopt no configuration, because the
-// coordinators were restored from an old backup (see replica.Shard.Freeze). The executors get the
+// coordinators were restored from an old backup (see replica.ExecutorGroup.Freeze). The executors get the
 // version when they start.
 type freeze struct {
 	sync.Mutex
@@ -88,7 +88,7 @@ type freeze struct {
 	executorsRunning bool
 }
 
-// currentReplicas returns the replicas for a repeated registration: the coordinators were restored
+// currentReplicas returns the replicas for a retried registration: the coordinators were restored
 // from an old backup, and the replicas may have adopted later epochs. Unless frozenUpTo is
 // replica.NotFrozen, the replicas adopt nothing from then on until a map above that version. Before the
 // executors run, currentReplicas returns the recovered replicas.
@@ -103,39 +103,39 @@ func (n *DataNode) currentReplicas(recovered []partition.StoredReplica, frozenUp
 	return n.executors.Replicas(frozenUpTo)
 }
 
-// loadAccessTable reads the access table from the data directory. So the node can judge requests before
-// it has reached a coordinator. Without a valid table, the node waits for a coordinator's table.
-func (n *DataNode) loadAccessTable() {
-	encoded, err := n.storage.AccessTable()
+// loadRBACPolicy reads the RBAC policy from the data directory. So the node can authorize requests before
+// it has reached a coordinator. Without a valid policy, the node waits for a coordinator's policy.
+func (n *DataNode) loadRBACPolicy() {
+	encoded, err := n.storage.RBACPolicy()
 	if encoded == nil && err == nil {
 		return
 	}
-	var t *access.Table
+	var p *access.Policy
 	if err == nil {
-		t, err = access.Decode(encoded)
+		p, err = access.Decode(encoded)
 	}
 	if err != nil {
 		n.cfg.Logger.Error("stored users and tokens cannot be read; clients get 503 until a coordinator sends them", slog.Any("err", err))
 		return
 	}
-	n.accessTable = t
+	n.rbacPolicy = p
 }
 
-// setAccessTable gives a newer table to the authorizer, and stores the table.
-func (n *DataNode) setAccessTable(t *access.Table) error {
-	n.requestService.Authorizer.SetTable(t) // the authorizer gets the table first, so that a full disk keeps no revoked token alive
-	encoded, err := t.Encode()
-	return errors.Join(err, n.storage.SaveAccessTable(encoded))
+// setRBACPolicy gives a newer policy to the authorizer, and stores the policy.
+func (n *DataNode) setRBACPolicy(p *access.Policy) error {
+	n.requestService.Authorizer.SetPolicy(p) // the authorizer gets the policy first, so that a full disk keeps no revoked token alive
+	encoded, err := p.Encode()
+	return errors.Join(err, n.storage.SaveRBACPolicy(encoded))
 }
 
-// confirmAccessTable confirms the table while the node has contact with coordinators that have a leader.
-// Such coordinators send each change of the table at once.
-func (n *DataNode) confirmAccessTable() {
+// confirmRBACPolicy confirms the policy while the node has contact with coordinators that have a leader.
+// Such coordinators send each change of the policy at once.
+func (n *DataNode) confirmRBACPolicy() {
 	ticks := time.NewTicker(time.Second)
 	defer ticks.Stop()
 	for {
 		if status := n.coordinatorStatus(); status.Leader != "" {
-			n.requestService.Authorizer.ConfirmTable(status.LeaderAt)
+			n.requestService.Authorizer.ConfirmPolicy(status.LeaderAt)
 		}
 		select {
 		case <-ticks.C:

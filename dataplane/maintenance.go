@@ -6,10 +6,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// CompactionStatus is the JSON form of a node's latest compaction.
+// CompactionStatus is the JSON representation of a node's latest compaction.
 type CompactionStatus = gateway.CompactionStatus
 
-// QuarantinedFile is the JSON form of a file in a node's quarantine.
+// QuarantinedFile is the JSON representation of a file in a node's quarantine.
 type QuarantinedFile = gateway.QuarantinedFile
 
 // Fork durably gives data directories another cluster ID, and returns the cluster's settings. It changes nothing

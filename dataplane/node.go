@@ -31,23 +31,23 @@ var ErrClosed = errors.New("node is closed")
 
 // DataNode is a running data node. Its methods are safe for concurrent use.
 type DataNode struct {
-	cfg         Config
-	self        replica.Peer
-	storage     *storage.Engine
-	recovered   []storage.RecoveredReplica // loadReplicas hands the replicas to the executors, and clears the field
-	cluster     *clusterState
-	requests    *requestIDs
-	accessTable *access.Table // the table of the data directory; nil if none is stored, or authorization is off
-	metrics     *metrics.Counters
-	history     *history.Log // the newest changes of all replicas
-	registry    *metrics.Registry
-	backups     *backup.Scheduler
+	cfg        Config
+	self       replica.Peer
+	storage    *storage.Engine
+	recovered  []storage.RecoveredReplica // loadReplicas hands the replicas to the executors, and clears the field
+	cluster    *clusterState
+	requests   *requestIDs
+	rbacPolicy *access.Policy // the policy of the data directory; nil if none is stored, or authorization is off
+	metrics    *metrics.Counters
+	history    *history.Log // the newest changes of all replicas
+	registry   *metrics.Registry
+	backups    *backup.Scheduler
 
 	listener       *peer.Listener
 	closeListener  func() error // the function closes listener once
 	links          *peer.Links
 	snapshots      snapshots
-	captures       *capture.Server // captures answers the requests of backups
+	captures       *capture.Server // captures serves the requests of backups
 	requestService *request.Service
 	gateway        *gateway.Gateway
 	http           net.Listener
@@ -73,17 +73,17 @@ type DataNode struct {
 	storedSettings partition.Settings
 
 	failOnce  sync.Once
-	failed    context.Context // fail ends the context, with the reason as its cause
+	failed    context.Context // fail cancels the context, with the reason as its cause
 	setFailed context.CancelCauseFunc
 
-	// joinWait ends when requests no longer wait for the node to join.
+	// joinWait is cancelled when requests no longer wait for the node to join.
 	joinWait    context.Context
 	endJoinWait context.CancelFunc
-	ctx         context.Context // the context ends when the node closes
+	ctx         context.Context // the context is cancelled when the node closes
 	cancel      context.CancelFunc
 
 	stop       chan struct{}  // close stops the workers with this channel
-	workers    sync.WaitGroup // these goroutines use storage, so they end before storage closes
+	workers    sync.WaitGroup // these goroutines use storage, so they exit before storage closes
 	background sync.WaitGroup // all other goroutines of the node
 
 	closing  sync.Once
@@ -91,10 +91,10 @@ type DataNode struct {
 }
 
 // Start starts a node. It returns when a map of the coordinators names this incarnation. ctx limits
-// only the time until then. Meanwhile the HTTP interface answers 503 with the reason.
+// only the time until then. Meanwhile the HTTP interface returns 503 with the reason.
 //
 // Start fails if the configuration, the data directory or an address is wrong. If the coordinators
-// refuse the node, the error is a *cluster.RefusedError.
+// reject the node, the error is a *cluster.RejectedError.
 func Start(ctx context.Context, c Config) (*DataNode, error) { return start(ctx, c, joinCluster) }
 
 // HTTPAddr returns the address of the HTTP interface, with its actual port.
@@ -104,15 +104,15 @@ func (n *DataNode) HTTPAddr() string { return n.http.Addr().String() }
 func (n *DataNode) PeerAddr() string { return n.listener.Addr() }
 
 // Done returns a channel that is closed when the node cannot continue: its disk failed, or the
-// coordinators refuse it for good. Err then returns the reason. The caller must still close the
+// coordinators reject it permanently. Err then returns the reason. The caller must still close the
 // node.
 func (n *DataNode) Done() <-chan struct{} { return n.failed.Done() }
 
-// Err returns nil until Done is closed, and then the reason. The reason is a *cluster.RefusedError if the
-// coordinators refuse the node.
+// Err returns nil until Done is closed, and then the reason. The reason is a *cluster.RejectedError if the
+// coordinators reject the node.
 func (n *DataNode) Err() error { return context.Cause(n.failed) }
 
-// fail ends the node's service for good. It does not block.
+// fail ends the node's service permanently. It does not block.
 func (n *DataNode) fail(err error) {
 	n.failOnce.Do(func() {
 		if n.Fenced() == nil { // setFenced has logged the reason
@@ -168,7 +168,7 @@ func (n *DataNode) openStorage(context.Context) error {
 	datadir.Restrict(n.cfg.DataDir, n.cfg.Logger)
 	engine, err := storage.Open(storage.Options{
 		Dir: n.cfg.DataDir, NodeID: n.cfg.NodeID,
-		MemtableSize: n.cfg.MemtableSize, LogRetention: n.cfg.LogRetention,
+		MemtableSize: n.cfg.MemtableSize, WALRetention: n.cfg.WALRetention,
 		DiskReserve: n.cfg.DiskReserve, DiskResume: n.cfg.DiskResume, FreeSpace: n.cfg.FreeSpace,
 		History: n.history,
 		Logger:  n.cfg.Logger, Registerer: n.cfg.Registerer,
@@ -185,7 +185,7 @@ func (n *DataNode) openStorage(context.Context) error {
 	n.self = replica.Peer{Node: n.cfg.NodeID, Store: identity.StoreID, Incarnation: identity.Incarnation}
 	n.requests = newRequestIDs(identity.StoreID, identity.Incarnation)
 	if n.cfg.Authorization.Enabled {
-		n.loadAccessTable()
+		n.loadRBACPolicy()
 	}
 	for _, lost := range engine.LostReplicas() {
 		n.cfg.Logger.Error("replica lost; keeping its file in the quarantine, and copying it from another node if one has it",
@@ -203,7 +203,7 @@ func (n *DataNode) peerConfig() peer.Config {
 	}
 }
 
-// listen binds the peer address. Handshakes are refused until startReplicas has run.
+// listen binds the peer address. Handshakes are rejected until startReplicas has run.
 func (n *DataNode) listen(context.Context) (err error) {
 	if n.listener, err = peer.Listen(n.cfg.PeerAddr, n.peerConfig(), peerNode{n}); err != nil {
 		return fmt.Errorf("listen on peer address %s: %w", n.cfg.PeerAddr, err)
@@ -221,11 +221,11 @@ func (n *DataNode) startRequestService(context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	n.requestService.Authorizer.SetTable(n.accessTable)
+	n.requestService.Authorizer.SetPolicy(n.rbacPolicy)
 	return nil
 }
 
-// serveHTTP starts the gateway. The gateway answers 503 until the node is ready.
+// serveHTTP starts the gateway. The gateway returns 503 until the node is ready.
 func (n *DataNode) serveHTTP(context.Context) error {
 	var err error
 	if n.http, err = n.cfg.ListenHTTP(n.cfg.HTTPAddr); err != nil {

@@ -53,9 +53,9 @@ func TestThrottleFollowsMap(t *testing.T) {
 	})
 }
 
-// Coordinators that were restored from an old backup ask for the replicas again. The answer must
+// Coordinators that were restored from an old backup ask for the replicas again. The reply must
 // have the current epochs, not those from the start of the node.
-func TestRepeatedRegistrationHasCurrentEpochs(t *testing.T) {
+func TestRetriedRegistrationHasCurrentEpochs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 8)
@@ -109,7 +109,7 @@ func TestHasSuccessor(t *testing.T) {
 	})
 }
 
-// The files of a program that embeds a node are private too.
+// The files of an application that embeds a node are private too.
 func TestExistingDirectoryIsClosedToOtherUsers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -124,8 +124,8 @@ func TestExistingDirectoryIsClosedToOtherUsers(t *testing.T) {
 	})
 }
 
-// The coordinators begin a copy only where it fits, by these figures.
-func TestHeartbeatReportsRoom(t *testing.T) {
+// The coordinators begin a copy only where it fits, by these numbers.
+func TestHeartbeatReportsSpace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 1, 4, smallLimits)

@@ -10,24 +10,24 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// findingTime is how long heartbeats repeat a finding. A small replica is replaced between two heartbeats.
+// findingTime is how long heartbeats resend a finding. A small replica is replaced between two heartbeats.
 const findingTime = 2 * time.Second
 
-// notices returns the faults that only this node knows, for the coordinators' events.
+// notices returns the findings that only this node knows, for the coordinators' events.
 func (n *DataNode) notices(now replica.Time) []mapclient.Notice {
-	list := append(noticesOf(n.gateway.FaultFigures(), time.Now()), n.findings.recent(now)...)
+	list := append(noticesOf(n.gateway.HealthStats(), time.Now()), n.findings.recent(now)...)
 	return list[:min(len(list), mapclient.MaxNotices)]
 }
 
-// noticesOf returns the faults in a node's figures.
-func noticesOf(f status.Figures, now time.Time) (list []mapclient.Notice) {
+// noticesOf returns the findings in a node's stats.
+func noticesOf(f status.Stats, now time.Time) (list []mapclient.Notice) {
 	if end := f.CertificateExpires; !end.IsZero() && end.Sub(now) < status.CertificateWarning {
 		list = append(list, mapclient.Notice{Kind: mapclient.CertificateExpiring, Value: end.Unix()})
 	}
 	if hot := f.HotPartition; hot != nil {
 		list = append(list, mapclient.Notice{Kind: mapclient.KeyHot, Partition: hot.Partition, Value: int64(hot.Requests)})
 	}
-	if f.RefusedConnections > 0 {
+	if f.RejectedConnections > 0 {
 		list = append(list, mapclient.Notice{Kind: mapclient.TooManyConnections, Value: int64(f.MaxConnections)})
 	}
 	return list

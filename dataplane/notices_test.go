@@ -13,14 +13,14 @@ import (
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
-func TestNoticesOfFigures(t *testing.T) {
+func TestNoticesOfStats(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1e9, 0)
-	if got := noticesOf(status.Figures{CertificateExpires: now.Add(status.CertificateWarning), Connections: 5, MaxConnections: 10}, now); got != nil {
+	if got := noticesOf(status.Stats{CertificateExpires: now.Add(status.CertificateWarning), Connections: 5, MaxConnections: 10}, now); got != nil {
 		t.Errorf("a healthy node: got %+v, want none", got)
 	}
-	got := noticesOf(status.Figures{
-		CertificateExpires: now.Add(time.Second), HotPartition: &status.HotPartition{Partition: 7, Requests: 300}, RefusedConnections: 1, MaxConnections: 10,
+	got := noticesOf(status.Stats{
+		CertificateExpires: now.Add(time.Second), HotPartition: &status.HotPartition{Partition: 7, Requests: 300}, RejectedConnections: 1, MaxConnections: 10,
 	}, now)
 	want := []mapclient.Notice{
 		{Kind: mapclient.CertificateExpiring, Value: 1e9 + 1}, {Kind: mapclient.KeyHot, Partition: 7, Value: 300}, {Kind: mapclient.TooManyConnections, Value: 10},
@@ -31,7 +31,7 @@ func TestNoticesOfFigures(t *testing.T) {
 }
 
 // The coordinators close the connection of a node that sends more notices.
-func TestHeartbeatRepeatsNewestFindings(t *testing.T) {
+func TestHeartbeatResendsNewestFindings(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := newCluster(t, 1, 1).node("n1")

@@ -19,7 +19,7 @@ type peerNode struct{ *DataNode }
 var _ peer.Handler = peerNode{}
 
 // Executor implements peer.Handler.
-func (n peerNode) Executor(shard int) int { return n.executors.Index(shard) }
+func (n peerNode) Executor(group int) int { return n.executors.Index(group) }
 
 // Deliver implements peer.Handler.
 func (n peerNode) Deliver(executor int, c peer.Class, messages []peer.Message, bytes int64) bool {
@@ -27,7 +27,7 @@ func (n peerNode) Deliver(executor int, c peer.Class, messages []peer.Message, b
 }
 
 // Operation implements peer.Handler. The connection's next frames do not wait for a read from the disk.
-// The connection limits its unanswered requests, and so the goroutines.
+// The connection limits its pending requests, and so the goroutines.
 func (n peerNode) Operation(op replica.Operation, reply func(body []byte)) {
 	switch {
 	case op.Action != replica.Get:
@@ -40,7 +40,7 @@ func (n peerNode) Operation(op replica.Operation, reply func(body []byte)) {
 	}
 }
 
-// readForwarded answers a read without the executor if possible, as for the clients of this node.
+// readForwarded serves a read without the executor if possible, as for the clients of this node.
 func (n peerNode) readForwarded(op replica.Operation, reply func(body []byte)) {
 	if a, read := n.published.Read(&op, n.cfg.Clock); read == metrics.ReadLocal && n.Fenced() == nil {
 		peer.Reply(reply, &a)
@@ -54,11 +54,11 @@ func (n peerNode) Snapshots() peer.SnapshotReceiver { return n.snapshots.receive
 
 // Capture implements peer.Handler.
 func (n peerNode) Capture(request []byte, reply func(body []byte)) {
-	n.workers.Go(func() { reply(n.captures.Answer(request)) })
+	n.workers.Go(func() { reply(n.captures.Handle(request)) })
 }
 
-// listWait is how long another node's request for a page waits for a slot. The other node then asks
-// again, so abandoned requests do not pile up.
+// listWait is how long another node's request for a page waits for a slot. The other node then
+// retries, so abandoned requests do not pile up.
 const listWait = time.Second
 
 // List implements peer.Handler.
@@ -71,7 +71,7 @@ func (n peerNode) List(q *listing.Query, partitions []partition.ID, done func(li
 }
 
 const (
-	// maxPollBytes is roughly the largest answer to a poll.
+	// maxPollBytes is roughly the largest reply to a poll.
 	maxPollBytes = 4 << 20
 	// pollCheckInterval is the shortest time between two looks for changes that a poll waits for. Under
 	// load most changes are those of other partitions.
@@ -88,7 +88,7 @@ func (n peerNode) Poll(p *watch.Poll, done func(*watch.PollResult)) {
 	})
 }
 
-// awaitChanges waits until a followed partition has changed, or until ctx ends.
+// awaitChanges waits until a followed partition has changed, or until ctx is done.
 func (n *DataNode) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollResult {
 	for isFirst := true; ; isFirst = false {
 		changed := n.history.Changed()

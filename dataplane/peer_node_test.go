@@ -42,7 +42,7 @@ func TestForwardedColdReadDoesNotBlockConnection(t *testing.T) {
 			}
 			return blocks
 		}
-		// Otherwise an executor would answer both reads, and the test would show nothing.
+		// Otherwise an executor would serve both reads, and the test would show nothing.
 		waittest.Eventually(t, "a key in the memtable read by the connection's goroutine", blocksConnection)
 		s, err := n.storage.Snapshot(0) // Snapshot flushes the key
 		if err != nil {

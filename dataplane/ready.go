@@ -49,8 +49,8 @@ func (b backend) Ready() error {
 	case b.ctx.Err() != nil:
 		return ErrClosed
 	case !b.ready.Load():
-		if refused := b.cluster.refused.Load(); refused != nil {
-			return fmt.Errorf("%w: %w", errJoining, refused)
+		if rejected := b.cluster.rejected.Load(); rejected != nil {
+			return fmt.Errorf("%w: %w", errJoining, rejected)
 		}
 		return errors.Join(errJoining, b.cluster.unreachable())
 	case b.isStuck():
@@ -87,7 +87,7 @@ func (b backend) InSync() error {
 	return checkRedundancy(m, b.cfg.NodeID, status.Suspected, b.serves)
 }
 
-// serves reports whether this node's replica of a partition answers requests.
+// serves reports whether this node's replica of a partition serves requests.
 func (n *DataNode) serves(c *partition.Configuration) bool {
 	return n.published.Serves(c, n.cfg.NodeID, n.cfg.Clock())
 }

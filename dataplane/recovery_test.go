@@ -39,7 +39,7 @@ func TestWipedNodeIsRebuiltFromLogs(t *testing.T) {
 		c.wipe("n2")
 		c.start("n2")
 		waittest.Eventually(t, "n2 in sync again", c.isFullyReplicated)
-		c.makePrimary("n2") // so that it answers from its own replicas
+		c.makePrimary("n2") // so that it responds from its own replicas
 		c.checkAll(0, 40, "n2")
 	})
 }
@@ -62,7 +62,7 @@ func TestWipedNodeIsRebuiltFromSnapshots(t *testing.T) {
 	})
 }
 
-// Writes continue while snapshots and entries go to a node whose connections break again and again.
+// Writes continue while snapshots and entries go to a node whose connections break repeatedly.
 func TestWipedNodeIsRebuiltWhileConnectionsBreak(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -128,7 +128,7 @@ func TestRedisSharesValuesWithHTTP(t *testing.T) {
 	})
 }
 
-// WAIT tells of the write, whatever the map says later.
+// WAIT reports on the write, whatever the map says later.
 func TestRedisWaitCountsReplicas(t *testing.T) {
 	withRedisCluster(t, func(_ *testing.T, c *testCluster) {
 		c.coordinators.changeMap(func(m *partition.Map) {

@@ -29,7 +29,7 @@ func (n *DataNode) RedisAddr() string { return n.redis.addr }
 // RedisClusterAddr returns the address for clients of Redis Cluster, with its actual port, or "" without Config.RedisAddr.
 func (n *DataNode) RedisClusterAddr() string { return n.redis.clusterAddr }
 
-// setRedisDefaults derives the addresses of the cluster port. It leaves faults to checkRedis.
+// setRedisDefaults derives the addresses of the cluster port. It leaves errors to checkRedis.
 func (c *Config) setRedisDefaults() {
 	c.Redis = c.Redis.WithDefaults()
 	host, text, _ := net.SplitHostPort(c.RedisAddr)
@@ -53,7 +53,7 @@ func (c *Config) setRedisDefaults() {
 	setDefault(&c.AdvertiseRedisClusterAddr, net.JoinHostPort(host, text))
 }
 
-// checkRedis returns the first fault of the Redis addresses.
+// checkRedis returns the first error in the Redis addresses.
 func (c *Config) checkRedis() error {
 	switch err := checkAddress(c.RedisAddr); {
 	case c.RedisAddr == "" && c.RedisClusterAddr == "" && c.AdvertiseRedisClusterAddr == "":
@@ -68,7 +68,7 @@ func (c *Config) checkRedis() error {
 	return checkAdvertised("redis-cluster-addr", c.RedisClusterAddr, "advertise-redis-cluster-addr", c.AdvertiseRedisClusterAddr)
 }
 
-// serveRedis opens the Redis ports, if the node has them. Like the gateway, they refuse commands until the node is ready.
+// serveRedis opens the Redis ports, if the node has them. Like the gateway, they reject commands until the node is ready.
 func (n *DataNode) serveRedis(context.Context) (err error) {
 	if n.cfg.RedisAddr == "" {
 		return nil
@@ -107,7 +107,7 @@ func (r *redisPorts) services() map[string]string {
 }
 
 // logRedis logs the Redis addresses. The coordinators accept two nodes with the same one, because that harms only
-// cluster clients: each node may serve the programs of its own machine at a loopback address.
+// cluster clients: each node may serve the applications of its own machine at a loopback address.
 func (n *DataNode) logRedis() {
 	r := &n.redis
 	if r.server == nil {
@@ -125,7 +125,7 @@ func (n *DataNode) logRedis() {
 	}
 }
 
-// shutdown ends the connections after the answers to their commands.
+// shutdown closes the connections after the replies to their commands.
 func (r *redisPorts) shutdown(ctx context.Context) error {
 	if r.server == nil {
 		return nil

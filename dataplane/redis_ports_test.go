@@ -48,7 +48,7 @@ func TestRedisAddresses(t *testing.T) {
 	}
 }
 
-// Each start registers the cluster port as it is then, and Leave ends the connections of both ports.
+// Each start registers the cluster port as it is then, and Leave closes the connections of both ports.
 func TestRedisPortsFollowNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -75,7 +75,7 @@ func TestRedisPortsFollowNode(t *testing.T) {
 		n.Leave(t.Context())
 		for _, conn := range conns {
 			if rest, err := io.ReadAll(conn); err != nil || len(rest) > 0 {
-				t.Errorf("after Leave: got %q, %v, want the end", rest, err)
+				t.Errorf("after Leave: got %q, %v, want a closed connection", rest, err)
 			}
 		}
 		c.stop("n1")

@@ -50,8 +50,8 @@ func (n *DataNode) startReplicas(context.Context) error {
 	n.catchUp.begin(client.Map(), n.cfg.NodeID)
 	n.ready.Store(true)
 	n.workers.Go(func() { n.backups.Run(n.ctx) })
-	if n.cfg.Authorization.TableTimeout > 0 {
-		n.background.Go(n.confirmAccessTable) // the node must be ready, or the first confirmation comes a second late
+	if n.cfg.Authorization.PolicyTimeout > 0 {
+		n.background.Go(n.confirmRBACPolicy) // the node must be ready, or the first confirmation comes a second late
 	}
 	if n.Fenced() != nil { // the fence came during join, when no replicas existed yet
 		n.fenceReplicas()
@@ -64,39 +64,39 @@ func (n *DataNode) startReplicas(context.Context) error {
 	return nil
 }
 
-// createExecutors creates the executors, and divides the shards among them.
+// createExecutors creates the executors, and divides the executor groups among them.
 func (n *DataNode) createExecutors(earlierPromise time.Duration) {
 	startedAt := n.cfg.Clock()
 	for i := range n.executors {
 		n.executors[i] = executor.New(executor.Config{
 			InboxBytes: n.cfg.InboxBytes, Now: n.cfg.Clock, Metrics: n.metrics, Links: n.links, Published: n.published,
-			Host: replicaHost{n}, Workers: &n.workers, Log: n.storage,
+			Host: replicaHost{n}, Workers: &n.workers, WAL: n.storage,
 			Coordinators: n.cluster.client(), Snapshots: n.snapshots.sender, Throttle: n.snapshots.throttle,
 		})
 	}
-	for shard := range replica.Shards {
-		n.executors[n.executors.Index(shard)].AddShard(shard, replica.NewShard(n.shardConfig(shard, startedAt, earlierPromise)))
+	for group := range replica.ExecutorGroups {
+		n.executors[n.executors.Index(group)].AddGroup(group, replica.NewExecutorGroup(n.executorGroupConfig(group, startedAt, earlierPromise)))
 	}
 }
 
 // retainedShare limits the flushed entries that stay in memory for replicas that return. These entries take
-// at most LogRetention/retainedShare, or LogRetention while a replica is missing. The first
+// at most WALRetention/retainedShare, or WALRetention while a replica is missing. The first
 // limit is small, because every in-sync replica has all flushed entries on its disk.
 const retainedShare = 64
 
-func (n *DataNode) shardConfig(shard int, startedAt replica.Time, earlierPromise time.Duration) replica.Config {
+func (n *DataNode) executorGroupConfig(group int, startedAt replica.Time, earlierPromise time.Duration) replica.Config {
 	return replica.Config{
 		Self: n.self, Timings: n.cfg.Timings, StartedAt: startedAt, EarlierPromise: earlierPromise,
-		LogRetention: int(n.cfg.LogRetention / retainedShare / replica.Shards), DegradedLogRetention: int(n.cfg.LogRetention / replica.Shards),
+		LogRetention: int(n.cfg.WALRetention / retainedShare / replica.ExecutorGroups), DegradedLogRetention: int(n.cfg.WALRetention / replica.ExecutorGroups),
 		ExpiryBatch: expiryBatch(n.cfg.ExpiryRate),
-		Owns:        func(id partition.ID) bool { return replica.ShardOf(id) == shard },
+		Owns:        func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == group },
 		Driver:      replicaHost{n},
 	}
 }
 
-// expiryBatch converts a node's values per second to a shard's values per tick. It is at least one.
+// expiryBatch converts a node's values per second to an executor group's values per tick. It is at least one.
 func expiryBatch(rate int) int {
-	return max(1, int(time.Duration(rate)*executor.TickInterval/(replica.Shards*time.Second)))
+	return max(1, int(time.Duration(rate)*executor.TickInterval/(replica.ExecutorGroups*time.Second)))
 }
 
 // loadReplicas gives the recovered replicas to the executors.
@@ -126,7 +126,7 @@ func (n *DataNode) runExecutors() {
 	n.freeze.executorsRunning = true
 }
 
-// replicaHost is the part of the node that the executors and their shards use. The embedded DataNode
+// replicaHost is the part of the node that the executors and their groups use. The embedded DataNode
 // has the method Fenced.
 type replicaHost struct{ *DataNode }
 

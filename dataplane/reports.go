@@ -18,7 +18,7 @@ const unreachableAfter = 3 * time.Second
 // heartbeat returns the contents of the next heartbeat. The coordinators' client also calls heartbeat
 // during join, when only the registered replicas are known.
 func (n *DataNode) heartbeat(registered []partition.StoredReplica) mapclient.Report {
-	r := mapclient.Report{OldestFsync: n.storage.LogStall(), OldestUnsynced: n.storage.LogQueueAge()}
+	r := mapclient.Report{OldestFsync: n.storage.WALStall(), OldestUnsynced: n.storage.WALQueueAge()}
 	r.Load.FreeBytes = uint64(max(0, n.storage.DiskFree()))
 	r.Load.DiskFull = n.storage.DiskFull()
 	// The headroom is a share of the space that this node can use, not of the disk, which others may fill.
@@ -43,7 +43,7 @@ func (n *DataNode) heartbeat(registered []partition.StoredReplica) mapclient.Rep
 	r.Stuck = n.isStuck()
 	r.Notices = n.notices(now)
 	for _, e := range n.executors {
-		r.Load.Operations += e.Answered()
+		r.Load.Operations += e.Completed()
 		n.reportStatus(&r, e.Status(), now)
 	}
 	slices.Sort(r.UnverifiedReplicas)
@@ -101,7 +101,7 @@ func (n *DataNode) registerGauges() {
 		{"replication_lag_entries", "Uncommitted entries of the partition that has the most.", func() float64 {
 			return float64(executor.Max(n.executors, func(s *executor.Status) uint64 { return s.Uncommitted }))
 		}},
-		{"operations_waiting_bytes", "Memory of operations that are accepted and not answered.", func() float64 {
+		{"operations_waiting_bytes", "Memory of operations that are accepted and not completed.", func() float64 {
 			waiting := int64(0)
 			for _, e := range n.executors {
 				waiting += e.HeldBytes()
@@ -148,8 +148,8 @@ func (n replicaHost) Report(f replica.Finding) {
 		n.cfg.Logger.Warn("slow node delays writes; removing it from in-sync sets if enough other replicas are in sync",
 			slog.String("node", string(f.Slow)), slog.Duration("took", f.AckTime))
 	case replica.InvalidEntries:
-		n.metrics.EntriesRefused.Inc()
-		n.cfg.Logger.Error("refused entries with a gap or out of order; the primary sends them again",
+		n.metrics.EntriesRejected.Inc()
+		n.cfg.Logger.Error("rejected entries with a gap or out of order; the primary resends them",
 			append(attrs, slog.String("node", string(f.Sender)))...)
 	}
 }

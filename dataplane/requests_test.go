@@ -50,7 +50,7 @@ func TestSingleNodeCluster(t *testing.T) {
 }
 
 // No node is primary of all partitions, so each node must read some keys as a secondary.
-func TestEveryReplicaAnswersReads(t *testing.T) {
+func TestEveryReplicaServesReads(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 8)
@@ -60,10 +60,10 @@ func TestEveryReplicaAnswersReads(t *testing.T) {
 			for i := range 60 {
 				key := fmt.Appendf(nil, "key-%d", i)
 				op := replica.Operation{Action: replica.Get, Partition: partition.Of(key, 8), Key: key}
-				var a replica.Answer
+				var a replica.Response
 				waittest.Eventually(t, "a read from the replica of "+string(id), func() bool {
-					answer, read := n.published.Read(&op, c.now)
-					a = answer
+					response, read := n.published.Read(&op, c.now)
+					a = response
 					return read == metrics.ReadLocal
 				})
 				if want := fmt.Sprintf("value-%d", i); string(a.Value) != want {
@@ -195,8 +195,8 @@ func (c *testCluster) putWithKey(at partition.NodeID, key, idempotencyKey, value
 	return response.StatusCode, response.Header.Get("ETag")
 }
 
-// Writes are repeated at every node: at once, after a failover, and after a restart of all nodes.
-func TestRepeatedWriteIsAppliedOnce(t *testing.T) {
+// Writes are retried at every node: at once, after a failover, and after a restart of all nodes.
+func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 4)
@@ -213,12 +213,12 @@ func TestRepeatedWriteIsAppliedOnce(t *testing.T) {
 				t.Fatalf("second put of %s: got %d, want 200", key, status)
 			}
 		}
-		repeat := func(when string, at ...partition.NodeID) {
+		retry := func(when string, at ...partition.NodeID) {
 			t.Helper()
 			for key, tag := range tags {
 				for _, id := range at {
 					if status, got := c.putWithKey(id, key, "create "+key, "first"); status != http.StatusCreated || got != tag {
-						t.Fatalf("%s, repeated put of %s at %s: got %d %s, want 201 %s", when, key, id, status, got, tag)
+						t.Fatalf("%s, retried put of %s at %s: got %d %s, want 201 %s", when, key, id, status, got, tag)
 					}
 					if status, _ := c.putWithKey(id, key, "create "+key, "other"); status != http.StatusUnprocessableEntity {
 						t.Fatalf("%s, idempotency key of %s with another value at %s: got %d, want 422", when, key, id, status)
@@ -229,10 +229,10 @@ func TestRepeatedWriteIsAppliedOnce(t *testing.T) {
 				}
 			}
 		}
-		repeat("at once", all...)
+		retry("at once", all...)
 		c.stop("n2")
 		c.removeFromInSync("n2")
-		repeat("without n2", "n1", "n3")
+		retry("without n2", "n1", "n3")
 		c.wipe("n2")
 		c.start("n2")
 		waittest.Eventually(t, "n2 in sync again, from snapshots", c.isFullyReplicated)
@@ -242,7 +242,7 @@ func TestRepeatedWriteIsAppliedOnce(t *testing.T) {
 		for _, id := range all {
 			c.start(id)
 		}
-		repeat("after a restart", all...)
+		retry("after a restart", all...)
 	})
 }
 

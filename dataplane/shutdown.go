@@ -23,13 +23,13 @@ const (
 	// leavePoll is the time between two checks of a condition during the shutdown.
 	leavePoll = 5 * time.Millisecond
 	// leaveLinger is the shortest time that Leave takes, so that clients and load balancers notice:
-	// all responses close their connections, and /readyz answers 503.
+	// all responses close their connections, and /readyz returns 503.
 	leaveLinger = 500 * time.Millisecond
 )
 
-// Withdraw prepares load balancers and clients for the end of the node: /readyz answers 503, and
+// Withdraw prepares load balancers and clients for the shutdown of the node: /readyz returns 503, and
 // all responses close their connections. The node serves all requests as before. Withdraw returns
-// after the delay, or when ctx ends. Call Leave afterwards.
+// after the delay, or when ctx is done. Call Leave afterwards.
 func (n *DataNode) Withdraw(ctx context.Context, delay time.Duration) {
 	if !n.ready.Load() || n.Fenced() != nil {
 		return
@@ -46,14 +46,14 @@ func (n *DataNode) Withdraw(ctx context.Context, delay time.Duration) {
 	}
 }
 
-// Leave hands over the node's partitions, so that its end interrupts no request:
+// Leave hands over the node's partitions, so that its shutdown interrupts no request:
 //
 //  1. The replicas end all read grants, as primaries and as secondaries.
 //  2. The coordinators make other replicas primary, and remove this node's replicas from the in-sync
 //     sets, in one change (L4). The node forwards requests that still arrive.
 //  3. The gateway and the Redis ports accept no more connections, and wait for the requests in progress.
 //
-// Leave returns early if ctx ends, and at once if the node is fenced. Call Close afterwards. The
+// Leave returns early if ctx is done, and at once if the node is fenced. Call Close afterwards. The
 // node may start again at any time.
 func (n *DataNode) Leave(ctx context.Context) {
 	if !n.ready.Load() || n.Fenced() != nil {
@@ -74,7 +74,7 @@ func (n *DataNode) Leave(ctx context.Context) {
 	defer linger.Stop()
 	n.settleGrants(ctx)
 	if !n.poll(ctx, n.isHandedOver) {
-		n.cfg.Logger.Warn("partitions not handed over in time; other nodes take them over after the node has ended", slog.String("node", string(n.cfg.NodeID)))
+		n.cfg.Logger.Warn("partitions not handed over in time; other nodes take them over after the node has exited", slog.String("node", string(n.cfg.NodeID)))
 	}
 	if n.redis.server != nil {
 		linger.Reset(leaveLinger) // clients of Redis Cluster notice only now, by MOVED
@@ -84,14 +84,14 @@ func (n *DataNode) Leave(ctx context.Context) {
 	case <-ctx.Done():
 	case <-n.Done():
 	}
-	redisEnded := make(chan error, 1)
-	go func() { redisEnded <- n.redis.shutdown(ctx) }()
-	if err := errors.Join(n.gateway.Shutdown(ctx), <-redisEnded); err != nil {
+	redisStopped := make(chan error, 1)
+	go func() { redisStopped <- n.redis.shutdown(ctx) }()
+	if err := errors.Join(n.gateway.Shutdown(ctx), <-redisStopped); err != nil {
 		n.cfg.Logger.Warn("requests still in progress at the end of the shutdown; closing the node", slog.String("node", string(n.cfg.NodeID)), slog.Any("err", err))
 	}
 }
 
-// settleGrants ends all read grants. A grant that its holder does not return ends within the time of a
+// settleGrants ends all read grants. A grant that its holder does not return expires within the time of a
 // promise.
 func (n *DataNode) settleGrants(ctx context.Context) {
 	n.executors.BeginShutdown()
@@ -101,7 +101,7 @@ func (n *DataNode) settleGrants(ctx context.Context) {
 	n.leaving.grantsSettled.Store(true)
 }
 
-// poll waits until a condition holds. It returns false if ctx or the node ends first.
+// poll waits until a condition holds. It returns false if ctx is done or the node stops first.
 func (n *DataNode) poll(ctx context.Context, holds func() bool) bool {
 	ticks := time.NewTicker(leavePoll)
 	defer ticks.Stop()
@@ -152,7 +152,7 @@ func (n *DataNode) hasSuccessor(c *partition.Configuration) bool {
 	return false
 }
 
-// Close ends the node, and waits for all its goroutines. First it waits up to 2 s for HTTP requests
+// Close stops the node, and waits for all its goroutines. First it waits up to 2 s for HTTP requests
 // to finish. The node stays in the map, and may start again.
 func (n *DataNode) Close() error {
 	n.closing.Do(func() { n.closeErr = n.close() })

@@ -62,14 +62,14 @@ func keyOf(id partition.ID, partitions, n int) string {
 }
 
 // Clients write faster than the link to a learner can carry. The primary pauses the learner and
-// tries again, and refuses no write for it. When the link is fast again, the learner catches up
+// retries, and rejects no write for it. When the link is fast again, the learner catches up
 // (K1).
-func TestNoWriteIsRefusedForASlowLearner(t *testing.T) {
+func TestNoWriteIsRejectedForASlowLearner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 4, 2, func(c *Config) {
 			c.MemtableSize = 256 << 10
-			c.LogRetention = 256 << 10
+			c.WALRetention = 256 << 10
 			c.LearnerMemory = 1536 << 10
 			c.Timings = replica.DefaultTimings()
 			c.Timings.ReadmitBackoff = time.Second

@@ -41,7 +41,7 @@ func (b backend) Watch(ctx context.Context, q watch.Request, send func(*watch.Co
 // watchReader reads what a watch needs. It implements watch.Reader.
 type watchReader struct {
 	backend
-	ctx     context.Context // the context ends with the watch
+	ctx     context.Context // the context is cancelled when the watch ends
 	request *watch.Request
 }
 
@@ -84,12 +84,12 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 			if r.ctx.Err() != nil {
 				return nil, context.Cause(r.ctx)
 			}
-			return nil, fmt.Errorf("no replica of %s has answered in time", id)
+			return nil, fmt.Errorf("no replica of %s has replied in time", id)
 		}
 	}
 }
 
-// nodesOf returns the nodes of replicas. This node comes first, because its replica answers without a
+// nodesOf returns the nodes of replicas. This node comes first, because its replica replies without a
 // message.
 func nodesOf(replicas []partition.Replica, self partition.NodeID) (nodes []partition.NodeID) {
 	for _, c := range replicas {
@@ -107,10 +107,10 @@ func (r *watchReader) changesAt(ctx context.Context, node partition.NodeID, f wa
 	if node == r.cfg.NodeID {
 		return r.published.Changes(f, r.cfg.Clock)
 	}
-	answers := make(chan *watch.PollResult, 1)
-	r.links.Poll(node, &watch.Poll{Partitions: []watch.Followed{f}}, func(a *watch.PollResult) { answers <- a })
+	replies := make(chan *watch.PollResult, 1)
+	r.links.Poll(node, &watch.Poll{Partitions: []watch.Followed{f}}, func(a *watch.PollResult) { replies <- a })
 	select {
-	case a := <-answers:
+	case a := <-replies:
 		if a != nil && len(a.Batches) == 1 && a.Batches[0].Partition == f.Partition {
 			return a.Batches[0], true
 		}
@@ -134,5 +134,5 @@ func (r *watchReader) Wait(ready <-chan struct{}, atMost time.Duration) error {
 	return nil
 }
 
-// Now implements watch.Reader. It hides the steady clock of the backend.
+// Now implements watch.Reader. It hides the monotonic clock of the backend.
 func (r *watchReader) Now() time.Time { return time.Now() }

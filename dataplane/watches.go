@@ -15,14 +15,14 @@ type watches struct {
 	node      *DataNode
 	hub       *watch.Hub
 	sources   *watch.Sources
-	asked     []bool          // by partition: another node was asked, and has not answered
-	answers   chan pollAnswer // the channel has room for the answers to all polls
-	confirmed []atomic.Int64  // by partition: the replica.Time of the last answer from a serving replica
-	announced replica.Time    // when the other nodes were last told that this node has watches
+	asked     []bool         // by partition: another node was asked, and has not replied
+	replies   chan pollReply // the channel has room for the replies to all polls
+	confirmed []atomic.Int64 // by partition: the replica.Time of the last reply from a serving replica
+	announced replica.Time   // when the other nodes were last told that this node has watches
 }
 
-// pollAnswer is the answer of a node to a poll; the result is nil if there is none.
-type pollAnswer struct {
+// pollReply is the reply of a node to a poll; the result is nil if there is none.
+type pollReply struct {
 	poll   *watch.Poll
 	result *watch.PollResult
 }
@@ -35,10 +35,10 @@ const (
 	// spends most of its time on messages, not on changes.
 	busyInterval   = 25 * time.Millisecond
 	steadyMessages = 10
-	// pollInterval is how often a node that knows nothing new answers a poll. All polls end at
+	// pollInterval is how often a node that knows nothing new replies to a poll. All polls end at
 	// multiples of the interval, so that the next poll can combine their partitions.
 	pollInterval = 500 * time.Millisecond
-	// confirmedFor is how long a watch is up to date after an answer from a serving replica.
+	// confirmedFor is how long a watch is up to date after a reply from a serving replica.
 	confirmedFor = time.Second
 	// confirmInterval is how often the hub looks at a replica without news.
 	confirmInterval = confirmedFor / 4
@@ -53,7 +53,7 @@ func newWatches(n *DataNode, partitions int) *watches {
 	sources.Connected = n.isConnected
 	w := &watches{
 		node: n, hub: watch.NewHub(partitions, maxWatchBacklog), sources: sources,
-		asked: make([]bool, partitions), answers: make(chan pollAnswer, partitions), confirmed: make([]atomic.Int64, partitions),
+		asked: make([]bool, partitions), replies: make(chan pollReply, partitions), confirmed: make([]atomic.Int64, partitions),
 	}
 	w.hub.Behind = w.behind
 	return w
@@ -92,7 +92,7 @@ func (w *watches) run() {
 		case <-changed:
 		case <-w.hub.Wake():
 		case <-tick:
-		case a := <-w.answers:
+		case a := <-w.replies:
 			w.take(a)
 		case <-w.node.ctx.Done():
 			return
@@ -102,8 +102,8 @@ func (w *watches) run() {
 		case <-w.node.ctx.Done():
 			return
 		}
-		for len(w.answers) > 0 {
-			w.take(<-w.answers)
+		for len(w.replies) > 0 {
+			w.take(<-w.replies)
 		}
 	}
 }
@@ -140,7 +140,7 @@ func (w *watches) feed(followed []watch.Followed) {
 	}
 	for node, p := range polls {
 		p.Wait = pollInterval - time.Duration(w.node.cfg.Clock())%pollInterval
-		w.node.links.Poll(node, p, func(r *watch.PollResult) { w.answers <- pollAnswer{p, r} })
+		w.node.links.Poll(node, p, func(r *watch.PollResult) { w.replies <- pollReply{p, r} })
 	}
 }
 
@@ -179,8 +179,8 @@ func (w *watches) takeBatch(f watch.Followed, b *watch.Batch, c *partition.Confi
 	w.sources.Take(w.hub, f, b, c, w.node.cfg.NodeID, true)
 }
 
-// take gives the hub the answer of another node.
-func (w *watches) take(a pollAnswer) {
+// take gives the hub the reply of another node.
+func (w *watches) take(a pollReply) {
 	unchanged := map[partition.ID]watch.Followed{}
 	for _, f := range a.poll.Partitions {
 		w.asked[f.Partition] = false

@@ -125,7 +125,7 @@ type StoredReplica struct {
 	Epoch     Epoch // the highest that the node has adopted
 	Lineage   uint32
 	// Configuration is the one that the node adopted in Epoch. It is nil if the
-	// replica is lost, or if its program stores none.
+	// replica is lost, or if its application stores none.
 	Configuration *Configuration
 	Mark          Mark
 }
@@ -250,7 +250,7 @@ func Successor(move *Move, c *Configuration) NodeID {
 }
 
 // OwnerSession identifies the lease under which one incarnation of a node owns partitions.
-// A node that lets its lease run out continues with a session of another ID.
+// A node that lets its lease expire continues with a session of another ID.
 type OwnerSession struct {
 	ID          uint64 // a random number
 	Node        NodeID

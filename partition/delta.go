@@ -14,19 +14,19 @@ var ErrGap = errors.New("the delta does not start at this map")
 // Delta is the difference between two versions of the map. Its size is proportional to the
 // change, not to the map.
 type Delta struct {
-	BaseVersion  uint64             `json:"base_version"` // the version of the map that the delta applies to
-	BaseHistory  uint64             `json:"base_history"` // the history of that map
-	Version      uint64             `json:"version"`      // the version of the resulting map
-	History      uint64             `json:"history"`      // the history of the resulting map
-	Cluster      *Cluster           `json:"cluster,omitempty"`
-	Nodes        []Node             `json:"nodes,omitempty"`         // the joined or changed nodes, sorted by ID
-	RemovedNodes []NodeID           `json:"removed_nodes,omitempty"` // the removed nodes, sorted
-	Partitions   []Configuration    `json:"partitions,omitempty"`    // the changed or placed partitions, sorted by ID
-	Rebalance    *RebalanceSettings `json:"rebalance,omitempty"`
-	Moves        []Move             `json:"moves,omitempty"`       // the started moves, sorted by partition
-	EndedMoves   []ID               `json:"ended_moves,omitempty"` // the partitions whose move has ended, sorted
-	Level        Level              `json:"level"`                 // the level of the resulting map
-	Restore      *Restore           `json:"restore,omitempty"`
+	BaseVersion    uint64             `json:"base_version"` // the version of the map that the delta applies to
+	BaseHistory    uint64             `json:"base_history"` // the history of that map
+	Version        uint64             `json:"version"`      // the version of the resulting map
+	History        uint64             `json:"history"`      // the history of the resulting map
+	Cluster        *Cluster           `json:"cluster,omitempty"`
+	Nodes          []Node             `json:"nodes,omitempty"`         // the joined or changed nodes, sorted by ID
+	RemovedNodes   []NodeID           `json:"removed_nodes,omitempty"` // the removed nodes, sorted
+	Partitions     []Configuration    `json:"partitions,omitempty"`    // the changed or placed partitions, sorted by ID
+	Rebalance      *RebalanceSettings `json:"rebalance,omitempty"`
+	Moves          []Move             `json:"moves,omitempty"`       // the started moves, sorted by partition
+	EndedMoves     []ID               `json:"ended_moves,omitempty"` // the partitions whose move has ended, sorted
+	ClusterVersion ClusterVersion     `json:"cluster_version"`       // the cluster version of the resulting map
+	Restore        *Restore           `json:"restore,omitempty"`
 }
 
 // Cluster is the part of a map that describes the whole cluster.
@@ -39,7 +39,7 @@ type Cluster struct {
 // NewDelta returns the delta from old to new, which must be a later map of the same
 // cluster. The delta shares the lists of the new map but keeps neither map in memory.
 func NewDelta(old, new *Map) Delta {
-	d := Delta{BaseVersion: old.Version, BaseHistory: old.History, Version: new.Version, History: new.History, Level: new.Level}
+	d := Delta{BaseVersion: old.Version, BaseHistory: old.History, Version: new.Version, History: new.History, ClusterVersion: new.ClusterVersion}
 	if changed := clusterOf(new); changed != clusterOf(old) {
 		d.Cluster = &changed
 	}
@@ -86,7 +86,7 @@ func (m *Map) Apply(d Delta) (*Map, error) {
 	next := *m
 	next.Version = d.Version
 	next.History = d.History
-	next.Level = d.Level
+	next.ClusterVersion = d.ClusterVersion
 	if d.Cluster != nil {
 		next.ClusterID = d.Cluster.ClusterID
 		next.Application = d.Cluster.Application

@@ -38,7 +38,7 @@ func (h KeyHash) MarshalText() ([]byte, error) { return []byte(h.String()), nil 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (h *KeyHash) UnmarshalText(text []byte) error {
 	if string(text) != CRC16.String() {
-		return fmt.Errorf("the cluster maps keys to partitions by %q, and this program only knows %v: run the same version of holdfast everywhere", text, CRC16)
+		return fmt.Errorf("the cluster maps keys to partitions by %q, and this binary only knows %v: run the same version of holdfast everywhere", text, CRC16)
 	}
 	*h = CRC16
 	return nil

@@ -15,17 +15,17 @@ import (
 type Map struct {
 	// Version rises with every change. It is the Raft index of the change, or a higher
 	// number after a recovery of the map. For History, see Stamp.
-	Version     uint64            `json:"version"`
-	History     uint64            `json:"history"`
-	ClusterID   string            `json:"cluster_id"`
-	Application string            `json:"application"` // the kind of program that the cluster serves
-	Settings    Settings          `json:"settings"`
-	Nodes       []Node            `json:"nodes"`      // Nodes is sorted by ID
-	Partitions  []Configuration   `json:"partitions"` // the index is the ID; the list is empty before the first placement
-	Rebalance   RebalanceSettings `json:"rebalance"`
-	Moves       []Move            `json:"moves"` // the moves in progress, sorted by partition; a partition has at most one
-	Level       Level             `json:"level"` // the level of the cluster; it never falls
-	Restore     Restore           `json:"restore,omitzero"`
+	Version        uint64            `json:"version"`
+	History        uint64            `json:"history"`
+	ClusterID      string            `json:"cluster_id"`
+	Application    string            `json:"application"` // the application that the cluster serves
+	Settings       Settings          `json:"settings"`
+	Nodes          []Node            `json:"nodes"`      // Nodes is sorted by ID
+	Partitions     []Configuration   `json:"partitions"` // the index is the ID; the list is empty before the first placement
+	Rebalance      RebalanceSettings `json:"rebalance"`
+	Moves          []Move            `json:"moves"`           // the moves in progress, sorted by partition; a partition has at most one
+	ClusterVersion ClusterVersion    `json:"cluster_version"` // the version of all formats; it never decreases
+	Restore        Restore           `json:"restore,omitzero"`
 }
 
 // Restore is the cluster's latest restore of a backup. The zero value means that there has been none.
@@ -45,7 +45,7 @@ const (
 	RestoreWriting  RestorePhase = "writing"  // the cluster has only keys of the backup
 	RestoreUnknown  RestorePhase = "unknown"  // the map was recovered, so the restore may have ended long ago
 	RestoreComplete RestorePhase = "complete"
-	RestoreRefused  RestorePhase = "refused" // the cluster had keys, and the restore has written none
+	RestoreRejected RestorePhase = "rejected" // the cluster had keys, and the restore has written none
 	RestoreGivenUp  RestorePhase = "given-up"
 )
 
@@ -155,7 +155,7 @@ const (
 
 // DefaultRebalance are the settings of a new cluster. With this throttle, the clients' p99
 // latency stays below twice its normal value while a node joins a cluster with 1 GiB of
-// small values on two processors and one disk. At 16 MiB/s it rose up to threefold (`make
+// small values on two CPUs and one disk. At 16 MiB/s it rose up to threefold (`make
 // elastic`). 1,000 nodes reach their own limits with 2,000 copies, so these decide, and the
 // limit of the cluster only bounds the size of a change of the map.
 var DefaultRebalance = RebalanceSettings{MaxConcurrentMoves: 4096, MaxConcurrentMovesPerNode: 4, Throttle: 8 << 20}

@@ -26,7 +26,7 @@ func (n NodeID) IsValid() bool {
 }
 
 // StoreID is the random identity of a data directory's contents. It is written once, when
-// the directory is created. The text form has 16 hexadecimal digits.
+// the directory is created. The text format has 16 hexadecimal digits.
 type StoreID uint64
 
 // NoStore is the ID of no data directory.
@@ -59,14 +59,14 @@ type Node struct {
 	PeerAddr          string        `json:"peer_addr"`
 	// Services are the addresses that the server registered, by name. A data node may have "redis-cluster".
 	Services map[string]string `json:"services,omitempty"`
-	// Metadata describes the node to other programs, for example its version and role. It is no
+	// Metadata describes the node to other applications, for example its version and role. It is no
 	// part of the node's identity. MetadataRevision counts its changes in this incarnation.
-	Metadata         map[string]string `json:"metadata,omitempty"`
-	MetadataRevision uint64            `json:"metadata_revision,omitempty"`
-	Weight           uint32            `json:"weight"` // the share of the replicas relative to other nodes; default 1
-	Membership       Membership        `json:"membership"`
-	HighestLevel     Level             `json:"highest_level"`   // the highest level that the program of the incarnation knows
-	Trial            uint64            `json:"-" level:"trial"` // at TrialLevel, the node's registrations
+	Metadata              map[string]string `json:"metadata,omitempty"`
+	MetadataRevision      uint64            `json:"metadata_revision,omitempty"`
+	Weight                uint32            `json:"weight"` // the share of the replicas relative to other nodes; default 1
+	Membership            Membership        `json:"membership"`
+	HighestClusterVersion ClusterVersion    `json:"highest_cluster_version"`   // the highest cluster version that the binary of the incarnation knows
+	Trial                 uint64            `json:"-" cluster_version:"trial"` // at TrialClusterVersion, the node's registrations
 }
 
 // Clone returns a copy of the node, or nil if n is nil. The copy does not keep the map in
@@ -83,12 +83,12 @@ func (n *Node) Clone() *Node {
 func (n *Node) Equal(o *Node) bool {
 	return n == o || (n.ID == o.ID && n.Store == o.Store && n.Incarnation() == o.Incarnation() && n.Zone == o.Zone &&
 		n.HTTPAddr == o.HTTPAddr && n.PeerAddr == o.PeerAddr && n.Weight == o.Weight && n.Membership == o.Membership && maps.Equal(n.Services, o.Services) &&
-		n.HighestLevel == o.HighestLevel && n.Trial == o.Trial && n.MetadataRevision == o.MetadataRevision && maps.Equal(n.Metadata, o.Metadata))
+		n.HighestClusterVersion == o.HighestClusterVersion && n.Trial == o.Trial && n.MetadataRevision == o.MetadataRevision && maps.Equal(n.Metadata, o.Metadata))
 }
 
 // IncarnationID is the random number that one incarnation of a node draws. It tells apart
-// two incarnations with the same number: a copy of a data directory repeats the stored
-// counter, but draws other random numbers. Zero means "none". The text form has 16 hexadecimal
+// two incarnations with the same number: a copy of a data directory reuses the stored
+// counter, but draws other random numbers. Zero means "none". The text format has 16 hexadecimal
 // digits.
 type IncarnationID uint64
 
@@ -109,7 +109,7 @@ func (s *IncarnationID) UnmarshalText(text []byte) error {
 }
 
 // Incarnation identifies one start of a node's process on one store: Number counts the
-// starts on that store, and ID is random. The zero value means "none". The text form is
+// starts on that store, and ID is random. The zero value means "none". The text format is
 // "7-00c0ffee00c0ffee".
 type Incarnation struct {
 	Number uint64
@@ -182,7 +182,7 @@ func (n *Node) SameAddress(o *Node) bool {
 //
 //   - A map with a lower version, or with an earlier incarnation of the store. It comes
 //     from coordinators that were restored from a backup.
-//   - A map without the node. The answer to the node's next registration says whether it
+//   - A map without the node. The reply to the node's next registration says whether it
 //     was removed.
 func IsSuperseded(old, next *Map, self *Node) bool {
 	after, known := next.Node(self.ID)
@@ -240,22 +240,22 @@ func (m *Membership) UnmarshalText(text []byte) error {
 // The map has the metadata of all nodes, and each change of it goes to every node.
 const MaxMetadataSize = 4 << 10
 
-// ValidateMetadata reports all faults of a node's metadata in one error.
+// ValidateMetadata reports all errors in a node's metadata at once.
 func ValidateMetadata(metadata map[string]string) error {
-	var faults []error
+	var errs []error
 	size := 0
 	for _, key := range slices.Sorted(maps.Keys(metadata)) {
 		value := metadata[key]
 		size += len(key) + len(value)
 		if key == "" {
-			faults = append(faults, fmt.Errorf("metadata: the value %.40q has no key", value))
+			errs = append(errs, fmt.Errorf("metadata: the value %.40q has no key", value))
 		}
 		if !utf8.ValidString(key) || !utf8.ValidString(value) {
-			faults = append(faults, fmt.Errorf("metadata %.40q: want a key and a value in UTF-8", key))
+			errs = append(errs, fmt.Errorf("metadata %.40q: want a key and a value in UTF-8", key))
 		}
 	}
 	if size > MaxMetadataSize {
-		faults = append(faults, fmt.Errorf("metadata: got %d bytes in keys and values, want at most %d", size, MaxMetadataSize))
+		errs = append(errs, fmt.Errorf("metadata: got %d bytes in keys and values, want at most %d", size, MaxMetadataSize))
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }

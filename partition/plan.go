@@ -13,8 +13,8 @@ type PlanOptions struct {
 	// IsFull reports whether a node's disk is full. Such a node gets no replicas, and its
 	// primary roles go to other nodes.
 	IsFull func(NodeID) bool
-	// HasNoRoom reports whether no further replica fits on a node. It still takes primary roles.
-	HasNoRoom func(NodeID) bool
+	// HasNoSpace reports whether no further replica fits on a node. It still takes primary roles.
+	HasNoSpace func(NodeID) bool
 	// ShouldAvoid reports whether a node should get a replica only if a partition lacks one
 	// and no other node can take it.
 	ShouldAvoid func(NodeID) bool
@@ -41,13 +41,13 @@ type PlanOptions struct {
 //  4. replicas that balance the load
 //
 // Plan balances the primaries only if no replica has to move and every active node is live
-// and has room. It skips partitions that are moving already and those that wait for an
+// and has free space. It skips partitions that are moving already and those that wait for an
 // operator.
 //
 // A node that is not live gets no replicas, but those that it has count. So a plan can be
 // empty although the placement is uneven, until the node returns or is replaced. If only
-// zones at their limit have room for a missing replica, one of them gets it until another
-// zone has room.
+// zones at their limit have space for a missing replica, one of them gets it until another
+// zone has free space.
 func Plan(m *Map, o PlanOptions) []Move {
 	if !m.Placed() {
 		return nil
@@ -117,7 +117,7 @@ func newPlan(m *Map, o PlanOptions) *plan {
 		p.zone = append(p.zone, z)
 		full := o.IsFull != nil && o.IsFull(n.ID)
 		mayLead := !full && (o.IsLive == nil || o.IsLive(n.ID))
-		accepts := mayLead && (o.HasNoRoom == nil || !o.HasNoRoom(n.ID))
+		accepts := mayLead && (o.HasNoSpace == nil || !o.HasNoSpace(n.ID))
 		p.mayLead = append(p.mayLead, mayLead)
 		p.accepts = append(p.accepts, accepts)
 		p.full = append(p.full, full)
@@ -296,7 +296,7 @@ func (p *plan) classify(c *Configuration, v Move) (u urgency, reason string) {
 		return missingReplica, fmt.Sprintf("it has %d of %d replicas", len(c.Replicas)+len(c.Learners), p.m.Settings.ReplicationFactor)
 	}
 	if n, known := p.m.Node(v.From); known && n.Membership == Replaced {
-		return missingReplica, fmt.Sprintf("%s has been away for too long", v.From)
+		return missingReplica, fmt.Sprintf("%s has been down for too long", v.From)
 	} else if known && n.Membership != Active {
 		return mustLeave, fmt.Sprintf("%s is %v", v.From, n.Membership)
 	}

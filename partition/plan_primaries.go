@@ -6,7 +6,7 @@ import (
 )
 
 // relieveFullNodes returns transfers of the primary role away from full nodes. The role
-// goes to an intact in-sync replica on a node with room: the node with the fewest primaries.
+// goes to an intact in-sync replica on a node with free space: the node with the fewest primaries.
 func (p *plan) relieveFullNodes() []Move {
 	if !slices.Contains(p.full, true) {
 		return nil

@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Full nodes hand their primary roles to replicas on nodes with room, and get no replicas.
+// Full nodes hand their primary roles to replicas on nodes with free space, and get no replicas.
 func TestPlanRelievesFullNodes(t *testing.T) {
 	t.Parallel()
 	m := placedMap(t, nodesIn("", "", "", ""), settings(2, 3))
@@ -21,12 +21,12 @@ func TestPlanRelievesFullNodes(t *testing.T) {
 	placeOn(m, 0, "n01", "n02")
 	for _, v := range Plan(m, PlanOptions{IsFull: full}) {
 		if (v.Primary != "" && v.Partition == 0) || full(v.To) {
-			t.Errorf("planned %v, but no replica of the partition is on a node with room", v)
+			t.Errorf("planned %v, but no replica of the partition is on a node with free space", v)
 		}
 	}
 }
 
-// A learner on a full node may never get in sync. It is replaced if another node has room.
+// A learner on a full node may never get in sync. It is replaced if another node has free space.
 func TestPlanReplacesLearnerOnFullNode(t *testing.T) {
 	t.Parallel()
 	m := placedMap(t, nodesIn("", "", "", ""), settings(1, 3))
@@ -42,7 +42,7 @@ func TestPlanReplacesLearnerOnFullNode(t *testing.T) {
 	}
 	full = append(full, "n04")
 	if moves := Plan(m, o); len(moves) > 0 {
-		t.Errorf("planned %v, but no node has room", moves)
+		t.Errorf("planned %v, but no node has free space", moves)
 	}
 }
 

@@ -56,7 +56,7 @@ func TestMissingReplicasDecideAmongEqualNodes(t *testing.T) {
 }
 
 // If the only other node of a zone is full, a partition gets a second replica in another
-// zone. That replica moves back when the node has room.
+// zone. That replica moves back when the node has free space.
 func TestMissingReplicaMayExceedZoneLimit(t *testing.T) {
 	t.Parallel()
 	m := placeMap(t, nodesIn("a", "a", "b", "b", "c", "c"), settings(12, 3))
@@ -77,7 +77,7 @@ func TestMissingReplicaMayExceedZoneLimit(t *testing.T) {
 	checkBalanced(t, end)
 }
 
-// A partition lacks a replica, and has too many in the only zone with room. It keeps those, and gets another one.
+// A partition lacks a replica, and has too many in the only zone with free space. It keeps those, and gets another one.
 func TestMissingReplicaIsAddedToZoneAboveLimit(t *testing.T) {
 	t.Parallel()
 	m := placeMap(t, nodesIn("a", "a", "a", "a"), settings(1, 4))
@@ -91,8 +91,8 @@ func TestMissingReplicaIsAddedToZoneAboveLimit(t *testing.T) {
 	}
 }
 
-// While some nodes stay full, repeated plans come to an end. No partition then lacks a
-// replica that a node with room could take.
+// While some nodes stay full, successive plans come to an end. No partition then lacks a
+// replica that a node with free space could take.
 func TestPlansWithFullNodesConverge(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -113,7 +113,7 @@ func TestPlansWithFullNodesConverge(t *testing.T) {
 			c := &m.Partitions[i]
 			for _, n := range m.Nodes {
 				if len(c.Replicas) < factor && n.Membership == Active && !full[n.ID] && !c.Contains(n.ID) {
-					t.Errorf("%v has %d replicas, want %d: %s has room", c.ID, len(c.Replicas), factor, n.ID)
+					t.Errorf("%v has %d replicas, want %d: %s has free space", c.ID, len(c.Replicas), factor, n.ID)
 				}
 			}
 		}

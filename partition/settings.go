@@ -16,10 +16,10 @@ type Settings struct {
 	MinInSync   int `json:"min_in_sync"`
 	ExpectNodes int `json:"expect_nodes"` // the nodes that must have joined before the first placement
 	// Ephemeral means that the servers keep their data in memory, or have none. A server that has
-	// ended, or was cut off for longer than its lease, is removed from the map. A partition that
+	// exited, or was cut off for longer than its lease, is removed from the map. A partition that
 	// has lost all replicas starts empty on other servers.
 	Ephemeral bool `json:"ephemeral,omitempty"`
-	// KeyHash maps keys to hash slots. Programs that do not know it refuse the cluster.
+	// KeyHash maps keys to hash slots. Binaries that do not know it reject the cluster.
 	KeyHash KeyHash `json:"key_hash"`
 	// FixedMinInSync means that an operator has chosen MinInSync. Otherwise MinInSync follows the
 	// replication factor, as its majority.
@@ -44,7 +44,7 @@ type SettingsChange struct {
 
 // ApplyTo returns s with the change applied. Unless the change names them, min-in-sync follows the
 // replication factor if it is not fixed, and expect-nodes rises to the replication factor. The error
-// reports all faults of the result.
+// reports all errors in the result.
 func (c SettingsChange) ApplyTo(s Settings) (Settings, error) {
 	next := s
 	setIfGiven(&next.ReplicationFactor, c.ReplicationFactor)
@@ -66,19 +66,19 @@ func (c SettingsChange) ApplyTo(s Settings) (Settings, error) {
 	return next, next.Validate()
 }
 
-// Validate reports all faults of the settings in one error.
+// Validate reports all errors in the settings at once.
 func (s Settings) Validate() error {
-	var faults []error
+	var errs []error
 	check := func(ok bool, format string, args ...any) {
 		if !ok {
-			faults = append(faults, fmt.Errorf(format, args...))
+			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
 	check(s.Partitions >= 1 && s.Partitions <= MaxPartitions, "%d partitions: want a power of two, 1 to %d", s.Partitions, MaxPartitions)
-	check(s.KeyHash == CRC16, "%v: this program only knows %v", s.KeyHash, CRC16)
+	check(s.KeyHash == CRC16, "%v: this binary only knows %v", s.KeyHash, CRC16)
 	check(s.ReplicationFactor >= 1, "replication factor %d: want 1 or more", s.ReplicationFactor)
 	check(s.MinInSync >= 1 && s.MinInSync <= s.ReplicationFactor, "min-in-sync %d: want 1 to the replication factor, %d", s.MinInSync, s.ReplicationFactor)
 	check(s.ExpectNodes >= s.ReplicationFactor, "expect-nodes %d: want the replication factor, %d, or more", s.ExpectNodes, s.ReplicationFactor)
 	check(s.ExpectNodes <= math.MaxInt32, "expect-nodes %d: want at most %d", s.ExpectNodes, math.MaxInt32)
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }

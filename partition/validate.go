@@ -20,55 +20,55 @@ func (m *Map) Validate() error {
 	}
 	v := &validator{m: m, stores: make(map[NodeID]StoreID, len(m.Nodes))}
 	if err := m.Settings.Validate(); err != nil {
-		v.faults = append(v.faults, err)
+		v.errs = append(v.errs, err)
 	}
 	v.checkNodes()
 	if n := len(m.Partitions); n != 0 && n != m.Settings.Partitions {
-		v.addFault("map has %d partitions, want %d as in its settings", n, m.Settings.Partitions)
+		v.addError("map has %d partitions, want %d as in its settings", n, m.Settings.Partitions)
 	}
 	for i := range m.Partitions {
 		v.checkPartition(i, &m.Partitions[i])
 	}
 	v.checkMoves()
-	return errors.Join(v.faults...)
+	return errors.Join(v.errs...)
 }
 
 // Validate reports all settings that are out of range in one error.
 func (r RebalanceSettings) Validate() error {
-	var faults []error
+	var errs []error
 	if least, most := min(r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode), max(r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode); least < 0 || most > ConcurrentMovesLimit {
-		faults = append(faults, fmt.Errorf("%d concurrent moves, %d per node: want 0 (none) to %d", r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode, ConcurrentMovesLimit))
+		errs = append(errs, fmt.Errorf("%d concurrent moves, %d per node: want 0 (none) to %d", r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode, ConcurrentMovesLimit))
 	}
 	if r.Throttle < 0 || r.Throttle > ThrottleLimit {
-		faults = append(faults, fmt.Errorf("throttle of %d bytes per second: want 0 (no limit) to %d", r.Throttle, int64(ThrottleLimit)))
+		errs = append(errs, fmt.Errorf("throttle of %d bytes per second: want 0 (no limit) to %d", r.Throttle, int64(ThrottleLimit)))
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 type validator struct {
 	m      *Map
 	stores map[NodeID]StoreID
-	faults []error
+	errs   []error
 }
 
-func (v *validator) addFault(format string, args ...any) {
-	v.faults = append(v.faults, fmt.Errorf(format, args...))
+func (v *validator) addError(format string, args ...any) {
+	v.errs = append(v.errs, fmt.Errorf(format, args...))
 }
 
 func (v *validator) checkNodes() {
 	owners := make(map[StoreID]NodeID, len(v.m.Nodes))
 	for i, n := range v.m.Nodes {
 		if i > 0 && v.m.Nodes[i-1].ID >= n.ID {
-			v.addFault("nodes are not sorted: %q follows %q", n.ID, v.m.Nodes[i-1].ID)
+			v.addError("nodes are not sorted: %q follows %q", n.ID, v.m.Nodes[i-1].ID)
 		}
 		if n.ID == "" || n.Store == NoStore || n.IncarnationNumber == 0 || n.Weight == 0 {
-			v.addFault("node %q: ID, store %v, incarnation %d and weight %d must all be set", n.ID, n.Store, n.IncarnationNumber, n.Weight)
+			v.addError("node %q: ID, store %v, incarnation %d and weight %d must all be set", n.ID, n.Store, n.IncarnationNumber, n.Weight)
 		}
 		if other, taken := owners[n.Store]; taken {
-			v.addFault("nodes %q and %q have the same store %v", other, n.ID, n.Store)
+			v.addError("nodes %q and %q have the same store %v", other, n.ID, n.Store)
 		}
 		if !n.Membership.IsValid() {
-			v.addFault("node %q: %v is not a valid membership", n.ID, n.Membership)
+			v.addError("node %q: %v is not a valid membership", n.ID, n.Membership)
 		}
 		owners[n.Store] = n.ID
 		v.stores[n.ID] = n.Store
@@ -77,50 +77,50 @@ func (v *validator) checkNodes() {
 
 func (v *validator) checkMoves() {
 	if err := v.m.Rebalance.Validate(); err != nil {
-		v.faults = append(v.faults, err)
+		v.errs = append(v.errs, err)
 	}
 	for i, move := range v.m.Moves {
 		if i > 0 && v.m.Moves[i-1].Partition >= move.Partition {
-			v.addFault("moves are not sorted, or %v has two", move.Partition)
+			v.addError("moves are not sorted, or %v has two", move.Partition)
 		}
 		if _, placed := v.m.Partition(move.Partition); !placed {
-			v.addFault("move of %v: the partition is not placed", move.Partition)
+			v.addError("move of %v: the partition is not placed", move.Partition)
 		}
 		if (move.Primary == "" && move.From == "" && move.To == "") || move.StartVersion == 0 {
-			v.addFault("move of %v: want a node and a start version", move.Partition)
+			v.addError("move of %v: want a node and a start version", move.Partition)
 		}
 	}
 }
 
 func (v *validator) checkPartition(index int, c *Configuration) {
 	if int(c.ID) != index {
-		v.addFault("%v is at index %d", c.ID, index)
+		v.addError("%v is at index %d", c.ID, index)
 	}
 	if c.Epoch == 0 || c.Lineage == 0 || c.MinInSync < 1 {
-		v.addFault("%v: epoch %d, lineage %d and min-in-sync %d must be set", c.ID, c.Epoch, c.Lineage, c.MinInSync)
+		v.addError("%v: epoch %d, lineage %d and min-in-sync %d must be set", c.ID, c.Epoch, c.Lineage, c.MinInSync)
 	}
 	v.checkReplicas(c, "replicas", c.Replicas, true)
 	v.checkReplicas(c, "learners", c.Learners, true)
 	v.checkReplicas(c, "eligible", c.Eligible, true)
 	v.checkReplicas(c, "unavailable", c.Unavailable, false)
 	if c.Primary != "" && !c.InSync(c.Primary) {
-		v.addFault("%v: primary %q is not in sync", c.ID, c.Primary)
+		v.addError("%v: primary %q is not in sync", c.ID, c.Primary)
 	}
 	for _, r := range c.Learners {
 		if c.InSync(r.Node) {
-			v.addFault("%v: node %q is both a learner and in sync", c.ID, r.Node)
+			v.addError("%v: node %q is both a learner and in sync", c.ID, r.Node)
 		}
 	}
 	for _, r := range c.Eligible {
 		if !slices.Contains(c.Learners, r) {
-			v.addFault("%v: eligible replica on %q is not a learner", c.ID, r.Node)
+			v.addError("%v: eligible replica on %q is not a learner", c.ID, r.Node)
 		}
 	}
 	if len(c.Eligible) > 0 && len(c.Replicas) >= c.MinInSync {
-		v.addFault("%v: has eligible replicas and %d in sync, want fewer than min-in-sync", c.ID, len(c.Replicas))
+		v.addError("%v: has eligible replicas and %d in sync, want fewer than min-in-sync", c.ID, len(c.Replicas))
 	}
 	if len(c.Unavailable) > 0 && len(c.Replicas) > 0 {
-		v.addFault("%v: has both unavailable and in-sync replicas", c.ID)
+		v.addError("%v: has both unavailable and in-sync replicas", c.ID)
 	}
 }
 
@@ -129,13 +129,13 @@ func (v *validator) checkPartition(index int, c *Configuration) {
 func (v *validator) checkReplicas(c *Configuration, name string, list []Replica, mustBeCurrent bool) {
 	for i, r := range list {
 		if i > 0 && list[i-1].Node >= r.Node {
-			v.addFault("%v: %s are not sorted, or name node %q twice", c.ID, name, r.Node)
+			v.addError("%v: %s are not sorted, or name node %q twice", c.ID, name, r.Node)
 		}
 		if store, known := v.stores[r.Node]; mustBeCurrent && (!known || store != r.Store) {
-			v.addFault("%v: %s name store %v of node %q, which the map does not have", c.ID, name, r.Store, r.Node)
+			v.addError("%v: %s name store %v of node %q, which the map does not have", c.ID, name, r.Store, r.Node)
 		}
 		if r.Store == NoStore {
-			v.addFault("%v: %s name node %q without a store", c.ID, name, r.Node)
+			v.addError("%v: %s name node %q without a store", c.ID, name, r.Node)
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestValidateFindsEveryFault(t *testing.T) {
+func TestValidateFindsEveryError(t *testing.T) {
 	t.Parallel()
 	// n01, n02 and n03 hold partition 0 of a map with min-in-sync 2.
 	r := func(n int) Replica { return Replica{Node: NodeID("n0" + string(rune('0'+n))), Store: StoreID(99 + n)} }
@@ -86,18 +86,18 @@ func TestValidateFindsEveryFault(t *testing.T) {
 	}
 }
 
-func TestValidateReportsAllFaults(t *testing.T) {
+func TestValidateReportsAllErrors(t *testing.T) {
 	t.Parallel()
 	m := placedMap(t, nodesIn("", "", ""), settings(2, 3))
 	m.Partitions[0].Epoch = 0
 	m.Partitions[1].Primary = "n09"
 	err := m.Validate()
 	if err == nil || !strings.Contains(err.Error(), "partition-0") || !strings.Contains(err.Error(), "partition-1") {
-		t.Errorf("got %v, want faults of both partitions", err)
+		t.Errorf("got %v, want errors for both partitions", err)
 	}
 	if err := (Settings{Partitions: -1, ReplicationFactor: 3, MinInSync: 9, ExpectNodes: 1}).Validate(); err == nil ||
 		strings.Count(err.Error(), "\n") != 2 {
-		t.Errorf("got %v, want three faults", err)
+		t.Errorf("got %v, want three errors", err)
 	}
 	if err := (&Map{}).Validate(); err != nil {
 		t.Errorf("got %v for an empty map", err)

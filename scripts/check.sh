@@ -31,7 +31,7 @@ step() {
 
 quick() {
   export GOGC=${GOGC:-400}
-  step "build" "the program compiles; the first time takes minutes" make build
+  step "build" "the binary compiles; the first time takes minutes" make build
   step "unit tests" "each package does what it promises; documents are intact" scripts/test.sh unit
   step "simulation" "new random schedules of faults break no guarantee" go run ./scripts/simulate -minutes 0.05
   step "random walk" "damaged disks and unusual orders of events lose nothing" scripts/test.sh walk -search 3s
@@ -82,7 +82,7 @@ stage() {
   run_stage "$@" || finish 1
 }
 
-# has WHAT NEED... reports whether this machine has all needs: programs, or "root". If not, it notes that WHAT is skipped.
+# has WHAT NEED... reports whether this machine has all needs: tools, or "root". If not, it notes that WHAT is skipped.
 has() {
   local what=$1 need
   shift
@@ -103,7 +103,7 @@ install_packages() {
   [[ -n "$(command -v apt-get)" ]] || return 0
   local need missing=()
   for need in "$cc:gcc libc6-dev" ip:iproute2 chromium-headless-shell:chromium-headless-shell promtool:prometheus node:nodejs systemd-analyze:systemd javac:default-jdk-headless redis-server:redis-server "$@"; do
-    # shellcheck disable=SC2206 # a program may need several packages
+    # shellcheck disable=SC2206 # a tool may need several packages
     [[ -n "$(command -v "${need%%:*}")" ]] || missing+=(${need#*:})
   done
   /usr/bin/python3 -c 'import requests, redis' 2>/dev/null || missing+=(python3-requests python3-redis)
@@ -157,14 +157,14 @@ source_checks() {
   $run "lint" make lint &&
     $run "other systems" other_systems &&
     $run "systemd units" unit_exposure &&
-    $run "planted defects" scripts/test.sh planted ${2:+"$2"} &&
+    $run "planted bugs" scripts/test.sh planted ${2:+"$2"} &&
     $run "scenarios" scripts/test.sh scenarios &&
     $run "rules left out" go run ./scripts/simulate -rules -sample "$1"
 }
 
-# in_background COMMAND... runs a command with the lowest priority: it gets the processors while others wait.
+# in_background COMMAND... runs a command with the lowest priority: it gets the CPUs while others wait.
 in_background() {
-  set -m # a process group of its own, so that it ends with this script
+  set -m # a process group of its own, so that it exits with this script
   (
     renice -n 19 -p "$(sh -c 'echo $PPID')" >/dev/null
     "$@"
@@ -188,7 +188,7 @@ ci() {
   if [[ -n "${FROM:-}" ]]; then
     source_checks stage 6
   else
-    in_background source_checks run_stage 6 # real processes leave a third of the processors' time
+    in_background source_checks run_stage 6 # real processes leave a third of the CPU time
   fi
   stage "process tests" scripts/test.sh process
   stage "golden files" go run ./scripts/golden check
@@ -219,7 +219,7 @@ nightly() {
   stage "simulation" go run ./scripts/simulate -minutes 8
   stage "random walk" make walk MINUTES=5
   stage "simulation of the library" env HOLDFAST_TEST_SCHEDULES=100 go test -count=1 -run 'Drops|Leases' ./coordinator/cluster/simulation
-  local alone='^TestPrimariesOfManyPartitionsReturn$' # it needs both processors
+  local alone='^TestPrimariesOfManyPartitionsReturn$' # it needs both CPUs
   stage "process tests" scripts/test.sh process -skip "$alone"
   stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 HOLDFAST_BACKUP_KEYS=2000 SKIPPED= scripts/test.sh process -skip "$alone" # some have run without them
   stage "installation" make install-test

@@ -52,5 +52,5 @@ cp "$work/changelog" CHANGELOG.md
 git add CHANGELOG.md "$golden"
 git commit --quiet -m "release: $version"
 git tag -a "v$version" -m "Holdfast $version"
-make dist || fail "v$version is tagged, but not built: repeat make dist"
+make dist || fail "v$version is tagged, but not built: rerun make dist"
 echo "Holdfast $version is in bin/dist. To publish it: git push --follow-tags, and upload these files."

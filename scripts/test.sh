@@ -3,21 +3,21 @@
 #
 #   unit         the product's packages and the documents
 #   race         the packages that have goroutines, also those in scripts, with the race detector
-#   planted      the programs that plant defects: their edits still fit the sources
+#   planted      the tools that plant bugs: their edits still fit the sources
 #   fuzz         new inputs for each fuzz test
 #   scenarios    the simulator's own tests
 #   walk         random walks through the replication protocol
-#   process      the program as real processes
+#   process      the binary as real processes
 #
 # Except for fuzz, more arguments go to go test. SKIPPED=FILE appends the names of skipped tests to that file,
 # except for those that run only at night.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# make lint runs vet. With more memory, compiler and tests need a seventh less processor time.
+# make lint runs vet. With more memory, compiler and tests need a seventh less CPU time.
 export GOFLAGS="${GOFLAGS:-} -vet=off" GOGC="${GOGC:-400}"
 
-# packages INCLUDED EXCLUDED prints the packages with tests whose folders match the first pattern and not the second.
+# packages INCLUDED EXCLUDED prints the packages with tests whose directories match the first pattern and not the second.
 packages() {
   go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | sed "s|^$(go list -m)|.|" | grep -E "^\./($1)$" | grep -Ev "^\./($2)$"
 }
@@ -54,7 +54,7 @@ case "$kind" in
       export TMPDIR=/dev/shm
     fi
     list=$(packages '.*' 'dataplane/simulation.*|scripts/.*')
-    go_test -p 4 -parallel 4 "$@" $list ./scripts/documents # tests that wait leave the processors to others
+    go_test -p 4 -parallel 4 "$@" $list ./scripts/documents # tests that wait leave the CPUs to others
     ;;
   race)
     list=$(packages '.*' "$sequential|$planting|scripts/(documents|processtest)")

@@ -17,7 +17,7 @@ func benchPair(b *testing.B) *connPair {
 	return p
 }
 
-// cpuPerOp starts to measure the processor time of both ends together. The returned
+// cpuPerOp starts to measure the CPU time of both ends together. The returned
 // function reports it.
 func cpuPerOp(b *testing.B) func() {
 	var before syscall.Rusage
@@ -77,11 +77,11 @@ func BenchmarkCall64Goroutines(b *testing.B) {
 	b.ResetTimer()
 	for range 64 {
 		wg.Go(func() {
-			answered := make(chan error, 1)
-			done := func(_ []byte, err error) { answered <- err }
+			replied := make(chan error, 1)
+			done := func(_ []byte, err error) { replied <- err }
 			for left.Add(-1) >= 0 {
 				p.link.Call(body, time.Minute, done)
-				if err := <-answered; err != nil {
+				if err := <-replied; err != nil {
 					b.Error(err)
 				}
 			}

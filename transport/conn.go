@@ -18,7 +18,7 @@ const (
 	maxWriteSize = 1 << 20
 	// minWriteSize is the amount of queued data that is written without yielding first.
 	minWriteSize = 4 << 10
-	// requestOverhead is the cost of an unanswered request beyond its body.
+	// requestOverhead is the cost of a pending request beyond its body.
 	requestOverhead = 128
 	// closeGrace is how long a closing connection may take to write its queue.
 	closeGrace = 500 * time.Millisecond
@@ -37,16 +37,16 @@ type conn struct {
 	identity any
 	remote   string
 	started  time.Time
-	onEnd    func(err error) // onEnd, if set, runs before the calls end and before Handler.Down
+	onClose  func(err error) // onClose, if set, runs before the calls end and before Handler.Down
 	onRenew  func()          // onRenew, if set, runs when another connection should replace this one
 
 	activity
-	requestBytes atomic.Int64 // requestBytes is the cost of the unanswered requests
+	requestBytes atomic.Int64 // requestBytes is the cost of the pending requests
 	closed       chan struct{}
 	wake         chan struct{} // a signal wakes the timer goroutine for an earlier deadline
 
 	mu            sync.Mutex // mu guards the fields below
-	outputQueued  sync.Cond  // outputQueued wakes the writer: there is data, or the connection ends
+	outputQueued  sync.Cond  // outputQueued wakes the writer: there is data, or the connection closes
 	queues        [priorityCount]queue
 	writing       bool   // a write is in progress
 	takenBytes    uint64 // the writer has taken this many normal-priority bytes so far
@@ -55,7 +55,7 @@ type conn struct {
 	writerWaiting bool  // the writer waits for data
 	closing       bool  // Close was called: nothing more is queued
 	retiredAt     int64 // another connection replaced this one at this time, or retiredAt is notRetired
-	err           error // err says why the connection ended, and is set once
+	err           error // err says why the connection closed, and is set once
 }
 
 // activity has the times that the timers check, in nanoseconds since started.
@@ -91,8 +91,8 @@ func (c *conn) close() {
 	_ = c.raw.SetDeadline(time.Now().Add(closeGrace)) // SetDeadline fails only if the connection is gone already
 }
 
-// serve runs the connection until the connection ends, and calls the handler. When serve returns, all
-// goroutines of the connection have ended.
+// serve runs the connection until the connection closes, and calls the handler. When serve returns, all
+// goroutines of the connection have exited.
 func (c *conn) serve(ctx context.Context) {
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
 	defer stop()
@@ -120,8 +120,8 @@ func (c *conn) serve(ctx context.Context) {
 	c.queues = [priorityCount]queue{}
 	c.mu.Unlock()
 	err = fmt.Errorf("connection with %s: %w", c.remote, err)
-	if c.onEnd != nil {
-		c.onEnd(err)
+	if c.onClose != nil {
+		c.onClose(err)
 	}
 	for _, done := range sent {
 		done(nil, ErrBroken)
@@ -132,7 +132,7 @@ func (c *conn) serve(ctx context.Context) {
 	c.options.Handler.Down(c, err)
 }
 
-// fail ends the connection. Only the first error is kept.
+// fail closes the connection. Only the first error is kept.
 func (c *conn) fail(err error) {
 	c.mu.Lock()
 	first := c.err == nil
@@ -147,7 +147,7 @@ func (c *conn) fail(err error) {
 	}
 }
 
-// readFrames reads frames and passes them to the handler until the connection ends.
+// readFrames reads frames and passes them to the handler until the connection closes.
 func (c *conn) readFrames() error {
 	for {
 		if c.reader.openLarge > 0 {
@@ -180,12 +180,12 @@ func (c *conn) readFrames() error {
 			}
 		case replyFrame:
 			c.endCall(id, body, nil)
-		case rejectedFrame:
+		case rejectRequestFrame:
 			c.endCall(id, nil, ErrBacklog)
 		case replyLostFrame:
 			c.endCall(id, nil, ErrBroken)
 		case renewFrame:
-			// The peer repeats the frame. A peer that sends the frame all the time causes one connection a second.
+			// The peer resends the frame. A peer that sends the frame all the time causes one connection a second.
 			if c.onRenew != nil && c.now() > int64(time.Second) {
 				c.onRenew()
 			}

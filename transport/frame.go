@@ -13,13 +13,13 @@ type kind uint8
 
 const (
 	handshakeFrame kind = iota + 1
-	refuseFrame
+	rejectHandshakeFrame
 	acceptFrame
 	messageFrame
 	requestFrame
 	replyFrame
-	rejectedFrame  // the request was rejected before a handler saw it
-	replyLostFrame // the request was handled, but its reply could not be sent
+	rejectRequestFrame // the request was rejected before a handler saw it
+	replyLostFrame     // the request was handled, but its reply could not be sent
 	pingFrame
 	largeMessageFrame // the frame announces a message that comes in pieces
 	pieceFrame        // the frame has the next piece

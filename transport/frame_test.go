@@ -103,7 +103,7 @@ func TestLargeReadBufferIsReleased(t *testing.T) {
 func FuzzFrameReader(f *testing.F) {
 	f.Add(appendFrame(appendFrame(nil, requestFrame, 7, []byte("body")), pingFrame, 0, nil), byte(3))
 	f.Add(appendFrame(nil, messageFrame, 0, make([]byte, 2000)), byte(0))
-	f.Add(appendFrame(nil, refuseFrame, uint64(RejectStale), []byte("reason")), byte(0))
+	f.Add(appendFrame(nil, rejectHandshakeFrame, uint64(RejectStale), []byte("reason")), byte(0))
 	f.Add([]byte(preamble), byte(1))
 	f.Fuzz(func(t *testing.T, stream []byte, repair byte) {
 		if repair&1 == 1 && len(stream) >= headerSize { // give the first frame a valid checksum
@@ -131,7 +131,7 @@ func FuzzFrameReader(f *testing.F) {
 	})
 }
 
-// Programs of all releases exchange these bytes.
+// Binaries of all releases exchange these bytes.
 func TestEncodingIsFixed(t *testing.T) {
 	t.Parallel()
 	for i, test := range []struct {
@@ -139,7 +139,7 @@ func TestEncodingIsFixed(t *testing.T) {
 		want string
 	}{
 		{appendFrame([]byte(preamble), handshakeFrame, 7, []byte("body")), "f5484602aaf76844040000000700000000000001626f6479"},
-		{[]byte{byte(handshakeFrame), byte(refuseFrame), byte(acceptFrame), byte(messageFrame), byte(requestFrame), byte(replyFrame), byte(rejectedFrame), byte(replyLostFrame), byte(pingFrame), byte(largeMessageFrame), byte(pieceFrame), byte(renewFrame)}, "0102030405060708090a0b0c"},
+		{[]byte{byte(handshakeFrame), byte(rejectHandshakeFrame), byte(acceptFrame), byte(messageFrame), byte(requestFrame), byte(replyFrame), byte(rejectRequestFrame), byte(replyLostFrame), byte(pingFrame), byte(largeMessageFrame), byte(pieceFrame), byte(renewFrame)}, "0102030405060708090a0b0c"},
 		{[]byte{byte(RejectUnspecified), byte(RejectOtherCluster), byte(RejectBinaryTooOld), byte(RejectStale)}, "00010203"},
 	} {
 		if got := hex.EncodeToString(test.got); got != test.want {

@@ -10,12 +10,12 @@ import (
 )
 
 // Each direction of a connection starts with the preamble. The preamble and the frames of the handshake keep
-// their form in all releases. The callers' handshakes say which levels they know.
+// their format in all releases. The callers' handshakes say which cluster versions they know.
 const (
 	firstByte = 0xF5
 	preamble  = "\xf5HF\x02"
 
-	maxHandshake = 64 << 10 // a handshake, and the reason of a refusal, have at most this length
+	maxHandshake = 64 << 10 // a handshake, and the reason for a rejection, have at most this length
 )
 
 // clientHandshake runs the handshake of the dialing side. That side speaks first and last,
@@ -46,13 +46,13 @@ func serverHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer)
 	return identity, err
 }
 
-// expectFrame returns the body of the next frame, which must be of a kind or a refusal.
+// expectFrame returns the body of the next frame, which must be of a kind or a rejection.
 func expectFrame(in *frameReader, want kind, name string) ([]byte, error) {
 	switch k, id, body, err := in.next(); {
 	case err != nil:
 		return nil, unexpectedEOF(err)
-	case k == refuseFrame:
-		return nil, &RefusedError{Code: RejectCode(id), Reason: string(body), ByPeer: true}
+	case k == rejectHandshakeFrame:
+		return nil, &RejectedError{Code: RejectCode(id), Reason: string(body), ByPeer: true}
 	case k != want:
 		return nil, fmt.Errorf("%w: got a frame of kind %d, want %s", ErrProtocol, k, name)
 	default:
@@ -70,7 +70,7 @@ func sendHandshake(nc net.Conn, o *Options) error {
 }
 
 // verifyHandshake reads the peer's handshake and passes it to Options.Verify. It returns a
-// *RefusedError if Verify rejects the handshake, or if the peer sent a refusal instead.
+// *RejectedError if Verify rejects the handshake, or if the peer sent a rejection instead.
 func verifyHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer) (any, error) {
 	start, err := in.take(len(preamble))
 	if err != nil {
@@ -86,21 +86,21 @@ func verifyHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer)
 	identity, err := o.Verify(append([]byte(nil), body...), peer)
 	if err != nil {
 		if peer != nil && !errors.Is(err, ErrNotJoined) {
-			o.Logger.Warn("handshake refused", "addr", nc.RemoteAddr().String(), "identity", peer.Identity.String(), "serial", peer.Serial, "reason", err.Error())
+			o.Logger.Warn("handshake rejected", "addr", nc.RemoteAddr().String(), "identity", peer.Identity.String(), "serial", peer.Serial, "reason", err.Error())
 		}
-		return nil, refuse(nc, err)
+		return nil, reject(nc, err)
 	}
 	return identity, nil
 }
 
-// refuse sends the code and the text of cause to the peer, and returns them as a *RefusedError.
-func refuse(nc net.Conn, cause error) error {
+// reject sends the code and the text of cause to the peer, and returns them as a *RejectedError.
+func reject(nc net.Conn, cause error) error {
 	code := RejectCodeOf(cause)
 	reason := cause.Error()
 	reason = reason[:min(len(reason), maxHandshake)]
-	// The refusal stands even if the peer does not receive the reason.
-	_, _ = nc.Write(appendFrame([]byte(preamble), refuseFrame, uint64(code), []byte(reason)))
-	return &RefusedError{Code: code, Reason: reason}
+	// The rejection stands even if the peer does not receive the reason.
+	_, _ = nc.Write(appendFrame([]byte(preamble), rejectHandshakeFrame, uint64(code), []byte(reason)))
+	return &RejectedError{Code: code, Reason: reason}
 }
 
 // newFrameReader returns a reader for the handshake. It accepts only small frames, because

@@ -23,13 +23,13 @@ func TestHandshake(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		server, client Options
-		refused        string // the error of the client
+		rejected       string // the error of the client
 	}{
 		{"accepted", Options{Handshake: says("n1"), Verify: expects("n2")}, Options{Handshake: says("n2"), Verify: expects("n1")}, ""},
-		{"refused by the server", Options{Handshake: says("n1"), Verify: expects("n3")}, Options{Handshake: says("n2"), Verify: expects("n1")},
-			"refused by the peer: got n2, want n3"},
-		{"refused by the client", Options{Handshake: says("n1"), Verify: expects("n2")}, Options{Handshake: says("n2"), Verify: expects("n4")},
-			"refused the peer: got n1, want n4"},
+		{"rejected by the server", Options{Handshake: says("n1"), Verify: expects("n3")}, Options{Handshake: says("n2"), Verify: expects("n1")},
+			"rejected by the peer: got n2, want n3"},
+		{"rejected by the client", Options{Handshake: says("n1"), Verify: expects("n2")}, Options{Handshake: says("n2"), Verify: expects("n4")},
+			"rejected the peer: got n1, want n4"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -44,7 +44,7 @@ func TestHandshake(t *testing.T) {
 					}
 				}
 				p.dial(client)
-				if c.refused == "" {
+				if c.rejected == "" {
 					p.clientSide.waitUps(t, 1)
 					p.serverSide.waitUps(t, 1)
 					if got := p.link.Identity(); got != "peer n1" {
@@ -56,12 +56,12 @@ func TestHandshake(t *testing.T) {
 					return
 				}
 				err := <-failed
-				if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), c.refused) {
-					t.Fatalf("got %v, want ErrRefused with %q", err, c.refused)
+				if !errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), c.rejected) {
+					t.Fatalf("got %v, want ErrRejected with %q", err, c.rejected)
 				}
-				<-failed // the link tries again
-				if !errors.Is(p.link.Err(), ErrRefused) {
-					t.Fatalf("Err() = %v, want ErrRefused", p.link.Err())
+				<-failed // the link retries
+				if !errors.Is(p.link.Err(), ErrRejected) {
+					t.Fatalf("Err() = %v, want ErrRejected", p.link.Err())
 				}
 				if len(p.clientSide.eventList())+len(p.serverSide.eventList()) > 0 {
 					t.Fatalf("got events %q and %q, want none", p.clientSide.eventList(), p.serverSide.eventList())
@@ -103,8 +103,8 @@ func TestRejectionCarriesCode(t *testing.T) {
 				client := c.client
 				client.OnDialError = func(err error) { failed <- err }
 				p.dial(client)
-				want := RefusedError{Code: RejectStale, Reason: "wrapped: any text", ByPeer: c.byPeer}
-				if got, ok := errors.AsType[*RefusedError](<-failed); !ok || *got != want {
+				want := RejectedError{Code: RejectStale, Reason: "wrapped: any text", ByPeer: c.byPeer}
+				if got, ok := errors.AsType[*RejectedError](<-failed); !ok || *got != want {
 					t.Errorf("got %#v, want %#v", got, want)
 				}
 			})

@@ -94,7 +94,7 @@ func (r *recorder) waitUps(t testing.TB, n int) {
 
 func (r *recorder) waitDowns(t testing.TB, n int) {
 	t.Helper()
-	r.wait(t, "end of connection", func() bool { return len(r.downs) >= n })
+	r.wait(t, "closed connection", func() bool { return len(r.downs) >= n })
 }
 
 // eventList returns a copy of the events.

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
-// A connection that ends makes room for another one.
+// A connection that closes makes room for another one.
 func TestConnectionLimits(t *testing.T) {
 	t.Parallel()
 	m := memnet.New()
@@ -57,7 +57,7 @@ func TestConnectionLimits(t *testing.T) {
 	wantFailure(failed, "the listener has four connections, want at most 3")
 	_ = stream.Close()
 	_ = stream.Close() // the second call must not count
-	waittest.Eventually(t, "a connection in place of one that ended", func() bool { return third.Connected() || last.Connected() })
+	waittest.Eventually(t, "a connection in place of one that closed", func() bool { return third.Connected() || last.Connected() })
 	if third.Connected() && last.Connected() {
 		t.Error("one closed connection made room for two")
 	}
@@ -158,7 +158,7 @@ func TestSlowFrameTimesOut(t *testing.T) {
 			t.Errorf("the write of a slow frame ended with %v after %v, want an error within %v", err, took, 5*idle)
 		}
 		if err := r.firstDown(t); !errors.Is(err, ErrIdle) {
-			t.Errorf("the connection ended with %v, want ErrIdle", err)
+			t.Errorf("the connection closed with %v, want ErrIdle", err)
 		}
 		_ = nc.Close()
 		_ = l.Close()

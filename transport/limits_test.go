@@ -40,19 +40,19 @@ func TestSendBufferPerPriority(t *testing.T) {
 	})
 }
 
-func TestAnsweredRequestsFreeRequestBuffer(t *testing.T) {
+func TestCompletedRequestsFreeRequestBuffer(t *testing.T) {
 	t.Parallel()
 	forEachNetwork(t, func(t *testing.T, p *connPair) {
 		p.connect(Options{RequestBuffer: 3 * (requestOverhead + 1000)}, Options{})
 		for n := range 20 {
 			if _, err := callAndWait(p.link, string(make([]byte, 1000)), time.Minute); err != nil {
-				t.Fatalf("request %d: got %v, although all earlier ones were answered", n, err)
+				t.Fatalf("request %d: got %v, although all earlier ones got replies", n, err)
 			}
 		}
 	})
 }
 
-// Many requests can be answered at once while the peer reads nothing. Beyond twice the send
+// Many requests can get replies at once while the peer reads nothing. Beyond twice the send
 // buffer, the peer is only told that a reply is lost.
 func TestQueuedRepliesAreLimited(t *testing.T) {
 	t.Parallel()

@@ -15,8 +15,8 @@ import (
 // dialFunc opens a connection, without TLS and handshake.
 type dialFunc func(ctx context.Context, addr string) (net.Conn, error)
 
-// link implements Link. One goroutine opens a connection, waits until the connection ends, and
-// opens the next. With certificates, the goroutine may open the next connection before the last one ends.
+// link implements Link. One goroutine opens a connection, waits until the connection closes, and
+// opens the next. With certificates, the goroutine may open the next connection before the last one closes.
 type link struct {
 	options  Options
 	addr     string
@@ -36,7 +36,7 @@ func newLink(addr string, o Options, dial dialFunc) *link {
 	return l
 }
 
-// run connects again and again. The backoff starts anew only after a connection that
+// run connects repeatedly. The backoff starts over only after a connection that
 // lasted, so a peer that accepts connections and then fails is not flooded.
 func (l *link) run(ctx context.Context) {
 	wait := newBackoff()
@@ -65,21 +65,21 @@ func (l *link) run(ctx context.Context) {
 
 // serveUntilReplaced serves a connection on another goroutine. If the connection should be
 // replaced because of a certificate, serveUntilReplaced returns the next connection. The old connection
-// then ends by itself after the replies to its requests. serveUntilReplaced returns nil if the connection
-// has ended.
+// then closes by itself after the replies to its requests. serveUntilReplaced returns nil if the connection
+// has closed.
 func (l *link) serveUntilReplaced(ctx context.Context, c *conn) (next *conn) {
-	c.onEnd = func(err error) {
+	c.onClose = func(err error) {
 		l.err.Store(&err)
 		l.current.CompareAndSwap(c, nil) // another connection may have replaced this one
 	}
 	renew := make(chan struct{}, 1)
-	ended := make(chan struct{})
+	closed := make(chan struct{})
 	if c.secured != nil {
 		c.onRenew = func() { signal(renew) }
 	}
 	previous := l.current.Swap(c)
 	l.wg.Go(func() {
-		defer close(ended)
+		defer close(closed)
 		c.serve(ctx)
 	})
 	if previous != nil {
@@ -87,7 +87,7 @@ func (l *link) serveUntilReplaced(ctx context.Context, c *conn) (next *conn) {
 	}
 	for {
 		select {
-		case <-ended:
+		case <-closed:
 			return nil
 		case <-renew:
 		}
@@ -122,7 +122,7 @@ func (l *link) connect(ctx context.Context) (c *conn, err error) {
 	if err != nil {
 		return nil, err
 	}
-	// Closing the connection ends the handshake if ctx ends first.
+	// Closing the connection ends the handshake if ctx is done first.
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer func() {
 		if !stop() && err == nil {
@@ -141,7 +141,7 @@ func (l *link) connect(ctx context.Context) (c *conn, err error) {
 	if err != nil {
 		switch {
 		case errors.Is(ctx.Err(), context.DeadlineExceeded):
-			err = fmt.Errorf("no answer to the handshake: the process hangs, or the address is not a peer port: %w", ctx.Err())
+			err = fmt.Errorf("no reply to the handshake: the process hangs, or the address is not a peer port: %w", ctx.Err())
 		case ctx.Err() != nil:
 			err = fmt.Errorf("handshake: %w", context.Cause(ctx))
 		}

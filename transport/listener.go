@@ -19,7 +19,7 @@ import (
 type listener struct {
 	options Options
 	nl      net.Listener
-	ctx     context.Context // Close ends the context
+	ctx     context.Context // Close cancels the context
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
 	// byAddress limits all connections, byPeer those with a certificate.
@@ -51,7 +51,7 @@ func (l *listener) Close() error {
 	err := l.nl.Close()
 	l.mu.Lock()
 	for _, nc := range l.unverified {
-		_ = nc.Close() // this ends the connection's goroutine
+		_ = nc.Close() // this stops the connection's goroutine
 	}
 	l.mu.Unlock()
 	l.wg.Wait()
@@ -136,7 +136,7 @@ func (l *listener) addUnverified(raw net.Conn) bool {
 		return false
 	}
 	if len(l.unverified) >= l.options.MaxUnverified {
-		_ = l.unverified[0].Close() // this ends the connection's goroutine
+		_ = l.unverified[0].Close() // this stops the connection's goroutine
 		l.unverified = l.unverified[1:]
 	}
 	l.unverified = append(l.unverified, raw)
@@ -149,7 +149,7 @@ func (l *listener) removeUnverified(raw net.Conn) {
 	l.unverified = slices.DeleteFunc(l.unverified, func(nc net.Conn) bool { return nc == raw })
 }
 
-// serve serves a connection, which counts until it has ended.
+// serve serves a connection, which counts until it has closed.
 func (l *listener) serve(raw net.Conn, held *slots) {
 	c, stream, err := l.negotiate(raw, held)
 	l.removeUnverified(raw)
@@ -187,7 +187,7 @@ func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(),
 	if first != firstByte {
 		take := l.options.Streams[first]
 		if take == nil && isHTTP(first) {
-			return nil, nil, l.refuseHTTP(nc)
+			return nil, nil, l.rejectHTTP(nc)
 		}
 		if take == nil {
 			return nil, nil, fmt.Errorf("%w: no protocol starts with byte %#02x", ErrProtocol, first)
@@ -216,7 +216,7 @@ func newBackoff() *backoff.ExponentialBackOff {
 }
 
 // waitBackoff waits for the next interval. A value from skip ends the wait and resets the
-// backoff. waitBackoff returns false if ctx ended.
+// backoff. waitBackoff returns false if ctx is done.
 func waitBackoff(ctx context.Context, wait *backoff.ExponentialBackOff, skip <-chan struct{}) bool {
 	timer := time.NewTimer(wait.NextBackOff())
 	defer timer.Stop()

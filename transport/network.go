@@ -66,7 +66,7 @@ func (n network) DialStream(ctx context.Context, addr string, kind byte, certifi
 	return nc, nil
 }
 
-// userTimeout ends an accepted connection whose peer has vanished. Linux would repeat its data for 15 minutes.
+// userTimeout closes an accepted connection whose peer has vanished. Linux would retransmit its data for 15 minutes.
 const userTimeout = 30 * time.Second
 
 // ListenTCP accepts plain TCP connections on addr, "host:port". Port 0 selects a free port.

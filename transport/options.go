@@ -11,7 +11,7 @@ import (
 // Options configure a Listener or a Link. A zero field means its default.
 type Options struct {
 	// Certificates secure the connection with TLS, and prove to each side who the other one
-	// is. A connection ends when a certificate ends or is revoked. Before a certificate ends, a Link replaces
+	// is. A connection closes when a certificate expires or is revoked. Before a certificate expires, a Link replaces
 	// the connection. Default: plain TCP.
 	Certificates *certs.Store
 	// Handshake returns the data that identifies this side to the peer, at most 64 KiB. It
@@ -30,7 +30,7 @@ type Options struct {
 	// Send and Call fail with ErrBacklog, and so does the peer's Call. An
 	// empty buffer always accepts one message. Default: 32 MiB.
 	SendBuffer int
-	// RequestBuffer limits the bytes of a connection's unanswered requests. At the limit,
+	// RequestBuffer limits the bytes of a connection's pending requests. At the limit,
 	// the peer's Call fails with ErrBacklog. Default: 64 MiB.
 	RequestBuffer int
 	// IdleTimeout is how long a peer may send nothing, or accept nothing of a write, before

@@ -24,7 +24,7 @@ func TestSlowPeerCausesErrBacklog(t *testing.T) {
 		release := sync.OnceFunc(func() { close(blocked) })
 		t.Cleanup(release) // even if the test fails
 		body := make([]byte, 10_000)
-		callRefused := make(chan error, 1)
+		callRejected := make(chan error, 1)
 		waittest.Eventually(t, "ErrBacklog from Send and Call", func() bool {
 			for {
 				err := p.link.Send(body)
@@ -37,13 +37,13 @@ func TestSlowPeerCausesErrBacklog(t *testing.T) {
 			}
 			p.link.Call(body, time.Minute, func(_ []byte, err error) {
 				select {
-				case callRefused <- err: // the first call that ends was rejected; others are answered later
+				case callRejected <- err: // the first call that ends was rejected; others get replies later
 				default:
 				}
 			})
-			return len(callRefused) == 1
+			return len(callRejected) == 1
 		})
-		if err := <-callRefused; !errors.Is(err, ErrBacklog) {
+		if err := <-callRejected; !errors.Is(err, ErrBacklog) {
 			t.Fatalf("call: got %v, want ErrBacklog", err)
 		}
 		c := p.clientSide.lastConn().(*conn)
@@ -116,16 +116,16 @@ func TestUnreadRepliesDoNotStopMessages(t *testing.T) {
 		}
 		server.mu.Unlock()
 		release()
-		var answered int64
+		var replied int64
 		for range asked {
 			if err := <-ended; err == nil {
-				answered++
+				replied++
 			} else if !errors.Is(err, ErrBacklog) {
 				t.Fatal(err)
 			}
 		}
-		if answered != handled.Load() || answered == asked {
-			t.Errorf("%d of %d requests were handled and %d answered, want that the others are rejected", handled.Load(), asked, answered)
+		if replied != handled.Load() || replied == asked {
+			t.Errorf("%d of %d requests were handled and %d got replies, want that the others are rejected", handled.Load(), asked, replied)
 		}
 	})
 }

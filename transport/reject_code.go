@@ -17,7 +17,7 @@ const (
 	RejectStale RejectCode = 3
 )
 
-// WithRejectCode adds a code to an error of Options.Verify. Both sides find the code in RefusedError.Code.
+// WithRejectCode adds a code to an error of Options.Verify. Both sides find the code in RejectedError.Code.
 func WithRejectCode(code RejectCode, err error) error { return &codedError{error: err, code: code} }
 
 // RejectCodeOf returns the code that WithRejectCode has added to err, or RejectUnspecified.

@@ -43,9 +43,9 @@ func TestRetryNow(t *testing.T) {
 	})
 }
 
-// An HTTP server, for example, does not answer a handshake. The error must hint at the
+// An HTTP server, for example, does not reply to a handshake. The error must hint at the
 // wrong port.
-func TestUnansweredHandshakeError(t *testing.T) {
+func TestErrorOfHandshakeWithoutReply(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := newLink("http:80", Options{}, func(context.Context, string) (net.Conn, error) {

@@ -103,7 +103,7 @@ func (c *conn) handleRequest(id uint64, body []byte) error {
 	held := c.requestBytes.Load()
 	isRejected := backlog > c.options.SendBuffer || (held > 0 && held+cost > int64(c.options.RequestBuffer))
 	if isRejected {
-		c.enqueue(PriorityNormal, rejectedFrame, id, nil)
+		c.enqueue(PriorityNormal, rejectRequestFrame, id, nil)
 	}
 	err := c.err
 	c.mu.Unlock()
@@ -139,8 +139,8 @@ func (c *conn) queueReply(id uint64, body []byte, cost int64) {
 	}
 }
 
-// writeQueued writes the queued data until the connection ends. Before a small write, the writer yields
-// the processor once, so that other goroutines can add their messages. With 64 goroutines that call and
+// writeQueued writes the queued data until the connection closes. Before a small write, the writer yields
+// the CPU once, so that other goroutines can add their messages. With 64 goroutines that call and
 // wait, this reduces a call from 1.7 to 1.0 µs.
 func (c *conn) writeQueued() {
 	var batch net.Buffers
@@ -225,7 +225,7 @@ func (c *conn) writeBatch(batch net.Buffers) error {
 	return nil
 }
 
-// closeWrite ends the outgoing stream. The reader then has until the deadline that Close
+// closeWrite closes the outgoing stream. The reader then has until the deadline that Close
 // has set to see the end of the peer's stream. Closing the socket at once could discard
 // data that the peer has not read yet. The caller holds mu.
 func (c *conn) closeWrite() {

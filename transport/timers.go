@@ -8,7 +8,7 @@ import (
 // timerResolution is the accuracy of the timeouts.
 const timerResolution = 2 * time.Millisecond
 
-// watchTimers ends calls that timed out, sends pings, and ends the connection when the peer
+// watchTimers ends calls that timed out, sends pings, and closes the connection when the peer
 // times out.
 func (c *conn) watchTimers() {
 	timer := time.NewTimer(0)
@@ -40,7 +40,7 @@ const (
 	maxRetirement = 30 * time.Second
 )
 
-// retire closes the connection when all its requests are answered. Another connection has
+// retire closes the connection when all its requests have replies. Another connection has
 // replaced it.
 func (c *conn) retire() {
 	c.mu.Lock()

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// These errors refuse a connection between a process with certificates and one without. The dialing side
+// These errors reject a connection between a process with certificates and one without. The dialing side
 // gets their texts too.
 var (
 	errNeedsTLS = errors.New("it has certificates and accepts only TLS; start both processes with --certs-dir")
@@ -40,7 +40,7 @@ func secureClient(ctx context.Context, raw net.Conn, certificates *certs.Store) 
 	}
 	var plain tls.RecordHeaderError
 	if errors.As(err, &plain) && strings.HasPrefix(string(plain.RecordHeader[:]), preamble) {
-		return nil, nil, &RefusedError{Reason: errNoTLS.Error(), ByPeer: true}
+		return nil, nil, &RejectedError{Reason: errNoTLS.Error(), ByPeer: true}
 	}
 	return nil, nil, err
 }
@@ -53,13 +53,13 @@ func (l *listener) secureServer(raw net.Conn) (nc net.Conn, secured *certs.Conn,
 	}
 	switch isTLS := first == certs.FirstByte; {
 	case l.options.Certificates == nil && isTLS:
-		return nil, nil, 0, l.refuseProtocol(raw, errNoTLS)
+		return nil, nil, 0, l.rejectProtocol(raw, errNoTLS)
 	case l.options.Certificates == nil:
 		return raw, nil, first, nil
 	case isHTTP(first):
-		return nil, nil, 0, l.refuseHTTP(raw)
+		return nil, nil, 0, l.rejectHTTP(raw)
 	case !isTLS:
-		return nil, nil, 0, l.refuseProtocol(raw, errNeedsTLS)
+		return nil, nil, 0, l.rejectProtocol(raw, errNeedsTLS)
 	}
 	if secured, err = l.options.Certificates.Server(l.ctx, Unread(raw, first)); err != nil {
 		return nil, nil, 0, err
@@ -74,12 +74,12 @@ func readByte(r io.Reader) (byte, error) {
 	return b[0], err
 }
 
-// refuseProtocol tells a peer why the peer cannot connect.
-func (l *listener) refuseProtocol(raw net.Conn, reason error) error {
+// rejectProtocol tells a peer why the peer cannot connect.
+func (l *listener) rejectProtocol(raw net.Conn, reason error) error {
 	l.withoutTLS.Do(func() {
-		l.options.Logger.Warn("connection refused: only one side uses TLS", "addr", raw.RemoteAddr().String(), "reason", "this process: "+reason.Error())
+		l.options.Logger.Warn("connection rejected: only one side uses TLS", "addr", raw.RemoteAddr().String(), "reason", "this process: "+reason.Error())
 	})
-	err := refuse(raw, reason)
+	err := reject(raw, reason)
 	ReadRest(raw)
 	return err
 }
@@ -87,8 +87,8 @@ func (l *listener) refuseProtocol(raw net.Conn, reason error) error {
 // isHTTP reports whether an HTTP request may begin with this byte. No protocol of Options.Streams may.
 func isHTTP(first byte) bool { return strings.IndexByte("CDGHOPT", first) >= 0 }
 
-// refuseHTTP tells an HTTP client that it has taken the wrong port.
-func (l *listener) refuseHTTP(nc net.Conn) error {
+// rejectHTTP tells an HTTP client that it has taken the wrong port.
+func (l *listener) rejectHTTP(nc net.Conn) error {
 	if _, err := nc.Write(l.options.HTTPResponse); err != nil {
 		return err
 	}
@@ -96,15 +96,15 @@ func (l *listener) refuseHTTP(nc net.Conn) error {
 	return fmt.Errorf("%w: an HTTP client has taken the wrong port", ErrProtocol)
 }
 
-// ReadRest ends the outgoing stream, and reads up to 64 KiB of what the peer has sent. Otherwise the system would
-// discard the last answer when it closes the connection.
+// ReadRest closes the outgoing stream, and reads up to 64 KiB of what the peer has sent. Otherwise the system would
+// discard the last reply when it closes the connection.
 func ReadRest(nc net.Conn) {
 	if half, ok := nc.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
 		_, _ = io.Copy(io.Discard, io.LimitReader(nc, maxHandshake))
 	}
 }
 
-// watchStream closes a connection of another protocol when the connection should be replaced, or must end,
+// watchStream closes a connection of another protocol when the connection should be replaced, or must close,
 // because of a certificate.
 func watchStream(c *certs.Conn) { c.Watch(c.Abort, func(error) { c.Abort() }) }
 

@@ -15,26 +15,26 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/ca"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
-// testAuthority signs the certificates of all tests in this package.
-var testAuthority = func() *authority.Authority {
-	a, err := authority.New("shop", time.Hour)
+// testCA signs the certificates of all tests in this package.
+var testCA = func() *ca.CA {
+	a, err := ca.New("shop", time.Hour)
 	if err != nil {
 		panic(err)
 	}
 	return a
 }()
 
-var testAuthorityBegins = time.Now()
+var testCABegins = time.Now()
 
 func writeCertificates(t testing.TB, dir, node string, lifetime time.Duration) {
 	t.Helper()
-	<-time.After(time.Until(testAuthorityBegins)) // virtual time begins in the year 2000
+	<-time.After(time.Until(testCABegins)) // virtual time begins in the year 2000
 	i := certs.Identity{Cluster: "shop", Role: certs.Node, Name: node}
-	if _, err := testAuthority.Write(dir, i, nil, lifetime, true); err != nil {
+	if _, err := testCA.Write(dir, i, nil, lifetime, true); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -81,12 +81,12 @@ func TestVerifyGetsOwnerOfCertificate(t *testing.T) {
 	failed := make(chan error, 100)
 	liar := TCP().Dial(p.addr, Options{Certificates: newStore(t, "n3"), Handshake: says("n2"), OnDialError: func(err error) { failed <- err }})
 	defer liar.Close()
-	if err := <-failed; !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "belongs to holdfast://shop/node/n3, not to node n2") {
-		t.Errorf("n3 as n2: got %v, want a refusal", err)
+	if err := <-failed; !errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), "belongs to holdfast://shop/node/n3, not to node n2") {
+		t.Errorf("n3 as n2: got %v, want a rejection", err)
 	}
 	_, err := TCP().DialStream(t.Context(), p.addr, 'R', newStore(t, "n2"), func(p *certs.Peer) error { return p.Check(certs.Coordinator, "") })
 	if err == nil || !strings.Contains(err.Error(), "node/n1") {
-		t.Errorf("stream to another role: got %v, want a refusal", err)
+		t.Errorf("stream to another role: got %v, want a rejection", err)
 	}
 }
 
@@ -98,8 +98,8 @@ func (c *warningCount) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// Nodes that start at the same time refuse each other until they have joined. That is no warning.
-func TestOnlyLastingRefusalsAreWarnings(t *testing.T) {
+// Nodes that start at the same time reject each other until they have joined. That is no warning.
+func TestOnlyLastingRejectionsAreWarnings(t *testing.T) {
 	t.Parallel()
 	for reason, want := range map[error]bool{ErrNotJoined: false, errors.New("superseded"): true} {
 		var warnings warningCount
@@ -108,8 +108,8 @@ func TestOnlyLastingRefusalsAreWarnings(t *testing.T) {
 			Verify: func([]byte, *certs.Peer) (any, error) { return nil, fmt.Errorf("node n1 %w", reason) }})
 		failed := make(chan error, 100)
 		p.dial(Options{Certificates: newStore(t, "n2"), OnDialError: func(err error) { failed <- err }})
-		if err := <-failed; !errors.Is(err, ErrRefused) {
-			t.Fatalf("got %v, want a refusal", err)
+		if err := <-failed; !errors.Is(err, ErrRejected) {
+			t.Fatalf("got %v, want a rejection", err)
 		}
 		if got := warnings.Load() > 0; got != want {
 			t.Errorf("%v: logged %v, want %v", reason, got, want)
@@ -130,8 +130,8 @@ func TestPlainAndTLS(t *testing.T) {
 			failed := make(chan error, 100)
 			p.dial(Options{Certificates: c.client, OnDialError: func(err error) { failed <- err }})
 			for range 5 {
-				if err := <-failed; !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "--certs-dir") {
-					t.Fatalf("got %v, want a refusal that names --certs-dir", err)
+				if err := <-failed; !errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), "--certs-dir") {
+					t.Fatalf("got %v, want a rejection that names --certs-dir", err)
 				}
 			}
 		})
@@ -191,8 +191,8 @@ func TestConnectionsPerPeerAreLimited(t *testing.T) {
 	waittest.Eventually(t, "a connection in place of the closed one", third.Connected)
 }
 
-// A connection whose certificate ends is replaced before, and no call fails.
-func TestConnectionIsReplacedBeforeItsCertificateEnds(t *testing.T) {
+// A connection whose certificate expires is replaced before, and no call fails.
+func TestConnectionIsReplacedBeforeItsCertificateExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store, dir := newStoreIn(t, "n2", 4*time.Second)
@@ -213,7 +213,7 @@ func TestConnectionIsReplacedBeforeItsCertificateEnds(t *testing.T) {
 		if err := store.Reload(); err != nil {
 			t.Fatal(err)
 		}
-		// An old connection without requests would end after minRetirement.
+		// An old connection without requests would close after minRetirement.
 		var replacedAt time.Time
 		for replacedAt.IsZero() || time.Since(replacedAt) < 2*minRetirement {
 			if _, err := callAndWait(p.link, "x", time.Minute); err != nil {
@@ -233,7 +233,7 @@ func TestConnectionIsReplacedBeforeItsCertificateEnds(t *testing.T) {
 		p.clientSide.waitDowns(t, 1)
 		p.serverSide.waitDowns(t, 1)
 		if !p.link.Connected() || p.link.Err() != nil {
-			t.Errorf("after the end of the old connection: got %v, want the new one", p.link.Err())
+			t.Errorf("after the old connection closed: got %v, want the new one", p.link.Err())
 		}
 		if _, err := callAndWait(p.link, "x", time.Minute); err != nil {
 			t.Error(err)
@@ -263,7 +263,7 @@ func TestConnectionsAreReplacedAfterChangeOfListener(t *testing.T) {
 		if err := server.Reload(); err != nil {
 			t.Fatal(err)
 		}
-		waittest.Eventually(t, "the end of the old connection", func() bool {
+		waittest.Eventually(t, "the old connection to close", func() bool {
 			if _, err := callAndWait(p.link, "x", time.Minute); err != nil {
 				t.Fatalf("call during the replacement: %v", err)
 			}
@@ -301,7 +301,7 @@ func TestRevokedPeerIsDisconnected(t *testing.T) {
 		}
 		expectClosed(t, stream)
 		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("the connections ended after %v, want at most 2s", took)
+			t.Errorf("the connections closed after %v, want at most 2s", took)
 		}
 		waittest.Eventually(t, "an error that says where to look", func() bool {
 			err := p.link.Err()

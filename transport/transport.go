@@ -42,7 +42,7 @@ type Conn interface {
 	Identity() any
 	// RemoteAddr returns the address of the peer. For a Link, it is the dialed address.
 	RemoteAddr() string
-	// Close ends the connection. Queued data is still written if the peer accepts it
+	// Close closes the connection. Queued data is still written if the peer accepts it
 	// within 500 ms. Close of a Link waits until Handler.Down has returned, so a callback must not
 	// close a Link. Close of another Conn does not wait.
 	Close() error
@@ -60,14 +60,14 @@ type Handler interface {
 	// Up is called when both sides have verified each other. c is this one connection, even
 	// if a Link opened it. The calls up to Down get the same value.
 	Up(c Conn)
-	// Down is called when the connection has ended. err is the reason, and wraps ErrClosed
+	// Down is called when the connection has closed. err is the reason, and wraps ErrClosed
 	// if this side closed the connection. All calls on c have ended before.
 	Down(c Conn, err error)
 	// Message is called for a message that the peer sent with Send or SendPriority.
 	Message(c Conn, body []byte)
 	// Request is called for a request that the peer sent with Call. reply must be called
 	// once, during the call or later, on any goroutine. It copies the body and never
-	// blocks. It does nothing if the connection has ended. A reply above MaxMessage makes
+	// blocks. It does nothing if the connection has closed. A reply above MaxMessage makes
 	// the peer's Call fail with ErrBroken.
 	Request(c Conn, body []byte, reply func(body []byte))
 }
@@ -83,7 +83,7 @@ type Network interface {
 	// DialStream connects to a Listener for another protocol: the one that the Listener's
 	// Options.Streams has for kind. With certificates, verify checks who the other side is
 	// before anything is sent. The connection is closed shortly before a certificate
-	// ends.
+	// expires.
 	DialStream(ctx context.Context, addr string, kind byte, certificates *certs.Store, verify func(*certs.Peer) error) (net.Conn, error)
 }
 
@@ -94,7 +94,7 @@ type Link interface {
 	Connected() bool
 	// Err returns why there is no connection: the error of the last attempt, or of the last
 	// connection. It is nil while connected and before the first attempt has ended. It
-	// wraps ErrRefused if either side rejected the other's handshake.
+	// wraps ErrRejected if either side rejected the other's handshake.
 	Err() error
 	// RetryNow ends the current backoff. Call it when the peer is likely to be available
 	// again.
@@ -115,21 +115,21 @@ var (
 	// ErrDown means that there is no connection. The message was not sent.
 	ErrDown = errors.New("no connection")
 	// ErrBacklog means that too much data waits for the peer, or that the peer has too many
-	// unanswered requests. The message was not sent, or the peer rejected the message before any handler ran.
+	// pending requests. The message was not sent, or the peer rejected the message before any handler ran.
 	ErrBacklog = errors.New("peer does not keep up")
 	// ErrTooLarge means that a message exceeds Options.MaxMessage. It was not sent.
 	ErrTooLarge = errors.New("message is too large")
-	// ErrBroken means that the connection ended before the reply came. The peer may have
+	// ErrBroken means that the connection closed before the reply came. The peer may have
 	// handled the request.
 	ErrBroken = errors.New("connection broke before the reply")
 	// ErrTimeout means that no reply came in time. The peer may have handled the request,
 	// or may still do so.
 	ErrTimeout = errors.New("no reply in time")
-	// ErrRefused means that one side rejected the other's handshake. The error is a
-	// *RefusedError with the reason.
-	ErrRefused = errors.New("handshake refused")
-	// ErrNotJoined is for Options.Verify: this process cannot judge a peer yet. The refusal is no fault, and
-	// the peer tries again, so only the level debug shows the refusal.
+	// ErrRejected means that one side rejected the other's handshake. The error is a
+	// *RejectedError with the reason.
+	ErrRejected = errors.New("handshake rejected")
+	// ErrNotJoined is for Options.Verify: this process cannot verify a peer yet. The rejection is not an error, and
+	// the peer retries, so only the level debug shows the rejection.
 	ErrNotJoined = errors.New("has not joined its cluster yet")
 	// ErrProtocol means that the peer violated the protocol.
 	ErrProtocol = errors.New("protocol violation")
@@ -139,8 +139,8 @@ var (
 	ErrClosed = errors.New("connection closed")
 )
 
-// RefusedError says why a handshake was rejected, and by which side.
-type RefusedError struct {
+// RejectedError says why a handshake was rejected, and by which side.
+type RejectedError struct {
 	// Code is the code of the error that Verify returned: see WithRejectCode.
 	Code RejectCode
 	// Reason is the text of that error, for people.
@@ -150,12 +150,12 @@ type RefusedError struct {
 }
 
 // Error implements error.
-func (e *RefusedError) Error() string {
+func (e *RejectedError) Error() string {
 	if e.ByPeer {
-		return "refused by the peer: " + e.Reason
+		return "rejected by the peer: " + e.Reason
 	}
-	return "refused the peer: " + e.Reason
+	return "rejected the peer: " + e.Reason
 }
 
-// Is makes errors.Is(err, ErrRefused) true.
-func (e *RefusedError) Is(target error) bool { return target == ErrRefused }
+// Is makes errors.Is(err, ErrRejected) true.
+func (e *RejectedError) Is(target error) bool { return target == ErrRejected }

@@ -45,12 +45,12 @@ func TestMessagesAndRequestsArriveInOrder(t *testing.T) {
 func TestCallsInBothDirections(t *testing.T) {
 	t.Parallel()
 	forEachNetwork(t, func(t *testing.T, p *connPair) {
-		answer := func(_ Conn, body []byte, reply func([]byte)) {
+		handle := func(_ Conn, body []byte, reply func([]byte)) {
 			held := slices.Clone(body)
 			go reply(held)
 		}
-		p.serverSide.onRequest = answer
-		p.clientSide.onRequest = answer
+		p.serverSide.onRequest = handle
+		p.clientSide.onRequest = handle
 		p.connect(Options{}, Options{})
 		var wg sync.WaitGroup
 		for i := range 8 {
@@ -232,7 +232,7 @@ func TestLinkReconnects(t *testing.T) {
 		// The listener orders only the events of one connection.
 		p.serverSide.waitDowns(t, 3)
 		if got := p.serverSide.eventList(); count(got, "up") != 4 || count(got, "down") != 3 {
-			t.Fatalf("the listener got events %q, want 4 connections and the end of 3", got)
+			t.Fatalf("the listener got events %q, want 4 connections and 3 closed", got)
 		}
 		if got, err := callAndWait(p.link, "x", time.Minute); got != "x" || err != nil {
 			t.Fatalf("got %q, %v", got, err)

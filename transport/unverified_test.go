@@ -19,7 +19,7 @@ func oversizedHandshake(size int) []byte {
 	return frame
 }
 
-// A frame that claims to be larger than a handshake ends an unverified connection before
+// A frame that claims to be larger than a handshake closes an unverified connection before
 // any of it is read.
 func TestUnverifiedFrameSizeLimit(t *testing.T) {
 	t.Parallel()

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// setUserTimeout makes the system end a connection whose peer acknowledges nothing for userTimeout (RFC 5482).
+// setUserTimeout makes the system close a connection whose peer acknowledges nothing for userTimeout (RFC 5482).
 // Accepted connections inherit the setting.
 func setUserTimeout(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {

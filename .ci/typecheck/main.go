@@ -26,7 +26,7 @@ func main() {
 	if err != nil {
 		fatal(err)
 	}
-	faults := 0
+	errorCount := 0
 	for _, system := range flag.Args() {
 		goos, goarch, ok := strings.Cut(system, "/")
 		if !ok {
@@ -36,9 +36,9 @@ func main() {
 		if err != nil {
 			fatal(err)
 		}
-		faults += n
+		errorCount += n
 	}
-	if faults > 0 {
+	if errorCount > 0 {
 		os.Exit(1)
 	}
 }
@@ -48,8 +48,8 @@ func fatal(err error) {
 	os.Exit(2)
 }
 
-// check prints the faults of all packages below root for one system, and counts them.
-func check(root, goos, goarch string) (faults int, err error) {
+// check prints the errors in all packages below root for one system, and counts them.
+func check(root, goos, goarch string) (errorCount int, err error) {
 	config := &packages.Config{
 		Mode: packages.NeedName | packages.NeedFiles | packages.NeedCompiledGoFiles | packages.NeedImports |
 			packages.NeedDeps | packages.NeedTypes | packages.NeedSyntax | packages.NeedTypesInfo | packages.NeedTypesSizes | packages.NeedModule,
@@ -74,7 +74,7 @@ func check(root, goos, goarch string) (faults int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	seen := map[string]bool{} // a package and its test variant have most faults in common
+	seen := map[string]bool{} // a package and its test variant have most errors in common
 	for _, p := range all {
 		if strings.HasSuffix(p.ID, ".test") { // the main package that go test generates
 			continue
@@ -86,7 +86,7 @@ func check(root, goos, goarch string) (faults int, err error) {
 			}
 		}
 	}
-	fmt.Printf("%s/%s: %d packages, %d faults\n", goos, goarch, len(all), len(seen))
+	fmt.Printf("%s/%s: %d packages, %d errors\n", goos, goarch, len(all), len(seen))
 	if len(all) == 0 {
 		return 0, fmt.Errorf("no packages in %s", root)
 	}

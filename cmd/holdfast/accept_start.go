@@ -13,12 +13,12 @@ import (
 type acceptStartCommand struct {
 	adminFlags
 	Node  string `arg:"" optional:"" help:"ID of the node, such as n1."`
-	Store string `env:"-" placeholder:"ID" limit:"16 hexadecimal digits" help:"Store ID of the data directory. Required if the coordinators refused several directories."`
+	Store string `env:"-" placeholder:"ID" limit:"16 hexadecimal digits" help:"Store ID of the data directory. Required if the coordinators rejected several directories."`
 	All   bool   `env:"-" help:"Accept all nodes that wait because their addresses have changed, in place of one node. Shows them and asks first."`
 	Yes   bool   `env:"-" help:"With --all: do not ask for confirmation."`
 }
 
-// Run accepts a data directory that the coordinators refused because they cannot verify it.
+// Run accepts a data directory that the coordinators rejected because they cannot verify it.
 func (c *acceptStartCommand) Run(ctx context.Context, t *terminal) error {
 	switch {
 	case c.All && c.Node+c.Store != "":
@@ -47,7 +47,7 @@ func (c *acceptStartCommand) acceptAll(ctx context.Context, t *terminal) error {
 		return err
 	}
 	if current.Source == "" {
-		return exitError{errors.New("no coordinator answers, so nothing was changed; name one with --server"), exitNotApplied}
+		return exitError{errors.New("no coordinator responds, so nothing was changed; name one with --server"), exitNotApplied}
 	}
 	directories := map[partition.NodeID]int{}
 	for _, start := range current.WaitingStarts {
@@ -63,7 +63,7 @@ func (c *acceptStartCommand) acceptAll(ctx context.Context, t *terminal) error {
 		fmt.Fprintf(t.err, "%s runs at %s\n", start.Node, start.PeerAddr)
 	}
 	if len(starts) > 0 && !c.Yes {
-		fmt.Fprintln(t.err, "The processes at the earlier addresses must be stopped for good. If they run, these nodes are a copy of the cluster.")
+		fmt.Fprintln(t.err, "The processes at the earlier addresses must be permanently stopped. If they run, these nodes are a copy of the cluster.")
 		if err := t.confirm(ctx); err != nil {
 			return err
 		}

@@ -17,7 +17,7 @@ import (
 func TestAcceptAllStartsThroughForwardedPort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		answers := map[string]string{
+		responses := map[string]string{
 			"/v1/cluster": fmt.Sprintf(clusterJSON, "c1", memnet.FreeHTTPAddr(), "follower"),
 			"/v1/status":  `{"source":"c1","waiting_starts":[` + waitingStart("n1", 1, "address_changed") + "," + waitingStart("n2", 2, "address_changed") + "," + waitingStart("n3", 3, "conflicting") + `]}`,
 		}
@@ -26,7 +26,7 @@ func TestAcceptAllStartsThroughForwardedPort(t *testing.T) {
 			w.Header().Set("Holdfast-Coordinator", "c1")
 			w.Header().Set("Holdfast-Operation-Id", r.Header.Get("Holdfast-Operation-Id"))
 			if r.Method != http.MethodPost {
-				io.WriteString(w, answers[r.URL.Path])
+				io.WriteString(w, responses[r.URL.Path])
 				return
 			}
 			accepted = append(accepted, r.URL.Path)

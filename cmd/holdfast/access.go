@@ -28,7 +28,7 @@ func (f adminFlags) changeAccess(ctx context.Context, t *terminal, path string, 
 const accessAttemptTime = 6 * time.Second
 
 // applyAccess sends a change of users, tokens, roles or certificates. It prints warnings, and which nodes and
-// coordinators may still judge by the old rights.
+// coordinators may still enforce the old RBAC policy.
 func (f adminFlags) applyAccess(ctx context.Context, t *terminal, path string, body any) (done coordinator.AccessResult, err error) {
 	request := &adminRequest{path: path, operationID: cmp.Or(f.OperationID, rand.Text()), minAttempt: accessAttemptTime}
 	if err := f.send(ctx, request, body, &done); err != nil {
@@ -38,7 +38,7 @@ func (f adminFlags) applyAccess(ctx context.Context, t *terminal, path string, b
 		fmt.Fprintf(t.err, "Warning: %s.\n", warning)
 	}
 	if len(done.MissingNodes) > 0 {
-		fmt.Fprintf(t.err, "Warning: these servers have not confirmed the change, and may still judge by the old rights: %s.\n", strings.Join(done.MissingNodes, ", "))
+		fmt.Fprintf(t.err, "Warning: these servers have not confirmed the change, and may still enforce the old RBAC policy: %s.\n", strings.Join(done.MissingNodes, ", "))
 	}
 	return done, nil
 }
@@ -46,7 +46,7 @@ func (f adminFlags) applyAccess(ctx context.Context, t *terminal, path string, b
 type userCommand struct {
 	Set    userSetCommand    `cmd:"" help:"Give a role to a client that has a certificate."`
 	List   userListCommand   `cmd:"" help:"List the users and their roles."`
-	Delete userDeleteCommand `cmd:"" help:"Take the role of a client away."`
+	Delete userDeleteCommand `cmd:"" help:"Remove the role of a client."`
 }
 
 type userSetCommand struct {
@@ -65,7 +65,7 @@ type userDeleteCommand struct {
 	Name string `arg:"" help:"Name in the client's certificate."`
 }
 
-// Run takes the role away.
+// Run removes the role.
 func (c *userDeleteCommand) Run(ctx context.Context, t *terminal) error {
 	return c.changeAccess(ctx, t, "/v1/users/"+url.PathEscape(c.Name)+"/delete", nil, c.Name+" has no role any more.")
 }
@@ -89,7 +89,7 @@ func (c *userListCommand) Run(ctx context.Context, t *terminal) error {
 
 type roleCommand struct {
 	Set    roleSetCommand    `cmd:"" help:"Create or replace a role."`
-	List   roleListCommand   `cmd:"" help:"List the roles and their rights."`
+	List   roleListCommand   `cmd:"" help:"List the roles and their permissions."`
 	Delete roleDeleteCommand `cmd:"" help:"Delete a role."`
 }
 

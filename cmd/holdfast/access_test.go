@@ -17,7 +17,7 @@ import (
 )
 
 // newAccessCoordinator is the only coordinator of a cluster. It records the last admin command, and
-// answers with a status and a body.
+// responds with a status and a body.
 func newAccessCoordinator(t *testing.T, status int, body string) (url string, last *string) {
 	t.Helper()
 	last = new(string)

@@ -16,8 +16,8 @@ import (
 
 // serverFlags say which servers a client command asks.
 type serverFlags struct {
-	Server  []string      `placeholder:"URL" env:"HOLDFAST_SERVER" default:"127.0.0.1:7070" help:"Servers to ask, nodes or coordinators. The next one is asked if one does not answer."`
-	Timeout time.Duration `placeholder:"DURATION" default:"10s" help:"Longest wait for the answer."`
+	Server  []string      `placeholder:"URL" env:"HOLDFAST_SERVER" default:"127.0.0.1:7070" help:"Servers to ask, nodes or coordinators. The next one is asked if one does not respond."`
+	Timeout time.Duration `placeholder:"DURATION" default:"10s" help:"Longest wait for the response."`
 	outputFlags
 	credentialFlags
 }
@@ -43,8 +43,8 @@ func queryCluster[T any](ctx context.Context, f serverFlags, query func(*client.
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
 	defer cancel()
-	answer, err := query(c, ctx)
-	return answer, dataError(err)
+	response, err := query(c, ctx)
+	return response, dataError(err)
 }
 
 // urls returns the servers as URLs without a path. HOST:PORT becomes http://HOST:PORT, or
@@ -96,7 +96,7 @@ func ask(ctx context.Context, method, address string, into any) (http.Header, er
 	}
 	if resp.Header.Get(coordinatorHeader) == "" && resp.Header.Get(nodeHeader) == "" {
 		resp.Body.Close()
-		sender := cmp.Or(resp.Header.Get("Server"), "a program without a name")
+		sender := cmp.Or(resp.Header.Get("Server"), "a server without a name")
 		return resp.Header, fmt.Errorf("%s: status %d from %.60q, which is not a Holdfast server", address, resp.StatusCode, sender)
 	}
 	return resp.Header, decodeResponse(resp, into)
@@ -138,9 +138,9 @@ func decodeResponse(resp *http.Response, into any) error {
 	return nil
 }
 
-// firstAnswer calls request with one server after another until one answers. An error response is an
-// answer too, except 503. It skips servers that are unreachable or not ready.
-func (f serverFlags) firstAnswer(ctx context.Context, request func(ctx context.Context, server string) error) error {
+// firstResponse calls request with one server after another until one responds. An error is a
+// response too, except 503. It skips servers that are unreachable or not ready.
+func (f serverFlags) firstResponse(ctx context.Context, request func(ctx context.Context, server string) error) error {
 	servers, err := f.urls(ctx)
 	if err != nil {
 		return err
@@ -153,15 +153,15 @@ func (f serverFlags) firstAnswer(ctx context.Context, request func(ctx context.C
 		err := request(attemptCtx, server)
 		cancelAttempt()
 		var p *problem
-		switch isAnswer := errors.As(err, &p); {
-		case isAnswer && refusesRequest(p.Status):
+		switch isResponse := errors.As(err, &p); {
+		case isResponse && isRequestRejected(p.Status):
 			return usageError(p)
-		case err == nil || (isAnswer && p.Status != http.StatusServiceUnavailable):
+		case err == nil || (isResponse && p.Status != http.StatusServiceUnavailable):
 			return err
 		}
 		errs = append(errs, err)
 	}
-	return exitError{fmt.Errorf("no server answered: %w", errors.Join(errs...)), exitNotApplied}
+	return exitError{fmt.Errorf("no server responded: %w", errors.Join(errs...)), exitNotApplied}
 }
 
 // timeShare divides the time until the deadline among servers, so that a server that hangs leaves some for the others.

@@ -14,31 +14,31 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
-// firstAnswer returns the first response, even if it is an error. It skips servers that are not
+// firstResponse returns the first response, even if it is an error. It skips servers that are not
 // ready, fail or hang, and leaves time for the others.
-func TestFirstAnswerSkipsServersThatDoNotAnswer(t *testing.T) {
+func TestFirstResponseSkipsServersThatDoNotRespond(t *testing.T) {
 	t.Parallel()
 	notReady := &problem{Status: http.StatusServiceUnavailable}
-	refused := &problem{Status: http.StatusConflict}
+	rejected := &problem{Status: http.StatusConflict}
 	broken := errors.New("connection refused")
 	hangs := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
-	answers := func(err error) func(context.Context) error {
+	returns := func(err error) func(context.Context) error {
 		return func(ctx context.Context) error { return errors.Join(ctx.Err(), err) }
 	}
 	for name, c := range map[string]struct {
 		servers []func(context.Context) error
-		want    error // nil: answered
+		want    error // nil: responded
 		asked   int
 		code    int
 	}{
-		"the first answers":        {[]func(context.Context) error{answers(nil), answers(nil)}, nil, 1, exitOK},
-		"the first is not ready":   {[]func(context.Context) error{answers(notReady), answers(nil)}, nil, 2, exitOK},
-		"the first fails":          {[]func(context.Context) error{answers(broken), answers(nil)}, nil, 2, exitOK},
-		"the first hangs":          {[]func(context.Context) error{hangs, answers(nil)}, nil, 2, exitOK},
-		"all but the last hang":    {[]func(context.Context) error{hangs, hangs, answers(nil)}, nil, 3, exitOK},
-		"a refusal is an answer":   {[]func(context.Context) error{answers(refused), answers(nil)}, refused, 1, exitFailure},
-		"none answers":             {[]func(context.Context) error{answers(broken), answers(notReady)}, broken, 2, exitNotApplied},
-		"none answers, last hangs": {[]func(context.Context) error{answers(notReady), hangs}, context.DeadlineExceeded, 2, exitNotApplied},
+		"the first responds":        {[]func(context.Context) error{returns(nil), returns(nil)}, nil, 1, exitOK},
+		"the first is not ready":    {[]func(context.Context) error{returns(notReady), returns(nil)}, nil, 2, exitOK},
+		"the first fails":           {[]func(context.Context) error{returns(broken), returns(nil)}, nil, 2, exitOK},
+		"the first hangs":           {[]func(context.Context) error{hangs, returns(nil)}, nil, 2, exitOK},
+		"all but the last hang":     {[]func(context.Context) error{hangs, hangs, returns(nil)}, nil, 3, exitOK},
+		"a rejection is a response": {[]func(context.Context) error{returns(rejected), returns(nil)}, rejected, 1, exitFailure},
+		"none responds":             {[]func(context.Context) error{returns(broken), returns(notReady)}, broken, 2, exitNotApplied},
+		"none responds, last hangs": {[]func(context.Context) error{returns(notReady), hangs}, context.DeadlineExceeded, 2, exitNotApplied},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -48,7 +48,7 @@ func TestFirstAnswerSkipsServersThatDoNotAnswer(t *testing.T) {
 					f.Server = append(f.Server, fmt.Sprintf("server%d:1", i))
 				}
 				asked := 0
-				err := f.firstAnswer(t.Context(), func(ctx context.Context, server string) error {
+				err := f.firstResponse(t.Context(), func(ctx context.Context, server string) error {
 					if want := fmt.Sprintf("http://server%d:1", asked); server != want {
 						t.Errorf("asked %s, want %s", server, want)
 					}
@@ -71,7 +71,7 @@ func TestDataCommandsSendTheirOptions(t *testing.T) {
 			want []string
 		}{
 			{[]string{"put", "k", "v", "--ttl", "90s"}, []string{"ttl=1m30s"}},
-			{[]string{"put", "k", "v", "--ttl", "0"}, []string{"ttl=0s"}}, // the server refuses it
+			{[]string{"put", "k", "v", "--ttl", "0"}, []string{"ttl=0s"}}, // the server rejects it
 			{[]string{"put", "k", "v", "--if-absent"}, []string{"If-None-Match: *"}},
 			{[]string{"put", "k", "v", "--if-match", "1-2", "--if-match", `"3-4"`}, []string{`If-Match: "1-2", "3-4"`}},
 			{[]string{"put", "k", "v", "--if-match", "*"}, []string{"If-Match: *"}},

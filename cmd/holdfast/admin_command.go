@@ -30,7 +30,7 @@ func (f adminFlags) preview(ctx context.Context, path string, body, into any) er
 	return f.send(ctx, &adminRequest{path: path, operationID: f.OperationID, readOnly: true}, body, into)
 }
 
-// apply sends a command to the coordinators until one returns its result, or the timeout ends. The
+// apply sends a command to the coordinators until one returns its result, or the timeout expires. The
 // command is applied at most once.
 func (f adminFlags) apply(ctx context.Context, path string, body, into any) error {
 	return f.send(ctx, &adminRequest{path: path, operationID: cmp.Or(f.OperationID, rand.Text())}, body, into)
@@ -130,18 +130,18 @@ func (a *adminRequest) sendOnce(ctx context.Context, server string, body []byte,
 	if err != nil {
 		return err
 	}
-	// A coordinator repeats the operation ID, if it reads the command. The response of a proxy does not say
+	// A coordinator echoes the operation ID, if it reads the command. The response of a proxy does not say
 	// what happened.
-	if got := resp.Header.Get(coordinator.OperationHeader); a.operationID != "" && got != a.operationID && !refusesRequest(resp.StatusCode) {
+	if got := resp.Header.Get(coordinator.OperationHeader); a.operationID != "" && got != a.operationID && !isRequestRejected(resp.StatusCode) {
 		_ = resp.Body.Close()
 		return fmt.Errorf("%s: status %d, but not from a coordinator that got this command", address, resp.StatusCode)
 	}
 	return decodeResponse(resp, into)
 }
 
-// refusesRequest reports whether a coordinator has refused a request without looking for an earlier
+// isRequestRejected reports whether a coordinator has rejected a request without looking for an earlier
 // attempt of its command.
-func refusesRequest(status int) bool {
+func isRequestRejected(status int) bool {
 	return status == http.StatusBadRequest || status == http.StatusUnauthorized || status == http.StatusForbidden
 }
 
@@ -166,7 +166,7 @@ func (a *adminRequest) classify(err error) (done bool, result error) {
 			a.unknownErr = p // a proxy may have sent this response
 		}
 		return false, nil
-	case refusesRequest(p.Status) && a.unknownErr != nil:
+	case isRequestRejected(p.Status) && a.unknownErr != nil:
 		return false, nil // an earlier attempt may still have been applied
 	case p.Status/100 == 4:
 		return true, exitError{p, exitUsage}
@@ -181,5 +181,5 @@ func (a *adminRequest) timeoutError() error {
 		return exitError{fmt.Errorf("no coordinator could run the command, so nothing was changed; retry: %w", a.lastErr), exitNotApplied}
 	}
 	return exitError{fmt.Errorf("outcome unknown: the command may have been applied, or may still be: %w. "+
-		"To get the result, repeat the command with --operation-id %s; it is applied only once", a.unknownErr, a.operationID), exitOutcomeUnknown}
+		"To get the result, retry the command with --operation-id %s; it is applied only once", a.unknownErr, a.operationID), exitOutcomeUnknown}
 }

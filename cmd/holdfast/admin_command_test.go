@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
-// fakeCoordinator is the only coordinator of a cluster. It answers each admin command with the next of
+// fakeCoordinator is the only coordinator of a cluster. It responds to each admin command with the next of
 // its responses, and repeats the last one.
 type fakeCoordinator struct {
 	*httptest.Server
@@ -34,8 +34,8 @@ func (s *fakeCoordinator) operationIDs() []string {
 type response struct {
 	status         int
 	body           string
-	hang           bool // the server does not answer
-	notCoordinator bool // answer without the operation ID, as a proxy does
+	hang           bool // the server does not respond
+	notCoordinator bool // respond without the operation ID, as a proxy does
 }
 
 func newFakeCoordinator(t *testing.T, nodes string, responses ...response) *fakeCoordinator {
@@ -83,15 +83,15 @@ var (
 	applied           = response{status: 200, body: `{"version":9,"node":"n4","membership":"draining","weight":1,"rebalance":{},"done":true}`}
 	outcomeUnknown    = response{status: 504, body: `{"code":"outcome-unknown","detail":"no commit in time"}`}
 	unavailable       = response{status: 503, body: `{"code":"unavailable","detail":"no leader"}`}
-	refused           = response{status: 409, body: `{"code":"refused","detail":"too few other nodes"}`}
+	rejected          = response{status: 409, body: `{"code":"rejected","detail":"too few other nodes"}`}
 	proxyError        = response{status: 502, body: "<html>bad gateway</html>", notCoordinator: true}
 	proxyPage         = response{status: 200, body: `{"done":true}`, notCoordinator: true}
 	operationIDReused = response{status: 422, body: `{"code":"operation-id-reused","detail":"another command"}`}
-	badRequest        = response{status: 400, body: `{"code":"bad-request","detail":"a body of another form"}`, notCoordinator: true}
+	badRequest        = response{status: 400, body: `{"code":"bad-request","detail":"a body of another format"}`, notCoordinator: true}
 	hanging           = response{hang: true}
 )
 
-// A coordinator refuses timeouts above its maximum, so the command sends at most that.
+// A coordinator rejects timeouts above its maximum, so the command sends at most that.
 func TestAdminCommandAcceptsLongTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -111,27 +111,27 @@ func TestAnAdminCommandReportsItsOutcome(t *testing.T) {
 		attempts  int // 0: more than one
 	}{
 		"applied at once":                 {[]response{applied}, exitOK, 1},
-		"refused":                         {[]response{refused}, exitPrecondition, 1},
+		"rejected":                        {[]response{rejected}, exitPrecondition, 1},
 		"operation ID of another command": {[]response{operationIDReused}, exitUsage, 1},
 		"malformed":                       {[]response{badRequest}, exitUsage, 1},
 		"unknown, then malformed, then the result": {[]response{outcomeUnknown, badRequest, applied}, exitOK, 3},
 		"unknown, then malformed":                  {[]response{outcomeUnknown, badRequest}, exitOutcomeUnknown, 0},
 		"no leader":                                {[]response{unavailable}, exitNotApplied, 1},
 		"unknown, then the result":                 {[]response{outcomeUnknown, unavailable, applied}, exitOK, 3},
-		"unknown, then the result: refused":        {[]response{outcomeUnknown, refused}, exitPrecondition, 2},
+		"unknown, then the result: rejected":       {[]response{outcomeUnknown, rejected}, exitPrecondition, 2},
 		"unknown, then no leader":                  {[]response{outcomeUnknown, unavailable}, exitOutcomeUnknown, 0},
 		"unknown to the end":                       {[]response{outcomeUnknown}, exitOutcomeUnknown, 0},
 		"error response of a proxy":                {[]response{proxyError}, exitOutcomeUnknown, 0},
 		"page of a proxy":                          {[]response{proxyPage}, exitOutcomeUnknown, 0},
 		"proxy, then the result":                   {[]response{proxyError, applied}, exitOK, 2},
-		"no answer":                                {[]response{hanging}, exitOutcomeUnknown, 0},
+		"no response":                              {[]response{hanging}, exitOutcomeUnknown, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				s := newFakeCoordinator(t, "", c.responses...)
-				timeout := "1100ms" // it ends between two attempts, so the last one has its answer
-				if c.attempts > 0 { // it ends by itself
+				timeout := "1100ms" // it expires between two attempts, so the last one has its response
+				if c.attempts > 0 { // it exits by itself
 					timeout = "30s"
 				}
 				code, out, errOut := execute(t, "", "drain", "n4", "--detach", "--server", s.URL, "--timeout", timeout)
@@ -181,7 +181,7 @@ func TestOperationIDIsSent(t *testing.T) {
 		}
 		s = newFakeCoordinator(t, "", outcomeUnknown)
 		if code, _, _ = execute(t, "", "unsafe-recover", "--partition", "5", "--yes", "--server", s.URL, "--timeout", "500ms"); code != exitNotApplied {
-			t.Errorf("preview without an answer: got exit code %d, want %d", code, exitNotApplied)
+			t.Errorf("preview without a response: got exit code %d, want %d", code, exitNotApplied)
 		}
 	})
 }
@@ -210,7 +210,7 @@ func TestDrainWaitsUntilNodeIsEmpty(t *testing.T) {
 				s := newFakeCoordinator(t, c.nodes, applied)
 				begin := time.Now()
 				timeout := "1s"
-				if c.code != exitOutcomeUnknown { // it ends by itself
+				if c.code != exitOutcomeUnknown { // it exits by itself
 					timeout = "30s"
 				}
 				code, out, errOut := execute(t, "", "drain", "n4", "--server", s.URL, "--timeout", timeout)

@@ -21,7 +21,7 @@ import (
 )
 
 type backupCommand struct {
-	Create  backupCreateCommand  `cmd:"" help:"Store all keys as they are at one instant, while the cluster serves."`
+	Create  backupCreateCommand  `cmd:"" help:"Store all keys as they are at one point in time, while the cluster serves."`
 	List    backupListCommand    `cmd:"" help:"List the backups at a URL."`
 	Verify  backupVerifyCommand  `cmd:"" help:"Read a whole backup, and check it."`
 	Restore backupRestoreCommand `cmd:"" help:"Fill an empty cluster of any size with a backup, or put one prefix into a cluster in use."`
@@ -47,7 +47,7 @@ func (a repositoryArgument) repository() backup.Repository {
 
 // backupError gives the errors about names their exit code.
 func backupError(err error) error {
-	if errors.Is(err, backup.ErrNotFound) || errors.Is(err, backup.ErrExists) || errors.Is(err, backup.ErrRefused) {
+	if errors.Is(err, backup.ErrNotFound) || errors.Is(err, backup.ErrExists) || errors.Is(err, backup.ErrRejected) {
 		return usageError(err)
 	}
 	return err
@@ -118,12 +118,12 @@ const describeAttempts = 20
 // Describe implements backup.Source.
 func (s *httpSource) Describe(ctx context.Context) (c backup.Cluster, err error) {
 	for range describeAttempts {
-		err = s.flags.firstAnswer(ctx, func(ctx context.Context, server string) error {
+		err = s.flags.firstResponse(ctx, func(ctx context.Context, server string) error {
 			var cluster mapjson.Cluster
 			c = backup.Cluster{}
-			err := cmp.Or(getJSON(ctx, server+"/v1/access-table", &c.Access), getJSON(ctx, server+"/v1/cluster", &cluster))
+			err := cmp.Or(getJSON(ctx, server+"/v1/rbac-policy", &c.Access), getJSON(ctx, server+"/v1/cluster", &cluster))
 			c.ID = cluster.ID
-			c.Level = cluster.Level
+			c.ClusterVersion = cluster.ClusterVersion
 			c.Restore = cluster.Restore
 			return err
 		})
@@ -149,8 +149,8 @@ func (s *httpSource) Capture(ctx context.Context, o backup.CaptureOptions, write
 		if err == nil {
 			err = decodeResponse(resp, &reply)
 		}
-		if p, isProblem := errors.AsType[*problem](err); isProblem && p.Code != "" && (refusesRequest(p.Status) || (p.Status == http.StatusNotFound && resp.Header.Get(nodeHeader) != "")) {
-			return nil, fmt.Errorf("%w: %w", backup.ErrRefused, err)
+		if p, isProblem := errors.AsType[*problem](err); isProblem && p.Code != "" && (isRequestRejected(p.Status) || (p.Status == http.StatusNotFound && resp.Header.Get(nodeHeader) != "")) {
+			return nil, fmt.Errorf("%w: %w", backup.ErrRejected, err)
 		}
 		if err != nil {
 			s.current.CompareAndSwap(current, (current+1)%int64(len(s.servers)))

@@ -25,7 +25,7 @@ type backupRestoreCommand struct {
 	Access    bool    `env:"-" help:"Also take over the backup's roles, users and tokens. A token that was revoked after the backup is valid again."`
 	Prefix    *string `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys that begin with this text, while the cluster serves its clients."`
 	To        *string `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Put this text in place of --prefix."`
-	Overwrite bool    `env:"-" help:"With --prefix: go on although the cluster has keys there. The backup's values replace theirs, and other keys stay."`
+	Overwrite bool    `env:"-" help:"With --prefix: continue although the cluster has keys there. The backup's values replace theirs, and other keys stay."`
 	GiveUp    bool    `env:"-" help:"End a restore that cannot be completed. The cluster then serves the keys that it has got so far."`
 }
 
@@ -71,7 +71,7 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, server *cli
 	}
 	if errors.Is(err, restore.ErrComplete) {
 		return c.printResult(t, written, fmt.Sprintf("The restore of backup %s is complete already. What clients have written since stays as it is.", m.Name))
-	} else if errors.Is(err, restore.ErrRefused) {
+	} else if errors.Is(err, restore.ErrRejected) {
 		return exitError{err, exitPrecondition}
 	} else if isInvalidRequest(err) {
 		return usageError(err)
@@ -84,19 +84,19 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, server *cli
 func (c *backupRestoreCommand) restoreAll(ctx context.Context, t *terminal, job *restore.Restore, cluster *mapjson.Cluster) (backup.Totals, error) {
 	m := job.Manifest
 	names := accessNamesOf(&m.Access)
-	lacksRights := false
+	lacksPolicy := false
 	switch {
 	case names.isEmpty():
 	case !c.Access:
 		fmt.Fprintf(t.err, "%v They are taken over only with --access, and not after the restore is complete.\n", names)
 	case cluster.Security != mapjson.SecurityTLS:
-		return backup.Totals{}, fmt.Errorf("%w: --access needs a cluster with certificates", restore.ErrRefused)
+		return backup.Totals{}, fmt.Errorf("%w: --access needs a cluster with certificates", restore.ErrRejected)
 	default:
-		lacksRights = true
+		lacksPolicy = true
 		job.BeforeEnd = func(ctx context.Context) error {
 			fmt.Fprintf(t.err, "%v They are taken over. Revoke again what you have revoked since %s.\n", names, m.Time.Format(time.RFC3339))
 			err := c.restoreAccess(ctx, t, &m.Access)
-			lacksRights = err != nil
+			lacksPolicy = err != nil
 			return err
 		}
 	}
@@ -107,8 +107,8 @@ func (c *backupRestoreCommand) restoreAll(ctx context.Context, t *terminal, job 
 		fmt.Fprintf(t.err, "The restore continues after %d of %d partitions.\n", cluster.Restore.Partitions, len(m.Partitions))
 	}
 	written, err := job.All(ctx)
-	if lacksRights && errors.Is(err, restore.ErrComplete) {
-		fmt.Fprintf(t.err, "Warning: this command has not taken over the rights, because that could undo a revocation. %v "+
+	if lacksPolicy && errors.Is(err, restore.ErrComplete) {
+		fmt.Fprintf(t.err, "Warning: this command has not taken over the RBAC policy, because that could undo a revocation. %v "+
 			"If the restore was completed without --access, create them again, or restore into a new cluster.\n", names)
 	}
 	return written, err
@@ -138,10 +138,10 @@ func (c *backupRestoreCommand) giveUp(ctx context.Context, t *terminal, current 
 	return c.printResult(t, current, "The restore is given up. The cluster serves clients, and may lack keys of the backup.")
 }
 
-// restoreAccess adds the rights of a backup to those of the cluster, with the usual commands. It keeps the roles,
-// users and tokens that the cluster has, so the operator keeps the rights that this command needs.
-func (c *backupRestoreCommand) restoreAccess(ctx context.Context, t *terminal, table *access.Table) error {
-	var has access.Table
+// restoreAccess adds the RBAC policy of a backup to that of the cluster, with the usual commands. It keeps the roles,
+// users and tokens that the cluster has, so the operator keeps the permissions that this command needs.
+func (c *backupRestoreCommand) restoreAccess(ctx context.Context, t *terminal, policy *access.Policy) error {
+	var has access.Policy
 	for _, path := range []string{"/v1/roles", "/v1/users", "/v1/tokens"} {
 		if err := c.getFromCoordinators(ctx, path, &has); err != nil {
 			return err
@@ -153,7 +153,7 @@ func (c *backupRestoreCommand) restoreAccess(ctx context.Context, t *terminal, t
 			_, failure = adminFlags{serverFlags: c.serverFlags}.applyAccess(ctx, t, path, body)
 		}
 	}
-	for _, r := range table.Revocations { // a user's revoked certificate must never have the user's role
+	for _, r := range policy.Revocations { // a user's revoked certificate must never have the user's role
 		subject := access.CertificateSubject(r.Subject)
 		if strings.HasPrefix(r.Subject, "node/") || strings.HasPrefix(r.Subject, "coordinator/") {
 			fmt.Fprintf(t.err, "Warning: %v is not revoked here, because a server of this cluster may have that name.\n", subject)
@@ -161,15 +161,15 @@ func (c *backupRestoreCommand) restoreAccess(ctx context.Context, t *terminal, t
 			change(false, "/v1/certificates/revoke", map[string]any{"subject": subject})
 		}
 	}
-	for _, r := range table.Roles {
+	for _, r := range policy.Roles {
 		isKnown := slices.ContainsFunc(has.Roles, func(o access.Role) bool { return o.Name == r.Name })
 		change(isKnown, "/v1/roles/"+url.PathEscape(r.Name), map[string]any{"capability": r.Capability, "grants": r.Grants})
 	}
-	for _, u := range table.Users {
+	for _, u := range policy.Users {
 		isKnown := slices.ContainsFunc(has.Users, func(o access.User) bool { return o.Name == u.Name })
 		change(isKnown, "/v1/users/"+url.PathEscape(u.Name), map[string]any{"role": u.Role})
 	}
-	for _, k := range table.Tokens {
+	for _, k := range policy.Tokens {
 		body := map[string]any{"id": k.ID, "role": k.Role, "secret_sha256": k.Secret}
 		if k.ExpiresAt != access.Never {
 			left := time.Until(time.UnixMilli(int64(k.ExpiresAt))).Truncate(time.Second)

@@ -71,7 +71,7 @@ func totalsText(t backup.Totals) string {
 	return fmt.Sprintf("%s with %v and %s", plural(int(t.Keys), "key", "keys"), byteSize(t.Bytes), plural(int(t.Results), "result of an Idempotency-Key", "results of Idempotency-Keys"))
 }
 
-// accessNames lists the rights in a backup.
+// accessNames lists the names in a backup's RBAC policy.
 type accessNames struct {
 	Roles   []string `json:"roles"`
 	Users   []string `json:"users"`
@@ -79,18 +79,18 @@ type accessNames struct {
 	Revoked []string `json:"revoked_certificates"`
 }
 
-func accessNamesOf(t *access.Table) accessNames {
+func accessNamesOf(p *access.Policy) accessNames {
 	n := accessNames{Roles: []string{}, Users: []string{}, Tokens: []string{}, Revoked: []string{}}
-	for _, r := range t.Roles {
+	for _, r := range p.Roles {
 		n.Roles = append(n.Roles, r.Name)
 	}
-	for _, u := range t.Users {
+	for _, u := range p.Users {
 		n.Users = append(n.Users, u.Name+"="+u.Role)
 	}
-	for _, k := range t.Tokens {
+	for _, k := range p.Tokens {
 		n.Tokens = append(n.Tokens, k.ID+"="+k.Role)
 	}
-	for _, r := range t.Revocations {
+	for _, r := range p.Revocations {
 		n.Revoked = append(n.Revoked, access.CertificateSubject(r.Subject).String())
 	}
 	return n

@@ -11,17 +11,17 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/ca"
 )
 
 type certCommand struct {
-	CreateCA          certCreateCACommand          `cmd:"" name:"create-ca" help:"Create a certificate authority."`
+	CreateCA          certCreateCACommand          `cmd:"" name:"create-ca" help:"Create a certificate authority (CA)."`
 	CreateNode        certCreateNodeCommand        `cmd:"" help:"Create the certificate of a data node, or of a server that uses the cluster library."`
 	CreateCoordinator certCreateCoordinatorCommand `cmd:"" help:"Create the certificate of a coordinator."`
 	CreateClient      certCreateClientCommand      `cmd:"" help:"Create the certificate of a client."`
-	CreateFollower    certCreateFollowerCommand    `cmd:"" help:"Create the certificate of a program that only follows the partition map."`
+	CreateFollower    certCreateFollowerCommand    `cmd:"" help:"Create the certificate of a process that only follows the partition map."`
 	List              certListCommand              `cmd:"" help:"List the certificates in a directory."`
-	Revoke            certRevokeCommand            `cmd:"" help:"End the validity of certificates before their time. Their connections end within 2 s."`
+	Revoke            certRevokeCommand            `cmd:"" help:"Revoke certificates before they expire. Their connections close within 2 s."`
 	Accept            certAcceptCommand            `cmd:"" help:"Cancel a revocation."`
 	Revoked           certRevokedCommand           `cmd:"" help:"List the revoked certificates."`
 }
@@ -29,38 +29,38 @@ type certCommand struct {
 type certCreateCACommand struct {
 	CertsDir    directory     `required:"" env:"-" placeholder:"DIR" help:"Directory for ca.crt and ca.key. It is created if it does not exist."`
 	ClusterName string        `required:"" placeholder:"NAME" help:"Name of the cluster. All certificates have it."`
-	Lifetime    time.Duration `env:"-" placeholder:"DURATION" computed:"10 years" help:"Time after which the authority ends."`
+	Lifetime    time.Duration `env:"-" placeholder:"DURATION" computed:"10 years" help:"Time after which the CA expires."`
 }
 
-// Run creates an authority.
+// Run creates a CA.
 func (c *certCreateCACommand) Run(t *terminal) error {
-	key := filepath.Join(string(c.CertsDir), certs.AuthorityKeyFile)
-	if _, err := authority.Create(key, c.ClusterName, cmp.Or(c.Lifetime, authority.DefaultLifetime)); err != nil {
+	key := filepath.Join(string(c.CertsDir), certs.CAKeyFile)
+	if _, err := ca.Create(key, c.ClusterName, cmp.Or(c.Lifetime, ca.DefaultLifetime)); err != nil {
 		return usageError(err)
 	}
 	_, err := fmt.Fprintf(t.out, "Created %s and %s. Whoever has the key can add nodes to the cluster: keep it off the servers.\n",
-		filepath.Join(string(c.CertsDir), certs.AuthoritiesFile), key)
+		filepath.Join(string(c.CertsDir), certs.CAFile), key)
 	return err
 }
 
 // certFlags are the flags of the commands that sign a certificate.
 type certFlags struct {
 	CertsDir    directory     `required:"" env:"-" placeholder:"DIR" help:"Directory for the certificate, its key and ca.crt. It is created if it does not exist."`
-	CAKey       directory     `name:"ca-key" env:"-" placeholder:"FILE" computed:"ca.key in --certs-dir" help:"Key of the certificate authority. Its certificate must be in ca.crt beside it, or in --certs-dir."`
+	CAKey       directory     `name:"ca-key" env:"-" placeholder:"FILE" computed:"ca.key in --certs-dir" help:"Key of the CA. Its certificate must be in ca.crt beside it, or in --certs-dir."`
 	ClusterName string        `placeholder:"NAME" computed:"the name that create-ca got" help:"Name of the cluster."`
-	Lifetime    time.Duration `env:"-" placeholder:"DURATION" computed:"5 years" help:"Time after which the certificate ends."`
+	Lifetime    time.Duration `env:"-" placeholder:"DURATION" computed:"5 years" help:"Time after which the certificate expires."`
 	Overwrite   bool          `env:"-" help:"Replace the certificate that is in --certs-dir. A running server takes the new one within 10 seconds."`
 }
 
 // create signs a certificate and writes it.
 func (f certFlags) create(t *terminal, role certs.Role, name string, hosts []string) error {
 	dir := string(f.CertsDir)
-	a, err := authority.Open(cmp.Or(string(f.CAKey), filepath.Join(dir, certs.AuthorityKeyFile)), dir)
+	a, err := ca.Open(cmp.Or(string(f.CAKey), filepath.Join(dir, certs.CAKeyFile)), dir)
 	if err != nil {
 		return usageError(err)
 	}
 	identity := certs.Identity{Cluster: cmp.Or(f.ClusterName, a.Cluster()), Role: role, Name: name}
-	path, err := a.Write(dir, identity, hosts, cmp.Or(f.Lifetime, authority.DefaultLeafLifetime), f.Overwrite)
+	path, err := a.Write(dir, identity, hosts, cmp.Or(f.Lifetime, ca.DefaultLeafLifetime), f.Overwrite)
 	if err != nil {
 		return usageError(err)
 	}
@@ -105,7 +105,7 @@ func (c *certCreateClientCommand) Run(t *terminal) error {
 
 type certCreateFollowerCommand struct {
 	certFlags
-	Name string `arg:"" help:"Name of the program."`
+	Name string `arg:"" help:"Name of the process."`
 }
 
 // Run creates the certificate of a follower.
@@ -124,9 +124,9 @@ func (c *certListCommand) Run(t *terminal) error {
 	if err != nil {
 		return err
 	}
-	rows := table{{"FILE", "OWNER", "ENDS", "SERIAL", "HOSTS"}}
+	rows := table{{"FILE", "OWNER", "EXPIRES", "SERIAL", "HOSTS"}}
 	for _, one := range all {
-		rows.add(one.File, one.Owner, one.Ends.Format(time.DateOnly), one.Serial, strings.Join(one.Hosts, " "))
+		rows.add(one.File, one.Owner, one.Expires.Format(time.DateOnly), one.Serial, strings.Join(one.Hosts, " "))
 	}
 	return c.printTable(t, map[string]any{"certificates": all}, rows)
 }

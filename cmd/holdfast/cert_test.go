@@ -68,14 +68,14 @@ func TestCertCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	if code, _, errOut := execute(t, "", "cert", "create-node", "n1", "--certs-dir", at("open")); code != exitUsage || !strings.Contains(errOut, "other users can read the key: run chmod 600") {
-		t.Errorf("ca.key that others can read: got exit code %d, %s, want a refusal", code, errOut)
+		t.Errorf("ca.key that others can read: got exit code %d, %s, want an error", code, errOut)
 	}
 	for name, args := range map[string][]string{
-		"no such key":       {"create-node", "n1", "--certs-dir", at("n9"), "--ca-key", at("none")},
-		"invalid name":      {"create-node", "n/1", "--certs-dir", at("n9"), "--ca-key", key},
-		"host with a port":  {"create-node", "n1", "n1.example:7070", "--certs-dir", at("n9"), "--ca-key", key},
-		"another authority": {"create-ca", "--certs-dir", at("ca"), "--cluster-name", "shop"},
-		"invalid cluster":   {"create-ca", "--certs-dir", at("ca2"), "--cluster-name", "a b"},
+		"no such key":      {"create-node", "n1", "--certs-dir", at("n9"), "--ca-key", at("none")},
+		"invalid name":     {"create-node", "n/1", "--certs-dir", at("n9"), "--ca-key", key},
+		"host with a port": {"create-node", "n1", "n1.example:7070", "--certs-dir", at("n9"), "--ca-key", key},
+		"another CA":       {"create-ca", "--certs-dir", at("ca"), "--cluster-name", "shop"},
+		"invalid cluster":  {"create-ca", "--certs-dir", at("ca2"), "--cluster-name", "a b"},
 	} {
 		if code, _, errOut := execute(t, "", append([]string{"cert"}, args...)...); code != exitUsage {
 			t.Errorf("%s: got exit code %d, want %d: %s", name, code, exitUsage, errOut)

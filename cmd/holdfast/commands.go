@@ -24,14 +24,14 @@ type commandLine struct {
 	Coordinator coordinatorCommand `cmd:"" group:"servers" help:"Run a coordinator. A cluster has three."`
 	Node        nodeCommand        `cmd:"" group:"servers" help:"Run a data node."`
 	WaitReady   waitReadyCommand   `cmd:"" group:"servers" help:"Wait until servers are in sync, ready or started."`
-	Upgrade     upgradeCommand     `cmd:"" group:"servers" help:"Finish an upgrade, or keep the way back to the old version open."`
+	Upgrade     upgradeCommand     `cmd:"" group:"servers" help:"Finish an upgrade, or keep a rollback possible."`
 
-	Cert  certCommand  `cmd:"" group:"security" help:"Create, list and revoke certificates."`
-	Token tokenCommand `cmd:"" group:"security" help:"Create, list or revoke bearer tokens."`
+	Cert  certCommand  `cmd:"" group:"security" help:"Create, list and revoke certificates for mutual TLS."`
+	Token tokenCommand `cmd:"" group:"security" help:"Create, list or revoke bearer tokens for authentication."`
 	User  userCommand  `cmd:"" group:"security" help:"Give roles to clients with certificates."`
-	Role  roleCommand  `cmd:"" group:"security" help:"Define what users and tokens may do."`
+	Role  roleCommand  `cmd:"" group:"security" help:"Define RBAC roles: the permissions of users and tokens."`
 
-	Status     statusCommand     `cmd:"" group:"state" help:"Show the state of the cluster and its faults."`
+	Status     statusCommand     `cmd:"" group:"state" help:"Show the state of the cluster, and what needs attention."`
 	Events     eventsCommand     `cmd:"" group:"state" help:"Show what happened in the cluster."`
 	Nodes      nodesCommand      `cmd:"" group:"state" help:"List the data nodes."`
 	Partitions partitionsCommand `cmd:"" group:"state" help:"List the partitions and their replicas."`
@@ -59,7 +59,7 @@ type commandLine struct {
 	Salvage       salvageCommand       `cmd:"" group:"recovery" help:"Print the keys that remain in damaged data directories, for holdfast import."`
 	RecoverMap    recoverMapCommand    `cmd:"" group:"recovery" help:"Rebuild the partition map from the nodes after coordinators were restored from a backup."`
 	NewLineage    newLineageCommand    `cmd:"" group:"recovery" help:"Make earlier ETags and cursors invalid, after all data directories were restored from copies."`
-	Fork          forkCommand          `cmd:"" group:"recovery" help:"Make copied data directories a cluster of their own, which the original refuses."`
+	Fork          forkCommand          `cmd:"" group:"recovery" help:"Make copied data directories a cluster of their own, which the original rejects."`
 	AcceptStart   acceptStartCommand   `cmd:"" group:"recovery" help:"Accept a node's data directory that the coordinators cannot verify."`
 	Coordinators  coordinatorsCommand  `cmd:"" group:"recovery" help:"List the coordinators, or replace one."`
 
@@ -74,7 +74,7 @@ var groups = kong.ExplicitGroups([]kong.Group{
 	{Key: "start", Title: "Get started:"},
 	{Key: "data", Title: "Keys and values:"},
 	{Key: "servers", Title: "Servers:"},
-	{Key: "security", Title: "Certificates, tokens and roles:"},
+	{Key: "security", Title: "TLS, authentication and RBAC:"},
 	{Key: "state", Title: "State of the cluster:"},
 	{Key: "nodes", Title: "Growing and shrinking:"},
 	{Key: "moves", Title: "Rebalancing:"},
@@ -85,13 +85,13 @@ var groups = kong.ExplicitGroups([]kong.Group{
 
 	{Key: "addresses", Title: "Addresses:"},
 	{Key: "redis", Title: "Redis clients:", Description: "Give all nodes --redis-addr, or none."},
-	{Key: "cluster", Title: "Cluster settings:", Description: "They count only when the cluster is created. Later, holdfast settings set changes the replication factor, min-in-sync and expect-nodes. A coordinator with another value of the others refuses to start."},
+	{Key: "cluster", Title: "Cluster settings:", Description: "They count only when the cluster is created. Later, holdfast settings set changes the replication factor, min-in-sync and expect-nodes. A coordinator with another value of the others does not start."},
 	{Key: "failures", Title: "Failures:"},
 	{Key: "memory", Title: "Memory:", Description: "A node lowers the defaults to fit the memory limit of its cgroup."},
 	{Key: "disk", Title: "Disk space:"},
 	{Key: "background", Title: "Background work:"},
 	{Key: "schedule", Title: "Scheduled backups:", Description: "Give all nodes the same values. The primary of partition 0 makes the backups."},
 	{Key: "shutdown", Title: "Shutdown:"},
-	{Key: "authorization", Title: "Authorization:", Description: "These flags need --certs-dir. Without it, every client may do everything."},
+	{Key: "authorization", Title: "Authorization:", Description: "Authentication and RBAC need --certs-dir, and so do these flags. Without it, every client may do everything."},
 	{Key: "logs", Title: "Logs:"},
 })

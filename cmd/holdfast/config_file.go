@@ -64,7 +64,7 @@ func (s configValues) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (a
 	return nil, nil
 }
 
-// parseConfig returns the values for the selected command. It reports all faults of the file, also
+// parseConfig returns the values for the selected command. It reports all errors in the file, also
 // in the sections of other commands.
 func parseConfig(text []byte, app, selected *kong.Node) (configValues, error) {
 	document, err := decodeDocument(text)
@@ -114,7 +114,7 @@ func decodeDocument(text []byte) (map[string]any, error) {
 	return document, nil
 }
 
-// add takes the values of a section, and returns all its faults.
+// add takes the values of a section, and returns all its errors.
 func (s configValues) add(section string, values map[string]any, command *kong.Node) (errs []error) {
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		flag := findFlag(command, key)
@@ -206,7 +206,7 @@ func isTextFlag(t reflect.Type) bool {
 	return t.Kind() == reflect.String
 }
 
-// textScalar converts a value for a text flag. It refuses numbers and dates, because YAML changes
+// textScalar converts a value for a text flag. It rejects numbers and dates, because YAML changes
 // them: 007 becomes 7, and 1.10 becomes 1.1.
 func textScalar(value any) (string, error) {
 	switch value.(type) {

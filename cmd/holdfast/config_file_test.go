@@ -40,7 +40,7 @@ func TestPrecedenceOfSettings(t *testing.T) {
 	}
 	n := line.Node
 	if n.ID != "from-flag" || n.DataDir != "/environment" || n.Zone != "from-file" || n.HTTPAddr != "127.0.0.1:1" ||
-		n.PeerAddr != "127.0.0.1:7071" || strings.Join(n.Coordinators, " ") != "a:1 b:2" || n.MemtableSize != 64<<20 || n.LogRetention != 256<<20 ||
+		n.PeerAddr != "127.0.0.1:7071" || strings.Join(n.Coordinators, " ") != "a:1 b:2" || n.MemtableSize != 64<<20 || n.WALRetention != 256<<20 ||
 		n.DiskReserve != 1<<30 || n.RequestMemory != 256<<20 || n.InboxMemory != 64<<20 {
 		t.Errorf("got %+v", n)
 	}
@@ -106,7 +106,7 @@ func TestInitialClusterMayBeYAMLMapping(t *testing.T) {
 	}
 }
 
-func TestAllFaultsOfConfigFileAreReported(t *testing.T) {
+func TestAllErrorsOfConfigFileAreReported(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		text string

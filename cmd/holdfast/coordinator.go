@@ -19,7 +19,7 @@ type coordinatorCommand struct {
 	DataDir        directory         `required:"" placeholder:"DIR" help:"Directory for the data. It is created if it does not exist."`
 	HTTPAddr       string            `name:"http-addr" placeholder:"HOST:PORT" default:"127.0.0.1:7080" help:"Address for administration, status and metrics."`
 	PeerAddr       string            `placeholder:"HOST:PORT" default:"127.0.0.1:7081" help:"Address for the other coordinators and the nodes."`
-	InitialCluster map[string]string `required:"" mapsep:"," placeholder:"ID=HOST:PORT,..." limit:"at most 8; an odd number to found a cluster" help:"The coordinators that found the cluster, with their peer addresses. One that the list does not name waits for holdfast coordinators add. A single one, or a majority on one host, waits for holdfast coordinators bootstrap."`
+	InitialCluster map[string]string `required:"" mapsep:"," placeholder:"ID=HOST:PORT,..." limit:"at most 8; an odd number to bootstrap a cluster" help:"The coordinators that bootstrap the cluster, with their peer addresses. One that the list does not name waits for holdfast coordinators add. A single one, or a majority on one host, waits for holdfast coordinators bootstrap."`
 
 	addressFlags       `group:"addresses"`
 	securityFlags      `group:"security"`
@@ -35,8 +35,8 @@ type clusterFlags struct {
 	ReplicationFactor int    `placeholder:"N" computed:"3" limit:"at least 1" help:"Replicas of each partition."`
 	MinInSync         int    `placeholder:"N" computed:"the majority of --replication-factor" limit:"1 to --replication-factor" help:"Replicas that must have a write on disk before it is acknowledged."`
 	ExpectNodes       int    `placeholder:"N" computed:"the value of --replication-factor" limit:"at least --replication-factor" help:"Nodes that must have joined before partitions are placed."`
-	Ephemeral         bool   `help:"The servers keep their data in memory, or have none. Replicas on a server that has ended are gone, and partitions without replicas start empty. Not for data nodes."`
-	Application       string `placeholder:"NAME" computed:"holdfast" help:"Name of the servers that the cluster is for. Data nodes use holdfast. Programs built on the cluster library use a name of their own."`
+	Ephemeral         bool   `help:"The servers keep their data in memory, or have none. Replicas on a server that has exited are gone, and partitions without replicas start empty. Not for data nodes."`
+	Application       string `placeholder:"NAME" computed:"holdfast" help:"Name of the servers that the cluster is for. Data nodes use holdfast. Applications built on the cluster library use a name of their own."`
 }
 
 // failureFlags say how the cluster recovers from failures of nodes and coordinators.
@@ -45,7 +45,7 @@ type failureFlags struct {
 	ClusterID    string        `name:"cluster-id" placeholder:"ID" help:"Continue the cluster with this ID after all coordinators lost their directories. Give it to all coordinators, with empty directories and the original --partitions and --application. Then run holdfast coordinators bootstrap for one of them, and holdfast recover-map."`
 }
 
-// Run runs the coordinator until ctx ends or it fails.
+// Run runs the coordinator until ctx is done or it fails.
 func (c *coordinatorCommand) Run(ctx context.Context, t *terminal) error {
 	if err := errors.Join(c.validate(c.HTTPAddr, c.PeerAddr), checkAboveZero("replace-after", c.ReplaceAfter)); err != nil {
 		return usageError(err)
@@ -70,7 +70,7 @@ func (c *coordinatorCommand) Run(ctx context.Context, t *terminal) error {
 	if err != nil && ctx.Err() == nil {
 		return err
 	} else if err != nil {
-		return nil // a signal ended the coordinator
+		return nil // a signal stopped the coordinator
 	}
 	select {
 	case <-ctx.Done():

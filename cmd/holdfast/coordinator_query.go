@@ -27,7 +27,7 @@ func (f serverFlags) coordinators(ctx context.Context) (serverFlags, error) {
 	}
 	f.Server = servers
 	if len(f.Server) == 0 {
-		return f, exitError{errors.New("the server that answered knows no address of a coordinator; name a coordinator with --server"), exitNotApplied}
+		return f, exitError{errors.New("the server that responded knows no address of a coordinator; name a coordinator with --server"), exitNotApplied}
 	}
 	return f, nil
 }
@@ -56,15 +56,15 @@ func (f serverFlags) getFromCoordinators(ctx context.Context, path string, into 
 	if err != nil {
 		return err
 	}
-	return coordinators.firstAnswer(ctx, func(ctx context.Context, server string) error {
+	return coordinators.firstResponse(ctx, func(ctx context.Context, server string) error {
 		return getJSON(ctx, server+path, into)
 	})
 }
 
-// leaderTimeout is the longest wait for the leading coordinator if other servers have answered.
+// leaderTimeout is the longest wait for the leading coordinator if other servers have responded.
 const leaderTimeout = 1500 * time.Millisecond
 
-// refreshFromLeader replaces the coordinators' states by those that the leader reports, if it answers.
+// refreshFromLeader replaces the coordinators' states by those that the leader reports, if it responds.
 // Only the leader knows the members of the Raft group.
 func (f serverFlags) refreshFromLeader(ctx context.Context, cluster *mapjson.Cluster) {
 	for _, one := range cluster.Coordinators {

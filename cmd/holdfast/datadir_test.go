@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 )
 
-func TestServersRefuseDirectoryOfAnotherServer(t *testing.T) {
+func TestServersRejectDirectoryOfAnotherServer(t *testing.T) {
 	t.Parallel()
 	commands := map[datadir.Kind][]string{
 		datadir.Node:        {"node", "--id", "n1", "--coordinators", "127.0.0.1:1"},

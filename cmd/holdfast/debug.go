@@ -122,7 +122,7 @@ func (d *debugArchive) collect(ctx context.Context, expected, server string) {
 		return
 	}
 	if name != expected && expected != server {
-		d.add(expected, nil, fmt.Errorf("%s answers at %s", name, server))
+		d.add(expected, nil, fmt.Errorf("%s responds at %s", name, server))
 	}
 	isNew, hasView := d.claim(name, isNode)
 	if !isNew {
@@ -154,7 +154,7 @@ func (d *debugArchive) collect(ctx context.Context, expected, server string) {
 	}
 }
 
-// processName returns the folder of the process that sent a response, or "".
+// processName returns the directory of the process that sent a response, or "".
 func processName(h http.Header) (name string, isNode bool) {
 	if id := partition.NodeID(h.Get(nodeHeader)); id.IsValid() {
 		return "node-" + string(id), true
@@ -165,7 +165,7 @@ func processName(h http.Header) (name string, isNode bool) {
 	return "", false
 }
 
-// claim reports whether a process has answered for the first time, and whether to ask it about the whole cluster.
+// claim reports whether a process has responded for the first time, and whether to ask it about the whole cluster.
 func (d *debugArchive) claim(name string, isNode bool) (isNew, hasView bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -216,8 +216,8 @@ func (d *debugArchive) get(ctx context.Context, address string, takes time.Durat
 }
 
 // add adds a file, or the reason why the file or a process is missing. add returns false if no response came. The
-// process is then not asked again.
-func (d *debugArchive) add(name string, content []byte, err error) (hasAnswered bool) {
+// process is then skipped.
+func (d *debugArchive) add(name string, content []byte, err error) (hasResponded bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err == nil {
@@ -227,10 +227,10 @@ func (d *debugArchive) add(name string, content []byte, err error) (hasAnswered 
 	}
 	d.lastErr = err
 	d.result.Missing[name] = err.Error()
-	if _, hasAnswered = errors.AsType[*problem](err); !hasAnswered {
-		d.result.Missing[name] += "; the process was not asked again"
+	if _, hasResponded = errors.AsType[*problem](err); !hasResponded {
+		d.result.Missing[name] += "; the process got no further requests"
 	}
-	return hasAnswered
+	return hasResponded
 }
 
 // write adds a file. The caller holds mu.
@@ -245,14 +245,14 @@ func (d *debugArchive) write(name string, content []byte) {
 // finish ends the archive, after all visits.
 func (d *debugArchive) finish() error {
 	if d.files == 0 {
-		if p, ok := errors.AsType[*problem](d.lastErr); ok && refusesRequest(p.Status) {
+		if p, ok := errors.AsType[*problem](d.lastErr); ok && isRequestRejected(p.Status) {
 			return usageError(p)
 		}
-		return exitError{fmt.Errorf("no server answered: %w", d.lastErr), exitNotApplied}
+		return exitError{fmt.Errorf("no server responded: %w", d.lastErr), exitNotApplied}
 	}
 	slices.Sort(d.result.Processes)
 	for _, name := range d.result.Processes {
-		delete(d.result.Missing, name) // the process has answered at another address
+		delete(d.result.Missing, name) // the process has responded at another address
 	}
 	summary, err := json.MarshalIndent(d.result, "", "  ")
 	d.write("summary.json", summary)

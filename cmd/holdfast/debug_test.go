@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
-// Of 100 nodes, 40 never answer, and one stops while it is asked. All of them together cost one timeout.
+// Of 100 nodes, 40 never respond, and one stops while it is asked. All of them together cost one timeout.
 func TestStuckProcessesDelayDebugOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -59,7 +59,7 @@ func TestStuckProcessesDelayDebugOnce(t *testing.T) {
 	})
 }
 
-func TestDebugWithoutAnswerLeavesNoFile(t *testing.T) {
+func TestDebugWithoutResponseLeavesNoFile(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "debug.zip")
 	code, _, errOut := execute(t, "", "debug", file, "--server", memnet.FreeHTTPAddr())

@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// These tests give the files in scripts/deploy to the program's own parser. make install-test checks
+// These tests give the files in scripts/deploy to the binary's own parser. make install-test checks
 // their schemas, and runs them.
 const deployDir = "../../scripts/deploy/"
 
@@ -196,7 +196,7 @@ func TestSystemdUnits(t *testing.T) {
 	}
 	parse("coordinator")
 	node := parse("node").Node
-	if got, want := setting("node", "RestartPreventExitStatus"), fmt.Sprint(exitIncarnationRefused, exitNodeRemoved); got != want {
+	if got, want := setting("node", "RestartPreventExitStatus"), fmt.Sprint(exitIncarnationRejected, exitNodeRemoved); got != want {
 		t.Errorf("got no restart after the exit codes %s, want %s", got, want)
 	}
 	needs := node.shutdownDelay() + node.ShutdownTimeout + 10*time.Second

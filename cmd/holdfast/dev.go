@@ -33,12 +33,12 @@ type devCommand struct {
 	LogLevel  slog.Level `placeholder:"LEVEL" default:"error" limit:"debug, info, warn or error" help:"Lowest level that is logged."`
 }
 
-// Run runs the cluster until ctx ends or a node fails.
+// Run runs the cluster until ctx is done or a node fails.
 func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 	if c.Nodes < 1 {
 		return usageError(fmt.Errorf("--nodes %d: want at least 1", c.Nodes))
 	}
-	signal.Ignore(syscall.SIGPIPE)       // Ctrl-C may end the reader of the output first
+	signal.Ignore(syscall.SIGPIPE)       // Ctrl-C may terminate the reader of the output first
 	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores SIGHUP
 		var stop context.CancelFunc
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP) // the terminal closes
@@ -82,13 +82,13 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 	return runDevCluster(ctx, t.out, config, guide)
 }
 
-// runDevCluster runs a cluster until ctx ends after a signal, or until a node fails.
+// runDevCluster runs a cluster until ctx is done after a signal, or until a node fails.
 func runDevCluster(ctx context.Context, out io.Writer, config devcluster.Config, guide devGuide) (err error) {
 	running, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	config.Failed = func(node string, err error) {
-		var refused *mapclient.RefusedError
-		if errors.As(err, &refused) && refused.Removed { // the user ran holdfast remove
+		var rejected *mapclient.RejectedError
+		if errors.As(err, &rejected) && rejected.Removed { // the user ran holdfast remove
 			fmt.Fprintf(out, "\nNode %s was removed from the cluster and has stopped. The other nodes continue.\n", node)
 			return
 		}
@@ -170,8 +170,8 @@ func (g devGuide) print(w io.Writer) {
 	redisCLI := "redis-cli"
 	if g.clientDir != "" {
 		scheme = "https"
-		curl = "curl --cacert $c/" + certs.AuthoritiesFile + " --cert $c/" + certs.ClientFile + " --key $c/" + certs.ClientKeyFile
-		redisCLI += " --tls" + strings.TrimPrefix(curl, "curl") // both programs have these flags
+		curl = "curl --cacert $c/" + certs.CAFile + " --cert $c/" + certs.ClientFile + " --key $c/" + certs.ClientKeyFile
+		redisCLI += " --tls" + strings.TrimPrefix(curl, "curl") // both tools have these flags
 	}
 	fmt.Fprintf(w, "Holdfast is running: %d coordinators and %s in this process.\n\n", len(g.Coordinators), plural(len(g.Nodes), "node", "nodes"))
 	for i, a := range g.Nodes {
@@ -182,7 +182,7 @@ func (g devGuide) print(w io.Writer) {
 	}
 	fmt.Fprintf(w, "\nOpen the console in a browser: %s://%s/\n", scheme, g.Nodes[0].HTTP)
 	if g.clientDir != "" {
-		fmt.Fprintf(w, "The browser must trust %s, and the console asks for a token.\n", filepath.Join(g.clientDir, certs.AuthoritiesFile))
+		fmt.Fprintf(w, "The browser must trust %s, and the console asks for a token.\n", filepath.Join(g.clientDir, certs.CAFile))
 	}
 	deletion := ""
 	if g.isTemporary {
@@ -199,7 +199,7 @@ func (g devGuide) print(w io.Writer) {
 	_, port, _ := net.SplitHostPort(g.redis[0])
 	fmt.Fprintf(w, "  %s -p %s get greeting\n", redisCLI, port)
 	if g.clientDir != "" {
-		fmt.Fprintf(w, "\nFor holdfast commands in another terminal:\n\n  export HOLDFAST_CERTS_DIR=%s\n\nholdfast token create --role admin creates a token for other programs.\n", g.clientDir)
+		fmt.Fprintf(w, "\nFor holdfast commands in another terminal:\n\n  export HOLDFAST_CERTS_DIR=%s\n\nholdfast token create --role admin creates a token for other clients.\n", g.clientDir)
 	}
 	fmt.Fprintln(w, "\nPress Ctrl-C to stop.")
 }

@@ -73,18 +73,18 @@ func TestDevClusterKeepsDataInItsDirectory(t *testing.T) {
 	start := func() (server string, stop func()) {
 		ctx, cancel := context.WithCancel(t.Context())
 		out := &watchedOutput{until: "Press Ctrl-C to stop.", shown: make(chan struct{})}
-		ended := make(chan error, 1)
-		go func() { ended <- c.Run(ctx, &terminal{out: out, err: &bytes.Buffer{}}) }()
+		exited := make(chan error, 1)
+		go func() { exited <- c.Run(ctx, &terminal{out: out, err: &bytes.Buffer{}}) }()
 		select {
 		case <-out.shown:
-		case err := <-ended:
-			t.Fatalf("the cluster ended: %v", err)
+		case err := <-exited:
+			t.Fatalf("the cluster exited: %v", err)
 		}
 		url := regexp.MustCompile(`n1 +(https?://\S+)`).FindStringSubmatch(out.text.String())
 		redisPort = regexp.MustCompile(`redis-cli .*-p (\d+)`).FindStringSubmatch(out.text.String())[1]
 		return url[1], func() {
 			cancel()
-			if err := <-ended; err != nil {
+			if err := <-exited; err != nil {
 				t.Errorf("stop: %v", err)
 			}
 		}
@@ -151,7 +151,7 @@ func checkPermissions(t *testing.T, dir string) {
 	}
 }
 
-func TestSignalEndsDevWhileItStarts(t *testing.T) {
+func TestSignalStopsDevWhileItStarts(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()

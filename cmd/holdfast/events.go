@@ -15,7 +15,7 @@ import (
 
 type eventsCommand struct {
 	serverFlags
-	Follow    bool   `short:"f" env:"-" help:"Go on to print new events as they happen."`
+	Follow    bool   `short:"f" env:"-" help:"Continue to print new events as they happen."`
 	Node      string `env:"-" placeholder:"ID" computed:"all" help:"Show only events of this node or coordinator."`
 	Partition string `env:"-" placeholder:"PARTITION" computed:"all" help:"Show only events of this partition."`
 	Kind      string `env:"-" placeholder:"KIND" computed:"all" help:"Show only events of this kind: failover, node, restart, move, replica, disk, setting, access, coordinator, recovery, certificate or load."`
@@ -49,7 +49,7 @@ func (c *eventsCommand) Run(ctx context.Context, t *terminal) error {
 	case c.JSON && !c.Follow:
 		return printJSON(t.out, events)
 	case !c.JSON:
-		fmt.Fprintf(t.out, eventRow, "TIME", "LEVEL", "KIND", "SUBJECT", "TOOK", "EVENT")
+		fmt.Fprintf(t.out, eventRow, "TIME", "SEVERITY", "KIND", "SUBJECT", "TOOK", "EVENT")
 	}
 	if err := c.print(t, events.Events); err != nil || !c.Follow {
 		return err
@@ -59,7 +59,7 @@ func (c *eventsCommand) Run(ctx context.Context, t *terminal) error {
 }
 
 // follow prints new events until the user stops it. It asks the named servers and the coordinators in turn,
-// because one that is cut off answers without news. IDs rise over changes of the leader and over restores.
+// because one that is cut off responds without news. IDs rise over changes of the leader and over restores.
 func (c *eventsCommand) follow(ctx context.Context, t *terminal, query url.Values, last uint64) error {
 	servers := c.serverFlags
 	if coordinators, err := c.coordinators(ctx); err == nil { // otherwise the named servers must do
@@ -70,13 +70,13 @@ func (c *eventsCommand) follow(ctx context.Context, t *terminal, query url.Value
 		query.Set("after", strconv.FormatUint(last, 10))
 		events, err := servers.getEvents(ctx, query)
 		servers.Server = slices.Concat(servers.Server[1:], servers.Server[:1])
-		refusal, isAnswer := errors.AsType[*problem](err)
+		rejection, isResponse := errors.AsType[*problem](err)
 		switch {
 		case ctx.Err() != nil:
-		case isAnswer && refusesRequest(refusal.Status):
+		case isResponse && isRequestRejected(rejection.Status):
 			return err
 		case err != nil && !isWaiting:
-			fmt.Fprintf(t.err, "No server answers; retrying: %v\n", err)
+			fmt.Fprintf(t.err, "No server responds; retrying: %v\n", err)
 		case err == nil:
 			last = max(last, events.LastEvent)
 			if err := c.print(t, events.Events); err != nil {
@@ -88,9 +88,9 @@ func (c *eventsCommand) follow(ctx context.Context, t *terminal, query url.Value
 	return nil
 }
 
-// getEvents returns the response of the first server that answers.
+// getEvents returns the response of the first server that responds.
 func (f serverFlags) getEvents(ctx context.Context, query url.Values) (events mapjson.Events, err error) {
-	err = f.firstAnswer(ctx, func(ctx context.Context, server string) error {
+	err = f.firstResponse(ctx, func(ctx context.Context, server string) error {
 		return getJSON(ctx, server+"/v1/events?"+query.Encode(), &events)
 	})
 	return events, err
@@ -102,7 +102,7 @@ func (c *eventsCommand) print(t *terminal, events []mapjson.Event) (err error) {
 		if c.JSON {
 			err = printJSONLine(t.out, e)
 		} else {
-			_, err = fmt.Fprintf(t.out, eventRow, e.Time.Local().Format(time.DateTime), e.Level, e.Kind, e.Subject, tookText(time.Duration(e.Took)), e.Text)
+			_, err = fmt.Fprintf(t.out, eventRow, e.Time.Local().Format(time.DateTime), e.Severity, e.Kind, e.Subject, tookText(time.Duration(e.Took)), e.Text)
 		}
 		if err != nil {
 			return err

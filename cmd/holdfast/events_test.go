@@ -27,7 +27,7 @@ type fakeEvents struct {
 func (f *fakeEvents) set(ids ...uint64) {
 	events := &mapjson.Events{LastEvent: ids[0]}
 	for _, id := range ids {
-		e := mapjson.Event{ID: id, Time: time.Now(), Kind: "node", Level: "info", Subject: "n2", Text: fmt.Sprint("event ", id)}
+		e := mapjson.Event{ID: id, Time: time.Now(), Kind: "node", Severity: "info", Subject: "n2", Text: fmt.Sprint("event ", id)}
 		if id%2 == 0 {
 			e.Kind = "failover"
 			e.Subject = "n1"
@@ -60,7 +60,7 @@ func TestEventsCommand(t *testing.T) {
 		server := memnet.NewHTTPServer(f)
 		defer server.Close()
 		now := time.Now().Format(time.DateTime)
-		want := "TIME                 LEVEL     KIND         SUBJECT            TOOK  EVENT\n" +
+		want := "TIME                 SEVERITY  KIND         SUBJECT            TOOK  EVENT\n" +
 			now + "  info      node         n2                    -  event 3\n" +
 			now + "  info      failover     n1                 1.4s  event 4\n"
 		if code, out, errOut := execute(t, "", "events", "--server", server.URL, "--limit", "2"); code != exitOK || out != want {
@@ -79,7 +79,7 @@ func TestEventsCommand(t *testing.T) {
 	})
 }
 
-// The named coordinator is cut off, then none answers, and then they are restored from an old backup.
+// The named coordinator is cut off, then none responds, and then they are restored from an old backup.
 func TestFollowPrintsEachEventOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -12,15 +12,15 @@ import (
 
 // The exit codes. The table exitCodes explains them.
 const (
-	exitOK                 = 0
-	exitFailure            = 1
-	exitUsage              = 2
-	exitPrecondition       = 3
-	exitNotApplied         = 4
-	exitOutcomeUnknown     = 5
-	exitDegraded           = 6
-	exitIncarnationRefused = 7
-	exitNodeRemoved        = 8
+	exitOK                  = 0
+	exitFailure             = 1
+	exitUsage               = 2
+	exitPrecondition        = 3
+	exitNotApplied          = 4
+	exitOutcomeUnknown      = 5
+	exitDegraded            = 6
+	exitIncarnationRejected = 7
+	exitNodeRemoved         = 8
 )
 
 // exitCodes is the table that the help prints and docs/operate/operations.md contains.
@@ -30,12 +30,12 @@ var exitCodes = []struct {
 }{
 	{exitOK, "all", "done"},
 	{exitFailure, "all", "failed; for get: the key does not exist"},
-	{exitUsage, "all", "a flag, variable, file or value is wrong, or the caller lacks a right"},
-	{exitPrecondition, "writes, admin commands", "the condition does not hold, or the coordinators refuse the command"},
-	{exitNotApplied, "clients", "no answer, or not applied: repeat it"},
-	{exitOutcomeUnknown, "writes, admin commands", "the outcome is unknown: repeat it with the same ID"},
-	{exitDegraded, "status, salvage", "the cluster has a fault, or salvaged data is uncertain"},
-	{exitIncarnationRefused, "node, dev", "the coordinators refuse this node: do not restart it automatically"},
+	{exitUsage, "all", "a flag, variable, file or value is wrong, or the caller lacks a permission"},
+	{exitPrecondition, "writes, admin commands", "the condition does not hold, or the coordinators reject the command"},
+	{exitNotApplied, "clients", "no response, or not applied: retry it"},
+	{exitOutcomeUnknown, "writes, admin commands", "the outcome is unknown: retry it with the same ID"},
+	{exitDegraded, "status, salvage", "the cluster is degraded, or salvaged data is uncertain"},
+	{exitIncarnationRejected, "node, dev", "the coordinators reject this node: do not restart it automatically"},
 	{exitNodeRemoved, "node, coordinator", "the server was removed from the cluster: do not restart it"},
 }
 
@@ -75,7 +75,7 @@ func usageError(err error) error {
 func exitCodeOf(err error) int {
 	var silent exitCode
 	var withCode exitError
-	var refused *mapclient.RefusedError
+	var rejected *mapclient.RejectedError
 	switch {
 	case err == nil:
 		return exitOK
@@ -83,10 +83,10 @@ func exitCodeOf(err error) int {
 		return int(silent)
 	case errors.As(err, &withCode):
 		return withCode.code
-	case errors.As(err, &refused) && refused.Removed, errors.Is(err, coordinator.ErrRemoved):
+	case errors.As(err, &rejected) && rejected.Removed, errors.Is(err, coordinator.ErrRemoved):
 		return exitNodeRemoved
-	case errors.As(err, &refused) && !refused.Temporary:
-		return exitIncarnationRefused
+	case errors.As(err, &rejected) && !rejected.Temporary:
+		return exitIncarnationRejected
 	}
 	return exitFailure
 }
@@ -108,8 +108,8 @@ func dataError(err error) error {
 	return exitError{err, exitNotApplied}
 }
 
-// isInvalidRequest reports whether the server refused the request itself, such as a value that is
-// too large. Repeating it does not help.
+// isInvalidRequest reports whether the server rejected the request itself, such as a value that is
+// too large. Retrying it does not help.
 func isInvalidRequest(err error) bool {
 	return errors.Is(err, client.ErrInvalid) || errors.Is(err, client.ErrPermissionDenied)
 }

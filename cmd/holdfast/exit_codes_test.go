@@ -21,9 +21,9 @@ func TestExitCodeOfError(t *testing.T) {
 		{errors.New("disk"), exitFailure},
 		{usageError(errors.New("flag")), exitUsage},
 		{exitCode(exitDegraded), exitDegraded},
-		{fmt.Errorf("node n1: %w", &mapclient.RefusedError{Node: "n1", Reason: "another incarnation"}), exitIncarnationRefused},
-		{fmt.Errorf("node n1: %w", &mapclient.RefusedError{Node: "n1", Removed: true}), exitNodeRemoved},
-		{fmt.Errorf("node n1: %w", &mapclient.RefusedError{Node: "n1", Temporary: true}), exitFailure},
+		{fmt.Errorf("node n1: %w", &mapclient.RejectedError{Node: "n1", Reason: "another incarnation"}), exitIncarnationRejected},
+		{fmt.Errorf("node n1: %w", &mapclient.RejectedError{Node: "n1", Removed: true}), exitNodeRemoved},
+		{fmt.Errorf("node n1: %w", &mapclient.RejectedError{Node: "n1", Temporary: true}), exitFailure},
 	} {
 		if got := exitCodeOf(test.err); got != test.want {
 			t.Errorf("%v: got exit code %d, want %d", test.err, got, test.want)
@@ -31,7 +31,7 @@ func TestExitCodeOfError(t *testing.T) {
 	}
 }
 
-// docs/operate/operations.md and the help have the same table as the program. The document may add links.
+// docs/operate/operations.md and the help have the same table as the binary. The document may add links.
 func TestExitCodesAreDocumented(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/operate/operations.md")

@@ -15,7 +15,7 @@ import (
 // exportEnd is the last line of an export. A file without it is incomplete.
 const exportEnd = `{"end":true}`
 
-// exportLine is a key in an export. It has the time at which the value ends, so that the value ends at the
+// exportLine is a key in an export. It has the time at which the value expires, so that the value expires at the
 // same time after an import.
 type exportLine struct {
 	listedItem
@@ -66,10 +66,10 @@ func (w *exportWriter) finish() error {
 	return errors.Join(err, w.out.Flush())
 }
 
-// errExpired says that the value of a line has ended since the export. That is no failure.
+// errExpired says that the value of a line has expired since the export. That is no failure.
 var errExpired = errors.New("the value has expired")
 
-// parseExportLine returns the operation that sets the key of a line. The decoder refuses texts that are not
+// parseExportLine returns the operation that sets the key of a line. The decoder rejects texts that are not
 // Unicode, and members that come twice or are unknown: another key could be written.
 func parseExportLine(line string) (client.Op, error) {
 	var item exportLine

@@ -70,11 +70,11 @@ type versionCommand struct {
 
 // Run prints the version.
 func (c *versionCommand) Run(t *terminal) error {
-	return c.printResult(t, map[string]string{"version": version, "highest_level": fmt.Sprint(partition.HighestLevel()), "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH}, versionText())
+	return c.printResult(t, map[string]string{"version": version, "highest_cluster_version": fmt.Sprint(partition.HighestClusterVersion()), "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH}, versionText())
 }
 
 func versionText() string {
-	return fmt.Sprintf("holdfast %s, built with %s for %s/%s, knows the levels up to %d", version, runtime.Version(), runtime.GOOS, runtime.GOARCH, partition.HighestLevel())
+	return fmt.Sprintf("holdfast %s, built with %s for %s/%s, knows cluster versions up to %d", version, runtime.Version(), runtime.GOOS, runtime.GOARCH, partition.HighestClusterVersion())
 }
 
 // completionScripts make a shell run `holdfast complete` with the current line in COMP_LINE. bash

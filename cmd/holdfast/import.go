@@ -30,7 +30,7 @@ type importCommand struct {
 	File string `arg:"" optional:"" help:"File that holdfast export has written. Without it, or if it is -, the command reads standard input."`
 }
 
-// Run sets the keys of an export. It goes on after a failure, and prints the lines that failed, so that
+// Run sets the keys of an export. It continues after a failure, and prints the lines that failed, so that
 // they can be imported again. After them it prints the last line of an export, if it has read it.
 func (c *importCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	in, err := t.openInput(c.File)
@@ -169,7 +169,7 @@ func (i *importer) note(line string, err error) {
 	fmt.Fprintln(i.failed, line)
 }
 
-// importAttempts is how often a key is written whose outcome is unknown. The client itself repeats what was
+// importAttempts is how often a key is written whose outcome is unknown. The client itself retries what was
 // not applied.
 const importAttempts = 3
 
@@ -179,7 +179,7 @@ type importLine struct {
 	operation client.Op
 }
 
-// write writes the keys in one batch, and notes the result of each. It repeats only those whose outcome is unknown.
+// write writes the keys in one batch, and notes the result of each. It retries only those whose outcome is unknown.
 func (i *importer) write(ctx context.Context, lines []importLine, attempt int) {
 	if len(lines) == 0 {
 		return

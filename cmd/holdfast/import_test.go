@@ -31,7 +31,7 @@ func TestImportPrintsFailedLines(t *testing.T) {
 	})
 }
 
-// batchNode is a node that answers batches. Some keys have a fault.
+// batchNode is a node that responds to batches. Some keys fail.
 type batchNode struct {
 	mu      sync.Mutex
 	written map[string]int // how often each key was written
@@ -72,8 +72,8 @@ func (n *batchNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, `{"results":[%s]}`, strings.Join(results, ","))
 }
 
-// An import never says that all went well when a key has failed. It repeats only what has failed.
-func TestImportRepeatsOnlyFailedKeys(t *testing.T) {
+// An import never says that all went well when a key has failed. It retries only what has failed.
+func TestImportRetriesOnlyFailedKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		node := &batchNode{written: map[string]int{}}
@@ -134,7 +134,7 @@ func TestTxnCommand(t *testing.T) {
 	})
 }
 
-// A value ends after an import when it would have ended without one.
+// A value expires after an import when it would have expired without one.
 func TestImportKeepsTimeOfExpiry(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -158,7 +158,7 @@ func TestImportKeepsTimeOfExpiry(t *testing.T) {
 }
 
 // In a loop over standard input, an empty variable must not make the rest of the input the value.
-func TestPutWithoutValueIsRefused(t *testing.T) {
+func TestPutWithoutValueIsRejected(t *testing.T) {
 	t.Parallel()
 	if code, _, errOut := execute(t, "the next lines", "put", "key"); code != exitUsage || !strings.Contains(errOut, "the value is missing") {
 		t.Errorf("got exit code %d and %q, want a usage error", code, errOut)

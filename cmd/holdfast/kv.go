@@ -129,7 +129,7 @@ func newGetResult(key string, v *client.Value, absent bool) dataResult {
 type writeFlags struct {
 	IfMatch        []string `env:"-" placeholder:"ETAG" help:"Apply only if the value has one of these ETags. * matches every value."`
 	IfAbsent       bool     `env:"-" help:"Apply only if the key has no value."`
-	IdempotencyKey *string  `env:"-" placeholder:"NAME" computed:"a random name" help:"Name of this write. It is applied only once if it is repeated with the same name within 10 minutes."`
+	IdempotencyKey *string  `env:"-" placeholder:"NAME" computed:"a random name" help:"Name of this write. It is applied only once if it is retried with the same name within 10 minutes."`
 }
 
 func (f writeFlags) options() (options []client.Option, err error) {
@@ -171,7 +171,7 @@ func (c *putCommand) Run(ctx context.Context, t *terminal, server *client.Client
 	if err != nil {
 		return err
 	}
-	if c.TTL != nil { // the server refuses 0, which a script with a wrong variable may pass
+	if c.TTL != nil { // the server rejects 0, which a script with a wrong variable may pass
 		options = append(options, client.TTL(*c.TTL))
 	}
 	if c.KeepTTL {
@@ -235,7 +235,7 @@ const maxTransactionBytes = 16<<20 + 1
 
 type txnCommand struct {
 	serverFlags
-	IdempotencyKey *string `env:"-" placeholder:"NAME" computed:"a random name" help:"Name of this transaction. It is applied only once if it is repeated with the same name within 10 minutes."`
+	IdempotencyKey *string `env:"-" placeholder:"NAME" computed:"a random name" help:"Name of this transaction. It is applied only once if it is retried with the same name within 10 minutes."`
 	File           string  `arg:"" optional:"" help:"File with the transaction as JSON: checks, then and else. Without it, or if it is -, the command reads standard input."`
 }
 

@@ -159,7 +159,7 @@ func checkKeyInJSON(t *testing.T, key, text string) {
 
 // An empty idempotency key, from a script with an unset variable, is an error. The client does not
 // replace it by a random one.
-func TestEmptyIdempotencyKeyIsRefused(t *testing.T) {
+func TestEmptyIdempotencyKeyIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -209,7 +209,7 @@ func TestExitCodesForProxyResponses(t *testing.T) {
 					{[]string{"status"}, exitNotApplied}, {[]string{"moves"}, exitNotApplied},
 					{[]string{"put", "k", "v"}, exitOutcomeUnknown}, {[]string{"put", "k", "v", "--if-absent", "--json"}, exitOutcomeUnknown}, {[]string{"delete", "k"}, exitOutcomeUnknown},
 				} {
-					commands.Go(func() { // each repeats its request until the timeout
+					commands.Go(func() { // each retries its request until the timeout
 						code, out, errOut := execute(t, "", append(c.args, "--server", server.URL, "--timeout", "1s")...)
 						if code != c.want || out != "" || !strings.Contains(errOut, "nginx") {
 							t.Errorf("%q: got exit code %d, want %d and the name of the proxy: %q %q", c.args, code, c.want, out, errOut)

@@ -57,28 +57,28 @@ func requestNode(ctx context.Context, method, address string, into any) (id stri
 	return header.Get(nodeHeader), err
 }
 
-// forEachNode calls request with each node, and print with the node's ID and its answer. With --json,
-// it prints all answers itself. It returns the errors of nodes that failed after it has asked all.
-func forEachNode[T any](ctx context.Context, t *terminal, f nodeSetFlags, servers []string, request func(ctx context.Context, server string) (id string, answer T, err error), print func(id string, answer T) error) error {
+// forEachNode calls request with each node, and print with the node's ID and its response. With --json,
+// it prints all responses itself. It returns the errors of nodes that failed after it has asked all.
+func forEachNode[T any](ctx context.Context, t *terminal, f nodeSetFlags, servers []string, request func(ctx context.Context, server string) (id string, response T, err error), print func(id string, response T) error) error {
 	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
 	defer cancel()
-	answers := map[string]T{}
+	responses := map[string]T{}
 	errs := []error{}
 	for _, server := range servers {
-		id, answer, err := request(ctx, server)
+		id, response, err := request(ctx, server)
 		switch {
 		case err != nil:
 			errs = append(errs, fmt.Errorf("%s: %w", server, err))
 		case f.JSON:
-			answers[id] = answer
+			responses[id] = response
 		default:
-			if err := print(id, answer); err != nil {
+			if err := print(id, response); err != nil {
 				return err
 			}
 		}
 	}
 	if f.JSON {
-		if err := printJSON(t.out, map[string]any{"nodes": answers}); err != nil {
+		if err := printJSON(t.out, map[string]any{"nodes": responses}); err != nil {
 			return err
 		}
 	}
@@ -96,12 +96,12 @@ func (c *compactCommand) Run(ctx context.Context, t *terminal) error {
 	if err != nil {
 		return err
 	}
-	refused := map[string]error{}
+	failures := map[string]error{}
 	for _, server := range servers {
-		_, refused[server] = requestNode(ctx, http.MethodPost, server+"/v1/compact", nil)
+		_, failures[server] = requestNode(ctx, http.MethodPost, server+"/v1/compact", nil)
 	}
 	return forEachNode(ctx, t, c.nodeSetFlags, servers, func(ctx context.Context, server string) (id string, status dataplane.CompactionStatus, err error) {
-		if err := refused[server]; err != nil {
+		if err := failures[server]; err != nil {
 			return "", status, err
 		}
 		return waitForCompaction(ctx, server)
@@ -143,19 +143,19 @@ type quarantineCommand struct {
 	Empty quarantineEmptyCommand `cmd:"" help:"Delete the quarantined files of partitions that have all replicas in sync."`
 }
 
-// quarantineAnswer is the body of a node's response.
-type quarantineAnswer struct {
+// quarantineResponse is the body of a node's response.
+type quarantineResponse struct {
 	Files []dataplane.QuarantinedFile `json:"files"`
 	Bytes int64                       `json:"bytes"`
 }
 
 // askQuarantines sends each node a request about its quarantine. See forEachNode.
-func (f nodeSetFlags) askQuarantines(ctx context.Context, t *terminal, method, path string, print func(id string, q quarantineAnswer) error) error {
+func (f nodeSetFlags) askQuarantines(ctx context.Context, t *terminal, method, path string, print func(id string, q quarantineResponse) error) error {
 	servers, err := f.nodes(ctx)
 	if err != nil {
 		return err
 	}
-	return forEachNode(ctx, t, f, servers, func(ctx context.Context, server string) (id string, q quarantineAnswer, err error) {
+	return forEachNode(ctx, t, f, servers, func(ctx context.Context, server string) (id string, q quarantineResponse, err error) {
 		id, err = requestNode(ctx, method, server+path, &q)
 		return id, q, err
 	}, print)
@@ -166,15 +166,15 @@ type quarantineListCommand struct{ nodeSetFlags }
 // Run lists the files.
 func (c *quarantineListCommand) Run(ctx context.Context, t *terminal) error {
 	rows := table{{"NODE", "PARTITION", "SIZE", "MODIFIED", "FILE IN THE DATA DIRECTORY"}}
-	answers := 0
-	err := c.askQuarantines(ctx, t, http.MethodGet, "/v1/quarantine", func(id string, q quarantineAnswer) error {
-		answers++
+	responses := 0
+	err := c.askQuarantines(ctx, t, http.MethodGet, "/v1/quarantine", func(id string, q quarantineResponse) error {
+		responses++
 		for _, f := range q.Files {
 			rows.add(id, f.Partition, byteSize(f.Bytes), f.Modified.UTC().Format(time.DateTime), f.Path)
 		}
 		return nil
 	})
-	if answers == 0 { // all nodes have failed, or the output is JSON
+	if responses == 0 { // all nodes have failed, or the output is JSON
 		return err
 	}
 	return errors.Join(err, rows.print(t.out))
@@ -184,7 +184,7 @@ type quarantineEmptyCommand struct{ nodeSetFlags }
 
 // Run deletes the files.
 func (c *quarantineEmptyCommand) Run(ctx context.Context, t *terminal) error {
-	return c.askQuarantines(ctx, t, http.MethodPost, "/v1/quarantine/empty", func(id string, q quarantineAnswer) error {
+	return c.askQuarantines(ctx, t, http.MethodPost, "/v1/quarantine/empty", func(id string, q quarantineResponse) error {
 		_, err := fmt.Fprintf(t.out, "%s: deleted %s, %v\n", id, plural(len(q.Files), "file", "files"), byteSize(q.Bytes))
 		return err
 	})

@@ -63,7 +63,7 @@ func (c *weightCommand) Run(ctx context.Context, t *terminal) error {
 
 type removeCommand struct {
 	nodeFlags
-	Lost   bool `env:"-" help:"Remove the node at once, without draining it. Its process must be stopped for good, and its disk must be lost."`
+	Lost   bool `env:"-" help:"Remove the node at once, without draining it. Its process must be permanently stopped, and its disk must be lost."`
 	Yes    bool `env:"-" help:"With --lost: do not ask for confirmation."`
 	Detach bool `help:"Do not wait until the node is removed."`
 	Revoke bool `env:"-" help:"Then revoke the node's certificates, so that it cannot join again with an empty disk. holdfast cert accept cancels that."`
@@ -110,7 +110,7 @@ func (c *removeCommand) removeLost(ctx context.Context, t *terminal) error {
 	if preview.Done { // an earlier command with this operation ID was applied
 		return c.printResult(t, preview, c.Node+" is removed")
 	}
-	fmt.Fprintf(t.err, "The process of %s must be stopped for good. What may be lost: %s.\n", c.Node, preview.MayLose)
+	fmt.Fprintf(t.err, "The process of %s must be permanently stopped. What may be lost: %s.\n", c.Node, preview.MayLose)
 	if !c.Yes {
 		if err := t.confirm(ctx); err != nil {
 			return err
@@ -127,11 +127,11 @@ func (f nodeFlags) waitForMembership(ctx context.Context, t *terminal, detach bo
 	}
 	shown := newMoveDisplay(t.err)
 	defer shown.close()
-	answered := time.Now()
+	respondedAt := time.Now()
 	for {
 		node, err := f.nodeAtVersion(ctx, done.Version)
 		switch {
-		case err != nil && time.Since(answered) > f.Timeout:
+		case err != nil && time.Since(respondedAt) > f.Timeout:
 			return f.progressUnknown(err)
 		case err != nil:
 		case node != nil && node.Membership != done.Membership:
@@ -143,7 +143,7 @@ func (f nodeFlags) waitForMembership(ctx context.Context, t *terminal, detach bo
 			return exitError{fmt.Errorf("%s is no longer in the cluster, because another command replaced this one", f.Node), exitPrecondition}
 		}
 		if err == nil {
-			answered = time.Now()
+			respondedAt = time.Now()
 			if moves, err := f.moves(ctx); err == nil {
 				shown.update(moves)
 			}

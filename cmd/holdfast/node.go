@@ -42,20 +42,20 @@ type redisFlags struct {
 	RedisAddr                 string        `placeholder:"HOST:PORT" computed:"off" help:"Address for Redis clients, such as 127.0.0.1:6379. It serves all keys of the cluster."`
 	RedisClusterAddr          string        `placeholder:"HOST:PORT" computed:"--redis-addr, with its port + 10000" help:"Address to which clients of Redis Cluster are sent. They learn it at --redis-addr."`
 	AdvertiseRedisClusterAddr string        `placeholder:"HOST:PORT" computed:"the address of --redis-cluster-addr; for all interfaces, the advertised HTTP host" help:"Address that clients of Redis Cluster use for this node. Each node needs its own."`
-	RedisTimeout              time.Duration `placeholder:"DURATION" default:"1.5s" limit:"10ms to 1m" help:"Time within which a command is answered. Keep it below the timeout of the clients, because many then send the command again."`
+	RedisTimeout              time.Duration `placeholder:"DURATION" default:"1.5s" limit:"10ms to 1m" help:"Time within which a command gets a reply. Keep it below the timeout of the clients, because many then retry the command."`
 	RedisMaxKeys              int           `placeholder:"N" default:"10000" limit:"above 0" help:"Most keys that KEYS returns. Above the limit, KEYS fails. SCAN has no limit."`
 	RedisAllowFlush           bool          `help:"Allow FLUSHDB and FLUSHALL. They delete the keys of all applications, also those written over HTTP."`
 }
 
 type memoryFlags struct {
 	MemtableSize    byteSize `placeholder:"SIZE" default:"256MiB" help:"Memory for values that are not in their partition's file yet. A node with few replicas and little data uses less."`
-	LogRetention    byteSize `placeholder:"SIZE" default:"256MiB" help:"Size of the log that is kept for replicas that return after a failure. While a replica is away, it also stays in memory."`
+	WALRetention    byteSize `placeholder:"SIZE" default:"256MiB" help:"Size of the write-ahead log (WAL) that is kept for replicas that return after a failure. While a replica is down, it also stays in memory."`
 	RequestMemory   byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 8MiB" help:"Memory for request bodies. Above it, clients get status 429."`
 	ResponseMemory  byteSize `placeholder:"SIZE" default:"128MiB" limit:"at least 8MiB" help:"Memory for values over 64 KiB while clients read them. Above it, clients get status 429."`
-	InboxMemory     byteSize `placeholder:"SIZE" default:"64MiB" limit:"at least 16MiB" help:"Memory for waiting operations, for each executor. A node has one executor for two processors, at most four. Above the limit, clients get status 429."`
+	InboxMemory     byteSize `placeholder:"SIZE" default:"64MiB" limit:"at least 16MiB" help:"Memory for waiting operations, for each executor. A node has one executor for two CPUs, at most four. Above the limit, clients get status 429."`
 	WatchHistory    byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 1MiB" help:"Memory for the newest changes, so that watches can continue after a break. A watch whose next changes are gone begins again, and so does a backup of that partition. Until the first watch, and outside backups, a node uses 1/32 of it, and at least 8MiB."`
 	MaxWatches      int      `placeholder:"N" default:"8000" limit:"above 0" help:"Most watches at a time, with GETs that wait for a change. Each takes up to 32 KiB. Above the limit, clients are told to use another node."`
-	MaxInitialReads int      `placeholder:"N" default:"16" limit:"above 0" help:"Most watches that read their initial contents, or many changes that they have missed, at a time. Others wait up to 2 s, and are then told to try again later."`
+	MaxInitialReads int      `placeholder:"N" default:"16" limit:"above 0" help:"Most watches that read their initial contents, or many changes that they have missed, at a time. Others wait up to 2 s, and are then told to retry later."`
 }
 
 type diskFlags struct {
@@ -85,7 +85,7 @@ type shutdownFlags struct {
 	ShutdownTimeout time.Duration  `placeholder:"DURATION" default:"10s" help:"Longest time after --shutdown-delay for handing over partitions and finishing requests. 0: exit at once."`
 }
 
-// Run runs the node until ctx ends, its disk fails, or the coordinators refuse it.
+// Run runs the node until ctx is done, its disk fails, or the coordinators reject it.
 func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
 	err := errors.Join(c.validate(c.HTTPAddr, c.PeerAddr), checkAboveZero("expiry-rate", c.ExpiryRate), checkAboveZero("hash-check-interval", c.HashCheckInterval),
 		checkAboveZero("max-watches", c.MaxWatches), checkAboveZero("max-initial-reads", c.MaxInitialReads),
@@ -121,8 +121,8 @@ func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
 	return c.runNode(ctx, running, config)
 }
 
-// runNode runs a node until ctx ends after a signal, or until the node fails. running is derived
-// from ctx. If the node fails, running ends with the node's error as its cause.
+// runNode runs a node until ctx is done after a signal, or until the node fails. running is derived
+// from ctx. If the node fails, running is cancelled with the node's error as its cause.
 func (c *nodeCommand) runNode(ctx, running context.Context, config dataplane.Config) error {
 	node, err := dataplane.Start(running, config)
 	if err != nil {
@@ -174,7 +174,7 @@ func (c *nodeCommand) shutdownDelay() time.Duration {
 	return defaultShutdownDelay
 }
 
-// config returns the node's configuration. The node calls fail when it cannot go on.
+// config returns the node's configuration. The node calls fail when it cannot continue.
 func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Config {
 	registry := newRegistry()
 	config := dataplane.Config{
@@ -183,7 +183,7 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 		RedisAddr: c.RedisAddr, RedisClusterAddr: c.RedisClusterAddr, AdvertiseRedisClusterAddr: c.AdvertiseRedisClusterAddr,
 		Redis:         dataplane.RedisLimits{Timeout: c.RedisTimeout, MaxKeys: c.RedisMaxKeys, AllowFlush: c.RedisAllowFlush},
 		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, Insecure: c.Insecure, Coordinators: c.Coordinators, Zone: c.Zone,
-		MemtableSize: int64(c.MemtableSize), LogRetention: int64(c.LogRetention),
+		MemtableSize: int64(c.MemtableSize), WALRetention: int64(c.WALRetention),
 		InboxBytes: int64(c.InboxMemory), WatchHistory: int64(c.WatchHistory),
 		Limits: dataplane.Limits{
 			RequestMemory: int64(c.RequestMemory), ResponseMemory: int64(c.ResponseMemory), MaxWatches: c.MaxWatches, MaxInitialReads: c.MaxInitialReads,

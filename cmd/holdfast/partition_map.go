@@ -97,21 +97,21 @@ func (c *partitionsCommand) Run(ctx context.Context, t *terminal, server *client
 		}
 		only = id
 	}
-	answer, err := server.Partitions(ctx)
+	response, err := server.Partitions(ctx)
 	if err != nil {
 		return dataError(err)
 	}
 	if c.Partition != "" {
-		if int(only) >= len(answer.Partitions) {
-			return exitError{fmt.Errorf("%v does not exist: the cluster has %d partitions, numbered from 0", only, len(answer.Partitions)), exitFailure}
+		if int(only) >= len(response.Partitions) {
+			return exitError{fmt.Errorf("%v does not exist: the cluster has %d partitions, numbered from 0", only, len(response.Partitions)), exitFailure}
 		}
-		answer.Partitions = answer.Partitions[only : only+1]
+		response.Partitions = response.Partitions[only : only+1]
 	}
 	rows := table{{"PARTITION", "EPOCH", "PRIMARY", "IN SYNC", "LEARNERS", "ELIGIBLE"}}
-	for _, p := range answer.Partitions {
+	for _, p := range response.Partitions {
 		rows.add(p.ID, p.Epoch, p.Primary, nodeList(p.Replicas), nodeList(p.Learners), nodeList(p.Eligible))
 	}
-	return c.printTable(t, answer, rows)
+	return c.printTable(t, response, rows)
 }
 
 type locateCommand struct {

@@ -29,7 +29,7 @@ func newThrottledLeader(t *testing.T, moves int64) *throttledLeader {
 	t.Helper()
 	w := &throttledLeader{}
 	w.left.Store(moves)
-	answer := func(to http.ResponseWriter, body any) {
+	respond := func(to http.ResponseWriter, body any) {
 		if err := json.NewEncoder(to).Encode(body); err != nil {
 			t.Error(err)
 		}
@@ -39,20 +39,20 @@ func newThrottledLeader(t *testing.T, moves int64) *throttledLeader {
 		to.Header().Set("Holdfast-Coordinator", "c1")
 		switch r.URL.Path {
 		case "/v1/cluster":
-			answer(to, mapjson.Cluster{Leader: "c1", Coordinators: []mapjson.Coordinator{{ID: "c1", HTTPAddr: strings.TrimPrefix(w.URL, "http://")}}})
+			respond(to, mapjson.Cluster{Leader: "c1", Coordinators: []mapjson.Coordinator{{ID: "c1", HTTPAddr: strings.TrimPrefix(w.URL, "http://")}}})
 		case "/v1/moves":
 			m := mapjson.Moves{Rebalance: partition.DefaultRebalance}
 			if n := w.asks.Add(1); n%5 == 0 && w.left.Load() > 0 { // watch ends after three responses without a move
 				w.left.Add(-1)
 				m.Moves = []mapjson.Move{{Move: move}}
 			}
-			answer(to, m)
+			respond(to, m)
 		case "/v1/plan":
 			var p mapjson.Plan
 			if w.left.Load() > 0 {
 				p.Moves = []partition.Move{move}
 			}
-			answer(to, p)
+			respond(to, p)
 		default:
 			http.NotFound(to, r)
 		}

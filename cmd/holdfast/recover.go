@@ -81,7 +81,7 @@ func newRecoveryRequest(id, node string) (recoveryRequest, error) {
 	return recoveryRequest{Partition: p, Node: partition.NodeID(node)}, nil
 }
 
-// confirmed returns the request that applies a preview. The epoch makes the coordinators refuse it if
+// confirmed returns the request that applies a preview. The epoch makes the coordinators reject it if
 // the partition has changed since.
 func confirmed(p *coordinator.PartitionRecovery) recoveryRequest {
 	return recoveryRequest{Partition: p.Partition, Node: p.Node, Epoch: p.Epoch, Confirm: true}
@@ -101,9 +101,9 @@ func (f adminFlags) printRecovery(t *terminal, done coordinator.PartitionRecover
 }
 
 // recoverAll promotes the best replica left of every partition without a live primary, after it showed the
-// possible loss of data. It skips partitions that the coordinators refuse to recover.
+// possible loss of data. It skips partitions whose recovery the coordinators reject.
 func (c *unsafeRecoverCommand) recoverAll(ctx context.Context, t *terminal) error {
-	previews, refused, err := c.previewAll(ctx, t)
+	previews, rejected, err := c.previewAll(ctx, t)
 	if err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (c *unsafeRecoverCommand) recoverAll(ctx context.Context, t *terminal) erro
 			return err
 		}
 	}
-	if len(previews) == 0 && !refused && !c.JSON {
+	if len(previews) == 0 && !rejected && !c.JSON {
 		_, err := fmt.Fprintln(t.out, "Every partition has a live primary.")
 		return err
 	}
@@ -125,15 +125,15 @@ func (c *unsafeRecoverCommand) recoverAll(ctx context.Context, t *terminal) erro
 	if err := c.printResult(t, done, "Recovered "+plural(len(done), "partition", "partitions")+"."); err != nil {
 		return err
 	}
-	if refused {
+	if rejected {
 		return exitError{errors.New("some partitions still have no live primary, for the reasons above"), exitPrecondition}
 	}
 	return nil
 }
 
 // previewAll returns the previews for all partitions without a live primary or with only an unverified replica,
-// and prints them. refused says that the coordinators refuse to recover some of them.
-func (c *unsafeRecoverCommand) previewAll(ctx context.Context, t *terminal) (previews []coordinator.PartitionRecovery, refused bool, err error) {
+// and prints them. rejected says that the coordinators reject the recovery of some of them.
+func (c *unsafeRecoverCommand) previewAll(ctx context.Context, t *terminal) (previews []coordinator.PartitionRecovery, rejected bool, err error) {
 	var all mapjson.Partitions
 	if err := c.getFromCoordinators(ctx, "/v1/partitions", &all); err != nil {
 		return nil, false, err
@@ -151,7 +151,7 @@ func (c *unsafeRecoverCommand) previewAll(ctx context.Context, t *terminal) (pre
 		}
 	}
 	losses := newPartitionGroups()
-	refusals := newPartitionGroups()
+	rejections := newPartitionGroups()
 	for _, p := range all.Partitions {
 		if isLive[p.Primary] && !isUnverified[p.ID] { // the last replica stays primary when its node dies
 			continue
@@ -160,19 +160,19 @@ func (c *unsafeRecoverCommand) previewAll(ctx context.Context, t *terminal) (pre
 		err := c.flagsFor(p.ID).preview(ctx, "/v1/unsafe-recover", recoveryRequest{Partition: p.ID, Node: partition.NodeID(c.Node)}, &preview)
 		switch {
 		case exitCodeOf(err) == exitPrecondition:
-			refusals.add(strings.TrimPrefix(err.Error(), fmt.Sprintf("unsafe-recover %v: ", p.ID)), p.ID)
+			rejections.add(strings.TrimPrefix(err.Error(), fmt.Sprintf("unsafe-recover %v: ", p.ID)), p.ID)
 		case err != nil:
 			return nil, false, err
 		case preview.Node == p.Primary && !isLive[p.Primary]:
-			refusals.add(fmt.Sprintf("the only replica is on %s, which is not live: start it, or give it up with holdfast remove %[1]s --lost", p.Primary), p.ID)
+			rejections.add(fmt.Sprintf("the only replica is on %s, which is not live: start it, or give it up with holdfast remove %[1]s --lost", p.Primary), p.ID)
 		default:
 			previews = append(previews, preview)
 			losses.add(previewText(&preview), p.ID)
 		}
 	}
 	losses.print(t, "")
-	refusals.print(t, "refused: ")
-	return previews, len(refusals.texts) > 0, nil
+	rejections.print(t, "rejected: ")
+	return previews, len(rejections.texts) > 0, nil
 }
 
 // flagsFor returns the flags for one partition of several, with an operation ID of its own.

@@ -32,7 +32,7 @@ func TestRecoverAndUnsafeRecover(t *testing.T) {
 			requests = append(requests, r.Method+" "+r.URL.Path+" "+string(b))
 			w.WriteHeader(status)
 			if status != http.StatusOK {
-				io.WriteString(w, `{"code":"refused","detail":"not eligible"}`)
+				io.WriteString(w, `{"code":"rejected","detail":"not eligible"}`)
 				return
 			}
 			fmt.Fprintf(w, `{"partition":5,"node":"n2","done":%v,"epoch":8,"may_lose":"the last writes"}`, strings.Contains(string(b), "confirm"))
@@ -59,13 +59,13 @@ func TestRecoverAndUnsafeRecover(t *testing.T) {
 		}
 		status = http.StatusConflict
 		if code, _, errOut := execute(t, "", "recover", "--partition", "5", "--server", url); code != exitPrecondition || !strings.Contains(errOut, "not eligible") {
-			t.Errorf("refused: got exit code %d, want %d: %s", code, exitPrecondition, errOut)
+			t.Errorf("rejected: got exit code %d, want %d: %s", code, exitPrecondition, errOut)
 		}
 	})
 }
 
 // clusterWithLostPartitions is a coordinator of a cluster where partitions 1 to 3 have no live primary. It
-// refuses to recover partition 3.
+// rejects the recovery of partition 3.
 type clusterWithLostPartitions struct {
 	url  string
 	mu   sync.Mutex
@@ -90,7 +90,7 @@ func (l *clusterWithLostPartitions) ServeHTTP(w http.ResponseWriter, r *http.Req
 	var request recoveryRequest
 	if err := json.NewDecoder(r.Body).Decode(&request); err != nil || request.Partition == 3 {
 		w.WriteHeader(http.StatusConflict)
-		fmt.Fprintf(w, `{"code":"refused","detail":"unsafe-recover %v: [n3] must report first"}`, request.Partition)
+		fmt.Fprintf(w, `{"code":"rejected","detail":"unsafe-recover %v: [n3] must report first"}`, request.Partition)
 		return
 	}
 	if request.Confirm {
@@ -117,7 +117,7 @@ func TestUnsafeRecoverOfAllLostPartitions(t *testing.T) {
 		code, out, errOut := execute(t, "yes\n", command...)
 		want := []string{partition.ID(1).String() + " op-1", partition.ID(2).String() + " op-2"}
 		if code != exitPrecondition || !slices.Equal(l.done, want) || !strings.Contains(out, "Recovered 2 partitions.") ||
-			!strings.Contains(errOut, "partition-3: refused: [n3] must report first") {
+			!strings.Contains(errOut, "partition-3: rejected: [n3] must report first") {
 			t.Errorf("got exit code %d, recovered %v, want %d, %v: %s%s", code, l.done, exitPrecondition, want, out, errOut)
 		}
 		for name, args := range map[string][]string{"both": {"--all-lost", "--partition", "5"}, "neither": nil} {

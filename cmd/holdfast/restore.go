@@ -14,7 +14,7 @@ import (
 
 type recoverMapCommand struct {
 	adminFlags
-	Lost   []partition.NodeID `env:"-" placeholder:"ID" help:"Nodes whose disks are lost for good, or whose reports must not count."`
+	Lost   []partition.NodeID `env:"-" placeholder:"ID" help:"Nodes whose disks are permanently lost, or whose reports must not count."`
 	DryRun bool               `env:"-" help:"Show the result, and change nothing."`
 	Yes    bool               `env:"-" help:"Do not ask for confirmation."`
 }
@@ -52,7 +52,7 @@ func (c *recoverMapCommand) Run(ctx context.Context, t *terminal) error {
 			return err
 		}
 	}
-	// The revision makes the coordinators refuse the request if another node has reported since.
+	// The revision makes the coordinators reject the request if another node has reported since.
 	request.ReportsRevision = preview.ReportsRevision
 	request.Confirm = true
 	var done coordinator.MapRecovery
@@ -65,11 +65,11 @@ func (c *recoverMapCommand) Run(ctx context.Context, t *terminal) error {
 // checkReports returns an error if the coordinators need more from nodes or from the operator.
 func checkReports(p *coordinator.MapRecovery) error {
 	if len(p.Missing) > 0 {
-		return exitError{fmt.Errorf("nodes have not reported yet: %s; start them, or name each node with --lost whose disk is lost for good or whose certificate is revoked", sortedNodes(p.Missing)), exitPrecondition}
+		return exitError{fmt.Errorf("nodes have not reported yet: %s; start them, or name each node with --lost whose disk is permanently lost or whose certificate is revoked", sortedNodes(p.Missing)), exitPrecondition}
 	}
 	if len(p.UnapprovedNodes) > 0 {
 		return exitError{fmt.Errorf("nodes have the only replica of a partition and moved to another address: %s. "+
-			"If the process at the old address is stopped for good, and the data directory is the original and not a copy: holdfast accept-start. "+
+			"If the process at the old address is permanently stopped, and the data directory is the original and not a copy: holdfast accept-start. "+
 			"Otherwise start the node at its old address, or name it with --lost",
 			sortedNodes(p.UnapprovedNodes)), exitPrecondition}
 	}

@@ -102,7 +102,7 @@ func TestFork(t *testing.T) {
 		}
 	}
 
-	code, out, errOut := execute(t, "", "fork", "--cluster-id", "staging", "--json", forked) // refused if a failed command has changed it
+	code, out, errOut := execute(t, "", "fork", "--cluster-id", "staging", "--json", forked) // rejected if a failed command has changed it
 	var got struct {
 		ClusterID string `json:"cluster_id"`
 		Settings  partition.Settings
@@ -113,7 +113,7 @@ func TestFork(t *testing.T) {
 }
 
 // The server could not read a file that such a command has replaced.
-func TestOfflineCommandsRefuseFilesOfAnotherUser(t *testing.T) {
+func TestOfflineCommandsRejectFilesOfAnotherUser(t *testing.T) {
 	t.Parallel()
 	for kind, command := range map[datadir.Kind][]string{
 		datadir.Node:        {"fork", "--cluster-id", "staging"},
@@ -128,7 +128,7 @@ func TestOfflineCommandsRefuseFilesOfAnotherUser(t *testing.T) {
 			t.Skip("needs root:", err)
 		}
 		if code, _, errOut := execute(t, "", append(command, dir)...); code == 0 || !strings.Contains(errOut, "as that user") {
-			t.Errorf("%q: got exit code %d, %s; want a refusal", command, code, errOut)
+			t.Errorf("%q: got exit code %d, %s; want an error", command, code, errOut)
 		}
 	}
 }

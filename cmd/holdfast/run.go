@@ -20,19 +20,19 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/client"
 )
 
-// run runs the program and returns its exit code. The first SIGINT or SIGTERM ends the command, the
+// run runs the command line and returns its exit code. The first SIGINT or SIGTERM stops the command, the
 // second one kills the process.
 func run(args []string, in io.Reader, out, errOut io.Writer) (code int) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	go func() { // the goroutine ends with ctx
+	go func() { // the goroutine exits when ctx is done
 		<-ctx.Done()
 		stop()
 	}()
 	return runCommand(ctx, &terminal{in: in, out: out, err: errOut, args: args}, nil)
 }
 
-// runCommand runs a command until it is done or ctx ends, and returns the exit code. transport replaces the
+// runCommand runs a command until it finishes or ctx is done, and returns the exit code. transport replaces the
 // connections to servers without certificates; only tests set it.
 func runCommand(ctx context.Context, t *terminal, transport http.RoundTripper) (code int) {
 	defer func() {
@@ -53,7 +53,7 @@ func runCommand(ctx context.Context, t *terminal, transport http.RoundTripper) (
 	}
 	err = runParsed(ctx, t, parsed, transport)
 	if err != nil && !errors.As(err, new(exitCode)) { // with an exitCode, the command has printed everything
-		stderr := logging.NewWriter(t.err) // a blocked reader must not keep a server from ending
+		stderr := logging.NewWriter(t.err) // a blocked reader must not keep a server from exiting
 		fmt.Fprintf(stderr, "holdfast: %v\n", err)
 		stderr.Flush(time.Second)
 	}

@@ -20,7 +20,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if os.Getenv(runAsProgram) != "" {
+	if os.Getenv(runAsHoldfast) != "" {
 		main()
 	}
 	goleak.VerifyTestMain(m)
@@ -41,13 +41,13 @@ func execute(t *testing.T, input string, args ...string) (code int, out, errOut 
 	return code, o.String(), e.String()
 }
 
-// newFakeNode starts an HTTP server that answers requests, such as "GET /v1/nodes", with these bodies.
-func newFakeNode(t *testing.T, answers map[string]string, status int) string {
+// newFakeNode starts an HTTP server that responds to requests, such as "GET /v1/nodes", with these bodies.
+func newFakeNode(t *testing.T, responses map[string]string, status int) string {
 	t.Helper()
 	server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Holdfast-Node", "n4")
-		body, ok := answers[r.Method+" "+r.URL.Path]
+		body, ok := responses[r.Method+" "+r.URL.Path]
 		if !ok {
 			w.WriteHeader(http.StatusNotFound)
 			io.WriteString(w, `{"code":"no-such-route","detail":"no such route"}`)
@@ -89,7 +89,7 @@ func TestExitCodesOfDataCommands(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				server := newFakeNode(t, problem(c.code), c.status)
 				timeout := "30s"
-				if c.get == exitNotApplied { // it repeats the request until then
+				if c.get == exitNotApplied { // it retries the request until then
 					timeout = "1s"
 				}
 				var commands sync.WaitGroup

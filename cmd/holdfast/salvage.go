@@ -29,7 +29,7 @@ func (c *salvageCommand) Run(ctx context.Context, t *terminal) (err error) {
 	if err != nil {
 		return usageError(err)
 	}
-	defer source.Close() //nolint:errcheck // the locks end with the process at the latest
+	defer source.Close() //nolint:errcheck // the locks are released when the process exits, at the latest
 	only, err := c.partitions(source.Partitions)
 	if err != nil {
 		return usageError(err)

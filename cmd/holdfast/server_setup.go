@@ -34,7 +34,7 @@ type addressFlags struct {
 	HTTPIdleTimeout time.Duration `name:"http-idle-timeout" placeholder:"DURATION" default:"2m" limit:"above 0" help:"Time after which this server closes an idle HTTP connection. It must be longer than the idle timeout of a load balancer."`
 }
 
-// validate reports all faults of the flags.
+// validate reports all errors in the flags.
 func (f addressFlags) validate(http, peer string) error {
 	return errors.Join(
 		validateAddressPair("http-addr", http, "advertise-http-addr", f.AdvertiseHTTPAddr),
@@ -91,9 +91,9 @@ func checkAboveZero[T int | time.Duration](flag string, value T) error {
 
 // securityFlags say how a server protects its connections.
 type securityFlags struct {
-	CertsDir    directory `placeholder:"DIR" help:"Directory with ca.crt, node.crt and node.key, as holdfast cert creates them. Required if other machines can reach this server."`
+	CertsDir    directory `placeholder:"DIR" help:"Directory with ca.crt, node.crt and node.key, as holdfast cert creates them. Enables mutual TLS, authentication and RBAC. Required if other machines can reach this server."`
 	ClusterName string    `placeholder:"NAME" help:"Name of the cluster in its certificates. Required with --certs-dir."`
-	Insecure    bool      `help:"Run without TLS and without authorization, although other machines can reach this server."`
+	Insecure    bool      `help:"Run without TLS, authentication and authorization, although other machines can reach this server."`
 }
 
 // warnInsecure warns that the server has no protection. --log-level does not apply: the operator must learn of it
@@ -142,14 +142,14 @@ func (f securityFlags) openCertificates(role certs.Role, id string, log *slog.Lo
 
 // authorizationFlags are the flags of nodes and coordinators for users, tokens and roles.
 type authorizationFlags struct {
-	AuditLog           string        `placeholder:"FILE" computed:"off" help:"File that gets admin commands and refused requests, one JSON object on each line."`
-	TrustedProxies     []network     `placeholder:"ADDRESS" help:"Addresses or networks of proxies whose X-Forwarded-For header is believed. The client's address is used in the audit log, and to delay clients with wrong tokens."`
-	AccessTableTimeout time.Duration `placeholder:"DURATION" default:"0" help:"Time without contact to the coordinators after which tokens are refused with status 503, because they may be revoked. 0: they stay valid."`
+	AuditLog          string        `placeholder:"FILE" computed:"off" help:"File that gets admin commands and denied requests, one JSON object on each line."`
+	TrustedProxies    []network     `placeholder:"ADDRESS" help:"Addresses or networks of proxies whose X-Forwarded-For header is believed. The client's address is used in the audit log, and to delay clients with wrong tokens."`
+	RBACPolicyTimeout time.Duration `placeholder:"DURATION" default:"0" help:"Time without contact to the coordinators after which tokens are rejected with status 503, because they may be revoked. 0: they stay valid."`
 }
 
 // settings returns the settings with authorization switched off.
 func (f authorizationFlags) settings() httpaccess.Settings {
-	s := httpaccess.Settings{AuditLog: f.AuditLog, TableTimeout: f.AccessTableTimeout}
+	s := httpaccess.Settings{AuditLog: f.AuditLog, PolicyTimeout: f.RBACPolicyTimeout}
 	for _, n := range f.TrustedProxies {
 		s.TrustedProxies = append(s.TrustedProxies, netip.Prefix(n))
 	}
@@ -163,7 +163,7 @@ type logFlags struct {
 }
 
 // open opens the server's log. From then on, the server continues when its terminal closes or the
-// reader of its log ends. SIGHUP reloads the log level; flags selects the server's own log flags.
+// reader of its log exits. SIGHUP reloads the log level; flags selects the server's own log flags.
 func (f logFlags) open(t *terminal, flags func(*commandLine) logFlags) (log *slog.Logger, closeLog func()) {
 	signal.Ignore(syscall.SIGPIPE)
 	logger := logging.New(t.err, f.LogLevel, f.LogFormat == "json")
@@ -182,7 +182,7 @@ func (f logFlags) open(t *terminal, flags func(*commandLine) logFlags) (log *slo
 	}
 }
 
-// onHangup calls reload after each SIGHUP. stop ends the calls, and waits for the last one.
+// onHangup calls reload after each SIGHUP. stop stops the calls, and waits for the last one.
 func onHangup(reload func()) (stop func()) {
 	hangups := make(chan os.Signal, 1)
 	done := make(chan struct{})

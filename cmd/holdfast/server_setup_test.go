@@ -54,7 +54,7 @@ func TestExposedServersNeedCertificates(t *testing.T) {
 	}
 }
 
-func TestAuthorityKeyOnServer(t *testing.T) {
+func TestCAKeyOnServer(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for _, args := range [][]string{{"create-ca", "--cluster-name", "shop"}, {"create-node", "n1"}} {

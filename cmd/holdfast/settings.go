@@ -131,16 +131,16 @@ func (c *settingsSetCommand) wait(ctx context.Context, progress io.Writer, chang
 	}
 	followed := false
 	shown := ""
-	for answeredAt, shownAt := time.Now(), time.Now(); ; {
+	for respondedAt, shownAt := time.Now(), time.Now(); ; {
 		var s mapjson.Settings
 		switch err := c.getFromCoordinators(ctx, "/v1/settings", &s); {
-		case err != nil && time.Since(answeredAt) > c.Timeout:
+		case err != nil && time.Since(respondedAt) > c.Timeout:
 			return s.Settings, unknown(err)
 		case err != nil, s.Version < version:
 		case !isInEffect(change, s.Settings):
 			return s.Settings, exitError{fmt.Errorf("%s has another value now, because another command replaced this one", c.Name), exitPrecondition}
 		default:
-			answeredAt = time.Now()
+			respondedAt = time.Now()
 			left := partitionsLeft(&s, change.ReplicationFactor != nil)
 			if !followed {
 				version = s.Version
@@ -151,7 +151,7 @@ func (c *settingsSetCommand) wait(ctx context.Context, progress io.Writer, chang
 			if left = cmp.Or(left, "some primaries have not adopted the change"); left != shown && time.Since(shownAt) >= progressInterval {
 				fmt.Fprintf(progress, "Waiting. Partitions: %s.\n", left)
 				if shown == "" {
-					fmt.Fprintln(progress, "The cluster goes on without this command. If nothing changes, see holdfast status and holdfast moves.")
+					fmt.Fprintln(progress, "The cluster continues without this command. If nothing changes, see holdfast status and holdfast moves.")
 				}
 				shown = left
 				shownAt = time.Now()

@@ -15,15 +15,15 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
-// The command is applied in version 9. It must end with the last of the answers, and not before.
+// The command is applied in version 9. It must exit after the last of the responses, and not before.
 func TestSettingsSetWaits(t *testing.T) {
 	t.Parallel()
 	old := partition.Settings{Partitions: 8, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}
 	three := partition.Settings{Partitions: 8, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3}
 	for name, test := range map[string]struct {
-		args    string
-		answers []mapjson.Settings
-		code    int
+		args      string
+		responses []mapjson.Settings
+		code      int
 	}{
 		"for copies, min-in-sync and primaries": {"replication-factor 3", []mapjson.Settings{
 			{Version: 8, AdoptedVersion: 8, Settings: old},
@@ -54,13 +54,13 @@ func TestSettingsSetWaits(t *testing.T) {
 					case r.Method == http.MethodPost:
 						io.WriteString(w, applied.body)
 					default:
-						_ = json.NewEncoder(w).Encode(test.answers[min(int(asked.Add(1)), len(test.answers))-1])
+						_ = json.NewEncoder(w).Encode(test.responses[min(int(asked.Add(1)), len(test.responses))-1])
 					}
 				}))
 				defer server.Close()
 				code, _, errOut := execute(t, "", strings.Fields("settings set "+test.args+" --server "+server.URL)...)
-				if code != test.code || int(asked.Load()) != len(test.answers) {
-					t.Errorf("got exit code %d after %d answers, want %d after %d: %s", code, asked.Load(), test.code, len(test.answers), errOut)
+				if code != test.code || int(asked.Load()) != len(test.responses) {
+					t.Errorf("got exit code %d after %d responses, want %d after %d: %s", code, asked.Load(), test.code, len(test.responses), errOut)
 				}
 			})
 		})

@@ -15,17 +15,17 @@ import (
 	"time"
 )
 
-// runAsProgram is an environment variable that makes the test binary run as holdfast.
-const runAsProgram = "HOLDFAST_TEST_AS_PROGRAM"
+// runAsHoldfast is an environment variable that makes the test binary run as holdfast.
+const runAsHoldfast = "HOLDFAST_TEST_AS_HOLDFAST"
 
-// startProgram starts the program as a process, and kills it after a minute.
-func startProgram(t *testing.T, args ...string) (process *exec.Cmd, out, errOut io.ReadCloser) {
+// startHoldfast starts the binary as a process, and kills it after a minute.
+func startHoldfast(t *testing.T, args ...string) (process *exec.Cmd, out, errOut io.ReadCloser) {
 	t.Helper()
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP) // or the process inherits that it is ignored, if nohup runs the tests
 	t.Cleanup(func() { signal.Stop(hangups) })
 	process = exec.CommandContext(t.Context(), os.Args[0], args...)
-	process.Env = append(os.Environ(), runAsProgram+"=1", "TMPDIR="+t.TempDir())
+	process.Env = append(os.Environ(), runAsHoldfast+"=1", "TMPDIR="+t.TempDir())
 	out, err := process.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -58,7 +58,7 @@ func readUntil(t *testing.T, from io.Reader, text string) {
 	t.Fatalf("got output\n%s\nwant %q in it", all.String(), text)
 }
 
-// A server continues after SIGHUP, and after the reader of its log has ended. SIGHUP reloads the log
+// A server continues after SIGHUP, and after the reader of its log has exited. SIGHUP reloads the log
 // level.
 func TestServerOutlivesItsTerminal(t *testing.T) {
 	t.Parallel()
@@ -70,7 +70,7 @@ func TestServerOutlivesItsTerminal(t *testing.T) {
 	if code, _, errOut := execute(t, "", "coordinators", "bootstrap", "--data-dir", dir); code != 0 {
 		t.Fatal(errOut)
 	}
-	server, _, errOut := startProgram(t, "coordinator", "--id", "c1", "--data-dir", dir,
+	server, _, errOut := startHoldfast(t, "coordinator", "--id", "c1", "--data-dir", dir,
 		"--http-addr", address, "--peer-addr", peer, "--initial-cluster", "c1="+peer, "--config", config)
 	readUntil(t, errOut, "leadership changed")
 	if err := os.WriteFile(config, []byte("log-level: debug\n"), 0o600); err != nil {
@@ -86,7 +86,7 @@ func TestServerOutlivesItsTerminal(t *testing.T) {
 	_ = errOut.Close()
 	hangUp() // the server logs a line without a reader
 	for range 3 {
-		response, err := http.Get("http://" + address + "/livez") //nolint:forbidigo // startProgram kills a process that hangs
+		response, err := http.Get("http://" + address + "/livez") //nolint:forbidigo // startHoldfast kills a process that hangs
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -102,7 +102,7 @@ func TestServerOutlivesItsTerminal(t *testing.T) {
 
 func TestDevDeletesItsDirectoryWhenItsTerminalCloses(t *testing.T) {
 	t.Parallel()
-	dev, out, errOut := startProgram(t, "dev", "--nodes", "1", "--redis-port", "0", "--port", strconv.Itoa(freePorts(t)))
+	dev, out, errOut := startHoldfast(t, "dev", "--nodes", "1", "--redis-port", "0", "--port", strconv.Itoa(freePorts(t)))
 	readUntil(t, out, "Press Ctrl-C to stop.")
 	_ = out.Close()
 	_ = errOut.Close()

@@ -35,7 +35,7 @@ func (c *statusCommand) Run(ctx context.Context, t *terminal) error {
 
 // getStatus returns a status that a server has gathered after the call began.
 func (f serverFlags) getStatus(ctx context.Context) (s *status.Status, err error) {
-	err = f.firstAnswer(ctx, func(ctx context.Context, server string) error {
+	err = f.firstResponse(ctx, func(ctx context.Context, server string) error {
 		s = &status.Status{}
 		return getJSON(ctx, server+"/v1/status?fresh=true", s)
 	})
@@ -45,7 +45,7 @@ func (f serverFlags) getStatus(ctx context.Context) (s *status.Status, err error
 func printStatus(w io.Writer, s *status.Status) {
 	c := &s.Cluster
 	if c.ID != "" {
-		fmt.Fprintf(w, "Cluster %s, application %s, level %d, map version %d\n\n", c.ID, c.Application, c.Level, c.Version)
+		fmt.Fprintf(w, "Cluster %s, application %s, cluster version %d, map version %d\n\n", c.ID, c.Application, c.ClusterVersion, c.MapVersion)
 	}
 	fmt.Fprintf(w, "Coordinators  %s\n", coordinatorStates(c))
 	title := "Nodes"
@@ -60,15 +60,15 @@ func printStatus(w io.Writer, s *status.Status) {
 	if s.Summary != "" {
 		fmt.Fprintf(w, "\n%s\n", s.Summary)
 	}
-	for i := range s.Faults {
-		printFault(w, &s.Faults[i])
+	for i := range s.Findings {
+		printFinding(w, &s.Findings[i])
 	}
 }
 
-var levelNames = map[status.Level]string{status.Critical: "Critical", status.Warning: "Warning", status.Info: "Note"}
+var severityNames = map[status.Severity]string{status.Critical: "Critical", status.Warning: "Warning", status.Info: "Note"}
 
-func printFault(w io.Writer, f *status.Fault) {
-	fmt.Fprintf(w, "\n%s: %s\n", levelNames[f.Level], keyText(f.Title))
+func printFinding(w io.Writer, f *status.Finding) {
+	fmt.Fprintf(w, "\n%s: %s\n", severityNames[f.Severity], keyText(f.Title))
 	for _, line := range [][2]string{
 		{"", f.Detail}, {"To do: ", f.ToDo}, {"If you wait: ", f.Wait}, {"Risk: ", f.Risk}, {"Runbook: ", f.Runbook},
 	} {
@@ -96,7 +96,7 @@ func coordinatorStates(c *mapjson.Cluster) string {
 }
 
 func nodeState(n *status.Node) string {
-	text := fmt.Sprintf("%s is %s", n.ID, n.State) // the node's fault has the reason
+	text := fmt.Sprintf("%s is %s", n.ID, n.State) // the node's finding has the reason
 	if n.Membership != partition.Active {
 		text += ", " + n.Membership.String() + ","
 	}

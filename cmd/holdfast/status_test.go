@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	clusterJSON = `{"id":"abc","application":"holdfast","version":7,"leader":"%s","coordinators":[{"id":"c1","state":"leader","http_addr":%q},{"id":"c2","state":"%s"}],
+	clusterJSON = `{"id":"abc","application":"holdfast","map_version":7,"leader":"%s","coordinators":[{"id":"c1","state":"leader","http_addr":%q},{"id":"c2","state":"%s"}],
 		"settings":{"partitions":2,"replication_factor":3,"min_in_sync":2,"expect_nodes":3}}`
 	partitionsJSON = `{"version":7,"partitions":[{"id":0,"epoch":1,"primary":"n1","replicas":["n1","n2","n3"],"learners":[],"eligible":[]},
 		{"id":1,"epoch":3,"primary":"%s","replicas":[%s],"learners":["n3"],"eligible":[]}]}`
@@ -21,7 +21,7 @@ const (
 
 func TestStatusPrintsTheServersWords(t *testing.T) {
 	t.Parallel()
-	const head = `Cluster abc, application holdfast, level 0, map version 7
+	const head = `Cluster abc, application holdfast, cluster version 0, map version 7
 
 Coordinators  c1 (leader), c2 (lagging)
 Nodes         n1 is live in zone z at h:70: primary of 1 partition, 2 replicas in sync
@@ -34,10 +34,10 @@ Partitions    2 with 3 replicas each; a write needs 2 in sync
 		code          int
 	}{
 		"healthy": {`"summary":"Healthy."`, "Healthy.\n", exitOK},
-		"note":    {`"summary":"Healthy.","faults":[{"level":"info","title":"T.","todo":"Do."}]`, "Healthy.\n\nNote: T.\n  To do: Do.\n", exitOK},
-		"warning": {`"faults":[{"level":"warning","title":"T.","detail":"D.","todo":"Do.","wait":"W.","risk":"R.","runbook":"B"}]`,
+		"note":    {`"summary":"Healthy.","findings":[{"severity":"info","title":"T.","todo":"Do."}]`, "Healthy.\n\nNote: T.\n  To do: Do.\n", exitOK},
+		"warning": {`"findings":[{"severity":"warning","title":"T.","detail":"D.","todo":"Do.","wait":"W.","risk":"R.","runbook":"B"}]`,
 			"Warning: T.\n  D.\n  To do: Do.\n  If you wait: W.\n  Risk: R.\n  Runbook: B\n", exitDegraded},
-		"control characters of a refused process": {`"faults":[{"level":"critical","title":"\u001b[2J"}]`, `Critical: "\x1b[2J"` + "\n", exitDegraded},
+		"control characters of a rejected process": {`"findings":[{"severity":"critical","title":"\u001b[2J"}]`, `Critical: "\x1b[2J"` + "\n", exitDegraded},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -25,7 +25,7 @@ type terminal struct {
 // errInterrupted says that a signal came while the command waited for input.
 var errInterrupted = errors.New("interrupted")
 
-// readInterruptibly calls read, which reads standard input, and returns errInterrupted when ctx ends
+// readInterruptibly calls read, which reads standard input, and returns errInterrupted when ctx is done
 // first. The goroutine then stays in its read until the process exits.
 func readInterruptibly[T any](ctx context.Context, read func() (T, error)) (T, error) {
 	type result struct {

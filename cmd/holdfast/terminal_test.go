@@ -42,7 +42,7 @@ func TestPutLimitsStandardInput(t *testing.T) {
 	})
 }
 
-// A signal ends a command that waits for input, and the command changes nothing.
+// A signal stops a command that waits for input, and the command changes nothing.
 func TestSignalEndsWaitForInput(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

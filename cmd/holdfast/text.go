@@ -44,7 +44,7 @@ func nodeNames(nodes []partition.NodeID) []string {
 }
 
 // pairList returns the pairs as "key=value", sorted by key. It quotes what is not one readable word,
-// because the text comes from other programs.
+// because the text comes from other applications.
 func pairList(pairs map[string]string) string {
 	var out []string
 	for _, key := range slices.Sorted(maps.Keys(pairs)) {
@@ -61,7 +61,7 @@ func pairWord(text string) string {
 	return text
 }
 
-// keyText returns a key for a line of text. It quotes one with control characters: other programs choose the
+// keyText returns a key for a line of text. It quotes one with control characters: other clients choose the
 // keys, and such a line could look like several, or change the terminal.
 func keyText(key string) string {
 	if strings.ContainsFunc(key, unicode.IsControl) {

@@ -13,13 +13,13 @@ import (
 type tokenCommand struct {
 	Create tokenCreateCommand `cmd:"" help:"Create a bearer token, and print it."`
 	List   tokenListCommand   `cmd:"" help:"List the tokens without their secrets."`
-	Revoke tokenRevokeCommand `cmd:"" help:"End a token."`
+	Revoke tokenRevokeCommand `cmd:"" help:"Revoke a token."`
 }
 
 type tokenCreateCommand struct {
 	serverFlags
 	Role string   `required:"" env:"-" placeholder:"ROLE" help:"Role of the token. holdfast role list shows all."`
-	TTL  lifetime `name:"ttl" env:"-" placeholder:"DURATION" computed:"no end" limit:"1s to 10 years" help:"Time after which the token ends, such as 30d or 12h."`
+	TTL  lifetime `name:"ttl" env:"-" placeholder:"DURATION" computed:"no expiry" limit:"1s to 10 years" help:"Time after which the token expires, such as 30d or 12h."`
 }
 
 // Run creates the token. Its secret is made here, and the cluster gets only the hash.
@@ -32,7 +32,7 @@ func (c *tokenCreateCommand) Run(ctx context.Context, t *terminal) error {
 		body["ttl"] = time.Duration(c.TTL).String()
 	}
 	done, err := adminFlags{serverFlags: c.serverFlags}.applyAccess(ctx, t, "/v1/tokens", body)
-	if exitCodeOf(err) == exitOutcomeUnknown { // a repeated command would make another token
+	if exitCodeOf(err) == exitOutcomeUnknown { // a retried command would make another token
 		return exitError{fmt.Errorf("outcome unknown: token %s may have been created. Its secret is lost: revoke it if holdfast token list shows it, and create another", token.ID), exitOutcomeUnknown}
 	}
 	if err != nil {

@@ -8,33 +8,33 @@ import (
 )
 
 type upgradeCommand struct {
-	Finish upgradeFinishCommand `cmd:"" help:"Raise the cluster's level now, and end a hold. After that, only a backup leads back to the old version."`
-	Hold   upgradeHoldCommand   `cmd:"" help:"Keep the cluster's level until upgrade finish, so that the old version can still run."`
+	Finish upgradeFinishCommand `cmd:"" help:"Raise the cluster version now, and end a hold. After that, a rollback needs a backup."`
+	Hold   upgradeHoldCommand   `cmd:"" help:"Keep the cluster version until upgrade finish, so that the old release can still run."`
 }
 
 type upgradeFinishCommand struct {
 	adminFlags
 }
 
-// Run raises the level to the highest one that all processes know.
+// Run raises the cluster version to the highest one that all processes know.
 func (c *upgradeFinishCommand) Run(ctx context.Context, t *terminal) error {
-	return c.changeLevel(ctx, t, "/v1/upgrade/finish", "The cluster has level %d, the highest that all its processes know. The level is not held.")
+	return c.changeClusterVersion(ctx, t, "/v1/upgrade/finish", "The cluster version is %d, the highest that all processes know. It is not held.")
 }
 
 type upgradeHoldCommand struct {
 	adminFlags
 }
 
-// Run holds the level.
+// Run holds the cluster version.
 func (c *upgradeHoldCommand) Run(ctx context.Context, t *terminal) error {
-	return c.changeLevel(ctx, t, "/v1/upgrade/hold", "The cluster keeps level %d until holdfast upgrade finish.")
+	return c.changeClusterVersion(ctx, t, "/v1/upgrade/hold", "The cluster version is held at %d until holdfast upgrade finish.")
 }
 
-// changeLevel applies a command, and prints the text with the cluster's level.
-func (f adminFlags) changeLevel(ctx context.Context, t *terminal, path, text string) error {
+// changeClusterVersion applies a command, and prints the text with the cluster version.
+func (f adminFlags) changeClusterVersion(ctx context.Context, t *terminal, path, text string) error {
 	var done coordinator.AdminResult
 	if err := f.apply(ctx, path, nil, &done); err != nil {
 		return err
 	}
-	return f.printResult(t, done, fmt.Sprintf(text, done.Level))
+	return f.printResult(t, done, fmt.Sprintf(text, done.ClusterVersion))
 }

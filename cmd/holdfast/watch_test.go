@@ -80,7 +80,7 @@ func (w *stopWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// watch runs the command until it has printed a text. Then it ends like after Ctrl-C.
+// watch runs the command until it has printed a text. Then it stops like after Ctrl-C.
 func watch(t *testing.T, until string, args ...string) (out, errOut string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -146,7 +146,7 @@ func TestWatchInJSON(t *testing.T) {
 	})
 }
 
-func TestInvalidWatchIsRefused(t *testing.T) {
+func TestInvalidWatchIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		if code, _, errOut := execute(t, "", "watch", "a/", "--key", "a"); code != exitUsage || !strings.Contains(errOut, "exclude each other") {

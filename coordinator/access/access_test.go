@@ -11,40 +11,40 @@ import (
 
 const now Time = 1_700_000_000_000
 
-// testTable has the roles reader (read and list below "a/") and writer (write everywhere), the user ci
+// testPolicy has the roles reader (read and list below "a/") and writer (write everywhere), the user ci
 // with the role writer, and two tokens with the role reader: one that expires in a second, and one that
 // does not.
-func testTable(t testing.TB) (table *Table, token, expiring string) {
+func testPolicy(t testing.TB) (policy *Policy, token, expiring string) {
 	t.Helper()
 	first, token := NewToken(TokenRandomness{1, 24: 1})
 	second, expiring := NewToken(TokenRandomness{2, 24: 2})
 	first.Role = "reader"
 	second.Role = "reader"
 	second.ExpiresAt = now + 1000
-	table = &Table{Version: 1}
+	policy = &Policy{Version: 1}
 	for _, c := range []Change{
 		SetRole{Role{Name: "reader", Capability: View, Grants: []Grant{{"a/", Read | List}, {"a/b/", Watch}}}},
 		SetRole{Role{Name: "writer", Grants: []Grant{{"", Write}}}},
 		SetUser{User{"ci", "writer"}}, CreateToken{first}, CreateToken{second},
 	} {
-		table = mustApply(t, table, c)
+		policy = mustApply(t, policy, c)
 	}
-	return table, token, expiring
+	return policy, token, expiring
 }
 
-func mustApply(t testing.TB, table *Table, c Change) *Table {
+func mustApply(t testing.TB, policy *Policy, c Change) *Policy {
 	t.Helper()
-	next, err := table.Apply(c, table.Version+1, now)
+	next, err := policy.Apply(c, policy.Version+1, now)
 	if err != nil {
 		t.Fatalf("%+v: %v", c, err)
 	}
 	return next
 }
 
-func TestTokenHasRightsOfItsRole(t *testing.T) {
+func TestTokenHasPermissionsOfItsRole(t *testing.T) {
 	t.Parallel()
-	table, token, _ := testTable(t)
-	c, err := table.AuthenticateToken(token, now)
+	policy, token, _ := testPolicy(t)
+	c, err := policy.AuthenticateToken(token, now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,9 +76,9 @@ func TestTokenHasRightsOfItsRole(t *testing.T) {
 
 func TestCredentials(t *testing.T) {
 	t.Parallel()
-	table, token, expiring := testTable(t)
-	table = mustApply(t, table, RevokeCertificate{Revocation{Subject: "ab12"}})
-	table = mustApply(t, table, RevokeCertificate{Revocation{Subject: "client/old"}})
+	policy, token, expiring := testPolicy(t)
+	policy = mustApply(t, policy, RevokeCertificate{Revocation{Subject: "ab12"}})
+	policy = mustApply(t, policy, RevokeCertificate{Revocation{Subject: "client/old"}})
 	for _, test := range []struct {
 		text string
 		at   Time
@@ -88,80 +88,80 @@ func TestCredentials(t *testing.T) {
 		{token + "x", now, ErrBadToken}, {strings.ToUpper(token), now, ErrBadToken}, {"", now, ErrBadToken}, {"hf_", now, ErrBadToken},
 		{strings.Replace(token, "hf_a", "hf_b", 1), now, ErrBadToken}, {token[:11] + "_" + expiring[12:], now, ErrBadToken},
 	} {
-		if _, err := table.AuthenticateToken(test.text, test.at); !errors.Is(err, test.want) {
+		if _, err := policy.AuthenticateToken(test.text, test.at); !errors.Is(err, test.want) {
 			t.Errorf("%q: got %v, want %v", test.text, err, test.want)
 		}
 	}
 	for _, test := range []struct {
-		table    *Table
+		policy   *Policy
 		identity Identity
 		role     string
 		want     error
 	}{
-		{table, Identity{Name: "client/ci"}, "writer", nil},
-		{table, Identity{Name: "client/other"}, "", nil},
-		{table, Identity{Name: "node/ci"}, "viewer", nil},
-		{table, Identity{Name: "node/admin"}, "viewer", nil},
-		{table, Identity{Name: "client/admin", Serial: "1"}, "admin", nil},
-		{table, Identity{Name: "client/admin", Serial: "ab12"}, "", ErrRevoked},
-		{table, Identity{Name: "client/old", Serial: "2"}, "", ErrRevoked},
-		{table, Identity{Name: "client/ci", ExpiresAt: now}, "", ErrExpired},
+		{policy, Identity{Name: "client/ci"}, "writer", nil},
+		{policy, Identity{Name: "client/other"}, "", nil},
+		{policy, Identity{Name: "node/ci"}, "viewer", nil},
+		{policy, Identity{Name: "node/admin"}, "viewer", nil},
+		{policy, Identity{Name: "client/admin", Serial: "1"}, "admin", nil},
+		{policy, Identity{Name: "client/admin", Serial: "ab12"}, "", ErrRevoked},
+		{policy, Identity{Name: "client/old", Serial: "2"}, "", ErrRevoked},
+		{policy, Identity{Name: "client/ci", ExpiresAt: now}, "", ErrExpired},
 		{nil, Identity{Name: "client/admin"}, "admin", nil},
-		{nil, Identity{Name: "client/ci"}, "", ErrNoTable},
+		{nil, Identity{Name: "client/ci"}, "", ErrNoPolicy},
 	} {
-		c, err := test.table.Authenticate(test.identity, now)
+		c, err := test.policy.Authenticate(test.identity, now)
 		if !errors.Is(err, test.want) || c.Role() != test.role {
 			t.Errorf("%+v: got role %q, %v, want %q, %v", test.identity, c.Role(), err, test.role, test.want)
 		}
 	}
-	if _, err := (*Table)(nil).AuthenticateToken(token, now); !errors.Is(err, ErrNoTable) {
-		t.Errorf("a token without a table: got %v, want %v", err, ErrNoTable)
+	if _, err := (*Policy)(nil).AuthenticateToken(token, now); !errors.Is(err, ErrNoPolicy) {
+		t.Errorf("a token without a policy: got %v, want %v", err, ErrNoPolicy)
 	}
-	c, err := table.Authenticate(Identity{Name: "client/other"}, now)
+	c, err := policy.Authenticate(Identity{Name: "client/other"}, now)
 	if err != nil || c.CheckKey(Read, "a") == nil || c.CheckPrefix(List, "") == nil || c.CheckCapability(View) == nil || c.CheckCapability(NoCapability) != nil {
-		t.Errorf("a client without a role: got %v or a right, want none", err)
+		t.Errorf("a client without a role: got %v or a permission, want none", err)
 	}
 }
 
-// A caller that is known gets the rights of a later table, and loses them with its credential.
+// A caller that is known gets the permissions of a later policy, and loses them with its credential.
 func TestRenew(t *testing.T) {
 	t.Parallel()
-	table, token, expiring := testTable(t)
-	caller, err := table.AuthenticateToken(token, now)
+	policy, token, expiring := testPolicy(t)
+	caller, err := policy.AuthenticateToken(token, now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	narrowed := mustApply(t, table, SetRole{Role{Name: "reader", Grants: []Grant{{"a/b/", Read}}}})
+	narrowed := mustApply(t, policy, SetRole{Role{Name: "reader", Grants: []Grant{{"a/b/", Read}}}})
 	if renewed, err := narrowed.Renew(&caller, now); err != nil || renewed.CheckKey(Read, "a/x") == nil || renewed.CheckKey(Read, "a/b/x") != nil {
-		t.Errorf("narrowed role: got %+v, %v, want only the new rights", renewed, err)
+		t.Errorf("narrowed role: got %+v, %v, want only the new permissions", renewed, err)
 	}
 	if caller.CheckKey(Read, "a/x") != nil {
-		t.Error("the change affected a caller of the old table")
+		t.Error("the change affected a caller of the old policy")
 	}
-	revoked := mustApply(t, table, RevokeToken{caller.name})
+	revoked := mustApply(t, policy, RevokeToken{caller.name})
 	if _, err := revoked.Renew(&caller, now); !errors.Is(err, ErrBadToken) {
 		t.Errorf("revoked token: got %v, want %v", err, ErrBadToken)
 	}
-	short, err := table.AuthenticateToken(expiring, now)
+	short, err := policy.AuthenticateToken(expiring, now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := table.Renew(&short, short.ExpiresAt()); !errors.Is(err, ErrExpired) {
+	if _, err := policy.Renew(&short, short.ExpiresAt()); !errors.Is(err, ErrExpired) {
 		t.Errorf("expired token: got %v, want %v", err, ErrExpired)
 	}
-	user, err := table.Authenticate(Identity{Name: "client/ci"}, now)
+	user, err := policy.Authenticate(Identity{Name: "client/ci"}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if renewed, err := mustApply(t, table, DeleteUser{"ci"}).Renew(&user, now); err != nil || renewed.Role() != "" {
+	if renewed, err := mustApply(t, policy, DeleteUser{"ci"}).Renew(&user, now); err != nil || renewed.Role() != "" {
 		t.Errorf("deleted user: got role %q, %v, want none", renewed.Role(), err)
 	}
 }
 
-func TestRefusedChanges(t *testing.T) {
+func TestRejectedChanges(t *testing.T) {
 	t.Parallel()
-	table, _, _ := testTable(t)
-	taken := table.Tokens[0]
+	policy, _, _ := testPolicy(t)
+	taken := policy.Tokens[0]
 	for _, test := range []struct {
 		change Change
 		want   error
@@ -185,51 +185,51 @@ func TestRefusedChanges(t *testing.T) {
 		{RevokeCertificate{Revocation{Subject: "0ab"}}, ErrInvalid, "zeros"},
 		{AcceptCertificate{"ab"}, ErrNotFound, "ab"},
 	} {
-		if next, err := table.Apply(test.change, 99, now); !errors.Is(err, test.want) || !strings.Contains(err.Error(), test.text) || next != nil {
+		if next, err := policy.Apply(test.change, 99, now); !errors.Is(err, test.want) || !strings.Contains(err.Error(), test.text) || next != nil {
 			t.Errorf("%+v: got %v, want %v with %q", test.change, err, test.want, test.text)
 		}
 	}
 }
 
-// A role that is deleted and made again must not give its earlier users and tokens any rights.
+// A role that is deleted and made again must not give its earlier users and tokens any permissions.
 func TestDeletedRoleTakesItsUsersAlong(t *testing.T) {
 	t.Parallel()
-	table, token, _ := testTable(t)
-	table = mustApply(t, table, DeleteRole{Name: "reader", Force: true})
-	table = mustApply(t, table, SetRole{Role{Name: "reader", Grants: []Grant{{"", AllVerbs}}}})
-	if _, err := table.AuthenticateToken(token, now); !errors.Is(err, ErrBadToken) {
+	policy, token, _ := testPolicy(t)
+	policy = mustApply(t, policy, DeleteRole{Name: "reader", Force: true})
+	policy = mustApply(t, policy, SetRole{Role{Name: "reader", Grants: []Grant{{"", AllVerbs}}}})
+	if _, err := policy.AuthenticateToken(token, now); !errors.Is(err, ErrBadToken) {
 		t.Errorf("got %v, want %v", err, ErrBadToken)
 	}
-	if len(table.Users) != 1 {
-		t.Errorf("got users %+v, want only the one of another role", table.Users)
+	if len(policy.Users) != 1 {
+		t.Errorf("got users %+v, want only the one of another role", policy.Users)
 	}
 }
 
 func TestExpiredTokensAreDropped(t *testing.T) {
 	t.Parallel()
-	table, _, _ := testTable(t)
+	policy, _, _ := testPolicy(t)
 	for at, want := range map[Time]int{now + 2000: 2, now + 1001 + keepExpired: 1} {
-		next, err := table.Apply(SetUser{User{"x", "reader"}}, 99, at)
+		next, err := policy.Apply(SetUser{User{"x", "reader"}}, 99, at)
 		if err != nil || len(next.Tokens) != want {
 			t.Errorf("%d ms later: got %+v, %v, want %d tokens", at-now, next, err, want)
 		}
 	}
 }
 
-func TestTableSizeIsLimited(t *testing.T) {
+func TestPolicySizeIsLimited(t *testing.T) {
 	t.Parallel()
-	table := &Table{}
+	policy := &Policy{}
 	for i := range 8000 {
 		k, _ := NewToken(TokenRandomness{byte(i), byte(i >> 8)})
 		k.Role = "viewer"
-		table.Tokens = append(table.Tokens, k)
+		policy.Tokens = append(policy.Tokens, k)
 	}
-	slices.SortFunc(table.Tokens, func(a, b Token) int { return strings.Compare(a.ID, b.ID) })
-	if err := table.Validate(); err != nil {
+	slices.SortFunc(policy.Tokens, func(a, b Token) int { return strings.Compare(a.ID, b.ID) })
+	if err := policy.Validate(); err != nil {
 		t.Errorf("8,000 tokens: got %v", err)
 	}
-	table.Tokens = append(table.Tokens, table.Tokens...)
-	if err := table.Validate(); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "delete some") {
+	policy.Tokens = append(policy.Tokens, policy.Tokens...)
+	if err := policy.Validate(); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "delete some") {
 		t.Errorf("16,000 tokens: got %v, want %v", err, ErrInvalid)
 	}
 }
@@ -238,16 +238,16 @@ func TestTableSizeIsLimited(t *testing.T) {
 func TestTimesAreLimited(t *testing.T) {
 	t.Parallel()
 	for at, want := range map[Time]error{maxTime: nil, maxTime + 1: ErrInvalid, math.MaxInt64: ErrInvalid, -1: ErrInvalid} {
-		for _, table := range []*Table{
+		for _, policy := range []*Policy{
 			{Tokens: []Token{{ID: "a", Role: "admin", CreatedAt: at}}}, {Tokens: []Token{{ID: "a", Role: "admin", ExpiresAt: at}}},
 			{Revocations: []Revocation{{Subject: "node/n1", RevokedAt: at}}},
 		} {
-			err := table.Validate()
+			err := policy.Validate()
 			if !errors.Is(err, want) {
-				t.Errorf("%+v: got %v, want %v", table, err, want)
+				t.Errorf("%+v: got %v, want %v", policy, err, want)
 			}
-			if err == nil && !table.Signed(SigningKey{1}).HasSignature(SigningKey{1}) {
-				t.Errorf("%+v: the signature is not valid", table)
+			if err == nil && !policy.Signed(SigningKey{1}).HasSignature(SigningKey{1}) {
+				t.Errorf("%+v: the signature is not valid", policy)
 			}
 		}
 	}
@@ -255,24 +255,24 @@ func TestTimesAreLimited(t *testing.T) {
 
 func TestEncodeAndSignature(t *testing.T) {
 	t.Parallel()
-	table, _, _ := testTable(t)
-	table = mustApply(t, table, SetRole{Role{Name: "binary", Grants: []Grant{{"\xff\xfe", Read}, {"", List}}}})
+	policy, _, _ := testPolicy(t)
+	policy = mustApply(t, policy, SetRole{Role{Name: "binary", Grants: []Grant{{"\xff\xfe", Read}, {"", List}}}})
 	key := SigningKey{7}
-	table = table.Signed(key)
-	text, err := table.Encode()
+	policy = policy.Signed(key)
+	text, err := policy.Encode()
 	if err != nil {
 		t.Fatal(err)
 	}
 	got, err := Decode(text)
-	if err != nil || !reflect.DeepEqual(got, table) {
-		t.Fatalf("got %+v, %v\nwant %+v", got, err, table)
+	if err != nil || !reflect.DeepEqual(got, policy) {
+		t.Fatalf("got %+v, %v\nwant %+v", got, err, policy)
 	}
 	if !got.HasSignature(key) || got.HasSignature(SigningKey{8}) {
 		t.Error("the signature does not depend on the key alone")
 	}
 	got.Users[0].Role = "reader"
 	if got.HasSignature(key) {
-		t.Error("a changed table still has the signature")
+		t.Error("a changed policy still has the signature")
 	}
 	for _, bad := range []string{
 		"", "{}{}", `{"version":1,"other":2}`, `{"roles":[{"name":"x","grants":[{"verbs":["read"]}]}]}`, `{"roles":[{"name":"x","grants":[{"prefix":"","verbs":[]}]}]}`,
@@ -316,18 +316,18 @@ func TestOpenEndedPrefixes(t *testing.T) {
 }
 
 func BenchmarkAuthenticateAndCheckKey(b *testing.B) {
-	table, token, _ := testTable(b)
+	policy, token, _ := testPolicy(b)
 	for b.Loop() {
-		c, err := table.AuthenticateToken(token, now)
+		c, err := policy.AuthenticateToken(token, now)
 		if err != nil || c.CheckKey(Read, "a/key") != nil {
 			b.Fatal(err)
 		}
 	}
 }
 
-func TestKeepsRights(t *testing.T) {
+func TestKeepsPermissions(t *testing.T) {
 	t.Parallel()
-	start := &Table{Version: 1}
+	start := &Policy{Version: 1}
 	for _, c := range []Change{
 		SetRole{Role: Role{Name: "ci", Grants: []Grant{{Prefix: "a/", Verbs: Read | Write}}}},
 		SetUser{User: User{Name: "eve", Role: "ci"}},
@@ -363,7 +363,7 @@ func TestKeepsRights(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := next.KeepsRights(start); got != c.want {
+		if got := next.KeepsPermissions(start); got != c.want {
 			t.Errorf("%T %+v: got %v, want %v", c.change, c.change, got, c.want)
 		}
 	}

@@ -12,7 +12,7 @@ const (
 	clientPrefix      = "client/"
 	nodePrefix        = "node/"
 	coordinatorPrefix = "coordinator/"
-	// adminUser is the client that is always admin: also without a table, and if all coordinators are
+	// adminUser is the client that is always admin: also without a policy, and if all coordinators are
 	// down.
 	adminUser = "admin"
 )
@@ -22,15 +22,15 @@ var (
 	ErrBadToken = errors.New("the token is unknown or revoked")
 	ErrExpired  = errors.New("has expired")
 	ErrRevoked  = errors.New("the certificate is revoked")
-	// ErrNoTable means that this server has never received the access table.
-	ErrNoTable = errors.New("this server has not received users and tokens from the coordinators yet")
+	// ErrNoPolicy means that this server has never received the RBAC policy.
+	ErrNoPolicy = errors.New("this server has not received users and tokens from the coordinators yet")
 )
 
 // Identity is what a certificate says about its owner.
 type Identity struct {
 	Name      string // Name is a subject such as "client/ci" or "node/n1"
 	Serial    string // Serial is the certificate's serial number, in lower-case hexadecimal
-	ExpiresAt Time   // the certificate ends at this time, or Never
+	ExpiresAt Time   // the certificate expires at this time, or Never
 }
 
 // IsServer reports whether the certificate belongs to a node or a coordinator.
@@ -38,11 +38,11 @@ func (i Identity) IsServer() bool {
 	return strings.HasPrefix(i.Name, nodePrefix) || strings.HasPrefix(i.Name, coordinatorPrefix)
 }
 
-// Caller is the sender of a request, with its rights in one version of the table. It is immutable.
+// Caller is the sender of a request, with its permissions in one version of the policy. It is immutable.
 type Caller struct {
 	kind      string // kind is "token/", or "" for an identity
 	name      string
-	role      *Role // role is nil if the caller has no rights
+	role      *Role // role is nil if the caller has no permissions
 	expiresAt Time
 
 	identity Identity
@@ -54,87 +54,87 @@ type Caller struct {
 func (c *Caller) String() string { return c.kind + c.name }
 
 // Role returns the name of the caller's role, or "".
-func (c *Caller) Role() string { return c.Rights().Name }
+func (c *Caller) Role() string { return c.Permissions().Name }
 
-// Rights returns the caller's role, or the zero Role. Its grants must not be modified.
-func (c *Caller) Rights() Role {
+// Permissions returns the caller's role, or the zero Role. Its grants must not be modified.
+func (c *Caller) Permissions() Role {
 	if c.role == nil {
 		return Role{}
 	}
 	return *c.role
 }
 
-// DropRights takes the caller's role away. The caller keeps its credential, so Table.Renew may give the role back.
-func (c *Caller) DropRights() { c.role = nil }
+// DropPermissions removes the caller's role. The caller keeps its credential, so Policy.Renew may give the role back.
+func (c *Caller) DropPermissions() { c.role = nil }
 
 // IsServer reports whether the caller is a node or a coordinator, by its certificate.
 func (c *Caller) IsServer() bool { return c.identity.IsServer() }
 
-// ExpiresAt returns when the caller's credential ends. 0 means never.
+// ExpiresAt returns when the caller's credential expires. 0 means never.
 func (c *Caller) ExpiresAt() Time { return c.expiresAt }
 
-// AuthenticateToken returns the caller that has a token. t may be nil. The error wraps ErrBadToken,
-// ErrExpired or ErrNoTable.
-func (t *Table) AuthenticateToken(text string, now Time) (Caller, error) {
-	if t == nil {
-		return Caller{}, ErrNoTable
+// AuthenticateToken returns the caller that has a token. p may be nil. The error wraps ErrBadToken,
+// ErrExpired or ErrNoPolicy.
+func (p *Policy) AuthenticateToken(text string, now Time) (Caller, error) {
+	if p == nil {
+		return Caller{}, ErrNoPolicy
 	}
 	id, secret, ok := parseToken(text)
 	if !ok {
 		return Caller{}, fmt.Errorf("%w: a token begins with %s", ErrBadToken, tokenPrefix)
 	}
-	return t.tokenCaller(id, sha256.Sum256([]byte(secret)), now)
+	return p.tokenCaller(id, sha256.Sum256([]byte(secret)), now)
 }
 
-func (t *Table) tokenCaller(id string, secret Hash, now Time) (Caller, error) {
-	i, found := find(t.Tokens, id, tokenID)
-	if !found || subtle.ConstantTimeCompare(t.Tokens[i].Secret[:], secret[:]) != 1 {
+func (p *Policy) tokenCaller(id string, secret Hash, now Time) (Caller, error) {
+	i, found := find(p.Tokens, id, tokenID)
+	if !found || subtle.ConstantTimeCompare(p.Tokens[i].Secret[:], secret[:]) != 1 {
 		return Caller{}, ErrBadToken
 	}
-	k := &t.Tokens[i]
+	k := &p.Tokens[i]
 	if k.ExpiresAt != Never && now >= k.ExpiresAt {
 		return Caller{}, fmt.Errorf("the token %w", ErrExpired)
 	}
-	role, _ := t.Role(k.Role)
+	role, _ := p.Role(k.Role)
 	return Caller{kind: "token/", name: id, role: role, expiresAt: k.ExpiresAt, secret: secret}, nil
 }
 
-// Authenticate returns the caller that has a certificate. The TLS layer has verified the certificate. t
-// may be nil. The error wraps ErrRevoked, ErrExpired or ErrNoTable. Nodes and coordinators have the role
+// Authenticate returns the caller that has a certificate. The TLS layer has verified the certificate. p
+// may be nil. The error wraps ErrRevoked, ErrExpired or ErrNoPolicy. Nodes and coordinators have the role
 // viewer, because they gather the state of the cluster from each other.
-func (t *Table) Authenticate(i Identity, now Time) (Caller, error) {
+func (p *Policy) Authenticate(i Identity, now Time) (Caller, error) {
 	c := Caller{name: i.Name, expiresAt: i.ExpiresAt, identity: i}
 	user, isClient := strings.CutPrefix(i.Name, clientPrefix)
 	isAdmin := isClient && user == adminUser
 	switch {
 	case i.ExpiresAt != Never && now >= i.ExpiresAt:
 		return Caller{}, fmt.Errorf("the certificate %w", ErrExpired)
-	case t != nil && t.IsRevoked(i.Name, i.Serial):
+	case p != nil && p.IsRevoked(i.Name, i.Serial):
 		return Caller{}, ErrRevoked
 	case isAdmin:
 		c.role = adminRole
-	case t == nil:
-		return Caller{}, ErrNoTable
+	case p == nil:
+		return Caller{}, ErrNoPolicy
 	case i.IsServer():
 		c.role = viewerRole
 	case isClient:
-		if at, found := find(t.Users, user, userName); found {
-			c.role, _ = t.Role(t.Users[at].Role)
+		if at, found := find(p.Users, user, userName); found {
+			c.role, _ = p.Role(p.Users[at].Role)
 		}
 	}
 	return c, nil
 }
 
-// Renew returns the same caller with its rights in this table, which is a later one. The errors are
+// Renew returns the same caller with its permissions in this policy, which is a later one. The errors are
 // those of the two functions above.
-func (t *Table) Renew(c *Caller, now Time) (Caller, error) {
+func (p *Policy) Renew(c *Caller, now Time) (Caller, error) {
 	if c.kind == "" {
-		return t.Authenticate(c.identity, now)
+		return p.Authenticate(c.identity, now)
 	}
-	if t == nil {
-		return Caller{}, ErrNoTable
+	if p == nil {
+		return Caller{}, ErrNoPolicy
 	}
-	return t.tokenCaller(c.name, c.secret, now)
+	return p.tokenCaller(c.name, c.secret, now)
 }
 
 // NodeSubject returns the subject of a node's certificates, as revocations name the subject.
@@ -142,20 +142,20 @@ func NodeSubject(id string) string { return nodePrefix + id }
 
 // IsRevoked reports whether a certificate is revoked, by its identity or its serial number in
 // lower-case hexadecimal. Either may be "".
-func (t *Table) IsRevoked(identity, serial string) bool {
+func (p *Policy) IsRevoked(identity, serial string) bool {
 	for _, subject := range [2]string{identity, serial} {
-		if _, revoked := find(t.Revocations, subject, revokedSubject); revoked && subject != "" {
+		if _, revoked := find(p.Revocations, subject, revokedSubject); revoked && subject != "" {
 			return true
 		}
 	}
 	return false
 }
 
-// DeniedError means that a caller lacks a right. Its text names the right.
+// DeniedError means that a caller lacks a permission. Its text names the permission.
 type DeniedError struct {
 	Caller  string // Caller is the result of Caller.String
 	Role    string // Role is "" if the caller has none
-	Missing string // Missing names the right, such as `the verb write for "a/b"`
+	Missing string // Missing names the permission, such as `the verb write for "a/b"`
 }
 
 // Error implements error.

@@ -6,20 +6,20 @@ import (
 	"strings"
 )
 
-// keepExpired is how long an expired token stays in the table, in milliseconds. Until then its users
+// keepExpired is how long an expired token stays in the policy, in milliseconds. Until then its users
 // learn that the token has expired.
 const keepExpired = 24 * 3600 * 1000
 
-// Change is a change of a table: one of the types of this file.
-type Change interface{ apply(t *Table) error }
+// Change is a change of a policy: one of the types of this file.
+type Change interface{ apply(p *Policy) error }
 
 // SetUser gives a client a role, or another one.
 type SetUser struct{ User User }
 
-// DeleteUser takes a client's role away.
+// DeleteUser removes a client's role.
 type DeleteUser struct{ Name string }
 
-// CreateToken adds a token. It is refused if the ID is taken.
+// CreateToken adds a token. It is rejected if the ID is taken.
 type CreateToken struct{ Token Token }
 
 // RevokeToken removes a token.
@@ -28,26 +28,26 @@ type RevokeToken struct{ ID string }
 // SetRole adds or replaces a role.
 type SetRole struct{ Role Role }
 
-// DeleteRole deletes a role. If users or tokens have the role, the change is refused unless Force is set.
-// Force deletes these users and tokens too: a later role of that name must not give them rights again.
+// DeleteRole deletes a role. If users or tokens have the role, the change is rejected unless Force is set.
+// Force deletes these users and tokens too: a later role of that name must not give them permissions again.
 type DeleteRole struct {
 	Name  string
 	Force bool
 }
 
-// RevokeCertificate ends the validity of certificates.
+// RevokeCertificate revokes certificates.
 type RevokeCertificate struct{ Revocation Revocation }
 
 // AcceptCertificate cancels a RevokeCertificate.
 type AcceptCertificate struct{ Subject string }
 
-// Apply returns the table after a change. now is the time of the change by the leader's clock. A
-// refused change returns an error that says what would be right.
-func (t *Table) Apply(c Change, version uint64, now Time) (*Table, error) {
-	next := *t
+// Apply returns the policy after a change. now is the time of the change by the leader's clock. A
+// rejected change returns an error that says what would be right.
+func (p *Policy) Apply(c Change, version uint64, now Time) (*Policy, error) {
+	next := *p
 	next.Version = version
 	next.Signature = Hash{}
-	next.Tokens = without(t.Tokens, func(k *Token) bool { return k.ExpiresAt != Never && k.ExpiresAt+keepExpired < now })
+	next.Tokens = without(p.Tokens, func(k *Token) bool { return k.ExpiresAt != Never && k.ExpiresAt+keepExpired < now })
 	if err := c.apply(&next); err != nil {
 		return nil, err
 	}
@@ -57,92 +57,92 @@ func (t *Table) Apply(c Change, version uint64, now Time) (*Table, error) {
 	return &next, nil
 }
 
-// WithRevocations returns the table with the revocations of another one too. If this table lacks any, the
-// result is the next version, without a signature. A table that would be too large stays as it is.
-func (t *Table) WithRevocations(more []Revocation) *Table {
-	next := *t
-	next.Version = t.Version + 1
+// WithRevocations returns the policy with the revocations of another one too. If this policy lacks any, the
+// result is the next version, without a signature. A policy that would be too large stays as it is.
+func (p *Policy) WithRevocations(more []Revocation) *Policy {
+	next := *p
+	next.Version = p.Version + 1
 	next.Signature = Hash{}
 	for _, r := range more {
-		if !t.IsRevoked(r.Subject, "") {
+		if !p.IsRevoked(r.Subject, "") {
 			next.Revocations = with(next.Revocations, r, revokedSubject)
 		}
 	}
-	if len(next.Revocations) == len(t.Revocations) || next.Validate() != nil {
-		return t
+	if len(next.Revocations) == len(p.Revocations) || next.Validate() != nil {
+		return p
 	}
 	return &next
 }
 
-func (c SetUser) apply(t *Table) error {
-	if err := t.requireRole(c.User.Role); err != nil {
+func (c SetUser) apply(p *Policy) error {
+	if err := p.requireRole(c.User.Role); err != nil {
 		return err
 	}
-	t.Users = with(t.Users, c.User, userName)
+	p.Users = with(p.Users, c.User, userName)
 	return nil
 }
 
-func (c DeleteUser) apply(t *Table) (err error) {
-	t.Users, err = remove(t.Users, c.Name, userName, "user")
+func (c DeleteUser) apply(p *Policy) (err error) {
+	p.Users, err = remove(p.Users, c.Name, userName, "user")
 	return err
 }
 
-func (c CreateToken) apply(t *Table) error {
-	if err := t.requireRole(c.Token.Role); err != nil {
+func (c CreateToken) apply(p *Policy) error {
+	if err := p.requireRole(c.Token.Role); err != nil {
 		return err
 	}
-	if _, taken := find(t.Tokens, c.Token.ID, tokenID); taken {
+	if _, taken := find(p.Tokens, c.Token.ID, tokenID); taken {
 		return fmt.Errorf("%w: token %.80q exists already; use another ID", ErrInvalid, c.Token.ID)
 	}
-	t.Tokens = with(t.Tokens, c.Token, tokenID)
+	p.Tokens = with(p.Tokens, c.Token, tokenID)
 	return nil
 }
 
-func (c RevokeToken) apply(t *Table) (err error) {
-	t.Tokens, err = remove(t.Tokens, c.ID, tokenID, "token")
+func (c RevokeToken) apply(p *Policy) (err error) {
+	p.Tokens, err = remove(p.Tokens, c.ID, tokenID, "token")
 	return err
 }
 
-func (c SetRole) apply(t *Table) error {
+func (c SetRole) apply(p *Policy) error {
 	c.Role.Grants = slices.Clone(c.Role.Grants)
-	t.Roles = with(t.Roles, c.Role, roleName)
+	p.Roles = with(p.Roles, c.Role, roleName)
 	return nil
 }
 
-func (c DeleteRole) apply(t *Table) (err error) {
-	users := without(t.Users, func(u *User) bool { return u.Role == c.Name })
-	tokens := without(t.Tokens, func(k *Token) bool { return k.Role == c.Name })
-	if used := len(t.Users) - len(users) + len(t.Tokens) - len(tokens); used > 0 && !c.Force {
+func (c DeleteRole) apply(p *Policy) (err error) {
+	users := without(p.Users, func(u *User) bool { return u.Role == c.Name })
+	tokens := without(p.Tokens, func(k *Token) bool { return k.Role == c.Name })
+	if used := len(p.Users) - len(users) + len(p.Tokens) - len(tokens); used > 0 && !c.Force {
 		return fmt.Errorf("role %.80q: %w: %d; force deletes these too", c.Name, ErrRoleInUse, used)
 	}
-	t.Users = users
-	t.Tokens = tokens
-	t.Roles, err = remove(t.Roles, c.Name, roleName, "role")
+	p.Users = users
+	p.Tokens = tokens
+	p.Roles, err = remove(p.Roles, c.Name, roleName, "role")
 	return err
 }
 
-func (c RevokeCertificate) apply(t *Table) error {
+func (c RevokeCertificate) apply(p *Policy) error {
 	if c.Revocation.Subject == clientPrefix+adminUser {
 		return fmt.Errorf("%w: %s cannot be revoked, because it is the last way in; revoke the serial number of its certificate", ErrInvalid, c.Revocation.Subject)
 	}
 	if strings.HasPrefix(c.Revocation.Subject, "0") { // such a subject would match no certificate
 		return fmt.Errorf("%w: serial number %.80s: leave out the zeros at its beginning", ErrInvalid, c.Revocation.Subject)
 	}
-	t.Revocations = with(t.Revocations, c.Revocation, revokedSubject)
+	p.Revocations = with(p.Revocations, c.Revocation, revokedSubject)
 	return nil
 }
 
-func (c AcceptCertificate) apply(t *Table) (err error) {
-	t.Revocations, err = remove(t.Revocations, c.Subject, revokedSubject, "revoked certificate")
+func (c AcceptCertificate) apply(p *Policy) (err error) {
+	p.Revocations, err = remove(p.Revocations, c.Subject, revokedSubject, "revoked certificate")
 	return err
 }
 
-func (t *Table) requireRole(name string) error {
-	if _, known := t.Role(name); known {
+func (p *Policy) requireRole(name string) error {
+	if _, known := p.Role(name); known {
 		return nil
 	}
 	var names []string
-	for _, r := range slices.Concat(builtInRoles, t.Roles) {
+	for _, r := range slices.Concat(builtInRoles, p.Roles) {
 		names = append(names, r.Name)
 	}
 	if len(names) > 20 {

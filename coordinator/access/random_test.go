@@ -42,9 +42,9 @@ func drawChange(t *rapid.T) Change {
 }
 
 // allows decides from the definition alone whether a client may do one thing.
-func allows(table *Table, user string, verb Verbs, key string) bool {
-	for _, u := range table.Users {
-		for _, r := range table.Roles {
+func allows(policy *Policy, user string, verb Verbs, key string) bool {
+	for _, u := range policy.Users {
+		for _, r := range policy.Roles {
 			for _, g := range r.Grants {
 				if u.Name == user && u.Role == r.Name && strings.HasPrefix(key, g.Prefix) && g.Verbs&verb != 0 {
 					return true
@@ -58,69 +58,69 @@ func allows(table *Table, user string, verb Verbs, key string) bool {
 func TestRandomChanges(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		table := &Table{}
+		policy := &Policy{}
 		for range rapid.IntRange(1, 30).Draw(t, "number") {
-			before, err := table.Encode()
+			before, err := policy.Encode()
 			if err != nil {
 				t.Fatal(err)
 			}
-			next, refused := table.Apply(drawChange(t), table.Version+1, now)
-			if after, err := table.Encode(); err != nil || string(after) != string(before) {
-				t.Fatalf("the old table changed from %s to %s, %v", before, after, err)
+			next, rejection := policy.Apply(drawChange(t), policy.Version+1, now)
+			if after, err := policy.Encode(); err != nil || string(after) != string(before) {
+				t.Fatalf("the old policy changed from %s to %s, %v", before, after, err)
 			}
-			if refused != nil {
+			if rejection != nil {
 				continue
 			}
-			table = next // Apply has validated it
-			text, err := table.Encode()
+			policy = next // Apply has validated it
+			text, err := policy.Encode()
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got, err := Decode(text); err != nil || !reflect.DeepEqual(got, table) {
-				t.Fatalf("got %+v, %v, want %+v", got, err, table)
+			if got, err := Decode(text); err != nil || !reflect.DeepEqual(got, policy) {
+				t.Fatalf("got %+v, %v, want %+v", got, err, policy)
 			}
 		}
 		user := rapid.SampledFrom(names).Draw(t, "client")
 		key := rapid.SampledFrom(prefixes).Draw(t, "key") + rapid.SampledFrom([]string{"", "/", "z"}).Draw(t, "rest")
-		c, err := table.Authenticate(Identity{Name: "client/" + user}, now)
+		c, err := policy.Authenticate(Identity{Name: "client/" + user}, now)
 		if err != nil && !errors.Is(err, ErrRevoked) {
 			t.Fatal(err)
 		}
 		for verb := Read; err == nil && verb <= Watch; verb <<= 1 {
-			want := allows(table, user, verb, key)
+			want := allows(policy, user, verb, key)
 			if c.CheckKey(verb, key) == nil != want || c.CheckPrefix(verb, key) == nil != want {
-				t.Fatalf("%s %v %q: got allowed=%v, want %v, with %+v", user, verb, key, !want, want, table)
+				t.Fatalf("%s %v %q: got allowed=%v, want %v, with %+v", user, verb, key, !want, want, policy)
 			}
 		}
 	})
 }
 
 func FuzzAuthenticateToken(f *testing.F) {
-	table, token, expiring := testTable(f)
+	policy, token, expiring := testPolicy(f)
 	f.Add(token)
 	f.Add(expiring)
 	f.Add("hf__")
 	f.Fuzz(func(t *testing.T, text string) {
-		if _, err := table.AuthenticateToken(text, now); (err == nil) != (text == token || text == expiring) {
+		if _, err := policy.AuthenticateToken(text, now); (err == nil) != (text == token || text == expiring) {
 			t.Errorf("%q: got %v", text, err)
 		}
 	})
 }
 
 func FuzzDecode(f *testing.F) {
-	table, _, _ := testTable(f)
-	text, err := table.Encode()
+	policy, _, _ := testPolicy(f)
+	text, err := policy.Encode()
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Add(text)
 	f.Add([]byte(`{"version":1}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		table, err := Decode(text)
+		policy, err := Decode(text)
 		if err != nil {
 			return
 		}
-		again, err := table.Encode()
+		again, err := policy.Encode()
 		if err != nil {
 			t.Fatal(err)
 		}

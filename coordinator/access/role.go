@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 )
 
-// Role is a named set of rights. Users and tokens have one role each.
+// Role is a named set of permissions. Users and tokens have one role each.
 type Role struct {
 	Name       string     `json:"name"`
 	Capability Capability `json:"capability"`

@@ -6,6 +6,6 @@ import "time"
 
 var start = time.Now()
 
-// steadyNanoseconds reads Go's monotonic clock. On macOS and Windows it may stop while the machine
+// monotonicNanoseconds reads Go's monotonic clock. On macOS and Windows it may stop while the machine
 // sleeps, so production nodes run on Linux.
-func steadyNanoseconds() int64 { return int64(time.Since(start)) + 1 }
+func monotonicNanoseconds() int64 { return int64(time.Since(start)) + 1 }

@@ -22,16 +22,16 @@ const DefaultHookTimeout = 10 * time.Minute
 
 var (
 	errHookTimeout = errors.New("the hook made no progress within Config.HookTimeout")
-	errHookExited  = errors.New("the hook ended its goroutine with runtime.Goexit")
+	errHookExited  = errors.New("the hook exited its goroutine with runtime.Goexit")
 )
 
-// callbacks are the functions of the program that run now on goroutines of the client.
+// callbacks are the functions of the application that run now on goroutines of the client.
 type callbacks struct {
 	mu      sync.Mutex
 	running map[string]int // running counts the calls by name
 }
 
-// call runs a function of the program. name is for operators.
+// call runs a function of the application. name is for operators.
 func (c *callbacks) call(name string, f func()) {
 	c.add(name, 1)
 	defer c.add(name, -1)
@@ -88,22 +88,22 @@ type hookCall struct {
 	limit   time.Duration
 }
 
-// progressed restarts the timeout. The call does nothing once the timeout has ended the context.
+// progressed restarts the timeout. The call does nothing once the timeout has cancelled the context.
 func (call *hookCall) progressed() {
 	if call.timeout.Stop() {
 		call.timeout.Reset(call.limit)
 	}
 }
 
-// callHook calls a hook and returns its error, its panic, or that it ended its goroutine.
-// After Config.HookTimeout without progress, callHook ends the hook's context and calls onTimeout,
+// callHook calls a hook and returns its error, its panic, or that it exited its goroutine.
+// After Config.HookTimeout without progress, callHook cancels the hook's context and calls onTimeout,
 // but still waits for the hook, because a hook never runs twice at a time.
 func (c *Client) callHook(ctx context.Context, name string, onTimeout func(), hook func(ctx context.Context, call *hookCall) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	call := &hookCall{limit: c.config.HookTimeout}
 	call.timeout = time.AfterFunc(call.limit, func() {
-		c.log.Warn("hook made no progress; ending its context", "hook", name, "after", call.limit)
+		c.log.Warn("hook made no progress; cancelling its context", "hook", name, "after", call.limit)
 		cancel(errHookTimeout)
 		onTimeout()
 	})
@@ -133,7 +133,7 @@ func newHookRetry() *backoff.ExponentialBackOff {
 }
 
 // subscription calls one lifecycle hook with its events, in order and one at a time. It
-// repeats a failed call with a growing delay; later events wait.
+// retries a failed call with a growing delay; later events wait.
 type subscription[E any] struct {
 	c    *Client
 	name string // the log has this name
@@ -144,7 +144,7 @@ type subscription[E any] struct {
 	running bool
 }
 
-// add queues events. Only the goroutine of deliverMaps calls add. That goroutine ends before
+// add queues events. Only the goroutine of deliverMaps calls add. That goroutine exits before
 // Close waits for the hooks.
 func (s *subscription[E]) add(events ...E) {
 	s.mu.Lock()

@@ -150,8 +150,8 @@ func TestHookTimeout(t *testing.T) {
 	})
 }
 
-// A hook that ends its goroutine, as t.FailNow does, has failed and is called again.
-func TestHookThatExitsIsRepeated(t *testing.T) {
+// A hook that exits its goroutine, as t.FailNow does, has failed and is called again.
+func TestHookThatExitsIsRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, nodes := newCluster(t)
@@ -187,7 +187,7 @@ func TestReportProgress(t *testing.T) {
 				case <-seen:
 					return nil
 				case <-ctx.Done():
-					t.Errorf("the context ended after %d reports: %v", copied, context.Cause(ctx))
+					t.Errorf("the context was cancelled after %d reports: %v", copied, context.Cause(ctx))
 					return nil
 				case <-ticks.C:
 				}

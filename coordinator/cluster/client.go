@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// Client follows a cluster's partition map. If [Join] returned the Client, the program is also a
+// Client follows a cluster's partition map. If [Join] returned the Client, the process is also a
 // node of the cluster. All methods are safe for concurrent use. While no coordinator can be
 // reached, the Client keeps the last map.
 //
@@ -46,8 +46,8 @@ import (
 //     restart empty at once, no copy is left. The operator then lets the partitions start
 //     empty: holdfast unsafe-recover --all-lost --node ID.
 //  7. Every message between servers names its receiver with [Receiver]. The receiving process
-//     passes the name to [Client.CheckReceiver], and repeats the name in the answer. So no process
-//     answers for another one that had its address before.
+//     passes the name to [Client.CheckReceiver], and echoes the name in the response. So no process
+//     responds for another one that had its address before.
 //
 // # Reads
 //
@@ -63,7 +63,7 @@ type Client struct {
 	config Config
 	log    *slog.Logger
 	maps   *mapclient.Client // maps registers the node, follows the map, and sends heartbeats and proposals
-	ctx    context.Context   // Close ends the context
+	ctx    context.Context   // Close cancels the context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 	// closing starts the goroutine that waits for all callbacks and closes closed.
@@ -89,11 +89,11 @@ type Client struct {
 	releases     releases
 }
 
-// Join makes the program a node of the cluster. It returns once the partition map names this
+// Join makes the process a node of the cluster. It returns once the partition map names this
 // incarnation of the node. ctx limits only this wait: the Client works until Close.
 //
-// If the coordinators refuse the node for good, Join returns a [*RefusedError], for which
-// errors.Is(err, ErrFenced) is true. If ctx ends first, the error wraps ctx's error and says
+// If the coordinators reject the node permanently, Join returns a [*RejectedError], for which
+// errors.Is(err, ErrFenced) is true. If ctx is done first, the error wraps ctx's error and says
 // what Join was waiting for.
 func Join(ctx context.Context, config Config) (*Client, error) {
 	if err := config.Validate(); err != nil {
@@ -114,9 +114,9 @@ func Join(ctx context.Context, config Config) (*Client, error) {
 	return c, nil
 }
 
-// Follow follows the partition map without making the program a node. It returns once it has
+// Follow follows the partition map without making the process a node. It returns once it has
 // the first map. ctx limits only this wait: the Client works until Close. Follow returns a
-// [*RefusedError] if the cluster serves another application.
+// [*RejectedError] if the cluster serves another application.
 func Follow(ctx context.Context, config FollowConfig) (*Client, error) {
 	full := Config{
 		isFollower: true, Application: config.Application, Coordinators: config.Coordinators, OnMap: config.OnMap, Certificates: config.Certificates, Insecure: config.Insecure,
@@ -170,7 +170,7 @@ func (c *Client) start() {
 // arrives, Map returns an empty one.
 func (c *Client) Map() *partition.Map { return c.current.Load().m }
 
-// WaitMap waits for a map with a version above after. It returns an error if ctx ends or the
+// WaitMap waits for a map with a version above after. It returns an error if ctx is done or the
 // Client is closed first.
 func (c *Client) WaitMap(ctx context.Context, after uint64) error { return c.maps.WaitMap(ctx, after) }
 
@@ -194,18 +194,18 @@ func (c *Client) namesSelf(m *partition.Map) bool {
 	return c.isSelf(n)
 }
 
-// Propose proposes a change to the coordinators, for a program with Config.ManagesReplication. It returns at
-// once. The proposal may be lost, so the caller repeats the proposal until the map shows a higher epoch.
+// Propose proposes a change to the coordinators, for an application with Config.ManagesReplication. It returns at
+// once. The proposal may be lost, so the caller resends the proposal until the map shows a higher epoch.
 // The coordinators take this node as the Proposer, whatever the change says. Only the primary of a
 // partition can add a learner to the in-sync replicas.
 func (c *Client) Propose(change partition.Change) { c.maps.Propose(mapclient.Proposal{Change: change}) }
 
 // Close disconnects from the coordinators. The map keeps the node, and the coordinators soon treat the
-// node as failed. Close ends the contexts of the running hooks and waits until all hooks and other
-// callbacks have returned. If ctx ends first, the error names the callbacks that still run. Inside a callback,
+// node as failed. Close cancels the contexts of the running hooks and waits until all hooks and other
+// callbacks have returned. If ctx is done first, the error names the callbacks that still run. Inside a callback,
 // Close does not wait. It may be called more than once.
 //
-// Close also ends the contexts of all ownerships. It waits for up to 3 seconds until the program has
+// Close also cancels the contexts of all ownerships. It waits for up to 3 seconds until the process has
 // released them, so that the next owners can begin at once.
 func (c *Client) Close(ctx context.Context) error {
 	inCallback := isCallback()
@@ -214,7 +214,7 @@ func (c *Client) Close(ctx context.Context) error {
 	c.cancel()
 	c.closing.Do(func() {
 		go func() {
-			_ = c.maps.Close(context.WithoutCancel(ctx)) // Close fails only if its context ends
+			_ = c.maps.Close(context.WithoutCancel(ctx)) // Close fails only if its context is done
 			c.wg.Wait()
 			c.releases.end()
 			c.hooks.waitDone()

@@ -241,7 +241,7 @@ func TestMapSurvivesCoordinatorOutage(t *testing.T) {
 		cur, _ := before.Partition(0)
 		change := partition.Change{Partition: 0, Epoch: cur.Epoch, Primary: cur.Primary, Replicas: cur.Replicas, Proposer: cur.Primary}
 		coordinatortest.Eventually(t, "a new epoch", func() bool {
-			nodes[0].Propose(change) // repeating a change is harmless
+			nodes[0].Propose(change) // resending a change is harmless
 			now, _ := nodes[0].Map().Partition(0)
 			return now.Epoch == cur.Epoch+1
 		})
@@ -271,7 +271,7 @@ func TestStreamSwitchesCoordinator(t *testing.T) {
 	})
 }
 
-func TestJoinRefused(t *testing.T) {
+func TestJoinRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, _ := newCluster(t)
@@ -289,15 +289,15 @@ func TestJoinRefused(t *testing.T) {
 			c := config(g, 9)
 			test.change(&c)
 			_, err := cluster.Join(t.Context(), c)
-			var refused *cluster.RefusedError
-			if !errors.As(err, &refused) || !strings.Contains(err.Error(), test.want) {
-				t.Errorf("%s: got %v, want a RefusedError with %q", name, err, test.want)
+			var rejected *cluster.RejectedError
+			if !errors.As(err, &rejected) || !strings.Contains(err.Error(), test.want) {
+				t.Errorf("%s: got %v, want a RejectedError with %q", name, err, test.want)
 			}
 		}
 	})
 }
 
-func TestFollowRefusesOtherApplication(t *testing.T) {
+func TestFollowRejectsOtherApplication(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 1)
@@ -305,9 +305,9 @@ func TestFollowRefusesOtherApplication(t *testing.T) {
 		g.Start()
 		g.Leader()
 		_, err := cluster.Follow(t.Context(), cluster.FollowConfig{Coordinators: g.PeerAddrs(), Application: "other", Network: g.Host("follower")})
-		var refused *cluster.RefusedError
-		if !errors.As(err, &refused) {
-			t.Errorf("got %v, want a RefusedError", err)
+		var rejected *cluster.RejectedError
+		if !errors.As(err, &rejected) {
+			t.Errorf("got %v, want a RejectedError", err)
 		}
 	})
 }

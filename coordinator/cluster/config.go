@@ -25,11 +25,11 @@ type CorruptReplica = mapclient.CorruptReplica
 // StoredReplica is a replica on a node's disk, as the node's registration reports the replica.
 type StoredReplica = partition.StoredReplica
 
-// Config is the configuration with which a program joins a cluster. NodeID and Coordinators
+// Config is the configuration with which an application joins a cluster. NodeID and Coordinators
 // are required. A server without a disk usually adds Application, Services and a Logger.
 //
 // The functions in a Config run on goroutines of the client. They may call all methods of the client, Close
-// too, but must not block. The client does not recover their panics, so a panic ends the program.
+// too, but must not block. The client does not recover their panics, so a panic crashes the process.
 type Config struct {
 	// NodeID is the name of this node in the cluster. Required.
 	NodeID partition.NodeID
@@ -37,24 +37,24 @@ type Config struct {
 	// The client learns the addresses of the others, and follows when coordinators are added, moved or removed.
 	Coordinators []string
 	// CoordinatorsFile is a file in an existing directory, in which the client keeps the addresses that it has learned.
-	// After a restart, the program then finds coordinators that have all left the addresses in Coordinators. The
+	// After a restart, the process then finds coordinators that have all left the addresses in Coordinators. The
 	// client ignores the file if Coordinators or ClusterID have changed. Default: no file.
 	CoordinatorsFile string
-	// Application is the kind of program that the cluster serves, as its coordinators were
+	// Application names the application that the cluster serves, as its coordinators were
 	// started with. Default: "holdfast", the data nodes. Choose another name, because all
 	// nodes of a cluster share its partitions.
 	Application string
 	// Zone names nodes that may fail together. The coordinators keep a partition's replicas
 	// in different zones if there are enough.
 	Zone string
-	// HTTPAddr and PeerAddr are this node's advertised addresses. Other programs find the addresses in the
+	// HTTPAddr and PeerAddr are this node's advertised addresses. Other applications find the addresses in the
 	// map. Both are optional.
 	HTTPAddr string
 	PeerAddr string
-	// Services are the addresses of the program's own services, by name. Other programs find the addresses in
+	// Services are the addresses of the application's own services, by name. Other applications find the addresses in
 	// Node.Services.
 	Services map[string]string
-	// Metadata describes this node to other programs and to operators, for example its version
+	// Metadata describes this node to other applications and to operators, for example its version
 	// and role. Client.Nodes and holdfast nodes show the metadata, which may have 4 KiB, and may
 	// change: see Client.SetMetadata.
 	Metadata map[string]string
@@ -62,11 +62,11 @@ type Config struct {
 	// weight in the map, which is 1 for a new node.
 	Weight uint32
 
-	// Store is the random ID of the disk's contents. Zero means that the program starts
+	// Store is the random ID of the disk's contents. Zero means that the application starts
 	// empty each time; Join then draws an ID for this process.
 	Store partition.StoreID
-	// Incarnation identifies this start of the program on the store. Number counts the
-	// starts: the program stores the new number durably before Join. ID is random and new
+	// Incarnation identifies this start of the process on the store. Number counts the
+	// starts: the application stores the new number durably before Join. ID is random and new
 	// for each start. If Store is zero, Join sets Incarnation.
 	Incarnation partition.Incarnation
 	// AcceptedIncarnation is the last incarnation on the store that the coordinators
@@ -74,7 +74,7 @@ type Config struct {
 	// With them, the coordinators detect an outdated copy of the store.
 	AcceptedIncarnation partition.Incarnation
 	LaterIncarnations   []partition.Incarnation
-	// AcceptedMapVersion is the version of a map that named AcceptedIncarnation; zero if the program knows no
+	// AcceptedMapVersion is the version of a map that named AcceptedIncarnation; zero if the application knows no
 	// such map.
 	AcceptedMapVersion uint64
 	// OnAccepted, if set, is called once the coordinators have accepted this incarnation,
@@ -87,7 +87,7 @@ type Config struct {
 	// need the settings only if they have lost all their data directories, or were restored from a backup.
 	ClusterID string
 	Settings  partition.Settings
-	// StoredReplicas are the replicas on the store when the program starts. The list includes partitions that
+	// StoredReplicas are the replicas on the store when the process starts. The list includes partitions that
 	// may have moved away: the hook of Client.OnDrop then deletes their data.
 	StoredReplicas []StoredReplica
 	// CurrentReplicas, if set, returns the node's replicas when the client registers again.
@@ -95,7 +95,7 @@ type Config struct {
 	// a backup.
 	//
 	// If frozenUpTo is not 0, the coordinators went back to an old map. From then on, the
-	// program must ignore maps up to version frozenUpTo. Otherwise the returned replicas could
+	// process must ignore maps up to version frozenUpTo. Otherwise the returned replicas could
 	// become outdated.
 	CurrentReplicas func(frozenUpTo uint64) []StoredReplica
 	// Report returns the content of each heartbeat, which is sent every 250 ms. Default:
@@ -105,21 +105,21 @@ type Config struct {
 	// the newest one follows. During a call, no hook is called for a new map. With ManagesReplication, the
 	// coordinators suspect the node if a call takes longer than a second.
 	OnMap func(m *partition.Map)
-	// ManagesReplication says that the program replicates its partitions itself: it
+	// ManagesReplication says that the application replicates its partitions itself: it
 	// proposes changes of the in-sync replicas with Propose, and does not call Write.
 	// Otherwise the client of a partition's primary proposes a learner once the learner's
-	// hooks have returned nil. A program that replicates itself acknowledges no write with
+	// hooks have returned nil. An application that replicates itself acknowledges no write with
 	// fewer in-sync replicas than the Configuration.MinInSync of the write's epoch.
 	ManagesReplication bool
 	// HookTimeout limits how long a hook, other than that of OnTakeover, runs without
-	// progress. Then its context ends, and the client calls the hook again after the last call has returned. The
+	// progress. Then its context is cancelled, and the client calls the hook again after the last call has returned. The
 	// hook of OnPartitionEvent reports progress with PartitionEvent.ReportProgress. Default 10
 	// minutes.
 	HookTimeout time.Duration
 	// ReleaseTimeout limits how long a handover waits for the hooks of OnRelease. Default 30 seconds.
 	ReleaseTimeout time.Duration
 	// NothingToCopy says that a new replica needs no data from the primary, because the
-	// program stores nothing or shares its storage. Learners are then promoted without a
+	// application stores nothing or shares its storage. Learners are then promoted without a
 	// hook. Otherwise a node without hooks stays a learner, because an empty replica would
 	// lose acknowledged writes.
 	NothingToCopy bool
@@ -128,23 +128,23 @@ type Config struct {
 	// unreachable.
 	OnCoordinatorStatus func([]CoordinatorStatus)
 
-	// OnFenced, if set, is called when the program must stop acting as its node at once:
-	// the map names another incarnation, or the coordinators refuse this one for good. OnFenced returns before
-	// lookups and OnMap show that map. The error wraps ErrFenced. OnRefused follows when the coordinators have
-	// confirmed the refusal.
+	// OnFenced, if set, is called when the process must stop acting as its node at once:
+	// the map names another incarnation, or the coordinators reject this one permanently. OnFenced returns before
+	// lookups and OnMap show that map. The error wraps ErrFenced. OnRejected follows when the coordinators have
+	// confirmed the rejection.
 	OnFenced func(error)
-	// OnRefused, if set, is called each time the coordinators refuse the program. If the
+	// OnRejected, if set, is called each time the coordinators reject the process. If the
 	// error's Temporary is false, the client does not register again.
-	OnRefused func(*RefusedError)
+	OnRejected func(*RejectedError)
 
 	// Certificates secure the connections to the coordinators with TLS. They belong to the node
-	// NodeID: see certs.Open. The program closes the certificates after the Client. Without certificates, HTTPAddr,
+	// NodeID: see certs.Open. The application closes the certificates after the Client. Without certificates, HTTPAddr,
 	// PeerAddr and the coordinators must have loopback addresses, unless Insecure is set.
 	Certificates *certs.Store
 	Insecure     bool
 	Network      transport.Network // the default is transport.TCP()
 	Logger       *slog.Logger      // without a Logger, nothing is logged
-	// Clock reads the steady clock of leases. It never goes back, and never returns 0. Default: one that
+	// Clock reads the monotonic clock of leases. It never goes back, and never returns 0. Default: one that
 	// also runs while the machine sleeps. Only tests set another one.
 	Clock func() time.Duration
 
@@ -152,7 +152,7 @@ type Config struct {
 	isFollower  bool // the configuration comes from Follow
 }
 
-// FollowConfig is the configuration with which a program follows a cluster's map.
+// FollowConfig is the configuration with which an application follows a cluster's map.
 // Coordinators is required.
 type FollowConfig struct {
 	Coordinators     []string // Config explains this field, and the following ones
@@ -168,7 +168,7 @@ type FollowConfig struct {
 // DefaultApplication is the application of the data nodes.
 const DefaultApplication = mapclient.DefaultApplication
 
-// Validate reports all faults of the configuration in one error.
+// Validate reports all errors in the configuration at once.
 func (c Config) Validate() error {
 	full := c.withDefaults()
 	errs := []error{full.forMapClient().Validate(), partition.ValidateMetadata(c.Metadata)}

@@ -70,7 +70,7 @@ func TestUnreachableCoordinatorIsReported(t *testing.T) {
 	})
 }
 
-// The log of a follower stalls: it answers, but its map does not change. The nodes that
+// The log of a follower stalls: it responds, but its map does not change. The nodes that
 // follow it must switch to another coordinator, and no live node may be suspected.
 func TestNodesLeaveStalledCoordinator(t *testing.T) {
 	t.Parallel()

@@ -20,11 +20,11 @@ func TestCoordinatorsDescribeClusterOfLibrary(t *testing.T) {
 		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 3, MinInSync: 2}
 		g.Application = "shop"
 		g.Start()
-		waitForFaults := func(codes ...string) {
+		waitForFindings := func(codes ...string) {
 			t.Helper()
 			codes = append(codes, "insecure") // the addresses in memory are not those of the loopback interface
 			for _, id := range g.IDs {
-				coordinatortest.Eventually(t, id+" to report the faults", func() bool {
+				coordinatortest.Eventually(t, id+" to report the findings", func() bool {
 					r, err := memnet.NewHTTPClient().Get("http://" + g.Coordinator(id).HTTPAddr() + "/v1/status?fresh=true")
 					if err != nil {
 						t.Fatal(err)
@@ -34,19 +34,19 @@ func TestCoordinatorsDescribeClusterOfLibrary(t *testing.T) {
 					if err := json.NewDecoder(r.Body).Decode(&s); err != nil {
 						t.Fatal(err)
 					}
-					t.Logf("%s: %+v", id, s.Faults)
-					return s.PlannedMoves != nil && slices.EqualFunc(s.Faults, codes, func(f status.Fault, code string) bool { return f.Code == code })
+					t.Logf("%s: %+v", id, s.Findings)
+					return s.PlannedMoves != nil && slices.EqualFunc(s.Findings, codes, func(f status.Finding, code string) bool { return f.Code == code })
 				})
 			}
 		}
 		join(t, config(g, 1))
-		waitForFaults("not-placed")
+		waitForFindings("not-placed")
 		join(t, config(g, 2))
 		third := join(t, config(g, 3))
-		waitForFaults()
+		waitForFindings()
 		if err := third.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		waitForFaults("node-down")
+		waitForFindings("node-down")
 	})
 }

@@ -84,7 +84,7 @@ func (r *copyRequests) nextCoordinator() transport.Link {
 	return links[r.turn%len(links)]
 }
 
-// warnWithoutHooks logs once that a learner waits for a hook, because the program may have
+// warnWithoutHooks logs once that a learner waits for a hook, because the application may have
 // forgotten to register one.
 func (r *copyRequests) warnWithoutHooks(missingHooks bool) {
 	switch now := time.Now(); {
@@ -99,7 +99,7 @@ func (r *copyRequests) warnWithoutHooks(missingHooks bool) {
 }
 
 // hints returns the requests for each primary. missingHooks is true if this node is a
-// learner but the program has registered no hook.
+// learner but the application has registered no hook.
 func (h *partitionHooks) hints() (out map[protocol.NodeIncarnation][]protocol.CopyHint, missingHooks bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

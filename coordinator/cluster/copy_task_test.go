@@ -51,7 +51,7 @@ func TestNothingToCopyIsPromotedWithoutHook(t *testing.T) {
 	})
 }
 
-// A program may register its first hook late. Until then, its node stays a learner, and the
+// An application may register its first hook late. Until then, its node stays a learner, and the
 // client logs a warning. The node cannot promote itself.
 func TestLearnerWithoutHooksIsNotPromoted(t *testing.T) {
 	t.Parallel()

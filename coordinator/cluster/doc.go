@@ -4,6 +4,6 @@
 // losing any. The package never touches the server's data, and no
 // lookup waits for the coordinators.
 //
-// DESIGN.md explains the replication. The folder example has a complete server. Package
+// DESIGN.md explains the replication. The directory example has a complete server. Package
 // coordinatortest runs coordinators in tests.
 package cluster

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// DropHook deletes this node's data of a partition: see Client.OnDrop. The context ends when the
+// DropHook deletes this node's data of a partition: see Client.OnDrop. The context is cancelled when the
 // node may need the data again, when the Client is closed, and after Config.HookTimeout.
 type DropHook func(ctx context.Context, id partition.ID) error
 
@@ -33,11 +33,11 @@ var errDropping = errors.New("its old data is still being deleted")
 // panics, the hook is called again after a delay of 100 ms to 10 s, unless the node has a role in the partition
 // by then. At most 8 partitions are copied or deleted concurrently.
 //
-// A program with a Config.Store first marks its copy as incomplete on disk, and then deletes the copy. At
+// An application with a Config.Store first marks its copy as incomplete on disk, and then deletes the copy. At
 // the next start, StoredReplicas names an incomplete copy with Epoch and Lineage 0.
 //
 // A read outside Write may run at the same time and find nothing. After such a read, look the
-// partition up again, and repeat the read if the partition's epoch has changed.
+// partition up again, and retry the read if the partition's epoch has changed.
 func (c *Client) OnDrop(hook DropHook) {
 	c.hooks.mu.Lock()
 	c.hooks.mu.dropHook = hook
@@ -104,7 +104,7 @@ func (c *Client) finishDrop(id partition.ID, deleted bool) {
 	}
 }
 
-// updateDrops starts to delete the data that is not needed any more, and ends the contexts of hooks
+// updateDrops starts to delete the data that is not needed any more, and cancels the contexts of hooks
 // whose data may be needed again. The caller holds mu.
 func (h *partitionHooks) updateDrops() {
 	if h.mu.dropHook == nil || h.c.ctx.Err() != nil {
@@ -153,7 +153,7 @@ func (h *partitionHooks) runDrop(id partition.ID) {
 	}
 }
 
-// beginDrop returns the hook to call, or nil if the goroutine of the partition must end.
+// beginDrop returns the hook to call, or nil if the goroutine of the partition must exit.
 func (h *partitionHooks) beginDrop(id partition.ID) (context.Context, DropHook) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -244,7 +244,7 @@ func TestLearnerWaitsForDrop(t *testing.T) {
 		if requests, _ := c.hooks.hints(); len(requests) > 0 {
 			t.Errorf("got %v during the hook, want no request for a copy", requests)
 		}
-		result <- nil // the context has ended
+		result <- nil // the context is done
 		synctest.Wait()
 		if err := c.Accept(partitionZero(t, c), 7); err != nil {
 			t.Errorf("got %v from Accept after the hook, want nil", err)

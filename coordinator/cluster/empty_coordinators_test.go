@@ -28,7 +28,7 @@ func restartEmptied(t *testing.T, listen time.Duration, before func(*coordinator
 	for _, id := range g.IDs {
 		g.RemoveDataDir(id)
 	}
-	g.Configure = func(c *coordinator.Config) { c.Timings.FoundingDelay = listen }
+	g.Configure = func(c *coordinator.Config) { c.Timings.BootstrapDelay = listen }
 	if before != nil {
 		before(g)
 	}
@@ -36,7 +36,7 @@ func restartEmptied(t *testing.T, listen time.Duration, before func(*coordinator
 	return g, n, c
 }
 
-// clusterSeenBy returns the answer of a coordinator to /v1/cluster.
+// clusterSeenBy returns the response of a coordinator to /v1/cluster.
 func clusterSeenBy(t *testing.T, c *coordinator.Coordinator) (out mapjson.Cluster) {
 	t.Helper()
 	r, err := memnet.NewHTTPClient().Get("http://" + c.HTTPAddr() + "/v1/cluster")
@@ -64,7 +64,7 @@ func TestEmptyCoordinatorsRespectOldCluster(t *testing.T) {
 			})
 		}
 		begin := time.Now()
-		coordinatortest.Eventually(t, "the end of FoundingDelay", func() bool {
+		coordinatortest.Eventually(t, "the end of BootstrapDelay", func() bool {
 			for _, id := range g.IDs {
 				if m := g.Coordinator(id).Map(); m.ClusterID != "" {
 					t.Fatalf("%s has created cluster %s, want none", id, m.ClusterID)
@@ -101,7 +101,7 @@ func TestEmptyCoordinatorsRespectOldCluster(t *testing.T) {
 
 // A node of the old cluster returns after the new one was created. It keeps its map, and
 // both sides report the mismatch.
-func TestForeignNodeIsRefused(t *testing.T) {
+func TestForeignNodeIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, n, _ := restartEmptied(t, time.Millisecond, func(g *coordinatortest.Group) { g.CutOff("n1", coordinatortest.Both) })
@@ -110,7 +110,7 @@ func TestForeignNodeIsRefused(t *testing.T) {
 			t.Errorf("Err() = %v while no coordinator is reachable, want nil", err)
 		}
 		g.Heal()
-		coordinatortest.Eventually(t, "the node to be refused", func() bool {
+		coordinatortest.Eventually(t, "the node to be rejected", func() bool {
 			err := n.Err()
 			return err != nil && strings.Contains(err.Error(), "another cluster")
 		})
@@ -122,7 +122,7 @@ func TestForeignNodeIsRefused(t *testing.T) {
 			return len(s) == 1 && s[0].Node == "n1" && s[0].ClusterID == n.ClusterID()
 		})
 		if _, known := leader.Map().Node("n1"); known {
-			t.Error("the new cluster has the node, want it refused")
+			t.Error("the new cluster has the node, want it rejected")
 		}
 	})
 }
@@ -133,7 +133,7 @@ func TestNewClusterIsCreatedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 3)
 		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1, ExpectNodes: 1}
-		g.Configure = func(c *coordinator.Config) { c.Timings.FoundingDelay = time.Hour }
+		g.Configure = func(c *coordinator.Config) { c.Timings.BootstrapDelay = time.Hour }
 		g.Start()
 		n := join(t, config(g, 1))
 		coordinatortest.Eventually(t, "the placement", func() bool { return n.Map().Placed() })

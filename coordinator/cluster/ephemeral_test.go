@@ -60,7 +60,7 @@ func countPrimaries(t *testing.T, nodes ...*cluster.Client) (n int) {
 	return n
 }
 
-func TestPartitionsOfEndedServerStartEmpty(t *testing.T) {
+func TestPartitionsOfExitedServerStartEmpty(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, nodes := newEphemeralCluster(t)
@@ -125,7 +125,7 @@ func TestAllServersRestartAtOnce(t *testing.T) {
 	})
 }
 
-// A server that ends in good order need not wait for its lease when it starts again.
+// A server that exits in good order need not wait for its lease when it starts again.
 func TestRestartAfterCloseIsQuick(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -176,7 +176,7 @@ func TestWaitReadyWaitsForMissingReplicas(t *testing.T) {
 	})
 }
 
-func TestEphemeralClusterRefusesStores(t *testing.T) {
+func TestEphemeralClusterRejectsStores(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, _ := newEphemeralCluster(t)
@@ -186,7 +186,7 @@ func TestEphemeralClusterRefusesStores(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 		defer cancel()
 		if client, err := cluster.Join(ctx, c); !errors.Is(err, cluster.ErrFenced) {
-			t.Errorf("got %v, %v, want a refusal", client, err)
+			t.Errorf("got %v, %v, want a rejection", client, err)
 		}
 	})
 }
@@ -209,7 +209,7 @@ func TestSecondServerWithSameIDWaits(t *testing.T) {
 	})
 }
 
-// A restarted server waits until the lease of its earlier incarnation has run out. Its attempts must not
+// A restarted server waits until the lease of its earlier incarnation has expired. Its attempts must not
 // fill Raft's log: after a power failure, all servers wait at the same time.
 func TestWaitingServerCommitsNothing(t *testing.T) {
 	t.Parallel()
@@ -223,10 +223,10 @@ func TestWaitingServerCommitsNothing(t *testing.T) {
 			w := httptest.NewRecorder()
 			g.Coordinator(id).Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
 			for line := range strings.Lines(w.Body.String()) {
-				var refused int
-				if _, value, found := strings.Cut(line, `outcome="refused"} `); found && strings.Contains(line, "commits_total") {
-					if _, err := fmt.Sscan(value, &refused); err != nil || refused > 5 {
-						t.Errorf("%s committed %d refused commands (%v), want almost none", id, refused, err)
+				var rejected int
+				if _, value, found := strings.Cut(line, `outcome="rejected"} `); found && strings.Contains(line, "commits_total") {
+					if _, err := fmt.Sscan(value, &rejected); err != nil || rejected > 5 {
+						t.Errorf("%s committed %d rejected commands (%v), want almost none", id, rejected, err)
 					}
 				}
 			}

@@ -37,7 +37,7 @@ func TestAcceptRejectsStaleEpochs(t *testing.T) {
 		t.Errorf("without a replica: got %v, want ErrNotReplica", err)
 	}
 	fenced := newPrimary(t)
-	fenced.maps.Fence(&RefusedError{Node: "n1", Reason: "removed"})
+	fenced.maps.Fence(&RejectedError{Node: "n1", Reason: "removed"})
 	if err := fenced.Accept(p, 5); !errors.Is(err, ErrFenced) {
 		t.Errorf("fenced: got %v, want ErrFenced", err)
 	}

@@ -19,7 +19,7 @@ func ExampleHTTPForwarder() {
 		if err == nil {
 			fmt.Fprintln(w, "stored by the primary", client.NodeID())
 		}
-		return err // the forwarder repeats the request at the next primary, or answers
+		return err // the forwarder retries the request at the next primary, or responds
 	}
 	http.Handle("/kv/", cluster.HTTPForwarder{
 		Client:  client,
@@ -45,7 +45,7 @@ func ExampleClient_Route() {
 
 	route, err := router.Route(context.Background(), "user:42", "")
 	if err != nil {
-		panic(err) // answer "try again"
+		panic(err) // return "retry"
 	}
 	fmt.Println("forward to", route.Node.ID)
 

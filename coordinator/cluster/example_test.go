@@ -10,9 +10,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A server joins the cluster. Other programs find its address in the map.
+// A server joins the cluster. Other applications find its address in the map.
 func ExampleJoin() {
-	coordinators := startCoordinators() // a program uses those of its cluster
+	coordinators := startCoordinators() // an application uses those of its cluster
 	defer coordinators.stop()
 
 	client, err := cluster.Join(context.Background(), cluster.Config{
@@ -107,7 +107,7 @@ func ExampleClient_OnDrop() {
 
 	deleted := make(chan partition.ID, len(first.Map().Partitions))
 	first.OnDrop(func(_ context.Context, id partition.ID) error {
-		deleted <- id // a program deletes its data of the partition here
+		deleted <- id // an application deletes its data of the partition here
 		return nil
 	})
 	second := coordinators.join("node-2")

@@ -14,14 +14,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// refusalLog records the calls of OnFenced and OnRefused.
-type refusalLog struct {
+// rejectionLog records the calls of OnFenced and OnRejected.
+type rejectionLog struct {
 	mu     sync.Mutex
 	events []string
-	last   *cluster.RefusedError
+	last   *cluster.RejectedError
 }
 
-func (r *refusalLog) watch(c *cluster.Config) {
+func (r *rejectionLog) watch(c *cluster.Config) {
 	c.OnFenced = func(err error) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -30,21 +30,21 @@ func (r *refusalLog) watch(c *cluster.Config) {
 			r.events = append(r.events, err.Error())
 		}
 	}
-	c.OnRefused = func(err *cluster.RefusedError) {
+	c.OnRejected = func(err *cluster.RejectedError) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.events = append(r.events, "refused")
+		r.events = append(r.events, "rejected")
 		r.last = err
 	}
 }
 
-func (r *refusalLog) result() (string, *cluster.RefusedError) {
+func (r *rejectionLog) result() (string, *cluster.RejectedError) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return strings.Join(r.events, " "), r.last
 }
 
-// countOwned counts the partitions whose primary or secondary the program considers itself.
+// countOwned counts the partitions whose primary or secondary the process considers itself.
 func countOwned(c *cluster.Client, partitions []*cluster.Partition) (primary, replica int) {
 	for _, p := range partitions {
 		if c.IsPrimary(p) {
@@ -57,7 +57,7 @@ func countOwned(c *cluster.Client, partitions []*cluster.Partition) (primary, re
 	return primary, replica
 }
 
-// Two programs run with the same node ID. The coordinators accept one at a time. The other
+// Two processes run with the same node ID. The coordinators accept one at a time. The other
 // must not consider the node's partitions its own.
 func TestSecondProcessWithSameIDFencesFirst(t *testing.T) {
 	t.Parallel()
@@ -77,29 +77,29 @@ func TestSecondProcessWithSameIDFencesFirst(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := coordinatortest.New(t, 3)
 				g.Start()
-				var refusals refusalLog
+				var rejections rejectionLog
 				one := config(g, 1)
-				refusals.watch(&one)
+				rejections.watch(&one)
 				nodes := []*cluster.Client{join(t, one), join(t, config(g, 2)), join(t, config(g, 3))}
 				waitPlaced(t, nodes...)
 				first := nodes[0]
 				partitions := first.GetPartitionsForNode("n1")
 				if p, r := countOwned(first, partitions); p+r == 0 {
-					t.Fatal("the first program has no partitions")
+					t.Fatal("the first process has no partitions")
 				}
 
 				two := config(g, 1) // the same addresses
 				second(&two)
-				refusedWhileHeard(t, two)
+				rejectedWhileHeard(t, two)
 				two.Network = g.Host("n1b")
 				cutOff(t, g, nodes[1], "n1")
 				accepted := join(t, two)
 				g.Heal()
 
-				coordinatortest.Eventually(t, "the refusal of the first program", func() bool { _, last := refusals.result(); return last != nil })
-				events, last := refusals.result()
-				if events != "fenced refused" || last.Temporary || last.Removed || last.Reason == "" {
-					t.Errorf("got calls %q and %+v, want fenced before refused", events, last)
+				coordinatortest.Eventually(t, "the rejection of the first process", func() bool { _, last := rejections.result(); return last != nil })
+				events, last := rejections.result()
+				if events != "fenced rejected" || last.Temporary || last.Removed || last.Reason == "" {
+					t.Errorf("got calls %q and %+v, want fenced before rejected", events, last)
 				}
 				for name, err := range map[string]error{
 					"GetPartition":     errorOf(first.GetPartition("key")),
@@ -107,18 +107,18 @@ func TestSecondProcessWithSameIDFencesFirst(t *testing.T) {
 					"Err":              first.Err(),
 					"Fenced":           first.Fenced(),
 				} {
-					var refused *cluster.RefusedError
-					if !errors.Is(err, cluster.ErrFenced) || !errors.As(err, &refused) {
-						t.Errorf("%s: got %v, want ErrFenced and a RefusedError", name, err)
+					var rejected *cluster.RejectedError
+					if !errors.Is(err, cluster.ErrFenced) || !errors.As(err, &rejected) {
+						t.Errorf("%s: got %v, want ErrFenced and a RejectedError", name, err)
 					}
 				}
 				if p, r := countOwned(first, partitions); p+r > 0 || len(first.GetPartitionsForNode("n1")) > 0 {
-					t.Errorf("the fenced program is primary of %d and secondary of %d partitions, want 0", p, r)
+					t.Errorf("the fenced process is primary of %d and secondary of %d partitions, want 0", p, r)
 				}
 				if _, err := accepted.GetPartition("key"); err != nil || accepted.Err() != nil {
-					t.Errorf("accepted program: got %v and Err() = %v, want nil", err, accepted.Err())
+					t.Errorf("accepted process: got %v and Err() = %v, want nil", err, accepted.Err())
 				}
-				// The fenced program must not register again.
+				// The fenced process must not register again.
 				m := accepted.Map()
 				if n, _ := m.Node("n1"); n.Store != accepted.Store() {
 					t.Errorf("the map has %+v, want store %v", n, accepted.Store())
@@ -128,16 +128,16 @@ func TestSecondProcessWithSameIDFencesFirst(t *testing.T) {
 	}
 }
 
-// refusedWhileHeard checks that the second of two programs is refused while the
+// rejectedWhileHeard checks that the second of two processes is rejected while the
 // coordinators receive heartbeats of the first.
-func refusedWhileHeard(t *testing.T, second cluster.Config) {
+func rejectedWhileHeard(t *testing.T, second cluster.Config) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 	defer cancel()
 	c, err := cluster.Join(ctx, second)
-	var refused *cluster.RefusedError
-	if !errors.As(err, &refused) || refused.Temporary {
-		t.Errorf("got %v, want a refusal for good", err)
+	var rejected *cluster.RejectedError
+	if !errors.As(err, &rejected) || rejected.Temporary {
+		t.Errorf("got %v, want a permanent rejection", err)
 	}
 	if err == nil {
 		_ = c.Close(t.Context())
@@ -193,7 +193,7 @@ func TestFencedBeforeMapIsPublished(t *testing.T) {
 	})
 }
 
-// A temporary refusal does not end Join. It waits until the condition has ended.
+// A temporary rejection does not end Join. It waits until the condition has ended.
 func TestJoinWaitsForUsedAddress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -201,8 +201,8 @@ func TestJoinWaitsForUsedAddress(t *testing.T) {
 		first := nodes[0]
 		two := config(g, 9)
 		two.PeerAddr = "n1:7071"
-		waits := make(chan *cluster.RefusedError, 1)
-		two.OnRefused = func(err *cluster.RefusedError) {
+		waits := make(chan *cluster.RejectedError, 1)
+		two.OnRejected = func(err *cluster.RejectedError) {
 			select {
 			case waits <- err:
 			default:
@@ -216,8 +216,8 @@ func TestJoinWaitsForUsedAddress(t *testing.T) {
 			}
 			joined <- err
 		}()
-		var err *cluster.RefusedError
-		coordinatortest.Eventually(t, "the temporary refusal", func() bool {
+		var err *cluster.RejectedError
+		coordinatortest.Eventually(t, "the temporary rejection", func() bool {
 			select {
 			case err = <-waits:
 				return true
@@ -226,7 +226,7 @@ func TestJoinWaitsForUsedAddress(t *testing.T) {
 			}
 		})
 		if !err.Temporary || errors.Is(err, cluster.ErrFenced) || !strings.Contains(err.Error(), "n1:7071") {
-			t.Errorf("got %v, want a temporary refusal with the address", err)
+			t.Errorf("got %v, want a temporary rejection with the address", err)
 		}
 		select {
 		case err := <-joined:
@@ -242,23 +242,23 @@ func TestJoinWaitsForUsedAddress(t *testing.T) {
 	})
 }
 
-// A program that is refused for good must not act as the node, even if it was never
+// A process that is permanently rejected must not act as the node, even if it was never
 // accepted.
-func TestRefusedProgramIsFenced(t *testing.T) {
+func TestRejectedProcessIsFenced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, _ := newCluster(t)
-		var refusals refusalLog
+		var rejections rejectionLog
 		c := config(g, 9)
 		c.NodeID = "n2"
 		c.Store = 77
-		refusals.watch(&c)
+		rejections.watch(&c)
 		_, err := cluster.Join(t.Context(), c)
 		if !errors.Is(err, cluster.ErrFenced) {
 			t.Errorf("got %v, want ErrFenced", err)
 		}
-		if events, last := refusals.result(); events != "fenced refused" || last.Temporary {
-			t.Errorf("got calls %q and %+v, want fenced before refused", events, last)
+		if events, last := rejections.result(); events != "fenced rejected" || last.Temporary {
+			t.Errorf("got calls %q and %+v, want fenced before rejected", events, last)
 		}
 	})
 }

@@ -30,7 +30,7 @@ func (c *Client) moveProposals() (proposals []mapclient.Proposal, waits bool) {
 	return proposals, waits
 }
 
-// readyToHandOver reports whether the program and the open writes allow a handover now.
+// readyToHandOver reports whether the application and the open writes allow a handover now.
 func (c *Client) readyToHandOver(m *partition.Map, v *partition.Move) bool {
 	p, placed := m.Partition(v.Partition)
 	return placed && c.releases.isDone(p, v.StartVersion) && c.leaderships.readyToHandOver(time.Now(), v.Partition)
@@ -38,8 +38,8 @@ func (c *Client) readyToHandOver(m *partition.Map, v *partition.Move) bool {
 
 // ChangeForMove returns the change that this node should propose as the partition's primary
 // to advance a rebalancing move: a handover to the successor, or the removal of the
-// outgoing replica. It returns false if there is none. ChangeForMove is for programs with
-// Config.ManagesReplication. Such a program proposes the change when its replication allows.
+// outgoing replica. It returns false if there is none. ChangeForMove is for applications with
+// Config.ManagesReplication. Such an application proposes the change when its replication allows.
 func (c *Client) ChangeForMove(p *Partition) (partition.Change, bool) {
 	m := c.Map()
 	v, moving := m.Move(p.Number)

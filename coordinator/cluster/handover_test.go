@@ -57,7 +57,7 @@ func TestHandoverWaitsForOpenWrites(t *testing.T) {
 	})
 }
 
-// A write that hangs, or coordinators that do not answer, pause new writes only briefly and
+// A write that hangs, or coordinators that do not respond, pause new writes only briefly and
 // once in an epoch.
 func TestHandoverPauseIsLimited(t *testing.T) {
 	t.Parallel()

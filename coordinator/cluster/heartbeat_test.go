@@ -8,7 +8,7 @@ import (
 )
 
 // The coordinators suspect a node that does not apply new maps. Lookups and Write apply a map at
-// once, so an OnMap that blocks does not matter, unless the program replicates by itself.
+// once, so an OnMap that blocks does not matter, unless the application replicates by itself.
 func TestAppliedMap(t *testing.T) {
 	t.Parallel()
 	for manages, want := range map[bool]uint64{false: 5, true: 3} {

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Every hook may call every method. None of these calls may block another hook or Close for ever.
+// Every hook may call every method. None of these calls may block another hook or Close forever.
 func TestHooksMayCallEveryMethod(t *testing.T) {
 	t.Parallel()
 	for name, call := range map[string]func(ctx context.Context, c *cluster.Client, p *cluster.Partition){

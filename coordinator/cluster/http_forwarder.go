@@ -26,12 +26,12 @@ const (
 	// DefaultRetryTimeout is the default of HTTPForwarder.RetryTimeout. It is longer than a
 	// failover.
 	DefaultRetryTimeout = 5 * time.Second
-	// maxRepeatedBody is the size in bytes of the largest body that is kept for another attempt.
-	maxRepeatedBody = 64 << 10
-	// forwardRetryInterval is the time after which a request is repeated without a new map. An ephemeral
+	// maxRetryBody is the size in bytes of the largest body that is kept for another attempt.
+	maxRetryBody = 64 << 10
+	// forwardRetryInterval is the time after which a request is retried without a new map. An ephemeral
 	// cluster needs none when a lease begins again.
 	forwardRetryInterval = 250 * time.Millisecond
-	// primaryCheckInterval is the time between two checks whether the node that has not answered yet
+	// primaryCheckInterval is the time between two checks whether the node that has not responded yet
 	// has failed.
 	primaryCheckInterval = 500 * time.Millisecond
 )
@@ -41,12 +41,12 @@ const (
 // are required.
 //
 // If the primary does not serve a request, for example because it has just failed, HTTPForwarder
-// waits for the next map, or for a moment, and tries again. It repeats only requests without an
-// effect so far, and not those with a body of more than 64 KiB or of unknown size. At last it answers:
+// waits for the next map, or for a moment, and retries. It does so only for requests without an
+// effect so far, and not those with a body of more than 64 KiB or of unknown size. At last it responds:
 //
-//   - 503 with Retry-After: the request had no effect and may be repeated.
+//   - 503 with Retry-After: the request had no effect and may be retried.
 //   - 502: the request may have had an effect. The connection to the primary broke, the primary failed
-//     before it answered, or Handler has returned ErrOutcomeUnknown.
+//     before it responded, or Handler has returned ErrOutcomeUnknown.
 //   - 500: Handler has returned another error.
 //
 // Another server gets 421 if it forwards a request that this process must not serve. WebSockets are
@@ -58,13 +58,13 @@ type HTTPForwarder struct {
 	Service string
 	Key     func(*http.Request) string
 	// Handler serves the requests of this node's partitions; a follower needs none. Handler returns an error
-	// only if Handler has not answered: usually the error of [Client.Write]. Then HTTPForwarder repeats the
-	// request at the next primary, or answers itself.
+	// only if Handler has not responded: usually the error of [Client.Write]. Then HTTPForwarder retries the
+	// request at the next primary, or responds itself.
 	Handler func(w http.ResponseWriter, r *http.Request, p *Partition) error
 	// Transport sends the forwarded requests. The default uses no proxy, and dials with resolver.Dial, so
-	// forwarding goes on while the name server is silent.
+	// forwarding continues while the DNS server is silent.
 	Transport http.RoundTripper
-	// RetryTimeout limits the time in which a request is repeated. Default: DefaultRetryTimeout.
+	// RetryTimeout limits the time in which a request is retried. Default: DefaultRetryTimeout.
 	RetryTimeout time.Duration
 }
 
@@ -80,8 +80,8 @@ var defaultTransport http.RoundTripper = &http.Transport{
 
 var (
 	errNotServed     = errors.New("the primary did not accept the request")
-	errOtherNode     = errors.New("another process answered at the primary's address")
-	errPrimaryFailed = errors.New("the primary failed before it answered")
+	errOtherNode     = errors.New("another process responded at the primary's address")
+	errPrimaryFailed = errors.New("the primary failed before it responded")
 )
 
 // ServeHTTP implements http.Handler.
@@ -110,7 +110,7 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				return
 			}
 			if !isNotServed(r, err) {
-				answerError(w, err)
+				respondWithError(w, err)
 				return
 			}
 		default:
@@ -119,7 +119,7 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				return
 			}
 		}
-		if (tried && r.GetBody == nil) || !f.waitToRepeat(waiting, version) {
+		if (tried && r.GetBody == nil) || !f.waitToRetry(waiting, version) {
 			w.Header().Set("Retry-After", "1")
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
@@ -130,8 +130,8 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// waitToRepeat waits for the next map, or for forwardRetryInterval. It returns false if the time is over.
-func (f HTTPForwarder) waitToRepeat(waiting context.Context, version uint64) bool {
+// waitToRetry waits for the next map, or for forwardRetryInterval. It returns false if the time is over.
+func (f HTTPForwarder) waitToRetry(waiting context.Context, version uint64) bool {
 	ctx, cancel := context.WithTimeout(waiting, forwardRetryInterval)
 	defer cancel()
 	err := f.Client.WaitMap(ctx, version)
@@ -152,8 +152,8 @@ func isNotServed(r *http.Request, err error) bool {
 	return false
 }
 
-// answerError answers a request that must not be repeated.
-func answerError(w http.ResponseWriter, err error) {
+// respondWithError responds to a request that must not be retried.
+func respondWithError(w http.ResponseWriter, err error) {
 	status := http.StatusInternalServerError
 	if errors.Is(err, ErrOutcomeUnknown) {
 		status = http.StatusBadGateway
@@ -161,24 +161,24 @@ func answerError(w http.ResponseWriter, err error) {
 	http.Error(w, err.Error(), status)
 }
 
-// serveForwarded serves a request that another server has forwarded, or refuses the request.
+// serveForwarded serves a request that another server has forwarded, or rejects the request.
 func (f HTTPForwarder) serveForwarded(w http.ResponseWriter, r *http.Request, forwarded string) {
 	route, err := f.Client.Route(r.Context(), f.Key(r), forwarded)
 	if err == nil {
 		w.Header().Set(ReceiverHeader, forwarded)
 		err = f.Handler(w, r, route.Partition)
 		if err != nil && !isNotServed(r, err) {
-			answerError(w, err)
+			respondWithError(w, err)
 			return
 		}
 	}
-	if err != nil { // the sender repeats the request
+	if err != nil { // the sender retries the request
 		w.Header().Del(ReceiverHeader)
 		http.Error(w, err.Error(), http.StatusMisdirectedRequest)
 	}
 }
 
-// keepBody returns the request with its body in memory, so that the request can be sent again. A large body
+// keepBody returns the request with its body in memory, so that the request can be resent. A large body
 // stays as it is, and GetBody is nil.
 func keepBody(r *http.Request) (*http.Request, error) {
 	if r.Body == nil || r.Body == http.NoBody {
@@ -186,7 +186,7 @@ func keepBody(r *http.Request) (*http.Request, error) {
 		r.GetBody = func() (io.ReadCloser, error) { return http.NoBody, nil }
 		return r, nil
 	}
-	if r.ContentLength < 0 || r.ContentLength > maxRepeatedBody {
+	if r.ContentLength < 0 || r.ContentLength > maxRetryBody {
 		return r, nil
 	}
 	content, err := io.ReadAll(r.Body)
@@ -200,7 +200,7 @@ func keepBody(r *http.Request) (*http.Request, error) {
 }
 
 // forward forwards a request to another node. If the node did not serve the request, forward returns an error
-// and has not answered.
+// and has not responded.
 func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Route) (failed error) {
 	target, err := serviceURL(route.Node, f.Service)
 	if err != nil {
@@ -219,13 +219,13 @@ func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Rou
 			p.Out.Host = p.In.Host
 			p.Out.Header.Set(ReceiverHeader, receiver)
 		},
-		ModifyResponse: func(answer *http.Response) error {
-			sent.answered.Store(true)
+		ModifyResponse: func(response *http.Response) error {
+			sent.responded.Store(true)
 			switch {
-			case answer.Header.Get(ReceiverHeader) == receiver:
-				answer.Header.Del(ReceiverHeader)
+			case response.Header.Get(ReceiverHeader) == receiver:
+				response.Header.Del(ReceiverHeader)
 				return nil
-			case answer.StatusCode == http.StatusMisdirectedRequest:
+			case response.StatusCode == http.StatusMisdirectedRequest:
 				return errNotServed
 			}
 			return errOtherNode
@@ -247,19 +247,19 @@ func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Rou
 // forwardedRequest is a request on its way to another node. If a machine loses its power or its network,
 // connections to the machine do not break for minutes, and requests would wait as long.
 type forwardedRequest struct {
-	client                      *Client
-	to                          *Node
-	dialed, connected, answered atomic.Bool
+	client                       *Client
+	to                           *Node
+	dialed, connected, responded atomic.Bool
 }
 
-// watch returns the context of the request. The context ends when the node fails before its answer.
+// watch returns the context of the request. The context is cancelled when the node fails before its response.
 func (q *forwardedRequest) watch(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) { q.dialed.Store(true) },
 		GotConn: func(httptrace.GotConnInfo) { q.connected.Store(true) },
 	}))
 	check := time.AfterFunc(primaryCheckInterval, func() {
-		for ctx.Err() == nil && !q.answered.Load() {
+		for ctx.Err() == nil && !q.responded.Load() {
 			if q.client.hasFailed(q.to) {
 				cancel(errPrimaryFailed)
 			}

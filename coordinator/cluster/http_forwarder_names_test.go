@@ -19,8 +19,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// answerWithLoopback answers one DNS query in the format of TCP. Every name has the address 127.0.0.1.
-func answerWithLoopback(conn net.Conn) {
+// respondWithLoopback responds to one DNS query in the format of TCP. Every name has the address 127.0.0.1.
+func respondWithLoopback(conn net.Conn) {
 	defer conn.Close()
 	var size uint16
 	_ = binary.Read(conn, binary.BigEndian, &size)
@@ -30,17 +30,17 @@ func answerWithLoopback(conn net.Conn) {
 	}
 	const headerSize = 12
 	end := headerSize + bytes.IndexByte(query[headerSize:], 0) + 5 // the name, its type and its class
-	answer := query[:end]
-	copy(answer[2:], "\x81\x80\x00\x01\x00\x00\x00\x00\x00\x00") // a response with one question
-	if isIPv4 := answer[end-3] == 1; isIPv4 {
-		answer[7] = 1
-		answer = append(answer, "\xc0\x0c\x00\x01\x00\x01\x00\x00\x00\x00\x00\x04\x7f\x00\x00\x01"...)
+	response := query[:end]
+	copy(response[2:], "\x81\x80\x00\x01\x00\x00\x00\x00\x00\x00") // a response with one question
+	if isIPv4 := response[end-3] == 1; isIPv4 {
+		response[7] = 1
+		response = append(response, "\xc0\x0c\x00\x01\x00\x01\x00\x00\x00\x00\x00\x04\x7f\x00\x00\x01"...)
 	}
-	_, _ = conn.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(answer))), answer...))
+	_, _ = conn.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(response))), response...))
 }
 
-// The test is not parallel, because it replaces the name server of the process.
-func TestHTTPForwarderOutlivesNameServer(t *testing.T) {
+// The test is not parallel, because it replaces the DNS server of the process.
+func TestHTTPForwarderOutlivesDNSServer(t *testing.T) {
 	var isDown atomic.Bool
 	names := net.DefaultResolver
 	t.Cleanup(func() {
@@ -50,10 +50,10 @@ func TestHTTPForwarderOutlivesNameServer(t *testing.T) {
 	names.PreferGo = true
 	names.Dial = func(context.Context, string, string) (net.Conn, error) {
 		if isDown.Load() {
-			return nil, errors.New("the name server is down")
+			return nil, errors.New("the DNS server is down")
 		}
 		near, far := net.Pipe()
-		go answerWithLoopback(far)
+		go respondWithLoopback(far)
 		return near, nil
 	}
 	primary := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -81,7 +81,7 @@ func TestHTTPForwarderOutlivesNameServer(t *testing.T) {
 		w := httptest.NewRecorder()
 		forwarder.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", http.NoBody))
 		if w.Code != http.StatusOK {
-			t.Errorf("name server down %t: got %d %s, want 200", down, w.Code, w.Body)
+			t.Errorf("DNS server down %t: got %d %s, want 200", down, w.Code, w.Body)
 		}
 	}
 }

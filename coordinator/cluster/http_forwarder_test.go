@@ -28,7 +28,7 @@ func listenAt(t *testing.T, addr string, handler http.Handler) *httptest.Server 
 	return s
 }
 
-// startHTTPNode starts a node that answers each request with its ID, the path and the body.
+// startHTTPNode starts a node that responds to each request with its ID, the path and the body.
 func startHTTPNode(t *testing.T, g *coordinatortest.Group, n int, retryTimeout time.Duration) (*cluster.Client, *httptest.Server) {
 	t.Helper()
 	transport := memnet.NewHTTPTransport()
@@ -67,16 +67,16 @@ func postBody(t *testing.T, url, receiver string, content io.Reader) (*http.Resp
 	if receiver != "" {
 		r.Header.Set(cluster.ReceiverHeader, receiver)
 	}
-	answer, err := memnet.NewHTTPClient().Do(r)
+	response, err := memnet.NewHTTPClient().Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answer, string(body)
+	return response, string(body)
 }
 
 func TestHTTPForwarder(t *testing.T) {
@@ -86,8 +86,8 @@ func TestHTTPForwarder(t *testing.T) {
 		g.Settings = partition.Settings{Partitions: 8, ReplicationFactor: 1, ExpectNodes: 2}
 		g.Start()
 		n1, first := startHTTPNode(t, g, 1, 50*time.Millisecond)
-		if answer, body := post(t, first.URL+"/key", ""); answer.StatusCode != http.StatusServiceUnavailable || answer.Header.Get("Retry-After") == "" {
-			t.Errorf("before the placement: got %d %s, want 503 with Retry-After", answer.StatusCode, body)
+		if response, body := post(t, first.URL+"/key", ""); response.StatusCode != http.StatusServiceUnavailable || response.Header.Get("Retry-After") == "" {
+			t.Errorf("before the placement: got %d %s, want 503 with Retry-After", response.StatusCode, body)
 		}
 		n2, second := startHTTPNode(t, g, 2, 50*time.Millisecond)
 		waitPlaced(t, n1, n2)
@@ -104,9 +104,9 @@ func TestHTTPForwarder(t *testing.T) {
 		}
 		for id, key := range keys {
 			for _, s := range []*httptest.Server{first, second} {
-				answer, body := post(t, s.URL+"/"+key+"?q=1", "")
-				if want := fmt.Sprintf("%s /%s?q=1 body", id, key); answer.StatusCode != http.StatusAccepted || body != want || answer.Header.Get(cluster.ReceiverHeader) != "" {
-					t.Errorf("got %d %q %v, want %q", answer.StatusCode, body, answer.Header, want)
+				response, body := post(t, s.URL+"/"+key+"?q=1", "")
+				if want := fmt.Sprintf("%s /%s?q=1 body", id, key); response.StatusCode != http.StatusAccepted || body != want || response.Header.Get(cluster.ReceiverHeader) != "" {
+					t.Errorf("got %d %q %v, want %q", response.StatusCode, body, response.Header, want)
 				}
 			}
 		}
@@ -114,21 +114,21 @@ func TestHTTPForwarder(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if answer, body := post(t, first.URL+"/"+keys["n2"], route.String()); answer.StatusCode != http.StatusMisdirectedRequest {
-			t.Errorf("n1 got a request for n2 and answered %d %q, want 421", answer.StatusCode, body)
+		if response, body := post(t, first.URL+"/"+keys["n2"], route.String()); response.StatusCode != http.StatusMisdirectedRequest {
+			t.Errorf("n1 got a request for n2 and returned %d %q, want 421", response.StatusCode, body)
 		}
 
-		// n2 has ended, and other programs get its address.
+		// n2 has exited, and other processes get its address.
 		addr := second.Listener.Addr().String()
 		second.Close()
 		for _, test := range []struct {
 			name    string
-			status  int // of the other program; 0 for no program
+			status  int // of the other process; 0 for no process
 			want    int
 			message string
 		}{
 			{"nothing", 0, http.StatusServiceUnavailable, "refused"},
-			{"a program that knows nothing of clusters", http.StatusOK, http.StatusBadGateway, "another process answered"},
+			{"a process that knows nothing of clusters", http.StatusOK, http.StatusBadGateway, "another process responded"},
 			{"a server of another cluster", http.StatusMisdirectedRequest, http.StatusServiceUnavailable, "did not accept"},
 		} {
 			stop := func() {}
@@ -137,10 +137,10 @@ func TestHTTPForwarder(t *testing.T) {
 			}
 			got := ""
 			isRight := false
-			for try := 0; try < 2 && !isRight; try++ { // the first request may take the connection that the last program is closing
-				answer, body := post(t, first.URL+"/"+keys["n2"], "")
-				got = fmt.Sprintf("%d %q", answer.StatusCode, body)
-				isRight = answer.StatusCode == test.want && strings.Contains(body, test.message) && (test.want == http.StatusServiceUnavailable) == (answer.Header.Get("Retry-After") != "")
+			for try := 0; try < 2 && !isRight; try++ { // the first request may take the connection that the last process is closing
+				response, body := post(t, first.URL+"/"+keys["n2"], "")
+				got = fmt.Sprintf("%d %q", response.StatusCode, body)
+				isRight = response.StatusCode == test.want && strings.Contains(body, test.message) && (test.want == http.StatusServiceUnavailable) == (response.Header.Get("Retry-After") != "")
 			}
 			if !isRight {
 				t.Errorf("%s at the address of n2: got %s, want %d with %q", test.name, got, test.want, test.message)
@@ -151,8 +151,8 @@ func TestHTTPForwarder(t *testing.T) {
 }
 
 // The primary of a key is killed. Clients of the other server only wait for its successor. A large
-// request is not kept in memory, so its client must repeat it.
-func TestHTTPForwarderRepeatsRequests(t *testing.T) {
+// request is not kept in memory, so its client must retry it.
+func TestHTTPForwarderRetriesRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 3)
@@ -170,13 +170,13 @@ func TestHTTPForwarderRepeatsRequests(t *testing.T) {
 		servers[first].Close()
 		_ = clients[first].Close(t.Context())
 
-		large := strings.Repeat("x", 128<<10) // it is not repeated. net/http reads up to 256 KiB of a request that gets an early answer
-		if answer, body := postBody(t, other.URL+"/key", "", strings.NewReader(large)); (answer.StatusCode == http.StatusAccepted && !strings.HasSuffix(body, large)) || (answer.StatusCode != http.StatusAccepted && answer.StatusCode != http.StatusServiceUnavailable) {
-			t.Errorf("large request: got %d with %d bytes, want the whole answer or 503", answer.StatusCode, len(body))
+		large := strings.Repeat("x", 128<<10) // it is not retried. net/http reads up to 256 KiB of a request that gets an early response
+		if response, body := postBody(t, other.URL+"/key", "", strings.NewReader(large)); (response.StatusCode == http.StatusAccepted && !strings.HasSuffix(body, large)) || (response.StatusCode != http.StatusAccepted && response.StatusCode != http.StatusServiceUnavailable) {
+			t.Errorf("large request: got %d with %d bytes, want the whole response or 503", response.StatusCode, len(body))
 		}
-		answer, body := post(t, other.URL+"/key", "")
-		if id, _, _ := strings.Cut(body, " "); answer.StatusCode != http.StatusAccepted || !strings.HasSuffix(body, " /key body") || id == string(primary.Primary) {
-			t.Errorf("got %d %q, want an answer of the next primary, not %s", answer.StatusCode, body, primary.Primary)
+		response, body := post(t, other.URL+"/key", "")
+		if id, _, _ := strings.Cut(body, " "); response.StatusCode != http.StatusAccepted || !strings.HasSuffix(body, " /key body") || id == string(primary.Primary) {
+			t.Errorf("got %d %q, want a response of the next primary, not %s", response.StatusCode, body, primary.Primary)
 		}
 	})
 }
@@ -202,7 +202,7 @@ func TestHTTPForwarderGivesUpLostMachine(t *testing.T) {
 		}
 		defer silent.Close()
 
-		answers := make(chan string, 2)
+		responses := make(chan string, 2)
 		for name, dial := range map[string]func(ctx context.Context) (net.Conn, error){
 			"no connection": func(ctx context.Context) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() },
 			"an open connection": func(ctx context.Context) (net.Conn, error) {
@@ -225,19 +225,19 @@ func TestHTTPForwarderGivesUpLostMachine(t *testing.T) {
 				},
 			}
 			go func() {
-				answer := httptest.NewRecorder()
-				f.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/key", strings.NewReader("body")))
-				answers <- fmt.Sprintf("%s: %d", name, answer.Code)
+				response := httptest.NewRecorder()
+				f.ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/key", strings.NewReader("body")))
+				responses <- fmt.Sprintf("%s: %d", name, response.Code)
 			}()
 		}
 		g.CutOff(string(primary.Primary), coordinatortest.Both)
 		var got []string
 		for len(got) < 2 {
 			select {
-			case answer := <-answers:
-				got = append(got, answer)
+			case response := <-responses:
+				got = append(got, response)
 			case <-time.After(coordinatortest.Timeout):
-				t.Fatalf("got only the answers %q", got)
+				t.Fatalf("got only the responses %q", got)
 			}
 		}
 		slices.Sort(got)
@@ -248,7 +248,7 @@ func TestHTTPForwarderGivesUpLostMachine(t *testing.T) {
 }
 
 // The coordinators of an ephemeral cluster have no leader for some seconds, so its servers serve nothing.
-// No map follows when they may go on.
+// No map follows when they may continue.
 func TestHTTPForwarderWaitsForLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -262,8 +262,8 @@ func TestHTTPForwarderWaitsForLease(t *testing.T) {
 		waitPlaced(t, client)
 		p := partitionOf(t, client, 0)
 		g.Stop(g.IDs...)
-		coordinatortest.Eventually(t, "the end of the lease", func() bool { return !client.IsPrimary(p) })
-		answered := make(chan int, 1)
+		coordinatortest.Eventually(t, "the expiry of the lease", func() bool { return !client.IsPrimary(p) })
+		responded := make(chan int, 1)
 		go func() {
 			f := cluster.HTTPForwarder{
 				Client: client, Service: "cache", RetryTimeout: coordinatortest.Timeout, Key: func(*http.Request) string { return "key" },
@@ -275,20 +275,20 @@ func TestHTTPForwarderWaitsForLease(t *testing.T) {
 					return nil, &net.OpError{Op: "dial", Err: io.ErrClosedPipe}
 				}},
 			}
-			answer := httptest.NewRecorder()
-			f.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/key", strings.NewReader("body")))
-			answered <- answer.Code
+			response := httptest.NewRecorder()
+			f.ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/key", strings.NewReader("body")))
+			responded <- response.Code
 		}()
 		g.Start()
 		coordinatortest.Eventually(t, "the next lease", func() bool { return client.IsPrimary(p) })
 		select {
-		case status := <-answered:
+		case status := <-responded:
 			if status != http.StatusAccepted {
 				t.Errorf("got %d, want 202", status)
 			}
 		case <-time.After(5 * time.Second):
-			t.Error("got no answer, although the server is the primary again")
-			<-answered
+			t.Error("got no response, although the server is the primary again")
+			<-responded
 		}
 	})
 }
@@ -324,10 +324,10 @@ func TestHTTPForwarderHandlesErrors(t *testing.T) {
 					return test.err
 				},
 			}
-			answer := httptest.NewRecorder()
-			f.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), test.method, "/key", strings.NewReader("body")))
-			if answer.Code != test.want {
-				t.Errorf("%s with error %v: got %d, want %d", test.method, test.err, answer.Code, test.want)
+			response := httptest.NewRecorder()
+			f.ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), test.method, "/key", strings.NewReader("body")))
+			if response.Code != test.want {
+				t.Errorf("%s with error %v: got %d, want %d", test.method, test.err, response.Code, test.want)
 			}
 		}
 	})

@@ -16,7 +16,7 @@ type layer struct {
 	registeredFrom time.Duration
 }
 
-// newMapClient returns the client of the coordinators. It calls the program's functions through c.callbacks, so
+// newMapClient returns the client of the coordinators. It calls the application's functions through c.callbacks, so
 // that these may call Close.
 func newMapClient(c *Client) *mapclient.Client {
 	own := &c.config
@@ -28,10 +28,10 @@ func newMapClient(c *Client) *mapclient.Client {
 		}
 		c.leaderships.endAll()
 		c.owners.fence(reason)
-		c.redeliver() // the delivery ends the hooks that copy partitions
+		c.redeliver() // the delivery cancels the hooks that copy partitions
 	}
-	if own.OnRefused != nil {
-		config.OnRefused = func(reason *RefusedError) { c.callbacks.call("OnRefused", func() { own.OnRefused(reason) }) }
+	if own.OnRejected != nil {
+		config.OnRejected = func(reason *RejectedError) { c.callbacks.call("OnRejected", func() { own.OnRejected(reason) }) }
 	}
 	if own.OnCoordinatorStatus != nil {
 		config.OnCoordinatorStatus = func(all []CoordinatorStatus) {
@@ -59,7 +59,7 @@ func (l *layer) TakeMap(next *partition.Map) {
 	c.leaderships.handleMap(v)
 }
 
-// AppliedMap implements mapclient.Layer. Lookups and Write use a new map at once, also while OnMap runs. A program
+// AppliedMap implements mapclient.Layer. Lookups and Write use a new map at once, also while OnMap runs. An application
 // with Config.ManagesReplication learns its roles from OnMap.
 func (l *layer) AppliedMap() partition.Stamp {
 	if l.c.config.ManagesReplication {
@@ -71,12 +71,12 @@ func (l *layer) AppliedMap() partition.Stamp {
 // HealthChanged implements mapclient.Layer.
 func (l *layer) HealthChanged() { l.c.redeliver() }
 
-// TakeHints implements mapclient.Layer. If this node is a partition's primary, it answers requests for copies.
+// TakeHints implements mapclient.Layer. If this node is a partition's primary, it replies to requests for copies.
 func (l *layer) TakeHints(m protocol.CopyHints) protocol.CopyHints {
 	c := l.c
-	answer := protocol.CopyHints{From: c.incarnation(), To: m.From}
-	if m.To != answer.From || c.config.ManagesReplication {
-		return answer
+	reply := protocol.CopyHints{From: c.incarnation(), To: m.From}
+	if m.To != reply.From || c.config.ManagesReplication {
+		return reply
 	}
 	for _, hint := range m.List {
 		if hint.Kind == protocol.CopyOpened {
@@ -84,10 +84,10 @@ func (l *layer) TakeHints(m protocol.CopyHints) protocol.CopyHints {
 		} else if sequence, open := c.leaderships.handleRequest(m.From, hint); open {
 			hint.Kind = protocol.CopyOpened
 			hint.Sequence = sequence
-			answer.List = append(answer.List, hint)
+			reply.List = append(reply.List, hint)
 		}
 	}
-	return answer
+	return reply
 }
 
 // AmendRegistration implements mapclient.Layer. The coordinators may rely on each reported copy, so the report
@@ -112,14 +112,14 @@ func (l *layer) AmendRegistration(r *protocol.Register, frozenUpTo uint64) {
 func (c *Client) keepCopies(frozenUpTo uint64) {
 	if frozenUpTo != mapclient.NotFrozen {
 		c.copies.keepUntilAfter(frozenUpTo)
-		c.redeliver() // the delivery ends the contexts of running drop hooks
+		c.redeliver() // the delivery cancels the contexts of running drop hooks
 	}
 }
 
 // Registered implements mapclient.Layer.
 func (l *layer) Registered() { l.c.lease.extend(l.registeredFrom) }
 
-// replicasInMap returns the replicas of a program without Config.CurrentReplicas: those that the newest map gives
+// replicasInMap returns the replicas of an application without Config.CurrentReplicas: those that the newest map gives
 // to this incarnation.
 func (c *Client) replicasInMap() []StoredReplica {
 	m := c.Map()

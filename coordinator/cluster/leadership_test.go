@@ -123,7 +123,7 @@ func TestStaleHintsAreIgnored(t *testing.T) {
 		t.Fatal("no copy was opened")
 	}
 	if again, open := c.leaderships.handleRequest(n3, copyRequested(5, 0)); !open || again != first {
-		t.Errorf("repeated request: got copy %d, want %d", again, first)
+		t.Errorf("retried request: got copy %d, want %d", again, first)
 	}
 	if w := write(t, c); w.Sequence <= first || len(w.Targets()) != 2 {
 		t.Errorf("got write %d with %d targets, want a sequence above %d and 2 targets", w.Sequence, len(w.Targets()), first)

@@ -13,7 +13,7 @@ import (
 // restart, call WaitReady before you stop the next node. The error wraps ctx's error, or
 // ErrFenced.
 //
-// The map of an ephemeral cluster does not have the replicas of a node that has ended. There,
+// The map of an ephemeral cluster does not have the replicas of a node that has exited. There,
 // WaitReady waits until every partition has all its replicas again.
 func (c *Client) WaitReady(ctx context.Context) error {
 	if err := c.maps.WaitFor(ctx, c.isReady); err != nil {
@@ -43,16 +43,16 @@ func (c *Client) isReady(m *partition.Map) bool {
 const maxLeavePause = 5 * time.Second
 
 // Leave hands this node's partitions over to other nodes, and then closes the client. Call Leave before a
-// planned stop, while the server still answers requests. Clients then need not wait until the coordinators
+// planned stop, while the server still serves requests. Clients then need not wait until the coordinators
 // notice that the node is gone.
 //
 // First Leave runs the hooks of OnRelease. Then new writes wait. Once other nodes are the primaries,
 // Write returns ErrNotPrimary, and the server forwards the request. Open writes have a second to
-// end. The node stays in the map and may join again. Leave returns an error if ctx ends first, for
+// end. The node stays in the map and may join again. Leave returns an error if ctx is done first, for
 // example because too few other replicas are in sync. In an ephemeral cluster, a partition whose
 // only replica is here starts empty on another node.
 //
-// The client is closed in any case, but Leave does not wait for hooks after ctx has ended.
+// The client is closed in any case, but Leave does not wait for hooks after ctx is done.
 // For a follower, Leave is Close.
 func (c *Client) Leave(ctx context.Context) error {
 	if c.config.isFollower {

@@ -21,7 +21,7 @@ func TestLeaveHandsOver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, nodes := newCluster(t)
-		all := newProgram(nodes...)
+		all := newApp(nodes...)
 		all.latency = 2 * time.Millisecond // so writes are open when the handover begins
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
@@ -66,7 +66,7 @@ func TestLeaveHandsOver(t *testing.T) {
 	})
 }
 
-// Leave returns when its context ends, also if no other node can take over.
+// Leave returns when its context is done, also if no other node can take over.
 func TestLeaveWithoutSuccessor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -109,7 +109,7 @@ func TestWaitReady(t *testing.T) {
 	})
 }
 
-// A program learns which partitions it is primary of, also of those before the hook.
+// An application learns which partitions it is primary of, also of those before the hook.
 func TestPrimaryEvents(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -158,7 +158,7 @@ func TestPrimaryEvents(t *testing.T) {
 	})
 }
 
-// The program finishes its work before others become primary.
+// The application finishes its work before others become primary.
 func TestLeaveCallsReleaseHooks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -70,7 +70,7 @@ func (l *lifecycle) handleMap(m *partition.Map, h Health) {
 //
 // The hook runs on its own goroutine, with one event at a time, in the order of the maps.
 // If the hook returns an error or panics, the hook is called again with the same event after a delay of
-// 100 ms to 10 s. So the hook may see an event more than once. Its context ends when the Client
+// 100 ms to 10 s. So the hook may see an event more than once. Its context is cancelled when the Client
 // is closed, and after Config.HookTimeout.
 func (c *Client) OnNodeEvent(hook func(ctx context.Context, e NodeEvent) error) {
 	s := &subscription[NodeEvent]{c: c, name: "node", hook: hook}

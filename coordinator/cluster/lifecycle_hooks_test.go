@@ -139,7 +139,7 @@ func TestHealthHook(t *testing.T) {
 	})
 }
 
-// A primary of the library hands over partitions that move away. The program does nothing
+// A primary of the library hands over partitions that move away. The application does nothing
 // for this.
 func TestDrainedNodeHandsOver(t *testing.T) {
 	t.Parallel()

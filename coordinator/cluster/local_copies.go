@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// localCopies knows the partitions that this process may have data for, and whether the program
+// localCopies knows the partitions that this process may have data for, and whether the application
 // uses or deletes that data now.
 type localCopies struct {
 	mu struct {
@@ -21,7 +21,7 @@ type localCopies struct {
 	}
 }
 
-// localCopy is the program's data of one partition.
+// localCopy is the application's data of one partition.
 type localCopy struct {
 	state copyState
 	// epoch is the highest one that this process has accepted, or has stored a copy of. The epoch need not be
@@ -36,12 +36,12 @@ type localCopy struct {
 // noLineage is the lineage of data that does not exist, or that is corrupt.
 const noLineage = 0
 
-// copyState says what the program has of a partition.
+// copyState says what the application has of a partition.
 type copyState uint8
 
 const (
 	copyUnknown    copyState = iota
-	copyHeld                 // the program may have data
+	copyHeld                 // the application may have data
 	copyIncomplete           // the drop hook was called, and there may be data left or new data
 	copyDropping             // the drop hook runs
 	copyDropped              // the drop hook has deleted everything
@@ -73,7 +73,7 @@ func (l *localCopies) get(id partition.ID) *localCopy {
 }
 
 // addRoles records the partitions in which the map gives this node a role. From now on, the
-// program may have data of these partitions.
+// application may have data of these partitions.
 func (l *localCopies) addRoles(m *partition.Map, self partition.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -95,7 +95,7 @@ func (l *localCopies) addRoles(m *partition.Map, self partition.NodeID) {
 	}
 }
 
-// use is called before a function of the program that uses the data of a partition. It returns
+// use is called before a function of the application that uses the data of a partition. It returns
 // false while the drop hook runs. Otherwise, the drop hook waits for Client.releaseCopy.
 func (l *localCopies) use(id partition.ID) bool {
 	l.mu.Lock()
@@ -184,7 +184,7 @@ var (
 // The error wraps ErrStaleEpoch if this node knows a later epoch, ErrNotReplica if the node has
 // no replica of the partition or its hook of OnDrop still runs, ErrFenced if the node was fenced, and
 // ErrNotPlaced if its map has no placement yet. In an ephemeral cluster, a node whose
-// lease has run out has no replica; the error then wraps ErrLeaseExpired too.
+// lease has expired has no replica; the error then wraps ErrLeaseExpired too.
 func (c *Client) Accept(p *Partition, epoch partition.Epoch) error {
 	if p == nil {
 		return fmt.Errorf("accept: %w", ErrNotPlaced)

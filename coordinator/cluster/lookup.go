@@ -62,7 +62,7 @@ func (c *Client) GetPartitionsForNode(node partition.NodeID) []*Partition {
 // IsPrimary reports whether this node was the partition's primary when p was looked up. The result is only
 // a hint: for a moment, IsPrimary may be true at two nodes. Use Write, or send p.Epoch along and have the
 // receivers call Accept. IsPrimary is false if the map named another incarnation of this node, and always
-// once this node was fenced. In an ephemeral cluster, IsPrimary is false while the lease of this node has run out.
+// once this node was fenced. In an ephemeral cluster, IsPrimary is false while the lease of this node has expired.
 func (c *Client) IsPrimary(p *Partition) bool {
 	return p != nil && c.isSelf(p.primary) && c.maps.Fenced() == nil && !c.lease.lapsed.Load()
 }

@@ -10,16 +10,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// nodeLease is the lease under which this program acts as a node of an ephemeral cluster. Other
-// clusters need none. A lease that has run out may begin again, as long as the map names the node.
+// nodeLease is the lease under which this process acts as a node of an ephemeral cluster. Other
+// clusters need none. A lease that has expired may begin again, as long as the map names the node.
 type nodeLease struct {
 	c        *Client
 	required atomic.Bool // the cluster is ephemeral
 	ownership.NodeLease
-	lapsed atomic.Bool // the lease is required, and had run out at the last check
+	lapsed atomic.Bool // the lease is required, and had expired at the last check
 }
 
-// isValid reports whether the program may act as its node now. It reads the clock.
+// isValid reports whether the process may act as its node now. It reads the clock.
 func (l *nodeLease) isValid() bool {
 	return !l.required.Load() || l.IsValid(l.c.config.Clock())
 }
@@ -30,11 +30,11 @@ func (l *nodeLease) extend(sentAt time.Duration) {
 	l.update()
 }
 
-// update lets lookups and hooks know whether the lease has run out.
+// update lets lookups and hooks know whether the lease has expired.
 func (l *nodeLease) update() {
 	if lapsed := !l.isValid(); l.lapsed.Swap(lapsed) != lapsed {
 		if lapsed {
-			l.c.log.Warn("the lease of this node has run out; it is no primary until the coordinators renew it", "node", l.c.config.NodeID)
+			l.c.log.Warn("the lease of this node has expired; it is no primary until the coordinators renew it", "node", l.c.config.NodeID)
 		}
 		l.c.maps.Notify()
 		l.c.redeliver()
@@ -42,7 +42,7 @@ func (l *nodeLease) update() {
 }
 
 // handleMap is called with each map before it becomes current. An ephemeral cluster removes a node
-// whose lease has run out. The node's data is lost then, so the program must not continue.
+// whose lease has expired. The node's data is lost then, so the process must not continue.
 func (l *nodeLease) handleMap(next *partition.Map) {
 	if !next.Settings.Ephemeral {
 		return
@@ -53,7 +53,7 @@ func (l *nodeLease) handleMap(next *partition.Map) {
 		signal(c.owners.wake)
 	}
 	if c.namesSelf(c.Map()) && !c.namesSelf(next) && c.ctx.Err() == nil {
-		c.maps.Fence(&RefusedError{Node: c.config.NodeID, Reason: fmt.Sprintf(
+		c.maps.Fence(&RejectedError{Node: c.config.NodeID, Reason: fmt.Sprintf(
 			"map version %d does not have this node any more: it was cut off from the coordinators for longer than its lease", next.Version)})
 	}
 }
@@ -71,10 +71,10 @@ func (l *nodeLease) resign(ctx context.Context) {
 	o.mu.Lock()
 	r := o.mu.holder.Renew(l.c.config.Clock())
 	r.Resign = true
-	answered := o.send(r)
+	replied := o.send(r)
 	o.mu.Unlock()
 	select {
-	case <-answered:
+	case <-replied:
 	case <-ctx.Done():
 	case <-time.After(maxOwnerPause):
 	}

@@ -8,12 +8,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A process may be suspended right after it has registered. If its lease has run out when it continues,
+// A process may be suspended right after it has registered. If its lease has expired when it continues,
 // it will never be accepted, so neither Join nor WaitReady may wait any longer.
 func TestRemovedNodeDoesNotWait(t *testing.T) {
 	t.Parallel()
 	for name, onFenced := range map[string]func(cancel context.CancelFunc) func(error){
-		"the program goes on":           func(context.CancelFunc) func(error) { return nil },
+		"the process keeps running":     func(context.CancelFunc) func(error) { return nil },
 		"OnFenced ends the wait itself": func(cancel context.CancelFunc) func(error) { return func(error) { cancel() } },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -46,7 +46,7 @@ func (c *Client) Nodes() []NodeState {
 	return next.nodes
 }
 
-// metadata is what this program last said about its node.
+// metadata is what this process last said about its node.
 type metadata struct {
 	values   map[string]string
 	revision uint64 // SetMetadata was called this many times
@@ -59,8 +59,8 @@ const metadataRetry = 500 * time.Millisecond
 // SetMetadata replaces the metadata of this node. It returns once the map of this client shows
 // the change. The last of several concurrent calls wins.
 //
-// While the coordinators cannot be reached or their map is frozen, SetMetadata tries again until
-// ctx ends. The map may then still show the metadata later. The error wraps ctx's error, or
+// While the coordinators cannot be reached or their map is frozen, SetMetadata retries until
+// ctx is done. The map may then still show the metadata later. The error wraps ctx's error, or
 // ErrFenced.
 func (c *Client) SetMetadata(ctx context.Context, values map[string]string) error {
 	if c.config.isFollower {

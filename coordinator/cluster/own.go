@@ -11,7 +11,7 @@ import (
 )
 
 var (
-	// ErrLeaseExpired is the cause of an Ownership's context that ended because the coordinators
+	// ErrLeaseExpired is the cause of an Ownership's context that was cancelled because the coordinators
 	// could not renew the lease in time.
 	ErrLeaseExpired = errors.New("the lease expired: the coordinators did not renew it in time")
 	errReleased     = errors.New("the ownership was released")
@@ -31,20 +31,20 @@ func (o *Ownership) Token() uint64 { return o.held.Token }
 // Partition returns the number of the partition.
 func (o *Ownership) Partition() partition.ID { return o.held.Partition }
 
-// Context returns a context that ends with the ownership. context.Cause says why: ErrLeaseExpired,
+// Context returns a context that is cancelled when the ownership ends. context.Cause says why: ErrLeaseExpired,
 // ErrNotPrimary, ErrFenced, or the cause of the context that Own got.
 //
 // Err of this context reads the clock. The result is not nil once another node can own the partition, even
 // after the process or the machine was suspended. Done, and contexts derived from this one, may
-// end a little later. If the host of a virtual machine has paused it, Err may be late too: see Token.
+// be cancelled a little later. If the host of a virtual machine has paused it, Err may be late too: see Token.
 func (o *Ownership) Context() context.Context { return o.ctx }
 
-// Release gives the partition back and ends the context. Call Release when all work of the ownership has
+// Release gives the partition back and cancels the context. Call Release when all work of the ownership has
 // stopped: another node may own the partition at once. Release does not block, and may be called more
 // than once.
 func (o *Ownership) Release() { o.owners.release(o) }
 
-// end ends the context. The first cause counts.
+// end cancels the context. The first cause counts.
 func (o *Ownership) end(cause error) { o.ctx.cancel(cause) }
 
 // ownerContext is a context whose Err also reads the clock.
@@ -68,22 +68,22 @@ func (c ownerContext) Err() error {
 
 // Own makes this node the only owner of a partition, for work that must not run twice at the same
 // time. It waits until this node is the partition's primary and no earlier owner can act any more,
-// or until ctx ends. The ownership ends
+// or until ctx is done. The ownership ends
 //
 //   - with ctx,
 //   - when another node becomes the primary,
 //   - when the coordinators do not renew the lease for 3 seconds. This happens if this node is cut off
 //     from the coordinators, or if the coordinators have no leader.
 //
-// Then the work must stop, and the program calls [Ownership.Release]. Without Release, another node
+// Then the work must stop, and the application calls [Ownership.Release]. Without Release, another node
 // owns the partition some 4 seconds later.
 //
 // [Client.IsPrimary] can be true at two nodes for a moment. The context of an Ownership cannot be
 // valid at two nodes. But a message or a write to a disk may still be on its way when the context
-// ends. If such late effects matter, send [Ownership.Token] along, and let the receiver reject lower tokens than
+// is done. If such late effects matter, send [Ownership.Token] along, and let the receiver reject lower tokens than
 // the highest one it has seen.
 //
-// Within a program, a partition has one owner too: a second call of Own waits for Release.
+// Within a process, a partition has one owner too: a second call of Own waits for Release.
 //
 // The error wraps the cause of ctx, or ErrFenced.
 func (c *Client) Own(ctx context.Context, p *Partition) (*Ownership, error) {

@@ -62,7 +62,7 @@ func TestOwnerIsPrimaryAndAlone(t *testing.T) {
 		first.Release()
 		first.Release()
 		if cause := context.Cause(first.Context()); first.Context().Err() == nil || cause == nil {
-			t.Error("the context of a released ownership has not ended")
+			t.Error("the context of a released ownership is not cancelled")
 		}
 		second := own(t.Context(), t, primary, 0)
 		if second.Token() <= first.Token() {
@@ -127,7 +127,7 @@ func TestLeaseSurvivesElections(t *testing.T) {
 	})
 }
 
-// Work that goes on after the end of the context keeps the partition until it calls Release.
+// Work that continues after the context is done keeps the partition until it calls Release.
 func TestNextOwnerWaitsForWork(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 const (
 	// renewInterval is the time between two renewals of the lease.
 	renewInterval = 500 * time.Millisecond
-	// repeatInterval is the time after which a renewal without an answer is repeated.
-	repeatInterval = 250 * time.Millisecond
+	// renewalRetryInterval is the time after which a renewal without a reply is retried.
+	renewalRetryInterval = 250 * time.Millisecond
 	// minOwnerPause and maxOwnerPause limit the pause between two requests for a partition that
 	// still has an owner. The pause doubles each time.
 	minOwnerPause = 10 * time.Millisecond
@@ -22,13 +22,13 @@ const (
 
 // renewals says when the next renewal is due. All times are readings of Config.Clock.
 type renewals struct {
-	sentAt     time.Duration // the last renewal was sent at this time
-	requestAt  time.Duration // requests for changes may be sent again from this time on
-	pause      time.Duration
-	unanswered int
+	sentAt    time.Duration // the last renewal was sent at this time
+	requestAt time.Duration // requests for changes may be resent from this time on
+	pause     time.Duration
+	pending   int
 }
 
-// hurry lets the next renewal begin soon, because the program wants another change.
+// hurry lets the next renewal begin soon, because the application wants another change.
 func (r *renewals) hurry(now time.Duration) {
 	r.pause = minOwnerPause
 	r.requestAt = min(r.requestAt, now+minOwnerPause)
@@ -37,8 +37,8 @@ func (r *renewals) hurry(now time.Duration) {
 // dueAt returns when the next renewal is due.
 func (r *renewals) dueAt(hasRequests bool) time.Duration {
 	at := r.sentAt + renewInterval
-	if r.unanswered > 0 {
-		at = r.sentAt + repeatInterval
+	if r.pending > 0 {
+		at = r.sentAt + renewalRetryInterval
 	}
 	if hasRequests {
 		at = min(at, r.requestAt)
@@ -46,7 +46,7 @@ func (r *renewals) dueAt(hasRequests bool) time.Duration {
 	return at
 }
 
-// run renews the lease while the program owns partitions, until the client is closed. While the program owns
+// run renews the lease while the application owns partitions, until the client is closed. While the application owns
 // and wants none, nothing is sent.
 func (o *owners) run() {
 	timer := time.NewTimer(0)
@@ -136,31 +136,31 @@ func (o *owners) updateWanted() {
 	})
 }
 
-// send sends a renewal to the leader, or to another coordinator if earlier ones were not answered. It
-// closes the returned channel after the answer. The caller holds mu.
-func (o *owners) send(r ownership.SentRenewal) (answered chan struct{}) {
-	answered = make(chan struct{})
+// send sends a renewal to the leader, or to another coordinator if earlier ones got no reply. It
+// closes the returned channel after the reply. The caller holds mu.
+func (o *owners) send(r ownership.SentRenewal) (replied chan struct{}) {
+	replied = make(chan struct{})
 	l := o.c.maps.BestCoordinator()
-	if others := o.c.maps.ConnectedCoordinators(); o.mu.unanswered > 0 && len(others) > 0 {
-		l = others[o.mu.unanswered%len(others)]
+	if others := o.c.maps.ConnectedCoordinators(); o.mu.pending > 0 && len(others) > 0 {
+		l = others[o.mu.pending%len(others)]
 	}
-	o.mu.unanswered++
+	o.mu.pending++
 	if l == nil || o.c.maps.Fenced() != nil {
-		return answered
+		return replied
 	}
 	mapclient.Request(l, protocol.RenewOwnership{Renewal: r.Renewal}, func(reply protocol.Reply, err error) {
-		defer close(answered)
+		defer close(replied)
 		if err != nil || reply.Code != protocol.OK {
 			o.c.log.Debug("lease of owned partitions not renewed; retrying", "reason", reply.Text, "err", err)
 			return
 		}
 		o.take(&r, &reply.Ownership)
 	})
-	return answered
+	return replied
 }
 
-// take takes the answer to a renewal.
-func (o *owners) take(r *ownership.SentRenewal, a *ownership.Answer) {
+// take takes the reply to a renewal.
+func (o *owners) take(r *ownership.SentRenewal, a *ownership.Reply) {
 	if a.NodeRenewed {
 		o.c.lease.extend(r.SentAt)
 	}
@@ -170,7 +170,7 @@ func (o *owners) take(r *ownership.SentRenewal, a *ownership.Answer) {
 	for _, held := range gained {
 		o.begin(held)
 	}
-	o.mu.unanswered = 0
+	o.mu.pending = 0
 	o.mu.requestAt = now + o.mu.pause
 	o.mu.pause = min(2*o.mu.pause, maxOwnerPause)
 	o.notifyChanged()
@@ -179,13 +179,13 @@ func (o *owners) take(r *ownership.SentRenewal, a *ownership.Answer) {
 	signal(o.wake)
 }
 
-// endLost ends the contexts of ownerships that the holder has lost.
+// endLost cancels the contexts of ownerships that the holder has lost.
 func (o *owners) endLost(lost []*ownership.Ownership) {
 	for _, held := range lost {
 		o.mu.Lock()
 		own := o.mu.working[held.Partition]
 		o.mu.Unlock()
-		if own == nil || own.held != held { // the program has released the ownership
+		if own == nil || own.held != held { // the application has released the ownership
 			continue
 		}
 		cause := ErrNotPrimary // the coordinators knew of the new primary before this node

@@ -6,19 +6,19 @@ import (
 )
 
 // After an outage of the coordinators, a node has little time left to renew its lease.
-func TestRenewalWithoutAnswerIsRepeatedSooner(t *testing.T) {
+func TestRenewalWithoutReplyIsRetriedSooner(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		unanswered  int
+		pending     int
 		hasRequests bool
 		want        time.Duration
 	}{
 		{0, false, time.Second + renewInterval},
-		{1, false, time.Second + repeatInterval},
+		{1, false, time.Second + renewalRetryInterval},
 		{0, true, time.Second + minOwnerPause},
 		{3, true, time.Second + minOwnerPause},
 	} {
-		r := renewals{sentAt: time.Second, requestAt: time.Second + minOwnerPause, unanswered: test.unanswered}
+		r := renewals{sentAt: time.Second, requestAt: time.Second + minOwnerPause, pending: test.pending}
 		if got := r.dueAt(test.hasRequests); got != test.want {
 			t.Errorf("%+v: got %v", test, got)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// owners are the ownerships of this program, and the calls of Own that wait for one.
+// owners are the ownerships of this process, and the calls of Own that wait for one.
 type owners struct {
 	c       *Client
 	wake    chan struct{} // Own and Release signal when they want a renewal
@@ -22,7 +22,7 @@ type owners struct {
 		sync.Mutex
 		holder  *ownership.Holder
 		waiting map[partition.ID][]*ownerCall // the oldest call comes first
-		working map[partition.ID]*Ownership   // the program has not released these ownerships yet
+		working map[partition.ID]*Ownership   // the application has not released these ownerships yet
 		changed chan struct{}                 // notifyChanged closes the channel when working or holder changes
 		renewals
 	}
@@ -90,16 +90,16 @@ func (o *owners) stopWaiting(id partition.ID, call *ownerCall) error {
 	p, _ := o.c.Map().Partition(id)
 	switch {
 	case working != nil:
-		return errors.New("this program has not released its last ownership")
+		return errors.New("this process has not released its last ownership")
 	case p == nil || p.Primary == "":
 		return errors.New("the partition has no primary")
 	case p.Primary != o.c.config.NodeID:
 		return fmt.Errorf("node %s is the primary", p.Primary)
 	}
-	return errors.New("the coordinators have not answered, or the last owner's lease has not run out")
+	return errors.New("the coordinators have not replied, or the last owner's lease has not expired")
 }
 
-// mayOwn reports whether this program may begin an ownership of the partition now. The caller holds
+// mayOwn reports whether this process may begin an ownership of the partition now. The caller holds
 // mu, so closeAll, fence and endMoved see every ownership that has begun before.
 func (o *owners) mayOwn(m *partition.Map, id partition.ID) bool {
 	p, placed := m.Partition(id)
@@ -166,7 +166,7 @@ func (o *owners) endAll(cause func(id partition.ID) error) {
 	}
 }
 
-// fence ends all ownerships and all calls of Own, because this program is not a node any more.
+// fence ends all ownerships and all calls of Own, because this process is not a node any more.
 func (o *owners) fence(reason error) {
 	o.mu.Lock()
 	for _, calls := range o.mu.waiting {
@@ -181,7 +181,7 @@ func (o *owners) fence(reason error) {
 }
 
 // closeAll ends all ownerships. If wait is set, closeAll returns when the coordinators know that the
-// program has released the ownerships, when the lease has run out, or when ctx ends.
+// application has released the ownerships, when the lease has expired, or when ctx is done.
 func (o *owners) closeAll(ctx context.Context, wait bool) {
 	o.close()
 	o.endAll(func(partition.ID) error { return errClosed })

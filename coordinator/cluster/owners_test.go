@@ -23,9 +23,9 @@ func askForZero(t *testing.T, c *Client) (*ownerCall, ownership.SentRenewal) {
 	return call, o.mu.holder.Renew(c.config.Clock())
 }
 
-// grant answers a renewal: the node owns partition 0.
+// grant replies to a renewal: the node owns partition 0.
 func grant(c *Client, r *ownership.SentRenewal, token uint64) {
-	c.owners.take(r, &ownership.Answer{Changed: true, Owned: []partition.OwnerToken{{Partition: 0, Token: token}}})
+	c.owners.take(r, &ownership.Reply{Changed: true, Owned: []partition.OwnerToken{{Partition: 0, Token: token}}})
 }
 
 // Such an ownership would never end.
@@ -36,9 +36,9 @@ func TestLateGrantDoesNotBegin(t *testing.T) {
 			c.owners.closeAll(t.Context(), false)
 			thenGrant()
 		},
-		"while the program is being fenced": func(c *Client, thenGrant func()) {
+		"while the process is being fenced": func(c *Client, thenGrant func()) {
 			c.config.OnFenced = func(error) { thenGrant() }
-			c.maps.Fence(&RefusedError{Node: "n1"})
+			c.maps.Fence(&RejectedError{Node: "n1"})
 		},
 		"after another node became primary": func(c *Client, thenGrant func()) {
 			c.publish(mapAtEpoch(6, func(p *partition.Configuration) { p.Primary = "n2" }))
@@ -75,7 +75,7 @@ func TestOwnFailsWhenFenced(t *testing.T) {
 			result <- err
 		}()
 		synctest.Wait()
-		c.maps.Fence(&RefusedError{Node: "n1"})
+		c.maps.Fence(&RejectedError{Node: "n1"})
 		if err := <-result; !errors.Is(err, ErrFenced) {
 			t.Errorf("a call that waits: got %v, want %v", err, ErrFenced)
 		}
@@ -106,7 +106,7 @@ func TestEveryMapEndsMovedOwnerships(t *testing.T) {
 		select {
 		case <-own.Context().Done():
 		case <-time.After(ownership.Lease / 2):
-			t.Fatal("the ownership goes on although another node is the primary")
+			t.Fatal("the ownership continues although another node is the primary")
 		}
 		if cause := context.Cause(own.Context()); !errors.Is(cause, ErrNotPrimary) {
 			t.Errorf("got %v, want %v", cause, ErrNotPrimary)
@@ -124,7 +124,7 @@ func TestCloseDoesNotWaitForRequests(t *testing.T) {
 	grant(c, &r, 7)
 	(<-call.granted).Release()
 	_, r = askForZero(t, c)
-	c.owners.take(&r, &ownership.Answer{Changed: true, Matches: true})
+	c.owners.take(&r, &ownership.Reply{Changed: true, Matches: true})
 	closed := make(chan struct{})
 	go func() { defer close(closed); c.owners.closeAll(t.Context(), true) }()
 	select {

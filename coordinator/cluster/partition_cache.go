@@ -10,7 +10,7 @@ import (
 )
 
 // Partition is a partition as a lookup found it. It is immutable: all methods of Client
-// that take a Partition answer from the same map, so their results describe one epoch. Send
+// that take a Partition read from the same map, so their results describe one epoch. Send
 // the Epoch along with every message that relies on it, as a fencing token.
 type Partition struct {
 	ID     string       // ID is a name such as "partition-5"
@@ -46,7 +46,7 @@ func (v *view) table() partitionTable {
 }
 
 // partitionCache creates the results of lookups. A Partition has copies of its configuration and
-// nodes, so a program that keeps one keeps no map in memory.
+// nodes, so an application that keeps one keeps no map in memory.
 type partitionCache struct {
 	mu struct {
 		sync.Mutex

@@ -22,7 +22,7 @@ func smallMap() *partition.Map {
 	return m
 }
 
-// A program may keep a Partition for months. It must not keep the map in memory.
+// An application may keep a Partition for months. It must not keep the map in memory.
 func TestPartitionDoesNotRetainMap(t *testing.T) {
 	t.Parallel()
 	c := newClient(context.Background(), Config{NodeID: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1, ID: 1}})

@@ -21,7 +21,7 @@ func TestPartitionChangeWithoutSource(t *testing.T) {
 		steps     []step
 	}{
 		"the first placement": {steps: []step{{1, 7, 1}, {2, 7, 1}}},
-		// Maps may follow each other quickly, and the program may register its hook late.
+		// Maps may follow each other quickly, and the application may register its hook late.
 		"the first placement was missed": {steps: []step{{5, 7, 1}, {6, 7, 1}}},
 		"a restart with a store":         {stored: 7, steps: []step{{5, 7, 0}, {6, 7, 0}}},
 		"a copy":                         {copied: 7, steps: []step{{5, 7, 0}}},

@@ -40,7 +40,7 @@ type byteProgress struct{ copied, total int64 }
 
 // ReportProgress reports how many bytes the hook has copied, and how many there are in all, or
 // 0 if that is unknown. Operators see both in holdfast moves. A hook that runs for longer
-// than Config.HookTimeout must report progress, or its context ends and the coordinators
+// than Config.HookTimeout must report progress, or its context is cancelled and the coordinators
 // cancel the move.
 func (e PartitionEvent) ReportProgress(copied, total int64) {
 	if e.reportProgress != nil {
@@ -49,7 +49,7 @@ func (e PartitionEvent) ReportProgress(copied, total int64) {
 }
 
 // PartitionHook copies a partition to this node: see Client.OnPartitionEvent. The context
-// ends when the copy is not needed any more, when the Client is closed, and after
+// is cancelled when the copy is not needed any more, when the Client is closed, and after
 // Config.HookTimeout without progress.
 type PartitionHook func(ctx context.Context, e PartitionEvent) error
 
@@ -64,7 +64,7 @@ type PartitionHook func(ctx context.Context, e PartitionEvent) error
 // incomplete. A hook that is registered late is called for the current copies too.
 //
 // With Config.ManagesReplication, the hook is called as soon as the map names this node as
-// a learner, and its result is not reported. The program itself proposes the change.
+// a learner, and its result is not reported. The application itself proposes the change.
 func (c *Client) OnPartitionEvent(hook PartitionHook) {
 	c.hooks.mu.Lock()
 	c.hooks.mu.hooks = append(slices.Clip(c.hooks.mu.hooks), hook)
@@ -85,7 +85,7 @@ type partitionHooks struct {
 		lastMap *partition.Map
 
 		dropHook DropHook
-		// drops has the partitions with a goroutine of runDrop. The function ends the context of
+		// drops has the partitions with a goroutine of runDrop. The function cancels the context of
 		// the running hook; it is nil while none runs.
 		drops map[partition.ID]context.CancelFunc
 	}
@@ -205,7 +205,7 @@ func (h *partitionHooks) progress() (out []liveness.Learner) {
 	return out
 }
 
-// waitDone waits until all hooks have returned. The client's context must have ended.
+// waitDone waits until all hooks have returned. The client's context must be done.
 func (h *partitionHooks) waitDone() { h.wg.Wait() }
 
 // OnPartitionChange registers a hook that is called when this node gets a partition. copyTo is this

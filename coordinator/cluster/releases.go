@@ -18,9 +18,9 @@ type ReleaseEvent struct {
 }
 
 // OnReleaseEvent registers a hook for partitions that this node will hand over: a rebalancing move
-// needs another primary, or the program calls Leave. The node is still the primary, and may finish its
+// needs another primary, or the application calls Leave. The node is still the primary, and may finish its
 // work and write. The handover waits until all such hooks have returned nil, but not longer than
-// Config.ReleaseTimeout. Then the hook's context ends. The hooks of several partitions may run
+// Config.ReleaseTimeout. Then the hook's context is cancelled. The hooks of several partitions may run
 // concurrently.
 //
 // No hook runs before a failover. Hooks are not called with Config.ManagesReplication.
@@ -85,7 +85,7 @@ func (r *releases) end() {
 	r.ended = true
 }
 
-// run calls all hooks, and repeats failed ones until the time is over.
+// run calls all hooks, and retries failed ones until the time is over.
 func (r *releases) run(call *releaseCall, e ReleaseEvent) {
 	ctx, cancel := context.WithTimeout(r.c.ctx, r.c.config.ReleaseTimeout)
 	defer cancel()

@@ -61,7 +61,7 @@ func recoverMap(t *testing.T, g *coordinatortest.Group, body string) (out coordi
 }
 
 // The coordinators are restored from a backup that is older than the map of a node. The
-// node keeps its map and reports its replicas. A program that starts must wait. The
+// node keeps its map and reports its replicas. A process that starts must wait. The
 // recovered map has a higher version than all maps before.
 func TestRestoreFromBackup(t *testing.T) {
 	t.Parallel()
@@ -103,11 +103,11 @@ func TestRestoreFromBackup(t *testing.T) {
 
 		late := config(g, 3)
 		soon, cancel := context.WithCancel(t.Context())
-		late.OnRefused = func(*cluster.RefusedError) { cancel() }
+		late.OnRejected = func(*cluster.RejectedError) { cancel() }
 		_, err := cluster.Join(soon, late)
-		var waits *cluster.RefusedError
+		var waits *cluster.RejectedError
 		if !errors.As(err, &waits) || !waits.Temporary || !strings.Contains(waits.Reason, "recover-map") {
-			t.Errorf("Join with a frozen map: got %v, want a temporary refusal that names recover-map", err)
+			t.Errorf("Join with a frozen map: got %v, want a temporary rejection that names recover-map", err)
 		}
 		joined := make(chan error, 1)
 		go func() {
@@ -151,9 +151,9 @@ func TestRestoreFromBackup(t *testing.T) {
 	})
 }
 
-// A program without CurrentReplicas reports the replicas that its map gives it. So a
+// An application without CurrentReplicas reports the replicas that its map gives it. So a
 // replica that was removed after the backup does not become in sync again.
-func TestRunningProgramReportsReplicas(t *testing.T) {
+func TestRunningApplicationReportsReplicas(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 3)

@@ -36,7 +36,7 @@ func (r Route) String() string {
 // A request is forwarded only once: for a forwarded one, Route returns a Local route or an error.
 // Route then waits for up to a second if the sender knows a later epoch.
 //
-// If Route returns an error, do not serve the request. The request may be repeated. The error wraps
+// If Route returns an error, do not serve the request. The request may be retried. The error wraps
 // ErrNotPrimary if the partition has no primary or this process is not the one that the sender took for
 // the primary, or ErrMisdirected, ErrNotPlaced or ErrFenced.
 //
@@ -82,11 +82,11 @@ func (c *Client) acceptForwarded(ctx context.Context, key, forwarded string) (Ro
 }
 
 // ReceiverHeader is the HTTP header that names the process that a request is for, with the text of
-// Receiver or of Route.String. The receiver repeats the header in the response.
+// Receiver or of Route.String. The receiver echoes the header in the response.
 const ReceiverHeader = "Holdfast-Receiver"
 
 // ErrMisdirected means that a message is for another process. A process may get the address of one
-// that has ended, even if the new process belongs to another cluster. The message had no effect here.
+// that has exited, even if the new process belongs to another cluster. The message had no effect here.
 var ErrMisdirected = errors.New("the message is for another process")
 
 // Receiver names the process of a node, in characters that an HTTP header may have. A server sends the

@@ -10,7 +10,7 @@ import (
 )
 
 // After a change of the partition, the sender of a request may know the new primary before that
-// one does. The new primary waits for its map instead of refusing the request.
+// one does. The new primary waits for its map instead of rejecting the request.
 func TestRouteWaitsForSendersEpoch(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {

@@ -37,9 +37,9 @@ func (l *incarnationLog) want(t *testing.T, when string, want ...partition.Incar
 	}
 }
 
-// Two programs run with the same node ID, and both stay alive. The second is refused while the
+// Two processes run with the same node ID, and both stay alive. The second is rejected while the
 // coordinators hear the first. Whichever is cut off for a while, they never take turns.
-func TestProgramsWithSameIDDoNotAlternate(t *testing.T) {
+func TestProcessesWithSameIDDoNotAlternate(t *testing.T) {
 	t.Parallel()
 	for name, configure := range map[string]func(c *cluster.Config, start int){
 		"copies of an image without a store": func(c *cluster.Config, _ int) {
@@ -63,14 +63,14 @@ func TestProgramsWithSameIDDoNotAlternate(t *testing.T) {
 				g := coordinatortest.New(t, 3)
 				g.Start()
 				starts := 0
-				program := func(host string) cluster.Config { // the next start of a program on this host
+				nextStart := func(host string) cluster.Config { // the next start of a process on this host
 					starts++
 					c := config(g, 1)
 					c.Network = g.Host(host)
 					configure(&c, starts)
 					return c
 				}
-				first := join(t, program("a"))
+				first := join(t, nextStart("a"))
 				n2 := join(t, config(g, 2))
 				waitPlaced(t, first, n2, join(t, config(g, 3)))
 				var log incarnationLog
@@ -81,29 +81,29 @@ func TestProgramsWithSameIDDoNotAlternate(t *testing.T) {
 				defer follower.Close(context.Background())
 
 				for range 2 { // its supervisor starts it again
-					refusedWhileHeard(t, program("b"))
+					rejectedWhileHeard(t, nextStart("b"))
 				}
 				cutHost(t, g, "a", n2)
 				waitLive(t, n2)
 				if err := first.Err(); err != nil {
-					t.Errorf("the first program was cut off for a while: got %v, want it to go on", err)
+					t.Errorf("the first process was cut off for a while: got %v, want it to continue", err)
 				}
 				firstID := incarnationID(first)
-				log.want(t, "after a cut of the first program", firstID)
+				log.want(t, "after a cut of the first process", firstID)
 
 				for _, id := range g.IDs {
 					g.Network.CutBoth("a", id)
 				}
-				second := join(t, program("b"))
+				second := join(t, nextStart("b"))
 				g.Network.HealAll()
-				coordinatortest.Eventually(t, "the first program to be fenced", func() bool { return errors.Is(first.Fenced(), cluster.ErrFenced) })
-				refusedWhileHeard(t, program("a"))
+				coordinatortest.Eventually(t, "the first process to be fenced", func() bool { return errors.Is(first.Fenced(), cluster.ErrFenced) })
+				rejectedWhileHeard(t, nextStart("a"))
 				cutHost(t, g, "b", n2)
 				waitLive(t, n2)
 				if first.Fenced() == nil || second.Fenced() != nil {
-					t.Errorf("got Fenced() = %v of the first and %v of the second program, want only the first fenced", first.Fenced(), second.Fenced())
+					t.Errorf("got Fenced() = %v of the first and %v of the second process, want only the first fenced", first.Fenced(), second.Fenced())
 				}
-				log.want(t, "after a cut of the second program", firstID, incarnationID(second))
+				log.want(t, "after a cut of the second process", firstID, incarnationID(second))
 			})
 		})
 	}

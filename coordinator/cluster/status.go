@@ -7,15 +7,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ErrFenced means that this program must not act as its node any more: the map names
-// another incarnation, or the coordinators refuse this one for good. Restart the program to
-// join again. An error that wraps ErrFenced also wraps a [*RefusedError] with the reason.
+// ErrFenced means that this process must not act as its node any more: the map names
+// another incarnation, or the coordinators reject this one permanently. Restart the process to
+// join again. An error that wraps ErrFenced also wraps a [*RejectedError] with the reason.
 var ErrFenced = mapclient.ErrFenced
 
 var errClosed = mapclient.ErrClosed
 
-// RefusedError means that the coordinators do not accept the program.
-type RefusedError = mapclient.RefusedError
+// RejectedError means that the coordinators do not accept the process.
+type RejectedError = mapclient.RejectedError
 
 // Status is what a client knows about the coordinators, and about nodes beyond the map.
 type Status = mapclient.Status
@@ -26,14 +26,14 @@ type CoordinatorStatus = mapclient.CoordinatorStatus
 // Status returns the state of the connections to the coordinators, and what the coordinators last reported.
 func (c *Client) Status() Status { return c.maps.Status() }
 
-// Err returns why the coordinators do not accept the program now, as a [*RefusedError], or
-// nil if they accept it. If the refusal is temporary, the program keeps its last map and registers
-// again. Otherwise the program is fenced: see [Client.Fenced].
+// Err returns why the coordinators do not accept the process now, as a [*RejectedError], or
+// nil if they accept it. If the rejection is temporary, the process keeps its last map and registers
+// again. Otherwise the process is fenced: see [Client.Fenced].
 func (c *Client) Err() error { return c.maps.Err() }
 
-// Fenced returns nil while this program may act as its node. Otherwise the error wraps
-// ErrFenced and a [*RefusedError]. The reason comes from the map at first, and from the
-// coordinators once they have answered.
+// Fenced returns nil while this process may act as its node. Otherwise the error wraps
+// ErrFenced and a [*RejectedError]. The reason comes from the map at first, and from the
+// coordinators once they have replied.
 func (c *Client) Fenced() error {
 	if reason := c.maps.Fenced(); reason != nil {
 		return reason

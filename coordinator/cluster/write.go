@@ -73,7 +73,7 @@ func (w *Write) MarkFailed(node *Node) {
 // the write may have happened. The error also wraps the cause, for example:
 //
 //   - the error of function
-//   - ctx's error: ctx ended while a failed replica was being removed
+//   - ctx's error: ctx was done while a failed replica was being removed
 //   - ErrNotPrimary: another node became primary
 //   - ErrTooFewInSync, or an error that names an in-sync replica without the write
 //
@@ -87,7 +87,7 @@ func (w *Write) MarkFailed(node *Node) {
 // Write may wait: for the takeover hook, for the removal of a failed replica, and for up to
 // a second during a handover, or five if the node leaves. Several Writes of a partition may run
 // concurrently and in any order. If two writes need an order, hold a lock around them. The
-// context of function ends with ctx, and when this node is not the primary any more.
+// context of function is cancelled with ctx, and when this node is not the primary any more.
 //
 // Write calls function again, with another Sequence, if function returns ErrStaleEpoch or
 // ErrNotReplica from a target and this node is still the primary. Targets reject writes for a moment after
@@ -98,7 +98,7 @@ func (c *Client) Write(ctx context.Context, p *Partition, function func(ctx cont
 		return fmt.Errorf("write: %w", ErrNotPlaced)
 	}
 	if c.config.ManagesReplication {
-		return fmt.Errorf("write %s: a program with Config.ManagesReplication must not call Write", p.ID)
+		return fmt.Errorf("write %s: an application with Config.ManagesReplication must not call Write", p.ID)
 	}
 	l, err := c.leaderships.leadership(p.Number)
 	switch {
@@ -127,7 +127,7 @@ func (c *Client) Write(ctx context.Context, p *Partition, function func(ctx cont
 }
 
 const (
-	// rejectedRetryPeriod is how long Write repeats a write that a target rejects.
+	// rejectedRetryPeriod is how long Write retries a write that a target rejects.
 	rejectedRetryPeriod = time.Second
 	// rejectedRetryPause is the longest pause between two attempts.
 	rejectedRetryPause = 20 * time.Millisecond
@@ -137,7 +137,7 @@ const (
 // function was called.
 //
 // After each change of the partition, the primary and the targets learn the new epoch at slightly
-// different times, and a target may reject the write meanwhile. The write is then repeated with a
+// different times, and a target may reject the write meanwhile. The write is then retried with a
 // new sequence, unless another node is the primary.
 func (l *leadership) write(ctx context.Context, takeover bool, function func(ctx context.Context, w *Write) error) (called bool, err error) {
 	if !l.c.copies.use(l.id) {
@@ -189,10 +189,10 @@ func (l *leadership) waitAfterRejection(ctx context.Context, epoch partition.Epo
 
 // begin opens a write. It waits while a failed replica is being removed, while a handover
 // pauses new writes, and while the epoch has no sequences left. The pause does not apply to a
-// repeated write, because the handover waits for that write.
-func (l *leadership) begin(ctx context.Context, cancel context.CancelFunc, takeover, repeated bool) (*Write, error) {
+// retried write, because the handover waits for that write.
+func (l *leadership) begin(ctx context.Context, cancel context.CancelFunc, takeover, isRetry bool) (*Write, error) {
 	for {
-		w, changed, pause, err := l.tryBegin(ctx, cancel, takeover, repeated)
+		w, changed, pause, err := l.tryBegin(ctx, cancel, takeover, isRetry)
 		if w != nil || err != nil {
 			return w, err
 		}
@@ -211,12 +211,12 @@ func (l *leadership) begin(ctx context.Context, cancel context.CancelFunc, takeo
 }
 
 // tryBegin opens a write if that is possible now. If tryBegin returns neither a write nor an
-// error, the caller tries again when changed is closed or the pause is over.
-func (l *leadership) tryBegin(ctx context.Context, cancel context.CancelFunc, takeover, repeated bool) (w *Write, changed <-chan struct{}, pause time.Duration, err error) {
+// error, the caller retries when changed is closed or the pause is over.
+func (l *leadership) tryBegin(ctx context.Context, cancel context.CancelFunc, takeover, isRetry bool) (w *Write, changed <-chan struct{}, pause time.Duration, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.mu.p
-	if !repeated {
+	if !isRetry {
 		pause = l.pauseRemaining(time.Now())
 	}
 	switch {

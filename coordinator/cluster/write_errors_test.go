@@ -35,12 +35,12 @@ func TestWriteErrors(t *testing.T) {
 		}, ErrStaleEpoch, true},
 		"fenced": {func(t *testing.T, c *Client) error {
 			p := partitionZero(t, c)
-			c.maps.Fence(&RefusedError{Node: "n1", Reason: "removed"})
+			c.maps.Fence(&RejectedError{Node: "n1", Reason: "removed"})
 			return c.Write(t.Context(), p, never)
 		}, ErrFenced, true},
 		"fenced during the write": {func(t *testing.T, c *Client) error {
 			return c.Write(t.Context(), partitionZero(t, c), func(ctx context.Context, _ *Write) error {
-				c.maps.Fence(&RefusedError{Node: "n1", Reason: "removed"})
+				c.maps.Fence(&RejectedError{Node: "n1", Reason: "removed"})
 				<-ctx.Done()
 				return nil
 			})
@@ -60,7 +60,7 @@ func TestWriteErrors(t *testing.T) {
 		"other primary during the write": {func(t *testing.T, c *Client) error {
 			return c.Write(t.Context(), partitionZero(t, c), func(ctx context.Context, _ *Write) error {
 				c.publish(mapAtEpoch(6, other))
-				<-ctx.Done() // the context must end
+				<-ctx.Done() // the context must be cancelled
 				return nil
 			})
 		}, ErrNotPrimary, false},
@@ -78,7 +78,7 @@ func TestWriteErrors(t *testing.T) {
 				return nil
 			})
 		}, nil, false},
-		"context ends during the write": {func(t *testing.T, c *Client) error {
+		"context is done during the write": {func(t *testing.T, c *Client) error {
 			ctx, cancel := context.WithCancel(t.Context())
 			return c.Write(ctx, partitionZero(t, c), func(_ context.Context, w *Write) error {
 				w.MarkFailed(w.Targets()[0])
@@ -104,9 +104,9 @@ func TestWriteErrors(t *testing.T) {
 	}
 }
 
-// For a moment after each change, targets may know a later epoch than the primary. Write repeats the
+// For a moment after each change, targets may know a later epoch than the primary. Write retries the
 // write then, with a higher sequence. It gives up after a second.
-func TestRejectedWriteIsRepeated(t *testing.T) {
+func TestRejectedWriteIsRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newPrimary(t)

@@ -36,7 +36,7 @@ func TestNewReplicaHasWritesDuringCopy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, nodes := newCluster(t)
-		all := newProgram(nodes...)
+		all := newApp(nodes...)
 		stopNode(t, nodes[2], nodes[0])
 		all.putEventually(t, "before", "1", "n3")
 
@@ -80,7 +80,7 @@ func TestCopyOpensAfterEarlierWrites(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, nodes := newCluster(t)
-		all := newProgram(nodes...)
+		all := newApp(nodes...)
 		stopNode(t, nodes[2], nodes[0])
 		p, err := nodes[0].GetPartition("k")
 		if err != nil {
@@ -148,7 +148,7 @@ func TestFailedReplicaIsRemovedBeforeAck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, nodes := newCluster(t)
-		all := newProgram(nodes...)
+		all := newApp(nodes...)
 		for _, c := range nodes {
 			all.copyFromPrimary(all.at(c.NodeID()))
 		}
@@ -190,7 +190,7 @@ func TestFailedLearnerRestartsCopy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, nodes := newCluster(t)
-		all := newProgram(nodes...)
+		all := newApp(nodes...)
 		stopNode(t, nodes[2], nodes[0])
 		n3 := all.add(join(t, configWithNewDisk(g, 3)))
 		p, err := nodes[0].GetPartition("k")
@@ -203,7 +203,7 @@ func TestFailedLearnerRestartsCopy(t *testing.T) {
 				return nil
 			}
 			called <- e
-			<-ctx.Done() // the context of an invalid copy ends
+			<-ctx.Done() // the context of an invalid copy is cancelled
 			return ctx.Err()
 		})
 		first := <-called

@@ -57,7 +57,7 @@ func (d *Disk) Fail() {
 	d.mu.fails = true
 }
 
-// Repair ends all faults of the disk. Writes that wait go on.
+// Repair ends all faults of the disk. Writes that wait continue.
 func (d *Disk) Repair() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

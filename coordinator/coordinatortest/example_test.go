@@ -56,7 +56,7 @@ func (s *server) replicate(w *cluster.Write, values map[string]string) error {
 	for _, node := range w.Targets() {
 		switch err := s.peers[node.ID].store(w.Partition, w.Epoch, values); {
 		case errors.Is(err, cluster.ErrStaleEpoch), errors.Is(err, cluster.ErrNotReplica):
-			return err // the partition has changed: Write decides whether to repeat the write
+			return err // the partition has changed: Write decides whether to retry the write
 		case err != nil:
 			w.MarkFailed(node)
 		}

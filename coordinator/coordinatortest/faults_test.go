@@ -46,7 +46,7 @@ func TestCutOffPrimaryIsReplaced(t *testing.T) {
 				g, primary, secondary := startTwoServers(t)
 				cut(g, string(primary.NodeID()))
 				if !primary.Status().Coordinators[0].Connected {
-					t.Error("the connection ended, want it to stay open")
+					t.Error("the connection closed, want it to stay open")
 				}
 				coordinatortest.WaitPrimary(t, "key", secondary)
 				g.Heal()

@@ -35,7 +35,7 @@ type Group struct {
 	// Settings are those of the cluster. Set them before Start. Default: 8 partitions with
 	// 3 replicas each, so the cluster needs 3 nodes.
 	Settings partition.Settings
-	// Application is the kind of program that the cluster serves: see cluster.Config.
+	// Application names the application that the cluster serves: see cluster.Config.
 	Application string
 	// Configure, if set, may change the configuration of each coordinator that starts.
 	Configure func(*coordinator.Config)
@@ -107,7 +107,7 @@ func (g *Group) Config(id string) coordinator.Config {
 		ID: id, DataDir: g.DataDir(id), HTTPAddr: "127.0.0.1:0", PeerAddr: PeerAddr(id), InitialCluster: initial,
 		Settings: g.Settings, Application: g.Application, Network: g.Host(id), ListenHTTP: memnet.ListenHTTP, DialHTTP: memnet.DialHTTP, Logger: Logger(g.t),
 	}
-	c.Timings.FoundingDelay = -1
+	c.Timings.BootstrapDelay = -1
 	c.Timings.LeaderTimeout = coordinator.DedicatedLeaderTimeout
 	if g.Configure != nil {
 		g.Configure(&c)
@@ -262,13 +262,13 @@ type Direction uint8
 const (
 	// Both stops all messages.
 	Both Direction = iota
-	// Sending stops what the named coordinator or program sends. It still receives.
+	// Sending stops what the named coordinator or client sends. It still receives.
 	Sending
 	// Receiving stops what it would receive. The others still hear from it.
 	Receiving
 )
 
-// CutOff disconnects a coordinator or a program from the coordinators until Heal. Programs still
+// CutOff disconnects a coordinator or a client from the coordinators until Heal. Clients still
 // reach each other, and a coordinator that is cut off. name is a coordinator's name, or a node ID
 // from ClusterConfig. Network has faults between two of them.
 func (g *Group) CutOff(name string, stopped Direction) {
@@ -285,8 +285,8 @@ func (g *Group) CutOff(name string, stopped Direction) {
 	}
 }
 
-// Pause makes a coordinator or a program look like a stopped process until Heal: it stays connected,
-// and answers nothing. Its own timers go on, so it notices the silence of the others. HTTP requests
+// Pause makes a coordinator or a client look like a stopped process until Heal: it stays connected,
+// and never replies. Its own timers continue, so it notices the silence of the others. HTTP requests
 // are not affected, because they do not use Network.
 func (g *Group) Pause(name string) { g.Network.Pause(name) }
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestPrepareRefusesDirectoryOfAnotherServer(t *testing.T) {
+func TestPrepareRejectsDirectoryOfAnotherServer(t *testing.T) {
 	t.Parallel()
 	for owner := range owners {
 		dir := t.TempDir()

@@ -11,7 +11,7 @@ import (
 // ErrWrongChecksum means that a file has a checksum, and its content does not match it.
 var ErrWrongChecksum = errors.New("wrong checksum")
 
-// checksumField begins the last field of a file. Its form is the same at all levels, so a binary can
+// checksumField begins the last field of a file. Its format is the same at all cluster versions, so a binary can
 // tell a damaged file from a newer one.
 const checksumField = ",\n  \"checksum\": "
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestFilesOfAnotherUserAreRefused(t *testing.T) {
+func TestFilesOfAnotherUserAreRejected(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, string(Node)), nil, 0o600); err != nil {
@@ -19,6 +19,6 @@ func TestFilesOfAnotherUserAreRefused(t *testing.T) {
 		t.Errorf("the owner: got %v, want no error", err)
 	}
 	if err := checkUser(dir, Node, os.Geteuid()+1); err == nil || !strings.Contains(err.Error(), "as that user") {
-		t.Errorf("another user: got %v, want a refusal", err)
+		t.Errorf("another user: got %v, want an error", err)
 	}
 }

@@ -18,7 +18,7 @@ func WriteFileAtomic(path string, content []byte) error {
 }
 
 // WriteAndRename is WriteFileAtomic with the caller's temporary file, which must be empty and in the directory
-// of path. It closes that file, and does not remove it after an error. If ctx ends before the rename, path
+// of path. It closes that file, and does not remove it after an error. If ctx is done before the rename, path
 // keeps its old content.
 func WriteAndRename(ctx context.Context, temporary *os.File, path string, content []byte) error {
 	_, err := temporary.Write(content)

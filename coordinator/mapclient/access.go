@@ -9,18 +9,18 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// storeAccessRetry is the pause after Config.OnAccessTable has failed.
+// storeAccessRetry is the pause after Config.OnRBACPolicy has failed.
 const storeAccessRetry = time.Second
 
-// accessTables has the newest access table, for a program with Config.OnAccessTable. It never goes back
+// rbacPolicies has the newest RBAC policy, for an application with Config.OnRBACPolicy. It never goes back
 // to an older one.
-type accessTables struct {
-	newest atomic.Pointer[access.Table] // newest is nil before the first table
-	stored atomic.Uint64                // the program has stored the table of this version
-	wake   chan struct{}                // a signal wakes storeAccessTables
+type rbacPolicies struct {
+	newest atomic.Pointer[access.Policy] // newest is nil before the first policy
+	stored atomic.Uint64                 // the application has stored the policy of this version
+	wake   chan struct{}                 // a signal wakes storeRBACPolicies
 }
 
-func (a *accessTables) init(stored *access.Table) {
+func (a *rbacPolicies) init(stored *access.Policy) {
 	a.wake = make(chan struct{}, 1)
 	if stored != nil {
 		a.newest.Store(stored)
@@ -28,56 +28,56 @@ func (a *accessTables) init(stored *access.Table) {
 	}
 }
 
-// reportAccessVersion tells a coordinator which table the program has stored. The coordinator then
-// sends each newer table.
+// reportAccessVersion tells a coordinator which policy the application has stored. The coordinator then
+// sends each newer policy.
 func (c *Client) reportAccessVersion(conn transport.Conn) {
-	if c.config.OnAccessTable != nil {
+	if c.config.OnRBACPolicy != nil {
 		_ = conn.Send(protocol.Encode(protocol.AccessVersion{Version: c.access.stored.Load()})) // the next connection reports the version again
 	}
 }
 
-// takeAccessTable takes a table that a coordinator has sent, unless the client has a later one.
-func (c *Client) takeAccessTable(t *access.Table) {
-	if c.config.OnAccessTable == nil {
+// takeRBACPolicy takes a policy that a coordinator has sent, unless the client has a later one.
+func (c *Client) takeRBACPolicy(p *access.Policy) {
+	if c.config.OnRBACPolicy == nil {
 		return
 	}
 	for {
 		newest := c.access.newest.Load()
-		if newest != nil && t.Version <= newest.Version {
+		if newest != nil && p.Version <= newest.Version {
 			return
 		}
-		if c.access.newest.CompareAndSwap(newest, t) {
+		if c.access.newest.CompareAndSwap(newest, p) {
 			signal(c.access.wake)
 			return
 		}
 	}
 }
 
-// returnAccessTable sends the program's table to coordinators that have only an older table, because they
+// returnRBACPolicy sends the application's policy to coordinators that have only an older policy, because they
 // were restored from a backup.
-func (c *Client) returnAccessTable(conn transport.Conn, version uint64) {
-	if t := c.access.newest.Load(); t != nil && t.Version > version {
-		_ = conn.Send(protocol.Encode(protocol.AccessTable{Table: t})) // the coordinator asks again
+func (c *Client) returnRBACPolicy(conn transport.Conn, version uint64) {
+	if p := c.access.newest.Load(); p != nil && p.Version > version {
+		_ = conn.Send(protocol.Encode(protocol.RBACPolicy{Policy: p})) // the coordinator retries
 	}
 }
 
-// storeAccessTables passes each new table to the program, and reports to the coordinators what the program has
+// storeRBACPolicies passes each new policy to the application, and reports to the coordinators what the application has
 // stored.
-func (c *Client) storeAccessTables() {
+func (c *Client) storeRBACPolicies() {
 	for {
 		select {
 		case <-c.ctx.Done():
 			return
 		case <-c.access.wake:
 		}
-		t := c.access.newest.Load()
-		if err := c.config.OnAccessTable(t); err != nil {
-			c.log.Error("access table not stored; retrying", "version", t.Version, "err", err)
+		p := c.access.newest.Load()
+		if err := c.config.OnRBACPolicy(p); err != nil {
+			c.log.Error("RBAC policy not stored; retrying", "version", p.Version, "err", err)
 			c.pause(storeAccessRetry, nil)
 			signal(c.access.wake)
 			continue
 		}
-		c.access.stored.Store(t.Version)
+		c.access.stored.Store(p.Version)
 		for _, l := range c.coordinators() {
 			c.reportAccessVersion(l.conn)
 		}

@@ -1,6 +1,6 @@
 // Package mapclient is the client of the coordinators. It joins a cluster, follows the partition map, sends
 // heartbeats and proposes changes. A data node needs nothing else. Package cluster builds the library for
-// other servers on top of it. The client knows nothing about a program's data, and reading the map never
+// other servers on top of it. The client knows nothing about an application's data, and reading the map never
 // waits for the coordinators.
 //
 // DESIGN.md explains how the client follows the map, and when it fences a node.
@@ -32,10 +32,10 @@ type Client struct {
 	config Config
 	layer  Layer
 	log    *slog.Logger
-	ctx    context.Context // Close ends the context
+	ctx    context.Context // Close cancels the context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
-	// closing starts the goroutine that ends the connections and closes closed.
+	// closing starts the goroutine that drops the connections and closes closed.
 	closing sync.Once
 	closed  chan struct{}
 
@@ -51,18 +51,18 @@ type Client struct {
 	delivered    atomic.Pointer[partition.Map] // Config.OnMap has handled this map last
 	changed      atomic.Pointer[chan struct{}] // Notify closes and replaces the channel
 	proposals    proposalQueue
-	access       accessTables
+	access       rbacPolicies
 }
 
 // Layer is a library on top of the client that must act in step with it. Its methods must not block.
 type Layer interface {
 	// TakeMap receives each map before Map returns it. If the map fences the node, OnFenced has run before.
 	TakeMap(next *partition.Map)
-	// AppliedMap returns the newest map that the program has acted on. Heartbeats report it.
+	// AppliedMap returns the newest map that the application has acted on. Heartbeats report it.
 	AppliedMap() partition.Stamp
 	// HealthChanged is called when a keepalive names another leader, or other suspected nodes.
 	HealthChanged()
-	// TakeHints receives the hints of another node. It returns the hints that answer them.
+	// TakeHints receives the hints of another node. It returns the hints to send in reply.
 	TakeHints(hints protocol.CopyHints) protocol.CopyHints
 	// AmendRegistration may change a registration before it is sent. frozenUpTo is as in Config.CurrentReplicas.
 	AmendRegistration(r *protocol.Register, frozenUpTo uint64)
@@ -70,7 +70,7 @@ type Layer interface {
 	Registered()
 }
 
-// Join makes the program a node of the cluster. It returns once the partition map names this incarnation of
+// Join makes the process a node of the cluster. It returns once the partition map names this incarnation of
 // the node. ctx limits only this wait: the Client works until Close. The errors are those of WaitAccepted.
 func Join(ctx context.Context, config Config) (*Client, error) {
 	if err := config.Validate(); err != nil {
@@ -84,7 +84,7 @@ func Join(ctx context.Context, config Config) (*Client, error) {
 	return c, nil
 }
 
-// New returns a client with a valid configuration and an empty map. Its goroutines end with ctx. layer may be nil.
+// New returns a client with a valid configuration and an empty map. Its goroutines exit when ctx is done. layer may be nil.
 func New(ctx context.Context, config Config, layer Layer) *Client {
 	config = config.withDefaults()
 	c := &Client{config: config, layer: layer, log: config.Logger, closed: make(chan struct{}), groupChanged: make(chan struct{}, 1)}
@@ -99,7 +99,7 @@ func New(ctx context.Context, config Config, layer Layer) *Client {
 	c.stream.check = make(chan struct{}, 1)
 	c.stream.mu.connections = map[*coordinator]transport.Conn{}
 	c.proposals.init()
-	c.access.init(config.AccessTable)
+	c.access.init(config.RBACPolicy)
 	return c
 }
 
@@ -120,13 +120,13 @@ func (c *Client) Start() {
 	c.wg.Go(c.sendHeartbeats)
 	c.wg.Go(c.registerLoop)
 	c.wg.Go(c.sendProposals)
-	if c.config.OnAccessTable != nil {
-		c.wg.Go(c.storeAccessTables)
+	if c.config.OnRBACPolicy != nil {
+		c.wg.Go(c.storeRBACPolicies)
 	}
 }
 
 // Close disconnects from the coordinators. The map keeps the node, and the coordinators soon treat the node as
-// failed. Close waits until the functions of the Config have returned, or until ctx ends. It may be called more
+// failed. Close waits until the functions of the Config have returned, or until ctx is done. It may be called more
 // than once.
 func (c *Client) Close(ctx context.Context) error {
 	c.cancel()
@@ -155,13 +155,13 @@ func (c *Client) Map() *partition.Map { return c.newest.Load() }
 // returns Config.ClusterID.
 func (c *Client) ClusterID() string { return cmp.Or(c.Map().ClusterID, c.config.ClusterID) }
 
-// Changed returns a channel that is closed with the next map, refusal or call of Notify.
+// Changed returns a channel that is closed with the next map, rejection or call of Notify.
 func (c *Client) Changed() <-chan struct{} { return *c.changed.Load() }
 
 // Notify wakes all goroutines that wait for Changed.
 func (c *Client) Notify() { close(*c.changed.Swap(new(make(chan struct{})))) }
 
-// WaitMap waits for a map with a version above after. It returns an error if ctx ends or the Client is closed
+// WaitMap waits for a map with a version above after. It returns an error if ctx is done or the Client is closed
 // first.
 func (c *Client) WaitMap(ctx context.Context, after uint64) error {
 	for {
@@ -191,8 +191,8 @@ func (c *Client) WaitAccepted(ctx context.Context) error {
 	return nil
 }
 
-// WaitFor waits until isMet returns true for the newest map. If the coordinators refuse the program for good,
-// WaitFor returns a [*RefusedError]. If ctx ends first, the error wraps ctx's error, and says what is wrong with
+// WaitFor waits until isMet returns true for the newest map. If the coordinators reject the process permanently,
+// WaitFor returns a [*RejectedError]. If ctx is done first, the error wraps ctx's error, and says what is wrong with
 // the connections or the registration.
 func (c *Client) WaitFor(ctx context.Context, isMet func(m *partition.Map) bool) error {
 	for {
@@ -200,17 +200,17 @@ func (c *Client) WaitFor(ctx context.Context, isMet func(m *partition.Map) bool)
 		if isMet(c.Map()) {
 			return nil
 		}
-		if reason := c.refusedForGood(); reason != nil {
+		if reason := c.permanentRejection(); reason != nil {
 			return reason
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			errs := []error{ctx.Err(), c.Status().ConnectErrors()}
-			if reason := c.refusedForGood(); reason != nil { // Config.OnFenced may have ended ctx
+			if reason := c.permanentRejection(); reason != nil { // Config.OnFenced may have cancelled ctx
 				errs = append(errs, reason)
-			} else if refused := c.refused.Load(); refused != nil {
-				errs = append(errs, refused)
+			} else if rejected := c.rejected.Load(); rejected != nil {
+				errs = append(errs, rejected)
 			} else if err := c.registerError.Load(); err != nil {
 				errs = append(errs, *err)
 			}
@@ -225,7 +225,7 @@ func (c *Client) WaitFor(ctx context.Context, isMet func(m *partition.Map) bool)
 func (c *Client) publish(m *partition.Map) {
 	c.stream.endRollback(m.Version)
 	if c.config.IsFollower {
-		c.refused.Store(nil)
+		c.rejected.Store(nil)
 	} else {
 		c.fenceIfSuperseded(m)
 	}
@@ -250,7 +250,7 @@ func (c *Client) deliverMaps() {
 	}
 }
 
-// noLayer is the Layer of a program that uses the client directly.
+// noLayer is the Layer of an application that uses the client directly.
 type noLayer struct{ c *Client }
 
 func (noLayer) TakeMap(*partition.Map)                                 {}

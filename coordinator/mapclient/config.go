@@ -18,7 +18,7 @@ import (
 // The functions in a Config run on goroutines of the client. They must not block, and must not call Close.
 type Config struct {
 	NodeID partition.NodeID
-	// IsFollower means that the program only follows the map. A follower has no NodeID. If it has no
+	// IsFollower means that the process only follows the map. A follower has no NodeID. If it has no
 	// Application either, it accepts every cluster.
 	IsFollower       bool
 	Coordinators     []string
@@ -27,27 +27,27 @@ type Config struct {
 	Zone             string
 	HTTPAddr         string
 	PeerAddr         string
-	// Services are further addresses of this program, by name: see partition.Node.
+	// Services are further addresses of this process, by name: see partition.Node.
 	Services map[string]string
-	// AnswersAddressChecks says that this program calls AnswerAddressCheck for connections
+	// ServesAddressChecks says that this application calls ServeAddressCheck for connections
 	// to PeerAddr, and sends its node ID in the header Holdfast-Node from HTTPAddr. The
 	// coordinators then check new addresses. So they do not accept a node that other nodes
 	// cannot reach, or that has another node's address by mistake.
-	AnswersAddressChecks bool
+	ServesAddressChecks bool
 
 	// The fields below describe the node's store. A node must have a Store and an Incarnation.
-	Store               partition.StoreID
-	Incarnation         partition.Incarnation
-	AcceptedIncarnation partition.Incarnation
-	LaterIncarnations   []partition.Incarnation
-	AcceptedMapVersion  uint64
-	OnAccepted          func(mapVersion uint64) error
-	ClusterID           string
-	Settings            partition.Settings
-	StoredLevel         func() partition.Level // StoredLevel, if set, returns the level that the store needs
-	StoredReplicas      []partition.StoredReplica
+	Store                partition.StoreID
+	Incarnation          partition.Incarnation
+	AcceptedIncarnation  partition.Incarnation
+	LaterIncarnations    []partition.Incarnation
+	AcceptedMapVersion   uint64
+	OnAccepted           func(mapVersion uint64) error
+	ClusterID            string
+	Settings             partition.Settings
+	StoredClusterVersion func() partition.ClusterVersion // StoredClusterVersion, if set, returns the cluster version that the store needs
+	StoredReplicas       []partition.StoredReplica
 	// CurrentReplicas, if set, returns the node's replicas when the client registers again. Unless frozenUpTo
-	// is NotFrozen, the coordinators went back to an old map. From then on, the program must ignore maps up
+	// is NotFrozen, the coordinators went back to an old map. From then on, the application must ignore maps up
 	// to version frozenUpTo.
 	CurrentReplicas func(frozenUpTo uint64) []partition.StoredReplica
 
@@ -58,13 +58,13 @@ type Config struct {
 	OnMap               func(m *partition.Map)
 	OnCoordinatorStatus func([]CoordinatorStatus)
 	OnFenced            func(error)
-	OnRefused           func(*RefusedError)
+	OnRejected          func(*RejectedError)
 
-	// OnAccessTable, if set, receives the cluster's users, tokens and roles: the newest table, and each
-	// later one. The function must store the table durably. After an error it is called again.
-	OnAccessTable func(*access.Table) error
-	// AccessTable is the table that the program has stored, or nil.
-	AccessTable *access.Table
+	// OnRBACPolicy, if set, receives the cluster's users, tokens and roles: the newest policy, and each
+	// later one. The function must store the policy durably. After an error it is called again.
+	OnRBACPolicy func(*access.Policy) error
+	// RBACPolicy is the policy that the application has stored, or nil.
+	RBACPolicy *access.Policy
 
 	Certificates *certs.Store
 	Insecure     bool
@@ -78,7 +78,7 @@ const NotFrozen uint64 = 0
 // DefaultApplication is the application of the data nodes.
 const DefaultApplication = "holdfast"
 
-// Validate reports all faults of the configuration in one error.
+// Validate reports all errors in the configuration at once.
 func (c Config) Validate() error {
 	if c.IsFollower {
 		return errors.Join(checkCoordinators(c.Coordinators), c.checkSecurity(certs.Follower))

@@ -76,16 +76,16 @@ func (c *Client) handshake() []byte {
 	}
 	return protocol.Handshake{
 		Role: role, Name: string(c.config.NodeID), ClusterID: c.ClusterID(), Application: c.config.Application,
-		Store: c.config.Store, Incarnation: c.config.Incarnation, Levels: partition.OwnLevels(c.level()), Generation: c.generation.Load(),
+		Store: c.config.Store, Incarnation: c.config.Incarnation, ClusterVersions: partition.OwnClusterVersions(c.clusterVersion()), Generation: c.generation.Load(),
 	}.Encode()
 }
 
-// level returns the cluster's level, as far as this program knows.
-func (c *Client) level() partition.Level {
-	if c.config.StoredLevel == nil {
-		return c.Map().Level
+// clusterVersion returns the cluster version, as far as this process knows.
+func (c *Client) clusterVersion() partition.ClusterVersion {
+	if c.config.StoredClusterVersion == nil {
+		return c.Map().ClusterVersion
 	}
-	return max(c.config.StoredLevel(), c.Map().Level)
+	return max(c.config.StoredClusterVersion(), c.Map().ClusterVersion)
 }
 
 func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
@@ -100,12 +100,12 @@ func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 		return nil, err
 	}
 	if own := c.ClusterID(); own != "" && h.ClusterID != "" && own != h.ClusterID {
-		return nil, fmt.Errorf("this program belongs to cluster %s, coordinator %s to cluster %s", own, h.Name, h.ClusterID)
+		return nil, fmt.Errorf("this process belongs to cluster %s, coordinator %s to cluster %s", own, h.Name, h.ClusterID)
 	}
 	if own := c.config.Application; own != "" && h.Application != "" && own != h.Application {
-		return nil, fmt.Errorf("this program is for application %q, the cluster serves %q", own, h.Application)
+		return nil, fmt.Errorf("this process is for application %q, the cluster serves %q", own, h.Application)
 	}
-	if err := h.Levels.Check(c.level()); err != nil && !c.config.IsFollower {
+	if err := h.ClusterVersions.Check(c.clusterVersion()); err != nil && !c.config.IsFollower {
 		return nil, err
 	}
 	if h.ClusterID != "" && h.Generation < c.generation.Load() {
@@ -115,27 +115,27 @@ func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 	return &session{theirs: h}, nil
 }
 
-// allRefused returns the reason if every coordinator refused this client's handshake, or
-// the client refused theirs for good.
-func (c *Client) allRefused() (string, bool) {
+// allRejected returns the reason if every coordinator rejected this client's handshake, or
+// the client rejected theirs permanently.
+func (c *Client) allRejected() (string, bool) {
 	reason := ""
 	for _, l := range c.members() {
-		var refusal *transport.RefusedError
-		if err := l.conn.Err(); err == nil || !errors.As(err, &refusal) || refusal.Code == transport.RejectStale {
+		var rejection *transport.RejectedError
+		if err := l.conn.Err(); err == nil || !errors.As(err, &rejection) || rejection.Code == transport.RejectStale {
 			return "", false
 		}
-		reason = refusal.Reason
+		reason = rejection.Reason
 	}
 	return reason, true
 }
 
 // wasRemoved reports whether the node was removed with its certificate revoked, before the node could ask the
-// coordinators: the map does not have the node any more, and every coordinator refuses its certificate.
+// coordinators: the map does not have the node any more, and every coordinator rejects its certificate.
 func (c *Client) wasRemoved() bool {
 	if _, known := c.Map().Node(c.config.NodeID); known || !c.accepted.Load() {
 		return false
 	}
-	return !slices.ContainsFunc(c.members(), func(l *coordinator) bool { return !errors.Is(l.conn.Err(), certs.ErrRefused) })
+	return !slices.ContainsFunc(c.members(), func(l *coordinator) bool { return !errors.Is(l.conn.Err(), certs.ErrRejected) })
 }
 
 // BestCoordinator returns the link for a request: that of the leader if the client knows the leader, else
@@ -222,14 +222,14 @@ const requestTimeout = 2 * time.Second
 
 // Request sends a request to a coordinator, and calls done with the reply. done must not block.
 func Request(to transport.Link, m protocol.Message, done func(protocol.Reply, error)) {
-	// The coordinator answers a little earlier, so that its reason arrives.
+	// The coordinator replies a little earlier, so that its reason arrives.
 	request := protocol.TimedRequest{Timeout: requestTimeout - requestTimeout/10, Request: protocol.Encode(m)}
 	to.Call(protocol.Encode(request), requestTimeout, func(raw []byte, err error) {
-		var answer protocol.Message
+		var decoded protocol.Message
 		if err == nil {
-			answer, err = protocol.Decode(raw)
+			decoded, err = protocol.Decode(raw)
 		}
-		reply, isReply := answer.(protocol.Reply)
+		reply, isReply := decoded.(protocol.Reply)
 		if err == nil && !isReply {
 			err = protocol.ErrMalformed
 		}
@@ -247,10 +247,10 @@ func (c *Client) Call(ctx context.Context, m protocol.Message) (protocol.Reply, 
 		reply protocol.Reply
 		err   error
 	}
-	answered := make(chan outcome, 1)
-	Request(to, m, func(reply protocol.Reply, err error) { answered <- outcome{reply, err} })
+	replied := make(chan outcome, 1)
+	Request(to, m, func(reply protocol.Reply, err error) { replied <- outcome{reply, err} })
 	select {
-	case o := <-answered:
+	case o := <-replied:
 		return o.reply, o.err
 	case <-ctx.Done():
 		return protocol.Reply{}, ctx.Err()

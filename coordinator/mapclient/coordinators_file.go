@@ -12,8 +12,8 @@ import (
 
 // coordinatorsFile is the content of Config.CoordinatorsFile.
 type coordinatorsFile struct {
-	// ClusterID and Configured are what the program had when it learned the addresses. If one of them has changed,
-	// the program may be a copy, which must not call the coordinators of the original.
+	// ClusterID and Configured are what the process had when it learned the addresses. If one of them has changed,
+	// the process may be a copy, which must not call the coordinators of the original.
 	ClusterID    string             `json:"cluster_id"`
 	Configured   []string           `json:"configured"`
 	Coordinators []knownCoordinator `json:"coordinators"`

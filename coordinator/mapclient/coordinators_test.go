@@ -9,7 +9,7 @@ import (
 
 type rejectedLink struct {
 	transport.Link
-	rejection *transport.RefusedError
+	rejection *transport.RejectedError
 }
 
 func (l rejectedLink) Err() error { return l.rejection }
@@ -23,12 +23,12 @@ func TestStaleCoordinatorIsKnownByCode(t *testing.T) {
 	if stale == nil {
 		t.Fatal("the client accepts a coordinator of an earlier generation")
 	}
-	for rejection, want := range map[transport.RefusedError]bool{
+	for rejection, want := range map[transport.RejectedError]bool{
 		{Code: transport.RejectCodeOf(stale), Reason: "reworded"}: false,
 		{Reason: stale.Error()}:                                   true,
 	} {
 		c.connections.Store(&[]*coordinator{{conn: rejectedLink{rejection: &rejection}}})
-		if _, got := c.allRefused(); got != want {
+		if _, got := c.allRejected(); got != want {
 			t.Errorf("%+v: gives up: got %v, want %v", rejection, got, want)
 		}
 	}

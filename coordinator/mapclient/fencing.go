@@ -8,51 +8,51 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ErrFenced means that this program must not act as its node any more: the map names
-// another incarnation, or the coordinators refuse this one for good. Restart the program to
-// join again. An error that wraps ErrFenced also wraps a [*RefusedError] with the reason.
+// ErrFenced means that this process must not act as its node any more: the map names
+// another incarnation, or the coordinators reject this one permanently. Restart the process to
+// join again. An error that wraps ErrFenced also wraps a [*RejectedError] with the reason.
 var ErrFenced = errors.New("fenced: this incarnation is not a node of the cluster any more")
 
-// RefusedError means that the coordinators do not accept the program.
-type RefusedError struct {
+// RejectedError means that the coordinators do not accept the process.
+type RejectedError struct {
 	Node   partition.NodeID // Node is "" for a follower
 	Reason string           // Reason is a text for operators
 	// HighestIncarnation is a number that the node's next incarnation must exceed, because
 	// another copy of its store has used the number. Zero means no such limit.
 	HighestIncarnation uint64
-	// Removed is true if the node and its disk were removed from the cluster for good.
+	// Removed is true if the node and its disk were removed from the cluster permanently.
 	Removed bool
-	// Temporary is true if the program may be accepted later. The client registers again
+	// Temporary is true if the process may be accepted later. The client registers again
 	// every second until the condition in Reason has ended.
 	Temporary bool
-	// HandshakeRefused is true if every coordinator rejects the connection, because the program
-	// belongs to another cluster or is too old for its level. The node is not ready meanwhile.
-	HandshakeRefused bool
+	// HandshakeRejected is true if every coordinator rejects the connection, because the process
+	// belongs to another cluster or is too old for its cluster version. The node is not ready meanwhile.
+	HandshakeRejected bool
 }
 
 // Error implements error.
-func (e *RefusedError) Error() string {
-	program := fmt.Sprintf("node %s", e.Node)
+func (e *RejectedError) Error() string {
+	process := fmt.Sprintf("node %s", e.Node)
 	if e.Node == "" {
-		program = "this follower"
+		process = "this follower"
 	}
 	if e.Temporary {
-		return fmt.Sprintf("coordinators do not accept %s yet: %s", program, e.Reason)
+		return fmt.Sprintf("coordinators do not accept %s yet: %s", process, e.Reason)
 	}
-	return fmt.Sprintf("coordinators refused %s: %s", program, e.Reason)
+	return fmt.Sprintf("coordinators rejected %s: %s", process, e.Reason)
 }
 
-// Is makes errors.Is(err, ErrFenced) true for a node that is refused for good.
-func (e *RefusedError) Is(target error) bool {
+// Is makes errors.Is(err, ErrFenced) true for a node that is permanently rejected.
+func (e *RejectedError) Is(target error) bool {
 	return target == ErrFenced && !e.Temporary && e.Node != ""
 }
 
 // acceptance says whether this incarnation may act as its node.
 type acceptance struct {
-	refused  atomic.Pointer[RefusedError] // refused is the coordinators' last refusal, or nil if they accept the program
-	fenced   atomic.Pointer[RefusedError] // fenced says why the program must not act as its node, or is nil if it may
-	accepted atomic.Bool                  // a map has named this incarnation
-	isFinal  atomic.Bool                  // Fence was called, so the client never registers again
+	rejected atomic.Pointer[RejectedError] // rejected is the coordinators' last rejection, or nil if they accept the process
+	fenced   atomic.Pointer[RejectedError] // fenced says why the process must not act as its node, or is nil if it may
+	accepted atomic.Bool                   // a map has named this incarnation
+	isFinal  atomic.Bool                   // Fence was called, so the client never registers again
 	// registerError says why the last registration failed, or is nil.
 	registerError atomic.Pointer[error]
 	// supersededAt is the version of the map that replaced this incarnation by another, or notSuperseded.
@@ -67,42 +67,42 @@ func (c *Client) namesSelf(m *partition.Map) bool {
 	return known && n.Store == c.config.Store && n.Incarnation() == c.config.Incarnation
 }
 
-// Err returns why the coordinators do not accept the program now, as a [*RefusedError], or
-// nil if they accept it. If the refusal is temporary, the program keeps its last map and registers
-// again. Otherwise the program is fenced: see [Client.Fenced].
+// Err returns why the coordinators do not accept the process now, as a [*RejectedError], or
+// nil if they accept it. If the rejection is temporary, the process keeps its last map and registers
+// again. Otherwise the process is fenced: see [Client.Fenced].
 func (c *Client) Err() error {
 	if reason := c.fenced.Load(); reason != nil {
 		return reason
 	}
-	if refused := c.refused.Load(); refused != nil && (refused.HandshakeRefused || !c.namesSelf(c.Map())) {
-		return refused
+	if rejected := c.rejected.Load(); rejected != nil && (rejected.HandshakeRejected || !c.namesSelf(c.Map())) {
+		return rejected
 	}
 	return nil
 }
 
-// Fenced returns nil while this program may act as its node, and otherwise the reason. The reason comes from the
-// map at first, and from the coordinators once they have answered.
-func (c *Client) Fenced() *RefusedError { return c.fenced.Load() }
+// Fenced returns nil while this process may act as its node, and otherwise the reason. The reason comes from the
+// map at first, and from the coordinators once they have replied.
+func (c *Client) Fenced() *RejectedError { return c.fenced.Load() }
 
-// Fence fences the program for good, because a Layer has found a reason.
-func (c *Client) Fence(reason *RefusedError) {
+// Fence fences the process permanently, because a Layer has found a reason.
+func (c *Client) Fence(reason *RejectedError) {
 	c.isFinal.Store(true)
 	c.fence(reason)
 }
 
-// refusedForGood returns why the coordinators will never accept this incarnation, or nil.
-func (c *Client) refusedForGood() *RefusedError {
+// permanentRejection returns why the coordinators will never accept this incarnation, or nil.
+func (c *Client) permanentRejection() *RejectedError {
 	if c.isFinal.Load() {
 		return c.fenced.Load()
 	}
-	if refused := c.refused.Load(); refused != nil && !refused.Temporary {
-		return refused
+	if rejected := c.rejected.Load(); rejected != nil && !rejected.Temporary {
+		return rejected
 	}
 	return nil
 }
 
-// fenceIfSuperseded fences this program if the next map names another incarnation of the
-// node. publish calls fenceIfSuperseded before the map becomes current, so the program stops acting as the
+// fenceIfSuperseded fences this process if the next map names another incarnation of the
+// node. publish calls fenceIfSuperseded before the map becomes current, so the process stops acting as the
 // node before the client asks the coordinators.
 func (c *Client) fenceIfSuperseded(next *partition.Map) {
 	self := partition.Node{ID: c.config.NodeID, Store: c.config.Store, IncarnationNumber: c.config.Incarnation.Number, IncarnationID: c.config.Incarnation.ID}
@@ -112,40 +112,40 @@ func (c *Client) fenceIfSuperseded(next *partition.Map) {
 		c.supersededAt.Store(next.Version)
 		c.log.Warn("fenced: the map names another incarnation of this node; asking the coordinators",
 			"node", self.ID, "store", other.Store.String(), "incarnation", other.Incarnation().String(), "addr", other.PeerAddr)
-		c.fence(&RefusedError{Node: self.ID, Reason: fmt.Sprintf(
+		c.fence(&RejectedError{Node: self.ID, Reason: fmt.Sprintf(
 			"map version %d names another incarnation of the node: %v on store %v at %s", next.Version, other.Incarnation(), other.Store, other.Address())})
 	case c.namesSelf(next):
 		c.accepted.Store(true)
 		c.supersededAt.Store(notSuperseded)
-		if reason := c.fenced.Load(); reason != nil && c.refused.Load() != reason && !c.isFinal.Load() {
+		if reason := c.fenced.Load(); reason != nil && c.rejected.Load() != reason && !c.isFinal.Load() {
 			c.fenced.CompareAndSwap(reason, nil) // the coordinators have accepted this incarnation again
 		}
 	}
 }
 
-// fence stops this program from acting as its node. Only the first call runs
+// fence stops this process from acting as its node. Only the first call runs
 // Config.OnFenced.
-func (c *Client) fence(reason *RefusedError) {
+func (c *Client) fence(reason *RejectedError) {
 	if c.fenced.Swap(reason) == nil && c.config.OnFenced != nil {
 		c.config.OnFenced(reason)
 	}
 }
 
-// handleRefusal records a refusal and wakes Join. It fences a node that is refused for
+// handleRejection records a rejection and wakes Join. It fences a node that is rejected for
 // good.
-func (c *Client) handleRefusal(reason *RefusedError) {
-	switch last := c.refused.Swap(reason); {
-	case last != nil && *last == *reason: // the log has this refusal already
+func (c *Client) handleRejection(reason *RejectedError) {
+	switch last := c.rejected.Swap(reason); {
+	case last != nil && *last == *reason: // the log has this rejection already
 	case reason.Temporary:
-		c.log.Error("coordinators do not accept this program yet; retrying", "node", c.config.NodeID, "err", reason)
+		c.log.Error("coordinators do not accept this process yet; retrying", "node", c.config.NodeID, "err", reason)
 	default:
-		c.log.Error("coordinators refused this program for good; not retrying", "node", c.config.NodeID, "err", reason)
+		c.log.Error("coordinators rejected this process permanently; not retrying", "node", c.config.NodeID, "err", reason)
 	}
 	if !c.config.IsFollower && !reason.Temporary {
 		c.fence(reason)
 	}
 	c.Notify()
-	if c.config.OnRefused != nil {
-		c.config.OnRefused(reason)
+	if c.config.OnRejected != nil {
+		c.config.OnRejected(reason)
 	}
 }

@@ -19,7 +19,7 @@ type Learner = liveness.Learner
 // NotServing is a partition that a heartbeat reports as not served yet.
 type NotServing = liveness.NotServing
 
-// Notice is a fault that only the node knows. A heartbeat has at most MaxNotices.
+// Notice is a finding that only the node knows. A heartbeat has at most MaxNotices.
 type Notice = liveness.Notice
 
 // MaxNotices limits the notices of a heartbeat.
@@ -38,7 +38,7 @@ const (
 // misses four heartbeats.
 const heartbeatInterval = 250 * time.Millisecond
 
-// sendHeartbeats sends heartbeats to every coordinator. Each coordinator judges the nodes by
+// sendHeartbeats sends heartbeats to every coordinator. Each coordinator evaluates the nodes by
 // itself, so a new leader knows at once which nodes are live.
 func (c *Client) sendHeartbeats() {
 	ticks := time.NewTicker(heartbeatInterval)
@@ -46,7 +46,7 @@ func (c *Client) sendHeartbeats() {
 	var pending undeliveredMap
 	var gap leaderGap
 	for {
-		if c.fenced.Load() == nil { // a fenced program must not report for its node
+		if c.fenced.Load() == nil { // a fenced process must not report for its node
 			c.sendHeartbeat(&pending, &gap)
 		}
 		select {
@@ -75,13 +75,13 @@ func (c *Client) sendHeartbeat(pending *undeliveredMap, gap *leaderGap) {
 	}
 }
 
-// undeliveredMap is the oldest known map that the program has not acted on yet.
+// undeliveredMap is the oldest known map that the application has not acted on yet.
 type undeliveredMap struct {
 	version uint64
 	seen    time.Time
 }
 
-// pendingFor returns for how long the program has known a newer map than the last map that it
+// pendingFor returns for how long the application has known a newer map than the last map that it
 // has acted on. acted and newest are the versions of the two maps.
 func (u *undeliveredMap) pendingFor(now time.Time, acted, newest uint64) time.Duration {
 	if acted >= u.version {
@@ -109,7 +109,7 @@ type leaderGap struct {
 	endedAt  time.Time
 }
 
-// length returns the length of the gap that goes on or has just ended, or 0. leaderAt is the time of the
+// length returns the length of the gap that continues or has just ended, or 0. leaderAt is the time of the
 // last news of a leader.
 func (g *leaderGap) length(now, leaderAt time.Time) time.Duration {
 	if leaderAt.IsZero() {

@@ -207,7 +207,7 @@ const (
 
 // supervise switches to another coordinator when the followed one is silent, has no leader,
 // or does not advance. supervise runs when a connection or the list of coordinators changes, and when a
-// limit of the stream may have passed: about once a second, because an idle program should
+// limit of the stream may have passed: about once a second, because an idle process should
 // rarely wake.
 func (c *Client) supervise() {
 	timer := time.NewTimer(0)
@@ -225,15 +225,15 @@ func (c *Client) supervise() {
 		if l, conn, change := c.stream.chooseOther(c.coordinators(), now, c.Map().Version); change {
 			c.startStream(l, conn)
 		}
-		reason, all := c.allRefused()
-		switch last := c.refused.Load(); {
+		reason, all := c.allRejected()
+		switch last := c.rejected.Load(); {
 		case all && last == nil:
-			// A program that was accepted before continues, as during an outage.
-			c.handleRefusal(&RefusedError{Node: c.config.NodeID, Reason: reason, Temporary: c.accepted.Load(), HandshakeRefused: true})
-		case c.wasRemoved() && c.refusedForGood() == nil:
-			c.handleRefusal(&RefusedError{Node: c.config.NodeID, Reason: "the map does not name the node any more, and every coordinator refuses its certificate", Removed: true})
-		case !all && last != nil && last.HandshakeRefused && last.Temporary:
-			c.refused.CompareAndSwap(last, nil)
+			// A process that was accepted before continues, as during an outage.
+			c.handleRejection(&RejectedError{Node: c.config.NodeID, Reason: reason, Temporary: c.accepted.Load(), HandshakeRejected: true})
+		case c.wasRemoved() && c.permanentRejection() == nil:
+			c.handleRejection(&RejectedError{Node: c.config.NodeID, Reason: "the map does not name the node any more, and every coordinator rejects its certificate", Removed: true})
+		case !all && last != nil && last.HandshakeRejected && last.Temporary:
+			c.rejected.CompareAndSwap(last, nil)
 		}
 		timer.Reset(c.stream.nextCheck(time.Now(), c.Map().Version))
 	}

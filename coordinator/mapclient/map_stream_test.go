@@ -65,7 +65,7 @@ func TestRollbackEndsWithNewMap(t *testing.T) {
 	reported := c.stream.rollback()
 	c.publish(mapAtVersion(1 << 20))
 	if late := c.stream.recordRollback(&old); late || c.stream.rollback().id != 0 {
-		t.Error("the report goes on after the recovery")
+		t.Error("the report continues after the recovery")
 	}
 	c.connections.Store(&[]*coordinator{{conn: failingLink{err: transport.ErrDown}}})
 	if _, err := c.register(false, reported); err == nil || errors.Is(err, transport.ErrDown) {
@@ -117,7 +117,7 @@ func TestMapIsAppliedAfterOnMap(t *testing.T) {
 func TestNodeIsFencedBeforeLayerTakesMap(t *testing.T) {
 	t.Parallel()
 	c := newNode(t)
-	var reason *RefusedError
+	var reason *RejectedError
 	c.layer = mapTaker{take: func() { reason = c.Fenced() }}
 	later := mapAtVersion(6)
 	later.Nodes[0].IncarnationNumber = 2
@@ -131,7 +131,7 @@ func TestNodeIsFencedBeforeLayerTakesMap(t *testing.T) {
 func TestFenceOfLayerOutlastsMapThatNamesNode(t *testing.T) {
 	t.Parallel()
 	c := newNode(t)
-	reason := &RefusedError{Node: "n1", Reason: "removed"}
+	reason := &RejectedError{Node: "n1", Reason: "removed"}
 	c.Fence(reason)
 	c.publish(mapAtVersion(6))
 	if got := c.Fenced(); got != reason {

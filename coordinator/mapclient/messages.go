@@ -52,15 +52,15 @@ func (h streamHandler) Message(conn transport.Conn, body []byte) {
 	}
 	switch m := m.(type) {
 	case protocol.CopyHints:
-		if answer := h.c.layer.TakeHints(m); len(answer.List) > 0 {
-			_ = conn.Send(protocol.Encode(answer)) // the other node repeats its hints
+		if reply := h.c.layer.TakeHints(m); len(reply.List) > 0 {
+			_ = conn.Send(protocol.Encode(reply)) // the other node resends its hints
 		}
 		return
-	case protocol.AccessTable:
-		h.c.takeAccessTable(m.Table)
+	case protocol.RBACPolicy:
+		h.c.takeRBACPolicy(m.Policy)
 		return
 	case protocol.AccessVersion:
-		h.c.returnAccessTable(conn, m.Version)
+		h.c.returnRBACPolicy(conn, m.Version)
 		return
 	}
 	if b, is := m.(protocol.Keepalive); is {
@@ -75,11 +75,11 @@ func (h streamHandler) Message(conn transport.Conn, body []byte) {
 	}
 }
 
-// closeMalformed closes the connection of a message that cannot be decoded. If the program is too old for the
-// message, it is refused for good.
+// closeMalformed closes the connection of a message that cannot be decoded. If the binary is too old for the
+// message, it is permanently rejected.
 func (h streamHandler) closeMalformed(conn transport.Conn, err error) {
-	if old, is := errors.AsType[*partition.LevelError](err); is {
-		h.c.handleRefusal(&RefusedError{Node: h.c.config.NodeID, Reason: old.Error()})
+	if old, is := errors.AsType[*partition.ClusterVersionError](err); is {
+		h.c.handleRejection(&RejectedError{Node: h.c.config.NodeID, Reason: old.Error()})
 	} else {
 		h.c.log.Warn("coordinator sent an invalid message; reconnecting", "addr", h.from.addr, "err", err)
 	}
@@ -137,9 +137,9 @@ func (c *Client) takeSnapshot(s protocol.MapSnapshot) {
 	defer c.mapUpdate.Unlock()
 	cur := c.Map()
 	if own := c.config.Application; own != "" && own != s.Map.Application {
-		if c.refused.Load() == nil {
-			c.handleRefusal(&RefusedError{Node: c.config.NodeID, Reason: fmt.Sprintf(
-				"this program is for application %q, the cluster serves %q", own, s.Map.Application), Temporary: c.accepted.Load()})
+		if c.rejected.Load() == nil {
+			c.handleRejection(&RejectedError{Node: c.config.NodeID, Reason: fmt.Sprintf(
+				"this process is for application %q, the cluster serves %q", own, s.Map.Application), Temporary: c.accepted.Load()})
 		}
 		return
 	}

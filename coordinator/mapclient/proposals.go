@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// batchInterval limits how long an unanswered request delays the next one. Changes that are
+// batchInterval limits how long a pending request delays the next one. Changes that are
 // proposed meanwhile are sent together.
 const batchInterval = 250 * time.Millisecond
 
@@ -63,7 +63,7 @@ func (p *proposalQueue) take() []Proposal {
 }
 
 // Propose sends proposals to the coordinators, in one request. It returns at once. A proposal may be lost, so the
-// caller repeats it until the map shows a higher epoch. The coordinators take this node as the Proposer, whatever
+// caller resends it until the map shows a higher epoch. The coordinators take this node as the Proposer, whatever
 // the change says. Only the primary of a partition can add a learner to the in-sync replicas.
 func (c *Client) Propose(proposals ...Proposal) { c.proposals.add(proposals...) }
 

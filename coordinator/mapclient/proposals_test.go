@@ -30,13 +30,13 @@ func TestProposalIsDroppedOnlyIfNeverSent(t *testing.T) {
 		links   []*coordinator
 		dropped bool
 	}{
-		"no coordinator connected":   {nil, true},
-		"ErrDown":                    {[]*coordinator{{conn: failingLink{err: transport.ErrDown}}}, true},
-		"ErrBacklog":                 {[]*coordinator{{conn: failingLink{err: transport.ErrBacklog}}}, true},
-		"ErrTooLarge":                {[]*coordinator{{conn: failingLink{err: transport.ErrTooLarge}}}, true},
-		"ErrBroken":                  {[]*coordinator{{conn: failingLink{err: transport.ErrBroken}}}, false},
-		"ErrTimeout":                 {[]*coordinator{{conn: failingLink{err: transport.ErrTimeout}}}, false},
-		"refused by the coordinator": {[]*coordinator{{conn: failingLink{}}}, false},
+		"no coordinator connected":    {nil, true},
+		"ErrDown":                     {[]*coordinator{{conn: failingLink{err: transport.ErrDown}}}, true},
+		"ErrBacklog":                  {[]*coordinator{{conn: failingLink{err: transport.ErrBacklog}}}, true},
+		"ErrTooLarge":                 {[]*coordinator{{conn: failingLink{err: transport.ErrTooLarge}}}, true},
+		"ErrBroken":                   {[]*coordinator{{conn: failingLink{err: transport.ErrBroken}}}, false},
+		"ErrTimeout":                  {[]*coordinator{{conn: failingLink{err: transport.ErrTimeout}}}, false},
+		"rejected by the coordinator": {[]*coordinator{{conn: failingLink{}}}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

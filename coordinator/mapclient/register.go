@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// registerRetry is the delay after a failed registration, refusedRetry the delay after
-	// a temporary refusal.
+	// registerRetry is the delay after a failed registration, rejectedRetry the delay after
+	// a temporary rejection.
 	registerRetry = 50 * time.Millisecond
-	refusedRetry  = time.Second
+	rejectedRetry = time.Second
 	// registeredTimeout limits the wait for a map that shows the registration.
 	registeredTimeout = 2 * time.Second
 )
@@ -27,7 +27,7 @@ func (c *Client) registerLoop() {
 	first := true
 	reported := noRollback
 	logged := "" // the last reason of a coordinator that was logged as a warning
-	for c.ctx.Err() == nil && c.refusedForGood() == nil {
+	for c.ctx.Err() == nil && c.permanentRejection() == nil {
 		changed := c.Changed()
 		m := c.Map()
 		back := c.stream.rollback()
@@ -41,22 +41,22 @@ func (c *Client) registerLoop() {
 			continue
 		}
 		reply, err := c.register(first, back)
-		var refusal *RefusedError
+		var rejection *RejectedError
 		switch {
-		case errors.As(err, &refusal) && refusal.Temporary && c.namesSelf(m):
-			c.log.Warn("coordinators went back to an old map; this node has reported its replicas and keeps its map", "node", c.config.NodeID, "err", refusal)
+		case errors.As(err, &rejection) && rejection.Temporary && c.namesSelf(m):
+			c.log.Warn("coordinators went back to an old map; this node has reported its replicas and keeps its map", "node", c.config.NodeID, "err", rejection)
 			reported = back
-			c.pause(refusedRetry, changed)
-		case errors.As(err, &refusal):
-			c.handleRefusal(refusal)
-			if !refusal.Temporary {
+			c.pause(rejectedRetry, changed)
+		case errors.As(err, &rejection):
+			c.handleRejection(rejection)
+			if !rejection.Temporary {
 				return // this incarnation will never be accepted
 			}
 			reported = back
-			// handleRefusal has closed changed.
+			// handleRejection has closed changed.
 			changed = c.Changed()
 			if c.Map() == m {
-				c.pause(refusedRetry, changed)
+				c.pause(rejectedRetry, changed)
 			}
 		case err != nil:
 			level := slog.LevelDebug
@@ -70,7 +70,7 @@ func (c *Client) registerLoop() {
 		default:
 			first = false
 			reported = back
-			c.refused.Store(nil)
+			c.rejected.Store(nil)
 			c.registerError.Store(nil)
 			c.waitRegistered(reply.Version)
 		}
@@ -111,7 +111,7 @@ func (c *Client) register(first bool, back rollback) (protocol.Reply, error) {
 	case reply.Code == protocol.Retry, reply.Code == protocol.OutcomeUnknown:
 		return reply, errors.New(reply.Text)
 	}
-	return reply, &RefusedError{
+	return reply, &RejectedError{
 		Node: c.config.NodeID, Reason: reply.Text, HighestIncarnation: reply.HighestIncarnation,
 		Removed: reply.Code == protocol.NodeRemoved, Temporary: reply.Code == protocol.Wait,
 	}
@@ -123,14 +123,14 @@ func (c *Client) registration(current *partition.Map, replicas []partition.Store
 	m := protocol.Register{
 		Node: partition.Node{
 			ID: o.NodeID, Store: o.Store, IncarnationNumber: o.Incarnation.Number, IncarnationID: o.Incarnation.ID,
-			Zone: o.Zone, HTTPAddr: o.HTTPAddr, PeerAddr: o.PeerAddr, Services: o.Services, HighestLevel: partition.HighestLevel(),
+			Zone: o.Zone, HTTPAddr: o.HTTPAddr, PeerAddr: o.PeerAddr, Services: o.Services, HighestClusterVersion: partition.HighestClusterVersion(),
 		},
 		ClusterID: c.ClusterID(), Application: o.Application, Replicas: replicas, Settings: o.Settings,
 		AcceptedIncarnation: o.AcceptedIncarnation, AcceptedMapVersion: o.AcceptedMapVersion, LaterIncarnations: o.LaterIncarnations,
-		SupersededMapVersion: c.supersededAt.Load(), MapStamp: current.Stamp(), Level: c.level(),
-		Stateless: o.CurrentReplicas == nil, AnswersAddressChecks: o.AnswersAddressChecks,
+		SupersededMapVersion: c.supersededAt.Load(), MapStamp: current.Stamp(), ClusterVersion: c.clusterVersion(),
+		Stateless: o.CurrentReplicas == nil, ServesAddressChecks: o.ServesAddressChecks,
 	}
-	if current.Placed() { // the empty map of recreated coordinators only repeats their flags, which may be wrong
+	if current.Placed() { // the empty map of recreated coordinators only echoes their flags, which may be wrong
 		m.Settings = current.Settings
 	}
 	return m
@@ -146,14 +146,14 @@ func (c *Client) waitRegistered(version uint64) {
 
 // AddressCheckStream is the first byte of a connection with which a coordinator checks a
 // node's peer address. Pass the byte to transport.Options.Streams: see
-// Config.AnswersAddressChecks.
+// Config.ServesAddressChecks.
 const AddressCheckStream = protocol.AddressCheckStream
 
-// AnswerAddressCheck answers an address check with the identity of this incarnation, and
+// ServeAddressCheck replies to an address check with the identity of this incarnation, and
 // closes the connection.
-func AnswerAddressCheck(conn net.Conn, store partition.StoreID, incarnation partition.Incarnation) {
+func ServeAddressCheck(conn net.Conn, store partition.StoreID, incarnation partition.Incarnation) {
 	_ = conn.SetDeadline(time.Now().Add(time.Second))
-	_, _ = conn.Write(protocol.AddressCheckAnswer(store, incarnation)) // the coordinator repeats a check without an answer
+	_, _ = conn.Write(protocol.AddressCheckReply(store, incarnation)) // the coordinator retries a check without a reply
 	_ = conn.Close()
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// An idle program must rarely wake, but no later than a problem of the stream can begin.
+// An idle process must rarely wake, but no later than a problem of the stream can begin.
 func TestNextCheckOfStream(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -54,9 +54,9 @@ type brokenLink struct {
 func (l brokenLink) Err() error { return l.err }
 
 // After holdfast remove --revoke, a slow node may never reach a coordinator again. It must not try forever.
-func TestRemovedNodeWithRevokedCertificateEnds(t *testing.T) {
+func TestRemovedNodeWithRevokedCertificateStops(t *testing.T) {
 	t.Parallel()
-	refused := fmt.Errorf("connect: %w", certs.ErrRefused)
+	rejected := fmt.Errorf("connect: %w", certs.ErrRejected)
 	unreachable := errors.New("connection refused")
 	without := mapAtVersion(6)
 	with := mapAtVersion(6)
@@ -66,10 +66,10 @@ func TestRemovedNodeWithRevokedCertificateEnds(t *testing.T) {
 		errs []error
 		want bool
 	}{
-		"removed and revoked":           {without, []error{refused, refused}, true},
-		"only revoked":                  {with, []error{refused, refused}, false},
-		"a coordinator is unreachable":  {without, []error{refused, unreachable}, false},
-		"a coordinator is connected":    {without, []error{refused, nil}, false},
+		"removed and revoked":           {without, []error{rejected, rejected}, true},
+		"only revoked":                  {with, []error{rejected, rejected}, false},
+		"a coordinator is unreachable":  {without, []error{rejected, unreachable}, false},
+		"a coordinator is connected":    {without, []error{rejected, nil}, false},
 		"coordinators are not running":  {without, []error{unreachable, unreachable}, false},
 		"removed, and reachable as yet": {without, []error{nil, nil}, false},
 	} {

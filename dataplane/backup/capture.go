@@ -9,8 +9,8 @@ import (
 // CapturePath is the HTTP path at which a node accepts the requests of Capture.
 const CapturePath = capture.Path
 
-// ErrRefused ends a capture: a retry of the request would fail too.
-var ErrRefused = capture.ErrRefused
+// ErrRejected ends a capture: a retry of the request would fail too.
+var ErrRejected = capture.ErrRejected
 
 type (
 	// CaptureOptions configure a capture.

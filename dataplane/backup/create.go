@@ -29,10 +29,10 @@ type Source interface {
 
 // Cluster is what a backup must know of a cluster, besides its partitions.
 type Cluster struct {
-	ID      string
-	Level   partition.Level
-	Restore partition.Restore
-	Access  access.Table
+	ID             string
+	ClusterVersion partition.ClusterVersion
+	Restore        partition.Restore
+	Access         access.Policy
 }
 
 // Options are the settings of one backup. Only Name is required.
@@ -47,7 +47,7 @@ type Options struct {
 const (
 	// cleanupTimeout limits the removal of what a failed backup has stored.
 	cleanupTimeout = 10 * time.Second
-	// cleanupGrace limits that removal after the end of the context, because a node's shutdown waits for it.
+	// cleanupGrace limits that removal after the context is done, because a node's shutdown waits for it.
 	cleanupGrace = 2 * time.Second
 )
 
@@ -71,7 +71,7 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 	}
 	c := creation{Repository: r, source: source, options: o}
 	c.writer = writer{bucket: r.Bucket, id: o.Name + "-" + rand.Text()[:10], sizes: s, encoder: encoder, blocks: map[list][]Block{}, buffers: map[list][]byte{}}
-	pending := backupsFolder + c.writer.id + pendingSuffix
+	pending := backupsDir + c.writer.id + pendingSuffix
 	c.renewedAt.Store(time.Now().UnixNano())
 	if err := r.Bucket.Put(ctx, pending, nil); err != nil {
 		return nil, err
@@ -99,7 +99,7 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 			_ = r.Bucket.Delete(cleaning, o.path()) // the next Delete removes what is left
 		}
 	}
-	_ = r.Bucket.Delete(cleaning, pending) // otherwise the file ends after pendingTimeout
+	_ = r.Bucket.Delete(cleaning, pending) // otherwise the file expires after pendingTimeout
 	return m, err
 }
 
@@ -140,13 +140,13 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 		return nil, err
 	}
 	restore := cluster.Restore
-	if cluster, err = c.describe(ctx); err != nil { // the level may have risen
+	if cluster, err = c.describe(ctx); err != nil { // the cluster version may have been raised
 		return nil, err
 	} else if cluster.Restore != restore {
-		return nil, fmt.Errorf("backup %s was restored into the cluster meanwhile; repeat the command", cluster.Restore.Backup)
+		return nil, fmt.Errorf("backup %s was restored into the cluster meanwhile; retry the command", cluster.Restore.Backup)
 	}
-	// This check follows the capture, because a node's refusal also names the release that the level needs.
-	if err := cluster.Level.Mark().Check(); err != nil {
+	// This check follows the capture, because a node's rejection also names the release that the cluster version needs.
+	if err := cluster.ClusterVersion.Mark().Check(); err != nil {
 		return nil, err
 	}
 	if err := c.writer.flush(ctx); err != nil {
@@ -169,7 +169,7 @@ func (c *creation) describe(ctx context.Context) (Cluster, error) {
 
 // checkNameIsFree returns the files beside the manifests, or ErrExists.
 func (c *creation) checkNameIsFree(ctx context.Context) (map[string]File, error) {
-	files, err := c.Bucket.List(ctx, backupsFolder)
+	files, err := c.Bucket.List(ctx, backupsDir)
 	if _, exists := files[manifestPath(c.options.Name)]; exists {
 		return nil, fmt.Errorf("%s: %w", c.options.Name, ErrExists)
 	}
@@ -190,7 +190,7 @@ func (c *creation) continueNewest(ctx context.Context, files map[string]File, cl
 	if base == nil {
 		return nil, nil
 	}
-	stored, err := c.Bucket.List(ctx, objectsFolder)
+	stored, err := c.Bucket.List(ctx, objectsDir)
 	if err != nil {
 		return nil, err
 	}
@@ -215,7 +215,7 @@ func (c *creation) continueNewest(ctx context.Context, files map[string]File, cl
 func (c *creation) manifest(cluster *Cluster, result *capture.Result) *Manifest {
 	m := &Manifest{
 		Summary: Summary{
-			LevelMark: cluster.Level.Mark(), Name: c.options.Name, ID: c.writer.id, ClusterID: result.ClusterID,
+			ClusterVersionMark: cluster.ClusterVersion.Mark(), Name: c.options.Name, ID: c.writer.id, ClusterID: result.ClusterID,
 			Time: result.Time.UTC().Truncate(time.Millisecond), IsScheduled: c.options.IsScheduled,
 		},
 		Access: cluster.Access, Objects: c.writer.objects,
@@ -232,7 +232,7 @@ func (c *creation) manifest(cluster *Cluster, result *capture.Result) *Manifest 
 
 // commit stores the manifest, if the bucket has all its objects.
 func (c *creation) commit(ctx context.Context, m *Manifest) error {
-	stored, err := c.Bucket.List(ctx, objectsFolder)
+	stored, err := c.Bucket.List(ctx, objectsDir)
 	if err != nil {
 		return err
 	}

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// maxManifestBytes limits the JSON of a manifest. Each of 65,536 partitions can have 24 blocks. A later level may
-	// raise the limit: see checkLevelAtStart.
+	// maxManifestBytes limits the JSON of a manifest. Each of 65,536 partitions can have 24 blocks. A later cluster version may
+	// raise the limit: see checkClusterVersionAtStart.
 	maxManifestBytes = 128 << 20
 	// elementBytes is the JSON of a usual block. A manifest may have one list element for so many bytes of its limit.
 	elementBytes = 64
@@ -29,18 +29,18 @@ const (
 
 // Summary is the part of a manifest that a list shows.
 type Summary struct {
-	partition.LevelMark           // a program must know this level to read the backup
-	Name                string    `json:"name"`
-	ID                  string    `json:"id"` // ID differs between two backups of the same name
-	ClusterID           string    `json:"cluster_id"`
-	Time                time.Time `json:"time"`      // the instant
-	IsScheduled         bool      `json:"scheduled"` // a node has made the backup, and will delete it
-	Bytes               int64     `json:"bytes"`     // the size of all blocks
-	NewBytes            int64     `json:"new_bytes"` // the size of the blocks that no earlier backup had
+	partition.ClusterVersionMark           // a binary must know this cluster version to read the backup
+	Name                         string    `json:"name"`
+	ID                           string    `json:"id"` // ID differs between two backups of the same name
+	ClusterID                    string    `json:"cluster_id"`
+	Time                         time.Time `json:"time"`      // the point in time
+	IsScheduled                  bool      `json:"scheduled"` // a node has made the backup, and will delete it
+	Bytes                        int64     `json:"bytes"`     // the size of all blocks
+	NewBytes                     int64     `json:"new_bytes"` // the size of the blocks that no earlier backup had
 }
 
-// outline is the part of a manifest whose form and meaning no level changes. So a cluster that has gone back to
-// an older version still lists the later backups, and deletes its own beside them.
+// outline is the part of a manifest whose format and meaning no cluster version changes. So a cluster that was rolled back to
+// an older release still lists the later backups, and deletes its own beside them.
 type outline struct {
 	Summary
 	Objects []Object `json:"objects"`
@@ -49,9 +49,9 @@ type outline struct {
 // Manifest describes a complete backup.
 type Manifest struct {
 	Summary
-	Access     access.Table `json:"access"`
-	Objects    []Object     `json:"objects"`
-	Partitions []Partition  `json:"partitions"`
+	Access     access.Policy `json:"access"`
+	Objects    []Object      `json:"objects"`
+	Partitions []Partition   `json:"partitions"`
 }
 
 // Object is a file with blocks of any partitions. Several backups may name it.
@@ -60,7 +60,7 @@ type Object struct {
 	Size int64  `json:"size"`
 }
 
-func (o Object) path() string { return objectsFolder + o.Name + objectSuffix }
+func (o Object) path() string { return objectsDir + o.Name + objectSuffix }
 
 // Partition is the copy of a partition: its capture.Point, and the blocks with its two lists of pieces.
 type Partition struct {
@@ -125,7 +125,7 @@ func checkSize(text []byte, limit int) error {
 	return nil
 }
 
-// encode refuses a manifest that decodeManifest would refuse with the same limit.
+// encode rejects a manifest that decodeManifest would reject with the same limit.
 func (m *Manifest) encode(limit int) ([]byte, error) {
 	text, err := json.Marshal(m)
 	if err != nil {
@@ -141,8 +141,8 @@ func (m *Manifest) encode(limit int) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// decodeManifest reads the level first. Of a manifest of a later or withdrawn level, it returns only the outline: the caller
-// must check the level before it uses more.
+// decodeManifest reads the cluster version first. Of a manifest of a later or withdrawn cluster version, it returns only the outline: the caller
+// must check the cluster version before it uses more.
 func decodeManifest(data []byte, limit int) (*Manifest, error) {
 	var text []byte
 	r, err := gzip.NewReader(bytes.NewReader(data))
@@ -151,7 +151,7 @@ func decodeManifest(data []byte, limit int) (*Manifest, error) {
 	}
 	if err == nil {
 		if err = checkSize(text, limit); err != nil {
-			if other := checkLevelAtStart(text); errors.As(other, new(*partition.LevelError)) {
+			if other := checkClusterVersionAtStart(text); errors.As(other, new(*partition.ClusterVersionError)) {
 				return nil, other
 			}
 		}
@@ -160,7 +160,7 @@ func decodeManifest(data []byte, limit int) (*Manifest, error) {
 	if err == nil {
 		err = json.Unmarshal(text, &o)
 	}
-	if other := o.Check(); errors.As(other, new(*partition.LevelError)) {
+	if other := o.Check(); errors.As(other, new(*partition.ClusterVersionError)) {
 		if err != nil || o.ID == "" {
 			return nil, other
 		}
@@ -179,12 +179,12 @@ func decodeManifest(data []byte, limit int) (*Manifest, error) {
 	return m, nil
 }
 
-// checkLevelAtStart returns a *partition.LevelError if the text begins like a manifest of a later level. Such a
+// checkClusterVersionAtStart returns a *partition.ClusterVersionError if the text begins like a manifest of a later cluster version. Such a
 // manifest is not damaged, however long it is.
-func checkLevelAtStart(text []byte) error {
+func checkClusterVersionAtStart(text []byte) error {
 	start, _, _ := bytes.Cut(text[:min(len(text), 1<<10)], []byte(`,"name":`))
-	var mark partition.LevelMark
-	_ = json.Unmarshal(slices.Concat(start, []byte("}")), &mark) // any other start leaves no level
+	var mark partition.ClusterVersionMark
+	_ = json.Unmarshal(slices.Concat(start, []byte("}")), &mark) // any other start leaves no cluster version
 	return mark.Check()
 }
 

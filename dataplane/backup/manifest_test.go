@@ -16,7 +16,7 @@ func TestManifestIsLimited(t *testing.T) {
 	const limit = maxManifestBytes / 65536 * partitions
 	p := Partition{Lineage: math.MaxUint32, Sequence: math.MaxUint64, Epoch: math.MaxInt32, Hash: math.MaxUint64, Now: math.MaxInt64}
 	p.Snapshot = slices.Repeat([]Block{{Offset: 60 << 20, Size: 4 << 20, Checksum: math.MaxUint32}}, 24)
-	m := Manifest{Summary: Summary{LevelMark: partition.FirstLevel.Mark(), ID: "a"}, Objects: []Object{{Name: "a", Size: 64 << 20}}, Partitions: slices.Repeat([]Partition{p}, partitions)}
+	m := Manifest{Summary: Summary{ClusterVersionMark: partition.FirstClusterVersion.Mark(), ID: "a"}, Objects: []Object{{Name: "a", Size: 64 << 20}}, Partitions: slices.Repeat([]Partition{p}, partitions)}
 	data, err := m.encode(limit)
 	if _, errDecode := decodeManifest(data, limit); err != nil || errDecode != nil {
 		t.Errorf("24 blocks in each partition: %v, %v", err, errDecode)
@@ -37,16 +37,16 @@ func TestManifestIsLimited(t *testing.T) {
 		s := smallSizes
 		s.manifest = 1000
 		if _, err := r.create(t.Context(), c, Options{Name: "a"}, s); err == nil || !strings.Contains(err.Error(), "raise --rate") || len(b.files) > 0 {
-			t.Errorf("a backup that no program could read: got %v and the files %v, want an error with advice and no file", err, b.files)
+			t.Errorf("a backup that no binary could read: got %v and the files %v, want an error with advice and no file", err, b.files)
 		}
 	})
 }
 
-// A later level may raise the limit. This program must not call such a backup damaged, and advise its deletion.
-func TestLongManifestOfLaterLevelNamesVersion(t *testing.T) {
+// A later cluster version may raise the limit. This binary must not call such a backup damaged, and advise its deletion.
+func TestLongManifestOfLaterClusterVersionNamesRelease(t *testing.T) {
 	t.Parallel()
 	m := Manifest{Summary: Summary{ID: "a"}, Partitions: make([]Partition, 64)}
-	m.Level = 200
+	m.ClusterVersion = 200
 	m.Release = "9.1.0"
 	data, err := m.encode(maxManifestBytes)
 	if err != nil {

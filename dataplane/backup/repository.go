@@ -1,5 +1,5 @@
 // Package backup keeps backups of a cluster in a directory or in S3. Package capture reads the cluster at one
-// instant. This package stores what capture delivers, reads it again, and deletes it. The holdfast command
+// point in time. This package stores what capture delivers, reads it again, and deletes it. The holdfast command
 // calls it, and so does the node that makes the scheduled backups.
 //
 // The package never writes to a cluster: package restore does. DESIGN.md has the format.
@@ -21,16 +21,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Bucket is a directory or a prefix in S3: see package bucket. A name has one folder, as in "objects/a".
-// The methods are safe for concurrent use. They return soon after the end of ctx. Their errors name the file.
+// Bucket is a directory or a prefix in S3: see package bucket. A name has one directory, as in "objects/a".
+// The methods are safe for concurrent use. They return soon after ctx is done. Their errors name the file.
 type Bucket interface {
 	// Put stores a file, durably and as a whole. It replaces a file of that name.
 	Put(ctx context.Context, name string, data []byte) error
 	// Get returns size bytes of a file from an offset on. The error wraps fs.ErrNotExist if the file is missing,
 	// and io.ErrUnexpectedEOF if it is too short.
 	Get(ctx context.Context, name string, offset, size int64) ([]byte, error)
-	// List returns the files of a folder by their names. A missing folder has no files.
-	List(ctx context.Context, folder string) (map[string]File, error)
+	// List returns the files of a directory by their names. A missing directory has no files.
+	List(ctx context.Context, dir string) (map[string]File, error)
 	// Delete removes a file, if it exists.
 	Delete(ctx context.Context, name string) error
 }
@@ -41,10 +41,10 @@ type File struct {
 	Modified time.Time
 }
 
-// The folders and the endings of a repository's files. Other files are never read or deleted.
+// The directories and the endings of a repository's files. Other files are never read or deleted.
 const (
-	backupsFolder  = "backups/"
-	objectsFolder  = "objects/"
+	backupsDir     = "backups/"
+	objectsDir     = "objects/"
 	manifestSuffix = ".json.gz"
 	pendingSuffix  = ".pending"
 	objectSuffix   = ".blocks"
@@ -69,14 +69,14 @@ var (
 // Repository is the backups in one Bucket. Several processes may use a repository at the same time.
 type Repository struct{ Bucket Bucket }
 
-func manifestPath(name string) string { return backupsFolder + name + manifestSuffix }
+func manifestPath(name string) string { return backupsDir + name + manifestSuffix }
 
 // backupNames returns the names of the manifests among some files, the newest first.
 func backupNames(files map[string]File) (names []string) {
 	for _, path := range slices.SortedFunc(maps.Keys(files), func(a, b string) int {
 		return cmp.Or(files[b].Modified.Compare(files[a].Modified), cmp.Compare(b, a))
 	}) {
-		if name, isManifest := strings.CutSuffix(strings.TrimPrefix(path, backupsFolder), manifestSuffix); isManifest {
+		if name, isManifest := strings.CutSuffix(strings.TrimPrefix(path, backupsDir), manifestSuffix); isManifest {
 			names = append(names, name)
 		}
 	}
@@ -85,7 +85,7 @@ func backupNames(files map[string]File) (names []string) {
 
 // Open reads the manifest of a backup.
 func (r Repository) Open(ctx context.Context, name string) (*Manifest, error) {
-	files, err := r.Bucket.List(ctx, backupsFolder)
+	files, err := r.Bucket.List(ctx, backupsDir)
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func (r Repository) Open(ctx context.Context, name string) (*Manifest, error) {
 		return nil, err
 	}
 	if err := m.Check(); err != nil {
-		if m.Level < partition.FirstLevel {
+		if m.ClusterVersion < partition.FirstClusterVersion {
 			return nil, fmt.Errorf("backup %s: only the old binary can restore it: %w", name, err)
 		}
 		return nil, fmt.Errorf("backup %s: %w", name, err)
@@ -102,7 +102,7 @@ func (r Repository) Open(ctx context.Context, name string) (*Manifest, error) {
 	return m, nil
 }
 
-// open returns a manifest, or only its outline if this program does not know its level.
+// open returns a manifest, or only its outline if this binary does not know its cluster version.
 func (r Repository) open(ctx context.Context, files map[string]File, name string) (*Manifest, error) {
 	file, exists := files[manifestPath(name)]
 	if !exists {
@@ -127,7 +127,7 @@ func (r Repository) open(ctx context.Context, files map[string]File, name string
 // List returns the summaries of all backups, the oldest first. If some manifests cannot be read, List returns
 // the others and an error.
 func (r Repository) List(ctx context.Context) (all []Summary, err error) {
-	files, err := r.Bucket.List(ctx, backupsFolder)
+	files, err := r.Bucket.List(ctx, backupsDir)
 	for _, name := range backupNames(files) {
 		if m, errOpen := r.open(ctx, files, name); errOpen == nil {
 			all = append(all, m.Summary)
@@ -151,7 +151,7 @@ type Deletion struct {
 // names is unknown, Delete changes nothing. If another manifest cannot be read, Delete keeps the objects that it
 // may name, does the rest, and returns an error.
 func (r Repository) Delete(ctx context.Context, names ...string) (Deletion, error) {
-	files, err := r.Bucket.List(ctx, backupsFolder)
+	files, err := r.Bucket.List(ctx, backupsDir)
 	if err != nil {
 		return Deletion{}, err
 	}
@@ -170,11 +170,11 @@ func (r Repository) Delete(ctx context.Context, names ...string) (Deletion, erro
 
 // removeUnused removes the objects that no manifest names. DESIGN.md explains the order of the steps.
 func (r Repository) removeUnused(ctx context.Context) (d Deletion, err error) {
-	unused, err := r.Bucket.List(ctx, objectsFolder)
+	unused, err := r.Bucket.List(ctx, objectsDir)
 	if err != nil {
 		return d, err
 	}
-	before, err := r.Bucket.List(ctx, backupsFolder)
+	before, err := r.Bucket.List(ctx, backupsDir)
 	if err != nil {
 		return d, err
 	}
@@ -204,12 +204,12 @@ func (r Repository) removeUnused(ctx context.Context) (d Deletion, err error) {
 			delete(unused, o.path())
 		}
 	}
-	after, err := r.Bucket.List(ctx, backupsFolder)
+	after, err := r.Bucket.List(ctx, backupsDir)
 	if err != nil || !maps.EqualFunc(before, after, func(a, b File) bool { return a.Modified.Equal(b.Modified) }) {
 		return Deletion{IsPostponed: true}, err
 	}
 	for path, file := range unused {
-		if !strings.HasSuffix(strings.TrimSuffix(path, PartialSuffix), objectSuffix) && !strings.HasPrefix(path, backupsFolder) {
+		if !strings.HasSuffix(strings.TrimSuffix(path, PartialSuffix), objectSuffix) && !strings.HasPrefix(path, backupsDir) {
 			continue
 		}
 		if err := r.Bucket.Delete(ctx, path); err != nil {
@@ -223,7 +223,7 @@ func (r Repository) removeUnused(ctx context.Context) (d Deletion, err error) {
 // isLater reports whether an object was made after a manifest, which then cannot name it. The object's name must
 // say so too, because the files of a copied directory have their times in any order.
 func isLater(path string, object, manifest File) bool {
-	name := strings.TrimPrefix(path, objectsFolder)
+	name := strings.TrimPrefix(path, objectsDir)
 	planned, err := time.Parse(nameLayout, name[:min(len(name), len(nameLayout))])
 	return err == nil && planned.After(manifest.Modified) && object.Modified.After(manifest.Modified)
 }

@@ -78,10 +78,10 @@ func (b *memoryBucket) Get(_ context.Context, name string, offset, size int64) (
 	return part, err
 }
 
-func (b *memoryBucket) List(_ context.Context, folder string) (files map[string]File, err error) {
-	err = b.do("list", folder, func() error {
+func (b *memoryBucket) List(_ context.Context, dir string) (files map[string]File, err error) {
+	err = b.do("list", dir, func() error {
 		files = maps.Clone(b.files)
-		maps.DeleteFunc(files, func(name string, _ File) bool { return !strings.HasPrefix(name, folder) })
+		maps.DeleteFunc(files, func(name string, _ File) bool { return !strings.HasPrefix(name, dir) })
 		return nil
 	})
 	return files, err
@@ -228,7 +228,7 @@ func TestUnchangedPartitionsAreShared(t *testing.T) {
 		wantCopied("e", 7)
 		c.cluster.ID = "other"
 		wantCopied("f", 8)
-		b.Put(t.Context(), objectsFolder+"not ours", nil)
+		b.Put(t.Context(), objectsDir+"not ours", nil)
 		if _, err := r.Delete(t.Context(), "b", "unknown"); !errors.Is(err, ErrNotFound) {
 			t.Errorf("delete of an unknown backup: %v", err)
 		}
@@ -286,7 +286,7 @@ func TestFailedBackupLeavesNothing(t *testing.T) {
 				return nil
 			}
 		},
-		"no instant": func(_ *memoryBucket, c *fakeCluster) { c.during = func() error { return io.EOF } },
+		"no point in time": func(_ *memoryBucket, c *fakeCluster) { c.during = func() error { return io.EOF } },
 		"restore begins": func(_ *memoryBucket, c *fakeCluster) {
 			c.during = func() error { c.cluster.Restore.Phase = partition.RestoreWriting; return nil }
 		},
@@ -303,11 +303,11 @@ func TestFailedBackupLeavesNothing(t *testing.T) {
 			}
 			c.during = func() error { wait.Sleep(context.Background(), 2*pendingTimeout); return nil }
 		},
-		"unknown level": func(_ *memoryBucket, c *fakeCluster) { c.cluster.Level = 200 },
+		"unknown cluster version": func(_ *memoryBucket, c *fakeCluster) { c.cluster.ClusterVersion = 200 },
 		"lost objects": func(b *memoryBucket, c *fakeCluster) {
 			c.during = func() error {
 				synctest.Wait()
-				maps.DeleteFunc(b.files, func(name string, _ File) bool { return strings.HasPrefix(name, objectsFolder) })
+				maps.DeleteFunc(b.files, func(name string, _ File) bool { return strings.HasPrefix(name, objectsDir) })
 				return nil
 			}
 		},
@@ -321,11 +321,11 @@ func TestFailedBackupLeavesNothing(t *testing.T) {
 	}
 }
 
-func TestOldProgramNamesTheVersionOfTheCluster(t *testing.T) {
+func TestOldBinaryNamesTheVersionOfTheCluster(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r Repository, _ *memoryBucket, c *fakeCluster) {
-		c.cluster.Level = 200
-		c.during = partition.LevelMark{Level: 200, Release: "9.0.0"}.Check // the refusal of a node
+		c.cluster.ClusterVersion = 200
+		c.during = partition.ClusterVersionMark{ClusterVersion: 200, Release: "9.0.0"}.Check // the rejection by a node
 		if _, err := r.Create(t.Context(), c, Options{Name: "a"}); err == nil || !strings.Contains(err.Error(), "9.0.0") {
 			t.Errorf("got %v, want the version", err)
 		}
@@ -382,10 +382,10 @@ func TestDamageIsNoticed(t *testing.T) {
 	}
 }
 
-func TestBackupOfLaterLevelIsLeftAlone(t *testing.T) {
+func TestBackupOfLaterClusterVersionIsLeftAlone(t *testing.T) {
 	t.Parallel()
 	r, b := newRepository()
-	b.Put(t.Context(), manifestPath("a"), gzipped(`{"level":200,"release":"9.1.0","objects":"in another form"}`))
+	b.Put(t.Context(), manifestPath("a"), gzipped(`{"cluster_version":200,"release":"9.1.0","objects":"in another format"}`))
 	b.Put(t.Context(), Object{Name: "a"}.path(), nil)
 	if _, err := r.Open(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), "9.1.0") {
 		t.Errorf("got %v, want the version that the backup needs", err)
@@ -395,11 +395,11 @@ func TestBackupOfLaterLevelIsLeftAlone(t *testing.T) {
 	}
 }
 
-// A cluster that has gone back to the old version keeps its URL, where backups of the later level remain.
-func TestPruningContinuesBesideLaterLevel(t *testing.T) {
+// A cluster that was rolled back to the old release keeps its URL, where backups of the later cluster version remain.
+func TestPruningContinuesBesideLaterClusterVersion(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
-		b.Put(t.Context(), manifestPath("later"), gzipped(`{"level":200,"release":"9.1.0","id":"x","objects":[{"name":"x","more":1}],"partitions":"in another form"}`))
+		b.Put(t.Context(), manifestPath("later"), gzipped(`{"cluster_version":200,"release":"9.1.0","id":"x","objects":[{"name":"x","more":1}],"partitions":"in another format"}`))
 		b.Put(t.Context(), Object{Name: "x"}.path(), nil)
 		mustCreate(t, r, c, "a", smallSizes)
 		if all, err := r.List(t.Context()); err != nil || len(all) != 2 {
@@ -414,9 +414,9 @@ func TestPruningContinuesBesideLaterLevel(t *testing.T) {
 	})
 }
 
-func TestBackupOfWithdrawnLevelIsRejectedAndKept(t *testing.T) {
+func TestBackupOfWithdrawnClusterVersionIsRejectedAndKept(t *testing.T) {
 	t.Parallel()
-	for _, mark := range []string{`"level":0,"release":"0.1.0"`, `"level":1,"release":"0.2.0"`} {
+	for _, mark := range []string{`"level":0,"release":"0.1.0"`, `"level":1,"release":"0.2.0"`, `"level":2,"release":"0.2.0"`} {
 		r, b := newRepository()
 		b.Put(t.Context(), manifestPath("old"), gzipped(`{`+mark+`,"id":"x","objects":[{"name":"x"}],"partitions":[{}]}`))
 		b.Put(t.Context(), Object{Name: "x"}.path(), nil)

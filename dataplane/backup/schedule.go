@@ -58,7 +58,7 @@ type Scheduler struct {
 	log      *slog.Logger
 	failures interface{ Inc() }
 	began    time.Time              // when the node started
-	newest   atomic.Int64           // the instant of the last backup that this node made or found, in seconds since 1970
+	newest   atomic.Int64           // the point in time of the last backup that this node made or found, in seconds since 1970
 	failure  atomic.Pointer[string] // why the last attempt has failed; nil after a success
 }
 
@@ -66,7 +66,7 @@ type Scheduler struct {
 func NewScheduler(schedule Schedule, node Node, log *slog.Logger, r *metrics.Registry) *Scheduler {
 	s := &Scheduler{Schedule: schedule, node: node, log: log, began: time.Now()}
 	s.failures = r.Counter("backup_failures_total", "Attempts at a scheduled backup that have failed on this node.")
-	r.GaugeFunc("backup_last_timestamp_seconds", "Instant of the last scheduled backup that this node has made or found; 0 before the first.",
+	r.GaugeFunc("backup_last_timestamp_seconds", "Point in time of the last scheduled backup that this node has made or found; 0 before the first.",
 		func() float64 { return float64(s.newest.Load()) })
 	return s
 }
@@ -79,7 +79,7 @@ func (s *Scheduler) Failure() string {
 	return ""
 }
 
-// Run makes backups until ctx ends. Of the backups that were missed, it makes the last one.
+// Run makes backups until ctx is done. Of the backups that were missed, it makes the last one.
 func (s *Scheduler) Run(ctx context.Context) {
 	var done, retryAt time.Time
 	for s.Every > 0 && wait.Sleep(ctx, checkInterval) {

@@ -96,7 +96,7 @@ func TestScheduleFreesTheSpaceOfFailedBackups(t *testing.T) {
 		var isFull atomic.Bool // from the first manifest on, until an object is deleted
 		var manifests atomic.Int32
 		b.before = func(verb, name string) error {
-			if verb == "delete" && strings.HasPrefix(name, objectsFolder) {
+			if verb == "delete" && strings.HasPrefix(name, objectsDir) {
 				isFull.Store(false)
 			} else if verb == "put" && strings.HasSuffix(name, manifestSuffix) && manifests.Add(1) == 1 {
 				isFull.Store(true)
@@ -123,7 +123,7 @@ func TestScheduleReportsRemainsThatItCannotRemove(t *testing.T) {
 		b.before = func(verb, name string) error {
 			if verb == "put" && strings.HasSuffix(name, manifestSuffix) {
 				return syscall.ENOSPC
-			} else if verb == "delete" && strings.HasPrefix(name, objectsFolder) {
+			} else if verb == "delete" && strings.HasPrefix(name, objectsDir) {
 				return syscall.EACCES
 			}
 			return nil
@@ -134,7 +134,7 @@ func TestScheduleReportsRemainsThatItCannotRemove(t *testing.T) {
 		go s.Run(t.Context())
 		wait.Sleep(t.Context(), 10*time.Minute)
 		if got := s.Failure(); !strings.Contains(got, "no space") || !strings.Contains(got, "permission denied") {
-			t.Errorf("the failure is %q, want the full disk and the refused deletion", got)
+			t.Errorf("the failure is %q, want the full disk and the failed deletion", got)
 		}
 	})
 }
@@ -186,7 +186,7 @@ func TestPruningContinuesBesideUnreadableBackup(t *testing.T) {
 			}
 			toggle()
 			for path, file := range b.files { // a copy of the directory has given the objects later times
-				if strings.HasPrefix(path, objectsFolder) {
+				if strings.HasPrefix(path, objectsDir) {
 					b.files[path] = File{file.Size, time.Now().Add(time.Minute)}
 				}
 			}

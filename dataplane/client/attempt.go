@@ -76,7 +76,7 @@ func (c *Client) send(ctx context.Context, at *attempt) (*response, error) {
 	resp, err := c.http.do(req)
 	if err != nil {
 		err = certs.ExplainHTTP(stall.explain(err))
-		if !sent.Load() || errors.Is(err, certs.ErrRefused) {
+		if !sent.Load() || errors.Is(err, certs.ErrRejected) {
 			err = fmt.Errorf("%w: %w", errNotSent, err)
 		}
 		return nil, err

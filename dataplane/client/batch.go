@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// overloadDelay is how long a batch waits before it repeats operations that a node had no room for.
+// overloadDelay is how long a batch waits before it retries operations that a node had no room for.
 const overloadDelay = time.Second
 
 // BatchError says which operations of a Batch failed. It wraps their errors.
@@ -37,8 +37,8 @@ func (e *BatchError) Unwrap() []error { return e.errs }
 // unchanged one, has an Err, but does not make Batch fail. If the whole batch fails, there are no results,
 // and the error is an *Error.
 //
-// Batch repeats operations that were not applied, until its deadline. It does not repeat writes of unknown
-// outcome, because a batch has no Idempotency-Key. Conditions make it safe to repeat such writes.
+// Batch retries operations that were not applied, until its deadline. It does not retry writes of unknown
+// outcome, because a batch has no Idempotency-Key. Conditions make it safe to retry such writes.
 func (c *Client) Batch(ctx context.Context, operations []Op) ([]OpResult, error) {
 	ctx, cancel := c.withDefaultTimeout(ctx)
 	defer cancel()
@@ -57,14 +57,14 @@ func (c *Client) Batch(ctx context.Context, operations []Op) ([]OpResult, error)
 			break
 		}
 		var pause time.Duration
-		if pending, pause = repeatable(pending, results); len(pending) == 0 || !mayWait(ctx, max(pause, delays.NextBackOff())) {
+		if pending, pause = retryableOps(pending, results); len(pending) == 0 || !mayWait(ctx, max(pause, delays.NextBackOff())) {
 			break
 		}
 	}
 	return results, newBatchError(results)
 }
 
-// noteUnknown sets the results of repeated operations that may have been applied now. The other operations
+// noteUnknown sets the results of retried operations that may have been applied now. The other operations
 // keep their earlier results.
 func noteUnknown(err error, operations []Op, pending []int, results []OpResult) {
 	var e *Error
@@ -102,9 +102,9 @@ func isReadResult(err error) bool {
 	return errors.As(err, &e) && e.Operation == "get" && (errors.Is(e.Kind, ErrNotFound) || errors.Is(e.Kind, ErrNotModified))
 }
 
-// repeatable returns the operations that were not applied and may succeed later, and how long to wait at
+// retryableOps returns the operations that were not applied and may succeed later, and how long to wait at
 // least.
-func repeatable(pending []int, results []OpResult) (again []int, pause time.Duration) {
+func retryableOps(pending []int, results []OpResult) (again []int, pause time.Duration) {
 	for _, i := range pending {
 		var e *Error
 		if !errors.As(results[i].Err, &e) || !e.retryable || e.isUnknown() {

@@ -14,22 +14,22 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/client"
 )
 
-// The client repeats operations that were not applied, and only these. It does not send a batch again
+// The client retries operations that were not applied, and only these. It does not retry a batch
 // that may have been applied, because no server would recognise it.
-func TestOnlyUnappliedOperationsAreRepeated(t *testing.T) {
+func TestOnlyUnappliedOperationsAreRetried(t *testing.T) {
 	t.Parallel()
 	const ok, overloaded, unknown = `{"status":200,"etag":"\"0000002a-7\""}`, `{"status":503,"code":"unavailable"}`, `{"status":504,"code":"outcome-unknown"}`
 	for name, test := range map[string]struct {
-		answers []string // to one request after another; "": the connection breaks
-		want    error
+		responses []string // to one request after another; "": the connection breaks
+		want      error
 	}{
-		"applied":                          {[]string{ok + "," + ok}, nil},
-		"one repeated":                     {[]string{ok + "," + overloaded, ok}, nil},
-		"one unknown":                      {[]string{ok + "," + unknown}, client.ErrOutcomeUnknown},
-		"no response":                      {[]string{""}, client.ErrOutcomeUnknown},
-		"no response to the repeated one":  {[]string{ok + "," + overloaded, ""}, client.ErrOutcomeUnknown},
-		"a response to another request":    {[]string{ok}, client.ErrOutcomeUnknown},
-		"two repeated, and one of them ok": {[]string{overloaded + "," + overloaded, ok + "," + unknown}, client.ErrOutcomeUnknown},
+		"applied":                         {[]string{ok + "," + ok}, nil},
+		"one retried":                     {[]string{ok + "," + overloaded, ok}, nil},
+		"one unknown":                     {[]string{ok + "," + unknown}, client.ErrOutcomeUnknown},
+		"no response":                     {[]string{""}, client.ErrOutcomeUnknown},
+		"no response to the retried one":  {[]string{ok + "," + overloaded, ""}, client.ErrOutcomeUnknown},
+		"a response to another request":   {[]string{ok}, client.ErrOutcomeUnknown},
+		"two retried, and one of them ok": {[]string{overloaded + "," + overloaded, ok + "," + unknown}, client.ErrOutcomeUnknown},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -38,26 +38,26 @@ func TestOnlyUnappliedOperationsAreRepeated(t *testing.T) {
 				url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
 					body, err := io.ReadAll(r.Body)
 					n := int(requests.Add(1))
-					if err != nil || n > len(test.answers) || r.Header.Get("Idempotency-Key") != "" || (n == 2 && strings.Count(string(body), `"op"`) != strings.Count(test.answers[0], "503")) {
+					if err != nil || n > len(test.responses) || r.Header.Get("Idempotency-Key") != "" || (n == 2 && strings.Count(string(body), `"op"`) != strings.Count(test.responses[0], "503")) {
 						t.Errorf("request %d: got body %s with %v, %v", n, body, r.Header, err)
 					}
-					if n > len(test.answers) || test.answers[n-1] == "" {
+					if n > len(test.responses) || test.responses[n-1] == "" {
 						panic(http.ErrAbortHandler)
 					}
-					fmt.Fprintf(w, `{"results":[%s]}`, test.answers[n-1])
+					fmt.Fprintf(w, `{"results":[%s]}`, test.responses[n-1])
 				})
 				_, err := newClient(t, url).Batch(t.Context(), []client.Op{client.PutOp("a", nil), client.PutOp("b", nil)})
-				if !errors.Is(err, test.want) || int(requests.Load()) != len(test.answers) {
-					t.Errorf("got error %v after %d requests, want %v after %d", err, requests.Load(), test.want, len(test.answers))
+				if !errors.Is(err, test.want) || int(requests.Load()) != len(test.responses) {
+					t.Errorf("got error %v after %d requests, want %v after %d", err, requests.Load(), test.want, len(test.responses))
 				}
 			})
 		})
 	}
 }
 
-// The servers of a batch wait for primaries until the time is up. The answer then has a second to arrive,
+// The servers of a batch wait for primaries until the time is up. The response then has a second to arrive,
 // because without it the results of all operations are lost.
-func TestBatchLeavesTimeForItsAnswer(t *testing.T) {
+func TestBatchLeavesTimeForItsResponse(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 10 * time.Second

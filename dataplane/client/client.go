@@ -1,7 +1,7 @@
-// Package client is the Go client of a Holdfast cluster. Programs and the holdfast command
+// Package client is the Go client of a Holdfast cluster. Applications and the holdfast command
 // use it. A Client sends each request to one of the configured nodes, and to another one if
 // the first fails. Every write has an Idempotency-Key, so the write is applied once, however often the
-// client sends it. Only a Batch has none, and is not sent again if it may have been applied.
+// client sends it. Only a Batch has none, and is not retried if it may have been applied.
 //
 // An error says what is known: see ErrNotApplied, ErrOutcomeUnknown and ErrUnavailable. The
 // client never reports a result that no node has confirmed.
@@ -13,8 +13,8 @@
 // those of a View, which all readers share. A value that the caller passes must not change
 // until the method returns; the client does not use the value afterwards.
 //
-// A program that imports this package gets three small modules, and none of those that the
-// servers need. DESIGN.md has the figures.
+// An application that imports this package gets three small modules, and none of those that the
+// servers need. DESIGN.md has the numbers.
 package client
 
 import (
@@ -57,7 +57,7 @@ func New(c Config) (*Client, error) {
 	return out, nil
 }
 
-// Close closes idle connections and ends the client's background requests. The client must
+// Close closes idle connections and cancels the client's background requests. The client must
 // not be used afterwards. A Transport of the caller keeps its connections.
 func (c *Client) Close() {
 	if c.router != nil {
@@ -74,7 +74,7 @@ func (c *Client) withDefaultTimeout(ctx context.Context) (context.Context, conte
 	return context.WithTimeout(ctx, c.timeout)
 }
 
-// Partitions returns all partitions with their epochs and replicas, as the answering server
+// Partitions returns all partitions with their epochs and replicas, as the responding server
 // knows them. The list is empty until the cluster has placed its partitions.
 func (c *Client) Partitions(ctx context.Context) (*mapjson.Partitions, error) {
 	return getJSON[mapjson.Partitions](ctx, c, "partitions", "", "/v1/partitions")
@@ -85,7 +85,7 @@ func (c *Client) Partition(ctx context.Context, id partition.ID) (*mapjson.Parti
 	return getJSON[mapjson.Partition](ctx, c, "partition", id.String(), "/v1/partitions/"+id.String())
 }
 
-// Nodes returns all nodes that store data, with their states as the answering server knows
+// Nodes returns all nodes that store data, with their states as the responding server knows
 // them.
 func (c *Client) Nodes(ctx context.Context) (*mapjson.Nodes, error) {
 	return getJSON[mapjson.Nodes](ctx, c, "nodes", "", "/v1/nodes")

@@ -46,7 +46,7 @@ func newClient(t *testing.T, servers ...string) *client.Client {
 	return c
 }
 
-// succeed answers as a node does after a success.
+// succeed responds as a node does after a success.
 func succeed(w http.ResponseWriter, r *http.Request) {
 	switch r.Method {
 	case http.MethodDelete:
@@ -205,7 +205,7 @@ func TestWritesHaveUniqueIdempotencyKeys(t *testing.T) {
 	})
 }
 
-func TestNewReportsAllFaults(t *testing.T) {
+func TestNewReportsAllErrors(t *testing.T) {
 	t.Parallel()
 	_, err := client.New(client.Config{Servers: []string{"ftp://x:1", "http://a/b"}, Timeout: -1})
 	for _, want := range []string{"ftp", "/b", "timeout"} {

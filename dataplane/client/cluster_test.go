@@ -14,7 +14,7 @@ import (
 func TestClusterReads(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		answers := map[string]string{
+		responses := map[string]string{
 			"/v1/partitions":             `{"version":7,"partitions":[{"id":0,"epoch":2,"primary":"n1","replicas":["n1"]}]}`,
 			"/v1/partitions/partition-3": `{"id":3,"epoch":4,"primary":"n2","replicas":["n1","n2"],"learners":["n3"]}`,
 			"/v1/nodes":                  `{"version":7,"nodes":[{"id":"n1","store_id":"00000000000000ab","state":"live"}]}`,
@@ -23,7 +23,7 @@ func TestClusterReads(t *testing.T) {
 		}
 		down, _ := serve(t, problem(503, "not-ready"))
 		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
-			text, ok := answers[r.URL.RequestURI()]
+			text, ok := responses[r.URL.RequestURI()]
 			if !ok {
 				problem(404, "no-such-route")(w, r)
 				return

@@ -30,10 +30,10 @@ const (
 type Config struct {
 	// Servers are the addresses of nodes: HOST:PORT, http://HOST:PORT or https://HOST:PORT.
 	// HOST:PORT means https if Certificates is set, and http otherwise. The client starts with
-	// the first one and tries the others if the first one fails. After a server has not answered, operations
+	// the first one and tries the others if the first one fails. After a server has not responded, operations
 	// start with the others for 5 s.
 	Servers []string
-	// Certificates check the certificates of the servers, and identify this program to the servers:
+	// Certificates check the certificates of the servers, and identify this application to the servers:
 	// see certs.Open. The client follows their changes. The caller closes the certificates after the
 	// client. Nil means that TLS applies.
 	Certificates *certs.Store
@@ -65,7 +65,7 @@ type Config struct {
 	// The default is 1,000.
 	MaxWatches int
 	// Transport sends the requests, and replaces Certificates, TLS and MaxIdleConnsPerServer. The default is
-	// a transport of the client's own. Another transport must not repeat a request that may have been sent.
+	// a transport of the client's own. Another transport must not retry a request that may have been sent.
 	// Unless the transport is an *http.Transport, the client cannot tell whether a request was sent: if a
 	// connection fails, the outcome of a write is unknown.
 	Transport http.RoundTripper
@@ -118,8 +118,8 @@ func (c Config) withDefaults() (Config, error) {
 		if slices.Contains(optionHeaders, name) {
 			errs = append(errs, fmt.Errorf("header %s: it belongs to one operation; use an option", name))
 		}
-		if fault := headerFault(name, values); fault != "" {
-			errs = append(errs, errors.New(fault))
+		if reason := invalidHeaderReason(name, values); reason != "" {
+			errs = append(errs, errors.New(reason))
 		}
 		header[name] = slices.Clone(values)
 	}
@@ -127,8 +127,8 @@ func (c Config) withDefaults() (Config, error) {
 	return c, errors.Join(errs...)
 }
 
-// headerFault says what is wrong with a header field; "": nothing.
-func headerFault(name string, values []string) string {
+// invalidHeaderReason says what is wrong with a header field; "": nothing.
+func invalidHeaderReason(name string, values []string) string {
 	for _, value := range values {
 		if strings.ContainsFunc(value, func(r rune) bool { return (r < ' ' && r != '\t') || r == 0x7f }) {
 			return fmt.Sprintf("%s %.64q contains a control character", name, value)
@@ -137,7 +137,7 @@ func headerFault(name string, values []string) string {
 	return ""
 }
 
-// ParseServer returns the base URL for an address in one of the forms of Config.Servers. scheme is
+// ParseServer returns the base URL for an address in one of the formats of Config.Servers. scheme is
 // that of HOST:PORT.
 func ParseServer(text, scheme string) (string, error) {
 	full := text

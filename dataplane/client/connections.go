@@ -13,7 +13,7 @@ import (
 )
 
 // connections are the client's connections to all servers. After a change of its certificates, new
-// requests use new connections: servers refuse connections with an old certificate.
+// requests use new connections: servers reject connections with an old certificate.
 type connections struct {
 	transport    http.RoundTripper // transport comes from the caller, or is nil if the client has its own
 	certificates *certs.Store      // certificates may be nil

@@ -25,8 +25,8 @@ func TestContextErrorIsReported(t *testing.T) {
 			w.Header().Set("Retry-After", "5")
 			problem(429, "overloaded")(w, r)
 		},
-		"no answer": memnet.Hang,
-		"truncated answer": func(w http.ResponseWriter, r *http.Request) {
+		"no response": memnet.Hang,
+		"truncated response": func(w http.ResponseWriter, r *http.Request) {
 			io.Copy(io.Discard, r.Body)
 			w.Header().Set("Content-Length", "1000")
 			w.WriteHeader(503)

@@ -59,7 +59,7 @@ func newDirectRouter(c *Client, scheme string) *directRouter {
 	return d
 }
 
-// close ends a refresh and waits for it.
+// close cancels a refresh and waits for it.
 func (d *directRouter) close() {
 	d.cancel()
 	d.refreshes.Wait()

@@ -131,7 +131,7 @@ func TestDirectRoutingFollowsTheMap(t *testing.T) {
 		m.version = 2
 		m.primary = "n2"
 		m.mu.Unlock()
-		put() // n1 forwards it and answers with the role replica
+		put() // n1 forwards it and responds with the role replica
 		deadline := time.Now().Add(5 * time.Second)
 		for ; put() != "n2"; pass(10 * time.Millisecond) {
 			if time.Now().After(deadline) {

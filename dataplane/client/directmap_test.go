@@ -31,7 +31,7 @@ func TestDirectRoutingIgnoresOlderMap(t *testing.T) {
 			t.Fatalf("first write: got node %s, want n2", at)
 		}
 		m.mu.Lock()
-		// n2 now answers with the role replica, so the client fetches the map.
+		// n2 now responds with the role replica, so the client fetches the map.
 		m.version = 1
 		m.primary = "n1"
 		m.mu.Unlock()

@@ -17,19 +17,19 @@ var (
 	// ErrPreconditionFailed means that a condition does not hold, such as that of IfMatch. A write
 	// was not applied.
 	ErrPreconditionFailed = errors.New("precondition failed")
-	// ErrUnavailable means that a read has no result: no server could answer, or the read is not valid.
+	// ErrUnavailable means that a read has no result: no server could respond, or the read is not valid.
 	// Error.Status and Error.Code say which.
 	ErrUnavailable = errors.New("no result")
 	// ErrNotApplied means that a write was not applied, and never will be.
 	ErrNotApplied = errors.New("not applied")
 	// ErrOutcomeUnknown means that a write may have been applied, or may yet be. Read the key
-	// to find out. If the write had an IdempotencyKey, repeat the write with the same IdempotencyKey.
+	// to find out. If the write had an IdempotencyKey, retry the write with the same IdempotencyKey.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 )
 
-// An error may also wrap one of these, which say why a request was refused. A repetition does not help.
+// An error may also wrap one of these, which say why a request was rejected. A retry does not help.
 var (
-	// ErrPermissionDenied means that the caller has no valid token or certificate, or lacks a right.
+	// ErrPermissionDenied means that the caller has no valid token or certificate, or lacks a permission.
 	ErrPermissionDenied = errors.New("permission denied")
 	// ErrInvalid means that the request itself is wrong, such as a value that is too large.
 	ErrInvalid = errors.New("invalid request")
@@ -50,13 +50,13 @@ type Error struct {
 	Info       ResponseInfo  // with ErrNotFound and ErrNotModified, Info describes the response
 
 	retryable        bool
-	refusal          error // refusal is ErrPermissionDenied, ErrInvalid or nil
+	rejection        error // rejection is ErrPermissionDenied, ErrInvalid or nil
 	fromIntermediary bool  // the response did not come from a Holdfast server
 	stopReason       error // stopReason says why the client did not retry, or is nil if no retry was needed
 }
 
 // Retryable reports whether the same operation may succeed later, without a change. The client has already
-// repeated the operation until the deadline. Repeat a write of unknown outcome only with its IdempotencyKey.
+// retried the operation until the deadline. Retry a write of unknown outcome only with its IdempotencyKey.
 func (e *Error) Retryable() bool { return e.retryable }
 
 // withStopReason returns a copy of the error with the reason for not retrying.
@@ -97,10 +97,10 @@ func (e *Error) describe() string {
 	return text
 }
 
-// Unwrap returns Kind, the reason of a refusal, Cause and the context's error, if they are set.
+// Unwrap returns Kind, the reason for a rejection, Cause and the context's error, if they are set.
 func (e *Error) Unwrap() []error {
 	out := []error{e.Kind}
-	for _, err := range []error{e.refusal, e.Cause, e.stopReason} {
+	for _, err := range []error{e.rejection, e.Cause, e.stopReason} {
 		if err != nil {
 			out = append(out, err)
 		}

@@ -197,12 +197,12 @@ func ExampleClient_Txn() {
 		case transfer.Succeeded:
 			fmt.Println("transferred; the current account has", transfer.Results[1].Sum)
 		default:
-			fmt.Println("refused; the savings are", string(transfer.Results[0].Value.Data))
+			fmt.Println("rejected; the savings are", string(transfer.Results[0].Value.Data))
 		}
 	}
 	// Output:
 	// transferred; the current account has 70
-	// refused; the savings are 30
+	// rejected; the savings are 30
 }
 
 func ExampleClient_Locate() {
@@ -259,7 +259,7 @@ func ExampleClient_Cluster() {
 	// Output: 8 partitions; the leader of the coordinators is c2
 }
 
-// A program that has a transaction as text can send it as it is.
+// An application that has a transaction as text can send it as it is.
 func ExampleClient_TxnJSON() {
 	c := connect()
 	ctx := context.Background()
@@ -316,7 +316,7 @@ func ExampleIfMatch() {
 	// bob true
 }
 
-// A program that has a copy of a value reads it again only if it has changed.
+// An application that has a copy of a value reads it again only if it has changed.
 func ExampleIfNoneMatch() {
 	c := connect()
 	ctx := context.Background()

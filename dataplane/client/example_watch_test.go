@@ -25,7 +25,7 @@ func ExampleClient_Watch() {
 		case client.EventItem:
 			fmt.Println("there is", event.Key)
 		case client.EventSynced:
-			if _, err := c.Delete(ctx, "docs/a.txt"); err != nil { // usually another program does this
+			if _, err := c.Delete(ctx, "docs/a.txt"); err != nil { // usually another client does this
 				panic(err)
 			}
 		case client.EventPut:
@@ -42,7 +42,7 @@ func ExampleClient_Watch() {
 	// deleted: docs/a.txt
 }
 
-// A program that saves the cursor gets all changes, also those from the time when it did not run.
+// An application that saves the cursor gets all changes, also those from the time when it did not run.
 func ExampleFromCursor() {
 	c := connect()
 	ctx := context.Background()
@@ -59,7 +59,7 @@ func ExampleFromCursor() {
 			}
 			saved = event.Cursor
 			if event.Kind == client.EventPut || event.Kind == client.EventSynced {
-				break // the program stops
+				break // the application stops
 			}
 		}
 		if _, err := c.Put(ctx, "greeting", []byte(greeting)); err != nil {
@@ -69,7 +69,7 @@ func ExampleFromCursor() {
 	// Output: good morning
 }
 
-// A mirror answers reads from memory.
+// A mirror serves reads from memory.
 func ExampleClient_Mirror() {
 	c := connect()
 	ctx := context.Background()
@@ -88,7 +88,7 @@ func ExampleClient_Mirror() {
 	// docs/old/c.txt
 }
 
-// A program applies its configuration at the start, and again after each change.
+// An application applies its configuration at the start, and again after each change.
 func ExampleMirror_Views() {
 	c := connect()
 	ctx := context.Background()
@@ -128,7 +128,7 @@ func ExampleClient_Wait() {
 	if err != nil {
 		panic(err)
 	}
-	if _, err := c.Put(ctx, "greeting", []byte("good morning")); err != nil { // usually another program does this
+	if _, err := c.Put(ctx, "greeting", []byte("good morning")); err != nil { // usually another client does this
 		panic(err)
 	}
 	if greeting, err = c.Wait(ctx, "greeting", greeting.ETag); err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// fakeNode answers as a node does. It has the keys in memory, and serves every request of the client. Values
+// fakeNode responds as a node does. It has the keys in memory, and serves every request of the client. Values
 // do not expire. The tests in clustertest compare the client with real nodes.
 type fakeNode struct {
 	faults watchFaults // the zero value has none
@@ -300,7 +300,7 @@ func (n *fakeNode) serveOperations(w http.ResponseWriter, r *http.Request) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	name := r.Header.Get("Idempotency-Key")
-	if result, isRepeated := n.results[name]; isRepeated {
+	if result, isRetry := n.results[name]; isRetry {
 		w.Write(result)
 		return
 	}

@@ -49,7 +49,7 @@ func (f *watchFaults) next() string {
 	if f.random == nil || f.random.IntN(f.every) > 0 {
 		return ""
 	}
-	return []string{"cut", "cut in a line", "end", "silence", "resync", "old cursor", "repeat"}[f.random.IntN(7)]
+	return []string{"cut", "cut in a line", "end", "silence", "resync", "old cursor", "replay"}[f.random.IntN(7)]
 }
 
 // fakeStream is one stream of a watch.
@@ -70,7 +70,7 @@ func (n *fakeNode) serveWatch(w http.ResponseWriter, r *http.Request) {
 	n.mu.Lock()
 	fault := n.faults.next()
 	n.mu.Unlock()
-	if fault == "cut" { // a proxy answers
+	if fault == "cut" { // a proxy responds
 		w.Header().Del("Holdfast-Node")
 		htmlPage(http.StatusOK)(w, r)
 		return
@@ -157,7 +157,7 @@ func (s *fakeStream) sendChanges() {
 	case "old cursor": // as if the changes came from a node that is behind
 		s.send("", events...)
 		s.send(before.cursor(), fakeEvent{Type: "bookmark"})
-	case "repeat":
+	case "replay":
 		s.send("", events...)
 		s.send("", events...)
 	default:
@@ -165,7 +165,7 @@ func (s *fakeStream) sendChanges() {
 	}
 }
 
-// send sends a message. After an error, the request's context ends.
+// send sends a message. After an error, the request's context is done.
 func (s *fakeStream) send(cursor string, events ...fakeEvent) {
 	s.w.Write(message(cursor, events))
 	http.NewResponseController(s.w).Flush()

@@ -71,7 +71,7 @@ func (c *Client) List(ctx context.Context, prefix string, options ...Option) ite
 			}
 			arrivedAt := time.Now()
 			for _, i := range page.merged() {
-				if !yield(i.aged(arrivedAt), nil) { // the program may be slow
+				if !yield(i.aged(arrivedAt), nil) { // the application may be slow
 					return
 				}
 			}
@@ -84,7 +84,7 @@ func (c *Client) List(ctx context.Context, prefix string, options ...Option) ite
 
 // DeletePrefix deletes all keys with a prefix, and returns how many had a value. The keys are not deleted
 // at one moment, and keys that are created meanwhile may stay. After an error, some keys are deleted; the
-// call can be repeated. The prefix must not be empty. The count is too low if a response was lost.
+// call can be retried. The prefix must not be empty. The count is too low if a response was lost.
 func (c *Client) DeletePrefix(ctx context.Context, prefix string, options ...Option) (deleted int, err error) {
 	op := newListOperation("delete", http.MethodDelete, prefix, options)
 	if prefix == "" {
@@ -102,7 +102,7 @@ func (c *Client) DeletePrefix(ctx context.Context, prefix string, options ...Opt
 	}
 }
 
-// newListOperation returns a request for many keys. A deletion is not sent again after an attempt with an
+// newListOperation returns a request for many keys. A deletion is not retried after an attempt with an
 // unknown outcome: the earlier one could delete keys that were written since.
 func newListOperation(name, method, prefix string, options []Option) *operation {
 	op := newOperation(name, method, listRoute, options)

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
-// servers returns the address of a node that the examples and some tests share. Your programs name nodes of
+// servers returns the address of a node that the examples and some tests share. Your applications name nodes of
 // your cluster, as in "10.0.0.1:7070".
 func servers() []string { return []string{sharedNode().URL} }
 

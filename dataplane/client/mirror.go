@@ -71,8 +71,8 @@ func (m *Mirror) Close() {
 func (m *Mirror) View() *View { return m.view.Load() }
 
 // Views returns the present contents, and then the newest contents after each change. If the loop is slower
-// than the changes, Views skips contents in between. The loop ends with an error if ctx ends, after Close, and
-// if the cluster refuses to go on.
+// than the changes, Views skips contents in between. The loop ends with an error if ctx is done, after Close, and
+// if the cluster rejects the watch.
 func (m *Mirror) Views(ctx context.Context) iter.Seq2[*View, error] {
 	return func(yield func(*View, error) bool) {
 		for {

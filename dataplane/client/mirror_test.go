@@ -82,7 +82,7 @@ func TestMirrorShowsWholeTransactions(t *testing.T) {
 	}
 }
 
-// While a mirror begins anew, readers keep the old contents, and Age says that they are old.
+// While a mirror starts over, readers keep the old contents, and Age says that they are old.
 func TestMirrorDuringResync(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -157,7 +157,7 @@ func TestMirrorEnds(t *testing.T) {
 			}
 		}
 		if m.Age() > 11*time.Second {
-			t.Errorf("the mirror is %v old, want that it goes on", m.Age())
+			t.Errorf("the mirror is %v old, want it to continue", m.Age())
 		}
 		m.Close()
 		m.Close() // this Close has no effect
@@ -168,7 +168,7 @@ func TestMirrorEnds(t *testing.T) {
 		}
 		network.CutBoth("client", "n1")
 		if _, err := c.Mirror(ctx, ""); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("with a context that has ended: got %v, want its error", err)
+			t.Errorf("with a context that is done: got %v, want its error", err)
 		}
 	}, node)
 }

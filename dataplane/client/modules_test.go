@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// A program with the client gets the three modules that the package comment promises.
+// An application with the client gets the three modules that the package comment promises.
 func TestClientNeedsThreeModules(t *testing.T) {
 	t.Parallel()
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}}{{end}}{{end}}", ".", "./lock").Output()

@@ -62,7 +62,7 @@ func (o *Op) json() map[string]any {
 }
 
 // optionMembers returns what options set, as members of a JSON object. Their names are those of the header
-// fields and parameters. The server refuses members that have no meaning.
+// fields and parameters. The server rejects members that have no meaning.
 func optionMembers(options []Option) map[string]any {
 	op := newOperation("", "", "", options)
 	out := map[string]any{}

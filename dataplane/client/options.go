@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// Option changes one operation. A server refuses options that have no meaning for the operation.
+// Option changes one operation. A server rejects options that have no meaning for the operation.
 type Option func(*operation)
 
-// IfMatch applies a write, or answers a read, only if the key's current value has one of the ETags.
+// IfMatch applies a write, or serves a read, only if the key's current value has one of the ETags.
 // Otherwise the error wraps ErrPreconditionFailed. Pass the ETags as Value.ETag has them.
 func IfMatch(etags ...string) Option {
 	return func(op *operation) { op.header.Set("If-Match", strings.Join(etags, ", ")) }
@@ -33,7 +33,7 @@ func TTL(d time.Duration) Option {
 }
 
 // KeepTTL makes the value of a Put expire when the key's present value does. If the key has no value, the
-// new one does not expire. A server refuses KeepTTL together with TTL.
+// new one does not expire. A server rejects KeepTTL together with TTL.
 func KeepTTL() Option {
 	return func(op *operation) { op.query.Set(keepTTLParameter, "true") }
 }
@@ -52,15 +52,15 @@ func ContentEncoding(coding string) Option {
 }
 
 // IdempotencyKey names a write: 1 to 255 printable ASCII characters. If the same write is
-// sent again with the same name within 10 minutes, it is not applied again, and the client
-// returns the first result. So a program can repeat a write after a crash.
+// retried with the same name within 10 minutes, it is not applied again, and the client
+// returns the first result. So an application can retry a write after a crash.
 //
 // Without this option, each write gets a random name. That name protects the client's own retries.
 func IdempotencyKey(key string) Option {
 	return func(op *operation) { op.header.Set(idempotencyHeader, key) }
 }
 
-// Stale lets any replica answer a read. The value may be out of date. By default, reads are
+// Stale lets any replica serve a read. The value may be out of date. By default, reads are
 // linearizable.
 func Stale() Option {
 	return func(op *operation) { op.query.Set("consistency", "stale") }

@@ -21,9 +21,9 @@ func (op *operation) kindNotApplied() error {
 	return ErrUnavailable
 }
 
-// invalidError returns the error of an operation that the client refuses to send.
+// invalidError returns the error of an operation that the client rejects before sending.
 func (op *operation) invalidError(detail string) *Error {
-	return &Error{Operation: op.name, Key: op.key, Kind: op.kindNotApplied(), Detail: detail, refusal: ErrInvalid}
+	return &Error{Operation: op.name, Key: op.key, Kind: op.kindNotApplied(), Detail: detail, rejection: ErrInvalid}
 }
 
 // classify returns the error that a response means, or nil for a success. It accepts only
@@ -65,16 +65,16 @@ func (op *operation) classifyStatus(e *Error) {
 		e.Kind = ErrPreconditionFailed
 		e.retryable = false
 	case isNotApplied(e.Status):
-		// A connection with an old certificate is refused. The next one has the new certificate.
+		// A connection with an old certificate is rejected. The next one has the new certificate.
 		e.Kind = op.kindNotApplied()
-		e.retryable = isRetryable(e.Status) || e.Code == "certificate-refused"
-		e.refusal = refusalOf(e.Status)
+		e.retryable = isRetryable(e.Status) || e.Code == "certificate-rejected"
+		e.rejection = rejectionOf(e.Status)
 	}
 }
 
-// refusalOf returns why a server has refused a request with this status, or nil if the server may accept
+// rejectionOf returns why a server has rejected a request with this status, or nil if the server may accept
 // the same request later.
-func refusalOf(status int) error {
+func rejectionOf(status int) error {
 	switch {
 	case status == http.StatusUnauthorized, status == http.StatusForbidden:
 		return ErrPermissionDenied

@@ -59,7 +59,7 @@ func htmlPage(status int, headers ...string) http.HandlerFunc {
 	}
 }
 
-// A proxy or a login page may answer with any status. The client must not take such a response
+// A proxy or a login page may respond with any status. The client must not take such a response
 // for a value, for a missing key, or for the result of a write.
 func TestIntermediaryResponsesAreNotTrusted(t *testing.T) {
 	t.Parallel()
@@ -185,8 +185,8 @@ func checkNotTrusted(t *testing.T, url, name string) {
 	if w, err := newClient(t, url, node).Put(t.Context(), "k", nil); err != nil || w.Info.Attempts != 2 {
 		t.Errorf("Put after %q, then a node: got %+v, %v, want a success at the second attempt", name, w, err)
 	}
-	refuses, _ := serve(t, problem(412, "precondition-failed"))
-	if _, err := newClient(t, url, refuses).Put(t.Context(), "k", nil, client.IfAbsent()); !errors.Is(err, client.ErrOutcomeUnknown) {
+	rejecting, _ := serve(t, problem(412, "precondition-failed"))
+	if _, err := newClient(t, url, rejecting).Put(t.Context(), "k", nil, client.IfAbsent()); !errors.Is(err, client.ErrOutcomeUnknown) {
 		t.Errorf("Put after %q, then a failed condition: got %v, want %v", name, err, client.ErrOutcomeUnknown)
 	}
 }
@@ -272,7 +272,7 @@ func TestInProgressWriteIsRetried(t *testing.T) {
 	}
 }
 
-// If a reused connection breaks, net/http repeats requests that have an Idempotency-Key. The
+// If a reused connection breaks, net/http retries requests that have an Idempotency-Key. The
 // client would not learn that the first one may have been applied.
 func TestNetHTTPDoesNotRetryWrites(t *testing.T) {
 	t.Parallel()
@@ -314,8 +314,8 @@ func TestNetHTTPDoesNotRetryWrites(t *testing.T) {
 	})
 }
 
-// An empty IdempotencyKey is sent as it is, so that the server refuses it. With a random key
-// instead, a write that the program repeats would be applied twice.
+// An empty IdempotencyKey is sent as it is, so that the server rejects it. With a random key
+// instead, a write that the application retries would be applied twice.
 func TestHeaderArgumentsAreValidated(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -24,11 +24,11 @@ const (
 
 const (
 	// responseGrace is how much longer the client waits than it asks the server to wait. So
-	// the server's answer arrives before the client gives up. The server begins to count when the body has
+	// the server's response arrives before the client gives up. The server begins to count when the body has
 	// arrived, so large bodies get more time, for a connection of slowConnection bytes per second.
 	responseGrace  = 300 * time.Millisecond
 	slowConnection = 10 << 20
-	// batchGrace is responseGrace for a batch. Its answer needs more work on a busy server, and if the answer
+	// batchGrace is responseGrace for a batch. Its response needs more work on a busy server, and if the response
 	// is late, the results of all operations are lost.
 	batchGrace = time.Second
 	// maxServerTimeout is the longest timeout that a server accepts.
@@ -56,12 +56,12 @@ type operation struct {
 	header http.Header
 	query  url.Values
 	write  bool
-	// once means that the servers cannot recognise a repeated request: a write that may have
-	// been applied is not sent again.
+	// once means that the servers cannot recognise a retried request: a write that may have
+	// been applied is not retried.
 	once bool
 	// earlier is an attempt at the same write with an unknown outcome, before this operation.
 	earlier unknownAttempt
-	// waits means that the server answers after a change, or after maxWait.
+	// waits means that the server responds after a change, or after maxWait.
 	waits bool
 }
 
@@ -106,8 +106,8 @@ func (op *operation) hasTimeout() bool {
 // validate checks the header values that options have set.
 func (op *operation) validate() *Error {
 	for name, values := range op.header {
-		if fault := headerFault(name, values); fault != "" {
-			return op.invalidError(fault)
+		if reason := invalidHeaderReason(name, values); reason != "" {
+			return op.invalidError(reason)
 		}
 	}
 	return nil
@@ -145,7 +145,7 @@ func (op *operation) fillRequest(req *http.Request, common http.Header, body *re
 	maps.Copy(req.Header, common)
 	maps.Copy(req.Header, op.header)
 	if key, ok := op.header[idempotencyHeader]; ok {
-		// net/http repeats a request by itself if the request has this header in the usual form.
+		// net/http retries a request by itself if the request has this header in the usual form.
 		// The client would then not learn that the first attempt may have been applied, and
 		// would trust the result of the second one.
 		delete(req.Header, idempotencyHeader)
@@ -168,7 +168,7 @@ func (op *operation) fillRequest(req *http.Request, common http.Header, body *re
 var errAttemptEnded = errors.New("the attempt has ended")
 
 // requestBody is the body of one attempt. A transport may read the body after the attempt has ended, for
-// example if the server refused the request early. By then the caller may have changed the value.
+// example if the server rejected the request early. By then the caller may have changed the value.
 type requestBody struct {
 	onRead func() // Read calls onRead after each part
 

@@ -117,7 +117,7 @@ func (a *response) describe() string {
 	sender := "node " + a.info.Node
 	switch {
 	case a.fromIntermediary:
-		sender = "a program that is not a Holdfast server"
+		sender = "a process that is not a Holdfast server"
 		if name := a.header.Get("Server"); name != "" {
 			sender = fmt.Sprintf("%.60q, which is not a Holdfast server", name)
 		}
@@ -127,7 +127,7 @@ func (a *response) describe() string {
 	return fmt.Sprintf("unexpected response from %s: %d %.*q", sender, a.status, maxQuoteBytes, a.body)
 }
 
-// parseRetryAfter parses a Retry-After header in seconds. It returns 0 for other forms.
+// parseRetryAfter parses a Retry-After header in seconds. It returns 0 for other formats.
 func parseRetryAfter(h http.Header) time.Duration {
 	seconds, err := strconv.ParseUint(h.Get("Retry-After"), 10, 16)
 	if err != nil {
@@ -139,7 +139,7 @@ func parseRetryAfter(h http.Header) time.Duration {
 // Route lists the nodes that took part in a request.
 type Route struct {
 	ReceivedBy string   // this node received the request
-	ServedBy   string   // this node answered the request
+	ServedBy   string   // this node served the request
 	Role       string   // ServedBy has this role: "primary" or "replica"
 	StoredBy   []string // these other nodes stored a write
 }

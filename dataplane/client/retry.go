@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// resendWindow is how long a write may be repeated after its first attempt with an unknown
+// resendWindow is how long a write may be retried after its first attempt with an unknown
 // outcome. The servers remember its Idempotency-Key for 10 minutes. If the client's clock is
 // 10 % slow and theirs are 10 % fast, that is 8.2 minutes here. The rest is a margin for
 // requests that the network delays.
@@ -25,7 +25,7 @@ const resendWindow = 6 * time.Minute
 const firstRetryDelay, maxRetryDelay = 10 * time.Millisecond, 500 * time.Millisecond
 
 var (
-	errIdempotencyKeyExpired = errors.New("not repeated, because the servers may have forgotten the Idempotency-Key")
+	errIdempotencyKeyExpired = errors.New("not retried, because the servers may have forgotten the Idempotency-Key")
 	errNoTimeLeft            = fmt.Errorf("too little time for another attempt: %w", context.DeadlineExceeded)
 )
 
@@ -45,7 +45,7 @@ type retrier struct {
 }
 
 // do executes the operation. It tries one server after another until one gives a final
-// answer or the deadline passes. do repeats a write even after an attempt with an unknown
+// response or the deadline passes. do retries a write even after an attempt with an unknown
 // outcome, because all attempts have the same Idempotency-Key. After such an attempt, do trusts only a success.
 func (c *Client) do(ctx context.Context, op *operation) (*response, error) {
 	if e := op.validate(); e != nil {
@@ -56,7 +56,7 @@ func (c *Client) do(ctx context.Context, op *operation) (*response, error) {
 	return c.newRetrier(ctx, op).run(ctx)
 }
 
-// run makes attempts until one gives a final answer.
+// run makes attempts until one gives a final response.
 func (r *retrier) run(ctx context.Context) (*response, error) {
 	for {
 		resp, e := r.try(ctx)
@@ -75,7 +75,7 @@ func (c *Client) newRetrier(ctx context.Context, op *operation) *retrier {
 	return r
 }
 
-// beginAgain prepares the same read for another run. It begins with the server that has answered last.
+// beginAgain prepares the same read for another run. It begins with the server that has responded last.
 func (r *retrier) beginAgain() {
 	last := (r.attempts - 1) % len(r.servers)
 	r.servers = slices.Concat(r.servers[last:], r.servers[:last])
@@ -194,7 +194,7 @@ func (d *unknownAttempt) combine(e *Error, startedAt time.Time) *Error {
 	return &unknown
 }
 
-// resendTimeLeft returns how long the write may still be repeated.
+// resendTimeLeft returns how long the write may still be retried.
 func (d *unknownAttempt) resendTimeLeft() time.Duration {
 	if d.err == nil {
 		return math.MaxInt64
@@ -209,7 +209,7 @@ func elapsed(since time.Time) time.Duration {
 	return max(now.Sub(since), now.Round(0).Sub(since.Round(0)))
 }
 
-// contextError returns why the context ended: its error, and the cause that the caller set.
+// contextError returns why the context is done: its error, and the cause that the caller set.
 func contextError(ctx context.Context) error {
 	err := ctx.Err()
 	cause := context.Cause(ctx)
@@ -221,7 +221,7 @@ func contextError(ctx context.Context) error {
 
 // retryDelay returns how long to wait because of the server's Retry-After. The client
 // also waits before it tries another server: if the partition's replicas are overloaded or full,
-// every server answers the same. The random part keeps clients from retrying all at once.
+// every server gives the same response. The random part keeps clients from retrying all at once.
 func retryDelay(e *Error) time.Duration {
 	switch e.Status {
 	case http.StatusConflict:

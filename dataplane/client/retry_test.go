@@ -190,7 +190,7 @@ func TestNoWriteRetryNearDeadline(t *testing.T) {
 	})
 }
 
-// Only one operation in some seconds waits for a server that hangs, and never a batch, which cannot be repeated.
+// Only one operation in some seconds waits for a server that hangs, and never a batch, which cannot be retried.
 func TestHangingServerIsAvoided(t *testing.T) {
 	t.Parallel()
 	for _, roundRobin := range []bool{false, true} {
@@ -229,12 +229,12 @@ func TestHangingServerIsAvoided(t *testing.T) {
 			put("after 5 s", 1)
 			isBack.Store(true)
 			<-time.After(5 * time.Second)
-			put("when it answers again", map[bool]int32{false: 10, true: 5}[roundRobin])
+			put("when it responds again", map[bool]int32{false: 10, true: 5}[roundRobin])
 		})
 	}
 }
 
-// An error says why a request was refused, and whether a repetition helps. It comes without a value.
+// An error says why a request was rejected, and whether a retry helps. It comes without a value.
 func TestErrorsSayWhatHelps(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {

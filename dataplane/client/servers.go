@@ -8,17 +8,17 @@ import (
 	"time"
 )
 
-// avoidTime is how long operations begin elsewhere after a server has not answered, or has closed a connection.
+// avoidTime is how long operations begin elsewhere after a server has not responded, or has closed a connection.
 const avoidTime = 5 * time.Second
 
-// serverList has the configured servers, and knows which of them have not answered. It is safe for
+// serverList has the configured servers, and knows which of them have not responded. It is safe for
 // concurrent use.
 type serverList struct {
 	urls       []string
 	roundRobin bool
 	next       atomic.Uint32 // only roundRobin uses next
 	createdAt  time.Time
-	// avoidUntil has a time since createdAt for each server whose last attempt got no answer, and else 0.
+	// avoidUntil has a time since createdAt for each server whose last attempt got no response, and else 0.
 	avoidUntil map[string]*atomic.Int64
 }
 
@@ -30,10 +30,10 @@ func newServerList(urls []string, roundRobin bool) *serverList {
 	return l
 }
 
-// order returns the servers in the order in which an operation tries them. Servers that have not answered come
-// last, the latest failure at the end. After avoidTime, one operation tries such a server first again, if
-// the operation may be repeated elsewhere.
-func (l *serverList) order(mayRepeat bool) []string {
+// order returns the servers in the order in which an operation tries them. Servers that have not responded come
+// last, the latest failure at the end. After avoidTime, one operation retries such a server first, if
+// the operation may be retried elsewhere.
+func (l *serverList) order(mayRetry bool) []string {
 	start := 0
 	if l.roundRobin {
 		start = int(l.next.Add(1) % uint32(len(l.urls)))
@@ -48,7 +48,7 @@ func (l *serverList) order(mayRepeat bool) []string {
 	for i := range l.urls {
 		url := l.urls[(start+i)%len(l.urls)]
 		until := l.avoidUntil[url].Load()
-		if until == 0 || (mayRepeat && len(first) == 0 && now >= until && l.avoidUntil[url].CompareAndSwap(until, now+int64(avoidTime))) {
+		if until == 0 || (mayRetry && len(first) == 0 && now >= until && l.avoidUntil[url].CompareAndSwap(until, now+int64(avoidTime))) {
 			first = append(first, url)
 		} else {
 			last = append(last, avoided{url, until})
@@ -61,17 +61,17 @@ func (l *serverList) order(mayRepeat bool) []string {
 	return first
 }
 
-// isAvoided reports whether a configured server has failed to answer, or was about to stop, within avoidTime.
+// isAvoided reports whether a configured server has failed to respond, or was about to stop, within avoidTime.
 func (l *serverList) isAvoided(url string) bool {
 	until := l.avoidUntil[url]
 	return until != nil && int64(time.Since(l.createdAt)) < until.Load()
 }
 
-// observe notes whether a server has answered an attempt.
-func (l *serverList) observe(url string, hasAnswered bool) {
+// observe notes whether a server has responded to an attempt.
+func (l *serverList) observe(url string, hasResponded bool) {
 	switch until := l.avoidUntil[url]; {
 	case until == nil: // direct routing has chosen the server
-	case !hasAnswered:
+	case !hasResponded:
 		until.Store(int64(time.Since(l.createdAt) + avoidTime))
 	case until.Load() != 0:
 		until.Store(0)

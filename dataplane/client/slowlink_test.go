@@ -105,7 +105,7 @@ func newLinkedClient(t *testing.T, servers ...*slowServer) *Client {
 
 const mebibyte = 1 << 20
 
-// valueStore answers as a node does that has one key.
+// valueStore responds as a node does that has one key.
 type valueStore struct{ value []byte }
 
 func (k *valueStore) handle(w http.ResponseWriter, r *http.Request) {
@@ -219,11 +219,11 @@ func TestStallIsNotContextError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		silent := &slowServer{rate: mebibyte}
 		silent.handler = func(_ http.ResponseWriter, r *http.Request) { silent.stall(r) }
-		refuses := &slowServer{rate: mebibyte, handler: func(w http.ResponseWriter, _ *http.Request) {
+		rejecting := &slowServer{rate: mebibyte, handler: func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusPreconditionFailed)
 			io.WriteString(w, `{"code":"precondition-failed"}`)
 		}}
-		_, err := newLinkedClient(t, silent, refuses).Put(t.Context(), "k", nil, IfAbsent())
+		_, err := newLinkedClient(t, silent, rejecting).Put(t.Context(), "k", nil, IfAbsent())
 		if !errors.Is(err, ErrOutcomeUnknown) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v, want %v without a context's error", err, ErrOutcomeUnknown)
 		}
@@ -254,7 +254,7 @@ func (n *dedupServer) put(r *http.Request) {
 	n.applied++
 }
 
-// The first attempt of the write is applied, but its response is lost. If the client repeated
+// The first attempt of the write is applied, but its response is lost. If the client retried
 // the write after the servers forgot its key, it would overwrite the values of others.
 func TestWriteIsNotResentAfterKeyExpiry(t *testing.T) {
 	t.Parallel()
@@ -309,7 +309,7 @@ func TestWriteIsNotResentAfterKeyExpiry(t *testing.T) {
 	}
 }
 
-// A write that was not applied may be repeated at any time, even after the resend window.
+// A write that was not applied may be retried at any time, even after the resend window.
 func TestUnsentWriteIsRetriedUntilDeadline(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -49,7 +49,7 @@ type stallDetector struct {
 	err          error // the detector sets err when the attempt has stalled
 }
 
-// newStallDetector returns the context for an attempt. The context ends after the timeout
+// newStallDetector returns the context for an attempt. The context is cancelled after the timeout
 // without progress. The caller calls stop at the end of the attempt.
 func newStallDetector(ctx context.Context, timeout time.Duration) (context.Context, *stallDetector) {
 	s := &stallDetector{timeout: timeout, lastProgress: time.Now()}

@@ -47,7 +47,7 @@ func (c *Client) openStream(ctx context.Context, at *attempt, timeout time.Durat
 	s.silence.Stop()
 	s.body = resp.Body
 	s.limit.R = readerFunc(s.read)
-	if e := s.refusal(at.op, resp); e != nil {
+	if e := s.responseError(at.op, resp); e != nil {
 		s.close()
 		return nil, e
 	}
@@ -55,8 +55,8 @@ func (c *Client) openStream(ctx context.Context, at *attempt, timeout time.Durat
 	return s, nil
 }
 
-// refusal returns the error that a response means, or nil if the response is a stream of a node.
-func (s *stream) refusal(op *operation, resp *http.Response) *Error {
+// responseError returns the error that a response means, or nil if the response is a stream of a node.
+func (s *stream) responseError(op *operation, resp *http.Response) *Error {
 	a := newResponse(resp)
 	if a.status == http.StatusOK && a.info.Node != "" && strings.HasPrefix(a.header.Get("Content-Type"), linesType) {
 		return nil
@@ -119,7 +119,7 @@ func (s *stream) next(message any) error {
 	return nil
 }
 
-// read reads from the body. The time in which the program handles events does not count as silence.
+// read reads from the body. The time in which the application handles events does not count as silence.
 func (s *stream) read(b []byte) (int, error) {
 	s.silence.Reset(maxSilence)
 	defer s.silence.Stop()

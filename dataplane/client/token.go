@@ -33,7 +33,7 @@ type Token struct {
 func NewToken(text string) *Token { return &Token{text: trimToken(text)} }
 
 // TokenFile returns the token in a file. Spaces and line breaks around the token do not matter. The file is read
-// again every 10 s, before a watch reconnects, and after a server has refused the token. So a program need
+// again every 10 s, before a watch reconnects, and after a server has rejected the token. So an application need
 // not restart for a new token.
 func TokenFile(path string) *Token { return &Token{file: path} }
 
@@ -68,14 +68,14 @@ func (t *Token) expire() {
 	t.readAt = time.Time{}
 }
 
-// renewed returns the token's text if the text differs from the one that a server has refused.
-func (t *Token) renewed(refused string) (text string, isNew bool) {
+// renewed returns the token's text if the text differs from the one that a server has rejected.
+func (t *Token) renewed(rejected string) (text string, isNew bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.file != "" && t.text == refused {
-		_ = t.read() // without a valid file, the refusal is the result
+	if t.file != "" && t.text == rejected {
+		_ = t.read() // without a valid file, the rejection is the result
 	}
-	return t.text, t.text != refused
+	return t.text, t.text != rejected
 }
 
 // read reads the file. If that fails, or the file is incomplete, the old text stays. The caller holds mu.
@@ -101,7 +101,7 @@ func checkToken(text string) error {
 }
 
 // Transport returns a transport that sends requests with the token, for requests that a Client does not
-// make. It repeats a request once if a server has refused the token and the file has a new one. A request
+// make. It retries a request once if a server has rejected the token and the file has a new one. A request
 // over http:// to another machine fails with ErrTokenNotSent. The HTTP client must not follow redirects:
 // another server would get the token.
 func (t *Token) Transport(next http.RoundTripper) http.RoundTripper {
@@ -139,7 +139,7 @@ func (t *tokenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 			return resp, nil
 		}
 		if again.Body, err = r.GetBody(); err != nil {
-			return resp, nil //nolint:nilerr // the refusal is the result
+			return resp, nil //nolint:nilerr // the rejection is the result
 		}
 	}
 	_, _ = io.CopyN(io.Discard, resp.Body, maxProblemBytes) // only a drained connection can be used again

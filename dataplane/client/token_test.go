@@ -88,8 +88,8 @@ func TestTokenIsSentOnlyOverTLS(t *testing.T) {
 	}
 }
 
-// A client takes a new token from the file when the old one is refused, and sends the request again.
-func TestRefusedTokenIsReadAgain(t *testing.T) {
+// A client takes a new token from the file when the old one is rejected, and retries the request.
+func TestRejectedTokenIsReadAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "token")
@@ -109,8 +109,8 @@ func TestRefusedTokenIsReadAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		var refused *client.Error
-		if _, err := c.Put(t.Context(), "k", []byte("v")); !errors.As(err, &refused) || refused.Code != "unauthenticated" || !errors.Is(err, client.ErrNotApplied) || requests.Load() != 1 {
+		var rejected *client.Error
+		if _, err := c.Put(t.Context(), "k", []byte("v")); !errors.As(err, &rejected) || rejected.Code != "unauthenticated" || !errors.Is(err, client.ErrNotApplied) || requests.Load() != 1 {
 			t.Errorf("with the old token: got %v after %d requests, want unauthenticated after 1", err, requests.Load())
 		}
 		writeToken(t, path, "new")
@@ -123,7 +123,7 @@ func TestRefusedTokenIsReadAgain(t *testing.T) {
 	})
 }
 
-// A connection that a program opens later uses the token that the file has by then.
+// A connection that an application opens later uses the token that the file has by then.
 func TestTokenFileIsReadRegularly(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "token")

@@ -90,7 +90,7 @@ func TestHeaderOfEveryRequest(t *testing.T) {
 	})
 }
 
-// A transport may still read a body after the server has refused it. The caller may change the value then.
+// A transport may still read a body after the server has rejected it. The caller may change the value then.
 func TestValueIsNotReadAfterPut(t *testing.T) {
 	t.Parallel()
 	read := make(chan error, 1)

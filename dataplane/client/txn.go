@@ -152,7 +152,7 @@ type txnResponse struct {
 	Results     []opResult `json:"results"`
 }
 
-// result returns the result for the program. branch has the operations that have run.
+// result returns the result for the application. branch has the operations that have run.
 func (r *txnResponse) result(branch []Op) (*TxnResult, error) {
 	if len(r.Results) != len(branch) {
 		return nil, fmt.Errorf("the response has %d results, want %d", len(r.Results), len(branch))
@@ -187,7 +187,7 @@ func (t *Txn) firstKey() string {
 }
 
 // TxnJSON runs a transaction in the JSON of POST /v1/txn, and returns the JSON of the response. It takes the
-// same options as Txn.Do. To repeat the transaction after ErrOutcomeUnknown, use IdempotencyKey.
+// same options as Txn.Do. To retry the transaction after ErrOutcomeUnknown, use IdempotencyKey.
 func (c *Client) TxnJSON(ctx context.Context, transaction []byte, options ...Option) ([]byte, error) {
 	op := newPostOperation("txn", txnRoute, transaction, true, append([]Option{IdempotencyKey(rand.Text())}, options...))
 	resp, err := c.do(ctx, op)

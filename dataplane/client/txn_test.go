@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
-// A transaction is applied once, however often the client or the program sends it.
+// A transaction is applied once, however often the client or the application sends it.
 func TestTxnIsAppliedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -35,7 +35,7 @@ func TestTxnIsAppliedOnce(t *testing.T) {
 		}
 		transport.lose.Store(1)
 		if r, err := txn.Do(t.Context()); err != nil || r.Results[0].Sum != 1 || r.Info.Attempts != 2 {
-			t.Errorf("repeated: got %+v, %v, want the first sum at the second attempt", r, err)
+			t.Errorf("retried: got %+v, %v, want the first sum at the second attempt", r, err)
 		}
 		if r, err := txn.Do(t.Context()); !errors.Is(err, client.ErrNotApplied) {
 			t.Errorf("after its success: got %+v, %v, want %v", r, err, client.ErrNotApplied)

@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// maxWait is how long a server waits for a change until it answers that there was none.
+// maxWait is how long a server waits for a change until it responds that there was none.
 const maxWait = 20 * time.Second
 
 // Wait waits until the key's value has another ETag than the given one, and returns the new value. With
 // "", Wait waits until the key has a value. With "*", Wait waits until the key has none. If the value is
 // deleted, the error wraps ErrNotFound.
 //
-// Wait goes on until ctx ends. It hides failures of nodes, but returns an error that wraps ErrUnavailable if
-// no node answers for some time, at least Config.Timeout. If the key has not changed when ctx ends, the error
+// Wait runs until ctx is done. It hides failures of nodes, but returns an error that wraps ErrUnavailable if
+// no node responds for some time, at least Config.Timeout. If the key has not changed when ctx is done, the error
 // also wraps ErrNotModified, or with "" ErrNotFound.
 //
 // Between two calls the value may change several times. Only the newest one is returned. Use WatchKey to get
@@ -48,7 +48,7 @@ func (c *Client) Wait(ctx context.Context, key, etag string, options ...Option) 
 	}
 }
 
-// waitOnce makes a request that waits for at most maxWait. There is time left to repeat the request elsewhere.
+// waitOnce makes a request that waits for at most maxWait. There is time left to retry the request elsewhere.
 func (r *retrier) waitOnce(ctx context.Context) (*Value, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxWait+r.client.timeout)
 	defer cancel()

@@ -53,7 +53,7 @@ func TestWait(t *testing.T) {
 		}); !errors.Is(err, client.ErrNotFound) || errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("after a delete: got %v, want %v", err, client.ErrNotFound)
 		}
-		// The first node cannot be reached any more. The client notices when it has no answer.
+		// The first node cannot be reached any more. The client notices when it has no response.
 		network.CutBoth("client", "n1")
 		if v, err := wait("", 50*time.Second, func() { node.put("k", "3") }); err != nil || string(v.Data) != "3" {
 			t.Errorf("after a failure: got %+v, %v, want the value", v, err)

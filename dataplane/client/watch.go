@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// EventKind says what an Event is. Ignore kinds that your program does not know.
+// EventKind says what an Event is. Ignore kinds that your application does not know.
 type EventKind uint8
 
 const (
@@ -67,13 +67,13 @@ func WithInitial() Option {
 	return func(op *operation) { op.query.Set("initial", "true") }
 }
 
-// IgnoreTTL leaves out changes that only say when a value expires. A Wait goes on after such changes.
+// IgnoreTTL leaves out changes that only say when a value expires. A Wait continues after such changes.
 func IgnoreTTL() Option {
 	return func(op *operation) { op.query.Set("ignore", "ttl") }
 }
 
-// FromCursor continues an earlier watch of the same keys, also of another program. With "" the watch
-// begins anew. Save the Cursor of an event when you have processed the event. Then no change is lost;
+// FromCursor continues an earlier watch of the same keys, also of another client. With "" the watch
+// starts over. Save the Cursor of an event when you have processed the event. Then no change is lost;
 // changes of the last second before the event may come again. If the cluster no longer knows the changes,
 // the watch begins with EventResync.
 func FromCursor(cursor string) Option {
@@ -87,11 +87,11 @@ func FromCursor(cursor string) Option {
 // Watch follows the changes of the keys with a prefix; "" means all keys. It takes the options WithValues,
 // WithInitial, IgnoreTTL and FromCursor.
 //
-// The watch goes on until the loop or ctx ends. If a node fails, the watch continues at another node. The
+// The watch runs until the loop ends or ctx is done. If a node fails, the watch continues at another node. The
 // watch shows no change twice, and misses none without an EventResync. An EventResync also comes if the loop is so
 // slow that the cluster no longer knows the changes that are left.
 //
-// The watch ends with an error if ctx ends, if the cluster refuses the watch, or if no node answers within
+// The watch ends with an error if ctx is done, if the cluster rejects the watch, or if no node responds within
 // Config.Timeout at the beginning. After the beginning, the only sign of an outage is that EventBookmark
 // does not come.
 func (c *Client) Watch(ctx context.Context, prefix string, options ...Option) iter.Seq2[Event, error] {

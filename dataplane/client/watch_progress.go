@@ -8,15 +8,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// watchProgress is how far a program has seen a watch. watchProgress turns messages into events: it leaves
-// out changes that a stream repeats, and adds an EventResync where a stream begins anew.
+// watchProgress is how far an application has seen a watch. watchProgress turns messages into events: it leaves
+// out changes that a stream replays, and adds an EventResync where a stream starts over.
 type watchProgress struct {
-	cursor   string // the next stream continues here, or begins anew if cursor is ""
+	cursor   string // the next stream continues here, or starts over if cursor is ""
 	isSynced bool   // cursors are valid, which they are not between EventResync and EventSynced
-	hasKeys  bool   // the program has got something that a new beginning replaces
-	// seen has the sequence of the last change of each partition that the program has got.
+	hasKeys  bool   // the application has got something that a new beginning replaces
+	// seen has the sequence of the last change of each partition that the application has got.
 	seen     map[partition.ID]uint64
-	hasBegun bool // the program has got an event
+	hasBegun bool // the application has got an event
 	isFirst  bool // the next message is the first one of its stream
 	behind   behindCount
 }
@@ -25,8 +25,8 @@ func newWatchProgress(cursor string) watchProgress {
 	return watchProgress{cursor: cursor, isSynced: cursor != "", seen: map[partition.ID]uint64{}, behind: behindCount{limit: 1}}
 }
 
-// take returns the events of a message for the program. end says why the stream must end, or is nil if the
-// stream goes on.
+// take returns the events of a message for the application. end says why the stream must end, or is nil if the
+// stream continues.
 func (p *watchProgress) take(m *watchMessage) (events []Event, end *streamEnd) {
 	if p.isFirst && p.cursor == "" && p.hasKeys {
 		events = append(events, p.resync())
@@ -36,7 +36,7 @@ func (p *watchProgress) take(m *watchMessage) (events []Event, end *streamEnd) {
 		kind := eventKinds[e.Type]
 		switch kind {
 		case EventPut, EventDelete:
-			if p.isRepeated(e, events) {
+			if p.isDuplicate(e, events) {
 				continue
 			}
 		case EventResync:
@@ -69,7 +69,7 @@ func (p *watchProgress) take(m *watchMessage) (events []Event, end *streamEnd) {
 	return events, end
 }
 
-// resync forgets what the program has seen.
+// resync forgets what the application has seen.
 func (p *watchProgress) resync() Event {
 	p.cursor = ""
 	p.isSynced = false
@@ -78,10 +78,10 @@ func (p *watchProgress) resync() Event {
 	return Event{Kind: EventResync}
 }
 
-// isRepeated reports whether the program has got a change already, and notes the change. Streams repeat
+// isDuplicate reports whether the application has got a change already, and notes the change. Streams replay
 // what follows their cursor. before are the events that come before the change in the same message: all changes of
 // a transaction have one sequence, and come together.
-func (p *watchProgress) isRepeated(e *watchEvent, before []Event) bool {
+func (p *watchProgress) isDuplicate(e *watchEvent, before []Event) bool {
 	if n := len(before); n > 0 && before[n-1].Partition == e.Partition && before[n-1].Sequence == e.Sequence {
 		return false
 	}
@@ -137,7 +137,7 @@ type watchEvent struct {
 	RetryAfter mapjson.Seconds `json:"retry_after"` // only "end" has this field
 }
 
-// event returns the event for the program.
+// event returns the event for the application.
 func (e *watchEvent) event(kind EventKind, cursor string) Event {
 	return Event{
 		Kind: kind, Item: e.item(), Created: e.Created, Refreshed: e.Refreshed, Expired: e.Reason == "expired",
@@ -145,7 +145,7 @@ func (e *watchEvent) event(kind EventKind, cursor string) Event {
 	}
 }
 
-// streamEnd is the error of a stream that should not go on.
+// streamEnd is the error of a stream that should not continue.
 type streamEnd struct {
 	reason     string
 	retryAfter time.Duration // the node asks the client to wait this long before the next stream
@@ -154,7 +154,7 @@ type streamEnd struct {
 // Error implements error.
 func (e *streamEnd) Error() string { return e.reason }
 
-// end returns why the node has ended the stream. A node that refuses the stream at once does not delay an
+// end returns why the node has ended the stream. A node that rejects the stream at once does not delay an
 // attempt at the next node.
 func (e *watchEvent) end(isFirst bool) *streamEnd {
 	end := &streamEnd{reason: fmt.Sprintf("the node has ended the watch: %s (%s)", e.Detail, e.Reason)}

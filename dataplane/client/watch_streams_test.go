@@ -36,7 +36,7 @@ func (s script) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 const synced = `{"type":"synced"}`
 
-// continued is a stream that begins a watch, or continues it, and goes on.
+// continued is a stream that begins a watch, or continues it, and keeps running.
 var continued = script(func(request string, send func(cursor, events string), ctx context.Context) {
 	if strings.Contains(request, "cursor") {
 		send("c2", `{"type":"put","key":"b","partition":1,"sequence":7}`)
@@ -102,13 +102,13 @@ func TestWatchLeavesNode(t *testing.T) {
 				if err == nil && e.Kind == client.EventPut {
 					t.Fatal("the watch has left a healthy node")
 				}
-				pass(time.Minute) // a slow program is no silent node
+				pass(time.Minute) // a slow application is no silent node
 			}
 		}, bookmarks(`{"type":"bookmark"}`), continued)
 	})
 }
 
-// Cuts and repetitions neither lose changes nor show them twice, also if only a part of what came after the
+// Cuts and replays neither lose changes nor show them twice, also if only a part of what came after the
 // cursor was received.
 func TestWatchContinuesExactly(t *testing.T) {
 	t.Parallel()
@@ -156,7 +156,7 @@ func TestWatchContinuesExactly(t *testing.T) {
 	}))
 }
 
-func TestWatchBeginsAnewWithResync(t *testing.T) {
+func TestWatchStartsOverWithResync(t *testing.T) {
 	t.Parallel()
 	streams := 0
 	inMemory(t, func(t *testing.T, c *client.Client, _ *memnet.Network) {
@@ -179,7 +179,7 @@ func TestWatchBeginsAnewWithResync(t *testing.T) {
 		switch streams {
 		case 1: // the stream ends before the contents are complete
 			send("", `{"type":"item","key":"a"}`)
-		case 2: // the node itself begins anew, and ends
+		case 2: // the node itself starts over, and ends
 			send("", `{"type":"item","key":"b"}`)
 			send("c2", synced)
 			send("", `{"type":"resync"}`)
@@ -210,7 +210,7 @@ func TestWatchRequest(t *testing.T) {
 			{"a/", false, []client.Option{client.WithInitial(), client.WithValues(), client.IgnoreTTL()}, `{"prefix":"a/","initial":true,"values":true,"ignore":"ttl"}`},
 			{"\xff", false, []client.Option{client.FromCursor("")}, `{"prefix_base64":"/w=="}`},
 			{"k", true, []client.Option{client.FromCursor("c5")}, `{"key":"k","cursor":"c5"}`},
-			{"\xff", true, []client.Option{client.TTL(time.Second)}, `{"key_base64":"/w==","ttl":"1s"}`}, // refused by a node
+			{"\xff", true, []client.Option{client.TTL(time.Second)}, `{"key_base64":"/w==","ttl":"1s"}`}, // rejected by a node
 		} {
 			watch := c.Watch
 			if test.isKey {
@@ -231,7 +231,7 @@ func TestWatchRequest(t *testing.T) {
 	}, node)
 }
 
-// A watch ends with an error if it is refused, or if no node begins it.
+// A watch ends with an error if it is rejected, or if no node begins it.
 func TestWatchErrors(t *testing.T) {
 	t.Parallel()
 	node := func(handler http.HandlerFunc) http.HandlerFunc {
@@ -245,12 +245,12 @@ func TestWatchErrors(t *testing.T) {
 		min     time.Duration
 		text    string
 	}{
-		"refused":      {node(problem(400, "bad-cursor")), 0, "bad-cursor"},
-		"forbidden":    {node(problem(403, "forbidden")), 0, "forbidden"},
-		"unavailable":  {node(problem(503, "unavailable")), 8 * time.Second, "unavailable"},
-		"login page":   {htmlPage(200), 8 * time.Second, "not a Holdfast server"},
-		"other answer": {node(htmlPage(200)), 8 * time.Second, "unexpected response from node n1"},
-		"no answer":    {memnet.Hang, 8 * time.Second, "sent nothing"},
+		"rejected":       {node(problem(400, "bad-cursor")), 0, "bad-cursor"},
+		"forbidden":      {node(problem(403, "forbidden")), 0, "forbidden"},
+		"unavailable":    {node(problem(503, "unavailable")), 8 * time.Second, "unavailable"},
+		"login page":     {htmlPage(200), 8 * time.Second, "not a Holdfast server"},
+		"other response": {node(htmlPage(200)), 8 * time.Second, "unexpected response from node n1"},
+		"no response":    {memnet.Hang, 8 * time.Second, "sent nothing"},
 		"too many": {script(func(_ string, send func(cursor, events string), _ context.Context) {
 			send("", `{"type":"end","reason":"too-many-watchers","detail":"the node has too many","retry_after":3}`)
 		}).ServeHTTP, 8 * time.Second, "too-many-watchers"},
@@ -280,8 +280,8 @@ func TestWatchErrors(t *testing.T) {
 	}
 }
 
-// A watch that is refused later, for example because the program may no longer read the keys, ends too.
-func TestWatchIsRefusedLater(t *testing.T) {
+// A watch that is rejected later, for example because the application may no longer read the keys, ends too.
+func TestWatchIsRejectedLater(t *testing.T) {
 	t.Parallel()
 	streams := 0
 	inMemory(t, func(t *testing.T, c *client.Client, _ *memnet.Network) {

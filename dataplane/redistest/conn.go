@@ -1,5 +1,5 @@
 // Package redistest is a small client of the Redis protocol, RESP2 and RESP3, for tests and scripts.
-// It never repeats a command, follows no redirection, and shares no code with the server.
+// It never retries a command, follows no redirection, and shares no code with the server.
 //
 // This package is not a supported API: it may change in any release.
 package redistest

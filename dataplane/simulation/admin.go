@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// adminAttemptTimeout is how long the operator waits for the answer to one attempt, and
+	// adminAttemptTimeout is how long the operator waits for the reply to one attempt, and
 	// adminCommandTimeout how long one command is tried.
 	adminAttemptTimeout = time.Second
 	adminCommandTimeout = 5 * time.Second
@@ -22,7 +22,7 @@ type commandOutcome int
 const (
 	commandPending commandOutcome = iota
 	commandApplied
-	commandRefused
+	commandRejected
 	commandNotApplied // the command was not applied and never will be
 	commandUnknown    // the command may have been applied, or may still be
 )
@@ -42,7 +42,7 @@ type adminCommand struct {
 	result       *state.OperationRecord // the result is nil until the command has one
 }
 
-// runAdminCommand sends an admin command, and repeats the command until it has a result or its time
+// runAdminCommand sends an admin command, and retries the command until it has a result or its time
 // is over.
 func (w *world) runAdminCommand(command state.Command) *adminCommand {
 	a := &adminCommand{
@@ -65,14 +65,14 @@ func (a *adminCommand) attempt() {
 		a.retryOrGiveUp(false)
 		return
 	}
-	answered := false
+	replied := false
 	reply := func(applied *state.OperationRecord, maybeApplied bool) {
 		if !w.healed && w.chance(w.profile.unreliableAdmin) {
-			w.coverage[adminAnswersLost]++
+			w.coverage[adminRepliesLost]++
 			return
 		}
-		first := !answered
-		answered = true
+		first := !replied
+		replied = true
 		switch {
 		case applied != nil:
 			a.handleResult(applied)
@@ -81,8 +81,8 @@ func (a *adminCommand) attempt() {
 		}
 	}
 	w.after(adminAttemptTimeout, func() {
-		if !answered {
-			answered = true
+		if !replied {
+			replied = true
 			a.retryOrGiveUp(true)
 		}
 	})
@@ -117,8 +117,8 @@ func (a *adminCommand) forward(via *coordinator, reply func(*state.OperationReco
 	}
 }
 
-// handleAtLeader proposes the command, or answers with the result of an earlier attempt.
-// The leader may skip that lookup: the state machine must find a repeated operation anyway,
+// handleAtLeader proposes the command, or replies with the result of an earlier attempt.
+// The leader may skip that lookup: the state machine must find a retried operation anyway,
 // because two attempts can be in the log at the same time.
 func (a *adminCommand) handleAtLeader(leader *coordinator, reply func(*state.OperationRecord, bool)) {
 	if !leader.up || !leader.isLeading {
@@ -168,16 +168,16 @@ func partitionOf(c state.Command) (partition.ID, bool) {
 
 // handleResult takes the result of the operation, which may come from an earlier attempt.
 func (a *adminCommand) handleResult(o *state.OperationRecord) {
-	// Coordinators that were restored from a backup have forgotten their answers.
+	// Coordinators that were restored from a backup have forgotten their replies.
 	remembered := a.w.restore.count == 0
 	if remembered && a.result != nil && *o != *a.result {
 		a.w.fail("%s has the result %+v, and had %+v before", a, *o, *a.result)
 	}
 	a.result = o
 	outcome := commandApplied
-	if o.Refused != "" {
-		outcome = commandRefused
-		a.w.coverage[adminRefused]++
+	if o.Rejected != "" {
+		outcome = commandRejected
+		a.w.coverage[adminRejected]++
 	}
 	switch a.outcome {
 	case commandPending, commandUnknown:
@@ -187,14 +187,14 @@ func (a *adminCommand) handleResult(o *state.OperationRecord) {
 		if remembered && outcome == commandApplied {
 			a.w.fail("%s was reported as not applied, and was applied", a)
 		}
-	case commandApplied, commandRefused:
+	case commandApplied, commandRejected:
 	}
 	if a.maybeApplied {
 		a.w.coverage[adminResultsLate]++
 	}
 }
 
-// retryOrGiveUp repeats a command without a result, or ends it. Once an attempt may have
+// retryOrGiveUp retries a command without a result, or ends it. Once an attempt may have
 // been applied, the command's outcome is unknown, even if later attempts are surely not
 // applied.
 func (a *adminCommand) retryOrGiveUp(maybeApplied bool) {
@@ -203,7 +203,7 @@ func (a *adminCommand) retryOrGiveUp(maybeApplied bool) {
 	switch {
 	case a.outcome != commandPending:
 	case w.now < a.deadline:
-		w.coverage[adminRepeated]++
+		w.coverage[adminRetried]++
 		w.after(w.between(20*time.Millisecond, 700*time.Millisecond), func() {
 			if a.outcome == commandPending {
 				a.attempt()
@@ -223,4 +223,4 @@ func (a *adminCommand) retryOrGiveUp(maybeApplied bool) {
 
 func (a *adminCommand) String() string { return fmt.Sprintf("%s (%T)", a.id, a.command) }
 
-var commandOutcomeNames = [...]string{"pending", "applied", "refused", "not applied", "unknown"}
+var commandOutcomeNames = [...]string{"pending", "applied", "rejected", "not applied", "unknown"}

@@ -65,7 +65,7 @@ func (a *adminCommand) recordApplied() {
 	case a.w.restore.count > 0: // restored coordinators may have forgotten that they applied the command
 	case a.applications > 1:
 		a.w.fail("%s is applied %d times", a, a.applications)
-	case a.outcome == commandNotApplied || a.outcome == commandRefused:
+	case a.outcome == commandNotApplied || a.outcome == commandRejected:
 		a.w.fail("%s is applied after it was reported as %s", a, commandOutcomeNames[a.outcome])
 	}
 }

@@ -40,7 +40,7 @@ func withoutFaults(w *world, plan func()) {
 	w.startFaults = plan
 }
 
-// slowestCall checks that every call was answered, and returns the time that the slowest one took.
+// slowestCall checks that every call got a response, and returns the time that the slowest one took.
 // It ignores calls to the node given as except.
 func slowestCall(t *testing.T, w *world, except *node) (slowest time.Duration) {
 	t.Helper()
@@ -49,7 +49,7 @@ func slowestCall(t *testing.T, w *world, except *node) (slowest time.Duration) {
 			continue // clients of a failed node ask another; early calls may come before the first map
 		}
 		if c.outcome == callUnknown || c.outcome == callNotApplied {
-			t.Errorf("seed %d: %s at %v ended with %q, want an answer", w.seed, c, time.Duration(c.startedAt), callOutcomeNames[c.outcome])
+			t.Errorf("seed %d: %s at %v ended with %q, want a response", w.seed, c, time.Duration(c.startedAt), callOutcomeNames[c.outcome])
 		}
 		slowest = max(slowest, time.Duration(c.returnedAt-c.startedAt))
 	}
@@ -65,7 +65,7 @@ func checkSlowest(t *testing.T, slowest, limit time.Duration) {
 	}
 }
 
-// Guarantee 6: after the failure of one node, the other nodes answer every call, and soon.
+// Guarantee 6: after the failure of one node, the other nodes respond to every call, and soon.
 func TestNodeFailureCausesNoErrors(t *testing.T) {
 	t.Parallel()
 	for _, failure := range []struct {
@@ -102,14 +102,14 @@ func TestNodeFailureCausesNoErrors(t *testing.T) {
 	}
 }
 
-// stopCoordinators ends all coordinators.
+// stopCoordinators stops all coordinators.
 func (w *world) stopCoordinators() {
 	for _, c := range w.coordinators {
 		c.stop()
 	}
 }
 
-// Guarantee 3: without coordinators, reads and writes go on while no node fails.
+// Guarantee 3: without coordinators, reads and writes continue while no node fails.
 func TestServiceWithoutCoordinators(t *testing.T) {
 	t.Parallel()
 	runSeeds(t, 10, func(w *world) { withoutFaults(w, w.stopCoordinators) }, func(w *world, _ *Result) {
@@ -118,7 +118,7 @@ func TestServiceWithoutCoordinators(t *testing.T) {
 }
 
 // While no coordinator runs, each node in turn is cut off from the others for a moment. No
-// node fails, so every call must be answered soon after that.
+// node fails, so every call must get a response soon after that.
 func TestShortIsolationWithoutCoordinators(t *testing.T) {
 	t.Parallel()
 	dropped := uint64(0)

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// backupInterval is the mean time between two attempts to find an instant, while faults are injected.
+	// backupInterval is the mean time between two attempts to find a point in time, while faults are injected.
 	backupInterval = 700 * time.Millisecond
 	// slowHolds is the share of requests that a node handles late, while the driver's timer is as late. The
 	// driver's timeout would otherwise hide a hold that has ended.
@@ -20,21 +20,21 @@ const (
 
 var (
 	errNoDriver = errors.New("the node that is to drive the hold does not serve")
-	errNoAnswer = errors.New("no answer")
+	errNoReply  = errors.New("no reply")
 	errNotDone  = errors.New("no attempt has ended")
 )
 
 // runBackups makes attempts at random nodes until the faults end. The attempts may overlap.
 func (w *world) runBackups() {
 	if !w.healed {
-		w.findInstant(func(error) {})
+		w.findPointInTime(func(error) {})
 		w.after(w.exponential(backupInterval), w.runBackups)
 	}
 }
 
-// probeBackup repeats attempts as a backup does. After the faults one of them must succeed.
+// probeBackup retries attempts as a backup does. After the faults one of them must succeed.
 func (w *world) probeBackup(failed int) {
-	w.findInstant(func(err error) {
+	w.findPointInTime(func(err error) {
 		w.backupErr = err
 		if err != nil {
 			w.after(hold.RetryAfter(failed+1), func() { w.probeBackup(failed + 1) })
@@ -42,8 +42,8 @@ func (w *world) probeBackup(failed int) {
 	})
 }
 
-// findInstant makes one attempt, and checks its result. If the driver crashes, done is not called.
-func (w *world) findInstant(done func(error)) {
+// findPointInTime makes one attempt, and checks its result. If the driver crashes, done is not called.
+func (w *world) findPointInTime(done func(error)) {
 	n := w.nodes[w.pick(w.profile.nodes)]
 	p := n.process
 	if !n.up || p.isFenced() || p.currentMap == nil || !p.currentMap.Placed() {
@@ -55,7 +55,7 @@ func (w *world) findInstant(done func(error)) {
 	var send func([]hold.Request)
 	send = func(requests []hold.Request) {
 		for _, q := range requests {
-			p.askToHold(q, func(answers []hold.Answer, err error) { send(attempt.Reply(q, answers, err)) })
+			p.askToHold(q, func(replies []hold.Reply, err error) { send(attempt.Reply(q, replies, err)) })
 		}
 		if !attempt.IsDone() {
 			return
@@ -63,7 +63,7 @@ func (w *world) findInstant(done func(error)) {
 		points, err := attempt.Result()
 		w.logf("%s ends a hold: %v, error %v", n.id, points, err)
 		if err == nil {
-			w.checkInstant(points, began)
+			w.checkPointInTime(points, began)
 		}
 		done(err)
 	}
@@ -73,15 +73,15 @@ func (w *world) findInstant(done func(error)) {
 	})
 }
 
-// askToHold sends a request, and calls reply once: with the answers, or after the timeout.
-func (p *process) askToHold(q hold.Request, reply func([]hold.Answer, error)) {
+// askToHold sends a request, and calls reply once: with the replies, or after the timeout.
+func (p *process) askToHold(q hold.Request, reply func([]hold.Reply, error)) {
 	w := p.n.w
 	to := p.machineOf(q.To)
 	isOpen := true
-	once := func(answers []hold.Answer, err error) {
+	once := func(replies []hold.Reply, err error) {
 		if isOpen {
 			isOpen = false
-			reply(answers, err)
+			reply(replies, err)
 		}
 	}
 	carry := w.net.sendOnce
@@ -95,25 +95,25 @@ func (p *process) askToHold(q hold.Request, reply func([]hold.Answer, error)) {
 		delay = w.between(0, 5*replica.MaxHold)
 		timeout += delay
 	}
-	p.later(timeout, func() { once(nil, errNoAnswer) })
+	p.later(timeout, func() { once(nil, errNoReply) })
 	carry(p.n.index, to, func() {
 		if !w.nodes[to].up {
 			return
 		}
 		other := w.nodes[to].process
 		other.later(delay, func() {
-			answers := other.answerHold(&q)
-			carry(to, p.n.index, func() { p.later(0, func() { once(answers, nil) }) })
+			replies := other.handleHold(&q)
+			carry(to, p.n.index, func() { p.later(0, func() { once(replies, nil) }) })
 		})
 	})
 }
 
-func (p *process) answerHold(q *hold.Request) []hold.Answer {
+func (p *process) handleHold(q *hold.Request) []hold.Reply {
 	w := p.n.w
-	answers := make([]hold.Answer, len(q.Partitions))
+	replies := make([]hold.Reply, len(q.Partitions))
 	for i, id := range q.Partitions {
-		p.shard(id).input(func(g *replica.Shard, now replica.Time) { answers[i] = q.Answer(g, now, id) })
-		switch answers[i].Result {
+		p.group(id).input(func(g *replica.ExecutorGroup, now replica.Time) { replies[i] = q.Reply(g, now, id) })
+		switch replies[i].Result {
 		case replica.HoldOver:
 			w.coverage[holdsOver]++
 		case replica.HoldNoLease:
@@ -121,15 +121,15 @@ func (p *process) answerHold(q *hold.Request) []hold.Answer {
 		default:
 		}
 	}
-	w.logf("%s answers %+v with %+v", p.n.id, *q, answers)
-	return answers
+	w.logf("%s replies to %+v with %+v", p.n.id, *q, replies)
+	return replies
 }
 
-// checkInstant checks that all partitions stood at the points at the same time, during the attempt. Time is counted
+// checkPointInTime checks that all partitions stood at the points at the same time, during the attempt. Time is counted
 // in the commits of all partitions here, because several may have the same virtual instant. The attempt began
 // after the commit with the number began.
-func (w *world) checkInstant(points []replica.Point, began uint64) {
-	w.coverage[instantsFound]++
+func (w *world) checkPointInTime(points []replica.Point, began uint64) {
+	w.coverage[pointsInTimeFound]++
 	from := began
 	until := uint64(math.MaxUint64)
 	for id, p := range points {
@@ -156,6 +156,6 @@ func (w *world) checkInstant(points []replica.Point, began uint64) {
 // checkBackupProbe checks that a backup was possible after the faults.
 func (w *world) checkBackupProbe() {
 	if w.backupErr != nil && !slices.ContainsFunc(w.truth, func(t *groundTruth) bool { return w.dataLossExpected(t.id) || w.hasOnlyDamagedReplicas(t.id) }) {
-		w.fail("NOT SERVING: no backup found an instant %v after the last fault: %v", w.recoveryPeriod, w.backupErr)
+		w.fail("NOT SERVING: no backup found a point in time %v after the last fault: %v", w.recoveryPeriod, w.backupErr)
 	}
 }

@@ -23,7 +23,7 @@ type key struct {
 type callOutcome uint8
 
 const (
-	callUnknown         callOutcome = iota // a write without an answer, or with an unknown outcome
+	callUnknown         callOutcome = iota // a write without a response, or with an unknown outcome
 	callApplied                            // an applied write
 	callFound                              // a read that found a value
 	callAbsent                             // a read or touch that found no value
@@ -32,7 +32,7 @@ const (
 	callNotApplied                         // a write that was not applied and never will be, or a read that failed
 )
 
-// call is a client's request, and its answer.
+// call is a client's request, and its response.
 type call struct {
 	w         *world
 	index     int
@@ -45,11 +45,11 @@ type call struct {
 	ttl         time.Duration
 	keepTTL     bool // puts and increments keep the expiry; ttl is zero then
 	format      entry.Format
-	// idempotency is shared with the calls that repeat this one; nil: no Idempotency-Key.
+	// idempotency is shared with the calls that retry this one; nil: no Idempotency-Key.
 	idempotency *entry.Idempotency
 	timeout     time.Duration
 	node        *node
-	probe       bool // the call is sent after all faults have ended, and must be answered
+	probe       bool // the call is sent after all faults have ended, and must get a response
 
 	request     entry.RequestID
 	startedAt   instant
@@ -152,7 +152,7 @@ func (w *world) startCall() {
 }
 
 // setIdempotencyKey gives a write an Idempotency-Key. The key is new, or that of an earlier
-// call. With an earlier key, the write repeats that call, or reuses the key for another
+// call. With an earlier key, the write retries that call, or reuses the key for another
 // request by mistake.
 func (c *call) setIdempotencyKey() {
 	w := c.w
@@ -186,7 +186,7 @@ func (c *call) setIdempotencyKey() {
 		id = earlier.idempotency
 		c.transaction = earlier.transaction
 		c.keepTTL = earlier.keepTTL
-		w.coverage[repeatedCalls]++
+		w.coverage[retriedCalls]++
 	}
 	c.idempotency = id
 }
@@ -226,8 +226,8 @@ func (w *world) sendCall(c *call, n *node) {
 	p.later(w.between(50*time.Microsecond, time.Millisecond), func() { p.handleCall(c) })
 }
 
-// handleAnswer records the answer that reaches the client.
-func (c *call) handleAnswer(v routing.Verdict, a replica.Answer) {
+// handleResponse records the response that reaches the client.
+func (c *call) handleResponse(v routing.Verdict, a replica.Response) {
 	w := c.w
 	c.returnedAt = w.now
 	switch {
@@ -237,7 +237,7 @@ func (c *call) handleAnswer(v routing.Verdict, a replica.Answer) {
 	case v == routing.OutcomeUnknown:
 		w.coverage[callsOutcomeUnknown]++
 		if c.isRead() {
-			w.fail("%s: a read has an unknown outcome, want an answer or unavailable", c)
+			w.fail("%s: a read has an unknown outcome, want a response or unavailable", c)
 		}
 	case a.Outcome == replica.Done:
 		c.outcome = callApplied

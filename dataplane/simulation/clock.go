@@ -6,7 +6,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// clock is a machine's steady clock. Its rate is within 10 % of true time, and may change.
+// clock is a machine's monotonic clock. Its rate is within 10 % of true time, and may change.
 // The readings of two machines cannot be compared.
 type clock struct {
 	since instant      // the instant at which rate was set
@@ -14,7 +14,7 @@ type clock struct {
 	rate  float64
 }
 
-// rates are the rates that a clock may have. The extremes find the most faults.
+// rates are the rates that a clock may have. The extremes find the most bugs.
 var rates = []float64{0.905, 0.95, 1, 1, 1.05, 1.095}
 
 func (w *world) newClock() clock {

@@ -50,7 +50,7 @@ func (p *process) machineOf(id partition.NodeID) int {
 	return w.nodeIndex(id)
 }
 
-// disconnectMoved ends the connections to machines that no longer run their node according
+// disconnectMoved closes the connections to machines that no longer run their node according
 // to a newer map.
 func (p *process) disconnectMoved() {
 	for to, other := range p.n.w.nodes {
@@ -139,7 +139,7 @@ func (n *node) adoptDisk(d *disk) {
 }
 
 // correctAddresses does what an operator does about a node with an empty disk that the
-// coordinators refuse at its address: the operator restarts the node at the address that the map has.
+// coordinators reject at its address: the operator restarts the node at the address that the map has.
 func (w *world) correctAddresses() {
 	m := w.raft.machine.Map()
 	for _, n := range w.regularNodes() {
@@ -155,7 +155,7 @@ func (w *world) correctAddresses() {
 }
 
 // maxRegistrationDelay bounds how long a registration may be in the network after its
-// process has ended.
+// process has exited.
 const maxRegistrationDelay = 5 * time.Second
 
 // cloneMayRegister reports whether a stopped clone may still replace its node, because the
@@ -190,7 +190,7 @@ func (n *node) isAcceptedClone() bool {
 	return known && n.disk.incarnations.contains(mapped.Incarnation()) && !base.disk.incarnations.contains(mapped.Incarnation())
 }
 
-// stopIfReplacedByClone ends a process that a clone has replaced, and reports whether one
+// stopIfReplacedByClone stops a process that a clone has replaced, and reports whether one
 // has. The operator does not start the process again: see resolveClone.
 func (p *process) stopIfReplacedByClone() bool {
 	w := p.n.w

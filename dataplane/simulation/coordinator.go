@@ -23,14 +23,14 @@ type coordinator struct {
 	up    bool
 	pid   uint64 // pid counts the coordinator's processes
 	raftMember
-	program      partition.Level    // the highest level of the installed program
-	highestLevel partition.Level    // that of the running one
-	isLeading    bool               // the coordinator is Raft's leader, and has applied all earlier entries
-	isVerifying  bool               // the coordinator verifies its leadership, to compare a node's map
-	restoreMark  state.RaftPosition // the last entry of a restored and marked directory, or notMarked
-	clock        clock
-	detector     *liveness.Detector
-	rebalancer   *rebalance.Rebalancer
+	binary                partition.ClusterVersion // the highest cluster version of the installed binary
+	highestClusterVersion partition.ClusterVersion // that of the running one
+	isLeading             bool                     // the coordinator is Raft's leader, and has applied all earlier entries
+	isVerifying           bool                     // the coordinator verifies its leadership, to compare a node's map
+	restoreMark           state.RaftPosition       // the last entry of a restored and marked directory, or notMarked
+	clock                 clock
+	detector              *liveness.Detector
+	rebalancer            *rebalance.Rebalancer
 	// snapshotInterval is the number of entries between two snapshots of the state machine.
 	snapshotInterval int
 }
@@ -38,7 +38,7 @@ type coordinator struct {
 func (w *world) newCoordinator(i int) *coordinator {
 	c := &coordinator{w: w, index: len(w.nodes) + i, clock: w.newClock(), snapshotInterval: 20 + w.pick(300)}
 	c.voter = true
-	c.program = w.drawProgram()
+	c.binary = w.drawBinary()
 	c.start()
 	return c
 }
@@ -52,7 +52,7 @@ func (c *coordinator) start() {
 		return
 	}
 	c.up = true
-	c.highestLevel = c.program
+	c.highestClusterVersion = c.binary
 	c.detector = liveness.New(leaderTickInterval)
 	c.rebalancer = rebalance.New(c.w.profile.replaceAfter)
 	c.committed = 0
@@ -63,7 +63,7 @@ func (c *coordinator) start() {
 	c.resetElectionTimer()
 }
 
-// stop ends the process and its connections.
+// stop stops the process and its connections.
 func (c *coordinator) stop() {
 	c.stepDown()
 	c.up = false
@@ -87,13 +87,13 @@ func (c *coordinator) runLeader(term uint64) {
 	m := c.machine.Map()
 	switch {
 	case m.ClusterID == "":
-		propose(state.CreateCluster{ClusterID: "simulated", Application: "holdfast", Settings: w.settings, Level: oldProgram})
+		propose(state.CreateCluster{ClusterID: "simulated", Application: "holdfast", Settings: w.settings, ClusterVersion: oldBinary})
 	case !m.Placed():
 		w.proposePlacement(m)
 	case c.machine.FrozenMap().Since != 0: // a frozen map must not change
 	default:
 		if w.profile.upgrades {
-			c.recordLevels()
+			c.recordClusterVersions()
 		}
 		for _, command := range c.detector.Tick(c.now(), m) {
 			w.coverage[nodesSuspected]++

@@ -24,7 +24,7 @@ type coordinatorRestore struct {
 	undisturbedUntil instant // no other fault is injected before this instant
 }
 
-// backup holds the directories of all coordinators at one instant.
+// backup holds the directories of all coordinators at one point in time.
 type backup struct {
 	machine []byte
 	log     []*logEntry // the committed entries
@@ -79,7 +79,7 @@ func (w *world) restoreFromBackup() {
 // recreatedBackup returns directories for coordinators that have lost all of theirs: they
 // hold only the cluster's ID and settings, as an operator gives them.
 func (w *world) recreatedBackup() backup {
-	create := state.CreateCluster{ClusterID: "simulated", Application: "holdfast", Settings: w.settings, Recreated: true, Level: partition.FirstLevel}
+	create := state.CreateCluster{ClusterID: "simulated", Application: "holdfast", Settings: w.settings, Recreated: true, ClusterVersion: partition.FirstClusterVersion}
 	raw, err := state.Encode(create)
 	if err != nil {
 		w.fail("encode the command that creates the cluster again: %v", err)
@@ -171,7 +171,7 @@ const undisturbedTime = 6 * time.Second
 // while the nodes with newer maps are silent.
 func (w *world) allowsFaults() bool { return !w.healed && w.now >= w.restore.undisturbedUntil }
 
-// isUndisturbed reports whether every node runs, is not about to end, and has no delayed heartbeats.
+// isUndisturbed reports whether every node runs, is not about to exit, and has no delayed heartbeats.
 func (w *world) isUndisturbed() bool {
 	return !slices.ContainsFunc(w.nodes, func(n *node) bool {
 		return n.disk.incarnations.latest.Number > 0 && (!n.up || n.paused || n.pendingCrash != nil || n.process.shuttingDown)
@@ -195,7 +195,7 @@ func (w *world) checkRestoreReported() {
 	}
 }
 
-// reportRestored has the leader commit the mark of this coordinator's directory. It repeats
+// reportRestored has the leader commit the mark of this coordinator's directory. It retries
 // that until the mark is committed.
 func (c *coordinator) reportRestored() {
 	last := c.restoreMark
@@ -273,7 +273,7 @@ func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
 	id := m.Map().Nodes[r.w.pick(len(m.Map().Nodes))].ID
 	for m.Map().Version < version {
 		n, _ := m.Map().Node(id)
-		raw, err := state.EncodeAt(m.Map().Level, state.SetWeight{Node: id, Weight: n.Weight%2 + 1})
+		raw, err := state.EncodeAt(m.Map().ClusterVersion, state.SetWeight{Node: id, Weight: n.Weight%2 + 1})
 		if err != nil {
 			r.w.fail("encode a weight for %s: %v", id, err)
 			return
@@ -281,7 +281,7 @@ func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
 		e := &logEntry{term: term, command: raw}
 		r.log = append(r.log, e)
 		if result := m.Apply(uint64(len(r.log)), r.w.decodeCommand(e)); result.Err != nil {
-			r.w.fail("the restored coordinators refuse a weight for %s: %v", id, result.Err)
+			r.w.fail("the restored coordinators reject a weight for %s: %v", id, result.Err)
 			return
 		}
 		e.mapStamp = m.Map().Stamp()
@@ -311,7 +311,7 @@ func (p *process) reportCopies(frozen uint64) {
 	if p.currentMap != nil {
 		frozenUpTo = max(frozenUpTo, p.currentMap.Version)
 	}
-	p.forEachShard(func(g *replica.Shard, _ replica.Time) {
+	p.forEachGroup(func(g *replica.ExecutorGroup, _ replica.Time) {
 		g.Freeze(frozenUpTo)
 		g.Copies(func(c replica.Copy) {
 			p.reportedCopies = append(p.reportedCopies, c.Stored())

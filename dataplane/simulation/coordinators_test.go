@@ -29,16 +29,16 @@ func runCoordinatorScenario(t *testing.T, scenario func(w *world, leader *coordi
 	}
 }
 
-// proposeWeight proposes a weight for n1. result and answered are set when the proposal is
-// answered.
-func (c *coordinator) proposeWeight(weight uint32) (result **state.Result, answered *bool) {
+// proposeWeight proposes a weight for n1. result and replied are set when the proposal is
+// decided.
+func (c *coordinator) proposeWeight(weight uint32) (result **state.Result, replied *bool) {
 	result = new(*state.Result)
-	answered = new(bool)
+	replied = new(bool)
 	c.propose(state.SetWeight{Node: "n1", Weight: weight}, func(r *state.Result) {
 		*result = r
-		*answered = true
+		*replied = true
 	})
-	return result, answered
+	return result, replied
 }
 
 func (c *coordinator) weight() uint32 {
@@ -52,10 +52,10 @@ func TestIsolatedLeaderCommitsNothing(t *testing.T) {
 		for _, o := range others {
 			w.disconnectCoordinators(leader, o, 5*time.Second)
 		}
-		result, answered := leader.proposeWeight(7)
+		result, replied := leader.proposeWeight(7)
 		w.after(raftLease+2*raftTick, func() {
-			if leader.isRaftLeader || !*answered || *result != nil {
-				t.Errorf("seed %d: after its lease: leads %v, proposal answered %v with %v, want a leader that has stepped down and an unknown outcome", w.seed, leader.isRaftLeader, *answered, *result)
+			if leader.isRaftLeader || !*replied || *result != nil {
+				t.Errorf("seed %d: after its lease: leads %v, proposal replied %v with %v, want a leader that has stepped down and an unknown outcome", w.seed, leader.isRaftLeader, *replied, *result)
 			}
 		})
 		w.after(3*time.Second, func() {

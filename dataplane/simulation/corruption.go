@@ -80,7 +80,7 @@ func (p *process) hearCopy(m *partition.Map) {
 		w.foreignConfigurations = append(w.foreignConfigurations, foreign)
 		w.coverage[faultForeignConfiguration]++
 		w.logf("%s hears from a copy of the cluster: %s", n.id, describeConfiguration(foreign))
-		p.shard(c.ID).input(func(g *replica.Shard, now replica.Time) {
+		p.group(c.ID).input(func(g *replica.ExecutorGroup, now replica.Time) {
 			if s, _ := g.Status(c.ID); s.Epoch >= c.Epoch || p.states[c.ID] == nil || n.disk.isDropping(c.ID) {
 				return // the replica has moved on while this input waited
 			}
@@ -104,7 +104,7 @@ func (s *replicaState) readFile(key []byte) error {
 	}
 	p.later(0, func() {
 		if p.states[s.id] == s {
-			p.shard(s.id).input(func(g *replica.Shard, now replica.Time) { g.MarkDamaged(now, s.id, errDamagedFile.Error()) })
+			p.group(s.id).input(func(g *replica.ExecutorGroup, now replica.Time) { g.MarkDamaged(now, s.id, errDamagedFile.Error()) })
 		}
 	})
 	return errDamagedFile
@@ -133,7 +133,7 @@ func (w *world) isStoppedByDamage(c *call) bool {
 	return w.staysBelowMinInSync(id) || (w.hasOnlyDamagedReplicas(id) && !isInIntactPart(c.key.name))
 }
 
-// scrub reads all files, again and again.
+// scrub reads all files periodically.
 func (p *process) scrub() {
 	p.later(scrubInterval, p.scrub)
 	for _, s := range p.states {
@@ -182,7 +182,7 @@ func (p *process) handleFinding(f replica.Finding) {
 		}
 	case replica.CorruptReplica:
 		w.corruptAt[f.Partition] = w.now
-		if !n.disk.copies[f.Partition].isCorrupt() && !slices.Contains(p.shard(f.Partition).justDropped, f.Partition) {
+		if !n.disk.copies[f.Partition].isCorrupt() && !slices.Contains(p.group(f.Partition).justDropped, f.Partition) {
 			w.fail("%s gives up its copy of %s, which is not corrupt: %s", n.id, f.Partition, f.Reason)
 		}
 	case replica.InvalidEntries:

@@ -25,11 +25,11 @@ func (t *groundTruth) recordAck(p *process, epoch partition.Epoch) {
 	t.acknowledged[p.n.id] = append(copies, acknowledgedCopy{p.n.disk.copies[t.id], p, epoch})
 }
 
-// checkReplicaCount checks that as many other nodes as an answer says had its entry on disk (rule W6).
-func (t *groundTruth) checkReplicaCount(by *process, a *replica.Answer) {
+// checkReplicaCount checks that as many other nodes as a response says had its entry on disk (rule W6).
+func (t *groundTruth) checkReplicaCount(by *process, a *replica.Response) {
 	if a.Result.Sequence == 0 || a.Outcome != replica.Done {
 		if a.Replicas != 0 {
-			t.w.fail("%s counts %d replicas of %s in an answer without an entry", by.n.id, a.Replicas, t.id)
+			t.w.fail("%s counts %d replicas of %s in a response without an entry", by.n.id, a.Replicas, t.id)
 		}
 		return
 	}

@@ -70,7 +70,7 @@ const (
 	sentFetches
 	sentMismatches
 	sentRejects
-	sentRefusals
+	sentWrongEpochs
 	sentReleases
 	messagesLost
 	messagesCut
@@ -104,21 +104,21 @@ const (
 	commandsLost
 	commandsDeferred
 	commandsInherited
-	commandsRefused
+	commandsRejected
 	mapsRecovered
 
 	// Registration.
-	incarnationsRefused
-	clonesRefused
+	incarnationsRejected
+	clonesRejected
 	clonesAccepted
 	clonesStopped
 	clonesAcceptedLate
 	processesReplacedByClone
 	incarnationsApproved
 	lateRegistrations
-	levelsRaised
-	levelsRecovered
-	oldProgramsRefused
+	clusterVersionsRaised
+	clusterVersionsRecovered
+	oldBinariesRejected
 	entriesBeforeMap
 	processesFenced
 	requestsAbandoned
@@ -173,22 +173,22 @@ const (
 	secondaryReads
 	dirtyKeyReads
 	localReadsRejected
-	answeredDone
-	answeredRead
-	answeredFailed
-	answeredNotPrimary
-	answeredTimedOut
-	answeredUnknown
-	answeredForgotten
-	answeredExpired
-	answeredBackpressure
-	answeredInProgress
-	answeredKeyReused
-	answersRepeated
+	responsesDone
+	responsesRead
+	responsesFailed
+	responsesNotPrimary
+	responsesTimedOut
+	responsesUnknown
+	responsesForgotten
+	responsesExpired
+	responsesBackpressure
+	responsesInProgress
+	responsesKeyReused
+	responsesReplayed
 	callsUnavailable
 	callsOutcomeUnknown
 	callsLost
-	repeatedCalls
+	retriedCalls
 	keysReused
 	valuesExpired
 	valuesRefreshed
@@ -201,7 +201,7 @@ const (
 	watchesResumed
 	watchesRestarted
 	changesWatched
-	instantsFound
+	pointsInTimeFound
 	holdsOver
 	holdsWithoutLease
 	historiesChecked
@@ -218,12 +218,12 @@ const (
 
 	// Admin commands.
 	adminCommands
-	adminRepeated
+	adminRetried
 	adminAttemptsLost
 	adminAttemptsLate
-	adminAnswersLost
+	adminRepliesLost
 	adminResultsLate
-	adminRefused
+	adminRejected
 	adminUnknown
 	adminNotApplied
 

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// Coverage counts the events that schedules met: faults, messages, answers and checks.
+// Coverage counts the events that schedules met: faults, messages, responses and checks.
 type Coverage [counters]uint64
 
 // Add adds the counts of another schedule.
@@ -53,32 +53,32 @@ func (c *Coverage) Undecided() (undecided, all uint64) {
 }
 
 // Acknowledged returns how many writes a primary acknowledged.
-func (c *Coverage) Acknowledged() uint64 { return c[answeredDone] }
+func (c *Coverage) Acknowledged() uint64 { return c[responsesDone] }
 
 func (c *Coverage) countOutcome(o replica.Outcome) {
 	switch o {
 	case replica.Done:
-		c[answeredDone]++
+		c[responsesDone]++
 	case replica.Found, replica.NotFound, replica.Decided:
-		c[answeredRead]++
+		c[responsesRead]++
 	case replica.PreconditionFailed:
-		c[answeredFailed]++
+		c[responsesFailed]++
 	case replica.InProgress:
-		c[answeredInProgress]++
+		c[responsesInProgress]++
 	case replica.KeyReused:
-		c[answeredKeyReused]++
+		c[responsesKeyReused]++
 	case replica.NotPrimary:
-		c[answeredNotPrimary]++
+		c[responsesNotPrimary]++
 	case replica.TimedOut:
-		c[answeredTimedOut]++
+		c[responsesTimedOut]++
 	case replica.Unknown:
-		c[answeredUnknown]++
+		c[responsesUnknown]++
 	case replica.Forgotten:
-		c[answeredForgotten]++
+		c[responsesForgotten]++
 	case replica.LeaseExpired:
-		c[answeredExpired]++
+		c[responsesExpired]++
 	case replica.Overloaded, replica.DiskFull:
-		c[answeredBackpressure]++
+		c[responsesBackpressure]++
 	case replica.StorageFailed: // faultDamagedFile counts this case
 	}
 }
@@ -97,7 +97,7 @@ func (c *Coverage) countMessage(m *replica.Message) {
 	case replica.Reject:
 		c[sentRejects]++
 	case replica.WrongEpoch:
-		c[sentRefusals]++
+		c[sentWrongEpochs]++
 	case replica.ReleasePromise:
 		c[sentReleases]++
 	case replica.ProbeReply, replica.Append, replica.Ack, replica.BeaconMessage, replica.BeaconReplyMessage,
@@ -107,15 +107,15 @@ func (c *Coverage) countMessage(m *replica.Message) {
 
 func (c *Coverage) countCommand(_ state.Command, r state.Result) {
 	if r.Err != nil {
-		c[commandsRefused]++
+		c[commandsRejected]++
 		if errors.Is(r.Err, state.ErrOldIncarnation) {
-			c[incarnationsRefused]++
+			c[incarnationsRejected]++
 		}
 		return
 	}
 	for _, v := range r.Partitions {
 		if v.Err != nil {
-			c[commandsRefused]++
+			c[commandsRejected]++
 		}
 	}
 }

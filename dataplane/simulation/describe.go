@@ -22,8 +22,8 @@ func describe(from partition.NodeID, e *replica.Envelope) string {
 		return s
 	case replica.BeaconReplyMessage:
 		s += fmt.Sprintf(" %d", m.Reply.ID)
-		for _, r := range m.Reply.Refused {
-			s += fmt.Sprintf(" refuses %s", r.Partition)
+		for _, r := range m.Reply.Rejected {
+			s += fmt.Sprintf(" rejects %s", r.Partition)
 		}
 		return s
 	default:

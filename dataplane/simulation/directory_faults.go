@@ -9,7 +9,7 @@ import (
 
 // clone returns a copy of the directory, as an operator makes one while no process uses the directory.
 func (d *disk) clone() *disk {
-	return &disk{w: d.w, store: d.store, level: d.level, incarnations: d.incarnations, heldPromise: d.heldPromise, copies: slices.Clone(d.copies)}
+	return &disk{w: d.w, store: d.store, clusterVersion: d.clusterVersion, incarnations: d.incarnations, heldPromise: d.heldPromise, copies: slices.Clone(d.copies)}
 }
 
 // maybeBackUp copies the directory before some of the starts.
@@ -40,8 +40,8 @@ func (w *world) hasDisputedDisk() bool {
 	return !w.spare().isIdle() || slices.ContainsFunc(w.nodes, func(n *node) bool { return n.originalDisk != nil })
 }
 
-// restoreDirectory ends a node's process, and starts the next one on a copy of the
-// directory from before the last start. The coordinators must refuse that process. After some seconds
+// restoreDirectory stops a node's process, and starts the next one on a copy of the
+// directory from before the last start. The coordinators must reject that process. After some seconds
 // the operator puts the original directory back.
 func (w *world) restoreDirectory(n *node) {
 	b := n.backup
@@ -64,7 +64,7 @@ func (w *world) restoreDirectory(n *node) {
 	})
 }
 
-// restoreOriginalDisk ends the process on a restored copy, and puts the original directory
+// restoreOriginalDisk stops the process on a restored copy, and puts the original directory
 // back.
 func (n *node) restoreOriginalDisk() {
 	if n.originalDisk == nil {
@@ -76,7 +76,7 @@ func (n *node) restoreOriginalDisk() {
 	n.w.logf("%s gets its original directory back", n.id)
 }
 
-// moveDirectory ends a node's process, and starts the next one on the same directory at
+// moveDirectory stops a node's process, and starts the next one on the same directory at
 // another address.
 func (w *world) moveDirectory(n *node) {
 	if !n.up || n.isReplaced() || !n.isLatestIn(w.raft.machine.Map()) || !w.canMove(n) {

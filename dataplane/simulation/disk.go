@@ -10,16 +10,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// disk is a model of a data directory: store.json, the shared log with group commit, and a
+// disk is a model of a data directory: store.json, the WAL with group commit, and a
 // file for each partition. Its fields up to copies survive a crash.
 type disk struct {
-	w            *world
-	store        partition.StoreID
-	incarnations incarnations
-	level        partition.Level    // a program needs this level to read the disk
-	heldPromise  time.Duration      // the longest promise given by a process on this disk, as store.json records it
-	settings     partition.Settings // the cluster's settings, as store.json records them
-	copies       []diskCopy         // the index is the partition
+	w              *world
+	store          partition.StoreID
+	incarnations   incarnations
+	clusterVersion partition.ClusterVersion // a binary needs this cluster version to read the disk
+	heldPromise    time.Duration            // the longest promise given by a process on this disk, as store.json records it
+	settings       partition.Settings       // the cluster's settings, as store.json records them
+	copies         []diskCopy               // the index is the partition
 
 	pending       []pendingRecord // the records that are written and not synced, in order
 	syncing       bool
@@ -28,18 +28,18 @@ type disk struct {
 	verySlowUntil instant // until then, every sync takes 0.7 s
 }
 
-// pendingRecord is a record of the log.
+// pendingRecord is a record of the WAL.
 type pendingRecord struct {
 	entry.Record
-	opened, dropped bool   // an empty copy begins, or a copy ends
-	shard           *shard // shard is nil in a record of storage itself
+	opened, dropped bool           // an empty copy begins, or a copy ends
+	group           *executorGroup // group is nil in a record of storage itself
 	ticket          uint64
 }
 
 // intactHash is the hashCorruption of a copy whose rolling hash is right.
 const intactHash = 0
 
-// diskCopy is a partition's copy on a disk: its file, and its entries in the log.
+// diskCopy is a partition's copy on a disk: its file, and its entries in the WAL.
 type diskCopy struct {
 	exists  bool
 	damaged bool // the copy was damaged and is gone
@@ -60,17 +60,17 @@ func (w *world) newDisk() *disk {
 	return &disk{w: w, store: partition.StoreID(w.random.Uint64() | 1), copies: make([]diskCopy, w.settings.Partitions)}
 }
 
-// append writes records of a shard, and starts a sync. ticket is that of the last record.
-func (d *disk) append(p *process, s *shard, records []entry.Record, ticket uint64) {
+// append writes records of an executor group, and starts a sync. ticket is that of the last record.
+func (d *disk) append(p *process, g *executorGroup, records []entry.Record, ticket uint64) {
 	if len(d.pending) == 0 {
 		d.oldestPending = d.w.now
 	}
 	for i, r := range records {
-		if r.Entry != nil && r.Entry.Level > d.level {
+		if r.Entry != nil && r.Entry.ClusterVersion > d.clusterVersion {
 			d.w.coverage[entriesBeforeMap]++
-			d.raiseLevel(r.Entry.Level)
+			d.raiseClusterVersion(r.Entry.ClusterVersion)
 		}
-		d.pending = append(d.pending, pendingRecord{Record: d.w.recodeRecord(r), shard: s, ticket: ticket - uint64(len(records)-1-i)})
+		d.pending = append(d.pending, pendingRecord{Record: d.w.recodeRecord(r), group: g, ticket: ticket - uint64(len(records)-1-i)})
 	}
 	if crash := p.n.pendingCrash; crash != nil && !d.w.healed {
 		p.n.pendingCrash = nil
@@ -103,7 +103,7 @@ func (d *disk) isDropping(id partition.ID) bool {
 }
 
 // neutralizeRecords changes the pending records of a copy so that they have no effect, because a
-// snapshot has replaced the copy. They precede the snapshot's own record in the log.
+// snapshot has replaced the copy. They precede the snapshot's own record in the WAL.
 func (d *disk) neutralizeRecords(id partition.ID, lineage uint32) {
 	for i := range d.pending {
 		if r := &d.pending[i]; r.Partition == id {
@@ -141,15 +141,15 @@ func (d *disk) reorderPending() int {
 	return len(now)
 }
 
-// ticketRange is a run of a shard's records: those after one ticket, up to and including
+// ticketRange is a run of an executor group's records: those after one ticket, up to and including
 // another.
 type ticketRange struct{ after, upTo uint64 }
 
-// ticketRanges returns the shard's records among those given, in their order.
-func (s *shard) ticketRanges(records []pendingRecord) (out []ticketRange) {
+// ticketRanges returns the executor group's records among those given, in their order.
+func (g *executorGroup) ticketRanges(records []pendingRecord) (out []ticketRange) {
 	for i := range records {
 		r := &records[i]
-		if r.shard != s {
+		if r.group != g {
 			continue
 		}
 		if last := len(out) - 1; last >= 0 && out[last].upTo == r.ticket-1 {
@@ -177,21 +177,21 @@ func (d *disk) sync(p *process) {
 			return
 		}
 		d.syncing = false
-		synced := make([][]ticketRange, len(p.shards))
-		for i, shard := range p.shards {
-			synced[i] = shard.ticketRanges(d.pending[:batch])
+		synced := make([][]ticketRange, len(p.groups))
+		for i, group := range p.groups {
+			synced[i] = group.ticketRanges(d.pending[:batch])
 		}
 		for i := range d.pending[:batch] {
 			d.write(&d.pending[i])
 		}
 		d.pending = append(d.pending[:0], d.pending[batch:]...)
 		d.oldestPending = w.now
-		for i, shard := range p.shards {
+		for i, group := range p.groups {
 			if len(synced[i]) == 0 {
 				continue
 			}
 			p.later(w.between(0, 50*time.Microsecond), func() {
-				shard.input(func(g *replica.Shard, now replica.Time) {
+				group.input(func(g *replica.ExecutorGroup, now replica.Time) {
 					for _, s := range synced[i] {
 						g.Synced(now, s.after, s.upTo)
 					}

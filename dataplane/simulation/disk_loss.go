@@ -66,7 +66,7 @@ func (w *world) injectWipe(n *node) {
 	}
 }
 
-// wipe ends a node's process and replaces the disk by an empty one.
+// wipe stops a node's process and replaces the disk by an empty one.
 func (n *node) wipe() {
 	n.crash(true)
 	n.originalDisk = nil
@@ -77,8 +77,8 @@ func (n *node) wipe() {
 	n.w.logf("%s has an empty disk, store %s", n.id, n.disk.store)
 }
 
-// damageCopy ends a node's process and damages one partition's copy. The next start finds
-// the damaged file, and goes on without the copy.
+// damageCopy stops a node's process and damages one partition's copy. The next start finds
+// the damaged file, and continues without the copy.
 func (w *world) damageCopy(n *node) {
 	id := w.pick(w.settings.Partitions)
 	if !n.up || !n.disk.copies[id].exists || !w.canWipe(n) {

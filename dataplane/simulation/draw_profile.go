@@ -50,7 +50,7 @@ func (w *world) drawProcesses(p *processProfile) {
 	p.reorderedSyncs = w.oneOf(0, 0.05, 0.4)
 	p.slowCommits = 0.02
 	p.batchedInputs = w.oneOf(0, 0, 0.1, 0.7)
-	p.shards = int(w.oneOf(1, 1, 2, 3))
+	p.groups = int(w.oneOf(1, 1, 2, 3))
 	p.droppedProposals = w.oneOf(0, 0.1, 0.5)
 	p.unreceivedProposals = w.oneOf(0, 0.1, 0.5)
 	p.lateTicks = w.oneOf(0, 0, 0.01)

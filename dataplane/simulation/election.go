@@ -76,7 +76,7 @@ func (c *coordinator) sendRaftHeartbeats() {
 }
 
 // acceptLeader handles a leader's heartbeat, and reports whether the member follows that leader. A
-// new term must be written to disk first, so a member with a stalled disk refuses the term.
+// new term must be written to disk first, so a member with a stalled disk rejects the term.
 func (c *coordinator) acceptLeader(leader *coordinator) bool {
 	if c.term > leader.term || (c.term < leader.term && c.stalledUntil > c.w.now) {
 		return false
@@ -222,7 +222,7 @@ func (c *coordinator) stepDown() {
 }
 
 // suspendLeadership leaves the coordinators without a leader for a while. A leader whose
-// main loop waits for its disk does not notice, and goes on.
+// main loop waits for its disk does not notice, and continues.
 func (w *world) suspendLeadership(d time.Duration) {
 	w.logf("the coordinators have no leader for %v", d)
 	w.raft.noElectionBefore = max(w.raft.noElectionBefore, w.now.add(d))

@@ -33,19 +33,19 @@ func (w *world) decodeOperation(body []byte, now replica.Time) replica.Operation
 	return op
 }
 
-// recodeAnswer encodes an answer, and decodes it as the node does that forwarded the
+// recodeResponse encodes a response, and decodes it as the node does that forwarded the
 // operation.
-func (w *world) recodeAnswer(a replica.Answer) replica.Answer {
+func (w *world) recodeResponse(a replica.Response) replica.Response {
 	tag := a.Tag
-	a, err := wire.DecodeAnswer(recordMessage(w, "answer", a.Outcome, wire.AppendAnswer(nil, &a)))
+	a, err := wire.DecodeResponse(recordMessage(w, "response", a.Outcome, wire.AppendResponse(nil, &a)))
 	if err != nil {
-		w.fail("decode an answer: %v", err)
+		w.fail("decode a response: %v", err)
 	}
 	a.Tag = tag
 	return a
 }
 
-// recodeRecord encodes a record of the log, and decodes it as a replay does.
+// recodeRecord encodes a record of the WAL, and decodes it as a replay does.
 func (w *world) recodeRecord(r entry.Record) entry.Record {
 	if r.Entry != nil {
 		e, rest, err := entry.DecodeEntry(r.Entry.AppendTo(nil))
@@ -65,11 +65,13 @@ func (w *world) recodeRecord(r entry.Record) entry.Record {
 }
 
 // recode encodes a message between a node and a coordinator, and decodes it.
-func recode[M protocol.Message](w *world, m M) M { return recodeAt(w, partition.FirstLevel, m) }
+func recode[M protocol.Message](w *world, m M) M {
+	return recodeAt(w, partition.FirstClusterVersion, m)
+}
 
-// recodeAt is recode in the form of a level.
-func recodeAt[M protocol.Message](w *world, level partition.Level, m M) M {
-	decoded, err := protocol.Decode(recordMessage(w, "protocol", reflect.TypeFor[M](), protocol.EncodeAt(level, m)))
+// recodeAt is recode in the format of a cluster version.
+func recodeAt[M protocol.Message](w *world, clusterVersion partition.ClusterVersion, m M) M {
+	decoded, err := protocol.Decode(recordMessage(w, "protocol", reflect.TypeFor[M](), protocol.EncodeAt(clusterVersion, m)))
 	if err != nil {
 		w.fail("decode a %T: %v", m, err)
 		return m
@@ -81,11 +83,11 @@ func recodeAt[M protocol.Message](w *world, level partition.Level, m M) M {
 // command of it.
 func (w *world) recodeRegistration(r state.RegisterNode) state.RegisterNode {
 	m := protocol.Register{
-		Node: r.Node, Replicas: r.Replicas, AcceptedIncarnation: r.AcceptedIncarnation, AcceptedMapVersion: r.AcceptedMapVersion, LaterIncarnations: r.LaterIncarnations, Stateless: r.Stateless, MapStamp: r.MapStamp, Settings: r.Settings, StartsEmpty: r.StartsEmpty, Level: r.Level,
+		Node: r.Node, Replicas: r.Replicas, AcceptedIncarnation: r.AcceptedIncarnation, AcceptedMapVersion: r.AcceptedMapVersion, LaterIncarnations: r.LaterIncarnations, Stateless: r.Stateless, MapStamp: r.MapStamp, Settings: r.Settings, StartsEmpty: r.StartsEmpty, ClusterVersion: r.ClusterVersion,
 	}
 	m = recode(w, m)
 	return state.RegisterNode{
-		Node: m.Node, Replicas: m.Replicas, AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion, LaterIncarnations: m.LaterIncarnations, Stateless: m.Stateless, MapStamp: m.MapStamp, Settings: m.Settings, StartsEmpty: m.StartsEmpty, Level: m.Level, Trial: true, LiveNodes: r.LiveNodes, SilentIncarnation: r.SilentIncarnation,
+		Node: m.Node, Replicas: m.Replicas, AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion, LaterIncarnations: m.LaterIncarnations, Stateless: m.Stateless, MapStamp: m.MapStamp, Settings: m.Settings, StartsEmpty: m.StartsEmpty, ClusterVersion: m.ClusterVersion, Trial: true, LiveNodes: r.LiveNodes, SilentIncarnation: r.SilentIncarnation,
 	}
 }
 
@@ -93,9 +95,9 @@ func (w *world) recodeRegistration(r state.RegisterNode) state.RegisterNode {
 // or a delta to the one that the node has.
 func (w *world) recodeMap(have, m *partition.Map, full bool) *partition.Map {
 	if have == nil || full {
-		return recodeAt(w, m.Level, protocol.MapSnapshot{Map: m}).Map
+		return recodeAt(w, m.ClusterVersion, protocol.MapSnapshot{Map: m}).Map
 	}
-	d := recodeAt(w, m.Level, protocol.MapDelta{Delta: partition.NewDelta(have, m)}).Delta
+	d := recodeAt(w, m.ClusterVersion, protocol.MapDelta{Delta: partition.NewDelta(have, m)}).Delta
 	next, err := have.Apply(d)
 	if err != nil {
 		w.fail("apply the delta from map version %d to %d: %v", have.Version, m.Version, err)

@@ -146,7 +146,7 @@ func (w *world) applyBackpressure(n *node) {
 func (n *node) reportBackpressure() {
 	if n.up {
 		n.process.later(0, func() {
-			n.process.forEachShard(func(g *replica.Shard, now replica.Time) { g.SetBackpressure(now, n.backpressure) })
+			n.process.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) { g.SetBackpressure(now, n.backpressure) })
 		})
 	}
 }

@@ -24,8 +24,8 @@ func (p *process) detectSuperseded(m *partition.Map) {
 		return
 	}
 	p.superseded = true
-	for _, s := range p.shards {
-		s.answersAllowed = s.isBatching
+	for _, g := range p.groups {
+		g.responsesAllowed = g.isBatching
 	}
 	p.n.w.coverage[processesFenced]++
 	p.n.w.logf("%s is superseded by incarnation %v of store %s", p.n.id, mapped.Incarnation(), mapped.Store)
@@ -33,8 +33,8 @@ func (p *process) detectSuperseded(m *partition.Map) {
 
 // checkFencedOutput checks that a superseded process sends and writes nothing. It may only
 // end what is in progress, with an unknown outcome or without a result.
-func (s *shard) checkFencedOutput(out *replica.Output) {
-	p := s.p
+func (g *executorGroup) checkFencedOutput(out *replica.Output) {
+	p := g.p
 	if !p.superseded {
 		return
 	}
@@ -42,21 +42,21 @@ func (s *shard) checkFencedOutput(out *replica.Output) {
 		p.n.w.fail("%s is superseded, but sends %d messages, %d records, %d proposals and %d snapshots, want none", p.n.id,
 			len(out.Messages), len(out.Records), len(out.Changes), len(out.SnapshotRequests))
 	}
-	if s.answersAllowed {
-		s.answersAllowed = false
+	if g.responsesAllowed {
+		g.responsesAllowed = false
 		return
 	}
-	for i := range out.Answers {
-		if a := &out.Answers[i]; a.Outcome != replica.Unknown && a.Outcome != replica.NotPrimary && a.Outcome != replica.TimedOut {
-			p.n.w.fail("%s is superseded, but answers an operation on %s with outcome %d", p.n.id, a.Partition, a.Outcome)
+	for i := range out.Responses {
+		if a := &out.Responses[i]; a.Outcome != replica.Unknown && a.Outcome != replica.NotPrimary && a.Outcome != replica.TimedOut {
+			p.n.w.fail("%s is superseded, but responds to an operation on %s with outcome %d", p.n.id, a.Partition, a.Outcome)
 		}
 	}
 }
 
-// checkFencedRead checks that a superseded process answers no read from its own copy.
+// checkFencedRead checks that a superseded process serves no read from its own copy.
 func (p *process) checkFencedRead(q *request) {
 	if p.superseded {
-		p.n.w.fail("%s is superseded, but answers %s from its own copy", p.n.id, q.call)
+		p.n.w.fail("%s is superseded, but serves %s from its own copy", p.n.id, q.call)
 	}
 }
 
@@ -68,7 +68,7 @@ func (q *request) abandonIfFenced() bool {
 	}
 	d := q.routing.Abandon(q.p.now())
 	q.p.n.w.coverage[requestsAbandoned]++
-	q.finish(d.Verdict, d.Answer)
+	q.finish(d.Verdict, d.Response)
 	return true
 }
 
@@ -93,7 +93,7 @@ func (w *world) pauseOrIsolate(n *node) {
 }
 
 // replaceProcess registers a second process with the node's ID, which has another disk and
-// the node's address. The second process ends at once. The operator starts the first one
+// the node's address. The second process exits at once. The operator starts the first one
 // again after it has found out.
 func (w *world) replaceProcess(n *node) {
 	if _, known := w.raft.machine.Map().Node(n.id); !known || !n.up || n == w.spare() || !n.process.isRegistered() ||

@@ -87,7 +87,7 @@ func TestNoDiskIsLostBeforeSecondProcessRegisters(t *testing.T) {
 	}
 }
 
-// The registration of a stopped clone is committed after a second clone has started. The coordinators then refuse both
+// The registration of a stopped clone is committed after a second clone has started. The coordinators then reject both
 // the node's directory and the second clone. The node returns only with the directory of the first clone.
 func TestEarlierCloneRegistersLate(t *testing.T) {
 	t.Parallel()

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// probeKey writes and then reads a key through a node. Both calls must be answered.
+// probeKey writes and then reads a key through a node. Both calls must get a response.
 func (w *world) probeKey(n *node, k *key) {
 	for _, action := range [2]replica.Action{replica.Put, replica.Get} {
 		w.sendCall(&call{w: w, index: len(w.calls), key: k, timeout: probeTimeout, action: action, probe: true}, n)
@@ -31,7 +31,7 @@ func (w *world) checkFinalState() {
 	}
 	for _, c := range w.calls {
 		if c.probe && !w.dataLossExpected(c.key.partition) && !w.isStoppedByDamage(c) && (c.outcome == callUnknown || c.outcome == callNotApplied) {
-			w.fail("NOT SERVING: %s through %s, %v after the last fault, ended with %q, want an answer; %s", c, c.node.id, w.recoveryPeriod, callOutcomeNames[c.outcome], w.describePartition(c.key.partition))
+			w.fail("NOT SERVING: %s through %s, %v after the last fault, ended with %q, want a response; %s", c, c.node.id, w.recoveryPeriod, callOutcomeNames[c.outcome], w.describePartition(c.key.partition))
 			return
 		}
 	}
@@ -47,13 +47,13 @@ func (w *world) checkFinalState() {
 }
 
 // isRestoredBeforeData reports whether the coordinators were restored to a time before the placement, and no
-// request had been applied. recover-map may then refuse for good, because no node has a replica of some
-// partition. The operator starts the cluster anew.
+// request had been applied. recover-map may then fail permanently, because no node has a replica of some
+// partition. The operator creates a new cluster.
 func (w *world) isRestoredBeforeData() bool {
 	return w.restore.count > 0 && !w.raft.machine.Map().Placed() && !slices.ContainsFunc(w.calls, func(c *call) bool { return c.outcome == callApplied })
 }
 
-// isRecoveryLeftToOperator reports whether recover-map refuses because a partition has never had a replica. The
+// isRecoveryLeftToOperator reports whether recover-map fails because a partition has never had a replica. The
 // coordinators cannot tell that from a lost disk.
 func (w *world) isRecoveryLeftToOperator() bool {
 	_, err := w.raft.machine.PlanRecovery(nil)

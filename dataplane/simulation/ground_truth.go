@@ -12,7 +12,7 @@ import (
 )
 
 // groundTruth is what really happened to one partition: its committed log, as the first
-// replica to apply each entry showed that log. The checks compare every replica and every answer
+// replica to apply each entry showed that log. The checks compare every replica and every response
 // with the ground truth.
 type groundTruth struct {
 	w      *world
@@ -23,10 +23,10 @@ type groundTruth struct {
 	commitNumbers []uint64
 	requests      map[entry.RequestID]uint64
 	idempotent    map[entry.IdempotencyID][]*entry.Entry // the entries that were committed with each Idempotency-Key
-	notApplied    map[entry.RequestID]*call              // calls that were answered "not applied"
+	notApplied    map[entry.RequestID]*call              // calls that returned "not applied"
 	keys          map[string]*keyHistory
 	acknowledged  map[partition.NodeID][]acknowledgedCopy
-	lastSeen      uint64   // the newest sequence in an answer that reached a client
+	lastSeen      uint64   // the newest sequence in a response that reached a client
 	committedBy   *process // the process that committed an entry in this step; nil: none
 
 	// The last unsafe recovery. Guarantees from before that recovery no longer hold.
@@ -44,7 +44,7 @@ type groundTruth struct {
 // keyHistory is the committed history of one key.
 type keyHistory struct {
 	versions []keyVersion
-	lastSeen uint64 // the newest sequence in an answer that reached a client
+	lastSeen uint64 // the newest sequence in a response that reached a client
 }
 
 // keyVersion is one committed write of a key.
@@ -119,7 +119,7 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 			w.fail("request %d of store %s is applied twice to %s: at sequences %d and %d", e.Request.Counter, e.Request.Origin, t.id, at, e.Sequence)
 		}
 		if c := t.notApplied[e.Request]; c != nil && c.startedAt >= t.recoveredAt {
-			w.fail("%s was answered \"not applied\", but is applied at sequence %d", c, e.Sequence)
+			w.fail("%s returned \"not applied\", but is applied at sequence %d", c, e.Sequence)
 		}
 		t.requests[e.Request] = e.Sequence
 	}
@@ -170,7 +170,7 @@ func (t *groundTruth) checkCopies(when string) {
 }
 
 // checkCommitted runs after every step of a process. If the process committed an entry, no
-// primary of an older epoch may be able to answer a read at this instant.
+// primary of an older epoch may be able to serve a read at this instant.
 func (w *world) checkCommitted(p *process) {
 	for _, t := range w.truth {
 		if t.committedBy == nil {
@@ -213,42 +213,42 @@ func (t *groundTruth) checkView(p *process, v *replica.View) {
 	}
 }
 
-// checkAnswer checks a primary's answer to a write: the write must be committed, with the
-// result that the answer has.
-func (t *groundTruth) checkAnswer(q *request, a replica.Answer) {
+// checkResponse checks a primary's response to a write: the write must be committed, with the
+// result that the response has.
+func (t *groundTruth) checkResponse(q *request, a replica.Response) {
 	w := t.w
 	if a.Outcome != replica.Done || a.Result.Sequence == 0 {
 		return
 	}
 	at, ok := t.requests[q.op.Request]
 	if e := t.idempotentEntry(q.op.Idempotency, a.Result.Sequence); e != nil && e.Request != q.op.Request {
-		w.coverage[answersRepeated]++
+		w.coverage[responsesReplayed]++
 		at = e.Sequence
 		ok = true
 	}
 	if !ok && q.call.startedAt < t.recoveredAt {
-		return // an old primary repeats the result of a write that an unsafe recovery has lost
+		return // an old primary replays the result of a write that an unsafe recovery has lost
 	}
 	if !ok {
 		w.fail("%s is acknowledged at sequence %d, but was never committed", q.call, a.Result.Sequence)
 		return
 	}
 	if at != a.Result.Sequence || t.log[at-1].Existed != a.Result.Existed {
-		w.fail("%s is answered with %+v, but was applied at sequence %d: %s", q.call, a.Result, at, describeEntry(t.log[at-1]))
+		w.fail("%s returned %+v, but was applied at sequence %d: %s", q.call, a.Result, at, describeEntry(t.log[at-1]))
 	}
 }
 
-// recordNotApplied records a write that was answered "not applied". It must never be
+// recordNotApplied records a write that returned "not applied". It must never be
 // applied.
 func (t *groundTruth) recordNotApplied(c *call) {
 	if at, ok := t.requests[c.request]; ok {
-		t.w.fail("%s is answered \"not applied\", but was applied at sequence %d", c, at)
+		t.w.fail("%s returned \"not applied\", but was applied at sequence %d", c, at)
 	}
 	t.notApplied[c.request] = c
 }
 
-// checkReturned checks an answer that reaches a client. The key must have been in the state
-// that the answer shows at some time since the call.
+// checkReturned checks a response that reaches a client. The key must have been in the state
+// that the response shows at some time since the call.
 func (t *groundTruth) checkReturned(c *call) {
 	w := t.w
 	k := t.key(c.key.name)
@@ -258,9 +258,9 @@ func (t *groundTruth) checkReturned(c *call) {
 	if c.action != replica.Get && c.outcome == callApplied && c.sequence != 0 {
 		k.lastSeen = max(k.lastSeen, c.sequence)
 		t.lastSeen = max(t.lastSeen, c.sequence)
-		return // checkAnswer has checked the write
+		return // checkResponse has checked the write
 	}
-	// Find the newest version that fits the answer, and the sequence that replaced that version.
+	// Find the newest version that fits the response, and the sequence that replaced that version.
 	fits := false
 	until := ^uint64(0)
 	for i := len(k.versions) - 1; i >= 0 && !fits; i-- {
@@ -292,8 +292,8 @@ func (t *groundTruth) checkReturned(c *call) {
 
 // recordFinished records the end of a request at the node that received it. After "not
 // applied" the write must never be applied.
-func (w *world) recordFinished(q *request, v routing.Verdict, a replica.Answer) {
-	notApplied := v == routing.Unavailable || (v == routing.Answered &&
+func (w *world) recordFinished(q *request, v routing.Verdict, a replica.Response) {
+	notApplied := v == routing.Unavailable || (v == routing.Responded &&
 		(a.Outcome == replica.NotFound || a.Outcome == replica.PreconditionFailed || a.Outcome == replica.InProgress || a.Outcome == replica.KeyReused || a.Outcome == replica.Decided || a.Outcome == replica.Overloaded || a.Outcome == replica.DiskFull || (a.Outcome == replica.Done && a.Result.Sequence == 0)))
 	if notApplied && !q.call.isRead() {
 		w.truth[q.op.Partition].recordNotApplied(q.call)

@@ -9,7 +9,7 @@ import (
 )
 
 // link is a node's connection to another node's process. A message on the link reaches that
-// process or none. The link breaks when the process ends, and may break while the network
+// process or none. The link breaks when the process exits, and may break while the network
 // between the two machines is cut.
 type link struct {
 	up   bool
@@ -22,7 +22,7 @@ type link struct {
 const redialInterval = 150 * time.Millisecond
 
 // dial connects to another machine's process. dial tries until it succeeds or this process
-// ends.
+// exits.
 func (p *process) dial(to int) {
 	w := p.n.w
 	p.later(w.between(redialInterval/10, redialInterval), func() {
@@ -42,11 +42,11 @@ func (p *process) dial(to int) {
 		l.pid = other.pid
 		l.id = w.connectionCount
 		l.node = other.id
-		p.forEachShard(func(g *replica.Shard, now replica.Time) { g.SetConnected(now, other.id, true) })
+		p.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) { g.SetConnected(now, other.id, true) })
 	})
 }
 
-// disconnect ends the link. Operations that were sent on it may have arrived.
+// disconnect closes the link. Operations that were sent on it may have arrived.
 func (p *process) disconnect(to int) {
 	l := &p.links[to]
 	if !l.up {
@@ -58,7 +58,7 @@ func (p *process) disconnect(to int) {
 	w.logf("%s loses its connection to %s", p.n.id, l.node)
 	// The node may already be connected from another machine.
 	if !slices.ContainsFunc(p.links, func(o link) bool { return o.up && o.node == l.node }) {
-		p.forEachShard(func(g *replica.Shard, now replica.Time) { g.SetConnected(now, l.node, false) })
+		p.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) { g.SetConnected(now, l.node, false) })
 	}
 	for _, q := range p.requestsTo(to) {
 		q.failAttempt(true)
@@ -71,7 +71,7 @@ func (p *process) disconnect(to int) {
 	p.dial(to)
 }
 
-// disconnectPeers ends the links to a process that has ended. Mostly the peers notice at
+// disconnectPeers closes the links to a process that has exited. Mostly the peers notice at
 // once, by a reset. After a power loss, or through a cut, they notice after seconds of
 // silence.
 func (w *world) disconnectPeers(dead *node, silent bool) {

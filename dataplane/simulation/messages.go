@@ -70,10 +70,10 @@ func (p *process) delivery(body []byte, l link, to int) func() {
 			}
 			q.newestPIDs[index] = pid
 			m := w.decodeMessage(body) // a duplicate must be a separate value
-			if !q.checkLevel(m.Level, "a message") {
+			if !q.checkClusterVersion(m.ClusterVersion, "a message") {
 				return
 			}
-			q.shardFor(&m).input(func(g *replica.Shard, now replica.Time) { g.Step(now, from, &m) })
+			q.groupFor(&m).input(func(g *replica.ExecutorGroup, now replica.Time) { g.Step(now, from, &m) })
 		})
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Guarantee 9: while nodes are drained and filled again, every call is answered, and none
+// Guarantee 9: while nodes are drained and filled again, every call gets a response, and none
 // waits until a lease, a promise or a grant expires.
 func TestMovesCauseNoPause(t *testing.T) {
 	t.Parallel()

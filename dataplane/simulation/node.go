@@ -16,11 +16,11 @@ type node struct {
 	clock clock
 	disk  *disk
 	nodeDirectories
-	program partition.Level // the highest level of the installed program, which the next start runs
+	binary partition.ClusterVersion // the highest cluster version of the installed binary, which the next start runs
 
 	address   int      // the number of the address that the node runs at
 	process   *process // the latest process
-	up        bool     // the process has not ended, but may be paused
+	up        bool     // the process has not exited, but may be paused
 	paused    bool
 	deferred  []func() // events that wait for the end of the pause
 	startedAt instant  // the instant at which process started
@@ -44,7 +44,7 @@ type nodeDirectories struct {
 func (w *world) newNode(index int) *node {
 	return &node{
 		w: w, index: index, id: partition.NodeID(fmt.Sprintf("n%d", index+1)),
-		clock: w.newClock(), disk: w.newDisk(), program: w.drawProgram(),
+		clock: w.newClock(), disk: w.newDisk(), binary: w.drawBinary(),
 	}
 }
 
@@ -53,7 +53,7 @@ func (w *world) newSpare() *node {
 	n := w.newNode(w.profile.nodes)
 	n.id = ""
 	if w.profile.upgrades {
-		n.program = newProgram
+		n.binary = newBinary
 	}
 	return n
 }
@@ -69,7 +69,7 @@ func (n *node) start() {
 	n.deferred = nil
 	n.pid++
 	n.startedAt = w.now
-	w.replaceIfTooOld(n.program, &n.program, n.disk.level)
+	w.replaceIfTooOld(n.binary, &n.binary, n.disk.clusterVersion)
 	n.maybeBackUp()
 	n.disk.incarnations.startNext(w.random.Uint64())
 	p := n.newProcess()
@@ -77,9 +77,9 @@ func (n *node) start() {
 	p.loadCopies()
 	n.recordLastCopyStart()
 	w.logf("%s starts: store %s, incarnation %v", n.id, p.self.Store, p.self.Incarnation)
-	for _, s := range p.shards {
-		s.replicas.SetBackpressure(p.now(), n.backpressure)
-		s.processOutput()
+	for _, g := range p.groups {
+		g.replicas.SetBackpressure(p.now(), n.backpressure)
+		g.processOutput()
 	}
 	for to, other := range w.nodes {
 		if other.id != n.id && !other.isIdle() {
@@ -94,7 +94,7 @@ func (n *node) start() {
 	p.later(scrubInterval, p.scrub)
 }
 
-// crash ends the process. The disk keeps what was synced, and maybe more.
+// crash kills the process. The disk keeps what was synced, and maybe more.
 func (n *node) crash(powerLoss bool) {
 	if !n.up {
 		return

@@ -11,15 +11,15 @@ import (
 
 // process is one incarnation of a data node. A crash loses all state of the process.
 type process struct {
-	n            *node
-	self         replica.Peer
-	highestLevel partition.Level
-	shards       []*shard
-	states       []*replicaState // each partition has a state, which is nil without a copy
-	views        []*replica.View // the published view of each partition
-	leases       []replica.Time  // the end of each view's lease, when it was last checked
-	links        []link          // the link to each machine
-	newestPIDs   []uint64        // each machine's latest process that sent a message
+	n                     *node
+	self                  replica.Peer
+	highestClusterVersion partition.ClusterVersion
+	groups                []*executorGroup
+	states                []*replicaState // each partition has a state, which is nil without a copy
+	views                 []*replica.View // the published view of each partition
+	leases                []replica.Time  // the expiry of each view's lease, when it was last checked
+	links                 []link          // the link to each machine
+	newestPIDs            []uint64        // each machine's latest process that sent a message
 	mapClient
 	registrationState
 
@@ -38,12 +38,12 @@ type process struct {
 // tickInterval is the time between two ticks of a process's replicas, at least.
 const tickInterval = 30 * time.Millisecond
 
-// newProcess makes a process with its shards, and without copies.
+// newProcess makes a process with its executor groups, and without copies.
 func (n *node) newProcess() *process {
 	w := n.w
 	starts := &n.disk.incarnations
 	p := &process{
-		n: n, highestLevel: n.program, self: replica.Peer{Node: n.id, Store: n.disk.store, Incarnation: starts.latest},
+		n: n, highestClusterVersion: n.binary, self: replica.Peer{Node: n.id, Store: n.disk.store, Incarnation: starts.latest},
 		states: make([]*replicaState, w.settings.Partitions), views: make([]*replica.View, w.settings.Partitions),
 		leases: make([]replica.Time, w.settings.Partitions),
 		links:  make([]link, len(w.nodes)), newestPIDs: make([]uint64, len(w.nodes)), mapClient: mapClient{mapCoordinator: noCoordinator},
@@ -52,13 +52,13 @@ func (n *node) newProcess() *process {
 	p.watches = w.newWatchFeeds()
 	heldPromise := n.disk.heldPromise
 	n.disk.heldPromise = max(heldPromise, w.timings.Promise) // the disk syncs this value before the first promise
-	for number := range w.profile.shards {
-		p.shards = append(p.shards, p.newShard(number, heldPromise))
+	for number := range w.profile.groups {
+		p.groups = append(p.groups, p.newExecutorGroup(number, heldPromise))
 	}
 	return p
 }
 
-// loadCopies hands the copies on the disk to the shards.
+// loadCopies hands the copies on the disk to the executor groups.
 func (p *process) loadCopies() {
 	d := p.n.disk
 	for _, c := range d.loadCopies(p) {
@@ -74,7 +74,7 @@ func (p *process) loadCopies() {
 }
 
 // later runs a function in the process after a delay. The function does not run if the process has
-// ended. During a pause the function waits.
+// exited. During a pause the function waits.
 func (p *process) later(d time.Duration, run func()) { p.n.w.after(d, p.whileRunning(run)) }
 
 func (p *process) whileRunning(run func()) func() {
@@ -95,7 +95,7 @@ func (p *process) now() replica.Time { return p.n.clock.read(p.n.w.now) }
 
 func (p *process) tick() {
 	w := p.n.w
-	p.forEachShard(func(g *replica.Shard, now replica.Time) {
+	p.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) {
 		p.setLearnerLimit(g, now)
 		if now >= g.NextTick() {
 			g.Tick(now)
@@ -109,9 +109,9 @@ func (p *process) tick() {
 	p.later(tickInterval+w.between(0, tickInterval/2), p.tick)
 }
 
-// throttleLearners lets the shard send a limited amount of old log entries to learners.
+// throttleLearners lets the executor group send a limited amount of old log entries to learners.
 // Sometimes, and after all faults have ended, there is no limit.
-func (p *process) throttleLearners(g *replica.Shard, now replica.Time) {
+func (p *process) throttleLearners(g *replica.ExecutorGroup, now replica.Time) {
 	w := p.n.w
 	backlog := g.CatchUpBacklog()
 	if backlog > 0 {
@@ -157,8 +157,8 @@ func (p *process) endCopy(id partition.ID) {
 		p.n.w.lostWrongHash[id] = true
 	}
 	if p.n.disk.copies[id].isCorrupt() {
-		s := p.shard(id)
-		s.justDropped = append(s.justDropped, id)
+		g := p.group(id)
+		g.justDropped = append(g.justDropped, id)
 	}
 }
 

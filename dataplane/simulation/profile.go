@@ -14,7 +14,7 @@ type profile struct {
 	nodes     int
 	keys      int
 	clockSkew bool // the nodes' clocks run at different rates
-	upgrades  bool // machines have old and new programs
+	upgrades  bool // machines have old and new binaries
 	networkProfile
 	processProfile
 	replicationProfile
@@ -37,13 +37,13 @@ type processProfile struct {
 	reorderedSyncs float64 // share of syncs that leave one partition's records for the next sync
 	slowCommits    float64 // share of the coordinators' commits that take up to a second longer
 	lateTicks      float64 // share of the leader's ticks that are up to 900 ms late
-	shards         int     // the number of shards of each node
+	groups         int     // the number of executor groups of each node
 	batchedInputs  float64 // share of inputs that begin a batch
 	// droppedProposals is the share of proposals that a connected node never sends.
 	// unreceivedProposals is the share that is sent although no coordinator is reachable.
 	droppedProposals, unreceivedProposals float64
 	stuckForwards                         float64 // share of forwarded operations whose connection breaks
-	pausedChecks                          float64 // share of answers with a pause before the last check
+	pausedChecks                          float64 // share of responses with a pause before the last check
 }
 
 type replicationProfile struct {
@@ -67,7 +67,7 @@ type clientProfile struct {
 }
 
 type operatorProfile struct {
-	unreliableAdmin float64       // share of admin attempts that are lost or late, and of answers that are lost
+	unreliableAdmin float64       // share of admin attempts that are lost or late, and of replies that are lost
 	rebalancing     bool          // the leader runs a rebalancer
 	replaceAfter    time.Duration // the time after which a silent node is replaced
 	// restoredCoordinators: the coordinators may be restored from old backups.

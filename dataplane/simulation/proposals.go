@@ -35,7 +35,7 @@ func (c *coordinator) reviewChanges(changes []partition.Change) {
 	w := c.w
 	var reviewed []partition.Change
 	for _, change := range changes {
-		verdict, isDecided := c.detector.JudgeAccusation(c.now(), c.machine.Map(), change)
+		verdict, isDecided := c.detector.EvaluateAccusation(c.now(), c.machine.Map(), change)
 		switch {
 		case !isDecided:
 			w.coverage[proposalsDeferred]++
@@ -74,7 +74,7 @@ func (p *process) dropProposals(changes []partition.Change) {
 	p.later(d, func() {
 		for _, c := range changes {
 			w.coverage[proposalsDropped]++
-			p.shard(c.Partition).input(func(g *replica.Shard, now replica.Time) { g.ChangeNotSent(now, c) })
+			p.group(c.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) { g.ChangeNotSent(now, c) })
 		}
 	})
 }

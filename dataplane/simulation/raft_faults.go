@@ -81,7 +81,7 @@ func (w *world) splitNodesBetween(c *coordinator, others []*coordinator, d time.
 
 // isolateStalledLeader cuts the leader off from the other coordinators while the leader's disk
 // stalls. Raft's main loop waits for the disk, so the leader does not notice that its lease
-// has expired. The coordinator goes on as the leader, and nodes still reach it.
+// has expired. The coordinator continues as the leader, and nodes still reach it.
 func (w *world) isolateStalledLeader() {
 	leader := w.raft.leader()
 	if leader == nil {

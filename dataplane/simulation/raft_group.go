@@ -106,7 +106,7 @@ func (r *raftGroup) applyCommitted(e *logEntry) {
 		w.fail("apply %T: %v", c, err)
 	}
 	after := r.machine.Map()
-	w.checkClusterLevel(c, upgrade, frozen, before, after)
+	w.checkClusterVersion(c, upgrade, frozen, before, after)
 	if w.trace.text {
 		w.logf("coordinators apply %T %s", c, describeResult(result))
 	}

@@ -25,7 +25,7 @@ func (c *coordinator) propose(command state.Command, reply func(*state.Result)) 
 		reply(nil)
 		return
 	}
-	raw, err := state.EncodeAt(c.machine.Map().Level, command)
+	raw, err := state.EncodeAt(c.machine.Map().ClusterVersion, command)
 	if err != nil {
 		w.fail("encode %T: %v", command, err)
 		return
@@ -90,7 +90,7 @@ func (c *coordinator) completeWrites() {
 	}
 }
 
-// replicate sends a member the leader's log. A message that is lost is sent again with the
+// replicate sends a member the leader's log. A message that is lost is resent with the
 // next heartbeat.
 func (c *coordinator) replicate(to *coordinator) {
 	w := c.w
@@ -106,7 +106,7 @@ func (c *coordinator) replicate(to *coordinator) {
 		if c.pid == pid {
 			p.inFlight = false
 		}
-		// The message arrives even if the leader has ended or stepped down meanwhile.
+		// The message arrives even if the leader has exited or stepped down meanwhile.
 		if c.term == term && to.up && to.pid == receiver && to.stalledUntil <= w.now && !w.net.isCut(c.index, to.index) && to.acceptLeader(c) {
 			to.acceptLog(c)
 			c.handleAppendReply(to, len(c.log))

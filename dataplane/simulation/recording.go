@@ -11,7 +11,7 @@ import (
 type Recording struct {
 	Commands []RecordedCommand // the coordinators' committed log, without barriers
 	Logs     [][]*entry.Entry  // the committed log of each partition
-	// Messages has the first encodings of each kind. The key begins with "message", "operation", "answer" or
+	// Messages has the first encodings of each kind. The key begins with "message", "operation", "response" or
 	// "protocol".
 	Messages map[string][][]byte
 }
@@ -36,10 +36,10 @@ func recordMessage[K any](w *world, family string, kind K, body []byte) []byte {
 	return body
 }
 
-// finishRecording adds the logs. It returns nil if the schedule is not recorded, or has had the trial level.
+// finishRecording adds the logs. It returns nil if the schedule is not recorded, or has had the trial cluster version.
 func (w *world) finishRecording() *Recording {
 	r := w.recording
-	if r == nil || w.highestLevel != oldProgram {
+	if r == nil || w.highestClusterVersion != oldBinary {
 		return nil
 	}
 	for i, e := range w.raft.log {

@@ -50,13 +50,13 @@ func (p *process) register() {
 	r := p.registration()
 	p.sendToLeader(func(c *coordinator) {
 		behind := c.machine.FrozenMap()
-		verdict, silent := c.detector.JudgeClaim(c.now(), behind.WithReported(c.machine.Map(), &r.Node), &r.Node, c.hasConnectionTo(&r.Node))
+		verdict, silent := c.detector.EvaluateClaim(c.now(), behind.WithReported(c.machine.Map(), &r.Node), &r.Node, c.hasConnectionTo(&r.Node))
 		switch verdict {
 		case liveness.ClaimPending:
 			return
 		case liveness.ClaimRejected:
-			c.w.coverage[clonesRefused]++
-			c.w.logf("incarnation %v of %s at %s is refused: the coordinators still hear from the earlier one", p.self.Incarnation, p.n.id, r.Node.PeerAddr)
+			c.w.coverage[clonesRejected]++
+			c.w.logf("incarnation %v of %s at %s is rejected: the coordinators still hear from the earlier one", p.self.Incarnation, p.n.id, r.Node.PeerAddr)
 			if p.n == c.w.spare() {
 				c.w.after(c.w.between(0, 100*time.Millisecond), c.w.resolveClone)
 			}
@@ -74,11 +74,11 @@ func (p *process) register() {
 func (p *process) registration() state.RegisterNode {
 	r := state.RegisterNode{Node: partition.Node{
 		ID: p.n.id, Store: p.self.Store, IncarnationNumber: p.self.Incarnation.Number, IncarnationID: p.self.Incarnation.ID,
-		HTTPAddr: fmt.Sprintf("%s-%d:7070", p.n.id, p.n.address), PeerAddr: p.n.peerAddr(), Weight: 1, HighestLevel: p.highestLevel,
-	}, Level: p.n.disk.level, AcceptedIncarnation: p.accepted, AcceptedMapVersion: p.acceptedVersion, LaterIncarnations: p.unaccepted}
+		HTTPAddr: fmt.Sprintf("%s-%d:7070", p.n.id, p.n.address), PeerAddr: p.n.peerAddr(), Weight: 1, HighestClusterVersion: p.highestClusterVersion,
+	}, ClusterVersion: p.n.disk.clusterVersion, AcceptedIncarnation: p.accepted, AcceptedMapVersion: p.acceptedVersion, LaterIncarnations: p.unaccepted}
 	if p.currentMap != nil {
 		r.MapStamp = p.currentMap.Stamp()
-		r.Level = max(r.Level, p.currentMap.Level)
+		r.ClusterVersion = max(r.ClusterVersion, p.currentMap.ClusterVersion)
 	}
 	r.Settings = p.n.disk.settings
 	r.Replicas = p.reportedCopies
@@ -112,7 +112,7 @@ func (p *process) openMapStream() {
 		return
 	}
 	if !c.up || !w.net.isConnected(p.n.index, c.index) {
-		return // the next heartbeat tries again
+		return // the next heartbeat retries
 	}
 	p.mapCoordinator = c.index
 	p.mapSession++
@@ -131,7 +131,7 @@ func (p *process) closeMapStream(from int) {
 
 // receiveMap handles a map from the stream. It ignores a map that is not newer.
 func (p *process) receiveMap(m *partition.Map, full bool) {
-	if (p.currentMap == nil || m.Version > p.currentMap.Version) && !p.refusesMap(m) {
+	if (p.currentMap == nil || m.Version > p.currentMap.Version) && !p.rejectsMap(m) {
 		p.adoptMap(p.n.w.recodeMap(p.currentMap, m, full))
 	}
 }
@@ -148,12 +148,12 @@ func (p *process) adoptMap(m *partition.Map) {
 		if p.n.originalDisk != nil {
 			p.n.w.fail("%s: incarnation %v is accepted, but its directory was restored from before incarnation %v", p.n.id, p.self.Incarnation, p.n.originalDisk.incarnations.latest)
 		}
-		p.n.disk.raiseLevel(m.Level)
+		p.n.disk.raiseClusterVersion(m.ClusterVersion)
 		p.n.disk.incarnations.acceptLatest(m.Version) // the disk syncs the incarnation before the replicas get the map
 	}
 	p.detectSuperseded(m)
 	p.hearCopy(m)
-	p.forEachShard(func(g *replica.Shard, now replica.Time) { g.SetMap(now, m) })
+	p.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) { g.SetMap(now, m) })
 	p.abandonRequests()
 	p.disconnectMoved()
 	switch {
@@ -166,7 +166,7 @@ func (p *process) adoptMap(m *partition.Map) {
 }
 
 // restartUnregistered handles a map that names another incarnation than the running one,
-// because the registration of an earlier process came late. The coordinators refuse this
+// because the registration of an earlier process came late. The coordinators reject this
 // process from then on, so the operator restarts it.
 func (p *process) restartUnregistered() {
 	n := p.n

@@ -169,7 +169,7 @@ func (s *replicaState) requestLog(id entry.RequestID, create bool) *requestLog {
 // ForgetDamage implements replica.State.
 func (s *replicaState) ForgetDamage() {}
 
-// SetLoggedNow implements replica.State. No check reads outside the shard.
+// SetLoggedNow implements replica.State. No check reads outside the executor group.
 func (s *replicaState) SetLoggedNow(entry.LoggedTime) {}
 
 // Apply implements replica.State. It also shows each entry to the checks: an applied entry
@@ -241,7 +241,7 @@ func hashEntry(hash uint64, e *entry.Entry) uint64 {
 	if e.Refreshed {
 		results |= 2
 	}
-	t.mix(e.Sequence, uint64(e.Epoch), uint64(e.Kind)|uint64(e.Level)<<8, results, e.LowestOpen, uint64(e.LoggedAt), uint64(e.Expires))
+	t.mix(e.Sequence, uint64(e.Epoch), uint64(e.Kind)|uint64(e.ClusterVersion)<<8, results, e.LowestOpen, uint64(e.LoggedAt), uint64(e.Expires))
 	t.mixBytes([]byte(e.Format))
 	t.mix(uint64(e.Request.Origin), e.Request.Incarnation, uint64(e.Request.IncarnationID), e.Request.Counter)
 	if i := e.Idempotency; i != nil {

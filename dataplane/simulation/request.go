@@ -23,7 +23,7 @@ type request struct {
 	done          bool
 }
 
-// attempt is one operation that was sent. It is the tag of the operation's answer.
+// attempt is one operation that was sent. It is the tag of the operation's response.
 type attempt struct {
 	q  *request
 	to int
@@ -58,7 +58,7 @@ func (p *process) handleCall(c *call) {
 	q.advance()
 }
 
-// readLocally answers a read without the executor (rules L3 and R1). It reads the published
+// readLocally serves a read without the executor (rules L3 and R1). It reads the published
 // view, the value, the view again, and then the clock. A secondary first checks that the key is
 // clean. The process may pause before the value is read, and before the last check.
 func (p *process) readLocally(q *request) {
@@ -81,7 +81,7 @@ func (p *process) readLocally(q *request) {
 			q.advance() // only the primary decides whether a value has expired
 			return
 		}
-		a := replica.Answer{Outcome: replica.NotFound, Partition: id, Epoch: before.Epoch, Lineage: before.Lineage}
+		a := replica.Response{Outcome: replica.NotFound, Partition: id, Epoch: before.Epoch, Lineage: before.Lineage}
 		if found {
 			a.Outcome = replica.Found
 			a.Value = value
@@ -102,12 +102,12 @@ func (p *process) readLocally(q *request) {
 				w.coverage[secondaryReads]++
 			}
 			p.checkFencedRead(q)
-			q.finish(routing.Answered, a)
+			q.finish(routing.Responded, a)
 		})
 	})
 }
 
-// maybePauseBefore runs the last check before an answer, mostly at once. Sometimes the
+// maybePauseBefore runs the last check before a response, mostly at once. Sometimes the
 // process pauses before the check, so the check sees a later time than the value.
 func (p *process) maybePauseBefore(check func()) {
 	w := p.n.w
@@ -140,10 +140,10 @@ func (q *request) advance() {
 			q.p.waitingForMap = append(q.p.waitingForMap, q)
 		}
 		q.wakeAt(d.Until)
-	case routing.WaitForAnswer:
+	case routing.WaitForResponse:
 		q.wakeAt(d.Until)
 	case routing.Finish:
-		q.finish(d.Verdict, d.Answer)
+		q.finish(d.Verdict, d.Response)
 	}
 }
 
@@ -204,44 +204,44 @@ func (q *request) send(d routing.Decision) {
 }
 
 func (p *process) execute(op replica.Operation) {
-	p.shard(op.Partition).input(func(g *replica.Shard, now replica.Time) { g.Propose(now, op) })
+	p.group(op.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) { g.Propose(now, op) })
 }
 
-// settleAnswer makes the last check of a replica's answer, and delivers the answer.
-func (p *process) settleAnswer(a replica.Answer) {
+// settleResponse makes the last check of a replica's response, and delivers the response.
+func (p *process) settleResponse(a replica.Response) {
 	if a.Leased {
-		p.maybePauseBefore(func() { p.deliverAnswer(a.CheckLease(p.now())) })
+		p.maybePauseBefore(func() { p.deliverResponse(a.CheckLease(p.now())) })
 		return
 	}
-	p.deliverAnswer(a)
+	p.deliverResponse(a)
 }
 
-func (p *process) deliverAnswer(a replica.Answer) {
+func (p *process) deliverResponse(a replica.Response) {
 	w := p.n.w
 	t := a.Tag.(*attempt)
 	w.coverage.countOutcome(a.Outcome)
-	w.truth[a.Partition].checkAnswer(t.q, a)
+	w.truth[a.Partition].checkResponse(t.q, a)
 	w.truth[a.Partition].checkReplicaCount(p, &a)
 	if t.q.p == p {
-		p.later(0, func() { t.q.handleAnswer(t, a) })
+		p.later(0, func() { t.q.handleResponse(t, a) })
 		return
 	}
 	q := t.q
-	a = w.recodeAnswer(a)
+	a = w.recodeResponse(a)
 	w.net.sendOnce(p.n.index, q.p.n.index, func() {
 		q.p.later(0, func() {
 			if l := q.p.links[t.to]; l.up && l.pid == p.n.pid {
-				q.handleAnswer(t, a)
+				q.handleResponse(t, a)
 			}
 		})
 	})
 }
 
-func (q *request) handleAnswer(t *attempt, a replica.Answer) {
-	q.endAttempt(t, func(now replica.Time) { q.routing.Answered(now, a) })
+func (q *request) handleResponse(t *attempt, a replica.Response) {
+	q.endAttempt(t, func(now replica.Time) { q.routing.Responded(now, a) })
 }
 
-// failAttempt ends the attempt without an answer.
+// failAttempt ends the attempt without a response.
 func (q *request) failAttempt(maybeSent bool) {
 	q.endAttempt(q.attempt, func(now replica.Time) { q.routing.Failed(now, maybeSent) })
 }
@@ -288,8 +288,8 @@ func (p *process) retryWaiting() {
 	}
 }
 
-// finish answers the client. The request's ID is closed from then on.
-func (q *request) finish(v routing.Verdict, a replica.Answer) {
+// finish responds to the client. The request's ID is closed from then on.
+func (q *request) finish(v routing.Verdict, a replica.Response) {
 	q.done = true
 	q.wakeID++
 	p := q.p
@@ -298,10 +298,10 @@ func (q *request) finish(v routing.Verdict, a replica.Answer) {
 	}
 	w := p.n.w
 	w.recordFinished(q, v, a)
-	w.after(w.between(100*time.Microsecond, time.Millisecond), func() { q.call.handleAnswer(v, a) })
+	w.after(w.between(100*time.Microsecond, time.Millisecond), func() { q.call.handleResponse(v, a) })
 }
 
-// loseConnection ends a request whose process has ended. The client knows nothing about the
+// loseConnection ends a request whose process has exited. The client knows nothing about the
 // outcome.
 func (q *request) loseConnection() {
 	q.done = true

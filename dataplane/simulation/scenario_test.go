@@ -14,8 +14,8 @@ type scenario struct {
 }
 
 var scenarios = []scenario{
-	{"a paused primary answers reads", only(kindPause, kindLongPause), takeovers},
-	{"an isolated primary answers reads", only(kindIsolation), replicasRemoved},
+	{"a paused primary serves reads", only(kindPause, kindLongPause), takeovers},
+	{"an isolated primary serves reads", only(kindIsolation), replicasRemoved},
 	{"a primary that cannot send accuses its secondaries", only(kindCutOneWay, kindIsolation), accusationsReversed},
 	{"a replica is promoted for what it reported before a restart", only(kindCrash, kindMovePrimary), primariesMoved},
 	{"two primaries during a move", only(kindMovePrimary, kindPause), primariesMoved},
@@ -24,9 +24,9 @@ var scenarios = []scenario{
 	{"a replica is removed and added again unnoticed", only(kindFalseSuspicion, kindReset), replicasAdded},
 	{"an entry is committed with the smaller of two configurations", only(kindIsolation, kindFalseSuspicion, kindCoordinatorOutage), replicasRemoved},
 	{"a stale copy is promoted after all in-sync replicas failed", only(kindCrashAll, kindFalseSuspicion), configurationsWithEligible},
-	{"a data directory is restored from an earlier copy", only(kindRestoredDirectory, kindCrash), incarnationsRefused},
-	{"a data directory is restored while other nodes are isolated", only(kindRestoredDirectory, kindIsolation, kindCrash), incarnationsRefused},
-	{"a clone is started while its node runs", only(kindClonedDirectory, kindCutOneWay), clonesRefused},
+	{"a data directory is restored from an earlier copy", only(kindRestoredDirectory, kindCrash), incarnationsRejected},
+	{"a data directory is restored while other nodes are isolated", only(kindRestoredDirectory, kindIsolation, kindCrash), incarnationsRejected},
+	{"a clone is started while its node runs", only(kindClonedDirectory, kindCutOneWay), clonesRejected},
 	{"a clone replaces a paused node", only(kindClonedDirectory, kindLongPause), processesReplacedByClone},
 	{"a data directory moves to another address", only(kindMovedDirectory, kindCutOneWay), faultMovedDirectory},
 	{"a superseded process keeps acting as the node", only(kindDuplicateNode, kindCutOneWay, kindMovePrimary), processesFenced},
@@ -58,11 +58,11 @@ var scenarios = []scenario{
 		w.profile.snapshotTime = time.Second
 		w.profile.logRetention = 1
 	}, snapshotsResumed},
-	{"delayed messages arrive in a later epoch", only(kindDelayStorm, kindMovePrimary, kindReset), sentRefusals},
+	{"delayed messages arrive in a later epoch", only(kindDelayStorm, kindMovePrimary, kindReset), sentWrongEpochs},
 	{"a write is acknowledged before the removal of a replica is committed", only(kindIsolation, kindCutOneWay, kindFalseSuspicion), replicasRemoved},
 	{"logs are truncated to the known commit position", only(kindCrash, kindMovePrimary, kindCrashAll), sentFetches},
 	{"secondaries differ after a failover", only(kindCrash, kindLongPause, kindMovePrimary), hashesEqual},
-	{"a takeover goes on without comparing all logs", only(kindReset, kindCrash, kindSlowDisk, kindMovePrimary), sentFetches},
+	{"a takeover continues without comparing all logs", only(kindReset, kindCrash, kindSlowDisk, kindMovePrimary), sentFetches},
 	{"one damaged copy discards all replicas", only(kindDamagedCopy, kindHashCorruption), faultDamagedCopy},
 	{"requests are forwarded in circles while the primary moves", only(kindMovePrimary, kindDelayStorm), primariesMoved},
 	{"partitions move while nodes crash", elastic(only(kindDrain, kindRemove, kindCrash, kindPowerLoss)), movesDone},

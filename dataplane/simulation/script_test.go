@@ -78,9 +78,9 @@ func (w *world) roles() (primary *node, secondaries []*node, other *node, ready 
 //  3. A delete makes the condition true. The first attempt arrives and is logged.
 //  4. The epoch rises, with the same primary.
 //
-// If the second attempt were answered in the new epoch, that would seem to prove that the
+// If the second attempt got a response in the new epoch, that would seem to prove that the
 // first attempt was never logged.
-func TestConditionFailureIsNotAnsweredInNewEpoch(t *testing.T) {
+func TestConditionFailureIsNotReturnedInNewEpoch(t *testing.T) {
 	t.Parallel()
 	completed := 0
 	runScript(t, 4, func(w *world) {

@@ -8,7 +8,7 @@ import (
 // maxFactor is the highest replication factor of a schedule.
 const maxFactor = 5
 
-// changeSettings changes the replication factor, min-in-sync, or both. The coordinators refuse some of the
+// changeSettings changes the replication factor, min-in-sync, or both. The coordinators reject some of the
 // values.
 func (w *world) changeSettings() {
 	m := w.raft.machine.Map()

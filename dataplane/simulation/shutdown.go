@@ -13,7 +13,7 @@ const (
 )
 
 // shutDown begins a graceful shutdown. The node takes back its read grants, and its
-// heartbeats say that it leaves. The process ends when the node is in no in-sync set, or
+// heartbeats say that it leaves. The process exits when the node is in no in-sync set, or
 // after shutdownTimeout.
 func (n *node) shutDown() {
 	w := n.w
@@ -24,16 +24,16 @@ func (n *node) shutDown() {
 	w.logf("%s begins a graceful shutdown", n.id)
 	w.coverage[faultShutdown]++
 	p.shuttingDown = true
-	p.forEachShard(func(g *replica.Shard, now replica.Time) { g.BeginShutdown(now) })
+	p.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) { g.BeginShutdown(now) })
 	p.awaitHandover(w.now.add(shutdownTimeout))
 }
 
-// awaitHandover ends the process when the node is out of all in-sync sets, or at an instant.
+// awaitHandover stops the process when the node is out of all in-sync sets, or at an instant.
 func (p *process) awaitHandover(until instant) {
 	w := p.n.w
 	p.later(shutdownPollInterval, func() {
 		if !p.grantsReleased {
-			p.grantsReleased = !slices.ContainsFunc(p.shards, func(s *shard) bool { return !s.replicas.GrantsSettled(p.now()) })
+			p.grantsReleased = !slices.ContainsFunc(p.groups, func(g *executorGroup) bool { return !g.replicas.GrantsSettled(p.now()) })
 		}
 		switch {
 		case p.grantsReleased && p.isOutOfSync():

@@ -110,13 +110,13 @@ func TestSchedulesMeetRareEvents(t *testing.T) {
 	}
 	for _, c := range []counter{
 		takeovers, primariesMoved, replicasRemoved, replicasAdded, configurationsWithEligible, snapshotsInstalled, snapshotsResumed, snapshotsReconnected, faultSnapshotInterrupted, learnersThrottled, unsyncedWritesLost, callsForwarded, localReads,
-		sentFetches, sentRejects, sentReleases, accusationsReversed, answeredFailed, answeredBackpressure, callsOutcomeUnknown, callsUnavailable, faultCoordinatorsRestored, faultCoordinatorsRecreated, faultHistoryOvertaken, faultRestoredMarked, inputsBatched, recordsReordered, commandsDeferred, mapsRecovered,
+		sentFetches, sentRejects, sentReleases, accusationsReversed, responsesFailed, responsesBackpressure, callsOutcomeUnknown, callsUnavailable, faultCoordinatorsRestored, faultCoordinatorsRecreated, faultHistoryOvertaken, faultRestoredMarked, inputsBatched, recordsReordered, commandsDeferred, mapsRecovered,
 		faultCoordinatorCutOneWay, faultCoordinatorCutBothWays, faultCoordinatorIsolated, faultStaleLeader, faultFollowerStalled, faultLeaderStalled,
 		staleLeaders, staleProposals, raftLeasesLost, commandsLost, oldMapsStreamed, mapStreamsMoved,
 		proposalsDropped, entriesSlowed, learnersGivenUp, slowNodesFound, slowDisksFound,
 		valuesExpired, valuesRefreshed, expiriesKept, listsMade, secondaryLists, transactionsApplied, transactionsDecided,
-		watchesSynced, watchesResumed, watchesRestarted, changesWatched, instantsFound, holdsOver, holdsWithoutLease,
-		adminRepeated, adminAnswersLost, adminAttemptsLate, adminResultsLate, adminRefused, adminUnknown,
+		watchesSynced, watchesResumed, watchesRestarted, changesWatched, pointsInTimeFound, holdsOver, holdsWithoutLease,
+		adminRetried, adminRepliesLost, adminAttemptsLate, adminResultsLate, adminRejected, adminUnknown,
 	} {
 		if sum[c] == 0 {
 			t.Errorf("%d schedules have no %s, want some", schedules, counterNames[c])
@@ -124,8 +124,8 @@ func TestSchedulesMeetRareEvents(t *testing.T) {
 	}
 }
 
-// TestKnownSeeds runs schedules that once failed, named after the defect. A change of the code
-// gives a seed another schedule, so each defect also has a test in its own package.
+// TestKnownSeeds runs schedules that once failed, named after the bug. A change of the code
+// gives a seed another schedule, so each bug also has a test in its own package.
 func TestKnownSeeds(t *testing.T) {
 	t.Parallel()
 	for _, known := range []struct {
@@ -145,7 +145,7 @@ func TestKnownSeeds(t *testing.T) {
 		{"a restore before a partition had a replica crashed the final check", 1798356697420971260},
 		{"a recovered node applied late commits of the old lineage", 1601200137},
 		{"three moves in a row waited for a paused learner", 1601400365},
-		{"a shutdown ended the only node with a newer map after an unmarked restore", 1700400852},
+		{"a shutdown stopped the only node with a newer map after an unmarked restore", 1700400852},
 		{"with min-in-sync 1, a failover left only a replica with a wrong hash", 1798367396992477647},
 		{"a restart made an unusable replica primary beside an intact one", 1798368561948756347},
 		{"a snapshot took entries from an eligible replica that was corrupt", 1798443395795342140},

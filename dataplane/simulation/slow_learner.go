@@ -75,8 +75,8 @@ func (n *node) learnerDelay(m *replica.Message) time.Duration {
 }
 
 // setLearnerLimit limits the log that a primary keeps for one learner. Without that limit a
-// node's memory could fill up, and writes would be refused.
-func (p *process) setLearnerLimit(g *replica.Shard, now replica.Time) {
+// node's memory could fill up, and writes would be rejected.
+func (p *process) setLearnerLimit(g *replica.ExecutorGroup, now replica.Time) {
 	limit := p.n.w.profile.learnerLogLimit
 	if p.n.w.healed || limit == noLimit {
 		limit = replica.Unlimited
@@ -85,7 +85,7 @@ func (p *process) setLearnerLimit(g *replica.Shard, now replica.Time) {
 }
 
 // checkLearnerLimit checks that primaries keep to the limit.
-func (p *process) checkLearnerLimit(g *replica.Shard) {
+func (p *process) checkLearnerLimit(g *replica.ExecutorGroup) {
 	w := p.n.w
 	limit := w.profile.learnerLogLimit
 	if w.healed || limit == noLimit {

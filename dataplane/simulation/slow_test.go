@@ -124,7 +124,7 @@ func checkNothingReplaced(t *testing.T, r *Result) {
 }
 
 // The whole cluster stands still for a minute, as suspended machines do. After that it
-// answers calls at once, and no replica is removed or made again.
+// serves calls at once, and no replica is removed or made again.
 func TestSuspendedCluster(t *testing.T) {
 	t.Parallel()
 	slowest := time.Duration(0)
@@ -151,7 +151,7 @@ func TestSuspendedCluster(t *testing.T) {
 			}
 			after++
 			if c.outcome == callUnknown || c.outcome == callNotApplied {
-				t.Errorf("seed %d: %s, %v after the cluster resumed, ended with %q, want an answer", r.Seed, c, time.Duration(c.startedAt-resumedAt), callOutcomeNames[c.outcome])
+				t.Errorf("seed %d: %s, %v after the cluster resumed, ended with %q, want a response", r.Seed, c, time.Duration(c.startedAt-resumedAt), callOutcomeNames[c.outcome])
 			}
 			slowest = max(slowest, time.Duration(c.returnedAt-c.startedAt))
 		}

@@ -46,7 +46,7 @@ func (v *storedValue) part() snapshotPart {
 }
 
 // sendReliably runs a function at the process at the other end of a connection. While the
-// connection lasts, a message that a cut loses is sent again. When the connection breaks, a message in
+// connection lasts, a message that a cut loses is resent. When the connection breaks, a message in
 // flight is lost or arrives late.
 func (p *process) sendReliably(to int, pid uint64, d time.Duration, arrive func(q *process)) {
 	w := p.n.w
@@ -65,7 +65,7 @@ func (p *process) sendReliably(to int, pid uint64, d time.Duration, arrive func(
 }
 
 // replyReliably runs a function when the reply arrives. It never does if the connection has
-// ended.
+// closed.
 func (p *process) replyReliably(to int, pid uint64, arrive func()) {
 	w := p.n.w
 	p.later(w.net.delay(), func() {
@@ -79,5 +79,5 @@ func (p *process) replyReliably(to int, pid uint64, arrive func()) {
 	})
 }
 
-// isAlive reports whether the process has not ended. It may be paused.
+// isAlive reports whether the process has not exited. It may be paused.
 func (p *process) isAlive() bool { return p.n.up && p.n.process == p }

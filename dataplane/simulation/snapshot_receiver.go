@@ -115,8 +115,8 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 	p.n.disk.discardEntries(meta.Partition)
 	c := &p.n.disk.copies[meta.Partition]
 	if c.isCorrupt() {
-		s := p.shard(meta.Partition)
-		s.justDropped = append(s.justDropped, meta.Partition)
+		g := p.group(meta.Partition)
+		g.justDropped = append(g.justDropped, meta.Partition)
 	}
 	if c.hashCorruption != intactHash {
 		w.lostWrongHash[meta.Partition] = true
@@ -144,6 +144,6 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 		t := image.clone(p)
 		meta.LoggedAt = t.logged
 		p.states[meta.Partition] = t
-		p.shard(meta.Partition).input(func(g *replica.Shard, now replica.Time) { g.FinishSnapshotInstall(now, meta, t) })
+		p.group(meta.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) { g.FinishSnapshotInstall(now, meta, t) })
 	})
 }

@@ -31,7 +31,7 @@ func (p *process) sendSnapshot(o replica.SnapshotRequest) {
 	w.coverage[snapshotsRequested]++
 	p.later(w.between(0, w.profile.snapshotTime/4), func() {
 		isWanted := false
-		p.shard(o.Partition).input(func(g *replica.Shard, now replica.Time) { isWanted = g.StartSnapshotSend(now, o) })
+		p.group(o.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) { isWanted = g.StartSnapshotSend(now, o) })
 		s := &outgoingSnapshot{p: p, request: o, to: p.machineOf(o.To)}
 		if !isWanted {
 			s.finish(errUnwanted)
@@ -131,7 +131,7 @@ func (o *outgoingSnapshot) injectInterruption() {
 	p.later(0, func() { p.disconnect(o.to) })
 }
 
-// handleDisconnect handles the end of the connection.
+// handleDisconnect handles the loss of the connection.
 func (o *outgoingSnapshot) handleDisconnect() {
 	w := o.p.n.w
 	if o.connection == noConnection || o.isThrottled {
@@ -204,6 +204,6 @@ func (o *outgoingSnapshot) finish(err error) {
 	p.outgoing = slices.DeleteFunc(p.outgoing, func(other *outgoingSnapshot) bool { return other == o })
 	o.connection = noConnection
 	p.later(0, func() {
-		p.shard(o.request.Partition).input(func(g *replica.Shard, now replica.Time) { g.FinishSnapshotSend(now, o.request, err) })
+		p.group(o.request.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) { g.FinishSnapshotSend(now, o.request, err) })
 	})
 }

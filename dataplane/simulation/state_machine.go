@@ -46,7 +46,7 @@ func (c *coordinator) apply() {
 			next.reply(&result)
 		}
 	}
-	c.checkOwnLevel()
+	c.checkOwnClusterVersion()
 	if c.applied-c.snapshotIndex >= c.snapshotInterval {
 		c.snapshot = c.machine.Snapshot()
 		c.snapshotIndex = c.applied

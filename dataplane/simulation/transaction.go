@@ -91,7 +91,7 @@ func (c *call) setTransaction(op *replica.Operation) {
 // checkTransaction checks the result of a transaction. If the transaction was logged, the result must be what the committed
 // state before its entry gives, and the entry must have exactly its writes. Otherwise the result must be what
 // the committed state gives at some moment since the call.
-func (t *groundTruth) checkTransaction(c *call, a *replica.Answer) {
+func (t *groundTruth) checkTransaction(c *call, a *replica.Response) {
 	w := t.w
 	if t.recoveredAt != never {
 		return // an unsafe recovery discarded some of the history
@@ -209,11 +209,11 @@ func (t *groundTruth) evaluate(tx *transaction.Transaction, at uint64) (*transac
 			old, err := strconv.ParseInt(text, 10, 64)
 			sum := old + o.Delta
 			if err != nil || ((sum > old) != (o.Delta > 0) && o.Delta != 0) {
-				refusal := transaction.Overflow
+				rejection := transaction.Overflow
 				if err != nil {
-					refusal = transaction.NotAnInteger
+					rejection = transaction.NotAnInteger
 				}
-				return &transaction.Result{FailedCheck: result.FailedCheck, Refusal: refusal, Refused: i}, nil
+				return &transaction.Result{FailedCheck: result.FailedCheck, Rejection: rejection, Rejected: i}, nil
 			}
 			r.Sum = sum
 			next.present = true
@@ -237,7 +237,7 @@ func (t *groundTruth) versionAt(name []byte, at uint64) keyVersion {
 }
 
 func sameResult(a, b *transaction.Result) bool {
-	if a.FailedCheck != b.FailedCheck || a.Refusal != b.Refusal || a.Refused != b.Refused || len(a.Operations) != len(b.Operations) || !sameValue(a.Current, b.Current) {
+	if a.FailedCheck != b.FailedCheck || a.Rejection != b.Rejection || a.Rejected != b.Rejected || len(a.Operations) != len(b.Operations) || !sameValue(a.Current, b.Current) {
 		return false
 	}
 	for i := range a.Operations {

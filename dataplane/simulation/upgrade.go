@@ -9,22 +9,22 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The simulator is a program of the next level. It stands for both builds: a process of the old one says that it
-// knows only oldProgram, and takes nothing in a higher level.
-func init() { partition.EnableTrialLevel() }
+// The simulator is a binary of the next cluster version. It stands for both builds: a process of the old one says that it
+// knows only oldBinary, and takes nothing in a higher cluster version.
+func init() { partition.EnableTrialClusterVersion() }
 
-// The highest levels of the two programs.
+// The highest cluster versions of the two binaries.
 const (
-	oldProgram = partition.LatestLevel
-	newProgram = partition.TrialLevel
+	oldBinary = partition.LatestClusterVersion
+	newBinary = partition.TrialClusterVersion
 )
 
-// drawProgram returns the program that a machine has when the schedule begins.
-func (w *world) drawProgram() partition.Level {
+// drawBinary returns the binary that a machine has when the schedule begins.
+func (w *world) drawBinary() partition.ClusterVersion {
 	if w.profile.upgrades && w.chance(0.8) {
-		return newProgram
+		return newBinary
 	}
-	return oldProgram
+	return oldBinary
 }
 
 // stepUpgrade does what the operator of an upgrade does next, or lets a day pass.
@@ -32,20 +32,20 @@ func (w *world) stepUpgrade(n *node) {
 	w.coverage[faultUpgrade]++
 	m := w.raft.machine.Map()
 	u := w.raft.machine.Upgrade()
-	oldNode := slices.IndexFunc(w.regularNodes(), func(n *node) bool { return n.program == oldProgram })
-	oldCoordinator := slices.IndexFunc(w.coordinators, func(c *coordinator) bool { return c.program == oldProgram })
+	oldNode := slices.IndexFunc(w.regularNodes(), func(n *node) bool { return n.binary == oldBinary })
+	oldCoordinator := slices.IndexFunc(w.coordinators, func(c *coordinator) bool { return c.binary == oldBinary })
 	switch x := w.random.Float64(); {
 	case x < 0.1:
-		w.install(n, oldProgram)
+		w.install(n, oldBinary)
 	case x < 0.15:
-		w.installAtCoordinator(w.pickCoordinator(), oldProgram)
+		w.installAtCoordinator(w.pickCoordinator(), oldBinary)
 	case oldNode >= 0:
-		w.install(w.nodes[oldNode], newProgram)
+		w.install(w.nodes[oldNode], newBinary)
 	case oldCoordinator >= 0:
-		w.installAtCoordinator(w.coordinators[oldCoordinator], newProgram)
+		w.installAtCoordinator(w.coordinators[oldCoordinator], newBinary)
 	case m.ClusterID == "":
 	case x < 0.3:
-		w.runAdminCommand(state.HoldLevel{})
+		w.runAdminCommand(state.HoldClusterVersion{})
 	case x < 0.65:
 		if finish, err := u.Finish(m); err == nil {
 			w.runAdminCommand(finish)
@@ -57,10 +57,10 @@ func (w *world) stepUpgrade(n *node) {
 	}
 }
 
-// install restarts a node with a program.
-func (w *world) install(n *node, program partition.Level) {
-	w.logf("%s gets the program of level %d", n.id, program)
-	n.program = program
+// install restarts a node with a binary.
+func (w *world) install(n *node, binary partition.ClusterVersion) {
+	w.logf("%s gets the binary of cluster version %d", n.id, binary)
+	n.binary = binary
 	if w.chance(0.7) {
 		n.shutDown()
 	} else {
@@ -68,30 +68,30 @@ func (w *world) install(n *node, program partition.Level) {
 	}
 }
 
-func (w *world) installAtCoordinator(c *coordinator, program partition.Level) {
-	w.logf("%s gets the program of level %d", c.name(), program)
-	c.program = program
+func (w *world) installAtCoordinator(c *coordinator, binary partition.ClusterVersion) {
+	w.logf("%s gets the binary of cluster version %d", c.name(), binary)
+	c.binary = binary
 	w.crashCoordinator(c)
 }
 
-// replaceIfTooOld reports whether a program is too old for a level. The operator then installs the new one.
-func (w *world) replaceIfTooOld(running partition.Level, installed *partition.Level, needed partition.Level) bool {
+// replaceIfTooOld reports whether a binary is too old for a cluster version. The operator then installs the new one.
+func (w *world) replaceIfTooOld(running partition.ClusterVersion, installed *partition.ClusterVersion, needed partition.ClusterVersion) bool {
 	if needed <= running {
 		return false
 	}
-	w.coverage[oldProgramsRefused]++
-	*installed = newProgram
+	w.coverage[oldBinariesRejected]++
+	*installed = newBinary
 	return true
 }
 
-// refusesMap reports whether the process is too old for a map. The process then ends, and the operator starts the
-// new program.
-func (p *process) refusesMap(m *partition.Map) bool {
+// rejectsMap reports whether the process is too old for a map. The process then exits, and the operator starts the
+// new binary.
+func (p *process) rejectsMap(m *partition.Map) bool {
 	n := p.n
-	if !n.w.replaceIfTooOld(p.highestLevel, &n.program, m.Level) {
+	if !n.w.replaceIfTooOld(p.highestClusterVersion, &n.binary, m.ClusterVersion) {
 		return false
 	}
-	p.checkLevel(m.Level, "a map")
+	p.checkClusterVersion(m.ClusterVersion, "a map")
 	p.later(100*time.Millisecond, func() {
 		n.crash(false)
 		n.start()
@@ -99,50 +99,50 @@ func (p *process) refusesMap(m *partition.Map) bool {
 	return true
 }
 
-// checkLevel reports whether the process knows the level of what it gets. If it does not, the coordinators must not
+// checkClusterVersion reports whether the process knows the cluster version of what it gets. If it does not, the coordinators must not
 // have accepted the process. Only restored coordinators may have.
-func (p *process) checkLevel(level partition.Level, what string) bool {
-	if level <= p.highestLevel {
+func (p *process) checkClusterVersion(clusterVersion partition.ClusterVersion, what string) bool {
+	if clusterVersion <= p.highestClusterVersion {
 		return true
 	}
 	w := p.n.w
 	if n, known := w.raft.machine.Map().Node(p.n.id); known && n.Incarnation() == p.self.Incarnation && w.restore.count == 0 {
-		w.fail("%s is in the map with the old program, and gets %s of level %d", p.n.id, what, level)
+		w.fail("%s is in the map with the old binary, and gets %s of cluster version %d", p.n.id, what, clusterVersion)
 	}
 	return false
 }
 
-// raiseLevel records the level of what the disk is about to get. No process may write a form before the cluster
-// has had its level.
-func (d *disk) raiseLevel(level partition.Level) {
-	if level > d.w.highestLevel {
-		d.w.fail("a node writes the form of level %d, but the cluster has had at most level %d", level, d.w.highestLevel)
+// raiseClusterVersion records the cluster version of what the disk is about to get. No process may write a format before the cluster
+// has had its cluster version.
+func (d *disk) raiseClusterVersion(clusterVersion partition.ClusterVersion) {
+	if clusterVersion > d.w.highestClusterVersion {
+		d.w.fail("a node writes the format of cluster version %d, but the cluster has had at most %d", clusterVersion, d.w.highestClusterVersion)
 	}
-	d.level = max(d.level, level)
+	d.clusterVersion = max(d.clusterVersion, clusterVersion)
 }
 
-// recordLevels proposes the coordinators' levels if they have changed, as the leader.
-func (c *coordinator) recordLevels() {
+// recordClusterVersions proposes the coordinators' cluster versions if they have changed, as the leader.
+func (c *coordinator) recordClusterVersions() {
 	w := c.w
 	recorded := c.machine.Upgrade().Coordinators
-	levels := make([]state.ProcessLevel, len(w.coordinators))
+	clusterVersions := make([]state.ProcessClusterVersion, len(w.coordinators))
 	for i, o := range w.coordinators {
-		levels[i] = state.ProcessLevel{Name: o.name(), Highest: c.machine.Map().Level}
+		clusterVersions[i] = state.ProcessClusterVersion{Name: o.name(), Highest: c.machine.Map().ClusterVersion}
 		if o.up && (o == c || w.net.isConnected(c.index, o.index)) {
-			levels[i].Highest = o.highestLevel
+			clusterVersions[i].Highest = o.highestClusterVersion
 		} else if i < len(recorded) {
-			levels[i] = recorded[i]
+			clusterVersions[i] = recorded[i]
 		}
 	}
-	if !slices.Equal(levels, recorded) {
-		c.propose(state.RecordCoordinators{Coordinators: levels}, func(*state.Result) {})
+	if !slices.Equal(clusterVersions, recorded) {
+		c.propose(state.RecordCoordinators{Coordinators: clusterVersions}, func(*state.Result) {})
 	}
 }
 
-// checkOwnLevel restarts a coordinator that went back to the old program just before the level rose.
-func (c *coordinator) checkOwnLevel() {
-	if w := c.w; w.replaceIfTooOld(c.highestLevel, &c.program, c.machine.Map().Level) {
-		c.highestLevel = newProgram
+// checkOwnClusterVersion restarts a coordinator that was rolled back to the old binary just before the cluster version was raised.
+func (c *coordinator) checkOwnClusterVersion() {
+	if w := c.w; w.replaceIfTooOld(c.highestClusterVersion, &c.binary, c.machine.Map().ClusterVersion) {
+		c.highestClusterVersion = newBinary
 		w.after(0, func() {
 			if w.allowsFaults() {
 				w.crashCoordinator(c)
@@ -151,29 +151,29 @@ func (c *coordinator) checkOwnLevel() {
 	}
 }
 
-// checkClusterLevel checks what a command did to the level. u and frozen are from before the command.
-func (w *world) checkClusterLevel(c state.Command, u state.Upgrade, frozen state.FrozenMap, before, after *partition.Map) {
-	w.highestLevel = max(w.highestLevel, after.Level)
+// checkClusterVersion checks what a command did to the cluster version. u and frozen are from before the command.
+func (w *world) checkClusterVersion(c state.Command, u state.Upgrade, frozen state.FrozenMap, before, after *partition.Map) {
+	w.highestClusterVersion = max(w.highestClusterVersion, after.ClusterVersion)
 	if _, recovers := c.(state.RecoverMap); recovers && after != before {
-		if slices.ContainsFunc(frozen.Reports, func(r state.RecoveryReport) bool { return r.Level > after.Level }) {
-			w.fail("recover-map leaves the level at %d, but a node has reported a higher one", after.Level)
+		if slices.ContainsFunc(frozen.Reports, func(r state.RecoveryReport) bool { return r.ClusterVersion > after.ClusterVersion }) {
+			w.fail("recover-map leaves the cluster version at %d, but a node has reported a higher one", after.ClusterVersion)
 		}
-		if after.Level > before.Level {
-			w.coverage[levelsRecovered]++
+		if after.ClusterVersion > before.ClusterVersion {
+			w.coverage[clusterVersionsRecovered]++
 		}
 		return
 	}
 	_, byOperator := c.(state.AdminCommand)
 	switch {
-	case after.Level < before.Level:
-		w.fail("%T lowers the level", c)
-	case after.Level > before.Level && before.ClusterID != "":
-		w.coverage[levelsRaised]++
-		if (u.Held && !byOperator) || len(u.Coordinators) == 0 || slices.ContainsFunc(u.Coordinators, func(p state.ProcessLevel) bool { return p.Highest < after.Level }) {
-			w.fail("the level rises, although it is held or a coordinator does not know it: %+v", u)
+	case after.ClusterVersion < before.ClusterVersion:
+		w.fail("%T lowers the cluster version", c)
+	case after.ClusterVersion > before.ClusterVersion && before.ClusterID != "":
+		w.coverage[clusterVersionsRaised]++
+		if (u.Held && !byOperator) || len(u.Coordinators) == 0 || slices.ContainsFunc(u.Coordinators, func(p state.ProcessClusterVersion) bool { return p.Highest < after.ClusterVersion }) {
+			w.fail("the cluster version is raised, although it is held or a coordinator does not know it: %+v", u)
 		}
 	}
-	if w.restore.count == 0 && slices.ContainsFunc(after.Nodes, func(n partition.Node) bool { return n.HighestLevel < after.Level }) {
-		w.fail("after %T, the map has a node that does not know its level", c)
+	if w.restore.count == 0 && slices.ContainsFunc(after.Nodes, func(n partition.Node) bool { return n.HighestClusterVersion < after.ClusterVersion }) {
+		w.fail("after %T, the map has a node that does not know its cluster version", c)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// watcher is a client that watches keys. When its connection ends, the client continues at another node.
+// watcher is a client that watches keys. When its connection closes, the client continues at another node.
 type watcher struct {
 	w       *world
 	target  watch.Target
@@ -25,10 +25,10 @@ type watcher struct {
 	seen    watchHistory
 }
 
-// step is what a watch waits for. It calls resume when the watch can go on.
+// step is what a watch waits for. It calls resume when the watch can continue.
 type step func(resume func())
 
-var errStopped = errors.New("the node has ended")
+var errStopped = errors.New("the node has exited")
 
 // startWatchers starts the clients that watch: one with all keys, and one with one key.
 func (w *world) startWatchers() {
@@ -88,7 +88,7 @@ func (t *watcher) connect() {
 	})
 }
 
-// disconnect ends the connection. The client soon connects again.
+// disconnect closes the connection. The client soon connects again.
 func (t *watcher) disconnect() {
 	t.p = nil
 	stop := t.stop
@@ -98,7 +98,7 @@ func (t *watcher) disconnect() {
 	})
 }
 
-// loseWatchers ends the connections of a process that has ended.
+// loseWatchers closes the connections of a process that has exited.
 func (p *process) loseWatchers() {
 	for _, t := range p.n.w.watchers {
 		if t.p == p {
@@ -150,15 +150,15 @@ func (r *watchReader) Wait(ready <-chan struct{}, atMost time.Duration) error {
 // Changes asks the present replicas, one after another, until one has the entries.
 func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint64) ([]*entry.Entry, error) {
 	from := watch.Offset{Lineage: lineage, Sequence: after}
-	answered := 0
+	replied := 0
 	for _, c := range r.p.currentMap.Partitions[id].Replicas {
 		var b *watch.Batch
 		err := r.await(func(resume func()) {
 			done := false
-			once := func(answer *watch.Batch) {
+			once := func(reply *watch.Batch) {
 				if !done {
 					done = true
-					b = answer
+					b = reply
 					resume()
 				}
 			}
@@ -178,9 +178,9 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 			n := min(uint64(len(b.Entries)), upTo-after)
 			return b.Entries[:n], nil
 		}
-		answered++
+		replied++
 	}
-	if answered == 0 {
+	if replied == 0 {
 		return nil, errStopped // the client tries another node
 	}
 	return nil, watch.ErrNoHistory
@@ -214,7 +214,7 @@ func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
 	return page, err
 }
 
-// scan returns a partition as it is, at this node or at another one that may answer reads.
+// scan returns a partition as it is, at this node or at another one that may serve reads.
 func (r *watchReader) scan(id partition.ID) (state *replicaState, lineage uint32, err error) {
 	w := r.p.n.w
 	for range 200 {

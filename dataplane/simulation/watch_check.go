@@ -36,7 +36,7 @@ func (h *watchHistory) connect(t *watcher) {
 		*h = watchHistory{have: map[string]uint64{}, seen: make([]seenChanges, w.settings.Partitions), notBefore: h.notBefore}
 		return
 	}
-	for i, at := range t.at.List { // the changes after the cursor are repeated
+	for i, at := range t.at.List { // the changes after the cursor are replayed
 		h.seen[t.at.First+partition.ID(i)] = seenChanges{upTo: at.Sequence, isAll: true}
 	}
 }
@@ -148,7 +148,7 @@ func (t *watcher) isWatched(w *entry.Entry) bool {
 func (t *watcher) checkLineages(p *watch.Offsets) {
 	for i := range p.List {
 		if t.cursor != "" && t.at.List[i].Lineage != p.List[i].Lineage {
-			t.w.fail("a watch at %s goes on in another lineage of %s", t.p.n.id, p.First+partition.ID(i))
+			t.w.fail("a watch at %s continues in another lineage of %s", t.p.n.id, p.First+partition.ID(i))
 		}
 	}
 }
@@ -164,7 +164,7 @@ func (t *watcher) checkOffsets(p *watch.Offsets) {
 			continue
 		}
 		if at.Sequence < t.seen.seen[id].upTo {
-			continue // a watch that is continued there repeats some changes
+			continue // a watch that is continued there replays some changes
 		}
 		t.checkNothingMissed(id, at.Sequence)
 		t.seen.seen[id] = seenChanges{upTo: at.Sequence, isAll: true}

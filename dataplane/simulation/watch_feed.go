@@ -13,7 +13,7 @@ type watchFeeds struct {
 	hub     *watch.Hub
 	log     *history.Log
 	sources *watch.Sources
-	asked   []instant // each partition's instant of a question that a replica has not answered, or never
+	asked   []instant // each partition's instant of a question that a replica has not replied to, or never
 }
 
 // feedTimeout is how long a process waits for another one's entries.
@@ -55,7 +55,7 @@ func (p *process) feedWatches() {
 	p.watches.hub.Flush(p.wallTime())
 }
 
-// serves reports whether the process's replica may answer reads.
+// serves reports whether the process's replica may serve reads.
 func (p *process) serves(id partition.ID) bool {
 	v := p.views[id]
 	return v.MayRead(p.now()) || v.MayReadClean(p.now())
@@ -78,8 +78,8 @@ func (p *process) readBatch(id partition.ID, at watch.Offset) *watch.Batch {
 	return &b
 }
 
-// askForEntries asks another process. The answer may get lost.
-func (p *process) askForEntries(to int, id partition.ID, at watch.Offset, answer func(*watch.Batch)) {
+// askForEntries asks another process. The reply may get lost.
+func (p *process) askForEntries(to int, id partition.ID, at watch.Offset, reply func(*watch.Batch)) {
 	w := p.n.w
 	other := w.nodes[to]
 	w.net.sendOnce(p.n.index, to, func() {
@@ -89,7 +89,7 @@ func (p *process) askForEntries(to int, id partition.ID, at watch.Offset, answer
 		q := other.process
 		q.later(0, func() {
 			b := q.readBatch(id, at)
-			w.net.sendOnce(to, p.n.index, func() { p.later(0, func() { answer(b) }) })
+			w.net.sendOnce(to, p.n.index, func() { p.later(0, func() { reply(b) }) })
 		})
 	})
 }

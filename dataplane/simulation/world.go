@@ -86,7 +86,7 @@ type checkState struct {
 	removals              map[removal]int // how often each replica was removed from an in-sync set
 	// mapNamesMissingProcess: the map names a process that does not exist in the schedule.
 	mapNamesMissingProcess bool
-	highestLevel           partition.Level // the highest level that the cluster has had, in any history
+	highestClusterVersion  partition.ClusterVersion // the highest cluster version that the cluster has had, in any history
 
 	currentSecond    instant // the second of the latest message between replicas
 	sentBeforeSecond uint64  // messages before that second
@@ -119,7 +119,7 @@ func newWorld(o Options, adjust func(w *world)) *world {
 	w.checkRequirements()
 	w.corruptAt = make([]instant, w.settings.Partitions)
 	w.configuredAt = make([]instant, w.settings.Partitions)
-	w.profile.shards = max(1, w.profile.shards)
+	w.profile.groups = max(1, w.profile.groups)
 	w.net = newNetwork(w, w.profile.nodes+1+coordinatorCount)
 	w.raft = newRaftGroup(w)
 	w.lowestMinInSync = w.settings.MinInSync

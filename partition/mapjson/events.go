@@ -15,10 +15,10 @@ import (
 // Event is something that happened in the cluster, as the coordinators recorded it.
 type Event struct {
 	// ID rises from event to event, by one or more. It also rises after the coordinators were restored from a backup.
-	ID    uint64    `json:"id"`
-	Time  time.Time `json:"time"`  // by the leader's clock, in whole milliseconds
-	Kind  string    `json:"kind"`  // one of EventKinds
-	Level string    `json:"level"` // "info", "warning" or "critical"
+	ID       uint64    `json:"id"`
+	Time     time.Time `json:"time"`     // by the leader's clock, in whole milliseconds
+	Kind     string    `json:"kind"`     // one of EventKinds
+	Severity string    `json:"severity"` // "info", "warning" or "critical"
 	// Subject is a node, a coordinator, a partition, a role or a setting.
 	Subject string `json:"subject"`
 	// Nodes and Partitions are those that the event concerns. Long lists are cut short.
@@ -26,11 +26,11 @@ type Event struct {
 	Partitions []partition.ID     `json:"partitions"`
 	Text       string             `json:"text"`
 	Took       Seconds            `json:"took,omitempty"`
-	// Code is the code of the fault that begins with the event, if one does.
+	// Code is the code of the finding that begins with the event, if one does.
 	Code string `json:"code,omitempty"`
 }
 
-// Events is the answer to /v1/events.
+// Events is the response to /v1/events.
 type Events struct {
 	Events []Event `json:"events"` // the newest comes first
 	// LastEvent is the ID of the newest event that the server knows, whatever the filter; 0 if there is none.

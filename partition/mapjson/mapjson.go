@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Partition is one partition in the answers to /v1/partitions and /v1/partitions/{id}.
+// Partition is one partition in the responses to /v1/partitions and /v1/partitions/{id}.
 type Partition struct {
 	ID       partition.ID       `json:"id"`
 	Epoch    partition.Epoch    `json:"epoch"`
@@ -26,25 +26,25 @@ type Partition struct {
 	MinInSync int `json:"min_in_sync"`
 }
 
-// Partitions is the answer to /v1/partitions.
+// Partitions is the response to /v1/partitions.
 type Partitions struct {
 	Version    uint64      `json:"version"`
 	Partitions []Partition `json:"partitions"`
 }
 
-// Node is one node in the answer to /v1/nodes. Only coordinators fill the optional fields.
+// Node is one node in the response to /v1/nodes. Only coordinators fill the optional fields.
 type Node struct {
-	ID                partition.NodeID        `json:"id"`
-	Store             partition.StoreID       `json:"store_id"`
-	IncarnationNumber uint64                  `json:"incarnation"`
-	IncarnationID     partition.IncarnationID `json:"incarnation_id"`
-	Zone              string                  `json:"zone"`
-	HTTPAddr          string                  `json:"http_addr"`
-	PeerAddr          string                  `json:"peer_addr"`
-	State             string                  `json:"state"` // "live", "suspected", "leaving", "unknown" or "unreachable"
-	Membership        partition.Membership    `json:"membership"`
-	Weight            uint32                  `json:"weight"`
-	HighestLevel      partition.Level         `json:"highest_level"` // the highest level that the node's program knows
+	ID                    partition.NodeID         `json:"id"`
+	Store                 partition.StoreID        `json:"store_id"`
+	IncarnationNumber     uint64                   `json:"incarnation"`
+	IncarnationID         partition.IncarnationID  `json:"incarnation_id"`
+	Zone                  string                   `json:"zone"`
+	HTTPAddr              string                   `json:"http_addr"`
+	PeerAddr              string                   `json:"peer_addr"`
+	State                 string                   `json:"state"` // "live", "suspected", "leaving", "unknown" or "unreachable"
+	Membership            partition.Membership     `json:"membership"`
+	Weight                uint32                   `json:"weight"`
+	HighestClusterVersion partition.ClusterVersion `json:"highest_cluster_version"` // the highest cluster version that the node's binary knows
 	// Reason says why a coordinator does not find the node live.
 	Reason StateReason `json:"reason,omitzero"`
 	// Services and Metadata are those that the server registered.
@@ -90,13 +90,13 @@ const (
 	ReasonSlowFsync   = "slow-fsync"
 )
 
-// Nodes is the answer to /v1/nodes.
+// Nodes is the response to /v1/nodes.
 type Nodes struct {
 	Version uint64 `json:"version"`
 	Nodes   []Node `json:"nodes"`
 }
 
-// Coordinator is one coordinator in the answer to /v1/cluster.
+// Coordinator is one coordinator in the response to /v1/cluster.
 type Coordinator struct {
 	ID       string `json:"id"`
 	PeerAddr string `json:"peer_addr"`
@@ -104,39 +104,39 @@ type Coordinator struct {
 	State    string `json:"state"`     // "leader", "follower", "lagging", "joining" or "unreachable"
 }
 
-// Cluster is the answer to /v1/cluster.
+// Cluster is the response to /v1/cluster.
 type Cluster struct {
-	ID           string             `json:"id"`
-	Application  string             `json:"application"`
-	Version      uint64             `json:"version"`
-	Leader       string             `json:"leader"`
-	Coordinators []Coordinator      `json:"coordinators"`
-	Settings     partition.Settings `json:"settings"`
-	Level        partition.Level    `json:"level"`
-	Restore      partition.Restore  `json:"restore,omitzero"`
-	// Upgrade is nil unless a process knows a higher level than the cluster's, or the level is held. Only
+	ID             string                   `json:"id"`
+	Application    string                   `json:"application"`
+	MapVersion     uint64                   `json:"map_version"`
+	Leader         string                   `json:"leader"`
+	Coordinators   []Coordinator            `json:"coordinators"`
+	Settings       partition.Settings       `json:"settings"`
+	ClusterVersion partition.ClusterVersion `json:"cluster_version"`
+	Restore        partition.Restore        `json:"restore,omitzero"`
+	// Upgrade is nil unless a process knows a higher cluster version than the current one, or that one is held. Only
 	// coordinators report it.
 	Upgrade *Upgrade `json:"upgrade,omitempty"`
 	// ForeignNodes are nodes of other clusters that call this coordinator. Only
 	// coordinators report them.
 	ForeignNodes []ForeignNode `json:"foreign_nodes,omitempty"`
-	// Refused are the nodes and coordinators that were refused because of their settings, cluster or address.
+	// Rejected are the nodes and coordinators that were rejected because of their settings, cluster or address.
 	// Only coordinators report them.
-	Refused []RefusedProcess `json:"refused,omitempty"`
+	Rejected []RejectedProcess `json:"rejected,omitempty"`
 	// BootstrapBlocked says why coordinators with empty data directories do not create a
 	// cluster.
 	BootstrapBlocked string `json:"bootstrap_blocked,omitempty"`
-	// Security says how the answering server protects its connections.
+	// Security says how the responding server protects its connections.
 	Security Security `json:"security"`
 }
 
-// Upgrade says what keeps a cluster at its level.
+// Upgrade says what keeps the cluster version from being raised.
 type Upgrade struct {
-	HighestLevel partition.Level `json:"highest_level"`    // the highest level that any process knows
-	Behind       []string        `json:"behind,omitempty"` // the coordinators and nodes that do not know HighestLevel
-	Held         bool            `json:"held"`
-	// RisesAt is when the leader raises the level, and the way back ends. It is zero if the leader will not.
-	RisesAt time.Time `json:"rises_at,omitzero"`
+	HighestClusterVersion partition.ClusterVersion `json:"highest_cluster_version"` // the highest cluster version that any process knows
+	Behind                []string                 `json:"behind,omitempty"`        // the coordinators and nodes that do not know HighestClusterVersion
+	Held                  bool                     `json:"held"`
+	// RaiseAt is when the leader raises the cluster version, and the rollback window ends. It is zero if the leader will not.
+	RaiseAt time.Time `json:"raise_at,omitzero"`
 }
 
 // Security says how a server protects its connections.
@@ -166,15 +166,15 @@ type ForeignNode struct {
 	ClusterID string `json:"cluster_id"`
 }
 
-// RefusedProcess is a process that the leader has refused. It is listed until it is accepted, and at most for
+// RejectedProcess is a process that the leader has rejected. It is listed until it is accepted, and at most for
 // ten minutes after its last attempt.
-type RefusedProcess struct {
+type RejectedProcess struct {
 	Name   string    `json:"name"`
 	Reason string    `json:"reason"`
 	Since  time.Time `json:"since"`
 }
 
-// Location is the answer to /v1/locate/{key}.
+// Location is the response to /v1/locate/{key}.
 type Location struct {
 	Key
 	Partition partition.ID       `json:"partition"`
@@ -183,7 +183,7 @@ type Location struct {
 	Replicas  []partition.NodeID `json:"replicas"`
 }
 
-// PartitionOf returns the JSON form of a configuration.
+// PartitionOf returns the JSON representation of a configuration.
 func PartitionOf(c *partition.Configuration) Partition {
 	return Partition{
 		ID: c.ID, Epoch: c.Epoch, Primary: c.Primary, Replicas: partition.NodeIDs(c.Replicas),
@@ -191,7 +191,7 @@ func PartitionOf(c *partition.Configuration) Partition {
 	}
 }
 
-// PartitionsOf returns the JSON form of all partitions. The list is empty before the first
+// PartitionsOf returns the JSON representation of all partitions. The list is empty before the first
 // placement.
 func PartitionsOf(m *partition.Map) Partitions {
 	out := Partitions{Version: m.Version, Partitions: make([]Partition, len(m.Partitions))}
@@ -201,27 +201,27 @@ func PartitionsOf(m *partition.Map) Partitions {
 	return out
 }
 
-// NodesOf returns the JSON form of all nodes. state returns the State of a node.
+// NodesOf returns the JSON representation of all nodes. state returns the State of a node.
 func NodesOf(m *partition.Map, state func(partition.NodeID) string) Nodes {
 	out := Nodes{Version: m.Version, Nodes: make([]Node, len(m.Nodes))}
 	for i, n := range m.Nodes {
 		out.Nodes[i] = Node{
 			ID: n.ID, Store: n.Store, IncarnationNumber: n.IncarnationNumber, IncarnationID: n.IncarnationID, Zone: n.Zone,
 			HTTPAddr: n.HTTPAddr, PeerAddr: n.PeerAddr, State: state(n.ID), Membership: n.Membership, Weight: n.Weight,
-			HighestLevel: n.HighestLevel, Services: n.Services, Metadata: n.Metadata,
+			HighestClusterVersion: n.HighestClusterVersion, Services: n.Services, Metadata: n.Metadata,
 		}
 	}
 	return out
 }
 
-// ClusterOf returns the JSON form of the cluster. leader is "" if there is none.
+// ClusterOf returns the JSON representation of the cluster. leader is "" if there is none.
 func ClusterOf(m *partition.Map, leader string, coordinators []Coordinator) Cluster {
 	if coordinators == nil {
 		coordinators = []Coordinator{}
 	}
 	return Cluster{
-		ID: m.ClusterID, Application: m.Application, Version: m.Version,
-		Leader: leader, Coordinators: coordinators, Settings: m.Settings, Level: m.Level, Restore: m.Restore,
+		ID: m.ClusterID, Application: m.Application, MapVersion: m.Version,
+		Leader: leader, Coordinators: coordinators, Settings: m.Settings, ClusterVersion: m.ClusterVersion, Restore: m.Restore,
 	}
 }
 
@@ -237,7 +237,7 @@ func Locate(m *partition.Map, key []byte) (Location, bool) {
 	}, true
 }
 
-// Plan is the answer to /v1/plan: the next moves, in their order.
+// Plan is the response to /v1/plan: the next moves, in their order.
 type Plan struct {
 	Version uint64           `json:"version"`
 	Moves   []partition.Move `json:"moves"`
@@ -267,14 +267,14 @@ type Move struct {
 	StuckReason string `json:"stuck_reason,omitempty"`
 }
 
-// Moves is the answer to /v1/moves.
+// Moves is the response to /v1/moves.
 type Moves struct {
 	Version   uint64                      `json:"version"`
 	Rebalance partition.RebalanceSettings `json:"rebalance"`
 	Moves     []Move                      `json:"moves"`
-	// NoRoom lists the live nodes on whose disks no further copy fits.
-	NoRoom []partition.NodeID `json:"no_room,omitempty"`
-	// NotReplaced lists the nodes that are away in such numbers that only an operator replaces them.
+	// NoSpace lists the live nodes on whose disks no further copy fits.
+	NoSpace []partition.NodeID `json:"no_space,omitempty"`
+	// NotReplaced lists the nodes that are down in such numbers that only an operator replaces them.
 	NotReplaced []partition.NodeID `json:"not_replaced,omitempty"`
 }
 
@@ -285,7 +285,7 @@ const (
 	StepEnd      = "end"       // the outgoing replica is removed
 )
 
-// PlanOf returns the JSON form of a plan.
+// PlanOf returns the JSON representation of a plan.
 func PlanOf(m *partition.Map, moves []partition.Move) Plan {
 	if moves == nil {
 		moves = []partition.Move{}
@@ -293,7 +293,7 @@ func PlanOf(m *partition.Map, moves []partition.Move) Plan {
 	return Plan{Version: m.Version, Moves: moves, Underway: len(m.Moves), Paused: m.Rebalance.Paused}
 }
 
-// MovesOf returns the JSON form of the moves in progress. progress returns how far a
+// MovesOf returns the JSON representation of the moves in progress. progress returns how far a
 // learner is.
 func MovesOf(m *partition.Map, progress func(partition.ID, partition.NodeID) Progress) Moves {
 	out := Moves{Version: m.Version, Rebalance: m.Rebalance, Moves: make([]Move, len(m.Moves))}
@@ -320,7 +320,7 @@ type Key struct {
 	Base64 []byte `json:"key_base64,omitempty"`
 }
 
-// KeyOf returns the JSON form of a key.
+// KeyOf returns the JSON representation of a key.
 func KeyOf(key []byte) Key {
 	if utf8.Valid(key) {
 		return Key{Text: string(key)}

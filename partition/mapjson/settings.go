@@ -4,7 +4,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Settings is the answer to /v1/settings: the cluster's settings, and how many partitions do not follow them yet.
+// Settings is the response to /v1/settings: the cluster's settings, and how many partitions do not follow them yet.
 type Settings struct {
 	Version  uint64             `json:"version"`
 	Settings partition.Settings `json:"settings"`
@@ -17,7 +17,7 @@ type Settings struct {
 	AdoptedVersion uint64 `json:"adopted_version"`
 }
 
-// SettingsOf returns the JSON form of the settings. adopted returns the version of the map that a node acts on.
+// SettingsOf returns the JSON representation of the settings. adopted returns the version of the map that a node acts on.
 func SettingsOf(m *partition.Map, adopted func(*partition.Node) uint64) Settings {
 	out := Settings{Version: m.Version, Settings: m.Settings, AdoptedVersion: m.Version}
 	for i := range m.Partitions {

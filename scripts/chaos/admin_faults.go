@@ -22,7 +22,7 @@ func (n *nemesis) request(ctx context.Context, command *cluster.AdminCommand) bo
 	return n.cluster.Send(ctx, command) == nil || command.MaybeApplied
 }
 
-// insist repeats a command for up to 30 s until it is applied. A refused command is
+// insist retries a command for up to 30 s until it is applied. A rejected command is
 // replaced by a new one.
 func (n *nemesis) insist(path, body string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
@@ -30,7 +30,7 @@ func (n *nemesis) insist(path, body string) error {
 	command := &cluster.AdminCommand{Path: path, Body: body}
 	return n.cluster.Wait(ctx, "the coordinators apply "+path, func(ctx context.Context) error {
 		err := n.cluster.Send(ctx, command)
-		if errors.Is(err, cluster.ErrRefused) {
+		if errors.Is(err, cluster.ErrRejected) {
 			if n.isEphemeral {
 				return nil // the node was removed meanwhile, and joins again as an active one
 			}
@@ -65,7 +65,7 @@ func (n *nemesis) changeWeight(ctx context.Context, kind string) error {
 }
 
 // remove removes a node from the cluster, and starts it again with an empty disk. If the
-// process does not end within 30 s, the node stays.
+// process does not exit within 30 s, the node stays.
 func (n *nemesis) remove(ctx context.Context, kind string) error {
 	m := n.anyNode()
 	if !n.request(ctx, nodeCommand(m, "remove")) {

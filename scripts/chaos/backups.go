@@ -26,12 +26,12 @@ import (
 const (
 	numberKeys   = 64
 	numberPrefix = "number-"
-	// backupPatience is the longest time without a complete backup, whatever the faults.
-	backupPatience = 3 * time.Minute
+	// maxBackupGap is the longest time without a complete backup, whatever the faults.
+	maxBackupGap = 3 * time.Minute
 )
 
 // backups makes one backup after another, while one client writes 1, 2, 3, ... to 64 keys in turn. Each write
-// begins when the one before is acknowledged. So the keys have 64 consecutive numbers at any instant.
+// begins when the one before is acknowledged. So the keys have 64 consecutive numbers at any time.
 type backups struct {
 	*nemesis
 	nodes        []*cluster.Member
@@ -50,7 +50,7 @@ func keysInTurn(partitions int) (keys []string) {
 	return keys
 }
 
-// writeNumbers writes until ctx ends.
+// writeNumbers writes until ctx is done.
 func (b *backups) writeNumbers(ctx context.Context) error {
 	config := client.Config{Certificates: b.cluster.Client, Timeout: 3 * time.Second, RoundRobin: true}
 	for _, m := range b.nodes {
@@ -83,7 +83,7 @@ func (b *backups) writeNumbers(ctx context.Context) error {
 	return nil
 }
 
-// run makes and checks backups until ctx ends.
+// run makes and checks backups until ctx is done.
 func (b *backups) run(ctx context.Context) (err error) {
 	defer func() { b.hasFailed.Store(err != nil) }()
 	dir := filepath.Join(b.dir, "backups")
@@ -111,8 +111,8 @@ func (b *backups) run(ctx context.Context) (err error) {
 		attempts++
 		if err != nil {
 			b.log("backup %s failed: %.300s", name, strings.TrimSpace(string(out)))
-			if time.Since(lastAt) > backupPatience {
-				return fmt.Errorf("no backup for %v: %w", backupPatience, err)
+			if time.Since(lastAt) > maxBackupGap {
+				return fmt.Errorf("no backup for %v: %w", maxBackupGap, err)
 			}
 			continue
 		}
@@ -166,7 +166,7 @@ func checkNumbers(ctx context.Context, r backup.Repository, name string, lowest,
 	slices.Sort(numbers)
 	numbers = slices.Compact(numbers)
 	if len(numbers) != numberKeys || numbers[numberKeys-1]-numbers[0] != numberKeys-1 {
-		return violation("backup %s is of no instant: it has the numbers %v", name, numbers)
+		return violation("backup %s is of no single point in time: it has the numbers %v", name, numbers)
 	}
 	if last := numbers[numberKeys-1]; last < lowest || last > highest {
 		return violation("backup %s ends with the number %d, but was made between %d and %d", name, last, lowest, highest)
@@ -180,7 +180,7 @@ func printHolds(ctx context.Context, nodes []*cluster.Member) {
 	short := uint64(0)
 	longest := 0.0
 	for _, m := range nodes {
-		metrics, _ := m.Metrics(ctx) // a node that does not answer is left out
+		metrics, _ := m.Metrics(ctx) // a node that does not respond is left out
 		longest = max(longest, metrics.Sum("holdfast_longest_hold_seconds"))
 		for _, series := range metrics["holdfast_hold_seconds"].GetMetric() {
 			all += series.GetHistogram().GetSampleCount()

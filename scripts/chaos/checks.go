@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
 )
 
-// errViolation means that the cluster broke a promise. Other errors do not count as a noticed defect.
+// errViolation means that the cluster broke a promise. Other errors do not count as a noticed bug.
 var errViolation = errors.New("broken promise")
 
 func violation(format string, args ...any) error {
@@ -32,10 +32,10 @@ func inconclusive(format string, args ...any) error {
 // checkVerdict returns an error unless every key is linearizable.
 func checkVerdict(v *history.Verdict) error {
 	switch {
-	case len(v.Faults) > 0:
-		return violation("%s", v.Faults[0])
+	case len(v.Violations) > 0:
+		return violation("%s", v.Violations[0])
 	case v.Wrong():
-		return violation("%s is not linearizable; see %s", v.Key, v.Picture)
+		return violation("%s is not linearizable; see %s", v.Key, v.Visualization)
 	case !v.Good():
 		return fmt.Errorf("the check of %s took too long", v.Key)
 	}
@@ -45,8 +45,8 @@ func checkVerdict(v *history.Verdict) error {
 // checkFindings prints the findings about a history, and returns an error unless the history is right.
 func checkFindings(f *workload.Findings) error {
 	f.Print(os.Stdout)
-	if len(f.Faults) > 0 {
-		return violation("%.300s", f.Faults[0])
+	if len(f.Violations) > 0 {
+		return violation("%.300s", f.Violations[0])
 	}
 	return checkVerdict(&f.Verdict)
 }

@@ -74,7 +74,7 @@ func (n *nemesis) runCopy(ctx context.Context, kind string) error {
 	if err != nil {
 		return err
 	}
-	wait.Sleep(ctx, 5*time.Second) // a primary removes a replica that refuses it within this time
+	wait.Sleep(ctx, 5*time.Second) // a primary removes a replica that rejects it within this time
 	after, err := n.cluster.Partitions(ctx)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func (n *nemesis) runCopy(ctx context.Context, kind string) error {
 		}
 	}
 	if !strings.Contains(target.LogTail(1000), "copy of the cluster") {
-		return fmt.Errorf("%s has not logged that it refuses the copy", target.Name)
+		return fmt.Errorf("%s has not logged that it rejects the copy", target.Name)
 	}
 	return nil
 }
@@ -159,7 +159,7 @@ func overtake(ctx context.Context, copied *cluster.Cluster, original mapjson.Par
 	return fmt.Errorf("the copy has no newer epoch for %s after %d restarts, so the run proves nothing", absent, rounds)
 }
 
-// restartAndAccept starts a node of the copy anew, and does what holdfast status advises until the node has joined.
+// restartAndAccept restarts a node of the copy, and does what holdfast status advises until the node has joined.
 func restartAndAccept(ctx context.Context, copied *cluster.Cluster, m *cluster.Member) error {
 	if m.Running() {
 		if err := m.Kill(); err != nil {
@@ -171,7 +171,7 @@ func restartAndAccept(ctx context.Context, copied *cluster.Cluster, m *cluster.M
 	}
 	return await(ctx, copied, "the copy of "+m.Name+" has joined", func(ctx context.Context) error {
 		wait.Sleep(ctx, 200*time.Millisecond)
-		_ = copied.Send(ctx, nodeCommand(m, "accept-start")) // the command is refused unless the node waits for it
+		_ = copied.Send(ctx, nodeCommand(m, "accept-start")) // the command is rejected unless the node waits for it
 		var nodes mapjson.Nodes
 		if err := m.Get(ctx, "/v1/nodes", &nodes); err != nil {
 			return err

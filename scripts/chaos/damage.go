@@ -26,21 +26,21 @@ type damageCommand struct {
 	Trials   int    `default:"20" help:"Number of trials, at most 1000. Each has its own cluster, and the next seed."`
 	Parallel int    `default:"5" help:"Trials that run at the same time."`
 	Only     string `placeholder:"KIND" help:"Damage only this kind of file, as the table of a run names it."`
-	Data     string `type:"existingdir" placeholder:"DIR" help:"Directory for the data of running clusters. Default: /dev/shm if it has room, or the temporary directory."`
+	Data     string `type:"existingdir" placeholder:"DIR" help:"Directory for the data of running clusters. Default: /dev/shm if it has free space, or the temporary directory."`
 }
 
-// Run runs the trials, or runs them for each defect until one trial notices the defect.
+// Run runs the trials, or runs them for each bug until one trial notices the bug.
 func (c *damageCommand) Run(ctx context.Context) error {
 	if c.Trials < 1 || c.Trials > maxDamageTrials || c.Parallel < 1 {
 		return fmt.Errorf("-trials %d -parallel %d: want 1 to %d trials, and at least 1 at a time", c.Trials, c.Parallel, maxDamageTrials)
 	}
-	if c.Data == "" && hasRoomInMemory(c.Parallel) {
+	if c.Data == "" && hasSpaceInMemory(c.Parallel) {
 		c.Data = memoryDir
 	}
 	series := []trial{{name: "damaged files"}}
 	if c.Sabotage != "" {
 		var err error
-		series, err = c.trialsOfDefects(damageDefects, func(*defect) trial { return trial{} })
+		series, err = c.trialsOfBugs(damageBugs, func(*bug) trial { return trial{} })
 		if err != nil {
 			return err
 		}
@@ -51,7 +51,7 @@ func (c *damageCommand) Run(ctx context.Context) error {
 // memoryDir is a file system in memory. No trial needs a real fsync, and clusters on one disk slow each other down.
 const memoryDir = "/dev/shm"
 
-func hasRoomInMemory(clusters int) bool {
+func hasSpaceInMemory(clusters int) bool {
 	const keptFree, perCluster = 1 << 30, 160 << 20
 	var stat syscall.Statfs_t
 	return syscall.Statfs(memoryDir, &stat) == nil && stat.Bavail*uint64(stat.Bsize) > keptFree+uint64(clusters)*perCluster
@@ -65,8 +65,8 @@ func (c *damageCommand) runSeries(ctx context.Context, template *trial, dir stri
 	if err != nil {
 		return err
 	}
-	if template.defect != nil {
-		flags.Only = template.defect.noticedBy
+	if template.bug != nil {
+		flags.Only = template.bug.noticedBy
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -87,7 +87,7 @@ func (c *damageCommand) runSeries(ctx context.Context, template *trial, dir stri
 				return nil
 			}
 			report.add(os.Stdout, t, own, err)
-			if template.defect != nil && errors.Is(err, errViolation) {
+			if template.bug != nil && errors.Is(err, errViolation) {
 				stop()
 			}
 			if err != nil || c.Keep {
@@ -136,12 +136,12 @@ func (r *damageReport) add(w io.Writer, t *damageTest, dir string, err error) {
 		if err != nil {
 			result = failed
 		}
-		row := d.kind + "\t" + string(d.harm)
+		row := d.kind + "\t" + string(d.mode)
 		if r.counts[row] == nil {
 			r.counts[row] = map[outcome]int{}
 		}
 		r.counts[row][result]++
-		texts = append(texts, fmt.Sprintf("%s, %s: %s", d.kind, d.harm, result))
+		texts = append(texts, fmt.Sprintf("%s, %s: %s", d.kind, d.mode, result))
 	}
 	fmt.Fprintf(w, "%4d  seed %d  %s\n", r.trials, t.flags.Seed, strings.Join(texts, "; "))
 	if err == nil {
@@ -176,7 +176,7 @@ func (r *damageReport) print(w io.Writer, took time.Duration) {
 func (r *damageReport) verdict() error {
 	switch {
 	case len(r.broken) > 0:
-		return violation("seeds %v; -seed N -trials 1 repeats a trial", r.broken)
+		return violation("seeds %v; -seed N -trials 1 reproduces a trial", r.broken)
 	case len(r.incomplete) > 0:
 		return inconclusive("the trials with the seeds %v were incomplete", r.incomplete)
 	}

@@ -16,29 +16,29 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// harm is a way to damage a file.
-type harm string
+// damageMode is a way to damage a file.
+type damageMode string
 
 const (
-	flippedBit   harm = "bit"
-	zeroedBlock  harm = "zeroed block"
-	truncation   harm = "truncation"
-	deletion     harm = "deletion"
-	olderVersion harm = "older version"
+	flippedBit   damageMode = "bit"
+	zeroedBlock  damageMode = "zeroed block"
+	truncation   damageMode = "truncation"
+	deletion     damageMode = "deletion"
+	olderVersion damageMode = "older version"
 )
 
-// harms has the damages twice that leave a file's name and size as they are: these are harder to notice.
-var harms = []harm{flippedBit, flippedBit, zeroedBlock, zeroedBlock, olderVersion, olderVersion, truncation, deletion}
+// damageModes has the damages twice that leave a file's name and size as they are: these are harder to notice.
+var damageModes = []damageMode{flippedBit, flippedBit, zeroedBlock, zeroedBlock, olderVersion, olderVersion, truncation, deletion}
 
 const (
 	blockSize      = 4096
 	wholeDirectory = "."
-	logTail        = "node log tail" // the last bytes that were written to the last file of the log
+	walTail        = "node WAL tail" // the last bytes that were written to the last WAL segment
 )
 
 // fileWeights says how often a kind of file is damaged. Other kinds have the weight 1, so a new file needs no entry.
 var fileWeights = map[string]int{
-	logTail: 6, "node partitions/N.db": 12, "node log/N.log": 3, "node store.json": 2, "node directory": 3,
+	walTail: 6, "node partitions/N.db": 12, "node wal/N.wal": 3, "node store.json": 2, "node directory": 3,
 	"coordinator raft.db": 8, "coordinator member.json": 2,
 }
 
@@ -88,8 +88,8 @@ func (files image) byKind(role string) map[string][]string {
 	for _, path := range slices.Sorted(maps.Keys(files)) {
 		kind := role + " " + numberInPath.ReplaceAllString(path, "N")
 		paths[kind] = append(paths[kind], path)
-		if kind == "node log/N.log" {
-			paths[logTail] = []string{path}
+		if kind == "node wal/N.wal" {
+			paths[walTail] = []string{path}
 		}
 	}
 	return paths
@@ -100,7 +100,7 @@ type damage struct {
 	member *cluster.Member
 	kind   string
 	path   string
-	harm   harm
+	mode   damageMode
 	detail string
 }
 
@@ -127,9 +127,9 @@ func drawDamage(random *rand.Rand, m *cluster.Member, files image, earlier []ima
 	}
 	d := damage{member: m, kind: pick(random, weighted)}
 	for { // a deletion always changes the image
-		d.harm = pick(random, harms)
-		if d.kind == logTail && random.IntN(3) > 0 { // only small damage looks like an unfinished write
-			d.harm = flippedBit
+		d.mode = pick(random, damageModes)
+		if d.kind == walTail && random.IntN(3) > 0 { // only small damage looks like an unfinished write
+			d.mode = flippedBit
 		}
 		d.path = pick(random, paths[d.kind])
 		damaged := d.apply(random, files, pick(random, earlier))
@@ -139,14 +139,14 @@ func drawDamage(random *rand.Rand, m *cluster.Member, files image, earlier []ima
 	}
 }
 
-// apply returns the image with the damage, and sets the detail. A harm that does not fit the file changes nothing.
+// apply returns the image with the damage, and sets the detail. A mode that does not fit the file changes nothing.
 func (d *damage) apply(random *rand.Rand, files, older image) image {
 	d.detail = ""
 	if d.path == wholeDirectory {
 		switch {
-		case d.harm == deletion:
+		case d.mode == deletion:
 			return image{}
-		case d.harm == olderVersion && d.member.Node: // a coordinator with an older directory could vote twice
+		case d.mode == olderVersion && d.member.Node: // a coordinator with an older directory could vote twice
 			return older
 		}
 		return files
@@ -154,16 +154,16 @@ func (d *damage) apply(random *rand.Rand, files, older image) image {
 	files = maps.Clone(files)
 	content := bytes.Clone(files[d.path])
 	switch {
-	case d.harm == deletion:
+	case d.mode == deletion:
 		delete(files, d.path)
 		return files
-	case d.harm == olderVersion:
+	case d.mode == olderVersion:
 		if old, existed := older[d.path]; existed {
 			content = old
 		}
 	case len(content) > 0:
-		at := drawOffset(random, content, d.kind == logTail)
-		switch d.harm {
+		at := drawOffset(random, content, d.kind == walTail)
+		switch d.mode {
 		case flippedBit:
 			content[at] ^= 1 << random.IntN(8)
 		case zeroedBlock:

@@ -31,7 +31,7 @@ var crashLine = regexp.MustCompile(`(?m)^(panic|fatal error): .*`)
 // followRunbook does what an operator does if a damaged process has exited. After the first exit the process
 // starts again, and after the second it gets an empty directory.
 func (t *damageTest) followRunbook(m *cluster.Member) error {
-	if !m.EndedAsExpected() {
+	if !m.ExitedAsExpected() {
 		return nil
 	}
 	t.log("%s has exited with code %d: %s", m.Name, m.ExitCode(), m.LogTail(1))
@@ -100,7 +100,7 @@ func (t *damageTest) checkStatus(ctx context.Context) error {
 	var s status.Status
 	err := t.cluster.Get(ctx, "/v1/status?fresh=true", &s)
 	if err == nil && s.Summary == "" {
-		return fmt.Errorf("the cluster is degraded: %+v", s.Faults)
+		return fmt.Errorf("the cluster is degraded: %+v", s.Findings)
 	}
 	return err
 }

@@ -17,7 +17,7 @@ import (
 
 func sampleImage(text string) image {
 	content := append([]byte(strings.Repeat(text, 5000)), make([]byte, 20000)...)
-	return image{"log/0009.log": content, "log/000a.log": content, "partitions/00001.db": content, "new-file": content, "lock": nil}
+	return image{"wal/0009.wal": content, "wal/000a.wal": content, "partitions/00001.db": content, "new-file": content, "lock": nil}
 }
 
 func TestEachDamageChangesTheDisk(t *testing.T) {
@@ -30,10 +30,10 @@ func TestEachDamageChangesTheDisk(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if d.kind == logTail && d.harm == flippedBit && bytes.Equal(files["log/000a.log"][4900:5000], intact["log/000a.log"][4900:5000]) {
-			t.Fatalf("%+v: the end of the log is intact", d)
+		if d.kind == walTail && d.mode == flippedBit && bytes.Equal(files["wal/000a.wal"][4900:5000], intact["wal/000a.wal"][4900:5000]) {
+			t.Fatalf("%+v: the end of the WAL is intact", d)
 		}
-		name := d.kind + ", " + string(d.harm)
+		name := d.kind + ", " + string(d.mode)
 		if seen[name] {
 			continue
 		}

@@ -36,7 +36,7 @@ type damageTest struct {
 	acknowledged      int
 
 	// isLastStanding aims the trial at rule T4, which chance alone rarely reaches: the node dies last, the end of
-	// its log is damaged, and it returns first.
+	// its WAL is damaged, and it returns first.
 	isLastStanding bool
 }
 
@@ -63,8 +63,8 @@ func (t *damageTest) runIn(ctx context.Context, dir string) error {
 		o.Data = data
 		o.Partitions = damagePartitions
 		o.CoordinatorFlags = nil
-		// With small limits, few writes make the nodes flush memtables and remove files of the log.
-		o.NodeFlags = []string{"--hash-check-interval", "500ms", "--memtable-size", "128KiB", "--log-retention", "1MiB", "--shutdown-timeout", "1s"}
+		// With small limits, few writes make the nodes flush memtables and remove WAL segments.
+		o.NodeFlags = []string{"--hash-check-interval", "500ms", "--memtable-size", "128KiB", "--wal-retention", "1MiB", "--shutdown-timeout", "1s"}
 		return t.run, nil
 	}}
 	err = one.run(ctx, &t.flags.commonFlags, dir)
@@ -84,9 +84,9 @@ func (t *damageTest) run(ctx context.Context) error {
 	t.node = t.cluster.Nodes[machine]
 	t.coordinator = t.cluster.Coordinators[machine]
 	if t.random.IntN(4) == 0 && t.flags.Only == "" {
-		t.flags.Only = logTail
+		t.flags.Only = walTail
 	}
-	t.isLastStanding = t.flags.Only == logTail
+	t.isLastStanding = t.flags.Only == walTail
 	// No client writes these keys after the damage, so no later write hides a loss.
 	t.workload = &workload.Workload{Nodes: t.cluster.Nodes, Start: t.start, History: t.history, Pause: 50 * time.Millisecond}
 	for i := range witnessKeys {
@@ -101,11 +101,11 @@ func (t *damageTest) run(ctx context.Context) error {
 	}
 	operations := t.history.Operations()
 	t.acknowledged = countAcknowledged(operations)
-	verdict := history.Check(operations, t.flags.CheckTimeout, filepath.Join(t.dir, pictureFile))
+	verdict := history.Check(operations, t.flags.CheckTimeout, filepath.Join(t.dir, visualizationFile))
 	return errors.Join(checkVerdict(&verdict), err)
 }
 
-// damageUnderLoad returns when the cluster is whole again, and all clients have ended.
+// damageUnderLoad returns when the cluster is whole again, and all clients have stopped.
 func (t *damageTest) damageUnderLoad(ctx context.Context) (err error) {
 	loading, stop := context.WithCancel(ctx)
 	var load errgroup.Group
@@ -135,7 +135,7 @@ func (t *damageTest) damageUnderLoad(ctx context.Context) (err error) {
 }
 
 // fill writes and overwrites the witness keys, and keeps earlier images of the machine. The last writes are small
-// and recent: they are only in the end of the log.
+// and recent: they are only in the end of the WAL.
 func (t *damageTest) fill(ctx context.Context) error {
 	keys := t.workload.FixedKeys
 	if err := errors.Join(t.awaitFollowers(ctx), t.putAll(ctx, keys, 6000), t.keepImages(ctx)); err != nil {
@@ -251,7 +251,7 @@ func (t *damageTest) damageMachine() error {
 			if err != nil {
 				return err
 			}
-			t.log("damage %s: %s%s", filepath.Join(m.Name, d.path), d.harm, d.detail)
+			t.log("damage %s: %s%s", filepath.Join(m.Name, d.path), d.mode, d.detail)
 			t.damages = append(t.damages, d)
 			t.damaged = append(t.damaged, m)
 			t.outcomes[m] = rejoined

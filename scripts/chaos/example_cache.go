@@ -103,7 +103,7 @@ func (t *cacheTest) run(ctx context.Context) error {
 }
 
 // restartOneByOne restarts one server after another, each when the last one is ready, and kills one. No
-// value may be lost. The last server answers late meanwhile.
+// value may be lost. The last server responds late meanwhile.
 func (t *cacheTest) restartOneByOne(ctx context.Context) error {
 	written := map[string]string{}
 	for i := range restartKeys {

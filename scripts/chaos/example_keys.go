@@ -136,7 +136,7 @@ func (t *keyTest) send(to *cluster.Member, method string, o *history.Operation) 
 	return history.Unknown, response.Status + ": " + string(body)
 }
 
-// mustRequest repeats a request until a server applies it.
+// mustRequest retries a request until a server applies it.
 func (t *keyTest) mustRequest(ctx context.Context, kind history.Kind, key string) (o history.Operation, err error) {
 	err = await(ctx, t.cluster, fmt.Sprintf("%s of %s succeeds", kind, key), func(context.Context) error {
 		if o = t.sendToAny(t.flags.Clients+1, kind, key); o.Outcome != history.Applied {
@@ -152,7 +152,7 @@ func (t *keyTest) check() error {
 	operations := t.history.Operations()
 	s := history.Summarize(operations, func(string) string { return "" })
 	fmt.Printf("%d writes acknowledged, %d reads, %d not applied, %d of unknown outcome\n", s.Acknowledged, s.Reads, s.NotApplied, s.Unknown)
-	verdict := history.Check(operations, t.flags.CheckTimeout, filepath.Join(t.dir, pictureFile))
+	verdict := history.Check(operations, t.flags.CheckTimeout, filepath.Join(t.dir, visualizationFile))
 	verdict.Print(os.Stdout)
 	return cmp.Or(checkVerdict(&verdict), t.checkEnough())
 }

@@ -95,7 +95,7 @@ func (t *schedulerTest) run(ctx context.Context) error {
 	if err := t.receiver.Start(); err != nil {
 		return err
 	}
-	defer t.receiver.End(time.Second)
+	defer t.receiver.Stop(time.Second)
 	if err := t.injectFaults(ctx, t.checkEnough); err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (t *schedulerTest) checkJobs() error {
 			return violation("%s has not run", name)
 		}
 	}
-	fmt.Printf("%d jobs done, %d late requests refused\n", strings.Count(text, "job done"), strings.Count(text, "late request refused"))
+	fmt.Printf("%d jobs done, %d late requests rejected\n", strings.Count(text, "job done"), strings.Count(text, "late request rejected"))
 	return nil
 }
 

@@ -22,23 +22,23 @@ const (
 	removedText = "does not have this node any more"
 )
 
-// examples describe the cluster of each example program, and return its test.
+// examples describe the cluster of each example application, and return its test.
 var examples = map[string]func(e *exampleTest, o *cluster.Options) (func(context.Context) error, error){
 	"store": prepareStore, "cache": prepareCache, "scheduler": prepareScheduler,
 }
 
 type examplesCommand struct {
 	commonFlags
-	Duration time.Duration `default:"1m" help:"How long faults are injected into each program."`
-	Only     string        `enum:",store,cache,scheduler" default:"" help:"Run only this program: store, cache or scheduler."`
+	Duration time.Duration `default:"1m" help:"How long faults are injected into each example."`
+	Only     string        `enum:",store,cache,scheduler" default:"" help:"Run only this example: store, cache or scheduler."`
 	Clients  int           `default:"8" help:"Clients of the store and the cache, each with one request at a time."`
 	Longest  time.Duration `help:"Fail if a partition had no owner for longer than this after one server of the scheduler was killed. 0: no limit."`
 }
 
-// Run runs one trial for each example, or for each defect.
+// Run runs one trial for each example, or for each bug.
 func (c *examplesCommand) Run(ctx context.Context) error {
 	if c.Sabotage != "" {
-		return c.runDefects(ctx, exampleDefects, func(d *defect) trial { return c.newTrial(d.noticedBy) })
+		return c.runBugs(ctx, exampleBugs, func(b *bug) trial { return c.newTrial(b.noticedBy) })
 	}
 	var trials []trial
 	for _, name := range slices.Sorted(maps.Keys(examples)) {
@@ -86,7 +86,7 @@ func (e *exampleTest) makeEphemeral(o *cluster.Options) {
 // revive starts the servers that the coordinators have removed, as a service manager does.
 func (e *exampleTest) revive() error {
 	return forEach(e.cluster.Nodes, func(m *cluster.Member) error {
-		if !m.EndedAsExpected() {
+		if !m.ExitedAsExpected() {
 			return nil
 		}
 		e.revived++
@@ -105,7 +105,7 @@ func (e *exampleTest) injectFaults(ctx context.Context, checkEnough func() error
 	}
 	// The end of the duration does not shorten a fault, so a short run has a whole one too.
 	err := e.repeatUntilEnough(ctx, e.flags.Duration, func(context.Context) error { return e.injectNext(ctx) }, checkEnough)
-	fmt.Printf("%d faults; %d servers ended because the coordinators had removed them, and were started again\n", len(e.faults), e.revived)
+	fmt.Printf("%d faults; %d servers exited because the coordinators had removed them, and were started again\n", len(e.faults), e.revived)
 	return err
 }
 

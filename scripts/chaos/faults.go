@@ -29,11 +29,11 @@ type faultsCommand struct {
 	Lists      int           `default:"6" help:"Further clients, which list, and send batches and transactions."`
 	Redis      int           `default:"4" help:"Further clients, which send Redis commands for the same keys, to both Redis ports."`
 	Watches    int           `default:"8" help:"Clients that watch keys, and continue at other nodes."`
-	Backups    int           `help:"Make one backup after another, and check that each is of one instant. The faults go on until there are this many backups."`
+	Backups    int           `help:"Make one backup after another, and check that each is of one point in time. The faults continue until there are this many backups."`
 	Keys       int           `default:"24" help:"Keys in use at a time."`
 	Pause      time.Duration `default:"15ms" help:"Mean time between two requests of a client."`
 	Large      int           `default:"1000" help:"One value in this many has up to 8 MiB. 0: none."`
-	Small      bool          `help:"Give the nodes small memtables and logs: they flush all the time, and a replica that returns gets a snapshot."`
+	Small      bool          `help:"Give the nodes small memtables and WALs: they flush all the time, and a replica that returns gets a snapshot."`
 	Wipes      bool          `default:"true" negatable:"" help:"Wipe the disk of a node now and then."`
 	Grey       bool          `help:"Also inject slow, stalled, full and failing disks, and processes that stutter. Needs root and /dev/fuse."`
 	Only       []string      `sep:"none" placeholder:"KIND" help:"Inject only this kind of fault, such as \"stalled disk\". Repeat the flag for several kinds: each gets a cluster of its own. \"long\" names all long kinds, which are injected once, whatever the duration."`
@@ -63,16 +63,16 @@ func (c *faultsCommand) probeNetwork() error {
 	return probe.Close()
 }
 
-// Run runs one trial, or one for each kind of fault or defect that the flags name.
+// Run runs one trial, or one for each kind of fault or bug that the flags name.
 func (c *faultsCommand) Run(ctx context.Context) error {
 	if err := c.probeNetwork(); err != nil {
 		return err
 	}
 	if c.Sabotage != "" {
-		return c.runDefects(ctx, faultDefects, func(d *defect) trial {
+		return c.runBugs(ctx, faultBugs, func(b *bug) trial {
 			flags := *c
-			flags.Backups = max(c.Backups, d.backups)
-			return flags.newTrial(kindNamed(d.noticedBy))
+			flags.Backups = max(c.Backups, b.backups)
+			return flags.newTrial(kindNamed(b.noticedBy))
 		})
 	}
 	if len(c.Only) == 0 {
@@ -113,7 +113,7 @@ func (c *faultsCommand) newTrial(only *kind) trial {
 		o.Redis = c.Redis > 0
 		o.NodeFlags = []string{"--hash-check-interval", "2s", "--shutdown-delay", "0s"}
 		if c.Small {
-			o.NodeFlags = append(o.NodeFlags, "--memtable-size", "256KiB", "--log-retention", "256KiB")
+			o.NodeFlags = append(o.NodeFlags, "--memtable-size", "256KiB", "--wal-retention", "256KiB")
 		}
 		if only.configure != nil {
 			only.configure(o)
@@ -163,8 +163,8 @@ func (t *faultsTest) run(ctx context.Context) error {
 	}
 	operations := t.history.Operations()
 	outages := printReport(os.Stdout, operations, append(t.faults, t.starved...), took)
-	fmt.Printf("%d writes were repeated with their Idempotency-Key, and got the first response\n", t.workload.Repeats.Load())
-	findings := workload.Check(operations, streams, f.Partitions, f.CheckTimeout, filepath.Join(t.dir, pictureFile))
+	fmt.Printf("%d writes were retried with their Idempotency-Key, and got the first response\n", t.workload.Retries.Load())
+	findings := workload.Check(operations, streams, f.Partitions, f.CheckTimeout, filepath.Join(t.dir, visualizationFile))
 	err = errors.Join(err, checkFindings(findings))
 	if f.Longest != noLimit {
 		err = errors.Join(err, checkOutages(outages, f.Longest))
@@ -175,7 +175,7 @@ func (t *faultsTest) run(ctx context.Context) error {
 	return cmp.Or(t.checkEnough(), t.checkEnoughOfEach(findings))
 }
 
-// injectUnderLoad returns when the cluster has recovered from the last fault, and all clients have ended.
+// injectUnderLoad returns when the cluster has recovered from the last fault, and all clients have stopped.
 func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
 	loading, stop := context.WithCancel(ctx)
 	var load errgroup.Group

@@ -12,7 +12,7 @@ import (
 type kind struct {
 	name string
 	// weight is how often the kind is drawn for Holdfast, among the kinds with the same needs. exampleWeight
-	// is the same for the example programs. A kind without a weight is not drawn.
+	// is the same for the example applications. A kind without a weight is not drawn.
 	weight, exampleWeight int
 	needs                 need
 	isAlone               bool // no other fault may be injected at the same time
@@ -63,7 +63,7 @@ var kinds = []kind{
 	{name: "restart node", weight: 4, inject: func(n *nemesis, _ context.Context, kind string) error {
 		return n.restart(kind, n.anyNode(), 15*time.Second)
 	}},
-	{name: "end node", exampleWeight: 10, inject: (*nemesis).endNode},
+	{name: "stop node", exampleWeight: 10, inject: (*nemesis).stopNode},
 	{name: "drain node", weight: 9, exampleWeight: 12, inject: (*nemesis).drain},
 	{name: "change weight", weight: 3, inject: (*nemesis).changeWeight},
 	{name: "remove node", weight: 4, inject: (*nemesis).remove},
@@ -96,8 +96,8 @@ var kinds = []kind{
 	{name: "stale requests", isLong: true, inject: (*nemesis).sendStaleRequests},
 	{name: "returning directory", isLong: true, inject: (*nemesis).returnDirectories},
 	{name: "copied cluster", isLong: true, inject: (*nemesis).copyCluster, configure: func(o *cluster.Options) { o.Nodes = 3 }},
-	{name: "silent name server", isLong: true, needs: hostNames, inject: (*nemesis).silenceNameServer},
-	{name: "repair without room", isLong: true, needs: failingDisks, inject: (*nemesis).repairWithoutRoom, configure: configureSmallDisks},
+	{name: "silent DNS server", isLong: true, needs: hostNames, inject: (*nemesis).silenceDNSServer},
+	{name: "repair without free space", isLong: true, needs: failingDisks, inject: (*nemesis).repairWithoutSpace, configure: configureSmallDisks},
 }
 
 // kindNamed returns a kind, or nil.

@@ -54,7 +54,7 @@ func (n *nemesis) loseLastReplica(ctx context.Context, kind string) error {
 		}
 		return nil
 	})
-	n.linger(ctx, 50*time.Millisecond, time.Second) // the clients go on writing
+	n.linger(ctx, 50*time.Millisecond, time.Second) // the clients continue writing
 	if err := errors.Join(last.Kill(), last.Wipe(), n.cluster.Start()); err != nil {
 		return err
 	}
@@ -141,7 +141,7 @@ func (n *nemesis) failCoordinatorDisk(ctx context.Context, kind string) error {
 	})
 }
 
-// failDisk makes a member's writes or fsyncs fail, and calls write. The member must end with the disk's error.
+// failDisk makes a member's writes or fsyncs fail, and calls write. The member must exit with the disk's error.
 // Then the member starts again, on the repaired disk.
 func (n *nemesis) failDisk(kind string, m *cluster.Member, write func() error) error {
 	disk := n.disks.Faults(m.Name)
@@ -166,8 +166,8 @@ func (n *nemesis) failDisk(kind string, m *cluster.Member, write func() error) e
 	switch {
 	case err != nil:
 		return err
-	case !m.EndedAsExpected():
-		return violation("%s did not end with the error of its disk:\n%s", m.Name, m.LogTail(10))
+	case !m.ExitedAsExpected():
+		return violation("%s did not exit with the error of its disk:\n%s", m.Name, m.LogTail(10))
 	}
 	return m.Start()
 }

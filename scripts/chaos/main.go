@@ -1,5 +1,5 @@
 // Command chaos injects faults into clusters of real processes, and checks what their clients saw. kinds.go
-// has the table of faults, and defects.go the planted defects that prove the checks. The program ends with
+// has the table of faults, and bugs.go the planted bugs that prove the checks. The tool exits with
 // exit code 2 if too little happened to prove anything. DESIGN.md describes the commands and their checks.
 package main
 
@@ -19,8 +19,8 @@ func main() {
 		Faults    faultsCommand    `cmd:"" default:"withargs" help:"Inject random faults while clients read, write, list, transact and watch. The default."`
 		Powerloss powerLossCommand `cmd:"" help:"Cut the power of a cluster under load, and check that no acknowledged write is lost. Needs root."`
 		Damage    damageCommand    `cmd:"" help:"Damage the files of one machine, restart the processes in a random order, and check that no acknowledged write is lost."`
-		Examples  examplesCommand  `cmd:"" help:"Inject faults into the example programs of the cluster library, and check what they promise."`
-		Upgrade   upgradeCommand   `cmd:"" help:"Replace the programs of a cluster one after another, go back, and upgrade for good, under the load and checks of the command faults."`
+		Examples  examplesCommand  `cmd:"" help:"Inject faults into the example applications of the cluster library, and check what they promise."`
+		Upgrade   upgradeCommand   `cmd:"" help:"Replace the binaries of a cluster one after another, roll back, and upgrade permanently, under the load and checks of the command faults."`
 		Check     checkCommand     `cmd:"" help:"Check the history of an earlier run again."`
 	}{})
 }
@@ -28,9 +28,9 @@ func main() {
 // commonFlags are the flags of all commands that run clusters.
 type commonFlags struct {
 	Seed         uint64        `help:"Seed of faults and requests. Two runs with the same seed still differ in their timing. Default: random."`
-	Sabotage     string        `placeholder:"DEFECT" help:"Plant a defect, and fail unless the checks notice it. \"all\" plants each defect of this command in turn."`
-	Race         bool          `help:"Build the programs with the race detector. Needs a C compiler."`
-	Binary       string        `help:"The holdfast program. Default: bin/holdfast."`
+	Sabotage     string        `placeholder:"BUG" help:"Plant a bug, and fail unless the checks notice it. \"all\" plants each bug of this command in turn."`
+	Race         bool          `help:"Build the binaries with the race detector. Needs a C compiler."`
+	Binary       string        `help:"The holdfast binary. Default: bin/holdfast."`
 	Dir          string        `help:"Directory for data, logs and history. Default: a temporary directory."`
 	Keep         bool          `help:"Keep the files of a successful run too."`
 	CheckTimeout time.Duration `default:"2m" help:"Time to check one key."`
@@ -41,7 +41,7 @@ func (f *commonFlags) runTrials(ctx context.Context, trials []trial) error {
 	return f.runEach(ctx, trials, func(t *trial, dir string) error { return t.run(ctx, f, dir) })
 }
 
-// runEach calls run for each trial with a directory, and judges the result.
+// runEach calls run for each trial with a directory, and evaluates the result.
 func (f *commonFlags) runEach(ctx context.Context, trials []trial, run func(t *trial, dir string) error) error {
 	if f.Seed == 0 {
 		f.Seed = rand.Uint64N(1e9) + 1
@@ -53,7 +53,7 @@ func (f *commonFlags) runEach(ctx context.Context, trials []trial, run func(t *t
 			dir = filepath.Join(dir, t.name)
 		}
 		fmt.Printf("-- %s (seed %d)\n", t.name, f.Seed)
-		if err := cli.InDirectory(dir, f.Keep, func(dir string) error { return t.judge(ctx, run(&t, dir)) }); err != nil {
+		if err := cli.InDirectory(dir, f.Keep, func(dir string) error { return t.evaluate(ctx, run(&t, dir)) }); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", t.name, err))
 		}
 		if ctx.Err() != nil {

@@ -25,7 +25,7 @@ type fault struct {
 	recovered   time.Duration // all replicas were in sync again
 }
 
-// notYet is a fault's end or time of recovery while the fault or the recovery goes on.
+// notYet is a fault's end or time of recovery while the fault or the recovery continues.
 const notYet time.Duration = 0
 
 // nemesis injects one fault after another into a cluster, and repairs each.
@@ -35,16 +35,16 @@ type nemesis struct {
 	cluster  *cluster.Cluster
 	network  *network.Network // nil: links cannot be cut
 	disks    *powerfs.FS      // nil: disks cannot fail
-	names    *nameServer      // nil: members have no host names
+	names    *dnsServer       // nil: members have no host names
 	history  *history.Recorder
-	workload *workload.Workload // nil: the nodes are example programs
+	workload *workload.Workload // nil: the nodes are example applications
 	start    time.Time
 	random   *rand.Rand
 
 	awaitRecovery func(context.Context) error // the function returns when the cluster has recovered from all faults
 	longestPause  time.Duration
-	newBinary     string // the program for commands, if the cluster begins with an older one
-	isEphemeral   bool   // the coordinators remove absent nodes, which then end
+	newBinary     string // the binary for commands, if the cluster begins with an older one
+	isEphemeral   bool   // the coordinators remove absent nodes, which then exit
 	power         powerLosses
 	damaged       []*cluster.Member // processes with damaged files
 
@@ -84,8 +84,8 @@ func (n *nemesis) record(kind, description string) (ended func()) {
 	}
 }
 
-// repeat calls step again and again for a time, and then waits until the cluster has recovered. A process
-// that ends by itself is an error.
+// repeat calls step repeatedly for a time, and then waits until the cluster has recovered. A process
+// that exits by itself is an error.
 func (n *nemesis) repeat(ctx context.Context, duration time.Duration, step func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, duration)
 	defer cancel()
@@ -97,7 +97,7 @@ func (n *nemesis) repeat(ctx context.Context, duration time.Duration, step func(
 	return n.waitForRecovery()
 }
 
-// overtime limits for how long the faults go on after a run's duration. They go on in rounds of overtimeRound.
+// overtime limits for how long the faults continue after a run's duration. They come in rounds of overtimeRound.
 const overtime, overtimeRound = time.Minute, 4 * time.Second
 
 // repeatUntilEnough calls repeat, and adds rounds until checkEnough returns nil or the overtime has passed. A short run
@@ -109,13 +109,13 @@ func (n *nemesis) repeatUntilEnough(ctx context.Context, duration time.Duration,
 		if lack == nil {
 			break
 		}
-		n.log("the faults go on; so far the run is %v", lack)
+		n.log("the faults continue; so far the run is %v", lack)
 		err = n.repeat(ctx, overtimeRound, step)
 	}
 	return err
 }
 
-// linger waits for a random time. It returns false if ctx ended.
+// linger waits for a random time. It returns false if ctx is done.
 func (n *nemesis) linger(ctx context.Context, from, to time.Duration) bool {
 	return wait.Sleep(ctx, workload.Between(n.random, from, to))
 }

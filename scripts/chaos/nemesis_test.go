@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-func TestFaultsGoOnUntilEnoughHasHappened(t *testing.T) {
+func TestFaultsContinueUntilEnoughHasHappened(t *testing.T) {
 	t.Parallel()
 	const duration, never = 10 * time.Second, time.Hour
 	for name, c := range map[string]struct {

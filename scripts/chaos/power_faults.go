@@ -83,10 +83,10 @@ func (n *nemesis) loseUnsynced(ctx context.Context) error {
 	}
 	n.linger(ctx, 0, 100*time.Millisecond)
 	n.disks.Cut()
-	awaitEnd := n.cluster.Kill()
+	awaitExit := n.cluster.Kill()
 	survivors := []float64{0, 0, 0, 0.1, 0.5, 0.9}[n.random.IntN(6)] // the disks have this share of the unsynced data
 	lost, err := n.disks.Lose(func() bool { return n.random.Float64() < survivors })
-	awaitEnd()
+	awaitExit()
 	if err != nil {
 		return inconclusive("lose unsynced data: %w", err)
 	}

@@ -31,12 +31,12 @@ type powerLossCommand struct {
 	Restore    int           `default:"10" help:"Number of power losses from one restore of the coordinators' directories to the next. The directories come from an earlier backup. 0: never."`
 }
 
-// Run runs one trial, or one for each defect.
+// Run runs one trial, or one for each bug.
 func (c *powerLossCommand) Run(ctx context.Context) error {
 	if c.Sabotage == "" {
 		return c.runTrials(ctx, []trial{c.newTrial(c.Restore)})
 	}
-	return c.runDefects(ctx, powerDefects, func(d *defect) trial { return c.newTrial(d.restoreEvery) })
+	return c.runBugs(ctx, powerBugs, func(b *bug) trial { return c.newTrial(b.restoreEvery) })
 }
 
 func (c *powerLossCommand) newTrial(restoreEvery int) trial {
@@ -45,8 +45,8 @@ func (c *powerLossCommand) newTrial(restoreEvery int) trial {
 		o.Partitions = c.Partitions
 		o.Redis = true
 		n.power.restoreEvery = restoreEvery
-		// With small limits, the nodes flush memtables and remove files of the log all the time.
-		o.NodeFlags = []string{"--hash-check-interval", "500ms", "--memtable-size", "1MiB", "--log-retention", "4MiB", "--shutdown-timeout", "1s"}
+		// With small limits, the nodes flush memtables and remove WAL segments all the time.
+		o.NodeFlags = []string{"--hash-check-interval", "500ms", "--memtable-size", "1MiB", "--wal-retention", "4MiB", "--shutdown-timeout", "1s"}
 		return (&powerLossTest{flags: c, nemesis: n}).run, nil
 	}}
 }
@@ -113,7 +113,7 @@ func (t *powerLossTest) runRounds(ctx context.Context) error {
 	return t.check(ctx, t.history.Keys())
 }
 
-// cutPowerUnderLoad returns when the cluster has recovered, and all clients have ended.
+// cutPowerUnderLoad returns when the cluster has recovered, and all clients have stopped.
 func (t *powerLossTest) cutPowerUnderLoad(ctx context.Context) error {
 	loading, stop := context.WithCancel(ctx)
 	var load errgroup.Group
@@ -189,7 +189,7 @@ func (t *powerLossTest) check(ctx context.Context, keys []string) error {
 		_, found := slices.BinarySearch(keys, o.Key)
 		return !found
 	})
-	verdict := history.Check(operations, t.flags.CheckTimeout, filepath.Join(t.dir, pictureFile))
+	verdict := history.Check(operations, t.flags.CheckTimeout, filepath.Join(t.dir, visualizationFile))
 	if err := checkVerdict(&verdict); err != nil {
 		return err
 	}

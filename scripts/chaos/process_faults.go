@@ -84,7 +84,7 @@ func (n *nemesis) stutter(ctx context.Context, kind string) error {
 	return pauseInTurns(ctx, m, 700*time.Millisecond, 100*time.Millisecond)
 }
 
-// pauseInTurns pauses and resumes a member until ctx ends.
+// pauseInTurns pauses and resumes a member until ctx is done.
 func pauseInTurns(ctx context.Context, m *cluster.Member, paused, running time.Duration) error {
 	for ctx.Err() == nil {
 		if err := m.Pause(); err != nil {
@@ -99,8 +99,8 @@ func pauseInTurns(ctx context.Context, m *cluster.Member, paused, running time.D
 	return nil
 }
 
-// awaitStart waits up to 10 s for a member that an earlier fault has just started. A program that is still starting
-// has no handler for SIGTERM, and exits if its disk refuses writes.
+// awaitStart waits up to 10 s for a member that an earlier fault has just started. A process that is still starting
+// has no handler for SIGTERM, and exits if its disk rejects writes.
 func awaitStart(m *cluster.Member) *cluster.Member {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -108,7 +108,7 @@ func awaitStart(m *cluster.Member) *cluster.Member {
 	return m
 }
 
-// restart sends SIGTERM to a member, and starts it again. The member must end in time, and without an error.
+// restart sends SIGTERM to a member, and starts it again. The member must exit in time, and without an error.
 func (n *nemesis) restart(kind string, m *cluster.Member, timeout time.Duration) error {
 	awaitStart(m)
 	defer n.record(kind, "restart "+m.Name)()
@@ -120,10 +120,10 @@ func (n *nemesis) restart(kind string, m *cluster.Member, timeout time.Duration)
 	return m.Start()
 }
 
-// endNode restarts a node as a service manager does. An example may wait for a successor until the SIGKILL.
-func (n *nemesis) endNode(_ context.Context, kind string) error {
+// stopNode restarts a node as a service manager does. An example may wait for a successor until the SIGKILL.
+func (n *nemesis) stopNode(_ context.Context, kind string) error {
 	m := n.anyNode()
 	defer n.record(kind, "SIGTERM "+m.Name+", and kill -9 after 20 s")()
-	m.End(20 * time.Second)
+	m.Stop(20 * time.Second)
 	return m.Start()
 }

@@ -117,7 +117,7 @@ func printReport(w io.Writer, operations []history.Operation, faults []*fault, t
 		fmt.Fprintf(w, " %s %d;", kind, kinds[kind])
 	}
 	if n := kinds[starvation]; n > 0 {
-		fmt.Fprintf(w, "\nThe machine was too busy %d times, so the times below are not reliable. Repeat the run on an idle machine.", n)
+		fmt.Fprintf(w, "\nThe machine was too busy %d times, so the times below are not reliable. Rerun the run on an idle machine.", n)
 	}
 	outages := findOutages(operations, faults)
 	longest := map[string]outage{}
@@ -153,7 +153,7 @@ func reason(detail string) string {
 	return strings.TrimSpace(detail[strings.LastIndex(detail, ": ")+1:])
 }
 
-// watchRecovery records, until ctx ends, when all replicas are in sync again after each fault.
+// watchRecovery records, until ctx is done, when all replicas are in sync again after each fault.
 func (n *nemesis) watchRecovery(ctx context.Context) {
 	for wait.Sleep(ctx, 100*time.Millisecond) {
 		asked := time.Since(n.start)
@@ -179,7 +179,7 @@ func (n *nemesis) recordRecovery(at time.Duration) {
 
 const starvation = "starved machine"
 
-// watchStarvation returns, when ctx ends, each time at which this process ran more than
+// watchStarvation returns, when ctx is done, each time at which this process ran more than
 // 300 ms late. The cluster's processes were late then too, so an outage may have no other cause.
 func (n *nemesis) watchStarvation(ctx context.Context) (starved []*fault) {
 	const interval = 50 * time.Millisecond

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// returnDirectories replaces a coordinator twice. After the first time its founding directory returns, and
+// returnDirectories replaces a coordinator twice. After the first time its initial directory returns, and
 // after the second time the second of its three directories.
 func (n *nemesis) returnDirectories(ctx context.Context, kind string) error {
 	for round := 1; round <= 2; round++ {
@@ -56,7 +56,7 @@ func (n *nemesis) returnDirectory(ctx context.Context, kind string, round int) e
 	case <-time.After(time.Minute):
 	}
 	if log := replaced.LogTail(5); replaced.Running() || !strings.Contains(log, "was replaced") {
-		return violation("%s did not end with the error that its directory was replaced:\n%s", replaced.Name, log)
+		return violation("%s did not exit with the error that its directory was replaced:\n%s", replaced.Name, log)
 	}
 	if err := errors.Join(replaced.Wipe(), os.Rename(replacement, replaced.Data), replaced.Start()); err != nil {
 		return err
@@ -104,7 +104,7 @@ func (n *nemesis) awaitFollowers(ctx context.Context) error {
 }
 
 // checkNoLeader returns a violation if a coordinator leads within the time of several elections. That time
-// begins when all members answer.
+// begins when all members respond.
 func (n *nemesis) checkNoLeader(ctx context.Context, members ...*cluster.Member) error {
 	for _, m := range members {
 		if err := await(ctx, n.cluster, m.Name+" runs", func(ctx context.Context) error { return m.Get(ctx, "/metrics", nil) }); err != nil {

@@ -16,7 +16,7 @@ import (
 
 // sendStaleRequests leaves writes in the sockets of a node that is paused for over 10 s: on a connection that
 // the node has accepted, and on a new one. Their client gives up, and writes a newer value at another node.
-// The node must close both connections without an answer.
+// The node must close both connections without a response.
 func (n *nemesis) sendStaleRequests(ctx context.Context, kind string) error {
 	const key = "stale"
 	paused := n.cluster.Nodes[0]
@@ -48,14 +48,14 @@ func (n *nemesis) sendStaleRequests(ctx context.Context, kind string) error {
 	}
 	for which, conn := range conns {
 		_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
-		if answer, err := io.ReadAll(conn); len(answer) > 0 || errors.Is(err, os.ErrDeadlineExceeded) {
-			return violation("%s did not close %s connection unanswered: got %.40q, %v", paused.Name, which, answer, err)
+		if response, err := io.ReadAll(conn); len(response) > 0 || errors.Is(err, os.ErrDeadlineExceeded) {
+			return violation("%s did not close %s connection without a response: got %.40q, %v", paused.Name, which, response, err)
 		}
 	}
 	return nil
 }
 
-// dialUntilAccepted returns a connection on which the server has answered a request.
+// dialUntilAccepted returns a connection on which the server has responded to a request.
 func dialUntilAccepted(address string) (net.Conn, error) {
 	conn, err := net.Dial("tcp", address)
 	if err != nil {

@@ -20,31 +20,31 @@ import (
 
 // The files of a trial, in its directory.
 const (
-	historyFile = "history.jsonl"
-	watchesFile = "watches.jsonl"
-	pictureFile = "not-linearizable.html"
-	serverFile  = "server" // the binary of an example
+	historyFile       = "history.jsonl"
+	watchesFile       = "watches.jsonl"
+	visualizationFile = "not-linearizable.html"
+	serverFile        = "server" // the binary of an example
 )
 
 // trial is one cluster, and the test that injects faults into it.
 type trial struct {
 	name    string
 	needs   need
-	example string  // the program that runs in place of the data nodes; "": none
-	defect  *defect // nil: the test must pass
+	example string // the application that runs in place of the data nodes; "": none
+	bug     *bug   // nil: the test must pass
 	// prepare describes the cluster in o, and returns the test. The test runs when the cluster is ready.
 	prepare func(n *nemesis, o *cluster.Options) (test func(context.Context) error, err error)
 }
 
-// judge returns the result of the trial from the result of its test. With a defect, the test must fail.
-func (t *trial) judge(ctx context.Context, err error) error {
-	if t.defect == nil {
+// evaluate returns the result of the trial from the result of its test. With a bug, the test must fail.
+func (t *trial) evaluate(ctx context.Context, err error) error {
+	if t.bug == nil {
 		return err
 	}
 	if ctx.Err() != nil || !errors.Is(err, errViolation) {
-		return errors.Join(errors.New("the planted defect was NOT NOTICED"), err)
+		return errors.Join(errors.New("the planted bug was NOT NOTICED"), err)
 	}
-	fmt.Printf("the planted defect %q was noticed: %.400s\n", t.name, err)
+	fmt.Printf("the planted bug %q was noticed: %.400s\n", t.name, err)
 	return nil
 }
 
@@ -68,14 +68,14 @@ func (t *trial) run(ctx context.Context, f *commonFlags, dir string) (err error)
 		}
 		o.Data = n.disks.Dir()
 		defer func() {
-			if (err != nil && t.defect == nil) || f.Keep { // the files are gone with the file system
+			if (err != nil && t.bug == nil) || f.Keep { // the files are gone with the file system
 				err = errors.Join(err, os.CopyFS(filepath.Join(dir, "data"), os.DirFS(n.disks.Dir())))
 			}
 			err = errors.Join(err, n.disks.Close())
 		}()
 	}
 	if t.needs&hostNames != 0 {
-		if n.names, err = startNameServer(dir); err != nil {
+		if n.names, err = startDNSServer(dir); err != nil {
 			return err
 		}
 		o.Domain = "holdfast.test"
@@ -90,7 +90,7 @@ func (t *trial) run(ctx context.Context, f *commonFlags, dir string) (err error)
 	return errors.Join(err, checkLogs(dir, n.damaged...))
 }
 
-// runCluster starts the cluster, tests it, and ends it.
+// runCluster starts the cluster, tests it, and stops it.
 func (t *trial) runCluster(ctx context.Context, n *nemesis, o *cluster.Options) error {
 	n.awaitRecovery = func(ctx context.Context) error { return n.cluster.WaitFullyReplicated(ctx) }
 	test, err := t.prepare(n, o)
@@ -113,22 +113,22 @@ func (t *trial) runCluster(ctx context.Context, n *nemesis, o *cluster.Options) 
 	if err := n.waitForRecovery(); err != nil {
 		return err
 	}
-	if t.defect != nil && t.defect.lie != nil {
-		n.disks.Lie(t.defect.lie)
+	if t.bug != nil && t.bug.lie != nil {
+		n.disks.Lie(t.bug.lie)
 	}
 	n.start = time.Now()
 	return test(ctx)
 }
 
-// build builds the programs that differ from the flag -binary, and returns the path of holdfast. In a trial
-// of an example, only the example gets the defect.
+// build builds the binaries that differ from the flag -binary, and returns the path of holdfast. In a trial
+// of an example, only the example gets the bug.
 func (t *trial) build(ctx context.Context, f *commonFlags, dir string) (binary string, err error) {
 	var edits []overlay.Edit
-	if t.defect != nil {
-		edits = t.defect.edits
+	if t.bug != nil {
+		edits = t.bug.edits
 	}
 	var flags []string
-	if f.Race || (t.defect != nil && t.defect.isRace) {
+	if f.Race || (t.bug != nil && t.bug.isRace) {
 		flags = []string{"-race"}
 	}
 	if t.example != "" {

@@ -23,17 +23,17 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
 )
 
-// This program reads the backups that a cluster of the trial level makes.
-func init() { partition.EnableTrialLevel() }
+// This tool reads the backups that a cluster at the trial cluster version makes.
+func init() { partition.EnableTrialClusterVersion() }
 
 type upgradeCommand struct {
 	faultsCommand
-	Old    string `type:"existingfile" help:"The program that the cluster begins with; -binary is then the new one. Default: from -binary to a build with the tag nextlevel."`
-	Rounds int    `default:"1" help:"Rolling upgrades and ways back, before the upgrade that is finished."`
-	Faults bool   `help:"Inject random faults between the restarts, and end some processes with kill -9. Without this flag, no request may fail."`
+	Old    string `type:"existingfile" help:"The binary that the cluster begins with; -binary is then the new one. Default: from -binary to a build with the tag nextclusterversion."`
+	Rounds int    `default:"1" help:"Rolling upgrades and rollbacks, before the upgrade that is finished."`
+	Faults bool   `help:"Inject random faults between the restarts, and stop some processes with kill -9. Without this flag, no request may fail."`
 }
 
-// Run runs one trial, or one for each defect.
+// Run runs one trial, or one for each bug.
 func (c *upgradeCommand) Run(ctx context.Context) error {
 	if len(c.Only) > 0 || (c.Sabotage != "" && c.Old != "") {
 		return errors.New("upgrade takes no -only, and no -sabotage together with -old")
@@ -45,12 +45,12 @@ func (c *upgradeCommand) Run(ctx context.Context) error {
 	if err := c.probeNetwork(); err != nil {
 		return err
 	}
-	newTrial := func(d *defect) trial {
+	newTrial := func(b *bug) trial {
 		u := &upgrade{flags: c}
 		t := c.newTrial(&kind{name: "upgrade", isScript: true, inject: func(n *nemesis, ctx context.Context, _ string) error { return u.run(ctx, n) }})
 		prepare := t.prepare
 		t.prepare = func(n *nemesis, o *cluster.Options) (func(context.Context) error, error) {
-			if err := u.findPrograms(ctx, o, d); err != nil {
+			if err := u.findBinaries(ctx, o, b); err != nil {
 				return nil, err
 			}
 			n.newBinary = u.new.path
@@ -59,81 +59,81 @@ func (c *upgradeCommand) Run(ctx context.Context) error {
 		return t
 	}
 	if c.Sabotage != "" {
-		return c.runDefects(ctx, upgradeDefects, newTrial)
+		return c.runBugs(ctx, upgradeBugs, newTrial)
 	}
-	return c.runTrials(ctx, []trial{newTrial(&defect{})})
+	return c.runTrials(ctx, []trial{newTrial(&bug{})})
 }
 
-// program is a build of holdfast.
-type program struct {
-	name, path string
-	level      partition.Level // the highest one that it knows
+// binary is a build of holdfast.
+type binary struct {
+	name, path     string
+	clusterVersion partition.ClusterVersion // the highest one that it knows
 }
 
-// upgrade replaces the programs of a cluster under load.
+// upgrade replaces the binaries of a cluster under load.
 type upgrade struct {
 	*nemesis
 	flags    *upgradeCommand
-	old, new program
+	old, new binary
 }
 
-// findPrograms builds the new program if necessary, and makes the cluster begin with the old one.
-func (u *upgrade) findPrograms(ctx context.Context, o *cluster.Options, d *defect) (err error) {
+// findBinaries builds the new binary if necessary, and makes the cluster begin with the old one.
+func (u *upgrade) findBinaries(ctx context.Context, o *cluster.Options, b *bug) (err error) {
 	if o.Binary == "" {
 		if o.Binary, err = cluster.Binary(); err != nil {
 			return err
 		}
 	}
-	u.old = program{name: "old", path: cmp.Or(u.flags.Old, o.Binary)}
-	u.new = program{name: "new", path: o.Binary}
+	u.old = binary{name: "old", path: cmp.Or(u.flags.Old, o.Binary)}
+	u.new = binary{name: "new", path: o.Binary}
 	if u.flags.Old == "" {
 		u.new.path = filepath.Join(o.Dir, "holdfast-next")
-		if err := overlay.Build(ctx, o.Dir, d.edits, "./cmd/holdfast", u.new.path, "-tags=nextlevel", fmt.Sprint("-race=", u.flags.Race)); err != nil {
+		if err := overlay.Build(ctx, o.Dir, b.edits, "./cmd/holdfast", u.new.path, "-tags=nextclusterversion", fmt.Sprint("-race=", u.flags.Race)); err != nil {
 			return err
 		}
 	}
 	o.Binary = u.old.path
-	if err := errors.Join(u.old.readLevel(ctx), u.new.readLevel(ctx)); err != nil {
+	if err := errors.Join(u.old.readClusterVersion(ctx), u.new.readClusterVersion(ctx)); err != nil {
 		return err
 	}
-	if u.old.level > u.new.level {
-		return fmt.Errorf("the old program knows level %d, and the new one only %d: swap -old and -binary", u.old.level, u.new.level)
+	if u.old.clusterVersion > u.new.clusterVersion {
+		return fmt.Errorf("the old binary knows cluster version %d, and the new one only %d: swap -old and -binary", u.old.clusterVersion, u.new.clusterVersion)
 	}
 	return nil
 }
 
-func (p *program) readLevel(ctx context.Context) error {
+func (p *binary) readClusterVersion(ctx context.Context) error {
 	var version struct {
-		Level partition.Level `json:"highest_level,string"`
+		ClusterVersion partition.ClusterVersion `json:"highest_cluster_version,string"`
 	}
 	out, err := exec.CommandContext(ctx, p.path, "version", "--json").Output()
 	if err == nil {
 		err = json.Unmarshal(out, &version)
 	}
-	if err != nil || version.Level < partition.FirstLevel {
-		return errors.Join(fmt.Errorf("%s does not know level %d: want a later binary", p.path, partition.FirstLevel), err)
+	if err != nil || version.ClusterVersion < partition.FirstClusterVersion {
+		return errors.Join(fmt.Errorf("%s does not know cluster version %d: want a later binary", p.path, partition.FirstClusterVersion), err)
 	}
-	p.level = version.Level
+	p.clusterVersion = version.ClusterVersion
 	return nil
 }
 
-// run upgrades and goes back for each round. Then it upgrades for good, and checks that the way back is closed.
+// run upgrades and rolls back for each round. Then it upgrades permanently, and checks that a rollback is rejected.
 func (u *upgrade) run(ctx context.Context, n *nemesis) error {
 	u.nemesis = n
-	for _, p := range append(slices.Repeat([]*program{&u.new, &u.old}, u.flags.Rounds), &u.new) {
-		if err := u.roll(ctx, p, u.old.level); err != nil {
+	for _, p := range append(slices.Repeat([]*binary{&u.new, &u.old}, u.flags.Rounds), &u.new) {
+		if err := u.roll(ctx, p, u.old.clusterVersion); err != nil {
 			return err
 		}
 	}
 	if err := await(ctx, u.cluster, "the upgrade is finished", u.finish); err != nil {
 		return err
 	}
-	u.log("upgrade finished: level %d", u.new.level)
-	if u.old.level < u.new.level {
-		if err := u.roll(ctx, &u.new, u.new.level); err != nil { // each process reads what it has written in the new forms
+	u.log("upgrade finished: cluster version %d", u.new.clusterVersion)
+	if u.old.clusterVersion < u.new.clusterVersion {
+		if err := u.roll(ctx, &u.new, u.new.clusterVersion); err != nil { // each process reads what it has written in the new formats
 			return err
 		}
-		if err := u.checkOldIsRefused(ctx); err != nil {
+		if err := u.checkOldIsRejected(ctx); err != nil {
 			return err
 		}
 	}
@@ -147,9 +147,9 @@ func (u *upgrade) finish(ctx context.Context) error {
 	return u.cluster.Send(ctx, &cluster.AdminCommand{Path: "/v1/upgrade/finish"})
 }
 
-// roll restarts all members with a program, in random order. The cluster must keep a level.
-func (u *upgrade) roll(ctx context.Context, p *program, level partition.Level) error {
-	u.log("all processes get the %s program", p.name)
+// roll restarts all members with a binary, in random order. The cluster version must not change.
+func (u *upgrade) roll(ctx context.Context, p *binary, clusterVersion partition.ClusterVersion) error {
+	u.log("all processes get the %s binary", p.name)
 	members := u.cluster.Members()
 	u.random.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
 	for i, m := range members {
@@ -162,35 +162,35 @@ func (u *upgrade) roll(ctx context.Context, p *program, level partition.Level) e
 			return err
 		}
 		if p == &u.new && slices.ContainsFunc(members[i+1:], func(o *cluster.Member) bool { return o.Node }) && u.random.IntN(4) == 0 {
-			_ = u.finish(ctx) // a node is behind, so the command must not raise the level
+			_ = u.finish(ctx) // a node is behind, so the command must not raise the cluster version
 		}
 	}
 	if err := u.waitForRecovery(); err != nil {
 		return err
 	}
-	return await(ctx, u.cluster, "the coordinators know the levels", func(ctx context.Context) error {
+	return await(ctx, u.cluster, "the coordinators know the cluster versions", func(ctx context.Context) error {
 		var got mapjson.Cluster
 		if err := u.anyOf(u.cluster.Coordinators).Get(ctx, "/v1/cluster", &got); err != nil {
 			return err
 		}
 		switch pending := got.Upgrade; {
-		case got.Level > level:
-			return violation("the level has risen to %d while a node was behind", got.Level)
-		case got.Level < level, (pending != nil) != (p.level > level), pending != nil && (len(pending.Behind) > 0 || time.Until(pending.RisesAt) < 23*time.Hour):
-			return fmt.Errorf("all run the %s program: got level %d and %+v", p.name, got.Level, pending)
+		case got.ClusterVersion > clusterVersion:
+			return violation("the cluster version was raised to %d while a node was behind", got.ClusterVersion)
+		case got.ClusterVersion < clusterVersion, (pending != nil) != (p.clusterVersion > clusterVersion), pending != nil && (len(pending.Behind) > 0 || time.Until(pending.RaiseAt) < 23*time.Hour):
+			return fmt.Errorf("all run the %s binary: got cluster version %d and %+v", p.name, got.ClusterVersion, pending)
 		}
 		return nil
 	})
 }
 
-// replace restarts a member with a program, and waits until the next member may be stopped.
-func (u *upgrade) replace(ctx context.Context, m *cluster.Member, p *program) error {
+// replace restarts a member with a binary, and waits until the next member may be stopped.
+func (u *upgrade) replace(ctx context.Context, m *cluster.Member, p *binary) error {
 	if !u.linger(ctx, 500*time.Millisecond, time.Second) {
 		return ctx.Err()
 	}
 	u.install(m, p)
 	var err error
-	kind := "restart with the " + p.name + " program"
+	kind := "restart with the " + p.name + " binary"
 	if u.flags.Faults && u.random.IntN(3) == 0 {
 		err = kill(func(*nemesis) []*cluster.Member { return []*cluster.Member{m} }, time.Second)(u.nemesis, ctx, kind)
 	} else {
@@ -200,13 +200,13 @@ func (u *upgrade) replace(ctx context.Context, m *cluster.Member, p *program) er
 		return err
 	}
 	if err := u.awaitMember(ctx, m); err != nil {
-		return violation("%s does not come back with the %s program: %v", m.Name, p.name, err)
+		return violation("%s does not come back with the %s binary: %v", m.Name, p.name, err)
 	}
 	return nil
 }
 
-// install sets the program for the next start of a member.
-func (u *upgrade) install(m *cluster.Member, p *program) {
+// install sets the binary for the next start of a member.
+func (u *upgrade) install(m *cluster.Member, p *binary) {
 	m.Args[slices.IndexFunc(m.Args, func(arg string) bool { return arg == u.old.path || arg == u.new.path })] = p.path
 }
 
@@ -219,16 +219,16 @@ func (u *upgrade) awaitMember(ctx context.Context, m *cluster.Member) error {
 	return await(ctx, u.cluster, m.Name+" is ready", func(ctx context.Context) error { return m.Get(ctx, path, nil) })
 }
 
-// checkOldIsRefused starts the old program on the directories of a node and a coordinator, and as a new node.
-func (u *upgrade) checkOldIsRefused(ctx context.Context) error {
+// checkOldIsRejected starts the old binary on the directories of a node and a coordinator, and as a new node.
+func (u *upgrade) checkOldIsRejected(ctx context.Context) error {
 	for _, m := range []*cluster.Member{u.anyNode(), u.anyOf(u.cluster.Coordinators)} {
-		ended := u.record("old program", m.Name+" is started with the old program")
-		m.End(30 * time.Second)
+		ended := u.record("old binary", m.Name+" is started with the old binary")
+		m.Stop(30 * time.Second)
 		before, errBefore := hashFiles(m.Data)
-		err := u.wantRefusal(ctx, m)
+		err := u.wantRejection(ctx, m)
 		after, errAfter := hashFiles(m.Data)
 		if before != after {
-			err = errors.Join(err, violation("the old program has changed the directory of %s", m.Name))
+			err = errors.Join(err, violation("the old binary has changed the directory of %s", m.Name))
 		}
 		u.install(m, &u.new)
 		if err := errors.Join(errBefore, err, errAfter, m.Start(), u.awaitMember(ctx, m)); err != nil {
@@ -240,24 +240,24 @@ func (u *upgrade) checkOldIsRefused(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return u.wantRefusal(ctx, newcomer)
+	return u.wantRejection(ctx, newcomer)
 }
 
-// wantRefusal starts a member with the old program. It must end, and say which version it needs.
-func (u *upgrade) wantRefusal(ctx context.Context, m *cluster.Member) error {
+// wantRejection starts a member with the old binary. It must exit, and say which version it needs.
+func (u *upgrade) wantRejection(ctx context.Context, m *cluster.Member) error {
 	u.install(m, &u.old)
 	if err := m.Start(); err != nil {
 		return err
 	}
-	defer m.End(time.Second)
+	defer m.Stop(time.Second)
 	select {
 	case <-m.Exited():
 	case <-time.After(30 * time.Second):
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if log := m.LogTail(3); m.ExitCode() <= 0 || !strings.Contains(log, fmt.Sprintf("level %d needs holdfast version", u.new.level)) {
-		return violation("the old program of %s is not refused: exit code %d, and the log ends with\n%s", m.Name, m.ExitCode(), log)
+	if log := m.LogTail(3); m.ExitCode() <= 0 || !strings.Contains(log, fmt.Sprintf("cluster version %d needs holdfast release", u.new.clusterVersion)) {
+		return violation("the old binary of %s is not rejected: exit code %d, and the log ends with\n%s", m.Name, m.ExitCode(), log)
 	}
 	u.log("%s", m.LogTail(1))
 	return nil
@@ -278,7 +278,7 @@ func hashFiles(dir string) (string, error) {
 }
 
 // checkNoRequestFailed checks the requests of the HTTP clients that know all nodes. The others also ask nodes that are
-// down, and the Redis clients repeat no command after a node has closed their connection.
+// down, and the Redis clients retry no command after a node has closed their connection.
 func checkNoRequestFailed(operations []history.Operation, clients int) error {
 	count := 0
 	for i := range operations {

@@ -15,7 +15,7 @@ import (
 // benchCommand measures all systems in one run, with the same load generator, in
 // interleaved rounds. While it measures one system, the processes of the others are paused.
 type benchCommand struct {
-	Systems     []string `default:"holdfast,etcd,etcd-grpc,redis,handler" help:"Systems to measure: holdfast, secure (holdfast with certificates and access control), etcd (its HTTP gateway), etcd-grpc, redis, handler, or the path of another holdfast program."`
+	Systems     []string `default:"holdfast,etcd,etcd-grpc,redis,handler" help:"Systems to measure: holdfast, secure (holdfast with certificates and access control), etcd (its HTTP gateway), etcd-grpc, redis, handler, or the path of another holdfast binary."`
 	Operations  []string `default:"put,get" enum:"put,get,mix,connect" help:"Kinds of requests: put, get, mix, which is half of each, and connect, which is a get with a new HTTP connection."`
 	Connections []int    `default:"1,64,256" help:"Numbers of requests at a time, spread over all servers. Each has a connection of its own, except with gRPC."`
 	Rounds      int      `default:"3" help:"Rounds of each measurement."`
@@ -30,7 +30,7 @@ var putCounters = []struct {
 	title, metric string
 	labels        []string
 }{
-	{"log commits", "holdfast_storage_log_commits_total", nil},
+	{"WAL commits", "holdfast_storage_wal_commits_total", nil},
 	{"executor steps", "holdfast_executor_steps_total", nil},
 	{"frames", "holdfast_replication_frames_total", nil},
 	{"messages", "holdfast_replication_messages_total", []string{"direction", "out"}},
@@ -39,9 +39,9 @@ var putCounters = []struct {
 
 // result is what the rounds of one system took.
 type result struct {
-	bench.Figures
+	bench.Stats
 	sent     int64              // requests, with those of the warm-ups; the next two fields are about all of them
-	client   time.Duration      // CPU time of this program
+	client   time.Duration      // CPU time of this process
 	counters map[string]float64 // increase of putCounters, by title
 }
 
@@ -98,7 +98,7 @@ func (b *benchCommand) measure(ctx context.Context, s *bench.System, operation s
 		return err
 	}
 	before, errBefore := cluster.CPUTime(os.Getpid())
-	sent, err := b.Measure(ctx, s, operation, connections, &r.Figures)
+	sent, err := b.Measure(ctx, s, operation, connections, &r.Stats)
 	after, errAfter := cluster.CPUTime(os.Getpid())
 	r.sent += sent
 	r.client = r.client + after - before
@@ -121,7 +121,7 @@ func (r *result) addCounters(ctx context.Context, nodes []*cluster.Member, sign 
 	return nil
 }
 
-// print prints the figures, and their ratios to those of two systems, which are nil if they were not measured.
+// print prints the stats, and their ratios to those of two systems, which are nil if they were not measured.
 func (r *result) print(etcd, handler *result) {
 	rate := r.MedianRate()
 	p99 := r.Latencies.Milliseconds(99)

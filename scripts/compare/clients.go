@@ -17,22 +17,22 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// clientsCommand runs programs on Redis clients against Holdfast and Redis Cluster at the same time, while the
+// clientsCommand runs applications on Redis clients against Holdfast and Redis Cluster at the same time, while the
 // servers of both restart and are killed. docs/reference/benchmarks.md says how the errors are compared.
 type clientsCommand struct {
 	Libraries []string      `default:"go-redis,rueidis,ioredis,node-redis,redis-py,redis-cli" enum:"go-redis,rueidis,ioredis,node-redis,redis-py,redis-cli" help:"Clients to try."`
-	Pause     time.Duration `default:"100ms" help:"Pause between a reply and a program's next request."`
+	Pause     time.Duration `default:"100ms" help:"Pause between a reply and an application's next request."`
 	Down      time.Duration `default:"5s" help:"Time for which a killed server stays down."`
-	Scripts   string        `default:"scripts/compare/clients" type:"existingdir" help:"Directory of the programs in other languages, after npm ci."`
+	Scripts   string        `default:"scripts/compare/clients" type:"existingdir" help:"Directory of the applications in other languages, after npm ci."`
 	Dir       string        `help:"Directory for data and logs. Default: a temporary directory, which is kept after a failure."`
-	Verbose   bool          `help:"Print each error that a program sees."`
+	Verbose   bool          `help:"Print each error that an application sees."`
 }
 
-// chanceErrors is how many more errors than with Redis a program may see. Whether a kill hits a request in
+// chanceErrors is how many more errors than with Redis an application may see. Whether a kill hits a request in
 // flight is chance with both stores, and so is the fate of the request that then waits for a connection.
 const chanceErrors = 2 * 3 // there are three kills
 
-// Run prints a line for each program, and fails if Holdfast has broken a promise.
+// Run prints a line for each application, and fails if Holdfast has broken a promise.
 func (c *clientsCommand) Run(ctx context.Context) error {
 	logging.Disable() // go-redis logs each failed dial
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
@@ -55,29 +55,29 @@ func (c *clientsCommand) Run(ctx context.Context) error {
 		if err := both.Wait(); err != nil {
 			return err
 		}
-		return judge(ours, theirs)
+		return reportResults(ours, theirs)
 	})
 }
 
-// try runs all programs side by side against a store, and returns what each has seen.
+// try runs all applications side by side against a store, and returns what each has seen.
 func (c *clientsCommand) try(ctx context.Context, s *store) ([]*user, error) {
-	ctx, cancel := context.WithCancel(ctx) // the programs end with it
+	ctx, cancel := context.WithCancel(ctx) // the applications exit when it is done
 	defer cancel()
 	var users []*user
 	for _, library := range c.Libraries {
 		for _, v := range []settings{{library, false, true}, {library, false, false}, {library, true, true}, {library, true, false}} {
-			p, err := startProgram(ctx, v, s, c.Scripts)
+			p, err := startApp(ctx, v, s, c.Scripts)
 			if err != nil {
 				return nil, fmt.Errorf("%s: start %s: %w", s.name, v, err)
 			}
-			u := &user{settings: v, program: p, prefix: v.String() + ":", values: map[string]string{}}
+			u := &user{settings: v, app: p, prefix: v.String() + ":", values: map[string]string{}}
 			if !v.isCluster {
 				u.prefix += s.tag
 			}
 			users = append(users, u)
 		}
 	}
-	// eventually repeats a step until it succeeds for each user: a client without repeats fails at each MOVED.
+	// eventually retries a step until it succeeds for each user: a client without retries fails at each MOVED.
 	eventually := func(what string, step func(*user, context.Context) error) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
@@ -98,7 +98,7 @@ func (c *clientsCommand) try(ctx context.Context, s *store) ([]*user, error) {
 	if err := eventually("runs the commands", (*user).tryCommands); err != nil {
 		return nil, err
 	}
-	fmt.Printf("%s: strings, pipelines, transactions and SCAN work in %d programs\n", s.name, len(users))
+	fmt.Printf("%s: strings, pipelines, transactions and SCAN work in %d applications\n", s.name, len(users))
 	if err := c.writeDuringFaults(ctx, s, users); err != nil {
 		return nil, fmt.Errorf("%s: %w", s.name, err)
 	}
@@ -116,7 +116,7 @@ func (c *clientsCommand) try(ctx context.Context, s *store) ([]*user, error) {
 // writeDuringFaults makes a rolling restart, and then kills each server in turn.
 func (c *clientsCommand) writeDuringFaults(ctx context.Context, s *store, users []*user) error {
 	var isAiming, isOver atomic.Bool
-	// aim lets the programs write without a pause for a moment, so that the next fault hits requests in flight.
+	// aim lets the applications write without a pause for a moment, so that the next fault hits requests in flight.
 	aim := func() {
 		isAiming.Store(true)
 		wait.Sleep(ctx, 2*c.Pause)
@@ -152,7 +152,7 @@ func (c *clientsCommand) writeDuringFaults(ctx context.Context, s *store, users 
 		if err := s.restart(ctx, i, aim); err != nil {
 			return err
 		}
-		wait.Sleep(ctx, time.Second) // programs reconnect
+		wait.Sleep(ctx, time.Second) // applications reconnect
 	}
 	for i, server := range s.servers {
 		aim()
@@ -172,13 +172,13 @@ func (c *clientsCommand) writeDuringFaults(ctx context.Context, s *store, users 
 	return nil
 }
 
-// judge prints the results of each program with Holdfast and with Redis, and returns Holdfast's failures.
-func judge(ours, theirs []*user) error {
-	fmt.Println("\n| client | mode | repeats | requests: Holdfast; Redis | errors | refused at the only address | writes lost | INCRs beyond those sent |\n|---|---|---|---|---|---|---|---|")
+// reportResults prints the results of each application with Holdfast and with Redis, and returns Holdfast's failures.
+func reportResults(ours, theirs []*user) error {
+	fmt.Println("\n| client | mode | retries | requests: Holdfast; Redis | errors | refused at the only address | writes lost | INCRs beyond those sent |\n|---|---|---|---|---|---|---|---|")
 	var failures []error
 	for i, u := range ours {
 		r := theirs[i]
-		fmt.Printf("| %s | %s | %s | %d; %d | %d; %d | %d; %d | %d; %d | %d; %d |\n", u.library, u.mode(), u.repeats(),
+		fmt.Printf("| %s | %s | %s | %d; %d | %d; %d | %d; %d | %d; %d | %d; %d |\n", u.library, u.mode(), u.retries(),
 			u.requests, r.requests, len(u.errors), len(r.errors), u.refused, r.refused, len(u.lost), len(r.lost), u.twice, r.twice)
 		if len(u.lost) > 0 {
 			failures = append(failures, fmt.Errorf("%s has lost writes: %s", u, strings.Join(u.lost, "; ")))

@@ -19,7 +19,7 @@ import (
 // system at a time. Meanwhile, the processes of the other are paused.
 type etcdCommand struct {
 	Operations  []string      `default:"txn,tag,range,watch" enum:"txn,tag,range,watch" help:"txn: replace a value if it has not changed. tag: read keys of one hash tag, in order. range: the same over all partitions. watch: follow steady writes."`
-	Interfaces  []string      `default:"holdfast,grpc,gateway" enum:"holdfast,grpc,grpc-each,gateway" help:"Holdfast, and etcd's two interfaces. grpc has one connection to each server, as one program has; grpc-each has one for each request at a time, as many programs have."`
+	Interfaces  []string      `default:"holdfast,grpc,gateway" enum:"holdfast,grpc,grpc-each,gateway" help:"Holdfast, and etcd's two interfaces. grpc has one connection to each server, as one application has; grpc-each has one for each request at a time, as many applications have."`
 	Connections []int         `default:"1,64" help:"Numbers of requests at a time, spread over all servers."`
 	Rounds      int           `default:"3" help:"Rounds of each measurement."`
 	Duration    time.Duration `default:"3s" help:"Duration of a round."`
@@ -97,7 +97,7 @@ func (e *etcdCommand) Run(ctx context.Context) error {
 			}
 		}
 		fmt.Printf("%d keys, values of %d bytes, %d rounds of %v\n\n", e.Keys, e.ValueSize, e.Rounds, e.Duration)
-		fmt.Println("       at a time            " + bench.FiguresHeader + "   rate and CPU against the first")
+		fmt.Println("       at a time            " + bench.StatsHeader + "   rate and CPU against the first")
 		for _, operation := range e.Operations {
 			if operation == "watch" {
 				if err := e.compareWatches(ctx, all); err != nil {
@@ -130,7 +130,7 @@ func (e *etcdCommand) fill(ctx context.Context, i *interfaceOf) error {
 
 // compare measures all interfaces at one operation and number of connections.
 func (e *etcdCommand) compare(ctx context.Context, all []interfaceOf, operation string, connections int) error {
-	results := make([]bench.Figures, len(all))
+	results := make([]bench.Stats, len(all))
 	calls := make([][]load.Call, len(all))
 	for n, i := range all {
 		var closeAll func()

@@ -14,7 +14,7 @@ import (
 // etcdGRPC uses etcd's own client.
 type etcdGRPC struct {
 	client   *clientv3.Client
-	isShared bool // other stores use the client too, so it lasts until the program ends
+	isShared bool // other stores use the client too, so it lasts until the process exits
 }
 
 // dial returns a client of one server. The client connects when it needs to.
@@ -26,7 +26,7 @@ func dial(target string) *clientv3.Client {
 	return client
 }
 
-// grpcSender sends requests over one connection to each server, as one program with etcd's client does.
+// grpcSender sends requests over one connection to each server, as one application with etcd's client does.
 func grpcSender(targets []string) load.Sender {
 	clients := map[string]*clientv3.Client{}
 	for _, target := range targets {

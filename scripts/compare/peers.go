@@ -36,11 +36,11 @@ func (f *peerFlags) peers() bench.Peers {
 	return bench.Peers{"etcd": f.newEtcd, "etcd-grpc": f.newEtcdGRPC, "redis": newRedis, "handler": newHandler}
 }
 
-// printVersion prints the version of a server, and what its figures mean.
-func printVersion(name, program, meaning string) error {
-	out, err := exec.Command(program, "--version").Output()
+// printVersion prints the version of a server, and what its results mean.
+func printVersion(name, binary, meaning string) error {
+	out, err := exec.Command(binary, "--version").Output()
 	if err != nil {
-		return fmt.Errorf("%s --version: %w", program, err)
+		return fmt.Errorf("%s --version: %w", binary, err)
 	}
 	fmt.Printf("%s %s: %s\n", name, regexp.MustCompile(`\d+\.\d+\.\d+`).Find(out), meaning)
 	return nil
@@ -146,7 +146,7 @@ func redisSender(targets []string) load.Sender {
 	}
 }
 
-// newHandler runs this program as an HTTP server that stores nothing: what it reaches is
+// newHandler runs this tool as an HTTP server that stores nothing: what it reaches is
 // the limit for a server with the same HTTP library and router.
 func newHandler(dir string) (*bench.System, error) {
 	self, err := os.Executable()
@@ -167,7 +167,7 @@ type bareHandlerCommand struct {
 	Address string `arg:"" help:"Address to listen at."`
 }
 
-// Run serves until the process is ended.
+// Run serves until the process is terminated.
 func (b *bareHandlerCommand) Run() error {
 	value := bytes.Repeat([]byte("v"), 100)
 	router := chi.NewRouter()

@@ -50,15 +50,15 @@ func (l redisLoad) goal() float64 {
 // redisSystem is one of the two systems.
 type redisSystem struct {
 	*bench.System
-	address  string       // a port that answers CLUSTER SLOTS
+	address  string       // a port that serves CLUSTER SLOTS
 	isFilled map[int]bool // the slots whose keys redis-benchmark finds
 }
 
 // redisResult is what the rounds of one system took.
 type redisResult struct {
-	rates             []float64 // commands a second of each round, without WAIT
-	commands, refused int64
-	servers, client   time.Duration // CPU time
+	rates            []float64 // commands a second of each round, without WAIT
+	commands, failed int64
+	servers, client  time.Duration // CPU time
 }
 
 // Run starts the systems, and prints two lines for each load. A missed goal is no error.
@@ -90,7 +90,7 @@ func (c *redisCommand) Run(ctx context.Context) error {
 
 // waitForPorts waits until Holdfast is ready. After a pause, its Redis ports close new connections for a moment.
 func waitForPorts(ctx context.Context, c *cluster.Cluster) error {
-	return errors.Join(c.Wait(ctx, "all cluster ports answer", func(ctx context.Context) error {
+	return errors.Join(c.Wait(ctx, "all cluster ports respond", func(ctx context.Context) error {
 		for _, m := range c.Nodes {
 			conn, err := redistest.Dial(ctx, m.RedisClusterAddr)
 			if err == nil {
@@ -146,8 +146,8 @@ func (c *redisCommand) compare(ctx context.Context, systems [2]*redisSystem, l r
 				fmt.Printf("  goal %.1fx: %s", l.goal(), map[bool]string{true: "met", false: "MISSED"}[ratio >= l.goal()])
 			}
 		}
-		if r.refused > 0 {
-			fmt.Printf("  %d commands got an error, and do not count", r.refused)
+		if r.failed > 0 {
+			fmt.Printf("  %d commands got an error, and do not count", r.failed)
 		}
 		fmt.Println()
 	}

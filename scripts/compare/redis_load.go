@@ -56,7 +56,7 @@ func (s *redisSystem) readSlots(ctx context.Context) (primaries []primary, owner
 
 // setAndWait sends a SET for each key, and WAIT 1 behind each group of so many, in one pipeline. It returns how many
 // SETs got an error.
-func setAndWait(conn *redistest.Conn, keys []string, group int, value string) (refused int64, err error) {
+func setAndWait(conn *redistest.Conn, keys []string, group int, value string) (failed int64, err error) {
 	for some := range slices.Chunk(keys, group) {
 		for _, key := range some {
 			conn.Send("SET", key, value)
@@ -69,13 +69,13 @@ func setAndWait(conn *redistest.Conn, keys []string, group int, value string) (r
 			case err != nil:
 				return 0, err
 			case i < len(some) && r.Text != "OK":
-				refused++
-			case i == len(some) && refused == 0 && r.Int() < 1:
+				failed++
+			case i == len(some) && failed == 0 && r.Int() < 1:
 				return 0, fmt.Errorf("WAIT 1 returned %s", r)
 			}
 		}
 	}
-	return refused, nil
+	return failed, nil
 }
 
 // measureSets adds a round to the result. Each connection writes random keys of one primary.
@@ -95,7 +95,7 @@ func (c *redisCommand) measureSets(ctx context.Context, s *redisSystem, l redisL
 	if c.WaitEach {
 		group = 1
 	}
-	var refused atomic.Int64
+	var failed atomic.Int64
 	calls := make([]load.Call, l.connections)
 	for i := range calls {
 		conn, err := redistest.Dial(ctx, primaries[i%len(primaries)].address)
@@ -110,14 +110,14 @@ func (c *redisCommand) measureSets(ctx context.Context, s *redisSystem, l redisL
 				drawn[j] = own[rand.IntN(len(own))]
 			}
 			n, err := setAndWait(conn, drawn, group, value)
-			refused.Add(n)
+			failed.Add(n)
 			return err
 		}
 	}
 	if _, err := load.Repeat(ctx, load.Pace{Duration: c.WarmUp}, calls); err != nil {
 		return err
 	}
-	refused.Store(0)
+	failed.Store(0)
 	var round *load.Round
 	before, errBefore := cluster.CPUTime(os.Getpid())
 	err = r.addCPU(s, func() (err error) {
@@ -128,10 +128,10 @@ func (c *redisCommand) measureSets(ctx context.Context, s *redisSystem, l redisL
 	if err = errors.Join(errBefore, err, errAfter); err != nil {
 		return err
 	}
-	applied := round.Operations()*int64(l.pipeline) - refused.Load()
+	applied := round.Operations()*int64(l.pipeline) - failed.Load()
 	r.rates = append(r.rates, float64(applied)/round.Elapsed.Seconds())
 	r.commands += applied
-	r.refused += refused.Load()
+	r.failed += failed.Load()
 	r.client = r.client + after - before
 	return nil
 }
@@ -226,8 +226,8 @@ func (c *redisCommand) fillPrimary(ctx context.Context, p primary) error {
 		keys[i] = fmt.Sprintf("%s%012d", prefix, i)
 	}
 	for some := range slices.Chunk(keys, 250) {
-		if refused, err := setAndWait(conn, some, len(some), strings.Repeat("v", c.ValueSize)); err != nil || refused > 0 {
-			return errors.Join(fmt.Errorf("fill %s: %d SETs got an error", p.address, refused), err)
+		if failed, err := setAndWait(conn, some, len(some), strings.Repeat("v", c.ValueSize)); err != nil || failed > 0 {
+			return errors.Join(fmt.Errorf("fill %s: %d SETs got an error", p.address, failed), err)
 		}
 	}
 	return nil

@@ -16,12 +16,12 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// store is Holdfast or Redis Cluster, as programs and an operator see it. It has three servers that take writes.
+// store is Holdfast or Redis Cluster, as applications and an operator see it. It has three servers that take writes.
 type store struct {
 	name             string
-	addresses        []string // programs know only the first
+	addresses        []string // applications know only the first
 	clusterAddresses []string // the addresses that CLUSTER SLOTS names
-	tag              string   // the hash tag that a program with one address needs in its keys
+	tag              string   // the hash tag that an application with one address needs in its keys
 	servers          []*cluster.Process
 	// restart is step i of a rolling restart. It calls aim just before clients are affected.
 	restart func(ctx context.Context, i int, aim func()) error
@@ -61,13 +61,13 @@ func withRedisStore(ctx context.Context, dir string, use func(*store) error) err
 	if system == nil {
 		return errors.Join(err, errors.New("the comparison needs redis-server"))
 	}
-	fmt.Println("  Only the warm-up sends WAIT: the programs are the same for both stores")
+	fmt.Println("  Only the warm-up sends WAIT: the applications are the same for both stores")
 	for _, p := range system.Processes {
 		p.Args = append(p.Args, "--cluster-node-timeout", "2000", "--cluster-require-full-coverage", "no")
 		if err := p.Start(); err != nil {
 			return err
 		}
-		defer p.End(5 * time.Second)
+		defer p.Stop(5 * time.Second)
 	}
 	if err := system.Ready(ctx); err != nil {
 		return err
@@ -75,8 +75,8 @@ func withRedisStore(ctx context.Context, dir string, use func(*store) error) err
 	return use(redisStore(system))
 }
 
-// redisStore makes each of the first three servers the primary again after a fault. Otherwise a program
-// with one address would get MOVED for ever.
+// redisStore makes each of the first three servers the primary again after a fault. Otherwise an application
+// with one address would get MOVED forever.
 func redisStore(system *bench.System) *store {
 	primaries := system.Targets[:3]
 	s := &store{name: "Redis", addresses: primaries, clusterAddresses: primaries, servers: system.Processes[:3], tag: "{b}"} // slot 3300

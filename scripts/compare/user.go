@@ -13,24 +13,24 @@ import (
 // counters is the number of a user's counters. They are in several slots, so that each server has some.
 const counters = 12
 
-// user sends requests through a program, and remembers the replies. One goroutine at a time may use it.
+// user sends requests through an application, and remembers the replies. One goroutine at a time may use it.
 type user struct {
 	settings
-	program program
-	prefix  string // the beginning of the user's keys
+	app    app
+	prefix string // the beginning of the user's keys
 
 	requests int
 	errors   []error
 	refused  int               // these errors are not compared
 	values   map[string]string // the acknowledged SETs; each has its own key
-	counters [counters]struct{ sent, answered, last int }
+	counters [counters]struct{ sent, acknowledged, last int }
 	lost     []string // what was acknowledged, and was missing later
 	twice    int      // the INCRs that the counters have beyond those sent
 }
 
 func (u *user) counterKey(i int) string { return u.prefix + "counter:" + strconv.Itoa(i) }
 
-// count notes an error of the load. While the only server that a program can use is down, the number of refused
+// count notes an error of the load. While the only server that an application can use is down, the number of refused
 // connections says nothing about the store.
 func (u *user) count(err error, s *store) {
 	hasOneServer := !u.isCluster || u.library == "redis-cli" // redis-cli forgets the slots with each call
@@ -42,7 +42,7 @@ func (u *user) count(err error, s *store) {
 	}
 }
 
-// tryCommands goes once through the commands that most programs use. Each call has new keys.
+// tryCommands goes once through the commands that most applications use. Each call has new keys.
 func (u *user) tryCommands(ctx context.Context) error {
 	u.requests++
 	prefix := fmt.Sprintf("%stry:%d:", u.prefix, u.requests)
@@ -60,7 +60,7 @@ func (u *user) tryCommands(ctx context.Context) error {
 		{"DEL @l", "1"},
 		{"scan @*", "11"},
 	} {
-		reply, err := u.program(ctx, strings.Fields(strings.ReplaceAll(step[0], "@", prefix))...)
+		reply, err := u.app(ctx, strings.Fields(strings.ReplaceAll(step[0], "@", prefix))...)
 		if err != nil || reply != step[1] {
 			return errors.Join(fmt.Errorf("%s returned %q, want %q", step[0], reply, step[1]), err)
 		}
@@ -75,7 +75,7 @@ func (u *user) write(ctx context.Context) error {
 	switch u.requests % 3 {
 	case 0:
 		key, value := u.prefix+"value:"+strconv.Itoa(n), strconv.Itoa(n)
-		reply, err := u.program(ctx, "SET", key, value)
+		reply, err := u.app(ctx, "SET", key, value)
 		if err != nil || reply != "OK" {
 			return errors.Join(err, fmt.Errorf("SET returned %q", reply))
 		}
@@ -94,7 +94,7 @@ func (u *user) increment(ctx context.Context, name string, numbers ...int) error
 		request = append(request, u.counterKey(i))
 		u.counters[i].sent++
 	}
-	reply, err := u.program(ctx, request...)
+	reply, err := u.app(ctx, request...)
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func (u *user) increment(ctx context.Context, name string, numbers ...int) error
 		if count <= c.last {
 			u.lost = append(u.lost, fmt.Sprintf("INCR %s returned %d after %d", u.counterKey(i), count, c.last))
 		}
-		c.answered++
+		c.acknowledged++
 		c.last = count
 	}
 	return nil
@@ -133,8 +133,8 @@ func (u *user) verify(ctx context.Context, reader redis.Cmdable) error {
 		if err != nil && !errors.Is(err, redis.Nil) {
 			return err
 		}
-		if count < max(c.answered, c.last) {
-			u.lost = append(u.lost, fmt.Sprintf("%s is %d after %d answered INCRs; the last returned %d", u.counterKey(i), count, c.answered, c.last))
+		if count < max(c.acknowledged, c.last) {
+			u.lost = append(u.lost, fmt.Sprintf("%s is %d after %d acknowledged INCRs; the last returned %d", u.counterKey(i), count, c.acknowledged, c.last))
 		}
 		u.twice += max(0, count-c.sent)
 	}

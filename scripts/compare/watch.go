@@ -16,7 +16,7 @@ const watchWriters = 32
 // has a connection of its own.
 func (e *etcdCommand) compareWatches(ctx context.Context, all []interfaceOf) error {
 	numbers := [2]int{0, e.Watches}
-	results := [2][]bench.Figures{make([]bench.Figures, len(all)), make([]bench.Figures, len(all))}
+	results := [2][]bench.Stats{make([]bench.Stats, len(all)), make([]bench.Stats, len(all))}
 	for range e.Rounds {
 		for n := range all {
 			i := &all[n]
@@ -49,9 +49,9 @@ func (e *etcdCommand) compareWatches(ctx context.Context, all []interfaceOf) err
 	return nil
 }
 
-// writeSteadily adds a round of writes to the figures. That many watches see each write, and the round ends
+// writeSteadily adds a round of writes to the stats. That many watches see each write, and the round ends
 // when they have seen all.
-func (e *etcdCommand) writeSteadily(ctx context.Context, i *interfaceOf, count int, f *bench.Figures) error {
+func (e *etcdCommand) writeSteadily(ctx context.Context, i *interfaceOf, count int, f *bench.Stats) error {
 	watches := &bench.Watches{Count: count, Open: func(n int) (bench.Store, string) {
 		return i.open(i.Targets[n%len(i.Targets)]), bench.SpreadPrefix
 	}}

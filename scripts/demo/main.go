@@ -1,6 +1,6 @@
 // Command demo starts a cluster of ten nodes and shows how it works: the spread of partitions,
 // the routes of requests, a killed node, and, under load, nodes that join, are drained and fail.
-// make run starts it. It ends with an error if any request fails.
+// make run starts it. It exits with an error if any request fails.
 package main
 
 import (
@@ -47,7 +47,7 @@ func (d *demo) Run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w\nData and logs are in %s", err, dir)
 	}
-	fmt.Println("\nNo acknowledged write was lost. The processes have ended, and their data is removed.")
+	fmt.Println("\nNo acknowledged write was lost. The processes have exited, and their data is removed.")
 	return os.RemoveAll(dir)
 }
 
@@ -131,7 +131,7 @@ func (d *demo) showRoutes(ctx context.Context, key string) (*cluster.Member, err
 	return primary, nil
 }
 
-// holdfast runs a command of the program at a node, and prints each line of standard
+// holdfast runs a command of the binary at a node, and prints each line of standard
 // error, or of standard output if there is none, with a prefix.
 func (d *demo) holdfast(ctx context.Context, at *cluster.Member, prefix string, args ...string) error {
 	var out, errOut bytes.Buffer

@@ -17,9 +17,9 @@ import (
 
 // user is who sends the requests for keys. Without certificates, it is zero.
 type user struct {
-	authorities string       // a directory that has only ca.crt
-	servers     *certs.Store // this store checks the servers' certificates
-	token       string
+	caDir   string       // a directory that has only ca.crt
+	servers *certs.Store // this store checks the servers' certificates
+	token   string
 }
 
 func (u *user) close() {
@@ -43,14 +43,14 @@ func (d *demo) credentials(command string) []string {
 	case !d.Secure:
 		return nil
 	case slices.Contains([]string{"get", "put"}, command):
-		return []string{"HOLDFAST_CERTS_DIR=" + d.user.authorities, "HOLDFAST_TOKEN=" + d.user.token}
+		return []string{"HOLDFAST_CERTS_DIR=" + d.user.caDir, "HOLDFAST_TOKEN=" + d.user.token}
 	}
 	return []string{"HOLDFAST_CERTS_DIR=" + d.cluster.ClientCerts}
 }
 
 // createUser creates a role and a token, which all later requests for keys use.
 func (d *demo) createUser(ctx context.Context) (err error) {
-	d.title("All connections use TLS. The admin gives a program a token for the keys that it needs.")
+	d.title("All connections use TLS. The admin gives an application a token for the keys that it needs.")
 	for _, args := range [][]string{
 		{"role", "set", "app", "--grant", "read,write:user:", "--grant", "read,write:load:"}, {"token", "create", "--role", "app"},
 	} {
@@ -59,39 +59,39 @@ func (d *demo) createUser(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	d.user.authorities = filepath.Join(d.cluster.Options.Dir, "certs", "user")
-	authorities, err := os.ReadFile(filepath.Join(d.cluster.ClientCerts, certs.AuthoritiesFile))
+	d.user.caDir = filepath.Join(d.cluster.Options.Dir, "certs", "user")
+	caCerts, err := os.ReadFile(filepath.Join(d.cluster.ClientCerts, certs.CAFile))
 	if err == nil {
-		err = os.MkdirAll(d.user.authorities, 0o700)
+		err = os.MkdirAll(d.user.caDir, 0o700)
 	}
 	if err == nil {
-		err = os.WriteFile(filepath.Join(d.user.authorities, certs.AuthoritiesFile), authorities, 0o600)
+		err = os.WriteFile(filepath.Join(d.user.caDir, certs.CAFile), caCerts, 0o600)
 	}
 	if err == nil {
-		d.user.servers, err = certs.Open(certs.Config{Dir: d.user.authorities, Role: certs.Client})
+		d.user.servers, err = certs.Open(certs.Config{Dir: d.user.caDir, Role: certs.Client})
 	}
 	if err != nil {
 		return err
 	}
-	return d.showRefusal(ctx, "order:1")
+	return d.showDenial(ctx, "order:1")
 }
 
-// showRefusal reads a key that the program may not read, and prints the reason.
-func (d *demo) showRefusal(ctx context.Context, key string) error {
+// showDenial reads a key that the application may not read, and prints the reason.
+func (d *demo) showDenial(ctx context.Context, key string) error {
 	c, err := client.New(d.user.config(d.cluster.HTTPAddresses()...))
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	var refusal *client.Error
-	if _, err = c.Get(ctx, key); !errors.As(err, &refusal) || (refusal.Status != 401 && refusal.Status != 403) {
-		return fmt.Errorf("get %s: got %w, want a refusal", key, err)
+	var denial *client.Error
+	if _, err = c.Get(ctx, key); !errors.As(err, &denial) || (denial.Status != 401 && denial.Status != 403) {
+		return fmt.Errorf("get %s: got %w, want a denial", key, err)
 	}
-	fmt.Printf("   get %s: %d: %s\n", key, refusal.Status, refusal.Detail)
+	fmt.Printf("   get %s: %d: %s\n", key, denial.Status, denial.Detail)
 	return nil
 }
 
-// revokeToken ends the token.
+// revokeToken revokes the token.
 func (d *demo) revokeToken(ctx context.Context) error {
 	d.title("The token is revoked.")
 	began := time.Now()
@@ -99,7 +99,7 @@ func (d *demo) revokeToken(ctx context.Context) error {
 		return err
 	}
 	fmt.Printf("   All nodes knew it after %d ms.\n", time.Since(began).Milliseconds())
-	return d.showRefusal(ctx, "user:0042")
+	return d.showDenial(ctx, "user:0042")
 }
 
 // output runs a command as the admin, and returns what it prints.

@@ -19,7 +19,7 @@ const vendoredLicenses = "coordinator/ops/console/page/vendor/LICENSES.txt"
 
 var npmPackage = regexp.MustCompile(`npm package ([a-z0-9-]+) (\d+\.\d+\.\d+)`)
 
-// writeSBOM writes the build's bill of materials: the modules that the program itself lists, Go's
+// writeSBOM writes the build's bill of materials: the modules that the binary itself lists, Go's
 // standard library, and the console's libraries.
 func (b build) writeSBOM() error {
 	generator, err := bin.NewGenerator(filepath.Join(b.dir, "holdfast"), bin.WithLogger(zerolog.Nop()),
@@ -41,7 +41,7 @@ func (b build) writeSBOM() error {
 	})
 }
 
-// addVendored adds the console's libraries as dependencies of the program.
+// addVendored adds the console's libraries as dependencies of the binary.
 func addVendored(bom *cdx.BOM) error {
 	text, err := os.ReadFile(vendoredLicenses)
 	if err != nil {
@@ -51,8 +51,8 @@ func addVendored(bom *cdx.BOM) error {
 	if packages == nil {
 		return fmt.Errorf("%s names no library: want the words \"npm package NAME VERSION\"", vendoredLicenses)
 	}
-	program := slices.IndexFunc(*bom.Dependencies, func(d cdx.Dependency) bool { return d.Ref == bom.Metadata.Component.BOMRef })
-	dependencies := (*bom.Dependencies)[program].Dependencies
+	binary := slices.IndexFunc(*bom.Dependencies, func(d cdx.Dependency) bool { return d.Ref == bom.Metadata.Component.BOMRef })
+	dependencies := (*bom.Dependencies)[binary].Dependencies
 	for _, p := range packages {
 		url := fmt.Sprintf("pkg:npm/%s@%s", p[1], p[2])
 		*bom.Components = append(*bom.Components, cdx.Component{BOMRef: url, Type: cdx.ComponentTypeLibrary, Name: p[1], Version: p[2], PackageURL: url})

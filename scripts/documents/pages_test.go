@@ -24,7 +24,7 @@ var (
 )
 
 // findPage returns the page that a file means by a name. The name is a URL, a path from the
-// file's folder, a path from the root, or the end of a path in docs.
+// file's directory, a path from the root, or the end of a path in docs.
 func findPage(documents map[string]string, file, name string) (page string, found bool) {
 	if path, isURL := strings.CutPrefix(name, repositoryURL); isURL {
 		page, found = documents[path]

@@ -32,9 +32,9 @@ type source struct {
 
 func (s *source) Describe(ctx context.Context) (c backup.Cluster, err error) {
 	var described mapjson.Cluster
-	err = errors.Join(s.node.Get(ctx, "/v1/access-table", &c.Access), s.node.Get(ctx, "/v1/cluster", &described))
+	err = errors.Join(s.node.Get(ctx, "/v1/rbac-policy", &c.Access), s.node.Get(ctx, "/v1/cluster", &described))
 	c.ID = described.ID
-	c.Level = described.Level
+	c.ClusterVersion = described.ClusterVersion
 	return c, err
 }
 
@@ -76,9 +76,9 @@ func writeBackup(ctx context.Context, c *cluster.Cluster) ([][]byte, error) {
 	return s.requests, err
 }
 
-// checkBackup checks that the node takes the requests of a release's backup, that the manifest has the rights, and that
-// the cluster's program restores the backup.
-func checkBackup(ctx context.Context, c *cluster.Cluster, requests [][]byte, rights *access.Table) error {
+// checkBackup checks that the node takes the requests of a release's backup, that the manifest has the RBAC policy, and that
+// the cluster's binary restores the backup.
+func checkBackup(ctx context.Context, c *cluster.Cluster, requests [][]byte, policy *access.Policy) error {
 	for _, request := range requests {
 		if err := c.Wait(ctx, "the node takes a request of a backup", func(ctx context.Context) error {
 			_, err := callCapture(ctx, c.Nodes[0], request) // a hold may come too late
@@ -96,9 +96,9 @@ func checkBackup(ctx context.Context, c *cluster.Cluster, requests [][]byte, rig
 	if err != nil {
 		return err
 	}
-	m.Access.Signature = rights.Signature
-	if !reflect.DeepEqual(&m.Access, rights) { // a backup has no signature
-		return fmt.Errorf("the backup has the rights %+v, want %+v", m.Access, rights)
+	m.Access.Signature = policy.Signature
+	if !reflect.DeepEqual(&m.Access, policy) { // a backup has no signature
+		return fmt.Errorf("the backup has the RBAC policy %+v, want %+v", m.Access, policy)
 	}
 	if out, err := exec.CommandContext(ctx, c.Options.Binary, "backup", "verify", "--restore", dir).CombinedOutput(); err != nil {
 		return fmt.Errorf("holdfast backup verify: %w: %s", err, out)

@@ -17,21 +17,21 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// answers are what the cluster of a release has answered. Archives have these types, so their fields stay.
-type answers struct {
-	Exchanges      []exchange // each gets the same answer when it is repeated
+// responses are what the cluster of a release has returned. Archives have these types, so their fields stay.
+type responses struct {
+	Exchanges      []exchange // each gets the same response when it is replayed
 	Cursor         string     // the cursor of a watch after the last write
 	BackupRequests [][]byte   // the requests that the node got for the backup
 }
 
-// exchange is a request to the node, with its answer.
+// exchange is a request to the node, with its response.
 type exchange struct {
 	Method, Path, Body string
 	Headers            []string // names and values in turn
-	Answer             string
+	Response           string
 }
 
-func (e *exchange) send(ctx context.Context, node *cluster.Member) (answer string, err error) {
+func (e *exchange) send(ctx context.Context, node *cluster.Member) (response string, err error) {
 	r, err := node.Do(ctx, e.Method, e.Path, e.Body, e.Headers...)
 	if err != nil {
 		return "", err
@@ -54,8 +54,8 @@ func withCluster(ctx context.Context, o cluster.Options, use func(ctx context.Co
 	o.Coordinators = 1
 	o.Nodes = 1
 	o.Partitions = 4
-	o.Secure = true // only a secure cluster has rights
-	o.NodeFlags = []string{"--memtable-size", "256KiB", "--log-retention", "256KiB", "--disk-reserve", "1MiB", "--shutdown-delay", "0s"}
+	o.Secure = true // only a secure cluster has an RBAC policy
+	o.NodeFlags = []string{"--memtable-size", "256KiB", "--wal-retention", "256KiB", "--disk-reserve", "1MiB", "--shutdown-delay", "0s"}
 	c, err := cluster.New(o)
 	if err != nil {
 		return err
@@ -76,22 +76,22 @@ func withCluster(ctx context.Context, o cluster.Options, use func(ctx context.Co
 	return errors.Join(use(ctx, c), c.UnexpectedExit())
 }
 
-// writeDirectories leaves the directories and a backup of a cluster in o.Data. They have rights, and values, expiries and remembered
-// results both in the log and in the files of partitions.
-func writeDirectories(ctx context.Context, o cluster.Options) (*answers, error) {
-	var a answers
+// writeDirectories leaves the directories and a backup of a cluster in o.Data. They have an RBAC policy, and values, expiries and remembered
+// results both in the WAL and in the files of partitions.
+func writeDirectories(ctx context.Context, o cluster.Options) (*responses, error) {
+	var a responses
 	err := withCluster(ctx, o, func(ctx context.Context, c *cluster.Cluster) error {
-		token, err := grantRights(ctx, c)
+		token, err := createPolicy(ctx, c)
 		if err != nil {
 			return err
 		}
 		for _, e := range requests(token) {
-			if e.Answer, err = e.send(ctx, c.Nodes[0]); err != nil {
+			if e.Response, err = e.send(ctx, c.Nodes[0]); err != nil {
 				return err
 			}
 			a.Exchanges = append(a.Exchanges, e)
 			if e.Path == "/v1/kv/large" && e.Method == http.MethodPut {
-				if a.BackupRequests, err = writeBackup(ctx, c); err != nil { // it flushes all partitions; later writes stay in the log
+				if a.BackupRequests, err = writeBackup(ctx, c); err != nil { // it flushes all partitions; later writes stay in the WAL
 					return err
 				}
 			}
@@ -154,11 +154,11 @@ func firstCursor(ctx context.Context, node *cluster.Member, after ...string) (st
 	return "", errors.Join(fmt.Errorf("watch after %q: status %d, and no cursor: %s", after, response.StatusCode, lines.Text()), lines.Err())
 }
 
-// checkDirectories runs a cluster on the directories in o.Data. It must answer as the release did, and take writes.
-func checkDirectories(ctx context.Context, o cluster.Options, a *answers) error {
-	rights, err := storedRights(o.Data) // a running node would get another table from the coordinator
+// checkDirectories runs a cluster on the directories in o.Data. It must respond as the release did, and take writes.
+func checkDirectories(ctx context.Context, o cluster.Options, a *responses) error {
+	policy, err := storedPolicy(o.Data) // a running node would get another policy from the coordinator
 	if err != nil {
-		return fmt.Errorf("the node's access table: %w", err)
+		return fmt.Errorf("the node's RBAC policy: %w", err)
 	}
 	return withCluster(ctx, o, func(ctx context.Context, c *cluster.Cluster) error {
 		node := c.Nodes[0]
@@ -166,21 +166,21 @@ func checkDirectories(ctx context.Context, o cluster.Options, a *answers) error 
 			return err
 		}
 		for _, e := range a.Exchanges {
-			if got, err := e.send(ctx, node); err != nil || got != e.Answer {
-				return errors.Join(fmt.Errorf("%s %s: got %.200q, want %.200q", e.Method, e.Path, got, e.Answer), err)
+			if got, err := e.send(ctx, node); err != nil || got != e.Response {
+				return errors.Join(fmt.Errorf("%s %s: got %.200q, want %.200q", e.Method, e.Path, got, e.Response), err)
 			}
 		}
-		if r, err := c.Coordinators[0].Do(ctx, http.MethodGet, "/v1/tokens", ""); err != nil || !strings.Contains(r.Body, rights.Tokens[0].ID) {
+		if r, err := c.Coordinators[0].Do(ctx, http.MethodGet, "/v1/tokens", ""); err != nil || !strings.Contains(r.Body, policy.Tokens[0].ID) {
 			return errors.Join(fmt.Errorf("the coordinator lacks the token: %+v", r), err)
 		}
 		_, err := (&exchange{Method: http.MethodPut, Path: "/v1/kv/new", Body: "v"}).send(ctx, node)
-		return errors.Join(err, checkBackup(ctx, c, a.BackupRequests, rights))
+		return errors.Join(err, checkBackup(ctx, c, a.BackupRequests, policy))
 	})
 }
 
-// grantRights creates a role, a user, a token that may read the keys "key-*", and a revocation. It returns the token
+// createPolicy creates a role, a user, a token that may read the keys "key-*", and a revocation. It returns the token
 // when the node has stored them all.
-func grantRights(ctx context.Context, c *cluster.Cluster) (string, error) {
+func createPolicy(ctx context.Context, c *cluster.Cluster) (string, error) {
 	token, text := access.NewToken(access.TokenRandomness{1})
 	for _, command := range []*cluster.AdminCommand{
 		{Path: "/v1/roles/reader", Body: `{"capability":"view","grants":[{"prefix":"key-","verbs":["read","list"]},{"prefix_base64":"/w==","verbs":["write","watch"]}]}`},
@@ -192,17 +192,17 @@ func grantRights(ctx context.Context, c *cluster.Cluster) (string, error) {
 			return "", err
 		}
 	}
-	return text, c.Wait(ctx, "the node has stored the rights", func(context.Context) error {
-		t, err := storedRights(c.Options.Data)
-		if err == nil && len(t.Revocations) == 0 {
+	return text, c.Wait(ctx, "the node has stored the RBAC policy", func(context.Context) error {
+		p, err := storedPolicy(c.Options.Data)
+		if err == nil && len(p.Revocations) == 0 {
 			err = errors.New("no revocation")
 		}
 		return err
 	})
 }
 
-// storedRights decodes the node's access table. This build must encode it to the same bytes.
-func storedRights(data string) (*access.Table, error) {
+// storedPolicy decodes the node's RBAC policy. This build must encode it to the same bytes.
+func storedPolicy(data string) (*access.Policy, error) {
 	const checksumSize = 4
 	b, err := os.ReadFile(filepath.Join(data, "n1", "access.json"))
 	if err != nil {

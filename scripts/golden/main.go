@@ -25,7 +25,7 @@ const archives = "scripts/golden/testdata"
 
 func main() {
 	cli.Main("Write and check the files that each release leaves for later builds. Run it at the top of the repository.", &struct {
-		Check checkCommand `cmd:"" default:"1" help:"Read the files of all releases with bin/holdfast. Also write new ones, and read them with a build of the next level."`
+		Check checkCommand `cmd:"" default:"1" help:"Read the files of all releases with bin/holdfast. Also write new ones, and read them with a build of the next cluster version."`
 		Write writeCommand `cmd:"" help:"Write the files of a release with bin/holdfast."`
 	}{})
 }
@@ -37,9 +37,9 @@ type writeCommand struct {
 // Run writes the archive of a release, and checks it.
 func (c *writeCommand) Run(ctx context.Context) error {
 	path := filepath.Join(archives, c.Version+".zip")
-	first := partition.LatestLevel.Mark().Release
+	first := partition.LatestClusterVersion.Mark().Release
 	if _, err := os.Stat(filepath.Join(archives, first+".zip")); err != nil && c.Version != first {
-		return fmt.Errorf("level %d says that it begins with version %s, which is not released: release that, or change the name in partition/level.go", partition.LatestLevel, first)
+		return fmt.Errorf("cluster version %d says that it begins with release %s, which is not released: release that, or change the name in partition/cluster_version.go", partition.LatestClusterVersion, first)
 	}
 	if _, err := os.Stat(path); err == nil {
 		return fmt.Errorf("%s exists, and the files of a release never change", path)
@@ -77,12 +77,12 @@ func (checkCommand) Run(ctx context.Context) error {
 				err = checkArchive(ctx, binary, dir, archive)
 			}
 			if err != nil {
-				return fmt.Errorf("%s: %w\nA change of a form or of an effect needs a new level: see docs/internals/releases.md", path, err)
+				return fmt.Errorf("%s: %w\nA change of a format or of an effect needs a new cluster version: see docs/internals/releases.md", path, err)
 			}
 			fmt.Println("this build reads", path)
 		}
 		next := filepath.Join(dir, "holdfast-next")
-		if err := overlay.Build(ctx, dir, nil, "./cmd/holdfast", next, "-tags=nextlevel"); err != nil {
+		if err := overlay.Build(ctx, dir, nil, "./cmd/holdfast", next, "-tags=nextclusterversion"); err != nil {
 			return err
 		}
 		archive, err := writeArchive(ctx, binary, dir)
@@ -90,7 +90,7 @@ func (checkCommand) Run(ctx context.Context) error {
 			err = checkArchive(ctx, next, dir, archive)
 		}
 		if err == nil {
-			fmt.Println("a build of the next level reads the files of this build")
+			fmt.Println("a build of the next cluster version reads the files of this build")
 		}
 		return err
 	})
@@ -98,19 +98,19 @@ func (checkCommand) Run(ctx context.Context) error {
 
 // The parts of an archive.
 const (
-	logsFile    = "logs.json"
-	answersFile = "answers.json"
-	dataDir     = "data"
+	logsFile      = "logs.json"
+	responsesFile = "responses.json"
+	dataDir       = "data"
 )
 
-// writeArchive returns the files of a program. It works below dir.
+// writeArchive returns the files of a binary. It works below dir.
 func writeArchive(ctx context.Context, binary, dir string) ([]byte, error) {
 	dir, err := os.MkdirTemp(dir, "write-")
 	if err != nil {
 		return nil, err
 	}
 	content := filepath.Join(dir, "content")
-	answers, err := writeDirectories(ctx, cluster.Options{Binary: binary, Dir: dir, Data: filepath.Join(content, dataDir)})
+	responses, err := writeDirectories(ctx, cluster.Options{Binary: binary, Dir: dir, Data: filepath.Join(content, dataDir)})
 	if err != nil {
 		return nil, fmt.Errorf("write data directories: %w", err)
 	}
@@ -118,7 +118,7 @@ func writeArchive(ctx context.Context, binary, dir string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("record logs: %w", err)
 	}
-	if err := errors.Join(writeJSON(filepath.Join(content, answersFile), answers), writeJSON(filepath.Join(content, logsFile), logs)); err != nil {
+	if err := errors.Join(writeJSON(filepath.Join(content, responsesFile), responses), writeJSON(filepath.Join(content, logsFile), logs)); err != nil {
 		return nil, err
 	}
 	var archive bytes.Buffer
@@ -127,7 +127,7 @@ func writeArchive(ctx context.Context, binary, dir string) ([]byte, error) {
 	return archive.Bytes(), err
 }
 
-// checkArchive checks the logs with this program's packages, and the directories with a binary. It works below dir.
+// checkArchive checks the logs with this tool's packages, and the directories with a binary. It works below dir.
 func checkArchive(ctx context.Context, binary, dir string, archive []byte) error {
 	dir, errDir := os.MkdirTemp(dir, "check-")
 	r, errZip := zip.NewReader(bytes.NewReader(archive), int64(len(archive)))
@@ -135,14 +135,14 @@ func checkArchive(ctx context.Context, binary, dir string, archive []byte) error
 		return err
 	}
 	var logs golden.Logs
-	var answers answers
-	if err := errors.Join(os.CopyFS(dir, r), readJSON(filepath.Join(dir, logsFile), &logs), readJSON(filepath.Join(dir, answersFile), &answers)); err != nil {
+	var responses responses
+	if err := errors.Join(os.CopyFS(dir, r), readJSON(filepath.Join(dir, logsFile), &logs), readJSON(filepath.Join(dir, responsesFile), &responses)); err != nil {
 		return err
 	}
 	if err := logs.Check(dir); err != nil {
 		return err
 	}
-	return checkDirectories(ctx, cluster.Options{Binary: binary, Dir: dir, Data: filepath.Join(dir, dataDir)}, &answers)
+	return checkDirectories(ctx, cluster.Options{Binary: binary, Dir: dir, Data: filepath.Join(dir, dataDir)}, &responses)
 }
 
 func writeJSON(path string, v any) error {

@@ -43,19 +43,19 @@ func TestChecksumsCoverAllFiles(t *testing.T) {
 	}
 }
 
-// Each archive has a static program for its platform. The SBOM and the licences name all its modules.
+// Each archive has a static binary for its platform. The SBOM and the licences name all its modules.
 func TestArchives(t *testing.T) {
 	t.Parallel()
 	for _, platform := range []string{"linux_amd64", "linux_arm64", "darwin_arm64"} {
 		dir := t.TempDir()
 		run(t, exec.Command("tar", "-xzf", distFile(t, "*_"+platform+".tar.gz"), "--strip-components=1", "-C", dir))
-		program := filepath.Join(dir, "holdfast")
-		if got := platformOf(t, program); got != platform {
-			t.Errorf("%s: got a program for %s", platform, got)
+		binary := filepath.Join(dir, "holdfast")
+		if got := platformOf(t, binary); got != platform {
+			t.Errorf("%s: got a binary for %s", platform, got)
 		}
 		var sbom struct{ Components []struct{ PURL string } }
 		check(t, json.Unmarshal([]byte(readFile(t, distFile(t, "*_"+platform+".cdx.json"))), &sbom))
-		info, err := buildinfo.ReadFile(program)
+		info, err := buildinfo.ReadFile(binary)
 		check(t, err)
 		licenses := readFile(t, dir, "THIRD-PARTY-LICENSES")
 		if !strings.Contains(licenses, readFile(t, repository, "coordinator/ops/console/page/vendor/LICENSES.txt")) {
@@ -76,23 +76,23 @@ func TestArchives(t *testing.T) {
 	}
 }
 
-// platformOf returns GOOS_GOARCH by a program's file format. A program for Linux must be static.
-func platformOf(t *testing.T, program string) string {
+// platformOf returns GOOS_GOARCH by a binary's file format. A binary for Linux must be static.
+func platformOf(t *testing.T, binary string) string {
 	t.Helper()
-	if file, err := macho.Open(program); err == nil {
+	if file, err := macho.Open(binary); err == nil {
 		defer file.Close()
 		return "darwin_" + strings.ToLower(strings.TrimPrefix(file.Cpu.String(), "Cpu"))
 	}
-	file, err := elf.Open(program)
+	file, err := elf.Open(binary)
 	check(t, err)
 	defer file.Close()
 	if slices.ContainsFunc(file.Progs, func(p *elf.Prog) bool { return p.Type == elf.PT_INTERP || p.Type == elf.PT_DYNAMIC }) {
-		t.Errorf("the program for %v is linked dynamically", file.Machine)
+		t.Errorf("the binary for %v is linked dynamically", file.Machine)
 	}
 	return "linux_" + map[elf.Machine]string{elf.EM_X86_64: "amd64", elf.EM_AARCH64: "arm64"}[file.Machine]
 }
 
-// The packages of both architectures have the archive's program, and the rpm marks the configuration file.
+// The packages of both architectures have the archive's binary, and the rpm marks the configuration file.
 func TestPackageContents(t *testing.T) {
 	t.Parallel()
 	for arch, rpmArch := range map[string]string{"amd64": "x86_64", "arm64": "aarch64"} {

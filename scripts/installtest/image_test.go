@@ -138,7 +138,7 @@ func (c *container) healthCheck(t *testing.T, test []string) *exec.Cmd {
 	return c.command(test[1:]...)
 }
 
-// stop sends SIGTERM to all containers. Each must end well within its grace period.
+// stop sends SIGTERM to all containers. Each must exit cleanly within its grace period.
 func stop(t *testing.T, grace map[*container]time.Duration) {
 	t.Helper()
 	began := time.Now()

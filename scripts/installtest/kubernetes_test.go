@@ -24,7 +24,7 @@ type manifests struct {
 	budgets  []*policy.PodDisruptionBudget
 }
 
-// decodeManifests refuses unknown kinds, and unknown, repeated or mistyped fields.
+// decodeManifests rejects unknown kinds, and unknown, duplicate or mistyped fields.
 func decodeManifests(text string) (manifests, error) {
 	m := manifests{services: map[string]*core.Service{}}
 	scheme := runtime.NewScheme()

@@ -48,8 +48,8 @@ func address(host int) string { return fmt.Sprint("10.0.0.", host) }
 
 // process is the first process of a container or machine.
 type process struct {
-	cmd   *exec.Cmd
-	ended chan struct{}
+	cmd    *exec.Cmd
+	exited chan struct{}
 }
 
 // start runs a script as process 1 of new namespaces, at a host's address. The end of the test kills
@@ -66,12 +66,12 @@ func (n network) start(t *testing.T, host int, script string, args ...string) *p
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS, Unshareflags: unix.CLONE_NEWNS}
 	check(t, p.cmd.Start())
 	go func() {
-		defer close(p.ended)
+		defer close(p.exited)
 		_ = p.cmd.Wait() // ProcessState has the result
 	}()
 	t.Cleanup(func() {
-		_ = p.cmd.Process.Kill() // the process may have ended
-		<-p.ended
+		_ = p.cmd.Process.Kill() // the process may have exited
+		<-p.exited
 		if t.Failed() {
 			t.Logf("output of %s:\n%s", address(host), &log)
 		}
@@ -95,7 +95,7 @@ func (n network) dial(to string) (conn net.Conn, err error) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		runtime.LockOSThread() // the thread ends with the goroutine
+		runtime.LockOSThread() // the thread exits with the goroutine
 		if err = unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET); err == nil {
 			conn, err = net.DialTimeout("tcp", to, 5*time.Second)
 		}

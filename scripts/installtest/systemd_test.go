@@ -68,7 +68,7 @@ func startServers(t *testing.T, machines []machine) {
 		}
 		run(t, m.shell(strings.NewReplacer("c1", "c"+number, "n1", "n"+number).Replace(documented(t, "install.md", "mv c1"))))
 		run(t, m.shell(`sed -i -E 's/(id: [cn]|-addr: 10.0.0.)1/\1`+number+`/; s/# audit-log/audit-log/' /etc/holdfast/holdfast.yaml`))
-		// A system call that the filter refuses now kills the server, so the count of restarts shows it.
+		// A system call that the filter denies now kills the server, so the count of restarts shows it.
 		run(t, m.shell(`
 			mkdir /etc/systemd/system/holdfast-.service.d
 			printf '[Service]\nSystemCallErrorNumber=\n' >/etc/systemd/system/holdfast-.service.d/strict.conf

@@ -1,7 +1,7 @@
 //go:build ruleguard
 
 // Package gorules has the patterns for "one statement does one thing".
-// The ruleguard check of gocritic reads this file; no program contains it.
+// The ruleguard check of gocritic reads this file; no binary contains it.
 package gorules
 
 import "github.com/quasilyte/go-ruleguard/dsl"

@@ -38,7 +38,7 @@ func (b *batchesCommand) Run(ctx context.Context) error {
 			return err
 		}
 		fmt.Printf("%d keys, values of %d bytes, %d connections, %d rounds of %v\n\n", b.Keys, b.ValueSize, b.Connections, b.Rounds, b.Duration)
-		results := make([]bench.Figures, len(b.Sizes))
+		results := make([]bench.Stats, len(b.Sizes))
 		for range b.Rounds {
 			for i, size := range b.Sizes {
 				if err := b.measure(ctx, c, size, value, &results[i]); err != nil {
@@ -46,7 +46,7 @@ func (b *batchesCommand) Run(ctx context.Context) error {
 				}
 			}
 		}
-		fmt.Println("PUTs in a request" + bench.FiguresHeader + "      PUTs/s  CPU of a PUT   against the first")
+		fmt.Println("PUTs in a request" + bench.StatsHeader + "      PUTs/s  CPU of a PUT   against the first")
 		first := &results[0]
 		for i, size := range b.Sizes {
 			f := &results[i]
@@ -59,10 +59,10 @@ func (b *batchesCommand) Run(ctx context.Context) error {
 	})
 }
 
-// measure adds a round to the figures.
-func (b *batchesCommand) measure(ctx context.Context, c *cluster.Cluster, size int, value []byte, f *bench.Figures) error {
+// measure adds a round to the stats.
+func (b *batchesCommand) measure(ctx context.Context, c *cluster.Cluster, size int, value []byte, f *bench.Stats) error {
 	calls, closeAll := bench.Calls(c.HTTPAddresses(), bench.NewHoldfastStore, b.Connections, func(s bench.Store) load.Call {
-		return patient(func(ctx context.Context, _ int) error {
+		return withRetries(func(ctx context.Context, _ int) error {
 			if size == 1 {
 				return s.Put(ctx, bench.KeyName(bench.SpreadPrefix, rand.IntN(b.Keys)), value)
 			}

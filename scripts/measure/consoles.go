@@ -15,7 +15,7 @@ import (
 )
 
 // consolesCommand compares the CPU time of requests with and without open consoles, in pairs of rounds on one
-// cluster. Two clusters of the same program differ by more than consoles cost.
+// cluster. Two clusters of the same binary differ by more than consoles cost.
 type consolesCommand struct {
 	Consoles    int           `default:"5" help:"Open consoles, spread over all nodes."`
 	Pairs       int           `default:"10" help:"Pairs of rounds."`
@@ -47,7 +47,7 @@ func (c *consolesCommand) compare(ctx context.Context, b *bench.Requests, s *ben
 	var excess []float64 // percent
 	for pair := range c.Pairs {
 		for _, i := range []int{pair % 2, 1 - pair%2} { // the order alternates
-			var f bench.Figures
+			var f bench.Stats
 			err := withConsoles(ctx, s.Targets, i*c.Consoles, func() error { _, err := b.Measure(ctx, s, operation, c.Connections, &f); return err })
 			if err != nil {
 				return err
@@ -75,7 +75,7 @@ func withConsoles(ctx context.Context, targets []string, n int, do func() error)
 	return errors.Join(append(errs, err)...)
 }
 
-// pollLikeConsole asks for the status every second, and for the view's paths every 10 s, until ctx ends.
+// pollLikeConsole asks for the status every second, and for the view's paths every 10 s, until ctx is done.
 func pollLikeConsole(ctx context.Context, target string, view []string) error {
 	client := &http.Client{Transport: &http.Transport{}}
 	defer client.CloseIdleConnections()

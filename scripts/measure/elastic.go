@@ -19,10 +19,10 @@ type elasticCommand struct {
 	Keys                      int     `default:"1048576" help:"Number of keys, which are all written first."`
 	ValueSize                 int     `default:"1000" help:"Bytes of a value."`
 	Connections               int     `default:"16" help:"Connections of the steady load. Half of its operations are reads."`
-	Rate                      float64 `default:"200" help:"Requests a second of the steady load. 0: as many as the cluster answers."`
-	Throttle                  *int64  `help:"Rebalancing traffic of each node, in bytes a second. 0: no limit. Default: the program's."`
-	MaxConcurrentMoves        *int    `help:"Concurrent moves. Default: the program's."`
-	MaxConcurrentMovesPerNode *int    `help:"Concurrent moves from or to one node. Default: the program's."`
+	Rate                      float64 `default:"200" help:"Requests a second of the steady load. 0: as many as the cluster serves."`
+	Throttle                  *int64  `help:"Rebalancing traffic of each node, in bytes a second. 0: no limit. Default: the binary's."`
+	MaxConcurrentMoves        *int    `help:"Concurrent moves. Default: the binary's."`
+	MaxConcurrentMovesPerNode *int    `help:"Concurrent moves from or to one node. Default: the binary's."`
 	Rounds                    int     `default:"1" help:"How many times a node is drained. It gets its replicas back in between."`
 	bench.ClusterFlags
 

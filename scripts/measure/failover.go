@@ -19,7 +19,7 @@ import (
 // failoverCommand kills and restarts one server of the cluster library's example, and checks every
 // value before and after.
 type failoverCommand struct {
-	Servers    int `default:"10" help:"Servers of the example program."`
+	Servers    int `default:"10" help:"Servers of the example application."`
 	Keys       int `default:"1000" help:"Number of different keys."`
 	Partitions int `default:"64" help:"Number of partitions."`
 	bench.ClusterFlags
@@ -31,7 +31,7 @@ func (f *failoverCommand) Run(ctx context.Context) error {
 		binary := filepath.Join(dir, "example")
 		build := exec.CommandContext(ctx, "go", "build", "-o", binary, "./coordinator/cluster/example/store")
 		if out, err := build.CombinedOutput(); err != nil {
-			return fmt.Errorf("build the example program: %w: %s", err, out)
+			return fmt.Errorf("build the example application: %w: %s", err, out)
 		}
 		o := f.Options(f.Servers)
 		o.Dir = dir

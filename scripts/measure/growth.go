@@ -27,7 +27,7 @@ type growthCommand struct {
 	Connections int           `default:"256" help:"Connections, spread over all nodes. There are fewer if their values exceed 32 MiB."`
 	Duration    time.Duration `default:"3s" help:"Duration of the GETs, and least duration of the PUTs."`
 	Cycle       time.Duration `default:"10m" help:"Longest duration of a cycle. A shorter cycle makes flushes count too little or too much."`
-	Memtables   int           `default:"192" help:"MiB of --memtable-size and of --log-retention, of all nodes together. Less makes the run shorter, and flushes more costly. 0: the nodes' defaults."`
+	Memtables   int           `default:"192" help:"MiB of --memtable-size and of --wal-retention, of all nodes together. Less makes the run shorter, and flushes more costly. 0: the nodes' defaults."`
 	bench.ClusterFlags
 }
 
@@ -55,7 +55,7 @@ func (g *growthCommand) Run(ctx context.Context) error {
 		}
 	}
 	if g.Memtables > 0 {
-		fmt.Printf("All nodes together have %d MiB for memtables and for the log; -memtables 0 gives each node its defaults.\n", g.Memtables)
+		fmt.Printf("All nodes together have %d MiB for memtables and for the WAL; -memtables 0 gives each node its defaults.\n", g.Memtables)
 	}
 	fmt.Println("CPU is that of all servers; a PUT's includes its flushes. Memory and disk are sums, too. x: against the first line.")
 	fmt.Println("\n                               | PUT                                  flushed | GET                                  |   memory, MiB      disk")
@@ -67,7 +67,7 @@ func (g *growthCommand) Run(ctx context.Context) error {
 		o.Partitions = w.partitions
 		if g.Memtables > 0 {
 			size := fmt.Sprintf("%dMiB", g.Memtables/w.nodes)
-			o.NodeFlags = append([]string{"--memtable-size", size, "--log-retention", size}, o.NodeFlags...)
+			o.NodeFlags = append([]string{"--memtable-size", size, "--wal-retention", size}, o.NodeFlags...)
 		}
 		var c cost
 		if err := cluster.Run(ctx, o, func(running *cluster.Cluster) error { return g.measure(ctx, running, w, &c) }); err != nil {
@@ -77,8 +77,8 @@ func (g *growthCommand) Run(ctx context.Context) error {
 		fmt.Printf("%8d %5d %8d %6d |%s %7.2f |%s | %8d %6d %7d %5.0f s", w.keys, w.nodes, w.valueSize, w.partitions,
 			costColumns(&c.puts, &first.puts), c.flushedKeys/float64(c.puts.Latencies.Count()), costColumns(&c.gets, &first.gets),
 			max(c.puts.Memory, c.gets.Memory)>>20, max(c.puts.Anonymous, c.gets.Anonymous)>>20, c.disk>>20, time.Since(start).Seconds())
-		if c.refused > 0 {
-			fmt.Printf("; %d PUTs got 429", c.refused)
+		if c.rejected > 0 {
+			fmt.Printf("; %d PUTs got 429", c.rejected)
 		}
 		fmt.Println()
 	}
@@ -87,14 +87,14 @@ func (g *growthCommand) Run(ctx context.Context) error {
 
 // cost is what the requests of a line took.
 type cost struct {
-	puts, gets  bench.Figures
-	refused     uint64  // PUTs that got status 429
+	puts, gets  bench.Stats
+	rejected    uint64  // PUTs that got status 429
 	flushedKeys float64 // keys that all nodes wrote to their files during the PUTs
 	disk        int64   // bytes
 }
 
 // costColumns returns the mean rate, and the CPU time and p99 with their ratios to those of the first line.
-func costColumns(f, first *bench.Figures) string {
+func costColumns(f, first *bench.Stats) string {
 	p99 := f.Latencies.Milliseconds(99)
 	return fmt.Sprintf("%6.0f %8.0f %7.2f %7.1f %6.2f", mean(f.Rates), f.CPUEach().Seconds()*1e6, f.CPUEach().Seconds()/first.CPUEach().Seconds(),
 		p99, p99/first.Latencies.Milliseconds(99))
@@ -119,7 +119,7 @@ func (g *growthCommand) measure(ctx context.Context, c *cluster.Cluster, w workS
 	requests.Reads = 1
 	requests.Duration = g.Duration
 	for range 2 { // the first round maps the pages of the files
-		into.gets = bench.Figures{}
+		into.gets = bench.Stats{}
 		err := into.gets.Add(c.Processes(), func() (*load.Round, error) {
 			r, err := bench.RunLoad(ctx, requests)
 			if err != nil {
@@ -159,7 +159,7 @@ func (g *growthCommand) measurePuts(ctx context.Context, c *cluster.Cluster, w w
 		if err != nil {
 			return nil, err
 		}
-		into.refused += r.Errors["status 429"]
+		into.rejected += r.Errors["status 429"]
 		if r.Failed() > r.Errors["status 429"] {
 			return nil, fmt.Errorf("PUTs failed: %v", r.Errors)
 		}

@@ -13,13 +13,13 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// idleCommand measures clusters that get no requests. Their nodes are data nodes, or programs that have
+// idleCommand measures clusters that get no requests. Their nodes are data nodes, or applications that have
 // only joined the cluster with package coordinator/cluster.
 type idleCommand struct {
-	Kinds      []string      `default:"data,library" enum:"data,library" help:"Kinds of nodes: data nodes, or programs on the cluster library."`
+	Kinds      []string      `default:"data,library" enum:"data,library" help:"Kinds of nodes: data nodes, or applications on the cluster library."`
 	Partitions []int         `default:"256,16384" help:"Numbers of partitions. Each is measured in a cluster of its own."`
 	Nodes      int           `default:"3" help:"Nodes of the cluster. The coordinators are other processes."`
-	Holdfast   string        `type:"existingfile" help:"Path of the holdfast program. Default: that of make build."`
+	Holdfast   string        `type:"existingfile" help:"Path of the holdfast binary. Default: that of make build."`
 	WarmUp     time.Duration `default:"5s" help:"How long to wait before measuring: the start leaves garbage to collect."`
 	Duration   time.Duration `default:"1m" help:"How long to measure. Primaries compare hashes once a minute."`
 	bench.ClusterFlags
@@ -37,7 +37,7 @@ func (i *idleCommand) Run(ctx context.Context) error {
 		if kind == "library" {
 			o.CoordinatorFlags = []string{"--application", idleApplication}
 			o.Server = func(m *cluster.Member, coordinators []string) []string {
-				return append([]string{self, "idle-program", m.Name}, coordinators...)
+				return append([]string{self, "idle-app", m.Name}, coordinators...)
 			}
 		}
 		for _, partitions := range i.Partitions {
@@ -87,13 +87,13 @@ func (i *idleCommand) printCost(ctx context.Context, c *cluster.Cluster, kind st
 // idleApplication is the application of the measured clusters.
 const idleApplication = "idle"
 
-type idleProgramCommand struct {
+type idleAppCommand struct {
 	Node         string   `arg:"" help:"Node ID."`
 	Coordinators []string `arg:"" help:"Peer addresses."`
 }
 
-// Run joins the cluster and waits until the process is ended.
-func (p *idleProgramCommand) Run(ctx context.Context) error {
+// Run joins the cluster and waits until the process is terminated.
+func (p *idleAppCommand) Run(ctx context.Context) error {
 	client, err := library.Join(ctx, library.Config{
 		NodeID: partition.NodeID(p.Node), Coordinators: p.Coordinators, Application: idleApplication,
 	})

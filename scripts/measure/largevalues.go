@@ -14,31 +14,31 @@ import (
 )
 
 // largeValuesCommand measures small requests alone, and beside connections that PUT large
-// values. With several programs, each round measures all of them, one after another: on a
+// values. With several binaries, each round measures all of them, one after another: on a
 // shared machine only their ratio means something.
 //
-// Three nodes write each large value six times, to their logs and to the partitions'
+// Three nodes write each large value six times, to their WALs and to the partitions'
 // files, so the disk is the limit. With less than one core for all nodes, secondaries miss
-// the protocol's timeouts whatever the program does. Such a run shows few cores used and
+// the protocol's timeouts whatever the binary does. Such a run shows few cores used and
 // much memory allocated for each large value.
 type largeValuesCommand struct {
-	Binary    []string      `help:"Programs to compare. Default: bin/holdfast."`
+	Binary    []string      `help:"Binaries to compare. Default: bin/holdfast."`
 	Beside    []int         `default:"0,1,4,16" help:"Numbers of connections that PUT large values; each is measured."`
 	ValueSize int           `default:"8388608" help:"Bytes of a large value."`
 	Reads     int           `default:"8" help:"Connections that GET small values."`
 	Writes    int           `default:"4" help:"Connections that PUT small values."`
 	Duration  time.Duration `default:"10s" help:"Duration of a measurement."`
-	Rounds    int           `default:"1" help:"Rounds for each program. The table has the medians."`
+	Rounds    int           `default:"1" help:"Rounds for each binary. The table has the medians."`
 	bench.ClusterFlags
 }
 
-// largeValuesColumns is the number of figures in a row of the table of medians.
+// largeValuesColumns is the number of values in a row of the table of medians.
 const largeValuesColumns = 6
 
-// largeValuesRow has what all rounds measured of one program beside a number of connections with large values.
+// largeValuesRow has what all rounds measured of one binary beside a number of connections with large values.
 type largeValuesRow [largeValuesColumns][]float64
 
-// Run measures all programs, and prints a table of medians.
+// Run measures all binaries, and prints a table of medians.
 func (l *largeValuesCommand) Run(ctx context.Context) error {
 	if len(l.Binary) == 0 {
 		binary, err := cluster.Binary()
@@ -52,22 +52,22 @@ func (l *largeValuesCommand) Run(ctx context.Context) error {
 		rows[p] = make([]largeValuesRow, len(l.Beside))
 	}
 	for range l.Rounds {
-		for p, program := range l.Binary {
-			fmt.Println(program)
+		for p, binary := range l.Binary {
+			fmt.Println(binary)
 			o := l.Options(3)
-			o.Binary = program
+			o.Binary = binary
 			if err := cluster.Run(ctx, o, func(c *cluster.Cluster) error { return l.round(ctx, c, rows[p]) }); err != nil {
 				return err
 			}
 		}
 	}
 	fmt.Println("\nsmall GET p99  small PUT p99  small GET/s  small PUT/s  large PUT/s  map changes")
-	for p, program := range l.Binary {
+	for p, binary := range l.Binary {
 		for b, row := range rows[p] {
 			for i, format := range [largeValuesColumns]string{"%10.1f ms", " %11.1f ms", " %12.0f", " %12.0f", " %12.2f", " %12.0f"} {
 				fmt.Printf(format, bench.Median(row[i]))
 			}
-			fmt.Printf("  %s beside %d\n", program, l.Beside[b])
+			fmt.Printf("  %s beside %d\n", binary, l.Beside[b])
 		}
 	}
 	return nil
@@ -100,7 +100,7 @@ func (l *largeValuesCommand) small(c *cluster.Cluster, connections int, reads fl
 	}
 }
 
-// measure measures small requests beside that many connections with large values. It prints the figures, and
+// measure measures small requests beside that many connections with large values. It prints the results, and
 // adds them to the row.
 func (l *largeValuesCommand) measure(ctx context.Context, c *cluster.Cluster, beside int, row *largeValuesRow) error {
 	const allocatedBytes = "go_memstats_alloc_bytes_total"
@@ -141,8 +141,8 @@ func (l *largeValuesCommand) measure(ctx context.Context, c *cluster.Cluster, be
 		beside, gets.Rate(), getP99, puts.Rate(), puts.All.Milliseconds(50), puts.All.Milliseconds(95), putP99, gets.Failed()+puts.Failed())
 	fmt.Printf("large %5.2f/s p99 %.0f ms, %d failed, %.0f MiB allocated for each; ", large.Rate(), large.All.Milliseconds(99), large.Failed(), allocatedEach/(1<<20))
 	fmt.Printf("%d map changes, %.1f cores, %d MiB resident\n", mapChanges, cpu.Seconds()/gets.Elapsed.Seconds(), memory>>20)
-	for i, figure := range [largeValuesColumns]float64{getP99, putP99, gets.Rate(), puts.Rate(), large.Rate(), float64(mapChanges)} {
-		row[i] = append(row[i], figure)
+	for i, statistic := range [largeValuesColumns]float64{getP99, putP99, gets.Rate(), puts.Rate(), large.Rate(), float64(mapChanges)} {
+		row[i] = append(row[i], statistic)
 	}
 	return nil
 }

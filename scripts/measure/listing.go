@@ -56,9 +56,9 @@ func (l *listingCommand) measure(ctx context.Context, c *cluster.Cluster, keys i
 			}
 		}
 	}
-	fmt.Println("pages at a time" + bench.FiguresHeader)
+	fmt.Println("pages at a time" + bench.StatsHeader)
 	for _, connections := range l.Connections {
-		f := bench.Figures{}
+		f := bench.Stats{}
 		calls, closeAll := bench.Calls(c.HTTPAddresses(), bench.NewHoldfastStore, connections, func(s bench.Store) load.Call {
 			return bench.RandomPage(s, bench.SpreadPrefix, keys, l.Page)
 		})

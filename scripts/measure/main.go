@@ -1,6 +1,6 @@
 // Command measure starts clusters on this machine, sends requests to them, and prints
 // what it measured. Each kind of measurement is a subcommand; make measure WHAT=growth
-// runs one. Only recovery checks its figures; the others fail only if a measurement could not be made.
+// runs one. Only recovery checks its results; the others fail only if a measurement could not be made.
 package main
 
 import (
@@ -23,7 +23,7 @@ func main() {
 		Watches     watchesCommand     `cmd:"" help:"How soon a watch shows a write, and what many watches cost."`
 		Consoles    consolesCommand    `cmd:"" help:"What open consoles add to the CPU time of a request."`
 		Load        loadCommand        `cmd:"" help:"Send requests to servers that run already."`
-		IdleProgram idleProgramCommand `cmd:"" hidden:"" help:"A program that idle measures."`
+		IdleApp     idleAppCommand     `cmd:"" hidden:"" help:"An application that idle measures."`
 	}{})
 }
 

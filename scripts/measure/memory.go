@@ -25,14 +25,14 @@ type memoryCommand struct {
 	Connections int           `default:"64" help:"Connections, spread over all nodes."`
 	Reads       float64       `help:"Share of reads after the keys are written, 0 to 1."`
 	Duration    time.Duration `default:"10m" help:"Duration of the random writes."`
-	Interval    time.Duration `default:"15s" help:"Time between two lines of figures."`
+	Interval    time.Duration `default:"15s" help:"Time between two lines of stats."`
 	Kills       int           `default:"3" help:"How many times a node is killed."`
 	Down        time.Duration `help:"How long a killed node stays down."`
-	Partitions  int           `help:"Number of partitions. Default: the program's."`
+	Partitions  int           `help:"Number of partitions. Default: the binary's."`
 	bench.ClusterFlags
 }
 
-// Run starts the cluster and prints the figures of each interval.
+// Run starts the cluster and prints the stats of each interval.
 func (m *memoryCommand) Run(ctx context.Context) error {
 	o := m.Options(3)
 	o.Partitions = m.Partitions
@@ -72,7 +72,7 @@ func (m *memoryCommand) load(targets []string) load.Config {
 	}
 }
 
-// printInterval sends requests, and prints a line of figures.
+// printInterval sends requests, and prints a line of stats.
 func printInterval(ctx context.Context, c *cluster.Cluster, phase string, start time.Time, l load.Config) error {
 	r, err := load.Run(ctx, l)
 	if err != nil {
@@ -175,34 +175,34 @@ func incarnation(ctx context.Context, c *cluster.Cluster, n *cluster.Member) (ui
 
 func printDiskUsage(c *cluster.Cluster) error {
 	for _, n := range c.Nodes {
-		all, log, err := diskUsage(n)
+		all, wal, err := diskUsage(n)
 		if err != nil {
 			return err
 		}
-		fmt.Printf("%s uses %d MiB of disk, %d MiB of them for the log\n", n.Name, all>>20, log>>20)
+		fmt.Printf("%s uses %d MiB of disk, %d MiB of them for the WAL\n", n.Name, all>>20, wal>>20)
 	}
 	return nil
 }
 
-// diskUsage returns the bytes of all files of a node, and those of its log.
-func diskUsage(n *cluster.Member) (all, log int64, err error) {
+// diskUsage returns the bytes of all files of a node, and those of its WAL.
+func diskUsage(n *cluster.Member) (all, wal int64, err error) {
 	err = filepath.WalkDir(n.Data, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
 		info, err := d.Info()
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil // the node removed a file of its log meanwhile
+			return nil // the node removed a file of its WAL meanwhile
 		}
 		if err != nil {
 			return err
 		}
 		size := 512 * info.Sys().(*syscall.Stat_t).Blocks // files have holes
 		all += size
-		if strings.HasPrefix(path, filepath.Join(n.Data, "log")) {
-			log += size
+		if strings.HasPrefix(path, filepath.Join(n.Data, "wal")) {
+			wal += size
 		}
 		return nil
 	})
-	return all, log, err
+	return all, wal, err
 }

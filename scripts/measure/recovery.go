@@ -27,8 +27,8 @@ const (
 	meanSeconds = 10
 	// overloadFactor is the offered load, as a multiple of what the cluster can take.
 	overloadFactor = 5
-	// overloadPatience is the time after which a client of the overload closes its connection.
-	overloadPatience = 3 * time.Second
+	// overloadTimeout is the time after which a client of the overload closes its connection.
+	overloadTimeout = 3 * time.Second
 	// slowSync is what a slow disk adds to each fsync.
 	slowSync = 200 * time.Millisecond
 )
@@ -77,15 +77,15 @@ func (r *recoveryCommand) inCluster(ctx context.Context, data string, use func(c
 	})
 }
 
-// overload starts batches at a fixed rate, whether or not earlier ones were answered. Single PUTs would not do:
+// overload starts batches at a fixed rate, whether or not earlier ones got a response. Single PUTs would not do:
 // five times their rate takes more CPU time than the load generator gets beside the servers.
 func (r *recoveryCommand) overload(ctx context.Context, c *cluster.Cluster, capacity float64) error {
 	rate := overloadFactor * capacity
 	open := func(target string) bench.Store {
-		return &bench.HoldfastStore{Conn: load.Conn{Target: target, Timeout: overloadPatience}}
+		return &bench.HoldfastStore{Conn: load.Conn{Target: target, Timeout: overloadTimeout}}
 	}
 	var failed atomic.Int64
-	calls, closeAll := bench.Calls(c.HTTPAddresses(), open, int(rate*(overloadPatience+time.Second).Seconds()), func(s bench.Store) load.Call {
+	calls, closeAll := bench.Calls(c.HTTPAddresses(), open, int(rate*(overloadTimeout+time.Second).Seconds()), func(s bench.Store) load.Call {
 		write := recoverySize.randomBatch(s)
 		return func(ctx context.Context, number int) error {
 			if write(ctx, number) != nil {

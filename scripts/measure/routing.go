@@ -29,13 +29,13 @@ type routingCommand struct {
 
 var routingValue = bytes.Repeat([]byte("v"), 100)
 
-// routingRow is one operation with one routing, and its figures.
+// routingRow is one operation with one routing, and its stats.
 type routingRow struct {
 	name    string
 	write   bool
 	routing client.Routing
 
-	bench.Figures
+	bench.Stats
 	forwarded atomic.Int64
 	clientCPU time.Duration
 }
@@ -70,7 +70,7 @@ func (r *routingCommand) Run(ctx context.Context) error {
 	})
 }
 
-// measure adds one round to the figures.
+// measure adds one round to the stats.
 func (r *routingCommand) measure(ctx context.Context, c *cluster.Cluster, f *routingRow) error {
 	user, err := client.New(client.Config{Servers: c.HTTPAddresses(), RoundRobin: true, Routing: f.routing})
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// memoryFigures finds the live heap and the stacks, in bytes, in the text form of a heap profile.
-var memoryFigures = regexp.MustCompile(`(?m)^# (?:HeapAlloc = |Stack = )(\d+)`)
+// memoryStats finds the live heap and the stacks, in bytes, in the text format of a heap profile.
+var memoryStats = regexp.MustCompile(`(?m)^# (?:HeapAlloc = |Stack = )(\d+)`)
 
 // usedMemory returns the memory that a node uses for heap and stacks, without garbage.
 func usedMemory(ctx context.Context, node *cluster.Member) (sum int64, err error) {
@@ -20,12 +20,12 @@ func usedMemory(ctx context.Context, node *cluster.Member) (sum int64, err error
 		if err != nil {
 			return 0, err
 		}
-		figures := memoryFigures.FindAllStringSubmatch(response.Body, -1)
-		if len(figures) != 2 {
-			return 0, fmt.Errorf("%s: the profile has no figures: status %d", node.Name, response.Status)
+		stats := memoryStats.FindAllStringSubmatch(response.Body, -1)
+		if len(stats) != 2 {
+			return 0, fmt.Errorf("%s: the profile has no stats: status %d", node.Name, response.Status)
 		}
 		sum = 0
-		for _, f := range figures {
+		for _, f := range stats {
 			n, err := strconv.ParseInt(f[1], 10, 64)
 			if err != nil {
 				return 0, err

@@ -105,7 +105,7 @@ func (w *watchesCommand) printCost(ctx context.Context, c *cluster.Cluster, name
 		if err != nil {
 			return err
 		}
-		var f bench.Figures
+		var f bench.Stats
 		err = f.Add(c.Processes(), func() (*load.Round, error) {
 			return watches.Write(ctx, load.Pace{Duration: w.Duration, Rate: w.Rate}, writers, 1)
 		})

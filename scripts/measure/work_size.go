@@ -37,7 +37,7 @@ func (w workSize) fill(ctx context.Context, c *cluster.Cluster) error {
 	var groups [][]string
 	value := w.value()
 	calls, closeAll := bench.Calls(c.HTTPAddresses(), bench.NewHoldfastStore, min(32, max(1, 32<<20/w.valueSize)), func(s bench.Store) load.Call {
-		return patient(func(ctx context.Context, number int) error {
+		return withRetries(func(ctx context.Context, number int) error {
 			keys := groups[number]
 			if len(keys) == 1 { // the largest value does not fit into a transaction
 				return s.Put(ctx, keys[0], value)
@@ -79,7 +79,7 @@ func (w workSize) repeatForCycle(ctx context.Context, c *cluster.Cluster, longes
 
 // writeCycle writes batches of random keys for a cycle, and returns the batches a second.
 func (w workSize) writeCycle(ctx context.Context, c *cluster.Cluster, connections int, longest time.Duration) (rate float64, err error) {
-	calls, closeAll := bench.Calls(c.HTTPAddresses(), bench.NewHoldfastStore, connections, func(s bench.Store) load.Call { return patient(w.randomBatch(s)) })
+	calls, closeAll := bench.Calls(c.HTTPAddresses(), bench.NewHoldfastStore, connections, func(s bench.Store) load.Call { return withRetries(w.randomBatch(s)) })
 	defer closeAll()
 	var batches int64
 	start := time.Now()
@@ -108,8 +108,8 @@ func (w workSize) randomBatch(s bench.Store) load.Call {
 	}
 }
 
-// patient repeats a call that fails, for up to a minute: nodes refuse writes while they are behind.
-func patient(call load.Call) load.Call {
+// withRetries retries a call that fails, for up to a minute: nodes reject writes while they are behind.
+func withRetries(call load.Call) load.Call {
 	return func(ctx context.Context, number int) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()

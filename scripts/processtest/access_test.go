@@ -43,7 +43,7 @@ func idOf(token string) string { return strings.Split(token, "_")[1] }
 func (c *accessCluster) clientWith(name string) (*certs.Store, *http.Client) {
 	c.t.Helper()
 	dir := c.t.TempDir()
-	must(c.t, processes.WriteCertificate(c.Authority, dir, certs.Client, name))
+	must(c.t, processes.WriteCertificate(c.CA, dir, certs.Client, name))
 	s, err := certs.Open(certs.Config{Dir: dir, Role: certs.Client})
 	must(c.t, err)
 	c.t.Cleanup(s.Close)
@@ -70,7 +70,7 @@ type longResponse struct {
 	at     time.Time
 }
 
-// follow begins a watch and a GET that waits, and returns when the watch goes on.
+// follow begins a watch and a GET that waits, and returns when the watch continues.
 func follow(t *testing.T, m *processes.Member, client *http.Client, authorization string) []longRequest {
 	t.Helper()
 	var all []longRequest
@@ -124,14 +124,14 @@ func wantEnd(t *testing.T, what string, after time.Time, code string, all []long
 				t.Errorf("%s: %s: got %+v, want the end within 2s with %s", what, l.name, end, code)
 			}
 		case <-time.After(20 * time.Second):
-			t.Errorf("%s: %s goes on", what, l.name)
+			t.Errorf("%s: %s continues", what, l.name)
 		}
 	}
 }
 
-// Clients have the rights of their role, by token or certificate. Long requests end within 2 s after their caller
-// has lost the right. Without coordinators, and after restarts, nodes judge as before.
-func TestRightsOfClients(t *testing.T) {
+// Clients have the permissions of their role, by token or certificate. Long requests end within 2 s after their caller
+// has lost the permission. Without coordinators, and after restarts, nodes authorize requests as before.
+func TestPermissionsOfClients(t *testing.T) {
 	t.Parallel()
 	c := &accessCluster{start(t, processes.Options{Nodes: 4, Replicas: 3, Partitions: 16, Secure: true}), t}
 	c.run("role", "set", "app", "--grant", "read,write,list,watch:app/")
@@ -152,8 +152,8 @@ func TestRightsOfClients(t *testing.T) {
 
 	ci, asCI := c.clientWith("ci")
 	user := newClient(t, client.Config{Certificates: ci, RoundRobin: true}, c.Nodes...)
-	var refusal *client.Error
-	if _, err := user.Put(t.Context(), "app/k", []byte("v")); !errors.As(err, &refusal) || refusal.Code != "permission-denied" {
+	var denial *client.Error
+	if _, err := user.Put(t.Context(), "app/k", []byte("v")); !errors.As(err, &denial) || denial.Code != "permission-denied" {
 		t.Errorf("certificate without a role: got %v, want permission-denied", err)
 	}
 	c.run("user", "set", "ci", "--role", "app")
@@ -192,8 +192,8 @@ func TestRightsOfClients(t *testing.T) {
 	for _, m := range c.Nodes {
 		must(t, m.Start())
 	}
-	for _, m := range c.Nodes { // they cannot serve keys yet, but they judge
-		waitUntil(t, 30*time.Second, m.Name+" answers", func() error { return m.Get(t.Context(), "/livez", nil) })
+	for _, m := range c.Nodes { // they cannot serve keys yet, but they authorize requests
+		waitUntil(t, 30*time.Second, m.Name+" responds", func() error { return m.Get(t.Context(), "/livez", nil) })
 		known := statusOf(t, m, token, "app/k")
 		ended := statusOf(t, m, revoked, "app/k")
 		if known != http.StatusServiceUnavailable || ended != http.StatusUnauthorized {
@@ -249,6 +249,6 @@ func (c *accessCluster) removeAndRevoke() {
 	select {
 	case <-n4.Exited():
 	case <-time.After(30 * time.Second):
-		must(t, fmt.Errorf("n4 goes on: %s", n4.LogTail(5)), n4.Kill())
+		must(t, fmt.Errorf("n4 keeps running: %s", n4.LogTail(5)), n4.Kill())
 	}
 }

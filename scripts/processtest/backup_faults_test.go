@@ -26,13 +26,13 @@ type faultyS3 struct {
 }
 
 func (s *faultyS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	_, isRepeated := s.seen.LoadOrStore(r.Method+r.URL.String()+r.Header.Get("Range"), true)
+	_, isRetry := s.seen.LoadOrStore(r.Method+r.URL.String()+r.Header.Get("Range"), true)
 	switch {
 	case r.Method == http.MethodPut && r.ContentLength > 0 && s.isFull.Load():
 		io.Copy(io.Discard, r.Body) // otherwise the client may see only a broken pipe
 		w.WriteHeader(http.StatusInsufficientStorage)
 		io.WriteString(w, "<Error><Code>XMinioStorageFull</Code><Message>The storage is full.</Message></Error>")
-	case isRepeated:
+	case isRetry:
 		s.service.ServeHTTP(w, r)
 	case r.Method == http.MethodGet:
 		whole := httptest.NewRecorder()
@@ -87,9 +87,9 @@ func TestBackupOnFullDiskFailsCleanly(t *testing.T) {
 	fillForBackup(t, c)
 	disk.Resize(disk.Used() + 500<<10)
 	runBackup(t, c.Nodes, 1, "no space left", "create", dir, "--name", "large", "--rate", "1GiB")
-	for _, folder := range []string{"backups", "objects"} {
-		if files, err := os.ReadDir(filepath.Join(dir, folder)); err != nil || len(files) != 1 || !strings.HasPrefix(files[0].Name(), "small") {
-			t.Errorf("%s has %v, %v; want only the file of the first backup", folder, files, err)
+	for _, subdir := range []string{"backups", "objects"} {
+		if files, err := os.ReadDir(filepath.Join(dir, subdir)); err != nil || len(files) != 1 || !strings.HasPrefix(files[0].Name(), "small") {
+			t.Errorf("%s has %v, %v; want only the file of the first backup", subdir, files, err)
 		}
 	}
 	runBackup(t, nil, 0, "Backup small is intact: 1 key", "verify", dir)

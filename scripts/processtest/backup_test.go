@@ -65,7 +65,7 @@ func checkFilled(t *testing.T, c *cluster.Cluster, prefix string) {
 	}
 }
 
-// lose ends a cluster, and deletes all its directories.
+// lose stops a cluster, and deletes all its directories.
 func lose(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	killAll(t, c.Members()...)
@@ -148,15 +148,15 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 		t.Errorf("a watch from the old cursor %q begins with %+v, want a resync", cursor, e)
 	}
 
-	// The clients repeat their requests, and get the first results.
+	// The clients retry their requests, and get the first results.
 	if r := mustDo(t, n, 200, "POST", "/v1/txn", increment, once...); !strings.Contains(r.Body, `"value":"1"`) {
-		t.Errorf("the repeated transaction got %s", r.Body)
+		t.Errorf("the retried transaction got %s", r.Body)
 	}
 	etag = mustDo(t, n, 201, "PUT", "/v1/kv/changed", "first", once...).Header.Get("ETag")
 	mustDo(t, n, 412, "PUT", "/v1/kv/changed", "", "If-Match", etag)
 	mustDo(t, n, 422, "PUT", "/v1/kv/changed", "another request", once...)
 	if r := mustDo(t, n, 204, "DELETE", "/v1/kv/deleted", "", once...); r.Header.Get("Holdfast-Existed") != "true" {
-		t.Errorf("the repeated deletion got %v", r.Header)
+		t.Errorf("the retried deletion got %v", r.Header)
 	}
 	for key, want := range map[string]string{"counter": "1", "changed": "second", "large": large} {
 		if got := mustDo(t, n, 200, "GET", "/v1/kv/"+key, "").Body; got != want {
@@ -244,7 +244,7 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	writeAndRead(t, c, "open")
 }
 
-func TestNodesMakeBackupsWithRights(t *testing.T) {
+func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	options := cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 4, Secure: true, NodeFlags: []string{"--backup-url", dir, "--backup-every", "1s", "--backup-keep", "2"}}
@@ -255,7 +255,7 @@ func TestNodesMakeBackupsWithRights(t *testing.T) {
 	token := old.newToken("--ttl", "1h")
 	old.run("put", "app/k", "v")
 	old.run("backup", "create", t.TempDir())
-	for _, path := range []string{"GET /v1/access-table", "POST /v1/capture"} {
+	for _, path := range []string{"GET /v1/rbac-policy", "POST /v1/capture"} {
 		method, path, _ := strings.Cut(path, " ")
 		mustDo(t, old.Nodes[0], http.StatusForbidden, method, path, "", "Authorization", "Bearer "+token)
 	}
@@ -277,7 +277,7 @@ func TestNodesMakeBackupsWithRights(t *testing.T) {
 	options.Nodes = 1 // the new cluster has the same schedule
 	c := accessCluster{start(t, options), t}
 	c.run("backup", "restore", dir, name)
-	if out := c.run("backup", "restore", dir, name, "--access"); !strings.Contains(out, "has not taken over the rights") || strings.Contains(out, "are taken over") {
+	if out := c.run("backup", "restore", dir, name, "--access"); !strings.Contains(out, "has not taken over the RBAC policy") || strings.Contains(out, "are taken over") {
 		t.Errorf("--access after the end of the restore:\n%s", out)
 	}
 	if out := c.run("token", "list"); strings.Contains(out, idOf(token)) {

@@ -134,7 +134,7 @@ func TestWebPagesCannotReachCluster(t *testing.T) {
 	if want := []string{"script of /stored.html", "script of /stored.html", "script of /stored.svg"}; !slices.Equal(s.reports, want) {
 		t.Errorf("got these reports of scripts:\n%s\nwant only those of the site itself:\n%s", strings.Join(s.reports, "\n"), strings.Join(want, "\n"))
 	}
-	if s.forwarded < 2 { // the browser repeats refused ones
+	if s.forwarded < 2 { // the browser retries rejected ones
 		t.Errorf("the node got %d requests by the name %s, want at least 2", s.forwarded, rebound)
 	}
 	var compaction struct{ Number int }

@@ -27,7 +27,7 @@ const browserTimeout = 30 * time.Second
 // The widths of the window, in pixels.
 const wide, phone = 1440, 400
 
-// browser is a headless Chromium that ends with its test.
+// browser is a headless Chromium that exits with its test.
 type browser struct {
 	t       *testing.T
 	context func(...chromedp.ContextOption) (context.Context, context.CancelFunc) // context returns the context of a new tab
@@ -37,12 +37,12 @@ type browser struct {
 func newBrowser(t *testing.T, options ...chromedp.ExecAllocatorOption) *browser {
 	t.Helper()
 	shell, _ := exec.LookPath("chromium-headless-shell") // without the browser's own windows, a page loads in half the time
-	program, err := exec.LookPath(cmp.Or(os.Getenv("HOLDFAST_CHROMIUM"), shell, "chromium"))
+	binary, err := exec.LookPath(cmp.Or(os.Getenv("HOLDFAST_CHROMIUM"), shell, "chromium"))
 	if err != nil {
 		t.Skip("needs chromium, or its path in HOLDFAST_CHROMIUM")
 	}
 	options = slices.Concat(chromedp.DefaultExecAllocatorOptions[:], options, []chromedp.ExecAllocatorOption{
-		chromedp.ExecPath(program), chromedp.DisableGPU, chromedp.IgnoreCertErrors, chromedp.WindowSize(wide, 900),
+		chromedp.ExecPath(binary), chromedp.DisableGPU, chromedp.IgnoreCertErrors, chromedp.WindowSize(wide, 900),
 		chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-quic", true),
 		chromedp.WSURLReadTimeout(2 * time.Minute), // the first start on a new machine reads all fonts
 	})
@@ -104,7 +104,7 @@ func (b *browser) open(server, view string) *tab {
 	return p
 }
 
-// record keeps the requests and errors among the browser's events. A refused request is no error of the page.
+// record keeps the requests and errors among the browser's events. A rejected request is no error of the page.
 func (p *tab) record(event any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -192,7 +192,7 @@ func (p *tab) text(selector string) string {
 }
 
 // click waits for an element with a text, and clicks its middle with the mouse. The page may move or cover the element
-// before the click arrives. Such a click has no effect, and is repeated.
+// before the click arrives. Such a click has no effect, and is retried.
 func (p *tab) click(selector, text string) {
 	p.t.Helper()
 	waitUntil(p.t, browserTimeout, fmt.Sprintf("a click hits %s with %q", selector, text), func() error {
@@ -262,7 +262,7 @@ func (p *tab) setLook(width int64, scheme string) {
 }
 
 // inspect checks what the tab shows: dark, on a phone, and wide. axe-core must find nothing serious, and the page
-// must not be wider than the window. If HOLDFAST_SCREENSHOTS names a directory, it gets a picture of each look.
+// must not be wider than the window. If HOLDFAST_SCREENSHOTS names a directory, it gets a screenshot of each look.
 func (p *tab) inspect(name string) {
 	p.t.Helper()
 	if !evaluate[bool](p, "'axe' in window") {
@@ -289,8 +289,8 @@ func (p *tab) inspect(name string) {
 			p.t.Errorf("%s, %s: the page is %d pixels wide, and the window %d", name, look.name, width, look.width)
 		}
 		if dir := os.Getenv("HOLDFAST_SCREENSHOTS"); dir != "" {
-			picture := runInTab(p, chromedp.FullScreenshot(100))
-			must(p.t, os.WriteFile(filepath.Join(dir, name+"-"+look.name+".png"), picture, 0o600))
+			screenshot := runInTab(p, chromedp.FullScreenshot(100))
+			must(p.t, os.WriteFile(filepath.Join(dir, name+"-"+look.name+".png"), screenshot, 0o600))
 		}
 	}
 }

@@ -26,7 +26,7 @@ import (
 )
 
 // Keys and values are stored byte for byte, through every interface. Requests that would
-// store something else are refused by every node.
+// store something else are rejected by every node.
 func TestKeysAndValuesAreStoredByteForByte(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 4, Partitions: 16})
@@ -64,7 +64,7 @@ func TestKeysAndValuesAreStoredByteForByte(t *testing.T) {
 	for _, n := range c.Nodes {
 		for name, value := range map[string]string{"Content-Range": "bytes 4-8/15", "If-Range": `"0badcafe-1"`, "If-Unmodified-Since": "Mon, 30 Nov 2026 00:00:00 GMT"} {
 			if r, err := n.Do(t.Context(), http.MethodPut, "/v1/kv/whole", "whole", name, value); err != nil || r.Status/100 != 4 || r.Header.Get("Holdfast-Node") != n.Name {
-				t.Errorf("PUT with %s at %s: got %+v, %v, want a refusal", name, n.Name, r, err)
+				t.Errorf("PUT with %s at %s: got %+v, %v, want a rejection", name, n.Name, r, err)
 			}
 		}
 		if r, err := n.Do(t.Context(), http.MethodGet, "/v1/kv/whole", "", "Range", "bytes=4-8"); err != nil || r.Status != http.StatusOK || r.Body != "the whole value" {
@@ -108,7 +108,7 @@ func TestExportAndImport(t *testing.T) {
 	}
 }
 
-// A proxy forwards requests, and answers with pages of its own. The client ignores these.
+// A proxy forwards requests, and responds with pages of its own. The client ignores these.
 func TestClientIgnoresPagesOfProxies(t *testing.T) {
 	plainOnly(t)
 	t.Parallel()
@@ -118,7 +118,7 @@ func TestClientIgnoresPagesOfProxies(t *testing.T) {
 	transport := &http.Transport{}
 	defer transport.CloseIdleConnections()
 	forward := &httputil.ReverseProxy{Transport: transport, Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(node) }}
-	// newProxy returns a client of a proxy that answers request n with the status page(n),
+	// newProxy returns a client of a proxy that responds to request n with the status page(n),
 	// or with the node's response if that is 0.
 	newProxy := func(timeout time.Duration, page func(n int64) int) *client.Client {
 		var requests atomic.Int64
@@ -172,7 +172,7 @@ func TestIdempotencyKeysAndTTLsSurviveKills(t *testing.T) {
 		}
 		etags[key] = etag
 	}
-	repeat := func(when string, nodes ...*cluster.Member) {
+	retry := func(when string, nodes ...*cluster.Member) {
 		t.Helper()
 		for _, key := range all {
 			for _, n := range nodes {
@@ -186,13 +186,13 @@ func TestIdempotencyKeysAndTTLsSurviveKills(t *testing.T) {
 		}
 	}
 	must(t, c.Nodes[0].Kill())
-	repeat("after one kill", c.Nodes[1:]...)
+	retry("after one kill", c.Nodes[1:]...)
 	must(t, c.Start())
 	waitForReplicas(t, c)
 	killAll(t, c.Nodes...)
 	must(t, c.Start())
 	waitForReplicas(t, c)
-	repeat("after the kill of all nodes", c.Nodes...)
+	retry("after the kill of all nodes", c.Nodes...)
 	for _, key := range all {
 		for _, n := range c.Nodes { // the time without a primary does not count for the TTL
 			waitUntil(t, time.Minute, key+" has expired", func() error {
@@ -318,7 +318,7 @@ func TestIdleConnectionsDoNotExhaustDescriptors(t *testing.T) {
 	}
 	user := newClient(t, client.Config{}, c.Nodes[1])
 	value := bytes.Repeat([]byte("v"), 1<<20)
-	for i := range 100 { // twelve files of the log
+	for i := range 100 { // twelve WAL segments
 		if _, err := user.Put(t.Context(), fmt.Sprintf("large-%d", i), value); err != nil {
 			t.Fatalf("put %d: %v", i, err)
 		}
@@ -341,7 +341,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		_, err := io.WriteString(conn, "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n")
 		must(t, err, conn.SetDeadline(time.Now().Add(30*time.Second)))
 		if response, err := io.ReadAll(conn); err != nil || !bytes.HasPrefix(response, []byte("HTTP/1.1 200")) {
-			t.Errorf("%s: got %q, %v, want a response and then the end of the connection", m.Name, response, err)
+			t.Errorf("%s: got %q, %v, want a response and then a closed connection", m.Name, response, err)
 		}
 		conn.Close()
 	}

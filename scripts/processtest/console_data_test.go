@@ -62,7 +62,7 @@ func (p *tab) openKey(name string) {
 	p.waitFor(fmt.Sprintf(`document.querySelector('.entry h1').innerText === %q && document.querySelector('.content')`, name))
 }
 
-// replaceWith answers the button Replace with a file.
+// replaceWith presses the button Replace and chooses a file.
 func (p *tab) replaceWith(data string) {
 	p.t.Helper()
 	file := filepath.Join(p.t.TempDir(), "new")
@@ -123,7 +123,7 @@ func TestConsoleWritesConditionally(t *testing.T) {
 	second.waitForText(".keys .size", "9 B")
 	second.inspect("data-conflict")
 	d.want("config/shop", "a\nfirst\nc")
-	second.click("button", "Go on with my text")
+	second.click("button", "Continue with my text")
 
 	// A hidden tab does not ask, so only the check of the transaction can notice this change.
 	second.setHidden(true)
@@ -132,14 +132,14 @@ func TestConsoleWritesConditionally(t *testing.T) {
 	second.waitForText(".notice pre", "+ third")
 	second.setHidden(false)
 	d.want("config/shop", "third")
-	second.click("button", "Go on with my text")
+	second.click("button", "Continue with my text")
 	second.click("button[aria-disabled=false]", "Save")
 	second.waitForText(".report", "Saved")
 	d.want("config/shop", "second")
 
 	second.click("button", "New key")
 	second.fill("[name=name]", "config/shop\r")
-	second.waitForText(".refusal", "This key has a value")
+	second.waitForText(".error-message", "This key has a value")
 
 	first.waitForText(".content", "second")
 	first.click("button", "Delete")
@@ -203,7 +203,7 @@ func TestConsoleKeepsBytes(t *testing.T) {
 		t.Errorf("got type %q and %v left, want JSON and less than %v", v.ContentType, v.ExpiresIn, before.ExpiresIn)
 	}
 	for _, step := range [][2]string{{"none", "never"}, {"48h", "in 2 days"}, {"30h", "in 1 day"}} {
-		p.click("button", "Time to live")
+		p.click("button", "TTL")
 		p.fill("dialog input", step[0]+"\r")
 		p.waitFor(fmt.Sprintf("document.querySelector('.facts > :last-child dd').innerText === %q", step[1]))
 		p.waitFor("!document.querySelector('dialog')")
@@ -270,7 +270,7 @@ func TestConsoleKeepsBytes(t *testing.T) {
 		addEventListener('securitypolicyviolation', (e) => resolve(e.effectiveDirective));
 		document.head.append(Object.assign(document.createElement('script'), { src: '/v1/kv/script.js', onload: () => resolve('loaded') }));
 	})`); got != "script-src-elem" {
-		t.Errorf("a stored script: got %q, want that the policy refuses it", got)
+		t.Errorf("a stored script: got %q, want that the policy blocks it", got)
 	}
 }
 
@@ -367,7 +367,7 @@ func TestConsoleFollowsKeys(t *testing.T) {
 	p.click("button", "Edit")
 	p.fill("textarea", "done")
 	p.click("button", "Save")
-	p.waitForText(".refusal", "Outcome unknown")
+	p.waitForText(".error-message", "Outcome unknown")
 	etag := d.want("jobs/100", "done").ETag
 	p.click("button", "Save")
 	p.waitForText(".report", "Saved")
@@ -377,7 +377,7 @@ func TestConsoleFollowsKeys(t *testing.T) {
 		}
 	})
 	if got := d.want("jobs/100", "done").ETag; got != etag {
-		t.Errorf("the repeated save has changed the ETag from %s to %s", etag, got)
+		t.Errorf("the retried save has changed the ETag from %s to %s", etag, got)
 	}
 }
 
@@ -397,7 +397,7 @@ func TestConsoleBeginsAtGrants(t *testing.T) {
 	for _, text := range []string{"Edit needs write", "Delete needs write", "New key needs write", "Follow needs watch"} {
 		p.waitFor(fmt.Sprintf(`[...document.querySelectorAll('[aria-disabled=true]')].some((e) => e.textContent.trim() === %q)`, text))
 	}
-	p.inspect("data-rights")
+	p.inspect("data-permissions")
 	p.show("#/data?key=secret")
 	p.waitForText(".entry", "lacks the verb read")
 

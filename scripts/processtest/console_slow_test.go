@@ -24,7 +24,7 @@ func TestConsoleLosesNothingWhileItWaits(t *testing.T) {
 	d.put("a", "unseen")
 	p.waitForText(".content", "unseen")
 	p.replaceWith("file")
-	p.waitFor(`!document.querySelector('dialog') || document.querySelector('dialog .refusal')`)
+	p.waitFor(`!document.querySelector('dialog') || document.querySelector('dialog .error-message')`)
 	d.want("a", "unseen")
 	evaluate[bool](p, "document.querySelector('dialog')?.close(), true")
 
@@ -33,7 +33,7 @@ func TestConsoleLosesNothingWhileItWaits(t *testing.T) {
 	p.click("button", "Edit")
 	p.fill("textarea", "applied")
 	p.click("button", "Save")
-	p.waitForText(".refusal", "Outcome unknown")
+	p.waitForText(".error-message", "Outcome unknown")
 	d.want("a", "applied")
 
 	// The visitor leaves a slow save, comes back, and types more.
@@ -56,7 +56,7 @@ func TestConsoleLosesNothingWhileItWaits(t *testing.T) {
 
 	// The end of a slow command does not close the dialog that the visitor has opened since.
 	evaluate[bool](p, "delete window.deliver")
-	p.click("button", "Time to live")
+	p.click("button", "TTL")
 	p.click("dialog button", "Set")
 	p.waitFor("window.deliver")
 	p.click("dialog button", "Cancel")

@@ -93,7 +93,7 @@ func TestConsoleShowsFailures(t *testing.T) {
 	unasked.setHidden(true)
 
 	must(t, server.Kill())
-	p.waitForText(".lost", server.Name+" does not answer")
+	p.waitForText(".lost", server.Name+" does not respond")
 	p.waitForText(".lost", "s old")
 	p.waitForText(".card", server.Name)
 	p.inspect("failures")
@@ -102,7 +102,7 @@ func TestConsoleShowsFailures(t *testing.T) {
 }
 
 // Another site cannot show the console in a frame, and so cannot make a visitor click its buttons.
-func TestConsoleRefusesFrames(t *testing.T) {
+func TestConsoleRejectsFrames(t *testing.T) {
 	plainOnly(t)
 	t.Parallel()
 	b := newBrowser(t)
@@ -112,7 +112,7 @@ func TestConsoleRefusesFrames(t *testing.T) {
 	}))
 	t.Cleanup(site.Close)
 	p := b.openForeign(site.URL)
-	waitUntil(t, browserTimeout, "the browser refuses both frames", func() error {
+	waitUntil(t, browserTimeout, "the browser blocks both frames", func() error {
 		if errors := strings.Join(p.logged(), "\n"); strings.Count(errors, "frame-ancestors") != 2 {
 			return fmt.Errorf("it has logged: %s", errors)
 		}
@@ -149,8 +149,8 @@ func proxyOf(t *testing.T, m *cluster.Member) *httputil.ReverseProxy {
 	}
 }
 
-// The console asks for a token, shows what the role may see, and names the right that a button lacks.
-func TestConsoleFollowsRights(t *testing.T) {
+// The console asks for a token, shows what the role may see, and names the permission that a button lacks.
+func TestConsoleFollowsPermissions(t *testing.T) {
 	t.Parallel()
 	b := newBrowser(t)
 	c := &accessCluster{Cluster: start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Secure: true}), t: t}
@@ -165,12 +165,12 @@ func TestConsoleFollowsRights(t *testing.T) {
 	p.waitForText("h1", "Enter a token")
 	p.inspect("token")
 	p.signIn("hf_wrong_token")
-	p.waitForText(".refusal", "token")
+	p.waitForText(".error-message", "token")
 	p.signIn(viewer)
 	p.waitForText("button", "Remove needs admin")
 	p.click("button", "Pause needs operate")
 	if evaluate[bool](p, "document.querySelector('dialog') !== null") {
-		t.Error("a button without its right opens a dialog")
+		t.Error("a button without its permission opens a dialog")
 	}
 	if kept := evaluate[string](p, "JSON.stringify([localStorage, sessionStorage, document.cookie, location.href])"); strings.Contains(kept, idOf(viewer)) {
 		t.Errorf("the token is outside the tab's memory: %s", kept)
@@ -202,7 +202,7 @@ func TestConsoleFollowsRights(t *testing.T) {
 	p.waitForText("h2", "paused")
 }
 
-// The page repeats a command of unknown outcome with the same ID, and its requests do not pile up at a server that hangs.
+// The page retries a command of unknown outcome with the same ID, and its requests do not pile up at a server that hangs.
 func TestConsoleBehindFailingProxy(t *testing.T) {
 	plainOnly(t)
 	t.Parallel()
@@ -234,7 +234,7 @@ func TestConsoleBehindFailingProxy(t *testing.T) {
 
 	p := b.open(server.URL, "#/nodes")
 	p.command("Pause", "holdfast pause")
-	p.waitForText("dialog .refusal", "Outcome unknown")
+	p.waitForText("dialog .error-message", "Outcome unknown")
 	p.click("dialog button[value=yes]", "")
 	p.waitForText(".done", "holdfast pause")
 	p.waitForText("h2", "paused")
@@ -246,7 +246,7 @@ func TestConsoleBehindFailingProxy(t *testing.T) {
 	}
 
 	hangs.Store(true)
-	p.waitForText(".lost", "does not answer")
+	p.waitForText(".lost", "does not respond")
 	if n := held.Load(); n > 2 {
 		t.Errorf("the page has sent %d requests for the status, want the one that it gave up, and at most one more", n)
 	}

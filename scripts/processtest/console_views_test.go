@@ -72,8 +72,8 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 
 	p := b.open(c.Nodes[0].URL(), "#/nodes?node=n4")
 	p.command("Throttle", "holdfast throttle 2KiB", "0.001")
-	p.waitForText("dialog .refusal", "Not done.")
-	p.inspect("refusal")
+	p.waitForText("dialog .error-message", "Not done.")
+	p.inspect("error-message")
 	p.do(chromedp.KeyEvent(kb.Escape))
 	p.waitFor("document.activeElement.innerText === 'Throttle'")
 	done(p, "Throttle", "holdfast throttle 512KiB", "0.5")
@@ -88,7 +88,7 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	}
 	done(p, "Resume", "holdfast resume")
 
-	// The same move shows two figures between 0 and 100 %.
+	// The same move shows two numbers between 0 and 100 %.
 	p.waitFor(`[...document.querySelectorAll('.move-table tbody tr')].some((row) => {
 		const percent = parseInt(row.querySelector('.progress').innerText);
 		return percent > (row.firstSeen ||= percent) && percent < 99;

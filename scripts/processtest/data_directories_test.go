@@ -16,7 +16,7 @@ import (
 )
 
 // copyNode returns a process on a copy of a node's data directory, at other addresses. The
-// node must be paused or have ended.
+// node must be paused or have exited.
 func copyNode(t *testing.T, c *cluster.Cluster, m *cluster.Member) *cluster.Member {
 	t.Helper()
 	twin, err := c.NewNode()
@@ -27,15 +27,15 @@ func copyNode(t *testing.T, c *cluster.Cluster, m *cluster.Member) *cluster.Memb
 		}
 	}
 	if twin.Certs != "" {
-		must(t, cluster.WriteCertificate(c.Authority, twin.Certs, m.Role(), m.Name, "127.0.0.1"))
+		must(t, cluster.WriteCertificate(c.CA, twin.Certs, m.Role(), m.Name, "127.0.0.1"))
 	}
-	t.Cleanup(func() { twin.End(10 * time.Second) })
+	t.Cleanup(func() { twin.Stop(10 * time.Second) })
 	return twin
 }
 
-// A node refuses to start with a directory from before its last start. With the newest one
+// A node does not start with a directory from before its last start. With the newest one
 // it starts.
-func TestRestoredDataDirectoryIsRefused(t *testing.T) {
+func TestRestoredDataDirectoryIsRejected(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3})
 	n3 := c.Nodes[2]
@@ -59,7 +59,7 @@ func TestRestoredDataDirectoryIsRefused(t *testing.T) {
 	l.finish(t, 0, c.Nodes...)
 }
 
-func TestCopiedDataDirectoryIsRefusedWhileOriginalRuns(t *testing.T) {
+func TestCopiedDataDirectoryIsRejectedWhileOriginalRuns(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3})
 	n3 := c.Nodes[2]
@@ -78,7 +78,7 @@ func TestCopiedDataDirectoryIsRefusedWhileOriginalRuns(t *testing.T) {
 }
 
 // A process on a copied directory replaces one that sends no heartbeats. When the old one
-// continues, it serves no request, says why, and ends.
+// continues, it serves no request, says why, and exits.
 func TestCopiedDataDirectoryReplacesSilentNode(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3})
@@ -93,7 +93,7 @@ func TestCopiedDataDirectoryReplacesSilentNode(t *testing.T) {
 	waitForReplicas(t, c)
 	l.waitForWrites(t, 200)
 	must(t, n3.Resume())
-	// A fenced process ends after 2 s. On a busy machine, that is too short for one request after another.
+	// A fenced process exits after 2 s. On a busy machine, that is too short for one request after another.
 	var asking sync.WaitGroup
 	for _, path := range []string{"/readyz", "/v1/kv/key-1", "/v1/kv/key-1?consistency=stale", "/v1/partitions"} {
 		asking.Go(func() {
@@ -148,5 +148,5 @@ func TestNewDataDirectorySurvivesPowerLoss(t *testing.T) {
 	}
 	check("c1", "member.json", "raft.db", c.Coordinators)
 	must(t, os.RemoveAll(filepath.Join(disks.Dir(), "new")))
-	check("n1", "log", "partitions", c.Nodes)
+	check("n1", "wal", "partitions", c.Nodes)
 }

@@ -90,7 +90,7 @@ func checkDebugArchive(c *accessCluster, token string) {
 	}
 	for name, want := range map[string]string{
 		"summary.json": "node-n3", "node-n2/settings.json": `"node_id":"n2"`, "coordinator-c1/settings.json": `"replace_after":"5m0s"`,
-		"node-n1/status.json": `"faults"`, "node-n1/partitions.json": `"epoch"`, "coordinator-c1/moves.json": `"paused":true`, "coordinator-c1/events.json": `"kind"`,
+		"node-n1/status.json": `"findings"`, "node-n1/partitions.json": `"epoch"`, "coordinator-c1/moves.json": `"paused":true`, "coordinator-c1/events.json": `"kind"`,
 		"node-n2/metrics.txt": "holdfast_build_info", "node-n2/goroutines.txt": "executor", "node-n2/heap.pprof": "inuse_space", "coordinator-c1/cpu.pprof": "samples",
 	} {
 		if !strings.Contains(contents[name], want) {

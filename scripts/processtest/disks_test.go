@@ -19,16 +19,16 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
 )
 
-// isDiskFull reports whether a write was refused because a disk is full.
+// isDiskFull reports whether a write was rejected because a disk is full.
 func isDiskFull(err error) bool {
 	var e *client.Error
 	return errors.As(err, &e) && e.Code == "disk-full" && errors.Is(err, client.ErrNotApplied)
 }
 
-// waitForRefusals waits until writes are refused because a disk is full.
-func waitForRefusals(t *testing.T, user *client.Client) {
+// waitForRejections waits until writes are rejected because a disk is full.
+func waitForRejections(t *testing.T, user *client.Client) {
 	t.Helper()
-	waitUntil(t, 20*time.Second, "writes are refused", func() error {
+	waitUntil(t, 20*time.Second, "writes are rejected", func() error {
 		if _, err := user.Put(t.Context(), "probe", []byte("full")); !isDiskFull(err) {
 			return fmt.Errorf("put: %w", err)
 		}
@@ -44,16 +44,16 @@ func waitForWritableDisks(t *testing.T, user *client.Client) {
 	})
 }
 
-// One node's free space falls below its reserve. Writes are refused at every node, and
-// reads and deletes go on. Once there is space, writes are applied.
-func TestDiskReserveRefusesWrites(t *testing.T) {
+// One node's free space falls below its reserve. Writes are rejected at every node, and
+// reads and deletes continue. Once there is space, writes are applied.
+func TestDiskReserveRejectsWrites(t *testing.T) {
 	t.Parallel()
 	c, disks := startOnDisks(t, cluster.Options{Nodes: 3, Partitions: 16, NodeFlags: []string{"--disk-reserve", "64MiB", "--disk-resume", "72MiB"}})
 	writeAndRead(t, c, "before")
 	disk := disks.Faults("n3")
 	disk.Resize(disk.Used() + 32<<20)
 	user := newClient(t, client.Config{Timeout: 900 * time.Millisecond}, c.Nodes...)
-	waitForRefusals(t, user)
+	waitForRejections(t, user)
 	for i := range 20 {
 		key := fmt.Sprintf("usual-%d", i)
 		for _, n := range c.Nodes {
@@ -65,13 +65,13 @@ func TestDiskReserveRefusesWrites(t *testing.T) {
 			t.Errorf("delete %s: got %+v, %v", key, r, err)
 		}
 	}
-	waitForRefusals(t, user)
+	waitForRejections(t, user)
 	disk.Resize(0)
 	waitForWritableDisks(t, user)
 	writeAndRead(t, c, "after")
 }
 
-// Every disk is full to the last byte. Reads and deletes go on, and nodes that are killed
+// Every disk is full to the last byte. Reads and deletes continue, and nodes that are killed
 // start again. Once there is space, writes are applied, and no acknowledged write is lost.
 func TestFullDisksServeReadsAndDeletes(t *testing.T) {
 	t.Parallel()
@@ -95,14 +95,14 @@ func TestFullDisksServeReadsAndDeletes(t *testing.T) {
 			next++
 		}
 	}
-	waitForRefusals(t, user)
+	waitForRejections(t, user)
 	readAndDelete(2)
 	for _, n := range c.Nodes {
 		must(t, n.Kill(), n.Start())
 		waitForReplicas(t, c)
 		readAndDelete(2)
 	}
-	waitForRefusals(t, user)
+	waitForRejections(t, user)
 	for _, n := range c.Nodes {
 		disks.Faults(n.Name).Resize(0)
 	}
@@ -136,12 +136,12 @@ func TestNodeThatCannotWriteLeavesReplicas(t *testing.T) {
 	must(t, c.UnexpectedExit())
 }
 
-// Values fill all disks until writes are refused. After nine of ten are deleted, writes are
+// Values fill all disks until writes are rejected. After nine of ten are deleted, writes are
 // applied again within a minute.
 func TestDeletesFreeFullDisks(t *testing.T) {
 	t.Parallel()
 	c, disks := startOnDisks(t, cluster.Options{Nodes: 3, Partitions: 8, NodeFlags: []string{
-		"--memtable-size", "8MiB", "--log-retention", "8MiB", "--disk-reserve", "64MiB", "--disk-resume", "72MiB",
+		"--memtable-size", "8MiB", "--wal-retention", "8MiB", "--disk-reserve", "64MiB", "--disk-resume", "72MiB",
 	}})
 	for _, n := range c.Nodes {
 		disk := disks.Faults(n.Name)
@@ -178,7 +178,7 @@ func TestDeletesFreeFullDisks(t *testing.T) {
 	}
 }
 
-// The disk of a coordinator stalls: no fsync returns, but the process answers. If a node is killed
+// The disk of a coordinator stalls: no fsync returns, but the process responds. If a node is killed
 // at the same moment, every key takes writes again within 5 s. No request at a live node fails.
 func TestFailoverWhileCoordinatorDiskStalls(t *testing.T) {
 	t.Run("leader", func(t *testing.T) {
@@ -252,7 +252,7 @@ func followerWithNodes(t *testing.T, c *cluster.Cluster) *cluster.Member {
 func TestCorruptFileIsQuarantinedAndRebuilt(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 4, Partitions: 8, NodeFlags: []string{
-		"--memtable-size", "64KiB", "--log-retention", "64KiB", "--scrub-rate", "1GiB",
+		"--memtable-size", "64KiB", "--wal-retention", "64KiB", "--scrub-rate", "1GiB",
 	}})
 	user := newClient(t, client.Config{}, c.Nodes...)
 	const count = 400

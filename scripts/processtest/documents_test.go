@@ -23,7 +23,7 @@ type shownCommand struct {
 	line       int
 	text       string
 	want       []string
-	background bool // it goes on while the next commands run
+	background bool // it continues while the next commands run
 	example    bool // the output differs each time: only success is checked
 	eventually bool // the output is this after a few seconds
 }
@@ -121,7 +121,7 @@ func startShell(t *testing.T, dir string) *shell {
 	return &shell{t: t, stdin: stdin, pipe: r, output: bufio.NewReader(r)}
 }
 
-// run runs a command and returns its output. It waits until the command has ended. For a server
+// run runs a command and returns its output. It waits until the command has exited. For a server
 // it waits until the output is what the document shows.
 func (s *shell) run(c shownCommand) string {
 	s.t.Helper()
@@ -184,7 +184,7 @@ func TestDocumentedCommandsWork(t *testing.T) {
 	}
 }
 
-// waitForFreePort waits until the processes of an earlier document have ended.
+// waitForFreePort waits until the processes of an earlier document have exited.
 func waitForFreePort(t *testing.T, addr string) {
 	t.Helper()
 	ticks := time.NewTicker(100 * time.Millisecond)

@@ -27,7 +27,7 @@ func embeddedCoordinator(t *testing.T) (coordinator.Config, *powerfs.Faults) {
 	must(t, os.Mkdir(dir, 0o700), coordinator.PermitBootstrap(filepath.Join(dir, "data")))
 	return coordinator.Config{
 		ID: "c1", DataDir: filepath.Join(dir, "data"), PeerAddr: "127.0.0.1:0", InitialCluster: map[string]string{"c1": "127.0.0.1:1"},
-		Timings: coordinator.Timings{FoundingDelay: time.Millisecond, LeaderTimeout: coordinator.DedicatedLeaderTimeout},
+		Timings: coordinator.Timings{BootstrapDelay: time.Millisecond, LeaderTimeout: coordinator.DedicatedLeaderTimeout},
 	}, disks.Faults("c1")
 }
 
@@ -47,7 +47,7 @@ func wantHang(t *testing.T, call string, err error) {
 	}
 }
 
-// While fsync hangs, Start and Close return when their contexts end. When the disk responds, the directory
+// While fsync hangs, Start and Close return when their contexts are done. When the disk responds, the directory
 // is free.
 func TestEmbeddedCoordinatorWhileDiskHangs(t *testing.T) {
 	config, disk := embeddedCoordinator(t)
@@ -83,7 +83,7 @@ func TestEmbeddedCoordinatorWhileDiskHangs(t *testing.T) {
 	must(t, startEmbedded(t, config).Close(t.Context()))
 }
 
-// If fsync fails, the coordinator stops and says why. This process goes on, and can start it again.
+// If fsync fails, the coordinator stops and says why. This process keeps running, and can start it again.
 func TestEmbeddedCoordinatorWhenDiskFails(t *testing.T) {
 	config, disk := embeddedCoordinator(t)
 	disk.Fail(powerfs.Sync, syscall.EIO)

@@ -153,9 +153,9 @@ func TestDataSurvivesTwoWipedDisks(t *testing.T) {
 }
 
 // A node that was paused for longer than its lease does not block writes. When it continues,
-// it does not answer with old values.
+// it does not respond with old values.
 func TestPausedNodeReturnsNoOldValue(t *testing.T) {
-	plainOnly(t) // a paused node answers no TLS handshake
+	plainOnly(t) // a paused node completes no TLS handshake
 	c := start(t, cluster.Options{Nodes: 4})
 	victim := c.Nodes[0]
 	l := startLoad(t, keys("key", 48), inTurn(c.Nodes[1:]...))
@@ -170,7 +170,7 @@ func TestPausedNodeReturnsNoOldValue(t *testing.T) {
 	// These requests wait in the node's sockets.
 	const requests = 32
 	var sent sync.WaitGroup
-	answers := make(chan string, requests)
+	responses := make(chan string, requests)
 	for range requests {
 		sent.Add(1)
 		go func() {
@@ -179,16 +179,16 @@ func TestPausedNodeReturnsNoOldValue(t *testing.T) {
 			ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { done() }})
 			response, err := victim.Do(ctx, http.MethodGet, "/v1/kv/paused", "")
 			if err != nil || response.Status != http.StatusOK {
-				answers <- ""
+				responses <- ""
 				return
 			}
-			answers <- response.Body
+			responses <- response.Body
 		}()
 	}
 	sent.Wait()
 	must(t, victim.Resume())
 	for range requests {
-		if got := <-answers; got != "" && got != "meanwhile" {
+		if got := <-responses; got != "" && got != "meanwhile" {
 			t.Errorf("the paused node returns %q, want meanwhile or an error", got)
 		}
 	}

@@ -74,7 +74,7 @@ func TestClusterShrinksUnderLoad(t *testing.T) {
 	l.finish(t, 0, c.Nodes[0])
 }
 
-// With two of three nodes gone, an operator can let writes go on. New coordinators take that setting from the
+// With two of three nodes gone, an operator can let writes continue. New coordinators take that setting from the
 // node, not from their flags.
 func TestLowerMinInSyncEndsOutage(t *testing.T) {
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 4})

@@ -19,8 +19,8 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// faultTimeout limits the wait for a fault, and for its end. Some faults last a minute longer than their cause.
-const faultTimeout = 2 * time.Minute
+// findingTimeout limits the wait for a finding, and for its end. Some findings last a minute longer than their cause.
+const findingTimeout = 2 * time.Minute
 
 // incident is one failure as an operator sees it: in the status and the events of n1, and in Prometheus.
 // Its methods fail the test.
@@ -28,18 +28,18 @@ type incident struct {
 	t          *testing.T
 	cluster    *cluster.Cluster
 	prometheus *prometheusServer
-	code       string       // of the fault and of its event
-	alerts     []string     // all of them must fire
-	fault      status.Fault // as it was shown last
+	code       string         // of the finding and of its event
+	alerts     []string       // all of them must fire
+	finding    status.Finding // as it was shown last
 }
 
-// expectIncident starts Prometheus, and checks that the cluster is healthy, has no alert, and has no fault or event with the code.
+// expectIncident starts Prometheus, and checks that the cluster is healthy, has no alert, and has no finding or event with the code.
 func expectIncident(t *testing.T, c *cluster.Cluster, code string, alerts ...string) *incident {
 	t.Helper()
 	i := &incident{t: t, cluster: c, prometheus: startPrometheus(t, c, alerts), code: code, alerts: alerts}
 	before := i.waitForStatus("the cluster is healthy", func(s *status.Status) bool { return !s.IsDegraded() })
-	if slices.ContainsFunc(before.Faults, i.matches) {
-		t.Fatalf("faults before the failure: %+v", before.Faults)
+	if slices.ContainsFunc(before.Findings, i.matches) {
+		t.Fatalf("findings before the failure: %+v", before.Findings)
 	}
 	if events, err := i.events(); err != nil || len(events) > 0 {
 		t.Fatalf("events before the failure: %+v, %v", events, err)
@@ -50,7 +50,7 @@ func expectIncident(t *testing.T, c *cluster.Cluster, code string, alerts ...str
 	return i
 }
 
-func (i *incident) matches(f status.Fault) bool { return f.Code == i.code }
+func (i *incident) matches(f status.Finding) bool { return f.Code == i.code }
 
 // events returns the events with the incident's code.
 func (i *incident) events() ([]mapjson.Event, error) {
@@ -62,17 +62,17 @@ func (i *incident) events() ([]mapjson.Event, error) {
 // waitForStatus waits until the status meets a condition, and returns it.
 func (i *incident) waitForStatus(what string, meets func(*status.Status) bool) (s status.Status) {
 	i.t.Helper()
-	waitUntil(i.t, faultTimeout, what, func() error {
+	waitUntil(i.t, findingTimeout, what, func() error {
 		s = status.Status{}
 		if err := i.cluster.Nodes[0].Get(i.t.Context(), "/v1/status", &s); err != nil || meets(&s) {
 			return err
 		}
-		return fmt.Errorf("the faults are %+v", s.Faults)
+		return fmt.Errorf("the findings are %+v", s.Findings)
 	})
 	return s
 }
 
-// waitForReports waits for the alerts and the fault, and logs them. The fault must name the nodes, and must have advice.
+// waitForReports waits for the alerts and the finding, and logs them. The finding must name the nodes, and must have advice.
 func (i *incident) waitForReports(nodes ...*cluster.Member) {
 	i.t.Helper()
 	for _, name := range i.alerts {
@@ -82,17 +82,17 @@ func (i *incident) waitForReports(nodes ...*cluster.Member) {
 			i.t.Errorf("the summary of %s is not complete", name)
 		}
 	}
-	s := i.waitForStatus("the status has the fault "+i.code, func(s *status.Status) bool { return slices.ContainsFunc(s.Faults, i.matches) })
-	for _, f := range s.Faults {
-		i.t.Logf("fault %s (%s): %s\n  %s\n  to do: %s\n  if you wait: %s\n  risk: %s", f.Code, f.Level, f.Title, f.Detail, f.ToDo, f.Wait, f.Risk)
+	s := i.waitForStatus("the status has the finding "+i.code, func(s *status.Status) bool { return slices.ContainsFunc(s.Findings, i.matches) })
+	for _, f := range s.Findings {
+		i.t.Logf("finding %s (%s): %s\n  %s\n  to do: %s\n  if you wait: %s\n  risk: %s", f.Code, f.Severity, f.Title, f.Detail, f.ToDo, f.Wait, f.Risk)
 	}
-	i.fault = s.Faults[slices.IndexFunc(s.Faults, i.matches)]
-	if i.fault.Title == "" || i.fault.ToDo == "" || i.fault.Runbook == "" {
-		i.t.Error("the fault needs a title, a to-do and a runbook")
+	i.finding = s.Findings[slices.IndexFunc(s.Findings, i.matches)]
+	if i.finding.Title == "" || i.finding.ToDo == "" || i.finding.Runbook == "" {
+		i.t.Error("the finding needs a title, a to-do and a runbook")
 	}
 	for _, n := range nodes {
-		if !slices.Contains(i.fault.Nodes, partition.NodeID(n.Name)) {
-			i.t.Errorf("the fault names %v, want %s", i.fault.Nodes, n.Name)
+		if !slices.Contains(i.finding.Nodes, partition.NodeID(n.Name)) {
+			i.t.Errorf("the finding names %v, want %s", i.finding.Nodes, n.Name)
 		}
 	}
 	i.takeScreenshot()
@@ -105,12 +105,12 @@ func (i *incident) takeScreenshot() {
 	if dir == "" {
 		return
 	}
-	i.t.Run("console", func(t *testing.T) { // the browser ends with this test
+	i.t.Run("console", func(t *testing.T) { // the browser exits with this test
 		page := newBrowser(t).open(i.cluster.Nodes[0].URL(), "")
 		if i.prometheus.token != "" {
 			page.signIn(i.prometheus.token)
 		}
-		advice, _, _ := strings.Cut(i.fault.ToDo, "`")
+		advice, _, _ := strings.Cut(i.finding.ToDo, "`")
 		page.waitForText("body", strings.TrimSpace(advice))
 		must(t, os.WriteFile(filepath.Join(dir, i.code+".png"), runInTab(page, chromedp.FullScreenshot(100)), 0o600))
 	})
@@ -119,24 +119,24 @@ func (i *incident) takeScreenshot() {
 // waitForEvent waits for an event with the incident's code, and logs it.
 func (i *incident) waitForEvent() {
 	i.t.Helper()
-	waitUntil(i.t, faultTimeout, "an event has the code "+i.code, func() error {
+	waitUntil(i.t, findingTimeout, "an event has the code "+i.code, func() error {
 		events, err := i.events()
 		if len(events) == 0 {
 			return fmt.Errorf("none has (%v)", err)
 		}
 		first := events[len(events)-1]
-		i.t.Logf("event (%s, %s) of %s: %s", first.Kind, first.Level, first.Subject, first.Text)
+		i.t.Logf("event (%s, %s) of %s: %s", first.Kind, first.Severity, first.Subject, first.Text)
 		return nil
 	})
 }
 
-// runAdvice runs the command of the fault's to-do that begins with these words, as it is written there. The
+// runAdvice runs the command of the finding's to-do that begins with these words, as it is written there. The
 // environment names n1 as the server. The working directory has the certificates, if the cluster has any.
 func (i *incident) runAdvice(words string) (output string) {
 	i.t.Helper()
-	found := regexp.MustCompile("`(" + words + "[^`]*)`").FindStringSubmatch(i.fault.ToDo)
+	found := regexp.MustCompile("`(" + words + "[^`]*)`").FindStringSubmatch(i.finding.ToDo)
 	if found == nil {
-		i.t.Fatalf("the to-do has no command %q: %s", words, i.fault.ToDo)
+		i.t.Fatalf("the to-do has no command %q: %s", words, i.finding.ToDo)
 	}
 	cmd := exec.CommandContext(i.t.Context(), i.cluster.Options.Binary, strings.Fields(found[1])[1:]...)
 	cmd.Env = append(os.Environ(), "HOLDFAST_SERVER="+i.cluster.Nodes[0].HTTP)
@@ -149,10 +149,10 @@ func (i *incident) runAdvice(words string) (output string) {
 	return string(out)
 }
 
-// waitForEnd waits until the fault and the alerts have ended, and the cluster is healthy.
+// waitForEnd waits until the finding and the alerts have ended, and the cluster is healthy.
 func (i *incident) waitForEnd() {
 	i.t.Helper()
-	i.waitForStatus("the fault ends", func(s *status.Status) bool { return !s.IsDegraded() && !slices.ContainsFunc(s.Faults, i.matches) })
+	i.waitForStatus("the finding ends", func(s *status.Status) bool { return !s.IsDegraded() && !slices.ContainsFunc(s.Findings, i.matches) })
 	i.waitForEndOfAlerts()
 }
 

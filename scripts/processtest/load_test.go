@@ -140,7 +140,7 @@ func (l *load) send(i int, method, key, value string) (string, error) {
 	return body, err
 }
 
-// sendOnce returns the body of a successful response. net/http repeats some requests by
+// sendOnce returns the body of a successful response. net/http retries some requests by
 // itself when a connection is closed; that is an error here.
 func (l *load) sendOnce(m *cluster.Member, method, key, value string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.stopping), 12*time.Second) // the server's timeout is 10 s
@@ -220,7 +220,7 @@ func (l *load) waitUntilUnused(t *testing.T, m *cluster.Member) {
 	})
 }
 
-// resetLongest returns the longest time between two writes of a key, and measures anew.
+// resetLongest returns the longest time between two writes of a key, and measures again.
 func (l *load) resetLongest() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()

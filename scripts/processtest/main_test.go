@@ -1,4 +1,4 @@
-// Package processtest tests the holdfast program as real processes: they are killed,
+// Package processtest tests the holdfast binary as real processes: they are killed,
 // paused and restarted, their disks fail, and their clients misbehave. make process-test
 // runs it. Tests that measure times do not run in parallel with others. "Guarantee 6" in a
 // comment refers to docs/reference/guarantees.md.
@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 }
 
 // defaultPartitions is how many partitions a cluster has. With as few, files and moves take less time. make nightly
-// uses as many as the program does by default.
+// uses as many as the binary does by default.
 var defaultPartitions = func() int {
 	if isNightly() {
 		return 256
@@ -62,7 +62,7 @@ func plainOnly(t *testing.T) {
 	}
 }
 
-// newCluster returns a cluster that has not started. It ends with the test. Logs of a
+// newCluster returns a cluster that has not started. It stops with the test. Logs of a
 // failed test are kept.
 func newCluster(t *testing.T, o cluster.Options) *cluster.Cluster {
 	t.Helper()
@@ -143,7 +143,7 @@ func killAll(t *testing.T, members ...*cluster.Member) {
 	must(t, some.UnexpectedExit())
 }
 
-// holdfast runs a command of the program with --server for each member. It returns the
+// holdfast runs a command of the binary with --server for each member. It returns the
 // exit code, and all output.
 func holdfast(t *testing.T, servers []*cluster.Member, args ...string) (code int, output string) {
 	t.Helper()
@@ -202,13 +202,13 @@ func waitForExitCode(t *testing.T, servers []*cluster.Member, code int, texts []
 	})
 }
 
-// waitForExit waits until a process ends by itself, and checks its exit code and log.
+// waitForExit waits until a process exits by itself, and checks its exit code and log.
 func waitForExit(t *testing.T, m *cluster.Member, code int, text string) {
 	t.Helper()
 	select {
 	case <-m.Exited():
 	case <-time.After(30 * time.Second):
-		t.Fatalf("%s does not end; its log:\n%s", m.Name, m.LogTail(10))
+		t.Fatalf("%s does not exit; its log:\n%s", m.Name, m.LogTail(10))
 	}
 	if got := m.ExitCode(); got != code {
 		t.Errorf("%s: got exit code %d, want %d", m.Name, got, code)

@@ -149,6 +149,6 @@ func TestRetriedDrainReturnsOutcome(t *testing.T) {
 		return err
 	})
 	if n, err := findNode(t, c, "n4"); err != nil || n.Membership != partition.Active {
-		t.Errorf("after the repeated drain: got %v, %v, want active", n.Membership, err)
+		t.Errorf("after the retried drain: got %v, %v, want active", n.Membership, err)
 	}
 }

@@ -25,12 +25,12 @@ import (
 const mib = 1 << 20
 
 // Clients send many times more data than a node's memory may hold, and ignore Retry-After.
-// Others upload slowly. Every request gets an answer, memory stays below 700 MiB, and no
+// Others upload slowly. Every request gets a response, memory stays below 700 MiB, and no
 // acknowledged write is lost.
 func TestOverloadWithLargeValues(t *testing.T) {
 	plainOnly(t)
 	c := start(t, cluster.Options{Nodes: 3, NodeFlags: []string{
-		"--memtable-size", "32MiB", "--log-retention", "32MiB", "--request-memory", "32MiB", "--inbox-memory", "16MiB",
+		"--memtable-size", "32MiB", "--wal-retention", "32MiB", "--request-memory", "32MiB", "--inbox-memory", "16MiB",
 	}})
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
@@ -39,7 +39,7 @@ func TestOverloadWithLargeValues(t *testing.T) {
 		conn := dial(t, c.Nodes[1].HTTP)
 		sending.Go(func() { uploadSlowly(ctx, conn) })
 	}
-	o := overload{answers: map[int]int{}, stored: map[string]byte{}}
+	o := overload{responses: map[int]int{}, stored: map[string]byte{}}
 	transport := &http.Transport{MaxIdleConnsPerHost: 96}
 	defer transport.CloseIdleConnections()
 	for i := range 96 {
@@ -50,7 +50,7 @@ func TestOverloadWithLargeValues(t *testing.T) {
 		})
 	}
 	highest := int64(0)
-	waitUntil(t, 2*time.Minute, "150 values are stored, and 20 are refused", func() error {
+	waitUntil(t, 2*time.Minute, "150 values are stored, and 20 are rejected", func() error {
 		for _, n := range c.Nodes {
 			resident, err := n.Memory()
 			must(t, err)
@@ -58,14 +58,14 @@ func TestOverloadWithLargeValues(t *testing.T) {
 		}
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		if o.answers[http.StatusCreated]+o.answers[http.StatusNoContent]+o.answers[http.StatusOK] < 150 || o.answers[http.StatusTooManyRequests] < 20 {
-			return fmt.Errorf("answers by status: %v", o.answers)
+		if o.responses[http.StatusCreated]+o.responses[http.StatusNoContent]+o.responses[http.StatusOK] < 150 || o.responses[http.StatusTooManyRequests] < 20 {
+			return fmt.Errorf("responses by status: %v", o.responses)
 		}
 		return nil
 	})
 	stop()
 	sending.Wait()
-	t.Logf("answers by status: %v; a node held at most %d MiB", o.answers, highest/mib)
+	t.Logf("responses by status: %v; a node held at most %d MiB", o.responses, highest/mib)
 	if highest > 700*mib {
 		t.Errorf("a node held %d MiB, want at most 700", highest/mib)
 	}
@@ -79,11 +79,11 @@ func TestOverloadWithLargeValues(t *testing.T) {
 	}
 }
 
-// overload counts the answers to large values.
+// overload counts the responses to large values.
 type overload struct {
-	mu      sync.Mutex
-	answers map[int]int     // by status
-	stored  map[string]byte // keys whose last write was acknowledged, with the byte that fills the value
+	mu        sync.Mutex
+	responses map[int]int     // by status
+	stored    map[string]byte // keys whose last write was acknowledged, with the byte that fills the value
 }
 
 func (o *overload) put(t *testing.T, transport *http.Transport, address, key string, fill byte) {
@@ -95,17 +95,17 @@ func (o *overload) put(t *testing.T, transport *http.Transport, address, key str
 	}
 	response, err := h.Do(request)
 	if err != nil {
-		t.Errorf("no answer: %v", err)
+		t.Errorf("no response: %v", err)
 		return
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.answers[response.StatusCode]++
+	o.responses[response.StatusCode]++
 	switch {
 	case err != nil:
-		t.Errorf("incomplete answer: %v", err)
+		t.Errorf("incomplete response: %v", err)
 	case response.StatusCode/100 == 2:
 		o.stored[key] = fill
 	case response.StatusCode == http.StatusTooManyRequests && response.Header.Get("Retry-After") != "":
@@ -117,7 +117,7 @@ func (o *overload) put(t *testing.T, transport *http.Transport, address, key str
 	}
 }
 
-// uploadSlowly sends 5 kB a second until ctx ends or the node closes the connection.
+// uploadSlowly sends 5 kB a second until ctx is done or the node closes the connection.
 func uploadSlowly(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
 	_, err := io.WriteString(conn, "PUT /v1/kv/slow HTTP/1.1\r\nHost: localhost\r\nContent-Length: 8388608\r\n\r\n")
@@ -127,7 +127,7 @@ func uploadSlowly(ctx context.Context, conn net.Conn) {
 }
 
 // A node reads the memory limit of its cgroup. It does not start if that is too low.
-func TestTooLowMemoryLimitIsRefused(t *testing.T) {
+func TestTooLowMemoryLimitIsRejected(t *testing.T) {
 	t.Parallel()
 	processes := newMemoryCgroup(t, 100*mib)
 	binary, err := cluster.Binary()

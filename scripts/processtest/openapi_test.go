@@ -92,7 +92,7 @@ func TestResponsesMatchOpenAPIDocument(t *testing.T) {
 	}
 }
 
-// tagOf returns the tag of the operations that a member answers.
+// tagOf returns the tag of the operations that a member serves.
 func tagOf(m *cluster.Member) string {
 	if m.Node {
 		return "nodes"
@@ -147,7 +147,7 @@ func keyExchanges(n *cluster.Member) []exchange {
 	}
 }
 
-// mapExchanges are requests that nodes and coordinators answer.
+// mapExchanges are requests that nodes and coordinators serve.
 func mapExchanges(m *cluster.Member) []exchange {
 	return []exchange{
 		{m, "GET /v1/partitions", "", "", "", 200, nil},
@@ -181,11 +181,11 @@ func nodeExchanges(n *cluster.Member) []exchange {
 		{n, "GET /syncz", "", "", "", 200, nil},
 		{n, "GET /v1/report", "", "?with=traffic,load,hot-keys", "", 200, nil},
 		{n, "GET /v1/report", "", "?with=all", "", 400, nil},
-		{n, "GET /v1/access-table", "", "", "", 200, nil},
+		{n, "GET /v1/rbac-policy", "", "", "", 200, nil},
 		{n, "GET /v1/compact", "", "", "", 200, nil},
 		{n, "POST /v1/compact", "", "", "", 200, nil},
 		{n, "POST /v1/compact", "", "", "", 403, []string{"Via", "1.1 proxy"}},
-		{n, "POST /v1/capture", "", "", "\x82\x02\x01\x00\x00\x7f", 200, []string{"Content-Type", "application/octet-stream"}}, // the request asks for the replicas, and knows all levels
+		{n, "POST /v1/capture", "", "", "\x82\x02\x01\x00\x00\x7f", 200, []string{"Content-Type", "application/octet-stream"}}, // the request asks for the replicas, and knows all cluster versions
 		{n, "POST /v1/capture", "", "", "", 400, nil},
 		{n, "GET /v1/quarantine", "", "", "", 200, nil},
 		{n, "POST /v1/quarantine/empty", "", "", "", 200, nil},
@@ -274,8 +274,8 @@ func (e *exchange) check(t *testing.T, document *openapi3.T) {
 		t.Errorf("%s: got %d %s, want %d", name, response.StatusCode, body, e.status)
 	}
 	accepted := response.StatusCode < 400
-	refused := response.StatusCode == http.StatusBadRequest
-	if (accepted && invalid != nil) || (refused && invalid == nil) {
+	rejected := response.StatusCode == http.StatusBadRequest
+	if (accepted && invalid != nil) || (rejected && invalid == nil) {
 		t.Errorf("%s: got %d for a request that the document finds valid: %t (%v)", name, response.StatusCode, invalid == nil, invalid)
 	}
 	parts := []string{string(body)}

@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// prometheusServer is a real Prometheus that scrapes a cluster. It ends with the test.
+// prometheusServer is a real Prometheus that scrapes a cluster. It exits with the test.
 type prometheusServer struct {
 	*cluster.Member
 	token string // token has the role viewer; "" without certificates
@@ -30,7 +30,7 @@ type prometheusServer struct {
 // fire and end within seconds. It returns when Prometheus has scraped every process, and has then evaluated the alerts.
 func startPrometheus(t *testing.T, c *cluster.Cluster, quickAlerts []string) *prometheusServer {
 	t.Helper()
-	program, err := exec.LookPath("prometheus")
+	binary, err := exec.LookPath("prometheus")
 	if err != nil {
 		t.Skip("needs prometheus")
 	}
@@ -39,18 +39,18 @@ func startPrometheus(t *testing.T, c *cluster.Cluster, quickAlerts []string) *pr
 	dir := t.TempDir()
 	p := &prometheusServer{Member: &cluster.Member{HTTP: addresses[0], Process: &cluster.Process{
 		Name: "prometheus", Log: filepath.Join(c.Options.Dir, "logs", "prometheus.log"),
-		Args: []string{program, "--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", addresses[0]},
+		Args: []string{binary, "--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", addresses[0]},
 	}}}
 	if c.Options.Secure {
 		p.token = strings.TrimSpace(regexp.MustCompile(`(?m)^\S+$`).FindString(
 			mustRun(t, c.Coordinators, "token", "create", "--role", "viewer", "--certs-dir", c.ClientCerts)))
-		authority, err := os.ReadFile(filepath.Join(c.ClientCerts, certs.AuthoritiesFile))
-		must(t, err, os.WriteFile(filepath.Join(dir, "ca.crt"), authority, 0o600), os.WriteFile(filepath.Join(dir, "holdfast.token"), []byte(p.token+"\n"), 0o600))
+		caCert, err := os.ReadFile(filepath.Join(c.ClientCerts, certs.CAFile))
+		must(t, err, os.WriteFile(filepath.Join(dir, "ca.crt"), caCert, 0o600), os.WriteFile(filepath.Join(dir, "holdfast.token"), []byte(p.token+"\n"), 0o600))
 	}
 	writeScrapeConfiguration(t, dir, c)
 	writeAlerts(t, dir, quickAlerts)
 	must(t, p.Start())
-	t.Cleanup(func() { p.End(10 * time.Second) })
+	t.Cleanup(func() { p.Stop(10 * time.Second) })
 
 	// Three scrapes take longer than the shortened "for" of an alert.
 	scraped := fmt.Sprintf("count(sum_over_time(up[1m]) >= 3) == %d", len(c.Members()))
@@ -146,7 +146,7 @@ func (p *prometheusServer) firing(t *testing.T) (map[string]string, error) {
 // waitForAlert waits until an alert fires and returns its summary, or waits until the alert has ended.
 func (p *prometheusServer) waitForAlert(t *testing.T, name string, fires bool) (summary string) {
 	t.Helper()
-	waitUntil(t, faultTimeout, fmt.Sprintf("%s fires: %t", name, fires), func() error {
+	waitUntil(t, findingTimeout, fmt.Sprintf("%s fires: %t", name, fires), func() error {
 		firing, err := p.firing(t)
 		if summary = firing[name]; err == nil && (summary != "") != fires {
 			return fmt.Errorf("these alerts fire: %v", firing)

@@ -41,10 +41,10 @@ func (s *shell) want(command string, output ...string) {
 }
 
 // startLateProxy starts a proxy that forwards all requests. It holds the responses back until resume is called,
-// and then loses the first one. applied is closed when the node has answered the first request.
+// and then loses the first one. applied is closed when the node has responded to the first request.
 func startLateProxy(t *testing.T, node *cluster.Member) (addr string, applied <-chan struct{}, resume func()) {
 	t.Helper()
-	answered := make(chan struct{})
+	responded := make(chan struct{})
 	resumed := make(chan struct{})
 	var responses atomic.Int32
 	proxy := httptest.NewServer(&httputil.ReverseProxy{
@@ -52,7 +52,7 @@ func startLateProxy(t *testing.T, node *cluster.Member) (addr string, applied <-
 		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: node.HTTP}) },
 		ModifyResponse: func(*http.Response) (err error) {
 			if responses.Add(1) == 1 {
-				close(answered)
+				close(responded)
 				err = http.ErrAbortHandler
 			}
 			<-resumed
@@ -62,10 +62,10 @@ func startLateProxy(t *testing.T, node *cluster.Member) (addr string, applied <-
 	})
 	resume = sync.OnceFunc(func() { close(resumed) })
 	t.Cleanup(func() { resume(); proxy.Close() })
-	return proxy.Listener.Addr().String(), answered, resume
+	return proxy.Listener.Addr().String(), responded, resume
 }
 
-// A worker repeats a request after its lock has got another owner. The answer says that the request has
+// A worker retries a request after its lock has got another owner. The response says that the request has
 // succeeded, but the worker does not take the lock for its own, and cannot disturb the new owner.
 func TestLockRecipeHasOneOwner(t *testing.T) {
 	plainOnly(t)
@@ -77,7 +77,7 @@ func TestLockRecipeHasOneOwner(t *testing.T) {
 			proxy, applied, resume := startLateProxy(t, node)
 			first, second := startWorker(t, node.HTTP), startWorker(t, node.HTTP)
 			first.want(test.before)
-			first.want("ttl=1; { HOLDFAST_SERVER=" + proxy + " " + test.request + " first || owns || echo lost; } > answer &")
+			first.want("ttl=1; { HOLDFAST_SERVER=" + proxy + " " + test.request + " first || owns || echo lost; } > response &")
 			select {
 			case <-applied:
 			case <-time.After(time.Minute):
@@ -88,7 +88,7 @@ func TestLockRecipeHasOneOwner(t *testing.T) {
 				return take.verify(second.run(take))
 			})
 			resume()
-			first.want("wait; cat answer", `{"succeeded":true,...}`, "lost")
+			first.want("wait; cat response", `{"succeeded":true,...}`, "lost")
 			first.want("renew first || release first", `{"succeeded":false,...}`, `{"succeeded":false,...}`)
 			second.want("renew second && holdfast get '{report}token'", `{"succeeded":true,...}`, "2")
 		})

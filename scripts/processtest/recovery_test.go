@@ -106,7 +106,7 @@ func TestEligibleReplicaIsPromoted(t *testing.T) {
 	}
 }
 
-// All replicas in sync are lost; an older one is left. recover refuses it. unsafe-recover
+// All replicas in sync are lost; an older one is left. recover rejects it. unsafe-recover
 // first says what may be lost.
 func TestUnsafeRecoverPromotesOldReplica(t *testing.T) {
 	t.Parallel()
@@ -310,9 +310,9 @@ func TestForkedCopyIsClusterOfItsOwn(t *testing.T) {
 			t.Errorf("fork with %s: got exit code %d, %s; want %q", dir, code, out, want)
 		}
 	}
-	mustRun(t, nil, fork...) // it would refuse if the failed commands had changed the directories
+	mustRun(t, nil, fork...) // it would be rejected if the failed commands had changed the directories
 	if code, out := holdfast(t, nil, fork...); code == 0 || !strings.Contains(out, "already") {
-		t.Errorf("fork into the same cluster: got exit code %d, %s; want a refusal", code, out)
+		t.Errorf("fork into the same cluster: got exit code %d, %s; want a rejection", code, out)
 	}
 
 	// Coordinators with other settings than the nodes' would give the keys to other partitions.
@@ -335,7 +335,7 @@ func TestForkedCopyIsClusterOfItsOwn(t *testing.T) {
 	n1 := original.Nodes[0]
 	killAll(t, n1, copied.Nodes[0])
 	must(t, n1.Wipe(), os.Rename(copied.Nodes[0].Data, n1.Data), n1.Start())
-	waitUntil(t, time.Minute, "the original refuses the forked node", func() error {
+	waitUntil(t, time.Minute, "the original rejects the forked node", func() error {
 		if log := n1.LogTail(20); n1.Running() || !strings.Contains(log, "staging") {
 			return errors.New(log)
 		}

@@ -90,7 +90,7 @@ func (g *randomCommands) pipeline() (commands [][]string) {
 func (g *randomCommands) command(forms, keys []string) []string {
 	args := g.expand(g.pick(forms...), keys)
 	switch n := g.IntN(40); {
-	case args[0] == "INCRBYFLOAT" && runtime.GOARCH != "amd64": // Redis's precision depends on the processor
+	case args[0] == "INCRBYFLOAT" && runtime.GOARCH != "amd64": // Redis's precision depends on the CPU
 		return g.command(forms, keys)
 	case args[0] == "SELECT": // after a failed SELECT, only Holdfast rejects commands
 		return args

@@ -23,8 +23,8 @@ func isQuarantined(n *cluster.Member, file string) error {
 	return err
 }
 
-// All nodes are killed. n1 has lost the end of its log, and starts first.
-func TestDamagedLogTailLosesNoWrite(t *testing.T) {
+// All nodes are killed. n1 has lost the end of its WAL, and starts first.
+func TestDamagedWALTailLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		endWait func(*testing.T, *cluster.Cluster)
@@ -34,7 +34,7 @@ func TestDamagedLogTailLosesNoWrite(t *testing.T) {
 			must(t, c.Nodes[1].Start())
 		}, "the last value"},
 		"the operator accepts the risk": {func(t *testing.T, c *cluster.Cluster) {
-			waitForExitCode(t, c.Coordinators, 0, []string{"end of the log", "Recovered 1"}, "unsafe-recover", "--all-lost", "--yes")
+			waitForExitCode(t, c.Coordinators, 0, []string{"end of the WAL", "Recovered 1"}, "unsafe-recover", "--all-lost", "--yes")
 			mustRun(t, c.Coordinators, "settings", "set", "min-in-sync", "1")
 		}, "the first value"},
 	} {
@@ -50,7 +50,7 @@ func TestDamagedLogTailLosesNoWrite(t *testing.T) {
 			waitForReplicas(t, c)
 			killAll(t, c.Coordinators...) // so no failover decides which nodes stay in sync
 			killAll(t, c.Nodes...)
-			zeroLogFrom(t, n1, "the last value")
+			zeroWALFrom(t, n1, "the last value")
 			for _, m := range append(slices.Clone(c.Coordinators), n1) {
 				must(t, m.Start())
 			}
@@ -67,10 +67,10 @@ func TestDamagedLogTailLosesNoWrite(t *testing.T) {
 	}
 }
 
-// zeroLogFrom overwrites a node's log with zeros, from a value to its end.
-func zeroLogFrom(t *testing.T, n *cluster.Member, value string) {
+// zeroWALFrom overwrites a node's WAL with zeros, from a value to its end.
+func zeroWALFrom(t *testing.T, n *cluster.Member, value string) {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join(n.Data, "log", "*.log"))
+	files, err := filepath.Glob(filepath.Join(n.Data, "wal", "*.wal"))
 	must(t, err)
 	path := slices.Max(files)
 	content, err := os.ReadFile(path)
@@ -86,7 +86,7 @@ func zeroLogFrom(t *testing.T, n *cluster.Member, value string) {
 func TestOneIntactReplicaRepairsTwo(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3, Partitions: 1, NodeFlags: []string{
-		"--memtable-size", "64KiB", "--log-retention", "64KiB", "--scrub-rate", "1GiB",
+		"--memtable-size", "64KiB", "--wal-retention", "64KiB", "--scrub-rate", "1GiB",
 	}})
 	user := newClient(t, client.Config{}, c.Nodes...)
 	written := writeKeys(t, c, "before")

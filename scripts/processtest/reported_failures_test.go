@@ -23,7 +23,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// Each of ten failures shows as a fault with advice, as an event, and as an alert in a real Prometheus. It ends
+// Each of ten failures shows as a finding with advice, as an event, and as an alert in a real Prometheus. It ends
 // when the operator follows the advice. With -v, the log has all sentences that the operator reads.
 func TestFailuresAreReported(t *testing.T) {
 	nightlyOnly(t)
@@ -37,7 +37,7 @@ func TestFailuresAreReported(t *testing.T) {
 		{"hot key", testHotKey},
 		{"stuck move", testStuckMove},
 		{"corrupt replica", testCorruptReplica},
-		{"certificate about to end", testCertificateEnds},
+		{"certificate about to expire", testCertificateExpires},
 		{"disk full", testDiskFull},
 		{"node gone", testNodeGone},
 		{"no majority", testNoMajority},
@@ -50,7 +50,7 @@ func TestFailuresAreReported(t *testing.T) {
 	}
 }
 
-// repeatRequests lets four clients of a node call request, with a pause between their calls. They end with the
+// repeatRequests lets four clients of a node call request, with a pause between their calls. They stop with the
 // test, or when stop is called. Requests may fail.
 func repeatRequests(t *testing.T, node *cluster.Member, pause time.Duration, request func(ctx context.Context, user *client.Client, n int)) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
@@ -83,7 +83,7 @@ func testDiskFull(t *testing.T) {
 	user := newClient(t, client.Config{Timeout: 900 * time.Millisecond}, c.Nodes[0])
 	disk := disks.Faults(n3.Name)
 	disk.Resize(disk.Used() + 32<<20)
-	waitForRefusals(t, user)
+	waitForRejections(t, user)
 	i.waitForReports(n3)
 	i.waitForEvent()
 
@@ -151,11 +151,11 @@ func testStuckMove(t *testing.T) {
 	i.waitForEvent()
 
 	i.runAdvice("holdfast moves cancel")
-	i.waitForStatus("the fault ends", func(s *status.Status) bool { return !slices.ContainsFunc(s.Faults, i.matches) })
+	i.waitForStatus("the finding ends", func(s *status.Status) bool { return !slices.ContainsFunc(s.Findings, i.matches) })
 	i.waitForEndOfAlerts()
 }
 
-// startFirewall passes the connections to a new address on to target. block ends them, and refuses new ones.
+// startFirewall passes the connections to a new address on to target. block closes them, and refuses new ones.
 func startFirewall(t *testing.T, target string) (address string, block func()) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
@@ -187,11 +187,11 @@ func startFirewall(t *testing.T, target string) (address string, block func()) {
 }
 
 // This Prometheus uses TLS and a token.
-func testCertificateEnds(t *testing.T) {
+func testCertificateExpires(t *testing.T) {
 	c := start(t, cluster.Options{Partitions: 8, Secure: true})
 	i := expectIncident(t, c, "certificate-expiring", "HoldfastCertificateExpiresSoon", "HoldfastCertificateExpiresNow")
 	n2 := c.Nodes[1]
-	_, err := c.Authority.Write(n2.Certs, certs.Identity{Cluster: cluster.ClusterName, Role: certs.Node, Name: n2.Name}, []string{"127.0.0.1"}, 72*time.Hour, true)
+	_, err := c.CA.Write(n2.Certs, certs.Identity{Cluster: cluster.ClusterName, Role: certs.Node, Name: n2.Name}, []string{"127.0.0.1"}, 72*time.Hour, true)
 	must(t, err, n2.Hangup())
 	i.waitForReports(n2)
 	i.waitForEvent()
@@ -209,7 +209,7 @@ func testHotKey(t *testing.T) {
 	i.waitForReports(n1)
 	i.waitForEvent()
 
-	waitUntil(t, faultTimeout, "the hot keys name the key", func() error {
+	waitUntil(t, findingTimeout, "the hot keys name the key", func() error {
 		var hot struct{ Keys []struct{ Key string } }
 		if err := n1.Get(t.Context(), "/v1/hot-keys", &hot); err != nil || len(hot.Keys) == 0 || hot.Keys[0].Key != "key-7" {
 			return fmt.Errorf("got %+v, %v", hot, err)
@@ -234,14 +234,14 @@ func testWrongSettings(t *testing.T) {
 	i.waitForReports(n3)
 	i.waitForEvent()
 
-	n3.End(10 * time.Second)
+	n3.Stop(10 * time.Second)
 	*dataDir = n3.Data
 	must(t, n3.Start())
 	i.waitForEnd()
 }
 
 func testCorruptReplica(t *testing.T) {
-	c := start(t, cluster.Options{Partitions: 4, NodeFlags: []string{"--memtable-size", "64KiB", "--log-retention", "64KiB"}})
+	c := start(t, cluster.Options{Partitions: 4, NodeFlags: []string{"--memtable-size", "64KiB", "--wal-retention", "64KiB"}})
 	user := newClient(t, client.Config{}, c.Nodes...)
 	for _, key := range keys("key", 200) {
 		_, err := user.Put(t.Context(), key, bytes.Repeat([]byte("value;"), 200))
@@ -254,8 +254,8 @@ func testCorruptReplica(t *testing.T) {
 	i.waitForEvent()
 
 	// The node repairs the replica by itself. A note stays for an hour, because the cause is still there.
-	s := i.waitForStatus("only a note is left", func(s *status.Status) bool { return !s.IsDegraded() && slices.ContainsFunc(s.Faults, i.matches) })
-	i.fault = s.Faults[slices.IndexFunc(s.Faults, i.matches)]
+	s := i.waitForStatus("only a note is left", func(s *status.Status) bool { return !s.IsDegraded() && slices.ContainsFunc(s.Findings, i.matches) })
+	i.finding = s.Findings[slices.IndexFunc(s.Findings, i.matches)]
 	if listed := i.runAdvice("holdfast quarantine"); !strings.Contains(listed, strings.TrimSuffix(filepath.Base(file), ".db")+".1.db") {
 		t.Errorf("the quarantine does not list %s", file)
 	}

@@ -48,7 +48,7 @@ func restartAll(t *testing.T, c *cluster.Cluster, members []*cluster.Member, l *
 		cancel()
 		ended := time.Since(start).Round(time.Millisecond)
 		l.waitForWrites(t, 200)
-		t.Logf("%s ended after %v; the longest time between two writes of a key was %v", m.Name, ended, l.resetLongest())
+		t.Logf("%s exited after %v; the longest time between two writes of a key was %v", m.Name, ended, l.resetLongest())
 		must(t, m.Start())
 		waitUntilBack(t, m)
 		l.waitForWrites(t, 200)
@@ -60,7 +60,7 @@ func restartAll(t *testing.T, c *cluster.Cluster, members []*cluster.Member, l *
 func TestRollingRestart(t *testing.T) {
 	t.Parallel()
 	// Each check of the balancer, and each request to a node that shuts down, needs a new connection. With TLS
-	// on a busy machine, the two together can take longer than a node without a delay takes to end.
+	// on a busy machine, the two together can take longer than a node without a delay takes to exit.
 	o := cluster.Options{Nodes: 4}
 	if allSecure() {
 		o.NodeFlags = []string{"--shutdown-delay", "2s"}
@@ -84,12 +84,12 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 	plainOnly(t)
 	nightlyOnly(t)
 	t.Parallel()
-	program, err := exec.LookPath("haproxy")
+	binary, err := exec.LookPath("haproxy")
 	if err != nil {
 		t.Skip("needs haproxy")
 	}
 	c := start(t, cluster.Options{Nodes: 3, NodeFlags: []string{"--shutdown-delay", "5s"}}) // the default, but on loopback
-	l := startLoad(t, keys("haproxy", 12), inTurn(startHAProxy(t, program, c)))
+	l := startLoad(t, keys("haproxy", 12), inTurn(startHAProxy(t, binary, c)))
 	restartAll(t, c, c.Nodes, l, func(t *testing.T, m *cluster.Member) {
 		t.Helper()
 		mustRun(t, []*cluster.Member{m}, "wait-ready", "--timeout", "50s")
@@ -97,7 +97,7 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 }
 
 // startHAProxy starts HAProxy with the documented configuration, but other addresses.
-func startHAProxy(t *testing.T, program string, c *cluster.Cluster) *cluster.Member {
+func startHAProxy(t *testing.T, binary string, c *cluster.Cluster) *cluster.Member {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/operate/operations.md")
 	must(t, err)
@@ -119,10 +119,10 @@ func startHAProxy(t *testing.T, program string, c *cluster.Cluster) *cluster.Mem
 	file := filepath.Join(t.TempDir(), "haproxy.cfg")
 	must(t, os.WriteFile(file, []byte(strings.NewReplacer(addresses...).Replace(string(found[1]))), 0o600))
 	m := &cluster.Member{HTTP: free[0], Process: &cluster.Process{
-		Name: "haproxy", Args: []string{program, "-db", "-f", file}, Log: filepath.Join(c.Options.Dir, "logs", "haproxy.log"),
+		Name: "haproxy", Args: []string{binary, "-db", "-f", file}, Log: filepath.Join(c.Options.Dir, "logs", "haproxy.log"),
 	}}
 	must(t, m.Start())
-	t.Cleanup(func() { m.End(5 * time.Second) })
+	t.Cleanup(func() { m.Stop(5 * time.Second) })
 	waitUntilReady(t, m)
 	return m
 }

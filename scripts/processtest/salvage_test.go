@@ -28,8 +28,8 @@ func salvage(t *testing.T, wantCode int, wantReport string, args ...string) stri
 	return path
 }
 
-// Each node's log has a damaged record, so no node can start.
-func TestSalvageOfDamagedLogs(t *testing.T) {
+// Each node's WAL has a damaged record, so no node can start.
+func TestSalvageOfDamagedWALs(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3, Partitions: 1})
 	written := writeKeys(t, c, "key")
@@ -39,12 +39,12 @@ func TestSalvageOfDamagedLogs(t *testing.T) {
 	var dirs []string
 	for i, n := range c.Nodes {
 		dirs = append(dirs, n.Data)
-		logs, err := filepath.Glob(filepath.Join(n.Data, "log", "*.log"))
+		segments, err := filepath.Glob(filepath.Join(n.Data, "wal", "*.wal"))
 		must(t, err)
-		content, err := os.ReadFile(logs[0])
+		content, err := os.ReadFile(segments[0])
 		must(t, err)
 		content[bytes.Index(content, []byte("value of "+written[3*i]))] ^= 1
-		must(t, os.WriteFile(logs[0], content, 0o600))
+		must(t, os.WriteFile(segments[0], content, 0o600))
 	}
 	certain := salvage(t, 0, "12 values are certain, 0 uncertain", dirs...)
 	uncertain := filepath.Join(t.TempDir(), "uncertain")

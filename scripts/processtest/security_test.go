@@ -23,7 +23,7 @@ import (
 	processes "github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/ca"
 )
 
 // secureClient returns a client that uses the certificates of a cluster.
@@ -33,7 +33,7 @@ func secureClient(t *testing.T, c *processes.Cluster) *client.Client {
 
 // certificates returns how many certificates each file has that a member uses, and their serial
 // numbers.
-func certificates(t *testing.T, m *processes.Member) (authorities int, own string) {
+func certificates(t *testing.T, m *processes.Member) (caCount int, own string) {
 	t.Helper()
 	metrics, err := m.Metrics(t.Context())
 	must(t, err)
@@ -42,17 +42,17 @@ func certificates(t *testing.T, m *processes.Member) (authorities int, own strin
 		for _, l := range one.GetLabel() {
 			labels[l.GetName()] = l.GetValue()
 		}
-		if labels["file"] == certs.AuthoritiesFile {
-			authorities++
+		if labels["file"] == certs.CAFile {
+			caCount++
 		} else {
 			own = labels["serial"]
 		}
 	}
-	return authorities, own
+	return caCount, own
 }
 
-// The certificates of all processes and their authority are replaced while clients write and read. No
-// request fails, and none needs a second attempt. The old authority is refused afterwards.
+// The certificates of all processes and their CA are replaced while clients write and read. No
+// request fails, and none needs a second attempt. The old CA is rejected afterwards.
 func TestRotationUnderLoad(t *testing.T) {
 	ways := []string{"SIGHUP"}
 	if isNightly() {
@@ -82,29 +82,29 @@ func TestRotationUnderLoad(t *testing.T) {
 			}
 			defer load.Wait()
 			defer stop()
-			replaceAuthority(t, c, way == "SIGHUP")
+			replaceCA(t, c, way == "SIGHUP")
 			must(t, c.FullyReplicated(t.Context()))
 		})
 	}
 }
 
-// renewalLimit is the time within which connections with a replaced certificate end: see docs/operate/security.md.
+// renewalLimit is the time within which connections with a replaced certificate close: see docs/operate/security.md.
 const renewalLimit = 10 * time.Second
 
-// replaceAuthority replaces the authority of a cluster and all certificates, in the documented order.
-func replaceAuthority(t *testing.T, c *processes.Cluster, hangup bool) {
+// replaceCA replaces the CA of a cluster and all certificates, in the documented order.
+func replaceCA(t *testing.T, c *processes.Cluster, hangup bool) {
 	t.Helper()
 	began := time.Now()
-	old := c.Authority
+	old := c.CA
 	oldClient := t.TempDir()
 	must(t, processes.WriteCertificate(old, oldClient, certs.Client, "admin"), processes.WriteCertificate(old, oldClient, certs.Node, "n1"))
-	next, err := authority.Create(filepath.Join(t.TempDir(), certs.AuthorityKeyFile), processes.ClusterName, time.Hour)
+	next, err := ca.Create(filepath.Join(t.TempDir(), certs.CAKeyFile), processes.ClusterName, time.Hour)
 	must(t, err)
-	before, err := os.ReadFile(filepath.Join(c.ClientCerts, certs.AuthoritiesFile))
+	before, err := os.ReadFile(filepath.Join(c.ClientCerts, certs.CAFile))
 	must(t, err)
 	fresh := t.TempDir()
 	must(t, processes.WriteCertificate(next, fresh, certs.Client, "admin"))
-	added, err := os.ReadFile(filepath.Join(fresh, certs.AuthoritiesFile))
+	added, err := os.ReadFile(filepath.Join(fresh, certs.CAFile))
 	must(t, err)
 
 	apply := func(step string, change func(dir string, m *processes.Member) error, done func(m *processes.Member) error) {
@@ -122,20 +122,20 @@ func replaceAuthority(t *testing.T, c *processes.Cluster, hangup bool) {
 		}
 		t.Logf("%s: everywhere after %v", step, time.Since(began).Round(100*time.Millisecond))
 	}
-	writeAuthorities := func(text []byte) func(string, *processes.Member) error {
+	writeCAs := func(text []byte) func(string, *processes.Member) error {
 		return func(dir string, _ *processes.Member) error {
-			return os.WriteFile(filepath.Join(dir, certs.AuthoritiesFile), text, 0o600)
+			return os.WriteFile(filepath.Join(dir, certs.CAFile), text, 0o600)
 		}
 	}
-	hasAuthorities := func(want int) func(*processes.Member) error {
+	hasCAs := func(want int) func(*processes.Member) error {
 		return func(m *processes.Member) error {
 			if n, _ := certificates(t, m); n != want {
-				return fmt.Errorf("it has %d authorities, want %d", n, want)
+				return fmt.Errorf("it has %d CAs, want %d", n, want)
 			}
 			return nil
 		}
 	}
-	apply("both authorities", writeAuthorities(append(before, added...)), hasAuthorities(2))
+	apply("both CAs", writeCAs(append(before, added...)), hasCAs(2))
 	serials := map[*processes.Member]string{}
 	for _, m := range c.Members() {
 		_, serials[m] = certificates(t, m)
@@ -166,31 +166,31 @@ func replaceAuthority(t *testing.T, c *processes.Cluster, hangup bool) {
 			}
 			return nil
 		})
-		t.Logf("the last connection with an old certificate ended %v after all processes had new ones", time.Since(replaced).Round(100*time.Millisecond))
+		t.Logf("the last connection with an old certificate closed %v after all processes had new ones", time.Since(replaced).Round(100*time.Millisecond))
 	}
 	if !hangup {
 		// With another certificate, the client closes its idle connections.
 		must(t, processes.WriteCertificate(next, c.ClientCerts, certs.Client, "admin"), c.Client.Reload())
 		waitForConnections()
 	}
-	apply("only the new authority", writeAuthorities(added), hasAuthorities(1))
-	c.Authority = next
-	if hangup { // the old authority was removed while connections with its certificates were open
+	apply("only the new CA", writeCAs(added), hasCAs(1))
+	c.CA = next
+	if hangup { // the old CA was removed while connections with its certificates were open
 		waitForConnections()
 	}
 
-	must(t, os.WriteFile(filepath.Join(oldClient, certs.AuthoritiesFile), append(before, added...), 0o600))
+	must(t, os.WriteFile(filepath.Join(oldClient, certs.CAFile), append(before, added...), 0o600))
 	outdated, err := certs.Open(certs.Config{Dir: oldClient, Role: certs.Client})
 	must(t, err)
 	defer outdated.Close()
 	if _, err := newClient(t, client.Config{Certificates: outdated, FailFast: true, Timeout: 5 * time.Second}, c.Nodes[0]).Get(t.Context(), "key-0"); err == nil || errors.Is(err, client.ErrNotFound) {
-		t.Errorf("client of the old authority: got %v, want a refusal", err)
+		t.Errorf("client of the old CA: got %v, want a rejection", err)
 	}
 	outdatedNode, err := certs.Open(certs.Config{Dir: oldClient, Cluster: processes.ClusterName, Role: certs.Node})
 	must(t, err)
 	defer outdatedNode.Close()
 	if err := dialPeer(t, c.Nodes[1].Peer, outdatedNode, nil); err == nil {
-		t.Error("a node of the old authority is accepted")
+		t.Error("a node of the old CA is accepted")
 	}
 }
 
@@ -207,7 +207,7 @@ func dialPeer(t *testing.T, addr string, certificates *certs.Store, handshake []
 	case err := <-result:
 		return err
 	case <-time.After(20 * time.Second):
-		return errors.New("no answer")
+		return errors.New("no response")
 	}
 }
 
@@ -225,7 +225,7 @@ func (h upHandler) Message(transport.Conn, []byte) {}
 func TestEachRoleHasItsOwnCertificate(t *testing.T) {
 	t.Parallel()
 	c := start(t, processes.Options{Partitions: 16, Secure: true})
-	open := func(a *authority.Authority, i certs.Identity) *certs.Store {
+	open := func(a *ca.CA, i certs.Identity) *certs.Store {
 		dir := t.TempDir()
 		_, err := a.Write(dir, i, nil, time.Hour, false)
 		must(t, err)
@@ -235,14 +235,14 @@ func TestEachRoleHasItsOwnCertificate(t *testing.T) {
 		return s
 	}
 	own := func(role certs.Role, name string) *certs.Store {
-		return open(c.Authority, certs.Identity{Cluster: processes.ClusterName, Role: role, Name: name})
+		return open(c.CA, certs.Identity{Cluster: processes.ClusterName, Role: role, Name: name})
 	}
-	foreign, err := authority.New(processes.ClusterName, time.Hour)
+	foreign, err := ca.New(processes.ClusterName, time.Hour)
 	must(t, err)
 	others := map[string]*certs.Store{
 		"no certificate": nil, "a client": own(certs.Client, "n1"), "a follower": own(certs.Follower, "n1"), "another node": own(certs.Node, "n2"),
-		"another cluster":   open(c.Authority, certs.Identity{Cluster: "other", Role: certs.Node, Name: "n1"}),
-		"another authority": open(foreign, certs.Identity{Cluster: processes.ClusterName, Role: certs.Node, Name: "n1"}),
+		"another cluster": open(c.CA, certs.Identity{Cluster: "other", Role: certs.Node, Name: "n1"}),
+		"another CA":      open(foreign, certs.Identity{Cluster: processes.ClusterName, Role: certs.Node, Name: "n1"}),
 	}
 	n1 := own(certs.Node, "n1")
 	toNode := nodeHandshake(t, c, "n1", "n2")
@@ -264,7 +264,7 @@ func TestEachRoleHasItsOwnCertificate(t *testing.T) {
 	others["a member"] = own(certs.Coordinator, "c2")
 	for name, s := range others {
 		if s == nil {
-			continue // refused above
+			continue // rejected above
 		}
 		conn, err := transport.TCP().DialStream(t.Context(), c.Coordinators[0].Peer, 'R', s, func(*certs.Peer) error { return nil })
 		if err != nil {
@@ -293,11 +293,11 @@ func TestEachRoleHasItsOwnCertificate(t *testing.T) {
 	revokeStolenKey(t, c, own(certs.Node, "n9"))
 }
 
-// checkExpired checks that all ports refuse a certificate that has ended. certs.Open would refuse it too,
+// checkExpired checks that all ports reject a certificate that has expired. certs.Open would reject it too,
 // so the test uses it without a Store.
 func checkExpired(t *testing.T, c *processes.Cluster) {
 	t.Helper()
-	certificate, key, err := c.Authority.Issue(certs.Identity{Cluster: processes.ClusterName, Role: certs.Node, Name: "n1"}, nil, -time.Minute)
+	certificate, key, err := c.CA.Issue(certs.Identity{Cluster: processes.ClusterName, Role: certs.Node, Name: "n1"}, nil, -time.Minute)
 	must(t, err)
 	pair, err := tls.X509KeyPair(certificate, key)
 	must(t, err)
@@ -305,10 +305,10 @@ func checkExpired(t *testing.T, c *processes.Cluster) {
 		for _, addr := range []string{m.Peer, m.HTTP} {
 			conn := tls.Client(dial(t, addr), &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{pair}})
 			must(t, conn.SetDeadline(time.Now().Add(20*time.Second)))
-			_, err := conn.Read(make([]byte, 1)) // in TLS 1.3, the refusal arrives after the client's handshake
+			_, err := conn.Read(make([]byte, 1)) // in TLS 1.3, the rejection arrives after the client's handshake
 			conn.Close()
 			if err == nil || !strings.Contains(err.Error(), "bad certificate") {
-				t.Errorf("expired certificate at %s of %s: got %v, want a refusal", addr, m.Name, err)
+				t.Errorf("expired certificate at %s of %s: got %v, want a rejection", addr, m.Name, err)
 			}
 		}
 	}
@@ -338,7 +338,7 @@ func revokeStolenKey(t *testing.T, c *processes.Cluster, stolen *certs.Store) {
 	if code, out := holdfast(t, c.Nodes, "cert", "revoke", "node/n9", "--certs-dir", c.ClientCerts); code != 0 {
 		t.Errorf("the stolen key cannot be revoked: exit code %d: %s", code, out)
 	}
-	waitUntil(t, 10*time.Second, "its connections have ended", func() error {
+	waitUntil(t, 10*time.Second, "its connections have closed", func() error {
 		for i, link := range links {
 			if link.Connected() {
 				return fmt.Errorf("that to %s is open", c.Coordinators[i].Name)
@@ -359,10 +359,10 @@ func nodeHandshake(t *testing.T, c *processes.Cluster, from, to partition.NodeID
 	for _, n := range nodes.Nodes {
 		byID[n.ID] = n
 	}
-	const shards = 8
+	const executorGroups = 8
 	appendString := func(b []byte, s string) []byte { return append(binary.AppendUvarint(b, uint64(len(s))), s...) }
-	b := appendString([]byte{byte(partition.FirstLevel), byte(about.Level), byte(about.Level)}, about.Level.Mark().Release)
-	b = appendString(append(b, shards, 1), about.ID)
+	b := appendString([]byte{byte(partition.FirstClusterVersion), byte(about.ClusterVersion), byte(about.ClusterVersion)}, about.ClusterVersion.Mark().Release)
+	b = appendString(append(b, executorGroups, 1), about.ID)
 	b = appendString(b, string(from))
 	for _, v := range []uint64{uint64(byID[from].Store), byID[from].IncarnationNumber, uint64(byID[from].IncarnationID)} {
 		b = binary.LittleEndian.AppendUint64(b, v)
@@ -401,7 +401,7 @@ func TestMissingAndBadCertificates(t *testing.T) {
 	waitForExit(t, withoutCertificates, 7, "start both processes with --certs-dir")
 
 	n1 := c.Nodes[0]
-	must(t, processes.WriteCertificate(c.Authority, n1.Certs, certs.Node, "n2"), n1.Hangup())
+	must(t, processes.WriteCertificate(c.CA, n1.Certs, certs.Node, "n2"), n1.Hangup())
 	waitUntil(t, 10*time.Second, "n1 reports the wrong certificate", func() error {
 		metrics, err := n1.Metrics(t.Context())
 		if err == nil && metrics.Sum("holdfast_certificate_reload_failed") != 1 {
@@ -417,7 +417,7 @@ func TestMissingAndBadCertificates(t *testing.T) {
 	}
 	must(t, n1.Terminate(t.Context()), n1.Start())
 	waitForExit(t, n1, 2, "node/n2, want")
-	must(t, processes.WriteCertificate(c.Authority, n1.Certs, certs.Node, "n1"), n1.Start())
+	must(t, processes.WriteCertificate(c.CA, n1.Certs, certs.Node, "n1"), n1.Start())
 	waitForReplicas(t, c)
 }
 
@@ -471,5 +471,5 @@ func TestProfilesAreReadable(t *testing.T) {
 
 // handshakeToCoordinator returns the encoder of a node's handshake.
 func handshakeToCoordinator(node string) func() []byte {
-	return protocol.Handshake{Role: protocol.RoleNode, Name: node, Levels: partition.OwnLevels(partition.FirstLevel)}.Encode
+	return protocol.Handshake{Role: protocol.RoleNode, Name: node, ClusterVersions: partition.OwnClusterVersions(partition.FirstClusterVersion)}.Encode
 }

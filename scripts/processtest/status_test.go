@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// Nodes and coordinators tell of a dead node in the same words. A node goes on when all coordinators are dead.
+// Nodes and coordinators report a dead node in the same words. A node continues when all coordinators are dead.
 func TestStatusOutlivesCoordinators(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 4, Partitions: 16})
@@ -18,8 +18,8 @@ func TestStatusOutlivesCoordinators(t *testing.T) {
 	for _, m := range []*cluster.Member{c.Nodes[0], c.Coordinators[0]} {
 		var s status.Status
 		must(t, m.Get(t.Context(), "/v1/status?fresh=true", &s))
-		if len(s.Nodes) != 4 || !slices.ContainsFunc(s.Nodes, func(n status.Node) bool { return n.Figures != nil }) {
-			t.Errorf("%s: got nodes %+v, want four, and figures", m.Name, s.Nodes)
+		if len(s.Nodes) != 4 || !slices.ContainsFunc(s.Nodes, func(n status.Node) bool { return n.Stats != nil }) {
+			t.Errorf("%s: got nodes %+v, want four, and stats", m.Name, s.Nodes)
 		}
 	}
 

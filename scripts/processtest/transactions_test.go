@@ -22,10 +22,10 @@ import (
 type counters struct {
 	client *client.Client
 
-	mu      sync.Mutex
-	sums    []map[int64]bool // that were returned, by pair
-	unknown []int            // transactions with an unknown outcome, by pair
-	faults  []error
+	mu         sync.Mutex
+	sums       []map[int64]bool // that were returned, by pair
+	unknown    []int            // transactions with an unknown outcome, by pair
+	violations []error
 }
 
 func pairKeys(pair int) (a, b string) {
@@ -45,7 +45,7 @@ func (c *counters) use(t *testing.T, stopping <-chan struct{}) {
 		read, err := c.client.Txn().Then(client.GetOp(a), client.GetOp(b)).Do(t.Context())
 		c.mu.Lock()
 		if err == nil && text(read.Results[0].Value) != text(read.Results[1].Value) {
-			c.faults = append(c.faults, fmt.Errorf("%s is %s and %s is %s at one moment, want the same", a, text(read.Results[0].Value), b, text(read.Results[1].Value)))
+			c.violations = append(c.violations, fmt.Errorf("%s is %s and %s is %s at one moment, want the same", a, text(read.Results[0].Value), b, text(read.Results[1].Value)))
 		}
 		c.mu.Unlock()
 		added, err := c.client.Txn().Then(client.IncrementOp(a, 1), client.IncrementOp(b, 1)).Do(t.Context())
@@ -55,7 +55,7 @@ func (c *counters) use(t *testing.T, stopping <-chan struct{}) {
 			c.unknown[pair]++
 		case err == nil:
 			if sum := added.Results[0].Sum; c.sums[pair][sum] || added.Results[1].Sum != sum {
-				c.faults = append(c.faults, fmt.Errorf("pair %d: got sums %d and %d, want a new one twice", pair, sum, added.Results[1].Sum))
+				c.violations = append(c.violations, fmt.Errorf("pair %d: got sums %d and %d, want a new one twice", pair, sum, added.Results[1].Sum))
 			}
 			c.sums[pair][added.Results[0].Sum] = true
 		}
@@ -79,7 +79,7 @@ func text(v *client.Value) string {
 	return string(v.Data)
 }
 
-// While nodes are killed, a transaction that the client repeats is applied once, and both of its keys change
+// While nodes are killed, a transaction that the client retries is applied once, and both of its keys change
 // at one moment.
 func TestTransactionsAreAppliedOnce(t *testing.T) {
 	t.Parallel()
@@ -109,7 +109,7 @@ func TestTransactionsAreAppliedOnce(t *testing.T) {
 	}
 	waitForReplicas(t, c)
 	stop()
-	for _, err := range k.faults[:min(len(k.faults), 10)] {
+	for _, err := range k.violations[:min(len(k.violations), 10)] {
 		t.Error(err)
 	}
 	for pair, sums := range k.sums {
@@ -218,13 +218,13 @@ func TestChangeOfTTLKeepsValue(t *testing.T) {
 		}
 		first, err := user.Touch(t.Context(), "k", time.Duration(i+1)*time.Minute, client.IdempotencyKey(fmt.Sprint(i)))
 		must(t, err)
-		repeated, err := user.Touch(t.Context(), "k", time.Duration(i+1)*time.Minute, client.IdempotencyKey(fmt.Sprint(i)))
+		retried, err := user.Touch(t.Context(), "k", time.Duration(i+1)*time.Minute, client.IdempotencyKey(fmt.Sprint(i)))
 		must(t, err)
 		v, err := user.Get(t.Context(), "k")
 		must(t, err)
-		if !bytes.Equal(v.Data, value) || v.ContentType != "text/x" || v.ContentEncoding != "gzip" || v.ETag != first.ETag || repeated.ETag != first.ETag ||
+		if !bytes.Equal(v.Data, value) || v.ContentType != "text/x" || v.ContentEncoding != "gzip" || v.ETag != first.ETag || retried.ETag != first.ETag ||
 			v.ExpiresIn <= time.Duration(i)*time.Minute || v.ExpiresIn > time.Duration(i+1)*time.Minute {
-			t.Fatalf("change %d: got %d bytes, type %s, encoding %s, ETags %s, %s and %s, %v left", i, len(v.Data), v.ContentType, v.ContentEncoding, first.ETag, repeated.ETag, v.ETag, v.ExpiresIn)
+			t.Fatalf("change %d: got %d bytes, type %s, encoding %s, ETags %s, %s and %s, %v left", i, len(v.Data), v.ContentType, v.ContentEncoding, first.ETag, retried.ETag, v.ETag, v.ExpiresIn)
 		}
 	}
 }

@@ -16,16 +16,16 @@ import (
 )
 
 // make upgrade tests restarts under load. This test has what the operator sees, and what happens after the day, which
-// takes a second here. The test itself is an old program that follows the map.
-func TestLevelRisesAndSurvivesRestore(t *testing.T) {
+// takes a second here. The test itself is an old binary that follows the map.
+func TestClusterVersionIsRaisedAndSurvivesRestore(t *testing.T) {
 	t.Parallel()
 	plainOnly(t)
-	nightlyOnly(t) // it compiles the program again
+	nightlyOnly(t) // it compiles the binary again
 	dir := t.TempDir()
-	trial := partition.TrialLevel
+	trial := partition.TrialClusterVersion
 	next := filepath.Join(dir, "holdfast")
-	shortDay := []overlay.Edit{{File: "../../coordinator/core/state/levels.go", Old: "24 * time.Hour", New: "time.Second"}}
-	must(t, overlay.Build(t.Context(), dir, shortDay, "../../cmd/holdfast", next, "-tags=nextlevel"))
+	shortDay := []overlay.Edit{{File: "../../coordinator/core/state/cluster_versions.go", Old: "24 * time.Hour", New: "time.Second"}}
+	must(t, overlay.Build(t.Context(), dir, shortDay, "../../cmd/holdfast", next, "-tags=nextclusterversion"))
 	c := start(t, cluster.Options{Nodes: 1, Partitions: 4})
 	old := c.Options.Binary
 	c3 := c.Coordinators[2]
@@ -47,30 +47,30 @@ func TestLevelRisesAndSurvivesRestore(t *testing.T) {
 	follower.Start()
 	defer follower.Close(context.Background())
 
-	waitForExitCode(t, c.Nodes, 0, []string{"keeps level"}, "upgrade", "hold")
+	waitForExitCode(t, c.Nodes, 0, []string{"cluster version is held at"}, "upgrade", "hold")
 	restart(next, c.Coordinators...)
-	waitForStatus("n1 is behind", "the way back stays open until `holdfast upgrade finish`")
+	waitForStatus("n1 is behind", "a rollback stays possible until `holdfast upgrade finish`")
 	waitForExitCode(t, c.Nodes, 3, []string{"unknown to n1"}, "upgrade", "finish")
 	restart(old, c.Coordinators...)
 	waitForExitCode(t, c.Nodes, 0, []string{"not held"}, "upgrade", "finish")
 	restart(next, c.Members()...)
-	waitForStatus(fmt.Sprintf(", level %d, ", trial))
+	waitForStatus(fmt.Sprintf(", cluster version %d, ", trial))
 	mustRun(t, c.Nodes, "put", "k", "w")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	must(t, follower.WaitFor(ctx, func(m *partition.Map) bool { return m.Level == trial }))
+	must(t, follower.WaitFor(ctx, func(m *partition.Map) bool { return m.ClusterVersion == trial }))
 
 	restore := func(m *cluster.Member, binary string) {
 		t.Helper()
-		m.End(time.Second)
+		m.Stop(time.Second)
 		m.Args[0] = binary
 		must(t, m.Wipe(), os.CopyFS(m.Data, os.DirFS(m.Data+".backup")))
 	}
 	restore(c3, old)
 	must(t, c3.Start())
-	waitForExit(t, c3, 1, `needs holdfast version "next"`)
+	waitForExit(t, c3, 1, `needs holdfast release "next"`)
 	must(t, c3.Wipe(), c3.Start())
-	waitForExit(t, c3, 1, fmt.Sprintf(`refuses c3: level %d needs holdfast version "next"`, trial))
+	waitForExit(t, c3, 1, fmt.Sprintf(`rejects c3: cluster version %d needs holdfast release "next"`, trial))
 
 	for _, m := range c.Coordinators {
 		restore(m, next)
@@ -79,9 +79,9 @@ func TestLevelRisesAndSurvivesRestore(t *testing.T) {
 	must(t, c.Start())
 	waitForExitCode(t, c.Coordinators, 0, []string{"recovered"}, "recover-map", "--yes")
 	waitForExitCode(t, c.Coordinators, 0, []string{"rebuilt"}, "events")
-	if events := mustRun(t, c.Coordinators, "events"); strings.Contains(events, "Raised") {
-		t.Errorf("the level has risen again, want it from the node:\n%s", events)
+	if events := mustRun(t, c.Coordinators, "events"); strings.Contains(events, "Cluster version raised") {
+		t.Errorf("the cluster version was raised again, want it from the node:\n%s", events)
 	}
-	waitForStatus(fmt.Sprintf(", level %d, ", trial))
+	waitForStatus(fmt.Sprintf(", cluster version %d, ", trial))
 	waitForExitCode(t, c.Nodes, 0, []string{"w"}, "get", "k")
 }

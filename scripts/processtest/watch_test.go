@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// A program that watches keys gets every value once and in order while nodes are killed, and a mirror ends with
+// A client that watches keys gets every value once and in order while nodes are killed, and a mirror ends with
 // the newest ones.
 func TestWatchesSurviveKills(t *testing.T) {
 	t.Parallel()
@@ -64,7 +64,7 @@ func TestWatchesSurviveKills(t *testing.T) {
 	var writers sync.WaitGroup
 	for i := range keys {
 		writers.Go(func() {
-			pause := time.NewTicker(30 * time.Millisecond) // so that the writes go on during all kills
+			pause := time.NewTicker(30 * time.Millisecond) // so that the writes continue during all kills
 			defer pause.Stop()
 			for n := range values {
 				if _, err := user.Put(t.Context(), fmt.Sprintf("watched-%d", i), strconv.AppendInt(nil, int64(n+1), 10)); err != nil {

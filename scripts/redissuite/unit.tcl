@@ -10,14 +10,14 @@ proc record {outcome name reason {message ""}} {
 }
 
 set ::current "code between the tests"
-set ::refused ""
+set ::rejected ""
 
 rename send_data_packet suite_send_data_packet
 proc send_data_packet {fd status data args} {
     switch $status {
         ok {record pass $data ""}
         err {
-            record fail $::current $::refused [join [lrange [split $data \n] 1 end]]
+            record fail $::current $::rejected [join [lrange [split $data \n] 1 end]]
             set ::failed 1
         }
         ignore {record skip $::current [string range $data [string length "$::current: "] end]}
@@ -29,7 +29,7 @@ proc send_data_packet {fd status data args} {
 rename test suite_test
 proc test {name args} {
     set outer $::current
-    lassign [list $name "" 0] ::current ::refused ::failed
+    lassign [list $name "" 0] ::current ::rejected ::failed
     uplevel 1 [list suite_test $name {*}$args]
     if {$::failed && [llength $::servers] > 0} reconnect
     set ::current $outer
@@ -45,9 +45,9 @@ proc ${client}::__dispatch__ {id method args} {
     set code [catch {suite_dispatch $id $method {*}$args} reply]
     # The suite continues in database 0 after a failed SELECT. A node demands that the client says so.
     if {$code && [string match "SELECT *" $words]} {catch {suite_dispatch $id select 0}}
-    if {$code && $::refused eq "" && $words ne "DEBUG LOG"} {
+    if {$code && $::rejected eq "" && $words ne "DEBUG LOG"} {
         if {[regexp {^ERR unknown command '([^']*)'} $reply -> command]} {
-            set ::refused "needs [string toupper $command]"
+            set ::rejected "needs [string toupper $command]"
         }
     }
     return -code $code $reply

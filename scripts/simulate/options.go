@@ -41,7 +41,7 @@ func parseOptions(args []string) (*options, error) {
 	f.Uint64Var(&o.firstSeed, "from", 0, "first seed; default: the current time")
 	f.Uint64Var(&o.count, "seeds", 0, "number of schedules; 0: no limit")
 	f.Float64Var(&o.minutes, "minutes", 0, "run schedules for this time; default 1 without -seeds")
-	f.IntVar(&o.maxFailures, "stop", 10, "end after this number of failures")
+	f.IntVar(&o.maxFailures, "stop", 10, "stop after this number of failures")
 	f.IntVar(&o.workers, "workers", runtime.NumCPU(), "number of schedules that run at the same time")
 	f.BoolVar(&o.noShrink, "raw", false, "do not shrink failing schedules")
 

@@ -45,7 +45,7 @@ func (c *ruleCheck) run() error {
 		return fmt.Errorf("check rules: %w", err)
 	}
 	defer os.RemoveAll(dir)
-	program := filepath.Join(dir, "simulate")
+	binary := filepath.Join(dir, "simulate")
 	var unnoticed []string
 	for _, r := range selected {
 		build := []string{"build", "./scripts/simulate"}
@@ -53,13 +53,13 @@ func (c *ruleCheck) run() error {
 		for test, rules := range testedRules {
 			if slices.ContainsFunc(rules, func(o rule) bool { return o.name == r.name }) {
 				build = []string{"test", "-c", "./" + test.dir}
-				search = func(program string) (string, bool) { return c.runTest(program, test) }
+				search = func(binary string) (string, bool) { return c.runTest(binary, test) }
 			}
 		}
-		if err := r.buildWithout(program, build); err != nil {
+		if err := r.buildWithout(binary, build); err != nil {
 			return fmt.Errorf("rule %q: %w", r.name, err)
 		}
-		result, isNoticed := search(program)
+		result, isNoticed := search(binary)
 		if !isNoticed {
 			result = "NOT NOTICED"
 			unnoticed = append(unnoticed, r.name)
@@ -89,12 +89,12 @@ func (c *ruleCheck) selectRules() ([]rule, error) {
 }
 
 // buildWithout builds a simulator without the rule. build has the arguments of the go command.
-func (r *rule) buildWithout(program string, build []string) error {
-	edited, err := overlay.Write(filepath.Dir(program), r.mutation().Edits)
+func (r *rule) buildWithout(binary string, build []string) error {
+	edited, err := overlay.Write(filepath.Dir(binary), r.mutation().Edits)
 	if err != nil {
 		return err
 	}
-	args := slices.Concat(build[:1], []string{"-overlay", edited, "-o", program}, build[1:])
+	args := slices.Concat(build[:1], []string{"-overlay", edited, "-o", binary}, build[1:])
 	if out, err := exec.CommandContext(context.Background(), "go", args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("build the simulator: %w\n%s", err, out)
 	}
@@ -102,11 +102,11 @@ func (r *rule) buildWithout(program string, build []string) error {
 }
 
 // search runs the simulator with fresh seeds, and returns the number of schedules until one failed.
-func (c *ruleCheck) search(program string) (schedules string, isNoticed bool) {
+func (c *ruleCheck) search(binary string) (schedules string, isNoticed bool) {
 	from := uint64(time.Now().UnixNano())
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, program, "-from", strconv.FormatUint(from, 10),
+	out, err := exec.CommandContext(ctx, binary, "-from", strconv.FormatUint(from, 10),
 		"-seeds", strconv.FormatUint(c.maxSchedules, 10), "-stop", "1", "-raw").Output()
 	for line := range strings.Lines(string(out)) {
 		var seed uint64
@@ -119,10 +119,10 @@ func (c *ruleCheck) search(program string) (schedules string, isNoticed bool) {
 }
 
 // runTest is search for a test. It returns the number of schedules, the time, or the name of the failed test.
-func (c *ruleCheck) runTest(program string, t test) (result string, isNoticed bool) {
+func (c *ruleCheck) runTest(binary string, t test) (result string, isNoticed bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, program, "-test.run", t.pattern)
+	cmd := exec.CommandContext(ctx, binary, "-test.run", t.pattern)
 	cmd.Dir = t.dir
 	cmd.Env = append(os.Environ(), fmt.Sprint("HOLDFAST_TEST_SCHEDULES=", c.maxSchedules))
 	out, _ := cmd.Output() // the test fails if it notices

@@ -38,17 +38,17 @@ var coordinatorRules = []rule{
 		{stateDir + "moves.go", "move.StartVersion = t.index", "move.StartVersion = uint64(time.Now().UnixNano())"},
 	}},
 
-	// Random schedules rarely need the other rules of levels: see levelRules.
-	{"4 levels: a primary writes the highest level that it knows", []edit{{replicaDir + "adopt.go",
-		"max(s.level, m.Level)", "partition.HighestLevel()"}}},
+	// Random schedules rarely need the other rules of cluster versions: see clusterVersionRules.
+	{"4 cluster versions: a primary writes the highest cluster version that it knows", []edit{{replicaDir + "adopt.go",
+		"max(g.clusterVersion, m.ClusterVersion)", "partition.HighestClusterVersion()"}}},
 
 	// An admin command is applied once, to the state that the operator has read.
-	{"4 admin: a repeated command is applied again", []edit{{stateDir + "operation.go",
+	{"4 admin: a retried command is applied again", []edit{{stateDir + "operation.go",
 		"case known && (!operation.Unfinished || c.Unfinished):", "case known && operation.Unfinished && c.Unfinished:"}}},
 	{"4 admin: a Raft snapshot loses the results of commands", []edit{{stateDir + "machine.go",
 		"Bookkeeping: &m.bookkeeping}", "Bookkeeping: func() *bookkeeping { b := m.bookkeeping; b.Operations = nil; return &b }()}"}}},
-	{"4 admin: a refused command is not remembered", []edit{{stateDir + "operation.go",
-		"	m.bookkeeping.setOperation(operation)\n", "	if operation.Refused == \"\" {\n		m.bookkeeping.setOperation(operation)\n	}\n"}}},
+	{"4 admin: a rejected command is not remembered", []edit{{stateDir + "operation.go",
+		"	m.bookkeeping.setOperation(operation)\n", "	if operation.Rejected == \"\" {\n		m.bookkeeping.setOperation(operation)\n	}\n"}}},
 	{"4 admin: a recovery replaces a newer configuration", []edit{{stateDir + "changes.go", "	if epoch != cur.Epoch {", "	if false {"}}},
 	{"4 admin: a node is removed after its removal was cancelled", []edit{{stateDir + "membership.go",
 		" || c.Membership != n.Membership || (!c.DiskLost && n.Membership != partition.Removing) {", " {"}}},
@@ -62,24 +62,24 @@ var coordinatorRules = []rule{
 		"if c.Version < t.bookkeeping.PlanInputsVersion {", "if false {"}}},
 }
 
-// levelRules has the rules of levels that the tests of package state check.
-var levelRules = []rule{
-	{"4 levels: the leader raises a level that is held", []edit{{stateDir + "levels.go",
+// clusterVersionRules has the rules of cluster versions that the tests of package state check.
+var clusterVersionRules = []rule{
+	{"4 cluster versions: the leader raises a cluster version that is held", []edit{{stateDir + "cluster_versions.go",
 		"case !c.ByOperator && (u.Held || u.Since != c.Since):", "case false:"}}},
-	{"4 levels: a late proposal raises the level", []edit{{stateDir + "levels.go",
-		"case c.To.Level > max(c.From, u.Common):", "case false:"}}},
-	{"4 levels: a repeated proposal is applied", []edit{{stateDir + "levels.go",
-		"case c.From != t.old.Level:", "case false:"}}},
-	{"4 levels: an old program registers", []edit{{stateDir + "levels.go",
-		"if n.HighestLevel < t.old.Level {", "if false {"}}},
-	{"4 levels: recover-map keeps the level of the backup", []edit{{stateDir + "recover_map.go",
-		"	t.recoverLevel()\n", ""}}},
+	{"4 cluster versions: a late proposal raises the cluster version", []edit{{stateDir + "cluster_versions.go",
+		"case c.To.ClusterVersion > max(c.From, u.Common):", "case false:"}}},
+	{"4 cluster versions: a duplicate proposal is applied", []edit{{stateDir + "cluster_versions.go",
+		"case c.From != t.old.ClusterVersion:", "case false:"}}},
+	{"4 cluster versions: an old binary registers", []edit{{stateDir + "cluster_versions.go",
+		"if n.HighestClusterVersion < t.old.ClusterVersion {", "if false {"}}},
+	{"4 cluster versions: recover-map keeps the cluster version of the backup", []edit{{stateDir + "recover_map.go",
+		"	t.recoverClusterVersion()\n", ""}}},
 }
 
 // ownerRules has the rules by which a partition has one owner at a time. The simulation of the cluster
 // library checks them.
 var ownerRules = []rule{
-	{"9 the leader ends an ownership as soon as its own clock shows the end of the lease", []edit{{ownershipDir + "messages.go",
+	{"9 the leader ends an ownership as soon as its own clock shows the expiry of the lease", []edit{{ownershipDir + "messages.go",
 		"Expiry = Lease + Lease/4", "Expiry = Lease"}}},
 	{"9 a new leader does not wait for leases that others have renewed", []edit{{ownershipDir + "lessor.go",
 		"at := max(l.leadsAt, l.renewed[o.Session.ID])", "at := l.renewed[o.Session.ID]"}}},
@@ -110,7 +110,7 @@ var (
 // testedRules has the rules that a test notices.
 var testedRules = map[test][]rule{
 	{"dataplane/simulation/walk", "^TestWalk$", failedWalk}:                                         walkRules,
-	{stateDir, "Level", failedTest}:                                                                 levelRules,
+	{stateDir, "ClusterVersion", failedTest}:                                                        clusterVersionRules,
 	{libraryDir + "simulation", "^TestLeasesNeverOverlap$/^owners$", failedSchedule}:                ownerRules,
 	{libraryDir + "simulation", "^TestDropsLoseNoAcknowledgedWrite$/^with_stores$", failedSchedule}: libraryWriteRules,
 }

@@ -10,7 +10,7 @@ import (
 
 // BenchmarkHTTPHandshake measures a new connection of a client with a certificate: both sides, in one process.
 func BenchmarkHTTPHandshake(b *testing.B) {
-	a, _ := newAuthority(b)
+	a, _ := newCA(b)
 	n1 := identity(certs.Node, "n1")
 	admin := identity(certs.Client, "admin")
 	server := open(b, newDir(b, a, n1), n1)

@@ -17,10 +17,10 @@ const (
 	// renewSpread is the time over which the connections of a process are renewed after its
 	// certificate has changed. With the second until each check, that takes at most 5 s.
 	renewSpread = 3 * time.Second
-	// renewBefore is how long before the end of a certificate its connections are renewed. If the
+	// renewBefore is how long before the expiry of a certificate its connections are renewed. If the
 	// certificate has less than ten times as long left, the time is a tenth of what is left.
 	renewBefore = time.Minute
-	// untrustedTimeout is how long a connection stays open after the authority of its peer has left
+	// untrustedTimeout is how long a connection stays open after the CA of its peer has left
 	// ca.crt. Meanwhile the peer may open another one with its new certificate.
 	untrustedTimeout = 40 * time.Second
 )
@@ -31,11 +31,11 @@ const FirstByte = 0x16
 
 // Peer is the other side of a connection, as its certificate proves.
 type Peer struct {
-	Identity Identity
-	Subject  string    // Subject has role and name, as in "client/ci"
-	Serial   string    // Serial is the certificate's serial number, in lower-case hexadecimal digits
-	EndsAt   time.Time // the certificate ends at this time
-	issuers  []*Peer   // issuers are the intermediate certificates, with their serial numbers only
+	Identity  Identity
+	Subject   string    // Subject has role and name, as in "client/ci"
+	Serial    string    // Serial is the certificate's serial number, in lower-case hexadecimal digits
+	ExpiresAt time.Time // the certificate expires at this time
+	issuers   []*Peer   // issuers are the intermediate certificates, with their serial numbers only
 }
 
 // Check returns an error unless the peer has this role and this name. An empty name means any.
@@ -64,9 +64,9 @@ type Conn struct {
 
 	mu        sync.Mutex // mu guards the fields below
 	verified  *set       // this set has verified the chain last
-	ends      time.Time  // the chain ends at this time
+	expires   time.Time  // the chain expires at this time
 	invalid   error      // invalid says why the chain is not valid
-	untrusted time.Time  // the chain's authority was first missing at this time
+	untrusted time.Time  // the chain's CA was first missing at this time
 	renewAt   time.Time  // renewAt is zero if the connection needs no renewal
 	renew     func()     // renew may be nil
 	end       func(error)
@@ -78,7 +78,7 @@ func (s *Store) Server(ctx context.Context, raw net.Conn) (*Conn, error) {
 	c := s.newConn(raw, x509.ExtKeyUsageClientAuth)
 	return c.handshake(ctx, tls.Server(raw, &tls.Config{
 		MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true, Certificates: []tls.Certificate{*c.set.own},
-		ClientAuth: tls.RequestClientCert, VerifyConnection: c.verifyProcess, // verifyProcess refuses a client without a certificate
+		ClientAuth: tls.RequestClientCert, VerifyConnection: c.verifyProcess, // verifyProcess rejects a client without a certificate
 	}))
 }
 
@@ -113,7 +113,7 @@ func (c *Conn) verifyProcess(state tls.ConnectionState) error {
 	if err == nil && c.peer.Identity.Cluster != c.set.identity.Cluster {
 		err = fmt.Errorf("the certificate belongs to another cluster, %q", c.peer.Identity.Cluster)
 	}
-	return c.logRefusal(err)
+	return c.logRejection(err)
 }
 
 // verifyChain checks the peer's certificates.
@@ -123,7 +123,7 @@ func (c *Conn) verifyChain(chain []*x509.Certificate) (err error) {
 	}
 	c.chain = chain
 	c.verified = c.store.current.Load()
-	c.ends, err = c.verified.verifyChain(chain, c.usage, time.Now())
+	c.expires, err = c.verified.verifyChain(chain, c.usage, time.Now())
 	return err
 }
 
@@ -133,7 +133,7 @@ func (c *Conn) identify() error {
 	if err != nil {
 		return err
 	}
-	c.peer = &Peer{Identity: identity, Subject: identity.Subject(), Serial: serialOf(c.chain[0]), EndsAt: c.chain[0].NotAfter}
+	c.peer = &Peer{Identity: identity, Subject: identity.Subject(), Serial: serialOf(c.chain[0]), ExpiresAt: c.chain[0].NotAfter}
 	for _, issuer := range c.chain[1:] {
 		c.peer.issuers = append(c.peer.issuers, &Peer{Serial: serialOf(issuer)})
 	}
@@ -150,19 +150,19 @@ func ownerOf(c *x509.Certificate) string {
 	return c.Subject.String()
 }
 
-// logRefusal logs why a peer's certificate is refused. The peer learns only that the certificate is refused.
-func (c *Conn) logRefusal(err error) error {
+// logRejection logs why a peer's certificate is rejected. The peer learns only that the certificate is rejected.
+func (c *Conn) logRejection(err error) error {
 	if err == nil {
 		return nil
 	}
-	c.store.refused.Add(1)
-	r := Refusal{Addr: c.remote, Err: err}
+	c.store.rejected.Add(1)
+	r := Rejection{Addr: c.remote, Err: err}
 	if len(c.chain) > 0 {
 		r.Identity = ownerOf(c.chain[0])
 		r.Serial = serialOf(c.chain[0])
 	}
-	if report := c.store.onRefusal.Load(); report == nil || (*report)(r) {
-		c.store.log.Warn("TLS handshake refused because of the other side's certificate",
+	if report := c.store.onRejection.Load(); report == nil || (*report)(r) {
+		c.store.log.Warn("TLS handshake rejected because of the other side's certificate",
 			"addr", r.Addr, "identity", r.Identity, "serial", r.Serial, "reason", err.Error())
 	}
 	return err
@@ -178,7 +178,7 @@ func (c *Conn) Err() error {
 	return c.check(time.Now())
 }
 
-// check verifies the peer's certificate again if the authorities have changed. The caller holds mu.
+// check verifies the peer's certificate again if the CAs have changed. The caller holds mu.
 func (c *Conn) check(now time.Time) error {
 	if len(c.chain) == 0 {
 		return nil
@@ -190,23 +190,23 @@ func (c *Conn) check(now time.Time) error {
 	}
 	if latest := c.store.current.Load(); latest != c.verified {
 		c.verified = latest
-		c.ends, c.invalid = latest.verifyChain(c.chain, c.usage, now)
+		c.expires, c.invalid = latest.verifyChain(c.chain, c.usage, now)
 	}
-	if c.invalid == nil && now.After(c.ends) {
-		c.invalid = fmt.Errorf("the certificate, or that of its authority, ended at %s", c.ends.UTC().Format(time.RFC3339))
+	if c.invalid == nil && now.After(c.expires) {
+		c.invalid = fmt.Errorf("the certificate, or that of its CA, expired at %s", c.expires.UTC().Format(time.RFC3339))
 	}
 	return c.invalid
 }
 
 // Watch checks the certificates of both sides every second until stop is called. It calls end when
-// the connection must end, and renew when another connection should replace this one. renew may be nil,
+// the connection must close, and renew when another connection should replace this one. renew may be nil,
 // and is called again every few seconds. Both functions must not block.
 func (c *Conn) Watch(renew func(), end func(reason error)) (stop func()) {
 	c.mu.Lock()
 	c.renew = renew
 	c.end = end
-	if ends := c.earliestEnd(); !ends.IsZero() {
-		c.renewAt = ends.Add(-min(renewBefore, time.Until(ends)/10))
+	if expires := c.earliestExpiry(); !expires.IsZero() {
+		c.renewAt = expires.Add(-min(renewBefore, time.Until(expires)/10))
 	}
 	c.mu.Unlock()
 	c.store.mu.Lock()
@@ -221,12 +221,12 @@ func (c *Conn) unwatch() {
 	delete(c.store.conns, c)
 }
 
-// earliestEnd returns when the first certificate of the two sides ends.
-func (c *Conn) earliestEnd() time.Time {
-	if c.set.own == nil || (len(c.chain) > 0 && c.ends.Before(c.set.ends)) {
-		return c.ends
+// earliestExpiry returns when the first certificate of the two sides expires.
+func (c *Conn) earliestExpiry() time.Time {
+	if c.set.own == nil || (len(c.chain) > 0 && c.expires.Before(c.set.expires)) {
+		return c.expires
 	}
-	return c.set.ends
+	return c.set.expires
 }
 
 // recheck calls end or renew if that is necessary.
@@ -234,7 +234,7 @@ func (c *Conn) recheck(now time.Time) {
 	c.mu.Lock()
 	err := c.check(now)
 	switch {
-	case errors.Is(err, errUnknownAuthority):
+	case errors.Is(err, errUnknownCA):
 		if c.untrusted.IsZero() {
 			c.untrusted = now
 		}
@@ -242,8 +242,8 @@ func (c *Conn) recheck(now time.Time) {
 		if now.Sub(c.untrusted) < untrustedTimeout {
 			err = nil
 		}
-	case err == nil && c.set.own != nil && now.After(c.set.ends):
-		err = errors.New("the certificate of this process ended")
+	case err == nil && c.set.own != nil && now.After(c.set.expires):
+		err = errors.New("the certificate of this process expired")
 	}
 	if latest := c.store.current.Load(); latest != c.set && !bytes.Equal(latest.files.certificate, c.set.files.certificate) {
 		c.renewSoon(now)
@@ -274,7 +274,7 @@ func (c *Conn) renewSoon(now time.Time) {
 // renewWithin returns the time within which a renewal should happen: renewSpread, or half of the
 // time that is left. The caller holds mu.
 func (c *Conn) renewWithin(now time.Time) time.Duration {
-	return max(min(renewSpread, c.earliestEnd().Sub(now)/2), time.Millisecond)
+	return max(min(renewSpread, c.earliestExpiry().Sub(now)/2), time.Millisecond)
 }
 
 // Abort closes the connection below TLS, and does not block. The connection no longer counts, even if its

@@ -58,7 +58,7 @@ func connect(t *testing.T, server, client func(context.Context, net.Conn) (*cert
 
 func TestProcessesIdentifyEachOther(t *testing.T) {
 	t.Parallel()
-	a, key := newAuthority(t)
+	a, key := newCA(t)
 	n1 := identity(certs.Node, "n1")
 	c1 := identity(certs.Coordinator, "c1")
 	node := open(t, newDir(t, a, n1), n1)
@@ -77,16 +77,16 @@ func TestProcessesIdentifyEachOther(t *testing.T) {
 		}
 	}
 
-	other, _ := newAuthority(t)
+	other, _ := newCA(t)
 	mall := identity(certs.Node, "n1")
 	mall.Cluster = "mall"
 	unnamed := newDir(t, a, n1)
 	writeCustom(t, unnamed, key, func(c *x509.Certificate) { c.URIs = nil })
 	for name, client := range map[string]func(context.Context, net.Conn) (*certs.Conn, error){
-		"another authority": open(t, newDir(t, other, n1), n1).Client,
-		"another cluster":   open(t, newDir(t, a, mall), mall).Client,
-		"no certificate":    plainClient(t, ""),
-		"no identity":       plainClient(t, unnamed),
+		"another CA":      open(t, newDir(t, other, n1), n1).Client,
+		"another cluster": open(t, newDir(t, a, mall), mall).Client,
+		"no certificate":  plainClient(t, ""),
+		"no identity":     plainClient(t, unnamed),
 	} {
 		atServer, _ := connect(t, node.Server, client)
 		if atServer.err == nil {
@@ -129,9 +129,9 @@ func watch(c *certs.Conn) *watched {
 	return w
 }
 
-func TestConnectionsEndWithTheirCertificates(t *testing.T) {
+func TestConnectionsCloseWithTheirCertificates(t *testing.T) {
 	t.Parallel()
-	a, _ := newAuthority(t)
+	a, _ := newCA(t)
 	n1 := identity(certs.Node, "n1")
 	n2 := identity(certs.Node, "n2")
 	one := open(t, newDir(t, a, n1), n1)
@@ -146,29 +146,29 @@ func TestConnectionsEndWithTheirCertificates(t *testing.T) {
 	}
 	atClient.conn.Recheck(59*time.Minute + 30*time.Second)
 	if w.end != nil || w.renewals != 1 {
-		t.Errorf("shortly before the end: got %+v, want a renewal", w)
+		t.Errorf("shortly before the expiry: got %+v, want a renewal", w)
 	}
 	atClient.conn.Recheck(61 * time.Minute)
-	if w.end == nil || !strings.Contains(w.end.Error(), "ended") {
-		t.Errorf("after the end: got %v, want that the certificate ended", w.end)
+	if w.end == nil || !strings.Contains(w.end.Error(), "expired") {
+		t.Errorf("after the expiry: got %v, want that the certificate expired", w.end)
 	}
 
 	w = watch(atServer.conn)
 	one.SetRevocations(revokedSerial(atServer.conn.Peer().Serial))
 	atServer.conn.Recheck(0)
 	if w.end == nil || !strings.Contains(w.end.Error(), "revoked") {
-		t.Errorf("revoked: got %v, want the end", w.end)
+		t.Errorf("revoked: got %v, want a closed connection", w.end)
 	}
 	if atServer, _ := connect(t, one.Server, two.Client); atServer.err == nil {
 		t.Error("a revoked certificate passes a handshake")
 	}
 }
 
-// After a change of the authority, a connection is renewed at once, and ends within a minute.
-func TestConnectionsOfReplacedAuthorityEnd(t *testing.T) {
+// After a change of the CA, a connection is renewed at once, and closes within a minute.
+func TestConnectionsOfReplacedCAClose(t *testing.T) {
 	t.Parallel()
-	a, _ := newAuthority(t)
-	next, nextKey := newAuthority(t)
+	a, _ := newCA(t)
+	next, nextKey := newCA(t)
 	n1 := identity(certs.Node, "n1")
 	n2 := identity(certs.Node, "n2")
 	dir1 := newDir(t, a, n1)
@@ -180,18 +180,18 @@ func TestConnectionsOfReplacedAuthorityEnd(t *testing.T) {
 	server := watch(atServer.conn)
 	client := watch(atClient.conn)
 
-	old, err := os.ReadFile(filepath.Join(dir1, certs.AuthoritiesFile))
+	old, err := os.ReadFile(filepath.Join(dir1, certs.CAFile))
 	must(t, err)
-	added, err := os.ReadFile(filepath.Join(filepath.Dir(nextKey), certs.AuthoritiesFile))
+	added, err := os.ReadFile(filepath.Join(filepath.Dir(nextKey), certs.CAFile))
 	must(t, err)
 	for _, dir := range []string{dir1, dir2} {
-		must(t, os.WriteFile(filepath.Join(dir, certs.AuthoritiesFile), append(old, added...), 0o600))
+		must(t, os.WriteFile(filepath.Join(dir, certs.CAFile), append(old, added...), 0o600))
 	}
 	must(t, one.Reload(), two.Reload())
 	atServer.conn.Recheck(10 * time.Second)
 	atClient.conn.Recheck(10 * time.Second)
 	if server.end != nil || client.end != nil || client.renewals > 0 {
-		t.Errorf("two authorities: got %+v and %+v, want nothing", server, client)
+		t.Errorf("two CAs: got %+v and %+v, want nothing", server, client)
 	}
 	_, err = next.Write(dir1, n1, nil, time.Hour, true)
 	must(t, err)
@@ -203,16 +203,16 @@ func TestConnectionsOfReplacedAuthorityEnd(t *testing.T) {
 		t.Errorf("new certificate: got %+v, want a renewal", client)
 	}
 	for _, dir := range []string{dir1, dir2} {
-		must(t, os.WriteFile(filepath.Join(dir, certs.AuthoritiesFile), added, 0o600))
+		must(t, os.WriteFile(filepath.Join(dir, certs.CAFile), added, 0o600))
 	}
 	must(t, one.Reload(), two.Reload())
 	atServer.conn.Recheck(0)
 	if server.end != nil || atServer.conn.Err() == nil {
-		t.Errorf("old authority gone: got %v, want that the connection stays open, and an error for new requests", server.end)
+		t.Errorf("old CA gone: got %v, want that the connection stays open, and an error for new requests", server.end)
 	}
 	atServer.conn.Recheck(45 * time.Second)
 	if server.end == nil {
-		t.Error("old authority gone for 45 s: the connection stays open")
+		t.Error("old CA gone for 45 s: the connection stays open")
 	}
 	atServer, atClient = connect(t, one.Server, two.Client)
 	must(t, atServer.err, atClient.err)
@@ -221,7 +221,7 @@ func TestConnectionsOfReplacedAuthorityEnd(t *testing.T) {
 // An operator sees when no connection uses a replaced certificate any more.
 func TestConnectionsOfReplacedCertificateAreCounted(t *testing.T) {
 	t.Parallel()
-	a, _ := newAuthority(t)
+	a, _ := newCA(t)
 	n1 := identity(certs.Node, "n1")
 	n2 := identity(certs.Node, "n2")
 	dir := newDir(t, a, n1)
@@ -260,7 +260,7 @@ func TestConnectionsOfReplacedCertificateAreCounted(t *testing.T) {
 	first.Abort() // its owner has not noticed yet
 	want(map[string]float64{old: 1, serial(): 1})
 	one.CheckConns()
-	if got := log.String(); strings.Contains(got, "has ended") {
+	if got := log.String(); strings.Contains(got, "has closed") {
 		t.Errorf("one connection is left: got the log %s", got)
 	}
 	second.Close()
@@ -268,14 +268,14 @@ func TestConnectionsOfReplacedCertificateAreCounted(t *testing.T) {
 	one.CheckConns()
 	one.CheckConns() // this check logs nothing more
 	one.Close()
-	if got := log.String(); strings.Count(got, "has ended") != 1 || !strings.Contains(got, "has ended\" serial="+old+" after=") {
-		t.Errorf("got the log %s, want one line about the end of the last connection with %s", got, old)
+	if got := log.String(); strings.Count(got, "has closed") != 1 || !strings.Contains(got, "has closed\" serial="+old+" after=") {
+		t.Errorf("got the log %s, want one line about closing the last connection with %s", got, old)
 	}
 }
 
 func TestHTTPClients(t *testing.T) {
 	t.Parallel()
-	a, _ := newAuthority(t)
+	a, _ := newCA(t)
 	n1 := identity(certs.Node, "n1")
 	admin := identity(certs.Client, "admin")
 	server := open(t, newDir(t, a, n1), n1)
@@ -304,23 +304,23 @@ func TestHTTPClients(t *testing.T) {
 	})
 	var wrongHost x509.HostnameError
 	if !errors.As(atClient.err, &wrongHost) {
-		t.Errorf("server with another host: got %v, want that the client refuses it", atClient.err)
+		t.Errorf("server with another host: got %v, want that the client rejects it", atClient.err)
 	}
-	other, _ := newAuthority(t)
+	other, _ := newCA(t)
 	stranger, err := certs.Open(certs.Config{Dir: newDir(t, other, admin), Role: certs.Client})
 	must(t, err)
 	defer stranger.Close()
 	_, atClient = connect(t, server.ServerHTTP, client(stranger))
 	var unknown x509.UnknownAuthorityError
 	if !errors.As(atClient.err, &unknown) {
-		t.Errorf("client with another authority: got %v, want that it refuses the server", atClient.err)
+		t.Errorf("client with another CA: got %v, want that it rejects the server", atClient.err)
 	}
 }
 
-// Programs on other machines may lack TLS 1.3. Those between processes are our own.
-func TestOldVersionsOfTLSAreRefused(t *testing.T) {
+// Clients on other machines may lack TLS 1.3. Those between processes are our own.
+func TestOldVersionsOfTLSAreRejected(t *testing.T) {
 	t.Parallel()
-	a, _ := newAuthority(t)
+	a, _ := newCA(t)
 	n1 := identity(certs.Node, "n1")
 	dir := newDir(t, a, n1)
 	server := open(t, dir, n1)
@@ -348,7 +348,7 @@ func TestOldVersionsOfTLSAreRefused(t *testing.T) {
 // A resumed session would skip the checks, so there are no tickets.
 func TestNoSessionTickets(t *testing.T) {
 	t.Parallel()
-	a, _ := newAuthority(t)
+	a, _ := newCA(t)
 	n1 := identity(certs.Node, "n1")
 	dir := newDir(t, a, n1)
 	server := open(t, dir, n1)
@@ -374,10 +374,10 @@ func TestNoSessionTickets(t *testing.T) {
 	}
 }
 
-// A certificate is refused if one of those between it and the authority in ca.crt is revoked.
-func TestRevokedIntermediateAuthority(t *testing.T) {
+// A certificate is rejected if one of those between it and the CA in ca.crt is revoked.
+func TestRevokedIntermediateCA(t *testing.T) {
 	t.Parallel()
-	a, key := newAuthority(t)
+	a, key := newCA(t)
 	n1 := identity(certs.Node, "n1")
 	n2 := identity(certs.Node, "n2")
 	one := open(t, newDir(t, a, n1), n1)
@@ -385,7 +385,7 @@ func TestRevokedIntermediateAuthority(t *testing.T) {
 	intermediate := insertIntermediate(t, dir, key)
 	two := open(t, dir, n2)
 	if !two.HasIssuer(intermediate) || one.HasIssuer(intermediate) {
-		t.Error("the owner of the certificate does not know the authority, or another one does")
+		t.Error("the owner of the certificate does not know the CA, or another one does")
 	}
 	atServer, atClient := connect(t, one.Server, two.Client)
 	must(t, atServer.err, atClient.err)
@@ -403,7 +403,7 @@ func TestRevokedIntermediateAuthority(t *testing.T) {
 // A node's certificate has the host of its machine. It does not pass for a coordinator on that machine.
 func TestServerRoleIsChecked(t *testing.T) {
 	t.Parallel()
-	a, _ := newAuthority(t)
+	a, _ := newCA(t)
 	admin := identity(certs.Client, "admin")
 	client := open(t, newDir(t, a, admin), admin)
 	for role, want := range map[certs.Role]error{certs.Coordinator: nil, certs.Node: certs.ErrWrongServer} {
@@ -413,7 +413,7 @@ func TestServerRoleIsChecked(t *testing.T) {
 			return nil, err
 		})
 		if !errors.Is(atClient.err, want) {
-			t.Errorf("a %s answers as a coordinator: got %v, want %v", role, atClient.err, want)
+			t.Errorf("a %s responds as a coordinator: got %v, want %v", role, atClient.err, want)
 		}
 	}
 }

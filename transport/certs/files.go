@@ -15,13 +15,13 @@ import (
 // Clients read ClientFile and ClientKeyFile, which may be missing. So a machine needs one
 // directory for its server and the commands of its operators.
 const (
-	AuthoritiesFile = "ca.crt"
-	NodeFile        = "node.crt"
-	NodeKeyFile     = "node.key"
-	ClientFile      = "client.crt"
-	ClientKeyFile   = "client.key"
-	// AuthorityKeyFile signs certificates. It must not be in a server's directory.
-	AuthorityKeyFile = "ca.key"
+	CAFile        = "ca.crt"
+	NodeFile      = "node.crt"
+	NodeKeyFile   = "node.key"
+	ClientFile    = "client.crt"
+	ClientKeyFile = "client.key"
+	// CAKeyFile signs certificates. It must not be in a server's directory.
+	CAKeyFile = "ca.key"
 )
 
 // Files returns the names of the certificate and the key of a role.
@@ -34,20 +34,20 @@ func Files(role Role) (certificate, key string) {
 
 // files are the contents of the files of one identity.
 type files struct {
-	authorities, certificate, key []byte // certificate and key are nil for a client without them
+	caCerts, certificate, key []byte // certificate and key are nil for a client without them
 }
 
 // readFiles reads a directory. A new version may replace the files at any moment, so the files may not fit
 // together: newSet checks whether they fit.
 func readFiles(dir string, role Role) (f files, err error) {
 	if role != Client {
-		path := filepath.Join(dir, AuthorityKeyFile)
+		path := filepath.Join(dir, CAKeyFile)
 		if _, err := os.Lstat(path); err == nil {
 			return f, fmt.Errorf("%s is in the directory of a server: whoever has it can add nodes to the cluster. Move it to a safe place", path)
 		}
 	}
 	certificate, key := Files(role)
-	if f.authorities, err = readFile(dir, AuthoritiesFile); err != nil {
+	if f.caCerts, err = readFile(dir, CAFile); err != nil {
 		return f, err
 	}
 	f.certificate, err = readFile(dir, certificate)
@@ -79,7 +79,7 @@ func readFile(dir, name string) ([]byte, error) {
 
 // equal reports whether the contents are the same. Times and sizes do not matter.
 func (f files) equal(g files) bool {
-	return bytes.Equal(f.authorities, g.authorities) && bytes.Equal(f.certificate, g.certificate) && bytes.Equal(f.key, g.key)
+	return bytes.Equal(f.caCerts, g.caCerts) && bytes.Equal(f.certificate, g.certificate) && bytes.Equal(f.key, g.key)
 }
 
 var (

@@ -17,7 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/ca"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -31,11 +31,11 @@ func must(t testing.TB, errs ...error) {
 	}
 }
 
-// newAuthority creates an authority in a directory of its own, and returns the path of its key.
-func newAuthority(t testing.TB) (a *authority.Authority, key string) {
+// newCA creates a CA in a directory of its own, and returns the path of its key.
+func newCA(t testing.TB) (a *ca.CA, key string) {
 	t.Helper()
-	key = filepath.Join(t.TempDir(), certs.AuthorityKeyFile)
-	a, err := authority.Create(key, "shop", time.Hour)
+	key = filepath.Join(t.TempDir(), certs.CAKeyFile)
+	a, err := ca.Create(key, "shop", time.Hour)
 	must(t, err)
 	return a, key
 }
@@ -44,8 +44,8 @@ func identity(role certs.Role, name string) certs.Identity {
 	return certs.Identity{Cluster: "shop", Role: role, Name: name}
 }
 
-// newDir returns a directory with a certificate of the authority.
-func newDir(t testing.TB, a *authority.Authority, i certs.Identity) string {
+// newDir returns a directory with a certificate of the CA.
+func newDir(t testing.TB, a *ca.CA, i certs.Identity) string {
 	t.Helper()
 	dir := t.TempDir()
 	_, err := a.Write(dir, i, []string{"n1.example"}, time.Hour, false)
@@ -63,7 +63,7 @@ func open(t testing.TB, dir string, i certs.Identity) *certs.Store {
 }
 
 // writeCustom replaces the certificate in a directory by a changed copy, with the same key.
-func writeCustom(t testing.TB, dir, authorityKey string, change func(*x509.Certificate)) {
+func writeCustom(t testing.TB, dir, caKey string, change func(*x509.Certificate)) {
 	t.Helper()
 	read := func(path string) []byte {
 		text, err := os.ReadFile(path)
@@ -74,9 +74,9 @@ func writeCustom(t testing.TB, dir, authorityKey string, change func(*x509.Certi
 	path := filepath.Join(dir, certs.NodeFile)
 	c, err := x509.ParseCertificate(read(path))
 	must(t, err)
-	parent, err := x509.ParseCertificate(read(filepath.Join(filepath.Dir(authorityKey), certs.AuthoritiesFile)))
+	parent, err := x509.ParseCertificate(read(filepath.Join(filepath.Dir(caKey), certs.CAFile)))
 	must(t, err)
-	key, err := x509.ParsePKCS8PrivateKey(read(authorityKey))
+	key, err := x509.ParsePKCS8PrivateKey(read(caKey))
 	must(t, err)
 	c.ExtraExtensions = nil
 	change(c)
@@ -85,9 +85,9 @@ func writeCustom(t testing.TB, dir, authorityKey string, change func(*x509.Certi
 	must(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: raw}), 0o600))
 }
 
-// insertIntermediate signs the certificate in a directory with an intermediate authority. It returns the serial
+// insertIntermediate signs the certificate in a directory with an intermediate CA. It returns the serial
 // number of that one's certificate.
-func insertIntermediate(t testing.TB, dir, authorityKey string) (serial string) {
+func insertIntermediate(t testing.TB, dir, caKey string) (serial string) {
 	t.Helper()
 	decode := func(path string) (first []byte) {
 		text, err := os.ReadFile(path)
@@ -95,9 +95,9 @@ func insertIntermediate(t testing.TB, dir, authorityKey string) (serial string) 
 		block, _ := pem.Decode(text)
 		return block.Bytes
 	}
-	root, err := x509.ParseCertificate(decode(filepath.Join(filepath.Dir(authorityKey), certs.AuthoritiesFile)))
+	root, err := x509.ParseCertificate(decode(filepath.Join(filepath.Dir(caKey), certs.CAFile)))
 	must(t, err)
-	rootKey, err := x509.ParsePKCS8PrivateKey(decode(authorityKey))
+	rootKey, err := x509.ParsePKCS8PrivateKey(decode(caKey))
 	must(t, err)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(t, err)
@@ -133,8 +133,8 @@ func uri(t testing.TB, text string) *url.URL {
 	return u
 }
 
-var errExists = authority.ErrExists
+var errExists = ca.ErrExists
 
-func createAuthority(key string, lifetime time.Duration) (*authority.Authority, error) {
-	return authority.Create(key, "shop", lifetime)
+func createCA(key string, lifetime time.Duration) (*ca.CA, error) {
+	return ca.Create(key, "shop", lifetime)
 }

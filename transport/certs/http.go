@@ -36,14 +36,14 @@ func (c *Conn) verifyHTTPClient(state tls.ConnectionState) error {
 		return nil
 	}
 	if err := c.verifyChain(state.PeerCertificates); err != nil {
-		return c.logRefusal(err)
+		return c.logRejection(err)
 	}
 	err := c.identify()
 	if c.peer == nil || c.peer.Identity.Cluster != c.set.identity.Cluster {
-		c.peer = nil // a browser may offer any certificate of the same authority
+		c.peer = nil // a browser may offer any certificate of the same CA
 		return nil
 	}
-	return c.logRefusal(err)
+	return c.logRejection(err)
 }
 
 // DialHTTP connects to an HTTP server with TLS. Use it as http.Transport.DialTLSContext.
@@ -57,15 +57,15 @@ func (s *Store) DialHTTP(ctx context.Context, network, addr string) (net.Conn, e
 
 type serverRoleKey struct{}
 
-// WithServerRole returns a context for requests to servers with a role. ClientHTTP then refuses the
-// certificates of other processes of the cluster. So a node cannot answer in a coordinator's place. A
+// WithServerRole returns a context for requests to servers with a role. ClientHTTP then rejects the
+// certificates of other processes of the cluster. So a node cannot respond in a coordinator's place. A
 // certificate without an identity, such as that of a proxy, is accepted.
 func WithServerRole(ctx context.Context, role Role) context.Context {
 	return context.WithValue(ctx, serverRoleKey{}, role)
 }
 
-// ErrWrongServer means that another process answers at a server's address. It has got no request.
-var ErrWrongServer = errors.New("another process answers at the server's address")
+// ErrWrongServer means that another process responds at a server's address. It has got no request.
+var ErrWrongServer = errors.New("another process responds at the server's address")
 
 // checkServerRole checks the certificate of a server for WithServerRole.
 func checkServerRole(ctx context.Context, c *tls.Conn) error {
@@ -110,17 +110,17 @@ func (s *Store) clientHTTP(host string) *tls.Config {
 	return c
 }
 
-// ErrRefused means that the other side refused this process's certificate. It has read nothing else.
-var ErrRefused = errors.New("the other side refused this process's certificate, and its log says why")
+// ErrRejected means that the other side rejected this process's certificate. It has read nothing else.
+var ErrRejected = errors.New("the other side rejected this process's certificate, and its log says why")
 
-// Explain adds ErrRefused to an alert about this process's certificate. In TLS 1.3, a client may get the
+// Explain adds ErrRejected to an alert about this process's certificate. In TLS 1.3, a client may get the
 // alert only after the handshake, when the client has already sent something.
 //
 // Explain matches a text, because crypto/tls does not export the type of an alert that it receives over TCP.
 func Explain(err error) error {
 	var alert *net.OpError
 	if errors.As(err, &alert) && alert.Op == "remote error" && strings.Contains(alert.Error(), "certificate") {
-		return fmt.Errorf("%w: %w", ErrRefused, err)
+		return fmt.Errorf("%w: %w", ErrRejected, err)
 	}
 	return err
 }
@@ -134,7 +134,7 @@ func ExplainHTTP(err error) error {
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return fmt.Errorf("the server has no certificates: use http://, without --certs-dir; or start the server with --certs-dir: %w", err)
 	case errors.As(err, &unknown):
-		return fmt.Errorf("%w; set --certs-dir to a directory with the cluster's %s", err, AuthoritiesFile)
+		return fmt.Errorf("%w; set --certs-dir to a directory with the cluster's %s", err, CAFile)
 	case errors.As(err, &otherHost):
 		return fmt.Errorf("%w; call the server by a host in its certificate, or create a certificate that also has %s", err, otherHost.Host)
 	}

@@ -33,7 +33,7 @@ func TestIdentityIsComparedByteByByte(t *testing.T) {
 
 func TestCertificateHasOneURI(t *testing.T) {
 	t.Parallel()
-	a, key := newAuthority(t)
+	a, key := newCA(t)
 	dir := newDir(t, a, identity(certs.Node, "n1"))
 	for uris, want := range map[string]string{
 		"":                        "has no URI",
@@ -59,7 +59,7 @@ func TestCertificateHasOneURI(t *testing.T) {
 // Whatever a certificate has as its names, an identity is accepted only if its text is the whole
 // URI, byte by byte.
 func FuzzIdentity(f *testing.F) {
-	a, _ := newAuthority(f)
+	a, _ := newCA(f)
 	text, err := os.ReadFile(filepath.Join(newDir(f, a, identity(certs.Node, "n1")), certs.NodeFile))
 	must(f, err)
 	block, _ := pem.Decode(text)
@@ -94,7 +94,7 @@ func FuzzIdentity(f *testing.F) {
 }
 
 func FuzzParseCertificates(f *testing.F) {
-	a, _ := newAuthority(f)
+	a, _ := newCA(f)
 	text, err := os.ReadFile(filepath.Join(newDir(f, a, identity(certs.Node, "n1")), certs.NodeFile))
 	must(f, err)
 	f.Add(text)

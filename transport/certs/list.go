@@ -10,19 +10,19 @@ import (
 
 // Certificate describes a certificate in a directory.
 type Certificate struct {
-	File   string    `json:"file"`
-	Owner  string    `json:"owner"` // Owner is the identity, or an authority's subject
-	Serial string    `json:"serial"`
-	Begins time.Time `json:"begins"`
-	Ends   time.Time `json:"ends"`
-	Hosts  []string  `json:"hosts"` // Hosts are host names and IP addresses
+	File    string    `json:"file"`
+	Owner   string    `json:"owner"` // Owner is the identity, or a CA's subject
+	Serial  string    `json:"serial"`
+	Begins  time.Time `json:"begins"`
+	Expires time.Time `json:"expires"`
+	Hosts   []string  `json:"hosts"` // Hosts are host names and IP addresses
 }
 
 // List returns the certificates in a directory, without intermediate ones. It does not check
 // whether the certificates are valid.
 func List(dir string) ([]Certificate, error) {
 	all := []Certificate{}
-	for _, name := range []string{AuthoritiesFile, NodeFile, ClientFile} {
+	for _, name := range []string{CAFile, NodeFile, ClientFile} {
 		text, err := readFile(dir, name)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
@@ -34,10 +34,10 @@ func List(dir string) ([]Certificate, error) {
 			return nil, fmt.Errorf("%s: %w", filepath.Join(dir, name), err)
 		}
 		for i, c := range found {
-			if i > 0 && name != AuthoritiesFile {
+			if i > 0 && name != CAFile {
 				break
 			}
-			one := Certificate{File: name, Owner: ownerOf(c), Serial: serialOf(c), Begins: c.NotBefore, Ends: c.NotAfter, Hosts: append([]string{}, c.DNSNames...)}
+			one := Certificate{File: name, Owner: ownerOf(c), Serial: serialOf(c), Begins: c.NotBefore, Expires: c.NotAfter, Hosts: append([]string{}, c.DNSNames...)}
 			for _, ip := range c.IPAddresses {
 				one.Hosts = append(one.Hosts, ip.String())
 			}
@@ -45,7 +45,7 @@ func List(dir string) ([]Certificate, error) {
 		}
 	}
 	if len(all) == 0 {
-		return nil, fmt.Errorf("%s has no certificates: want %s, %s or %s", dir, AuthoritiesFile, NodeFile, ClientFile)
+		return nil, fmt.Errorf("%s has no certificates: want %s, %s or %s", dir, CAFile, NodeFile, ClientFile)
 	}
 	return all, nil
 }

@@ -12,19 +12,19 @@ import (
 
 // set is the content of the files, after all checks. It is immutable.
 type set struct {
-	files       files
-	pool        *x509.CertPool // pool has the authorities of ca.crt
-	authorities []*x509.Certificate
-	own         *tls.Certificate // own is nil for a client without a certificate
-	identity    Identity         // own has this identity
-	serial      string           // own has this serial number
-	ends        time.Time        // own ends at this time, or its authority ends earlier at this time
+	files    files
+	pool     *x509.CertPool // pool has the CAs of ca.crt
+	caCerts  []*x509.Certificate
+	own      *tls.Certificate // own is nil for a client without a certificate
+	identity Identity         // own has this identity
+	serial   string           // own has this serial number
+	expires  time.Time        // own expires at this time, or its CA expires earlier at this time
 }
 
-// newSet checks the contents of the files, as at a start. It reports all faults at once.
+// newSet checks the contents of the files, as at a start. It reports all errors at once.
 func newSet(c *Config, f files, now time.Time) (*set, error) {
 	s := &set{files: f, pool: x509.NewCertPool()}
-	errs := []error{s.addAuthorities(now)}
+	errs := []error{s.addCAs(now)}
 	if f.certificate != nil {
 		errs = append(errs, s.addOwn(c, now))
 	}
@@ -34,23 +34,23 @@ func newSet(c *Config, f files, now time.Time) (*set, error) {
 	return s, nil
 }
 
-// addAuthorities takes over ca.crt. While a certificate authority is being replaced, the file has the old
-// and the new authority. An authority that has ended does no harm, but one authority must be valid.
-func (s *set) addAuthorities(now time.Time) (err error) {
-	if s.authorities, err = parseCertificates(s.files.authorities); err != nil {
-		return fmt.Errorf("%s: %w", AuthoritiesFile, err)
+// addCAs takes over ca.crt. While a CA is being replaced, the file has the old
+// and the new CA. A CA that has expired does no harm, but one CA must be valid.
+func (s *set) addCAs(now time.Time) (err error) {
+	if s.caCerts, err = parseCertificates(s.files.caCerts); err != nil {
+		return fmt.Errorf("%s: %w", CAFile, err)
 	}
-	if len(s.authorities) == 0 {
-		return fmt.Errorf("%s has no certificate", AuthoritiesFile)
+	if len(s.caCerts) == 0 {
+		return fmt.Errorf("%s has no certificate", CAFile)
 	}
-	for i, a := range s.authorities {
+	for i, a := range s.caCerts {
 		if !a.IsCA || !a.BasicConstraintsValid || (a.KeyUsage != 0 && a.KeyUsage&x509.KeyUsageCertSign == 0) {
-			return fmt.Errorf("%s: certificate %d, %s, is not the certificate of an authority", AuthoritiesFile, i+1, a.Subject)
+			return fmt.Errorf("%s: certificate %d, %s, is not the certificate of a CA", CAFile, i+1, a.Subject)
 		}
 		s.pool.AddCert(a)
 	}
-	if !slices.ContainsFunc(s.authorities, func(a *x509.Certificate) bool { return checkDates(a, now) == nil }) {
-		return fmt.Errorf("%s: %w", AuthoritiesFile, checkDates(s.authorities[0], now))
+	if !slices.ContainsFunc(s.caCerts, func(a *x509.Certificate) bool { return checkDates(a, now) == nil }) {
+		return fmt.Errorf("%s: %w", CAFile, checkDates(s.caCerts[0], now))
 	}
 	return nil
 }
@@ -58,17 +58,17 @@ func (s *set) addAuthorities(now time.Time) (err error) {
 // addOwn takes over the certificate of this process, with its key.
 func (s *set) addOwn(c *Config, now time.Time) error {
 	name, keyName := Files(c.Role)
-	fault := func(format string, args ...any) error { return fmt.Errorf(name+": "+format, args...) }
+	errorf := func(format string, args ...any) error { return fmt.Errorf(name+": "+format, args...) }
 	chain, err := parseCertificates(s.files.certificate)
 	if err != nil {
-		return fault("%w", err)
+		return errorf("%w", err)
 	}
 	if len(chain) == 0 {
-		return fault("there is no certificate")
+		return errorf("there is no certificate")
 	}
 	pair, err := tls.X509KeyPair(s.files.certificate, s.files.key)
 	if err != nil {
-		return fault("%s does not belong to it: %w", keyName, err)
+		return errorf("%s does not belong to it: %w", keyName, err)
 	}
 	pair.Leaf = chain[0]
 	s.own = &pair
@@ -77,7 +77,7 @@ func (s *set) addOwn(c *Config, now time.Time) error {
 	if errs[0] == nil {
 		for _, usage := range usages(c.Role) {
 			var err error
-			if s.ends, err = s.verifyChain(chain, usage, now); err != nil {
+			if s.expires, err = s.verifyChain(chain, usage, now); err != nil {
 				errs = append(errs, err)
 			}
 		}
@@ -93,7 +93,7 @@ func (s *set) addOwn(c *Config, now time.Time) error {
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
-		return fault("%w", err)
+		return errorf("%w", err)
 	}
 	return nil
 }
@@ -119,28 +119,28 @@ func usages(role Role) []x509.ExtKeyUsage {
 // usageNames are the names of usages as OpenSSL and certificate authorities have them.
 var usageNames = map[x509.ExtKeyUsage]string{x509.ExtKeyUsageServerAuth: "serverAuth", x509.ExtKeyUsageClientAuth: "clientAuth"}
 
-// verifyChain checks a certificate, the first of chain, with the authorities of this set. ends is
-// when the certificate or one of its authorities ends.
-func (s *set) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) (ends time.Time, err error) {
+// verifyChain checks a certificate, the first of chain, with the CAs of this set. expires is
+// when the certificate or one of its CAs expires.
+func (s *set) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) (expires time.Time, err error) {
 	options := x509.VerifyOptions{Roots: s.pool, Intermediates: x509.NewCertPool(), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage}}
 	for _, c := range chain[1:] {
 		options.Intermediates.AddCert(c)
 	}
 	verified, err := chain[0].Verify(options)
 	if err != nil {
-		return ends, explainInvalid(chain[0], err, usage, now)
+		return expires, explainInvalid(chain[0], err, usage, now)
 	}
 	for _, path := range verified {
 		earliest := slices.MinFunc(path, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
-		if earliest.NotAfter.After(ends) {
-			ends = earliest.NotAfter
+		if earliest.NotAfter.After(expires) {
+			expires = earliest.NotAfter
 		}
 	}
-	return ends, nil
+	return expires, nil
 }
 
-// errUnknownAuthority means that ca.crt lacks the authority that has signed a certificate.
-var errUnknownAuthority = errors.New("no authority in " + AuthoritiesFile + " has signed the certificate")
+// errUnknownCA means that ca.crt lacks the CA that has signed a certificate.
+var errUnknownCA = errors.New("no CA in " + CAFile + " has signed the certificate")
 
 // explainInvalid says in an operator's words why a certificate is not valid.
 func explainInvalid(c *x509.Certificate, err error, usage x509.ExtKeyUsage, now time.Time) error {
@@ -151,7 +151,7 @@ func explainInvalid(c *x509.Certificate, err error, usage x509.ExtKeyUsage, now 
 	var invalid x509.CertificateInvalidError
 	switch {
 	case errors.As(err, &unknown):
-		return fmt.Errorf("%w: it comes from %q", errUnknownAuthority, c.Issuer)
+		return fmt.Errorf("%w: it comes from %q", errUnknownCA, c.Issuer)
 	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
 		return fmt.Errorf("the certificate lacks the extended key usage %s: create it with serverAuth and clientAuth", usageNames[usage])
 	}
@@ -164,7 +164,7 @@ func checkDates(c *x509.Certificate, now time.Time) error {
 	case now.Before(c.NotBefore):
 		return fmt.Errorf("the certificate of %s is valid only from %s on", c.Subject, c.NotBefore.UTC().Format(time.RFC3339))
 	case now.After(c.NotAfter):
-		return fmt.Errorf("the certificate of %s ended at %s", c.Subject, c.NotAfter.UTC().Format(time.RFC3339))
+		return fmt.Errorf("the certificate of %s expired at %s", c.Subject, c.NotAfter.UTC().Format(time.RFC3339))
 	}
 	return nil
 }

@@ -1,7 +1,7 @@
 // Package certs secures connections with TLS, and identifies the processes at both ends. A Store
 // has the certificates of one process, and reads them again when their files change. Package transport
 // uses a Store between processes, package httpguard for HTTP. The package creates no certificates: see
-// package authority.
+// package ca.
 package certs
 
 import (
@@ -27,7 +27,7 @@ const (
 // Config says whose certificates a Store has. Dir and Role are required. Servers also need
 // Cluster and Name.
 type Config struct {
-	Dir     string // Dir has the files that Files and AuthoritiesFile name
+	Dir     string // Dir has the files that Files and CAFile name
 	Cluster string // all certificates name this cluster; a client may leave the field empty, and then uses the name in its certificate
 	Role    Role
 	Name    string // the certificate must give this process this name, unless Name is ""
@@ -53,10 +53,10 @@ type Store struct {
 	current     atomic.Pointer[set]
 	isReserved  atomic.Bool // see Reserve
 	revocations atomic.Pointer[Revocations]
-	onRefusal   atomic.Pointer[func(Refusal) bool]
+	onRejection atomic.Pointer[func(Rejection) bool]
 
 	reloadFailed atomic.Bool
-	refused      atomic.Uint64 // refused counts refused handshakes
+	rejected     atomic.Uint64 // rejected counts rejected handshakes
 
 	reload struct {
 		sync.Mutex
@@ -66,11 +66,11 @@ type Store struct {
 	conns    map[*Conn]struct{}
 	replaced map[string]time.Time // replaced says by serial number when each certificate was replaced that conns may still use
 
-	cancel context.CancelFunc
-	ended  sync.WaitGroup
+	cancel  context.CancelFunc
+	running sync.WaitGroup
 }
 
-// Open reads and checks the certificates of a process. The error lists all faults. The caller
+// Open reads and checks the certificates of a process. It reports all errors at once. The caller
 // closes the Store after all its connections.
 func Open(c Config) (*Store, error) {
 	if c.Logger == nil {
@@ -89,7 +89,7 @@ func Open(c Config) (*Store, error) {
 	s.current.Store(first)
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
-	s.ended.Go(func() { s.run(ctx) })
+	s.running.Go(func() { s.run(ctx) })
 	return s, nil
 }
 
@@ -101,10 +101,10 @@ func load(c *Config, now time.Time) (*set, error) {
 	return newSet(c, f, now)
 }
 
-// Close ends the Store. Its connections stay open, but nothing checks their certificates any more.
+// Close stops the Store. Its connections stay open, but nothing checks their certificates any more.
 func (s *Store) Close() {
 	s.cancel()
-	s.ended.Wait()
+	s.running.Wait()
 }
 
 func (s *Store) run(ctx context.Context) {
@@ -137,12 +137,12 @@ func (s *Store) Reload() error {
 		s.reloadFailed.Store(true)
 		if text := err.Error(); text != s.reload.failure { // files often change one after another
 			s.reload.failure = text
-			s.log.Error("new certificates refused; the old ones stay in use", "dir", s.config.Dir, "err", err)
+			s.log.Error("new certificates rejected; the old ones stay in use", "dir", s.config.Dir, "err", err)
 		}
 		return fmt.Errorf("reload the certificates in %s: %w", s.config.Dir, err)
 	case !next.files.equal(old.files):
 		s.replace(old, next, now)
-		s.log.Info("certificates reloaded", "dir", s.config.Dir, "serial", next.serial, "ends", next.ends.UTC().Format(time.RFC3339))
+		s.log.Info("certificates reloaded", "dir", s.config.Dir, "serial", next.serial, "expires", next.expires.UTC().Format(time.RFC3339))
 	}
 	s.reload.failure = ""
 	s.reloadFailed.Store(false)
@@ -163,13 +163,13 @@ func (s *Store) replace(old, next *set, now time.Time) {
 // Identity returns the identity of this process. It is zero for a client without a certificate.
 func (s *Store) Identity() Identity { return s.current.Load().identity }
 
-// Expires returns the earliest end of the process's own certificate and of the authorities that it trusts.
+// Expires returns the earliest expiry of the process's own certificate and of the CAs that it trusts.
 func (s *Store) Expires() (earliest time.Time) {
 	now := s.current.Load()
 	if now.own != nil {
 		earliest = now.own.Leaf.NotAfter
 	}
-	for _, a := range now.authorities {
+	for _, a := range now.caCerts {
 		if earliest.IsZero() || a.NotAfter.Before(earliest) {
 			earliest = a.NotAfter
 		}
@@ -190,7 +190,7 @@ func (s *Store) Generation() any { return s.current.Load() }
 var ErrInUse = errors.New("the certificates are in use: another server of this process uses them, or has not stopped yet")
 
 // Reserve gives the Store to one server, until the server calls release. A server reserves the Store before it
-// calls SetRevocations and OnRefusal. Otherwise a second server could replace the revocations of a running one.
+// calls SetRevocations and OnRejection. Otherwise a second server could replace the revocations of a running one.
 func (s *Store) Reserve() (release func(), err error) {
 	if !s.isReserved.CompareAndSwap(false, true) {
 		return nil, ErrInUse
@@ -201,16 +201,16 @@ func (s *Store) Reserve() (release func(), err error) {
 // SetRevocations sets what is revoked. Until the first call, nothing is.
 func (s *Store) SetRevocations(r Revocations) { s.revocations.Store(&r) }
 
-// Refusal is a TLS handshake that was refused because of the other side's certificate.
-type Refusal struct {
+// Rejection is a TLS handshake that was rejected because of the other side's certificate.
+type Rejection struct {
 	Addr             string // the other side has this address
 	Identity, Serial string // the certificate says these; both are "" if there is no certificate
 	Err              error
 }
 
-// OnRefusal sets a function that is called for each Refusal. It must not block. It returns whether the
-// Store logs the refusal. Until the first call, the Store logs all.
-func (s *Store) OnRefusal(report func(Refusal) (mayLog bool)) { s.onRefusal.Store(&report) }
+// OnRejection sets a function that is called for each Rejection. It must not block. It returns whether the
+// Store logs the rejection. Until the first call, the Store logs all.
+func (s *Store) OnRejection(report func(Rejection) (mayLog bool)) { s.onRejection.Store(&report) }
 
 var errRevoked = errors.New("the certificate is revoked")
 
@@ -223,9 +223,9 @@ func (s *Store) checkRevoked(p *Peer) error {
 	return nil
 }
 
-// IsAuthority reports whether a serial number is that of a certificate in ca.crt.
-func (s *Store) IsAuthority(serial string) bool {
-	return slices.ContainsFunc(s.current.Load().authorities, func(c *x509.Certificate) bool { return serialOf(c) == serial })
+// IsCA reports whether a serial number is that of a certificate in ca.crt.
+func (s *Store) IsCA(serial string) bool {
+	return slices.ContainsFunc(s.current.Load().caCerts, func(c *x509.Certificate) bool { return serialOf(c) == serial })
 }
 
 // HasIssuer reports whether a serial number is that of an intermediate certificate that this process shows with its own.
@@ -252,40 +252,40 @@ func (s *Store) checkConns(now time.Time) {
 	}
 	s.mu.Unlock()
 	for serial, at := range unused {
-		s.log.Info("the last connection with a replaced certificate has ended", "serial", serial, "after", time.Since(at).Round(time.Millisecond))
+		s.log.Info("the last connection with a replaced certificate has closed", "serial", serial, "after", time.Since(at).Round(time.Millisecond))
 	}
 	for _, c := range all {
 		c.recheck(now)
 	}
 }
 
-// Stats are the figures of a Store at one moment. Package certmetrics exports the figures to Prometheus.
+// Stats are the statistics of a Store at one moment. Package certmetrics exports the stats to Prometheus.
 type Stats struct {
 	ReloadFailed bool                     // the files are not valid, so older certificates are in use
-	Refused      uint64                   // this many handshakes failed because of the other side's certificate
-	Ends         map[FileSerial]time.Time // Ends has the end of each certificate in use
+	Rejected     uint64                   // this many handshakes failed because of the other side's certificate
+	Expiries     map[FileSerial]time.Time // Expiries has the expiry of each certificate in use
 	Connections  map[string]int           // Connections counts the open connections by the serial number of this process's certificate
 }
 
 // FileSerial names a certificate in the directory of a Store.
 type FileSerial struct{ File, Serial string }
 
-// Stats returns the Store's figures.
+// Stats returns the Store's stats.
 func (s *Store) Stats() Stats {
 	now := s.current.Load()
-	out := Stats{ReloadFailed: s.reloadFailed.Load(), Refused: s.refused.Load(), Ends: map[FileSerial]time.Time{}, Connections: map[string]int{now.serial: 0}}
+	out := Stats{ReloadFailed: s.reloadFailed.Load(), Rejected: s.rejected.Load(), Expiries: map[FileSerial]time.Time{}, Connections: map[string]int{now.serial: 0}}
 	s.mu.Lock()
 	for c := range s.conns {
 		out.Connections[c.set.serial]++
 	}
 	s.mu.Unlock()
 	delete(out.Connections, "") // a client may have no certificate
-	for _, a := range now.authorities {
-		out.Ends[FileSerial{AuthoritiesFile, serialOf(a)}] = a.NotAfter
+	for _, a := range now.caCerts {
+		out.Expiries[FileSerial{CAFile, serialOf(a)}] = a.NotAfter
 	}
 	if now.own != nil {
 		name, _ := Files(s.config.Role)
-		out.Ends[FileSerial{name, now.serial}] = now.own.Leaf.NotAfter
+		out.Expiries[FileSerial{name, now.serial}] = now.own.Leaf.NotAfter
 	}
 	return out
 }

@@ -51,10 +51,10 @@ func gauges(t *testing.T, r prometheus.Gatherer, name, label string) map[string]
 
 // A server does not start with certificates that would not work. If such certificates replace good
 // ones while it runs, it keeps the good ones.
-func TestBadCertificatesAreRefused(t *testing.T) {
+func TestBadCertificatesAreRejected(t *testing.T) {
 	t.Parallel()
-	a, key := newAuthority(t)
-	other, _ := newAuthority(t)
+	a, key := newCA(t)
+	other, _ := newCA(t)
 	write := func(name string, change func([]byte) []byte) func(t *testing.T, dir string) {
 		return func(t *testing.T, dir string) {
 			text, err := os.ReadFile(filepath.Join(dir, name))
@@ -66,39 +66,39 @@ func TestBadCertificatesAreRefused(t *testing.T) {
 		return func(t *testing.T, dir string) { writeCustom(t, dir, key, change) }
 	}
 	for name, c := range map[string]struct {
-		harm func(t *testing.T, dir string)
-		want string
+		inject func(t *testing.T, dir string)
+		want   string
 	}{
-		"expired":             {custom(func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }), "ended at"},
-		"not valid yet":       {custom(func(c *x509.Certificate) { c.NotBefore = time.Now().Add(10 * time.Minute) }), "valid only from"},
-		"of another node":     {custom(func(c *x509.Certificate) { c.URIs[0].Path = "/node/n2" }), "belongs to holdfast://shop/node/n2"},
-		"of a client":         {custom(func(c *x509.Certificate) { c.URIs[0].Path = "/client/n1" }), "belongs to holdfast://shop/client/n1"},
-		"of another cluster":  {custom(func(c *x509.Certificate) { c.URIs[0].Host = "mall" }), "belongs to holdfast://mall/node/n1"},
-		"without the host":    {custom(func(c *x509.Certificate) { c.DNSNames = []string{"n2.example"} }), "n1.example"},
-		"for servers only":    {custom(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }), "lacks the extended key usage clientAuth"},
-		"for clients only":    {custom(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} }), "lacks the extended key usage serverAuth"},
-		"no authority":        {write(certs.AuthoritiesFile, func([]byte) []byte { return nil }), "ca.crt has no certificate"},
-		"authority truncated": {write(certs.AuthoritiesFile, func(b []byte) []byte { return b[:len(b)/2] }), "truncated"},
-		"authority damaged":   {write(certs.AuthoritiesFile, func(b []byte) []byte { return append(b, "garbage"...) }), "not part of a certificate"},
-		"authority is a leaf": {write(certs.AuthoritiesFile, func([]byte) []byte {
+		"expired":            {custom(func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }), "expired at"},
+		"not valid yet":      {custom(func(c *x509.Certificate) { c.NotBefore = time.Now().Add(10 * time.Minute) }), "valid only from"},
+		"of another node":    {custom(func(c *x509.Certificate) { c.URIs[0].Path = "/node/n2" }), "belongs to holdfast://shop/node/n2"},
+		"of a client":        {custom(func(c *x509.Certificate) { c.URIs[0].Path = "/client/n1" }), "belongs to holdfast://shop/client/n1"},
+		"of another cluster": {custom(func(c *x509.Certificate) { c.URIs[0].Host = "mall" }), "belongs to holdfast://mall/node/n1"},
+		"without the host":   {custom(func(c *x509.Certificate) { c.DNSNames = []string{"n2.example"} }), "n1.example"},
+		"for servers only":   {custom(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }), "lacks the extended key usage clientAuth"},
+		"for clients only":   {custom(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} }), "lacks the extended key usage serverAuth"},
+		"no CA":              {write(certs.CAFile, func([]byte) []byte { return nil }), "ca.crt has no certificate"},
+		"CA truncated":       {write(certs.CAFile, func(b []byte) []byte { return b[:len(b)/2] }), "truncated"},
+		"CA damaged":         {write(certs.CAFile, func(b []byte) []byte { return append(b, "garbage"...) }), "not part of a certificate"},
+		"CA is a leaf": {write(certs.CAFile, func([]byte) []byte {
 			text, err := os.ReadFile(filepath.Join(newDir(t, a, identity(certs.Node, "n1")), certs.NodeFile))
 			must(t, err)
 			return text
-		}), "is not the certificate of an authority"},
-		"authority of others": {write(certs.AuthoritiesFile, func([]byte) []byte {
-			text, err := os.ReadFile(filepath.Join(newDir(t, other, identity(certs.Node, "n1")), certs.AuthoritiesFile))
+		}), "is not the certificate of a CA"},
+		"CA of others": {write(certs.CAFile, func([]byte) []byte {
+			text, err := os.ReadFile(filepath.Join(newDir(t, other, identity(certs.Node, "n1")), certs.CAFile))
 			must(t, err)
 			return text
-		}), "no authority in ca.crt has signed"},
+		}), "no CA in ca.crt has signed"},
 		"another key": {write(certs.NodeKeyFile, func([]byte) []byte {
 			text, err := os.ReadFile(filepath.Join(newDir(t, a, identity(certs.Node, "n1")), certs.NodeKeyFile))
 			must(t, err)
 			return text
 		}), "node.key does not belong to it"},
 		"readable key": {func(t *testing.T, dir string) { must(t, os.Chmod(filepath.Join(dir, certs.NodeKeyFile), 0o644)) }, "chmod 600"},
-		"key of the authority": {func(t *testing.T, dir string) {
+		"key of the CA": {func(t *testing.T, dir string) {
 			text, err := os.ReadFile(key)
-			must(t, err, os.WriteFile(filepath.Join(dir, certs.AuthorityKeyFile), text, 0o600))
+			must(t, err, os.WriteFile(filepath.Join(dir, certs.CAKeyFile), text, 0o600))
 		}, "is in the directory of a server"},
 		"no key": {func(t *testing.T, dir string) { must(t, os.Remove(filepath.Join(dir, certs.NodeKeyFile))) }, "no such file"},
 	} {
@@ -113,7 +113,7 @@ func TestBadCertificatesAreRefused(t *testing.T) {
 			defer s.Close()
 			registry.MustRegister(certmetrics.Collector(s))
 			before := s.Generation()
-			c.harm(t, dir)
+			c.inject(t, dir)
 			for range 2 {
 				if err := s.Reload(); err == nil || !strings.Contains(err.Error(), c.want) {
 					t.Errorf("reload: got %v, want %q", err, c.want)
@@ -130,26 +130,26 @@ func TestBadCertificatesAreRefused(t *testing.T) {
 	}
 }
 
-// An old authority may stay in the file after its end, or the next start would fail.
-func TestEndedAuthorityIsNoFault(t *testing.T) {
+// An old CA may stay in the file after its expiry, or the next start would fail.
+func TestExpiredCAIsNotAnError(t *testing.T) {
 	t.Parallel()
-	a, _ := newAuthority(t)
+	a, _ := newCA(t)
 	dir := newDir(t, a, identity(certs.Node, "n1"))
-	ended := filepath.Join(t.TempDir(), certs.AuthorityKeyFile)
-	_, err := createAuthority(ended, -time.Minute)
+	expired := filepath.Join(t.TempDir(), certs.CAKeyFile)
+	_, err := createCA(expired, -time.Minute)
 	must(t, err)
-	old, err := os.ReadFile(filepath.Join(filepath.Dir(ended), certs.AuthoritiesFile))
+	old, err := os.ReadFile(filepath.Join(filepath.Dir(expired), certs.CAFile))
 	must(t, err)
-	now, err := os.ReadFile(filepath.Join(dir, certs.AuthoritiesFile))
+	now, err := os.ReadFile(filepath.Join(dir, certs.CAFile))
 	must(t, err)
-	must(t, os.WriteFile(filepath.Join(dir, certs.AuthoritiesFile), append(append(old, "# the next one\n"...), now...), 0o600))
+	must(t, os.WriteFile(filepath.Join(dir, certs.CAFile), append(append(old, "# the next one\n"...), now...), 0o600))
 	open(t, dir, identity(certs.Node, "n1"))
 }
 
 // Kubernetes replaces the files of a secret by exchanging a symbolic link to their directory.
 func TestSymbolicLinksAreFollowed(t *testing.T) {
 	t.Parallel()
-	a, _ := newAuthority(t)
+	a, _ := newCA(t)
 	dir := t.TempDir()
 	links := t.TempDir()
 	swap := func(version string) {
@@ -159,7 +159,7 @@ func TestSymbolicLinksAreFollowed(t *testing.T) {
 		must(t, err, os.Symlink(target, filepath.Join(links, "next")), os.Rename(filepath.Join(links, "next"), filepath.Join(links, "..data")))
 	}
 	swap("1")
-	for _, name := range []string{certs.AuthoritiesFile, certs.NodeFile, certs.NodeKeyFile} {
+	for _, name := range []string{certs.CAFile, certs.NodeFile, certs.NodeKeyFile} {
 		must(t, os.Symlink(filepath.Join("..data", name), filepath.Join(links, name)))
 	}
 	s := open(t, links, identity(certs.Node, "n1"))
@@ -172,10 +172,10 @@ func TestSymbolicLinksAreFollowed(t *testing.T) {
 	}
 }
 
-// Contents decide, not times. A key that arrives before its certificate is no fault for long.
+// Contents decide, not times. A key that arrives before its certificate is not an error for long.
 func TestFilesArriveOneAfterAnother(t *testing.T) {
 	t.Parallel()
-	a, _ := newAuthority(t)
+	a, _ := newCA(t)
 	dir := newDir(t, a, identity(certs.Node, "n1"))
 	next := newDir(t, a, identity(certs.Node, "n1"))
 	s := open(t, dir, identity(certs.Node, "n1"))
@@ -197,7 +197,7 @@ func TestFilesArriveOneAfterAnother(t *testing.T) {
 
 func TestClientNeedsNoCertificate(t *testing.T) {
 	t.Parallel()
-	a, _ := newAuthority(t)
+	a, _ := newCA(t)
 	dir := newDir(t, a, identity(certs.Node, "n1"))
 	s, err := certs.Open(certs.Config{Dir: dir, Role: certs.Client})
 	must(t, err)

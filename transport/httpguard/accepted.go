@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// Conn is what this package knows of an accepted connection. A server whose protocol is not HTTP judges its commands
+// Conn is what this package knows of an accepted connection. A server whose protocol is not HTTP checks its commands
 // with a Conn. It is safe for concurrent use.
 type Conn struct {
 	limited *limitedConn // limited is nil if no Listener has accepted the connection
@@ -40,7 +40,7 @@ func (c Conn) Certificate() *certs.Peer {
 	return c.client.secured.Peer()
 }
 
-// Err returns why the client's certificate is not valid any more, or nil. A connection whose certificate has ended
+// Err returns why the client's certificate is not valid any more, or nil. A connection whose certificate has expired
 // or was revoked is closed within a second, also if it is idle.
 func (c Conn) Err() error {
 	if c.client == nil {
@@ -50,8 +50,8 @@ func (c Conn) Err() error {
 }
 
 // OnOutdated sets a function that is called when the client should open another connection: the server has a new
-// certificate, or a certificate is about to end. The server should then answer what it has read, and close the
-// connection. Otherwise the connection breaks when the certificate ends, whatever is in progress. f must not block,
+// certificate, or a certificate is about to expire. The server should then respond to what it has read, and close the
+// connection. Otherwise the connection breaks when the certificate expires, whatever is in progress. f must not block,
 // and is called again every few seconds.
 func (c Conn) OnOutdated(f func()) {
 	if c.client != nil {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/ca"
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
@@ -50,11 +50,11 @@ func TestPortsShareSlotsButNotPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var paused atomic.Int64
 		network := memnet.New()
-		steady := steadyClock()
-		refused := 0
-		first := NewListener(listenAt(t, network, "server:80"), 2, func() time.Duration { return steady() + time.Duration(paused.Load()) }, slog.New(slog.DiscardHandler))
+		monotonic := monotonicClock()
+		rejected := 0
+		first := NewListener(listenAt(t, network, "server:80"), 2, func() time.Duration { return monotonic() + time.Duration(paused.Load()) }, slog.New(slog.DiscardHandler))
 		defer first.Close()
-		first.OnRefused = func() { refused++ }
+		first.OnRejected = func() { rejected++ }
 		second := first.Share(listenAt(t, network, "server:6379"), "Redis", time.Second/2)
 		defer second.Close()
 		connect := func(from string, l net.Listener) net.Conn {
@@ -66,8 +66,8 @@ func TestPortsShareSlotsButNotPauses(t *testing.T) {
 		if patient.IsSpare() || impatient.IsSpare() || !ConnOf(connect("c", first)).IsSpare() || !ConnOf(connect("d", second)).IsSpare() {
 			t.Error("want a slot for the first two connections only")
 		}
-		if first.Open() != 2 || refused != 2 {
-			t.Errorf("got %d open and %d refused connections, want 2 and 2", first.Open(), refused)
+		if first.Open() != 2 || rejected != 2 {
+			t.Errorf("got %d open and %d rejected connections, want 2 and 2", first.Open(), rejected)
 		}
 		<-time.After(time.Minute)
 		if impatient.WasPaused() {
@@ -87,7 +87,7 @@ func (revokedAll) Revoked(*certs.Peer) bool { return true }
 func TestCertificatesAtPortWithoutHTTP(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		a, err := authority.New("shop", 24*time.Hour)
+		a, err := ca.New("shop", 24*time.Hour)
 		noError(t, err)
 		serverDir := t.TempDir()
 		clientDir := t.TempDir()
@@ -104,7 +104,7 @@ func TestCertificatesAtPortWithoutHTTP(t *testing.T) {
 		own, err := tls.LoadX509KeyPair(clientDir+"/"+certs.ClientFile, clientDir+"/"+certs.ClientKeyFile)
 		noError(t, err)
 		network := memnet.New()
-		l := Secure(NewSlots(10, steadyClock(), log).Share(listenAt(t, network, "server:6379"), "Redis", time.Second),
+		l := Secure(NewSlots(10, monotonicClock(), log).Share(listenAt(t, network, "server:6379"), "Redis", time.Second),
 			SecureOptions{Certificates: store, Timeout: time.Minute, PlainReply: []byte("-ERR TLS\r\n"), Logger: log})
 		defer l.Close()
 
@@ -131,7 +131,7 @@ func TestCertificatesAtPortWithoutHTTP(t *testing.T) {
 		store.SetRevocations(revokedAll{})
 		noError(t, client.SetReadDeadline(time.Now().Add(2*time.Second)))
 		if _, err := io.ReadAll(client); err != nil || c.Err() == nil {
-			t.Errorf("after the revocation: got %v at the client and %v at the server, want the end and a reason", err, c.Err())
+			t.Errorf("after the revocation: got %v at the client and %v at the server, want a closed connection and a reason", err, c.Err())
 		}
 	})
 }

@@ -84,7 +84,7 @@ type (
 )
 
 // ConnContext adds a connection of Secure to the context of its requests. All functions of this package that
-// judge a request by its connection need that context. Use ConnContext as http.Server.ConnContext.
+// check a request by its connection need that context. Use ConnContext as http.Server.ConnContext.
 func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	conn := ConnOf(c)
 	if conn.client != nil {
@@ -103,12 +103,12 @@ func connOf(ctx context.Context) *limitedConn {
 }
 
 // probes are the paths that a client reaches at the limit of connections. Otherwise an orchestrator would
-// restart a process for being busy, and no console would learn why the process refuses clients.
+// restart a process for being busy, and no console would learn why the process rejects clients.
 var probes = []string{"/livez", "/readyz", "/startupz", "/syncz", "/metrics", "/v1/report"}
 
-var tooManyConnections = Refusal{http.StatusTooManyRequests, "too-many-connections",
+var tooManyConnections = ErrorResponse{http.StatusTooManyRequests, "too-many-connections",
 	"this server has as many connections as it may have, or your address has as many as are still free; " +
-		"use fewer, or try again after Retry-After. Nothing was applied"}
+		"use fewer, or retry after Retry-After. Nothing was applied"}
 
 // Admit calls serve unless the request is beyond the limit of its Listener. Then Admit responds with 429.
 // Over HTTP/2, a connection's slot covers one request. Each further request in progress takes a slot

@@ -2,7 +2,7 @@
 // many connections, from requests that waited while the process was paused, and from handlers that panic.
 // With certificates the package adds TLS, and says who sent a request.
 // A port with another protocol may share the guard: see Slots.Share and ConnOf.
-// Data nodes and coordinators use the package, which has the form of their errors and serves no routes.
+// Data nodes and coordinators use the package, which has the format of their errors and serves no routes.
 //
 // This package is not a supported API: it may change in any release.
 package httpguard
@@ -18,16 +18,16 @@ import (
 	"strings"
 )
 
-// MaxConcurrentScrapes is the number of metrics requests that a process answers concurrently.
+// MaxConcurrentScrapes is the number of metrics requests that a process serves concurrently.
 const MaxConcurrentScrapes = 4
 
 var (
-	badHost = Refusal{http.StatusMisdirectedRequest, "host-not-allowed",
+	badHost = ErrorResponse{http.StatusMisdirectedRequest, "host-not-allowed",
 		"the Host header must be an IP address, localhost or the server's advertised host; " +
 			"allow other names with --allowed-hosts. Nothing was applied"}
-	badOrigin = Refusal{http.StatusForbidden, "cross-origin",
+	badOrigin = ErrorResponse{http.StatusForbidden, "cross-origin",
 		"a web page of another origin must not change data; nothing was applied"}
-	badExpectation = Refusal{http.StatusExpectationFailed, "expectation-failed",
+	badExpectation = ErrorResponse{http.StatusExpectationFailed, "expectation-failed",
 		"the Expect header is not supported; use 100-continue or leave it out. Nothing was applied"}
 )
 
@@ -57,10 +57,10 @@ func hostName(host string) string {
 	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 
-// CheckHost returns a Refusal if the Host header names another server, else nil. This
+// CheckHost returns an ErrorResponse if the Host header names another server, else nil. This
 // prevents DNS rebinding: a web page whose name resolves to this server's address sends its
 // own name.
-func (g *Guard) CheckHost(host string) *Refusal {
+func (g *Guard) CheckHost(host string) *ErrorResponse {
 	if host == "" || g.allowAll { // browsers always send the header
 		return nil
 	}
@@ -76,9 +76,9 @@ func (g *Guard) CheckHost(host string) *Refusal {
 
 var crossOrigin = http.NewCrossOriginProtection()
 
-// CheckOrigin returns a Refusal if the request changes data and comes from a web page of
+// CheckOrigin returns an ErrorResponse if the request changes data and comes from a web page of
 // another origin, else nil.
-func CheckOrigin(r *http.Request) *Refusal {
+func CheckOrigin(r *http.Request) *ErrorResponse {
 	// Only browsers send these headers. Without them there is nothing to check.
 	if r.Method == http.MethodGet || (r.Header["Origin"] == nil && r.Header["Sec-Fetch-Site"] == nil) || crossOrigin.Check(r) == nil {
 		return nil
@@ -93,19 +93,19 @@ func IsBrowser(r *http.Request) bool {
 	return len(agent) > 0 && strings.HasPrefix(agent[0], "Mozilla/")
 }
 
-// CheckExpectation returns a Refusal if a request over HTTP/2 expects something else than 100-continue, else
-// nil. Over HTTP/1.1, net/http refuses such requests itself.
-func CheckExpectation(r *http.Request) *Refusal {
+// CheckExpectation returns an ErrorResponse if a request over HTTP/2 expects something else than 100-continue, else
+// nil. Over HTTP/1.1, net/http rejects such requests itself.
+func CheckExpectation(r *http.Request) *ErrorResponse {
 	if r.ProtoMajor < 2 || r.Header.Get("Expect") == "" { // net/http has removed 100-continue
 		return nil
 	}
 	return &badExpectation
 }
 
-// CheckCertificate returns a Refusal if the client's certificate has ended or was revoked since the
-// connection began, or if its authority is not trusted any more. The connection is then closed after
+// CheckCertificate returns an ErrorResponse if the client's certificate has expired or was revoked since the
+// connection began, or if its CA is not trusted any more. The connection is then closed after
 // the response. The connection is also closed if the server has a new certificate.
-func CheckCertificate(w http.ResponseWriter, r *http.Request) *Refusal {
+func CheckCertificate(w http.ResponseWriter, r *http.Request) *ErrorResponse {
 	if r.TLS == nil {
 		return nil
 	}
@@ -124,7 +124,7 @@ func CheckCertificate(w http.ResponseWriter, r *http.Request) *Refusal {
 		return nil
 	}
 	w.Header().Set("Connection", "close")
-	return &Refusal{http.StatusUnauthorized, "certificate-refused", "your certificate is not valid any more: " + err.Error() + ". Nothing was applied"}
+	return &ErrorResponse{http.StatusUnauthorized, "certificate-rejected", "your certificate is not valid any more: " + err.Error() + ". Nothing was applied"}
 }
 
 // IsLocal reports whether a request comes from the server's own machine: its source is a loopback address,

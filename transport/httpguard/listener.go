@@ -25,8 +25,8 @@ type Slots struct {
 	clock           func() time.Duration
 	log             *slog.Logger
 
-	// OnRefused, if set, is called for each connection beyond the limit. Set it before the first Accept.
-	OnRefused func()
+	// OnRejected, if set, is called for each connection beyond the limit. Set it before the first Accept.
+	OnRejected func()
 
 	mu    sync.Mutex     // also guards the fields of the Listeners
 	open  int            // open counts the connections that have a slot
@@ -43,7 +43,7 @@ type Listener struct {
 	conns    map[*limitedConn]struct{} // mu guards the field
 	closed   bool                      // mu guards the field
 
-	refused, wrongTLS rate.Sometimes // limit the warnings
+	rejected, wrongTLS rate.Sometimes // limit the warnings
 
 	isSecure bool // TLS runs over the connections; Secure sets this before the first connection
 }
@@ -52,7 +52,7 @@ type Listener struct {
 func onceAMinute() rate.Sometimes { return rate.Sometimes{Interval: time.Minute} }
 
 // NewSlots returns a limit of connections. At least half of the files that the process may open are
-// left for other uses, even if limit is higher. clock is steady, and should run while the machine sleeps.
+// left for other uses, even if limit is higher. clock is monotonic, and should run while the machine sleeps.
 func NewSlots(limit int, clock func() time.Duration, log *slog.Logger) *Slots {
 	files := transport.OpenFileLimit()
 	spare := min(maxSpare, files/16)
@@ -71,7 +71,7 @@ func (s *Slots) HTTP(l net.Listener) *Listener { return s.Share(l, "HTTP", maxPa
 // Share guards a port whose connections take these slots. protocol names the port's clients in the log. The port
 // loses its connections if the process does not run for maxPause.
 func (s *Slots) Share(other net.Listener, protocol string, maxPause time.Duration) *Listener {
-	l := &Listener{Listener: other, Slots: s, protocol: protocol, conns: map[*limitedConn]struct{}{}, refused: onceAMinute(), wrongTLS: onceAMinute()}
+	l := &Listener{Listener: other, Slots: s, protocol: protocol, conns: map[*limitedConn]struct{}{}, rejected: onceAMinute(), wrongTLS: onceAMinute()}
 	l.startTicks(maxPause)
 	return l
 }
@@ -125,11 +125,11 @@ func (l *Listener) add(c *limitedConn) bool {
 func (l *Listener) acquire(from string) bool {
 	err := l.slots.Acquire(from)
 	if err != nil {
-		if l.OnRefused != nil {
-			l.OnRefused()
+		if l.OnRejected != nil {
+			l.OnRejected()
 		}
-		l.refused.Do(func() {
-			l.log.Warn("too many connections; new ones are refused, except for probes", "protocol", l.protocol, "err", err)
+		l.rejected.Do(func() {
+			l.log.Warn("too many connections; new ones are rejected, except for probes", "protocol", l.protocol, "err", err)
 		})
 	}
 	return err == nil

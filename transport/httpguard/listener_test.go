@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func steadyClock() func() time.Duration {
+func monotonicClock() func() time.Duration {
 	start := time.Now()
 	return func() time.Duration { return time.Since(start) }
 }
@@ -40,8 +40,8 @@ func newTestServer(t *testing.T, limit int) *testServer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	steady := steadyClock()
-	l := NewListener(raw, limit, func() time.Duration { return steady() + time.Duration(s.paused.Load()) }, slog.New(slog.DiscardHandler))
+	monotonic := monotonicClock()
+	l := NewListener(raw, limit, func() time.Duration { return monotonic() + time.Duration(s.paused.Load()) }, slog.New(slog.DiscardHandler))
 	server := &http.Server{ConnContext: ConnContext, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		Admit(w, r, func() {
 			s.onHandle()
@@ -105,7 +105,7 @@ func TestAddressesShareConnections(t *testing.T) {
 		}
 		first.Close()
 		synctest.Wait()
-		want("after a connection has ended", get(s.dial("d"), "/v1/kv/k"), http.StatusOK)
+		want("after a connection has closed", get(s.dial("d"), "/v1/kv/k"), http.StatusOK)
 	})
 }
 
@@ -113,10 +113,10 @@ func TestHalfOfFilesIsLeft(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		files := transport.OpenFileLimit()
-		if l := NewListener(nil, files, steadyClock(), nil); l.Limit()+l.maxSpare != files/2 {
+		if l := NewListener(nil, files, monotonicClock(), nil); l.Limit()+l.maxSpare != files/2 {
 			t.Errorf("got %d and %d spare connections with %d files, want half as many together", l.Limit(), l.maxSpare, files)
 		}
-		if got := NewListener(nil, 3, steadyClock(), nil).Limit(); got != 3 {
+		if got := NewListener(nil, 3, monotonicClock(), nil).Limit(); got != 3 {
 			t.Errorf("got a limit of %d, want the 3 that were asked for", got)
 		}
 	})

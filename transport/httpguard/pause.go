@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// The system keeps the requests that arrive while a process is paused. The clients repeat those requests at other
+// The system keeps the requests that arrive while a process is paused. The clients retry those requests at other
 // nodes, and the replicas forget an Idempotency-Key after 10 minutes. So a process that continues must not
 // serve the kept requests: an old write would replace a newer one.
 const (
@@ -32,7 +32,7 @@ func (l *Listener) startTicks(limit time.Duration) {
 	time.AfterFunc(l.pauses.interval, l.tick)
 }
 
-// tick notes that the process runs. Ticks end when the listener and all its connections are closed.
+// tick notes that the process runs. Ticks stop when the listener and all its connections are closed.
 func (l *Listener) tick() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

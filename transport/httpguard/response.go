@@ -9,15 +9,15 @@ import (
 	"sync"
 )
 
-// Refusal says why a request is rejected.
-type Refusal struct {
+// ErrorResponse says why a request failed.
+type ErrorResponse struct {
 	Status int    // an HTTP status code
-	Code   string // programs decide by the code, which never changes
+	Code   string // clients decide by the code, which never changes
 	Detail string // people read the detail
 }
 
-// WrongPort refuses an HTTP request at a peer port: see transport.Options.HTTPResponse.
-var WrongPort = Refusal{http.StatusBadRequest, "wrong-port",
+// WrongPort rejects an HTTP request at a peer port: see transport.Options.HTTPResponse.
+var WrongPort = ErrorResponse{http.StatusBadRequest, "wrong-port",
 	"this is a peer port, which only nodes and coordinators use; use the HTTP port of the same process: by default 7070 for a node, and 7080 for a coordinator. Nothing was applied"}
 
 // Problem is the body of an error response (RFC 9457).
@@ -29,13 +29,13 @@ type Problem struct {
 	Detail string `json:"detail"`
 }
 
-// Problem returns the refusal as the body of a response.
-func (r Refusal) Problem() *Problem {
+// Problem returns the error as the body of a response.
+func (r ErrorResponse) Problem() *Problem {
 	return &Problem{"about:blank", http.StatusText(r.Status), r.Status, r.Code, r.Detail}
 }
 
-// Write responds with the refusal. All errors of nodes and coordinators have this form.
-func (r Refusal) Write(w http.ResponseWriter) {
+// Write responds with the error. All errors of nodes and coordinators have this format.
+func (r ErrorResponse) Write(w http.ResponseWriter) {
 	body := MarshalJSON(r.Problem())
 	h := w.Header()
 	h["Cache-Control"] = []string{"no-store"}
@@ -48,9 +48,9 @@ func (r Refusal) Write(w http.ResponseWriter) {
 	_, _ = w.Write(body) // if the write fails, the client has disconnected
 }
 
-// Response returns the refusal as an HTTP/1.1 response (RFC 9112), for a connection without an
+// Response returns the error as an HTTP/1.1 response (RFC 9112), for a connection without an
 // http.Server. header is one more header field, as in "Holdfast-Node: n1".
-func (r Refusal) Response(header string) []byte {
+func (r ErrorResponse) Response(header string) []byte {
 	body := MarshalJSON(r.Problem())
 	return fmt.Appendf(nil, "HTTP/1.1 %d %s\r\n%s\r\nContent-Type: application/problem+json\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s",
 		r.Status, http.StatusText(r.Status), header, len(body), body)

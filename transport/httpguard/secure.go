@@ -21,8 +21,8 @@ import (
 type SecureOptions struct {
 	Certificates *certs.Store  // if this is nil, there is no TLS
 	Timeout      time.Duration // Timeout limits a TLS handshake
-	Header       string        // Header is a header field of the answer to a client that does not use TLS
-	// PlainReply, if set, says that the port's protocol is not HTTP. These bytes answer a client that does not use TLS.
+	Header       string        // Header is a header field of the reply to a client that does not use TLS
+	// PlainReply, if set, says that the port's protocol is not HTTP. These bytes are the reply to a client that does not use TLS.
 	PlainReply []byte
 	Logger     *slog.Logger
 }
@@ -47,7 +47,7 @@ type secureListener struct {
 	SecureOptions
 	accepted   chan acceptResult
 	plain      rate.Sometimes  // plain limits the warnings about clients without TLS
-	ctx        context.Context // ctx ends with Close
+	ctx        context.Context // ctx is cancelled by Close
 	cancel     context.CancelFunc
 	goroutines sync.WaitGroup
 }
@@ -104,7 +104,7 @@ func (s *secureListener) handshake(c *clientConn) error {
 		return err
 	}
 	if first[0] != certs.FirstByte {
-		return s.refusePlain(c.raw)
+		return s.rejectPlain(c.raw)
 	}
 	c.Conn = transport.Unread(c.raw, first[0])
 	var err error
@@ -120,11 +120,11 @@ func (s *secureListener) handshake(c *clientConn) error {
 	return nil
 }
 
-var needsTLS = Refusal{http.StatusBadRequest, "tls-required",
+var needsTLS = ErrorResponse{http.StatusBadRequest, "tls-required",
 	"this server has certificates and accepts only TLS: use https://, and --certs-dir with holdfast commands. Nothing was applied"}
 
-// refusePlain answers a client that does not use TLS.
-func (s *secureListener) refusePlain(raw net.Conn) error {
+// rejectPlain responds to a client that does not use TLS.
+func (s *secureListener) rejectPlain(raw net.Conn) error {
 	s.plain.Do(func() {
 		s.Logger.Warn("a client does not use TLS: it needs https:// or rediss://, and --certs-dir with holdfast commands",
 			slog.String("protocol", s.protocol), slog.String("addr", raw.RemoteAddr().String()))
@@ -161,7 +161,7 @@ type clientConn struct {
 	net.Conn
 	raw      net.Conn // the Listener has accepted this connection
 	secured  *certs.Conn
-	stop     func()      // stop ends secured.Watch; nil before the end of the handshake
+	stop     func()      // stop stops secured.Watch; nil before the end of the handshake
 	outdated atomic.Bool // the client should open another connection, because of a certificate
 
 	onOutdated atomic.Pointer[func()] // see Conn.OnOutdated

@@ -11,14 +11,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/ca"
 	"github.com/holdfast-io/holdfast/transport/certs/certmetrics"
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
-// After a server has got a new certificate, its connections end after their next response. That includes
+// After a server has got a new certificate, its connections close after their next response. That includes
 // those of clients without a certificate.
-func TestConnectionsWithOldCertificateEnd(t *testing.T) {
+func TestConnectionsWithOldCertificateClose(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		must := func(errs ...error) {
@@ -29,7 +29,7 @@ func TestConnectionsWithOldCertificateEnd(t *testing.T) {
 				}
 			}
 		}
-		a, err := authority.New("shop", time.Hour)
+		a, err := ca.New("shop", time.Hour)
 		must(err)
 		dir := t.TempDir()
 		registry := prometheus.NewRegistry()
@@ -43,13 +43,13 @@ func TestConnectionsWithOldCertificateEnd(t *testing.T) {
 		defer store.Close()
 		registry.MustRegister(certmetrics.Collector(store))
 		server := http.Server{ConnContext: ConnContext, ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if refusal := CheckCertificate(w, r); refusal != nil {
-				t.Errorf("got %v, want no refusal", refusal)
+			if rejection := CheckCertificate(w, r); rejection != nil {
+				t.Errorf("got %v, want no rejection", rejection)
 			}
 		})}
 		raw, err := memnet.ListenHTTP("")
 		must(err)
-		l := Secure(NewListener(raw, 10, steadyClock(), slog.New(slog.DiscardHandler)), SecureOptions{Certificates: store, Timeout: time.Minute, Logger: slog.New(slog.DiscardHandler)})
+		l := Secure(NewListener(raw, 10, monotonicClock(), slog.New(slog.DiscardHandler)), SecureOptions{Certificates: store, Timeout: time.Minute, Logger: slog.New(slog.DiscardHandler)})
 		ended := make(chan error, 1)
 		go func() { ended <- server.Serve(l) }()
 		defer func() { server.Close(); <-ended }()
@@ -61,7 +61,7 @@ func TestConnectionsWithOldCertificateEnd(t *testing.T) {
 			return response.Close
 		}
 		if isLast() {
-			t.Error("the first connection ends after one response")
+			t.Error("the first connection closes after one response")
 		}
 		metrics, err := registry.Gather()
 		must(err)
@@ -79,7 +79,7 @@ func TestConnectionsWithOldCertificateEnd(t *testing.T) {
 			}
 		}
 		if isLast() {
-			t.Error("the next connection ends after one response")
+			t.Error("the next connection closes after one response")
 		}
 	})
 }

@@ -22,7 +22,7 @@ type flow struct {
 	segments      []segment
 	size          int
 	lastArrival   time.Time // the last segment arrives at this time
-	writeClosed   bool      // the writer has ended the stream
+	writeClosed   bool      // the writer has closed the stream
 	readerClosed  bool      // the reader has closed the connection
 	dropNext      bool      // the next write is lost
 	err           error     // err is set if the connection is broken
@@ -201,7 +201,7 @@ func (c *conn) Close() error {
 	return nil
 }
 
-// CloseWrite ends the outgoing stream, like the method of net.TCPConn.
+// CloseWrite closes the outgoing stream, like the method of net.TCPConn.
 func (c *conn) CloseWrite() error {
 	n := c.in.network
 	n.mu.Lock()

@@ -18,7 +18,7 @@ import (
 // Network is a network of named hosts. Its methods are safe for concurrent use.
 type Network struct {
 	mu        sync.Mutex
-	changed   sync.Cond // a fault or listener changed, or the context of a Dial ended
+	changed   sync.Cond // a fault or listener changed, or the context of a Dial is done
 	lastPort  int
 	listeners map[string]*listener
 	faults    map[route]fault
@@ -83,7 +83,7 @@ func (h *Host) Listen(addr string) (net.Listener, error) {
 	return l, nil
 }
 
-// Dial connects to addr. It waits while the route is cut, until ctx ends. It returns
+// Dial connects to addr. It waits while the route is cut, until ctx is done. It returns
 // ECONNREFUSED if the address has no listener.
 func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	n := h.network

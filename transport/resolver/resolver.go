@@ -1,5 +1,5 @@
 // Package resolver dials host names, and remembers their last addresses. So processes that have reached
-// each other once do so again while the name server is silent. Coordinators, data nodes and the Go client
+// each other once do so again while the DNS server is silent. Coordinators, data nodes and the Go client
 // dial with this package. Addresses are remembered in memory only.
 //
 // This package is not a supported API: it may change in any release.
@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// patience is how long a dial waits for the name server if the name has known addresses. It is
+	// fallbackDelay is how long a dial waits for the DNS server if the name has known addresses. It is
 	// shorter than the timeout of an election.
-	patience = 100 * time.Millisecond
-	// lookupTimeout limits a lookup. It goes on after the dial, so that a slow name server is heard too.
+	fallbackDelay = 100 * time.Millisecond
+	// lookupTimeout limits a lookup. It continues after the dial, so that a slow DNS server is heard too.
 	lookupTimeout = 10 * time.Second
 	// maxNames limits the remembered names. Beyond the limit, a random name is forgotten.
 	maxNames = 4096
@@ -61,7 +61,7 @@ func (r *resolver) dial(ctx context.Context, network, address string) (net.Conn,
 	}
 	var first error
 	for i, addr := range addrs {
-		if deadline, ok := ctx.Deadline(); ok { // an address that does not answer leaves time for the others
+		if deadline, ok := ctx.Deadline(); ok { // an address that does not respond leaves time for the others
 			d.Timeout = time.Until(deadline) / time.Duration(len(addrs)-i)
 		}
 		conn, err := d.DialContext(ctx, network, net.JoinHostPort(addr.Unmap().String(), port))
@@ -78,16 +78,16 @@ func (r *resolver) resolve(ctx context.Context, host string) ([]netip.Addr, erro
 	r.mu.Lock()
 	n := r.startLookup(ctx, host)
 	done := n.done
-	var impatient <-chan time.Time
+	var fallback <-chan time.Time
 	if n.addrs != nil {
-		impatient = time.After(patience - time.Since(n.startedAt))
+		fallback = time.After(fallbackDelay - time.Since(n.startedAt))
 	}
 	r.mu.Unlock()
 	select {
 	case <-done:
-	case <-impatient:
+	case <-fallback:
 	case <-ctx.Done():
-		return nil, &net.DNSError{Name: host, Err: "the name server has not answered: " + ctx.Err().Error(), UnwrapErr: ctx.Err(), IsTimeout: true}
+		return nil, &net.DNSError{Name: host, Err: "the DNS server has not responded: " + ctx.Err().Error(), UnwrapErr: ctx.Err(), IsTimeout: true}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -17,15 +17,15 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// nameServer answers after a delay with an address, or with an error if it has none.
-type nameServer struct {
+// dnsServer responds after a delay with an address, or with an error if it has none.
+type dnsServer struct {
 	delay time.Duration
 	addr  string
 }
 
 var errNoSuchHost = &net.DNSError{Err: "no such host", IsNotFound: true}
 
-func (s nameServer) lookUp(ctx context.Context, _, _ string) ([]netip.Addr, error) {
+func (s dnsServer) lookUp(ctx context.Context, _, _ string) ([]netip.Addr, error) {
 	if !wait.Sleep(ctx, s.delay) {
 		return nil, ctx.Err()
 	}
@@ -41,19 +41,19 @@ func TestLastAddressIsRemembered(t *testing.T) {
 		r := &resolver{names: map[string]*name{}}
 		for _, step := range []struct {
 			what   string
-			server nameServer
+			server dnsServer
 			want   string
 			err    error
 			took   time.Duration
 		}{
-			{"an unknown name", nameServer{}, "", errNoSuchHost, 0},
-			{"silence about an unknown name", nameServer{delay: time.Hour}, "", context.DeadlineExceeded, 3 * time.Second},
-			{"a slow first answer", nameServer{2 * time.Second, "10.0.0.1"}, "10.0.0.1", nil, 2 * time.Second},
-			{"silence", nameServer{delay: time.Hour}, "10.0.0.1", nil, patience},
-			{"an error", nameServer{}, "10.0.0.1", nil, 0},
-			{"a new address", nameServer{addr: "10.0.0.2"}, "10.0.0.2", nil, 0},
-			{"a new address that comes late", nameServer{5 * time.Second, "10.0.0.3"}, "10.0.0.2", nil, patience},
-			{"silence after the late answer", nameServer{delay: time.Hour}, "10.0.0.3", nil, patience},
+			{"an unknown name", dnsServer{}, "", errNoSuchHost, 0},
+			{"silence about an unknown name", dnsServer{delay: time.Hour}, "", context.DeadlineExceeded, 3 * time.Second},
+			{"a slow first response", dnsServer{2 * time.Second, "10.0.0.1"}, "10.0.0.1", nil, 2 * time.Second},
+			{"silence", dnsServer{delay: time.Hour}, "10.0.0.1", nil, fallbackDelay},
+			{"an error", dnsServer{}, "10.0.0.1", nil, 0},
+			{"a new address", dnsServer{addr: "10.0.0.2"}, "10.0.0.2", nil, 0},
+			{"a new address that comes late", dnsServer{5 * time.Second, "10.0.0.3"}, "10.0.0.2", nil, fallbackDelay},
+			{"silence after the late response", dnsServer{delay: time.Hour}, "10.0.0.3", nil, fallbackDelay},
 		} {
 			r.lookUp = step.server.lookUp
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Sleep waits for a time. It returns false if ctx ended first.
+// Sleep waits for a time. It returns false if ctx was done first.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -22,7 +22,7 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Until calls check every 20 ms until check returns nil. When ctx ends first, the error says
+// Until calls check every 20 ms until check returns nil. When ctx is done first, the error says
 // what was expected, and wraps the last error of check and the cause of ctx.
 func Until(ctx context.Context, what string, check func(context.Context) error) error {
 	for {

@@ -7,14 +7,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/ca"
 	"github.com/holdfast-io/holdfast/transport/certs/certmetrics"
 )
 
 // clusterName is in all certificates of a development cluster.
 const clusterName = "dev"
 
-// certificatesPath is the folder of the certificates in a cluster's directory.
+// certificatesPath is the subdirectory for the certificates in a cluster's directory.
 func certificatesPath(dir, name string) string { return filepath.Join(dir, "certs", name) }
 
 // CreateCertificates creates new certificates for all servers, and for a client named admin. It
@@ -23,13 +23,13 @@ func CreateCertificates(dir string, l *Layout) (clientDir string, err error) {
 	if err := os.RemoveAll(certificatesPath(dir, "")); err != nil {
 		return "", err
 	}
-	a, err := authority.New(clusterName, authority.DefaultLifetime)
+	a, err := ca.New(clusterName, ca.DefaultLifetime)
 	if err != nil {
 		return "", err
 	}
 	write := func(path string, role certs.Role, name string) {
 		if err == nil {
-			_, err = a.Write(path, certs.Identity{Cluster: clusterName, Role: role, Name: name}, nil, authority.DefaultLeafLifetime, false)
+			_, err = a.Write(path, certs.Identity{Cluster: clusterName, Role: role, Name: name}, nil, ca.DefaultLeafLifetime, false)
 		}
 	}
 	for _, s := range l.Coordinators {

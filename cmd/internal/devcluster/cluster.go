@@ -31,7 +31,7 @@ type Config struct {
 	DiskReserve int64 // bytes of the disk that each node keeps free
 	Logger      *slog.Logger
 	NewRegistry func() *prometheus.Registry // each server calls NewRegistry once
-	// Failed is called when a node cannot go on. It may run on several goroutines at a time.
+	// Failed is called when a node cannot continue. It may run on several goroutines at a time.
 	Failed func(node string, err error)
 	Secure bool // the servers use the certificates that CreateCertificates has made
 	// Redis gives each node its two Redis ports. The first node tries RedisPort, and the others the next ports. 0 means any.
@@ -56,7 +56,7 @@ type server struct {
 // New returns a cluster that does not run yet.
 func New(c Config) *Cluster { return &Cluster{cfg: c} }
 
-// Start starts all servers, and returns when the nodes have joined. After an error, Close ends the
+// Start starts all servers, and returns when the nodes have joined. After an error, Close stops the
 // servers that did start.
 func (c *Cluster) Start(ctx context.Context) error {
 	limit := memlimit.ApplyToProcess(c.cfg.Logger)
@@ -174,13 +174,13 @@ func (c *Cluster) nodeConfig(a Addresses, memoryLimit int64) dataplane.Config {
 // small container, a development cluster has little data.
 func shareMemory(c *dataplane.Config, limit int64, nodes int) {
 	if err := memlimit.FitBudgets(c, limit/int64(nodes+1)); err != nil {
-		c.Logger.Warn("memory limit too low for this number of nodes; large amounts of data may end the process", "cgroup_limit_bytes", limit)
+		c.Logger.Warn("memory limit too low for this number of nodes; large amounts of data may crash the process", "cgroup_limit_bytes", limit)
 	}
 }
 
 // DiskReserve returns the free space on a directory's disk, and how much of it each node should
 // keep free, both in bytes. On a small disk that is less than a node's default reserve, which would
-// leave no room for data.
+// leave no space for data.
 func DiskReserve(dir string) (free, reserve int64, err error) {
 	if free, err = dataplane.FreeSpace(dir); err != nil {
 		return 0, 0, fmt.Errorf("data directory %s: %w", dir, err)
@@ -195,7 +195,7 @@ func reserveOf(free int64) int64 {
 	return free / 16
 }
 
-// Close ends the nodes, then the coordinators.
+// Close stops the nodes, then the coordinators.
 func (c *Cluster) Close() error {
 	err := errors.Join(closeAll(c.nodes), closeAll(c.coordinators))
 	for _, s := range c.certificates {

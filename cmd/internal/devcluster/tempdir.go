@@ -15,7 +15,7 @@ const (
 	lockFile          = "lock" // a running cluster holds a lock on this file
 )
 
-// CreateTempDir creates a data directory for a cluster that is deleted when it ends. Call remove
+// CreateTempDir creates a data directory for a cluster that is deleted when it exits. Call remove
 // then. It also deletes the temporary directories of clusters that were killed.
 func CreateTempDir(parent string) (dir string, remove func() error, err error) {
 	removeStaleDirs(parent)

@@ -7,7 +7,7 @@ import (
 )
 
 // The directory of a killed cluster is deleted when the next one starts. Those of running clusters
-// and of other programs stay.
+// and of other processes stay.
 func TestTempDirsOfKilledClustersAreRemoved(t *testing.T) {
 	t.Parallel()
 	parent := t.TempDir()
@@ -41,6 +41,6 @@ func TestTempDirsOfKilledClustersAreRemoved(t *testing.T) {
 		t.Error(err)
 	}
 	if left, _ := os.ReadDir(parent); len(left) != 1 {
-		t.Errorf("got %v, want only the directory of another program", left)
+		t.Errorf("got %v, want only the directory of another process", left)
 	}
 }

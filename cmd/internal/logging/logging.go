@@ -1,4 +1,4 @@
-// Package logging writes the log of a server. It never blocks or ends the server: it drops lines that
+// Package logging writes the log of a server. It never blocks or terminates the server: it drops lines that
 // it cannot write, and logs their number later. It summarizes repeated records. The server commands
 // use it.
 package logging

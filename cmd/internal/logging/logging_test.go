@@ -53,12 +53,12 @@ func TestRepeatedRecordsAreSummarized(t *testing.T) {
 		log := New(out, slog.LevelInfo, false)
 		for i := range 310 {
 			for _, peer := range []string{"c2", "c3"} {
-				log.Warn("failed to heartbeat to", "peer", peer, "backoff", time.Duration(i), "err", errors.New("refused"))
+				log.Warn("failed to heartbeat to", "peer", peer, "backoff", time.Duration(i), "err", errors.New("timeout"))
 			}
 			time.Sleep(time.Minute / 310) //nolint:forbidigo // the bubble's clock
 		}
 		log.Close()
-		if lines := out.lines(); len(lines) != 2*7 || !strings.Contains(lines[2], "peer=c") || !strings.Contains(lines[2], "err=refused records=") {
+		if lines := out.lines(); len(lines) != 2*7 || !strings.Contains(lines[2], "peer=c") || !strings.Contains(lines[2], "err=timeout records=") {
 			t.Errorf("got %d lines, want %d:\n%s", len(lines), 2*7, strings.Join(lines, "\n"))
 		}
 	})

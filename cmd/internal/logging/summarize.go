@@ -21,7 +21,7 @@ const (
 )
 
 // identifyingKeys are the attributes that distinguish records with the same message. Records that
-// differ only in other attributes, such as a duration, are repeats.
+// differ only in other attributes, such as a duration, are duplicates.
 var identifyingKeys = []string{"addr", "component", "node", "peer", "reason", "server-id"}
 
 // handler writes the first record of a group at once, and later ones as summaries. A group has the
@@ -120,7 +120,7 @@ func (s *summarizer) hold(key string, next slog.Handler, record slog.Record, att
 		}
 		g.timer = time.AfterFunc(wait, func() { s.flush(key, g) })
 		if partition == "" || record.Level >= slog.LevelError {
-			return false // an error may be the last line before the process ends
+			return false // an error may be the last line before the process exits
 		}
 	}
 	g.next = next

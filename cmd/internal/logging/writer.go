@@ -36,7 +36,7 @@ func (w *Writer) Write(lines []byte) (int, error) {
 	w.buffer = append(w.buffer, lines...)
 	if w.drained == nil {
 		w.drained = make(chan struct{})
-		go w.write() // the goroutine ends when the buffer is empty
+		go w.write() // the goroutine exits when the buffer is empty
 	}
 	return len(lines), nil
 }

@@ -28,7 +28,7 @@ var budgets = []struct {
 	field    func(*dataplane.Config) *int64
 }{
 	{"memtable-size", minBudget, func(c *dataplane.Config) *int64 { return &c.MemtableSize }},
-	{"log-retention", minBudget, func(c *dataplane.Config) *int64 { return &c.LogRetention }},
+	{"wal-retention", minBudget, func(c *dataplane.Config) *int64 { return &c.WALRetention }},
 	{"request-memory", minBudget, func(c *dataplane.Config) *int64 { return &c.Limits.RequestMemory }},
 	{"response-memory", minBudget, func(c *dataplane.Config) *int64 { return &c.Limits.ResponseMemory }},
 	{"inbox-memory", minBudget, func(c *dataplane.Config) *int64 { return &c.InboxBytes }},
@@ -63,7 +63,7 @@ func FitBudgets(c *dataplane.Config, limit int64) error {
 					*b.field(c) = max(b.smallest, *b.field(&defaults)*percent/100)
 				}
 			}
-			c.LearnerMemory = max(minLearnerMemory, learnerFactor*max(c.MemtableSize, c.LogRetention))
+			c.LearnerMemory = max(minLearnerMemory, learnerFactor*max(c.MemtableSize, c.WALRetention))
 			if memoryNeeded(c, limit) <= usable(limit) {
 				return true
 			}
@@ -79,7 +79,7 @@ func FitBudgets(c *dataplane.Config, limit int64) error {
 		}
 	}
 	return fmt.Errorf("the cgroup has a memory limit of %s, but a node with these settings needs %s: "+
-		"raise the limit, or lower --memtable-size, --log-retention, --request-memory, --response-memory, --inbox-memory or --watch-history",
+		"raise the limit, or lower --memtable-size, --wal-retention, --request-memory, --response-memory, --inbox-memory or --watch-history",
 		mib(limit), mib(memoryNeeded(c, limit)*10/9))
 }
 

@@ -1,6 +1,6 @@
 // Package memlimit keeps a process below the memory limit of its cgroup. It lowers the memory
 // budgets of a data node to fit the limit, and tunes the garbage collector. The server commands
-// call it before they start a server. It changes settings of the whole process, so a program that
+// call it before they start a server. It changes settings of the whole process, so an application that
 // embeds a node need not use it.
 package memlimit
 
@@ -82,7 +82,7 @@ const (
 	tuneInterval = time.Second
 )
 
-// TuneGC adjusts GOGC to the live memory of the process until ctx ends. The heap may then grow to
+// TuneGC adjusts GOGC to the live memory of the process until ctx is done. The heap may then grow to
 // 96 MiB, or by half of the live memory. The garbage is at most 128 MiB, or a quarter of the live memory if
 // that is more. The GOGC environment variable overrides it.
 func TuneGC(ctx context.Context) {

@@ -7,8 +7,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// CallerRights is the response to GET /v1/caller.
-type CallerRights struct {
+// CallerPermissions is the response to GET /v1/caller.
+type CallerPermissions struct {
 	Authorization bool              `json:"authorization"` // if this is false, every caller may do everything
 	Credential    string            `json:"credential"`    // Credential is "token", "certificate" or "none"
 	Subject       string            `json:"subject"`       // Subject is "token/ID" or "client/NAME", or "" without a credential
@@ -17,12 +17,12 @@ type CallerRights struct {
 	Grants        []access.Grant    `json:"grants"`
 }
 
-// ServeCaller tells callers who they are and what they may do. Its route needs the right Identified.
+// ServeCaller tells callers who they are and what they may do. Its route needs the permission Identified.
 func (a *Authorizer) ServeCaller(w http.ResponseWriter, r *http.Request) {
-	out := CallerRights{Credential: "none", Capability: access.Admin, Grants: []access.Grant{{Verbs: access.AllVerbs}}}
+	out := CallerPermissions{Credential: "none", Capability: access.Admin, Grants: []access.Grant{{Verbs: access.AllVerbs}}}
 	if s := a.Session(r); s != nil {
-		role := s.caller.Rights()
-		out = CallerRights{true, "certificate", s.caller.String(), role.Name, role.Capability, append([]access.Grant{}, role.Grants...)}
+		role := s.caller.Permissions()
+		out = CallerPermissions{true, "certificate", s.caller.String(), role.Name, role.Capability, append([]access.Grant{}, role.Grants...)}
 		if s.hasToken {
 			out.Credential = "token"
 		}

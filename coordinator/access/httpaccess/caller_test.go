@@ -10,9 +10,9 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/openapi/openapitest"
 )
 
-func TestCallerLearnsItsRights(t *testing.T) {
+func TestCallerLearnsItsPermissions(t *testing.T) {
 	t.Parallel()
-	openapitest.CheckSchema(t, "Caller", CallerRights{})
+	openapitest.CheckSchema(t, "Caller", CallerPermissions{})
 	s := newTestServer(t, Settings{}, 0)
 	s.routes.Add("GET /caller", Identified, s.ServeCaller)
 	open := httptest.NewRecorder()

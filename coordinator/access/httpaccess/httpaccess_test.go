@@ -26,13 +26,13 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// testServer has a route of each kind. Its access table gives the token the role reader: view, and read
+// testServer has a route of each kind. Its RBAC policy gives the token the role reader: view, and read
 // below a/.
 type testServer struct {
 	*Authorizer
 	router *chi.Mux
 	routes Routes
-	table  *access.Table
+	policy *access.Policy
 	token  string
 	log    bytes.Buffer // the server logs here
 }
@@ -52,12 +52,12 @@ func newTestServer(t *testing.T, settings Settings, ttl time.Duration) *testServ
 	t.Cleanup(s.Close)
 	s.routes = s.Routes(s.router, http.NotFound)
 	ok := func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "ok") }
-	for route, right := range map[string]Right{"GET /public": Public, "GET /nodes/{id}": Identified, "GET /view": CanView, "POST /operate": CanOperate} {
-		s.routes.Add(route, right, ok)
+	for route, permission := range map[string]Permission{"GET /public": Public, "GET /nodes/{id}": Identified, "GET /view": CanView, "POST /operate": CanOperate} {
+		s.routes.Add(route, permission, ok)
 	}
 	s.routes.Add("GET /kv/*", PerKey, func(w http.ResponseWriter, r *http.Request) {
 		if err := s.Session(r).CheckKey(access.Read, chi.URLParam(r, "*")); err != nil {
-			RefusalOf(err).Write(w)
+			ErrorResponseOf(err).Write(w)
 			return
 		}
 		ok(w, r)
@@ -65,7 +65,7 @@ func newTestServer(t *testing.T, settings Settings, ttl time.Duration) *testServ
 	token, text := access.NewToken(access.TokenRandomness{1})
 	token.Role = "reader"
 	s.token = text
-	s.table = &access.Table{}
+	s.policy = &access.Policy{}
 	if ttl > 0 {
 		token.ExpiresAt = access.TimeOf(time.Now().Add(ttl))
 	}
@@ -76,8 +76,8 @@ func newTestServer(t *testing.T, settings Settings, ttl time.Duration) *testServ
 
 // logged returns what the server has logged. Timers write to the log too.
 func (s *testServer) logged() string {
-	s.refusals.mu.Lock()
-	defer s.refusals.mu.Unlock()
+	s.denials.mu.Lock()
+	defer s.denials.mu.Unlock()
 	return s.log.String()
 }
 
@@ -93,12 +93,12 @@ func (s *testServer) audited(t *testing.T) string {
 
 func (s *testServer) change(t *testing.T, c access.Change) {
 	t.Helper()
-	next, err := s.table.Apply(c, s.table.Version+1, access.TimeOf(time.Now()))
+	next, err := s.policy.Apply(c, s.policy.Version+1, access.TimeOf(time.Now()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.table = next
-	s.SetTable(next)
+	s.policy = next
+	s.SetPolicy(next)
 }
 
 // do sends a request with an Authorization header, unless that is "".
@@ -115,7 +115,7 @@ func (s *testServer) do(method, path, authorization string, change ...func(*http
 	return w
 }
 
-func TestRightsOfRoutes(t *testing.T) {
+func TestPermissionsOfRoutes(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Settings{}, 0)
 	bearer := "Bearer " + s.token
@@ -164,14 +164,14 @@ func TestCertificatesAndTokens(t *testing.T) {
 			t.Errorf("%+v: got %d %s, want %d", test, w.Code, w.Body, test.status)
 		}
 	}
-	s.Authorizer.table.Store(nil) // the server has no table, as after its start
+	s.Authorizer.policy.Store(nil) // the server has no policy, as after its start
 	for identity, want := range map[string]int{"client/admin": 200, "client/ci": 503} {
 		if w := s.do("GET", "/kv/b", "", as(identity)); w.Code != want {
-			t.Errorf("%s without a table: got %d %s, want %d", identity, w.Code, w.Body, want)
+			t.Errorf("%s without a policy: got %d %s, want %d", identity, w.Code, w.Body, want)
 		}
 	}
 	if w := s.do("GET", "/kv/a/x", "Bearer "+s.token); w.Code != 503 {
-		t.Errorf("a token without a table: got %d %s, want 503", w.Code, w.Body)
+		t.Errorf("a token without a policy: got %d %s, want 503", w.Code, w.Body)
 	}
 }
 
@@ -192,12 +192,12 @@ func TestAuthorizationOff(t *testing.T) {
 	if !called {
 		t.Error("something is not allowed")
 	}
-	a.SetTable(nil)
-	a.ConfirmTable(time.Now())
+	a.SetPolicy(nil)
+	a.ConfirmPolicy(time.Now())
 	a.Close()
 }
 
-// A long request ends when its caller loses the right, and not before.
+// A long request ends when its caller loses the permission, and not before.
 func TestFollow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -224,7 +224,7 @@ func TestFollow(t *testing.T) {
 		narrowed := follow()
 		s.change(t, access.SetUser{User: access.User{Name: "x", Role: "viewer"}})
 		check(narrowed, nil)
-		wide := s.table.Roles[0]
+		wide := s.policy.Roles[0]
 		s.change(t, access.SetRole{Role: access.Role{Name: "reader", Grants: []access.Grant{{Prefix: "a/b", Verbs: access.Watch}}}})
 		check(narrowed, &access.DeniedError{})
 		s.change(t, access.SetRole{Role: wide})
@@ -242,13 +242,13 @@ func TestFollow(t *testing.T) {
 	})
 }
 
-// Tables may arrive in another order, from different coordinators.
-func TestEarlierTableIsIgnored(t *testing.T) {
+// Policies may arrive in another order, from different coordinators.
+func TestEarlierPolicyIsIgnored(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Settings{}, 0)
-	earlier := s.table
+	earlier := s.policy
 	s.change(t, access.RevokeToken{ID: earlier.Tokens[0].ID})
-	s.SetTable(earlier)
+	s.SetPolicy(earlier)
 	if w := s.do("GET", "/kv/a/x", "Bearer "+s.token); w.Code != http.StatusUnauthorized {
 		t.Errorf("got %d %s, want 401 because the token is revoked", w.Code, w.Body)
 	}
@@ -259,10 +259,10 @@ func TestRevokedTokenEndsLongRequests(t *testing.T) {
 	s := newTestServer(t, Settings{}, 0)
 	var ctx context.Context
 	s.routes.Add("GET /watch", PerKey, func(_ http.ResponseWriter, r *http.Request) {
-		ctx, _ = s.Session(r).Follow(r.Context(), func(*access.Caller) error { return nil }) //nolint:govet // the revocation ends it
+		ctx, _ = s.Session(r).Follow(r.Context(), func(*access.Caller) error { return nil }) //nolint:govet // the revocation cancels it
 	})
 	s.do("GET", "/watch", "Bearer "+s.token)
-	s.change(t, access.RevokeToken{ID: s.table.Tokens[0].ID})
+	s.change(t, access.RevokeToken{ID: s.policy.Tokens[0].ID})
 	if err := context.Cause(ctx); !errors.Is(err, access.ErrBadToken) {
 		t.Errorf("got cause %v, want %v", err, access.ErrBadToken)
 	}
@@ -292,7 +292,7 @@ func TestWrongTokensAreDelayed(t *testing.T) {
 		if n := strings.Count(s.logged(), "\n"); n != 1 {
 			t.Errorf("got %d log lines, want one for the first wrong token: %s", n, s.logged())
 		}
-		<-time.After(refusalWindow)
+		<-time.After(denialWindow)
 		synctest.Wait()
 		if got := s.logged(); !strings.Contains(got, "requests=12") {
 			t.Errorf("got %s, want a summary of 12 requests", got)
@@ -316,13 +316,13 @@ func TestAuditLog(t *testing.T) {
 		t.Errorf("got %s, want one line for the command", got)
 	}
 	before := len(s.audited(t))
-	for range auditedRefusals + 5 {
+	for range auditedDenials + 5 {
 		s.do("GET", "/kv/secret", "Bearer "+s.token)
 	}
 	s.Close()
 	lines := strings.Split(strings.TrimSpace(s.audited(t)[before:]), "\n")
-	if len(lines) != auditedRefusals+1 || !strings.Contains(lines[0], `"caller":"token/aeaaaaaa"`) || !strings.Contains(lines[auditedRefusals], `"requests":5`) {
-		t.Errorf("got %d lines, the first %s, the last %s, want %d and a summary", len(lines), lines[0], lines[len(lines)-1], auditedRefusals)
+	if len(lines) != auditedDenials+1 || !strings.Contains(lines[0], `"caller":"token/aeaaaaaa"`) || !strings.Contains(lines[auditedDenials], `"requests":5`) {
+		t.Errorf("got %d lines, the first %s, the last %s, want %d and a summary", len(lines), lines[0], lines[len(lines)-1], auditedDenials)
 	}
 }
 
@@ -335,7 +335,7 @@ func TestBackupIsAuditedOnceAMinute(t *testing.T) {
 		admin := WithIdentity(t.Context(), access.Identity{Name: "client/admin"})
 		for range 4 {
 			handler(httptest.NewRecorder(), httptest.NewRequestWithContext(admin, "POST", "/v1/capture", http.NoBody))
-			<-time.After(refusalWindow / 2)
+			<-time.After(denialWindow / 2)
 		}
 		if got := s.audited(t); served != 4 || strings.Count(got, "\n") != 2 {
 			t.Errorf("got %d requests and %s, want 4 requests in 2 lines", served, got)
@@ -344,22 +344,22 @@ func TestBackupIsAuditedOnceAMinute(t *testing.T) {
 }
 
 // The audit log names what a caller claims to be, and never the secret of a token.
-func TestAuditedRefusals(t *testing.T) {
+func TestAuditedDenials(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Settings{}, 0)
-	id := s.table.Tokens[0].ID
+	id := s.policy.Tokens[0].ID
 	s.change(t, access.RevokeToken{ID: id})
-	refused := &httpguard.Refusal{Code: "wrong-host", Detail: "no such host"}
+	denial := &httpguard.ErrorResponse{Code: "wrong-host", Detail: "no such host"}
 	r := httptest.NewRequest("POST", "/v1/tokens/"+s.token+"/revoke", http.NoBody)
 	for _, test := range []struct {
 		do   func()
 		want string
 	}{
 		{func() { s.do("GET", "/kv/a/x", "Bearer "+s.token) }, `"claims":"token/` + id + `"`},
-		{func() { s.NoteRefusal(r, refused) }, `"path":"/v1/tokens/hf_` + id + `_.../revoke","err":"wrong-host: no such host"`},
+		{func() { s.NoteDenial(r, denial) }, `"path":"/v1/tokens/hf_` + id + `_.../revoke","err":"wrong-host: no such host"`},
 		{func() {
-			s.refusals.noteCertificate(&certs.Refusal{Addr: "192.0.2.7:99", Identity: "holdfast://shop/node/n1", Serial: "ab", Err: ErrNoCredential})
-		}, `"msg":"certificate refused","claims":"holdfast://shop/node/n1","serial":"ab","addr":"192.0.2.7:99"`},
+			s.denials.noteCertificate(&certs.Rejection{Addr: "192.0.2.7:99", Identity: "holdfast://shop/node/n1", Serial: "ab", Err: ErrNoCredential})
+		}, `"msg":"certificate rejected","claims":"holdfast://shop/node/n1","serial":"ab","addr":"192.0.2.7:99"`},
 	} {
 		before := len(s.audited(t))
 		test.do()
@@ -372,13 +372,13 @@ func TestAuditedRefusals(t *testing.T) {
 	}
 }
 
-// Refused certificates fill the log no faster than wrong tokens.
-func TestRefusedCertificatesAreSummarized(t *testing.T) {
+// Rejected certificates fill the log no faster than wrong tokens.
+func TestRejectedCertificatesAreSummarized(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Settings{}, 0)
 	logged := 0
 	for range loggedCertificates + 5 {
-		if s.refusals.noteCertificate(&certs.Refusal{Addr: "192.0.2.7:99", Err: ErrNoCredential}) {
+		if s.denials.noteCertificate(&certs.Rejection{Addr: "192.0.2.7:99", Err: ErrNoCredential}) {
 			logged++
 		}
 	}
@@ -407,10 +407,10 @@ func TestForwardedAddresses(t *testing.T) {
 	}
 }
 
-func TestTableTimeout(t *testing.T) {
+func TestPolicyTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestServer(t, Settings{TableTimeout: time.Minute}, 0)
+		s := newTestServer(t, Settings{PolicyTimeout: time.Minute}, 0)
 		check := func(when string, want int) {
 			t.Helper()
 			if w := s.do("GET", "/kv/a/x", "Bearer "+s.token); w.Code != want {
@@ -424,21 +424,21 @@ func TestTableTimeout(t *testing.T) {
 			requests = append(requests, ctx)
 		})
 		check("never confirmed", 503)
-		s.ConfirmTable(time.Now())
+		s.ConfirmPolicy(time.Now())
 		s.do("GET", "/watch", "Bearer "+s.token)
 		s.do("GET", "/watch", "", func(r *http.Request) {
 			*r = *r.WithContext(WithIdentity(r.Context(), access.Identity{Name: "client/admin"}))
 		})
 		<-time.After(time.Minute)
 		check("confirmed a minute ago", 200)
-		if err := errors.Join(LostRight(requests[0]), LostRight(requests[1])); err != nil {
+		if err := errors.Join(LostPermission(requests[0]), LostPermission(requests[1])); err != nil {
 			t.Errorf("confirmed a minute ago: a long request ended: %v", err)
 		}
 		<-time.After(time.Millisecond)
 		check("confirmed earlier", 503)
 		<-time.After(2 * time.Second)
-		if got := LostRight(requests[0]); !errors.Is(got, errTableTimeout) || requests[1].Err() != nil {
-			t.Errorf("long requests with an old table: got %v with a token and %v with a certificate, want only the first to end", got, requests[1].Err())
+		if got := LostPermission(requests[0]); !errors.Is(got, errPolicyTimeout) || requests[1].Err() != nil {
+			t.Errorf("long requests with an old policy: got %v with a token and %v with a certificate, want only the first to end", got, requests[1].Err())
 		}
 	})
 }

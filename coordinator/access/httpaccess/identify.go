@@ -22,8 +22,8 @@ type Client struct {
 // Open returns the session of a connection. Open identifies the client by its token, or else by its certificate. A nil
 // Authorizer returns nil, nil.
 //
-// After an error the session is nil too, and must not be used. The error is ErrNoCredential, or RefusalOf classifies it.
-// Open counts and audits each error. If the address has sent many wrong tokens, Open waits for a second, or until ctx ends.
+// After an error the session is nil too, and must not be used. The error is ErrNoCredential, or ErrorResponseOf classifies it.
+// Open counts and audits each error. If the address has sent many wrong tokens, Open waits for a second, or until ctx is done.
 //
 // Call Renew before each command. Renew and SetCommand must not run beside other methods of the session.
 func (a *Authorizer) Open(ctx context.Context, c Client) (*Session, error) {
@@ -47,7 +47,7 @@ func (s *Session) identifyRequest() error {
 		}
 		return s.identify(token, true)
 	}
-	if IsRelayed(s.request) || s.right.needsToken {
+	if IsRelayed(s.request) || s.permission.needsToken {
 		return errTokenRequired
 	}
 	return s.identify("", false)
@@ -55,21 +55,21 @@ func (s *Session) identifyRequest() error {
 
 // identify finds the caller by its token, or else by its certificate.
 func (s *Session) identify(token string, hasToken bool) (err error) {
-	t := s.authorizer.table.Load()
+	p := s.authorizer.policy.Load()
 	now := access.TimeOf(time.Now())
 	if hasToken {
-		if err := s.authorizer.checkTableAge(now); err != nil {
+		if err := s.authorizer.checkPolicyAge(now); err != nil {
 			return err
 		}
 		s.hasToken = true
 		token = strings.TrimSpace(token)
-		if s.caller, err = t.AuthenticateToken(token, now); err != nil {
+		if s.caller, err = p.AuthenticateToken(token, now); err != nil {
 			s.claim = access.TokenSubject(token)
 		}
 		return err
 	}
 	if i, has := s.identity(); has {
-		if s.caller, err = t.Authenticate(i, now); err != nil {
+		if s.caller, err = p.Authenticate(i, now); err != nil {
 			s.claim = i.Name
 		}
 		return err
@@ -89,10 +89,10 @@ func (s *Session) identity() (i access.Identity, ok bool) {
 }
 
 func identityOfPeer(p *certs.Peer) access.Identity {
-	return access.Identity{Name: p.Subject, Serial: p.Serial, ExpiresAt: access.TimeOf(p.EndsAt)}
+	return access.Identity{Name: p.Subject, Serial: p.Serial, ExpiresAt: access.TimeOf(p.ExpiresAt)}
 }
 
-// address returns the address by which the caller's refusals are counted and logged.
+// address returns the address by which the caller's denials are counted and logged.
 func (s *Session) address() string {
 	if s.request != nil {
 		return transport.SourceNetwork(s.authorizer.callerAddr(s.request))

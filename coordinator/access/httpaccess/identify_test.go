@@ -19,7 +19,7 @@ func withToken(token string) Client {
 func TestOpen(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Settings{}, 0)
-	admin := &certs.Peer{Subject: "client/admin", Serial: "3f9a", EndsAt: time.Now().Add(time.Hour)}
+	admin := &certs.Peer{Subject: "client/admin", Serial: "3f9a", ExpiresAt: time.Now().Add(time.Hour)}
 	for _, test := range []struct {
 		client Client
 		name   string
@@ -39,11 +39,11 @@ func TestOpen(t *testing.T) {
 	session, _ := s.Open(t.Context(), withToken(s.token))
 	session.SetCommand("get")
 	if session.CheckKey(access.Read, "a/1") != nil || session.CheckKey(access.Read, "b") == nil {
-		t.Error("the session lacks the rights of its role, or has others")
+		t.Error("the session lacks the permissions of its role, or has others")
 	}
 	const want = `"caller":"token/aeaaaaaa","addr":"192.0.2.1","protocol":"redis","command":"get"`
 	if got := s.audited(t); strings.Count(got, "\n") != 4 || !strings.Contains(got, want) || strings.Contains(got, s.token[12:]) {
-		t.Errorf("got %s, want 4 refusals, %s, and no secret", got, want)
+		t.Errorf("got %s, want 4 denials, %s, and no secret", got, want)
 	}
 	if got, err := (*Authorizer)(nil).Open(t.Context(), Client{}); got != nil || err != nil {
 		t.Errorf("without authorization: got %v, %v, want nil, nil", got, err)
@@ -69,11 +69,11 @@ func TestWrongTokensOfAllProtocolsCountTogether(t *testing.T) {
 	})
 }
 
-func TestSessionHasNoRightsAfterFailedRenew(t *testing.T) {
+func TestSessionHasNoPermissionsAfterFailedRenew(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestServer(t, Settings{TableTimeout: time.Minute}, 0)
-		s.ConfirmTable(time.Now())
+		s := newTestServer(t, Settings{PolicyTimeout: time.Minute}, 0)
+		s.ConfirmPolicy(time.Now())
 		session, err := s.Open(t.Context(), withToken(s.token))
 		if err != nil {
 			t.Fatal(err)
@@ -81,13 +81,13 @@ func TestSessionHasNoRightsAfterFailedRenew(t *testing.T) {
 		check := func(when string, want bool) {
 			t.Helper()
 			if err := session.Renew(); (err == nil) != want || session.MayRead("a/1") != want || session.MayView() != want {
-				t.Errorf("%s: got %v, read %v, view %v, want rights: %v", when, err, session.MayRead("a/1"), session.MayView(), want)
+				t.Errorf("%s: got %v, read %v, view %v, want permissions: %v", when, err, session.MayRead("a/1"), session.MayView(), want)
 			}
 		}
 		<-time.After(2 * time.Minute)
-		check("with an old table", false)
-		s.ConfirmTable(time.Now())
-		check("with a confirmed table", true)
+		check("with an old policy", false)
+		s.ConfirmPolicy(time.Now())
+		check("with a confirmed policy", true)
 		s.change(t, access.RevokeToken{ID: "aeaaaaaa"})
 		check("after the revocation", false)
 		check("at the next command", false)

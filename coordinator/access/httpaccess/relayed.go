@@ -16,7 +16,7 @@ const relayHeader = "Holdfast-Relayed-For"
 var (
 	errTokenRequired = errors.New("another server must serve this request, and a client certificate cannot be passed on to it: " +
 		"send Authorization: Bearer TOKEN, or send commands to a coordinator and requests for keys to a data node")
-	tokenRequired = httpguard.Refusal{Status: http.StatusUnauthorized, Code: "token-required", Detail: errTokenRequired.Error() + ". Nothing was applied"}
+	tokenRequired = httpguard.ErrorResponse{Status: http.StatusUnauthorized, Code: "token-required", Detail: errTokenRequired.Error() + ". Nothing was applied"}
 )
 
 // IsRelayed reports whether a request says that a server has passed it on.
@@ -42,7 +42,7 @@ func relayedFor(r *http.Request) (address string, ok bool) {
 }
 
 // MayList reports whether the response may have the name of a key. A server of the cluster may see all names: it
-// shows them only to its own callers with this right.
+// shows them only to its own callers with this permission.
 func (s *Session) MayList(key string) bool {
 	return s == nil || s.caller.IsServer() || s.caller.CheckKey(access.List, key) == nil
 }

@@ -10,27 +10,27 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// Right is what a route requires, with authorization.
-type Right struct {
+// Permission is what a route requires, with authorization.
+type Permission struct {
 	isPublic   bool
 	needsToken bool
 	isRepeated bool // one command makes thousands of requests, so the audit log has a caller once a minute
 	capability access.Capability
 }
 
-// Each route requires one of these rights.
+// Each route requires one of these permissions.
 var (
-	Public     = Right{isPublic: true}   // Public needs no credential
-	Identified = Right{}                 // Identified needs any valid credential
-	PerKey     = Identified              // the handler judges the keys with the Session
-	HasToken   = Right{needsToken: true} // HasToken needs a valid token, because the request is relayed
-	CanView    = Right{capability: access.View}
-	CanOperate = Right{capability: access.Operate}
-	CanAdmin   = Right{capability: access.Admin}
-	CanBackUp  = Right{capability: access.Admin, isRepeated: true}
+	Public     = Permission{isPublic: true}   // Public needs no credential
+	Identified = Permission{}                 // Identified needs any valid credential
+	PerKey     = Identified                   // the handler checks the keys with the Session
+	HasToken   = Permission{needsToken: true} // HasToken needs a valid token, because the request is relayed
+	CanView    = Permission{capability: access.View}
+	CanOperate = Permission{capability: access.Operate}
+	CanAdmin   = Permission{capability: access.Admin}
+	CanBackUp  = Permission{capability: access.Admin, isRepeated: true}
 )
 
-// Routes adds routes to a router. No route can be added without its right.
+// Routes adds routes to a router. No route can be added without its permission.
 type Routes struct {
 	router     *chi.Mux
 	authorizer *Authorizer
@@ -46,7 +46,7 @@ func (a *Authorizer) Routes(router *chi.Mux, notFound http.HandlerFunc) Routes {
 			return
 		}
 		w.Header().Set("Allow", allowed)
-		httpguard.Refusal{Status: http.StatusMethodNotAllowed, Code: "method-not-allowed", Detail: "this path does not support " + r.Method + "; use one of " + allowed}.Write(w)
+		httpguard.ErrorResponse{Status: http.StatusMethodNotAllowed, Code: "method-not-allowed", Detail: "this path does not support " + r.Method + "; use one of " + allowed}.Write(w)
 	})
 	return Routes{router, a}
 }
@@ -63,9 +63,9 @@ func allowedMethods(router *chi.Mux, path string) string {
 }
 
 // Add adds a route, such as "GET /v1/partitions/{id}". A route for GET serves HEAD too.
-func (r Routes) Add(route string, right Right, handler http.HandlerFunc) {
+func (r Routes) Add(route string, permission Permission, handler http.HandlerFunc) {
 	method, pattern, _ := strings.Cut(route, " ")
-	handler = r.authorizer.Require(right, handler)
+	handler = r.authorizer.Require(permission, handler)
 	r.router.Method(method, pattern, handler)
 	if method == http.MethodGet {
 		r.router.Head(pattern, handler)

@@ -17,8 +17,8 @@ type Session struct {
 	authorizer *Authorizer
 	caller     access.Caller // caller has no role if the caller is not known
 	hasToken   bool          // otherwise the caller has a certificate, or no credential
-	claim      string        // claim tells the audit log whose token or certificate was refused
-	right      Right         // the route needs this right
+	claim      string        // claim tells the audit log whose token or certificate was rejected
+	permission Permission    // the route needs this permission
 	request    *http.Request // request is nil for a connection
 	client     *Client       // client is nil for an HTTP request
 	command    string        // SetCommand has set this name
@@ -27,7 +27,7 @@ type Session struct {
 type sessionKey struct{}
 
 // Session returns the caller of a request that has passed Require. The session is nil if authorization is
-// off. Otherwise a request that has not passed Require has no rights.
+// off. Otherwise a request that has not passed Require has no permissions.
 func (a *Authorizer) Session(r *http.Request) *Session {
 	if a == nil {
 		return nil
@@ -38,13 +38,13 @@ func (a *Authorizer) Session(r *http.Request) *Session {
 	return &Session{authorizer: a, request: r}
 }
 
-// CheckKey returns an error unless the caller has all the verbs for a key. RefusalOf turns the error
+// CheckKey returns an error unless the caller has all the verbs for a key. ErrorResponseOf turns the error
 // into a response. The key is the one that storage uses, after all decoding.
 func (s *Session) CheckKey(v access.Verbs, key string) error {
 	if s == nil {
 		return nil
 	}
-	return s.noteRefusal(s.caller.CheckKey(v, key))
+	return s.noteDenial(s.caller.CheckKey(v, key))
 }
 
 // CheckPrefix returns an error unless the caller has all the verbs for every key with a prefix.
@@ -52,7 +52,7 @@ func (s *Session) CheckPrefix(v access.Verbs, prefix string) error {
 	if s == nil {
 		return nil
 	}
-	return s.noteRefusal(s.caller.CheckPrefix(v, prefix))
+	return s.noteDenial(s.caller.CheckPrefix(v, prefix))
 }
 
 // Check returns the error of a check of the caller: one that Follow asks again later.
@@ -60,24 +60,24 @@ func (s *Session) Check(check func(*access.Caller) error) error {
 	if s == nil {
 		return nil
 	}
-	return s.noteRefusal(check(&s.caller))
+	return s.noteDenial(check(&s.caller))
 }
 
-// CheckAgain judges the caller by the newest access table, and returns an error if the caller has lost the right of the
-// route. Use CheckAgain for a request that has waited, and respond to an error with Refuse.
+// CheckAgain authorizes the caller against the newest RBAC policy, and returns an error if the caller has lost the permission of the
+// route. Use CheckAgain for a request that has waited, and respond to an error with Deny.
 func (s *Session) CheckAgain() error {
 	if s == nil {
 		return nil
 	}
 	renewed, err := s.authorizer.renew(&s.caller, s.hasToken)
 	if err == nil {
-		err = renewed.CheckCapability(s.right.capability)
+		err = renewed.CheckCapability(s.permission.capability)
 	}
 	return err
 }
 
-// Renew judges the caller by the newest access table from now on. Use Renew for a request that has waited, such as
-// for a slow body, before the next check. After an error the caller has no rights, until a later Renew succeeds.
+// Renew authorizes the caller against the newest RBAC policy from now on. Use Renew for a request that has waited, such as
+// for a slow body, before the next check. After an error the caller has no permissions, until a later Renew succeeds.
 func (s *Session) Renew() error {
 	if s == nil {
 		return nil
@@ -86,13 +86,13 @@ func (s *Session) Renew() error {
 	if err == nil {
 		s.caller = renewed
 	} else {
-		s.caller.DropRights()
+		s.caller.DropPermissions()
 	}
-	return s.noteRefusal(err)
+	return s.noteDenial(err)
 }
 
-// Refuse responds with an error of CheckAgain.
-func (s *Session) Refuse(w http.ResponseWriter, err error) { s.authorizer.refuse(w, s, err) }
+// Deny responds with an error of CheckAgain.
+func (s *Session) Deny(w http.ResponseWriter, err error) { s.authorizer.deny(w, s, err) }
 
 // MayRead reports whether the response may show if the key exists. A caller that may only write must not
 // learn whether the key exists.
@@ -119,22 +119,22 @@ func (s *Session) Name() string {
 	return s.caller.String()
 }
 
-// noteRefusal counts an error, adds the error to the audit log, and returns it.
-func (s *Session) noteRefusal(err error) error {
+// noteDenial counts an error, adds the error to the audit log, and returns it.
+func (s *Session) noteDenial(err error) error {
 	if err == nil {
 		return nil
 	}
-	if s.authorizer.server.OnRefused != nil {
-		s.authorizer.server.OnRefused(RefusalOf(err).Code)
+	if s.authorizer.server.OnDenied != nil {
+		s.authorizer.server.OnDenied(ErrorResponseOf(err).Code)
 	}
-	s.authorizer.refusals.note(s.address(), isWrongCredential(err), err, s.attributes)
+	s.authorizer.denials.note(s.address(), isWrongCredential(err), err, s.attributes)
 	return err
 }
 
-// noteAndDelay is noteRefusal, and then lets a caller with many wrong tokens wait.
+// noteAndDelay is noteDenial, and then lets a caller with many wrong tokens wait.
 func (s *Session) noteAndDelay(ctx context.Context, err error) error {
-	if isWrongCredential(s.noteRefusal(err)) {
-		s.authorizer.refusals.delay(ctx, s.address())
+	if isWrongCredential(s.noteDenial(err)) {
+		s.authorizer.denials.delay(ctx, s.address())
 	}
 	return err
 }
@@ -172,20 +172,20 @@ func (s *Session) attributes(more ...any) []any {
 	return append(out, more...)
 }
 
-// longRequest is a request that is judged again when the access table changes.
+// longRequest is a request that is authorized again when the RBAC policy changes.
 type longRequest struct {
 	authorizer *Authorizer
 	caller     access.Caller
 	hasToken   bool
 	check      func(*access.Caller) error
-	note       func(error) // note counts a refusal of the request, once
+	note       func(error) // note counts a denial of the request, once
 	cancel     context.CancelCauseFunc
-	expiry     *time.Timer // expiry is nil if the credential does not end
+	expiry     *time.Timer // expiry is nil if the credential does not expire
 }
 
-// Follow returns a context for a request that runs for long. The context ends when ctx ends, and when the caller
-// loses its right: because its role, its token or its certificate has changed or ended. LostRight
-// then returns the reason. check asks for the right, and must not block. Call the returned
+// Follow returns a context for a request that runs for long. The context is cancelled when ctx is done, and when the caller
+// loses its permission: because its role, its token or its certificate has changed or expired. LostPermission
+// then returns the reason. check asks for the permission, and must not block. Call the returned
 // function at the end of the request.
 //
 //	ctx, end := s.Follow(r.Context(), func(c *access.Caller) error { return c.CheckPrefix(access.Watch, prefix) })
@@ -196,7 +196,7 @@ func (s *Session) Follow(ctx context.Context, check func(*access.Caller) error) 
 	}
 	a := s.authorizer
 	var once sync.Once
-	l := &longRequest{authorizer: a, caller: s.caller, hasToken: s.hasToken, check: check, note: func(err error) { once.Do(func() { _ = s.noteRefusal(err) }) }}
+	l := &longRequest{authorizer: a, caller: s.caller, hasToken: s.hasToken, check: check, note: func(err error) { once.Do(func() { _ = s.noteDenial(err) }) }}
 	ctx, l.cancel = context.WithCancelCause(ctx)
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -205,13 +205,13 @@ func (s *Session) Follow(ctx context.Context, check func(*access.Caller) error) 
 		l.expiry = time.AfterFunc(time.Until(time.UnixMilli(int64(end))), func() {
 			a.mu.Lock()
 			defer a.mu.Unlock()
-			l.judge()
+			l.reauthorize()
 			if ctx.Err() == nil {
 				l.expiry.Reset(time.Second) // the wall clock was set back
 			}
 		})
 	}
-	l.judge() // the table may have changed since the request was judged
+	l.reauthorize() // the policy may have changed since the request was authorized
 	return ctx, func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -219,44 +219,44 @@ func (s *Session) Follow(ctx context.Context, check func(*access.Caller) error) 
 	}
 }
 
-// judge ends the request if its caller has lost the right. The caller holds the authorizer's lock.
-func (l *longRequest) judge() {
+// reauthorize ends the request if its caller has lost the permission. The caller holds the authorizer's lock.
+func (l *longRequest) reauthorize() {
 	renewed, err := l.authorizer.renew(&l.caller, l.hasToken)
 	if err == nil {
 		err = l.check(&renewed)
 	}
 	if err != nil {
-		l.end(&lostRight{err, l.note})
+		l.end(&lostPermission{err, l.note})
 	}
 }
 
-// renew returns a caller with the rights that it has now.
+// renew returns a caller with the permissions that it has now.
 func (a *Authorizer) renew(c *access.Caller, hasToken bool) (access.Caller, error) {
 	now := access.TimeOf(time.Now())
-	renewed, err := a.table.Load().Renew(c, now)
+	renewed, err := a.policy.Load().Renew(c, now)
 	if err == nil && hasToken {
-		err = a.checkTableAge(now)
+		err = a.checkPolicyAge(now)
 	}
 	return renewed, err
 }
 
-// lostRight is the cause with which a context of Follow ends.
-type lostRight struct {
+// lostPermission is the cause with which a context of Follow ends.
+type lostPermission struct {
 	error
-	note func(error) // note counts the refusal, once
+	note func(error) // note counts the denial, once
 }
 
 // Unwrap returns the reason.
-func (l *lostRight) Unwrap() error { return l.error }
+func (l *lostPermission) Unwrap() error { return l.error }
 
-// LostRight returns why the caller of a long request has lost its right, or nil if the caller still has the right. ctx comes
-// from Session.Follow, or is derived from such a context. RefusalOf turns the error into a response.
-func LostRight(ctx context.Context) error {
-	var lost *lostRight
+// LostPermission returns why the caller of a long request has lost its permission, or nil if the caller still has the permission. ctx comes
+// from Session.Follow, or is derived from such a context. ErrorResponseOf turns the error into a response.
+func LostPermission(ctx context.Context) error {
+	var lost *lostPermission
 	if !errors.As(context.Cause(ctx), &lost) {
 		return nil
 	}
-	lost.note(lost.error) // judge does not do this, because it must not wait for the audit log
+	lost.note(lost.error) // reauthorize does not do this, because it must not wait for the audit log
 	return lost.error
 }
 

@@ -21,7 +21,7 @@ func (w *world) report(format string, args ...any) {
 }
 
 // acknowledge records a write, unless the cluster has given up the partition's data since the write began. The
-// answer of a server with an old map may come that late. A sole replica needs no other server, so it also
+// response of a server with an old map may come that late. A sole replica needs no other server, so it also
 // acknowledges later writes on a disk that the operator has given up, until it gets the new map.
 func (w *world) acknowledge(p *process, id partition.ID, a attempt) {
 	w.trace.add("%s acknowledges a write of key %d of %v in epoch %d", p.name, a.key, id, a.sequence>>32)

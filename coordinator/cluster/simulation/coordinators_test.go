@@ -30,7 +30,7 @@ type coordinators struct {
 	links        []*link
 	backups      []backup
 	// mapsAfter delays the maps after a recovery, because a coordinator sends none until its own
-	// mark of the restore is gone. Its keepalives go on.
+	// mark of the restore is gone. Its keepalives continue.
 	mapsAfter time.Time
 }
 
@@ -45,11 +45,11 @@ var noLeader = protocol.Reply{Code: protocol.Retry, Text: "there is no leader"}
 func newCoordinators(w *world) *coordinators {
 	c := &coordinators{w: w, seed: w.seed, trace: w.trace, machine: state.New()}
 	for _, name := range []string{"c1", "c2", "c3"} {
-		k := &coordinator{name: name, now: newClock(w.seed.dice(name))}
+		k := &coordinator{name: name, now: newClock(w.seed.newRand(name))}
 		k.restart()
 		c.members = append(c.members, k)
 	}
-	c.elect(w.seed.dice("election"))
+	c.elect(w.seed.newRand("election"))
 	c.apply(state.CreateCluster{ClusterID: "c", Application: "simulation", Settings: w.settings})
 	return c
 }
@@ -66,7 +66,7 @@ func (c *coordinators) applyLocked(command state.Command) state.Result {
 	c.index++
 	r := c.machine.Apply(c.index, state.WithTerm(command, c.term))
 	after := c.machine.Map()
-	c.trace.add("command %d is %T; refused: %t", c.index, command, r.Err != nil)
+	c.trace.add("command %d is %T; rejected: %t", c.index, command, r.Err != nil)
 	for i, conf := range after.Partitions {
 		if i >= len(before.Partitions) || conf.Epoch != before.Partitions[i].Epoch {
 			c.trace.add("%v: epoch %d, primary %s, in sync %v, learners %v", conf.ID, conf.Epoch, conf.Primary, partition.NodeIDs(conf.Replicas), partition.NodeIDs(conf.Learners))
@@ -74,9 +74,9 @@ func (c *coordinators) applyLocked(command state.Command) state.Result {
 	}
 	c.w.checkCommit(before, after)
 	c.catchUp()
-	d := c.seed.dice("maps", c.index)
+	rng := c.seed.newRand("maps", c.index)
 	for _, l := range c.links {
-		if !d.oneIn(10) { // otherwise the client skips this map
+		if !rng.oneIn(10) { // otherwise the client skips this map
 			c.sendMap(l)
 		}
 	}
@@ -150,23 +150,23 @@ func (c *coordinators) message(from *link, body []byte) {
 	case protocol.CopyHints:
 		first := slices.MinFunc(m.List, func(a, b protocol.CopyHint) int { return cmp.Compare(a.Partition, b.Partition) })
 		c.trace.add("%s sends %d hints to %s, the first one %+v", from.name, len(m.List), m.To.Node, first)
-		d := c.seed.dice("hints", from.name, m.To.Node, first.Partition)
+		rng := c.seed.newRand("hints", from.name, m.To.Node, first.Partition)
 		for _, to := range c.links {
-			if to.to == from.to && to.client == m.To && !d.oneIn(20) {
-				time.AfterFunc(d.upTo(time.Millisecond), func() { to.deliver(body) })
+			if to.to == from.to && to.client == m.To && !rng.oneIn(20) {
+				time.AfterFunc(rng.upTo(time.Millisecond), func() { to.deliver(body) })
 			}
 		}
 	}
 }
 
 // request handles a request at the leader, as far as the link's coordinator knows one.
-func (c *coordinators) request(d dice, from *link, m protocol.Message) (reply protocol.Reply) {
+func (c *coordinators) request(rng randSource, from *link, m protocol.Message) (reply protocol.Reply) {
 	c.w.mu.Lock()
 	hasLostAddress := from.p.hasLostAddress
 	c.w.mu.Unlock()
 	if _, registers := m.(protocol.Register); registers && hasLostAddress {
 		// Real coordinators hear the other process. Restored ones would otherwise let the two replace each other.
-		return protocol.Reply{Code: protocol.Refused, Text: "another incarnation of the node runs"}
+		return protocol.Reply{Code: protocol.Rejected, Text: "another incarnation of the node runs"}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -176,38 +176,38 @@ func (c *coordinators) request(d dice, from *link, m protocol.Message) (reply pr
 	}
 	switch m := m.(type) {
 	case protocol.Register:
-		reply = c.register(d, k, &m)
+		reply = c.register(rng, k, &m)
 	case protocol.ProposeChanges:
-		reply = c.propose(d, k, from.client.Node, m.Changes)
+		reply = c.propose(rng, k, from.client.Node, m.Changes)
 	case protocol.RenewOwnership:
-		reply = c.renew(d, k, &m.Renewal)
+		reply = c.renew(rng, k, &m.Renewal)
 	}
 	reply.Version = k.m.Version
 	return reply
 }
 
-func (c *coordinators) propose(d dice, k *coordinator, proposer partition.NodeID, changes []partition.Change) protocol.Reply {
+func (c *coordinators) propose(rng randSource, k *coordinator, proposer partition.NodeID, changes []partition.Change) protocol.Reply {
 	slices.SortFunc(changes, func(a, b partition.Change) int { return cmp.Compare(a.Partition, b.Partition) })
 	var command state.ChangePartitions
 	for _, change := range changes {
 		isDecided := true
 		change.Proposer = proposer
 		if c.w.kind.ephemeral {
-			change, isDecided = k.detector.JudgeAccusation(k.now(), k.m, change)
+			change, isDecided = k.detector.EvaluateAccusation(k.now(), k.m, change)
 		}
 		if isDecided {
 			command.Changes = append(command.Changes, change)
 		}
 	}
-	if _, isCommitted := c.commit(d, k, command); !isCommitted {
+	if _, isCommitted := c.commit(rng, k, command); !isCommitted {
 		return noLeader
 	}
 	return protocol.Reply{Code: protocol.OK}
 }
 
-func (c *coordinators) register(d dice, k *coordinator, m *protocol.Register) protocol.Reply {
+func (c *coordinators) register(rng randSource, k *coordinator, m *protocol.Register) protocol.Reply {
 	if n, known := k.m.Node(m.Node.ID); known && m.SupersededMapVersion != 0 && n.Incarnation() != m.Node.Incarnation() {
-		return protocol.Reply{Code: protocol.Refused, Text: "superseded"}
+		return protocol.Reply{Code: protocol.Rejected, Text: "superseded"}
 	}
 	command := state.RegisterNode{
 		Node: m.Node, Replicas: m.Replicas, LiveNodes: c.w.liveNodes(), AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion,
@@ -216,11 +216,11 @@ func (c *coordinators) register(d dice, k *coordinator, m *protocol.Register) pr
 	if err := c.machine.CheckLease(&command); err != nil {
 		return protocol.Reply{Code: protocol.Retry, Text: err.Error()}
 	}
-	switch r, isCommitted := c.commit(d, k, command); {
+	switch r, isCommitted := c.commit(rng, k, command); {
 	case !isCommitted:
 		return noLeader
 	case r.Err == nil && !k.lessor.Registered(k.now(), k.m, &m.Node):
-		return protocol.Reply{Code: protocol.Retry, Text: "the lease has run out"}
+		return protocol.Reply{Code: protocol.Retry, Text: "the lease has expired"}
 	case r.Err == nil:
 		return protocol.Reply{Code: protocol.OK}
 	case errors.Is(r.Err, state.ErrMapFrozen):
@@ -228,7 +228,7 @@ func (c *coordinators) register(d dice, k *coordinator, m *protocol.Register) pr
 	case errors.Is(r.Err, state.ErrPreviousMayRun):
 		return protocol.Reply{Code: protocol.Retry, Text: r.Err.Error()}
 	default:
-		return protocol.Reply{Code: protocol.Refused, Text: r.Err.Error()}
+		return protocol.Reply{Code: protocol.Rejected, Text: r.Err.Error()}
 	}
 }
 
@@ -242,13 +242,13 @@ func (c *coordinators) backUp() {
 }
 
 // restore goes back to a backup. All connections break.
-func (c *coordinators) restore(d dice) {
+func (c *coordinators) restore(rng randSource) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.backups) == 0 || c.machine.FrozenMap().Since != 0 {
 		return
 	}
-	b := pick(d, c.backups)
+	b := pick(rng, c.backups)
 	m, err := state.Restore(b.snapshot)
 	if err != nil {
 		panic(err)
@@ -262,7 +262,7 @@ func (c *coordinators) restore(d dice) {
 		k.restart()
 	}
 	c.leader = nil
-	c.elect(d)
+	c.elect(rng)
 	for _, l := range c.links {
 		l.follows = false
 		l.deliver(nil)
@@ -272,7 +272,7 @@ func (c *coordinators) restore(d dice) {
 
 // recoverMap is the operator's holdfast recover-map, once all nodes have reported. It returns the
 // partitions that may have lost writes.
-func (c *coordinators) recoverMap(d dice) (lost []partition.ID, done bool) {
+func (c *coordinators) recoverMap(rng randSource) (lost []partition.ID, done bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.machine.FrozenMap().Since == 0 {
@@ -287,6 +287,6 @@ func (c *coordinators) recoverMap(d dice) (lost []partition.ID, done bool) {
 			lost = append(lost, partition.ID(i))
 		}
 	}
-	c.mapsAfter = time.Now().Add(d.upTo(2 * time.Second))
+	c.mapsAfter = time.Now().Add(rng.upTo(2 * time.Second))
 	return lost, c.applyLocked(state.RecoverMap{ReportsRevision: plan.ReportsRevision}).Err == nil
 }

@@ -9,34 +9,34 @@ import (
 )
 
 // move starts to move a replica to another node.
-func (w *world) move(d dice) {
+func (w *world) move(rng randSource) {
 	m := w.c.currentMap()
-	conf := pick(d, m.Partitions)
-	to := pick(d, m.Nodes).ID
+	conf := pick(rng, m.Partitions)
+	to := pick(rng, m.Nodes).ID
 	if len(conf.Replicas) > 0 && !conf.Contains(to) {
-		w.c.apply(state.BeginMoves{Version: m.Version, Moves: []partition.Move{{Partition: conf.ID, From: pick(d, conf.Replicas).Node, To: to}}})
+		w.c.apply(state.BeginMoves{Version: m.Version, Moves: []partition.Move{{Partition: conf.ID, From: pick(rng, conf.Replicas).Node, To: to}}})
 	}
 }
 
 // cancelMove cancels a move.
-func (w *world) cancelMove(d dice) {
+func (w *world) cancelMove(rng randSource) {
 	if m := w.c.currentMap(); len(m.Moves) > 0 {
-		v := pick(d, m.Moves)
+		v := pick(rng, m.Moves)
 		w.c.apply(state.EndMoves{Moves: []state.MoveEnd{{Partition: v.Partition, StartVersion: v.StartVersion, Cancel: true}}})
 	}
 }
 
-// changeSettings changes the replication factor, or min-in-sync. The coordinators refuse some of the values.
-func (w *world) changeSettings(d dice) {
-	change := partition.SettingsChange{MinInSync: new(d.IntN(4))}
-	if d.oneIn(2) {
-		change = partition.SettingsChange{ReplicationFactor: new(w.kind.drawFactor(d))}
+// changeSettings changes the replication factor, or min-in-sync. The coordinators reject some of the values.
+func (w *world) changeSettings(rng randSource) {
+	change := partition.SettingsChange{MinInSync: new(rng.IntN(4))}
+	if rng.oneIn(2) {
+		change = partition.SettingsChange{ReplicationFactor: new(w.kind.drawFactor(rng))}
 	}
 	w.c.apply(state.ChangeSettings{Change: change})
 }
 
 // followSettings does what the rebalancer does after a change of the settings.
-func (w *world) followSettings(d dice) {
+func (w *world) followSettings(rng randSource) {
 	m := w.c.currentMap()
 	for _, conf := range m.Partitions {
 		_, moving := m.Move(conf.ID)
@@ -45,15 +45,15 @@ func (w *world) followSettings(d dice) {
 			w.c.apply(state.AdjustMinInSync{Partitions: []partition.ID{conf.ID}})
 		case moving:
 		case len(conf.Replicas) > m.Settings.ReplicationFactor:
-			w.c.apply(state.BeginMoves{Version: m.Version, Moves: []partition.Move{{Partition: conf.ID, From: pick(d, conf.Replicas).Node}}})
+			w.c.apply(state.BeginMoves{Version: m.Version, Moves: []partition.Move{{Partition: conf.ID, From: pick(rng, conf.Replicas).Node}}})
 		default:
-			w.addReplica(d, m, &conf)
+			w.addReplica(rng, m, &conf)
 		}
 	}
 }
 
 // suspect removes a node from the in-sync replicas, although it runs.
-func (w *world) suspect(d dice) { w.removeFromReplicas(pick(d, w.nodes())) }
+func (w *world) suspect(rng randSource) { w.removeFromReplicas(pick(rng, w.nodes())) }
 
 // removeFromReplicas does what the coordinators do after a node's failure.
 func (w *world) removeFromReplicas(id partition.NodeID) {
@@ -80,10 +80,10 @@ func (w *world) removeFromReplicas(id partition.NodeID) {
 }
 
 // delayMaps lets a process continue with an old map.
-func (w *world) delayMaps(d dice) {
+func (w *world) delayMaps(rng randSource) {
 	for _, node := range w.liveNodes() {
-		delay := d.upTo(4 * time.Second)
-		if d.oneIn(3) {
+		delay := rng.upTo(4 * time.Second)
+		if rng.oneIn(3) {
 			w.disturbLinks(w.process(node), func(l *link) { l.mapsHeld.last(delay) })
 		}
 	}
@@ -102,9 +102,9 @@ func (w *world) disturbLinks(p *process, f func(*link)) {
 
 // isolate cuts a primary off from the coordinators. They often name another primary, and then elect another leader.
 // The server may still reach the old leader, if that one is cut off too.
-func (w *world) isolate(d dice) {
-	id := pick(d, w.c.currentMap().Partitions).Primary
-	duration := d.upTo(8 * time.Second)
+func (w *world) isolate(rng randSource) {
+	id := pick(rng, w.c.currentMap().Partitions).Primary
+	duration := rng.upTo(8 * time.Second)
 	w.trace.add("%s is isolated for %v", id, duration)
 	w.c.mu.Lock()
 	spared := w.c.cutOff()
@@ -114,60 +114,60 @@ func (w *world) isolate(d dice) {
 			l.cut(duration)
 		}
 	})
-	if !d.oneIn(4) {
+	if !rng.oneIn(4) {
 		w.removeFromReplicas(id)
 	}
-	if d.oneIn(3) {
-		pause(d.upTo(time.Second))
-		w.changeLeader(d)
+	if rng.oneIn(3) {
+		pause(rng.upTo(time.Second))
+		w.changeLeader(rng)
 	}
 }
 
 // cutLinks cuts some links of a server, in one direction or in both.
-func (w *world) cutLinks(d dice) {
-	duration := d.upTo(8 * time.Second)
-	w.disturbLinks(w.process(pick(d, w.nodes())), func(l *link) {
-		if !d.oneIn(3) {
-			pick(d, []func(time.Duration){l.cut, l.requestsLost.last, l.answersLost.last})(duration)
+func (w *world) cutLinks(rng randSource) {
+	duration := rng.upTo(8 * time.Second)
+	w.disturbLinks(w.process(pick(rng, w.nodes())), func(l *link) {
+		if !rng.oneIn(3) {
+			pick(rng, []func(time.Duration){l.cut, l.requestsLost.last, l.repliesLost.last})(duration)
 		}
 	})
 }
 
-// delayAnswers lets the answers to a server take almost as long as it waits for them.
-func (w *world) delayAnswers(d dice) {
-	duration := d.upTo(8 * time.Second)
-	w.disturbLinks(w.process(pick(d, w.nodes())), func(l *link) { l.answersLate.last(duration) })
+// delayReplies lets the replies to a server take almost as long as it waits for them.
+func (w *world) delayReplies(rng randSource) {
+	duration := rng.upTo(8 * time.Second)
+	w.disturbLinks(w.process(pick(rng, w.nodes())), func(l *link) { l.repliesLate.last(duration) })
 }
 
-// changeLeader replaces the leader of the coordinators before a lease runs out.
-func (w *world) changeLeader(d dice) { w.c.replaceLeader(d, d.upTo(time.Second)) }
+// changeLeader replaces the leader of the coordinators before a lease expires.
+func (w *world) changeLeader(rng randSource) { w.c.replaceLeader(rng, rng.upTo(time.Second)) }
 
 // disturbCoordinators stalls all commits, or leaves the coordinators without a leader for seconds.
-func (w *world) disturbCoordinators(d dice) {
-	duration := d.upTo(5 * time.Second)
-	if d.oneIn(2) {
+func (w *world) disturbCoordinators(rng randSource) {
+	duration := rng.upTo(5 * time.Second)
+	if rng.oneIn(2) {
 		w.c.stall(duration)
 	} else {
-		w.c.replaceLeader(d, duration)
+		w.c.replaceLeader(rng, duration)
 	}
 }
 
 // restart restarts a server, possibly with an empty disk. The process crashes, or closes its client.
-func (w *world) restart(d dice) {
-	p := w.process(pick(d, w.nodes()))
+func (w *world) restart(rng randSource) {
+	p := w.process(pick(rng, w.nodes()))
 	if p == nil || !w.canLose(p.id) {
 		return
 	}
-	if d.oneIn(2) {
+	if rng.oneIn(2) {
 		w.disturbLinks(p, func(l *link) { l.cut(time.Minute) })
 	}
 	w.stop(p)
-	w.startLater(d, p.id, !w.kind.hasStores || d.oneIn(3))
+	w.startLater(rng, p.id, !w.kind.hasStores || rng.oneIn(3))
 }
 
 // replace starts another process in the place of one that still runs.
-func (w *world) replace(d dice) {
-	p := w.process(pick(d, w.nodes()))
+func (w *world) replace(rng randSource) {
+	p := w.process(pick(rng, w.nodes()))
 	if p == nil || !w.canLose(p.id) || w.kind.ephemeral {
 		return
 	}
@@ -183,7 +183,7 @@ func (w *world) replace(d dice) {
 		p.replaced = time.Now()
 	})
 	w.wg.Go(func() {
-		pause(d.upTo(40 * time.Second))
+		pause(rng.upTo(40 * time.Second))
 		w.stop(p)
 	})
 }
@@ -205,11 +205,11 @@ func (w *world) canLose(id partition.NodeID) bool {
 
 // operate does what the coordinators and the operator do meanwhile: it removes dead nodes, and gives
 // each partition a primary.
-func (w *world) operate(d dice) {
+func (w *world) operate(rng randSource) {
 	if w.noOperator.Load() {
 		return
 	}
-	lost, recovered := w.c.recoverMap(d)
+	lost, recovered := w.c.recoverMap(rng)
 	if !recovered {
 		return
 	}
@@ -222,16 +222,16 @@ func (w *world) operate(d dice) {
 		}
 	}
 	m = w.c.currentMap()
-	for _, v := range m.Moves { // a move that is not complete goes on
+	for _, v := range m.Moves { // a move that is not complete continues
 		w.c.apply(state.EndMoves{Moves: []state.MoveEnd{{Partition: v.Partition, StartVersion: v.StartVersion}}})
 	}
 	for _, conf := range m.Partitions {
-		w.givePrimary(d, &conf, live)
+		w.givePrimary(rng, &conf, live)
 	}
-	w.followSettings(d)
+	w.followSettings(rng)
 }
 
-func (w *world) givePrimary(d dice, conf *partition.Configuration, live []partition.NodeID) {
+func (w *world) givePrimary(rng randSource, conf *partition.Configuration, live []partition.NodeID) {
 	isLive := func(r partition.Replica) bool { return slices.Contains(live, r.Node) }
 	if i := slices.IndexFunc(conf.Replicas, isLive); conf.Primary == "" && i >= 0 {
 		w.c.apply(state.ChangePartitions{Changes: []partition.Change{{Partition: conf.ID, Epoch: conf.Epoch, Primary: conf.Replicas[i].Node, Replicas: conf.Replicas}}})
@@ -239,7 +239,7 @@ func (w *world) givePrimary(d dice, conf *partition.Configuration, live []partit
 	if len(conf.Replicas) > 0 {
 		return
 	}
-	lineage := 1 + d.Uint32N(1<<30)
+	lineage := 1 + rng.Uint32N(1<<30)
 	if i := slices.IndexFunc(conf.Eligible, isLive); i >= 0 {
 		w.c.apply(state.RecoverPartition{Partition: conf.ID, Node: conf.Eligible[i].Node, Epoch: conf.Epoch})
 	} else if i := slices.IndexFunc(conf.Learners, isLive); i >= 0 {
@@ -271,14 +271,14 @@ func (c *coordinators) isConnected(n *partition.Node) bool {
 }
 
 // addReplica adds a replica of a partition that has too few.
-func (w *world) addReplica(d dice, m *partition.Map, conf *partition.Configuration) {
+func (w *world) addReplica(rng randSource, m *partition.Map, conf *partition.Configuration) {
 	if len(conf.Replicas)+len(conf.Learners) >= m.Settings.ReplicationFactor {
 		return
 	}
 	if v, moving := m.Move(conf.ID); moving && !conf.Contains(v.To) { // the incoming node has restarted
 		w.c.apply(state.EndMoves{Moves: []state.MoveEnd{{Partition: v.Partition, StartVersion: v.StartVersion, Cancel: true}}})
 	}
-	if to := pick(d, m.Nodes).ID; !conf.Contains(to) {
+	if to := pick(rng, m.Nodes).ID; !conf.Contains(to) {
 		w.c.apply(state.BeginMoves{Version: m.Version, Moves: []partition.Move{{Partition: conf.ID, To: to}}})
 	}
 }

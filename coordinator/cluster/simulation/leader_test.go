@@ -53,12 +53,12 @@ func (c *coordinators) catchUp() {
 }
 
 // elect begins a term, unless there is a leader. The caller holds mu.
-func (c *coordinators) elect(d dice) {
+func (c *coordinators) elect(rng randSource) {
 	if c.leader != nil {
 		return
 	}
 	for c.leader == nil || c.leader.isCutOff {
-		c.leader = pick(d, c.members)
+		c.leader = pick(rng, c.members)
 	}
 	c.term++
 	c.catchUp()
@@ -69,7 +69,7 @@ func (c *coordinators) elect(d dice) {
 
 // replaceLeader deposes the leader, and elects one after the vacancy. The old leader steps down, or restarts,
 // or is cut off and does not notice that it was deposed.
-func (c *coordinators) replaceLeader(d dice, vacancy time.Duration) {
+func (c *coordinators) replaceLeader(rng randSource, vacancy time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	old := c.leader
@@ -78,18 +78,18 @@ func (c *coordinators) replaceLeader(d dice, vacancy time.Duration) {
 	}
 	c.leader = nil
 	switch {
-	case d.oneIn(3):
+	case rng.oneIn(3):
 		old.restart()
-	case d.oneIn(2) && c.cutOff() == nil:
+	case rng.oneIn(2) && c.cutOff() == nil:
 		old.isCutOff = true
-		c.after(d.upTo(8*time.Second), func() {
+		c.after(rng.upTo(8*time.Second), func() {
 			old.isCutOff = false
 			c.catchUp()
 		})
 	}
 	c.catchUp()
 	c.trace.add("%s is deposed; cut off: %t", old.name, old.isCutOff)
-	c.after(vacancy, func() { c.elect(c.seed.dice("election")) })
+	c.after(vacancy, func() { c.elect(c.seed.newRand("election")) })
 }
 
 // cutOff returns the coordinator that is cut off, or nil. The caller holds mu.
@@ -127,42 +127,42 @@ func (c *coordinators) stall(d time.Duration) {
 
 // commit applies a coordinator's command after a delay, if the same process leads then. It may lead in a later
 // term. The caller holds mu.
-func (c *coordinators) commit(d dice, k *coordinator, command state.Command) (r state.Result, isCommitted bool) {
+func (c *coordinators) commit(rng randSource, k *coordinator, command state.Command) (r state.Result, isCommitted bool) {
 	process := k.lessor
-	c.wait(max(0, time.Until(c.stalledUntil)) + d.upTo(5*time.Millisecond))
+	c.wait(max(0, time.Until(c.stalledUntil)) + rng.upTo(5*time.Millisecond))
 	if c.leader != k || k.lessor != process {
 		return r, false
 	}
 	return c.applyLocked(command), true
 }
 
-// renew answers a node's renewal, as coordinator k does if it takes itself for the leader. The caller holds mu.
-func (c *coordinators) renew(d dice, k *coordinator, r *ownership.Renewal) protocol.Reply {
+// renew replies to a node's renewal, as coordinator k does if it takes itself for the leader. The caller holds mu.
+func (c *coordinators) renew(rng randSource, k *coordinator, r *ownership.Renewal) protocol.Reply {
 	lessor := k.lessor
 	term := lessor.Term()
 	isChanged := true
 	if needed, any := c.machine.NeededOwnerChanges(lessor.Changes(k.now(), r, uint64(time.Now().UnixMicro()))); any {
-		result, isCommitted := c.commit(d, k, needed)
+		result, isCommitted := c.commit(rng, k, needed)
 		isChanged = isCommitted && result.Err == nil
 	}
 	votes := ownership.NewTermVotes(term, len(c.members))
 	isConfirmed := false
 	for _, voter := range c.members {
-		if voter == k || (!k.isCutOff && !voter.isCutOff) || d.oneIn(2) { // the question has its own connection
+		if voter == k || (!k.isCutOff && !voter.isCutOff) || rng.oneIn(2) { // the question has its own connection
 			isConfirmed = votes.Add(voter.name, voter.term)
 		}
 	}
-	c.wait(d.upTo(5 * time.Millisecond))
+	c.wait(rng.upTo(5 * time.Millisecond))
 	if !isConfirmed || !k.leads || k.lessor.Term() != term {
 		return noLeader
 	}
-	reply := protocol.Reply{Code: protocol.OK, Ownership: lessor.Answer(k.now(), k.m, k.owners, r)}
+	reply := protocol.Reply{Code: protocol.OK, Ownership: lessor.Reply(k.now(), k.m, k.owners, r)}
 	reply.Ownership.Changed = isChanged
 	return reply
 }
 
-// endLeases is a leader's loop that ends what has run out. The later commands may be old when they are committed.
-func (c *coordinators) endLeases(d dice, k *coordinator) {
+// expireLeases is a leader's loop that removes what has expired. The later commands may be old when they are committed.
+func (c *coordinators) expireLeases(rng randSource, k *coordinator) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !k.leads || c.machine.FrozenMap().Since != 0 {
@@ -177,21 +177,21 @@ func (c *coordinators) endLeases(d dice, k *coordinator) {
 		for _, command := range k.lessor.ExpiredNodes(k.now(), k.m, live) {
 			commands = append(commands, command)
 		}
-		commands = append(commands, k.lessor.LostPartitions(k.now(), k.m, live, d.Uint32)...)
+		commands = append(commands, k.lessor.LostPartitions(k.now(), k.m, live, rng.Uint32)...)
 	}
 	for _, command := range commands {
-		c.commit(d, k, command)
+		c.commit(rng, k, command)
 	}
 }
 
 // repair is a leader's loop for failovers and moves. In other clusters than ephemeral ones, world.operate does this.
-func (c *coordinators) repair(d dice, k *coordinator) {
+func (c *coordinators) repair(rng randSource, k *coordinator) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !k.leads {
 		return
 	}
 	for _, command := range append(k.detector.Tick(k.now(), k.m), k.rebalancer.Tick(k.now(), k.m, k.detector.Survey(k.now(), k.m))...) {
-		c.commit(d, k, command)
+		c.commit(rng, k, command)
 	}
 }

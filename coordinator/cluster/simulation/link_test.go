@@ -38,7 +38,7 @@ func (n network) Dial(addr string, o transport.Options) transport.Link {
 	client, err := protocol.DecodeHandshake(o.Handshake())
 	if err == nil {
 		l.client = client.NodeIncarnation()
-		l.identity, err = o.Verify(protocol.Handshake{Role: protocol.RoleCoordinator, Name: to.name, Levels: partition.OwnLevels(partition.FirstLevel)}.Encode(), nil)
+		l.identity, err = o.Verify(protocol.Handshake{Role: protocol.RoleCoordinator, Name: to.name, ClusterVersions: partition.OwnClusterVersions(partition.FirstClusterVersion)}.Encode(), nil)
 	}
 	if err != nil {
 		panic(err)
@@ -51,7 +51,7 @@ func (n network) Dial(addr string, o transport.Options) transport.Link {
 	}
 	w.disks[p.id] = p.disk
 	w.mu.Unlock()
-	go l.run(w.seed.dice("link", l.name))
+	go l.run(w.seed.newRand("link", l.name))
 	return l
 }
 
@@ -69,7 +69,7 @@ type link struct {
 	closing  sync.Once
 	down     chan struct{} // run closes it
 
-	mapsHeld, requestsLost, answersLost, answersLate fault
+	mapsHeld, requestsLost, repliesLost, repliesLate fault
 
 	// coordinators.mu guards the fields below.
 	follows bool
@@ -88,13 +88,13 @@ func (f *fault) remaining() time.Duration { return max(0, time.Until(time.Unix(0
 func (l *link) cut(d time.Duration) {
 	l.mapsHeld.last(d)
 	l.requestsLost.last(d)
-	l.answersLost.last(d)
+	l.repliesLost.last(d)
 }
 
-func (l *link) run(d dice) {
+func (l *link) run(rng randSource) {
 	defer close(l.down)
 	c := l.p.w.c
-	pause(d.upTo(3 * time.Millisecond))
+	pause(rng.upTo(3 * time.Millisecond))
 	c.mu.Lock()
 	c.links = append(c.links, l)
 	c.mu.Unlock()
@@ -111,7 +111,7 @@ func (l *link) run(d dice) {
 			select {
 			case <-l.closed:
 				return
-			case <-time.After(l.mapsHeld.remaining() + d.upTo(3*time.Millisecond)):
+			case <-time.After(l.mapsHeld.remaining() + rng.upTo(3*time.Millisecond)):
 			}
 		}
 		if body != nil {
@@ -119,7 +119,7 @@ func (l *link) run(d dice) {
 			continue
 		}
 		l.handler.Down(l, transport.ErrBroken)
-		pause(d.upTo(3 * time.Millisecond))
+		pause(rng.upTo(3 * time.Millisecond))
 		l.handler.Up(l)
 	}
 }
@@ -161,20 +161,20 @@ func (l *link) Call(body []byte, timeout time.Duration, done func(reply []byte, 
 	}
 	w := l.p.w
 	kind := fmt.Sprintf("%T", m)
-	d := w.seed.dice(kind, l.name)
+	rng := w.seed.newRand(kind, l.name)
 	w.trace.add("%s sends %s", l.name, kind)
-	timer := time.AfterFunc(timeout+d.upTo(time.Millisecond), func() { done(nil, transport.ErrTimeout) })
+	timer := time.AfterFunc(timeout+rng.upTo(time.Millisecond), func() { done(nil, transport.ErrTimeout) })
 	go func() {
-		pause(d.upTo(5 * time.Millisecond))
+		pause(rng.upTo(5 * time.Millisecond))
 		if l.isClosed() || l.requestsLost.remaining() > 0 {
 			return
 		}
-		reply := w.c.request(d, l, m)
-		pause(d.upTo(5 * time.Millisecond))
-		if l.answersLate.remaining() > 0 {
-			pause(d.upTo(timeout))
+		reply := w.c.request(rng, l, m)
+		pause(rng.upTo(5 * time.Millisecond))
+		if l.repliesLate.remaining() > 0 {
+			pause(rng.upTo(timeout))
 		}
-		if d.oneIn(30) || w.c.losesReplies.Load() || l.answersLost.remaining() > 0 || !timer.Stop() {
+		if rng.oneIn(30) || w.c.losesReplies.Load() || l.repliesLost.remaining() > 0 || !timer.Stop() {
 			return
 		}
 		done(protocol.Encode(reply), nil)

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// fill gives all replicas of the first placement the same data. Programs with
+// fill gives all replicas of the first placement the same data. Applications with
 // Config.ManagesReplication do not change it.
 func (w *world) fill() {
 	for _, conf := range w.c.currentMap().Partitions {
@@ -32,13 +32,13 @@ func (w *world) fill() {
 	}
 }
 
-// copyAndPropose is the hook of a learner with Config.ManagesReplication. The program does not need
+// copyAndPropose is the hook of a learner with Config.ManagesReplication. The application does not need
 // Accept, because the coordinators apply a proposal only in the epoch of the copy.
 func (p *process) copyAndPropose(_ context.Context, e cluster.PartitionEvent) error {
 	defer p.use(e.Partition)()
 	var content map[int]uint64
-	d := p.w.seed.dice("copy", p.name, e.Partition)
-	err := p.w.send(d, e.CopyFrom, func(from *process) error {
+	rng := p.w.seed.newRand("copy", p.name, e.Partition)
+	err := p.w.send(rng, e.CopyFrom, func(from *process) error {
 		content = from.content(e.Partition)
 		if part, err := from.client.GetPartitionByID(e.Partition); err != nil || part.Epoch != e.Epoch || !from.client.IsPrimary(part) {
 			return errUnreachable
@@ -48,11 +48,11 @@ func (p *process) copyAndPropose(_ context.Context, e cluster.PartitionEvent) er
 	if err != nil {
 		return err
 	}
-	pause(d.upTo(300 * time.Millisecond))
+	pause(rng.upTo(300 * time.Millisecond))
 	p.disk.mu.Lock()
 	r := p.disk.replica(e.Partition)
 	maps.Copy(r.values, content)
-	if p.ended {
+	if p.exited {
 		clear(r.values)
 	}
 	r.incomplete = false
@@ -63,11 +63,11 @@ func (p *process) copyAndPropose(_ context.Context, e cluster.PartitionEvent) er
 	}
 	slices.SortFunc(change.Replicas, func(a, b partition.Replica) int { return strings.Compare(string(a.Node), string(b.Node)) })
 	for range 5 {
-		_ = p.w.send(d, e.CopyFrom, func(primary *process) error {
+		_ = p.w.send(rng, e.CopyFrom, func(primary *process) error {
 			primary.client.Propose(change)
 			return nil
 		})
-		pause(d.upTo(200 * time.Millisecond))
+		pause(rng.upTo(200 * time.Millisecond))
 		if part, err := p.client.GetPartitionByID(e.Partition); err == nil && !part.Configuration.IsLearner(p.id) {
 			return nil
 		}
@@ -76,7 +76,7 @@ func (p *process) copyAndPropose(_ context.Context, e cluster.PartitionEvent) er
 }
 
 // advanceMoves proposes what the moves need from the primaries.
-func (w *world) advanceMoves(d dice) {
+func (w *world) advanceMoves(rng randSource) {
 	for _, node := range w.liveNodes() {
 		p := w.process(node)
 		if p == nil {
@@ -86,7 +86,7 @@ func (w *world) advanceMoves(d dice) {
 			if part, err := p.client.GetPartitionByID(id); err == nil {
 				if change, wanted := p.client.ChangeForMove(part); wanted {
 					p.client.Propose(change)
-					pause(d.upTo(time.Millisecond))
+					pause(rng.upTo(time.Millisecond))
 				}
 			}
 		}

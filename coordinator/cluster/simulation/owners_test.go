@@ -16,12 +16,12 @@ type owner struct {
 	*cluster.Ownership
 }
 
-// own owns a partition again and again, until the process ends. The work may end by itself, and may go on for a while
-// after its context has ended.
+// own owns a partition repeatedly, until the process exits. The work may end by itself, and may continue for a while
+// after its context is done.
 func (p *process) own(id partition.ID) {
-	d := p.w.seed.dice("owner", p.name, id)
+	rng := p.w.seed.newRand("owner", p.name, id)
 	for {
-		pause(d.upTo(300 * time.Millisecond))
+		pause(rng.upTo(300 * time.Millisecond))
 		part, err := p.client.GetPartitionByID(id)
 		if errors.Is(err, cluster.ErrNotPlaced) && p.w.ctx.Err() == nil {
 			continue
@@ -35,13 +35,13 @@ func (p *process) own(id partition.ID) {
 		p.w.addOwner(owner{p, o})
 		select {
 		case <-o.Context().Done():
-		case <-time.After(d.upTo(30 * time.Second)):
+		case <-time.After(rng.upTo(30 * time.Second)):
 		}
-		if d.oneIn(3) && !p.w.calm.Load() {
+		if rng.oneIn(3) && !p.w.calm.Load() {
 			cancel()
-			pause(d.upTo(2 * ownership.Lease))
+			pause(rng.upTo(2 * ownership.Lease))
 		}
-		pause(d.upTo(50 * time.Millisecond))
+		pause(rng.upTo(50 * time.Millisecond))
 		o.Release()
 		cancel()
 	}
@@ -68,7 +68,7 @@ func (w *world) checkOwners(id partition.ID) (only *process) {
 	owners := w.owners[id]
 	w.mu.Unlock()
 	for _, o := range owners {
-		if o.Context().Err() != nil || o.p.hasEnded() {
+		if o.Context().Err() != nil || o.p.hasExited() {
 			continue
 		}
 		if only != nil {
@@ -79,7 +79,7 @@ func (w *world) checkOwners(id partition.ID) (only *process) {
 	return only
 }
 
-// checkLeases runs after each answer and each commit. It also checks that an ephemeral cluster has not removed a
+// checkLeases runs after each reply and each commit. It also checks that an ephemeral cluster has not removed a
 // server whose lease lasts.
 func (w *world) checkLeases(m *partition.Map) {
 	for id := range partition.ID(partitions) {
@@ -98,7 +98,7 @@ func (w *world) checkLeases(m *partition.Map) {
 // mayAct reports whether the process has the lease of a node. Accept with the oldest epoch changes nothing.
 func (p *process) mayAct() bool {
 	part, err := p.client.GetPartitionByID(0)
-	if err != nil || p.hasEnded() {
+	if err != nil || p.hasExited() {
 		return false
 	}
 	err = p.client.Accept(part, 0)

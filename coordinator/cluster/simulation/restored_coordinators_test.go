@@ -44,7 +44,7 @@ func TestCopiesReportedToRestoredCoordinators(t *testing.T) {
 				})
 				w.moveAway(p.id)
 				w.noOperator.Store(true)
-				w.c.restore(w.seed.dice("restore"))
+				w.c.restore(w.seed.newRand("restore"))
 				pause(5 * time.Second)
 				synctest.Wait()
 				if relies := w.c.reliesOn(p.id, p.disk.store, 0); relies == hookRuns {

@@ -1,4 +1,4 @@
-// Package simulation tests programs of package cluster with random faults. The clients are real. The
+// Package simulation tests applications of package cluster with random faults. The clients are real. The
 // coordinators are their pure parts under changing leaders, and the network delivers messages late. The
 // clock is simulated, so a schedule takes less than a second. A seed decides all that happens.
 //
@@ -22,7 +22,7 @@ import (
 
 var (
 	dropKinds  = []kind{{name: "with stores", hasStores: true}, {name: "in memory"}, {name: "ephemeral", ephemeral: true}, {name: "own replication", replicate: true}}
-	leaseKinds = []kind{{name: "owners", hasStores: true, endsLeases: true, isIdle: true}, {name: "ephemeral owners", ephemeral: true, endsLeases: true}}
+	leaseKinds = []kind{{name: "owners", hasStores: true, expiresLeases: true, isIdle: true}, {name: "ephemeral owners", ephemeral: true, expiresLeases: true}}
 )
 
 // A server deletes its data of partitions that have moved away, and never data that is still needed.
@@ -107,10 +107,10 @@ func seeds(first seed, n int) (out []seed) {
 func runSchedule(t *testing.T, k kind, s seed) (events []event, c counts) {
 	var violations []string
 	synctest.Test(t, func(t *testing.T) {
-		d := s.dice("settings")
-		factor := k.drawFactor(d)
+		rng := s.newRand("settings")
+		factor := k.drawFactor(rng)
 		minInSync := 1
-		if k.ephemeral && k.endsLeases && !d.oneIn(3) {
+		if k.ephemeral && k.expiresLeases && !rng.oneIn(3) {
 			minInSync = factor/2 + 1
 		}
 		w := newWorld(t, k, s, factor, minInSync)
@@ -133,26 +133,26 @@ func (w *world) run() {
 	case w.kind.replicate:
 		w.fill()
 		w.every("moves", 300*time.Millisecond, w.advanceMoves)
-	case w.kind.endsLeases && !w.kind.isIdle:
+	case w.kind.expiresLeases && !w.kind.isIdle:
 		w.every("load", 100*time.Millisecond, w.load)
 	case !w.kind.isIdle:
 		w.every("load", 8*time.Millisecond, w.load)
 	}
-	w.every("backups", 15*time.Second, func(dice) { w.c.backUp() })
-	faults := []func(dice){w.move, w.move, w.move, w.move, w.cancelMove, w.suspect, w.suspect, w.delayMaps, w.delayMaps, w.restart, w.replace, w.changeLeader}
-	if w.kind.endsLeases {
-		faults = []func(dice){w.move, w.suspect, w.delayMaps, w.restart, w.replace, w.changeLeader, w.isolate, w.isolate, w.isolate, w.cutLinks, w.delayAnswers, w.disturbCoordinators}
+	w.every("backups", 15*time.Second, func(randSource) { w.c.backUp() })
+	faults := []func(randSource){w.move, w.move, w.move, w.move, w.cancelMove, w.suspect, w.suspect, w.delayMaps, w.delayMaps, w.restart, w.replace, w.changeLeader}
+	if w.kind.expiresLeases {
+		faults = []func(randSource){w.move, w.suspect, w.delayMaps, w.restart, w.replace, w.changeLeader, w.isolate, w.isolate, w.isolate, w.cutLinks, w.delayReplies, w.disturbCoordinators}
 	}
-	if w.seed.dice("changing settings").oneIn(2) {
+	if w.seed.newRand("changing settings").oneIn(2) {
 		faults = append(faults, w.changeSettings)
 	}
-	d := w.seed.dice("faults")
+	rng := w.seed.newRand("faults")
 	for range 150 {
-		pause(d.upTo(time.Second))
-		pick(d, faults)(w.seed.dice("fault"))
-		pause(d.upTo(time.Microsecond))
-		if !w.kind.ephemeral && d.oneIn(40) {
-			w.c.restore(d)
+		pause(rng.upTo(time.Second))
+		pick(rng, faults)(w.seed.newRand("fault"))
+		pause(rng.upTo(time.Microsecond))
+		if !w.kind.ephemeral && rng.oneIn(40) {
+			w.c.restore(rng)
 		}
 		w.checkReplicas("during the faults")
 		if w.hasFailed() {
@@ -163,19 +163,19 @@ func (w *world) run() {
 	w.checkReplicas("at the end")
 }
 
-// begin starts the cluster, and returns the function that ends it.
+// begin starts the cluster, and returns the function that stops it.
 func (w *world) begin() (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	w.ctx = ctx
-	w.every("keepalives", 250*time.Millisecond, func(dice) { w.c.sendKeepalives() })
+	w.every("keepalives", 250*time.Millisecond, func(randSource) { w.c.sendKeepalives() })
 	for _, id := range w.nodes() {
 		w.start(id)
 	}
 	w.place()
 	for _, k := range w.c.members {
-		w.every("leases of "+k.name, leaderTick, func(d dice) { w.c.endLeases(d, k) })
+		w.every("leases of "+k.name, leaderTick, func(rng randSource) { w.c.expireLeases(rng, k) })
 		if w.kind.ephemeral {
-			w.every("repairs of "+k.name, leaderTick, func(d dice) { w.c.repair(d, k) })
+			w.every("repairs of "+k.name, leaderTick, func(rng randSource) { w.c.repair(rng, k) })
 		}
 	}
 	if !w.kind.ephemeral {
@@ -192,15 +192,15 @@ func (w *world) begin() (end func()) {
 }
 
 // every calls f until the schedule ends. The pauses differ a little, so that two activities never run at the same time.
-func (w *world) every(name string, interval time.Duration, f func(dice)) {
-	d := w.seed.dice(name)
+func (w *world) every(name string, interval time.Duration, f func(randSource)) {
+	rng := w.seed.newRand(name)
 	w.wg.Go(func() {
 		for {
-			pause(interval - d.upTo(interval/10))
+			pause(interval - rng.upTo(interval/10))
 			if w.ctx.Err() != nil {
 				return
 			}
-			f(d)
+			f(rng)
 		}
 	})
 }
@@ -230,7 +230,7 @@ func (w *world) findUnhealthy() string {
 		conf, _ := m.Partition(id)
 		if conf.Primary == "" || len(conf.Replicas) < m.Settings.ReplicationFactor || conf.MinInSync != m.Settings.MinInSync {
 			if !w.kind.ephemeral {
-				w.addReplica(w.seed.dice("repair"), m, conf)
+				w.addReplica(w.seed.newRand("repair"), m, conf)
 			}
 			return fmt.Sprintf("%v lacks replicas: %+v, moves %v", conf.ID, *conf, m.Moves)
 		}

@@ -21,20 +21,20 @@ const partitions, keys = 3, 8
 
 // kind is the kind of a cluster.
 type kind struct {
-	name       string
-	hasStores  bool // the servers keep their data in a restart
-	ephemeral  bool
-	replicate  bool // the servers replicate their data themselves: Config.ManagesReplication
-	endsLeases bool // faults may last longer than a lease
-	isIdle     bool // no client writes
+	name          string
+	hasStores     bool // the servers keep their data in a restart
+	ephemeral     bool
+	replicate     bool // the servers replicate their data themselves: Config.ManagesReplication
+	expiresLeases bool // faults may last longer than a lease
+	isIdle        bool // no client writes
 }
 
 // drawFactor draws a replication factor.
-func (k kind) drawFactor(d dice) int {
+func (k kind) drawFactor(rng randSource) int {
 	if k.ephemeral {
-		return 1 + d.IntN(3)
+		return 1 + rng.IntN(3)
 	}
-	return 2 + d.IntN(2)
+	return 2 + rng.IntN(2)
 }
 
 // counts say how much a schedule has tested.
@@ -48,7 +48,7 @@ type world struct {
 	trace    *trace
 	settings partition.Settings // the cluster is created with these settings
 	c        *coordinators
-	ctx      context.Context // the context ends with the schedule
+	ctx      context.Context // the context is cancelled when the schedule ends
 	wg       sync.WaitGroup
 
 	calm       atomic.Bool // the faults have ended
@@ -57,7 +57,7 @@ type world struct {
 	mu         sync.Mutex
 	disks      map[partition.NodeID]*disk
 	running    map[partition.NodeID]*process
-	joined     []*process // these processes have not ended, although other processes may have taken their places
+	joined     []*process // these processes have not exited, although other processes may have taken their places
 	acked      map[partition.ID][]ack
 	owners     map[partition.ID][]owner // owners has all owners so far, the oldest first
 	givenUp    [partitions]time.Time    // each partition was last recovered with loss at this time
@@ -105,7 +105,7 @@ func (w *world) process(id partition.NodeID) *process {
 	return w.running[id]
 }
 
-// processes returns all processes that have joined and not ended.
+// processes returns all processes that have joined and not exited.
 func (w *world) processes() []*process {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -127,9 +127,9 @@ func (w *world) start(id partition.NodeID) {
 	}
 	d.incarnation = partition.Incarnation{Number: d.incarnation.Number + 1, ID: partition.IncarnationID(start)}
 	p := &process{w: w, id: id, name: fmt.Sprintf("%s#%d", id, start), disk: d}
-	dice := w.seed.dice("start", p.name)
+	rng := w.seed.newRand("start", p.name)
 	config := cluster.Config{
-		NodeID: id, Coordinators: []string{"c1:1", "c2:1", "c3:1"}, Application: "simulation", PeerAddr: string(id) + ":1", Network: network{p}, Clock: newClock(dice),
+		NodeID: id, Coordinators: []string{"c1:1", "c2:1", "c3:1"}, Application: "simulation", PeerAddr: string(id) + ":1", Network: network{p}, Clock: newClock(rng),
 		OnMap: p.handleMap, ManagesReplication: w.kind.replicate, Logger: coordinatortest.Logger(w.t).With("self", id),
 	}
 	if w.kind.hasStores {
@@ -147,15 +147,15 @@ func (w *world) start(id partition.NodeID) {
 		}
 	}
 	client, err := cluster.Join(w.ctx, config)
-	pause(dice.upTo(time.Millisecond))
+	pause(rng.upTo(time.Millisecond))
 	switch {
 	case w.ctx.Err() != nil:
 		if err == nil {
 			_ = client.Close(context.Background())
 		}
 		return
-	case w.kind.ephemeral && errors.Is(err, cluster.ErrFenced): // the lease has run out before Join returned
-		w.startLater(dice, id, true)
+	case w.kind.ephemeral && errors.Is(err, cluster.ErrFenced): // the lease has expired before Join returned
+		w.startLater(rng, id, true)
 		return
 	case err != nil:
 		w.report("%s: %v", p.name, err)
@@ -183,13 +183,13 @@ func (w *world) start(id partition.NodeID) {
 }
 
 // startLater starts a node's next process after a delay.
-func (w *world) startLater(d dice, id partition.NodeID, losesDisk bool) {
+func (w *world) startLater(rng randSource, id partition.NodeID, losesDisk bool) {
 	if losesDisk {
 		w.mu.Lock()
 		delete(w.disks, id)
 		w.mu.Unlock()
 	}
-	delay := d.upTo(5 * time.Second)
+	delay := rng.upTo(5 * time.Second)
 	w.wg.Go(func() {
 		pause(delay)
 		w.start(id)
@@ -203,18 +203,18 @@ func (p *process) restartWhenFenced() {
 			return
 		}
 	}
-	d := p.w.seed.dice("fenced", p.name)
-	pause(d.upTo(time.Second))
-	if !p.hasEnded() {
+	rng := p.w.seed.newRand("fenced", p.name)
+	pause(rng.upTo(time.Second))
+	if !p.hasExited() {
 		p.w.stop(p)
-		p.w.startLater(d, p.id, true)
+		p.w.startLater(rng, p.id, true)
 	}
 }
 
-// stop ends a process. It stores nothing any more. Unless its links are cut, it releases its leases.
+// stop stops a process. It stores nothing any more. Unless its links are cut, it releases its leases.
 func (w *world) stop(p *process) {
 	p.disk.mu.Lock()
-	p.ended = true
+	p.exited = true
 	p.disk.mu.Unlock()
 	w.mu.Lock()
 	if w.running[p.id] == p {
@@ -222,22 +222,22 @@ func (w *world) stop(p *process) {
 	}
 	w.joined = slices.DeleteFunc(w.joined, func(other *process) bool { return other == p })
 	w.mu.Unlock()
-	w.trace.add("%s ends", p.name)
+	w.trace.add("%s exits", p.name)
 	if err := p.client.Close(context.Background()); err != nil {
 		w.report("%s: %v", p.name, err)
 	}
 }
 
 // send runs f at another process, like a request. It may fail, or arrive after the failure.
-func (w *world) send(d dice, to *cluster.Node, f func(*process) error) error {
-	pause(d.upTo(10 * time.Millisecond))
+func (w *world) send(rng randSource, to *cluster.Node, f func(*process) error) error {
+	pause(rng.upTo(10 * time.Millisecond))
 	p := w.process(to.ID)
 	if p == nil || p.client.CheckReceiver(cluster.Receiver(to)) != nil {
 		return errUnreachable
 	}
-	if d.oneIn(100) && !w.calm.Load() {
-		delay := d.upTo(3 * time.Second)
-		if d.oneIn(2) {
+	if rng.oneIn(100) && !w.calm.Load() {
+		delay := rng.upTo(3 * time.Second)
+		if rng.oneIn(2) {
 			w.wg.Go(func() {
 				pause(delay)
 				_ = f(p)
@@ -246,19 +246,19 @@ func (w *world) send(d dice, to *cluster.Node, f func(*process) error) error {
 		return errUnreachable
 	}
 	err := f(p)
-	pause(d.upTo(10 * time.Millisecond))
+	pause(rng.upTo(10 * time.Millisecond))
 	return err
 }
 
-// maxOpenWrites limits the writes of all clients that have no answer yet.
+// maxOpenWrites limits the writes of all clients that have no response yet.
 const maxOpenWrites = 4
 
 // load begins a write at a partition's primary. In an ephemeral cluster, that may be a server with an old map.
-func (w *world) load(d dice) {
-	id := partition.ID(d.IntN(partitions))
+func (w *world) load(rng randSource) {
+	id := partition.ID(rng.IntN(partitions))
 	conf, _ := w.c.currentMap().Partition(id)
 	p := w.process(conf.Primary)
-	if other := pick(d, w.processes()); w.kind.ephemeral && other != nil {
+	if other := pick(rng, w.processes()); w.kind.ephemeral && other != nil {
 		if part, err := other.client.GetPartitionByID(id); err == nil && part.Configuration.Primary == other.id {
 			p = other
 		}
@@ -269,7 +269,7 @@ func (w *world) load(d dice) {
 		return
 	}
 	w.openWrites++
-	own := d.split()
+	own := rng.split()
 	w.wg.Go(func() {
 		if written, err := p.write(own, id); err == nil {
 			w.acknowledge(p, id, written)
@@ -283,8 +283,8 @@ func (w *world) load(d dice) {
 // place makes the first placement.
 func (w *world) place() {
 	m := w.c.currentMap()
-	d := w.seed.dice("placement")
-	list, err := partition.Place(m.Nodes, m.Settings, func() uint32 { return 1 + d.Uint32N(1<<30) })
+	rng := w.seed.newRand("placement")
+	list, err := partition.Place(m.Nodes, m.Settings, func() uint32 { return 1 + rng.Uint32N(1<<30) })
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -32,7 +32,7 @@ func changeReplicas(id partition.ID, primary string, inSync ...string) func(*tes
 }
 
 // Rule C4. Both partitions have the replicas n1, n2 and n3, with n1 as primary.
-func TestJudgeAccusation(t *testing.T) {
+func TestEvaluateAccusation(t *testing.T) {
 	t.Parallel()
 	const unchanged, undecided = "unchanged", "undecided"
 	unusable := Report{CorruptReplicas: []CorruptReplica{{Partition: 0, Mark: partition.Diverged}}}
@@ -40,7 +40,7 @@ func TestJudgeAccusation(t *testing.T) {
 		name      string
 		minInSync int
 		prepare   func(w *testDetector)
-		silent    map[partition.NodeID]time.Duration // for how long, when the change is judged
+		silent    map[partition.NodeID]time.Duration // for how long, when the change is evaluated
 		change    partition.Change
 		want      string // primary and replicas of the result
 	}{
@@ -69,7 +69,7 @@ func TestJudgeAccusation(t *testing.T) {
 			change: proposal("n1", "n1"), want: "n3 [n2 n3]",
 		},
 		{
-			name: "a node whose log is behind leads last", minInSync: 2, prepare: heartbeatOf("n2", Report{OldestUnsynced: time.Second + ms}),
+			name: "a node whose WAL is behind leads last", minInSync: 2, prepare: heartbeatOf("n2", Report{OldestUnsynced: time.Second + ms}),
 			change: proposal("n1", "n1"), want: "n3 [n2 n3]",
 		},
 		{name: "a leaving node is removed", minInSync: 2, prepare: heartbeatOf("n2", Report{Leaving: true}), change: proposal("n1", "n1"), want: "n3 [n3]"},
@@ -114,7 +114,7 @@ func TestJudgeAccusation(t *testing.T) {
 			for i, r := range c.Replicas {
 				c.Replicas[i] = w.replicasOf(string(r.Node))[0]
 			}
-			result, decided := w.d.JudgeAccusation(w.now, w.m.Map(), c)
+			result, decided := w.d.EvaluateAccusation(w.now, w.m.Map(), c)
 			got := fmt.Sprint(result.Primary, " ", partition.NodeIDs(result.Replicas))
 			switch {
 			case !decided:
@@ -147,7 +147,7 @@ func TestStalledDisksKeepMinInSync(t *testing.T) {
 		stall(d)
 		c := proposal("n1", "n1")
 		c.Epoch = w.m.Map().Partitions[0].Epoch
-		if got, isDecided := w.d.JudgeAccusation(w.now, w.m.Map(), c); isDecided {
+		if got, isDecided := w.d.EvaluateAccusation(w.now, w.m.Map(), c); isDecided {
 			t.Errorf("after %v: got %+v, want no decision", d, got)
 		}
 	}
@@ -168,7 +168,7 @@ func TestPrimariesOfAccuserAreSpread(t *testing.T) {
 		c := proposal("n1", "n1")
 		c.Partition = p.ID
 		c.Epoch = p.Epoch
-		got, _ := w.d.JudgeAccusation(w.now, w.m.Map(), c)
+		got, _ := w.d.EvaluateAccusation(w.now, w.m.Map(), c)
 		counts[got.Primary]++
 	}
 	if counts["n2"] != 4 || counts["n3"] != 4 {

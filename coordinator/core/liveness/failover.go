@@ -228,7 +228,7 @@ func (p *failoverPlanner) successor(c *partition.Configuration, removed map[part
 }
 
 // choosePrimary returns the live replica that should become primary, or "". It prefers nodes that
-// are ready to lead, and have room on disk and an intact replica. Among these it takes the node
+// are ready to lead, and have free disk space and an intact replica. Among these it takes the node
 // with the fewest primaries in the whole map. A diverged replica is never chosen.
 func (p *failoverPlanner) choosePrimary(id partition.ID, replicas []partition.Replica) partition.NodeID {
 	if p.primaryCounts == nil {
@@ -310,7 +310,7 @@ func (d *Detector) nodesWithUnserved(m *partition.Map, health map[partition.Node
 	return nodes
 }
 
-// JudgeAccusation applies rule C4 to a change that a node proposes. It returns the change to
+// EvaluateAccusation applies rule C4 to a change that a node proposes. It returns the change to
 // commit.
 //
 // A primary accuses the replicas that its change removes. If the change leaves fewer than
@@ -323,7 +323,7 @@ func (d *Detector) nodesWithUnserved(m *partition.Map, health map[partition.Node
 // primary proposes again. Without this wait, two nodes that fail together would count as alive for
 // a second. It is also too early while an accused node waits for its disk, up to
 // diskFailedAfter, and while the change would leave only an unverified copy (rule T4).
-func (d *Detector) JudgeAccusation(now time.Duration, m *partition.Map, c partition.Change) (partition.Change, bool) {
+func (d *Detector) EvaluateAccusation(now time.Duration, m *partition.Map, c partition.Change) (partition.Change, bool) {
 	current, placed := m.Partition(c.Partition)
 	if !placed || c.Proposer == "" || c.Proposer != current.Primary || c.Epoch != current.Epoch || c.Primary != c.Proposer {
 		return c, true

@@ -199,7 +199,7 @@ func TestNewIncarnationLeadsLast(t *testing.T) {
 	w.mustPropose(300*ms, "fail n1: 0 n3 [n2 n3]")
 }
 
-func TestNodeWithLogBehindLeadsLast(t *testing.T) {
+func TestNodeWithWALBehindLeadsLast(t *testing.T) {
 	t.Parallel()
 	w := newTestDetector(t, 3, 2, "n1 n2 n3")
 	w.runUntilCommands(time.Minute)

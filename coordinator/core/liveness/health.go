@@ -34,7 +34,7 @@ type Health struct {
 	Reason string // the reason for people
 	// NoHeartbeat and SlowFsync give two of the reasons in a form that code can test.
 	NoHeartbeat, SlowFsync bool
-	// DiskFull says that the disk has less room than the node's reserve. The node takes no writes,
+	// DiskFull says that the disk has less free space than the node's reserve. The node takes no writes,
 	// so it should get no replica and no primary role.
 	DiskFull bool
 	// FreeBytes, StoredBytes and HeadroomBytes are those of the node's Load.
@@ -112,7 +112,7 @@ func (d *Detector) Survey(now time.Duration, m *partition.Map) map[partition.Nod
 	d.observe(now, m)
 	health := make(map[partition.NodeID]Health, len(m.Nodes))
 	for i := range m.Nodes {
-		health[m.Nodes[i].ID] = d.judgeHeartbeats(now, &m.Nodes[i])
+		health[m.Nodes[i].ID] = d.evaluateHeartbeats(now, &m.Nodes[i])
 	}
 	for id, reason := range d.notServing(now, m, health) {
 		health[id] = Health{State: Suspected, Reason: reason}
@@ -164,12 +164,12 @@ type unservedPartition struct {
 	since time.Duration
 }
 
-// judgeHeartbeats returns a node's state according to its own heartbeats.
-func (d *Detector) judgeHeartbeats(now time.Duration, mapNode *partition.Node) Health {
+// evaluateHeartbeats returns a node's state according to its own heartbeats.
+func (d *Detector) evaluateHeartbeats(now time.Duration, mapNode *partition.Node) Health {
 	n := d.nodes[mapNode.ID]
 	b := d.incarnations[IncarnationOf(mapNode)]
 	if b == nil || b.lastHeartbeat < d.resetAt {
-		h := d.judgeUnheard(now, n)
+		h := d.evaluateUnheard(now, n)
 		if b != nil {
 			h.failedFor = now - b.lastHeartbeat
 		}
@@ -196,9 +196,9 @@ func (d *Detector) judgeHeartbeats(now time.Duration, mapNode *partition.Node) H
 	return Health{State: Live, Reason: "heartbeats arrive"}
 }
 
-// judgeUnheard returns the state of an incarnation without a heartbeat since the periods
+// evaluateUnheard returns the state of an incarnation without a heartbeat since the periods
 // restarted.
-func (d *Detector) judgeUnheard(now time.Duration, n *nodeState) Health {
+func (d *Detector) evaluateUnheard(now time.Duration, n *nodeState) Health {
 	if now-max(d.resetAt, n.registeredAt) <= suspectAfter {
 		return Health{State: Unknown, NoHeartbeat: true, Reason: "no heartbeat yet"}
 	}

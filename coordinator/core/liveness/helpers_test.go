@@ -61,7 +61,7 @@ func newTestDetector(t testing.TB, nodes, minInSync int, partitions ...string) *
 func newNode(i int) partition.Node {
 	return partition.Node{
 		ID: partition.NodeID(fmt.Sprint("n", i)), Store: partition.StoreID(99 + i), IncarnationNumber: 1, PeerAddr: fmt.Sprint("h", i), Weight: 1,
-		HighestLevel: partition.LatestLevel,
+		HighestClusterVersion: partition.LatestClusterVersion,
 	}
 }
 

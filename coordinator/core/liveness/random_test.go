@@ -48,7 +48,7 @@ func TestRandomFailures(t *testing.T) {
 			health := func() map[partition.NodeID]Health { return w.d.Survey(w.now, w.m.Map()) }
 			for _, c := range w.runUntilCommands(time.Duration(rapid.IntRange(0, 30).Draw(t, "time")) * 50 * ms) {
 				checkFailure(t, w.m.Map(), health(), c)
-				w.apply(c) // apply fails the test if the command is refused
+				w.apply(c) // apply fails the test if the command is rejected
 			}
 			if err := w.m.Map().Validate(); err != nil {
 				t.Fatal(err)
@@ -105,7 +105,7 @@ func checkFailure(t *rapid.T, m *partition.Map, health map[partition.NodeID]Heal
 			_, stays := partition.FindReplica(ch.Replicas, r.Node)
 			if health[r.Node].isStalled && len(ch.Replicas) <= m.Settings.MinInSync {
 				if !stays && len(ch.Replicas) < m.Settings.MinInSync {
-					t.Fatalf("%+v removes node %q below min-in-sync, although its disk may answer soon", ch, r.Node)
+					t.Fatalf("%+v removes node %q below min-in-sync, although its disk may respond soon", ch, r.Node)
 				}
 			} else if stays == (health[r.Node].State == Suspected) {
 				t.Fatalf("%+v: node %q is %v; want exactly the suspected replicas removed", ch, r.Node, health[r.Node])

@@ -11,7 +11,7 @@ import (
 type ClaimResult uint8
 
 const (
-	// ClaimGranted means that the map has no other incarnation, or that the other one has ended, or
+	// ClaimGranted means that the map has no other incarnation, or that the other one has exited, or
 	// has been silent for suspectAfter since the claim.
 	ClaimGranted ClaimResult = iota
 	// ClaimPending means that the incarnation in the map may still run. Claim again later.
@@ -27,27 +27,27 @@ type identityClaim struct {
 	lastAttempt time.Duration
 }
 
-// JudgeClaim decides whether a registering incarnation may replace the node's incarnation in the
+// EvaluateClaim decides whether a registering incarnation may replace the node's incarnation in the
 // map. Two processes on copies of one data directory must not both act as the node.
 //
-// If the claimant has the address of the incarnation in the map, the incarnation in the map has ended, because
+// If the claimant has the address of the incarnation in the map, the incarnation in the map has exited, because
 // otherwise the claimant could not listen there. But a cloned machine advertises the same address
 // from elsewhere. So the address counts only if the incarnation in the map is silent, or not
-// connected to this coordinator. The end of a process closes its connections at once. A process
+// connected to this coordinator. The exit of a process closes its connections at once. A process
 // that advertises no address proves nothing, so then only silence counts.
 //
-// Silence does not prove that a process has ended. JudgeClaim therefore also returns the
-// incarnation that it found silent, or zero if that one has ended. The state machine then takes
+// Silence does not prove that a process has exited. EvaluateClaim therefore also returns the
+// incarnation that it found silent, or zero if that one has exited. The state machine then takes
 // precautions: see state.RegisterNode.
-func (d *Detector) JudgeClaim(now time.Duration, m *partition.Map, claimant *partition.Node, connected bool) (ClaimResult, partition.Incarnation) {
+func (d *Detector) EvaluateClaim(now time.Duration, m *partition.Map, claimant *partition.Node, connected bool) (ClaimResult, partition.Incarnation) {
 	d.observe(now, m)
 	key := IncarnationOf(claimant)
 	current, exists := m.Node(claimant.ID)
 	sameAddress := exists && claimant.SameAddress(current)
 	switch {
 	case !exists, IncarnationOf(current) == key, // the claimant replaces nothing
-		sameAddress && ((!connected && claimant.HasAddress()) || d.isSilent(now, IncarnationOf(current))), // the incarnation in the map has ended
-		!sameAddress && current.Store != claimant.Store:                                                   // the state machine refuses the claimant
+		sameAddress && ((!connected && claimant.HasAddress()) || d.isSilent(now, IncarnationOf(current))), // the incarnation in the map has exited
+		!sameAddress && current.Store != claimant.Store:                                                   // the state machine rejects the claimant
 		delete(d.claims, key)
 		return ClaimGranted, partition.Incarnation{}
 	}
@@ -83,7 +83,7 @@ func (d *Detector) isSilent(now time.Duration, p NodeIncarnation) bool {
 // must be good enough to be the last ones (rule T4).
 //
 // The result always contains a live node at the address of the registering one, because the state
-// machine must refuse that registration.
+// machine must reject that registration.
 func (d *Detector) ReadyToLead(now time.Duration, m *partition.Map, registering *partition.Node) []partition.NodeID {
 	known, exists := m.Node(registering.ID)
 	hasMoved := exists && !registering.SameAddress(known)
@@ -113,7 +113,7 @@ func needsCopyOf(m *partition.Map, node partition.NodeID, h Health, other partit
 }
 
 // isReadyToLead reports whether a node could serve soon if it became primary. Its startup wait
-// must be over (rule L5). Its log must not be behind, because the no-op entry of the takeover
+// must be over (rule L5). Its WAL must not be behind, because the no-op entry of the takeover
 // would wait for the earlier entries.
 func (d *Detector) isReadyToLead(now time.Duration, id partition.NodeID) bool {
 	report, _ := d.Report(d.nodes[id].incarnation)

@@ -23,7 +23,7 @@ func (w *testDetector) advance(d time.Duration) {
 // wantClaim checks the result of a claim, and returns the incarnation that was found silent.
 func (w *testDetector) wantClaim(claimant *partition.Node, want ClaimResult) partition.Incarnation {
 	w.t.Helper()
-	got, silent := w.d.JudgeClaim(w.now, w.m.Map(), claimant, w.connected)
+	got, silent := w.d.EvaluateClaim(w.now, w.m.Map(), claimant, w.connected)
 	if got != want {
 		w.t.Errorf("at %v: got result %d, want %d", w.now, got, want)
 	}
@@ -142,7 +142,7 @@ func TestClaimFromSameAddress(t *testing.T) {
 		w, claimant := newClaim(t, true)
 		claimant.Store++
 		w.wantClaim(claimant, ClaimPending)
-		w.connected = false // it ended
+		w.connected = false // it exited
 		w.wantClaim(claimant, ClaimGranted)
 	})
 	t.Run("the processes have no address", func(t *testing.T) {
@@ -230,7 +230,7 @@ func TestRestartedNodeLosesPrimaries(t *testing.T) {
 	w.wantPrimaries("n2")
 }
 
-func TestNodeWithLogBehindTakesNoPrimaries(t *testing.T) {
+func TestNodeWithWALBehindTakesNoPrimaries(t *testing.T) {
 	t.Parallel()
 	w := newTestDetector(t, 3, 2, "n1 n2 n3")
 	w.reports["n2"] = Report{OldestUnsynced: time.Second + ms}
@@ -239,7 +239,7 @@ func TestNodeWithLogBehindTakesNoPrimaries(t *testing.T) {
 	w.wantPrimaries("n3")
 }
 
-// The state machine refuses a registration with the address of another live node, even if that node
+// The state machine rejects a registration with the address of another live node, even if that node
 // has only just registered.
 func TestReadyToLeadContainsNodeAtSameAddress(t *testing.T) {
 	t.Parallel()

@@ -40,7 +40,7 @@ type Report struct {
 	// It may contain the node itself.
 	SlowNodes []partition.NodeID `json:"slow_nodes,omitempty"`
 	Load      Load               `json:"load"`
-	// Notices are faults that only this node knows, at most MaxNotices. They only become events.
+	// Notices are findings that only this node knows, at most MaxNotices. They only become events.
 	Notices []Notice `json:"notices,omitempty"`
 	// Leaderless is for how long the node has heard of no leading coordinator. The node still reports it
 	// for some seconds after it has heard of one again.
@@ -61,13 +61,13 @@ const (
 	TooManyConnections  = state.TooManyConnections
 )
 
-// Notice is a fault that a node reports for as long as it lasts, and at least for a second. It has no free
+// Notice is a finding that a node reports for as long as it lasts, and at least for a second. It has no free
 // text, so it cannot name a key.
 type Notice struct {
 	Kind      state.ConditionKind `json:"kind"`
 	Partition partition.ID        `json:"partition"` // of ReplicaCorrupt, LearnerGivenUp and KeyHot
 	Learner   partition.NodeID    `json:"learner"`   // of LearnerGivenUp
-	// Value is the key's requests per second for KeyHot, the limit for TooManyConnections, and the end in Unix
+	// Value is the key's requests per second for KeyHot, the limit for TooManyConnections, and the expiry in Unix
 	// seconds for CertificateExpiring.
 	Value int64 `json:"value"`
 }

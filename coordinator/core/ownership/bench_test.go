@@ -18,13 +18,13 @@ func BenchmarkReleaseMany(b *testing.B) {
 			}
 		})
 		r := h.Renew(start)
-		gained, _ := h.Take(start, &r, &Answer{Changed: true, Owned: list})
+		gained, _ := h.Take(start, &r, &Reply{Changed: true, Owned: list})
 		for _, o := range gained {
 			h.Revoke(o)
 			h.Release(o)
 		}
 		r = h.Renew(start)
-		h.Take(start, &r, &Answer{Changed: true, Matches: true})
+		h.Take(start, &r, &Reply{Changed: true, Matches: true})
 		if !h.IsIdle() {
 			b.Fatal("not all partitions are given back")
 		}

@@ -23,8 +23,8 @@ type process struct {
 
 // nodeLeases is what the leader of an ephemeral cluster remembers about the leases of nodes.
 type nodeLeases struct {
-	// renewed has the time of the last answer to each incarnation that renewed its lease. For an incarnation
-	// without an answer, renewed has the time when the leader first saw the incarnation in the map.
+	// renewed has the time of the last reply to each incarnation that renewed its lease. For an incarnation
+	// without a reply, renewed has the time when the leader first saw the incarnation in the map.
 	renewed map[process]time.Duration
 	// ended has the incarnations that the leader has proposed to remove. The leader renews their leases no
 	// more.
@@ -32,14 +32,14 @@ type nodeLeases struct {
 	lostAt time.Duration // live nodes have had no partition since this time, or lostAt is notLost
 }
 
-// Registered reports whether a node that has just registered may act in the cluster. Like the answer to a
+// Registered reports whether a node that has just registered may act in the cluster. Like the reply to a
 // renewal, the registration begins a lease. Other clusters have no such leases.
 func (l *Lessor) Registered(now time.Duration, m *partition.Map, n *partition.Node) bool {
 	session := partition.OwnerSession{Node: n.ID, Incarnation: n.Incarnation()}
 	return !m.Settings.Ephemeral || l.renewNode(now, m, &Renewal{Session: session})
 }
 
-// renewNode renews the lease of a node, and reports whether the node may go on.
+// renewNode renews the lease of a node, and reports whether the node may continue.
 func (l *Lessor) renewNode(now time.Duration, m *partition.Map, r *Renewal) bool {
 	p := process{r.Session.Node, r.Session.Incarnation}
 	n, known := m.Node(p.node)
@@ -55,7 +55,7 @@ func (l *Lessor) renewNode(now time.Duration, m *partition.Map, r *Renewal) bool
 }
 
 // ExpiredNodes returns the commands that remove the nodes of an ephemeral cluster whose leases have
-// certainly run out.
+// certainly expired.
 func (l *Lessor) ExpiredNodes(now time.Duration, m *partition.Map, live []partition.NodeID) (commands []state.ExpireNode) {
 	if !m.Settings.Ephemeral {
 		return nil
@@ -116,7 +116,7 @@ func (l *Lessor) LostPartitions(now time.Duration, m *partition.Map, live []part
 			commands = append(commands, state.RecoverPartition{Partition: c.ID, Node: id, Epoch: c.Epoch})
 			continue
 		}
-		if len(c.Eligible) > 0 { // the replica's node may return; otherwise the node's lease runs out
+		if len(c.Eligible) > 0 { // the replica's node may return; otherwise the node's lease expires
 			continue
 		}
 		n := candidates.next()

@@ -46,7 +46,7 @@ func TestNodeExpiresAfterItsLease(t *testing.T) {
 		t.Errorf("when the leader sees the nodes first: got %s expired", got)
 	}
 	for _, id := range []partition.NodeID{"n1", "n2"} {
-		if !l.Answer(start+Lease, m, nil, renewalOf(id)).NodeRenewed {
+		if !l.Reply(start+Lease, m, nil, renewalOf(id)).NodeRenewed {
 			t.Errorf("%s has no lease", id)
 		}
 	}
@@ -56,7 +56,7 @@ func TestNodeExpiresAfterItsLease(t *testing.T) {
 	if got := expired(start + Expiry); got != "1" { // n3
 		t.Errorf("after the wait: got %s expired, want 1", got)
 	}
-	if l.Answer(start+Expiry, m, nil, renewalOf("n3")).NodeRenewed {
+	if l.Reply(start+Expiry, m, nil, renewalOf("n3")).NodeRenewed {
 		t.Error("a node has a lease after its removal was proposed")
 	}
 	l.BecameLeader(start+Expiry, 2, nil)
@@ -71,7 +71,7 @@ func TestOnlyCurrentIncarnationIsRenewed(t *testing.T) {
 	m := ephemeralMap(1)
 	earlier := renewalOf("n1")
 	earlier.Session.Incarnation.ID++
-	if l.Answer(start, m, nil, earlier).NodeRenewed || l.Answer(start, m, nil, renewalOf("n9")).NodeRenewed {
+	if l.Reply(start, m, nil, earlier).NodeRenewed || l.Reply(start, m, nil, renewalOf("n9")).NodeRenewed {
 		t.Error("a node has a lease that the map does not name")
 	}
 }
@@ -83,7 +83,7 @@ func TestResignedNodeExpiresAtOnce(t *testing.T) {
 	m := ephemeralMap(1)
 	r := renewalOf("n1")
 	r.Resign = true
-	if l.Answer(start, m, nil, r).NodeRenewed || l.Answer(start, m, nil, renewalOf("n1")).NodeRenewed {
+	if l.Reply(start, m, nil, r).NodeRenewed || l.Reply(start, m, nil, renewalOf("n1")).NodeRenewed {
 		t.Error("a node that has resigned has a lease")
 	}
 	if got := l.ExpiredNodes(start, m, nil); len(got) != 1 || got[0].Node != "n1" {
@@ -123,7 +123,7 @@ func TestEligibleReplicaNeedsOnlyALease(t *testing.T) {
 	if got := lost(start); len(got) != 0 {
 		t.Errorf("got %+v, want to wait for n2", got)
 	}
-	l.Answer(start, m, nil, renewalOf("n2"))
+	l.Reply(start, m, nil, renewalOf("n2"))
 	if got := lost(start + tick); len(got) != 1 || got[0] != (state.Command(state.RecoverPartition{Partition: 1, Node: "n2", Epoch: 1})) {
 		t.Errorf("got %+v, want partition-1 recovered on n2", got)
 	}
@@ -151,7 +151,7 @@ func TestLostClusterWaitsForItsNodes(t *testing.T) {
 	}
 }
 
-// A program registers again if the reply was lost.
+// A process registers again if the reply was lost.
 func TestRegistrationBeginsLease(t *testing.T) {
 	t.Parallel()
 	l := newLessor(start)
@@ -186,7 +186,7 @@ func TestNodeLeaseBeginsAgainUnlessResigned(t *testing.T) {
 	l.Resign()
 	l.Extend(start + Lease)
 	if l.IsValid(start + Lease) {
-		t.Error("a late answer renews the lease of a node that has resigned")
+		t.Error("a late reply renews the lease of a node that has resigned")
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 type Holder struct {
 	session partition.OwnerSession
 	random  func() uint64
-	lease   *lease // lease is nil until the session's first renewal is answered
+	lease   *lease // lease is nil until the session's first renewal gets a reply
 	wanted  map[partition.ID]struct{}
 	owned   map[partition.ID]*Ownership
 	highest map[partition.ID]uint64 // highest has the last token of each partition
@@ -23,7 +23,7 @@ type Holder struct {
 	releases    tokenSet
 	revocations tokenSet
 	sent        uint64 // the last renewal had this number
-	answered    uint64 // the last renewal whose answer counted had this number
+	replied     uint64 // the last renewal whose reply counted had this number
 	gained      uint64 // this many ownerships have begun
 }
 
@@ -46,11 +46,11 @@ func (o *Ownership) Remaining(now time.Duration) time.Duration {
 	return o.lease.remaining(now)
 }
 
-// HasExpired reports whether the lease has run out. If an ownership ended before, the leader or the node
+// HasExpired reports whether the lease has expired. If an ownership ended before, the leader or the node
 // has ended the ownership.
 func (o *Ownership) HasExpired(now time.Duration) bool { return !o.lease.isValid(now) }
 
-// SentRenewal is a renewal with what the holder needs to take its answer.
+// SentRenewal is a renewal with what the holder needs to take its reply.
 type SentRenewal struct {
 	Renewal
 	number uint64
@@ -86,7 +86,7 @@ func (h *Holder) Release(o *Ownership) {
 }
 
 // Revoke ends an ownership whose work may still run. No other node owns the partition before the
-// lease has run out.
+// lease has expired.
 func (h *Holder) Revoke(o *Ownership) {
 	h.end(o)
 	if !h.releases.has(o.OwnerToken) {
@@ -131,8 +131,8 @@ func (h *Holder) Renew(now time.Duration) SentRenewal {
 	return r
 }
 
-// Expire ends the session if its lease has run out. It returns the ownerships that ended. Call Expire when
-// the lease may have run out, and before each renewal.
+// Expire ends the session if its lease has expired. It returns the ownerships that ended. Call Expire when
+// the lease may have expired, and before each renewal.
 func (h *Holder) Expire(now time.Duration) (lost []*Ownership) {
 	if h.lease == nil || h.lease.isValid(now) {
 		return nil
@@ -143,15 +143,15 @@ func (h *Holder) Expire(now time.Duration) (lost []*Ownership) {
 	clear(h.owned)
 	h.lease = nil
 	h.session.ID = h.random()
-	h.answered = h.sent
+	h.replied = h.sent
 	return lost
 }
 
-// Take takes the answer to a renewal. It returns the ownerships that began and those that ended.
-// An answer that comes late or out of order counts for nothing.
-func (h *Holder) Take(now time.Duration, r *SentRenewal, a *Answer) (gained, lost []*Ownership) {
+// Take takes the reply to a renewal. It returns the ownerships that began and those that ended.
+// A reply that comes late or out of order counts for nothing.
+func (h *Holder) Take(now time.Duration, r *SentRenewal, a *Reply) (gained, lost []*Ownership) {
 	lost = h.Expire(now)
-	if r.Session != h.session || r.number <= h.answered || (a.Matches && r.gained != h.gained) {
+	if r.Session != h.session || r.number <= h.replied || (a.Matches && r.gained != h.gained) {
 		return nil, lost // in the last case, the leader has not confirmed the newest ownerships
 	}
 	end := r.SentAt + Lease
@@ -163,7 +163,7 @@ func (h *Holder) Take(now time.Duration, r *SentRenewal, a *Answer) (gained, los
 	} else {
 		h.lease.extend(now, end)
 	}
-	h.answered = r.number
+	h.replied = r.number
 	if a.Changed {
 		h.releases.remove(r.Release)
 		h.revocations.remove(r.Revoke)
@@ -175,7 +175,7 @@ func (h *Holder) Take(now time.Duration, r *SentRenewal, a *Answer) (gained, los
 }
 
 // adopt replaces what the node owns by the leader's list.
-func (h *Holder) adopt(a *Answer, lost []*Ownership) (gained, allLost []*Ownership) {
+func (h *Holder) adopt(a *Reply, lost []*Ownership) (gained, allLost []*Ownership) {
 	list := a.Owned
 	listed := make(tokenSet, len(list))
 	for _, t := range list {

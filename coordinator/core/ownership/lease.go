@@ -5,37 +5,37 @@ import (
 	"time"
 )
 
-// lease is the time until which a session may act, by the clock of its node. A lease that has run out
+// lease is the time until which a session may act, by the clock of its node. A lease that has expired
 // never begins again. Any goroutine may use a lease.
-type lease struct{ end atomic.Int64 } // end is in ns, or runOut
+type lease struct{ expiry atomic.Int64 } // expiry is in ns, or expiredForGood
 
-// runOut is the end of a lease that never begins again.
-const runOut = 0
+// expiredForGood is the expiry of a lease that never begins again.
+const expiredForGood = 0
 
-func newLease(end time.Duration) *lease {
+func newLease(expiry time.Duration) *lease {
 	l := &lease{}
-	l.end.Store(max(runOut, int64(end)))
+	l.expiry.Store(max(expiredForGood, int64(expiry)))
 	return l
 }
 
 // isValid reports whether the session may act now.
 func (l *lease) isValid(now time.Duration) bool {
 	for {
-		end := l.end.Load()
-		if int64(now) < end {
+		expiry := l.expiry.Load()
+		if int64(now) < expiry {
 			return true
 		}
-		if end == runOut || l.end.CompareAndSwap(end, runOut) {
+		if expiry == expiredForGood || l.expiry.CompareAndSwap(expiry, expiredForGood) {
 			return false
 		}
 	}
 }
 
-// extend makes the lease last until end at least, unless it has run out.
-func (l *lease) extend(now, end time.Duration) {
+// extend makes the lease last until expiry at least, unless it has expired.
+func (l *lease) extend(now, expiry time.Duration) {
 	for l.isValid(now) {
-		old := l.end.Load()
-		if old == runOut || int64(end) <= old || l.end.CompareAndSwap(old, int64(end)) {
+		old := l.expiry.Load()
+		if old == expiredForGood || int64(expiry) <= old || l.expiry.CompareAndSwap(old, int64(expiry)) {
 			return
 		}
 	}
@@ -43,5 +43,5 @@ func (l *lease) extend(now, end time.Duration) {
 
 // remaining returns how long the lease lasts without another renewal.
 func (l *lease) remaining(now time.Duration) time.Duration {
-	return max(0, time.Duration(l.end.Load())-now)
+	return max(0, time.Duration(l.expiry.Load())-now)
 }

@@ -20,11 +20,11 @@ type Lessor struct {
 	leadsAt time.Duration
 	// firstToken is above the tokens of all owners of earlier terms, and at most the first one of this term.
 	firstToken uint64
-	// renewed has the time of each session's last renewal or answer, by the session's ID.
+	// renewed has the time of each session's last renewal or reply, by the session's ID.
 	renewed map[uint64]time.Duration
-	// revoked has the time since which no answer has listed a revoked token.
+	// revoked has the time since which no reply has listed a revoked token.
 	revoked map[uint64]time.Duration
-	// ended has the tokens that the leader has proposed to end. Answers list these tokens no more.
+	// ended has the tokens that the leader has proposed to end. Replies list these tokens no more.
 	ended map[uint64]struct{}
 	nodes nodeLeases
 }
@@ -58,7 +58,7 @@ func (l *Lessor) Term() uint64 { return l.term }
 // Changes returns the command for the changes that a renewal asks for, when the renewal arrives.
 // wallClock is the time in microseconds since 1970.
 func (l *Lessor) Changes(now time.Duration, r *Renewal, wallClock uint64) state.ChangeOwners {
-	l.renewed[r.Session.ID] = now // the leader must not end a grant before the answer
+	l.renewed[r.Session.ID] = now // the leader must not end a grant before the reply
 	c := state.ChangeOwners{Session: r.Session, Acquire: r.Acquire, Release: r.Release, Revoke: r.Revoke, Time: wallClock}
 	if now < l.grantsFrom {
 		c.Acquire = nil
@@ -66,9 +66,9 @@ func (l *Lessor) Changes(now time.Duration, r *Renewal, wallClock uint64) state.
 	return c
 }
 
-// Answer answers a renewal. Call Answer only after a majority of the coordinators has confirmed the
+// Reply returns the reply to a renewal. Call Reply only after a majority of the coordinators has confirmed the
 // leader's term since the renewal arrived: otherwise another leader may have ended the session.
-func (l *Lessor) Answer(now time.Duration, m *partition.Map, owners []state.Owner, r *Renewal) Answer {
+func (l *Lessor) Reply(now time.Duration, m *partition.Map, owners []state.Owner, r *Renewal) Reply {
 	l.observeRevoked(now, owners)
 	l.renewed[r.Session.ID] = now
 	var owned []partition.OwnerToken
@@ -84,7 +84,7 @@ func (l *Lessor) Answer(now time.Duration, m *partition.Map, owners []state.Owne
 		owned = append(owned, partition.OwnerToken{Partition: partition.ID(id), Token: o.Token})
 		digest += Digest(o.Token)
 	}
-	a := Answer{NodeRenewed: l.renewNode(now, m, r), Matches: digest == r.Digest}
+	a := Reply{NodeRenewed: l.renewNode(now, m, r), Matches: digest == r.Digest}
 	if !a.Matches {
 		a.Owned = owned
 		a.FirstToken = l.firstToken
@@ -92,7 +92,7 @@ func (l *Lessor) Answer(now time.Duration, m *partition.Map, owners []state.Owne
 	return a
 }
 
-// Expired returns the command that ends all ownerships whose leases have certainly run out, and
+// Expired returns the command that ends all ownerships whose leases have certainly expired, and
 // false if there are none.
 func (l *Lessor) Expired(now time.Duration, owners []state.Owner) (state.EndOwners, bool) {
 	l.observeRevoked(now, owners)
@@ -118,7 +118,7 @@ func (l *Lessor) Expired(now time.Duration, owners []state.Owner) (state.EndOwne
 	return command, len(command.Tokens) > 0
 }
 
-// lastListed returns when an answer last listed the owner's token, at the latest. Before its
+// lastListed returns when a reply last listed the owner's token, at the latest. Before its
 // term, the leader assumes the worst.
 func (l *Lessor) lastListed(o *state.Owner) time.Duration {
 	at := max(l.leadsAt, l.renewed[o.Session.ID])

@@ -8,7 +8,7 @@ func TestEndOfOwnershipIsProposedAgain(t *testing.T) {
 	p := newPair(t)
 	p.want(0)
 	r := p.holder.Renew(p.now)
-	p.answer(&r) // the response is lost, so the session goes on
+	p.reply(&r) // the reply is lost, so the session continues
 	p.now += Expiry
 	if p.expired() != 1 {
 		t.Fatal("the leader does not end the ownership")
@@ -21,7 +21,7 @@ func TestEndOfOwnershipIsProposedAgain(t *testing.T) {
 	}
 }
 
-// A leader whose disk has stalled goes on in the same term.
+// A leader whose disk has stalled continues in the same term.
 func TestLeaderRemembersWhatItProposedInItsTerm(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
@@ -30,7 +30,7 @@ func TestLeaderRemembersWhatItProposedInItsTerm(t *testing.T) {
 	p.now += Expiry
 	p.expired()
 	p.lessor.BecameLeader(p.now, 1, p.state.Owners())
-	if a := p.answer(&r); len(a.Owned) != 0 || a.Matches {
+	if a := p.reply(&r); len(a.Owned) != 0 || a.Matches {
 		t.Errorf("got %+v, want no ownership: the command to end it may still be applied", a)
 	}
 }

@@ -8,9 +8,9 @@ import (
 
 const (
 	// Lease is how long a node owns its partitions after it sent a renewal that the leader
-	// answered.
+	// replied to.
 	Lease = 3 * time.Second
-	// Expiry is how long the leader waits after its last answer before it ends an ownership.
+	// Expiry is how long the leader waits after its last reply before it ends an ownership.
 	// The rates of two clocks may differ by 10 % from true time, so Expiry must be at least 1.223
 	// leases.
 	Expiry = Lease + Lease/4
@@ -22,14 +22,14 @@ type Renewal struct {
 	Digest  uint64 // Digest stands for the tokens that the node owns
 	Acquire []partition.ID
 	Release []partition.OwnerToken // the work of these ownerships has stopped
-	Revoke  []partition.OwnerToken // the work of these ownerships may go on until the lease runs out
+	Revoke  []partition.OwnerToken // the work of these ownerships may continue until the lease expires
 	// Resign means that the node leaves an ephemeral cluster, and acts in the cluster no more.
 	Resign bool
 }
 
-// Answer is the leader's answer to a renewal. The lease then lasts from the sending of the
+// Reply is the leader's reply to a renewal. The lease then lasts from the sending of the
 // renewal.
-type Answer struct {
+type Reply struct {
 	// Changed means that Release and Revoke are applied, and Acquire as far as possible.
 	Changed bool
 	Matches bool                   // the session owns what the node's digest says

@@ -48,18 +48,18 @@ func (p *pair) apply(c state.Command) {
 	}
 }
 
-// answer lets the leader handle a renewal.
-func (p *pair) answer(r *SentRenewal) *Answer {
+// reply lets the leader handle a renewal.
+func (p *pair) reply(r *SentRenewal) *Reply {
 	p.apply(p.lessor.Changes(p.now, &r.Renewal, 100))
-	a := p.lessor.Answer(p.now, p.state.Map(), p.state.Owners(), &r.Renewal)
+	a := p.lessor.Reply(p.now, p.state.Map(), p.state.Owners(), &r.Renewal)
 	a.Changed = true
 	return &a
 }
 
-// renew sends a renewal and takes its answer, without delay.
+// renew sends a renewal and takes its reply, without delay.
 func (p *pair) renew() (gained, lost []*Ownership) {
 	r := p.holder.Renew(p.now)
-	return p.holder.Take(p.now, &r, p.answer(&r))
+	return p.holder.Take(p.now, &r, p.reply(&r))
 }
 
 func (p *pair) want(ids ...partition.ID) { p.holder.Want(slices.Values(ids)) }
@@ -87,7 +87,7 @@ func TestLeaseLastsFromSending(t *testing.T) {
 	o := p.own(0)
 	r := p.holder.Renew(p.now)
 	p.now += Lease / 2
-	p.holder.Take(p.now, &r, p.answer(&r))
+	p.holder.Take(p.now, &r, p.reply(&r))
 	if got := o.Remaining(p.now); got != Lease/2 {
 		t.Errorf("got a lease for %v more, want %v", got, Lease/2)
 	}
@@ -107,20 +107,20 @@ func TestLeaderWaitsLongerThanTheLease(t *testing.T) {
 	}
 }
 
-// A node may have asked for another partition before a late answer shows that its lease ran out.
+// A node may have asked for another partition before a late reply shows that its lease expired.
 func TestLeaseNeverRevives(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	o := p.own(0)
 	p.now += Lease - tick
 	r := p.holder.Renew(p.now)
-	a := p.answer(&r)
+	a := p.reply(&r)
 	p.now += tick
 	if o.IsValid(p.now) {
 		t.Fatal("the ownership is valid after its lease")
 	}
 	if _, lost := p.holder.Take(p.now, &r, a); len(lost) != 1 || o.IsValid(p.now) {
-		t.Errorf("after a late answer: lost %v, valid %v, want the ownership lost", lost, o.IsValid(p.now))
+		t.Errorf("after a late reply: lost %v, valid %v, want the ownership lost", lost, o.IsValid(p.now))
 	}
 	o.lease.extend(p.now-2*tick, p.now+Lease) // by a goroutine that read the clock earlier
 	if o.IsValid(p.now) {
@@ -129,17 +129,17 @@ func TestLeaseNeverRevives(t *testing.T) {
 }
 
 // The leader may have revoked the newest ownership after it listed it.
-func TestAnswerRenewsOnlyWhatItsRenewalNamed(t *testing.T) {
+func TestReplyRenewsOnlyWhatItsRenewalNamed(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.want(0)
 	first := p.holder.Renew(p.now)
-	listed := p.answer(&first)
+	listed := p.reply(&first)
 	p.now += Lease - tick
 	later := p.holder.Renew(p.now)
 	gained, _ := p.holder.Take(p.now, &first, listed)
 	p.apply(state.ChangeOwners{Revoke: listed.Owned})
-	a := p.answer(&later)
+	a := p.reply(&later)
 	p.holder.Take(p.now, &later, a)
 	if !a.Matches || len(gained) != 1 || gained[0].Remaining(p.now) != tick {
 		t.Errorf("got %+v, and %v left, want a match that renews nothing", a, gained[0].Remaining(p.now))
@@ -162,7 +162,7 @@ func TestRevokedOwnershipIsLost(t *testing.T) {
 	}
 	p.now += tick
 	if p.expired() != 1 {
-		t.Error("the leader does not end the revoked ownership while the session goes on")
+		t.Error("the leader does not end the revoked ownership while the session continues")
 	}
 }
 
@@ -176,17 +176,17 @@ func TestEndedOwnershipIsNotRenewed(t *testing.T) {
 	if p.expired() != 1 {
 		t.Fatal("the leader does not end the ownership")
 	}
-	if a := p.answer(&r); len(a.Owned) != 0 || a.Matches {
+	if a := p.reply(&r); len(a.Owned) != 0 || a.Matches {
 		t.Errorf("got %+v for %v, want no ownership", a, o.OwnerToken)
 	}
 }
 
-func TestReleaseIsRepeatedUntilApplied(t *testing.T) {
+func TestReleaseIsRetriedUntilApplied(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	o := p.own(0)
 	p.holder.Release(o)
-	for range 2 { // no answer comes
+	for range 2 { // no reply comes
 		if r := p.holder.Renew(p.now); len(r.Release) != 1 {
 			t.Fatalf("got %+v, want the release", r)
 		}
@@ -206,7 +206,7 @@ func TestUnwantedOwnershipIsReleased(t *testing.T) {
 	p := newPair(t)
 	p.want(0)
 	lost := p.holder.Renew(p.now)
-	p.answer(&lost)
+	p.reply(&lost)
 	p.want()
 	p.own(1)
 	p.renew()
@@ -231,13 +231,13 @@ func TestNewProcessGrantsLater(t *testing.T) {
 	}
 }
 
-// A backup may have a grant whose answer never reached the node. Another node may have owned the partition since.
+// A backup may have a grant whose reply never reached the node. Another node may have owned the partition since.
 func TestGrantOfEarlierLeaderBeginsNoOwnership(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.want(0)
-	unanswered := p.holder.Renew(p.now)
-	inBackup := p.answer(&unanswered).Owned[0].Token
+	withoutReply := p.holder.Renew(p.now)
+	inBackup := p.reply(&withoutReply).Owned[0].Token
 	p.lessor = NewLessor(p.now + Expiry)
 	p.lessor.BecameLeader(p.now, 2, p.state.Owners())
 	for range 2 {
@@ -277,15 +277,15 @@ func TestTermNeedsMajority(t *testing.T) {
 	}
 }
 
-// The leader could not commit the change, and still lists the ownership. Its work may go on, so the node
+// The leader could not commit the change, and still lists the ownership. Its work may continue, so the node
 // must not give it back.
-func TestRevocationIsRepeatedUntilApplied(t *testing.T) {
+func TestRevocationIsRetriedUntilApplied(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	o := p.own(0)
 	p.holder.Revoke(o)
 	r := p.holder.Renew(p.now)
-	p.holder.Take(p.now, &r, &Answer{Owned: []partition.OwnerToken{o.OwnerToken}})
+	p.holder.Take(p.now, &r, &Reply{Owned: []partition.OwnerToken{o.OwnerToken}})
 	if next := p.holder.Renew(p.now); len(next.Revoke) != 1 || len(next.Release) != 0 {
 		t.Errorf("got %+v, want the revocation again, and no release", next.Renewal)
 	}

@@ -45,7 +45,7 @@ var messages = pack.Kinds[Message]{
 	20: RenewOwnership{},
 	21: ConfirmTerm{},
 	22: AccessVersion{},
-	23: AccessTable{},
+	23: RBACPolicy{},
 	24: ChangeAccessRequest{},
 	25: CoordinatorReport{},
 }
@@ -72,16 +72,16 @@ func (Reply) isMessage()                   {}
 func (RenewOwnership) isMessage()          {}
 func (ConfirmTerm) isMessage()             {}
 func (AccessVersion) isMessage()           {}
-func (AccessTable) isMessage()             {}
+func (RBACPolicy) isMessage()              {}
 func (ChangeAccessRequest) isMessage()     {}
 func (CoordinatorReport) isMessage()       {}
 
-// Encode is EncodeAt for a message that is the same at all levels.
-func Encode(m Message) []byte { return EncodeAt(partition.FirstLevel, m) }
+// Encode is EncodeAt for a message that is the same at all cluster versions.
+func Encode(m Message) []byte { return EncodeAt(partition.FirstClusterVersion, m) }
 
-// EncodeAt returns the message in the form of a level. Two equal messages have equal encodings.
-func EncodeAt(level partition.Level, m Message) []byte {
-	b := messages.Append(pack.Begin(level), m)
+// EncodeAt returns the message in the format of a cluster version. Two equal messages have equal encodings.
+func EncodeAt(clusterVersion partition.ClusterVersion, m Message) []byte {
+	b := messages.Append(pack.Begin(clusterVersion), m)
 	if m, ok := m.(ChangeAccessRequest); ok {
 		b = pack.AccessChanges.Append(b, m.Change)
 	}
@@ -89,7 +89,7 @@ func EncodeAt(level partition.Level, m Message) []byte {
 }
 
 // Decode returns the message that b encodes, and keeps nothing of b. Its error wraps
-// ErrMalformed, and a *partition.LevelError if this program is too old.
+// ErrMalformed, and a *partition.ClusterVersionError if this binary is too old.
 func Decode(b []byte) (Message, error) {
 	d := pack.NewDecoder(b)
 	m := messages.Read(d)
@@ -106,7 +106,7 @@ func Decode(b []byte) (Message, error) {
 	return m, nil
 }
 
-// validate checks the values of this package. Package pack checks those of the map and the access table.
+// validate checks the values of this package. Package pack checks those of the map and the RBAC policy.
 func validate(m Message) error {
 	switch m := m.(type) {
 	case nil:
@@ -136,13 +136,13 @@ func validate(m Message) error {
 		return checkEnum("admin action", m.Action, AdminAction(len(adminActionNames)-1))
 	case Reply:
 		return checkEnum("reply code", m.Code, UnknownRole)
-	case AccessTable:
-		if m.Table == nil {
-			return errors.New("no access table")
+	case RBACPolicy:
+		if m.Policy == nil {
+			return errors.New("no RBAC policy")
 		}
 	case ChangeAccessRequest:
 		if m.Change == nil {
-			return errors.New("no change of the access table")
+			return errors.New("no change of the RBAC policy")
 		}
 		if m.TTL < 0 {
 			return fmt.Errorf("a ttl of %v", m.TTL)
@@ -151,7 +151,7 @@ func validate(m Message) error {
 	return nil
 }
 
-// checkEnum refuses all values but those from 1 to last.
+// checkEnum rejects all values but those from 1 to last.
 func checkEnum[T ~uint8](name string, value, last T) error {
 	if value == 0 || value > last {
 		return fmt.Errorf("unknown %s %d", name, value)

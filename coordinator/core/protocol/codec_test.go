@@ -71,7 +71,7 @@ func sampleMessages() []Message {
 			Node: node, ClusterID: "c", Application: "a",
 			Replicas:            []partition.StoredReplica{{Partition: 1, Epoch: 2, Lineage: 3}, {Partition: 5, Epoch: 9, Lineage: 3, Configuration: &config}},
 			AcceptedIncarnation: incarnation, LaterIncarnations: []partition.Incarnation{{Number: 4, ID: 6}}, AcceptedMapVersion: 77, SupersededMapVersion: 44,
-			Stateless: true, MapStamp: partition.Stamp{Version: 1 << 40, History: 3}, Settings: settings, AnswersAddressChecks: true, StartsEmpty: true,
+			Stateless: true, MapStamp: partition.Stamp{Version: 1 << 40, History: 3}, Settings: settings, ServesAddressChecks: true, StartsEmpty: true,
 		},
 		SetMetadataRequest{Sender: NodeIncarnation{Node: "n1", Store: 7, Incarnation: incarnation}, Metadata: map[string]string{"role": "cache"}, Revision: 4},
 		ProposeChanges{Changes: []partition.Change{change, {}}},
@@ -84,28 +84,28 @@ func sampleMessages() []Message {
 		AdminRequest{Action: ActionCancelMoves, Moves: []partition.ID{5, 300}},
 		RecoverPartitionRequest{Partition: 3, Node: "n2", AllowDataLoss: true, Confirmed: true, Epoch: 1 << 40, Operation: "op"},
 		RecoverMapRequest{ReportsRevision: 7, LostNodes: []partition.NodeID{"n1"}, Confirmed: true, Operation: "op"},
-		CoordinatorReport{Coordinator: "c2", CertificateExpires: 1 << 31, Refusals: map[string]string{"n1": "it belongs to another cluster"}},
+		CoordinatorReport{Coordinator: "c2", CertificateExpires: 1 << 31, Rejections: map[string]string{"n1": "it belongs to another cluster"}},
 		ReportRestoreRequest{Term: 7, Index: 300},
 		TimedRequest{Timeout: -1, Request: []byte{1}},
 		ForwardedRequest{Timeout: time.Minute, Request: []byte{1, 2, 3}, AccessVersion: 9},
 		DiscoveryRequest{HasGroup: true, Self: self},
 		DiscoveryRequest{Self: self, ForeignNodes: []ForeignNode{{"n1", "other"}, {"", "another"}}},
 		DiscoveryResponse{
-			Self: CoordinatorIdentity{"c1", 1}, Founders: []GroupMember{{"c1", 1, "a:1"}}, Members: []GroupMember{{"c2", 2, "b:1"}}, ClusterID: "c", ExistingClusterID: "e",
+			Self: CoordinatorIdentity{"c1", 1}, InitialMembers: []GroupMember{{"c1", 1, "a:1"}}, Members: []GroupMember{{"c2", 2, "b:1"}}, ClusterID: "c", ExistingClusterID: "e",
 			Removed: true, Applied: 1 << 63, LiveNodes: 3, Connected: []string{"c2"}, ForeignNodes: []ForeignNode{{"n1", "other"}},
 		},
-		Reply{Code: Refused, Text: "no", Version: 8, Body: []byte("{}")},
+		Reply{Code: Rejected, Text: "no", Version: 8, Body: []byte("{}")},
 		Reply{Code: OK},
 		Reply{Code: Wait, Text: "later", HighestIncarnation: 3},
-		Reply{Code: OK, Ownership: ownership.Answer{Changed: true, Owned: []partition.OwnerToken{{Partition: 3, Token: 1 << 50}}}},
-		Reply{Code: OK, Ownership: ownership.Answer{Matches: true, NodeRenewed: true, FirstToken: 9}, Term: 7},
+		Reply{Code: OK, Ownership: ownership.Reply{Changed: true, Owned: []partition.OwnerToken{{Partition: 3, Token: 1 << 50}}}},
+		Reply{Code: OK, Ownership: ownership.Reply{Matches: true, NodeRenewed: true, FirstToken: 9}, Term: 7},
 		RenewOwnership{ownership.Renewal{
 			Session: partition.OwnerSession{ID: 1 << 60, Node: "n1", Incarnation: incarnation}, Digest: 1 << 63, Acquire: []partition.ID{0, 9},
 			Release: []partition.OwnerToken{{Partition: 1, Token: 2}}, Revoke: []partition.OwnerToken{{Partition: 3, Token: 4}}, Resign: true,
 		}},
 		ConfirmTerm{},
 		AccessVersion{Version: 1 << 40},
-		AccessTable{Table: &access.Table{Version: 3, Users: []access.User{{Name: "ci", Role: "viewer"}}, Signature: access.Hash{1}}},
+		RBACPolicy{Policy: &access.Policy{Version: 3, Users: []access.User{{Name: "ci", Role: "viewer"}}, Signature: access.Hash{1}}},
 		ChangeAccessRequest{Change: access.DeleteRole{Name: "r", Force: true}, TTL: time.Hour, Operation: "op"},
 	}
 }
@@ -160,7 +160,7 @@ func TestEveryFieldSurvives(t *testing.T) {
 	}
 }
 
-func TestTruncatedMessageIsRefused(t *testing.T) {
+func TestTruncatedMessageIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, m := range sampleMessages() {
 		encoded := Encode(m)
@@ -172,7 +172,7 @@ func TestTruncatedMessageIsRefused(t *testing.T) {
 	}
 }
 
-func TestMessageWithInvalidValueIsRefused(t *testing.T) {
+func TestMessageWithInvalidValueIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, m := range []Message{
 		Reply{}, Reply{Code: UnknownRole + 1}, AdminRequest{}, AdminRequest{Action: AdminAction(len(adminActionNames))},
@@ -180,7 +180,7 @@ func TestMessageWithInvalidValueIsRefused(t *testing.T) {
 		Register{Node: partition.Node{Membership: partition.Replaced + 1}},
 		Register{Settings: partition.Settings{Partitions: -1}}, Register{Settings: partition.Settings{ExpectNodes: 1 << 31}},
 		MapSnapshot{Map: &partition.Map{Rebalance: partition.RebalanceSettings{Throttle: -1}}},
-		nil, MapSnapshot{}, AccessTable{}, ChangeAccessRequest{}, ChangeAccessRequest{Change: access.DeleteUser{}, TTL: -1},
+		nil, MapSnapshot{}, RBACPolicy{}, ChangeAccessRequest{}, ChangeAccessRequest{Change: access.DeleteUser{}, TTL: -1},
 	} {
 		if got, err := Decode(Encode(m)); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%+v: got %+v, %v, want %v", m, got, err, ErrMalformed)
@@ -188,7 +188,7 @@ func TestMessageWithInvalidValueIsRefused(t *testing.T) {
 	}
 }
 
-func TestRegistrationWithTooManyReplicasIsRefused(t *testing.T) {
+func TestRegistrationWithTooManyReplicasIsRejected(t *testing.T) {
 	t.Parallel()
 	replicas := make([]partition.StoredReplica, partition.MaxPartitions+1)
 	if _, err := Decode(Encode(Register{Replicas: replicas})); !errors.Is(err, ErrMalformed) {
@@ -212,8 +212,8 @@ func TestUnknownFieldsAreIgnored(t *testing.T) {
 		t.Errorf("an unknown field: got %+v, %v, want version 7", got, err)
 	}
 	for name, b := range map[string][]byte{
-		"an unknown message": pack.Append([]byte{byte(partition.FirstLevel), byte(len(messages))}, ConfirmTerm{}),
-		"a later level":      messages.Append(pack.Begin(partition.TrialLevel+1), ConfirmTerm{}),
+		"an unknown message":      pack.Append([]byte{byte(partition.FirstClusterVersion), byte(len(messages))}, ConfirmTerm{}),
+		"a later cluster version": messages.Append(pack.Begin(partition.TrialClusterVersion+1), ConfirmTerm{}),
 	} {
 		if got, err := Decode(b); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: got %+v, %v, want %v", name, got, err, ErrMalformed)

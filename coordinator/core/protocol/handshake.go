@@ -11,10 +11,10 @@ import (
 // Role is what a side of a connection is.
 type Role uint8
 
-// The roles. A coordinator answers only the requests that the caller's role may make.
+// The roles. A coordinator replies only to the requests that the caller's role may make.
 const (
 	RoleNode        Role = iota + 1 // a node of the cluster
-	RoleFollower                    // a program that only follows the map
+	RoleFollower                    // a process that only follows the map
 	RoleCoordinator                 // a coordinator, on either side
 )
 
@@ -31,18 +31,18 @@ func (r Role) String() string {
 	return fmt.Sprintf("role %d", uint8(r))
 }
 
-// Handshake is the first message of each side of a connection. Its form never changes.
+// Handshake is the first message of each side of a connection. Its format never changes.
 type Handshake struct {
-	Role        Role
-	Name        string // ID of the node or the coordinator; "" for a follower
-	ClusterID   string // ClusterID is "" if unknown
-	Application string // Application is "" if unknown
-	Store       partition.StoreID
-	Incarnation partition.Incarnation // a follower has none; a coordinator's is random
-	HTTPAddr    string                // only a coordinator advertises this address
-	PeerAddr    string                // only a coordinator advertises this address
-	Levels      partition.LevelRange
-	Generation  uint64 // the newest generation of the coordinators that the sender knows
+	Role            Role
+	Name            string // ID of the node or the coordinator; "" for a follower
+	ClusterID       string // ClusterID is "" if unknown
+	Application     string // Application is "" if unknown
+	Store           partition.StoreID
+	Incarnation     partition.Incarnation // a follower has none; a coordinator's is random
+	HTTPAddr        string                // only a coordinator advertises this address
+	PeerAddr        string                // only a coordinator advertises this address
+	ClusterVersions partition.ClusterVersionRange
+	Generation      uint64 // the newest generation of the coordinators that the sender knows
 }
 
 // NodeIncarnation returns the incarnation of the node that sent the handshake.
@@ -51,9 +51,9 @@ func (h Handshake) NodeIncarnation() NodeIncarnation {
 }
 
 // Encode returns the encoded handshake.
-func (h Handshake) Encode() []byte { return pack.Append(pack.Begin(partition.FirstLevel), h) }
+func (h Handshake) Encode() []byte { return pack.Append(pack.Begin(partition.FirstClusterVersion), h) }
 
-// DecodeHandshake decodes the other side's handshake. The caller checks the levels.
+// DecodeHandshake decodes the other side's handshake. The caller checks the cluster versions.
 func DecodeHandshake(b []byte) (Handshake, error) {
 	var h Handshake
 	d := pack.NewDecoder(b)
@@ -73,7 +73,7 @@ func DecodeHandshake(b []byte) (Handshake, error) {
 type DiscoveryRequest struct {
 	Self         CoordinatorIdentity
 	ForeignNodes []ForeignNode
-	HasGroup     bool // the sender has founded or joined a group
+	HasGroup     bool // the sender has bootstrapped or joined a group
 }
 
 // ForeignNode is a node that connected to a coordinator but belongs to another cluster. It
@@ -96,12 +96,12 @@ type GroupMember struct {
 	PeerAddr string
 }
 
-// DiscoveryResponse answers a DiscoveryRequest.
+// DiscoveryResponse is the reply to a DiscoveryRequest.
 type DiscoveryResponse struct {
 	Self CoordinatorIdentity
-	// Founders have founded the sender's group, and Members are in it now. Both are empty if the sender has no group.
-	Founders, Members []GroupMember
-	ClusterID         string // ClusterID is "" if the sender knows of no cluster
+	// InitialMembers have bootstrapped the sender's group, and Members are in it now. Both are empty if the sender has no group.
+	InitialMembers, Members []GroupMember
+	ClusterID               string // ClusterID is "" if the sender knows of no cluster
 	// ExistingClusterID is the cluster that the sender's operator wants continued,
 	// although the sender's data directory is empty; "" for none.
 	ExistingClusterID string
@@ -119,19 +119,19 @@ type DiscoveryResponse struct {
 // the node.
 const (
 	// AddressCheckStream is the first byte of a connection to a peer address on which a
-	// coordinator asks which node listens there. AddressCheckAnswer has the answer.
+	// coordinator asks which node listens there. AddressCheckReply has the reply.
 	AddressCheckStream = 'I'
-	// AddressCheckSize is the length of that answer in bytes.
+	// AddressCheckSize is the length of that reply in bytes.
 	AddressCheckSize = 24
-	// AddressCheckPath is the path that a coordinator requests at an HTTP address. The answer
+	// AddressCheckPath is the path that a coordinator requests at an HTTP address. The response
 	// names the node in the header AddressCheckHeader.
 	AddressCheckPath   = "/livez"
 	AddressCheckHeader = "Holdfast-Node"
 )
 
-// AddressCheckAnswer returns what a node with that store and incarnation answers on a
+// AddressCheckReply returns what a node with that store and incarnation sends on a
 // AddressCheckStream.
-func AddressCheckAnswer(store partition.StoreID, incarnation partition.Incarnation) []byte {
+func AddressCheckReply(store partition.StoreID, incarnation partition.Incarnation) []byte {
 	b := binary.LittleEndian.AppendUint64(nil, uint64(store))
 	b = binary.LittleEndian.AppendUint64(b, incarnation.Number)
 	return binary.LittleEndian.AppendUint64(b, uint64(incarnation.ID))

@@ -8,7 +8,7 @@ import (
 
 var sampleHandshake = Handshake{
 	Role: RoleNode, Name: "n1", ClusterID: "c", Application: "a", Store: 5, Incarnation: partition.Incarnation{Number: 6, ID: 7}, HTTPAddr: "h", PeerAddr: "p",
-	Levels: partition.LevelRange{Lowest: 1, Highest: 3, Cluster: partition.LevelMark{Level: 2, Release: "r"}},
+	ClusterVersions: partition.ClusterVersionRange{Lowest: 1, Highest: 3, Cluster: partition.ClusterVersionMark{ClusterVersion: 2, Release: "r"}},
 }
 
 func TestHandshakeRoundTrip(t *testing.T) {
@@ -18,7 +18,7 @@ func TestHandshakeRoundTrip(t *testing.T) {
 	}
 }
 
-func TestInvalidHandshakeIsRefused(t *testing.T) {
+func TestInvalidHandshakeIsRejected(t *testing.T) {
 	t.Parallel()
 	encoded := sampleHandshake.Encode()
 	for n := range encoded {

@@ -25,20 +25,20 @@ type Register struct {
 	// unknown.
 	AcceptedMapVersion uint64
 	// SupersededMapVersion is the version of a map that names another incarnation, after this
-	// one was accepted; zero if there is none. The reply is Refused if the other incarnation
+	// one was accepted; zero if there is none. The reply is Rejected if the other incarnation
 	// has replaced this one. If the coordinators were restored since, this one may register
 	// again.
 	SupersededMapVersion uint64
-	Stateless            bool            // the program stores no replicas on disk
+	Stateless            bool            // the application stores no replicas on disk
 	MapStamp             partition.Stamp // the stamp of the newest map that this process has seen
 	// Settings are the cluster's settings, as the node knows them; zero if unknown.
 	Settings partition.Settings
-	// AnswersAddressChecks means that the program answers on AddressCheckStream and
+	// ServesAddressChecks means that the application replies on AddressCheckStream and
 	// AddressCheckPath at its advertised addresses. The leader then checks new addresses.
-	AnswersAddressChecks bool
-	StartsEmpty          bool // the program has no store: every incarnation starts without data
-	// Level is the highest level that the node has stored or seen in a map.
-	Level partition.Level
+	ServesAddressChecks bool
+	StartsEmpty         bool // the application has no store: every incarnation starts without data
+	// ClusterVersion is the highest cluster version that the node has stored or seen in a map.
+	ClusterVersion partition.ClusterVersion
 }
 
 // SetMetadataRequest asks the leader to change the metadata of the sending node.
@@ -58,7 +58,7 @@ const maxReported = 1 << 62
 func IsPlausible(reported, own uint64) bool { return reported <= maxReported || reported <= own+1<<40 }
 
 // RenewOwnership renews a node's lease, and asks for changes of what it owns. The reply has an
-// ownership.Answer. Nodes without ownerships send none.
+// ownership.Reply. Nodes without ownerships send none.
 type RenewOwnership struct {
 	ownership.Renewal `codec:"Renewal"`
 }
@@ -66,7 +66,7 @@ type RenewOwnership struct {
 // ConfirmTerm asks another coordinator for its Raft term: see ownership.TermVotes.
 type ConfirmTerm struct{}
 
-// ProposeChanges proposes changes of partitions. The leader accepts or refuses each of
+// ProposeChanges proposes changes of partitions. The leader accepts or rejects each of
 // them on its own.
 type ProposeChanges struct{ Changes []partition.Change }
 
@@ -74,14 +74,14 @@ type ProposeChanges struct{ Changes []partition.Change }
 // backup. The last entry in the backup's Raft log has this term and index.
 type ReportRestoreRequest struct{ Term, Index uint64 }
 
-// CoordinatorReport tells the leader of faults that only another coordinator knows, for the events.
+// CoordinatorReport tells the leader of findings that only another coordinator knows, for the events.
 type CoordinatorReport struct {
 	Coordinator string
-	// Refusals has the reason for each refused process, by name. A process with wrong settings may call only
+	// Rejections has the reason for each rejected process, by name. A process with wrong settings may call only
 	// one coordinator.
-	Refusals           map[string]string
+	Rejections         map[string]string
 	CertificateExpires int64 // in Unix seconds; 0 unless a certificate expires soon
-	ConnectionLimit    int64 // the limit of HTTP connections; 0 unless the coordinator has refused one in the last minute
+	ConnectionLimit    int64 // the limit of HTTP connections; 0 unless the coordinator has rejected one in the last minute
 }
 
 // TimedRequest is a request with the time that its sender waits for the reply, counted
@@ -96,8 +96,8 @@ type TimedRequest struct {
 type ForwardedRequest struct {
 	Timeout time.Duration // Timeout counts as in TimedRequest
 	Request []byte
-	// AccessVersion is that of the access table by which the sender has judged the caller. The leader
-	// accepts no admin command if a caller has lost a right since that table.
+	// AccessVersion is that of the RBAC policy against which the sender has authorized the caller. The leader
+	// accepts no admin command if a caller has lost a permission since that policy.
 	AccessVersion uint64
 	Operator      string // the caller of an admin command, for the events; "" if authorization is off
 }
@@ -115,37 +115,37 @@ const (
 	// OK means that the request was applied.
 	OK Code = iota + 1
 	// Retry means that the request was not applied, and never will be: there was no leader,
-	// or too little time. Send it again.
+	// or too little time. Retry it.
 	Retry
-	// Refused means that the request was not applied, and that the same one never will be.
-	Refused
+	// Rejected means that the request was not applied, and that the same one never will be.
+	Rejected
 	// Invalid means that the request has an error, or that its sender may not make it.
 	Invalid
 	// NodeRemoved means that the node was removed from the cluster, with its disk.
 	NodeRemoved
 	// OutcomeUnknown means that the request may have been applied, or may be applied later.
-	// Send it again to find out.
+	// Retry it to find out.
 	OutcomeUnknown
 	// OperationReused means that the operation ID belongs to another request.
 	OperationReused
 	// Wait means that an operator or another node must first change what the text names.
-	// Send the request again every second.
+	// Retry the request every second.
 	Wait
 	// UnknownRole means that the request names a role that does not exist. It was not applied.
 	UnknownRole
 )
 
-// Reply answers every request but DiscoveryRequest.
+// Reply is the reply to every request but DiscoveryRequest.
 type Reply struct {
 	Code    Code
 	Text    string // the reason, unless the code is OK
 	Version uint64 // the version of the map after the request, if the code is OK
-	// HighestIncarnation, of a refused registration, is a number that the next incarnation
+	// HighestIncarnation, of a rejected registration, is a number that the next incarnation
 	// of the node must exceed.
 	HighestIncarnation uint64
-	Body               []byte           // JSON for the operator
-	Ownership          ownership.Answer // the answer to RenewOwnership, if the code is OK
-	Term               uint64           // the answer to ConfirmTerm
+	Body               []byte          // JSON for the operator
+	Ownership          ownership.Reply // the reply to RenewOwnership, if the code is OK
+	Term               uint64          // the reply to ConfirmTerm
 }
 
 // AdminAction is what an admin command does.
@@ -187,7 +187,7 @@ func (a AdminAction) String() string {
 type AdminRequest struct {
 	Action AdminAction
 	Node   partition.NodeID // the ID of the node or of the coordinator
-	// DiskLost, of ActionRemove: the node's process is stopped for good, and the replicas on
+	// DiskLost, of ActionRemove: the node's process is permanently stopped, and the replicas on
 	// its disk are given up.
 	DiskLost bool
 	// Confirmed, of ActionRemove with DiskLost: remove the node. Without it, the reply only
@@ -233,7 +233,7 @@ type RecoverMapRequest struct {
 	Operation string
 }
 
-// ChangeAccessRequest is an operator's change of the access table. The leader sets the times in it.
+// ChangeAccessRequest is an operator's change of the RBAC policy. The leader sets the times in it.
 type ChangeAccessRequest struct {
 	Change access.Change `codec:"-"` // Change follows the message, with its kind
 	TTL    time.Duration // the lifetime of a new token, or 0 if the token does not expire

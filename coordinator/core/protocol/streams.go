@@ -102,13 +102,13 @@ func (c *ChunkAssembler) Add(m Chunk) (Message, error) {
 	return nil, fmt.Errorf("%w: %T in chunks: want a MapSnapshot or a MapDelta", ErrMalformed, whole)
 }
 
-// AccessVersion says which access table its sender has. A node sends it when it connects, and when it
-// has stored another table. The coordinator answers with its own table if that is newer. A leader whose
-// table is older answers with an AccessVersion; the node then sends its table.
+// AccessVersion says which RBAC policy its sender has. A node sends it when it connects, and when it
+// has stored another policy. The coordinator replies with its own policy if that is newer. A leader whose
+// policy is older replies with an AccessVersion; the node then sends its policy.
 type AccessVersion struct{ Version uint64 }
 
-// AccessTable is a whole access table. Followers of the map never get it.
-type AccessTable struct{ Table *access.Table }
+// RBACPolicy is a whole RBAC policy. Followers of the map never get it.
+type RBACPolicy struct{ Policy *access.Policy }
 
 // NodeIncarnation is one incarnation of a node.
 type NodeIncarnation = liveness.NodeIncarnation
@@ -118,7 +118,7 @@ func IncarnationOf(n *partition.Node) NodeIncarnation { return liveness.Incarnat
 
 // CopyHints are messages between a learner and its primary about copying partitions to
 // the learner. Any coordinator forwards them to the incarnation that they are for, if
-// the two are connected. So hints may be lost, late or repeated. The learner repeats its
+// the two are connected. So hints may be lost, late or duplicated. The learner resends its
 // hints until the map shows the outcome.
 type CopyHints struct {
 	From, To NodeIncarnation

@@ -55,7 +55,7 @@ func TestChunksMustMakeSnapshotOrDelta(t *testing.T) {
 	}
 }
 
-func TestChunkWithWrongSizeIsRefused(t *testing.T) {
+func TestChunkWithWrongSizeIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, m := range []Chunk{
 		{Size: 1}, {Size: 1, Body: []byte{1, 2}}, {Offset: 2, Size: 1, Body: []byte{1}},

@@ -163,7 +163,7 @@ func countOtherReplicas(m *partition.Map, c *partition.Configuration, node parti
 }
 
 // countActiveReplicas counts a partition's replicas on active nodes: those in sync, and learners
-// on disks with room.
+// on disks with free space.
 func countActiveReplicas(m *partition.Map, c *partition.Configuration, health NodeHealth) (count int) {
 	for _, r := range c.Replicas {
 		if ineligibleReason(m, r.Node) == "" {

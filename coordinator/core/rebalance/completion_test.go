@@ -146,11 +146,11 @@ func TestFullNodeGetsNothing(t *testing.T) {
 	w.health[nodeID(6)] = liveness.Health{State: liveness.Live}
 	w.run(11 * time.Minute) // n06 is avoided for 10
 	if n := w.m.Map().PrimaryCounts()[nodeID(2)]; n == 0 {
-		t.Error("got no primaries on a node that has room again, want its share")
+		t.Error("got no primaries on a node that has free space again, want its share")
 	}
 }
 
-// Copies to a node that becomes full are cancelled, which frees room. They do not begin again at
+// Copies to a node that becomes full are cancelled, which frees space. They do not begin again at
 // once.
 func TestCopiesToFullNodeAreCancelled(t *testing.T) {
 	t.Parallel()
@@ -206,7 +206,7 @@ func TestCorruptReplicaGetsNoPrimaryRole(t *testing.T) {
 			}
 			wantMovesWith("with an intact replica", nil, 1)
 			wantMovesWith("with a corrupt replica", []liveness.CorruptReplica{{Mark: partition.Damaged}}, 0)
-			if planned := partition.Plan(w.m.Map(), w.r.Outlook(w.now, w.m.Map(), w.health).Options); len(planned) > 0 {
+			if planned := partition.Plan(w.m.Map(), w.r.PlanState(w.now, w.m.Map(), w.health).Options); len(planned) > 0 {
 				t.Errorf("with a corrupt replica: got the plan %v, want no moves", planned)
 			}
 			wantMovesWith("when the report has ended", nil, 1)

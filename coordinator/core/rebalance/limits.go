@@ -14,7 +14,7 @@ type moveLimits struct {
 	movesOfNode map[partition.NodeID]float64 // the weight of the moves under way that each node works for
 	begun       map[partition.ID]bool        // the partitions that begin a move in this round
 	throttle    *moveThrottle
-	room        room
+	space       freeSpace
 }
 
 // newMoveLimits counts the moves under way. A stuck move holds no slot, so that others begin in
@@ -74,7 +74,7 @@ func (r *moveLimits) busyNodes(v *partition.Move) []partition.NodeID {
 
 // tryBegin reports whether the move may begin, and counts it if so.
 func (r *moveLimits) tryBegin(v *partition.Move) bool {
-	if r.remaining <= 0 || r.begun[v.Partition] || !r.room.fits(v.To) {
+	if r.remaining <= 0 || r.begun[v.Partition] || !r.space.fits(v.To) {
 		return false
 	}
 	for _, id := range r.busyNodes(v) {
@@ -84,7 +84,7 @@ func (r *moveLimits) tryBegin(v *partition.Move) bool {
 	}
 	r.remaining--
 	r.begun[v.Partition] = true
-	r.room.take(v.To)
+	r.space.take(v.To)
 	r.countMove(v)
 	for _, id := range r.busyNodes(v) {
 		r.throttle.charge(id, r.weight(v))
@@ -136,15 +136,15 @@ func (p *moveThrottle) charge(id partition.NodeID, weight float64) {
 	p.debt[id] = owed + weight*moveCost
 }
 
-// room is the disk space that new copies may take on each node. Without this limit, the repair after a lost
-// node would fill the disks of the others, and they would refuse writes.
-type room struct {
+// freeSpace is the disk space that new copies may take on each node. Without this limit, the repair after a lost
+// node would fill the disks of the others, and they would reject writes.
+type freeSpace struct {
 	copySize int64                      // the bytes of an average replica, or 0 if the nodes do not report their data
 	left     map[partition.NodeID]int64 // bytes, after the copies under way; a node without a limit is missing
 }
 
-// roomOf returns the room that the nodes have reported.
-func (r *Rebalancer) roomOf(m *partition.Map, health NodeHealth) room {
+// freeSpaceOf returns the space that the nodes have reported.
+func (r *Rebalancer) freeSpaceOf(m *partition.Map, health NodeHealth) freeSpace {
 	if r.countedMap != m {
 		r.countedMap = m
 		r.replicaCounts = map[partition.NodeID]int64{}
@@ -154,7 +154,7 @@ func (r *Rebalancer) roomOf(m *partition.Map, health NodeHealth) room {
 			}
 		}
 	}
-	free := room{left: map[partition.NodeID]int64{}}
+	free := freeSpace{left: map[partition.NodeID]int64{}}
 	var stored, replicas int64
 	for id, h := range health {
 		if count := r.replicaCounts[id]; count > 0 && h.StoredBytes > 0 {
@@ -175,12 +175,12 @@ func (r *Rebalancer) roomOf(m *partition.Map, health NodeHealth) room {
 }
 
 // fits reports whether one more copy fits on a node.
-func (r room) fits(id partition.NodeID) bool {
+func (r freeSpace) fits(id partition.NodeID) bool {
 	left, isLimited := r.left[id]
 	return !isLimited || left >= r.copySize
 }
 
-func (r room) take(id partition.NodeID) {
+func (r freeSpace) take(id partition.NodeID) {
 	if _, isLimited := r.left[id]; isLimited {
 		r.left[id] -= r.copySize
 	}
@@ -188,7 +188,7 @@ func (r room) take(id partition.NodeID) {
 
 // cooldown tracks when each partition changed last. If a move begins right after another
 // change, the partition's primary may receive both at the same time. The primary then misses an epoch,
-// must take over again, and commits nothing until its old promises end (rules C6 and L6).
+// must take over again, and commits nothing until its old promises expire (rules C6 and L6).
 type cooldown struct {
 	lastMap   *partition.Map
 	epochs    []partition.Epoch

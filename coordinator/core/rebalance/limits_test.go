@@ -92,7 +92,7 @@ func TestNewThrottleAppliesAtOnce(t *testing.T) {
 	}
 }
 
-// One of four nodes is lost, and the other one of its zone has room for 30 replicas of the 32 that it would need.
+// One of four nodes is lost, and the other one of its zone has space for 30 replicas of the 32 that it would need.
 func TestRepairLeavesHeadroom(t *testing.T) {
 	t.Parallel()
 	const replica, disk, headroom = 100, 3500, 500
@@ -117,8 +117,8 @@ func TestRepairLeavesHeadroom(t *testing.T) {
 		w.tick()
 		w.actAsPrimaries(always)
 	}
-	if got := w.r.Outlook(w.now, w.m.Map(), w.health).NoRoom; len(got) != 1 || w.replicaCount(id) != 30 {
-		t.Errorf("got nodes without room %v, and %d replicas on %s; want that node, and 30", got, w.replicaCount(id), id)
+	if got := w.r.PlanState(w.now, w.m.Map(), w.health).NoSpace; len(got) != 1 || w.replicaCount(id) != 30 {
+		t.Errorf("got nodes without free space %v, and %d replicas on %s; want that node, and 30", got, w.replicaCount(id), id)
 	}
 }
 
@@ -142,7 +142,7 @@ func TestLargeLossWaitsForOperator(t *testing.T) {
 		}
 		w.run(90 * time.Second)
 		id := nodeID(test.lost[0])
-		waits := slices.Contains(w.r.Outlook(w.now, w.m.Map(), w.health).NotReplaced, id)
+		waits := slices.Contains(w.r.PlanState(w.now, w.m.Map(), w.health).NotReplaced, id)
 		if got := w.membership(id) == partition.Replaced; got != test.isReplaced || waits == got {
 			t.Errorf("%s: replaced: %t, waits for an operator: %t", name, got, waits)
 		}
@@ -156,13 +156,13 @@ func TestSmallZoneIsLargeLoss(t *testing.T) {
 	for i, zone := range "aabbbbcccc" {
 		m.Nodes = append(m.Nodes, partition.Node{ID: nodeID(i), Zone: string(zone), Membership: partition.Active})
 	}
-	if away := (liveness.Health{State: liveness.Suspected}); !isLargeLoss(m, NodeHealth{nodeID(0): away, nodeID(1): away}, "a") {
+	if down := (liveness.Health{State: liveness.Suspected}); !isLargeLoss(m, NodeHealth{nodeID(0): down, nodeID(1): down}, "a") {
 		t.Error("the nodes of a whole zone would be replaced without an operator")
 	}
 }
 
-// Disks fill evenly. When the first one is full, the others have no room for copies, but for primary roles.
-func TestNodeWithoutRoomTakesPrimaries(t *testing.T) {
+// Disks fill evenly. When the first one is full, the others have no space for copies, but for primary roles.
+func TestNodeWithoutSpaceTakesPrimaries(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t, 3, threeReplicas(8))
 	for id, h := range w.health {

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// updateReplaced returns commands that make nodes replaced when they have been away for too long,
+// updateReplaced returns commands that make nodes replaced when they have been down for too long,
 // and active when they are live again. A node that was only cut off does not register again, so
 // the leader must notice its return.
 //
@@ -50,28 +50,28 @@ func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health 
 	return commands
 }
 
-// isLargeLoss reports whether several active nodes are away, and are the whole zone or more than a fifth of
+// isLargeLoss reports whether several active nodes are down, and are the whole zone or more than a fifth of
 // all. They are more likely cut off than lost, and their replicas may not fit on the others. An ephemeral
 // cluster has nothing to wait for.
 func isLargeLoss(m *partition.Map, health NodeHealth, zone string) bool {
-	var all, away, inZone, awayInZone int
+	var all, down, inZone, downInZone int
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		if n.Membership != partition.Active {
 			continue
 		}
-		isAway := 0
+		isDown := 0
 		if health[n.ID].State == liveness.Suspected {
-			isAway = 1
+			isDown = 1
 		}
 		all++
-		away += isAway
+		down += isDown
 		if n.Zone == zone {
 			inZone++
-			awayInZone += isAway
+			downInZone += isDown
 		}
 	}
-	return !m.Settings.Ephemeral && ((away > 1 && 5*away > all) || (zone != "" && inZone > 1 && awayInZone == inZone))
+	return !m.Settings.Ephemeral && ((down > 1 && 5*down > all) || (zone != "" && inZone > 1 && downInZone == inZone))
 }
 
 // setMembership returns the command that changes the membership of this incarnation of a node.

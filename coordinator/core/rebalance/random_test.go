@@ -78,7 +78,7 @@ func (w *testCluster) randomEvent(t *rapid.T, nodes *int) {
 	case 6:
 		if otherLive >= m.Settings.ReplicationFactor {
 			w.suspect(n.ID)
-			w.now += time.Duration(rapid.IntRange(0, 50).Draw(t, "seconds away")) * time.Second
+			w.now += time.Duration(rapid.IntRange(0, 50).Draw(t, "seconds down")) * time.Second
 		}
 	case 7, 8:
 		w.restart(n.ID)

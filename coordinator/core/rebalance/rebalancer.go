@@ -15,7 +15,7 @@ import (
 
 const (
 	// removeOutgoingAfter is how long a primary has to remove the outgoing replica of a move from the
-	// in-sync set, before the leader does it. Programs that use the library need not do it themselves.
+	// in-sync set, before the leader does it. Applications that use the library need not do it themselves.
 	removeOutgoingAfter = 3 * time.Second
 	// planInterval is the shortest time between two plans. Each partition adds a ten-thousandth
 	// of it, because large plans take longer.
@@ -30,14 +30,14 @@ const (
 	cancelAfter = 10 * time.Minute
 )
 
-// DefaultReplaceAfter is how long a node is away by default before other nodes get its replicas.
+// DefaultReplaceAfter is how long a node is down by default before other nodes get its replicas.
 const DefaultReplaceAfter = 5 * time.Minute
 
 // NodeHealth is the health of each node in the map, from liveness.Detector.Survey.
 type NodeHealth = map[partition.NodeID]liveness.Health
 
 // Rebalancer decides which moves begin and end. Every coordinator runs one, so that a new leader
-// knows for how long nodes have been away. It is not safe for concurrent use.
+// knows for how long nodes have been down. It is not safe for concurrent use.
 type Rebalancer struct {
 	replaceAfter   time.Duration
 	suspectedSince map[nodeIncarnation]time.Duration // a value of stalls.watchedTime, like removableSince
@@ -47,7 +47,7 @@ type Rebalancer struct {
 	adjustedMap    *partition.Map                    // no partition of this map can get another min-in-sync
 	countedMap     *partition.Map                    // the map that replicaCounts is about
 	replicaCounts  map[partition.NodeID]int64        // the number of in-sync replicas on each node
-	notReplaced    []partition.NodeID                // see Outlook
+	notReplaced    []partition.NodeID                // see PlanState
 
 	throttle *moveThrottle
 	cooldown cooldown
@@ -69,7 +69,7 @@ type moveID struct {
 }
 
 // New returns a rebalancer that has seen no map.
-// Other nodes get the replicas of a node that is away for replaceAfter; 0 means DefaultReplaceAfter.
+// Other nodes get the replicas of a node that is down for replaceAfter; 0 means DefaultReplaceAfter.
 func New(replaceAfter time.Duration) *Rebalancer {
 	if replaceAfter <= 0 {
 		replaceAfter = DefaultReplaceAfter
@@ -130,15 +130,15 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 	if m.Rebalance.Paused || limits.remaining <= 0 {
 		return nil
 	}
-	limits.room = r.roomOf(m, health)
-	options := r.planOptions(now, m, health, limits.room)
+	limits.space = r.freeSpaceOf(m, health)
+	options := r.planOptions(now, m, health, limits.space)
 	allAccept := true
 	for i := range m.Nodes {
 		id := m.Nodes[i].ID
 		if health[id].State == liveness.Unknown {
 			return nil // the node's state is known soon, and changes the plan
 		}
-		allAccept = allAccept && options.IsLive(id) && !options.IsFull(id) && !options.HasNoRoom(id) && !options.ShouldAvoid(id) && len(health[id].CorruptReplicas) == 0
+		allAccept = allAccept && options.IsLive(id) && !options.IsFull(id) && !options.HasNoSpace(id) && !options.ShouldAvoid(id) && len(health[id].CorruptReplicas) == 0
 	}
 	if allAccept && r.idleMap == m {
 		return nil
@@ -152,13 +152,13 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 }
 
 // planOptions returns which nodes a plan may use. The result is immutable.
-func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health NodeHealth, room room) partition.PlanOptions {
+func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health NodeHealth, space freeSpace) partition.PlanOptions {
 	live := map[partition.NodeID]bool{}
-	hasNoRoom := map[partition.NodeID]bool{}
+	hasNoSpace := map[partition.NodeID]bool{}
 	avoided := map[partition.NodeID]bool{}
 	for id, h := range health {
 		live[id] = h.State == liveness.Live && now >= r.avoided.afterFailure[id]
-		hasNoRoom[id] = !room.fits(id)
+		hasNoSpace[id] = !space.fits(id)
 		// A slow node has handed its primaries over. It gets its share again when no node reports it as slow.
 		avoided[id] = now < r.avoided.byOperator[id] || len(h.ReportedSlowBy) > 0
 	}
@@ -170,27 +170,27 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 	return partition.PlanOptions{
 		IsLive:      func(id partition.NodeID) bool { return live[id] },
 		IsFull:      func(id partition.NodeID) bool { return health[id].DiskFull },
-		HasNoRoom:   func(id partition.NodeID) bool { return hasNoRoom[id] },
+		HasNoSpace:  func(id partition.NodeID) bool { return hasNoSpace[id] },
 		ShouldAvoid: func(id partition.NodeID) bool { return avoided[id] },
 		IsCorrupt:   func(p partition.ID, id partition.NodeID) bool { return health[id].IsCorrupt(p) },
 	}
 }
 
-// Outlook is what a rebalancer plans with, and what it waits for. It is immutable.
-type Outlook struct {
+// PlanState is what a rebalancer plans with, and what it waits for. It is immutable.
+type PlanState struct {
 	Options     partition.PlanOptions
 	StuckMoves  map[partition.ID]string // the reason for each
-	NoRoom      []partition.NodeID      // the live nodes on whose disks no further copy fits
-	NotReplaced []partition.NodeID      // these nodes have been away for too long, but only an operator replaces so many
+	NoSpace     []partition.NodeID      // the live nodes on whose disks no further copy fits
+	NotReplaced []partition.NodeID      // these nodes have been down for too long, but only an operator replaces so many
 }
 
-// Outlook returns the outlook after the last Tick or Watch. The caller must not change health afterwards.
-func (r *Rebalancer) Outlook(now time.Duration, m *partition.Map, health NodeHealth) Outlook {
-	room := r.roomOf(m, health)
-	o := Outlook{Options: r.planOptions(now, m, health, room), StuckMoves: r.StuckMoves(m, health), NotReplaced: r.notReplaced}
+// PlanState returns the plan state after the last Tick or Watch. The caller must not change health afterwards.
+func (r *Rebalancer) PlanState(now time.Duration, m *partition.Map, health NodeHealth) PlanState {
+	space := r.freeSpaceOf(m, health)
+	o := PlanState{Options: r.planOptions(now, m, health, space), StuckMoves: r.StuckMoves(m, health), NotReplaced: r.notReplaced}
 	for i := range m.Nodes {
-		if id := m.Nodes[i].ID; health[id].State == liveness.Live && !room.fits(id) {
-			o.NoRoom = append(o.NoRoom, id)
+		if id := m.Nodes[i].ID; health[id].State == liveness.Live && !space.fits(id) {
+			o.NoSpace = append(o.NoSpace, id)
 		}
 	}
 	return o

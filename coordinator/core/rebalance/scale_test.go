@@ -99,7 +99,7 @@ func TestRepairOfLargeClusterIsLimitedByNodes(t *testing.T) {
 	}
 }
 
-// A handover takes 1.5 s here, because the primary first waits for the end of its grants.
+// A handover takes 1.5 s here, because the primary first waits for its grants to expire.
 func TestPrimariesReturnWithinAMinute(t *testing.T) {
 	t.Parallel()
 	for _, nodes := range []int{3, 10} {

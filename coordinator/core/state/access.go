@@ -6,21 +6,21 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 )
 
-// firstAccess is the table of a cluster in which nothing was changed yet.
-var firstAccess = &access.Table{Version: 1}
+// firstAccess is the policy of a cluster in which nothing was changed yet.
+var firstAccess = &access.Policy{Version: 1}
 
-// Access returns the access table, or nil before the cluster exists. The table is immutable.
-func (m *Machine) Access() *access.Table {
+// Access returns the RBAC policy, or nil before the cluster exists. The policy is immutable.
+func (m *Machine) Access() *access.Policy {
 	if m.Map().ClusterID == "" {
 		return nil
 	}
-	return m.bookkeeping.accessTable()
+	return m.bookkeeping.rbacPolicy()
 }
 
-// CheckAdoptAccess returns why AdoptAccess would be refused now, or nil.
-func (m *Machine) CheckAdoptAccess(t *access.Table) error { return m.bookkeeping.checkAdoptAccess(t) }
+// CheckAdoptAccess returns why AdoptAccess would be rejected now, or nil.
+func (m *Machine) CheckAdoptAccess(p *access.Policy) error { return m.bookkeeping.checkAdoptAccess(p) }
 
-func (m *bookkeeping) accessTable() *access.Table {
+func (m *bookkeeping) rbacPolicy() *access.Policy {
 	if m.Access == nil {
 		return firstAccess
 	}
@@ -29,51 +29,51 @@ func (m *bookkeeping) accessTable() *access.Table {
 
 func (t *txn) changeAccess(c ChangeAccess) error {
 	b := t.bookkeeping
-	current := b.accessTable()
+	current := b.rbacPolicy()
 	next, err := current.Apply(c.Change, max(t.index, current.Version+1), c.Time)
 	if err != nil {
 		return err
 	}
-	if b.SigningKey == (access.SigningKey{}) && !b.Frozen.IsFrozen() { // otherwise nodes may have a table with another key
+	if b.SigningKey == (access.SigningKey{}) && !b.Frozen.IsFrozen() { // otherwise nodes may have a policy with another key
 		b.SigningKey = c.SigningKey
 	}
 	b.setAccess(next)
 	return nil
 }
 
-// setAccess signs a table, if there is a key.
-func (m *bookkeeping) setAccess(t *access.Table) {
-	m.Access = t
+// setAccess signs a policy, if there is a key.
+func (m *bookkeeping) setAccess(p *access.Policy) {
+	m.Access = p
 	if m.SigningKey != (access.SigningKey{}) {
-		m.Access = t.Signed(m.SigningKey)
+		m.Access = p.Signed(m.SigningKey)
 	}
 }
 
-// adoptAccess replaces the table by a newer one of the same cluster. An older one changes nothing. The newer one
+// adoptAccess replaces the policy by a newer one of the same cluster. An older one changes nothing. The newer one
 // may lack certificates that were revoked while the map is frozen: these certificates stay revoked.
-func (m *bookkeeping) adoptAccess(t *access.Table) error {
-	if err := m.checkAdoptAccess(t); err != nil {
+func (m *bookkeeping) adoptAccess(p *access.Policy) error {
+	if err := m.checkAdoptAccess(p); err != nil {
 		return err
 	}
 	if m.Frozen.IsFrozen() {
-		t = t.WithRevocations(m.accessTable().Revocations)
+		p = p.WithRevocations(m.rbacPolicy().Revocations)
 	}
-	m.setAccess(t)
+	m.setAccess(p)
 	return nil
 }
 
-func (m *bookkeeping) checkAdoptAccess(t *access.Table) error {
-	if current := m.accessTable().Version; t.Version <= current {
-		return fmt.Errorf("adopt access table %d: %w: it has version %d", t.Version, ErrStale, current)
+func (m *bookkeeping) checkAdoptAccess(p *access.Policy) error {
+	if current := m.rbacPolicy().Version; p.Version <= current {
+		return fmt.Errorf("adopt RBAC policy %d: %w: it has version %d", p.Version, ErrStale, current)
 	}
-	if m.SigningKey == (access.SigningKey{}) || !t.HasSignature(m.SigningKey) {
-		return fmt.Errorf("adopt access table %d: %w", t.Version, ErrBadSignature)
+	if m.SigningKey == (access.SigningKey{}) || !p.HasSignature(m.SigningKey) {
+		return fmt.Errorf("adopt RBAC policy %d: %w", p.Version, ErrBadSignature)
 	}
 	return nil
 }
 
-// HasLostAccess reports whether the coordinators have no key to recognise their own access tables: they were
-// recreated, or restored from a backup without one. Then any node could send a forged table. So RecoverMap
+// HasLostAccess reports whether the coordinators have no key to recognise their own RBAC policies: they were
+// recreated, or restored from a backup without one. Then any node could send a forged policy. So RecoverMap
 // brings the one that the operator has seen. A node can freeze the map too, but not cause this.
 func (m *Machine) HasLostAccess() bool { return m.bookkeeping.hasLostAccess() }
 
@@ -82,19 +82,19 @@ func (m *bookkeeping) hasLostAccess() bool {
 	return m.Frozen.IsFrozen() && isRestored && m.SigningKey == (access.SigningKey{})
 }
 
-// restoreAccess takes the access table of a RecoverMap over. Certificates that were revoked while the map is
+// restoreAccess takes the RBAC policy of a RecoverMap over. Certificates that were revoked while the map is
 // frozen stay revoked.
-func (m *bookkeeping) restoreAccess(t *access.Table) {
-	current := m.accessTable()
-	merged := *t.WithRevocations(current.Revocations)
+func (m *bookkeeping) restoreAccess(p *access.Policy) {
+	current := m.rbacPolicy()
+	merged := *p.WithRevocations(current.Revocations)
 	merged.Version = max(merged.Version, current.Version+1)
 	m.setAccess(&merged)
 }
 
 // supersedeAccess raises the version after a RecoverMap. A node that returns later may still have a
-// table of the lost history, and must not bring that back.
+// policy of the lost history, and must not bring that back.
 func (m *bookkeeping) supersedeAccess() {
-	next := *m.accessTable()
+	next := *m.rbacPolicy()
 	next.Version += recoveryVersionGap
 	m.setAccess(&next)
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// sampleAccess returns an access table with every field set.
-func sampleAccess() *access.Table {
-	return (&access.Table{
+// sampleAccess returns an RBAC policy with every field set.
+func sampleAccess() *access.Policy {
+	return (&access.Policy{
 		Version: 1 << 40, Users: []access.User{{Name: "ci", Role: "reader"}},
 		Tokens:      []access.Token{{ID: "a", Role: "reader", Secret: access.Hash{1}, CreatedAt: 2, ExpiresAt: 1 << 42}},
 		Roles:       []access.Role{{Name: "reader", Capability: access.View, Grants: []access.Grant{{Prefix: "\xff", Verbs: access.Read}}}},
@@ -23,7 +23,7 @@ func setUser(name string) ChangeAccess {
 	return ChangeAccess{Change: access.SetUser{User: access.User{Name: name, Role: "viewer"}}, SigningKey: access.SigningKey{1}}
 }
 
-func TestAccessTableHasItsOwnVersion(t *testing.T) {
+func TestRBACPolicyHasItsOwnVersion(t *testing.T) {
 	t.Parallel()
 	if got := New().Access(); got != nil {
 		t.Errorf("before the cluster exists: got %+v, want none", got)
@@ -39,9 +39,9 @@ func TestAccessTableHasItsOwnVersion(t *testing.T) {
 	if c.m.Map() != before || second.Version != c.index || len(second.Users) != 1 || len(first.Users) != 0 {
 		t.Errorf("got %+v after %+v, want one more user in version %d, and the same map", second, first, c.index)
 	}
-	c.mustRefuse(ChangeAccess{Change: access.SetUser{User: access.User{Name: "ci", Role: "typo"}}}, access.ErrUnknownRole)
+	c.mustReject(ChangeAccess{Change: access.SetUser{User: access.User{Name: "ci", Role: "typo"}}}, access.ErrUnknownRole)
 	if c.m.Access() != second {
-		t.Error("a refused change changed the access table")
+		t.Error("a rejected change changed the RBAC policy")
 	}
 	restored, err := Restore(c.m.Snapshot())
 	if err != nil || restored.Access().Version != second.Version || len(restored.Access().Users) != 1 {
@@ -49,9 +49,9 @@ func TestAccessTableHasItsOwnVersion(t *testing.T) {
 	}
 }
 
-// Coordinators that were restored from a backup get the newer table back from the nodes. They accept it
+// Coordinators that were restored from a backup get the newer policy back from the nodes. They accept it
 // only as they have made it.
-func TestRestoredCoordinatorsAdoptNewerAccessTable(t *testing.T) {
+func TestRestoredCoordinatorsAdoptNewerRBACPolicy(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
 	c.mustApply(setUser("first"))
@@ -65,12 +65,12 @@ func TestRestoredCoordinatorsAdoptNewerAccessTable(t *testing.T) {
 	c.m = restored
 	forged := *newer
 	forged.Users = append(forged.Users[:1:1], access.User{Name: "second", Role: "admin"})
-	c.mustRefuse(AdoptAccess{&forged}, ErrBadSignature)
+	c.mustReject(AdoptAccess{&forged}, ErrBadSignature)
 	c.mustApply(AdoptAccess{newer})
 	if got := c.m.Access(); got.Version != newer.Version || len(got.Users) != 2 {
 		t.Errorf("got %+v, want %+v", got, newer)
 	}
-	c.mustRefuse(AdoptAccess{newer}, ErrStale)
+	c.mustReject(AdoptAccess{newer}, ErrStale)
 	c.index = 1 // the log of the restored group is shorter
 	c.mustApply(setUser("third"))
 	if got := c.m.Access(); got.Version <= newer.Version {
@@ -78,12 +78,12 @@ func TestRestoredCoordinatorsAdoptNewerAccessTable(t *testing.T) {
 	}
 }
 
-// Without a key, a node could give itself any rights. Only an operator who restores or recreates the
+// Without a key, a node could give itself any permissions. Only an operator who restores or recreates the
 // coordinators allows it.
-func TestAccessTableWithoutKeyNeedsOperator(t *testing.T) {
+func TestRBACPolicyWithoutKeyNeedsOperator(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
-	c.mustRefuse(AdoptAccess{sampleAccess()}, ErrBadSignature)
+	c.mustReject(AdoptAccess{sampleAccess()}, ErrBadSignature)
 	recreated := &cluster{t: t, m: New()}
 	recreated.mustApply(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: c.m.Map().Settings, Recreated: true})
 	for name, h := range map[string]*cluster{"restored": newBackupCluster(threeReplicas(t, 3)).cluster, "recreated": recreated} {
@@ -93,34 +93,34 @@ func TestAccessTableWithoutKeyNeedsOperator(t *testing.T) {
 		for i := range 3 {
 			h.apply(reportOf(c.m.Map(), i+1, false))
 		}
-		h.mustRefuse(AdoptAccess{sampleAccess()}, ErrBadSignature)
-		h.mustRefuse(setUser("x"), ErrMapFrozen)
+		h.mustReject(AdoptAccess{sampleAccess()}, ErrBadSignature)
+		h.mustReject(setUser("x"), ErrMapFrozen)
 		p, err := h.m.PlanRecovery(nil)
 		if err != nil || !h.m.HasLostAccess() {
-			t.Fatalf("%s: got %v, want that the operator decides about the access table", name, err)
+			t.Fatalf("%s: got %v, want that the operator decides about the RBAC policy", name, err)
 		}
 		h.mustApply(RecoverMap{ReportsRevision: p.ReportsRevision, Access: sampleAccess()})
 		if got := h.m.Access(); len(got.Tokens) != 1 || got.Version <= sampleAccess().Version {
-			t.Errorf("%s: got %+v, want the table of RecoverMap in a later version", name, got)
+			t.Errorf("%s: got %+v, want the policy of RecoverMap in a later version", name, got)
 		}
 
-		// A node can freeze the map, also after an earlier restore. It must not get rights that way.
+		// A node can freeze the map, also after an earlier restore. It must not get permissions that way.
 		h.mustApply(ReportForeignMap{Stamp: partition.Stamp{Version: 1 << 40, History: 5}})
 		forged := sampleAccess()
 		forged.Version = 1 << 50
-		h.mustRefuse(AdoptAccess{forged}, ErrBadSignature)
+		h.mustReject(AdoptAccess{forged}, ErrBadSignature)
 		for i := range 3 {
 			h.apply(reportOf(h.m.Map(), i+1, false))
 		}
 		if p, err = h.m.PlanRecovery(nil); err != nil || h.m.HasLostAccess() {
-			t.Fatalf("%s: got %v, want that the coordinators have their access table", name, err)
+			t.Fatalf("%s: got %v, want that the coordinators have their RBAC policy", name, err)
 		}
-		h.mustRefuse(RecoverMap{ReportsRevision: p.ReportsRevision, Access: forged}, ErrBadSignature)
+		h.mustReject(RecoverMap{ReportsRevision: p.ReportsRevision, Access: forged}, ErrBadSignature)
 	}
 }
 
 // A stolen node key can freeze the map. Its certificate can still be revoked, and stays revoked when the
-// coordinators take a newer table over.
+// coordinators take a newer policy over.
 func TestCertificatesAreRevokedWhileMapIsFrozen(t *testing.T) {
 	t.Parallel()
 	for name, first := range map[string]Command{"with a key": setUser("first"), "without a key": ConfirmReplicas{}} {
@@ -135,7 +135,7 @@ func TestCertificatesAreRevokedWhileMapIsFrozen(t *testing.T) {
 		}
 		c.m = restored
 		c.mustApply(ReportRestore{LastEntry: RaftPosition{Term: 1, Index: c.index - 1}, Term: 2})
-		c.mustRefuse(setUser("x"), ErrMapFrozen)
+		c.mustReject(setUser("x"), ErrMapFrozen)
 		c.mustApply(ChangeAccess{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n3"}}, SigningKey: access.SigningKey{2}})
 		if !c.m.Access().IsRevoked("node/n3", "") {
 			t.Errorf("%s: the certificate is not revoked", name)
@@ -152,7 +152,7 @@ func TestCertificatesAreRevokedWhileMapIsFrozen(t *testing.T) {
 			t.Errorf("%s: got %+v, want the users of %+v, and the revocation", name, got, newer)
 		}
 		if name == "with a key" && !got.HasSignature(access.SigningKey{1}) {
-			t.Errorf("%s: the table has no valid signature", name)
+			t.Errorf("%s: the policy has no valid signature", name)
 		}
 	}
 }
@@ -182,16 +182,16 @@ func TestCertificatesAreAcceptedWhileMapIsFrozen(t *testing.T) {
 	}
 }
 
-func TestRecoverMapSupersedesAccessTables(t *testing.T) {
+func TestRecoverMapSupersedesRBACPolicies(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
 	c.mustApply(setUser("first"))
 	lost := c.m.Access()
 	c.m.bookkeeping.supersedeAccess() // as RecoverMap does
 	if got := c.m.Access(); got.Version < lost.Version+recoveryVersionGap || !got.HasSignature(access.SigningKey{1}) {
-		t.Errorf("got %+v, want a signed table far above version %d", got, lost.Version)
+		t.Errorf("got %+v, want a signed policy far above version %d", got, lost.Version)
 	}
-	c.mustRefuse(AdoptAccess{lost}, ErrStale)
+	c.mustReject(AdoptAccess{lost}, ErrStale)
 	if err := c.m.CheckAdoptAccess(lost); !errors.Is(err, ErrStale) {
 		t.Errorf("got %v, want %v", err, ErrStale)
 	}

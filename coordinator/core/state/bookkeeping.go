@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// maxRetiredStores limits the replaced stores that are remembered for each node. Programs
+// maxRetiredStores limits the replaced stores that are remembered for each node. Applications
 // without a disk use a new store for each incarnation.
 const maxRetiredStores = 16
 
@@ -39,13 +39,13 @@ type bookkeeping struct {
 	RemovedStores []partition.Replica    // the oldest comes first
 	Unsettled     []UnsettledIncarnation // Unsettled is sorted by node and store
 	// PlanInputsVersion is the version of the last map that changed a node or a
-	// setting. Moves that were planned from an older map are refused.
+	// setting. Moves that were planned from an older map are rejected.
 	PlanInputsVersion uint64
 	EpochHashes       [][]epochHash     // the last epochs of each partition, oldest first
 	Operations        []OperationRecord // the oldest comes first
 	Owners            []Owner           // the owner of each partition; the list is nil before the first owner
 	LastOwnerToken    uint64            // the highest one so far
-	Access            *access.Table     // Access is nil before the first change
+	Access            *access.Policy    // Access is nil before the first change
 	SigningKey        access.SigningKey // the key signs Access, and is zero before the first change
 	Events            eventLog
 	Upgrade           Upgrade

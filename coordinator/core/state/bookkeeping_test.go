@@ -92,7 +92,7 @@ func TestForeignHistoryFreezesMap(t *testing.T) {
 				if b := h.m.FrozenMap(); b.Since == 0 || b.HighestVersion < later.Version {
 					t.Fatalf("got %+v, want a frozen map and version %d", b, later.Version)
 				}
-				h.mustRefuse(FailNode{Node: "n1", IncarnationNumber: 1, Changes: []partition.Change{
+				h.mustReject(FailNode{Node: "n1", IncarnationNumber: 1, Changes: []partition.Change{
 					{Partition: 0, Epoch: h.partition(0).Epoch, Primary: "n3", Replicas: replicas(3)},
 				}}, ErrMapFrozen)
 			})

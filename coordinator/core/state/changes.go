@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// changePartitions accepts or refuses each change on its own. A second change of the same
+// changePartitions accepts or rejects each change on its own. A second change of the same
 // partition is stale, because the first has raised the epoch.
 func (t *txn) changePartitions(list []partition.Change) []PartitionResult {
 	results := make([]PartitionResult, len(list))
@@ -216,16 +216,16 @@ type NewLineage struct {
 func (t *txn) newLineage(c NewLineage) error {
 	switch {
 	case t.old.Application != DataNodeApplication:
-		return fmt.Errorf("%w: the cluster serves application %q, whose programs would copy all their data again", ErrInvalid, t.old.Application)
+		return fmt.Errorf("%w: the cluster serves application %q, whose servers would copy all their data again", ErrInvalid, t.old.Application)
 	case !t.old.Placed():
 		return ErrNotPlaced
 	}
 	for _, p := range t.old.Partitions {
 		if p.Primary == "" {
-			return fmt.Errorf("%w: %v has no primary; see holdfast status, then repeat the command", ErrStale, p.ID)
+			return fmt.Errorf("%w: %v has no primary; see holdfast status, then retry the command", ErrStale, p.ID)
 		}
 		if c.Mask == 0 || c.Mask == p.Lineage {
-			return fmt.Errorf("%w: the random number does not fit; repeat the command", ErrInvalid)
+			return fmt.Errorf("%w: the random number does not fit; retry the command", ErrInvalid)
 		}
 	}
 	for _, p := range t.old.Partitions {

@@ -11,17 +11,17 @@ func TestCreateCluster(t *testing.T) {
 	t.Parallel()
 	s := partition.Settings{Partitions: 4, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}
 	c := &cluster{t: t, m: New()}
-	c.mustRefuse(RegisterNode{Node: node(1)}, ErrNoCluster)
-	c.mustRefuse(CreateCluster{ClusterID: "c", Settings: s}, ErrInvalid)
-	c.mustRefuse(CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{Partitions: 4}}, ErrInvalid)
+	c.mustReject(RegisterNode{Node: node(1)}, ErrNoCluster)
+	c.mustReject(CreateCluster{ClusterID: "c", Settings: s}, ErrInvalid)
+	c.mustReject(CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{Partitions: 4}}, ErrInvalid)
 	c.mustApply(CreateCluster{ClusterID: "c", Application: "a", Settings: s})
 	before := c.m.Map()
 	c.mustApply(CreateCluster{ClusterID: "c", Application: "a", Settings: s})
 	if c.m.Map() != before {
-		t.Error("the repeated command changed the map")
+		t.Error("the retried command changed the map")
 	}
-	c.mustRefuse(CreateCluster{ClusterID: "d", Application: "a", Settings: s}, ErrClusterExists)
-	c.mustRefuse(CreateCluster{ClusterID: "c", Application: "b", Settings: s}, ErrClusterExists)
+	c.mustReject(CreateCluster{ClusterID: "d", Application: "a", Settings: s}, ErrClusterExists)
+	c.mustReject(CreateCluster{ClusterID: "c", Application: "b", Settings: s}, ErrClusterExists)
 }
 
 func TestPlacePartitions(t *testing.T) {
@@ -37,13 +37,13 @@ func TestPlacePartitions(t *testing.T) {
 	}
 	wiped := append([]partition.Node(nil), m.Nodes...)
 	wiped[0].Store = 999
-	c.mustRefuse(PlacePartitions{place(wiped)}, ErrStale)
-	c.mustRefuse(PlacePartitions{place(m.Nodes)[:7]}, ErrInvalid)
+	c.mustReject(PlacePartitions{place(wiped)}, ErrStale)
+	c.mustReject(PlacePartitions{place(m.Nodes)[:7]}, ErrInvalid)
 	late := place(m.Nodes)
 	late[3].Epoch = 2
-	c.mustRefuse(PlacePartitions{late}, ErrInvalid)
+	c.mustReject(PlacePartitions{late}, ErrInvalid)
 	c.mustApply(PlacePartitions{place(m.Nodes)})
-	c.mustRefuse(PlacePartitions{place(m.Nodes)}, ErrAlreadyPlaced)
+	c.mustReject(PlacePartitions{place(m.Nodes)}, ErrAlreadyPlaced)
 }
 
 func TestChangeIsCompareAndSet(t *testing.T) {
@@ -52,7 +52,7 @@ func TestChangeIsCompareAndSet(t *testing.T) {
 	remove := c.changePartition("n1", 1, 2)
 	c.mustApply(remove)
 	c.wantPartition("2 n1 [n1 n2] [n3] [] []")
-	c.mustRefuse(remove, ErrStale)
+	c.mustReject(remove, ErrStale)
 	r := c.apply(remove)
 	var stale *StaleError
 	if !errors.As(r.Partitions[0].Err, &stale) || stale.Current.Epoch != 2 || r.Partitions[0].Current.Epoch != 2 {
@@ -66,7 +66,7 @@ func TestChangeIsCompareAndSet(t *testing.T) {
 	c.wantPartition("5 n2 [n1 n2 n3] [] [] []")
 }
 
-func TestInvalidChangeIsRefused(t *testing.T) {
+func TestInvalidChangeIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name   string
@@ -114,7 +114,7 @@ func TestInvalidChangeIsRefused(t *testing.T) {
 			c.mustApply(c.changePartition("n1", 1, 2)) // n3 is a learner now
 			cmd := c.changePartition("n1", 1, 2)
 			test.change(&cmd.Changes[0])
-			c.mustRefuse(cmd, test.want)
+			c.mustReject(cmd, test.want)
 		})
 	}
 }
@@ -154,7 +154,7 @@ func TestFailNodeAppliesEachChangeOnItsOwn(t *testing.T) {
 		t.Errorf("got %+v, want the accepted changes in the map", c.m.Map().Partitions)
 	}
 	c.mustApply(c.nextIncarnation(1))
-	c.mustRefuse(fail, ErrStale) // the node has another incarnation
+	c.mustReject(fail, ErrStale) // the node has another incarnation
 }
 
 func TestEligibleReplicas(t *testing.T) {
@@ -218,11 +218,11 @@ func TestLoseReplicas(t *testing.T) {
 func TestRecoverPartition(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 4)
-	c.mustRefuse(c.recoverPartition("n2"), ErrNotEligible)
-	c.mustRefuse(RecoverPartition{Partition: 3, Node: "n2"}, ErrNotPlaced)
+	c.mustReject(c.recoverPartition("n2"), ErrNotEligible)
+	c.mustReject(RecoverPartition{Partition: 3, Node: "n2"}, ErrNotPlaced)
 	c.mustApply(c.changePartition("n1", 1, 2))
 	c.mustApply(c.changePartition("n1", 1))
-	c.mustRefuse(c.recoverPartition("n3"), ErrNotEligible) // only a learner
+	c.mustReject(c.recoverPartition("n3"), ErrNotEligible) // only a learner
 	c.mustApply(c.recoverPartition("n2"))
 	// n1 stays eligible: nothing was acknowledged since.
 	c.wantPartition("4 n2 [n2] [n1 n3] [n1] []")
@@ -230,10 +230,10 @@ func TestRecoverPartition(t *testing.T) {
 		t.Error("the recovery changed the lineage")
 	}
 	before := c.m.Map()
-	c.mustRefuse(RecoverPartition{Node: "n2", Epoch: 3}, ErrStale)
-	c.mustRefuse(c.recoverPartition("n2"), ErrNotEligible)
+	c.mustReject(RecoverPartition{Node: "n2", Epoch: 3}, ErrStale)
+	c.mustReject(c.recoverPartition("n2"), ErrNotEligible)
 	if c.m.Map() != before {
-		t.Error("the repeated command changed the map")
+		t.Error("the retried command changed the map")
 	}
 	if o := c.m.Overrides(); len(o) != 1 || o[0].Unsafe || o[0].Epoch != 4 || o[0].Before.Epoch != 3 || o[0].Replica != replicas(2)[0] {
 		t.Errorf("got overrides %+v, want the promotion of n2 in epoch 4", o)
@@ -255,16 +255,16 @@ func TestUnsafeRecoverPartition(t *testing.T) {
 	c := threeReplicas(t, 4)
 	c.mustApply(c.changePartition("n1", 1, 2))
 	c.mustApply(c.changePartition("n1", 1))
-	c.mustRefuse(c.unsafeRecoverPartition("n3", 0), ErrInvalid)
-	c.mustRefuse(c.unsafeRecoverPartition("n3", 7), ErrInvalid)
-	c.mustRefuse(c.unsafeRecoverPartition("n4", 8), ErrNoReplica)
-	c.mustRefuse(UnsafeRecoverPartition{Partition: 1, Node: "n3", Lineage: 8}, ErrNotPlaced)
+	c.mustReject(c.unsafeRecoverPartition("n3", 0), ErrInvalid)
+	c.mustReject(c.unsafeRecoverPartition("n3", 7), ErrInvalid)
+	c.mustReject(c.unsafeRecoverPartition("n4", 8), ErrNoReplica)
+	c.mustReject(UnsafeRecoverPartition{Partition: 1, Node: "n3", Lineage: 8}, ErrNotPlaced)
 	c.mustApply(c.unsafeRecoverPartition("n3", 8))
 	c.wantPartition("4 n3 [n3] [n1 n2] [] []")
 	if c.partition(0).Lineage != 8 {
 		t.Errorf("got lineage %d, want 8", c.partition(0).Lineage)
 	}
-	c.mustRefuse(UnsafeRecoverPartition{Node: "n3", Lineage: 8, Epoch: 3}, ErrStale) // a repeated command
+	c.mustReject(UnsafeRecoverPartition{Node: "n3", Lineage: 8, Epoch: 3}, ErrStale) // a retried command
 	c.wantPartition("4 n3 [n3] [n1 n2] [] []")
 	if o := c.m.Overrides(); len(o) != 1 || !o[0].Unsafe || o[0].Lineage != 8 || o[0].Before.Lineage != 7 {
 		t.Errorf("got overrides %+v, want one unsafe recovery with lineage 8", o)
@@ -318,10 +318,10 @@ func TestReplicasOutliveNewLineage(t *testing.T) {
 	}
 }
 
-func TestNewLineageIsRefused(t *testing.T) {
+func TestNewLineageIsRejected(t *testing.T) {
 	t.Parallel()
-	newCluster(t, partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3}, 3).mustRefuse(NewLineage{Mask: 8}, ErrNotPlaced)
+	newCluster(t, partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3}, 3).mustReject(NewLineage{Mask: 8}, ErrNotPlaced)
 	c := threeReplicas(t, 3)
-	c.mustRefuse(NewLineage{}, ErrInvalid)                                      // the same lineage
-	c.mustRefuse(NewLineage{Mask: c.m.Map().Partitions[0].Lineage}, ErrInvalid) // lineage 0
+	c.mustReject(NewLineage{}, ErrInvalid)                                      // the same lineage
+	c.mustReject(NewLineage{Mask: c.m.Map().Partitions[0].Lineage}, ErrInvalid) // lineage 0
 }

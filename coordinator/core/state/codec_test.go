@@ -58,12 +58,12 @@ func sampleCommands() []Command {
 		AcceptIncarnation{Node: "n1", Store: 3, Incarnation: partition.Incarnation{Number: 6, ID: 7}, AcceptedIncarnation: partition.Incarnation{Number: 4, ID: 5}},
 		EndMoves{Moves: []MoveEnd{{Partition: 3, StartVersion: 1 << 40}, {Partition: 4, StartVersion: 2, Cancel: true, Reason: "n4 is dead"}}},
 		NewLineage{Mask: 1 << 31},
-		RecordCoordinators{Coordinators: []ProcessLevel{{Name: "c1", Highest: 1}}},
-		SetLevel{To: partition.LevelMark{Level: 1, Release: "0.2.0"}, Since: 5, ByOperator: true},
-		HoldLevel{},
+		RecordCoordinators{Coordinators: []ProcessClusterVersion{{Name: "c1", Highest: 1}}},
+		SetClusterVersion{To: partition.ClusterVersionMark{ClusterVersion: 1, Release: "0.2.0"}, Since: 5, ByOperator: true},
+		HoldClusterVersion{},
 		SetRestore{Step: partition.RestoreStep{Restore: partition.Restore{Backup: "b", Partitions: 3, ID: "r", Phase: partition.RestoreWriting}, Previous: "q"}, Mask: 5},
 		AdminCommand{ID: "a", Fingerprint: 1 << 60, Command: SetWeight{Node: "n1", Weight: 2}, Unfinished: true, RemovedStore: 9, Node: "n1", Partition: 7, Note: "note", Operator: "token/a", Event: "event"},
-		AdminCommand{ID: "b", Refused: "no"},
+		AdminCommand{ID: "b", Rejected: "no"},
 		SetRebalance{Change: partition.RebalanceSettings{Paused: true, MaxConcurrentMoves: 5, MaxConcurrentMovesPerNode: 2, Throttle: 1 << 40}.AsChange()},
 		SetRebalance{},
 		ChangeSettings{Change: partition.SettingsChange{ReplicationFactor: new(5), MinInSync: new(partition.FollowMajority), ExpectNodes: new(7)}},
@@ -82,7 +82,7 @@ func sampleCommands() []Command {
 		ChangeAccess{Change: access.DeleteRole{Name: "r", Force: true}},
 		ChangeAccess{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "client/x", RevokedAt: 5}}},
 		ChangeAccess{Change: access.AcceptCertificate{Subject: "client/x"}},
-		AdoptAccess{Table: sampleAccess()},
+		AdoptAccess{Policy: sampleAccess()},
 		EndOwners{Term: 1 << 40, Tokens: []partition.OwnerToken{{Partition: 0, Token: 1 << 50}}},
 	}
 }
@@ -139,7 +139,7 @@ func TestEveryFieldOfCommandSurvives(t *testing.T) {
 		all = append(all, c, AdminCommand{ID: "a", Command: c})
 	}
 	for _, want := range all {
-		if got, err := Decode(encode(partition.LatestLevel, want)); err != nil || !reflect.DeepEqual(got, want) {
+		if got, err := Decode(encode(partition.LatestClusterVersion, want)); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%T:\n got %+v, %v\nwant %+v", want, got, err, want)
 		}
 	}
@@ -151,14 +151,14 @@ func TestEveryFieldOfSnapshotSurvives(t *testing.T) {
 	m := &Machine{bookkeeping: *want.Bookkeeping}
 	m.current.Store(want.Map)
 	var got snapshot
-	d := pack.NewDecoder(m.Snapshot()) // Restore would refuse the invalid map
+	d := pack.NewDecoder(m.Snapshot()) // Restore would reject the invalid map
 	d.Read(&got)
 	if d.Finish() != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\n%+v, %v, want %+v\n%+v", got.Map, got.Bookkeeping, d.Finish(), want.Map, want.Bookkeeping)
 	}
 }
 
-func TestSnapshotWithInvalidOwnersIsRefused(t *testing.T) {
+func TestSnapshotWithInvalidOwnersIsRejected(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
 	partitions := len(c.m.Map().Partitions)
@@ -206,14 +206,14 @@ func TestInvalidCommandIsNotEncoded(t *testing.T) {
 }
 
 // A coordinator that does not know a command must stop rather than guess.
-func TestUnknownLevelOrCommandIsRefused(t *testing.T) {
+func TestUnknownClusterVersionOrCommandIsRejected(t *testing.T) {
 	t.Parallel()
 	unknown := byte(len(commands))
-	admin := commands.Append(pack.Begin(partition.FirstLevel), AdminCommand{ID: "a"})
+	admin := commands.Append(pack.Begin(partition.FirstClusterVersion), AdminCommand{ID: "a"})
 	for name, entry := range map[string][]byte{
-		"a later level":                       appendCommand(pack.Begin(partition.TrialLevel+1), SetWeight{}),
-		"no command":                          encode(partition.FirstLevel, nil),
-		"an unknown command":                  pack.Append([]byte{byte(partition.FirstLevel), unknown}, SetWeight{}),
+		"a later cluster version":             appendCommand(pack.Begin(partition.TrialClusterVersion+1), SetWeight{}),
+		"no command":                          encode(partition.FirstClusterVersion, nil),
+		"an unknown command":                  pack.Append([]byte{byte(partition.FirstClusterVersion), unknown}, SetWeight{}),
 		"an unknown command in an admin step": pack.Append(append(admin, unknown), SetWeight{}),
 	} {
 		if _, err := Decode(entry); !errors.Is(err, ErrUnknown) {
@@ -221,8 +221,8 @@ func TestUnknownLevelOrCommandIsRefused(t *testing.T) {
 		}
 	}
 	for name, b := range map[string][]byte{
-		"a later level": append(pack.Begin(partition.TrialLevel+1), New().Snapshot()[1:]...),
-		"no machine":    pack.Append(pack.Begin(partition.FirstLevel), snapshot{}),
+		"a later cluster version": append(pack.Begin(partition.TrialClusterVersion+1), New().Snapshot()[1:]...),
+		"no machine":              pack.Append(pack.Begin(partition.FirstClusterVersion), snapshot{}),
 	} {
 		if _, err := Restore(b); !errors.Is(err, ErrUnknown) {
 			t.Errorf("snapshot with %s: got %v, want %v", name, err, ErrUnknown)
@@ -316,7 +316,7 @@ func FuzzDecode(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, err := EncodeAt(partition.TrialLevel, c)
+		again, err := EncodeAt(partition.TrialClusterVersion, c)
 		if err != nil {
 			t.Fatal(err)
 		}

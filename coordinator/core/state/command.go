@@ -13,26 +13,26 @@ import (
 // of its fields is the format: add new ones at the end.
 type Command interface{ isCommand() }
 
-// CreateCluster creates the cluster. Later it is refused with ErrClusterExists, unless it
-// repeats the first one.
+// CreateCluster creates the cluster. Later it is rejected with ErrClusterExists, unless it
+// duplicates the first one.
 type CreateCluster struct {
 	ClusterID   string
 	Application string
 	Settings    partition.Settings
 	// Recreated means that the cluster exists, but that its coordinators have lost their
 	// data. The map is frozen until RecoverMap builds it from the nodes' reports.
-	Recreated bool
-	Level     partition.Level
+	Recreated      bool
+	ClusterVersion partition.ClusterVersion
 }
 
 // RegisterNode puts a new incarnation of a node into the map. The node's process has
-// opened, synced and replayed its log. The command raises the epoch of every partition that
+// opened, synced and replayed its WAL. The command raises the epoch of every partition that
 // lists the node, so that nothing from an earlier incarnation counts.
 type RegisterNode struct {
 	Node partition.Node // with Weight 0, a known node keeps its weight, and a new one gets 1
 	// Replicas are all replicas on the node's disk.
 	Replicas []partition.StoredReplica
-	// Stateless means that the program stores no replicas on disk.
+	// Stateless means that the application stores no replicas on disk.
 	Stateless bool
 	// MapStamp is the stamp of the newest map that the process has seen.
 	MapStamp partition.Stamp
@@ -52,15 +52,15 @@ type RegisterNode struct {
 	// SilentIncarnation is the map's incarnation of the node, if the leader has found it
 	// silent. Only then may the node register from another address.
 	SilentIncarnation partition.Incarnation
-	// StartsEmpty means that the program has no store: every incarnation starts without data.
+	// StartsEmpty means that the application has no store: every incarnation starts without data.
 	StartsEmpty bool
-	// Level is the highest level that the node has stored or seen in a map.
-	Level partition.Level
-	Trial bool `level:"trial"` // the registration counts in Node.Trial
+	// ClusterVersion is the highest cluster version that the node has stored or seen in a map.
+	ClusterVersion partition.ClusterVersion
+	Trial          bool `cluster_version:"trial"` // the registration counts in Node.Trial
 }
 
 // SetMetadata changes the metadata of a node. The node's incarnation counts its changes, so a late
-// command does not replace later metadata. The command is refused if the map has another incarnation.
+// command does not replace later metadata. The command is rejected if the map has another incarnation.
 type SetMetadata struct {
 	Node        partition.NodeID
 	Store       partition.StoreID
@@ -70,7 +70,7 @@ type SetMetadata struct {
 }
 
 // AcceptIncarnation is an operator's approval of a data directory that the coordinators
-// cannot verify. It is refused unless Incarnation is the last one that tried to register
+// cannot verify. It is rejected unless Incarnation is the last one that tried to register
 // from a directory of that store, and AcceptedIncarnation is what that directory names as
 // accepted last.
 type AcceptIncarnation struct {
@@ -85,13 +85,13 @@ type PlacePartitions struct {
 	Configurations []partition.Configuration
 }
 
-// ChangePartitions changes partitions. Each change is accepted or refused on its own.
+// ChangePartitions changes partitions. Each change is accepted or rejected on its own.
 type ChangePartitions struct {
 	Changes []partition.Change
 }
 
-// FailNode has all changes that follow from the failure of one node. It is refused if the
-// map has another incarnation of the node. Otherwise each change is accepted or refused on
+// FailNode has all changes that follow from the failure of one node. It is rejected if the
+// map has another incarnation of the node. Otherwise each change is accepted or rejected on
 // its own.
 type FailNode struct {
 	Node              partition.NodeID
@@ -124,7 +124,7 @@ type RecoverPartition struct {
 	Partition partition.ID
 	Node      partition.NodeID
 	// Epoch is the partition's epoch when the operator decided. In any other epoch the
-	// command is refused: the old primary may have returned.
+	// command is rejected: the old primary may have returned.
 	Epoch partition.Epoch
 }
 
@@ -149,7 +149,7 @@ type ConfirmReplicas struct {
 type SetMembership struct {
 	Node partition.NodeID
 	// Store, IncarnationNumber and PreviousMembership are those of the node when the change
-	// was proposed. If one of them differs, the command is refused. If Store and
+	// was proposed. If one of them differs, the command is rejected. If Store and
 	// IncarnationNumber are zero, nothing is compared.
 	Store              partition.StoreID
 	IncarnationNumber  uint64
@@ -163,34 +163,34 @@ type SetWeight struct {
 	Weight uint32 // the weight is 1 or more
 }
 
-// RemoveNode removes a node from the cluster for good. Its store can never register again.
+// RemoveNode removes a node from the cluster permanently. Its store can never register again.
 // Unless DiskLost is set, the node must have no replicas.
 type RemoveNode struct {
 	Node partition.NodeID
 	// Store, IncarnationNumber and Membership are those of the node when the removal was
-	// proposed. If one of them differs, the command is refused: the node was started again,
+	// proposed. If one of them differs, the command is rejected: the node was started again,
 	// or its removal was cancelled.
 	Store             partition.StoreID
 	IncarnationNumber uint64
 	Membership        partition.Membership
 	// DiskLost removes the node with its replicas. The operator confirms that its process is
-	// stopped for good.
+	// permanently stopped.
 	DiskLost bool
 	// LiveNodes may become primary in place of the node.
 	LiveNodes []partition.NodeID
 }
 
-// BeginMoves starts moves. Each is accepted or refused on its own. An incoming replica
+// BeginMoves starts moves. Each is accepted or rejected on its own. An incoming replica
 // becomes a learner.
 type BeginMoves struct {
-	// Version is that of the map that the moves were planned from. The command is refused if
+	// Version is that of the map that the moves were planned from. The command is rejected if
 	// a node or a setting has changed since. So no move starts after an operator
 	// has paused rebalancing or cancelled a drain.
 	Version uint64
 	Moves   []partition.Move // their StartVersion is ignored
 }
 
-// EndMoves completes or cancels moves. Each end is accepted or refused on its own. A
+// EndMoves completes or cancels moves. Each end is accepted or rejected on its own. A
 // completed move removes the outgoing replica, a cancelled one the incoming learner.
 type EndMoves struct {
 	Moves []MoveEnd
@@ -211,16 +211,16 @@ type SetRebalance struct {
 }
 
 // AdminCommand is a step of an operator's command. The machine applies the command once for
-// each ID, and remembers the result. It answers a repetition with that result.
+// each ID, and remembers the result. It replies to a retry with that result.
 type AdminCommand struct {
 	ID string // 1 to MaxOperationID printable ASCII characters
 	// Fingerprint is a hash of the operator's request. Another request with the same ID is
-	// refused.
+	// rejected.
 	Fingerprint uint64
-	// Command is applied if the ID is new. It is nil if the leader refused the request, or if
+	// Command is applied if the ID is new. It is nil if the leader rejected the request, or if
 	// the step only changes the recorded operation. In the log it follows the admin command.
 	Command    Command `codec:"-"`
-	Refused    string  // why the leader refused the request
+	Rejected   string  // why the leader rejected the request
 	Unfinished bool    // more steps follow
 	// RemovedStore, of the first step of a coordinator's removal, is its data directory.
 	RemovedStore partition.StoreID
@@ -265,29 +265,29 @@ func (p RaftPosition) IsAfter(q RaftPosition) bool {
 // highest configuration that a node has adopted, and each node from what it has reported.
 type RecoverMap struct {
 	// ReportsRevision is the FrozenMap.ReportsRevision that the operator has seen. If another
-	// report has come since, the command is refused with ErrStale.
+	// report has come since, the command is rejected with ErrStale.
 	ReportsRevision uint64
 	// LostNodes are nodes whose disks are lost. Their reports are ignored.
 	LostNodes []partition.NodeID
-	// Access is the access table that the nodes have, for coordinators that have lost theirs: see
+	// Access is the RBAC policy that the nodes have, for coordinators that have lost theirs: see
 	// Machine.HasLostAccess. Otherwise it is nil.
-	Access *access.Table
+	Access *access.Policy
 }
 
-// ChangeAccess changes the access table.
+// ChangeAccess changes the RBAC policy.
 type ChangeAccess struct {
 	Change access.Change `codec:"-"` // Change follows the command in the log
 	Time   access.Time   // the time of the change, by the leader's clock
-	// SigningKey is random. The machine keeps the first one, and signs all its tables with it.
+	// SigningKey is random. The machine keeps the first one, and signs all its policies with it.
 	SigningKey access.SigningKey
 }
 
-// AdoptAccess takes a newer access table back from a node. The coordinators were restored from a backup
-// that is older than the table. The command is refused with ErrBadSignature if the coordinators have not made the table.
-type AdoptAccess struct{ Table *access.Table }
+// AdoptAccess takes a newer RBAC policy back from a node. The coordinators were restored from a backup
+// that is older than the policy. The command is rejected with ErrBadSignature if the coordinators have not made the policy.
+type AdoptAccess struct{ Policy *access.Policy }
 
-// The reasons for which commands are refused. The errors of a Result wrap one of these, and
-// add the subject and what an operator can do. A refused command has changed nothing, except
+// The reasons for which commands are rejected. The errors of a Result wrap one of these, and
+// add the subject and what an operator can do. A rejected command has changed nothing, except
 // that the machine may remember a registration that waits for an operator.
 var (
 	ErrNoCluster               = errors.New("the cluster does not exist yet")
@@ -323,7 +323,7 @@ var (
 	ErrOperationReused         = errors.New("the operation ID belongs to another command: use a new ID")
 	ErrMapNotFrozen            = errors.New("the map is not frozen, so there is nothing to recover")
 	ErrReportsMissing          = errors.New("nodes have not reported yet")
-	ErrBadSignature            = errors.New("the coordinators have not made this access table")
+	ErrBadSignature            = errors.New("the coordinators have not made this RBAC policy")
 	ErrMapFrozen               = errors.New("the coordinators have an old map, so it is frozen until an operator runs holdfast recover-map")
 )
 
@@ -343,14 +343,14 @@ func (e *StaleError) Is(target error) bool { return target == ErrStale }
 
 // Result is the result of a command.
 type Result struct {
-	// Err says why the command was refused as a whole. It is nil if the command was applied,
+	// Err says why the command was rejected as a whole. It is nil if the command was applied,
 	// or had been applied before.
 	Err error
 	// Partitions has one result for each change of ChangePartitions and FailNode, and for each
 	// move of BeginMoves and EndMoves, in their order. Of RegisterNode, it has the partitions
 	// whose replica on the node is lost.
 	Partitions []PartitionResult
-	// HighestIncarnation, of a refused registration, is the number that the node's next
+	// HighestIncarnation, of a rejected registration, is the number that the node's next
 	// incarnation must exceed; 0 if any will do.
 	HighestIncarnation uint64
 	// Operation is the recorded result of an AdminCommand, possibly of an earlier one with the
@@ -361,7 +361,7 @@ type Result struct {
 // PartitionResult is the result of a command for one partition.
 type PartitionResult struct {
 	Partition partition.ID
-	// Err says why this part was refused; nil if it was accepted.
+	// Err says why this part was rejected; nil if it was accepted.
 	Err error
 	// Current is the partition's configuration after the command; nil if there is none.
 	Current *partition.Configuration

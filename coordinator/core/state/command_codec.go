@@ -8,10 +8,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ErrUnknown says that a log entry or a snapshot has a level, or a log entry a
-// command, that this program does not know. The coordinator must stop: if it skipped
+// ErrUnknown says that a log entry or a snapshot has a cluster version, or a log entry a
+// command, that this binary does not know. The coordinator must stop: if it skipped
 // the entry, its state would differ from that of the others.
-var ErrUnknown = errors.New("unknown level or command")
+var ErrUnknown = errors.New("unknown cluster version or command")
 
 var commands = pack.Kinds[Command]{
 	1:  CreateCluster{},
@@ -43,8 +43,8 @@ var commands = pack.Kinds[Command]{
 	27: AdoptAccess{},
 	28: RecordEvents{},
 	29: RecordCoordinators{},
-	30: SetLevel{},
-	31: HoldLevel{},
+	30: SetClusterVersion{},
+	31: HoldClusterVersion{},
 	32: ChangeSettings{},
 	33: AdjustMinInSync{},
 	34: SetRestore{},
@@ -84,23 +84,25 @@ func (RecordEvents) isCommand()           {}
 func (ChangeSettings) isCommand()         {}
 func (AdjustMinInSync) isCommand()        {}
 
-// Encode is EncodeAt for the first level.
-func Encode(c Command) ([]byte, error) { return EncodeAt(partition.FirstLevel, c) }
+// Encode is EncodeAt for the first cluster version.
+func Encode(c Command) ([]byte, error) { return EncodeAt(partition.FirstClusterVersion, c) }
 
-// EncodeAt returns the Raft log entry of a command, in the form of a level. Its error wraps ErrInvalid if no
+// EncodeAt returns the Raft log entry of a command, in the format of a cluster version. Its error wraps ErrInvalid if no
 // coordinator could decode the entry: in the log it would stop all of them.
-func EncodeAt(level partition.Level, c Command) ([]byte, error) {
+func EncodeAt(clusterVersion partition.ClusterVersion, c Command) ([]byte, error) {
 	if c == nil {
 		return nil, fmt.Errorf("encode command: %w: it is nil", ErrInvalid)
 	}
-	entry := encode(level, c)
+	entry := encode(clusterVersion, c)
 	if _, err := Decode(entry); err != nil {
 		return nil, fmt.Errorf("encode %T: %w: it could not be decoded: %w", c, ErrInvalid, err)
 	}
 	return entry, nil
 }
 
-func encode(level partition.Level, c Command) []byte { return appendCommand(pack.Begin(level), c) }
+func encode(clusterVersion partition.ClusterVersion, c Command) []byte {
+	return appendCommand(pack.Begin(clusterVersion), c)
+}
 
 // appendCommand appends a command, and then the command or the change that it contains.
 func appendCommand(b []byte, c Command) []byte {
@@ -131,7 +133,7 @@ func Decode(entry []byte) (Command, error) {
 	return c, nil
 }
 
-// readCommand reads a command with its change of the access table, if it has one.
+// readCommand reads a command with its change of the RBAC policy, if it has one.
 func readCommand(d *pack.Decoder) Command {
 	c := commands.Read(d)
 	if change, ok := c.(ChangeAccess); ok {
@@ -144,14 +146,14 @@ func readCommand(d *pack.Decoder) Command {
 // finish returns the decoder's error. It wraps ErrUnknown if another release has written the encoding.
 func finish(d *pack.Decoder) error {
 	err := d.Finish()
-	if errors.As(err, new(*partition.LevelError)) || errors.Is(err, pack.ErrUnknownKind) {
+	if errors.As(err, new(*partition.ClusterVersionError)) || errors.Is(err, pack.ErrUnknownKind) {
 		return fmt.Errorf("%w: %w", ErrUnknown, err)
 	}
 	return err
 }
 
 // validateCommand checks what the machine relies on. Package pack checks the values of the map and the
-// access table.
+// RBAC policy.
 func validateCommand(c Command) error {
 	switch c := c.(type) {
 	case nil:
@@ -171,11 +173,11 @@ func validateCommand(c Command) error {
 		}
 	case ChangeAccess:
 		if c.Change == nil {
-			return fmt.Errorf("%w: no change of the access table", ErrInvalid)
+			return fmt.Errorf("%w: no change of the RBAC policy", ErrInvalid)
 		}
 	case AdoptAccess:
-		if c.Table == nil {
-			return fmt.Errorf("%w: no access table to adopt", ErrInvalid)
+		if c.Policy == nil {
+			return fmt.Errorf("%w: no RBAC policy to adopt", ErrInvalid)
 		}
 	}
 	return nil

@@ -11,7 +11,7 @@ import (
 )
 
 // RecordEvents records what only the leader knows, and ends the batches of events. It never changes the map,
-// and may be repeated: a condition that goes on does not begin again.
+// and may be repeated: a condition that persists does not begin again.
 type RecordEvents struct {
 	Begun []Condition // their Since is ignored
 	Ended []ConditionEnd
@@ -64,7 +64,7 @@ const (
 	CertificateExpiring
 	KeyHot
 	TooManyConnections
-	ProcessRefused
+	ProcessRejected
 	CoordinatorDown
 	outOfSync
 	draining
@@ -73,28 +73,28 @@ const (
 )
 
 // conditionEvents describes the events of each kind of condition. A condition without an end text ends in silence.
-var conditionEvents = map[ConditionKind]struct{ kind, level, code, end string }{
-	NodeDown:            {"node", levelWarning, "node-down", "Back: its heartbeats arrive"},
-	NodeSlow:            {"disk", levelWarning, "slow-node", "No longer delays writes"},
-	DiskFull:            {"disk", levelCritical, "disk-full", "The disk has room again"},
-	ReplicaCorrupt:      {"replica", levelWarning, "corrupt-replica", "No corrupt replica is left"},
-	LearnerGivenUp:      {"replica", levelWarning, "", ""},
-	MoveStuck:           {"move", levelWarning, "stuck-move", "No move is stuck any more"},
-	CertificateExpiring: {"certificate", levelWarning, "certificate-expiring", "Its certificates were renewed"},
-	KeyHot:              {"load", levelInfo, "hot-key", "No key is hot any more"},
-	TooManyConnections:  {"load", levelWarning, "too-many-connections", "No longer refuses connections"},
-	ProcessRefused:      {"setting", levelWarning, "wrong-settings", ""},
-	CoordinatorDown:     {"coordinator", levelWarning, "", "The leader reaches it again"},
-	outOfSync:           {"replica", levelInfo, "", "All its replicas are in sync again"},
-	draining:            {"node", levelInfo, "", "Drained: it has no replicas"},
+var conditionEvents = map[ConditionKind]struct{ kind, severity, code, end string }{
+	NodeDown:            {"node", severityWarning, "node-down", "Back: its heartbeats arrive"},
+	NodeSlow:            {"disk", severityWarning, "slow-node", "No longer delays writes"},
+	DiskFull:            {"disk", severityCritical, "disk-full", "The disk has free space again"},
+	ReplicaCorrupt:      {"replica", severityWarning, "corrupt-replica", "No corrupt replica is left"},
+	LearnerGivenUp:      {"replica", severityWarning, "", ""},
+	MoveStuck:           {"move", severityWarning, "stuck-move", "No move is stuck any more"},
+	CertificateExpiring: {"certificate", severityWarning, "certificate-expiring", "Its certificates were renewed"},
+	KeyHot:              {"load", severityInfo, "hot-key", "No key is hot any more"},
+	TooManyConnections:  {"load", severityWarning, "too-many-connections", "No longer rejects connections"},
+	ProcessRejected:     {"setting", severityWarning, "wrong-settings", ""},
+	CoordinatorDown:     {"coordinator", severityWarning, "", "The leader reaches it again"},
+	outOfSync:           {"replica", severityInfo, "", "All its replicas are in sync again"},
+	draining:            {"node", severityInfo, "", "Drained: it has no replicas"},
 }
 
-// maxRefused limits the conditions of refused processes. Without TLS, a caller can claim any number of names.
-const maxRefused = 32
+// maxRejected limits the conditions of rejected processes. Without TLS, a caller can claim any number of names.
+const maxRejected = 32
 
 // EventState is what a leader must know to record events.
 type EventState struct {
-	Conditions []Condition // the conditions that go on; their lists are immutable
+	Conditions []Condition // the conditions that persist; their lists are immutable
 	Term       uint64      // the term of the last election that has an event
 	HasBatches bool        // events wait for more partitions, until the next RecordEvents
 }
@@ -105,15 +105,15 @@ func (m *Machine) EventState() EventState {
 	return EventState{Conditions: slices.Clone(l.Conditions), Term: l.Term, HasBatches: len(l.Batches) > 0}
 }
 
-// HasRoomFor reports whether a condition of a kind could begin.
-func (s EventState) HasRoomFor(kind ConditionKind) bool {
+// HasCapacityFor reports whether a condition of a kind could begin.
+func (s EventState) HasCapacityFor(kind ConditionKind) bool {
 	n := 0
-	for i := 0; kind == ProcessRefused && i < len(s.Conditions); i++ {
+	for i := 0; kind == ProcessRejected && i < len(s.Conditions); i++ {
 		if s.Conditions[i].Kind == kind {
 			n++
 		}
 	}
-	return n < maxRefused
+	return n < maxRejected
 }
 
 // record applies the command.
@@ -122,7 +122,7 @@ func (l *eventLog) record(m *partition.Map, c RecordEvents) {
 		l.Term = e.Term
 		event := Event{Kind: "coordinator", Subject: e.Leader, Text: fmt.Sprintf("Elected leader in term %d", e.Term), Took: e.Leaderless}
 		if e.IsOutage {
-			event.Level = levelWarning
+			event.Severity = severityWarning
 			event.Code = "no-leader"
 			event.Text += ". Before, the coordinators had no leader, so no failover was possible"
 		}
@@ -144,7 +144,7 @@ func (l *eventLog) findCondition(kind ConditionKind, subject string) (int, bool)
 	})
 }
 
-// begin remembers a condition, with an event if the condition has a text. A condition that goes on has
+// begin remembers a condition, with an event if the condition has a text. A condition that persists has
 // another event only if it has spread to more partitions.
 func (l *eventLog) begin(m *partition.Map, c Condition) {
 	c.Subject = printable(c.Subject, partition.MaxNameSize)
@@ -157,13 +157,13 @@ func (l *eventLog) begin(m *partition.Map, c Condition) {
 	case goesOn && l.Conditions[i].HasSpreadTo(c.Partitions):
 		c.Since = l.Conditions[i].Since
 		l.Conditions[i] = c
-	case goesOn, !isKind, !(EventState{Conditions: l.Conditions}).HasRoomFor(c.Kind):
+	case goesOn, !isKind, !(EventState{Conditions: l.Conditions}).HasCapacityFor(c.Kind):
 		return
 	default:
 		l.Conditions = slices.Insert(l.Conditions, i, c)
 	}
 	if c.Text != "" {
-		l.add(Event{Kind: d.kind, Level: d.level, Code: d.code, Subject: c.Subject, Nodes: nodeNamed(m, c.Subject), Partitions: c.Partitions, Text: c.Text})
+		l.add(Event{Kind: d.kind, Severity: d.severity, Code: d.code, Subject: c.Subject, Nodes: nodeNamed(m, c.Subject), Partitions: c.Partitions, Text: c.Text})
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 // DataNodeApplication is the application of the data nodes.
 const DataNodeApplication = "holdfast"
 
-// ExpireNode removes an incarnation from an ephemeral cluster, because its lease has run out. Its
+// ExpireNode removes an incarnation from an ephemeral cluster, because its lease has expired. Its
 // replicas are gone. The command does nothing unless it is applied in the term in which the leader
 // decided that.
 type ExpireNode struct {
@@ -21,8 +21,8 @@ type ExpireNode struct {
 	AppliedTerm uint64 `codec:"-"` // the term of this command itself, which ApplyEntry sets
 }
 
-// PlaceEmpty places partitions of an ephemeral cluster anew that have lost all replicas. They start
-// empty, with a new lineage. Each configuration is accepted or refused on its own.
+// PlaceEmpty reassigns partitions of an ephemeral cluster that have lost all replicas. They start
+// empty, with a new lineage. Each configuration is accepted or rejected on its own.
 type PlaceEmpty struct{ Configurations []partition.Configuration }
 
 // maxExpiredNodes limits the expired incarnations that are remembered. One of them may try to register
@@ -38,18 +38,18 @@ func (t *txn) checkEphemeral(known *partition.Node, c *RegisterNode) error {
 	_, expired := t.lastIncarnation(c.Node.ID, c.Node.Store)
 	switch {
 	case expired:
-		return fmt.Errorf("%w: its lease has run out, and it was removed; start the program again", ErrOldIncarnation)
+		return fmt.Errorf("%w: its lease has expired, and it was removed; start the process again", ErrOldIncarnation)
 	case !c.StartsEmpty, len(c.Replicas) > 0:
-		return fmt.Errorf("%w: the cluster is ephemeral, and the program names a store; leave Config.Store empty, or use a cluster without --ephemeral", ErrInvalid)
+		return fmt.Errorf("%w: the cluster is ephemeral, and the application names a store; leave Config.Store empty, or use a cluster without --ephemeral", ErrInvalid)
 	case known != nil:
-		return fmt.Errorf("%w: incarnation %v, until its lease has run out", ErrPreviousMayRun, known.Incarnation())
+		return fmt.Errorf("%w: incarnation %v, until its lease has expired", ErrPreviousMayRun, known.Incarnation())
 	}
 	return nil
 }
 
-// CheckLease returns an error if a registration would be refused because the lease of the node's earlier
-// incarnation has not run out. The leader asks before it commits a registration, because a waiting program
-// repeats it all the time.
+// CheckLease returns an error if a registration would be rejected because the lease of the node's earlier
+// incarnation has not expired. The leader asks before it commits a registration, because a waiting process
+// retries it all the time.
 func (m *Machine) CheckLease(c *RegisterNode) error {
 	t := &txn{old: m.Map(), bookkeeping: &m.bookkeeping}
 	known, exists := t.old.Node(c.Node.ID)
@@ -85,7 +85,7 @@ func (t *txn) placeEmpty(configurations []partition.Configuration) []PartitionRe
 		next := &configurations[i]
 		results[i].Partition = next.ID
 		if err := t.checkEmpty(next); err != nil {
-			results[i].Err = fmt.Errorf("place %v anew: %w", next.ID, err)
+			results[i].Err = fmt.Errorf("place %v again: %w", next.ID, err)
 			continue
 		}
 		t.bookkeeping.markAdopted(next.ID)

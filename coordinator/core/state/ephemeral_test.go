@@ -27,27 +27,27 @@ func expire(i int) ExpireNode {
 func TestDataNodesAreNotEphemeral(t *testing.T) {
 	t.Parallel()
 	c := &cluster{t: t, m: New()}
-	c.mustRefuse(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1, Ephemeral: true}}, ErrInvalid)
+	c.mustReject(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1, Ephemeral: true}}, ErrInvalid)
 }
 
-// The earlier incarnation may act until its lease has run out.
+// The earlier incarnation may act until its lease has expired.
 func TestNextIncarnationWaitsForLease(t *testing.T) {
 	t.Parallel()
 	c := ephemeralCluster(t)
 	next := RegisterNode{Node: node(1), StartsEmpty: true, Stateless: true}
 	next.Node.Store = 999
 	next.Node.IncarnationID = 999
-	c.mustRefuse(next, ErrPreviousMayRun)
+	c.mustReject(next, ErrPreviousMayRun)
 	c.mustApply(expire(1))
 	c.mustApply(next)
 	c.wantPartition("2  [] [] [] []")
 }
 
-func TestEphemeralClusterRefusesProgramsWithStores(t *testing.T) {
+func TestEphemeralClusterRejectsApplicationsWithStores(t *testing.T) {
 	t.Parallel()
 	c := ephemeralCluster(t)
-	c.mustRefuse(RegisterNode{Node: node(3)}, ErrInvalid)
-	c.mustRefuse(RegisterNode{Node: node(3), StartsEmpty: true, Replicas: []partition.StoredReplica{{Partition: 0, Epoch: 1, Lineage: 7}}}, ErrInvalid)
+	c.mustReject(RegisterNode{Node: node(3)}, ErrInvalid)
+	c.mustReject(RegisterNode{Node: node(3), StartsEmpty: true, Replicas: []partition.StoredReplica{{Partition: 0, Epoch: 1, Lineage: 7}}}, ErrInvalid)
 }
 
 // Another leader may have renewed the lease in between.
@@ -56,15 +56,15 @@ func TestNodeExpiresInItsTermOnly(t *testing.T) {
 	c := ephemeralCluster(t)
 	command := expire(1)
 	command.Term = 3
-	c.mustRefuse(WithTerm(command, 4), ErrStale)
+	c.mustReject(WithTerm(command, 4), ErrStale)
 	other := command
 	other.Incarnation.ID++
-	c.mustRefuse(WithTerm(other, 3), ErrStale)
+	c.mustReject(WithTerm(other, 3), ErrStale)
 	c.mustApply(WithTerm(command, 3))
 	if _, known := c.m.Map().Node("n1"); known {
 		t.Error("the map still has the node")
 	}
-	threeReplicas(t, 3).mustRefuse(expire(1), ErrInvalid)
+	threeReplicas(t, 3).mustReject(expire(1), ErrInvalid)
 }
 
 func TestLostPartitionStartsEmpty(t *testing.T) {
@@ -77,9 +77,9 @@ func TestLostPartitionStartsEmpty(t *testing.T) {
 		return PlaceEmpty{Configurations: []partition.Configuration{p}}
 	}
 	asItIs := func(*partition.Configuration) {}
-	c.mustRefuse(place(asItIs), ErrStale) // n1 has it
+	c.mustReject(place(asItIs), ErrStale) // n1 has it
 	c.mustApply(expire(1))
-	c.mustRefuse(place(asItIs), ErrStale)
+	c.mustReject(place(asItIs), ErrStale)
 	empty.Epoch++
 	for name, change := range map[string]func(p *partition.Configuration){
 		"the same lineage": func(p *partition.Configuration) { p.Lineage = 7 },
@@ -87,9 +87,9 @@ func TestLostPartitionStartsEmpty(t *testing.T) {
 		"two replicas":     func(p *partition.Configuration) { p.Replicas = replicas(2, 3) },
 	} {
 		t.Log(name)
-		c.mustRefuse(place(change), ErrInvalid)
+		c.mustReject(place(change), ErrInvalid)
 	}
-	c.mustRefuse(place(func(p *partition.Configuration) {
+	c.mustReject(place(func(p *partition.Configuration) {
 		p.Primary = "n3"
 		p.Replicas = replicas(3)
 	}), ErrUnknownStore)
@@ -103,7 +103,7 @@ func TestExpiredIncarnationMayNotReturn(t *testing.T) {
 	c := ephemeralCluster(t)
 	c.mustApply(expire(1))
 	again := RegisterNode{Node: node(1), StartsEmpty: true, Stateless: true}
-	c.mustRefuse(again, ErrOldIncarnation)
+	c.mustReject(again, ErrOldIncarnation)
 	for i := range 2 * maxExpiredNodes {
 		next := node(1000 + i)
 		c.mustApply(RegisterNode{Node: next, StartsEmpty: true, Stateless: true})

@@ -21,11 +21,11 @@ const (
 	maxBatches = 64
 )
 
-// The levels of events.
+// The severities of events.
 const (
-	levelInfo     = "info"
-	levelWarning  = "warning"  // safety is lost
-	levelCritical = "critical" // requests fail
+	severityInfo     = "info"
+	severityWarning  = "warning"  // safety is lost
+	severityCritical = "critical" // requests fail
 )
 
 // Event is something that happened in the cluster. It is immutable once it has an ID. mapjson.Event
@@ -34,7 +34,7 @@ type Event struct {
 	ID         uint64
 	Time       access.Time
 	Kind       string
-	Level      string
+	Severity   string
 	Subject    string
 	Nodes      []partition.NodeID
 	Partitions []partition.ID
@@ -48,7 +48,7 @@ type eventLog struct {
 	Events     []Event      // the oldest comes first
 	Now        access.Time  // the time of the last log entry, by its leader's clock
 	Batches    []eventBatch // the oldest comes first
-	Conditions []Condition  // the conditions that go on, sorted by subject and kind
+	Conditions []Condition  // the conditions that persist, sorted by subject and kind
 	MoveStarts []moveStart  // the starts of the moves in progress, sorted by version
 	Term       uint64       // the term of the last election that has an event
 }
@@ -87,8 +87,8 @@ func (l *eventLog) add(e Event) {
 	if e.Time == 0 {
 		e.Time = l.Now
 	}
-	if e.Level == "" {
-		e.Level = levelInfo
+	if e.Severity == "" {
+		e.Severity = severityInfo
 	}
 	e.ID = max(l.lastID()+1, uint64(max(0, l.Now)))
 	e.Subject = printable(e.Subject, partition.MaxNameSize)

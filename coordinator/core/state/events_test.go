@@ -12,14 +12,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// story applies commands to a cluster, one each second, and compares their events.
-type story struct {
+// eventFixture applies commands to a cluster, one each second, and compares their events.
+type eventFixture struct {
 	*cluster
 	last uint64 // the last event that was compared
 }
 
-// newStory returns a cluster of four nodes, whose partitions have their replicas on n1, the primary, n2 and n3.
-func newStory(t *testing.T, partitions int) *story {
+// newEventFixture returns a cluster of four nodes, whose partitions have their replicas on n1, the primary, n2 and n3.
+func newEventFixture(t *testing.T, partitions int) *eventFixture {
 	t.Helper()
 	c := newCluster(t, partition.Settings{Partitions: partitions, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3}, 4)
 	var place PlacePartitions
@@ -28,11 +28,11 @@ func newStory(t *testing.T, partitions int) *story {
 	}
 	c.mustApply(place)
 	c.mustApply(ConfirmReplicas{Nodes: replicas(1, 2, 3, 4)})
-	return &story{cluster: c, last: c.m.LastEvent()}
+	return &eventFixture{cluster: c, last: c.m.LastEvent()}
 }
 
-// tell applies a command, and wants these new events, each as "kind level subject: text [took] [code]".
-func (s *story) tell(c Command, want ...string) {
+// wantEvents applies a command, and wants these new events, each as "kind severity subject: text [took] [code]".
+func (s *eventFixture) wantEvents(c Command, want ...string) {
 	s.t.Helper()
 	s.index++
 	if r := s.m.ApplyAt(s.index, access.Time(1000*s.index), c); r.Err != nil {
@@ -43,7 +43,7 @@ func (s *story) tell(c Command, want ...string) {
 		if e.ID <= s.last {
 			continue
 		}
-		line := fmt.Sprintf("%s %s %s: %s", e.Kind, e.Level, e.Subject, e.Text)
+		line := fmt.Sprintf("%s %s %s: %s", e.Kind, e.Severity, e.Subject, e.Text)
 		if e.Took != 0 {
 			line += fmt.Sprintf(" [%v]", e.Took)
 		}
@@ -59,7 +59,7 @@ func (s *story) tell(c Command, want ...string) {
 }
 
 // change returns the same change for a range of partitions.
-func (s *story) change(from, to partition.ID, reason string, primary partition.NodeID, set ...int) ChangePartitions {
+func (s *eventFixture) change(from, to partition.ID, reason string, primary partition.NodeID, set ...int) ChangePartitions {
 	var c ChangePartitions
 	for id := from; id < to; id++ {
 		cur := s.partition(id)
@@ -80,52 +80,52 @@ func byAnna(id string, c Command) AdminCommand {
 
 func TestEventsOfFailureAndReturn(t *testing.T) {
 	t.Parallel()
-	s := newStory(t, 1024)
+	s := newEventFixture(t, 1024)
 	down := Condition{Kind: NodeDown, Subject: "n1", IncarnationNumber: 1, Text: "Suspected: silent"}
 	fail := FailNode{Node: "n1", IncarnationNumber: 1, Changes: s.change(0, 1024, "silent", "n2", 2, 3).Changes, Suspicion: &down, Silence: 1400 * time.Millisecond}
-	s.tell(fail,
+	s.wantEvents(fail,
 		"node warning n1: Suspected: silent [node-down]",
 		"failover warning n1: 1024 partitions have a new primary. Reason: n1 has failed [1.4s]",
 		"replica warning n1: 1024 replicas are out of sync. Reason: n1 has failed")
-	s.tell(fail)
-	s.tell(RecordEvents{Begun: []Condition{down}})
-	s.tell(s.nextIncarnation(1), "restart info n1: Restarted [3s]")
-	s.tell(RecordEvents{Begun: []Condition{down}}) // the leader has looked before the restart
-	s.tell(s.change(0, 1000, "", "n2", 1, 2, 3))
-	s.tell(s.change(1000, 1024, "", "n2", 1, 2, 3), "replica info n1: All its replicas are in sync again [6s]")
+	s.wantEvents(fail)
+	s.wantEvents(RecordEvents{Begun: []Condition{down}})
+	s.wantEvents(s.nextIncarnation(1), "restart info n1: Restarted [3s]")
+	s.wantEvents(RecordEvents{Begun: []Condition{down}}) // the leader has looked before the restart
+	s.wantEvents(s.change(0, 1000, "", "n2", 1, 2, 3))
+	s.wantEvents(s.change(1000, 1024, "", "n2", 1, 2, 3), "replica info n1: All its replicas are in sync again [6s]")
 
 	// Primaries propose one after the other.
-	s.tell(s.change(0, 1, "slow", "n2", 1, 2))
-	s.tell(s.change(1, 5, "slow", "n2", 1, 2))
-	s.tell(RecordEvents{}, "replica warning n3: 5 replicas are out of sync. Reason: slow")
-	s.tell(FailNode{Node: "n2", IncarnationNumber: 1, Changes: s.change(5, 6, "", "n1", 1, 3).Changes},
+	s.wantEvents(s.change(0, 1, "slow", "n2", 1, 2))
+	s.wantEvents(s.change(1, 5, "slow", "n2", 1, 2))
+	s.wantEvents(RecordEvents{}, "replica warning n3: 5 replicas are out of sync. Reason: slow")
+	s.wantEvents(FailNode{Node: "n2", IncarnationNumber: 1, Changes: s.change(5, 6, "", "n1", 1, 3).Changes},
 		"restart info n2: 1 partition was handed over. Reason: n2 is shutting down",
 		"replica info n2: 1 replica is out of sync. Reason: n2 is shutting down")
 }
 
 func TestEventsOfMoves(t *testing.T) {
 	t.Parallel()
-	s := newStory(t, 4)
-	s.tell(byAnna("a", SetMembership{Node: "n3", Membership: partition.Draining}), "node info n3: Draining, by token/anna")
+	s := newEventFixture(t, 4)
+	s.wantEvents(byAnna("a", SetMembership{Node: "n3", Membership: partition.Draining}), "node info n3: Draining, by token/anna")
 	begin := BeginMoves{Version: s.m.Map().Version}
 	for id := range partition.ID(4) {
 		begin.Moves = append(begin.Moves, partition.Move{Partition: id, From: "n3", To: "n4", Reason: "n3 is draining"})
 	}
-	s.tell(begin)
-	s.tell(EndMoves{Moves: []MoveEnd{{Partition: 3, StartVersion: s.index, Cancel: true, Reason: "no progress"}}})
-	s.tell(s.change(0, 3, "", "n1", 1, 2, 3, 4))
-	s.tell(s.change(0, 3, "", "n1", 1, 2, 4))
-	s.tell(RecordEvents{},
+	s.wantEvents(begin)
+	s.wantEvents(EndMoves{Moves: []MoveEnd{{Partition: 3, StartVersion: s.index, Cancel: true, Reason: "no progress"}}})
+	s.wantEvents(s.change(0, 3, "", "n1", 1, 2, 3, 4))
+	s.wantEvents(s.change(0, 3, "", "n1", 1, 2, 4))
+	s.wantEvents(RecordEvents{},
 		"move info n4: 4 moves of replicas to n4 begun. Reason: n3 is draining",
 		"move info partition-3: Move of a replica from n3 to n4 cancelled. Reason: no progress [1s]",
 		"move info n4: 3 moves of replicas to n4 completed [3s]")
-	s.tell(s.beginMove(partition.Move{Partition: 0, Primary: "n2"}))
+	s.wantEvents(s.beginMove(partition.Move{Partition: 0, Primary: "n2"}))
 	start := s.index
-	s.tell(s.change(0, 1, "", "n2", 1, 2, 4))
-	s.tell(EndMoves{Moves: []MoveEnd{{Partition: 0, StartVersion: start}}})
-	s.tell(RecordEvents{}, "move info partition-0: Move of the primary to n2 begun", "move info partition-0: Move of the primary to n2 completed [2s]")
-	s.tell(s.beginMove(partition.Move{Partition: 3, From: "n3"}))
-	s.tell(s.change(3, 4, "", "n1", 1, 2),
+	s.wantEvents(s.change(0, 1, "", "n2", 1, 2, 4))
+	s.wantEvents(EndMoves{Moves: []MoveEnd{{Partition: 0, StartVersion: start}}})
+	s.wantEvents(RecordEvents{}, "move info partition-0: Move of the primary to n2 begun", "move info partition-0: Move of the primary to n2 completed [2s]")
+	s.wantEvents(s.beginMove(partition.Move{Partition: 3, From: "n3"}))
+	s.wantEvents(s.change(3, 4, "", "n1", 1, 2),
 		"move info partition-3: Removal of the replica on n3 begun", "move info partition-3: Removal of the replica on n3 completed [1s]",
 		"node info n3: Drained: it has no replicas [11s]")
 	if l := s.m.bookkeeping.Events; len(l.MoveStarts)+len(l.Conditions) > 0 {
@@ -135,39 +135,39 @@ func TestEventsOfMoves(t *testing.T) {
 
 func TestEventsOfOperators(t *testing.T) {
 	t.Parallel()
-	s := newStory(t, 1)
+	s := newEventFixture(t, 1)
 	weight := byAnna("a", SetWeight{Node: "n4", Weight: 2})
-	s.tell(weight, "setting info n4: Weight changed from 1 to 2, by token/anna")
-	s.tell(weight)
-	s.tell(byAnna("b", SetWeight{Node: "n9", Weight: 2}))
-	s.tell(byAnna("c", SetRebalance{Change: partition.RebalanceChange{Paused: new(true), Throttle: new(int64(32 << 20))}}),
+	s.wantEvents(weight, "setting info n4: Weight changed from 1 to 2, by token/anna")
+	s.wantEvents(weight)
+	s.wantEvents(byAnna("b", SetWeight{Node: "n9", Weight: 2}))
+	s.wantEvents(byAnna("c", SetRebalance{Change: partition.RebalanceChange{Paused: new(true), Throttle: new(int64(32 << 20))}}),
 		"setting info moves: Paused. Throttle changed from 8 MiB/s to 32 MiB/s, by token/anna")
-	s.tell(byAnna("d", ChangeAccess{Change: access.CreateToken{Token: access.Token{ID: "k3", Role: "viewer", Secret: access.Hash{1}}}}),
+	s.wantEvents(byAnna("d", ChangeAccess{Change: access.CreateToken{Token: access.Token{ID: "k3", Role: "viewer", Secret: access.Hash{1}}}}),
 		"access info token k3: Created with role viewer, by token/anna")
-	s.tell(AdminCommand{ID: "e", Node: "c3", Unfinished: true, RemovedStore: 5})
-	s.tell(AdminCommand{ID: "e", Node: "c3", Operator: "token/anna", Event: "Removed"}, "coordinator info c3: Removed, by token/anna")
-	s.tell(AdminCommand{ID: "f", Node: "c3", Unfinished: true})
-	s.tell(AdminCommand{ID: "f", Node: "c3", Event: "Added"}, "coordinator info c3: Added")
-	s.tell(RegisterNode{Node: node(5)}, "node info n5: Joined")
+	s.wantEvents(AdminCommand{ID: "e", Node: "c3", Unfinished: true, RemovedStore: 5})
+	s.wantEvents(AdminCommand{ID: "e", Node: "c3", Operator: "token/anna", Event: "Removed"}, "coordinator info c3: Removed, by token/anna")
+	s.wantEvents(AdminCommand{ID: "f", Node: "c3", Unfinished: true})
+	s.wantEvents(AdminCommand{ID: "f", Node: "c3", Event: "Added"}, "coordinator info c3: Added")
+	s.wantEvents(RegisterNode{Node: node(5)}, "node info n5: Joined")
 
 	restart := s.nextIncarnation(3)
 	restart.Replicas[0] = partition.StoredReplica{}
-	s.tell(restart, "restart info n3: Restarted",
+	s.wantEvents(restart, "restart info n3: Restarted",
 		"replica warning n3: 1 replica is corrupt or missing after the restart, and will be copied again [corrupt-replica]",
 		"replica warning n3: 1 replica is out of sync. Reason: n3 has restarted")
-	s.tell(byAnna("g", s.removeLostNode("n1")), "node warning n1: Removed with its disk: its replicas are given up, by token/anna",
+	s.wantEvents(byAnna("g", s.removeLostNode("n1")), "node warning n1: Removed with its disk: its replicas are given up, by token/anna",
 		"failover critical n1: 1 partition has no primary. Reason: n1 was removed")
-	s.tell(byAnna("h", s.unsafeRecoverPartition("n3", 9)), "recovery critical partition-0: Recovered on n3, with possible loss of acknowledged writes, by token/anna",
+	s.wantEvents(byAnna("h", s.unsafeRecoverPartition("n3", 9)), "recovery critical partition-0: Recovered on n3, with possible loss of acknowledged writes, by token/anna",
 		"replica info n3: All its replicas are in sync again [2s]")
-	s.tell(ReportForeignMap{Stamp: partition.Stamp{Version: 1000}}, "recovery critical cluster: The map is frozen until holdfast recover-map: the coordinators have an old one")
+	s.wantEvents(ReportForeignMap{Stamp: partition.Stamp{Version: 1000}}, "recovery critical cluster: The map is frozen until holdfast recover-map: the coordinators have an old one")
 	elected := RecordEvents{Election: Election{Leader: "c1", Term: 3, Leaderless: time.Second}}
-	s.tell(elected, "coordinator info c1: Elected leader in term 3 [1s]")
-	s.tell(elected)
+	s.wantEvents(elected, "coordinator info c1: Elected leader in term 3 [1s]")
+	s.wantEvents(elected)
 }
 
 func TestEventsAreLimited(t *testing.T) {
 	t.Parallel()
-	s := newStory(t, 1)
+	s := newEventFixture(t, 1)
 	before := s.m.Map()
 	rare := len(s.m.Events())
 	flap := RecordEvents{
@@ -185,13 +185,13 @@ func TestEventsAreLimited(t *testing.T) {
 	if len(newest.Text) != maxEventText || strings.Contains(newest.Text, "\x1b") || len(newest.Partitions) != maxEventPartitions {
 		t.Errorf("got %+v, want a short, printable text and a short list", newest)
 	}
-	var refused RecordEvents
+	var rejected RecordEvents
 	for i := range 100 {
-		refused.Begun = append(refused.Begun, Condition{Kind: ProcessRefused, Subject: fmt.Sprint("x", i), Text: "Refused"})
+		rejected.Begun = append(rejected.Begun, Condition{Kind: ProcessRejected, Subject: fmt.Sprint("x", i), Text: "Rejected"})
 	}
-	s.mustApply(refused)
-	if n := len(s.m.EventState().Conditions); n != 1+maxRefused || s.m.Map() != before {
-		t.Errorf("got %d conditions and map %d, want %d and still map %d", n, s.m.Map().Version, 1+maxRefused, before.Version)
+	s.mustApply(rejected)
+	if n := len(s.m.EventState().Conditions); n != 1+maxRejected || s.m.Map() != before {
+		t.Errorf("got %d conditions and map %d, want %d and still map %d", n, s.m.Map().Version, 1+maxRejected, before.Version)
 	}
 	restored, err := Restore(s.m.Snapshot())
 	if err != nil || !reflect.DeepEqual(restored.Events(), s.m.Events()) {
@@ -202,11 +202,11 @@ func TestEventsAreLimited(t *testing.T) {
 // A reader that asks for what follows an ID of the lost history misses nothing.
 func TestEventIDsRiseOverRestore(t *testing.T) {
 	t.Parallel()
-	s := newStory(t, 1)
+	s := newEventFixture(t, 1)
 	backup := s.m.Snapshot()
 	index := s.index
 	for i := range uint32(5) {
-		s.tell(SetWeight{Node: "n1", Weight: i + 2}, fmt.Sprintf("setting info n1: Weight changed from %d to %d", i+1, i+2))
+		s.wantEvents(SetWeight{Node: "n1", Weight: i + 2}, fmt.Sprintf("setting info n1: Weight changed from %d to %d", i+1, i+2))
 	}
 	restored, err := Restore(backup)
 	if err != nil {
@@ -224,16 +224,16 @@ func TestHashLeavesOutOnlyWording(t *testing.T) {
 		change  func(b *bookkeeping)
 		differs bool
 	}{
-		"text of an event":  {func(b *bookkeeping) { b.Events.Events[0].Text = "other" }, false},
-		"texts of a batch":  {func(b *bookkeeping) { b.Events.Batches[0] = eventBatch{Code: "a", Many: "b", Event: Event{Text: "c"}} }, false},
-		"text of a refusal": {func(b *bookkeeping) { b.Operations[0].Refused = "other" }, false},
-		"kind of an event":  {func(b *bookkeeping) { b.Events.Events[0].Kind = "other" }, true},
-		"size of a batch":   {func(b *bookkeeping) { b.Events.Batches[0].Count++ }, true},
-		"code of a batch":   {func(b *bookkeeping) { b.Events.Batches[0].Code = "other" }, true},
-		"no refusal":        {func(b *bookkeeping) { b.Operations[0].Refused = "" }, true},
+		"text of an event":    {func(b *bookkeeping) { b.Events.Events[0].Text = "other" }, false},
+		"texts of a batch":    {func(b *bookkeeping) { b.Events.Batches[0] = eventBatch{Code: "a", Many: "b", Event: Event{Text: "c"}} }, false},
+		"text of a rejection": {func(b *bookkeeping) { b.Operations[0].Rejected = "other" }, false},
+		"kind of an event":    {func(b *bookkeeping) { b.Events.Events[0].Kind = "other" }, true},
+		"size of a batch":     {func(b *bookkeeping) { b.Events.Batches[0].Count++ }, true},
+		"code of a batch":     {func(b *bookkeeping) { b.Events.Batches[0].Code = "other" }, true},
+		"no rejection":        {func(b *bookkeeping) { b.Operations[0].Rejected = "" }, true},
 	} {
-		m := newStory(t, 1).m
-		m.bookkeeping.Operations = []OperationRecord{{Refused: "no"}}
+		m := newEventFixture(t, 1).m
+		m.bookkeeping.Operations = []OperationRecord{{Rejected: "no"}}
 		m.bookkeeping.Events.Batches = []eventBatch{{Code: "a"}}
 		snapshot := m.Snapshot()
 		before := m.Hash()
@@ -250,11 +250,11 @@ func TestHashLeavesOutOnlyWording(t *testing.T) {
 // A snapshot of a release with other wording may hold an open batch. The next command must continue that batch.
 func TestRewordedBatchContinues(t *testing.T) {
 	t.Parallel()
-	s := newStory(t, 2)
+	s := newEventFixture(t, 2)
 	s.m.bookkeeping.Events.Batches = []eventBatch{{
 		Code: "out-of-sync", Count: 1, Many: "replicas lag",
-		Event: Event{Kind: "replica", Level: levelWarning, Subject: "n3", Text: "1 replica lags"},
+		Event: Event{Kind: "replica", Severity: severityWarning, Subject: "n3", Text: "1 replica lags"},
 	}}
-	s.tell(s.change(1, 2, "slow", "n1", 1, 2))
-	s.tell(RecordEvents{}, "replica warning n3: 2 replicas lag")
+	s.wantEvents(s.change(1, 2, "slow", "n1", 1, 2))
+	s.wantEvents(RecordEvents{}, "replica warning n3: 2 replicas lag")
 }

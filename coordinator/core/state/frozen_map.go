@@ -38,8 +38,8 @@ type RecoveryReport struct {
 	AddressChanged bool
 	// Approved means that an operator has approved the data directory, and confirmed that the
 	// earlier process is stopped.
-	Approved bool
-	Level    partition.Level // the value of RegisterNode.Level
+	Approved       bool
+	ClusterVersion partition.ClusterVersion // the value of RegisterNode.ClusterVersion
 }
 
 // FrozenMap returns what is known while the map is frozen. The value is immutable.
@@ -57,7 +57,7 @@ func isAllowedWhileFrozen(c Command) bool {
 	return false
 }
 
-// IsAccessChangeAllowedWhileFrozen reports whether a change of the access table is applied while the map is frozen. A
+// IsAccessChangeAllowedWhileFrozen reports whether a change of the RBAC policy is applied while the map is frozen. A
 // stolen node key can freeze the map, and must not prevent its own revocation. A wrong revocation can be undone:
 // otherwise RecoverMap would need that the node is named lost, with its data.
 func IsAccessChangeAllowedWhileFrozen(c access.Change) bool {
@@ -101,15 +101,15 @@ func (t *txn) freeze() {
 	}
 	t.bookkeeping.Frozen = FrozenMap{Since: t.index, ReportsRevision: t.index}
 	t.bookkeeping.Events.add(Event{
-		Kind: "recovery", Level: levelCritical, Subject: "cluster", Text: "The map is frozen until holdfast recover-map: the coordinators have an old one",
+		Kind: "recovery", Severity: severityCritical, Subject: "cluster", Text: "The map is frozen until holdfast recover-map: the coordinators have an old one",
 	})
 }
 
 // showsForeignHistory reports whether a registration proves that the coordinators went back to an
-// old map: the process has a higher level or a map of another history, or has adopted a configuration
+// old map: the process has a higher cluster version or a map of another history, or has adopted a configuration
 // that this map never had.
 func (t *txn) showsForeignHistory(c *RegisterNode) bool {
-	return c.Level > t.old.Level || t.bookkeeping.History.compare(c.MapStamp) != KnownStamp || slices.ContainsFunc(c.Replicas, t.isForeignReplica)
+	return c.ClusterVersion > t.old.ClusterVersion || t.bookkeeping.History.compare(c.MapStamp) != KnownStamp || slices.ContainsFunc(c.Replicas, t.isForeignReplica)
 }
 
 // isForeignReplica reports whether a node has adopted a higher epoch than the map has, or another
@@ -128,7 +128,7 @@ func (t *txn) isForeignReplica(replica partition.StoredReplica) bool {
 	return replica.Epoch > cur.Epoch || t.bookkeeping.isForeignConfiguration(&replica)
 }
 
-// registerWhileFrozen records what a node reports. The registration is refused until RecoverMap.
+// registerWhileFrozen records what a node reports. The registration is rejected until RecoverMap.
 // IncarnationErr is the result of checkIncarnation.
 func (t *txn) registerWhileFrozen(n partition.Node, c *RegisterNode, incarnationErr error) Result {
 	conflicting := errors.Is(incarnationErr, ErrConflictingIncarnations)
@@ -156,14 +156,14 @@ func (t *txn) registerWhileFrozen(n partition.Node, c *RegisterNode, incarnation
 	return r
 }
 
-// checkFirstReport refuses a new store at another address than the node has in the map: it may be
+// checkFirstReport rejects a new store at another address than the node has in the map: it may be
 // another machine with the same node ID. A store that the lost history had accepted may report.
 func (t *txn) checkFirstReport(n *partition.Node, c *RegisterNode) error {
 	known, ok := t.old.Node(n.ID)
 	if !ok || known.Store == n.Store || n.SameAddress(known) || !c.AcceptedIncarnation.IsZero() || t.bookkeeping.History.compare(c.MapStamp) != KnownStamp {
 		return nil
 	}
-	return fmt.Errorf("%w: store %v at %s, not %v at %s; start the node at its known address, which proves that the other process has ended, or with another node ID",
+	return fmt.Errorf("%w: store %v at %s, not %v at %s; start the node at its known address, which proves that the other process has exited, or with another node ID",
 		ErrNodeIDTaken, known.Store, known.Address(), n.Store, n.Address())
 }
 
@@ -174,7 +174,7 @@ func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) err
 	b := &t.bookkeeping.Frozen
 	b.HighestVersion = max(b.HighestVersion, c.MapStamp.Version, c.AcceptedMapVersion)
 	sorted := slices.SortedStableFunc(slices.Values(c.Replicas), func(a, b partition.StoredReplica) int { return cmp.Compare(a.Partition, b.Partition) })
-	r := RecoveryReport{Node: n, Replicas: sorted, Settings: c.Settings, Stateless: c.Stateless, Level: c.Level}
+	r := RecoveryReport{Node: n, Replicas: sorted, Settings: c.Settings, Stateless: c.Stateless, ClusterVersion: c.ClusterVersion}
 	i, known := b.reportIndex(n.ID)
 	if !known {
 		if err := t.checkFirstReport(&n, c); err != nil {
@@ -297,7 +297,7 @@ func (r *RecoveryReport) replica(id partition.ID) (*partition.StoredReplica, boo
 }
 
 func (r *RecoveryReport) equal(o *RecoveryReport) bool {
-	return r.Node.Equal(&o.Node) && r.Settings == o.Settings && r.Stateless == o.Stateless && r.Level == o.Level &&
+	return r.Node.Equal(&o.Node) && r.Settings == o.Settings && r.Stateless == o.Stateless && r.ClusterVersion == o.ClusterVersion &&
 		r.AddressChanged == o.AddressChanged && r.Approved == o.Approved && slices.EqualFunc(r.Replicas, o.Replicas, equalReplicas)
 }
 

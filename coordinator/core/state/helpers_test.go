@@ -20,7 +20,7 @@ type cluster struct {
 func newCluster(t testing.TB, s partition.Settings, nodes int) *cluster {
 	t.Helper()
 	c := &cluster{t: t, m: New()}
-	c.mustApply(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: s, Level: partition.FirstLevel})
+	c.mustApply(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: s, ClusterVersion: partition.FirstClusterVersion})
 	for i := range nodes {
 		c.mustApply(RegisterNode{Node: node(i + 1)})
 	}
@@ -42,7 +42,7 @@ func threeReplicas(t testing.TB, nodes int) *cluster {
 func node(i int) partition.Node {
 	return partition.Node{
 		ID: partition.NodeID(fmt.Sprint("n", i)), Store: partition.StoreID(99 + i), IncarnationNumber: 1, IncarnationID: partition.IncarnationID(1000 * i),
-		PeerAddr: fmt.Sprint("host", i, ":7071"), HTTPAddr: fmt.Sprint("host", i, ":7070"), Weight: 1, HighestLevel: partition.FirstLevel,
+		PeerAddr: fmt.Sprint("host", i, ":7071"), HTTPAddr: fmt.Sprint("host", i, ":7070"), Weight: 1, HighestClusterVersion: partition.FirstClusterVersion,
 	}
 }
 
@@ -64,7 +64,7 @@ func (c *cluster) apply(cmd Command) Result {
 	return r
 }
 
-// mustApply applies a command and fails the test if a part is refused.
+// mustApply applies a command and fails the test if a part is rejected.
 func (c *cluster) mustApply(cmd Command) {
 	c.t.Helper()
 	r := c.apply(cmd)
@@ -78,8 +78,8 @@ func (c *cluster) mustApply(cmd Command) {
 	}
 }
 
-// mustRefuse applies a command that must be refused with an error, and must not change the map.
-func (c *cluster) mustRefuse(cmd Command, want error) {
+// mustReject applies a command that must be rejected with an error, and must not change the map.
+func (c *cluster) mustReject(cmd Command, want error) {
 	c.t.Helper()
 	before := c.m.Map()
 	r := c.apply(cmd)
@@ -91,7 +91,7 @@ func (c *cluster) mustRefuse(cmd Command, want error) {
 		c.t.Errorf("%+v: got %v, want %v", cmd, err, want)
 	}
 	if c.m.Map() != before {
-		c.t.Errorf("%+v was refused, but changed the map", cmd)
+		c.t.Errorf("%+v was rejected, but changed the map", cmd)
 	}
 }
 

@@ -41,7 +41,7 @@ func compareUnsettled(x, y UnsettledIncarnation) int {
 }
 
 // maxUnsettled limits the unsettled incarnations that are remembered. Beyond it, the first one
-// by node is dropped. That incarnation is added again when it tries to register again.
+// by node is dropped. That incarnation is added again when it retries its registration.
 const maxUnsettled = 1024
 
 // lastIncarnation returns the last incarnation of a store that was accepted, zero if there is
@@ -67,7 +67,7 @@ func (t *txn) storeOf(node partition.NodeID) partition.StoreID {
 }
 
 // checkIncarnation checks whether a registration comes from the data directory that the map
-// knows. A directory that was restored from an earlier copy repeats incarnation numbers, but
+// knows. A directory that was restored from an earlier copy reuses incarnation numbers, but
 // cannot name the random IDs of the incarnations since. DESIGN.md has a table of the cases.
 func (t *txn) checkIncarnation(c *RegisterNode) error {
 	n := &c.Node
@@ -98,7 +98,7 @@ func (t *txn) checkIncarnation(c *RegisterNode) error {
 		ErrConflictingIncarnations, last, c.AcceptedIncarnation, n.ID, n.Store)
 }
 
-// checkAboveConflict refuses an incarnation of an approved directory if the conflicting history
+// checkAboveConflict rejects an incarnation of an approved directory if the conflicting history
 // may have used its number.
 func (t *txn) checkAboveConflict(n *partition.Node) error {
 	unsettled, ok := t.bookkeeping.unsettledIncarnation(n.ID, n.Store)
@@ -150,7 +150,7 @@ func (t *txn) addUnsettled(c *RegisterNode, conflicting, addressChanged bool) (h
 	}
 	if known, ok := t.bookkeeping.unsettledIncarnation(unsettled.Node, unsettled.Store); ok {
 		unsettled.HighestIncarnation = max(unsettled.HighestIncarnation, known.HighestIncarnation)
-		// A repeated registration comes from the same address.
+		// A retried registration comes from the same address.
 		unsettled.AddressChanged = addressChanged || (!conflicting && known.AddressChanged && known.continues(c))
 		unsettled.Approved = known.Approved && known.continues(c) && known.Conflicting == conflicting && known.AddressChanged == unsettled.AddressChanged
 		if unsettled.Approved { // a registration that comes too early must not raise the number

@@ -41,7 +41,7 @@ func TestIncarnationHistories(t *testing.T) {
 		want     error
 	}{
 		{"the next incarnation", func(c *cluster) RegisterNode { return c.registration(3, 2, 22, first) }, nil},
-		{"a repeated registration", func(c *cluster) RegisterNode { return c.registration(3, 1, first.ID, partition.Incarnation{}) }, nil},
+		{"a retried registration", func(c *cluster) RegisterNode { return c.registration(3, 1, first.ID, partition.Incarnation{}) }, nil},
 		{"an incarnation after one that did not learn that it was accepted", func(c *cluster) RegisterNode {
 			c.mustApply(c.registration(3, 2, 22, first))
 			return c.registration(3, 4, 44, first, newIncarnation(2, 22), newIncarnation(3, 33))
@@ -78,7 +78,7 @@ func TestIncarnationHistories(t *testing.T) {
 			c := threeReplicas(t, 3)
 			r := test.register(c)
 			if test.want != nil {
-				c.mustRefuse(r, test.want)
+				c.mustReject(r, test.want)
 				return
 			}
 			c.mustApply(r)
@@ -96,12 +96,12 @@ func TestOldMapDoesNotMakeDiskLost(t *testing.T) {
 	c := threeReplicas(t, 3)
 	r := c.registration(3, 6, 66, newIncarnation(5, 55))
 	r.Node.Store = 777 // the disk was replaced after the backup
-	c.mustRefuse(r, ErrMapFrozen)
+	c.mustReject(r, ErrMapFrozen)
 	c.wantPartition("1 n1 [n1 n2 n3] [] [] []")
 	if u := c.m.UnsettledIncarnations(); len(u) != 1 || u[0].Node != "n3" || u[0].Store != 777 || u[0].Conflicting {
 		t.Fatalf("got unsettled %+v, want n3 with store 777, not conflicting", u)
 	}
-	c.mustRefuse(AcceptIncarnation{Node: "n3", Store: 777, Incarnation: newIncarnation(6, 66), AcceptedIncarnation: newIncarnation(5, 55)}, ErrMapFrozen)
+	c.mustReject(AcceptIncarnation{Node: "n3", Store: 777, Incarnation: newIncarnation(6, 66), AcceptedIncarnation: newIncarnation(5, 55)}, ErrMapFrozen)
 	for i := range 2 {
 		c.apply(reportOf(c.m.Map(), i+1, false))
 	}
@@ -117,7 +117,7 @@ func TestRecoverMapAddsUnknownNode(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
 	r := c.registration(4, 6, 66, newIncarnation(5, 55))
-	c.mustRefuse(r, ErrMapFrozen)
+	c.mustReject(r, ErrMapFrozen)
 	for i := range 3 {
 		c.apply(reportOf(c.m.Map(), i+1, false))
 	}
@@ -138,7 +138,7 @@ func TestConflictingIncarnationFreezesMap(t *testing.T) {
 	for i := range r.Replicas {
 		r.Replicas[i].Epoch += 3
 	}
-	c.mustRefuse(r, ErrConflictingIncarnations)
+	c.mustReject(r, ErrConflictingIncarnations)
 	if len(r.Replicas) == 0 || c.m.FrozenMap().Since == 0 {
 		t.Errorf("the map is not frozen after a report of %d replicas in later epochs", len(r.Replicas))
 	}
@@ -150,16 +150,16 @@ func TestOperatorChoosesHistory(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
 	chosen := c.registration(3, 2, 22, newIncarnation(1, 11), newIncarnation(4, 44)) // it has used higher numbers than its current one
-	c.mustRefuse(chosen, ErrConflictingIncarnations)
+	c.mustReject(chosen, ErrConflictingIncarnations)
 	if r := c.apply(chosen); r.HighestIncarnation != 4 {
 		t.Errorf("got highest incarnation %d, want 4", r.HighestIncarnation)
 	}
 	c.mustApply(AcceptIncarnation{Node: "n3", Store: node(3).Store, Incarnation: newIncarnation(2, 22), AcceptedIncarnation: newIncarnation(1, 11)})
 	c.wantPartition("2 n1 [n1 n2] [n3] [] []") // the map knew its replicas from the other history
-	c.mustRefuse(c.registration(3, 4, 45, newIncarnation(1, 11), newIncarnation(2, 22)), ErrConflictingIncarnations)
-	c.mustRefuse(c.registration(3, 2, 23, firstIncarnation(3)), ErrConflictingIncarnations) // the other one
+	c.mustReject(c.registration(3, 4, 45, newIncarnation(1, 11), newIncarnation(2, 22)), ErrConflictingIncarnations)
+	c.mustReject(c.registration(3, 2, 23, firstIncarnation(3)), ErrConflictingIncarnations) // the other one
 	c.mustApply(c.registration(3, 5, 56, newIncarnation(1, 11), newIncarnation(2, 22)))
-	c.mustRefuse(c.registration(3, 6, 67, firstIncarnation(3)), ErrOldIncarnation)
+	c.mustReject(c.registration(3, 6, 67, firstIncarnation(3)), ErrOldIncarnation)
 }
 
 func TestMovedNodeWaitsForSilence(t *testing.T) {
@@ -167,9 +167,9 @@ func TestMovedNodeWaitsForSilence(t *testing.T) {
 	c := threeReplicas(t, 3)
 	r := c.nextIncarnation(3, "n1")
 	r.Node.PeerAddr = "other:7071"
-	c.mustRefuse(r, ErrPreviousMayRun)
+	c.mustReject(r, ErrPreviousMayRun)
 	r.SilentIncarnation = newIncarnation(9, 99) // another incarnation was found silent
-	c.mustRefuse(r, ErrPreviousMayRun)
+	c.mustReject(r, ErrPreviousMayRun)
 	r.SilentIncarnation = r.AcceptedIncarnation
 	c.mustApply(r)
 }
@@ -222,7 +222,7 @@ func TestMovedNodeBecomesLearner(t *testing.T) {
 }
 
 // The node may run on an old copy of its data directory. If that were accepted, the directory with every
-// acknowledged write would be refused from then on. So an operator must approve it.
+// acknowledged write would be rejected from then on. So an operator must approve it.
 func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -251,7 +251,7 @@ func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 			r := c.nextIncarnation(1)
 			r.Node.PeerAddr = "other:7071"
 			r.SilentIncarnation = r.AcceptedIncarnation
-			c.mustRefuse(r, ErrOnlyReplica)
+			c.mustReject(r, ErrOnlyReplica)
 			if u := c.m.UnsettledIncarnations(); len(u) != 1 || !u[0].AddressChanged || u[0].PeerAddr != "other:7071" {
 				t.Fatalf("got unsettled %+v, want one with a changed address", u)
 			}
@@ -260,9 +260,9 @@ func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 			another := r // another copy of the directory
 			another.Node.IncarnationID = 4711
 			another.Node.PeerAddr = "third:7071"
-			c.mustRefuse(another, ErrOnlyReplica)
-			c.mustRefuse(AcceptIncarnation{Node: "n1", Store: r.Node.Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation}, ErrStale)
-			c.mustRefuse(r, ErrOnlyReplica) // it must be approved again, as the last one that tried to register
+			c.mustReject(another, ErrOnlyReplica)
+			c.mustReject(AcceptIncarnation{Node: "n1", Store: r.Node.Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation}, ErrStale)
+			c.mustReject(r, ErrOnlyReplica) // it must be approved again, as the last one that tried to register
 			c.mustApply(AcceptIncarnation{Node: "n1", Store: r.Node.Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation})
 			later := r
 			later.Node.IncarnationNumber = 3
@@ -273,7 +273,7 @@ func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 			if u := c.m.UnsettledIncarnations(); len(u) != 0 {
 				t.Errorf("got unsettled %+v, want none", u)
 			}
-			c.mustRefuse(first, ErrOldIncarnation)
+			c.mustReject(first, ErrOldIncarnation)
 		})
 	}
 	t.Run("the node returns at its known address", func(t *testing.T) {
@@ -284,17 +284,17 @@ func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 		r := c.nextIncarnation(1)
 		r.Node.PeerAddr = "other:7071"
 		r.SilentIncarnation = r.AcceptedIncarnation
-		c.mustRefuse(r, ErrOnlyReplica)
+		c.mustReject(r, ErrOnlyReplica)
 		c.mustApply(c.nextIncarnation(1))
 		c.wantPartition("4 n1 [n1] [n2 n3] [] []")
-		c.mustRefuse(AcceptIncarnation{Node: "n1", Store: r.Node.Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation}, ErrStale)
+		c.mustReject(AcceptIncarnation{Node: "n1", Store: r.Node.Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation}, ErrStale)
 	})
 }
 
 func TestUnsettledIncarnationsAreInSnapshot(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
-	c.mustRefuse(c.registration(3, 2, 22, newIncarnation(1, 11)), ErrConflictingIncarnations)
+	c.mustReject(c.registration(3, 2, 22, newIncarnation(1, 11)), ErrConflictingIncarnations)
 	m, err := Restore(c.m.Snapshot())
 	if err != nil {
 		t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Every machine with a replica is gone for good. The partition must still have a learner, because
+// Every machine with a replica is permanently gone. The partition must still have a learner, because
 // UnsafeRecoverPartition starts it empty there.
 func TestLastReplicaIsRemoved(t *testing.T) {
 	t.Parallel()
@@ -98,7 +98,7 @@ func TestLastInSyncStoreReturns(t *testing.T) {
 		damaged := c.registration(1, 2, 22, firstIncarnation(1))
 		damaged.Replicas = []partition.StoredReplica{{Partition: 0}}
 		c.mustApply(damaged)
-		c.mustRefuse(c.recoverPartition("n1"), ErrNotEligible)
+		c.mustReject(c.recoverPartition("n1"), ErrNotEligible)
 	})
 	t.Run("after recover-map named it lost", func(t *testing.T) {
 		t.Parallel()

@@ -63,15 +63,15 @@ func (m *Machine) UnsettledIncarnations() []UnsettledIncarnation { return m.book
 // ApplyEntry applies one entry of the Raft log, with its term and index, and the time at which
 // the leader appended it. No map depends on that time. ApplyEntry returns an error, and
 // changes nothing, if the entry cannot be decoded: the coordinator must then stop. If the
-// command is refused, the Result has the reason. ApplyEntry also returns an error if the command has raised the
-// level beyond this program's. The machine must not be used then.
+// command is rejected, the Result has the reason. ApplyEntry also returns an error if the command has raised the
+// cluster version beyond this binary's. The machine must not be used then.
 func (m *Machine) ApplyEntry(term, index uint64, at access.Time, entry []byte) (Result, error) {
 	c, err := Decode(entry)
 	if err != nil {
 		return Result{}, err
 	}
 	r := m.applyEntry(index, at, entry, WithTerm(c, term))
-	return r, m.checkOwnLevel(c)
+	return r, m.checkOwnClusterVersion(c)
 }
 
 // WithTerm returns the command with the term of its log entry, if its effect depends on that.
@@ -96,7 +96,7 @@ func (m *Machine) Apply(index uint64, c Command) Result { return m.ApplyAt(index
 
 // ApplyAt is Apply with the time of the entry.
 func (m *Machine) ApplyAt(index uint64, at access.Time, c Command) Result {
-	return m.applyEntry(index, at, encode(m.Map().Level, c), c)
+	return m.applyEntry(index, at, encode(m.Map().ClusterVersion, c), c)
 }
 
 // applyEntry adds the entry to the map's history as it stands in the log, not encoded again:
@@ -143,7 +143,7 @@ func (m *Machine) apply(index uint64, c Command, operator string) Result {
 		r.Partitions[i].Current = current.Clone() // a pointer into the map would keep the whole map in memory
 	}
 	if r.Err == nil {
-		(&narrator{eventLog: &m.bookkeeping.Events, old: t.old, next: m.Map(), operator: operator}).narrate(c, r)
+		(&eventRecorder{eventLog: &m.bookkeeping.Events, old: t.old, next: m.Map(), operator: operator}).recordCommand(c, r)
 	}
 	return r
 }
@@ -215,23 +215,23 @@ func (t *txn) execute(c Command) Result {
 	case ChangeAccess:
 		return Result{Err: t.changeAccess(c)}
 	case AdoptAccess:
-		return Result{Err: t.bookkeeping.adoptAccess(c.Table)}
+		return Result{Err: t.bookkeeping.adoptAccess(c.Policy)}
 	case RecordCoordinators:
 		t.bookkeeping.Upgrade.Coordinators = c.Coordinators
 		return Result{}
-	case SetLevel:
-		return Result{Err: t.setLevel(c)}
-	case HoldLevel:
+	case SetClusterVersion:
+		return Result{Err: t.setClusterVersion(c)}
+	case HoldClusterVersion:
 		t.bookkeeping.Upgrade.Held = true
 		return Result{}
 	case RecordEvents:
-		return Result{} // the narrator applies it
+		return Result{} // the eventRecorder applies it
 	}
 	return Result{Err: fmt.Errorf("apply %T: %w", c, ErrInvalid)}
 }
 
 func (t *txn) createCluster(c CreateCluster) error {
-	existing := CreateCluster{ClusterID: t.old.ClusterID, Application: t.old.Application, Settings: t.old.Settings, Recreated: t.bookkeeping.Recreated, Level: c.Level}
+	existing := CreateCluster{ClusterID: t.old.ClusterID, Application: t.old.Application, Settings: t.old.Settings, Recreated: t.bookkeeping.Recreated, ClusterVersion: c.ClusterVersion}
 	switch {
 	case existing == c && c.ClusterID != "":
 		return nil
@@ -247,7 +247,7 @@ func (t *txn) createCluster(c CreateCluster) error {
 		return fmt.Errorf("create cluster %q: %w: data nodes store their data, so their cluster cannot be ephemeral", c.ClusterID, ErrInvalid)
 	}
 	t.created = &c
-	t.level = c.Level
+	t.clusterVersion = c.ClusterVersion
 	t.bookkeeping.raiseGeneration()
 	if c.Recreated {
 		t.bookkeeping.Recreated = true
@@ -293,14 +293,14 @@ type snapshot struct {
 	Bookkeeping *bookkeeping
 }
 
-// Snapshot returns the encoded state of the machine, in the form of its level. Machines that applied the same
+// Snapshot returns the encoded state of the machine, in the format of its cluster version. Machines that applied the same
 // commands return the same bytes. In another release, the texts for people may differ: see Hash.
 func (m *Machine) Snapshot() []byte {
-	return pack.Append(pack.Begin(m.Map().Level), snapshot{Map: m.Map(), Bookkeeping: &m.bookkeeping})
+	return pack.Append(pack.Begin(m.Map().ClusterVersion), snapshot{Map: m.Map(), Bookkeeping: &m.bookkeeping})
 }
 
 // Hash returns a hash of the state, which is equal in all releases after the same commands. It leaves out the
-// wording of events and of refusals. Nothing is decided from these texts, so any release may change them.
+// wording of events and of rejections. Nothing is decided from these texts, so any release may change them.
 func (m *Machine) Hash() uint64 {
 	plain := Machine{bookkeeping: m.bookkeeping}
 	plain.current.Store(m.Map())
@@ -310,8 +310,8 @@ func (m *Machine) Hash() uint64 {
 	l.Events = slices.Clone(l.Events)
 	l.Batches = slices.Clone(l.Batches)
 	for i := range b.Operations {
-		if o := &b.Operations[i]; o.Refused != "" {
-			o.Refused = "refused"
+		if o := &b.Operations[i]; o.Rejected != "" {
+			o.Rejected = "rejected"
 		}
 	}
 	for i := range l.Events {
@@ -325,7 +325,7 @@ func (m *Machine) Hash() uint64 {
 }
 
 // Restore returns the machine that a snapshot was taken of. It keeps nothing of b. It
-// returns an error if the snapshot is damaged, or of a level that this program does
+// returns an error if the snapshot is damaged, or of a cluster version that this binary does
 // not know.
 func Restore(b []byte) (*Machine, error) {
 	var s snapshot

@@ -21,8 +21,8 @@ func TestMoveAddsBeforeItRemoves(t *testing.T) {
 	c := threeReplicas(t, 4)
 	c.mustApply(c.beginMove(partition.Move{From: "n3", To: "n4"}))
 	c.wantPartition("2 n1 [n1 n2 n3] [n4] [] []")
-	c.mustRefuse(c.endMove(false), ErrMoveNotDone)
-	c.mustRefuse(c.beginMove(partition.Move{From: "n2", To: "n4"}), ErrMoveInProgress)
+	c.mustReject(c.endMove(false), ErrMoveNotDone)
+	c.mustReject(c.beginMove(partition.Move{From: "n2", To: "n4"}), ErrMoveInProgress)
 	c.mustApply(c.changePartition("n1", 1, 2, 3, 4))
 	c.mustApply(c.endMove(false))
 	c.wantPartition("4 n1 [n1 n2 n4] [] [] []")
@@ -52,7 +52,7 @@ func TestMoveOfPrimaryNeedsHandover(t *testing.T) {
 	c := threeReplicas(t, 4)
 	c.mustApply(c.beginMove(partition.Move{From: "n1", To: "n4"}))
 	c.mustApply(c.changePartition("n1", 1, 2, 3, 4))
-	c.mustRefuse(c.endMove(false), ErrMoveNotDone)
+	c.mustReject(c.endMove(false), ErrMoveNotDone)
 	c.mustApply(c.changePartition("n4", 1, 2, 3, 4))
 	c.mustApply(c.endMove(false))
 	c.wantPartition("5 n4 [n2 n3 n4] [] [] []")
@@ -65,10 +65,10 @@ func TestCancelledMoveRemovesLearner(t *testing.T) {
 	late := c.endMove(true)
 	c.mustApply(late)
 	c.wantPartition("3 n1 [n1 n2 n3] [] [] []")
-	c.mustRefuse(late, ErrNoMove)
+	c.mustReject(late, ErrNoMove)
 	// An incoming replica that is in sync stays. The next plan removes it.
 	c.mustApply(c.beginMove(partition.Move{From: "n3", To: "n4"}))
-	c.mustRefuse(late, ErrNoMove) // another move of the same partition
+	c.mustReject(late, ErrNoMove) // another move of the same partition
 	c.mustApply(c.changePartition("n1", 1, 2, 3, 4))
 	c.mustApply(c.endMove(true))
 	c.wantPartition("5 n1 [n1 n2 n3 n4] [] [] []")
@@ -84,10 +84,10 @@ func TestMoveKeepsMinInSync(t *testing.T) {
 	c.mustApply(c.beginMove(partition.Move{From: "n2", To: "n4"}))
 	c.mustApply(c.changePartition("n1", 1, 2, 3, 4))
 	c.mustApply(c.changePartition("n4", 2, 4))
-	c.mustRefuse(c.endMove(false), ErrMoveNotDone)
+	c.mustReject(c.endMove(false), ErrMoveNotDone)
 }
 
-func TestInvalidMoveIsRefused(t *testing.T) {
+func TestInvalidMoveIsRejected(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 5)
 	c.mustApply(SetMembership{Node: "n5", Membership: partition.Draining})
@@ -101,7 +101,7 @@ func TestInvalidMoveIsRefused(t *testing.T) {
 		ErrNotPlaced:   {{Partition: 7, To: "n4"}},
 	} {
 		for _, v := range moves {
-			c.mustRefuse(c.beginMove(v), want)
+			c.mustReject(c.beginMove(v), want)
 		}
 	}
 }
@@ -111,7 +111,7 @@ func TestMoveTransfersPrimaryRole(t *testing.T) {
 	c := threeReplicas(t, 3)
 	c.mustApply(c.beginMove(partition.Move{Primary: "n2"}))
 	c.wantPartition("1 n1 [n1 n2 n3] [] [] []")
-	c.mustRefuse(c.endMove(false), ErrMoveNotDone)
+	c.mustReject(c.endMove(false), ErrMoveNotDone)
 	c.mustApply(c.changePartition("n2", 1, 2, 3))
 	c.mustApply(c.endMove(false))
 	c.wantPartition("2 n2 [n1 n2 n3] [] [] []")
@@ -122,7 +122,7 @@ func TestReplaceDeadNode(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 4)
 	c.mustApply(c.changePartition("n1", 1, 2))
-	c.mustRefuse(markReplaced(3, 2), ErrStale)
+	c.mustReject(markReplaced(3, 2), ErrStale)
 	c.mustApply(markReplaced(3, 1))
 	c.mustApply(c.beginMove(partition.Move{From: "n3", To: "n4"}))
 	c.mustApply(c.changePartition("n1", 1, 2, 4))
@@ -155,7 +155,7 @@ func TestMoveKeepsEligibleReplica(t *testing.T) {
 	c := threeReplicas(t, 5)
 	c.mustApply(c.changePartition("n1", 1)) // n2 and n3 are eligible
 	c.mustApply(c.beginMove(partition.Move{From: "n2"}))
-	c.mustRefuse(c.endMove(false), ErrMoveNotDone)
+	c.mustReject(c.endMove(false), ErrMoveNotDone)
 	c.mustApply(c.endMove(true))
 	c.wantPartition("2 n1 [n1] [n2 n3] [n2 n3] []")
 }
@@ -172,26 +172,26 @@ func TestMembershipSurvivesRestart(t *testing.T) {
 	if n, _ := c.m.Map().Node("n2"); n.Membership != partition.Draining || n.Weight != 5 {
 		t.Errorf("after a restart: got %v with weight %d, want %v with 5", n.Membership, n.Weight, partition.Draining)
 	}
-	c.mustRefuse(markReplaced(2, 2), ErrStale)
-	c.mustRefuse(SetMembership{Node: "n2", Membership: partition.Replaced}, ErrInvalid)
+	c.mustReject(markReplaced(2, 2), ErrStale)
+	c.mustReject(SetMembership{Node: "n2", Membership: partition.Replaced}, ErrInvalid)
 	c.mustApply(SetMembership{Node: "n2"})
-	c.mustRefuse(SetMembership{Node: "n9"}, ErrUnknownNode)
+	c.mustReject(SetMembership{Node: "n9"}, ErrUnknownNode)
 }
 
 func TestRemovedStoreCannotRegister(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 4)
-	c.mustRefuse(c.removeNode("n3"), ErrStale)
+	c.mustReject(c.removeNode("n3"), ErrStale)
 	c.mustApply(SetMembership{Node: "n3", Membership: partition.Removing})
-	c.mustRefuse(c.removeNode("n3"), ErrHoldsReplicas)
+	c.mustReject(c.removeNode("n3"), ErrHoldsReplicas)
 	next := c.nextIncarnation(3)
 	c.mustApply(c.beginMove(partition.Move{From: "n3", To: "n4"}))
 	c.mustApply(c.changePartition("n1", 1, 2, 3, 4))
 	c.mustApply(c.endMove(false))
 	c.mustApply(c.removeNode("n3"))
-	c.mustRefuse(next, ErrStoreRemoved)
+	c.mustReject(next, ErrStoreRemoved)
 	next.Node.ID = "n7"
-	c.mustRefuse(next, ErrStoreRemoved)
+	c.mustReject(next, ErrStoreRemoved)
 	next.Node.ID = "n3"
 	next.Node.Store = 777
 	next.AcceptedIncarnation = partition.Incarnation{}
@@ -219,7 +219,7 @@ func TestRebalanceSettings(t *testing.T) {
 	if got := c.m.Map().Rebalance; got != partition.DefaultRebalance {
 		t.Errorf("new cluster: got %+v, want %+v", got, partition.DefaultRebalance)
 	}
-	c.mustRefuse(SetRebalance{Change: partition.RebalanceSettings{MaxConcurrentMoves: -1}.AsChange()}, ErrInvalid)
+	c.mustReject(SetRebalance{Change: partition.RebalanceSettings{MaxConcurrentMoves: -1}.AsChange()}, ErrInvalid)
 	want := partition.RebalanceSettings{Paused: true, MaxConcurrentMoves: 1, MaxConcurrentMovesPerNode: 1}
 	c.mustApply(SetRebalance{Change: want.AsChange()})
 	if got := c.m.Map().Rebalance; got != want {

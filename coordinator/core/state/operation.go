@@ -26,17 +26,17 @@ type OperationRecord struct {
 	Unfinished bool
 	// RemovedStore, of a coordinator's removal, is its data directory.
 	RemovedStore partition.StoreID
-	// Refused says why the command was not applied; "" if it was.
-	Refused string
+	// Rejected says why the command was not applied; "" if it was.
+	Rejected string
 	// The other fields are what the map had after the command.
-	Version    uint64
-	Node       partition.NodeID
-	Membership partition.Membership
-	Weight     uint32
-	Rebalance  partition.RebalanceSettings
-	Epoch      partition.Epoch // the epoch of the recovered partition
-	Note       string          // the leader's text for people
-	Level      partition.Level
+	Version        uint64
+	Node           partition.NodeID
+	Membership     partition.Membership
+	Weight         uint32
+	Rebalance      partition.RebalanceSettings
+	Epoch          partition.Epoch // the epoch of the recovered partition
+	Note           string          // the leader's text for people
+	ClusterVersion partition.ClusterVersion
 }
 
 // Operation returns the recorded result of the admin command with an ID.
@@ -54,7 +54,7 @@ func (m *Machine) Removal(store partition.StoreID) (begun, finished bool) {
 	for i := range m.bookkeeping.Operations {
 		if o := &m.bookkeeping.Operations[i]; o.RemovedStore == store {
 			begun = true
-			finished = finished || (!o.Unfinished && o.Refused == "")
+			finished = finished || (!o.Unfinished && o.Rejected == "")
 		}
 	}
 	return begun, finished
@@ -87,25 +87,25 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 		operation = OperationRecord{ID: c.ID, Fingerprint: c.Fingerprint, RemovedStore: c.RemovedStore}
 	}
 	operation.Unfinished = c.Unfinished
-	operation.Refused = truncate(c.Refused)
+	operation.Rejected = truncate(c.Rejected)
 	operation.Node = c.Node
 	operation.Note = truncate(c.Note)
-	if c.Command != nil && c.Refused == "" {
+	if c.Command != nil && c.Rejected == "" {
 		if r := m.apply(index, c.Command, c.Operator); r.Err != nil {
 			operation.Unfinished = false
-			operation.Refused = truncate(r.Err.Error())
+			operation.Rejected = truncate(r.Err.Error())
 		}
 	}
 	if c.Unfinished || c.Event != "" { // only changes of the coordinators have such steps
 		m.bookkeeping.raiseGeneration()
 	}
 	if c.Event != "" {
-		(&narrator{eventLog: &m.bookkeeping.Events, operator: c.Operator}).say(Event{Kind: "coordinator", Subject: string(c.Node), Text: truncate(c.Event)})
+		(&eventRecorder{eventLog: &m.bookkeeping.Events, operator: c.Operator}).emit(Event{Kind: "coordinator", Subject: string(c.Node), Text: truncate(c.Event)})
 	}
 	after := m.Map()
 	operation.Version = after.Version
 	operation.Rebalance = after.Rebalance
-	operation.Level = after.Level
+	operation.ClusterVersion = after.ClusterVersion
 	if n, exists := after.Node(c.Node); exists {
 		operation.Membership = n.Membership
 		operation.Weight = n.Weight
@@ -136,7 +136,7 @@ func (m *bookkeeping) setOperation(o OperationRecord) {
 	}
 	m.Operations = append(slices.Clip(m.Operations), o)
 	if len(m.Operations) > MaxOperations {
-		i := max(0, slices.IndexFunc(m.Operations[:MaxOperations], func(o OperationRecord) bool { return o.RemovedStore == partition.NoStore || o.Refused != "" }))
+		i := max(0, slices.IndexFunc(m.Operations[:MaxOperations], func(o OperationRecord) bool { return o.RemovedStore == partition.NoStore || o.Rejected != "" }))
 		m.Operations = slices.Delete(m.Operations, i, i+1) // append has copied the list
 	}
 }

@@ -24,14 +24,14 @@ func membershipOf(c *cluster, id partition.NodeID) partition.Membership {
 	return n.Membership
 }
 
-// A repeated admin command is not applied again, even if another one has reverted it, or if the machine was
+// A retried admin command is not applied again, even if another one has reverted it, or if the machine was
 // restored from a snapshot since.
-func TestRepeatedOperationReturnsFirstResult(t *testing.T) {
+func TestRetriedOperationReturnsFirstResult(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 4)
 	drain := AdminCommand{ID: "a", Fingerprint: 1, Command: SetMembership{Node: "n4", Membership: partition.Draining}, Node: "n4"}
 	first := c.mustApplyAdmin(drain)
-	if first.Refused != "" || first.Membership != partition.Draining || first.Version != c.m.Map().Version {
+	if first.Rejected != "" || first.Membership != partition.Draining || first.Version != c.m.Map().Version {
 		t.Errorf("got %+v, want n4 draining", first)
 	}
 	c.mustApplyAdmin(AdminCommand{ID: "b", Command: SetMembership{Node: "n4"}, Node: "n4"})
@@ -50,16 +50,16 @@ func TestRepeatedOperationReturnsFirstResult(t *testing.T) {
 	}
 }
 
-// A refused command is never applied later with the same ID.
-func TestRefusedOperationStaysRefused(t *testing.T) {
+// A rejected command is never applied later with the same ID.
+func TestRejectedOperationStaysRejected(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
 	drain := AdminCommand{ID: "a", Command: SetMembership{Node: "n3", Membership: partition.Draining}, Node: "n3"}
 	first := c.mustApplyAdmin(drain)
-	if !strings.Contains(first.Refused, ErrTooFewNodes.Error()) {
+	if !strings.Contains(first.Rejected, ErrTooFewNodes.Error()) {
 		t.Errorf("got %+v, want %v", first, ErrTooFewNodes)
 	}
-	byLeader := c.mustApplyAdmin(AdminCommand{ID: "b", Refused: "n3 is busy"})
+	byLeader := c.mustApplyAdmin(AdminCommand{ID: "b", Rejected: "n3 is busy"})
 	c.mustApply(RegisterNode{Node: node(4)}) // now n3 could be drained
 	if again := c.mustApplyAdmin(drain); again != first || membershipOf(c, "n3") != partition.Active {
 		t.Errorf("got %+v with n3 %v, want the first result", again, membershipOf(c, "n3"))
@@ -79,9 +79,9 @@ func TestOperationWithSeveralSteps(t *testing.T) {
 		t.Errorf("got %+v, want an unfinished operation with store 11", first)
 	}
 	if again := c.mustApplyAdmin(AdminCommand{ID: "remove", Unfinished: true, RemovedStore: 12}); again != first {
-		t.Errorf("repeated step: got %+v, want %+v", again, first)
+		t.Errorf("retried step: got %+v, want %+v", again, first)
 	}
-	if o := c.mustApplyAdmin(AdminCommand{ID: "remove"}); o.Unfinished || o.Refused != "" {
+	if o := c.mustApplyAdmin(AdminCommand{ID: "remove"}); o.Unfinished || o.Rejected != "" {
 		t.Errorf("got %+v, want a finished operation", o)
 	}
 }
@@ -91,7 +91,7 @@ func TestOperationsAreLimited(t *testing.T) {
 	c := threeReplicas(t, 4)
 	c.mustApplyAdmin(AdminCommand{ID: "removal", RemovedStore: 7})
 	for i := range MaxOperations {
-		c.mustApplyAdmin(AdminCommand{ID: fmt.Sprint("op", i), Refused: strings.Repeat("é", maxOperationText)})
+		c.mustApplyAdmin(AdminCommand{ID: fmt.Sprint("op", i), Rejected: strings.Repeat("é", maxOperationText)})
 	}
 	if _, finished := c.m.Removal(7); !finished {
 		t.Error("the removal of a coordinator is forgotten")
@@ -99,13 +99,13 @@ func TestOperationsAreLimited(t *testing.T) {
 	if _, known := c.m.Operation("op0"); known {
 		t.Error("the oldest operation is still remembered")
 	}
-	if o, known := c.m.Operation("op1"); !known || len(o.Refused) > maxOperationText {
-		t.Errorf("got known=%v and a text of %d bytes, want at most %d", known, len(o.Refused), maxOperationText)
+	if o, known := c.m.Operation("op1"); !known || len(o.Rejected) > maxOperationText {
+		t.Errorf("got known=%v and a text of %d bytes, want at most %d", known, len(o.Rejected), maxOperationText)
 	}
 	if size := len(c.m.Snapshot()); size > 700_000 {
 		t.Errorf("got a snapshot of %d bytes, want at most 700,000", size)
 	}
 	for _, id := range []string{"", "a b", "é", "a\n", strings.Repeat("x", MaxOperationID+1)} {
-		c.mustRefuse(AdminCommand{ID: id}, ErrInvalid)
+		c.mustReject(AdminCommand{ID: id}, ErrInvalid)
 	}
 }

@@ -12,7 +12,7 @@ type Owner struct {
 	Token   uint64 // each owner of any partition gets a higher token than all owners before
 	Session partition.OwnerSession
 	// Revoked means that the owner must stop. It stays the owner until it gives the partition
-	// back, or until its lease has certainly run out.
+	// back, or until its lease has certainly expired.
 	Revoked bool
 }
 
@@ -20,20 +20,20 @@ type Owner struct {
 func (o Owner) IsZero() bool { return o.Token == 0 }
 
 // ChangeOwners changes which partitions a session owns. Each part that no longer fits the map
-// or the owners is skipped, so the command may be repeated.
+// or the owners is skipped, so the command may be retried.
 type ChangeOwners struct {
 	Session partition.OwnerSession
 	Acquire []partition.ID
 	// Release gives partitions back: the owner's work has stopped.
 	Release []partition.OwnerToken
-	// Revoke is Release for work that may go on until the lease runs out.
+	// Revoke is Release for work that may continue until the lease expires.
 	Revoke []partition.OwnerToken
 	// Time is the leader's clock, in microseconds since 1970. Tokens start there, so they also
 	// grow if the coordinators have lost their latest state.
 	Time uint64
 }
 
-// EndOwners ends ownerships whose leases have run out. It does nothing unless it is applied in
+// EndOwners ends ownerships whose leases have expired. It does nothing unless it is applied in
 // the term in which the leader decided that. A leader of another term may have renewed them.
 type EndOwners struct {
 	Term        uint64

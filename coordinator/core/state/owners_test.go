@@ -66,7 +66,7 @@ func TestPartitionHasOneOwner(t *testing.T) {
 	c.wantOwner(Owner{Token: 101, Session: other.Session})
 }
 
-// A revoked owner may still work, until it gives the partition back or its lease runs out.
+// A revoked owner may still work, until it gives the partition back or its lease expires.
 func TestOwnerIsRevokedWhenItLosesPrimary(t *testing.T) {
 	t.Parallel()
 	for name, lose := range map[string]func(c *cluster) Command{
@@ -110,7 +110,7 @@ func TestEndOfOwnerCountsInItsTermOnly(t *testing.T) {
 	c := threeReplicas(t, 3)
 	c.mustApply(acquire(1))
 	end := EndOwners{Term: 3, Tokens: token(100)}
-	c.mustRefuse(WithTerm(end, 4), ErrStale)
+	c.mustReject(WithTerm(end, 4), ErrStale)
 	c.wantOwner(Owner{Token: 100, Session: session(1)})
 	c.mustApply(WithTerm(end, 3))
 	c.wantOwner(Owner{})
@@ -127,7 +127,7 @@ func TestNeededOwnerChanges(t *testing.T) {
 	}
 	c.mustApply(command)
 	if got, any := c.m.NeededOwnerChanges(command); any {
-		t.Errorf("a repeated command: got %+v, want no change", got)
+		t.Errorf("a retried command: got %+v, want no change", got)
 	}
 }
 

@@ -385,15 +385,15 @@ func TestRandomCommands(t *testing.T) {
 				t.Fatalf("restore: %v", err)
 			}
 			r := apply(cmd)
-			if o := r.Operation; o != nil && o.Refused != "" && m.Map() != old {
-				t.Fatalf("%+v was refused (%v) and changed the map", cmd, o.Refused)
+			if o := r.Operation; o != nil && o.Rejected != "" && m.Map() != old {
+				t.Fatalf("%+v was rejected (%v) and changed the map", cmd, o.Rejected)
 			}
 			checkTransition(t, cmd, old, m.Map(), m)
 			if m.FrozenMap().Since != 0 && r.Err == nil && m.Map() != old {
 				t.Fatalf("%+v changed a frozen map", cmd)
 			}
 			if r.Err != nil && m.Map() != old {
-				t.Fatalf("%+v was refused (%v) and changed the map", cmd, r.Err)
+				t.Fatalf("%+v was rejected (%v) and changed the map", cmd, r.Err)
 			}
 			if after, _ := json.Marshal(old); !bytes.Equal(text, after) {
 				t.Fatalf("%+v wrote to the old map", cmd)

@@ -11,7 +11,7 @@ import (
 const (
 	// recoveryEpochGap is added to the highest known epoch of each partition. The gap is more than the
 	// lost history can have added since. So no epoch is used twice, and every primary takes
-	// over anew.
+	// over again.
 	recoveryEpochGap = 1 << 20
 	// recoveryVersionGap is added to the highest known version of the map, for the same reason.
 	recoveryVersionGap = 1 << 20
@@ -54,7 +54,7 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	case err != nil:
 		return fmt.Errorf("recover-map: %w", err)
 	case c.ReportsRevision != p.ReportsRevision:
-		return fmt.Errorf("recover-map: %w: another node has reported; look at the new preview with --dry-run, then repeat the command", ErrStale)
+		return fmt.Errorf("recover-map: %w: another node has reported; look at the new preview with --dry-run, then retry the command", ErrStale)
 	case len(p.MissingNodes) > 0:
 		return fmt.Errorf("recover-map: %w: %v; start them, or name each with --lost if its disk is lost", ErrReportsMissing, p.MissingNodes)
 	case len(p.UnapprovedNodes) > 0:
@@ -88,7 +88,7 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	for i := range t.bookkeeping.Frozen.Reports {
 		t.bookkeeping.forgetUnsettled(t.bookkeeping.Frozen.Reports[i].Node.ID, allStores)
 	}
-	t.recoverLevel()
+	t.recoverClusterVersion()
 	t.recoverRestore()
 	t.bookkeeping.markAllAdopted(len(next.Partitions))
 	if c.Access != nil {

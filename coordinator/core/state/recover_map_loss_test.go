@@ -79,7 +79,7 @@ func TestRecoverMapEligibleReplicasLackNothing(t *testing.T) {
 	if p := h.recoverMap("n1", "n4"); !strings.Contains(p.Partitions[0].MayLose, "unsafe-recover") {
 		t.Errorf("got possible loss %q, want unsafe-recover", p.Partitions[0].MayLose)
 	}
-	h.mustRefuse(h.recoverPartition("n2"), ErrNotEligible)
+	h.mustReject(h.recoverPartition("n2"), ErrNotEligible)
 	h.mustApply(h.unsafeRecoverPartition("n2", 8))
 }
 

@@ -44,14 +44,14 @@ func TestRecoverMapWithMovedNode(t *testing.T) {
 		if err != nil || !slices.Equal(p.UnapprovedNodes, []partition.NodeID{"n1"}) {
 			t.Fatalf("got unapproved %v, %v, want n1", p.UnapprovedNodes, err)
 		}
-		h.mustRefuse(RecoverMap{ReportsRevision: p.ReportsRevision}, ErrOnlyReplica)
+		h.mustReject(RecoverMap{ReportsRevision: p.ReportsRevision}, ErrOnlyReplica)
 		h.mustApply(AcceptIncarnation{Node: "n1", Store: node(1).Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation})
-		h.mustRefuse(RecoverMap{ReportsRevision: p.ReportsRevision}, ErrStale)
+		h.mustReject(RecoverMap{ReportsRevision: p.ReportsRevision}, ErrStale)
 		h.apply(r) // the same report again
 		h.recoverMap()
 		h.wantPartition("1048578 n1 [n1] [n2 n3] [n2 n3] []")
 	})
-	t.Run("repeated registrations", func(t *testing.T) {
+	t.Run("retried registrations", func(t *testing.T) {
 		t.Parallel()
 		h, later := frozen(t, 1)
 		r := movedReport(later, 1, firstIncarnation(1))
@@ -59,10 +59,10 @@ func TestRecoverMapWithMovedNode(t *testing.T) {
 		r.Node.IncarnationNumber = 7
 		r.Node.IncarnationID = 77
 		for range 3 {
-			h.mustRefuse(r, ErrMapFrozen)
+			h.mustReject(r, ErrMapFrozen)
 		}
 		h.mustApply(AcceptIncarnation{Node: "n1", Store: node(1).Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation})
-		h.mustRefuse(r, ErrMapFrozen)
+		h.mustReject(r, ErrMapFrozen)
 		h.recoverMap()
 		h.wantPartition("1048578 n1 [n1] [n2 n3] [n2 n3] []")
 	})
@@ -74,7 +74,7 @@ func TestRecoverMapWithMovedNode(t *testing.T) {
 		right := reportOf(later, 1, true)
 		right.AcceptedIncarnation = partition.Incarnation{Number: 1, ID: 4242}
 		right.Node.IncarnationID += 7
-		h.mustRefuse(right, ErrConflictingIncarnations)
+		h.mustReject(right, ErrConflictingIncarnations)
 		h.mustApply(AcceptIncarnation{Node: "n1", Store: node(1).Store, Incarnation: right.Node.Incarnation(), AcceptedIncarnation: right.AcceptedIncarnation})
 		if p, err := h.m.PlanRecovery(nil); err != nil || !slices.Equal(p.UnapprovedNodes, []partition.NodeID{"n1"}) {
 			t.Errorf("got unapproved %v, %v, want n1: the approval was for another directory", p.UnapprovedNodes, err)
@@ -141,8 +141,8 @@ func TestOtherProcessCannotReportForNode(t *testing.T) {
 	t.Run("an empty directory", func(t *testing.T) {
 		t.Parallel()
 		h, later := frozen(t)
-		h.mustRefuse(other, ErrNodeIDTaken)
-		h.mustRefuse(reportOf(later, 1, false), ErrMapFrozen)
+		h.mustReject(other, ErrNodeIDTaken)
+		h.mustReject(reportOf(later, 1, false), ErrMapFrozen)
 		h.recoverMap()
 		h.wantPartition("1048578 n1 [n1] [n2 n3] [n2 n3] []")
 	})
@@ -151,8 +151,8 @@ func TestOtherProcessCannotReportForNode(t *testing.T) {
 		h, later := frozen(t)
 		r := other
 		r.AcceptedIncarnation = firstIncarnation(9)
-		h.mustRefuse(r, ErrMapFrozen)
-		h.mustRefuse(reportOf(later, 1, false), ErrMapFrozen)
+		h.mustReject(r, ErrMapFrozen)
+		h.mustReject(reportOf(later, 1, false), ErrMapFrozen)
 		if b := h.m.FrozenMap(); b.Reports[0].Node.Store != 500 {
 			t.Errorf("got a report of store %v, want that of 500", b.Reports[0].Node.Store)
 		}
@@ -168,17 +168,17 @@ func TestNodeMovesTwiceWhileMapIsFrozen(t *testing.T) {
 	later := h.restoreBackup()
 	runs := reportOf(later, 1, false) // incarnation 2
 	runs.AcceptedIncarnation = firstIncarnation(1)
-	h.mustRefuse(runs, ErrMapFrozen)
+	h.mustReject(runs, ErrMapFrozen)
 	for i, addr := range []string{"b:1", "c:1"} {
 		r := reportOf(later, 1, true)
 		r.Node.PeerAddr = addr
 		r.Node.IncarnationNumber = uint64(7 + i)
 		r.Node.IncarnationID = partition.IncarnationID(70 + i)
-		h.mustRefuse(r, ErrPreviousMayRun) // the earlier incarnation was not found silent yet
+		h.mustReject(r, ErrPreviousMayRun) // the earlier incarnation was not found silent yet
 		b := h.m.FrozenMap()
 		against, _ := b.WithReported(h.m.Map(), &r.Node).Node("n1")
 		r.SilentIncarnation = against.Incarnation()
-		h.mustRefuse(r, ErrMapFrozen)
+		h.mustReject(r, ErrMapFrozen)
 		if b = h.m.FrozenMap(); b.Reports[0].Node.PeerAddr != addr {
 			t.Fatalf("got a report from %s, want one from %s", b.Reports[0].Node.PeerAddr, addr)
 		}
@@ -208,17 +208,17 @@ func TestOperatorChoosesHistoryWhileMapIsFrozen(t *testing.T) {
 			t.Fatalf("got missing %v, %v, want n1", p.MissingNodes, err)
 		}
 		h.mustApply(AcceptIncarnation{Node: "n1", Store: node(1).Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation})
-		h.mustRefuse(r, ErrConflictingIncarnations) // it needs a higher number
+		h.mustReject(r, ErrConflictingIncarnations) // it needs a higher number
 		r.LaterIncarnations = []partition.Incarnation{r.Node.Incarnation()}
 		r.Node.IncarnationNumber = result.HighestIncarnation + 1
 		r.Node.IncarnationID = 99
-		h.mustRefuse(r, ErrMapFrozen)
+		h.mustReject(r, ErrMapFrozen)
 		return h, r
 	}
 	t.Run("the only replica", func(t *testing.T) {
 		t.Parallel()
 		h, chosen := conflicting(t, 1)
-		h.mustRefuse(chosen, ErrMapFrozen)
+		h.mustReject(chosen, ErrMapFrozen)
 		h.recoverMap()
 		h.wantPartition("1048578 n1 [n1] [n2 n3] [n2 n3] []")
 		h.mustApply(chosen)

@@ -26,7 +26,7 @@ type recoveryPlanner struct {
 
 // counts reports whether a node's report counts. If its certificates are revoked, the report may be that of a thief.
 func (v *recoveryPlanner) counts(id partition.NodeID) bool {
-	return !v.lostNodes[id] && !v.bookkeeping.accessTable().IsRevoked(access.NodeSubject(string(id)), "")
+	return !v.lostNodes[id] && !v.bookkeeping.rbacPolicy().IsRevoked(access.NodeSubject(string(id)), "")
 }
 
 // report returns a node's report, if it counts.
@@ -282,7 +282,7 @@ func (v *recoveryPlanner) planEligible(base, next *partition.Configuration) []pa
 
 // hasCountedReplica reports whether a replica that the source has in sync or eligible is still
 // there: its node has reported that store, with a replica of that lineage that was in sync or
-// eligible in the configuration that it has adopted. A stateless program reports its replicas
+// eligible in the configuration that it has adopted. A stateless application reports its replicas
 // while it runs, and none after a restart.
 func (v *recoveryPlanner) hasCountedReplica(from *partition.Configuration, m partition.Replica) bool {
 	r, reported := v.report(m.Node)

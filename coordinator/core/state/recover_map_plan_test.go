@@ -80,7 +80,7 @@ func TestAbandonedNodeDoesNotFreezeMap(t *testing.T) {
 			h.apply(reportOf(later, i, false))
 		}
 		h.recoverMap("n3")
-		h.mustRefuse(returns(later, 3), ErrStoreAbandoned)
+		h.mustReject(returns(later, 3), ErrStoreAbandoned)
 		h.mustApply(h.changePartition("n1", 1))
 		h.mustApply(emptyStore(h.cluster, 3))
 	})
@@ -93,7 +93,7 @@ func TestAbandonedNodeDoesNotFreezeMap(t *testing.T) {
 			h.apply(reportOf(later, i+1, false))
 		}
 		h.recoverMap()
-		h.mustRefuse(returns(later, 4), ErrStoreAbandoned)
+		h.mustReject(returns(later, 4), ErrStoreAbandoned)
 		if h.m.FrozenMap().Since != 0 {
 			t.Error("the abandoned node froze the map")
 		}
@@ -109,15 +109,15 @@ func TestAbandonedNodeDoesNotFreezeMap(t *testing.T) {
 		again := newBackupCluster(h.cluster)
 		again.mustApply(again.nextIncarnation(3))
 		later := again.restoreBackup()
-		again.mustRefuse(returns(later, 3), ErrMapFrozen)
+		again.mustReject(returns(later, 3), ErrMapFrozen)
 		if again.m.FrozenMap().Since == 0 {
 			t.Error("the later map of the node did not freeze this one")
 		}
 	})
 }
 
-// A stateless program has its replicas while it runs. It reports those of the newest map that it has applied.
-func TestRecoverMapOfStatelessPrograms(t *testing.T) {
+// A stateless application has its replicas while it runs. It reports those of the newest map that it has applied.
+func TestRecoverMapOfStatelessApplications(t *testing.T) {
 	t.Parallel()
 	t.Run("restarted", func(t *testing.T) {
 		t.Parallel()

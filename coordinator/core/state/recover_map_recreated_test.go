@@ -46,10 +46,10 @@ func TestRecreatedCoordinators(t *testing.T) {
 	}})
 	right := "--partitions 2"
 	for name, test := range map[string]struct {
-		change func(*partition.Settings)
-		nodes  []int // those that report
-		know   bool  // the nodes know the settings
-		fault  string
+		change  func(*partition.Settings)
+		nodes   []int // those that report
+		know    bool  // the nodes know the settings
+		wantErr string
 	}{
 		"the same settings": {func(*partition.Settings) {}, []int{1, 2}, true, ""},
 		"fewer partitions":  {func(s *partition.Settings) { s.Partitions = 1 }, []int{1, 2}, true, right},
@@ -69,7 +69,7 @@ func TestRecreatedCoordinators(t *testing.T) {
 		test.change(&s)
 		c := &cluster{t: t, m: New()}
 		c.mustApply(CreateCluster{ClusterID: "c", Application: "a", Settings: s, Recreated: true})
-		c.mustRefuse(PlacePartitions{}, ErrMapFrozen)
+		c.mustReject(PlacePartitions{}, ErrMapFrozen)
 		for _, i := range test.nodes {
 			r := reportOf(before.m.Map(), i, false)
 			if !test.know {
@@ -78,9 +78,9 @@ func TestRecreatedCoordinators(t *testing.T) {
 			c.apply(r)
 		}
 		p, err := c.m.PlanRecovery(nil)
-		if test.fault != "" {
-			if err == nil || !strings.Contains(err.Error(), test.fault) {
-				t.Errorf("%s: got %v, want %q", name, err, test.fault)
+		if test.wantErr != "" {
+			if err == nil || !strings.Contains(err.Error(), test.wantErr) {
+				t.Errorf("%s: got %v, want %q", name, err, test.wantErr)
 			}
 			continue
 		}

@@ -104,14 +104,14 @@ func TestOldMapIsFrozen(t *testing.T) {
 				t.Fatal("the map is not frozen")
 			}
 			if before.Placed() {
-				h.mustRefuse(h.changePartition("n1", 1, 2), ErrMapFrozen)
-				h.mustRefuse(BeginMoves{Version: before.Version, Moves: []partition.Move{{Partition: 0, To: "n4"}}}, ErrMapFrozen)
-				h.mustRefuse(RecoverPartition{Partition: 0, Node: "n2", Epoch: 1}, ErrMapFrozen)
-				h.mustRefuse(UnsafeRecoverPartition{Partition: 0, Node: "n2", Epoch: 1, Lineage: 8}, ErrMapFrozen)
-				h.mustRefuse(emptyStore(h.cluster, 2), ErrMapFrozen)
-				h.mustRefuse(h.nextIncarnation(1), ErrMapFrozen)
+				h.mustReject(h.changePartition("n1", 1, 2), ErrMapFrozen)
+				h.mustReject(BeginMoves{Version: before.Version, Moves: []partition.Move{{Partition: 0, To: "n4"}}}, ErrMapFrozen)
+				h.mustReject(RecoverPartition{Partition: 0, Node: "n2", Epoch: 1}, ErrMapFrozen)
+				h.mustReject(UnsafeRecoverPartition{Partition: 0, Node: "n2", Epoch: 1, Lineage: 8}, ErrMapFrozen)
+				h.mustReject(emptyStore(h.cluster, 2), ErrMapFrozen)
+				h.mustReject(h.nextIncarnation(1), ErrMapFrozen)
 			} else {
-				h.mustRefuse(PlacePartitions{Configurations: later.Partitions}, ErrMapFrozen)
+				h.mustReject(PlacePartitions{Configurations: later.Partitions}, ErrMapFrozen)
 			}
 			if err := h.apply(reportOf(later, 3, true)).Err; !errors.Is(err, ErrMapFrozen) || !strings.Contains(err.Error(), "recover-map") {
 				t.Errorf("registration: got %v, want %v", err, ErrMapFrozen)
@@ -129,7 +129,7 @@ func TestRecoverMapContinuesFromAdoptedConfiguration(t *testing.T) {
 	h.mustApply(h.changePartition("n2", 2, 3)) // n1 is removed, and writes continue without it
 	later := h.restoreBackup()
 	h.apply(reportOf(later, 2, true))
-	h.mustRefuse(RecoverMap{ReportsRevision: h.m.FrozenMap().ReportsRevision}, ErrReportsMissing)
+	h.mustReject(RecoverMap{ReportsRevision: h.m.FrozenMap().ReportsRevision}, ErrReportsMissing)
 	for _, i := range []int{1, 3, 4} {
 		h.apply(reportOf(later, i, false))
 	}
@@ -141,7 +141,7 @@ func TestRecoverMapContinuesFromAdoptedConfiguration(t *testing.T) {
 	if n, _ := h.m.Map().Node("n2"); n.IncarnationNumber != 2 {
 		t.Errorf("got n2 with incarnation %d, want 2, which has reported", n.IncarnationNumber)
 	}
-	h.mustRefuse(RecoverMap{ReportsRevision: p.ReportsRevision}, ErrMapNotFrozen)
+	h.mustReject(RecoverMap{ReportsRevision: p.ReportsRevision}, ErrMapNotFrozen)
 	h.mustApply(h.changePartition("n2", 1, 2, 3))
 }
 
@@ -174,7 +174,7 @@ func TestRecoverMapWithLostDisk(t *testing.T) {
 		if p, err := h.m.PlanRecovery(nil); err != nil || !slices.Equal(p.MissingNodes, []partition.NodeID{"n2"}) {
 			t.Fatalf("got missing %v, %v, want n2", p.MissingNodes, err)
 		}
-		h.mustRefuse(RecoverMap{ReportsRevision: h.m.FrozenMap().ReportsRevision}, ErrReportsMissing)
+		h.mustReject(RecoverMap{ReportsRevision: h.m.FrozenMap().ReportsRevision}, ErrReportsMissing)
 		if p := h.recoverMap("n2"); p.Partitions[0].MayLose != "" {
 			t.Errorf("got possible loss %q, want none", p.Partitions[0].MayLose)
 		}
@@ -278,8 +278,8 @@ func TestRecoverMapDropsMoves(t *testing.T) {
 	}
 }
 
-// The command is refused if another node has reported since the operator's preview.
-func TestRecoverMapOfOldReportsIsRefused(t *testing.T) {
+// The command is rejected if another node has reported since the operator's preview.
+func TestRecoverMapOfOldReportsIsRejected(t *testing.T) {
 	t.Parallel()
 	h := newBackupCluster(threeReplicas(t, 3))
 	h.mustApply(h.changePartition("n2", 2, 3))
@@ -293,10 +293,10 @@ func TestRecoverMapOfOldReportsIsRefused(t *testing.T) {
 	}
 	h.apply(reportOf(later, 2, true)) // the same report again
 	if now := h.m.FrozenMap().ReportsRevision; now != p.ReportsRevision {
-		t.Errorf("a repeated report changed the revision from %d to %d", p.ReportsRevision, now)
+		t.Errorf("a duplicate report changed the revision from %d to %d", p.ReportsRevision, now)
 	}
 	h.apply(reportOf(later, 3, true))
-	h.mustRefuse(RecoverMap{ReportsRevision: p.ReportsRevision, LostNodes: []partition.NodeID{"n3"}}, ErrStale)
+	h.mustReject(RecoverMap{ReportsRevision: p.ReportsRevision, LostNodes: []partition.NodeID{"n3"}}, ErrStale)
 	h.recoverMap()
 	h.wantPartition("1048578 n2 [n2 n3] [n1] [] []")
 }

@@ -20,7 +20,7 @@ func (t *txn) registerNode(c RegisterNode) Result {
 	if n.ID == "" || n.Store == 0 || n.IncarnationNumber == 0 {
 		return Result{Err: fmt.Errorf("%w: node ID %q, store %v and incarnation %d must be set", ErrInvalid, n.ID, n.Store, n.IncarnationNumber)}
 	}
-	if err := t.checkLevel(&n); err != nil {
+	if err := t.checkClusterVersion(&n); err != nil {
 		return Result{Err: err}
 	}
 	incarnationErr := t.checkIncarnation(&c)
@@ -38,7 +38,7 @@ func (t *txn) registerNode(c RegisterNode) Result {
 	known, exists := t.old.Node(n.ID)
 	if exists && known.Store == n.Store && known.Incarnation() == n.Incarnation() {
 		t.bookkeeping.forgetUnsettled(n.ID, n.Store)
-		return Result{} // a repeated registration
+		return Result{} // a retried registration
 	}
 	if t.old.Settings.Ephemeral {
 		if err := t.checkEphemeral(known, &c); err != nil {
@@ -77,7 +77,7 @@ func (t *txn) acceptRegistration(n partition.Node, known *partition.Node, c *Reg
 	lostDisk := exists && known.Store != n.Store
 	t.bookkeeping.forgetUnsettled(n.ID, allStores)
 	n.Trial = 0
-	if t.old.Level.IsTrial() && c.Trial {
+	if t.old.ClusterVersion.IsTrial() && c.Trial {
 		n.Trial = 1
 		if exists {
 			n.Trial += known.Trial
@@ -98,7 +98,7 @@ func (t *txn) acceptRegistration(n partition.Node, known *partition.Node, c *Reg
 	return b.lostReplicas
 }
 
-// checkNotTaken refuses a node that has the store of another node, or the address of another live
+// checkNotTaken rejects a node that has the store of another node, or the address of another live
 // node.
 func (t *txn) checkNotTaken(n *partition.Node, c *RegisterNode) error {
 	for i := range t.old.Nodes {
@@ -126,7 +126,7 @@ func (t *txn) checkRegistration(n, known *partition.Node, c *RegisterNode, incar
 	case known == nil, c.SilentIncarnation.IsZero() && n.SameAddress(known):
 		return nil
 	case known.Store != n.Store && !n.SameAddress(known):
-		return fmt.Errorf("%w: store %v at %s, not %v at %s. If this node replaces a machine that is gone for good with its disk: holdfast remove %s --lost, then start it again. Otherwise start it at its known address, or with another node ID",
+		return fmt.Errorf("%w: store %v at %s, not %v at %s. If this node replaces a machine that is permanently gone with its disk: holdfast remove %s --lost, then start it again. Otherwise start it at its known address, or with another node ID",
 			ErrNodeIDTaken, known.Store, known.Address(), n.Store, n.Address(), n.ID)
 	case c.SilentIncarnation != known.Incarnation():
 		return fmt.Errorf("%w: incarnation %v at %s", ErrPreviousMayRun, known.Incarnation(), known.Address())
@@ -134,7 +134,7 @@ func (t *txn) checkRegistration(n, known *partition.Node, c *RegisterNode, incar
 		return nil // the disk was lost
 	}
 	if id, only := t.findOnlyReplica(n.ID, c.LiveNodes); only && !t.isApproved(c) {
-		return fmt.Errorf("%w: %v. Start the node at its known address, %s. Or, if the process there is stopped for good, and this is its data directory and not a copy: holdfast accept-start %s",
+		return fmt.Errorf("%w: %v. Start the node at its known address, %s. Or, if the process there is permanently stopped, and this is its data directory and not a copy: holdfast accept-start %s",
 			ErrOnlyReplica, id, known.Address(), n.ID)
 	}
 	return nil
@@ -280,7 +280,7 @@ func (b *nodeUpdate) returnedStore(cur *partition.Configuration) (partition.Conf
 
 // An operator may remove every node that has a replica of a partition. UnsafeRecoverPartition needs
 // a learner, even an empty one, so another node gets one. In an ephemeral cluster, PlaceEmpty places
-// the partition anew.
+// the partition again.
 
 // hasNoReplica reports whether no node has a replica of the partition, not even a learner.
 func hasNoReplica(c *partition.Configuration) bool { return len(c.Replicas)+len(c.Learners) == 0 }

@@ -18,7 +18,7 @@ func TestRegisterRaisesEpochs(t *testing.T) {
 	again.Node.IncarnationID--
 	c.mustApply(again)
 	if c.m.Map() != before {
-		t.Error("the repeated registration changed the map")
+		t.Error("the retried registration changed the map")
 	}
 	c.mustApply(c.changePartition("n1", 1, 2))
 	c.mustApply(c.nextIncarnation(3)) // as a learner
@@ -54,16 +54,16 @@ func TestSetMetadata(t *testing.T) {
 	next.Node.Metadata = map[string]string{"role": "new"}
 	next.Node.MetadataRevision = 0
 	c.mustApply(next)
-	c.mustRefuse(late, ErrStale)
+	c.mustReject(late, ErrStale)
 	want("new")
 	c.mustApply(set("newer", 1))
 	want("newer")
 	late.Node = "n9"
-	c.mustRefuse(late, ErrStale)
+	c.mustReject(late, ErrStale)
 
 	later := partition.Stamp{Version: 1 << 40, History: 5}
 	c.mustApply(ReportForeignMap{Stamp: later})
-	c.mustRefuse(set("frozen", 2), ErrMapFrozen)
+	c.mustReject(set("frozen", 2), ErrMapFrozen)
 	for i := 1; i <= 3; i++ { // each node reports what it has now
 		n, _ := c.m.Map().Node(node(i).ID)
 		r := c.nextIncarnation(i)
@@ -73,7 +73,7 @@ func TestSetMetadata(t *testing.T) {
 			r.Node.Metadata = map[string]string{"role": "reported"}
 			r.Node.MetadataRevision = 2
 		}
-		c.mustRefuse(r, ErrMapFrozen)
+		c.mustReject(r, ErrMapFrozen)
 	}
 	plan, err := c.m.PlanRecovery(nil)
 	if err != nil {
@@ -109,7 +109,7 @@ func TestRegisterSpreadsPrimaries(t *testing.T) {
 	}
 }
 
-func TestInvalidRegistrationIsRefused(t *testing.T) {
+func TestInvalidRegistrationIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name   string
@@ -142,7 +142,7 @@ func TestInvalidRegistrationIsRefused(t *testing.T) {
 			c.mustApply(c.nextIncarnation(2))
 			r := c.nextIncarnation(2)
 			test.change(&r)
-			c.mustRefuse(r, test.want)
+			c.mustReject(r, test.want)
 		})
 	}
 	t.Run("a known store at another address", func(t *testing.T) {
@@ -179,7 +179,7 @@ func TestLostDisk(t *testing.T) {
 	late := old
 	late.Node.IncarnationNumber--
 	late.Node.IncarnationID--
-	c.mustRefuse(late, ErrOldIncarnation) // a late message of the old store's last incarnation
+	c.mustReject(late, ErrOldIncarnation) // a late message of the old store's last incarnation
 	c.mustApply(old)                      // the old store returns: its replicas are only learners
 	c.wantPartition("3 n2 [n2 n3] [n1] [] []")
 	c.mustApply(emptyStore(c, 2))

@@ -20,7 +20,7 @@ var earlierPhases = map[partition.RestorePhase][]partition.RestorePhase{
 	partition.RestoreChecking: {},
 	partition.RestoreWriting:  {partition.RestoreChecking, partition.RestoreWriting},
 	partition.RestoreComplete: {partition.RestoreWriting},
-	partition.RestoreRefused:  {partition.RestoreChecking},
+	partition.RestoreRejected: {partition.RestoreChecking},
 	partition.RestoreGivenUp:  {partition.RestoreChecking, partition.RestoreWriting, partition.RestoreUnknown},
 }
 
@@ -44,7 +44,7 @@ func (t *txn) setRestore(c SetRestore) error {
 	case !slices.Contains(earlier, current.Phase):
 		return fmt.Errorf("%w: the restore of backup %s is in the phase %q", ErrStale, current.Backup, current.Phase)
 	}
-	if next.Phase != partition.RestoreWriting && next.Phase != partition.RestoreRefused {
+	if next.Phase != partition.RestoreWriting && next.Phase != partition.RestoreRejected {
 		if err := t.newLineage(NewLineage{Mask: c.Mask}); err != nil {
 			return err
 		}

@@ -28,12 +28,12 @@ func TestRestoreOnlyMovesForward(t *testing.T) {
 		{restoreStep("1", "complete", 5, ""), ErrStale, false},
 		{restoreStep("1", "writing", 5, ""), nil, false},
 		{restoreStep("1", "writing", 3, ""), nil, false},
-		{restoreStep("1", "refused", 0, ""), ErrStale, false}, // the keys are those of a second command
+		{restoreStep("1", "rejected", 0, ""), ErrStale, false}, // the keys are those of a second command
 		{restoreStep("1", "given-up", 5, ""), nil, true},
 		{restoreStep("1", "checking", 0, "1"), ErrStale, false},
 		{restoreStep("2", "checking", 0, ""), ErrStale, false}, // the command was paused during restore 1
 		{restoreStep("2", "checking", 0, "1"), nil, true},
-		{restoreStep("2", "refused", 0, ""), nil, false},
+		{restoreStep("2", "rejected", 0, ""), nil, false},
 		{restoreStep("2", "writing", 0, ""), ErrStale, false},
 		{restoreStep("3", "checking", 0, "2"), nil, true},
 		{restoreStep("3", "writing", 0, ""), nil, false},
@@ -44,7 +44,7 @@ func TestRestoreOnlyMovesForward(t *testing.T) {
 	} {
 		old := c.m.Map()
 		if s.err != nil {
-			c.mustRefuse(s.step, s.err)
+			c.mustReject(s.step, s.err)
 			continue
 		}
 		c.mustApply(s.step)
@@ -82,6 +82,6 @@ func TestRestoreDoesNotContinueWithRecoveredMap(t *testing.T) {
 	if r := c.m.Map().Restore; r.Admits("") || r.Admits("1") {
 		t.Errorf("got %+v, want a restore that admits no request", r)
 	}
-	c.mustRefuse(restoreStep("1", "writing", 1, ""), ErrStale)
+	c.mustReject(restoreStep("1", "writing", 1, ""), ErrStale)
 	c.mustApply(restoreStep("1", "given-up", 0, ""))
 }

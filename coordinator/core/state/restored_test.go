@@ -17,7 +17,7 @@ func TestMarkedRestoreFreezesMap(t *testing.T) {
 	h.index = from
 	h.mustApply(ReportRestore{LastEntry: RaftPosition{1, from}, Term: 2})
 	failover := FailNode{Node: "n1", IncarnationNumber: 1, Changes: []partition.Change{{Partition: 0, Epoch: 1, Primary: "n3", Replicas: replicas(3)}}}
-	h.mustRefuse(failover, ErrMapFrozen)
+	h.mustReject(failover, ErrMapFrozen)
 	for _, i := range []int{2, 3, 4} {
 		h.apply(reportOf(later, i, false))
 	}
@@ -25,7 +25,7 @@ func TestMarkedRestoreFreezesMap(t *testing.T) {
 	if err != nil || len(p.MissingNodes) != 1 || p.MissingNodes[0] != "n1" {
 		t.Fatalf("got missing %v, %v, want n1, which is silent", p.MissingNodes, err)
 	}
-	h.mustRefuse(RecoverMap{ReportsRevision: p.ReportsRevision}, ErrReportsMissing)
+	h.mustReject(RecoverMap{ReportsRevision: p.ReportsRevision}, ErrReportsMissing)
 	h.apply(reportOf(later, 1, false))
 	h.recoverMap()
 	if c := h.partition(0); c.Primary != "n1" || c.InSync("n3") || c.Epoch <= 2 {

@@ -52,7 +52,7 @@ func (t *txn) adjustMinInSync(c AdjustMinInSync) {
 			next.Epoch = cur.Epoch + 1
 			next.MinInSync = t.old.Settings.MinInSync
 			if len(next.Replicas) >= next.MinInSync {
-				next.Eligible = nil // commits go on without them (rule C5)
+				next.Eligible = nil // commits continue without them (rule C5)
 			}
 			t.setPartition(next)
 		}
@@ -120,9 +120,9 @@ func describeSettings(old, next partition.Settings) string {
 }
 
 // adjustMinInSync records the command that gives the last partitions the min-in-sync of the settings.
-func (n *narrator) adjustMinInSync() {
+func (n *eventRecorder) adjustMinInSync() {
 	want := n.next.Settings.MinInSync
 	if !slices.ContainsFunc(n.next.Partitions, func(c partition.Configuration) bool { return c.MinInSync != want }) {
-		n.say(Event{Kind: "setting", Subject: "cluster", Text: fmt.Sprintf("All partitions have min-in-sync %d", want)})
+		n.emit(Event{Kind: "setting", Subject: "cluster", Text: fmt.Sprintf("All partitions have min-in-sync %d", want)})
 	}
 }

@@ -29,10 +29,10 @@ func TestReplicationFactorNeedsActiveNodes(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 4)
 	planned := c.beginMove(partition.Move{From: "n3", To: "n4"})
-	c.mustRefuse(setFactor(5), ErrInvalid)
+	c.mustReject(setFactor(5), ErrInvalid)
 	c.mustApply(setFactor(4))
-	c.mustRefuse(planned, ErrStale)
-	c.mustRefuse(SetMembership{Node: "n4", Membership: partition.Draining}, ErrTooFewNodes)
+	c.mustReject(planned, ErrStale)
+	c.mustReject(SetMembership{Node: "n4", Membership: partition.Draining}, ErrTooFewNodes)
 	c.wantPartition("1 n1 [n1 n2 n3] [] [] []")
 	c.wantMinInSync(2)
 	c.mustApply(c.removeLostNode("n4"))
@@ -67,7 +67,7 @@ func TestLowerMinInSyncEndsEligibility(t *testing.T) { // C5, C10
 	c.wantPartition("4 n1 [n1] [n2 n3] [n2 n3] []")
 	c.setMinInSync(1)
 	c.wantPartition("5 n1 [n1] [n2 n3] [] []")
-	c.mustRefuse(c.recoverPartition("n2"), ErrNotEligible)
+	c.mustReject(c.recoverPartition("n2"), ErrNotEligible)
 }
 
 // The factor in the settings falls before the partitions' min-in-sync does.
@@ -77,9 +77,9 @@ func TestLowerFactorRemovesNoNeededReplica(t *testing.T) {
 	c.mustApply(c.changePartition("n1", 1, 2))
 	c.mustApply(setFactor(1))
 	c.mustApply(c.beginMove(partition.Move{From: "n2"}))
-	c.mustRefuse(c.endMove(false), ErrMoveNotDone) // n2 is needed for writes
+	c.mustReject(c.endMove(false), ErrMoveNotDone) // n2 is needed for writes
 	c.mustApply(c.changePartition("n1", 1))
-	c.mustRefuse(c.endMove(false), ErrMoveNotDone) // n2 is eligible
+	c.mustReject(c.endMove(false), ErrMoveNotDone) // n2 is eligible
 	c.mustApply(AdjustMinInSync{Partitions: []partition.ID{0}})
 	c.wantMinInSync(1)
 	c.mustApply(c.endMove(false))

@@ -8,7 +8,7 @@ import (
 
 // An operator decides to recover a partition without a primary. Before the command is applied, the last in-sync
 // replica returns and acknowledges writes.
-func TestRecoveryOfOldEpochIsRefused(t *testing.T) {
+func TestRecoveryOfOldEpochIsRejected(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
 	c.mustApply(c.changePartition("n1", 1, 2)) // n3 is a learner without the latest writes
@@ -17,30 +17,30 @@ func TestRecoveryOfOldEpochIsRefused(t *testing.T) {
 	unsafe := c.unsafeRecoverPartition("n3", 8)
 	c.mustApply(c.nextIncarnation(1, "n1", "n2", "n3"))
 	c.wantPartition("4 n1 [n1] [n2 n3] [] []")
-	c.mustRefuse(unsafe, ErrStale)
+	c.mustReject(unsafe, ErrStale)
 
 	c = threeReplicas(t, 3)
 	c.mustApply(c.changePartition("n1", 1)) // n2 and n3 are eligible
 	safe := c.recoverPartition("n2")
 	c.mustApply(c.nextIncarnation(1, "n2", "n3"))
 	c.wantPartition("3 n1 [n1] [n2 n3] [n2 n3] []")
-	c.mustRefuse(safe, ErrStale)
+	c.mustReject(safe, ErrStale)
 }
 
-func TestRemovalIsRefusedAfterUndrain(t *testing.T) {
+func TestRemovalIsRejectedAfterUndrain(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 4)
 	c.mustApply(SetMembership{Node: "n4", Membership: partition.Removing})
 	removal := c.removeNode("n4")
 	forced := c.removeLostNode("n4")
 	c.mustApply(SetMembership{Node: "n4", Membership: partition.Active})
-	c.mustRefuse(removal, ErrStale)
-	c.mustRefuse(forced, ErrStale)
+	c.mustReject(removal, ErrStale)
+	c.mustReject(forced, ErrStale)
 }
 
 // A node that was restarted since the command was proposed is neither removed nor replaced. With another disk, its
 // incarnation number may be the same.
-func TestCommandForEarlierIncarnationIsRefused(t *testing.T) {
+func TestCommandForEarlierIncarnationIsRejected(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 5)
 	removal := c.removeLostNode("n3")
@@ -49,11 +49,11 @@ func TestCommandForEarlierIncarnationIsRefused(t *testing.T) {
 	if n, _ := c.m.Map().Node("n3"); n.IncarnationNumber != 1 {
 		t.Fatalf("got incarnation %d on the new disk, want 1, as on the old one", n.IncarnationNumber)
 	}
-	c.mustRefuse(removal, ErrStale)
-	c.mustRefuse(replaced, ErrStale)
+	c.mustReject(removal, ErrStale)
+	c.mustReject(replaced, ErrStale)
 	removal = c.removeLostNode("n3")
 	c.mustApply(c.nextIncarnation(3))
-	c.mustRefuse(removal, ErrStale)
+	c.mustReject(removal, ErrStale)
 }
 
 func TestSetWeightKeepsMembership(t *testing.T) {
@@ -73,8 +73,8 @@ func TestSetWeightKeepsMembership(t *testing.T) {
 	c.mustApply(markReplaced(4, 1))
 	c.mustApply(SetWeight{Node: "n4", Weight: 3})
 	wantNode(partition.Replaced, 3)
-	c.mustRefuse(SetWeight{Node: "n4"}, ErrInvalid)
-	c.mustRefuse(SetWeight{Node: "n9", Weight: 1}, ErrUnknownNode)
+	c.mustReject(SetWeight{Node: "n4"}, ErrInvalid)
+	c.mustReject(SetWeight{Node: "n9", Weight: 1}, ErrUnknownNode)
 }
 
 // The rebalancer makes a returned node active again, but has not seen the operator's drain yet.
@@ -84,7 +84,7 @@ func TestReturnKeepsDrain(t *testing.T) {
 	c.mustApply(markReplaced(4, 1))
 	back := SetMembership{Node: "n4", Store: node(4).Store, IncarnationNumber: 1, PreviousMembership: partition.Replaced, Membership: partition.Active}
 	c.mustApply(SetMembership{Node: "n4", Membership: partition.Draining})
-	c.mustRefuse(back, ErrStale)
+	c.mustReject(back, ErrStale)
 	c.mustApply(SetMembership{Node: "n4"})
 	c.mustApply(back) // it is active already
 	c.mustApply(markReplaced(4, 1))
@@ -95,14 +95,14 @@ func TestReturnKeepsDrain(t *testing.T) {
 }
 
 // Two drains may both be possible when they are proposed. Only one is applied.
-func TestSecondDrainIsRefused(t *testing.T) {
+func TestSecondDrainIsRejected(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 4)
 	c.mustApply(SetMembership{Node: "n4", Membership: partition.Draining})
 	for _, membership := range []partition.Membership{partition.Draining, partition.Removing} {
-		c.mustRefuse(SetMembership{Node: "n3", Membership: membership}, ErrTooFewNodes)
+		c.mustReject(SetMembership{Node: "n3", Membership: membership}, ErrTooFewNodes)
 	}
-	c.mustRefuse(markReplaced(3, 1), ErrTooFewNodes)
+	c.mustReject(markReplaced(3, 1), ErrTooFewNodes)
 }
 
 func TestRebalanceChangesAreIndependent(t *testing.T) {
@@ -122,7 +122,7 @@ func TestRebalanceChangesAreIndependent(t *testing.T) {
 
 // A move must not start after a change of the nodes or of the rebalancing settings, such as a pause. A change of a
 // partition does not matter.
-func TestMovePlannedBeforePauseIsRefused(t *testing.T) {
+func TestMovePlannedBeforePauseIsRejected(t *testing.T) {
 	t.Parallel()
 	paused := true
 	for _, between := range []Command{
@@ -133,7 +133,7 @@ func TestMovePlannedBeforePauseIsRefused(t *testing.T) {
 		c := threeReplicas(t, 5)
 		planned := c.beginMove(partition.Move{From: "n3", To: "n4"})
 		c.mustApply(between)
-		c.mustRefuse(planned, ErrStale)
+		c.mustReject(planned, ErrStale)
 		restored, err := Restore(c.m.Snapshot())
 		if err != nil {
 			t.Fatal(err)

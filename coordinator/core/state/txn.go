@@ -11,26 +11,26 @@ import (
 // txn applies one command. It copies the parts of the map that the command changes, because
 // other goroutines read the old map.
 type txn struct {
-	index         uint64
-	old           *partition.Map
-	created       *CreateCluster               // created is nil unless the command creates the cluster
-	nodes         []partition.Node             // nodes is nil if unchanged
-	partitions    []partition.Configuration    // partitions is nil if unchanged
-	rebalance     *partition.RebalanceSettings // rebalance is nil if unchanged
-	settings      *partition.Settings          // settings is nil if unchanged
-	restore       *partition.Restore           // restore is nil if unchanged
-	moves         []partition.Move             // moves is valid if movesChanged
-	movesChanged  bool
-	primaryCounts map[partition.NodeID]int // primaryCounts is nil until fewestPrimaries is called
-	version       uint64                   // the version of the new map, if RecoverMap has chosen one
-	owners        []Owner                  // owners is nil if unchanged
-	level         partition.Level          // the level of the new map, if it is higher than that of the old one
-	bookkeeping   *bookkeeping
+	index          uint64
+	old            *partition.Map
+	created        *CreateCluster               // created is nil unless the command creates the cluster
+	nodes          []partition.Node             // nodes is nil if unchanged
+	partitions     []partition.Configuration    // partitions is nil if unchanged
+	rebalance      *partition.RebalanceSettings // rebalance is nil if unchanged
+	settings       *partition.Settings          // settings is nil if unchanged
+	restore        *partition.Restore           // restore is nil if unchanged
+	moves          []partition.Move             // moves is valid if movesChanged
+	movesChanged   bool
+	primaryCounts  map[partition.NodeID]int // primaryCounts is nil until fewestPrimaries is called
+	version        uint64                   // the version of the new map, if RecoverMap has chosen one
+	owners         []Owner                  // owners is nil if unchanged
+	clusterVersion partition.ClusterVersion // the cluster version of the new map, if it is higher than that of the old one
+	bookkeeping    *bookkeeping
 }
 
 // commit returns the new map, or the old one if nothing has changed.
 func (t *txn) commit() *partition.Map {
-	if t.created == nil && t.nodes == nil && t.partitions == nil && t.rebalance == nil && t.settings == nil && t.restore == nil && !t.movesChanged && t.level <= t.old.Level {
+	if t.created == nil && t.nodes == nil && t.partitions == nil && t.rebalance == nil && t.settings == nil && t.restore == nil && !t.movesChanged && t.clusterVersion <= t.old.ClusterVersion {
 		return t.old
 	}
 	next := *t.old
@@ -40,7 +40,7 @@ func (t *txn) commit() *partition.Map {
 		next.Version = t.version
 	}
 	next.History = t.bookkeeping.History.Hash
-	next.Level = max(t.old.Level, t.level)
+	next.ClusterVersion = max(t.old.ClusterVersion, t.clusterVersion)
 	if t.created != nil {
 		next.ClusterID = t.created.ClusterID
 		next.Application = t.created.Application

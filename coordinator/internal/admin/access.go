@@ -17,22 +17,22 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// storeAccessTimeout is how long a change of the access table waits for the nodes.
+// storeAccessTimeout is how long a change of the RBAC policy waits for the nodes.
 const storeAccessTimeout = 5 * time.Second
 
-var errAuthorizationOff = errors.New("authorization is off, so users, tokens and roles cannot be changed: otherwise any caller could prepare rights for later")
+var errAuthorizationOff = errors.New("authorization is off, so users, tokens and roles cannot be changed: otherwise any caller could prepare permissions for later")
 
 // AccessResult is the result of a change of users, tokens, roles or revoked certificates.
 type AccessResult struct {
-	Version uint64 `json:"version"` // the version of the access table
+	Version uint64 `json:"version"` // the version of the RBAC policy
 	// MissingNodes are the nodes and coordinators that have not confirmed the change within 5 s. Those
-	// without a connection are named at once. They may still judge by the old rights.
+	// without a connection are named at once. They may still enforce the old RBAC policy.
 	MissingNodes []string `json:"missing_nodes"`
 	Warnings     []string `json:"warnings,omitempty"`
 	Operation    string   `json:"operation_id"`
 }
 
-// changeAccess changes the access table, as the leader. It returns when all connected nodes have stored
+// changeAccess changes the RBAC policy, as the leader. It returns when all connected nodes have stored
 // the change, or after storeAccessTimeout.
 func (c *Commands) changeAccess(ctx context.Context, m protocol.ChangeAccessRequest) protocol.Reply {
 	op := operation{name: accessChangeName(m.Change), id: m.Operation}
@@ -46,23 +46,23 @@ func (c *Commands) changeAccess(ctx context.Context, m protocol.ChangeAccessRequ
 	if errors.Is(err, access.ErrUnknownRole) {
 		return protocol.Reply{Code: protocol.UnknownRole, Text: fmt.Sprintf("%s: %v", op.name, err)}
 	}
-	if err != nil || recorded.Refused != "" {
+	if err != nil || recorded.Rejected != "" {
 		return operationReply(&op, recorded, err, nil)
 	}
 	left := lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)
 	ctx, cancel := context.WithTimeout(ctx, min(storeAccessTimeout, left-min(left/5, 500*time.Millisecond))) // the rest is for the reply
 	defer cancel()
 	result := AccessResult{Version: c.FSM.Access().Version, Warnings: accessWarnings(m.Change), Operation: op.id}
-	result.MissingNodes = c.Nodes.WaitAccessStored(ctx, result.Version, c.judges)
+	result.MissingNodes = c.Nodes.WaitAccessStored(ctx, result.Version, c.enforcers)
 	c.log.Info("admin command applied", "command", op.name, "operation", op.id)
 	return okReply(recorded.Version, result)
 }
 
-// checkNodesReported returns an error unless half of the nodes have said which access table they have. If the
+// checkNodesReported returns an error unless half of the nodes have said which RBAC policy they have. If the
 // coordinators were restored from a backup, they must first take over what was changed since. Otherwise a change
-// could bring back a revoked token for good. Nodes whose certificates are revoked do not count: they cannot connect
+// could bring back a revoked token permanently. Nodes whose certificates are revoked do not count: they cannot connect
 // before a change accepts them again.
-func (c *Commands) checkNodesReported(current *access.Table) error {
+func (c *Commands) checkNodesReported(current *access.Policy) error {
 	m := c.FSM.Map()
 	reported := c.Nodes.ReportedNodes()
 	n := 0
@@ -80,12 +80,12 @@ func (c *Commands) checkNodesReported(current *access.Table) error {
 	if 2*n >= all {
 		return nil
 	}
-	return fmt.Errorf("%w: only %d of %d nodes are connected; half of them must be, because they may have a newer access table", raftgroup.ErrNotApplied, n, all)
+	return fmt.Errorf("%w: only %d of %d nodes are connected; half of them must be, because they may have a newer RBAC policy", raftgroup.ErrNotApplied, n, all)
 }
 
-// judges returns the other servers that judge requests by the access table and may not be connected. Servers with
-// the library do not judge; this coordinator cannot recognise such servers while they are away.
-func (c *Commands) judges() (names []string) {
+// enforcers returns the other servers that enforce the RBAC policy and may not be connected. Servers with
+// the library do not enforce it; this coordinator cannot recognise such servers while they are down.
+func (c *Commands) enforcers() (names []string) {
 	for _, id := range c.Member.Members().IDs() {
 		if id != c.ID {
 			names = append(names, id)
@@ -101,7 +101,7 @@ func (c *Commands) judges() (names []string) {
 	return names
 }
 
-// applyAccessChange applies a new command, or records why it is refused. The error for an unknown role
+// applyAccessChange applies a new command, or records why it is rejected. The error for an unknown role
 // is not recorded: the role may be created next.
 func (c *Commands) applyAccessChange(ctx context.Context, op *operation, m *protocol.ChangeAccessRequest) (state.OperationRecord, error) {
 	current := c.FSM.Access()
@@ -118,33 +118,33 @@ func (c *Commands) applyAccessChange(ctx context.Context, op *operation, m *prot
 		return state.OperationRecord{}, err
 	}
 	if node := c.Nodes.NodeWithNewerAccess(current.Version); node != "" {
-		return state.OperationRecord{}, fmt.Errorf("%w: node %s has a newer access table, which the coordinators take over first", raftgroup.ErrNotApplied, node)
+		return state.OperationRecord{}, fmt.Errorf("%w: node %s has a newer RBAC policy, which the coordinators take over first", raftgroup.ErrNotApplied, node)
 	}
 	change := withTimes(m.Change, now, m.TTL)
 	if err := c.checkRevocation(change); err != nil {
-		return c.recordRefusal(ctx, op, err)
+		return c.recordRejection(ctx, op, err)
 	}
 	if _, err := current.Apply(change, current.Version+1, now); errors.Is(err, access.ErrUnknownRole) {
 		return state.OperationRecord{}, err
 	} else if err != nil {
-		return c.recordRefusal(ctx, op, err)
+		return c.recordRejection(ctx, op, err)
 	}
 	command := state.ChangeAccess{Change: change, Time: now}
 	_, _ = rand.Read(command.SigningKey[:]) // rand.Read never fails
 	return c.applyOperation(ctx, op, state.AdminCommand{Command: command})
 }
 
-// checkRevocation refuses to revoke all certificates of a coordinator that votes. Without a majority, the
-// coordinators could never accept them again. The same is true for an intermediate authority that has signed
-// these certificates. An authority of ca.crt cannot be revoked either: each process trusts its own file, and ignores the table.
+// checkRevocation rejects to revoke all certificates of a coordinator that votes. Without a majority, the
+// coordinators could never accept them again. The same is true for an intermediate CA that has signed
+// these certificates. A CA in ca.crt cannot be revoked either: each process trusts its own file, and ignores the policy.
 func (c *Commands) checkRevocation(change access.Change) error {
 	revocation, _ := change.(access.RevokeCertificate)
 	subject := revocation.Revocation.Subject
-	if c.Certificates != nil && c.Certificates.IsAuthority(subject) {
-		return fmt.Errorf("%w: %s is the certificate of an authority: remove it from %s of all processes instead", access.ErrInvalid, subject, certs.AuthoritiesFile)
+	if c.Certificates != nil && c.Certificates.IsCA(subject) {
+		return fmt.Errorf("%w: %s is the certificate of a CA: remove it from %s of all processes instead", access.ErrInvalid, subject, certs.CAFile)
 	}
 	if c.Certificates != nil && c.Certificates.HasIssuer(subject) {
-		return fmt.Errorf("%w: %s is the certificate of an authority that has signed that of coordinator %s: first give all coordinators certificates of another one", access.ErrInvalid, subject, c.ID)
+		return fmt.Errorf("%w: %s is the certificate of a CA that has signed that of coordinator %s: first give all coordinators certificates of another one", access.ErrInvalid, subject, c.ID)
 	}
 	id, isCoordinator := strings.CutPrefix(subject, string(certs.Coordinator)+"/")
 	if !isCoordinator || !slices.Contains(c.Member.Members().IDs(), id) {

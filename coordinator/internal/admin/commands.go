@@ -1,5 +1,5 @@
 // Package admin is what an operator sees of a coordinator. Server is the HTTP interface, on every
-// coordinator: it answers questions itself, and passes commands to a Router. Commands applies them on
+// coordinator: it serves queries itself, and passes commands to a Router. Commands applies them on
 // the leader, once for each operation ID. The package changes the map only through raftgroup.Member.Commit.
 package admin
 
@@ -35,17 +35,17 @@ type Detector interface {
 // Rebalancer plans the moves: see loops.Loops.
 type Rebalancer interface {
 	Avoid(partition.NodeID)
-	Outlook() *rebalance.Outlook
+	PlanState() *rebalance.PlanState
 }
 
-// Nodes are the connected nodes, with their access tables: see streams.Streams.
+// Nodes are the connected nodes, with their RBAC policies: see streams.Streams.
 type Nodes interface {
 	IsConnected(*partition.Node) bool
 	ReportedNodes() map[string]bool
 	NodeWithNewerAccess(version uint64) string
-	WaitAccessStored(ctx context.Context, version uint64, judges func() []string) (missing []string)
+	WaitAccessStored(ctx context.Context, version uint64, enforcers func() []string) (missing []string)
 	WaitForOffers(context.Context)
-	ChooseAccess(reported, lost []partition.NodeID) (*access.Table, []partition.NodeID)
+	ChooseAccess(reported, lost []partition.NodeID) (*access.Policy, []partition.NodeID)
 }
 
 // CommandsConfig has what admin commands need. The fields up to Certificates are those of coordinator.Config.
@@ -87,7 +87,7 @@ func IsCommand(m protocol.Message) bool {
 	return false
 }
 
-// Handle answers a request for which IsCommand is true, as the leader. It refuses all others.
+// Handle executes a request for which IsCommand is true, as the leader. It rejects all others.
 func (c *Commands) Handle(ctx context.Context, m protocol.Message) protocol.Reply {
 	switch m := m.(type) {
 	case protocol.AdminRequest:
@@ -102,7 +102,7 @@ func (c *Commands) Handle(ctx context.Context, m protocol.Message) protocol.Repl
 	return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("the leader does not accept %T", m)}
 }
 
-// operation identifies an admin command, so that it can be repeated safely.
+// operation identifies an admin command, so that it can be retried safely.
 type operation struct {
 	name        string // the name in errors and in the log: "drain n4"
 	id          string
@@ -112,7 +112,7 @@ type operation struct {
 }
 
 // fingerprintOf returns a hash of an admin command. The caller first clears the fields that may
-// differ when the command is repeated.
+// differ when the command is retried.
 func fingerprintOf(m protocol.Message) uint64 { return xxhash.Sum64(protocol.Encode(m)) }
 
 // lookUpOperation returns the recorded operation with the same ID, if there is one. It may be
@@ -148,10 +148,10 @@ func (c *Commands) applyOperation(ctx context.Context, op *operation, step state
 	return *result.Operation, nil
 }
 
-// recordRefusal records that the leader refused the operation. A copy of the request that arrives
-// later is then refused too, even if the map has changed.
-func (c *Commands) recordRefusal(ctx context.Context, op *operation, reason error) (state.OperationRecord, error) {
-	recorded, err := c.applyOperation(ctx, op, state.AdminCommand{Refused: reason.Error()})
+// recordRejection records that the leader rejected the operation. A copy of the request that arrives
+// later is then rejected too, even if the map has changed.
+func (c *Commands) recordRejection(ctx context.Context, op *operation, reason error) (state.OperationRecord, error) {
+	recorded, err := c.applyOperation(ctx, op, state.AdminCommand{Rejected: reason.Error()})
 	if errors.Is(err, raftgroup.ErrOutcomeUnknown) {
 		// The record may be missing, but this attempt has certainly not applied the command.
 		err = fmt.Errorf("%w: %w; not recorded: %w", raftgroup.ErrNotApplied, reason, err)
@@ -164,8 +164,8 @@ func operationReply(op *operation, recorded state.OperationRecord, err error, bo
 	switch {
 	case err != nil:
 		return raftgroup.ErrorReply(op.name, err)
-	case recorded.Refused != "":
-		return protocol.Reply{Code: protocol.Refused, Text: op.name + ": " + recorded.Refused}
+	case recorded.Rejected != "":
+		return protocol.Reply{Code: protocol.Rejected, Text: op.name + ": " + recorded.Rejected}
 	}
 	return okReply(recorded.Version, body(recorded))
 }

@@ -17,13 +17,13 @@ const maxTokenTTL = 10 * 365 * 24 * time.Hour
 
 // addAccessRoutes adds the routes for users, tokens, roles and revoked certificates.
 func (s *Server) addAccessRoutes(r httpaccess.Routes) {
-	r.Add("GET /v1/users", httpaccess.CanAdmin, s.getAccess(func(t *access.Table) any { return map[string]any{"users": append([]access.User{}, t.Users...)} }))
-	r.Add("GET /v1/tokens", httpaccess.CanAdmin, s.getAccess(func(t *access.Table) any { return map[string]any{"tokens": tokensJSON(t.Tokens)} }))
-	r.Add("GET /v1/roles", httpaccess.CanAdmin, s.getAccess(func(t *access.Table) any {
-		return map[string]any{"roles": slices.Concat(access.BuiltInRoles(), t.Roles)}
+	r.Add("GET /v1/users", httpaccess.CanAdmin, s.getAccess(func(p *access.Policy) any { return map[string]any{"users": append([]access.User{}, p.Users...)} }))
+	r.Add("GET /v1/tokens", httpaccess.CanAdmin, s.getAccess(func(p *access.Policy) any { return map[string]any{"tokens": tokensJSON(p.Tokens)} }))
+	r.Add("GET /v1/roles", httpaccess.CanAdmin, s.getAccess(func(p *access.Policy) any {
+		return map[string]any{"roles": slices.Concat(access.BuiltInRoles(), p.Roles)}
 	}))
-	r.Add("GET /v1/certificates", httpaccess.CanAdmin, s.getAccess(func(t *access.Table) any {
-		return map[string]any{"revoked": revocationsOf(t)}
+	r.Add("GET /v1/certificates", httpaccess.CanAdmin, s.getAccess(func(p *access.Policy) any {
+		return map[string]any{"revoked": revocationsOf(p)}
 	}))
 	r.Add("POST /v1/users/{id}", httpaccess.CanAdmin, postAccess(s, func(id string, body struct {
 		Role string `json:"role"`
@@ -61,9 +61,9 @@ type Revocation struct {
 	RevokedAt access.Time               `json:"revoked_at,omitzero"`
 }
 
-func revocationsOf(t *access.Table) []Revocation {
-	out := make([]Revocation, len(t.Revocations))
-	for i, r := range t.Revocations {
+func revocationsOf(p *access.Policy) []Revocation {
+	out := make([]Revocation, len(p.Revocations))
+	for i, r := range p.Revocations {
 		out[i] = Revocation{Subject: access.CertificateSubject(r.Subject), RevokedAt: r.RevokedAt}
 	}
 	return out
@@ -85,19 +85,19 @@ func tokensJSON(tokens []access.Token) []tokenJSON {
 	return out
 }
 
-// getAccess responds with a part of the access table.
-func (s *Server) getAccess(part func(*access.Table) any) http.HandlerFunc {
+// getAccess responds with a part of the RBAC policy.
+func (s *Server) getAccess(part func(*access.Policy) any) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
-		t := s.FSM.Access()
-		if t == nil {
+		p := s.FSM.Access()
+		if p == nil {
 			problem(w, http.StatusServiceUnavailable, "unavailable", "the cluster is not created yet")
 			return
 		}
-		writeJSON(w, part(t))
+		writeJSON(w, part(p))
 	}
 }
 
-// postAccess is post for a change of the access table. The path may name the subject of the change.
+// postAccess is post for a change of the RBAC policy. The path may name the subject of the change.
 func postAccess[Body any](s *Server, change func(id string, body Body) access.Change) http.HandlerFunc {
 	return post(s, func(operation, id string, body Body) (protocol.Message, error) {
 		return protocol.ChangeAccessRequest{Operation: operation, Change: change(id, body)}, nil

@@ -48,7 +48,7 @@ func post[Body any](s *Server, parse parseCommand[Body]) http.HandlerFunc {
 // serveCommand sends an admin command to the leader, and responds with its result.
 func (s *Server) serveCommand(w http.ResponseWriter, r *http.Request, m protocol.Message, timeout time.Duration) {
 	if _, changesAccess := m.(protocol.ChangeAccessRequest); changesAccess && s.Authorizer == nil {
-		problem(w, http.StatusConflict, "refused", errAuthorizationOff.Error()) // the leader may have another setting
+		problem(w, http.StatusConflict, "rejected", errAuthorizationOff.Error()) // the leader may have another setting
 		return
 	}
 	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // the deadline was for the body, which is read
@@ -56,7 +56,7 @@ func (s *Server) serveCommand(w http.ResponseWriter, r *http.Request, m protocol
 	caller.SetCommand(commandName(m))
 	reply, err := s.Router.RouteCommand(raftgroup.WithOperator(r.Context(), caller.Name()), timeout, m, caller.CheckAgain)
 	if err != nil {
-		caller.Refuse(w, err)
+		caller.Deny(w, err)
 		return
 	}
 	writeAdminReply(w, reply)
@@ -117,13 +117,13 @@ func writeAdminReply(w http.ResponseWriter, reply protocol.Reply) {
 		problem(w, http.StatusServiceUnavailable, "unavailable", reply.Text)
 	case protocol.OutcomeUnknown:
 		problem(w, http.StatusGatewayTimeout, "outcome-unknown",
-			reply.Text+"; repeat the command with the same operation ID to get its result")
+			reply.Text+"; retry the command with the same operation ID to get its result")
 	case protocol.OperationReused:
 		problem(w, http.StatusUnprocessableEntity, "operation-id-reused", reply.Text)
 	case protocol.UnknownRole:
 		problem(w, http.StatusUnprocessableEntity, "unknown-role", reply.Text)
-	case protocol.Refused, protocol.Invalid, protocol.NodeRemoved, protocol.Wait:
-		problem(w, http.StatusConflict, "refused", reply.Text)
+	case protocol.Rejected, protocol.Invalid, protocol.NodeRemoved, protocol.Wait:
+		problem(w, http.StatusConflict, "rejected", reply.Text)
 	}
 }
 

@@ -45,18 +45,18 @@ func Events(f *fsm.FSM) mapjson.Events {
 		}
 		out.LastEvent = e.ID
 		out.Events[len(list)-1-i] = mapjson.Event{
-			ID: e.ID, Time: time.UnixMilli(int64(e.Time)).UTC(), Kind: e.Kind, Level: e.Level, Subject: e.Subject,
+			ID: e.ID, Time: time.UnixMilli(int64(e.Time)).UTC(), Kind: e.Kind, Severity: e.Severity, Subject: e.Subject,
 			Nodes: e.Nodes, Partitions: e.Partitions, Text: e.Text, Took: mapjson.Seconds(e.Took), Code: e.Code,
 		}
 	}
 	return out
 }
 
-// RefusedProcesses returns the nodes and coordinators that the leader refuses, sorted by name.
-func RefusedProcesses(f *fsm.FSM) (out []mapjson.RefusedProcess) {
+// RejectedProcesses returns the nodes and coordinators that the leader rejects, sorted by name.
+func RejectedProcesses(f *fsm.FSM) (out []mapjson.RejectedProcess) {
 	for _, c := range f.EventState().Conditions {
-		if c.Kind == state.ProcessRefused {
-			out = append(out, mapjson.RefusedProcess{Name: c.Subject, Reason: c.Text, Since: time.UnixMilli(int64(c.Since)).UTC()})
+		if c.Kind == state.ProcessRejected {
+			out = append(out, mapjson.RejectedProcess{Name: c.Subject, Reason: c.Text, Since: time.UnixMilli(int64(c.Since)).UTC()})
 		}
 	}
 	return out

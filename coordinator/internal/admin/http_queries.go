@@ -102,7 +102,7 @@ func (s *Server) cluster(m *partition.Map) mapjson.Cluster {
 	for _, n := range s.Member.Discovery().ForeignCallers() {
 		cluster.ForeignNodes = append(cluster.ForeignNodes, mapjson.ForeignNode(n))
 	}
-	cluster.Refused = RefusedProcesses(s.FSM)
+	cluster.Rejected = RejectedProcesses(s.FSM)
 	cluster.Upgrade = describeUpgrade(m, s.FSM.Upgrade())
 	cluster.Security = mapjson.SecurityOf(s.Certificates != nil, s.Insecure)
 	if err := s.Member.Discovery().BootstrapBlocked(); err != nil {
@@ -111,14 +111,14 @@ func (s *Server) cluster(m *partition.Map) mapjson.Cluster {
 	return cluster
 }
 
-// describeUpgrade returns nil if no upgrade is under way, and the level is not held.
+// describeUpgrade returns nil if no upgrade is under way, and the cluster version is not held.
 func describeUpgrade(m *partition.Map, u state.Upgrade) *mapjson.Upgrade {
 	out := &mapjson.Upgrade{Held: u.Held}
-	if out.HighestLevel, out.Behind = u.Behind(m); out.HighestLevel == m.Level && !u.Held {
+	if out.HighestClusterVersion, out.Behind = u.Behind(m); out.HighestClusterVersion == m.ClusterVersion && !u.Held {
 		return nil
 	}
-	if at, rises := u.RisesAt(m); rises {
-		out.RisesAt = time.UnixMilli(int64(at)).UTC()
+	if at, isPlanned := u.RaiseAt(m); isPlanned {
+		out.RaiseAt = time.UnixMilli(int64(at)).UTC()
 	}
 	return out
 }
@@ -157,7 +157,7 @@ func (s *Server) getOverrides(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, map[string]any{"overrides": s.FSM.Overrides(), "unsettled_incarnations": s.FSM.Unsettled()})
 }
 
-// getStatus responds with a status that holds whenever the server answers.
+// getStatus responds with a status that holds whenever the server responds.
 func getStatus(status string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, map[string]string{"status": status})
@@ -195,7 +195,7 @@ func (s *Server) getPlan(w http.ResponseWriter, _ *http.Request) {
 	m := s.FSM.Map()
 	key := planKey{weak.Make(m), int64(s.Scope.Now() / time.Second)}
 	writeJSON(w, json.RawMessage(s.responses.plan.Get(key, func() []byte {
-		return httpguard.MarshalJSON(mapjson.PlanOf(m, partition.Plan(m, s.Rebalancer.Outlook().Options)))
+		return httpguard.MarshalJSON(mapjson.PlanOf(m, partition.Plan(m, s.Rebalancer.PlanState().Options)))
 	})))
 }
 
@@ -209,11 +209,11 @@ func (s *Server) getMoves(w http.ResponseWriter, _ *http.Request) { writeJSON(w,
 
 func (s *Server) moves(m *partition.Map) mapjson.Moves {
 	moves := mapjson.MovesOf(m, s.learnerProgress)
-	outlook := s.Rebalancer.Outlook()
-	moves.NoRoom = outlook.NoRoom
-	moves.NotReplaced = outlook.NotReplaced
+	planState := s.Rebalancer.PlanState()
+	moves.NoSpace = planState.NoSpace
+	moves.NotReplaced = planState.NotReplaced
 	for i := range moves.Moves {
-		moves.Moves[i].StuckReason = outlook.StuckMoves[moves.Moves[i].Partition]
+		moves.Moves[i].StuckReason = planState.StuckMoves[moves.Moves[i].Partition]
 	}
 	return moves
 }
@@ -246,7 +246,7 @@ type ownerJSON struct {
 	Revoked     bool                  `json:"revoked"`
 }
 
-// getOwners returns the partitions that programs own alone.
+// getOwners returns the partitions that processes own alone.
 func (s *Server) getOwners(w http.ResponseWriter, _ *http.Request) {
 	out := []ownerJSON{}
 	for id, o := range s.FSM.Owners() {

@@ -21,7 +21,7 @@ import (
 // idleRebalancer has planned nothing.
 type idleRebalancer struct{ Rebalancer }
 
-func (idleRebalancer) Outlook() *rebalance.Outlook { return &rebalance.Outlook{} }
+func (idleRebalancer) PlanState() *rebalance.PlanState { return &rebalance.PlanState{} }
 
 // A plan is expensive for a large map, so each one is used for a second.
 func TestPlanIsCached(t *testing.T) {

@@ -23,7 +23,7 @@ func (s *Server) otherPaths(hasConsole bool) http.HandlerFunc {
 	relaying := relay.Handler(handler)
 	return func(w http.ResponseWriter, r *http.Request) {
 		if application := s.FSM.Map().Application; application != "" && application != state.DataNodeApplication {
-			handler(w, r) // the servers of another program must not get a caller's token
+			handler(w, r) // the servers of another application must not get a caller's token
 			return
 		}
 		relaying(w, r)

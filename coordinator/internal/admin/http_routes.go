@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// addRoutes adds the routes that docs/reference/http-api.md describes, each with the right that it requires.
+// addRoutes adds the routes that docs/reference/http-api.md describes, each with the permission that it requires.
 func (s *Server) addRoutes(r httpaccess.Routes) {
 	r.Add("GET /v1/partitions", httpaccess.Identified, s.getPartitions) // clients find nodes with the first five routes
 	r.Add("GET /v1/partitions/{id}", httpaccess.Identified, s.getPartition)
@@ -62,10 +62,10 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	r.Add("GET /metrics", httpaccess.CanView, promhttp.HandlerFor(s.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}).ServeHTTP)
 }
 
-// NewAuthorizer returns the judge of these rights, or nil if authorization is off.
+// NewAuthorizer returns the authorizer for these permissions, or nil if authorization is off.
 func NewAuthorizer(settings httpaccess.Settings, certificates *certs.Store, log *slog.Logger, m *metrics.Set) (*httpaccess.Authorizer, error) {
 	return httpaccess.New(settings, httpaccess.Server{
-		Certificates: certificates, Logger: log, OnRefused: func(code string) { m.Refused.WithLabelValues(code).Inc() },
+		Certificates: certificates, Logger: log, OnDenied: func(code string) { m.Denied.WithLabelValues(code).Inc() },
 		OnAuditError: m.AuditErrors.WithLabelValues().Inc,
 	})
 }

@@ -72,7 +72,7 @@ type Server struct {
 
 	responses cachedResponses
 	status    *status.Gatherer
-	refusal   atomic.Pointer[refusedConnection] // the last refused connection, or nil
+	rejection atomic.Pointer[rejectedConnection] // the last rejected connection, or nil
 
 	// Listen sets the fields below, if an address is configured.
 	addr     string
@@ -100,9 +100,9 @@ func (s *Server) Listen() error {
 		return fmt.Errorf("listen for HTTP: %w", err)
 	}
 	limited := httpguard.NewListener(l, maxHTTPConns, s.Scope.Now, s.log)
-	limited.OnRefused = func() {
-		s.Metrics.ConnectionsRefused.Inc()
-		s.refusal.Store(&refusedConnection{s.Scope.Now(), limited.Limit()})
+	limited.OnRejected = func() {
+		s.Metrics.ConnectionsRejected.Inc()
+		s.rejection.Store(&rejectedConnection{s.Scope.Now(), limited.Limit()})
 	}
 	clients := httpguard.Secure(limited, httpguard.SecureOptions{
 		Certificates: s.Certificates, Timeout: 5 * time.Second, Header: "Holdfast-Coordinator: " + s.ID, Logger: s.log,
@@ -117,21 +117,21 @@ func (s *Server) Listen() error {
 	return s.Scope.CloseOnStop(s.close)
 }
 
-// refusedConnection says when a connection was beyond the limit.
-type refusedConnection struct {
+// rejectedConnection says when a connection was beyond the limit.
+type rejectedConnection struct {
 	at    time.Duration
 	limit int
 }
 
-// ReachedConnectionLimit returns the limit of connections if the server has refused one in the last minute, or else 0.
+// ReachedConnectionLimit returns the limit of connections if the server has rejected one in the last minute, or else 0.
 func (s *Server) ReachedConnectionLimit() int {
-	if r := s.refusal.Load(); r != nil && s.Scope.Now()-r.at < time.Minute {
+	if r := s.rejection.Load(); r != nil && s.Scope.Now()-r.at < time.Minute {
 		return r.limit
 	}
 	return 0
 }
 
-// Start answers requests until the coordinator stops, if Listen has opened an address.
+// Start serves requests until the coordinator stops, if Listen has opened an address.
 func (s *Server) Start() {
 	if s.server != nil {
 		s.Scope.Go(func() { _ = s.server.Serve(s.listener) })
@@ -152,15 +152,15 @@ func (s *Server) close() error {
 	return nil // requests that were cut off are no failure
 }
 
-// checkClient refuses requests with another server's name in Host, those with a certificate that is
+// checkClient rejects requests with another server's name in Host, those with a certificate that is
 // not valid any more, and those beyond the limit of connections.
 func (s *Server) checkClient(next http.Handler) http.Handler {
 	guard := httpguard.New(slices.Concat(s.AllowedHosts, []string{s.HTTPAddr, s.AdvertiseAddr})...)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.setCommonHeaders(w)
-		if refusal := cmp.Or(guard.CheckHost(r.Host), httpguard.CheckCertificate(w, r)); refusal != nil {
-			s.Authorizer.NoteRefusal(r, refusal)
-			refusal.Write(w)
+		if rejection := cmp.Or(guard.CheckHost(r.Host), httpguard.CheckCertificate(w, r)); rejection != nil {
+			s.Authorizer.NoteDenial(r, rejection)
+			rejection.Write(w)
 			return
 		}
 		httpguard.AbortIfPaused(r.Context())
@@ -186,14 +186,14 @@ func (s *Server) Handler(hasConsole bool) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			defer httpguard.LogPanic(s.log, q)
 			s.setCommonHeaders(w)
-			refusal := httpguard.CheckOrigin(q)
-			if refusal != nil {
-				s.Authorizer.NoteRefusal(q, refusal)
+			rejection := httpguard.CheckOrigin(q)
+			if rejection != nil {
+				s.Authorizer.NoteDenial(q, rejection)
 			} else {
-				refusal = httpguard.CheckExpectation(q)
+				rejection = httpguard.CheckExpectation(q)
 			}
-			if refusal != nil {
-				refusal.Write(w)
+			if rejection != nil {
+				rejection.Write(w)
 				return
 			}
 			next.ServeHTTP(w, q)
@@ -231,5 +231,5 @@ func writeJSON(w http.ResponseWriter, v any) {
 
 // problem responds with an error. The code is stable, the detail is for people.
 func problem(w http.ResponseWriter, status int, code, detail string) {
-	httpguard.Refusal{Status: status, Code: code, Detail: detail}.Write(w)
+	httpguard.ErrorResponse{Status: status, Code: code, Detail: detail}.Write(w)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// newGatherer returns the part that answers /v1/status.
+// newGatherer returns the part that serves /v1/status.
 func (s *Server) newGatherer() *status.Gatherer {
 	return status.NewGatherer(status.Config{
 		Self: s.ID, Client: s.HTTPClient, Certificates: s.Certificates, Authorizer: s.Authorizer, Local: s.localStatus, OwnReport: s.report,
@@ -33,7 +33,7 @@ func (s *Server) report(after uint64) *status.CoordinatorReport {
 	m := s.FSM.Map()
 	r := &status.CoordinatorReport{
 		ID: s.ID, Cluster: s.cluster(m), Nodes: s.nodes(m).Nodes, Moves: s.moves(m), ReplaceAfter: mapjson.Seconds(cmp.Or(s.ReplaceAfter, rebalance.DefaultReplaceAfter)),
-		Unsettled: s.FSM.Unsettled(), Certificates: status.EndsOf(s.Certificates),
+		Unsettled: s.FSM.Unsettled(), Certificates: status.ExpiryOf(s.Certificates),
 		Events: mapjson.Events{LastEvent: s.FSM.LastEvent()},
 	}
 	if r.Events.LastEvent > after {
@@ -75,7 +75,7 @@ func (s *Server) countPlannedMoves(m *partition.Map) *int {
 		p.count = nil
 	}
 	p.isRunning = s.Scope.Go(func() {
-		count := len(partition.Plan(m, s.Rebalancer.Outlook().Options))
+		count := len(partition.Plan(m, s.Rebalancer.PlanState().Options))
 		p.Lock()
 		defer p.Unlock()
 		p.count = &count

@@ -14,31 +14,31 @@ import (
 )
 
 // Result is the result of an admin command about a node, a coordinator or settings. A
-// repeated command with the same operation ID returns the first result.
+// retried command with the same operation ID returns the first result.
 type Result struct {
-	Version     uint64                      `json:"version"` // the version of the map after the command
-	Node        partition.NodeID            `json:"node,omitempty"`
-	Membership  partition.Membership        `json:"membership"`
-	Weight      uint32                      `json:"weight,omitempty"`
-	Rebalance   partition.RebalanceSettings `json:"rebalance"`
-	Level       partition.Level             `json:"level"` // the level of the cluster after the command
-	Done        bool                        `json:"done"`  // Done is false in a preview, which changes nothing
-	Operation   string                      `json:"operation_id,omitempty"`
-	MayLose     string                      `json:"may_lose,omitempty"`    // possible data loss, for people
-	Incarnation uint64                      `json:"incarnation,omitempty"` // the node's incarnation that a preview is about
+	Version        uint64                      `json:"version"` // the version of the map after the command
+	Node           partition.NodeID            `json:"node,omitempty"`
+	Membership     partition.Membership        `json:"membership"`
+	Weight         uint32                      `json:"weight,omitempty"`
+	Rebalance      partition.RebalanceSettings `json:"rebalance"`
+	ClusterVersion partition.ClusterVersion    `json:"cluster_version"` // the cluster version after the command
+	Done           bool                        `json:"done"`            // Done is false in a preview, which changes nothing
+	Operation      string                      `json:"operation_id,omitempty"`
+	MayLose        string                      `json:"may_lose,omitempty"`    // possible data loss, for people
+	Incarnation    uint64                      `json:"incarnation,omitempty"` // the node's incarnation that a preview is about
 }
 
 // runAdminCommand applies or previews an admin command, as the leader.
 func (c *Commands) runAdminCommand(ctx context.Context, o protocol.AdminRequest) protocol.Reply {
 	op := adminOperation(&o)
-	answer := func(recorded state.OperationRecord) any { return newAdminResult(&op, recorded) }
+	response := func(recorded state.OperationRecord) any { return newAdminResult(&op, recorded) }
 	recorded, found, err := c.lookUpOperation(&op)
 	if err != nil || (found && !recorded.Unfinished) {
-		return operationReply(&op, recorded, err, answer)
+		return operationReply(&op, recorded, err, response)
 	}
 	if o.Action == protocol.ActionAddCoordinator || o.Action == protocol.ActionRemoveCoordinator || o.Action == protocol.ActionMoveCoordinator {
 		recorded, err = c.changeVoters(ctx, &op, &o)
-		return operationReply(&op, recorded, err, answer)
+		return operationReply(&op, recorded, err, response)
 	}
 	m := c.FSM.Map()
 	if m.ClusterID == "" {
@@ -47,12 +47,12 @@ func (c *Commands) runAdminCommand(ctx context.Context, o protocol.AdminRequest)
 	if c.FSM.IsFrozen() && o.Action != protocol.ActionAcceptStart {
 		return raftgroup.ErrorReply(op.name, state.ErrMapFrozen)
 	}
-	if o.Action == protocol.ActionFinishUpgrade { // a coordinator may just have started with another program
-		if err := c.Member.RecordLevels(ctx); err != nil {
-			return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("%s: record the levels of the coordinators: %v", op.name, err)}
+	if o.Action == protocol.ActionFinishUpgrade { // a coordinator may just have started with another binary
+		if err := c.Member.RecordClusterVersions(ctx); err != nil {
+			return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("%s: record the cluster versions of the coordinators: %v", op.name, err)}
 		}
 	}
-	preview := Result{Node: o.Node, Operation: o.Operation, Version: m.Version, Rebalance: m.Rebalance, Level: m.Level}
+	preview := Result{Node: o.Node, Operation: o.Operation, Version: m.Version, Rebalance: m.Rebalance, ClusterVersion: m.ClusterVersion}
 	command, err := c.planAdminCommand(m, &o, &preview)
 	switch previewOnly := o.Action == protocol.ActionRemove && o.DiskLost && !o.Confirmed; {
 	case previewOnly && err != nil:
@@ -60,19 +60,19 @@ func (c *Commands) runAdminCommand(ctx context.Context, o protocol.AdminRequest)
 	case previewOnly:
 		return okReply(m.Version, preview)
 	case err != nil:
-		recorded, err = c.recordRefusal(ctx, &op, err)
+		recorded, err = c.recordRejection(ctx, &op, err)
 	default:
 		c.avoidCancelledTargets(m, command)
 		recorded, err = c.applyOperation(ctx, &op, state.AdminCommand{Command: command, Note: preview.MayLose})
 	}
-	if err == nil && recorded.Refused == "" {
+	if err == nil && recorded.Rejected == "" {
 		c.log.Info("admin command applied", "command", op.name, "operation", op.id)
 	}
-	return operationReply(&op, recorded, err, answer)
+	return operationReply(&op, recorded, err, response)
 }
 
 // adminOperation returns the command's operation. The fingerprint does not depend on whether the
-// command is a preview, or which incarnation was previewed: a caller that repeats a command may
+// command is a preview, or which incarnation was previewed: a caller that retries a command may
 // preview it again.
 func adminOperation(o *protocol.AdminRequest) operation {
 	op := operation{name: o.Action.String(), id: o.Operation, node: o.Node}
@@ -93,7 +93,7 @@ func adminOperation(o *protocol.AdminRequest) operation {
 // newAdminResult returns the result of an applied command.
 func newAdminResult(op *operation, recorded state.OperationRecord) Result {
 	return Result{
-		Version: recorded.Version, Node: op.node, Membership: recorded.Membership, Weight: recorded.Weight, Rebalance: recorded.Rebalance, Level: recorded.Level,
+		Version: recorded.Version, Node: op.node, Membership: recorded.Membership, Weight: recorded.Weight, Rebalance: recorded.Rebalance, ClusterVersion: recorded.ClusterVersion,
 		Done: true, MayLose: recorded.Note, Operation: recorded.ID,
 	}
 }
@@ -113,7 +113,7 @@ func (c *Commands) planAdminCommand(m *partition.Map, o *protocol.AdminRequest, 
 	case protocol.ActionFinishUpgrade:
 		return c.FSM.Upgrade().Finish(m)
 	case protocol.ActionHoldUpgrade:
-		return state.HoldLevel{}, nil
+		return state.HoldClusterVersion{}, nil
 	case protocol.ActionRestore:
 		return state.SetRestore{Step: o.Restore, Mask: newLineage(0)}, nil
 	case protocol.ActionCancelMoves:
@@ -145,8 +145,8 @@ func (c *Commands) planAdminCommand(m *partition.Map, o *protocol.AdminRequest, 
 
 // planDiskRemoval returns the command that removes a node whose disk is given up.
 func (c *Commands) planDiskRemoval(m *partition.Map, n *partition.Node, o *protocol.AdminRequest, preview *Result) (state.Command, error) {
-	if m.Settings.Ephemeral { // the node may act until its lease has run out
-		return nil, fmt.Errorf("%w: the cluster is ephemeral: stop the program, and its node is removed within 4 s", state.ErrInvalid)
+	if m.Settings.Ephemeral { // the node may act until its lease has expired
+		return nil, fmt.Errorf("%w: the cluster is ephemeral: stop the process, and its node is removed within 4 s", state.ErrInvalid)
 	}
 	if o.IncarnationNumber != 0 && o.IncarnationNumber != n.IncarnationNumber {
 		return nil, fmt.Errorf("%w: the node was restarted: it has incarnation %d, and the preview had %d", state.ErrStale, n.IncarnationNumber, o.IncarnationNumber)
@@ -185,7 +185,7 @@ func lossWithoutNode(m *partition.Map, id partition.NodeID, health map[partition
 	case onlyReplicas > 0:
 		return fmt.Sprintf("%d partitions without another replica that has every acknowledged write; each then needs unsafe-recover", onlyReplicas)
 	case doubtful > 0:
-		return fmt.Sprintf("acknowledged writes of %d partitions whose other replicas are corrupt, or have restarted and may lack the end of their log", doubtful)
+		return fmt.Sprintf("acknowledged writes of %d partitions whose other replicas are corrupt, or have restarted and may lack the end of their WAL", doubtful)
 	case belowMin > 0:
 		return fmt.Sprintf("no acknowledged write; %d partitions accept no writes until they have another replica", belowMin)
 	}
@@ -229,7 +229,7 @@ func (c *Commands) chooseIncarnation(o *protocol.AdminRequest) (state.Command, e
 		command = &state.AcceptIncarnation{Node: u.Node, Store: u.Store, Incarnation: u.Incarnation, AcceptedIncarnation: u.AcceptedIncarnation}
 	}
 	if command == nil {
-		return nil, fmt.Errorf("%w: start the node with the right data directory, read why it is refused, and repeat the command", state.ErrNoUnsettledIncarnation)
+		return nil, fmt.Errorf("%w: start the node with the right data directory, read why it is rejected, and retry the command", state.ErrNoUnsettledIncarnation)
 	}
 	return *command, nil
 }

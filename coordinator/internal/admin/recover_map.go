@@ -17,7 +17,7 @@ type MapRecovery struct {
 	Behind bool `json:"behind"` // the map is frozen until recover-map
 	Done   bool `json:"done"`   // Done is false in a preview, which changes nothing
 	// ReportsRevision identifies the reports that a preview is based on. The command that confirms the
-	// preview repeats it.
+	// preview sends it back.
 	ReportsRevision uint64             `json:"reports_revision,omitempty"`
 	Version         uint64             `json:"version"`  // the map's version after the recovery; a preview has the present one
 	Reported        []partition.NodeID `json:"reported"` // the nodes that have reported their replicas
@@ -107,7 +107,7 @@ func (c *Commands) recoverMap(ctx context.Context, m protocol.RecoverMapRequest)
 	recorded, found, err := c.lookUpOperation(&op)
 	c.Nodes.WaitForOffers(ctx)
 	done := c.previewMapRecovery(m.LostNodes)
-	answer := func(recorded state.OperationRecord) any {
+	response := func(recorded state.OperationRecord) any {
 		done.Done = true
 		done.Behind = false
 		done.Version = recorded.Version
@@ -115,7 +115,7 @@ func (c *Commands) recoverMap(ctx context.Context, m protocol.RecoverMapRequest)
 		return done
 	}
 	if err != nil || found {
-		return operationReply(&op, recorded, err, answer)
+		return operationReply(&op, recorded, err, response)
 	}
 	preview := done
 	preview.Operation = op.id
@@ -126,14 +126,14 @@ func (c *Commands) recoverMap(ctx context.Context, m protocol.RecoverMapRequest)
 	case !m.Confirmed:
 		return okReply(preview.Version, preview)
 	case err != nil:
-		recorded, err = c.recordRefusal(ctx, &op, err)
+		recorded, err = c.recordRejection(ctx, &op, err)
 	default:
 		recorded, err = c.applyOperation(ctx, &op, state.AdminCommand{Command: command})
 	}
-	if err == nil && recorded.Refused == "" {
+	if err == nil && recorded.Rejected == "" {
 		c.log.Warn("map recovered by the operator", "version", recorded.Version, "partitions", len(preview.Partitions), "lost", preview.Lost, "operation", op.id)
 	}
-	return operationReply(&op, recorded, err, answer)
+	return operationReply(&op, recorded, err, response)
 }
 
 // planMapRecovery returns the state machine's command for a recovery.
@@ -146,15 +146,15 @@ func (c *Commands) planMapRecovery(m *protocol.RecoverMapRequest, preview *MapRe
 	case len(unknownNodes) > 0:
 		return nil, fmt.Errorf("%w: --lost names %s", state.ErrUnknownNode, joinIDs(unknownNodes))
 	case m.ReportsRevision != 0 && m.ReportsRevision != preview.ReportsRevision:
-		return nil, fmt.Errorf("%w: another node has reported; look at the new preview with --dry-run, then repeat the command", state.ErrStale)
+		return nil, fmt.Errorf("%w: another node has reported; look at the new preview with --dry-run, then retry the command", state.ErrStale)
 	case len(preview.Missing) > 0:
 		return nil, fmt.Errorf("%w: %s; start them, or name each with --lost if its disk is lost or its certificate is revoked", state.ErrReportsMissing, joinIDs(preview.Missing))
 	case len(preview.UnapprovedNodes) > 0:
-		return nil, fmt.Errorf("%w: %s; if its earlier process is stopped for good, and this is its data directory and not a copy, run holdfast accept-start; otherwise start the node at its known address, or name it with --lost",
+		return nil, fmt.Errorf("%w: %s; if its earlier process is permanently stopped, and this is its data directory and not a copy, run holdfast accept-start; otherwise start the node at its known address, or name it with --lost",
 			state.ErrOnlyReplica, joinIDs(preview.UnapprovedNodes))
 	}
-	table, _ := c.Nodes.ChooseAccess(preview.Reported, m.LostNodes)
-	return state.RecoverMap{ReportsRevision: preview.ReportsRevision, LostNodes: m.LostNodes, Access: table}, nil
+	policy, _ := c.Nodes.ChooseAccess(preview.Reported, m.LostNodes)
+	return state.RecoverMap{ReportsRevision: preview.ReportsRevision, LostNodes: m.LostNodes, Access: policy}, nil
 }
 
 // unknownNodes returns the nodes that neither the map nor a report names.

@@ -38,10 +38,10 @@ var (
 // recoverPartition applies or previews recover and unsafe-recover, as the leader.
 func (c *Commands) recoverPartition(ctx context.Context, m protocol.RecoverPartitionRequest) protocol.Reply {
 	op := recoverOperation(&m)
-	answer := func(recorded state.OperationRecord) any { return newPartitionRecovery(&op, recorded) }
+	response := func(recorded state.OperationRecord) any { return newPartitionRecovery(&op, recorded) }
 	recorded, found, err := c.lookUpOperation(&op)
 	if err != nil || found {
-		return operationReply(&op, recorded, err, answer)
+		return operationReply(&op, recorded, err, response)
 	}
 	if c.FSM.IsFrozen() {
 		return raftgroup.ErrorReply(op.name, state.ErrMapFrozen)
@@ -53,18 +53,18 @@ func (c *Commands) recoverPartition(ctx context.Context, m protocol.RecoverParti
 	case previewOnly && err != nil:
 		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", op.name, err)}
 	case previewOnly:
-		preview.Next = "send it again with confirm: true to do it"
+		preview.Next = "resend it with confirm: true to do it"
 		return okReply(current.Version, preview)
 	case err != nil:
-		recorded, err = c.recordRefusal(ctx, &op, err)
+		recorded, err = c.recordRejection(ctx, &op, err)
 	default:
 		recorded, err = c.applyOperation(ctx, &op, state.AdminCommand{Command: command, Node: preview.Node, Note: preview.MayLose})
 	}
-	if err == nil && recorded.Refused == "" {
+	if err == nil && recorded.Rejected == "" {
 		c.log.Warn("partition recovered by the operator", "partition", m.Partition.String(), "node", recorded.Node, "unsafe", m.AllowDataLoss, "epoch", recorded.Epoch,
 			"operation", op.id)
 	}
-	return operationReply(&op, recorded, err, answer)
+	return operationReply(&op, recorded, err, response)
 }
 
 // recoverOperation returns the command's operation. The fingerprint does not depend on the node and the
@@ -95,8 +95,8 @@ func (c *Commands) planPartitionRecovery(current *partition.Map, m *protocol.Rec
 	case m.Epoch != 0 && m.Epoch != config.Epoch:
 		return nil, preview, fmt.Errorf("%w: the partition is in epoch %d, and the preview was for epoch %d", state.ErrStale, config.Epoch, m.Epoch)
 	}
-	if current.Settings.Ephemeral && m.AllowDataLoss { // the old primary may act until its lease has run out
-		return nil, preview, fmt.Errorf("%w: the cluster is ephemeral: the partition starts empty by itself, some 4 s after its last server has ended", state.ErrInvalid)
+	if current.Settings.Ephemeral && m.AllowDataLoss { // the old primary may act until its lease has expired
+		return nil, preview, fmt.Errorf("%w: the cluster is ephemeral: the partition starts empty by itself, some 4 s after its last server has exited", state.ErrInvalid)
 	}
 	preview.Epoch = config.Epoch
 	health := c.Detector.Health(current)
@@ -129,7 +129,7 @@ func planSafeRecovery(config *partition.Configuration, health map[partition.Node
 	case eligible && health[preview.Node].IsCorrupt(config.ID):
 		return nil, preview, fmt.Errorf("%w on %s: choose one of %s", errCorruptReplica, preview.Node, joinNodes(intact))
 	case preview.Node == "", eligible && health[preview.Node].State != liveness.Live:
-		return nil, preview, fmt.Errorf("%w of those with eligible replicas (%s): start one of them, then repeat the command", errNoLiveNode, joinNodes(intact))
+		return nil, preview, fmt.Errorf("%w of those with eligible replicas (%s): start one of them, then retry the command", errNoLiveNode, joinNodes(intact))
 	}
 	return state.RecoverPartition{Partition: preview.Partition, Node: preview.Node, Epoch: config.Epoch}, preview, nil
 }
@@ -139,7 +139,7 @@ func (c *Commands) planUnsafeRecovery(config *partition.Configuration, health ma
 	candidates := c.recoveryCandidates(config, health)
 	if preview.Node == "" && len(candidates) > 0 {
 		if unreported := unreportedCandidates(candidates); len(unreported) > 0 {
-			return nil, preview, fmt.Errorf("%w: %v; start those nodes and repeat the command, or choose a replica with --node", errUnreportedReplica, unreported)
+			return nil, preview, fmt.Errorf("%w: %v; start those nodes and retry the command, or choose a replica with --node", errUnreportedReplica, unreported)
 		}
 		preview.Node = candidates[0].node
 	}
@@ -259,7 +259,7 @@ func (a candidate) possibleLoss() string {
 	case a.corrupt:
 		text += ", and whatever is corrupt in it"
 	case a.unverified && (a.inSync || a.eligible):
-		text = "the last writes before its node restarted, if the disk has damaged the end of the log; " +
+		text = "the last writes before its node restarted, if the disk has damaged the end of the WAL; " +
 			"a learner may still have them, so first copy its data directory for holdfast salvage"
 	case a.inSync:
 		text = "no acknowledged write, because the replica is in sync"

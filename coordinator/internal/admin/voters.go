@@ -18,14 +18,14 @@ import (
 // be ready before a change. A wait takes at most half of the time that the command has left.
 const memberTimeout = 15 * time.Second
 
-// refusal is the leader's reason not to apply an admin command.
-type refusal struct{ error }
+// rejection is the leader's reason not to apply an admin command.
+type rejection struct{ error }
 
-func refused(format string, args ...any) error { return refusal{fmt.Errorf(format, args...)} }
+func rejectf(format string, args ...any) error { return rejection{fmt.Errorf(format, args...)} }
 
 // changeVoters adds, moves or removes a coordinator, as the leader.
 //
-// This takes several steps. The operation is recorded as unfinished before the first, so a repeated
+// This takes several steps. The operation is recorded as unfinished before the first, so a retried
 // command continues where the last attempt stopped. It never removes a later data directory.
 func (c *Commands) changeVoters(ctx context.Context, op *operation, o *protocol.AdminRequest) (state.OperationRecord, error) {
 	select {
@@ -46,10 +46,10 @@ func (c *Commands) changeVoters(ctx context.Context, op *operation, o *protocol.
 	default:
 		known, err = c.removeCoordinator(ctx, op, known)
 	}
-	if errors.As(err, new(refusal)) {
-		return c.recordRefusal(ctx, op, err)
+	if errors.As(err, new(rejection)) {
+		return c.recordRejection(ctx, op, err)
 	}
-	if err == nil && known.Refused == "" {
+	if err == nil && known.Rejected == "" {
 		c.log.Warn("admin command applied", "command", op.name, "operation", op.id)
 	}
 	return known, err
@@ -65,20 +65,20 @@ func (c *Commands) removeCoordinator(ctx context.Context, op *operation, progres
 	case progress.Unfinished && m.Store != progress.RemovedStore:
 		return c.finishOperation(ctx, op, event)
 	case !isMember:
-		return progress, refused("it is no member of the group; want one of %v", members.IDs())
+		return progress, rejectf("it is no member of the group; want one of %v", members.IDs())
 	case len(remaining) == 0:
-		return progress, refused("it is the last coordinator: add another one first")
+		return progress, rejectf("it is the last coordinator: add another one first")
 	}
 	progress, err := c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true, RemovedStore: m.Store})
 	if err != nil || !progress.Unfinished {
 		return progress, err
 	}
-	unmet, err := c.voters.Survey(ctx, memberTimeout, func(answers raftgroup.Answers) error { return checkMajority(remaining, answers) })
+	unmet, err := c.voters.Survey(ctx, memberTimeout, func(replies raftgroup.Replies) error { return checkMajority(remaining, replies) })
 	switch {
 	case err != nil:
 		return progress, err
 	case unmet != nil:
-		return progress, refusal{unmet}
+		return progress, rejection{unmet}
 	case m.ID == c.ID:
 		c.Member.TransferLeadership(ctx)
 		return progress, fmt.Errorf("%w: %s leads, and another coordinator must take over first", raftgroup.ErrNotApplied, m.ID)
@@ -90,8 +90,8 @@ func (c *Commands) removeCoordinator(ctx context.Context, op *operation, progres
 }
 
 // checkMajority returns an error unless a majority of the voters after a change is ready.
-func checkMajority(voters raftgroup.Group, answers raftgroup.Answers) error {
-	missing := slices.DeleteFunc(voters.IDs(), answers.IsReady)
+func checkMajority(voters raftgroup.Group, replies raftgroup.Replies) error {
+	missing := slices.DeleteFunc(voters.IDs(), replies.IsReady)
 	if n := len(voters) - len(missing); n <= len(voters)/2 {
 		return fmt.Errorf("only %d of the %d coordinators that would vote are ready, want a majority: first start or remove %v", n, len(voters), missing)
 	}
@@ -108,7 +108,7 @@ func (c *Commands) addCoordinator(ctx context.Context, op *operation, progress s
 	case !isMember:
 		m, err = c.checkAddition(ctx, members, string(op.node), addr)
 	case m.Addr != addr || (!m.Joining && !progress.Unfinished):
-		err = refused("it is a member already, at %s. If its data directory is lost, first run holdfast coordinators remove %s", m.DialAddr(), m.ID)
+		err = rejectf("it is a member already, at %s. If its data directory is lost, first run holdfast coordinators remove %s", m.DialAddr(), m.ID)
 	}
 	if err != nil {
 		return progress, err
@@ -132,38 +132,38 @@ func (c *Commands) addCoordinator(ctx context.Context, op *operation, progress s
 // checkAddition returns the coordinator that waits at an address, as a joining member.
 func (c *Commands) checkAddition(ctx context.Context, members raftgroup.Group, id, addr string) (none raftgroup.GroupMember, err error) {
 	if len(members) >= raftgroup.MaxMembers {
-		return none, refused("the group has %d members, and may have no more: remove one first", len(members))
+		return none, rejectf("the group has %d members, and may have no more: remove one first", len(members))
 	}
 	for _, m := range members {
 		if m.FlagAddr != "" { // the new member would get the old address
-			return none, refused("only --initial-cluster has the address of %s: first run holdfast coordinators move %[1]s %s", m.ID, m.FlagAddr)
+			return none, rejectf("only --initial-cluster has the address of %s: first run holdfast coordinators move %[1]s %s", m.ID, m.FlagAddr)
 		}
 	}
 	h, err := c.probe(ctx, members, id, addr)
 	if err == nil && h.ClusterID != "" {
-		err = refused("its data directory has been in a group: start it with an empty one")
+		err = rejectf("its data directory has been in a group: start it with an empty one")
 	}
 	return raftgroup.GroupMember{ID: id, Store: h.Store, Addr: addr, Joining: true}, err
 }
 
 // promote gives a joining member its vote, when it has the log, and is connected to the other members and the nodes.
 func (c *Commands) promote(ctx context.Context, m raftgroup.GroupMember) error {
-	if err := c.Member.RecordLevels(ctx); err != nil { // from here on, the level rises only if the member knows it
+	if err := c.Member.RecordClusterVersions(ctx); err != nil { // from here on, the cluster version is raised only if the member knows it
 		return err
 	}
 	m.Joining = false
 	voters := append(c.Member.Members().Voting(), m)
-	unmet, err := c.voters.Survey(ctx, memberTimeout, func(answers raftgroup.Answers) error {
-		if !answers.IsReady(m.ID) {
+	unmet, err := c.voters.Survey(ctx, memberTimeout, func(replies raftgroup.Replies) error {
+		if !replies.IsReady(m.ID) {
 			return errors.New("it has not caught up; see its log")
 		}
-		if err := c.checkReached(m.ID, answers); err != nil {
+		if err := c.checkReached(m.ID, replies); err != nil {
 			return err
 		}
-		return checkMajority(voters, answers)
+		return checkMajority(voters, replies)
 	})
 	if unmet != nil {
-		return refused("%w. It stays in the group without a vote: repeat the command, or run holdfast coordinators remove %s", unmet, m.ID)
+		return rejectf("%w. It stays in the group without a vote: retry the command, or run holdfast coordinators remove %s", unmet, m.ID)
 	} else if err != nil {
 		return err
 	}
@@ -171,14 +171,14 @@ func (c *Commands) promote(ctx context.Context, m raftgroup.GroupMember) error {
 }
 
 // checkReached returns an error unless the ready members and all live nodes reach a member.
-func (c *Commands) checkReached(member string, answers raftgroup.Answers) error {
-	own := answers[member]
-	for id, other := range answers {
-		if id != member && answers.IsReady(id) && !(slices.Contains(own.Connected, id) && slices.Contains(other.Connected, member)) {
+func (c *Commands) checkReached(member string, replies raftgroup.Replies) error {
+	own := replies[member]
+	for id, other := range replies {
+		if id != member && replies.IsReady(id) && !(slices.Contains(own.Connected, id) && slices.Contains(other.Connected, member)) {
 			return fmt.Errorf("it and %s do not reach each other", id)
 		}
 	}
-	if want := answers[c.ID].LiveNodes; own.LiveNodes < want {
+	if want := replies[c.ID].LiveNodes; own.LiveNodes < want {
 		return fmt.Errorf("only %d of %d live nodes reach it", own.LiveNodes, want)
 	}
 	return nil
@@ -190,7 +190,7 @@ func (c *Commands) moveCoordinator(ctx context.Context, op *operation, progress 
 	m, isMember := members.Find(string(op.node))
 	switch {
 	case !isMember:
-		return progress, refused("it is no member of the group; want one of %v", members.IDs())
+		return progress, rejectf("it is no member of the group; want one of %v", members.IDs())
 	case progress.Unfinished && m.Addr == addr:
 		return c.finishMove(ctx, op, m)
 	}
@@ -200,9 +200,9 @@ func (c *Commands) moveCoordinator(ctx context.Context, op *operation, progress 
 	case err != nil:
 		return progress, err
 	case h.Store != m.Store:
-		return progress, refused("it runs there with another data directory: bring its own along, or remove it and add it")
+		return progress, rejectf("it runs there with another data directory: bring its own along, or remove it and add it")
 	case c.voters.RunsElsewhere(h):
-		return progress, refused("another process runs with a copy of its data directory at %s: stop one of them", m.DialAddr())
+		return progress, rejectf("another process runs with a copy of its data directory at %s: stop one of them", m.DialAddr())
 	}
 	progress, err := c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true})
 	if err != nil || !progress.Unfinished {
@@ -215,22 +215,22 @@ func (c *Commands) moveCoordinator(ctx context.Context, op *operation, progress 
 	return c.finishMove(ctx, op, m)
 }
 
-// finishMove waits until the members that answer use a member's new address, and the nodes reach it. Otherwise a
+// finishMove waits until the members that reply use a member's new address, and the nodes reach it. Otherwise a
 // script could move all coordinators before the nodes have learned of one.
 func (c *Commands) finishMove(ctx context.Context, op *operation, m raftgroup.GroupMember) (state.OperationRecord, error) {
-	unmet, err := c.voters.Survey(ctx, memberTimeout, func(answers raftgroup.Answers) error {
-		if m.ID == c.ID && answers[m.ID].LiveNodes == 0 && len(c.FSM.Map().Nodes) > 0 {
+	unmet, err := c.voters.Survey(ctx, memberTimeout, func(replies raftgroup.Replies) error {
+		if m.ID == c.ID && replies[m.ID].LiveNodes == 0 && len(c.FSM.Map().Nodes) > 0 {
 			return errors.New("no node reaches it: restart the nodes one after another, with that address in --coordinators")
 		}
-		for id := range answers {
-			if !answers.IsReady(id) { // it may not have the new address yet
+		for id := range replies {
+			if !replies.IsReady(id) { // it may not have the new address yet
 				return fmt.Errorf("%s is not ready; see its log", id)
 			}
 		}
-		return c.checkReached(m.ID, answers)
+		return c.checkReached(m.ID, replies)
 	})
 	if unmet != nil {
-		return state.OperationRecord{}, refused("the group has the new address, but %w. Mend that, and repeat the command", unmet)
+		return state.OperationRecord{}, rejectf("the group has the new address, but %w. Fix that, and retry the command", unmet)
 	} else if err != nil {
 		return state.OperationRecord{}, markPartlyApplied(err)
 	}
@@ -241,24 +241,24 @@ func (c *Commands) finishMove(ctx context.Context, op *operation, m raftgroup.Gr
 func (c *Commands) probe(ctx context.Context, members raftgroup.Group, id, addr string) (protocol.Handshake, error) {
 	for _, m := range members {
 		if m.ID != id && (m.Addr == addr || m.FlagAddr == addr) {
-			return protocol.Handshake{}, refused("the group has %s at that address", m.ID)
+			return protocol.Handshake{}, rejectf("the group has %s at that address", m.ID)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, lifecycle.ShareOf(ctx, memberTimeout))
 	defer cancel()
 	h, err := c.voters.Probe(ctx, id, addr)
 	switch {
-	case errors.Is(err, transport.ErrRefused):
-		err = refusal{err}
+	case errors.Is(err, transport.ErrRejected):
+		err = rejection{err}
 	case err != nil:
-		err = refused("%w; start it there, then repeat the command", err)
+		err = rejectf("%w; start it there, then retry the command", err)
 	}
 	return h, err
 }
 
 // finishOperation applies the last step of an operation, with the text of its event.
 func (c *Commands) finishOperation(ctx context.Context, op *operation, event string) (state.OperationRecord, error) {
-	if err := c.Member.RecordLevels(ctx); err != nil { // a removed coordinator holds no upgrade back
+	if err := c.Member.RecordClusterVersions(ctx); err != nil { // a removed coordinator holds no upgrade back
 		return state.OperationRecord{}, markPartlyApplied(err)
 	}
 	known, err := c.applyOperation(ctx, op, state.AdminCommand{Event: event})
@@ -269,7 +269,7 @@ func (c *Commands) finishOperation(ctx context.Context, op *operation, event str
 // operation were applied.
 func markPartlyApplied(err error) error {
 	if errors.Is(err, raftgroup.ErrNotApplied) {
-		return fmt.Errorf("%w: the command is partly applied; repeat it to complete it: %v", raftgroup.ErrOutcomeUnknown, err) //nolint:errorlint // the error must not match raftgroup.ErrNotApplied
+		return fmt.Errorf("%w: the command is partly applied; retry it to complete it: %v", raftgroup.ErrOutcomeUnknown, err) //nolint:errorlint // the error must not match raftgroup.ErrNotApplied
 	}
 	return err
 }

@@ -21,14 +21,14 @@ import (
 // FSM is the state that this coordinator has applied. It implements raft.FSM, and is safe for
 // concurrent use.
 type FSM struct {
-	current       atomic.Pointer[partition.Map]
-	changed       chan struct{}                // changed has an element after a change, for the map stream
-	access        atomic.Pointer[access.Table] // access is nil before the cluster exists
-	rightsLostAt  atomic.Uint64                // the version of the last access table with which a caller may have lost a right
-	accessChanged chan struct{}                // accessChanged has an element after a change, for the access stream
-	generation    atomic.Uint64
-	onFailure     func(error)
-	onAccess      func(*access.Table)
+	current           atomic.Pointer[partition.Map]
+	changed           chan struct{}                 // changed has an element after a change, for the map stream
+	access            atomic.Pointer[access.Policy] // access is nil before the cluster exists
+	permissionsLostAt atomic.Uint64                 // the version of the last RBAC policy with which a caller may have lost a permission
+	accessChanged     chan struct{}                 // accessChanged has an element after a change, for the access stream
+	generation        atomic.Uint64
+	onFailure         func(error)
+	onAccess          func(*access.Policy)
 
 	mu struct {
 		sync.Mutex
@@ -39,8 +39,8 @@ type FSM struct {
 }
 
 // New returns a state without a cluster. onFailure is called once, if an entry cannot be applied.
-// onAccess is called with each access table before the change has a result, and must not block.
-func New(onFailure func(error), onAccess func(*access.Table)) *FSM {
+// onAccess is called with each RBAC policy before the change has a result, and must not block.
+func New(onFailure func(error), onAccess func(*access.Policy)) *FSM {
 	f := &FSM{changed: make(chan struct{}, 1), accessChanged: make(chan struct{}, 1), onFailure: onFailure, onAccess: onAccess}
 	f.mu.machine = state.New()
 	f.mu.nextMap = make(chan struct{})
@@ -55,16 +55,16 @@ func (f *FSM) Map() *partition.Map { return f.current.Load() }
 // receives from the channel.
 func (f *FSM) MapChanged() <-chan struct{} { return f.changed }
 
-// Access returns the newest access table applied here, or nil before the cluster exists.
-func (f *FSM) Access() *access.Table { return f.access.Load() }
+// Access returns the newest RBAC policy applied here, or nil before the cluster exists.
+func (f *FSM) Access() *access.Policy { return f.access.Load() }
 
-// AccessChanged is MapChanged for the access table and its stream.
+// AccessChanged is MapChanged for the RBAC policy and its stream.
 func (f *FSM) AccessChanged() <-chan struct{} { return f.accessChanged }
 
-// RightsLostAt returns the version of the last access table with which a caller may have lost a right.
-func (f *FSM) RightsLostAt() uint64 { return f.rightsLostAt.Load() }
+// PermissionsLostAt returns the version of the last RBAC policy with which a caller may have lost a permission.
+func (f *FSM) PermissionsLostAt() uint64 { return f.permissionsLostAt.Load() }
 
-// AccessVersion returns the version of the newest access table applied here, or 0.
+// AccessVersion returns the version of the newest RBAC policy applied here, or 0.
 func (f *FSM) AccessVersion() uint64 {
 	if t := f.access.Load(); t != nil {
 		return t.Version
@@ -104,16 +104,16 @@ func (f *FSM) apply(l *raft.Log) (r state.Result, err error) {
 	return f.mu.machine.ApplyEntry(l.Term, l.Index, max(0, access.TimeOf(l.AppendedAt)), l.Data) // Raft replicates the leader's time with the entry
 }
 
-// publish makes the state machine's map and access table visible to readers. isRestored means that they come from a
+// publish makes the state machine's map and RBAC policy visible to readers. isRestored means that they come from a
 // snapshot, which does not show the changes before. The caller holds mu.
 func (f *FSM) publish(isRestored bool) {
 	f.generation.Store(f.mu.machine.Generation())
-	if t := f.mu.machine.Access(); t != f.access.Load() {
-		if earlier := f.access.Load(); t != nil && (earlier == nil || isRestored || !t.KeepsRights(earlier)) {
-			f.rightsLostAt.Store(t.Version)
+	if p := f.mu.machine.Access(); p != f.access.Load() {
+		if earlier := f.access.Load(); p != nil && (earlier == nil || isRestored || !p.KeepsPermissions(earlier)) {
+			f.permissionsLostAt.Store(p.Version)
 		}
-		f.onAccess(t) // onAccess comes first, so no caller is judged by an older table than AccessVersion says
-		f.access.Store(t)
+		f.onAccess(p) // onAccess comes first, so no caller is authorized against an older policy than AccessVersion says
+		f.access.Store(p)
 		select {
 		case f.accessChanged <- struct{}{}:
 		default:
@@ -215,14 +215,14 @@ func (f *FSM) LastEvent() uint64 {
 	return f.mu.machine.LastEvent()
 }
 
-// EventState returns the conditions that go on, and what else a leader needs to record events.
+// EventState returns the conditions that persist, and what else a leader needs to record events.
 func (f *FSM) EventState() state.EventState {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mu.machine.EventState()
 }
 
-// Upgrade returns what decides when the level rises.
+// Upgrade returns what decides when the cluster version is raised.
 func (f *FSM) Upgrade() state.Upgrade {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -268,18 +268,18 @@ func (f *FSM) CompareStamp(s partition.Stamp) state.StampRelation {
 	return f.mu.machine.CompareStamp(s)
 }
 
-// HasLostAccess reports whether the coordinators cannot recognise their own access tables.
+// HasLostAccess reports whether the coordinators cannot recognise their own RBAC policies.
 func (f *FSM) HasLostAccess() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mu.machine.HasLostAccess()
 }
 
-// CheckAdoptAccess returns why the access table of a node would not be adopted now, or nil.
-func (f *FSM) CheckAdoptAccess(t *access.Table) error {
+// CheckAdoptAccess returns why the RBAC policy of a node would not be adopted now, or nil.
+func (f *FSM) CheckAdoptAccess(p *access.Policy) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.mu.machine.CheckAdoptAccess(t)
+	return f.mu.machine.CheckAdoptAccess(p)
 }
 
 // PlanRecovery returns what recover-map would change now.

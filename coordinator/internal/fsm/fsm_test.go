@@ -32,7 +32,7 @@ func applyEntry(t *testing.T, f *FSM, index uint64, c state.Command) state.Resul
 func TestUnknownCommandStopsCoordinator(t *testing.T) {
 	t.Parallel()
 	var stopped error
-	f := New(func(err error) { stopped = err }, func(*access.Table) {})
+	f := New(func(err error) { stopped = err }, func(*access.Policy) {})
 	next := f.NextMap()
 	if r := applyEntry(t, f, 3, createCluster); r.Err != nil {
 		t.Fatal(r.Err)
@@ -56,7 +56,7 @@ func TestUnknownCommandStopsCoordinator(t *testing.T) {
 
 func TestSnapshotRestoresMap(t *testing.T) {
 	t.Parallel()
-	f := New(func(err error) { t.Error(err) }, func(*access.Table) {})
+	f := New(func(err error) { t.Error(err) }, func(*access.Policy) {})
 	for i, c := range []state.Command{
 		createCluster,
 		state.RegisterNode{Node: partition.Node{ID: "n1", Store: 5, IncarnationNumber: 1, PeerAddr: "h:1"}},
@@ -81,7 +81,7 @@ func TestSnapshotRestoresMap(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	restored := New(func(err error) { t.Error(err) }, func(*access.Table) {})
+	restored := New(func(err error) { t.Error(err) }, func(*access.Policy) {})
 	if err := restored.Restore(content); err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +98,7 @@ func TestSnapshotRestoresMap(t *testing.T) {
 func TestPanicStopsCoordinator(t *testing.T) {
 	t.Parallel()
 	var stopped error
-	f := New(func(err error) { stopped = err }, func(*access.Table) {})
+	f := New(func(err error) { stopped = err }, func(*access.Policy) {})
 	f.mu.machine = nil
 	if r := applyEntry(t, f, 3, createCluster); r.Err == nil || stopped == nil || !strings.Contains(stopped.Error(), "panic") {
 		t.Errorf("got result %+v and error %v, want the panic", r, stopped)

@@ -1,6 +1,6 @@
 // Package lifecycle ties the parts of a coordinator to one lifetime. Each part starts its goroutines and
 // registers its connections with the coordinator's Scope. So a failure or a panic in one part stops
-// all parts, and the coordinator's end waits for all of them. The package never ends the process.
+// all parts, and the coordinator's shutdown waits for all of them. The package never terminates the process.
 package lifecycle
 
 import (
@@ -24,7 +24,7 @@ var errStopping = errors.New("the coordinator is stopping")
 type Scope struct {
 	log       *slog.Logger
 	startedAt time.Time
-	ctx       context.Context // ctx ends when the coordinator stops
+	ctx       context.Context // ctx is cancelled when the coordinator stops
 	cancel    context.CancelFunc
 	shutDown  func(context.Context) error
 
@@ -50,7 +50,7 @@ func New(log *slog.Logger, shutDown func(context.Context) error) *Scope {
 	return s
 }
 
-// Context returns a context that ends when the coordinator stops.
+// Context returns a context that is cancelled when the coordinator stops.
 func (s *Scope) Context() context.Context { return s.ctx }
 
 // Logger returns the coordinator's logger.
@@ -75,7 +75,7 @@ func (s *Scope) Go(work func()) bool {
 }
 
 // StopOnPanic turns a panic into a failure of the coordinator. The process may have other work to do,
-// and must not end. Every goroutine of the coordinator defers StopOnPanic.
+// and must not exit. Every goroutine of the coordinator defers StopOnPanic.
 func (s *Scope) StopOnPanic() {
 	if p := recover(); p != nil {
 		s.Fail(panicError(p))
@@ -104,7 +104,7 @@ func (s *Scope) CloseOnStop(closer func() error) error {
 	return nil
 }
 
-// Fail stops the coordinator because of an error. Fail does not wait for the end.
+// Fail stops the coordinator because of an error. Fail does not wait for the shutdown.
 func (s *Scope) Fail(err error) {
 	if s.Stop(context.Background(), err) {
 		s.log.Error("coordinator stops", "err", err)
@@ -112,7 +112,7 @@ func (s *Scope) Fail(err error) {
 }
 
 // Stop begins to stop the coordinator, and passes ctx to shutDown. It returns false if the coordinator
-// is stopping already. A reason ends Context at once. A nil reason means that the program has asked for
+// is stopping already. A reason cancels Context at once. A nil reason means that the application has asked for
 // the stop: the goroutines then run on until Cancel.
 func (s *Scope) Stop(ctx context.Context, reason error) (first bool) {
 	s.stopOnce.Do(func() {
@@ -132,7 +132,7 @@ func (s *Scope) Stop(ctx context.Context, reason error) (first bool) {
 	return first
 }
 
-// Cancel ends Context.
+// Cancel cancels Context.
 func (s *Scope) Cancel() { s.cancel() }
 
 // CloseAndWait runs all closers at the same time, and then waits for all goroutines. If the disk hangs,
@@ -145,11 +145,11 @@ func (s *Scope) CloseAndWait() error {
 		closing.Go(func() { errs[i] = closer() })
 	}
 	closing.Wait()
-	_ = s.Step("end goroutines", func() error { s.running.goroutines.Wait(); return nil })
+	_ = s.Step("stop goroutines", func() error { s.running.goroutines.Wait(); return nil })
 	return errors.Join(errs...)
 }
 
-// Wait waits until shutDown has returned, and returns its error. If ctx ends first, hasStopped is false.
+// Wait waits until shutDown has returned, and returns its error. If ctx is done first, hasStopped is false.
 func (s *Scope) Wait(ctx context.Context) (hasStopped bool, err error) {
 	select {
 	case <-s.stopped:

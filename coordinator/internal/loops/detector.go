@@ -79,12 +79,12 @@ func (d *Detector) SuspectedNodes(m *partition.Map) []partition.NodeID {
 	return out
 }
 
-// JudgeClaim decides whether a registering incarnation may replace the one in the map: see
-// liveness.Detector.JudgeClaim.
-func (d *Detector) JudgeClaim(m *partition.Map, claimant *partition.Node, connected bool) (liveness.ClaimResult, partition.Incarnation) {
+// EvaluateClaim decides whether a registering incarnation may replace the one in the map: see
+// liveness.Detector.EvaluateClaim.
+func (d *Detector) EvaluateClaim(m *partition.Map, claimant *partition.Node, connected bool) (liveness.ClaimResult, partition.Incarnation) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.mu.detector.JudgeClaim(d.scope.Now(), m, claimant, connected)
+	return d.mu.detector.EvaluateClaim(d.scope.Now(), m, claimant, connected)
 }
 
 // Report returns the last report of a node's incarnation. The report is empty if there is none.
@@ -113,18 +113,18 @@ func (d *Detector) tick(m *partition.Map) []state.Command {
 	return d.mu.detector.Tick(d.scope.Now(), m)
 }
 
-// judgeChanges applies rule C4 to changes that nodes propose. It leaves out a change that is too early
+// evaluateChanges applies rule C4 to changes that nodes propose. It leaves out a change that is too early
 // to decide; the node proposes that change again.
-func (d *Detector) judgeChanges(changes []partition.Change) []partition.Change {
+func (d *Detector) evaluateChanges(changes []partition.Change) []partition.Change {
 	m := d.fsm.Map()
-	judged := make([]partition.Change, 0, len(changes))
+	evaluated := make([]partition.Change, 0, len(changes))
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.scope.Now()
 	for i := range changes {
-		if v, decided := d.mu.detector.JudgeAccusation(now, m, changes[i]); decided {
-			judged = append(judged, v)
+		if v, decided := d.mu.detector.EvaluateAccusation(now, m, changes[i]); decided {
+			evaluated = append(evaluated, v)
 		}
 	}
-	return judged
+	return evaluated
 }

@@ -23,13 +23,13 @@ const (
 	maxConditionChanges = 256
 	// maxReports limits the reports of other coordinators that wait for a survey.
 	maxReports = 16
-	// minOutage is the shortest time without a leader that is a fault, unless elections take longer.
+	// minOutage is the shortest time without a leader that counts as an outage, unless elections take longer.
 	minOutage = 2 * time.Second
 	// connectTime is how long a new leader waits before it reports a coordinator that it does not reach.
 	connectTime = 3 * time.Second
 )
 
-// quietTime returns how long a condition must be absent before it ends. A fault that comes and goes faster
+// quietTime returns how long a condition must be absent before it ends. A condition that comes and goes faster
 // has one pair of events.
 func quietTime(kind state.ConditionKind) time.Duration {
 	switch kind {
@@ -37,7 +37,7 @@ func quietTime(kind state.ConditionKind) time.Duration {
 		return time.Second
 	case state.MoveStuck, state.LearnerGivenUp: // a new leader finds stuck moves after 30 s, and a primary pauses a learner
 		return time.Minute
-	case state.ProcessRefused: // the process has exited, and the operator needs time to see why
+	case state.ProcessRejected: // the process has exited, and the operator needs time to see why
 		return 10 * time.Minute
 	default:
 		return 10 * time.Second
@@ -51,12 +51,12 @@ func (l *Loops) eventsLoop() {
 	for l.Scope.WaitTick(eventsInterval) {
 		term := l.Member.Term()
 		now := l.Scope.Now()
-		l.Member.StoreLevel()
+		l.Member.StoreClusterVersion()
 		if !l.Member.Leading() {
 			l.sendReport()
 			continue
 		}
-		l.tendLevel()
+		l.tendClusterVersion()
 		if r == nil || r.term != term {
 			r = newRecorder(term, now)
 		}
@@ -65,7 +65,7 @@ func (l *Loops) eventsLoop() {
 			continue // the nodes are still connecting
 		}
 		v := l.survey(now-r.electedAt >= connectTime)
-		if isFrozen { // the map names incarnations that may have ended long ago
+		if isFrozen { // the map names incarnations that may have exited long ago
 			v.forgetNodes()
 		}
 		recorded := l.FSM.EventState()
@@ -82,19 +82,19 @@ func (l *Loops) eventsLoop() {
 	}
 }
 
-// ownReport returns the faults that this coordinator knows of itself, and its refusals since the last call.
+// ownReport returns this coordinator's findings about itself, and its rejections since the last call.
 func (l *Loops) ownReport() protocol.CoordinatorReport {
-	report := protocol.CoordinatorReport{Coordinator: l.ID, Refusals: l.Member.Discovery().TakeRefusals(), ConnectionLimit: int64(l.ReachedConnectionLimit())}
+	report := protocol.CoordinatorReport{Coordinator: l.ID, Rejections: l.Member.Discovery().TakeRejections(), ConnectionLimit: int64(l.ReachedConnectionLimit())}
 	if end := l.ExpiringCertificate(); !end.IsZero() {
 		report.CertificateExpires = end.Unix()
 	}
 	return report
 }
 
-// sendReport tells the leader of this coordinator's faults, if there are any. It does not retry: a fault that
-// goes on is in the next report.
+// sendReport tells the leader of this coordinator's findings, if there are any. It does not retry: a finding that
+// continues is in the next report.
 func (l *Loops) sendReport() {
-	if report := l.ownReport(); len(report.Refusals) > 0 || report.CertificateExpires != 0 || report.ConnectionLimit != 0 {
+	if report := l.ownReport(); len(report.Rejections) > 0 || report.CertificateExpires != 0 || report.ConnectionLimit != 0 {
 		ctx, cancel := context.WithTimeout(l.Scope.Context(), time.Second)
 		defer cancel()
 		l.Member.Forward(ctx, protocol.Encode(report), 0)
@@ -118,7 +118,7 @@ func (l *Loops) survey(withCoordinators bool) *survey {
 	for i := range m.Nodes {
 		v.addNode(&m.Nodes[i], l.Detector.Report(&m.Nodes[i]))
 	}
-	v.addStuckMoves(l.Outlook().StuckMoves)
+	v.addStuckMoves(l.PlanState().StuckMoves)
 	v.addCoordinator(l.ownReport())
 	for range len(l.reports) {
 		v.addCoordinator(<-l.reports)
@@ -176,7 +176,7 @@ func (r *recorder) command(now time.Duration, recorded state.EventState, v *surv
 		} else {
 			delete(fresh, key)
 		}
-		if goesOn || (v.unknown[open.Subject] && open.Kind != state.ProcessRefused) {
+		if goesOn || (v.unknown[open.Subject] && open.Kind != state.ProcessRejected) {
 			s.seenAt = now
 		} else if now-s.seenAt >= quietTime(open.Kind) && len(c.Ended) < maxConditionChanges {
 			c.Ended = append(c.Ended, state.ConditionEnd{Kind: open.Kind, Subject: open.Subject, Ago: now - s.seenAt})
@@ -185,7 +185,7 @@ func (r *recorder) command(now time.Duration, recorded state.EventState, v *surv
 	}
 	r.seen = seen
 	for _, key := range slices.SortedFunc(maps.Keys(fresh), compareConditions) {
-		if recorded.HasRoomFor(key.kind) && len(c.Begun) < maxConditionChanges {
+		if recorded.HasCapacityFor(key.kind) && len(c.Begun) < maxConditionChanges {
 			c.Begun = append(c.Begun, *fresh[key])
 		}
 	}

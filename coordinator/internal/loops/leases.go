@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ownersInterval is the time between two searches for owners whose leases have run out.
+// ownersInterval is the time between two searches for owners whose leases have expired.
 const ownersInterval = 100 * time.Millisecond
 
 // Leases is an ownership.Lessor with the coordinator's clock. It is safe for concurrent use.
@@ -59,7 +59,7 @@ func (o *Leases) Registered(m *partition.Map, n *partition.Node) bool {
 	return o.lessor.Registered(o.scope.Now(), m, n)
 }
 
-// RenewOwnership answers a node's renewal, as the leader.
+// RenewOwnership replies to a node's renewal, as the leader.
 func (l *Loops) RenewOwnership(ctx context.Context, r *ownership.Renewal) protocol.Reply {
 	changes, term := l.Leases.changes(r)
 	var failed error
@@ -74,7 +74,7 @@ func (l *Loops) RenewOwnership(ctx context.Context, r *ownership.Renewal) protoc
 	if l.Leases.lessor.Term() != term {
 		return l.Member.NotLeaderReply()
 	}
-	reply := protocol.Reply{Code: protocol.OK, Ownership: l.Leases.lessor.Answer(l.Scope.Now(), l.FSM.Map(), l.FSM.Owners(), r)}
+	reply := protocol.Reply{Code: protocol.OK, Ownership: l.Leases.lessor.Reply(l.Scope.Now(), l.FSM.Map(), l.FSM.Owners(), r)}
 	reply.Ownership.Changed = failed == nil
 	if failed != nil {
 		reply.Text = fmt.Sprintf("change owners: %v", failed)
@@ -82,7 +82,7 @@ func (l *Loops) RenewOwnership(ctx context.Context, r *ownership.Renewal) protoc
 	return reply
 }
 
-// ownersLoop ends the ownerships whose leases have run out, as the leader.
+// ownersLoop ends the ownerships whose leases have expired, as the leader.
 func (l *Loops) ownersLoop() {
 	for l.Scope.WaitTick(ownersInterval) {
 		if m := l.FSM.Map(); (l.FSM.Owners() == nil && !m.Settings.Ephemeral) || !l.mayChangeMap() {
@@ -90,13 +90,13 @@ func (l *Loops) ownersLoop() {
 		}
 		for _, command := range l.expiredLeases() {
 			if _, err := l.Member.CommitInternal(command); err != nil {
-				l.log.Warn("leases that ran out are not removed; retrying", "command", fmt.Sprintf("%T", command), "err", err)
+				l.log.Warn("leases that expired are not removed; retrying", "command", fmt.Sprintf("%T", command), "err", err)
 			}
 		}
 	}
 }
 
-// expiredLeases returns the commands for owners and nodes whose leases have run out, and for the
+// expiredLeases returns the commands for owners and nodes whose leases have expired, and for the
 // partitions that were lost with them.
 func (l *Loops) expiredLeases() (commands []state.Command) {
 	live := l.Detector.LiveNodes()
@@ -106,11 +106,11 @@ func (l *Loops) expiredLeases() (commands []state.Command) {
 	now := l.Scope.Now()
 	m := l.FSM.Map()
 	if command, any := lessor.Expired(now, l.FSM.Owners()); any {
-		l.log.Info("leases of owners have run out", "partitions", len(command.Tokens))
+		l.log.Info("leases of owners have expired", "partitions", len(command.Tokens))
 		commands = append(commands, command)
 	}
 	for _, command := range lessor.ExpiredNodes(now, m, live) {
-		l.log.Info("lease of a node has run out; removing it", "node", command.Node, "incarnation", command.Incarnation.String())
+		l.log.Info("lease of a node has expired; removing it", "node", command.Node, "incarnation", command.Incarnation.String())
 		commands = append(commands, command)
 	}
 	return append(commands, lessor.LostPartitions(now, m, live, randomLineage)...)

@@ -25,9 +25,9 @@ type Config struct {
 	TickInterval  time.Duration
 	ReplaceAfter  time.Duration
 	LeaderTimeout time.Duration
-	// ExpiringCertificate returns the end of this coordinator's certificates if it is near, or else zero.
+	// ExpiringCertificate returns the expiry of this coordinator's certificates if it is near, or else zero.
 	ExpiringCertificate func() time.Time
-	// ReachedConnectionLimit returns the limit of HTTP connections if one was refused lately, or else 0.
+	// ReachedConnectionLimit returns the limit of HTTP connections if one was rejected lately, or else 0.
 	ReachedConnectionLimit func() int
 
 	Scope    *lifecycle.Scope
@@ -56,7 +56,7 @@ func New(c Config) *Loops {
 	l.reports = make(chan protocol.CoordinatorReport, maxReports)
 	l.proposals = newProposals(l.commitChanges)
 	l.rebalancing.rebalancer = rebalance.New(c.ReplaceAfter)
-	l.rebalancing.outlook.Store(&rebalance.Outlook{})
+	l.rebalancing.planState.Store(&rebalance.PlanState{})
 	return l
 }
 

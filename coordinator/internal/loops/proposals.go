@@ -29,15 +29,15 @@ func (l *Loops) Propose(ctx context.Context, m protocol.ProposeChanges) protocol
 // commitChanges commits changes that nodes propose as one entry. The detector first applies rule C4
 // to each.
 func (l *Loops) commitChanges(changes []partition.Change) error {
-	judged := l.Detector.judgeChanges(changes)
-	if len(judged) == 0 {
+	evaluated := l.Detector.evaluateChanges(changes)
+	if len(evaluated) == 0 {
 		return nil
 	}
-	result, err := l.Member.CommitInternal(state.ChangePartitions{Changes: judged})
+	result, err := l.Member.CommitInternal(state.ChangePartitions{Changes: evaluated})
 	if err != nil {
 		return err
 	}
-	l.logChangeResults(judged, result)
+	l.logChangeResults(evaluated, result)
 	return nil
 }
 
@@ -54,8 +54,8 @@ func (l *Loops) logChangeResults(changes []partition.Change, result state.Result
 		case errors.Is(v.Err, state.ErrStale):
 			l.Metrics.Changes.WithLabelValues("stale").Inc()
 		case v.Err != nil:
-			l.Metrics.Changes.WithLabelValues("refused").Inc()
-			l.log.Warn("change of a partition refused", "partition", v.Partition.String(), "epoch", epochOf(v.Current), "err", v.Err)
+			l.Metrics.Changes.WithLabelValues("rejected").Inc()
+			l.log.Warn("change of a partition rejected", "partition", v.Partition.String(), "epoch", epochOf(v.Current), "err", v.Err)
 		}
 	}
 }
@@ -82,7 +82,7 @@ type proposals struct {
 // batch is the changes of one future Raft entry.
 type batch struct {
 	changes []partition.Change
-	encoded map[string]struct{} // the encoded changes, by which commit recognises repeated ones
+	encoded map[string]struct{} // the encoded changes, by which commit recognises duplicate ones
 	done    chan struct{}
 	err     error // err is valid when done is closed
 }
@@ -91,7 +91,7 @@ func newProposals(apply func([]partition.Change) error) *proposals {
 	return &proposals{apply: apply, wake: make(chan struct{}, 1)}
 }
 
-// commit adds changes to the next batch. It returns when the batch is committed, or ctx ends.
+// commit adds changes to the next batch. It returns when the batch is committed, or ctx is done.
 func (p *proposals) commit(ctx context.Context, changes []partition.Change) error {
 	p.mu.Lock()
 	b := p.mu.batch
@@ -119,7 +119,7 @@ func (p *proposals) commit(ctx context.Context, changes []partition.Change) erro
 	}
 }
 
-// run commits one batch after the other until ctx ends.
+// run commits one batch after the other until ctx is done.
 func (p *proposals) run(ctx context.Context) {
 	for {
 		select {

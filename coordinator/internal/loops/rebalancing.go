@@ -23,7 +23,7 @@ func rebalanceInterval(m *partition.Map) time.Duration {
 type rebalancing struct {
 	rebalancer       *rebalance.Rebalancer // only rebalanceLoop uses the rebalancer
 	cancelledTargets cancelledTargets
-	outlook          atomic.Pointer[rebalance.Outlook] // the outlook of the last tick
+	planState        atomic.Pointer[rebalance.PlanState] // the plan state of the last tick
 }
 
 // cancelledTargets holds the targets of cancelled moves until the rebalancer's goroutine takes them.
@@ -49,11 +49,11 @@ func (u *cancelledTargets) take() []partition.NodeID {
 // Avoid keeps the next moves away from a node, because an operator cancels a move to that node.
 func (l *Loops) Avoid(id partition.NodeID) { l.rebalancing.cancelledTargets.add(id) }
 
-// Outlook returns what the rebalancer planned with at its last tick.
-func (l *Loops) Outlook() *rebalance.Outlook { return l.rebalancing.outlook.Load() }
+// PlanState returns what the rebalancer planned with at its last tick.
+func (l *Loops) PlanState() *rebalance.PlanState { return l.rebalancing.planState.Load() }
 
 // rebalanceLoop ticks the rebalancer, and commits its commands on the leader. The other coordinators
-// only watch, so that each knows for how long nodes have been away.
+// only watch, so that each knows for how long nodes have been down.
 func (l *Loops) rebalanceLoop() {
 	rebalancer := l.rebalancing.rebalancer
 	previous := l.FSM.Map()
@@ -66,7 +66,7 @@ func (l *Loops) rebalanceLoop() {
 		if !l.mayChangeMap() {
 			health := l.Detector.Health(m)
 			rebalancer.Watch(l.Scope.Now(), m, health)
-			l.rebalancing.outlook.Store(new(rebalancer.Outlook(l.Scope.Now(), m, health)))
+			l.rebalancing.planState.Store(new(rebalancer.PlanState(l.Scope.Now(), m, health)))
 			continue
 		}
 		for _, id := range l.rebalancing.cancelledTargets.take() {
@@ -74,7 +74,7 @@ func (l *Loops) rebalanceLoop() {
 		}
 		health := l.Detector.Health(m)
 		commands := rebalancer.Tick(l.Scope.Now(), m, health)
-		l.rebalancing.outlook.Store(new(rebalancer.Outlook(l.Scope.Now(), m, health)))
+		l.rebalancing.planState.Store(new(rebalancer.PlanState(l.Scope.Now(), m, health)))
 		for _, command := range commands {
 			result, err := l.Member.CommitInternal(command)
 			l.logRebalanceCommand(m, command, result, err)
@@ -120,13 +120,13 @@ func (l *Loops) logRebalanceCommand(m *partition.Map, command state.Command, res
 	}
 	for _, v := range result.Partitions {
 		if v.Err != nil {
-			l.log.Warn("rebalancing: change of a move refused; planning again", "partition", v.Partition.String(), "err", v.Err)
+			l.log.Warn("rebalancing: change of a move rejected; planning again", "partition", v.Partition.String(), "err", v.Err)
 		}
 	}
 	switch v := command.(type) {
 	case state.SetMembership:
 		if v.Membership == partition.Replaced {
-			l.log.Warn("node has been away for too long: other nodes get its replicas", "node", v.Node, "incarnation_number", v.IncarnationNumber)
+			l.log.Warn("node has been down for too long: other nodes get its replicas", "node", v.Node, "incarnation_number", v.IncarnationNumber)
 		} else {
 			l.log.Info("replaced node is live again: it gets its share", "node", v.Node, "incarnation_number", v.IncarnationNumber)
 		}

@@ -18,7 +18,7 @@ type survey struct {
 	m          *partition.Map
 	health     map[partition.NodeID]liveness.Health
 	conditions map[conditionKey]*state.Condition
-	unknown    map[string]bool // these subjects do not report now, so their conditions go on
+	unknown    map[string]bool // these subjects do not report now, so their conditions continue
 	gaps       []time.Duration // the Leaderless of each live node
 }
 
@@ -83,22 +83,22 @@ func (v *survey) addNotice(node string, n liveness.Notice) {
 		v.add(n.Kind, node, "Corrupt data found: the replica is copied again as soon as an intact one is live", n.Partition)
 	case state.LearnerGivenUp:
 		if c, placed := v.m.Partition(n.Partition); placed && string(c.Primary) == node && c.IsLearner(n.Learner) {
-			v.add(n.Kind, string(n.Learner), "Learner given up: writes arrive faster than it stores them. Its primary tries again after a pause", n.Partition)
+			v.add(n.Kind, string(n.Learner), "Learner given up: writes arrive faster than it stores them. Its primary retries after a pause", n.Partition)
 		}
 	case state.CertificateExpiring:
 		v.add(n.Kind, node, "A certificate expires on "+time.Unix(n.Value, 0).UTC().Format("2006-01-02 at 15:04 UTC"))
 	case state.KeyHot:
 		v.add(n.Kind, node, fmt.Sprintf("A key of %v is hot: it gets %d requests per second at this node", n.Partition, n.Value), n.Partition)
 	case state.TooManyConnections:
-		v.add(n.Kind, node, fmt.Sprintf("Refuses connections of clients: its limit is %d, and one address gets at most half", n.Value))
+		v.add(n.Kind, node, fmt.Sprintf("Rejects connections of clients: its limit is %d, and one address gets at most half", n.Value))
 	default:
 	}
 }
 
 // addCoordinator adds what a coordinator reports.
 func (v *survey) addCoordinator(r protocol.CoordinatorReport) {
-	for name, reason := range r.Refusals {
-		v.add(state.ProcessRefused, name, "Refused: "+reason)
+	for name, reason := range r.Rejections {
+		v.add(state.ProcessRejected, name, "Rejected: "+reason)
 	}
 	if r.CertificateExpires != 0 {
 		v.addNotice(r.Coordinator, liveness.Notice{Kind: state.CertificateExpiring, Value: r.CertificateExpires})
@@ -123,7 +123,7 @@ func (v *survey) forgetNodes() {
 		v.unknown[string(v.m.Nodes[i].ID)] = true
 	}
 	maps.DeleteFunc(v.conditions, func(key conditionKey, _ *state.Condition) bool {
-		return v.unknown[key.subject] && key.kind != state.ProcessRefused
+		return v.unknown[key.subject] && key.kind != state.ProcessRejected
 	})
 }
 

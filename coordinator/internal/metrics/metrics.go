@@ -20,11 +20,11 @@ type Set struct {
 	Commits     *prometheus.CounterVec
 	Changes     *prometheus.CounterVec
 	Moves       *prometheus.CounterVec
-	Refused     *prometheus.CounterVec
+	Denied      *prometheus.CounterVec
 	AuditErrors *prometheus.CounterVec
 
-	ConnectionsRefused prometheus.Counter
-	CommitSeconds      prometheus.Histogram
+	ConnectionsRejected prometheus.Counter
+	CommitSeconds       prometheus.Histogram
 }
 
 // New returns the counters. They are not registered yet.
@@ -36,9 +36,9 @@ func New() *Set {
 	m.Commits = m.counterVec("commits_total", "Commands of this coordinator as leader, by outcome.", "outcome")
 	m.Changes = m.counterVec("changes_total", "Changes of partitions committed by this coordinator as leader, by outcome.", "outcome")
 	m.Moves = m.counterVec("moves_total", "Moves of replicas and primaries that began and ended while this coordinator led. Cancelled moves count as ended too.", "event", "kind")
-	m.Refused = m.counterVec("requests_refused_total", "HTTP requests refused because of their caller's rights, by error code.", "code")
+	m.Denied = m.counterVec("requests_denied_total", "HTTP requests denied because of their caller's permissions, by error code.", "code")
 	m.AuditErrors = m.counterVec("audit_errors_total", "Lines that could not be written to the audit log.")
-	m.ConnectionsRefused = m.counter("connections_refused_total", "HTTP connections that were beyond the limit.")
+	m.ConnectionsRejected = m.counter("connections_rejected_total", "HTTP connections that were beyond the limit.")
 	m.CommitSeconds = prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name: "holdfast_coordinator_commit_seconds", Help: "Time to commit a command.",
 		Buckets: prometheus.ExponentialBuckets(0.0005, 2, 13),

@@ -14,27 +14,27 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// permitFile is an empty file that permits a data directory to found a group. Unlike a flag, it is lost
+// permitFile is an empty file that permits a data directory to bootstrap a group. Unlike a flag, it is lost
 // with the disk. It is no field of member.json, because an operator may create it while the coordinator runs.
 const permitFile = datadir.PermitFile
 
-// needsPermit reports whether these flags found a group only with permitFile.
+// needsPermit reports whether these flags bootstrap a group only with permitFile.
 //
-// Founders on several machines protect each other: one that still has its directory stops the others. Founders
-// on one machine lose their directories together. Several founders on loopback addresses are exempt, because
-// other machines cannot join them. With a cluster ID, the cluster's own nodes do not stop the founders.
+// Members on several machines protect each other: one that still has its directory stops the others. Members
+// on one machine lose their directories together. Several members on loopback addresses are exempt, because
+// other machines cannot join them. With a cluster ID, the cluster's own nodes do not stop the initial members.
 func needsPermit(initial map[string]string, clusterID string) bool {
 	if len(initial) == 1 || clusterID != "" {
 		return true
 	}
-	founders := map[string]int{}
+	membersByHost := map[string]int{}
 	for _, addr := range initial {
 		if transport.IsLoopback(addr) {
 			continue
 		}
 		host, _, _ := net.SplitHostPort(strings.ToLower(addr)) // the configuration is valid
-		founders[host]++
-		if founders[host] >= partition.Majority(len(initial)) {
+		membersByHost[host]++
+		if membersByHost[host] >= partition.Majority(len(initial)) {
 			return true
 		}
 	}
@@ -54,7 +54,7 @@ func permitBootstrap(dir string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	hasGroup := err == nil && len(m.Founders) > 0
+	hasGroup := err == nil && len(m.InitialMembers) > 0
 	if hasGroup || findRaftFile(dir) != "" {
 		return errors.New("the directory already belongs to a group of coordinators: a cluster is bootstrapped only once, in an empty directory")
 	}
@@ -64,7 +64,7 @@ func permitBootstrap(dir string) error {
 	return datadir.WriteFileAtomic(filepath.Join(dir, permitFile), nil)
 }
 
-// lacksPermit reports whether the directory needs permitFile to found a group, and does not have it.
+// lacksPermit reports whether the directory needs permitFile to bootstrap a group, and does not have it.
 func (d *directory) lacksPermit() bool {
 	if !needsPermit(d.config.InitialCluster, d.config.ClusterID) {
 		return false

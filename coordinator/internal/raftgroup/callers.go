@@ -87,31 +87,31 @@ func (c *callers) foreignTo(clusterID string) (foreign []protocol.ForeignNode, u
 	return foreign, unassigned
 }
 
-// maxRefusals limits the refused processes that wait for TakeRefusals.
-const maxRefusals = 32
+// maxRejections limits the rejected processes that wait for TakeRejections.
+const maxRejections = 32
 
-// refusals are the reasons for which processes were refused, by name.
-type refusals struct {
+// rejections are the reasons for which processes were rejected, by name.
+type rejections struct {
 	mu     sync.Mutex
 	byName map[string]string
 }
 
-// NoteRefusal remembers that a node or a coordinator was refused because of its settings, cluster or address.
-func (d *Discovery) NoteRefusal(name, reason string) {
-	r := &d.refusals
+// NoteRejection remembers that a node or a coordinator was rejected because of its settings, cluster or address.
+func (d *Discovery) NoteRejection(name, reason string) {
+	r := &d.rejections
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.byName == nil {
 		r.byName = map[string]string{}
 	}
-	if len(r.byName) < maxRefusals && partition.NodeID(name).IsValid() {
+	if len(r.byName) < maxRejections && partition.NodeID(name).IsValid() {
 		r.byName[name] = fmt.Sprintf("%.1000s", reason)
 	}
 }
 
-// TakeRefusals returns the reasons of the refusals since the last call, by name.
-func (d *Discovery) TakeRefusals() map[string]string {
-	r := &d.refusals
+// TakeRejections returns the reasons for the rejections since the last call, by name.
+func (d *Discovery) TakeRejections() map[string]string {
+	r := &d.rejections
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	taken := r.byName
@@ -134,9 +134,9 @@ func (d *Discovery) ClusterID() string {
 }
 
 // allForeignCallers returns the callers of other clusters that any member has seen.
-func (d *Discovery) allForeignCallers(answers map[string]protocol.DiscoveryResponse) []protocol.ForeignNode {
+func (d *Discovery) allForeignCallers(replies map[string]protocol.DiscoveryResponse) []protocol.ForeignNode {
 	out := d.ForeignCallers()
-	for _, a := range answers {
+	for _, a := range replies {
 		for _, s := range a.ForeignNodes {
 			if !slices.Contains(out, s) && (s.ClusterID != d.config.ClusterID) {
 				out = append(out, s)
@@ -166,25 +166,25 @@ func (d *Discovery) errForeignCallers(list []protocol.ForeignNode) error {
 
 // canCreateCluster reports whether this leader may create the cluster. It asks the other members
 // first.
-func (d *Discovery) canCreateCluster() bool { return d.canFoundCluster(d.askPeers()) }
+func (d *Discovery) canCreateCluster() bool { return d.canBootstrapCluster(d.askPeers()) }
 
-// canFoundCluster reports whether a new cluster may be created, from the answers of the other
+// canBootstrapCluster reports whether a new cluster may be created, from the replies of the other
 // members. No caller may belong to another cluster, and nodes of an existing cluster must have had
-// time to call: they try again about every second. Enough nodes without a cluster end that wait.
-func (d *Discovery) canFoundCluster(answers map[string]protocol.DiscoveryResponse) bool {
-	foreign := d.allForeignCallers(answers)
+// time to call: they retry about every second. Enough nodes without a cluster end that wait.
+func (d *Discovery) canBootstrapCluster(replies map[string]protocol.DiscoveryResponse) bool {
+	foreign := d.allForeignCallers(replies)
 	d.setBootstrapBlockers(foreign)
 	if len(foreign) > 0 {
 		return false
 	}
-	for _, id := range slices.Sorted(maps.Keys(answers)) {
-		if given := answers[id].ExistingClusterID; given != d.config.ClusterID {
+	for _, id := range slices.Sorted(maps.Keys(replies)) {
+		if given := replies[id].ExistingClusterID; given != d.config.ClusterID {
 			d.log.Error("no cluster is created: give all coordinators the same --cluster-id", "cluster", d.config.ClusterID, "peer", id, "other_cluster", given)
 			return false
 		}
 	}
 	_, unassigned := d.callers.foreignTo("")
-	return d.scope.Now() >= d.config.FoundingDelay || unassigned >= SettingsWithDefaults(d.config.Settings).ExpectNodes
+	return d.scope.Now() >= d.config.BootstrapDelay || unassigned >= SettingsWithDefaults(d.config.Settings).ExpectNodes
 }
 
 // setBootstrapBlockers remembers why no cluster is created, and logs it if it has changed.

@@ -39,7 +39,7 @@ type voteRecord struct {
 const voteKey = "vote"
 
 // open opens raft.db. The file contains its list of free pages. Without that list, bbolt would compute
-// it on a goroutine of its own, where a damaged page ends the process.
+// it on a goroutine of its own, where a damaged page crashes the process.
 func (s *checkedLog) open(dir string, readOnly bool) error {
 	return guardFile(func() (err error) {
 		s.BoltStore, err = raftboltdb.New(raftboltdb.Options{

@@ -26,8 +26,8 @@ var (
 const enqueueTimeout = time.Second
 
 // Commit applies a command through Raft, as the leader. It returns when the command is applied, or
-// when ctx ends. Its error wraps ErrNotApplied or ErrOutcomeUnknown, or is the state machine's reason
-// to refuse the command.
+// when ctx is done. Its error wraps ErrNotApplied or ErrOutcomeUnknown, or is the state machine's reason
+// to reject the command.
 func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Result, error) {
 	g := mb.running.Load()
 	if g == nil || g.raft.State() == raft.Shutdown {
@@ -36,7 +36,7 @@ func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Resu
 	if changesMap(command) && !mb.CanChangeMap() && !mb.fsm.IsFrozen() {
 		return state.Result{}, fmt.Errorf("%w: %w", ErrNotApplied, errMapUnconfirmed)
 	}
-	raw, err := state.EncodeAt(mb.fsm.Map().Level, command)
+	raw, err := state.EncodeAt(mb.fsm.Map().ClusterVersion, command)
 	if err != nil {
 		return state.Result{}, err
 	}
@@ -61,7 +61,7 @@ func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Resu
 		return state.Result{}, fmt.Errorf("%w: got %T from the state machine", ErrOutcomeUnknown, future.Response())
 	}
 	if result.Err != nil {
-		mb.metrics.Commits.WithLabelValues("refused").Inc()
+		mb.metrics.Commits.WithLabelValues("rejected").Inc()
 		return result, result.Err
 	}
 	mb.metrics.Commits.WithLabelValues("applied").Inc()
@@ -130,22 +130,22 @@ func (mb *Member) barrier(ctx context.Context, g *runningRaft) error {
 	return g.ask(ctx, func() raft.Future { return g.raft.Barrier(lifecycle.TimeLeft(ctx, enqueueTimeout)) })
 }
 
-// ask makes a request to Raft, and waits for the result or for the end of ctx. Raft cannot cancel a request, so a
-// goroutine remains until Raft answers.
+// ask makes a request to Raft, and waits for the result or until ctx is done. Raft cannot cancel a request, so a
+// goroutine remains until Raft replies.
 func (g *runningRaft) ask(ctx context.Context, request func() raft.Future) error {
-	g.unanswered.Add(1) // ctx ends before close begins, so close either waits for this request or prevents it
+	g.pending.Add(1) // ctx is cancelled before close begins, so close either waits for this request or prevents it
 	if err := ctx.Err(); err != nil {
-		g.unanswered.Add(-1)
+		g.pending.Add(-1)
 		return fmt.Errorf("%w: %w", ErrNotApplied, err)
 	}
 	future := request()
-	answered := make(chan error, 1)
+	replied := make(chan error, 1)
 	go func() {
-		defer g.unanswered.Add(-1)
-		answered <- future.Error()
+		defer g.pending.Add(-1)
+		replied <- future.Error()
 	}()
 	select {
-	case err := <-answered:
+	case err := <-replied:
 		return outcome(err)
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", ErrOutcomeUnknown, ctx.Err())
@@ -169,7 +169,7 @@ func outcome(err error) error {
 
 // ErrorReply returns the reply for a command that failed.
 func ErrorReply(operation string, err error) protocol.Reply {
-	code := protocol.Refused
+	code := protocol.Rejected
 	switch {
 	case errors.Is(err, ErrNotApplied), errors.Is(err, state.ErrNoCluster), errors.Is(err, state.ErrPreviousMayRun):
 		code = protocol.Retry

@@ -79,14 +79,14 @@ func (d *directory) update(change func(*memberRecord)) error {
 // memberRecord is the content of member.json: what a coordinator knows about itself and the group without
 // Raft. It tells a new member from one with an emptied directory.
 type memberRecord struct {
-	partition.LevelMark                   // a program needs this level to read the directory
-	ID                  string            `json:"id"`
-	Store               partition.StoreID `json:"store_id"` // Store identifies the data directory
+	partition.ClusterVersionMark                   // a binary needs this cluster version to read the directory
+	ID                           string            `json:"id"`
+	Store                        partition.StoreID `json:"store_id"` // Store identifies the data directory
 	// Revision counts the changes of the file.
 	Revision uint64 `json:"revision"`
-	// Founders are the founding members with their data directories. They are written before Raft has
+	// InitialMembers are the members that bootstrapped the group, with their data directories. They are written before Raft has
 	// any state.
-	Founders Group `json:"founders,omitempty"`
+	InitialMembers Group `json:"initial_members,omitempty"`
 	// Members are the members that this coordinator knew last.
 	Members Group `json:"members,omitempty"`
 	// Generation is the newest one that this coordinator has applied. After a start, Raft applies it again only when
@@ -111,8 +111,10 @@ func (m memberRecord) identity() protocol.CoordinatorIdentity {
 	return protocol.CoordinatorIdentity{ID: m.ID, Store: m.Store}
 }
 
-// isAdded reports whether this directory has joined a group that others had founded.
-func (m memberRecord) isAdded() bool { return len(m.Founders) > 0 && !m.Founders.has(m.identity()) }
+// isAdded reports whether this directory has joined a group that others had bootstrapped.
+func (m memberRecord) isAdded() bool {
+	return len(m.InitialMembers) > 0 && !m.InitialMembers.has(m.identity())
+}
 
 // isRestored reports whether MarkRestored has marked the directory, and the group has not recorded that.
 func (m memberRecord) isRestored() bool { return m.RestoredThrough.Index != 0 }
@@ -120,7 +122,7 @@ func (m memberRecord) isRestored() bool { return m.RestoredThrough.Index != 0 }
 // groupToken returns the token that Raft's connections begin with. It identifies the group.
 func (m *memberRecord) groupToken() uint64 {
 	h := xxhash.New()
-	for _, g := range m.Founders {
+	for _, g := range m.InitialMembers {
 		fmt.Fprintf(h, "%s=%v\n", g.ID, g.Store)
 	}
 	return h.Sum64()
@@ -134,7 +136,7 @@ func loadRecord(dir, id string) (*memberRecord, error) {
 		if name := findRaftFile(dir); name != "" {
 			return nil, errDamaged(filepath.Join(dir, memberFile), fmt.Errorf("it is missing, but %s exists", name))
 		}
-		m := &memberRecord{LevelMark: partition.FirstLevel.Mark(), ID: id, Store: newStoreID()}
+		m := &memberRecord{ClusterVersionMark: partition.FirstClusterVersion.Mark(), ID: id, Store: newStoreID()}
 		err := m.save(dir)
 		return m, err
 	case err != nil:
@@ -178,9 +180,9 @@ func readRecord(dir string) (*memberRecord, error) {
 	}
 	m := new(memberRecord)
 	err = datadir.DecodeJSON(raw, m)
-	// Another level may have other fields, and older formats have no checksum.
-	if !errors.Is(err, datadir.ErrWrongChecksum) && json.Unmarshal(raw, &m.LevelMark) == nil {
-		if err := m.Check(); errors.As(err, new(*partition.LevelError)) {
+	// Another cluster version may have other fields, and older formats have no checksum.
+	if !errors.Is(err, datadir.ErrWrongChecksum) && json.Unmarshal(raw, &m.ClusterVersionMark) == nil {
+		if err := m.Check(); errors.As(err, new(*partition.ClusterVersionError)) {
 			return nil, fmt.Errorf("read %s: %w", path, err)
 		}
 	}

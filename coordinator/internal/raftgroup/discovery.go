@@ -19,17 +19,17 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// errGroupIncomplete means that the coordinators have not founded their group yet.
-var errGroupIncomplete = errors.New("the coordinators have not founded their group yet")
+// errGroupIncomplete means that the coordinators have not bootstrapped their group yet.
+var errGroupIncomplete = errors.New("the coordinators have not bootstrapped their group yet")
 
 // discoveryInterval is the time between two rounds of discovery requests.
 const discoveryInterval = 100 * time.Millisecond
 
-// removalDelay is how long a coordinator with an empty data directory asks again before it believes
-// that it was not removed. The member that answered may apply the removal a moment later.
+// removalDelay is how long a coordinator with an empty data directory retries before it believes
+// that it was not removed. The member that replied may apply the removal a moment later.
 const removalDelay = time.Second
 
-// noTimeout makes discover wait until its context ends.
+// noTimeout makes discover wait until its context is done.
 const noTimeout time.Duration = 0
 
 // Discovery finds out, without Raft, which group and which cluster this coordinator belongs to. It
@@ -50,11 +50,11 @@ type Discovery struct {
 	// The last generations above this coordinator's that another coordinator, and a node, have named.
 	coordinatorGeneration, nodeGeneration atomic.Uint64
 
-	requests *discoveryRequests
-	callers  callers
-	refusals refusals
-	blockers atomic.Pointer[[]protocol.ForeignNode] // why no cluster was created at the last attempt
-	waiting  atomic.Pointer[groupDecision]          // waiting is nil once the group is founded
+	requests   *discoveryRequests
+	callers    callers
+	rejections rejections
+	blockers   atomic.Pointer[[]protocol.ForeignNode] // why no cluster was created at the last attempt
+	waiting    atomic.Pointer[groupDecision]          // waiting is nil once the group is bootstrapped
 }
 
 // waitReason returns what a coordinator without a group waits for.
@@ -73,12 +73,12 @@ func (d *Discovery) waitReason(id string) error {
 	}
 }
 
-// discover asks the other members until this one can found or join the group, and writes the group
+// discover asks the other members until this one can bootstrap or join the group, and writes the group
 // to member.json.
 //
-// It returns errGroupIncomplete if that is not possible before ctx ends. Unless timeout is noTimeout,
+// It returns errGroupIncomplete if that is not possible before ctx is done. Unless timeout is noTimeout,
 // it also returns that after the timeout, or as soon as all missing members are unreachable. It returns the
-// refusal of a member if this program is too old for the cluster.
+// rejection by a member if this binary is too old for the cluster.
 func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 	if timeout != noTimeout {
 		var cancel context.CancelFunc
@@ -90,17 +90,17 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 	nextWarning := began.Add(2 * time.Second) // a first start that goes well has ended by then
 	for {
 		d.updatePeers()
-		if _, err := d.peersRefusing(transport.RejectBinaryTooOld); err != nil {
-			return err // a cluster's level never falls
+		if _, err := d.peersRejecting(transport.RejectBinaryTooOld); err != nil {
+			return err // the cluster version never decreases
 		}
-		answers := d.askPeers() // earlier answers do not count: a member may have restarted with another directory
-		d.requests.addMissing(answers)
-		if anyInGroup(answers) {
+		replies := d.askPeers() // earlier replies do not count: a member may have restarted with another directory
+		d.requests.addMissing(replies)
+		if anyInGroup(replies) {
 			if err := d.dir.removePermit(); err != nil {
 				return err
 			}
 		}
-		decision, err := decideGroup(own.identity(), d.config.InitialCluster, d.candidates(), answers)
+		decision, err := decideGroup(own.identity(), d.config.InitialCluster, d.candidates(), replies)
 		if errors.Is(err, ErrDataDirEmptied) && time.Since(began) < removalDelay && ctx.Err() == nil {
 			wait.Sleep(ctx, discoveryInterval)
 			continue
@@ -108,13 +108,13 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		if err != nil {
 			return err
 		}
-		if decision.founders != nil && !anyInGroup(answers) {
-			decision = d.checkNewGroup(decision, answers)
+		if decision.initialMembers != nil && !anyInGroup(replies) {
+			decision = d.checkNewGroup(decision, replies)
 		}
-		if decision.founders != nil {
+		if decision.initialMembers != nil {
 			defer d.waiting.Store(nil)
 			return d.dir.update(func(m *memberRecord) {
-				m.Founders = decision.founders
+				m.InitialMembers = decision.initialMembers
 				m.Members = decision.members
 				m.InitialCluster = d.config.InitialCluster
 			})
@@ -125,7 +125,7 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		}
 		if time.Now().After(nextWarning) {
 			nextWarning = time.Now().Add(5 * time.Second)
-			d.log.Warn("waiting to found or join the group of coordinators", "reason", d.waitReason(own.ID).Error())
+			d.log.Warn("waiting to bootstrap or join the group of coordinators", "reason", d.waitReason(own.ID).Error())
 		}
 		select {
 		case <-ctx.Done():
@@ -135,16 +135,16 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 	}
 }
 
-// checkNewGroup returns the decision to found a new group if nothing forbids it, and otherwise a decision to wait.
+// checkNewGroup returns the decision to bootstrap a new group if nothing forbids it, and otherwise a decision to wait.
 // The permit comes last, so a coordinator asks for it only if it has found no sign of an existing cluster.
-func (d *Discovery) checkNewGroup(found groupDecision, answers map[string]protocol.DiscoveryResponse) groupDecision {
+func (d *Discovery) checkNewGroup(bootstrap groupDecision, replies map[string]protocol.DiscoveryResponse) groupDecision {
 	switch {
-	case !d.canFoundCluster(answers):
+	case !d.canBootstrapCluster(replies):
 		return groupDecision{}
 	case d.dir.lacksPermit():
 		return groupDecision{awaitsPermit: true}
 	}
-	return found
+	return bootstrap
 }
 
 // candidates returns the peer addresses of the coordinators that one without a group asks: those of
@@ -158,9 +158,9 @@ func (d *Discovery) candidates() map[string]string {
 }
 
 // anyInGroup reports whether any other member has a group.
-func anyInGroup(answers map[string]protocol.DiscoveryResponse) bool {
-	for _, a := range answers {
-		if len(a.Founders) > 0 {
+func anyInGroup(replies map[string]protocol.DiscoveryResponse) bool {
+	for _, a := range replies {
+		if len(a.InitialMembers) > 0 {
 			return true
 		}
 	}
@@ -183,11 +183,11 @@ func (d *Discovery) allUnreachable(waiting groupDecision) bool {
 	return true
 }
 
-// askPeers asks all connected members who they are, and returns their answers.
+// askPeers asks all connected members who they are, and returns their replies.
 func (d *Discovery) askPeers() map[string]protocol.DiscoveryResponse {
-	answers := make(map[string]protocol.DiscoveryResponse)
+	replies := make(map[string]protocol.DiscoveryResponse)
 	own := d.dir.record()
-	request := protocol.Encode(protocol.DiscoveryRequest{Self: own.identity(), ForeignNodes: d.ForeignCallers(), HasGroup: len(own.Founders) > 0})
+	request := protocol.Encode(protocol.DiscoveryRequest{Self: own.identity(), ForeignNodes: d.ForeignCallers(), HasGroup: len(own.InitialMembers) > 0})
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	for id, p := range d.peers.all() {
@@ -204,33 +204,33 @@ func (d *Discovery) askPeers() map[string]protocol.DiscoveryResponse {
 			if a, ok := m.(protocol.DiscoveryResponse); err == nil && ok {
 				mu.Lock()
 				defer mu.Unlock()
-				answers[id] = a
+				replies[id] = a
 			}
 		})
 	}
 	wg.Wait()
-	return answers
+	return replies
 }
 
 // discoveryRequests remembers the requests of other members. A member that asks has no group, so its
-// request says as much as an answer. The request often arrives earlier, because this member's own link may be
+// request says as much as a reply. The request often arrives earlier, because this member's own link may be
 // waiting to reconnect.
 type discoveryRequests struct {
 	wake    chan struct{} // wake has an element after a request with new content
 	mu      sync.Mutex
-	answers map[string]protocol.DiscoveryResponse // each request as an answer
+	replies map[string]protocol.DiscoveryResponse // each request as a reply
 	callers map[string]string                     // the peer addresses of coordinators that have called, and have a cluster
 }
 
 func newDiscoveryRequests() *discoveryRequests {
-	return &discoveryRequests{wake: make(chan struct{}, 1), answers: make(map[string]protocol.DiscoveryResponse), callers: map[string]string{}}
+	return &discoveryRequests{wake: make(chan struct{}, 1), replies: make(map[string]protocol.DiscoveryResponse), callers: map[string]string{}}
 }
 
 // record remembers a request, and wakes discover if the request is new.
 func (a *discoveryRequests) record(m protocol.DiscoveryRequest) {
 	a.mu.Lock()
-	previous, known := a.answers[m.Self.ID]
-	a.answers[m.Self.ID] = protocol.DiscoveryResponse{Self: m.Self, ForeignNodes: m.ForeignNodes}
+	previous, known := a.replies[m.Self.ID]
+	a.replies[m.Self.ID] = protocol.DiscoveryResponse{Self: m.Self, ForeignNodes: m.ForeignNodes}
 	a.mu.Unlock()
 	if known && previous.Self == m.Self && slices.Equal(previous.ForeignNodes, m.ForeignNodes) {
 		return // otherwise two waiting members would wake each other all the time
@@ -250,13 +250,13 @@ func (a *discoveryRequests) addCaller(id, addr string) {
 	}
 }
 
-// addMissing adds the requests of members that have not answered.
-func (a *discoveryRequests) addMissing(answers map[string]protocol.DiscoveryResponse) {
+// addMissing adds the requests of members that have not replied.
+func (a *discoveryRequests) addMissing(replies map[string]protocol.DiscoveryResponse) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for id, s := range a.answers {
-		if _, answered := answers[id]; !answered {
-			answers[id] = s
+	for id, s := range a.replies {
+		if _, replied := replies[id]; !replied {
+			replies[id] = s
 		}
 	}
 }

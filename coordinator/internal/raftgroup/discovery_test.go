@@ -6,9 +6,9 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 )
 
-// Members that wait for each other answer each request with their own. If repeated requests woke them,
+// Members that wait for each other reply to each request with their own. If duplicate requests woke them,
 // they would ask without a pause.
-func TestRepeatedDiscoveryRequestDoesNotWake(t *testing.T) {
+func TestDuplicateDiscoveryRequestDoesNotWake(t *testing.T) {
 	t.Parallel()
 	first := protocol.DiscoveryRequest{Self: protocol.CoordinatorIdentity{ID: "c1", Store: 1}}
 	emptied := protocol.DiscoveryRequest{Self: protocol.CoordinatorIdentity{ID: "c1", Store: 2}}
@@ -21,11 +21,11 @@ func TestRepeatedDiscoveryRequestDoesNotWake(t *testing.T) {
 		want    bool
 	}{
 		{"the first request", first, true},
-		{"repeated", first, false},
+		{"duplicate", first, false},
 		{"from another directory", emptied, true},
-		{"repeated from it", emptied, false},
+		{"duplicate from it", emptied, false},
 		{"with a foreign node", called, true},
-		{"repeated with it", called, false},
+		{"duplicate with it", called, false},
 	} {
 		requests.record(step.request)
 		woken := false

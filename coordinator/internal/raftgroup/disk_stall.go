@@ -22,7 +22,7 @@ const probeInterval = 500 * time.Millisecond
 const stallResetAfter = time.Minute
 
 // writeTimer measures the writes of Raft's log, term and vote. Raft itself does not notice a stalled
-// disk: its main loop waits for the write, while other goroutines go on sending heartbeats.
+// disk: its main loop waits for the write, while other goroutines continue sending heartbeats.
 type writeTimer struct {
 	mu        sync.Mutex
 	lastWrite uint64

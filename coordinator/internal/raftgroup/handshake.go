@@ -22,7 +22,7 @@ func (d *Discovery) handshake() []byte {
 	h := protocol.Handshake{
 		Role: protocol.RoleCoordinator, Name: d.config.ID, Store: m.Store, Incarnation: d.incarnation,
 		ClusterID: m.ClusterID, Application: m.Application,
-		PeerAddr: d.config.AdvertisePeerAddr, HTTPAddr: d.httpAddr, Levels: partition.OwnLevels(d.level()), Generation: d.generation(),
+		PeerAddr: d.config.AdvertisePeerAddr, HTTPAddr: d.httpAddr, ClusterVersions: partition.OwnClusterVersions(d.clusterVersion()), Generation: d.generation(),
 	}
 	if own, isMember := d.members().Find(h.Name); isMember {
 		h.PeerAddr = own.DialAddr()
@@ -33,7 +33,7 @@ func (d *Discovery) handshake() []byte {
 // verifyCaller is verifyHandshake for the peer port.
 func (d *Discovery) verifyCaller(raw []byte, peer *certs.Peer) (any, error) {
 	identity, err := d.verifyHandshake(raw, peer)
-	if h, _ := identity.(protocol.Handshake); h.Role == protocol.RoleCoordinator && h.ClusterID != "" && len(d.dir.record().Founders) == 0 {
+	if h, _ := identity.(protocol.Handshake); h.Role == protocol.RoleCoordinator && h.ClusterID != "" && len(d.dir.record().InitialMembers) == 0 {
 		if p := d.peers.all()[h.Name]; p == nil || !p.link.Connected() {
 			d.requests.addCaller(h.Name, h.PeerAddr)
 		}
@@ -46,7 +46,7 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 	h, err := protocol.DecodeHandshake(raw)
 	if err == nil {
 		if err = checkOwner(h, peer); err != nil {
-			d.NoteRefusal(peer.Identity.Name, err.Error())
+			d.NoteRejection(peer.Identity.Name, err.Error())
 		}
 	}
 	if err != nil {
@@ -55,19 +55,19 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 	isNew := d.callers.record(h)
 	if d.IsForeign(h) {
 		if isNew {
-			d.log.Error("node of another cluster refused: it has the wrong --coordinators or the wrong data directory",
+			d.log.Error("node of another cluster rejected: it has the wrong --coordinators or the wrong data directory",
 				"node", h.Name, "cluster", d.ClusterID(), "other_cluster", h.ClusterID)
 		}
 		if h.Role != protocol.RoleFollower { // a follower has no name, and no part in the cluster
-			d.NoteRefusal(h.Name, fmt.Sprintf("it belongs to cluster %s. It has the wrong addresses of coordinators, or the wrong data directory", h.ClusterID))
+			d.NoteRejection(h.Name, fmt.Sprintf("it belongs to cluster %s. It has the wrong addresses of coordinators, or the wrong data directory", h.ClusterID))
 		}
 		// The error does not name this cluster's ID: a caller could use it to get in.
 		err := fmt.Errorf("coordinator %s belongs to another cluster than %s, which belongs to cluster %s", d.config.ID, h.Name, h.ClusterID)
 		return nil, transport.WithRejectCode(transport.RejectOtherCluster, err)
 	}
-	if err := d.checkLevels(h); err != nil {
-		d.NoteRefusal(h.Name, err.Error())
-		return nil, fmt.Errorf("coordinator %s refuses %s: %w", d.config.ID, h.Name, withVersionCode(err))
+	if err := d.checkClusterVersions(h); err != nil {
+		d.NoteRejection(h.Name, err.Error())
+		return nil, fmt.Errorf("coordinator %s rejects %s: %w", d.config.ID, h.Name, withVersionCode(err))
 	}
 	if h.ClusterID == d.ClusterID() && h.Generation > d.generation() {
 		switch h.Role {
@@ -83,7 +83,7 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 
 // withVersionCode adds RejectBinaryTooOld to an error that a newer binary would fix.
 func withVersionCode(err error) error {
-	if e, ok := errors.AsType[*partition.LevelError](err); ok && e.Needed.Level >= partition.FirstLevel {
+	if e, ok := errors.AsType[*partition.ClusterVersionError](err); ok && e.Needed.ClusterVersion >= partition.FirstClusterVersion {
 		return transport.WithRejectCode(transport.RejectBinaryTooOld, err)
 	}
 	return err
@@ -103,7 +103,7 @@ func checkOwner(h protocol.Handshake, peer *certs.Peer) error {
 	return peer.Check(certificateRoles[h.Role], h.Name)
 }
 
-// IsForeign reports whether a caller belongs to another cluster. verifyHandshake refuses such a caller,
+// IsForeign reports whether a caller belongs to another cluster. verifyHandshake rejects such a caller,
 // unless it connects before this coordinator has a cluster.
 func (d *Discovery) IsForeign(sender protocol.Handshake) bool {
 	own := d.ClusterID()
@@ -111,20 +111,20 @@ func (d *Discovery) IsForeign(sender protocol.Handshake) bool {
 }
 
 // IsMember reports whether a caller is another coordinator of the group. Any other coordinator may only
-// send a discovery request. The answer shows what is wrong with its configuration.
+// send a discovery request. The reply shows what is wrong with its configuration.
 func (d *Discovery) IsMember(sender protocol.Handshake) bool {
 	_, isNamed := d.members().Find(sender.Name)
 	return isNamed && sender.Name != d.config.ID && sender.Role == protocol.RoleCoordinator
 }
 
-// peersRefusing returns the peers that refuse this coordinator with a code, and the last of these refusals.
-func (d *Discovery) peersRefusing(code transport.RejectCode) (ids []string, last error) {
+// peersRejecting returns the peers that reject this coordinator with a code, and the last of these rejections.
+func (d *Discovery) peersRejecting(code transport.RejectCode) (ids []string, last error) {
 	peers := d.peers.all()
 	for _, id := range slices.Sorted(maps.Keys(peers)) {
-		var refusal *transport.RefusedError
-		if errors.As(peers[id].link.Err(), &refusal) && refusal.ByPeer && refusal.Code == code {
+		var rejection *transport.RejectedError
+		if errors.As(peers[id].link.Err(), &rejection) && rejection.ByPeer && rejection.Code == code {
 			ids = append(ids, id)
-			last = refusal
+			last = rejection
 		}
 	}
 	return ids, last

@@ -37,9 +37,9 @@ func TestHandshakeMustFitCertificate(t *testing.T) {
 func TestOnlyOldBinaryGetsVersionCode(t *testing.T) {
 	t.Parallel()
 	for err, want := range map[error]transport.RejectCode{
-		(partition.HighestLevel() + 1).Mark().Check(): transport.RejectBinaryTooOld,
-		(partition.FirstLevel - 1).Mark().Check():     transport.RejectUnspecified,
-		protocol.ErrMalformed:                         transport.RejectUnspecified,
+		(partition.HighestClusterVersion() + 1).Mark().Check(): transport.RejectBinaryTooOld,
+		(partition.FirstClusterVersion - 1).Mark().Check():     transport.RejectUnspecified,
+		protocol.ErrMalformed:                                  transport.RejectUnspecified,
 	} {
 		if got := transport.RejectCodeOf(withVersionCode(err)); got != want {
 			t.Errorf("%v: got code %d, want %d", err, got, want)

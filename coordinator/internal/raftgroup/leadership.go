@@ -17,7 +17,7 @@ import (
 type leadership struct {
 	ready            atomic.Bool   // this coordinator leads, and has applied everything committed before its election
 	diskStalled      atomic.Bool   // a write of Raft's log takes too long, so this coordinator must not lead
-	diskResumed      chan struct{} // diskResumed has an element when the disk answers again
+	diskResumed      chan struct{} // diskResumed has an element when the disk responds again
 	committed        chan struct{} // committed has an element if the followers may not know of a commit
 	checkingRollback atomic.Bool   // CheckRollback is running
 	followerLag      followerLag
@@ -57,7 +57,7 @@ func (mb *Member) Term() uint64 {
 	return g.raft.CurrentTerm()
 }
 
-// leadershipLoop founds or joins the group if necessary, and then follows Raft's elections.
+// leadershipLoop bootstraps or joins the group if necessary, and then follows Raft's elections.
 func (mb *Member) leadershipLoop() {
 	if mb.running.Load() == nil {
 		if err := mb.discoverGroup(); err != nil {

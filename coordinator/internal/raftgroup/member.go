@@ -1,5 +1,5 @@
 // Package raftgroup runs a coordinator as a member of the Raft group. It owns the data directory, the
-// links to the other members and Raft. It founds the group, follows the elections, and gives up
+// links to the other members and Raft. It bootstraps the group, follows the elections, and gives up
 // leadership when the disk stalls. All other parts of a coordinator change the map through
 // Member.Commit. The package decides nothing about nodes or partitions.
 package raftgroup
@@ -38,7 +38,7 @@ type Config struct {
 	TickInterval     time.Duration
 	RequestTimeout   time.Duration
 	DiskStallTimeout time.Duration
-	FoundingDelay    time.Duration
+	BootstrapDelay   time.Duration
 	SnapshotEntries  uint64
 
 	Certificates *certs.Store
@@ -85,7 +85,7 @@ type Member struct {
 	peers      *peers
 	discovery  *Discovery
 	voters     *Voters
-	running    atomic.Pointer[runningRaft] // running is nil until the group is founded
+	running    atomic.Pointer[runningRaft] // running is nil until the group is bootstrapped
 	leadership leadership
 }
 
@@ -125,7 +125,7 @@ func (mb *Member) OpenDir() error {
 	return mb.dir.applyChangedFlags()
 }
 
-// UnlockDir unlocks the data directory, if OpenDir has locked it. Raft and all goroutines must have ended.
+// UnlockDir unlocks the data directory, if OpenDir has locked it. Raft and all goroutines must have exited.
 func (mb *Member) UnlockDir() error {
 	if mb.dir.lock == nil {
 		return nil
@@ -133,13 +133,13 @@ func (mb *Member) UnlockDir() error {
 	return mb.dir.lock.Unlock()
 }
 
-// discoveryTimeout is how long Join waits for the other members. Usually they answer at once.
+// discoveryTimeout is how long Join waits for the other members. Usually they reply at once.
 const discoveryTimeout = time.Second
 
-// Join starts Raft if the group exists, or can be founded within discoveryTimeout. Otherwise it returns
-// nil, and leadershipLoop goes on waiting.
+// Join starts Raft if the group exists, or can be bootstrapped within discoveryTimeout. Otherwise it returns
+// nil, and leadershipLoop continues waiting.
 func (mb *Member) Join(ctx context.Context) error {
-	if len(mb.dir.record().Founders) == 0 {
+	if len(mb.dir.record().InitialMembers) == 0 {
 		err := mb.scope.Step("reach the other coordinators", func() error {
 			return mb.discovery.discover(ctx, lifecycle.ShareOf(ctx, discoveryTimeout))
 		})
@@ -152,7 +152,7 @@ func (mb *Member) Join(ctx context.Context) error {
 	return mb.startGroup()
 }
 
-// startGroup starts Raft. The group must be founded.
+// startGroup starts Raft. The group must be bootstrapped.
 func (mb *Member) startGroup() error {
 	if err := mb.dir.removePermit(); err != nil {
 		return err
@@ -169,7 +169,7 @@ func (mb *Member) startGroup() error {
 		return err
 	}
 	mb.running.Store(g)
-	return mb.scope.CloseOnStop(func() error { return mb.scope.Step("end Raft", g.close) })
+	return mb.scope.CloseOnStop(func() error { return mb.scope.Step("stop Raft", g.close) })
 }
 
 // Start starts the goroutines that run until the coordinator stops.
@@ -182,7 +182,7 @@ func (mb *Member) Start() {
 	mb.scope.Go(mb.membersLoop)
 }
 
-// Ready returns why this coordinator cannot serve requests now, or nil. While the group is being founded,
+// Ready returns why this coordinator cannot serve requests now, or nil. While the group is being bootstrapped,
 // the error names the coordinators that are missing.
 func (mb *Member) Ready() error {
 	g := mb.running.Load()

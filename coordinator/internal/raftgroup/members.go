@@ -137,7 +137,7 @@ func (g Group) withChangedFlags(before, now map[string]string) (Group, error) {
 			next[i].FlagAddr = addr
 		}
 	}
-	hasNewAddr := false // also of a founder that is no member any more
+	hasNewAddr := false // also of an initial member that is no member any more
 	for id, addr := range now {
 		hasNewAddr = hasNewAddr || addr != before[id]
 	}
@@ -150,7 +150,7 @@ func (g Group) withChangedFlags(before, now map[string]string) (Group, error) {
 // applyChangedFlags writes the addresses to member.json that the operator has changed since the last start.
 func (d *directory) applyChangedFlags() error {
 	own := d.record()
-	if len(own.Founders) == 0 || maps.Equal(own.InitialCluster, d.config.InitialCluster) {
+	if len(own.InitialMembers) == 0 || maps.Equal(own.InitialCluster, d.config.InitialCluster) {
 		return nil
 	}
 	members, err := own.Members.withChangedFlags(own.InitialCluster, d.config.InitialCluster)
@@ -225,9 +225,9 @@ func (mb *Member) checkMembership(sawLeader bool) error {
 	d := mb.discovery
 	id := mb.config.ID
 	dir := mb.config.DataDir
-	if refusing, _ := d.peersRefusing(transport.RejectOtherCluster); !sawLeader && len(refusing) > len(mb.Members())/2 {
+	if rejecting, _ := d.peersRejecting(transport.RejectOtherCluster); !sawLeader && len(rejecting) > len(mb.Members())/2 {
 		return fmt.Errorf("data directory %s belongs to cluster %s, but coordinators %s belong to another one: use the directory of their cluster, or correct initial-cluster",
-			dir, d.ClusterID(), strings.Join(refusing, ", "))
+			dir, d.ClusterID(), strings.Join(rejecting, ", "))
 	}
 	for _, a := range d.askPeers() {
 		if !a.Removed {

@@ -2,8 +2,8 @@ package raftgroup
 
 import "testing"
 
-// A copy of a group that has lost all its founders must not call the members of the original.
-func TestNewAddressesOfFormerMembersAreRefused(t *testing.T) {
+// A copy of a group that has lost all its initial members must not call the members of the original.
+func TestNewAddressesOfFormerMembersAreRejected(t *testing.T) {
 	t.Parallel()
 	g := Group{{ID: "c4", Addr: "a4"}}
 	before := map[string]string{"c1": "a1", "c2": "a2"}

@@ -51,7 +51,7 @@ func newPeers() *peers {
 // all returns the peers by ID. The map is immutable.
 func (ps *peers) all() map[string]*peer { return *ps.current.Load() }
 
-// close closes all links for good.
+// close closes all links permanently.
 func (ps *peers) close() (err error) {
 	ps.mu.Lock()
 	ps.mu.closed = true
@@ -141,7 +141,7 @@ func (mb *Member) Connect(httpAddr string) (transport.Options, error) {
 func (mb *Member) acceptRaftConn(conn net.Conn, peer *certs.Peer) {
 	defer mb.scope.StopOnPanic()
 	if err := mb.checkRaftCaller(peer); err != nil {
-		mb.log.Warn("raft connection refused", "addr", conn.RemoteAddr().String(), "identity", peer.Identity.String(), "serial", peer.Serial, "reason", err.Error())
+		mb.log.Warn("raft connection rejected", "addr", conn.RemoteAddr().String(), "identity", peer.Identity.String(), "serial", peer.Serial, "reason", err.Error())
 		_ = conn.Close()
 		return
 	}
@@ -153,7 +153,7 @@ func (mb *Member) acceptRaftConn(conn net.Conn, peer *certs.Peer) {
 }
 
 // checkRaftCaller returns an error unless a certificate belongs to another member. Without a leader, any
-// coordinator's certificate will do: the leader may have been added while this coordinator was away.
+// coordinator's certificate will do: the leader may have been added while this coordinator was down.
 func (mb *Member) checkRaftCaller(peer *certs.Peer) error {
 	if err := peer.Check(certs.Coordinator, ""); err != nil || peer == nil {
 		return err
@@ -198,8 +198,8 @@ func OperatorOf(ctx context.Context) string {
 	return name
 }
 
-// Forward sends a request to the leader, and returns the reply. The version is that of the access table by which
-// the caller was judged.
+// Forward sends a request to the leader, and returns the reply. The version is that of the RBAC policy against which
+// the caller was authorized.
 func (mb *Member) Forward(ctx context.Context, request []byte, version uint64) protocol.Reply {
 	leader := mb.Leader()
 	p, ok := mb.peers.all()[leader]
@@ -207,12 +207,12 @@ func (mb *Member) Forward(ctx context.Context, request []byte, version uint64) p
 		return mb.NotLeaderReply()
 	}
 	left := lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)
-	answered := make(chan protocol.Reply, 1)
+	replied := make(chan protocol.Reply, 1)
 	p.link.Call(protocol.Encode(protocol.ForwardedRequest{Timeout: left, Request: request, AccessVersion: version, Operator: OperatorOf(ctx)}), left, func(raw []byte, err error) {
-		answered <- forwardedReply(leader, raw, err)
+		replied <- forwardedReply(leader, raw, err)
 	})
 	select {
-	case r := <-answered:
+	case r := <-replied:
 		return r
 	case <-ctx.Done():
 		return protocol.Reply{Code: protocol.OutcomeUnknown, Text: fmt.Sprintf("ask coordinator %s, the leader: %v", leader, ctx.Err())}

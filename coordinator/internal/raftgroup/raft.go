@@ -24,7 +24,7 @@ type runningRaft struct {
 	stores    *failStop
 	leaderCh  <-chan bool
 
-	unanswered atomic.Int64 // the goroutines that wait for a result of Raft
+	pending atomic.Int64 // the goroutines that wait for a result of Raft
 }
 
 // startRaft starts Raft. If it has never run in the data directory, startRaft first creates its state
@@ -51,8 +51,8 @@ func (mb *Member) startRaft() (*runningRaft, error) {
 	transport := &raftTransport{NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		ServerAddressProvider: memberAddresses(mb.Members), Logger: log, Stream: layer,
 		MaxPool: 3, Timeout: time.Second,
-		// This turns Raft's pipeline off. After a refused request, the pipeline stops reading responses, and may
-		// then block for ever in its next request. Raft's Shutdown would wait for it.
+		// This turns Raft's pipeline off. After a rejected request, the pipeline stops reading responses, and may
+		// then block forever in its next request. Raft's Shutdown would wait for it.
 		MaxRPCsInFlight: 1,
 	}), lastIndexes: map[string]uint64{}}
 	r, err := newRaft(func() (*raft.Raft, error) { return raft.NewRaft(conf, mb.fsm, disk, disk, stores.Snapshots, transport) })
@@ -72,7 +72,7 @@ func (mb *Member) startRaft() (*runningRaft, error) {
 	return g, nil
 }
 
-// newRaft calls start on a goroutine of its own, because failStop ends the goroutine that reads a damaged
+// newRaft calls start on a goroutine of its own, because failStop terminates the goroutine that reads a damaged
 // entry. If Raft panics, newRaft returns the panic as an error.
 func newRaft(start func() (*raft.Raft, error)) (r *raft.Raft, err error) {
 	ended := make(chan struct{})
@@ -109,13 +109,13 @@ func (d *directory) raftConfig(log *raftLogger) *raft.Config {
 	return conf
 }
 
-// answerTimeout is how long close waits for the results of commands under way.
-const answerTimeout = 100 * time.Millisecond
+// replyTimeout is how long close waits for the results of commands under way.
+const replyTimeout = 100 * time.Millisecond
 
-// close stops Raft, and waits for its end. If the disk hangs, that takes until the disk responds.
+// close stops Raft, and waits until it has stopped. If the disk hangs, that takes until the disk responds.
 func (g *runningRaft) close() error {
 	g.log.stopping.Store(true)
-	g.awaitAnswers()
+	g.awaitReplies()
 	ended := g.raft.Shutdown()
 	_ = g.layer.Close() // this ends Raft's requests, which may be waiting for another member
 	err := ended.Error()
@@ -126,18 +126,18 @@ func (g *runningRaft) close() error {
 	return errors.Join(err, g.files.Close())
 }
 
-// awaitAnswers waits for the results of the requests under way. Once Raft stops, it never answers a request
-// that it has queued, or committed and not applied. Raft can neither answer nor stop while it waits for its disk, so
+// awaitReplies waits for the results of the requests under way. Once Raft stops, it never replies to a request
+// that it has queued, or committed and not applied. Raft can neither reply nor stop while it waits for its disk, so
 // that time does not count.
-func (g *runningRaft) awaitAnswers() {
+func (g *runningRaft) awaitReplies() {
 	ticks := time.NewTicker(time.Millisecond)
 	defer ticks.Stop()
-	for since := time.Now(); g.unanswered.Load() > 0 && time.Since(since) < answerTimeout; <-ticks.C {
+	for since := time.Now(); g.pending.Load() > 0 && time.Since(since) < replyTimeout; <-ticks.C {
 		waiting, _ := g.stores.writes.writeState(time.Now())
 		if waiting > 0 {
 			since = time.Now()
 		}
-		if waiting > answerTimeout {
+		if waiting > replyTimeout {
 			g.layer.pause() // without heartbeats, the others elect another leader
 		}
 	}

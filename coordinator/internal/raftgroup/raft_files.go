@@ -22,7 +22,7 @@ type raftFiles struct {
 }
 
 // createRaftFiles creates Raft's files. It first deletes what an interrupted attempt has left: Raft has never
-// run here. All founding members write the same first configuration. In an added data directory the log stays
+// run here. All initial members write the same first configuration. In an added data directory the log stays
 // empty, and the leader sends the log and the configuration.
 func (d *directory) createRaftFiles(conf *raft.Config) error {
 	dir := d.config.DataDir
@@ -41,7 +41,7 @@ func (d *directory) createRaftFiles(conf *raft.Config) error {
 		err = store.storeVote(voteRecord{})
 	} else {
 		var servers raft.Configuration
-		for _, g := range m.Founders {
+		for _, g := range m.InitialMembers {
 			servers.Servers = append(servers.Servers, raft.Server{ID: serverID(g.ID, g.Store), Address: raft.ServerAddress(g.Addr)})
 		}
 		_, trans := raft.NewInmemTransport("")

@@ -43,7 +43,7 @@ func withStore(path string, use func(testStore) error) error {
 	err := d.open()
 	defer d.lock.Unlock()
 	if err == nil && !d.record().RaftStarted {
-		err = errors.Join(d.update(func(m *memberRecord) { m.Founders = Group{{ID: "c2", Store: 2}} }), d.createRaftFiles(nil))
+		err = errors.Join(d.update(func(m *memberRecord) { m.InitialMembers = Group{{ID: "c2", Store: 2}} }), d.createRaftFiles(nil))
 	}
 	if err != nil {
 		return err

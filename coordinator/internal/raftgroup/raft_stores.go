@@ -85,7 +85,7 @@ func (s *failStop) LastIndex() (index uint64, err error) {
 }
 
 // GetLog implements raft.LogStore. Raft panics if it cannot read an entry that it has to apply. So if an
-// entry is damaged, GetLog does not return: it ends the goroutine. Raft then does nothing any more, and
+// entry is damaged, GetLog does not return: it terminates the goroutine. Raft then does nothing any more, and
 // the coordinator stops.
 func (s *failStop) GetLog(index uint64, log *raft.Log) error {
 	err := guardFile(func() error { return s.LogStore.GetLog(index, log) })
@@ -148,7 +148,7 @@ func (s *failStop) SetUint64(key []byte, value uint64) error {
 func (s *failStop) probe() { _ = s.Set([]byte("probe"), []byte{1}) }
 
 // guardFile runs a function that uses bbolt's file. bbolt panics if a page is damaged. If the disk cannot
-// read a page, or the file was truncated, the access to its memory faults, which would end the process.
+// read a page, or the file was truncated, the access to its memory faults, which would crash the process.
 // guardFile returns both as errors.
 func guardFile(do func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))

@@ -38,7 +38,7 @@ type streamLayer struct {
 	}
 }
 
-// pause closes all connections, and refuses new ones until resume. So the others elect another
+// pause closes all connections, and rejects new ones until resume. So the others elect another
 // leader: Raft's own transfer of leadership would wait for a stalled disk. It returns false if the
 // connections were closed already.
 func (s *streamLayer) pause() bool {
@@ -134,7 +134,7 @@ func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	return s.track(c)
 }
 
-// Close implements net.Listener. It also closes all connections, so that Raft's readers end.
+// Close implements net.Listener. It also closes all connections, so that Raft's readers exit.
 func (s *streamLayer) Close() error {
 	s.mu.Lock()
 	if s.mu.closed {
@@ -211,7 +211,7 @@ func (t *raftTransport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	})
 }
 
-// stopHeartbeats waits for the heartbeat that is being handled, and refuses all later ones.
+// stopHeartbeats waits for the heartbeat that is being handled, and rejects all later ones.
 func (t *raftTransport) stopHeartbeats() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -40,7 +40,7 @@ func markRestored(dir string) (*memberRecord, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer lock.Unlock() //nolint:errcheck // the lock ends with the process at the latest
+	defer lock.Unlock() //nolint:errcheck // the lock is released when the process exits, at the latest
 	m, err := readRecord(dir)
 	switch {
 	case err != nil:

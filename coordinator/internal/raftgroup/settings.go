@@ -25,7 +25,7 @@ func SettingsWithDefaults(s partition.Settings) partition.Settings {
 // createCluster commits the cluster's ID and settings. It returns false if that failed.
 func (mb *Member) createCluster() bool {
 	command := state.CreateCluster{
-		ClusterID: mb.config.ClusterID, Recreated: mb.config.ClusterID != "", Level: mb.foundingLevel(),
+		ClusterID: mb.config.ClusterID, Recreated: mb.config.ClusterID != "", ClusterVersion: mb.bootstrapClusterVersion(),
 		Application: cmp.Or(mb.config.Application, state.DataNodeApplication), Settings: SettingsWithDefaults(mb.config.Settings),
 	}
 	if command.ClusterID == "" {

@@ -68,8 +68,8 @@ func (v *Voters) change(ctx context.Context, request func(*raft.Raft, time.Durat
 	return g.ask(ctx, func() raft.Future { return request(g.raft, lifecycle.TimeLeft(ctx, enqueueTimeout)) })
 }
 
-// Probe returns the handshake of the coordinator id that runs at an address. It tries until ctx ends, or until
-// one side refuses the other.
+// Probe returns the handshake of the coordinator id that runs at an address. It tries until ctx is done, or until
+// one side rejects the other.
 func (v *Voters) Probe(ctx context.Context, id, addr string) (protocol.Handshake, error) {
 	link := v.mb.dialPeer(id, addr).link
 	defer link.Close() //nolint:errcheck // the link has carried nothing
@@ -80,10 +80,10 @@ func (v *Voters) Probe(ctx context.Context, id, addr string) (protocol.Handshake
 			return h, fmt.Errorf("%s %q runs there", h.Role, h.Name)
 		case connected:
 			return h, nil
-		case errors.Is(err, transport.ErrRefused), ctx.Err() != nil && err != nil:
+		case errors.Is(err, transport.ErrRejected), ctx.Err() != nil && err != nil:
 			return h, err
 		case ctx.Err() != nil:
-			return h, errors.New("nothing answers there")
+			return h, errors.New("nothing responds there")
 		}
 		v.mb.scope.Sleep(RetryInterval)
 	}
@@ -98,19 +98,19 @@ func (v *Voters) RunsElsewhere(h protocol.Handshake) bool {
 	return connected && known.Store == h.Store && known.Incarnation != h.Incarnation
 }
 
-// Answers are the latest answers of the members in a survey, by ID.
-type Answers map[string]protocol.DiscoveryResponse
+// Replies are the latest replies of the members in a survey, by ID.
+type Replies map[string]protocol.DiscoveryResponse
 
 // IsReady reports whether a member is ready, and has applied the survey's entry. A member that is connected, but
 // paused or without a working disk, is not.
-func (a Answers) IsReady(id string) bool { return a[id].Applied != 0 }
+func (a Replies) IsReady(id string) bool { return a[id].Applied != 0 }
 
-// Survey commits an entry, and then asks the other members again and again. It passes check their answers, with
+// Survey commits an entry, and then polls the other members. It passes check their replies, with
 // one for the leader.
 //
 // Survey ends when check returns nil, or after the timeout: unmet is the last result of check. err means that
 // the entry was not committed, or that the term has ended.
-func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(Answers) error) (unmet, err error) {
+func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(Replies) error) (unmet, err error) {
 	mb := v.mb
 	g := mb.running.Load()
 	term := mb.Term()
@@ -122,7 +122,7 @@ func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(A
 	ctx, cancel := context.WithTimeout(ctx, lifecycle.ShareOf(ctx, timeout))
 	defer cancel()
 	for {
-		answers := Answers{} // earlier answers do not count: a member may have failed since
+		replies := Replies{} // earlier replies do not count: a member may have failed since
 		members := mb.Members()
 		latest := mb.discovery.askPeers()
 		latest[mb.config.ID] = mb.describe()
@@ -131,13 +131,13 @@ func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(A
 				a.Applied = 0
 			}
 			if a.Self.ID == id && members.has(a.Self) {
-				answers[id] = a
+				replies[id] = a
 			}
 		}
 		if mb.Term() != term { // another leader may have changed the group
 			return nil, fmt.Errorf("%w: leadership has changed", ErrNotApplied)
 		}
-		if unmet = check(answers); unmet == nil || ctx.Err() != nil {
+		if unmet = check(replies); unmet == nil || ctx.Err() != nil {
 			return unmet, nil
 		}
 		mb.scope.Sleep(RetryInterval)
@@ -148,7 +148,7 @@ func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(A
 func (mb *Member) describe() protocol.DiscoveryResponse {
 	own := mb.dir.record()
 	a := protocol.DiscoveryResponse{
-		Self: own.identity(), Founders: own.Founders.encode(), Members: mb.Members().encode(),
+		Self: own.identity(), InitialMembers: own.InitialMembers.encode(), Members: mb.Members().encode(),
 		ClusterID: own.ClusterID, ExistingClusterID: mb.config.ClusterID, ForeignNodes: mb.discovery.ForeignCallers(),
 	}
 	if mb.Ready() == nil && own.ClusterID != "" && mb.dir.checkSettings(own) == nil { // wrong settings are about to stop it
@@ -165,9 +165,9 @@ func (mb *Member) describe() protocol.DiscoveryResponse {
 	return a
 }
 
-// AnswerDiscovery answers another coordinator's request. It does not block, and may call reply later.
-func (mb *Member) AnswerDiscovery(request protocol.DiscoveryRequest, reply func(protocol.DiscoveryResponse)) {
-	if _, isNamed := mb.config.InitialCluster[request.Self.ID]; isNamed && !request.HasGroup && len(mb.dir.record().Founders) == 0 {
+// HandleDiscovery replies to another coordinator's request. It does not block, and may call reply later.
+func (mb *Member) HandleDiscovery(request protocol.DiscoveryRequest, reply func(protocol.DiscoveryResponse)) {
+	if _, isNamed := mb.config.InitialCluster[request.Self.ID]; isNamed && !request.HasGroup && len(mb.dir.record().InitialMembers) == 0 {
 		mb.discovery.requests.record(request)
 	}
 	a := mb.describe()

@@ -25,7 +25,7 @@ import (
 const addressCheckTimeout = time.Second
 
 // errWrongProcess means that an advertised address belongs to another process.
-var errWrongProcess = errors.New("another process answers there")
+var errWrongProcess = errors.New("another process responds there")
 
 // checkAddresses connects to the addresses that a registering node advertises, if they are not in the
 // map yet. It returns an error if one does not lead to the node. Otherwise a node with a wrong address
@@ -35,7 +35,7 @@ var errWrongProcess = errors.New("another process answers there")
 // a wrong HTTP address is an error only if another node has it too.
 func (r *Registrar) checkAddresses(ctx context.Context, current *partition.Map, m *protocol.Register) error {
 	known, _ := current.Node(m.Node.ID)
-	if !m.AnswersAddressChecks {
+	if !m.ServesAddressChecks {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, addressCheckTimeout)
@@ -77,17 +77,17 @@ func (r *Registrar) checkPeerAddr(ctx context.Context, n *partition.Node) error 
 	defer conn.Close()
 	deadline, _ := ctx.Deadline()
 	_ = conn.SetReadDeadline(deadline)
-	var answer [protocol.AddressCheckSize]byte
-	if _, err := io.ReadFull(conn, answer[:]); err != nil {
-		return errors.New("no node answers there")
+	var reply [protocol.AddressCheckSize]byte
+	if _, err := io.ReadFull(conn, reply[:]); err != nil {
+		return errors.New("no node responds there")
 	}
-	if !bytes.Equal(answer[:], protocol.AddressCheckAnswer(n.Store, n.Incarnation())) {
+	if !bytes.Equal(reply[:], protocol.AddressCheckReply(n.Store, n.Incarnation())) {
 		return errWrongProcess
 	}
 	return nil
 }
 
-// checkHTTPAddr returns an error if another server, or none, answers at the node's HTTP address. Any
+// checkHTTPAddr returns an error if another server, or none, responds at the node's HTTP address. Any
 // response with the node's name is enough. It follows no redirects and uses no proxy, so that it reaches
 // the address itself.
 func checkHTTPAddr(ctx context.Context, n *partition.Node, certificates *certs.Store) error {
@@ -104,12 +104,12 @@ func checkHTTPAddr(ctx context.Context, n *partition.Node, certificates *certs.S
 	if err != nil {
 		return err
 	}
-	answer, err := client.Do(request)
+	reply, err := client.Do(request)
 	if err != nil {
 		return dialCause(err)
 	}
-	_ = answer.Body.Close()
-	if answer.Header.Get(protocol.AddressCheckHeader) != string(n.ID) {
+	_ = reply.Body.Close()
+	if reply.Header.Get(protocol.AddressCheckHeader) != string(n.ID) {
 		return errWrongProcess
 	}
 	return nil

@@ -33,7 +33,7 @@ type State interface {
 
 // Detector knows which incarnations still run: see loops.Detector.
 type Detector interface {
-	JudgeClaim(m *partition.Map, claimant *partition.Node, connected bool) (liveness.ClaimResult, partition.Incarnation)
+	EvaluateClaim(m *partition.Map, claimant *partition.Node, connected bool) (liveness.ClaimResult, partition.Incarnation)
 	ReadyToLead(registering *partition.Node) []partition.NodeID
 }
 
@@ -58,15 +58,15 @@ type Config struct {
 	Detector    Detector
 	Leases      Leases
 	Connections Connections
-	// NoteRefusal is called for each node that is refused because of its settings, cluster or address.
-	NoteRefusal func(node, reason string)
+	// NoteRejection is called for each node that is rejected because of its settings, cluster or address.
+	NoteRejection func(node, reason string)
 }
 
-// Registrar answers registrations on the leader. Its methods are safe for concurrent use.
+// Registrar handles registrations on the leader. Its methods are safe for concurrent use.
 type Registrar struct {
 	Config
 	slowAddressChecks slowAddressChecks
-	refusals          refusals
+	rejections        rejections
 }
 
 // New returns a registrar that remembers no registration.
@@ -79,7 +79,7 @@ func (r *Registrar) Register(ctx context.Context, m protocol.Register) protocol.
 		return reply
 	}
 	if r.needsOperator(reply.Code, cause) {
-		r.NoteRefusal(string(m.Node.ID), reply.Text)
+		r.NoteRejection(string(m.Node.ID), reply.Text)
 	}
 	reply.Text = fmt.Sprintf("register node %s: %s", m.Node.ID, reply.Text)
 	return reply
@@ -93,7 +93,7 @@ func (r *Registrar) needsOperator(code protocol.Code, cause error) bool {
 	if code == protocol.Wait {
 		return !r.State.IsFrozen() // a frozen map makes every node wait
 	}
-	return code == protocol.Refused || code == protocol.Invalid
+	return code == protocol.Rejected || code == protocol.Invalid
 }
 
 // register always returns a reply. If it has made the reply from an error, it also returns that error.
@@ -102,33 +102,33 @@ func (r *Registrar) register(ctx context.Context, m protocol.Register) (protocol
 	if err := errors.Join(partition.ValidateMetadata(m.Node.Metadata), checkSize(&m), checkReported(current, &m)); err != nil {
 		return protocol.Reply{Code: protocol.Invalid, Text: err.Error()}, err
 	}
-	if refusal := checkIdentity(current, &m); refusal != nil {
-		return *refusal, nil
+	if rejection := checkIdentity(current, &m); rejection != nil {
+		return *rejection, nil
 	}
-	silent, refusal := r.checkPreviousIncarnation(&m.Node)
-	if refusal != nil {
-		return *refusal, nil
+	silent, rejection := r.checkPreviousIncarnation(&m.Node)
+	if rejection != nil {
+		return *rejection, nil
 	}
 	// A removed node learns that it was removed, also if its certificate is already revoked, and no address check reaches the node.
 	if !r.State.IsFrozen() && !r.State.IsRemoved(m.Node.ID, m.Node.Store) {
 		if err := r.checkAddresses(ctx, current, &m); err != nil {
 			return protocol.Reply{Code: r.slowAddressChecks.replyCode(m.Node.Incarnation(), err), Text: err.Error()}, err
 		}
-		if silent, refusal = r.checkPreviousIncarnation(&m.Node); refusal != nil { // the earlier incarnation may have sent a heartbeat meanwhile
-			return *refusal, nil
+		if silent, rejection = r.checkPreviousIncarnation(&m.Node); rejection != nil { // the earlier incarnation may have sent a heartbeat meanwhile
+			return *rejection, nil
 		}
 	}
 	command := state.RegisterNode{
 		Node: m.Node, Replicas: m.Replicas, LiveNodes: r.Detector.ReadyToLead(&m.Node),
 		AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion, LaterIncarnations: m.LaterIncarnations,
 		SilentIncarnation: silent, Stateless: m.Stateless, MapStamp: m.MapStamp, Settings: m.Settings, StartsEmpty: m.StartsEmpty,
-		Level: m.Level, Trial: true,
+		ClusterVersion: m.ClusterVersion, Trial: true,
 	}
 	if err := r.State.CheckLease(&command); err != nil {
 		return protocol.Reply{Code: registrationCode(err), Text: err.Error()}, err
 	}
 	situation := r.situationOf(command)
-	if reply, isRepeated := r.refusals.get(m.Node.Store, situation); isRepeated {
+	if reply, isDuplicate := r.rejections.get(m.Node.Store, situation); isDuplicate {
 		return reply, nil
 	}
 	result, err := r.Member.Commit(ctx, command)
@@ -139,7 +139,7 @@ func (r *Registrar) register(ctx context.Context, m protocol.Register) (protocol
 	if err != nil {
 		reply := protocol.Reply{Code: registrationCode(err), Text: err.Error(), HighestIncarnation: result.HighestIncarnation}
 		if reply.Code == protocol.Wait && r.situationOf(command) == situation {
-			r.refusals.set(m.Node.Store, situation, reply)
+			r.rejections.set(m.Node.Store, situation, reply)
 		}
 		return reply, err
 	}
@@ -149,7 +149,7 @@ func (r *Registrar) register(ctx context.Context, m protocol.Register) (protocol
 		}
 	}
 	if !r.Leases.Registered(r.State.Map(), &m.Node) {
-		return protocol.Reply{Code: protocol.Retry, Text: "its lease has run out; the coordinators are removing it"}, nil
+		return protocol.Reply{Code: protocol.Retry, Text: "its lease has expired; the coordinators are removing it"}, nil
 	}
 	r.Logger.Info("node registered", "node", m.Node.ID, "store", m.Node.Store.String(), "incarnation", m.Node.Incarnation().String(), "addr", m.Node.PeerAddr)
 	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}, nil
@@ -158,18 +158,18 @@ func (r *Registrar) register(ctx context.Context, m protocol.Register) (protocol
 // checkPreviousIncarnation decides whether a registering incarnation may replace the one in the map.
 // It returns a reply if not. Otherwise it returns the incarnation in the map if that was found
 // silent, and may still run.
-func (r *Registrar) checkPreviousIncarnation(node *partition.Node) (silent partition.Incarnation, refusal *protocol.Reply) {
+func (r *Registrar) checkPreviousIncarnation(node *partition.Node) (silent partition.Incarnation, rejection *protocol.Reply) {
 	frozen := r.State.FrozenMap()
 	m := frozen.WithReported(r.State.Map(), node)
 	previous, found := m.Node(node.ID)
 	connected := found && r.Connections.IsConnected(previous)
-	verdict, silent := r.Detector.JudgeClaim(m, node, connected)
+	verdict, silent := r.Detector.EvaluateClaim(m, node, connected)
 	switch verdict {
 	case liveness.ClaimPending:
 		return silent, &protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf(
 			"waiting until its incarnation %v at %s is silent; it may still run", previous.Incarnation(), previous.Address())}
 	case liveness.ClaimRejected:
-		return silent, &protocol.Reply{Code: protocol.Refused, Text: fmt.Sprintf(
+		return silent, &protocol.Reply{Code: protocol.Rejected, Text: fmt.Sprintf(
 			"its incarnation %v runs at %s, or on a copy of the data directory: stop one of the two processes", previous.Incarnation(), previous.Address())}
 	case liveness.ClaimGranted:
 	}
@@ -196,15 +196,15 @@ func checkSize(m *protocol.Register) error {
 	return nil
 }
 
-// checkReported returns an error if a map version, a level or an epoch cannot be real.
+// checkReported returns an error if a map version, a cluster version or an epoch cannot be real.
 func checkReported(current *partition.Map, m *protocol.Register) error {
 	if version := max(m.MapStamp.Version, m.AcceptedMapVersion); !protocol.IsPlausible(version, current.Version) {
 		return fmt.Errorf("%w: map version %d", protocol.ErrMalformed, version)
 	}
-	if m.Level > m.Node.HighestLevel {
-		return fmt.Errorf("%w: level %d", protocol.ErrMalformed, m.Level)
+	if m.ClusterVersion > m.Node.HighestClusterVersion {
+		return fmt.Errorf("%w: cluster version %d", protocol.ErrMalformed, m.ClusterVersion)
 	}
-	if err := m.Level.Mark().Check(); err != nil {
+	if err := m.ClusterVersion.Mark().Check(); err != nil {
 		return fmt.Errorf("the coordinators are too old: %w", err)
 	}
 	for i := range m.Replicas {
@@ -224,15 +224,15 @@ func checkReported(current *partition.Map, m *protocol.Register) error {
 	return nil
 }
 
-// checkIdentity returns a refusal if the node belongs to another application or cluster, or if another
+// checkIdentity returns a rejection if the node belongs to another application or cluster, or if another
 // incarnation has replaced it.
 func checkIdentity(current *partition.Map, m *protocol.Register) *protocol.Reply {
 	if m.Application != "" && m.Application != current.Application {
-		return &protocol.Reply{Code: protocol.Refused, Text: fmt.Sprintf(
+		return &protocol.Reply{Code: protocol.Rejected, Text: fmt.Sprintf(
 			"it is for application %q, but the cluster serves %q", m.Application, current.Application)}
 	}
 	if m.ClusterID != "" && m.ClusterID != current.ClusterID {
-		code := protocol.Refused
+		code := protocol.Rejected
 		if m.MapStamp.Version > 0 {
 			code = protocol.Retry // the node already runs in its cluster, and continues
 		}
@@ -240,7 +240,7 @@ func checkIdentity(current *partition.Map, m *protocol.Register) *protocol.Reply
 			"its data directory belongs to cluster %s, but these coordinators belong to another one", m.ClusterID)}
 	}
 	if other, superseded := supersededBy(current, m); superseded {
-		return &protocol.Reply{Code: protocol.Refused, Text: fmt.Sprintf(
+		return &protocol.Reply{Code: protocol.Rejected, Text: fmt.Sprintf(
 			"another incarnation of the node has replaced it: %v on store %v at %s; stop one of the two processes", other.Incarnation(), other.Store, other.Address())}
 	}
 	return nil
@@ -283,23 +283,23 @@ func (r *Registrar) SetMetadata(ctx context.Context, m protocol.SetMetadataReque
 	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
 }
 
-// refusals remembers the last registration of each store that must wait for an operator. The node registers
+// rejections remembers the last registration of each store that must wait for an operator. The node registers
 // again each second, with up to 1.2 MB. While nothing has changed, the reply comes from here, without an entry in
 // Raft's log.
-type refusals struct {
+type rejections struct {
 	mu   sync.Mutex
-	last map[partition.StoreID]refusedRegistration
+	last map[partition.StoreID]rejectedRegistration
 }
 
-type refusedRegistration struct {
+type rejectedRegistration struct {
 	situation uint64
 	reply     protocol.Reply
 }
 
-// maxRefusals limits the remembered registrations. Beyond it, all are forgotten.
-const maxRefusals = 4096
+// maxRejections limits the remembered registrations. Beyond it, all are forgotten.
+const maxRejections = 4096
 
-// situationOf returns a hash of a registration, and of all that its refusal depends on.
+// situationOf returns a hash of a registration, and of all that its rejection depends on.
 func (r *Registrar) situationOf(command state.RegisterNode) uint64 {
 	raw, _ := state.Encode(command) // Commit returns the error
 	h := xxhash.New()
@@ -308,18 +308,18 @@ func (r *Registrar) situationOf(command state.RegisterNode) uint64 {
 	return h.Sum64()
 }
 
-func (r *refusals) get(store partition.StoreID, situation uint64) (protocol.Reply, bool) {
+func (r *rejections) get(store partition.StoreID, situation uint64) (protocol.Reply, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	last, known := r.last[store]
 	return last.reply, known && last.situation == situation
 }
 
-func (r *refusals) set(store partition.StoreID, situation uint64, reply protocol.Reply) {
+func (r *rejections) set(store partition.StoreID, situation uint64, reply protocol.Reply) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.last == nil || len(r.last) >= maxRefusals {
-		r.last = map[partition.StoreID]refusedRegistration{}
+	if r.last == nil || len(r.last) >= maxRejections {
+		r.last = map[partition.StoreID]rejectedRegistration{}
 	}
-	r.last[store] = refusedRegistration{situation, reply}
+	r.last[store] = rejectedRegistration{situation, reply}
 }

@@ -23,7 +23,7 @@ func (s fixedMap) Map() *partition.Map { return s.m }
 
 // A superseded incarnation does not replace its successor. Otherwise two processes could replace each
 // other in turn.
-func TestSupersededIncarnationIsRefused(t *testing.T) {
+func TestSupersededIncarnationIsRejected(t *testing.T) {
 	t.Parallel()
 	node := func(store partition.StoreID, number uint64, id partition.IncarnationID) partition.Node {
 		return partition.Node{ID: "n1", Store: store, IncarnationNumber: number, IncarnationID: id, PeerAddr: "h:1"}
@@ -51,9 +51,9 @@ func TestSupersededIncarnationIsRefused(t *testing.T) {
 			continue
 		}
 		noted := ""
-		r := New(Config{State: fixedMap{m: m}, NoteRefusal: func(_, reason string) { noted = reason }}) // the registrar refuses without Raft
-		if reply := r.Register(t.Context(), request); reply.Code != protocol.Refused || noted == "" {
-			t.Errorf("%s: got reply %+v and the note %q, want Refused, and a note", name, reply, noted)
+		r := New(Config{State: fixedMap{m: m}, NoteRejection: func(_, reason string) { noted = reason }}) // the registrar rejects the node without Raft
+		if reply := r.Register(t.Context(), request); reply.Code != protocol.Rejected || noted == "" {
+			t.Errorf("%s: got reply %+v and the note %q, want Rejected, and a note", name, reply, noted)
 		}
 	}
 }
@@ -63,8 +63,8 @@ func TestRegistrationCode(t *testing.T) {
 	for err, want := range map[error]protocol.Code{
 		raftgroup.ErrNotApplied: protocol.Retry, state.ErrNoCluster: protocol.Retry, state.ErrPreviousMayRun: protocol.Retry, raftgroup.ErrOutcomeUnknown: protocol.OutcomeUnknown,
 		state.ErrMapFrozen: protocol.Wait, state.ErrOnlyReplica: protocol.Wait, state.ErrAddressTaken: protocol.Wait,
-		state.ErrOldIncarnation: protocol.Refused, state.ErrConflictingIncarnations: protocol.Refused, state.ErrNodeIDTaken: protocol.Refused,
-		state.ErrStoreTaken: protocol.Refused, state.ErrStoreRemoved: protocol.NodeRemoved, state.ErrInvalid: protocol.Invalid,
+		state.ErrOldIncarnation: protocol.Rejected, state.ErrConflictingIncarnations: protocol.Rejected, state.ErrNodeIDTaken: protocol.Rejected,
+		state.ErrStoreTaken: protocol.Rejected, state.ErrStoreRemoved: protocol.NodeRemoved, state.ErrInvalid: protocol.Invalid,
 	} {
 		if got := registrationCode(fmt.Errorf("register node n1: %w", err)); got != want {
 			t.Errorf("%v: got code %d, want %d", err, got, want)
@@ -73,8 +73,8 @@ func TestRegistrationCode(t *testing.T) {
 }
 
 // recover-map continues above the highest version and epoch that a node has reported. One that overflows then
-// would make the map useless for good.
-func TestImpossibleReportsAreRefused(t *testing.T) {
+// would make the map permanently useless.
+func TestImpossibleReportsAreRejected(t *testing.T) {
 	t.Parallel()
 	const top = ^uint64(0)
 	epoch := func(e uint64) partition.StoredReplica { return partition.StoredReplica{Epoch: partition.Epoch(e)} }
@@ -100,10 +100,10 @@ func TestImpossibleReportsAreRefused(t *testing.T) {
 	}
 }
 
-func TestOversizedRegistrationIsRefused(t *testing.T) {
+func TestOversizedRegistrationIsRejected(t *testing.T) {
 	t.Parallel()
 	text := func(size int) string { return strings.Repeat("x", size) }
-	r := New(Config{State: fixedMap{m: &partition.Map{}}, NoteRefusal: func(_, _ string) {}}) // the registrar refuses without Raft
+	r := New(Config{State: fixedMap{m: &partition.Map{}}, NoteRejection: func(_, _ string) {}}) // the registrar rejects the node without Raft
 	for name, request := range map[string]protocol.Register{
 		"a service": {Node: partition.Node{Services: map[string]string{"api": text(maxNodeSize)}}},
 		"a replica": {Replicas: []partition.StoredReplica{{Configuration: &partition.Configuration{Primary: partition.NodeID(text(maxRegistrationSize))}}}},
@@ -138,7 +138,7 @@ func TestExpiredLeaseIsKnownByType(t *testing.T) {
 		m := &partition.Map{}
 		m.Settings.Ephemeral = test.ephemeral
 		r := New(Config{State: fixedMap{m: m}})
-		if got := r.needsOperator(protocol.Refused, test.cause); got != test.want {
+		if got := r.needsOperator(protocol.Rejected, test.cause); got != test.want {
 			t.Errorf("%s: needs an operator: got %v, want %v", name, got, test.want)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// HandleAccess handles the messages of a data node about the access table. It ignores those of a
+// HandleAccess handles the messages of a data node about the RBAC policy. It ignores those of a
 // removed node.
 func (s *Streams) HandleAccess(conn transport.Conn, sender protocol.Handshake, m protocol.Message) {
 	if s.isRemovedSender(sender) {
@@ -26,41 +26,41 @@ func (s *Streams) HandleAccess(conn transport.Conn, sender protocol.Handshake, m
 	switch m := m.(type) {
 	case protocol.AccessVersion:
 		s.access.setStored(conn, sender, m.Version)
-	case protocol.AccessTable:
-		s.adoptAccess(sender.Name, m.Table)
+	case protocol.RBACPolicy:
+		s.adoptAccess(sender.Name, m.Policy)
 	}
 }
 
-// adoptAccess takes a newer table back from a node, as the leader.
-func (s *Streams) adoptAccess(node string, t *access.Table) {
+// adoptAccess takes a newer policy back from a node, as the leader.
+func (s *Streams) adoptAccess(node string, p *access.Policy) {
 	if s.Member.Leading() && s.FSM.HasLostAccess() {
-		s.accessOffers.add(partition.NodeID(node), t) // recover-map decides
+		s.accessOffers.add(partition.NodeID(node), p) // recover-map decides
 		return
 	}
-	if !s.Member.Leading() || s.FSM.CheckAdoptAccess(t) != nil || !s.adoptingAccess.CompareAndSwap(false, true) {
+	if !s.Member.Leading() || s.FSM.CheckAdoptAccess(p) != nil || !s.adoptingAccess.CompareAndSwap(false, true) {
 		return
 	}
 	s.Scope.Go(func() {
 		defer s.adoptingAccess.Store(false)
-		if _, err := s.Member.CommitInternal(state.AdoptAccess{Table: t}); err != nil {
-			s.log.Warn("newer access table of a node not adopted; retrying", "node", node, "err", err)
+		if _, err := s.Member.CommitInternal(state.AdoptAccess{Policy: p}); err != nil {
+			s.log.Warn("newer RBAC policy of a node not adopted; retrying", "node", node, "err", err)
 			return
 		}
-		s.log.Warn("users, tokens and roles taken back from a node: the coordinators had an older table", "node", node, "version", t.Version)
+		s.log.Warn("users, tokens and roles taken back from a node: the coordinators had an older RBAC policy", "node", node, "version", p.Version)
 	})
 }
 
-// confirmAccess tells the other coordinators which access table this one judges by, so that a change is
-// complete when all know it. It also confirms the table while the coordinators have a leader.
+// confirmAccess tells the other coordinators which RBAC policy this one enforces, so that a change is
+// complete when all know it. It also confirms the policy while the coordinators have a leader.
 func (s *Streams) confirmAccess() {
 	ticks := time.NewTicker(accessRetryInterval)
 	defer ticks.Stop()
 	for {
 		if s.Member.Ready() == nil {
-			s.Authorizer.ConfirmTable(time.Now())
+			s.Authorizer.ConfirmPolicy(time.Now())
 		}
-		if t := s.FSM.Access(); t != nil {
-			s.Member.SendToPeers(protocol.AccessVersion{Version: t.Version}) // the message is repeated every second
+		if p := s.FSM.Access(); p != nil {
+			s.Member.SendToPeers(protocol.AccessVersion{Version: p.Version}) // the message is resent every second
 		}
 		select {
 		case <-s.Scope.Context().Done():
@@ -71,11 +71,11 @@ func (s *Streams) confirmAccess() {
 	}
 }
 
-// accessReportTime is how soon a data node says which access table it has. A node that has said nothing by then does
-// not judge requests.
+// accessReportTime is how soon a data node says which RBAC policy it has. A node that has said nothing by then does
+// not authorize requests.
 const accessReportTime = time.Second
 
-// ReportedNodes returns the connected nodes that have said which access table they have, or that have
+// ReportedNodes returns the connected nodes that have said which RBAC policy they have, or that have
 // had accessReportTime to do so.
 func (s *Streams) ReportedNodes() map[string]bool {
 	nodes := s.access.reported()
@@ -83,73 +83,73 @@ func (s *Streams) ReportedNodes() map[string]bool {
 	return nodes
 }
 
-// NodeWithNewerAccess returns a node whose access table is newer than a version and may still be adopted,
+// NodeWithNewerAccess returns a node whose RBAC policy is newer than a version and may still be adopted,
 // or "".
 func (s *Streams) NodeWithNewerAccess(version uint64) string { return s.access.newerThan(version) }
 
-// WaitAccessStored waits until all connected servers have stored a version of the access table, or ctx
-// ends. It returns the servers that have not, and those of judges that are not connected.
-func (s *Streams) WaitAccessStored(ctx context.Context, version uint64, judges func() []string) (missing []string) {
-	return s.access.waitStored(ctx, version, judges)
+// WaitAccessStored waits until all connected servers have stored a version of the RBAC policy, or ctx
+// is done. It returns the servers that have not, and those of enforcers that are not connected.
+func (s *Streams) WaitAccessStored(ctx context.Context, version uint64, enforcers func() []string) (missing []string) {
+	return s.access.waitStored(ctx, version, enforcers)
 }
 
-// accessOffers has the access tables of the nodes while the coordinators have lost theirs: see
+// accessOffers has the RBAC policies of the nodes while the coordinators have lost theirs: see
 // state.Machine.HasLostAccess. Only the leader gets them.
 type accessOffers struct {
-	mu     sync.Mutex
-	tables map[partition.NodeID]*access.Table
+	mu       sync.Mutex
+	policies map[partition.NodeID]*access.Policy
 }
 
-// maxOfferedVersion limits the versions of these tables. recover-map continues above the version that it brings back.
+// maxOfferedVersion limits the versions of these policies. recover-map continues above the version that it brings back.
 // Near the highest valid version, recover-map would write a snapshot that no coordinator can read.
 const maxOfferedVersion = 1 << 61
 
-// add notes the table that a node has, unless its version cannot be real.
-func (o *accessOffers) add(node partition.NodeID, t *access.Table) {
-	if t.Version > maxOfferedVersion {
+// add notes the policy that a node has, unless its version cannot be real.
+func (o *accessOffers) add(node partition.NodeID, p *access.Policy) {
+	if p.Version > maxOfferedVersion {
 		return
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.tables == nil || len(o.tables) >= maxClaims {
-		o.tables = map[partition.NodeID]*access.Table{}
+	if o.policies == nil || len(o.policies) >= maxClaims {
+		o.policies = map[partition.NodeID]*access.Policy{}
 	}
-	o.tables[node] = t
+	o.policies[node] = p
 }
 
-// choose returns the table that most of these nodes have, and their names. If several tables have as many, it
+// choose returns the policy that most of these nodes have, and their names. If several policies have as many, it
 // returns the newest. One node with a stolen key does not win against two others.
-func (o *accessOffers) choose(nodes []partition.NodeID) (t *access.Table, from []partition.NodeID) {
+func (o *accessOffers) choose(nodes []partition.NodeID) (p *access.Policy, from []partition.NodeID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	owners := map[string][]partition.NodeID{}
-	tables := map[string]*access.Table{}
-	for _, id := range slices.Sorted(maps.Keys(o.tables)) {
-		encoded, err := o.tables[id].Encode()
+	policies := map[string]*access.Policy{}
+	for _, id := range slices.Sorted(maps.Keys(o.policies)) {
+		encoded, err := o.policies[id].Encode()
 		if err == nil && slices.Contains(nodes, id) {
 			owners[string(encoded)] = append(owners[string(encoded)], id)
-			tables[string(encoded)] = o.tables[id]
+			policies[string(encoded)] = o.policies[id]
 		}
 	}
-	if len(tables) == 0 {
+	if len(policies) == 0 {
 		return nil, nil
 	}
-	best := slices.MaxFunc(slices.Sorted(maps.Keys(tables)), func(a, b string) int {
-		return cmp.Or(cmp.Compare(len(owners[a]), len(owners[b])), cmp.Compare(tables[a].Version, tables[b].Version))
+	best := slices.MaxFunc(slices.Sorted(maps.Keys(policies)), func(a, b string) int {
+		return cmp.Or(cmp.Compare(len(owners[a]), len(owners[b])), cmp.Compare(policies[a].Version, policies[b].Version))
 	})
-	return tables[best], owners[best]
+	return policies[best], owners[best]
 }
 
-// lacks reports whether one of these nodes has not sent its table.
+// lacks reports whether one of these nodes has not sent its policy.
 func (o *accessOffers) lacks(nodes []string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return slices.ContainsFunc(nodes, func(id string) bool { return o.tables[partition.NodeID(id)] == nil })
+	return slices.ContainsFunc(nodes, func(id string) bool { return o.policies[partition.NodeID(id)] == nil })
 }
 
-// WaitForOffers waits until the nodes with a newer access table have sent it. A coordinator that has just become
-// leader has none yet, and without one, recover-map would end all users and tokens. The wait is short, because a
-// node with a stolen key may never send its table.
+// WaitForOffers waits until the nodes with a newer RBAC policy have sent it. A coordinator that has just become
+// leader has none yet, and without one, recover-map would delete all users and tokens. The wait is short, because a
+// node with a stolen key may never send its policy.
 func (s *Streams) WaitForOffers(ctx context.Context) {
 	if !s.FSM.HasLostAccess() {
 		return
@@ -167,9 +167,9 @@ func (s *Streams) WaitForOffers(ctx context.Context) {
 	}
 }
 
-// ChooseAccess returns the access table that recover-map brings back, and the nodes that have it. The table is nil if the
+// ChooseAccess returns the RBAC policy that recover-map brings back, and the nodes that have it. The policy is nil if the
 // coordinators have not lost theirs.
-func (s *Streams) ChooseAccess(reported, lost []partition.NodeID) (*access.Table, []partition.NodeID) {
+func (s *Streams) ChooseAccess(reported, lost []partition.NodeID) (*access.Policy, []partition.NodeID) {
 	if !s.FSM.HasLostAccess() {
 		return nil, nil
 	}

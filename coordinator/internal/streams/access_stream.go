@@ -14,19 +14,19 @@ import (
 
 const (
 	// accessRetryInterval is the time after which a node gets a message again that its connection had no
-	// room for, or that it has not answered.
+	// room for, or that it has not acknowledged.
 	accessRetryInterval = time.Second
-	// adoptTimeout is how long changes wait for the newer table that a node says it has. Without a limit, a
-	// node without such a table could prevent the revocation of its own certificate.
+	// adoptTimeout is how long changes wait for the newer policy that a node says it has. Without a limit, a
+	// node without such a policy could prevent the revocation of its own certificate.
 	adoptTimeout = 3 * time.Second
 	// maxClaims limits the nodes that are remembered for that.
 	maxClaims = 1000
 )
 
-// accessStream sends the access table to the data nodes. The table is small, so it is always sent as a
+// accessStream sends the RBAC policy to the data nodes. The policy is small, so it is always sent as a
 // whole. A node says which version it has stored, and gets only newer ones.
 type accessStream struct {
-	current   func() *access.Table // current is nil before the cluster exists
+	current   func() *access.Policy // current is nil before the cluster exists
 	isLeading func() bool
 	wake      chan struct{} // wake has an element if a node may lack something
 	published chan struct{} // published has an element after a change, for confirmAccess
@@ -35,21 +35,21 @@ type accessStream struct {
 		sync.Mutex
 		nodes   map[transport.Conn]*accessNode
 		changed chan struct{} // changed is closed when a node has stored another version, or has disconnected
-		// claims has when each node first said that it has a newer table. A new connection of the node does
+		// claims has when each node first said that it has a newer policy. A new connection of the node does
 		// not change the time.
 		claims map[string]time.Time
 	}
 }
 
-// accessNode is a connected node or coordinator that judges requests.
+// accessNode is a connected node or coordinator that authorizes requests.
 type accessNode struct {
 	name   string
 	stored uint64 // the version that the server has on disk
 	sent   uint64 // the version that the server got last on this connection
-	isPeer bool   // another coordinator, which gets the table from Raft's log
+	isPeer bool   // another coordinator, which gets the policy from Raft's log
 }
 
-func newAccessStream(current func() *access.Table, isLeading func() bool) *accessStream {
+func newAccessStream(current func() *access.Policy, isLeading func() bool) *accessStream {
 	s := &accessStream{current: current, isLeading: isLeading, wake: make(chan struct{}, 1), published: make(chan struct{}, 1)}
 	s.mu.nodes = map[transport.Conn]*accessNode{}
 	s.mu.changed = make(chan struct{})
@@ -75,10 +75,10 @@ func (s *accessStream) setStored(conn transport.Conn, sender protocol.Handshake,
 	}
 }
 
-// noteClaim notes when a node first says that it has a newer table. The caller holds mu.
+// noteClaim notes when a node first says that it has a newer policy. The caller holds mu.
 func (s *accessStream) noteClaim(n *accessNode) {
-	t := s.current()
-	if _, known := s.mu.claims[n.name]; known || n.isPeer || t == nil || n.stored <= t.Version {
+	p := s.current()
+	if _, known := s.mu.claims[n.name]; known || n.isPeer || p == nil || n.stored <= p.Version {
 		return
 	}
 	if len(s.mu.claims) >= maxClaims {
@@ -87,7 +87,7 @@ func (s *accessStream) noteClaim(n *accessNode) {
 	s.mu.claims[n.name] = time.Now()
 }
 
-// remove forgets a connection that has ended.
+// remove forgets a connection that has closed.
 func (s *accessStream) remove(conn transport.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -103,7 +103,7 @@ func (s *accessStream) notify() {
 	s.mu.changed = make(chan struct{})
 }
 
-// run sends until ctx ends. changed has an element after each change of the table.
+// run sends until ctx is done. changed has an element after each change of the policy.
 func (s *accessStream) run(ctx context.Context, changed <-chan struct{}) {
 	retries := time.NewTicker(accessRetryInterval)
 	defer retries.Stop()
@@ -123,27 +123,27 @@ func (s *accessStream) run(ctx context.Context, changed <-chan struct{}) {
 	}
 }
 
-// sendAll sends the table to all nodes that lack it. If a node has a newer one, the coordinators were
-// restored from a backup. The leader then asks for that table.
+// sendAll sends the policy to all nodes that lack it. If a node has a newer one, the coordinators were
+// restored from a backup. The leader then asks for that policy.
 func (s *accessStream) sendAll() {
-	t := s.current()
-	if t == nil {
+	p := s.current()
+	if p == nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var table []byte // the table is encoded once for all nodes
+	var policy []byte // the policy is encoded once for all nodes
 	for conn, n := range s.mu.nodes {
 		switch {
 		case n.isPeer:
-		case n.stored > t.Version && s.isLeading():
-			_ = conn.Send(protocol.Encode(protocol.AccessVersion{Version: t.Version})) // the message is repeated until the node has answered
-		case n.stored < t.Version && n.sent != t.Version:
-			if table == nil {
-				table = protocol.Encode(protocol.AccessTable{Table: t})
+		case n.stored > p.Version && s.isLeading():
+			_ = conn.Send(protocol.Encode(protocol.AccessVersion{Version: p.Version})) // the message is resent until the node has replied
+		case n.stored < p.Version && n.sent != p.Version:
+			if policy == nil {
+				policy = protocol.Encode(protocol.RBACPolicy{Policy: p})
 			}
-			if err := conn.Send(table); err == nil {
-				n.sent = t.Version
+			if err := conn.Send(policy); err == nil {
+				n.sent = p.Version
 			} else if !errors.Is(err, transport.ErrBacklog) {
 				_ = conn.Close() // the connection is broken; the node connects again
 			}
@@ -151,8 +151,8 @@ func (s *accessStream) sendAll() {
 	}
 }
 
-// newerThan returns a node that has a newer table than a version, or "". After adoptTimeout, the
-// coordinators would have adopted any table that they had signed.
+// newerThan returns a node that has a newer policy than a version, or "". After adoptTimeout, the
+// coordinators would have adopted any policy that they had signed.
 func (s *accessStream) newerThan(version uint64) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -177,31 +177,31 @@ func (s *accessStream) reported() map[string]bool {
 	return out
 }
 
-// nodesWithNewer returns the names of the connected nodes that have a newer table than the coordinators.
+// nodesWithNewer returns the names of the connected nodes that have a newer policy than the coordinators.
 func (s *accessStream) nodesWithNewer() (names []string) {
-	t := s.current()
+	p := s.current()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, n := range s.mu.nodes {
-		if !n.isPeer && t != nil && n.stored > t.Version {
+		if !n.isPeer && p != nil && n.stored > p.Version {
 			names = append(names, n.name)
 		}
 	}
 	return names
 }
 
-// waitStored waits until all connected servers have stored a version, or ctx ends. It returns those that have
-// not, sorted, and those of judges that are not connected. A node with a newer table than the coordinators'
-// does not judge by theirs.
-func (s *accessStream) waitStored(ctx context.Context, version uint64, judges func() []string) (missing []string) {
+// waitStored waits until all connected servers have stored a version, or ctx is done. It returns those that have
+// not, sorted, and those of enforcers that are not connected. A node with a newer policy than the coordinators'
+// does not enforce theirs.
+func (s *accessStream) waitStored(ctx context.Context, version uint64, enforcers func() []string) (missing []string) {
 	for {
 		s.mu.Lock()
 		changed := s.mu.changed
 		missing = []string{}
 		connected := map[string]bool{}
-		newest := version // the table is read under the lock, so no node with one of the coordinators' tables is ahead
-		if t := s.current(); t != nil {
-			newest = max(newest, t.Version)
+		newest := version // the policy is read under the lock, so no node with one of the coordinators' policies is ahead
+		if p := s.current(); p != nil {
+			newest = max(newest, p.Version)
 		}
 		for _, n := range s.mu.nodes {
 			connected[n.name] = true
@@ -211,7 +211,7 @@ func (s *accessStream) waitStored(ctx context.Context, version uint64, judges fu
 		}
 		s.mu.Unlock()
 		isComplete := len(missing) == 0
-		for _, name := range judges() {
+		for _, name := range enforcers() {
 			if !connected[name] {
 				missing = append(missing, name)
 			}

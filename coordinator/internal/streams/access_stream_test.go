@@ -17,10 +17,10 @@ import (
 // accessConn is the connection of a data node. It records what the node gets.
 type accessConn struct {
 	transport.Conn
-	mu      sync.Mutex
-	full    bool     // Send returns ErrBacklog
-	tables  []uint64 // versions of the tables
-	ownSeen []uint64 // versions that the coordinator reported as its own
+	mu       sync.Mutex
+	full     bool     // Send returns ErrBacklog
+	policies []uint64 // versions of the policies
+	ownSeen  []uint64 // versions that the coordinator reported as its own
 }
 
 func (c *accessConn) Send(body []byte) error {
@@ -31,28 +31,28 @@ func (c *accessConn) Send(body []byte) error {
 	}
 	m, err := protocol.Decode(body)
 	switch m := m.(type) {
-	case protocol.AccessTable:
-		c.tables = append(c.tables, m.Table.Version)
+	case protocol.RBACPolicy:
+		c.policies = append(c.policies, m.Policy.Version)
 	case protocol.AccessVersion:
 		c.ownSeen = append(c.ownSeen, m.Version)
 	}
 	return err
 }
 
-func (c *accessConn) received() (tables, ownSeen []uint64) {
+func (c *accessConn) received() (policies, ownSeen []uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.Clone(c.tables), slices.Clone(c.ownSeen)
+	return slices.Clone(c.policies), slices.Clone(c.ownSeen)
 }
 
 func none() []string { return nil }
 
-// A node may say that it has a newer table, and never send a valid one. It must not prevent changes: one of them
+// A node may say that it has a newer policy, and never send a valid one. It must not prevent changes: one of them
 // may revoke its certificate.
 func TestNodeCannotHoldUpAccessChanges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newAccessStream(func() *access.Table { return &access.Table{Version: 5} }, func() bool { return true })
+		s := newAccessStream(func() *access.Policy { return &access.Policy{Version: 5} }, func() bool { return true })
 		n3 := protocol.Handshake{Role: protocol.RoleNode, Name: "n3"}
 		for i := range 10 { // a new connection does not prolong it
 			conn := &accessConn{}
@@ -68,7 +68,7 @@ func TestNodeCannotHoldUpAccessChanges(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if got := s.waitStored(ctx, 5, none); !slices.Equal(got, []string{"n3"}) {
-			t.Errorf("got %v without the change, want n3, which has another table", got)
+			t.Errorf("got %v without the change, want n3, which has another policy", got)
 		}
 	})
 }
@@ -76,8 +76,8 @@ func TestNodeCannotHoldUpAccessChanges(t *testing.T) {
 func TestAccessStream(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var current atomic.Pointer[access.Table]
-		current.Store(&access.Table{Version: 5})
+		var current atomic.Pointer[access.Policy]
+		current.Store(&access.Policy{Version: 5})
 		changed := make(chan struct{}, 1)
 		s := newAccessStream(current.Load, func() bool { return true })
 		ctx, cancel := context.WithCancel(t.Context())
@@ -94,15 +94,15 @@ func TestAccessStream(t *testing.T) {
 		synctest.Wait()
 		check := func(name string, c *accessConn, want ...uint64) {
 			t.Helper()
-			if tables, _ := c.received(); !slices.Equal(tables, want) {
-				t.Errorf("%s: got tables %v, want %v", name, tables, want)
+			if policies, _ := c.received(); !slices.Equal(policies, want) {
+				t.Errorf("%s: got policies %v, want %v", name, policies, want)
 			}
 		}
 		check("same version", same)
 		check("older version", old, 5)
 		check("newer version", newer)
 		if _, asked := newer.received(); len(asked) == 0 || asked[0] != 5 || s.newerThan(5) != "n3" {
-			t.Errorf("a node with a newer table: got asked with %v, want 5", asked)
+			t.Errorf("a node with a newer policy: got asked with %v, want 5", asked)
 		}
 		s.remove(newer)
 
@@ -125,7 +125,7 @@ func TestAccessStream(t *testing.T) {
 		if missing := s.waitStored(ctx, 5, func() []string { return []string{"n1", "n9", "c2"} }); !slices.Equal(missing, []string{"c2", "n9"}) {
 			t.Errorf("got %v without version 5, want c2 and n9, which are not connected", missing)
 		}
-		current.Store(&access.Table{Version: 6})
+		current.Store(&access.Policy{Version: 6})
 		changed <- struct{}{}
 		synctest.Wait()
 		check("after a change", same, 6)

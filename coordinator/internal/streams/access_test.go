@@ -17,27 +17,27 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A node with a stolen key may offer any table, with the highest version. Two others have the real one.
-func TestChooseAccessTable(t *testing.T) {
+// A node with a stolen key may offer any policy, with the highest version. Two others have the real one.
+func TestChooseRBACPolicy(t *testing.T) {
 	t.Parallel()
-	genuine := &access.Table{Version: 7}
-	forged := &access.Table{Version: 1 << 60}
-	older := &access.Table{Version: 6}
+	genuine := &access.Policy{Version: 7}
+	forged := &access.Policy{Version: 1 << 60}
+	older := &access.Policy{Version: 6}
 	for name, test := range map[string]struct {
-		offers  map[partition.NodeID]*access.Table
+		offers  map[partition.NodeID]*access.Policy
 		counted []partition.NodeID
-		want    *access.Table
+		want    *access.Policy
 		from    []partition.NodeID
 	}{
-		"a forged one":       {map[partition.NodeID]*access.Table{"n1": genuine, "n2": {Version: 7}, "n3": forged}, []partition.NodeID{"n1", "n2", "n3"}, genuine, []partition.NodeID{"n1", "n2"}},
-		"one lags":           {map[partition.NodeID]*access.Table{"n1": older, "n2": genuine}, []partition.NodeID{"n1", "n2"}, genuine, []partition.NodeID{"n2"}},
-		"one does not count": {map[partition.NodeID]*access.Table{"n1": genuine, "n3": forged}, []partition.NodeID{"n1"}, genuine, []partition.NodeID{"n1"}},
-		"no real version":    {map[partition.NodeID]*access.Table{"n1": older, "n3": {Version: 1<<62 - 1}}, []partition.NodeID{"n1", "n3"}, older, []partition.NodeID{"n1"}},
+		"a forged one":       {map[partition.NodeID]*access.Policy{"n1": genuine, "n2": {Version: 7}, "n3": forged}, []partition.NodeID{"n1", "n2", "n3"}, genuine, []partition.NodeID{"n1", "n2"}},
+		"one lags":           {map[partition.NodeID]*access.Policy{"n1": older, "n2": genuine}, []partition.NodeID{"n1", "n2"}, genuine, []partition.NodeID{"n2"}},
+		"one does not count": {map[partition.NodeID]*access.Policy{"n1": genuine, "n3": forged}, []partition.NodeID{"n1"}, genuine, []partition.NodeID{"n1"}},
+		"no real version":    {map[partition.NodeID]*access.Policy{"n1": older, "n3": {Version: 1<<62 - 1}}, []partition.NodeID{"n1", "n3"}, older, []partition.NodeID{"n1"}},
 		"none":               {nil, []partition.NodeID{"n1"}, nil, nil},
 	} {
 		var o accessOffers
-		for id, table := range test.offers {
-			o.add(id, table)
+		for id, policy := range test.offers {
+			o.add(id, policy)
 		}
 		got, from := o.choose(test.counted)
 		if (got == nil) != (test.want == nil) || (got != nil && got.Version != test.want.Version) || !slices.Equal(from, test.from) {
@@ -46,14 +46,14 @@ func TestChooseAccessTable(t *testing.T) {
 	}
 }
 
-// A new leader has no tables yet. recover-map waits for them, but not for long for a node that sends none.
-func TestRecoverMapWaitsForAccessTables(t *testing.T) {
+// A new leader has no policies yet. recover-map waits for them, but not for long for a node that sends none.
+func TestRecoverMapWaitsForRBACPolicies(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct{ sentAfter, want time.Duration }{
 		"an honest node": {500 * time.Millisecond, 500 * time.Millisecond}, "a stolen key": {time.Hour, 2 * accessRetryInterval},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := &Streams{Config: Config{FSM: fsm.New(func(err error) { t.Error(err) }, func(*access.Table) {})}}
+			c := &Streams{Config: Config{FSM: fsm.New(func(err error) { t.Error(err) }, func(*access.Policy) {})}}
 			settings := partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}
 			entry, err := state.Encode(state.CreateCluster{ClusterID: "c", Application: "holdfast", Settings: settings, Recreated: true})
 			if err != nil {
@@ -62,7 +62,7 @@ func TestRecoverMapWaitsForAccessTables(t *testing.T) {
 			c.FSM.Apply(&raft.Log{Index: 1, Data: entry})
 			c.access = newAccessStream(c.FSM.Access, func() bool { return true })
 			c.access.setStored(&accessConn{}, protocol.Handshake{Role: protocol.RoleNode, Name: "n1"}, 7)
-			sent := time.AfterFunc(test.sentAfter, func() { c.accessOffers.add("n1", &access.Table{Version: 7}) })
+			sent := time.AfterFunc(test.sentAfter, func() { c.accessOffers.add("n1", &access.Policy{Version: 7}) })
 			defer sent.Stop()
 			began := time.Now()
 			c.WaitForOffers(context.Background())

@@ -49,7 +49,7 @@ func (n *nodeConns) remove(conn transport.Conn) {
 }
 
 // isConnected reports whether a node's incarnation is connected to this coordinator. When a process
-// ends, its kernel closes the connections at once. When a machine is cut off, the connections last until a
+// exits, its kernel closes the connections at once. When a machine is cut off, the connections last until a
 // timeout.
 func (n *nodeConns) isConnected(node *partition.Node) bool {
 	n.mu.Lock()
@@ -58,7 +58,7 @@ func (n *nodeConns) isConnected(node *partition.Node) bool {
 }
 
 // forward sends hints to the incarnation that they are for. It drops them if the incarnation is not connected
-// here, or reads too slowly: nodes repeat their hints. So hints need neither a leader nor Raft.
+// here, or reads too slowly: nodes resend their hints. So hints need neither a leader nor Raft.
 func (n *nodeConns) forward(sender protocol.Handshake, m protocol.CopyHints) {
 	n.mu.Lock()
 	conn := n.newest[m.To]
@@ -71,7 +71,7 @@ func (n *nodeConns) forward(sender protocol.Handshake, m protocol.CopyHints) {
 }
 
 // removedNodeTime is how long a connection of a removed node lasts. Meanwhile the node learns that it was
-// removed, and ends by itself.
+// removed, and exits by itself.
 const removedNodeTime = time.Second
 
 // closeRemoved closes the connections whose node was removed before the last check, and returns them.
@@ -109,7 +109,7 @@ func (s *Streams) isRemovedSender(sender protocol.Handshake) bool {
 	return sender.Role == protocol.RoleNode && s.FSM.IsRemoved(partition.NodeID(sender.Name), sender.Store)
 }
 
-// removedNodesLoop ends the connections of removed nodes.
+// removedNodesLoop closes the connections of removed nodes.
 func (s *Streams) removedNodesLoop() {
 	for s.Scope.WaitTick(removedNodeTime) {
 		for _, conn := range s.conns.closeRemoved(s.isRemovedSender) {

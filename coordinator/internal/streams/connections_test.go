@@ -50,7 +50,7 @@ func TestHintsReachTheirIncarnation(t *testing.T) {
 		t.Errorf("n2 got %+v, its other incarnation %+v, a follower %+v; want one hint from n1 for n2 only", receiver.sent, other.sent, follower.sent)
 	}
 
-	// The node connects again before its old connection ends.
+	// The node connects again before its old connection closes.
 	reconnected := connect("n2", 1)
 	r.add(reconnected)
 	r.remove(receiver)

@@ -20,7 +20,7 @@ const (
 	// slowFollowerRetry is the pause after a follower's connection was full.
 	slowFollowerRetry = 100 * time.Millisecond
 	// unchangedKeepaliveInterval is the time between equal keepalives to a node that follows another
-	// coordinator. They tell the node nothing new, and each one wakes an idle program.
+	// coordinator. They tell the node nothing new, and each one wakes an idle process.
 	unchangedKeepaliveInterval = time.Second
 	// maxMessageSize is the largest message to a follower, in bytes. Larger ones are sent in chunks, so
 	// that heartbeats and hints on the same connection do not wait long.
@@ -106,7 +106,7 @@ func (s *mapStream) follow(conn transport.Conn, m protocol.Follow) {
 }
 
 // addKeepaliveOnly starts to send keepalives to a connection that does not follow the map. It does not
-// block: if the lock is taken, the node's next heartbeat tries again.
+// block: if the lock is taken, the node's next heartbeat retries.
 func (s *mapStream) addKeepaliveOnly(conn transport.Conn) {
 	if !s.mu.TryLock() {
 		return
@@ -144,7 +144,7 @@ func (s *mapStream) wakeUp() {
 	}
 }
 
-// run sends until ctx ends: changes at once when changed has an element, and a keepalive at every
+// run sends until ctx is done: changes at once when changed has an element, and a keepalive at every
 // interval.
 func (s *mapStream) run(ctx context.Context, changed <-chan struct{}, interval time.Duration) {
 	s.last = s.source.current()
@@ -184,7 +184,7 @@ func (s *mapStream) update() {
 		s.deltas = nil // a restored map, or the first one
 		s.resetVerified()
 	} else {
-		d := protocol.EncodeAt(m.Level, protocol.MapDelta{Delta: partition.NewDelta(s.last, m)})
+		d := protocol.EncodeAt(m.ClusterVersion, protocol.MapDelta{Delta: partition.NewDelta(s.last, m)})
 		if len(s.deltas) == maxDeltas {
 			s.deltas = append(s.deltas[:0:0], s.deltas[maxDeltas/2:]...)
 		}
@@ -203,7 +203,7 @@ func (s *mapStream) resetVerified() {
 }
 
 // sendAll sends every follower what it lacks, and then the keepalive, if there is one. If a follower reads
-// too slowly, the result says when to try again; otherwise it is nil.
+// too slowly, the result says when to retry; otherwise it is nil.
 func (s *mapStream) sendAll(keepalive []byte) (retry <-chan time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -255,7 +255,7 @@ func (s *mapStream) catchUp(f *follower, mayBeStale bool) error {
 	}
 	if f.clusterID != "" && f.clusterID != s.last.ClusterID {
 		// The follower connected before this cluster was created. Its map has nothing to do with this one. The
-		// next handshake says why the follower is refused.
+		// next handshake says why the follower is rejected.
 		return errOtherCluster
 	}
 	if f.unsent != nil {
@@ -281,7 +281,7 @@ func (s *mapStream) catchUp(f *follower, mayBeStale bool) error {
 		}
 	}
 	if s.snapshot == nil || s.snapshotStamp != newest {
-		s.snapshot = protocol.EncodeAt(s.last.Level, protocol.MapSnapshot{Map: s.last})
+		s.snapshot = protocol.EncodeAt(s.last.ClusterVersion, protocol.MapSnapshot{Map: s.last})
 		s.snapshotStamp = newest
 	}
 	err := s.send(f, s.snapshot, newest)
@@ -338,24 +338,24 @@ func (s *mapStream) send(f *follower, body []byte, stamp partition.Stamp) error 
 	return nil
 }
 
-// translate returns a snapshot or a delta in a level that the receiver knows. A node that is too old gets the
+// translate returns a snapshot or a delta in a cluster version that the receiver knows. A node that is too old gets the
 // message as it is, and stops.
 func (s *mapStream) translate(body []byte, to transport.Conn) ([]byte, error) {
-	level := partition.Level(body[0])
-	if level == partition.FirstLevel {
+	clusterVersion := partition.ClusterVersion(body[0])
+	if clusterVersion == partition.FirstClusterVersion {
 		return body, nil
 	}
 	h, _ := to.Identity().(protocol.Handshake)
-	if h.Role != protocol.RoleFollower || level <= h.Levels.Highest {
+	if h.Role != protocol.RoleFollower || clusterVersion <= h.ClusterVersions.Highest {
 		return body, nil
 	}
-	if t := &s.translated; !bytes.Equal(t.from, body) || partition.Level(t.to[0]) != h.Levels.Highest {
+	if t := &s.translated; !bytes.Equal(t.from, body) || partition.ClusterVersion(t.to[0]) != h.ClusterVersions.Highest {
 		m, err := protocol.Decode(body)
 		if err != nil {
 			return nil, err
 		}
 		t.from = body
-		t.to = protocol.EncodeAt(h.Levels.Highest, m)
+		t.to = protocol.EncodeAt(h.ClusterVersions.Highest, m)
 	}
 	return s.translated.to, nil
 }

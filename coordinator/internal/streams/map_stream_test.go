@@ -140,7 +140,7 @@ func TestFollowerOfAnotherClusterIsDisconnected(t *testing.T) {
 	for _, version := range []uint64{0, 1, 100, 108} {
 		r := newReader(t)
 		s.follow(r, protocol.Follow{Stamp: partition.Stamp{Version: version}, ClusterID: "d"})
-		r.waitFor("the end of the connection", func(r *reader) bool { return r.closed })
+		r.waitFor("the connection to close", func(r *reader) bool { return r.closed })
 		r.wantSilence()
 	}
 	own := newReader(t)
@@ -192,7 +192,7 @@ func TestFollowerBeyondMaxDeltasGetsSnapshot(t *testing.T) {
 	old.wantReceived(1, 0)
 }
 
-// An idle program wakes for every keepalive. So a node that follows another coordinator gets an
+// An idle process wakes for every keepalive. So a node that follows another coordinator gets an
 // unchanged one only once a second, but a changed one at once.
 func TestUnchangedKeepalivesAreRareForOtherNodes(t *testing.T) {
 	t.Parallel()

@@ -1,4 +1,4 @@
-// Package streams sends the partition map, the access table, keepalives and copy hints to the nodes.
+// Package streams sends the partition map, the RBAC policy, keepalives and copy hints to the nodes.
 // Every coordinator sends what it has applied, whether it leads or not. Package coordinator passes the
 // connections of the peer port to a Streams. No send waits for a slow receiver.
 package streams
@@ -68,7 +68,7 @@ func (s *Streams) Start() {
 // Add notes a new connection of the peer port.
 func (s *Streams) Add(conn transport.Conn) { s.conns.add(conn) }
 
-// Remove forgets a connection that has ended.
+// Remove forgets a connection that has closed.
 func (s *Streams) Remove(conn transport.Conn) {
 	s.conns.remove(conn)
 	s.maps.unfollow(conn)
@@ -111,7 +111,7 @@ func (s *Streams) keepalive(m *partition.Map) protocol.Keepalive {
 	return b
 }
 
-// checkFollowerMap calls Member.CheckRollback for the map of a node. Programs that only follow the map may change
+// checkFollowerMap calls Member.CheckRollback for the map of a node. Processes that only follow the map may change
 // nothing, so they must not be able to freeze it.
 func (s *Streams) checkFollowerMap(from transport.Conn, have partition.Stamp) {
 	if sender, _ := from.Identity().(protocol.Handshake); sender.Role == protocol.RoleNode && protocol.IsPlausible(have.Version, s.FSM.Map().Version) {

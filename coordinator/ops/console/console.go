@@ -1,5 +1,5 @@
 // Package console serves the web page that shows a cluster. The files of the page are in the binary, and need no
-// credential: all that the page shows comes from the HTTP API, with the visitor's rights. So the page loads whatever
+// credential: all that the page shows comes from the HTTP API, with the visitor's permissions. So the page loads whatever
 // state its server is in.
 //
 // Nodes and coordinators call Handler for the paths that their API does not have.
@@ -33,7 +33,7 @@ var embedded embed.FS
 // allow these scripts and no others.
 const filesPrefix = "/console/"
 
-// contentTypes replaces package mime, whose answers depend on the machine's files.
+// contentTypes replaces package mime, whose responses depend on the machine's files.
 var contentTypes = map[string]string{
 	".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8", ".txt": "text/plain; charset=utf-8",
 }
@@ -117,7 +117,7 @@ func Handler(next http.HandlerFunc) http.HandlerFunc {
 			next(w, r)
 		case r.Method != http.MethodGet && r.Method != http.MethodHead:
 			w.Header().Set("Allow", "GET, HEAD")
-			httpguard.Refusal{Status: http.StatusMethodNotAllowed, Code: "method-not-allowed", Detail: "this path is the console; keys are at /v1/kv/{key}"}.Write(w)
+			httpguard.ErrorResponse{Status: http.StatusMethodNotAllowed, Code: "method-not-allowed", Detail: "this path is the console; keys are at /v1/kv/{key}"}.Write(w)
 		default:
 			w.Header().Set("Cache-Control", caching)
 			w.Header()["Content-Security-Policy"] = policies(r)
@@ -164,7 +164,7 @@ func acceptsGzip(r *http.Request) bool {
 var policyHost = regexp.MustCompile(`^[A-Za-z0-9-]+(\.[A-Za-z0-9-]+)*(:[0-9]+)?$`)
 
 // policies returns the Content-Security-Policy of the page. 'self' alone would also allow a stored value as a script.
-// Behind a proxy that ends TLS, the origin has the scheme http, which in a policy also matches https.
+// Behind a proxy that terminates TLS, the origin has the scheme http, which in a policy also matches https.
 func policies(r *http.Request) []string {
 	if !policyHost.MatchString(r.Host) {
 		return []string{policy("'self'"), policy("*:*" + filesPrefix)} // a script must satisfy both

@@ -1,6 +1,6 @@
-// Package httpprofile serves the profiles of Go's runtime: what a process uses memory and processors for, and
+// Package httpprofile serves the profiles of Go's runtime: what a process uses memory and CPU for, and
 // where it waits. It also serves the settings of a server. Data nodes and coordinators add its handlers to their
-// routes, and decide who may call them. The package judges no credentials.
+// routes, and decide who may call them. The package checks no credentials.
 //
 // This package is not a supported API: it may change in any release.
 package httpprofile
@@ -27,13 +27,13 @@ const Route = "/v1/debug/pprof/{profile}"
 const maxSeconds = 30
 
 var (
-	notLocal = httpguard.Refusal{Status: http.StatusForbidden, Code: "local-only",
+	notLocal = httpguard.ErrorResponse{Status: http.StatusForbidden, Code: "local-only",
 		Detail: "without authorization, a server returns profiles only to its own machine; send the request there"}
-	unknown = httpguard.Refusal{Status: http.StatusNotFound, Code: "no-such-route",
+	unknown = httpguard.ErrorResponse{Status: http.StatusNotFound, Code: "no-such-route",
 		Detail: "there is no such profile; use allocs, block, goroutine, heap, mutex, profile, threadcreate or trace"}
-	badSeconds = httpguard.Refusal{Status: http.StatusBadRequest, Code: "bad-parameter",
+	badSeconds = httpguard.ErrorResponse{Status: http.StatusBadRequest, Code: "bad-parameter",
 		Detail: fmt.Sprintf("seconds is not valid; use a whole number from 1 to %d, without debug", maxSeconds)}
-	inProgress = httpguard.Refusal{Status: http.StatusTooManyRequests, Code: "profile-in-progress",
+	inProgress = httpguard.ErrorResponse{Status: http.StatusTooManyRequests, Code: "profile-in-progress",
 		Detail: fmt.Sprintf("the process takes another profile now; it ends within %d s", maxSeconds)}
 )
 
@@ -80,7 +80,7 @@ func Handler(isOpen bool) http.HandlerFunc {
 	}
 }
 
-// hasValidSeconds checks the duration. Only a profile without one has a text form, with debug.
+// hasValidSeconds checks the duration. Only a profile without one has a text format, with debug.
 func hasValidSeconds(r *http.Request) bool {
 	if !r.Form.Has("seconds") {
 		return true

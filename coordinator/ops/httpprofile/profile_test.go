@@ -58,24 +58,24 @@ func TestProfiles(t *testing.T) {
 		}
 	}
 
-	// The server's timeouts do not cut a profile off. Of two at a time, one is refused.
-	type answer struct {
+	// The server's timeouts do not cut a profile off. Of two at a time, one is rejected.
+	type result struct {
 		response *http.Response
 		body     string
 		after    time.Duration
 	}
-	answers := make(chan answer, 2)
+	results := make(chan result, 2)
 	for range 2 {
 		go func() {
 			began := time.Now()
 			r, body := get(t, s, "profile?seconds=1")
-			answers <- answer{r, body, time.Since(began)}
+			results <- result{r, body, time.Since(began)}
 		}()
 	}
-	if first := <-answers; first.response.StatusCode != http.StatusTooManyRequests || !strings.Contains(first.body, "profile-in-progress") || first.response.Header.Get("Retry-After") != "1" {
+	if first := <-results; first.response.StatusCode != http.StatusTooManyRequests || !strings.Contains(first.body, "profile-in-progress") || first.response.Header.Get("Retry-After") != "1" {
 		t.Errorf("second profile: got %d %.100q, want 429 with Retry-After", first.response.StatusCode, first.body)
 	}
-	if last := <-answers; last.response.StatusCode != http.StatusOK || !strings.Contains(last.body, "cpu") || last.after < time.Second {
+	if last := <-results; last.response.StatusCode != http.StatusOK || !strings.Contains(last.body, "cpu") || last.after < time.Second {
 		t.Errorf("CPU profile of 1 s: got %d %.100q after %v", last.response.StatusCode, last.body, last.after)
 	}
 
@@ -117,7 +117,7 @@ func waitForTicks(ticks *time.Ticker, stop chan struct{}) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestRejections(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		path, from, code, detail string
@@ -130,7 +130,7 @@ func TestRefusals(t *testing.T) {
 		{"heap", "10.0.0.7:9", "local-only", "own machine", true},
 		{"cmdline", "10.0.0.7:9", "no-such-route", "heap", false}, // with authorization, other machines may ask
 	} {
-		var got httpguard.Refusal
+		var got httpguard.ErrorResponse
 		router := chi.NewRouter()
 		router.Get(Route, Handler(test.isOpen))
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, strings.Replace(Route, "{profile}", test.path, 1), http.NoBody)

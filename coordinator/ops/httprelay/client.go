@@ -124,7 +124,7 @@ func (c *Client) send(to Server, r *http.Request) (*http.Response, error) {
 	return response, nil
 }
 
-var errOtherServer = errors.New("another process answers at this address")
+var errOtherServer = errors.New("another process responds at this address")
 
 // StatusError is an error response of a server.
 type StatusError struct{ httpguard.Problem }
@@ -157,10 +157,10 @@ func (c *Client) getJSON(ctx context.Context, from Server, path string, into any
 	case err != nil:
 		return err
 	case response.StatusCode != http.StatusOK:
-		refusal := &StatusError{}
-		_ = json.Unmarshal(body, refusal) // without a valid body, the status says enough
-		refusal.Status = response.StatusCode
-		return refusal
+		statusErr := &StatusError{}
+		_ = json.Unmarshal(body, statusErr) // without a valid body, the status says enough
+		statusErr.Status = response.StatusCode
+		return statusErr
 	case into == nil:
 		return nil
 	}

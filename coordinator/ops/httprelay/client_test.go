@@ -26,19 +26,19 @@ func TestServersMayViewAndNoMore(t *testing.T) {
 			fmt.Fprint(w, s.MayList("a") && !s.MayRead("a"))
 		})
 		n1.handle("/operate", httpaccess.CanOperate, func(http.ResponseWriter, *http.Request) {})
-		var refusal *StatusError
+		var denial *StatusError
 		for _, caller := range []*testServer{c.start(certs.Node, "n2"), c.start(certs.Coordinator, "c1")} {
 			var seesOnlyNames bool
 			if err := caller.client.GetJSON(t.Context(), n1.Server, "/view", &seesOnlyNames); err != nil || !seesOnlyNames {
 				t.Errorf("%s: got %t, %v, want the names of keys without their values", caller.ID, seesOnlyNames, err)
 			}
-			if err := caller.client.GetJSON(t.Context(), n1.Server, "/operate", nil); !errors.As(err, &refusal) || refusal.Code != "permission-denied" {
+			if err := caller.client.GetJSON(t.Context(), n1.Server, "/operate", nil); !errors.As(err, &denial) || denial.Code != "permission-denied" {
 				t.Errorf("%s: got %v, want permission-denied", caller.ID, err)
 			}
 		}
 		follower := NewClient(c.certificates(certs.Follower, "f"), memnet.DialHTTP)
 		defer follower.Close()
-		if err := follower.GetJSON(t.Context(), n1.Server, "/view", nil); !errors.As(err, &refusal) || refusal.Status != 403 {
+		if err := follower.GetJSON(t.Context(), n1.Server, "/view", nil); !errors.As(err, &denial) || denial.Status != 403 {
 			t.Errorf("a follower: got %v, want 403", err)
 		}
 	})
@@ -59,7 +59,7 @@ func TestClientChecksIdentity(t *testing.T) {
 			}
 		}
 		if err := newTestCluster(t).start(certs.Node, "n2").client.GetJSON(t.Context(), n1.Server, "/", nil); err == nil {
-			t.Error("a server of another authority was believed")
+			t.Error("a server of another CA was trusted")
 		}
 		c.change(access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n1"}})
 		<-time.After(2 * time.Second) // the time is virtual
@@ -92,7 +92,7 @@ func TestClientWithoutTLS(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := client.GetJSON(ctx, Server{certs.Node, "n1", addr}, "/stuck", nil); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v, want the end of the context", err)
+			t.Errorf("got %v, want the error of the context", err)
 		}
 	})
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/ca"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
@@ -27,41 +27,41 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// testCluster has an authority, and an access table with a token of the role admin.
+// testCluster has a CA, and an RBAC policy with a token of the role admin.
 type testCluster struct {
-	t         *testing.T
-	authority *authority.Authority
-	table     *access.Table
-	token     string
-	servers   []*testServer
+	t       *testing.T
+	ca      *ca.CA
+	policy  *access.Policy
+	token   string
+	servers []*testServer
 }
 
 func newTestCluster(t *testing.T) *testCluster {
 	t.Helper()
-	a, err := authority.New("shop", time.Hour)
+	a, err := ca.New("shop", time.Hour)
 	must(t, err)
 	token, text := access.NewToken(access.TokenRandomness{1})
 	token.Role = "admin"
-	c := &testCluster{t: t, authority: a, table: &access.Table{}, token: text}
+	c := &testCluster{t: t, ca: a, policy: &access.Policy{}, token: text}
 	c.change(access.CreateToken{Token: token})
 	return c
 }
 
-// change changes the access table of all servers.
+// change changes the RBAC policy of all servers.
 func (c *testCluster) change(change access.Change) {
 	c.t.Helper()
 	var err error
-	c.table, err = c.table.Apply(change, c.table.Version+1, access.TimeOf(time.Now()))
+	c.policy, err = c.policy.Apply(change, c.policy.Version+1, access.TimeOf(time.Now()))
 	must(c.t, err)
 	for _, s := range c.servers {
-		s.authorizer.SetTable(c.table)
+		s.authorizer.SetPolicy(c.policy)
 	}
 }
 
 func (c *testCluster) certificates(role certs.Role, name string) *certs.Store {
 	c.t.Helper()
 	dir := c.t.TempDir()
-	_, err := c.authority.Write(dir, certs.Identity{Cluster: "shop", Role: role, Name: name}, nil, time.Hour, false)
+	_, err := c.ca.Write(dir, certs.Identity{Cluster: "shop", Role: role, Name: name}, nil, time.Hour, false)
 	must(c.t, err)
 	store, err := certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: role})
 	must(c.t, err)
@@ -89,12 +89,12 @@ func (c *testCluster) start(role certs.Role, id string) *testServer {
 	s := &testServer{Server: Server{role, id, raw.Addr().String()}, mux: http.NewServeMux(), client: NewClient(store, memnet.DialHTTP), auditLog: filepath.Join(t.TempDir(), "audit")}
 	s.authorizer, err = httpaccess.New(httpaccess.Settings{Enabled: true, AuditLog: s.auditLog}, httpaccess.Server{Certificates: store})
 	must(t, err)
-	s.authorizer.SetTable(c.table)
+	s.authorizer.SetPolicy(c.policy)
 	s.http = &http.Server{ConnContext: httpguard.ConnContext, ReadTimeout: 10 * time.Second, WriteTimeout: 65 * time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(s.idHeader(), id)
 		w.Header().Set("Content-Security-Policy", "sandbox")
-		if refusal := httpguard.CheckOrigin(r); refusal != nil {
-			refusal.Write(w)
+		if rejection := httpguard.CheckOrigin(r); rejection != nil {
+			rejection.Write(w)
 			return
 		}
 		s.mux.ServeHTTP(w, r)
@@ -108,8 +108,8 @@ func (c *testCluster) start(role certs.Role, id string) *testServer {
 	return s
 }
 
-func (s *testServer) handle(pattern string, right httpaccess.Right, handler http.HandlerFunc) {
-	s.mux.Handle(pattern, s.authorizer.Require(right, handler))
+func (s *testServer) handle(pattern string, permission httpaccess.Permission, handler http.HandlerFunc) {
+	s.mux.Handle(pattern, s.authorizer.Require(permission, handler))
 }
 
 func (s *testServer) audited(t *testing.T) string {

@@ -38,13 +38,13 @@ var (
 		"/v1/nodes", "/v1/rebalance", "/v1/moves", "/v1/plan", "/v1/coordinators", "/v1/overrides", "/v1/owners", "/v1/new-lineage", "/v1/upgrade", "/v1/settings",
 		"/v1/restore", "/v1/recover", "/v1/recover-map", "/v1/unsafe-recover", "/v1/users", "/v1/tokens", "/v1/roles", "/v1/certificates",
 	}
-	NodePaths = []string{"/v1/kv", "/v1/batch", "/v1/txn", "/v1/watch", "/v1/capture", "/v1/access-table"}
+	NodePaths = []string{"/v1/kv", "/v1/batch", "/v1/txn", "/v1/watch", "/v1/capture", "/v1/rbac-policy"}
 )
 
 var (
-	overloaded = httpguard.Refusal{Status: http.StatusTooManyRequests, Code: "overloaded",
+	overloaded = httpguard.ErrorResponse{Status: http.StatusTooManyRequests, Code: "overloaded",
 		Detail: fmt.Sprintf("this server relays %d requests already; send commands to a coordinator, and requests for keys to a data node. Nothing was applied", maxRequests)}
-	lengthRequired = httpguard.Refusal{Status: http.StatusLengthRequired, Code: "length-required",
+	lengthRequired = httpguard.ErrorResponse{Status: http.StatusLengthRequired, Code: "length-required",
 		Detail: "the value has no length; send Content-Length, 0 for an empty value, or Transfer-Encoding: chunked. Nothing was applied"}
 )
 
@@ -103,7 +103,7 @@ func (y *Relay) serve(w http.ResponseWriter, r *http.Request) {
 	proxy.ServeHTTP(out, r)
 }
 
-// choose returns the first receiver that is ready, or else the first that answers: its error has the reason. A dead
+// choose returns the first receiver that is ready, or else the first that responds: its error has the reason. A dead
 // or stuck server gets only this probe. The request itself could be applied when the server continues.
 func (y *Relay) choose(ctx context.Context) (Server, error) {
 	var notReady []Server
@@ -116,7 +116,7 @@ func (y *Relay) choose(ctx context.Context) (Server, error) {
 		if err == nil {
 			return s, nil
 		}
-		if refusal, ok := errors.AsType[*StatusError](err); ok && refusal.Code == "not-ready" {
+		if statusErr, ok := errors.AsType[*StatusError](err); ok && statusErr.Code == "not-ready" {
 			notReady = append(notReady, s)
 		}
 		failures = append(failures, err.Error())
@@ -132,8 +132,8 @@ func (y *Relay) choose(ctx context.Context) (Server, error) {
 
 func writeUnavailable(w http.ResponseWriter, err error) {
 	w.Header().Set("Retry-After", "1")
-	httpguard.Refusal{Status: http.StatusServiceUnavailable, Code: "unavailable",
-		Detail: fmt.Sprintf("another server must serve this request, and none answers: %v. Nothing was applied", err)}.Write(w)
+	httpguard.ErrorResponse{Status: http.StatusServiceUnavailable, Code: "unavailable",
+		Detail: fmt.Sprintf("another server must serve this request, and none responds: %v. Nothing was applied", err)}.Write(w)
 }
 
 // exchange is one request to its receiver.
@@ -151,7 +151,7 @@ func (x *exchange) rewrite(r *httputil.ProxyRequest) {
 	for _, name := range []string{"Origin", "Sec-Fetch-Site", "Expect", "Upgrade", "Connection"} { // these concern the first server
 		h.Del(name)
 	}
-	// net/http repeats a request that has this field in its usual form. A 503 to the second attempt would
+	// net/http retries a request that has this field in its usual form. A 503 to the second attempt would
 	// hide that the first one was applied.
 	for _, name := range []string{"Idempotency-Key", "X-Idempotency-Key"} {
 		if values, ok := h[name]; ok {
@@ -165,7 +165,7 @@ var errStuck = errors.New("the server has stopped receiving and sending")
 
 // RoundTrip implements http.RoundTripper.
 func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
-	ctx, cancel := context.WithCancelCause(r.Context()) // the caller's request ends the context at the latest
+	ctx, cancel := context.WithCancelCause(r.Context()) // the caller's request cancels the context at the latest
 	giveUp := func() { cancel(errStuck) }
 	defer time.AfterFunc(exchangeTimeout, giveUp).Stop()
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { x.isSent.Store(true) }})
@@ -188,8 +188,8 @@ func (x *exchange) fail(w http.ResponseWriter, r *http.Request, err error) {
 		writeUnavailable(w, err)
 		return
 	}
-	httpguard.Refusal{Status: http.StatusGatewayTimeout, Code: "outcome-unknown", Detail: fmt.Sprintf(
-		"the request was relayed, and may have been applied, or may yet be: %v. Repeat it with the same Idempotency-Key or operation ID to get its result", err)}.Write(w)
+	httpguard.ErrorResponse{Status: http.StatusGatewayTimeout, Code: "outcome-unknown", Detail: fmt.Sprintf(
+		"the request was relayed, and may have been applied, or may yet be: %v. Retry it with the same Idempotency-Key or operation ID to get its result", err)}.Write(w)
 }
 
 // watchedBody ends a response whose sender is stuck. A watch without changes has bookmarks.
@@ -211,7 +211,7 @@ type pacedWriter struct {
 	isHTTP2    bool
 }
 
-// newPacedWriter ignores errors of deadlines: a program's own server may have none.
+// newPacedWriter ignores errors of deadlines: an application's own server may have none.
 func newPacedWriter(w http.ResponseWriter, r *http.Request) pacedWriter {
 	out := pacedWriter{w, http.NewResponseController(w), r.ProtoMajor >= 2}
 	if r.ContentLength != 0 { // net/http clears this deadline at the end of the body

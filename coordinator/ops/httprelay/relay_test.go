@@ -30,7 +30,7 @@ func (s *testServer) relayTo(receivers ...Server) {
 	s.mux.Handle("/", relay.Handler(http.NotFound))
 }
 
-// startNode starts a node that is ready, and judges and counts the requests for its handler.
+// startNode starts a node that is ready, and authorizes and counts the requests for its handler.
 func (c *testCluster) startNode(id string, handler http.HandlerFunc) (*testServer, *atomic.Int32) {
 	n := c.start(certs.Node, id)
 	requests := &atomic.Int32{}
@@ -84,7 +84,7 @@ func (b *browser) want(status int, text string, to *testServer, method, path str
 
 func respondOK(http.ResponseWriter, *http.Request) {}
 
-func TestReceiverJudgesOnlyTheToken(t *testing.T) {
+func TestReceiverVerifiesOnlyTheToken(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t)
@@ -112,7 +112,7 @@ func TestReceiverJudgesOnlyTheToken(t *testing.T) {
 		c.change(access.CreateToken{Token: token})
 		admin.want(403, "needs the capability view", c1, "GET", "/v1/kv") // the certificates of both hops have view
 		if got := requests.Load(); got != 1 {
-			t.Errorf("got %d requests, want only the one with the right", got)
+			t.Errorf("got %d requests, want only the one with the permission", got)
 		}
 	})
 }
@@ -235,7 +235,7 @@ func TestDeadAndStuckServersAreSkipped(t *testing.T) {
 	})
 }
 
-// A write that has reached a server is not sent again, neither to that server nor to another one.
+// A write that has reached a server is not retried, neither at that server nor at another one.
 func TestLostResponseIsOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	for name, handler := range map[string]http.HandlerFunc{
@@ -278,12 +278,12 @@ func TestServerThatTakesNoBodyIsGivenUp(t *testing.T) {
 		if took := time.Since(began); response.StatusCode != 504 || took > exchangeTimeout+time.Second {
 			t.Errorf("got %d after %v, want 504 after %v", response.StatusCode, took, exchangeTimeout)
 		}
-		<-time.After(2 * exchangeTimeout) // the time is virtual; the node's handler ends
+		<-time.After(2 * exchangeTimeout) // the time is virtual; the node's handler returns
 	})
 }
 
-// watchUntilRefused sends a line every 10 s, and the reason when the caller loses its right.
-func watchUntilRefused(n **testServer) http.HandlerFunc {
+// watchUntilRejected sends a line every 10 s, and the reason when the caller loses its permission.
+func watchUntilRejected(n **testServer) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, end := (*n).authorizer.Session(r).Follow(r.Context(), func(*access.Caller) error { return nil })
 		defer end()
@@ -300,7 +300,7 @@ func watchUntilRefused(n **testServer) http.HandlerFunc {
 			case <-time.After(10 * time.Second):
 			}
 		}
-		fmt.Fprintln(w, httpaccess.LostRight(ctx))
+		fmt.Fprintln(w, httpaccess.LostPermission(ctx))
 	}
 }
 
@@ -309,7 +309,7 @@ func TestWatchStreamsUntilRevocation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t)
 		var n1 *testServer
-		n1, _ = c.startNode("n1", watchUntilRefused(&n1))
+		n1, _ = c.startNode("n1", watchUntilRejected(&n1))
 		c1 := c.start(certs.Coordinator, "c1")
 		b := c.newBrowser("anna")
 		c1.relayTo(n1.Server)

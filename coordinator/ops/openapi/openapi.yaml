@@ -10,12 +10,12 @@ info:
   license: { name: Apache License 2.0, identifier: Apache-2.0 }
   description: |
     Send requests for keys to any node, and admin commands to any coordinator. The tags of an
-    operation say which of them answer it. The other kind of server relays it, but only with a token: see
+    operation say which of them serve it. The other kind of server relays it, but only with a token: see
     http-api.md. Operations for one node, such as `/v1/compact`, are not relayed.
 
     - `HEAD` works wherever `GET` does: the same status and headers, without the body.
     - Responses of nodes have `Holdfast-Node`, and responses of coordinators `Holdfast-Coordinator`. A
-      response with neither comes from another program, such as a proxy. Treat it as status 504.
+      response with neither comes from another server, such as a proxy. Treat it as status 504.
     - Every response to a valid HTTP request has `X-Content-Type-Options: nosniff` and
       `Content-Security-Policy: sandbox; default-src 'none'`. All but values and metrics have
       `Cache-Control: no-store`. The console, at `/` and below `/console/`, is not part of this interface,
@@ -23,7 +23,7 @@ info:
     - Errors are problems (RFC 9457). Decide by their `code`, which never changes.
     - Requests for keys and admin commands with an unknown query parameter get 400.
     - Clients must ignore JSON fields that they do not know.
-    - Servers with certificates need `https://`, and a token or a client certificate. `x-right` says what
+    - Servers with certificates need `https://`, and a token or a client certificate. `x-permission` says what
       an operation requires of the caller: nothing, any valid credential, verbs for the keys in the request
       (`keys`), or the capability `view`, `operate` or `admin`. See access.md.
 security:
@@ -38,8 +38,8 @@ servers:
         default: 127.0.0.1:7070
         description: Host and port of a node (by default port 7070) or of a coordinator (7080)
 tags:
-  - { name: nodes, description: Every node answers. }
-  - { name: coordinators, description: Every coordinator answers. }
+  - { name: nodes, description: Every node serves these. }
+  - { name: coordinators, description: Every coordinator serves these. }
 
 # Headers that many responses have.
 x-headers:
@@ -72,7 +72,7 @@ paths:
       - $ref: "#/components/parameters/Explain"
     get:
       operationId: getValue
-      x-right: keys
+      x-permission: keys
       summary: Read a value, or wait for another one
       tags: [nodes]
       parameters: &readParameters
@@ -99,7 +99,7 @@ paths:
         default: { $ref: "#/components/responses/AnyRequest" }
     head:
       operationId: headValue
-      x-right: keys
+      x-permission: keys
       summary: Read a value's headers
       description: The response is that of `GET` without the body.
       tags: [nodes]
@@ -107,7 +107,7 @@ paths:
       responses: *readResponses
     put:
       operationId: putValue
-      x-right: keys
+      x-permission: keys
       summary: Create or replace a value
       description: |
         The request needs `Content-Length` or `Transfer-Encoding: chunked`. Headers that ask for a
@@ -147,7 +147,7 @@ paths:
         default: { $ref: "#/components/responses/AnyRequest" }
     patch:
       operationId: setTTL
-      x-right: keys
+      x-permission: keys
       summary: Change when a value expires
       description: The value stays the same, and gets a new ETag. The request has no body.
       tags: [nodes]
@@ -172,7 +172,7 @@ paths:
         default: { $ref: "#/components/responses/AnyRequest" }
     delete:
       operationId: deleteValue
-      x-right: keys
+      x-permission: keys
       summary: Delete a value
       tags: [nodes]
       parameters:
@@ -209,7 +209,7 @@ paths:
       - $ref: "#/components/parameters/Timeout"
     get:
       operationId: listKeys
-      x-right: keys
+      x-permission: keys
       summary: List keys in the order of their bytes
       description: |
         The response is a page. With `Accept: application/x-ndjson` it has all keys, one on each
@@ -246,7 +246,7 @@ paths:
         default: { $ref: "#/components/responses/AnyRequest" }
     delete:
       operationId: deleteKeys
-      x-right: keys
+      x-permission: keys
       summary: Delete the next keys with a prefix
       description: |
         Deletes as many keys as `limit` says. Repeat the request with `after` until the response has no
@@ -255,7 +255,7 @@ paths:
       parameters:
         - name: confirm
           in: query
-          description: Deletes all keys. Required without `prefix`, and refused with it.
+          description: Deletes all keys. Required without `prefix`, and rejected with it.
           schema: { const: all }
       responses:
         "200":
@@ -275,11 +275,11 @@ paths:
   /v1/batch:
     post:
       operationId: runBatch
-      x-right: keys
+      x-permission: keys
       summary: Run up to 1,000 operations, each for itself
       description: |
         A batch is not atomic, and its operations have no order. Each has a status of its own in the
-        response. The request takes no `Idempotency-Key`: use conditions to make it safe to repeat.
+        response. The request takes no `Idempotency-Key`: use conditions to make it safe to retry.
       tags: [nodes]
       parameters:
         - $ref: "#/components/parameters/Timeout"
@@ -306,7 +306,7 @@ paths:
   /v1/txn:
     post:
       operationId: runTransaction
-      x-right: keys
+      x-permission: keys
       summary: Run a transaction on keys of one hash slot
       description: |
         If all `checks` hold, `then` runs, otherwise `else`. All happens at one moment, or nothing does. A
@@ -333,7 +333,7 @@ paths:
         "408": { $ref: "#/components/responses/RequestTimeout" }
         "409": { $ref: "#/components/responses/InProgress" }
         "413": { $ref: "#/components/responses/TxnTooLarge" }
-        "422": { $ref: "#/components/responses/TxnRefused" }
+        "422": { $ref: "#/components/responses/TxnRejected" }
         "429": { $ref: "#/components/responses/Overloaded" }
         "503": { $ref: "#/components/responses/Unavailable" }
         "504": { $ref: "#/components/responses/OutcomeUnknown" }
@@ -345,7 +345,7 @@ paths:
   /v1/watch:
     get:
       operationId: watchKeys
-      x-right: keys
+      x-permission: keys
       summary: Follow the changes of keys
       description: |
         The response does not end by itself. It is a stream of `WatchMessage`: as server-sent events, or as
@@ -390,7 +390,7 @@ paths:
         default: { $ref: "#/components/responses/AnyRequest" }
     post:
       operationId: watchKeysWithLongCursor
-      x-right: keys
+      x-permission: keys
       summary: Follow the changes of keys, with a cursor of any length
       description: The response is that of `GET`.
       tags: [nodes]
@@ -413,7 +413,7 @@ paths:
   /v1/partitions:
     get:
       operationId: getPartitions
-      x-right: any
+      x-permission: any
       summary: List all partitions
       tags: [nodes, coordinators]
       responses:
@@ -429,7 +429,7 @@ paths:
   /v1/partitions/{id}:
     get:
       operationId: getPartition
-      x-right: any
+      x-permission: any
       summary: Describe a partition
       tags: [nodes, coordinators]
       parameters:
@@ -453,7 +453,7 @@ paths:
   /v1/locate/{key}:
     get:
       operationId: locateKey
-      x-right: any
+      x-permission: any
       summary: Find the partition of a key
       tags: [nodes, coordinators]
       parameters:
@@ -472,7 +472,7 @@ paths:
   /v1/nodes:
     get:
       operationId: getNodes
-      x-right: any
+      x-permission: any
       summary: List all nodes
       tags: [nodes, coordinators]
       responses:
@@ -488,7 +488,7 @@ paths:
   /v1/cluster:
     get:
       operationId: getCluster
-      x-right: any
+      x-permission: any
       summary: Describe the cluster and its coordinators
       tags: [nodes, coordinators]
       responses:
@@ -504,7 +504,7 @@ paths:
   /v1/caller:
     get:
       operationId: getCaller
-      x-right: any
+      x-permission: any
       summary: Tell callers who they are, and what they may do
       tags: [nodes, coordinators]
       responses:
@@ -519,7 +519,7 @@ paths:
   /v1/traffic:
     get:
       operationId: getTraffic
-      x-right: view
+      x-permission: view
       summary: Describe the requests of the last hour
       description: A node that has restarted or stopped counts only with the steps that this server has fetched before.
       tags: [nodes, coordinators]
@@ -537,7 +537,7 @@ paths:
   /v1/load:
     get:
       operationId: getLoad
-      x-right: view
+      x-permission: view
       summary: Describe the size and the load of each partition
       description: The rates are those of the last 60 to 70 s.
       tags: [nodes, coordinators]
@@ -555,9 +555,9 @@ paths:
   /v1/hot-keys:
     get:
       operationId: getHotKeys
-      x-right: view
+      x-permission: view
       summary: List the keys with the most requests and the most bytes
-      description: The name of a key needs the right list for that key.
+      description: The name of a key needs the `list` permission for that key.
       tags: [nodes, coordinators]
       responses:
         "200":
@@ -573,9 +573,9 @@ paths:
   /v1/report:
     get:
       operationId: getReport
-      x-right: view
+      x-permission: view
       summary: Describe the activity of this node
-      description: Servers ask each other for this, and merge the answers. It is served beyond the limit of connections.
+      description: Servers ask each other for this, and merge the responses. It is served beyond the limit of connections.
       tags: [nodes]
       parameters:
         - name: with
@@ -600,7 +600,7 @@ paths:
   /v1/plan:
     get:
       operationId: getPlan
-      x-right: view
+      x-permission: view
       summary: List the planned moves
       tags: [coordinators]
       responses:
@@ -615,7 +615,7 @@ paths:
   /v1/moves:
     get:
       operationId: getMoves
-      x-right: view
+      x-permission: view
       summary: List the moves under way
       tags: [coordinators]
       responses:
@@ -630,7 +630,7 @@ paths:
   /v1/events:
     get:
       operationId: getEvents
-      x-right: view
+      x-permission: view
       summary: List what happened in the cluster
       description: The coordinators keep 2,000 events. The parameters select some of them. A node responds from its copy.
       tags: [nodes, coordinators]
@@ -666,12 +666,12 @@ paths:
   /v1/status:
     get:
       operationId: getStatus
-      x-right: view
+      x-permission: view
       summary: Say how the cluster is, what is wrong, and what to do
       description: The server asks the other servers at most once a second, for all callers together.
       tags: [nodes, coordinators]
       parameters:
-        - { name: fresh, in: query, description: Wait for answers that were gathered after this request., schema: { type: boolean } }
+        - { name: fresh, in: query, description: Wait for responses that were gathered after this request., schema: { type: boolean } }
         - { name: If-None-Match, in: header, description: The ETag of an earlier response., schema: { type: string } }
       responses:
         "200":
@@ -696,7 +696,7 @@ paths:
   /v1/coordinator-report:
     get:
       operationId: getCoordinatorReport
-      x-right: view
+      x-permission: view
       summary: Report what only a coordinator knows, for the status of another server
       tags: [coordinators]
       parameters:
@@ -714,7 +714,7 @@ paths:
   /v1/owners:
     get:
       operationId: getOwners
-      x-right: view
+      x-permission: view
       summary: List the partitions that a server owns alone
       tags: [coordinators]
       responses:
@@ -733,7 +733,7 @@ paths:
   /v1/overrides:
     get:
       operationId: getOverrides
-      x-right: view
+      x-permission: view
       summary: List the recoveries by operators
       tags: [coordinators]
       responses:
@@ -752,15 +752,15 @@ paths:
 
   # Commands to one node
 
-  /v1/access-table:
+  /v1/rbac-policy:
     get:
-      operationId: getAccessTable
-      x-right: admin
-      summary: Return the rights that a backup stores
+      operationId: getRBACPolicy
+      x-permission: admin
+      summary: Return the RBAC policy that a backup stores
       tags: [nodes]
       responses:
         "200":
-          description: The node's access table. It is empty without authorization.
+          description: The node's RBAC policy. It is empty without authorization.
           headers: *serverHeaders
           content:
             application/json:
@@ -778,7 +778,7 @@ paths:
   /v1/compact:
     get:
       operationId: getCompaction
-      x-right: view
+      x-permission: view
       summary: Describe the last requested compaction
       tags: [nodes]
       responses:
@@ -786,7 +786,7 @@ paths:
         default: { $ref: "#/components/responses/AnyRequest" }
     post:
       operationId: compact
-      x-right: operate
+      x-permission: operate
       summary: Start a compaction, or join the one that runs
       description: Responds at once. Only the node's own machine may send it.
       tags: [nodes]
@@ -798,7 +798,7 @@ paths:
   /v1/quarantine:
     get:
       operationId: getQuarantine
-      x-right: view
+      x-permission: view
       summary: List the files of corrupt replicas
       tags: [nodes]
       responses:
@@ -809,7 +809,7 @@ paths:
   /v1/quarantine/empty:
     post:
       operationId: emptyQuarantine
-      x-right: operate
+      x-permission: operate
       summary: Delete the files of corrupt replicas, and list them
       description: Only the node's own machine may send it.
       tags: [nodes]
@@ -822,7 +822,7 @@ paths:
   /v1/capture:
     post:
       operationId: capture
-      x-right: admin
+      x-permission: admin
       summary: Read a part of the cluster for a backup
       description: Only `holdfast` itself sends it. Any node accepts it, and asks the others.
       tags: [nodes]
@@ -834,13 +834,13 @@ paths:
             schema: { type: string, format: binary }
       responses:
         "200":
-          description: The reply, or the reason why the node that has the replica did not answer.
+          description: The reply, or the reason why the node that has the replica did not respond.
           headers: *serverHeaders
           content:
             application/octet-stream:
               schema: { type: string, format: binary }
         "400":
-          description: The request is malformed, of a level that the node does not know, or for another cluster.
+          description: The request is malformed, of a cluster version that the node does not know, or for another cluster.
           headers: *serverHeaders
           content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-body] } } } } }
         "408": { $ref: "#/components/responses/RequestTimeout" }
@@ -858,7 +858,7 @@ paths:
       - $ref: "#/components/parameters/CommandTimeout"
     post:
       operationId: drainNode
-      x-right: operate
+      x-permission: operate
       summary: Move all replicas away from a node
       tags: [coordinators]
       responses: &commandResponses
@@ -869,7 +869,7 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/AdminResult" }
         "400": { $ref: "#/components/responses/InvalidCommand" }
-        "409": { $ref: "#/components/responses/Refused" }
+        "409": { $ref: "#/components/responses/Rejected" }
         "422": { $ref: "#/components/responses/OperationIDReused" }
         "503": { $ref: "#/components/responses/CommandUnavailable" }
         "504": { $ref: "#/components/responses/CommandOutcomeUnknown" }
@@ -879,7 +879,7 @@ paths:
     parameters: *commandParametersOfNode
     post:
       operationId: undrainNode
-      x-right: operate
+      x-permission: operate
       summary: Cancel `drain` or `remove`, and give the node its share again
       tags: [coordinators]
       responses: *commandResponses
@@ -888,8 +888,8 @@ paths:
     parameters: *commandParametersOfNode
     post:
       operationId: removeNode
-      x-right: admin
-      summary: Drain a node, and then remove it for good
+      x-permission: admin
+      summary: Drain a node, and then remove it permanently
       tags: [coordinators]
       requestBody:
         description: Needed only if the node's disk is given up.
@@ -907,7 +907,7 @@ paths:
     parameters: *commandParametersOfNode
     post:
       operationId: setWeight
-      x-right: operate
+      x-permission: operate
       summary: Set a node's share of the replicas
       tags: [coordinators]
       requestBody:
@@ -925,8 +925,8 @@ paths:
     parameters: *commandParametersOfNode
     post:
       operationId: acceptStart
-      x-right: admin
-      summary: Accept an incarnation that the coordinators cannot judge
+      x-permission: admin
+      summary: Accept an incarnation that the coordinators cannot verify
       tags: [coordinators]
       requestBody:
         description: Needed only if the node started with several data directories.
@@ -944,7 +944,7 @@ paths:
       - $ref: "#/components/parameters/CommandTimeout"
     post:
       operationId: setRebalance
-      x-right: operate
+      x-permission: operate
       summary: Change the settings of rebalancing
       description: Settings that the request does not have stay as they are.
       tags: [coordinators]
@@ -958,7 +958,7 @@ paths:
   /v1/settings:
     get:
       operationId: getClusterSettings
-      x-right: view
+      x-permission: view
       summary: Show the cluster's settings, and how far the partitions follow them
       tags: [coordinators]
       responses:
@@ -971,7 +971,7 @@ paths:
         default: { $ref: "#/components/responses/AnyRequest" }
     post:
       operationId: changeClusterSettings
-      x-right: admin
+      x-permission: admin
       summary: Change the replication factor, min-in-sync or expect-nodes
       description: Settings that the request does not have stay as they are. The response does not wait for the partitions.
       tags: [coordinators]
@@ -987,7 +987,7 @@ paths:
     parameters: *commandParameters
     post:
       operationId: newLineage
-      x-right: admin
+      x-permission: admin
       summary: Give every partition a new lineage
       description: For a cluster that was restored from a backup. Earlier ETags match nothing, and earlier cursors get `resync`.
       tags: [coordinators]
@@ -997,9 +997,9 @@ paths:
     parameters: *commandParameters
     post:
       operationId: finishUpgrade
-      x-right: admin
-      summary: Raise the cluster's level now, and end a hold
-      description: The level becomes the highest one that all processes know. Earlier versions cannot run after that.
+      x-permission: admin
+      summary: Raise the cluster version now, and end a hold
+      description: The cluster version becomes the highest one that all processes know. Earlier releases cannot run after that.
       tags: [coordinators]
       responses: *commandResponses
 
@@ -1007,8 +1007,8 @@ paths:
     parameters: *commandParameters
     post:
       operationId: holdUpgrade
-      x-right: operate
-      summary: Keep the cluster's level until the upgrade is finished
+      x-permission: operate
+      summary: Keep the cluster version until the upgrade is finished
       tags: [coordinators]
       responses: *commandResponses
 
@@ -1016,7 +1016,7 @@ paths:
     parameters: *commandParameters
     post:
       operationId: stepRestore
-      x-right: admin
+      x-permission: admin
       summary: Begin the restore of a backup, record its progress, or end it
       description: |
         For `holdfast backup restore`. During a restore, nodes serve only those batches and lists that have the
@@ -1038,7 +1038,7 @@ paths:
     parameters: *commandParameters
     post:
       operationId: cancelMoves
-      x-right: operate
+      x-permission: operate
       summary: Cancel moves under way
       tags: [coordinators]
       requestBody:
@@ -1062,7 +1062,7 @@ paths:
       - $ref: "#/components/parameters/CommandTimeout"
     post:
       operationId: removeCoordinator
-      x-right: admin
+      x-permission: admin
       summary: Remove a coordinator
       tags: [coordinators]
       responses: *commandResponses
@@ -1071,7 +1071,7 @@ paths:
     parameters: *commandParametersOfCoordinator
     post:
       operationId: addCoordinator
-      x-right: admin
+      x-permission: admin
       summary: Add a coordinator that runs with an empty data directory
       tags: [coordinators]
       requestBody: &coordinatorAddress
@@ -1089,7 +1089,7 @@ paths:
     parameters: *commandParametersOfCoordinator
     post:
       operationId: moveCoordinator
-      x-right: admin
+      x-permission: admin
       summary: Change the address of a coordinator that runs there with its data directory
       tags: [coordinators]
       requestBody: *coordinatorAddress
@@ -1099,7 +1099,7 @@ paths:
     parameters: *commandParameters
     post:
       operationId: recoverPartition
-      x-right: admin
+      x-permission: admin
       summary: Promote an eligible replica of a partition without a primary
       tags: [coordinators]
       requestBody:
@@ -1115,7 +1115,7 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/PartitionRecovery" }
         "400": { $ref: "#/components/responses/InvalidCommand" }
-        "409": { $ref: "#/components/responses/Refused" }
+        "409": { $ref: "#/components/responses/Rejected" }
         "422": { $ref: "#/components/responses/OperationIDReused" }
         "503": { $ref: "#/components/responses/CommandUnavailable" }
         "504": { $ref: "#/components/responses/CommandOutcomeUnknown" }
@@ -1125,7 +1125,7 @@ paths:
     parameters: *commandParameters
     post:
       operationId: unsafeRecoverPartition
-      x-right: admin
+      x-permission: admin
       summary: Promote a replica that may lack acknowledged writes
       description: Without `confirm`, this is a preview of what may be lost.
       tags: [coordinators]
@@ -1145,7 +1145,7 @@ paths:
   /v1/recover-map:
     get:
       operationId: getMapRecovery
-      x-right: view
+      x-permission: view
       summary: Say whether the map is frozen, and preview its recovery
       tags: [coordinators]
       responses:
@@ -1158,7 +1158,7 @@ paths:
         default: { $ref: "#/components/responses/AnyRequest" }
     post:
       operationId: recoverMap
-      x-right: admin
+      x-permission: admin
       summary: Recover a map from an old backup, with the reports of the nodes
       description: Without `confirm`, this is a preview.
       tags: [coordinators]
@@ -1180,7 +1180,7 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/MapRecovery" }
         "400": { $ref: "#/components/responses/InvalidCommand" }
-        "409": { $ref: "#/components/responses/Refused" }
+        "409": { $ref: "#/components/responses/Rejected" }
         "422": { $ref: "#/components/responses/OperationIDReused" }
         "503": { $ref: "#/components/responses/CommandUnavailable" }
         "504": { $ref: "#/components/responses/CommandOutcomeUnknown" }
@@ -1191,7 +1191,7 @@ paths:
   /v1/users:
     get:
       operationId: getUsers
-      x-right: admin
+      x-permission: admin
       summary: List the clients with certificates that have roles
       tags: [coordinators]
       responses:
@@ -1218,7 +1218,7 @@ paths:
       - $ref: "#/components/parameters/CommandTimeout"
     post:
       operationId: setUser
-      x-right: admin
+      x-permission: admin
       summary: Give a role to the owner of a client certificate
       tags: [coordinators]
       requestBody:
@@ -1232,13 +1232,13 @@ paths:
                 role: { type: string }
       responses: &accessResponses
         "200":
-          description: All servers but `missing_nodes` judge by the change.
+          description: All servers but `missing_nodes` enforce the change.
           headers: *commandHeaders
           content:
             application/json:
               schema: { $ref: "#/components/schemas/AccessResult" }
         "400": { $ref: "#/components/responses/InvalidCommand" }
-        "409": { $ref: "#/components/responses/Refused" }
+        "409": { $ref: "#/components/responses/Rejected" }
         "422": { $ref: "#/components/responses/UnknownRole" }
         "503": { $ref: "#/components/responses/CommandUnavailable" }
         "504": { $ref: "#/components/responses/CommandOutcomeUnknown" }
@@ -1248,15 +1248,15 @@ paths:
     parameters: *accessParameters
     post:
       operationId: deleteUser
-      x-right: admin
-      summary: Take a role away
+      x-permission: admin
+      summary: Remove a role
       tags: [coordinators]
       responses: *accessResponses
 
   /v1/tokens:
     get:
       operationId: getTokens
-      x-right: admin
+      x-permission: admin
       summary: List the tokens without their secrets
       tags: [coordinators]
       responses:
@@ -1273,7 +1273,7 @@ paths:
         default: { $ref: "#/components/responses/AnyRequest" }
     post:
       operationId: createToken
-      x-right: admin
+      x-permission: admin
       summary: Add a token
       description: |
         The caller makes the token `hf_ID_SECRET`, and sends only the hash of its secret. Use 160 random
@@ -1293,22 +1293,22 @@ paths:
                 id: { type: string, pattern: "^[a-z0-9]{1,16}$" }
                 role: { type: string }
                 secret_sha256: { type: string, pattern: "^[0-9a-f]{64}$", description: SHA-256 of the text of the secret. }
-                ttl: { $ref: "#/components/schemas/Duration", description: The token ends after this time. }
+                ttl: { $ref: "#/components/schemas/Duration", description: The token expires after this time. }
       responses: *accessResponses
 
   /v1/tokens/{id}/revoke:
     parameters: *accessParameters
     post:
       operationId: revokeToken
-      x-right: admin
-      summary: End a token
+      x-permission: admin
+      summary: Revoke a token
       tags: [coordinators]
       responses: *accessResponses
 
   /v1/roles:
     get:
       operationId: getRoles
-      x-right: admin
+      x-permission: admin
       summary: List the roles
       tags: [coordinators]
       responses:
@@ -1328,7 +1328,7 @@ paths:
     parameters: *accessParameters
     post:
       operationId: setRole
-      x-right: admin
+      x-permission: admin
       summary: Create or replace a role
       tags: [coordinators]
       requestBody:
@@ -1346,7 +1346,7 @@ paths:
     parameters: *accessParameters
     post:
       operationId: deleteRole
-      x-right: admin
+      x-permission: admin
       summary: Delete a role
       tags: [coordinators]
       requestBody:
@@ -1361,7 +1361,7 @@ paths:
   /v1/certificates:
     get:
       operationId: getRevokedCertificates
-      x-right: admin
+      x-permission: admin
       summary: List the revoked certificates
       tags: [coordinators]
       responses:
@@ -1383,8 +1383,8 @@ paths:
       - $ref: "#/components/parameters/CommandTimeout"
     post:
       operationId: revokeCertificate
-      x-right: admin
-      summary: End the validity of certificates, and their connections
+      x-permission: admin
+      summary: Revoke certificates, and close their connections
       tags: [coordinators]
       requestBody: &certificateBody
         required: true
@@ -1401,7 +1401,7 @@ paths:
     parameters: *certificateParameters
     post:
       operationId: acceptCertificate
-      x-right: admin
+      x-permission: admin
       summary: Cancel a revocation
       tags: [coordinators]
       requestBody: *certificateBody
@@ -1412,7 +1412,7 @@ paths:
   /livez:
     get:
       operationId: isLive
-      x-right: none
+      x-permission: none
       security: []
       summary: Succeed while the process serves HTTP, and is not stuck
       tags: [nodes, coordinators]
@@ -1424,7 +1424,7 @@ paths:
   /startupz:
     get:
       operationId: isStarted
-      x-right: none
+      x-permission: none
       security: []
       summary: Succeed when the next process may be started
       tags: [nodes, coordinators]
@@ -1435,7 +1435,7 @@ paths:
   /readyz:
     get:
       operationId: isReady
-      x-right: none
+      x-permission: none
       security: []
       summary: Succeed while the process should get requests
       tags: [nodes, coordinators]
@@ -1447,7 +1447,7 @@ paths:
   /syncz:
     get:
       operationId: isInSync
-      x-right: none
+      x-permission: none
       security: []
       summary: Succeed while another node may be stopped
       tags: [nodes]
@@ -1459,7 +1459,7 @@ paths:
   /metrics:
     get:
       operationId: getMetrics
-      x-right: view
+      x-permission: view
       summary: Return the metrics for Prometheus
       tags: [nodes, coordinators]
       parameters:
@@ -1489,7 +1489,7 @@ paths:
   /v1/debug/settings:
     get:
       operationId: getSettings
-      x-right: admin
+      x-permission: admin
       summary: Return the settings that the server runs with
       tags: [nodes, coordinators]
       responses:
@@ -1503,7 +1503,7 @@ paths:
   /v1/debug/pprof/{profile}:
     get:
       operationId: getProfile
-      x-right: admin
+      x-permission: admin
       summary: Return a profile of the process, for go tool pprof
       description: |
         The process takes one profile at a time. A server without certificates returns profiles only to its own
@@ -1514,7 +1514,7 @@ paths:
           in: path
           required: true
           description: |
-            `profile` is where the process spends processor time. `block` and `mutex` have only what happens
+            `profile` is where the process spends CPU time. `block` and `mutex` have only what happens
             during `seconds`.
           schema: { type: string, enum: [allocs, block, goroutine, heap, mutex, profile, threadcreate, trace] }
         - name: seconds
@@ -1557,7 +1557,7 @@ paths:
   /v1/openapi.yaml:
     get:
       operationId: getOpenAPI
-      x-right: none
+      x-permission: none
       security: []
       summary: Return this document
       tags: [nodes, coordinators]
@@ -1578,7 +1578,7 @@ components:
       description: A token of `holdfast token create`.
     certificate:
       type: mutualTLS
-      description: "A client certificate of the cluster's authority. Its URI is `holdfast://CLUSTER/client/NAME`."
+      description: "A client certificate of the cluster's CA. Its URI is `holdfast://CLUSTER/client/NAME`."
 
   parameters:
     Key:
@@ -1604,7 +1604,7 @@ components:
     IdempotencyKey:
       name: Idempotency-Key
       in: header
-      description: Repeated requests with this name are applied once. Replicas remember it for 10 minutes.
+      description: Retried requests with this name are applied once. Replicas remember it for 10 minutes.
       schema: { type: string, pattern: "^[ -~]+$", maxLength: 255 }
     Explain:
       name: Holdfast-Explain
@@ -1614,12 +1614,12 @@ components:
     Timeout:
       name: timeout
       in: query
-      description: How long the node may wait for primaries and their answers, at most 60s.
+      description: How long the node may wait for primaries and their responses, at most 60s.
       schema: { $ref: "#/components/schemas/Duration", default: 10s }
     Consistency:
       name: consistency
       in: query
-      description: With `stale`, replicas may answer that are out of date.
+      description: With `stale`, replicas that are out of date may respond.
       schema: { enum: [linearizable, stale], default: linearizable }
     Prefix:
       name: prefix
@@ -1656,7 +1656,7 @@ components:
       name: Holdfast-Operation-Id
       in: header
       description: |
-        Makes the command safe to repeat: the coordinators remember the last 1,000 operations with
+        Makes the command safe to retry: the coordinators remember the last 1,000 operations with
         their results. By default, the coordinator chooses an ID.
       schema: { type: string, pattern: "^[!-~]+$", maxLength: 64 }
     CommandTimeout:
@@ -1765,15 +1765,15 @@ components:
         | 400 | `wrong-port` | the address is a peer port, not an HTTP port |
         | 401 | `unauthenticated` | there is no valid token or client certificate |
         | 401 | `token-required` | another server must serve the request, and a client certificate cannot be relayed |
-        | 401 | `certificate-refused` | the client's certificate is not valid any more |
-        | 403 | `permission-denied` | the caller lacks a right. `detail` names it |
+        | 401 | `certificate-rejected` | the client's certificate is not valid any more |
+        | 403 | `permission-denied` | the caller lacks a permission. `detail` names it |
         | 403 | `cross-origin` | a web page of another origin sent a write or a command |
         | 404 | `no-such-route` | there is no such path |
         | 405 | `method-not-allowed` | the path does not support the method |
         | 417 | `expectation-failed` | over HTTP/2, `Expect` is not `100-continue` |
         | 421 | `host-not-allowed` | `Host` names another server |
         | 429 | `overloaded` | the server relays as many requests as it may |
-        | 503 | `unavailable` | the server has not received the users and tokens yet, or no server answers to which it could relay |
+        | 503 | `unavailable` | the server has not received the users and tokens yet, or no server responds to which it could relay |
 
         A request that is not valid HTTP gets plain text, without `Holdfast-Node` or `Holdfast-Coordinator`:
 
@@ -1800,7 +1800,7 @@ components:
                   - unauthenticated
                   - token-required
                   - overloaded
-                  - certificate-refused
+                  - certificate-rejected
                   - permission-denied
                   - unavailable
                   - cross-origin
@@ -1891,7 +1891,7 @@ components:
       content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: request-timeout } } } } }
     InProgress:
       description: |
-        Another request with this `Idempotency-Key` is in progress, and may be applied. Repeat this one
+        Another request with this `Idempotency-Key` is in progress, and may be applied. Retry this one
         to get the result.
       headers: *errorHeaders
       content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: in-progress } } } } }
@@ -1916,8 +1916,8 @@ components:
     TxnTooLarge:
       description: The transaction has more than 8 MiB, or the values that it would write or return.
       headers: *errorHeaders
-      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [value-too-large, answer-too-large] } } } } }
-    TxnRefused:
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [value-too-large, response-too-large] } } } } }
+    TxnRejected:
       description: The keys are in different hash slots, an increment is not possible, or the `Idempotency-Key` belongs to another request.
       headers: *errorHeaders
       content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [keys-in-different-partitions, not-an-integer, integer-overflow, idempotency-key-reused] } } } } }
@@ -1926,11 +1926,11 @@ components:
       headers: *errorHeaders
       content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: idempotency-key-reused } } } } }
     Overloaded:
-      description: A node has no memory for the request. Try again after `Retry-After`.
+      description: A node has no memory for the request. Retry after `Retry-After`.
       headers: *errorHeaders
       content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: overloaded } } } } }
     OverloadedRead:
-      description: The node has no memory for the value, or too many requests wait for changes. Try again after `Retry-After`.
+      description: The node has no memory for the value, or too many requests wait for changes. Retry after `Retry-After`.
       headers: *errorHeaders
       content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [overloaded, too-many-watchers] } } } } }
     DiskFailed:
@@ -1951,8 +1951,8 @@ components:
       content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: not-in-sync } } } } }
     OutcomeUnknown:
       description: |
-        The write may have been applied, or may yet be. Read the key, or repeat the request with its
-        `Idempotency-Key`. After a deletion of many keys, repeat the request.
+        The write may have been applied, or may yet be. Read the key, or retry the request with its
+        `Idempotency-Key`. After a deletion of many keys, retry the request.
       headers: *errorHeaders
       content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: outcome-unknown } } } } }
     DiskFull:
@@ -1963,10 +1963,10 @@ components:
       description: The command is not valid.
       headers: *serverHeaders
       content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: bad-request } } } } }
-    Refused:
-      description: The coordinators refuse the command, for the reason in `detail`. This operation ID is never applied.
+    Rejected:
+      description: The coordinators reject the command, for the reason in `detail`. This operation ID is never applied.
       headers: *commandHeaders
-      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: refused } } } } }
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: rejected } } } } }
     OperationIDReused:
       description: The operation ID belongs to another command.
       headers: *commandHeaders
@@ -1980,7 +1980,7 @@ components:
       headers: *commandHeaders
       content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: unavailable } } } } }
     CommandOutcomeUnknown:
-      description: The command may have been applied, or may yet be. Repeat it with the same operation ID.
+      description: The command may have been applied, or may yet be. Retry it with the same operation ID.
       headers: *commandHeaders
       content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: outcome-unknown } } } } }
 
@@ -2049,7 +2049,7 @@ components:
         type: { const: "about:blank" }
         title: { type: string, description: The name of the status. }
         status: { type: integer }
-        code: { type: string, description: "For programs: it never changes." }
+        code: { type: string, description: "For clients: it never changes." }
         detail: { type: string, description: "For people: what was wrong, and what would be right." }
 
     # Keys and values
@@ -2129,7 +2129,7 @@ components:
 
     Operation:
       description: |
-        An operation on one key. Its members have the names and forms of the headers and parameters of a
+        An operation on one key. Its members have the names and formats of the headers and parameters of a
         request for one key. Unknown members and `null` get 400.
 
         | `op` | members in a batch | members in a transaction |
@@ -2313,7 +2313,7 @@ components:
       required: [type, reason, detail, retry_after]
       properties:
         type: { const: end }
-        reason: { enum: [leaving, too-slow, too-many-watchers, overloaded, unavailable, unauthenticated, permission-denied], description: "For programs. More may follow." }
+        reason: { enum: [leaving, too-slow, too-many-watchers, overloaded, unavailable, unauthenticated, permission-denied], description: "For clients. More may follow." }
         detail: { type: string, description: "For people." }
         retry_after: { type: number, description: Seconds to wait before the next attempt. }
 
@@ -2351,7 +2351,7 @@ components:
     Node:
       description: A node. Only coordinators report the fields from `corrupt_replicas` on.
       type: object
-      required: [id, store_id, incarnation, incarnation_id, zone, http_addr, peer_addr, state, membership, weight, highest_level]
+      required: [id, store_id, incarnation, incarnation_id, zone, http_addr, peer_addr, state, membership, weight, highest_cluster_version]
       properties:
         id: { type: string }
         store_id: { $ref: "#/components/schemas/StoreID" }
@@ -2373,14 +2373,14 @@ components:
             text: { type: string, description: For people. It may change in any release. }
         membership: { $ref: "#/components/schemas/Membership" }
         weight: { type: integer, description: The node's share of the replicas. }
-        highest_level: { type: integer, description: The highest level that the node's program knows. }
+        highest_cluster_version: { type: integer, description: The highest cluster version that the node's binary knows. }
         services: { type: object, additionalProperties: { type: string }, description: "Addresses of your own servers. A data node with Redis ports has `redis-cluster`." }
         metadata: { type: object, additionalProperties: { type: string }, description: Metadata of your own servers. }
         corrupt_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
         diverged_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
         unverified_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
         disk_free: { type: integer, format: int64, description: Free disk space in bytes. }
-        disk_full: { type: boolean, description: Whether the node refuses values because its disk is full. }
+        disk_full: { type: boolean, description: Whether the node rejects values because its disk is full. }
         unreachable_from: { $ref: "#/components/schemas/NodeIDs", description: Live nodes that cannot connect to this one. }
         reported_slow_by: { $ref: "#/components/schemas/NodeIDs", description: Nodes that found this one slow. }
     Nodes:
@@ -2429,22 +2429,22 @@ components:
     Cluster:
       description: The cluster. Only coordinators report the fields from `foreign_nodes` on.
       type: object
-      required: [id, application, version, leader, coordinators, settings, level, security]
+      required: [id, application, map_version, leader, coordinators, settings, cluster_version, security]
       properties:
         id: { type: string }
         application: { type: string }
-        version: { type: integer, format: int64, description: Version of the partition map. }
+        map_version: { type: integer, format: int64, description: Version of the partition map. }
         leader: { type: string, description: The coordinator that leads; empty if it is unknown. }
         coordinators: { type: array, items: { $ref: "#/components/schemas/Coordinator" } }
         settings: { $ref: "#/components/schemas/Settings" }
-        level: { type: integer, description: The version of all forms that the cluster's processes write. }
+        cluster_version: { type: integer, description: The version of all formats that the cluster's processes write. }
         restore: { $ref: "#/components/schemas/Restore" }
         security:
-          description: "How the answering server protects its connections: with certificates; because only its machine can reach it; or not at all."
+          description: "How the responding server protects its connections: with certificates; because only its machine can reach it; or not at all."
           enum: [tls, loopback, insecure]
         foreign_nodes: { type: array, items: { $ref: "#/components/schemas/ForeignNode" } }
-        refused:
-          description: Nodes and coordinators that were refused because of their settings, cluster or address. Each is listed for ten minutes after its last attempt, or until the node is accepted.
+        rejected:
+          description: Nodes and coordinators that were rejected because of their settings, cluster or address. Each is listed for ten minutes after its last attempt, or until the node is accepted.
           type: array
           items:
             type: object
@@ -2454,14 +2454,14 @@ components:
               reason: { type: string }
               since: { type: string, format: date-time }
         upgrade:
-          description: Present while a process knows a higher level than the cluster's, or the level is held.
+          description: Present while a process knows a higher cluster version than the current one, or that one is held.
           type: object
-          required: [highest_level, held]
+          required: [highest_cluster_version, held]
           properties:
-            highest_level: { type: integer, description: The highest level that any process knows. }
+            highest_cluster_version: { type: integer, description: The highest cluster version that any process knows. }
             behind: { type: array, items: { type: string }, description: The coordinators and nodes that do not know it. }
-            held: { type: boolean, description: Whether only an operator raises the level. }
-            rises_at: { type: string, format: date-time, description: "When the leader raises the level, and the way back ends." }
+            held: { type: boolean, description: Whether only an operator raises the cluster version. }
+            raise_at: { type: string, format: date-time, description: "When the leader raises the cluster version, and the rollback window ends." }
         bootstrap_blocked: { type: string, description: Why the coordinators do not create a cluster. }
     Restore:
       description: The cluster's latest restore.
@@ -2469,7 +2469,7 @@ components:
       required: [backup, partitions, id, phase]
       properties:
         id: { type: string, description: The random ID of the restore. }
-        phase: { type: string, enum: [checking, writing, unknown, complete, refused, given-up], description: The cluster serves no clients in the first three phases. }
+        phase: { type: string, enum: [checking, writing, unknown, complete, rejected, given-up], description: The cluster serves no clients in the first three phases. }
         backup: { type: string, description: The ID of the backup. }
         partitions: { type: integer, description: "The keys of so many partitions of the backup, from the first on, are restored." }
     ForeignNode:
@@ -2477,7 +2477,7 @@ components:
       type: object
       required: [node, cluster_id]
       properties:
-        node: { type: string, description: Empty for a program that follows the map. }
+        node: { type: string, description: Empty for a process that follows the map. }
         cluster_id: { type: string }
 
     # Events
@@ -2490,18 +2490,18 @@ components:
         last_event: { type: integer, format: int64, description: "ID of the newest event that the server knows, whatever the parameters; 0 if there is none." }
     ClusterEvent:
       type: object
-      required: [id, time, kind, level, subject, nodes, partitions, text]
+      required: [id, time, kind, severity, subject, nodes, partitions, text]
       properties:
         id: { type: integer, format: int64, description: "Rises from event to event, by one or more." }
         time: { type: string, format: date-time, description: By the clock of the leading coordinator. }
         kind: { $ref: "#/components/schemas/EventKind" }
-        level: { enum: [info, warning, critical] }
+        severity: { enum: [info, warning, critical] }
         subject: { type: string, description: "A node, a coordinator, a partition, a role, a user, a token or a setting." }
         nodes: { type: array, maxItems: 8, items: { type: string } }
         partitions: { type: array, maxItems: 256, items: { $ref: "#/components/schemas/PartitionID" } }
         text: { type: string, description: What happened and why. The wording may change. }
         took: { type: number, description: "How long it took, in seconds." }
-        code: { type: string, description: "The code of the fault that the event reports, such as `node-down`." }
+        code: { type: string, description: "The code of the finding that the event reports, such as `node-down`." }
     EventKind:
       enum: [failover, node, restart, move, replica, disk, setting, access, coordinator, recovery, certificate, load]
 
@@ -2551,8 +2551,8 @@ components:
         version: { type: integer, format: int64, description: Version of the partition map. }
         rebalance: { $ref: "#/components/schemas/RebalanceSettings" }
         moves: { type: array, items: { $ref: "#/components/schemas/ActiveMove" } }
-        no_room: { $ref: "#/components/schemas/NodeIDs", description: Live nodes on whose disks no further copy fits. }
-        not_replaced: { $ref: "#/components/schemas/NodeIDs", description: Nodes that are away in such numbers that only an operator replaces them. }
+        no_space: { $ref: "#/components/schemas/NodeIDs", description: Live nodes on whose disks no further copy fits. }
+        not_replaced: { $ref: "#/components/schemas/NodeIDs", description: Nodes that are down in such numbers that only an operator replaces them. }
     RebalanceChange:
       type: object
       properties:
@@ -2572,15 +2572,15 @@ components:
 
     Status:
       type: object
-      required: [time, via, cluster, faults, summary, served, nodes, waiting_starts, rebalance, moves, last_event]
+      required: [time, via, cluster, findings, summary, served, nodes, waiting_starts, rebalance, moves, last_event]
       properties:
         time: { type: string, format: date-time }
         via: { type: string, description: The server that responds. }
         map_time: { type: string, format: date-time, description: When that server last knew that its map was the leader's. }
-        source: { type: string, description: The coordinator whose report was used; absent if none answered. }
+        source: { type: string, description: The coordinator whose report was used; absent if none responded. }
         cluster: { $ref: "#/components/schemas/Cluster" }
-        faults: { type: array, items: { $ref: "#/components/schemas/Fault" }, description: The worst comes first. }
-        summary: { type: string, description: A sentence; empty if a fault is critical or a warning. }
+        findings: { type: array, items: { $ref: "#/components/schemas/Finding" }, description: The worst comes first. }
+        summary: { type: string, description: A sentence; empty if a finding is critical or a warning. }
         served: { $ref: "#/components/schemas/Served" }
         nodes: { type: array, items: { $ref: "#/components/schemas/NodeStatus" } }
         waiting_starts: { type: array, items: { $ref: "#/components/schemas/UnsettledIncarnation" }, description: Starts that wait for `accept-start`. }
@@ -2588,13 +2588,13 @@ components:
         moves: { type: array, items: { $ref: "#/components/schemas/MoveStatus" } }
         planned_moves: { type: integer, description: Moves that have not begun; absent while that is unknown. }
         last_event: { type: integer, format: int64, description: ID of the newest event that the server knows. }
-    Fault:
+    Finding:
       description: One cause with its effects. The texts are sentences, with commands in backticks, and may change.
       type: object
-      required: [code, level, nodes, title, todo]
+      required: [code, severity, nodes, title, todo]
       properties:
         code: { type: string, examples: [node-down] }
-        level: { enum: [critical, warning, info], description: "Requests fail; safety is lost; there is time." }
+        severity: { enum: [critical, warning, info], description: "Requests fail; safety is lost; there is time." }
         nodes: { $ref: "#/components/schemas/NodeIDs" }
         title: { type: string }
         detail: { type: string }
@@ -2621,7 +2621,7 @@ components:
             primaries: { type: integer }
             replicas: { type: integer, description: Replicas in sync. }
             learners: { type: integer }
-            figures: { $ref: "#/components/schemas/Figures", description: Absent if the node did not answer. }
+            stats: { $ref: "#/components/schemas/Stats", description: Absent if the node did not respond. }
     MoveStatus:
       allOf:
         - $ref: "#/components/schemas/ActiveMove"
@@ -2641,7 +2641,7 @@ components:
         replace_after: { type: number, description: "`--replace-after` in seconds." }
         frozen_map: { $ref: "#/components/schemas/FrozenMap" }
         unsettled_incarnations: { type: array, items: { $ref: "#/components/schemas/UnsettledIncarnation" } }
-        certificates: { $ref: "#/components/schemas/CertificateEnds" }
+        certificates: { $ref: "#/components/schemas/CertificateExpiry" }
         events: { $ref: "#/components/schemas/Events" }
     FrozenMap:
       description: Present while the map waits for `recover-map`. MapRecovery explains the fields.
@@ -2652,11 +2652,11 @@ components:
         waiting: { $ref: "#/components/schemas/NodeIDs" }
         missing: { $ref: "#/components/schemas/NodeIDs" }
         unapproved_nodes: { $ref: "#/components/schemas/NodeIDs" }
-    CertificateEnds:
+    CertificateExpiry:
       type: object
       properties:
         own: { type: string, format: date-time }
-        authority: { type: string, format: date-time, description: The earliest end in `ca.crt`. }
+        ca: { type: string, format: date-time, description: The earliest expiry in `ca.crt`. }
 
     # Ownership and recovery
 
@@ -2725,7 +2725,7 @@ components:
       required: [version, missing_nodes, operation_id]
       properties:
         version: { type: integer, format: int64, description: "Version of the users, tokens and roles after the change." }
-        missing_nodes: { type: array, items: { type: string }, description: "Nodes and coordinators that have not confirmed the change within 5 s, or are not connected. They may judge by the old rights." }
+        missing_nodes: { type: array, items: { type: string }, description: "Nodes and coordinators that have not confirmed the change within 5 s, or are not connected. They may enforce the old RBAC policy." }
         warnings: { type: array, items: { type: string } }
         operation_id: { type: string }
     User:
@@ -2784,18 +2784,18 @@ components:
         revoked_at: { type: string, format: date-time }
     AdminResult:
       type: object
-      required: [version, membership, rebalance, level, done]
+      required: [version, membership, rebalance, cluster_version, done]
       properties:
         version: { type: integer, format: int64, description: Version of the map after the command. }
         node: { type: string, description: The node or coordinator that the command is about. }
         membership: { $ref: "#/components/schemas/Membership" }
         weight: { type: integer }
         rebalance: { $ref: "#/components/schemas/RebalanceSettings" }
-        level: { type: integer, description: The cluster's level after the command. }
+        cluster_version: { type: integer, description: The cluster version after the command. }
         done: { type: boolean, description: False for a preview. }
         operation_id: { type: string }
         may_lose: { type: string, description: What may be lost. }
-        incarnation: { type: integer, format: int64, description: The node's incarnation in a preview. Repeat it to confirm. }
+        incarnation: { type: integer, format: int64, description: The node's incarnation in a preview. Send it back to confirm. }
     RecoverRequest:
       type: object
       required: [partition]
@@ -2809,7 +2809,7 @@ components:
         partition: { $ref: "#/components/schemas/PartitionID" }
         node: { type: string, description: The node whose replica is promoted. }
         done: { type: boolean, description: False for a preview. }
-        epoch: { $ref: "#/components/schemas/Epoch", description: "The epoch after the recovery; in a preview, the present one. Repeat it to confirm." }
+        epoch: { $ref: "#/components/schemas/Epoch", description: "The epoch after the recovery; in a preview, the present one. Send it back to confirm." }
         may_lose: { type: string, description: What may be lost. }
         next: { type: string, description: How to confirm a preview. }
         operation_id: { type: string }
@@ -2819,7 +2819,7 @@ components:
       properties:
         behind: { type: boolean, description: Whether the map is frozen. }
         done: { type: boolean, description: False for a preview. }
-        reports_revision: { type: integer, format: int64, description: Identifies the reports of a preview. Repeat it to confirm. }
+        reports_revision: { type: integer, format: int64, description: Identifies the reports of a preview. Send it back to confirm. }
         version: { type: integer, format: int64, description: "Version of the map after the recovery; in a preview, the present one." }
         reported: { $ref: "#/components/schemas/NodeIDs", description: Nodes that have reported their replicas. }
         missing: { $ref: "#/components/schemas/NodeIDs", description: "Nodes that must report, or be named lost." }
@@ -2850,17 +2850,17 @@ components:
 
     Report:
       type: object
-      required: [node, figures]
+      required: [node, stats]
       properties:
         node: { $ref: "#/components/schemas/ServerID" }
-        figures: { $ref: "#/components/schemas/Figures" }
+        stats: { $ref: "#/components/schemas/Stats" }
         traffic: { $ref: "#/components/schemas/NodeTraffic" }
         load: { $ref: "#/components/schemas/NodeLoad" }
         hot_keys: { $ref: "#/components/schemas/HotKeys" }
-    Figures:
+    Stats:
       type: object
-      description: A figure that is not known is left out.
-      required: [started, version, requests, connections, max_connections, refused_connections]
+      description: A statistic that is not known is left out.
+      required: [started, version, requests, connections, max_connections, rejected_connections]
       properties:
         started: { type: string, format: date-time }
         version: { type: string }
@@ -2871,8 +2871,8 @@ components:
         memory_limit: { type: integer, format: int64, description: "The sum of the node's memory budgets, or GOMEMLIMIT." }
         connections: { type: integer }
         max_connections: { type: integer }
-        refused_connections: { type: integer, description: Connections beyond the limit in the last minute. }
-        certificate_expires: { type: string, format: date-time, description: The earliest end of the node's certificate and its authorities. }
+        rejected_connections: { type: integer, description: Connections beyond the limit in the last minute. }
+        certificate_expires: { type: string, format: date-time, description: The earliest expiry of the node's certificate and its CAs. }
         backup_failure: { type: string, description: Why the last attempt of this node at a scheduled backup has failed. }
         hot_partition:
           type: object
@@ -2903,7 +2903,7 @@ components:
         unavailable: { type: integer }
         unknown: { type: integer }
         disk_full: { type: integer }
-        refused_connections: { type: integer }
+        rejected_connections: { type: integer }
         read_latency: { type: array, items: { type: integer }, description: Requests in each bucket of holdfast_gateway_request_duration_seconds. }
         write_latency: { type: array, items: { type: integer } }
     NodeLoad:
@@ -2936,7 +2936,7 @@ components:
     Traffic:
       type: object
       description: Requests per second by outcome, and latencies in seconds.
-      required: [time, reads, writes, overloaded, unavailable, unknown, disk_full, refused_connections, read_p50, read_p99, write_p50, write_p99, missing_nodes]
+      required: [time, reads, writes, overloaded, unavailable, unknown, disk_full, rejected_connections, read_p50, read_p99, write_p50, write_p99, missing_nodes]
       properties:
         time: { type: array, items: { type: integer, format: int64 }, description: "The end of each of 360 steps in Unix seconds, oldest first." }
         reads: { $ref: "#/components/schemas/Series" }
@@ -2945,7 +2945,7 @@ components:
         unavailable: { $ref: "#/components/schemas/Series" }
         unknown: { $ref: "#/components/schemas/Series" }
         disk_full: { $ref: "#/components/schemas/Series" }
-        refused_connections: { $ref: "#/components/schemas/Series" }
+        rejected_connections: { $ref: "#/components/schemas/Series" }
         read_p50: { $ref: "#/components/schemas/Series" }
         read_p99: { $ref: "#/components/schemas/Series" }
         write_p50: { $ref: "#/components/schemas/Series" }
@@ -2958,7 +2958,7 @@ components:
       properties:
         keys:
           type: array
-          description: Null if no in-sync replica answered. An expired value counts until the primary has deleted it.
+          description: Null if no in-sync replica responded. An expired value counts until the primary has deleted it.
           items: { type: [integer, "null"] }
         bytes:
           type: array
@@ -2995,7 +2995,7 @@ components:
         running: { type: boolean }
         files: { type: integer, description: Files compacted so far. }
         candidates: { type: integer, description: Files with enough free space to be compacted. }
-        skipped: { type: integer, description: "Files that failed, or had no room." }
+        skipped: { type: integer, description: "Files that failed, or had no space." }
         bytes_before: { type: integer, format: int64 }
         bytes_after: { type: integer, format: int64 }
         reclaimable: { type: integer, format: int64, description: Bytes that a compaction would free now. }

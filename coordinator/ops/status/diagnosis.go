@@ -16,12 +16,12 @@ type facts struct {
 	now          time.Time
 	self         string
 	local        Local
-	coordinators map[string]answer[CoordinatorReport] // the keys are IDs
-	nodes        map[string]answer[Report]
+	coordinators map[string]response[CoordinatorReport] // the keys are IDs
+	nodes        map[string]response[Report]
 	events       mapjson.Events
-	certificates CertificateEnds // the expiry times of this server's certificates
-	isHasty      bool            // the caller has not waited long for answers, and asks again soon
-	isBehind     bool            // the server lacks a map that a coordinator has reported
+	certificates CertificateExpiry // the expiry times of this server's certificates
+	isShortWait  bool              // the caller has not waited long for responses, and polls again soon
+	isBehind     bool              // the server lacks a map that a coordinator has reported
 }
 
 // diagnosis is a Status under construction.
@@ -30,8 +30,8 @@ type diagnosis struct {
 	out    *Status
 	report *CoordinatorReport // the best coordinator's report, or an empty one
 	byID   map[partition.NodeID]*Node
-	weak   []weakPartition // no fault has explained these yet
-	// explained are the absent nodes for which a fault has better advice than to start them.
+	weak   []weakPartition // no finding has explained these yet
+	// explained are the absent nodes for which a finding has better advice than to start them.
 	explained map[partition.NodeID]bool
 }
 
@@ -39,7 +39,7 @@ type diagnosis struct {
 func diagnose(f *facts) *Status {
 	d := &diagnosis{facts: f, report: f.bestReport(), byID: map[partition.NodeID]*Node{}, explained: map[partition.NodeID]bool{}}
 	d.out = &Status{
-		Time: f.now, Via: f.self, Source: d.report.ID, Faults: []Fault{}, Rebalance: f.local.Map.Rebalance, LastEvent: f.events.LastEvent,
+		Time: f.now, Via: f.self, Source: d.report.ID, Findings: []Finding{}, Rebalance: f.local.Map.Rebalance, LastEvent: f.events.LastEvent,
 	}
 	d.describeCluster()
 	d.describeNodes()
@@ -47,28 +47,28 @@ func diagnose(f *facts) *Status {
 	d.findWaitingStarts()
 	d.countPartitions()
 
-	// Causes come before their effects: the first fault that explains an absent node or a weak partition tells of it.
+	// Causes come before their effects: the first finding that explains an absent node or a weak partition reports it.
 	for _, check := range []func(){
-		d.checkFrozenMap, d.checkUnverifiedReplicas, d.checkWaitingStarts, d.checkRefusals, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
+		d.checkFrozenMap, d.checkUnverifiedReplicas, d.checkWaitingStarts, d.checkRejections, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
 		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkCorruptReplicas,
 		d.checkConnections, d.checkOtherPartitions, d.checkMoves, d.checkHotKeys, d.checkBackups, d.checkHTTPAddresses, d.checkSettings, d.checkUpgrade,
 	} {
 		check()
 	}
-	order := []Level{Critical, Warning, Info}
-	slices.SortStableFunc(d.out.Faults, func(a, b Fault) int { return slices.Index(order, a.Level) - slices.Index(order, b.Level) })
+	order := []Severity{Critical, Warning, Info}
+	slices.SortStableFunc(d.out.Findings, func(a, b Finding) int { return slices.Index(order, a.Severity) - slices.Index(order, b.Severity) })
 	if !d.out.IsDegraded() {
 		d.out.Summary = "Healthy: every partition has a primary, and all replicas are in sync."
 	}
 	return d.out
 }
 
-func (d *diagnosis) add(f Fault) {
+func (d *diagnosis) add(f Finding) {
 	f.Nodes = append([]partition.NodeID{}, f.Nodes...)
-	d.out.Faults = append(d.out.Faults, f)
+	d.out.Findings = append(d.out.Findings, f)
 }
 
-// reports returns the reports of the coordinators that have answered, sorted by ID.
+// reports returns the reports of the coordinators that have responded, sorted by ID.
 func (f *facts) reports() (all []*CoordinatorReport) {
 	for _, id := range slices.Sorted(maps.Keys(f.coordinators)) {
 		if r := f.coordinators[id].value; r != nil {
@@ -94,7 +94,7 @@ func (f *facts) bestReport() *CoordinatorReport {
 		return &CoordinatorReport{}
 	}
 	return slices.MaxFunc(reports, func(a, b *CoordinatorReport) int {
-		return cmp.Or(cmp.Compare(rank(a)/2, rank(b)/2), cmp.Compare(a.Cluster.Version, b.Cluster.Version), cmp.Compare(rank(a), rank(b)))
+		return cmp.Or(cmp.Compare(rank(a)/2, rank(b)/2), cmp.Compare(a.Cluster.MapVersion, b.Cluster.MapVersion), cmp.Compare(rank(a), rank(b)))
 	})
 }
 
@@ -103,9 +103,9 @@ func (d *diagnosis) describeCluster() {
 	c := d.local.Cluster
 	c.ForeignNodes = nil
 	c.BootstrapBlocked = ""
-	c.Refused = d.report.Cluster.Refused
+	c.Rejected = d.report.Cluster.Rejected
 	if d.report.ID != "" {
-		c.Level = d.report.Cluster.Level
+		c.ClusterVersion = d.report.Cluster.ClusterVersion
 		c.Upgrade = d.report.Cluster.Upgrade
 	}
 	for _, r := range d.reports() {
@@ -139,7 +139,7 @@ func (d *diagnosis) describeNodes() {
 		n.Reason = d.local.NodeReasons[n.ID]
 		d.byID[own[i].ID] = n
 		if report := d.nodes[string(n.ID)].value; report != nil {
-			n.Figures = &report.Figures
+			n.Stats = &report.Stats
 		}
 	}
 	for i := range d.report.Nodes {
@@ -216,7 +216,7 @@ func (d *diagnosis) findWaitingStarts() {
 	}
 }
 
-// recentEvents returns the events with a fault's code that are younger than an age, the newest first.
+// recentEvents returns the events with a finding's code that are younger than an age, the newest first.
 func (d *diagnosis) recentEvents(code string, age time.Duration) (found []*mapjson.Event) {
 	for i := range d.events.Events {
 		if e := &d.events.Events[i]; e.Code == code && d.now.Sub(e.Time) < age {

@@ -34,12 +34,12 @@ func healthyScene() *scene {
 	}}
 	s.now = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	s.self = "n1"
-	s.nodes = map[string]answer[Report]{}
-	s.coordinators = map[string]answer[CoordinatorReport]{}
+	s.nodes = map[string]response[Report]{}
+	s.coordinators = map[string]response[CoordinatorReport]{}
 	for i := range 4 {
 		id := partition.NodeID(fmt.Sprint("n", i+1))
 		s.m.Nodes = append(s.m.Nodes, partition.Node{ID: id, HTTPAddr: fmt.Sprintf("10.0.0.%d:7070", i+1), PeerAddr: fmt.Sprintf("10.0.0.%d:7071", i+1)})
-		s.nodes[string(id)] = answer[Report]{value: &Report{Node: id, Figures: Figures{MaxConnections: 100, CertificateExpires: s.now.Add(365 * day)}}}
+		s.nodes[string(id)] = response[Report]{value: &Report{Node: id, Stats: Stats{MaxConnections: 100, CertificateExpires: s.now.Add(365 * day)}}}
 	}
 	for i := range 4 {
 		p := partition.Configuration{ID: partition.ID(i), MinInSync: 2, Primary: s.m.Nodes[(i+1)%4].ID}
@@ -62,13 +62,13 @@ func healthyScene() *scene {
 		ID: "c1", Cluster: mapjson.ClusterOf(s.m, "c1", slices.Clone(coordinators)), Nodes: mapjson.NodesOf(s.m, s.local.NodeState).Nodes,
 		ReplaceAfter: mapjson.Seconds(5 * time.Minute),
 	}
-	s.coordinators["c1"] = answer[CoordinatorReport]{value: s.leader}
+	s.coordinators["c1"] = response[CoordinatorReport]{value: s.leader}
 	return s
 }
 
 // node returns the leader's view of a node: node(2) is n2.
 func (s *scene) node(n int) *mapjson.Node { return &s.leader.Nodes[n-1] }
-func (s *scene) figures(n int) *Figures   { return &s.nodes[fmt.Sprint("n", n)].value.Figures }
+func (s *scene) stats(n int) *Stats       { return &s.nodes[fmt.Sprint("n", n)].value.Stats }
 
 // leaveSync makes all replicas of a node learners.
 func (s *scene) leaveSync(n int) {
@@ -102,7 +102,7 @@ func (s *scene) killCoordinators() {
 	s.local.LeaderAt = s.now.Add(-3 * time.Minute)
 	s.local.Cluster.Coordinators[0].State = "unreachable"
 	s.local.Cluster.Coordinators[1].State = "unreachable"
-	s.coordinators["c1"] = answer[CoordinatorReport]{err: errors.New("connection refused")}
+	s.coordinators["c1"] = response[CoordinatorReport]{err: errors.New("connection refused")}
 }
 
 func (s *scene) happened(age time.Duration, e mapjson.Event) {
@@ -112,10 +112,10 @@ func (s *scene) happened(age time.Duration, e mapjson.Event) {
 
 var errAtLimit = &httprelay.StatusError{Problem: httpguard.Problem{Status: 429, Code: "too-many-connections"}}
 
-var faultCases = map[string]struct {
-	change func(*scene)
-	faults string   // the levels and codes
-	texts  []string // parts of the faults' texts
+var findingCases = map[string]struct {
+	change   func(*scene)
+	findings string   // the severities and codes
+	texts    []string // parts of the findings' texts
 }{
 	"healthy": {func(*scene) {}, "", nil},
 	"coordinator that has applied nothing": {func(s *scene) {
@@ -126,10 +126,10 @@ var faultCases = map[string]struct {
 	"disk full": {func(s *scene) {
 		s.node(3).DiskFull = true
 		s.node(3).DiskFree = 2 << 20
-		s.leader.Moves.NoRoom = []partition.NodeID{"n3"}
+		s.leader.Moves.NoSpace = []partition.NodeID{"n3"}
 	}, "critical disk-full", []string{"The disk of node n3 is full", "status 507", "2 MiB free", "`holdfast quarantine empty --server 10.0.0.3:7070`"}},
-	"no room":            {func(s *scene) { s.leader.Moves.NoRoom = []partition.NodeID{"n3"} }, "info no-room", []string{"would wait for room", "fits on n3"}},
-	"no room for repair": {func(s *scene) { s.leader.Moves.NoRoom = []partition.NodeID{"n3"}; s.kill(4) }, "warning node-down, warning no-room", []string{"Repairs may wait"}},
+	"no space":            {func(s *scene) { s.leader.Moves.NoSpace = []partition.NodeID{"n3"} }, "info no-space", []string{"would wait for free space", "fits on n3"}},
+	"no space for repair": {func(s *scene) { s.leader.Moves.NoSpace = []partition.NodeID{"n3"}; s.kill(4) }, "warning node-down, warning no-space", []string{"Repairs may wait"}},
 	"slow disk": {func(s *scene) { s.node(3).ReportedSlowBy = []partition.NodeID{"n1", "n2"}; s.leaveSync(3) },
 		"warning slow-node", []string{"Node n3 is slow. All requests are served.", "n1 and n2 report that n3 delays writes", "3 partitions have fewer than 3", "`holdfast drain n3`"}},
 	"slow disk, and no node to drain to": {func(s *scene) {
@@ -156,11 +156,11 @@ var faultCases = map[string]struct {
 	}, "warning node-down", []string{
 		"Node n4 is down. All requests are served.", "The heartbeats of n4 stopped 60 s ago. Other nodes took over its primaries in 1.4 s.",
 		"3 partitions have fewer than 3 replicas in sync: partition-0, partition-1 and partition-2.", "Start n4 on 10.0.0.4 again",
-		"`holdfast remove n4 --lost`", "In 4 min, other nodes get copies", "partition-2. If another node fails, up to 2 of them will refuse writes",
+		"`holdfast remove n4 --lost`", "In 4 min, other nodes get copies", "partition-2. If another node fails, up to 2 of them will reject writes",
 	}},
 	"node gone, before the coordinators notice": {func(s *scene) { s.unreachable = []partition.NodeID{"n4"} }, "warning node-down", []string{"n1 cannot connect to n4", "3 partitions"}},
 	"two nodes gone": {func(s *scene) { s.kill(3, 4); s.leader.Moves.NotReplaced = []partition.NodeID{"n3", "n4"} },
-		"critical node-down", []string{"Nodes n3 and n4 are down. 2 partitions refuse writes.", "cannot be written: partition-0 and partition-1", "away together"}},
+		"critical node-down", []string{"Nodes n3 and n4 are down. 2 partitions reject writes.", "cannot be written: partition-0 and partition-1", "down together"}},
 	"all replicas gone": {func(s *scene) { s.kill(2, 3, 4) }, "critical node-down", []string{"1 partition serves nothing", "cannot be read or written: partition-0"}},
 	"node replaced": {func(s *scene) {
 		s.m.Nodes = append(s.m.Nodes, partition.Node{ID: "n5", Membership: partition.Replaced})
@@ -175,8 +175,8 @@ var faultCases = map[string]struct {
 		s.leaveSync(3)
 	}, "warning node-unreachable", []string{"n1 and n2 cannot connect to n3 at 10.0.0.3:7071", "--advertise-peer-addr"}},
 	"wrong HTTP address": {func(s *scene) {
-		s.nodes["n2"] = answer[Report]{err: errors.New("node n2 at h:1: connection refused"), at: s.now, failingSince: s.now.Add(-silenceLimit)}
-		s.nodes["n3"] = answer[Report]{err: errors.New("it has just died"), at: s.now, failingSince: s.now}
+		s.nodes["n2"] = response[Report]{err: errors.New("node n2 at h:1: connection refused"), at: s.now, failingSince: s.now.Add(-silenceLimit)}
+		s.nodes["n3"] = response[Report]{err: errors.New("it has just died"), at: s.now, failingSince: s.now}
 	}, "info wrong-settings", []string{"Node n2 is live", "h:1: connection refused", "--advertise-http-addr"}},
 
 	"no majority": {(*scene).killCoordinators, "warning no-leader", []string{
@@ -205,13 +205,13 @@ var faultCases = map[string]struct {
 	"coordinator joins": {func(s *scene) {
 		s.leader.Cluster.Coordinators = append(s.leader.Cluster.Coordinators, mapjson.Coordinator{ID: "c4", State: "joining"})
 	}, "warning coordinator-joins", []string{"`holdfast coordinators remove c4`"}},
-	"no coordinator answers": {func(s *scene) { s.coordinators["c1"] = answer[CoordinatorReport]{err: errors.New("c1: refused")} },
-		"warning no-report", []string{"whether the partition map is frozen", "c1: refused"}},
-	"no coordinator has answered a page yet": {func(s *scene) {
-		s.coordinators["c1"] = answer[CoordinatorReport]{}
-		s.isHasty = true
+	"no coordinator responds": {func(s *scene) { s.coordinators["c1"] = response[CoordinatorReport]{err: errors.New("c1: timeout")} },
+		"warning no-report", []string{"whether the partition map is frozen", "c1: timeout"}},
+	"no coordinator has responded yet, for a page": {func(s *scene) {
+		s.coordinators["c1"] = response[CoordinatorReport]{}
+		s.isShortWait = true
 	}, "info no-report", nil},
-	"no coordinator has answered in time": {func(s *scene) { s.coordinators["c1"] = answer[CoordinatorReport]{} }, "warning no-report", nil},
+	"no coordinator has responded in time": {func(s *scene) { s.coordinators["c1"] = response[CoordinatorReport]{} }, "warning no-report", nil},
 	"before the first placement": {func(s *scene) {
 		s.m.Partitions = nil
 		s.m.Nodes = s.m.Nodes[:1]
@@ -239,44 +239,44 @@ var faultCases = map[string]struct {
 	"no moves allowed": {func(s *scene) { s.m.Rebalance.MaxConcurrentMoves = 0 },
 		"info moves-paused", []string{"`holdfast throttle 8388608 --max-concurrent-moves 4096 --max-concurrent-moves-per-node 4`"}},
 
-	"certificate of a node": {func(s *scene) { s.figures(2).CertificateExpires = s.now.Add(12 * day) }, "info certificate-expiring", []string{
-		"The certificate of node n2 ends in 12 days", "`holdfast cert create-node n2 10.0.0.2 --certs-dir n2 --ca-key ca/ca.key --overwrite`",
+	"certificate of a node": {func(s *scene) { s.stats(2).CertificateExpires = s.now.Add(12 * day) }, "info certificate-expiring", []string{
+		"The certificate of node n2 expires in 12 days", "`holdfast cert create-node n2 10.0.0.2 --certs-dir n2 --ca-key ca/ca.key --overwrite`",
 	}},
 	"certificate of a coordinator": {func(s *scene) {
 		s.leader.Certificates.Own = s.now.Add(3 * time.Hour)
-		s.figures(2).CertificateExpires = s.now.Add(12 * day)
-	}, "warning certificate-expiring", []string{"coordinator c1 ends in 3 hours", "cert create-coordinator c1 10.0.1.1", "node n2 is valid until 2030-01-13 12:00 UTC"}},
+		s.stats(2).CertificateExpires = s.now.Add(12 * day)
+	}, "warning certificate-expiring", []string{"coordinator c1 expires in 3 hours", "cert create-coordinator c1 10.0.1.1", "node n2 is valid until 2030-01-13 12:00 UTC"}},
 	"certificate authority": {func(s *scene) {
-		s.leader.Certificates.Authority = s.now.Add(3 * day)
-		s.figures(2).CertificateExpires = s.now.Add(3 * day)
-	}, "warning certificate-expiring", []string{"The certificate authority ends in 3 days", "holdfast cert create-ca"}},
-	"hot key": {func(s *scene) { s.figures(2).HotPartition = &HotPartition{Partition: 3, Requests: 1840, Share: 0.31} },
+		s.leader.Certificates.CA = s.now.Add(3 * day)
+		s.stats(2).CertificateExpires = s.now.Add(3 * day)
+	}, "warning certificate-expiring", []string{"The certificate authority expires in 3 days", "holdfast cert create-ca"}},
+	"hot key": {func(s *scene) { s.stats(2).HotPartition = &HotPartition{Partition: 3, Requests: 1840, Share: 0.31} },
 		"info hot-key", []string{"A key in partition-3 is hot", "1840 requests per second, 31 %", "Hot keys"}},
 
 	"node of another cluster": {func(s *scene) {
 		s.leader.Cluster.ForeignNodes = []mapjson.ForeignNode{{Node: "n9", ClusterID: "xyz"}}
-		s.leader.Cluster.Refused = []mapjson.RefusedProcess{{Name: "n9"}}
+		s.leader.Cluster.Rejected = []mapjson.RejectedProcess{{Name: "n9"}}
 	}, "warning wrong-settings", []string{"n9 belongs to another cluster", "xyz", "--data-dir"}},
-	"member that is refused": {func(s *scene) {
+	"member that is rejected": {func(s *scene) {
 		s.kill(4)
-		s.leader.Cluster.Refused = []mapjson.RefusedProcess{{Name: "n4", Reason: "Refused: n3 has its address", Since: s.now}}
-	}, "warning wrong-settings", []string{"refuse n4", "n3 has its address.", "n4 is suspected", "3 partitions have fewer"}},
-	"coordinator that is refused": {func(s *scene) {
+		s.leader.Cluster.Rejected = []mapjson.RejectedProcess{{Name: "n4", Reason: "Rejected: n3 has its address", Since: s.now}}
+	}, "warning wrong-settings", []string{"reject n4", "n3 has its address.", "n4 is suspected", "3 partitions have fewer"}},
+	"coordinator that is rejected": {func(s *scene) {
 		s.leader.Cluster.Coordinators[2].State = "unreachable"
-		s.leader.Cluster.Refused = []mapjson.RefusedProcess{{Name: "c3", Reason: "Refused: another --initial-cluster", Since: s.now}}
-	}, "warning wrong-settings", []string{"refuse c3", "--initial-cluster"}},
+		s.leader.Cluster.Rejected = []mapjson.RejectedProcess{{Name: "c3", Reason: "Rejected: another --initial-cluster", Since: s.now}}
+	}, "warning wrong-settings", []string{"reject c3", "--initial-cluster"}},
 	"upgrade under way": {func(s *scene) {
-		s.leader.Cluster.Upgrade = &mapjson.Upgrade{HighestLevel: 1, Behind: []string{"c2", "n1"}}
+		s.leader.Cluster.Upgrade = &mapjson.Upgrade{HighestClusterVersion: 1, Behind: []string{"c2", "n1"}}
 	}, "info upgrade", nil},
-	"level about to rise": {func(s *scene) {
-		s.leader.Cluster.Upgrade = &mapjson.Upgrade{HighestLevel: 1, RisesAt: s.now.Add(time.Hour)}
+	"cluster version about to be raised": {func(s *scene) {
+		s.leader.Cluster.Upgrade = &mapjson.Upgrade{HighestClusterVersion: 1, RaiseAt: s.now.Add(time.Hour)}
 	}, "info upgrade", nil},
-	"held level":               {func(s *scene) { s.leader.Cluster.Upgrade = &mapjson.Upgrade{Held: true} }, "info upgrade", nil},
-	"stranger that is refused": {func(s *scene) { s.leader.Cluster.Refused = []mapjson.RefusedProcess{{Name: "n9", Since: s.now}} }, "info wrong-settings", nil},
-	"min-in-sync rises":        {func(s *scene) { s.m.Partitions[2].MinInSync = 1 }, "info min-in-sync-pending", []string{"Min-in-sync 2 does not hold yet for 1 partition"}},
-	"no spare replica":         {func(s *scene) { s.setMinInSync(3) }, "info no-spare-replica", []string{"Writes stop when a node fails"}},
+	"held cluster version":      {func(s *scene) { s.leader.Cluster.Upgrade = &mapjson.Upgrade{Held: true} }, "info upgrade", nil},
+	"stranger that is rejected": {func(s *scene) { s.leader.Cluster.Rejected = []mapjson.RejectedProcess{{Name: "n9", Since: s.now}} }, "info wrong-settings", nil},
+	"min-in-sync rises":         {func(s *scene) { s.m.Partitions[2].MinInSync = 1 }, "info min-in-sync-pending", []string{"Min-in-sync 2 does not hold yet for 1 partition"}},
+	"no spare replica":          {func(s *scene) { s.setMinInSync(3) }, "info no-spare-replica", []string{"Writes stop when a node fails"}},
 	"no spare replica, and a node gone": {func(s *scene) { s.setMinInSync(3); s.kill(4) },
-		"critical node-down, info no-spare-replica", []string{"`min-in-sync` is 3", "3 partitions refuse writes"}},
+		"critical node-down, info no-spare-replica", []string{"`min-in-sync` is 3", "3 partitions reject writes"}},
 	"restore": {func(s *scene) {
 		s.m.Restore = partition.Restore{Backup: "b-1", Partitions: 2, Phase: partition.RestoreWriting}
 	}, "critical restoring", []string{"2 partitions of backup b-1"}},
@@ -311,34 +311,34 @@ var faultCases = map[string]struct {
 	}, "info corrupt-replica", []string{"Node n3 had corrupt data", "5 min ago, in partition-1", "`holdfast quarantine list --server 10.0.0.3:7070`"}},
 
 	"too many connections": {func(s *scene) {
-		s.figures(2).Connections = 50
-		s.figures(2).RefusedConnections = 7
+		s.stats(2).Connections = 50
+		s.stats(2).RejectedConnections = 7
 	},
-		"critical too-many-connections", []string{"n2 has too many connections", "50 of 100", "refused 7", "sport = :7070"}},
-	"too many connections for a report": {func(s *scene) { s.nodes["n2"] = answer[Report]{err: errAtLimit, at: s.now} },
-		"critical too-many-connections", []string{"n2 has refused a connection of n1"}},
-	"too many connections at a coordinator": {func(s *scene) { s.coordinators["c2"] = answer[CoordinatorReport]{err: errAtLimit} },
+		"critical too-many-connections", []string{"n2 has too many connections", "50 of 100", "rejected 7", "sport = :7070"}},
+	"too many connections for a report": {func(s *scene) { s.nodes["n2"] = response[Report]{err: errAtLimit, at: s.now} },
+		"critical too-many-connections", []string{"n2 has rejected a connection of n1"}},
+	"too many connections at a coordinator": {func(s *scene) { s.coordinators["c2"] = response[CoordinatorReport]{err: errAtLimit} },
 		"warning too-many-connections", []string{"Coordinator c2", "sport = :7080"}},
-	"connections that were closed": {func(s *scene) { s.figures(2).RefusedConnections = 7 }, "info too-many-connections", []string{"in the last minute.\n"}},
-	"many connections":             {func(s *scene) { s.figures(2).Connections = 90 }, "info too-many-connections", []string{"90 of 100"}},
+	"connections that were closed": {func(s *scene) { s.stats(2).RejectedConnections = 7 }, "info too-many-connections", []string{"in the last minute.\n"}},
+	"many connections":             {func(s *scene) { s.stats(2).Connections = 90 }, "info too-many-connections", []string{"90 of 100"}},
 }
 
-func TestFaultsSayWhatToDo(t *testing.T) {
+func TestFindingsSayWhatToDo(t *testing.T) {
 	t.Parallel()
 	runbooks := readDocument(t, "operate/runbooks.md")
 	reference := readDocument(t, "reference/http-api.md")
-	for name, c := range faultCases {
+	for name, c := range findingCases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := healthyScene()
 			c.change(s)
 			status := diagnose(&s.facts)
-			var faults []string
+			var findings []string
 			var text string
-			for _, f := range status.Faults {
-				faults = append(faults, fmt.Sprint(f.Level, " ", f.Code))
+			for _, f := range status.Findings {
+				findings = append(findings, fmt.Sprint(f.Severity, " ", f.Code))
 				text += strings.Join([]string{f.Title, f.Detail, f.ToDo, f.Wait, f.Risk}, "\n") + "\n"
-				if f.Title == "" || f.ToDo == "" || f.Nodes == nil || (f.Runbook == "" && f.Level != Info) {
+				if f.Title == "" || f.ToDo == "" || f.Nodes == nil || (f.Runbook == "" && f.Severity != Info) {
 					t.Errorf("got %+v, want a title, a remedy, a list of nodes and a runbook", f)
 				}
 				if f.Runbook != "" && !strings.Contains(runbooks, "\n## "+f.Runbook+"\n") {
@@ -349,18 +349,18 @@ func TestFaultsSayWhatToDo(t *testing.T) {
 				}
 			}
 			t.Log(text)
-			if got := strings.Join(faults, ", "); got != c.faults {
-				t.Errorf("got faults %q, want %q", got, c.faults)
+			if got := strings.Join(findings, ", "); got != c.findings {
+				t.Errorf("got findings %q, want %q", got, c.findings)
 			}
 			for _, want := range c.texts {
 				if !strings.Contains(text, want) {
-					t.Errorf("the faults lack %q", want)
+					t.Errorf("the findings lack %q", want)
 				}
 			}
 			if strings.Contains(text, "%!") || strings.Count(text, "`")%2 != 0 {
-				t.Error("the faults have a broken format")
+				t.Error("the findings have a broken format")
 			}
-			isDegraded := strings.Contains(c.faults, "warning") || strings.Contains(c.faults, "critical")
+			isDegraded := strings.Contains(c.findings, "warning") || strings.Contains(c.findings, "critical")
 			if status.IsDegraded() != isDegraded || (status.Summary == "") != isDegraded {
 				t.Errorf("got degraded %v and summary %q, want degraded %v", status.IsDegraded(), status.Summary, isDegraded)
 			}
@@ -375,7 +375,7 @@ func TestServedLeavesOutWhatFails(t *testing.T) {
 		"no majority": {4, 4, 4, 12, 12}, "no majority, and a node gone": {4, 1, 1, 12, 9},
 	} {
 		s := healthyScene()
-		faultCases[name].change(s)
+		findingCases[name].change(s)
 		if got := diagnose(&s.facts).Served; got != want {
 			t.Errorf("%s: got %+v, want %+v", name, got, want)
 		}
@@ -385,8 +385,8 @@ func TestServedLeavesOutWhatFails(t *testing.T) {
 func TestStatusMatchesOpenAPIDocument(t *testing.T) {
 	t.Parallel()
 	for name, value := range map[string]any{
-		"Status": Status{}, "Fault": Fault{}, "Served": Served{}, "NodeStatus": Node{}, "MoveStatus": Move{},
-		"CoordinatorReport": CoordinatorReport{}, "FrozenMap": FrozenMap{}, "CertificateEnds": CertificateEnds{},
+		"Status": Status{}, "Finding": Finding{}, "Served": Served{}, "NodeStatus": Node{}, "MoveStatus": Move{},
+		"CoordinatorReport": CoordinatorReport{}, "FrozenMap": FrozenMap{}, "CertificateExpiry": CertificateExpiry{},
 	} {
 		openapitest.CheckSchema(t, name, value)
 	}

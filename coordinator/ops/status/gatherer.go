@@ -26,12 +26,12 @@ const (
 	// maxStatusAge is the age of the oldest round that serves a page. A page that asks later waits for the next
 	// round. Otherwise a page that asks once a second would often get the same status twice.
 	maxStatusAge = 800 * time.Millisecond
-	// pagePatience is how long a page waits for servers that have not answered. The page asks again soon.
-	pagePatience = 500 * time.Millisecond
-	// fullPatience is that time for a caller that asks only once, or seldom.
-	fullPatience = 1500 * time.Millisecond
-	// mapPatience is how long a server waits for a map that a coordinator has reported, and mapInterval how often it looks.
-	mapPatience, mapInterval = 500 * time.Millisecond, 20 * time.Millisecond
+	// pageTimeout is how long a page waits for servers that have not responded. The page polls again soon.
+	pageTimeout = 500 * time.Millisecond
+	// fullTimeout is that time for a caller that asks only once, or seldom.
+	fullTimeout = 1500 * time.Millisecond
+	// mapTimeout is how long a server waits for a map that a coordinator has reported, and mapInterval how often it looks.
+	mapTimeout, mapInterval = 500 * time.Millisecond, 20 * time.Millisecond
 )
 
 // Config says where a Gatherer gets its facts. Its functions are safe for concurrent use, and do not block.
@@ -56,12 +56,12 @@ type Local struct {
 	NodeReasons map[partition.NodeID]mapjson.StateReason
 	// LeaderAt is when the server last heard of a leader. It is zero if the server never did.
 	LeaderAt time.Time
-	// HasDataNodes is false if the nodes are other programs, which have no /v1/report.
+	// HasDataNodes is false if the nodes belong to another application, which have no /v1/report.
 	HasDataNodes bool
 }
 
-// Gatherer answers questions about the whole cluster. It asks other servers only while it is asked itself, and
-// all callers share the answers. It is safe for concurrent use.
+// Gatherer serves queries about the whole cluster. It asks other servers only while it is asked itself, and
+// all callers share the responses. It is safe for concurrent use.
 type Gatherer struct {
 	config       Config
 	workers      workers
@@ -77,11 +77,11 @@ type Gatherer struct {
 	started     time.Time
 }
 
-// statusKey identifies the answers that a status was made of.
+// statusKey identifies the responses that a status was made of.
 type statusKey struct {
 	round               *round
-	coordinators, nodes bool // all have answered
-	patience            time.Duration
+	coordinators, nodes bool // all have responded
+	timeout             time.Duration
 	isBehind            bool // the server lacks a map that a coordinator has reported
 }
 
@@ -98,11 +98,11 @@ func NewGatherer(c Config) *Gatherer {
 	return g
 }
 
-// Close ends the requests to other servers, and waits for their goroutines. It may be called more than once.
+// Close cancels the requests to other servers, and waits for their goroutines. It may be called more than once.
 func (g *Gatherer) Close() { g.workers.stop() }
 
 // status returns the JSON of a Status whose round began at most maxAge before the call.
-func (g *Gatherer) status(ctx context.Context, maxAge, patience time.Duration) ([]byte, error) {
+func (g *Gatherer) status(ctx context.Context, maxAge, timeout time.Duration) ([]byte, error) {
 	oldest := time.Now().Add(-maxAge)
 	local, r, err := g.pollCoordinators()
 	for err == nil && r.began.Before(oldest) {
@@ -115,13 +115,13 @@ func (g *Gatherer) status(ctx context.Context, maxAge, patience time.Duration) (
 		return nil, err
 	}
 	nodes := g.nodes.poll(r.began, "", func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report" })
-	key := statusKey{round: r, coordinators: r.wait(ctx, patience), nodes: nodes.wait(ctx, patience), patience: patience}
+	key := statusKey{round: r, coordinators: r.wait(ctx, timeout), nodes: nodes.wait(ctx, timeout), timeout: timeout}
 	if local, key.isBehind, err = g.awaitMap(ctx); cmp.Or(err, context.Cause(ctx)) != nil {
 		return nil, cmp.Or(err, context.Cause(ctx))
 	}
 	return g.response.Get(key, func() []byte {
 		f := g.collectFacts(local)
-		f.isHasty = patience < fullPatience
+		f.isShortWait = timeout < fullTimeout
 		f.isBehind = key.isBehind
 		s := diagnose(f)
 		g.estimateRates(s)
@@ -139,17 +139,17 @@ func (g *Gatherer) endRests() {
 }
 
 // awaitMap returns what the server knows once it has the newest map that a coordinator has reported, or after
-// mapPatience. An older map may have a node in sync that has restarted since.
+// mapTimeout. An older map may have a node in sync that has restarted since.
 func (g *Gatherer) awaitMap(ctx context.Context) (local Local, isBehind bool, err error) {
-	reports := (&facts{coordinators: g.coordinators.answers()}).reports()
+	reports := (&facts{coordinators: g.coordinators.responses()}).reports()
 	isNewer := func(r *CoordinatorReport) bool {
-		return r.Cluster.ID == local.Map.ClusterID && r.Cluster.Version > local.Map.Version
+		return r.Cluster.ID == local.Map.ClusterID && r.Cluster.MapVersion > local.Map.Version
 	}
 	for began := time.Now(); ; <-time.After(mapInterval) {
 		if local, err = g.config.Local(); err != nil {
 			return local, false, err
 		}
-		if isBehind = slices.ContainsFunc(reports, isNewer); !isBehind || time.Since(began) >= mapPatience || ctx.Err() != nil {
+		if isBehind = slices.ContainsFunc(reports, isNewer); !isBehind || time.Since(began) >= mapTimeout || ctx.Err() != nil {
 			return local, isBehind, nil
 		}
 	}
@@ -181,29 +181,29 @@ func (l Local) liveDataNodes() (servers []httprelay.Server) {
 	return servers
 }
 
-// coordinatorReports returns the answers of the coordinators, with the server's own. It adds their events to
+// coordinatorReports returns the responses of the coordinators, with the server's own. It adds their events to
 // the copy.
-func (g *Gatherer) coordinatorReports(local Local) map[string]answer[CoordinatorReport] {
-	answers := g.coordinators.answers()
+func (g *Gatherer) coordinatorReports(local Local) map[string]response[CoordinatorReport] {
+	responses := g.coordinators.responses()
 	if g.config.OwnReport != nil {
-		answers[g.config.Self] = answer[CoordinatorReport]{value: g.config.OwnReport(g.events.all().LastEvent)}
+		responses[g.config.Self] = response[CoordinatorReport]{value: g.config.OwnReport(g.events.all().LastEvent)}
 	}
-	for id, a := range answers {
+	for id, a := range responses {
 		switch r := a.value; {
 		case r == nil:
 		case r.Cluster.ID != "" && local.Cluster.ID != "" && r.Cluster.ID != local.Cluster.ID:
-			answers[id] = answer[CoordinatorReport]{err: fmt.Errorf("coordinator %s: another cluster has its address", id)}
+			responses[id] = response[CoordinatorReport]{err: fmt.Errorf("coordinator %s: another cluster has its address", id)}
 		default:
 			g.events.add(r)
 		}
 	}
-	return answers
+	return responses
 }
 
 func (g *Gatherer) collectFacts(local Local) *facts {
 	f := &facts{
 		now: time.Now().UTC().Truncate(time.Millisecond), self: g.config.Self, local: local,
-		coordinators: g.coordinatorReports(local), nodes: g.nodes.answers(), certificates: EndsOf(g.config.Certificates),
+		coordinators: g.coordinatorReports(local), nodes: g.nodes.responses(), certificates: ExpiryOf(g.config.Certificates),
 	}
 	f.events = g.events.all()
 	return f
@@ -230,22 +230,22 @@ type gatheredParts struct {
 	Map       *partition.Map
 	Reports   []*Report          // Reports are sorted by node
 	ArrivedAt []time.Time        // ArrivedAt has the time of each report
-	Missing   []partition.NodeID // these nodes did not answer
+	Missing   []partition.NodeID // these nodes did not respond
 }
 
-// parts asks all nodes for their reports with a part, such as "traffic". All callers share the answers for partsInterval.
+// parts asks all nodes for their reports with a part, such as "traffic". All callers share the responses for partsInterval.
 func (g *Gatherer) parts(ctx context.Context, part string) (*gatheredParts, error) {
 	local, err := g.config.Local()
 	if err != nil {
 		return nil, err
 	}
 	p := g.partPollers[part]
-	p.poll(time.Now(), "", func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report?with=" + part }).wait(ctx, fullPatience)
+	p.poll(time.Now(), "", func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report?with=" + part }).wait(ctx, fullTimeout)
 	out := &gatheredParts{Map: local.Map, Missing: []partition.NodeID{}}
-	answers := p.answers()
+	responses := p.responses()
 	for i := range local.Map.Nodes {
 		id := local.Map.Nodes[i].ID
-		if a := answers[string(id)]; a.value != nil && a.value.Node == id { // a node does not speak for another
+		if a := responses[string(id)]; a.value != nil && a.value.Node == id { // a node does not speak for another
 			out.Reports = append(out.Reports, a.value)
 			out.ArrivedAt = append(out.ArrivedAt, a.at)
 		} else {

@@ -23,7 +23,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
-// fakeServer answers every request with its value, after a delay.
+// fakeServer responds to every request with its value, after a delay.
 type fakeServer struct {
 	addr     string
 	value    atomic.Value
@@ -141,13 +141,13 @@ func TestNoServerRestsForFreshOrDegradedStatus(t *testing.T) {
 		for i, step := range []struct {
 			query    string
 			diskFull bool
-			want     float64 // the figures are those of this step
+			want     float64 // the stats are those of this step
 		}{{"", false, 0}, {"", false, 0}, {"?fresh=true", false, 2}, {"", true, 2}, {"", true, 4}, {"", false, 5}, {"", false, 5}} {
 			g.node(3).DiskFull = step.diskFull
 			g.coordinator.value.Store(*g.leader)
-			g.servers[1].value.Store(Report{Node: "n2", Figures: Figures{Requests: float64(i)}})
-			if s, _ := g.status(step.query); s.Nodes[1].Figures.Requests != step.want || s.IsDegraded() != step.diskFull {
-				t.Errorf("step %d, %+v: got %+v and %+v", i, step, s.Nodes[1].Figures, s.Faults)
+			g.servers[1].value.Store(Report{Node: "n2", Stats: Stats{Requests: float64(i)}})
+			if s, _ := g.status(step.query); s.Nodes[1].Stats.Requests != step.want || s.IsDegraded() != step.diskFull {
+				t.Errorf("step %d, %+v: got %+v and %+v", i, step, s.Nodes[1].Stats, s.Findings)
 			}
 			pass(time.Second)
 		}
@@ -179,10 +179,10 @@ func TestFreshStatusIsGatheredAfterTheRequest(t *testing.T) {
 		g.coordinator.value.Store(*g.leader)
 		g.coordinator.delay.Store(int64(time.Second))
 		if s, took := g.status(""); s.IsDegraded() || took > 0 {
-			t.Errorf("a page got %+v after %v, want the last status at once", s.Faults, took)
+			t.Errorf("a page got %+v after %v, want the last status at once", s.Findings, took)
 		}
-		if s, _ := g.status("?fresh=true"); !s.IsDegraded() || s.Faults[0].Code != "disk-full" {
-			t.Errorf("got %+v, want the full disk", s.Faults)
+		if s, _ := g.status("?fresh=true"); !s.IsDegraded() || s.Findings[0].Code != "disk-full" {
+			t.Errorf("got %+v, want the full disk", s.Findings)
 		}
 	})
 }
@@ -192,17 +192,17 @@ func TestStuckServersDelayOnlyTheFirstStatus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGathering(t, 4)
 		g.status("")
-		pass(time.Minute) // the answers so far must not be used any more
+		pass(time.Minute) // the responses so far must not be used any more
 		g.coordinator.delay.Store(int64(time.Hour))
 		g.servers[1].delay.Store(int64(time.Hour))
 		for i := range 10 {
 			want := time.Duration(0)
 			if i == 0 {
-				want = pagePatience
+				want = pageTimeout
 			}
 			s, took := g.status("")
-			if took != want || s.Source != "" || s.Nodes[0].Figures == nil || s.Nodes[1].Figures != nil {
-				t.Errorf("status %d took %v, want %v, and the figures of n1 without those of n2: %+v", i, took, want, s)
+			if took != want || s.Source != "" || s.Nodes[0].Stats == nil || s.Nodes[1].Stats != nil {
+				t.Errorf("status %d took %v, want %v, and the stats of n1 without those of n2: %+v", i, took, want, s)
 			}
 			pass(time.Second)
 		}
@@ -212,7 +212,7 @@ func TestStuckServersDelayOnlyTheFirstStatus(t *testing.T) {
 			pass(time.Second)
 		}
 		if s, _ := g.status(""); s.Source != "c1" {
-			t.Errorf("the coordinator answers again, but the status has %+v", s.Faults)
+			t.Errorf("the coordinator responds again, but the status has %+v", s.Findings)
 		}
 	})
 }
@@ -228,8 +228,8 @@ func TestThousandNodesAreAskedInTurn(t *testing.T) {
 		began := time.Now()
 		for range 11 {
 			s, _ := g.status("")
-			if at := slices.IndexFunc(s.Nodes, func(n Node) bool { return (n.Figures == nil) != (n.ID == "n7") }); at >= 0 {
-				t.Fatalf("got %+v, want figures of all nodes that are live", s.Nodes[at])
+			if at := slices.IndexFunc(s.Nodes, func(n Node) bool { return (n.Stats == nil) != (n.ID == "n7") }); at >= 0 {
+				t.Fatalf("got %+v, want stats of all nodes that are live", s.Nodes[at])
 			}
 			pass(time.Second)
 		}
@@ -248,13 +248,13 @@ func TestThousandNodesAreAskedInTurn(t *testing.T) {
 	})
 }
 
-func TestOtherProgramsAreNotAsked(t *testing.T) {
+func TestOtherApplicationsAreNotAsked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := newGathering(t, 4)
 		g.local.HasDataNodes = false
-		if s, _ := g.status(""); len(s.Faults) > 0 || g.servers[0].requests.Load() > 0 {
-			t.Errorf("got faults %+v and %d requests, want none", s.Faults, g.servers[0].requests.Load())
+		if s, _ := g.status(""); len(s.Findings) > 0 || g.servers[0].requests.Load() > 0 {
+			t.Errorf("got findings %+v and %d requests, want none", s.Findings, g.servers[0].requests.Load())
 		}
 	})
 }
@@ -318,14 +318,14 @@ func TestStatusOfOldMapIsDegraded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := newGathering(t, 4)
-		g.leader.Cluster.Version++
+		g.leader.Cluster.MapVersion++
 		g.coordinator.value.Store(*g.leader)
-		if s, took := g.status("?fresh=true"); !s.IsDegraded() || s.Faults[0].Code != "old-map" || took != mapPatience {
-			t.Errorf("got %+v after %v, want old-map after a wait for the map", s.Faults, took)
+		if s, took := g.status("?fresh=true"); !s.IsDegraded() || s.Findings[0].Code != "old-map" || took != mapTimeout {
+			t.Errorf("got %+v after %v, want old-map after a wait for the map", s.Findings, took)
 		}
 		g.m.Version++
 		if s, _ := g.status("?fresh=true"); s.IsDegraded() {
-			t.Errorf("with the leader's map: got %+v, want no fault", s.Faults)
+			t.Errorf("with the leader's map: got %+v, want no finding", s.Findings)
 		}
 	})
 }
@@ -336,8 +336,8 @@ func TestCoordinatorOfAnotherClusterIsNoSource(t *testing.T) {
 		g := newGathering(t, 4)
 		g.leader.Cluster.ID = "xyz"
 		g.coordinator.value.Store(*g.leader)
-		if s, _ := g.status("?fresh=true"); !s.IsDegraded() || s.Faults[0].Code != "no-report" {
-			t.Errorf("got %+v, want no-report", s.Faults)
+		if s, _ := g.status("?fresh=true"); !s.IsDegraded() || s.Findings[0].Code != "no-report" {
+			t.Errorf("got %+v, want no-report", s.Findings)
 		}
 	})
 }
@@ -348,13 +348,13 @@ func TestHarmfulReportsAreLeftOut(t *testing.T) {
 		g := newGathering(t, 4)
 		g.servers[1].value = atomic.Value{}
 		for _, report := range []string{
-			`{"node":"n2","figures":{"started":"2030-01-01T00:00:00+24:00"}}`,
-			`{"node":"n2","figures":{"version":"` + strings.Repeat("x", 4<<10) + `"}}`,
+			`{"node":"n2","stats":{"started":"2030-01-01T00:00:00+24:00"}}`,
+			`{"node":"n2","stats":{"version":"` + strings.Repeat("x", 4<<10) + `"}}`,
 			`{"node":"n2","traffic":{"steps":[` + strings.Repeat("{},", 200_000) + `{}]}}`,
 		} {
 			g.servers[1].value.Store(json.RawMessage(report))
-			if s, _ := g.status("?fresh=true"); s.Nodes[0].Figures == nil || s.Nodes[1].Figures != nil {
-				t.Errorf("the status has the figures of %.80s, or lacks the others", report)
+			if s, _ := g.status("?fresh=true"); s.Nodes[0].Stats == nil || s.Nodes[1].Stats != nil {
+				t.Errorf("the status has the stats of %.80s, or lacks the others", report)
 			}
 		}
 		g.servers[1].value.Store(json.RawMessage(`{"node":"n1","load":{"replicas":[{"partition":3,"keys":77}]}}`))
@@ -374,7 +374,7 @@ func TestRequestsToStuckNodesEndWithTheLastCaller(t *testing.T) {
 		g.status("")
 		pass(time.Minute)
 		if !slices.ContainsFunc(g.servers, func(s *fakeServer) bool { return s.requests.Load() == 0 }) {
-			t.Error("all nodes were asked, want no request after the answers were dropped")
+			t.Error("all nodes were asked, want no request after the responses were dropped")
 		}
 	})
 }

@@ -16,7 +16,7 @@ type HotKeys struct {
 	Requests float64         `json:"requests"` // Requests counts the operations on all keys
 	Traffic  float64         `json:"traffic"`  // Traffic counts the bytes of their keys and values
 	Keys     []HotKey        `json:"keys"`     // Keys has the key with the most requests first
-	// MissingNodes did not answer, so the requests of their clients are not counted.
+	// MissingNodes did not respond, so the requests of their clients are not counted.
 	MissingNodes []partition.NodeID `json:"missing_nodes,omitzero"`
 }
 

@@ -40,8 +40,8 @@ func TestMergeKeys(t *testing.T) {
 	}
 }
 
-// All callers share the nodes' answers, which have all names. Each caller sees only those that it may list.
-func TestHotKeysShowNamesByCallersRights(t *testing.T) {
+// All callers share the nodes' responses, which have all names. Each caller sees only those that it may list.
+func TestHotKeysShowNamesByCallersPermissions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		node := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -62,7 +62,7 @@ func TestHotKeysShowNamesByCallersRights(t *testing.T) {
 		}})
 		defer g.Close()
 		router := chi.NewRouter()
-		table := &access.Table{}
+		policy := &access.Policy{}
 		g.AddRoutes(authorizer.Routes(router, http.NotFound))
 
 		for i, c := range []struct {
@@ -76,11 +76,11 @@ func TestHotKeysShowNamesByCallersRights(t *testing.T) {
 			token, text := access.NewToken(access.TokenRandomness{byte(i)})
 			token.Role = "role" + strconv.Itoa(i)
 			for _, change := range []access.Change{access.SetRole{Role: access.Role{Name: token.Role, Capability: access.View, Grants: []access.Grant{c.grant}}}, access.CreateToken{Token: token}} {
-				if table, err = table.Apply(change, table.Version+1, access.TimeOf(time.Now())); err != nil {
+				if policy, err = policy.Apply(change, policy.Version+1, access.TimeOf(time.Now())); err != nil {
 					t.Fatal(err)
 				}
 			}
-			authorizer.SetTable(table)
+			authorizer.SetPolicy(policy)
 			w := httptest.NewRecorder()
 			r := httptest.NewRequest("GET", "/v1/hot-keys", http.NoBody)
 			r.Header.Set("Authorization", "Bearer "+text)

@@ -20,12 +20,12 @@ const (
 	// requestRate is how many requests one poller sends in a second, after the first requestBurst.
 	requestRate  = 100
 	requestBurst = 1000
-	// restTime is how long a server that has answered is left alone: for two rounds of a status. With six servers, that
+	// restTime is how long a server that has responded is left alone: for two rounds of a status. With six servers, that
 	// saves 10 of the 18 requests that three gatherers would send in a second.
 	restTime = 2500 * time.Millisecond
 )
 
-// poller asks servers the same question in rounds, and keeps their last answers. A round begins only when a
+// poller asks servers the same question in rounds, and keeps their last responses. A round begins only when a
 // caller polls. It is safe for concurrent use.
 type poller[T any] struct {
 	workers  *workers
@@ -38,20 +38,20 @@ type poller[T any] struct {
 	mu struct {
 		sync.Mutex
 		round   *round
-		servers map[httprelay.Server]*answer[T]
-		forget  *time.Timer // forget drops the answers when they are too old
+		servers map[httprelay.Server]*response[T]
+		forget  *time.Timer // forget drops the responses when they are too old
 	}
 }
 
 // round is one request to each server that is due.
 type round struct {
 	began time.Time
-	done  chan struct{} // done is closed when all servers have answered or failed, except those that were stuck before
+	done  chan struct{} // done is closed when all servers have responded or failed, except those that were stuck before
 }
 
-// answer is the result of the last request to a server. It has a value or an error, or neither before the
+// response is the result of the last request to a server. It has a value or an error, or neither before the
 // first request has ended.
-type answer[T any] struct {
+type response[T any] struct {
 	value        *T
 	err          error
 	at           time.Time // the request ended at this time
@@ -77,10 +77,10 @@ func (p *poller[T]) poll(now time.Time, restless string, question func() (server
 		return r
 	}
 	servers, path := question()
-	known := make(map[httprelay.Server]*answer[T], len(servers))
+	known := make(map[httprelay.Server]*response[T], len(servers))
 	for _, s := range servers {
 		if known[s] = p.mu.servers[s]; known[s] == nil {
-			known[s] = &answer[T]{}
+			known[s] = &response[T]{}
 		}
 	}
 	slices.SortStableFunc(servers, func(a, b httprelay.Server) int { return known[a].askedAt.Compare(known[b].askedAt) })
@@ -123,7 +123,7 @@ func (p *poller[T]) endRests() {
 }
 
 // ask sends one request, and stores its result.
-func (p *poller[T]) ask(s httprelay.Server, path string, a *answer[T]) {
+func (p *poller[T]) ask(s httprelay.Server, path string, a *response[T]) {
 	p.slots <- struct{}{} // at the end of the workers, all requests fail at once, and free their slots
 	p.mu.Lock()
 	isWanted := p.mu.servers[s] == a
@@ -155,8 +155,8 @@ func (p *poller[T]) ask(s httprelay.Server, path string, a *answer[T]) {
 	}
 }
 
-// forgetAfter drops the answers if no round follows this one in time. So no caller gets an answer from
-// before a pause, and the answers take no memory between callers. The caller holds mu.
+// forgetAfter drops the responses if no round follows this one in time. So no caller gets a response from
+// before a pause, and the responses take no memory between callers. The caller holds mu.
 func (p *poller[T]) forgetAfter(r *round) {
 	if p.mu.forget != nil {
 		p.mu.forget.Stop()
@@ -168,25 +168,25 @@ func (p *poller[T]) forgetAfter(r *round) {
 			return
 		}
 		for s, a := range p.mu.servers {
-			p.mu.servers[s] = &answer[T]{askedAt: a.askedAt} // a request under way writes to the old one
+			p.mu.servers[s] = &response[T]{askedAt: a.askedAt} // a request under way writes to the old one
 		}
 	})
 }
 
-// answers returns the last answer of each server of the current round, by its ID. The values must not be modified.
-func (p *poller[T]) answers() map[string]answer[T] {
+// responses returns the last response of each server of the current round, by its ID. The values must not be modified.
+func (p *poller[T]) responses() map[string]response[T] {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	out := make(map[string]answer[T], len(p.mu.servers))
+	out := make(map[string]response[T], len(p.mu.servers))
 	for s, a := range p.mu.servers {
 		out[s.ID] = *a
 	}
 	return out
 }
 
-// wait waits until the round is done, or has lasted for patience, or ctx has ended. It reports whether the round is done.
-func (r *round) wait(ctx context.Context, patience time.Duration) (isDone bool) {
-	ctx, cancel := context.WithDeadline(ctx, r.began.Add(patience))
+// wait waits until the round is done, or has lasted for timeout, or ctx is done. It reports whether the round is done.
+func (r *round) wait(ctx context.Context, timeout time.Duration) (isDone bool) {
+	ctx, cancel := context.WithDeadline(ctx, r.began.Add(timeout))
 	defer cancel()
 	select {
 	case <-r.done:
@@ -220,7 +220,7 @@ func (w *workers) start(work func()) bool {
 	return true
 }
 
-// stop ends ctx, and waits for the goroutines.
+// stop cancels ctx, and waits for the goroutines.
 func (w *workers) stop() {
 	w.mu.Lock()
 	w.cancel()

@@ -12,20 +12,20 @@ import (
 
 // Report is the response of a data node to GET /v1/report: what the node knows of itself.
 type Report struct {
-	Node    partition.NodeID `json:"node"`
-	Figures Figures          `json:"figures"`
+	Node  partition.NodeID `json:"node"`
+	Stats Stats            `json:"stats"`
 	// The other parts are nil unless the parameter "with" names them.
 	Traffic *NodeTraffic `json:"traffic,omitempty"`
 	Load    *NodeLoad    `json:"load,omitempty"`
 	HotKeys *HotKeys     `json:"hot_keys,omitempty"`
 }
 
-// UnmarshalJSON refuses a report that could harm the server that gathers it. It limits each part to about twice its
+// UnmarshalJSON rejects a report that could harm the server that gathers it. It limits each part to about twice its
 // largest real size, because a list can take over 100 times the memory of its JSON.
 func (r *Report) UnmarshalJSON(text []byte) error {
 	var raw struct {
-		Node, Figures, Traffic, Load json.RawMessage
-		HotKeys                      json.RawMessage `json:"hot_keys"`
+		Node, Stats, Traffic, Load json.RawMessage
+		HotKeys                    json.RawMessage `json:"hot_keys"`
 	}
 	err := json.Unmarshal(text, &raw)
 	decode := func(name string, part json.RawMessage, limit int, into any) {
@@ -36,17 +36,17 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 		}
 	}
 	decode("node", raw.Node, 1<<10, &r.Node)
-	decode("figures", raw.Figures, 2<<10, &r.Figures)
+	decode("stats", raw.Stats, 2<<10, &r.Stats)
 	decode("traffic", raw.Traffic, 512<<10, &r.Traffic)
 	decode("load", raw.Load, 16<<20, &r.Load)
 	decode("hot_keys", raw.HotKeys, 1<<20, &r.HotKeys)
-	_, unfit := json.Marshal(r.Figures) // a status repeats the figures, and Go parses times that it does not encode
+	_, unfit := json.Marshal(r.Stats) // a status repeats the stats, and Go parses times that it does not encode
 	return errors.Join(err, unfit)
 }
 
-// Figures are the current figures of a data node. Sizes are in bytes, and rates are per second. A figure that
+// Stats are the current statistics of a data node. Sizes are in bytes, and rates are per second. A statistic that
 // is left out of the JSON when it is zero is unknown then.
-type Figures struct {
+type Stats struct {
 	Started time.Time `json:"started"`
 	Version string    `json:"version"`
 	// Requests is the rate of requests for keys that clients have sent to this node in the last seconds.
@@ -61,17 +61,17 @@ type Figures struct {
 	// Connections counts the open connections of HTTP clients.
 	Connections    int `json:"connections"`
 	MaxConnections int `json:"max_connections"`
-	// RefusedConnections counts the connections that were beyond the limit in the last minute.
-	RefusedConnections int `json:"refused_connections"`
-	// CertificateExpires is the earliest end of the node's certificates. It is zero without TLS.
+	// RejectedConnections counts the connections that were beyond the limit in the last minute.
+	RejectedConnections int `json:"rejected_connections"`
+	// CertificateExpires is the earliest expiry of the node's certificates. It is zero without TLS.
 	CertificateExpires time.Time `json:"certificate_expires,omitzero"`
-	// HotPartition is nil unless one key is hot enough to be a fault.
+	// HotPartition is nil unless one key is hot enough to be a finding.
 	HotPartition *HotPartition `json:"hot_partition,omitempty"`
 	// BackupFailure says why the last attempt at a scheduled backup has failed, if this node makes them.
 	BackupFailure string `json:"backup_failure,omitempty"`
 }
 
-// HotPartition describes a hot key without its name, which needs the right to list the key.
+// HotPartition describes a hot key without its name, which needs the permission to list the key.
 type HotPartition struct {
 	Partition partition.ID `json:"partition"`
 	Requests  float64      `json:"requests"` // Requests is the key's rate at this node
@@ -85,7 +85,7 @@ const (
 	TrafficSteps = 360
 )
 
-// NodeTraffic is the last hour of a node. The node numbers its steps from 0 by its steady clock, and reports no
+// NodeTraffic is the last hour of a node. The node numbers its steps from 0 by its monotonic clock, and reports no
 // time of day. So the node's wall clock may be wrong, or be set.
 type NodeTraffic struct {
 	Run   string          `json:"run"`   // Run differs for each start of the node
@@ -109,8 +109,8 @@ type Counts struct {
 	Unavailable int64 `json:"unavailable,omitempty"` // status 503
 	Unknown     int64 `json:"unknown,omitempty"`     // status 504
 	DiskFull    int64 `json:"disk_full,omitempty"`   // status 507
-	// RefusedConnections were beyond the limit. They are no requests: they get status 429 whatever they ask for.
-	RefusedConnections int64 `json:"refused_connections,omitempty"`
+	// RejectedConnections were beyond the limit. They are no requests: they get status 429 whatever they ask for.
+	RejectedConnections int64 `json:"rejected_connections,omitempty"`
 
 	ReadLatency  Buckets `json:"read_latency,omitzero"`
 	WriteLatency Buckets `json:"write_latency,omitzero"`
@@ -134,7 +134,7 @@ func (c *Counts) Add(other *Counts, sign int64) {
 	c.Unavailable += sign * other.Unavailable
 	c.Unknown += sign * other.Unknown
 	c.DiskFull += sign * other.DiskFull
-	c.RefusedConnections += sign * other.RefusedConnections
+	c.RejectedConnections += sign * other.RejectedConnections
 	for i := range c.ReadLatency {
 		c.ReadLatency[i] += sign * other.ReadLatency[i]
 		c.WriteLatency[i] += sign * other.WriteLatency[i]

@@ -35,18 +35,18 @@ func (g *Gatherer) AddRoutes(r httpaccess.Routes) {
 
 func (g *Gatherer) getStatus(w http.ResponseWriter, r *http.Request) {
 	maxAge := maxStatusAge
-	patience := pagePatience
+	timeout := pageTimeout
 	switch r.URL.Query().Get("fresh") {
 	case "", "false":
 	case "true":
 		maxAge = 0
-		patience = fullPatience
+		timeout = fullTimeout
 		g.endRests()
 	default:
 		writeBadQuery(w, "fresh: want true or false")
 		return
 	}
-	body, err := g.status(r.Context(), maxAge, patience)
+	body, err := g.status(r.Context(), maxAge, timeout)
 	if err != nil {
 		writeUnavailable(w, err)
 		return
@@ -78,7 +78,7 @@ func (g *Gatherer) getEvents(w http.ResponseWriter, r *http.Request) {
 		writeUnavailable(w, err)
 		return
 	}
-	current.wait(r.Context(), fullPatience)
+	current.wait(r.Context(), fullTimeout)
 	g.coordinatorReports(local)
 	writeJSON(w, r, g.events.all().Filter(filter))
 }
@@ -93,12 +93,12 @@ func (g *Gatherer) getCoordinatorReport(w http.ResponseWriter, r *http.Request) 
 }
 
 func writeBadQuery(w http.ResponseWriter, detail string) {
-	httpguard.Refusal{Status: http.StatusBadRequest, Code: "bad-request", Detail: detail}.Write(w)
+	httpguard.ErrorResponse{Status: http.StatusBadRequest, Code: "bad-request", Detail: detail}.Write(w)
 }
 
 // writeUnavailable says why the server cannot describe the cluster.
 func writeUnavailable(w http.ResponseWriter, err error) {
-	httpguard.Refusal{Status: http.StatusServiceUnavailable, Code: "unavailable", Detail: err.Error()}.Write(w)
+	httpguard.ErrorResponse{Status: http.StatusServiceUnavailable, Code: "unavailable", Detail: err.Error()}.Write(w)
 }
 
 // writeJSON responds with a value and its ETag, or with 304 if the caller has the value.

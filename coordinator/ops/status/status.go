@@ -19,16 +19,16 @@ import (
 // Status is the response to GET /v1/status.
 type Status struct {
 	Time time.Time `json:"time"`
-	Via  string    `json:"via"` // Via is the server that answered
+	Via  string    `json:"via"` // Via is the server that responded
 	// MapTime is when that server last knew that its map was the leader's. It is zero if the server never did.
 	MapTime time.Time `json:"map_time,omitzero"`
-	// Source is the coordinator whose report the status has used. It is "" if none answered.
-	Source  string          `json:"source,omitempty"`
-	Cluster mapjson.Cluster `json:"cluster"`
-	Faults  []Fault         `json:"faults"`  // the worst comes first
-	Summary string          `json:"summary"` // Summary is "" if the cluster is degraded
-	Served  Served          `json:"served"`
-	Nodes   []Node          `json:"nodes"`
+	// Source is the coordinator whose report the status has used. It is "" if none responded.
+	Source   string          `json:"source,omitempty"`
+	Cluster  mapjson.Cluster `json:"cluster"`
+	Findings []Finding       `json:"findings"` // the worst comes first
+	Summary  string          `json:"summary"`  // Summary is "" if the cluster is degraded
+	Served   Served          `json:"served"`
+	Nodes    []Node          `json:"nodes"`
 	// WaitingStarts are the starts of nodes that wait for holdfast accept-start.
 	WaitingStarts []state.UnsettledIncarnation `json:"waiting_starts"`
 	Rebalance     partition.RebalanceSettings  `json:"rebalance"`
@@ -37,32 +37,32 @@ type Status struct {
 	LastEvent     uint64                       `json:"last_event"`
 }
 
-// IsDegraded reports whether a fault is critical or a warning.
+// IsDegraded reports whether a finding is critical or a warning.
 func (s *Status) IsDegraded() bool {
-	return slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Level != Info })
+	return slices.ContainsFunc(s.Findings, func(f Finding) bool { return f.Severity != Info })
 }
 
-// Level says how urgent a fault is.
-type Level string
+// Severity says how urgent a finding is.
+type Severity string
 
-// The levels of faults.
+// The severities of findings.
 const (
-	Critical Level = "critical" // requests fail
-	Warning  Level = "warning"  // requests are served, but the cluster has lost some of its safety
-	Info     Level = "info"     // there is time
+	Critical Severity = "critical" // requests fail
+	Warning  Severity = "warning"  // requests are served, but the cluster has lost some of its safety
+	Info     Severity = "info"     // there is time
 )
 
-// Fault is one cause with its effects. Its texts are whole sentences, and commands stand in backticks.
-type Fault struct {
-	Code    string             `json:"code"` // programs decide by the code; the texts may change
-	Level   Level              `json:"level"`
-	Nodes   []partition.NodeID `json:"nodes"`
-	Title   string             `json:"title"`
-	Detail  string             `json:"detail,omitempty"`
-	ToDo    string             `json:"todo"`
-	Wait    string             `json:"wait,omitempty"` // Wait says what happens if the operator does nothing
-	Risk    string             `json:"risk,omitempty"`
-	Runbook string             `json:"runbook,omitempty"` // Runbook is a heading of docs/operate/runbooks.md
+// Finding is one cause with its effects. Its texts are whole sentences, and commands stand in backticks.
+type Finding struct {
+	Code     string             `json:"code"` // clients decide by the code; the texts may change
+	Severity Severity           `json:"severity"`
+	Nodes    []partition.NodeID `json:"nodes"`
+	Title    string             `json:"title"`
+	Detail   string             `json:"detail,omitempty"`
+	ToDo     string             `json:"todo"`
+	Wait     string             `json:"wait,omitempty"` // Wait says what happens if the operator does nothing
+	Risk     string             `json:"risk,omitempty"`
+	Runbook  string             `json:"runbook,omitempty"` // Runbook is a heading of docs/operate/runbooks.md
 }
 
 // Served counts what the cluster still serves.
@@ -74,14 +74,14 @@ type Served struct {
 	ReplicasInSync int `json:"replicas_in_sync"` // ReplicasInSync leaves out replicas on nodes that are down
 }
 
-// Node is a node with the numbers of its replicas, and with its own figures.
+// Node is a node with the numbers of its replicas, and with its own stats.
 type Node struct {
 	mapjson.Node
 	Since     time.Time `json:"since,omitzero"` // Since is the time of the last event about the node's state
 	Primaries int       `json:"primaries"`
 	Replicas  int       `json:"replicas"` // Replicas counts the replicas that the map has in sync
 	Learners  int       `json:"learners"`
-	Figures   *Figures  `json:"figures,omitempty"` // Figures is nil if the node did not answer
+	Stats     *Stats    `json:"stats,omitempty"` // Stats is nil if the node did not respond
 }
 
 // Move is a move in progress. Rate and TimeLeft are zero while they are unknown.
@@ -102,7 +102,7 @@ type CoordinatorReport struct {
 	ReplaceAfter mapjson.Seconds              `json:"replace_after"`
 	FrozenMap    *FrozenMap                   `json:"frozen_map,omitempty"`
 	Unsettled    []state.UnsettledIncarnation `json:"unsettled_incarnations"`
-	Certificates CertificateEnds              `json:"certificates"`
+	Certificates CertificateExpiry            `json:"certificates"`
 	Events       mapjson.Events               `json:"events"` // the events that the caller lacks
 }
 

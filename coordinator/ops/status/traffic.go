@@ -22,12 +22,12 @@ type Traffic struct {
 	Unavailable []*float64 `json:"unavailable"`
 	Unknown     []*float64 `json:"unknown"`
 	DiskFull    []*float64 `json:"disk_full"`
-	Refused     []*float64 `json:"refused_connections"`
+	Rejected    []*float64 `json:"rejected_connections"`
 	ReadP50     []*float64 `json:"read_p50"`
 	ReadP99     []*float64 `json:"read_p99"`
 	WriteP50    []*float64 `json:"write_p50"`
 	WriteP99    []*float64 `json:"write_p99"`
-	// MissingNodes did not answer, so the newest steps lack the requests of their clients.
+	// MissingNodes did not respond, so the newest steps lack the requests of their clients.
 	MissingNodes []partition.NodeID `json:"missing_nodes"`
 }
 
@@ -42,7 +42,7 @@ const (
 // pasts, and the past of a dead node stays. It is safe for concurrent use.
 type trafficSums struct {
 	mu      sync.Mutex
-	origin  time.Time // origin is the wall clock's time at which the steady clock was 0
+	origin  time.Time // origin is the wall clock's time at which the monotonic clock was 0
 	slots   map[int64]*Counts
 	first   int64 // no known node ran before this slot
 	cursors map[partition.NodeID]trafficCursor
@@ -64,12 +64,12 @@ func (s *trafficSums) query(node partition.NodeID) string {
 	return fmt.Sprintf("&from=%s.%d", url.QueryEscape(c.run), c.next)
 }
 
-// merge adds the steps that the sums lack, and returns the last hour. steady is the time of a clock that is never set.
-func (s *trafficSums) merge(parts *gatheredParts, now time.Time, steady time.Duration) *Traffic {
+// merge adds the steps that the sums lack, and returns the last hour. monotonic is the time of a clock that is never set.
+func (s *trafficSums) merge(parts *gatheredParts, now time.Time, monotonic time.Duration) *Traffic {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// If the wall clock was set, or the machine slept, the slots are in the wrong places. The nodes send their pasts again.
-	if origin := now.Round(0).Add(-steady); s.slots == nil || origin.Sub(s.origin).Abs() > TrafficStep/2 {
+	// If the wall clock was set, or the machine slept, the slots are in the wrong places. The nodes resend their pasts.
+	if origin := now.Round(0).Add(-monotonic); s.slots == nil || origin.Sub(s.origin).Abs() > TrafficStep/2 {
 		s.origin = origin
 		s.slots = map[int64]*Counts{}
 		s.first = math.MaxInt64
@@ -150,7 +150,7 @@ func (t *Traffic) append(slot int64, c *Counts, isKnown bool) {
 	t.Unavailable = append(t.Unavailable, rate(c.Unavailable))
 	t.Unknown = append(t.Unknown, rate(c.Unknown))
 	t.DiskFull = append(t.DiskFull, rate(c.DiskFull))
-	t.Refused = append(t.Refused, rate(c.RefusedConnections))
+	t.Rejected = append(t.Rejected, rate(c.RejectedConnections))
 	t.ReadP50 = append(t.ReadP50, c.ReadLatency.quantile(0.5))
 	t.ReadP99 = append(t.ReadP99, c.ReadLatency.quantile(0.99))
 	t.WriteP50 = append(t.WriteP50, c.WriteLatency.quantile(0.5))

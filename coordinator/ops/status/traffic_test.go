@@ -15,8 +15,8 @@ import (
 // testSums has sums, and the two clocks of their server. The wall clock begins 3 s after the beginning of a slot.
 type testSums struct {
 	trafficSums
-	now    time.Time
-	steady time.Duration
+	now       time.Time
+	monotonic time.Duration
 }
 
 func newTestSums() *testSums { return &testSums{now: time.Unix(1_000_003, 0)} }
@@ -24,8 +24,8 @@ func newTestSums() *testSums { return &testSums{now: time.Unix(1_000_003, 0)} }
 // after lets time pass, and merges reports that arrive then.
 func (s *testSums) after(d time.Duration, reports ...*Report) *Traffic {
 	s.now = s.now.Add(d)
-	s.steady += d
-	return s.merge(&gatheredParts{Reports: reports, ArrivedAt: slices.Repeat([]time.Time{s.now}, len(reports))}, s.now, s.steady)
+	s.monotonic += d
+	return s.merge(&gatheredParts{Reports: reports, ArrivedAt: slices.Repeat([]time.Time{s.now}, len(reports))}, s.now, s.monotonic)
 }
 
 // readsReport returns a report with the reads of each step, from a number on. The next step has an age in seconds.
@@ -46,12 +46,12 @@ func wantNewestReads(t *testing.T, got *Traffic, end int64, count int, want stri
 	}
 }
 
-func TestTrafficHasRefusedConnections(t *testing.T) {
+func TestTrafficHasRejectedConnections(t *testing.T) {
 	t.Parallel()
 	report := readsReport("n1", "A", 0, 3, 0)
-	report.Traffic.Steps[0].RefusedConnections = 30
-	if got := *newTestSums().after(0, report).Refused[TrafficSteps-1]; got != 3 {
-		t.Errorf("got %v refused connections per second, want 3", got)
+	report.Traffic.Steps[0].RejectedConnections = 30
+	if got := *newTestSums().after(0, report).Rejected[TrafficSteps-1]; got != 3 {
+		t.Errorf("got %v rejected connections per second, want 3", got)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestTrafficOfNodeWithAnotherClock(t *testing.T) {
 	// The steps of n2 end about 5 s after those of n1. The newest slot waits for n2.
 	wantNewestReads(t, s.after(0, readsReport("n1", "A", 0, 3, 10, 10), readsReport("n2", "B", 0, 8.1, 100)), 999_990, 2, "[null,11]")
 	wantNewestReads(t, s.after(TrafficStep, readsReport("n1", "A", 2, 3, 10), readsReport("n2", "B", 1, 7.9, 200)), 1_000_000, 3, "[null,11,21]")
-	// The machine of n2 is frozen for 20 s, with its steady clock.
+	// The machine of n2 is frozen for 20 s, with its monotonic clock.
 	wantNewestReads(t, s.after(3*TrafficStep, readsReport("n2", "B", 2, 3, 300)), 1_000_040, 6, "[11,21,1,0,0,30]")
 }
 

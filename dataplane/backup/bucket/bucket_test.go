@@ -65,7 +65,7 @@ func TestBucketsKeepFiles(t *testing.T) {
 	}
 }
 
-func TestWrongURLsAreRefused(t *testing.T) {
+func TestWrongURLsAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, url := range []string{"", "gs://a", "s3:/a", "s3://", "s3://id:secret@a", "s3://a?secret=1", "s3://a?endpoint=host:9000", "s3://a?endpoint=http://host/path"} {
 		if _, err := Open(url); err == nil || strings.Contains(err.Error(), "secret") {
@@ -134,7 +134,7 @@ func TestHungDirectoryFailsBackupAndLetsNodeStop(t *testing.T) {
 			if late := time.Since(began) - stopAfter; late > 3*time.Second || h.calls.Load() > 1+maxCalls {
 				t.Errorf("the scheduler has stopped %v late, after %d calls", late, h.calls.Load())
 			}
-			if stopAfter > time.Hour && !strings.Contains(s.Failure(), "/mnt: the file system does not answer") {
+			if stopAfter > time.Hour && !strings.Contains(s.Failure(), "/mnt: the file system does not respond") {
 				t.Errorf("the failure is %q", s.Failure())
 			}
 		})

@@ -11,7 +11,7 @@ import (
 const (
 	// maxCalls limits the calls of a directory that run or hang. Each has a thread.
 	maxCalls = 16
-	// abandonAfter is how long a call may still take after the end of its context.
+	// abandonAfter is how long a call may still take after its context is done.
 	abandonAfter = 500 * time.Millisecond
 )
 
@@ -27,7 +27,7 @@ func detach(b backup.Bucket, url string) detached {
 	return detached{bucket: b, url: url, calls: make(chan struct{}, maxCalls)}
 }
 
-// await returns the result of a call, unless ctx ends or attemptTimeout passes.
+// await returns the result of a call, unless ctx is done or attemptTimeout passes.
 func await[T any](ctx context.Context, d detached, name string, call func(context.Context) (T, error)) (none T, _ error) {
 	if err := ctx.Err(); err != nil {
 		return none, err
@@ -55,7 +55,7 @@ func await[T any](ctx context.Context, d detached, name string, call func(contex
 	case err := <-done:
 		return result, err
 	case <-time.After(abandonAfter):
-		return none, fmt.Errorf("%s in %s: the file system does not answer: %w", name, d.url, ctx.Err())
+		return none, fmt.Errorf("%s in %s: the file system does not respond: %w", name, d.url, ctx.Err())
 	}
 }
 
@@ -71,8 +71,8 @@ func (d detached) Get(ctx context.Context, name string, offset, size int64) ([]b
 }
 
 // List implements backup.Bucket.
-func (d detached) List(ctx context.Context, folder string) (map[string]backup.File, error) {
-	return await(ctx, d, folder, func(ctx context.Context) (map[string]backup.File, error) { return d.bucket.List(ctx, folder) })
+func (d detached) List(ctx context.Context, dir string) (map[string]backup.File, error) {
+	return await(ctx, d, dir, func(ctx context.Context) (map[string]backup.File, error) { return d.bucket.List(ctx, dir) })
 }
 
 // Delete implements backup.Bucket.

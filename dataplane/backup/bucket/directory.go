@@ -1,5 +1,5 @@
 // Package bucket has the places where backups are kept: a directory, and a prefix in S3. Both implement
-// backup.Bucket. Only the holdfast command imports the package, so other programs and tests do without the
+// backup.Bucket. Only the holdfast command imports the package, so other binaries and tests do without the
 // client of S3.
 //
 // This package is not a supported API: it may change in any release.
@@ -47,7 +47,7 @@ func (d directory) Put(ctx context.Context, name string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	err = datadir.WriteAndRename(ctx, f, path, data) // once ctx has ended, the caller may have cleaned up
+	err = datadir.WriteAndRename(ctx, f, path, data) // once ctx is done, the caller may have cleaned up
 	if err == nil {
 		return nil
 	}
@@ -89,15 +89,15 @@ func (d directory) Get(ctx context.Context, name string, offset, size int64) ([]
 }
 
 // List implements backup.Bucket.
-func (d directory) List(_ context.Context, folder string) (map[string]backup.File, error) {
-	entries, err := os.ReadDir(d.path(folder))
+func (d directory) List(_ context.Context, dir string) (map[string]backup.File, error) {
+	entries, err := os.ReadDir(d.path(dir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	files := map[string]backup.File{}
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil {
-			files[folder+e.Name()] = backup.File{Size: info.Size(), Modified: info.ModTime()}
+			files[dir+e.Name()] = backup.File{Size: info.Size(), Modified: info.ModTime()}
 		} else if !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}

@@ -26,7 +26,7 @@ const (
 	attemptTimeout = 5 * time.Minute
 	// maxAttempts is how often a request is sent. The pauses between all attempts are about half a minute.
 	maxAttempts = 10
-	// metadataTimeout limits the question for the credentials of the machine's role. Outside AWS it has no answer.
+	// metadataTimeout limits the question for the credentials of the machine's role. Outside AWS it has no response.
 	metadataTimeout = 3 * time.Second
 )
 
@@ -57,7 +57,7 @@ func openS3(text string) (backup.Bucket, error) {
 	}
 	client, err := minio.New(endpoint.Host, &minio.Options{
 		Secure: endpoint.Scheme == "https", Region: region,
-		MaxRetries: 1, // retry repeats requests, because minio-go does not repeat one whose response breaks off
+		MaxRetries: 1, // retry does the retrying, because minio-go does not retry one whose response breaks off
 		Creds: credentials.NewChainCredentials([]credentials.Provider{
 			&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, &credentials.IAM{Client: &http.Client{Timeout: metadataTimeout}},
 		}),
@@ -68,20 +68,20 @@ func openS3(text string) (backup.Bucket, error) {
 	return &s3{client: client, bucket: u.Host, prefix: strings.TrimLeft(strings.Trim(u.Path, "/")+"/", "/")}, nil
 }
 
-// retry repeats a request until it succeeds, or the service refuses it for good.
+// retry sends a request until it succeeds, or the service rejects it permanently.
 func (s *s3) retry(ctx context.Context, verb, name string, request func(context.Context) error) error {
 	delays := &backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, RandomizationFactor: 0.5, Multiplier: 2, MaxInterval: 10 * time.Second}
 	_, err := backoff.Retry(ctx, func() (none struct{}, err error) {
 		ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 		defer cancel()
 		err = request(ctx)
-		switch refusal := minio.ToErrorResponse(err); {
-		case refusal.Code == minio.NoSuchKey:
+		switch s3Err := minio.ToErrorResponse(err); {
+		case s3Err.Code == minio.NoSuchKey:
 			err = backoff.Permanent(fs.ErrNotExist)
-		case refusal.StatusCode == http.StatusRequestedRangeNotSatisfiable:
+		case s3Err.StatusCode == http.StatusRequestedRangeNotSatisfiable:
 			err = backoff.Permanent(io.ErrUnexpectedEOF)
-		case refusal.StatusCode == http.StatusTooManyRequests, refusal.Code == "RequestTimeout", refusal.Code == "IncompleteBody":
-		case refusal.StatusCode/100 == 4, refusal.StatusCode == http.StatusInsufficientStorage:
+		case s3Err.StatusCode == http.StatusTooManyRequests, s3Err.Code == "RequestTimeout", s3Err.Code == "IncompleteBody":
+		case s3Err.StatusCode/100 == 4, s3Err.StatusCode == http.StatusInsufficientStorage:
 			err = backoff.Permanent(err)
 		}
 		return none, err
@@ -128,10 +128,10 @@ func (s *s3) Get(ctx context.Context, name string, offset, size int64) ([]byte, 
 }
 
 // List implements backup.Bucket.
-func (s *s3) List(ctx context.Context, folder string) (files map[string]backup.File, err error) {
-	err = s.retry(ctx, "list", folder, func(ctx context.Context) error {
+func (s *s3) List(ctx context.Context, dir string) (files map[string]backup.File, err error) {
+	err = s.retry(ctx, "list", dir, func(ctx context.Context) error {
 		files = map[string]backup.File{}
-		for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: s.prefix + folder}) {
+		for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: s.prefix + dir}) {
 			if o.Err != nil {
 				return o.Err
 			}

@@ -32,7 +32,7 @@ type run struct {
 }
 
 // All restores the backup into an empty cluster, or continues an earlier restore of it. Meanwhile the cluster
-// serves no other client. All returns what this call has written. Its errors include ErrRefused and ErrComplete.
+// serves no other client. All returns what this call has written. Its errors include ErrRejected and ErrComplete.
 func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
 	user, err := client.New(r.Client)
 	if err != nil {
@@ -62,8 +62,8 @@ func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
 	}
 	if err == nil {
 		_, _ = firstKey(ctx, user, "") // this only waits until a node has the new map
-	} else if !errors.Is(err, ErrRefused) {
-		err = cmp.Or(u.checkRunning(ctx), fmt.Errorf("%w. The cluster serves no clients until the restore is complete: repeat the command, and the restore continues", err))
+	} else if !errors.Is(err, ErrRejected) {
+		err = cmp.Or(u.checkRunning(ctx), fmt.Errorf("%w. The cluster serves no clients until the restore is complete: retry the command, and the restore continues", err))
 	}
 	return u.written, err
 }
@@ -72,14 +72,14 @@ func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
 func (r *Restore) choose(ctx context.Context, user *client.Client, last partition.Restore) (partition.Restore, error) {
 	switch {
 	case last.Phase == partition.RestoreUnknown:
-		return last, fmt.Errorf("%w: the map was recovered, so clients may have written since the restore of backup %s; end it with --give-up", ErrRefused, last.Backup)
+		return last, fmt.Errorf("%w: the map was recovered, so clients may have written since the restore of backup %s; end it with --give-up", ErrRejected, last.Backup)
 	case last.IsRunning() && last.Backup != r.Manifest.ID:
-		return last, fmt.Errorf("%w: the restore of another backup, %s, is not complete; continue that one, or begin with a new cluster", ErrRefused, last.Backup)
+		return last, fmt.Errorf("%w: the restore of another backup, %s, is not complete; continue that one, or begin with a new cluster", ErrRejected, last.Backup)
 	case last.IsRunning():
 		return last, nil
 	}
 	err := checkEmpty(ctx, user, "")
-	if errors.Is(err, ErrRefused) && last.Phase == partition.RestoreComplete && last.Backup == r.Manifest.ID {
+	if errors.Is(err, ErrRejected) && last.Phase == partition.RestoreComplete && last.Backup == r.Manifest.ID {
 		err = ErrComplete
 	}
 	return partition.Restore{ID: rand.Text(), Phase: partition.RestoreChecking}, err
@@ -100,7 +100,7 @@ func (u *run) checkRunning(ctx context.Context) error {
 	return nil
 }
 
-func (u *run) newBatcher() batcher { return batcher{client: u.restorer, mayRepeat: u.checkRunning} }
+func (u *run) newBatcher() batcher { return batcher{client: u.restorer, mayRetry: u.checkRunning} }
 
 // begin closes the cluster to its clients, and opens it again if a client has written a key until then.
 func (u *run) begin(ctx context.Context) error {
@@ -111,8 +111,8 @@ func (u *run) begin(ctx context.Context) error {
 		return err
 	}
 	err := checkEmpty(ctx, u.restorer, "")
-	if errors.Is(err, ErrRefused) {
-		return cmp.Or(u.step(context.WithoutCancel(ctx), partition.RestoreRefused, 0), err)
+	if errors.Is(err, ErrRejected) {
+		return cmp.Or(u.step(context.WithoutCancel(ctx), partition.RestoreRejected, 0), err)
 	}
 	return err
 }

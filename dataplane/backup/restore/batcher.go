@@ -18,11 +18,11 @@ const (
 	batchBytes      = 1 << 20
 )
 
-// A batch is repeated for batchPatience while the cluster cannot take it. Each attempt has batchTimeout.
+// A batch is retried for batchRetryTimeout while the cluster cannot take it. Each attempt has batchTimeout.
 const (
-	batchPatience = 2 * time.Minute
-	batchTimeout  = 20 * time.Second
-	batchPause    = 200 * time.Millisecond
+	batchRetryTimeout = 2 * time.Minute
+	batchTimeout      = 20 * time.Second
+	batchPause        = 200 * time.Millisecond
 )
 
 // batcher sends operations in batches, one batch at a time. It is not safe for concurrent use.
@@ -32,8 +32,8 @@ type batcher struct {
 	check func([]client.OpResult) error
 	// keepsValues makes put leave a key alone that has a value.
 	keepsValues bool
-	// mayRepeat, if set, returns an error if a batch that has failed can never succeed.
-	mayRepeat func(context.Context) error
+	// mayRetry, if set, returns an error if a batch that has failed can never succeed.
+	mayRetry func(context.Context) error
 
 	operations []client.Op
 	bytes      int
@@ -79,7 +79,7 @@ func (b *batcher) remember(ctx context.Context, key string, m capture.Remembered
 	return b.add(ctx, client.RememberOp(key, result, m.TTL), len(result))
 }
 
-// flush sends the batch. It also repeats operations of unknown outcome: a restore gives each key only one value.
+// flush sends the batch. It also retries operations of unknown outcome: a restore gives each key only one value.
 func (b *batcher) flush(ctx context.Context) error {
 	operations := b.operations
 	b.operations = nil
@@ -95,13 +95,13 @@ func (b *batcher) flush(ctx context.Context) error {
 			return nil
 		case errors.Is(err, client.ErrInvalid), errors.Is(err, client.ErrPermissionDenied):
 			return err
-		case time.Since(began) > batchPatience:
-			return fmt.Errorf("the cluster has not taken a batch for %v: %w", batchPatience, err)
+		case time.Since(began) > batchRetryTimeout:
+			return fmt.Errorf("the cluster has not taken a batch for %v: %w", batchRetryTimeout, err)
 		case len(results) > 0 && b.check == nil: // a client may have changed the other keys since
 			operations = failedOf(operations, results)
 		}
-		if b.mayRepeat != nil {
-			if err := b.mayRepeat(ctx); err != nil {
+		if b.mayRetry != nil {
+			if err := b.mayRetry(ctx); err != nil {
 				return err
 			}
 		}

@@ -17,7 +17,7 @@ import (
 // ErrDiffers means that a cluster does not have what a backup has.
 var ErrDiffers = errors.New("the restored cluster differs from the backup")
 
-// Compare reads each key of the backup from the cluster, and compares value, format and time to live. Then it
+// Compare reads each key of the backup from the cluster, and compares value, format and TTL. Then it
 // checks that the cluster has no other keys. The restore began at a time, and values may have expired since.
 func (r *Restore) Compare(ctx context.Context, began time.Time) error {
 	c, err := client.New(r.Client)
@@ -71,20 +71,20 @@ func (r *Restore) Compare(ctx context.Context, began time.Time) error {
 // compareValue compares what a cluster has returned, or nil, with a value that was restored at most age ago.
 func compareValue(got *client.Value, want capture.Value, age time.Duration) error {
 	age += time.Second // logged times are rounded, and a new primary may be ahead
-	fault := ""
+	difference := ""
 	switch {
 	case got == nil && want.TTL > 0 && want.TTL <= age:
 		return nil
 	case got == nil:
-		fault = "is missing"
+		difference = "is missing"
 	case !bytes.Equal(got.Data, want.Value):
-		fault = "has another value"
+		difference = "has another value"
 	case got.ContentType != cmp.Or(want.Format.ContentType(), "application/octet-stream") || got.ContentEncoding != want.Format.ContentEncoding():
-		fault = fmt.Sprintf("has the type %q and the encoding %q, want %q", got.ContentType, got.ContentEncoding, want.Format)
+		difference = fmt.Sprintf("has the type %q and the encoding %q, want %q", got.ContentType, got.ContentEncoding, want.Format)
 	case (got.ExpiresIn == 0) != (want.TTL == 0) || got.ExpiresIn > want.TTL || got.ExpiresIn < want.TTL-age:
-		fault = fmt.Sprintf("expires in %v, and had %v left", got.ExpiresIn, want.TTL)
+		difference = fmt.Sprintf("expires in %v, and had %v left", got.ExpiresIn, want.TTL)
 	default:
 		return nil
 	}
-	return fmt.Errorf("%w: the key %q %s", ErrDiffers, want.Key, fault)
+	return fmt.Errorf("%w: the key %q %s", ErrDiffers, want.Key, difference)
 }

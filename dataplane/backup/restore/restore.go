@@ -18,8 +18,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ErrRefused means that the cluster is in no state for the restore. No key was changed.
-var ErrRefused = errors.New("nothing was restored")
+// ErrRejected means that the cluster is in no state for the restore. No key was changed.
+var ErrRejected = errors.New("nothing was restored")
 
 // Restore is one backup and one cluster.
 type Restore struct {
@@ -47,9 +47,9 @@ func checkEmpty(ctx context.Context, c *client.Client, prefix string) error {
 	case err != nil || key == "":
 		return err
 	case prefix == "":
-		return fmt.Errorf("%w: the cluster is not empty: it has the key %q. Use a new cluster, or restore a --prefix", ErrRefused, key)
+		return fmt.Errorf("%w: the cluster is not empty: it has the key %q. Use a new cluster, or restore a --prefix", ErrRejected, key)
 	default:
-		return fmt.Errorf("%w: the cluster has the key %q already. Choose another prefix with --to, or replace values with --overwrite", ErrRefused, key)
+		return fmt.Errorf("%w: the cluster has the key %q already. Choose another prefix with --to, or replace values with --overwrite", ErrRejected, key)
 	}
 }
 
@@ -138,7 +138,7 @@ func (r *Restore) Prefix(ctx context.Context, prefix, to string, overwrite bool)
 		return err
 	})
 	if err != nil {
-		return written, fmt.Errorf("%w. Some keys may be restored: repeat the command with --overwrite, which also replaces what clients have written to these keys", err)
+		return written, fmt.Errorf("%w. Some keys may be restored: retry the command with --overwrite, which also replaces what clients have written to these keys", err)
 	}
 	return written, nil
 }

@@ -132,8 +132,8 @@ func TestUncommittedWriteOfClientIsFound(t *testing.T) {
 			}
 			return `{"status":200}`
 		})
-		if _, err := r.All(t.Context()); !errors.Is(err, ErrRefused) || phase != partition.RestoreRefused {
-			t.Errorf("%s: got %v in the phase %q, want a refusal", key, err, phase)
+		if _, err := r.All(t.Context()); !errors.Is(err, ErrRejected) || phase != partition.RestoreRejected {
+			t.Errorf("%s: got %v in the phase %q, want a rejection", key, err, phase)
 		}
 	}
 }
@@ -159,14 +159,14 @@ func TestRestoredKeyIsNotWrittenAgain(t *testing.T) {
 	}
 }
 
-func TestBatchOfEndedRestoreIsNotRepeated(t *testing.T) {
+func TestBatchOfEndedRestoreIsNotRetried(t *testing.T) {
 	t.Parallel()
 	c, err := client.New(fakeNode(t, nil, func(string) string { return `{"status":504,"code":"outcome-unknown"}` }))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	b := batcher{client: c, mayRepeat: func(context.Context) error { return ErrComplete }}
+	b := batcher{client: c, mayRetry: func(context.Context) error { return ErrComplete }}
 	if err := errors.Join(b.put(t.Context(), "a", capture.Value{}), b.flush(t.Context())); !errors.Is(err, ErrComplete) {
 		t.Errorf("got %v, want %v", err, ErrComplete)
 	}

@@ -26,7 +26,7 @@ const partitions = 2
 // is its partition.
 type cluster struct {
 	t            *testing.T
-	logRetention int64
+	walRetention int64
 	dirs         []string
 	nodes        []*node
 	inSync       []*node
@@ -43,10 +43,10 @@ type node struct {
 	applied [partitions]int
 }
 
-// These values of LogRetention keep the whole log of a test, or let flushes truncate it.
+// These values of WALRetention keep the whole WAL of a test, or let flushes truncate it.
 const (
-	longLog  = 2 << 20
-	shortLog = 128 << 10
+	longWAL  = 2 << 20
+	shortWAL = 128 << 10
 )
 
 func must(t *testing.T, err error) {
@@ -56,8 +56,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func newCluster(t *testing.T, nodes int, logRetention int64) *cluster {
-	c := &cluster{t: t, logRetention: logRetention, lineage: 1, want: map[string]string{}}
+func newCluster(t *testing.T, nodes int, walRetention int64) *cluster {
+	c := &cluster{t: t, walRetention: walRetention, lineage: 1, want: map[string]string{}}
 	for i := range nodes {
 		c.dirs = append(c.dirs, t.TempDir())
 		n := &node{replica: partition.Replica{Node: partition.NodeID(fmt.Sprint("n", i))}}
@@ -78,7 +78,7 @@ func (c *cluster) start(i int) {
 	n := c.nodes[i]
 	var err error
 	n.Engine, err = storage.Open(storage.Options{
-		Dir: c.dirs[i], NodeID: n.replica.Node, LogRetention: c.logRetention, DiskReserve: 1, ScrubRate: -1, CompactRate: -1, AddressSpace: 1 << 26,
+		Dir: c.dirs[i], NodeID: n.replica.Node, WALRetention: c.walRetention, DiskReserve: 1, ScrubRate: -1, CompactRate: -1, AddressSpace: 1 << 26,
 	})
 	must(c.t, err)
 	for _, r := range n.TakeRecovered() {
@@ -144,7 +144,7 @@ func (c *cluster) catchUp(n *node, id partition.ID) {
 }
 
 func (c *cluster) place(id partition.ID, e *entry.Entry) *entry.Entry {
-	e.Level = partition.FirstLevel
+	e.ClusterVersion = partition.FirstClusterVersion
 	e.Place(entry.Position{Sequence: uint64(len(c.logs[id]) + 1), Epoch: c.epoch}, e.LoggedAt)
 	return e
 }
@@ -187,10 +187,10 @@ func (c *cluster) flush(n *node, id partition.ID) {
 	s.Close()
 }
 
-// truncate writes to partition 1 until no log has a text. Partition 0 must not need that part of the log.
+// truncate writes to partition 1 until no WAL has a text. Partition 0 must not need that part of the WAL.
 func (c *cluster) truncate(text string) {
 	for i := range c.nodes {
-		for slices.ContainsFunc(c.glob(i, "log/*"), func(path string) bool {
+		for slices.ContainsFunc(c.glob(i, "wal/*"), func(path string) bool {
 			b, _ := os.ReadFile(path) // the file may be gone
 			return bytes.Contains(b, []byte(text))
 		}) {

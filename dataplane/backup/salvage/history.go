@@ -187,7 +187,7 @@ func (h *history) doubtAboutEnd(dirs []*storage.Remains) string {
 	case len(h.copies) == 0:
 		return "no directory has a copy"
 	case h.configuration == nil || h.configuration.Epoch < h.head.Epoch:
-		return "the logs have lost the last configuration, so later writes may be missing"
+		return "the WALs have lost the last configuration, so later writes may be missing"
 	}
 	minInSync := h.configuration.MinInSync
 	hasWitness := false
@@ -210,7 +210,7 @@ func (h *history) doubtAboutEnd(dirs []*storage.Remains) string {
 		}
 	}
 	if !hasWitness || len(unknown) >= max(1, minInSync) {
-		return fmt.Sprintf("the logs of %v may have lost later writes", slices.Sorted(maps.Keys(unknown)))
+		return fmt.Sprintf("the WALs of %v may have lost later writes", slices.Sorted(maps.Keys(unknown)))
 	}
 	return ""
 }

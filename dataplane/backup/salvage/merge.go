@@ -132,7 +132,7 @@ type cursor struct {
 func (c *cursor) advance() { c.item, _ = c.next() }
 
 // rebuild returns the state of the first file, the base, in key order. Where the base is damaged, it
-// guesses from the other files and the log. It ends early if ctx ends.
+// guesses from the other files and the log. It ends early if ctx is done.
 func (m *merger) rebuild(ctx context.Context, files []fileState) iter.Seq[partitionfile.SalvagedItem] {
 	return func(yield func(partitionfile.SalvagedItem) bool) {
 		if len(files) == 0 {
@@ -177,7 +177,7 @@ func lowestKey(cursors []*cursor, loggedKeys []string) (key string) {
 }
 
 // chooseVersion returns the item of a key in the base's state. The first file that is intact at the key decides,
-// unless the log has a better answer. logged is the key's last known write in that state, or nil.
+// unless the log has better information. logged is the key's last known write in that state, or nil.
 func chooseVersion(key string, cursors []*cursor, logged *entry.Entry) (item partitionfile.SalvagedItem, exists bool) {
 	for _, c := range cursors {
 		if logged != nil && (c.sequence < logged.Sequence || c.sequence > cursors[0].sequence) {

@@ -25,7 +25,7 @@ func TestRandomDamage(t *testing.T) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 0))
-			c := newCluster(t, []int{3, 3, 1}[seed%3], []int64{shortLog, longLog}[seed%2])
+			c := newCluster(t, []int{3, 3, 1}[seed%3], []int64{shortWAL, longWAL}[seed%2])
 			older := runHistory(c, random)
 			if r := c.salvage("no damage", c.dirs...); r.certain < len(c.want)-1 { // the last write may be uncommitted
 				t.Fatalf("without damage %d of %d values are certain: %v", r.certain, len(c.want), r.doubts)
@@ -56,7 +56,7 @@ func TestRandomDamage(t *testing.T) {
 	}
 }
 
-// runHistory stops the cluster at its end. It returns older versions of logs and partition files, by path.
+// runHistory stops the cluster at its end. It returns older versions of WALs and partition files, by path.
 func runHistory(c *cluster, random *rand.Rand) (older map[string][]byte) {
 	older = map[string][]byte{}
 	write := func(id partition.ID, prefix string) *entry.Entry {

@@ -40,9 +40,9 @@ type Output interface {
 	Doubt(Doubt)
 }
 
-// passLogBytes is about how many bytes of all logs are in memory. Larger logs are read in several passes,
+// passWALBytes is about how many bytes of all WALs are in memory. Larger WALs are read in several passes,
 // each for some partitions.
-const passLogBytes = 256 << 20
+const passWALBytes = 256 << 20
 
 // Source is a set of locked data directories of one cluster.
 type Source struct {
@@ -55,7 +55,7 @@ type Source struct {
 // Open locks the directories.
 func Open(dirs []string) (*Source, error) {
 	s := &Source{}
-	var logBytes int64
+	var walBytes int64
 	for _, dir := range dirs {
 		r, err := storage.OpenRemains(dir)
 		if err == nil {
@@ -65,10 +65,10 @@ func Open(dirs []string) (*Source, error) {
 		if err != nil {
 			return nil, errors.Join(err, s.Close())
 		}
-		logBytes += r.LogBytes
+		walBytes += r.WALBytes
 		s.Partitions = max(s.Partitions, r.Settings.Partitions)
 	}
-	s.passes = int(logBytes/passLogBytes) + 1
+	s.passes = int(walBytes/passWALBytes) + 1
 	return s, nil
 }
 

@@ -18,14 +18,14 @@ import (
 
 const firstFile = "partitions/00000.db"
 
-func TestLogsFillEachOthersGaps(t *testing.T) {
+func TestWALsFillEachOthersGaps(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, longLog)
+	c := newCluster(t, 3, longWAL)
 	c.fill(0, "v1")
 	c.commit(1, put("1-in parts", strings.Repeat(".", 600<<10)))
 	c.stop()
 	for i := range c.nodes {
-		c.edit(i, "log/*", flip(fmt.Sprintf("<0-%d5", i)))
+		c.edit(i, "wal/*", flip(fmt.Sprintf("<0-%d5", i)))
 	}
 	before := c.files()
 	c.wantAllCertain()
@@ -34,9 +34,9 @@ func TestLogsFillEachOthersGaps(t *testing.T) {
 	}
 }
 
-// newFlushedCluster returns a cluster whose files have 30 keys of partition 0 that its logs lack.
+// newFlushedCluster returns a cluster whose files have 30 keys of partition 0 that its WALs lack.
 func newFlushedCluster(t *testing.T, nodes int) *cluster {
-	c := newCluster(t, nodes, shortLog)
+	c := newCluster(t, nodes, shortWAL)
 	c.fill(0, "v1")
 	for _, n := range c.nodes {
 		c.flush(n, 0)
@@ -98,7 +98,7 @@ func TestOnlyFile(t *testing.T) {
 	}
 }
 
-// The node runs on after it has lost its last copy, and truncates its log.
+// The node runs on after it has lost its last copy, and truncates its WAL.
 func TestQuarantineKeepsUnflushedEntries(t *testing.T) {
 	t.Parallel()
 	for _, isReplaced := range []bool{true, false} {
@@ -113,11 +113,11 @@ func TestQuarantineKeepsUnflushedEntries(t *testing.T) {
 		}
 		c.truncate("<unflushed>")
 		c.stop()
-		r := c.salvage("with the log", c.dirs...)
+		r := c.salvage("with the WAL", c.dirs...)
 		if got := string(r.items["0-00"].Value); got != "<unflushed>" || len(r.items) != len(c.want) {
 			t.Errorf("got %d of %d values, and %.20q for the last write", len(r.items), len(c.want), got)
 		}
-		for _, pattern := range []string{"quarantine/*.log", "*/00000*.db"} {
+		for _, pattern := range []string{"quarantine/*.wal", "*/00000*.db"} {
 			for _, path := range c.glob(0, pattern) {
 				must(t, os.Remove(path))
 			}
@@ -128,7 +128,7 @@ func TestQuarantineKeepsUnflushedEntries(t *testing.T) {
 
 func TestReplacedEntryDoesNotFillGap(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, longLog)
+	c := newCluster(t, 1, longWAL)
 	c.commit(0, put("0-key", "stale"))
 	c.propose(c.nodes[0], 0, put("0-other", "uncommitted"))
 	c.epoch++
@@ -136,30 +136,30 @@ func TestReplacedEntryDoesNotFillGap(t *testing.T) {
 	c.commit(0, put("0-key", "<damaged>"))
 	c.commit(0, put("0-later", "certain"))
 	c.stop()
-	c.edit(0, "log/*", flip("<damaged>"))
+	c.edit(0, "wal/*", flip("<damaged>"))
 	if r := c.salvage("gap", c.dirs...); r.certain != 1 {
 		t.Errorf("got %d certain values, want the one after the gap", r.certain)
 	}
 }
 
-// n2 has an intact log, but the others have committed without it.
+// n2 has an intact WAL, but the others have committed without it.
 func TestLostEpochIsUncertain(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, longLog)
+	c := newCluster(t, 3, longWAL)
 	c.commit(0, put("0-key", "<stale>"))
 	c.commit(1, put("1-key", "<damaged from here>"))
 	c.adopt(c.nodes[:2]...)
 	c.commit(0, put("0-key", "current"))
 	c.stop()
 	for i := range 2 {
-		c.edit(i, "log/*.log", func(b []byte) { clear(b[bytes.Index(b, []byte("<damaged")):]) })
+		c.edit(i, "wal/*.wal", func(b []byte) { clear(b[bytes.Index(b, []byte("<damaged")):]) })
 	}
 	c.salvage("lost epoch", c.dirs...)
 }
 
 func TestStaleItemWithValidChecksumIsUncertain(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, shortLog)
+	c := newCluster(t, 1, shortWAL)
 	item := func(b []byte, value string) []byte {
 		const headerSize = 16
 		return b[bytes.Index(b, []byte(value))-headerSize:][:headerSize+len(value)]
@@ -174,10 +174,10 @@ func TestStaleItemWithValidChecksumIsUncertain(t *testing.T) {
 	c.salvage("stale item", c.dirs...)
 }
 
-// The log no longer says that the file is in the quarantine because it had diverged.
+// The WAL no longer says that the file is in the quarantine because it had diverged.
 func TestQuarantinedFileProvesNothing(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, shortLog)
+	c := newCluster(t, 3, shortWAL)
 	n := c.nodes[0]
 	n.states[0].Apply([]*entry.Entry{c.place(0, put("0-key", "wrong"))})
 	c.flush(n, 0)
@@ -192,20 +192,20 @@ func TestQuarantinedFileProvesNothing(t *testing.T) {
 	c.wantAllCertain()
 }
 
-func TestDamagedLevelIsNoOtherFormat(t *testing.T) {
+func TestDamagedClusterVersionIsNoOtherFormat(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, longLog)
+	c := newCluster(t, 1, longWAL)
 	c.commit(0, put("0-key", "value"))
 	c.stop()
-	c.edit(0, "store.json", func(b []byte) { copy(b[bytes.Index(b, []byte(`"level": `)):], `"level":9`) })
-	if r := c.salvage("level", c.dirs...); len(r.items) != 1 {
+	c.edit(0, "store.json", func(b []byte) { copy(b[bytes.Index(b, []byte(`"cluster_version": `)):], `"cluster_version":9`) })
+	if r := c.salvage("cluster-version", c.dirs...); len(r.items) != 1 {
 		t.Errorf("got %v", r.items)
 	}
 }
 
 func TestDivergedCopyIsLeftOut(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, longLog)
+	c := newCluster(t, 3, longWAL)
 	c.commit(0, put("0-key", "right"))
 	n := c.nodes[0]
 	wrong := put("0-key", "wrong")
@@ -226,7 +226,7 @@ func TestDivergedCopyIsLeftOut(t *testing.T) {
 
 func TestEarlierLineageIsLeftOut(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, longLog)
+	c := newCluster(t, 3, longWAL)
 	c.commit(0, put("0-key", "kept"))
 	n := c.nodes[0]
 	lost := put("0-key", "lost in an unsafe recovery")
@@ -243,7 +243,7 @@ func TestEarlierLineageIsLeftOut(t *testing.T) {
 
 func TestValuesKeepFormatAndTimeLeft(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, longLog)
+	c := newCluster(t, 1, longWAL)
 	c.commit(0, &entry.Entry{Kind: entry.Put, Key: []byte("0-expired"), Value: []byte("v"), Expires: 1000})
 	c.commit(0, &entry.Entry{Kind: entry.Put, Key: []byte("0-key"), Value: []byte("v"), LoggedAt: 1000, Expires: 3000, Format: "text/plain"})
 	c.stop()
@@ -255,7 +255,7 @@ func TestValuesKeepFormatAndTimeLeft(t *testing.T) {
 
 func TestOpenRejectsWrongDirectories(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 2, longLog)
+	c := newCluster(t, 2, longWAL)
 	if _, err := Open(c.dirs); !errors.Is(err, storage.ErrLocked) {
 		t.Errorf("running nodes: got %v", err)
 	}

@@ -45,7 +45,7 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 		g.Settings = partition.Settings{Partitions: 2, ReplicationFactor: 2, ExpectNodes: 2}
 		g.Start()
 		var nodes []*dataplane.DataNode
-		t.Cleanup(func() { <-time.After(time.Second) }) // the ticks of the listeners end
+		t.Cleanup(func() { <-time.After(time.Second) }) // the ticks of the listeners stop
 		for _, id := range []string{"n1", "n2"} {
 			n, err := dataplane.Start(t.Context(), dataplane.Config{
 				NodeID: partition.NodeID(id), DataDir: t.TempDir(), HTTPAddr: "127.0.0.1:0", PeerAddr: id + ":7071", Coordinators: g.PeerAddrs(), Network: g.Host(id),
@@ -101,8 +101,8 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 				t.Errorf("%s: got %+v, want %+v from 20 requests", addr, hot, want)
 			}
 		}
-		if f := getJSON[status.Report](t, servers[0], "/v1/report").Figures; f.DiskUsed <= 0 || f.DiskUsed > f.DiskTotal {
-			t.Errorf("got %+v, want the figures of the disk", f)
+		if f := getJSON[status.Report](t, servers[0], "/v1/report").Stats; f.DiskUsed <= 0 || f.DiskUsed > f.DiskTotal {
+			t.Errorf("got %+v, want the stats of the disk", f)
 		}
 
 		request(nodes[0], "GET", "")

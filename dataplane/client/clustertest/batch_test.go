@@ -63,7 +63,7 @@ func TestBatch(t *testing.T) {
 	}
 }
 
-func TestInvalidBatchIsRefused(t *testing.T) {
+func TestInvalidBatchIsRejected(t *testing.T) {
 	t.Parallel()
 	c := newRealClient(t, client.Config{})
 	for want, operations := range map[string][]client.Op{

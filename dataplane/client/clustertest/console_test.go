@@ -63,7 +63,7 @@ func TestConsoleLoadsInEveryState(t *testing.T) {
 			w := httptest.NewRecorder()
 			handler.ServeHTTP(w, httptest.NewRequest("GET", "/", http.NoBody))
 			if w.Code != want {
-				t.Errorf("a program's own server: got %d, want %d", w.Code, want)
+				t.Errorf("an application's own server: got %d, want %d", w.Code, want)
 			}
 		}
 		g.Stop(c.ID())
@@ -86,11 +86,11 @@ func TestConsoleLoadsInEveryState(t *testing.T) {
 		checkConsole(t, addr)
 		cancel()
 		<-ended
-		<-time.After(time.Second) // the ticks of the listener end
+		<-time.After(time.Second) // the ticks of the listener stop
 	})
 }
 
-// A proxy that ends TLS passes on the browser's Origin, whose scheme is not that of the server.
+// A proxy that terminates TLS passes on the browser's Origin, whose scheme is not that of the server.
 func TestConsoleMayWriteAndOtherPagesMayNot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

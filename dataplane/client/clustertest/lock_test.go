@@ -126,8 +126,8 @@ func delayedClient(t *testing.T, server string, next func() fault) *client.Clien
 	return c
 }
 
-// The answer to a repeated request is that of the first one. The lock may have another owner by then.
-func TestLateAnswerGivesNoLock(t *testing.T) {
+// The response to a retried request is that of the first one. The lock may have another owner by then.
+func TestLateResponseGivesNoLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := startInBubble(t)
@@ -148,7 +148,7 @@ func TestLateAnswerGivesNoLock(t *testing.T) {
 	})
 }
 
-// Requests and responses are delayed and lost. No program believes to have the lock while another one gets it.
+// Requests and responses are delayed and lost. No client believes to have the lock while another one gets it.
 func TestLockHasOneOwner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -181,7 +181,7 @@ func TestLockHasOneOwner(t *testing.T) {
 					owners = append(owners, l)
 					mu.Unlock()
 					select {
-					case <-l.Context().Done(): // the program leaves the key to expire
+					case <-l.Context().Done(): // the client leaves the key to expire
 					case <-time.After(rand.N(4 * time.Second)):
 						_ = l.Release(ctx)
 					}

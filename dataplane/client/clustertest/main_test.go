@@ -1,5 +1,5 @@
 // Package clustertest tests the Go client with a real node. The tests of package client itself import no
-// server: go mod tidy adds what they import to the go.sum of every program that uses the client.
+// server: go mod tidy adds what they import to the go.sum of every application that uses the client.
 package clustertest
 
 import (

@@ -41,7 +41,7 @@ func TestCommandAtNodeWithoutCoordinators(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, node := startWithCoordinator(t)
 		if got, text := send(t, "POST", node, "/v1/nodes/n9/drain", "", "Holdfast-Operation-Id", "op"); got.StatusCode != 409 || got.Header.Get("Holdfast-Operation-Id") != "op" {
-			t.Errorf("got %d %v %s, want the coordinator's refusal", got.StatusCode, got.Header, text)
+			t.Errorf("got %d %v %s, want the coordinator's rejection", got.StatusCode, got.Header, text)
 		}
 		g.Stop(g.Leader().ID())
 		if got, text := send(t, "POST", node, "/v1/nodes/n1/drain", ""); got.StatusCode != 503 || !strings.Contains(text, "Nothing was applied") {
@@ -50,7 +50,7 @@ func TestCommandAtNodeWithoutCoordinators(t *testing.T) {
 	})
 }
 
-func TestServersOfOtherProgramsGetNoRelayedRequest(t *testing.T) {
+func TestServersOfOtherApplicationsGetNoRelayedRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 1)

@@ -48,7 +48,7 @@ func TestTxn(t *testing.T) {
 		}
 	}
 	if v, err := c.Get(ctx, count); err != nil || string(v.Data) != "-9223372036854775808" {
-		t.Errorf("after refused transactions: got %v, %v, want the old count", v, err)
+		t.Errorf("after rejected transactions: got %v, %v, want the old count", v, err)
 	}
 }
 

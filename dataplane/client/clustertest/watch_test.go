@@ -88,7 +88,7 @@ func TestWatch(t *testing.T) {
 	}
 	for _, err := range c.WatchKey(ctx, "k", client.TTL(time.Second)) {
 		if !errors.Is(err, client.ErrUnavailable) {
-			t.Errorf("with an option that has no meaning: got %v, want a refusal", err)
+			t.Errorf("with an option that has no meaning: got %v, want a rejection", err)
 		}
 		break
 	}

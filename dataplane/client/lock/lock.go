@@ -1,7 +1,7 @@
 // Package lock has locks and leader elections on a Holdfast cluster.
 //
-// A lock has at most one owner. The owner renews the lock in the background, and the lock's context ends
-// before another program can get the lock. This holds while clock rates differ by less than 10 %.
+// A lock has at most one owner. The owner renews the lock in the background, and the lock's context is cancelled
+// before another client can get the lock. This holds while clock rates differ by less than 10 %.
 //
 // A lock alone does not protect data: an owner may be paused between its last look at the context and its
 // write. So what the lock protects must check the writer, by Lock.Check or by the fencing token (Kleppmann,
@@ -62,7 +62,7 @@ func keysOf(name string) (keys, error) {
 	return keys{name, "{" + name + "}lock", "{" + name + "}token"}, nil
 }
 
-// Lock is a lock that this program has acquired. It is safe for concurrent use.
+// Lock is a lock that this client has acquired. It is safe for concurrent use.
 type Lock struct {
 	client *client.Client
 	keys   keys
@@ -70,16 +70,16 @@ type Lock struct {
 	value  []byte // the lock's key has this value: a random ID, a space, and Options.Value
 	token  int64
 
-	// sentAt is when the last successful request was first sent. Its answer proves no later time: the answer
+	// sentAt is when the last successful request was first sent. Its response proves no later time: the response
 	// may be delayed, or may be the remembered result of an earlier attempt.
 	sentAt  atomic.Pointer[time.Time]
 	ctx     context.Context
 	end     context.CancelCauseFunc
-	stopped chan struct{} // renew closes stopped when it ends
+	stopped chan struct{} // renew closes stopped when it exits
 }
 
-// Acquire waits until it has the lock, or until ctx ends. ctx limits only the wait. Acquire hides failures
-// of nodes, but returns errors that no repetition changes. Call Release at the end.
+// Acquire waits until it has the lock, or until ctx is done. ctx limits only the wait. Acquire hides failures
+// of nodes, but returns errors that no retry changes. Call Release at the end.
 func Acquire(ctx context.Context, c *client.Client, name string, o Options) (*Lock, error) {
 	k, err := keysOf(name)
 	if err != nil {
@@ -105,7 +105,7 @@ func Acquire(ctx context.Context, c *client.Client, name string, o Options) (*Lo
 }
 
 // TryAcquire is Acquire without the wait. The error wraps ErrLocked if the lock has another owner, and
-// ErrLost if the answer came too late.
+// ErrLost if the response came too late.
 func TryAcquire(ctx context.Context, c *client.Client, name string, o Options) (*Lock, error) {
 	k, err := keysOf(name)
 	if err != nil {
@@ -117,7 +117,7 @@ func TryAcquire(ctx context.Context, c *client.Client, name string, o Options) (
 	}
 	sentAt := time.Now()
 	l.sentAt.Store(&sentAt)
-	attempt, cancel := context.WithTimeout(ctx, l.ttl) // a later answer would be of no use
+	attempt, cancel := context.WithTimeout(ctx, l.ttl) // a later response would be of no use
 	defer cancel()
 	result, err := c.Txn().If(client.Absent(k.lock)).Then(client.PutOp(k.lock, l.value, client.TTL(l.ttl)), client.IncrementOp(k.token, 1)).Do(attempt)
 	switch {
@@ -145,12 +145,12 @@ func (l *Lock) Token() int64 { return l.token }
 // Check returns a check for a transaction on keys with the lock's hash tag. It holds only for this owner.
 func (l *Lock) Check() client.Check { return client.Equals(l.keys.lock, l.value) }
 
-// Context returns a context that ends when the lock is lost or released. Its cause is the error of Err.
+// Context returns a context that is cancelled when the lock is lost or released. Its cause is the error of Err.
 func (l *Lock) Context() context.Context { return l.ctx }
 
-// Err returns nil while the program has the lock, and then an error that wraps ErrLost or ErrReleased. Err
+// Err returns nil while the client has the lock, and then an error that wraps ErrLost or ErrReleased. Err
 // reads the clock, so the result is right at once after a pause of the process, when the context has not
-// ended yet.
+// been cancelled yet.
 func (l *Lock) Err() error {
 	if l.timeLeft() <= 0 {
 		l.end(fmt.Errorf("lock %q: %w: it was not renewed in time", l.keys.name, ErrLost))
@@ -158,7 +158,7 @@ func (l *Lock) Err() error {
 	return context.Cause(l.ctx)
 }
 
-// Release ends the context, and then frees the lock if the lock still has this owner. After an error, the lock
+// Release cancels the context, and then frees the lock if the lock still has this owner. After an error, the lock
 // expires by itself.
 func (l *Lock) Release(ctx context.Context) error {
 	l.end(fmt.Errorf("lock %q: %w", l.keys.name, ErrReleased))

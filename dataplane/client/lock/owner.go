@@ -44,7 +44,7 @@ func (k keys) read(ctx context.Context, c *client.Client) (owner Owner, etag str
 		owner.Token, _ = strconv.ParseInt(string(token.Data), 10, 64)
 	}
 	if owner.Token <= 0 {
-		return Owner{}, "", fmt.Errorf("read lock %q: %s has no token; another program has written the lock's keys", k.name, k.token)
+		return Owner{}, "", fmt.Errorf("read lock %q: %s has no token; another client has written the lock's keys", k.name, k.token)
 	}
 	return owner, lock.ETag, nil
 }

@@ -9,13 +9,13 @@ type Counters struct {
 	MessagesDropped  prometheus.Counter
 	FramesSent       prometheus.Counter
 	FramesUnsent     prometheus.Counter
-	EntriesRefused   prometheus.Counter
+	EntriesRejected  prometheus.Counter
 	Records          prometheus.Counter
 	ExecutorSteps    prometheus.Counter
 
-	Reads               [reads]prometheus.Counter    // the reads of this node's clients
-	OperationsRefused   [refusals]prometheus.Counter // the index is a Refusal
-	OperationsForwarded prometheus.Counter           // the operations that other nodes forwarded to this one
+	Reads               [reads]prometheus.Counter      // the reads of this node's clients
+	OperationsRejected  [rejections]prometheus.Counter // the index is a Rejection
+	OperationsForwarded prometheus.Counter             // the operations that other nodes forwarded to this one
 
 	Takeovers         prometheus.Counter
 	LearnersGivenUp   prometheus.Counter
@@ -29,29 +29,29 @@ type Counters struct {
 	CoordinatorConnected *prometheus.GaugeVec // the label is the coordinator's address
 }
 
-// Refusal is the reason why an operation was refused for backpressure.
-type Refusal int
+// Rejection is the reason why an operation was rejected for backpressure.
+type Rejection int
 
-// The refusals.
+// The rejections.
 const (
-	RefusedByInbox  Refusal = iota // an executor's inbox was full
-	RefusedByLink                  // too many bytes waited for another node
-	RefusedByMemory                // a node that must log the write had too little memory
-	RefusedByDisk                  // a node that must log the write had too little disk space
-	refusals
+	RejectedByInbox  Rejection = iota // an executor's inbox was full
+	RejectedByLink                    // too many bytes waited for another node
+	RejectedByMemory                  // a node that must log the write had too little memory
+	RejectedByDisk                    // a node that must log the write had too little disk space
+	rejections
 )
 
-var refusalNames = [refusals]string{"inbox", "link", "memory", "disk"}
+var rejectionNames = [rejections]string{"inbox", "link", "memory", "disk"}
 
-// Read says whether a node answered a linearizable read from its own replica, or why not.
+// Read says whether a node served a linearizable read from its own replica, or why not.
 type Read int
 
 // The reads.
 const (
-	ReadForwarded Read = iota // the primary answers, because this node has neither a lease nor a read grant
-	ReadDirty                 // the primary answers, because the key has an unapplied entry (R1)
-	ReadTTL                   // the primary answers, because it decides whether the value has expired
-	ReadLocal                 // this node answers
+	ReadForwarded Read = iota // the primary serves it, because this node has neither a lease nor a read grant
+	ReadDirty                 // the primary serves it, because the key has an unapplied entry (R1)
+	ReadTTL                   // the primary serves it, because it decides whether the value has expired
+	ReadLocal                 // this node serves it
 	reads
 )
 
@@ -65,8 +65,8 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 		ExecutorSteps:       r.Counter("executor_steps_total", "Batches of inputs that the executors have handled."),
 		FramesSent:          r.Counter("replication_frames_total", "Frames of replication messages sent to other nodes."),
 		FramesUnsent:        r.Counter("replication_frames_unsent_total", "Frames of replication messages lost because there was no connection, or too many bytes waited for it."),
-		EntriesRefused:      r.Counter("replication_entries_refused_total", "Replication messages refused because their entries had a gap or were out of order. None of the entries was written."),
-		Records:             r.Counter("replication_records_total", "Records written to the log: entries and adopted epochs."),
+		EntriesRejected:     r.Counter("replication_entries_rejected_total", "Replication messages rejected because their entries had a gap or were out of order. None of the entries was written."),
+		Records:             r.Counter("replication_records_total", "Records written to the WAL: entries and adopted epochs."),
 		OperationsForwarded: r.Counter("operations_forwarded_in_total", "Operations that other nodes forwarded to this one."),
 		Takeovers:           r.Counter("takeovers_total", "Partitions that this node began to serve as primary."),
 		LearnersGivenUp:     r.Counter("learners_given_up_total", "How often a learner was paused because it was slower than the writes."),
@@ -87,16 +87,16 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 		}
 	}
 	routes := r.CounterVec("reads_total",
-		"Linearizable reads of this node's clients. Route local: answered by this node's replica. Others were sent to the primary, because "+
+		"Linearizable reads of this node's clients. Route local: served by this node's replica. Others were sent to the primary, because "+
 			"the key has an unapplied write (dirty), the value has a TTL (ttl), or this node has neither a lease nor a read grant (forwarded).", "route")
 	for read, name := range readNames {
 		n.Reads[read] = routes.WithLabelValues(name)
 	}
-	refused := r.CounterVec("operations_refused_total",
-		"Operations refused for backpressure, by cause: an executor's inbox is full (inbox), too many bytes wait for another node (link), "+
+	rejected := r.CounterVec("operations_rejected_total",
+		"Operations rejected for backpressure, by cause: an executor's inbox is full (inbox), too many bytes wait for another node (link), "+
 			"or a node that must log the write has too little memory or disk space (memory, disk).", "cause")
-	for cause, name := range refusalNames {
-		n.OperationsRefused[cause] = refused.WithLabelValues(name)
+	for cause, name := range rejectionNames {
+		n.OperationsRejected[cause] = rejected.WithLabelValues(name)
 	}
 	checks := r.CounterVec("hash_checks_total", "Comparisons of the hashes of a partition's replicas, by result.", "result")
 	n.HashesEqual = checks.WithLabelValues("equal")

@@ -1,6 +1,6 @@
 // Package metrics registers the metrics of a data node with Prometheus. Counters has the counters of
 // the node itself. Storage and gateway register their own with a Registry. Counters and histograms
-// belong to the process: they continue when a node ends and another one starts in the same process.
+// belong to the process: they continue when a node stops and another one starts in the same process.
 package metrics
 
 import (

@@ -16,7 +16,7 @@ func valueOf(t *testing.T, c prometheus.Metric) float64 {
 	return m.GetCounter().GetValue()
 }
 
-// A node ends, and another one starts in the same process.
+// A node stops, and another one starts in the same process.
 func TestCountersContinueAcrossNodes(t *testing.T) {
 	t.Parallel()
 	process := prometheus.NewRegistry()

@@ -145,14 +145,14 @@ func BenchmarkGetRandom(b *testing.B) {
 	runtime.GC()
 	b.ReportAllocs()
 	var key []byte
-	before := processorTime()
+	before := cpuTime()
 	for b.Loop() {
 		key = fmt.Appendf(key[:0], "key-%06d", 1+rand.IntN(keys))
 		if _, _, ok, err := all[rand.IntN(partitions)].Get(key); !ok || err != nil {
 			b.Fatal(ok, err)
 		}
 	}
-	b.ReportMetric(float64((processorTime()-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
+	b.ReportMetric(float64((cpuTime()-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
 	b.ReportMetric(float64((e.measureFiles()+e.retention.bytes())>>20), "MiB-stored")
 }
 
@@ -218,13 +218,13 @@ func BenchmarkManyKeys(b *testing.B) {
 	measure := func(name string, operation func(id partition.ID) error) {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
-			before := processorTime()
+			before := cpuTime()
 			for n := range b.N {
 				if err := operation(partition.ID(n / flushed % partitions)); err != nil {
 					b.Fatal(err)
 				}
 			}
-			b.ReportMetric(float64((processorTime()-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
+			b.ReportMetric(float64((cpuTime()-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
 			b.ReportMetric(float64(e.measureFiles()>>20), "MiB-stored")
 		})
 	}
@@ -244,9 +244,9 @@ func BenchmarkManyKeys(b *testing.B) {
 	})
 }
 
-// BenchmarkOpen replays a log of a million records.
+// BenchmarkOpen replays a WAL of a million records.
 func BenchmarkOpen(b *testing.B) {
-	o := Options{Dir: b.TempDir(), NodeID: "n1", DiskReserve: 1, LogRetention: 1 << 40, MemtableSize: 1 << 40}
+	o := Options{Dir: b.TempDir(), NodeID: "n1", DiskReserve: 1, WALRetention: 1 << 40, MemtableSize: 1 << 40}
 	e, err := Open(o)
 	if err != nil {
 		b.Fatal(err)
@@ -261,7 +261,7 @@ func BenchmarkOpen(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		b.ReportMetric(float64(e.retention.bytes())/1e6, "MB-log")
+		b.ReportMetric(float64(e.retention.bytes())/1e6, "MB-WAL")
 		b.StopTimer()
 		if got := len(e.TakeRecovered()[0].Log); got != 1_000_000 {
 			b.Fatal(got)
@@ -289,13 +289,13 @@ func BenchmarkCopy(b *testing.B) {
 			}
 			b.SetBytes(all)
 			b.ReportAllocs()
-			before := processorTime()
+			before := cpuTime()
 			for b.Loop() {
 				if err := copyOnce(from, to); err != nil {
 					b.Fatal(err)
 				}
 			}
-			b.ReportMetric(float64((processorTime()-before).Microseconds())/float64(b.N)/(all>>20), "cpu-us/MiB")
+			b.ReportMetric(float64((cpuTime()-before).Microseconds())/float64(b.N)/(all>>20), "cpu-us/MiB")
 		})
 	}
 }
@@ -326,7 +326,7 @@ func copyOnce(from, to *Engine) (err error) {
 	return err
 }
 
-func processorTime() time.Duration {
+func cpuTime() time.Duration {
 	var u syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u)
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())

@@ -99,7 +99,7 @@ func (c *compaction) install() error {
 	return nil
 }
 
-// failRename ends the engine: either file may have the name after a crash, so no flush may write
+// failRename stops the engine: either file may have the name after a crash, so no flush may write
 // to either file. Both have the same content now.
 func (c *compaction) failRename(err error) error {
 	err = fmt.Errorf("compact %s: %w", c.partition.id, err)

@@ -238,7 +238,7 @@ func TestReplicaReplacedDuringCompaction(t *testing.T) {
 }
 
 // TestReadRetriesAfterCompaction reads from a file that a compaction has replaced and closed. The
-// read must be repeated with the new file.
+// read must be retried with the new file.
 func TestReadRetriesAfterCompaction(t *testing.T) {
 	t.Parallel()
 	f, p := manyValues(t, smallOptions(t.TempDir()), 100)
@@ -252,15 +252,15 @@ func TestReadRetriesAfterCompaction(t *testing.T) {
 		return err != nil
 	})
 	if !p.wasCompacted(old, err) {
-		t.Errorf("a read of the old file that fails with %q is not repeated", err)
+		t.Errorf("a read of the old file that fails with %q is not retried", err)
 	}
 	if p.wasCompacted(p.currentFile(), err) {
-		t.Error("a failed read of the current file is repeated forever")
+		t.Error("a failed read of the current file is retried forever")
 	}
 }
 
-// TestLookupsSucceedDuringCompactions looks up a value and an idempotency result again and again
-// while the file is compacted. A lookup that met the old file must be repeated with the new one.
+// TestLookupsSucceedDuringCompactions looks up a value and an idempotency result repeatedly
+// while the file is compacted. A lookup that met the old file must be retried with the new one.
 func TestLookupsSucceedDuringCompactions(t *testing.T) {
 	t.Parallel()
 	f := open(t, smallOptions(t.TempDir()))

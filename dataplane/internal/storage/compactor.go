@@ -21,7 +21,7 @@ const (
 	// compactRetryDelay is how long a file is skipped after its compaction failed.
 	compactRetryDelay = time.Minute
 	// fullDiskFlushInterval is the time between flushes of all partitions while the disk is full.
-	// Deletes free no pages before their flush, and the log is truncated only after flushes.
+	// Deletes free no pages before their flush, and the WAL is truncated only after flushes.
 	fullDiskFlushInterval = 5 * time.Second
 	// urgentRateFactor is how many times faster files are compacted while the disk is full, and
 	// on request.
@@ -31,7 +31,7 @@ const (
 	replacedFilePollInterval = 100 * time.Millisecond
 )
 
-// errNoSpace ends a compaction that would take disk space from the log.
+// errNoSpace ends a compaction that would take disk space from the WAL.
 var errNoSpace = errors.New("the disk became too full")
 
 // compactor compacts partition files that have much free space, one at a time. It has one
@@ -45,7 +45,7 @@ type compactor struct {
 	candidates    map[partition.ID]*compactionCandidate
 	lastFlush     time.Time // when flushAll last ended
 	warnedNoSpace bool      // the compactor has logged that the disk is too full for compactions
-	keepFree      int64     // disk space that compactions leave for the log and for flushes, in bytes
+	keepFree      int64     // disk space that compactions leave for the WAL and for flushes, in bytes
 
 	unfinishedBytes atomic.Int64 // size of the file that is being written
 	reclaimable     atomic.Int64 // estimate of what compactions would free, in bytes
@@ -136,7 +136,7 @@ func (c *compactor) freeSpace() int64 {
 }
 
 // chooseKeepFree sets keepFree to a quarter of the disk reserve. If the disk is full and need
-// bytes do not fit, keepFree is a sixteenth, which is four files of the log by default. Flushes of accepted
+// bytes do not fit, keepFree is a sixteenth, which is four WAL segments by default. Flushes of accepted
 // writes may have used the rest, and only a compaction can free space then.
 func (c *compactor) chooseKeepFree(need int64) {
 	c.keepFree = c.engine.options.DiskReserve / 4

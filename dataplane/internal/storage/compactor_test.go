@@ -43,7 +43,7 @@ func TestDeletesFreeFullDisk(t *testing.T) {
 		const reserve = 24 << 20
 		o := smallOptions(t.TempDir())
 		o.MemtableSize = 1 << 20
-		o.LogRetention = 1 << 20
+		o.WALRetention = 1 << 20
 		o.DiskReserve = reserve
 		o.ScrubRate = -1
 		o.CompactRate = 0
@@ -51,7 +51,7 @@ func TestDeletesFreeFullDisk(t *testing.T) {
 		f := open(t, o)
 		partitions := map[partition.ID]*Partition{1: f.CreatePartition(1, lineage), 2: f.CreatePartition(2, lineage), 3: f.CreatePartition(3, lineage)}
 		count := uint64(0)
-		// The engine notices the full disk a little later, and log truncation may free space in
+		// The engine notices the full disk a little later, and WAL truncation may free space in
 		// between.
 		waittest.Eventually(t, "the disk is full", func() bool {
 			if free, err := o.FreeSpace(o.Dir); err != nil || free < reserve {

@@ -13,11 +13,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// These tests know only that the log is in files. They destroy one block of a file at a time.
+// These tests know only that the WAL is in files. They destroy one block of a file at a time.
 
-// logWithTruncatedPart returns the directory of a crashed engine. Partition 1 has the acknowledged entries
-// up to last. The log's first files are truncated, but the crash has undone their removal.
-func logWithTruncatedPart(t *testing.T, o Options) (dir string, last uint64, truncated int) {
+// walWithTruncatedPart returns the directory of a crashed engine. Partition 1 has the acknowledged entries
+// up to last. The WAL's first segments are truncated, but the crash has undone their removal.
+func walWithTruncatedPart(t *testing.T, o Options) (dir string, last uint64, truncated int) {
 	t.Helper()
 	f := open(t, o)
 	p := f.CreatePartition(1, lineage)
@@ -32,15 +32,15 @@ func logWithTruncatedPart(t *testing.T, o Options) (dir string, last uint64, tru
 	if err := f.flush(1, false); err != nil {
 		t.Fatal(err)
 	}
-	synctest.Wait() // the flusher truncates the log
+	synctest.Wait() // the flusher truncates the WAL
 	write(20)
 	<-time.After(2 * idleAfter)
 	synctest.Wait()
 	dir = crashImage(t, f.dir)
-	first := filepath.Base(logFiles(t, dir)[0])
-	for _, path := range logFiles(t, before) {
+	first := filepath.Base(segmentPaths(t, dir)[0])
+	for _, path := range segmentPaths(t, before) {
 		if name := filepath.Base(path); name < first {
-			copyFile(t, path, filepath.Join(dir, "log", name))
+			copyFile(t, path, filepath.Join(dir, "wal", name))
 			truncated++
 		}
 	}
@@ -70,27 +70,27 @@ func recoverTwice(t *testing.T, o Options) (last uint64, err error) {
 	return last, nil
 }
 
-// A damaged block in a part of the log that is not needed changes nothing. Any other one is noticed, or has no
+// A damaged block in a part of the WAL that is not needed changes nothing. Any other one is noticed, or has no
 // acknowledged entry.
-func TestDamagedBlockOfLog(t *testing.T) {
+func TestDamagedBlockOfWAL(t *testing.T) {
 	t.Parallel()
 	for name, fileBytes := range map[string]int64{"in the last file": 20 << 10, "in an earlier file": 6 << 10} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				o := smallOptions(t.TempDir())
-				o.logFileBytes = fileBytes
+				o.segmentBytes = fileBytes
 				o.ScrubRate = -1
-				dir, want, truncated := logWithTruncatedPart(t, o)
+				dir, want, truncated := walWithTruncatedPart(t, o)
 				ignored := 0
 				noticed := 0
-				for n, path := range logFiles(t, dir) {
+				for n, path := range segmentPaths(t, dir) {
 					content := readFile(t, path)
 					for at := 0; at < len(bytes.TrimRight(content, "\x00")); at += diskBlockSize {
 						o.Dir = crashImage(t, dir)
 						damaged := bytes.Clone(content)
 						copy(damaged[at:], bytes.Repeat([]byte{byte(at / diskBlockSize % 2 * 0x5a)}, diskBlockSize))
-						if err := os.WriteFile(logFiles(t, o.Dir)[n], damaged, 0o600); err != nil {
+						if err := os.WriteFile(segmentPaths(t, o.Dir)[n], damaged, 0o600); err != nil {
 							t.Fatal(err)
 						}
 						isNeeded := n >= truncated
@@ -112,12 +112,12 @@ func TestDamagedBlockOfLog(t *testing.T) {
 	}
 }
 
-// The scrub finds a damaged block, and repairs the log. The block must not matter at the next starts.
-func TestRepairedLogSurvivesRestarts(t *testing.T) {
+// The scrub finds a damaged block, and repairs the WAL. The block must not matter at the next starts.
+func TestRepairedWALSurvivesRestarts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := smallOptions(t.TempDir())
-		o.logFileBytes = 1 << 20
+		o.segmentBytes = 1 << 20
 		o.ScrubRate = -1
 		f := open(t, o)
 		p := f.CreatePartition(1, lineage)
@@ -125,9 +125,9 @@ func TestRepairedLogSurvivesRestarts(t *testing.T) {
 			f.write(1, p, e)
 		}
 		for at := range 512 {
-			writeByte(t, logFiles(t, f.dir)[0], at, 0)
+			writeByte(t, segmentPaths(t, f.dir)[0], at, 0)
 		}
-		f.scrubber().scrubLog()
+		f.scrubber().scrubWAL()
 		<-time.After(idleAfter / 2) // for the repair
 		f.write(1, p, put(11, "a", "acknowledged"))
 		o.Dir = crashImage(t, f.dir)

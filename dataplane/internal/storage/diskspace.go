@@ -41,7 +41,7 @@ type diskMonitor struct {
 }
 
 // DiskFull reports whether the disk has less free space than Options.DiskReserve. The caller
-// should refuse writes. The caller may accept deletes, which take little space, and compactions then free
+// should reject writes. The caller may accept deletes, which take little space, and compactions then free
 // more.
 func (e *Engine) DiskFull() bool {
 	lastNoSpace := e.disk.lastNoSpace.Load()
@@ -130,7 +130,7 @@ type watchedPath struct {
 }
 
 func (e *Engine) recordWatchedPaths() error {
-	for _, name := range []string{"lock", "log", "partitions"} {
+	for _, name := range []string{"lock", "wal", "partitions"} {
 		path := filepath.Join(e.options.Dir, name)
 		info, err := os.Stat(path)
 		if err != nil {
@@ -153,15 +153,15 @@ func (e *Engine) checkWatchedPaths() error {
 	return nil
 }
 
-// onLogBlocked handles a log write that failed for lack of space or another resource. The log
-// writer retries the write after wait. On a full disk the reserve makes room.
-func (e *Engine) onLogBlocked(wait time.Duration, err error) {
+// onWALBlocked handles a WAL write that failed for lack of space or another resource. The WAL
+// writer retries the write after wait. On a full disk the reserve frees space.
+func (e *Engine) onWALBlocked(wait time.Duration, err error) {
 	if disk.IsFull(err) {
 		e.noteDiskFull()
 		e.releaseReserve()
 	}
-	if wait == minLogRetryDelay {
-		e.options.Logger.Warn("log write failed; retrying, and all writes wait for it", "err", err)
+	if wait == minWALRetryDelay {
+		e.options.Logger.Warn("WAL write failed; retrying, and all writes wait for it", "err", err)
 	}
 }
 
@@ -182,13 +182,13 @@ func (e *Engine) measureDisk() {
 		return
 	}
 	if full {
-		e.options.Logger.Warn("disk nearly full, or out of inodes; writes are refused until enough space is free", "free", free, "reserve", e.options.DiskReserve, "resume", e.options.DiskResume)
+		e.options.Logger.Warn("disk nearly full, or out of inodes; writes are rejected until enough space is free", "free", free, "reserve", e.options.DiskReserve, "resume", e.options.DiskResume)
 	} else {
 		e.options.Logger.Info("disk has free space again; writes are accepted", "free", free)
 	}
 }
 
-// reserveFile takes disk space that is freed when the disk is full: enough for one file of the log and
+// reserveFile takes disk space that is freed when the disk is full: enough for one WAL segment and
 // the other files that a start writes. So a node can start on a full disk, and deletes still work.
 const reserveFile = "reserve"
 
@@ -217,6 +217,6 @@ func (e *Engine) releaseReserve() bool {
 		return false
 	}
 	_ = datadir.SyncDir(e.options.Dir) // some file systems free the blocks only then
-	e.options.Logger.Warn("disk full: reserve file removed to make room for the log", "file", e.options.reservePath())
+	e.options.Logger.Warn("disk full: reserve file removed to free space for the WAL", "file", e.options.reservePath())
 	return true
 }

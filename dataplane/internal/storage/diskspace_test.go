@@ -54,11 +54,11 @@ func TestDiskWithoutInodesIsFull(t *testing.T) {
 // The engine must fail, because the next start would not find what is written now.
 func TestRemovedDataDirectoryStopsEngine(t *testing.T) {
 	t.Parallel()
-	for what, harm := range map[string]func(dir string) error{
+	for what, inject := range map[string]func(dir string) error{
 		"removed": os.RemoveAll,
 		"moved":   func(dir string) error { return os.Rename(dir, dir+".away") },
-		"its log removed": func(dir string) error {
-			return os.RemoveAll(filepath.Join(dir, "log"))
+		"its WAL removed": func(dir string) error {
+			return os.RemoveAll(filepath.Join(dir, "wal"))
 		},
 		"replaced by a copy": func(dir string) error {
 			return errors.Join(os.Rename(dir, dir+".away"), os.CopyFS(dir, os.DirFS(dir+".away")))
@@ -77,7 +77,7 @@ func TestRemovedDataDirectoryStopsEngine(t *testing.T) {
 				_, err := os.Stat(filepath.Join(o.Dir, reserveFile))
 				return err == nil
 			})
-			if err := harm(o.Dir); err != nil {
+			if err := inject(o.Dir); err != nil {
 				t.Fatal(err)
 			}
 			select {

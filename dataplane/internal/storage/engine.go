@@ -1,4 +1,4 @@
-// Package storage keeps the replicas of one data node in one directory: a log that all partitions
+// Package storage keeps the replicas of one data node in one directory: a write-ahead log (WAL) that all partitions
 // share (package wal), a memtable for each partition, and a file for each partition (package
 // partitionfile). This package is the engine that puts them together. The data node calls
 // Engine; replicas read and apply through their Partition. The package knows no replication
@@ -26,7 +26,7 @@ var (
 	ErrCorrupt = disk.ErrCorrupt
 	// ErrNoReplica is the error for a partition that has no replica in the data directory.
 	ErrNoReplica = errors.New("no replica of the partition here")
-	// ErrClosed is the error after Close and after a failed log write, and of a Snapshot that has
+	// ErrClosed is the error after Close and after a failed WAL write, and of a Snapshot that has
 	// ended.
 	ErrClosed = disk.ErrClosed
 	// ErrLocked is the error of Open while another process uses the data directory.
@@ -41,23 +41,23 @@ var (
 
 // Engine is an open data directory. All methods are safe for concurrent use.
 type Engine struct {
-	options       Options
-	lock          *flock.Flock
-	identity      *identityFile
-	levels        levels
-	log           *wal.Log
-	manifest      *manifest
-	retention     *retention
-	writer        *logWriter
-	flusher       *flusher
-	compactor     *compactor
-	metrics       *storageMetrics
-	disk          diskMonitor
-	backpressure  backpressure
-	memtableBytes atomic.Int64 // size of all memtables
-	onFlushed     atomic.Pointer[func(id partition.ID, sequence uint64)]
-	failOnce      sync.Once
-	tasks         sync.WaitGroup // all goroutines of the engine; Close waits for each
+	options         Options
+	lock            *flock.Flock
+	identity        *identityFile
+	clusterVersions clusterVersions
+	wal             *wal.Log
+	manifest        *manifest
+	retention       *retention
+	writer          *walWriter
+	flusher         *flusher
+	compactor       *compactor
+	metrics         *storageMetrics
+	disk            diskMonitor
+	backpressure    backpressure
+	memtableBytes   atomic.Int64 // size of all memtables
+	onFlushed       atomic.Pointer[func(id partition.ID, sequence uint64)]
+	failOnce        sync.Once
+	tasks           sync.WaitGroup // all goroutines of the engine; Close waits for each
 
 	mu        sync.Mutex // mu guards the fields below
 	handles   map[partition.ID]*partitionHandle
@@ -105,41 +105,41 @@ func (e *Engine) LostReplicas() []LostReplica {
 	return e.lost
 }
 
-// Append queues records for the log and returns at once. done is called on the log writer's
+// Append queues records for the WAL and returns at once. done is called on the WAL writer's
 // goroutine once all records are synced, and must not block. For one partition, done calls have
 // the order of the Append calls; small records may overtake large values of other partitions.
-// Once Close has returned or a log write has failed, done is never called. The engine keeps the
+// Once Close has returned or a WAL write has failed, done is never called. The engine keeps the
 // records and never changes a record; nor may the caller.
 func (e *Engine) Append(records []entry.Record, done func()) {
 	for i := range records {
 		if r := &records[i]; r.Entry != nil {
-			raise(&e.levels.queued, r.Entry.Level)
+			raise(&e.clusterVersions.queued, r.Entry.ClusterVersion)
 		}
 	}
 	e.writer.append(appendRequest{records: records, done: done})
 }
 
 // SetOnFlushed sets a callback for flushed entries: the partition's file has all entries up to
-// sequence, and the log need not keep these entries. The flusher's goroutine calls f.
+// sequence, and the WAL need not keep these entries. The flusher's goroutine calls f.
 func (e *Engine) SetOnFlushed(f func(id partition.ID, sequence uint64)) { e.onFlushed.Store(&f) }
 
-// LogQueueAge returns how long the oldest append has waited for its fsync; 0 if none waits.
-func (e *Engine) LogQueueAge() time.Duration { return e.writer.queueAge() }
+// WALQueueAge returns how long the oldest append has waited for its fsync; 0 if none waits.
+func (e *Engine) WALQueueAge() time.Duration { return e.writer.queueAge() }
 
-// LogStall returns how long the disk seems to hang. The result is the larger of two times: the age of the
+// WALStall returns how long the disk seems to hang. The result is the larger of two times: the age of the
 // running group commit, and the age of the oldest append minus 3 s. The result is 0 if nothing waits.
-func (e *Engine) LogStall() time.Duration { return e.writer.stall() }
+func (e *Engine) WALStall() time.Duration { return e.writer.stall() }
 
 // MemtableBytes returns the size of all memtables.
 func (e *Engine) MemtableBytes() int64 { return e.memtableBytes.Load() }
 
 // MemoryFull reports whether flushes fall behind writes, so that too many unflushed entries are
-// in memory. The caller should refuse writes until MemoryFull returns false.
+// in memory. The caller should reject writes until MemoryFull returns false.
 func (e *Engine) MemoryFull() bool {
 	return e.backpressure.all.update(e.retention.unflushedBytes.Load())
 }
 
-// MemoryNearlyFull reports whether the caller should refuse large values. The method returns true earlier
+// MemoryNearlyFull reports whether the caller should reject large values. The method returns true earlier
 // than MemoryFull.
 func (e *Engine) MemoryNearlyFull() bool {
 	return e.backpressure.large.update(e.retention.unflushedBytes.Load())
@@ -153,8 +153,8 @@ func (e *Engine) fail(err error) {
 	})
 }
 
-// Close writes the queued appends to the log, unless the log waits for disk space, and closes the
-// directory. It flushes no memtable: the next Open recovers the entries from the log.
+// Close writes the queued appends to the WAL, unless the WAL waits for disk space, and closes the
+// directory. It flushes no memtable: the next Open recovers the entries from the WAL.
 func (e *Engine) Close() error {
 	e.mu.Lock()
 	if e.closed {
@@ -169,11 +169,11 @@ func (e *Engine) Close() error {
 	e.tasks.Wait()
 	errs := []error{e.closeFiles()}
 	errs = append(errs, e.identity.update(func(s *storeState) error {
-		s.LogEnd = e.log.LastIndex()
+		s.WALEnd = e.wal.LastIndex()
 		return nil
 	}))
 	e.metrics.registry.Close()
-	return errors.Join(append(errs, e.log.Close(), e.lock.Unlock())...)
+	return errors.Join(append(errs, e.wal.Close(), e.lock.Unlock())...)
 }
 
 // sleep waits for a time. It returns false if quit is closed first.
@@ -186,8 +186,8 @@ func sleep(quit <-chan struct{}, d time.Duration) bool {
 	}
 }
 
-// backpressure decides when to refuse writes because of unflushed entries in memory. Large values
-// are refused first, which leaves room for small ones. Writes resume well below the limit, so
+// backpressure decides when to reject writes because of unflushed entries in memory. Large values
+// are rejected first, which leaves space for small ones. Writes resume well below the limit, so
 // that the flusher can catch up.
 type backpressure struct{ large, all hysteresis }
 

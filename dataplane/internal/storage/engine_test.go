@@ -92,7 +92,7 @@ func TestAppendCallbacksInOrder(t *testing.T) {
 	if !slices.IsSorted(got) || len(got) != 200 {
 		t.Errorf("%d callbacks in order %v, want 200 in order", len(got), got)
 	}
-	waittest.Eventually(t, "no append waits", func() bool { return f.LogStall() == 0 })
+	waittest.Eventually(t, "no append waits", func() bool { return f.WALStall() == 0 })
 }
 
 func TestIdentity(t *testing.T) {
@@ -222,7 +222,7 @@ func TestLateDropKeepsNewerReplica(t *testing.T) {
 	}
 }
 
-// TestIdentityAfterClose checks that the longest promise and the end of the log are in
+// TestIdentityAfterClose checks that the longest promise and the end of the WAL are in
 // store.json.
 func TestIdentityAfterClose(t *testing.T) {
 	t.Parallel()
@@ -238,12 +238,12 @@ func TestIdentityAfterClose(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s := id.get(); s.HeldPromise != 5*time.Second || s.LogEnd != f.log.LastIndex() {
-		t.Errorf("identity %+v, want promise 5s and log end %d", s, f.log.LastIndex())
+	if s := id.get(); s.HeldPromise != 5*time.Second || s.WALEnd != f.wal.LastIndex() {
+		t.Errorf("identity %+v, want promise 5s and WAL end %d", s, f.wal.LastIndex())
 	}
 }
 
-// TestBitFlipsInStoreFile flips every bit of store.json. The file must be refused each time.
+// TestBitFlipsInStoreFile flips every bit of store.json. The file must be rejected each time.
 func TestBitFlipsInStoreFile(t *testing.T) {
 	t.Parallel()
 	f := open(t, smallOptions(t.TempDir()))

@@ -138,7 +138,7 @@ func checkFailedFlush(t *testing.T, random *rand.Rand, size int, what string, in
 	// A torn write can hold the whole meta record. bbolt then sees the commit, which must not be retried.
 	isVisible := failed != nil && strings.Contains(failed.Error(), "the page cache has it")
 	if retried := (want == syscall.ENOSPC || want == errAny) && !isVisible; (failed == nil) != (retried || want == nil) {
-		t.Errorf("%s: engine failed with %v; want that only for faults that cannot be retried", what, failed)
+		t.Errorf("%s: engine failed with %v; want that only for errors that cannot be retried", what, failed)
 	}
 	check := func(what string, p *Partition) {
 		t.Helper()

@@ -35,7 +35,7 @@ func (e *Engine) flush(id partition.ID, force bool) error {
 	for {
 		b, ok := p.beginFlush(force)
 		if !ok {
-			return p.flushFault()
+			return p.checkFlushable()
 		}
 		retry := b.retry
 		if err := e.writeFlush(h, p, &b); err != nil {
@@ -52,7 +52,7 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 	start := time.Now()
 	f := p.file // fileMu guards changes of p.file
 	created := f == nil
-	if err := e.storeQueuedLevel(); err != nil { // a learner may apply entries before its log has them
+	if err := e.storeQueuedClusterVersion(); err != nil { // a learner may apply entries before its WAL has them
 		return err
 	}
 	if created {
@@ -61,10 +61,10 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 		}
 	}
 	meta, _ := e.manifest.get(p.id)
-	b.Meta.Level = e.Level()
+	b.Meta.ClusterVersion = e.ClusterVersion()
 	b.Meta.Store = e.identity.get().StoreID
 	b.Meta.Lineage = meta.lineage
-	b.Meta.LogEnd = e.log.LastIndex()
+	b.Meta.WALEnd = e.wal.LastIndex()
 	b.nextExpiry, err = f.Write(&b.Flush, e.options.flushStepBytes)
 	if err == nil && created {
 		err = e.syncPartitions()
@@ -91,7 +91,7 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 
 // flushFailed handles an error of writeFlush and returns the error of the flush.
 func (e *Engine) flushFailed(p *Partition, b *flushBatch, err error) error {
-	switch retired := p.flushFault(); {
+	switch retired := p.checkFlushable(); {
 	case retired != nil: // the replica was dropped or replaced, and its file closed
 		return retired
 	case errors.Is(err, ErrClosed):
@@ -115,7 +115,7 @@ func (e *Engine) flushFailed(p *Partition, b *flushBatch, err error) error {
 	return err
 }
 
-// notifyFlushDone tells the flusher that the flushed record is synced. It runs on the log
+// notifyFlushDone tells the flusher that the flushed record is synced. It runs on the WAL
 // writer's goroutine and must not block.
 func (e *Engine) notifyFlushDone(n flushDone) {
 	f := e.flusher
@@ -217,8 +217,8 @@ func (p *Partition) disableFlush(err error) {
 	p.flushErr = err
 }
 
-// flushFault returns why no flush is possible any more, or nil.
-func (p *Partition) flushFault() error {
+// checkFlushable returns why no flush is possible any more, or nil.
+func (p *Partition) checkFlushable() error {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
 	if p.retired {

@@ -158,7 +158,7 @@ func TestReplicaReplacedDuringFlush(t *testing.T) {
 	}
 }
 
-// When the log has waited for disk space, the records of many flushes are synced at once. The log must not keep the
+// When the WAL has waited for disk space, the records of many flushes are synced at once. The WAL must not keep the
 // entries of any of them.
 func TestNoFlushIsForgotten(t *testing.T) {
 	t.Parallel()

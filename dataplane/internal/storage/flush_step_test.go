@@ -40,7 +40,7 @@ func mixedEntries(last uint64) (entries []*entry.Entry) {
 }
 
 // TestFlushStepsAreConsistent fills the disk at each write of a large flush. A crash must then leave
-// a file as after a whole flush of fewer entries, and the other entries in the log. The retry must
+// a file as after a whole flush of fewer entries, and the other entries in the WAL. The retry must
 // continue behind the last step.
 func TestFlushStepsAreConsistent(t *testing.T) {
 	t.Parallel()
@@ -60,7 +60,7 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 		t.Helper()
 		got, want := f.Meta(), want[f.Meta().Applied.Sequence]
 		got.Store = want.Store
-		got.LogEnd = want.LogEnd
+		got.WALEnd = want.WALEnd
 		if got != want {
 			t.Fatalf("%s: the file has %+v, want %+v", what, got, want)
 		}

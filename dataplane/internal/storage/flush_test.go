@@ -18,15 +18,15 @@ import (
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
-// TestFlusherKeepsLimits writes until the flusher must flush and truncate the log by itself, to
-// keep MemtableSize or LogRetention. A restart must recover everything.
+// TestFlusherKeepsLimits writes until the flusher must flush and truncate the WAL by itself, to
+// keep MemtableSize or WALRetention. A restart must recover everything.
 func TestFlusherKeepsLimits(t *testing.T) {
 	t.Parallel()
 	for name, limit := range map[string]func(*Options){
 		"memory": func(o *Options) { o.MemtableSize = 64 << 10 },
-		"log": func(o *Options) {
-			o.LogRetention = 128 << 10
-			o.logFileBytes = 4 << 10
+		"wal": func(o *Options) {
+			o.WALRetention = 128 << 10
+			o.segmentBytes = 4 << 10
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -58,7 +58,7 @@ func TestFlusherKeepsLimits(t *testing.T) {
 				}
 			}
 			waittest.Eventually(t, "the limits are kept", func() bool {
-				return f.MemtableBytes() < f.options.MemtableSize && f.retention.bytes() < f.options.LogRetention
+				return f.MemtableBytes() < f.options.MemtableSize && f.retention.bytes() < f.options.WALRetention
 			})
 			f.close()
 			f = open(t, o)
@@ -85,12 +85,12 @@ func TestFlusherKeepsLimits(t *testing.T) {
 }
 
 // TestUncommittedEntriesAreRewritten has entries that cannot be flushed, because they are not
-// committed. They must not keep the log of other partitions.
+// committed. They must not keep the WAL of other partitions.
 func TestUncommittedEntriesAreRewritten(t *testing.T) {
 	t.Parallel()
 	o := smallOptions(t.TempDir())
-	o.LogRetention = 128 << 10
-	o.logFileBytes = 4 << 10
+	o.WALRetention = 128 << 10
+	o.segmentBytes = 4 << 10
 	f := open(t, o)
 	stuck := f.CreatePartition(1, lineage)
 	f.write(1, stuck, puts(1, 5, 10)...)
@@ -98,12 +98,12 @@ func TestUncommittedEntriesAreRewritten(t *testing.T) {
 	f.sync(records(1, inEpoch(2, put(8, "replaced", "x")), inEpoch(2, put(9, "too", "y")))...)
 	busy := f.CreatePartition(2, lineage)
 	n := uint64(0)
-	waittest.Eventually(t, "the log is truncated after the uncommitted entries", func() bool {
+	waittest.Eventually(t, "the WAL is truncated after the uncommitted entries", func() bool {
 		for range 10 {
 			n++
 			f.write(2, busy, put(n, "key", fmt.Sprintf("%02000d", n)))
 		}
-		return f.log.FirstIndex() > 10
+		return f.wal.FirstIndex() > 10
 	})
 	f.flusher.stop() // files must not change while they are copied
 	f.sync()
@@ -123,14 +123,14 @@ func TestUncommittedEntriesAreRewritten(t *testing.T) {
 	}
 }
 
-// TestLogOfUncommittedEntriesIsBounded has partitions whose uncommitted entries together exceed
-// LogRetention. The log must stay within a multiple of their size while another partition writes.
-func TestLogOfUncommittedEntriesIsBounded(t *testing.T) {
+// TestWALOfUncommittedEntriesIsBounded has partitions whose uncommitted entries together exceed
+// WALRetention. The WAL must stay within a multiple of their size while another partition writes.
+func TestWALOfUncommittedEntriesIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := smallOptions(t.TempDir())
-		o.LogRetention = 64 << 10
-		o.logFileBytes = 4 << 10
+		o.WALRetention = 64 << 10
+		o.segmentBytes = 4 << 10
 		o.ScrubRate = -1
 		f := open(t, o)
 		const stuck, each = 8, 20 << 10
@@ -143,11 +143,11 @@ func TestLogOfUncommittedEntriesIsBounded(t *testing.T) {
 		for n := uint64(1); n <= 1000; n++ {
 			f.write(100, busy, put(n, "key", fmt.Sprintf("%05000d", n)))
 			if n%20 == 0 { // the flusher needs time between its steps
-				waittest.Eventually(t, "the log is truncated", func() bool { return f.retention.bytes() < 4*stuck*each })
+				waittest.Eventually(t, "the WAL is truncated", func() bool { return f.retention.bytes() < 4*stuck*each })
 			}
 			largest = max(largest, f.retention.bytes())
 		}
-		t.Logf("at most %d KiB of log for %d KiB of uncommitted entries", largest>>10, stuck*each>>10)
+		t.Logf("at most %d KiB of WAL for %d KiB of uncommitted entries", largest>>10, stuck*each>>10)
 		f.flusher.stop()
 		dir := crashImage(t, f.dir)
 		g := open(t, smallOptions(dir))
@@ -159,23 +159,23 @@ func TestLogOfUncommittedEntriesIsBounded(t *testing.T) {
 	})
 }
 
-// TestIdleRecordProtectsLastBatch corrupts the last batch with entries after the log was idle.
+// TestIdleRecordProtectsLastBatch corrupts the last batch with entries after the WAL was idle.
 // The idle record after it must make that visible.
 func TestIdleRecordProtectsLastBatch(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := open(t, smallOptions(t.TempDir()))
 		f.write(1, f.CreatePartition(1, lineage), puts(1, 1, 10)...)
-		before := f.log.LastIndex()
+		before := f.wal.LastIndex()
 		waittest.Eventually(t, "an idle record is written", func() bool { return f.writer.lastIdle.Load() > before })
-		if got := f.log.LastIndex(); got != before+2 {
+		if got := f.wal.LastIndex(); got != before+2 {
 			t.Errorf("%d batches written while idle, want 2", got-before)
 		}
 		dir := crashImage(t, f.dir)
-		path := logFiles(t, dir)[0]
+		path := segmentPaths(t, dir)[0]
 		all := batchOffsets(t, path)
 		editFile(t, path, flipBit(all[len(all)-3][1]-1))
-		wantOpenRefused(t, dir, filepath.Base(path))
+		wantOpenRejected(t, dir, filepath.Base(path))
 	})
 }
 
@@ -243,9 +243,9 @@ func TestApplyPanicsOnGap(t *testing.T) {
 	p.Apply(puts(2, 2, 1))
 }
 
-// TestFailedLogWriteStopsEngine lets a log write fail. The engine must report that once and
+// TestFailedWALWriteStopsEngine lets a WAL write fail. The engine must report that once and
 // acknowledge nothing more. Reads still work.
-func TestFailedLogWriteStopsEngine(t *testing.T) {
+func TestFailedWALWriteStopsEngine(t *testing.T) {
 	t.Parallel()
 	o := smallOptions(t.TempDir())
 	var isBroken atomic.Bool
@@ -256,7 +256,7 @@ func TestFailedLogWriteStopsEngine(t *testing.T) {
 		}
 		return nil
 	}
-	o.LogFiles = files
+	o.WALFiles = files
 	failed := make(chan error, 10)
 	o.OnFailure = func(err error) { failed <- err }
 	e, err := Open(o)
@@ -276,7 +276,7 @@ func TestFailedLogWriteStopsEngine(t *testing.T) {
 		t.Error("OnFailure called without an error")
 	}
 	if err := e.flush(1, false); err == nil {
-		t.Error("a flush creates a file after the log failed")
+		t.Error("a flush creates a file after the WAL failed")
 	}
 	wantValue(t, p, "key-000001", "1", 1)
 	if err := e.flush(1, false); err != nil {
@@ -284,7 +284,7 @@ func TestFailedLogWriteStopsEngine(t *testing.T) {
 	}
 	wantValue(t, p, "key-000001", "1", 1)
 	if err := errors.Join(e.Drop(1)); !errors.Is(err, ErrClosed) {
-		t.Errorf("drop after a failed log write: %v, want ErrClosed", err)
+		t.Errorf("drop after a failed WAL write: %v, want ErrClosed", err)
 	}
 	if err := e.Close(); err != nil {
 		t.Errorf("close: %v", err)
@@ -310,7 +310,7 @@ func TestMetrics(t *testing.T) {
 	for _, m := range families {
 		found[m.GetName()] = m.GetMetric()[0].GetGauge().GetValue() + m.GetMetric()[0].GetCounter().GetValue()
 	}
-	for _, name := range []string{"holdfast_storage_log_commits_total", "holdfast_storage_log_bytes", "holdfast_storage_memtable_bytes", "holdfast_storage_log_written_bytes_total"} {
+	for _, name := range []string{"holdfast_storage_wal_commits_total", "holdfast_storage_wal_bytes", "holdfast_storage_memtable_bytes", "holdfast_storage_wal_written_bytes_total"} {
 		if found[name] <= 0 {
 			t.Errorf("%s is %v, want more than 0", name, found[name])
 		}
@@ -319,7 +319,7 @@ func TestMetrics(t *testing.T) {
 	open(t, o) // this engine registers the same metrics
 }
 
-// The end of a flush may be handled after the log has the records of the partition's next replica. A received
+// The end of a flush may be handled after the WAL has the records of the partition's next replica. A received
 // snapshot is in that state until its file is renamed. The flush must not release the entries of that replica.
 func TestFlushReleasesOnlyItsGeneration(t *testing.T) {
 	t.Parallel()
@@ -330,7 +330,7 @@ func TestFlushReleasesOnlyItsGeneration(t *testing.T) {
 	f.sync(records(1, puts(1, 3, 10)...)...)
 	f.flusher.handleFlushDone(flushDone{id: 1, generation: old.generation, sequence: 10})
 	if kept, _ := f.retention.unflushedEntries(1); len(kept) != 3 {
-		t.Errorf("the log keeps %d entries of the new replica, want 3", len(kept))
+		t.Errorf("the WAL keeps %d entries of the new replica, want 3", len(kept))
 	}
 }
 

@@ -19,15 +19,15 @@ const (
 	// maxRestFactor is the rest after a flush at minFlushPressure, as a multiple of the flush's
 	// duration. At pressure 1 there is no rest.
 	maxRestFactor = 6
-	// rewritePressure is the pressure of the log from which entries that cannot be flushed are rewritten.
+	// rewritePressure is the pressure of the WAL from which entries that cannot be flushed are rewritten.
 	rewritePressure = 2
 	// rewriteInterval is the rest after unflushed entries were rewritten.
 	rewriteInterval = 100 * time.Millisecond
-	// flushRetryDelay is the time before a flush or a log repair that failed for lack of space is retried.
+	// flushRetryDelay is the time before a flush or a WAL repair that failed for lack of space is retried.
 	flushRetryDelay = time.Second
 	// measureInterval is how long a result of usefulMemory counts. With 4,096 replicas it costs more than a flush.
 	measureInterval = 250 * time.Millisecond
-	// noRepair is flusher.repairBefore while no log repair runs. No batch has this index.
+	// noRepair is flusher.repairBefore while no WAL repair runs. No batch has this index.
 	noRepair = 0
 )
 
@@ -39,40 +39,40 @@ const (
 	memoryPerDataByte = 2
 )
 
-// flusher flushes memtables, one at a time, and truncates the log. It has one goroutine.
+// flusher flushes memtables, one at a time, and truncates the WAL. It has one goroutine.
 type flusher struct {
 	engine       *Engine
 	wake         chan struct{}              // wake has a token if there may be something in flushesDone
 	notBefore    time.Time                  // the flusher flushes no partition before this time
 	retryAt      map[partition.ID]time.Time // the flusher does not flush a partition before its time
-	logCorrupt   chan struct{}              // logCorrupt has a token if a log repair was requested
+	walCorrupt   chan struct{}              // walCorrupt has a token if a WAL repair was requested
 	memoryLimit  int64                      // the last result of usefulMemory
 	measuredAt   time.Time                  // the time of that result
-	repairBefore uint64                     // a log repair removes the batches before this one; or noRepair
+	repairBefore uint64                     // a WAL repair removes the batches before this one; or noRepair
 
 	mu          sync.Mutex
 	flushesDone []flushDone // the flusher has not handled these yet
 
 	stopping sync.Once
-	quit     chan struct{} // stop closes quit, which also ends other goroutines of the engine
+	quit     chan struct{} // stop closes quit, which also stops other goroutines of the engine
 	done     chan struct{}
 }
 
 func newFlusher(e *Engine) *flusher {
 	return &flusher{
-		engine: e, retryAt: map[partition.ID]time.Time{}, wake: make(chan struct{}, 1), logCorrupt: make(chan struct{}, 1),
+		engine: e, retryAt: map[partition.ID]time.Time{}, wake: make(chan struct{}, 1), walCorrupt: make(chan struct{}, 1),
 		quit: make(chan struct{}), done: make(chan struct{}), memoryLimit: min(minUsefulMemory, e.options.MemtableSize),
 	}
 }
 
-// stop ends the flusher after the running flush, and waits for the end.
+// stop stops the flusher after the running flush, and waits for it to exit.
 func (f *flusher) stop() {
 	f.stopping.Do(func() { close(f.quit) })
 	<-f.done
 }
 
 // flushDone says that a partition's file has all entries up to sequence, and that the flushed
-// record in the log is synced.
+// record in the WAL is synced.
 type flushDone struct {
 	id         partition.ID
 	generation uint64
@@ -85,17 +85,17 @@ func (f *flusher) run() {
 	defer tick.Stop()
 	var idleEnded <-chan struct{}
 	for {
-		logCorrupt := f.logCorrupt
+		walCorrupt := f.walCorrupt
 		if f.repairBefore != noRepair {
-			logCorrupt = nil // each repair reserves a file, so a request waits for the end of the running repair
+			walCorrupt = nil // each repair reserves a file, so a request waits for the end of the running repair
 		}
 		select {
 		case <-f.quit:
 			return
 		case <-f.wake:
 			f.handleFlushesDone()
-		case <-logCorrupt:
-			f.beginLogRepair()
+		case <-walCorrupt:
+			f.beginWALRepair()
 		case <-idleEnded:
 			idleEnded = nil
 			tick.Reset(flushTick)
@@ -103,7 +103,7 @@ func (f *flusher) run() {
 			f.engine.writer.writeIdleRecord(now)
 			err := f.flushUntilIdle()
 			if err == nil && f.repairBefore != noRepair && !now.Before(f.notBefore) {
-				err = f.continueLogRepair()
+				err = f.continueWALRepair()
 			}
 			if err != nil {
 				f.engine.fail(err)
@@ -120,17 +120,17 @@ func (f *flusher) run() {
 
 // nextTick returns the time until the next look at the pressure.
 func (f *flusher) nextTick() time.Duration {
-	if memory, log := f.pressure(); max(memory, log) < minFlushPressure && f.repairBefore == noRepair {
+	if memory, wal := f.pressure(); max(memory, wal) < minFlushPressure && f.repairBefore == noRepair {
 		return idleFlushTick
 	}
 	return flushTick
 }
 
-// pressure returns how full the memory for unflushed entries and the log are. At 1 the two are as large as
-// memoryLimit and LogRetention.
-func (f *flusher) pressure() (memory, log float64) {
+// pressure returns how full the memory for unflushed entries and the WAL are. At 1 the two are as large as
+// memoryLimit and WALRetention.
+func (f *flusher) pressure() (memory, wal float64) {
 	return float64(f.engine.retention.unflushedBytes.Load()) / float64(f.memoryLimit),
-		float64(f.engine.retention.bytes()) / float64(f.engine.options.LogRetention)
+		float64(f.engine.retention.bytes()) / float64(f.engine.options.WALRetention)
 }
 
 // usefulMemory returns the limit of unflushed entries in memory for the present replicas, in bytes.
@@ -164,21 +164,21 @@ func (f *flusher) flushUntilIdle() error {
 
 // flushNext flushes one partition if the pressure is high enough, and sets the rest after the flush.
 func (f *flusher) flushNext() (flushed bool, err error) {
-	memory, log := f.pressure()
+	memory, wal := f.pressure()
 	if memory >= minFlushPressure && time.Since(f.measuredAt) >= measureInterval { // an idle node does not visit its replicas
 		f.memoryLimit = f.engine.usefulMemory()
 		f.measuredAt = time.Now()
-		memory, log = f.pressure()
+		memory, wal = f.pressure()
 	}
-	pressure := max(memory, log)
+	pressure := max(memory, wal)
 	if pressure < minFlushPressure {
 		return false, nil
 	}
 	id := partition.ID(0)
 	found := false
-	if log >= min(memory, rewritePressure) {
+	if wal >= min(memory, rewritePressure) {
 		_, holders := f.engine.retention.oldestHolders()
-		if id, found = f.largestHolder(holders); !found && log >= rewritePressure {
+		if id, found = f.largestHolder(holders); !found && wal >= rewritePressure {
 			f.rewriteOldest()
 		}
 	}
@@ -196,7 +196,7 @@ func (f *flusher) flushNext() (flushed bool, err error) {
 	return true, nil
 }
 
-// flush flushes a partition. An error ends the engine. A flush that failed for lack of space, or
+// flush flushes a partition. An error stops the engine. A flush that failed for lack of space, or
 // because of its replica, returns false.
 func (f *flusher) flush(id partition.ID) (flushed bool, err error) {
 	err = f.engine.flush(id, false)
@@ -221,7 +221,7 @@ func (f *flusher) flush(id partition.ID) (flushed bool, err error) {
 func (f *flusher) restFor(d time.Duration) { f.notBefore = time.Now().Add(d) }
 
 // largestHolder returns the partition with the largest memtable among those whose flush helps to
-// remove the oldest log interval. holders is the result of retention.oldestHolders.
+// remove the oldest WAL segment. holders is the result of retention.oldestHolders.
 func (f *flusher) largestHolder(holders map[partition.ID]uint64) (id partition.ID, found bool) {
 	return f.largestWhere(func(id partition.ID, p *Partition) bool {
 		lowest, ok := holders[id]
@@ -255,7 +255,7 @@ func (f *flusher) largestWhere(eligible func(partition.ID, *Partition) bool) (be
 	return best, found
 }
 
-// handleFlushesDone releases the entries of all flushes that are done, and truncates the log if the log
+// handleFlushesDone releases the entries of all flushes that are done, and truncates the WAL if the WAL
 // can be shorter now.
 func (f *flusher) handleFlushesDone() {
 	f.mu.Lock()
@@ -266,7 +266,7 @@ func (f *flusher) handleFlushesDone() {
 		f.handleFlushDone(n)
 	}
 	if len(done) > 0 {
-		f.truncateLog()
+		f.truncateWAL()
 	}
 }
 
@@ -285,19 +285,19 @@ func (f *flusher) handleFlushDone(n flushDone) {
 	}
 }
 
-// truncateLog removes the log intervals that are not needed. The checkpoint at the start of the
-// first remaining interval stands for the removed ones, so the checkpoint must be synced before.
-func (f *flusher) truncateLog() {
-	if at := f.engine.retention.firstNeeded(); at <= f.engine.log.LastIndex() && f.engine.retention.dropBefore(at) {
+// truncateWAL removes the WAL segments that are not needed. The checkpoint at the start of the
+// first remaining segment stands for the removed ones, so the checkpoint must be synced before.
+func (f *flusher) truncateWAL() {
+	if at := f.engine.retention.firstNeeded(); at <= f.engine.wal.LastIndex() && f.engine.retention.dropBefore(at) {
 		f.truncateBefore(at)
 	}
 }
 
-// truncateBefore removes the log's files before a batch, and reports whether the removal succeeded.
+// truncateBefore removes the WAL segments before a batch, and reports whether the removal succeeded.
 func (f *flusher) truncateBefore(first uint64) bool {
-	err := f.engine.log.TruncateBefore(first)
+	err := f.engine.wal.TruncateBefore(first)
 	if errors.Is(err, disk.ErrTransient) {
-		f.engine.options.Logger.Warn("log not truncated; the next truncation also removes these batches", "batch", first, "err", err)
+		f.engine.options.Logger.Warn("WAL not truncated; the next truncation also removes these batches", "batch", first, "err", err)
 	} else if err != nil {
 		f.engine.fail(err)
 	}

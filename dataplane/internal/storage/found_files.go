@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// foundFiles are the files that Open finds in partitions/. Only the log says which files are
-// valid, and Open reads the log after the files.
+// foundFiles are the files that Open finds in partitions/. Only the WAL says which files are
+// valid, and Open reads the WAL after the files.
 type foundFiles struct {
 	main      map[partition.ID]*foundFile
 	receiving map[partition.ID][]*foundFile
@@ -111,18 +111,18 @@ func (f *foundFiles) find(id partition.ID, generation uint64) *foundFile {
 	return nil
 }
 
-// logEnd returns the highest log index that a file of this store records.
-func (f *foundFiles) logEnd(store partition.StoreID) (end uint64) {
+// walEnd returns the highest WAL index that a file of this store records.
+func (f *foundFiles) walEnd(store partition.StoreID) (end uint64) {
 	for _, m := range f.main {
 		if m.meta.Store == store {
-			end = max(end, m.meta.LogEnd)
+			end = max(end, m.meta.WALEnd)
 		}
 	}
 	return end
 }
 
 // claim syncs and returns the file of a replica; nil if the replica has none. claim finishes an installation
-// that a crash interrupted: if the log has the installed record, the received file gets its final
+// that a crash interrupted: if the WAL has the installed record, the received file gets its final
 // name.
 func (f *foundFiles) claim(dir string, meta replicaMeta) (*foundFile, error) {
 	found := f.find(meta.partition, meta.generation)
@@ -133,7 +133,7 @@ func (f *foundFiles) claim(dir string, meta replicaMeta) (*foundFile, error) {
 	if err := found.file.Sync(); err != nil {
 		return nil, err
 	}
-	if found.meta.Applied.Sequence > meta.flushed.Sequence { // the log does not say that the last flush was synced
+	if found.meta.Applied.Sequence > meta.flushed.Sequence { // the WAL does not say that the last flush was synced
 		if err := found.file.RewriteMetaPages(); err != nil {
 			return nil, err
 		}
@@ -185,7 +185,7 @@ func (f *foundFiles) missingReason(id partition.ID) error {
 }
 
 // retain keeps the file of a lost replica for inspection. The file may be a received file with an
-// installed record in the log.
+// installed record in the WAL.
 func (f *foundFiles) retain(id partition.ID, generation uint64) { f.retained[id] = generation }
 
 // removeUnclaimed removes the files that no replica uses: those of dropped and replaced replicas,

@@ -59,17 +59,17 @@ func FuzzReplay(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, b []byte) {
 		r := &replay{manifest: newManifest(), retention: newRetention(), logs: map[partition.ID]*recoveredLog{},
 			applied: func(partition.ID, uint64) uint64 { return 1 }}
-		_ = r.batch(wal.StoredBatch{Index: 1, BeginsFile: true, Payload: b})
+		_ = r.batch(wal.StoredBatch{Index: 1, BeginsSegment: true, Payload: b})
 	})
 }
 
 func FuzzDecodeStore(f *testing.F) {
-	whole, err := storeState{LevelMark: partition.FirstLevel.Mark(), NodeID: "n1", StoreID: 255, Incarnation: partition.Incarnation{Number: 3, ID: 4}, LaterIncarnations: []partition.Incarnation{{Number: 2, ID: 9}}, HeldPromise: 1250e6, LogEnd: 7}.encode()
+	whole, err := storeState{ClusterVersionMark: partition.FirstClusterVersion.Mark(), NodeID: "n1", StoreID: 255, Incarnation: partition.Incarnation{Number: 3, ID: 4}, LaterIncarnations: []partition.Incarnation{{Number: 2, ID: 9}}, HeldPromise: 1250e6, WALEnd: 7}.encode()
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Add(whole)
-	f.Add([]byte(`{"level":99}`))
+	f.Add([]byte(`{"cluster_version":99}`))
 	f.Add([]byte(`{`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := decodeStoreState(b)

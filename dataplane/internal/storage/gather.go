@@ -6,18 +6,18 @@ import (
 )
 
 const (
-	// maxYields is how often the log writer lets other threads run before a group commit.
+	// maxYields is how often the WAL writer lets other threads run before a group commit.
 	maxYields = 8
-	// maxGather is the time after which the log writer begins no further yield.
+	// maxGather is the time after which the WAL writer begins no further yield.
 	maxGather = 4 * time.Millisecond
-	// idleYield is longer than a yield takes if nothing else waits for the processor.
+	// idleYield is longer than a yield takes if nothing else waits for the CPU.
 	idleYield = 20 * time.Microsecond
 )
 
 // gather lets more appends join the next group commit, which takes no longer with them. The previous group
 // commit had that many appends.
 //
-// gather yields instead of sleeping. So the writer waits only while the processor has other work, and a
+// gather yields instead of sleeping. So the writer waits only while the CPU has other work, and a
 // machine with time to spare syncs at once. On two busy cores with 64 connections, a PUT takes a fifth less
 // CPU time, and its p99 is a third lower. A single client would only lose by the yields of the thread.
 func gather(previousAppends int) {

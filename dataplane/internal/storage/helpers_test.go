@@ -34,7 +34,7 @@ const lineage = 0xabcd1234
 // smallOptions returns options with small limits, so that a test soon rotates, flushes and
 // truncates. Files are compacted only where a test does it.
 func smallOptions(dir string) Options {
-	return Options{Dir: dir, NodeID: "n1", logFileBytes: 16 << 10, reserveFileBytes: 16 << 10, DiskReserve: 1, CompactRate: -1, AddressSpace: 1 << 30}
+	return Options{Dir: dir, NodeID: "n1", segmentBytes: 16 << 10, reserveFileBytes: 16 << 10, DiskReserve: 1, CompactRate: -1, AddressSpace: 1 << 30}
 }
 
 // fixture is an engine in a test.
@@ -173,14 +173,14 @@ func wantAbsent(t *testing.T, p *Partition, key string) {
 // crashImage copies a data directory in the state in which a crash could leave it.
 func crashImage(t *testing.T, from string) string {
 	t.Helper()
-	logNames := func(dir string) []string {
-		names, _ := fs.Glob(os.DirFS(dir), "log/*") // the pattern is valid
+	walNames := func(dir string) []string {
+		names, _ := fs.Glob(os.DirFS(dir), "wal/*") // the pattern is valid
 		return names
 	}
 	for {
 		to := t.TempDir()
 		err := copyDirectory(from, to)
-		if err == nil && slices.Equal(logNames(from), logNames(to)) {
+		if err == nil && slices.Equal(walNames(from), walNames(to)) {
 			return to
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -190,12 +190,18 @@ func crashImage(t *testing.T, from string) string {
 	}
 }
 
-// copyDirectory copies a data directory without its reserve.
+// copyDirectory copies a data directory without its reserve. It copies the WAL first, so that the WAL
+// confirms no flush that the copied partition files lack.
 func copyDirectory(from, to string) error {
+	if err := os.CopyFS(filepath.Join(to, "wal"), os.DirFS(filepath.Join(from, "wal"))); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
 	return fs.WalkDir(os.DirFS(from), ".", func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil || path == reserveFile:
 			return err
+		case path == "wal":
+			return fs.SkipDir
 		case d.IsDir():
 			return os.MkdirAll(filepath.Join(to, path), 0o755)
 		}

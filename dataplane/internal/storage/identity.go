@@ -103,7 +103,7 @@ func Fork(clusterID string, dirs []string) (settings partition.Settings, err err
 		if err != nil {
 			return settings, err
 		}
-		defer lock.Unlock() //nolint:errcheck // the lock ends with the process at the latest
+		defer lock.Unlock() //nolint:errcheck // the lock is released when the process exits, at the latest
 		f := &identityFile{path: filepath.Join(dir, storeFile), releaseReserve: func() bool { return false }}
 		if err := f.read(); err != nil {
 			return settings, err
@@ -154,25 +154,25 @@ func randomID() uint64 {
 // accessFile has the cluster's users, tokens and roles, as the node last received them.
 const accessFile = "access.json"
 
-// SaveAccessTable replaces the stored access table durably. Storage does not interpret the table.
-func (e *Engine) SaveAccessTable(encoded []byte) error {
+// SaveRBACPolicy replaces the stored RBAC policy durably. Storage does not interpret the policy.
+func (e *Engine) SaveRBACPolicy(encoded []byte) error {
 	content := disk.AppendChecksum(append(make([]byte, 0, len(encoded)+4), encoded...), 0)
 	if err := datadir.WriteFileAtomic(filepath.Join(e.options.Dir, accessFile), content); err != nil {
-		return fmt.Errorf("write the access table: %w", err)
+		return fmt.Errorf("write the RBAC policy: %w", err)
 	}
 	return nil
 }
 
-// AccessTable returns the stored access table, or nil if there is none. If the table is damaged, the error
+// RBACPolicy returns the stored RBAC policy, or nil if there is none. If the policy is damaged, the error
 // wraps ErrCorrupt.
-func (e *Engine) AccessTable() ([]byte, error) {
+func (e *Engine) RBACPolicy() ([]byte, error) {
 	path := filepath.Join(e.options.Dir, accessFile)
 	content, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the access table: %w", err)
+		return nil, fmt.Errorf("read the RBAC policy: %w", err)
 	}
 	return disk.VerifyChecksum(content, path)
 }
@@ -180,14 +180,14 @@ func (e *Engine) AccessTable() ([]byte, error) {
 const storeFile = "store.json"
 
 // maxIncarnations limits storeState.LaterIncarnations; the oldest are dropped. A dropped
-// incarnation can make the coordinators refuse the directory wrongly, but never accept the
+// incarnation can make the coordinators reject the directory wrongly, but never accept the
 // directory wrongly.
 const maxIncarnations = 1000
 
 // storeState is the content of store.json.
 type storeState struct {
-	partition.LevelMark        // a program needs this level to read the directory
-	ClusterID           string `json:"cluster_id"`
+	partition.ClusterVersionMark        // a binary needs this cluster version to read the directory
+	ClusterID                    string `json:"cluster_id"`
 	// Settings are the cluster's. The file keeps the settings for coordinators that lose their own.
 	Settings           partition.Settings      `json:"settings"`
 	NodeID             partition.NodeID        `json:"node_id"`
@@ -199,12 +199,12 @@ type storeState struct {
 	// IncarnationFloor is a number that the next incarnation's must exceed.
 	IncarnationFloor uint64        `json:"incarnation_floor,omitempty"`
 	HeldPromise      time.Duration `json:"held_promise_ns"`
-	// LogSalt identifies the files of this store's log. The salt never leaves the node: a client that knows
+	// WALSalt identifies the files of this store's WAL. The salt never leaves the node: a client that knows
 	// the salt can write a value that looks like a batch.
-	LogSalt uint64 `json:"log_salt"`
-	// LogEnd is the index of a batch that the log had reached. A log that ends earlier has lost
+	WALSalt uint64 `json:"wal_salt"`
+	// WALEnd is the index of a batch that the WAL had reached. A WAL that ends earlier has lost
 	// records.
-	LogEnd uint64 `json:"log_end"`
+	WALEnd uint64 `json:"wal_end"`
 }
 
 // nextIncarnation draws the incarnation of a process that opens the store.
@@ -219,18 +219,18 @@ func (s *storeState) nextIncarnation() {
 // encode returns the content of store.json, with its checksum.
 func (s storeState) encode() ([]byte, error) { return datadir.EncodeJSON(s) }
 
-// decodeStoreState accepts only what encode writes. It checks the level before the other fields, because
-// another level may have other fields.
+// decodeStoreState accepts only what encode writes. It checks the cluster version before the other fields, because
+// another cluster version may have other fields.
 func decodeStoreState(b []byte) (storeState, error) {
 	var s storeState
 	errDecode := datadir.DecodeJSON(b, &s)
-	if errors.Is(errDecode, datadir.ErrWrongChecksum) { // the damage may have changed the level
+	if errors.Is(errDecode, datadir.ErrWrongChecksum) { // the damage may have changed the cluster version
 		return s, fmt.Errorf("%w: %w", ErrCorrupt, errDecode)
 	}
-	if err := json.Unmarshal(b, &s.LevelMark); err != nil {
+	if err := json.Unmarshal(b, &s.ClusterVersionMark); err != nil {
 		return s, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
-	if err := s.Check(); errors.Is(err, partition.ErrNoLevel) {
+	if err := s.Check(); errors.Is(err, partition.ErrNoClusterVersion) {
 		return s, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	} else if err != nil {
 		return s, fmt.Errorf("%w: %w", ErrUnsupportedFormat, err)
@@ -262,7 +262,7 @@ func readIdentity(dir string, node partition.NodeID) (f *identityFile, found boo
 	f = &identityFile{path: filepath.Join(dir, storeFile)}
 	switch err := f.read(); {
 	case errors.Is(err, os.ErrNotExist):
-		f.state = storeState{LevelMark: partition.FirstLevel.Mark(), NodeID: node, StoreID: partition.StoreID(randomID()), LogSalt: randomID()}
+		f.state = storeState{ClusterVersionMark: partition.FirstClusterVersion.Mark(), NodeID: node, StoreID: partition.StoreID(randomID()), WALSalt: randomID()}
 		return f, false, nil
 	case err != nil:
 		return nil, false, err

@@ -37,7 +37,7 @@ func TestLaterIncarnations(t *testing.T) {
 	if third.Accepted != third.Incarnation || len(third.LaterIncarnations) > 0 {
 		t.Errorf("after acceptance: %+v", third)
 	}
-	if err := f.AcceptIncarnation(7); err != nil { // a repetition changes nothing
+	if err := f.AcceptIncarnation(7); err != nil { // a retry changes nothing
 		t.Fatal(err)
 	}
 	f.close()
@@ -107,17 +107,17 @@ func TestAdvanceIncarnation(t *testing.T) {
 	}
 }
 
-func TestAccessTableIsStored(t *testing.T) {
+func TestRBACPolicyIsStored(t *testing.T) {
 	t.Parallel()
 	e := &Engine{options: Options{Dir: t.TempDir()}}
-	if got, err := e.AccessTable(); got != nil || err != nil {
+	if got, err := e.RBACPolicy(); got != nil || err != nil {
 		t.Errorf("empty directory: got %q, %v, want nothing", got, err)
 	}
 	for _, want := range []string{"first", "second"} {
-		if err := e.SaveAccessTable([]byte(want)); err != nil {
+		if err := e.SaveRBACPolicy([]byte(want)); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := e.AccessTable(); string(got) != want || err != nil {
+		if got, err := e.RBACPolicy(); string(got) != want || err != nil {
 			t.Errorf("got %q, %v, want %q", got, err, want)
 		}
 	}
@@ -128,7 +128,7 @@ func TestAccessTableIsStored(t *testing.T) {
 	if err := os.WriteFile(path, []byte("secone----"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := e.AccessTable(); !errors.Is(err, ErrCorrupt) {
+	if got, err := e.RBACPolicy(); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("changed file: got %q, %v, want %v", got, err, ErrCorrupt)
 	}
 }

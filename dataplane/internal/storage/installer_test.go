@@ -36,7 +36,7 @@ func TestReceiverRemovesOldFile(t *testing.T) {
 	}
 }
 
-func TestInvalidSnapshotIsRefused(t *testing.T) {
+func TestInvalidSnapshotIsRejected(t *testing.T) {
 	t.Parallel()
 	from := open(t, smallOptions(t.TempDir()))
 	to := open(t, smallOptions(t.TempDir()))
@@ -164,7 +164,7 @@ func TestCrashDuringInstall(t *testing.T) {
 	}
 }
 
-// TestFailureAfterInstalledRecord lets an installation fail when the log has its record. The next start must
+// TestFailureAfterInstalledRecord lets an installation fail when the WAL has its record. The next start must
 // finish the installation.
 func TestFailureAfterInstalledRecord(t *testing.T) {
 	t.Parallel()
@@ -183,7 +183,7 @@ func TestFailureAfterInstalledRecord(t *testing.T) {
 				}
 				return nil
 			}
-			o.LogFiles = files
+			o.WALFiles = files
 			o.OnFailure = func(error) {}
 			e, err := Open(o)
 			if err != nil {
@@ -237,7 +237,7 @@ func TestUnfinishedSnapshotIsDiscarded(t *testing.T) {
 		t.Fatal(err)
 	}
 	to.sync(records(9, put(2, "more", "x"))...) // the sync makes the flushed record durable
-	for _, whole := range []bool{false, true} { // the first is aborted, and its generation is in no log
+	for _, whole := range []bool{false, true} { // the first is aborted, and its generation is in no WAL
 		r, err := to.Receive(9, s.Lineage, s.Applied)
 		if err != nil {
 			t.Fatal(err)

@@ -88,7 +88,7 @@ func TestCorruptIndexItemIsReported(t *testing.T) {
 	})
 }
 
-// TestHiddenSessionMakesReplicaLost hides a session. A replica without it would apply a repeated
+// TestHiddenSessionMakesReplicaLost hides a session. A replica without it would apply a retried
 // request twice, so Open must report it as lost.
 func TestHiddenSessionMakesReplicaLost(t *testing.T) {
 	t.Parallel()
@@ -124,7 +124,7 @@ func TestSnapshotFailsOnHiddenItem(t *testing.T) {
 }
 
 // TestFlushReportsCorruption flushes to a corrupt file. The flush must report that, and the
-// engine must go on with the replica's memtable.
+// engine must continue with the replica's memtable.
 func TestFlushReportsCorruption(t *testing.T) {
 	t.Parallel()
 	b := newBusyPartition(t, smallOptions(t.TempDir()), 1)

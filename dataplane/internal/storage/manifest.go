@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// replicaMeta is the state of a partition's replica according to the log, without the entries. Its
+// replicaMeta is the state of a partition's replica according to the WAL, without the entries. Its
 // encoding in a checkpoint:
 //
 //	partition      uvarint
@@ -79,8 +79,8 @@ func decodeReplicaMeta(r *codec.Reader) replicaMeta {
 	return meta
 }
 
-// manifest has the replicaMeta of all partitions as of the last record of the log. Recovery applies
-// the records that it reads, and later the log writer applies the records that it writes. A checkpoint is
+// manifest has the replicaMeta of all partitions as of the last record of the WAL. Recovery applies
+// the records that it reads, and later the WAL writer applies the records that it writes. A checkpoint is
 // a copy of the manifest, so a checkpoint replaces all earlier records except entries. manifest is safe for
 // concurrent use.
 type manifest struct {
@@ -118,7 +118,7 @@ const (
 	discardsEntries // all earlier entries of the partition are void
 )
 
-// apply applies the next record of the log.
+// apply applies the next record of the WAL.
 func (m *manifest) apply(r *record) effect {
 	m.mu.Lock()
 	defer m.mu.Unlock()

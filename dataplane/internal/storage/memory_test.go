@@ -45,7 +45,7 @@ func TestUsefulMemoryFollowsReplicasAndData(t *testing.T) {
 func TestOverwritesAreFlushedEarly(t *testing.T) {
 	t.Parallel()
 	o := smallOptions(t.TempDir())
-	o.logFileBytes = maxLogFileBytes
+	o.segmentBytes = maxSegmentBytes
 	f := open(t, o)
 	hot := f.CreatePartition(0, lineage)
 	other := f.CreatePartition(1, lineage)

@@ -16,11 +16,11 @@ type storageMetrics struct {
 	commitRecords                              prometheus.Histogram
 	writtenBytes                               prometheus.Counter
 	commitSeconds                              prometheus.Histogram
-	logBytes                                   prometheus.Gauge
+	walBytes                                   prometheus.Gauge
 	flushes                                    prometheus.Counter
 	flushSeconds                               prometheus.Histogram
 	flushedKeys                                prometheus.Counter
-	scrubBytes, scrubFaults, scrubPasses       prometheus.Counter
+	scrubBytes, scrubErrors, scrubPasses       prometheus.Counter
 	scrubPassSeconds, scrubProgress, lastScrub prometheus.Gauge
 	compactions, compactedBytes                prometheus.Counter
 }
@@ -30,17 +30,17 @@ func newMetrics(to prometheus.Registerer) *storageMetrics {
 	seconds := prometheus.ExponentialBuckets(0.0001, 2, 16) // 0.1 ms to 3.3 s
 	return &storageMetrics{
 		registry:      r,
-		commits:       r.Counter("storage_log_commits_total", "Group commits of the shared log."),
-		commitRecords: r.Histogram("storage_log_commit_records", "Records in one group commit.", prometheus.ExponentialBuckets(1, 2, 14)),
-		writtenBytes:  r.Counter("storage_log_written_bytes_total", "Bytes written to the shared log."),
-		commitSeconds: r.Histogram("storage_log_commit_seconds", "Duration of one group commit: write and fsync.", seconds),
-		logBytes:      r.Gauge("storage_log_bytes", "Size of the shared log, as of the last group commit."),
+		commits:       r.Counter("storage_wal_commits_total", "Group commits of the WAL."),
+		commitRecords: r.Histogram("storage_wal_commit_records", "Records in one group commit.", prometheus.ExponentialBuckets(1, 2, 14)),
+		writtenBytes:  r.Counter("storage_wal_written_bytes_total", "Bytes written to the WAL."),
+		commitSeconds: r.Histogram("storage_wal_commit_seconds", "Duration of one group commit: write and fsync.", seconds),
+		walBytes:      r.Gauge("storage_wal_bytes", "Size of the WAL, as of the last group commit."),
 		flushes:       r.Counter("storage_flushes_total", "Memtables flushed to partition files."),
 		flushSeconds:  r.Histogram("storage_flush_seconds", "Duration of one flush: write and fsync.", seconds),
 		flushedKeys:   r.Counter("storage_flushed_keys_total", "Keys written to partition files by flushes."),
 
-		scrubBytes:       r.Counter("storage_scrubbed_bytes_total", "Bytes of partition files and log that the scrub read."),
-		scrubFaults:      r.Counter("storage_scrub_faults_total", "Corrupt files that the scrub found."),
+		scrubBytes:       r.Counter("storage_scrubbed_bytes_total", "Bytes of partition files and WAL that the scrub read."),
+		scrubErrors:      r.Counter("storage_scrub_errors_total", "Corrupt files that the scrub found."),
 		scrubPasses:      r.Counter("storage_scrub_passes_total", "Finished scrub passes over all stored data."),
 		scrubPassSeconds: r.Gauge("storage_scrub_pass_seconds", "Duration of the last scrub pass."),
 		scrubProgress:    r.Gauge("storage_scrub_progress", "Progress of the current scrub pass, from 0 to 1."),
@@ -60,8 +60,8 @@ func (m *storageMetrics) register(e *Engine) error {
 		{"keys", "Keys in partition files. Keys in memtables are counted after their flush.", func() float64 { return float64(e.dataStats().Keys) }},
 		{"data_bytes", "Size of the keys and values in partition files.", func() float64 { return float64(e.dataStats().Bytes) }},
 		{"unflushed_bytes", "Memory of log entries that are in no partition file, applied or not.", func() float64 { return float64(e.retention.unflushedBytes.Load()) }},
-		{"log_queue_seconds", "Age of the oldest append that is not synced.", func() float64 { return e.LogQueueAge().Seconds() }},
-		{"log_stall_seconds", "Duration of the running group commit, or the age of the oldest append minus 3 s if that is more.", func() float64 { return e.LogStall().Seconds() }},
+		{"wal_queue_seconds", "Age of the oldest append that is not synced.", func() float64 { return e.WALQueueAge().Seconds() }},
+		{"wal_stall_seconds", "Duration of the running group commit, or the age of the oldest append minus 3 s if that is more.", func() float64 { return e.WALStall().Seconds() }},
 		{"reclaimable_bytes", "Estimate of the disk space that compactions would free.", func() float64 { return float64(e.compactor.reclaimable.Load()) }},
 		{"quarantine_bytes", "Size of the quarantined files of corrupt replicas.", func() float64 {
 			files, _ := e.QuarantinedFiles() // Open has logged a directory that cannot be read
@@ -69,7 +69,7 @@ func (m *storageMetrics) register(e *Engine) error {
 		}},
 		{"disk_free_bytes", "Free space on the disk of the data directory.", func() float64 { return float64(e.disk.free.Load()) }},
 		{"disk_reserve_bytes", "Free space below which the disk counts as full.", func() float64 { return float64(e.options.DiskReserve) }},
-		{"disk_full", "1 while the disk counts as full, so that PUTs are refused.", func() float64 {
+		{"disk_full", "1 while the disk counts as full, so that PUTs are rejected.", func() float64 {
 			if e.DiskFull() {
 				return 1
 			}

@@ -63,7 +63,7 @@ func TestFileOutgrowsMemoryMap(t *testing.T) {
 
 func mapSizeOf(p *Partition) int64 { return field(p.currentFile(), "mapSize").Int() }
 
-// readMeanwhile reads the keys of entries again and again, until stop is called.
+// readMeanwhile reads the keys of entries repeatedly, until stop is called.
 func readMeanwhile(t *testing.T, p *Partition, entries []*entry.Entry) (stop func()) {
 	var stopped atomic.Bool
 	var reader sync.WaitGroup

@@ -35,9 +35,9 @@ func TestModel(t *testing.T) {
 			rt.Fatal(err)
 		}
 		m := &machine{t: t, o: smallOptions(dir), models: map[partition.ID]*model{}}
-		// The engine truncates the log often.
-		m.o.LogRetention = 32 << 10
-		m.o.logFileBytes = 4 << 10
+		// The engine truncates the WAL often.
+		m.o.WALRetention = 32 << 10
+		m.o.segmentBytes = 4 << 10
 		m.o.MemtableSize = 1 << 40
 		m.o.flushStepBytes = 16 << 10
 		m.open(rt)

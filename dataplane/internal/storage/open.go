@@ -14,7 +14,7 @@ import (
 // Open opens a data directory, and creates the directory if it is missing. Engine.TakeRecovered and
 // Engine.LostReplicas return the replicas that Open found; all their data is synced.
 //
-// A corrupt partition file makes one replica lost. A corrupt log, which may have lost
+// A corrupt partition file makes one replica lost. A corrupt WAL, which may have lost
 // acknowledged records of any partition, is an error that wraps ErrCorrupt, names the file and
 // says what to do.
 func Open(o Options) (*Engine, error) {
@@ -55,9 +55,9 @@ func (e *Engine) load() (err error) {
 		return err
 	}
 	e.identity.releaseReserve = e.releaseReserve
-	raise(&e.levels.stored, e.identity.get().Level)
+	raise(&e.clusterVersions.stored, e.identity.get().ClusterVersion)
 	if !found {
-		if err := e.createLog(); err != nil {
+		if err := e.createWAL(); err != nil {
 			return err
 		}
 	}
@@ -65,12 +65,12 @@ func (e *Engine) load() (err error) {
 		return err
 	}
 	e.metrics = newMetrics(o.Registerer)
-	e.writer = newLogWriter(e.log, e.manifest, e.retention, e.metrics, e.fail)
-	e.writer.onBlocked = e.onLogBlocked
-	e.writer.beforeWrite = e.storeQueuedLevel
+	e.writer = newWALWriter(e.wal, e.manifest, e.retention, e.metrics, e.fail)
+	e.writer.onBlocked = e.onWALBlocked
+	e.writer.beforeWrite = e.storeQueuedClusterVersion
 	e.flusher = newFlusher(e)
 	e.compactor = newCompactor(e)
-	e.backpressure.setLimit(max(o.MemtableSize, o.LogRetention))
+	e.backpressure.setLimit(max(o.MemtableSize, o.WALRetention))
 	if err := e.recordWatchedPaths(); err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (e *Engine) load() (err error) {
 	e.measureDisk()
 	if err := e.identity.update(func(s *storeState) error {
 		s.nextIncarnation()
-		s.LogEnd = e.log.LastIndex()
+		s.WALEnd = e.wal.LastIndex()
 		return nil
 	}); err != nil {
 		return err
@@ -93,14 +93,14 @@ func (e *Engine) closeAfterFailedLoad(err error) (retry bool, _ error) {
 	if e.metrics != nil {
 		e.metrics.registry.Close()
 	}
-	if e.log != nil {
-		errs = append(errs, e.log.Close())
+	if e.wal != nil {
+		errs = append(errs, e.wal.Close())
 	}
 	retry = errors.Is(err, disk.ErrTransient) && disk.IsFull(err) && e.releaseReserve()
 	return retry, errors.Join(append(errs, e.lock.Unlock())...)
 }
 
-// start starts the engine's goroutines. All these goroutines end in Close.
+// start starts the engine's goroutines. All these goroutines exit in Close.
 func (e *Engine) start() {
 	e.tasks.Go(e.writer.run)
 	e.tasks.Go(e.flusher.run)
@@ -112,17 +112,17 @@ func (e *Engine) start() {
 	}
 }
 
-// createLog creates the log of a new store. It refuses a directory that has data but no store.json:
+// createWAL creates the WAL of a new store. It rejects a directory that has data but no store.json:
 // the identity of the data is lost.
-func (e *Engine) createLog() error {
+func (e *Engine) createWAL() error {
 	files, err := filepath.Glob(filepath.Join(e.partitionsDir(), "*.db"))
 	if err != nil {
 		return err
 	}
 	if len(files) > 0 {
 		err = fmt.Errorf("it has %s", files[0])
-	} else if err = wal.Create(e.options.logOptions(e.identity.get().LogSalt), appendRecord(beginBatch(nil), &record{kind: checkpointRecord})); !errors.Is(err, wal.ErrNotEmpty) {
+	} else if err = wal.Create(e.options.walOptions(e.identity.get().WALSalt), appendRecord(beginBatch(nil), &record{kind: checkpointRecord})); !errors.Is(err, wal.ErrNotEmpty) {
 		return err
 	}
-	return fmt.Errorf("data directory %s is %w: %w, but %s is missing; %s", e.options.Dir, ErrCorrupt, err, storeFile, corruptLogHelp)
+	return fmt.Errorf("data directory %s is %w: %w, but %s is missing; %s", e.options.Dir, ErrCorrupt, err, storeFile, corruptWALHelp)
 }

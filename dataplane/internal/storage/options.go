@@ -19,15 +19,15 @@ import (
 type Options struct {
 	// Dir is the node's data directory. Open creates the directory if it is missing.
 	Dir string
-	// NodeID is the node's ID. Open refuses the directory of another node.
+	// NodeID is the node's ID. Open rejects the directory of another node.
 	NodeID partition.NodeID
 
 	// MemtableSize limits the unflushed entries in memory. Flushes begin at half of the limit, and run
 	// without a pause above the limit. With few replicas and little data the engine uses a lower limit. Default 256 MiB.
 	MemtableSize int64
-	// LogRetention limits the size of the shared log in the same way, because the log can be
+	// WALRetention limits the size of the WAL in the same way, because the WAL can be
 	// truncated after flushes. Default 256 MiB.
-	LogRetention int64
+	WALRetention int64
 	// DiskReserve is the free disk space below which DiskFull returns true. Default 512 MiB.
 	DiskReserve int64
 	// DiskResume is the free disk space from which DiskFull returns false again. Default 5/4 of
@@ -46,7 +46,7 @@ type Options struct {
 	// the last copy, and are not removed. Default: always true.
 	IsWhole func(partition.ID) bool
 	// AddressSpace is divided among the cluster's partitions, for the memory maps of their files.
-	// Addresses take no memory. Open halves the size while the system refuses that size. Default 16 TiB.
+	// Addresses take no memory. Open halves the size while the system cannot map that size. Default 16 TiB.
 	AddressSpace int64
 
 	// History keeps the entries that the replicas apply, for watches. Default: they are not kept.
@@ -60,51 +60,51 @@ type Options struct {
 	// Registerer takes the metrics. Default: they are not exported.
 	Registerer prometheus.Registerer
 
-	// OnFailure is called once, when the log or a partition file could not be written or synced,
-	// or the data directory was removed. The process must then end and restart from disk.
+	// OnFailure is called once, when the WAL or a partition file could not be written or synced,
+	// or the data directory was removed. The process must then exit and restart from disk.
 	// OnFailure must not block or call the engine. Default: panic.
 	OnFailure func(error)
 	// OnCorruption is called for each operation that finds a partition's file corrupt. OnCorruption must
 	// not block. Default: the operation only returns the error.
 	OnCorruption func(partition.ID, error)
 
-	// LogFiles is the file system of the shared log. Default: the operating system's. Tests
+	// WALFiles is the file system of the WAL. Default: the operating system's. Tests
 	// inject faults with faultfiles.Files.
-	LogFiles wal.FileSystem
+	WALFiles wal.FileSystem
 	// syncPartitionsDir makes the names in partitions/ durable. Default: datadir.SyncDir.
 	syncPartitionsDir func(dir string) error
 	// flushStepBytes limits the pages that one transaction of a flush changes. Default 32 MiB.
 	flushStepBytes int64
-	// logFileBytes is the size of a file of the log. Default: LogRetention/32, from 4 KiB to 32 MiB.
-	logFileBytes int64
-	// reserveFileBytes is the size of the reserve file. Default: the largest file of the log, and 256 KiB
+	// segmentBytes is the size of a WAL segment. Default: WALRetention/32, from 4 KiB to 32 MiB.
+	segmentBytes int64
+	// reserveFileBytes is the size of the reserve file. Default: the largest WAL segment, and 256 KiB
 	// for the other files that a start writes.
 	reserveFileBytes int64
 }
 
 const (
 	defaultMemtableSize     = 256 << 20
-	defaultLogRetention     = 256 << 20
+	defaultWALRetention     = 256 << 20
 	defaultDiskReserve      = 512 << 20
 	defaultScrubRate        = 2 << 20
 	defaultCompactRate      = 16 << 20
 	defaultQuarantineLimit  = 1 << 30
 	defaultAddressSpace     = 16 << 40
 	defaultFlushStepBytes   = 32 << 20
-	defaultReserveFileBytes = maxLogFileBytes + 256<<10
+	defaultReserveFileBytes = maxSegmentBytes + 256<<10
 
-	minLogFileBytes = 4 << 10
-	maxLogFileBytes = 32 << 20
+	minSegmentBytes = 4 << 10
+	maxSegmentBytes = 32 << 20
 )
 
 // withDefaults fills in the defaults. Its error lists everything that is wrong.
 func (o Options) withDefaults() (Options, error) {
-	var faults []error
+	var errs []error
 	if o.Dir == "" {
-		faults = append(faults, errors.New("the data directory is not set"))
+		errs = append(errs, errors.New("the data directory is not set"))
 	}
 	if o.NodeID == "" {
-		faults = append(faults, errors.New("the node ID is not set"))
+		errs = append(errs, errors.New("the node ID is not set"))
 	}
 	for _, v := range []struct {
 		name  string
@@ -112,7 +112,7 @@ func (o Options) withDefaults() (Options, error) {
 		unset int64
 	}{
 		{"memtable size", &o.MemtableSize, defaultMemtableSize},
-		{"log retention", &o.LogRetention, defaultLogRetention},
+		{"WAL retention", &o.WALRetention, defaultWALRetention},
 		{"size of a flush step", &o.flushStepBytes, defaultFlushStepBytes},
 		{"size of the reserve file", &o.reserveFileBytes, defaultReserveFileBytes},
 		{"disk reserve", &o.DiskReserve, defaultDiskReserve},
@@ -120,7 +120,7 @@ func (o Options) withDefaults() (Options, error) {
 		{"address space", &o.AddressSpace, defaultAddressSpace},
 	} {
 		if *v.value < 0 {
-			faults = append(faults, fmt.Errorf("%s is %d bytes, must not be negative", v.name, *v.value))
+			errs = append(errs, fmt.Errorf("%s is %d bytes, must not be negative", v.name, *v.value))
 		}
 		if *v.value == 0 {
 			*v.value = v.unset
@@ -130,10 +130,10 @@ func (o Options) withDefaults() (Options, error) {
 		o.DiskResume = o.DiskReserve + o.DiskReserve/4
 	}
 	if o.DiskResume < o.DiskReserve {
-		faults = append(faults, fmt.Errorf("disk resume is %d bytes, must be at least the disk reserve, %d bytes", o.DiskResume, o.DiskReserve))
+		errs = append(errs, fmt.Errorf("disk resume is %d bytes, must be at least the disk reserve, %d bytes", o.DiskResume, o.DiskReserve))
 	}
-	if o.logFileBytes == 0 {
-		o.logFileBytes = min(max(o.LogRetention/32, minLogFileBytes), maxLogFileBytes)
+	if o.segmentBytes == 0 {
+		o.segmentBytes = min(max(o.WALRetention/32, minSegmentBytes), maxSegmentBytes)
 	}
 	if o.ScrubRate == 0 {
 		o.ScrubRate = defaultScrubRate
@@ -141,8 +141,8 @@ func (o Options) withDefaults() (Options, error) {
 	if o.CompactRate == 0 {
 		o.CompactRate = defaultCompactRate
 	}
-	if len(faults) > 0 {
-		return o, fmt.Errorf("storage options: %w", errors.Join(faults...))
+	if len(errs) > 0 {
+		return o, fmt.Errorf("storage options: %w", errors.Join(errs...))
 	}
 	return o.withDefaultHooks(), nil
 }
@@ -151,8 +151,8 @@ func (o Options) withDefaultHooks() Options {
 	if o.FreeSpace == nil {
 		o.FreeSpace = FreeSpace
 	}
-	if o.LogFiles == nil {
-		o.LogFiles = wal.OS{}
+	if o.WALFiles == nil {
+		o.WALFiles = wal.OS{}
 	}
 	if o.syncPartitionsDir == nil {
 		o.syncPartitionsDir = datadir.SyncDir
@@ -172,6 +172,6 @@ func (o Options) withDefaultHooks() Options {
 	return o
 }
 
-func (o *Options) logOptions(salt uint64) wal.Options {
-	return wal.Options{Dir: filepath.Join(o.Dir, "log"), Salt: salt, FileSize: o.logFileBytes, FS: o.LogFiles, Logger: o.Logger}
+func (o *Options) walOptions(salt uint64) wal.Options {
+	return wal.Options{Dir: filepath.Join(o.Dir, "wal"), Salt: salt, SegmentSize: o.segmentBytes, FS: o.WALFiles, Logger: o.Logger}
 }

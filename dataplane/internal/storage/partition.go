@@ -75,7 +75,7 @@ func (t *memtable) put(e *entry.Entry) {
 }
 
 // maxUnsorted is how many entries a memtable leaves unsorted until a scan needs their order. Sorting each entry
-// at once takes a tenth of the processor time of a PUT in a batch, and a flush sorts the keys itself.
+// at once takes a tenth of the CPU time of a PUT in a batch, and a flush sorts the keys itself.
 // Sorting maxUnsorted entries for a scan takes about 1 ms, and blocks the partition.
 const maxUnsorted = 4096
 
@@ -130,7 +130,7 @@ func (p *Partition) Lookup(key []byte) (entry.Version, bool, error) {
 	}
 }
 
-// IsInMemory reports whether Lookup and Get answer for the key without a wait for the disk: from a memtable, or
+// IsInMemory reports whether Lookup and Get can look up the key without a wait for the disk: from a memtable, or
 // from a small file that a flush has just rewritten.
 func (p *Partition) IsInMemory(key []byte) bool {
 	p.mu.RLock()
@@ -176,7 +176,7 @@ func (p *Partition) GetUpTo(key []byte, maxSize int) (value []byte, size int, ve
 }
 
 // wasCompacted reports whether an operation on f failed only because a compaction has replaced f.
-// The caller repeats the operation with the new file.
+// The caller retries the operation with the new file.
 func (p *Partition) wasCompacted(f *partitionfile.File, err error) bool {
 	if err == nil || (!partitionfile.IsClosed(err) && !errors.Is(err, ErrClosed)) {
 		return false
@@ -207,7 +207,7 @@ func (p *Partition) ForgetDamage() {
 	if f := p.currentFile(); f != nil {
 		f.ClearCorrupt()
 	}
-	_ = p.reportError("clear the mark", p.flushFault()) // corruption goes to Options.OnCorruption
+	_ = p.reportError("clear the mark", p.checkFlushable()) // corruption goes to Options.OnCorruption
 }
 
 // reportError adds the operation to an error. If the error is corruption, reportError calls

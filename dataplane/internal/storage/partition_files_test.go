@@ -26,14 +26,14 @@ func exampleConfiguration(id partition.ID, epoch partition.Epoch) *partition.Con
 	}
 }
 
-// truncatedLogDir returns a closed data directory with partitions 1 and 2. Their first entries
-// are only in their files, because the log was truncated.
-func truncatedLogDir(t *testing.T) string {
+// truncatedWALDir returns a closed data directory with partitions 1 and 2. Their first entries
+// are only in their files, because the WAL was truncated.
+func truncatedWALDir(t *testing.T) string {
 	t.Helper()
 	o := smallOptions(t.TempDir())
-	// Log intervals of 4 KiB.
-	o.LogRetention = 128 << 10
-	o.logFileBytes = 4 << 10
+	// WAL segments of 4 KiB.
+	o.WALRetention = 128 << 10
+	o.segmentBytes = 4 << 10
 	f := open(t, o)
 	for _, id := range []partition.ID{1, 2} {
 		p := f.CreatePartition(id, lineage)
@@ -45,17 +45,17 @@ func truncatedLogDir(t *testing.T) string {
 			}
 		}
 	}
-	waittest.Eventually(t, "the log is truncated", func() bool {
-		return f.log.FirstIndex() > 10
+	waittest.Eventually(t, "the WAL is truncated", func() bool {
+		return f.wal.FirstIndex() > 10
 	})
 	f.sync(records(2, puts(101, 105, 10)...)...)
 	f.close()
 	return o.Dir
 }
 
-func TestRecoveryFromTruncatedLog(t *testing.T) {
+func TestRecoveryFromTruncatedWAL(t *testing.T) {
 	t.Parallel()
-	dir := truncatedLogDir(t)
+	dir := truncatedWALDir(t)
 	f := open(t, smallOptions(dir))
 	for id, pending := range map[partition.ID]int{1: 0, 2: 5} {
 		r := f.recovered(id)
@@ -75,8 +75,8 @@ func TestRecoveryFromTruncatedLog(t *testing.T) {
 // lost until the partition is created again. The other partition must not be affected.
 func TestCorruptFileMakesReplicaLost(t *testing.T) {
 	t.Parallel()
-	origin := truncatedLogDir(t)
-	for what, harm := range map[string]func(t *testing.T, path string){
+	origin := truncatedWALDir(t)
+	for what, inject := range map[string]func(t *testing.T, path string){
 		"missing":        func(t *testing.T, path string) { removeFile(t, "", path) },
 		"empty":          func(t *testing.T, path string) { truncateTo(0)(t, "", path) },
 		"truncated":      func(t *testing.T, path string) { truncateTo(20_000)(t, "", path) },
@@ -92,7 +92,7 @@ func TestCorruptFileMakesReplicaLost(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			dir := crashImage(t, origin)
-			harm(t, partitionPath(filepath.Join(dir, "partitions"), 1))
+			inject(t, partitionPath(filepath.Join(dir, "partitions"), 1))
 			for range 2 { // the second start must report it too
 				f := open(t, smallOptions(dir))
 				if r, ok := f.find(1); ok {
@@ -165,9 +165,9 @@ func changeMeta(t *testing.T, path string, change func(*partitionfile.Meta)) {
 	}
 }
 
-// TestCrashBetweenFlushAndLogRecord crashes after a flush has written the partition's first file,
-// and before the flushed record is in the log.
-func TestCrashBetweenFlushAndLogRecord(t *testing.T) {
+// TestCrashBetweenFlushAndWALRecord crashes after a flush has written the partition's first file,
+// and before the flushed record is in the WAL.
+func TestCrashBetweenFlushAndWALRecord(t *testing.T) {
 	t.Parallel()
 	f := open(t, smallOptions(t.TempDir()))
 	p := f.CreatePartition(1, lineage)
@@ -190,7 +190,7 @@ func TestCrashBetweenFlushAndLogRecord(t *testing.T) {
 	if r := g.recovered(1); r.Applied.Sequence != 10 || len(r.Log) != 0 {
 		t.Errorf("recovered %+v, want a file up to 10 and no log", r)
 	}
-	// After a crash while the file was created, the log still has all entries.
+	// After a crash while the file was created, the WAL still has all entries.
 	truncateTo(5000)(t, "", partitionPath(filepath.Join(unfinished, "partitions"), 1))
 	g = open(t, smallOptions(unfinished))
 	if r := g.recovered(1); r.Applied.Sequence != 0 || len(r.Log) != 10 {

@@ -163,7 +163,7 @@ func TestIdempotencyResultExpires(t *testing.T) {
 		f.write(1, p, e)
 		for _, where := range []string{"memtable", "file"} {
 			if _, found, err := p.IdempotencyResult(first.Idempotency.ID); err != nil || found != (at < until) {
-				t.Errorf("%s, %d ms before the end: found %t, %v; want it found only before the end", where, until-at, found, err)
+				t.Errorf("%s, %d ms before the expiry: found %t, %v; want it found only before the expiry", where, until-at, found, err)
 			}
 			if err := f.flush(1, true); err != nil {
 				t.Fatal(err)
@@ -208,9 +208,9 @@ func TestBackpressure(t *testing.T) {
 		}
 	}
 	if !h.large.update(5<<28+1) || h.all.update(5<<28+1) {
-		t.Error("large values are not refused before small ones")
+		t.Error("large values are not rejected before small ones")
 	}
 	if h.large.update(1 << 30) {
-		t.Error("large values are still refused at the flush limit")
+		t.Error("large values are still rejected at the flush limit")
 	}
 }

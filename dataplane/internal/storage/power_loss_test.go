@@ -19,12 +19,12 @@ import (
 )
 
 // powerLoss makes copies of a data directory in the state after a power loss: without the
-// unsynced writes to the log and to watched partition files, and without the unsynced names in
+// unsynced writes to the WAL and to watched partition files, and without the unsynced names in
 // partitions/.
 type powerLoss struct {
 	t   *testing.T
 	dir string
-	log *faultfiles.Files
+	wal *faultfiles.Files
 
 	// files is held while partition files are written to. A copy made meanwhile would have a
 	// state that no power loss can leave.
@@ -35,12 +35,12 @@ type powerLoss struct {
 	content map[string]*unsyncedFile // by path when watch was called
 	images  int
 	check   atomic.Pointer[func(dir, when string)] // called with each copy
-	active  atomic.Bool                            // lose power before operations on the log
+	active  atomic.Bool                            // lose power before operations on the WAL
 }
 
 func newPowerLoss(t *testing.T) *powerLoss {
-	p := &powerLoss{t: t, dir: t.TempDir(), log: faultfiles.New(), names: map[string]os.FileInfo{}, content: map[string]*unsyncedFile{}}
-	p.watchLog()
+	p := &powerLoss{t: t, dir: t.TempDir(), wal: faultfiles.New(), names: map[string]os.FileInfo{}, content: map[string]*unsyncedFile{}}
+	p.watchWAL()
 	return p
 }
 
@@ -48,7 +48,7 @@ func newPowerLoss(t *testing.T) *powerLoss {
 func (p *powerLoss) options() Options {
 	o := smallOptions(p.dir)
 	o.ScrubRate = -1
-	o.LogFiles = p.log
+	o.WALFiles = p.wal
 	o.syncPartitionsDir = p.syncNames
 	return o
 }
@@ -73,20 +73,20 @@ func (p *powerLoss) syncNames(dir string) error {
 	return nil
 }
 
-// everyOperation loses the power before every later operation on the log, except while a
+// everyOperation loses the power before every later operation on the WAL, except while a
 // partition file is written to. check opens the directory in that state.
 func (p *powerLoss) everyOperation(check func(dir, when string)) {
 	p.check.Store(&check)
 	p.active.Store(true)
 }
 
-// watchLog makes every log operation lose the power first, once everyOperation was called. It must
-// be called before the log is used.
-func (p *powerLoss) watchLog() {
-	p.log.At = func(operation string) error {
+// watchWAL makes every WAL operation lose the power first, once everyOperation was called. It must
+// be called before the WAL is used.
+func (p *powerLoss) watchWAL() {
+	p.wal.At = func(operation string) error {
 		if p.active.Load() && p.files.TryLock() {
 			defer p.files.Unlock()
-			p.losePower("before a " + operation + " of the log")
+			p.losePower("before a " + operation + " of the WAL")
 		}
 		return nil
 	}
@@ -107,7 +107,7 @@ func (p *powerLoss) losePower(when string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	crashed := crashImage(p.t, p.dir)
-	if err := p.log.Forget(crashed, p.dir, func() bool { return false }); err != nil {
+	if err := p.wal.Forget(crashed, p.dir, func() bool { return false }); err != nil {
 		p.t.Error(err)
 	}
 	for path, f := range p.content {
@@ -270,7 +270,7 @@ func wantEntries(t *testing.T, dir, when string, acked uint64, size int) {
 }
 
 // TestPowerLossAfterFlush loses the power around flushes that create a file. The file's name must
-// be durable before the flushed record in the log is.
+// be durable before the flushed record in the WAL is.
 func TestPowerLossAfterFlush(t *testing.T) {
 	t.Parallel()
 	p := newPowerLoss(t)
@@ -333,15 +333,15 @@ func TestPowerLossDuringInstall(t *testing.T) {
 	}
 }
 
-// TestPowerLossDuringLogTruncation truncates the log while a batch that begins a log interval is
-// being gathered. The older intervals must stay until the checkpoint in that batch is durable.
-func TestPowerLossDuringLogTruncation(t *testing.T) {
+// TestPowerLossDuringWALTruncation truncates the WAL while a batch that begins a WAL segment is
+// being gathered. The older segments must stay until the checkpoint in that batch is durable.
+func TestPowerLossDuringWALTruncation(t *testing.T) {
 	t.Parallel()
 	p := newPowerLoss(t)
 	o := p.options()
-	// Log intervals of 4 KiB.
-	o.LogRetention = 128 << 10
-	o.logFileBytes = 4 << 10
+	// WAL segments of 4 KiB.
+	o.WALRetention = 128 << 10
+	o.segmentBytes = 4 << 10
 	f := open(t, o)
 	state := f.CreatePartition(1, lineage)
 	f.write(1, state, puts(1, 20, 300)...)
@@ -351,26 +351,26 @@ func TestPowerLossDuringLogTruncation(t *testing.T) {
 		return len(entries) == 0
 	})
 	adopted := entry.Record{Partition: 1, Lineage: lineage, Adopted: 2, Configuration: exampleConfiguration(1, 2)}
-	f.sync(slices.Repeat([]entry.Record{adopted}, 100)...) // these records fill a log interval, and need not be kept
+	f.sync(slices.Repeat([]entry.Record{adopted}, 100)...) // these records fill a WAL segment, and need not be kept
 	check := func(dir, when string) { wantEntries(t, dir, when, 20, 300) }
 	p.check.Store(&check)
 	f.manifest.mu.Lock() // the lock blocks the checkpoint
 	done := make(chan struct{})
 	f.Append([]entry.Record{adopted}, func() { close(done) })
-	begun := func() bool { return f.retention.lastInterval() > f.log.LastIndex() }
+	begun := func() bool { return f.retention.lastSegment() > f.wal.LastIndex() }
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	for deadline := time.Now().Add(10 * time.Second); !begun() && time.Now().Before(deadline); {
 		<-tick.C
 	}
 	blocked := begun()
-	f.flusher.truncateLog()
+	f.flusher.truncateWAL()
 	p.losePower("before the checkpoint is written")
 	f.manifest.mu.Unlock()
 	<-done
 	if !blocked {
-		t.Error("no log interval was begun")
+		t.Error("no WAL segment was begun")
 	}
-	f.flusher.truncateLog()
+	f.flusher.truncateWAL()
 	p.losePower("after the checkpoint is written")
 }

@@ -21,8 +21,8 @@ const QuarantineDir = "quarantine"
 // quarantineName is the format of a file's name in the quarantine: its partition, and its generation.
 const quarantineName = "%05d.%d.db"
 
-// quarantineLogName is the same for a file of the log: the lost partition, and the file's first batch.
-const quarantineLogName = "%05d.%d.log"
+// quarantineWALName is the same for a WAL segment: the lost partition, and the file's first batch.
+const quarantineWALName = "%05d.%d.wal"
 
 // parseQuarantineName returns the two numbers of a name, if the name has the format.
 func parseQuarantineName(format, name string) (id partition.ID, number uint64, ok bool) {
@@ -30,19 +30,19 @@ func parseQuarantineName(format, name string) (id partition.ID, number uint64, o
 	return id, number, err == nil
 }
 
-// quarantineLog links the files of the log to the quarantine, because a truncation would remove the
+// quarantineWAL links the WAL segments to the quarantine, because a truncation would remove the
 // unflushed entries of a lost replica. An error does not stop the node: a salvage notices the gap.
-func (e *Engine) quarantineLog(id partition.ID) {
+func (e *Engine) quarantineWAL(id partition.ID) {
 	dir := filepath.Join(e.options.Dir, QuarantineDir)
-	paths, err := wal.Paths(e.options.logOptions(0))
+	paths, err := wal.Paths(e.options.walOptions(0))
 	for first, path := range paths {
-		linkErr := os.Link(path, filepath.Join(dir, fmt.Sprintf(quarantineLogName, uint32(id), first)))
+		linkErr := os.Link(path, filepath.Join(dir, fmt.Sprintf(quarantineWALName, uint32(id), first)))
 		if linkErr != nil && !errors.Is(linkErr, os.ErrExist) {
 			err = linkErr
 		}
 	}
 	if err := errors.Join(err, datadir.SyncDir(dir)); err != nil {
-		e.options.Logger.Warn("log of a lost replica not kept in the quarantine; a later salvage may lack its last writes", "partition", id.String(), "err", err)
+		e.options.Logger.Warn("WAL of a lost replica not kept in the quarantine; a later salvage may lack its last writes", "partition", id.String(), "err", err)
 	}
 }
 
@@ -64,7 +64,7 @@ func (e *Engine) quarantine(id partition.ID, generation uint64) error {
 	return datadir.SyncDir(dir)
 }
 
-// finishDiscard calls quarantineDiscarded as soon as the log has the replacement of the replica.
+// finishDiscard calls quarantineDiscarded as soon as the WAL has the replacement of the replica.
 func (e *Engine) finishDiscard(h *partitionHandle, id partition.ID) {
 	if !e.writer.barrier(id) {
 		return
@@ -109,7 +109,7 @@ func (e *Engine) QuarantinedFiles() ([]QuarantinedFile, error) {
 	for _, n := range names {
 		id, _, ok := parseQuarantineName(quarantineName, n.Name())
 		if !ok {
-			id, _, ok = parseQuarantineName(quarantineLogName, n.Name())
+			id, _, ok = parseQuarantineName(quarantineWALName, n.Name())
 		}
 		info, err := n.Info()
 		if !ok || err != nil { // the file is no partition's, or was removed meanwhile

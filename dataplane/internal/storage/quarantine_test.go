@@ -85,7 +85,7 @@ func TestMarkLastsAsLongAsCopy(t *testing.T) {
 	f.CreatePartition(1, lineage)
 	f.sync(entry.Record{Partition: 1, Lineage: lineage, Adopted: 2, Mark: partition.Diverged})
 	other := f.CreatePartition(2, lineage)
-	for _, e := range puts(1, 8, int(o.LogRetention/16)) { // a checkpoint replaces the record
+	for _, e := range puts(1, 8, int(o.WALRetention/16)) { // a checkpoint replaces the record
 		f.write(2, other, e)
 	}
 	for _, want := range []partition.Mark{partition.Diverged, partition.Unmarked} {

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The payload of a batch of the shared log is a sequence of records; a batch is what one group commit
+// The payload of a batch of the WAL is a sequence of records; a batch is what one group commit
 // writes. A record is the length of its body (4 bytes) and the body. The body is the kind (1 byte),
 // the partition (uvarint) for kinds below checkpointRecord, and the fields listed at each kind.
 const recordHeaderSize = 4
@@ -38,13 +38,13 @@ const (
 	// flushedRecord says that the partition's file exists and has all entries up to a position.
 	// Fields: generation uvarint, that position.
 	flushedRecord
-	// copyRecord repeats an entry that the partition's log has, for a rewrite. A copy replaces no
+	// copyRecord duplicates an entry that the partition's log has, for a rewrite. A copy replaces no
 	// entry. Fields: as for entryRecord.
 	copyRecord
 	// checkpointRecord has the state of all replicas, as the earlier records describe that state. A checkpoint is
-	// the first record of every log interval. Fields: count uvarint, replicas (see replicaMeta).
+	// the first record of every WAL segment. Fields: count uvarint, replicas (see replicaMeta).
 	checkpointRecord
-	// idleRecord has no fields. The writer appends it to an idle log. An earlier corrupt batch is
+	// idleRecord has no fields. The writer appends it to an idle WAL. An earlier corrupt batch is
 	// then not mistaken for an unfinished write.
 	idleRecord
 	// partRecord is a part of an entryRecord with its header. The entry counts from its last part on. Other
@@ -54,7 +54,7 @@ const (
 
 func (k recordKind) hasPartition() bool { return k < checkpointRecord }
 
-// record is one record of the log. The kind determines which fields are set.
+// record is one record of the WAL. The kind determines which fields are set.
 type record struct {
 	kind          recordKind
 	partition     partition.ID
@@ -123,12 +123,12 @@ func (r *record) appendBody(dst []byte) []byte {
 // decodeRecord decodes the record at the start of b. Its entry aliases b.
 func decodeRecord(b []byte) (rec record, rest []byte, err error) {
 	if len(b) < recordHeaderSize {
-		return rec, nil, fmt.Errorf("log record: %w: truncated to %d bytes", ErrCorrupt, len(b))
+		return rec, nil, fmt.Errorf("WAL record: %w: truncated to %d bytes", ErrCorrupt, len(b))
 	}
 	length := binary.LittleEndian.Uint32(b)
 	b = b[recordHeaderSize:]
 	if uint64(length) > uint64(len(b)) {
-		return rec, nil, fmt.Errorf("log record: %w: it exceeds its batch", ErrCorrupt)
+		return rec, nil, fmt.Errorf("WAL record: %w: it exceeds its batch", ErrCorrupt)
 	}
 	if err := rec.decodeBody(b[:length]); err != nil {
 		return rec, nil, err
@@ -137,7 +137,7 @@ func decodeRecord(b []byte) (rec record, rest []byte, err error) {
 }
 
 func (r *record) decodeBody(body []byte) error {
-	b := codec.NewReader("log record", ErrCorrupt, body)
+	b := codec.NewReader("WAL record", ErrCorrupt, body)
 	r.kind = recordKind(b.Byte("kind"))
 	if r.kind.hasPartition() {
 		r.partition = disk.ReadPartition(&b)
@@ -174,7 +174,7 @@ func (r *record) decodeBody(body []byte) error {
 		r.part = b.Bytes(b.Uvarint("part"), "part")
 	case idleRecord:
 	default:
-		b.Fail("kind") // store.json would have a later level
+		b.Fail("kind") // store.json would have a later cluster version
 	}
 	return b.End()
 }
@@ -183,7 +183,7 @@ func (r *record) decodeBody(body []byte) error {
 func (r *record) decodeEntry(b *codec.Reader) error {
 	e, rest, err := entry.DecodeEntry(b.Rest())
 	if err != nil {
-		return fmt.Errorf("log record: %w: %w", ErrCorrupt, err)
+		return fmt.Errorf("WAL record: %w: %w", ErrCorrupt, err)
 	}
 	r.entry = &e
 	b.Bytes(uint64(len(b.Rest())-len(rest)), "entry")

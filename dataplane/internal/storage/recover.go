@@ -10,12 +10,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// corruptLogHelp ends the errors about a corrupt log. The text tells the operator what to do.
-const corruptLogHelp = "acknowledged records may be lost, so the node cannot use this data directory. Keep it: it may have the last copy of some keys. " +
+// corruptWALHelp ends the errors about a corrupt WAL. The text tells the operator what to do.
+const corruptWALHelp = "acknowledged records may be lost, so the node cannot use this data directory. Keep it: it may have the last copy of some keys. " +
 	"If holdfast status shows a primary on another node for every partition, rename the directory and start the node again. " +
 	"Otherwise start the other nodes, or save the data with holdfast salvage"
 
-// recoverReplicas reads the partition files and replays the log.
+// recoverReplicas reads the partition files and replays the WAL.
 func (e *Engine) recoverReplicas() (err error) {
 	if err := disk.MakeDir(e.partitionsDir()); err != nil {
 		return fmt.Errorf("open data directory: %w", err)
@@ -26,11 +26,11 @@ func (e *Engine) recoverReplicas() (err error) {
 	}
 	defer func() { err = errors.Join(err, files.close()) }()
 	r := &replay{manifest: e.manifest, retention: e.retention, applied: files.applied, logs: map[partition.ID]*recoveredLog{}}
-	logEnd := max(e.identity.get().LogEnd, files.logEnd(e.identity.get().StoreID))
-	if e.log, err = wal.Open(e.options.logOptions(e.identity.get().LogSalt), logEnd, r.batch); disk.IsCorrupt(err) {
-		return fmt.Errorf("open log: %w; %s", err, corruptLogHelp)
+	walEnd := max(e.identity.get().WALEnd, files.walEnd(e.identity.get().StoreID))
+	if e.wal, err = wal.Open(e.options.walOptions(e.identity.get().WALSalt), walEnd, r.batch); disk.IsCorrupt(err) {
+		return fmt.Errorf("open WAL: %w; %s", err, corruptWALHelp)
 	} else if err != nil {
-		return fmt.Errorf("open log: %w", err)
+		return fmt.Errorf("open WAL: %w", err)
 	}
 	if err := e.recoverPartitions(r, files); err != nil {
 		return fmt.Errorf("open data directory %s: %w", e.options.Dir, err)
@@ -38,7 +38,7 @@ func (e *Engine) recoverReplicas() (err error) {
 	return nil
 }
 
-// recoverPartitions combines log and files into replicas, completes what a crash interrupted, and
+// recoverPartitions combines WAL and files into replicas, completes what a crash interrupted, and
 // removes files that no replica uses.
 func (e *Engine) recoverPartitions(r *replay, files *foundFiles) error {
 	for _, meta := range e.manifest.sorted() {
@@ -70,7 +70,7 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 		files.retain(meta.partition, meta.generation)
 		err := e.quarantine(meta.partition, meta.generation)
 		if err == nil && (l.hasGap || len(l.entries) > 0) {
-			e.quarantineLog(meta.partition)
+			e.quarantineWAL(meta.partition)
 		}
 		return err
 	}
@@ -116,14 +116,14 @@ func (e *Engine) loadReplica(meta replicaMeta, l *recoveredLog, files *foundFile
 	if end := p.applied.Sequence + uint64(len(l.entries)); !l.hasGap && end >= meta.flushed.Sequence {
 		return p, nil, nil
 	}
-	lost = fmt.Errorf("%s: %w: it has entries up to %d, and the log lacks the next one", path, ErrCorrupt, p.applied.Sequence)
+	lost = fmt.Errorf("%s: %w: it has entries up to %d, and the WAL lacks the next one", path, ErrCorrupt, p.applied.Sequence)
 	if p.file != nil {
 		lost = errors.Join(lost, p.file.Close())
 	}
 	return nil, lost, nil
 }
 
-// replay applies the batches of the log to manifest and retention, and collects the log of each
+// replay applies the batches of the WAL to manifest and retention, and collects the log of each
 // replica.
 type replay struct {
 	manifest  *manifest
@@ -137,7 +137,7 @@ type replay struct {
 // recoveredLog is the part of a replica's log that its file does not have.
 type recoveredLog struct {
 	entries []*entry.Entry // the entries have no gaps
-	hasGap  bool           // the log has a later entry, but lacks the next one
+	hasGap  bool           // the WAL has a later entry, but lacks the next one
 }
 
 // batch applies the next batch. It keeps no reference to the payload.
@@ -145,11 +145,11 @@ func (r *replay) batch(batch wal.StoredBatch) error {
 	if len(batch.Payload) == 0 {
 		return fmt.Errorf("%w: the batch has no records", ErrCorrupt)
 	}
-	if batch.BeginsFile {
-		r.retention.beginInterval(batch.Index)
+	if batch.BeginsSegment {
+		r.retention.beginSegment(batch.Index)
 		r.parts.reset() // the parts of an entry are in one file
 	}
-	for b, wantCheckpoint := batch.Payload, batch.BeginsFile; len(b) > 0; wantCheckpoint = false {
+	for b, wantCheckpoint := batch.Payload, batch.BeginsSegment; len(b) > 0; wantCheckpoint = false {
 		rec, rest, err := decodeRecord(b)
 		if err == nil && rec.kind == partRecord {
 			rec, err = r.parts.join(&rec)
@@ -159,7 +159,7 @@ func (r *replay) batch(batch wal.StoredBatch) error {
 		}
 		b = rest
 		if (rec.kind == checkpointRecord) != wantCheckpoint {
-			return fmt.Errorf("log record: %w: a checkpoint is missing, or is not the first record of its file", ErrCorrupt)
+			return fmt.Errorf("WAL record: %w: a checkpoint is missing, or is not the first record of its file", ErrCorrupt)
 		}
 		switch r.manifest.apply(&rec) {
 		case noEffect:
@@ -189,8 +189,8 @@ func (r *replay) add(id partition.ID, e *entry.Entry, isCopy bool) {
 	case isCopy && e.Sequence <= end:
 		return
 	case e.Sequence > end+1:
-		// The log lacks the entries in between. If a rewrite copied these entries before the
-		// truncation, the copies follow later in the log, together with a copy of e. Otherwise the gap
+		// The WAL lacks the entries in between. If a rewrite copied these entries before the
+		// truncation, the copies follow later in the WAL, together with a copy of e. Otherwise the gap
 		// stays, and the replica is lost.
 		l.hasGap = true
 		return

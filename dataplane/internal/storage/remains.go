@@ -26,12 +26,12 @@ type Remains struct {
 	ClusterID string
 	Store     partition.StoreID
 	Settings  partition.Settings
-	LogBytes  int64
+	WALBytes  int64
 
 	lock     *flock.Flock
-	log      wal.Options
-	logEnd   uint64
-	logPaths map[uint64]string
+	wal      wal.Options
+	walEnd   uint64
+	walPaths map[uint64]string
 	files    []remainingFile
 }
 
@@ -48,7 +48,7 @@ type Copy struct {
 	Configuration *partition.Configuration // the last one that the copy is known to have adopted, or nil
 	Mark          partition.Mark
 	Flushed       entry.Position
-	// Runs has the entries in the log, also replaced ones. No record is missing between the entries of a run.
+	// Runs has the entries in the WAL, also replaced ones. No record is missing between the entries of a run.
 	Runs [][]*entry.Entry
 	// HasEnd means that no record is missing after the copy's last entry.
 	HasEnd        bool
@@ -66,8 +66,8 @@ func OpenRemains(dir string) (*Remains, error) {
 		return nil, err
 	}
 	r := &Remains{
-		Dir: dir, ClusterID: s.ClusterID, Store: s.StoreID, Settings: s.Settings, logEnd: s.LogEnd,
-		log:  (&Options{Dir: dir}).logOptions(s.LogSalt),
+		Dir: dir, ClusterID: s.ClusterID, Store: s.StoreID, Settings: s.Settings, walEnd: s.WALEnd,
+		wal:  (&Options{Dir: dir}).walOptions(s.WALSalt),
 		lock: flock.New(filepath.Join(dir, lockFile), flock.SetFlag(os.O_RDONLY)),
 	}
 	if isLocked, err := r.lock.TryRLock(); ignoreMissing(err) != nil {
@@ -84,7 +84,7 @@ func OpenRemains(dir string) (*Remains, error) {
 var checksumField = regexp.MustCompile(`"checksum": \d+`)
 
 // readRemainingIdentity returns the zero state if store.json is damaged or missing. One flipped bit can name
-// another level, so the checksum comes first.
+// another cluster version, so the checksum comes first.
 func readRemainingIdentity(path string) (storeState, error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrPermission) {
@@ -115,17 +115,17 @@ func ignoreMissing(err error) error {
 }
 
 func (r *Remains) list() error {
-	paths, logErr := wal.Paths(r.log)
+	paths, walErr := wal.Paths(r.wal)
 	quarantined, quarantineErr := os.ReadDir(filepath.Join(r.Dir, QuarantineDir))
 	current, err := os.ReadDir(filepath.Join(r.Dir, partitionsDirName))
-	if err := errors.Join(ignoreMissing(logErr), ignoreMissing(quarantineErr), ignoreMissing(err)); err != nil {
+	if err := errors.Join(ignoreMissing(walErr), ignoreMissing(quarantineErr), ignoreMissing(err)); err != nil {
 		return err
 	}
 	for _, n := range quarantined {
 		path := filepath.Join(r.Dir, QuarantineDir, n.Name())
 		if id, generation, ok := parseQuarantineName(quarantineName, n.Name()); ok {
 			r.files = append(r.files, remainingFile{path: path, partition: id, generation: generation, isQuarantined: true})
-		} else if _, first, ok := parseQuarantineName(quarantineLogName, n.Name()); ok && paths[first] == "" {
+		} else if _, first, ok := parseQuarantineName(quarantineWALName, n.Name()); ok && paths[first] == "" {
 			paths[first] = path
 		}
 	}
@@ -134,16 +134,16 @@ func (r *Remains) list() error {
 			r.files = append(r.files, remainingFile{path: filepath.Join(r.Dir, partitionsDirName, n.Name()), partition: id, isReceiving: isReceiving})
 		}
 	}
-	r.logPaths = paths
+	r.walPaths = paths
 	for _, path := range paths {
 		info, err := os.Stat(path)
 		if err != nil {
 			return err
 		}
-		r.LogBytes += info.Size()
+		r.WALBytes += info.Size()
 	}
 	if r.Store == 0 && len(paths)+len(r.files) == 0 {
-		return fmt.Errorf("%s is not the data directory of a node: it has no log and no partition file", r.Dir)
+		return fmt.Errorf("%s is not the data directory of a node: it has no WAL and no partition file", r.Dir)
 	}
 	return nil
 }
@@ -186,20 +186,20 @@ func (f *remainingFile) states(store partition.StoreID) ([]*partitionfile.Salvag
 // Copies returns the copies of the wanted partitions, the oldest first. Their log entries are in memory.
 func (r *Remains) Copies(isWanted func(partition.ID) bool) (map[partition.ID][]*Copy, error) {
 	p := remainsReplay{isWanted: isWanted, copies: map[partition.ID][]*Copy{}, unlogged: map[partition.ID][]*Copy{}}
-	reached := r.logEnd
+	reached := r.walEnd
 	for _, f := range r.files {
 		states, err := f.states(r.Store)
 		if err != nil {
 			return nil, err
 		}
 		for _, s := range states {
-			reached = max(reached, s.Meta.LogEnd)
+			reached = max(reached, s.Meta.WALEnd)
 		}
 		if isWanted(f.partition) && len(states) > 0 {
 			p.addFile(f, states)
 		}
 	}
-	hasEnd, err := wal.Salvage(r.log, r.logPaths, reached, p.batch)
+	hasEnd, err := wal.Salvage(r.wal, r.walPaths, reached, p.batch)
 	if !hasEnd {
 		p.gap()
 	}
@@ -217,8 +217,8 @@ func (r *Remains) Copies(isWanted func(partition.ID) bool) (map[partition.ID][]*
 // remainsReplay assigns records to copies. Unlike replay, it continues after a gap, and keeps void entries.
 type remainsReplay struct {
 	isWanted func(partition.ID) bool
-	copies   map[partition.ID][]*Copy // in the order of the log
-	unlogged map[partition.ID][]*Copy // the copies with a file that the log has not named yet
+	copies   map[partition.ID][]*Copy // in the order of the WAL
+	unlogged map[partition.ID][]*Copy // the copies with a file that the WAL has not named yet
 	parts    partJoiner
 }
 
@@ -300,14 +300,14 @@ func (p *remainsReplay) batch(batch wal.SalvagedBatch) {
 		case err != nil:
 			p.gap()
 		case rec.kind == checkpointRecord:
-			p.checkpoint(rec.replicas, batch.BeginsLog)
+			p.checkpoint(rec.replicas, batch.BeginsWAL)
 		case rec.kind.hasPartition() && p.isWanted(rec.partition):
 			p.apply(&rec)
 		}
 	}
 }
 
-func (p *remainsReplay) checkpoint(replicas []replicaMeta, beginsLog bool) {
+func (p *remainsReplay) checkpoint(replicas []replicaMeta, beginsWAL bool) {
 	for _, m := range replicas {
 		if !p.isWanted(m.partition) {
 			continue
@@ -318,7 +318,7 @@ func (p *remainsReplay) checkpoint(replicas []replicaMeta, beginsLog bool) {
 		c.Flushed = m.flushed
 		// A truncation removes only entries that the file has, unless the replica was lost.
 		hasFile := slices.ContainsFunc(c.States, func(s *partitionfile.SalvagedState) bool { return s.IsNewest && s.HasMeta })
-		if beginsLog && !c.IsQuarantined && (hasFile || (!m.hasFile && len(c.States) == 0)) {
+		if beginsWAL && !c.IsQuarantined && (hasFile || (!m.hasFile && len(c.States) == 0)) {
 			c.HasEnd = true
 		}
 	}

@@ -95,7 +95,7 @@ func (e *Engine) lookup(id partition.ID) (*partitionHandle, *Partition, error) {
 
 func (e *Engine) closeReplaced(f *partitionfile.File, id partition.ID) {
 	if err := f.Close(); err != nil {
-		e.options.Logger.Warn("replaced partition file not closed; its disk space is freed when the process ends", "partition", id.String(), "err", err)
+		e.options.Logger.Warn("replaced partition file not closed; its disk space is freed when the process exits", "partition", id.String(), "err", err)
 	}
 }
 

@@ -9,14 +9,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// retention tracks which part of the log is still needed. The log is divided into intervals of a
+// retention tracks which part of the WAL is still needed. The WAL is divided into segments of a
 // few MiB. For each partition, retention keeps the entries that are not in the partition's file,
-// and the intervals that have these entries. It is safe for concurrent use.
+// and the segments that have these entries. It is safe for concurrent use.
 type retention struct {
 	unflushedBytes atomic.Int64 // memory of all entries in unflushed
 
 	mu        sync.Mutex
-	intervals []logInterval // the oldest interval is first
+	segments  []walSegment // the oldest segment is first
 	unflushed map[partition.ID]*unflushedLog
 	// generations has the generation that each partition's entries belong to, if the generation has changed since the start.
 	generations map[partition.ID]uint64
@@ -24,19 +24,19 @@ type retention struct {
 
 // unflushedLog has the entries of one partition that are not in its file.
 type unflushedLog struct {
-	spans   []intervalSpan // the spans are sorted by sequence and have no gaps; there is at least one
+	spans   []segmentSpan  // the spans are sorted by sequence and have no gaps; there is at least one
 	entries []*entry.Entry // the entries of all spans
 }
 
-// logInterval is a file of the log. Its first batch starts with a checkpoint.
-type logInterval struct {
-	first uint64 // the index of the first batch identifies the interval
+// walSegment is one file of the WAL. Its first batch starts with a checkpoint.
+type walSegment struct {
+	first uint64 // the index of the first batch identifies the segment
 	bytes int64
 }
 
-// intervalSpan is the range of a partition's entries in one interval.
-type intervalSpan struct {
-	interval uint64 // the interval is named by logInterval.first
+// segmentSpan is the range of a partition's entries in one segment.
+type segmentSpan struct {
+	segment  uint64 // the segment is named by walSegment.first
 	min, max uint64 // the lowest and the highest sequence
 }
 
@@ -44,21 +44,21 @@ func newRetention() *retention {
 	return &retention{unflushed: map[partition.ID]*unflushedLog{}, generations: map[partition.ID]uint64{}}
 }
 
-// beginInterval begins an interval with the batch of that index.
-func (r *retention) beginInterval(index uint64) {
+// beginSegment begins a segment with the batch of that index.
+func (r *retention) beginSegment(index uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.intervals = append(r.intervals, logInterval{first: index})
+	r.segments = append(r.segments, walSegment{first: index})
 }
 
-// addBytes adds the size of a batch to the last interval.
+// addBytes adds the size of a batch to the last segment.
 func (r *retention) addBytes(bytes int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.intervals[len(r.intervals)-1].bytes += int64(bytes)
+	r.segments[len(r.segments)-1].bytes += int64(bytes)
 }
 
-// add records an entry in the last interval. The entry replaces the partition's entries from its
+// add records an entry in the last segment. The entry replaces the partition's entries from its
 // sequence on.
 func (r *retention) add(id partition.ID, e *entry.Entry) {
 	r.mu.Lock()
@@ -69,11 +69,11 @@ func (r *retention) add(id partition.ID, e *entry.Entry) {
 		r.unflushed[id] = u
 	}
 	r.unflushedBytes.Add(unflushedCost(e) - u.truncate(e.Sequence))
-	current := r.intervals[len(r.intervals)-1].first
-	if last := len(u.spans) - 1; last >= 0 && u.spans[last].interval == current {
+	current := r.segments[len(r.segments)-1].first
+	if last := len(u.spans) - 1; last >= 0 && u.spans[last].segment == current {
 		u.spans[last].max = e.Sequence
 	} else {
-		u.spans = append(u.spans, intervalSpan{interval: current, min: e.Sequence, max: e.Sequence})
+		u.spans = append(u.spans, segmentSpan{segment: current, min: e.Sequence, max: e.Sequence})
 	}
 	u.entries = append(u.entries, e)
 }
@@ -144,7 +144,7 @@ func (r *retention) flushed(id partition.ID, generation, sequence uint64) {
 }
 
 // unflushedEntries returns a partition's entries that are not in its file, and about how many
-// bytes they take in the log.
+// bytes they take in the WAL.
 func (r *retention) unflushedEntries(id partition.ID) (entries []*entry.Entry, bytes int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -174,72 +174,72 @@ func (r *retention) entriesFrom(id partition.ID, sequence uint64, maxBytes int) 
 	return entries, i < len(u.entries)
 }
 
-// rewritten records that the log has all unflushed entries of a partition in the intervals from
+// rewritten records that the WAL has all unflushed entries of a partition in the segments from
 // first on.
 func (r *retention) rewritten(id partition.ID, first uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if u := r.unflushed[id]; u != nil {
 		for i := range u.spans {
-			u.spans[i].interval = max(u.spans[i].interval, first)
+			u.spans[i].segment = max(u.spans[i].segment, first)
 		}
 	}
 }
 
-// firstNeeded returns the index of the first batch that must be kept; 0 for an empty log.
+// firstNeeded returns the index of the first batch that must be kept; 0 for an empty WAL.
 func (r *retention) firstNeeded() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.intervals) == 0 {
+	if len(r.segments) == 0 {
 		return 0
 	}
-	first := r.intervals[len(r.intervals)-1].first
+	first := r.segments[len(r.segments)-1].first
 	for _, u := range r.unflushed {
-		first = min(first, u.spans[0].interval)
+		first = min(first, u.spans[0].segment)
 	}
 	return first
 }
 
-// oldestHolders returns the oldest interval that must be kept, and the partitions that need that
-// interval, each with its first entry there.
+// oldestHolders returns the oldest segment that must be kept, and the partitions that need that
+// segment, each with its first entry there.
 func (r *retention) oldestHolders() (first uint64, holders map[partition.ID]uint64) {
 	first = r.firstNeeded()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	holders = map[partition.ID]uint64{}
 	for id, u := range r.unflushed {
-		if u.spans[0].interval == first {
+		if u.spans[0].segment == first {
 			holders[id] = u.spans[0].min
 		}
 	}
 	return first, holders
 }
 
-// lastInterval returns the index of the first batch of the last interval.
-func (r *retention) lastInterval() uint64 {
+// lastSegment returns the index of the first batch of the last segment.
+func (r *retention) lastSegment() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.intervals[len(r.intervals)-1].first
+	return r.segments[len(r.segments)-1].first
 }
 
-// dropBefore forgets the intervals before the one that begins at index. It returns false if there
+// dropBefore forgets the segments before the one that begins at index. It returns false if there
 // were none.
 func (r *retention) dropBefore(index uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	before := len(r.intervals)
-	for len(r.intervals) > 1 && r.intervals[0].first < index {
-		r.intervals = r.intervals[1:]
+	before := len(r.segments)
+	for len(r.segments) > 1 && r.segments[0].first < index {
+		r.segments = r.segments[1:]
 	}
-	return len(r.intervals) < before
+	return len(r.segments) < before
 }
 
-// bytes returns the size of the log.
+// bytes returns the size of the WAL.
 func (r *retention) bytes() int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var sum int64
-	for _, s := range r.intervals {
+	for _, s := range r.segments {
 		sum += s.bytes
 	}
 	return sum

@@ -9,8 +9,8 @@ import (
 func TestRetention(t *testing.T) {
 	t.Parallel()
 	r := newRetention()
-	interval := func(first uint64, sequences ...uint64) {
-		r.beginInterval(first)
+	segment := func(first uint64, sequences ...uint64) {
+		r.beginSegment(first)
 		for _, s := range sequences {
 			r.add(1, put(s, "k", ""))
 		}
@@ -23,14 +23,14 @@ func TestRetention(t *testing.T) {
 		}
 	}
 	want("empty", 0)
-	interval(1, 1, 2, 3)
-	interval(11, 4, 5, 6)
-	interval(21)
+	segment(1, 1, 2, 3)
+	segment(11, 4, 5, 6)
+	segment(21)
 	want("nothing flushed", 1)
 	r.flushed(1, 1, 2)
-	want("part of the first interval flushed", 1)
+	want("part of the first segment flushed", 1)
 	r.flushed(1, 1, 3)
-	want("first interval flushed", 11)
+	want("first segment flushed", 11)
 	if !r.dropBefore(11) || r.dropBefore(11) || r.bytes() != 200 {
 		t.Errorf("after truncation: %d bytes, want 200", r.bytes())
 	}
@@ -41,25 +41,25 @@ func TestRetention(t *testing.T) {
 	r.add(1, put(2, "k", ""))
 	r.flushed(1, 1, 1)
 	want("everything replaced", 21)
-	r.beginInterval(31)
-	want("a new interval begun", 21)
+	r.beginSegment(31)
+	want("a new segment begun", 21)
 	r.forget(1)
 	want("forgotten", 31)
 	first, holders := r.oldestHolders()
 	if first != 31 || len(holders) != 0 {
-		t.Errorf("oldest interval %d, held by %v; want 31 and none", first, holders)
+		t.Errorf("oldest segment %d, held by %v; want 31 and none", first, holders)
 	}
 }
 
-// TestRetentionOfReplacedEntries checks that replaced entries do not keep the log.
+// TestRetentionOfReplacedEntries checks that replaced entries do not keep the WAL.
 func TestRetentionOfReplacedEntries(t *testing.T) {
 	t.Parallel()
 	r := newRetention()
-	r.beginInterval(1)
+	r.beginSegment(1)
 	r.add(1, put(7, "k", ""))
 	r.add(1, put(8, "k", ""))
 	r.add(1, put(9, "k", ""))
-	r.beginInterval(11)
+	r.beginSegment(11)
 	r.add(1, put(8, "k", ""))
 	r.flushed(1, 1, 8)
 	if got := r.firstNeeded(); got != 11 {
@@ -71,7 +71,7 @@ func TestRetentionOfReplacedEntries(t *testing.T) {
 func TestUnflushedBytes(t *testing.T) {
 	t.Parallel()
 	r := newRetention()
-	r.beginInterval(1)
+	r.beginSegment(1)
 	want := func(what string, entries ...uint64) {
 		t.Helper()
 		sum := int64(0)

@@ -5,16 +5,16 @@ import (
 )
 
 // Entries cannot be flushed while they are not committed, or if their partition's file is corrupt.
-// Such entries would keep the log of all partitions. A rewrite copies these entries to the end of the log:
+// Such entries would keep the WAL of all partitions. A rewrite copies these entries to the end of the WAL:
 //
-//  1. The flusher notes the last log interval.
-//  2. The log writer copies the partition's entries in order, one batch at a time, until it has
+//  1. The flusher notes the last WAL segment.
+//  2. The WAL writer copies the partition's entries in order, one batch at a time, until it has
 //     copied the last one. Other appends continue in between, also those of this partition.
-//  3. When the last copy is synced, the partition needs no interval before the noted one.
+//  3. When the last copy is synced, the partition needs no segment before the noted one.
 //
 // A copy replaces no entry, so a crash between two batches loses nothing.
 
-// rewriteProgress is the state of a rewrite. The log writer changes the state, and the flusher reads the state after
+// rewriteProgress is the state of a rewrite. The WAL writer changes the state, and the flusher reads the state after
 // the sync.
 type rewriteProgress struct {
 	partition  partition.ID
@@ -23,12 +23,12 @@ type rewriteProgress struct {
 	finished   bool
 }
 
-// rewriteOldest rewrites the entries of the partitions that need the oldest log interval, and
-// truncates the log.
+// rewriteOldest rewrites the entries of the partitions that need the oldest WAL segment, and
+// truncates the WAL.
 //
-// rewriteOldest waits until the log is twice as large as those entries. So the log takes at most three times
-// their size, or twice LogRetention, and each entry is written twice on average. A log repair
-// does not wait. No rewrite begins without room for the copies, because a full log stops all partitions.
+// rewriteOldest waits until the WAL is twice as large as those entries. So the WAL takes at most three times
+// their size, or twice WALRetention, and each entry is written twice on average. A WAL repair
+// does not wait. No rewrite begins without space for the copies, because a full WAL stops all partitions.
 func (f *flusher) rewriteOldest() {
 	oldest := f.engine.retention.firstNeeded()
 	if !f.engine.writer.barrier() {
@@ -48,7 +48,7 @@ func (f *flusher) rewriteOldest() {
 		_, bytes := f.engine.retention.unflushedEntries(id)
 		total += bytes
 	}
-	if oldest >= f.repairBefore && total > max(f.engine.options.LogRetention, f.engine.retention.bytes())/2 {
+	if oldest >= f.repairBefore && total > max(f.engine.options.WALRetention, f.engine.retention.bytes())/2 {
 		return
 	}
 	if total+2*f.engine.options.reserveFileBytes > f.engine.DiskFree() {
@@ -59,12 +59,12 @@ func (f *flusher) rewriteOldest() {
 			return
 		}
 	}
-	f.truncateLog()
+	f.truncateWAL()
 }
 
-// rewrite rewrites the entries of one partition. It returns false if the log has failed.
+// rewrite rewrites the entries of one partition. It returns false if the WAL has failed.
 func (f *flusher) rewrite(r *rewriteProgress) bool {
-	first := f.engine.retention.lastInterval()
+	first := f.engine.retention.lastSegment()
 	for !r.finished {
 		f.engine.writer.append(appendRequest{rewrite: r})
 		if !f.engine.writer.barrier() {
@@ -76,7 +76,7 @@ func (f *flusher) rewrite(r *rewriteProgress) bool {
 }
 
 // addCopies adds the next entries of a rewrite to the batch that is being gathered.
-func (w *logWriter) addCopies(r *rewriteProgress) {
+func (w *walWriter) addCopies(r *rewriteProgress) {
 	meta, _ := w.manifest.get(r.partition)
 	entries, more := w.retention.entriesFrom(r.partition, r.next, r.batchBytes)
 	for _, e := range entries {
@@ -86,31 +86,31 @@ func (w *logWriter) addCopies(r *rewriteProgress) {
 	r.finished = !more
 }
 
-// A log repair removes all current batches after the scrub found a corrupt batch:
+// A WAL repair removes all current batches after the scrub found a corrupt batch:
 //
-//  1. It begins a new log interval.
-//  2. It flushes the partitions that have entries before that interval, or rewrites the entries
+//  1. It begins a new WAL segment.
+//  2. It flushes the partitions that have entries before that segment, or rewrites the entries
 //     that cannot be flushed. All these entries are in memory.
-//  3. It truncates the log before the interval.
+//  3. It truncates the WAL before the segment.
 
-// requestLogRepair asks the flusher for a log repair. It does not wait.
-func (f *flusher) requestLogRepair() {
+// requestWALRepair asks the flusher for a WAL repair. It does not wait.
+func (f *flusher) requestWALRepair() {
 	select {
-	case f.logCorrupt <- struct{}{}:
+	case f.walCorrupt <- struct{}{}:
 	default: // a repair is requested already
 	}
 }
 
-func (f *flusher) beginLogRepair() {
-	f.engine.writer.append(appendRequest{internal: &record{kind: idleRecord}, newInterval: true})
+func (f *flusher) beginWALRepair() {
+	f.engine.writer.append(appendRequest{internal: &record{kind: idleRecord}, newSegment: true})
 	if f.engine.writer.barrier() {
-		f.repairBefore = f.engine.retention.lastInterval()
+		f.repairBefore = f.engine.retention.lastSegment()
 	}
 }
 
-// continueLogRepair flushes or rewrites the entries of one partition, or truncates the log once
+// continueWALRepair flushes or rewrites the entries of one partition, or truncates the WAL once
 // no partition needs the old batches.
-func (f *flusher) continueLogRepair() error {
+func (f *flusher) continueWALRepair() error {
 	if !f.engine.writer.barrier() {
 		return nil
 	}
@@ -122,7 +122,7 @@ func (f *flusher) continueLogRepair() error {
 			f.restFor(flushRetryDelay)
 			return nil
 		}
-		f.engine.options.Logger.Warn("log repaired: its corrupt part was removed, and no entry is lost", "batch", f.repairBefore)
+		f.engine.options.Logger.Warn("WAL repaired: its corrupt part was removed, and no entry is lost", "batch", f.repairBefore)
 		f.repairBefore = noRepair
 		return nil
 	}

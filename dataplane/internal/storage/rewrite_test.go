@@ -29,14 +29,14 @@ func wantLog(t *testing.T, what, dir string, want []*entry.Entry) {
 	}
 }
 
-// TestCorruptPartitionDoesNotKeepLog has a partition that cannot be flushed, with more entries than
-// fit into a few batches. The log must be truncated all the same, and keep these entries.
-func TestCorruptPartitionDoesNotKeepLog(t *testing.T) {
+// TestCorruptPartitionDoesNotKeepWAL has a partition that cannot be flushed, with more entries than
+// fit into a few batches. The WAL must be truncated all the same, and keep these entries.
+func TestCorruptPartitionDoesNotKeepWAL(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := smallOptions(t.TempDir())
-		o.logFileBytes = 256 << 10
-		o.LogRetention = 8 << 20
+		o.segmentBytes = 256 << 10
+		o.WALRetention = 8 << 20
 		o.MemtableSize = 1 << 20
 		o.ScrubRate = -1
 		f := open(t, o)
@@ -49,35 +49,35 @@ func TestCorruptPartitionDoesNotKeepLog(t *testing.T) {
 			entries = append(entries, put(s+1, fmt.Sprint(s), value))
 		}
 		f.write(1, corrupt, entries...)
-		written := f.log.LastIndex()
+		written := f.wal.LastIndex()
 		for s := range uint64(len(entries) + 2) {
 			f.write(2, busy, put(s+1, "key", value))
 		}
-		waittest.Eventually(t, "the log is truncated", func() bool {
-			return f.log.FirstIndex() > written
+		waittest.Eventually(t, "the WAL is truncated", func() bool {
+			return f.wal.FirstIndex() > written
 		})
 		f.close()
 		wantLog(t, "restart", f.dir, entries)
 	})
 }
 
-// A log repair rewrites the entries of a corrupt partition, also if they are most of the log.
-func TestLogRepairRewritesCorruptPartition(t *testing.T) {
+// A WAL repair rewrites the entries of a corrupt partition, also if they are most of the WAL.
+func TestWALRepairRewritesCorruptPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := smallOptions(t.TempDir())
-		o.LogRetention = 64 << 10
-		o.logFileBytes = 4 << 10
+		o.WALRetention = 64 << 10
+		o.segmentBytes = 4 << 10
 		o.ScrubRate = -1
 		f := open(t, o)
 		p := f.CreatePartition(1, lineage)
 		entries := puts(1, 100, 1000)
 		failFlushes(f, p)
 		f.write(1, p, entries...)
-		written := f.log.LastIndex()
-		f.flusher.requestLogRepair()
-		waittest.Eventually(t, "the log is repaired", func() bool {
-			return f.log.FirstIndex() > written
+		written := f.wal.LastIndex()
+		f.flusher.requestWALRepair()
+		waittest.Eventually(t, "the WAL is repaired", func() bool {
+			return f.wal.FirstIndex() > written
 		})
 		f.close()
 		wantLog(t, "restart", f.dir, entries)
@@ -101,9 +101,9 @@ func TestCrashDuringRewrite(t *testing.T) {
 			f.CreatePartition(1, lineage)
 			want := puts(1, 20, 100)
 			f.sync(records(1, want...)...)
-			f.writer.append(appendRequest{internal: &record{kind: idleRecord}, newInterval: true})
+			f.writer.append(appendRequest{internal: &record{kind: idleRecord}, newSegment: true})
 			f.sync()
-			first := f.retention.lastInterval()
+			first := f.retention.lastSegment()
 			r := &rewriteProgress{partition: 1, batchBytes: 5 * want[0].Size()}
 			for batch := 1; batch <= 2; batch++ {
 				f.writer.append(appendRequest{rewrite: r})
@@ -112,16 +112,16 @@ func TestCrashDuringRewrite(t *testing.T) {
 					f.sync(records(1, between...)...)
 					want = append(want[:between[0].Sequence-1], between...)
 				}
-				f.flusher.truncateLog()
+				f.flusher.truncateWAL()
 				wantLog(t, fmt.Sprintf("crash after batch %d", batch), crashImage(t, f.dir), want)
 			}
 			if !f.flusher.rewrite(r) {
 				t.Fatal("the rewrite failed")
 			}
 			wantLog(t, "crash before the truncation", crashImage(t, f.dir), want)
-			f.flusher.truncateLog()
-			if got := f.log.FirstIndex(); got != first {
-				t.Fatalf("the log begins with batch %d, want %d", got, first)
+			f.flusher.truncateWAL()
+			if got := f.wal.FirstIndex(); got != first {
+				t.Fatalf("the WAL begins with batch %d, want %d", got, first)
 			}
 			wantLog(t, "crash after the truncation", crashImage(t, f.dir), want)
 		})
@@ -144,7 +144,7 @@ func TestNeedlessRewriteIsLeftOut(t *testing.T) {
 			f := open(t, o)
 			f.flusher.stop() // the test takes its steps
 			f.write(1, f.CreatePartition(1, lineage), puts(1, 20, 100)...)
-			f.writer.append(appendRequest{internal: &record{kind: idleRecord}, newInterval: true})
+			f.writer.append(appendRequest{internal: &record{kind: idleRecord}, newSegment: true})
 			f.sync()
 			if test.flushed {
 				if _, err := f.flusher.flush(1); err != nil {
@@ -157,10 +157,10 @@ func TestNeedlessRewriteIsLeftOut(t *testing.T) {
 				f.flusher.retryAt[1] = later
 				f.disk.lastNoSpace.Store(&later)
 			}
-			before := f.log.LastIndex()
+			before := f.wal.LastIndex()
 			f.flusher.rewriteOldest()
-			if got := f.log.LastIndex() > before; got != test.want {
-				t.Errorf("the log has grown: got %t, want %t", got, test.want)
+			if got := f.wal.LastIndex() > before; got != test.want {
+				t.Errorf("the WAL has grown: got %t, want %t", got, test.want)
 			}
 		})
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 )
 
-// Scan reads a partition's keys in order, as they were at one instant. Its user must close it soon,
+// Scan reads a partition's keys in order, as they were at one point in time. Its user must close it soon,
 // and must not wait for anything else meanwhile: the file cannot reuse free space, and a flush that
 // needs a larger memory map waits. That flush blocks new scans, so a user of several scans must
 // begin the scans in the order of their partitions. A Scan is not safe for concurrent use.

@@ -48,7 +48,7 @@ func (s *scrubber) run() {
 	}
 }
 
-// runPass reads everything once: partition files, the log, store.json. It returns false if the
+// runPass reads everything once: partition files, the WAL, store.json. It returns false if the
 // engine closes, as do the other methods below.
 func (s *scrubber) runPass() bool {
 	s.due = time.Now()
@@ -63,7 +63,7 @@ func (s *scrubber) runPass() bool {
 			return false
 		}
 	}
-	return s.scrubLog() && s.scrubIdentity()
+	return s.scrubWAL() && s.scrubIdentity()
 }
 
 // throttle rests so that reading keeps the rate. If reading was slow or waited for a flush, later
@@ -137,15 +137,15 @@ func (s *scrubber) reportCorruption(p *Partition, err error) {
 	if partitionfile.IsClosed(err) {
 		return // the replica was replaced
 	}
-	s.engine.metrics.scrubFaults.Inc()
+	s.engine.metrics.scrubErrors.Inc()
 	_ = p.reportError("scrub", err) // the error goes to Options.OnCorruption
 }
 
-// scrubLog verifies the log. Open refuses a directory with a corrupt log, so the flusher repairs the
-// log at once: the entries that the log must keep are all in memory.
-func (s *scrubber) scrubLog() bool {
+// scrubWAL verifies the WAL. Open rejects a directory with a corrupt WAL, so the flusher repairs the
+// WAL at once: the entries that the WAL must keep are all in memory.
+func (s *scrubber) scrubWAL() bool {
 	began := time.Now()
-	err := s.engine.log.Verify(func(bytes int64) error {
+	err := s.engine.wal.Verify(func(bytes int64) error {
 		if !s.throttle(bytes, time.Since(began)) {
 			return ErrClosed
 		}
@@ -154,14 +154,14 @@ func (s *scrubber) scrubLog() bool {
 	})
 	switch {
 	case disk.IsCorrupt(err):
-		s.engine.metrics.scrubFaults.Inc()
-		s.engine.options.Logger.Error("log is corrupt; repairing it from memory", "err", err)
-		s.engine.flusher.requestLogRepair()
+		s.engine.metrics.scrubErrors.Inc()
+		s.engine.options.Logger.Error("WAL is corrupt; repairing it from memory", "err", err)
+		s.engine.flusher.requestWALRepair()
 	case errors.Is(err, wal.ErrUnexpectedFile):
-		s.engine.metrics.scrubFaults.Inc()
-		s.engine.options.Logger.Error("unexpected file in the log's directory; move the file away, or the next start refuses the log", "err", err)
+		s.engine.metrics.scrubErrors.Inc()
+		s.engine.options.Logger.Error("unexpected file in the WAL's directory; move the file away, or the next start rejects the WAL", "err", err)
 	case errors.Is(err, disk.ErrTransient):
-		s.engine.options.Logger.Warn("log not scrubbed in this pass; the next pass reads it", "err", err)
+		s.engine.options.Logger.Warn("WAL not scrubbed in this pass; the next pass reads it", "err", err)
 	}
 	return !errors.Is(err, ErrClosed)
 }
@@ -170,7 +170,7 @@ func (s *scrubber) scrubLog() bool {
 func (s *scrubber) scrubIdentity() bool {
 	read, err := s.engine.identity.repair()
 	if err != nil {
-		s.engine.metrics.scrubFaults.Inc()
+		s.engine.metrics.scrubErrors.Inc()
 		s.engine.options.Logger.Error("store identity is corrupt; rewriting it from memory", "err", err)
 	}
 	return s.throttle(read, 0)

@@ -18,7 +18,7 @@ func BenchmarkWriteBesideScrub(b *testing.B) {
 			registry := prometheus.NewRegistry()
 			e, err := Open(Options{
 				Dir: b.TempDir(), NodeID: "n1", DiskReserve: 1, Registerer: registry, ScrubRate: rate,
-				MemtableSize: 32 << 20, LogRetention: 64 << 20,
+				MemtableSize: 32 << 20, WALRetention: 64 << 20,
 			})
 			if err != nil {
 				b.Fatal(err)
@@ -31,7 +31,7 @@ func BenchmarkWriteBesideScrub(b *testing.B) {
 			s := uint64(keys)
 			scrubbed := counterValue(b, registry, "holdfast_storage_scrubbed_bytes_total")
 			b.ResetTimer()
-			before := processorTime()
+			before := cpuTime()
 			for done := 0; done < b.N; {
 				var batch []*entry.Entry
 				for range min(256, b.N-done) {
@@ -45,7 +45,7 @@ func BenchmarkWriteBesideScrub(b *testing.B) {
 				done += len(batch)
 			}
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "records/s")
-			b.ReportMetric(float64((processorTime()-before).Nanoseconds())/float64(b.N), "cpu-ns/record")
+			b.ReportMetric(float64((cpuTime()-before).Nanoseconds())/float64(b.N), "cpu-ns/record")
 			scrubbed = counterValue(b, registry, "holdfast_storage_scrubbed_bytes_total") - scrubbed
 			b.ReportMetric(scrubbed/(1<<20)/b.Elapsed().Seconds(), "scrubbed-MiB/s")
 		})
@@ -60,7 +60,7 @@ func BenchmarkScrub(b *testing.B) {
 		b.Fatal(err)
 	}
 	read := int64(0)
-	before := processorTime()
+	before := cpuTime()
 	for b.Loop() {
 		s, err := p.currentFile().BeginScrub(0, p.generation)
 		if err != nil {
@@ -76,5 +76,5 @@ func BenchmarkScrub(b *testing.B) {
 		s.Close()
 	}
 	b.SetBytes(read / int64(b.N))
-	b.ReportMetric(float64((processorTime()-before).Microseconds())/(float64(read)/(1<<20)), "cpu-us/MiB")
+	b.ReportMetric(float64((cpuTime()-before).Microseconds())/(float64(read)/(1<<20)), "cpu-us/MiB")
 }

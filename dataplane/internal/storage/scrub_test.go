@@ -91,7 +91,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 			}
 			flipByteOf(t, partitionPath(filepath.Join(f.dir, "partitions"), 3), text)
 			s.scrubPartition(3)
-			if reported.Load() != 3 || counterValue(t, registry, "holdfast_storage_scrub_faults_total") != 1 {
+			if reported.Load() != 3 || counterValue(t, registry, "holdfast_storage_scrub_errors_total") != 1 {
 				t.Errorf("corruption of %s reported for partition %d, want 3", what, reported.Load())
 			}
 		})
@@ -99,7 +99,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 }
 
 // TestScrubFindsHiddenKeyDuringFlushes hides a key that reads then report as absent. The engine's
-// own scrub must find that within the next full pass, while flushes go on.
+// own scrub must find that within the next full pass, while flushes continue.
 func TestScrubFindsHiddenKeyDuringFlushes(t *testing.T) {
 	t.Parallel()
 	registry := prometheus.NewRegistry()

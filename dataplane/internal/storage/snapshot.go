@@ -69,7 +69,7 @@ type Installer struct {
 	engine *Engine
 	id     partition.ID
 	writer *partitionfile.SnapshotWriter
-	// isLogged is true once the log may have the installedRecord. Then the next start needs the received
+	// isLogged is true once the WAL may have the installedRecord. Then the next start needs the received
 	// file, also if Commit fails.
 	isLogged bool
 }
@@ -87,14 +87,14 @@ func (e *Engine) Receive(id partition.ID, lineage uint32, applied entry.Position
 	h.generation++
 	generation := h.generation
 	e.mu.Unlock()
-	// The log does not record the generation of an unfinished snapshot, so a snapshot after a crash
+	// The WAL does not record the generation of an unfinished snapshot, so a snapshot after a crash
 	// can have the same generation. The writer replaces the earlier file.
 	meta := partitionfile.Meta{Store: e.identity.get().StoreID, Partition: id, Lineage: lineage, Generation: generation, Applied: applied}
 	w, err := partitionfile.NewSnapshotWriter(receivingPath(e.partitionsDir(), id, generation), e.mapSize(), meta)
 	if err != nil {
 		return nil, fmt.Errorf("receive snapshot of %s: %w", id, err)
 	}
-	w.OnLevel = e.RaiseLevel // the sender may know a level before this node does
+	w.OnClusterVersion = e.RaiseClusterVersion // the sender may know a cluster version before this node does
 	return &Installer{engine: e, id: id, writer: w}, nil
 }
 
@@ -115,7 +115,7 @@ func (r *Installer) Commit() (*Partition, error) {
 
 func (r *Installer) commit() (*Partition, error) {
 	e := r.engine
-	f, err := r.writer.Finish(e.log.LastIndex())
+	f, err := r.writer.Finish(e.wal.LastIndex())
 	if err != nil {
 		return nil, err
 	}
@@ -161,7 +161,7 @@ func (r *Installer) install(p *Partition) error {
 		return err
 	}
 	if err := e.renameReceived(h, p); err != nil {
-		e.fail(fmt.Errorf("install snapshot of %s: %w", p.id, err)) // the log says that the snapshot is installed
+		e.fail(fmt.Errorf("install snapshot of %s: %w", p.id, err)) // the WAL says that the snapshot is installed
 		return err
 	}
 	e.mu.Lock()

@@ -53,7 +53,7 @@ type partitionLog struct {
 // Record runs the simulator. It keeps the Raft logs of all schedules, and the longest log of a partition of every
 // fourth one.
 func Record(schedules int, dir string) (*Logs, error) {
-	l := &Logs{Samples: samples(), Messages: map[string][][]byte{"handshake": {protocol.Handshake{Role: protocol.RoleNode, Name: "n1", Levels: partition.OwnLevels(partition.LatestLevel)}.Encode()}}}
+	l := &Logs{Samples: samples(), Messages: map[string][][]byte{"handshake": {protocol.Handshake{Role: protocol.RoleNode, Name: "n1", ClusterVersions: partition.OwnClusterVersions(partition.LatestClusterVersion)}.Encode()}}}
 	for seed := uint64(1); len(l.Raft) < schedules; seed++ {
 		result := simulation.Run(simulation.Options{Seed: seed, Record: true})
 		r := result.Recording
@@ -94,7 +94,7 @@ func (l *raftLog) addAccessChanges() error {
 		access.RevokeToken{ID: "t"},
 	} {
 		next := l.Commands[len(l.Commands)-1]
-		encoded, err := state.EncodeAt(partition.LatestLevel, state.ChangeAccess{Change: change, Time: 3, SigningKey: access.SigningKey{1}})
+		encoded, err := state.EncodeAt(partition.LatestClusterVersion, state.ChangeAccess{Change: change, Time: 3, SigningKey: access.SigningKey{1}})
 		if err != nil {
 			return err
 		}
@@ -212,7 +212,7 @@ func (l *partitionLog) replay(dir string) (hashes []uint64, chunks [][]byte, err
 		select {
 		case <-synced:
 		case <-time.After(time.Minute):
-			return errors.New("the log is not written")
+			return errors.New("the WAL is not written")
 		}
 		for i := range entries {
 			p.Apply(entries[i : i+1])

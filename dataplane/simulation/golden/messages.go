@@ -47,16 +47,16 @@ func samples() map[string][]byte {
 			{Action: transaction.Put, Key: key, KeepTTL: true, HasFormat: true, Format: "text/plain", Value: []byte("value")},
 			{Action: transaction.Delete, Key: key}, {Action: transaction.Touch, Key: key, TTL: 4}, {Action: transaction.Increment, Key: key, Delta: -5},
 		}, Else: []transaction.Op{{Action: transaction.Get, Key: key}}}).Encode(),
-		"result":                (&transaction.Result{FailedCheck: 1, Current: value, Operations: []transaction.OperationResult{{Existed: true, Sum: -2, Value: value}}}).Encode(),
-		"result with a refusal": (&transaction.Result{FailedCheck: transaction.AllHeld, Refusal: transaction.Overflow, Refused: 3}).Encode(),
+		"result":                  (&transaction.Result{FailedCheck: 1, Current: value, Operations: []transaction.OperationResult{{Existed: true, Sum: -2, Value: value}}}).Encode(),
+		"result with a rejection": (&transaction.Result{FailedCheck: transaction.AllHeld, Rejection: transaction.Overflow, Rejected: 3}).Encode(),
 
 		"numbers of messages": numbers(replica.Probe, replica.ProbeReply, replica.Fetch, replica.FetchReply, replica.Append, replica.Ack, replica.Reject,
 			replica.WrongEpoch, replica.ReleasePromise, replica.BeaconMessage, replica.BeaconReplyMessage, replica.HashCheck, replica.HashReply, replica.MarkCorrupt),
 		"numbers of actions": numbers(replica.Get, replica.Put, replica.Delete, replica.Touch, replica.Transact, replica.Remember),
 		"numbers of outcomes": numbers(replica.Done, replica.Found, replica.NotFound, replica.PreconditionFailed, replica.NotPrimary, replica.TimedOut, replica.Unknown,
 			replica.Forgotten, replica.StorageFailed, replica.LeaseExpired, replica.Overloaded, replica.DiskFull, replica.InProgress, replica.KeyReused, replica.Decided),
-		"numbers of holds":    numbers(replica.HoldNotServing, replica.HoldBusy, replica.HoldOver, replica.HoldNoLease, replica.Held),
-		"numbers of refusals": numbers(transaction.NotAnInteger, transaction.Overflow, transaction.TooLarge),
+		"numbers of holds":      numbers(replica.HoldNotServing, replica.HoldBusy, replica.HoldOver, replica.HoldNoLease, replica.Held),
+		"numbers of rejections": numbers(transaction.NotAnInteger, transaction.Overflow, transaction.TooLarge),
 	}
 }
 
@@ -88,7 +88,7 @@ func checkMessage(kind string, b []byte) error {
 	return nil
 }
 
-// recode decodes a message, and encodes it at the same level. An older process must get the same bytes from this build.
+// recode decodes a message, and encodes it at the same cluster version. An older process must get the same bytes from this build.
 func recode(kind string, b []byte) ([]byte, error) {
 	switch family, _, _ := strings.Cut(kind, " "); family {
 	case "message":
@@ -97,9 +97,9 @@ func recode(kind string, b []byte) ([]byte, error) {
 	case "operation":
 		op, err := wire.DecodeOperation(b, 0)
 		return wire.AppendOperation(nil, &op, op.Deadline.Sub(0)), err
-	case "answer":
-		a, err := wire.DecodeAnswer(b)
-		return wire.AppendAnswer(nil, &a), err
+	case "response":
+		a, err := wire.DecodeResponse(b)
+		return wire.AppendResponse(nil, &a), err
 	case "list":
 		q, partitions, err := wire.DecodeListRequest(b)
 		return wire.AppendListRequest(nil, q, partitions), err
@@ -128,5 +128,5 @@ func recode(kind string, b []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return protocol.EncodeAt(partition.Level(b[0]), m), nil
+	return protocol.EncodeAt(partition.ClusterVersion(b[0]), m), nil
 }

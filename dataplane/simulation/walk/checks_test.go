@@ -62,8 +62,8 @@ func (n *node) checkApplied(e *entry.Entry) {
 	}
 }
 
-// checkAnswer checks that a write is committed, and that a read has the newest committed value.
-func (n *node) checkAnswer(a replica.Answer) {
+// checkResponse checks that a write is committed, and that a read has the newest committed value.
+func (n *node) checkResponse(a replica.Response) {
 	w := n.w
 	key, _ := a.Tag.([]byte)
 	switch a.Outcome {

@@ -15,7 +15,7 @@ var nodeIDs = []partition.NodeID{"n1", "n2", "n3"}
 func (w *walk) createCluster() {
 	c := partition.Configuration{Epoch: 1, Lineage: lineage, Primary: "n1", MinInSync: [...]int{1, 2, 2, 2, 3}[w.IntN(5)]}
 	w.apply(state.CreateCluster{
-		ClusterID: "walk", Application: state.DataNodeApplication, Level: partition.LatestLevel,
+		ClusterID: "walk", Application: state.DataNodeApplication, ClusterVersion: partition.LatestClusterVersion,
 		Settings: partition.Settings{Partitions: 1, ReplicationFactor: len(nodeIDs), ExpectNodes: len(nodeIDs), MinInSync: c.MinInSync},
 	})
 	for _, id := range nodeIDs {
@@ -54,16 +54,16 @@ func (w *walk) apply(command state.Command) {
 
 func (n *node) sendMap(m *partition.Map) {
 	n.later(mapEvent, func() {
-		if m.Version > n.mapVersion && !n.isDeaf {
+		if m.Version > n.mapVersion && !n.dropsInput {
 			n.mapVersion = m.Version
-			n.shard.SetMap(n.now, m)
+			n.group.SetMap(n.now, m)
 		}
 	})
 }
 
 // proposeChange passes a primary's change through the failure detector, as the leader does.
 func (w *walk) proposeChange(c partition.Change) {
-	if decided, ok := w.detector.JudgeAccusation(w.now, w.machine.Map(), c); ok {
+	if decided, ok := w.detector.EvaluateAccusation(w.now, w.machine.Map(), c); ok {
 		w.propose(state.ChangePartitions{Changes: []partition.Change{decided}})
 	}
 }
@@ -72,7 +72,7 @@ func (n *node) sendHeartbeat() {
 	w := n.w
 	sender := liveness.NodeIncarnation(n.self)
 	report := liveness.Report{MapVersion: n.mapVersion}
-	model.ReportReplicas(&report, n.now, n.shard.Statuses)
+	model.ReportReplicas(&report, n.now, n.group.Statuses)
 	n.checkReport(&report)
 	w.later(heartbeatEvent, func() { w.detector.Heartbeat(w.now, sender, report) })
 }

@@ -10,21 +10,21 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// node is a machine with its disk. It drives the shard of its process.
+// node is a machine with its disk. It drives the executor group of its process.
 type node struct {
-	w         *walk
-	self      replica.Peer
-	earlier   []partition.Incarnation // the earlier incarnations on this disk
-	now       replica.Time
-	clockRate float64
-	isDeaf    bool // no message and no map reaches the node
-	disk      disk
+	w          *walk
+	self       replica.Peer
+	earlier    []partition.Incarnation // the earlier incarnations on this disk
+	now        replica.Time
+	clockRate  float64
+	dropsInput bool // no message and no map reaches the node
+	disk       disk
 	process
 }
 
-// process is what a crash ends.
+// process is what a crash kills.
 type process struct {
-	shard      *replica.Shard // nil: the node is down
+	group      *replica.ExecutorGroup // nil: the node is down
 	state      *appliedState
 	view       *replica.View
 	mapVersion uint64
@@ -47,7 +47,7 @@ func (n *node) start() state.RegisterNode {
 	w.notef("%s starts", n)
 	n.self.Incarnation = partition.Incarnation{Number: uint64(len(n.earlier) + 1), ID: partition.IncarnationID(w.Uint64())}
 	c := state.RegisterNode{LaterIncarnations: n.earlier, Node: partition.Node{
-		ID: n.self.Node, Store: n.self.Store, PeerAddr: n.String() + ":1", HighestLevel: partition.LatestLevel,
+		ID: n.self.Node, Store: n.self.Store, PeerAddr: n.String() + ":1", HighestClusterVersion: partition.LatestClusterVersion,
 		IncarnationNumber: n.self.Incarnation.Number, IncarnationID: n.self.Incarnation.ID,
 	}}
 	c.LiveNodes = w.detector.ReadyToLead(w.now, w.machine.Map(), &c.Node)
@@ -63,14 +63,14 @@ func (n *node) start() state.RegisterNode {
 		config.MaxAppendBytes = 1
 	}
 	n.earlier = append(n.earlier, n.self.Incarnation)
-	n.process = process{shard: replica.NewShard(config)}
+	n.process = process{group: replica.NewExecutorGroup(config)}
 	if stored := n.disk.Copy; stored.Lineage != 0 {
 		stored.State = n.newState(stored.Applied.Sequence, n.disk.file)
-		n.shard.Load(stored)
+		n.group.Load(stored)
 		c.Replicas = []partition.StoredReplica{stored.Stored()}
 	}
 	for _, id := range nodeIDs {
-		n.shard.SetConnected(n.now, id, true)
+		n.group.SetConnected(n.now, id, true)
 	}
 	return c
 }
@@ -78,11 +78,11 @@ func (n *node) start() state.RegisterNode {
 // later adds an input for the node's present process.
 func (n *node) later(kind eventKind, input func()) { n.w.later(kind, n.bind(input)) }
 
-// bind returns an event that has no effect after the node's present process has ended.
+// bind returns an event that has no effect after the node's present process has exited.
 func (n *node) bind(input func()) func() {
-	shard := n.shard
+	group := n.group
 	return func() {
-		if shard != nil && n.shard == shard {
+		if group != nil && n.group == group {
 			input()
 			n.takeOutput()
 		}
@@ -91,7 +91,7 @@ func (n *node) bind(input func()) func() {
 
 func (n *node) takeOutput() {
 	w := n.w
-	n.shard.TakeOutput(&n.out)
+	n.group.TakeOutput(&n.out)
 	for _, r := range n.out.Records {
 		n.unsynced = append(n.unsynced, func(d *disk) { d.write(r) })
 	}
@@ -99,14 +99,14 @@ func (n *node) takeOutput() {
 		n.lastRecord = n.out.LastRecord
 		n.later(syncEvent, func() {
 			n.sync(len(n.unsynced))
-			n.shard.Synced(n.now, 0, n.lastRecord)
+			n.group.Synced(n.now, 0, n.lastRecord)
 		})
 	}
 	for _, e := range n.out.Messages {
 		n.send(w.node(e.To), e.Message)
 	}
-	for _, a := range n.out.Answers {
-		n.checkAnswer(a.CheckLease(n.now))
+	for _, a := range n.out.Responses {
+		n.checkResponse(a.CheckLease(n.now))
 	}
 	for _, c := range n.out.Changes {
 		w.proposeChange(c)
@@ -132,14 +132,14 @@ func (n *node) send(to *node, m replica.Message) {
 	from := n.self
 	isBeacon := m.Beacon != nil || m.Reply != nil
 	deliver := to.bind(func() {
-		if to.isDeaf {
+		if to.dropsInput {
 			return
 		}
 		if *showMessages && !isBeacon {
 			w.notef("  %s to %s: %s in epoch %d, previous %v, %d entries, last %v, committed %d",
 				n, to, replica.MessageKindNames()[m.Kind], m.Epoch, m.Previous, len(m.Entries), m.Last, m.Committed)
 		}
-		to.shard.Step(to.now, from, &m)
+		to.group.Step(to.now, from, &m)
 	})
 	w.later(messageEvent, deliver)
 	if !isBeacon {
@@ -148,11 +148,11 @@ func (n *node) send(to *node, m replica.Message) {
 }
 
 func (n *node) sendSnapshot(request replica.SnapshotRequest) {
-	if !n.shard.StartSnapshotSend(n.now, request) {
+	if !n.group.StartSnapshotSend(n.now, request) {
 		return
 	}
 	if n.state.file.isDamaged {
-		n.shard.FinishSnapshotSend(n.now, request, errDamaged)
+		n.group.FinishSnapshotSend(n.now, request, errDamaged)
 		n.scrub()
 		return
 	}
@@ -160,11 +160,11 @@ func (n *node) sendSnapshot(request replica.SnapshotRequest) {
 	meta.Applied, meta.LoggedAt = n.w.at(n.state.applied)
 	to := n.w.node(request.To)
 	to.later(snapshotEvent, func() { to.installSnapshot(meta) })
-	n.later(snapshotEvent, func() { n.shard.FinishSnapshotSend(n.now, request, nil) })
+	n.later(snapshotEvent, func() { n.group.FinishSnapshotSend(n.now, request, nil) })
 }
 
 func (n *node) installSnapshot(meta replica.SnapshotMeta) {
-	if n.isDeaf || !n.shard.StartSnapshotInstall(meta) {
+	if n.dropsInput || !n.group.StartSnapshotInstall(meta) {
 		return
 	}
 	n.w.notef("%s installs a snapshot of %d entries", n, meta.Applied.Sequence)
@@ -173,7 +173,7 @@ func (n *node) installSnapshot(meta replica.SnapshotMeta) {
 	n.disk.LoggedAt = meta.LoggedAt
 	n.disk.Log = nil
 	n.disk.file = new(file)
-	n.later(snapshotEvent, func() { n.shard.FinishSnapshotInstall(n.now, meta, n.newState(meta.Applied.Sequence, n.disk.file)) })
+	n.later(snapshotEvent, func() { n.group.FinishSnapshotInstall(n.now, meta, n.newState(meta.Applied.Sequence, n.disk.file)) })
 }
 
 // at returns the position and the logged time of the state after that many committed entries.

@@ -28,7 +28,7 @@ var faults = []step{
 	{2, func(n *node) { n.w.duplicateMessage() }},
 	{0.5, func(n *node) { n.w.loseMessage() }},
 	{1, (*node).receiveLateSnapshot},
-	{0.1, (*node).deafen},
+	{0.1, (*node).dropInput},
 	{0.1, (*node).crash},
 	{0.1, (*node).restart},
 	{0.2, (*node).failOver},
@@ -47,8 +47,8 @@ func (w *walk) tick(d time.Duration) {
 		n.now = n.now.Add(time.Duration(float64(d) * n.clockRate))
 	}
 	for _, n := range w.nodes {
-		if n.shard != nil {
-			n.shard.Tick(n.now)
+		if n.group != nil {
+			n.group.Tick(n.now)
 			n.takeOutput()
 			n.sendHeartbeat()
 		}
@@ -64,7 +64,7 @@ func (n *node) request(action replica.Action) {
 		return
 	}
 	key := []byte{byte('a' + n.w.IntN(2))}
-	n.shard.Propose(n.now, replica.Operation{Action: action, Epoch: n.view.Epoch, Key: key, Tag: key, Deadline: n.now.Add(time.Second)})
+	n.group.Propose(n.now, replica.Operation{Action: action, Epoch: n.view.Epoch, Key: key, Tag: key, Deadline: n.now.Add(time.Second)})
 	n.takeOutput()
 }
 
@@ -74,24 +74,24 @@ func (n *node) flush() {
 	}
 	n.disk.Log = n.disk.Log[n.state.applied-n.disk.Applied.Sequence:]
 	n.disk.Applied, n.disk.LoggedAt = n.w.at(n.state.applied)
-	n.shard.Trim(0, n.state.applied)
+	n.group.Trim(0, n.state.applied)
 }
 
 func (n *node) scrub() {
 	if n.state != nil && n.state.file.isDamaged {
-		n.shard.MarkDamaged(n.now, 0, errDamaged.Error())
+		n.group.MarkDamaged(n.now, 0, errDamaged.Error())
 		n.takeOutput()
 	}
 }
 
 // heal ends a crash and a broken network.
 func (n *node) heal() {
-	if n.shard == nil {
+	if n.group == nil {
 		n.restart()
 	}
-	if n.isDeaf {
+	if n.dropsInput {
 		n.w.notef("%s receives again", n)
-		n.isDeaf = false
+		n.dropsInput = false
 		n.sendMap(n.w.machine.Map())
 	}
 }
@@ -111,20 +111,20 @@ func (w *walk) loseMessage() {
 
 // receiveLateSnapshot offers the node a recent committed state, which any primary may have sent.
 func (n *node) receiveLateSnapshot() {
-	if n.shard != nil {
+	if n.group != nil {
 		meta := replica.SnapshotMeta{Lineage: lineage}
 		meta.Applied, meta.LoggedAt = n.w.at(uint64(max(0, len(n.w.committed)-n.w.IntN(4))))
 		n.installSnapshot(meta)
 	}
 }
 
-func (n *node) deafen() {
+func (n *node) dropInput() {
 	n.w.notef("%s receives nothing", n)
-	n.isDeaf = true
+	n.dropsInput = true
 }
 
 func (n *node) crash() {
-	if n.shard != nil {
+	if n.group != nil {
 		n.w.notef("%s crashes", n)
 		n.sync(n.w.IntN(len(n.unsynced) + 1))
 		n.process = process{}

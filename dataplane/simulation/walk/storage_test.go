@@ -97,7 +97,7 @@ func (s *appliedState) SetLoggedNow(now entry.LoggedTime) {
 
 func (s *appliedState) Hash() uint64 { return s.applied + s.file.hashError }
 
-// The walk's writes have no request IDs, idempotency keys or times to live.
+// The walk's writes have no request IDs, idempotency keys or TTLs.
 
 func (*appliedState) NextExpiry() entry.LoggedTime                    { return entry.Never }
 func (*appliedState) Expired(entry.LoggedTime, int) ([][]byte, error) { return nil, nil }

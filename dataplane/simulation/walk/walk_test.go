@@ -1,6 +1,6 @@
-// Package walk tests the replication protocol with random walks. A walk runs three real shards with one partition,
+// Package walk tests the replication protocol with random walks. A walk runs three real executor groups with one partition,
 // and the coordinators' real state machine and failure detector. Nothing has a delay: each step takes one pending
-// event or one fault, by weights that the walk draws again and again. ../DESIGN.md compares it with the simulator.
+// event or one fault, by weights that the walk draws repeatedly. ../DESIGN.md compares it with the simulator.
 package walk
 
 import (

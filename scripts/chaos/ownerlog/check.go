@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Ownership is a recorded ownership. Its times are readings of the steady clock.
+// Ownership is a recorded ownership. Its times are readings of the monotonic clock.
 type Ownership struct {
 	Partition partition.ID
 	Token     uint64

@@ -21,7 +21,7 @@ const Variable = "HOLDFAST_OWNERLOG"
 const recordInterval = 2 * time.Millisecond
 
 // Record records an ownership that Own has just returned, until it ends. The file is named after the
-// partition and the token. It has two readings of the steady clock: one from after the return of Own, and
+// partition and the token. It has two readings of the monotonic clock: one from after the return of Own, and
 // the last one after which the context's Err was nil, or 0.
 func Record(owned *cluster.Ownership) {
 	began := bootclock.Now()
@@ -36,7 +36,7 @@ func Record(owned *cluster.Ownership) {
 		}
 	}
 	write(0)
-	go func() { // the goroutine ends with the ownership
+	go func() { // the goroutine exits when the ownership ends
 		defer f.Close()
 		ticks := time.NewTicker(recordInterval)
 		defer ticks.Stop()

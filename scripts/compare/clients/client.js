@@ -1,10 +1,10 @@
-// A program on ioredis or node-redis. ../programs.go describes its arguments, requests and replies.
+// An application on ioredis or node-redis. ../apps.go describes its arguments, requests and replies.
 const readline = require('node:readline');
 
-const [library, mode, repeats, address] = process.argv.slice(2);
+const [library, mode, retries, address] = process.argv.slice(2);
 const [host, port] = address.split(':');
 const isCluster = mode === 'cluster';
-const hasDefaults = repeats === 'default';
+const hasDefaults = retries === 'default';
 const login = { username: 'default', password: 'any' };
 
 async function ioredis() {
@@ -58,7 +58,7 @@ async function nodeRedis() {
   };
 }
 
-async function answer(client, [name, ...args]) {
+async function runCommand(client, [name, ...args]) {
   switch (name) {
     case 'pipeline': { // both libraries pipeline the commands that they have at a time
       const results = await Promise.allSettled(args.map((key) => client.call(['INCR', key])));
@@ -79,7 +79,7 @@ async function answer(client, [name, ...args]) {
 (async () => {
   const client = await (library === 'ioredis' ? ioredis() : nodeRedis());
   for await (const line of readline.createInterface({ input: process.stdin })) {
-    console.log(await answer(client, line.split(' ')).then(
+    console.log(await runCommand(client, line.split(' ')).then(
       (reply) => `+${[reply ?? 'nil'].flat().join(' ')}`,
       (error) => `-${String(error).split('\n')[0]}`));
   }

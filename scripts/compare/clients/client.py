@@ -1,10 +1,10 @@
-"""A program on redis-py. ../programs.go describes its arguments, requests and replies."""
+"""An application on redis-py. ../apps.go describes its arguments, requests and replies."""
 import logging
 import sys
 
 import redis
 
-_, mode, repeats, address = sys.argv[1:]
+_, mode, retries, address = sys.argv[1:]
 host, port = address.split(":")
 logging.disable()  # the cluster client logs a traceback for each MOVED
 sys.unraisablehook = lambda _: None  # and it prints one if it fails to read the slots again
@@ -12,7 +12,7 @@ sys.unraisablehook = lambda _: None  # and it prints one if it fails to read the
 options = {"username": "default", "password": "any", "decode_responses": True}
 if mode != "cluster":
     client = redis.Redis(host, port, **options)
-elif repeats == "default":
+elif retries == "default":
     client = redis.RedisCluster(host, port, **options)
 else:
     redis.RedisCluster.RedisClusterRequestTTL = 1
@@ -23,7 +23,7 @@ def pipeline(*keys):
     pipe = client.pipeline(transaction=False)
     for key in keys:
         pipe.incr(key)
-    if mode == "cluster" and repeats != "default":
+    if mode == "cluster" and retries != "default":
         return pipe.send_cluster_commands(pipe.command_stack, allow_redirections=False)
     return pipe.execute()
 

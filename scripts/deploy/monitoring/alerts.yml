@@ -48,12 +48,12 @@ groups:
 
       - alert: HoldfastTooManyConnections
         expr: |
-          increase(holdfast_gateway_connections_refused_total[2m]) > 0
-            or increase(holdfast_coordinator_connections_refused_total[2m]) > 0
+          increase(holdfast_gateway_connections_rejected_total[2m]) > 0
+            or increase(holdfast_coordinator_connections_rejected_total[2m]) > 0
         for: 3m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses new connections."
+          summary: "{{ $labels.instance }} rejects new connections."
           description: Requests on new connections get 429. Make clients reuse their connections, or raise ulimit -n.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#too-many-connections
 
@@ -74,15 +74,15 @@ groups:
           description: If the cluster is lost, so are the writes since the last backup. holdfast status has the reason.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#backups-fail
 
-      - alert: HoldfastCallersRefused
+      - alert: HoldfastCallersDenied
         expr: |
-          sum by (job, instance) (rate(holdfast_gateway_requests_refused_total[5m])) > 1
-            or sum by (job, instance) (rate(holdfast_coordinator_requests_refused_total[5m])) > 1
+          sum by (job, instance) (rate(holdfast_gateway_requests_denied_total[5m])) > 1
+            or sum by (job, instance) (rate(holdfast_coordinator_requests_denied_total[5m])) > 1
         for: 10m
         labels: {severity: info}
         annotations:
-          summary: "{{ $labels.instance }} refuses {{ $value | humanize }} requests per second because of their callers."
-          description: A client has no valid token, or lacks a right. The audit log has its address.
+          summary: "{{ $labels.instance }} denies {{ $value | humanize }} requests per second because of their callers."
+          description: A client has no valid token, or lacks a permission. The audit log has its address.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#requests-fail-with-401-or-403
 
   - name: holdfast-partitions
@@ -98,7 +98,7 @@ groups:
           description: Their keys cannot be read or written. Start the nodes that are down.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-partition-has-no-primary
 
-      - alert: HoldfastPartitionsRefuseWrites
+      - alert: HoldfastPartitionsRejectWrites
         expr: |
           max by (job) (holdfast_coordinator_partitions_below_min_in_sync
             and on (job, instance) holdfast_coordinator_leading == 1) > 0
@@ -128,7 +128,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Partitions of {{ $labels.job }} that lack a replica: {{ $value }}."
-          description: If another node fails, some of them may refuse writes. holdfast status says what the repair waits for.
+          description: If another node fails, some of them may reject writes. holdfast status says what the repair waits for.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-replica-does-not-catch-up
 
       - alert: HoldfastReplicaDoesNotCatchUp
@@ -137,7 +137,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Learners of {{ $labels.instance }} are slower than the writes.
-          description: The primary gives them up again and again. Its log names their node.
+          description: The primary gives them up repeatedly. Its log names their node.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-replica-does-not-catch-up
 
       - alert: HoldfastMoveStuck
@@ -156,7 +156,7 @@ groups:
         expr: |
           holdfast_corrupt_replicas > 0
             or increase(holdfast_replicas_quarantined_total[1h]) > 0
-            or increase(holdfast_storage_scrub_faults_total[1h]) > 0
+            or increase(holdfast_storage_scrub_errors_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has found corrupt data."
@@ -171,13 +171,13 @@ groups:
           description: Its log names the partition, and says whether a replica is replaced automatically.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-replica-is-corrupt
 
-      - alert: HoldfastEntriesRefused
-        expr: increase(holdfast_replication_entries_refused_total[1h]) > 0
+      - alert: HoldfastEntriesRejected
+        expr: increase(holdfast_replication_entries_rejected_total[1h]) > 0
         labels: {severity: info}
         annotations:
-          summary: "{{ $labels.instance }} has refused entries with a gap or out of order."
-          description: No data is lost, but this is a defect of Holdfast. Report it.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-node-refuses-entries
+          summary: "{{ $labels.instance }} has rejected entries with a gap or out of order."
+          description: No data is lost, but this is a bug in Holdfast. Report it.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-node-rejects-entries
 
   - name: holdfast-processes
     rules:
@@ -195,7 +195,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has started {{ $value }} times in 30 minutes."
-          description: Its log and its exit code say why it ends.
+          description: Its log and its exit code say why it exits.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-process-died
 
       - alert: HoldfastNodeDown
@@ -204,7 +204,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Node {{ $labels.node }} of {{ $labels.job }} is down.
-          description: Its heartbeats have ended, or report a fault. Start it again with the same data directory.
+          description: Its heartbeats have stopped, or report a fault. Start it again with the same data directory.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-process-died
 
       - alert: HoldfastNodeSlow
@@ -227,12 +227,12 @@ groups:
 
       - alert: HoldfastSettingsDoNotMatch
         expr: |
-          max by (job) (holdfast_coordinator_refused_processes
+          max by (job) (holdfast_coordinator_rejected_processes
             and on (job, instance) holdfast_coordinator_leading == 1) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: The coordinators of {{ $labels.job }} refuse a process, because its settings do not match.
+          summary: The coordinators of {{ $labels.job }} reject a process, because its settings do not match.
           description: holdfast status names the process and the setting.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#settings-do-not-match
 
@@ -301,13 +301,13 @@ groups:
 
   - name: holdfast-security
     rules:
-      # These are the limits of holdfast status. Lower both if another program renews certificates that last only days.
+      # These are the limits of holdfast status. Lower both if another tool renews certificates that last only days.
       - alert: HoldfastCertificateExpiresSoon
         expr: min by (job, instance, file) (holdfast_certificate_expiry_seconds) < 30 * 86400
         for: 10m
         labels: {severity: info}
         annotations:
-          summary: A certificate in {{ $labels.file }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}.
+          summary: A certificate in {{ $labels.file }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
           description: Replace it. The process reads the new one without a restart.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-certificate-expires-soon
 
@@ -316,8 +316,8 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: A certificate in {{ $labels.file }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}.
-          description: The connections of the process end with it. Replace it now.
+          summary: A certificate in {{ $labels.file }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
+          description: The connections of the process close with it. Replace it now.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-certificate-expires-soon
 
       - alert: HoldfastCertificateNotValid
@@ -336,5 +336,5 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot write its audit log."
-          description: Requests go on, and are not recorded. Check the disk of --audit-log.
+          description: Requests continue, and are not recorded. Check the disk of --audit-log.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#the-audit-log-cannot-be-written

@@ -11,26 +11,26 @@ tests:
     input_series:
       - {series: 'up{job="holdfast", instance="c1"}', values: 1x180}
       - {series: 'up{job="holdfast", instance="n1"}', values: 1x180}
-      - {series: 'up{job="another-program", instance="x"}', values: 0x180}
+      - {series: 'up{job="another-app", instance="x"}', values: 0x180}
       - {series: 'process_start_time_seconds{job="holdfast", instance="n1"}', values: -1000000x180}
-      - {series: 'process_start_time_seconds{job="another-program", instance="x"}', values: 0+60x180}
+      - {series: 'process_start_time_seconds{job="another-app", instance="x"}', values: 0+60x180}
       - {series: 'holdfast_coordinator_leading{job="holdfast", instance="c1"}', values: 1x180}
       - {series: 'holdfast_coordinator_map_behind{job="holdfast", instance="c1"}', values: 0x180}
       - {series: 'holdfast_coordinator_partitions_without_primary{job="holdfast", instance="c1"}', values: 0x180}
       - {series: 'holdfast_coordinator_partitions_below_min_in_sync{job="holdfast", instance="c1"}', values: 0x180}
       - {series: 'holdfast_coordinator_partitions_under_replicated{job="holdfast", instance="c1"}', values: 0x180}
       - {series: 'holdfast_coordinator_moves_stuck{job="holdfast", instance="c1"}', values: 0x180}
-      - {series: 'holdfast_coordinator_refused_processes{job="holdfast", instance="c1"}', values: 0x180}
-      # Counters remember faults of long ago.
+      - {series: 'holdfast_coordinator_rejected_processes{job="holdfast", instance="c1"}', values: 0x180}
+      # Counters remember errors of long ago.
       - {series: 'holdfast_coordinator_audit_errors_total{job="holdfast", instance="c1"}', values: 3x180}
       - {series: 'holdfast_gateway_audit_errors_total{job="holdfast", instance="n1"}', values: 3x180}
-      - {series: 'holdfast_gateway_connections_refused_total{job="holdfast", instance="n1"}', values: 3x180}
-      - {series: 'holdfast_coordinator_connections_refused_total{job="holdfast", instance="c1"}', values: 3x180}
+      - {series: 'holdfast_gateway_connections_rejected_total{job="holdfast", instance="n1"}', values: 3x180}
+      - {series: 'holdfast_coordinator_connections_rejected_total{job="holdfast", instance="c1"}', values: 3x180}
       - {series: 'holdfast_backup_failures_total{job="holdfast", instance="n1"}', values: 3x180}
       - {series: 'holdfast_learners_given_up_total{job="holdfast", instance="n1"}', values: 3x180}
       - {series: 'holdfast_replicas_quarantined_total{job="holdfast", instance="n1"}', values: 3x180}
-      - {series: 'holdfast_replication_entries_refused_total{job="holdfast", instance="n1"}', values: 3x180}
-      - {series: 'holdfast_storage_scrub_faults_total{job="holdfast", instance="n1"}', values: 3x180}
+      - {series: 'holdfast_replication_entries_rejected_total{job="holdfast", instance="n1"}', values: 3x180}
+      - {series: 'holdfast_storage_scrub_errors_total{job="holdfast", instance="n1"}', values: 3x180}
       - {series: 'holdfast_hash_checks_total{job="holdfast", instance="n1", result="different"}', values: 3x180}
       - {series: 'holdfast_hash_checks_total{job="holdfast", instance="n1", result="equal"}', values: 0+80x180}
       # A few requests fail, and many ask for keys that do not exist.
@@ -41,8 +41,8 @@ tests:
       - {series: 'holdfast_gateway_requests_total{job="holdfast", instance="n1", outcome="overloaded"}', values: 0+10x180}
       - {series: 'holdfast_gateway_batch_operations_total{job="holdfast", instance="n1", outcome="ok"}', values: 0+60000x180}
       - {series: 'holdfast_gateway_batch_operations_total{job="holdfast", instance="n1", outcome="unavailable"}', values: 0+10x180}
-      - {series: 'holdfast_gateway_requests_refused_total{job="holdfast", instance="n1", code="unauthenticated"}', values: 0+10x180}
-      - {series: 'holdfast_coordinator_requests_refused_total{job="holdfast", instance="c1", code="unauthenticated"}', values: 0+10x180}
+      - {series: 'holdfast_gateway_requests_denied_total{job="holdfast", instance="n1", code="unauthenticated"}', values: 0+10x180}
+      - {series: 'holdfast_coordinator_requests_denied_total{job="holdfast", instance="c1", code="unauthenticated"}', values: 0+10x180}
       - {series: 'holdfast_hot_key_requests_per_second{job="holdfast", instance="n1"}', values: 0x60 2000x2 0x117}
       - {series: 'holdfast_partitions_not_serving{job="holdfast", instance="n1"}', values: 0x180}
       - {series: 'holdfast_corrupt_replicas{job="holdfast", instance="n1"}', values: 0x180}
@@ -55,7 +55,7 @@ tests:
     promql_expr_test:
       - {expr: &fired 'max without (alertstate) (max_over_time(ALERTS{alertstate="firing"}[1d]))', eval_time: 3h, exp_samples: []}
 
-  # Each process is away for two minutes: first c1 and c2, which lead in turn, then six nodes. Some node is always
+  # Each process is down for two minutes: first c1 and c2, which lead in turn, then six nodes. Some node is always
   # behind. A node that has started has not finished a scrub, and its counters begin at 0.
   - name: a rolling restart
     interval: 1m
@@ -141,8 +141,8 @@ tests:
   - name: too many connections
     interval: 1m
     input_series:
-      - {series: 'holdfast_gateway_connections_refused_total{job="holdfast", instance="n1"}', values: 0+5x30}
-      - {series: 'holdfast_coordinator_connections_refused_total{job="holdfast", instance="c1"}', values: 0+5x30}
+      - {series: 'holdfast_gateway_connections_rejected_total{job="holdfast", instance="n1"}', values: 0+5x30}
+      - {series: 'holdfast_coordinator_connections_rejected_total{job="holdfast", instance="c1"}', values: 0+5x30}
     promql_expr_test:
       - expr: *fired
         eval_time: 30m
@@ -173,14 +173,14 @@ tests:
   - name: wrong tokens
     interval: 1m
     input_series:
-      - {series: 'holdfast_gateway_requests_refused_total{job="holdfast", instance="n1", code="unauthenticated"}', values: 0+600x30}
-      - {series: 'holdfast_coordinator_requests_refused_total{job="holdfast", instance="c1", code="permission-denied"}', values: 0+600x30}
+      - {series: 'holdfast_gateway_requests_denied_total{job="holdfast", instance="n1", code="unauthenticated"}', values: 0+600x30}
+      - {series: 'holdfast_coordinator_requests_denied_total{job="holdfast", instance="c1", code="permission-denied"}', values: 0+600x30}
     promql_expr_test:
       - expr: *fired
         eval_time: 30m
         exp_samples:
-          - {value: 1, labels: '{alertname="HoldfastCallersRefused", severity="info", job="holdfast", instance="n1"}'}
-          - {value: 1, labels: '{alertname="HoldfastCallersRefused", severity="info", job="holdfast", instance="c1"}'}
+          - {value: 1, labels: '{alertname="HoldfastCallersDenied", severity="info", job="holdfast", instance="n1"}'}
+          - {value: 1, labels: '{alertname="HoldfastCallersDenied", severity="info", job="holdfast", instance="c1"}'}
 
   - name: a node is down
     interval: 1m
@@ -221,10 +221,10 @@ tests:
         eval_time: 30m
         exp_samples:
           - {value: 1, labels: '{alertname="HoldfastPartitionsWithoutPrimary", severity="critical", job="holdfast"}'}
-          - {value: 1, labels: '{alertname="HoldfastPartitionsRefuseWrites", severity="critical", job="holdfast"}'}
+          - {value: 1, labels: '{alertname="HoldfastPartitionsRejectWrites", severity="critical", job="holdfast"}'}
           - {value: 1, labels: '{alertname="HoldfastPartitionsNotServed", severity="critical", job="holdfast", instance="n1"}'}
 
-  - name: a process ends again and again
+  - name: a process exits repeatedly
     interval: 1m
     input_series:
       - {series: 'process_start_time_seconds{job="holdfast", instance="n1"}', values: 0x4 300x4 600x4 900x15}
@@ -272,9 +272,9 @@ tests:
     input_series:
       - {series: 'holdfast_corrupt_replicas{job="holdfast", instance="n1"}', values: 1x30}
       - {series: 'holdfast_replicas_quarantined_total{job="holdfast", instance="n2"}', values: 0x9 1x20}
-      - {series: 'holdfast_storage_scrub_faults_total{job="holdfast", instance="n3"}', values: 0x9 1x20}
+      - {series: 'holdfast_storage_scrub_errors_total{job="holdfast", instance="n3"}', values: 0x9 1x20}
       - {series: 'holdfast_hash_checks_total{job="holdfast", instance="n4", result="different"}', values: 0x9 1x20}
-      - {series: 'holdfast_replication_entries_refused_total{job="holdfast", instance="n5"}', values: 0x9 1x20}
+      - {series: 'holdfast_replication_entries_rejected_total{job="holdfast", instance="n5"}', values: 0x9 1x20}
     promql_expr_test:
       - expr: *fired
         eval_time: 30m
@@ -283,12 +283,12 @@ tests:
           - {value: 1, labels: '{alertname="HoldfastCorruptReplica", severity="warning", job="holdfast", instance="n2"}'}
           - {value: 1, labels: '{alertname="HoldfastCorruptReplica", severity="warning", job="holdfast", instance="n3"}'}
           - {value: 1, labels: '{alertname="HoldfastReplicasDiffer", severity="warning", job="holdfast", instance="n4", result="different"}'}
-          - {value: 1, labels: '{alertname="HoldfastEntriesRefused", severity="info", job="holdfast", instance="n5"}'}
+          - {value: 1, labels: '{alertname="HoldfastEntriesRejected", severity="info", job="holdfast", instance="n5"}'}
 
-  - name: a process is refused
+  - name: a process is rejected
     interval: 1m
     input_series:
-      - {series: 'holdfast_coordinator_refused_processes{job="holdfast", instance="c1"}', values: 0x9 1x9 0x10}
+      - {series: 'holdfast_coordinator_rejected_processes{job="holdfast", instance="c1"}', values: 0x9 1x9 0x10}
       - {series: 'holdfast_coordinator_leading{job="holdfast", instance="c1"}', values: 1x30}
     promql_expr_test:
       - expr: *fired
@@ -367,7 +367,7 @@ tests:
         exp_samples:
           - {value: 1, labels: '{alertname="HoldfastScrubDoesNotFinish", severity="info", job="holdfast", instance="n1"}'}
 
-  - name: certificates end in ten days, and in one
+  - name: certificates expire in ten days, and in one
     interval: 1m
     input_series:
       - {series: 'holdfast_certificate_expiry_seconds{job="holdfast", instance="n1", file="node.crt"}', values: 864000-60x30}

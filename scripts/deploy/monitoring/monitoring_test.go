@@ -1,4 +1,4 @@
-// Package monitoring tests the alerts, the dashboard and the example configuration in this folder.
+// Package monitoring tests the alerts, the dashboard and the example configuration in this directory.
 // scripts/processtest makes the alerts fire in a real Prometheus.
 package monitoring
 
@@ -46,7 +46,7 @@ type dashboard struct {
 	}
 }
 
-// decode reads a file of this folder. JSON is YAML too.
+// decode reads a file of this directory. JSON is YAML too.
 func decode[T any](t *testing.T, name string) (value T) {
 	t.Helper()
 	text, err := os.ReadFile(name)
@@ -83,7 +83,7 @@ func readDashboard(t *testing.T) dashboard {
 	return d
 }
 
-// promtool runs that program, and skips the test without it.
+// promtool runs that tool, and skips the test without it.
 func promtool(t *testing.T, args ...string) {
 	t.Helper()
 	if _, err := exec.LookPath("promtool"); err != nil {

@@ -1,7 +1,7 @@
 # An example of a Prometheus configuration for Holdfast. Keep the job that fits your cluster.
 #
 # The alerts expect one job for each cluster, with all its nodes and coordinators. The job's name must begin
-# with "holdfast". A server answers 421 to a host name that is neither its advertised one nor in --allowed-hosts.
+# with "holdfast". A server returns 421 to a host name that is neither its advertised one nor in --allowed-hosts.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// Beside runs background while do runs. The context of background ends when do returns. It is an error if
+// Beside runs background while do runs. The context of background is cancelled when do returns. It is an error if
 // background returns before.
 func Beside(ctx context.Context, background, do func(context.Context) error) error {
 	group, ctx := errgroup.WithContext(ctx)
@@ -54,7 +54,7 @@ func (w *Watches) While(ctx context.Context, do func(context.Context) error) err
 	})
 }
 
-// follow runs the watches until ctx or one of the watches ends.
+// follow runs the watches until ctx is done or one of the watches ends.
 func (w *Watches) follow(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	opening := make(chan struct{}, 50) // a server accepts connections one after another

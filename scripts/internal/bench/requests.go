@@ -49,9 +49,9 @@ func (r *Requests) load(s *System, operation string, connections int) load.Confi
 	return c
 }
 
-// Measure adds a round to the figures. The operation is put, get, mix or connect. The system must not be paused.
+// Measure adds a round to the stats. The operation is put, get, mix or connect. The system must not be paused.
 // Measure returns how many requests it sent, with those of the warm-up.
-func (r *Requests) Measure(ctx context.Context, s *System, operation string, connections int, f *Figures) (sent int64, err error) {
+func (r *Requests) Measure(ctx context.Context, s *System, operation string, connections int, f *Stats) (sent int64, err error) {
 	c := r.load(s, operation, connections)
 	if r.WarmUp > 0 {
 		warmUp := c

@@ -26,7 +26,7 @@ type Store interface {
 	Replace(ctx context.Context, key, version string, value []byte) (newVersion string, err error)
 	// Page reads keys with their values, in order, and returns their number.
 	Page(ctx context.Context, prefix, after string, limit int) (keys int, err error)
-	// Watch follows the keys with a prefix until ctx ends or the connection breaks. It calls seen with 0
+	// Watch follows the keys with a prefix until ctx is done or the connection breaks. It calls seen with 0
 	// when it sees all later changes, and then with the number of changes in each message.
 	Watch(ctx context.Context, prefix string, seen func(changes int)) error
 	Close()

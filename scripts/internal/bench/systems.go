@@ -1,5 +1,5 @@
-// Package bench has what the programs that measure have in common: systems that run in turn, the
-// requests that Holdfast and etcd share, and figures. scripts/measure and scripts/compare use it.
+// Package bench has what the tools that measure have in common: systems that run in turn, the
+// requests that Holdfast and etcd share, and stats. scripts/measure and scripts/compare use it.
 package bench
 
 import (
@@ -31,12 +31,12 @@ type System struct {
 }
 
 // Peers has the systems that are not Holdfast, by name. Each function returns a system whose processes have not
-// started, with its files in dir, or nil if its program is not installed.
+// started, with its files in dir, or nil if its binary is not installed.
 type Peers map[string]func(dir string) (*System, error)
 
 func (s *System) close() {
 	for _, p := range s.Processes {
-		p.End(5 * time.Second)
+		p.Stop(5 * time.Second)
 	}
 }
 
@@ -66,7 +66,7 @@ func (s *System) WhileResumed(ctx context.Context, do func() error) error {
 	return s.each((*cluster.Process).Pause)
 }
 
-// WithSystems starts systems, calls use, and ends all processes. Without a directory it uses a temporary
+// WithSystems starts systems, calls use, and stops all processes. Without a directory it uses a temporary
 // one.
 func WithSystems(ctx context.Context, names []string, o cluster.Options, peers Peers, use func([]*System) error) error {
 	if o.Dir == "" {
@@ -108,7 +108,7 @@ func startSystems(ctx context.Context, names []string, o cluster.Options, peers 
 			s, err = peers[name](dir)
 		default:
 			if other.Binary, err = exec.LookPath(name); err != nil {
-				return out, fmt.Errorf("%s is neither a system that --help names, nor a program: %w", name, err)
+				return out, fmt.Errorf("%s is neither a system that --help names, nor a binary: %w", name, err)
 			}
 			s, err = newHoldfast(dir, other)
 		}
@@ -144,7 +144,7 @@ func newHoldfast(dir string, o cluster.Options) (*System, error) {
 }
 
 // WaitForWrites waits until each target has applied 20 writes in a row. The timeout is short: after a pause,
-// etcd loses the first requests with the connections between its members, and answers them after 7 s.
+// etcd loses the first requests with the connections between its members, and responds to them after 7 s.
 func (s *System) WaitForWrites(ctx context.Context) error {
 	return wait.Until(ctx, s.Name+" applies writes", func(ctx context.Context) error {
 		c := s.Client
@@ -159,7 +159,7 @@ func (s *System) WaitForWrites(ctx context.Context) error {
 	})
 }
 
-// printMachine prints what the figures depend on.
+// printMachine prints what the results depend on.
 func printMachine(dir string) {
 	fmt.Printf("%d cores, %s; an fsync takes %v; servers and load generator share the machine\n", runtime.NumCPU(), runtime.Version(), fsyncTime(dir))
 }
@@ -195,7 +195,7 @@ func (f *ClusterFlags) Options(nodes int) cluster.Options {
 	return cluster.Options{Dir: f.Dir, Nodes: nodes, NodeFlags: strings.Fields(f.NodeFlags)}
 }
 
-// WaitFlushed waits until no node has flushed values for the quiet time. It asks rarely, because the answers
+// WaitFlushed waits until no node has flushed values for the quiet time. It asks rarely, because the responses
 // take CPU time.
 func WaitFlushed(ctx context.Context, c *cluster.Cluster, quiet time.Duration) error {
 	for last := -1.0; ; {

@@ -1,5 +1,5 @@
-// Package cli is the main function of the programs under scripts. It parses flags, ends
-// the program's context on SIGINT and SIGTERM, and turns errors into exit codes.
+// Package cli is the main function of the tools under scripts. It parses flags, cancels
+// the tool's context on SIGINT and SIGTERM, and turns errors into exit codes.
 package cli
 
 import (
@@ -14,7 +14,7 @@ import (
 )
 
 // Inconclusive is the error of a run that proves nothing about the cluster, for example
-// because too few faults happened. The program ends with exit code 2.
+// because too few faults happened. The tool exits with code 2.
 type Inconclusive struct{ error }
 
 // Inconclusively marks an error as Inconclusive; nil stays nil.
@@ -31,12 +31,12 @@ func (e Inconclusive) Unwrap() error { return e.error }
 // ExitCode returns 2.
 func (e Inconclusive) ExitCode() int { return 2 }
 
-// Main runs a program and exits if it fails. program points to a struct with kong's
+// Main runs a tool and exits if it fails. tool points to a struct with kong's
 // tags. It, or each of its commands, has a method Run(context.Context) error.
-func Main(description string, program any) {
+func Main(description string, tool any) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	parser := kong.Must(program, kong.Description(description), kong.BindTo(ctx, (*context.Context)(nil)), kong.WithHyphenPrefixedParameters(true))
+	parser := kong.Must(tool, kong.Description(description), kong.BindTo(ctx, (*context.Context)(nil)), kong.WithHyphenPrefixedParameters(true))
 	command, err := parser.Parse(twoDashes(os.Args[1:]))
 	parser.FatalIfErrorf(err)
 	parser.FatalIfErrorf(command.Run())
@@ -62,7 +62,7 @@ func InDirectory(dir string, keep bool, run func(dir string) error) error {
 	return err
 }
 
-// twoDashes turns -flag into --flag: Go's flag package, which other programs here use,
+// twoDashes turns -flag into --flag: Go's flag package, which other tools here use,
 // accepts both.
 func twoDashes(args []string) []string {
 	out := make([]string, len(args))

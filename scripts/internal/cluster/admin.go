@@ -12,11 +12,11 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator"
 )
 
-// ErrRefused means that the coordinators refused an admin command for good. A new
+// ErrRejected means that the coordinators rejected an admin command permanently. A new
 // attempt needs a new AdminCommand.
-var ErrRefused = errors.New("the coordinators refused the command")
+var ErrRejected = errors.New("the coordinators rejected the command")
 
-// AdminCommand is a command to the coordinators. It may be sent again: its operation ID
+// AdminCommand is a command to the coordinators. It may be retried: its operation ID
 // makes sure that the command is applied once.
 type AdminCommand struct {
 	Path string // an example is /v1/nodes/n1/drain
@@ -27,7 +27,7 @@ type AdminCommand struct {
 	operationID string
 }
 
-// Send sends the command to one coordinator after another until one applies or refuses it.
+// Send sends the command to one coordinator after another until one applies or rejects it.
 // It skips the coordinator that the command is about.
 func (c *Cluster) Send(ctx context.Context, command *AdminCommand) error {
 	if command.operationID == "" {
@@ -39,7 +39,7 @@ func (c *Cluster) Send(ctx context.Context, command *AdminCommand) error {
 			continue
 		}
 		err := command.send(ctx, to)
-		if err == nil || errors.Is(err, ErrRefused) {
+		if err == nil || errors.Is(err, ErrRejected) {
 			return err
 		}
 		errs = append(errs, err)
@@ -59,7 +59,7 @@ func (a *AdminCommand) send(ctx context.Context, to *Member) error {
 	case response.Status == http.StatusOK:
 		return nil
 	case response.Status == http.StatusConflict:
-		return fmt.Errorf("%s: POST %s: %w: %s", to.Name, a.Path, ErrRefused, response.Body)
+		return fmt.Errorf("%s: POST %s: %w: %s", to.Name, a.Path, ErrRejected, response.Body)
 	case response.Status != http.StatusServiceUnavailable: // 503 means that the command was not applied
 		a.MaybeApplied = true
 	}

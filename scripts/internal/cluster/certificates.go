@@ -5,19 +5,19 @@ import (
 	"path/filepath"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/ca"
 )
 
 // ClusterName is the name of the cluster in all certificates.
 const ClusterName = "test"
 
-// createCertificates creates an authority, and the certificate of the client that sends the requests.
+// createCertificates creates a CA, and the certificate of the client that sends the requests.
 func (c *Cluster) createCertificates() (err error) {
-	if c.Authority, err = authority.Create(filepath.Join(c.Options.Dir, "certs", "ca", "ca.key"), ClusterName, authority.DefaultLifetime); err != nil {
+	if c.CA, err = ca.Create(filepath.Join(c.Options.Dir, "certs", "ca", "ca.key"), ClusterName, ca.DefaultLifetime); err != nil {
 		return err
 	}
 	c.ClientCerts = filepath.Join(c.Options.Dir, "certs", "client")
-	if err := WriteCertificate(c.Authority, c.ClientCerts, certs.Client, "admin"); err != nil {
+	if err := WriteCertificate(c.CA, c.ClientCerts, certs.Client, "admin"); err != nil {
 		return err
 	}
 	c.Client, err = certs.Open(certs.Config{Dir: c.ClientCerts, Role: certs.Client})
@@ -25,8 +25,8 @@ func (c *Cluster) createCertificates() (err error) {
 }
 
 // WriteCertificate writes a new certificate of a process to a directory.
-func WriteCertificate(a *authority.Authority, dir string, role certs.Role, name string, hosts ...string) error {
-	_, err := a.Write(dir, certs.Identity{Cluster: ClusterName, Role: role, Name: name}, hosts, authority.DefaultLeafLifetime, true)
+func WriteCertificate(a *ca.CA, dir string, role certs.Role, name string, hosts ...string) error {
+	_, err := a.Write(dir, certs.Identity{Cluster: ClusterName, Role: role, Name: name}, hosts, ca.DefaultLeafLifetime, true)
 	return err
 }
 
@@ -43,7 +43,7 @@ func (c *Cluster) secure(m *Member, host string) error {
 	m.Certs = filepath.Join(c.Options.Dir, "certs", m.Name)
 	m.security = []string{"--certs-dir", m.Certs, "--cluster-name", ClusterName}
 	m.https = &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialTLSContext: c.Client.DialHTTP}}
-	return WriteCertificate(c.Authority, m.Certs, m.Role(), m.Name, host)
+	return WriteCertificate(c.CA, m.Certs, m.Role(), m.Name, host)
 }
 
 // Role returns the role in the member's certificate.

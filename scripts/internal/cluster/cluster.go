@@ -1,5 +1,5 @@
 // Package cluster runs a Holdfast cluster of real processes on this machine: it starts,
-// kills and pauses them, and waits until replicas are in sync. The programs under scripts
+// kills and pauses them, and waits until replicas are in sync. The tools under scripts
 // and the process tests use the package. It signals only processes that it started.
 package cluster
 
@@ -21,17 +21,17 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/ca"
 )
 
 // Options describe a cluster.
 type Options struct {
-	Binary           string // the holdfast program; default: what Binary returns
+	Binary           string // the holdfast binary; default: what Binary returns
 	Dir              string // the directory for logs and data
 	Data             string // the directory for data; default: Dir
 	Coordinators     int    // default: 3
 	Nodes            int    // default: 3
-	Partitions       int    // default: the program's
+	Partitions       int    // default: the binary's
 	Replicas         int    // the replication factor; default: 3, or Nodes if there are fewer
 	Zones            int    // nodes are in zones z1, z2, ... in turn; 0: in no zone
 	CoordinatorFlags []string
@@ -40,11 +40,11 @@ type Options struct {
 	Redis            bool // all nodes have the two Redis ports
 	// Domain, if set, makes members advertise their peer ports at host names such as n1.DOMAIN.
 	Domain string
-	// Server, if set, returns the command line of a node that is a program of its own on the cluster
+	// Server, if set, returns the command line of a node that is an application of its own on the cluster
 	// library. coordinators are the peer addresses.
 	Server func(m *Member, coordinators []string) []string
 	// Place, if set, returns the host for a process, and the command that starts a
-	// program there.
+	// binary there.
 	Place func(name string) (host string, command []string, err error)
 }
 
@@ -75,12 +75,12 @@ type Cluster struct {
 	hasStarted   bool
 
 	// With Options.Secure: who signs the certificates, and those of a client named admin.
-	Authority   *authority.Authority
+	CA          *ca.CA
 	Client      *certs.Store
 	ClientCerts string // the directory of Client's certificates
 }
 
-// Binary returns the path of the program under test: $HOLDFAST_BINARY, or bin/holdfast
+// Binary returns the path of the binary under test: $HOLDFAST_BINARY, or bin/holdfast
 // in the working directory or one above it.
 func Binary() (string, error) {
 	if path := os.Getenv("HOLDFAST_BINARY"); path != "" {
@@ -329,41 +329,41 @@ func (c *Cluster) Readdress(m *Member) error {
 	return err
 }
 
-// Remove takes a node or a coordinator off the list. Its process must have ended.
+// Remove takes a node or a coordinator off the list. Its process must have exited.
 func (c *Cluster) Remove(m *Member) {
 	c.Nodes = slices.DeleteFunc(slices.Clone(c.Nodes), func(o *Member) bool { return o == m })
 	c.Coordinators = slices.DeleteFunc(slices.Clone(c.Coordinators), func(o *Member) bool { return o == m })
 }
 
-// Kill sends SIGKILL to all processes. wait returns when they have ended. A process
-// that waits for a disk ends only after the disk has answered.
+// Kill sends SIGKILL to all processes. wait returns when they have exited. A process
+// that waits for a disk exits only after the disk has responded.
 func (c *Cluster) Kill() (wait func()) {
-	var ending []<-chan struct{}
+	var exiting []<-chan struct{}
 	for _, m := range c.Members() {
 		if exited, err := m.signal(syscall.SIGKILL); err == nil {
-			ending = append(ending, exited)
+			exiting = append(exiting, exited)
 		}
 	}
 	return func() {
-		for _, exited := range ending {
+		for _, exited := range exiting {
 			<-exited
 		}
 	}
 }
 
-// Close ends all processes at the same time.
+// Close stops all processes at the same time.
 func (c *Cluster) Close() {
-	var ending sync.WaitGroup
+	var exiting sync.WaitGroup
 	for _, m := range c.Members() {
-		ending.Go(func() { m.End(10 * time.Second) })
+		exiting.Go(func() { m.Stop(10 * time.Second) })
 	}
-	ending.Wait()
+	exiting.Wait()
 	if c.Client != nil {
 		c.Client.Close()
 	}
 }
 
-// Wipe removes the member's data directory. The process must have ended.
+// Wipe removes the member's data directory. The process must have exited.
 func (m *Member) Wipe() error {
 	if m.Running() {
 		return fmt.Errorf("wipe %s: it is running", m.Name)
@@ -371,7 +371,7 @@ func (m *Member) Wipe() error {
 	return os.RemoveAll(m.Data)
 }
 
-// Run starts a cluster, waits until it is fully replicated, calls use, and ends all
+// Run starts a cluster, waits until it is fully replicated, calls use, and stops all
 // processes. Each run has a new directory in o.Dir. Without o.Dir, the directory is temporary.
 func Run(ctx context.Context, o Options, use func(c *Cluster) error) (err error) {
 	parent := cmp.Or(o.Dir, os.TempDir())
@@ -393,7 +393,7 @@ func Run(ctx context.Context, o Options, use func(c *Cluster) error) (err error)
 	if err := c.Start(); err != nil {
 		return err
 	}
-	if o.Server == nil { // other programs need not have /readyz
+	if o.Server == nil { // other applications need not have /readyz
 		if err := c.WaitReady(ctx); err != nil {
 			return err
 		}

@@ -23,14 +23,14 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func start(t *testing.T, script string) *Process {
 	t.Helper()
 	p := &Process{Name: "p", Args: []string{"bash", "-c", script}, Log: filepath.Join(t.TempDir(), "log")}
-	t.Cleanup(func() { p.End(time.Second) })
+	t.Cleanup(func() { p.Stop(time.Second) })
 	if err := p.Start(); err != nil {
 		t.Fatal(err)
 	}
 	return p
 }
 
-// forever is a script that ends only by a signal.
+// forever is a script that exits only on a signal.
 const forever = `echo ready; while :; do read -r -t 0.05 <> <(:); done`
 
 func waitForLog(t *testing.T, p *Process, text string) {
@@ -64,7 +64,7 @@ func TestProcessKillAndRestart(t *testing.T) {
 		t.Fatalf("kill: %v, running %t", err, p.Running())
 	}
 	if p.Kill() == nil || p.Pause() == nil {
-		t.Error("signals to a process that has ended: want errors")
+		t.Error("signals to a process that has exited: want errors")
 	}
 	if err := p.Start(); err != nil || !p.Running() {
 		t.Fatalf("second start: %v", err)
@@ -92,9 +92,9 @@ func TestTerminateReportsExit(t *testing.T) {
 			if (c.want == "" && err != nil) || (c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want))) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}
-			p.End(10 * time.Millisecond)
+			p.Stop(10 * time.Millisecond)
 			if p.Running() {
-				t.Error("the process runs after End")
+				t.Error("the process runs after Stop")
 			}
 		})
 	}
@@ -127,12 +127,12 @@ func TestCPUAndMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := p.CPU(); err == nil {
-		t.Error("CPU time of a process that has ended: want an error")
+		t.Error("CPU time of a process that has exited: want an error")
 	}
 }
 
 // The test starts processes meanwhile. A forked child holds its parent's sockets until it
-// executes its program, so a port that was probed could stay in use.
+// executes its binary, so a port that was probed could stay in use.
 func TestFreeAddresses(t *testing.T) {
 	t.Parallel()
 	ctx, stop := context.WithCancel(t.Context())

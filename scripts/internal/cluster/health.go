@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// Wait calls check until check returns nil. Wait fails when ctx ends, and when a process has
-// ended by itself.
+// Wait calls check until check returns nil. Wait fails when ctx is done, and when a process has
+// exited by itself.
 func (c *Cluster) Wait(ctx context.Context, what string, check func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -26,23 +26,23 @@ func (c *Cluster) Wait(ctx context.Context, what string, check func(context.Cont
 	})
 }
 
-// UnexpectedExit returns an error with the last log lines of a process that ended by
+// UnexpectedExit returns an error with the last log lines of a process that exited by
 // itself, or nil.
 func (c *Cluster) UnexpectedExit() error {
 	for _, m := range c.Members() {
-		if m.exitedByItself() && !m.EndedAsExpected() {
-			return fmt.Errorf("%s ended by itself with exit code %d:\n%s", m.Name, m.ExitCode(), m.LogTail(30))
+		if m.exitedByItself() && !m.ExitedAsExpected() {
+			return fmt.Errorf("%s exited by itself with exit code %d:\n%s", m.Name, m.ExitCode(), m.LogTail(30))
 		}
 	}
 	return nil
 }
 
-// responsive returns the members that can answer: they run and are not paused.
+// responsive returns the members that can respond: they run and are not paused.
 func responsive(members []*Member) []*Member {
 	return slices.DeleteFunc(slices.Clone(members), func(m *Member) bool { return !m.Running() || m.Paused() })
 }
 
-// Get reads a path from the first member that answers with 200.
+// Get reads a path from the first member that responds with 200.
 func (c *Cluster) Get(ctx context.Context, path string, into any) error {
 	var errs []error
 	for _, m := range responsive(c.Members()) {
@@ -52,7 +52,7 @@ func (c *Cluster) Get(ctx context.Context, path string, into any) error {
 		}
 		errs = append(errs, err)
 	}
-	return errors.Join(append(errs, fmt.Errorf("no member answers GET %s", path))...)
+	return errors.Join(append(errs, fmt.Errorf("no member serves GET %s", path))...)
 }
 
 // Partitions returns the partition map.

@@ -18,7 +18,7 @@ import (
 // broken idle connection behind.
 var httpClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 
-// Response is a member's answer to an HTTP request.
+// Response is a member's response to an HTTP request.
 type Response struct {
 	Status int
 	Header http.Header

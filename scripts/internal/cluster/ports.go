@@ -49,7 +49,7 @@ func freePort() (int, error) {
 }
 
 // isFree reports whether nothing is bound to a loopback port. It prevents forks meanwhile: a
-// forked child would keep the probe's socket until the child executes its program.
+// forked child would keep the probe's socket until the child executes its binary.
 func isFree(port int) bool {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()

@@ -14,27 +14,27 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// Process is a program that can be started, signalled and started again with the same
+// Process is a child process that can be started, signalled and started again with the same
 // arguments. Its methods may be called from any goroutine.
 type Process struct {
 	Name string
-	Args []string // the first argument is the program
+	Args []string // the first argument is the binary
 	Log  string   // file to which the output of every start is appended
 
-	mu     sync.Mutex
-	cmd    *exec.Cmd
-	exited chan struct{} // the end of the process closes the channel, which is nil before the first start
-	paused bool
-	ending syscall.Signal // the signal that was sent to end the process
-	// expectedExit is a part of the last log lines with which the process may end by itself.
+	mu         sync.Mutex
+	cmd        *exec.Cmd
+	exited     chan struct{} // the exit of the process closes the channel, which is nil before the first start
+	paused     bool
+	stopSignal syscall.Signal // the signal that was sent to terminate the process
+	// expectedExit is a part of the last log lines with which the process may exit by itself.
 	expectedExit string
 }
 
 const (
 	noSignal syscall.Signal = 0
-	// NoExit is the text for ExpectExit if the process must not end by itself.
+	// NoExit is the text for ExpectExit if the process must not exit by itself.
 	NoExit = ""
-	// AnyExit is the text for ExpectExit if the process may end by itself for any reason.
+	// AnyExit is the text for ExpectExit if the process may exit by itself for any reason.
 	AnyExit = "*"
 )
 
@@ -61,9 +61,9 @@ func (p *Process) Start() error {
 	p.cmd = cmd
 	p.exited = exited
 	p.paused = false
-	p.ending = noSignal
-	go func() { // the goroutine ends with the process
-		_ = cmd.Wait() // ProcessState says how the process ended
+	p.stopSignal = noSignal
+	go func() { // the goroutine exits with the process
+		_ = cmd.Wait() // ProcessState says how the process exited
 		close(exited)
 	}()
 	return nil
@@ -82,7 +82,7 @@ func (p *Process) running() bool {
 	}
 }
 
-// Running reports whether the process has started and not ended. A paused one runs.
+// Running reports whether the process has started and not exited. A paused one runs.
 func (p *Process) Running() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -106,7 +106,7 @@ func (p *Process) PID() int {
 	return p.cmd.Process.Pid
 }
 
-// Exited returns a channel that is closed when the process has ended. It is nil before
+// Exited returns a channel that is closed when the process has exited. It is nil before
 // the first start.
 func (p *Process) Exited() <-chan struct{} {
 	p.mu.Lock()
@@ -115,7 +115,7 @@ func (p *Process) Exited() <-chan struct{} {
 }
 
 // ExitCode returns the exit code. It is -1 if the process runs, never started, or was
-// ended by a signal.
+// killed by a signal.
 func (p *Process) ExitCode() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -125,7 +125,7 @@ func (p *Process) ExitCode() int {
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// exitedByItself reports whether the process ended without a signal from this program.
+// exitedByItself reports whether the process exited without a signal from its parent.
 func (p *Process) exitedByItself() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -133,10 +133,10 @@ func (p *Process) exitedByItself() bool {
 		return false
 	}
 	// If the process had crashed before the SIGKILL, it has an exit code.
-	return p.ending == noSignal || (p.ending == syscall.SIGKILL && p.cmd.ProcessState.ExitCode() != -1)
+	return p.stopSignal == noSignal || (p.stopSignal == syscall.SIGKILL && p.cmd.ProcessState.ExitCode() != -1)
 }
 
-// ExpectExit allows the process to end by itself, if its last log lines contain the text. Then the exit is
+// ExpectExit allows the process to exit by itself, if its last log lines contain the text. Then the exit is
 // no error for Cluster.UnexpectedExit, and signals succeed without effect.
 func (p *Process) ExpectExit(text string) {
 	p.mu.Lock()
@@ -144,8 +144,8 @@ func (p *Process) ExpectExit(text string) {
 	p.expectedExit = text
 }
 
-// EndedAsExpected reports whether the process has ended by itself, as ExpectExit allows.
-func (p *Process) EndedAsExpected() bool {
+// ExitedAsExpected reports whether the process has exited by itself, as ExpectExit allows.
+func (p *Process) ExitedAsExpected() bool {
 	p.mu.Lock()
 	text := p.expectedExit
 	p.mu.Unlock()
@@ -153,7 +153,7 @@ func (p *Process) EndedAsExpected() bool {
 }
 
 func (p *Process) signal(s syscall.Signal) (exited <-chan struct{}, err error) {
-	if p.EndedAsExpected() {
+	if p.ExitedAsExpected() {
 		return p.Exited(), nil
 	}
 	p.mu.Lock()
@@ -166,14 +166,14 @@ func (p *Process) signal(s syscall.Signal) (exited <-chan struct{}, err error) {
 		p.paused = true
 	case syscall.SIGCONT:
 		p.paused = false
-	case syscall.SIGHUP: // SIGHUP does not end a server
+	case syscall.SIGHUP: // SIGHUP does not terminate a server
 	default:
-		p.ending = s
+		p.stopSignal = s
 	}
 	return p.exited, p.cmd.Process.Signal(s)
 }
 
-// Kill ends the process with SIGKILL and waits for its end.
+// Kill stops the process with SIGKILL and waits for it to exit.
 func (p *Process) Kill() error {
 	exited, err := p.signal(syscall.SIGKILL)
 	if err != nil {
@@ -201,8 +201,8 @@ func (p *Process) Hangup() error {
 	return err
 }
 
-// Terminate sends SIGTERM and waits for the end of the process. It returns an error if
-// the exit code is not 0, or if ctx ends first.
+// Terminate sends SIGTERM and waits for the process to exit. It returns an error if
+// the exit code is not 0, or if ctx is done first.
 func (p *Process) Terminate(ctx context.Context) error {
 	exited, err := p.signal(syscall.SIGTERM)
 	if err != nil {
@@ -221,9 +221,9 @@ func (p *Process) Terminate(ctx context.Context) error {
 	return nil
 }
 
-// End ends the process: with SIGTERM, and with SIGKILL if it is paused or still runs
+// Stop stops the process: with SIGTERM, and with SIGKILL if it is paused or still runs
 // after the timeout.
-func (p *Process) End(timeout time.Duration) {
+func (p *Process) Stop(timeout time.Duration) {
 	if !p.Running() {
 		return
 	}
@@ -235,7 +235,7 @@ func (p *Process) End(timeout time.Duration) {
 			return
 		}
 	}
-	_ = p.Kill() // the process may have ended meanwhile
+	_ = p.Kill() // the process may have exited meanwhile
 }
 
 // LogTail returns the last lines of the log.
@@ -255,7 +255,7 @@ func (p *Process) Memory() (int64, error) {
 }
 
 // MemoryByKind returns the resident memory of the running process, and the anonymous part of it, in bytes.
-// The rest is pages of the program and of mapped files, which the kernel can take back.
+// The rest is pages of the binary and of mapped files, which the kernel can take back.
 func (p *Process) MemoryByKind() (resident, anonymous int64, err error) {
 	process, err := procfs.NewProc(p.PID())
 	if err != nil {

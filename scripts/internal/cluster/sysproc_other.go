@@ -5,5 +5,5 @@ package cluster
 import "syscall"
 
 // sysProcAttr puts a process into its own group, so that Ctrl-C in the terminal does not
-// reach the process. The process keeps running if this program is killed.
+// reach the process. The process keeps running if its parent is killed.
 func sysProcAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

@@ -12,28 +12,28 @@ import (
 
 // Verdict is the result of Check.
 type Verdict struct {
-	Result  porcupine.CheckResult
-	Key     string   // the first key that is not linearizable, or else the first undecided one
-	Faults  []string // descriptions of ETags that named two values
-	Picture string   // path of the picture of Key; empty: none
+	Result        porcupine.CheckResult
+	Key           string   // the first key that is not linearizable, or else the first undecided one
+	Violations    []string // descriptions of ETags that named two values
+	Visualization string   // path of the visualization of Key; empty: none
 }
 
 // Good reports whether every key is linearizable.
-func (v *Verdict) Good() bool { return v.Result == porcupine.Ok && len(v.Faults) == 0 }
+func (v *Verdict) Good() bool { return v.Result == porcupine.Ok && len(v.Violations) == 0 }
 
-// Wrong reports whether the history shows a defect. Keys that were not decided in time are not a defect.
-func (v *Verdict) Wrong() bool { return v.Result == porcupine.Illegal || len(v.Faults) > 0 }
+// Wrong reports whether the history shows a bug. Keys that were not decided in time are not a bug.
+func (v *Verdict) Wrong() bool { return v.Result == porcupine.Illegal || len(v.Violations) > 0 }
 
 // Print prints the verdict.
 func (v *Verdict) Print(w io.Writer) {
-	for _, f := range v.Faults {
+	for _, f := range v.Violations {
 		fmt.Fprintln(w, "WRONG:", f)
 	}
 	switch v.Result {
 	case porcupine.Ok:
 		fmt.Fprintln(w, "Verdict: every key is linearizable")
 	case porcupine.Illegal:
-		fmt.Fprintf(w, "Verdict: NOT LINEARIZABLE: %s; see %s\n", v.Key, v.Picture)
+		fmt.Fprintf(w, "Verdict: NOT LINEARIZABLE: %s; see %s\n", v.Key, v.Visualization)
 	default:
 		fmt.Fprintf(w, "Verdict: not decided in time: %s\n", v.Key)
 	}
@@ -41,11 +41,11 @@ func (v *Verdict) Print(w io.Writer) {
 
 // Check checks each key's operations with porcupine. Keys with the same hash tag are checked together:
 // transactions and pages of lists show them as they were at one moment. timeout bounds the check of one
-// key, or of the keys with one tag. If their operations are not linearizable, Check writes an HTML picture
-// of them to the file picture, and checks no further keys.
-func Check(operations []Operation, timeout time.Duration, picture string) Verdict {
+// key, or of the keys with one tag. If their operations are not linearizable, Check writes an HTML visualization
+// of them to the file visualization, and checks no further keys.
+func Check(operations []Operation, timeout time.Duration, visualization string) Verdict {
 	units := collect(operations)
-	out := Verdict{Result: porcupine.Ok, Faults: reusedETags(operations)}
+	out := Verdict{Result: porcupine.Ok, Violations: reusedETags(operations)}
 	for _, name := range slices.Sorted(maps.Keys(units)) {
 		model := units[name].model()
 		if porcupine.CheckOperationsTimeout(model, units[name].steps(likelyOrder), timeout) == porcupine.Ok {
@@ -57,8 +57,8 @@ func Check(operations []Operation, timeout time.Duration, picture string) Verdic
 		case porcupine.Illegal:
 			out.Result = result
 			out.Key = name
-			if err := porcupine.VisualizePath(model, info, picture); err == nil {
-				out.Picture = picture
+			if err := porcupine.VisualizePath(model, info, visualization); err == nil {
+				out.Visualization = visualization
 			}
 			return out
 		default:

@@ -115,16 +115,16 @@ func TestCheck(t *testing.T) {
 		"read overtakes a write in a pipeline": {[]Operation{put1, at(2, 5, Operation{Client: 1, Kind: Get, Found: true, Read: "1"}),
 			at(2, 5, Operation{Kind: Put, Value: "2", Blind: true, Turn: 1}), at(2, 5, Operation{Kind: Get, Found: true, Read: "1", Turn: 2})}, false},
 		"writes against the order of their sequences": {[]Operation{at(0, 5, Operation{Kind: Put, Value: "1", ETag: `"0badcafe-2"`}),
-			at(0, 5, Operation{Kind: Put, Value: "2", ETag: `"0badcafe-1"`, Found: true})}, true}, // only partitionlog judges sequences
+			at(0, 5, Operation{Kind: Put, Value: "2", ETag: `"0badcafe-1"`, Found: true})}, true}, // only partitionlog checks sequences
 		"same ETag for two values": {[]Operation{at(0, 1, Operation{Kind: Put, Value: "1", ETag: "a"}),
 			at(2, 3, Operation{Kind: Put, Value: "2", ETag: "a", Found: true})}, false},
 	} {
-		v := Check(c.history, 10*time.Second, filepath.Join(t.TempDir(), "picture.html"))
+		v := Check(c.history, 10*time.Second, filepath.Join(t.TempDir(), "visualization.html"))
 		if got := v.Good(); got != c.good {
-			t.Errorf("%s: good %v, want %v (result %v, faults %v)", name, got, c.good, v.Result, v.Faults)
+			t.Errorf("%s: good %v, want %v (result %v, violations %v)", name, got, c.good, v.Result, v.Violations)
 		}
-		if v.Result == porcupine.Illegal && (v.Key != "k" || v.Picture == "") {
-			t.Errorf("%s: key %q with picture %q, want k with a picture", name, v.Key, v.Picture)
+		if v.Result == porcupine.Illegal && (v.Key != "k" || v.Visualization == "") {
+			t.Errorf("%s: key %q with visualization %q, want k with a visualization", name, v.Key, v.Visualization)
 		}
 	}
 }
@@ -152,7 +152,7 @@ func TestStalledOperationsAreDecided(t *testing.T) {
 			for i := range 60 {
 				history = append(history, at(2+i, 100+i, stalled(strconv.Itoa(100-i))))
 			}
-			if v := Check(history, 20*time.Second, filepath.Join(t.TempDir(), "picture.html")); !v.Good() {
+			if v := Check(history, 20*time.Second, filepath.Join(t.TempDir(), "visualization.html")); !v.Good() {
 				t.Errorf("result %v, want %v", v.Result, porcupine.Ok)
 			}
 		})

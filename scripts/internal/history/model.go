@@ -5,19 +5,19 @@ import (
 	"time"
 )
 
-// content is the state of a key: a value, or none. A value with a TTL may expire at mayEnd
+// content is the state of a key: a value, or none. A value with a TTL may expire at mayExpire
 // or later. The first operation that finds no value shows that the value has expired.
 type content struct {
-	exists  bool
-	value   string
-	etag    string        // the ETag, or unknownETag
-	touched bool          // a touch or an increment may have changed the ETag, and no answer names the new one
-	mayEnd  time.Duration // the time since the run began, or never
+	exists    bool
+	value     string
+	etag      string        // the ETag, or unknownETag
+	touched   bool          // a touch or an increment may have changed the ETag, and no response names the new one
+	mayExpire time.Duration // the time since the run began, or never
 }
 
 const (
 	unknownETag               = ""
-	never       time.Duration = 0 // the mayEnd of a value without a TTL
+	never       time.Duration = 0 // the mayExpire of a value without a TTL
 )
 
 // matches reports whether the key has the value and ETag of a swap's condition. maybe means that
@@ -36,10 +36,10 @@ func (s content) matches(o *Operation) (matches, maybe bool) {
 
 // maybeAbsent reports whether an operation may find no value in this state.
 func (s content) maybeAbsent(o *Operation) bool {
-	return !s.exists || (s.mayEnd != never && o.Return >= s.mayEnd)
+	return !s.exists || (s.mayExpire != never && o.Return >= s.mayExpire)
 }
 
-// agrees reports whether the operation's answer fits this state.
+// agrees reports whether the operation's response fits this state.
 func (s content) agrees(o *Operation) bool {
 	if o.Blind {
 		return true
@@ -56,14 +56,14 @@ func (s content) written(o *Operation) content {
 	next := content{exists: true, value: o.Value, etag: o.ETag}
 	foundNothing := o.Kind == Put && o.Outcome != Unknown && !o.Blind && !o.Found
 	if o.TTL > 0 {
-		next.mayEnd = o.Call + o.TTL*9/10
+		next.mayExpire = o.Call + o.TTL*9/10
 	} else if o.KeepTTL && !foundNothing {
-		next.mayEnd = s.mayEnd
+		next.mayExpire = s.mayExpire
 	}
 	return next
 }
 
-// step returns the state after an operation. It returns false if the operation's answer does not fit the
+// step returns the state after an operation. It returns false if the operation's response does not fit the
 // state. An operation of unknown outcome has no return time. The checker may take it after the end of
 // the run, which is the same as never. So step always applies it, if its condition holds.
 func (s content) step(o *Operation) (bool, content) {
@@ -92,9 +92,9 @@ func (s content) step(o *Operation) (bool, content) {
 		case !s.exists:
 			return false, s
 		}
-		next := content{exists: true, value: s.value, etag: o.ETag, touched: o.ETag == unknownETag, mayEnd: s.written(o).mayEnd}
-		if !known && s.mayEnd != never && (next.mayEnd == never || s.mayEnd < next.mayEnd) {
-			next.mayEnd = s.mayEnd // the touch may have come too late
+		next := content{exists: true, value: s.value, etag: o.ETag, touched: o.ETag == unknownETag, mayExpire: s.written(o).mayExpire}
+		if !known && s.mayExpire != never && (next.mayExpire == never || s.mayExpire < next.mayExpire) {
+			next.mayExpire = s.mayExpire // the touch may have come too late
 		}
 		return true, next
 	case Increment:
@@ -115,7 +115,7 @@ func (s content) increment(o *Operation) (bool, content) {
 	if s.exists {
 		var err error
 		if old, err = strconv.ParseInt(s.value, 10, 64); err != nil {
-			return o.Outcome == Unknown, s // the increment was refused
+			return o.Outcome == Unknown, s // the increment was rejected
 		}
 	}
 	sum := strconv.FormatInt(old+o.Delta, 10)

@@ -15,7 +15,7 @@ type Outcome string
 
 // The outcomes of an operation.
 const (
-	Applied         Outcome = "applied"     // a write was applied, or a read was answered
+	Applied         Outcome = "applied"     // a write was applied, or a read was served
 	ConditionFailed Outcome = "failed-test" // 412: the condition did not hold
 	NotApplied      Outcome = "not-applied" // the operation was not applied and never will be
 	Unknown         Outcome = "unknown"     // the operation may have been applied, or may still be
@@ -56,7 +56,7 @@ type Operation struct {
 	Outcome  Outcome       `json:"outcome"`
 	Found    bool          `json:"found,omitempty"`    // get and touch: the key has a value; put and delete: the key had one before
 	Read     string        `json:"read,omitempty"`     // get: the value; increment: the new value
-	Blind    bool          `json:"blind,omitempty"`    // get: the answer lacks the value; put, delete and increment: the answer does not say whether there was one
+	Blind    bool          `json:"blind,omitempty"`    // get: the response lacks the value; put, delete and increment: the response does not say whether there was one
 	ETag     string        `json:"etag,omitempty"`     // the ETag of the value that was read or written
 	Detail   string        `json:"detail,omitempty"`   // the error's text
 	Delta    int64         `json:"delta,omitempty"`    // increment: what is added

@@ -24,8 +24,8 @@ func promisedOrder(in *input) (queue string, rank uint64) {
 }
 
 // likelyOrder is stricter than promisedOrder, and a correct cluster keeps it. Writes take effect in the
-// order of the sequences in their ETags. Operations that change nothing and have the same answer take
-// effect in the order of their calls: each at the first moment at which its answer is true.
+// order of the sequences in their ETags. Operations that change nothing and have the same response take
+// effect in the order of their calls: each at the first moment at which its response is true.
 func likelyOrder(in *input) (queue string, rank uint64) {
 	switch {
 	case in.Turn > 0 || in.Outcome == Unknown:

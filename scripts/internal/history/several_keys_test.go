@@ -28,7 +28,7 @@ func reads(a, b string) Operation {
 	}}}
 }
 
-// page returns a list of keys with values, in the form "key=value".
+// page returns a list of keys with values, in the format "key=value".
 func page(p Page, items ...string) Operation {
 	for _, i := range items {
 		key, value, _ := strings.Cut(i, "=")
@@ -116,9 +116,9 @@ func TestCheckOperationsOnSeveralKeys(t *testing.T) {
 			at(0, 9, Operation{Kind: Put, Value: "2", Outcome: Unknown}),
 			at(4, 5, Operation{Kind: List, Page: &Page{Items: []Item{{Key: "k", ETag: "x", Value: "2", HasValue: true}}}})}, false},
 	} {
-		v := Check(c.history, 10*time.Second, filepath.Join(t.TempDir(), "picture.html"))
+		v := Check(c.history, 10*time.Second, filepath.Join(t.TempDir(), "visualization.html"))
 		if got := v.Good(); got != c.good {
-			t.Errorf("%s: good %v, want %v (result %v, faults %v)", name, got, c.good, v.Result, v.Faults)
+			t.Errorf("%s: good %v, want %v (result %v, violations %v)", name, got, c.good, v.Result, v.Violations)
 		}
 	}
 }

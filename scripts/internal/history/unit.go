@@ -124,7 +124,7 @@ func addPage(units map[string]*unit, keys []string, values map[Item]string, o *O
 	}
 }
 
-// apply returns the contents after an operation, or false if its answer does not fit them.
+// apply returns the contents after an operation, or false if its response does not fit them.
 func (u *unit) apply(s []content, in *input) (bool, []content) {
 	switch {
 	case in.Transaction != nil:

@@ -90,9 +90,9 @@ type run struct {
 	result Result
 }
 
-// Run sends requests until the duration or the count is reached, or ctx ends. Requests
+// Run sends requests until the duration or the count is reached, or ctx is done. Requests
 // under way are finished. Failed requests are in the result; an error means that the
-// configuration is wrong, a target does not accept connections, or ctx ended.
+// configuration is wrong, a target does not accept connections, or ctx is done.
 func Run(ctx context.Context, c Config) (*Result, error) {
 	if err := c.validate(); err != nil {
 		return nil, fmt.Errorf("load: %w", err)

@@ -61,11 +61,11 @@ func (s *store) serveEtcd(w http.ResponseWriter, path string, body []byte) {
 	if path == "/v3/kv/put" {
 		s.values[string(entry.Key)] = string(entry.Value)
 	}
-	answer := map[string]any{}
+	response := map[string]any{}
 	if s.values[string(entry.Key)] != "" {
-		answer["kvs"] = []any{entry}
+		response["kvs"] = []any{entry}
 	}
-	json.NewEncoder(w).Encode(answer)
+	json.NewEncoder(w).Encode(response)
 }
 
 func serve(t *testing.T, h http.Handler) []string {
@@ -128,7 +128,7 @@ func TestStalledRequestsTimeOut(t *testing.T) {
 	}
 }
 
-func TestInvalidConfigReportsAllFaults(t *testing.T) {
+func TestInvalidConfigReportsAllErrors(t *testing.T) {
 	t.Parallel()
 	_, err := load.Run(t.Context(), load.Config{Targets: []string{"nowhere"}, Connections: 1})
 	for _, want := range []string{"duration", "keys", "nowhere"} {
@@ -151,7 +151,7 @@ func TestRateIsKept(t *testing.T) {
 	if r, err = load.Run(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
-	// The last request is due after 19 ms, and answered after 400 ms.
+	// The last request is due after 19 ms, and completes after 400 ms.
 	if got := r.Puts.Milliseconds(100); got < 300 {
 		t.Errorf("the slowest request took %v ms; the time that it waited for its connection is missing", got)
 	}

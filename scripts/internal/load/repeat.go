@@ -33,7 +33,7 @@ func (r *Round) Operations() int64 { return r.All.Count() }
 // Rate returns successful requests a second.
 func (r *Round) Rate() float64 { return float64(r.Operations()) / r.Elapsed.Seconds() }
 
-// Repeat makes each call again and again, on a goroutine of its own. The first error ends the round.
+// Repeat makes each call repeatedly, on a goroutine of its own. The first error ends the round.
 func Repeat(ctx context.Context, p Pace, calls []Call) (*Round, error) {
 	var mu sync.Mutex
 	r := &Round{}
@@ -51,7 +51,7 @@ func Repeat(ctx context.Context, p Pace, calls []Call) (*Round, error) {
 	return r, err
 }
 
-// run calls send on a goroutine for each worker, until the round is over, send fails, or ctx ends. The end
+// run calls send on a goroutine for each worker, until the round is over, send fails, or ctx is done. The end
 // of the round does not interrupt a request. With a rate, a request may be due long before a worker is free.
 func (p Pace) run(ctx context.Context, workers int, send func(ctx context.Context, worker, number int, due time.Time) error) (time.Duration, error) {
 	start := time.Now()

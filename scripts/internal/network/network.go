@@ -49,7 +49,7 @@ type port struct {
 }
 
 // New returns a network with a port for this process. It also removes the namespaces that
-// killed programs have left.
+// killed processes have left.
 func New() (*Network, error) {
 	if os.Geteuid() != 0 {
 		return nil, errors.New("network namespaces need root")
@@ -64,7 +64,7 @@ func New() (*Network, error) {
 	return n, nil
 }
 
-// removeLeftovers removes the namespaces whose creator has ended.
+// removeLeftovers removes the namespaces whose creator has exited.
 func removeLeftovers() error {
 	out, err := exec.Command("ip", "netns", "list").CombinedOutput()
 	if err != nil {
@@ -88,7 +88,7 @@ func removeLeftovers() error {
 }
 
 // Place creates a namespace for a process. It returns the host at which others reach the
-// process, and the command that runs a program there.
+// process, and the command that runs a binary there.
 func (n *Network) Place(name string) (host string, command []string, err error) {
 	p, err := n.add(name, fmt.Sprintf("%s%d-%s", prefix, os.Getpid(), name))
 	if err != nil {
@@ -202,7 +202,7 @@ func (n *Network) change(from, to string, do func(*linkState)) {
 	n.links[direction{from, to}] = s
 }
 
-// Close removes the network. The processes in it must have ended.
+// Close removes the network. The processes in it must have exited.
 func (n *Network) Close() error {
 	n.mu.Lock()
 	ports := n.ports

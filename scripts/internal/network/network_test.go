@@ -55,7 +55,7 @@ func TestNetworkCutsAndDelays(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer shell.Wait()         //nolint:errcheck // it is killed
-	defer shell.Process.Kill() //nolint:errcheck // it may have ended
+	defer shell.Process.Kill() //nolint:errcheck // it may have exited
 	c, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)

@@ -19,7 +19,7 @@ import (
 	"slices"
 )
 
-// Mutation is a planted defect.
+// Mutation is a planted bug.
 type Mutation struct {
 	Name  string
 	Edits []Edit // the files are relative to the module's root
@@ -52,7 +52,7 @@ type checker struct {
 	root     string
 	fset     *token.FileSet
 	imports  types.Importer
-	packages map[string]*sourcePackage // by folder
+	packages map[string]*sourcePackage // by directory
 }
 
 type sourcePackage struct {
@@ -68,13 +68,13 @@ type listedPackage struct {
 }
 
 func newChecker(root string, mutations []Mutation) (*checker, error) {
-	folders := map[string]bool{}
+	dirs := map[string]bool{}
 	for i := range mutations {
 		for _, e := range mutations[i].Edits {
-			folders["./"+filepath.ToSlash(filepath.Dir(e.File))] = true
+			dirs["./"+filepath.ToSlash(filepath.Dir(e.File))] = true
 		}
 	}
-	args := append([]string{"list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles,DepOnly"}, slices.Sorted(maps.Keys(folders))...)
+	args := append([]string{"list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles,DepOnly"}, slices.Sorted(maps.Keys(dirs))...)
 	list := exec.Command("go", args...)
 	list.Dir = root
 	list.Stderr = os.Stderr
@@ -132,8 +132,8 @@ func (c *checker) check(m *Mutation) error {
 	for file := range edited {
 		changed[filepath.Dir(file)] = true
 	}
-	for folder := range changed {
-		if err := c.typeCheck(c.packages[folder], edited); err != nil {
+	for dir := range changed {
+		if err := c.typeCheck(c.packages[dir], edited); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,6 @@
-// Package overlay builds programs from edited sources. The compiler reads edited copies
-// (go build -overlay), and the sources do not change. The programs under scripts plant their
-// defects with it.
+// Package overlay builds binaries from edited sources. The compiler reads edited copies
+// (go build -overlay), and the sources do not change. The tools under scripts plant their
+// bugs with it.
 package overlay
 
 import (

@@ -1,5 +1,5 @@
 // Package partitionlog puts together what clients have learned of the committed writes of each partition.
-// ETags and the changes of watches name the sequence of a write. So Log knows which answers contradict
+// ETags and the changes of watches name the sequence of a write. So Log knows which responses contradict
 // each other, without a search for an order of all operations. scripts/chaos uses the package beside
 // package history. It sends no requests, and shares no code with the servers.
 package partitionlog
@@ -13,12 +13,12 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
 )
 
-// maxFaults limits the faults that a Log describes. The first ones are enough to find a defect.
-const maxFaults = 20
+// maxViolations limits the violations that a Log describes. The first ones are enough to find a bug.
+const maxViolations = 20
 
 // Log has the known writes of all partitions.
 type Log struct {
-	Faults []string // answers that contradict each other
+	Violations []string // responses that contradict each other
 
 	partitions []partitionState
 	keys       map[string]*key
@@ -42,14 +42,14 @@ type change struct {
 	isRemoval    bool // the key has no value now
 	hasValue     bool // value is known
 	value        string
-	acknowledged *history.Operation // nil: the writer got no answer, or an answer without a sequence
+	acknowledged *history.Operation // nil: the writer got no response, or a response without a sequence
 }
 
 // key is what is known of a key.
 type key struct {
 	partition     int
 	changes       []change // the changes are sorted by sequence
-	hasRemoval    bool     // the key may have been removed at a sequence that no answer names
+	hasRemoval    bool     // the key may have been removed at a sequence that no response names
 	isDeleted     bool     // a client may have deleted the key
 	isExpiring    bool     // a client may have written the key with a TTL
 	isIncremented bool     // the key's values are numbers, which are not unique
@@ -87,8 +87,8 @@ func New(partitions int, operations []history.Operation, streams []*Stream) *Log
 }
 
 func (l *Log) fail(format string, args ...any) {
-	if len(l.Faults) < maxFaults {
-		l.Faults = append(l.Faults, fmt.Sprintf(format, args...))
+	if len(l.Violations) < maxViolations {
+		l.Violations = append(l.Violations, fmt.Sprintf(format, args...))
 	}
 }
 

@@ -11,12 +11,12 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
 )
 
-// answer is what an operation tells about one partition. It stands for one moment of the partition,
+// response is what an operation tells about one partition. It stands for one moment of the partition,
 // between its call and its return: a position in the log.
-type answer struct {
+type response struct {
 	call, end time.Duration
 	operation *history.Operation // nil: a message of a watch
-	write     uint64             // the sequence of the answer's write; 0: the request only read
+	write     uint64             // the sequence of the response's write; 0: the request only read
 	reads     []read
 	seen      uint64 // the position is not before this one
 	low       uint64 // the highest position that another client had seen before the call
@@ -35,44 +35,44 @@ type low struct {
 	sequence uint64
 }
 
-// CheckOrder checks that the answers about each partition fit into one order: each stands for one
+// CheckOrder checks that the responses about each partition fit into one order: each stands for one
 // moment of its log, and not for one before a position that was seen before its call. This covers
-// lists, which show many keys at one moment. It returns the number of answers that were checked.
+// lists, which show many keys at one moment. It returns the number of responses that were checked.
 func (l *Log) CheckOrder(operations []history.Operation, streams []*Stream) (checked int) {
-	answers := make([][]*answer, len(l.partitions))
+	responses := make([][]*response, len(l.partitions))
 	for i := range operations {
 		if operations[i].Outcome == history.Applied {
-			l.addAnswers(answers, &operations[i])
+			l.addResponses(responses, &operations[i])
 		}
 	}
 	for _, s := range streams {
 		for i := range s.Messages {
 			for j := range s.Messages[i].Events {
-				if e := &s.Messages[i].Events[j]; e.isChange() && e.Partition < len(answers) {
+				if e := &s.Messages[i].Events[j]; e.isChange() && e.Partition < len(responses) {
 					at := s.Messages[i].At
-					answers[e.Partition] = append(answers[e.Partition], &answer{call: at, end: at, seen: e.Sequence})
+					responses[e.Partition] = append(responses[e.Partition], &response{call: at, end: at, seen: e.Sequence})
 				}
 			}
 		}
 	}
 	for i := range l.partitions {
 		if l.partitions[i].isKnown() {
-			l.checkPartition(i, answers[i])
-			checked += len(answers[i])
+			l.checkPartition(i, responses[i])
+			checked += len(responses[i])
 		}
 	}
 	return checked
 }
 
-// addAnswers adds what an operation tells about each partition.
-func (l *Log) addAnswers(answers [][]*answer, o *history.Operation) {
-	byPartition := map[int]*answer{}
-	get := func(id int) *answer {
+// addResponses adds what an operation tells about each partition.
+func (l *Log) addResponses(responses [][]*response, o *history.Operation) {
+	byPartition := map[int]*response{}
+	get := func(id int) *response {
 		a := byPartition[id]
 		if a == nil || (o.Page != nil && o.Page.IsStream) { // the keys of a stream are from different moments
-			a = &answer{call: o.Call, end: o.Return, operation: o}
+			a = &response{call: o.Call, end: o.Return, operation: o}
 			byPartition[id] = a
-			answers[id] = append(answers[id], a)
+			responses[id] = append(responses[id], a)
 		}
 		return a
 	}
@@ -104,16 +104,16 @@ func (l *Log) addAnswers(answers [][]*answer, o *history.Operation) {
 	}
 }
 
-// checkPartition goes through the calls and returns of all answers in the order of time. It gives each
+// checkPartition goes through the calls and returns of all responses in the order of time. It gives each
 // read the first position that fits: a later position could only leave less room for the other reads.
-func (l *Log) checkPartition(id int, answers []*answer) {
+func (l *Log) checkPartition(id int, responses []*response) {
 	type event struct {
 		at       time.Duration
 		isReturn bool
-		answer   *answer
+		response *response
 	}
-	events := make([]event, 0, 2*len(answers))
-	for _, a := range answers {
+	events := make([]event, 0, 2*len(responses))
+	for _, a := range responses {
 		events = append(events, event{a.call, false, a}, event{a.end, true, a})
 	}
 	slices.SortStableFunc(events, func(a, b event) int {
@@ -125,15 +125,15 @@ func (l *Log) checkPartition(id int, answers []*answer) {
 	next := uint64(math.MaxUint64)
 	for _, e := range slices.Backward(events) {
 		if e.isReturn {
-			e.answer.high = next
-		} else if e.answer.write != 0 {
-			next = min(next, e.answer.write)
+			e.response.high = next
+		} else if e.response.write != 0 {
+			next = min(next, e.response.write)
 		}
 	}
 	now := uint64(0)
 	p := &l.partitions[id]
 	for _, e := range events {
-		a := e.answer
+		a := e.response
 		if !e.isReturn {
 			a.low = now
 			continue
@@ -146,7 +146,7 @@ func (l *Log) checkPartition(id int, answers []*answer) {
 			wrong = fmt.Sprintf("it was written at sequence %d", a.write)
 		}
 		if wrong != "" {
-			l.fail("an answer does not fit: %s, but a client had seen sequence %d of partition %d before: client %d at %s, %.3f to %.3f s: %s %.400s",
+			l.fail("a response does not fit: %s, but a client had seen sequence %d of partition %d before: client %d at %s, %.3f to %.3f s: %s %.400s",
 				wrong, a.low, id, a.operation.Client, a.operation.Node, a.call.Seconds(), a.end.Seconds(), a.operation.Key, a.operation)
 			continue
 		}
@@ -159,7 +159,7 @@ func (l *Log) checkPartition(id int, answers []*answer) {
 
 // position returns the first position that fits to what a read shows, and to what was seen before. If
 // there is none, wrong says why.
-func (l *Log) position(a *answer) (position uint64, wrong string) {
+func (l *Log) position(a *response) (position uint64, wrong string) {
 	position = max(a.low, a.seen)
 	for _, r := range a.reads {
 		position = max(position, r.sequence)

@@ -65,7 +65,7 @@ func TestCheckOrder(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		history []history.Operation
-		want    string // a part of the fault; empty: there is none
+		want    string // a part of the violation; empty: there is none
 	}{
 		"writes in order":         {[]history.Operation{at(0, 1, put("a", 1)), at(2, 3, put("e", 2)), at(4, 5, list("a", 1, "e", 2))}, ""},
 		"concurrent writes":       {[]history.Operation{at(0, 3, put("a", 2)), at(1, 2, put("e", 1))}, ""},
@@ -99,13 +99,13 @@ func TestCheckOrder(t *testing.T) {
 	} {
 		l := New(4, c.history, nil)
 		l.CheckOrder(c.history, nil)
-		compare(t, name, l.Faults, c.want)
+		compare(t, name, l.Violations, c.want)
 	}
 }
 
-func compare(t *testing.T, name string, faults []string, want string) {
+func compare(t *testing.T, name string, violations []string, want string) {
 	t.Helper()
-	got := strings.Join(faults, "\n")
+	got := strings.Join(violations, "\n")
 	if (want == "" && got != "") || !strings.Contains(got, want) {
 		t.Errorf("%s: got %q, want %q", name, got, want)
 	}
@@ -195,14 +195,14 @@ func TestCheckWatches(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		streams []*Stream
-		want    string // a part of the fault; empty: there is none
+		want    string // a part of the violation; empty: there is none
 	}{
 		"all changes":                {stream(rest...), ""},
 		"changes during the start":   {[]*Stream{{Messages: []Message{message(6, "item a 1"), message(11, "put a 3", "item e 2"), message(12, "synced", "@3")}}}, ""},
 		"a change of unknown origin": {stream(append(rest[:4:4], message(18, "put a 7"))...), ""},
 		"unordered":                  {stream(rest[1], rest[0]), "shows sequence 3 of partition 3 after 4"},
 		"a change is missing":        {stream(rest[1]), "misses the change of a at sequence 3"},
-		"a change is repeated":       {stream(rest[0], rest[0]), "shows a at sequence 3 of partition 3 again"},
+		"a change is duplicated":     {stream(rest[0], rest[0]), "shows a at sequence 3 of partition 3 again"},
 		"a bookmark is ahead":        {stream(rest[0], message(14, "bookmark", "@4")), "misses the change of a at sequence 4"},
 		"a bookmark is behind":       {stream(rest[0], rest[1], message(14, "bookmark", "@3"), rest[2]), ""},
 		"a transaction in two messages": {stream(rest[0], message(14, "put a 4"), message(14, "delete e 4 deleted")),
@@ -220,9 +220,9 @@ func TestCheckWatches(t *testing.T) {
 		"synced without a cursor":         {[]*Stream{{Messages: []Message{begin[0], begin[1], message(8, "synced")}}}, "synced has no cursor"},
 
 		"continued":                        {resumed(5, message(21, "bookmark", "@5")), ""},
-		"continued with repetitions":       {resumed(3, message(21, "bookmark", "@3"), rest[1], rest[2], message(22, "bookmark", "@5")), ""},
+		"continued with replays":           {resumed(3, message(21, "bookmark", "@3"), rest[1], rest[2], message(22, "bookmark", "@5")), ""},
 		"continued with a gap":             {resumed(3, message(21, "bookmark", "@3"), rest[2]), "misses the change of a at sequence 4"},
-		"a repetition from before":         {resumed(4, message(21, "bookmark", "@4"), rest[1]), "shows a at sequence 4 of partition 3 again"},
+		"a replay from before":             {resumed(4, message(21, "bookmark", "@4"), rest[1]), "shows a at sequence 4 of partition 3 again"},
 		"continued without the bookmark":   {resumed(4, rest[2]), `begins with "put" at cursor "", want a bookmark`},
 		"continued elsewhere":              {resumed(4, message(21, "bookmark", "@5")), "want a bookmark of the same cursor"},
 		"begun again":                      {resumed(4, message(21, "resync"), message(22, "item a 4", "item e 5"), message(23, "synced", "@5")), ""},
@@ -236,7 +236,7 @@ func TestCheckWatches(t *testing.T) {
 		l := New(4, operations, c.streams)
 		l.CheckOrder(operations, c.streams)
 		summary := l.CheckWatches(c.streams)
-		compare(t, name, l.Faults, c.want)
+		compare(t, name, l.Violations, c.want)
 		if summary.Streams != len(c.streams) {
 			t.Errorf("%s: %d streams were counted, want %d", name, summary.Streams, len(c.streams))
 		}
@@ -250,7 +250,7 @@ func TestReadAfterWatch(t *testing.T) {
 	streams := []*Stream{{Messages: []Message{message(1, "item a 1", "synced", "@1"), message(10, "put a 2")}}}
 	l := New(4, operations, streams)
 	l.CheckOrder(operations, streams)
-	compare(t, "an old value after a watch", l.Faults, "had seen sequence 2")
+	compare(t, "an old value after a watch", l.Violations, "had seen sequence 2")
 }
 
 // A watch of all keys knows every removal, so a list cannot lack a key for an unknown one.
@@ -264,7 +264,7 @@ func TestWatchKnowsRemovals(t *testing.T) {
 		streams := []*Stream{{Messages: []Message{message(1, "item a 1", "synced", "@1"), message(10, c.change), message(11, "put e 3 created"), message(12, "put a 4", "@4")}}}
 		l := New(4, operations, streams)
 		l.CheckOrder(operations, streams)
-		compare(t, name, l.Faults, c.want)
+		compare(t, name, l.Violations, c.want)
 	}
 }
 

@@ -80,8 +80,8 @@ func (l *Log) addStream(s *Stream) {
 // order.
 func (l *Log) CheckWatches(streams []*Stream) *WatchSummary {
 	out := &WatchSummary{}
-	others := l.Faults
-	l.Faults = nil
+	others := l.Violations
+	l.Violations = nil
 	watchers := map[int]*watcher{}
 	for _, s := range streams {
 		w := watchers[s.Client]
@@ -92,7 +92,7 @@ func (l *Log) CheckWatches(streams []*Stream) *WatchSummary {
 		w.follow(s)
 	}
 	slices.Sort(out.Delays)
-	l.Faults = append(l.Faults, others...) // a watch that misses a delete makes reads look wrong
+	l.Violations = append(l.Violations, others...) // a watch that misses a delete makes reads look wrong
 	return out
 }
 
@@ -197,7 +197,7 @@ func (w *watcher) checkValue(e *Event) {
 	}
 }
 
-// change checks that a change comes in order, that no earlier change is missing, and that the change is not repeated.
+// change checks that a change comes in order, that no earlier change is missing, and that the change is not duplicated.
 func (w *watcher) change(m *Message, e *Event) {
 	id := e.Partition
 	isNew := e.Sequence > w.newest[e.Partition]
@@ -224,7 +224,7 @@ func (w *watcher) change(m *Message, e *Event) {
 		w.fail("%s of %s (created: %t) at sequence %d of partition %d, but the client had a value: %t", e.Type, e.Key, e.Created, e.Sequence, id, had)
 	}
 	if !isNew && w.isSynced {
-		return // a stream repeats what follows its cursor
+		return // a stream replays what follows its cursor
 	}
 	w.have[e.Key] = e.Sequence
 	if e.Type == "delete" {

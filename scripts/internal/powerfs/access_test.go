@@ -20,7 +20,7 @@ func TestMapShowsWrites(t *testing.T) {
 	must(t, put(p+"/file", "0123456789"), syncDir(p))
 	open, err := os.OpenFile(p+"/file", os.O_RDWR, 0)
 	must(t, err)
-	// This process serves the mount: a page fault would block it for ever.
+	// This process serves the mount: a page fault would block it forever.
 	mapped, err := unix.Mmap(int(open.Fd()), 0, 10, unix.PROT_READ, unix.MAP_SHARED|unix.MAP_POPULATE)
 	must(t, err)
 	_, err = open.WriteAt([]byte("abc"), 3)

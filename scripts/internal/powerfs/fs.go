@@ -70,7 +70,7 @@ func Mount(dir string) (*FS, error) {
 // mountCloseOnExec mounts without leaving file descriptors to child processes. go-fuse
 // opens two without O_CLOEXEC: a file in the mount, for a moment, and /dev/fuse. A child
 // with the first keeps the mount busy. A child with the second keeps the file system
-// waiting for answers after this process has died.
+// waiting for responses after this process has died.
 func mountCloseOnExec(dir string, root fs.InodeEmbedder, options *fs.Options) (*fuse.Server, error) {
 	syscall.ForkLock.RLock() // no child starts until the descriptors are closed or marked
 	defer syscall.ForkLock.RUnlock()

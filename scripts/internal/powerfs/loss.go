@@ -15,7 +15,7 @@ type Loss struct {
 
 // Cut cuts the power. From then on no operation changes anything or returns, so no process
 // can act on something that is lost. Kill all processes next, and then call Lose: a
-// process that waits for an operation ends only when that returns.
+// process that waits for an operation exits only when that returns.
 func (f *FS) Cut() { f.gate.set(powerCut, nil) }
 
 // Lose drops everything that was not synced when the power was cut. Operations fail with
@@ -30,7 +30,7 @@ func (f *FS) Lose(survives func() bool) (losses map[string]Loss, err error) {
 	return losses, err
 }
 
-// Restore restores the power. All processes from before must have ended.
+// Restore restores the power. All processes from before must have exited.
 func (f *FS) Restore() { f.gate.set(powerOn, nil) }
 
 func (f *FS) lose(survives func() bool, losses map[string]Loss) error {

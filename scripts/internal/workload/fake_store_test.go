@@ -24,7 +24,7 @@ func TestRequestsKeepPromises(t *testing.T) {
 	if err := c.Run(ctx); err != nil {
 		t.Fatal(err)
 	}
-	f := Check(*recorded, nil, 1, 10*time.Second, t.TempDir()+"/picture.html")
+	f := Check(*recorded, nil, 1, 10*time.Second, t.TempDir()+"/visualization.html")
 	if f.Wrong() || f.GroupReads == 0 || f.Ordered == 0 || f.BatchOperations == 0 || f.Items == 0 {
 		t.Errorf("got %+v", f)
 	}

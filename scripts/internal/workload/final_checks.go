@@ -100,7 +100,7 @@ func WaitForHashChecks(ctx context.Context, c *cluster.Cluster, partitions int, 
 	const quarantined = "holdfast_replicas_quarantined_total"
 	before := -1.0
 	return c.Wait(ctx, "all replicas are compared", func(ctx context.Context) error {
-		wait.Sleep(ctx, 250*time.Millisecond) // the metrics cost the nodes much processor time
+		wait.Sleep(ctx, 250*time.Millisecond) // the metrics cost the nodes much CPU time
 		equal := 0.0
 		different := 0.0
 		corrupt := 0.0

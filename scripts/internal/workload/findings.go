@@ -12,21 +12,21 @@ import (
 
 // Findings is the result of all checks of a history.
 type Findings struct {
-	Verdict history.Verdict // porcupine judges each key, or all keys with one hash tag
-	Faults  []string        // what is wrong according to the other checks
+	Verdict    history.Verdict // porcupine checks each key, or all keys with one hash tag
+	Violations []string        // what is wrong according to the other checks
 
 	Pages, Items                                int // the pages of lists, and their keys
 	Transactions                                int // transactions that were acknowledged, or only read
 	BatchOperations                             int
-	RedisCommands, RedisTransactions, Pipelined int // answered commands; those on groups of keys; those in pipelines
+	RedisCommands, RedisTransactions, Pipelined int // completed commands; those on groups of keys; those in pipelines
 	GroupReads                                  int // lists and transactions that showed keys that are written together
-	Ordered                                     int // answers that were ordered by the sequences of their partitions
+	Ordered                                     int // responses that were ordered by the sequences of their partitions
 	Watches                                     partitionlog.WatchSummary
 }
 
-// Check checks what the clients of a cluster with that many partitions have recorded. timeout and picture
+// Check checks what the clients of a cluster with that many partitions have recorded. timeout and visualization
 // are those of history.Check.
-func Check(operations []history.Operation, streams []*partitionlog.Stream, partitions int, timeout time.Duration, picture string) *Findings {
+func Check(operations []history.Operation, streams []*partitionlog.Stream, partitions int, timeout time.Duration, visualization string) *Findings {
 	f := &Findings{}
 	for i := range operations {
 		o := &operations[i]
@@ -47,19 +47,19 @@ func Check(operations []history.Operation, streams []*partitionlog.Stream, parti
 			f.BatchOperations++
 		}
 	}
-	f.Faults, f.GroupReads = CheckGroups(operations)
+	f.Violations, f.GroupReads = CheckGroups(operations)
 	log := partitionlog.New(partitions, operations, streams)
 	f.Ordered = log.CheckOrder(operations, streams)
 	f.Watches = *log.CheckWatches(streams)
-	f.Faults = append(f.Faults, log.Faults...)
-	f.Verdict = history.Check(operations, timeout, picture)
+	f.Violations = append(f.Violations, log.Violations...)
+	f.Verdict = history.Check(operations, timeout, visualization)
 	return f
 }
 
-// Wrong reports whether the history shows a defect. Keys that were not decided in time are not a defect.
-func (f *Findings) Wrong() bool { return len(f.Faults) > 0 || f.Verdict.Wrong() }
+// Wrong reports whether the history shows a bug. Keys that were not decided in time are not a bug.
+func (f *Findings) Wrong() bool { return len(f.Violations) > 0 || f.Verdict.Wrong() }
 
-// maxPrinted limits the faults that Print shows.
+// maxPrinted limits the violations that Print shows.
 const maxPrinted = 20
 
 // Print prints what was checked, and what is wrong.
@@ -67,7 +67,7 @@ func (f *Findings) Print(w io.Writer) {
 	fmt.Fprintf(w, "%d pages of lists with %d keys, %d transactions, %d operations in batches; %d reads of keys that are written together\n",
 		f.Pages, f.Items, f.Transactions, f.BatchOperations, f.GroupReads)
 	fmt.Fprintf(w, "%d Redis commands: %d were transactions, and %d in pipelines\n", f.RedisCommands, f.RedisTransactions, f.Pipelined)
-	fmt.Fprintf(w, "%d answers were ordered by the sequences of their partitions\n", f.Ordered)
+	fmt.Fprintf(w, "%d responses were ordered by the sequences of their partitions\n", f.Ordered)
 	if s := &f.Watches; s.Streams > 0 {
 		fmt.Fprintf(w, "%d watches showed %d changes; %d continued at a cursor, %d had to begin again\n", s.Streams, s.Changes, s.Resumed, s.Restarted)
 		if n := len(s.Delays); n > 0 {
@@ -75,12 +75,12 @@ func (f *Findings) Print(w io.Writer) {
 				s.Delays[n/2].Round(time.Millisecond), s.Delays[n*99/100].Round(time.Millisecond), s.Delays[n-1].Round(time.Millisecond))
 		}
 	}
-	for i, fault := range f.Faults {
+	for i, violation := range f.Violations {
 		if i == maxPrinted {
-			fmt.Fprintf(w, "and %d more\n", len(f.Faults)-i)
+			fmt.Fprintf(w, "and %d more\n", len(f.Violations)-i)
 			break
 		}
-		fmt.Fprintln(w, "WRONG:", fault)
+		fmt.Fprintln(w, "WRONG:", violation)
 	}
 	f.Verdict.Print(w)
 }

@@ -36,11 +36,11 @@ func groupOf(key string) (g group, name string, ok bool) {
 
 // CheckGroups checks the promises about groups of keys, in lists and transactions. It needs no sequences,
 // and no search for an order. It returns what is wrong, and how many reads it has checked.
-func CheckGroups(operations []history.Operation) (faults []string, checked int) {
+func CheckGroups(operations []history.Operation) (violations []string, checked int) {
 	counters := map[group]*counter{}
 	for i := range operations {
 		o := &operations[i]
-		faults = append(faults, countIncrements(counters, o)...)
+		violations = append(violations, countIncrements(counters, o)...)
 		if o.Outcome != history.Applied || (o.IsWrite() && o.IsAcknowledged()) {
 			continue
 		}
@@ -61,19 +61,19 @@ func CheckGroups(operations []history.Operation) (faults []string, checked int) 
 		for g, values := range seen {
 			if (o.Page != nil && !o.Page.IsStream) || o.Transaction != nil {
 				checked++
-				faults = append(faults, g.check(o, values)...)
+				violations = append(violations, g.check(o, values)...)
 			}
 		}
 	}
 	for g, c := range counters {
-		faults = append(faults, c.check(g)...)
+		violations = append(violations, c.check(g)...)
 	}
-	return faults, checked
+	return violations, checked
 }
 
 // check checks what a list or a transaction has seen of a group. values has no entry for keys that were
 // not read, or have no value.
-func (g group) check(o *history.Operation, values map[string]string) (faults []string) {
+func (g group) check(o *history.Operation, values map[string]string) (violations []string) {
 	covers := func(name string) bool {
 		if o.Page != nil {
 			return o.Page.Covers(string(g) + name)
@@ -87,20 +87,20 @@ func (g group) check(o *history.Operation, values map[string]string) (faults []s
 	}
 	where := fmt.Sprintf("client %d at %s, %.3f s: %.400s", o.Client, o.Node, o.Call.Seconds(), o)
 	if covers(left) && covers(right) && values[left] != values[right] {
-		faults = append(faults, fmt.Sprintf("%sleft and right were written together, but have %q and %q: %s", g, values[left], values[right], where))
+		violations = append(violations, fmt.Sprintf("%sleft and right were written together, but have %q and %q: %s", g, values[left], values[right], where))
 	}
 	sum := 0
 	for i := range accounts {
 		if !covers(account(i)) {
-			return faults
+			return violations
 		}
 		balance, _ := strconv.Atoi(values[account(i)]) // a missing value counts as 0
 		sum += balance
 	}
 	if sum != 0 {
-		faults = append(faults, fmt.Sprintf("the accounts of %s add up to %d, want 0: %s", g, sum, where))
+		violations = append(violations, fmt.Sprintf("the accounts of %s add up to %d, want 0: %s", g, sum, where))
 	}
-	return faults
+	return violations
 }
 
 // counter is what is known of the count of a group.
@@ -112,7 +112,7 @@ type counter struct {
 }
 
 // countIncrements counts the increments of a transaction.
-func countIncrements(counters map[group]*counter, o *history.Operation) (faults []string) {
+func countIncrements(counters map[group]*counter, o *history.Operation) (violations []string) {
 	if o.Transaction == nil || o.Outcome == history.NotApplied {
 		return nil
 	}
@@ -131,14 +131,14 @@ func countIncrements(counters map[group]*counter, o *history.Operation) (faults 
 			c.unknown++
 		case p.Read == "": // the increment is in the branch that was not run
 		case c.results[p.Read]:
-			faults = append(faults, fmt.Sprintf("two increments of %s returned %s", p.Key, p.Read))
+			violations = append(violations, fmt.Sprintf("two increments of %s returned %s", p.Key, p.Read))
 		default:
 			c.results[p.Read] = true
 			c.applied++
 			c.end = max(c.end, o.Return)
 		}
 	}
-	return faults
+	return violations
 }
 
 func (c *counter) check(g group) []string {

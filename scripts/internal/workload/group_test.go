@@ -32,7 +32,7 @@ func TestCheckGroups(t *testing.T) {
 	}
 	for name, test := range map[string]struct {
 		operations []history.Operation
-		want       string // a part of the fault; empty: there is none
+		want       string // a part of the violation; empty: there is none
 	}{
 		"both":                       {[]history.Operation{read(5, left, "1", right, "1"), list(left, "1", right, "1"), read(5, left, "", right, "")}, ""},
 		"seen apart in a list":       {[]history.Operation{list(left, "1")}, `"1" and ""`},
@@ -45,8 +45,8 @@ func TestCheckGroups(t *testing.T) {
 		"counted twice":              {[]history.Operation{add(history.Applied, "1"), read(5, count, "2")}, "is 2 at the end"},
 		"two increments, one result": {[]history.Operation{add(history.Applied, "1"), add(history.Applied, "1")}, "two increments"},
 	} {
-		faults, checked := CheckGroups(test.operations)
-		if got := strings.Join(faults, "\n"); (test.want == "" && got != "") || !strings.Contains(got, test.want) {
+		violations, checked := CheckGroups(test.operations)
+		if got := strings.Join(violations, "\n"); (test.want == "" && got != "") || !strings.Contains(got, test.want) {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}
 		if checked == 0 && !strings.Contains(name, "two increments") {

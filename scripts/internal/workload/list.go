@@ -35,7 +35,7 @@ func (c *SeveralKeys) list(keys *KeySet) error {
 // an error. Afterwards the client may not be used.
 func (c *SeveralKeys) listThrough(name, address string) error {
 	defer closeIdleConnections()
-	c.isPatient = true
+	c.usesFullTimeout = true
 	record := c.Record
 	failed := (*history.Operation)(nil)
 	c.Node = func() (string, string) { return name, address }

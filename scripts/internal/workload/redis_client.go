@@ -17,8 +17,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// redisClient sends Redis commands for the keys of the HTTP clients. It repeats no command, not even after
-// MOVED: each attempt has a value of its own, so the checks notice a refused write that is applied.
+// redisClient sends Redis commands for the keys of the HTTP clients. It retries no command, not even after
+// MOVED: each attempt has a value of its own, so the checks notice a rejected write that is applied.
 //
 // The maps have single keys, and the hash tags of groups.
 type redisClient struct {
@@ -39,7 +39,7 @@ func (w *Workload) newRedisClient(number int, seed uint64) *redisClient {
 	}
 }
 
-// RunRedisClient sends Redis commands until ctx ends. Clients with odd numbers use the cluster port, and half
+// RunRedisClient sends Redis commands until ctx is done. Clients with odd numbers use the cluster port, and half
 // of all clients RESP3. An error means that a reply contradicts the documentation.
 func (w *Workload) RunRedisClient(ctx context.Context, number int, seed uint64) (err error) {
 	c := w.newRedisClient(number, seed)
@@ -104,9 +104,9 @@ func (c *redisClient) useGroup(g group) error {
 	return c.exchange(m, []redisCommand{c.groupCommand(g, t)})
 }
 
-// nodeOf returns the node that MOVED has named for a key, or any node that can answer.
+// nodeOf returns the node that MOVED has named for a key, or any node that can respond.
 func (c *redisClient) nodeOf(keyOrTag string) *cluster.Member {
-	if m := c.moved[keyOrTag]; m != nil && c.w.canAnswer(m) {
+	if m := c.moved[keyOrTag]; m != nil && c.w.canRespond(m) {
 		return m
 	}
 	return c.w.chooseNode(c.Random)
@@ -154,14 +154,14 @@ func (c *redisClient) exchange(m *cluster.Member, commands []redisCommand) (cont
 
 // receive reads the replies for a command. broken is an error of the connection, and wrong a contradiction.
 func (c *redisClient) receive(conn *redistest.Conn, o *redisCommand) (broken, wrong error) {
-	var refusal redistest.Reply
+	var rejection redistest.Reply
 	for _, words := range o.queued {
 		r, err := conn.Receive()
 		switch {
 		case err != nil:
 			return err, wrong
-		case isRefusal(r):
-			refusal = r
+		case isRejection(r):
+			rejection = r
 		case r.Type != '+':
 			wrong = unexpectedReply(&o.Operation, words, r)
 		}
@@ -170,8 +170,8 @@ func (c *redisClient) receive(conn *redistest.Conn, o *redisCommand) (broken, wr
 	if err != nil {
 		return err, wrong
 	}
-	if refusal.Code() != "" && (o.Kind == history.Get || r.Code() == "EXECABORT") {
-		r = refusal // the read is of no use without its WATCH
+	if rejection.Code() != "" && (o.Kind == history.Get || r.Code() == "EXECABORT") {
+		r = rejection // the read is of no use without its WATCH
 	}
 	if r.Code() == "MOVED" {
 		i := slices.IndexFunc(c.w.Nodes, func(m *cluster.Member) bool { return strings.HasSuffix(r.Text, " "+m.RedisClusterAddr) })

@@ -182,7 +182,7 @@ func (c *redisCommand) noteReply(r redistest.Reply) error {
 		if c.note(&c.Operation, r) {
 			return nil
 		}
-	case isRefusal(r) || (code == "EXECABORT" && c.queued != nil):
+	case isRejection(r) || (code == "EXECABORT" && c.queued != nil):
 		c.Outcome = history.NotApplied
 		c.Detail = r.Text + ": " + code
 		return nil
@@ -195,8 +195,8 @@ func (c *redisCommand) noteReply(r redistest.Reply) error {
 	return unexpectedReply(&c.Operation, c.words, r)
 }
 
-// isRefusal reports whether a reply promises that its command is never applied, and may succeed later.
-func isRefusal(r redistest.Reply) bool {
+// isRejection reports whether a reply promises that its command is never applied, and may succeed later.
+func isRejection(r redistest.Reply) bool {
 	return slices.Contains([]string{"TRYAGAIN", "NOTAPPLIED", "MOVED", "OOM"}, r.Code())
 }
 

@@ -19,19 +19,19 @@ func TestRedisRepliesBecomeOutcomes(t *testing.T) {
 		turn int
 	}
 	applied := outcome{history.Applied, 1}
-	refused := outcome{history.NotApplied, 0}
+	rejected := outcome{history.NotApplied, 0}
 	unknown := outcome{history.Unknown, 0}
 	for replies, test := range map[string]struct {
 		want    [3]outcome // of SET, SET NX and GET in one pipeline
 		isWrong bool
 	}{
 		"+OK\r\n_\r\n$1\r\nv\r\n":                   {want: [3]outcome{applied, {history.ConditionFailed, 2}, {history.Applied, 3}}},
-		"-TRYAGAIN a\r\n-OOM b\r\n-MOVED 1 h:2\r\n": {want: [3]outcome{refused, refused, refused}},
-		"-OUTCOMEUNKNOWN a\r\n+OK\r\n":              {want: [3]outcome{unknown, applied, refused}},
-		"":                                          {want: [3]outcome{unknown, unknown, refused}},
-		"+OK\r\n-TRYAGAIN a\r\n-OUTCOMEUNKNOWN a\r\n":   {want: [3]outcome{applied, refused, unknown}, isWrong: true},
-		"_\r\n-TRYAGAIN a\r\n-TRYAGAIN a\r\n":           {want: [3]outcome{unknown, refused, refused}, isWrong: true},
-		"-MOVED 1 h:3\r\n-ERR no\r\n-TRYAGAIN soon\r\n": {want: [3]outcome{refused, unknown, refused}, isWrong: true},
+		"-TRYAGAIN a\r\n-OOM b\r\n-MOVED 1 h:2\r\n": {want: [3]outcome{rejected, rejected, rejected}},
+		"-OUTCOMEUNKNOWN a\r\n+OK\r\n":              {want: [3]outcome{unknown, applied, rejected}},
+		"":                                          {want: [3]outcome{unknown, unknown, rejected}},
+		"+OK\r\n-TRYAGAIN a\r\n-OUTCOMEUNKNOWN a\r\n":   {want: [3]outcome{applied, rejected, unknown}, isWrong: true},
+		"_\r\n-TRYAGAIN a\r\n-TRYAGAIN a\r\n":           {want: [3]outcome{unknown, rejected, rejected}, isWrong: true},
+		"-MOVED 1 h:3\r\n-ERR no\r\n-TRYAGAIN soon\r\n": {want: [3]outcome{rejected, unknown, rejected}, isWrong: true},
 	} {
 		recorder, err := history.NewRecorder(filepath.Join(t.TempDir(), "history"))
 		if err != nil {

@@ -72,7 +72,7 @@ func newJSONOperation(o *history.Operation) jsonOperation {
 	return out
 }
 
-// response is a node's answer. Without one, err says why.
+// response is a node's response. Without one, err says why.
 type response struct {
 	status int
 	body   []byte
@@ -107,21 +107,21 @@ func send(ctx context.Context, address, path string, body any, headers ...string
 		return response{err: err}
 	}
 	if body != nil {
-		request.GetBody = nil // otherwise a request with an Idempotency-Key is sent again after a broken connection
+		request.GetBody = nil // otherwise a request with an Idempotency-Key is retried after a broken connection
 	}
 	for i := 0; i < len(headers); i += 2 {
 		request.Header.Set(headers[i], headers[i+1])
 	}
-	answer, err := httpClient.Do(request)
+	resp, err := httpClient.Do(request)
 	if err != nil {
 		return response{err: err}
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return response{err: err}
 	}
-	return response{status: answer.StatusCode, body: text}
+	return response{status: resp.StatusCode, body: text}
 }
 
 // outcome returns what a client knows after a response, and the error's text. unexpected means that the

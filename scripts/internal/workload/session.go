@@ -21,7 +21,7 @@ type Session struct {
 	Start   time.Time // the start of the run
 	Random  *rand.Rand
 	Values  *atomic.Int64 // all sessions share this counter, so values are unique
-	Repeats *atomic.Int64 // writes that were repeated and answered
+	Retries *atomic.Int64 // writes that were retried and got a response
 
 	seen map[string]seenValue // each key's value after the session's last operation on the key
 }
@@ -65,12 +65,12 @@ func (s *Session) Choose(key string) history.Operation {
 // NewValue returns a value that no session has written.
 func (s *Session) NewValue() string { return fmt.Sprintf("v%d", s.Values.Add(1)) }
 
-// Do executes an operation and notes its outcome in o. With repeat, it sends a write
+// Do executes an operation and notes its outcome in o. With withRetry, it sends a write
 // twice, with the same Idempotency-Key. An error means that a response contradicts the
 // documentation.
-func (s *Session) Do(o *history.Operation, timeout time.Duration, repeat bool) error {
+func (s *Session) Do(o *history.Operation, timeout time.Duration, withRetry bool) error {
 	var options []client.Option
-	if repeat {
+	if withRetry {
 		options = append(options, client.IdempotencyKey(fmt.Sprintf("%d-%s-%d", s.Number, o.Key, s.Values.Add(1))))
 	}
 	switch o.Kind {
@@ -86,8 +86,8 @@ func (s *Session) Do(o *history.Operation, timeout time.Duration, repeat bool) e
 		options = append(options, client.KeepTTL())
 	}
 	err := s.send(o, timeout, options)
-	if err == nil && repeat {
-		err = s.repeat(o, timeout, options)
+	if err == nil && withRetry {
+		err = s.retry(o, timeout, options)
 	}
 	s.remember(o)
 	return err
@@ -183,9 +183,9 @@ func noteOutcome(o *history.Operation, err error) error {
 	return nil
 }
 
-// repeat sends a write again with its Idempotency-Key. After an acknowledged write the
+// retry resends a write with its Idempotency-Key. After an acknowledged write the
 // response must be the same. After a write of unknown outcome, the response may report the outcome.
-func (s *Session) repeat(o *history.Operation, timeout time.Duration, options []client.Option) error {
+func (s *Session) retry(o *history.Operation, timeout time.Duration, options []client.Option) error {
 	if (o.Outcome != history.Applied && o.Outcome != history.Unknown) || (o.Kind == history.Touch && o.Outcome == history.Applied && !o.Found) {
 		return nil // the servers do not remember the write, and would apply it now
 	}
@@ -199,21 +199,21 @@ func (s *Session) repeat(o *history.Operation, timeout time.Duration, options []
 	foundNothing := o.Kind == history.Touch && !second.Found
 	switch {
 	case second.Outcome == history.NotApplied || second.Outcome == history.Unknown:
-		return nil // the repetition got no answer
+		return nil // the retry got no response
 	case second.Outcome == history.ConditionFailed || foundNothing:
 		if o.Outcome == history.Applied {
-			return fmt.Errorf("%s at %.3f s was applied, but its repetition failed the condition or found no value", o, o.Call.Seconds())
+			return fmt.Errorf("%s at %.3f s was applied, but its retry failed the condition or found no value", o, o.Call.Seconds())
 		}
 		return nil // the first attempt may still be applied
 	}
-	s.Repeats.Add(1)
+	s.Retries.Add(1)
 	if o.Outcome == history.Unknown {
 		second.Call = o.Call
 		*o = second
 		return nil
 	}
 	if second.ETag != o.ETag || second.Found != o.Found {
-		return fmt.Errorf("%s at %.3f s returned ETag %s, existed %v; its repetition returned ETag %s, existed %v",
+		return fmt.Errorf("%s at %.3f s returned ETag %s, existed %v; its retry returned ETag %s, existed %v",
 			o, o.Call.Seconds(), o.ETag, o.Found, second.ETag, second.Found)
 	}
 	return nil

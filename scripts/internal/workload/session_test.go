@@ -45,36 +45,36 @@ func TestClientErrorsBecomeOutcomes(t *testing.T) {
 	}
 }
 
-func TestRepeatedWriteMustGetSameResponse(t *testing.T) {
+func TestRetriedWriteMustGetSameResponse(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
-		answers []string // ETags, or the status of an error
-		wantOK  bool
-		want    history.Outcome
+		responses []string // ETags, or the status of an error
+		wantOK    bool
+		want      history.Outcome
 	}{
-		"the same answer":    {[]string{`"a"`, `"a"`}, true, history.Applied},
+		"the same response":  {[]string{`"a"`, `"a"`}, true, history.Applied},
 		"another ETag":       {[]string{`"a"`, `"b"`}, false, history.Applied},
 		"a failed condition": {[]string{`"a"`, "412"}, false, history.Applied},
 		"a known outcome":    {[]string{"504", `"a"`}, true, history.Applied},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			left := test.answers
+			left := test.responses
 			keys := map[string]bool{}
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				keys[r.Header.Get("Idempotency-Key")] = true
-				answer := left[0]
+				response := left[0]
 				if len(left) > 1 {
 					left = left[1:]
 				}
 				w.Header().Set("Holdfast-Node", "n1")
-				if status := map[string]int{"412": http.StatusPreconditionFailed, "504": http.StatusGatewayTimeout}[answer]; status != 0 {
+				if status := map[string]int{"412": http.StatusPreconditionFailed, "504": http.StatusGatewayTimeout}[response]; status != 0 {
 					w.Header().Set("Content-Type", "application/problem+json")
 					w.WriteHeader(status)
 					fmt.Fprint(w, `{"code":"a-code"}`)
 					return
 				}
-				w.Header().Set("ETag", answer)
+				w.Header().Set("ETag", response)
 				w.WriteHeader(http.StatusCreated)
 			}))
 			defer server.Close()
@@ -83,7 +83,7 @@ func TestRepeatedWriteMustGetSameResponse(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer c.Close()
-			s := &Session{Client: c, Start: time.Now(), Values: new(atomic.Int64), Repeats: new(atomic.Int64)}
+			s := &Session{Client: c, Start: time.Now(), Values: new(atomic.Int64), Retries: new(atomic.Int64)}
 			o := history.Operation{Kind: history.Create, Key: "k", Value: "v"}
 			if err := s.Do(&o, 2*time.Second, true); (err == nil) != test.wantOK || o.Outcome != test.want {
 				t.Errorf("got %s, %v; want %s, no error %t", &o, err, test.want, test.wantOK)

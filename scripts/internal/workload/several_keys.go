@@ -34,10 +34,10 @@ type SeveralKeys struct {
 	Pause    time.Duration // mean time between two requests
 	Timeout  time.Duration // the timeout of most requests; the others have a shorter one
 
-	isPatient bool // no request has a shorter timeout
+	usesFullTimeout bool // no request has a shorter timeout
 }
 
-// Run sends requests until ctx ends. An error means that a response contradicts the documentation.
+// Run sends requests until ctx is done. An error means that a response contradicts the documentation.
 func (c *SeveralKeys) Run(ctx context.Context) error {
 	defer closeIdleConnections()
 	for ctx.Err() == nil {
@@ -60,7 +60,7 @@ func (c *SeveralKeys) Run(ctx context.Context) error {
 }
 
 func (c *SeveralKeys) timeout() time.Duration {
-	if !c.isPatient && c.Random.IntN(5) == 0 {
+	if !c.usesFullTimeout && c.Random.IntN(5) == 0 {
 		return Between(c.Random, 20*time.Millisecond, 500*time.Millisecond)
 	}
 	return c.Timeout

@@ -20,7 +20,7 @@ func severalKeys(t *testing.T, handler http.HandlerFunc) (*SeveralKeys, *[]histo
 	t.Cleanup(server.Close)
 	recorded := &[]history.Operation{}
 	return &SeveralKeys{
-		Session: &Session{Start: time.Now(), Random: rand.New(rand.NewPCG(1, 2)), Values: new(atomic.Int64), Repeats: new(atomic.Int64)},
+		Session: &Session{Start: time.Now(), Random: rand.New(rand.NewPCG(1, 2)), Values: new(atomic.Int64), Retries: new(atomic.Int64)},
 		Node:    func() (name, address string) { return "n1", server.URL },
 		Keys:    func() KeySet { return KeySet{Prefix: "k-", Keys: []string{"k-1", "k-2"}} },
 		Record:  func(o history.Operation) { *recorded = append(*recorded, o) },
@@ -108,7 +108,7 @@ func TestTransactionResults(t *testing.T) {
 	}
 }
 
-func TestRepeatedTransactionMustGetSameResponse(t *testing.T) {
+func TestRetriedTransactionMustGetSameResponse(t *testing.T) {
 	t.Parallel()
 	n := 0
 	c, _ := severalKeys(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -120,8 +120,8 @@ func TestRepeatedTransactionMustGetSameResponse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := c.repeatTransaction(&o, newJSONTransaction(o.Transaction), "name", first); err == nil {
-		t.Error("another ETag in the repetition's response is no error")
+	if err := c.retryTransaction(&o, newJSONTransaction(o.Transaction), "name", first); err == nil {
+		t.Error("another ETag in the retry's response is no error")
 	}
 }
 

@@ -105,7 +105,7 @@ func (s *Session) drawTransaction(g group) *history.Transaction {
 	return t
 }
 
-// transact runs a transaction. After an unknown outcome it often asks again what has happened, and after a
+// transact runs a transaction. After an unknown outcome it often retries to learn what has happened, and after a
 // known one it sometimes does, with the same Idempotency-Key.
 func (c *SeveralKeys) transact(ctx context.Context, g group) error {
 	o := transaction(g.tag(), c.drawTransaction(g))
@@ -118,11 +118,11 @@ func (c *SeveralKeys) transact(ctx context.Context, g group) error {
 		if _, err = c.sendTransaction(&second, body, name); err == nil && second.IsAcknowledged() {
 			second.Call = o.Call // the first or the second attempt was applied
 			o = second
-			c.Repeats.Add(1)
+			c.Retries.Add(1)
 		}
 	}
 	if err == nil && o.IsAcknowledged() && first != nil && c.Random.IntN(6) == 0 {
-		err = c.repeatTransaction(&o, body, name, first)
+		err = c.retryTransaction(&o, body, name, first)
 	}
 	for _, p := range o.Parts() {
 		c.remember(&p)
@@ -131,17 +131,17 @@ func (c *SeveralKeys) transact(ctx context.Context, g group) error {
 	return err
 }
 
-// repeatTransaction sends an acknowledged transaction again. The response must be the same.
-func (c *SeveralKeys) repeatTransaction(o *history.Operation, body jsonTransaction, name string, first []byte) error {
+// retryTransaction resends an acknowledged transaction. The response must be the same.
+func (c *SeveralKeys) retryTransaction(o *history.Operation, body jsonTransaction, name string, first []byte) error {
 	again := *o
 	second, err := c.sendTransaction(&again, body, name)
 	if err != nil || second == nil {
 		return err
 	}
 	if !bytes.Equal(first, second) {
-		return contradiction(o, fmt.Sprintf("the response was %s, and that of its repetition %s", first, second))
+		return contradiction(o, fmt.Sprintf("the response was %s, and that of its retry %s", first, second))
 	}
-	c.Repeats.Add(1)
+	c.Retries.Add(1)
 	return nil
 }
 

@@ -45,7 +45,7 @@ type Watcher struct {
 	seen    map[string]string // the newest value that the watcher has seen of each key
 }
 
-// Run watches until ctx ends. An error means that a response contradicts the documentation.
+// Run watches until ctx is done. An error means that a response contradicts the documentation.
 func (w *Watcher) Run(ctx context.Context) error {
 	defer closeIdleConnections()
 	for ctx.Err() == nil {
@@ -79,7 +79,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 // errBadWatch is wrapped by errors about responses that the documentation does not allow.
 var errBadWatch = errors.New("the documentation does not allow this response")
 
-// follow reads a stream until it ends, is silent, or ctx ends. Half of the streams are server-sent events.
+// follow reads a stream until it ends, is silent, or ctx is done. Half of the streams are server-sent events.
 func (w *Watcher) follow(ctx context.Context, address string, s *partitionlog.Stream) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -85,7 +85,7 @@ func (w *Watcher) waitFor(ctx context.Context, values map[string]string) error {
 	})
 }
 
-// Stop ends the watchers, and returns what they have received.
+// Stop stops the watchers, and returns what they have received.
 func (g *Watching) Stop() (streams []*partitionlog.Stream, err error) {
 	g.stop()
 	if err = g.group.Wait(); errors.Is(err, context.Canceled) {

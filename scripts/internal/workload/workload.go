@@ -39,7 +39,7 @@ type Workload struct {
 	IsReachable func(*cluster.Member) bool // whether a node's links work; nil: all do
 	// Certificates are those of the clients. Nil: the nodes use plain HTTP. UseCertificates needs the same ones.
 	Certificates *certs.Store
-	Repeats      atomic.Int64 // writes that were repeated and answered
+	Retries      atomic.Int64 // writes that were retried and got a response
 	values       atomic.Int64
 }
 
@@ -66,7 +66,7 @@ type Client struct {
 }
 
 func (w *Workload) newSession(number int, seed uint64) *Session {
-	return &Session{Number: number, Start: w.Start, Random: rand.New(rand.NewPCG(seed, uint64(number))), Values: &w.values, Repeats: &w.Repeats}
+	return &Session{Number: number, Start: w.Start, Random: rand.New(rand.NewPCG(seed, uint64(number))), Values: &w.values, Retries: &w.Retries}
 }
 
 // newClient returns a client. Its number decides how it finds a node: any node in turn,
@@ -109,7 +109,7 @@ func (c *Client) Close() {
 	}
 }
 
-// RunClient sends operations with a new client until ctx ends. An error means that a response contradicts
+// RunClient sends operations with a new client until ctx is done. An error means that a response contradicts
 // the documentation.
 func (w *Workload) RunClient(ctx context.Context, number int, seed uint64) error {
 	c, err := w.newClient(number, seed)
@@ -140,29 +140,29 @@ func (c *Client) anyKey() string {
 }
 
 // execute sends an operation and records it.
-func (c *Client) execute(o *history.Operation, repeat bool) error {
+func (c *Client) execute(o *history.Operation, withRetry bool) error {
 	if c.clients != nil {
 		c.Session.Client = c.clients[c.w.chooseNode(c.Random)]
 	}
-	err := c.Do(o, operationTimeout, repeat)
+	err := c.Do(o, operationTimeout, withRetry)
 	c.w.History.Add(*o)
 	return err
 }
 
-// chooseNode returns a random node that can answer, or any node if none can. If clients used
+// chooseNode returns a random node that can respond, or any node if none can. If clients used
 // other nodes too, all of them would soon wait for one that is down, paused or cut off.
 func (w *Workload) chooseNode(random *rand.Rand) *cluster.Member {
 	first := random.IntN(len(w.Nodes))
 	for i := range w.Nodes {
 		m := w.Nodes[(first+i)%len(w.Nodes)]
-		if w.canAnswer(m) {
+		if w.canRespond(m) {
 			return m
 		}
 	}
 	return w.Nodes[first]
 }
 
-func (w *Workload) canAnswer(m *cluster.Member) bool {
+func (w *Workload) canRespond(m *cluster.Member) bool {
 	return m.Running() && !m.Paused() && (w.IsReachable == nil || w.IsReachable(m))
 }
 
@@ -208,7 +208,7 @@ func (w *Workload) newClientOf(m *cluster.Member, number int, seed uint64) (c *C
 	return c, err
 }
 
-// RunReader reads keys at one node until ctx ends, also while the node is cut off or paused. Only such a
+// RunReader reads keys at one node until ctx is done, also while the node is cut off or paused. Only such a
 // client sees the old values of a replica that has been removed. The timeouts are short, so that the client soon
 // asks for a key that the node does not forward.
 func (w *Workload) RunReader(ctx context.Context, number int, seed uint64, m *cluster.Member) error {

@@ -1,5 +1,5 @@
 // Package certmetrics has the Prometheus metrics of a process's certificates. It is not part of package
-// certs, because programs with the Go client import certs, and should not get Prometheus too.
+// certs, because applications with the Go client import certs, and should not get Prometheus too.
 //
 // This package is not a supported API: it may change in any release.
 package certmetrics
@@ -15,10 +15,10 @@ import (
 var (
 	reloadFailed = prometheus.NewDesc("holdfast_certificate_reload_failed",
 		"1 if the certificates on disk are not valid, so that older ones are in use.", nil, nil)
-	refused = prometheus.NewDesc("holdfast_certificate_refused_total",
-		"TLS handshakes that this process refused because of the other side's certificate.", nil, nil)
+	rejected = prometheus.NewDesc("holdfast_certificate_rejected_total",
+		"TLS handshakes that this process rejected because of the other side's certificate.", nil, nil)
 	expiry = prometheus.NewDesc("holdfast_certificate_expiry_seconds",
-		"Time until a certificate in use ends; negative if it has ended.", []string{"file", "serial"}, nil)
+		"Time until a certificate in use expires; negative if it has expired.", []string{"file", "serial"}, nil)
 	connections = prometheus.NewDesc("holdfast_certificate_connections",
 		"Open TLS connections, by the certificate of this process that they use.", []string{"serial"}, nil)
 )
@@ -30,7 +30,7 @@ type collector struct{ store *certs.Store }
 
 // Describe implements prometheus.Collector.
 func (collector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{reloadFailed, refused, expiry, connections} {
+	for _, d := range []*prometheus.Desc{reloadFailed, rejected, expiry, connections} {
 		out <- d
 	}
 }
@@ -43,9 +43,9 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		failed = 1
 	}
 	out <- prometheus.MustNewConstMetric(reloadFailed, prometheus.GaugeValue, failed)
-	out <- prometheus.MustNewConstMetric(refused, prometheus.CounterValue, float64(stats.Refused))
-	for certificate, ends := range stats.Ends {
-		out <- prometheus.MustNewConstMetric(expiry, prometheus.GaugeValue, time.Until(ends).Seconds(), certificate.File, certificate.Serial)
+	out <- prometheus.MustNewConstMetric(rejected, prometheus.CounterValue, float64(stats.Rejected))
+	for certificate, expires := range stats.Expiries {
+		out <- prometheus.MustNewConstMetric(expiry, prometheus.GaugeValue, time.Until(expires).Seconds(), certificate.File, certificate.Serial)
 	}
 	for serial, n := range stats.Connections {
 		out <- prometheus.MustNewConstMetric(connections, prometheus.GaugeValue, float64(n), serial)

@@ -87,11 +87,11 @@ func (c *cache) takeOver(ctx context.Context, w *cluster.Write) error {
 
 // copyPartition is the hook of a new replica. It gets all entries from the primary.
 func (c *cache) copyPartition(ctx context.Context, e cluster.PartitionEvent) error {
-	answer, err := c.send(ctx, e.CopyFrom, "copy", update{Partition: e.Partition})
+	result, err := c.send(ctx, e.CopyFrom, "copy", update{Partition: e.Partition})
 	if err != nil {
 		return err
 	}
-	return c.apply(update{Partition: e.Partition, Epoch: e.Epoch, Lineage: e.New.Lineage, Sequence: e.Sequence, IsSnapshot: true, Entries: answer.Entries})
+	return c.apply(update{Partition: e.Partition, Epoch: e.Epoch, Lineage: e.New.Lineage, Sequence: e.Sequence, IsSnapshot: true, Entries: result.Entries})
 }
 
 // replicate sends an update to all servers that need the update. This server applies the update last, so

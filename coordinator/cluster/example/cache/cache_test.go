@@ -23,20 +23,20 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // server is a running server of a test.
 type server struct {
-	stop  context.CancelFunc
-	ended chan error
+	stop   context.CancelFunc
+	exited chan error
 }
 
 func startServer(t *testing.T, g *coordinatortest.Group, id string) *server {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
-	s := &server{stop: stop, ended: make(chan error, 1)}
+	s := &server{stop: stop, exited: make(chan error, 1)}
 	listener, err := memnet.ListenHTTP("")
 	if err != nil {
 		t.Fatal(err)
 	}
 	go func() {
-		s.ended <- run(ctx, g.ClusterConfig(partition.NodeID(id)), listener, memnet.NewHTTPTransport())
+		s.exited <- run(ctx, g.ClusterConfig(partition.NodeID(id)), listener, memnet.NewHTTPTransport())
 	}()
 	return s
 }
@@ -44,13 +44,13 @@ func startServer(t *testing.T, g *coordinatortest.Group, id string) *server {
 func (s *server) end(t *testing.T) {
 	t.Helper()
 	s.stop()
-	if err := <-s.ended; err != nil {
+	if err := <-s.exited; err != nil {
 		t.Error(err)
 	}
 }
 
 // request sends a request to a node until it succeeds.
-func request(t *testing.T, g *coordinatortest.Group, id, method, path, body string) (status int, answer string) {
+func request(t *testing.T, g *coordinatortest.Group, id, method, path, body string) (status int, responseBody string) {
 	t.Helper()
 	coordinatortest.Eventually(t, method+" "+path+" at "+id, func() bool {
 		n, known := g.Leader().Map().Node(partition.NodeID(id))
@@ -68,13 +68,13 @@ func request(t *testing.T, g *coordinatortest.Group, id, method, path, body stri
 		defer response.Body.Close()
 		text, err := io.ReadAll(response.Body)
 		status = response.StatusCode
-		answer = string(text)
+		responseBody = string(text)
 		return err == nil && status < 500
 	})
-	return status, answer
+	return status, responseBody
 }
 
-// The servers restart one after another, and keep all values. If they all end, the cache is empty.
+// The servers restart one after another, and keep all values. If they all exit, the cache is empty.
 func TestValuesOutliveServers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -112,7 +112,7 @@ func TestValuesOutliveServers(t *testing.T) {
 		}
 		for i := range keys {
 			if status, text := request(t, g, ids[i%3], http.MethodGet, fmt.Sprintf("/kv/key%d", i), ""); status != http.StatusNotFound {
-				t.Errorf("key%d: got %d %q after all servers had ended, want 404", i, status, text)
+				t.Errorf("key%d: got %d %q after all servers had exited, want 404", i, status, text)
 			}
 		}
 		for _, id := range ids {
@@ -152,7 +152,7 @@ func TestValuesOfOldLineageDoNotReturn(t *testing.T) {
 			t.Errorf("got %d %q, want 404", status, text)
 		}
 		g.Network.HealAll()
-		<-servers[second].ended
+		<-servers[second].exited
 		servers[first].end(t)
 	})
 }
@@ -161,14 +161,14 @@ func TestValuesOfOldLineageDoNotReturn(t *testing.T) {
 func command(t *testing.T, g *coordinatortest.Group, path string) {
 	t.Helper()
 	coordinatortest.Eventually(t, path, func() bool {
-		answer := httptest.NewRecorder()
-		g.Leader().Handler().ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodPost, path, nil))
-		return answer.Code == http.StatusOK
+		responseBody := httptest.NewRecorder()
+		g.Leader().Handler().ServeHTTP(responseBody, httptest.NewRequestWithContext(t.Context(), http.MethodPost, path, nil))
+		return responseBody.Code == http.StatusOK
 	})
 }
 
-// A service manager starts a server again only if it ends with an error.
-func TestRemovedServerEndsWithError(t *testing.T) {
+// A service manager starts a server again only if it exits with an error.
+func TestRemovedServerExitsWithError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 1)
@@ -180,7 +180,7 @@ func TestRemovedServerEndsWithError(t *testing.T) {
 		g.Network.CutBoth("n2", "c1")
 		coordinatortest.Eventually(t, "n2 to be removed", func() bool { return len(g.Leader().Map().Nodes) == 1 })
 		g.Network.HealAll()
-		if err := <-second.ended; !errors.Is(err, cluster.ErrFenced) {
+		if err := <-second.exited; !errors.Is(err, cluster.ErrFenced) {
 			t.Errorf("got %v, want ErrFenced", err)
 		}
 		first.end(t)

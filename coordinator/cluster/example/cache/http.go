@@ -67,8 +67,8 @@ func (c *cache) serveKey(w http.ResponseWriter, r *http.Request, p *cluster.Part
 
 func keyOf(r *http.Request) string { return strings.TrimPrefix(r.URL.Path, "/kv/") }
 
-// serveSync answers 200 if all copies are complete. In a rolling restart, wait for that before you stop
-// the next server. It is not for load balancers, because this server can answer requests before.
+// serveSync returns 200 if all copies are complete. In a rolling restart, wait for that before you stop
+// the next server. It is not for load balancers, because this server can serve requests before.
 func (c *cache) serveSync(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), syncTimeout)
 	defer cancel()
@@ -85,7 +85,7 @@ func (c *cache) serveInternal(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set(cluster.ReceiverHeader, receiver)
-	var u, answer update
+	var u, result update
 	err := gob.NewDecoder(r.Body).Decode(&u)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
@@ -94,7 +94,7 @@ func (c *cache) serveInternal(w http.ResponseWriter, r *http.Request) {
 	if r.PathValue("action") == "copy" {
 		p, lookupErr := c.client.GetPartitionByID(u.Partition)
 		if err = lookupErr; err == nil {
-			answer.Entries, err = c.content(p)
+			result.Entries, err = c.content(p)
 		}
 	} else {
 		err = c.apply(u)
@@ -103,12 +103,12 @@ func (c *cache) serveInternal(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	_ = gob.NewEncoder(w).Encode(answer)
+	_ = gob.NewEncoder(w).Encode(result)
 }
 
 // send sends a message to another server. The error wraps cluster.ErrStaleEpoch if that server rejects
 // the message.
-func (c *cache) send(ctx context.Context, to *cluster.Node, action string, u update) (answer update, err error) {
+func (c *cache) send(ctx context.Context, to *cluster.Node, action string, u update) (result update, err error) {
 	var body bytes.Buffer
 	if err := gob.NewEncoder(&body).Encode(u); err != nil {
 		return update{}, err
@@ -125,13 +125,13 @@ func (c *cache) send(ctx context.Context, to *cluster.Node, action string, u upd
 	defer response.Body.Close()
 	switch {
 	case response.Header.Get(cluster.ReceiverHeader) != cluster.Receiver(to):
-		return update{}, fmt.Errorf("another process answered at the address of %s: %s", to.ID, response.Status)
+		return update{}, fmt.Errorf("another process responded at the address of %s: %s", to.ID, response.Status)
 	case response.StatusCode == http.StatusConflict:
 		reason, _ := io.ReadAll(io.LimitReader(response.Body, 1<<10))
 		return update{}, fmt.Errorf("%s rejects the message: %w: %s", to.ID, cluster.ErrStaleEpoch, bytes.TrimSpace(reason))
 	case response.StatusCode != http.StatusOK:
 		return update{}, fmt.Errorf("%s: %s", to.ID, response.Status)
 	}
-	err = gob.NewDecoder(response.Body).Decode(&answer)
-	return answer, err
+	err = gob.NewDecoder(response.Body).Decode(&result)
+	return result, err
 }

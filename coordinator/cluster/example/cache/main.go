@@ -1,5 +1,5 @@
 // Command cache is a cache in memory, sharded over several servers with the cluster library. Each
-// value is on as many servers as the replication factor says. A value is lost only if all these servers end at
+// value is on as many servers as the replication factor says. A value is lost only if all these servers exit at
 // once. Every server accepts every request, and a read never returns an older value than the last
 // one that was acknowledged.
 //
@@ -29,7 +29,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/resolver"
 )
 
-// stopTimeout limits the time in which a server hands its partitions over before it ends.
+// stopTimeout limits the time in which a server hands its partitions over before it exits.
 const stopTimeout = 10 * time.Second
 
 func main() {
@@ -52,7 +52,7 @@ func main() {
 	}
 }
 
-// run serves until ctx ends, or until the coordinators have removed this server because the server was cut
+// run serves until ctx is done, or until the coordinators have removed this server because the server was cut
 // off. Then run returns an error, and the server must be started again.
 func run(ctx context.Context, config cluster.Config, listener net.Listener, peers http.RoundTripper) error {
 	defer listener.Close()

@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// receiver does the work of the jobs. It refuses a request if it has seen a higher token for the job:
+// receiver does the work of the jobs. It rejects a request if it has seen a higher token for the job:
 // another server owns the job now, and the request was sent before that.
 //
 // If the work changes a database, keep the highest token there, and compare it in the same transaction:
@@ -28,7 +28,7 @@ func (c *receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if token < c.highest[r.URL.Path] {
-		c.log.Warn("late request refused", "job", r.URL.Path, "token", token, "highest", c.highest[r.URL.Path])
+		c.log.Warn("late request rejected", "job", r.URL.Path, "token", token, "highest", c.highest[r.URL.Path])
 		http.Error(w, "another server owns this job now", http.StatusConflict)
 		return
 	}

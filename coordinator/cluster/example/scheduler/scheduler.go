@@ -21,7 +21,7 @@ const (
 	tokenHeader = "Scheduler-Token"
 	// jobTimeout limits a request. The partition's other jobs wait meanwhile.
 	jobTimeout = time.Minute
-	// stopTimeout limits the time in which a server gives its partitions back before it ends.
+	// stopTimeout limits the time in which a server gives its partitions back before it exits.
 	stopTimeout = 5 * time.Second
 )
 
@@ -61,7 +61,7 @@ func readJobs(path string) ([]*job, error) {
 	return jobs, nil
 }
 
-// run runs this server's share of the jobs until ctx ends, or until the coordinators have removed this
+// run runs this server's share of the jobs until ctx is done, or until the coordinators have removed this
 // server because the server was cut off. Then run returns an error, and the server must be started again.
 func run(ctx context.Context, config cluster.Config, path string, transport http.RoundTripper) error {
 	jobs, err := readJobs(path)
@@ -104,7 +104,7 @@ func runPartition(ctx context.Context, client *cluster.Client, jobs []*job, log 
 	for {
 		owned, err := client.Own(ctx, jobs[0].partition)
 		if err != nil {
-			return // ctx has ended
+			return // ctx is done
 		}
 		log.Info("partition owned", "partition", owned.Partition(), "token", owned.Token())
 		runJobs(owned, jobs, log)
@@ -138,7 +138,7 @@ func runJobs(owned *cluster.Ownership, jobs []*job, log *slog.Logger) {
 }
 
 // run sends the job's request. The request ends with ctx, but may already be on its way. So the request
-// has the token, and the receiver refuses the request if a later owner has sent a higher token.
+// has the token, and the receiver rejects the request if a later owner has sent a higher token.
 func (j *job) run(ctx context.Context, token uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, jobTimeout)
 	defer cancel()

@@ -48,7 +48,7 @@ func TestReadJobs(t *testing.T) {
 	}
 }
 
-func TestReceiverRefusesLowerTokens(t *testing.T) {
+func TestReceiverRejectsLowerTokens(t *testing.T) {
 	t.Parallel()
 	c := &receiver{log: coordinatortest.Logger(t)}
 	for _, request := range []struct {
@@ -59,10 +59,10 @@ func TestReceiverRefusesLowerTokens(t *testing.T) {
 	} {
 		r := httptest.NewRequest(http.MethodPost, request.path, nil)
 		r.Header.Set(tokenHeader, request.token)
-		answer := httptest.NewRecorder()
-		c.ServeHTTP(answer, r)
-		if answer.Code != request.status {
-			t.Errorf("token %q for %s: got %d, want %d", request.token, request.path, answer.Code, request.status)
+		response := httptest.NewRecorder()
+		c.ServeHTTP(response, r)
+		if response.Code != request.status {
+			t.Errorf("token %q for %s: got %d, want %d", request.token, request.path, response.Code, request.status)
 		}
 	}
 }
@@ -95,23 +95,23 @@ func TestJobContinuesAtNextServer(t *testing.T) {
 		g.Start()
 		jobs := writeJobs(t, "report 10ms "+web.URL)
 		stops := map[partition.NodeID]context.CancelFunc{}
-		ended := make(chan error, 2)
+		exited := make(chan error, 2)
 		for _, id := range []partition.NodeID{"n1", "n2"} {
 			ctx, stop := context.WithCancel(t.Context())
 			stops[id] = stop
-			go func() { ended <- run(ctx, g.ClusterConfig(id), jobs, memnet.NewHTTPClient().Transport) }()
+			go func() { exited <- run(ctx, g.ClusterConfig(id), jobs, memnet.NewHTTPClient().Transport) }()
 		}
 		coordinatortest.Eventually(t, "the job to run", func() bool { return latest() > 0 })
 		first := latest()
 		stops[g.Leader().Map().Partitions[0].Primary]()
-		if err := <-ended; err != nil {
+		if err := <-exited; err != nil {
 			t.Error(err)
 		}
 		coordinatortest.Eventually(t, "the job to run at the other server", func() bool { return latest() > first })
 		for _, stop := range stops {
 			stop()
 		}
-		if err := <-ended; err != nil {
+		if err := <-exited; err != nil {
 			t.Error(err)
 		}
 	})

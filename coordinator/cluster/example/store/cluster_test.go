@@ -50,7 +50,7 @@ type node struct {
 	http           *httptest.Server
 	store          partition.StoreID
 	incarnation    partition.Incarnation
-	stopBackground context.CancelFunc // stopBackground ends the goroutines in wg
+	stopBackground context.CancelFunc // stopBackground stops the goroutines in wg
 	wg             sync.WaitGroup
 }
 
@@ -80,11 +80,11 @@ func (s slowTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if strings.HasSuffix(r.URL.Path, "/write") {
 		wait.Sleep(r.Context(), rand.N(s.maxDelay))
 	}
-	answer, err := s.RoundTripper.RoundTrip(r)
+	response, err := s.RoundTripper.RoundTrip(r)
 	if strings.HasSuffix(r.URL.Path, "/copy") {
 		wait.Sleep(r.Context(), 50*time.Millisecond+rand.N(100*time.Millisecond))
 	}
-	return answer, err
+	return response, err
 }
 
 func (s slowTransport) CloseIdleConnections() {

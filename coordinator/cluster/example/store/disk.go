@@ -23,7 +23,7 @@ var errDisk = errors.New("the disk failed")
 type disk struct {
 	db        *bbolt.DB
 	hasFailed atomic.Bool
-	fail      func(error) // fail ends the server
+	fail      func(error) // fail stops the server
 }
 
 // openDisk opens or creates the file in a data directory. bbolt locks the file against other processes.
@@ -36,9 +36,9 @@ func openDisk(dir string, fail func(error)) (*disk, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s, which no other process may use: %w", path, err)
 	}
-	folder, err := os.Open(dir) // bbolt does not sync the name of a new file
+	directory, err := os.Open(dir) // bbolt does not sync the name of a new file
 	if err == nil {
-		err = errors.Join(folder.Sync(), folder.Close())
+		err = errors.Join(directory.Sync(), directory.Close())
 	}
 	if err != nil {
 		return nil, errors.Join(err, db.Close())

@@ -74,7 +74,7 @@ func TestCorruptWriteIsNotLoaded(t *testing.T) {
 	}
 }
 
-// A write that is not on the disk is not confirmed, and the server ends.
+// A write that is not on the disk is not confirmed, and the server exits.
 func TestDiskFailure(t *testing.T) {
 	t.Parallel()
 	failures := 0

@@ -28,9 +28,9 @@ func changeAdding(p *cluster.Partition, n *cluster.Node) partition.Change {
 func (w *testCluster) adminRequest(path string) {
 	w.t.Helper()
 	coordinatortest.Eventually(w.t, "POST "+path, func() bool {
-		answer := httptest.NewRecorder()
-		w.g.Leader().Handler().ServeHTTP(answer, httptest.NewRequestWithContext(w.t.Context(), http.MethodPost, path, nil))
-		return answer.Code == http.StatusOK
+		response := httptest.NewRecorder()
+		w.g.Leader().Handler().ServeHTTP(response, httptest.NewRequestWithContext(w.t.Context(), http.MethodPost, path, nil))
+		return response.Code == http.StatusOK
 	})
 }
 

@@ -69,7 +69,7 @@ var register = porcupine.Model{
 	},
 }
 
-// startLoad starts clients that write and read at all servers until ctx ends.
+// startLoad starts clients that write and read at all servers until ctx is done.
 func (w *testCluster) startLoad(ctx context.Context) *sync.WaitGroup {
 	var wg sync.WaitGroup
 	for i := range 8 {
@@ -103,27 +103,27 @@ func (w *testCluster) do(web *http.Client, o *operation) bool {
 	if err != nil {
 		panic(err)
 	}
-	answer, err := web.Do(r)
+	response, err := web.Do(r)
 	if err != nil {
 		o.unknown = true
 		return o.put
 	}
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
 	switch {
-	case answer.StatusCode == http.StatusNoContent && o.put:
-		sequence, _ := strconv.ParseUint(answer.Header.Get(sequenceHeader), 10, 64)
+	case response.StatusCode == http.StatusNoContent && o.put:
+		sequence, _ := strconv.ParseUint(response.Header.Get(sequenceHeader), 10, 64)
 		w.history.mu.Lock()
 		w.history.acked[o.key] = max(w.history.acked[o.key], sequence)
 		w.history.mu.Unlock()
 		return true
-	case answer.StatusCode == http.StatusOK && !o.put && err == nil:
+	case response.StatusCode == http.StatusOK && !o.put && err == nil:
 		o.value = string(body)
 		return true
-	case answer.StatusCode == http.StatusNotFound && !o.put:
+	case response.StatusCode == http.StatusNotFound && !o.put:
 		o.value = ""
 		return true
-	case answer.StatusCode == http.StatusServiceUnavailable:
+	case response.StatusCode == http.StatusServiceUnavailable:
 		return false // nothing was applied
 	}
 	o.unknown = true

@@ -80,7 +80,7 @@ func (i *identity) accept(started partition.Incarnation, mapVersion uint64) erro
 }
 
 // handleMap stores which replicas the map gives this server. Replicas that have moved away stay, as
-// incomplete ones: if the server ends before its drop hook has run, the hook is called after the restart.
+// incomplete ones: if the server exits before its drop hook has run, the hook is called after the restart.
 func (i *identity) handleMap(node partition.NodeID, m *partition.Map) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -100,7 +100,7 @@ func (i *identity) handleMap(node partition.NodeID, m *partition.Map) {
 	i.ClusterID = m.ClusterID
 	i.Settings = m.Settings
 	i.Replicas = replicas
-	_ = i.save() // a failure of the disk ends the server
+	_ = i.save() // a failure of the disk stops the server
 }
 
 func (i *identity) save() error {

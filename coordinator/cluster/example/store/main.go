@@ -1,6 +1,6 @@
 // Command store is a complete key-value server on the cluster library. The coordinators decide which
 // server has which partition. Every server accepts every request and forwards it to the primary, which
-// answers a write once all in-sync replicas have it on disk.
+// responds to a write once all in-sync replicas have it on disk.
 //
 // Start three coordinators with "holdfast coordinator ... --application store", and then at least as many
 // servers as the replication factor:
@@ -51,7 +51,7 @@ func main() {
 	}
 }
 
-// run serves until ctx ends, the disk fails, or the coordinators refuse this server.
+// run serves until ctx is done, the disk fails, or the coordinators reject this server.
 func run(ctx context.Context, config cluster.Config, dir string, listener net.Listener, peers http.RoundTripper) error {
 	defer listener.Close()
 	ctx, fail := context.WithCancelCause(ctx)
@@ -67,7 +67,7 @@ func run(ctx context.Context, config cluster.Config, dir string, listener net.Li
 			return err
 		}
 	}
-	config.OnRefused = func(err *cluster.RefusedError) {
+	config.OnRejected = func(err *cluster.RejectedError) {
 		if !err.Temporary {
 			fail(err)
 		}

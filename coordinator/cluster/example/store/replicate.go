@@ -74,7 +74,7 @@ func (s *server) sendToAll(ctx context.Context, w *cluster.Write, targets []*clu
 }
 
 // serve handles a message of another server.
-func (s *server) serve(id partition.ID, kind string, decode func(any) error) (answer any, err error) {
+func (s *server) serve(id partition.ID, kind string, decode func(any) error) (result any, err error) {
 	own := &s.replicas[id]
 	switch kind {
 	case "write":

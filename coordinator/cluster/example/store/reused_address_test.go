@@ -31,7 +31,7 @@ func (w *testCluster) serverOfOtherCluster(id partition.NodeID) *node {
 
 // reuseInOtherCluster kills a server. A server of another cluster, with the same node ID, gets its
 // address for a moment. Then the killed server restarts elsewhere with its data, before the
-// coordinators have noticed that it was away.
+// coordinators have noticed that it was down.
 func (w *testCluster) reuseInOtherCluster() {
 	id := w.any().client.NodeID()
 	other := w.serverOfOtherCluster(id)
@@ -60,7 +60,7 @@ func (w *testCluster) reuseInSameCluster() {
 	w.start(id, old)
 }
 
-// No server takes the answers of a new process for those of the killed one, whose address it has.
+// No server takes the responses of a new process for those of the killed one, whose address it has.
 func TestReusedAddress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

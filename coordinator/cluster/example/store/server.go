@@ -46,7 +46,7 @@ type server struct {
 	// checkReceiver returns an error if a message is for another process. Tests replace it.
 	checkReceiver func(receiver string) error
 
-	requestContext context.Context // the context ends with the server
+	requestContext context.Context // the context is cancelled when the server stops
 	cancelRequests context.CancelFunc
 }
 
@@ -99,7 +99,7 @@ func (s *server) registerHooks() {
 	s.client.OnDrop(s.dropPartition)
 }
 
-// leave hands all partitions over to other servers. The server must still answer requests.
+// leave hands all partitions over to other servers. The server must still serve requests.
 func (s *server) leave(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
@@ -201,7 +201,7 @@ func (s *server) forward(ctx context.Context, w http.ResponseWriter, r *http.Req
 		return false, err
 	}
 	onward.Header.Set(cluster.ReceiverHeader, route.String())
-	answer, err := s.http.Do(onward) //nolint:gosec // the host comes from the partition map
+	response, err := s.http.Do(onward) //nolint:gosec // the host comes from the partition map
 	var network *net.OpError
 	switch {
 	case errors.As(err, &network) && network.Op == "dial":
@@ -209,27 +209,27 @@ func (s *server) forward(ctx context.Context, w http.ResponseWriter, r *http.Req
 	case err != nil:
 		return false, fmt.Errorf("%w: %w", cluster.ErrOutcomeUnknown, err)
 	}
-	defer answer.Body.Close()
+	defer response.Body.Close()
 	switch {
-	case answer.StatusCode == http.StatusServiceUnavailable:
-		return false, fmt.Errorf("%s: %s", route.Node.ID, answer.Status)
-	case answer.Header.Get(cluster.ReceiverHeader) != route.String():
-		return false, fmt.Errorf("%w: another process answered at the address of %s", cluster.ErrOutcomeUnknown, route.Node.ID)
+	case response.StatusCode == http.StatusServiceUnavailable:
+		return false, fmt.Errorf("%s: %s", route.Node.ID, response.Status)
+	case response.Header.Get(cluster.ReceiverHeader) != route.String():
+		return false, fmt.Errorf("%w: another process responded at the address of %s", cluster.ErrOutcomeUnknown, route.Node.ID)
 	}
-	content, err := io.ReadAll(answer.Body)
+	content, err := io.ReadAll(response.Body)
 	if err != nil { // never return a part of a value
 		return false, fmt.Errorf("%w: %w", cluster.ErrOutcomeUnknown, err)
 	}
-	if sequence := answer.Header.Get(sequenceHeader); sequence != "" {
+	if sequence := response.Header.Get(sequenceHeader); sequence != "" {
 		w.Header().Set(sequenceHeader, sequence)
 	}
-	w.WriteHeader(answer.StatusCode)
+	w.WriteHeader(response.StatusCode)
 	_, _ = w.Write(content)
 	return true, nil
 }
 
-// serveSync answers 200 if all replicas of this server are in sync. In a rolling restart, wait for that answer
-// before you stop the next server. The path is not for load balancers, because this server can answer
+// serveSync returns 200 if all replicas of this server are in sync. In a rolling restart, wait for that response
+// before you stop the next server. The path is not for load balancers, because this server can serve
 // requests earlier.
 func (s *server) serveSync(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), syncTimeout)
@@ -255,7 +255,7 @@ func (s *server) serveInternal(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set(cluster.ReceiverHeader, receiver)
-	answer, err := s.serve(id, chi.URLParam(r, "kind"), json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBodySize)).Decode)
+	result, err := s.serve(id, chi.URLParam(r, "kind"), json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBodySize)).Decode)
 	if errors.Is(err, errDisk) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
@@ -263,12 +263,12 @@ func (s *server) serveInternal(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	_ = json.NewEncoder(w).Encode(answer)
+	_ = json.NewEncoder(w).Encode(result)
 }
 
 // send sends one message to another server. The error wraps cluster.ErrStaleEpoch if the other
 // server rejects the message.
-func (s *server) send(ctx context.Context, to *cluster.Node, id partition.ID, kind string, message, answer any) error {
+func (s *server) send(ctx context.Context, to *cluster.Node, id partition.ID, kind string, message, result any) error {
 	text, err := json.Marshal(message)
 	if err != nil {
 		return err
@@ -286,11 +286,11 @@ func (s *server) send(ctx context.Context, to *cluster.Node, id partition.ID, ki
 	}
 	defer response.Body.Close()
 	if response.Header.Get(cluster.ReceiverHeader) != cluster.Receiver(to) {
-		return fmt.Errorf("%s: %s of %v: another process answered: %s", to.ID, kind, id, response.Status)
+		return fmt.Errorf("%s: %s of %v: another process responded: %s", to.ID, kind, id, response.Status)
 	}
 	switch response.StatusCode {
 	case http.StatusOK:
-		return json.NewDecoder(response.Body).Decode(&answer)
+		return json.NewDecoder(response.Body).Decode(&result)
 	case http.StatusConflict:
 		reason, _ := io.ReadAll(io.LimitReader(response.Body, 1<<10))
 		return fmt.Errorf("%s rejects %s of %v: %w: %s", to.ID, kind, id, cluster.ErrStaleEpoch, bytes.TrimSpace(reason))

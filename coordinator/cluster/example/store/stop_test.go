@@ -19,24 +19,24 @@ func TestStopFinishesRequests(t *testing.T) {
 		w := newTestCluster(t, omittedRules{}, 3)
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
-		ended := make(chan error, 1)
+		exited := make(chan error, 1)
 		listener, err := memnet.ListenHTTP("")
 		if err != nil {
 			t.Fatal(err)
 		}
-		go func() { ended <- run(ctx, w.g.ClusterConfig("n4"), "", listener, memnet.NewHTTPTransport()) }()
+		go func() { exited <- run(ctx, w.g.ClusterConfig("n4"), "", listener, memnet.NewHTTPTransport()) }()
 		transport := memnet.NewHTTPTransport()
 		addr := listener.Addr().String()
 		transport.ExpectContinueTimeout = coordinatortest.Timeout
 		defer transport.CloseIdleConnections()
-		coordinatortest.Eventually(t, "n4 to answer", func() bool {
+		coordinatortest.Eventually(t, "n4 to respond", func() bool {
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+addr+"/kv/key", http.NoBody)
 			if err != nil {
 				t.Fatal(err)
 			}
-			answer, err := transport.RoundTrip(r)
+			response, err := transport.RoundTrip(r)
 			if err == nil {
-				_ = answer.Body.Close()
+				_ = response.Body.Close()
 			}
 			return err == nil
 		})
@@ -47,16 +47,16 @@ func TestStopFinishesRequests(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.Header.Set("Expect", "100-continue")
-		answered := make(chan error, 1)
+		responded := make(chan error, 1)
 		go func() {
-			answer, err := transport.RoundTrip(r)
+			response, err := transport.RoundTrip(r)
 			if err == nil {
-				_ = answer.Body.Close()
-				if answer.StatusCode != http.StatusNoContent {
-					t.Errorf("got %s, want 204", answer.Status)
+				_ = response.Body.Close()
+				if response.StatusCode != http.StatusNoContent {
+					t.Errorf("got %s, want 204", response.Status)
 				}
 			}
-			answered <- err
+			responded <- err
 		}()
 		_, _ = io.WriteString(rest, "the beginning, ") // the client sends it when n4 reads the request
 		stop()
@@ -69,10 +69,10 @@ func TestStopFinishesRequests(t *testing.T) {
 		})
 		_, _ = io.WriteString(rest, "the end")
 		_ = rest.Close()
-		if err := <-answered; err != nil {
+		if err := <-responded; err != nil {
 			t.Error(err)
 		}
-		if err := <-ended; err != nil {
+		if err := <-exited; err != nil {
 			t.Error(err)
 		}
 	})

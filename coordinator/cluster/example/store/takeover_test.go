@@ -52,7 +52,7 @@ func replicasAgreeAfterTakeover(t *testing.T, without omittedRules) bool {
 	w.kill(p.Configuration.Primary)
 	web := &http.Client{Timeout: 4 * time.Second, Transport: memnet.NewHTTPTransport()}
 	defer web.CloseIdleConnections()
-	coordinatortest.Eventually(t, "the next primary to answer", func() bool { return w.do(web, &operation{key: key}) })
+	coordinatortest.Eventually(t, "the next primary to respond", func() bool { return w.do(web, &operation{key: key}) })
 	for _, n := range others {
 		if p, err := n.client.GetPartitionByID(p.Number); err != nil || !p.Configuration.InSync(n.client.NodeID()) {
 			t.Fatalf("%s is not in sync: %v", n.client.NodeID(), err)

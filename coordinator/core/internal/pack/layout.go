@@ -50,20 +50,20 @@ func (l *layout) isList() bool {
 type field struct {
 	index  int // the index in the struct
 	layout *layout
-	since  partition.Level // encodings of lower levels lack the field
+	since  partition.ClusterVersion // encodings of lower cluster versions lack the field
 }
 
-// LevelOf returns the level that adds a field: `level:"3"`, or `level:"trial"`; 0 without a tag. It panics at another tag.
-func LevelOf(f reflect.StructField) partition.Level {
-	tag := cmp.Or(f.Tag.Get("level"), "0")
+// ClusterVersionOf returns the cluster version that adds a field: `cluster_version:"3"`, or `cluster_version:"trial"`; 0 without a tag. It panics at another tag.
+func ClusterVersionOf(f reflect.StructField) partition.ClusterVersion {
+	tag := cmp.Or(f.Tag.Get("cluster_version"), "0")
 	if tag == "trial" {
-		return partition.TrialLevel
+		return partition.TrialClusterVersion
 	}
 	n, err := strconv.ParseUint(tag, 10, 8)
-	if err != nil || partition.Level(n) > partition.LatestLevel {
-		panic(fmt.Sprintf("pack: field %s has the unknown level %q", f.Name, tag))
+	if err != nil || partition.ClusterVersion(n) > partition.LatestClusterVersion {
+		panic(fmt.Sprintf("pack: field %s has the unknown cluster version %q", f.Name, tag))
 	}
-	return partition.Level(n)
+	return partition.ClusterVersion(n)
 }
 
 var layouts sync.Map // the keys are reflect.Type, the values *layout
@@ -119,22 +119,22 @@ func fieldsOf(t reflect.Type) (fields []field) {
 		case t == reflect.TypeFor[access.Grant]() && f.Name == "Prefix": // keys may have any bytes
 			fields = append(fields, field{index: i, layout: &layout{shape: binaryShape}})
 		default:
-			fields = append(fields, field{index: i, layout: layoutOf(f.Type), since: LevelOf(f)})
+			fields = append(fields, field{index: i, layout: layoutOf(f.Type), since: ClusterVersionOf(f)})
 		}
 	}
 	if !slices.IsSortedFunc(fields, func(a, b field) int { return cmp.Compare(a.since, b.since) }) {
-		panic(fmt.Sprintf("pack: the fields of %v are not in the order of their levels", t))
+		panic(fmt.Sprintf("pack: the fields of %v are not in the order of their cluster versions", t))
 	}
 	return fields
 }
 
 // valueChecks limit the types that log entries, snapshots and messages share. The decoder applies a
-// check wherever its type occurs. shareNodeIDs refuses nothing: it only saves memory.
+// check wherever its type occurs. shareNodeIDs rejects nothing: it only saves memory.
 var valueChecks = map[reflect.Type]func(reflect.Value) error{
 	reflect.TypeFor[partition.Membership]():        checkWith(checkMembership),
 	reflect.TypeFor[partition.Settings]():          checkWith(checkSettings),
 	reflect.TypeFor[partition.RebalanceSettings](): checkWith((*partition.RebalanceSettings).Validate),
-	reflect.TypeFor[access.Table]():                checkWith((*access.Table).Validate),
+	reflect.TypeFor[access.Policy]():               checkWith((*access.Policy).Validate),
 	reflect.TypeFor[access.Role]():                 checkWith(checkRole),
 	reflect.TypeFor[[]partition.Configuration]():   checkWith(shareNodeIDs),
 }
@@ -150,10 +150,10 @@ func checkMembership(m *partition.Membership) error {
 	return nil
 }
 
-// checkSettings does not refuse all invalid settings, because all zeros stand for unknown ones.
+// checkSettings does not reject all invalid settings, because all zeros stand for unknown ones.
 func checkSettings(s *partition.Settings) error {
 	if s.KeyHash != partition.CRC16 {
-		return fmt.Errorf("%v: this program only knows %v; run the same version of holdfast everywhere", s.KeyHash, partition.CRC16)
+		return fmt.Errorf("%v: this binary only knows %v; run the same version of holdfast everywhere", s.KeyHash, partition.CRC16)
 	}
 	for _, n := range []int{s.Partitions, s.ReplicationFactor, s.MinInSync, s.ExpectNodes} {
 		if n < 0 || n > math.MaxInt32 {
@@ -163,7 +163,7 @@ func checkSettings(s *partition.Settings) error {
 	return nil
 }
 
-// checkRole refuses unknown rights. The access table refuses other faults, and explains them to the operator.
+// checkRole rejects unknown permissions. The RBAC policy finds other errors, and explains them to the operator.
 func checkRole(r *access.Role) error {
 	if r.Capability > access.Admin {
 		return fmt.Errorf("unknown capability %d", r.Capability)

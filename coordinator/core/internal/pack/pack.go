@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ErrUnknownKind means that an encoding has a kind of value that this program does not know.
+// ErrUnknownKind means that an encoding has a kind of value that this binary does not know.
 var ErrUnknownKind = errors.New("unknown kind")
 
 // handle has the settings of the library. They are part of the format.
@@ -42,10 +42,12 @@ var (
 	decoders = sync.Pool{New: func() any { return codec.NewDecoderBytes([]byte{}, handle) }}
 )
 
-// Begin returns the beginning of an encoding in the form of a level.
-func Begin(level partition.Level) []byte { return partition.AppendLevel(nil, level) }
+// Begin returns the beginning of an encoding in the format of a cluster version.
+func Begin(clusterVersion partition.ClusterVersion) []byte {
+	return partition.AppendClusterVersion(nil, clusterVersion)
+}
 
-// Append appends a value to an encoding, without the fields of later levels. Equal values have equal encodings, and an empty slice or map
+// Append appends a value to an encoding, without the fields of later cluster versions. Equal values have equal encodings, and an empty slice or map
 // equals nil. Invalid UTF-8 in a string is replaced. Append panics if the type cannot be encoded.
 func Append(b []byte, v any) []byte {
 	l := layoutOf(reflect.TypeOf(v))
@@ -64,11 +66,11 @@ type Decoder struct {
 	err  error
 }
 
-// NewDecoder returns a decoder for an encoding. Its error is a *partition.LevelError if this program does not know
-// the encoding's level.
+// NewDecoder returns a decoder for an encoding. Its error is a *partition.ClusterVersionError if this binary does not know
+// the encoding's cluster version.
 func NewDecoder(b []byte) *Decoder {
 	d := &Decoder{}
-	_, d.rest, d.err = partition.ReadLevel(b)
+	_, d.rest, d.err = partition.ReadClusterVersion(b)
 	return d
 }
 
@@ -130,7 +132,7 @@ func (d *Decoder) Finish() error {
 // another type.
 type Kinds[T any] []T
 
-// AccessChanges are the kinds of changes of the access table. Log entries and messages contain them.
+// AccessChanges are the kinds of changes of the RBAC policy. Log entries and messages contain them.
 var AccessChanges = Kinds[access.Change]{
 	1: access.SetUser{},
 	2: access.DeleteUser{},

@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-const version = partition.FirstLevel
+const version = partition.FirstClusterVersion
 
 // sample has a field of every shape.
 type sample struct {
@@ -126,15 +126,15 @@ func TestNewFieldsAtTheEnd(t *testing.T) {
 	older := oldList{Items: []oldItem{{1}, {2}}, Name: "x"}
 	newer := newList{Items: []newItem{{1, fullSample}, {2, sample{}}}, Name: "x", Added: []string{"y"}}
 	if got, err := decode[oldList](encode(newer)); err != nil || !reflect.DeepEqual(got, older) {
-		t.Errorf("the older program: got %+v, %v, want %+v", got, err, older)
+		t.Errorf("the older binary: got %+v, %v, want %+v", got, err, older)
 	}
 	want := newList{Items: []newItem{{ID: 1}, {ID: 2}}, Name: "x"}
 	if got, err := decode[newList](encode(older)); err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("the newer program: got %+v, %v, want %+v", got, err, want)
+		t.Errorf("the newer binary: got %+v, %v, want %+v", got, err, want)
 	}
 }
 
-func TestMalformedEncodingIsRefused(t *testing.T) {
+func TestMalformedEncodingIsRejected(t *testing.T) {
 	t.Parallel()
 	const known = "9a c2 00 00 a0 c0 a20000 c0 c0 c0" // all fields, and the header for one more
 	for _, test := range []struct {
@@ -168,7 +168,7 @@ func TestMalformedEncodingIsRefused(t *testing.T) {
 }
 
 // The test is not parallel, because it measures the allocations of the process.
-func TestManyEmptyElementsAreRefused(t *testing.T) {
+func TestManyEmptyElementsAreRejected(t *testing.T) {
 	const longList = "dd00100000" // 2^20 elements
 	for name, test := range map[string]struct {
 		into   any
@@ -176,7 +176,7 @@ func TestManyEmptyElementsAreRefused(t *testing.T) {
 	}{
 		"partitions of a map":  {&partition.Map{}, "97 00 00 a0 a0 90 c0"},
 		"nodes of a delta":     {&partition.Delta{}, "96 00 00 00 00 c0"},
-		"tokens of a table":    {&access.Table{}, "93 00 c0"},
+		"tokens of a policy":   {&access.Policy{}, "93 00 c0"},
 		"partitions in a list": {&struct{ Maps []partition.Map }{}, "91 91 97 00 00 a0 a0 90 c0"},
 	} {
 		b := slices.Concat(unhex(t, "02"+test.prefix+longList), bytes.Repeat([]byte{0x90}, 1<<20))
@@ -213,14 +213,14 @@ func TestManySmallElementsAreAccepted(t *testing.T) {
 	}
 }
 
-func TestInvalidValuesAreRefusedAnywhere(t *testing.T) {
+func TestInvalidValuesAreRejectedAnywhere(t *testing.T) {
 	t.Parallel()
 	for _, v := range []any{
 		partition.Delta{Nodes: []partition.Node{{}, {Membership: partition.Replaced + 1}}},
 		partition.Delta{Cluster: &partition.Cluster{Settings: partition.Settings{KeyHash: 1}}},
 		partition.Delta{Rebalance: &partition.RebalanceSettings{Throttle: -1}},
 		partition.Map{Settings: partition.Settings{ReplicationFactor: -1}},
-		struct{ Table *access.Table }{&access.Table{Users: []access.User{{Name: "ci", Role: "unknown"}}}},
+		struct{ Policy *access.Policy }{&access.Policy{Users: []access.User{{Name: "ci", Role: "unknown"}}}},
 		access.SetRole{Role: access.Role{Capability: access.Admin + 1}},
 		access.SetRole{Role: access.Role{Grants: []access.Grant{{Verbs: access.AllVerbs + 1}}}},
 	} {
@@ -272,24 +272,24 @@ func TestDecodedNodeIDsAreShared(t *testing.T) {
 	}
 }
 
-func init() { partition.EnableTrialLevel() }
+func init() { partition.EnableTrialClusterVersion() }
 
-func TestEncodingHasFieldsOfItsLevel(t *testing.T) {
+func TestEncodingHasFieldsOfItsClusterVersion(t *testing.T) {
 	t.Parallel()
 	type older struct{ A, B, C, D, E, F, G, H, I, J, K, L, M, N, O int }
 	type newer struct { // 16 fields need another header than 15
 		A, B, C, D, E, F, G, H, I, J, K, L, M, N, O int
-		Added                                       []string `level:"trial"`
+		Added                                       []string `cluster_version:"trial"`
 	}
 	value := struct{ List []newer }{[]newer{{O: 1, Added: []string{"\xff"}}, {A: 2, Added: []string{}}}}
 	if got, want := encode(value), encode(struct{ List []older }{[]older{{O: 1}, {A: 2}}}); !bytes.Equal(got, want) {
-		t.Errorf("at the first level: got %x, want %x", got, want)
+		t.Errorf("at the first cluster version: got %x, want %x", got, want)
 	}
-	got, err := decode[struct{ List []newer }](Append(Begin(partition.TrialLevel), value))
+	got, err := decode[struct{ List []newer }](Append(Begin(partition.TrialClusterVersion), value))
 	if err != nil || len(got.List) != 2 || len(got.List[0].Added) != 1 {
-		t.Errorf("at the trial level: got %+v, %v, want the added field", got, err)
+		t.Errorf("at the trial cluster version: got %+v, %v, want the added field", got, err)
 	}
-	if _, err := decode[sample](Append(Begin(partition.TrialLevel+1), fullSample)); !errors.As(err, new(*partition.LevelError)) {
-		t.Errorf("at an unknown level: got %v, want a LevelError", err)
+	if _, err := decode[sample](Append(Begin(partition.TrialClusterVersion+1), fullSample)); !errors.As(err, new(*partition.ClusterVersionError)) {
+		t.Errorf("at an unknown cluster version: got %v, want a ClusterVersionError", err)
 	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // An empty element of a list takes 1 encoded byte, and up to a few hundred in memory. So a message of
-// 16 MiB could fill the memory of a coordinator. The decoder refuses it before it allocates anything.
+// 16 MiB could fill the memory of a coordinator. The decoder rejects it before it allocates anything.
 const (
 	// maxExpansion is how many bytes of memory each encoded byte may take. A field that is present takes
 	// at most 24. Nodes with no content but two tiny maps take the most, about 46.
@@ -68,11 +68,11 @@ type scanner struct {
 	memory int64 // the bytes that the decoded slices, maps and pointers take
 
 	// repairs means that b is the library's output. The scanner then copies b to out, and replaces
-	// what it would refuse in an input.
-	repairs bool
-	out     []byte
-	copied  int             // the offset in b up to which out is complete
-	level   partition.Level // the level of out
+	// what it would reject in an input.
+	repairs        bool
+	out            []byte
+	copied         int                      // the offset in b up to which out is complete
+	clusterVersion partition.ClusterVersion // the cluster version of out
 }
 
 // checkEncoding returns the size of the value at the start of b, if it is safe to decode.
@@ -88,11 +88,11 @@ func checkEncoding(b []byte, l *layout) (size int, err error) {
 }
 
 // appendNormalized appends the library's encoding of a value to out. Empty slices and maps become nil,
-// invalid UTF-8 is replaced, and the fields of later levels than out's are dropped.
+// invalid UTF-8 is replaced, and the fields of later cluster versions than out's are dropped.
 func appendNormalized(out, encoded []byte, l *layout) []byte {
 	s := scanner{b: encoded, repairs: true, out: slices.Grow(out, len(encoded))}
 	if len(out) > 0 {
-		s.level = partition.Level(out[0])
+		s.clusterVersion = partition.ClusterVersion(out[0])
 	}
 	if err := s.scan(l, maxDepth); err != nil {
 		panic(fmt.Sprintf("pack: byte %d of the library's encoding: %v", s.at, err))
@@ -100,7 +100,7 @@ func appendNormalized(out, encoded []byte, l *layout) []byte {
 	return append(s.out, encoded[s.copied:]...)
 }
 
-// scan reads one value. The layout is nil in a field that this program does not know.
+// scan reads one value. The layout is nil in a field that this binary does not know.
 func (s *scanner) scan(l *layout, depth int) error {
 	start := s.at
 	f, n, err := s.readHeader()
@@ -127,7 +127,7 @@ func (s *scanner) scan(l *layout, depth int) error {
 		s.replace(start, nilByte)
 		return nil
 	}
-	if s.repairs && f == arrayFamily && len(l.fields) > 0 && l.fields[n-1].since > s.level {
+	if s.repairs && f == arrayFamily && len(l.fields) > 0 && l.fields[n-1].since > s.clusterVersion {
 		return s.dropLaterFields(start, l, depth)
 	}
 	if f == arrayFamily || f == mapFamily {
@@ -173,9 +173,9 @@ func (s *scanner) scanElements(l *layout, n, depth int) error {
 	return nil
 }
 
-// dropLaterFields copies the struct whose header begins at start, without the fields of later levels.
+// dropLaterFields copies the struct whose header begins at start, without the fields of later cluster versions.
 func (s *scanner) dropLaterFields(start int, l *layout, depth int) error {
-	kept := slices.IndexFunc(l.fields, func(f field) bool { return f.since > s.level })
+	kept := slices.IndexFunc(l.fields, func(f field) bool { return f.since > s.clusterVersion })
 	if kept <= maxFixArray {
 		s.replace(start, fixArray|byte(kept))
 	} else {

@@ -4,7 +4,7 @@ import { useEffect, useRef, useState } from './vendor/preact-htm.js';
 // POLL_TIMEOUT frees the connection of a server that hangs. A browser has six for each host, for all tabs together.
 const POLL_TIMEOUT = 5;
 
-// Problem is the server's refusal. The status is 0 if no response arrived; a write may have been applied then.
+// Problem is the server's error response. The status is 0 if no response arrived; a write may have been applied then.
 export class Problem extends Error {
   constructor(status, code, detail) {
     super(detail);
@@ -12,24 +12,24 @@ export class Problem extends Error {
   }
 }
 
-const noAnswer = () => new Problem(0, 'no-answer', 'The server does not answer.');
+const noResponse = () => new Problem(0, 'no-response', 'The server does not respond.');
 
 async function problemOf(response) {
-  const body = await response.json().catch(() => null); // a proxy answers with HTML
+  const body = await response.json().catch(() => null); // a proxy responds with HTML
   const isFromHoldfast = response.headers.has('Holdfast-Node') || response.headers.has('Holdfast-Coordinator');
   const code = isFromHoldfast ? body?.code : '';
-  return new Problem(response.status, code ?? '', body?.detail ?? `The server answered with status ${response.status}.`);
+  return new Problem(response.status, code ?? '', body?.detail ?? `The server responded with status ${response.status}.`);
 }
 
 // The token lives in this variable alone, so it ends with the tab.
 let token = '';
 
-// question is set while the page asks for a token: { problem, refused, answered, answer }. refused means that it had one.
+// question is set while the page asks for a token: { problem, rejected, answered, answer }. rejected means that it had one.
 let question = null;
 const session = new EventTarget();
 const announce = () => session.dispatchEvent(new Event('change'));
 
-// askForToken makes the shell ask for a token, and tells whether it got one. All refused requests wait for the same
+// askForToken makes the shell ask for a token, and tells whether it got one. All denied requests wait for the same
 // answer, so the server does not get a wrong token once a second.
 export function askForToken(problem) {
   if (question) return question.answered;
@@ -40,7 +40,7 @@ export function askForToken(problem) {
     resolve(Boolean(text));
     announce();
   };
-  question = { problem, refused: Boolean(token), answered: promise, answer };
+  question = { problem, rejected: Boolean(token), answered: promise, answer };
   announce();
   return promise;
 }
@@ -63,7 +63,7 @@ const darkScheme = matchMedia('(prefers-color-scheme: dark)');
 export const useDark = () => useEvent(darkScheme, 'change', () => darkScheme.matches);
 export const useHash = () => useEvent(window, 'hashchange', () => location.hash);
 
-// request returns the response, or throws a Problem. After 401 it asks for a token, and repeats the request.
+// request returns the response, or throws a Problem. After 401 it asks for a token, and retries the request.
 // body is sent as JSON. timeout is in seconds, and includes the body of the response.
 export async function request(method, path, { body, headers, signal, timeout } = {}) {
   for (;;) {
@@ -73,7 +73,7 @@ export async function request(method, path, { body, headers, signal, timeout } =
       headers: { ...headers, ...(method === 'POST' && { 'Content-Type': 'application/json' }), ...(sent && { Authorization: `Bearer ${sent}` }) },
       signal: AbortSignal.any([signal, timeout && AbortSignal.timeout(timeout * 1000)].filter(Boolean)),
     }).catch((error) => {
-      throw signal?.aborted ? error : noAnswer();
+      throw signal?.aborted ? error : noResponse();
     });
     if (response.status < 400) return response;
     const problem = await problemOf(response);
@@ -84,11 +84,11 @@ export async function request(method, path, { body, headers, signal, timeout } =
 
 export const getJSON = async (path, options) => (await request('GET', path, options)).json();
 
-// randomID names a request that may be repeated. crypto.randomUUID is missing on pages without TLS.
+// randomID names a request that may be retried. crypto.randomUUID is missing on pages without TLS.
 export const randomID = () => crypto.getRandomValues(new BigUint64Array(2)).reduce((id, n) => id + n.toString(36), '');
 
-// answers has the last answer for each polled path, so a view that opens again has content at once.
-const answers = new Map();
+// responses has the last response for each polled path, so a view that opens again has content at once.
+const responses = new Map();
 
 async function loadIfChanged(path, last, options) {
   const response = await request('GET', path, { ...options, headers: last.etag && { 'If-None-Match': last.etag } });
@@ -97,12 +97,12 @@ async function loadIfChanged(path, last, options) {
 
 export const pause = (seconds) => new Promise((resolve) => { setTimeout(resolve, seconds * 1000); });
 
-// isFinal tells whether the same request would be refused again.
+// isFinal tells whether the same request would be rejected again.
 const isFinal = ({ status }) => status >= 400 && status < 500 && ![408, 409, 429].includes(status);
 
-// useRepeat calls step(signal) once a second while the tab is visible, one call at a time, until a refusal is final.
+// usePollLoop calls step(signal) once a second while the tab is visible, one call at a time, until an error is final.
 // The first call comes after the delay, in seconds. It returns the last call's problem, or null.
-export function useRepeat(step, dependencies, delay = 0) {
+export function usePollLoop(step, dependencies, delay = 0) {
   const [problem, setProblem] = useState(null);
   const visible = useVisible();
   useEffect(() => {
@@ -123,24 +123,24 @@ export function useRepeat(step, dependencies, delay = 0) {
 }
 
 // usePoll asks for a path every so many seconds, or with a version only after the version has changed. It returns
-// { data, received, problem }. After a failure, the old data stays, and the page asks again in a second.
+// { data, received, problem }. After a failure, the old data stays, and the page retries in a second.
 export function usePoll(path, { every = 1, version, load = loadIfChanged } = {}) {
   const [, redraw] = useState();
   const sent = useEvent(session, 'change', () => token);
   const wanted = useRef(); // a new version does not end the request under way, which may be for a large map
   wanted.current = version;
-  useRepeat(async (signal) => {
-    const last = answers.get(path) ?? {}, now = { sent, version: wanted.current, asked: performance.now() };
+  usePollLoop(async (signal) => {
+    const last = responses.get(path) ?? {}, now = { sent, version: wanted.current, asked: performance.now() };
     const isCurrent = now.version === undefined ? now.asked - last.asked < (every - 0.5) * 1000 : now.version === last.version;
     if (!path || (isCurrent && sent === last.sent && !last.problem)) return;
-    const answer = await load(path, last, { signal, timeout: POLL_TIMEOUT }).then(
+    const result = await load(path, last, { signal, timeout: POLL_TIMEOUT }).then(
       (loaded) => ({ ...loaded, ...now, received: Date.now(), problem: null }),
-      (error) => ({ ...(error.status !== 403 && last), problem: error instanceof Problem ? error : noAnswer() }));
+      (error) => ({ ...(error.status !== 403 && last), problem: error instanceof Problem ? error : noResponse() }));
     signal.throwIfAborted();
-    answers.set(path, answer);
-    redraw(answer);
+    responses.set(path, result);
+    redraw(result);
   }, [path, sent]);
-  return answers.get(path) ?? {};
+  return responses.get(path) ?? {};
 }
 
 const MAX_EVENTS = 2000;
@@ -148,16 +148,16 @@ const MAX_EVENTS = 2000;
 // loadEvents asks only for the events after the newest known one.
 async function loadEvents(path, last, options) {
   const known = last.data ?? [], newest = known[0]?.id ?? 0;
-  const answer = await getJSON(`${path}?after=${newest}`, options);
-  if (answer.last_event < newest) return loadEvents(path, {}, options); // the coordinators were restored, or replaced
-  return { data: [...answer.events, ...known].slice(0, MAX_EVENTS) };
+  const result = await getJSON(`${path}?after=${newest}`, options);
+  if (result.last_event < newest) return loadEvents(path, {}, options); // the coordinators were restored, or replaced
+  return { data: [...result.events, ...known].slice(0, MAX_EVENTS) };
 }
 
 // useEvents returns the cluster's events, newest first, as usePoll does.
 export const useEvents = (status) => usePoll('/v1/events', { version: status.last_event, load: loadEvents });
 
 // usePartitions returns the partition map, as usePoll does.
-export const usePartitions = (status) => usePoll('/v1/partitions', { version: status.cluster.version });
+export const usePartitions = (status) => usePoll('/v1/partitions', { version: status.cluster.map_version });
 
 // useLoad returns keys, bytes, requests and traffic of each partition, as usePoll does.
 export const useLoad = (wanted = true) => usePoll(wanted ? '/v1/load' : null, { every: 10 });

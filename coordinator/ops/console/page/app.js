@@ -1,6 +1,6 @@
 // The shell: navigation, the token, the state of the connection, and the view that the address names.
 import { askForToken, useHash, usePoll, useQuestion } from './api.js';
-import { Dialog, LEVELS, Prose, can, hasKeys, html, isLive, link, render, seconds, sentence, useEffect, useLayoutEffect, useRef } from './ui.js';
+import { Dialog, SEVERITIES, Prose, can, hasKeys, html, isLive, link, render, seconds, sentence, useEffect, useLayoutEffect, useRef } from './ui.js';
 import { Data } from './views/data.js';
 import { Events } from './views/events.js';
 import { HotKeys } from './views/hot-keys.js';
@@ -32,7 +32,7 @@ function App() {
   const library = status && !hasKeys(status);
   const offered = VIEWS.filter((v) => (sees ? !(library && v.keys) : caller && v.id === 'data'));
   const view = offered.find((v) => v.id === name) ?? offered[0];
-  const level = LEVELS[status?.faults[0]?.level] ?? '';
+  const severity = SEVERITIES[status?.findings[0]?.severity] ?? '';
   useEffect(() => { document.title = view ? `${view.title} – Holdfast` : 'Holdfast'; }, [view]);
 
   if (question && !caller) return html`<main class="sign-in"><${SignIn} question=${question} /></main>`;
@@ -42,7 +42,7 @@ function App() {
       <p class="brand muted"><b>Holdfast</b> ${library ? status.cluster.application : ''}</p>
       <nav aria-label="Views">${offered.map((v) => html`
         <a key=${v.id} href=${link(v.id)} aria-current=${v === view ? 'page' : null}>${v.title}
-          ${v.id === 'overview' && html`<i class="dot ${level}" role="img" aria-label=${level ? 'has faults' : 'no faults'} />`}</a>`)}
+          ${v.id === 'overview' && html`<i class="dot ${severity}" role="img" aria-label=${severity ? 'has findings' : 'no findings'} />`}</a>`)}
       </nav>
       <p class="connection muted">${status && html`<${MapAge} polled=${polled} />`}${caller && html`<${Caller} caller=${caller} />`}</p>
     </header>
@@ -60,7 +60,7 @@ function App() {
 const isOptional = ({ problem }) => !problem || problem.code === 'token-required';
 
 function SignIn({ question }) {
-  const { problem } = question, refused = question.refused || problem?.code === 'certificate-refused';
+  const { problem } = question, rejected = question.rejected || problem?.code === 'certificate-rejected';
   const field = useRef();
   useLayoutEffect(() => { field.current.focus(); field.current.select(); }, [question]);
   const submit = (e) => {
@@ -69,7 +69,7 @@ function SignIn({ question }) {
   };
   return html`<form class="token" onSubmit=${submit}>
     <h1 id="dialog-title">Enter a token</h1>
-    ${refused ? html`<p class="refusal" role="alert">${sentence(problem.detail)}</p>`
+    ${rejected ? html`<p class="error-message" role="alert">${sentence(problem.detail)}</p>`
       : html`<p>${problem?.code === 'token-required' ? 'Another server must do this, and your certificate cannot be passed on to it.'
         : 'The console of this Holdfast cluster shows what the role of your token may see.'}</p>`}
     <p class="buttons">
@@ -86,7 +86,7 @@ function MapAge({ polled: { data: status, problem, received } }) {
   const age = Date.parse(status.time) - Date.parse(status.map_time) + (problem ? Date.now() - received : 0);
   const old = status.map_time ? age >= OLD && `${seconds(age)} old` : 'not confirmed by a leader';
   return html`<span class="via">via ${status.via}</span>
-    <span>map ${status.cluster.version}${old && html`, <span class="old">${old}</span>`}</span>`;
+    <span>map ${status.cluster.map_version}${old && html`, <span class="old">${old}</span>`}</span>`;
 }
 
 function Caller({ caller }) {
@@ -96,12 +96,12 @@ function Caller({ caller }) {
     <button class="plain" onClick=${() => (hasToken ? location.reload() : askForToken())}>${hasToken ? 'Sign out' : 'Use a token'}</button>`;
 }
 
-// Lost says that the page's own server fails, how old the figures are, and where the console is served too.
+// Lost says that the page's own server fails, how old the stats are, and where the console is served too.
 function Lost({ connection: { problem, received }, status }) {
   const others = (status?.nodes ?? []).filter((n) => isLive(n) && n.http_addr && n.id !== status.via).slice(0, 3);
   const address = (n) => `${location.protocol}//${n.http_addr}/${location.hash}`;
   return html`<footer class="lost">
-    <b role="alert">${problem.status ? sentence(problem.detail.split('\n')[0]) : `${status?.via ?? 'The server'} does not answer.`}</b>
+    <b role="alert">${problem.status ? sentence(problem.detail.split('\n')[0]) : `${status?.via ?? 'The server'} does not respond.`}</b>
     <span>What you see is ${seconds(Date.now() - received)} old. The page keeps asking.</span>
     ${others.length > 0 && hasKeys(status) && html`<span>Open the console at${others.map((n) => html` <a href=${address(n)}>${n.id}</a>`)}</span>`}
   </footer>`;

@@ -4,15 +4,15 @@ import { html, useLayoutEffect, useRef, useState } from './vendor/preact-htm.js'
 
 export * from './vendor/preact-htm.js';
 
-// LEVELS has the class for each level of faults and events that has a colour.
-export const LEVELS = { critical: 'bad', warning: 'warn' };
+// SEVERITIES has the class for each severity of findings and events that has a colour.
+export const SEVERITIES = { critical: 'bad', warning: 'warn' };
 
 const CAPABILITIES = ['none', 'view', 'operate', 'admin'];
 
-// can tells whether the caller has a capability. The servers judge each request again.
+// can tells whether the caller has a capability. The servers authorize each request again.
 export const can = (caller, capability) => CAPABILITIES.indexOf(caller.capability) >= CAPABILITIES.indexOf(capability);
 
-// hasKeys is false for a cluster of the Go library. Its servers have no keys and report no figures.
+// hasKeys is false for a cluster of the Go library. Its servers have no keys and report no stats.
 export const hasKeys = (status) => ['holdfast', ''].includes(status.cluster.application);
 
 // isLive is false for a node that serves nothing, as far as the server knows. A node that is leaving still serves.
@@ -32,7 +32,7 @@ export const percent = (part) => `${Math.round(part * 100)} %`;
 export const perSecond = (n) => `${rate(n)}/s`;
 export const sentence = (text) => (/[.?!]$/.test(text) ? text : `${text}.`).replace(/^[a-z]+(?=[ :,])/, (w) => w[0].toUpperCase() + w.slice(1));
 
-// known formats a figure, or returns a dash if no server has reported it.
+// known formats a number, or returns a dash if no server has reported it.
 export const known = (n, format) => (n == null ? '–' : format(n));
 
 // when returns the time of an event as the logs have it.
@@ -81,9 +81,9 @@ export const Prose = ({ text }) => text.split('`').map((part, i) => (i % 2 ? htm
 // Failure says why a polled path has no data.
 export const Failure = ({ of }) => (of.problem && !of.data ? html`<p class="state warn">${sentence(of.problem.detail)}</p>` : null);
 
-// Bar repeats a figure that stands beside it, so screen readers skip it.
-export function Bar({ part, level = '' }) {
-  return html`<span class="bar ${level}"><span style=${{ width: `${Math.min(100, part * 100 || 0)}%` }} /></span>`;
+// Bar repeats a number that stands beside it, so screen readers skip it.
+export function Bar({ part, severity = '' }) {
+  return html`<span class="bar ${severity}"><span style=${{ width: `${Math.min(100, part * 100 || 0)}%` }} /></span>`;
 }
 
 // Choice is a row of options, of which one is on.
@@ -98,7 +98,7 @@ export const AS_TYPED = { spellcheck: false, autocomplete: 'off', autocapitalize
 export const Find = ({ label, unit, onText, ...input }) => html`
   <label class="find">${label} <input ...${AS_TYPED} ...${input} onInput=${(e) => onText(e.target.value)} /> ${unit}</label>`;
 
-// Action is a button for something that the caller's role may not allow. needs names the right that is missing then.
+// Action is a button for something that the caller's role may not allow. needs names the permission that is missing then.
 export function Action({ needs, kind = '', pressed, onClick, children }) {
   return html`<button type="button" class="button ${kind}" aria-disabled=${Boolean(needs)} aria-pressed=${pressed}
     onClick=${() => needs || onClick()}>${children}${needs && html` <small>needs ${needs}</small>`}</button>`;
@@ -116,7 +116,7 @@ export function useSubmit(input, send) {
   return { busy, problem: sent === input ? problem : undefined, submit };
 }
 
-export const Refusal = ({ problem, title = 'Not saved.', children }) => html`<p class="refusal" role="alert">
+export const ErrorMessage = ({ problem, title = 'Not saved.', children }) => html`<p class="error-message" role="alert">
   <b>${isUnknown(problem) ? 'Outcome unknown. It is safe to repeat.' : title}</b> <${Prose} text=${sentence(problem.message)} /> ${children}</p>`;
 
 // Dialog is modal: the browser keeps the focus inside. Escape calls onClose; without onClose the dialog stays.
@@ -154,7 +154,7 @@ function Confirm({ title, field, effects, command, action, danger, onDone, onClo
       <button class="button ${danger ? 'danger' : 'primary'}" value="yes" aria-disabled=${busy}>${text(action)}</button>
       <button class="button" type="button" value="no" autofocus=${!field} onClick=${onClose}>Cancel</button>
     </div>
-    ${problem && html`<${Refusal} problem=${problem} title="Not done." />`}
+    ${problem && html`<${ErrorMessage} problem=${problem} title="Not done." />`}
   </form></${Dialog}>`;
 }
 
@@ -183,6 +183,6 @@ export function Table({ columns, rows, id, mark = () => '', kind = '' }) {
 
 // Facts shows names with their values.
 export function Facts({ of, kind = 'facts' }) {
-  return html`<dl class=${kind}>${of.filter(Boolean).map(([name, value, level]) => html`
-    <div key=${name} class=${level}><dt class="muted">${name}</dt><dd>${value}</dd></div>`)}</dl>`;
+  return html`<dl class=${kind}>${of.filter(Boolean).map(([name, value, severity]) => html`
+    <div key=${name} class=${severity}><dt class="muted">${name}</dt><dd>${value}</dd></div>`)}</dl>`;
 }

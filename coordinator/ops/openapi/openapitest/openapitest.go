@@ -67,8 +67,8 @@ func CheckRoutes(t testing.TB, tag string, routes chi.Routes) {
 	checkSame(t, "operations with tag "+tag, documented, served)
 }
 
-// RightOf returns the right that a route requires of its callers. The document has the table of all rights.
-func RightOf(t testing.TB, method, route string) string {
+// PermissionOf returns the permission that a route requires of its callers. The document has the table of all permissions.
+func PermissionOf(t testing.TB, method, route string) string {
 	t.Helper()
 	if method == http.MethodHead {
 		method = http.MethodGet
@@ -78,11 +78,11 @@ func RightOf(t testing.TB, method, route string) string {
 	if item == nil || item.GetOperation(method) == nil {
 		t.Fatalf("coordinator/ops/openapi/openapi.yaml has no %s %s", method, path)
 	}
-	right, _ := item.GetOperation(method).Extensions["x-right"].(string)
-	if !slices.Contains([]string{"none", "any", "keys", "view", "operate", "admin"}, right) {
-		t.Fatalf("coordinator/ops/openapi/openapi.yaml, %s %s: got x-right %q", method, path, right)
+	permission, _ := item.GetOperation(method).Extensions["x-permission"].(string)
+	if !slices.Contains([]string{"none", "any", "keys", "view", "operate", "admin"}, permission) {
+		t.Fatalf("coordinator/ops/openapi/openapi.yaml, %s %s: got x-permission %q", method, path, permission)
 	}
-	return right
+	return permission
 }
 
 // CheckSchema fails the test unless a schema has exactly the JSON fields of a value's type. Fields

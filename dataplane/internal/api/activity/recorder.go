@@ -25,7 +25,7 @@ const (
 
 // Config connects a Recorder to its node. The functions must be safe for concurrent use.
 type Config struct {
-	// Now reads a steady clock, which should run while the machine sleeps.
+	// Now reads a monotonic clock, which should run while the machine sleeps.
 	Now func() time.Duration
 	// Totals reads the node's counters. They never fall, and need not begin at zero.
 	Totals func() status.Counts
@@ -36,8 +36,8 @@ type Recorder struct {
 	config    Config
 	run       string
 	started   time.Time
-	startedAt time.Duration // the value of started on the steady clock
-	origin    time.Duration // step 0 began at this time of the steady clock
+	startedAt time.Duration // the value of started on the monotonic clock
+	origin    time.Duration // step 0 began at this time of the monotonic clock
 
 	partitions atomic.Pointer[[]partitionCounter] // partitions has the step in progress; nil before the first operation
 	sampler    sampler
@@ -51,7 +51,7 @@ type Recorder struct {
 	recent []recentStep  // recent has the finished steps of the last minute
 }
 
-// reading has the totals at a time of the steady clock.
+// reading has the totals at a time of the monotonic clock.
 type reading struct {
 	status.Counts
 	at time.Duration
@@ -77,7 +77,7 @@ func NewRecorder(c Config) *Recorder {
 // Started returns when the recorder was created.
 func (r *Recorder) Started() time.Time { return r.started }
 
-// Run ends each step in time, until ctx ends.
+// Run ends each step in time, until ctx is done.
 func (r *Recorder) Run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -141,17 +141,17 @@ func (r *Recorder) RequestRate() float64 {
 	return float64(now.Requests()-r.marks[0].Requests()) / max(rateWindow, at-r.marks[0].at).Seconds()
 }
 
-// RefusedConnections returns how many connections were refused in the last minute. total is the value that
+// RejectedConnections returns how many connections were rejected in the last minute. total is the value that
 // the counter has now.
-func (r *Recorder) RefusedConnections(total int64) int {
+func (r *Recorder) RejectedConnections(total int64) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.advance()
-	refused := max(0, total-r.began.RefusedConnections)
+	rejected := max(0, total-r.began.RejectedConnections)
 	for i := len(r.hour) - 1; i >= 0 && r.hour[i].Number >= r.next-recentSteps; i-- {
-		refused += r.hour[i].RefusedConnections
+		rejected += r.hour[i].RejectedConnections
 	}
-	return int(refused)
+	return int(rejected)
 }
 
 // Traffic returns the finished steps of the last hour. If run is this recorder's, the steps before from are left

@@ -143,21 +143,21 @@ func TestRequestRateFollowsWithinSeconds(t *testing.T) {
 	})
 }
 
-func TestRefusedConnectionsCountForOneMinute(t *testing.T) {
+func TestRejectedConnectionsCountForOneMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := startTestNode(t)
-		n.change(func() { n.totals.RefusedConnections = 3 })
+		n.change(func() { n.totals.RejectedConnections = 3 })
 		for _, c := range []struct {
 			after time.Duration
 			want  int
 		}{{0, 3}, {time.Minute, 3}, {status.TrafficStep, 0}} {
 			pass(c.after)
-			if n.RefusedConnections(3) != c.want {
-				t.Errorf("after %v more: got %d, want %d", c.after, n.RefusedConnections(3), c.want)
+			if n.RejectedConnections(3) != c.want {
+				t.Errorf("after %v more: got %d, want %d", c.after, n.RejectedConnections(3), c.want)
 			}
 		}
-		if steps := n.Traffic("", 0).Steps; len(steps) != 1 || steps[0].RefusedConnections != 3 || steps[0].Requests() != 0 {
+		if steps := n.Traffic("", 0).Steps; len(steps) != 1 || steps[0].RejectedConnections != 3 || steps[0].Requests() != 0 {
 			t.Errorf("got %+v, want one step with the connections, and without requests", steps)
 		}
 	})

@@ -97,7 +97,7 @@ type summary struct {
 	indices map[string]int
 	counts  []keyCount
 	// weights decide which key leaves. Each includes the weight of the key that this one has replaced. A scan of
-	// them is faster than a heap, whose pointers are not in the processor's cache between two samples.
+	// them is faster than a heap, whose pointers are not in the CPU's cache between two samples.
 	weights []float64
 }
 

@@ -22,9 +22,9 @@ func TestPrimaryBackpressure(t *testing.T) {
 			f := newFakeBackend("n4")
 			f.setMap(newFakeMap(2, 2, "n2"))
 			attempts := 0
-			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 				attempts++
-				done(replica.Answer{Outcome: c.outcome, Partition: op.Partition, Epoch: op.Epoch}, routing.Replied)
+				done(replica.Response{Outcome: c.outcome, Partition: op.Partition, Epoch: op.Epoch}, routing.Replied)
 			}
 			n := serve(t, f, Limits{})
 			r := n.do("PUT", "/v1/kv/a", "v").want(t, c.status, c.code)
@@ -33,16 +33,16 @@ func TestPrimaryBackpressure(t *testing.T) {
 			}
 			first := true
 			f.mu.Lock()
-			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 				if first {
 					first = false
-					done(replica.Answer{}, routing.MaybeSent)
+					done(replica.Response{}, routing.MaybeSent)
 					return
 				}
 				if op.Attempt < 2 {
-					t.Errorf("got attempt %d after one without an answer, want its number", op.Attempt)
+					t.Errorf("got attempt %d after one without a response, want its number", op.Attempt)
 				}
-				done(replica.Answer{Outcome: c.outcome, Partition: op.Partition}, routing.Replied) // this answer does not come from the replica
+				done(replica.Response{Outcome: c.outcome, Partition: op.Partition}, routing.Replied) // this response does not come from the replica
 			}
 			f.mu.Unlock()
 			n.do("PUT", "/v1/kv/a?timeout=50ms", "v").want(t, 504, "outcome-unknown")

@@ -54,7 +54,7 @@ func (req *batchRequest) serve() *problem {
 	if p := req.execute(); p != nil {
 		return p
 	}
-	defer req.stopWithRight(req.valuesRight)()
+	defer req.stopWhenDenied(req.valuesPermission)()
 	req.respondJSON(batchResponse{Results: req.results})
 	return nil
 }
@@ -66,14 +66,14 @@ func (req *batchRequest) read() *problem {
 		return p
 	}
 	if idempotencyKey != noIdempotencyKey {
-		return badIdempotencyKey.with("a batch has no Idempotency-Key; make its operations safe to repeat with conditions. Nothing was applied")
+		return badIdempotencyKey.with("a batch has no Idempotency-Key; make its operations safe to retry with conditions. Nothing was applied")
 	}
 	return req.readBody(request.MaxJSONBytes)
 }
 
 // execute waits until the node may run more operations. Then it decodes the batch, and gets its results.
 func (req *batchRequest) execute() (p *problem) {
-	// Decoding is too costly for a batch that is refused. The braces count at least each operation.
+	// Decoding is too costly for a batch that is rejected. The braces count at least each operation.
 	count := int64(min(max(1, bytes.Count(req.body.bytes, []byte("{"))), maxBatchOperations))
 	running := req.gateway.requests.RunningOperations
 	req.w.expectLongWait()
@@ -81,7 +81,7 @@ func (req *batchRequest) execute() (p *problem) {
 	isAdmitted := running.Reserve(req.r.Context(), t, count)
 	running.Remove(t)
 	if !isAdmitted {
-		return overloaded.with("this node runs too many operations of batches; try again after Retry-After. Nothing was applied")
+		return overloaded.with("this node runs too many operations of batches; retry after Retry-After. Nothing was applied")
 	}
 	defer func() {
 		if req.r.Context().Err() != nil {
@@ -107,7 +107,7 @@ func (req *batchRequest) execute() (p *problem) {
 	return p
 }
 
-// prepare finds the partitions of the operations, judges each operation, and reserves memory for the response.
+// prepare finds the partitions of the operations, authorizes each operation, and reserves memory for the response.
 func (req *batchRequest) prepare() *problem {
 	m, p := req.awaitMap()
 	if p != nil {
@@ -169,7 +169,7 @@ func (req *batchRequest) runRound(indices []int) {
 	defer f.Finish()
 	f.Restore = req.restore
 	sent := make([]int, 0, len(indices))
-	large := map[int]replica.Answer{} // these local reads need memory, for which the writes must not wait
+	large := map[int]replica.Response{} // these local reads need memory, for which the writes must not wait
 	for n, i := range indices {
 		op := &req.operations[i]
 		if op.Action == replica.Get {
@@ -177,7 +177,7 @@ func (req *batchRequest) runRound(indices []int) {
 				if a.OmittedSize > 0 {
 					large[i] = a
 				} else {
-					req.take(i, &routing.Decision{Verdict: routing.Answered, Answer: a})
+					req.take(i, &routing.Decision{Verdict: routing.Responded, Response: a})
 				}
 				continue
 			}
@@ -191,7 +191,7 @@ func (req *batchRequest) runRound(indices []int) {
 		req.take(i, &f.Operations[n].Decision)
 	}
 	for _, i := range slices.Sorted(maps.Keys(large)) {
-		req.take(i, &routing.Decision{Verdict: routing.Answered, Answer: large[i]})
+		req.take(i, &routing.Decision{Verdict: routing.Responded, Response: large[i]})
 	}
 }
 
@@ -209,8 +209,8 @@ func (req *batchRequest) countResults() {
 	req.gateway.requests.Metrics.CountBatch(&reads, &writes)
 }
 
-// valuesRight returns an error if a caller has lost the right to a value in the response.
-func (req *batchRequest) valuesRight(c *access.Caller) (err error) {
+// valuesPermission returns an error if a caller has lost the permission to read a value in the response.
+func (req *batchRequest) valuesPermission(c *access.Caller) (err error) {
 	for i := 0; err == nil && i < len(req.operations); i++ {
 		if op := &req.operations[i]; op.Action == replica.Get && req.results[i].Status == http.StatusOK {
 			err = c.CheckKey(access.Read, string(op.Key))
@@ -223,11 +223,11 @@ func (req *batchRequest) valuesRight(c *access.Caller) (err error) {
 func (req *batchRequest) take(i int, d *routing.Decision) {
 	op := &req.operations[i]
 	condition := &req.conditions[i]
-	if d.Verdict != routing.Answered || d.Answer.OmittedSize == 0 || readStatus(condition, etagOf(&d.Answer)) != http.StatusOK {
+	if d.Verdict != routing.Responded || d.Response.OmittedSize == 0 || readStatus(condition, etagOf(&d.Response)) != http.StatusOK {
 		req.results[i] = newBatchResult(op, condition, d)
 		size := len(op.Value)
 		if op.Action == replica.Get && req.results[i].Status == http.StatusOK {
-			size = len(d.Answer.Value)
+			size = len(d.Response.Value)
 		}
 		activity.Count(req.gateway.requests.Activity, op.Key, activity.Operation{
 			Partition: op.Partition, Partitions: req.partitions, IsRead: op.Action == replica.Get, ValueBytes: size, From: req.r.RemoteAddr,
@@ -238,20 +238,20 @@ func (req *batchRequest) take(i int, d *routing.Decision) {
 		return
 	}
 	before := req.largeBytes
-	req.largeBytes += d.Answer.OmittedSize
+	req.largeBytes += d.Response.OmittedSize
 	if op.MaxValueSize > firstReadSize {
 		req.largeBytes -= op.MaxValueSize // the value has grown since
 	}
 	switch {
 	case req.largeBytes > maxLargeValues:
-		req.results[i] = problemResult(answerTooLarge)
+		req.results[i] = problemResult(responseTooLarge)
 		req.largeBytes = before
 	case req.isShort || !req.reserveResponse(req.responseBytes()):
 		req.isShort = true
 		req.results[i] = problemResult(overloaded)
 		req.largeBytes = before
 	default:
-		op.MaxValueSize = d.Answer.OmittedSize
+		op.MaxValueSize = d.Response.OmittedSize
 		req.pending = append(req.pending, i)
 	}
 }

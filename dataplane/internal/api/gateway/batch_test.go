@@ -81,12 +81,12 @@ func TestBatchWithOneWriteSaysThatKeyExisted(t *testing.T) {
 	})
 }
 
-// An operation without an answer says so, and the others have their results.
+// An operation without a response says so, and the others have their results.
 func TestBatchWithUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n4")
-		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 			if string(op.Key) != "lost" {
 				done(f.apply(&op), routing.Replied)
 			}
@@ -106,7 +106,7 @@ func TestBatchWithUnknownOutcome(t *testing.T) {
 
 // Nothing of an invalid request is applied. Other systems stored another key, or ignored a member that
 // mattered.
-func TestInvalidJSONIsRefused(t *testing.T) {
+func TestInvalidJSONIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{})
@@ -287,17 +287,17 @@ func TestWritesOfBatchDoNotWaitForMemoryOfItsReads(t *testing.T) {
 	})
 }
 
-// Only the loss of a right ends a response. Close does not.
+// Only the loss of a permission ends a response. Close does not.
 func TestAuthorizedBatchGetsResultsAtClose(t *testing.T) {
 	t.Parallel()
 	operations := make([]string, 200)
 	for i := range operations {
 		operations[i] = fmt.Sprintf(`{"op":"put","key":"a/%d","value":"v"}`, i)
 	}
-	for range 10 { // the end of the context races with the response
+	for range 10 { // the cancellation of the context races with the response
 		synctest.Test(t, func(t *testing.T) {
 			n := protect(t, access.Read|access.Write)
-			n.send = func(partition.NodeID, replica.Operation, func(replica.Answer, routing.Delivery)) {}
+			n.send = func(partition.NodeID, replica.Operation, func(replica.Response, routing.Delivery)) {}
 			r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, n.url+"/v1/batch", strings.NewReader(`{"operations":[`+strings.Join(operations, ",")+`]}`))
 			r.Header.Set("Authorization", "Bearer "+n.tokens["read-write"])
 			r.Header.Set("Content-Type", jsonHeader)

@@ -18,23 +18,23 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// instantBackend answers at once, so that benchmarks measure only the HTTP interface.
+// instantBackend responds at once, so that benchmarks measure only the HTTP interface.
 type instantBackend struct {
 	*fakeBackend
 	value []byte
 }
 
-func (s *instantBackend) Read(op *replica.Operation) (replica.Answer, bool) {
-	return replica.Answer{Outcome: replica.Found, Epoch: 1, Lineage: lineage, Result: entry.Result{Sequence: 123456}, Value: s.value}, true
+func (s *instantBackend) Read(op *replica.Operation) (replica.Response, bool) {
+	return replica.Response{Outcome: replica.Found, Epoch: 1, Lineage: lineage, Result: entry.Result{Sequence: 123456}, Value: s.value}, true
 }
 
-func (s *instantBackend) Send(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+func (s *instantBackend) Send(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 	if op.Action == replica.Get {
 		a, _ := s.Read(&op)
 		done(a, routing.Replied)
 		return
 	}
-	done(replica.Answer{Outcome: replica.Done, Epoch: 1, Lineage: lineage, Result: entry.Result{Sequence: 123456, Existed: true}}, routing.Replied)
+	done(replica.Response{Outcome: replica.Done, Epoch: 1, Lineage: lineage, Result: entry.Result{Sequence: 123456, Existed: true}}, routing.Replied)
 }
 
 func (s *instantBackend) OpenRequest() (entry.RequestID, uint64) {

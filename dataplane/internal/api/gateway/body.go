@@ -19,7 +19,7 @@ const (
 	preallocateAfter = 256 << 10
 )
 
-// slowBodyTime is how long a body may take before its caller is judged again.
+// slowBodyTime is how long a body may take before its caller is authorized again.
 const slowBodyTime = time.Second
 
 var errBodyTooLarge = errors.New("the body is larger than the limit")
@@ -30,8 +30,8 @@ type body struct {
 	reserved int64 // the body holds these bytes of RequestMemory
 }
 
-// readBody reads a request body of up to limit bytes. The caller may lose its rights during a slow body. So
-// readBody renews them, and the handler judges the keys afterwards.
+// readBody reads a request body of up to limit bytes. The caller may lose its permissions during a slow body. So
+// readBody renews them, and the handler authorizes the keys afterwards.
 func (e *exchange) readBody(limit int64) *problem {
 	if err := (bodyReader{e, limit}).read(); err != nil {
 		return bodyProblem(err, limit)

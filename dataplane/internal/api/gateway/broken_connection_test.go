@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The first attempt of each operation gets no answer. The next one has its number, so that the primary
-// can refuse the first. Each round of a transaction is a request of its own, or the primary would refuse
+// The first attempt of each operation gets no response. The next one has its number, so that the primary
+// can reject the first. Each round of a transaction is a request of its own, or the primary would reject
 // the round's first attempt too (Q4).
 func TestAttemptsAfterBrokenConnectionAreNumbered(t *testing.T) {
 	t.Parallel()
@@ -21,27 +21,27 @@ func TestAttemptsAfterBrokenConnectionAreNumbered(t *testing.T) {
 	result := &transaction.Result{FailedCheck: 0, Operations: []transaction.OperationResult{{Existed: true, Value: large}}}
 	for _, test := range []struct {
 		path, body string
-		answer     replica.Answer
+		response   replica.Response
 		want       string
 	}{
 		{"/v1/batch", `{"operations":[{"op":"put","key":"a","value":"v","if_match":"*"},{"op":"delete","key":"b","if_match":"*"}]}`,
-			replica.Answer{Outcome: replica.PreconditionFailed}, `"status":412`},
+			replica.Response{Outcome: replica.PreconditionFailed}, `"status":412`},
 		{"/v1/txn", `{"checks":[{"key":"k","absent":true}],"then":[{"op":"delete","key":"k"}],"else":[{"op":"get","key":"k"}]}`,
-			replica.Answer{Outcome: replica.Decided, Value: result.Encode()}, `"succeeded":false`},
+			replica.Response{Outcome: replica.Decided, Value: result.Encode()}, `"succeeded":false`},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeBackend("n4")
 			attempts := map[entry.RequestID]int{}
-			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 				attempts[op.Request]++
 				if attempts[op.Request] == 1 {
-					done(replica.Answer{}, routing.MaybeSent)
+					done(replica.Response{}, routing.MaybeSent)
 					return
 				}
 				if op.Attempt != attempts[op.Request] {
 					t.Errorf("%s: attempt %d has the number %d", test.path, attempts[op.Request], op.Attempt)
 				}
-				a := test.answer
+				a := test.response
 				a.Epoch = op.Epoch
 				a.Lineage = lineage
 				a.Partition = op.Partition

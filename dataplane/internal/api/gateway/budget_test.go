@@ -52,7 +52,7 @@ func TestBodyReservesItsSize(t *testing.T) {
 		f := newFakeBackend("n4")
 		n := serve(t, f, Limits{})
 		held := make(chan int64, 1)
-		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 			held <- n.gateway.requests.RequestMemory.InUse()
 			done(f.apply(&op), routing.Replied)
 		}

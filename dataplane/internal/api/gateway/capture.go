@@ -23,7 +23,7 @@ func (g *Gateway) captureHandler(call capture.Call) http.HandlerFunc {
 			return
 		}
 		switch reply, err := call(r.Context(), e.body.bytes); {
-		case errors.Is(err, capture.ErrRefused):
+		case errors.Is(err, capture.ErrRejected):
 			badBody.with(err.Error()).write(w)
 		case err != nil:
 			notReady.with(err.Error()).write(w)

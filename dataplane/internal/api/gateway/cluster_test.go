@@ -17,8 +17,8 @@ func TestClusterPaths(t *testing.T) {
 			"/v1/partitions":             `{"version":1,"partitions":[{"id":0,`,
 			"/v1/partitions/3":           partition3,
 			"/v1/partitions/partition-3": partition3,
-			"/v1/nodes":                  `{"version":1,"nodes":[{"id":"n1","store_id":"0000000000000001","incarnation":1,"incarnation_id":"0000000000000000","zone":"","http_addr":"h:n1","peer_addr":"","state":"live","membership":"active","weight":0,"highest_level":0}`,
-			"/v1/cluster":                `{"id":"c","application":"holdfast","version":1,"leader":"c1","coordinators":[{"id":"c1"`,
+			"/v1/nodes":                  `{"version":1,"nodes":[{"id":"n1","store_id":"0000000000000001","incarnation":1,"incarnation_id":"0000000000000000","zone":"","http_addr":"h:n1","peer_addr":"","state":"live","membership":"active","weight":0,"highest_cluster_version":0}`,
+			"/v1/cluster":                `{"id":"c","application":"holdfast","map_version":1,"leader":"c1","coordinators":[{"id":"c1"`,
 			"/v1/locate/%7Ba%7D/b":       `{"key":"{a}/b","partition":`,
 			"/v1/locate/%FF%FE":          `{"key_base64":"//4=","partition":`,
 			"/livez":                     "ok\n",
@@ -42,9 +42,9 @@ func TestReadiness(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n4")
-		f.readyError = errors.New("the node replays its log")
+		f.readyError = errors.New("the node replays its WAL")
 		n := serve(t, f, Limits{})
-		if r := n.do("GET", "/readyz", "").want(t, 503, "not-ready"); !strings.Contains(string(r.body), "replays its log") {
+		if r := n.do("GET", "/readyz", "").want(t, 503, "not-ready"); !strings.Contains(string(r.body), "replays its WAL") {
 			t.Errorf("/readyz: got %s, want the reason", r.body)
 		}
 		f.syncError = errors.New("3 partitions are behind")

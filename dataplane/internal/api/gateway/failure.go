@@ -28,8 +28,8 @@ func problemOf(err *request.Error) *problem {
 	return p.with(err.Detail)
 }
 
-// answerProblem returns the problem for an answer that is no success.
-func answerProblem(a *replica.Answer) *problem {
+// responseProblem returns the problem for a response that is no success.
+func responseProblem(a *replica.Response) *problem {
 	switch a.Outcome {
 	case replica.NotFound:
 		return keyNotFound
@@ -48,12 +48,12 @@ func answerProblem(a *replica.Answer) *problem {
 	}
 }
 
-// answerProblem returns the problem for an answer that is no success, with details of the request.
-func (req *keyRequest) answerProblem(a *replica.Answer) *problem {
-	p := answerProblem(a)
+// responseProblem returns the problem for a response that is no success, with details of the request.
+func (req *keyRequest) responseProblem(a *replica.Response) *problem {
+	p := responseProblem(a)
 	switch p {
 	case overloaded:
-		return p.with("a node with a replica of " + req.partition.id.String() + " is short of memory; try again after Retry-After. Nothing was applied")
+		return p.with("a node with a replica of " + req.partition.id.String() + " is short of memory; retry after Retry-After. Nothing was applied")
 	case diskFull:
 		return p
 	case preconditionFailed:
@@ -64,7 +64,7 @@ func (req *keyRequest) answerProblem(a *replica.Answer) *problem {
 }
 
 // conditionProblem returns the problem for a condition that does not hold, and sets the ETag of the present value.
-func (req *keyRequest) conditionProblem(a *replica.Answer) *problem {
+func (req *keyRequest) conditionProblem(a *replica.Response) *problem {
 	if a.Result.Sequence != 0 {
 		req.w.Header()[headerETag] = []string{etagOf(a).String()}
 	}
@@ -74,7 +74,7 @@ func (req *keyRequest) conditionProblem(a *replica.Answer) *problem {
 	return preconditionFailed
 }
 
-// verdictProblem returns the problem for an operation that got no answer.
+// verdictProblem returns the problem for an operation that got no response.
 func (req *keyRequest) verdictProblem(o *request.Forwarded) *problem {
 	if o.Decision.Verdict == routing.Unavailable {
 		detail := req.gateway.requests.UnavailableReason(o, req.timeout)
@@ -85,7 +85,7 @@ func (req *keyRequest) verdictProblem(o *request.Forwarded) *problem {
 	}
 	detail := outcomeUnknown.detail
 	if len(req.r.Header[headerIdempotencyKey]) > 0 {
-		detail += ", or send the request again with its Idempotency-Key"
+		detail += ", or retry the request with its Idempotency-Key"
 	}
 	if o.Decision.Reason == routing.Abandoned {
 		detail = req.gateway.requests.AbandonReason() + "; " + detail

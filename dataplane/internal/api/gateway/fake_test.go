@@ -58,7 +58,7 @@ type fakeBackend struct {
 	openRequests map[uint64]bool
 	counter      uint64
 	// send, if set, replaces Send.
-	send       func(to partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery))
+	send       func(to partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery))
 	readyError error
 	syncError  error
 	listFails  bool
@@ -158,16 +158,16 @@ func (f *fakeBackend) CloseRequest(id entry.RequestID) {
 	delete(f.openRequests, id.Counter)
 }
 
-func (f *fakeBackend) Read(op *replica.Operation) (replica.Answer, bool) {
+func (f *fakeBackend) Read(op *replica.Operation) (replica.Response, bool) {
 	if f.self != f.partitionMap.Load().Partitions[op.Partition].Primary {
-		return replica.Answer{}, false
+		return replica.Response{}, false
 	}
 	return f.apply(op), true
 }
 
-func (f *fakeBackend) ReadStale(op *replica.Operation) (replica.Answer, bool) {
+func (f *fakeBackend) ReadStale(op *replica.Operation) (replica.Response, bool) {
 	if !f.partitionMap.Load().Partitions[op.Partition].InSync(f.self) {
-		return replica.Answer{}, false
+		return replica.Response{}, false
 	}
 	return f.apply(op), true
 }
@@ -236,7 +236,7 @@ func (s *fakeSource) Item(withValue bool) (listing.Item, error) {
 	return i, nil
 }
 
-func (f *fakeBackend) Send(to partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+func (f *fakeBackend) Send(to partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 	f.mu.Lock()
 	f.sent = append(f.sent, op)
 	send := f.send
@@ -248,12 +248,12 @@ func (f *fakeBackend) Send(to partition.NodeID, op replica.Operation, done func(
 	done(f.apply(&op), routing.Replied)
 }
 
-// apply answers as the primary does.
-func (f *fakeBackend) apply(op *replica.Operation) replica.Answer {
+// apply responds as the primary does.
+func (f *fakeBackend) apply(op *replica.Operation) replica.Response {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	old, existed := f.values[string(op.Key)]
-	a := replica.Answer{Partition: op.Partition, Epoch: op.Epoch, Lineage: lineage, Result: entry.Result{Sequence: old.sequence, Existed: existed}}
+	a := replica.Response{Partition: op.Partition, Epoch: op.Epoch, Lineage: lineage, Result: entry.Result{Sequence: old.sequence, Existed: existed}}
 	tag := entry.ETag{Lineage: lineage, Sequence: old.sequence}
 	c := op.Condition
 	switch {
@@ -415,7 +415,7 @@ func (n *testNode) sendRequest(r *http.Request) response {
 }
 
 // inBackground calls f on a goroutine of its own. wait returns the result. If f fails the test, so does wait: the
-// listener's timers would keep a bubble alive for ever.
+// listener's timers would keep a bubble alive forever.
 func inBackground[T any](t *testing.T, f func() T) (wait func() T) {
 	results := make(chan T, 1)
 	go func() {

@@ -23,7 +23,7 @@ type fakeWatches struct {
 	mu      sync.Mutex
 	lineage uint32
 	open    int
-	stop    chan struct{} // ends the goroutine that feeds the hub
+	stop    chan struct{} // stops the goroutine that feeds the hub
 	// onPage, if set, is called before each page of the initial contents.
 	onPage func(ctx context.Context) error
 	onSend func(*watch.Content) // if set, is called before each message

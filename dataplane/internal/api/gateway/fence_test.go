@@ -62,9 +62,9 @@ func TestFenceEndsRequestInFlight(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				f := newFakeBackend("n4")
-				f.send = func(_ partition.NodeID, _ replica.Operation, done func(replica.Answer, routing.Delivery)) {
+				f.send = func(_ partition.NodeID, _ replica.Operation, done func(replica.Response, routing.Delivery)) {
 					f.fence(fenceReason)
-					done(replica.Answer{}, test.delivery)
+					done(replica.Response{}, test.delivery)
 				}
 				n := serve(t, f, Limits{})
 				began := time.Now()

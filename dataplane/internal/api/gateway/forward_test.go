@@ -20,26 +20,26 @@ import (
 
 // scriptedSends returns a replacement for Backend.Send with one result for each attempt. The last
 // result repeats.
-func scriptedSends(results ...attemptResult) func(partition.NodeID, replica.Operation, func(replica.Answer, routing.Delivery)) {
+func scriptedSends(results ...attemptResult) func(partition.NodeID, replica.Operation, func(replica.Response, routing.Delivery)) {
 	next := 0
-	return func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+	return func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 		result := results[min(next, len(results)-1)]
 		next++
-		result.answer.Epoch = op.Epoch
-		go done(result.answer, result.delivery)
+		result.response.Epoch = op.Epoch
+		go done(result.response, result.delivery)
 	}
 }
 
 // attemptResult is how an attempt ends.
 type attemptResult struct {
-	answer   replica.Answer
+	response replica.Response
 	delivery routing.Delivery
 }
 
-func answeredWith(o replica.Outcome) attemptResult {
-	r := attemptResult{answer: replica.Answer{Outcome: o, Lineage: lineage}, delivery: routing.Replied}
+func respondedWith(o replica.Outcome) attemptResult {
+	r := attemptResult{response: replica.Response{Outcome: o, Lineage: lineage}, delivery: routing.Replied}
 	if o == replica.Done {
-		r.answer.Result.Sequence = 9
+		r.response.Result.Sequence = 9
 	}
 	return r
 }
@@ -54,16 +54,16 @@ func TestForwardingOutcomes(t *testing.T) {
 		status       int
 		code         string
 	}{
-		{"never sent, then done", "PUT", []attemptResult{neverSent, neverSent, answeredWith(replica.Done)}, 201, ""},
-		{"maybe sent, then done", "PUT", []attemptResult{maybeSent, answeredWith(replica.Done)}, 201, ""},
+		{"never sent, then done", "PUT", []attemptResult{neverSent, neverSent, respondedWith(replica.Done)}, 201, ""},
+		{"maybe sent, then done", "PUT", []attemptResult{maybeSent, respondedWith(replica.Done)}, 201, ""},
 		{"maybe sent, then never sent", "PUT", []attemptResult{maybeSent, neverSent}, 504, "outcome-unknown"},
-		{"unknown at the primary", "DELETE", []attemptResult{answeredWith(replica.Unknown)}, 504, "outcome-unknown"},
+		{"unknown at the primary", "DELETE", []attemptResult{respondedWith(replica.Unknown)}, 504, "outcome-unknown"},
 		{"never sent", "PUT", []attemptResult{neverSent}, 503, "unavailable"},
-		{"timed out at the primary", "DELETE", []attemptResult{answeredWith(replica.TimedOut)}, 503, "unavailable"},
-		{"maybe sent, then 412 in the same epoch", "PUT", []attemptResult{maybeSent, answeredWith(replica.PreconditionFailed)}, 412, "precondition-failed"},
+		{"timed out at the primary", "DELETE", []attemptResult{respondedWith(replica.TimedOut)}, 503, "unavailable"},
+		{"maybe sent, then 412 in the same epoch", "PUT", []attemptResult{maybeSent, respondedWith(replica.PreconditionFailed)}, 412, "precondition-failed"},
 		{"read, maybe sent", "GET", []attemptResult{maybeSent}, 503, "unavailable"},
-		{"read after an expired lease", "GET", []attemptResult{answeredWith(replica.LeaseExpired), answeredWith(replica.Found)}, 200, ""},
-		{"read with a failed disk", "GET", []attemptResult{answeredWith(replica.StorageFailed)}, 503, "unavailable"},
+		{"read after an expired lease", "GET", []attemptResult{respondedWith(replica.LeaseExpired), respondedWith(replica.Found)}, 200, ""},
+		{"read with a failed disk", "GET", []attemptResult{respondedWith(replica.StorageFailed)}, 503, "unavailable"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -118,7 +118,7 @@ func TestUnavailableWriteNamesMissingReplicas(t *testing.T) {
 			m.Partitions[i].MinInSync = len(m.Partitions[i].Replicas) + 1
 		}
 		f.setMap(m)
-		f.send = scriptedSends(answeredWith(replica.TimedOut))
+		f.send = scriptedSends(respondedWith(replica.TimedOut))
 		n := serve(t, f, Limits{})
 		for method, want := range map[string]bool{"PUT": true, "DELETE": true, "GET": false} {
 			r := n.do(method, "/v1/kv/a?timeout=50ms", "").want(t, 503, "unavailable")
@@ -159,10 +159,10 @@ func TestSilentPrimaryIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n4")
 		late := make(chan func(), 1)
-		f.send = func(to partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+		f.send = func(to partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 			if to == "n2" {
 				f.setMap(newFakeMap(2, 2, "n3"))
-				late <- func() { done(replica.Answer{Outcome: replica.Unknown}, routing.Replied) }
+				late <- func() { done(replica.Response{Outcome: replica.Unknown}, routing.Replied) }
 				return
 			}
 			done(f.apply(&op), routing.Replied)
@@ -177,37 +177,37 @@ func TestSilentPrimaryIsReplaced(t *testing.T) {
 	})
 }
 
-// The old primary may answer while the attempt at the new one is in flight. That attempt may still apply the write,
-// so the old answer must not become the response.
-func TestLateAnswerOfOldPrimaryIsIgnored(t *testing.T) {
+// The old primary may respond while the attempt at the new one is in flight. That attempt may still apply the write,
+// so the old response must not reach the client.
+func TestLateResponseOfOldPrimaryIsIgnored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n4")
-		var answerLate func(replica.Answer, routing.Delivery)
-		f.send = func(to partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+		var respondLate func(replica.Response, routing.Delivery)
+		f.send = func(to partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 			if to == "n2" {
-				answerLate = done
+				respondLate = done
 				f.setMap(newFakeMap(2, 2, "n3"))
 				return
 			}
-			answerLate(replica.Answer{Outcome: replica.PreconditionFailed, Epoch: 1}, routing.Replied)
+			respondLate(replica.Response{Outcome: replica.PreconditionFailed, Epoch: 1}, routing.Replied)
 			time.AfterFunc(time.Millisecond, func() { done(f.apply(&op), routing.Replied) })
 		}
 		serve(t, f, Limits{}).do("PUT", "/v1/kv/a", "v", "If-None-Match", "*").want(t, 201, "")
 	})
 }
 
-// When the client disconnects, the gateway stops waiting, but the attempt goes on.
+// When the client disconnects, the gateway stops waiting, but the attempt continues.
 func TestClientDisconnect(t *testing.T) {
 	t.Parallel()
 	f := newFakeBackend("n4")
 	f.overTCP = true
 	sent := make(chan struct{})
-	answer := make(chan struct{})
-	f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+	response := make(chan struct{})
+	f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 		go func() {
 			close(sent)
-			<-answer
+			<-response
 			done(f.apply(&op), routing.Replied)
 		}()
 	}
@@ -225,11 +225,11 @@ func TestClientDisconnect(t *testing.T) {
 		a.Body.Close()
 		t.Fatal("got a response after the client had disconnected")
 	}
-	waittest.Within(t, soon, "the handler ends", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.openRequests) == 0 })
+	waittest.Within(t, soon, "the handler returns", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.openRequests) == 0 })
 	if n.isMemoryFree() {
 		t.Fatal("the body's memory is released while the backend uses it")
 	}
-	close(answer)
+	close(response)
 	waittest.Within(t, soon, "the body's memory is released", n.isMemoryFree)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -238,18 +238,18 @@ func TestClientDisconnect(t *testing.T) {
 	}
 }
 
-func TestCloseAnswersWaitingRequests(t *testing.T) {
+func TestCloseRespondsToWaitingRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n4")
 		f.setMap(newFakeMap(2, 2, ""))
 		n := serve(t, f, Limits{})
-		answered := inBackground(t, func() response { return n.do("PUT", "/v1/kv/a", "v") })
+		responded := inBackground(t, func() response { return n.do("PUT", "/v1/kv/a", "v") })
 		waittest.Within(t, soon, "the write waits", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.openRequests) == 1 })
 		if err := n.gateway.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if r := answered().want(t, 503, "unavailable"); !strings.Contains(string(r.body), "shutting down") {
+		if r := responded().want(t, 503, "unavailable"); !strings.Contains(string(r.body), "shutting down") {
 			t.Fatalf("got %s, want the reason", r.body)
 		}
 	})
@@ -301,10 +301,10 @@ func TestFirstMapArrivesDuringRequest(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		answer := httptest.NewRecorder()
-		g.serveDirectly(answer, httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/v1/kv/a", http.NoBody))
-		if answer.Code != 404 {
-			t.Errorf("map at call %d: got %d %s, want 404", without+1, answer.Code, answer.Body)
+		response := httptest.NewRecorder()
+		g.serveDirectly(response, httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/v1/kv/a", http.NoBody))
+		if response.Code != 404 {
+			t.Errorf("map at call %d: got %d %s, want 404", without+1, response.Code, response.Body)
 		}
 	}
 }
@@ -313,8 +313,8 @@ func TestShutdownWaitsForRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n4")
-		sent := make(chan func(replica.Answer, routing.Delivery), 1)
-		f.send = func(_ partition.NodeID, _ replica.Operation, done func(replica.Answer, routing.Delivery)) {
+		sent := make(chan func(replica.Response, routing.Delivery), 1)
+		f.send = func(_ partition.NodeID, _ replica.Operation, done func(replica.Response, routing.Delivery)) {
 			sent <- done
 		}
 		n := serve(t, f, Limits{})
@@ -325,7 +325,7 @@ func TestShutdownWaitsForRequests(t *testing.T) {
 		if err := n.gateway.Shutdown(short); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Shutdown with a request in progress: got %v, want %v", err, context.DeadlineExceeded)
 		}
-		done(replica.Answer{Outcome: replica.Done}, routing.Replied)
+		done(replica.Response{Outcome: replica.Done}, routing.Replied)
 		if err := n.gateway.Shutdown(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -335,7 +335,7 @@ func TestShutdownWaitsForRequests(t *testing.T) {
 	})
 }
 
-// A new primary gets an operation at once. While other operations of a batch wait for answers, it may take one
+// A new primary gets an operation at once. While other operations of a batch wait for responses, it may take one
 // request.MapCheckInterval.
 func TestNewMapEndsWaitForPrimary(t *testing.T) {
 	t.Parallel()
@@ -349,7 +349,7 @@ func TestNewMapEndsWaitForPrimary(t *testing.T) {
 			m.Partitions[partition.OfString("a", fakePartitions)].Primary = ""
 			f.setMap(m)
 			sent := make(chan struct{})
-			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 				if string(op.Key) == "a" {
 					close(sent)
 				}

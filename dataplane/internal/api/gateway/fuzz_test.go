@@ -26,7 +26,7 @@ func FuzzKey(f *testing.F) {
 	f.Fuzz(func(t *testing.T, path string) {
 		u, err := url.ParseRequestURI(kvPrefix + path)
 		if err != nil {
-			return // net/http refuses the request
+			return // net/http rejects the request
 		}
 		fake.mu.Lock()
 		fake.sent = nil
@@ -74,7 +74,7 @@ func FuzzETags(f *testing.F) {
 	})
 }
 
-// FuzzQuery checks that a query has a valid timeout or is refused.
+// FuzzQuery checks that a query has a valid timeout or is rejected.
 func FuzzQuery(f *testing.F) {
 	for _, query := range []string{"", "timeout=1s", "timeout=1ms&consistency=stale", "timeout=9999999h", "timeout=1e9s", "a", "ttl=3s", "&&", "timeout=1s;x", "%zz"} {
 		f.Add(query)

@@ -33,8 +33,8 @@ func FuzzHTTP(f *testing.F) {
 		f.Add([]byte(raw))
 	}
 	s := &instantBackend{fakeBackend: newFakeBackend("n4"), value: []byte("v")}
-	s.send = func(_ partition.NodeID, _ replica.Operation, done func(replica.Answer, routing.Delivery)) {
-		done(replica.Answer{Outcome: replica.NotFound, Epoch: 1, Lineage: lineage}, routing.Replied)
+	s.send = func(_ partition.NodeID, _ replica.Operation, done func(replica.Response, routing.Delivery)) {
+		done(replica.Response{Outcome: replica.NotFound, Epoch: 1, Lineage: lineage}, routing.Replied)
 	}
 	addr := serveFuzz(f, s)
 	f.Fuzz(func(t *testing.T, raw []byte) {
@@ -47,36 +47,36 @@ func FuzzHTTP(f *testing.F) {
 		c.Write(raw)
 		c.(*net.TCPConn).CloseWrite()
 		method, _, _ := bytes.Cut(raw, []byte(" "))
-		answer, err := http.ReadResponse(bufio.NewReader(c), &http.Request{Method: string(method)})
+		response, err := http.ReadResponse(bufio.NewReader(c), &http.Request{Method: string(method)})
 		if err != nil {
 			if timeout, ok := err.(net.Error); ok && timeout.Timeout() {
 				t.Fatalf("no complete response to %q within 10s", raw)
 			}
 			return
 		}
-		defer answer.Body.Close()
-		checkResponse(t, raw, answer)
+		defer response.Body.Close()
+		checkResponse(t, raw, response)
 	})
 }
 
-func checkResponse(t *testing.T, raw []byte, answer *http.Response) {
-	switch answer.StatusCode {
+func checkResponse(t *testing.T, raw []byte, response *http.Response) {
+	switch response.StatusCode {
 	case 100, 200, 201, 204, 304:
 		return
 	case 400, 403, 404, 405, 409, 411, 412, 413, 414, 415, 417, 421, 422, 428, 429, 431, 501, 503, 504, 505, 507:
 	default:
-		t.Fatalf("%q: got undocumented status %d", raw, answer.StatusCode)
+		t.Fatalf("%q: got undocumented status %d", raw, response.StatusCode)
 	}
-	body, err := io.ReadAll(answer.Body)
-	if err != nil || len(body) == 0 || !strings.HasPrefix(answer.Header.Get("Content-Type"), "application/problem+json") {
+	body, err := io.ReadAll(response.Body)
+	if err != nil || len(body) == 0 || !strings.HasPrefix(response.Header.Get("Content-Type"), "application/problem+json") {
 		return // a response to HEAD, a truncated one, or one that net/http itself has sent
 	}
 	var problem struct {
 		Code   string
 		Status int
 	}
-	if err := json.Unmarshal(body, &problem); err != nil || problem.Status != answer.StatusCode || problem.Code == "" {
-		t.Fatalf("%q: got status %d with %s, %v, want a problem with the same status", raw, answer.StatusCode, body, err)
+	if err := json.Unmarshal(body, &problem); err != nil || problem.Status != response.StatusCode || problem.Code == "" {
+		t.Fatalf("%q: got status %d with %s, %v, want a problem with the same status", raw, response.StatusCode, body, err)
 	}
 }
 

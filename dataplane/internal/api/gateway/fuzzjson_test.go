@@ -15,11 +15,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// fuzzJSON posts arbitrary bodies. A node must answer each, and run nothing of a refused one. check may
+// fuzzJSON posts arbitrary bodies. A node must respond to each, and run nothing of a rejected one. check may
 // look at the operations that it ran.
-func fuzzJSON(f *testing.F, path string, apply func(*fakeBackend, replica.Operation) replica.Answer, check func(t *testing.T, body []byte, sent []replica.Operation)) {
+func fuzzJSON(f *testing.F, path string, apply func(*fakeBackend, replica.Operation) replica.Response, check func(t *testing.T, body []byte, sent []replica.Operation)) {
 	fake := newFakeBackend("n4")
-	fake.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+	fake.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 		done(apply(fake, op), routing.Replied)
 	}
 	g, err := newGateway(testOptions{Backend: fake})
@@ -58,7 +58,7 @@ func FuzzBatch(f *testing.F) {
 	} {
 		f.Add([]byte(body))
 	}
-	fuzzJSON(f, "/v1/batch", func(fake *fakeBackend, op replica.Operation) replica.Answer { return fake.apply(&op) }, func(t *testing.T, body []byte, sent []replica.Operation) {
+	fuzzJSON(f, "/v1/batch", func(fake *fakeBackend, op replica.Operation) replica.Response { return fake.apply(&op) }, func(t *testing.T, body []byte, sent []replica.Operation) {
 		keys := map[string]bool{}
 		for i := range sent {
 			if key := string(sent[i].Key); key == "" || len(key) > request.MaxKeySize || keys[key] {
@@ -78,10 +78,10 @@ func FuzzTransaction(f *testing.F) {
 	} {
 		f.Add([]byte(body))
 	}
-	apply := func(_ *fakeBackend, op replica.Operation) replica.Answer {
+	apply := func(_ *fakeBackend, op replica.Operation) replica.Response {
 		branch := op.Transaction.Then
 		result := transaction.Result{FailedCheck: -1, Operations: make([]transaction.OperationResult, len(branch))}
-		a := replica.Answer{Outcome: replica.Decided, Partition: op.Partition, Epoch: op.Epoch, Lineage: lineage, Value: result.Encode()}
+		a := replica.Response{Outcome: replica.Decided, Partition: op.Partition, Epoch: op.Epoch, Lineage: lineage, Value: result.Encode()}
 		if transaction.Writes(branch) {
 			a.Outcome = replica.Done
 			a.Value = nil

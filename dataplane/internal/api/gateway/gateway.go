@@ -5,9 +5,9 @@
 // The gateway stores no data, and opens connections only to relay commands to a coordinator. Everything that goes
 // to other nodes passes through package request. DESIGN.md follows a request through the files.
 //
-// With authorization, addRoutes gives each route its right. A handler judges each key that it has decoded
+// With authorization, addRoutes gives each route its permission. A handler authorizes each key that it has decoded
 // before it does anything else: denied(req.session().CheckKey(access.Write, key)) is the problem, or nil. A long
-// request calls exchange.follow, so that its context ends when the caller loses the right.
+// request calls exchange.follow, so that its context is cancelled when the caller loses the permission.
 package gateway
 
 import (
@@ -38,10 +38,10 @@ import (
 type Backend interface {
 	request.Backend
 
-	// ReadStale answers a read from this node's replica, even if the replica is out of date.
+	// ReadStale serves a read from this node's replica, even if the replica is out of date.
 	// ReadStale returns false if this node has no replica of the partition.
-	ReadStale(op *replica.Operation) (replica.Answer, bool)
-	// Watch runs a watch until ctx ends, send returns an error, or the watch cannot go on. Watch returns the
+	ReadStale(op *replica.Operation) (replica.Response, bool)
+	// Watch runs a watch until ctx is done, send returns an error, or the watch cannot continue. Watch returns the
 	// reason, such as watch.ErrSlow, and never nil. Watch calls send on the caller's goroutine.
 	Watch(ctx context.Context, q watch.Request, send func(*watch.Content) error) error
 

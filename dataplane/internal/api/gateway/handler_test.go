@@ -195,8 +195,8 @@ func TestStaleReads(t *testing.T) {
 		f := newFakeBackend("n1")
 		n := serve(t, f, Limits{})
 		n.do("PUT", "/v1/kv/a", "v").want(t, 201, "")
-		f.send = func(_ partition.NodeID, _ replica.Operation, done func(replica.Answer, routing.Delivery)) {
-			done(replica.Answer{}, routing.NeverSent)
+		f.send = func(_ partition.NodeID, _ replica.Operation, done func(replica.Response, routing.Delivery)) {
+			done(replica.Response{}, routing.NeverSent)
 		}
 		if r := n.do("GET", "/v1/kv/a?consistency=stale", "", "Holdfast-Explain", "1").want(t, 200, ""); r.Header.Get("Holdfast-Route") != "n1 (replica)" {
 			t.Fatalf("got Holdfast-Route %q, want \"n1 (replica)\"", r.Header.Get("Holdfast-Route"))

@@ -13,12 +13,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// newIdempotency returns the two hashes by which replicas recognise a repeated write (rule Q2).
+// newIdempotency returns the two hashes by which replicas recognise a retried write (rule Q2).
 // They are the first 128 bits of SHA-256, because clients must not be able to make two
 // different requests look the same.
 //
 // Callers with different roles get different IDs. The role, unlike the token, stays the same when a client
-// renews its token and repeats the write.
+// renews its token and retries the write.
 func newIdempotency(role, key string, op *replica.Operation) *entry.Idempotency {
 	var out entry.Idempotency
 	h := sha256.New()
@@ -60,7 +60,7 @@ func idempotencyScope(op *replica.Operation) []byte {
 }
 
 // sortedETags returns the tags sorted and without duplicates. Their order in the header has no
-// meaning, so a repeated request may have another order.
+// meaning, so a retried request may have another order.
 func sortedETags(list []entry.ETag) []entry.ETag {
 	list = slices.Clone(list)
 	slices.SortFunc(list, func(a, b entry.ETag) int {

@@ -47,13 +47,13 @@ func TestFingerprint(t *testing.T) {
 	if a, b := newIdempotency("", "name", &one), newIdempotency("", "name", &two); *a != *b {
 		t.Errorf("same tags in another order: got %v and %v, want the same", a, b)
 	}
-	repeated := base()
+	retried := base()
 	other := base()
 	other.Key = []byte("l")
-	if got := newIdempotency("", "name", &repeated); *got != *was {
+	if got := newIdempotency("", "name", &retried); *got != *was {
 		t.Errorf("same request: got %v, want %v", got, was)
 	}
-	if newIdempotency("reader", "name", &first).ID == was.ID || newIdempotency("", "name", &other).ID == was.ID || newIdempotency("", "another", &repeated).ID == was.ID {
+	if newIdempotency("reader", "name", &first).ID == was.ID || newIdempotency("", "name", &other).ID == was.ID || newIdempotency("", "another", &retried).ID == was.ID {
 		t.Error("another key or Idempotency-Key gives the same ID")
 	}
 }
@@ -97,8 +97,8 @@ func TestTTLAndIdempotencyKey(t *testing.T) {
 			replica.InProgress: {http.StatusConflict, "in-progress", "1"},
 			replica.KeyReused:  {http.StatusUnprocessableEntity, "idempotency-key-reused", ""},
 		} {
-			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
-				done(replica.Answer{Outcome: outcome, Partition: op.Partition, Epoch: op.Epoch}, routing.Replied)
+			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
+				done(replica.Response{Outcome: outcome, Partition: op.Partition, Epoch: op.Epoch}, routing.Replied)
 			}
 			r := n.do("PUT", "/v1/kv/a", "v", "Idempotency-Key", "name").want(t, want.status, want.code)
 			if got := r.Header.Get("Retry-After"); got != want.retry {
@@ -120,7 +120,7 @@ func TestPatchChangesOnlyTTL(t *testing.T) {
 		n.do("PATCH", "/v1/kv/k?ttl=1h", "a body").want(t, 400, "bad-body")
 		n.do("PATCH", "/v1/kv/k?ttl=1h", "", "If-Match", `"0badcafe-9"`).want(t, 412, "precondition-failed")
 		if got := n.do("GET", "/v1/kv/k", "").want(t, 200, ""); got.Header.Get("ETag") != first || got.Header.Get("Holdfast-Expires-In") != "60.000" {
-			t.Errorf("after refused requests: got %v, want ETag %s and 60 s", got.Header, first)
+			t.Errorf("after rejected requests: got %v, want ETag %s and 60 s", got.Header, first)
 		}
 		patched := n.do("PATCH", "/v1/kv/k?ttl=1h", "", "If-Match", first).want(t, 200, "").Header.Get("ETag")
 		got := n.do("GET", "/v1/kv/k", "").want(t, 200, "")

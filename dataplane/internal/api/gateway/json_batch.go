@@ -93,19 +93,19 @@ func (o *jsonOperation) fill(op *replica.Operation) (err error) {
 // newBatchResult returns the result of an operation that was run.
 func newBatchResult(op *replica.Operation, condition *replica.Condition, d *routing.Decision) batchResult {
 	switch d.Verdict {
-	case routing.Answered:
+	case routing.Responded:
 	case routing.OutcomeUnknown:
 		return problemResult(outcomeUnknown)
 	default:
 		return problemResult(unavailable)
 	}
-	a := &d.Answer
+	a := &d.Response
 	switch a.Outcome {
 	case replica.Found:
 		return foundResult(a, readStatus(condition, etagOf(a)))
 	case replica.Done:
 		out := batchResult{Status: http.StatusOK}
-		existed := a.Result.Existed // the result outlives the forwarder, which owns the answer
+		existed := a.Result.Existed // the result outlives the forwarder, which owns the response
 		out.Existed = &existed
 		if op.Action != replica.Delete {
 			out.ETag = etagOf(a).String()
@@ -118,12 +118,12 @@ func newBatchResult(op *replica.Operation, condition *replica.Condition, d *rout
 		}
 		return out
 	default:
-		return problemResult(answerProblem(a))
+		return problemResult(responseProblem(a))
 	}
 }
 
 // foundResult returns the result of a read that found a value. status is the result of its conditions.
-func foundResult(a *replica.Answer, status int) batchResult {
+func foundResult(a *replica.Response, status int) batchResult {
 	if status == http.StatusOK {
 		return batchResult{Status: status, operationResult: valueResult(etagOf(a), a.Format, a.ExpiresIn, a.Value)}
 	}

@@ -35,13 +35,13 @@ func (e *exchange) parseJSONHeader() (idempotencyKey string, p *problem) {
 	if idempotencyKey, p = parseIdempotencyKey(e.r.Header); p != nil {
 		return noIdempotencyKey, p
 	}
-	if p = denied(e.session().Check((*access.Caller).CheckAnyKey)); p != nil { // a caller without rights gets no memory for a body
+	if p = denied(e.session().Check((*access.Caller).CheckAnyKey)); p != nil { // a caller without permissions gets no memory for a body
 		return noIdempotencyKey, p
 	}
 	return idempotencyKey, checkJSONType(e.r)
 }
 
-// checkJSONType refuses bodies that a web page can send to another origin without permission.
+// checkJSONType rejects bodies that a web page can send to another origin without permission.
 func checkJSONType(r *http.Request) *problem {
 	if kind, _, err := mime.ParseMediaType(r.Header.Get(headerContentType)); err != nil || kind != "application/json" {
 		return badBody.with("send the body as JSON with Content-Type: application/json. Nothing was applied")
@@ -49,10 +49,10 @@ func checkJSONType(r *http.Request) *problem {
 	return nil
 }
 
-// refuseNull refuses lists that are longer than any may be, and null. A client that sends "if_match":null
-// has lost an ETag, and does not mean an unconditional write. refuseNull takes half the time of a large body, so
+// rejectNull rejects lists that are longer than any may be, and null. A client that sends "if_match":null
+// has lost an ETag, and does not mean an unconditional write. rejectNull takes half the time of a large body, so
 // decodeJSON uses it only for bodies in which it may find something.
-var refuseNull = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.Decoder, _ any) error {
+var rejectNull = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.Decoder, _ any) error {
 	if d.PeekKind() == 'n' {
 		return errNull
 	}
@@ -62,13 +62,13 @@ var refuseNull = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.D
 	return errors.ErrUnsupported // the default applies
 }))
 
-// decodeJSON decodes a body strictly: unknown, repeated or differently cased members, and strings that
-// are not Unicode, are errors. Otherwise one part of the program could judge a member that another
+// decodeJSON decodes a body strictly: unknown, duplicate or differently cased members, and strings that
+// are not Unicode, are errors. Otherwise one part of the code could check a member that another
 // part ignores.
 func decodeJSON(body []byte, into any) *problem {
 	options := []json.Options{json.RejectUnknownMembers(true)}
 	if bytes.Contains(body, []byte("null")) || bytes.Count(body, []byte("{")) > maxJSONElements {
-		options = append(options, refuseNull)
+		options = append(options, rejectNull)
 	}
 	err := json.Unmarshal(body, into, options...)
 	if err == nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// jsonKey is a key in a JSON request, in one of its two forms.
+// jsonKey is a key in a JSON request, in one of its two formats.
 type jsonKey struct {
 	Key       *jsonText `json:"key,omitempty"`
 	KeyBase64 []byte    `json:"key_base64,omitempty"`
@@ -38,7 +38,7 @@ func (k *jsonKey) bytes() (key []byte, err error) {
 	return key, nil
 }
 
-// jsonValue is a value in a JSON request, in one of its two forms.
+// jsonValue is a value in a JSON request, in one of its two formats.
 type jsonValue struct {
 	Value       *jsonText `json:"value,omitempty"`
 	ValueBase64 *[]byte   `json:"value_base64,omitempty"`
@@ -57,7 +57,7 @@ func (v *jsonValue) bytes() (value []byte, err error) {
 	return nil, errors.New("it has no value; add one, which may be empty")
 }
 
-// jsonOperation is an operation of a batch or a transaction. Its members have the names and forms of the
+// jsonOperation is an operation of a batch or a transaction. Its members have the names and formats of the
 // headers and parameters of a request for one key.
 type jsonOperation struct {
 	Op string `json:"op"`
@@ -107,7 +107,7 @@ func (o *jsonOperation) members() (m members) {
 	return m
 }
 
-// checkMembers refuses members that have no meaning for the operation. allowed has the meaningful members
+// checkMembers rejects members that have no meaning for the operation. allowed has the meaningful members
 // of each operation that is allowed here.
 func (o *jsonOperation) checkMembers(allowed map[string]members) error {
 	meaningful, ok := allowed[o.Op]
@@ -120,7 +120,7 @@ func (o *jsonOperation) checkMembers(allowed map[string]members) error {
 	return nil
 }
 
-// ttl returns the time to live, or noTTL.
+// ttl returns the TTL, or noTTL.
 func (o *jsonOperation) ttl() (time.Duration, error) {
 	if o.KeepTTL != nil && (!*o.KeepTTL || o.TTL != nil) {
 		return 0, errors.New("keep_ttl can only be true, in a put without ttl")
@@ -144,7 +144,7 @@ func (o *jsonOperation) format() (entry.Format, error) {
 	return newFormat(text(o.ContentType), text(o.ContentEncoding))
 }
 
-// condition returns the conditions, which have the form of the headers.
+// condition returns the conditions, which have the format of the headers.
 func (o *jsonOperation) condition() (c replica.Condition, err error) {
 	var ok bool
 	if o.IfMatch != nil {

@@ -42,7 +42,7 @@ func TestLimitsAreInclusive(t *testing.T) {
 	})
 }
 
-// Beyond the limit of connections, the server answers only probes.
+// Beyond the limit of connections, the server serves only probes.
 func TestConnectionsAreLimited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

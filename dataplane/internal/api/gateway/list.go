@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// lastLineTimeout is how long a client may take to read the rest of a list after it has lost its rights.
+// lastLineTimeout is how long a client may take to read the rest of a list after it has lost its permissions.
 const lastLineTimeout = time.Second
 
 // listRequest is a request that lists or deletes the keys with a prefix.
@@ -29,13 +29,13 @@ func (g *Gateway) list(w http.ResponseWriter, r *http.Request) {
 	req.fail(req.serve())
 }
 
-// serve responds, or returns a problem. It judges the whole prefix, and follows the caller's rights while the list
+// serve responds, or returns a problem. It authorizes the whole prefix, and follows the caller's permissions while the list
 // is sent.
 func (req *listRequest) serve() (p *problem) {
 	if req.query, p = req.gateway.parseListQuery(req.r); p != nil {
 		return p
 	}
-	needed := listRight(&req.query.Query)
+	needed := listPermission(&req.query.Query)
 	if p = denied(req.session().Check(needed)); p != nil {
 		return p
 	}
@@ -83,18 +83,18 @@ func (req *listRequest) stream() *problem {
 			return nil
 		}
 	}
-	_, _ = req.w.Write(httpguard.MarshalJSON(endLine{Error: p.refusal().Problem(), listNext: newListNext(req.query.After)})) // if the write fails, the client has gone
+	_, _ = req.w.Write(httpguard.MarshalJSON(endLine{Error: p.errorResponse().Problem(), listNext: newListNext(req.query.After)})) // if the write fails, the client has gone
 	return nil
 }
 
 // next returns the next page, and moves the query behind that page. The page's memory is reserved until the
 // next call.
 func (req *listRequest) next() (page listing.Page, p *problem) {
-	if p = lostRight(req.r.Context()); p != nil {
+	if p = lostPermission(req.r.Context()); p != nil {
 		return page, p
 	}
 	page, p = req.readPage()
-	if p = cmp.Or(lostRight(req.r.Context()), p); p == nil && len(page.Items) > 0 {
+	if p = cmp.Or(lostPermission(req.r.Context()), p); p == nil && len(page.Items) > 0 {
 		req.query.After = page.Items[len(page.Items)-1].Name
 	}
 	return page, p
@@ -142,8 +142,8 @@ type listQuery struct {
 	confirmed bool // the query has confirm=all
 }
 
-// parseListQuery parses the query of a request for many keys. parseListQuery refuses unknown parameters: without a
-// misspelt prefix, the request would be for all keys. It also refuses confirm=all with a prefix: a script that
+// parseListQuery parses the query of a request for many keys. parseListQuery rejects unknown parameters: without a
+// misspelt prefix, the request would be for all keys. It also rejects confirm=all with a prefix: a script that
 // sends both would delete everything if its prefix is empty, or if the shell cuts the URL at a &.
 func (g *Gateway) parseListQuery(r *http.Request) (q listQuery, p *problem) {
 	q.timeout = g.limits.DefaultTimeout

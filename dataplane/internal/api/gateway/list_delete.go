@@ -22,9 +22,9 @@ type deletedKeys struct {
 	listNext
 }
 
-// deletePrefix deletes the next keys with a prefix: as many as the limit says. The client repeats the
+// deletePrefix deletes the next keys with a prefix: as many as the limit says. The client retries the
 // request with the returned position, until there is none. After an error some keys may be
-// deleted, and the client can repeat the request.
+// deleted, and the client can retry the request.
 func (g *Gateway) deletePrefix(w http.ResponseWriter, r *http.Request) {
 	req := listRequest{exchange: g.newExchange(w, r, request.MethodDeletePrefix)}
 	defer req.finish()
@@ -75,7 +75,7 @@ func (req *listRequest) parseDeletion() (p *problem) {
 	return nil
 }
 
-// authorizeDeletion judges the caller by the newest access table.
+// authorizeDeletion checks the caller against the newest RBAC policy.
 func (req *listRequest) authorizeDeletion() *problem {
 	s := req.session()
 	if p := denied(s.Renew()); p != nil {
@@ -95,11 +95,11 @@ func (c *deletionCounts) problem(keys int) *problem {
 	failed := fmt.Sprintf("%d of %d keys", c.unknown+c.unavailable+c.overloaded, keys)
 	switch {
 	case c.unknown > 0:
-		return outcomeUnknown.with(failed + " may not be deleted; send the request again")
+		return outcomeUnknown.with(failed + " may not be deleted; retry the request")
 	case c.unavailable > 0:
-		return unavailable.with(failed + " were not deleted, because their partitions are unavailable; send the request again")
+		return unavailable.with(failed + " were not deleted, because their partitions are unavailable; retry the request")
 	case c.overloaded > 0:
-		return overloaded.with(failed + " were not deleted, because a node is short of memory; send the request again after Retry-After")
+		return overloaded.with(failed + " were not deleted, because a node is short of memory; retry the request after Retry-After")
 	}
 	return nil
 }
@@ -124,11 +124,11 @@ func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout t
 		switch d := &f.Operations[i].Decision; {
 		case d.Verdict == routing.OutcomeUnknown:
 			counts.unknown++
-		case d.Verdict == routing.Answered && d.Answer.Outcome == replica.Overloaded:
+		case d.Verdict == routing.Responded && d.Response.Outcome == replica.Overloaded:
 			counts.overloaded++
-		case d.Verdict != routing.Answered || d.Answer.Outcome != replica.Done:
+		case d.Verdict != routing.Responded || d.Response.Outcome != replica.Done:
 			counts.unavailable++
-		case d.Answer.Result.Existed:
+		case d.Response.Result.Existed:
 			counts.deleted++
 		}
 	}

@@ -156,13 +156,13 @@ func TestDeletePrefix(t *testing.T) {
 		}
 		n.do("PUT", "/v1/kv/other", "v").want(t, 201, "")
 		n.mu.Lock()
-		n.send = func(partition.NodeID, replica.Operation, func(replica.Answer, routing.Delivery)) {}
+		n.send = func(partition.NodeID, replica.Operation, func(replica.Response, routing.Delivery)) {}
 		n.mu.Unlock()
 		n.do(http.MethodDelete, "/v1/kv?prefix=o&timeout=50ms", "").want(t, 504, "outcome-unknown")
 		for outcome, status := range map[replica.Outcome]int{replica.Overloaded: 429, replica.TimedOut: 503} { // nothing is unknown
 			n.mu.Lock()
-			n.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
-				done(replica.Answer{Outcome: outcome, Epoch: op.Epoch}, routing.Replied)
+			n.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
+				done(replica.Response{Outcome: outcome, Epoch: op.Epoch}, routing.Replied)
 			}
 			n.mu.Unlock()
 			n.do(http.MethodDelete, "/v1/kv?prefix=o&timeout=50ms", "").want(t, status, "")

@@ -16,7 +16,7 @@ func TestOpenAPIDocumentMatchesRoutesAndTypes(t *testing.T) {
 		for name, value := range map[string]any{
 			"Problem":         httpguard.Problem{},
 			"Report":          status.Report{},
-			"Figures":         status.Figures{},
+			"Stats":           status.Stats{},
 			"NodeTraffic":     status.NodeTraffic{},
 			"Step":            status.Step{},
 			"NodeLoad":        status.NodeLoad{},

@@ -16,13 +16,13 @@ type Options struct {
 	Requests     *request.Service      // the service must have the same backend
 	StorageAdmin StorageAdmin          // if this is nil, the gateway has no routes for storage commands
 	HTTPClient   *httprelay.Client     // calls other servers; if this is nil, the paths of coordinators get 404
-	Capture      capture.Call          // answers the requests of backups; if this is nil, there is no such route
+	Capture      capture.Call          // serves the requests of backups; if this is nil, there is no such route
 	NodeConfig   any                   // the struct that /v1/debug/settings shows, or nil
 	Registerer   prometheus.Registerer // gets the gateway's metrics, and may be nil
 	Gatherer     prometheus.Gatherer   // serves /metrics; if this is nil, there is no such route
 	Logger       *slog.Logger          // if this is nil, the gateway does not log
 	Insecure     bool                  // the operator has accepted that there is no TLS
-	Version      string                // the program's version, for /v1/report
+	Version      string                // the binary's version, for /v1/report
 	// BackupFailure, if set, returns why the node's last scheduled backup has failed, or "". It is for /v1/report.
 	BackupFailure func() string
 	// Hosts are the host names that clients may use for this node. IP addresses and localhost

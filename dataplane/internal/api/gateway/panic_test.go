@@ -17,7 +17,7 @@ func TestPanicIsLoggedAndReleasesMemory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n4")
-		f.send = func(partition.NodeID, replica.Operation, func(replica.Answer, routing.Delivery)) {
+		f.send = func(partition.NodeID, replica.Operation, func(replica.Response, routing.Delivery)) {
 			panic("test panic")
 		}
 		var log bytes.Buffer

@@ -43,13 +43,13 @@ const (
 type query struct {
 	timeout   time.Duration
 	stale     bool
-	ttl       time.Duration // the time to live of a PUT or PATCH, or noTTL
+	ttl       time.Duration // the TTL of a PUT or PATCH, or noTTL
 	keepTTL   bool          // a PUT keeps the expiry of the key's value
 	wait      time.Duration // how long a GET waits for a change, or noWait
 	ignoreTTL bool          // a GET does not wait for a new time of expiry
 }
 
-// queryValues returns the parameters of a request. It refuses a parameter that is repeated.
+// queryValues returns the parameters of a request. It rejects a parameter that is repeated.
 func queryValues(r *http.Request) (url.Values, *problem) {
 	values, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -64,7 +64,7 @@ func queryValues(r *http.Request) (url.Values, *problem) {
 	return values, nil
 }
 
-// parameterBytes returns the value of a parameter that has the forms NAME and NAME_base64.
+// parameterBytes returns the value of a parameter that has the formats NAME and NAME_base64.
 func parameterBytes(name, value string) ([]byte, *problem) {
 	if !strings.HasSuffix(name, "_base64") {
 		return []byte(value), nil
@@ -76,7 +76,7 @@ func parameterBytes(name, value string) ([]byte, *problem) {
 	return decoded, nil
 }
 
-// parseQuery parses the query of a request for a key. It refuses unknown parameters: a misspelt
+// parseQuery parses the query of a request for a key. It rejects unknown parameters: a misspelt
 // timeout must not silently mean the default.
 func (g *Gateway) parseQuery(r *http.Request, method request.Method) (q query, p *problem) {
 	q.timeout = g.limits.DefaultTimeout

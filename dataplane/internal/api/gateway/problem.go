@@ -11,7 +11,7 @@ import (
 // problem is the error of a request, and its response (RFC 9457). Clients decide by the code, which never
 // changes. The detail says what was wrong and what would be right. A problem is immutable.
 //
-// Functions return *problem and not error, so that the compiler refuses an error without a status.
+// Functions return *problem and not error, so that the compiler rejects an error without a status.
 type problem struct {
 	status    int
 	code      string
@@ -41,8 +41,8 @@ var (
 	badFormat           = &problem{400, "bad-format", "the Content-Type or Content-Encoding is not valid. Nothing was applied", false}
 	badIdempotencyKey   = &problem{400, "bad-idempotency-key", "the Idempotency-Key is not valid; send one key of 1 to 255 printable ASCII characters", false}
 	unauthenticated     = &problem{401, "unauthenticated", "this needs a token or a client certificate", false}
-	permissionDenied    = &problem{403, "permission-denied", "the caller lacks a right", false}
-	inProgress          = &problem{409, "in-progress", "another request with this Idempotency-Key is in progress and may be applied; send this one again to get the result", true}
+	permissionDenied    = &problem{403, "permission-denied", "the caller lacks a permission", false}
+	inProgress          = &problem{409, "in-progress", "another request with this Idempotency-Key is in progress and may be applied; retry this one to get the result", true}
 	keyReused           = &problem{422, "idempotency-key-reused", "this Idempotency-Key belongs to a request with another method, key, body, format, condition or ttl; use a new one. Nothing was applied", false}
 	differentPartitions = &problem{422, "keys-in-different-partitions", "the keys of a transaction must have the same hash tag. Nothing was applied", false}
 	notAnInteger        = &problem{422, "not-an-integer", "the value is not a decimal number. Nothing was applied", false}
@@ -52,13 +52,13 @@ var (
 	keyNotFound         = &problem{404, "key-not-found", "the key has no value", false}
 	routeNotFound       = &problem{404, "no-such-route", "there is no such path; keys are at /v1/kv/{key}", false}
 	noSuchPartition     = &problem{404, "no-such-partition", "the cluster has no such partition", false}
-	bodyTimeout         = &problem{408, "request-timeout", "the body arrived too slowly or not at all; send the request again. Nothing was applied", false}
+	bodyTimeout         = &problem{408, "request-timeout", "the body arrived too slowly or not at all; retry the request. Nothing was applied", false}
 	badBody             = &problem{400, "bad-body", "the body is incomplete or not valid chunked encoding; send the whole value. Nothing was applied", false}
 	lengthRequired      = &problem{411, "length-required", "the value has no length; send Content-Length, 0 for an empty value, or Transfer-Encoding: chunked. Nothing was applied", false}
 	preconditionFailed  = &problem{412, "precondition-failed", "the key's current state does not meet the condition; nothing was applied", false}
 	valueTooLarge       = &problem{413, "value-too-large", "the value is too large; nothing was applied", false}
-	answerTooLarge      = &problem{413, "answer-too-large", "the values do not fit into one response; read them one by one", false}
-	overloaded          = &problem{429, "overloaded", "this node has no memory left for the request; try again after Retry-After. Nothing was applied", true}
+	responseTooLarge    = &problem{413, "response-too-large", "the values do not fit into one response; read them one by one", false}
+	overloaded          = &problem{429, "overloaded", "this node has no memory left for the request; retry after Retry-After. Nothing was applied", true}
 	tooManyWatchers     = &problem{429, "too-many-watchers", "this node has as many watches as it may have, or your address has as many as are still free; use another node", true}
 	diskFailed          = &problem{500, "disk-failed", "the node cannot read or change its data directory", false}
 	unavailable         = &problem{503, "unavailable", "the request could not be served in time; it was not applied, and never will be", true}
@@ -104,9 +104,9 @@ func outcomeOf(status int) request.Outcome {
 	return request.OutcomeRejected
 }
 
-// refusal returns the problem in the form that nodes and coordinators share.
-func (p *problem) refusal() httpguard.Refusal {
-	return httpguard.Refusal{Status: p.status, Code: p.code, Detail: p.detail}
+// errorResponse returns the problem in the format that nodes and coordinators share.
+func (p *problem) errorResponse() httpguard.ErrorResponse {
+	return httpguard.ErrorResponse{Status: p.status, Code: p.code, Detail: p.detail}
 }
 
 // write sends the response.
@@ -114,7 +114,7 @@ func (p *problem) write(w http.ResponseWriter) {
 	if p.retryable {
 		w.Header()[headerRetryAfter] = oneSecond
 	}
-	p.refusal().Write(w)
+	p.errorResponse().Write(w)
 }
 
 // quoteInput quotes client input for an error message. quoteInput shortens the input and replaces

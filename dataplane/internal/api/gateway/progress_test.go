@@ -172,7 +172,7 @@ func TestReaderIsNotStoppedForSlowPrimary(t *testing.T) {
 		const value = 1 << 20
 		f.values["large"] = fakeValue{value: make([]byte, value), sequence: 1}
 		fetched := make(chan func(), 1)
-		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 			a := f.apply(&op)
 			if op.MaxValueSize > smallValueSize {
 				fetched <- func() { done(a, routing.Replied) }
@@ -182,7 +182,7 @@ func TestReaderIsNotStoppedForSlowPrimary(t *testing.T) {
 		}
 		g, c := servePipes(t, f, Limits{MaxValueBytes: value, RequestMemory: value, ResponseMemory: value})
 		fmt.Fprint(c, "GET /v1/kv/large HTTP/1.1\r\nHost: localhost\r\n\r\n")
-		answer := <-fetched
+		response := <-fetched
 		advance(2 * request.MinAge)
 		granted := make(chan bool)
 		go func() {
@@ -193,7 +193,7 @@ func TestReaderIsNotStoppedForSlowPrimary(t *testing.T) {
 			granted <- ok
 		}()
 		advance(2 * request.StopSlowInterval)
-		answer()
+		response()
 		advance(2 * request.StopSlowInterval)
 		r, err := http.ReadResponse(bufio.NewReader(c), nil)
 		if err != nil {

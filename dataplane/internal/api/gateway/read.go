@@ -19,7 +19,7 @@ type readRequest struct {
 	keyRequest
 	key       string
 	condition replica.Condition
-	isStale   bool // a replica may answer that is out of date
+	isStale   bool // a replica that is out of date may respond
 }
 
 func (g *Gateway) get(w http.ResponseWriter, r *http.Request) {
@@ -39,7 +39,7 @@ func (g *Gateway) get(w http.ResponseWriter, r *http.Request) {
 	req.fail(p)
 }
 
-// parseHeader parses the path, the query and the header fields, and judges the caller.
+// parseHeader parses the path, the query and the header fields, and authorizes the caller.
 func (req *readRequest) parseHeader() (q query, p *problem) {
 	if req.key, p = parseKey(req.r, kvPrefix); p != nil {
 		return q, p
@@ -59,7 +59,7 @@ func (req *readRequest) parseHeader() (q query, p *problem) {
 
 // read responds with the key's value, or returns a problem.
 func (req *readRequest) read() *problem {
-	var a replica.Answer
+	var a replica.Response
 	p := req.fetch(&a)
 	if p == nil {
 		p = req.respond(&a)
@@ -69,7 +69,7 @@ func (req *readRequest) read() *problem {
 }
 
 // count counts the read for the load of its key, after the response.
-func (req *readRequest) count(a *replica.Answer) {
+func (req *readRequest) count(a *replica.Response) {
 	size := 0
 	if req.outcome == request.OutcomeOK && req.r.Method != http.MethodHead {
 		size = len(a.Value)
@@ -77,9 +77,9 @@ func (req *readRequest) count(a *replica.Answer) {
 	activity.Count(req.gateway.requests.Activity, req.key, req.operation(true, size))
 }
 
-// fetch gets the answer of a replica. It reads a large value in two steps: the first step returns only the size.
+// fetch gets the response of a replica. It reads a large value in two steps: the first step returns only the size.
 // After memory is reserved for the value, the second step returns the value.
-func (req *readRequest) fetch(a *replica.Answer) *problem {
+func (req *readRequest) fetch(a *replica.Response) *problem {
 	f := req.gateway.requests.AcquireForwarder(0)
 	defer f.Finish()
 	f.KeyBuffer = append(f.KeyBuffer[:0], req.key...)
@@ -95,14 +95,14 @@ func (req *readRequest) fetch(a *replica.Answer) *problem {
 			return p
 		}
 		if !req.reserveResponse(a.OmittedSize) {
-			return cmp.Or(lostRight(req.r.Context()), overloaded)
+			return cmp.Or(lostPermission(req.r.Context()), overloaded)
 		}
 		op.MaxValueSize = a.OmittedSize
 	}
 }
 
-// fetchOnce asks this node's replica. If that replica cannot answer at once, fetchOnce asks the primary.
-func (req *readRequest) fetchOnce(f *request.Forwarder, a *replica.Answer) *problem {
+// fetchOnce asks this node's replica. If that replica cannot respond at once, fetchOnce asks the primary.
+func (req *readRequest) fetchOnce(f *request.Forwarder, a *replica.Response) *problem {
 	op := &f.Operations[0].Op
 	isLocal := false
 	if req.isStale {
@@ -115,21 +115,21 @@ func (req *readRequest) fetchOnce(f *request.Forwarder, a *replica.Answer) *prob
 		return nil
 	}
 	forwarded, p := req.forward(f)
-	if p = cmp.Or(lostRight(req.r.Context()), p); p == nil {
+	if p = cmp.Or(lostPermission(req.r.Context()), p); p == nil {
 		*a = *forwarded
 	}
 	return p
 }
 
-// needsValue reports whether the response needs a value that the answer has omitted for its size.
-func (req *readRequest) needsValue(a *replica.Answer) bool {
+// needsValue reports whether the response needs a value that the replica has omitted for its size.
+func (req *readRequest) needsValue(a *replica.Response) bool {
 	return a.OmittedSize > 0 && req.r.Method != http.MethodHead && readStatus(&req.condition, etagOf(a)) == http.StatusOK
 }
 
-// respond responds with the value of an answer, or with the result of the request's conditions.
-func (req *readRequest) respond(a *replica.Answer) *problem {
+// respond responds with the value from the replica, or with the result of the request's conditions.
+func (req *readRequest) respond(a *replica.Response) *problem {
 	if a.Outcome != replica.Found {
-		return req.answerProblem(a)
+		return req.responseProblem(a)
 	}
 	req.countServed()
 	tag := etagOf(a)
@@ -139,7 +139,7 @@ func (req *readRequest) respond(a *replica.Answer) *problem {
 	}
 	h := req.setHeaders(a)
 	h[headerETag] = []string{tag.String()}
-	if req.method != request.MethodWait { // a cache may keep a value and ask whether its ETag holds, but must not answer a wait
+	if req.method != request.MethodWait { // a cache may keep a value and ask whether its ETag holds, but must not serve a wait
 		h[headerCacheControl] = noCache
 	}
 	if status == http.StatusNotModified {
@@ -154,7 +154,7 @@ func (req *readRequest) respond(a *replica.Answer) *problem {
 		return nil
 	}
 	if req.memory != nil {
-		defer req.stopWithRight(readRight(req.key))()
+		defer req.stopWhenDenied(readPermission(req.key))()
 	}
 	req.writeBody(a.Value)
 	return nil
@@ -162,7 +162,7 @@ func (req *readRequest) respond(a *replica.Answer) *problem {
 
 // setValueHeaders sets the headers that describe a value. Holdfast-Content-Encoding tells clients that the value
 // was stored encoded, and that no proxy has encoded it.
-func (req *readRequest) setValueHeaders(h http.Header, a *replica.Answer) {
+func (req *readRequest) setValueHeaders(h http.Header, a *replica.Response) {
 	// For short responses net/http sets the length. A ninth header would make the map grow.
 	if size := max(len(a.Value), a.OmittedSize); size > autoLengthSize || req.r.Method == http.MethodHead || req.w.isHTTP2 {
 		h[headerContentLength] = []string{formatLength(size)}

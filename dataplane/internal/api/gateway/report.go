@@ -12,10 +12,10 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 )
 
-// getReport returns the node's own figures, and the parts that the parameter "with" names.
+// getReport returns the node's own stats, and the parts that the parameter "with" names.
 func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
-	report := status.Report{Node: g.backend.Self(), Figures: g.figures()}
+	report := status.Report{Node: g.backend.Self(), Stats: g.stats()}
 	run, step, _ := strings.Cut(cmp.Or(query.Get("from"), ".0"), ".")
 	from, err := strconv.ParseInt(step, 10, 64)
 	if err != nil {
@@ -40,10 +40,10 @@ func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, report)
 }
 
-// FaultFigures returns only the figures that show faults: of connections, certificates and hot keys. Each heartbeat
+// HealthStats returns only the stats that lead to findings: of connections, certificates and hot keys. Each heartbeat
 // asks for them. Reading all counters that often would take 1 % of the time of a node with 2,000 requests a second.
-func (g *Gateway) FaultFigures() status.Figures {
-	f := status.Figures{RefusedConnections: g.requests.Activity.RefusedConnections(g.requests.Metrics.RefusedConnections()), HotPartition: g.requests.Activity.HotPartition()}
+func (g *Gateway) HealthStats() status.Stats {
+	f := status.Stats{RejectedConnections: g.requests.Activity.RejectedConnections(g.requests.Metrics.RejectedConnections()), HotPartition: g.requests.Activity.HotPartition()}
 	f.Connections = g.requests.Slots.Open()
 	f.MaxConnections = g.requests.Slots.Limit()
 	if g.certificates != nil {
@@ -52,9 +52,9 @@ func (g *Gateway) FaultFigures() status.Figures {
 	return f
 }
 
-// figures returns all current figures. It does not wait for the disk.
-func (g *Gateway) figures() status.Figures {
-	f := g.FaultFigures()
+// stats returns all current stats. It does not wait for the disk.
+func (g *Gateway) stats() status.Stats {
+	f := g.HealthStats()
 	f.Started = g.requests.Activity.Started().UTC().Truncate(time.Millisecond)
 	f.Version = g.version
 	f.Requests = status.Round(g.requests.Activity.RequestRate())

@@ -32,7 +32,7 @@ func (n *testNode) report(t *testing.T, query string) status.Report {
 	return reportOf(t, n.do("GET", "/v1/report"+query, ""))
 }
 
-func TestReportHasFigures(t *testing.T) {
+func TestReportHasStats(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		started := time.Now()
@@ -42,11 +42,11 @@ func TestReportHasFigures(t *testing.T) {
 		}
 		<-time.After(4 * time.Second)
 		r := n.report(t, "")
-		want := status.Figures{
-			Started: started.UTC(), Version: "1.2", Requests: 5, DiskUsed: 30, DiskTotal: 100, MemoryUsed: r.Figures.MemoryUsed, MemoryLimit: r.Figures.MemoryLimit,
+		want := status.Stats{
+			Started: started.UTC(), Version: "1.2", Requests: 5, DiskUsed: 30, DiskTotal: 100, MemoryUsed: r.Stats.MemoryUsed, MemoryLimit: r.Stats.MemoryLimit,
 			Connections: 1, MaxConnections: 50, CertificateExpires: started.Add(time.Hour).UTC(),
 		}
-		if r != (status.Report{Node: "n4", Figures: want}) || want.MemoryUsed < 1<<20 {
+		if r != (status.Report{Node: "n4", Stats: want}) || want.MemoryUsed < 1<<20 {
 			t.Errorf("got %+v, want %+v", r, want)
 		}
 		for _, query := range []string{"?with=all", "?with=load,load", "?with=traffic&from=7"} {
@@ -61,7 +61,7 @@ func TestReportIsServedBeyondLimitOfConnections(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{MaxConnections: 2})
 		n.dial(t)
 		n.do("PUT", "/v1/kv/a", "v").want(t, 429, "too-many-connections")
-		if f := n.report(t, "").Figures; f.Connections != 1 || f.RefusedConnections != 2 {
+		if f := n.report(t, "").Stats; f.Connections != 1 || f.RejectedConnections != 2 {
 			t.Errorf("got %+v, want 1 connection, and 2 beyond the limit", f)
 		}
 	})
@@ -71,8 +71,8 @@ func TestWhatCountsAsRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n4")
-		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
-			a := replica.Answer{Partition: op.Partition, Epoch: op.Epoch, Outcome: replica.DiskFull}
+		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
+			a := replica.Response{Partition: op.Partition, Epoch: op.Epoch, Outcome: replica.DiskFull}
 			switch {
 			case op.Transaction != nil && op.Transaction.IsReadOnly():
 				read := []transaction.OperationResult{{Existed: true, Value: &transaction.Value{Sequence: 1, Data: []byte("1234")}}}
@@ -137,7 +137,7 @@ func TestHotKeyIsReportedAndExported(t *testing.T) {
 			readResponse(t, c)
 		}
 		<-time.After(status.TrafficStep)
-		hot := n.report(t, "").Figures.HotPartition
+		hot := n.report(t, "").Stats.HotPartition
 		if hot == nil || hot.Partition != partition.OfString("hot", len(n.Map().Partitions)) {
 			t.Fatalf("got %+v, want the partition of the key", hot)
 		}
@@ -147,7 +147,7 @@ func TestHotKeyIsReportedAndExported(t *testing.T) {
 	})
 }
 
-func TestNamesOfHotKeysNeedRightToList(t *testing.T) {
+func TestNamesOfHotKeysNeedPermissionToList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := protect(t)
@@ -156,7 +156,7 @@ func TestNamesOfHotKeysNeedRightToList(t *testing.T) {
 		for _, key := range []string{"a/secret", "a/secret", "b/secret%ff"} {
 			n.as("all", "GET", "/v1/kv/"+key, "").want(t, 404, "")
 		}
-		n.as("none", "GET", "/v1/kv/refused", "").want(t, 403, "")
+		n.as("none", "GET", "/v1/kv/denied", "").want(t, 403, "")
 		for role, want := range map[string][]string{"view": {"", ""}, "lister": {"a/secret", ""}} {
 			r := n.as(role, "GET", "/v1/report?with=hot-keys", "")
 			var names []string

@@ -94,7 +94,7 @@ func (e *exchange) awaitMap() (*partition.Map, *problem) {
 		began := time.Now()
 		_ = backend.WaitMap(ctx, 0) // a map may arrive in the same moment as an error
 		e.mapWait = time.Since(began)
-		if p := lostRight(ctx); p != nil {
+		if p := lostPermission(ctx); p != nil {
 			return nil, p
 		}
 	}
@@ -158,8 +158,8 @@ func (req *keyRequest) awaitPartition(key string) *problem {
 }
 
 // forward sends the forwarder's only operation to the nodes that can serve it, until there is a verdict. The
-// forwarder owns the answer.
-func (req *keyRequest) forward(f *request.Forwarder) (*replica.Answer, *problem) {
+// forwarder owns the response.
+func (req *keyRequest) forward(f *request.Forwarder) (*replica.Response, *problem) {
 	g := req.gateway
 	ctx := req.r.Context()
 	o := &f.Operations[0]
@@ -175,13 +175,13 @@ func (req *keyRequest) forward(f *request.Forwarder) (*replica.Answer, *problem)
 	f.Run(ctx, now)
 	g.requests.Metrics.CountRetries(o)
 	req.route = g.requests.RouteOf(o)
-	if ctx.Err() != nil && lostRight(ctx) == nil {
+	if ctx.Err() != nil && lostPermission(ctx) == nil {
 		g.metrics.disconnects.Inc()
 	}
-	if o.Decision.Verdict != routing.Answered {
+	if o.Decision.Verdict != routing.Responded {
 		return nil, req.verdictProblem(o)
 	}
-	return &o.Decision.Answer, nil
+	return &o.Decision.Response, nil
 }
 
 // operation describes an operation of the request, for the load of its key.
@@ -189,19 +189,19 @@ func (req *keyRequest) operation(isRead bool, valueBytes int) activity.Operation
 	return activity.Operation{Partition: req.partition.id, Partitions: req.partition.count, IsRead: isRead, ValueBytes: valueBytes, From: req.r.RemoteAddr}
 }
 
-// countServed counts a request whose response has a replica's answer.
+// countServed counts a request that a replica has responded to.
 func (req *keyRequest) countServed() { req.gateway.requests.Metrics.CountServed(req.route) }
 
 // fail responds with a problem and the headers of a response for a key, unless p is nil.
 func (req *keyRequest) fail(p *problem) {
 	if p != nil {
-		req.setHeaders(&replica.Answer{})
+		req.setHeaders(&replica.Response{})
 		req.exchange.fail(p)
 	}
 }
 
 // setHeaders sets the headers of every response for a key.
-func (req *keyRequest) setHeaders(a *replica.Answer) http.Header {
+func (req *keyRequest) setHeaders(a *replica.Response) http.Header {
 	h := req.w.Header()
 	h[headerCacheControl] = noStore
 	req.setConnection()
@@ -215,8 +215,8 @@ func (req *keyRequest) setHeaders(a *replica.Answer) http.Header {
 	return h
 }
 
-// etagOf returns the ETag of the value that an answer is about.
-func etagOf(a *replica.Answer) entry.ETag {
+// etagOf returns the ETag of the value that a response is about.
+func etagOf(a *replica.Response) entry.ETag {
 	return entry.ETag{Lineage: a.Lineage, Sequence: a.Result.Sequence}
 }
 

@@ -20,7 +20,7 @@ var (
 )
 
 // responseWriter owns the write deadline of a response. net/http does not extend a deadline that has passed.
-// So there is no deadline between writes, and a deadline that has passed fails the response for good.
+// So there is no deadline between writes, and a deadline that has passed fails the response permanently.
 //
 // A short request keeps the deadline of http.Server.WriteTimeout instead: to clear that deadline and to set
 // others takes 6 % of the instructions of a GET. So a handler for keys calls expectWait before it waits.

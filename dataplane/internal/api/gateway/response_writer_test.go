@@ -118,7 +118,7 @@ func TestPassedDeadlineFailsResponse(t *testing.T) {
 }
 
 // The time in which the node itself waits does not count against a body. Over HTTP/2, a read deadline that has
-// passed ends the body for good.
+// passed ends the body permanently.
 func TestReadDeadlineDoesNotPassWhileNodeWaits(t *testing.T) {
 	t.Parallel()
 	const value, limit = 1 << 20, 100 * time.Millisecond // the value is larger than the window of a stream

@@ -39,7 +39,7 @@ func TestRestoreKeepsOtherClientsOut(t *testing.T) {
 		n.as("write", "PUT", "/v1/kv/a/k", "", headerRestore, "b").want(t, 403, "permission-denied")
 		send("all", `{"op":"remember","key":"k","ttl":"1m","value_base64":"AAAA"}`, headerRestore, "b").want(t, 400, "")
 		if n.attempts() != 0 {
-			t.Errorf("%d refused operations were sent", n.attempts())
+			t.Errorf("%d rejected operations were sent", n.attempts())
 		}
 		send("all", put, headerRestore, "b").want(t, 200, "")
 	})
@@ -85,14 +85,14 @@ func TestWriteCrossesNeitherEndOfRestore(t *testing.T) {
 					next.Partitions[i].Lineage++
 				}
 				f.setMap(old)
-				f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+				f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 					if op.Epoch != 1 {
 						t.Errorf("%s, node gets the map: %v: got an attempt in epoch %d", name, getsMap, op.Epoch)
 					}
 					if getsMap {
 						f.setMap(next)
 					}
-					done(replica.Answer{Outcome: replica.NotPrimary, Epoch: 2, Configuration: &next.Partitions[op.Partition]}, routing.Replied)
+					done(replica.Response{Outcome: replica.NotPrimary, Epoch: 2, Configuration: &next.Partitions[op.Partition]}, routing.Replied)
 				}
 				got := serve(t, f, Limits{}).do(c.method, c.path, batch, append(c.headers, "Content-Type", jsonHeader)...)
 				if f.attempts() == 0 || !strings.Contains(string(got.body), `"status":503`) {

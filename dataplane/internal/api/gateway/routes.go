@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// addRoutes adds the routes that docs/reference/http-api.md describes, each with the right that it requires.
+// addRoutes adds the routes that docs/reference/http-api.md describes, each with the permission that it requires.
 func (g *Gateway) addRoutes(o Options) {
 	g.router = chi.NewRouter()
 	routes := g.authorizer.Routes(g.router, g.otherPaths(o.HTTPClient))
@@ -42,7 +42,7 @@ func (g *Gateway) addRoutes(o Options) {
 	routes.Add("GET /v1/locate/*", httpaccess.Identified, g.getLocation)
 	routes.Add("GET /v1/caller", httpaccess.Identified, g.authorizer.ServeCaller)
 	routes.Add("GET /v1/report", httpaccess.CanView, g.getReport)
-	routes.Add("GET /v1/access-table", httpaccess.CanAdmin, func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, g.requests.AccessTable()) })
+	routes.Add("GET /v1/rbac-policy", httpaccess.CanAdmin, func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, g.requests.RBACPolicy()) })
 
 	routes.Add("GET /livez", httpaccess.Public, g.livez)
 	routes.Add("GET /startupz", httpaccess.Public, g.startupz)

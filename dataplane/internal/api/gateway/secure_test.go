@@ -21,7 +21,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/ca"
 	"github.com/holdfast-io/holdfast/transport/memnet"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
@@ -33,7 +33,7 @@ type secureNode struct {
 	addr   string
 }
 
-func openCertificates(t *testing.T, a *authority.Authority, role certs.Role, name string) *certs.Store {
+func openCertificates(t *testing.T, a *ca.CA, role certs.Role, name string) *certs.Store {
 	t.Helper()
 	dir := t.TempDir()
 	if _, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: role, Name: name}, nil, time.Hour, false); err != nil {
@@ -49,7 +49,7 @@ func openCertificates(t *testing.T, a *authority.Authority, role certs.Role, nam
 
 func serveSecure(t *testing.T, f *fakeBackend, limits Limits, configure ...func(*testOptions)) *secureNode {
 	t.Helper()
-	a, err := authority.New("shop", time.Hour)
+	a, err := ca.New("shop", time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +88,7 @@ func (n *secureNode) http2Client(t *testing.T) *http.Client {
 	return &http.Client{Transport: transport}
 }
 
-// Requests at the same time on one connection each get their own answer, and have the rights of their own
+// Requests at the same time on one connection each get their own response, and have the permissions of their own
 // token.
 func TestConcurrentStreams(t *testing.T) {
 	t.Parallel()
@@ -183,7 +183,7 @@ func TestStalledBodyOverTLS(t *testing.T) {
 	})
 }
 
-// A request with an unknown expectation is refused, over both versions.
+// A request with an unknown expectation is rejected, over both versions.
 func TestUnknownExpectation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -207,18 +207,18 @@ func TestDisconnectOverTLS(t *testing.T) {
 	f := newFakeBackend("n4")
 	f.overTCP = true
 	sent := make(chan func(), 1)
-	f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+	f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 		sent <- func() { done(f.apply(&op), routing.Replied) }
 	}
 	n := serveSecure(t, f, Limits{})
 	left := n.dialTLS(t)
 	fmt.Fprint(left, "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nv")
-	answer := <-sent
+	response := <-sent
 	left.Close()
 	waittest.Within(t, soon, "the disconnect is noticed", func() bool {
 		return strings.Contains(string(n.metricsText(t)), "holdfast_gateway_client_disconnects_total 1\n")
 	})
-	answer()
+	response()
 }
 
 func (n *secureNode) metricsText(t *testing.T) []byte {
@@ -251,7 +251,7 @@ type revokedAdmin struct{}
 
 func (revokedAdmin) Revoked(p *certs.Peer) bool { return p.Subject == "client/admin" }
 
-// Every request judges the client's certificate again. Soon the connection ends too.
+// Every request verifies the client's certificate again. Soon the connection closes too.
 func TestRevokedClient(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -259,13 +259,13 @@ func TestRevokedClient(t *testing.T) {
 		idle := n.dialTLS(t)
 		n.do("PUT", "/v1/kv/a", "v").want(t, 201, "")
 		n.gateway.certificates.SetRevocations(revokedAdmin{})
-		if r := n.do("GET", "/v1/kv/a", ""); r.StatusCode != 0 { // the status is 0 if the connection has just ended
-			r.want(t, 401, "certificate-refused")
+		if r := n.do("GET", "/v1/kv/a", ""); r.StatusCode != 0 { // the status is 0 if the connection has just closed
+			r.want(t, 401, "certificate-rejected")
 		}
 		began := time.Now()
 		idle.SetReadDeadline(began.Add(10 * time.Second))
 		if _, err := idle.Read(make([]byte, 1)); err == nil || errors.Is(err, net.ErrClosed) || time.Since(began) > 2*time.Second {
-			t.Errorf("idle connection: got %v after %v, want its end within 2s", err, time.Since(began))
+			t.Errorf("idle connection: got %v after %v, want it closed within 2s", err, time.Since(began))
 		}
 		if resp, err := n.testNode.client.Get(n.url + "/v1/kv/a"); err == nil {
 			resp.Body.Close()

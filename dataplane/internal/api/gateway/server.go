@@ -71,7 +71,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer response.finish() // a response after a panic needs a deadline too
 	s.gateway.serveHTTP(response, r)
 	// A client that has closed only its sending side could still read what the cancelled handler has written.
-	// A refusal is sent anyway, because a body that arrives too slowly also cancels its request.
+	// A rejection is sent anyway, because a body that arrives too slowly also cancels its request.
 	isCancelled := r.Context().Err() != nil && s.handlers.Err() == nil
 	if isCancelled && !response.isHTTP2 && response.status/100 != 4 {
 		panic(http.ErrAbortHandler)
@@ -128,7 +128,7 @@ func (g *Gateway) Serve(l net.Listener) error {
 }
 
 // Shutdown ends all watches, and stops accepting connections. Open connections may begin a request for 250 ms more.
-// Then Shutdown waits for all requests in progress. If ctx ends first, it returns an error. Call Close in any case.
+// Then Shutdown waits for all requests in progress. If ctx is done first, it returns an error. Call Close in any case.
 func (g *Gateway) Shutdown(ctx context.Context) error {
 	g.watches.endAll(endLeaving)
 	if p := g.server.port.Load(); p != nil {
@@ -168,13 +168,13 @@ func (g *Gateway) Close() error {
 func (g *Gateway) serveHTTP(w *responseWriter, r *http.Request) {
 	defer httpguard.LogPanic(g.log, r)
 	g.setCommonHeaders(w, r)
-	if refusal := cmp.Or(g.guard.CheckHost(r.Host), httpguard.CheckCertificate(w, r), httpguard.CheckOrigin(r)); refusal != nil {
-		g.authorizer.NoteRefusal(r, refusal)
-		refusal.Write(w)
+	if rejection := cmp.Or(g.guard.CheckHost(r.Host), httpguard.CheckCertificate(w, r), httpguard.CheckOrigin(r)); rejection != nil {
+		g.authorizer.NoteDenial(r, rejection)
+		rejection.Write(w)
 		return
 	}
-	if refusal := httpguard.CheckExpectation(r); refusal != nil {
-		refusal.Write(w)
+	if rejection := httpguard.CheckExpectation(r); rejection != nil {
+		rejection.Write(w)
 		return
 	}
 	httpguard.Admit(w, r, func() {

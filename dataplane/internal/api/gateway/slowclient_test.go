@@ -48,7 +48,7 @@ func TestBodyDeadlineEndsWithBody(t *testing.T) {
 		const stall = 100 * time.Millisecond
 		for name, size := range map[string]int{"small": 100, "large": 100 << 10} {
 			f := newFakeBackend("n4")
-			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 				time.AfterFunc(4*stall, func() { done(f.apply(&op), routing.Replied) })
 			}
 			n := serve(t, f, Limits{BodyStallTimeout: stall})
@@ -65,7 +65,7 @@ func TestTimeoutsDoNotEndWaitingRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 100 * time.Millisecond
 		f := newFakeBackend("n4")
-		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 			time.AfterFunc(4*limit, func() { done(f.apply(&op), routing.Replied) })
 		}
 		n := serveSecure(t, f, Limits{ReadHeaderTimeout: limit, BodyStallTimeout: limit, WriteStallTimeout: limit})
@@ -104,14 +104,14 @@ func TestCloseWaitsForRequestInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n4")
 		sent := make(chan func(), 1)
-		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 			sent <- func() { done(f.apply(&op), routing.Replied) }
 		}
 		n := serve(t, f, Limits{})
 		unused := n.dial(t)
 		used := n.dial(t)
 		fmt.Fprint(used, "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nv")
-		answer := <-sent
+		response := <-sent
 		closed := make(chan error, 1)
 		go func() { closed <- n.gateway.Close() }()
 		unused.SetReadDeadline(time.Now().Add(shutdownGrace / 2))
@@ -119,7 +119,7 @@ func TestCloseWaitsForRequestInFlight(t *testing.T) {
 			t.Errorf("unused connection: got %v, want it closed", err)
 		}
 		synctest.Wait()
-		answer()
+		response()
 		if r, body := readResponse(t, used); r.StatusCode != 201 {
 			t.Errorf("request in progress: got %d %s, want 201", r.StatusCode, body)
 		}
@@ -154,7 +154,7 @@ func TestHalfClosedClientGetsNoResponse(t *testing.T) {
 	t.Parallel()
 	f := newFakeBackend("n4")
 	sent := make(chan func(), 1)
-	f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+	f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 		sent <- func() { done(f.apply(&op), routing.Replied) }
 	}
 	f.overTCP = true
@@ -162,8 +162,8 @@ func TestHalfClosedClientGetsNoResponse(t *testing.T) {
 	c := n.dial(t)
 	io.WriteString(c, "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nv")
 	c.(*net.TCPConn).CloseWrite()
-	answer := <-sent
-	defer answer()
+	response := <-sent
+	defer response()
 	c.SetReadDeadline(time.Now().Add(time.Minute))
 	if got, err := io.ReadAll(c); len(got) > 0 || err != nil {
 		t.Errorf("got %q, %v, want a closed connection", got, err)

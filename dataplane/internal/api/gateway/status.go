@@ -10,7 +10,7 @@ import (
 // leaderSilence is how long a node believes in a leader without a keepalive. Keepalives come four times a second.
 const leaderSilence = 2 * time.Second
 
-// newGatherer returns the part that answers /v1/status.
+// newGatherer returns the part that serves /v1/status.
 func (g *Gateway) newGatherer(o Options) *status.Gatherer {
 	return status.NewGatherer(status.Config{
 		Self: string(g.backend.Self()), Client: o.HTTPClient, Certificates: g.certificates, Authorizer: g.authorizer,

@@ -32,7 +32,7 @@ type CompactionStatus struct {
 	Running     bool   `json:"running"`
 	Files       int    `json:"files"`        // counts the files that are compacted so far
 	Candidates  int    `json:"candidates"`   // counts the files with enough free space to be compacted
-	Skipped     int    `json:"skipped"`      // counts the files that failed, or for which the disk had no room
+	Skipped     int    `json:"skipped"`      // counts the files that failed, or for which the disk had no space
 	BytesBefore int64  `json:"bytes_before"` // the compacted files had this size before
 	BytesAfter  int64  `json:"bytes_after"`  // the compacted files have this size now
 	Reclaimable int64  `json:"reclaimable"`  // a compaction would free about this many bytes now
@@ -73,7 +73,7 @@ func quarantineHandler(list func() ([]QuarantinedFile, error)) http.HandlerFunc 
 	}
 }
 
-// localOnly refuses requests that do not come from this machine.
+// localOnly denies requests that do not come from this machine.
 func localOnly(handler http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if !httpguard.IsLocal(r) {

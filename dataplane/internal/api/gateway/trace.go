@@ -25,7 +25,7 @@ type phase uint8
 const (
 	phaseBody    phase = iota // the node receives the request
 	phaseWait                 // the request waits for a primary, or for its next attempt
-	phaseAttempt              // the request waits for the primary's answer
+	phaseAttempt              // the request waits for the primary's response
 	phaseCount
 )
 
@@ -62,7 +62,7 @@ func (t *trace) StartAttempt(to partition.NodeID, c *partition.Configuration) {
 }
 
 // setHeaders sets Holdfast-Route and Server-Timing.
-func (t *trace) setHeaders(h http.Header, self partition.NodeID, role []string, a *replica.Answer) {
+func (t *trace) setHeaders(h http.Header, self partition.NodeID, role []string, a *replica.Response) {
 	if t == nil {
 		return
 	}
@@ -75,7 +75,7 @@ func (t *trace) setHeaders(h http.Header, self partition.NodeID, role []string, 
 
 // routeText returns the nodes that received, served and stored the request, as in
 // "n4 > n2 (primary) > n1, n3".
-func (t *trace) routeText(self partition.NodeID, role []string, a *replica.Answer) string {
+func (t *trace) routeText(self partition.NodeID, role []string, a *replica.Response) string {
 	text := fmt.Sprintf("%s > %s (primary)", self, t.target)
 	if t.attempts == 0 || t.target == self {
 		text = fmt.Sprintf("%s (%s)", self, role[0])

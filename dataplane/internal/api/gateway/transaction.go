@@ -60,13 +60,13 @@ func (req *transactionRequest) serve() (p *problem) {
 	return req.run()
 }
 
-// authorize judges the caller.
+// authorize checks the caller's permissions.
 func (req *transactionRequest) authorize() *problem {
 	if req.gateway.authorizer == nil {
 		return nil
 	}
 	s := req.session()
-	if p := denied(s.Check(transactionRight(req.transaction))); p != nil {
+	if p := denied(s.Check(transactionPermission(req.transaction))); p != nil {
 		return p
 	}
 	for key := range req.transaction.Keys {
@@ -88,7 +88,7 @@ func (req *transactionRequest) run() *problem {
 	}
 	req.trace.endPhase(phaseBody)
 	for {
-		a, p := req.forward(f) // each round has a new ID: the primary may refuse first attempts of the last ID (Q4)
+		a, p := req.forward(f) // each round has a new ID: the primary may reject first attempts of the last ID (Q4)
 		switch {
 		case p != nil:
 			req.countOperations(req.transaction.Then, nil)
@@ -123,19 +123,19 @@ func (req *transactionRequest) fill(op *replica.Operation) *problem {
 }
 
 // respond responds with the result of the transaction, or returns a problem.
-func (req *transactionRequest) respond(a *replica.Answer) *problem {
+func (req *transactionRequest) respond(a *replica.Response) *problem {
 	encoded := a.Value
 	if a.Outcome == replica.Done {
 		encoded = []byte(a.Result.Details)
 	} else if a.Outcome != replica.Decided {
 		req.countOperations(req.transaction.Then, nil)
-		return req.answerProblem(a)
+		return req.responseProblem(a)
 	}
 	req.countServed()
 	result, err := transaction.DecodeResult(encoded)
 	if err != nil {
 		p := unavailable
-		if a.Outcome == replica.Done { // the transaction has written, so the client must not simply repeat it
+		if a.Outcome == replica.Done { // the transaction has written, so the client must not simply retry it
 			p = outcomeUnknown
 		}
 		return p.with("the primary sent a result that this node does not understand; run the same version of holdfast everywhere")
@@ -150,11 +150,11 @@ func (req *transactionRequest) respond(a *replica.Answer) *problem {
 	if len(branch) == 0 && result.FailedCheck >= 0 && result.FailedCheck < len(req.transaction.Checks) { // clients may compete for the check's key
 		activity.Count(req.gateway.requests.Activity, req.transaction.Checks[result.FailedCheck].Key, req.operation(true, 0))
 	}
-	if result.Refusal != transaction.NotRefused {
-		return refusalProblem(result, branch, fmt.Sprintf("%s[%d]", name, result.Refused))
+	if result.Rejection != transaction.NotRejected {
+		return rejectionProblem(result, branch, fmt.Sprintf("%s[%d]", name, result.Rejected))
 	}
 	req.setHeaders(a)
-	defer req.stopWithRight(transactionRight(req.transaction))()
+	defer req.stopWhenDenied(transactionPermission(req.transaction))()
 	req.respondJSON(req.response(a, result, branch))
 	return nil
 }
@@ -171,7 +171,7 @@ func (req *transactionRequest) countOperations(branch []transaction.Op, results 
 }
 
 // response returns the JSON of a result. branch has the operations that have run.
-func (req *transactionRequest) response(a *replica.Answer, result *transaction.Result, branch []transaction.Op) transactionResponse {
+func (req *transactionRequest) response(a *replica.Response, result *transaction.Result, branch []transaction.Op) transactionResponse {
 	succeeded := result.FailedCheck < 0
 	out := transactionResponse{Succeeded: succeeded, Results: make([]operationResult, len(result.Operations))}
 	if !succeeded {
@@ -195,26 +195,26 @@ func (req *transactionRequest) response(a *replica.Answer, result *transaction.R
 	return out
 }
 
-// refusalProblem returns the problem for the operation that the primary has refused. name says where it stands.
-func refusalProblem(result *transaction.Result, branch []transaction.Op, name string) *problem {
+// rejectionProblem returns the problem for the operation that the primary has rejected. name says where it stands.
+func rejectionProblem(result *transaction.Result, branch []transaction.Op, name string) *problem {
 	switch {
-	case result.Refusal == transaction.NotAnInteger:
+	case result.Rejection == transaction.NotAnInteger:
 		return notAnInteger.with(name + " increments a value that is not a decimal number of 64 bits. Nothing was applied")
-	case result.Refusal == transaction.Overflow:
+	case result.Rejection == transaction.Overflow:
 		return integerOverflow.with(name + " has a sum that does not fit into 64 bits. Nothing was applied")
 	case transaction.Writes(branch):
 		return valueTooLarge.with(name + " makes the transaction too large: a touch writes the value again, and all values together may have " + strconv.Itoa(transaction.MaxBytes) + " bytes. Nothing was applied")
 	default:
-		return answerTooLarge.with(name + " makes the response too large; all values together may have " + strconv.Itoa(transaction.MaxBytes) + " bytes")
+		return responseTooLarge.with(name + " makes the response too large; all values together may have " + strconv.Itoa(transaction.MaxBytes) + " bytes")
 	}
 }
 
-func transactionValue(a *replica.Answer, v *transaction.Value) operationResult {
+func transactionValue(a *replica.Response, v *transaction.Value) operationResult {
 	return valueResult(entry.ETag{Lineage: a.Lineage, Sequence: v.Sequence}, v.Format, v.ExpiresIn, v.Data)
 }
 
 // transactionResult returns the JSON of an operation's result.
-func transactionResult(a *replica.Answer, o *transaction.Op, r *transaction.OperationResult) (out operationResult) {
+func transactionResult(a *replica.Response, o *transaction.Op, r *transaction.OperationResult) (out operationResult) {
 	switch o.Action {
 	case transaction.Get:
 		if r.Value != nil {

@@ -15,11 +15,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// serveTransactions serves a gateway whose backend gives one answer to all operations. got has the last.
-func serveTransactions(t *testing.T, a replica.Answer) (n *testNode, got *replica.Operation) {
+// serveTransactions serves a gateway whose backend gives one response to all operations. got has the last.
+func serveTransactions(t *testing.T, a replica.Response) (n *testNode, got *replica.Operation) {
 	f := newFakeBackend("n4")
 	got = new(replica.Operation)
-	f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+	f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 		*got = op
 		a := a
 		a.Epoch = op.Epoch
@@ -35,7 +35,7 @@ func TestTransactionOperation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		details := (&transaction.Result{FailedCheck: -1, Operations: []transaction.OperationResult{{Existed: true}, {Existed: true, Sum: 43}, {}, {}}}).Encode()
-		n, got := serveTransactions(t, replica.Answer{Outcome: replica.Done, Result: entry.Result{Sequence: 7, Details: string(details)}})
+		n, got := serveTransactions(t, replica.Response{Outcome: replica.Done, Result: entry.Result{Sequence: 7, Details: string(details)}})
 		r := n.post("/v1/txn", `{"checks":[{"key":"{a}1","value":""},{"key":"{a}2","etag":"\"0badcafe-17\""}],
 		"then":[{"op":"put","key":"{a}1","value":"x","ttl":"1m"},{"op":"increment","key":"{a}2","delta":-9223372036854775808},
 			{"op":"touch","key":"{a}3","ttl":"none"},{"op":"delete","key":"{a}4"}]}`, "Idempotency-Key", "once").want(t, 200, "")
@@ -73,12 +73,12 @@ func TestTransactionResults(t *testing.T) {
 			{`{"checks":[{"key":"k","absent":true}],"return_current":true}`, transaction.Result{FailedCheck: 0, Current: &transaction.Value{Sequence: 3, Data: []byte("x")}}, 200, `{"succeeded":false,"failed_check":0,"current":{"existed":true,"etag":`},
 			{`{"checks":[{"key":"k","exists":true}],"return_current":true}`, transaction.Result{FailedCheck: 0}, 200, `{"succeeded":false,"failed_check":0,"current":{"existed":false},"results":[]}`},
 			{`{"then":[{"op":"get","key":"k"}]}`, transaction.Result{FailedCheck: -1, Operations: []transaction.OperationResult{{Existed: true, Value: large}}}, 200, `vvvv"}]}`},
-			{`{"then":[{"op":"increment","key":"k","delta":1}]}`, transaction.Result{FailedCheck: -1, Refusal: transaction.NotAnInteger}, 422, `"code":"not-an-integer"`},
-			{`{"then":[{"op":"increment","key":"k","delta":1}]}`, transaction.Result{FailedCheck: -1, Refusal: transaction.Overflow}, 422, `"code":"integer-overflow"`},
-			{`{"then":[{"op":"get","key":"k"}]}`, transaction.Result{FailedCheck: -1, Refusal: transaction.TooLarge}, 413, `"code":"answer-too-large"`},
-			{`{"then":[{"op":"touch","key":"k","ttl":"1s"}]}`, transaction.Result{FailedCheck: -1, Refusal: transaction.TooLarge}, 413, `"code":"value-too-large"`},
+			{`{"then":[{"op":"increment","key":"k","delta":1}]}`, transaction.Result{FailedCheck: -1, Rejection: transaction.NotAnInteger}, 422, `"code":"not-an-integer"`},
+			{`{"then":[{"op":"increment","key":"k","delta":1}]}`, transaction.Result{FailedCheck: -1, Rejection: transaction.Overflow}, 422, `"code":"integer-overflow"`},
+			{`{"then":[{"op":"get","key":"k"}]}`, transaction.Result{FailedCheck: -1, Rejection: transaction.TooLarge}, 413, `"code":"response-too-large"`},
+			{`{"then":[{"op":"touch","key":"k","ttl":"1s"}]}`, transaction.Result{FailedCheck: -1, Rejection: transaction.TooLarge}, 413, `"code":"value-too-large"`},
 		} {
-			n, _ := serveTransactions(t, replica.Answer{Outcome: replica.Decided, Value: test.result.Encode()})
+			n, _ := serveTransactions(t, replica.Response{Outcome: replica.Decided, Value: test.result.Encode()})
 			if r := n.post("/v1/txn", test.body).want(t, test.status, ""); !strings.Contains(string(r.body), test.want) {
 				t.Errorf("%s: got %.200s, want %s", test.body, r.body, test.want)
 			}
@@ -91,7 +91,7 @@ func TestReadOnlyTransactionIsARead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n4")
-		f.send = func(partition.NodeID, replica.Operation, func(replica.Answer, routing.Delivery)) {}
+		f.send = func(partition.NodeID, replica.Operation, func(replica.Response, routing.Delivery)) {}
 		n := serve(t, f, Limits{})
 		n.post("/v1/txn?timeout=20ms", `{"then":[{"op":"get","key":"k"}]}`).want(t, 503, "unavailable")
 		n.post("/v1/txn?timeout=20ms", `{"then":[{"op":"delete","key":"k"}]}`).want(t, 504, "outcome-unknown")
@@ -103,8 +103,8 @@ func TestAppliedTransactionWithMalformedResultHasUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n4")
-		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
-			a := replica.Answer{Outcome: replica.Done, Epoch: op.Epoch, Partition: op.Partition}
+		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
+			a := replica.Response{Outcome: replica.Done, Epoch: op.Epoch, Partition: op.Partition}
 			a.Result.Sequence = 7
 			a.Result.Details = "\xff\xff\xff"
 			done(a, routing.Replied)

@@ -49,9 +49,9 @@ func TestUnsupportedWritesAreRejected(t *testing.T) {
 			if got := first.Header.Get("ETag"); got != `"0badcafe-1"` {
 				t.Fatalf("PUT: got ETag %s, want \"0badcafe-1\"", got)
 			}
-			answer := n.do(test.method, "/v1/kv/k", "part", test.headers...)
-			if answer.StatusCode != test.status || !strings.Contains(string(answer.body), `"code":"`+test.code+`"`) {
-				t.Errorf("%s with %q: got %d %s, want %d %s", test.method, test.headers, answer.StatusCode, answer.body, test.status, test.code)
+			response := n.do(test.method, "/v1/kv/k", "part", test.headers...)
+			if response.StatusCode != test.status || !strings.Contains(string(response.body), `"code":"`+test.code+`"`) {
+				t.Errorf("%s with %q: got %d %s, want %d %s", test.method, test.headers, response.StatusCode, response.body, test.status, test.code)
 			}
 
 			if got := n.do(http.MethodGet, "/v1/kv/k", ""); string(got.body) != "the whole value" || got.Header.Get("ETag") != `"0badcafe-1"` {
@@ -125,7 +125,7 @@ func TestIncompleteBodyIsRejected(t *testing.T) {
 		{head + "Transfer-Encoding: chunked\r\n\r\n5\r\nshort\r\n", "bad-body"},
 		{head + "Transfer-Encoding: chunked\r\n\r\n5\r\nsho", "bad-body"},
 		{head + "\r\n", "length-required"},
-		{"PUT /v1/kv/k HTTP/1.0\r\n\r\nuntil the connection ends", "length-required"},
+		{"PUT /v1/kv/k HTTP/1.0\r\n\r\nuntil the connection closes", "length-required"},
 	} {
 		c := n.dial(t)
 		fmt.Fprint(c, test.bytes)

@@ -11,8 +11,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// errHasAnswer ends the watch of a GET that has found what its client waits for.
-var errHasAnswer = errors.New("the request has its answer")
+// errHasResponse ends the watch of a GET that has found what its client waits for.
+var errHasResponse = errors.New("the request has its response")
 
 // waitRequest is a GET or a HEAD that waits for a change of its key. A watch says when to read the key
 // again. So the response is always that of an ordinary read.
@@ -21,8 +21,8 @@ type waitRequest struct {
 	wait      time.Duration
 	ignoreTTL bool // a new time of expiry is no change
 
-	answer  replica.Answer // the answer to the latest read
-	problem *problem       // set if the latest read has failed, or if the wait has ended early
+	response replica.Response // the response to the latest read
+	problem  *problem         // set if the latest read has failed, or if the wait has ended early
 }
 
 func serveWait(read readRequest, q query) {
@@ -30,7 +30,7 @@ func serveWait(read readRequest, q query) {
 	req.method = request.MethodWait
 	defer req.finish()
 	req.w.expectLongWait()
-	defer req.follow(readRight(req.key))()
+	defer req.follow(readPermission(req.key))()
 	req.fail(req.serve())
 }
 
@@ -39,7 +39,7 @@ func (req *waitRequest) serve() *problem {
 	if p := req.awaitPartition(req.key); p != nil {
 		return p
 	}
-	defer req.count(&req.answer)
+	defer req.count(&req.response)
 	req.timeout += req.wait // a read at the end of the wait has the default timeout
 	req.deadline = req.gateway.backend.Now().Add(req.timeout - req.mapWait)
 	if !req.readAwaited() { // often there is no need to wait
@@ -48,10 +48,10 @@ func (req *waitRequest) serve() *problem {
 	if req.problem != nil {
 		return req.problem
 	}
-	return req.respond(&req.answer)
+	return req.respond(&req.response)
 }
 
-// awaitChange reads the key after each change, and at the end of the wait. It leaves an answer or a problem.
+// awaitChange reads the key after each change, and at the end of the wait. It leaves a response or a problem.
 func (req *waitRequest) awaitChange() {
 	g := req.gateway
 	ctx, remove, why := g.watches.begin(req.r.Context(), req.r.RemoteAddr)
@@ -69,46 +69,46 @@ func (req *waitRequest) awaitChange() {
 		}
 		req.findPartition(g.backend.Map(), req.key) // the partition may have another primary by now
 		if req.readAwaited() {
-			return errHasAnswer
+			return errHasResponse
 		}
 		return nil
 	})
 	why = endOfContext(ctx)
 	switch {
-	case errors.Is(err, errHasAnswer):
+	case errors.Is(err, errHasResponse):
 	case why != nil:
 		req.endEarly(why)
 	case waiting.Err() != nil:
-		req.problem = req.fetch(&req.answer)
+		req.problem = req.fetch(&req.response)
 	default:
 		req.problem = unavailable.with("this node cannot wait for a change: " + err.Error())
 	}
 }
 
-// endEarly leaves an answer or a problem after the node has ended the watch.
+// endEarly leaves a response or a problem after the node has ended the watch.
 func (req *waitRequest) endEarly(why *watchEnd) {
 	req.problem = why.problem
 	if req.problem == nil {
-		req.problem = req.fetch(&req.answer)
+		req.problem = req.fetch(&req.response)
 	}
 }
 
 // readAwaited reads the key, and reports whether the wait is over. With If-None-Match, the client waits for another
 // value, or for none. Otherwise the client waits for any value.
 func (req *waitRequest) readAwaited() (isOver bool) {
-	req.problem = req.fetch(&req.answer)
+	req.problem = req.fetch(&req.response)
 	switch {
 	case req.problem != nil:
 		isOver = true
-	case req.answer.Outcome == replica.NotFound:
+	case req.response.Outcome == replica.NotFound:
 		isOver = req.condition.IfNoneMatch != nil || req.condition.IfNoneMatchAny
-	case req.answer.Outcome == replica.Found:
-		isOver = readStatus(&req.condition, etagOf(&req.answer)) != http.StatusNotModified
+	case req.response.Outcome == replica.Found:
+		isOver = readStatus(&req.condition, etagOf(&req.response)) != http.StatusNotModified
 	default:
 		isOver = true
 	}
 	if !isOver {
-		req.answer = replica.Answer{} // no budget counts a small value, and the wait may be long
+		req.response = replica.Response{} // no budget counts a small value, and the wait may be long
 		req.releaseResponse()
 	}
 	return isOver

@@ -101,7 +101,7 @@ func TestDisconnectEndsWait(t *testing.T) {
 }
 
 // The deadline of the last read is behind the end of the time.
-func TestWaitAnswersAtItsEnd(t *testing.T) {
+func TestWaitRespondsAtItsEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{})

@@ -26,13 +26,13 @@ func (s *stream) serve() *problem {
 	if p != nil {
 		return p
 	}
-	needed := watchRight(&q)
+	needed := watchPermission(&q)
 	if p = denied(s.session().Check(needed)); p != nil {
 		return p
 	}
 	defer s.follow(needed)()
-	m, refusal := s.awaitMap()
-	if refusal == nil {
+	m, mapErr := s.awaitMap()
+	if mapErr == nil {
 		if p = s.setStart(&q, len(m.Partitions)); p != nil {
 			return p
 		}
@@ -41,8 +41,8 @@ func (s *stream) serve() *problem {
 	case s.r.Method == http.MethodHead:
 		s.outcome = request.OutcomeOK
 		s.setHeaders()
-	case refusal != nil:
-		s.outcome = s.refuse(cmp.Or(endOfContext(s.r.Context()), endOf(refusal)))
+	case mapErr != nil:
+		s.outcome = s.reject(cmp.Or(endOfContext(s.r.Context()), endOf(mapErr)))
 	default:
 		s.outcome = s.run(q)
 	}
@@ -62,8 +62,8 @@ func (s *stream) setStart(q *watch.Request, partitions int) *problem {
 	return nil
 }
 
-// refuse sends a stream that ends at once.
-func (s *stream) refuse(why *watchEnd) request.Outcome {
+// reject sends a stream that ends at once.
+func (s *stream) reject(why *watchEnd) request.Outcome {
 	s.begin()
 	s.end(why)
 	return s.gateway.outcomeOf(why)
@@ -73,7 +73,7 @@ func (s *stream) refuse(why *watchEnd) request.Outcome {
 func (s *stream) run(q watch.Request) request.Outcome {
 	ctx, remove, why := s.gateway.watches.begin(s.r.Context(), s.r.RemoteAddr)
 	if why != nil {
-		return s.refuse(why)
+		return s.reject(why)
 	}
 	defer remove()
 	s.ctx = ctx
@@ -104,7 +104,7 @@ const freeBacklog = 1 << 20
 
 // take sends a message. If a watch reads much for itself alone, take waits for its turn.
 func (s *stream) take(c *watch.Content, readsContents bool) error {
-	if err := s.ctx.Err(); err != nil { // the caller may have lost its right
+	if err := s.ctx.Err(); err != nil { // the caller may have lost its permission
 		return err
 	}
 	if c.Backlog > freeBacklog {

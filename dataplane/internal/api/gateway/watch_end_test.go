@@ -57,7 +57,7 @@ func TestShutdownEndsWatches(t *testing.T) {
 
 // A browser gives up after any other status than 200. So it gets a stream that ends at once, and with it
 // the ID that it needs for the next attempt.
-func TestRefusedWatchKeepsID(t *testing.T) {
+func TestRejectedWatchKeepsID(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n2")
@@ -201,7 +201,7 @@ func TestClientThatTakesNoMessageIsDisconnected(t *testing.T) {
 		}
 		advance(2 * time.Second)
 		if !w.hasEnded() {
-			t.Error("the watch goes on, although the client takes nothing")
+			t.Error("the watch continues, although the client takes nothing")
 		}
 	})
 }
@@ -218,7 +218,7 @@ func TestEndDoesNotWaitForClient(t *testing.T) {
 		g.watches.endAll(endLeaving)
 		advance(endTimeout + time.Millisecond)
 		if !w.hasEnded() {
-			t.Error("the watch goes on, although the node has ended it")
+			t.Error("the watch continues, although the node has ended it")
 		}
 	})
 }
@@ -299,12 +299,12 @@ func TestReadsOfMissedChangesAreLimited(t *testing.T) {
 		}
 		for i, test := range []struct {
 			*bubbleWatch
-			changes int
-			refused bool
+			changes  int
+			rejected bool
 		}{{first, changes, false}, {second, 1, true}, {third, 1, false}} {
 			body := test.Body.String()
-			if n := strings.Count(body, `"type":"put"`); n != test.changes || strings.Contains(body, `"reason":"overloaded"`) != test.refused {
-				t.Errorf("watch %d: got %d changes, refused: %t, want %d, %t", i+1, n, !test.refused, test.changes, test.refused)
+			if n := strings.Count(body, `"type":"put"`); n != test.changes || strings.Contains(body, `"reason":"overloaded"`) != test.rejected {
+				t.Errorf("watch %d: got %d changes, rejected: %t, want %d, %t", i+1, n, !test.rejected, test.changes, test.rejected)
 			}
 		}
 	})

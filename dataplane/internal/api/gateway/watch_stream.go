@@ -18,7 +18,7 @@ import (
 
 const (
 	// maxEventID is the length of the longest cursor that is sent as an ID. The client returns the ID in a
-	// header, and common proxies refuse headers of 8 KiB.
+	// header, and common proxies reject headers of 8 KiB.
 	maxEventID = 4 << 10
 	// messageTimeout is how long a client may take for a message, and for each further timedPart.
 	messageTimeout = 30 * time.Second
@@ -36,7 +36,7 @@ const (
 // stream is a request for a watch, with its response: server-sent events, or lines of JSON.
 type stream struct {
 	exchange
-	ctx     context.Context // ends with the watch
+	ctx     context.Context // cancelled when the watch ends
 	isLines bool
 	values  bool // the client wants values
 

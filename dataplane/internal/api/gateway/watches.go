@@ -12,9 +12,9 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// watchEnd says why a watch ends. As an error, it is the cause of the end of the watch's context.
+// watchEnd says why a watch ends. As an error, it is the cause of the context's cancellation.
 type watchEnd struct {
-	reason string // programs decide by the reason, which never changes
+	reason string // clients decide by the reason, which never changes
 	detail string
 	// The client should wait between minRetry and maxRetry. A random time spreads many clients.
 	minRetry, maxRetry time.Duration
@@ -29,18 +29,18 @@ var (
 	endLeaving = &watchEnd{reason: "leaving", detail: "this node is shutting down; continue at another one", minRetry: 500 * time.Millisecond, maxRetry: 5 * time.Second}
 	endSlow    = &watchEnd{reason: "too-slow", detail: "the client reads more slowly than keys change; watch fewer keys, or leave out the values", minRetry: 30 * time.Second, maxRetry: 30 * time.Second}
 	endTooMany = endOf(tooManyWatchers)
-	endTooBusy = endOf(overloaded.with("too many watches read their initial contents or missed changes now; try again later, or at another node"))
+	endTooBusy = endOf(overloaded.with("too many watches read their initial contents or missed changes now; retry later, or at another node"))
 )
 
-// endOf returns the end of a watch that cannot go on because of a problem.
+// endOf returns the end of a watch that cannot continue because of a problem.
 func endOf(p *problem) *watchEnd {
 	return &watchEnd{reason: p.code, detail: p.detail, minRetry: 2 * time.Second, maxRetry: 10 * time.Second, problem: p}
 }
 
-// endOfContext returns why the context of a watch has ended. The result is nil if the client has
-// disconnected, or if the watch goes on.
+// endOfContext returns why the context of a watch is done. The result is nil if the client has
+// disconnected, or if the watch continues.
 func endOfContext(ctx context.Context) (why *watchEnd) {
-	if p := lostRight(ctx); p != nil {
+	if p := lostPermission(ctx); p != nil {
 		why = endOf(p)
 		why.minRetry = 500 * time.Millisecond // the client may have a new token
 		return why
@@ -62,10 +62,10 @@ type watches struct {
 	mu    sync.Mutex
 	slots *transport.Limiter
 	open  map[context.Context]context.CancelCauseFunc
-	ended *watchEnd // says why new watches are refused; is nil until endAll
+	ended *watchEnd // says why new watches are rejected; is nil until endAll
 }
 
-// begin adds a watch of the client at addr. The watch's context ends with ctx, or with a *watchEnd as its cause.
+// begin adds a watch of the client at addr. The watch's context is cancelled with ctx, or with a *watchEnd as its cause.
 // Call remove when the watch has ended. If there can be no new watch, begin returns the reason.
 func (s *watches) begin(ctx context.Context, addr string) (_ context.Context, remove func(), why *watchEnd) {
 	s.mu.Lock()

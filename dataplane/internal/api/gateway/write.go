@@ -56,13 +56,13 @@ func (req *writeRequest) serve() *problem {
 		return p
 	}
 	if a.Outcome != replica.Done {
-		return req.answerProblem(a)
+		return req.responseProblem(a)
 	}
 	req.respond(a)
 	return nil
 }
 
-// parseHeader parses the path, the query and the header fields, and judges the caller.
+// parseHeader parses the path, the query and the header fields, and authorizes the caller.
 func (req *writeRequest) parseHeader() (p *problem) {
 	if req.key, p = parseKey(req.r, kvPrefix); p != nil {
 		return p
@@ -93,7 +93,7 @@ func (req *writeRequest) parseHeader() (p *problem) {
 	return p
 }
 
-// authorize judges the caller. If the caller may not read the key, the response does not tell whether the
+// authorize checks the caller's permissions. If the caller may not read the key, the response does not tell whether the
 // key exists.
 func (req *writeRequest) authorize() *problem {
 	if req.gateway.authorizer == nil {
@@ -130,11 +130,11 @@ func (req *writeRequest) readValue() *problem {
 		return p
 	}
 	req.op.Value = req.body.bytes
-	return req.authorize() // readBody has renewed the rights if the body was slow
+	return req.authorize() // readBody has renewed the permissions if the body was slow
 }
 
 // respond responds to an applied write.
-func (req *writeRequest) respond(a *replica.Answer) {
+func (req *writeRequest) respond(a *replica.Response) {
 	req.countServed()
 	req.outcome = request.OutcomeOK
 	h := req.setHeaders(a)

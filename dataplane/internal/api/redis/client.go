@@ -25,7 +25,7 @@ type client struct {
 	addr        string
 	connectedAt time.Time
 	session     *httpaccess.Session     // nil without authorization, and until the caller is known
-	isRevoked   bool                    // the session's token had ended at the last command
+	isRevoked   bool                    // the session's token had expired at the last command
 	lastCommand atomic.Pointer[command] // nil before the first one
 
 	mu                            sync.Mutex
@@ -46,11 +46,11 @@ func (cl *client) isTrusted() bool {
 	return (cl.session != nil && !cl.isRevoked) || cl.conn.server.requests.Authorizer == nil || cl.conn.guard.Certificate() != nil
 }
 
-// begin judges the caller of a command by the newest access table.
+// begin authorizes the caller of a command against the newest RBAC policy.
 func (cl *client) begin(cmd *command) error {
 	cl.lastCommand.Store(cmd)
 	if err := cl.conn.guard.Err(); err != nil {
-		cl.conn.isEnding = true
+		cl.conn.isClosing = true
 		return replyError("NOAUTH your certificate is not valid any more: " + err.Error())
 	}
 	if cmd.flags&noAuth != 0 || cl.conn.server.requests.Authorizer == nil {
@@ -59,7 +59,7 @@ func (cl *client) begin(cmd *command) error {
 	return cl.identify(cmd.name)
 }
 
-// identify renews the rights of the caller. A client with a certificate needs no AUTH.
+// identify renews the permissions of the caller. A client with a certificate needs no AUTH.
 func (cl *client) identify(command string) error {
 	if cl.session != nil {
 		cl.session.SetCommand(command)
@@ -122,7 +122,7 @@ func (cl *client) describe() string {
 		cl.conn.socket.LocalAddr(), cl.name, int(time.Since(cl.connectedAt).Seconds()), last, cmp.Or(cl.user, "default"), cl.version, cl.library, cl.libraryVersion)
 }
 
-// checkName refuses a name that would break the lines of CLIENT LIST.
+// checkName rejects a name that would break the lines of CLIENT LIST.
 func checkName(what string, name []byte) error {
 	if len(name) > maxName {
 		return replyError(fmt.Sprintf("ERR %s cannot have more than %d bytes.", what, maxName))
@@ -238,7 +238,7 @@ func (c *conn) reset([][]byte) resp.Reply {
 }
 
 func (c *conn) quit([][]byte) resp.Reply {
-	c.isEnding = true
+	c.isClosing = true
 	return resp.OK
 }
 

@@ -20,21 +20,21 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/ca"
 )
 
 var authorized = request.Options{Authorization: httpaccess.Settings{Enabled: true}}
 
 func (n *testNode) changeAccess(c access.Change) {
-	table := n.server.requests.AccessTable()
-	next, err := table.Apply(c, table.Version+1, access.TimeOf(time.Now()))
+	policy := n.server.requests.RBACPolicy()
+	next, err := policy.Apply(c, policy.Version+1, access.TimeOf(time.Now()))
 	noError(n.t, err)
-	n.server.requests.Authorizer.SetTable(next)
+	n.server.requests.Authorizer.SetPolicy(next)
 }
 
 // newToken returns a token whose role has some verbs for the keys with a prefix.
 func (n *testNode) newToken(verbs access.Verbs, prefix string) string {
-	number := n.server.requests.AccessTable().Version
+	number := n.server.requests.RBACPolicy().Version
 	token, text := access.NewToken(access.TokenRandomness{byte(number)})
 	token.Role = fmt.Sprint("role", number)
 	n.changeAccess(access.SetRole{Role: access.Role{Name: token.Role, Grants: []access.Grant{{Prefix: prefix, Verbs: verbs}}}})
@@ -72,13 +72,13 @@ func TestVerbsOfCommands(t *testing.T) {
 		}
 		for name, cmd := range n.server.commands {
 			if (cmd.keys.first > 0 || cmd.flags&(reads|writes) != 0) && !regexp.MustCompile(`(?i)\b`+name+`\b`).MatchString(fmt.Sprint(needs)) {
-				t.Errorf("the rights of %s are not tested", name)
+				t.Errorf("the permissions of %s are not tested", name)
 			}
 		}
 	})
 }
 
-func TestRights(t *testing.T) {
+func TestPermissions(t *testing.T) {
 	t.Parallel()
 	withNode(t, authorized, func(t *testing.T, n *testNode) {
 		token := n.newToken(access.Read|access.Write|access.List, "{a}/")
@@ -118,13 +118,13 @@ func TestRights(t *testing.T) {
 	})
 }
 
-// After an error, a client may send MULTI and EXEC again without WATCH.
-func TestWatchedTransactionWithOldRightsReturnsNull(t *testing.T) {
+// After an error, a client may retry MULTI and EXEC without WATCH.
+func TestWatchedTransactionWithOldPermissionsReturnsNull(t *testing.T) {
 	t.Parallel()
 	o := authorized
-	o.Authorization.TableTimeout = time.Minute
+	o.Authorization.PolicyTimeout = time.Minute
 	withNode(t, o, func(_ *testing.T, n *testNode) {
-		n.server.requests.Authorizer.ConfirmTable(time.Now())
+		n.server.requests.Authorizer.ConfirmPolicy(time.Now())
 		c := n.dialWith(n.newToken(access.Read|access.Write, "")).run("WATCH a -> +OK\n MULTI -> +OK\n SET a 1 -> +QUEUED")
 		<-time.After(time.Minute + time.Second)
 		c.run("EXEC -> nil\n GET a -> -TRYAGAIN ...")
@@ -154,7 +154,7 @@ func TestWrongTokensAreDelayedAndAudited(t *testing.T) {
 		}
 	})
 	if got, err := os.ReadFile(o.Authorization.AuditLog); !strings.Contains(string(got), `"protocol":"redis"`) || strings.Contains(string(got), "guess") {
-		t.Errorf("got %s, %v, want refusals without the password", got, err)
+		t.Errorf("got %s, %v, want denials without the password", got, err)
 	}
 }
 
@@ -165,9 +165,9 @@ func TestLimitsBeforeAuth(t *testing.T) {
 		n.dial(PlainPort).write("*1\r\n$16385\r\n").wantEnd("-ERR Protocol error: unauthenticated bulk length")
 		known := n.dial(PlainPort)
 		idle := n.dial(PlainPort)
-		deaf := n.dial(PlainPort)
+		nonReader := n.dial(PlainPort)
 		known.pipeline("AUTH " + n.newToken(access.Write, "") + " -> +OK\n SET a " + strings.Repeat("v", 20<<10) + " -> +OK")
-		go func() { _, _ = io.WriteString(deaf, strings.Repeat("PING\r\n", 100_000)) }() // the server closes the connection
+		go func() { _, _ = io.WriteString(nonReader, strings.Repeat("PING\r\n", 100_000)) }() // the server closes the connection
 		if got := n.reserved(); got > 256<<10 {
 			t.Errorf("got %d bytes for unread replies", got)
 		}
@@ -180,7 +180,7 @@ func TestLimitsBeforeAuth(t *testing.T) {
 func TestCertificates(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		a, err := authority.New("shop", 24*time.Hour)
+		a, err := ca.New("shop", 24*time.Hour)
 		noError(t, err)
 		write := func(role certs.Role, name string) string {
 			dir := t.TempDir()
@@ -206,7 +206,7 @@ func TestCertificates(t *testing.T) {
 		idle := dial(own).run("PING -> +PONG")
 		_, err = a.Write(nodeDir, certs.Identity{Cluster: "shop", Role: certs.Node, Name: "n1"}, nil, time.Hour, true)
 		noError(t, errors.Join(err, o.Certificates.Reload(), idle.SetReadDeadline(time.Now().Add(time.Minute))))
-		idle.wantEnd() // so that a pool gets the new certificate before the old one ends
+		idle.wantEnd() // so that a pool gets the new certificate before the old one expires
 		admin := dial(own).run("SET a 1 -> +OK\n AUTH " + token + " -> +OK\n SET a 2 -> -NOPERM ...\n RESET -> +RESET\n INCR a -> :2")
 		o.Certificates.SetRevocations(revokedAll{})
 		if got, err := admin.Do("INCR", "a"); err == nil && got.Code() != "NOAUTH" {

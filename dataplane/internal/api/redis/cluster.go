@@ -13,9 +13,9 @@ import (
 func withMap(describe func(*Server, *partition.Map) resp.Reply) func(*conn, [][]byte) resp.Reply {
 	return func(c *conn, _ [][]byte) resp.Reply {
 		call := c.newCall()
-		m, refusal := call.Map()
-		if refusal != nil {
-			return c.errorReply(refusal, severalSlots)
+		m, failure := call.Map()
+		if failure != nil {
+			return c.errorReply(failure, severalSlots)
 		}
 		return describe(c.server, m)
 	}
@@ -80,7 +80,7 @@ func (c *conn) clusterInfo([][]byte) resp.Reply {
 	slots := 0
 	epoch := uint64(0)
 	call := c.newCall()
-	if m, refusal := call.Map(); refusal == nil {
+	if m, failure := call.Map(); failure == nil {
 		t = c.server.slotTable(m)
 		state = "ok"
 		slots = partition.Slots
@@ -96,7 +96,7 @@ func clusterKeySlot(_ *conn, args [][]byte) resp.Reply {
 	return resp.Int(int(partition.SlotOf(args[2])))
 }
 
-// wait is WAIT. A write is answered only when all in-sync replicas have it, so there is nothing to wait for.
+// wait is WAIT. A write is acknowledged only when all in-sync replicas have it, so there is nothing to wait for.
 func (c *conn) wait(args [][]byte) resp.Reply {
 	for i, arg := range args[1:] {
 		switch n, ok := resp.ParseInt(arg); {

@@ -30,7 +30,7 @@ const (
 	writes            // the command may change keys
 	noAuth            // the command needs no caller
 	neverQueued       // the command runs at once, also after MULTI
-	notInMulti        // the command is refused after MULTI
+	notInMulti        // the command is rejected after MULTI
 	deferred          // the command only replies, so later commands need not wait for those before it
 )
 
@@ -150,7 +150,7 @@ func commandGroups() map[string][]*command {
 	}
 }
 
-// missingFeatures has the commands of Redis that Holdfast refuses with a reason.
+// missingFeatures has the commands of Redis that Holdfast rejects with a reason.
 var missingFeatures = map[string]string{
 	"hashes": "hdel hexists hexpire hexpireat hexpiretime hget hgetall hgetdel hgetex hincrby hincrbyfloat hkeys hlen hmget hmset hpersist hpexpire hpexpireat " +
 		"hpexpiretime hpttl hrandfield hscan hset hsetex hsetnx hstrlen httl hvals",

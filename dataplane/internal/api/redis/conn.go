@@ -48,7 +48,7 @@ type conn struct {
 	pipeline  pipeline
 	multi     multi
 	isAsking  bool         // the last command was ASKING
-	isEnding  bool         // the connection closes after the replies so far
+	isClosing bool         // the connection closes after the replies so far
 	flushedAt replica.Time // no unsent reply is older
 
 	hasFailedSelect bool // the client may believe that it uses another database than 0
@@ -70,14 +70,14 @@ func newConn(s *Server, socket net.Conn, port Port) *conn {
 	return c
 }
 
-// serve runs commands until the connection ends.
+// serve runs commands until the connection closes.
 func (c *conn) serve() {
 	defer c.close()
 	if c.guard.IsSpare() {
 		c.pipeline.addReply(resp.Error("ERR max number of clients reached"))
-		c.isEnding = true
+		c.isClosing = true
 	}
-	for !c.isEnding && !c.output.hasFailed.Load() {
+	for !c.isClosing && !c.output.hasFailed.Load() {
 		limits := resp.Limits{ArgumentBytes: int(c.server.requests.Limits.MaxValueBytes), IsUntrusted: !c.client.isTrusted()}
 		limits.CommandBytes = max(maxCommandBytes, limits.ArgumentBytes+request.MaxKeySize+8*resp.ArgumentOverhead)
 		args, err := c.reader.Read(limits)
@@ -96,14 +96,14 @@ func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {
 	var malformed resp.ProtocolError
 	switch {
 	case errors.Is(err, resp.ErrTooLarge):
-		c.refuse(args, replyError(fmt.Sprintf("ERR the command is too large; a value may have %d bytes, and a command %d", limits.ArgumentBytes, limits.CommandBytes)))
+		c.reject(args, replyError(fmt.Sprintf("ERR the command is too large; a value may have %d bytes, and a command %d", limits.ArgumentBytes, limits.CommandBytes)))
 	case errors.Is(err, resp.ErrNoMemory):
-		c.refuse(args, request.ErrOverloaded)
+		c.reject(args, request.ErrOverloaded)
 	case errors.As(err, &malformed):
-		c.refuse(args, replyError("ERR "+malformed.Error()))
-		c.isEnding = true
+		c.reject(args, replyError("ERR "+malformed.Error()))
+		c.isClosing = true
 	default:
-		c.isEnding = true
+		c.isClosing = true
 	}
 }
 
@@ -112,7 +112,7 @@ func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {
 func (c *conn) Read(b []byte) (int, error) {
 	c.pipeline.run()
 	c.output.flush()
-	if !c.reader.IsInsideCommand() { // otherwise the client's pipeline goes on
+	if !c.reader.IsInsideCommand() { // otherwise the client's pipeline continues
 		c.pipeline.hasFailed = false
 		c.pipeline.moved = nil
 		c.memoryWait = 0
@@ -128,7 +128,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	case !c.client.isTrusted():
 		deadline = time.Now().Add(limits.IdleTimeout)
 	}
-	if err := c.socket.SetReadDeadline(deadline); err != nil || c.isStopped.Load() || c.isEnding || c.output.hasFailed.Load() {
+	if err := c.socket.SetReadDeadline(deadline); err != nil || c.isStopped.Load() || c.isClosing || c.output.hasFailed.Load() {
 		return 0, io.EOF
 	}
 	n, err := c.socket.Read(b)
@@ -137,7 +137,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// stopReading ends the connection after the commands that have been read. It does not block.
+// stopReading closes the connection after the commands that have been read. It does not block.
 func (c *conn) stopReading() {
 	c.isStopped.Store(true)
 	_ = c.socket.SetReadDeadline(aLongTimeAgo) // if this fails, the connection is closed already
@@ -169,7 +169,7 @@ func (c *conn) reserveHeld() bool {
 }
 
 // newCall begins a request to the cluster. It first sends the replies that have waited, because a client that hears
-// nothing repeats its commands. After a pause of the process, the call has no time: the client may have sent its
+// nothing retries its commands. After a pause of the process, the call has no time: the client may have sent its
 // commands to another node.
 func (c *conn) newCall() request.Call {
 	s := c.server
@@ -180,7 +180,7 @@ func (c *conn) newCall() request.Call {
 	call := s.requests.NewCall(s.ctx, c.client.addr, max(0, s.limits.Timeout-c.memoryWait))
 	c.memoryWait = 0
 	if c.guard.WasPaused() { // a later pause ends the call by its deadline
-		c.isEnding = true
+		c.isClosing = true
 		return s.requests.NewCall(s.ctx, c.client.addr, 0)
 	}
 	return call
@@ -209,7 +209,7 @@ func isTimeout(err error) bool {
 	return errors.As(err, &network) && network.Timeout()
 }
 
-// logPanic logs the result of recover, if there was a panic. The connection then ends without more replies, so the
+// logPanic logs the result of recover, if there was a panic. The connection then closes without more replies, so the
 // client knows that the outcome is unknown.
 func (c *conn) logPanic(reason any) {
 	if reason != nil {

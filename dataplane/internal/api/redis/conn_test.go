@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
-func TestConnectionEnds(t *testing.T) {
+func TestConnectionCloses(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		for input, replies := range map[string][]string{
@@ -51,7 +51,7 @@ func TestConnectionLimit(t *testing.T) {
 	})
 }
 
-func TestShutdownAnswersWhatWasRead(t *testing.T) {
+func TestShutdownRepliesToWhatWasRead(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		idle := n.dial(ClusterPort).run("PING -> +PONG")
@@ -102,7 +102,7 @@ func TestCommandsDoNotRunAfterPause(t *testing.T) {
 	})
 }
 
-func TestPanicEndsOnlyItsConnection(t *testing.T) {
+func TestPanicClosesOnlyItsConnection(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.put("slow", make([]byte, 1<<20))

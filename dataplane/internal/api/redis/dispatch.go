@@ -23,7 +23,7 @@ func (c *conn) dispatch(args [][]byte) {
 		c.server.attacks.Do(func() {
 			c.server.log.Warn("an HTTP request at a Redis port; connection closed, because a web page may have sent it", slog.String("addr", c.client.addr))
 		})
-		c.isEnding = true
+		c.isClosing = true
 		return
 	}
 	isExec := cmd != nil && cmd.name == "exec" && c.multi.isOpen
@@ -57,20 +57,20 @@ func (c *conn) dispatch(args [][]byte) {
 	if isWatchedExec && isRetryable(err) {
 		c.pipeline.add(job{err: err, isWatched: true})
 	} else if err != nil {
-		c.refuse(args, err)
+		c.reject(args, err)
 	}
 	c.isAsking = (err == nil && cmd.name == "asking") || (c.isAsking && c.multi.isOpen)
 }
 
-// refuse replies with an error. An open transaction will not run. args has what is known of the command.
-func (c *conn) refuse(args [][]byte, err error) {
+// reject replies with an error. An open transaction will not run. args has what is known of the command.
+func (c *conn) reject(args [][]byte, err error) {
 	isSelect := len(args) > 0 && is(args[0], "select")
 	isForZero := len(args) == 2 && is(args[1], "0")
 	if isSelect && !isForZero {
 		c.hasFailedSelect = true
 	}
 	if c.multi.isOpen {
-		c.multi.refusal = err
+		c.multi.rejection = err
 	}
 	c.pipeline.addReply(c.errorReply(err, severalSlots))
 }
@@ -97,7 +97,7 @@ func (c *conn) locate(cmd *command, args [][]byte) (keys [][]byte, slot int, err
 			return nil, 0, replyError("ERR a key must have 1 to " + strconv.Itoa(request.MaxKeySize) + " bytes")
 		}
 	}
-	// A client may repeat a transaction at another node without its WATCH.
+	// A client may retry a transaction at another node without its WATCH.
 	slot = slotOf(keys)
 	if c.port == ClusterPort && slot != severalSlots && !c.isAsking && len(c.multi.watched) == 0 {
 		err = c.redirect(slot)
@@ -133,7 +133,7 @@ func slotOf(keys [][]byte) int {
 	return int(slot)
 }
 
-// plan parses a command for keys, and judges the caller.
+// plan parses a command for keys, and authorizes the caller.
 func (c *conn) plan(cmd *command, args, keys [][]byte) (plan, error) {
 	s := c.client.session
 	p, err := cmd.plan(invocation{name: cmd.name, args: args, keys: keys, session: s, maxValue: int(c.server.requests.Limits.MaxValueBytes)})

@@ -32,7 +32,7 @@ const (
 
 var (
 	errBehindFailure = request.NewUnavailable("an earlier command of the pipeline has failed; this one was not applied")
-	errConflict      = request.NewUnavailable("other clients changed the keys again and again; nothing was applied")
+	errConflict      = request.NewUnavailable("other clients changed the keys repeatedly; nothing was applied")
 	errPartial       = &request.Error{Kind: request.KindOutcomeUnknown, Detail: "some keys may have been changed, and others not; read them to find out"}
 )
 
@@ -63,7 +63,7 @@ var errorCodes = map[request.Kind]string{
 	request.KindDiskFull:         "OOM ",
 }
 
-// errorReply returns the reply for the error of a command for a slot. Not all clients of a cluster repeat a command
+// errorReply returns the reply for the error of a command for a slot. Not all clients of a cluster retry a command
 // after TRYAGAIN, but all follow MOVED.
 func (c *conn) errorReply(err error, slot int) resp.Reply {
 	c.pipeline.hasFailed = c.pipeline.hasFailed || isRetryable(err)
@@ -73,7 +73,7 @@ func (c *conn) errorReply(err error, slot int) resp.Reply {
 		}
 	}
 	text := err.Error()
-	if isRetryable(err) && c.pipeline.isFirstOfWrites() { // after TRYAGAIN, go-redis would send the whole pipeline again
+	if isRetryable(err) && c.pipeline.isFirstOfWrites() { // after TRYAGAIN, go-redis would retry the whole pipeline
 		return resp.Error("NOTAPPLIED " + text)
 	}
 	return resp.Error(errorCodes[request.KindOf(err)] + text)

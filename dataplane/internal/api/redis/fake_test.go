@@ -28,7 +28,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // The fake cluster has four partitions, with the primaries n1, n1, n2 and n3. The keys b, c, d and a lie in them.
 const fakePartitions = 4
 
-// fakeCluster is the node n1, and answers for all primaries. A key's name decides what becomes of its operations:
+// fakeCluster is the node n1, and responds for all primaries. A key's name decides what becomes of its operations:
 // see Send.
 type fakeCluster struct {
 	request.Backend // the server needs no other methods
@@ -60,12 +60,14 @@ func fakeMap(version uint64, primaries ...partition.NodeID) *partition.Map {
 	return m
 }
 
-func (*fakeCluster) Self() partition.NodeID                         { return "n1" }
-func (*fakeCluster) Fenced() error                                  { return nil }
-func (*fakeCluster) Ready() error                                   { return nil }
-func (*fakeCluster) CloseRequest(entry.RequestID)                   {}
-func (*fakeCluster) Read(*replica.Operation) (replica.Answer, bool) { return replica.Answer{}, false }
-func (f *fakeCluster) Map() *partition.Map                          { return f.partitionMap.Load() }
+func (*fakeCluster) Self() partition.NodeID       { return "n1" }
+func (*fakeCluster) Fenced() error                { return nil }
+func (*fakeCluster) Ready() error                 { return nil }
+func (*fakeCluster) CloseRequest(entry.RequestID) {}
+func (*fakeCluster) Read(*replica.Operation) (replica.Response, bool) {
+	return replica.Response{}, false
+}
+func (f *fakeCluster) Map() *partition.Map { return f.partitionMap.Load() }
 
 func (f *fakeCluster) Now() replica.Time {
 	return replica.Time(time.Hour + time.Since(f.began) + time.Duration(f.paused.Load()))
@@ -91,17 +93,17 @@ func (f *fakeCluster) NodeState(id partition.NodeID) string {
 const slowTime = 400 * time.Millisecond
 
 // Send looks for these words in the first key: stuck, unreachable, overloaded, full, panic and slow.
-func (f *fakeCluster) Send(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+func (f *fakeCluster) Send(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 	f.locked(func() { f.sent = append(f.sent, op) })
 	key := string(op.Key)
-	a := replica.Answer{Partition: op.Partition, Epoch: op.Epoch}
+	a := replica.Response{Partition: op.Partition, Epoch: op.Epoch}
 	if op.Transaction != nil {
 		key = string(op.Transaction.Then[0].Key)
 	}
 	switch {
 	case strings.Contains(key, "stuck"):
 	case strings.Contains(key, "unreachable"):
-		done(replica.Answer{}, routing.NeverSent)
+		done(replica.Response{}, routing.NeverSent)
 	case strings.Contains(key, "overloaded"):
 		a.Outcome = replica.Overloaded
 		done(a, routing.Replied)
@@ -109,7 +111,7 @@ func (f *fakeCluster) Send(_ partition.NodeID, op replica.Operation, done func(r
 		a.Outcome = replica.DiskFull
 		done(a, routing.Replied)
 	case strings.Contains(key, "panic"):
-		panic("a defect")
+		panic("a bug")
 	case strings.Contains(key, "slow"):
 		time.AfterFunc(slowTime, func() { done(f.apply(&op), routing.Replied) })
 	case f.latency.Load() > 0:
@@ -125,14 +127,14 @@ func (f *fakeCluster) locked(do func()) {
 	do()
 }
 
-// apply answers as a primary does. No value expires.
-func (f *fakeCluster) apply(op *replica.Operation) replica.Answer {
+// apply responds as a primary does. No value expires.
+func (f *fakeCluster) apply(op *replica.Operation) replica.Response {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.before != nil {
 		f.before(op)
 	}
-	a := replica.Answer{Outcome: replica.NotFound, Partition: op.Partition, Epoch: op.Epoch, Lineage: 1}
+	a := replica.Response{Outcome: replica.NotFound, Partition: op.Partition, Epoch: op.Epoch, Lineage: 1}
 	switch v := f.values[string(op.Key)]; {
 	case op.Action == replica.Get && v.exists:
 		a.Outcome = replica.Found
@@ -185,7 +187,7 @@ func (f *fakeCluster) transact(t *transaction.Transaction) *transaction.Result {
 		v := f.values[string(op.Key)]
 		result := transaction.OperationResult{Existed: v.exists}
 		if op.Writes() {
-			if result, r.Refusal = v.apply(op); r.Refusal != transaction.NotRefused {
+			if result, r.Rejection = v.apply(op); r.Rejection != transaction.NotRejected {
 				return r
 			}
 			f.store(string(op.Key), v)

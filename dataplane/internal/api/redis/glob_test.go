@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Package path is the reference. For these bytes it differs only in that it refuses unfinished patterns.
+// Package path is the reference. For these bytes it differs only in that it rejects unfinished patterns.
 func TestMatchesLikePath(t *testing.T) {
 	t.Parallel()
 	keys := append(words("ab", 3), "*", "a?", "c")

@@ -35,7 +35,7 @@ func wallTime(*conn, [][]byte) resp.Reply {
 	return resp.Array(resp.Text(strconv.FormatInt(now.Unix(), 10)), resp.Text(strconv.Itoa(now.Nanosecond()/1000)))
 }
 
-// functionFlush has nothing to delete. Test programs begin with it.
+// functionFlush has nothing to delete. Test suites begin with it.
 func functionFlush(_ *conn, args [][]byte) resp.Reply {
 	if !isFlushMode(args[2:]) {
 		return resp.Error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
@@ -92,16 +92,16 @@ func (c *conn) info(args [][]byte) resp.Reply {
 		return resp.Verbatim(strings.Join(sections, "\r\n"))
 	}
 	return c.forKeyspace(access.List, everyKey, func(k *keyspace) (resp.Reply, error) {
-		keys, refusal := k.call.Count(k.partitions)
+		keys, failure := k.call.Count(k.partitions)
 		section := "# Keyspace\r\n"
 		if keys > 0 {
 			section += fields("db0", "keys="+strconv.FormatInt(keys, 10))
 		}
-		return resp.Verbatim(strings.Join(append(sections, section), "\r\n")), failed(refusal)
+		return resp.Verbatim(strings.Join(append(sections, section), "\r\n")), failed(failure)
 	})
 }
 
-// configGet describes Holdfast with the parameters of Redis that programs ask for.
+// configGet describes Holdfast with the parameters of Redis that clients ask for.
 func (c *conn) configGet(args [][]byte) resp.Reply {
 	var items []resp.Reply
 	for _, parameter := range [][2]string{

@@ -84,7 +84,7 @@ func (j *job) run() {
 		}
 	case len(j.write.Checks) == 0 && !j.isAtomic(len(j.write.Then)):
 		j.reply, j.err = j.writeEach()
-	default: // onlyOperation has refused it
+	default: // onlyOperation has rejected it
 		if j.err = j.checkAtomic(len(j.write.Then)); j.err == nil {
 			j.err = errTooLarge
 		}
@@ -234,7 +234,7 @@ var plainActions = [...]replica.Action{transaction.Put: replica.Put, transaction
 
 // resultOf returns the result of an operation in the form of a transaction's, and notes a write.
 func (j *job) resultOf(op *replica.Operation, r *request.Result) (transaction.Result, error) {
-	a := &r.Answer
+	a := &r.Response
 	d := durability(1 + a.Replicas)
 	if r.Failure != nil && r.Failure.Kind == request.KindOutcomeUnknown {
 		j.written = inDoubt
@@ -256,7 +256,7 @@ func (j *job) resultOf(op *replica.Operation, r *request.Result) (transaction.Re
 	if err != nil {
 		return transaction.Result{}, errPartial
 	}
-	if result.Refusal == transaction.TooLarge {
+	if result.Rejection == transaction.TooLarge {
 		return *result, errTooLarge
 	}
 	return *result, nil

@@ -105,7 +105,7 @@ func (u timeUnit) parse(arg []byte, command string) (time.Duration, error) {
 	return time.Duration(n) * time.Millisecond, nil
 }
 
-// parsePositive is parse for the commands that refuse a number below 1.
+// parsePositive is parse for the commands that reject a number below 1.
 func (u timeUnit) parsePositive(arg []byte, command string) (time.Duration, error) {
 	if n, ok := resp.ParseInt(arg); ok && n <= 0 {
 		return 0, invalidExpiry(command)

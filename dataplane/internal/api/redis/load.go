@@ -25,7 +25,7 @@ func newCopies(keys [][]byte) (values, distinct []*value) {
 	return values, distinct
 }
 
-// load reads keys into their copies: at one instant if they fit into a transaction, and otherwise each for itself.
+// load reads keys into their copies: at one point in time if they fit into a transaction, and otherwise each for itself.
 func (j *job) load(values []*value) error {
 	if len(values) > 1 && j.isAtomic(len(values)) {
 		return j.loadTogether(values)
@@ -68,7 +68,7 @@ func (j *job) loadTogether(values []*value) error {
 			v.data = slices.Clip(found.Data)
 			v.format = found.Format
 			v.ttl = found.ExpiresIn
-			v.etag = entry.ETag{Lineage: r.Answer.Lineage, Sequence: found.Sequence}
+			v.etag = entry.ETag{Lineage: r.Response.Lineage, Sequence: found.Sequence}
 		}
 	}
 	return err
@@ -88,7 +88,7 @@ func (j *job) fill(v *value, op *replica.Operation, r *request.Result) error {
 	if err != nil {
 		return err
 	}
-	if a := &r.Answer; a.Outcome == replica.Found {
+	if a := &r.Response; a.Outcome == replica.Found {
 		v.exists = true
 		v.data = slices.Clip(a.Value)
 		v.omittedSize = a.OmittedSize
@@ -102,9 +102,9 @@ func (j *job) fill(v *value, op *replica.Operation, r *request.Result) error {
 // readLarge reads again if the first read has returned only a size. It reserves the memory first.
 func (j *job) readLarge(op *replica.Operation, r *request.Result) (*request.Result, error) {
 	before := j.held
-	for r.Answer.OmittedSize > 0 && op.MaxValueSize != request.SizeOnly {
+	for r.Response.OmittedSize > 0 && op.MaxValueSize != request.SizeOnly {
 		j.held = before
-		op.MaxValueSize = r.Answer.OmittedSize
+		op.MaxValueSize = r.Response.OmittedSize
 		if err := j.hold(op.MaxValueSize); err != nil {
 			return nil, err
 		}
@@ -114,7 +114,7 @@ func (j *job) readLarge(op *replica.Operation, r *request.Result) (*request.Resu
 	if r.Failure != nil {
 		return nil, r.Failure
 	}
-	return r, j.hold(len(r.Answer.Value))
+	return r, j.hold(len(r.Response.Value))
 }
 
 // hold counts more bytes of values, and reserves memory for them and their encoding.

@@ -79,14 +79,14 @@ func TestClientThatDoesNotRead(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
 		n.put("a", make([]byte, largeSize))
-		deaf := n.dial(PlainPort).write(strings.Repeat("GET a\r\n", 100))
+		nonReader := n.dial(PlainPort).write(strings.Repeat("GET a\r\n", 100))
 		if got := n.reserved(); got < largeSize || len(n.sent) > 120 {
 			t.Errorf("got %d reserved bytes and %d reads, want that the connection waits", got, len(n.sent))
 		}
 		<-time.After(n.server.requests.Limits.WriteStallTimeout + time.Second)
 		n.wantNoMemory()
-		if got, _ := io.Copy(io.Discard, deaf); got > 2*largeSize {
-			t.Errorf("got %d bytes, want the end of the connection", got)
+		if got, _ := io.Copy(io.Discard, nonReader); got > 2*largeSize {
+			t.Errorf("got %d bytes, want a closed connection", got)
 		}
 
 		for range 4 { // these clients fill the budget, and lose their connections when another one needs it
@@ -142,7 +142,7 @@ func (n *testNode) takeRequestMemory() (release func()) {
 	}
 }
 
-// After an error, a client may send MULTI and EXEC again without WATCH.
+// After an error, a client may retry MULTI and EXEC without WATCH.
 func TestWatchedTransactionWithoutMemoryReturnsNull(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
@@ -164,7 +164,7 @@ func TestAllWaitsOfCommandShareTimeout(t *testing.T) {
 		if took := n.dial(PlainPort).pipeline("GET a -> -TRYAGAIN ..."); took > timeout {
 			t.Errorf("got the reply after %v, with two reads", took)
 		}
-		<-time.After(timeout) // the fake cluster answers the abandoned read
+		<-time.After(timeout) // the fake cluster responds to the abandoned read
 	})
 }
 

@@ -15,11 +15,11 @@ const maxTransactionWork = 4 * transaction.MaxBytes
 
 // multi is the transaction of a connection: the keys of WATCH, and the commands after MULTI.
 type multi struct {
-	watched []watchedKey
-	isOpen  bool
-	refusal error // says why a command was not queued
-	queued  []queuedCommand
-	bytes   int // the size of the keys and the commands
+	watched   []watchedKey
+	isOpen    bool
+	rejection error // says why a command was not queued
+	queued    []queuedCommand
+	bytes     int // the size of the keys and the commands
 }
 
 // watchedKey is a key with the ETag that WATCH has read. The ETag is zero if the key had no value.
@@ -116,7 +116,7 @@ func (m *multi) observe(p *plan) {
 	}
 }
 
-// queue adds a command to the transaction. As in Redis, its options are judged only by EXEC.
+// queue adds a command to the transaction. As in Redis, its options are checked only by EXEC.
 func (c *conn) queue(cmd *command, args [][]byte) error {
 	switch {
 	case cmd.flags&notInMulti != 0:
@@ -158,10 +158,10 @@ func (c *conn) exec() error {
 }
 
 func (c *conn) transactionJob(m *multi) (job, error) {
-	if len(m.watched) > 0 && isRetryable(m.refusal) {
-		return job{}, m.refusal
+	if len(m.watched) > 0 && isRetryable(m.rejection) {
+		return job{}, m.rejection
 	}
-	if m.refusal != nil {
+	if m.rejection != nil {
 		return job{}, replyError("EXECABORT Transaction discarded because of previous errors.")
 	}
 	plans := make([]plan, len(m.queued))
@@ -174,7 +174,7 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 			continue
 		}
 		p, err := c.plan(q.command, q.args, q.keysOf(q.args))
-		if request.KindOf(err) != request.KindNone { // the caller has lost a right
+		if request.KindOf(err) != request.KindNone { // the caller has lost a permission
 			return job{}, err
 		}
 		if err != nil {

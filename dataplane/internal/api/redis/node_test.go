@@ -162,6 +162,6 @@ func (c testConn) wantEnd(replies ...string) {
 	c.t.Helper()
 	c.want(replies...)
 	if got, err := c.Receive(); !errors.Is(err, io.EOF) {
-		c.t.Errorf("got %.100v, %v, want the end of the connection", got, err)
+		c.t.Errorf("got %.100v, %v, want a closed connection", got, err)
 	}
 }

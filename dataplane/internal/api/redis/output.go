@@ -118,7 +118,7 @@ func (o *output) writeAll() {
 	for b := o.take(nil); len(b.data) > 0; b = o.take(b.data) {
 		if !o.write(b) {
 			o.abort()
-			_ = o.socket.Close() // this also ends the reading goroutine
+			_ = o.socket.Close() // this also stops the reading goroutine
 		}
 		b.memory.Release()
 	}
@@ -159,7 +159,7 @@ func (o *output) write(b batch) bool {
 // wait waits until the flushed replies are written, or the connection has failed.
 func (o *output) wait() { o.writer.Wait() }
 
-// abort ends the connection without its remaining replies. It does not block, and is safe for concurrent use.
+// abort closes the connection without its remaining replies. It does not block, and is safe for concurrent use.
 func (o *output) abort() {
 	o.hasFailed.Store(true)
 	_ = o.socket.SetDeadline(aLongTimeAgo) // if this fails, the connection is closed already

@@ -18,23 +18,23 @@ const (
 	minShare = 4 << 10
 )
 
-// pipeline has the commands of a connection that are read and not answered. They run in waves: a command is in the
+// pipeline has the commands of a connection that are read and not replied to. They run in waves: a command is in the
 // wave after the last earlier command with one of its keys. The commands of a wave run side by side.
 type pipeline struct {
 	conn      *conn
 	*round               // nil while there are no commands
 	bytes     int        // the size of the commands
 	lastWrite durability // belongs to the last command that has written
-	// These fields keep commands from overtaking one that the client will send again. They last until the
-	// connection has answered all that has arrived, and no command has arrived in part.
-	hasFailed bool          // a command has failed, so later waves are refused; they would also miss the timeout
+	// These fields keep commands from overtaking one that the client will retry. They last until the
+	// connection has replied to all that has arrived, and no command has arrived in part.
+	hasFailed bool          // a command has failed, so later waves are rejected; they would also miss the timeout
 	moved     map[int]error // these slots have got MOVED
 }
 
 // round has the lists of a pipeline. They are reused, and an idle connection has none.
 type round struct {
 	jobs     []job
-	answered int            // so many jobs have their replies in the output
+	replied  int            // so many jobs have their replies in the output
 	waves    int            // so many waves have jobs
 	lastWave map[uint64]int // the hashes of keys; keys with equal hashes only wait for each other
 	singles  []*job         // these jobs of the present wave begin with one operation
@@ -79,7 +79,7 @@ func (p *pipeline) run() {
 	for wave := 1; wave <= p.waves && !p.conn.output.hasFailed.Load(); wave++ {
 		p.runWave(wave)
 	}
-	p.answer()
+	p.addReplies()
 	p.release()
 }
 
@@ -88,7 +88,7 @@ func (p *pipeline) runWave(wave int) {
 	call := p.conn.newCall()
 	share := max(minShare, maxUnreserved/len(p.jobs))
 	var others []*job
-	for i := p.answered; i < len(p.jobs); i++ {
+	for i := p.replied; i < len(p.jobs); i++ {
 		j := &p.jobs[i]
 		if j.wave != wave {
 			continue
@@ -107,16 +107,16 @@ func (p *pipeline) runWave(wave int) {
 		}
 	}
 	waitForOthers := p.start(others)
-	defer waitForOthers() // after a panic too, they must end before their memory is released
+	defer waitForOthers() // after a panic too, they must exit before their memory is released
 	p.results = slices.Grow(p.results, len(p.ops))[:len(p.ops)]
 	if len(p.ops) > 0 {
 		call.Do(p.ops, p.results)
 	}
 	waitForOthers()
 	for i, j := range p.singles {
-		if p.results[i].Answer.OmittedSize > 0 && !j.needsNoData && !p.hasFailed {
-			p.answer()          // large values are read one by one, so that the client's pace limits their memory
-			if p.answered > 0 { // the client's timeout begins again with each reply
+		if p.results[i].Response.OmittedSize > 0 && !j.needsNoData && !p.hasFailed {
+			p.addReplies()     // large values are read one by one, so that the client's pace limits their memory
+			if p.replied > 0 { // the client's timeout begins again with each reply
 				j.call = p.conn.newCall()
 			}
 		}
@@ -126,7 +126,7 @@ func (p *pipeline) runWave(wave int) {
 	for _, j := range others {
 		p.noteFailure(j)
 	}
-	p.answer()
+	p.addReplies()
 	clear(p.ops)
 	clear(p.results)
 	p.singles = p.singles[:0]
@@ -153,13 +153,13 @@ func (p *pipeline) noteFailure(j *job) {
 	p.hasFailed = p.hasFailed || isRetryable(j.err) || j.written == inDoubt
 }
 
-// answer adds the replies up to the first command that has none.
-func (p *pipeline) answer() {
-	for ; p.answered < len(p.jobs) && p.jobs[p.answered].isDone; p.answered++ {
-		j := &p.jobs[p.answered]
+// addReplies adds the replies up to the first command that has none.
+func (p *pipeline) addReplies() {
+	for ; p.replied < len(p.jobs) && p.jobs[p.replied].isDone; p.replied++ {
+		j := &p.jobs[p.replied]
 		p.lastWrite = cmp.Or(j.written, p.lastWrite)
 		switch {
-		case j.isWatched && isRetryable(j.err): // after another error, a client may send EXEC again without WATCH
+		case j.isWatched && isRetryable(j.err): // after another error, a client may retry EXEC without WATCH
 			j.reply = resp.NullArray
 		case j.err != nil:
 			j.reply = p.conn.errorReply(j.err, j.slot)
@@ -178,7 +178,7 @@ func (p *pipeline) isFirstOfWrites() bool {
 	if p.round == nil {
 		return p.conn.reader.IsInsideCommand()
 	}
-	return p.answered == 0 && (p.conn.reader.IsInsideCommand() || slices.ContainsFunc(p.jobs[1:], func(j job) bool { return len(j.keys) > 0 && !j.isRead() }))
+	return p.replied == 0 && (p.conn.reader.IsInsideCommand() || slices.ContainsFunc(p.jobs[1:], func(j job) bool { return len(j.keys) > 0 && !j.isRead() }))
 }
 
 // release forgets the commands.
@@ -192,11 +192,11 @@ func (p *pipeline) release() {
 	}
 	p.round = nil
 	p.bytes = 0
-	if len(r.lastWave) <= 2*maxPipeline && r.answered == len(r.jobs) {
+	if len(r.lastWave) <= 2*maxPipeline && r.replied == len(r.jobs) {
 		clear(r.jobs)
 		clear(r.lastWave)
 		r.jobs = r.jobs[:0]
-		r.answered = 0
+		r.replied = 0
 		r.waves = 0
 		rounds.Put(r)
 	}

@@ -21,19 +21,19 @@ func TestOutcomes(t *testing.T) {
 		script string
 		keys   string // these keys have values afterwards
 	}{
-		"no answer to a write":      {PlainPort, `INCR stuck -> -OUTCOMEUNKNOWN ...`, ""},
-		"no answer to a read":       {PlainPort, `GET stuck -> -TRYAGAIN ...`, ""},
-		"no answer before a write":  {PlainPort, `APPEND stuck x -> -TRYAGAIN ...`, ""},
-		"no primary":                {PlainPort, `SET unreachable 1 -> -TRYAGAIN ...`, ""},
-		"overloaded":                {PlainPort, `SET overloaded 1 -> -TRYAGAIN ...`, ""},
-		"full disk":                 {PlainPort, `SET full 1 -> -OOM ...`, ""},
-		"unknown is never moved":    {ClusterPort, `SET {b}stuck 1 -> -OUTCOMEUNKNOWN ...`, ""},
-		"not applied is moved":      {ClusterPort, `SET {b}unreachable 1 -> -MOVED 3300 n2:16379`, ""},
-		"some keys changed":         {PlainPort, `MSET a 1 overloaded 2 -> -OUTCOMEUNKNOWN some keys ...`, `"a"`},
-		"no key changed":            {PlainPort, `MSET overloaded1 1 overloaded2 2 -> -TRYAGAIN ...`, ""},
-		"WAIT after an unknown one": {PlainPort, "SET stuck 1 -> -OUTCOMEUNKNOWN ...\n WAIT 1 0 -> :0\n WAITAOF 1 1 0 -> [:0 :0]", ""},
-		"first of writes":           {PlainPort, "GET overloaded -> -NOTAPPLIED ...\n INCR a -> :1\n GET overloaded2 -> -TRYAGAIN ...", `"a"`},
-		"first of reads":            {PlainPort, "GET overloaded -> -TRYAGAIN ...\n GET a -> nil", ""},
+		"no response to a write":     {PlainPort, `INCR stuck -> -OUTCOMEUNKNOWN ...`, ""},
+		"no response to a read":      {PlainPort, `GET stuck -> -TRYAGAIN ...`, ""},
+		"no response before a write": {PlainPort, `APPEND stuck x -> -TRYAGAIN ...`, ""},
+		"no primary":                 {PlainPort, `SET unreachable 1 -> -TRYAGAIN ...`, ""},
+		"overloaded":                 {PlainPort, `SET overloaded 1 -> -TRYAGAIN ...`, ""},
+		"full disk":                  {PlainPort, `SET full 1 -> -OOM ...`, ""},
+		"unknown is never moved":     {ClusterPort, `SET {b}stuck 1 -> -OUTCOMEUNKNOWN ...`, ""},
+		"not applied is moved":       {ClusterPort, `SET {b}unreachable 1 -> -MOVED 3300 n2:16379`, ""},
+		"some keys changed":          {PlainPort, `MSET a 1 overloaded 2 -> -OUTCOMEUNKNOWN some keys ...`, `"a"`},
+		"no key changed":             {PlainPort, `MSET overloaded1 1 overloaded2 2 -> -TRYAGAIN ...`, ""},
+		"WAIT after an unknown one":  {PlainPort, "SET stuck 1 -> -OUTCOMEUNKNOWN ...\n WAIT 1 0 -> :0\n WAITAOF 1 1 0 -> [:0 :0]", ""},
+		"first of writes":            {PlainPort, "GET overloaded -> -NOTAPPLIED ...\n INCR a -> :1\n GET overloaded2 -> -TRYAGAIN ...", `"a"`},
+		"first of reads":             {PlainPort, "GET overloaded -> -TRYAGAIN ...\n GET a -> nil", ""},
 		"later waves": {PlainPort, `
 			SET a 1      -> +OK
 			SET stuck 1  -> -OUTCOMEUNKNOWN ...
@@ -103,7 +103,7 @@ func TestOrder(t *testing.T) {
 	})
 }
 
-// A client that hears nothing for 2 s sends its pipeline again.
+// A client that hears nothing for 2 s retries its pipeline.
 func TestRepliesOfLongPipelinesDoNotWait(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
@@ -179,7 +179,7 @@ func TestWatchOfMissingKeyNoticesValueInBetween(t *testing.T) {
 	})
 }
 
-// A pipeline can arrive in several parts. The client sends the first SET again, which must not replace the second one.
+// A pipeline can arrive in several parts. The client retries the first SET, which must not replace the second one.
 func TestFailureOutlastsPartOfPipeline(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
@@ -189,7 +189,7 @@ func TestFailureOutlastsPartOfPipeline(t *testing.T) {
 	})
 }
 
-// The race detector judges this test: the commands run side by side, and each notes a change of its own key.
+// The race detector checks this test: the commands run side by side, and each notes a change of its own key.
 func TestCommandsForWatchedKeysRunSideBySide(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {

@@ -13,11 +13,11 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
-// plan is a parsed command for keys. It has one of two forms. A write is an operation that the primary can judge.
+// plan is a parsed command for keys. It has one of two forms. A write is an operation that the primary can evaluate.
 // Every other command is a function on copies of its keys.
 type plan struct {
 	keys  [][]byte     // in the order of the command; a key may repeat
-	verbs access.Verbs // the caller needs these rights for each key
+	verbs access.Verbs // the caller needs these permissions for each key
 
 	write   *transaction.Transaction // the transaction has each key once, and no Else
 	replyTo func(*transaction.Result) resp.Reply
@@ -43,7 +43,7 @@ func modifying(f func([]*value) resp.Reply) plan {
 	return plan{verbs: access.Read | access.Write, onCopies: f}
 }
 
-// writing returns the plan of a write. A condition tells whether a key exists, and so needs the right to read.
+// writing returns the plan of a write. A condition tells whether a key exists, and so needs the permission to read.
 func writing(checks []transaction.Check, ops []transaction.Op, replyTo func(*transaction.Result) resp.Reply) plan {
 	p := plan{verbs: access.Write, write: &transaction.Transaction{Checks: checks, Then: ops}, replyTo: replyTo}
 	if len(checks) > 0 || ops[0].Action == transaction.Touch || ops[0].Action == transaction.Increment {
@@ -66,7 +66,7 @@ func (p *plan) apply(values []*value) resp.Reply {
 	for i := 0; result.FailedCheck == transaction.AllHeld && i < len(p.write.Then); i++ {
 		op := &p.write.Then[i]
 		var r transaction.OperationResult
-		r, result.Refusal = find(op.Key).apply(op) // only an increment is refused, which is alone
+		r, result.Rejection = find(op.Key).apply(op) // only an increment is rejected, which is alone
 		result.Operations = append(result.Operations, r)
 	}
 	return p.replyTo(&result)
@@ -125,7 +125,7 @@ func (v *value) meets(c *transaction.Check) bool {
 }
 
 // apply does to the copy what the primary would do to the key.
-func (v *value) apply(op *transaction.Op) (transaction.OperationResult, transaction.Refusal) {
+func (v *value) apply(op *transaction.Op) (transaction.OperationResult, transaction.Rejection) {
 	r := transaction.OperationResult{Existed: v.exists}
 	switch op.Action {
 	case transaction.Put:
@@ -151,7 +151,7 @@ func (v *value) apply(op *transaction.Op) (transaction.OperationResult, transact
 	default:
 		v.remove()
 	}
-	return r, transaction.NotRefused
+	return r, transaction.NotRejected
 }
 
 // writeBack returns the transaction that writes the changed copies, if no key has changed since it was read. Each key

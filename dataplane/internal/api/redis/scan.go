@@ -70,7 +70,7 @@ type keyspace struct {
 	memory     *request.Reservation // covers the present page
 }
 
-// openKeyspace judges the caller, and returns the keys of the port that match a pattern. Release its memory.
+// openKeyspace authorizes the caller, and returns the keys of the port that match a pattern. Release its memory.
 func (c *conn) openKeyspace(verbs access.Verbs, pattern []byte) (*keyspace, error) {
 	k := &keyspace{call: c.newCall(), pattern: pattern, prefix: literalPrefix(pattern), memory: c.server.requests.ResponseMemory.NewReservation()}
 	if len(pattern) > request.MaxKeySize {
@@ -79,9 +79,9 @@ func (c *conn) openKeyspace(verbs access.Verbs, pattern []byte) (*keyspace, erro
 	if err := denied(c.client.session.CheckPrefix(verbs, string(k.prefix))); err != nil {
 		return nil, err
 	}
-	m, refusal := k.call.Map()
-	if refusal != nil {
-		return nil, refusal
+	m, failure := k.call.Map()
+	if failure != nil {
+		return nil, failure
 	}
 	var slots slotTable
 	if c.port == ClusterPort {
@@ -111,9 +111,9 @@ func (c *conn) forKeyspace(verbs access.Verbs, pattern []byte, run func(*keyspac
 
 // list returns the next keys of some partitions.
 func (k *keyspace) list(partitions []partition.ID, after []byte, limit int) (listing.Page, error) {
-	page, refusal := k.call.List(listing.Query{Prefix: k.prefix, After: after, Limit: limit}, partitions, k.memory)
+	page, failure := k.call.List(listing.Query{Prefix: k.prefix, After: after, Limit: limit}, partitions, k.memory)
 	page.More = page.More && len(page.Items) > 0
-	return page, failed(refusal)
+	return page, failed(failure)
 }
 
 // appendMatches appends the keys of a page that match the pattern, and have not expired.
@@ -251,12 +251,12 @@ func (c *conn) allKeys(args [][]byte) resp.Reply {
 
 func (c *conn) dbSize([][]byte) resp.Reply {
 	return c.forKeyspace(access.List, everyKey, func(k *keyspace) (resp.Reply, error) {
-		keys, refusal := k.call.Count(k.partitions)
-		return resp.Int(keys), failed(refusal)
+		keys, failure := k.call.Count(k.partitions)
+		return resp.Int(keys), failed(failure)
 	})
 }
 
-// flush deletes all keys, page by page. Each page has the timeout of a command, and is judged by the newest rights.
+// flush deletes all keys, page by page. Each page has the timeout of a command, and is authorized against the newest RBAC policy.
 func (c *conn) flush(args [][]byte) resp.Reply {
 	if !isFlushMode(args[1:]) {
 		return errSyntax.reply()

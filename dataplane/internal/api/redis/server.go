@@ -77,7 +77,7 @@ func (l Limits) Validate() error {
 type Options struct {
 	Requests *request.Service
 	Limits   Limits
-	Version  string       // the program's version, for INFO
+	Version  string       // the binary's version, for INFO
 	Logger   *slog.Logger // if this is nil, the server does not log
 }
 
@@ -95,7 +95,7 @@ type Server struct {
 	newestMap mapAge
 	attacks   rate.Sometimes // limits the warnings about HTTP requests
 
-	ctx     context.Context // ends the commands in progress
+	ctx     context.Context // cancels the commands in progress
 	cancel  context.CancelFunc
 	running sync.WaitGroup // counts the connections
 
@@ -134,7 +134,7 @@ func (s *Server) Serve(l net.Listener, port Port) error {
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("redis: serve on %s: %w", l.Addr(), err)
 		default:
-			s.log.Debug("Redis connection not accepted; trying again", slog.Any("err", err))
+			s.log.Debug("Redis connection not accepted; retrying", slog.Any("err", err))
 			wait.Sleep(s.ctx, acceptBackoff)
 		}
 	}
@@ -176,7 +176,7 @@ func (s *Server) openConns() []*conn {
 }
 
 // Shutdown stops accepting connections and reading commands. It waits until the commands that have been read are
-// answered, and all connections are closed. If ctx ends first, Shutdown returns an error. Call Close in any case.
+// replied to, and all connections are closed. If ctx is done first, Shutdown returns an error. Call Close in any case.
 func (s *Server) Shutdown(ctx context.Context) error {
 	var listeners []net.Listener
 	s.unlessClosing(func() {

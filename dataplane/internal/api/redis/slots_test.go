@@ -83,7 +83,7 @@ func TestMovedWaitsForNewMapToSpread(t *testing.T) {
 	})
 }
 
-// The client sends the first SET again, which must not replace the second one.
+// The client retries the first SET, which must not replace the second one.
 func TestSlotStaysMovedInPipeline(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {

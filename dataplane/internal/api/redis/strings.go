@@ -160,7 +160,7 @@ func withOldValue(write plan) plan {
 	})
 }
 
-// planMSet parses MSET and MSETNX. The last value of a repeated key counts.
+// planMSet parses MSET and MSETNX. The last value of a duplicate key counts.
 func planMSet(r invocation) (plan, error) {
 	if len(r.args)%2 == 0 {
 		return plan{}, wrongArity(r.name)
@@ -207,7 +207,7 @@ func planGetEx(r invocation) (plan, error) {
 	return modifying(func(v []*value) resp.Reply {
 		old := v[0].reply()
 		if unit, ok := timeUnits[o.expiry]; ok && v[0].exists {
-			ttl, err := unit.parsePositive(o.time, r.name) // Redis judges the time only if there is a value
+			ttl, err := unit.parsePositive(o.time, r.name) // Redis checks the time only if there is a value
 			if err != nil {
 				return resp.Error(err.Error())
 			}
@@ -233,8 +233,8 @@ func planIncrement(sign int64) func(invocation) (plan, error) {
 }
 
 func sum(r *transaction.Result) resp.Reply {
-	switch r.Refusal {
-	case transaction.NotRefused:
+	switch r.Rejection {
+	case transaction.NotRejected:
 		return resp.Int(r.Operations[0].Sum)
 	case transaction.Overflow:
 		return errOverflow.reply()

@@ -16,24 +16,24 @@ type Backend interface {
 	Self() partition.NodeID
 	// Map returns the newest partition map, or nil if the node has none yet.
 	Map() *partition.Map
-	// Now returns the node's steady clock.
+	// Now returns the node's monotonic clock.
 	Now() replica.Time
-	// WaitMap waits for a map whose version is above after. WaitMap returns an error if ctx ends,
+	// WaitMap waits for a map whose version is above after. WaitMap returns an error if ctx is done,
 	// or if the node expects no newer map soon.
 	WaitMap(ctx context.Context, after uint64) error
 
-	// Read answers a linearizable read from this node's replica. Read returns false if the
-	// replica cannot answer at once; the caller then uses Send.
-	Read(op *replica.Operation) (replica.Answer, bool)
+	// Read serves a linearizable read from this node's replica. Read returns false if the
+	// replica cannot respond at once; the caller then uses Send.
+	Read(op *replica.Operation) (replica.Response, bool)
 	// Send sends the operation to the replica on a node, which may be this one. Send calls done
 	// exactly once, on any goroutine and possibly before Send returns. done does not block.
-	// The answer is valid only if the delivery is routing.Replied.
+	// The response is valid only if the delivery is routing.Replied.
 	//
 	// The backend may keep a write's key and value. The backend does not use a read's key after done.
-	Send(to partition.NodeID, op replica.Operation, done func(a replica.Answer, delivery routing.Delivery))
+	Send(to partition.NodeID, op replica.Operation, done func(a replica.Response, delivery routing.Delivery))
 
 	// List returns a page of the partitions that a node can serve now, and the other partitions. The
-	// node may be this one. List blocks until ctx ends.
+	// node may be this one. List blocks until ctx is done.
 	List(ctx context.Context, node partition.NodeID, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID)
 
 	// OpenRequest returns a new request ID and the lowest counter of this incarnation that is

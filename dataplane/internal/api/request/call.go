@@ -24,23 +24,23 @@ type Call struct {
 
 // Result is the result of an operation of a Call.
 type Result struct {
-	Answer  replica.Answer // set if Failure is nil; a missing key or a failed condition is an answer too
-	Failure *Error         // unavailable, outcome unknown, overloaded or disk full
+	Response replica.Response // set if Failure is nil; a missing key or a failed condition is a response too
+	Failure  *Error           // unavailable, outcome unknown, overloaded or disk full
 }
 
 // NewCall begins a request of the client at an address. All methods of the call return within the timeout, counted
-// from now, or when ctx ends.
+// from now, or when ctx is done.
 func (s *Service) NewCall(ctx context.Context, from string, timeout time.Duration) Call {
 	return Call{service: s, ctx: ctx, from: from, timeout: timeout, deadline: s.Backend.Now().Add(timeout)}
 }
 
-// TimeLeft returns the time until the call's deadline. A little later, the call abandons operations without an answer.
+// TimeLeft returns the time until the call's deadline. A little later, the call abandons operations without a response.
 func (c *Call) TimeLeft() time.Duration {
-	return c.deadline.Sub(c.service.Backend.Now()) - c.answerTime()
+	return c.deadline.Sub(c.service.Backend.Now()) - c.responseTime()
 }
 
-// answerTime is the part of the timeout that is left for the primary's answer to an operation that has timed out.
-func (c *Call) answerTime() time.Duration { return min(c.timeout/16, routing.DeadlineGrace) }
+// responseTime is the part of the timeout that is left for the primary's response to an operation that has timed out.
+func (c *Call) responseTime() time.Duration { return min(c.timeout/16, routing.DeadlineGrace) }
 
 func (c *Call) context() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(c.ctx, c.deadline.Sub(c.service.Backend.Now()))
@@ -78,7 +78,7 @@ func (c *Call) Do(ops []replica.Operation, results []Result) {
 		if err != nil {
 			results[i] = Result{Failure: err}
 		}
-		if results[i].Answer.OmittedSize == 0 || ops[i].MaxValueSize == SizeOnly { // otherwise the operation comes again
+		if results[i].Response.OmittedSize == 0 || ops[i].MaxValueSize == SizeOnly { // otherwise the operation comes again
 			c.service.Metrics.CountRequest(methodOf(&ops[i]), results[i].outcome(), took)
 		}
 	}
@@ -87,17 +87,17 @@ func (c *Call) Do(ops []replica.Operation, results []Result) {
 // SizeOnly is the MaxValueSize of a read that needs no value.
 const SizeOnly = 1
 
-// run answers reads from this node's replicas if possible, and forwards the other operations.
+// run serves reads from this node's replicas if possible, and forwards the other operations.
 func (c *Call) run(partitions int, ops []replica.Operation, results []Result) {
 	s := c.service
 	sent := make([]int, 0, 16)
 	for i := range ops {
 		op := &ops[i]
 		op.Partition = partition.Of(firstKey(op), partitions)
-		op.Deadline = c.deadline.Add(-c.answerTime())
+		op.Deadline = c.deadline.Add(-c.responseTime())
 		if op.Action == replica.Get {
 			if a, ok := s.Backend.Read(op); ok {
-				results[i] = Result{Answer: a}
+				results[i] = Result{Response: a}
 				c.countServed(op, &a, RouteLocal, partitions)
 				continue
 			}
@@ -120,7 +120,7 @@ func (c *Call) run(partitions int, ops []replica.Operation, results []Result) {
 		o := &f.Operations[n]
 		results[i] = c.result(o)
 		if results[i].Failure == nil {
-			c.countServed(&ops[i], &results[i].Answer, s.RouteOf(o), partitions)
+			c.countServed(&ops[i], &results[i].Response, s.RouteOf(o), partitions)
 		}
 		s.Metrics.CountRetries(o)
 	}
@@ -130,17 +130,17 @@ func (c *Call) result(o *Forwarded) Result {
 	switch d := &o.Decision; {
 	case d.Verdict == routing.OutcomeUnknown:
 		return Result{Failure: ErrOutcomeUnknown}
-	case d.Verdict != routing.Answered:
+	case d.Verdict != routing.Responded:
 		if d.Reason == routing.Abandoned && c.TimeLeft() <= 0 {
-			d.Reason = routing.NoAnswer
+			d.Reason = routing.NoResponse
 		}
 		return Result{Failure: NewUnavailable(c.service.UnavailableReason(o, c.timeout))}
-	case d.Answer.Outcome == replica.Overloaded:
+	case d.Response.Outcome == replica.Overloaded:
 		return Result{Failure: ErrOverloaded}
-	case d.Answer.Outcome == replica.DiskFull:
+	case d.Response.Outcome == replica.DiskFull:
 		return Result{Failure: ErrDiskFull}
 	default:
-		return Result{Answer: d.Answer}
+		return Result{Response: d.Response}
 	}
 }
 
@@ -180,8 +180,8 @@ func (c *Call) query(read func(context.Context) error) *Error {
 	return r.Failure
 }
 
-// countServed counts an operation that got an answer, also for the load of its key.
-func (c *Call) countServed(op *replica.Operation, a *replica.Answer, route Route, partitions int) {
+// countServed counts an operation that got a response, also for the load of its key.
+func (c *Call) countServed(op *replica.Operation, a *replica.Response, route Route, partitions int) {
 	c.service.Metrics.CountServed(route)
 	activity.Count(c.service.Activity, firstKey(op), activity.Operation{
 		Partition: op.Partition, Partitions: partitions, IsRead: IsRead(op), ValueBytes: len(op.Value) + len(a.Value), From: c.from,
@@ -192,9 +192,9 @@ func (r *Result) outcome() Outcome {
 	switch {
 	case r.Failure != nil:
 		return kindOutcomes[r.Failure.Kind]
-	case r.Answer.Outcome == replica.NotFound:
+	case r.Response.Outcome == replica.NotFound:
 		return OutcomeNotFound
-	case r.Answer.Outcome == replica.PreconditionFailed:
+	case r.Response.Outcome == replica.PreconditionFailed:
 		return OutcomePrecondition
 	}
 	return OutcomeOK

@@ -55,14 +55,14 @@ func AccessError(err error) *Error {
 	if err == nil {
 		return nil
 	}
-	refusal := httpaccess.RefusalOf(err)
-	switch refusal.Code {
+	denial := httpaccess.ErrorResponseOf(err)
+	switch denial.Code {
 	case "unauthenticated":
-		return &Error{KindUnauthenticated, refusal.Detail}
+		return &Error{KindUnauthenticated, denial.Detail}
 	case "permission-denied":
-		return &Error{KindPermissionDenied, refusal.Detail}
+		return &Error{KindPermissionDenied, denial.Detail}
 	}
-	return NewUnavailable(refusal.Detail)
+	return NewUnavailable(denial.Detail)
 }
 
 // ListError converts an error of package listing. It returns nil for nil.

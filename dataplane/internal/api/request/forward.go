@@ -18,7 +18,7 @@ const (
 	never  = replica.Time(math.MaxInt64)
 	// noMapAwaited is forwarder.mapVersion while no operation waits for a map.
 	noMapAwaited = math.MaxUint64
-	// MapCheckInterval is how often a forwarder looks for a newer map while it also waits for answers.
+	// MapCheckInterval is how often a forwarder looks for a newer map while it also waits for responses.
 	MapCheckInterval = 20 * time.Millisecond
 )
 
@@ -73,7 +73,7 @@ type Forwarded struct {
 // attemptEnd is the result of one attempt at one operation.
 type attemptEnd struct {
 	index, attempt int
-	answer         replica.Answer // valid if delivery is Replied
+	response       replica.Response // valid if delivery is Replied
 	delivery       routing.Delivery
 }
 
@@ -179,7 +179,7 @@ func IsRead(op *replica.Operation) bool {
 	return op.Action == replica.Get || (op.Transaction != nil && op.Transaction.IsReadOnly())
 }
 
-// wait waits until an attempt ends, an operation is due, or ctx ends.
+// wait waits until an attempt ends, an operation is due, or ctx is done.
 func (f *Forwarder) wait(ctx context.Context, now replica.Time) {
 	if !f.hasAttemptInFlight() {
 		f.waitMap(ctx, f.wakeAt.Sub(now))
@@ -203,14 +203,14 @@ func (f *Forwarder) wait(ctx context.Context, now replica.Time) {
 
 func (f *Forwarder) hasAttemptInFlight() bool {
 	for i := range f.Operations {
-		if step := f.Operations[i].Decision.Step; step == routing.Send || step == routing.WaitForAnswer {
+		if step := f.Operations[i].Decision.Step; step == routing.Send || step == routing.WaitForResponse {
 			return true
 		}
 	}
 	return false
 }
 
-// waitMap waits for a newer map, until the timeout or the end of ctx.
+// waitMap waits for a newer map, until the timeout or until ctx is done.
 func (f *Forwarder) waitMap(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -243,7 +243,7 @@ func (f *Forwarder) takeEnds(now replica.Time) {
 		switch o := &f.Operations[end.index]; {
 		case o.attempt != end.attempt:
 		case end.delivery == routing.Replied:
-			o.request.Answered(now, end.answer)
+			o.request.Responded(now, end.response)
 		default:
 			o.request.Failed(now, end.delivery != routing.NeverSent)
 		}
@@ -288,7 +288,7 @@ func (f *Forwarder) advance(now replica.Time, index int) {
 		f.send(index)
 	case routing.WaitForMap:
 		f.mapVersion = min(f.mapVersion, d.MapVersion)
-	case routing.WaitForAnswer:
+	case routing.WaitForResponse:
 	case routing.Finish:
 		f.pending--
 		f.closeRequest(o)
@@ -307,7 +307,7 @@ func (f *Forwarder) send(index int) {
 	attempt := o.attempt
 	f.refs.Add(1)
 	f.isSending = true
-	f.service.Backend.Send(o.target, o.Op, func(a replica.Answer, d routing.Delivery) {
+	f.service.Backend.Send(o.target, o.Op, func(a replica.Response, d routing.Delivery) {
 		f.mu.Lock()
 		f.ends = append(f.ends, attemptEnd{index, attempt, a, d})
 		f.mu.Unlock()

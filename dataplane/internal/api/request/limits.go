@@ -10,7 +10,7 @@ import (
 const (
 	// MaxKeySize is the length of the longest key, in bytes.
 	MaxKeySize = 1024
-	// MaxTTL is the longest time to live: ten years.
+	// MaxTTL is the longest TTL: ten years.
 	MaxTTL = 10 * 365 * 24 * time.Hour
 	// MaxJSONBytes is the largest body of a batch or a transaction, in bytes.
 	MaxJSONBytes = 16 << 20

@@ -60,9 +60,9 @@ type Route uint8
 
 // These are the routes.
 const (
-	RouteLocal     Route = iota // this node's replica answered without its executor
-	RoutePrimary                // this node's replica answered as the primary
-	RouteForwarded              // another node answered
+	RouteLocal     Route = iota // this node's replica served it without its executor
+	RoutePrimary                // this node's replica served it as the primary
+	RouteForwarded              // another node served it
 	routeCount
 )
 
@@ -74,10 +74,10 @@ type Metrics struct {
 	requests                [methodCount][outcomeCount]prometheus.Counter
 	duration                [methodCount]prometheus.Histogram
 	batchReads, batchWrites [outcomeCount]prometheus.Counter // count operations
-	connectionsRefused      prometheus.Counter
+	connectionsRejected     prometheus.Counter
 	served                  [routeCount]prometheus.Counter
 	retries                 prometheus.Counter
-	refused                 *prometheus.CounterVec // labelled by error code
+	denied                  *prometheus.CounterVec // labelled by error code
 	auditErrors             prometheus.Counter
 	requestMemory           prometheus.Gauge
 	bodiesRejected          prometheus.Counter
@@ -89,21 +89,21 @@ type Metrics struct {
 
 func newMetrics(r *metrics.Registry) *Metrics {
 	m := &Metrics{
-		retries:            r.Counter("gateway_retries_total", "Repeated attempts to serve client requests."),
-		refused:            r.CounterVec("gateway_requests_refused_total", "Requests refused because of their caller's rights, by error code.", "code"),
-		connectionsRefused: r.Counter("gateway_connections_refused_total", "HTTP connections that were beyond the limit."),
-		auditErrors:        r.Counter("gateway_audit_errors_total", "Lines that could not be written to the audit log."),
-		requestMemory:      r.Gauge("gateway_request_memory_bytes", "Memory of request bodies."),
-		bodiesRejected:     r.Counter("gateway_requests_rejected_total", "Requests rejected because there was no memory for their bodies."),
-		responseMemory:     r.Gauge("gateway_response_memory_bytes", "Memory of large values while clients read them."),
-		responsesRejected:  r.Counter("gateway_responses_rejected_total", "Reads rejected because there was no memory for their large values."),
-		runningOperations:  r.Gauge("gateway_batch_operations_running", "Operations of the batches that this node runs."),
-		batchesRejected:    r.Counter("gateway_batches_rejected_total", "Batches rejected because too many operations of other batches were running."),
+		retries:             r.Counter("gateway_retries_total", "Retries of client requests."),
+		denied:              r.CounterVec("gateway_requests_denied_total", "Requests denied because of their caller's permissions, by error code.", "code"),
+		connectionsRejected: r.Counter("gateway_connections_rejected_total", "HTTP connections that were beyond the limit."),
+		auditErrors:         r.Counter("gateway_audit_errors_total", "Lines that could not be written to the audit log."),
+		requestMemory:       r.Gauge("gateway_request_memory_bytes", "Memory of request bodies."),
+		bodiesRejected:      r.Counter("gateway_requests_rejected_total", "Requests rejected because there was no memory for their bodies."),
+		responseMemory:      r.Gauge("gateway_response_memory_bytes", "Memory of large values while clients read them."),
+		responsesRejected:   r.Counter("gateway_responses_rejected_total", "Reads rejected because there was no memory for their large values."),
+		runningOperations:   r.Gauge("gateway_batch_operations_running", "Operations of the batches that this node runs."),
+		batchesRejected:     r.Counter("gateway_batches_rejected_total", "Batches rejected because too many operations of other batches were running."),
 	}
 	requests := r.CounterVec("gateway_requests_total", "Client requests for keys, by method and outcome.", "method", "outcome")
 	duration := r.HistogramVec("gateway_request_duration_seconds", "Time from a request's header to its response, body included.",
 		prometheus.ExponentialBuckets(status.FirstLatencyBound, status.LatencyFactor, status.LatencyBounds), "method")
-	served := r.CounterVec("gateway_served_total", "Client requests that got an answer, by the node that served them.", "route")
+	served := r.CounterVec("gateway_served_total", "Client requests that got a response, by the node that served them.", "route")
 	for method, name := range methodNames {
 		for o, label := range outcomeNames {
 			m.requests[method][o] = requests.WithLabelValues(name, label)
@@ -152,5 +152,5 @@ func (m *Metrics) CountRetries(o *Forwarded) {
 	}
 }
 
-// RefusedConnections returns how many connections were beyond the limit.
-func (m *Metrics) RefusedConnections() int64 { return valueOf(m.connectionsRefused) }
+// RejectedConnections returns how many connections were beyond the limit.
+func (m *Metrics) RejectedConnections() int64 { return valueOf(m.connectionsRejected) }

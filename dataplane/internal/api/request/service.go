@@ -75,7 +75,7 @@ func New(o Options) (*Service, error) {
 	now := func() time.Duration { return time.Duration(s.Backend.Now()) }
 	s.Activity = activity.NewRecorder(activity.Config{Now: now, Totals: s.Metrics.totals})
 	s.Slots = httpguard.NewSlots(limits.MaxConnections, now, s.log)
-	s.Slots.OnRefused = s.Metrics.connectionsRefused.Inc
+	s.Slots.OnRejected = s.Metrics.connectionsRejected.Inc
 	s.createBudgets()
 	s.registerGauges()
 	err := s.registry.Err()
@@ -85,7 +85,7 @@ func New(o Options) (*Service, error) {
 	}
 	s.Authorizer, err = httpaccess.New(o.Authorization, httpaccess.Server{
 		Certificates: o.Certificates, Logger: s.log, OnAuditError: s.Metrics.auditErrors.Inc,
-		OnRefused: func(code string) { s.Metrics.refused.WithLabelValues(code).Inc() },
+		OnDenied: func(code string) { s.Metrics.denied.WithLabelValues(code).Inc() },
 	})
 	if err != nil {
 		s.registry.Close()
@@ -121,19 +121,19 @@ func (s *Service) Close() {
 
 // Guard protects a port whose protocol is not HTTP. The port gets the node's certificates, and its connections count
 // for Limits.MaxConnections. httpguard.ConnOf describes them. They are closed if the process does not run for maxPause.
-// plainReply answers a client that should use TLS and does not. The caller closes the result.
+// plainReply replies to a client that should use TLS and does not. The caller closes the result.
 func (s *Service) Guard(l net.Listener, protocol string, maxPause time.Duration, plainReply []byte) net.Listener {
 	return httpguard.Secure(s.Slots.Share(l, protocol, maxPause), httpguard.SecureOptions{
 		Certificates: s.Certificates, Timeout: s.Limits.ReadHeaderTimeout, PlainReply: plainReply, Logger: s.log,
 	})
 }
 
-// AccessTable returns the present users, tokens, roles and revoked certificates, for a backup. The table has no
+// RBACPolicy returns the present users, tokens, roles and revoked certificates, for a backup. The policy has no
 // signature. Without authorization, it is empty.
-func (s *Service) AccessTable() (t access.Table) {
-	if current := s.Authorizer.Table(); current != nil {
-		t = *current
+func (s *Service) RBACPolicy() (p access.Policy) {
+	if current := s.Authorizer.Policy(); current != nil {
+		p = *current
 	}
-	t.Signature = access.Hash{}
-	return t
+	p.Signature = access.Hash{}
+	return p
 }

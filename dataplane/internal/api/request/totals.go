@@ -17,7 +17,7 @@ var methodTraits = [methodCount]struct{ isWrite, isTimed bool }{
 
 // totals reads the counters and histograms of requests. Only the node that has received a request counts it.
 func (m *Metrics) totals() status.Counts {
-	t := status.Counts{RefusedConnections: valueOf(m.connectionsRefused)}
+	t := status.Counts{RejectedConnections: valueOf(m.connectionsRejected)}
 	for method := range methodCount {
 		served := &t.Reads
 		latency := &t.ReadLatency
@@ -38,7 +38,7 @@ func (m *Metrics) totals() status.Counts {
 	return t
 }
 
-// addOutcomes adds counters to c, and the requests that got an answer to served. Invalid requests do not count.
+// addOutcomes adds counters to c, and the requests that got a response to served. Invalid requests do not count.
 func addOutcomes(c *status.Counts, served *int64, counters *[outcomeCount]prometheus.Counter) {
 	for o, sum := range [outcomeCount]*int64{
 		OutcomeOK: served, OutcomeNotFound: served, OutcomeNotModified: served, OutcomePrecondition: served, OutcomeTruncated: served,

@@ -98,7 +98,7 @@ func (r *Reader) Uint64(field string) uint64 {
 	return binary.LittleEndian.Uint64(r.b[r.offset-8:])
 }
 
-// Uvarint reads a varint. It refuses encodings that are longer than necessary.
+// Uvarint reads a varint. It rejects encodings that are longer than necessary.
 func (r *Reader) Uvarint(field string) uint64 {
 	if r.offset < len(r.b) && r.b[r.offset] < 0x80 { // most numbers have one byte
 		r.offset++
@@ -128,7 +128,7 @@ func (r *Reader) Bytes(n uint64, field string) []byte {
 func (r *Reader) String(field string) string { return string(r.Bytes(r.Uvarint(field), field)) }
 
 // Count reads the number of elements that follow. minSize is the smallest encoding of one
-// element, in bytes. Count refuses more elements than the remaining bytes can hold, so the
+// element, in bytes. Count rejects more elements than the remaining bytes can hold, so the
 // caller may allocate memory for all of them.
 func (r *Reader) Count(minSize int, field string) int {
 	n := r.Uvarint(field)

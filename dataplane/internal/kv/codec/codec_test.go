@@ -71,7 +71,7 @@ func TestMalformedFieldStopsReader(t *testing.T) {
 	}
 }
 
-func TestEndRefusesRemainingBytes(t *testing.T) {
+func TestEndRejectsRemainingBytes(t *testing.T) {
 	t.Parallel()
 	r := NewReader("test", errMalformed, []byte{1})
 	if err := r.End(); !errors.Is(err, errMalformed) {

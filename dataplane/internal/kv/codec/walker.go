@@ -29,7 +29,7 @@ func (w *Walker) Check(isValid bool, field string) {
 	}
 }
 
-// Uint visits a number, as a varint. A decoder refuses a number that T cannot hold.
+// Uint visits a number, as a varint. A decoder rejects a number that T cannot hold.
 func Uint[T ~uint8 | ~uint32 | ~uint64](w *Walker, v *T, field string) {
 	if !w.IsDecoding {
 		w.Out = binary.AppendUvarint(w.Out, uint64(*v))

@@ -69,7 +69,7 @@ func (e *Entry) appendHead(dst []byte) []byte {
 	if e.Format != "" {
 		flags |= flagFormat
 	}
-	dst = append(dst, byte(e.Kind), flags, byte(e.Level))
+	dst = append(dst, byte(e.Kind), flags, byte(e.ClusterVersion))
 	dst = binary.AppendUvarint(dst, e.Sequence)
 	dst = binary.AppendUvarint(dst, uint64(e.Epoch))
 	dst = binary.AppendUvarint(dst, uint64(e.LoggedAt))
@@ -112,9 +112,9 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	}
 	e.Existed = flags&flagExisted != 0
 	e.Refreshed = flags&flagRefreshed != 0
-	e.Level = partition.Level(r.Byte("level"))
-	if e.Level > partition.HighestLevel() {
-		r.Fail("level")
+	e.ClusterVersion = partition.ClusterVersion(r.Byte("cluster version"))
+	if e.ClusterVersion > partition.HighestClusterVersion() {
+		r.Fail("cluster version")
 	}
 	e.Sequence = r.Uvarint("sequence")
 	e.Epoch = partition.Epoch(r.Uvarint("epoch"))

@@ -60,7 +60,7 @@ func TestEntryRoundTrip(t *testing.T) {
 	}
 }
 
-func TestCorruptEntryIsRefused(t *testing.T) {
+func TestCorruptEntryIsRejected(t *testing.T) {
 	t.Parallel()
 	e := examples()[2]
 	b := e.AppendTo(nil)

@@ -49,7 +49,7 @@ const (
 
 // RequestID identifies a client request: the incarnation of the node that received it, and a
 // counter (RIFL, Lee et al. 2015). The ID has the incarnation's random number too, because a copied
-// data directory repeats incarnation numbers. Entries without a client request have the zero
+// data directory reuses incarnation numbers. Entries without a client request have the zero
 // value.
 type RequestID struct {
 	Origin        partition.StoreID // the store of the node that received the request
@@ -69,10 +69,10 @@ type Entry struct {
 	Existed bool // the key had a value before; the remembered result says so
 	// Refreshed means that a Put only changes when the value expires. The entry has the value again.
 	Refreshed bool
-	// Level is the cluster's level, as the primary knew it. It decides the entry's form, and all that replicas
-	// compute from the entry, because they learn a new level at different times.
-	Level   partition.Level
-	Request RequestID
+	// ClusterVersion is the cluster version, as the primary knew it. It decides the entry's format, and all that replicas
+	// compute from the entry, because they learn a new cluster version at different times.
+	ClusterVersion partition.ClusterVersion
+	Request        RequestID
 	// LowestOpen is the lowest counter of Request's incarnation that is still in use. The results of
 	// all lower counters are dropped (rule Q3).
 	LowestOpen uint64
@@ -143,7 +143,7 @@ func (e *Entry) Place(at Position, logged LoggedTime) {
 		w.Position = at
 		w.LoggedAt = logged
 		w.Request = e.Request
-		w.Level = e.Level
+		w.ClusterVersion = e.ClusterVersion
 	}
 }
 
@@ -189,11 +189,11 @@ func (e *Entry) IdempotencyResult() IdempotencyResult {
 }
 
 // LoggedTime is a partition's own clock, in milliseconds since the partition was created. The primary
-// advances the logged time by the node's steady clock, and the next primary continues from there.
+// advances the logged time by the node's monotonic clock, and the next primary continues from there.
 // Logged time stands still while no replica is alive (rule Q5).
 type LoggedTime uint64
 
-// Never is the expiry time of a value without a time to live.
+// Never is the expiry time of a value without a TTL.
 const Never LoggedTime = 0
 
 // IdempotencyRetention is how long a result is remembered for an Idempotency-Key: 10 minutes
@@ -223,7 +223,7 @@ type IdempotencyResult struct {
 // Version describes a key's current value.
 type Version struct {
 	Sequence uint64     // the entry that set the value; the ETag has this sequence too
-	Expires  LoggedTime // Never if the value has no time to live
+	Expires  LoggedTime // Never if the value has no TTL
 	Format   Format
 }
 
@@ -245,7 +245,7 @@ type Result struct {
 	Details string
 }
 
-// Record is one record of the log that a node's partitions share. Either Entry or Adopted is
+// Record is one record of the WAL that a node's partitions share. Either Entry or Adopted is
 // set.
 type Record struct {
 	Partition partition.ID
@@ -263,8 +263,8 @@ type Record struct {
 // KeyString returns the entry's key as a string, without a copy. That is safe because entries never change.
 func (e *Entry) KeyString() string { return unsafe.String(unsafe.SliceData(e.Key), len(e.Key)) }
 
-// ETag identifies one value of a key for ever. All values that one transaction sets have the same ETag.
-// String returns its text form.
+// ETag identifies one value of a key forever. All values that one transaction sets have the same ETag.
+// String returns it as text.
 type ETag struct {
 	Lineage  uint32 // the partition's lineage
 	Sequence uint64 // the entry that set the value

@@ -240,7 +240,7 @@ func (k keptEntry) size() int {
 }
 
 // largeValue is the size of a value, in bytes, from which the history shares the entry with the memtable. Copies of
-// values of 8 MiB took 16 % of a node's processor time, and blocked the executor.
+// values of 8 MiB took 16 % of a node's CPU time, and blocked the executor.
 const largeValue = 1 << 20
 
 // fullBlock is the size, in bytes, from which a block gets no more entries. A node with many quiet

@@ -40,7 +40,7 @@ const (
 const largeItemOverhead = 4096
 
 // Gather returns a page of the whole cluster. It asks this node first, and then the primaries of the
-// other partitions. A partition that no node can serve yet is asked for again until ctx ends: a page never
+// other partitions. A partition that no node can serve yet is retried until ctx is done: a page never
 // lacks one. A large value comes alone. ctx must have a deadline.
 //
 // Gather calls hold whenever the memory that it needs changes, with the new total in bytes. It needs a whole
@@ -96,7 +96,7 @@ func GatherFrom(ctx context.Context, c Cluster, q *Query, partitions []partition
 }
 
 // Count returns the number of keys in some of the cluster's partitions. It asks the nodes as Gather does. The
-// number of each partition is linearizable, but the numbers are of different instants. An expired value counts
+// number of each partition is linearizable, but the numbers are of different points in time. An expired value counts
 // until its deletion is applied.
 func Count(ctx context.Context, c Cluster, partitions []partition.ID) (int64, error) {
 	if m := c.Map(); m == nil || len(m.Partitions) == 0 {
@@ -166,7 +166,7 @@ func ask(ctx context.Context, c Cluster, q *Query, missing []partition.ID, hold 
 			return pages, nil
 		}
 		if !wait.Sleep(ctx, backoff) {
-			return nil, fmt.Errorf("%d partitions did not answer in time, %s among them", len(missing), missing[0])
+			return nil, fmt.Errorf("%d partitions did not respond in time, %s among them", len(missing), missing[0])
 		}
 	}
 }

@@ -25,7 +25,7 @@ type Query struct {
 	Limit     int  // the largest number of keys and common prefixes
 	MaxBytes  int  // roughly the largest page of one node; larger values are omitted
 	Values    bool // the items have the values
-	Stale     bool // replicas that are out of date may answer
+	Stale     bool // replicas that are out of date may respond
 	Offsets   bool // the page has the offsets of its partitions
 	// Count asks for the number of all keys of the partitions, and for no items. Only Stale applies then.
 	Count bool

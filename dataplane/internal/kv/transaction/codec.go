@@ -124,10 +124,10 @@ func DecodeResult(b []byte) (*Result, error) {
 func (t *Result) walk(w *codec.Walker) {
 	codec.Int(w, &t.FailedCheck, "failed check")
 	w.Check(t.FailedCheck >= AllHeld, "failed check")
-	codec.Uint(w, &t.Refusal, "refusal")
-	w.Check(t.Refusal <= lastRefusal, "refusal")
-	if t.Refusal != NotRefused {
-		codec.Size(w, &t.Refused, "refused operation")
+	codec.Uint(w, &t.Rejection, "rejection")
+	w.Check(t.Rejection <= lastRejection, "rejection")
+	if t.Rejection != NotRejected {
+		codec.Size(w, &t.Rejected, "rejected operation")
 	}
 	for o := range codec.List(w, &t.Operations, "operations") {
 		codec.Bool(w, &o.Existed, "existed")

@@ -30,7 +30,7 @@ func examples() []*Transaction {
 func exampleResults() []*Result {
 	return []*Result{
 		{FailedCheck: -1},
-		{FailedCheck: 3, Refusal: Overflow, Refused: 2},
+		{FailedCheck: 3, Rejection: Overflow, Rejected: 2},
 		{FailedCheck: -1, Operations: []OperationResult{{Existed: true, Sum: -5}, {}, {Existed: true, Value: &Value{Sequence: 7, Format: "a/b", ExpiresIn: time.Minute, Data: []byte("x")}}}},
 		{FailedCheck: 0, Current: &Value{Sequence: 1, Data: []byte{}}},
 	}
@@ -51,7 +51,7 @@ func TestRoundTrip(t *testing.T) {
 }
 
 // A branch that reads and writes would need large remembered results.
-func TestMixedBranchIsRefused(t *testing.T) {
+func TestMixedBranchIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, bad := range []*Transaction{
 		{Then: []Op{{Action: Get, Key: []byte("a")}, {Action: Delete, Key: []byte("b")}}},

@@ -1,6 +1,6 @@
 // Package transaction defines transactions on the keys of one partition, their results, and the
 // encoding of both. A transaction has checks and two lists of operations. If all checks hold, the
-// first list runs, otherwise the second. Package replica judges transactions, and package gateway
+// first list runs, otherwise the second. Package replica evaluates transactions, and package gateway
 // translates them from and to JSON.
 package transaction
 
@@ -119,19 +119,19 @@ func (t *Transaction) Keys(yield func(key []byte) bool) {
 	}
 }
 
-// Refusal says why a transaction changed nothing although its branch writes.
-type Refusal uint8
+// Rejection says why a transaction changed nothing although its branch writes.
+type Rejection uint8
 
 const (
-	// NotRefused means that the branch was run.
-	NotRefused Refusal = iota
+	// NotRejected means that the branch was run.
+	NotRejected Rejection = iota
 	// NotAnInteger means that the value of an Increment's key is not a canonical decimal number.
 	NotAnInteger
 	// Overflow means that the sum of an Increment does not fit into 64 bits.
 	Overflow
 	// TooLarge means that the values that the branch returns, or writes again, exceed MaxBytes.
 	TooLarge
-	lastRefusal = TooLarge
+	lastRejection = TooLarge
 )
 
 // AllHeld is the FailedCheck of a transaction whose checks all held.
@@ -140,8 +140,8 @@ const AllHeld = -1
 // Result is the result of a transaction.
 type Result struct {
 	FailedCheck int // the index of the first check that did not hold, or AllHeld
-	Refusal     Refusal
-	Refused     int               // the index in its branch of the operation that Refusal is about
+	Rejection   Rejection
+	Rejected    int               // the index in its branch of the operation that Rejection is about
 	Operations  []OperationResult // the results of the branch that ran
 	Current     *Value            // with ReturnCurrent, the value of the key whose check failed; nil if the key has none
 }

@@ -22,7 +22,7 @@ const (
 )
 
 // catchUp sends the changes between the client's offsets and the group's offsets. New changes arrive
-// meanwhile, so catchUp goes on until the client is close behind. It returns the group's last message
+// meanwhile, so catchUp continues until the client is close behind. It returns the group's last message
 // at the client's offsets. Without isNew the client has a cursor, and gets newer cursors.
 func (w *watch) catchUp(isNew bool) (*message, error) {
 	for {

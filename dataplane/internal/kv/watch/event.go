@@ -68,7 +68,7 @@ type Content struct {
 	More    bool
 
 	isBroken bool // changes are missing: the watches must begin again
-	// dropped ends when the hub drops the message; nil: the message is small, or not the hub's.
+	// dropped is cancelled when the hub drops the message; nil: the message is small, or not the hub's.
 	dropped context.Context
 	drop    context.CancelFunc
 	encoded [2]struct {

@@ -19,7 +19,7 @@ type Batch struct {
 	Last      uint64         // the last entry that the replica has applied
 	Entries   []*entry.Entry // the entries after the requested offset
 	IsMissing bool           // the replica no longer has the entries after that offset
-	IsServing bool           // the replica may answer reads now, so Last is not old
+	IsServing bool           // the replica may serve reads now, so Last is not old
 }
 
 // Poll asks a node for what its replicas know of followed partitions.
@@ -29,10 +29,10 @@ type Poll struct {
 	Wait time.Duration
 }
 
-// PollResult answers a Poll. Partitions in neither list have serving replicas without news.
+// PollResult is the reply to a Poll. Partitions in neither list have serving replicas without news.
 type PollResult struct {
 	Batches []Batch
-	Others  []partition.ID // the answer says nothing about these partitions
+	Others  []partition.ID // the reply says nothing about these partitions
 }
 
 // IsNews reports whether a replica knows more than its followers.

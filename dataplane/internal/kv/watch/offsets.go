@@ -26,7 +26,7 @@ type Offsets struct {
 	cursor string
 }
 
-// Cursor is the text form of offsets, without the lineages themselves.
+// Cursor is the text encoding of offsets, without the lineages themselves.
 type Cursor struct {
 	lineages  uint64 // the hash of all lineages
 	sequences []uint64
@@ -35,13 +35,13 @@ type Cursor struct {
 // ErrBadCursor is wrapped by the errors of ParseCursor.
 var ErrBadCursor = errors.New("not a cursor")
 
-// A cursor begins with cursorVersion. Later levels may use the versions up to maxCursorVersion.
+// A cursor begins with cursorVersion. Later cluster versions may use the values up to maxCursorVersion.
 const (
 	cursorVersion    = 1
 	maxCursorVersion = 15
 )
 
-// Cursor returns the text form: base64 (RFC 4648, URL alphabet, no padding) of a version (1 byte), the hash
+// Cursor returns the text encoding: base64 (RFC 4648, URL alphabet, no padding) of a version (1 byte), the hash
 // of the lineages (8 bytes), and the sequences as varints.
 func (p *Offsets) Cursor() string {
 	p.once.Do(func() {
@@ -66,8 +66,8 @@ func (p *Offsets) lineages() uint64 {
 	return h.Sum64()
 }
 
-// ParseCursor parses the text form of offsets of that many partitions. A client may bring a cursor from the
-// cluster of a backup, with another number of partitions or of a later level. Such a cursor leads to a resync.
+// ParseCursor parses the text encoding of offsets of that many partitions. A client may bring a cursor from the
+// cluster of a backup, with another number of partitions or of a later cluster version. Such a cursor leads to a resync.
 func ParseCursor(text string, partitions int) (*Cursor, error) {
 	b, err := base64.RawURLEncoding.Strict().DecodeString(text)
 	if err != nil || len(b) < 9 || b[0] < cursorVersion || b[0] > maxCursorVersion {

@@ -53,7 +53,7 @@ func TestChangesBetweenPages(t *testing.T) {
 	})
 }
 
-func TestResumeRepeatsNothing(t *testing.T) {
+func TestResumeReplaysNothing(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		messages, _ := w.watch(Request{Target: Target{Text: "{t}"}})
 		first := w.want(messages, "synced") // at sequence 0, which is an ordinary offset
@@ -96,7 +96,7 @@ func TestMissingChangesMakeWatchBeginAgain(t *testing.T) {
 	})
 }
 
-// After a restore, clients bring cursors of a cluster with other partitions, or with a later level.
+// After a restore, clients bring cursors of a cluster with other partitions, or with a later cluster version.
 func TestCursorOfAnotherClusterLeadsToResync(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		for _, text := range []string{
@@ -141,7 +141,7 @@ func TestCursorAheadOfHub(t *testing.T) {
 	})
 }
 
-// While a partition has no replica, thousands of watches may wait for its offset. They must not use up the processors.
+// While a partition has no replica, thousands of watches may wait for its offset. They must not use up the CPUs.
 func TestWatchWaitsForUnknownPartition(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		r := &countingReader{reader: reader{w, Target{}}}
@@ -168,7 +168,7 @@ func (r *countingReader) Wait(ready <-chan struct{}, atMost time.Duration) error
 }
 
 // A watch that has missed many changes also gets those that come meanwhile, although the messages with them
-// are dropped. Now and then it gets a cursor, so that it need not begin anew after another break.
+// are dropped. Now and then it gets a cursor, so that it need not start over after another break.
 func TestWatchCatchesUpWhileKeysChange(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		w.hub.limit = 500

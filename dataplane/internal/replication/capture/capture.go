@@ -1,6 +1,6 @@
-// Package capture reads all partitions of a cluster as they were at one instant, while the cluster serves.
+// Package capture reads all partitions of a cluster as they were at one point in time, while the cluster serves.
 // Run copies the partitions in pieces, and Decode turns the pieces of one partition into keys and results.
-// Server is the part of a node that answers the requests of Run. The package stores nothing: its caller
+// Server is the part of a node that serves the requests of Run. The package stores nothing: its caller
 // keeps the pieces. DESIGN.md has the steps.
 package capture
 
@@ -23,17 +23,17 @@ const MaxReplyBytes = 12 << 20
 
 // Call sends a request to any node of the cluster, and returns the reply. That node asks the others. Each call
 // may go to another node, and should do so after an error. Run makes several calls at a time, gives each a
-// deadline, and repeats failed ones. In a node, Server.Call is a Call.
+// deadline, and retries failed ones. In a node, Server.Call is a Call.
 type Call func(ctx context.Context, request []byte) (reply []byte, err error)
 
-// ErrRefused ends Run at once if the error of a Call wraps it. It is for errors that another attempt cannot
-// mend, such as the statuses 400, 401, 403 and 404.
-var ErrRefused = errors.New("the cluster refuses the backup")
+// ErrRejected ends Run at once if the error of a Call wraps it. It is for errors that another attempt cannot
+// fix, such as the statuses 400, 401, 403 and 404.
+var ErrRejected = errors.New("the cluster rejects the backup")
 
 // ErrCorrupt is wrapped by the errors about pieces that are damaged, incomplete or out of order.
 var ErrCorrupt = errors.New("corrupt copy of a partition")
 
-// Point is the state of a partition at the instant.
+// Point is the state of a partition at the point in time.
 type Point = replica.Point
 
 // Piece is a part of a partition's copy. A copy is two lists of pieces: its snapshot, and the entries that
@@ -41,7 +41,7 @@ type Point = replica.Point
 type Piece struct {
 	Partition partition.ID
 	IsEntries bool   // the piece belongs to the list of entries
-	IsFirst   bool   // the copy begins anew: all earlier pieces of the partition, in both lists, are void
+	IsFirst   bool   // the copy starts over: all earlier pieces of the partition, in both lists, are void
 	Data      []byte // mostly up to 1 MiB; the receiver may keep it
 }
 
@@ -58,7 +58,7 @@ type Options struct {
 // Result describes a complete capture.
 type Result struct {
 	ClusterID string
-	Time      time.Time // the instant, by the wall clock of the caller
+	Time      time.Time // the point in time, by the wall clock of the caller
 	Points    []Point   // by partition
 	// Continues says, by partition, that both lists of pieces begin with those of Options.Previous. Run has then
 	// written no piece, or only entries that clients wrote while it ran.

@@ -23,15 +23,15 @@ import (
 // fakeNode has one partition, whose snapshots have three chunks that are not valid.
 type fakeNode struct {
 	Node
-	level partition.Level
-	open  atomic.Int32
-	stall chan struct{} // if this is set, a snapshot begins when the channel is closed
+	clusterVersion partition.ClusterVersion
+	open           atomic.Int32
+	stall          chan struct{} // if this is set, a snapshot begins when the channel is closed
 }
 
 func (*fakeNode) Self() partition.NodeID { return "n1" }
 
 func (n *fakeNode) Map() *partition.Map {
-	return &partition.Map{ClusterID: "one", Level: n.level, Nodes: []partition.Node{{ID: "n1"}}, Partitions: []partition.Configuration{{Primary: "n1"}}}
+	return &partition.Map{ClusterID: "one", ClusterVersion: n.clusterVersion, Nodes: []partition.Node{{ID: "n1"}}, Partitions: []partition.Configuration{{Primary: "n1"}}}
 }
 
 func (n *fakeNode) Snapshot(partition.ID) (Snapshot, error) {
@@ -60,27 +60,27 @@ func (s *fakeSnapshot) Close() error {
 	return nil
 }
 
-func TestSnapshotRepeatsLastPieceAndEndsWithIt(t *testing.T) {
+func TestSnapshotResendsLastPieceAndEndsWithIt(t *testing.T) {
 	t.Parallel()
 	n := &fakeNode{}
 	s := NewServer(n)
 	defer s.Close()
 	for _, index := range []byte{0, 0, 1, 1, 2} {
-		if got := s.answer(&request{kind: kindPiece, index: uint64(index)}); !bytes.Equal(got.data, []byte{1, index + 1}) {
+		if got := s.handle(&request{kind: kindPiece, index: uint64(index)}); !bytes.Equal(got.data, []byte{1, index + 1}) {
 			t.Errorf("piece %d: got %+v", index, got)
 		}
 	}
-	if got := s.answer(&request{kind: kindPiece, index: 3}); got.failure == "" || n.open.Load() != 0 {
+	if got := s.handle(&request{kind: kindPiece, index: 3}); got.failure == "" || n.open.Load() != 0 {
 		t.Errorf("after the end: got %+v and %d open snapshots, want a failure and none", got, n.open.Load())
 	}
 }
 
-func TestRunEndsWhenLevelRisesAboveItsOwn(t *testing.T) {
+func TestRunStopsWhenClusterVersionIsRaisedAboveItsOwn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := NewServer(&fakeNode{})
 		defer s.Close()
-		later := NewServer(&fakeNode{level: partition.HighestLevel() + 1})
+		later := NewServer(&fakeNode{clusterVersion: partition.HighestClusterVersion() + 1})
 		defer later.Close()
 		var hasBegun atomic.Bool
 		_, err := Run(t.Context(), func(ctx context.Context, request []byte) ([]byte, error) {
@@ -89,8 +89,8 @@ func TestRunEndsWhenLevelRisesAboveItsOwn(t *testing.T) {
 			}
 			return s.Call(ctx, request)
 		}, Options{}, func(Piece) error { return nil })
-		if _, ok := errors.AsType[*partition.LevelError](err); !ok {
-			t.Errorf("got %v, want an error that names the level", err)
+		if _, ok := errors.AsType[*partition.ClusterVersionError](err); !ok {
+			t.Errorf("got %v, want an error that names the cluster version", err)
 		}
 	})
 }
@@ -101,10 +101,10 @@ func TestOpenSnapshotsAreLimited(t *testing.T) {
 		n := &fakeNode{}
 		s := NewServer(n)
 		for id := range uint64(maxSessions + 1) {
-			if got := s.answer(&request{kind: kindPiece, session: id}); (got.failure != "") != (id == maxSessions) {
+			if got := s.handle(&request{kind: kindPiece, session: id}); (got.failure != "") != (id == maxSessions) {
 				t.Errorf("snapshot %d: got %+v", id, got)
 			}
-			<-time.After(time.Millisecond) // the timeouts end one after the other
+			<-time.After(time.Millisecond) // the timeouts expire one after the other
 		}
 		<-time.After(sessionTimeout / 2)
 		s.sessions.keep([]uint64{3})
@@ -135,12 +135,12 @@ func TestStalledDiskIsFailureOfNode(t *testing.T) {
 	})
 }
 
-func TestWrongRequestIsRefused(t *testing.T) {
+func TestWrongRequestIsRejected(t *testing.T) {
 	t.Parallel()
 	newer := []byte("\x82\x09\x030.9\x01\x00\x00")
 	for _, q := range [][]byte{nil, newer, (&request{kind: kindLayout, cluster: "two"}).encode(), (&request{kind: kindHold}).encode()} {
-		if _, err := NewServer(&fakeNode{}).Call(t.Context(), q); !errors.Is(err, ErrRefused) {
-			t.Errorf("request %x: got %v, want %v", q, err, ErrRefused)
+		if _, err := NewServer(&fakeNode{}).Call(t.Context(), q); !errors.Is(err, ErrRejected) {
+			t.Errorf("request %x: got %v, want %v", q, err, ErrRejected)
 		}
 	}
 }
@@ -159,9 +159,9 @@ func TestRunGivesUp(t *testing.T) {
 		want  error
 		after time.Duration
 	}{
-		{func(context.Context, []byte) ([]byte, error) { return nil, ErrRefused }, ErrRefused, 0},
-		{func(context.Context, []byte) ([]byte, error) { return nil, broken }, broken, startPatience},
-		{layoutOnly, broken, patience},
+		{func(context.Context, []byte) ([]byte, error) { return nil, ErrRejected }, ErrRejected, 0},
+		{func(context.Context, []byte) ([]byte, error) { return nil, broken }, broken, startTimeout},
+		{layoutOnly, broken, partitionTimeout},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
@@ -188,7 +188,7 @@ func FuzzDecode(f *testing.F) {
 	for k := kindLayout; k <= kindHold; k++ {
 		f.Add((&request{kind: k, cluster: "one", to: "n1", sessions: []uint64{1}, hold: hold.Request{Partitions: []partition.ID{1}}}).encode())
 	}
-	f.Add((&reply{layout: layoutOf((&fakeNode{}).Map()), data: []byte{1}, answers: []hold.Answer{{Result: replica.Held}}}).encode())
+	f.Add((&reply{layout: layoutOf((&fakeNode{}).Map()), data: []byte{1}, holds: []hold.Reply{{Result: replica.Held}}}).encode())
 	f.Add((&entry.Entry{Position: entry.Position{Sequence: 1, Epoch: 1}, Kind: entry.Put, Key: []byte("k")}).AppendTo(beginEntries(1)))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if q, err := decodeRequest(b); err == nil {
@@ -210,7 +210,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// Programs of different releases exchange these bytes. Another form needs a level.
+// Binaries of different releases exchange these bytes. Another format needs a new cluster version.
 func TestEncodingIsFixed(t *testing.T) {
 	t.Parallel()
 	encode := func(k kind) []byte {
@@ -219,8 +219,8 @@ func TestEncodingIsFixed(t *testing.T) {
 			poll: []byte{12}, sessions: []uint64{13}, hold: hold.Request{ID: 14, IsResume: true, Partitions: []partition.ID{15}},
 		}).encode()
 	}
-	answer := hold.Answer{Result: replica.Held, Point: Point{Lineage: 6, Position: entry.Position{Sequence: 7, Epoch: 8}, Hash: 9, Now: 10}}
-	full := reply{failure: "no", layout: layout{cluster: "one", nodes: []partition.NodeID{"n1", "n2"}, replicas: [][]uint32{{1, 0}}}, data: []byte{5}, answers: []hold.Answer{answer}}
+	handle := hold.Reply{Result: replica.Held, Point: Point{Lineage: 6, Position: entry.Position{Sequence: 7, Epoch: 8}, Hash: 9, Now: 10}}
+	full := reply{failure: "no", layout: layout{cluster: "one", nodes: []partition.NodeID{"n1", "n2"}, replicas: [][]uint32{{1, 0}}}, data: []byte{5}, holds: []hold.Reply{handle}}
 	for i, test := range []struct {
 		got  []byte
 		want string
@@ -229,7 +229,7 @@ func TestEncodingIsFixed(t *testing.T) {
 		{encode(kindPiece), "820202036f6e65026e31070800000000000000090a0b"},
 		{encode(kindRelease), "820203036f6e65026e31070800000000000000090a0b"},
 		{encode(kindFollow), "820204036f6e65026e3107010c010d00000000000000"},
-		{encode(kindInstant), "820205036f6e65026e3107"},
+		{encode(kindPointInTime), "820205036f6e65026e3107"},
 		{encode(kindHold), "820206036f6e65026e31070e0000000000000001010f"},
 		{full.encode(), "026e6f036f6e6502026e31026e32010201000105010406000000070809000000000000000a"},
 	} {

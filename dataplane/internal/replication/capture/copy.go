@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// patience is how long all requests for a partition may fail. It covers a failover, and the restart of a node.
-	patience = 2 * time.Minute
+	// partitionTimeout is how long all requests for a partition may fail. It covers a failover, and the restart of a node.
+	partitionTimeout = 2 * time.Minute
 	// maxCopies is how often a partition's copy may begin.
 	maxCopies = 10
 	// avoidFor is how long Run prefers other replicas to those of a node that has failed.
@@ -88,24 +88,24 @@ func (r *run) chooseNext(c *partitionCopy) {
 	r.choose(c)
 }
 
-// isNodeError reports whether the node that was to answer has failed, and not the way to the cluster.
+// isNodeError reports whether the node that was to reply has failed, and not the way to the cluster.
 func isNodeError(err error) bool {
 	_, ok := errors.AsType[nodeError](err)
 	return ok
 }
 
-// noteFailure records that a request for a partition has failed. The run ends if that has gone on for too long.
+// noteFailure records that a request for a partition has failed. The run ends if that has lasted too long.
 // since is the time of the first failure in a row, or zero.
 func (r *run) noteFailure(c *partitionCopy, since *time.Time, from *source, err error) {
 	if since.IsZero() {
 		*since = time.Now()
 	}
-	if time.Since(*since) >= patience {
-		r.stop(fmt.Errorf("no replica of %s could be read for %v; the last attempt was at node %q: %w", c.id, patience, from.node, err))
+	if time.Since(*since) >= partitionTimeout {
+		r.stop(fmt.Errorf("no replica of %s could be read for %v; the last attempt was at node %q: %w", c.id, partitionTimeout, from.node, err))
 	}
 }
 
-// restart makes a partition wait for a new snapshot, from another replica. The instant is void then, because the
+// restart makes a partition wait for a new snapshot, from another replica. The point in time is void then, because the
 // snapshot may be later.
 func (r *run) restart(c *partitionCopy, reason error) {
 	if c.stage != unread {
@@ -128,9 +128,9 @@ func (r *run) restart(c *partitionCopy, reason error) {
 	c.retryAt = time.Now().Add(retryPause << min(c.restarts, 4))
 	r.chooseNext(c)
 	r.points = nil
-	if isNodeError(reason) { // the wait behind other partitions would use up the patience
+	if isNodeError(reason) { // the wait behind other partitions would use up partitionTimeout
 		r.waiting = slices.Insert(r.waiting, 0, c)
-	} else { // a replica has answered
+	} else { // a replica has replied
 		r.waiting = append(r.waiting, c)
 		c.failingSince = time.Time{}
 	}

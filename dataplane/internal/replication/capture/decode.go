@@ -16,11 +16,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Value is a key with its value at the instant. Its bytes are valid only during the call that gets it.
+// Value is a key with its value at the point in time. Its bytes are valid only during the call that gets it.
 type Value struct {
 	Key, Value []byte
 	Format     entry.Format
-	TTL        time.Duration // the time that was left at the instant; 0: the value never expires
+	TTL        time.Duration // the time that was left at the point in time; 0: the value never expires
 }
 
 // Remembered is the result of a request with an Idempotency-Key. Result.Sequence, and the ETags in

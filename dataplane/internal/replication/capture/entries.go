@@ -30,7 +30,7 @@ const (
 var (
 	errNoReplica  = errors.New("the node has no replica")
 	errNotServing = errors.New("the replica has neither a lease nor a read grant, so it may be out of date")
-	errBehind     = errors.New("the replica has not applied the entries up to the instant")
+	errBehind     = errors.New("the replica has not applied the entries up to the point in time")
 	errMissing    = errors.New("the replicas no longer have the entries that follow the snapshot; raise watch-history, or let the backup write faster")
 	errLineage    = errors.New("the partition has a new lineage")
 )
@@ -185,7 +185,7 @@ func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
 		c.failingSince = time.Time{}
 		c.behindSince = time.Time{}
 		if c.continues = isOfLineage && b.Last == c.at.Position.Sequence; c.continues {
-			c.stage = copied // the primary names its hash at the instant
+			c.stage = copied // the primary names its hash at the point in time
 		} else {
 			c.stage = unread
 			r.waiting = append(r.waiting, c)
@@ -207,7 +207,7 @@ func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
 	}
 }
 
-// takeEntries takes entries up to the instant, and no further.
+// takeEntries takes entries up to the point in time, and no further.
 func (r *run) takeEntries(c *partitionCopy, s *source, b *watch.Batch) {
 	c.failingSince = time.Time{}
 	c.misses = 0

@@ -20,12 +20,12 @@ var errMalformed = errors.New("malformed")
 type kind uint8
 
 const (
-	kindLayout  kind = iota + 1 // the replicas of all partitions
-	kindPiece                   // the next piece of a snapshot
-	kindRelease                 // the end of a snapshot that is no longer wanted
-	kindFollow                  // the entries of many partitions
-	kindInstant                 // one attempt to find an instant
-	kindHold                    // a request of such an attempt
+	kindLayout      kind = iota + 1 // the replicas of all partitions
+	kindPiece                       // the next piece of a snapshot
+	kindRelease                     // the end of a snapshot that is no longer wanted
+	kindFollow                      // the entries of many partitions
+	kindPointInTime                 // one attempt to find a point in time
+	kindHold                        // a request of such an attempt
 )
 
 // timeout returns how long a node waits for another node. The first piece of a snapshot needs a flush.
@@ -39,9 +39,9 @@ func (k kind) timeout() time.Duration {
 // request is a request to a node. The kind determines which fields are set.
 type request struct {
 	kind    kind
-	cluster string           // the caller has met this cluster before; "" in its first request
-	to      partition.NodeID // this node is to answer; "": the node that gets the request
-	highest partition.Level  // the caller knows no higher level
+	cluster string                   // the caller has met this cluster before; "" in its first request
+	to      partition.NodeID         // this node is to reply; "": the node that gets the request
+	highest partition.ClusterVersion // the caller knows no higher cluster version
 
 	session   uint64 // kindPiece, kindRelease: the caller's random number for the snapshot
 	partition partition.ID
@@ -54,9 +54,9 @@ type request struct {
 	hold hold.Request
 }
 
-// encode returns the request, which begins with the level of its form. The reply has the form of the same level.
+// encode returns the request, which begins with the cluster version of its format. The reply uses the same one.
 func (q *request) encode() []byte {
-	w := codec.Walker{Out: partition.AppendLevel([]byte{wire.CaptureRequest}, partition.FirstLevel)}
+	w := codec.Walker{Out: partition.AppendClusterVersion([]byte{wire.CaptureRequest}, partition.FirstClusterVersion)}
 	q.walk(&w)
 	return w.Out
 }
@@ -66,7 +66,7 @@ func decodeRequest(b []byte) (*request, error) {
 	if !wire.IsCapture(b) {
 		return nil, errors.New("this is no request of a backup; use holdfast backup create")
 	}
-	_, b, err := partition.ReadLevel(b[1:])
+	_, b, err := partition.ReadClusterVersion(b[1:])
 	if err != nil {
 		return nil, err
 	}
@@ -81,9 +81,9 @@ func (q *request) walk(w *codec.Walker) {
 	codec.Uint(w, &q.kind, "kind")
 	codec.String(w, &q.cluster, "cluster")
 	codec.String(w, &q.to, "node")
-	codec.Uint(w, &q.highest, "highest level")
+	codec.Uint(w, &q.highest, "highest cluster version")
 	switch q.kind {
-	case kindLayout, kindInstant:
+	case kindLayout, kindPointInTime:
 	case kindPiece, kindRelease:
 		codec.Fixed64(w, &q.session, "session")
 		codec.Uint(w, &q.partition, "partition")
@@ -107,10 +107,10 @@ func (q *request) walk(w *codec.Walker) {
 
 // reply is the reply to any request.
 type reply struct {
-	failure string        // why the node could not answer; "": it could
-	layout  layout        // kindLayout
-	data    []byte        // kindPiece: the piece; kindFollow: an encoded watch.PollResult
-	answers []hold.Answer // kindHold; kindInstant: by partition
+	failure string       // why the node could not reply; "": it could
+	layout  layout       // kindLayout
+	data    []byte       // kindPiece: the piece; kindFollow: an encoded watch.PollResult
+	holds   []hold.Reply // kindHold; kindPointInTime: by partition
 }
 
 // layout is what Run needs of the partition map.
@@ -164,7 +164,7 @@ func (r *reply) walk(w *codec.Walker) {
 		}
 	}
 	codec.Bytes(w, &r.data, "data")
-	for a := range codec.List(w, &r.answers, "answers") {
+	for a := range codec.List(w, &r.holds, "replies") {
 		codec.Uint(w, &a.Result, "result")
 		w.Check(a.Result <= replica.Held, "result")
 		codec.Fixed32(w, &a.Point.Lineage, "lineage")

@@ -20,10 +20,10 @@ const (
 	tickInterval = 20 * time.Millisecond
 	// callGrace is the time for a call beyond the time that its node waits for another node.
 	callGrace = 10 * time.Second
-	// retryPause is the time before a failed request is repeated, and between two requests for the layout.
+	// retryPause is the time before a failed request is retried, and between two requests for the layout.
 	retryPause = 250 * time.Millisecond
-	// startPatience is how long Run tries to reach the cluster at first.
-	startPatience = 15 * time.Second
+	// startTimeout is how long Run tries to reach the cluster at first.
+	startTimeout = 15 * time.Second
 	// maxLag is how far a copy may be behind its replica when the primaries are held.
 	maxLag = time.Second
 )
@@ -49,13 +49,13 @@ type run struct {
 	snapshots
 	following
 
-	points      []Point // the instant, by partition; nil: there is none yet, or it is void
+	points      []Point // the point in time, by partition; nil: there is none yet, or it is void
 	heldAt      time.Time
 	failedHolds int // in a row
 	nextHoldAt  time.Time
 }
 
-// Run copies all partitions, and returns when each copy has reached the instant and has the primary's rolling
+// Run copies all partitions, and returns when each copy has reached the point in time and has the primary's rolling
 // hash. Run calls write for each piece, one call at a time. An error of write ends Run. write may block for some
 // seconds; if the nodes forget entries meanwhile, Run copies these partitions again.
 func Run(ctx context.Context, call Call, o Options, write func(Piece) error) (*Result, error) {
@@ -106,7 +106,7 @@ func (r *run) emit(p Piece) {
 
 // begin learns the partitions, and plans their copies.
 func (r *run) begin() error {
-	for end := time.Now().Add(startPatience); ; {
+	for end := time.Now().Add(startTimeout); ; {
 		a, err := r.ask(r.ctx, &request{kind: kindLayout})
 		if err == nil {
 			r.cluster = a.layout.cluster
@@ -114,7 +114,7 @@ func (r *run) begin() error {
 			r.setLayout(a.layout)
 			break
 		}
-		if errors.Is(err, ErrRefused) || time.Now().After(end) {
+		if errors.Is(err, ErrRejected) || time.Now().After(end) {
 			return fmt.Errorf("read the partitions of the cluster: %w", err)
 		}
 		if !wait.Sleep(r.ctx, retryPause) {
@@ -152,7 +152,7 @@ func (r *run) ask(ctx context.Context, q *request) (*reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, q.kind.timeout()+callGrace)
 	defer cancel()
 	q.cluster = r.cluster
-	q.highest = partition.HighestLevel()
+	q.highest = partition.HighestClusterVersion()
 	b, err := r.call(ctx, q.encode())
 	if err != nil {
 		return nil, err
@@ -165,7 +165,7 @@ func (r *run) start(q *request, handle func(*reply, error)) {
 	r.calls.Go(func() {
 		a, err := r.ask(r.ctx, q)
 		next := func() { handle(a, err) }
-		if errors.Is(err, ErrRefused) {
+		if errors.Is(err, ErrRejected) {
 			next = func() { r.stop(err) }
 		}
 		select {
@@ -199,7 +199,7 @@ func (r *run) refreshLayout() {
 	r.isLayoutStale = false
 	r.layoutAt = time.Now()
 	r.start(&request{kind: kindLayout}, func(a *reply, err error) {
-		if err == nil { // otherwise the next failure asks again
+		if err == nil { // otherwise the next failure retries
 			r.setLayout(a.layout)
 		}
 	})
@@ -213,22 +213,22 @@ func (r *run) mayHold() bool {
 	})
 }
 
-// hold makes one attempt to find an instant. The run takes no entries meanwhile, because they may be later.
+// hold makes one attempt to find a point in time. The run takes no entries meanwhile, because they may be later.
 func (r *run) hold() {
-	a, err := r.ask(r.ctx, &request{kind: kindInstant})
-	if err == nil && len(a.answers) != len(r.copies) {
-		err = fmt.Errorf("got %d positions for %d partitions", len(a.answers), len(r.copies))
+	a, err := r.ask(r.ctx, &request{kind: kindPointInTime})
+	if err == nil && len(a.holds) != len(r.copies) {
+		err = fmt.Errorf("got %d positions for %d partitions", len(a.holds), len(r.copies))
 	}
 	r.failedHolds++
 	switch {
 	case err == nil:
-		r.points = make([]Point, len(a.answers))
+		r.points = make([]Point, len(a.holds))
 		r.heldAt = time.Now()
 		r.failedHolds = 0
-		for i := range a.answers {
-			r.points[i] = a.answers[i].Point
+		for i := range a.holds {
+			r.points[i] = a.holds[i].Point
 		}
-	case errors.Is(err, ErrRefused), r.ctx.Err() != nil:
+	case errors.Is(err, ErrRejected), r.ctx.Err() != nil:
 		r.stop(cmp.Or(context.Cause(r.ctx), err))
 	case r.failedHolds >= hold.MaxAttempts:
 		r.stop(fmt.Errorf("the primaries did not stand still together in %d attempts: %w", r.failedHolds, err))
@@ -239,8 +239,8 @@ func (r *run) hold() {
 	}
 }
 
-// verifyCopies reports whether all copies have reached the instant. A copy that cannot reach it begins again,
-// and the instant is void.
+// verifyCopies reports whether all copies have reached the point in time. A copy that cannot reach it begins again,
+// and the point in time is void.
 func (r *run) verifyCopies() (areComplete bool) {
 	areComplete = true
 	for i, want := range r.points {

@@ -21,11 +21,11 @@ type Node interface {
 	// Map returns the newest map, or nil if the node must not serve. The server calls the methods below only after
 	// it has got a map.
 	Map() *partition.Map
-	// Ask passes a request to Server.Answer on another node, at most once.
+	// Ask passes a request to Server.Handle on another node, at most once.
 	Ask(ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration) ([]byte, error)
 	// Hold passes a request to this node's replicas.
-	Hold(q *hold.Request) []hold.Answer
-	// Changes answers a poll at once. The result ends with the batch that passes maxBytes.
+	Hold(q *hold.Request) []hold.Reply
+	// Changes replies to a poll at once. The result ends with the batch that passes maxBytes.
 	Changes(p *watch.Poll, maxBytes int) *watch.PollResult
 	// Snapshot begins a snapshot of this node's replica.
 	Snapshot(id partition.ID) (Snapshot, error)
@@ -39,14 +39,14 @@ var (
 	errClosed   = errors.New("the node is closing")
 )
 
-// Server answers the requests of Run on one node. It is safe for concurrent use.
+// Server serves the requests of Run on one node. It is safe for concurrent use.
 type Server struct {
 	node     Node
 	sessions sessions
 
-	mu        sync.Mutex // mu guards isClosed, and the start of goroutines
-	isClosed  bool
-	answering sync.WaitGroup
+	mu       sync.Mutex // mu guards isClosed, and the start of goroutines
+	isClosed bool
+	handling sync.WaitGroup
 }
 
 // NewServer returns a server. Call Close at the end.
@@ -54,33 +54,33 @@ func NewServer(n Node) *Server {
 	return &Server{node: n, sessions: sessions{open: map[uint64]*session{}}}
 }
 
-// Close waits for the requests of Call that use the node, and ends all snapshots. No call of Answer may run.
+// Close waits for the requests of Call that use the node, and ends all snapshots. No call of Handle may run.
 func (s *Server) Close() {
 	s.mu.Lock()
 	s.isClosed = true
 	s.mu.Unlock()
-	s.answering.Wait()
+	s.handling.Wait()
 	s.sessions.close()
 }
 
-// Call is a Call. It answers a request, or passes the request on to the node that it names.
+// Call is a Call. It replies to a request, or passes the request on to the node that it names.
 func (s *Server) Call(ctx context.Context, request []byte) ([]byte, error) {
 	q, err := decodeRequest(request)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrRefused, err)
+		return nil, fmt.Errorf("%w: %w", ErrRejected, err)
 	}
 	m := s.node.Map()
 	switch {
 	case m == nil || !m.Placed():
 		return nil, errNotReady
 	case q.cluster != "" && q.cluster != m.ClusterID:
-		return nil, fmt.Errorf("%w: node %s belongs to cluster %s, and the backup began in cluster %s; name the nodes of one cluster", ErrRefused, s.node.Self(), m.ClusterID, q.cluster)
-	case q.highest < m.Level: // the caller would take the new entries for damage, and try other replicas for minutes
-		return nil, fmt.Errorf("%w: %w", ErrRefused, &partition.LevelError{Needed: m.Level.Mark(), Highest: q.highest})
+		return nil, fmt.Errorf("%w: node %s belongs to cluster %s, and the backup began in cluster %s; name the nodes of one cluster", ErrRejected, s.node.Self(), m.ClusterID, q.cluster)
+	case q.highest < m.ClusterVersion: // the caller would take the new entries for damage, and try other replicas for minutes
+		return nil, fmt.Errorf("%w: %w", ErrRejected, &partition.ClusterVersionError{Needed: m.ClusterVersion.Mark(), Highest: q.highest})
 	case q.kind == kindHold: // a caller could repeat it, or never resume
-		return nil, fmt.Errorf("%w: only nodes may hold primaries", ErrRefused)
-	case q.kind == kindInstant:
-		return s.findInstant(context.WithoutCancel(ctx), m) // the primaries resume also if the caller has left
+		return nil, fmt.Errorf("%w: only nodes may hold primaries", ErrRejected)
+	case q.kind == kindPointInTime:
+		return s.findPointInTime(context.WithoutCancel(ctx), m) // the primaries resume also if the caller has left
 	}
 	return s.ask(ctx, q, q.kind.timeout()), nil
 }
@@ -88,17 +88,17 @@ func (s *Server) Call(ctx context.Context, request []byte) ([]byte, error) {
 // ask returns the reply of the node that a request names.
 func (s *Server) ask(ctx context.Context, q *request, timeout time.Duration) []byte {
 	if q.to == "" || q.to == s.node.Self() {
-		return s.answerWithin(ctx, q, timeout).encode()
+		return s.handleWithin(ctx, q, timeout).encode()
 	}
 	b, err := s.node.Ask(ctx, q.to, q.encode(), q.kind == kindHold, timeout)
 	if err != nil {
-		return failed(fmt.Errorf("node %s gets no answer from it: %w", s.node.Self(), err)).encode()
+		return failed(fmt.Errorf("node %s gets no reply from it: %w", s.node.Self(), err)).encode()
 	}
 	return b
 }
 
-// answerWithin is answer with a time limit. So the caller asks another replica if this node's disk stalls.
-func (s *Server) answerWithin(ctx context.Context, q *request, timeout time.Duration) *reply {
+// handleWithin is handle with a time limit. So the caller asks another replica if this node's disk stalls.
+func (s *Server) handleWithin(ctx context.Context, q *request, timeout time.Duration) *reply {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	replies := make(chan *reply, 1)
@@ -106,27 +106,27 @@ func (s *Server) answerWithin(ctx context.Context, q *request, timeout time.Dura
 	if s.isClosed {
 		replies <- failed(errClosed)
 	} else {
-		s.answering.Go(func() { replies <- s.answer(q) })
+		s.handling.Go(func() { replies <- s.handle(q) })
 	}
 	s.mu.Unlock()
 	select {
 	case r := <-replies:
 		return r
 	case <-ctx.Done():
-		return failed(fmt.Errorf("it has not answered in time: %w", ctx.Err()))
+		return failed(fmt.Errorf("it has not replied in time: %w", ctx.Err()))
 	}
 }
 
-// Answer returns the reply to a request that another node has passed on. It may wait for the disk.
-func (s *Server) Answer(request []byte) []byte {
+// Handle returns the reply to a request that another node has passed on. It may wait for the disk.
+func (s *Server) Handle(request []byte) []byte {
 	q, err := decodeRequest(request)
 	if err != nil {
 		return failed(err).encode()
 	}
-	return s.answer(q).encode()
+	return s.handle(q).encode()
 }
 
-func (s *Server) answer(q *request) *reply {
+func (s *Server) handle(q *request) *reply {
 	m := s.node.Map()
 	if m == nil || !m.Placed() {
 		return failed(errNotReady)
@@ -143,7 +143,7 @@ func (s *Server) answer(q *request) *reply {
 	case kindFollow:
 		r.data, err = s.follow(q)
 	case kindHold:
-		r.answers = s.node.Hold(&q.hold)
+		r.holds = s.node.Hold(&q.hold)
 	default:
 		err = errors.New("no node passes on this kind of request")
 	}
@@ -183,10 +183,10 @@ func (s *Server) follow(q *request) ([]byte, error) {
 	return wire.AppendPollResult(nil, s.node.Changes(p, maxFollowBytes)), nil
 }
 
-// findInstant makes one attempt, and returns the points of all partitions. It asks all nodes at the same time.
+// findPointInTime makes one attempt, and returns the points of all partitions. It asks all nodes at the same time.
 // A failed attempt is an error of the call, so that another node makes the next one: this node's map may be old, or
 // one of its links broken.
-func (s *Server) findInstant(ctx context.Context, m *partition.Map) ([]byte, error) {
+func (s *Server) findPointInTime(ctx context.Context, m *partition.Map) ([]byte, error) {
 	attempt, requests := hold.Begin(rand.Uint64(), m)
 	var (
 		mu     sync.Mutex // mu guards attempt
@@ -196,14 +196,14 @@ func (s *Server) findInstant(ctx context.Context, m *partition.Map) ([]byte, err
 	send = func(requests []hold.Request) {
 		for _, q := range requests {
 			asking.Go(func() {
-				var answers []hold.Answer
+				var holds []hold.Reply
 				r, err := decodeReply(s.ask(ctx, &request{kind: kindHold, to: q.To, hold: q}, q.Timeout()))
 				if err == nil {
-					answers = r.answers
+					holds = r.holds
 				}
 				mu.Lock()
 				defer mu.Unlock()
-				send(attempt.Reply(q, answers, err))
+				send(attempt.Reply(q, holds, err))
 			})
 		}
 	}
@@ -213,9 +213,9 @@ func (s *Server) findInstant(ctx context.Context, m *partition.Map) ([]byte, err
 	if err != nil {
 		return nil, err
 	}
-	r := &reply{answers: make([]hold.Answer, len(points))}
+	r := &reply{holds: make([]hold.Reply, len(points))}
 	for i, p := range points {
-		r.answers[i] = hold.Answer{Result: replica.Held, Point: p}
+		r.holds[i] = hold.Reply{Result: replica.Held, Point: p}
 	}
 	return r.encode(), nil
 }

@@ -40,7 +40,7 @@ type session struct {
 	snapshot Snapshot
 	idle     *time.Timer // idle ends the session
 
-	mu    sync.Mutex // mu is held while a piece is read, because a caller may repeat its request meanwhile
+	mu    sync.Mutex // mu is held while a piece is read, because a caller may retry its request meanwhile
 	count uint64     // the pieces so far
 	last  []byte     // the last piece, whose reply may get lost
 	ahead []byte     // the next chunk; it shows that the last piece was not the end

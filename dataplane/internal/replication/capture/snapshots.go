@@ -125,7 +125,7 @@ func (r *run) pay(bytes int) {
 	r.paidUntil = r.paidUntil.Add(time.Duration(float64(bytes) / float64(r.Rate) * float64(time.Second)))
 }
 
-// release ends a snapshot on its node, also after the end of the run's context.
+// release ends a snapshot on its node, also after the run's context is done.
 func (r *run) release(t *transfer) {
 	r.calls.Go(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), releaseTimeout)

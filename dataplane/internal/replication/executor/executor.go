@@ -1,5 +1,5 @@
 // Package executor drives the replicas of a data node. A node has a few executors, which divide its
-// shards among them. Each executor has one goroutine, which passes all inputs to the executor's shards,
+// executor groups among them. Each executor has one goroutine, which passes all inputs to the executor's groups,
 // and carries out their output. Package dataplane creates the executors.
 //
 // The package decides nothing about the replication protocol: that is the work of package replica.
@@ -24,7 +24,7 @@ const TickInterval = 25 * time.Millisecond
 // Config has the parts of a node that an executor uses. The executor calls the parts on its own
 // goroutine, so their methods must not block.
 type Config struct {
-	// InboxBytes limits the operations that are accepted and not answered yet. Waiting messages and
+	// InboxBytes limits the operations that are accepted and not completed yet. Waiting messages and
 	// waiting beacons each have a limit of the same size.
 	InboxBytes int64
 	Now        func() replica.Time
@@ -34,7 +34,7 @@ type Config struct {
 
 	Host         Host
 	Workers      Workers
-	Log          Log
+	WAL          WAL
 	Coordinators Coordinators
 	Snapshots    SnapshotSender
 	Throttle     Throttle
@@ -58,8 +58,8 @@ type Workers interface {
 	Go(func())
 }
 
-// Log is the log that all partitions of a node share.
-type Log interface {
+// WAL is the write-ahead log that all partitions of a node share.
+type WAL interface {
 	// Append appends records in their order, and calls done when the records are synced.
 	Append(records []entry.Record, done func())
 }
@@ -81,40 +81,40 @@ type Throttle interface {
 	TakeEntries(bytes int) int
 }
 
-// Executor owns the replicas of some shards. Its goroutine takes all waiting inputs, passes them to
-// the shards, and then carries out the output of these shards. So all inputs that arrived in the
-// meantime share one write to the log, and one frame to each node.
+// Executor owns the replicas of some executor groups. Its goroutine takes all waiting inputs, passes them to
+// the groups, and then carries out the output of these groups. So all inputs that arrived in the
+// meantime share one write to the WAL, and one frame to each node.
 type Executor struct {
 	Config
 	inbox    *inbox
 	outbox   *outbox
-	shards   []*ownedShard
-	byNumber [replica.Shards]*ownedShard // the shards of other executors are nil
+	groups   []*ownedGroup
+	byNumber [replica.ExecutorGroups]*ownedGroup // the groups of other executors are nil
 
-	held     atomic.Int64 // bytes of operations that are accepted and not answered
-	answered atomic.Uint64
-	stepAt   atomic.Int64 // the replica.Time at which the running step began; replica.NoTime between steps
-	status   atomic.Pointer[Status]
-	stamp    atomic.Pointer[partition.Stamp] // the stamp of the replicas' map; nil before the first map
+	held      atomic.Int64 // bytes of operations that are accepted and not completed
+	completed atomic.Uint64
+	stepAt    atomic.Int64 // the replica.Time at which the running step began; replica.NoTime between steps
+	status    atomic.Pointer[Status]
+	stamp     atomic.Pointer[partition.Stamp] // the stamp of the replicas' map; nil before the first map
 
 	// Only the executor's goroutine uses the fields below.
 	requests requestList
 	large    largeWrites
-	touched  []*ownedShard // these shards had an input in this batch
+	touched  []*ownedGroup // these executor groups had an input in this batch
 	ticks    int
 	ticker   *time.Timer // ticker fires at tickAt
 	tickAt   replica.Time
 }
 
-// ownedShard is a shard of this executor, with the shard's latest output.
-type ownedShard struct {
-	*replica.Shard
+// ownedGroup is a group of this executor, with the group's latest output.
+type ownedGroup struct {
+	*replica.ExecutorGroup
 	number  int
 	output  replica.Output
 	touched bool
 }
 
-// New returns an executor without shards.
+// New returns an executor without groups.
 func New(c Config) *Executor {
 	e := &Executor{Config: c, inbox: newInbox(c.InboxBytes), outbox: newOutbox(&c), ticker: time.NewTimer(TickInterval)}
 	e.requests.init()
@@ -122,14 +122,14 @@ func New(c Config) *Executor {
 	return e
 }
 
-// AddShard gives a shard to the executor. It must be called before Run.
-func (e *Executor) AddShard(number int, shard *replica.Shard) {
-	e.byNumber[number] = &ownedShard{Shard: shard, number: number}
-	e.shards = append(e.shards, e.byNumber[number])
+// AddGroup gives a group to the executor. It must be called before Run.
+func (e *Executor) AddGroup(number int, group *replica.ExecutorGroup) {
+	e.byNumber[number] = &ownedGroup{ExecutorGroup: group, number: number}
+	e.groups = append(e.groups, e.byNumber[number])
 }
 
 // Load adds a replica that storage recovered. It must be called before Run.
-func (e *Executor) Load(c replica.Copy) { e.byNumber[replica.ShardOf(c.Partition)].Load(c) }
+func (e *Executor) Load(c replica.Copy) { e.byNumber[replica.ExecutorGroupOf(c.Partition)].Load(c) }
 
 // Run handles inputs until stop is closed. Then Run ends all waiting operations.
 func (e *Executor) Run(stop <-chan struct{}) {
@@ -152,7 +152,7 @@ func (e *Executor) Run(stop <-chan struct{}) {
 }
 
 // shutDown runs the events that wait, because other goroutines wait for their results. It rejects the
-// operations that no replica has got, and abandons the operations that the replicas have not answered.
+// operations that no replica has got, and abandons the operations that the replicas have not completed.
 func (e *Executor) shutDown(b batch) {
 	e.inbox.close()
 	b = e.inbox.take(b)
@@ -168,12 +168,12 @@ func (e *Executor) shutDown(b batch) {
 	e.requests.drain((*request).abandon)
 }
 
-// step passes one batch to the shards, and carries out their output.
+// step passes one batch to the executor groups, and carries out their output.
 //
 // It reads the clock after it took the batch, so every input arrived before that time. While step
 // handles the batch, that reading falls a little behind the clock. The lag is safe: a lease begins
-// before its beacon is sent, a new primary waits longer for promises to end, and handleOutput checks
-// the leases behind answers with a newer time.
+// before its beacon is sent, a new primary waits longer for promises to expire, and handleOutput checks
+// the leases behind responses with a newer time.
 func (e *Executor) step(b *batch, tick bool) {
 	t := e.Now()
 	e.stepAt.Store(int64(t))
@@ -185,11 +185,11 @@ func (e *Executor) step(b *batch, tick bool) {
 	for _, list := range [][]peer.Message{b.beacons.list, b.messages.list} {
 		for i := range list {
 			m := &list[i]
-			e.touch(m.Shard).Step(t, m.From, &m.Message)
+			e.touch(m.Group).Step(t, m.From, &m.Message)
 		}
 	}
 	for _, s := range b.synced {
-		e.touch(s.shard).Synced(t, s.after, s.upTo)
+		e.touch(s.group).Synced(t, s.after, s.upTo)
 	}
 	for op, ok := e.large.next(t); ok; op, ok = e.large.next(t) {
 		e.propose(t, &op)
@@ -206,16 +206,16 @@ func (e *Executor) step(b *batch, tick bool) {
 	e.scheduleTick(t, tick)
 }
 
-// scheduleTick sets the time of the next tick after a batch. Idle shards need four ticks a second, and each
+// scheduleTick sets the time of the next tick after a batch. Idle executor groups need four ticks a second, and each
 // wake-up of the process takes some 100 µs of CPU time.
 func (e *Executor) scheduleTick(t replica.Time, ticked bool) {
 	soonest := t.Add(TickInterval)
 	if !ticked && e.tickAt <= soonest {
 		return
 	}
-	next := e.shards[0].NextTick()
-	for _, s := range e.shards[1:] {
-		next = min(next, s.NextTick())
+	next := e.groups[0].NextTick()
+	for _, g := range e.groups[1:] {
+		next = min(next, g.NextTick())
 	}
 	if next = max(next, soonest); ticked || next < e.tickAt {
 		e.tickAt = next
@@ -230,81 +230,81 @@ func (e *Executor) scheduleTick(t replica.Time, ticked bool) {
 	}
 }
 
-// tick lets all shards check their timers, and sets their limits.
+// tick lets all executor groups check their timers, and sets their limits.
 func (e *Executor) tick(t replica.Time) {
 	pressure := e.Host.Backpressure()
 	limit := e.Host.LearnerLimit()
-	e.each(func(shard *replica.Shard) {
-		shard.SetBackpressure(t, pressure)
-		shard.SetLearnerLogLimit(t, limit)
-		shard.Tick(t)
-		shard.AllowCatchUp(t, e.Throttle.TakeEntries(shard.CatchUpBacklog()))
+	e.each(func(group *replica.ExecutorGroup) {
+		group.SetBackpressure(t, pressure)
+		group.SetLearnerLogLimit(t, limit)
+		group.Tick(t)
+		group.AllowCatchUp(t, e.Throttle.TakeEntries(group.CatchUpBacklog()))
 	})
 }
 
 func (e *Executor) propose(t replica.Time, op *replica.Operation) {
 	e.requests.add(op.Tag.(*request))
-	e.touch(replica.ShardOf(op.Partition)).Propose(t, *op)
+	e.touch(replica.ExecutorGroupOf(op.Partition)).Propose(t, *op)
 }
 
-// touch returns a shard for an input. The shard's output is handled after this batch.
-func (e *Executor) touch(number int) *replica.Shard {
-	s := e.byNumber[number]
-	if !s.touched {
-		s.touched = true
-		e.touched = append(e.touched, s)
+// touch returns an executor group for an input. The group's output is handled after this batch.
+func (e *Executor) touch(number int) *replica.ExecutorGroup {
+	g := e.byNumber[number]
+	if !g.touched {
+		g.touched = true
+		e.touched = append(e.touched, g)
 	}
-	return s.Shard
+	return g.ExecutorGroup
 }
 
-// each calls f with every shard of the executor.
-func (e *Executor) each(f func(*replica.Shard)) {
-	for _, s := range e.shards {
-		f(e.touch(s.number))
+// each calls f with every group of the executor.
+func (e *Executor) each(f func(*replica.ExecutorGroup)) {
+	for _, g := range e.groups {
+		f(e.touch(g.number))
 	}
 }
 
-// handleOutput carries out the output of the touched shards: first records, then messages, then
-// answers, then the rest.
+// handleOutput carries out the output of the touched executor groups: first records, then messages, then
+// responses, then the rest.
 func (e *Executor) handleOutput() {
-	for _, s := range e.touched {
-		s.TakeOutput(&s.output)
-		if len(s.output.Records) > 0 {
-			e.write(s)
+	for _, g := range e.touched {
+		g.TakeOutput(&g.output)
+		if len(g.output.Records) > 0 {
+			e.write(g)
 		}
-		e.outbox.add(s.number, s.output.Messages)
+		e.outbox.add(g.number, g.output.Messages)
 	}
 	e.outbox.flush()
-	t := replica.NoTime // the clock is read at most once, after the steps that produced the answers (Answer.CheckLease)
-	for _, s := range e.touched {
-		s.touched = false
-		for i := range s.output.Answers {
-			if t == replica.NoTime && s.output.Answers[i].Leased {
+	t := replica.NoTime // the clock is read at most once, after the steps that produced the responses (Response.CheckLease)
+	for _, g := range e.touched {
+		g.touched = false
+		for i := range g.output.Responses {
+			if t == replica.NoTime && g.output.Responses[i].Leased {
 				t = e.Now()
 			}
-			e.answer(t, &s.output.Answers[i])
+			e.respond(t, &g.output.Responses[i])
 		}
-		e.answered.Add(uint64(len(s.output.Answers)))
-		e.passOn(&s.output)
-		clear(s.output.Messages)
-		clear(s.output.Answers)
+		e.completed.Add(uint64(len(g.output.Responses)))
+		e.passOn(&g.output)
+		clear(g.output.Messages)
+		clear(g.output.Responses)
 	}
 	e.touched = e.touched[:0]
 }
 
-// write appends a shard's records to the log. The log reads the slice until the records are synced,
-// so the shard gets another slice for its next records.
-func (e *Executor) write(s *ownedShard) {
-	number := s.number
-	last := s.output.LastRecord
-	records := s.output.Records
+// write appends an executor group's records to the WAL. The WAL reads the slice until the records are synced,
+// so the group gets another slice for its next records.
+func (e *Executor) write(g *ownedGroup) {
+	number := g.number
+	last := g.output.LastRecord
+	records := g.output.Records
 	before := last - uint64(len(records))
-	s.output.Records = nil
+	g.output.Records = nil
 	if spare, ok := recordsPool.Get().(*[]entry.Record); ok {
-		s.output.Records = *spare
+		g.output.Records = *spare
 	}
 	e.Metrics.Records.Add(float64(len(records)))
-	e.Log.Append(records, func() {
+	e.WAL.Append(records, func() {
 		e.inbox.addSynced(number, before, last)
 		records = emptied(records)
 		recordsPool.Put(&records)
@@ -314,7 +314,7 @@ func (e *Executor) write(s *ownedShard) {
 // recordsPool has empty slices of records.
 var recordsPool sync.Pool
 
-func (e *Executor) answer(t replica.Time, a *replica.Answer) {
+func (e *Executor) respond(t replica.Time, a *replica.Response) {
 	r := a.Tag.(*request)
 	e.requests.remove(r)
 	if r.reserved > 0 {
@@ -324,12 +324,12 @@ func (e *Executor) answer(t replica.Time, a *replica.Answer) {
 	e.held.Add(-r.size)
 	switch a.Outcome {
 	case replica.Overloaded:
-		e.Metrics.OperationsRefused[metrics.RefusedByMemory].Inc()
+		e.Metrics.OperationsRejected[metrics.RejectedByMemory].Inc()
 	case replica.DiskFull:
-		e.Metrics.OperationsRefused[metrics.RefusedByDisk].Inc()
+		e.Metrics.OperationsRejected[metrics.RejectedByDisk].Inc()
 	default:
 	}
-	r.answer(a.CheckLease(t))
+	r.respond(a.CheckLease(t))
 }
 
 // passOn passes findings, proposals and snapshot requests to the node.
@@ -339,7 +339,7 @@ func (e *Executor) passOn(o *replica.Output) {
 	}
 	for _, change := range o.Changes {
 		e.Coordinators.ProposeNotify(change, func() { // no coordinator has received the proposal (C1)
-			e.tell(change.Partition, func(shard *replica.Shard, t replica.Time) { shard.ChangeNotSent(t, change) })
+			e.tell(change.Partition, func(group *replica.ExecutorGroup, t replica.Time) { group.ChangeNotSent(t, change) })
 		})
 	}
 	for _, s := range o.SnapshotRequests {

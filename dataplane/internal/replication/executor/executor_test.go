@@ -109,7 +109,7 @@ func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop fu
 	t.Helper()
 	e = New(Config{
 		InboxBytes: limit, Now: readClock, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Links: peer.NewLinks(peer.Config{}, nil),
-		Host: testHost{}, Workers: testHost{reads: make(chan func(), 2)}, Log: d, Throttle: testHost{},
+		Host: testHost{}, Workers: testHost{reads: make(chan func(), 2)}, WAL: d, Throttle: testHost{},
 	})
 	self := replica.Peer{Node: "n1", Store: 11, Incarnation: partition.Incarnation{Number: 1, ID: 1}}
 	m := &partition.Map{
@@ -121,10 +121,10 @@ func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop fu
 			ID: id, Epoch: 1, Lineage: 1, MinInSync: 1, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: 11}},
 		})
 	}
-	for i := range replica.Shards {
-		e.AddShard(i, replica.NewShard(replica.Config{
+	for i := range replica.ExecutorGroups {
+		e.AddGroup(i, replica.NewExecutorGroup(replica.Config{
 			Self: self, Timings: replica.DefaultTimings(), StartedAt: readClock(),
-			Owns:   func(id partition.ID) bool { return replica.ShardOf(id) == i },
+			Owns:   func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == i },
 			Driver: memoryDriver{},
 		}))
 	}
@@ -140,7 +140,7 @@ func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop fu
 
 // result has the arguments of an operation's done function.
 type result struct {
-	answer   replica.Answer
+	response replica.Response
 	delivery routing.Delivery
 }
 
@@ -149,11 +149,11 @@ func submitPut(e *Executor, id partition.ID, counter uint64, value []byte) <-cha
 	e.Submit(replica.Operation{
 		Action: replica.Put, Partition: id, Epoch: 1, Key: []byte("k"), Value: value,
 		Request: entry.RequestID{Origin: 11, Incarnation: 1, Counter: counter}, LowestOpen: 1, Deadline: readClock().Add(time.Minute),
-	}, func(a replica.Answer, d routing.Delivery) { end <- result{a, d} })
+	}, func(a replica.Response, d routing.Delivery) { end <- result{a, d} })
 	return end
 }
 
-func TestWritesAreAnsweredAfterSync(t *testing.T) {
+func TestWritesAreAcknowledgedAfterSync(t *testing.T) {
 	t.Parallel()
 	var d testDisk
 	e, stop := startExecutor(t, 1<<20, &d)
@@ -177,25 +177,25 @@ func TestWritesAreAnsweredAfterSync(t *testing.T) {
 		}
 	})
 	for id, end := range results {
-		if got := <-end; got.delivery != routing.Replied || got.answer.Outcome != replica.Done || got.answer.Partition != partition.ID(id) {
+		if got := <-end; got.delivery != routing.Replied || got.response.Outcome != replica.Done || got.response.Partition != partition.ID(id) {
 			t.Errorf("write to %v: got %+v, want Done from that partition", partition.ID(id), got)
 		}
 	}
 	close(done)
 	syncing.Wait()
 	if held := e.held.Load(); held != 0 {
-		t.Errorf("got %d held bytes after all answers, want 0", held)
+		t.Errorf("got %d held bytes after all responses, want 0", held)
 	}
 }
 
 func TestOperationsAboveLimitAreRejected(t *testing.T) {
 	t.Parallel()
-	var d testDisk // never syncs, so no write is answered
+	var d testDisk // never syncs, so no write is completed
 	e, stop := startExecutor(t, 10_000, &d)
 	defer stop()
 	first := submitPut(e, 0, 1, make([]byte, 6_000))
 	second := submitPut(e, 0, 2, make([]byte, 6_000))
-	if got := <-second; got.delivery != routing.Replied || got.answer.Outcome != replica.Overloaded || got.answer.Epoch != 0 {
+	if got := <-second; got.delivery != routing.Replied || got.response.Outcome != replica.Overloaded || got.response.Epoch != 0 {
 		t.Errorf("write above the limit: got %+v, want Overloaded without an epoch", got)
 	}
 	stop()
@@ -225,7 +225,7 @@ func TestLongBatchDoesNotDelayNextTick(t *testing.T) {
 		now := func() replica.Time { return replica.Time(time.Now().UnixNano()) }
 		e := New(Config{Now: now})
 		began := now()
-		e.AddShard(0, replica.NewShard(replica.Config{Timings: replica.DefaultTimings(), StartedAt: began}))
+		e.AddGroup(0, replica.NewExecutorGroup(replica.Config{Timings: replica.DefaultTimings(), StartedAt: began}))
 		time.Sleep(TickInterval / 2) //nolint:forbidigo // the batch takes this long, in virtual time
 		e.scheduleTick(began, true)
 		<-e.ticker.C
@@ -235,7 +235,7 @@ func TestLongBatchDoesNotDelayNextTick(t *testing.T) {
 	})
 }
 
-// The disk does not answer the read of a cold operation. That delays no other one, but takes room in the inbox.
+// The disk does not respond to the read of a cold operation. That delays no other one, but takes room in the inbox.
 func TestColdOperationDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	var d testDisk
@@ -253,7 +253,7 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 		op.Epoch = 1
 		op.Key = []byte("k")
 		op.Deadline = readClock().Add(time.Minute)
-		e.Submit(op, func(a replica.Answer, d routing.Delivery) { end <- result{a, d} })
+		e.Submit(op, func(a replica.Response, d routing.Delivery) { end <- result{a, d} })
 		return end
 	}
 	cold := replica.Operation{Action: replica.Put, Value: make([]byte, 6_000), Idempotency: &entry.Idempotency{}}
@@ -261,10 +261,10 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 	if len(reads) != 1 {
 		t.Fatalf("got %d reads from the disk, want one for the operation that fits", len(reads))
 	}
-	if got := <-second; got.answer.Outcome != replica.Overloaded {
+	if got := <-second; got.response.Outcome != replica.Overloaded {
 		t.Errorf("cold write above the limit: got %+v, want Overloaded", got)
 	}
-	if got := <-submit(replica.Operation{Action: replica.Get, Partition: 1}); got.answer.Outcome != replica.NotFound {
+	if got := <-submit(replica.Operation{Action: replica.Get, Partition: 1}); got.response.Outcome != replica.NotFound {
 		t.Errorf("read behind the cold write: got %+v, want NotFound", got)
 	}
 	stop()

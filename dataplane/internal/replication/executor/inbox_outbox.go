@@ -43,9 +43,9 @@ type messageQueue struct {
 	bytes int64
 }
 
-// syncedRecords reports that the records after+1 to upTo of a shard are on disk.
+// syncedRecords reports that the records after+1 to upTo of an executor group are on disk.
 type syncedRecords struct {
-	shard       int
+	group       int
 	after, upTo uint64
 }
 
@@ -66,7 +66,7 @@ func (b *inbox) addEvent(f event) bool {
 }
 
 // addMessages returns false if the inbox is closed or full. The inbox may drop messages, because
-// senders repeat what is not acknowledged.
+// senders resend what is not acknowledged.
 func (b *inbox) addMessages(c peer.Class, m []peer.Message, bytes int64) bool {
 	to := &b.next.messages
 	if c == peer.Beacon {
@@ -83,13 +83,13 @@ func (b *inbox) addMessages(c peer.Class, m []peer.Message, bytes int64) bool {
 	return true
 }
 
-func (b *inbox) addSynced(shard int, after, upTo uint64) {
+func (b *inbox) addSynced(group int, after, upTo uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.closed {
 		return
 	}
-	b.next.synced = append(b.next.synced, syncedRecords{shard: shard, after: after, upTo: upTo})
+	b.next.synced = append(b.next.synced, syncedRecords{group: group, after: after, upTo: upTo})
 	b.signal()
 }
 
@@ -124,7 +124,7 @@ func (b *inbox) take(previous batch) batch {
 	return taken
 }
 
-// close makes the inbox refuse all further inputs.
+// close makes the inbox reject all further inputs.
 func (b *inbox) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -159,22 +159,22 @@ func (e *Executor) Deliver(c peer.Class, messages []peer.Message, bytes int64) b
 
 // Trim reports that the partition's file has all entries up to sequence.
 func (e *Executor) Trim(id partition.ID, sequence uint64) {
-	e.tell(id, func(shard *replica.Shard, _ replica.Time) { shard.Trim(id, sequence) })
+	e.tell(id, func(group *replica.ExecutorGroup, _ replica.Time) { group.Trim(id, sequence) })
 }
 
 // MarkDamaged reports that storage cannot read a part of the partition's file. A late report about a copy that
 // has been replaced is ignored.
 func (e *Executor) MarkDamaged(id partition.ID, reason string) {
-	e.tell(id, func(shard *replica.Shard, t replica.Time) {
+	e.tell(id, func(group *replica.ExecutorGroup, t replica.Time) {
 		if at := e.Published.load(id); at != nil && at.state.IsCorrupt() {
-			shard.MarkDamaged(t, id, reason)
+			group.MarkDamaged(t, id, reason)
 		}
 	})
 }
 
-// tell calls f with a partition's shard, on the executor's goroutine.
-func (e *Executor) tell(id partition.ID, f func(*replica.Shard, replica.Time)) {
-	e.inbox.addEvent(func(t replica.Time) { f(e.touch(replica.ShardOf(id)), t) })
+// tell calls f with a partition's group, on the executor's goroutine.
+func (e *Executor) tell(id partition.ID, f func(*replica.ExecutorGroup, replica.Time)) {
+	e.inbox.addEvent(func(t replica.Time) { f(e.touch(replica.ExecutorGroupOf(id)), t) })
 }
 
 // ask calls query on the executor's goroutine, and waits for the result. The result is false if the
@@ -213,8 +213,8 @@ func newOutbox(c *Config) *outbox {
 	return &outbox{links: c.Links, metrics: c.Metrics, host: c.Host, frames: map[partition.NodeID]*frames{}}
 }
 
-// add encodes the messages of a shard.
-func (o *outbox) add(shard int, envelopes []replica.Envelope) {
+// add encodes the messages of an executor group.
+func (o *outbox) add(group int, envelopes []replica.Envelope) {
 	for i := range envelopes {
 		m := &envelopes[i].Message
 		f := o.frames[envelopes[i].To]
@@ -226,16 +226,16 @@ func (o *outbox) add(shard int, envelopes []replica.Envelope) {
 			o.filled = append(o.filled, f)
 		}
 		o.metrics.MessagesSent[m.Kind].Inc()
-		o.encode(f, shard, m)
+		o.encode(f, group, m)
 	}
 }
 
 // encode appends a message to the frame for its kind. A frame that is full, or has a large value, is
 // sent at once.
-func (o *outbox) encode(f *frames, shard int, m *replica.Message) {
+func (o *outbox) encode(f *frames, group int, m *replica.Message) {
 	switch {
 	case m.Kind == replica.BeaconMessage || m.Kind == replica.BeaconReplyMessage:
-		m.Partition = partition.ID(shard) // a beacon is about a shard, which has the same number on every node
+		m.Partition = partition.ID(group) // a beacon is about an executor group, which has the same number on every node
 		f.beacon = wire.AppendMessage(f.beacon, m)
 	case m.Kind != replica.Append && m.Kind != replica.FetchReply:
 		if f.acks = wire.AppendMessage(f.acks, m); len(f.acks) >= frameBytes {
@@ -263,7 +263,7 @@ func (o *outbox) flush() {
 	o.filled = o.filled[:0]
 }
 
-// send sends a frame and empties it. A frame that cannot be sent is lost: replicas repeat messages
+// send sends a frame and empties it. A frame that cannot be sent is lost: replicas resend messages
 // that are not acknowledged.
 //
 // On the data connection, acknowledgements go before entries, and entries before forwarded

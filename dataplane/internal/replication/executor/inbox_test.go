@@ -13,10 +13,10 @@ func TestInboxKeepsOrderOfEachProducer(t *testing.T) {
 	const producers, each = 4, 2_000
 	in := newInbox(1 << 30)
 	var group sync.WaitGroup
-	for shard := range producers {
+	for producer := range producers {
 		group.Go(func() {
 			for record := range uint64(each) {
-				in.addSynced(shard, 0, record)
+				in.addSynced(producer, 0, record)
 			}
 		})
 	}
@@ -26,10 +26,10 @@ func TestInboxKeepsOrderOfEachProducer(t *testing.T) {
 		<-in.wake
 		b = in.take(b)
 		for _, s := range b.synced {
-			if s.upTo != next[s.shard] {
-				t.Fatalf("producer %d: got record %d, want %d", s.shard, s.upTo, next[s.shard])
+			if s.upTo != next[s.group] {
+				t.Fatalf("producer %d: got record %d, want %d", s.group, s.upTo, next[s.group])
 			}
-			next[s.shard]++
+			next[s.group]++
 			seen++
 		}
 	}
@@ -46,7 +46,7 @@ func TestInboxLimitsMessagesUntilTaken(t *testing.T) {
 		}
 	}
 	if !in.addMessages(peer.Beacon, one, 90) {
-		t.Error("beacon refused because of other messages, want it accepted")
+		t.Error("beacon rejected because of other messages, want it accepted")
 	}
 	b := in.take(batch{})
 	if len(b.messages.list) != 2 || len(b.beacons.list) != 1 {
@@ -54,13 +54,13 @@ func TestInboxLimitsMessagesUntilTaken(t *testing.T) {
 	}
 	for range 2 { // the second round reuses the batch that was full
 		if !in.addMessages(peer.Data, one, 90) {
-			t.Error("message refused after the others were taken, want it accepted")
+			t.Error("message rejected after the others were taken, want it accepted")
 		}
 		b = in.take(b)
 	}
 }
 
-func TestClosedInboxRefusesInputs(t *testing.T) {
+func TestClosedInboxRejectsInputs(t *testing.T) {
 	t.Parallel()
 	in := newInbox(100)
 	in.close()

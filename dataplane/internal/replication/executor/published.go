@@ -16,11 +16,11 @@ import (
 )
 
 // Published has what other goroutines may know about the replicas on this node, indexed by
-// partition. It answers reads without the executor. An element is nil if there is no replica. The
+// partition. It serves reads without the executor. An element is nil if there is no replica. The
 // length never changes, and all methods are safe for concurrent use.
 type Published []atomic.Pointer[publishedReplica]
 
-// publishedReplica is immutable, except for the end of its view's lease or grant. Both fields are replaced
+// publishedReplica is immutable, except for the expiry of its view's lease or grant. Both fields are replaced
 // together, so a view never comes with the state of another replica.
 type publishedReplica struct {
 	state *storage.Partition
@@ -58,7 +58,7 @@ func (p Published) Publish(id partition.ID, view *replica.View) (begins bool) {
 	return view.Serving && (old.view == nil || !old.view.Serving || old.view.Lineage != view.Lineage)
 }
 
-// Serves reports whether this node's replica answers requests in the epoch of the configuration: as
+// Serves reports whether this node's replica serves requests in the epoch of the configuration: as
 // primary, or as a secondary with a read grant. A grant also shows that the primary serves.
 func (p Published) Serves(c *partition.Configuration, self partition.NodeID, now replica.Time) bool {
 	at := p[c.ID].Load()
@@ -71,7 +71,7 @@ func (p Published) Serves(c *partition.Configuration, self partition.NodeID, now
 	return at.view.MayReadClean(now)
 }
 
-// Read answers a linearizable read from this node's replica, if a lease or a read grant allows it.
+// Read serves a linearizable read from this node's replica, if a lease or a read grant allows it.
 // The result is then metrics.ReadLocal. Any other result is the reason to ask the primary.
 //
 // Read takes these steps, in this order (see replica.View):
@@ -84,17 +84,17 @@ func (p Published) Serves(c *partition.Configuration, self partition.NodeID, now
 //
 // Step 4 is for a reader that was paused after step 3. Another node may have been primary in the
 // meantime, and this node may be primary again.
-func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica.Answer, metrics.Read) {
+func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica.Response, metrics.Read) {
 	before := p.load(op.Partition)
 	if before == nil || before.view == nil {
-		return replica.Answer{}, metrics.ReadForwarded
+		return replica.Response{}, metrics.ReadForwarded
 	}
 	if v := before.view; !v.Serving {
 		if v.GrantUntil() == replica.NoTime {
-			return replica.Answer{}, metrics.ReadForwarded
+			return replica.Response{}, metrics.ReadForwarded
 		}
 		if !v.DirtyKeys.IsClean(op.Key) {
-			return replica.Answer{}, metrics.ReadDirty
+			return replica.Response{}, metrics.ReadDirty
 		}
 	}
 	a, version, ok := lookup(before.state, op)
@@ -102,18 +102,18 @@ func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica
 	case !ok:
 		return a, metrics.ReadForwarded
 	case version.Expires != entry.Never:
-		return replica.Answer{}, metrics.ReadTTL
+		return replica.Response{}, metrics.ReadTTL
 	}
 	after := p[op.Partition].Load()
 	if !before.validAfter(after, now) {
-		return replica.Answer{}, metrics.ReadForwarded
+		return replica.Response{}, metrics.ReadForwarded
 	}
 	a.Epoch = after.view.Epoch
 	a.Lineage = after.view.Lineage
 	return a, metrics.ReadLocal
 }
 
-// validAfter reports whether a value that was read from p is a linearizable answer. The parameter after
+// validAfter reports whether a value that was read from p is a linearizable result. The parameter after
 // is what was published after the read, and nil if the replica was removed meanwhile.
 func (p *publishedReplica) validAfter(after *publishedReplica, now func() replica.Time) bool {
 	if after == nil || after.state != p.state || after.view == nil || after.view.Epoch != p.view.Epoch {
@@ -123,12 +123,12 @@ func (p *publishedReplica) validAfter(after *publishedReplica, now func() replic
 	return after.view.MayRead(t) || after.view.MayReadClean(t)
 }
 
-// ReadStale answers from this node's replica without a lease, so the value may be old. It returns
+// ReadStale reads from this node's replica without a lease, so the value may be old. It returns
 // false if there is no replica.
-func (p Published) ReadStale(op *replica.Operation) (replica.Answer, bool) {
+func (p Published) ReadStale(op *replica.Operation) (replica.Response, bool) {
 	at := p.load(op.Partition)
 	if at == nil {
-		return replica.Answer{}, false
+		return replica.Response{}, false
 	}
 	a, version, ok := lookup(at.state, op)
 	if version.Expires != entry.Never {
@@ -142,13 +142,13 @@ func (p Published) ReadStale(op *replica.Operation) (replica.Answer, bool) {
 }
 
 // lookup reads a value. The version is zero if there is none. ok is false if storage failed. The
-// caller then sends the read to a replica, which answers with the error.
-func lookup(state *storage.Partition, op *replica.Operation) (a replica.Answer, version entry.Version, ok bool) {
+// caller then sends the read to a replica, which responds with the error.
+func lookup(state *storage.Partition, op *replica.Operation) (a replica.Response, version entry.Version, ok bool) {
 	value, size, version, found, err := state.GetUpTo(op.Key, op.MaxValueSize)
 	if err != nil {
-		return replica.Answer{}, entry.Version{}, false
+		return replica.Response{}, entry.Version{}, false
 	}
-	a = replica.Answer{Outcome: replica.NotFound, Partition: op.Partition}
+	a = replica.Response{Outcome: replica.NotFound, Partition: op.Partition}
 	if found {
 		a.Outcome = replica.Found
 		a.Value = value
@@ -262,7 +262,7 @@ func (p Published) count(partitions []partition.ID, stale bool, now func() repli
 	return page, others
 }
 
-// validAfter reports for each source whether its keys are a linearizable answer. It reads the clock
+// validAfter reports for each source whether its keys are a linearizable result. It reads the clock
 // only once, because each reading is a system call.
 func (p Published) validAfter(sources []listing.Source, now func() replica.Time) []bool {
 	after := make([]*publishedReplica, len(sources))

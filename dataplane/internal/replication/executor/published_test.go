@@ -38,16 +38,16 @@ func TestReadNeedsViewAndLease(t *testing.T) {
 	serving := (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(101)
 
 	p := make(Published, 2)
-	get := func() (replica.Answer, bool) {
+	get := func() (replica.Response, bool) {
 		a, result := p.Read(&replica.Operation{Action: replica.Get, Partition: 0, Key: []byte("k")}, now)
 		return a, result == metrics.ReadLocal
 	}
 	if _, ok := get(); ok {
-		t.Error("read answered without a replica")
+		t.Error("read served without a replica")
 	}
 	p.Install(0, current)
 	if _, ok := get(); ok {
-		t.Error("read answered without a view")
+		t.Error("read served without a view")
 	}
 	if !p.Publish(0, serving) {
 		t.Error("first serving view: Publish returned false, want true")
@@ -60,21 +60,21 @@ func TestReadNeedsViewAndLease(t *testing.T) {
 		t.Error("renewed lease: Publish returned true, want false")
 	}
 	if _, ok := get(); ok {
-		t.Error("read answered after the lease ended")
+		t.Error("read served after the lease expired")
 	}
 	p.Publish(0, &replica.View{Epoch: 3, Lineage: 7, Serving: true, SoleReplica: true})
 	if _, ok := get(); !ok {
-		t.Error("read on the only in-sync replica not answered, want an answer without a lease")
+		t.Error("read on the only in-sync replica not served, want a response without a lease")
 	}
 	p.Install(0, empty)
 	if _, ok := get(); ok {
-		t.Error("read answered from a new state with the view of the old one")
+		t.Error("read served from a new state with the view of the old one")
 	}
 	if a, ok := p.ReadStale(&replica.Operation{Partition: 0, Key: []byte("k")}); !ok || a.Outcome != replica.NotFound {
 		t.Errorf("stale read: got %+v, %t, want NotFound", a, ok)
 	}
 	if _, ok := p.ReadStale(&replica.Operation{Partition: 9}); ok {
-		t.Error("stale read of a partition that does not exist answered")
+		t.Error("stale read of a partition that does not exist served")
 	}
 }
 
@@ -115,19 +115,19 @@ func TestReadOnSecondary(t *testing.T) {
 	}
 	driver := &storageDriver{engine: engine}
 	now := replica.Time(time.Hour)
-	shard := replica.NewShard(replica.Config{
+	group := replica.NewExecutorGroup(replica.Config{
 		Self: replica.Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}}, StartedAt: now,
 		Driver: driver,
 	})
 	conf := partition.Configuration{Epoch: 3, Lineage: 7, MinInSync: 2, Primary: "n2", Replicas: []partition.Replica{{Node: "n1", Store: 1}, {Node: "n2", Store: 2}}}
-	shard.SetMap(now, &partition.Map{
+	group.SetMap(now, &partition.Map{
 		Settings:   partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 2},
 		Nodes:      []partition.Node{{ID: "n1", Store: 1, IncarnationNumber: 1}, {ID: "n2", Store: 2, IncarnationNumber: 1}},
 		Partitions: []partition.Configuration{conf},
 	})
 	primary := replica.Peer{Node: "n2", Store: 2, Incarnation: partition.Incarnation{Number: 1}}
 	beacon := func(id, lastReply uint64) {
-		shard.Step(now, primary, &replica.Message{Kind: replica.BeaconMessage, Beacon: &replica.Beacon{
+		group.Step(now, primary, &replica.Message{Kind: replica.BeaconMessage, Beacon: &replica.Beacon{
 			ID: id, Lease: time.Second, LastReply: lastReply, Claims: []replica.Claim{{Epoch: 3, Grant: 500 * time.Millisecond}},
 		}})
 	}
@@ -151,7 +151,7 @@ func TestReadOnSecondary(t *testing.T) {
 	check("with a grant that follows no reply", "k", metrics.ReadForwarded)
 	beacon(2, 1)
 	check("with a grant", "k", metrics.ReadLocal)
-	shard.Step(now, primary, &replica.Message{Kind: replica.Append, Epoch: 3, Entries: []*entry.Entry{put(1, "dirty")}})
+	group.Step(now, primary, &replica.Message{Kind: replica.Append, Epoch: 3, Entries: []*entry.Entry{put(1, "dirty")}})
 	check("dirty key", "dirty", metrics.ReadDirty)
 	check("clean key, while another one is dirty", "k", metrics.ReadLocal)
 	expiring := put(2, "expiring")
@@ -159,7 +159,7 @@ func TestReadOnSecondary(t *testing.T) {
 	state.Apply([]*entry.Entry{expiring})
 	check("value with a TTL", "expiring", metrics.ReadTTL)
 	now = now.Add(500 * time.Millisecond)
-	check("after the grant ended", "k", metrics.ReadForwarded)
+	check("after the grant expired", "k", metrics.ReadForwarded)
 }
 
 func TestServes(t *testing.T) {
@@ -171,12 +171,12 @@ func TestServes(t *testing.T) {
 		self partition.NodeID
 		want bool
 	}{
-		"serving primary":               {&replica.View{Epoch: 3, Serving: true}, "n1", true},
-		"primary in a takeover":         {&replica.View{Epoch: 3}, "n1", false},
-		"replica in another epoch":      {&replica.View{Epoch: 2, Serving: true}, "n1", false},
-		"secondary with a grant":        {(&replica.View{Epoch: 3}).Until(101), "n2", true},
-		"secondary with an ended grant": {(&replica.View{Epoch: 3}).Until(100), "n2", false},
-		"secondary without a grant":     {&replica.View{Epoch: 3}, "n2", false},
+		"serving primary":                 {&replica.View{Epoch: 3, Serving: true}, "n1", true},
+		"primary in a takeover":           {&replica.View{Epoch: 3}, "n1", false},
+		"replica in another epoch":        {&replica.View{Epoch: 2, Serving: true}, "n1", false},
+		"secondary with a grant":          {(&replica.View{Epoch: 3}).Until(101), "n2", true},
+		"secondary with an expired grant": {(&replica.View{Epoch: 3}).Until(100), "n2", false},
+		"secondary without a grant":       {&replica.View{Epoch: 3}, "n2", false},
 	} {
 		p.Install(0, &storage.Partition{})
 		p.Publish(0, test.view)
@@ -230,8 +230,8 @@ func TestCountHasOnlyPartitionsThatMayBeRead(t *testing.T) {
 	for id, view := range []*replica.View{
 		(&replica.View{Epoch: 3, Serving: true}).Until(101),
 		(&replica.View{Epoch: 3, DirtyKeys: &replica.DirtyKeys{}}).Until(101),
-		(&replica.View{Epoch: 3, Serving: true}).Until(100),                   // the lease has ended
-		(&replica.View{Epoch: 3, DirtyKeys: &replica.DirtyKeys{}}).Until(100), // the grant has ended
+		(&replica.View{Epoch: 3, Serving: true}).Until(100),                   // the lease has expired
+		(&replica.View{Epoch: 3, DirtyKeys: &replica.DirtyKeys{}}).Until(100), // the grant has expired
 		{Epoch: 3}, // a secondary without a grant
 		nil,
 	} {

@@ -9,13 +9,13 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 )
 
-// request is an operation that an executor has accepted and not answered. The request is the
-// operation's Tag, and so comes back with the answer. Either done or reply is set.
+// request is an operation that an executor has accepted and not completed. The request is the
+// operation's Tag, and so comes back with the response. Either done or reply is set.
 type request struct {
-	done    func(replica.Answer, routing.Delivery) // this node's gateway sent the operation
-	reply   func(body []byte)                      // another node forwarded the operation
-	size    int64                                  // bytes in memory
-	maxSize int                                    // MaxValueSize of the operation
+	done    func(replica.Response, routing.Delivery) // this node's gateway sent the operation
+	reply   func(body []byte)                        // another node forwarded the operation
+	size    int64                                    // bytes in memory
+	maxSize int                                      // MaxValueSize of the operation
 
 	// The request reserves these bytes in largeWrites until reservedUntil.
 	reserved      int64
@@ -27,7 +27,7 @@ type request struct {
 
 // Submit gives an operation of this node's gateway to its replica. It calls done once, on any
 // goroutine.
-func (e *Executor) Submit(op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+func (e *Executor) Submit(op replica.Operation, done func(replica.Response, routing.Delivery)) {
 	e.submit(op, &request{done: done, maxSize: op.MaxValueSize})
 }
 
@@ -45,7 +45,7 @@ func (e *Executor) submit(op replica.Operation, r *request) {
 	switch {
 	case e.held.Add(r.size) > e.limitFor(&op):
 		e.held.Add(-r.size)
-		e.Metrics.OperationsRefused[metrics.RefusedByInbox].Inc()
+		e.Metrics.OperationsRejected[metrics.RejectedByInbox].Inc()
 		r.rejectOverloaded(&op)
 	case e.Published.IsCold(&op):
 		cold := op // the copy keeps op on the stack
@@ -81,16 +81,16 @@ func operationSize(op *replica.Operation) int64 {
 	return int64(operationOverhead + len(op.Key) + len(op.Value))
 }
 
-// answer ends the request with its replica's answer.
-func (r *request) answer(a replica.Answer) {
+// respond ends the request with its replica's response.
+func (r *request) respond(a replica.Response) {
 	a.Tag = nil
 	a.OmitLongValue(r.maxSize)
 	r.finish(&a, routing.Replied)
 }
 
-// finish answers this node's gateway, or the other node. Only the gateway gets the delivery: another
+// finish responds to this node's gateway, or the other node. Only the gateway gets the delivery: another
 // node learns the delivery from the end of its call.
-func (r *request) finish(a *replica.Answer, d routing.Delivery) {
+func (r *request) finish(a *replica.Response, d routing.Delivery) {
 	if r.done != nil {
 		r.done(*a, d)
 		return
@@ -99,28 +99,28 @@ func (r *request) finish(a *replica.Answer, d routing.Delivery) {
 }
 
 // rejectOverloaded ends an operation for which there is no memory. The replica did not look up the
-// request ID. So the answer has no epoch, and proves nothing about other attempts (Q4).
+// request ID. So the response has no epoch, and proves nothing about other attempts (Q4).
 func (r *request) rejectOverloaded(op *replica.Operation) {
-	r.finish(&replica.Answer{Outcome: replica.Overloaded, Partition: op.Partition}, routing.Replied)
+	r.finish(&replica.Response{Outcome: replica.Overloaded, Partition: op.Partition}, routing.Replied)
 }
 
-// reject ends an operation that was not logged, because the node is closing. The sender may try
-// again.
+// reject ends an operation that was not logged, because the node is closing. The sender may
+// retry.
 func (r *request) reject(op *replica.Operation) {
 	if r.done != nil {
-		r.done(replica.Answer{}, routing.NeverSent)
+		r.done(replica.Response{}, routing.NeverSent)
 		return
 	}
-	peer.Reply(r.reply, &replica.Answer{Outcome: replica.TimedOut, Partition: op.Partition, Epoch: op.Epoch})
+	peer.Reply(r.reply, &replica.Response{Outcome: replica.TimedOut, Partition: op.Partition, Epoch: op.Epoch})
 }
 
-// abandon ends an operation that its replica will not answer any more. The operation may be logged.
+// abandon ends an operation that its replica will not complete any more. The operation may be logged.
 func (r *request) abandon() {
 	if r.done != nil {
-		r.done(replica.Answer{}, routing.MaybeSent)
+		r.done(replica.Response{}, routing.MaybeSent)
 		return
 	}
-	peer.Reply(r.reply, &replica.Answer{Outcome: replica.Unknown})
+	peer.Reply(r.reply, &replica.Response{Outcome: replica.Unknown})
 }
 
 // requestList is a doubly linked ring of requests. Only the executor's goroutine uses it.
@@ -165,7 +165,7 @@ const (
 )
 
 // largeWrites limits the bytes of large writes in flight. A write reserves its bytes when it reaches
-// the replica, and releases the bytes with its answer or after maxReservation. Writes that do not fit
+// the replica, and releases the bytes with its response or after maxReservation. Writes that do not fit
 // wait here, in the order of arrival, and are in no log yet. Only the executor's goroutine uses it.
 type largeWrites struct {
 	bytes    int64 // reserved
@@ -204,7 +204,7 @@ func (l *largeWrites) release(r *request) {
 }
 
 // next returns the first write that waits, if it fits or its deadline has passed. The replica
-// answers a write whose deadline has passed.
+// responds to a write whose deadline has passed.
 func (l *largeWrites) next(now replica.Time) (op replica.Operation, ok bool) {
 	for len(l.inFlight) > 0 && (l.inFlight[0].reserved == 0 || now >= l.inFlight[0].reservedUntil) {
 		l.release(l.inFlight[0])

@@ -29,17 +29,17 @@ func TestLargeWritesInFlightAreLimited(t *testing.T) {
 		large = append(large, submitPut(e, id+2, uint64(id)+1, value))
 	}
 	small := submitPut(e, 1, 100, []byte("v"))
-	waittest.Eventually(t, "two large writes and the small one in the log", func() bool { return d.written()-before >= 3 })
+	waittest.Eventually(t, "two large writes and the small one in the WAL", func() bool { return d.written()-before >= 3 })
 	if n := d.written() - before; n > 3 {
-		t.Errorf("got %d writes in the log, want two large ones and the small one", n)
+		t.Errorf("got %d writes in the WAL, want two large ones and the small one", n)
 	}
 	d.sync()
-	if got := <-small; got.answer.Outcome != replica.Done {
+	if got := <-small; got.response.Outcome != replica.Done {
 		t.Errorf("small write: got %+v, want Done", got)
 	}
 	for i, end := range large {
-		waittest.Eventually(t, "a large write answered", func() bool { d.sync(); return len(end) == 1 })
-		if got := <-end; got.answer.Outcome != replica.Done {
+		waittest.Eventually(t, "a large write completed", func() bool { d.sync(); return len(end) == 1 })
+		if got := <-end; got.response.Outcome != replica.Done {
 			t.Errorf("large write %d: got %+v, want Done", i, got)
 		}
 	}
@@ -70,7 +70,7 @@ func TestReservationOfLargeWriteEnds(t *testing.T) {
 	}
 	now = now.Add(maxReservation) // the deadline of the third write
 	if op, ok := large.next(now); !ok || op.Deadline > now {
-		t.Error("write with a passed deadline not returned, want it returned, so that its replica answers it")
+		t.Error("write with a passed deadline not returned, want it returned, so that its replica responds to it")
 	}
 	if large.bytes != maxLargeBytes || len(large.waiting) != 0 {
 		t.Errorf("got %d bytes reserved and %d writes waiting, want %d and 0", large.bytes, len(large.waiting), maxLargeBytes)

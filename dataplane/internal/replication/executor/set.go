@@ -16,22 +16,22 @@ import (
 // executors only if the method's comment says so. Executors that have stopped ignore the input.
 type Set []*Executor
 
-// Index returns the index of the executor that owns a shard.
-func (s Set) Index(shard int) int { return shard % len(s) }
+// Index returns the index of the executor that owns a group.
+func (s Set) Index(group int) int { return group % len(s) }
 
 // Of returns the executor that owns a partition.
-func (s Set) Of(id partition.ID) *Executor { return s[s.Index(replica.ShardOf(id))] }
+func (s Set) Of(id partition.ID) *Executor { return s[s.Index(replica.ExecutorGroupOf(id))] }
 
-// askShard is Executor.ask for a query of a partition's shard.
-func (s Set) askShard(id partition.ID, query func(*replica.Shard, replica.Time) bool) bool {
+// askGroup is Executor.ask for a query of a partition's group.
+func (s Set) askGroup(id partition.ID, query func(*replica.ExecutorGroup, replica.Time) bool) bool {
 	e := s.Of(id)
-	return e.ask(func(t replica.Time) bool { return query(e.touch(replica.ShardOf(id)), t) })
+	return e.ask(func(t replica.Time) bool { return query(e.touch(replica.ExecutorGroupOf(id)), t) })
 }
 
-// forEachShard calls f with every shard, on the goroutine of its executor.
-func (s Set) forEachShard(f func(shard *replica.Shard, now replica.Time)) {
+// forEachGroup calls f with every group, on the goroutine of its executor.
+func (s Set) forEachGroup(f func(group *replica.ExecutorGroup, now replica.Time)) {
 	for _, e := range s {
-		e.inbox.addEvent(func(t replica.Time) { e.each(func(shard *replica.Shard) { f(shard, t) }) })
+		e.inbox.addEvent(func(t replica.Time) { e.each(func(group *replica.ExecutorGroup) { f(group, t) }) })
 	}
 }
 
@@ -40,7 +40,7 @@ func (s Set) SetMap(m *partition.Map) {
 	stamp := m.Stamp()
 	for _, e := range s {
 		e.inbox.addEvent(func(t replica.Time) {
-			e.each(func(shard *replica.Shard) { shard.SetMap(t, m) })
+			e.each(func(group *replica.ExecutorGroup) { group.SetMap(t, m) })
 			e.stamp.Store(&stamp)
 		})
 	}
@@ -74,24 +74,26 @@ func (s Set) IsStuck(now replica.Time) bool {
 
 // SetConnected reports that the data link to a node went up or down.
 func (s Set) SetConnected(node partition.NodeID, up bool) {
-	s.forEachShard(func(shard *replica.Shard, t replica.Time) { shard.SetConnected(t, node, up) })
+	s.forEachGroup(func(group *replica.ExecutorGroup, t replica.Time) { group.SetConnected(t, node, up) })
 }
 
-// Fence fences all replicas (F1): see replica.Shard.Fence.
-func (s Set) Fence() { s.forEachShard(func(shard *replica.Shard, t replica.Time) { shard.Fence(t) }) }
+// Fence fences all replicas (F1): see replica.ExecutorGroup.Fence.
+func (s Set) Fence() {
+	s.forEachGroup(func(group *replica.ExecutorGroup, t replica.Time) { group.Fence(t) })
+}
 
-// BeginShutdown prepares the replicas for the end of the process: they return their read grants
+// BeginShutdown prepares the replicas for the exit of the process: they return their read grants
 // (L4).
 func (s Set) BeginShutdown() {
-	s.forEachShard(func(shard *replica.Shard, t replica.Time) { shard.BeginShutdown(t) })
+	s.forEachGroup(func(group *replica.ExecutorGroup, t replica.Time) { group.BeginShutdown(t) })
 }
 
-// GrantsSettled reports whether no other node has to wait for a read grant when this process ends.
+// GrantsSettled reports whether no other node has to wait for a read grant when this process exits.
 // It waits for the executors.
 func (s Set) GrantsSettled() bool {
 	for _, e := range s {
 		if e.ask(func(t replica.Time) bool {
-			return slices.ContainsFunc(e.shards, func(shard *ownedShard) bool { return !shard.GrantsSettled(t) })
+			return slices.ContainsFunc(e.groups, func(group *ownedGroup) bool { return !group.GrantsSettled(t) })
 		}) {
 			return false
 		}
@@ -99,17 +101,17 @@ func (s Set) GrantsSettled() bool {
 	return true
 }
 
-// Hold passes a request to the replicas of its partitions, and waits for their answers. The executors work at
-// the same time. One that has stopped refuses.
-func (s Set) Hold(q *hold.Request) []hold.Answer {
-	answers := make([]hold.Answer, len(q.Partitions))
+// Hold passes a request to the replicas of its partitions, and waits for their responses. The executors work at
+// the same time. One that has stopped rejects the request.
+func (s Set) Hold(q *hold.Request) []hold.Reply {
+	replies := make([]hold.Reply, len(q.Partitions))
 	var asking sync.WaitGroup
 	for _, e := range s {
 		asking.Go(func() {
 			e.ask(func(t replica.Time) bool {
 				for i, id := range q.Partitions {
 					if s.Of(id) == e {
-						answers[i] = q.Answer(e.touch(replica.ShardOf(id)), t, id)
+						replies[i] = q.Reply(e.touch(replica.ExecutorGroupOf(id)), t, id)
 					}
 				}
 				return true
@@ -117,18 +119,18 @@ func (s Set) Hold(q *hold.Request) []hold.Answer {
 		})
 	}
 	asking.Wait()
-	return answers
+	return replies
 }
 
 // Replicas returns the replicas of all executors, for a registration with the coordinators. Unless
 // frozenUpTo is replica.NotFrozen, the replicas adopt no configuration from then on until a map above
-// that version (see replica.Shard.Freeze). Replicas waits for the executors.
+// that version (see replica.ExecutorGroup.Freeze). Replicas waits for the executors.
 func (s Set) Replicas(frozenUpTo uint64) (all []partition.StoredReplica) {
 	for _, e := range s {
 		e.ask(func(replica.Time) bool {
 			e.Freeze(frozenUpTo)
-			for _, shard := range e.shards {
-				shard.Copies(func(c replica.Copy) {
+			for _, group := range e.groups {
+				group.Copies(func(c replica.Copy) {
 					all = append(all, c.Stored())
 				})
 			}
@@ -141,46 +143,46 @@ func (s Set) Replicas(frozenUpTo uint64) (all []partition.StoredReplica) {
 // Freeze stops the replicas from adopting configurations until a map above that version.
 // replica.NotFrozen changes nothing. Freeze must be called before Run, or on the executor's goroutine.
 func (e *Executor) Freeze(version uint64) {
-	for _, shard := range e.shards {
-		shard.Freeze(version)
+	for _, group := range e.groups {
+		group.Freeze(version)
 	}
 }
 
-// The methods below call the methods of replica.Shard with the same names, on the goroutine of the
+// The methods below call the methods of replica.ExecutorGroup with the same names, on the goroutine of the
 // partition's executor. The first three implement snapshot.Primaries, the others snapshot.Learners.
 // Methods with a result wait for the executor, and return false if the executor has stopped.
 
 // StartSnapshotSend reports whether the snapshot is still wanted. If so, the replica keeps all later
 // entries for the learner.
 func (s Set) StartSnapshotSend(r replica.SnapshotRequest) bool {
-	return s.askShard(r.Partition, func(shard *replica.Shard, t replica.Time) bool { return shard.StartSnapshotSend(t, r) })
+	return s.askGroup(r.Partition, func(group *replica.ExecutorGroup, t replica.Time) bool { return group.StartSnapshotSend(t, r) })
 }
 
 // IsSnapshotSendActive reports whether a snapshot that is being sent is still wanted.
 func (s Set) IsSnapshotSendActive(r replica.SnapshotRequest) bool {
-	return s.askShard(r.Partition, func(shard *replica.Shard, _ replica.Time) bool { return shard.IsSnapshotSendActive(r) })
+	return s.askGroup(r.Partition, func(group *replica.ExecutorGroup, _ replica.Time) bool { return group.IsSnapshotSendActive(r) })
 }
 
 // FinishSnapshotSend reports the end of a snapshot. err is nil if the learner has installed the snapshot.
 func (s Set) FinishSnapshotSend(r replica.SnapshotRequest, err error) {
-	s.Of(r.Partition).tell(r.Partition, func(shard *replica.Shard, t replica.Time) { shard.FinishSnapshotSend(t, r, err) })
+	s.Of(r.Partition).tell(r.Partition, func(group *replica.ExecutorGroup, t replica.Time) { group.FinishSnapshotSend(t, r, err) })
 }
 
 // WantsSnapshot reports whether the learner on this node can use the snapshot.
 func (s Set) WantsSnapshot(meta replica.SnapshotMeta) bool {
-	return s.askShard(meta.Partition, func(shard *replica.Shard, _ replica.Time) bool { return shard.WantsSnapshot(meta) })
+	return s.askGroup(meta.Partition, func(group *replica.ExecutorGroup, _ replica.Time) bool { return group.WantsSnapshot(meta) })
 }
 
 // StartSnapshotInstall reports whether storage may replace the replica's files with the snapshot. If
 // so, the replica ignores messages until FinishSnapshotInstall or AbortSnapshotInstall, so that it
 // acknowledges nothing that the replacement removes.
 func (s Set) StartSnapshotInstall(meta replica.SnapshotMeta) bool {
-	return s.askShard(meta.Partition, func(shard *replica.Shard, _ replica.Time) bool { return shard.StartSnapshotInstall(meta) })
+	return s.askGroup(meta.Partition, func(group *replica.ExecutorGroup, _ replica.Time) bool { return group.StartSnapshotInstall(meta) })
 }
 
 // AbortSnapshotInstall reports that the replica's files were not replaced.
 func (s Set) AbortSnapshotInstall(meta replica.SnapshotMeta) {
-	s.Of(meta.Partition).tell(meta.Partition, func(shard *replica.Shard, _ replica.Time) { shard.AbortSnapshotInstall(meta.Partition) })
+	s.Of(meta.Partition).tell(meta.Partition, func(group *replica.ExecutorGroup, _ replica.Time) { group.AbortSnapshotInstall(meta.Partition) })
 }
 
 // FinishSnapshotInstall reports that the snapshot has replaced the replica's files. It returns when the
@@ -190,7 +192,7 @@ func (s Set) FinishSnapshotInstall(meta replica.SnapshotMeta, state *storage.Par
 	e.ask(func(t replica.Time) bool {
 		e.Published.Install(meta.Partition, state)
 		meta.LoggedAt = state.Logged()
-		e.touch(replica.ShardOf(meta.Partition)).FinishSnapshotInstall(t, meta, state)
+		e.touch(replica.ExecutorGroupOf(meta.Partition)).FinishSnapshotInstall(t, meta, state)
 		return true
 	})
 }
@@ -225,21 +227,21 @@ const ticksPerStatus = 4
 // Status returns the latest status.
 func (e *Executor) Status() *Status { return e.status.Load() }
 
-// Answered returns how many operations the executor has answered.
-func (e *Executor) Answered() uint64 { return e.answered.Load() }
+// Completed returns how many operations the executor has completed.
+func (e *Executor) Completed() uint64 { return e.completed.Load() }
 
-// HeldBytes returns the memory of operations that are accepted and not answered.
+// HeldBytes returns the memory of operations that are accepted and not completed.
 func (e *Executor) HeldBytes() int64 { return e.held.Load() }
 
 // PublishStatus updates the status. It must be called before Run, or on the executor's goroutine.
 func (e *Executor) PublishStatus() {
 	var s Status
-	for _, shard := range e.shards {
-		resting := shard.AwakeStatuses(func(r replica.Status) { s.add(&r) })
+	for _, group := range e.groups {
+		resting := group.AwakeStatuses(func(r replica.Status) { s.add(&r) })
 		s.Serving += resting.Serving
 		s.Secondaries += resting.Secondaries
 		s.LogBytes += resting.LogBytes
-		s.SlowNodes = append(s.SlowNodes, shard.SlowNodes()...)
+		s.SlowNodes = append(s.SlowNodes, group.SlowNodes()...)
 	}
 	e.status.Store(&s)
 }

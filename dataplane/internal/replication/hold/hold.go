@@ -1,4 +1,4 @@
-// Package hold finds one instant of a whole cluster: a position of each partition, at which all partitions stood
+// Package hold finds one point in time of a whole cluster: a position of each partition, at which all partitions stood
 // at the same time. It is the driver of the rules B1 to B3 in ../replica/RULES.md. Package capture and the
 // simulator carry its requests. The package is pure: it has no goroutine, clock, socket or random source.
 package hold
@@ -19,7 +19,7 @@ type Request struct {
 	Partitions []partition.ID
 }
 
-// Timeout returns how long the caller waits for the answers to the request. A later answer to a hold is of no
+// Timeout returns how long the caller waits for the replies to the request. A later reply to a hold is of no
 // use, because the holds of the other nodes have ended.
 func (q *Request) Timeout() time.Duration {
 	if q.IsResume {
@@ -28,22 +28,22 @@ func (q *Request) Timeout() time.Duration {
 	return replica.MaxHold
 }
 
-// Answer is what a node says about one partition of a request.
-type Answer struct {
+// Reply is what a node says about one partition of a request.
+type Reply struct {
 	Result replica.HoldResult
-	Point  replica.Point // only the answer to a hold has a point
+	Point  replica.Point // only the reply to a hold has a point
 }
 
-// Answer passes the request to the replica of one of its partitions.
-func (q *Request) Answer(s *replica.Shard, now replica.Time, id partition.ID) Answer {
+// Reply passes the request to the replica of one of its partitions.
+func (q *Request) Reply(g *replica.ExecutorGroup, now replica.Time, id partition.ID) Reply {
 	if q.IsResume {
-		return Answer{Result: s.Resume(now, q.ID, id)}
+		return Reply{Result: g.Resume(now, q.ID, id)}
 	}
-	point, result := s.Hold(now, q.ID, id)
-	return Answer{Result: result, Point: point}
+	point, result := g.Hold(now, q.ID, id)
+	return Reply{Result: result, Point: point}
 }
 
-// Attempt is one attempt to find an instant. It is not safe for concurrent use.
+// Attempt is one attempt to find a point in time. It is not safe for concurrent use.
 type Attempt struct {
 	holds   []Request
 	replies int // each node replies twice: to the hold, and to the resume
@@ -72,14 +72,14 @@ func Begin(id uint64, m *partition.Map) (*Attempt, []Request) {
 	return a, a.holds
 }
 
-// Reply takes the answers to a request, in the order of its partitions, or the reason why there are none. The
+// Reply takes the replies to a request, in the order of its partitions, or the reason why there are none. The
 // caller calls Reply once for each request, and sends the requests that Reply returns.
-func (a *Attempt) Reply(q Request, answers []Answer, err error) []Request {
+func (a *Attempt) Reply(q Request, replies []Reply, err error) []Request {
 	if a.err == nil {
-		a.err = a.record(&q, answers, err)
+		a.err = a.record(&q, replies, err)
 	}
 	a.replies++
-	if a.replies != len(a.holds) { // no primary may go on before the last one has stopped (B2)
+	if a.replies != len(a.holds) { // no primary may continue before the last one has stopped (B2)
 		return nil
 	}
 	resumes := make([]Request, len(a.holds))
@@ -90,19 +90,19 @@ func (a *Attempt) Reply(q Request, answers []Answer, err error) []Request {
 	return resumes
 }
 
-func (a *Attempt) record(q *Request, answers []Answer, err error) error {
-	if err == nil && len(answers) != len(q.Partitions) {
-		err = fmt.Errorf("got %d answers for %d partitions", len(answers), len(q.Partitions))
+func (a *Attempt) record(q *Request, replies []Reply, err error) error {
+	if err == nil && len(replies) != len(q.Partitions) {
+		err = fmt.Errorf("got %d replies for %d partitions", len(replies), len(q.Partitions))
 	}
 	if err != nil {
 		return fmt.Errorf("%s on node %s: %w", q.Partitions[0], q.To, err)
 	}
 	for i, id := range q.Partitions {
-		if answers[i].Result != replica.Held {
-			return fmt.Errorf("%s on node %s: %s", id, q.To, answers[i].Result)
+		if replies[i].Result != replica.Held {
+			return fmt.Errorf("%s on node %s: %s", id, q.To, replies[i].Result)
 		}
 		if !q.IsResume {
-			a.points[id] = answers[i].Point
+			a.points[id] = replies[i].Point
 		}
 	}
 	return nil

@@ -19,30 +19,30 @@ func mapWithPrimaries(primaries ...partition.NodeID) *partition.Map {
 	return m
 }
 
-func TestAttemptResumesAllAfterLastAnswer(t *testing.T) { // B2
+func TestAttemptResumesAllAfterLastReply(t *testing.T) { // B2
 	t.Parallel()
-	held := func(hash uint64) Answer { return Answer{Result: replica.Held, Point: replica.Point{Hash: hash}} }
+	held := func(hash uint64) Reply { return Reply{Result: replica.Held, Point: replica.Point{Hash: hash}} }
 	for _, test := range []struct {
-		hold, resume []Answer // of n2
+		hold, resume []Reply // of n2
 		err          error
 		want         string
 	}{
-		{[]Answer{held(11)}, []Answer{held(0)}, nil, "<nil>"},
-		{[]Answer{{}}, []Answer{{Result: replica.HoldOver}}, nil, "partition-1 on node n2: the replica is not a serving primary"},
-		{[]Answer{held(11)}, []Answer{{Result: replica.HoldNoLease}}, nil, "partition-1 on node n2: the primary has no lease"},
-		{[]Answer{held(11)}, nil, nil, "partition-1 on node n2: got 0 answers for 1 partitions"},
-		{nil, []Answer{held(0)}, errors.New("timeout"), "partition-1 on node n2: timeout"},
+		{[]Reply{held(11)}, []Reply{held(0)}, nil, "<nil>"},
+		{[]Reply{{}}, []Reply{{Result: replica.HoldOver}}, nil, "partition-1 on node n2: the replica is not a serving primary"},
+		{[]Reply{held(11)}, []Reply{{Result: replica.HoldNoLease}}, nil, "partition-1 on node n2: the primary has no lease"},
+		{[]Reply{held(11)}, nil, nil, "partition-1 on node n2: got 0 replies for 1 partitions"},
+		{nil, []Reply{held(0)}, errors.New("timeout"), "partition-1 on node n2: timeout"},
 	} {
 		a, holds := Begin(7, mapWithPrimaries("n1", "n2", "n1"))
 		if len(holds) != 2 || !slices.Equal(holds[0].Partitions, []partition.ID{0, 2}) {
 			t.Fatalf("got %+v, want one request for each node", holds)
 		}
 		early := a.Reply(holds[1], test.hold, test.err)
-		resumes := a.Reply(holds[0], []Answer{held(10), held(12)}, nil)
+		resumes := a.Reply(holds[0], []Reply{held(10), held(12)}, nil)
 		if len(early) != 0 || len(resumes) != 2 || !resumes[1].IsResume || resumes[1].ID != 7 {
-			t.Fatalf("got %+v and then %+v, want both resumes after the last answer", early, resumes)
+			t.Fatalf("got %+v and then %+v, want both resumes after the last reply", early, resumes)
 		}
-		a.Reply(resumes[0], []Answer{held(0), held(0)}, nil)
+		a.Reply(resumes[0], []Reply{held(0), held(0)}, nil)
 		if a.IsDone() {
 			t.Error("the attempt is done before the last confirmation")
 		}

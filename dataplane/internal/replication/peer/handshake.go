@@ -10,11 +10,11 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// handshake is the first frame on a connection, in both directions. Its form never changes.
+// handshake is the first frame on a connection, in both directions. Its format never changes.
 type handshake struct {
-	Levels  partition.LevelRange
-	Cluster string
-	Self    replica.Peer
+	ClusterVersions partition.ClusterVersionRange
+	Cluster         string
+	Self            replica.Peer
 
 	// Only the dialing node sets the fields below: the connection's class, and the node that the dialer wants
 	// to reach.
@@ -41,13 +41,13 @@ func (h *handshake) append(b []byte) []byte {
 }
 
 func (h *handshake) walk(w *codec.Walker) {
-	codec.Uint(w, &h.Levels.Lowest, "lowest level")
-	codec.Uint(w, &h.Levels.Highest, "highest level")
-	codec.Uint(w, &h.Levels.Cluster.Level, "level")
-	codec.String(w, &h.Levels.Cluster.Release, "release")
-	shards := uint8(replica.Shards)
-	codec.Uint(w, &shards, "shards")
-	w.Check(shards == replica.Shards, "shards")
+	codec.Uint(w, &h.ClusterVersions.Lowest, "lowest cluster version")
+	codec.Uint(w, &h.ClusterVersions.Highest, "highest cluster version")
+	codec.Uint(w, &h.ClusterVersions.Cluster.ClusterVersion, "cluster version")
+	codec.String(w, &h.ClusterVersions.Cluster.Release, "release")
+	groups := uint8(replica.ExecutorGroups)
+	codec.Uint(w, &groups, "executor groups")
+	w.Check(groups == replica.ExecutorGroups, "executor groups")
 	codec.Uint(w, &h.Class, "class")
 	w.Check(h.Class <= lastClass, "class")
 	codec.String(w, &h.Cluster, "cluster")
@@ -74,7 +74,7 @@ func decodeHandshake(b []byte) (h handshake, err error) {
 // verifyDialer checks the handshake of a node that dialed this one. The incarnation in the map is accepted
 // at any address: its ID is random, so no other cluster has that ID. A newer incarnation may be in the next map, and is
 // accepted at the map's address only. At another address, that incarnation may belong to a copy of the cluster, whose
-// epochs would make the replicas here refuse their own primaries.
+// epochs would make the replicas here reject their own primaries.
 func verifyDialer(h *handshake, cluster Cluster, self replica.Peer) error {
 	m := cluster.Map()
 	if cluster.ID() == "" || m == nil {
@@ -96,7 +96,7 @@ func verifyDialer(h *handshake, cluster Cluster, self replica.Peer) error {
 	return nil
 }
 
-// verifyListener checks the handshake of the node that answered at target's address.
+// verifyListener checks the handshake of the node that replied at target's address.
 func verifyListener(h *handshake, cluster Cluster, target *partition.Node) error {
 	if h.Cluster == "" {
 		return fmt.Errorf("node %s %w", h.Self.Node, errNotJoined)
@@ -114,16 +114,16 @@ func verifyPeer(h *handshake, cluster Cluster) error {
 	if err := verifyInMap(h, cluster.ID(), m); err != nil {
 		return err
 	}
-	return h.Levels.Check(m.Level)
+	return h.ClusterVersions.Check(m.ClusterVersion)
 }
 
 // newHandshake returns the fields that both sides send.
 func (c *Config) newHandshake() handshake {
-	level := partition.FirstLevel
+	clusterVersion := partition.FirstClusterVersion
 	if m := c.Cluster.Map(); m != nil {
-		level = m.Level
+		clusterVersion = m.ClusterVersion
 	}
-	return handshake{Levels: partition.OwnLevels(level), Cluster: c.Cluster.ID(), Self: c.Self}
+	return handshake{ClusterVersions: partition.OwnClusterVersions(clusterVersion), Cluster: c.Cluster.ID(), Self: c.Self}
 }
 
 // verifyInMap checks that the map has the other node with its store, and no later incarnation of

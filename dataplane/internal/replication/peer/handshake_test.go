@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-var ownLevels = partition.OwnLevels(partition.FirstLevel)
+var ownClusterVersions = partition.OwnClusterVersions(partition.FirstClusterVersion)
 
 func peerOf(node partition.NodeID, store partition.StoreID, incarnation uint64) replica.Peer {
 	return replica.Peer{Node: node, Store: store, Incarnation: partition.Incarnation{Number: incarnation, ID: partition.IncarnationID(incarnation)}}
@@ -42,7 +42,7 @@ func TestHandshakeRoundTrip(t *testing.T) {
 func TestVerifyDialer(t *testing.T) {
 	t.Parallel()
 	self := peerOf("n1", 11, 4)
-	good := handshake{Levels: ownLevels, Cluster: "c", Self: peerOf("n2", 22, 7), Class: Data, Target: "n1", TargetStore: 11, Addr: twoNodes.Nodes[1].PeerAddr}
+	good := handshake{ClusterVersions: ownClusterVersions, Cluster: "c", Self: peerOf("n2", 22, 7), Class: Data, Target: "n1", TargetStore: 11, Addr: twoNodes.Nodes[1].PeerAddr}
 	for _, test := range []struct {
 		name    string
 		change  func(h *handshake)
@@ -81,7 +81,7 @@ func TestVerifyDialer(t *testing.T) {
 func TestVerifyListener(t *testing.T) {
 	t.Parallel()
 	target := twoNodes.Nodes[1]
-	good := handshake{Levels: ownLevels, Cluster: "c", Self: peerOf("n2", 22, 7)}
+	good := handshake{ClusterVersions: ownClusterVersions, Cluster: "c", Self: peerOf("n2", 22, 7)}
 	for _, test := range []struct {
 		name   string
 		change func(h *handshake)
@@ -103,19 +103,19 @@ func TestVerifyListener(t *testing.T) {
 	}
 }
 
-func TestNodeOfUnknownLevelIsRefused(t *testing.T) {
+func TestNodeOfUnknownClusterVersionIsRejected(t *testing.T) {
 	t.Parallel()
-	h := handshake{Cluster: "c", Self: peerOf("n2", 22, 7), Levels: partition.LevelRange{Highest: 9, Cluster: partition.LevelMark{Level: 8, Release: "3.0.0"}}}
+	h := handshake{Cluster: "c", Self: peerOf("n2", 22, 7), ClusterVersions: partition.ClusterVersionRange{Highest: 9, Cluster: partition.ClusterVersionMark{ClusterVersion: 8, Release: "3.0.0"}}}
 	h, err := decodeHandshake(h.append(nil))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := verifyPeer(&h, namedCluster{"c"}); err == nil || !strings.Contains(err.Error(), "3.0.0") {
-		t.Errorf("in a cluster of level 8: got %v, want an error that names the version", err)
+		t.Errorf("at cluster version 8: got %v, want an error that names the release", err)
 	}
-	h.Levels.Cluster = partition.FirstLevel.Mark()
+	h.ClusterVersions.Cluster = partition.FirstClusterVersion.Mark()
 	if err := verifyPeer(&h, namedCluster{"c"}); err != nil {
-		t.Errorf("a newer program in a cluster of the first level: %v", err)
+		t.Errorf("a newer binary at the first cluster version: %v", err)
 	}
 }
 
@@ -134,7 +134,7 @@ func TestHandshakeMustFitCertificate(t *testing.T) {
 	t.Parallel()
 	m := &partition.Map{Nodes: []partition.Node{{ID: "n1", Store: 1}, {ID: "n2", Store: 2}}}
 	inbound := &inboundHandler{Config: Config{Self: peerOf("n1", 1, 1), Cluster: testCluster{m}}, node: openNode{}}
-	h := handshake{Levels: ownLevels, Cluster: "c", Self: peerOf("n2", 2, 1), Class: Data, Target: "n1", TargetStore: 1}
+	h := handshake{ClusterVersions: ownClusterVersions, Cluster: "c", Self: peerOf("n2", 2, 1), Class: Data, Target: "n1", TargetStore: 1}
 	for owner, accepted := range map[certs.Identity]bool{
 		{Cluster: "shop", Role: certs.Node, Name: "n2"}: true, {Cluster: "shop", Role: certs.Node, Name: "n3"}: false,
 		{Cluster: "shop", Role: certs.Coordinator, Name: "n2"}: false, {Cluster: "shop", Role: certs.Client, Name: "n2"}: false,
@@ -153,7 +153,7 @@ func (openNode) Fenced() error { return nil }
 func FuzzHandshake(f *testing.F) {
 	h := handshake{Cluster: "c", Self: peerOf("n1", 1, 1), Class: Data, Target: "n2", TargetStore: 2}
 	f.Add(h.append(nil))
-	f.Add([]byte{0, 1, 0, 0, replica.Shards})
+	f.Add([]byte{0, 1, 0, 0, replica.ExecutorGroups})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		h, err := decodeHandshake(b)
 		if err == nil && !bytes.Equal(h.append(nil), b) {
@@ -166,8 +166,8 @@ func FuzzHandshake(f *testing.F) {
 func TestEncodingIsFixed(t *testing.T) {
 	t.Parallel()
 	h := handshake{
-		Levels:  partition.LevelRange{Lowest: 5, Highest: 7, Cluster: partition.LevelMark{Level: 6, Release: "r"}},
-		Cluster: "c", Self: replica.Peer{Node: "n1", Store: 8, Incarnation: partition.Incarnation{Number: 9, ID: 10}},
+		ClusterVersions: partition.ClusterVersionRange{Lowest: 5, Highest: 7, Cluster: partition.ClusterVersionMark{ClusterVersion: 6, Release: "r"}},
+		Cluster:         "c", Self: replica.Peer{Node: "n1", Store: 8, Incarnation: partition.Incarnation{Number: 9, ID: 10}},
 		Class: Data, Target: "n2", TargetStore: 11, Addr: "n1:1",
 	}
 	for i, test := range []struct {

@@ -26,8 +26,8 @@ type Listener struct {
 	handler *inboundHandler
 }
 
-// Listen accepts connections of other nodes at an address, and answers the address checks of
-// coordinators. Handshakes are refused until the node has joined its cluster.
+// Listen accepts connections of other nodes at an address, and replies to the address checks of
+// coordinators. Handshakes are rejected until the node has joined its cluster.
 func Listen(addr string, c Config, node Handler) (*Listener, error) {
 	h := &inboundHandler{Config: c, node: node, open: map[transport.Conn]struct{}{}}
 	l, err := c.Network.Listen(addr, transport.Options{
@@ -39,11 +39,11 @@ func Listen(addr string, c Config, node Handler) (*Listener, error) {
 		Verify: h.verify, Handler: h, HTTPResponse: c.HTTPResponse,
 		Streams: map[byte]func(net.Conn, *certs.Peer){mapclient.AddressCheckStream: func(conn net.Conn, peer *certs.Peer) {
 			if err := peer.Check(certs.Coordinator, ""); err != nil {
-				c.Logger.Warn("address check refused", slog.String("addr", conn.RemoteAddr().String()), slog.Any("err", err))
+				c.Logger.Warn("address check rejected", slog.String("addr", conn.RemoteAddr().String()), slog.Any("err", err))
 				_ = conn.Close()
 				return
 			}
-			mapclient.AnswerAddressCheck(conn, c.Self.Store, c.Self.Incarnation)
+			mapclient.ServeAddressCheck(conn, c.Self.Store, c.Self.Incarnation)
 		}},
 	})
 	if err != nil {
@@ -80,8 +80,8 @@ func (h *inboundHandler) verify(theirs []byte, peer *certs.Peer) (any, error) {
 		return nil, fmt.Errorf("node %s: %w", h.Self.Node, err)
 	}
 	if err := verifyDialer(&hs, h.Cluster, h.Self); err != nil {
-		if peer == nil && errors.Is(err, errOtherAddr) { // transport logs the refusal of a peer with a certificate
-			h.Logger.Warn("handshake refused", slog.String("reason", err.Error()))
+		if peer == nil && errors.Is(err, errOtherAddr) { // transport logs the rejection of a peer with a certificate
+			h.Logger.Warn("handshake rejected", slog.String("reason", err.Error()))
 		}
 		return nil, err
 	}
@@ -106,7 +106,7 @@ func (h *inboundHandler) Down(c transport.Conn, _ error) {
 	delete(h.open, c)
 	h.mu.Unlock()
 	if s, ok := c.Identity().(*Session); ok && s.class == Bulk {
-		h.node.Snapshots().SessionEnded(s)
+		h.node.Snapshots().SessionClosed(s)
 	}
 }
 
@@ -134,9 +134,9 @@ func (h *inboundHandler) Message(c transport.Conn, body []byte) {
 		if !h.accepts(s, &m) {
 			continue
 		}
-		shard := replica.ShardOf(m.Partition)
-		b := &s.batches[h.node.Executor(shard)]
-		b.messages = append(b.messages, Message{Shard: shard, From: s.Peer, Message: m})
+		group := replica.ExecutorGroupOf(m.Partition)
+		b := &s.batches[h.node.Executor(group)]
+		b.messages = append(b.messages, Message{Group: group, From: s.Peer, Message: m})
 		b.bytes += size
 	}
 	h.deliver(s)
@@ -190,7 +190,7 @@ func (h *inboundHandler) deliver(s *Session) {
 	}
 }
 
-// accepts counts a message, and reports whether its partition and kind exist. accepts refuses a beacon
+// accepts counts a message, and reports whether its partition and kind exist. accepts rejects a beacon
 // with a longer lease than this node's, because the promise for that lease might not hold across a restart
 // (L2).
 func (h *inboundHandler) accepts(s *Session, m *replica.Message) bool {
@@ -206,13 +206,13 @@ func (h *inboundHandler) accepts(s *Session, m *replica.Message) bool {
 		return false
 	}
 	if m.Kind == replica.BeaconMessage || m.Kind == replica.BeaconReplyMessage {
-		return m.Partition < replica.Shards
+		return m.Partition < replica.ExecutorGroups
 	}
 	return int(m.Partition) < s.partitions
 }
 
 // Request handles a forwarded operation, or a part of a snapshot. An empty reply means that this
-// node refused the request, and changed nothing.
+// node rejected the request, and changed nothing.
 func (h *inboundHandler) Request(c transport.Conn, body []byte, reply func(body []byte)) {
 	s, ok := c.Identity().(*Session)
 	switch {
@@ -233,7 +233,7 @@ func (h *inboundHandler) Request(c transport.Conn, body []byte, reply func(body 
 	}
 }
 
-// list answers a request for a page of keys.
+// list replies to a request for a page of keys.
 func (h *inboundHandler) list(s *Session, body []byte, reply func(body []byte)) {
 	q, partitions, err := wire.DecodeListRequest(body)
 	if err != nil || len(partitions) > s.partitions {
@@ -257,7 +257,7 @@ func (h *inboundHandler) operation(s *Session, body []byte, reply func(body []by
 	h.node.Operation(op, reply)
 }
 
-// poll answers a request for changes.
+// poll replies to a request for changes.
 func (h *inboundHandler) poll(s *Session, body []byte, reply func(body []byte)) {
 	p, err := wire.DecodePoll(body)
 	if err != nil || len(p.Partitions) > s.partitions {
@@ -280,12 +280,12 @@ type Session struct {
 	mapVersion   uint64    // the other node was last found in the map with this version
 	leaseWarning sync.Once // leaseWarning logs that the other node has longer leases
 	// batches has the messages of the frame that is being read, by executor.
-	batches [replica.Shards]batch
+	batches [replica.ExecutorGroups]batch
 }
 
-// Message is a replication message with its shard and its sender.
+// Message is a replication message with its executor group and its sender.
 type Message struct {
-	Shard   int
+	Group   int
 	From    replica.Peer
 	Message replica.Message
 }

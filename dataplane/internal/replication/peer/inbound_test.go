@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-func TestInvalidMessagesAreRefused(t *testing.T) {
+func TestInvalidMessagesAreRejected(t *testing.T) {
 	t.Parallel()
 	const partitions, lease = 8, time.Second
 	h := &inboundHandler{Config: Config{Lease: lease, Now: readClock, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Logger: slog.New(slog.DiscardHandler)}}
@@ -24,8 +24,8 @@ func TestInvalidMessagesAreRefused(t *testing.T) {
 	}{
 		"last partition":                         {replica.Message{Kind: replica.Append, Partition: partitions - 1}, true},
 		"partition that does not exist":          {replica.Message{Kind: replica.Append, Partition: partitions}, false},
-		"beacon for the last shard":              {replica.Message{Kind: replica.BeaconMessage, Partition: replica.Shards - 1, Beacon: &replica.Beacon{Lease: lease}}, true},
-		"beacon for a shard that does not exist": {replica.Message{Kind: replica.BeaconMessage, Partition: replica.Shards, Beacon: &replica.Beacon{Lease: lease}}, false},
+		"beacon for the last group":              {replica.Message{Kind: replica.BeaconMessage, Partition: replica.ExecutorGroups - 1, Beacon: &replica.Beacon{Lease: lease}}, true},
+		"beacon for a group that does not exist": {replica.Message{Kind: replica.BeaconMessage, Partition: replica.ExecutorGroups, Beacon: &replica.Beacon{Lease: lease}}, false},
 		"beacon with a longer lease":             {replica.Message{Kind: replica.BeaconMessage, Beacon: &replica.Beacon{Lease: lease + 1}}, false},
 		"unknown kind":                           {replica.Message{Kind: replica.MessageKind(replica.KindCount)}, false},
 	} {
@@ -33,10 +33,10 @@ func TestInvalidMessagesAreRefused(t *testing.T) {
 			t.Errorf("%s: got accepted %t, want %t", name, got, c.want)
 		}
 	}
-	refused := false
+	rejected := false
 	op := replica.Operation{Action: replica.Put, Partition: partitions, Key: []byte("k")}
-	h.operation(s, wire.AppendOperation(nil, &op, time.Minute), func(reply []byte) { refused = len(reply) == 0 })
-	if !refused {
+	h.operation(s, wire.AppendOperation(nil, &op, time.Minute), func(reply []byte) { rejected = len(reply) == 0 })
+	if !rejected {
 		t.Error("operation for a partition that does not exist was accepted")
 	}
 }

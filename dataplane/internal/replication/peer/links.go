@@ -79,8 +79,8 @@ func (l *Links) Unreachable(atLeast time.Duration) []partition.NodeID {
 	return out
 }
 
-// replyGrace is how long to wait for an answer after the operation's deadline. The other node
-// answers at the deadline, and the answer takes time to arrive.
+// replyGrace is how long to wait for a response after the operation's deadline. The other node
+// responds at the deadline, and the response takes time to arrive.
 const replyGrace = 500 * time.Millisecond
 
 // classOf returns the link of an operation. Entries must not wait behind a large request or reply.
@@ -92,51 +92,51 @@ func classOf(op *replica.Operation) Class {
 }
 
 // Forward sends an operation to another node. Forward calls done once, on any goroutine: with the
-// answer, or with what is known about the operation.
-func (l *Links) Forward(to partition.NodeID, op *replica.Operation, done func(replica.Answer, routing.Delivery)) {
+// response, or with what is known about the operation.
+func (l *Links) Forward(to partition.NodeID, op *replica.Operation, done func(replica.Response, routing.Delivery)) {
 	link := l.Get(to, classOf(op))
 	remaining := op.Deadline.Sub(l.Now())
 	if link == nil || remaining <= 0 {
-		done(replica.Answer{}, routing.NeverSent)
+		done(replica.Response{}, routing.NeverSent)
 		return
 	}
 	frame := frames.Get().(*[]byte)
 	var detached []wire.DetachedValue
 	*frame = wire.AppendOperationDetached((*frame)[:0], &detached, op, remaining)
 	link.CallShared(*frame, Shared(detached), remaining+replyGrace, func(reply []byte, err error) {
-		a, delivery := decodeAnswer(reply, err)
+		a, delivery := decodeResponse(reply, err)
 		if errors.Is(err, transport.ErrBacklog) {
-			l.Metrics.OperationsRefused[metrics.RefusedByLink].Inc()
+			l.Metrics.OperationsRejected[metrics.RejectedByLink].Inc()
 		}
 		done(a, delivery)
 	})
 	release(frame)
 }
 
-// decodeAnswer returns the answer in a reply. If there is none, the delivery says whether the other
+// decodeResponse returns the response in a reply. If there is none, the delivery says whether the other
 // node may have logged the operation.
-func decodeAnswer(reply []byte, err error) (replica.Answer, routing.Delivery) {
+func decodeResponse(reply []byte, err error) (replica.Response, routing.Delivery) {
 	switch {
 	case errors.Is(err, transport.ErrBacklog): // one of the two nodes has too many bytes waiting
-		return replica.Answer{Outcome: replica.Overloaded}, routing.Replied
+		return replica.Response{Outcome: replica.Overloaded}, routing.Replied
 	case errors.Is(err, transport.ErrDown), errors.Is(err, transport.ErrTooLarge):
-		return replica.Answer{}, routing.NeverSent
+		return replica.Response{}, routing.NeverSent
 	case err != nil:
-		return replica.Answer{}, routing.MaybeSent
-	case len(reply) == 0: // the other node refused the request, and did not log the operation
-		return replica.Answer{}, routing.NeverSent
+		return replica.Response{}, routing.MaybeSent
+	case len(reply) == 0: // the other node rejected the request, and did not log the operation
+		return replica.Response{}, routing.NeverSent
 	}
-	a, err := wire.DecodeAnswer(reply)
+	a, err := wire.DecodeResponse(reply)
 	if err != nil {
-		return replica.Answer{}, routing.MaybeSent
+		return replica.Response{}, routing.MaybeSent
 	}
 	return a, routing.Replied
 }
 
-// Reply answers a forwarded operation. reply must copy the body.
-func Reply(reply func(body []byte), a *replica.Answer) {
+// Reply responds to a forwarded operation. reply must copy the body.
+func Reply(reply func(body []byte), a *replica.Response) {
 	frame := frames.Get().(*[]byte)
-	*frame = wire.AppendAnswer((*frame)[:0], a)
+	*frame = wire.AppendResponse((*frame)[:0], a)
 	reply(*frame)
 	release(frame)
 }
@@ -154,7 +154,7 @@ func Shared(detached []wire.DetachedValue) []transport.Shared {
 	return out
 }
 
-// frames has buffers for operations and their answers.
+// frames has buffers for operations and their responses.
 var frames = sync.Pool{New: func() any { return new([]byte) }}
 
 // keptFrame is the size of the largest buffer that is reused, in bytes.
@@ -167,7 +167,7 @@ func release(frame *[]byte) {
 }
 
 // List asks another node for a page of partitions. List also returns the partitions that the page lacks:
-// all of them if there is no answer. List waits for half of the time until the end of ctx, so that there
+// all of them if there is no reply. List waits for half of the time until the deadline of ctx, so that there
 // is time to ask another node.
 func (l *Links) List(ctx context.Context, to partition.NodeID, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
 	if deadline, ok := ctx.Deadline(); ok {
@@ -180,10 +180,10 @@ func (l *Links) List(ctx context.Context, to partition.NodeID, q *listing.Query,
 	return listing.Page{}, partitions
 }
 
-// pollGrace is how long to wait for the answer to a poll after the poll's own time.
+// pollGrace is how long to wait for the reply to a poll after the poll's own time.
 const pollGrace = time.Second
 
-// Poll asks another node for changes. Poll calls done once, on any goroutine: with nil if there is no answer.
+// Poll asks another node for changes. Poll calls done once, on any goroutine: with nil if there is no reply.
 func (l *Links) Poll(to partition.NodeID, p *watch.Poll, done func(*watch.PollResult)) {
 	link := l.Get(to, Large)
 	if link == nil {
@@ -203,8 +203,8 @@ func (l *Links) Poll(to partition.NodeID, p *watch.Poll, done func(*watch.PollRe
 	})
 }
 
-// errRefused is the error of an empty reply.
-var errRefused = errors.New("the node refuses requests")
+// errRejected is the error of an empty reply.
+var errRejected = errors.New("the node rejects requests")
 
 // Call sends a request to another node, and waits for the reply, which the caller owns.
 func (l *Links) Call(ctx context.Context, to partition.NodeID, c Class, request []byte, timeout time.Duration) ([]byte, error) {
@@ -217,7 +217,7 @@ func (l *Links) Call(ctx context.Context, to partition.NodeID, c Class, request 
 	link.Call(request, timeout, func(body []byte, err error) {
 		reply = bytes.Clone(body)
 		if err == nil && len(body) == 0 {
-			err = errRefused
+			err = errRejected
 		}
 		done <- err
 	})
@@ -309,7 +309,7 @@ func (l *Links) dial(n partition.Node) *remote {
 func (l *Links) closeInBackground(gone remotes) {
 	for _, r := range gone {
 		for _, link := range r.links[Data:] {
-			l.closing.Go(func() { _ = link.Close() }) // replicas repeat messages that were lost
+			l.closing.Go(func() { _ = link.Close() }) // replicas resend messages that were lost
 		}
 	}
 }
@@ -339,7 +339,7 @@ func (h linkHandler) Message(transport.Conn, []byte) {}
 func (h linkHandler) Request(_ transport.Conn, _ []byte, reply func(body []byte)) { reply(nil) }
 
 // setConnected records and reports the state of a data link, unless another link to the node has
-// replaced that link. The end of a connection does not count if the link has a newer one.
+// replaced that link. A closed connection does not count if the link has a newer one.
 func (l *Links) setConnected(r *remote, c transport.Conn, up bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -53,7 +53,7 @@ func listen(t *testing.T, network *memnet.Network, addr string, self replica.Pee
 	count := map[Class]int{}
 	listener, err := transport.New(network.Host(string(self.Node))).Listen(addr, transport.Options{
 		Handshake: func() []byte {
-			h := handshake{Levels: ownLevels, Cluster: "c", Self: self}
+			h := handshake{ClusterVersions: ownClusterVersions, Cluster: "c", Self: self}
 			return h.append(nil)
 		},
 		Verify: func(theirs []byte, _ *certs.Peer) (any, error) {
@@ -137,13 +137,13 @@ func TestLinkFollowsAddress(t *testing.T) {
 	}
 }
 
-func TestLinkToOtherStoreIsRefused(t *testing.T) {
+func TestLinkToOtherStoreIsRejected(t *testing.T) {
 	t.Parallel()
 	network := memnet.New()
 	listen(t, network, "n2:1", peerOf("n2", 23, 1), twoNodes)
 	l := newTestLinks(t, network, twoNodes)
 	l.SetMap(twoNodes)
-	waittest.Eventually(t, "the link refused", func() bool { return l.Get("n2", Data).Err() != nil })
+	waittest.Eventually(t, "the link rejected", func() bool { return l.Get("n2", Data).Err() != nil })
 	if l.isUp("n2") {
 		t.Error("connected to a node with another store than in the map")
 	}
@@ -215,7 +215,7 @@ func TestUnreachableNodes(t *testing.T) {
 	waittest.Eventually(t, "n2 reachable", func() bool { return len(l.Unreachable(0)) == 0 })
 }
 
-// When a link replaces its connection, the end of the old one must not look like the end of the link.
+// When a link replaces its connection, closing the old one must not look like the loss of the link.
 func TestReplacedConnectionIsNoDisconnect(t *testing.T) {
 	t.Parallel()
 	var changes []bool
@@ -228,11 +228,11 @@ func TestReplacedConnectionIsNoDisconnect(t *testing.T) {
 	h.Up(second)
 	h.Down(first, nil)
 	if len(changes) != 2 || len(l.Unreachable(0)) != 0 {
-		t.Errorf("old connection ended: got %v and unreachable %v, want that n2 stays connected", changes, l.Unreachable(0))
+		t.Errorf("old connection closed: got %v and unreachable %v, want that n2 stays connected", changes, l.Unreachable(0))
 	}
 	h.Down(second, nil)
 	if len(changes) != 3 || changes[2] {
-		t.Errorf("last connection ended: got %v, want that n2 is disconnected", changes)
+		t.Errorf("last connection closed: got %v, want that n2 is disconnected", changes)
 	}
 }
 

@@ -23,8 +23,8 @@ type Class uint8
 const (
 	// noClass is the class in the handshake of a listener.
 	noClass Class = iota
-	// Data connections carry replication messages, and forwarded operations with their answers.
-	// Separate connections for operations cost 10 % more processor time for each put, because two
+	// Data connections carry replication messages, and forwarded operations with their responses.
+	// Separate connections for operations cost 10 % more CPU time for each put, because two
 	// frames are written and read instead of one.
 	Data
 	// Beacon connections carry beacons and their replies. Leases depend on these messages, which must not
@@ -71,21 +71,21 @@ type Config struct {
 
 // Handler is the data node that receives what other nodes send. Its methods must not block.
 type Handler interface {
-	// Fenced returns why the node must not answer other nodes any more, or nil.
+	// Fenced returns why the node must not reply to other nodes any more, or nil.
 	Fenced() error
-	// Executor returns the index of the executor that owns a shard.
-	Executor(shard int) int
+	// Executor returns the index of the executor that owns a group of partitions.
+	Executor(group int) int
 	// Deliver gives messages to an executor, in the order in which they were sent. Deliver returns false if
 	// the executor has no room for them. The slice is reused after the call.
 	Deliver(executor int, c Class, messages []Message, bytes int64) bool
-	// Operation handles a forwarded operation. The backend answers with Reply, once, on any goroutine.
+	// Operation handles a forwarded operation. The backend responds with Reply, once, on any goroutine.
 	Operation(op replica.Operation, reply func(body []byte))
 	// List makes a page of the partitions that the node can serve. The backend calls done once, on another
 	// goroutine, with the other partitions too.
 	List(q *listing.Query, partitions []partition.ID, done func(listing.Page, []partition.ID))
 	// Poll waits for changes of followed partitions. The backend calls done once, on another goroutine.
 	Poll(p *watch.Poll, done func(*watch.PollResult))
-	// Capture answers a request of a backup. The backend keeps the request, and calls reply once, on another goroutine.
+	// Capture replies to a request of a backup. The backend keeps the request, and calls reply once, on another goroutine.
 	Capture(request []byte, reply func(body []byte))
 	// Snapshots returns the receiver of the snapshots that other nodes send.
 	Snapshots() SnapshotReceiver
@@ -95,6 +95,6 @@ type Handler interface {
 type SnapshotReceiver interface {
 	// Request handles one part of a snapshot. body is valid only during the call.
 	Request(from *Session, body []byte, reply func(body []byte))
-	// SessionEnded reports that no more requests will come from a session.
-	SessionEnded(s *Session)
+	// SessionClosed reports that no more requests will come from a session.
+	SessionClosed(s *Session)
 }

@@ -8,53 +8,53 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// mapState is what the shard knows of the partition map.
+// mapState is what the executor group knows of the partition map.
 type mapState struct {
-	current       *partition.Map
-	level         partition.Level // the highest level of a map; the shard writes its forms
-	registered    bool            // the map names this incarnation; until then the node acts in no epoch (W4)
-	wasRegistered bool            // some map has named this incarnation
-	fenced        bool            // the shard is fenced for good: see Fence
-	frozenUpTo    uint64          // the replicas adopt nothing before a map above this version, unless it is NotFrozen
+	current        *partition.Map
+	clusterVersion partition.ClusterVersion // the highest cluster version of a map; the executor group writes its formats
+	registered     bool                     // the map names this incarnation; until then the node acts in no epoch (W4)
+	wasRegistered  bool                     // some map has named this incarnation
+	fenced         bool                     // the executor group is permanently fenced: see Fence
+	frozenUpTo     uint64                   // the replicas adopt nothing before a map above this version, unless it is NotFrozen
 }
 
-// SetMap gives the shard the next map. The driver passes the maps in order. A map that names a
-// superseding incarnation of this node fences the shard (F1).
-func (s *Shard) SetMap(now Time, m *partition.Map) {
-	s.advanceClock(now)
-	if s.fenced {
+// SetMap gives the executor group the next map. The driver passes the maps in order. A map that names a
+// superseding incarnation of this node fences the group (F1).
+func (g *ExecutorGroup) SetMap(now Time, m *partition.Map) {
+	g.advanceClock(now)
+	if g.fenced {
 		return
 	}
-	if s.supersededBy(m) {
-		s.Fence(now)
+	if g.supersededBy(m) {
+		g.Fence(now)
 		return
 	}
-	if s.frozenUpTo != NotFrozen {
-		if m.Version <= s.frozenUpTo {
+	if g.frozenUpTo != NotFrozen {
+		if m.Version <= g.frozenUpTo {
 			return // the map was published before the node reported its copies
 		}
 		// The recovered map may name lower incarnations than the lost history did. These incarnations
 		// are valid.
-		clear(s.peers)
+		clear(g.peers)
 	}
-	s.current = m
-	s.frozenUpTo = NotFrozen
-	s.level = max(s.level, m.Level)
-	s.updateIncarnations(m)
-	if !s.registered {
+	g.current = m
+	g.frozenUpTo = NotFrozen
+	g.clusterVersion = max(g.clusterVersion, m.ClusterVersion)
+	g.updateIncarnations(m)
+	if !g.registered {
 		return
 	}
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
-		if s.cfg.Owns != nil && !s.cfg.Owns(c.ID) {
+		if g.cfg.Owns != nil && !g.cfg.Owns(c.ID) {
 			continue
 		}
-		r := s.replicas[c.ID]
-		if r == nil && !c.Contains(s.cfg.Self.Node) {
+		r := g.replicas[c.ID]
+		if r == nil && !c.Contains(g.cfg.Self.Node) {
 			continue
 		}
 		if r == nil {
-			r = s.replica(c.ID)
+			r = g.replica(c.ID)
 		}
 		r.wake()
 		r.followMap(c)
@@ -65,20 +65,20 @@ func (s *Shard) SetMap(now Time, m *partition.Map) {
 
 // updateIncarnations takes the incarnations of all nodes from the map, unless a newer incarnation is
 // known. It also finds out whether the map names this incarnation.
-func (s *Shard) updateIncarnations(m *partition.Map) {
+func (g *ExecutorGroup) updateIncarnations(m *partition.Map) {
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
-		if p := s.peers[n.ID]; p.Store != n.Store || p.Incarnation.SupersededBy(n.Incarnation()) {
-			s.peers[n.ID] = Peer{Node: n.ID, Store: n.Store, Incarnation: n.Incarnation()}
+		if p := g.peers[n.ID]; p.Store != n.Store || p.Incarnation.SupersededBy(n.Incarnation()) {
+			g.peers[n.ID] = Peer{Node: n.ID, Store: n.Store, Incarnation: n.Incarnation()}
 		}
-		if n.ID == s.cfg.Self.Node {
+		if n.ID == g.cfg.Self.Node {
 			// A map restored from a backup may name an earlier incarnation. This incarnation stays
 			// registered.
-			s.registered = n.Store == s.cfg.Self.Store &&
-				(n.Incarnation() == s.cfg.Self.Incarnation || (s.registered && n.IncarnationNumber < s.cfg.Self.Incarnation.Number))
+			g.registered = n.Store == g.cfg.Self.Store &&
+				(n.Incarnation() == g.cfg.Self.Incarnation || (g.registered && n.IncarnationNumber < g.cfg.Self.Incarnation.Number))
 		}
 	}
-	s.wasRegistered = s.wasRegistered || s.registered
+	g.wasRegistered = g.wasRegistered || g.registered
 }
 
 // NotFrozen is the version for which Freeze changes nothing.
@@ -88,12 +88,12 @@ const NotFrozen = 0
 // the coordinators went back to an old map, the driver calls Freeze and then reports the result of
 // Copies. The coordinators recover the map from these reports. Maps and messages of the lost history
 // may still arrive.
-func (s *Shard) Freeze(version uint64) { s.frozenUpTo = max(s.frozenUpTo, version) }
+func (g *ExecutorGroup) Freeze(version uint64) { g.frozenUpTo = max(g.frozenUpTo, version) }
 
 // adopt switches to a newer configuration (W4). The adoption is not yet on disk when adopt returns.
 // Whatever acts in the new epoch waits for adoptedDurable.
 func (r *replica) adopt(c *partition.Configuration) {
-	if (r.conf != nil && c.Epoch <= r.conf.Epoch) || c.Epoch < r.adopted || r.shard.frozenUpTo != NotFrozen {
+	if (r.conf != nil && c.Epoch <= r.conf.Epoch) || c.Epoch < r.adopted || r.group.frozenUpTo != NotFrozen {
 		return // if the map is behind the disk, the partition waits for an operator
 	}
 	r.switchTo(c)
@@ -104,9 +104,9 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	r.wake()
 	old := r.conf
 	c = c.Clone() // a pointer into the map would keep the whole map in memory
-	c.Primary = r.shard.shared(c.Primary)
+	c.Primary = r.group.shared(c.Primary)
 	r.conf = c
-	r.refuseUnlogged()
+	r.rejectUnlogged()
 	r.follower = follower{}
 	// The higher epoch has decided the change and the attempts (C1, Q4).
 	r.change = nil
@@ -158,7 +158,7 @@ func (r *replica) adoptAsPrimary(old *partition.Configuration) {
 	case r.role != Waiting:
 		r.startTakeover(old)
 	case !r.promisesCoverGrants(old):
-		r.unknownGrantsUntil = r.shard.now.Add(r.shard.cfg.Timings.Promise)
+		r.unknownGrantsUntil = r.group.now.Add(r.group.cfg.Timings.Promise)
 	}
 }
 
@@ -185,18 +185,18 @@ func (r *replica) adoptAsFollower(old *partition.Configuration) {
 	}
 }
 
-// persistAdoption writes the adopted epoch, its configuration and the mark to the log. The coordinators can
+// persistAdoption writes the adopted epoch, its configuration and the mark to the WAL. The coordinators can
 // recover a lost map from these records.
 func (r *replica) persistAdoption() {
-	r.shard.writeRecords(r, entry.Position{}, r.adopted,
+	r.group.writeRecords(r, entry.Position{}, r.adopted,
 		entry.Record{Partition: r.id, Lineage: r.lineage, Adopted: r.adopted, Configuration: r.adoptedConf, Mark: r.mark})
 }
 
 func (r *replica) openState() {
 	if r.state == nil {
 		r.lineage = r.conf.Lineage
-		r.state = r.shard.cfg.Driver.Open(r.id, r.lineage)
-		r.unverified = r.conf.Epoch > 1 // the log may have lost all records of an earlier copy
+		r.state = r.group.cfg.Driver.Open(r.id, r.lineage)
+		r.unverified = r.conf.Epoch > 1 // the WAL may have lost all records of an earlier copy
 	}
 }
 
@@ -214,57 +214,57 @@ func (r *replica) adoptLineage() {
 }
 
 // stepDown ends this replica's time as primary. The outcome of logged operations is unknown (Q4).
-// Queued operations stay in the queue. The next call of retryQueue refuses the operations of an earlier
+// Queued operations stay in the queue. The next call of retryQueue rejects the operations of an earlier
 // epoch, and their senders try the new primary.
 func (r *replica) stepDown() {
 	for _, w := range r.waiters {
-		r.answer(Answer{Tag: w.tag, Outcome: Unknown})
+		r.respond(Response{Tag: w.tag, Outcome: Unknown})
 	}
 	r.endHold()
 	r.resetPrimary()
 }
 
-// Fence ends this incarnation's part in the cluster for good (F1): a newer incarnation has taken over,
-// or the coordinators refuse this incarnation. From now on the shard answers no node, serves nothing,
+// Fence ends this incarnation's part in the cluster permanently (F1): a newer incarnation has taken over,
+// or the coordinators reject this incarnation. From now on the executor group replies to no node, serves nothing,
 // writes nothing, adopts no map and deletes no copy. Data on disk stays as it is. Logged writes get
 // Unknown, all other operations NotPrimary.
-func (s *Shard) Fence(now Time) {
-	s.advanceClock(now)
-	if s.fenced {
+func (g *ExecutorGroup) Fence(now Time) {
+	g.advanceClock(now)
+	if g.fenced {
 		return
 	}
-	s.fenced = true
-	s.registered = false
-	for _, r := range s.sorted {
+	g.fenced = true
+	g.registered = false
+	for _, r := range g.sorted {
 		r.fence()
 	}
-	s.discardOutput()
+	g.discardOutput()
 }
 
-// Fenced reports whether the shard is fenced, by Fence or by a map.
-func (s *Shard) Fenced() bool { return s.fenced }
+// Fenced reports whether the executor group is fenced, by Fence or by a map.
+func (g *ExecutorGroup) Fenced() bool { return g.fenced }
 
 // supersededBy reports whether the next map names a newer incarnation of this node.
-func (s *Shard) supersededBy(next *partition.Map) bool {
-	self := partition.Node{ID: s.cfg.Self.Node, Store: s.cfg.Self.Store, IncarnationNumber: s.cfg.Self.Incarnation.Number, IncarnationID: s.cfg.Self.Incarnation.ID}
-	return s.wasRegistered && s.current != nil && partition.IsSuperseded(s.current, next, &self)
+func (g *ExecutorGroup) supersededBy(next *partition.Map) bool {
+	self := partition.Node{ID: g.cfg.Self.Node, Store: g.cfg.Self.Store, IncarnationNumber: g.cfg.Self.Incarnation.Number, IncarnationID: g.cfg.Self.Incarnation.ID}
+	return g.wasRegistered && g.current != nil && partition.IsSuperseded(g.current, next, &self)
 }
 
-// discardOutput removes all output except for answers to operations.
-func (s *Shard) discardOutput() {
-	s.sendQueue = nil
-	s.unsynced = nil
-	s.beacons.due = false
-	s.out = Output{Answers: s.out.Answers}
+// discardOutput removes all output except for responses to operations.
+func (g *ExecutorGroup) discardOutput() {
+	g.sendQueue = nil
+	g.unsynced = nil
+	g.beacons.due = false
+	g.out = Output{Responses: g.out.Responses}
 }
 
 // fence ends the replica's role, and publishes a view that allows no reads.
 func (r *replica) fence() {
 	r.wake()
-	r.refuseUnlogged()
+	r.rejectUnlogged()
 	r.stepDown()
 	for _, op := range r.queue {
-		r.answer(Answer{Tag: op.Tag, Outcome: NotPrimary})
+		r.respond(Response{Tag: op.Tag, Outcome: NotPrimary})
 	}
 	r.role = Idle
 	r.change = nil
@@ -281,18 +281,18 @@ func (r *replica) fence() {
 // replica stay in memory. The obligations bind a later copy in the same incarnation.
 func (r *replica) tryDrop() {
 	c := r.conf
-	if r.role != Idle || r.state == nil || c == nil || r.isWriting() || r.release.pending || !r.shard.registered ||
-		c.Contains(r.self()) || c.Epoch < r.adopted || len(c.Replicas) < r.shard.current.Settings.ReplicationFactor {
+	if r.role != Idle || r.state == nil || c == nil || r.isWriting() || r.release.pending || !r.group.registered ||
+		c.Contains(r.self()) || c.Epoch < r.adopted || len(c.Replicas) < r.group.current.Settings.ReplicationFactor {
 		return
 	}
-	r.shard.cfg.Driver.Drop(r.id)
+	r.group.cfg.Driver.Drop(r.id)
 	r.forgetCopy()
 	r.publish()
 }
 
 // isWriting reports whether records or a snapshot of the copy are on the way to the disk.
 func (r *replica) isWriting() bool {
-	return r.installingSnapshot || slices.ContainsFunc(r.shard.unsynced, func(u unsynced) bool { return u.replica == r })
+	return r.installingSnapshot || slices.ContainsFunc(r.group.unsynced, func(u unsynced) bool { return u.replica == r })
 }
 
 // forgetCopy forgets the log, the state and the mark. The adopted epoch stays.

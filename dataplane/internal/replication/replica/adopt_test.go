@@ -31,36 +31,36 @@ func TestLowerEpochThanOnDiskIsNotAdopted(t *testing.T) { // W4
 	}
 	c.advance(3 * time.Second)
 	for _, n := range c.sorted() {
-		if s, ok := n.shard.Status(0); ok {
-			t.Fatalf("%s is %v in epoch %d, want no configuration below epoch %d", n.self.Node, s.Role, s.Epoch, n.shard.replicas[0].adopted)
+		if s, ok := n.group.Status(0); ok {
+			t.Fatalf("%s is %v in epoch %d, want no configuration below epoch %d", n.self.Node, s.Role, s.Epoch, n.group.replicas[0].adopted)
 		}
 	}
 }
 
 // The coordinators went back to an old map, and this node has reported its copies. If it then
 // adopted more from other nodes, the recovered map would not know of it.
-func TestFrozenShardAdoptsNothingBeforeNextMap(t *testing.T) {
+func TestFrozenExecutorGroupAdoptsNothingBeforeNextMap(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	n := c.nodes["n2"]
-	n.shard.Freeze(c.m.Version + 1)
+	n.group.Freeze(c.m.Version + 1)
 	later := c.m.Partitions[0]
 	later.Epoch++
 	later.Replicas = later.Replicas[:2]
-	n.shard.Step(c.now, c.nodes["n1"].self, &Message{Kind: Probe, Epoch: later.Epoch, Configuration: &later})
+	n.group.Step(c.now, c.nodes["n1"].self, &Message{Kind: Probe, Epoch: later.Epoch, Configuration: &later})
 	old := *c.m // published before the report, and delivered after it
 	old.Version++
 	old.Partitions = []partition.Configuration{later}
-	n.shard.SetMap(c.now, &old)
-	if s, _ := n.shard.Status(0); s.Epoch >= later.Epoch {
-		t.Errorf("got epoch %d while the shard is frozen, want less than %d", s.Epoch, later.Epoch)
+	n.group.SetMap(c.now, &old)
+	if s, _ := n.group.Status(0); s.Epoch >= later.Epoch {
+		t.Errorf("got epoch %d while the group is frozen, want less than %d", s.Epoch, later.Epoch)
 	}
 	next := *c.m
 	next.Version += 2
-	n.shard.SetMap(c.now, &next)
-	n.shard.Step(c.now, c.nodes["n1"].self, &Message{Kind: Probe, Epoch: later.Epoch, Configuration: &later})
-	if s, _ := n.shard.Status(0); s.Epoch != later.Epoch {
+	n.group.SetMap(c.now, &next)
+	n.group.Step(c.now, c.nodes["n1"].self, &Message{Kind: Probe, Epoch: later.Epoch, Configuration: &later})
+	if s, _ := n.group.Status(0); s.Epoch != later.Epoch {
 		t.Errorf("got epoch %d after the next map, want %d", s.Epoch, later.Epoch)
 	}
 }
@@ -79,10 +79,10 @@ func TestMapOfRestoredCoordinatorsIsAdopted(t *testing.T) {
 	restored.Version = 1
 	c.m = &restored
 	for _, n := range c.sorted() {
-		n.shard.SetMap(c.now, c.m)
+		n.group.SetMap(c.now, c.m)
 	}
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
-	c.waitUntilServing("n2") // after the end of n1's read grants
+	c.waitUntilServing("n2") // after n1's read grants have expired
 }
 
 // The restored map names earlier incarnations. The present ones were registered before, so they
@@ -99,7 +99,7 @@ func TestRestoredMapWithEarlierIncarnationStopsNoNode(t *testing.T) { // W4
 	restored.Version = 0
 	c.m = &restored
 	for _, n := range c.sorted() {
-		n.shard.SetMap(c.now, c.m)
+		n.group.SetMap(c.now, c.m)
 	}
 	c.advance(3 * maxTickDelay)
 	c.do("n1", c.operation("put", Put, "k", "v"))
@@ -127,7 +127,7 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 	t.Parallel()
 	const partitions = 128
 	m := manyPartitions(partitions)
-	shard := NewShard(Config{
+	group := NewExecutorGroup(Config{
 		Self:   Peer{Node: "n1", Store: 101, Incarnation: partition.Incarnation{Number: 1}},
 		Driver: &testNode{},
 	})
@@ -136,9 +136,9 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 	var versions []weak.Pointer[partition.Configuration] // one from each version
 	take := func() {
 		versions = append(versions, weak.Make(&m.Partitions[0]))
-		shard.SetMap(now, m)
-		shard.TakeOutput(&out)
-		shard.Synced(now, 0, shard.lastRecord)
+		group.SetMap(now, m)
+		group.TakeOutput(&out)
+		group.Synced(now, 0, group.lastRecord)
 	}
 	take()
 	for i := range partitions {
@@ -154,9 +154,9 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 		m = next
 		now = now.Add(100 * time.Millisecond)
 		take()
-		shard.Tick(now)
+		group.Tick(now)
 	}
-	shard.TakeOutput(&out)
+	group.TakeOutput(&out)
 	out = Output{}
 	alive := 0
 	for range 10 {
@@ -174,7 +174,7 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 	if alive != 1 {
 		t.Errorf("got %d of %d versions of the map in memory, want only the newest", alive, len(versions))
 	}
-	runtime.KeepAlive(shard)
+	runtime.KeepAlive(group)
 	runtime.KeepAlive(m)
 }
 
@@ -190,18 +190,18 @@ func (c *cluster) supersede(id partition.NodeID, store partition.StoreID, incarn
 			m.Nodes[i].IncarnationID = 0
 		}
 	}
-	c.nodes[id].shard.SetMap(c.now, &m)
+	c.nodes[id].group.SetMap(c.now, &m)
 }
 
-// wantSilent fails the test if the shard has output other than answers.
+// wantSilent fails the test if the executor group has output other than responses.
 func wantSilent(t *testing.T, n *testNode) {
 	t.Helper()
-	n.shard.TakeOutput(&n.out)
+	n.group.TakeOutput(&n.out)
 	if len(n.out.Messages)+len(n.out.Records)+len(n.out.Changes)+len(n.out.SnapshotRequests)+len(n.out.Findings) > 0 {
-		t.Errorf("got output %+v from a fenced shard, want only answers", n.out)
+		t.Errorf("got output %+v from a fenced group, want only responses", n.out)
 	}
-	for _, a := range n.out.Answers {
-		n.c.answers[a.Tag.(string)] = a
+	for _, a := range n.out.Responses {
+		n.c.responses[a.Tag.(string)] = a
 	}
 }
 
@@ -219,7 +219,7 @@ func TestSupersededIncarnationIsFenced(t *testing.T) {
 			c.want("before", Done)
 			c.cut[[2]partition.NodeID{"n1", "n2"}] = true
 			c.do("n1", c.operation("logged", Put, "k", "w"))
-			c.wantNoAnswer("logged")
+			c.wantNoResponse("logged")
 			n := c.nodes["n1"]
 			later := c.operation("too early", Get, "k", "")
 			later.Epoch++
@@ -229,15 +229,15 @@ func TestSupersededIncarnationIsFenced(t *testing.T) {
 			wantSilent(t, n)
 			c.want("logged", Unknown)
 			c.want("too early", NotPrimary)
-			if !n.shard.Fenced() || n.view.MayRead(c.now) || n.view.MayReadClean(c.now) {
-				t.Errorf("got fenced %t, view %+v; want true, and no reads", n.shard.Fenced(), n.view)
+			if !n.group.Fenced() || n.view.MayRead(c.now) || n.view.MayReadClean(c.now) {
+				t.Errorf("got fenced %t, view %+v; want true, and no reads", n.group.Fenced(), n.view)
 			}
-			n.shard.Propose(c.now, c.operation("after", Get, "k", ""))
+			n.group.Propose(c.now, c.operation("after", Get, "k", ""))
 			wantSilent(t, n)
 			c.want("after", NotPrimary)
-			n.shard.SetMap(c.now, c.m) // an older map does not end the fence
-			n.shard.BeginShutdown(c.now)
-			n.shard.Tick(c.now.Add(time.Second))
+			n.group.SetMap(c.now, c.m) // an older map does not end the fence
+			n.group.BeginShutdown(c.now)
+			n.group.Tick(c.now.Add(time.Second))
 			wantSilent(t, n)
 			if c.status("n1").Serving {
 				t.Error("a fenced replica serves")
@@ -257,18 +257,18 @@ func TestFencedReplicaSendsNoAck(t *testing.T) {
 	}
 	n.stalled = true
 	c.do("n1", c.operation("put", Put, "k", "v"))
-	c.wantNoAnswer("put")
-	n.shard.Fence(c.now)
+	c.wantNoResponse("put")
+	n.group.Fence(c.now)
 	if n.view.MayReadClean(c.now) {
 		t.Error("a fenced replica may read under its grant")
 	}
-	n.shard.Synced(c.now, 0, n.lastRecord)
+	n.group.Synced(c.now, 0, n.lastRecord)
 	wantSilent(t, n)
 	n.stalled = false
 	c.settle()
-	c.wantNoAnswer("put")
+	c.wantNoResponse("put")
 	c.advance(100 * time.Millisecond)
-	c.wantNoAnswer("put")
+	c.wantNoResponse("put")
 }
 
 // The map has not named this incarnation yet: its registration is still under way.
@@ -280,7 +280,7 @@ func TestUnregisteredIncarnationIsNotFenced(t *testing.T) {
 	n.start(0)
 	c.supersede("n3", 103, 2) // the registration of an earlier incarnation was late
 	c.supersede("n3", 999, 1)
-	if n.shard.Fenced() {
+	if n.group.Fenced() {
 		t.Error("an incarnation that no map has named is fenced")
 	}
 }
@@ -311,7 +311,7 @@ func clusterWithFourReplicas(t *testing.T) *cluster {
 }
 
 func (c *cluster) hasCopy(node partition.NodeID) (has bool) {
-	c.nodes[node].shard.Copies(func(Copy) { has = true })
+	c.nodes[node].group.Copies(func(Copy) { has = true })
 	return has
 }
 
@@ -348,7 +348,7 @@ func TestUnlistedCopyIsKeptWhileReplicasAreMissing(t *testing.T) { // K3
 	lowered := *c.m
 	lowered.Version++
 	lowered.Settings.ReplicationFactor = 2
-	c.nodes["n4"].shard.SetMap(c.now, &lowered)
+	c.nodes["n4"].group.SetMap(c.now, &lowered)
 	if c.hasCopy("n4") {
 		t.Fatal("n4 keeps its copy with a replication factor of 2")
 	}
@@ -366,7 +366,7 @@ func TestOlderMapDeletesNoCopy(t *testing.T) { // K3
 	if !c.hasCopy("n4") {
 		t.Fatal("n4 has no copy")
 	}
-	n4.shard.SetMap(c.now, &before)
+	n4.group.SetMap(c.now, &before)
 	c.advance(3 * time.Second)
 	if !c.hasCopy("n4") {
 		t.Fatal("a map that is older than the copy deleted it")

@@ -9,19 +9,19 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// beacons is the state of a shard's beacons. One beacon goes to each other node, and covers all
-// partitions of the shard (L1).
+// beacons is the state of an executor group's beacons. One beacon goes to each other node, and covers all
+// partitions of the group (L1).
 type beacons struct {
 	lastID      uint64
 	lastSentAt  Time
 	nextAt      Time // when the next beacon is sent at the latest
 	due         bool // beacons are sent as soon as the interval allows
 	sent        map[partition.NodeID][]sentBeacon
-	lastReplies map[partition.NodeID]peerReply        // the newest answer of each node
+	lastReplies map[partition.NodeID]peerReply        // the newest reply of each node
 	received    map[partition.NodeID]*receivedBeacons // the key is the node that sent the beacons
 }
 
-// sentBeacon is a beacon whose answer may still extend a lease.
+// sentBeacon is a beacon whose reply may still extend a lease.
 type sentBeacon struct {
 	id       uint64
 	at       Time
@@ -29,7 +29,7 @@ type sentBeacon struct {
 	replicas []*replica // the replica of each claim
 }
 
-// peerReply is what one incarnation of a node answered last.
+// peerReply is what one incarnation of a node replied last.
 type peerReply struct {
 	from         Peer
 	beaconID     uint64
@@ -39,7 +39,7 @@ type peerReply struct {
 }
 
 // The interval between two beacons to a node is at least minBeaconInterval, and at least
-// beaconIntervalPerPartition for each partition of the shard. These bounds limit how many beacons both
+// beaconIntervalPerPartition for each partition of the executor group. These bounds limit how many beacons both
 // sides remember, however many events make a beacon due.
 const (
 	minBeaconInterval          = 10 * time.Millisecond
@@ -48,61 +48,61 @@ const (
 
 func newBeacons(self Peer) beacons {
 	return beacons{
-		// IDs start at a random number, so that answers to an earlier incarnation match no beacon.
+		// IDs start at a random number, so that replies to an earlier incarnation match no beacon.
 		lastID: uint64(self.Incarnation.ID >> 1), sent: map[partition.NodeID][]sentBeacon{},
 		lastReplies: map[partition.NodeID]peerReply{}, received: map[partition.NodeID]*receivedBeacons{},
 	}
 }
 
-// beaconCutoff returns the time before which beacons and their answers no longer count: their leases
-// and grants have ended. Both sides forget beacons by age. If each side kept a fixed number, a busy
-// primary would forget beacons whose answers are still on the way, and lose its leases.
-func (s *Shard) beaconCutoff() Time { return s.now.Add(-s.cfg.Timings.Promise) }
+// beaconCutoff returns the time before which beacons and their replies no longer count: their leases
+// and grants have expired. Both sides forget beacons by age. If each side kept a fixed number, a busy
+// primary would forget beacons whose replies are still on the way, and lose its leases.
+func (g *ExecutorGroup) beaconCutoff() Time { return g.now.Add(-g.cfg.Timings.Promise) }
 
 // shouldSendBeacons reports whether beacons are due, and the interval since the last ones is long
 // enough. Otherwise a later input sends the beacons.
-func (s *Shard) shouldSendBeacons() bool {
-	interval := max(minBeaconInterval, time.Duration(len(s.sorted))*beaconIntervalPerPartition)
-	return s.beacons.due && (s.beacons.lastSentAt == NoTime || s.now.Sub(s.beacons.lastSentAt) >= interval)
+func (g *ExecutorGroup) shouldSendBeacons() bool {
+	interval := max(minBeaconInterval, time.Duration(len(g.sorted))*beaconIntervalPerPartition)
+	return g.beacons.due && (g.beacons.lastSentAt == NoTime || g.now.Sub(g.beacons.lastSentAt) >= interval)
 }
 
 // sendBeacons claims the partitions that this node is primary of. Each replica's node gets one
 // beacon (L1).
-func (s *Shard) sendBeacons() {
-	s.beacons.due = false
-	// All shards send at the same times of the node's clock, so their beacons share frames and wake-ups.
-	interval := Time(s.cfg.Timings.BeaconInterval)
-	s.beacons.lastSentAt = s.now
-	s.beacons.nextAt = s.now - s.now%interval + interval
-	s.beacons.lastID++ // all beacons of this call share the ID
+func (g *ExecutorGroup) sendBeacons() {
+	g.beacons.due = false
+	// All executor groups send at the same times of the node's clock, so their beacons share frames and wake-ups.
+	interval := Time(g.cfg.Timings.BeaconInterval)
+	g.beacons.lastSentAt = g.now
+	g.beacons.nextAt = g.now - g.now%interval + interval
+	g.beacons.lastID++ // all beacons of this call share the ID
 	recipients := map[partition.NodeID]*recipient{}
-	for _, r := range s.sorted {
+	for _, r := range g.sorted {
 		if !r.isPrimary() || r.adoptedDurable < r.conf.Epoch {
 			continue
 		}
 		for _, pr := range r.progress {
 			to := recipients[pr.node]
 			if to == nil {
-				to = s.recipient(pr.node)
+				to = g.recipient(pr.node)
 				recipients[pr.node] = to
 			}
 			to.claims.add(Claim{
 				Partition: r.id, Epoch: r.conf.Epoch, Configuration: r.configurationFor(pr),
-				Grant: r.issueGrant(pr, to, s.beacons.lastID),
+				Grant: r.issueGrant(pr, to, g.beacons.lastID),
 			})
 			to.replicas.add(r)
 		}
 	}
 	for _, node := range slices.SortedFunc(maps.Keys(recipients), compareNodes) {
 		to := recipients[node]
-		b := &Beacon{ID: s.beacons.lastID, Lease: s.cfg.Timings.Lease, Claims: to.claims.list()}
-		if a := s.beacons.lastReplies[node]; a.from == s.peers[node] {
+		b := &Beacon{ID: g.beacons.lastID, Lease: g.cfg.Timings.Lease, Claims: to.claims.list()}
+		if a := g.beacons.lastReplies[node]; a.from == g.peers[node] {
 			b.LastReply = a.beaconID
 		}
-		cutoff := s.beaconCutoff()
-		sent := slices.DeleteFunc(s.beacons.sent[node], func(old sentBeacon) bool { return old.at < cutoff })
-		s.beacons.sent[node] = append(sent, sentBeacon{id: b.ID, at: s.now, claims: b.Claims, replicas: to.replicas.list()})
-		s.send(node, Message{Kind: BeaconMessage, Beacon: b})
+		cutoff := g.beaconCutoff()
+		sent := slices.DeleteFunc(g.beacons.sent[node], func(old sentBeacon) bool { return old.at < cutoff })
+		g.beacons.sent[node] = append(sent, sentBeacon{id: b.ID, at: g.now, claims: b.Claims, replicas: to.replicas.list()})
+		g.send(node, Message{Kind: BeaconMessage, Beacon: b})
 	}
 }
 
@@ -115,12 +115,12 @@ type recipient struct {
 	replicas    repeatedList[*replica]
 }
 
-func (s *Shard) recipient(node partition.NodeID) *recipient {
+func (g *ExecutorGroup) recipient(node partition.NodeID) *recipient {
 	to := &recipient{
-		incarnation: s.peers[node].Incarnation, isSlow: s.isSlow(node),
-		takesGrants: s.connections[node].up && !s.shuttingDown && !s.beacons.lastReplies[node].shuttingDown,
+		incarnation: g.peers[node].Incarnation, isSlow: g.isSlow(node),
+		takesGrants: g.connections[node].up && !g.shuttingDown && !g.beacons.lastReplies[node].shuttingDown,
 	}
-	if sent := s.beacons.sent[node]; len(sent) > 0 {
+	if sent := g.beacons.sent[node]; len(sent) > 0 {
 		to.claims.all = sent[len(sent)-1].claims
 		to.replicas.all = sent[len(sent)-1].replicas
 	}
@@ -148,31 +148,31 @@ func (l *repeatedList[T]) list() []T { return slices.Clip(l.all[:l.length]) }
 
 // onBeaconReply extends the leases of the promised partitions. A lease counts from when the beacon
 // was sent (L3).
-func (s *Shard) onBeaconReply(from Peer, a *BeaconReply) {
-	at := slices.IndexFunc(s.beacons.sent[from.Node], func(b sentBeacon) bool { return b.id == a.ID })
+func (g *ExecutorGroup) onBeaconReply(from Peer, a *BeaconReply) {
+	at := slices.IndexFunc(g.beacons.sent[from.Node], func(b sentBeacon) bool { return b.id == a.ID })
 	if at < 0 {
 		return
 	}
-	sent := s.beacons.sent[from.Node][at]
-	if last := s.beacons.lastReplies[from.Node]; last.from != from || last.beaconID < sent.id {
-		s.beacons.lastReplies[from.Node] = peerReply{
+	sent := g.beacons.sent[from.Node][at]
+	if last := g.beacons.lastReplies[from.Node]; last.from != from || last.beaconID < sent.id {
+		g.beacons.lastReplies[from.Node] = peerReply{
 			from: from, beaconID: sent.id, backpressure: a.Backpressure,
 			shuttingDown: a.ShuttingDown || (last.from == from && last.shuttingDown), starting: a.Starting,
 		}
 	}
 	if a.ShuttingDown {
-		s.dropGrantsTo(from)
+		g.dropGrantsTo(from)
 	}
-	refused := map[partition.ID]bool{}
-	for _, refusal := range a.Refused {
-		refused[refusal.Partition] = true
-		if r := s.replicas[refusal.Partition]; r != nil && r.conf != nil && refusal.Configuration != nil && refusal.Configuration.ID == r.id {
-			r.adopt(refusal.Configuration)
+	rejected := map[partition.ID]bool{}
+	for _, rejection := range a.Rejected {
+		rejected[rejection.Partition] = true
+		if r := g.replicas[rejection.Partition]; r != nil && r.conf != nil && rejection.Configuration != nil && rejection.Configuration.ID == r.id {
+			r.adopt(rejection.Configuration)
 		}
 	}
 	for i, c := range sent.claims {
 		r := sent.replicas[i]
-		if refused[c.Partition] {
+		if rejected[c.Partition] {
 			continue
 		}
 		if c.Grant == NoGrant {
@@ -183,9 +183,9 @@ func (s *Shard) onBeaconReply(from Peer, a *BeaconReply) {
 		}
 		if pr := r.progressOf(from.Node); pr != nil && pr.store == from.Store {
 			hadLease := r.hasLease()
-			pr.lease.until = max(pr.lease.until, sent.at.Add(s.cfg.Timings.Lease))
-			pr.lease.repliedAt = s.now
-			s.schedule.slots[r.slot].dueAt = r.dueAt()
+			pr.lease.until = max(pr.lease.until, sent.at.Add(g.cfg.Timings.Lease))
+			pr.lease.repliedAt = g.now
+			g.schedule.slots[r.slot].dueAt = r.dueAt()
 			r.publish()
 			if !hadLease && r.hasLease() { // a retry is useless otherwise, and the queue can be long
 				r.retryLeaseWaiters()
@@ -200,61 +200,61 @@ type receivedBeacons struct {
 	from          Peer
 	highestID     uint64
 	replicas      []*replica  // the replica of each claim of the last beacon: the next beacon usually has the same claims
-	replies       []sentReply // the answers to the beacons that may still extend a grant
+	replies       []sentReply // the replies to the beacons that may still extend a grant
 	forgottenID   uint64      // the highest ID no longer in replies; duplicates of forgotten beacons do not count
-	shutdownID    uint64      // the first beacon that was answered with ShuttingDown, or noID
-	shutdownKnown bool        // the sender has received such an answer
+	shutdownID    uint64      // the first beacon that got a reply with ShuttingDown, or noID
+	shutdownKnown bool        // the sender has received such a reply
 }
 
-// sentReply is when a beacon was first answered.
+// sentReply is when a beacon got its first reply.
 type sentReply struct {
 	id uint64
 	at Time
 }
 
-// onBeacon promises or refuses each claimed partition (L1, L2), and takes the read grants
+// onBeacon promises or rejects each claimed partition (L1, L2), and takes the read grants
 // (L6).
-func (s *Shard) onBeacon(from Peer, b *Beacon) {
-	reply := &BeaconReply{ID: b.ID, Backpressure: s.backpressure, ShuttingDown: s.shuttingDown, Starting: s.inStartupWait()}
-	received := s.beacons.receivedFrom(from)
-	if s.shuttingDown {
+func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
+	reply := &BeaconReply{ID: b.ID, Backpressure: g.backpressure, ShuttingDown: g.shuttingDown, Starting: g.inStartupWait()}
+	received := g.beacons.receivedFrom(from)
+	if g.shuttingDown {
 		received.recordShutdown(b)
 	}
 	newest := b.ID > received.highestID // a delayed beacon must not renew a grant that a newer beacon took back
 	received.highestID = max(received.highestID, b.ID)
 	since, known := received.repliedAt(b.LastReply)
-	tooLong := b.Lease > s.cfg.Timings.Lease // this node stored a shorter longest promise (L5)
-	length := s.promiseDuration(b.Lease)
+	tooLong := b.Lease > g.cfg.Timings.Lease // this node stored a shorter longest promise (L5)
+	length := g.promiseDuration(b.Lease)
 	replicas := repeatedList[*replica]{all: received.replicas}
 	for i := range b.Claims {
 		c := &b.Claims[i]
-		if !s.owns(c.Partition) {
-			reply.Refused = append(reply.Refused, RefusedClaim{Partition: c.Partition})
+		if !g.owns(c.Partition) {
+			reply.Rejected = append(reply.Rejected, RejectedClaim{Partition: c.Partition})
 			continue
 		}
 		var r *replica
 		if i < len(received.replicas) && received.replicas[i].id == c.Partition {
 			r = received.replicas[i]
 		} else {
-			r = s.replica(c.Partition)
+			r = g.replica(c.Partition)
 		}
 		replicas.add(r)
 		if tooLong || !r.acceptClaim(from, c) {
-			refusal := RefusedClaim{Partition: c.Partition}
+			rejection := RejectedClaim{Partition: c.Partition}
 			if r.conf != nil && r.conf.Epoch > c.Epoch {
-				refusal.Configuration = r.conf
+				rejection.Configuration = r.conf
 			}
-			reply.Refused = append(reply.Refused, refusal)
+			reply.Rejected = append(reply.Rejected, rejection)
 			continue
 		}
 		r.promise(from, c.Epoch, length)
-		if newest && !s.shuttingDown {
+		if newest && !g.shuttingDown {
 			r.receiveGrant(from, c, since, known)
 		}
 	}
 	received.replicas = replicas.list()
-	received.recordReply(b.ID, s.now, s.beaconCutoff())
-	s.send(from.Node, Message{Kind: BeaconReplyMessage, Reply: reply})
+	received.recordReply(b.ID, g.now, g.beaconCutoff())
+	g.send(from.Node, Message{Kind: BeaconReplyMessage, Reply: reply})
 }
 
 // acceptClaim reports whether the sender gets this node's promise for the partition. A node that
@@ -270,8 +270,8 @@ func (r *replica) acceptClaim(from Peer, c *Claim) bool {
 }
 
 // promiseDuration returns how long the promise for a lease lasts: G/L times as long, rounded up.
-func (s *Shard) promiseDuration(lease time.Duration) time.Duration {
-	t := &s.cfg.Timings
+func (g *ExecutorGroup) promiseDuration(lease time.Duration) time.Duration {
+	t := &g.cfg.Timings
 	if lease <= 0 || lease >= t.Lease {
 		return t.Promise
 	}
@@ -293,7 +293,7 @@ func (b *beacons) receivedFrom(from Peer) *receivedBeacons {
 	return r
 }
 
-// recordReply records when a beacon was first answered, and forgets answers sent before cutoff.
+// recordReply records when a beacon got its first reply, and forgets replies sent before cutoff.
 func (r *receivedBeacons) recordReply(id uint64, at, cutoff Time) {
 	if _, known := r.repliedAt(id); known || id <= r.forgottenID {
 		return
@@ -307,7 +307,7 @@ func (r *receivedBeacons) recordReply(id uint64, at, cutoff Time) {
 	r.replies = append(r.replies, sentReply{id: id, at: at})
 }
 
-// repliedAt returns when a beacon was first answered; false if the time is not known.
+// repliedAt returns when a beacon got its first reply; false if the time is not known.
 func (r *receivedBeacons) repliedAt(id uint64) (Time, bool) {
 	for _, a := range r.replies {
 		if a.id == id {
@@ -317,8 +317,8 @@ func (r *receivedBeacons) repliedAt(id uint64) (Time, bool) {
 	return 0, false
 }
 
-// recordShutdown records the first beacon answered with ShuttingDown, and whether the sender has
-// received such an answer.
+// recordShutdown records the first beacon that got a reply with ShuttingDown, and whether the sender has
+// received such a reply.
 func (r *receivedBeacons) recordShutdown(b *Beacon) {
 	if r.shutdownID == noID {
 		r.shutdownID = b.ID

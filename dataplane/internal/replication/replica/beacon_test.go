@@ -7,11 +7,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Beacons are due all the time, and they or their answers take 250 ms. The primary keeps its lease,
-// and the secondary its grant: neither side forgets beacons whose answers are on the way.
+// Beacons are due all the time, and they or their replies take 250 ms. The primary keeps its lease,
+// and the secondary its grant: neither side forgets beacons whose replies are on the way.
 func TestFrequentBeaconsKeepLeasesAndGrants(t *testing.T) { // L1, L3, L6
 	t.Parallel()
-	for name, late := range map[string]MessageKind{"answers": BeaconReplyMessage, "beacons": BeaconMessage} {
+	for name, late := range map[string]MessageKind{"replies": BeaconReplyMessage, "beacons": BeaconMessage} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := clusterWithGrants(t, 3)
@@ -32,8 +32,8 @@ func TestFrequentBeaconsKeepLeasesAndGrants(t *testing.T) { // L1, L3, L6
 					c.deliver(way[0].delivery)
 					way = way[1:]
 				}
-				c.nodes["n1"].shard.SetBackpressure(c.now, 0) // any input advances the shard's clock
-				c.nodes["n1"].shard.beacons.due = true
+				c.nodes["n1"].group.SetBackpressure(c.now, 0) // any input advances the executor group's clock
+				c.nodes["n1"].group.beacons.due = true
 				c.settle()
 				if !c.nodes["n1"].view.MayRead(c.now) {
 					t.Fatalf("n1 lost its lease while %d %s are on the way", len(way), name)
@@ -81,7 +81,7 @@ func TestLeaseCountsFromBeaconSendTime(t *testing.T) { // L3
 	}
 	v := c.nodes["n1"].view
 	if limit := c.now.Add(time.Second); v.LeaseUntil() >= limit {
-		t.Fatalf("got a lease until %d, want it to end before %d", v.LeaseUntil(), limit)
+		t.Fatalf("got a lease until %d, want it to expire before %d", v.LeaseUntil(), limit)
 	}
 }
 
@@ -99,7 +99,7 @@ func TestReplyToBeaconBeforeTakeoverDoesNotCount(t *testing.T) { // L3
 	c.now = c.now.Add(time.Millisecond)
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n1" })
 	c.settle()
-	r := c.nodes["n1"].shard.replicas[0]
+	r := c.nodes["n1"].group.replicas[0]
 	if len(early) == 0 || r.role < Comparing {
 		t.Fatalf("got %d held replies, n1 %v; want some, and comparing", len(early), r.role)
 	}
@@ -107,22 +107,22 @@ func TestReplyToBeaconBeforeTakeoverDoesNotCount(t *testing.T) { // L3
 		c.deliver(d)
 	}
 	if pr := r.progressOf("n3"); pr.lease.until != 0 {
-		t.Fatal("the answer to a beacon from before the takeover gave a lease")
+		t.Fatal("the reply to a beacon from before the takeover gave a lease")
 	}
 }
 
-func TestCheckLeaseExpiresAnswer(t *testing.T) { // L3, W5
+func TestCheckLeaseExpiresResponse(t *testing.T) { // L3, W5
 	t.Parallel()
-	a := Answer{Outcome: Found, Leased: true, LeaseUntil: 10}
+	a := Response{Outcome: Found, Leased: true, LeaseUntil: 10}
 	if got := a.CheckLease(9).Outcome; got != Found {
-		t.Fatalf("before the end of the lease: got outcome %v, want Found", got)
+		t.Fatalf("before the lease expires: got outcome %v, want Found", got)
 	}
 	if got := a.CheckLease(10).Outcome; got != LeaseExpired {
-		t.Fatalf("at the end of the lease: got outcome %v, want LeaseExpired", got)
+		t.Fatalf("when the lease expires: got outcome %v, want LeaseExpired", got)
 	}
 }
 
-// The answer to a beacon arrives at the next incarnation of its sender. It must match none of its
+// The reply to a beacon arrives at the next incarnation of its sender. It must match none of its
 // beacons.
 func TestReplyToEarlierIncarnationDoesNotCount(t *testing.T) { // L3
 	t.Parallel()
@@ -145,21 +145,21 @@ func TestReplyToEarlierIncarnationDoesNotCount(t *testing.T) { // L3
 	for _, d := range early {
 		c.deliver(d)
 	}
-	if pr := c.nodes["n1"].shard.replicas[0].progressOf("n3"); pr.lease.until != 0 {
-		t.Fatal("the answer to a beacon of an earlier incarnation gave a lease")
+	if pr := c.nodes["n1"].group.replicas[0].progressOf("n3"); pr.lease.until != 0 {
+		t.Fatal("the reply to a beacon of an earlier incarnation gave a lease")
 	}
 }
 
 // An old primary that does not learn of its successor keeps sending beacons. They must not extend
 // the promise to it.
-func TestClaimOfOldPrimaryIsRefused(t *testing.T) { // L4
+func TestClaimOfOldPrimaryIsRejected(t *testing.T) { // L4
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.nodes["n1"].withoutMap = true
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n1" }
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
-	c.advance(c.nodes["n2"].shard.cfg.Timings.Promise + 100*time.Millisecond)
+	c.advance(c.nodes["n2"].group.cfg.Timings.Promise + 100*time.Millisecond)
 	if role := c.status("n2").Role; role < Comparing {
 		t.Fatalf("n2 is %v, want its wait for the promise to n1 to be over", role)
 	}

@@ -9,11 +9,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// BenchmarkWrite measures a write on a primary with two secondaries, from Propose to the answer, in
+// BenchmarkWrite measures a write on a primary with two secondaries, from Propose to the response, in
 // batches of 64 writes.
 func BenchmarkWrite(b *testing.B) {
 	node := &testNode{}
-	shard := NewShard(Config{
+	group := NewExecutorGroup(Config{
 		Self:   Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}},
 		Driver: node,
 	})
@@ -27,27 +27,27 @@ func BenchmarkWrite(b *testing.B) {
 	m.Partitions = []partition.Configuration{conf}
 	peers := []Peer{{"n2", 2, partition.Incarnation{Number: 1}}, {"n3", 3, partition.Incarnation{Number: 1}}}
 	now := Time(time.Second)
-	shard.SetMap(now, m)
+	group.SetMap(now, m)
 	var out Output
-	// pump syncs and acknowledges everything until the shard has no more output.
+	// pump syncs and acknowledges everything until the executor group has no more output.
 	pump := func() {
 		for {
-			shard.TakeOutput(&out)
+			group.TakeOutput(&out)
 			if out.LastRecord == 0 && len(out.Messages) == 0 {
 				return
 			}
 			if out.LastRecord != 0 {
-				shard.Synced(now, 0, out.LastRecord)
+				group.Synced(now, 0, out.LastRecord)
 			}
 			for i := range out.Messages {
 				e := &out.Messages[i]
 				from := peers[e.To[1]-'2']
 				switch e.Message.Kind {
 				case Probe:
-					shard.Step(now, from, &Message{Kind: ProbeReply, Epoch: 1})
+					group.Step(now, from, &Message{Kind: ProbeReply, Epoch: 1})
 				case Append:
 					last := e.Message.Previous.Sequence + uint64(len(e.Message.Entries))
-					shard.Step(now, from, &Message{Kind: Ack, Epoch: 1, Last: entry.Position{Sequence: last, Epoch: 1}})
+					group.Step(now, from, &Message{Kind: Ack, Epoch: 1, Last: entry.Position{Sequence: last, Epoch: 1}})
 				}
 			}
 		}
@@ -59,14 +59,14 @@ func BenchmarkWrite(b *testing.B) {
 	for b.Loop() {
 		for range 64 {
 			counter++
-			shard.Propose(now, Operation{
+			group.Propose(now, Operation{
 				Action: Put, Epoch: 1, Key: key, Value: value, Deadline: now + 1<<40, Tag: b,
 				Request: entry.RequestID{Origin: 9, Incarnation: 1, Counter: counter}, LowestOpen: counter,
 			})
 		}
 		pump()
 		clear(node.state.requests)
-		shard.Trim(0, counter)
+		group.Trim(0, counter)
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(counter), "ns/write")
 }

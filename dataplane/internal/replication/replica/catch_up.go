@@ -10,13 +10,13 @@ import (
 )
 
 // Trim reports that a partition's entries up to sequence are flushed, so recovery does not need these
-// entries. The shard keeps flushed entries in memory for learners, within Config.LogRetention or
+// entries. The executor group keeps flushed entries in memory for learners, within Config.LogRetention or
 // DegradedLogRetention.
-func (s *Shard) Trim(id partition.ID, sequence uint64) {
-	if r := s.replicas[id]; r != nil {
+func (g *ExecutorGroup) Trim(id partition.ID, sequence uint64) {
+	if r := g.replicas[id]; r != nil {
 		r.trim(sequence)
-		s.schedule.slots[r.slot].logBytes = r.logBytes()
-		s.schedule.earliest = NoTime // the driver publishes the size after a tick
+		g.schedule.slots[r.slot].logBytes = r.logBytes()
+		g.schedule.earliest = NoTime // the driver publishes the size after a tick
 	}
 }
 
@@ -27,7 +27,7 @@ func (r *replica) trim(flushed uint64) {
 	retention := r.retention()
 	upTo := r.flushed
 	for _, pr := range r.progress {
-		if retained, ok := pr.retained(r.shard.now); ok {
+		if retained, ok := pr.retained(r.group.now); ok {
 			upTo = min(upTo, retained)
 		}
 	}
@@ -44,11 +44,11 @@ func (r *replica) trim(flushed uint64) {
 // retention returns how many bytes of this log stay in memory. The limit is higher while a replica is
 // missing, because that replica will need the entries that are written meanwhile.
 func (r *replica) retention() int {
-	total := r.shard.cfg.LogRetention
+	total := r.group.cfg.LogRetention
 	if r.conf != nil && len(r.conf.Learners)+len(r.conf.Eligible) > 0 {
-		total = r.shard.cfg.DegradedLogRetention
+		total = r.group.cfg.DegradedLogRetention
 	}
-	return total / max(1, len(r.shard.sorted))
+	return total / max(1, len(r.group.sorted))
 }
 
 // A learner that is slower than the writes would make its primary keep ever more of the log in
@@ -74,17 +74,17 @@ func (p *pace) reset(now Time) {
 
 // SetLearnerLogLimit sets how many bytes of its log a primary keeps in memory for one learner
 // alone, from the next tick on. The default is Unlimited.
-func (s *Shard) SetLearnerLogLimit(now Time, bytes int) {
-	s.advanceClock(now)
+func (g *ExecutorGroup) SetLearnerLogLimit(now Time, bytes int) {
+	g.advanceClock(now)
 	if bytes < 0 {
 		bytes = math.MaxInt
 	}
-	s.learnerLogLimit = bytes
+	g.learnerLogLimit = bytes
 }
 
 // retainedFor returns how many bytes of flushed entries stay in memory for the learner alone.
 func (r *replica) retainedFor(pr *progress) int {
-	from, retains := pr.retained(r.shard.now)
+	from, retains := pr.retained(r.group.now)
 	if pr.inSync || !retains || from >= r.flushed {
 		return 0
 	}
@@ -107,9 +107,9 @@ func (r *replica) pauseSlowLearners() {
 		lag := r.log.bytes(pr.match, r.log.last().Sequence)
 		if retained == 0 || pr.state != stateReplicate || r.isThrottledCatchUp(pr) || lag < pr.pace.minLag {
 			pr.pace.minLag = lag
-			pr.pace.minLagAt = r.shard.now
+			pr.pace.minLagAt = r.group.now
 		}
-		if retained > r.shard.learnerLogLimit || r.shard.now.Sub(pr.pace.minLagAt) >= learnerStallTimeout {
+		if retained > r.group.learnerLogLimit || r.group.now.Sub(pr.pace.minLagAt) >= learnerStallTimeout {
 			r.pauseLearner(pr, retained)
 		}
 	}
@@ -119,8 +119,8 @@ func (r *replica) pauseSlowLearners() {
 // learner. The pause doubles each time. A snapshot under way is useless without these entries, and is
 // cancelled (IsSnapshotSendActive).
 func (r *replica) pauseLearner(pr *progress, retained int) {
-	pause := r.shard.cfg.Timings.ReadmitBackoff << min(pr.pace.pauses, 3)
-	pr.pace = pace{pauses: pr.pace.pauses + 1, pausedUntil: r.shard.now.Add(pause), minLagAt: r.shard.now}
+	pause := r.group.cfg.Timings.ReadmitBackoff << min(pr.pace.pauses, 3)
+	pr.pace = pace{pauses: pr.pace.pauses + 1, pausedUntil: r.group.now.Add(pause), minLagAt: r.group.now}
 	pr.state = stateProbe
 	pr.match = 0
 	pr.lastSent = 0
@@ -144,10 +144,10 @@ type throttle struct {
 	throttled bool // a learner waits
 }
 
-// AllowCatchUp allows that many more bytes of backlog. Unlimited removes the limit. A new shard has no limit.
-func (s *Shard) AllowCatchUp(now Time, bytes int) {
-	s.advanceClock(now)
-	t := &s.throttle
+// AllowCatchUp allows that many more bytes of backlog. Unlimited removes the limit. A new executor group has no limit.
+func (g *ExecutorGroup) AllowCatchUp(now Time, bytes int) {
+	g.advanceClock(now)
+	t := &g.throttle
 	if t.limited = bytes >= 0; t.limited {
 		t.available += bytes
 	} else {
@@ -157,7 +157,7 @@ func (s *Shard) AllowCatchUp(now Time, bytes int) {
 		return
 	}
 	t.throttled = false
-	for _, r := range s.sorted {
+	for _, r := range g.sorted {
 		if r.throttled {
 			r.throttled = false
 			r.queueSend()
@@ -167,11 +167,11 @@ func (s *Shard) AllowCatchUp(now Time, bytes int) {
 
 // CatchUpBacklog returns how many bytes AllowCatchUp must allow for all backlog that waits. The result
 // is zero if no learner waits.
-func (s *Shard) CatchUpBacklog() (bytes int) {
-	if !s.throttle.throttled {
+func (g *ExecutorGroup) CatchUpBacklog() (bytes int) {
+	if !g.throttle.throttled {
 		return 0
 	}
-	for _, r := range s.sorted {
+	for _, r := range g.sorted {
 		if !r.throttled || !r.isPrimary() {
 			continue
 		}
@@ -182,7 +182,7 @@ func (s *Shard) CatchUpBacklog() (bytes int) {
 		}
 	}
 	if bytes > 0 {
-		bytes += max(0, -s.throttle.available)
+		bytes += max(0, -g.throttle.available)
 	}
 	return bytes
 }

@@ -42,11 +42,11 @@ func TestLearnerBehindLogGetsSnapshot(t *testing.T) { // K1
 	for _, k := range []string{"a", "b", "c"} {
 		c.do("n1", c.operation(k, Put, k, k))
 	}
-	r := c.nodes["n1"].shard.replicas[0]
-	r.shard.cfg.LogRetention = 1
-	r.shard.cfg.DegradedLogRetention = 1
+	r := c.nodes["n1"].group.replicas[0]
+	r.group.cfg.LogRetention = 1
+	r.group.cfg.DegradedLogRetention = 1
 	r.progress = slices.DeleteFunc(r.progress, func(pr *progress) bool { return pr.node == "n3" })
-	c.nodes["n1"].shard.Trim(0, 4)
+	c.nodes["n1"].group.Trim(0, 4)
 	if r.log.base.Sequence != 4 {
 		t.Fatalf("got log base %d, want 4", r.log.base.Sequence)
 	}
@@ -59,20 +59,20 @@ func TestLearnerBehindLogGetsSnapshot(t *testing.T) { // K1
 	request := c.snapshotRequests[0]
 	meta := SnapshotMeta{Epoch: request.Epoch, Lineage: 7, ID: request.ID, Applied: c.nodes["n1"].state.applied}
 	n3 := c.nodes["n3"]
-	if !n3.shard.WantsSnapshot(meta) {
-		t.Fatal("the learner refuses the snapshot")
+	if !n3.group.WantsSnapshot(meta) {
+		t.Fatal("the learner rejects the snapshot")
 	}
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
-	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
-	c.nodes["n1"].shard.FinishSnapshotSend(c.now, request, nil)
+	n3.group.FinishSnapshotInstall(c.now, meta, n3.state)
+	c.nodes["n1"].group.FinishSnapshotSend(c.now, request, nil)
 	c.advance(2 * time.Second)
 	if !c.m.Partitions[0].InSync("n3") {
 		t.Fatalf("n3 is not in sync: %+v", c.status("n1"))
 	}
 	// No entry follows the snapshot, but the learner knows the time (Q5).
 	primary := r.loggedNow()
-	learner := n3.shard.replicas[0].loggedNow()
+	learner := n3.group.replicas[0].loggedNow()
 	if learner > primary || primary-learner > 100 {
 		t.Errorf("got logged time %d at the learner, want that of the primary, %d", learner, primary)
 	}
@@ -121,7 +121,7 @@ func TestLearnerCatchesUpWithLogBeyondInflightLimit(t *testing.T) { // K1
 	c.advance(time.Second)
 	c.kill("n1")
 	c.restart("n1") // it does not know which entries are committed
-	c.nodes["n1"].shard.cfg.MaxInflightBytes = 2000
+	c.nodes["n1"].group.cfg.MaxInflightBytes = 2000
 	c.restart("n2")
 	c.advance(5 * time.Second)
 	if !c.m.Partitions[0].InSync("n2") {
@@ -135,9 +135,9 @@ func TestEntriesAreRetainedForMissingReplica(t *testing.T) { // K1
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
-	r := c.nodes["n1"].shard.replicas[0]
-	r.shard.cfg.LogRetention = 1
-	r.shard.cfg.DegradedLogRetention = 1 << 20
+	r := c.nodes["n1"].group.replicas[0]
+	r.group.cfg.LogRetention = 1
+	r.group.cfg.DegradedLogRetention = 1 << 20
 	c.kill("n3")
 	c.advance(time.Second)
 	before := c.status("n1").Last
@@ -146,7 +146,7 @@ func TestEntriesAreRetainedForMissingReplica(t *testing.T) { // K1
 	}
 	r.progress = slices.DeleteFunc(r.progress, func(pr *progress) bool { return pr.node == "n3" })
 	last := c.status("n1").Last
-	c.nodes["n1"].shard.Trim(0, last)
+	c.nodes["n1"].group.Trim(0, last)
 	if r.log.base.Sequence > before {
 		t.Fatalf("got log base %d, want at most %d, which n3 has", r.log.base.Sequence, before)
 	}
@@ -155,7 +155,7 @@ func TestEntriesAreRetainedForMissingReplica(t *testing.T) { // K1
 	if !c.m.Partitions[0].InSync("n3") || len(c.snapshotRequests) > 0 {
 		t.Fatalf("n3 did not catch up from the log: %+v, snapshot requests %+v", c.status("n1"), c.snapshotRequests)
 	}
-	c.nodes["n1"].shard.Trim(0, last)
+	c.nodes["n1"].group.Trim(0, last)
 	if r.log.base.Sequence < last {
 		t.Errorf("got log base %d, want %d: no replica is missing", r.log.base.Sequence, last)
 	}
@@ -166,16 +166,16 @@ func TestEntriesAreRetainedForMissingReplica(t *testing.T) { // K1
 func TestRetainedLogIsFreedWithoutFlush(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterWithoutN3(t)
-	shard := c.nodes["n1"].shard
-	shard.cfg.LogRetention = 1000
-	shard.cfg.DegradedLogRetention = 4000
-	r := shard.replicas[0]
+	group := c.nodes["n1"].group
+	group.cfg.LogRetention = 1000
+	group.cfg.DegradedLogRetention = 4000
+	r := group.replicas[0]
 	c.startSnapshot(r.progressOf("n3"))
 	for i := range 100 {
 		tag := fmt.Sprint(i)
 		c.do("n1", c.operation(tag, Put, tag, strings.Repeat("v", 100)))
 		c.want(tag, Done)
-		shard.Trim(0, r.applied)
+		group.Trim(0, r.applied)
 	}
 	if held := c.status("n1").LogBytes; held < 20_000 {
 		t.Fatalf("got %d bytes of log for the learner, want at least 20,000", held)
@@ -187,15 +187,15 @@ func TestRetainedLogIsFreedWithoutFlush(t *testing.T) { // K1
 	}
 }
 
-// The entries after a snapshot stay in memory until the learner answers. Otherwise writes in
+// The entries after a snapshot stay in memory until the learner replies. Otherwise writes in
 // between would make another snapshot necessary.
 func TestEntriesAfterSnapshotAreRetained(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterWithoutN3(t)
-	shard := c.nodes["n1"].shard
-	shard.cfg.LogRetention = 1
-	shard.cfg.DegradedLogRetention = 1
-	r := shard.replicas[0]
+	group := c.nodes["n1"].group
+	group.cfg.LogRetention = 1
+	group.cfg.DegradedLogRetention = 1
+	r := group.replicas[0]
 	pr := r.progressOf("n3")
 	request := c.startSnapshot(pr)
 	at := r.applied
@@ -204,13 +204,13 @@ func TestEntriesAfterSnapshotAreRetained(t *testing.T) { // K1
 		c.do("n1", c.operation(tag, Put, tag, "v"))
 		c.want(tag, Done)
 	}
-	shard.FinishSnapshotSend(c.now, request, nil)
-	shard.Trim(0, r.applied)
+	group.FinishSnapshotSend(c.now, request, nil)
+	group.Trim(0, r.applied)
 	if r.log.base.Sequence > at {
 		t.Errorf("got log base %d, want at most %d, the position of the snapshot", r.log.base.Sequence, at)
 	}
-	c.advance(2 * learnerIdleTimeout) // the learner does not answer
-	shard.Trim(0, r.applied)
+	c.advance(2 * learnerIdleTimeout) // the learner does not reply
+	group.Trim(0, r.applied)
 	if r.log.base.Sequence < r.applied {
 		t.Errorf("got log base %d after the timeout, want %d", r.log.base.Sequence, r.applied)
 	}
@@ -219,9 +219,9 @@ func TestEntriesAfterSnapshotAreRetained(t *testing.T) { // K1
 // startSnapshot makes n1 request a snapshot for a learner, and starts to send it.
 func (c *cluster) startSnapshot(pr *progress) SnapshotRequest {
 	c.t.Helper()
-	shard := c.nodes["n1"].shard
+	group := c.nodes["n1"].group
 	request := c.requestSnapshot(pr)
-	if !shard.StartSnapshotSend(c.now, request) {
+	if !group.StartSnapshotSend(c.now, request) {
 		c.t.Fatal("the snapshot request is not valid")
 	}
 	return request
@@ -229,35 +229,35 @@ func (c *cluster) startSnapshot(pr *progress) SnapshotRequest {
 
 // requestSnapshot makes n1 request a snapshot for a learner.
 func (c *cluster) requestSnapshot(pr *progress) SnapshotRequest {
-	r := c.nodes["n1"].shard.replicas[0]
+	r := c.nodes["n1"].group.replicas[0]
 	r.requestSnapshot(pr)
 	return SnapshotRequest{Partition: 0, To: pr.node, Epoch: r.conf.Epoch, ID: pr.snapshot.id}
 }
 
 // After the loss of a disk there is a request for each partition of a node, and only a few
 // snapshots are sent at a time. If each waiting request kept entries in memory, writes would soon
-// be refused.
+// be rejected.
 func TestQueuedSnapshotRetainsNothing(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterWithoutN3(t)
-	shard := c.nodes["n1"].shard
-	shard.cfg.LogRetention = 1
-	shard.cfg.DegradedLogRetention = 1
-	r := shard.replicas[0]
+	group := c.nodes["n1"].group
+	group.cfg.LogRetention = 1
+	group.cfg.DegradedLogRetention = 1
+	r := group.replicas[0]
 	write := func(what string) {
 		for i := range 20 {
 			tag := fmt.Sprint(what, i)
 			c.do("n1", c.operation(tag, Put, tag, "v"))
 			c.want(tag, Done)
 		}
-		shard.Trim(0, r.applied)
+		group.Trim(0, r.applied)
 	}
 	request := c.requestSnapshot(r.progressOf("n3"))
 	write("waits")
 	if r.log.base.Sequence < r.applied {
 		t.Errorf("got log base %d while the request waits, want %d", r.log.base.Sequence, r.applied)
 	}
-	if !shard.StartSnapshotSend(c.now, request) {
+	if !group.StartSnapshotSend(c.now, request) {
 		t.Fatal("the snapshot request is not valid")
 	}
 	at := r.applied
@@ -274,10 +274,10 @@ func clusterWithStalledLearner(t *testing.T, limit int, writes int) *cluster {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	n1 := c.nodes["n1"]
-	n1.shard.cfg.LogRetention = 1
-	n1.shard.cfg.DegradedLogRetention = 1
+	n1.group.cfg.LogRetention = 1
+	n1.group.cfg.DegradedLogRetention = 1
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
-	n1.shard.SetLearnerLogLimit(c.now, limit)
+	n1.group.SetLearnerLogLimit(c.now, limit)
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n3" && e.Message.Kind == Append }
 	c.write(writes)
 	return c
@@ -286,10 +286,10 @@ func clusterWithStalledLearner(t *testing.T, limit int, writes int) *cluster {
 func (c *cluster) write(writes int) {
 	c.t.Helper()
 	for range writes {
-		tag := fmt.Sprint("write ", len(c.answers))
+		tag := fmt.Sprint("write ", len(c.responses))
 		c.do("n1", c.operation(tag, Put, "k", "value"))
 		c.want(tag, Done)
-		c.nodes["n1"].shard.Trim(0, c.status("n1").Applied)
+		c.nodes["n1"].group.Trim(0, c.status("n1").Applied)
 		c.advance(25 * time.Millisecond)
 	}
 }
@@ -343,13 +343,13 @@ func TestPausedLearnerCancelsSnapshot(t *testing.T) { // K1
 	if len(c.snapshotRequests) == 0 {
 		t.Fatal("got no snapshot request")
 	}
-	shard := c.nodes["n1"].shard
+	group := c.nodes["n1"].group
 	request := c.snapshotRequests[len(c.snapshotRequests)-1]
-	if !shard.StartSnapshotSend(c.now, request) || !shard.IsSnapshotSendActive(request) {
+	if !group.StartSnapshotSend(c.now, request) || !group.IsSnapshotSendActive(request) {
 		t.Fatal("the snapshot request is not valid")
 	}
 	c.write(100)
-	if shard.IsSnapshotSendActive(request) {
+	if group.IsSnapshotSendActive(request) {
 		t.Error("the snapshot is still active after the learner was paused")
 	}
 	found := c.nodes["n1"].pausedLearners()
@@ -363,8 +363,8 @@ func TestLearnerWithoutProgressIsPaused(t *testing.T) { // K1
 	c := clusterWithStalledLearner(t, Unlimited, 3)
 	// The learner gets one message at a time, and more is written meanwhile.
 	n1 := c.nodes["n1"]
-	n1.shard.cfg.MaxInflightBytes = 1
-	n1.shard.cfg.MaxAppendBytes = 1
+	n1.group.cfg.MaxInflightBytes = 1
+	n1.group.cfg.MaxAppendBytes = 1
 	for range 300 {
 		c.write(10)
 		if len(c.held) > 0 {

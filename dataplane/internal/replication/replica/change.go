@@ -10,7 +10,7 @@ import (
 )
 
 // change is a change of the configuration that the primary proposed to the coordinators. The change is
-// in flight from its first proposal until the map shows a higher epoch. No timeout or refusal ends a
+// in flight from its first proposal until the map shows a higher epoch. No timeout or rejection ends a
 // change, because a coordinator may still apply a proposal (C1). changeNotSent is the one exception.
 type change struct {
 	partition.Change
@@ -41,7 +41,7 @@ func (r *replica) maybeProposeChange() {
 		r.resendChange()
 		return
 	}
-	if r.shard.now < r.nextChangeAt {
+	if r.group.now < r.nextChangeAt {
 		return
 	}
 	if accused := r.unresponsive(); len(accused) > 0 {
@@ -105,7 +105,7 @@ func (r *replica) proposeChange(replicas []partition.Replica, primary partition.
 			Partition: r.id, Epoch: r.conf.Epoch, Primary: primary, Replicas: replicas, Promoted: promoted,
 			Proposer: r.self(), Reason: reason,
 		},
-		proposedAt: r.shard.now, retryAt: r.shard.now, addsReplica: addsReplica,
+		proposedAt: r.group.now, retryAt: r.group.now, addsReplica: addsReplica,
 	}
 	r.publish()
 	r.resendChange()
@@ -115,16 +115,16 @@ func (r *replica) proposeChange(replicas []partition.Replica, primary partition.
 // (C1).
 func (r *replica) resendChange() {
 	c := r.change
-	if r.shard.now < c.retryAt {
+	if r.group.now < c.retryAt {
 		return
 	}
-	c.retryAt = r.shard.now.Add(r.shard.cfg.Timings.ChangeRetry)
-	if c.addsReplica && r.shard.now.Sub(c.proposedAt) >= addReplicaTimeout {
+	c.retryAt = r.group.now.Add(r.group.cfg.Timings.ChangeRetry)
+	if c.addsReplica && r.group.now.Sub(c.proposedAt) >= addReplicaTimeout {
 		c.raisesEpochOnly = true
 	}
 	if !c.raisesEpochOnly {
 		c.possiblySent++
-		r.shard.out.Changes = append(r.shard.out.Changes, c.Change)
+		r.group.out.Changes = append(r.group.out.Changes, c.Change)
 		return
 	}
 	out := c.Change
@@ -134,7 +134,7 @@ func (r *replica) resendChange() {
 	if !c.addsReplica {
 		out.Reason = "responds again: " + joinNodes(c.accused)
 	}
-	r.shard.out.Changes = append(r.shard.out.Changes, out)
+	r.group.out.Changes = append(r.group.out.Changes, out)
 }
 
 func joinNodes(nodes []partition.NodeID) string {
@@ -146,18 +146,18 @@ func joinNodes(nodes []partition.NodeID) string {
 }
 
 // unresponsive returns the secondaries that must be removed: each has no connection, or has left an
-// entry or a beacon unanswered for too long (C3).
+// entry or a beacon without a reply for too long (C3).
 func (r *replica) unresponsive() []partition.NodeID {
-	now := r.shard.now
-	t := &r.shard.cfg.Timings
+	now := r.group.now
+	t := &r.group.cfg.Timings
 	var out []partition.NodeID
 	for _, pr := range r.progress {
 		if !pr.inSync {
 			continue
 		}
-		c := r.shard.connections[pr.node]
+		c := r.group.connections[pr.node]
 		disconnected := !c.up && now.Sub(max(c.since, r.tookOverAt)) >= t.ConnectionTimeout
-		ackLate := now.Sub(pr.progressAt) >= r.ackTimeout(pr) && ((r.role == Comparing && !pr.probe.answered) || (r.role != Comparing && pr.match < r.log.last().Sequence))
+		ackLate := now.Sub(pr.progressAt) >= r.ackTimeout(pr) && ((r.role == Comparing && !pr.probe.replied) || (r.role != Comparing && pr.match < r.log.last().Sequence))
 		beaconLate := now.Sub(pr.lease.repliedAt) >= t.SecondaryTimeout
 		if disconnected || ackLate || beaconLate {
 			out = append(out, pr.node)
@@ -166,21 +166,21 @@ func (r *replica) unresponsive() []partition.NodeID {
 	return out
 }
 
-// ackTimeout returns how long a secondary may leave entries unanswered. The time is three times as long
+// ackTimeout returns how long a secondary may leave entries without a reply. The time is three times as long
 // if an entry has a large value, which may wait behind large values of other partitions. With 16
 // connections that wrote 8 MiB each, healthy secondaries took up to 1.5 s. Beacons still detect a
 // failed node after SecondaryTimeout.
 func (r *replica) ackTimeout(pr *progress) time.Duration {
 	if pr.resumePoint() < pr.lastLarge {
-		return 3 * r.shard.cfg.Timings.SecondaryTimeout
+		return 3 * r.group.cfg.Timings.SecondaryTimeout
 	}
-	return r.shard.cfg.Timings.SecondaryTimeout
+	return r.group.cfg.Timings.SecondaryTimeout
 }
 
 // removeReplica proposes to remove a replica that responds, once no grant is out. Then no commit
 // has to wait for a grant (C3).
 func (r *replica) removeReplica(node partition.NodeID, reason string) {
-	if r.shard.now < max(r.grants.to(node).until, r.unknownGrantsUntil) {
+	if r.group.now < max(r.grants.to(node).until, r.unknownGrantsUntil) {
 		return
 	}
 	kept := slices.DeleteFunc(slices.Clone(r.conf.Replicas), func(c partition.Replica) bool { return c.Node == node })
@@ -190,9 +190,9 @@ func (r *replica) removeReplica(node partition.NodeID, reason string) {
 // ChangeNotSent reports that one proposal of Output.Changes was never sent to a coordinator, and
 // will not be. The driver calls ChangeNotSent at most once for each proposal, and never for a proposal that a
 // coordinator may have received.
-func (s *Shard) ChangeNotSent(now Time, notSent partition.Change) {
-	s.advanceClock(now)
-	if r := s.replicas[notSent.Partition]; r != nil {
+func (g *ExecutorGroup) ChangeNotSent(now Time, notSent partition.Change) {
+	g.advanceClock(now)
+	if r := g.replicas[notSent.Partition]; r != nil {
 		r.changeNotSent(&notSent)
 	}
 }
@@ -210,7 +210,7 @@ func (r *replica) changeNotSent(notSent *partition.Change) {
 		return
 	}
 	r.change = nil
-	r.nextChangeAt = r.shard.now.Add(r.shard.cfg.Timings.ChangeRetry)
+	r.nextChangeAt = r.group.now.Add(r.group.cfg.Timings.ChangeRetry)
 	r.blockCommits() // a learner that was to be added may still hold a grant from its time in sync
 	r.publish()
 	r.resumeCommits()
@@ -237,7 +237,7 @@ func (r *replica) reconsiderRemoval() {
 	}
 }
 
-// resumeCommits commits and answers whatever waited for the previous set of replicas.
+// resumeCommits commits and responds to whatever waited for the previous set of replicas.
 func (r *replica) resumeCommits() {
 	r.maybeCommit()
 	r.retryLeaseWaiters()
@@ -264,7 +264,7 @@ func (r *replica) applyMove(m *partition.Map) {
 		r.queueSend() // the throttle may no longer apply to a learner
 	}
 	if r.move.successor != last.successor || r.move.outgoing != last.outgoing {
-		r.shard.beacons.due = true
+		r.group.beacons.due = true
 	}
 }
 
@@ -285,17 +285,17 @@ func (r *replica) targetsOfMove(m *partition.Map) (t moveTargets) {
 
 // handOver proposes another primary if these conditions hold:
 //
-//   - All read grants have ended, so the successor waits for no grant (L4).
-//   - The successor is in sync, has everything committed, and has answered in this epoch. A successor
+//   - All read grants have expired or were returned, so the successor waits for no grant (L4).
+//   - The successor is in sync, has everything committed, and has replied in this epoch. A successor
 //     that missed epochs may not know their grants, and would then block commits (L6).
 //   - The successor may take partitions over. A node that started recently may not (L5).
 func (r *replica) handOver(successor partition.NodeID, reason string) {
 	pr := r.progressOf(successor)
-	reply := r.shard.beacons.lastReplies[successor]
-	if reply.from != r.shard.peers[successor] || reply.starting {
+	reply := r.group.beacons.lastReplies[successor]
+	if reply.from != r.group.peers[successor] || reply.starting {
 		return
 	}
-	if pr == nil || !pr.inSync || !pr.knowsEpoch || pr.state != stateReplicate || pr.match < r.committed || r.shard.now < max(r.lastGrantEnd(), r.unknownGrantsUntil) {
+	if pr == nil || !pr.inSync || !pr.knowsEpoch || pr.state != stateReplicate || pr.match < r.committed || r.group.now < max(r.lastGrantExpiry(), r.unknownGrantsUntil) {
 		return
 	}
 	r.proposeChange(r.conf.Replicas, successor, reason, false)

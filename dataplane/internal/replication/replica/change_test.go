@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-func TestChangeIsRepeatedUntilEpochRises(t *testing.T) { // C1
+func TestChangeIsResentUntilEpochRises(t *testing.T) { // C1
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
@@ -26,7 +26,7 @@ func TestChangeIsRepeatedUntilEpochRises(t *testing.T) { // C1
 		}
 	}
 	c.do("n1", c.operation("put", Put, "k", "v"))
-	c.wantNoAnswer("put") // n3 is in the old set, so it is still needed (C2)
+	c.wantNoResponse("put") // n3 is in the old set, so it is still needed (C2)
 	c.acceptChanges = true
 	c.advance(time.Second)
 	c.want("put", Done)
@@ -44,7 +44,7 @@ func TestAddingReplicaNeedsOldAndNewSet(t *testing.T) { // C2, L7
 	}
 	c.nodes["n3"].stalled = true
 	c.do("n1", c.operation("put", Put, "k", "v"))
-	c.wantNoAnswer("put")
+	c.wantNoResponse("put")
 	c.nodes["n3"].stalled = false
 	c.settle()
 	c.want("put", Done)
@@ -95,7 +95,7 @@ func TestNoTimeoutEndsAChange(t *testing.T) { // C1
 	c.acceptChanges = false
 	c.kill("n3")
 	c.advance(2 * time.Second)
-	r := c.nodes["n1"].shard.replicas[0]
+	r := c.nodes["n1"].group.replicas[0]
 	first := r.change
 	if first == nil {
 		t.Fatal("got no proposal after n3 failed")
@@ -108,7 +108,7 @@ func TestNoTimeoutEndsAChange(t *testing.T) { // C1
 
 func TestUnresponsiveSecondaryIsRemoved(t *testing.T) { // C3
 	t.Parallel()
-	for name, harm := range map[string]func(*cluster){
+	for name, inject := range map[string]func(*cluster){
 		"connection": func(c *cluster) { c.kill("n3") },
 		"entry":      func(c *cluster) { c.nodes["n3"].stalled = true },
 		"beacon": func(c *cluster) {
@@ -121,7 +121,7 @@ func TestUnresponsiveSecondaryIsRemoved(t *testing.T) { // C3
 			t.Parallel()
 			c := newCluster(t, 3)
 			c.waitUntilServing("n1")
-			harm(c)
+			inject(c)
 			c.do("n1", c.operation("put", Put, "k", "v"))
 			c.advance(400 * time.Millisecond)
 			if len(c.proposed) > 0 {
@@ -173,7 +173,7 @@ func TestLargeEntryHasLongerTimeout(t *testing.T) {
 }
 
 // The primary sends nothing in an epoch before that epoch is on its disk. So no replica can have
-// answered.
+// replied.
 func TestStalledDiskRemovesNoReplica(t *testing.T) { // C3
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -254,7 +254,7 @@ func TestChangeThatWasNotSentIsWithdrawn(t *testing.T) { // C1
 	c.want("put", Done)
 	c.dropChanges = false
 	c.advance(time.Second)
-	if c.nodes["n1"].shard.replicas[0].change != nil {
+	if c.nodes["n1"].group.replicas[0].change != nil {
 		t.Error("the addition of a failed learner is in flight")
 	}
 }
@@ -268,21 +268,21 @@ func TestChangeThatMayBeSentStaysInFlight(t *testing.T) { // C1
 	c.advance(400 * time.Millisecond)
 	c.nodes["n3"].stalled = true
 	c.do("n1", c.operation("put", Put, "k", "v"))
-	c.wantNoAnswer("put")
+	c.wantNoResponse("put")
 	c.nodes["n3"].stalled = false
 	c.settle()
 	c.want("put", Done)
 }
 
 // A learner has a read grant from when it was in sync. While its addition is in flight, commits
-// need its acknowledgement. When the change is withdrawn, they wait for the end of the grant again.
+// need its acknowledgement. When the change is withdrawn, they wait for the expiry of the grant again.
 func TestGrantBindsAfterChangeIsWithdrawn(t *testing.T) { // C1, C3
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.acceptChanges = false
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
-	r := c.nodes["n1"].shard.replicas[0]
+	r := c.nodes["n1"].group.replicas[0]
 	r.proposeChange(slices.Clone(c.m.Partitions[0].Replicas), "n1", "adds n3", true)
 	r.change.Replicas = append(r.change.Replicas, c.m.Partitions[0].Learners...)
 	r.grants = issuedGrants{{node: "n3", epoch: 1, holder: c.nodes["n3"].self.Incarnation, until: c.now.Add(time.Second)}}
@@ -290,8 +290,8 @@ func TestGrantBindsAfterChangeIsWithdrawn(t *testing.T) { // C1, C3
 	if r.commitsBlockedUntil != 0 {
 		t.Fatal("commits are blocked by the grant of a replica whose acknowledgement they need")
 	}
-	c.nodes["n1"].shard.ChangeNotSent(c.now, r.change.Change)
+	c.nodes["n1"].group.ChangeNotSent(c.now, r.change.Change)
 	if r.change != nil || r.commitsBlockedUntil == 0 {
-		t.Errorf("got change %v, commits blocked until %v; want none, and the end of n3's grant", r.change, r.commitsBlockedUntil)
+		t.Errorf("got change %v, commits blocked until %v; want none, and the expiry of n3's grant", r.change, r.commitsBlockedUntil)
 	}
 }

@@ -13,7 +13,7 @@ type WaitCause uint8
 const (
 	// NoWait means that nothing prevents a commit.
 	NoWait WaitCause = iota
-	// WaitTakeover means that a new primary waits for promises to end, or compares logs (L4, T1).
+	// WaitTakeover means that a new primary waits for promises to expire, or compares logs (L4, T1).
 	WaitTakeover
 	// WaitGrants means that a process may hold a read grant, although commits do not need its
 	// acknowledgement (C3, L6).
@@ -34,7 +34,7 @@ const (
 )
 
 var waitCauseNames = [...]string{
-	NoWait: "nothing", WaitTakeover: "the takeover", WaitGrants: "the end of read grants", WaitMinInSync: "more in-sync replicas",
+	NoWait: "nothing", WaitTakeover: "the takeover", WaitGrants: "the expiry of read grants", WaitMinInSync: "more in-sync replicas",
 	WaitEpoch: "the epoch on disk", WaitOwnDisk: "the primary's disk", WaitReplica: "a replica", WaitLearner: "a learner",
 	WaitHold: "the end of a hold",
 }
@@ -48,13 +48,13 @@ type CommitWait struct {
 	Node  partition.NodeID // WaitReplica, WaitLearner: the node that is furthest behind
 }
 
-// commitLimit is the commit rule (W3), and answers why a write does not commit. It returns the last entry
+// commitLimit is the commit rule (W3), and explains why a write does not commit. It returns the last entry
 // that the primary may commit now, and what later entries wait for. It changes nothing.
 func (r *replica) commitLimit() (uint64, CommitWait) {
 	switch {
 	case r.role < Committing:
 		return r.committed, CommitWait{Cause: WaitTakeover}
-	case r.shard.now < r.commitsBlockedUntil: // this case precedes the others, so that unblockCommits is armed
+	case r.group.now < r.commitsBlockedUntil: // this case precedes the others, so that unblockCommits is armed
 		return r.committed, CommitWait{Cause: WaitGrants}
 	case r.isBelowMinInSync():
 		return r.committed, CommitWait{Cause: WaitMinInSync}
@@ -85,7 +85,7 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 	return upTo, wait
 }
 
-// maybeCommit commits and applies the entries that commitLimit allows, and answers their operations.
+// maybeCommit commits and applies the entries that commitLimit allows, and responds to their operations.
 func (r *replica) maybeCommit() {
 	upTo, wait := r.commitLimit()
 	if wait.Cause == WaitGrants {
@@ -101,7 +101,7 @@ func (r *replica) maybeCommit() {
 		r.role = Serving
 		r.publish()
 	}
-	r.answerWaiters(upTo)
+	r.respondToWaiters(upTo)
 	if begins {
 		r.retryQueue()
 	} else {
@@ -203,11 +203,11 @@ func (r *replica) blockCommits() {
 	}
 	r.commitsBlockedUntil = NoTime
 	for _, g := range r.grants {
-		if pr := r.progressOf(g.node); pr == nil || !r.mustWaitFor(pr) || g.holder != r.shard.peers[g.node].Incarnation {
+		if pr := r.progressOf(g.node); pr == nil || !r.mustWaitFor(pr) || g.holder != r.group.peers[g.node].Incarnation {
 			r.commitsBlockedUntil = max(r.commitsBlockedUntil, g.until)
 		}
 	}
-	if r.unknownGrantsUntil > r.shard.now && !r.waitsForAllNodes() {
+	if r.unknownGrantsUntil > r.group.now && !r.waitsForAllNodes() {
 		r.commitsBlockedUntil = max(r.commitsBlockedUntil, r.unknownGrantsUntil)
 	}
 }
@@ -215,8 +215,8 @@ func (r *replica) blockCommits() {
 // waitsForAllNodes reports whether commits need the acknowledgement of every node in the map. Then
 // no other node can hold a grant.
 func (r *replica) waitsForAllNodes() bool {
-	for i := range r.shard.current.Nodes {
-		id := r.shard.current.Nodes[i].ID
+	for i := range r.group.current.Nodes {
+		id := r.group.current.Nodes[i].ID
 		if pr := r.progressOf(id); id != r.self() && (pr == nil || !r.mustWaitFor(pr)) {
 			return false
 		}
@@ -224,20 +224,20 @@ func (r *replica) waitsForAllNodes() bool {
 	return true
 }
 
-// unblockCommits commits the waiting entries once the blocking grants have ended.
+// unblockCommits commits the waiting entries once the blocking grants have expired.
 func (r *replica) unblockCommits() {
-	if r.commitBlocked && r.shard.now >= r.commitsBlockedUntil {
+	if r.commitBlocked && r.group.now >= r.commitsBlockedUntil {
 		r.commitBlocked = false
 		r.maybeCommit()
 	}
 }
 
-// waiter is an operation whose answer waits until the log is committed up to sequence.
+// waiter is an operation whose response waits until the log is committed up to sequence.
 type waiter struct {
 	sequence uint64
 	tag      any
 	deadline Time
-	verdict  *Answer // the answer, if nothing was logged (W5); nil: the entry at sequence is the operation's own
+	verdict  *Response // the response, if nothing was logged (W5); nil: the entry at sequence is the operation's own
 }
 
 // addWaiter keeps the waiters sorted by sequence. A new waiter is nearly always the last.
@@ -249,8 +249,8 @@ func (r *replica) addWaiter(w waiter) {
 	r.waiters = slices.Insert(r.waiters, at, w)
 }
 
-// answerWaiters answers the operations that waited for entries up to sequence.
-func (r *replica) answerWaiters(sequence uint64) {
+// respondToWaiters responds to the operations that waited for entries up to sequence.
+func (r *replica) respondToWaiters(sequence uint64) {
 	n := 0
 	for n < len(r.waiters) && r.waiters[n].sequence <= sequence {
 		n++
@@ -259,10 +259,10 @@ func (r *replica) answerWaiters(sequence uint64) {
 	r.waiters = r.waiters[n:]
 	for _, w := range done {
 		if w.verdict != nil {
-			r.answerUnderLease(w)
+			r.respondUnderLease(w)
 			continue
 		}
-		r.answerCommitted(w.tag, r.log.at(w.sequence).Result())
+		r.respondCommitted(w.tag, r.log.at(w.sequence).Result())
 	}
 	clear(done) // the tags are freed, although the array may stay
 	if len(r.waiters) == 0 {
@@ -273,16 +273,16 @@ func (r *replica) answerWaiters(sequence uint64) {
 	}
 }
 
-// answerCommitted answers a write whose entry is committed. The answer counts the other in-sync replicas that
+// respondCommitted responds to a write whose entry is committed. The response counts the other in-sync replicas that
 // have acknowledged the entry to this primary (W6).
-func (r *replica) answerCommitted(tag any, result entry.Result) {
-	a := Answer{Tag: tag, Outcome: Done, Result: result}
+func (r *replica) respondCommitted(tag any, result entry.Result) {
+	a := Response{Tag: tag, Outcome: Done, Result: result}
 	for _, pr := range r.progress {
 		if pr.inSync && pr.match >= result.Sequence {
 			a.Replicas++
 		}
 	}
-	r.answer(a)
+	r.respond(a)
 }
 
 // maxReusedWaiters is the size of the largest array of waiters that a replica keeps for its next writes.

@@ -43,7 +43,7 @@ func TestStatusSaysWhyWriteDoesNotCommit(t *testing.T) { // W3
 		{"n1", func(c *cluster) {
 			holdAppendsTo(c, "n4")
 			c.addLearner("n4")
-			c.nodes["n1"].shard.replicas[0].progressOf("n4").finish.until = c.now.Add(learnerWait)
+			c.nodes["n1"].group.replicas[0].progressOf("n4").finish.until = c.now.Add(learnerWait)
 		}, CommitWait{Cause: WaitLearner, Node: "n4"}},
 	} {
 		t.Run(test.want.Cause.String(), func(t *testing.T) {
@@ -56,8 +56,8 @@ func TestStatusSaysWhyWriteDoesNotCommit(t *testing.T) { // W3
 			if got := c.status(test.primary).CommitWait; got != test.want {
 				t.Errorf("got %+v, want %+v", got, test.want)
 			}
-			if _, answered := c.answers["put"]; answered != (test.want.Cause == NoWait) {
-				t.Errorf("the write is answered: %t, although the primary waits for %v", answered, test.want.Cause)
+			if _, responded := c.responses["put"]; responded != (test.want.Cause == NoWait) {
+				t.Errorf("the write has a response: %t, although the primary waits for %v", responded, test.want.Cause)
 			}
 		})
 	}
@@ -82,21 +82,21 @@ func TestStalledWritesAreNotProposedAgain(t *testing.T) {
 	c.waitUntilServing("n1")
 	c.acceptChanges = false
 	c.kill("n3")
-	shard := c.nodes["n1"].shard
-	shard.cfg.MaxInflightBytes = 1
+	group := c.nodes["n1"].group
+	group.cfg.MaxInflightBytes = 1
 	c.do("n1", c.operation("logged", Put, "a", "v"))
-	state := &lookupCounter{State: shard.replicas[0].state}
-	shard.replicas[0].state = state
+	state := &lookupCounter{State: group.replicas[0].state}
+	group.replicas[0].state = state
 	c.do("n1", c.operation("waits", Put, "b", "v"))
 	c.advance(3 * time.Second)
-	c.wantNoAnswer("waits")
+	c.wantNoResponse("waits")
 	if state.lookups != 1 {
 		t.Errorf("a write that waits was proposed %d times in 3 s, want once", state.lookups)
 	}
 	c.acceptChanges = true
 	c.advance(3 * time.Second)
 	c.want("logged", Done)
-	c.want("waits", NotPrimary) // its sender tries again in the new epoch
+	c.want("waits", NotPrimary) // its sender retries in the new epoch
 }
 
 // One entry fits at a time. Each commit evaluates the next write, and not all that wait.
@@ -105,12 +105,12 @@ func TestCommitEvaluatesOnlyWritesThatFit(t *testing.T) {
 	const writes = 200
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
-	shard := c.nodes["n1"].shard
-	shard.cfg.MaxInflightBytes = 1
-	state := &lookupCounter{State: shard.replicas[0].state}
-	shard.replicas[0].state = state
+	group := c.nodes["n1"].group
+	group.cfg.MaxInflightBytes = 1
+	state := &lookupCounter{State: group.replicas[0].state}
+	group.replicas[0].state = state
 	for i := range writes {
-		shard.Propose(c.now, c.operation(fmt.Sprint(i), Put, fmt.Sprint(i), "v"))
+		group.Propose(c.now, c.operation(fmt.Sprint(i), Put, fmt.Sprint(i), "v"))
 	}
 	c.settle()
 	c.want(fmt.Sprint(writes-1), Done)
@@ -119,7 +119,7 @@ func TestCommitEvaluatesOnlyWritesThatFit(t *testing.T) {
 	}
 }
 
-func TestAnswerCountsOtherInSyncReplicas(t *testing.T) { // W6
+func TestResponseCountsOtherInSyncReplicas(t *testing.T) { // W6
 	t.Parallel()
 	for others, inSync := range [][]partition.NodeID{{"n1"}, {"n1", "n2"}, {"n1", "n2", "n3"}} {
 		c := newCluster(t, 3)
@@ -141,7 +141,7 @@ func TestAnswerCountsOtherInSyncReplicas(t *testing.T) { // W6
 	}
 }
 
-func TestRepeatedRequestCountsReplicasThatHaveEntry(t *testing.T) { // W6
+func TestRetriedRequestCountsReplicasThatHaveEntry(t *testing.T) { // W6
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")

@@ -13,9 +13,9 @@ type Timings struct {
 	Lease             time.Duration // L: a lease lasts this long after its beacon was sent
 	Promise           time.Duration // G: a promise lasts this long after it was given
 	BeaconInterval    time.Duration // the time between two beacons
-	SecondaryTimeout  time.Duration // a secondary that leaves an entry or a beacon unanswered for this long is removed (C3)
+	SecondaryTimeout  time.Duration // a secondary that leaves an entry or a beacon without a reply for this long is removed (C3)
 	ConnectionTimeout time.Duration // a secondary without a connection for this long is removed (C3)
-	ResendAfter       time.Duration // messages without an answer for this long are sent again
+	ResendAfter       time.Duration // messages without a reply for this long are resent
 	ChangeRetry       time.Duration // the time between two proposals of the same change
 	ReadmitBackoff    time.Duration // a replica removed twice in a minute is readmitted after this long, doubled each time (K3)
 	HashCheckInterval time.Duration // the time between two comparisons of the replicas' hashes
@@ -33,16 +33,16 @@ func DefaultTimings() Timings {
 	}
 }
 
-// Config configures a Shard. Self and Driver are required.
+// Config configures an ExecutorGroup. Self and Driver are required.
 type Config struct {
 	Self                 Peer
 	Timings              Timings
 	MaxAppendBytes       int // an Append has at most these bytes of entries; default 1 MiB
 	MaxInflightBytes     int // the limit of a partition's uncommitted bytes, and of a peer's unacknowledged bytes; default 8 MiB
-	ExpiryBatch          int // the shard removes at most this many expired values in one tick; default 16
-	LogRetention         int // the shard keeps these bytes of log in memory for replicas that return; default 64 MiB
+	ExpiryBatch          int // the executor group removes at most this many expired values in one tick; default 16
+	LogRetention         int // the executor group keeps these bytes of log in memory for replicas that return; default 64 MiB
 	DegradedLogRetention int // this limit replaces LogRetention while a replica of the partition is missing; default and minimum: LogRetention
-	// Owns reports which partitions belong to this shard; nil: all.
+	// Owns reports which partitions belong to this executor group; nil: all.
 	Owns func(partition.ID) bool
 	// StartedAt is when this incarnation started.
 	StartedAt Time
@@ -53,8 +53,8 @@ type Config struct {
 	Driver Driver
 }
 
-// Driver is the part of a shard's driver that the shard calls during an input. All other work is in the
-// Output. The methods must not block, and must not call the shard.
+// Driver is the part of an executor group's driver that the group calls during an input. All other work is in the
+// Output. The methods must not block, and must not call the group.
 type Driver interface {
 	// Open returns the empty state of a new replica. If the partition has a copy, that copy goes to the quarantine.
 	// The replacement may reach the disk later, but before the records that follow it.
@@ -98,7 +98,7 @@ func (c *Config) setDefaults() {
 }
 
 // State is the applied state of one partition. Storage implements State, and so does the simulator's
-// model of storage. Only the shard's owner calls the methods.
+// model of storage. Only the executor group's owner calls the methods.
 type State interface {
 	// Lookup returns the version of a key's value, or false if there is no value.
 	Lookup(key []byte) (entry.Version, bool, error)
@@ -111,7 +111,7 @@ type State interface {
 	// entry.IdempotencyRetention.
 	IdempotencyResult(id entry.IdempotencyID) (entry.IdempotencyResult, bool, error)
 	// NextExpiry returns a logged time before which no value expires, or entry.Never if no value has a
-	// time to live. Ticks call NextExpiry, so the call must be cheap.
+	// TTL. Ticks call NextExpiry, so the call must be cheap.
 	NextExpiry() entry.LoggedTime
 	// Expired returns up to limit keys whose values may have expired at that time. Repeated calls
 	// go through all such keys, and then start again.
@@ -119,7 +119,7 @@ type State interface {
 	// Apply applies committed entries, in order and without gaps. The entries are readable when Apply
 	// returns.
 	Apply(entries []*entry.Entry)
-	// SetLoggedNow tells the partition's present logged time, for readers outside the shard. At a
+	// SetLoggedNow tells the partition's present logged time, for readers outside the executor group. At a
 	// replica that returns, the time of the last entry may be far in the past.
 	SetLoggedNow(t entry.LoggedTime)
 	// Hash returns the rolling hash of all applied entries. Replicas that applied the same entries

@@ -10,9 +10,9 @@ import "github.com/holdfast-io/holdfast/partition"
 
 // MarkDamaged reports that storage cannot read a part of the copy. Checksums protect what is read from the rest, so
 // the copy keeps its role until the coordinators remove it.
-func (s *Shard) MarkDamaged(now Time, id partition.ID, reason string) {
-	s.advanceClock(now)
-	if r := s.replicas[id]; r != nil && r.state != nil && !r.installingSnapshot {
+func (g *ExecutorGroup) MarkDamaged(now Time, id partition.ID, reason string) {
+	g.advanceClock(now)
+	if r := g.replicas[id]; r != nil && r.state != nil && !r.installingSnapshot {
 		r.markCorrupt(partition.Damaged, reason)
 	}
 }
@@ -29,10 +29,10 @@ func (r *replica) markCorrupt(mark partition.Mark, reason string) {
 	r.report(Finding{Kind: CorruptReplica, Partition: r.id, Sequence: r.applied, Reason: reason})
 	r.grantUntil = NoTime
 	if r.isDiverged() && r.isPrimary() {
-		r.refuseUnlogged()
+		r.rejectUnlogged()
 		r.stepDown()
 		r.role = Waiting
-		r.takeoverStartedAt = r.shard.now
+		r.takeoverStartedAt = r.group.now
 	}
 	r.publish()
 }
@@ -61,7 +61,7 @@ func (r *replica) isObsolete() bool {
 // tryDiscard replaces an obsolete copy by an empty one. It is called for the primary's messages, so the copy stays
 // while no primary could rebuild it.
 func (r *replica) tryDiscard() {
-	if !r.isObsolete() || r.isWriting() || r.shard.frozenUpTo != NotFrozen {
+	if !r.isObsolete() || r.isWriting() || r.group.frozenUpTo != NotFrozen {
 		return
 	}
 	r.forgetCopy()

@@ -67,7 +67,7 @@ func TestReplicaWithDifferentBaseIsCorrupt(t *testing.T) { // T2
 	n2 := c.nodes["n2"]
 	c.configure(func(*partition.Configuration) {})
 	c.settle()
-	r := n2.shard.replicas[0]
+	r := n2.group.replicas[0]
 	r.log.reset(entry.Position{Sequence: r.log.last().Sequence, Epoch: 9}) // as if its file had this epoch
 	c.do("n1", c.operation("more", Put, "k", "w"))
 	c.advance(2 * time.Second)
@@ -83,7 +83,7 @@ func TestDamagedCopyIsReplaced(t *testing.T) { // C9
 	for _, id := range []partition.NodeID{"n1", "n2"} {
 		c := clusterWithGrants(t, 3)
 		damaged := c.nodes[id].state
-		c.nodes[id].shard.MarkDamaged(c.now, 0, "a bad sector")
+		c.nodes[id].group.MarkDamaged(c.now, 0, "a bad sector")
 		c.advance(3 * time.Second)
 		c.put("without coordinators")
 		c.setPrimary("n3", "n3")
@@ -122,21 +122,21 @@ func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
 			}
 			c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n3", Message: Message{Kind: Probe, Epoch: foreign.Epoch, Configuration: foreign}}})
 			snapshot := SnapshotMeta{Lineage: 7, Epoch: foreign.Epoch, Applied: entry.Position{Sequence: 100, Epoch: foreign.Epoch}}
-			if test.installs && !n3.shard.StartSnapshotInstall(snapshot) {
-				t.Fatal("n3 refuses the foreign snapshot")
+			if test.installs && !n3.group.StartSnapshotInstall(snapshot) {
+				t.Fatal("n3 rejects the foreign snapshot")
 			}
 			if test.staysInSync {
 				c.setPrimary("n1", "n1", "n2", "n3")
 			}
 			c.setPrimary("n1", "n1", "n2")
 			if test.installs {
-				n3.shard.FinishSnapshotInstall(c.now, snapshot, newTestState())
+				n3.group.FinishSnapshotInstall(c.now, snapshot, newTestState())
 			}
 			c.settle()
 			if f := n3.findings; len(f) != 1 || f[0].Kind != CorruptReplica {
 				t.Errorf("got findings %+v, want CorruptReplica", f)
 			}
-			if got := n3.shard.replicas[0].conf; !got.Equal(&c.m.Partitions[0]) {
+			if got := n3.group.replicas[0].conf; !got.Equal(&c.m.Partitions[0]) {
 				t.Errorf("got configuration %+v, want that of the map", got)
 			}
 			c.setPrimary("n1", "n1", "n2") // the coordinators have got the mark
@@ -161,7 +161,7 @@ func TestForeignPrimaryReleasesNoPromiseToOthers(t *testing.T) { // L4
 	foreign.Primary = "n3"
 	c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n3", Message: Message{Kind: Probe, Epoch: foreign.Epoch, Configuration: foreign}}})
 	c.advance(3 * time.Second)
-	if !n3.shard.replicas[0].isPrimary() {
+	if !n3.group.replicas[0].isPrimary() {
 		t.Fatal("n3 has not taken over")
 	}
 	c.setPrimary("n2", "n1", "n2")
@@ -181,8 +181,8 @@ func TestDamagedPrimaryKeepsOutgoingReplica(t *testing.T) {
 	c.setMinInSync(1)
 	c.move(partition.Move{Primary: "n2"})
 	c.advance(100 * time.Millisecond)
-	c.nodes["n2"].shard.MarkDamaged(c.now, 0, "a bad sector")
-	c.nodes["n3"].shard.MarkDamaged(c.now, 0, "a bad sector")
+	c.nodes["n2"].group.MarkDamaged(c.now, 0, "a bad sector")
+	c.nodes["n3"].group.MarkDamaged(c.now, 0, "a bad sector")
 	c.move(partition.Move{From: "n1"})
 	c.advance(3 * time.Second)
 	if conf := c.m.Partitions[0]; conf.Primary != "n2" || !conf.InSync("n1") {
@@ -190,7 +190,7 @@ func TestDamagedPrimaryKeepsOutgoingReplica(t *testing.T) {
 	}
 }
 
-// The coordinators are away when a hash differs, and the replica restarts.
+// The coordinators are down when a hash differs, and the replica restarts.
 func TestCopyThatDiffersServesNothingAfterRestart(t *testing.T) {
 	t.Parallel()
 	c := clusterWithGrants(t, 3)

@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// readExpired answers a read of a key whose applied value has expired. The answer comes from an
+// readExpired serves a read of a key whose applied value has expired. The response comes from an
 // uncommitted entry, and so waits until that entry commits (W5): a newer entry of the key, or the
 // deletion of the expired value.
 func (r *replica) readExpired(op Operation) {
@@ -19,7 +19,7 @@ func (r *replica) readExpired(op Operation) {
 		}
 		e = r.deleteExpired(op.Key)
 	}
-	a := Answer{Tag: op.Tag, Outcome: NotFound}
+	a := Response{Tag: op.Tag, Outcome: NotFound}
 	if e.Kind == entry.Put {
 		a.Outcome = Found
 		a.Value = e.Value
@@ -27,7 +27,7 @@ func (r *replica) readExpired(op Operation) {
 		a.Format = e.Format
 		a.ExpiresIn = e.Version().TimeLeft(r.loggedNow())
 	}
-	r.answerUnlogged(&op, e.Sequence, a)
+	r.respondUnlogged(&op, e.Sequence, a)
 }
 
 // deleteExpired logs the deletion of an expired value. The primary reports the value as gone only
@@ -41,14 +41,14 @@ func (r *replica) deleteExpired(key []byte) *entry.Entry {
 
 // sweepExpired deletes expired values of the partitions that this node serves: at most ExpiryBatch
 // in each tick, so that many expired values do not delay requests.
-func (s *Shard) sweepExpired(due []*replica) {
-	remaining := s.cfg.ExpiryBatch
+func (g *ExecutorGroup) sweepExpired(due []*replica) {
+	remaining := g.cfg.ExpiryBatch
 	for i := range due {
 		if remaining <= 0 {
-			s.nextSweep += i // the next tick starts here
+			g.nextSweep += i // the next tick starts here
 			return
 		}
-		remaining -= due[(s.nextSweep+i)%len(due)].sweepExpired(remaining)
+		remaining -= due[(g.nextSweep+i)%len(due)].sweepExpired(remaining)
 	}
 }
 
@@ -77,11 +77,11 @@ func (r *replica) sweepExpired(limit int) int {
 	if next == entry.Never {
 		return 0
 	}
-	if r.log.bytes(r.committed, r.log.last().Sequence) > r.shard.cfg.MaxInflightBytes/4 {
+	if r.log.bytes(r.committed, r.log.last().Sequence) > r.group.cfg.MaxInflightBytes/4 {
 		return 0
 	}
 	if next > r.loggedNow() {
-		if r.shard.now.Sub(r.clock.at) >= timeEntryInterval {
+		if r.group.now.Sub(r.clock.at) >= timeEntryInterval {
 			r.appendOwnEntry(&entry.Entry{Kind: entry.Noop})
 		}
 		return 0

@@ -13,7 +13,7 @@ func clusterWithShortTTL(t *testing.T) *cluster {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	for _, n := range c.nodes {
-		n.shard.cfg.ExpiryBatch = 0
+		n.group.cfg.ExpiryBatch = 0
 	}
 	put := c.operation("put", Put, "k", "v")
 	put.TTL = 100 * time.Millisecond
@@ -30,8 +30,8 @@ func TestExpiryIsCommittedBeforeItIsVisible(t *testing.T) {
 	c.advance(100 * time.Millisecond)
 	c.nodes["n2"].stalled = true
 	c.do("n1", c.operation("after", Get, "k", ""))
-	c.wantNoAnswer("after")
-	gone := c.nodes["n1"].shard.replicas[0].log.at(3)
+	c.wantNoResponse("after")
+	gone := c.nodes["n1"].group.replicas[0].log.at(3)
 	if gone == nil || gone.Kind != entry.Delete || !gone.Existed {
 		t.Fatalf("got entry 3 %+v, want the delete of an existing value", gone)
 	}
@@ -79,7 +79,7 @@ func TestPutWithoutTTLClearsTTL(t *testing.T) {
 	c := clusterWithShortTTL(t)
 	c.do("n1", c.operation("again", Put, "k", "w"))
 	for _, n := range c.nodes {
-		n.shard.cfg.ExpiryBatch = 1
+		n.group.cfg.ExpiryBatch = 1
 	}
 	c.advance(time.Second)
 	c.do("n1", c.operation("get", Get, "k", ""))
@@ -97,7 +97,7 @@ func TestTouchKeepsValue(t *testing.T) {
 	touch := c.operation("touch", Touch, "k", "")
 	touch.TTL = time.Minute
 	c.do("n1", touch)
-	c.wantNoAnswer("touch")
+	c.wantNoResponse("touch")
 	c.nodes["n2"].stalled = false
 	c.settle()
 	if a := c.want("touch", Done); a.Result != (entry.Result{Sequence: 4, Existed: true}) {
@@ -109,7 +109,7 @@ func TestTouchKeepsValue(t *testing.T) {
 	if string(a.Value) != "w" || a.Format != "text/plain" || a.ExpiresIn < 58*time.Second || a.ExpiresIn > 59*time.Second {
 		t.Errorf("got %q of format %q, which expires in %v; want \"w\" of format text/plain, and 59 s", a.Value, a.Format, a.ExpiresIn)
 	}
-	if e := c.nodes["n1"].shard.replicas[0].log.at(4); e == nil || !e.Refreshed {
+	if e := c.nodes["n1"].group.replicas[0].log.at(4); e == nil || !e.Refreshed {
 		t.Errorf("got entry 4 %+v, want one that only changes the expiry", e)
 	}
 	c.do("n1", c.operation("without ttl", Touch, "k", ""))
@@ -120,18 +120,18 @@ func TestTouchKeepsValue(t *testing.T) {
 	}
 }
 
-// A touch of an absent key logs nothing. Its answer waits for the entries that it relies on (W5).
+// A touch of an absent key logs nothing. Its response waits for the entries that it relies on (W5).
 func TestTouchOfAbsentKey(t *testing.T) {
 	t.Parallel()
 	c := clusterWithShortTTL(t)
 	c.do("n1", c.operation("none", Touch, "other", ""))
 	if a := c.want("none", NotFound); !a.Leased {
-		t.Errorf("got %+v, want a leased answer", a)
+		t.Errorf("got %+v, want a leased response", a)
 	}
 	c.nodes["n2"].stalled = true
 	c.do("n1", c.operation("delete", Delete, "k", ""))
 	c.do("n1", c.operation("touch", Touch, "k", ""))
-	c.wantNoAnswer("touch")
+	c.wantNoResponse("touch")
 	c.nodes["n2"].stalled = false
 	c.settle()
 	c.want("touch", NotFound)
@@ -150,7 +150,7 @@ func TestExpiredValuesAreSweptInBatches(t *testing.T) {
 	}
 	c.advance(100 * time.Millisecond)
 	for _, n := range c.nodes {
-		n.shard.cfg.ExpiryBatch = 3
+		n.group.cfg.ExpiryBatch = 3
 	}
 	before := c.status("n1").Last
 	c.advance(25 * time.Millisecond)
@@ -202,7 +202,7 @@ func TestPutKeepsExpiry(t *testing.T) {
 		op := c.operation(tag, Put, "k", "w")
 		op.KeepTTL = true
 		c.do("n1", op)
-		return c.nodes["n1"].shard.replicas[0].uncommitted["k"].Expires
+		return c.nodes["n1"].group.replicas[0].uncommitted["k"].Expires
 	}
 	c.advance(100 * time.Millisecond)
 	c.nodes["n2"].stalled = true
@@ -212,8 +212,8 @@ func TestPutKeepsExpiry(t *testing.T) {
 	touch := c.operation("touch", Touch, "k", "")
 	touch.TTL = time.Minute
 	c.do("n1", touch)
-	c.wantNoAnswer("touch")
-	want := c.nodes["n1"].shard.replicas[0].uncommitted["k"].Expires
+	c.wantNoResponse("touch")
+	want := c.nodes["n1"].group.replicas[0].uncommitted["k"].Expires
 	c.advance(10 * time.Millisecond)
 	if got := keep("after the touch"); got != want || want == entry.Never {
 		t.Errorf("after an uncommitted touch: got expiry %d, want %d", got, want)

@@ -18,7 +18,7 @@ func (r *replica) isFollowing(from Peer) bool {
 // isSilent reports whether the primary must not count on this replica: its copy is diverged or obsolete (C9), or it
 // is a learner on a node that shuts down.
 func (r *replica) isSilent() bool {
-	return r.isDiverged() || r.isObsolete() || (r.role == Learner && r.shard.shuttingDown)
+	return r.isDiverged() || r.isObsolete() || (r.role == Learner && r.group.shuttingDown)
 }
 
 // onProbe reports the end of this log to the primary (T1, K1).
@@ -45,7 +45,7 @@ func (r *replica) onFetch(from Peer, m *Message) {
 			reply.Previous, _ = r.log.position(max(seq, 1) - 1)
 		}
 	} else {
-		reply.Entries = r.log.after(m.Previous.Sequence, r.shard.cfg.MaxAppendBytes)
+		reply.Entries = r.log.after(m.Previous.Sequence, r.group.cfg.MaxAppendBytes)
 		reply.Large = slices.ContainsFunc(reply.Entries, hasLargeValue)
 	}
 	r.send(from.Node, reply)
@@ -76,7 +76,7 @@ func (r *replica) onAppend(from Peer, m *Message) {
 	r.maybeVerify()
 	r.applyCommitted()
 	if len(m.Entries) == 0 && r.state != nil { // only a commit update has the time; no entry may follow a snapshot
-		r.clock.observeUpdate(m.Logged, r.shard.now)
+		r.clock.observeUpdate(m.Logged, r.group.now)
 		r.state.SetLoggedNow(r.loggedNow())
 	}
 	switch {
@@ -89,7 +89,7 @@ func (r *replica) onAppend(from Peer, m *Message) {
 	}
 }
 
-// rejectAppend answers entries whose previous entry is not in this log, with a hint where the logs
+// rejectAppend replies to entries whose previous entry is not in this log, with a hint where the logs
 // may match. If this log has a different committed entry there, the copy is corrupt.
 func (r *replica) rejectAppend(from Peer, m *Message) {
 	if here, known := r.log.position(m.Previous.Sequence); known && here.Sequence <= r.committed {
@@ -145,18 +145,18 @@ type ackUrgency uint8
 
 const (
 	ackNone       ackUrgency = iota
-	ackLater                 // the follower acknowledges a commit update before the primary repeats the update (Timings.ResendAfter)
+	ackLater                 // the follower acknowledges a commit update before the primary resends the update (Timings.ResendAfter)
 	ackWhenSynced            // the follower acknowledges entries after their sync, at the latest with the next tick
 	ackNow
 )
 
 // commitAckDelay returns how long a commit update may stay unacknowledged.
-func (r *replica) commitAckDelay() time.Duration { return r.shard.cfg.Timings.ResendAfter / 2 }
+func (r *replica) commitAckDelay() time.Duration { return r.group.cfg.Timings.ResendAfter / 2 }
 
 // scheduleAck schedules an acknowledgement, unless a more urgent one is scheduled.
 func (r *replica) scheduleAck(urgency ackUrgency) {
 	if r.ackDue == ackNone {
-		r.ackDueSince = r.shard.now
+		r.ackDueSince = r.group.now
 	}
 	r.ackDue = max(r.ackDue, urgency)
 	if r.ackDue == ackNow {
@@ -166,7 +166,7 @@ func (r *replica) scheduleAck(urgency ackUrgency) {
 
 // tickAck sends the acknowledgements whose time has come.
 func (r *replica) tickAck() {
-	if r.ackDue == ackWhenSynced || (r.ackDue == ackLater && r.shard.now.Sub(r.ackDueSince) >= r.commitAckDelay()) {
+	if r.ackDue == ackWhenSynced || (r.ackDue == ackLater && r.group.now.Sub(r.ackDueSince) >= r.commitAckDelay()) {
 		r.scheduleAck(ackNow)
 	}
 }

@@ -39,7 +39,7 @@ func TestEntriesAreAcknowledgedOnceAfterSync(t *testing.T) { // W2
 	}
 }
 
-// The acknowledgement shows the primary that the entries arrived, so it does not send them again.
+// The acknowledgement shows the primary that the entries arrived, so it does not resend them.
 func TestStalledDiskSendsOneAck(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -54,7 +54,7 @@ func TestStalledDiskSendsOneAck(t *testing.T) {
 	}
 }
 
-// A commit update is acknowledged late, but before the primary would send it again.
+// A commit update is acknowledged late, but before the primary would resend it.
 func TestCommitUpdateIsAcknowledgedBeforeResend(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -75,7 +75,7 @@ func TestCommitUpdateIsAcknowledgedBeforeResend(t *testing.T) {
 	appends := c.countMessages(Append)
 	c.advance(time.Second)
 	if *appends != 0 {
-		t.Fatalf("the commit update was sent again %d times, want 0", *appends)
+		t.Fatalf("the commit update was resent %d times, want 0", *appends)
 	}
 }
 
@@ -85,7 +85,7 @@ func TestFirstAckAfterProbeIsImmediate(t *testing.T) {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.advance(time.Second)
-	r := c.nodes["n2"].shard.replicas[0]
+	r := c.nodes["n2"].group.replicas[0]
 	from := c.nodes["n1"].self
 	last := r.log.last()
 	beyond := entry.Position{Sequence: last.Sequence + 1, Epoch: last.Epoch}
@@ -93,9 +93,9 @@ func TestFirstAckAfterProbeIsImmediate(t *testing.T) {
 		"probe":  {Kind: Probe, Epoch: r.conf.Epoch},
 		"reject": {Kind: Append, Epoch: r.conf.Epoch, Previous: beyond},
 	} {
-		c.nodes["n2"].shard.Step(c.now, from, message)
-		c.nodes["n2"].shard.Step(c.now, from, &Message{Kind: Append, Epoch: r.conf.Epoch, Previous: last})
-		c.nodes["n2"].shard.TakeOutput(&c.nodes["n2"].out)
+		c.nodes["n2"].group.Step(c.now, from, message)
+		c.nodes["n2"].group.Step(c.now, from, &Message{Kind: Append, Epoch: r.conf.Epoch, Previous: last})
+		c.nodes["n2"].group.TakeOutput(&c.nodes["n2"].out)
 		acks := 0
 		for _, e := range c.nodes["n2"].out.Messages {
 			if e.Message.Kind == Ack {
@@ -109,7 +109,7 @@ func TestFirstAckAfterProbeIsImmediate(t *testing.T) {
 }
 
 // A commit update is lost. Then an older acknowledgement arrives, so the primary waits for no
-// answer any more. Without further writes, it must send the commit update again (simulator seed
+// reply any more. Without further writes, it must resend the commit update (simulator seed
 // 1795787433588960535).
 func TestLostCommitUpdateIsResent(t *testing.T) {
 	t.Parallel()
@@ -134,7 +134,7 @@ func TestLostCommitUpdateIsResent(t *testing.T) {
 	c.held = nil
 	n1 := c.status("n1")
 	n3 := c.nodes["n3"]
-	c.nodes["n1"].shard.Step(c.now, n3.self, &Message{
+	c.nodes["n1"].group.Step(c.now, n3.self, &Message{
 		Kind: Ack, Epoch: n1.Epoch, Last: entry.Position{Sequence: n1.Last, Epoch: n1.Epoch}, Committed: n1.Committed - 1,
 	})
 	c.settle()
@@ -158,7 +158,7 @@ func (c *cluster) forge(from, to partition.NodeID, m Message) {
 
 // If entries have a gap, none of them is written. Once applied, a missing entry could not be
 // noticed.
-func TestEntriesThatAreNotContiguousAreRefused(t *testing.T) { // W2
+func TestEntriesThatAreNotContiguousAreRejected(t *testing.T) { // W2
 	t.Parallel()
 	for _, test := range []struct {
 		name     string

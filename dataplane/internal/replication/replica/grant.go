@@ -14,7 +14,7 @@ type issuedGrant struct {
 	epoch    partition.Epoch       // the epoch of the last grant
 	holder   partition.Incarnation // the process that got the last grant
 	beaconID uint64                // the beacon that carried the last grant
-	until    Time                  // when all grants have ended, on this node's clock
+	until    Time                  // when all grants have expired, on this node's clock
 }
 
 func (g *issuedGrant) isHeldBy(p Peer) bool { return g.node == p.Node && g.holder == p.Incarnation }
@@ -39,14 +39,14 @@ func (l issuedGrants) index(node partition.NodeID) int {
 	return -1
 }
 
-// dropGrants forgets the grants that have ended, and reports whether there were any.
+// dropGrants forgets the grants that are no longer valid, and reports whether there were any.
 func (r *replica) dropGrants(hasEnded func(issuedGrant) bool) bool {
 	before := len(r.grants)
 	r.grants = slices.DeleteFunc(r.grants, hasEnded)
 	return len(r.grants) < before
 }
 
-// A grant counts from the holder's answer to the beacon before, and so must last two beacon intervals,
+// A grant counts from the holder's reply to the beacon before, and so must last two beacon intervals,
 // until the next grant arrives. grantMargin allows for late beacons. A longer grant would delay writes
 // when its holder fails (C3).
 const grantMargin = 100 * time.Millisecond
@@ -57,7 +57,7 @@ func (r *replica) issueGrant(pr *progress, to *recipient, beacon uint64) time.Du
 	if !r.mayGrant(pr, to) {
 		return NoGrant
 	}
-	now := r.shard.now
+	now := r.group.now
 	until, _ := r.lease()
 	for _, l := range r.progress {
 		// A learner that has caught up limits grants too, so that no grant is given without the
@@ -69,8 +69,8 @@ func (r *replica) issueGrant(pr *progress, to *recipient, beacon uint64) time.Du
 	if until <= now {
 		return NoGrant
 	}
-	length := min(until.Sub(now), 2*r.shard.cfg.Timings.BeaconInterval+grantMargin)
-	outstandingUntil := now.Add(r.shard.promiseDuration(length))
+	length := min(until.Sub(now), 2*r.group.cfg.Timings.BeaconInterval+grantMargin)
+	outstandingUntil := now.Add(r.group.promiseDuration(length))
 	for _, l := range r.progress {
 		if !r.mustWaitFor(l) && l.lease.until < until {
 			l.lease.unpromisedUntil = max(l.lease.unpromisedUntil, outstandingUntil)
@@ -96,11 +96,11 @@ func (r *replica) mayGrant(pr *progress, to *recipient) bool {
 		return false
 	case pr.state != stateReplicate, pr.match < max(r.noopSequence, r.committed), pr.incarnation != to.incarnation:
 		return false // the keys of entries that the replica lacks would look clean (R1)
-	case r.recallingGrants, r.move.successor != noNode, r.move.outgoing == pr.node, r.shard.delays.disk.slow, to.isSlow && r.mayRemoveSlow(pr), r.isMarked():
+	case r.recallingGrants, r.move.successor != noNode, r.move.outgoing == pr.node, r.group.delays.disk.slow, to.isSlow && r.mayRemoveSlow(pr), r.isMarked():
 		return false // the change that is planned would wait for the grant
 	}
-	// The grants of an earlier incarnation, at another address, must end first.
-	if g := r.grants.to(pr.node); g.holder != pr.incarnation && r.shard.now < g.until {
+	// The grants of an earlier incarnation, at another address, must expire first.
+	if g := r.grants.to(pr.node); g.holder != pr.incarnation && r.group.now < g.until {
 		return false
 	}
 	if r.change == nil {
@@ -111,7 +111,7 @@ func (r *replica) mayGrant(pr *progress, to *recipient) bool {
 }
 
 // receiveGrant takes the read grant of a claim. The grant counts from since: when this node sent the
-// answer that the beacon acknowledges, if that time is known. A claim without a grant ends earlier
+// reply that the beacon acknowledges, if that time is known. A claim without a grant ends earlier
 // grants (L6).
 func (r *replica) receiveGrant(from Peer, c *Claim, since Time, known bool) {
 	if r.role != Secondary || r.conf.Primary != from.Node {
@@ -119,29 +119,29 @@ func (r *replica) receiveGrant(from Peer, c *Claim, since Time, known bool) {
 	}
 	r.grantUntil = NoTime
 	if known && c.Grant > 0 && c.Epoch == r.conf.Epoch && !r.isMarked() {
-		r.grantUntil = since.Add(min(c.Grant, r.shard.cfg.Timings.Lease))
+		r.grantUntil = since.Add(min(c.Grant, r.group.cfg.Timings.Lease))
 	}
 	r.publish()
 }
 
-// dropStaleGrants forgets the grants to a process that answers in a higher epoch, because the adoption
-// of that epoch ended the grants. Another incarnation's answer says nothing about these grants.
+// dropStaleGrants forgets the grants to a process that replies in a higher epoch, because the adoption
+// of that epoch ended the grants. Another incarnation's reply says nothing about these grants.
 func (r *replica) dropStaleGrants(from Peer) {
 	if r.dropGrants(func(g issuedGrant) bool { return g.isHeldBy(from) && g.epoch < r.conf.Epoch }) {
 		r.blockCommits()
 	}
 }
 
-// dropEndedGrants forgets the grants to processes that have ended. A node that stays in sync with a new
-// incarnation has restarted at the same address, so its earlier process has ended.
-func (r *replica) dropEndedGrants(old *partition.Configuration) {
+// dropGrantsOfExited forgets the grants to processes that have exited. A node that stays in sync with a new
+// incarnation has restarted at the same address, so its earlier process has exited.
+func (r *replica) dropGrantsOfExited(old *partition.Configuration) {
 	r.dropGrants(func(g issuedGrant) bool {
 		pr := r.progressOf(g.node)
-		return pr != nil && pr.incarnation == g.holder && g.holder != r.shard.peers[g.node].Incarnation && old.InSync(g.node) && r.conf.InSync(g.node)
+		return pr != nil && pr.incarnation == g.holder && g.holder != r.group.peers[g.node].Incarnation && old.InSync(g.node) && r.conf.InSync(g.node)
 	})
 }
 
-// dropReturnedGrant forgets the grants to a process that answered a later claim without a grant:
+// dropReturnedGrant forgets the grants to a process that replied to a later claim without a grant:
 // that claim ended the grants.
 func (r *replica) dropReturnedGrant(from Peer, beaconID uint64) {
 	if r.dropGrants(func(g issuedGrant) bool { return g.isHeldBy(from) && g.beaconID < beaconID }) {
@@ -150,16 +150,16 @@ func (r *replica) dropReturnedGrant(from Peer, beaconID uint64) {
 }
 
 // dropGrantsTo forgets all grants to a process that shuts down, and so accepts no more.
-func (s *Shard) dropGrantsTo(from Peer) {
-	for _, r := range s.sorted {
-		if r.dropGrants(func(g issuedGrant) bool { return g.isHeldBy(from) }) {
+func (g *ExecutorGroup) dropGrantsTo(from Peer) {
+	for _, r := range g.sorted {
+		if r.dropGrants(func(grant issuedGrant) bool { return grant.isHeldBy(from) }) {
 			r.blockCommits()
 		}
 	}
 }
 
-// lastGrantEnd returns when all grants that this node gave have ended.
-func (r *replica) lastGrantEnd() (end Time) {
+// lastGrantExpiry returns when all grants that this node gave have expired.
+func (r *replica) lastGrantExpiry() (end Time) {
 	for _, g := range r.grants {
 		end = max(end, g.until)
 	}
@@ -167,30 +167,30 @@ func (r *replica) lastGrantEnd() (end Time) {
 }
 
 // hasNoUnpromisedGrants reports whether all grants that were given without the learner's promise
-// have ended (L7).
+// have expired (L7).
 func (r *replica) hasNoUnpromisedGrants(pr *progress) bool {
-	return r.shard.now >= pr.lease.unpromisedUntil || r.shard.now >= max(r.lastGrantEnd(), r.unknownGrantsUntil)
+	return r.group.now >= pr.lease.unpromisedUntil || r.group.now >= max(r.lastGrantExpiry(), r.unknownGrantsUntil)
 }
 
 // recallGrants takes all grants back while they prevent the addition of a learner (L7). A recall takes
-// one round, and so is faster than waiting for the end of the grants.
+// one round, and so is faster than waiting for the grants to expire.
 func (r *replica) recallGrants() {
 	needed := r.role == Serving && r.change == nil && slices.ContainsFunc(r.progress, func(pr *progress) bool { return r.isPromotable(pr) && !r.hasNoUnpromisedGrants(pr) })
 	if needed && !r.recallingGrants {
-		r.shard.beacons.due = true
+		r.group.beacons.due = true
 	}
 	r.recallingGrants = needed
 }
 
-// BeginShutdown prepares for the end of this process (L4). Primaries recall their read grants.
-// Secondaries return their grants, and say so in each answer to a beacon. Learners acknowledge no more
+// BeginShutdown prepares for the exit of this process (L4). Primaries recall their read grants.
+// Secondaries return their grants, and say so in each reply to a beacon. Learners acknowledge no more
 // entries, so that no primary adds a learner. Everything else continues until the map has other
 // primaries.
-func (s *Shard) BeginShutdown(now Time) {
-	s.advanceClock(now)
-	s.shuttingDown = true
-	s.beacons.due = true
-	for _, r := range s.sorted {
+func (g *ExecutorGroup) BeginShutdown(now Time) {
+	g.advanceClock(now)
+	g.shuttingDown = true
+	g.beacons.due = true
+	for _, r := range g.sorted {
 		if r.grantUntil != NoTime {
 			r.grantUntil = NoTime
 			r.publish()
@@ -198,19 +198,19 @@ func (s *Shard) BeginShutdown(now Time) {
 	}
 }
 
-// GrantsSettled reports whether no other node has to wait for a read grant when this process ends:
-// all grants that this node gave have ended or were returned, and the primary of each secondary knows
+// GrantsSettled reports whether no other node has to wait for a read grant when this process exits:
+// all grants that this node gave have expired or were returned, and the primary of each secondary knows
 // that this node holds no grant.
-func (s *Shard) GrantsSettled(now Time) bool {
-	s.advanceClock(now)
-	for _, r := range s.sorted {
-		if s.now < r.lastGrantEnd() {
+func (g *ExecutorGroup) GrantsSettled(now Time) bool {
+	g.advanceClock(now)
+	for _, r := range g.sorted {
+		if g.now < r.lastGrantExpiry() {
 			return false
 		}
 		if r.role != Secondary || r.conf.Primary == noNode {
 			continue
 		}
-		if received := s.beacons.received[r.conf.Primary]; received == nil || !received.shutdownKnown {
+		if received := g.beacons.received[r.conf.Primary]; received == nil || !received.shutdownKnown {
 			return false
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A removed secondary with a stalled disk returns its grant with the answer to a beacon. Commits
+// A removed secondary with a stalled disk returns its grant with the reply to a beacon. Commits
 // continue then.
 func TestReturnedGrantDoesNotBlockCommits(t *testing.T) { // C3, L6
 	t.Parallel()
@@ -16,7 +16,7 @@ func TestReturnedGrantDoesNotBlockCommits(t *testing.T) { // C3, L6
 	c.nodes["n3"].stalled = true // so it does not acknowledge anything in the new epoch
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	began := c.now
-	r := c.nodes["n1"].shard.replicas[0]
+	r := c.nodes["n1"].group.replicas[0]
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	back := Time(0)
 	for c.now < began.Add(3*time.Second) {
@@ -24,7 +24,7 @@ func TestReturnedGrantDoesNotBlockCommits(t *testing.T) { // C3, L6
 			back = c.now
 			t.Logf("grant returned after %v, commits blocked for another %v", c.now.Sub(began), r.commitsBlockedUntil.Sub(c.now))
 		}
-		if _, ok := c.answers["put"]; ok {
+		if _, ok := c.responses["put"]; ok {
 			break
 		}
 		c.advance(25 * time.Millisecond)
@@ -34,7 +34,7 @@ func TestReturnedGrantDoesNotBlockCommits(t *testing.T) { // C3, L6
 	}
 }
 
-// The answer to the beacon arrives before the first acknowledgement of the epoch.
+// The reply to the beacon arrives before the first acknowledgement of the epoch.
 func TestGrantMayReturnBeforeFirstAckOfEpoch(t *testing.T) { // C3, L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
@@ -51,38 +51,38 @@ func TestGrantMayReturnBeforeFirstAckOfEpoch(t *testing.T) { // C3, L6
 		c.deliver(d)
 	}
 	c.advance(50 * time.Millisecond)
-	if _, ok := c.answers["put"]; !ok {
-		r := c.nodes["n1"].shard.replicas[0]
-		t.Fatalf("got no answer after %v: commits are blocked for another %v by grants %v", c.now.Sub(began), r.commitsBlockedUntil.Sub(c.now), r.grants)
+	if _, ok := c.responses["put"]; !ok {
+		r := c.nodes["n1"].group.replicas[0]
+		t.Fatalf("got no response after %v: commits are blocked for another %v by grants %v", c.now.Sub(began), r.commitsBlockedUntil.Sub(c.now), r.grants)
 	}
 }
 
-// A beacon arrives twice, the second time after its answer was forgotten. Grants do not count from
-// the second answer.
+// A beacon arrives twice, the second time after its reply was forgotten. Grants do not count from
+// the second reply.
 func TestDuplicateOfForgottenBeaconExtendsNoGrant(t *testing.T) { // L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
 	n1 := c.nodes["n1"]
 	n2 := c.nodes["n2"]
-	id := n1.shard.beacons.lastID
+	id := n1.group.beacons.lastID
 	conf := c.m.Partitions[0]
 	beacon := func(id, lastReply uint64, grant time.Duration) {
-		n2.shard.Step(c.now, n1.self, &Message{Kind: BeaconMessage, Beacon: &Beacon{
+		n2.group.Step(c.now, n1.self, &Message{Kind: BeaconMessage, Beacon: &Beacon{
 			ID: id, Lease: time.Second, LastReply: lastReply, Claims: []Claim{{Epoch: conf.Epoch, Grant: grant}},
 		}})
 	}
 	x := id + 1
-	beacon(x, 0, 0) // answered now
-	// n1 sends y now. It has the answer to x, and a lease for 1 s.
+	beacon(x, 0, 0) // the reply is sent now
+	// n1 sends y now. It has the reply to x, and a lease for 1 s.
 	y := x + 2
 	d := time.Second
-	out := c.now.Add(n1.shard.promiseDuration(d))
+	out := c.now.Add(n1.group.promiseDuration(d))
 	c.now = c.now.Add(2 * time.Second) // the other beacons are late
 	beacon(x+1, 0, 0)                  // x is forgotten
 	beacon(x, 0, 0)                    // duplicate
 	beacon(y, x, d)
 	if c.mayRead("n2") {
-		t.Fatalf("got a grant for another %v, want none: for the primary it ended %v ago", n2.view.GrantUntil().Sub(c.now), c.now.Sub(out))
+		t.Fatalf("got a grant for another %v, want none: for the primary it expired %v ago", n2.view.GrantUntil().Sub(c.now), c.now.Sub(out))
 	}
 }
 
@@ -102,7 +102,7 @@ func clusterWithGrantsAndEntries(t *testing.T) *cluster {
 func TestGrantNeedsAllCommittedEntries(t *testing.T) { // L6, T1
 	t.Parallel()
 	c := clusterWithGrantsAndEntries(t)
-	r := c.nodes["n1"].shard.replicas[0]
+	r := c.nodes["n1"].group.replicas[0]
 	c.kill("n3")
 	n3 := c.nodes["n3"]
 	n3.disk = n3.disk[:len(n3.disk)-10]
@@ -113,7 +113,7 @@ func TestGrantNeedsAllCommittedEntries(t *testing.T) { // L6, T1
 	for range 40 {
 		c.advance(25 * time.Millisecond)
 		pr := r.progressOf("n3")
-		last := n3.shard.replicas[0].log.last().Sequence
+		last := n3.group.replicas[0].log.last().Sequence
 		if c.mayRead("n3") && pr.inSync && last < r.committed && n3.view.DirtyKeys.IsClean([]byte("k19")) {
 			t.Fatalf("n3 may read k19 with a log up to %d, want %d (match %d, no-op entry %d)", last, r.committed, pr.match, r.noopSequence)
 		}
@@ -140,7 +140,7 @@ func TestContinuingPrimarySendsBeaconAtOnce(t *testing.T) { // C6, L1
 }
 
 // An operator makes an eligible replica primary. It adds a replica, and hands over before the
-// grants that it does not know of have ended. Its successor must wait for them too.
+// grants that it does not know of have expired. Its successor must wait for them too.
 func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 	t.Parallel()
 	c := clusterWithGrants(t, 4)
@@ -163,12 +163,12 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 		c.m = &m
 		for _, n := range c.sorted() {
 			if !n.down && !n.withoutMap {
-				n.shard.SetMap(c.now, c.m)
+				n.group.SetMap(c.now, c.m)
 			}
 		}
 	}
 	type ids = []partition.NodeID
-	// n2 is removed and stays eligible. Its promise to n1 ends. n4 is a learner.
+	// n2 is removed and stays eligible. Its promise to n1 expires. n4 is a learner.
 	c.cut[[2]partition.NodeID{"n2", "n1"}] = true
 	c.cut[[2]partition.NodeID{"n1", "n2"}] = true
 	c.cut[[2]partition.NodeID{"n4", "n1"}] = true
@@ -182,7 +182,7 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 	c.isolate("n3")
 	c.m.Partitions[0].MinInSync = 1       // the replicas get the number with the next epoch
 	set("n2", ids{"n2"}, ids{"n3", "n4"}) // the operator's recovery
-	r := c.nodes["n2"].shard.replicas[0]
+	r := c.nodes["n2"].group.replicas[0]
 	for len(c.proposed) == 0 || c.proposed[len(c.proposed)-1].Primary != "n2" {
 		c.advance(25 * time.Millisecond)
 	}
@@ -194,7 +194,7 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 		if c.status("n4").Serving {
 			t.Logf("n4 serves; n3's grant lasts for %v", c.nodes["n3"].view.GrantUntil().Sub(c.now))
 			c.do("n4", c.operation("put", Put, "k", "new"))
-			if _, ok := c.answers["put"]; ok && c.mayRead("n3") && c.nodes["n3"].view.DirtyKeys.IsClean([]byte("k")) {
+			if _, ok := c.responses["put"]; ok && c.mayRead("n3") && c.nodes["n3"].view.DirtyKeys.IsClean([]byte("k")) {
 				t.Fatal("n4 acknowledged a write while n3, which lacks it, may read the key")
 			}
 			return
@@ -223,7 +223,7 @@ func TestSkippedEpochWhileWaitingRenewsUnknownGrants(t *testing.T) { // L6
 		conf.Primary = "n2"
 		conf.Replicas = []partition.Replica{{Node: "n2", Store: 102}}
 	})
-	r := c.nodes["n2"].shard.replicas[0]
+	r := c.nodes["n2"].group.replicas[0]
 	if r.role != Waiting || r.unknownGrantsUntil <= c.now {
 		t.Fatalf("n2 is %v in epoch %d, and unknown grants last for %v; want waiting, and unknown grants", r.role, r.conf.Epoch, r.unknownGrantsUntil.Sub(c.now))
 	}
@@ -238,7 +238,7 @@ func TestMissedEpochsAndUnknownGrants(t *testing.T) { // L6
 			conf.Epoch += missed
 			conf.Primary = "n2"
 		})
-		if got := c.nodes["n2"].shard.replicas[0].unknownGrantsUntil > c.now; got != want {
+		if got := c.nodes["n2"].group.replicas[0].unknownGrantsUntil > c.now; got != want {
 			t.Errorf("%d missed epochs: got unknown grants %t, want %t", missed, got, want)
 		}
 	}
@@ -253,7 +253,7 @@ func TestSolePrimaryThatMissedEpochWaits(t *testing.T) { // L6
 		conf.Primary = "n2"
 		conf.Replicas = conf.Replicas[1:2]
 	})
-	if c.nodes["n2"].shard.replicas[0].unknownGrantsUntil <= c.now {
+	if c.nodes["n2"].group.replicas[0].unknownGrantsUntil <= c.now {
 		t.Error("got no wait, want a wait for unknown grants")
 	}
 }
@@ -262,7 +262,7 @@ func TestSolePrimaryThatMissedEpochWaits(t *testing.T) { // L6
 func TestNoGrantToUncomparedIncarnation(t *testing.T) { // L6, W2
 	t.Parallel()
 	c := clusterWithGrantsAndEntries(t)
-	r := c.nodes["n1"].shard.replicas[0]
+	r := c.nodes["n1"].group.replicas[0]
 	c.kill("n3")
 	// n1 learns the new epoch from n2 only. Between n1 and n3 only beacons arrive.
 	c.nodes["n1"].withoutMap = true
@@ -281,7 +281,7 @@ func TestNoGrantToUncomparedIncarnation(t *testing.T) { // L6, W2
 		c.advance(25 * time.Millisecond)
 		pr := r.progressOf("n3")
 		if c.mayRead("n3") {
-			t.Fatalf("n3 has a grant in epoch %d with a log up to %d, want %d; n1 knows its incarnation %v", r.conf.Epoch, n3.shard.replicas[0].log.last().Sequence, r.committed, pr.incarnation)
+			t.Fatalf("n3 has a grant in epoch %d with a log up to %d, want %d; n1 knows its incarnation %v", r.conf.Epoch, n3.group.replicas[0].log.last().Sequence, r.committed, pr.incarnation)
 		}
 	}
 }
@@ -291,7 +291,7 @@ func TestNoGrantToUncomparedIncarnation(t *testing.T) { // L6, W2
 func TestWaitsForAllNodesNeedsEachNodeInMap(t *testing.T) { // L6
 	t.Parallel()
 	c := clusterWithGrants(t, 4)
-	r := c.nodes["n1"].shard.replicas[0]
+	r := c.nodes["n1"].group.replicas[0]
 	r.progress = append(r.progress, &progress{node: "n5", inSync: true})
 	if r.waitsForAllNodes() {
 		t.Fatal("waitsForAllNodes: got true, want false, because of n4")

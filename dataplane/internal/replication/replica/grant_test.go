@@ -35,16 +35,16 @@ func (c *cluster) isolate(id partition.NodeID) {
 func TestGrantCountsFromAcknowledgedReply(t *testing.T) { // L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
-	answered := c.now // the last answer of n2 that arrives
+	repliedAt := c.now // the last reply of n2 that arrives
 	c.cut[[2]partition.NodeID{"n2", "n1"}] = true
 	c.advance(250 * time.Millisecond)
-	if got := c.nodes["n2"].view.GrantUntil(); got > answered.Add(c.nodes["n2"].shard.cfg.Timings.Lease) {
-		t.Fatalf("got a grant until %v after the last answer, want at most the lease", got.Sub(answered))
+	if got := c.nodes["n2"].view.GrantUntil(); got > repliedAt.Add(c.nodes["n2"].group.cfg.Timings.Lease) {
+		t.Fatalf("got a grant until %v after the last reply, want at most the lease", got.Sub(repliedAt))
 	}
 	c.acceptChanges = false
 	c.advance(time.Second)
 	if c.mayRead("n2") {
-		t.Fatal("n2 may read although none of its answers arrives")
+		t.Fatal("n2 may read although none of its replies arrives")
 	}
 }
 
@@ -53,7 +53,7 @@ func TestFirstBeaconGrantsNothing(t *testing.T) { // L6
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	if c.mayRead("n2") {
-		t.Fatal("the first beacon gave a grant, although it acknowledges no answer")
+		t.Fatal("the first beacon gave a grant, although it acknowledges no reply")
 	}
 }
 
@@ -86,7 +86,7 @@ func TestTruncatedEntriesAreNotDirty(t *testing.T) { // R1, T2
 	c.nodes["n1"].stalled = true
 	c.isolate("n2")
 	c.do("n1", c.operation("put", Put, "k", "v"))
-	r := c.nodes["n3"].shard.replicas[0]
+	r := c.nodes["n3"].group.replicas[0]
 	if r.dirtyKeys.IsClean([]byte("k")) {
 		t.Fatal("the key is clean although its entry is in the log")
 	}
@@ -113,10 +113,10 @@ func TestCommitWaitsForGrantOfRemovedReplica(t *testing.T) { // C3, L6
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	for c.mayRead("n3") {
-		c.wantNoAnswer("put")
+		c.wantNoResponse("put")
 		c.advance(25 * time.Millisecond)
 	}
-	c.wantNoAnswer("put") // n3's clock may be slower
+	c.wantNoResponse("put") // n3's clock may be slower
 	c.advance(1250 * time.Millisecond)
 	c.want("put", Done)
 }
@@ -156,17 +156,17 @@ func TestPrimaryFromOutsideWaitsForUnknownGrants(t *testing.T) { // L6
 	})
 	// As after an operator's recovery: n2 was not in sync in the previous epoch.
 	n2 := c.nodes["n2"]
-	n2.shard.replicas[0].stepDown()
-	n2.shard.replicas[0].startTakeover(nil)
-	for n2.shard.replicas[0].role < Committing {
+	n2.group.replicas[0].stepDown()
+	n2.group.replicas[0].startTakeover(nil)
+	for n2.group.replicas[0].role < Committing {
 		c.advance(25 * time.Millisecond)
 	}
-	began := n2.shard.replicas[0].takeoverStartedAt
+	began := n2.group.replicas[0].takeoverStartedAt
 	for c.status("n2").Role != Serving {
 		c.advance(25 * time.Millisecond)
 	}
-	if c.now < began.Add(n2.shard.cfg.Timings.Promise) {
-		t.Fatalf("n2 commits %v after its takeover began, want at least %v", c.now.Sub(began), n2.shard.cfg.Timings.Promise)
+	if c.now < began.Add(n2.group.cfg.Timings.Promise) {
+		t.Fatalf("n2 commits %v after its takeover began, want at least %v", c.now.Sub(began), n2.group.cfg.Timings.Promise)
 	}
 }
 
@@ -174,9 +174,9 @@ func TestLearnerWaitsForUnpromisedGrants(t *testing.T) { // L7
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
-	c.cut[[2]partition.NodeID{"n3", "n1"}] = true // its promise runs out
+	c.cut[[2]partition.NodeID{"n3", "n1"}] = true // its promise expires
 	c.advance(1500 * time.Millisecond)
-	r := c.nodes["n1"].shard.replicas[0]
+	r := c.nodes["n1"].group.replicas[0]
 	pr := r.progressOf("n3")
 	if pr.lease.unpromisedUntil <= c.now {
 		t.Fatal("unpromisedUntil does not cover the grant that n2 got without n3's promise")
@@ -190,7 +190,7 @@ func TestLearnerWaitsForUnpromisedGrants(t *testing.T) { // L7
 	}
 	pr.lease.unpromisedUntil = c.now
 	if len(r.promotableLearners()) == 0 {
-		t.Fatal("n3 is not promotable although all such grants have ended")
+		t.Fatal("n3 is not promotable although all such grants have expired")
 	}
 }
 
@@ -205,7 +205,7 @@ func TestLateBeaconGrantsNothing(t *testing.T) { // L6
 		c.advance(25 * time.Millisecond)
 	}
 	late = true
-	c.nodes["n1"].shard.BeginShutdown(c.now) // its next beacons recall the grants, long before the late one ends
+	c.nodes["n1"].group.BeginShutdown(c.now) // its next beacons recall the grants, long before the late one expires
 	c.advance(25 * time.Millisecond)
 	for _, d := range c.held {
 		c.deliver(d)
@@ -213,12 +213,12 @@ func TestLateBeaconGrantsNothing(t *testing.T) { // L6
 	if c.mayRead("n2") {
 		t.Fatal("a late beacon renewed a grant that a newer one recalled")
 	}
-	if end := c.nodes["n1"].shard.replicas[0].lastGrantEnd(); end > c.now {
+	if end := c.nodes["n1"].group.replicas[0].lastGrantExpiry(); end > c.now {
 		t.Fatalf("n1 still counts a grant for %v, want none", end.Sub(c.now))
 	}
 }
 
-// A learner that has caught up does not wait for the end of grants. The primary recalls them.
+// A learner that has caught up does not wait for grants to expire. The primary recalls them.
 func TestLearnerIsAddedAfterGrantsAreRecalled(t *testing.T) { // L7
 	t.Parallel()
 	c := newCluster(t, 4)
@@ -253,7 +253,7 @@ func TestWritesResumeSoonAfterSecondaryFails(t *testing.T) { // C3
 	}
 }
 
-func TestGrantEndsWithLease(t *testing.T) { // L6
+func TestGrantExpiresWithLease(t *testing.T) { // L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
 	c.hold = func(from partition.NodeID, e Envelope) bool {
@@ -267,7 +267,7 @@ func TestGrantEndsWithLease(t *testing.T) { // L6
 			t.Fatal("n1 needs no lease from n3")
 		}
 		if grant > lease {
-			t.Fatalf("n2's grant ends %v after its primary's lease, want it to end before", grant.Sub(lease))
+			t.Fatalf("n2's grant expires %v after its primary's lease, want it to expire before", grant.Sub(lease))
 		}
 	}
 }
@@ -276,13 +276,13 @@ func TestGrantEndsWithLease(t *testing.T) { // L6
 func TestPrimaryCountsGrantLongerThanHolder(t *testing.T) { // L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
-	r := c.nodes["n1"].shard.replicas[0]
-	granted := r.issueGrant(r.progressOf("n2"), r.shard.recipient("n2"), 1<<40)
+	r := c.nodes["n1"].group.replicas[0]
+	granted := r.issueGrant(r.progressOf("n2"), r.group.recipient("n2"), 1<<40)
 	if granted == 0 {
 		t.Fatal("issueGrant gave no grant")
 	}
-	out := r.grants.to("n2").until.Sub(r.shard.now)
-	timings := r.shard.cfg.Timings
+	out := r.grants.to("n2").until.Sub(r.group.now)
+	timings := r.group.cfg.Timings
 	if least := time.Duration(float64(granted) * float64(timings.Promise) / float64(timings.Lease)); out < least {
 		t.Fatalf("the primary counts a grant of %v for %v, want at least %v", granted, out, least)
 	}
@@ -299,8 +299,8 @@ func TestGrantDoesNotCountFromArrival(t *testing.T) { // L6
 	}
 	c.acceptChanges = false
 	c.advance(900 * time.Millisecond)
-	c.nodes["n2"].shard.Step(c.now, c.held[0].from, &c.held[0].env.Message)
-	timings := c.nodes["n2"].shard.cfg.Timings
+	c.nodes["n2"].group.Step(c.now, c.held[0].from, &c.held[0].env.Message)
+	timings := c.nodes["n2"].group.cfg.Timings
 	if until := c.nodes["n2"].view.GrantUntil(); until > sent.Add(timings.Lease) {
 		t.Fatalf("a beacon delayed by %v gave a grant for another %v", c.now.Sub(sent), until.Sub(c.now))
 	}
@@ -309,7 +309,7 @@ func TestGrantDoesNotCountFromArrival(t *testing.T) { // L6
 func TestOlderReplyReturnsNoGrant(t *testing.T) { // L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
-	r := c.nodes["n1"].shard.replicas[0]
+	r := c.nodes["n1"].group.replicas[0]
 	was := r.grants.to("n2")
 	if was.until <= c.now {
 		t.Fatal("n2 has no grant")
@@ -317,11 +317,11 @@ func TestOlderReplyReturnsNoGrant(t *testing.T) { // L6
 	r.dropReturnedGrant(c.nodes["n2"].self, was.beaconID-1)
 	r.dropReturnedGrant(c.nodes["n2"].self, was.beaconID)
 	if r.grants.to("n2") != was {
-		t.Fatal("an answer to an older beacon returned the grant")
+		t.Fatal("a reply to an older beacon returned the grant")
 	}
 	r.dropReturnedGrant(c.nodes["n2"].self, was.beaconID+1)
 	if out := r.grants.index("n2") >= 0; out {
-		t.Fatal("the answer to a newer beacon without a grant did not return the grant")
+		t.Fatal("the reply to a newer beacon without a grant did not return the grant")
 	}
 }
 
@@ -329,15 +329,15 @@ func TestShutdownRecallsGrantsInOneRound(t *testing.T) { // L4, L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
 	n1 := c.nodes["n1"]
-	if n1.shard.GrantsSettled(c.now) {
+	if n1.group.GrantsSettled(c.now) {
 		t.Fatal("GrantsSettled is true while other nodes may read")
 	}
-	n1.shard.BeginShutdown(c.now)
+	n1.group.BeginShutdown(c.now)
 	c.settle()
 	if c.mayRead("n2") || c.mayRead("n3") {
 		t.Fatal("n2 or n3 may read after the grants were recalled")
 	}
-	if !n1.shard.GrantsSettled(c.now) {
+	if !n1.group.GrantsSettled(c.now) {
 		t.Fatal("GrantsSettled is false although all grants were returned")
 	}
 	c.do("n1", c.operation("put", Put, "k", "v"))
@@ -354,21 +354,21 @@ func TestShutdownWaitsForUnreturnedGrant(t *testing.T) { // L4, L6
 	c := clusterWithGrants(t, 3)
 	n1 := c.nodes["n1"]
 	c.cut[[2]partition.NodeID{"n3", "n1"}] = true
-	n1.shard.BeginShutdown(c.now)
+	n1.group.BeginShutdown(c.now)
 	c.settle()
-	if n1.shard.GrantsSettled(c.now) {
-		t.Fatal("GrantsSettled is true although n3 has not answered")
+	if n1.group.GrantsSettled(c.now) {
+		t.Fatal("GrantsSettled is true although n3 has not replied")
 	}
-	c.advance(n1.shard.cfg.Timings.Promise)
-	if !n1.shard.GrantsSettled(c.now) {
-		t.Fatal("GrantsSettled is false although n3's grant has ended")
+	c.advance(n1.group.cfg.Timings.Promise)
+	if !n1.group.GrantsSettled(c.now) {
+		t.Fatal("GrantsSettled is false although n3's grant has expired")
 	}
 }
 
 func TestLearnerOnStoppingNodeIsNotAdded(t *testing.T) { // L4, K2
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
-	c.nodes["n3"].shard.BeginShutdown(c.now)
+	c.nodes["n3"].group.BeginShutdown(c.now)
 	c.setPrimary("n1", "n1", "n2")
 	c.advance(3 * time.Second)
 	if c.m.Partitions[0].InSync("n3") {

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A handover waits for no lease, promise or grant to end.
+// A handover waits for no lease, promise or grant to expire.
 func TestHandoverNeedsNoTimeout(t *testing.T) { // L4
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
@@ -92,7 +92,7 @@ func TestSuccessorMustKnowItIsInSync(t *testing.T) { // L4, L6
 }
 
 // The grant of an outgoing secondary is recalled before the removal, so no commit waits for its
-// end.
+// expiry.
 func TestOutgoingSecondaryIsRemovedWithoutPause(t *testing.T) { // C3, L6
 	t.Parallel()
 	c := clusterWithFourReplicas(t)

@@ -43,7 +43,7 @@ func (c *cluster) publish(conf partition.Configuration) {
 	c.m = &m
 	for _, n := range c.sorted() {
 		if !n.down && !n.withoutMap {
-			n.shard.SetMap(c.now, c.m)
+			n.group.SetMap(c.now, c.m)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func (c *cluster) move(v partition.Move) {
 	c.m = &next
 	for _, n := range c.sorted() {
 		if !n.down && !n.withoutMap {
-			n.shard.SetMap(c.now, c.m)
+			n.group.SetMap(c.now, c.m)
 		}
 	}
 	c.settle()
@@ -127,11 +127,11 @@ func (c *cluster) restartAs(id partition.NodeID, edit func(*partition.Configurat
 	}
 	c.m = &m
 	n.start(1250 * time.Millisecond)
-	n.shard.current = nil
+	n.group.current = nil
 	c.configure(edit)
 	for _, o := range c.nodes {
 		if !o.down {
-			o.shard.SetConnected(c.now, id, true)
+			o.group.SetConnected(c.now, id, true)
 		}
 	}
 	c.settle()

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// cluster runs the shards of a few nodes with one partition. Messages arrive at once unless a link
+// cluster runs the executor groups of a few nodes with one partition. Messages arrive at once unless a link
 // is cut or hold returns true. Disks sync at once unless they are stalled. The test changes the map
 // itself, or accepts what primaries propose.
 type cluster struct {
@@ -24,7 +24,7 @@ type cluster struct {
 	dropChanges      bool                                         // the driver reports proposed changes as not sent
 	hold             func(from partition.NodeID, e Envelope) bool // hold moves a message to held; nil: none
 	held             []delivery
-	answers          map[string]Answer
+	responses        map[string]Response
 	proposed         []partition.Change
 	snapshotRequests []SnapshotRequest
 }
@@ -37,7 +37,7 @@ type delivery struct {
 type testNode struct {
 	c          *cluster
 	self       Peer
-	shard      *Shard
+	group      *ExecutorGroup
 	state      *testState
 	view       *View
 	disk       []entry.Record // synced
@@ -55,7 +55,7 @@ func newCluster(t *testing.T, n int) *cluster {
 	t.Helper()
 	c := &cluster{
 		t: t, now: Time(time.Hour), nodes: map[partition.NodeID]*testNode{},
-		cut: map[[2]partition.NodeID]bool{}, answers: map[string]Answer{}, acceptChanges: true,
+		cut: map[[2]partition.NodeID]bool{}, responses: map[string]Response{}, acceptChanges: true,
 	}
 	conf := partition.Configuration{Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n1"}
 	m := &partition.Map{Version: 1, Settings: partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 2}}
@@ -98,13 +98,13 @@ func (n *testNode) Drop(partition.ID) {}
 // Publish implements Driver.
 func (n *testNode) Publish(_ partition.ID, v *View) { n.view = v }
 
-// start starts a new shard from the node's disk.
+// start starts a new executor group from the node's disk.
 func (n *testNode) start(earlierPromise time.Duration) {
 	n.down = false
 	n.pending = nil
 	n.lastRecord = 0
 	n.view = nil
-	n.shard = NewShard(Config{
+	n.group = NewExecutorGroup(Config{
 		Self: n.self, StartedAt: n.c.now, EarlierPromise: earlierPromise,
 		Driver: n,
 	})
@@ -121,12 +121,12 @@ func (n *testNode) start(earlierPromise time.Duration) {
 				cp.Log = append(cp.Log[:min(int(e.Sequence-1), len(cp.Log))], e)
 			}
 		}
-		n.shard.Load(cp)
+		n.group.Load(cp)
 	}
 	for id := range n.c.nodes {
-		n.shard.SetConnected(n.c.now, id, true)
+		n.group.SetConnected(n.c.now, id, true)
 	}
-	n.shard.SetMap(n.c.now, n.c.m)
+	n.group.SetMap(n.c.now, n.c.m)
 }
 
 // settle delivers and syncs everything until nothing is left to do at the present time.
@@ -139,7 +139,7 @@ func (c *cluster) settle() {
 			if n.down {
 				continue
 			}
-			n.shard.TakeOutput(&n.out)
+			n.group.TakeOutput(&n.out)
 			if n.out.LastRecord != 0 {
 				n.pending = append(n.pending, n.out.Records...)
 				n.lastRecord = n.out.LastRecord
@@ -147,12 +147,12 @@ func (c *cluster) settle() {
 			for _, e := range n.out.Messages {
 				wire = append(wire, delivery{n.self, e})
 			}
-			for _, a := range n.out.Answers {
+			for _, a := range n.out.Responses {
 				tag := a.Tag.(string)
-				if prev, twice := c.answers[tag]; twice {
-					c.t.Fatalf("%s: got two answers, %v and %v", tag, prev, a)
+				if prev, twice := c.responses[tag]; twice {
+					c.t.Fatalf("%s: got two responses, %v and %v", tag, prev, a)
 				}
-				c.answers[tag] = a.CheckLease(c.now)
+				c.responses[tag] = a.CheckLease(c.now)
 			}
 			c.proposed = append(c.proposed, n.out.Changes...)
 			n.findings = append(n.findings, n.out.Findings...)
@@ -160,7 +160,7 @@ func (c *cluster) settle() {
 			for _, p := range n.out.Changes {
 				switch {
 				case c.dropChanges:
-					n.shard.ChangeNotSent(c.now, p)
+					n.group.ChangeNotSent(c.now, p)
 				case c.acceptChanges:
 					c.applyChange(p)
 				}
@@ -168,7 +168,7 @@ func (c *cluster) settle() {
 			if len(n.pending) > 0 && !n.stalled {
 				n.disk = append(n.disk, n.pending...)
 				n.pending = nil
-				n.shard.Synced(c.now, 0, n.lastRecord)
+				n.group.Synced(c.now, 0, n.lastRecord)
 				busy = true
 			}
 		}
@@ -193,7 +193,7 @@ func (c *cluster) deliver(d delivery) {
 		return
 	}
 	m := d.env.Message
-	to.shard.Step(c.now, d.from, &m)
+	to.group.Step(c.now, d.from, &m)
 }
 
 // advance moves the clock, with a tick every 25 ms.
@@ -203,8 +203,8 @@ func (c *cluster) advance(d time.Duration) {
 		c.now = c.now.Add(25 * time.Millisecond)
 		for _, n := range c.sorted() {
 			if !n.down {
-				n.shard.Tick(c.now)
-				if err := n.shard.CheckSkipped(c.now); err != nil {
+				n.group.Tick(c.now)
+				if err := n.group.CheckSkipped(c.now); err != nil {
 					c.t.Fatalf("%s: %v", n.self.Node, err)
 				}
 			}
@@ -217,7 +217,7 @@ func (c *cluster) kill(id partition.NodeID) {
 	c.nodes[id].down = true
 	for _, n := range c.nodes {
 		if !n.down {
-			n.shard.SetConnected(c.now, id, false)
+			n.group.SetConnected(c.now, id, false)
 		}
 	}
 }
@@ -231,15 +231,15 @@ func (c *cluster) operation(tag string, a Action, key, value string) Operation {
 
 func (c *cluster) do(at partition.NodeID, op Operation) {
 	c.t.Helper()
-	c.nodes[at].shard.Propose(c.now, op)
+	c.nodes[at].group.Propose(c.now, op)
 	c.settle()
 }
 
-func (c *cluster) want(tag string, o Outcome) Answer {
+func (c *cluster) want(tag string, o Outcome) Response {
 	c.t.Helper()
-	a, ok := c.answers[tag]
+	a, ok := c.responses[tag]
 	if !ok {
-		c.t.Fatalf("%s: got no answer, want outcome %d", tag, o)
+		c.t.Fatalf("%s: got no response, want outcome %d", tag, o)
 	}
 	if a.Outcome != o {
 		c.t.Fatalf("%s: got outcome %d, want %d", tag, a.Outcome, o)
@@ -247,16 +247,16 @@ func (c *cluster) want(tag string, o Outcome) Answer {
 	return a
 }
 
-func (c *cluster) wantNoAnswer(tag string) {
+func (c *cluster) wantNoResponse(tag string) {
 	c.t.Helper()
-	if a, ok := c.answers[tag]; ok {
-		c.t.Fatalf("%s: got outcome %d, want no answer yet", tag, a.Outcome)
+	if a, ok := c.responses[tag]; ok {
+		c.t.Fatalf("%s: got outcome %d, want no response yet", tag, a.Outcome)
 	}
 }
 
 func (c *cluster) status(id partition.NodeID) Status {
 	c.t.Helper()
-	s, ok := c.nodes[id].shard.Status(0)
+	s, ok := c.nodes[id].group.Status(0)
 	if !ok {
 		c.t.Fatalf("%s has no replica with a configuration", id)
 	}

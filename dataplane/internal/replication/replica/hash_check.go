@@ -17,7 +17,7 @@ const hashRecheckDelay = time.Second
 
 // hashCheck is the state of a primary's hash checks. A check compares the rolling hashes of all
 // in-sync replicas at one sequence. The hashes differ only if a replica applied other entries than the
-// rest, because of a hardware fault or a defect.
+// rest, because of a hardware fault or a bug.
 type hashCheck struct {
 	nextAt    Time   // when the next check starts; NoTime before the first check
 	sequence  uint64 // the running check compares the hashes at this entry; noSequence: no check runs
@@ -28,8 +28,8 @@ type hashCheck struct {
 // checkHashes starts a check, or ends the one under way.
 func (r *replica) checkHashes() {
 	c := &r.hashCheck
-	interval := r.shard.cfg.Timings.HashCheckInterval
-	now := r.shard.now
+	interval := r.group.cfg.Timings.HashCheckInterval
+	now := r.group.now
 	// The first check is at once: a finding of the last primary may be lost. After the first check,
 	// the partitions of a node take turns. Each turn wakes up idle nodes, so there are few turns.
 	if c.nextAt == NoTime {
@@ -66,7 +66,7 @@ func (r *replica) nextHashCheck() Time {
 }
 
 // onHashCheck records the request. A replica that has already applied later entries does not
-// answer.
+// reply.
 func (r *replica) onHashCheck(from Peer, m *Message) {
 	if !r.isFollowing(from) || r.role != Secondary || r.state == nil {
 		return
@@ -134,7 +134,7 @@ func (r *replica) compareHashes() {
 	case r.self():
 		r.markCorrupt(partition.Diverged, corruptHashReason(c.sequence))
 	default:
-		r.hashCheck.nextAt = r.shard.now.Add(hashRecheckDelay)
+		r.hashCheck.nextAt = r.group.now.Add(hashRecheckDelay)
 		r.send(finding.CorruptNode, Message{Kind: MarkCorrupt, Last: entry.Position{Sequence: c.sequence, Epoch: r.conf.Epoch}})
 	}
 }

@@ -92,13 +92,13 @@ func TestOnlyThePrimaryMarksAReplicaCorrupt(t *testing.T) {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	n2 := c.nodes["n2"]
-	epoch := n2.shard.replicas[0].conf.Epoch
-	n2.shard.Step(c.now, c.nodes["n3"].self, &Message{Kind: MarkCorrupt, Epoch: epoch})
-	n2.shard.Step(c.now, c.nodes["n1"].self, &Message{Kind: MarkCorrupt, Epoch: epoch - 1})
+	epoch := n2.group.replicas[0].conf.Epoch
+	n2.group.Step(c.now, c.nodes["n3"].self, &Message{Kind: MarkCorrupt, Epoch: epoch})
+	n2.group.Step(c.now, c.nodes["n1"].self, &Message{Kind: MarkCorrupt, Epoch: epoch - 1})
 	if c.nodes["n2"].view.Diverged {
 		t.Fatal("n2's copy is invalid after a message of another sender or epoch")
 	}
-	n2.shard.Step(c.now, c.nodes["n1"].self, &Message{Kind: MarkCorrupt, Epoch: epoch})
+	n2.group.Step(c.now, c.nodes["n1"].self, &Message{Kind: MarkCorrupt, Epoch: epoch})
 	if !c.nodes["n2"].view.Diverged {
 		t.Fatal("n2's copy is valid after its primary marked it as corrupt")
 	}
@@ -113,7 +113,7 @@ func TestHashOfReplacedCopyDoesNotCount(t *testing.T) {
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.nodes["n3"].state.hash = 1
 	c.hold = func(from partition.NodeID, e Envelope) bool { return from == "n2" && e.Message.Kind == HashReply }
-	reported := func() bool { _, ok := c.nodes["n1"].shard.replicas[0].hashCheck.hashes["n3"]; return ok }
+	reported := func() bool { _, ok := c.nodes["n1"].group.replicas[0].hashCheck.hashes["n3"]; return ok }
 	for i := 0; !reported() && i < 7000; i++ {
 		c.advance(10 * time.Millisecond)
 	}

@@ -10,15 +10,15 @@ import (
 // MaxHold is how long a hold lasts without a Resume, on the node's own clock. The next tick then commits (B3).
 const MaxHold = 200 * time.Millisecond
 
-// Point is the state of a partition at one instant.
+// Point is the state of a partition at one point in time.
 type Point struct {
 	Lineage  uint32
 	Position entry.Position   // the last applied entry
 	Hash     uint64           // the rolling hash of all entries up to there
-	Now      entry.LoggedTime // the partition's logged time at the instant
+	Now      entry.LoggedTime // the partition's logged time at the point in time
 }
 
-// HoldResult is the result of Shard.Hold or Shard.Resume.
+// HoldResult is the result of ExecutorGroup.Hold or ExecutorGroup.Resume.
 type HoldResult uint8
 
 // All results but Held make the points of all partitions void.
@@ -35,7 +35,7 @@ var holdResultNames = [...]string{
 	HoldOver: "the hold ended early, by its time limit or a change of the primary", HoldNoLease: "the primary has no lease", Held: "held",
 }
 
-// String returns the reason of a refusal.
+// String returns the reason for a rejection.
 func (h HoldResult) String() string { return holdResultNames[h] }
 
 // hold is the mark of a primary that commits nothing for a moment. The zero value means that there is none.
@@ -46,28 +46,28 @@ type hold struct {
 
 func (r *replica) isHeld() bool { return r.hold != hold{} }
 
-// Hold stops the commits of a serving primary until Resume, and returns its state (B1). Everything else goes on.
+// Hold stops the commits of a serving primary until Resume, and returns its state (B1). Everything else continues.
 // The driver passes each ID to a partition at most once.
-func (s *Shard) Hold(now Time, id uint64, p partition.ID) (Point, HoldResult) {
-	s.advanceClock(now)
-	r := s.replicas[p]
+func (g *ExecutorGroup) Hold(now Time, id uint64, p partition.ID) (Point, HoldResult) {
+	g.advanceClock(now)
+	r := g.replicas[p]
 	switch {
 	case r == nil || r.role != Serving:
 		return Point{}, HoldNotServing
-	case r.isHeld(): // holds that overlap could stop the commits for ever
+	case r.isHeld(): // holds that overlap could stop the commits forever
 		return Point{}, HoldBusy
 	}
 	r.wake()
-	r.hold = hold{id: id, since: s.now}
+	r.hold = hold{id: id, since: g.now}
 	at, _ := r.log.position(r.applied)
 	return Point{Lineage: r.lineage, Position: at, Hash: r.state.Hash(), Now: r.loggedNow()}, Held
 }
 
 // Resume ends a hold. Held means that no primary has committed an entry of the partition since Hold (B2). The
 // driver must read the clock after the request has arrived.
-func (s *Shard) Resume(now Time, id uint64, p partition.ID) HoldResult {
-	s.advanceClock(now)
-	r := s.replicas[p]
+func (g *ExecutorGroup) Resume(now Time, id uint64, p partition.ID) HoldResult {
+	g.advanceClock(now)
+	r := g.replicas[p]
 	if r == nil || r.role != Serving {
 		return HoldOver
 	}
@@ -85,7 +85,7 @@ func (s *Shard) Resume(now Time, id uint64, p partition.ID) HoldResult {
 
 // expireHold ends a hold whose Resume is late or lost (B3).
 func (r *replica) expireHold() {
-	if r.isHeld() && r.shard.now.Sub(r.hold.since) >= MaxHold {
+	if r.isHeld() && r.group.now.Sub(r.hold.since) >= MaxHold {
 		r.endHold()
 		r.maybeCommit()
 	}
@@ -94,7 +94,7 @@ func (r *replica) expireHold() {
 // endHold removes the mark, if there is one.
 func (r *replica) endHold() {
 	if r.isHeld() {
-		r.report(Finding{Kind: HoldEnded, Partition: r.id, Pause: r.shard.now.Sub(r.hold.since)})
+		r.report(Finding{Kind: HoldEnded, Partition: r.id, Pause: r.group.now.Sub(r.hold.since)})
 		r.hold = hold{}
 	}
 }

@@ -11,18 +11,18 @@ func heldCluster(t *testing.T) *cluster {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.advance(time.Second) // the primary rests
-	point, result := c.nodes["n1"].shard.Hold(c.now, 7, 0)
+	point, result := c.nodes["n1"].group.Hold(c.now, 7, 0)
 	if s := c.status("n1"); result != Held || point.Position.Sequence != s.Applied || point.Lineage != s.Lineage {
 		t.Fatalf("hold: got %+v and %q, want the state of %+v", point, result, s)
 	}
 	c.do("n1", c.operation("put", Put, "k", "v"))
-	c.wantNoAnswer("put")
+	c.wantNoResponse("put")
 	return c
 }
 
 func (c *cluster) wantResume(id uint64, want HoldResult) {
 	c.t.Helper()
-	if got := c.nodes["n1"].shard.Resume(c.now, id, 0); got != want {
+	if got := c.nodes["n1"].group.Resume(c.now, id, 0); got != want {
 		c.t.Errorf("resume %d: got %q, want %q", id, got, want)
 	}
 	c.settle()
@@ -36,14 +36,14 @@ func TestHoldStopsOnlyCommits(t *testing.T) { // B1
 	}
 	c.do("n1", c.operation("get", Get, "k", ""))
 	c.want("get", NotFound)
-	if _, got := c.nodes["n1"].shard.Hold(c.now, 8, 0); got != HoldBusy {
+	if _, got := c.nodes["n1"].group.Hold(c.now, 8, 0); got != HoldBusy {
 		t.Errorf("second hold: got %q, want %q", got, HoldBusy)
 	}
-	if _, got := c.nodes["n2"].shard.Hold(c.now, 7, 0); got != HoldNotServing {
+	if _, got := c.nodes["n2"].group.Hold(c.now, 7, 0); got != HoldNotServing {
 		t.Errorf("hold of a secondary: got %q, want %q", got, HoldNotServing)
 	}
 	c.wantResume(8, HoldOver)
-	c.wantNoAnswer("put")
+	c.wantNoResponse("put")
 	c.wantResume(7, Held)
 	c.want("put", Done)
 }
@@ -52,7 +52,7 @@ func TestHoldEndsWithoutResume(t *testing.T) { // B3
 	t.Parallel()
 	c := heldCluster(t)
 	c.advance(MaxHold / 2)
-	c.wantNoAnswer("put")
+	c.wantNoResponse("put")
 	c.advance(MaxHold)
 	c.want("put", Done)
 	c.wantResume(7, HoldOver)
@@ -61,7 +61,7 @@ func TestHoldEndsWithoutResume(t *testing.T) { // B3
 func TestPausedPrimaryDoesNotConfirmHold(t *testing.T) { // B2
 	t.Parallel()
 	c := heldCluster(t)
-	if got := c.nodes["n1"].shard.Resume(c.now.Add(DefaultTimings().Lease), 7, 0); got != HoldNoLease {
+	if got := c.nodes["n1"].group.Resume(c.now.Add(DefaultTimings().Lease), 7, 0); got != HoldNoLease {
 		t.Errorf("got %q, want %q", got, HoldNoLease)
 	}
 }
@@ -70,7 +70,7 @@ func TestHoldLastsAsLongAsPrimary(t *testing.T) { // B3, C6
 	t.Parallel()
 	c := heldCluster(t)
 	c.setPrimary("n1", "n1", "n2", "n3")
-	c.wantNoAnswer("put")
+	c.wantNoResponse("put")
 	c.wantResume(7, Held)
 
 	c = heldCluster(t)

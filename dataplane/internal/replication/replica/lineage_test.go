@@ -68,24 +68,24 @@ func TestSnapshotOfOldLineageLeavesCopyObsolete(t *testing.T) { // K1, lineage
 	t.Parallel()
 	c, meta := clusterWithLearner(t)
 	n3 := c.nodes["n3"]
-	if !n3.shard.StartSnapshotInstall(meta) {
-		t.Fatal("the learner refuses the snapshot")
+	if !n3.group.StartSnapshotInstall(meta) {
+		t.Fatal("the learner rejects the snapshot")
 	}
 	c.recoverUnsafely("n2", 8)
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
-	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
+	n3.group.FinishSnapshotInstall(c.now, meta, n3.state)
 	c.settle()
-	if !n3.shard.replicas[0].isObsolete() {
+	if !n3.group.replicas[0].isObsolete() {
 		t.Fatal("a snapshot of lineage 7 is valid in lineage 8")
 	}
 	c.advance(2 * time.Second)
 	meta.Lineage = 8
 	meta.Applied.Sequence++
-	if !n3.shard.StartSnapshotInstall(meta) {
-		t.Fatal("the learner refuses a snapshot of the new lineage")
+	if !n3.group.StartSnapshotInstall(meta) {
+		t.Fatal("the learner rejects a snapshot of the new lineage")
 	}
-	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
+	n3.group.FinishSnapshotInstall(c.now, meta, n3.state)
 	c.settle()
 	last := n3.disk[len(n3.disk)-1]
 	if s := c.status("n3"); s.Lineage != 8 || last.Lineage != 8 || last.Adopted != s.Epoch {
@@ -98,10 +98,10 @@ func TestNoTakeoverDuringSnapshotInstall(t *testing.T) { // K1, T1
 	t.Parallel()
 	c, meta := clusterWithLearner(t)
 	n3 := c.nodes["n3"]
-	if !n3.shard.StartSnapshotInstall(meta) {
-		t.Fatal("the learner refuses the snapshot")
+	if !n3.group.StartSnapshotInstall(meta) {
+		t.Fatal("the learner rejects the snapshot")
 	}
-	if n3.shard.WantsSnapshot(meta) {
+	if n3.group.WantsSnapshot(meta) {
 		t.Fatal("WantsSnapshot is true while another snapshot is being installed")
 	}
 	c.kill("n1")
@@ -113,7 +113,7 @@ func TestNoTakeoverDuringSnapshotInstall(t *testing.T) { // K1, T1
 	}
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
-	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
+	n3.group.FinishSnapshotInstall(c.now, meta, n3.state)
 	c.advance(time.Second)
 	if s := c.status("n3"); s.Lineage != 8 || s.Role != Committing || s.Last != meta.Applied.Sequence+1 {
 		t.Fatalf("got n3 %+v, want a valid copy of lineage 8 in role committing", s)
@@ -139,7 +139,7 @@ func clusterWithLearner(t *testing.T) (*cluster, SnapshotMeta) {
 func TestUnsafeRecoveryClearsMarkOfChosenCopy(t *testing.T) { // C9
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
-	c.nodes["n2"].shard.replicas[0].markCorrupt(partition.Diverged, "a wrong hash")
+	c.nodes["n2"].group.replicas[0].markCorrupt(partition.Diverged, "a wrong hash")
 	c.recoverUnsafely("n2", 8)
 	c.advance(5 * time.Second)
 	if s := c.status("n2"); s.Mark != partition.Unmarked || !s.Serving {

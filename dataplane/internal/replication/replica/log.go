@@ -15,13 +15,13 @@ import (
 
 // appendEntry adds an entry to the log in memory, and hands it to the disk.
 func (r *replica) appendEntry(e *entry.Entry) {
-	r.clock.observeEntry(e.LoggedAt, r.shard.now)
+	r.clock.observeEntry(e.LoggedAt, r.group.now)
 	r.dirtyKeys.add(e)
 	r.log.append(e)
 	if r.log.bytes(r.durable, e.Sequence) <= maxTimedBytes {
-		r.diskTimer.start(e.Sequence, r.shard.now)
+		r.diskTimer.start(e.Sequence, r.group.now)
 	}
-	r.shard.writeRecords(r, e.Position, noEpoch, entry.Record{Partition: r.id, Lineage: r.lineage, Entry: e})
+	r.group.writeRecords(r, e.Position, noEpoch, entry.Record{Partition: r.id, Lineage: r.lineage, Entry: e})
 }
 
 // logBytes returns the size of the log in memory.
@@ -31,7 +31,7 @@ func (r *replica) logBytes() int { return r.log.bytes(r.log.base.Sequence, r.log
 // replaces them.
 func (r *replica) truncateFrom(sequence uint64) {
 	r.clearDirtyKeys(max(sequence, r.applied+1))
-	r.clock = loggedClock{at: r.shard.now} // the removed entries may be ahead of those that replace them (Q5)
+	r.clock = loggedClock{at: r.group.now} // the removed entries may be ahead of those that replace them (Q5)
 	r.log.truncate(sequence - 1)
 	r.diskTimer = stopwatch{}
 	r.durable = min(r.durable, sequence-1)
@@ -60,26 +60,26 @@ type unsynced struct {
 }
 
 // writeRecords hands records of one replica to the driver.
-func (s *Shard) writeRecords(r *replica, last entry.Position, adopted partition.Epoch, records ...entry.Record) {
-	s.out.Records = append(s.out.Records, records...)
-	s.lastRecord += uint64(len(records))
-	s.unsynced = append(s.unsynced, unsynced{record: s.lastRecord, replica: r, last: last, adopted: adopted, mark: r.mark})
+func (g *ExecutorGroup) writeRecords(r *replica, last entry.Position, adopted partition.Epoch, records ...entry.Record) {
+	g.out.Records = append(g.out.Records, records...)
+	g.lastRecord += uint64(len(records))
+	g.unsynced = append(g.unsynced, unsynced{record: g.lastRecord, replica: r, last: last, adopted: adopted, mark: r.mark})
 }
 
 // Synced reports that the records numbered after+1 to upTo are on disk. The records of one
 // partition are synced in order. The records of different partitions may overtake each other.
-func (s *Shard) Synced(now Time, after, upTo uint64) {
-	s.advanceClock(now)
-	first, _ := slices.BinarySearchFunc(s.unsynced, after+1, func(run unsynced, record uint64) int { return cmp.Compare(run.record, record) })
+func (g *ExecutorGroup) Synced(now Time, after, upTo uint64) {
+	g.advanceClock(now)
+	first, _ := slices.BinarySearchFunc(g.unsynced, after+1, func(run unsynced, record uint64) int { return cmp.Compare(run.record, record) })
 	n := first
-	for n < len(s.unsynced) && s.unsynced[n].record <= upTo {
-		run := s.unsynced[n]
+	for n < len(g.unsynced) && g.unsynced[n].record <= upTo {
+		run := g.unsynced[n]
 		run.replica.wake()
 		run.replica.markDurable = run.mark
 		run.replica.synced(run.last, run.adopted)
 		n++
 	}
-	s.unsynced = slices.Delete(s.unsynced, first, n)
+	g.unsynced = slices.Delete(g.unsynced, first, n)
 }
 
 // synced continues what waited for this replica's entries up to last, or for the adoption of an
@@ -88,15 +88,15 @@ func (r *replica) synced(last entry.Position, adopted partition.Epoch) {
 	if adopted > r.adoptedDurable {
 		r.adoptedDurable = adopted
 		if r.isPrimary() {
-			// The primary sent nothing in this epoch until now, so no replica can have answered
+			// The primary sent nothing in this epoch until now, so no replica can have replied
 			// (C3).
 			r.resetTimeouts()
-			r.shard.beacons.due = true
+			r.group.beacons.due = true
 		}
 	}
 	if last.Sequence > r.durable && r.log.has(last) { // the sync does not count if another entry has replaced the last one
 		r.durable = last.Sequence
-		r.diskTimer.stop(r.durable, r.shard.now, &r.shard.delays.disk)
+		r.diskTimer.stop(r.durable, r.group.now, &r.group.delays.disk)
 	}
 	r.maybeVerify()
 	switch r.role {
@@ -292,7 +292,7 @@ func (c *loggedClock) advance(now Time) entry.LoggedTime {
 
 // observeEntry takes the time of the newest entry. The entry's time may be earlier than the known time,
 // if the primary missed the last commit update of its predecessor. If the clock did not go back then,
-// values would end too early after the next failover.
+// values would expire too early after the next failover.
 func (c *loggedClock) observeEntry(t entry.LoggedTime, now Time) {
 	c.entry = t
 	if t != c.last {
@@ -310,7 +310,7 @@ func (c *loggedClock) observeUpdate(t entry.LoggedTime, now Time) {
 }
 
 // loggedNow returns the partition's logged time at this input.
-func (r *replica) loggedNow() entry.LoggedTime { return r.clock.now(r.shard.now) }
+func (r *replica) loggedNow() entry.LoggedTime { return r.clock.now(r.group.now) }
 
 // isExpired reports whether a value has expired by this primary's logged time.
 func (r *replica) isExpired(v entry.Version) bool {

@@ -36,14 +36,14 @@ func TestLoggedTimeContinuesAfterFailover(t *testing.T) { // Q5
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.do("n1", c.operation("put", Put, "k", "v"))
-	last := c.nodes["n1"].shard.replicas[0].clock.last
+	last := c.nodes["n1"].group.replicas[0].clock.last
 	c.advance(3 * time.Second) // without entries
 	c.kill("n1")
 	c.failOver()
-	if got := c.nodes["n2"].shard.replicas[0].log.last(); got.Sequence != 3 {
+	if got := c.nodes["n2"].group.replicas[0].log.last(); got.Sequence != 3 {
 		t.Fatalf("got last entry %+v, want sequence 3", got)
 	}
-	noop := c.nodes["n2"].shard.replicas[0].log.at(3)
+	noop := c.nodes["n2"].group.replicas[0].log.at(3)
 	if grown := noop.LoggedAt - last; grown < 3000 || grown > 6000 {
 		t.Fatalf("logged time grew by %d ms, want 3000 to 6000", grown)
 	}
@@ -55,7 +55,7 @@ func TestLoggedTimeFollowsReplacedEntries(t *testing.T) { // Q5, T2
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
-	r := c.nodes["n3"].shard.replicas[0]
+	r := c.nodes["n3"].group.replicas[0]
 	began := r.clock.last
 	add := func(epoch partition.Epoch, logged entry.LoggedTime) {
 		e := &entry.Entry{Kind: entry.Put, Key: []byte("k"), LoggedAt: logged}
@@ -72,19 +72,19 @@ func TestLoggedTimeFollowsReplacedEntries(t *testing.T) { // Q5, T2
 }
 
 // A secondary has the last commit update of a primary, and the next primary has not: its time is behind.
-// Then the secondary follows the new primary, so that values do not end too early after another failover.
+// Then the secondary follows the new primary, so that values do not expire too early after another failover.
 func TestLoggedTimeFollowsNextPrimary(t *testing.T) { // Q5
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
-	r := c.nodes["n3"].shard.replicas[0]
+	r := c.nodes["n3"].group.replicas[0]
 	began := r.clock.entry
-	r.clock.observeUpdate(began+60_000, r.shard.now)
+	r.clock.observeUpdate(began+60_000, r.group.now)
 	r.appendEntry(&entry.Entry{Kind: entry.Put, Key: []byte("k"), LoggedAt: began + 10, Position: entry.Position{Sequence: 2, Epoch: 2}})
 	if got := r.loggedNow(); got != began+10 {
 		t.Errorf("got logged time %d, want that of the new primary's entry, %d", got, began+10)
 	}
-	r.clock.observeUpdate(began+5, r.shard.now)
+	r.clock.observeUpdate(began+5, r.group.now)
 	if got := r.loggedNow(); got != began+10 {
 		t.Errorf("after a late update: got logged time %d, want %d, that of the last entry", got, began+10)
 	}
@@ -98,9 +98,9 @@ func TestLateAppendDoesNotSetLoggedTimeBack(t *testing.T) { // Q5
 	meta.LoggedAt = 60_000
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
-	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
-	r := n3.shard.replicas[0]
-	resent := Message{Kind: Append, Epoch: 2, Previous: entry.Position{Sequence: 1, Epoch: 1}, Entries: c.nodes["n1"].shard.replicas[0].log.between(1, 2)}
+	n3.group.FinishSnapshotInstall(c.now, meta, n3.state)
+	r := n3.group.replicas[0]
+	resent := Message{Kind: Append, Epoch: 2, Previous: entry.Position{Sequence: 1, Epoch: 1}, Entries: c.nodes["n1"].group.replicas[0].log.between(1, 2)}
 	for name, late := range map[string]Message{"entries": resent, "a commit update": {Kind: Append, Epoch: 2, Previous: resent.Previous, Logged: 5}} {
 		c.forge("n1", "n3", late)
 		if r.loggedNow() < meta.LoggedAt {
@@ -124,7 +124,7 @@ func TestReturningReplicaTellsPresentTime(t *testing.T) { // Q5
 	c.restart("n3")
 	c.addLearner("n3")
 	c.advance(time.Second)
-	primary := c.nodes["n1"].shard.replicas[0]
+	primary := c.nodes["n1"].group.replicas[0]
 	returned := c.nodes["n3"].state
 	if returned.applied != primary.log.last() {
 		t.Fatalf("n3 has applied %+v, want %+v", returned.applied, primary.log.last())
@@ -172,7 +172,7 @@ func TestLogIsNotTruncatedToCommitted(t *testing.T) { // T2
 	}
 	c.advance(2 * time.Second)
 	for _, id := range []partition.NodeID{"n2", "n3"} {
-		if e := c.nodes[id].shard.replicas[0].log.at(before.Last); e == nil || e.Kind != entry.Put {
+		if e := c.nodes[id].group.replicas[0].log.at(before.Last); e == nil || e.Kind != entry.Put {
 			t.Errorf("%s: got entry %+v, want the acknowledged value", id, e)
 		}
 	}

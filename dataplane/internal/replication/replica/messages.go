@@ -32,7 +32,7 @@ const (
 	Ack
 	// Reject reports that Previous is not in the log. Last is a hint where the logs may match (T2).
 	Reject
-	// WrongEpoch answers a message of another epoch. For a lower epoch the answer has the newer
+	// WrongEpoch replies to a message of another epoch. For a lower epoch the reply has the newer
 	// configuration (W4).
 	WrongEpoch
 	// ReleasePromise ends the promises that the receiver gave to the sender and to earlier
@@ -72,11 +72,11 @@ const LargeValue = 64 << 10
 // Message is sent between replicas of different nodes. All messages but beacons are about one
 // partition in one epoch. Messages may be lost, delayed, reordered or duplicated.
 type Message struct {
-	Kind      MessageKind
-	Level     partition.Level // the level that the sender knows; it decides the encoding
-	Partition partition.ID
-	Epoch     partition.Epoch
-	// Configuration belongs to Epoch. Messages carry the configuration until the receiver has answered
+	Kind           MessageKind
+	ClusterVersion partition.ClusterVersion // the cluster version that the sender knows; it decides the encoding
+	Partition      partition.ID
+	Epoch          partition.Epoch
+	// Configuration belongs to Epoch. Messages carry the configuration until the receiver has replied
 	// in Epoch (W4). A WrongEpoch has the sender's newer configuration.
 	Configuration *partition.Configuration
 	Previous      entry.Position
@@ -98,12 +98,12 @@ type Message struct {
 }
 
 // Beacon claims partitions for their primary's node. The receiver promises not to take the partitions over
-// before the sender's lease has ended (L1, L2).
+// before the sender's lease has expired (L1, L2).
 type Beacon struct {
 	ID    uint64        // each beacon of an incarnation has a higher ID than all earlier beacons
 	Lease time.Duration // L of the sender; the promise lasts G/L times as long
-	// LastReply is the ID of the newest beacon whose answer the sender has; zero: none. Grants
-	// count from when that answer was sent (L6).
+	// LastReply is the ID of the newest beacon whose reply the sender has; zero: none. Grants
+	// count from when that reply was sent (L6).
 	LastReply uint64
 	Claims    []Claim
 }
@@ -119,10 +119,10 @@ type Claim struct {
 	Grant         time.Duration            // the read grant for the receiver, or NoGrant
 }
 
-// BeaconReply answers a Beacon. The sender promises all partitions that Refused does not list.
+// BeaconReply is the reply to a Beacon. The sender promises all partitions that Rejected does not list.
 type BeaconReply struct {
-	ID           uint64 // the ID of the answered beacon
-	Refused      []RefusedClaim
+	ID           uint64 // the ID of the beacon
+	Rejected     []RejectedClaim
 	Backpressure Backpressure // the sender lacks these resources
 	// ShuttingDown means that the sender shuts down. The sender has returned all read grants, and
 	// accepts no more in this incarnation (L4, L6).
@@ -131,8 +131,8 @@ type BeaconReply struct {
 	Starting bool
 }
 
-// RefusedClaim is a claimed partition that the receiver of the beacon does not promise.
-type RefusedClaim struct {
+// RejectedClaim is a claimed partition that the receiver of the beacon does not promise.
+type RejectedClaim struct {
 	Partition     partition.ID
 	Configuration *partition.Configuration // the receiver's configuration, if its epoch is higher than the claim's
 }

@@ -55,11 +55,11 @@ func (c *Condition) holds(v entry.Version, ok bool, lineage uint32) bool {
 }
 
 // Operation is one attempt at a client's request, for the partition's primary. The caller does not
-// change Key and Value after Shard.Propose.
+// change Key and Value after ExecutorGroup.Propose.
 type Operation struct {
 	Action    Action
 	Partition partition.ID
-	// Epoch is the partition's epoch in the sender's map. The operation is refused in any other
+	// Epoch is the partition's epoch in the sender's map. The operation is rejected in any other
 	// epoch, before it is logged (Q4). A replica in a lower epoch queues the operation until the
 	// replica adopts Epoch.
 	Epoch      partition.Epoch
@@ -67,27 +67,27 @@ type Operation struct {
 	Condition  Condition
 	// Transaction is the decoded Value of a Transact, and shares memory with Value.
 	Transaction *transaction.Transaction
-	TTL         time.Duration // a Put or Touch has a time to live, in whole milliseconds; zero: no expiry
+	TTL         time.Duration // a Put or Touch has a TTL, in whole milliseconds; zero: no expiry
 	KeepTTL     bool          // a Put keeps the expiry of the key's value, if there is one; TTL is zero then
 	Format      entry.Format  // a Put has the format of its value
 	// MaxValueSize is the size of the largest value, in bytes, that the sender of a Get has memory
-	// for; zero: any size. The driver omits larger values from the answer. The replica ignores the field.
+	// for; zero: any size. The driver omits larger values from the response. The replica ignores the field.
 	MaxValueSize int
 	Request      entry.RequestID    // only writes have a request ID (Q3)
 	Idempotency  *entry.Idempotency // a write may have a client's Idempotency-Key; nil: it has none (Q2)
 	LowestOpen   uint64             // the lowest open counter of Request's origin and incarnation (Q3)
-	// Attempt counts the attempts of Request, if an earlier attempt in Epoch got no answer; otherwise
-	// Attempt is zero. The primary refuses all earlier attempts from then on (Q4).
+	// Attempt counts the attempts of Request, if an earlier attempt in Epoch got no response; otherwise
+	// Attempt is zero. The primary rejects all earlier attempts from then on (Q4).
 	Attempt  int
 	Deadline Time // the operation is not logged after this time of this node's clock
-	Tag      any  // the driver gets the Tag back in the Answer
+	Tag      any  // the driver gets the Tag back in the Response
 }
 
 // Outcome is the result of an Operation.
 type Outcome uint8
 
 const (
-	// Done means that a write is committed, and applied on this replica. Answer.Result has details.
+	// Done means that a write is committed, and applied on this replica. Response.Result has details.
 	Done Outcome = iota + 1
 	// Found means that a read found a value.
 	Found
@@ -96,7 +96,7 @@ const (
 	// PreconditionFailed means that the condition does not hold. Nothing was logged.
 	PreconditionFailed
 	// NotPrimary means that this replica is not the partition's primary in the operation's epoch.
-	// Nothing was logged. Answer.Configuration is the newest that the replica knows.
+	// Nothing was logged. Response.Configuration is the newest that the replica knows.
 	NotPrimary
 	// TimedOut means that the deadline passed, or a later attempt arrived, before the operation was
 	// logged. This attempt will not be logged later.
@@ -107,11 +107,11 @@ const (
 	Forgotten
 	// StorageFailed means that this replica cannot read its own storage. Nothing was logged.
 	StorageFailed
-	// LeaseExpired means that the answer was delayed past its lease, and so proves nothing. See
-	// Answer.CheckLease.
+	// LeaseExpired means that the response was delayed past its lease, and so proves nothing. See
+	// Response.CheckLease.
 	LeaseExpired
 	// Overloaded means that this node, or another node that must log the write, has too little memory.
-	// Nothing was logged. If Answer.Epoch is set, the replica looked up the request ID first. If not,
+	// Nothing was logged. If Response.Epoch is set, the replica looked up the request ID first. If not,
 	// the operation never reached the replica.
 	Overloaded
 	// DiskFull means that the disk of this node, or of another node that must log the write, is
@@ -123,20 +123,20 @@ const (
 	// KeyReused means that the Idempotency-Key belongs to a different request. Nothing was logged for
 	// this request (Q2).
 	KeyReused
-	// Decided means that a transaction wrote nothing: its branch is empty, reads, or was refused.
-	// Answer.Value has the encoded transaction.Result.
+	// Decided means that a transaction wrote nothing: its branch is empty, reads, or was rejected.
+	// Response.Value has the encoded transaction.Result.
 	Decided
 
 	// LastOutcome is the highest Outcome.
 	LastOutcome = Decided
 )
 
-// Answer ends an Operation. Each operation gets exactly one.
-type Answer struct {
+// Response ends an Operation. Each operation gets exactly one.
+type Response struct {
 	Tag       any // the Tag of the Operation
 	Outcome   Outcome
 	Partition partition.ID
-	Epoch     partition.Epoch // the replica answered in this epoch; zero: the replica had no epoch
+	Epoch     partition.Epoch // the replica responded in this epoch; zero: the replica had no epoch
 	Lineage   uint32
 	// Result is set for Done. For Found and PreconditionFailed, Result.Sequence belongs to the current
 	// value, and is zero if the key has no value.
@@ -149,26 +149,26 @@ type Answer struct {
 	Format        entry.Format  // Found
 	ExpiresIn     time.Duration // Found: time until the value expires, in whole milliseconds; zero: the value never expires
 	Configuration *partition.Configuration
-	// Leased means that the answer is valid only before LeaseUntil (L3, W5). See CheckLease.
+	// Leased means that the response is valid only before LeaseUntil (L3, W5). See CheckLease.
 	Leased     bool
 	LeaseUntil Time
 }
 
 // OmitLongValue removes a value larger than maxSize bytes, and sets OmittedSize. Zero means no
 // limit.
-func (a *Answer) OmitLongValue(maxSize int) {
+func (a *Response) OmitLongValue(maxSize int) {
 	if maxSize > 0 && len(a.Value) > maxSize {
 		a.OmittedSize = len(a.Value)
 		a.Value = nil
 	}
 }
 
-// CheckLease returns the answer, or LeaseExpired if the answer's lease has ended. The driver reads
-// the clock after the input that produced the answer, and passes that reading as now. The driver may
+// CheckLease returns the response, or LeaseExpired if the response's lease has expired. The driver reads
+// the clock after the input that produced the response, and passes that reading as now. The driver may
 // retry an operation whose lease expired.
-func (a Answer) CheckLease(now Time) Answer {
+func (a Response) CheckLease(now Time) Response {
 	if a.Leased && now >= a.LeaseUntil {
-		return Answer{Tag: a.Tag, Outcome: LeaseExpired, Partition: a.Partition, Epoch: a.Epoch}
+		return Response{Tag: a.Tag, Outcome: LeaseExpired, Partition: a.Partition, Epoch: a.Epoch}
 	}
 	return a
 }

@@ -11,9 +11,9 @@ import (
 type progress struct {
 	node        partition.NodeID
 	store       partition.StoreID
-	incarnation partition.Incarnation // the fields below are about this incarnation; zero: none has answered since the takeover
+	incarnation partition.Incarnation // the fields below are about this incarnation; zero: none has replied since the takeover
 	inSync      bool
-	knowsEpoch  bool // the replica has answered in this epoch, so messages need no configuration
+	knowsEpoch  bool // the replica has replied in this epoch, so messages need no configuration
 
 	lease peerLease
 	replication
@@ -40,10 +40,10 @@ type replication struct {
 	match         uint64 // entries up to this one match, and are on the replica's disk (W2)
 	next          uint64 // the next entry to send
 	assumedMatch  uint64 // the logs are assumed to match up to here, until a Reject or match says more
-	awaitingMatch bool   // no answer confirms assumedMatch yet: one message at a time
+	awaitingMatch bool   // no reply confirms assumedMatch yet: one message at a time
 
-	inflight   bool   // a message is not answered
-	sentAt     Time   // when the oldest such message was sent, or the latest answer since arrived
+	inflight   bool   // a message has no reply yet
+	sentAt     Time   // when the oldest such message was sent, or the latest reply since arrived
 	progressAt Time   // when the replica last made progress, or last lacked nothing
 	lastSent   uint64 // the last entry sent, however often; zero after a Reject
 	sentCommit uint64 // the committed sequence that the replica was sent
@@ -55,16 +55,16 @@ type replication struct {
 
 // logProbe asks a replica for the end of its log.
 type logProbe struct {
-	sentAt   Time
-	answered bool // the replica has answered since the takeover began
-	logEnd   entry.Position
+	sentAt  Time
+	replied bool // the replica has replied since the takeover began
+	logEnd  entry.Position
 }
 
-// peerLease is what a replica's answers to beacons allow.
+// peerLease is what a replica's replies to beacons allow.
 type peerLease struct {
-	until     Time // the end of the lease that the replica gives this primary (L3)
-	repliedAt Time // when the latest answer arrived
-	// unpromisedUntil is the end of all read grants that were given without this learner's promise
+	until     Time // the expiry of the lease that the replica gives this primary (L3)
+	repliedAt Time // when the latest reply arrived
+	// unpromisedUntil is the expiry of all read grants that were given without this learner's promise
 	// (L7).
 	unpromisedUntil Time
 }
@@ -100,9 +100,9 @@ func (r *replica) updateProgress() {
 // another store, or another incarnation.
 func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 	pr := r.progressOf(c.Node)
-	current := r.shard.peers[c.Node].Incarnation
+	current := r.group.peers[c.Node].Incarnation
 	if pr == nil || pr.store != c.Store || (pr.incarnation != current && (!inSync || !pr.incarnation.IsZero())) {
-		fresh := &progress{node: r.shard.shared(c.Node), store: c.Store}
+		fresh := &progress{node: r.group.shared(c.Node), store: c.Store}
 		if pr != nil && pr.store == c.Store {
 			fresh.lease.unpromisedUntil = pr.lease.unpromisedUntil
 			if inSync { // the node restarted at the same address, and still keeps its promises (L5)
@@ -119,14 +119,14 @@ func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 		pr.sendFrom(pr.resumePoint())
 		pr.match = 0
 	}
-	pr.progressAt = r.shard.now
-	pr.lease.repliedAt = r.shard.now
+	pr.progressAt = r.group.now
+	pr.lease.repliedAt = r.group.now
 	pr.probe.sentAt = NoTime
-	pr.resendUnacked(r.shard.now)
+	pr.resendUnacked(r.group.now)
 	return pr
 }
 
-// recordReply records that a replica has answered in this epoch. It returns nil if the answer does
+// recordReply records that a replica has replied in this epoch. It returns nil if the reply does
 // not count: this replica is no primary, or the sender is not the replica's current store and incarnation.
 func (r *replica) recordReply(from Peer) *progress {
 	pr := r.progressOf(from.Node)
@@ -137,7 +137,7 @@ func (r *replica) recordReply(from Peer) *progress {
 		// A newer incarnation may have lost unsynced entries, so the logs are compared again.
 		pr.state = stateProbe
 		pr.match = 0
-		pr.probe.answered = false
+		pr.probe.replied = false
 	}
 	pr.incarnation = from.Incarnation
 	if !pr.knowsEpoch {
@@ -147,7 +147,7 @@ func (r *replica) recordReply(from Peer) *progress {
 	return pr
 }
 
-// resendUnacked sends everything again that is not acknowledged.
+// resendUnacked resends everything that is not acknowledged.
 func (pr *progress) resendUnacked(now Time) {
 	if pr.state == stateReplicate {
 		pr.next = pr.resumePoint() + 1
@@ -161,7 +161,7 @@ func (pr *progress) resendUnacked(now Time) {
 // the first acknowledgement, assumedMatch.
 func (rp *replication) resumePoint() uint64 { return max(rp.match, rp.assumedMatch) }
 
-// sendFrom sends the entries after sequence: one message first, and the others when an answer
+// sendFrom sends the entries after sequence: one message first, and the others when a reply
 // confirms that the logs match there. So a gap costs one message, not one for each rejection.
 func (rp *replication) sendFrom(sequence uint64) {
 	rp.next = sequence + 1
@@ -184,7 +184,7 @@ func (pr *progress) retained(now Time) (uint64, bool) {
 	return 0, false
 }
 
-// configurationFor returns the configuration until the replica has answered in this epoch, then nil
+// configurationFor returns the configuration until the replica has replied in this epoch, then nil
 // (W4).
 func (r *replica) configurationFor(pr *progress) *partition.Configuration {
 	if pr.knowsEpoch {

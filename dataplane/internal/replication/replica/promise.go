@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// promise binds this node not to take the partition over before the promise ends, except from the
+// promise binds this node not to take the partition over before the promise expires, except from the
 // process that has the promise (L2).
 type promise struct {
 	to    Peer
@@ -26,12 +26,12 @@ type release struct {
 
 const (
 	releaseInterval = 100 * time.Millisecond
-	releaseRepeats  = 20
+	releaseResends  = 20
 )
 
 // promise gives or extends the promise to a process that claims the partition (L2).
 func (r *replica) promise(to Peer, epoch partition.Epoch, length time.Duration) {
-	until := r.shard.now.Add(length)
+	until := r.group.now.Add(length)
 	r.release.lastEpoch = noEpoch // this promise may renew the lease of an earlier primary (L4)
 	if r.conf != nil {
 		epoch = max(epoch, r.conf.Epoch)
@@ -43,14 +43,14 @@ func (r *replica) promise(to Peer, epoch partition.Epoch, length time.Duration) 
 			return
 		}
 	}
-	r.promises = slices.DeleteFunc(r.promises, func(p promise) bool { return p.until <= r.shard.now })
+	r.promises = slices.DeleteFunc(r.promises, func(p promise) bool { return p.until <= r.group.now })
 	r.promises = append(r.promises, promise{to: to, epoch: epoch, until: until})
 }
 
-// hasActivePromise reports whether a promise has not ended yet.
+// hasActivePromise reports whether a promise has not expired yet.
 func (r *replica) hasActivePromise() bool {
 	for _, p := range r.promises {
-		if r.shard.now < p.until {
+		if r.group.now < p.until {
 			return true
 		}
 	}
@@ -58,31 +58,33 @@ func (r *replica) hasActivePromise() bool {
 }
 
 // inStartupWait reports whether promises, leases or grants of an earlier incarnation may still
-// hold. Until all of them have ended, this node takes nothing over and releases nothing (L5).
-func (s *Shard) inStartupWait() bool { return s.now < s.cfg.StartedAt.Add(s.cfg.EarlierPromise) }
+// hold. Until all of them have expired, this node takes nothing over and releases nothing (L5).
+func (g *ExecutorGroup) inStartupWait() bool {
+	return g.now < g.cfg.StartedAt.Add(g.cfg.EarlierPromise)
+}
 
 // startRelease schedules a release for the new primary. This replica's view no longer serves when
 // the release is sent.
 func (r *replica) startRelease() {
-	r.release = release{pending: true, lastEpoch: r.release.lastEpoch, nextAt: r.shard.now, remaining: releaseRepeats}
+	r.release = release{pending: true, lastEpoch: r.release.lastEpoch, nextAt: r.group.now, remaining: releaseResends}
 	r.publish()
 	r.tryRelease()
 }
 
-// tryRelease sends the release, once all read grants of this node have ended or were returned (L4).
-// The release is repeated, because messages may be lost.
+// tryRelease sends the release, once all read grants of this node have expired or were returned (L4).
+// The release is resent, because messages may be lost.
 func (r *replica) tryRelease() {
-	if !r.release.pending || r.conf.Primary == noNode || r.shard.now < r.release.nextAt || r.shard.inStartupWait() || r.shard.now < max(r.lastGrantEnd(), r.unknownGrantsUntil) {
+	if !r.release.pending || r.conf.Primary == noNode || r.group.now < r.release.nextAt || r.group.inStartupWait() || r.group.now < max(r.lastGrantExpiry(), r.unknownGrantsUntil) {
 		return
 	}
 	r.send(r.conf.Primary, Message{Kind: ReleasePromise, Configuration: r.conf, Last: entry.Position{Epoch: r.release.lastEpoch}})
-	r.release.nextAt = r.shard.now.Add(releaseInterval)
+	r.release.nextAt = r.group.now.Add(releaseInterval)
 	r.release.remaining--
 	r.release.pending = r.release.remaining > 0
 }
 
 // onRelease ends the promise to the sender, and the promises to primaries before lastEpoch: their
-// leases and grants had ended when the sender took over. Promises to later primaries hold (L4).
+// leases and grants had expired when the sender took over. Promises to later primaries hold (L4).
 func (r *replica) onRelease(from Peer, lastEpoch partition.Epoch) {
 	if r.role != Waiting {
 		return

@@ -21,14 +21,14 @@ func TestReleaseKeepsPromiseToLaterPrimary(t *testing.T) { // L4
 	c.move(partition.Move{})
 	c.hold = func(from partition.NodeID, e Envelope) bool { return from == "n2" && e.Message.Kind == ReleasePromise }
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n3" })
-	c.nodes["n3"].shard.Step(c.now, c.nodes["n1"].self, &Message{Kind: ReleasePromise, Epoch: c.m.Partitions[0].Epoch, Last: entry.Position{Epoch: 1}})
+	c.nodes["n3"].group.Step(c.now, c.nodes["n1"].self, &Message{Kind: ReleasePromise, Epoch: c.m.Partitions[0].Epoch, Last: entry.Position{Epoch: 1}})
 	c.settle()
 	if role := c.status("n3").Role; role != Waiting {
 		t.Fatalf("n3 is %v, want waiting: n2 may still read", role)
 	}
 }
 
-// A primary that did not finish waiting does not know whether earlier leases have ended.
+// A primary that did not finish waiting does not know whether earlier leases have expired.
 func TestPrimaryThatNeverTookOverReleasesNothing(t *testing.T) { // L4
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
@@ -59,9 +59,9 @@ func TestReleaseAfterNewPromiseCoversOnlySender(t *testing.T) { // L4
 	c.hold = func(from partition.NodeID, e Envelope) bool { return apart(from, e.To) || e.To == "n1" }
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
 	c.settle()
-	late := slices.IndexFunc(c.held, func(d delivery) bool { // n1's last beacon, which n3 has answered
+	late := slices.IndexFunc(c.held, func(d delivery) bool { // n1's last beacon, which n3 has replied to
 		b := d.env.Message.Beacon
-		sent := c.nodes["n1"].shard.beacons.sent["n2"]
+		sent := c.nodes["n1"].group.beacons.sent["n2"]
 		return d.env.To == "n2" && b != nil && b.ID == sent[len(sent)-1].id
 	})
 	for c.status("n2").Role < Comparing {
@@ -106,7 +106,7 @@ func TestReleaseEndsOnlyPromiseToSender(t *testing.T) { // L4
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
-	r := c.nodes["n3"].shard.replicas[0]
+	r := c.nodes["n3"].group.replicas[0]
 	r.promise(c.nodes["n2"].self, 1, time.Second)
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n3" })
 	c.settle()
@@ -140,18 +140,18 @@ func TestPromiseLengthFollowsLease(t *testing.T) { // L2
 	timings := DefaultTimings()
 	timings.Lease = 20 * time.Second
 	timings.Promise = 25 * time.Second
-	shard := NewShard(Config{
+	group := NewExecutorGroup(Config{
 		Self: c.nodes["n2"].self, Timings: timings, StartedAt: c.now,
 		Driver: &testNode{},
 	})
-	shard.SetMap(c.now, c.m)
+	group.SetMap(c.now, c.m)
 	for id, lease := range []time.Duration{20 * time.Second, time.Second + 1, 21 * time.Second} {
-		shard.replicas[0].promises = nil
-		shard.Step(c.now, c.nodes["n1"].self, &Message{Kind: BeaconMessage, Beacon: &Beacon{
+		group.replicas[0].promises = nil
+		group.Step(c.now, c.nodes["n1"].self, &Message{Kind: BeaconMessage, Beacon: &Beacon{
 			ID: uint64(id), Lease: lease, Claims: []Claim{{Epoch: 1}},
 		}})
 		var got time.Duration
-		for _, p := range shard.replicas[0].promises {
+		for _, p := range group.replicas[0].promises {
 			got = p.until.Sub(c.now)
 		}
 		want := time.Duration(0) // a lease longer than this node's own gets no promise

@@ -25,7 +25,7 @@ func (r *replica) isPromotable(pr *progress) bool {
 
 // mayBeAdded reports whether a learner may be added once it has caught up.
 func (r *replica) mayBeAdded(pr *progress) bool {
-	return !pr.inSync && r.shard.now < pr.lease.until && r.mayReturn(pr.node) && r.mayReadmit(pr.node) && r.isSteady(pr)
+	return !pr.inSync && r.group.now < pr.lease.until && r.mayReturn(pr.node) && r.mayReadmit(pr.node) && r.isSteady(pr)
 }
 
 // finish is the last stretch of a learner. In a busy partition a learner may always be one entry behind, so
@@ -46,11 +46,11 @@ const (
 
 // awaitLearners begins and ends the waits of commits for close learners.
 func (r *replica) awaitLearners() {
-	now := r.shard.now
+	now := r.group.now
 	mayAdd := r.role == Serving && r.change == nil && now >= r.nextChangeAt
 	for _, pr := range r.progress {
 		switch f := &pr.finish; {
-		case !mayAdd, pr.state != stateReplicate, !pr.knowsEpoch, !r.mayBeAdded(pr), r.shard.beacons.lastReplies[pr.node].shuttingDown,
+		case !mayAdd, pr.state != stateReplicate, !pr.knowsEpoch, !r.mayBeAdded(pr), r.group.beacons.lastReplies[pr.node].shuttingDown,
 			f.until != NoTime && now >= f.until:
 			waited := f.until != NoTime
 			*f = (finish{})
@@ -77,7 +77,7 @@ func (r *replica) isCaughtUp(pr *progress) bool {
 const removalsWindow = time.Minute
 
 // removals are the recent removals of one incarnation of a node. A restart ends the backoff,
-// because the node was away for long enough.
+// because the node was down for long enough.
 type removals struct {
 	peer  Peer
 	times []Time
@@ -87,24 +87,24 @@ func (r *replica) recordRemoval(node partition.NodeID) {
 	if r.removals == nil {
 		r.removals = map[partition.NodeID]removals{}
 	}
-	peer := r.shard.peers[node]
+	peer := r.group.peers[node]
 	if r.removals[node].peer != peer {
 		r.removals[node] = removals{peer: peer}
 	}
-	recent := slices.DeleteFunc(r.removals[node].times, func(at Time) bool { return r.shard.now.Sub(at) > removalsWindow })
-	r.removals[node] = removals{peer: peer, times: append(recent, r.shard.now)}
+	recent := slices.DeleteFunc(r.removals[node].times, func(at Time) bool { return r.group.now.Sub(at) > removalsWindow })
+	r.removals[node] = removals{peer: peer, times: append(recent, r.group.now)}
 }
 
 // mayReadmit reports whether a replica has waited long enough since its last removal. The first
 // removal within a minute costs nothing. After each further removal the wait doubles (K3).
 func (r *replica) mayReadmit(node partition.NodeID) bool {
 	removed := r.removals[node].times
-	if len(removed) < 2 || r.removals[node].peer != r.shard.peers[node] || r.needsReplicas() {
+	if len(removed) < 2 || r.removals[node].peer != r.group.peers[node] || r.needsReplicas() {
 		return true
 	}
 	last := removed[len(removed)-1]
-	wait := r.shard.cfg.Timings.ReadmitBackoff << min(len(removed)-2, 3)
-	return r.shard.now.Sub(last) >= wait
+	wait := r.group.cfg.Timings.ReadmitBackoff << min(len(removed)-2, 3)
+	return r.group.now.Sub(last) >= wait
 }
 
 // mayReturn reports whether a learner on the node may be added: the partition has not moved away
@@ -116,7 +116,7 @@ func (r *replica) mayReturn(node partition.NodeID) bool {
 // isSteady reports whether a learner's node is quick enough to add the learner, or nothing commits
 // without the learner (C7).
 func (r *replica) isSteady(pr *progress) bool {
-	return !r.shard.isSlow(pr.node) || r.needsReplicas()
+	return !r.group.isSlow(pr.node) || r.needsReplicas()
 }
 
 // needsReplicas reports whether nothing commits until a learner is added. Then a learner is added

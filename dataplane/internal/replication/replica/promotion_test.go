@@ -29,7 +29,7 @@ func TestReplicaRemovedTwiceBacksOff(t *testing.T) { // K3
 	}
 }
 
-// The backoff is for replicas that come and go. A restarted node was away for long enough.
+// The backoff is for replicas that come and go. A restarted node was down for long enough.
 func TestRestartEndsBackoff(t *testing.T) { // K3
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -98,7 +98,7 @@ func TestLearnerThatIsOneEntryBehindIsAdded(t *testing.T) {
 			late := c.held
 			c.held = nil
 			c.do("n1", c.operation(fmt.Sprint(i), Put, "k", "v"))
-			if _, isAnswered := c.answers[fmt.Sprint(i)]; fails && !isAnswered {
+			if _, hasResponse := c.responses[fmt.Sprint(i)]; fails && !hasResponse {
 				c.advance(learnerWait + 25*time.Millisecond)
 				c.want(fmt.Sprint(i), Done)
 				break

@@ -8,19 +8,19 @@ import (
 
 // propose handles an operation as primary, in the operation's epoch (Q4). If that epoch is higher
 // than this replica's, the operation waits in the queue. If the epoch is lower, or this replica is not
-// primary, the operation is refused.
+// primary, the operation is rejected.
 func (r *replica) propose(op Operation) {
 	switch {
-	case r.shard.now >= op.Deadline:
-		r.answer(Answer{Tag: op.Tag, Outcome: TimedOut})
-	case r.conf == nil || op.Epoch > r.conf.Epoch || !r.shard.registered:
+	case r.group.now >= op.Deadline:
+		r.respond(Response{Tag: op.Tag, Outcome: TimedOut})
+	case r.conf == nil || op.Epoch > r.conf.Epoch || !r.group.registered:
 		r.queue = append(r.queue, op)
 	case op.Epoch < r.conf.Epoch || r.role < Waiting:
-		r.answer(Answer{Tag: op.Tag, Outcome: NotPrimary, Configuration: r.conf})
+		r.respond(Response{Tag: op.Tag, Outcome: NotPrimary, Configuration: r.conf})
 	case op.Action == Get:
 		r.read(op)
 	case r.isEndedAttempt(&op):
-		r.answer(Answer{Tag: op.Tag, Outcome: TimedOut})
+		r.respond(Response{Tag: op.Tag, Outcome: TimedOut})
 	case op.Action == Transact:
 		r.transact(op)
 	default:
@@ -54,7 +54,7 @@ func (r *replica) retryStalled() {
 // isCommitStalled reports whether a new entry would not commit soon: too few replicas are in sync,
 // or too many bytes wait already.
 func (r *replica) isCommitStalled() bool {
-	return r.isBelowMinInSync() || r.log.bytes(r.committed, r.log.last().Sequence) > r.shard.cfg.MaxInflightBytes
+	return r.isBelowMinInSync() || r.log.bytes(r.committed, r.log.last().Sequence) > r.group.cfg.MaxInflightBytes
 }
 
 // write evaluates a write against the newest state, uncommitted entries included, and logs its
@@ -64,12 +64,12 @@ func (r *replica) write(op Operation) {
 		r.queue = append(r.queue, op)
 		return
 	}
-	if r.answerKnownRequest(&op) || r.answerKnownIdempotencyKey(&op) {
+	if r.respondToKnownRequest(&op) || r.respondToKnownIdempotencyKey(&op) {
 		return
 	}
 	current, ok, err := r.newestVersion(op.Key)
 	if err != nil {
-		r.answer(Answer{Tag: op.Tag, Outcome: StorageFailed})
+		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
 		return
 	}
 	if ok && r.isExpired(current) {
@@ -81,25 +81,25 @@ func (r *replica) write(op Operation) {
 		ok = false
 	}
 	if !op.Condition.holds(current, ok, r.lineage) {
-		a := Answer{Tag: op.Tag, Outcome: PreconditionFailed}
+		a := Response{Tag: op.Tag, Outcome: PreconditionFailed}
 		if ok {
 			a.Result = entry.Result{Sequence: current.Sequence, Existed: true}
 		}
-		r.answerUnlogged(&op, current.Sequence, a)
+		r.respondUnlogged(&op, current.Sequence, a)
 		return
 	}
 	if op.Action == Touch && !ok {
-		r.answerUnlogged(&op, current.Sequence, Answer{Tag: op.Tag, Outcome: NotFound})
+		r.respondUnlogged(&op, current.Sequence, Response{Tag: op.Tag, Outcome: NotFound})
 		return
 	}
 	if op.Action == Delete && !ok && op.Idempotency == nil {
 		// There is nothing to delete. With an Idempotency-Key the result must be remembered, so the
 		// delete is logged (Q2).
-		r.answerUnlogged(&op, current.Sequence, Answer{Tag: op.Tag, Outcome: Done})
+		r.respondUnlogged(&op, current.Sequence, Response{Tag: op.Tag, Outcome: Done})
 		return
 	}
-	if outcome := r.backpressure().refusal(&op); outcome != notRefused {
-		r.answer(Answer{Tag: op.Tag, Outcome: outcome})
+	if outcome := r.backpressure().rejection(&op); outcome != notRejected {
+		r.respond(Response{Tag: op.Tag, Outcome: outcome})
 		return
 	}
 	if r.isCommitStalled() {
@@ -109,7 +109,7 @@ func (r *replica) write(op Operation) {
 	r.logWrite(&op, current, ok)
 }
 
-// logWrite logs the effect of a write. The answer waits until the entry commits. If existed is set,
+// logWrite logs the effect of a write. The response waits until the entry commits. If existed is set,
 // current describes the key's value.
 func (r *replica) logWrite(op *Operation, current entry.Version, existed bool) {
 	e := &entry.Entry{
@@ -128,7 +128,7 @@ func (r *replica) logWrite(op *Operation, current entry.Version, existed bool) {
 	case Touch:
 		value, version, err := r.newestValue(op.Key)
 		if err != nil {
-			r.answer(Answer{Tag: op.Tag, Outcome: StorageFailed})
+			r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
 			return
 		}
 		e.Refreshed = true
@@ -145,9 +145,9 @@ func (r *replica) logWrite(op *Operation, current entry.Version, existed bool) {
 	r.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
 }
 
-// answerKnownRequest handles a write whose request ID is known, and reports whether the ID is known. If
+// respondToKnownRequest handles a write whose request ID is known, and reports whether the ID is known. If
 // the first attempt is not committed yet, this attempt waits for the same entry (Q1, Q3).
-func (r *replica) answerKnownRequest(op *Operation) bool {
+func (r *replica) respondToKnownRequest(op *Operation) bool {
 	if op.Request.IsZero() {
 		return false
 	}
@@ -157,10 +157,10 @@ func (r *replica) answerKnownRequest(op *Operation) bool {
 	}
 	switch result, applied, forgotten := r.state.Request(op.Request); {
 	case applied:
-		r.answerCommitted(op.Tag, result)
+		r.respondCommitted(op.Tag, result)
 		return true
 	case forgotten:
-		r.answer(Answer{Tag: op.Tag, Outcome: Forgotten})
+		r.respond(Response{Tag: op.Tag, Outcome: Forgotten})
 		return true
 	}
 	return false
@@ -168,8 +168,8 @@ func (r *replica) answerKnownRequest(op *Operation) bool {
 
 // appendOwnEntry gives an entry of this primary its position and time, and logs it.
 func (r *replica) appendOwnEntry(e *entry.Entry) {
-	e.Level = r.shard.level
-	e.Place(entry.Position{Sequence: r.log.last().Sequence + 1, Epoch: r.conf.Epoch}, r.clock.advance(r.shard.now))
+	e.ClusterVersion = r.group.clusterVersion
+	e.Place(entry.Position{Sequence: r.log.last().Sequence + 1, Epoch: r.conf.Epoch}, r.clock.advance(r.group.now))
 	r.appendEntry(e)
 	r.indexEntry(e)
 	r.queueSend()
@@ -199,7 +199,7 @@ const maxRequestsInDoubt = 10_000
 
 // isEndedAttempt records the operation's attempt, and reports whether a later attempt of its request has
 // arrived in this epoch. Then the operation must not be logged: the later attempt may have been
-// answered with "not applied" (Q4).
+// rejected with "not applied" (Q4).
 func (r *replica) isEndedAttempt(op *Operation) bool {
 	latest := r.attempts[op.Request]
 	if op.Attempt > latest {
@@ -211,36 +211,36 @@ func (r *replica) isEndedAttempt(op *Operation) bool {
 	return op.Attempt < latest
 }
 
-// answerKnownIdempotencyKey answers a write whose Idempotency-Key is known, and reports whether the key
+// respondToKnownIdempotencyKey responds to a write whose Idempotency-Key is known, and reports whether the key
 // is known (Q2). The method looks among uncommitted entries first, and then in the state.
-func (r *replica) answerKnownIdempotencyKey(op *Operation) bool {
+func (r *replica) respondToKnownIdempotencyKey(op *Operation) bool {
 	if op.Idempotency == nil {
 		return false
 	}
 	if e := r.uncommittedIdempotency[op.Idempotency.ID]; e != nil {
 		if e.Idempotency.Fingerprint == op.Idempotency.Fingerprint {
-			r.answer(Answer{Tag: op.Tag, Outcome: InProgress})
+			r.respond(Response{Tag: op.Tag, Outcome: InProgress})
 		} else {
-			r.answerUnlogged(op, e.Sequence, Answer{Tag: op.Tag, Outcome: KeyReused})
+			r.respondUnlogged(op, e.Sequence, Response{Tag: op.Tag, Outcome: KeyReused})
 		}
 		return true
 	}
 	first, found, err := r.state.IdempotencyResult(op.Idempotency.ID)
 	switch {
 	case err != nil:
-		r.answer(Answer{Tag: op.Tag, Outcome: StorageFailed})
+		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
 	case !found:
 		return false
 	case first.Fingerprint != op.Idempotency.Fingerprint:
-		r.answerUnlogged(op, noSequence, Answer{Tag: op.Tag, Outcome: KeyReused})
+		r.respondUnlogged(op, noSequence, Response{Tag: op.Tag, Outcome: KeyReused})
 	default:
-		r.answerCommitted(op.Tag, first.Result)
+		r.respondCommitted(op.Tag, first.Result)
 	}
 	return true
 }
 
 // Backpressure is the set of resources that a node lacks for more writes. It does not affect
-// safety: a refused write was not logged.
+// safety: a rejected write was not logged.
 type Backpressure uint8
 
 const (
@@ -257,42 +257,42 @@ const (
 	AllBackpressure = MemoryPressure | DiskPressure | LargeValuePressure
 )
 
-// SetBackpressure sets what this node lacks. The next answers to beacons tell the primaries on other nodes.
-func (s *Shard) SetBackpressure(now Time, b Backpressure) {
-	s.advanceClock(now)
-	s.backpressure = b
+// SetBackpressure sets what this node lacks. The next responses to beacons tell the primaries on other nodes.
+func (g *ExecutorGroup) SetBackpressure(now Time, b Backpressure) {
+	g.advanceClock(now)
+	g.backpressure = b
 }
 
 // backpressure returns what this node lacks, or any other node that must log this primary's entries. A
-// secondary cannot refuse entries, so the primary refuses the write.
+// secondary cannot reject entries, so the primary rejects the write.
 func (r *replica) backpressure() Backpressure {
-	b := r.shard.backpressure
+	b := r.group.backpressure
 	for _, pr := range r.progress {
-		if a := r.shard.beacons.lastReplies[pr.node]; r.mustWaitFor(pr) && a.from == r.shard.peers[pr.node] {
+		if a := r.group.beacons.lastReplies[pr.node]; r.mustWaitFor(pr) && a.from == r.group.peers[pr.node] {
 			b |= a.backpressure
 		}
 	}
 	return b
 }
 
-// notRefused is the result of refusal for a write that may be logged.
-const notRefused Outcome = 0
+// notRejected is the result of rejection for a write that may be logged.
+const notRejected Outcome = 0
 
-// refusal returns the outcome of a write that is refused, or notRefused. Deletes are
+// rejection returns the outcome of a write that is rejected, or notRejected. Deletes are
 // accepted on a full disk, because their entries are small and free space later. A Touch logs the
 // value again, which may be large.
-func (b Backpressure) refusal(op *Operation) Outcome {
+func (b Backpressure) rejection(op *Operation) Outcome {
 	switch {
 	case b&DiskPressure != 0 && op.Action != Delete:
 		return DiskFull
 	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && (len(op.Value) >= LargeValue || op.Action == Touch):
 		return Overloaded
 	}
-	return notRefused
+	return notRejected
 }
 
-// refusalOf is refusal for the writes of a transaction.
-func (b Backpressure) refusalOf(writes []entry.Entry) Outcome {
+// rejectionOf is rejection for the writes of a transaction.
+func (b Backpressure) rejectionOf(writes []entry.Entry) Outcome {
 	size := 0
 	deletesOnly := true
 	for i := range writes {
@@ -305,5 +305,5 @@ func (b Backpressure) refusalOf(writes []entry.Entry) Outcome {
 	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && size >= LargeValue:
 		return Overloaded
 	}
-	return notRefused
+	return notRejected
 }

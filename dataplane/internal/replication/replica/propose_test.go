@@ -9,13 +9,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-func TestWriteIsSyncedEverywhereBeforeAnswer(t *testing.T) { // W2, W3
+func TestWriteIsSyncedEverywhereBeforeResponse(t *testing.T) { // W2, W3
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.nodes["n3"].stalled = true
 	c.do("n1", c.operation("put", Put, "k", "v"))
-	c.wantNoAnswer("put")
+	c.wantNoResponse("put")
 	if got := c.status("n1").Committed; got != 1 {
 		t.Fatalf("got committed %d while n3 has not synced, want 1, the no-op entry", got)
 	}
@@ -44,7 +44,7 @@ func TestWriteBelowMinInSyncIsNotLogged(t *testing.T) { // W3
 	op := c.operation("put", Put, "k", "v")
 	op.Deadline = c.now.Add(time.Second)
 	c.do("n1", op)
-	c.wantNoAnswer("put")
+	c.wantNoResponse("put")
 	c.advance(1100 * time.Millisecond)
 	c.want("put", TimedOut)
 	if got := c.status("n1").Last; got != last {
@@ -60,9 +60,9 @@ func TestPrimaryUsesMinInSyncOfItsEpoch(t *testing.T) { // C10
 	last := c.status("n1").Last
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.advance(100 * time.Millisecond)
-	c.wantNoAnswer("put")
+	c.wantNoResponse("put")
 	c.setMinInSync(2)
-	c.want("put", NotPrimary) // its sender repeats it in the new epoch (Q4)
+	c.want("put", NotPrimary) // its sender retries it in the new epoch (Q4)
 	c.do("n1", c.operation("again", Put, "k", "v"))
 	c.want("again", Done)
 	if got := c.status("n1").Last; got != last+1 {
@@ -70,7 +70,7 @@ func TestPrimaryUsesMinInSyncOfItsEpoch(t *testing.T) { // C10
 	}
 }
 
-func TestLowerEpochIsRefusedWithTheConfiguration(t *testing.T) { // W4
+func TestLowerEpochIsRejectedWithTheConfiguration(t *testing.T) { // W4
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
@@ -89,7 +89,7 @@ func TestNoEpochBeforeRegistration(t *testing.T) { // W4
 	n := c.nodes["n2"]
 	n.self.Incarnation.Number = 2
 	n.start(0)
-	if _, ok := n.shard.Status(0); ok {
+	if _, ok := n.group.Status(0); ok {
 		t.Fatal("n2 adopted a configuration before the map names its incarnation")
 	}
 }
@@ -103,16 +103,16 @@ func TestFailedConditionWaitsForItsEntry(t *testing.T) { // W5
 	create := c.operation("create", Put, "k", "w")
 	create.Condition.IfNoneMatchAny = true
 	c.do("n1", create)
-	c.wantNoAnswer("create")
+	c.wantNoResponse("create")
 	c.nodes["n2"].stalled = false
 	c.settle()
 	c.want("put", Done)
 	if a := c.want("create", PreconditionFailed); a.Result.Sequence != 2 || !a.Leased {
-		t.Fatalf("got %+v, want sequence 2 and a leased answer", a)
+		t.Fatalf("got %+v, want sequence 2 and a leased response", a)
 	}
 }
 
-func TestUnloggedAnswersNeedLease(t *testing.T) { // W5, L3
+func TestUnloggedResponsesNeedLease(t *testing.T) { // W5, L3
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
@@ -128,7 +128,7 @@ func TestUnloggedAnswersNeedLease(t *testing.T) { // W5, L3
 	c.do("n1", c.operation("get", Get, "k", ""))
 	c.do("n1", c.operation("delete", Delete, "absent", ""))
 	for _, tag := range []string{"create", "get", "delete"} {
-		c.wantNoAnswer(tag)
+		c.wantNoResponse(tag)
 	}
 	clear(c.cut)
 	c.advance(500 * time.Millisecond)
@@ -220,13 +220,13 @@ func TestOperationOfOtherEpochIsNotLogged(t *testing.T) { // Q4
 	if a := c.want("old", NotPrimary); a.Configuration.Epoch != 2 {
 		t.Fatalf("got configuration %+v, want epoch 2", a.Configuration)
 	}
-	c.wantNoAnswer("ahead")
+	c.wantNoResponse("ahead")
 	c.configure(func(*partition.Configuration) {})
 	c.settle()
 	c.want("ahead", Done)
 }
 
-func TestDeposedPrimaryAnswersUnknown(t *testing.T) { // Q4
+func TestDeposedPrimaryReturnsUnknown(t *testing.T) { // Q4
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
@@ -247,7 +247,7 @@ func (c *cluster) keyedPut(tag string, counter uint64, id, fingerprint byte) Ope
 	return op
 }
 
-func TestRepeatedIdempotencyKeyGetsFirstResult(t *testing.T) { // Q2
+func TestDuplicateIdempotencyKeyGetsFirstResult(t *testing.T) { // Q2
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
@@ -268,14 +268,14 @@ func TestIdempotencyKeyInUseIsInProgress(t *testing.T) { // Q2
 	c.waitUntilServing("n1")
 	c.nodes["n2"].stalled = true
 	c.do("n1", c.keyedPut("first", 1, 1, 1))
-	c.wantNoAnswer("first")
+	c.wantNoResponse("first")
 	c.do("n1", c.keyedPut("second", 2, 1, 1))
 	c.want("second", InProgress)
 	own := c.keyedPut("own retry", 1, 1, 1)
 	c.do("n1", own)
-	c.wantNoAnswer("own retry") // it waits for the first attempt's entry
+	c.wantNoResponse("own retry") // it waits for the first attempt's entry
 	c.do("n1", c.keyedPut("another", 3, 1, 2))
-	c.wantNoAnswer("another") // until the first attempt is committed
+	c.wantNoResponse("another") // until the first attempt is committed
 	c.nodes["n2"].stalled = false
 	c.settle()
 	first := c.want("first", Done)
@@ -326,9 +326,9 @@ func TestDeleteOfAbsentKeyIsRemembered(t *testing.T) { // Q2, W5
 	c.want("get", Found)
 }
 
-// The backpressure of the primary counts, and that of a secondary, which arrives with its answer to
+// The backpressure of the primary counts, and that of a secondary, which arrives with its reply to
 // a beacon. Deletes are accepted on a full disk, and reads always.
-func TestBackpressureRefusesWritesBeforeLogging(t *testing.T) {
+func TestBackpressureRejectsWritesBeforeLogging(t *testing.T) {
 	t.Parallel()
 	for _, limited := range []string{"n1", "n3"} {
 		c := newCluster(t, 3)
@@ -338,10 +338,10 @@ func TestBackpressureRefusesWritesBeforeLogging(t *testing.T) {
 		set := func(s Backpressure) {
 			for id, n := range c.nodes {
 				if string(id) == limited {
-					n.shard.SetBackpressure(c.now, s)
+					n.group.SetBackpressure(c.now, s)
 				}
 			}
-			c.advance(300 * time.Millisecond) // a beacon and its answer
+			c.advance(300 * time.Millisecond) // a beacon and its reply
 		}
 		set(DiskPressure)
 		last := c.status("n1").Last

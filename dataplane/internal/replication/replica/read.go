@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// View is what readers outside the executor may know of a replica. Only the end of its lease or grant changes.
+// View is what readers outside the executor may know of a replica. Only the expiry of its lease or grant changes.
 // For any other change, a replica publishes a new View (Driver.Publish).
 type View struct {
 	Epoch       partition.Epoch
@@ -18,16 +18,16 @@ type View struct {
 	Diverged    bool // the copy serves nothing, not even stale reads (C9)
 	DirtyKeys   *DirtyKeys
 
-	until atomic.Int64 // the end of the lease if Serving is set, otherwise of the grant
+	until atomic.Int64 // the expiry of the lease if Serving is set, otherwise of the grant
 }
 
-// Until sets the end of the view's lease or grant, and returns the view. Only the replica's owner calls Until.
+// Until sets the expiry of the view's lease or grant, and returns the view. Only the replica's owner calls Until.
 func (v *View) Until(end Time) *View {
 	v.until.Store(int64(end))
 	return v
 }
 
-// LeaseUntil returns the end of a serving primary's lease (L3), or NoTime.
+// LeaseUntil returns the expiry of a serving primary's lease (L3), or NoTime.
 func (v *View) LeaseUntil() Time {
 	if !v.Serving {
 		return NoTime
@@ -35,7 +35,7 @@ func (v *View) LeaseUntil() Time {
 	return Time(v.until.Load())
 }
 
-// GrantUntil returns the end of a secondary's read grant in this epoch (L6), or NoTime. Under a
+// GrantUntil returns the expiry of a secondary's read grant in this epoch (L6), or NoTime. Under a
 // grant, only keys that DirtyKeys reports as clean may be read.
 func (v *View) GrantUntil() Time {
 	if v.Serving {
@@ -44,7 +44,7 @@ func (v *View) GrantUntil() Time {
 	return Time(v.until.Load())
 }
 
-// MayReadClean reports whether a secondary may return a value as a linearizable answer (R1). The
+// MayReadClean reports whether a secondary may return a value as a linearizable result (R1). The
 // reader takes these steps, in this order:
 //
 //  1. load a view that has a grant;
@@ -56,7 +56,7 @@ func (v *View) MayReadClean(now Time) bool {
 	return v != nil && now < v.GrantUntil()
 }
 
-// MayRead reports whether a primary may return a value as a linearizable answer (L3). The reader
+// MayRead reports whether a primary may return a value as a linearizable result (L3). The reader
 // first reads the value, then loads v, then reads the clock and passes it as now.
 func (v *View) MayRead(now Time) bool {
 	return v != nil && v.Serving && (v.SoleReplica || now < v.LeaseUntil())
@@ -81,10 +81,10 @@ func (r *replica) publish() {
 		return
 	}
 	r.view = &View{Epoch: epoch, Lineage: r.lineage, Serving: serving, SoleReplica: alone, Diverged: r.isDiverged(), DirtyKeys: r.dirtyKeys}
-	r.shard.cfg.Driver.Publish(r.id, r.view.Until(until))
+	r.group.cfg.Driver.Publish(r.id, r.view.Until(until))
 }
 
-// read answers a read under the lease (L3). Until the no-op entry is committed, keys with
+// read serves a read under the lease (L3). Until the no-op entry is committed, keys with
 // uncommitted entries wait (T3).
 func (r *replica) read(op Operation) {
 	if r.role < Committing || !r.hasLease() || (r.role == Committing && r.uncommitted[string(op.Key)] != nil) {
@@ -96,20 +96,20 @@ func (r *replica) read(op Operation) {
 		r.readExpired(op)
 		return
 	}
-	a := Answer{Tag: op.Tag, Outcome: Found, Value: value, Result: entry.Result{Sequence: version.Sequence, Existed: ok}}
+	a := Response{Tag: op.Tag, Outcome: Found, Value: value, Result: entry.Result{Sequence: version.Sequence, Existed: ok}}
 	a.Format = version.Format
 	a.ExpiresIn = version.TimeLeft(r.loggedNow())
 	switch {
 	case err != nil:
-		r.answer(Answer{Tag: op.Tag, Outcome: StorageFailed})
+		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
 		return
 	case !ok:
 		a.Outcome = NotFound
 	}
-	r.answerLeased(a)
+	r.respondLeased(a)
 }
 
-// lease returns when this primary's lease ends: the earliest end of the leases that commits need
+// lease returns when this primary's lease expires: the earliest expiry of the leases that commits need
 // (L3, C2). A sole in-sync replica needs no lease.
 func (r *replica) lease() (until Time, alone bool) {
 	if r.isMarked() && len(r.conf.Eligible) > 0 {
@@ -129,23 +129,23 @@ func (r *replica) lease() (until Time, alone bool) {
 	return until, alone
 }
 
-// hasLease reports whether the lease holds at the time of this input. Answers that rely on the lease
-// are marked, and the driver checks the lease again before sending such an answer (Answer.CheckLease).
+// hasLease reports whether the lease holds at the time of this input. Responses that rely on the lease
+// are marked, and the driver checks the lease again before sending such a response (Response.CheckLease).
 func (r *replica) hasLease() bool {
 	until, alone := r.lease()
-	return alone || r.shard.now < until
+	return alone || r.group.now < until
 }
 
-// answerLeased gives an answer that is valid only under the lease (L3, W5).
-func (r *replica) answerLeased(a Answer) {
+// respondLeased gives a response that is valid only under the lease (L3, W5).
+func (r *replica) respondLeased(a Response) {
 	until, alone := r.lease()
 	a.Leased = !alone
 	a.LeaseUntil = until
-	r.answer(a)
+	r.respond(a)
 }
 
 // Some operations log nothing: a write whose condition fails, a delete or touch of an absent key, a
-// read of an expired value. Their answer, the verdict, is a read at the moment when the operation was
+// read of an expired value. Their response, the verdict, is a read at the moment when the operation was
 // evaluated. Later entries of the key do not change the verdict (W5).
 //
 // A verdict is given when two things hold:
@@ -154,28 +154,28 @@ func (r *replica) answerLeased(a Answer) {
 //   - The lease holds after that commit. So no other primary has served, and every write that was
 //     acknowledged before the operation arrived was in this log at the evaluation.
 //
-// A higher epoch voids a verdict, even if the primary stays the same. An answer names its epoch,
+// A higher epoch voids a verdict, even if the primary stays the same. A response names its epoch,
 // and so proves that no attempt in an earlier epoch was logged (Q4). An older verdict is no such proof:
 // another attempt may have been logged after the verdict.
 
-// answerUnlogged gives a verdict once the log is committed up to sequence, which is the newest entry
+// respondUnlogged gives a verdict once the log is committed up to sequence, which is the newest entry
 // that the verdict relies on.
-func (r *replica) answerUnlogged(op *Operation, sequence uint64, verdict Answer) {
+func (r *replica) respondUnlogged(op *Operation, sequence uint64, verdict Response) {
 	w := waiter{sequence: sequence, tag: op.Tag, deadline: op.Deadline, verdict: &verdict}
 	if sequence > r.committed {
 		r.addWaiter(w)
 		return
 	}
-	r.answerUnderLease(w)
+	r.respondUnderLease(w)
 }
 
-// answerUnderLease gives a verdict now, or when the primary has a lease.
-func (r *replica) answerUnderLease(w waiter) {
+// respondUnderLease gives a verdict now, or when the primary has a lease.
+func (r *replica) respondUnderLease(w waiter) {
 	if !r.hasLease() {
 		r.leaseWaiters = append(r.leaseWaiters, w)
 		return
 	}
-	r.answerLeased(*w.verdict)
+	r.respondLeased(*w.verdict)
 }
 
 // retryLeaseWaiters gives the verdicts that waited for the lease.
@@ -183,20 +183,20 @@ func (r *replica) retryLeaseWaiters() {
 	waiting := r.leaseWaiters
 	r.leaseWaiters = nil
 	for _, w := range waiting {
-		r.answerUnderLease(w)
+		r.respondUnderLease(w)
 	}
 }
 
-// refuseUnlogged refuses all operations whose verdicts wait. Nothing was logged for these operations,
+// rejectUnlogged rejects all operations whose verdicts wait. Nothing was logged for these operations,
 // so their senders may retry.
-func (r *replica) refuseUnlogged() {
-	refused := func(w waiter) bool {
+func (r *replica) rejectUnlogged() {
+	rejected := func(w waiter) bool {
 		if w.verdict == nil {
 			return false
 		}
-		r.answer(Answer{Tag: w.tag, Outcome: NotPrimary, Configuration: r.conf})
+		r.respond(Response{Tag: w.tag, Outcome: NotPrimary, Configuration: r.conf})
 		return true
 	}
-	r.waiters = slices.DeleteFunc(r.waiters, refused)
-	r.leaseWaiters = slices.DeleteFunc(r.leaseWaiters, refused)
+	r.waiters = slices.DeleteFunc(r.waiters, rejected)
+	r.leaseWaiters = slices.DeleteFunc(r.leaseWaiters, rejected)
 }

@@ -10,9 +10,9 @@ import (
 )
 
 // A key gets an entry every 2 ms, and each takes 3 ms to commit, so the key always has an
-// uncommitted entry. An operation that logs nothing is answered as soon as the entry that it relies
+// uncommitted entry. An operation that logs nothing gets its response as soon as the entry that it relies
 // on is committed (W5).
-func TestUnloggedAnswersOnHotKey(t *testing.T) {
+func TestUnloggedResponsesOnHotKey(t *testing.T) {
 	t.Parallel()
 	unless := func(op Operation) Operation { op.Condition.IfNoneMatchAny = true; return op }
 	write := func(c *cluster, tag string) Operation { return c.operation(tag, Put, "hot", "v") }
@@ -47,17 +47,17 @@ func TestUnloggedAnswersOnHotKey(t *testing.T) {
 			c.do("n1", test.hot(c, "first"))
 			c.want("first", Done)
 			c.advance(25 * time.Millisecond)
-			if took := c.answerTimeOnHotKey(test.hot, test.late); took > 10*time.Millisecond {
-				t.Errorf("got the answer after %v, want at most 10 ms", took)
+			if took := c.responseTimeOnHotKey(test.hot, test.late); took > 10*time.Millisecond {
+				t.Errorf("got the response after %v, want at most 10 ms", took)
 			}
 			c.want("late", test.want)
 		})
 	}
 }
 
-// answerTimeOnHotKey proposes a hot operation every 2 ms, with acknowledgements that take 3 ms. It
-// returns how long the late operation, proposed meanwhile, takes to be answered.
-func (c *cluster) answerTimeOnHotKey(hot func(c *cluster, tag string) Operation, late func(c *cluster) Operation) time.Duration {
+// responseTimeOnHotKey proposes a hot operation every 2 ms, with acknowledgements that take 3 ms. It
+// returns how long the late operation, proposed meanwhile, takes to get a response.
+func (c *cluster) responseTimeOnHotKey(hot func(c *cluster, tag string) Operation, late func(c *cluster) Operation) time.Duration {
 	c.t.Helper()
 	type arrival struct {
 		at Time
@@ -74,26 +74,26 @@ func (c *cluster) answerTimeOnHotKey(hot func(c *cluster, tag string) Operation,
 		}
 		if ms%25 == 0 {
 			for _, n := range c.sorted() {
-				n.shard.Tick(c.now)
+				n.group.Tick(c.now)
 			}
 		}
 		if ms%2 == 0 {
-			c.nodes["n1"].shard.Propose(c.now, hot(c, fmt.Sprint(ms)))
+			c.nodes["n1"].group.Propose(c.now, hot(c, fmt.Sprint(ms)))
 		}
 		if ms == 100 {
 			asked = c.now
-			c.nodes["n1"].shard.Propose(c.now, late(c))
+			c.nodes["n1"].group.Propose(c.now, late(c))
 		}
 		c.settle()
 		for _, d := range c.held {
 			arriving = append(arriving, arrival{c.now.Add(3 * time.Millisecond), d})
 		}
 		c.held = nil
-		if _, ok := c.answers["late"]; ok {
+		if _, ok := c.responses["late"]; ok {
 			return c.now.Sub(asked)
 		}
 	}
-	c.t.Fatal("the late operation got no answer within 900 ms")
+	c.t.Fatal("the late operation got no response within 900 ms")
 	return 0
 }
 
@@ -105,12 +105,12 @@ func clusterWithUncommittedPut(t *testing.T) *cluster {
 	c.waitUntilServing("n1")
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == Ack }
 	c.do("n1", c.operation("put", Put, "k", "v"))
-	c.wantNoAnswer("put")
+	c.wantNoResponse("put")
 	return c
 }
 
 // clusterWithoutLease is like clusterWithUncommittedPut. In addition the primary has no lease,
-// because n2's answers to its beacons are held.
+// because n2's replies to its beacons are held.
 func clusterWithoutLease(t *testing.T) *cluster {
 	t.Helper()
 	c := newCluster(t, 3)
@@ -123,7 +123,7 @@ func clusterWithoutLease(t *testing.T) *cluster {
 	replies := c.hold
 	c.hold = func(from partition.NodeID, e Envelope) bool { return replies(from, e) || e.Message.Kind == Ack }
 	c.do("n1", c.operation("put", Put, "k", "v"))
-	c.wantNoAnswer("put")
+	c.wantNoResponse("put")
 	return c
 }
 
@@ -136,14 +136,14 @@ func (c *cluster) createIfAbsent(tag string) Operation {
 	return op
 }
 
-func TestUnloggedAnswerWaitsForItsEntry(t *testing.T) { // W5
+func TestUnloggedResponseWaitsForItsEntry(t *testing.T) { // W5
 	t.Parallel()
 	c := clusterWithUncommittedPut(t)
 	c.do("n1", c.createIfAbsent("create"))
 	c.do("n1", c.operation("remove", Delete, "k", ""))
 	c.do("n1", c.operation("nothing", Delete, "k", ""))
 	for _, tag := range []string{"create", "remove", "nothing"} {
-		c.wantNoAnswer(tag)
+		c.wantNoResponse(tag)
 	}
 	c.deliverHeld(func(d delivery) bool { return d.env.Message.Last.Sequence == 2 })
 	c.want("put", Done)
@@ -151,8 +151,8 @@ func TestUnloggedAnswerWaitsForItsEntry(t *testing.T) { // W5
 	if a := c.want("create", PreconditionFailed); a.Result.Sequence != 2 {
 		t.Errorf("failed condition: got sequence %d, want 2", a.Result.Sequence)
 	}
-	c.wantNoAnswer("remove")
-	c.wantNoAnswer("nothing")
+	c.wantNoResponse("remove")
+	c.wantNoResponse("nothing")
 	c.deliverHeld(anyMessage)
 	c.want("remove", Done)
 	if a := c.want("nothing", Done); a.Result.Sequence != 0 {
@@ -160,13 +160,13 @@ func TestUnloggedAnswerWaitsForItsEntry(t *testing.T) { // W5
 	}
 }
 
-func TestUnloggedAnswerWaitsForLease(t *testing.T) { // W5, L3
+func TestUnloggedResponseWaitsForLease(t *testing.T) { // W5, L3
 	t.Parallel()
 	c := clusterWithoutLease(t)
 	c.do("n1", c.createIfAbsent("create"))
 	c.deliverHeld(isAck)
 	c.want("put", Done)
-	c.wantNoAnswer("create")
+	c.wantNoResponse("create")
 	c.do("n1", c.operation("remove", Delete, "k", ""))
 	c.want("remove", Done)
 	c.deliverHeld(anyMessage)
@@ -178,7 +178,7 @@ func TestUnloggedAnswerWaitsForLease(t *testing.T) { // W5, L3
 
 // A primary is paused, and another one takes over and changes the key. When the old primary
 // continues, it first receives old acknowledgements from its sockets, and commits its entry.
-func TestDeposedPrimaryGivesNoUnloggedAnswer(t *testing.T) { // W5, L3
+func TestDeposedPrimaryGivesNoUnloggedResponse(t *testing.T) { // W5, L3
 	t.Parallel()
 	c := clusterWithUncommittedPut(t)
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n1" }
@@ -195,20 +195,20 @@ func TestDeposedPrimaryGivesNoUnloggedAnswer(t *testing.T) { // W5, L3
 	late := c.createIfAbsent("late")
 	late.Epoch = old
 	c.do("n1", late)
-	c.wantNoAnswer("late")
+	c.wantNoResponse("late")
 	c.deliverHeld(func(d delivery) bool { return d.env.Message.Kind == Ack && d.env.Message.Epoch == old })
 	if n := c.status("n1").Committed; n != 2 {
 		t.Fatalf("n1: got committed %d, want 2 from the old acknowledgements", n)
 	}
-	if a, given := c.answers["late"]; given && a.Outcome == PreconditionFailed {
-		t.Fatalf("n1 answered from entry %d, which entry %d had replaced before the request", a.Result.Sequence, c.answers["newer"].Result.Sequence)
+	if a, given := c.responses["late"]; given && a.Outcome == PreconditionFailed {
+		t.Fatalf("n1 responded from entry %d, which entry %d had replaced before the request", a.Result.Sequence, c.responses["newer"].Result.Sequence)
 	}
 	c.configure(func(*partition.Configuration) {})
 	c.settle()
 	c.want("late", NotPrimary)
 }
 
-func TestUnloggedAnswerEndsWithEpoch(t *testing.T) { // W5, Q4
+func TestUnloggedResponseEndsWithEpoch(t *testing.T) { // W5, Q4
 	t.Parallel()
 	for _, test := range []struct {
 		name   string
@@ -229,7 +229,7 @@ func TestUnloggedAnswerEndsWithEpoch(t *testing.T) { // W5, Q4
 					c.deliverHeld(isAck)
 					c.want("put", Done)
 				}
-				c.wantNoAnswer("create")
+				c.wantNoResponse("create")
 				test.change(c)
 				c.settle()
 				a := c.want("create", NotPrimary)
@@ -237,13 +237,13 @@ func TestUnloggedAnswerEndsWithEpoch(t *testing.T) { // W5, Q4
 					t.Errorf("got configuration %+v, want the newer one", a.Configuration)
 				}
 				c.deliverHeld(anyMessage)
-				c.advance(3 * time.Second) // a second answer would fail the test
+				c.advance(3 * time.Second) // a second response would fail the test
 			})
 		}
 	}
 }
 
-func TestUnloggedAnswerEndsWithDeadline(t *testing.T) {
+func TestUnloggedResponseEndsWithDeadline(t *testing.T) {
 	t.Parallel()
 	c := clusterWithUncommittedPut(t)
 	c.acceptChanges = false
@@ -254,7 +254,7 @@ func TestUnloggedAnswerEndsWithDeadline(t *testing.T) {
 	c.want("create", TimedOut) // not Unknown: nothing was logged
 }
 
-func TestReusedIdempotencyKeyIsRefusedUnderLease(t *testing.T) { // Q2, W5
+func TestReusedIdempotencyKeyIsRejectedUnderLease(t *testing.T) { // Q2, W5
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
@@ -268,7 +268,7 @@ func TestReusedIdempotencyKeyIsRefusedUnderLease(t *testing.T) { // Q2, W5
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == Ack }
 	c.do("n1", keyed("first", 1))
 	c.do("n1", keyed("waits", 2))
-	c.wantNoAnswer("waits")
+	c.wantNoResponse("waits")
 	c.deliverHeld(anyMessage)
 	c.want("first", Done)
 	c.want("waits", KeyReused)
@@ -276,14 +276,14 @@ func TestReusedIdempotencyKeyIsRefusedUnderLease(t *testing.T) { // Q2, W5
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == BeaconReplyMessage }
 	c.advance(1100 * time.Millisecond)
 	c.do("n1", keyed("leaseless", 2))
-	c.wantNoAnswer("leaseless")
+	c.wantNoResponse("leaseless")
 	c.deliverHeld(anyMessage)
 	c.advance(500 * time.Millisecond)
 	c.want("leaseless", KeyReused)
 }
 
-// A fenced replica gives no verdicts, and still answers every operation.
-func TestFencedReplicaGivesNoUnloggedAnswer(t *testing.T) { // W5
+// A fenced replica gives no verdicts, and still responds to every operation.
+func TestFencedReplicaGivesNoUnloggedResponse(t *testing.T) { // W5
 	t.Parallel()
 	c := clusterWithoutLease(t)
 	c.do("n1", c.createIfAbsent("leaseless"))
@@ -293,9 +293,9 @@ func TestFencedReplicaGivesNoUnloggedAnswer(t *testing.T) { // W5
 	c.do("n1", c.operation("logged", Put, "k", "v2"))
 	c.do("n1", c.createIfAbsent("evaluated"))
 	for _, tag := range []string{"leaseless", "logged", "evaluated"} {
-		c.wantNoAnswer(tag)
+		c.wantNoResponse(tag)
 	}
-	c.nodes["n1"].shard.Fence(c.now)
+	c.nodes["n1"].group.Fence(c.now)
 	c.settle()
 	c.want("leaseless", NotPrimary)
 	c.want("evaluated", NotPrimary)
@@ -323,10 +323,10 @@ func TestLaterAttemptEndsEarlierOnes(t *testing.T) {
 		second.Tag = fmt.Sprint(i)
 		second.Request.Counter = 2 + i
 		second.Action = Touch
-		c.nodes["n1"].shard.Propose(c.now, second)
+		c.nodes["n1"].group.Propose(c.now, second)
 	}
 	c.advance(50 * time.Millisecond)
-	if got := len(c.nodes["n1"].shard.replicas[0].attempts); got != 0 {
+	if got := len(c.nodes["n1"].group.replicas[0].attempts); got != 0 {
 		t.Errorf("the primary remembers %d attempts, want a higher epoch and none", got)
 	}
 }

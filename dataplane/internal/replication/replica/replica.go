@@ -18,13 +18,13 @@ const (
 	Secondary
 	// Learner follows the primary, and is not in sync.
 	Learner
-	// Waiting is a new primary that waits for its promises to earlier primaries to end (L4, L5).
+	// Waiting is a new primary that waits for its promises to earlier primaries to expire (L4, L5).
 	Waiting
 	// Comparing is a new primary that compares the ends of all in-sync logs (T1).
 	Comparing
 	// Committing is a new primary whose no-op entry is not yet committed (T3).
 	Committing
-	// Serving is a primary that answers reads and writes.
+	// Serving is a primary that serves reads and writes.
 	Serving
 )
 
@@ -43,14 +43,14 @@ const (
 
 // replica is this node's replica of one partition.
 type replica struct {
-	shard      *Shard
+	group      *ExecutorGroup
 	id         partition.ID
 	role       Role
 	conf       *partition.Configuration // the newest adopted configuration; nil before the first
 	view       *View                    // the last published view; nil: none
-	sendQueued bool                     // the replica is in Shard.sendQueue
+	sendQueued bool                     // the replica is in ExecutorGroup.sendQueue
 
-	slot   int  // the index of the replica in Shard.schedule
+	slot   int  // the index of the replica in ExecutorGroup.schedule
 	workAt Time // the result of restsUntil after the last visit; NoTime: the replica is awake
 
 	obligations
@@ -62,7 +62,7 @@ type replica struct {
 // localData is the replica's log and state, on disk or on the way there.
 type localData struct {
 	lineage        uint32
-	adopted        partition.Epoch          // the highest epoch handed to the log
+	adopted        partition.Epoch          // the highest epoch handed to the WAL
 	adoptedConf    *partition.Configuration // the configuration of that epoch
 	adoptedDurable partition.Epoch          // the highest epoch on disk
 
@@ -95,7 +95,7 @@ type obligations struct {
 	promises []promise
 	release  release
 	grants   issuedGrants
-	// unknownGrantsUntil is the end of all grants that this node does not know of (L6).
+	// unknownGrantsUntil is the expiry of all grants that this node does not know of (L6).
 	unknownGrantsUntil Time
 }
 
@@ -108,7 +108,7 @@ type follower struct {
 	ackDueSince     Time
 	ackedSinceProbe bool           // the follower has sent an acknowledgement since the last Probe or Reject
 	hashRequest     entry.Position // the primary wants the hash of the state there; zero: no request
-	grantUntil      Time           // the end of the read grant of this epoch's primary (L6), or NoTime
+	grantUntil      Time           // the expiry of the read grant of this epoch's primary (L6), or NoTime
 }
 
 // primary is the state of a primary, from Waiting on.
@@ -124,10 +124,10 @@ type primary struct {
 	hashCheck    hashCheck
 	hold         hold
 
-	commitsBlockedUntil Time // the end of the read grants that block commits (C3)
+	commitsBlockedUntil Time // the expiry of the read grants that block commits (C3)
 	commitBlocked       bool // entries wait for commitsBlockedUntil
 	recallingGrants     bool // grants are recalled, so that a learner can be added (L7)
-	throttled           bool // a learner waits for Shard.AllowCatchUp
+	throttled           bool // a learner waits for ExecutorGroup.AllowCatchUp
 
 	attempts map[entry.RequestID]int // the latest attempt of each request that is in doubt in this epoch (Q4)
 
@@ -136,9 +136,9 @@ type primary struct {
 	leaseWaiters []waiter    // these operations wait for the lease; their entries are committed (W5)
 }
 
-func (r *replica) self() partition.NodeID { return r.shard.cfg.Self.Node }
+func (r *replica) self() partition.NodeID { return r.group.cfg.Self.Node }
 
-// isPrimary reports whether this replica acts as primary: it has waited for the end of its
+// isPrimary reports whether this replica acts as primary: it has waited for the expiry of its
 // promises. A Waiting replica does not act as primary yet.
 func (r *replica) isPrimary() bool { return r.role >= Comparing }
 
@@ -148,7 +148,7 @@ func (r *replica) isEligible() bool { return r.conf.IsEligible(r.self()) }
 // resetPrimary forgets the state of a primary, except for queued operations and recent removals.
 func (r *replica) resetPrimary() { r.primary = primary{queue: r.queue, removals: r.removals} }
 
-// step handles a message about this partition. A message of another epoch is answered with
+// step handles a message about this partition. A message of another epoch gets the reply
 // WrongEpoch, and has no other effect (W4).
 func (r *replica) step(from Peer, m *Message) {
 	if m.Configuration != nil && m.Configuration.ID == r.id {
@@ -166,7 +166,7 @@ func (r *replica) step(from Peer, m *Message) {
 		return
 	}
 	if m.Epoch > r.conf.Epoch {
-		// The sender repeats the message with its configuration, unless the map brings the
+		// The sender resends the message with its configuration, unless the map brings the
 		// configuration first.
 		r.send(from.Node, Message{Kind: WrongEpoch})
 		return
@@ -230,15 +230,15 @@ func (r *replica) tick() {
 	r.timeOutOperations()
 }
 
-// timeOutOperations answers the operations whose deadline has passed. A logged write may still
+// timeOutOperations responds to the operations whose deadline has passed. A logged write may still
 // commit, so its outcome is unknown.
 func (r *replica) timeOutOperations() {
-	now := r.shard.now
+	now := r.group.now
 	r.queue = slices.DeleteFunc(r.queue, func(op Operation) bool {
 		if now < op.Deadline {
 			return false
 		}
-		r.answer(Answer{Tag: op.Tag, Outcome: TimedOut})
+		r.respond(Response{Tag: op.Tag, Outcome: TimedOut})
 		return true
 	})
 	timedOut := func(w waiter) bool {
@@ -249,7 +249,7 @@ func (r *replica) timeOutOperations() {
 		if w.verdict != nil {
 			out = TimedOut
 		}
-		r.answer(Answer{Tag: w.tag, Outcome: out})
+		r.respond(Response{Tag: w.tag, Outcome: out})
 		return true
 	}
 	r.waiters = slices.DeleteFunc(r.waiters, timedOut)

@@ -16,11 +16,11 @@ func (r *replica) broadcastAppend() {
 		switch {
 		case pr.state == stateSnapshot || r.isPaused(pr):
 		case pr.state == stateProbe || r.role == Comparing:
-			if r.role == Comparing && (!r.comparesWith(pr) || pr.probe.answered) {
+			if r.role == Comparing && (!r.comparesWith(pr) || pr.probe.replied) {
 				continue
 			}
-			if pr.probe.sentAt == NoTime || r.shard.now.Sub(pr.probe.sentAt) >= r.shard.cfg.Timings.ResendAfter {
-				pr.probe.sentAt = r.shard.now
+			if pr.probe.sentAt == NoTime || r.group.now.Sub(pr.probe.sentAt) >= r.group.cfg.Timings.ResendAfter {
+				pr.probe.sentAt = r.group.now
 				r.send(pr.node, Message{Kind: Probe, Configuration: r.configurationFor(pr)})
 			}
 		default:
@@ -40,7 +40,7 @@ func (r *replica) sendEntries(pr *progress) {
 			r.requestSnapshot(pr)
 			return
 		}
-		if r.log.bytes(pr.resumePoint(), pr.next-1) >= r.shard.cfg.MaxInflightBytes {
+		if r.log.bytes(pr.resumePoint(), pr.next-1) >= r.group.cfg.MaxInflightBytes {
 			return
 		}
 		if r.waitForThrottle(pr) {
@@ -48,9 +48,9 @@ func (r *replica) sendEntries(pr *progress) {
 		}
 		before := pr.next - 1
 		throttled := r.isThrottledCatchUp(pr)
-		r.sendAppend(pr, r.log.after(before, r.shard.cfg.MaxAppendBytes))
-		if throttled && r.shard.throttle.limited {
-			r.shard.throttle.available -= r.log.bytes(before, pr.next-1)
+		r.sendAppend(pr, r.log.after(before, r.group.cfg.MaxAppendBytes))
+		if throttled && r.group.throttle.limited {
+			r.group.throttle.available -= r.log.bytes(before, pr.next-1)
 		}
 	}
 }
@@ -64,11 +64,11 @@ func (r *replica) sendAppend(pr *progress, entries []*entry.Entry) {
 	}
 	if !pr.inflight {
 		pr.inflight = true
-		pr.sentAt = r.shard.now
+		pr.sentAt = r.group.now
 	}
 	pr.next += uint64(len(entries))
 	if len(entries) > 0 && r.log.bytes(pr.resumePoint(), pr.next-1) <= maxTimedBytes {
-		pr.ackTimer.start(pr.next-1, r.shard.now)
+		pr.ackTimer.start(pr.next-1, r.group.now)
 	}
 	pr.lastSent = max(pr.lastSent, pr.next-1)
 	large := slices.ContainsFunc(entries, hasLargeValue)
@@ -96,14 +96,14 @@ func hasLargeValue(e *entry.Entry) bool { return len(e.Value) >= LargeValue }
 // learnerIdleTimeout is how long entries stay in memory for a learner without progress.
 const learnerIdleTimeout = 10 * time.Second
 
-// checkProgress resends what was not answered, and sends commit updates to idle replicas.
+// checkProgress resends what got no reply, and sends commit updates to idle replicas.
 func (r *replica) checkProgress() {
-	now := r.shard.now
+	now := r.group.now
 	last := r.log.last().Sequence
 	for _, pr := range r.progress {
 		switch pr.state {
 		case stateProbe:
-			if now.Sub(pr.probe.sentAt) >= r.shard.cfg.Timings.ResendAfter && !r.isPaused(pr) {
+			if now.Sub(pr.probe.sentAt) >= r.group.cfg.Timings.ResendAfter && !r.isPaused(pr) {
 				r.queueSend()
 			}
 		case stateReplicate:
@@ -118,7 +118,7 @@ func (r *replica) checkProgress() {
 				pr.lastSent = 0
 				continue
 			}
-			if pr.inflight && now.Sub(pr.sentAt) >= r.shard.cfg.Timings.ResendAfter+transferTime(r.log.bytes(pr.resumePoint(), pr.next-1)) {
+			if pr.inflight && now.Sub(pr.sentAt) >= r.group.cfg.Timings.ResendAfter+transferTime(r.log.bytes(pr.resumePoint(), pr.next-1)) {
 				pr.resendUnacked(now)
 				r.queueSend()
 			}
@@ -135,14 +135,14 @@ const commitUpdateInterval = 5 * time.Millisecond
 
 // mayUpdateCommits reports whether idle replicas may get commit updates before the next tick.
 func (r *replica) mayUpdateCommits() bool {
-	return r.role >= Committing && (r.shard.commitsUpdatedAt == NoTime || r.shard.now.Sub(r.shard.commitsUpdatedAt) >= commitUpdateInterval)
+	return r.role >= Committing && (r.group.commitsUpdatedAt == NoTime || r.group.now.Sub(r.group.commitsUpdatedAt) >= commitUpdateInterval)
 }
 
 // updateCommits tells idle replicas what is committed.
 func (r *replica) updateCommits() {
 	for _, pr := range r.progress {
 		if pr.state == stateReplicate && pr.knowsEpoch && r.updateCommit(pr) {
-			r.shard.commitsUpdatedAt = r.shard.now
+			r.group.commitsUpdatedAt = r.group.now
 		}
 	}
 }
@@ -165,13 +165,13 @@ func transferTime(bytes int) time.Duration {
 }
 
 // resetTimeouts restarts all timeouts and measurements. A process that was paused, or whose disk was
-// paused, has sent nothing that the others could have answered (C3).
+// paused, has sent nothing that the others could have replied to (C3).
 func (r *replica) resetTimeouts() {
 	r.diskTimer = stopwatch{}
 	for _, pr := range r.progress {
-		pr.progressAt = r.shard.now
-		pr.lease.repliedAt = r.shard.now
-		pr.sentAt = r.shard.now
+		pr.progressAt = r.group.now
+		pr.lease.repliedAt = r.group.now
+		pr.sentAt = r.group.now
 		pr.ackTimer = stopwatch{}
 	}
 }
@@ -192,15 +192,15 @@ func (r *replica) onAck(from Peer, m *Message) {
 	if m.Last.Sequence > pr.match {
 		pr.match = m.Last.Sequence
 		pr.next = max(pr.next, pr.match+1)
-		pr.progressAt = r.shard.now
+		pr.progressAt = r.group.now
 		pr.snapshot.failures = 0
 		r.measureAck(pr)
 	}
-	pr.sentCommit = min(pr.sentCommit, m.Committed) // a later commit update may be lost, so the primary sends the update again
+	pr.sentCommit = min(pr.sentCommit, m.Committed) // a later commit update may be lost, so the primary resends the update
 	if pr.match+1 >= pr.next {
 		pr.inflight = false
 	} else {
-		pr.sentAt = r.shard.now
+		pr.sentAt = r.group.now
 	}
 	r.maybeCommit()
 	r.queueSend()
@@ -216,7 +216,7 @@ func (r *replica) onReject(from Peer, m *Message) {
 	pr.lastSent = 0
 	if pr.state != stateReplicate || m.Previous.Sequence+1 > pr.next || m.Previous.Sequence <= pr.match ||
 		(pr.awaitingMatch && m.Previous.Sequence != pr.assumedMatch) {
-		return // the rejection answers an older message
+		return // the rejection is for an older message
 	}
 	pr.sendFrom(max(min(r.log.findConflictByEpoch(m.Last), m.Previous.Sequence-1), pr.match))
 	if pr.next-1 < r.log.base.Sequence || m.Last.Sequence < r.log.base.Sequence {
@@ -237,7 +237,7 @@ func (r *replica) onWrongEpoch(from Peer, m *Message) {
 // isPaused reports whether nothing is sent to the learner now. There are no pauses below
 // min-in-sync, because nothing is written then.
 func (r *replica) isPaused(pr *progress) bool {
-	return !pr.inSync && r.shard.now < pr.pace.pausedUntil && !r.isBelowMinInSync()
+	return !pr.inSync && r.group.now < pr.pace.pausedUntil && !r.isBelowMinInSync()
 }
 
 // isThrottledCatchUp reports whether the next entry for the replica is backlog that the throttle
@@ -249,13 +249,13 @@ func (r *replica) isThrottledCatchUp(pr *progress) bool {
 // waitForThrottle reports whether the next entry must wait for AllowCatchUp. The wait does not
 // count as a lack of progress if the learner has acknowledged all entries that were sent.
 func (r *replica) waitForThrottle(pr *progress) bool {
-	if t := &r.shard.throttle; !r.isThrottledCatchUp(pr) || !t.limited || t.available > 0 {
+	if t := &r.group.throttle; !r.isThrottledCatchUp(pr) || !t.limited || t.available > 0 {
 		return false
 	}
-	r.shard.throttle.throttled = true
+	r.group.throttle.throttled = true
 	r.throttled = true
 	if pr.lastSent <= pr.match {
-		pr.progressAt = r.shard.now
+		pr.progressAt = r.group.now
 	}
 	return true
 }

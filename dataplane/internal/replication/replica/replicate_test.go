@@ -20,7 +20,7 @@ func TestLostAppendIsResentOnce(t *testing.T) { // T2
 	n3 := c.nodes["n3"]
 	sent := 0
 	take := func() (toN3 []delivery) { // n1's messages to n3
-		n1.shard.TakeOutput(&n1.out)
+		n1.group.TakeOutput(&n1.out)
 		n1.pending = append(n1.pending, n1.out.Records...)
 		n1.lastRecord = max(n1.lastRecord, n1.out.LastRecord)
 		for _, e := range n1.out.Messages {
@@ -32,14 +32,14 @@ func TestLostAppendIsResentOnce(t *testing.T) { // T2
 		return toN3
 	}
 	for i := range puts {
-		n1.shard.Propose(c.now, c.operation(fmt.Sprint(i), Put, fmt.Sprint(i), "v"))
+		n1.group.Propose(c.now, c.operation(fmt.Sprint(i), Put, fmt.Sprint(i), "v"))
 		for _, d := range take() {
 			if i > 0 { // the first is lost
 				c.deliver(d)
 			}
 		}
 	}
-	n3.shard.TakeOutput(&n3.out)
+	n3.group.TakeOutput(&n3.out)
 	rejects := n3.out.Messages
 	var again []delivery
 	for _, e := range rejects {

@@ -24,7 +24,7 @@ const (
 	slowCheckInterval = time.Second
 )
 
-// delays are the acknowledgement times of all nodes, measured over all partitions of a shard.
+// delays are the acknowledgement times of all nodes, measured over all partitions of an executor group.
 type delays struct {
 	comparedAt Time
 	disk       delay // the times of this node's disk
@@ -40,14 +40,14 @@ func (d *delays) discard() {
 }
 
 // delayOf returns the times of a node's current incarnation.
-func (s *Shard) delayOf(node partition.NodeID) *delay {
-	d := s.delays.nodes[node]
-	if d == nil || d.peer != s.peers[node] {
-		if s.delays.nodes == nil {
-			s.delays.nodes = map[partition.NodeID]*delay{}
+func (g *ExecutorGroup) delayOf(node partition.NodeID) *delay {
+	d := g.delays.nodes[node]
+	if d == nil || d.peer != g.peers[node] {
+		if g.delays.nodes == nil {
+			g.delays.nodes = map[partition.NodeID]*delay{}
 		}
-		d = &delay{peer: s.peers[node]}
-		s.delays.nodes[node] = d
+		d = &delay{peer: g.peers[node]}
+		g.delays.nodes[node] = d
 	}
 	return d
 }
@@ -55,9 +55,9 @@ func (s *Shard) delayOf(node partition.NodeID) *delay {
 // measureAck measures an acknowledgement. A learner is measured only while its node is slow, to see
 // whether the node recovers. Other learners may be late only because they have much to catch up with.
 func (r *replica) measureAck(pr *progress) {
-	d := r.shard.delayOf(pr.node)
+	d := r.group.delayOf(pr.node)
 	if pr.inSync || d.slow {
-		pr.ackTimer.stop(pr.match, r.shard.now, d)
+		pr.ackTimer.stop(pr.match, r.group.now, d)
 	} else {
 		pr.ackTimer = stopwatch{}
 	}
@@ -65,53 +65,53 @@ func (r *replica) measureAck(pr *progress) {
 
 // compareDelays finds the slow nodes, once in each slowCheckInterval. It compares each other node
 // with the median of the rest, and this node's disk with the quickest node. It forgets nodes without a
-// connection: the last time of a node that has left would make the others look slow for ever.
-func (s *Shard) compareDelays() {
-	t := &s.cfg.Timings
-	if t.SlowReplicaAfter < 0 || s.now.Sub(s.delays.comparedAt) < slowCheckInterval {
+// connection: the last time of a node that has left would make the others look slow forever.
+func (g *ExecutorGroup) compareDelays() {
+	t := &g.cfg.Timings
+	if t.SlowReplicaAfter < 0 || g.now.Sub(g.delays.comparedAt) < slowCheckInterval {
 		return
 	}
-	s.delays.comparedAt = s.now
-	disk := &s.delays.disk
+	g.delays.comparedAt = g.now
+	disk := &g.delays.disk
 	disk.endInterval()
-	maps.DeleteFunc(s.delays.nodes, func(id partition.NodeID, d *delay) bool { return !d.slow && !s.connections[id].up })
+	maps.DeleteFunc(g.delays.nodes, func(id partition.NodeID, d *delay) bool { return !d.slow && !g.connections[id].up })
 	quickest := time.Duration(0)
-	for _, d := range s.delays.nodes {
+	for _, d := range g.delays.nodes {
 		d.endInterval()
 		if d.ackTime > 0 && (quickest == 0 || d.ackTime < quickest) {
 			quickest = d.ackTime
 		}
 	}
-	if disk.update(disk.isMuchSlowerThan(quickest), s.now, t) {
-		s.reportSlow(s.cfg.Self.Node, disk.ackTime)
+	if disk.update(disk.isMuchSlowerThan(quickest), g.now, t) {
+		g.reportSlow(g.cfg.Self.Node, disk.ackTime)
 	}
-	nodes := make([]partition.NodeID, 0, len(s.delays.nodes))
-	for id := range s.delays.nodes {
+	nodes := make([]partition.NodeID, 0, len(g.delays.nodes))
+	for id := range g.delays.nodes {
 		nodes = append(nodes, id)
 	}
 	slices.Sort(nodes) // a fixed order lets the simulator replay runs
 	for _, id := range nodes {
-		if d := s.delays.nodes[id]; d.update(d.isMuchSlowerThan(s.medianExcept(d)), s.now, t) {
-			s.reportSlow(id, d.ackTime)
+		if d := g.delays.nodes[id]; d.update(d.isMuchSlowerThan(g.medianExcept(d)), g.now, t) {
+			g.reportSlow(id, d.ackTime)
 		}
 	}
 }
 
-func (s *Shard) reportSlow(node partition.NodeID, ackTime time.Duration) {
-	s.schedule.allDue = true
-	s.beacons.due = true // the beacons recall the grants that the removal would wait for
-	s.out.Findings = append(s.out.Findings, Finding{Kind: SlowNode, Slow: node, AckTime: ackTime})
+func (g *ExecutorGroup) reportSlow(node partition.NodeID, ackTime time.Duration) {
+	g.schedule.allDue = true
+	g.beacons.due = true // the beacons recall the grants that the removal would wait for
+	g.out.Findings = append(g.out.Findings, Finding{Kind: SlowNode, Slow: node, AckTime: ackTime})
 }
 
 // medianExcept returns the median time of all nodes, this node included, but without except and without
 // slow nodes. Of two times it returns the longer: if another node takes as long, a removal does not
 // help. Zero means that nothing was measured.
-func (s *Shard) medianExcept(except *delay) time.Duration {
+func (g *ExecutorGroup) medianExcept(except *delay) time.Duration {
 	var others []time.Duration
-	if d := &s.delays.disk; d.ackTime > 0 {
+	if d := &g.delays.disk; d.ackTime > 0 {
 		others = append(others, d.ackTime)
 	}
-	for _, d := range s.delays.nodes {
+	for _, d := range g.delays.nodes {
 		if d != except && !d.slow && d.ackTime > 0 {
 			others = append(others, d.ackTime)
 		}
@@ -124,21 +124,21 @@ func (s *Shard) medianExcept(except *delay) time.Duration {
 }
 
 // isSlow reports whether a node's current incarnation is slow.
-func (s *Shard) isSlow(node partition.NodeID) bool {
-	d := s.delays.nodes[node]
-	return d != nil && d.slow && d.peer == s.peers[node]
+func (g *ExecutorGroup) isSlow(node partition.NodeID) bool {
+	d := g.delays.nodes[node]
+	return d != nil && d.slow && d.peer == g.peers[node]
 }
 
-// SlowNodes returns the nodes that this shard's primaries measure as slow, sorted. The list has this
+// SlowNodes returns the nodes that this executor group's primaries measure as slow, sorted. The list has this
 // node if its disk is slow.
-func (s *Shard) SlowNodes() (nodes []partition.NodeID) {
-	for id := range s.delays.nodes {
-		if s.isSlow(id) {
+func (g *ExecutorGroup) SlowNodes() (nodes []partition.NodeID) {
+	for id := range g.delays.nodes {
+		if g.isSlow(id) {
 			nodes = append(nodes, id)
 		}
 	}
-	if s.delays.disk.slow {
-		nodes = append(nodes, s.cfg.Self.Node)
+	if g.delays.disk.slow {
+		nodes = append(nodes, g.cfg.Self.Node)
 	}
 	slices.Sort(nodes)
 	return nodes
@@ -227,25 +227,25 @@ func (d *delay) update(slow bool, now Time, t *Timings) (becameSlow bool) {
 // (C8), any other primary removes a slow replica (C7). The removed replica stays a learner, keeps its data,
 // and is added again once its node is steady.
 func (r *replica) avoidSlow() {
-	if r.shard.delays.disk.slow {
+	if r.group.delays.disk.slow {
 		if to := r.quickestReplica(); to != noNode {
 			r.handOver(to, fmt.Sprintf("the disk of %s is slow", r.self()))
 		}
 		return
 	}
 	if pr := r.slowReplica(); pr != nil {
-		r.removeReplica(pr.node, fmt.Sprintf("%s takes %v to acknowledge a write", pr.node, r.shard.delayOf(pr.node).ackTime.Round(time.Millisecond)))
+		r.removeReplica(pr.node, fmt.Sprintf("%s takes %v to acknowledge a write", pr.node, r.group.delayOf(pr.node).ackTime.Round(time.Millisecond)))
 	}
 }
 
 // mayRemoveSlow reports whether a replica may be removed because its node is slow: only the partition's
 // slowest replica, only if enough others stay in sync, and only if this node's disk is not slow.
 func (r *replica) mayRemoveSlow(pr *progress) bool {
-	if !pr.inSync || !r.shard.isSlow(pr.node) || r.shard.delays.disk.slow || len(r.conf.Replicas) <= r.conf.MinInSync {
+	if !pr.inSync || !r.group.isSlow(pr.node) || r.group.delays.disk.slow || len(r.conf.Replicas) <= r.conf.MinInSync {
 		return false
 	}
 	return !slices.ContainsFunc(r.progress, func(o *progress) bool {
-		return o != pr && r.shard.isSlow(o.node) && (!o.inSync || r.shard.delayOf(o.node).ackTime > r.shard.delayOf(pr.node).ackTime)
+		return o != pr && r.group.isSlow(o.node) && (!o.inSync || r.group.delayOf(o.node).ackTime > r.group.delayOf(pr.node).ackTime)
 	})
 }
 
@@ -265,12 +265,12 @@ func (r *replica) slowReplica() *progress {
 func (r *replica) quickestReplica() partition.NodeID {
 	var best *delay
 	for _, pr := range r.progress {
-		d := r.shard.delayOf(pr.node)
+		d := r.group.delayOf(pr.node)
 		if pr.inSync && !d.slow && d.ackTime > 0 && (best == nil || d.ackTime < best.ackTime) {
 			best = d
 		}
 	}
-	if best == nil || !r.shard.delays.disk.isMuchSlowerThan(best.ackTime) {
+	if best == nil || !r.group.delays.disk.isMuchSlowerThan(best.ackTime) {
 		return noNode
 	}
 	return best.peer.Node

@@ -99,8 +99,8 @@ func TestSlowReplicaIsRemovedAndReadmitted(t *testing.T) { // C7
 		t.Fatalf("got replicas %v, slow nodes %v; want n3 removed and slow", s.m.Partitions[0].Replicas, s.slowNodes())
 	}
 	s.write(2 * time.Minute)
-	if s.inSync("n3") || !slices.Equal(s.nodes["n1"].shard.SlowNodes(), []partition.NodeID{"n3"}) {
-		t.Fatalf("got n3 in sync %t, slow nodes %v; want it removed while it is slow", s.inSync("n3"), s.nodes["n1"].shard.SlowNodes())
+	if s.inSync("n3") || !slices.Equal(s.nodes["n1"].group.SlowNodes(), []partition.NodeID{"n3"}) {
+		t.Fatalf("got n3 in sync %t, slow nodes %v; want it removed while it is slow", s.inSync("n3"), s.nodes["n1"].group.SlowNodes())
 	}
 	s.ackDelay["n3"] = 0
 	s.write(50 * time.Second)
@@ -108,8 +108,8 @@ func TestSlowReplicaIsRemovedAndReadmitted(t *testing.T) { // C7
 		t.Fatal("n3 is in sync after 50 s of normal speed, want it after 1 min")
 	}
 	s.write(15 * time.Second)
-	if !s.inSync("n3") || len(s.nodes["n1"].shard.SlowNodes()) > 0 {
-		t.Fatalf("got n3 in sync %t, slow nodes %v; want true and none", s.inSync("n3"), s.nodes["n1"].shard.SlowNodes())
+	if !s.inSync("n3") || len(s.nodes["n1"].group.SlowNodes()) > 0 {
+		t.Fatalf("got n3 in sync %t, slow nodes %v; want true and none", s.inSync("n3"), s.nodes["n1"].group.SlowNodes())
 	}
 	if len(s.snapshotRequests) > 0 {
 		t.Errorf("got snapshot requests %+v, want none: n3 kept its data", s.snapshotRequests)
@@ -177,8 +177,8 @@ func TestPrimaryWithSlowDiskHandsOver(t *testing.T) { // C8
 		t.Fatalf("got proposals %+v after 8 s, want none", s.proposed)
 	}
 	s.write(6 * time.Second)
-	if s.m.Partitions[0].Primary == "n1" || !s.nodes["n1"].shard.delays.disk.slow {
-		t.Fatalf("primary is %s, n1's disk is slow: %t; want another primary, and true", s.m.Partitions[0].Primary, s.nodes["n1"].shard.delays.disk.slow)
+	if s.m.Partitions[0].Primary == "n1" || !s.nodes["n1"].group.delays.disk.slow {
+		t.Fatalf("primary is %s, n1's disk is slow: %t; want another primary, and true", s.m.Partitions[0].Primary, s.nodes["n1"].group.delays.disk.slow)
 	}
 	for _, c := range s.proposed {
 		if c.Proposer == "n1" && len(c.Replicas) < 3 {

@@ -22,7 +22,7 @@ type snapshotSend struct {
 	id          uint64 // the ID of the latest request, or noID
 	started     bool   // the driver has begun to send the snapshot
 	retainAfter uint64 // once the snapshot has started, the entries after this sequence stay in memory for the learner
-	retainUntil Time   // after the snapshot, these entries stay until this time, or until the learner answers
+	retainUntil Time   // after the snapshot, these entries stay until this time, or until the learner replies
 	failures    int    // the number of failures in a row
 	failedAt    Time
 }
@@ -35,7 +35,7 @@ func (r *replica) requestSnapshot(pr *progress) {
 	if pr.inSync || pr.state == stateSnapshot || r.role < Committing {
 		return
 	}
-	if pr.snapshot.failures > 0 && r.shard.now.Sub(pr.snapshot.failedAt) < r.snapshotRetryDelay(pr) {
+	if pr.snapshot.failures > 0 && r.group.now.Sub(pr.snapshot.failedAt) < r.snapshotRetryDelay(pr) {
 		pr.state = stateProbe
 		pr.match = 0
 		pr.lastSent = 0
@@ -44,17 +44,17 @@ func (r *replica) requestSnapshot(pr *progress) {
 	pr.state = stateSnapshot
 	pr.match = 0
 	pr.snapshot.started = false
-	r.shard.lastSnapshotID++ // IDs belong to the shard, because a learner that restarts gets a new progress
-	pr.snapshot.id = r.shard.lastSnapshotID
-	r.shard.out.SnapshotRequests = append(r.shard.out.SnapshotRequests, SnapshotRequest{
+	r.group.lastSnapshotID++ // IDs belong to the executor group, because a learner that restarts gets a new progress
+	pr.snapshot.id = r.group.lastSnapshotID
+	r.group.out.SnapshotRequests = append(r.group.out.SnapshotRequests, SnapshotRequest{
 		Partition: r.id, To: pr.node, Epoch: r.conf.Epoch, ID: pr.snapshot.id,
 	})
 }
 
 // requestedSnapshot returns the primary and the progress that a request belongs to; nil if the
 // request is no longer valid.
-func (s *Shard) requestedSnapshot(request SnapshotRequest) (*replica, *progress) {
-	r := s.replicas[request.Partition]
+func (g *ExecutorGroup) requestedSnapshot(request SnapshotRequest) (*replica, *progress) {
+	r := g.replicas[request.Partition]
 	if r == nil || !r.isPrimary() {
 		return nil, nil
 	}
@@ -66,11 +66,11 @@ func (s *Shard) requestedSnapshot(request SnapshotRequest) (*replica, *progress)
 }
 
 // StartSnapshotSend reports whether a request is still valid. If so, the driver sends the present
-// state, and the shard keeps all later entries for the learner. Requests that wait keep nothing: after
+// state, and the executor group keeps all later entries for the learner. Requests that wait keep nothing: after
 // the loss of a disk, a request waits for each partition of a node.
-func (s *Shard) StartSnapshotSend(now Time, request SnapshotRequest) bool {
-	s.advanceClock(now)
-	r, pr := s.requestedSnapshot(request)
+func (g *ExecutorGroup) StartSnapshotSend(now Time, request SnapshotRequest) bool {
+	g.advanceClock(now)
+	r, pr := g.requestedSnapshot(request)
 	if pr == nil {
 		return false
 	}
@@ -81,16 +81,16 @@ func (s *Shard) StartSnapshotSend(now Time, request SnapshotRequest) bool {
 
 // IsSnapshotSendActive reports whether a snapshot that is being sent is still wanted. The learner may
 // have been paused since the snapshot began.
-func (s *Shard) IsSnapshotSendActive(request SnapshotRequest) bool {
-	_, pr := s.requestedSnapshot(request)
+func (g *ExecutorGroup) IsSnapshotSendActive(request SnapshotRequest) bool {
+	_, pr := g.requestedSnapshot(request)
 	return pr != nil
 }
 
 // FinishSnapshotSend reports the end of a snapshot. err is nil if the learner has installed the
 // snapshot. In either case the learner is probed.
-func (s *Shard) FinishSnapshotSend(now Time, request SnapshotRequest, err error) {
-	s.advanceClock(now)
-	_, pr := s.requestedSnapshot(request)
+func (g *ExecutorGroup) FinishSnapshotSend(now Time, request SnapshotRequest, err error) {
+	g.advanceClock(now)
+	_, pr := g.requestedSnapshot(request)
 	if pr == nil {
 		return
 	}
@@ -98,12 +98,12 @@ func (s *Shard) FinishSnapshotSend(now Time, request SnapshotRequest, err error)
 	if pr.snapshot.started {
 		pr.snapshot.retainUntil = now.Add(learnerIdleTimeout)
 	}
-	pr.probe.sentAt = s.now // the next probe is delayed, so that a failure is not repeated at once
+	pr.probe.sentAt = g.now // the next probe is delayed, so that a failure is not repeated at once
 	pr.snapshot.failures++
 	if err == nil {
 		pr.snapshot.failures = 0
 	}
-	pr.snapshot.failedAt = s.now
+	pr.snapshot.failedAt = g.now
 }
 
 // The limits of snapshotRetryDelay. A snapshot of a damaged file fails each time, so retries become
@@ -120,7 +120,7 @@ func (r *replica) snapshotRetryDelay(pr *progress) time.Duration {
 	if r.isBelowMinInSync() || r.mustWaitFor(pr) {
 		limit = maxUrgentSnapshotRetryDelay
 	}
-	return min(r.shard.cfg.Timings.ResendAfter<<min(pr.snapshot.failures-1, 10), limit)
+	return min(r.group.cfg.Timings.ResendAfter<<min(pr.snapshot.failures-1, 10), limit)
 }
 
 // SnapshotMeta describes a snapshot: a partition's state at one log position.
@@ -136,8 +136,8 @@ type SnapshotMeta struct {
 
 // WantsSnapshot reports whether a learner on this node can use a snapshot. A copy never goes backwards, so the
 // snapshot must be ahead of every entry that a primary may rely on (K1). A marked copy is discarded first (C9).
-func (s *Shard) WantsSnapshot(meta SnapshotMeta) bool {
-	r := s.replicas[meta.Partition]
+func (g *ExecutorGroup) WantsSnapshot(meta SnapshotMeta) bool {
+	r := g.replicas[meta.Partition]
 	if r == nil || r.role != Learner || r.installingSnapshot || r.isMarked() {
 		return false
 	}
@@ -147,26 +147,26 @@ func (s *Shard) WantsSnapshot(meta SnapshotMeta) bool {
 // StartSnapshotInstall reports whether the driver may replace the copy on disk with a snapshot. If
 // so, the replica ignores messages and takes nothing over until FinishSnapshotInstall or
 // AbortSnapshotInstall: what the replica wrote meanwhile would be lost with the old copy.
-func (s *Shard) StartSnapshotInstall(meta SnapshotMeta) bool {
-	if !s.WantsSnapshot(meta) {
+func (g *ExecutorGroup) StartSnapshotInstall(meta SnapshotMeta) bool {
+	if !g.WantsSnapshot(meta) {
 		return false
 	}
-	s.replicas[meta.Partition].installingSnapshot = true
+	g.replicas[meta.Partition].installingSnapshot = true
 	return true
 }
 
 // AbortSnapshotInstall reports that the old copy was not replaced.
-func (s *Shard) AbortSnapshotInstall(id partition.ID) {
-	if r := s.replicas[id]; r != nil {
+func (g *ExecutorGroup) AbortSnapshotInstall(id partition.ID) {
+	if r := g.replicas[id]; r != nil {
 		r.installingSnapshot = false
 	}
 }
 
 // FinishSnapshotInstall reports that the snapshot has replaced the old copy, and is synced. The map may
 // have a new lineage by now. Then the copy is obsolete, unless the recovery chose this copy.
-func (s *Shard) FinishSnapshotInstall(now Time, meta SnapshotMeta, state State) {
-	s.advanceClock(now)
-	r := s.replica(meta.Partition)
+func (g *ExecutorGroup) FinishSnapshotInstall(now Time, meta SnapshotMeta, state State) {
+	g.advanceClock(now)
+	r := g.replica(meta.Partition)
 	r.wake()
 	at := meta.Applied.Sequence
 	r.state = state
@@ -174,7 +174,7 @@ func (s *Shard) FinishSnapshotInstall(now Time, meta SnapshotMeta, state State) 
 	r.installingSnapshot = false
 	r.clearDirtyKeys(r.applied + 1)
 	r.log.reset(meta.Applied)
-	r.clock = loggedClock{last: meta.LoggedAt, at: s.now, entry: meta.LoggedAt} // the old copy's time may be ahead (Q5)
+	r.clock = loggedClock{last: meta.LoggedAt, at: g.now, entry: meta.LoggedAt} // the old copy's time may be ahead (Q5)
 	r.durable = at
 	r.committed = at
 	r.applied = at
@@ -182,7 +182,7 @@ func (s *Shard) FinishSnapshotInstall(now Time, meta SnapshotMeta, state State) 
 	r.accepted = at
 	r.follower = follower{}
 	// Entries of the old copy that are synced from now on say nothing about the new one.
-	s.unsynced = slices.DeleteFunc(s.unsynced, func(u unsynced) bool { return u.replica == r && u.adopted == noEpoch })
+	g.unsynced = slices.DeleteFunc(g.unsynced, func(u unsynced) bool { return u.replica == r && u.adopted == noEpoch })
 	if r.conf != nil {
 		r.adoptLineage()
 		r.persistAdoption() // the record of the adopted epoch on disk has the old copy's lineage

@@ -24,12 +24,12 @@ func TestLateSnapshotReplacesNoAcknowledgedEntry(t *testing.T) { // K1, K2, W2
 		c.deliver(d)
 	}
 	c.settle()
-	r := c.nodes["n1"].shard.replicas[0]
+	r := c.nodes["n1"].group.replicas[0]
 	if pr := r.progressOf("n3"); pr.match != 5 || r.committed != 4 {
 		t.Fatalf("got match %d, committed %d; want 5 and 4", pr.match, r.committed)
 	}
-	n3.shard.replicas[0].applied = 3 // as if the last commit update were lost
-	if n3.shard.StartSnapshotInstall(meta) {
+	n3.group.replicas[0].applied = 3 // as if the last commit update were lost
+	if n3.group.StartSnapshotInstall(meta) {
 		t.Fatal("the learner accepts a snapshot that lacks acknowledged entries")
 	}
 }
@@ -48,7 +48,7 @@ func TestSnapshotReplacesNoEntryBeingSynced(t *testing.T) { // K1, W2
 	if s := c.status("n3"); s.Last != 4 || s.Durable == 4 {
 		t.Fatalf("got n3 %+v, want 4 entries, not all of them synced", s)
 	}
-	if n3.shard.StartSnapshotInstall(meta) {
+	if n3.group.StartSnapshotInstall(meta) {
 		t.Fatal("the learner accepts a snapshot that replaces unsynced entries")
 	}
 }
@@ -59,7 +59,7 @@ func TestRecordsBeforeSnapshotAreNotDurableAfterIt(t *testing.T) { // K1, W2
 	t.Parallel()
 	c, meta := clusterWithLearner(t)
 	n3 := c.nodes["n3"]
-	r := n3.shard.replicas[0]
+	r := n3.group.replicas[0]
 	n3.stalled = true
 	e := &entry.Entry{Kind: entry.Noop, Position: entry.Position{Sequence: 5, Epoch: 1}}
 	for s := r.log.last().Sequence + 1; s < 5; s++ {
@@ -67,15 +67,15 @@ func TestRecordsBeforeSnapshotAreNotDurableAfterIt(t *testing.T) { // K1, W2
 	}
 	r.appendEntry(e)
 	c.settle()
-	if !n3.shard.StartSnapshotInstall(meta) {
-		t.Fatal("the learner refuses the snapshot")
+	if !n3.group.StartSnapshotInstall(meta) {
+		t.Fatal("the learner rejects the snapshot")
 	}
 	old := n3.lastRecord
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
-	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
+	n3.group.FinishSnapshotInstall(c.now, meta, n3.state)
 	r.appendEntry(e)
-	n3.shard.Synced(c.now, 0, old)
+	n3.group.Synced(c.now, 0, old)
 	if r.durable >= 5 {
 		t.Fatalf("got durable %d, want less than 5: only the old copy's entry was synced", r.durable)
 	}
@@ -88,11 +88,11 @@ func TestSnapshotRequestIDsAreUnique(t *testing.T) { // K1
 	c := clusterWithoutN3(t)
 	c.do("n1", c.operation("a", Put, "a", "v"))
 	c.acceptChanges = false
-	r := c.nodes["n1"].shard.replicas[0]
+	r := c.nodes["n1"].group.replicas[0]
 	pr := r.progressOf("n3")
 	r.requestSnapshot(pr)
 	first := SnapshotRequest{Partition: 0, To: "n3", Epoch: r.conf.Epoch, ID: pr.snapshot.id}
-	pr.incarnation = c.nodes["n1"].shard.peers["n3"].Incarnation
+	pr.incarnation = c.nodes["n1"].group.peers["n3"].Incarnation
 	c.restart("n3")
 	again := r.progressOf("n3")
 	if again == pr {
@@ -103,7 +103,7 @@ func TestSnapshotRequestIDsAreUnique(t *testing.T) { // K1
 	if again.snapshot.id == first.ID {
 		t.Errorf("both requests have the ID %d", first.ID)
 	}
-	r.shard.FinishSnapshotSend(c.now, first, nil)
+	r.group.FinishSnapshotSend(c.now, first, nil)
 	if again.state != stateSnapshot {
 		t.Error("the end of the earlier snapshot ended the one under way")
 	}
@@ -123,11 +123,11 @@ func TestLearnerWithOtherEntriesGetsSnapshotBelowMinInSync(t *testing.T) { // K1
 		c.do("n1", c.operation(fmt.Sprint("lost", i), Put, "k", "v"))
 	}
 	c.failOver()
-	shard := c.nodes["n2"].shard
-	shard.cfg.LogRetention = 1
-	shard.cfg.DegradedLogRetention = 1
+	group := c.nodes["n2"].group
+	group.cfg.LogRetention = 1
+	group.cfg.DegradedLogRetention = 1
 	c.do("n2", c.operation("committed", Put, "k", "v"))
-	shard.Trim(0, shard.replicas[0].applied)
+	group.Trim(0, group.replicas[0].applied)
 	c.kill("n3")
 	c.do("n2", c.operation("waiting", Put, "k", "v"))
 	c.setPrimary("n2", "n2")
@@ -145,9 +145,9 @@ func TestLearnerWithOtherEntriesGetsSnapshotBelowMinInSync(t *testing.T) { // K1
 func clusterNeedingSnapshot(t *testing.T, onlyPrimary bool) *cluster {
 	t.Helper()
 	c := clusterWithoutN3(t)
-	shard := c.nodes["n1"].shard
-	shard.cfg.LogRetention = 1
-	shard.cfg.DegradedLogRetention = 1
+	group := c.nodes["n1"].group
+	group.cfg.LogRetention = 1
+	group.cfg.DegradedLogRetention = 1
 	for i := range 20 {
 		c.put(fmt.Sprint(i))
 	}
@@ -156,7 +156,7 @@ func clusterNeedingSnapshot(t *testing.T, onlyPrimary bool) *cluster {
 		c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:1] })
 	}
 	c.advance(learnerIdleTimeout + time.Second) // the primary keeps no more entries for n3
-	shard.Trim(0, shard.replicas[0].applied)
+	group.Trim(0, group.replicas[0].applied)
 	c.nodes["n3"].disk = nil
 	c.restart("n3")
 	return c
@@ -171,7 +171,7 @@ func (c *cluster) put(key string) {
 // failSnapshots moves the clock, and makes every snapshot fail. It returns the number of snapshot
 // requests, and the longest time between two.
 func (c *cluster) failSnapshots(d time.Duration) (requests int, longest time.Duration) {
-	shard := c.nodes["n1"].shard
+	group := c.nodes["n1"].group
 	last := c.now
 	for end := c.now.Add(d); c.now < end; {
 		c.advance(25 * time.Millisecond)
@@ -179,8 +179,8 @@ func (c *cluster) failSnapshots(d time.Duration) (requests int, longest time.Dur
 			requests++
 			longest = max(longest, c.now.Sub(last))
 			last = c.now
-			shard.StartSnapshotSend(c.now, o)
-			shard.FinishSnapshotSend(c.now, o, errors.New("damaged"))
+			group.StartSnapshotSend(c.now, o)
+			group.FinishSnapshotSend(c.now, o, errors.New("damaged"))
 		}
 		c.snapshotRequests = nil
 	}
@@ -191,15 +191,15 @@ func (c *cluster) failSnapshots(d time.Duration) (requests int, longest time.Dur
 func TestFailedSnapshotBacksOff(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterNeedingSnapshot(t, false)
-	shard := c.nodes["n1"].shard
+	group := c.nodes["n1"].group
 	if requests, _ := c.failSnapshots(10 * time.Second); requests < 4 || requests > 8 {
 		t.Errorf("got %d snapshot requests in 10 s, want 4 to 8", requests)
 	}
 	if requests, _ := c.failSnapshots(5 * time.Minute); requests < 8 || requests > 15 {
 		t.Errorf("got %d snapshot requests in 5 min, want 8 to 15", requests)
 	}
-	shard.SetConnected(c.now, "n3", false)
-	shard.SetConnected(c.now, "n3", true)
+	group.SetConnected(c.now, "n3", false)
+	group.SetConnected(c.now, "n3", true)
 	if requests, _ := c.failSnapshots(time.Second); requests == 0 {
 		t.Error("got no snapshot request within 1 s after the learner reconnected")
 	}
@@ -216,7 +216,7 @@ func TestFailedSnapshotIsRetriedSoonWhenCommitsWait(t *testing.T) { // K1
 
 // A learner installed a snapshot after several failures, and the sender saw another failure. The
 // learner is probed soon, and continues from the snapshot.
-func TestInstalledSnapshotIsNotSentAgain(t *testing.T) { // K1
+func TestInstalledSnapshotIsNotResent(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterNeedingSnapshot(t, false)
 	n1 := c.nodes["n1"]
@@ -226,21 +226,21 @@ func TestInstalledSnapshotIsNotSentAgain(t *testing.T) { // K1
 	for end, key := c.now.Add(10*time.Minute), 100; c.now < end && !c.m.Partitions[0].InSync("n3"); key++ {
 		c.advance(250 * time.Millisecond)
 		c.put(fmt.Sprint(key))
-		n1.shard.Trim(0, n1.shard.replicas[0].applied)
+		n1.group.Trim(0, n1.group.replicas[0].applied)
 		for _, o := range c.snapshotRequests {
-			n1.shard.StartSnapshotSend(c.now, o)
+			n1.group.StartSnapshotSend(c.now, o)
 			failed++
 			if failed > 7 {
 				meta := SnapshotMeta{Epoch: o.Epoch, Lineage: 7, ID: o.ID, Applied: n1.state.applied}
-				if !n3.shard.StartSnapshotInstall(meta) {
-					t.Fatal("the learner refuses the snapshot")
+				if !n3.group.StartSnapshotInstall(meta) {
+					t.Fatal("the learner rejects the snapshot")
 				}
 				n3.state = newTestState()
 				n3.state.applied = meta.Applied
-				n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
+				n3.group.FinishSnapshotInstall(c.now, meta, n3.state)
 				installed++
 			}
-			n1.shard.FinishSnapshotSend(c.now, o, errors.New("the answer was lost"))
+			n1.group.FinishSnapshotSend(c.now, o, errors.New("the reply was lost"))
 		}
 		c.snapshotRequests = nil
 	}
@@ -261,7 +261,7 @@ func TestFailedSnapshotBacksOffWhenLogsDiffer(t *testing.T) { // K1
 	}
 	for i := range 100 {
 		key := fmt.Sprint("u", i)
-		c.nodes["n1"].shard.Propose(c.now, c.operation(key, Put, key, "v"))
+		c.nodes["n1"].group.Propose(c.now, c.operation(key, Put, key, "v"))
 		c.settle()
 	}
 	c.kill("n1")
@@ -270,15 +270,15 @@ func TestFailedSnapshotBacksOffWhenLogsDiffer(t *testing.T) { // K1
 		conf.Replicas = conf.Replicas[1:]
 	})
 	c.waitUntilServing("n2")
-	shard := c.nodes["n2"].shard
-	shard.cfg.LogRetention = 1
-	shard.cfg.DegradedLogRetention = 1
+	group := c.nodes["n2"].group
+	group.cfg.LogRetention = 1
+	group.cfg.DegradedLogRetention = 1
 	for i := range 30 {
 		key := fmt.Sprint("w", i)
 		c.do("n2", c.operation(key, Put, key, "v"))
 		c.want(key, Done)
 	}
-	shard.Trim(0, shard.replicas[0].applied)
+	group.Trim(0, group.replicas[0].applied)
 	clear(c.cut)
 	c.restart("n1")
 	requests := 0
@@ -286,8 +286,8 @@ func TestFailedSnapshotBacksOffWhenLogsDiffer(t *testing.T) { // K1
 		c.advance(25 * time.Millisecond)
 		for _, o := range c.snapshotRequests {
 			requests++
-			shard.StartSnapshotSend(c.now, o)
-			shard.FinishSnapshotSend(c.now, o, errors.New("damaged"))
+			group.StartSnapshotSend(c.now, o)
+			group.FinishSnapshotSend(c.now, o, errors.New("damaged"))
 		}
 		c.snapshotRequests = nil
 	}
@@ -300,7 +300,7 @@ func TestFailedSnapshotBacksOffWhenLogsDiffer(t *testing.T) { // K1
 func TestSnapshotIsUrgentWhenCommitsWait(t *testing.T) { // K1, C2
 	t.Parallel()
 	c := clusterWithoutN3(t)
-	r := c.nodes["n1"].shard.replicas[0]
+	r := c.nodes["n1"].group.replicas[0]
 	pr := &progress{node: "n3", snapshot: snapshotSend{failures: 20}}
 	if pause := r.snapshotRetryDelay(pr); pause != maxSnapshotRetryDelay {
 		t.Errorf("learner: got retry delay %v, want %v", pause, maxSnapshotRetryDelay)
@@ -318,7 +318,7 @@ func TestProgressEndsSnapshotBackoff(t *testing.T) { // K1
 	n1 := c.nodes["n1"]
 	n3 := c.nodes["n3"]
 	c.failSnapshots(time.Minute)
-	pr := n1.shard.replicas[0].progressOf("n3")
+	pr := n1.group.replicas[0].progressOf("n3")
 	if pr.snapshot.failures < 5 {
 		t.Fatalf("got %d failures, want at least 5", pr.snapshot.failures)
 	}
@@ -326,17 +326,17 @@ func TestProgressEndsSnapshotBackoff(t *testing.T) { // K1
 		c.advance(25 * time.Millisecond)
 	}
 	meta := SnapshotMeta{Epoch: c.snapshotRequests[0].Epoch, Lineage: 7, ID: c.snapshotRequests[0].ID, Applied: n1.state.applied}
-	n1.shard.StartSnapshotSend(c.now, c.snapshotRequests[0])
-	if !n3.shard.StartSnapshotInstall(meta) {
-		t.Fatal("the learner refuses the snapshot")
+	n1.group.StartSnapshotSend(c.now, c.snapshotRequests[0])
+	if !n3.group.StartSnapshotInstall(meta) {
+		t.Fatal("the learner rejects the snapshot")
 	}
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
-	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
-	n1.shard.FinishSnapshotSend(c.now, c.snapshotRequests[0], errors.New("the answer was lost"))
+	n3.group.FinishSnapshotInstall(c.now, meta, n3.state)
+	n1.group.FinishSnapshotSend(c.now, c.snapshotRequests[0], errors.New("the reply was lost"))
 	c.put("more")
 	c.advance(2 * time.Second)
-	if pr = n1.shard.replicas[0].progressOf("n3"); pr.snapshot.failures != 0 || !c.m.Partitions[0].InSync("n3") {
+	if pr = n1.group.replicas[0].progressOf("n3"); pr.snapshot.failures != 0 || !c.m.Partitions[0].InSync("n3") {
 		t.Errorf("got %d failures, n3 in sync %t; want 0 and true", pr.snapshot.failures, c.m.Partitions[0].InSync("n3"))
 	}
 }
@@ -345,23 +345,23 @@ func TestProgressEndsSnapshotBackoff(t *testing.T) { // K1
 func TestSnapshotRequestEndsWithIncarnationOrPrimary(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterWithoutN3(t)
-	shard := c.nodes["n1"].shard
-	r := shard.replicas[0]
+	group := c.nodes["n1"].group
+	r := group.replicas[0]
 	request := c.requestSnapshot(r.progressOf("n3"))
 	other := request
 	other.ID++
-	if shard.StartSnapshotSend(c.now, other) {
+	if group.StartSnapshotSend(c.now, other) {
 		t.Error("a request with another ID is valid")
 	}
-	if !shard.StartSnapshotSend(c.now, request) {
+	if !group.StartSnapshotSend(c.now, request) {
 		t.Error("the request is not valid")
 	}
 	c.restart("n3")
-	if shard.StartSnapshotSend(c.now, request) {
+	if group.StartSnapshotSend(c.now, request) {
 		t.Error("the request is valid after its learner has restarted")
 	}
 	c.setPrimary("n2", "n1", "n2")
-	if shard.StartSnapshotSend(c.now, request) {
+	if group.StartSnapshotSend(c.now, request) {
 		t.Error("the request is valid although another node is primary")
 	}
 }

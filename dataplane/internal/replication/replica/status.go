@@ -12,7 +12,7 @@ type Status struct {
 	Epoch     partition.Epoch
 	Lineage   uint32
 	Role      Role
-	Serving   bool // the primary answers reads and writes
+	Serving   bool // the primary serves reads and writes
 	// NotServingSince is when a takeover began that is not finished, although enough replicas are
 	// in sync; otherwise NoTime.
 	NotServingSince   Time
@@ -45,8 +45,8 @@ type LearnerStatus struct {
 
 // Status returns the status of one replica; false if there is no such replica, or the replica has no
 // configuration.
-func (s *Shard) Status(id partition.ID) (Status, bool) {
-	r := s.replicas[id]
+func (g *ExecutorGroup) Status(id partition.ID) (Status, bool) {
+	r := g.replicas[id]
 	if r == nil || r.conf == nil {
 		return Status{}, false
 	}
@@ -54,8 +54,8 @@ func (s *Shard) Status(id partition.ID) (Status, bool) {
 }
 
 // Statuses calls yield for every replica that has a configuration or a copy, in the order of partitions.
-func (s *Shard) Statuses(yield func(Status)) {
-	for _, r := range s.sorted {
+func (g *ExecutorGroup) Statuses(yield func(Status)) {
+	for _, r := range g.sorted {
 		if r.hasStatus() {
 			yield(r.status())
 		}
@@ -64,8 +64,8 @@ func (s *Shard) Statuses(yield func(Status)) {
 
 // Copies calls yield for each copy on this node, in the order of partitions. Only Partition,
 // Lineage, Adopted, Configuration and Mark are set.
-func (s *Shard) Copies(yield func(Copy)) {
-	for _, r := range s.sorted {
+func (g *ExecutorGroup) Copies(yield func(Copy)) {
+	for _, r := range g.sorted {
 		if r.state != nil {
 			yield(Copy{Partition: r.id, Lineage: r.lineage, Adopted: r.adopted, Configuration: r.adoptedConf, Mark: r.markDurable})
 		}
@@ -120,7 +120,7 @@ func (r *replica) learnerStatuses() []LearnerStatus {
 type FindingKind uint8
 
 const (
-	// HashesEqual means that all replicas that answered a hash check have the same hash.
+	// HashesEqual means that all replicas that replied to a hash check have the same hash.
 	HashesEqual FindingKind = iota + 1
 	// HashesDiffer means that the hashes of these replicas differ. If CorruptNode is empty, there is no
 	// majority: an operator must compare the replicas.
@@ -129,7 +129,7 @@ const (
 	CorruptReplica
 	// InvalidEntries means that Sender sent entries with a gap or out of order. No entry was written.
 	InvalidEntries
-	// LearnerPaused means that Learner was slower than the writes. The primary tries again after Pause.
+	// LearnerPaused means that Learner was slower than the writes. The primary retries after Pause.
 	LearnerPaused
 	// SlowNode means that the node Slow delays writes. The finding is about no partition.
 	SlowNode
@@ -142,7 +142,7 @@ type Finding struct {
 	Kind        FindingKind
 	Partition   partition.ID
 	Sequence    uint64
-	HashCount   int              // HashesEqual, HashesDiffer: how many replicas answered
+	HashCount   int              // HashesEqual, HashesDiffer: how many replicas replied
 	CorruptNode partition.NodeID // HashesDiffer: the replica to be replaced; "": none
 	Reason      string           // CorruptReplica, LearnerPaused
 	Sender      partition.NodeID // InvalidEntries
@@ -152,7 +152,7 @@ type Finding struct {
 	AckTime     time.Duration    // SlowNode: how long the node takes to write entries to disk
 }
 
-func (r *replica) report(f Finding) { r.shard.out.Findings = append(r.shard.out.Findings, f) }
+func (r *replica) report(f Finding) { r.group.out.Findings = append(r.group.out.Findings, f) }
 
 func (r *replica) reportInvalidEntries(from Peer, m *Message) {
 	r.report(Finding{Kind: InvalidEntries, Partition: r.id, Sequence: m.Previous.Sequence, Sender: from.Node})

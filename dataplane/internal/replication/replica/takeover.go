@@ -16,20 +16,20 @@ type takeover struct {
 	fetchSentAt       Time
 }
 
-// startTakeover makes this replica a waiting primary. From now on it refuses the old primary's
+// startTakeover makes this replica a waiting primary. From now on it rejects the old primary's
 // beacons (L4).
 func (r *replica) startTakeover(old *partition.Configuration) {
 	r.role = Waiting
 	r.resetPrimary()
-	r.takeoverStartedAt = r.shard.now
+	r.takeoverStartedAt = r.group.now
 	if !r.promisesCoverGrants(old) {
-		r.unknownGrantsUntil = r.shard.now.Add(r.shard.cfg.Timings.Promise)
+		r.unknownGrantsUntil = r.group.now.Add(r.group.cfg.Timings.Promise)
 	}
 	r.maybeBecomePrimary()
 }
 
-// promisesCoverGrants reports whether all grants of earlier primaries have ended when the promises of
-// this node have ended. The grants have ended if the node was in sync in the previous epoch: leases
+// promisesCoverGrants reports whether all grants of earlier primaries have expired when the promises of
+// this node have expired. The grants have expired if the node was in sync in the previous epoch: leases
 // bound all grants, and the promises of in-sync replicas bound all leases. The first epoch has no
 // earlier primary. A node that missed several epochs, or that was promoted from outside the in-sync set,
 // cannot tell (L6).
@@ -45,18 +45,18 @@ func (r *replica) promisesCoverGrants(old *partition.Configuration) bool {
 	return missed == 0 || (missed == 1 && len(r.conf.Replicas) > 1)
 }
 
-// maybeBecomePrimary continues the takeover once all promises have ended or were released, the
+// maybeBecomePrimary continues the takeover once all promises have expired or were released, the
 // startup wait is over, and the epoch is on disk (L4, L5).
 func (r *replica) maybeBecomePrimary() {
-	if r.role != Waiting || r.isDiverged() || r.installingSnapshot || r.hasActivePromise() || r.shard.inStartupWait() || r.adoptedDurable < r.conf.Epoch {
+	if r.role != Waiting || r.isDiverged() || r.installingSnapshot || r.hasActivePromise() || r.group.inStartupWait() || r.adoptedDurable < r.conf.Epoch {
 		return
 	}
 	r.role = Comparing
-	r.tookOverAt = r.shard.now
+	r.tookOverAt = r.group.now
 	r.progress = nil
 	r.updateProgress()
 	r.blockCommits()
-	r.shard.beacons.due = true
+	r.group.beacons.due = true
 	r.compareLogs()
 	r.queueSend()
 }
@@ -65,7 +65,7 @@ func (r *replica) maybeBecomePrimary() {
 // the progress of replicas that stay, and logs no no-op entry (C6). Continuing is safe only if no epoch
 // is skipped.
 func (r *replica) continueAsPrimary(old *partition.Configuration) {
-	r.dropEndedGrants(old)
+	r.dropGrantsOfExited(old)
 	r.updateProgress()
 	r.blockCommits()
 	r.dropStaleHashes(old)
@@ -76,7 +76,7 @@ func (r *replica) continueAsPrimary(old *partition.Configuration) {
 	}
 	if r.role == Comparing {
 		for _, pr := range r.progress {
-			pr.probe.answered = false
+			pr.probe.replied = false
 		}
 		r.fetchingFrom = noNode
 		r.compareLogs()
@@ -94,7 +94,7 @@ func (r *replica) onProbeReply(from Peer, m *Message) {
 	}
 	if r.role == Comparing {
 		pr.probe.logEnd = m.Last
-		pr.probe.answered = true
+		pr.probe.replied = true
 		r.compareLogs()
 		r.queueSend()
 		return
@@ -117,8 +117,8 @@ func (r *replica) startReplicating(pr *progress, last entry.Position) {
 	pr.sendFrom(r.log.findConflictByEpoch(last))
 	pr.backlogEnd = r.log.last().Sequence
 	pr.sentCommit = 0
-	pr.progressAt = r.shard.now
-	pr.pace.reset(r.shard.now)
+	pr.progressAt = r.group.now
+	pr.pace.reset(r.group.now)
 	r.queueSend()
 	if pr.next > r.log.last().Sequence && r.adoptedDurable >= r.conf.Epoch {
 		r.sendAppend(pr, nil) // no entries are missing, but the logs must be compared
@@ -136,11 +136,11 @@ func (r *replica) compareLogs() {
 	holder := noNode
 	hasReply := false
 	for _, pr := range r.progress {
-		if pr.inSync && !pr.probe.answered {
+		if pr.inSync && !pr.probe.replied {
 			r.queueSend()
 			return
 		}
-		if !pr.probe.answered {
+		if !pr.probe.replied {
 			continue
 		}
 		hasReply = true
@@ -156,10 +156,10 @@ func (r *replica) compareLogs() {
 		r.startCommitting()
 	case r.fetchingFrom != holder:
 		r.fetch(holder, r.log.last())
-	case r.shard.now.Sub(r.fetchSentAt) >= r.shard.cfg.Timings.ResendAfter:
+	case r.group.now.Sub(r.fetchSentAt) >= r.group.cfg.Timings.ResendAfter:
 		r.fetch(holder, r.log.last())
 		if !r.conf.InSync(holder) { // no change removes an eligible replica that has failed, so another one may do
-			r.progressOf(holder).probe.answered = false
+			r.progressOf(holder).probe.replied = false
 		}
 	}
 }
@@ -185,7 +185,7 @@ func (r *replica) maybeVerify() {
 
 func (r *replica) fetch(holder partition.NodeID, after entry.Position) {
 	r.fetchingFrom = holder
-	r.fetchSentAt = r.shard.now
+	r.fetchSentAt = r.group.now
 	r.send(holder, Message{Kind: Fetch, Previous: after})
 }
 
@@ -239,7 +239,7 @@ func (r *replica) startCommitting() {
 	r.appendOwnEntry(noop)
 	r.noopSequence = noop.Sequence
 	for _, pr := range r.progress {
-		if pr.probe.answered {
+		if pr.probe.replied {
 			r.startReplicating(pr, pr.probe.logEnd)
 		}
 	}

@@ -76,7 +76,7 @@ func TestOnlyConflictingEntriesAreDropped(t *testing.T) { // T2
 	clear(c.cut)
 	c.advance(2 * time.Second)
 	c.waitUntilServing("n2")
-	log := c.nodes["n3"].shard.replicas[0].log
+	log := c.nodes["n3"].group.replicas[0].log
 	for s := uint64(1); s <= 2; s++ {
 		if log.at(s).Epoch != 1 {
 			t.Fatalf("entry %d: got epoch %d, want 1", s, log.at(s).Epoch)
@@ -113,7 +113,7 @@ func TestOnlyCleanKeysAreReadBeforeNoop(t *testing.T) { // T3
 	c.do("n2", c.operation("get clean", Get, "clean", ""))
 	c.do("n2", c.operation("get open", Get, "open", ""))
 	c.want("get clean", Found)
-	c.wantNoAnswer("get open")
+	c.wantNoResponse("get open")
 	c.hold = nil
 	c.nodes["n3"].stalled = false
 	c.advance(600 * time.Millisecond)
@@ -144,7 +144,7 @@ func TestSkippedEpochIsATakeover(t *testing.T) { // C6
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n1" })
 	n.withoutMap = false
-	n.shard.SetMap(c.now, c.m)
+	n.group.SetMap(c.now, c.m)
 	c.advance(1300 * time.Millisecond)
 	c.waitUntilServing("n1")
 	if s := c.status("n1"); s.Last != last+1 {
@@ -153,12 +153,12 @@ func TestSkippedEpochIsATakeover(t *testing.T) { // C6
 }
 
 // A new primary writes none of the fetched entries if they have a gap.
-func TestFetchedEntriesThatAreNotContiguousAreRefused(t *testing.T) { // T1
+func TestFetchedEntriesThatAreNotContiguousAreRejected(t *testing.T) { // T1
 	t.Parallel()
 	c, n2 := clusterFetching(t)
 	last := c.status("n2").Last
 	c.forge("n3", "n2", Message{
-		Kind: FetchReply, Previous: n2.shard.replicas[0].log.last(),
+		Kind: FetchReply, Previous: n2.group.replicas[0].log.last(),
 		Entries: []*entry.Entry{put(last+1, 2), put(last+3, 2)},
 	})
 	if got := c.status("n2").Last; got != last {
@@ -188,7 +188,7 @@ func clusterFetching(t *testing.T) (*cluster, *testNode) {
 	}
 	c.forge("n3", "n2", Message{Kind: ProbeReply, Last: entry.Position{Sequence: 100, Epoch: 1}, First: 90})
 	n2 := c.nodes["n2"]
-	if r := n2.shard.replicas[0]; r.fetchingFrom != "n3" {
+	if r := n2.group.replicas[0]; r.fetchingFrom != "n3" {
 		t.Fatalf("n2 is %v and fetches from %q, want n3", r.role, r.fetchingFrom)
 	}
 	return c, n2
@@ -198,12 +198,12 @@ func clusterFetching(t *testing.T) (*cluster, *testNode) {
 func TestSnapshotTakesBackNoFetchedEntry(t *testing.T) { // K1, T4
 	t.Parallel()
 	c, n2 := clusterFetching(t)
-	last := n2.shard.replicas[0].log.last()
+	last := n2.group.replicas[0].log.last()
 	fetched := []*entry.Entry{put(last.Sequence+1, 1), put(last.Sequence+2, 1)}
 	c.forge("n3", "n2", Message{Kind: FetchReply, Previous: last, Entries: fetched})
 	c.kill("n3")
 	c.setPrimary("n3", "n3")
-	if n2.shard.WantsSnapshot(SnapshotMeta{Lineage: 7, Applied: fetched[0].Position}) {
+	if n2.group.WantsSnapshot(SnapshotMeta{Lineage: 7, Applied: fetched[0].Position}) {
 		t.Error("n2 wants a snapshot without the last entry that it has fetched")
 	}
 }

@@ -16,10 +16,10 @@ func TestReturningReplicaIsNotThrottled(t *testing.T) {
 	c := clusterWithoutN3(t)
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.acceptChanges = false
-	c.nodes["n1"].shard.AllowCatchUp(c.now, 0)
+	c.nodes["n1"].group.AllowCatchUp(c.now, 0)
 	c.restart("n3")
 	c.advance(time.Second)
-	if pr := c.nodes["n1"].shard.replicas[0].progressOf("n3"); pr.match != c.status("n1").Last {
+	if pr := c.nodes["n1"].group.replicas[0].progressOf("n3"); pr.match != c.status("n1").Last {
 		t.Errorf("n3 has %d entries, want %d", pr.match, c.status("n1").Last)
 	}
 }
@@ -43,29 +43,29 @@ func TestIncomingReplicaIsThrottled(t *testing.T) {
 		put(i)
 	}
 	for _, n := range c.nodes {
-		n.shard.cfg.MaxAppendBytes = 1 // an entry at a time
+		n.group.cfg.MaxAppendBytes = 1 // an entry at a time
 	}
 	c.acceptChanges = false
-	n1.shard.AllowCatchUp(c.now, 0)
+	n1.group.AllowCatchUp(c.now, 0)
 	c.move(partition.Move{To: "n3"})
 	c.restart("n3")
 	c.advance(2 * learnerIdleTimeout)
-	pr := n1.shard.replicas[0].progressOf("n3")
-	all := n1.shard.CatchUpBacklog()
+	pr := n1.group.replicas[0].progressOf("n3")
+	all := n1.group.CatchUpBacklog()
 	if pr.state != stateReplicate || pr.match > missed/2 || all == 0 {
 		t.Fatalf("before AllowCatchUp: got state %d, match %d, backlog %d bytes; want replicating, at most %d, and more than 0", pr.state, pr.match, all, missed/2)
 	}
 	held := c.status("n1").FirstSequence
-	n1.shard.AllowCatchUp(c.now, all/2)
+	n1.group.AllowCatchUp(c.now, all/2)
 	c.advance(time.Second)
 	// The last entry may exceed what is allowed.
-	if left := n1.shard.CatchUpBacklog(); left > all/2 || left < all/2-150 {
+	if left := n1.group.CatchUpBacklog(); left > all/2 || left < all/2-150 {
 		t.Errorf("after AllowCatchUp for half of %d bytes: got a backlog of %d bytes, want about half", all, left)
 	}
 	for i := range missed {
 		put(missed + i)
 	}
-	n1.shard.AllowCatchUp(c.now, n1.shard.CatchUpBacklog())
+	n1.group.AllowCatchUp(c.now, n1.group.CatchUpBacklog())
 	c.advance(time.Second)
 	if last := c.status("n1").Last; pr.match != last {
 		t.Errorf("after AllowCatchUp for the whole backlog: n3 has %d entries, want %d", pr.match, last)
@@ -73,8 +73,8 @@ func TestIncomingReplicaIsThrottled(t *testing.T) {
 	if held != c.status("n1").FirstSequence {
 		t.Errorf("the log in memory starts after %d, want %d", c.status("n1").FirstSequence, held)
 	}
-	n1.shard.AllowCatchUp(c.now, -1)
-	if got := n1.shard.CatchUpBacklog(); got != 0 {
+	n1.group.AllowCatchUp(c.now, -1)
+	if got := n1.group.CatchUpBacklog(); got != 0 {
 		t.Errorf("got a backlog of %d bytes without a limit, want 0", got)
 	}
 }
@@ -89,13 +89,13 @@ func clusterWithThrottledLearner(t *testing.T, sizes ...int) (*cluster, *progres
 		c.do("n1", c.operation(tag, Put, tag, strings.Repeat("v", size)))
 		c.want(tag, Done)
 	}
-	c.nodes["n1"].shard.cfg.MaxAppendBytes = 1 // an entry at a time
+	c.nodes["n1"].group.cfg.MaxAppendBytes = 1 // an entry at a time
 	c.acceptChanges = false
-	c.nodes["n1"].shard.AllowCatchUp(c.now, 0)
+	c.nodes["n1"].group.AllowCatchUp(c.now, 0)
 	c.move(partition.Move{To: "n3"})
 	c.restart("n3")
 	c.advance(time.Second)
-	pr := c.nodes["n1"].shard.replicas[0].progressOf("n3")
+	pr := c.nodes["n1"].group.replicas[0].progressOf("n3")
 	if pr.match == c.status("n1").Last {
 		t.Fatal("n3 caught up without AllowCatchUp")
 	}
@@ -118,10 +118,10 @@ func TestThrottleEndsWithMove(t *testing.T) {
 func TestBacklogIncludesThrottleDebt(t *testing.T) {
 	t.Parallel()
 	c, pr := clusterWithThrottledLearner(t, 10_000, 10)
-	shard := c.nodes["n1"].shard
+	group := c.nodes["n1"].group
 	ticks := 0
 	for ; pr.match < c.status("n1").Last && ticks < 100; ticks++ {
-		shard.AllowCatchUp(c.now, min(shard.CatchUpBacklog(), 1000))
+		group.AllowCatchUp(c.now, min(group.CatchUpBacklog(), 1000))
 		c.advance(25 * time.Millisecond)
 	}
 	if ticks > 20 {
@@ -130,7 +130,7 @@ func TestBacklogIncludesThrottleDebt(t *testing.T) {
 }
 
 // A learner fails after it has received a part of the backlog. The throttle must not hide that it
-// does not answer: replication to it ends, and its entries do not stay in memory.
+// does not reply: replication to it ends, and its entries do not stay in memory.
 func TestSilentLearnerIsDroppedUnderThrottle(t *testing.T) { // K1
 	t.Parallel()
 	sizes := make([]int, 60)
@@ -138,9 +138,9 @@ func TestSilentLearnerIsDroppedUnderThrottle(t *testing.T) { // K1
 		sizes[i] = 1000
 	}
 	c, pr := clusterWithThrottledLearner(t, sizes...)
-	shard := c.nodes["n1"].shard
+	group := c.nodes["n1"].group
 	allow := func() {
-		shard.AllowCatchUp(c.now, min(shard.CatchUpBacklog(), 1000))
+		group.AllowCatchUp(c.now, min(group.CatchUpBacklog(), 1000))
 		c.advance(25 * time.Millisecond)
 	}
 	for range 10 {
@@ -160,21 +160,21 @@ func TestSilentLearnerIsDroppedUnderThrottle(t *testing.T) { // K1
 	}
 }
 
-// Replication to a learner that answers does not end, however long the learner waits for
+// Replication to a learner that replies does not end, however long the learner waits for
 // AllowCatchUp.
 func TestThrottledLearnerIsNotDropped(t *testing.T) {
 	t.Parallel()
 	c, pr := clusterWithThrottledLearner(t, 1000, 1000, 1000, 1000)
-	shard := c.nodes["n1"].shard
+	group := c.nodes["n1"].group
 	for range 2 { // before it gets anything, and after it got a part
 		for range 4 * int(learnerIdleTimeout/(25*time.Millisecond)) {
-			shard.CatchUpBacklog()
+			group.CatchUpBacklog()
 			c.advance(25 * time.Millisecond)
 			if pr.state != stateReplicate {
 				t.Fatalf("replication to n3 ended with %d of %d entries", pr.match, c.status("n1").Last)
 			}
 		}
-		shard.AllowCatchUp(c.now, 1500)
+		group.AllowCatchUp(c.now, 1500)
 		c.advance(time.Second)
 	}
 }
@@ -184,8 +184,8 @@ func TestThrottledLearnerIsNotDropped(t *testing.T) {
 func TestRejectingLearnerIsNotDropped(t *testing.T) {
 	t.Parallel()
 	c, pr := clusterWithThrottledLearner(t, 1000, 1000, 1000, 1000)
-	shard := c.nodes["n1"].shard
-	r := shard.replicas[0]
+	group := c.nodes["n1"].group
+	r := group.replicas[0]
 	c.hold = func(from partition.NodeID, e Envelope) bool {
 		return from == "n3" && (e.Message.Kind == Ack || e.Message.Kind == Reject)
 	}
@@ -193,17 +193,17 @@ func TestRejectingLearnerIsNotDropped(t *testing.T) {
 	pr.sendFrom(3)
 	for pr.assumedMatch > 1 {
 		sent := pr.assumedMatch
-		shard.CatchUpBacklog()
-		shard.AllowCatchUp(c.now, 1-shard.throttle.available) // one entry
+		group.CatchUpBacklog()
+		group.AllowCatchUp(c.now, 1-group.throttle.available) // one entry
 		c.settle()
-		shard.Step(c.now, Peer{Node: "n3", Store: pr.store, Incarnation: pr.incarnation}, &Message{
+		group.Step(c.now, Peer{Node: "n3", Store: pr.store, Incarnation: pr.incarnation}, &Message{
 			Kind: Reject, Epoch: r.conf.Epoch, Previous: entry.Position{Sequence: sent}, Last: entry.Position{Sequence: sent - 1, Epoch: 1},
 		})
 		if pr.assumedMatch == sent {
-			t.Fatalf("after the rejection of entry %d the same entry is sent again", sent)
+			t.Fatalf("after the rejection of entry %d the same entry is resent", sent)
 		}
 		for range 2 * int(learnerIdleTimeout/(25*time.Millisecond)) {
-			shard.CatchUpBacklog()
+			group.CatchUpBacklog()
 			c.advance(25 * time.Millisecond)
 			if pr.state != stateReplicate {
 				t.Fatalf("replication to n3 ended after it rejected entry %d", sent)
@@ -231,8 +231,8 @@ func TestLearnerReceivingOnlySmallMessagesIsDropped(t *testing.T) { // K1
 			sizes[i] = one.size
 		}
 		c, _ := clusterWithThrottledLearner(t, sizes...)
-		shard := c.nodes["n1"].shard
-		shard.cfg.MaxAppendBytes = 2 * one.size
+		group := c.nodes["n1"].group
+		group.cfg.MaxAppendBytes = 2 * one.size
 		breaks := -1
 		probed := c.now
 		longest := time.Duration(0)
@@ -249,16 +249,16 @@ func TestLearnerReceivingOnlySmallMessagesIsDropped(t *testing.T) { // K1
 		for end := c.now.Add(2 * time.Minute); c.now < end; {
 			c.advance(tick)
 			c.held = nil
-			n := shard.CatchUpBacklog()
+			n := group.CatchUpBacklog()
 			if one.allowed < 0 {
-				shard.AllowCatchUp(c.now, -1)
+				group.AllowCatchUp(c.now, -1)
 			} else if n > 0 {
-				shard.AllowCatchUp(c.now, min(n, one.allowed))
+				group.AllowCatchUp(c.now, min(n, one.allowed))
 			}
 			breaks--
 			if breaks == 0 {
-				shard.SetConnected(c.now, "n3", false)
-				shard.SetConnected(c.now, "n3", true)
+				group.SetConnected(c.now, "n3", false)
+				group.SetConnected(c.now, "n3", true)
 			}
 			longest = max(longest, c.now.Sub(probed))
 		}

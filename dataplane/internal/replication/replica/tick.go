@@ -16,7 +16,7 @@ import (
 // never is after all readings of the clock.
 const never Time = math.MaxInt64
 
-// schedule says when ticks visit each replica of a shard.
+// schedule says when ticks visit each replica of an executor group.
 type schedule struct {
 	slots    []slot     // each replica has one; ticks read the slots, and not the replicas
 	earliest Time       // no slot is due before this time
@@ -36,54 +36,54 @@ type slot struct {
 }
 
 const (
-	// maxTickDelay is the longest time between two ticks. After a longer time the shard assumes that the
-	// process was paused, and restarts all timeouts: a paused process receives no answers.
+	// maxTickDelay is the longest time between two ticks. After a longer time the executor group assumes that the
+	// process was paused, and restarts all timeouts: a paused process receives no replies.
 	maxTickDelay = 500 * time.Millisecond
 	// maxRest is the longest time from a tick to NextTick.
 	maxRest = maxTickDelay / 2
 )
 
-// NextTick returns when the shard needs its next tick. Any input may make that time earlier. While the time
+// NextTick returns when the executor group needs its next tick. Any input may make that time earlier. While the time
 // has passed, the driver calls Tick every 10 to 50 ms.
-func (s *Shard) NextTick() Time {
+func (g *ExecutorGroup) NextTick() Time {
 	// The driver reports the end of backpressure with a tick.
-	if s.schedule.allDue || s.beacons.due || !s.registered || s.backpressure != NoBackpressure {
+	if g.schedule.allDue || g.beacons.due || !g.registered || g.backpressure != NoBackpressure {
 		return NoTime
 	}
-	return min(s.schedule.earliest, s.beacons.nextAt, s.schedule.lastTick.Add(maxRest))
+	return min(g.schedule.earliest, g.beacons.nextAt, g.schedule.lastTick.Add(maxRest))
 }
 
 // Tick runs everything that depends on time. A tick before NextTick is harmless.
-func (s *Shard) Tick(now Time) {
-	s.advanceClock(now)
-	paused := s.now.Sub(s.schedule.lastTick) > maxTickDelay
-	s.schedule.lastTick = s.now
-	if s.fenced {
+func (g *ExecutorGroup) Tick(now Time) {
+	g.advanceClock(now)
+	paused := g.now.Sub(g.schedule.lastTick) > maxTickDelay
+	g.schedule.lastTick = g.now
+	if g.fenced {
 		return
 	}
 	if paused {
-		for node, c := range s.connections {
-			c.since = s.now
-			s.connections[node] = c
+		for node, c := range g.connections {
+			c.since = g.now
+			g.connections[node] = c
 		}
-		s.delays.discard()
-		s.schedule.allDue = true
+		g.delays.discard()
+		g.schedule.allDue = true
 	}
-	s.compareDelays()
-	due := s.schedule.takeDue(s.now)
+	g.compareDelays()
+	due := g.schedule.takeDue(g.now)
 	for _, r := range due {
 		if paused {
 			r.resetTimeouts()
 		}
 		r.tick()
 	}
-	s.sweepExpired(due)
+	g.sweepExpired(due)
 	for _, r := range due { // this loop follows the sweep, which may log entries
 		r.pauseSlowLearners()
 		r.rest()
 	}
-	if s.registered && s.now >= s.beacons.nextAt {
-		s.beacons.due = true
+	if g.registered && g.now >= g.beacons.nextAt {
+		g.beacons.due = true
 	}
 }
 
@@ -109,28 +109,28 @@ func (r *replica) wake() {
 	if r.workAt == NoTime {
 		return
 	}
-	c := &r.shard.schedule
+	c := &r.group.schedule
 	r.workAt = NoTime
 	c.slots[r.slot].dueAt = NoTime
 	c.earliest = NoTime
 	for _, pr := range r.progress {
-		pr.progressAt = r.shard.now // the other replicas lacked nothing during the rest
+		pr.progressAt = r.group.now // the other replicas lacked nothing during the rest
 	}
 }
 
 // rest ends a visit, and schedules the next one.
 func (r *replica) rest() {
-	c := &r.shard.schedule
+	c := &r.group.schedule
 	r.workAt = r.restsUntil()
 	c.slots[r.slot] = slot{replica: r, dueAt: r.dueAt(), role: r.role, logBytes: r.logBytes()}
 	c.earliest = min(c.earliest, c.slots[r.slot].dueAt)
 }
 
-// dueAt returns when a tick must visit this replica: when it has work, or an answer to a beacon is late (C3).
+// dueAt returns when a tick must visit this replica: when it has work, or a reply to a beacon is late (C3).
 func (r *replica) dueAt() Time {
 	at := r.workAt
 	for _, pr := range r.progress {
-		at = min(at, pr.lease.repliedAt.Add(r.shard.cfg.Timings.SecondaryTimeout))
+		at = min(at, pr.lease.repliedAt.Add(r.group.cfg.Timings.SecondaryTimeout))
 	}
 	return at
 }
@@ -143,11 +143,11 @@ func (r *replica) restsUntil() Time {
 		return NoTime
 	case r.role == Idle && r.state == nil, r.role == Secondary && r.ackDue == ackNone:
 		return never
-	case r.role != Serving, r.change != nil, r.commitBlocked, r.move != moveTargets{}, r.shard.delays.disk.slow,
+	case r.role != Serving, r.change != nil, r.commitBlocked, r.move != moveTargets{}, r.group.delays.disk.slow,
 		len(r.attempts) >= maxRequestsInDoubt, r.committed < r.log.last().Sequence, slices.ContainsFunc(r.progress, r.needsAttention):
 		return NoTime
 	}
-	if at := min(r.nextHashCheck(), r.nextSweep()); at > r.shard.now {
+	if at := min(r.nextHashCheck(), r.nextSweep()); at > r.group.now {
 		return at
 	}
 	return NoTime
@@ -157,10 +157,10 @@ func (r *replica) restsUntil() Time {
 // for that replica.
 func (r *replica) needsAttention(pr *progress) bool {
 	return !pr.inSync || pr.state != stateReplicate || !pr.knowsEpoch || pr.inflight ||
-		pr.match < r.committed || pr.sentCommit < r.committed || !r.shard.connections[pr.node].up
+		pr.match < r.committed || pr.sentCommit < r.committed || !r.group.connections[pr.node].up
 }
 
-// Resting describes the replicas of a shard that have nothing to do.
+// Resting describes the replicas of an executor group that have nothing to do.
 type Resting struct {
 	Serving, Secondaries int
 	LogBytes             int64 // the size of their logs in memory
@@ -168,9 +168,9 @@ type Resting struct {
 
 // AwakeStatuses is Statuses for the replicas that do not rest, in no particular order. It returns the sums of
 // the others, which is much cheaper.
-func (s *Shard) AwakeStatuses(yield func(Status)) (sum Resting) {
-	for i := range s.schedule.slots {
-		slot := &s.schedule.slots[i]
+func (g *ExecutorGroup) AwakeStatuses(yield func(Status)) (sum Resting) {
+	for i := range g.schedule.slots {
+		slot := &g.schedule.slots[i]
 		if slot.dueAt == NoTime {
 			if slot.replica.hasStatus() {
 				yield(slot.replica.status())
@@ -191,11 +191,11 @@ func (s *Shard) AwakeStatuses(yield func(Status)) (sum Resting) {
 
 // CheckSkipped visits each replica that the tick at now has skipped, or all replicas if there was no such tick.
 // It returns an error if a visit has any effect. Tests and the simulator call CheckSkipped; a node does not.
-func (s *Shard) CheckSkipped(now Time) error {
-	s.advanceClock(now)
-	for _, slot := range s.schedule.slots {
+func (g *ExecutorGroup) CheckSkipped(now Time) error {
+	g.advanceClock(now)
+	for _, slot := range g.schedule.slots {
 		r := slot.replica
-		if s.fenced || (slot.dueAt == NoTime && s.schedule.lastTick == s.now) {
+		if g.fenced || (slot.dueAt == NoTime && g.schedule.lastTick == g.now) {
 			continue
 		}
 		before := r.effects()
@@ -237,11 +237,11 @@ type effects struct {
 }
 
 func (r *replica) effects() effects {
-	o := &r.shard.out
+	o := &r.group.out
 	return effects{
 		role: r.role, logBytes: r.logBytes(), last: r.log.last(), committed: r.committed,
 		follower: r.follower, release: r.release, change: r.change, hashing: r.hashCheck.sequence,
-		flags:   [...]bool{r.state == nil, r.sendQueued, r.commitBlocked, r.recallingGrants, r.throttled, r.shard.beacons.due},
-		outputs: len(o.Records) + len(o.Messages) + len(o.Answers) + len(o.Changes) + len(o.SnapshotRequests) + len(o.Findings),
+		flags:   [...]bool{r.state == nil, r.sendQueued, r.commitBlocked, r.recallingGrants, r.throttled, r.group.beacons.due},
+		outputs: len(o.Records) + len(o.Messages) + len(o.Responses) + len(o.Changes) + len(o.SnapshotRequests) + len(o.Findings),
 	}
 }

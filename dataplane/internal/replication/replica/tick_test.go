@@ -16,18 +16,18 @@ func restingCluster(t *testing.T) *cluster {
 	return c
 }
 
-func TestIdleShardsNeedTicksOnlyForBeacons(t *testing.T) {
+func TestIdleExecutorGroupsNeedTicksOnlyForBeacons(t *testing.T) {
 	t.Parallel()
 	c := restingCluster(t)
 	for range 20 {
 		c.advance(25 * time.Millisecond)
 		for _, n := range c.sorted() {
-			if s := n.shard; len(s.schedule.visited) > 0 || s.NextTick() != s.beacons.nextAt {
-				t.Fatalf("%s: got %d visits and a tick in %v, want none before the next beacon", n.self.Node, len(s.schedule.visited), s.NextTick().Sub(c.now))
+			if g := n.group; len(g.schedule.visited) > 0 || g.NextTick() != g.beacons.nextAt {
+				t.Fatalf("%s: got %d visits and a tick in %v, want none before the next beacon", n.self.Node, len(g.schedule.visited), g.NextTick().Sub(c.now))
 			}
 		}
 	}
-	got := c.nodes["n1"].shard.AwakeStatuses(func(s Status) { t.Errorf("got the status of a resting replica: %+v", s) })
+	got := c.nodes["n1"].group.AwakeStatuses(func(s Status) { t.Errorf("got the status of a resting replica: %+v", s) })
 	if want := (Resting{Serving: 1, LogBytes: int64(c.status("n1").LogBytes)}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -48,7 +48,7 @@ func TestRestDoesNotCountAsSilence(t *testing.T) { // C3
 	}
 }
 
-func TestRestingPrimaryNoticesUnansweredBeacons(t *testing.T) { // C3
+func TestRestingPrimaryNoticesMissingBeaconReplies(t *testing.T) { // C3
 	t.Parallel()
 	c := restingCluster(t)
 	c.hold = func(from partition.NodeID, e Envelope) bool {
@@ -63,9 +63,9 @@ func TestRestingPrimaryNoticesUnansweredBeacons(t *testing.T) { // C3
 func TestCheckSkippedNoticesMissingWake(t *testing.T) {
 	t.Parallel()
 	c := restingCluster(t)
-	s := c.nodes["n2"].shard
-	s.replicas[0].scheduleAck(ackWhenSynced)
-	if s.CheckSkipped(c.now) == nil {
+	g := c.nodes["n2"].group
+	g.replicas[0].scheduleAck(ackWhenSynced)
+	if g.CheckSkipped(c.now) == nil {
 		t.Fatal("got no error for a resting secondary that owes an acknowledgement")
 	}
 }
@@ -87,20 +87,20 @@ func TestRepeatedListKeepsEarlierList(t *testing.T) {
 func TestBackpressureNeedsFrequentTicks(t *testing.T) {
 	t.Parallel()
 	c := restingCluster(t)
-	s := c.nodes["n2"].shard
-	s.SetBackpressure(c.now, MemoryPressure)
-	s.Tick(c.now)
-	if next := s.NextTick(); next > c.now {
-		t.Errorf("got a tick in %v, want one at once: primaries refuse writes until a tick ends the backpressure", next.Sub(c.now))
+	g := c.nodes["n2"].group
+	g.SetBackpressure(c.now, MemoryPressure)
+	g.Tick(c.now)
+	if next := g.NextTick(); next > c.now {
+		t.Errorf("got a tick in %v, want one at once: primaries reject writes until a tick ends the backpressure", next.Sub(c.now))
 	}
 }
 
 func TestTrimAsksForTick(t *testing.T) {
 	t.Parallel()
 	c := restingCluster(t)
-	s := c.nodes["n2"].shard
-	s.Trim(0, c.status("n2").Applied)
-	if next := s.NextTick(); next > c.now {
+	g := c.nodes["n2"].group
+	g.Trim(0, c.status("n2").Applied)
+	if next := g.NextTick(); next > c.now {
 		t.Errorf("got a tick in %v, want one at once: the driver publishes the size of the logs after a tick", next.Sub(c.now))
 	}
 }

@@ -129,10 +129,10 @@ func TestIncrement(t *testing.T) {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	for i, test := range []struct {
-		value   string
-		delta   int64
-		want    string
-		refusal transaction.Refusal
+		value     string
+		delta     int64
+		want      string
+		rejection transaction.Rejection
 	}{
 		{"", 5, "5", 0}, {"41", 1, "42", 0}, {"0", math.MinInt64, "-9223372036854775808", 0}, {"-1", 1, "0", 0}, {"7", 0, "7", 0},
 		{"9223372036854775807", 1, "", transaction.Overflow}, {"-9223372036854775808", -1, "", transaction.Overflow}, {"-1", math.MinInt64, "", transaction.Overflow},
@@ -144,12 +144,12 @@ func TestIncrement(t *testing.T) {
 		if test.value != "" {
 			c.do("n1", c.operation("put"+key, Put, key, test.value))
 		}
-		r := c.transact(key, test.refusal == 0, transaction.Transaction{Then: []transaction.Op{putOp("other", key), addOp(key, test.delta)}})
-		if r.Refusal != test.refusal || (test.refusal != 0 && r.Refused != 1) {
-			t.Errorf("%q %+d: got refusal %d of operation %d, want %d of 1", test.value, test.delta, r.Refusal, r.Refused, test.refusal)
+		r := c.transact(key, test.rejection == 0, transaction.Transaction{Then: []transaction.Op{putOp("other", key), addOp(key, test.delta)}})
+		if r.Rejection != test.rejection || (test.rejection != 0 && r.Rejected != 1) {
+			t.Errorf("%q %+d: got rejection %d of operation %d, want %d of 1", test.value, test.delta, r.Rejection, r.Rejected, test.rejection)
 		}
 		want := test.want
-		if test.refusal != 0 {
+		if test.rejection != 0 {
 			want = test.value
 		} else if sum := strconv.FormatInt(r.Operations[1].Sum, 10); sum != want {
 			t.Errorf("%q %+d: got sum %s, want %s", test.value, test.delta, sum, want)
@@ -181,7 +181,7 @@ func TestIncrementKeepsTTLAndFormat(t *testing.T) {
 	}
 }
 
-// A transaction is judged on uncommitted entries, and its verdict waits for them. A repeated
+// A transaction is evaluated on uncommitted entries, and its verdict waits for them. A retried
 // transaction gets the first result.
 func TestTransactionOnUncommittedState(t *testing.T) {
 	t.Parallel()
@@ -192,21 +192,21 @@ func TestTransactionOnUncommittedState(t *testing.T) {
 	first.Request = entry.RequestID{Origin: 9, Counter: 1}
 	c.do("n1", first)
 	c.do("n1", c.transaction("read", transaction.Transaction{Then: []transaction.Op{getOp("n"), getOp("k")}}))
-	repeated := first
-	repeated.Tag = "repeated"
-	c.do("n1", repeated)
-	for _, tag := range []string{"first", "read", "repeated"} {
-		c.wantNoAnswer(tag)
+	retried := first
+	retried.Tag = "retried"
+	c.do("n1", retried)
+	for _, tag := range []string{"first", "read", "retried"} {
+		c.wantNoResponse(tag)
 	}
 	c.deliverHeld(anyMessage)
 	if r := c.resultOf("read", false); string(r.Operations[0].Value.Data) != "1" || string(r.Operations[1].Value.Data) != "v" {
 		t.Errorf("got result %+v, want the uncommitted values", r)
 	}
-	if a, b := c.want("first", Done).Result, c.want("repeated", Done).Result; a != b || a.Details == "" {
+	if a, b := c.want("first", Done).Result, c.want("retried", Done).Result; a != b || a.Details == "" {
 		t.Errorf("got results %+v and %+v, want the same", a, b)
 	}
-	repeated.Tag = "late"
-	c.do("n1", repeated)
+	retried.Tag = "late"
+	c.do("n1", retried)
 	if a, b := c.want("first", Done).Result, c.want("late", Done).Result; a != b {
 		t.Errorf("got results %+v and %+v after the commit, want the same", a, b)
 	}
@@ -259,8 +259,8 @@ func TestTransactionThatIsTooLarge(t *testing.T) {
 		return transaction.Op{Action: transaction.Touch, Key: []byte(key), TTL: time.Hour}
 	}
 	for tag, branch := range map[string][]transaction.Op{"read": {getOp("a"), getOp("b")}, "touch": {touch("a"), touch("b")}} {
-		if r := c.transact(tag, false, transaction.Transaction{Then: branch}); r.Refusal != transaction.TooLarge || r.Refused != 1 {
-			t.Errorf("%s: got refusal %d of operation %d, want %d of 1", tag, r.Refusal, r.Refused, transaction.TooLarge)
+		if r := c.transact(tag, false, transaction.Transaction{Then: branch}); r.Rejection != transaction.TooLarge || r.Rejected != 1 {
+			t.Errorf("%s: got rejection %d of operation %d, want %d of 1", tag, r.Rejection, r.Rejected, transaction.TooLarge)
 		}
 	}
 }

@@ -23,7 +23,7 @@ func BenchmarkDecision(b *testing.B) {
 			for i := range keys {
 				keys[i] = fmt.Appendf(nil, "key-%012d", i)
 			}
-			a := replica.Answer{Outcome: replica.Done, Epoch: 5, Result: entry.Result{Sequence: 1}}
+			a := replica.Response{Outcome: replica.Done, Epoch: 5, Result: entry.Result{Sequence: 1}}
 			var r Request
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
@@ -31,8 +31,8 @@ func BenchmarkDecision(b *testing.B) {
 				if d := r.Next(0, m); d.Step != Send {
 					b.Fatalf("step %d", d.Step)
 				}
-				r.Answered(1, a)
-				if d := r.Next(1, m); d.Verdict != Answered {
+				r.Responded(1, a)
+				if d := r.Next(1, m); d.Verdict != Responded {
 					b.Fatalf("verdict %d", d.Verdict)
 				}
 			}

@@ -19,9 +19,9 @@ type Decision struct {
 	MapVersion uint64
 
 	// Finish sets these fields.
-	Verdict Verdict
-	Answer  replica.Answer // Answer is set if the verdict is Answered
-	Reason  Reason         // Reason is set for the other verdicts, and by WaitForMap
+	Verdict  Verdict
+	Response replica.Response // Response is set if the verdict is Responded
+	Reason   Reason           // Reason is set for the other verdicts, and by WaitForMap
 }
 
 // Step is what the caller does next with a request.
@@ -33,8 +33,8 @@ const (
 	Send Step = iota + 1
 	// WaitForMap means: wait for a map that is newer than MapVersion.
 	WaitForMap
-	// WaitForAnswer means: wait for the attempt in flight.
-	WaitForAnswer
+	// WaitForResponse means: wait for the attempt in flight.
+	WaitForResponse
 	// Finish means that the request has ended with Verdict.
 	Finish
 )
@@ -43,15 +43,15 @@ const (
 type Verdict uint8
 
 const (
-	// Answered means that Decision.Answer is the result.
-	Answered Verdict = iota + 1
+	// Responded means that Decision.Response is the result.
+	Responded Verdict = iota + 1
 	// Unavailable means that the request was not applied, and never will be (503).
 	Unavailable
 	// OutcomeUnknown means that the write may have been applied, or may yet be (504).
 	OutcomeUnknown
 )
 
-// Reason explains a wait or an end without an answer. Only error messages use a Reason.
+// Reason explains a wait or an end without a response. Only error messages use a Reason.
 type Reason uint8
 
 const (
@@ -69,12 +69,12 @@ const (
 	WrongPrimary
 	// NotReady means that the primary did not process the operation before the deadline.
 	NotReady
-	// LeaseLost means that the primary's lease expired before the primary could answer.
+	// LeaseLost means that the primary's lease expired before the primary could respond.
 	LeaseLost
 	// ReplicaFailed means that the primary cannot read its storage.
 	ReplicaFailed
-	// NoAnswer means that an attempt may have been logged and got no answer.
-	NoAnswer
+	// NoResponse means that an attempt may have been logged and got no response.
+	NoResponse
 	// Abandoned means that the caller stopped waiting.
 	Abandoned
 )
@@ -83,10 +83,10 @@ const (
 type Delivery uint8
 
 const (
-	// Replied means that there is an answer.
+	// Replied means that there is a response.
 	Replied Delivery = iota + 1
 	// NeverSent means that the operation did not leave this node.
 	NeverSent
-	// MaybeSent means that there is no answer, and that the operation may have arrived.
+	// MaybeSent means that there is no response, and that the operation may have arrived.
 	MaybeSent
 )

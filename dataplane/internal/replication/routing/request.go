@@ -13,7 +13,7 @@ import (
 )
 
 // The waits between attempts double from minBackoff to maxBackoff and have no jitter,
-// because a run of the simulator must be repeatable. A newer epoch ends a wait early.
+// because a run of the simulator must be reproducible. A newer epoch ends a wait early.
 const (
 	minBackoff = 5 * time.Millisecond
 	maxBackoff = 200 * time.Millisecond
@@ -22,12 +22,12 @@ const (
 	maxUnsentBackoff = 20 * time.Millisecond
 )
 
-// DeadlineGrace is how long after the deadline a request waits for the answer to its last
-// attempt. The primary checks the deadline by its own clock and then answers TimedOut, which
-// says more than no answer. The grace covers the answer's way back.
+// DeadlineGrace is how long after the deadline a request waits for the response to its last
+// attempt. The primary checks the deadline by its own clock and then returns TimedOut, which
+// says more than no response. The grace covers the response's return trip.
 const DeadlineGrace = 500 * time.Millisecond
 
-// mapCheckInterval is how often a request checks the map while it waits for an answer. The
+// mapCheckInterval is how often a request checks the map while it waits for a response. The
 // primary may be paused or unreachable, and another node may be primary by then.
 const mapCheckInterval = 250 * time.Millisecond
 
@@ -44,14 +44,14 @@ type Request struct {
 	// inDoubt is the highest epoch of an attempt that may be in a log, or may still get
 	// there (rule Q4). Reads are always notInDoubt.
 	inDoubt partition.Epoch
-	// newerConf is the newest configuration that an answer contained.
+	// newerConf is the newest configuration that a response contained.
 	newerConf *partition.Configuration
 
 	attempts int
 	last     attempt
 	backoff  time.Duration
 	retryAt  replica.Time // no attempt begins before this time, unless there is a newer epoch
-	reason   Reason       // reason says why the last attempt did not answer the request
+	reason   Reason       // reason says why the last attempt did not complete the request
 
 	finished bool
 	result   Decision
@@ -76,25 +76,25 @@ func (r *Request) isWrite() bool { return r.action != replica.Get }
 // Attempts returns the number of attempts so far.
 func (r *Request) Attempts() int { return r.attempts }
 
-// Next returns what to do now. The caller calls Next at the start, after Answered and Failed,
+// Next returns what to do now. The caller calls Next at the start, after Responded and Failed,
 // when a newer map arrives, and at Decision.Until. m may be nil.
 func (r *Request) Next(now replica.Time, m *partition.Map) Decision {
 	switch {
 	case r.finished:
 		return r.result
 	case r.last.inFlight && !r.abandonOldPrimary(now, m):
-		return r.waitForAnswer(now)
+		return r.waitForResponse(now)
 	case now >= r.deadline:
-		return r.finishUnanswered(r.reason)
+		return r.finishWithoutResponse(r.reason)
 	case m == nil:
-		return r.finishUnanswered(NoMap)
+		return r.finishWithoutResponse(NoMap)
 	case !isPlaced(m): // an operator must act first, so there is nothing to wait for
-		return r.finishUnanswered(NotPlaced)
+		return r.finishWithoutResponse(NotPlaced)
 	}
 	c := r.configuration(m)
 	switch {
 	case c == nil:
-		return r.finishUnanswered(NoSuchPartition)
+		return r.finishWithoutResponse(NoSuchPartition)
 	case c.Primary == "":
 		r.reason = NoPrimary
 		return r.waitForMap(m, r.deadline)
@@ -118,8 +118,8 @@ func (r *Request) abandonOldPrimary(now replica.Time, m *partition.Map) bool {
 	return true
 }
 
-// configuration returns the partition's newest known configuration, from the map or from an
-// answer. The result is nil if the map does not have the partition. Only the map leads to another
+// configuration returns the partition's newest known configuration, from the map or from a
+// response. The result is nil if the map does not have the partition. Only the map leads to another
 // lineage: a restore may have begun or ended with it, and the map says which requests are served then.
 func (r *Request) configuration(m *partition.Map) *partition.Configuration {
 	if int(r.partition) >= len(m.Partitions) {
@@ -150,22 +150,22 @@ func (r *Request) waitForMap(m *partition.Map, until replica.Time) Decision {
 	return Decision{Step: WaitForMap, MapVersion: m.Version, Until: min(until, r.deadline), Reason: r.reason}
 }
 
-// waitForAnswer waits for the attempt in flight, until the grace after the deadline ends.
-func (r *Request) waitForAnswer(now replica.Time) Decision {
+// waitForResponse waits for the attempt in flight, until the grace after the deadline ends.
+func (r *Request) waitForResponse(now replica.Time) Decision {
 	until := r.deadline.Add(DeadlineGrace)
 	if now < until {
 		if r.last.nextMapCheck <= now {
 			r.last.nextMapCheck = now.Add(mapCheckInterval)
 		}
-		return Decision{Step: WaitForAnswer, Until: min(r.last.nextMapCheck, until)}
+		return Decision{Step: WaitForResponse, Until: min(r.last.nextMapCheck, until)}
 	}
 	r.Failed(now, true)
-	return r.finishUnanswered(NoAnswer)
+	return r.finishWithoutResponse(NoResponse)
 }
 
-// finishUnanswered ends the request without an answer. The verdict is Unavailable only if no
+// finishWithoutResponse ends the request without a response. The verdict is Unavailable only if no
 // attempt can be in a log.
-func (r *Request) finishUnanswered(reason Reason) Decision {
+func (r *Request) finishWithoutResponse(reason Reason) Decision {
 	if r.isWrite() && r.inDoubt != notInDoubt {
 		return r.finish(Decision{Step: Finish, Verdict: OutcomeUnknown, Reason: reason})
 	}
@@ -180,10 +180,10 @@ func (r *Request) finish(d Decision) Decision {
 
 func isPlaced(m *partition.Map) bool { return len(m.Partitions) > 0 }
 
-// Answered takes the answer to the attempt in flight. The node that gave the answer has
-// checked its lease (replica.Answer.CheckLease). Answered ignores answers to attempts that
+// Responded takes the response to the attempt in flight. The node that gave the response has
+// checked its lease (replica.Response.CheckLease). Responded ignores responses to attempts that
 // have ended.
-func (r *Request) Answered(now replica.Time, a replica.Answer) {
+func (r *Request) Responded(now replica.Time, a replica.Response) {
 	if r.finished || !r.last.inFlight {
 		return
 	}
@@ -197,17 +197,17 @@ func (r *Request) Answered(now replica.Time, a replica.Answer) {
 	case replica.Found, replica.NotFound:
 		switch {
 		case !r.isWrite():
-			r.finishAnswered(a)
+			r.finishWithResponse(a)
 		case r.action == replica.Touch && a.Outcome == replica.NotFound:
 			r.handleUnlogged(now, a)
-		default: // the answer does not match the request
+		default: // the response does not match the request
 			r.retryLater(now, WrongPrimary)
 		}
 	case replica.PreconditionFailed, replica.InProgress, replica.KeyReused, replica.Decided:
 		r.handleUnlogged(now, a)
 	case replica.Overloaded, replica.DiskFull:
 		// There is no retry here: the waiting request would hold its value in memory, which
-		// is what the nodes are short of. The client gets the answer and may try again.
+		// is what the nodes are short of. The client gets the response and may retry.
 		r.handleUnlogged(now, a)
 	case replica.NotPrimary:
 		r.retryLater(now, WrongPrimary)
@@ -221,27 +221,27 @@ func (r *Request) Answered(now replica.Time, a replica.Answer) {
 		// The request ID was closed, so an earlier attempt may have been applied and its
 		// result dropped. No other attempt can find out more.
 		r.markInDoubt()
-		r.finishUnanswered(NoAnswer)
+		r.finishWithoutResponse(NoResponse)
 	default: // the outcome is Unknown, or one of a later release
 		r.markInDoubt()
-		r.retryLater(now, NoAnswer)
+		r.retryLater(now, NoResponse)
 	}
 }
 
-// handleDone takes the answer to an applied write. A DELETE of a missing key logs nothing
-// (rule W5), so its answer has no sequence and proves as little as a failed condition.
-func (r *Request) handleDone(now replica.Time, a replica.Answer) {
+// handleDone takes the response to an applied write. A DELETE of a missing key logs nothing
+// (rule W5), so its response has no sequence and proves as little as a failed condition.
+func (r *Request) handleDone(now replica.Time, a replica.Response) {
 	switch {
-	case !r.isWrite(): // the answer does not match the request
+	case !r.isWrite(): // the response does not match the request
 		r.retryLater(now, WrongPrimary)
 	case a.Result.Sequence == 0:
 		r.handleUnlogged(now, a)
 	default:
-		r.finishAnswered(a)
+		r.finishWithResponse(a)
 	}
 }
 
-// Failed ends the attempt in flight without an answer. maybeSent says whether the operation
+// Failed ends the attempt in flight without a response. maybeSent says whether the operation
 // may have left this node.
 func (r *Request) Failed(now replica.Time, maybeSent bool) {
 	if r.finished || !r.last.inFlight {
@@ -250,7 +250,7 @@ func (r *Request) Failed(now replica.Time, maybeSent bool) {
 	r.last.inFlight = false
 	if maybeSent {
 		r.markInDoubt()
-		r.retryLater(now, NoAnswer)
+		r.retryLater(now, NoResponse)
 		return
 	}
 	r.retryLater(now, Unreachable)
@@ -265,26 +265,26 @@ func (r *Request) Abandon(now replica.Time) Decision {
 	if r.finished {
 		return r.result
 	}
-	return r.finishUnanswered(Abandoned)
+	return r.finishWithoutResponse(Abandoned)
 }
 
-// handleUnlogged takes an answer which says that the request is not in the log. The primary
-// looked up the request ID first. That answer is final, because the primary refuses all earlier
-// attempts from then on: by their epoch, or by their number (rule Q4). An answer without an
+// handleUnlogged takes a response which says that the request is not in the log. The primary
+// looked up the request ID first. That response is final, because the primary rejects all earlier
+// attempts from then on: by their epoch, or by their number (rule Q4). A response without an
 // epoch has not come from the primary, and proves nothing.
-func (r *Request) handleUnlogged(now replica.Time, a replica.Answer) {
+func (r *Request) handleUnlogged(now replica.Time, a replica.Response) {
 	if r.isWrite() && r.inDoubt != notInDoubt {
 		if a.Epoch < r.inDoubt {
-			r.retryLater(now, NoAnswer)
+			r.retryLater(now, NoResponse)
 			return
 		}
 		r.inDoubt = notInDoubt
 	}
-	r.finishAnswered(a)
+	r.finishWithResponse(a)
 }
 
-func (r *Request) finishAnswered(a replica.Answer) {
-	r.finish(Decision{Step: Finish, Verdict: Answered, Answer: a})
+func (r *Request) finishWithResponse(a replica.Response) {
+	r.finish(Decision{Step: Finish, Verdict: Responded, Response: a})
 }
 
 func (r *Request) markInDoubt() {

@@ -12,7 +12,7 @@ import (
 )
 
 // TestVerdictsAreProven drives requests through random attempts and records which of them may
-// be in a log. If there is one, a verdict that the request was not applied needs the answer
+// be in a log. If there is one, a verdict that the request was not applied needs the response
 // of a primary in a later epoch (rule Q4).
 func TestVerdictsAreProven(t *testing.T) {
 	t.Parallel()
@@ -44,11 +44,11 @@ func TestVerdictsAreProven(t *testing.T) {
 				if d.Until <= now || d.Until > deadline {
 					t.Fatalf("at %v: a wait until %v, want a time before the deadline", now, d.Until)
 				}
-			case WaitForAnswer:
+			case WaitForResponse:
 				if now >= deadline.Add(DeadlineGrace) {
 					t.Fatalf("at %v: still waiting after the grace", now)
 				}
-				inDoubt = max(inDoubt, r.last.epoch) // the write is in doubt until the attempt has an answer
+				inDoubt = max(inDoubt, r.last.epoch) // the write is in doubt until the attempt has a response
 			case Finish:
 				checkVerdict(t, action, d, inDoubt)
 				return
@@ -72,7 +72,7 @@ func endAttempt(t *rapid.T, r *Request, d Decision, now replica.Time) (inDoubt b
 		r.Failed(now, false)
 	case 3, 4, 5:
 		c := configuration(d.Epoch+partition.Epoch(end-4), "n2")
-		r.Answered(now, replica.Answer{Outcome: replica.NotPrimary, Epoch: c.Epoch, Configuration: &c})
+		r.Responded(now, replica.Response{Outcome: replica.NotPrimary, Epoch: c.Epoch, Configuration: &c})
 	default:
 		outcome := replica.Outcome(end - 5) // Done to StorageFailed
 		switch end {
@@ -87,14 +87,14 @@ func endAttempt(t *rapid.T, r *Request, d Decision, now replica.Time) (inDoubt b
 			outcome = replica.StorageFailed
 		}
 		sequence := rapid.Uint64Range(0, 1).Draw(t, "sequence")
-		r.Answered(now, replica.Answer{Outcome: outcome, Epoch: d.Epoch, Result: entry.Result{Sequence: sequence}})
+		r.Responded(now, replica.Response{Outcome: outcome, Epoch: d.Epoch, Result: entry.Result{Sequence: sequence}})
 		return outcome == replica.Unknown || outcome == replica.Forgotten
 	}
 	return false
 }
 
 func checkVerdict(t *rapid.T, action replica.Action, d Decision, inDoubt partition.Epoch) {
-	text := fmt.Sprintf("verdict %d (%+v) with epoch %d in doubt", d.Verdict, d.Answer, inDoubt)
+	text := fmt.Sprintf("verdict %d (%+v) with epoch %d in doubt", d.Verdict, d.Response, inDoubt)
 	switch {
 	case action == replica.Get:
 		if d.Verdict == OutcomeUnknown {
@@ -104,9 +104,9 @@ func checkVerdict(t *rapid.T, action replica.Action, d Decision, inDoubt partiti
 		t.Fatal("unavailable without proof: " + text)
 	case d.Verdict == OutcomeUnknown && inDoubt == 0:
 		t.Fatal("unknown outcome without an attempt in doubt: " + text)
-	case d.Verdict == Answered && d.Answer.Result.Sequence == 0 && inDoubt != 0 && d.Answer.Epoch < inDoubt:
+	case d.Verdict == Responded && d.Response.Result.Sequence == 0 && inDoubt != 0 && d.Response.Epoch < inDoubt:
 		t.Fatal("result without an entry, without proof: " + text)
-	case d.Verdict == Answered && d.Answer.Outcome == replica.PreconditionFailed && inDoubt != 0 && d.Answer.Epoch < inDoubt:
+	case d.Verdict == Responded && d.Response.Outcome == replica.PreconditionFailed && inDoubt != 0 && d.Response.Epoch < inDoubt:
 		t.Fatal("failed condition without proof: " + text)
 	}
 }

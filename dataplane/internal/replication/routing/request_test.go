@@ -72,16 +72,16 @@ func waitsForMap(until replica.Time) event {
 	}
 }
 
-func waitsForAnswer(until replica.Time) event {
+func waitsForResponse(until replica.Time) event {
 	return func(d *driver) {
 		d.t.Helper()
-		if got := d.next(); got.Step != WaitForAnswer || got.Until != until {
-			d.t.Fatalf("at %v: got %+v, want WaitForAnswer until %v", d.now, got, until)
+		if got := d.next(); got.Step != WaitForResponse || got.Until != until {
+			d.t.Fatalf("at %v: got %+v, want WaitForResponse until %v", d.now, got, until)
 		}
 	}
 }
 
-// finishes expects the end without an answer.
+// finishes expects the end without a response.
 func finishes(v Verdict, reason Reason) event {
 	return func(d *driver) {
 		d.t.Helper()
@@ -91,12 +91,12 @@ func finishes(v Verdict, reason Reason) event {
 	}
 }
 
-// finishesWith expects the end with an answer.
+// finishesWith expects the end with a response.
 func finishesWith(o replica.Outcome) event {
 	return func(d *driver) {
 		d.t.Helper()
-		if got := d.next(); got.Step != Finish || got.Verdict != Answered || got.Answer.Outcome != o {
-			d.t.Fatalf("at %v: got %+v, want an answer with outcome %d", d.now, got, o)
+		if got := d.next(); got.Step != Finish || got.Verdict != Responded || got.Response.Outcome != o {
+			d.t.Fatalf("at %v: got %+v, want a response with outcome %d", d.now, got, o)
 		}
 	}
 }
@@ -107,33 +107,33 @@ func mapIs(version uint64, epoch partition.Epoch, primary partition.NodeID) even
 	return func(d *driver) { d.m = placedMap(version, epoch, primary) }
 }
 
-// answered delivers an answer. If the outcome is Done, the write has an entry.
-func answered(o replica.Outcome, epoch partition.Epoch) event {
+// responded delivers a response. If the outcome is Done, the write has an entry.
+func responded(o replica.Outcome, epoch partition.Epoch) event {
 	return func(d *driver) {
-		a := replica.Answer{Outcome: o, Epoch: epoch}
+		a := replica.Response{Outcome: o, Epoch: epoch}
 		if o == replica.Done {
 			a.Result.Sequence = 7
 		}
-		d.r.Answered(d.now, a)
+		d.r.Responded(d.now, a)
 	}
 }
 
-// nothingToDelete delivers the answer to a DELETE of a missing key, which has no entry (W5).
+// nothingToDelete delivers the response to a DELETE of a missing key, which has no entry (W5).
 func nothingToDelete(epoch partition.Epoch) event {
-	return func(d *driver) { d.r.Answered(d.now, replica.Answer{Outcome: replica.Done, Epoch: epoch}) }
+	return func(d *driver) { d.r.Responded(d.now, replica.Response{Outcome: replica.Done, Epoch: epoch}) }
 }
 
-// notPrimary delivers a refusal with a configuration.
+// notPrimary delivers a rejection with a configuration.
 func notPrimary(epoch partition.Epoch, primary partition.NodeID) event {
 	return func(d *driver) {
 		c := configuration(epoch, primary)
-		d.r.Answered(d.now, replica.Answer{Outcome: replica.NotPrimary, Epoch: epoch, Configuration: &c})
+		d.r.Responded(d.now, replica.Response{Outcome: replica.NotPrimary, Epoch: epoch, Configuration: &c})
 	}
 }
 
 var (
 	atDeadline event = at(1000 * ms)
-	refused    event = answered(replica.NotPrimary, 5)
+	rejected   event = responded(replica.NotPrimary, 5)
 	maybeSent  event = func(d *driver) { d.r.Failed(d.now, true) }
 	neverSent  event = func(d *driver) { d.r.Failed(d.now, false) }
 	abandoned  event = func(d *driver) { d.r.Abandon(d.now) }
@@ -147,52 +147,52 @@ func TestRequest(t *testing.T) {
 		action replica.Action
 		script []event
 	}{
-		{"a write is applied", put, []event{sends("n1", 5), answered(replica.Done, 5), finishesWith(replica.Done)}},
-		{"a read is answered", get, []event{sends("n1", 5), answered(replica.Found, 5), finishesWith(replica.Found)}},
-		{"a key is absent", get, []event{sends("n1", 5), answered(replica.NotFound, 5), finishesWith(replica.NotFound)}},
+		{"a write is applied", put, []event{sends("n1", 5), responded(replica.Done, 5), finishesWith(replica.Done)}},
+		{"a read is served", get, []event{sends("n1", 5), responded(replica.Found, 5), finishesWith(replica.Found)}},
+		{"a key is absent", get, []event{sends("n1", 5), responded(replica.NotFound, 5), finishesWith(replica.NotFound)}},
 		{"a condition does not hold", put, []event{
-			sends("n1", 5), answered(replica.PreconditionFailed, 5), finishesWith(replica.PreconditionFailed)}},
-		{"the answer may come after the deadline", put, []event{
-			sends("n1", 5), waitsForAnswer(250 * ms), at(250 * ms), waitsForAnswer(500 * ms), at(1300 * ms), waitsForAnswer(1500 * ms),
-			answered(replica.Done, 5), finishesWith(replica.Done)}},
-		{"a write without an answer is unknown", put, []event{
-			sends("n1", 5), at(1500 * ms), finishes(OutcomeUnknown, NoAnswer)}},
-		{"a read without an answer is unavailable", get, []event{
-			sends("n1", 5), at(1500 * ms), finishes(Unavailable, NoAnswer)}},
+			sends("n1", 5), responded(replica.PreconditionFailed, 5), finishesWith(replica.PreconditionFailed)}},
+		{"the response may come after the deadline", put, []event{
+			sends("n1", 5), waitsForResponse(250 * ms), at(250 * ms), waitsForResponse(500 * ms), at(1300 * ms), waitsForResponse(1500 * ms),
+			responded(replica.Done, 5), finishesWith(replica.Done)}},
+		{"a write without a response is unknown", put, []event{
+			sends("n1", 5), at(1500 * ms), finishes(OutcomeUnknown, NoResponse)}},
+		{"a read without a response is unavailable", get, []event{
+			sends("n1", 5), at(1500 * ms), finishes(Unavailable, NoResponse)}},
 
 		{"a write waits for a primary", put, []event{
-			mapIs(11, 6, ""), waitsForMap(1000 * ms), mapIs(12, 7, "n2"), sends("n2", 7), answered(replica.Done, 7), finishesWith(replica.Done)}},
+			mapIs(11, 6, ""), waitsForMap(1000 * ms), mapIs(12, 7, "n2"), sends("n2", 7), responded(replica.Done, 7), finishesWith(replica.Done)}},
 		{"there is no primary until the deadline", put, []event{mapIs(11, 6, ""), waitsForMap(1000 * ms), atDeadline, finishes(Unavailable, NoPrimary)}},
 		{"a request before placement does not wait", put, []event{
 			func(d *driver) { d.m = &partition.Map{Version: 3} }, finishes(Unavailable, NotPlaced)}},
 		{"a request without a map does not wait", get, []event{func(d *driver) { d.m = nil }, finishes(Unavailable, NoMap)}},
 
-		{"a refusal with an older configuration is retried later", put, []event{
+		{"a rejection with an older configuration is retried later", put, []event{
 			sends("n1", 5), notPrimary(4, "n2"), waitsForMap(5 * ms), at(5 * ms), sends("n1", 5)}},
-		{"a refusal with a newer configuration is followed at once", put, []event{
-			sends("n1", 5), notPrimary(6, "n2"), sends("n2", 6), answered(replica.Done, 6), finishesWith(replica.Done)}},
-		{"a refusal names a newer epoch without a primary", put, []event{
+		{"a rejection with a newer configuration is followed at once", put, []event{
+			sends("n1", 5), notPrimary(6, "n2"), sends("n2", 6), responded(replica.Done, 6), finishesWith(replica.Done)}},
+		{"a rejection names a newer epoch without a primary", put, []event{
 			sends("n1", 5), notPrimary(6, ""), waitsForMap(1000 * ms), mapIs(11, 7, "n3"), sends("n3", 7)}},
 		{"an older configuration does not replace a newer one", put, []event{
 			sends("n1", 5), notPrimary(6, "n2"), sends("n2", 6), notPrimary(5, "n1"), waitsForMap(5 * ms), at(5 * ms), sends("n2", 6)}},
-		{"a newer map replaces an answer's configuration", put, []event{
+		{"a newer map replaces a response's configuration", put, []event{
 			sends("n1", 5), notPrimary(6, "n2"), mapIs(12, 8, "n3"), sends("n3", 8)}},
 
 		{"a read is retried after a lost lease", get, []event{
-			sends("n1", 5), answered(replica.LeaseExpired, 5), waitsForMap(5 * ms), at(5 * ms), sends("n1", 5),
-			answered(replica.Found, 5), finishesWith(replica.Found)}},
+			sends("n1", 5), responded(replica.LeaseExpired, 5), waitsForMap(5 * ms), at(5 * ms), sends("n1", 5),
+			responded(replica.Found, 5), finishesWith(replica.Found)}},
 		{"a write is not in doubt after a lost lease", put, []event{
-			sends("n1", 5), answered(replica.LeaseExpired, 5), atDeadline, finishes(Unavailable, LeaseLost)}},
+			sends("n1", 5), responded(replica.LeaseExpired, 5), atDeadline, finishes(Unavailable, LeaseLost)}},
 		{"a write that was never sent is unavailable", put, []event{sends("n1", 5), neverSent, waitsForMap(5 * ms), atDeadline, finishes(Unavailable, Unreachable)}},
 		{"a write that timed out at the primary is unavailable", put, []event{
-			sends("n1", 5), at(1001 * ms), answered(replica.TimedOut, 5), finishes(Unavailable, NotReady)}},
+			sends("n1", 5), at(1001 * ms), responded(replica.TimedOut, 5), finishes(Unavailable, NotReady)}},
 		{"a write to a replica with a failed disk is unavailable", put, []event{
-			sends("n1", 5), answered(replica.StorageFailed, 5), waitsForMap(5 * ms), atDeadline, finishes(Unavailable, ReplicaFailed)}},
+			sends("n1", 5), responded(replica.StorageFailed, 5), waitsForMap(5 * ms), atDeadline, finishes(Unavailable, ReplicaFailed)}},
 		{"the backoff doubles up to a limit", put, []event{
-			sends("n1", 5), refused, waitsForMap(5 * ms), at(5 * ms), sends("n1", 5), refused, waitsForMap(15 * ms),
-			at(15 * ms), sends("n1", 5), refused, waitsForMap(35 * ms), at(35 * ms), sends("n1", 5), refused, waitsForMap(75 * ms),
-			at(75 * ms), sends("n1", 5), refused, waitsForMap(155 * ms), at(155 * ms), sends("n1", 5), refused, waitsForMap(315 * ms),
-			at(315 * ms), sends("n1", 5), refused, waitsForMap(515 * ms), at(515 * ms), sends("n1", 5), refused, waitsForMap(715 * ms)}},
+			sends("n1", 5), rejected, waitsForMap(5 * ms), at(5 * ms), sends("n1", 5), rejected, waitsForMap(15 * ms),
+			at(15 * ms), sends("n1", 5), rejected, waitsForMap(35 * ms), at(35 * ms), sends("n1", 5), rejected, waitsForMap(75 * ms),
+			at(75 * ms), sends("n1", 5), rejected, waitsForMap(155 * ms), at(155 * ms), sends("n1", 5), rejected, waitsForMap(315 * ms),
+			at(315 * ms), sends("n1", 5), rejected, waitsForMap(515 * ms), at(515 * ms), sends("n1", 5), rejected, waitsForMap(715 * ms)}},
 		{"the backoff stays short without a connection", put, []event{
 			sends("n1", 5), neverSent, waitsForMap(5 * ms), at(5 * ms), sends("n1", 5), neverSent, waitsForMap(15 * ms),
 			at(15 * ms), sends("n1", 5), neverSent, waitsForMap(35 * ms), at(35 * ms), sends("n1", 5), neverSent, waitsForMap(55 * ms)}},
@@ -202,65 +202,65 @@ func TestRequest(t *testing.T) {
 			sends("n1", 5), neverSent, waitsForMap(5 * ms), mapIs(11, 5, "n1"), waitsForMap(5 * ms)}},
 
 		{"maybe sent: unknown", put, []event{
-			sends("n1", 5), maybeSent, waitsForMap(5 * ms), atDeadline, finishes(OutcomeUnknown, NoAnswer)}},
+			sends("n1", 5), maybeSent, waitsForMap(5 * ms), atDeadline, finishes(OutcomeUnknown, NoResponse)}},
 		{"maybe sent, then never sent: unknown", put, []event{
 			sends("n1", 5), maybeSent, at(5 * ms), sends("n1", 5), neverSent, atDeadline, finishes(OutcomeUnknown, Unreachable)}},
 		{"maybe sent, then timed out in a later epoch: unknown", put, []event{
-			sends("n1", 5), maybeSent, mapIs(11, 6, "n2"), sends("n2", 6), at(1000 * ms), answered(replica.TimedOut, 6),
+			sends("n1", 5), maybeSent, mapIs(11, 6, "n2"), sends("n2", 6), at(1000 * ms), responded(replica.TimedOut, 6),
 			finishes(OutcomeUnknown, NotReady)}},
 		{"maybe sent, then done: done", put, []event{
-			sends("n1", 5), maybeSent, at(5 * ms), sends("n1", 5), answered(replica.Done, 5), finishesWith(replica.Done)}},
+			sends("n1", 5), maybeSent, at(5 * ms), sends("n1", 5), responded(replica.Done, 5), finishesWith(replica.Done)}},
 		{"maybe sent, then 412 in the same epoch: 412", put, []event{
-			sends("n1", 5), maybeSent, at(5 * ms), sendsAttempt(2), answered(replica.PreconditionFailed, 5),
+			sends("n1", 5), maybeSent, at(5 * ms), sendsAttempt(2), responded(replica.PreconditionFailed, 5),
 			finishesWith(replica.PreconditionFailed)}},
 		{"maybe sent, then 412 in a later epoch: 412", put, []event{
-			sends("n1", 5), maybeSent, mapIs(11, 6, "n2"), sends("n2", 6), answered(replica.PreconditionFailed, 6),
+			sends("n1", 5), maybeSent, mapIs(11, 6, "n2"), sends("n2", 6), responded(replica.PreconditionFailed, 6),
 			finishesWith(replica.PreconditionFailed)}},
 		{"maybe sent twice, then 412 in the second epoch: 412", put, []event{
 			sendsAttempt(0), maybeSent, mapIs(11, 6, "n2"), sendsAttempt(0), maybeSent, at(5 * ms), sendsAttempt(3),
-			answered(replica.PreconditionFailed, 6), finishesWith(replica.PreconditionFailed)}},
-		{"maybe sent, then refused before it reaches the replica: unknown", put, []event{
-			sends("n1", 5), maybeSent, at(5 * ms), sends("n1", 5), answered(replica.Overloaded, 0), atDeadline, finishes(OutcomeUnknown, NoAnswer)}},
+			responded(replica.PreconditionFailed, 6), finishesWith(replica.PreconditionFailed)}},
+		{"maybe sent, then rejected before it reaches the replica: unknown", put, []event{
+			sends("n1", 5), maybeSent, at(5 * ms), sends("n1", 5), responded(replica.Overloaded, 0), atDeadline, finishes(OutcomeUnknown, NoResponse)}},
 		{"maybe sent, then nothing to delete in a later epoch: done", del, []event{
 			sends("n1", 5), maybeSent, mapIs(11, 6, "n2"), sends("n2", 6), nothingToDelete(6), finishesWith(replica.Done)}},
 		{"there is nothing to delete", del, []event{sends("n1", 5), nothingToDelete(5), finishesWith(replica.Done)}},
 		{"logged with an unknown outcome, then done in the next epoch", put, []event{
-			sends("n1", 5), answered(replica.Unknown, 5), mapIs(11, 6, "n2"), sends("n2", 6), answered(replica.Done, 6),
+			sends("n1", 5), responded(replica.Unknown, 5), mapIs(11, 6, "n2"), sends("n2", 6), responded(replica.Done, 6),
 			finishesWith(replica.Done)}},
 		{"logged with an unknown outcome, then no primary", put, []event{
-			sends("n1", 5), answered(replica.Unknown, 5), mapIs(11, 6, ""), waitsForMap(1000 * ms), atDeadline, finishes(OutcomeUnknown, NoPrimary)}},
-		{"the request ID was closed", put, []event{sends("n1", 5), answered(replica.Forgotten, 5), finishes(OutcomeUnknown, NoAnswer)}},
+			sends("n1", 5), responded(replica.Unknown, 5), mapIs(11, 6, ""), waitsForMap(1000 * ms), atDeadline, finishes(OutcomeUnknown, NoPrimary)}},
+		{"the request ID was closed", put, []event{sends("n1", 5), responded(replica.Forgotten, 5), finishes(OutcomeUnknown, NoResponse)}},
 		{"an outcome of a later release leaves a write in doubt", put, []event{
-			sends("n1", 5), answered(250, 5), atDeadline, finishes(OutcomeUnknown, NoAnswer)}},
+			sends("n1", 5), responded(250, 5), atDeadline, finishes(OutcomeUnknown, NoResponse)}},
 
-		{"the primary does not answer and another node becomes primary", put, []event{
-			sends("n1", 5), mapIs(11, 6, "n2"), at(10 * ms), waitsForAnswer(250 * ms), at(250 * ms), sends("n2", 6),
-			answered(replica.Done, 6), finishesWith(replica.Done)}},
-		{"the primary does not answer and the next one returns 412", put, []event{
-			sends("n1", 5), mapIs(11, 6, "n2"), at(250 * ms), sends("n2", 6), answered(replica.PreconditionFailed, 6),
+		{"the primary does not respond and another node becomes primary", put, []event{
+			sends("n1", 5), mapIs(11, 6, "n2"), at(10 * ms), waitsForResponse(250 * ms), at(250 * ms), sends("n2", 6),
+			responded(replica.Done, 6), finishesWith(replica.Done)}},
+		{"the primary does not respond and the next one returns 412", put, []event{
+			sends("n1", 5), mapIs(11, 6, "n2"), at(250 * ms), sends("n2", 6), responded(replica.PreconditionFailed, 6),
 			finishesWith(replica.PreconditionFailed)}},
-		{"the primary does not answer and the next one times out", put, []event{
-			sends("n1", 5), mapIs(11, 6, "n2"), at(250 * ms), sends("n2", 6), atDeadline, answered(replica.TimedOut, 6),
+		{"the primary does not respond and the next one times out", put, []event{
+			sends("n1", 5), mapIs(11, 6, "n2"), at(250 * ms), sends("n2", 6), atDeadline, responded(replica.TimedOut, 6),
 			finishes(OutcomeUnknown, NotReady)}},
-		{"the primary does not answer and the next one comes late", put, []event{
-			sends("n1", 5), mapIs(11, 6, ""), at(250 * ms), waitsForAnswer(500 * ms), mapIs(12, 7, "n3"), at(500 * ms), sends("n3", 7)}},
-		{"the same primary in a later epoch still answers", put, []event{
-			sends("n1", 5), mapIs(11, 6, "n1"), at(250 * ms), waitsForAnswer(500 * ms), answered(replica.Done, 6), finishesWith(replica.Done)}},
+		{"the primary does not respond and the next one comes late", put, []event{
+			sends("n1", 5), mapIs(11, 6, ""), at(250 * ms), waitsForResponse(500 * ms), mapIs(12, 7, "n3"), at(500 * ms), sends("n3", 7)}},
+		{"the same primary in a later epoch still responds", put, []event{
+			sends("n1", 5), mapIs(11, 6, "n1"), at(250 * ms), waitsForResponse(500 * ms), responded(replica.Done, 6), finishesWith(replica.Done)}},
 		{"the old primary is not given up after the deadline", put, []event{
-			sends("n1", 5), mapIs(11, 6, "n2"), atDeadline, waitsForAnswer(1250 * ms), at(1500 * ms), finishes(OutcomeUnknown, NoAnswer)}},
+			sends("n1", 5), mapIs(11, 6, "n2"), atDeadline, waitsForResponse(1250 * ms), at(1500 * ms), finishes(OutcomeUnknown, NoResponse)}},
 
 		{"a read is never in doubt", get, []event{
-			sends("n1", 5), maybeSent, at(5 * ms), sends("n1", 5), answered(replica.Unknown, 5), atDeadline, finishes(Unavailable, NoAnswer)}},
-		{"a read is answered after a lost attempt in the same epoch", get, []event{
-			sends("n1", 5), maybeSent, at(5 * ms), sends("n1", 5), answered(replica.NotFound, 5), finishesWith(replica.NotFound)}},
-		{"a read gets a write's answer", get, []event{sends("n1", 5), answered(replica.Done, 5), waitsForMap(5 * ms)}},
-		{"a write gets a read's answer", put, []event{sends("n1", 5), answered(replica.Found, 5), waitsForMap(5 * ms)}},
+			sends("n1", 5), maybeSent, at(5 * ms), sends("n1", 5), responded(replica.Unknown, 5), atDeadline, finishes(Unavailable, NoResponse)}},
+		{"a read is served after a lost attempt in the same epoch", get, []event{
+			sends("n1", 5), maybeSent, at(5 * ms), sends("n1", 5), responded(replica.NotFound, 5), finishesWith(replica.NotFound)}},
+		{"a read gets a write's response", get, []event{sends("n1", 5), responded(replica.Done, 5), waitsForMap(5 * ms)}},
+		{"a write gets a read's response", put, []event{sends("n1", 5), responded(replica.Found, 5), waitsForMap(5 * ms)}},
 
 		{"abandoned with an attempt in flight", put, []event{sends("n1", 5), abandoned, finishes(OutcomeUnknown, Abandoned)}},
 		{"abandoned before any attempt", put, []event{mapIs(11, 6, ""), waitsForMap(1000 * ms), abandoned, finishes(Unavailable, Abandoned)}},
-		{"abandoned after the end", put, []event{sends("n1", 5), answered(replica.Done, 5), abandoned, finishesWith(replica.Done)}},
-		{"an answer after the end changes nothing", put, []event{
-			sends("n1", 5), at(1500 * ms), finishes(OutcomeUnknown, NoAnswer), answered(replica.Done, 5), finishes(OutcomeUnknown, NoAnswer)}},
+		{"abandoned after the end", put, []event{sends("n1", 5), responded(replica.Done, 5), abandoned, finishesWith(replica.Done)}},
+		{"a response after the end changes nothing", put, []event{
+			sends("n1", 5), at(1500 * ms), finishes(OutcomeUnknown, NoResponse), responded(replica.Done, 5), finishes(OutcomeUnknown, NoResponse)}},
 		{"the map is empty after a write in doubt", put, []event{
 			sends("n1", 5), maybeSent, func(d *driver) { d.m = &partition.Map{} }, finishes(OutcomeUnknown, NotPlaced)}},
 	}
@@ -278,26 +278,26 @@ func TestRequest(t *testing.T) {
 func TestResetStartsNewRequest(t *testing.T) {
 	t.Parallel()
 	d := start(t, replica.Put)
-	for _, e := range []event{sends("n1", 5), maybeSent, atDeadline, finishes(OutcomeUnknown, NoAnswer)} {
+	for _, e := range []event{sends("n1", 5), maybeSent, atDeadline, finishes(OutcomeUnknown, NoResponse)} {
 		e(d)
 	}
 	d.r.Reset(0, replica.Put, 3000*ms)
 	if want := (Request{action: replica.Put, deadline: 3000 * ms}); !reflect.DeepEqual(d.r, want) {
 		t.Fatalf("after Reset: got %+v, want %+v", d.r, want)
 	}
-	for _, e := range []event{sends("n1", 5), answered(replica.Done, 5), finishesWith(replica.Done)} {
+	for _, e := range []event{sends("n1", 5), responded(replica.Done, 5), finishesWith(replica.Done)} {
 		e(d)
 	}
 }
 
 func TestNextDoesNotAllocate(t *testing.T) {
 	m := placedMap(1, 5, "n1")
-	a := replica.Answer{Outcome: replica.Done, Epoch: 5, Result: entry.Result{Sequence: 1}}
+	a := replica.Response{Outcome: replica.Done, Epoch: 5, Result: entry.Result{Sequence: 1}}
 	var r Request
 	if n := testing.AllocsPerRun(100, func() {
 		r.Reset(0, replica.Put, 1000)
 		r.Next(0, m)
-		r.Answered(1, a)
+		r.Responded(1, a)
 		r.Next(1, m)
 	}); n != 0 {
 		t.Fatalf("%v allocations per request, want 0", n)

@@ -24,7 +24,7 @@ type breakKind string
 
 const (
 	partLost     breakKind = "part lost"
-	answerLost   breakKind = "answer lost"
+	replyLost    breakKind = "reply lost"
 	partLate     breakKind = "part arrives after the transfer resumed"
 	partUnderWay breakKind = "part still being handled"
 )
@@ -42,8 +42,8 @@ type pair struct {
 
 	// A test sets these fields before it sends a request.
 	link         func(to partition.NodeID) transport.Link
-	outdatedUpTo uint64          // the primary refuses requests up to this ID
-	isUnwanted   bool            // the learner refuses the snapshot
+	outdatedUpTo uint64          // the primary rejects requests up to this ID
+	isUnwanted   bool            // the learner rejects the snapshot
 	mayInstall   <-chan struct{} // the learner waits for this channel before the installation; nil: it does not wait
 
 	opened atomic.Pointer[storage.Snapshot] // the last snapshot that the sender opened
@@ -141,7 +141,7 @@ func (l pairLink) Call(body []byte, _ time.Duration, done func([]byte, error)) {
 		return
 	}
 	breakConnection := func() {
-		p.receiver.SessionEnded(session)
+		p.receiver.SessionClosed(session)
 		p.session = &peer.Session{Peer: session.Peer}
 		done(nil, transport.ErrBroken)
 	}
@@ -151,7 +151,7 @@ func (l pairLink) Call(body []byte, _ time.Duration, done func([]byte, error)) {
 	case partUnderWay:
 		deliver(func([]byte) {})
 		breakConnection()
-	case answerLost:
+	case replyLost:
 		deliver(func([]byte) {
 			go func() {
 				if kind == partEnd {
@@ -165,8 +165,8 @@ func (l pairLink) Call(body []byte, _ time.Duration, done func([]byte, error)) {
 	case partLate:
 		p.late = func() {
 			deliver(func(b []byte) {
-				if err := decodeAnswer(b); err == nil {
-					p.t.Error("late part accepted, want it refused")
+				if err := decodeReply(b); err == nil {
+					p.t.Error("late part accepted, want it rejected")
 				}
 			})
 		}
@@ -244,11 +244,11 @@ func (p *pair) checkInstalled(t *testing.T) {
 	}
 }
 
-// request sends a part to the receiver as if it came on a connection, and returns the answer.
+// request sends a part to the receiver as if it came on a connection, and returns the reply.
 func (p *pair) request(from *peer.Session, b []byte) []byte {
-	answer := make(chan []byte, 1)
-	p.receiver.Request(from, b, func(reply []byte) { answer <- slices.Clone(reply) })
-	return <-answer
+	replies := make(chan []byte, 1)
+	p.receiver.Request(from, b, func(reply []byte) { replies <- slices.Clone(reply) })
+	return <-replies
 }
 
 // newTransfer returns a transfer of partition 5 that can encode partBegin and partResume.

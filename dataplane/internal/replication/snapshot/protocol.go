@@ -27,7 +27,7 @@ const (
 	partChunk
 	partEnd
 	partResume // the sender asks how many parts the receiver has
-	partAbort  // the sender has stopped, and does not wait for an answer
+	partAbort  // the sender has stopped, and does not wait for a reply
 )
 
 // resumeTimeout is how long both sides keep a transfer without a connection. Meanwhile the primary
@@ -39,21 +39,21 @@ const resumeTimeout = 10 * time.Second
 // hours, and the sender may serve other learners first.
 const idleTimeout = 6 * time.Hour
 
-// The first byte of an answer. After answerFailed comes an error text, after answerResumeAt the
+// The first byte of a reply. After replyFailed comes an error text, after replyResumeAt the
 // number of parts.
 const (
-	answerOK       = 1
-	answerUnwanted = 2 // the learner cannot use the snapshot
-	answerFailed   = 3
-	answerResumeAt = 4
-	answerUnknown  = 5 // the receiver has no such transfer on this connection
+	replyOK       = 1
+	replyUnwanted = 2 // the learner cannot use the snapshot
+	replyFailed   = 3
+	replyResumeAt = 4
+	replyUnknown  = 5 // the receiver has no such transfer on this connection
 )
 
 var (
 	errUnwanted  = errors.New("the learner does not need the snapshot")
 	errIdle      = errors.New("the sender stopped sending")
 	errAborted   = errors.New("the sender aborted the transfer")
-	errFailed    = errors.New("the receiver refused a part")
+	errFailed    = errors.New("the receiver rejected a part")
 	errMalformed = errors.New("malformed")
 	errUnknown   = errors.New("the receiver has no such transfer")
 	errEnded     = errors.New("the receiver ended the transfer: a newer one began, its connection did not come back, or the node is closing")
@@ -113,46 +113,46 @@ func walkMeta(w *codec.Walker, m *replica.SnapshotMeta) {
 	codec.Int(w, &m.EstimatedBytes, "size")
 }
 
-// encodeAnswer encodes the result of a part.
-func encodeAnswer(err error) []byte {
+// encodeReply encodes the result of a part.
+func encodeReply(err error) []byte {
 	switch {
 	case err == nil:
-		return []byte{answerOK}
+		return []byte{replyOK}
 	case errors.Is(err, errUnwanted):
-		return []byte{answerUnwanted}
+		return []byte{replyUnwanted}
 	case errors.Is(err, errUnknown):
-		return []byte{answerUnknown}
+		return []byte{replyUnknown}
 	}
-	return append([]byte{answerFailed}, err.Error()...)
+	return append([]byte{replyFailed}, err.Error()...)
 }
 
-func decodeAnswer(b []byte) error {
+func decodeReply(b []byte) error {
 	switch {
-	case len(b) == 1 && b[0] == answerOK:
+	case len(b) == 1 && b[0] == replyOK:
 		return nil
-	case len(b) == 1 && b[0] == answerUnwanted:
+	case len(b) == 1 && b[0] == replyUnwanted:
 		return errUnwanted
-	case len(b) == 1 && b[0] == answerUnknown:
+	case len(b) == 1 && b[0] == replyUnknown:
 		return errUnknown
-	case len(b) > 0 && b[0] == answerFailed:
+	case len(b) > 0 && b[0] == replyFailed:
 		return fmt.Errorf("%w: %s", errFailed, b[1:])
 	}
-	return fmt.Errorf("snapshot answer: %w", errMalformed)
+	return fmt.Errorf("snapshot reply: %w", errMalformed)
 }
 
-// encodeResumeAnswer answers a partResume with the number of parts that the receiver has.
-func encodeResumeAnswer(received uint64) []byte {
-	return binary.LittleEndian.AppendUint64([]byte{answerResumeAt}, received)
+// encodeResumeReply encodes the reply to a partResume with the number of parts that the receiver has.
+func encodeResumeReply(received uint64) []byte {
+	return binary.LittleEndian.AppendUint64([]byte{replyResumeAt}, received)
 }
 
-func decodeResumeAnswer(b []byte) (received uint64, err error) {
-	if len(b) == 1+8 && b[0] == answerResumeAt {
+func decodeResumeReply(b []byte) (received uint64, err error) {
+	if len(b) == 1+8 && b[0] == replyResumeAt {
 		return binary.LittleEndian.Uint64(b[1:]), nil
 	}
-	if err := decodeAnswer(b); err != nil {
+	if err := decodeReply(b); err != nil {
 		return 0, err
 	}
-	return 0, fmt.Errorf("snapshot answer: %w", errMalformed)
+	return 0, fmt.Errorf("snapshot reply: %w", errMalformed)
 }
 
 // Counter counts the transfers of a node.
@@ -191,7 +191,7 @@ type Compressor struct {
 // NewCompressor returns a compressor. Close stops its goroutines.
 func NewCompressor() (*Compressor, error) {
 	// The encoder uses the fastest level, because the network or a disk should be the limit, not the
-	// processor.
+	// CPU.
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(maxSenders), zstd.WithEncoderCRC(false))
 	if err != nil {
 		return nil, fmt.Errorf("snapshot compression: %w", err)

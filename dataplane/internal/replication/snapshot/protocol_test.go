@@ -25,7 +25,7 @@ func TestPartRoundTrip(t *testing.T) {
 	}
 }
 
-func TestAnswerRoundTrip(t *testing.T) {
+func TestReplyRoundTrip(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ sent, want error }{
 		{nil, nil},
@@ -33,41 +33,41 @@ func TestAnswerRoundTrip(t *testing.T) {
 		{errUnknown, errUnknown},
 		{errTooMany, errFailed},
 	} {
-		if got := decodeAnswer(encodeAnswer(test.sent)); !errors.Is(got, test.want) {
-			t.Errorf("answer %v: got %v, want %v", test.sent, got, test.want)
+		if got := decodeReply(encodeReply(test.sent)); !errors.Is(got, test.want) {
+			t.Errorf("reply %v: got %v, want %v", test.sent, got, test.want)
 		}
 	}
-	for _, b := range [][]byte{nil, {9}, {answerOK, 1}} {
-		if decodeAnswer(b) == nil {
-			t.Errorf("malformed answer %x: got no error", b)
+	for _, b := range [][]byte{nil, {9}, {replyOK, 1}} {
+		if decodeReply(b) == nil {
+			t.Errorf("malformed reply %x: got no error", b)
 		}
 	}
 }
 
-func TestResumeAnswerRoundTrip(t *testing.T) {
+func TestResumeReplyRoundTrip(t *testing.T) {
 	t.Parallel()
-	if parts, err := decodeResumeAnswer(encodeResumeAnswer(1 << 40)); parts != 1<<40 || err != nil {
+	if parts, err := decodeResumeReply(encodeResumeReply(1 << 40)); parts != 1<<40 || err != nil {
 		t.Errorf("got %d, %v, want %d", parts, err, 1<<40)
 	}
-	if _, err := decodeResumeAnswer(encodeAnswer(errUnknown)); !errors.Is(err, errUnknown) {
+	if _, err := decodeResumeReply(encodeReply(errUnknown)); !errors.Is(err, errUnknown) {
 		t.Errorf("unknown transfer: got %v, want %v", err, errUnknown)
 	}
-	for _, b := range [][]byte{nil, {answerResumeAt}, {answerOK}, append(encodeResumeAnswer(1), 0)} {
-		if _, err := decodeResumeAnswer(b); err == nil {
-			t.Errorf("malformed answer %x: got no error", b)
+	for _, b := range [][]byte{nil, {replyResumeAt}, {replyOK}, append(encodeResumeReply(1), 0)} {
+		if _, err := decodeResumeReply(b); err == nil {
+			t.Errorf("malformed reply %x: got no error", b)
 		}
 	}
 }
 
-func FuzzAnswer(f *testing.F) {
-	f.Add(encodeResumeAnswer(7))
-	f.Add(encodeAnswer(errUnwanted))
+func FuzzReply(f *testing.F) {
+	f.Add(encodeResumeReply(7))
+	f.Add(encodeReply(errUnwanted))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if parts, err := decodeResumeAnswer(b); err == nil && !bytes.Equal(encodeResumeAnswer(parts), b) {
-			t.Errorf("%x decodes to %d, which encodes to %x", b, parts, encodeResumeAnswer(parts))
+		if parts, err := decodeResumeReply(b); err == nil && !bytes.Equal(encodeResumeReply(parts), b) {
+			t.Errorf("%x decodes to %d, which encodes to %x", b, parts, encodeResumeReply(parts))
 		}
-		if err := decodeAnswer(b); err == nil && !bytes.Equal(encodeAnswer(nil), b) {
-			t.Errorf("%x decodes to success, which encodes to %x", b, encodeAnswer(nil))
+		if err := decodeReply(b); err == nil && !bytes.Equal(encodeReply(nil), b) {
+			t.Errorf("%x decodes to success, which encodes to %x", b, encodeReply(nil))
 		}
 	})
 }
@@ -146,7 +146,7 @@ func FuzzDecompress(f *testing.F) {
 	})
 }
 
-// Nodes of different releases exchange these bytes. Another form needs a level.
+// Nodes of different releases exchange these bytes. Another format needs a new cluster version.
 func TestEncodingIsFixed(t *testing.T) {
 	t.Parallel()
 	id := transferID{partition: 6, number: 7}
@@ -157,8 +157,8 @@ func TestEncodingIsFixed(t *testing.T) {
 	}{
 		{appendMeta(appendPart(nil, partBegin, id), &meta), "0106000000070000000000000008090000000a0b18"},
 		{[]byte{byte(partChunk), byte(partEnd), byte(partResume), byte(partAbort), chunkPlain, chunkZstd}, "020304050001"},
-		{slices.Concat(encodeAnswer(nil), encodeAnswer(errUnwanted), encodeAnswer(errUnknown), encodeAnswer(errors.New("no"))), "010205036e6f"},
-		{encodeResumeAnswer(13), "040d00000000000000"},
+		{slices.Concat(encodeReply(nil), encodeReply(errUnwanted), encodeReply(errUnknown), encodeReply(errors.New("no"))), "010205036e6f"},
+		{encodeResumeReply(13), "040d00000000000000"},
 	} {
 		if got := hex.EncodeToString(test.got); got != test.want {
 			t.Errorf("encoding %d: got %s, want %s", i, got, test.want)

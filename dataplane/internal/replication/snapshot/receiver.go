@@ -82,11 +82,11 @@ func NewReceiver(c ReceiverConfig) *Receiver {
 	}
 }
 
-// Request handles one part. It does not block: the transfer's goroutine answers.
+// Request handles one part. It does not block: the transfer's goroutine replies.
 func (r *Receiver) Request(from *peer.Session, request []byte, reply func([]byte)) {
 	kind, id, body, err := decodePart(request)
 	if err != nil {
-		reply(encodeAnswer(err))
+		reply(encodeReply(err))
 		return
 	}
 	p := incomingPart{kind: kind, reply: reply}
@@ -95,20 +95,20 @@ func (r *Receiver) Request(from *peer.Session, request []byte, reply func([]byte
 	key := incomingKey{peer: from.Peer, transferID: id}
 	if kind == partBegin {
 		if err := r.begin(key, from, body, p); err != nil {
-			reply(encodeAnswer(err))
+			reply(encodeReply(err))
 		}
 		return
 	}
 	in := r.find(key, from, kind, body)
 	if in == nil {
-		reply(encodeAnswer(errUnknown))
+		reply(encodeReply(errUnknown))
 		return
 	}
 	p.body = bytes.Clone(body) // body is valid only during this call
 	select {
 	case in.parts <- p:
 	default:
-		reply(encodeAnswer(fmt.Errorf("%w: part sent before the previous one was answered", errMalformed)))
+		reply(encodeReply(fmt.Errorf("%w: part sent before the previous one had its reply", errMalformed)))
 	}
 }
 
@@ -155,7 +155,7 @@ func (r *Receiver) begin(key incomingKey, from *peer.Session, body []byte, first
 	return nil
 }
 
-// endEarlier ends the partition's earlier transfers. It refuses the new transfer if an open one was
+// endEarlier ends the partition's earlier transfers. It rejects the new transfer if an open one was
 // requested later. The caller holds mu.
 func (r *Receiver) endEarlier(key incomingKey, meta *replica.SnapshotMeta) error {
 	for other, in := range r.open {
@@ -184,7 +184,7 @@ func (r *Receiver) start(key incomingKey, in *incoming) {
 		}
 		err := r.receive(in)
 		r.remove(key, in, done)
-		in.answerLate(err)
+		in.replyToLateParts(err)
 		r.Counter.CountSnapshot("in", outcomeOf(err))
 	})
 }
@@ -222,9 +222,9 @@ func (r *Receiver) Progress(id partition.ID) (received, size int64) {
 	return 0, 0
 }
 
-// SessionEnded ends the transfers of a connection, unless the transfers resume on another connection within
+// SessionClosed ends the transfers of a connection, unless the transfers resume on another connection within
 // resumeTimeout.
-func (r *Receiver) SessionEnded(session *peer.Session) {
+func (r *Receiver) SessionClosed(session *peer.Session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for key, in := range r.open {
@@ -264,7 +264,7 @@ type incoming struct {
 	files    *storage.Installer // the field is nil before the first part, and after the last
 }
 
-// incomingPart is a part with the function that answers it.
+// incomingPart is a part with the function that replies to it.
 type incomingPart struct {
 	kind  partKind
 	body  []byte
@@ -283,7 +283,7 @@ func (in *incoming) isLaterThan(from, other replica.Peer, meta *replica.Snapshot
 	return in.meta.Epoch > meta.Epoch || (from == other && in.meta.ID > meta.ID)
 }
 
-// receive handles the parts of a transfer until it ends. It answers each part when the part is
+// receive handles the parts of a transfer until it ends. It replies to each part when the part is
 // written.
 func (r *Receiver) receive(in *incoming) error {
 	defer func() {
@@ -305,7 +305,7 @@ func (r *Receiver) receive(in *incoming) error {
 			if err == nil && p.kind != partResume {
 				in.received++
 			}
-			in.answer(p, err)
+			in.reply(p, err)
 			if err != nil || p.kind == partEnd {
 				return err
 			}
@@ -369,23 +369,23 @@ func (r *Receiver) install(in *incoming) error {
 	return nil
 }
 
-// answer answers a part with its result.
-func (in *incoming) answer(p incomingPart, err error) {
+// reply replies to a part with its result.
+func (in *incoming) reply(p incomingPart, err error) {
 	if p.kind == partResume && err == nil {
-		p.reply(encodeResumeAnswer(in.received))
+		p.reply(encodeResumeReply(in.received))
 		return
 	}
-	p.reply(encodeAnswer(err))
+	p.reply(encodeReply(err))
 }
 
-// answerLate answers the parts that came after the transfer had ended with err. A partResume may
-// come after the last part, if the answer to that part was lost.
-func (in *incoming) answerLate(err error) {
+// replyToLateParts replies to the parts that came after the transfer had ended with err. A partResume may
+// come after the last part, if the reply to that part was lost.
+func (in *incoming) replyToLateParts(err error) {
 	for p := range in.parts {
 		if err == nil && p.kind != partResume {
-			p.reply(encodeAnswer(errUnknown))
+			p.reply(encodeReply(errUnknown))
 			continue
 		}
-		in.answer(p, err)
+		in.reply(p, err)
 	}
 }

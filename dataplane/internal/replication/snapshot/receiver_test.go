@@ -41,15 +41,15 @@ func TestFullDiskReceivesNoSnapshot(t *testing.T) {
 	}
 }
 
-// send sends a part of a partition's snapshot, and waits for the answer.
+// send sends a part of a partition's snapshot, and waits for the reply.
 func (r *Receiver) send(from *peer.Session, kind partKind, id partition.ID) error {
 	b := appendPart(nil, kind, transferID{partition: id, number: 1})
 	if kind == partBegin {
 		b = appendMeta(b, &replica.SnapshotMeta{Applied: entry.Position{Sequence: 9, Epoch: 1}})
 	}
-	answer := make(chan []byte, 1)
-	r.Request(from, b, func(reply []byte) { answer <- slices.Clone(reply) })
-	return decodeAnswer(<-answer)
+	replies := make(chan []byte, 1)
+	r.Request(from, b, func(reply []byte) { replies <- slices.Clone(reply) })
+	return decodeReply(<-replies)
 }
 
 func TestReceivedSnapshotsAreLimited(t *testing.T) {
@@ -74,7 +74,7 @@ func TestReceivedSnapshotsAreLimited(t *testing.T) {
 	}
 }
 
-func TestUnknownPartitionIsRefused(t *testing.T) {
+func TestUnknownPartitionIsRejected(t *testing.T) {
 	t.Parallel()
 	r := newTestReceiver(t)
 	defer r.Close()
@@ -130,12 +130,12 @@ func TestIdleTransferEnds(t *testing.T) {
 		p := newPair(t)
 		p.receiver.idleTimeout = time.Minute // shorter, because storage has timers that run all the time
 		transfer := newTransfer(1, 1, 9)
-		if err := decodeAnswer(p.request(p.session, transfer.metaPart(partBegin))); err != nil {
+		if err := decodeReply(p.request(p.session, transfer.metaPart(partBegin))); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
 			<-time.After(p.receiver.idleTimeout - time.Second)
-			if _, err := decodeResumeAnswer(p.request(p.session, transfer.metaPart(partResume))); err != nil {
+			if _, err := decodeResumeReply(p.request(p.session, transfer.metaPart(partResume))); err != nil {
 				t.Fatalf("slow transfer: got %v, want it to continue", err)
 			}
 		}
@@ -154,25 +154,25 @@ func TestEarlierRequestDoesNotEndLaterTransfer(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	current := newTransfer(7, 2, 9)
-	if err := decodeAnswer(p.request(p.session, current.metaPart(partBegin))); err != nil {
+	if err := decodeReply(p.request(p.session, current.metaPart(partBegin))); err != nil {
 		t.Fatal(err)
 	}
 	formerPrimary := &peer.Session{Peer: replica.Peer{Node: "n3", Store: 3, Incarnation: partition.Incarnation{Number: 1}}}
-	if err := decodeAnswer(p.request(formerPrimary, newTransfer(3, 5, 2).metaPart(partBegin))); err == nil {
+	if err := decodeReply(p.request(formerPrimary, newTransfer(3, 5, 2).metaPart(partBegin))); err == nil {
 		t.Error("request of an earlier epoch accepted")
 	}
-	if err := decodeAnswer(p.request(p.session, newTransfer(7, 1, 8).metaPart(partBegin))); err == nil {
+	if err := decodeReply(p.request(p.session, newTransfer(7, 1, 8).metaPart(partBegin))); err == nil {
 		t.Error("earlier request of the same primary accepted")
 	}
-	if _, err := decodeResumeAnswer(p.request(p.session, current.metaPart(partResume))); err != nil {
+	if _, err := decodeResumeReply(p.request(p.session, current.metaPart(partResume))); err != nil {
 		t.Errorf("current transfer: got %v, want it to continue", err)
 	}
-	if err := decodeAnswer(p.request(p.session, newTransfer(7, 3, 9).metaPart(partBegin))); err != nil {
+	if err := decodeReply(p.request(p.session, newTransfer(7, 3, 9).metaPart(partBegin))); err != nil {
 		t.Errorf("later request: got %v, want it accepted", err)
 	}
 }
 
-// slowInstaller refuses each installation, but not before proceed is closed.
+// slowInstaller rejects each installation, but not before proceed is closed.
 type slowInstaller struct {
 	Learners
 	noFiles
@@ -209,7 +209,7 @@ func TestTransferWaitsForPreviousOne(t *testing.T) {
 		first, second := &peer.Session{}, &peer.Session{}
 		request(first, partBegin, 1, meta)
 		request(first, partEnd, 1, nil)
-		r.SessionEnded(first)
+		r.SessionClosed(first)
 		request(second, partBegin, 1, meta)
 		close(node.proceed)
 		synctest.Wait()

@@ -16,12 +16,12 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// The connection breaks at each part in turn. Only a lost part is sent again.
+// The connection breaks at each part in turn. Only a lost part is resent.
 func TestTransferResumesAtBrokenPart(t *testing.T) {
 	t.Parallel()
 	const parts = 6 // the beginning, four chunks, the end
 	for at := 1; at < parts; at++ {
-		for _, how := range []breakKind{partLost, answerLost, partLate} {
+		for _, how := range []breakKind{partLost, replyLost, partLate} {
 			t.Run(fmt.Sprintf("part %d: %s", at, how), func(t *testing.T) {
 				t.Parallel()
 				p := newPair(t)
@@ -30,8 +30,8 @@ func TestTransferResumesAtBrokenPart(t *testing.T) {
 				p.sender.Send(replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 1})
 				err := <-p.finished
 				p.checkInstalled(t)
-				if at == parts-1 && how == answerLost {
-					// The receiver has forgotten the transfer. The primary learns from the learner's next answer
+				if at == parts-1 && how == replyLost {
+					// The receiver has forgotten the transfer. The primary learns from the learner's next reply
 					// that it succeeded.
 					if !errors.Is(err, errUnknown) {
 						t.Errorf("got %v, want %v", err, errUnknown)
@@ -44,7 +44,7 @@ func TestTransferResumesAtBrokenPart(t *testing.T) {
 				p.mu.Lock()
 				defer p.mu.Unlock()
 				want := []partKind{partBegin, partChunk, partChunk, partChunk, partChunk, partEnd}
-				if how != answerLost {
+				if how != replyLost {
 					want = slices.Insert(want, at, want[at])
 				}
 				if !slices.Equal(p.delivered, want) {
@@ -120,14 +120,14 @@ func TestOnlySameTransferResumes(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	query := func(from *peer.Session, b []byte) error {
-		_, err := decodeResumeAnswer(p.request(from, b))
+		_, err := decodeResumeReply(p.request(from, b))
 		return err
 	}
 	original := *newTransfer(1, 1, 9)
-	if err := decodeAnswer(p.request(p.session, original.metaPart(partBegin))); err != nil {
+	if err := decodeReply(p.request(p.session, original.metaPart(partBegin))); err != nil {
 		t.Fatal(err)
 	}
-	p.receiver.SessionEnded(p.session)
+	p.receiver.SessionClosed(p.session)
 	restarted := p.session.Peer
 	restarted.Incarnation.Number++
 	if err := query(&peer.Session{Peer: restarted}, original.metaPart(partResume)); err == nil {
@@ -168,16 +168,16 @@ func TestLateResumeKeepsNewerConnection(t *testing.T) {
 	first := session(1)
 	second := session(2)
 	third := session(3)
-	if err := decodeAnswer(p.request(first, transfer.metaPart(partBegin))); err != nil {
+	if err := decodeReply(p.request(first, transfer.metaPart(partBegin))); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := decodeResumeAnswer(p.request(third, transfer.metaPart(partResume))); err != nil {
+	if _, err := decodeResumeReply(p.request(third, transfer.metaPart(partResume))); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := decodeResumeAnswer(p.request(second, transfer.metaPart(partResume))); err == nil {
+	if _, err := decodeResumeReply(p.request(second, transfer.metaPart(partResume))); err == nil {
 		t.Error("transfer moved back to the second connection")
 	}
-	if _, err := decodeResumeAnswer(p.request(third, transfer.metaPart(partResume))); err != nil {
+	if _, err := decodeResumeReply(p.request(third, transfer.metaPart(partResume))); err != nil {
 		t.Errorf("resume on the third connection: got %v, want it accepted", err)
 	}
 }
@@ -195,7 +195,7 @@ func TestTransferResumesAfterUnnoticedBreak(t *testing.T) {
 		old := p.session
 		p.session = &peer.Session{Peer: old.Peer, Number: old.Number + 1}
 		p.mu.Unlock()
-		p.receiver.SessionEnded(old)
+		p.receiver.SessionClosed(old)
 		if err := <-p.finished; err != nil {
 			t.Fatal(err)
 		}
@@ -203,7 +203,7 @@ func TestTransferResumesAfterUnnoticedBreak(t *testing.T) {
 	})
 }
 
-// silentLink never answers.
+// silentLink never replies.
 type silentLink struct{ transport.Link }
 
 // Call implements transport.Conn.
@@ -236,7 +236,7 @@ func TestResumedTransferDoesNotWaitForOthers(t *testing.T) {
 	}
 }
 
-// receivedLink answers each part as a receiver that has the given number of parts.
+// receivedLink replies to each part as a receiver that has the given number of parts.
 type receivedLink struct {
 	transport.Link
 	parts uint64
@@ -244,7 +244,7 @@ type receivedLink struct {
 
 // Call implements transport.Conn.
 func (l receivedLink) Call(_ []byte, _ time.Duration, done func([]byte, error)) {
-	done(encodeResumeAnswer(l.parts), nil)
+	done(encodeResumeReply(l.parts), nil)
 }
 
 func TestInterruptedTransfersGoFirst(t *testing.T) {

@@ -26,8 +26,8 @@ const (
 	// maxResumed is how many more snapshots a node may send after a break. So a resumed transfer does
 	// not wait for transfers that began in the meantime.
 	maxResumed = 2
-	// partTimeout is how long the answer to a part may take. The receiver writes and syncs the whole
-	// partition before it answers the last part.
+	// partTimeout is how long the reply to a part may take. The receiver writes and syncs the whole
+	// partition before it replies to the last part.
 	partTimeout = time.Minute
 	// partsPerCheck is the number of parts, of about 64 KiB, after which the sender checks whether the
 	// snapshot is still wanted.
@@ -85,7 +85,7 @@ type Sender struct {
 	workers int
 }
 
-// NewSender returns a sender that works until ctx ends.
+// NewSender returns a sender that works until ctx is done.
 func NewSender(ctx context.Context, c SenderConfig) *Sender {
 	return &Sender{SenderConfig: c, ctx: ctx}
 }
@@ -98,7 +98,7 @@ func (s *Sender) Send(r replica.SnapshotRequest) {
 	s.startWorker()
 }
 
-// Wait waits until all goroutines of the sender have ended. The sender's context must have ended before.
+// Wait waits until all goroutines of the sender have exited. The sender's context must have been cancelled before.
 func (s *Sender) Wait() { s.goroutines.Wait() }
 
 // maxWorkers returns how many workers there may be for the next transfer. The caller holds mu.
@@ -124,7 +124,7 @@ func (s *Sender) work() {
 		if len(s.waiting) == 0 || s.ctx.Err() != nil || s.workers > s.maxWorkers() {
 			s.workers--
 			s.mu.Unlock()
-			return // if ctx has ended, storage closes the snapshots that are open
+			return // if ctx is done, storage closes the snapshots that are open
 		}
 		t := s.waiting[0]
 		s.waiting = s.waiting[1:]
@@ -157,7 +157,7 @@ func (s *Sender) sendParts(t *transfer) error {
 		if !t.delivered {
 			reply, err := s.call(link, t.part)
 			if err == nil {
-				err = decodeAnswer(reply)
+				err = decodeReply(reply)
 			}
 			if err != nil {
 				return err
@@ -217,21 +217,21 @@ func (s *Sender) queryReceived(t *transfer) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return decodeResumeAnswer(reply)
+	return decodeResumeReply(reply)
 }
 
-// call sends one part, and waits for its answer.
+// call sends one part, and waits for its reply.
 func (s *Sender) call(link transport.Link, body []byte) ([]byte, error) {
-	type answer struct {
+	type result struct {
 		reply []byte
 		err   error
 	}
-	answered := make(chan answer, 1)
+	replied := make(chan result, 1)
 	link.Call(body, partTimeout, func(reply []byte, err error) {
-		answered <- answer{bytes.Clone(reply), err} // reply is valid only during this call
+		replied <- result{bytes.Clone(reply), err} // reply is valid only during this call
 	})
 	select {
-	case a := <-answered:
+	case a := <-replied:
 		return a.reply, a.err
 	case <-s.ctx.Done():
 		return nil, fmt.Errorf("%w: %w", errClosing, s.ctx.Err())
@@ -274,7 +274,7 @@ type transfer struct {
 	part      []byte // the latest part
 	parts     uint64 // the number of encoded parts, the latest included
 	isLast    bool   // the latest part is partEnd
-	delivered bool   // the receiver has the latest part, although its answer was lost
+	delivered bool   // the receiver has the latest part, although its reply was lost
 
 	// These fields count the failures since the latest part was encoded.
 	breaks int // the connection broke
@@ -343,7 +343,7 @@ func isConnectionError(err error) bool {
 }
 
 // resumeAt prepares the transfer for a receiver that has the given number of parts. The receiver has
-// all parts if only an answer was lost, and otherwise all but the latest.
+// all parts if only a reply was lost, and otherwise all but the latest.
 func (t *transfer) resumeAt(received uint64) error {
 	switch received {
 	case t.parts:

@@ -43,7 +43,7 @@ func (l *smallOnlyLink) Call(body []byte, _ time.Duration, done func([]byte, err
 		l.mu.Lock()
 		l.breaks++
 		l.mu.Unlock()
-		p.receiver.SessionEnded(session)
+		p.receiver.SessionClosed(session)
 		done(nil, transport.ErrBroken)
 	})
 }
@@ -73,7 +73,7 @@ func TestTransferWithoutProgressEnds(t *testing.T) {
 	})
 }
 
-// forgetfulLink answers as a receiver that has the transfer when it gets a partResume, and does not
+// forgetfulLink replies as a receiver that has the transfer when it gets a partResume, and does not
 // have it when it gets a chunk.
 type forgetfulLink struct {
 	transport.Link
@@ -85,11 +85,11 @@ func (l *forgetfulLink) Call(body []byte, _ time.Duration, done func([]byte, err
 	switch partKind(body[0]) {
 	case partChunk:
 		l.chunks++
-		done(encodeAnswer(errUnknown), nil)
+		done(encodeReply(errUnknown), nil)
 	case partResume:
-		done(encodeResumeAnswer(1), nil)
+		done(encodeResumeReply(1), nil)
 	case partBegin, partEnd, partAbort:
-		done(encodeAnswer(nil), nil)
+		done(encodeReply(nil), nil)
 	}
 }
 
@@ -128,7 +128,7 @@ func TestOutdatedRequestIsNotSent(t *testing.T) {
 // While a snapshot is open, the partition's file cannot reuse space.
 func TestSnapshotIsClosedAfterTransfer(t *testing.T) {
 	t.Parallel()
-	for name, fails := range map[string]bool{"complete": false, "refused": true} {
+	for name, fails := range map[string]bool{"complete": false, "rejected": true} {
 		p := newPair(t)
 		p.isUnwanted = fails
 		p.sender.Send(replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 1})
@@ -150,7 +150,7 @@ type recordingLink struct {
 // Call implements transport.Conn.
 func (l recordingLink) Call(body []byte, _ time.Duration, done func([]byte, error)) {
 	*l.kinds = append(*l.kinds, partKind(body[0]))
-	done(encodeAnswer(nil), nil)
+	done(encodeReply(nil), nil)
 }
 
 func TestFailedTransferIsAborted(t *testing.T) {

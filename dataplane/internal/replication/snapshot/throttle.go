@@ -13,7 +13,7 @@ import (
 const (
 	// burst limits what the node sends at once: the bytes of this much time at the current rate.
 	// The node sends a burst after a pause, or for entries, which go before snapshots. A burst delays
-	// all other requests on a busy machine: 3 MiB delayed them by 40 ms on two processors.
+	// all other requests on a busy machine: 3 MiB delayed them by 40 ms on two CPUs.
 	burst = 50 * time.Millisecond
 	// maxPiece is the largest number of bytes for which a snapshot waits at once. A new rate applies
 	// from the next piece on.

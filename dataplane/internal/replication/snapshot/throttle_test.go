@@ -77,7 +77,7 @@ func TestEntriesAndSnapshotsShareThrottle(t *testing.T) {
 		defer ticks.Stop()
 		run := func(d time.Duration, want int) {
 			for end := time.Now().Add(d); time.Now().Before(end); <-ticks.C {
-				for range replica.Shards {
+				for range replica.ExecutorGroups {
 					entries += throttle.TakeEntries(want)
 				}
 			}

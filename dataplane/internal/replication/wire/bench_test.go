@@ -82,19 +82,19 @@ func BenchmarkOperation(b *testing.B) {
 	})
 }
 
-func BenchmarkAnswer(b *testing.B) {
-	answer := replica.Answer{Outcome: replica.Found, Partition: 5, Epoch: 7, Lineage: 9, Result: entry.Result{Sequence: 1000}, Value: make([]byte, 100)}
+func BenchmarkResponse(b *testing.B) {
+	response := replica.Response{Outcome: replica.Found, Partition: 5, Epoch: 7, Lineage: 9, Result: entry.Result{Sequence: 1000}, Value: make([]byte, 100)}
 	var dst []byte
 	b.Run("encode", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			dst = AppendAnswer(dst[:0], &answer)
+			dst = AppendResponse(dst[:0], &response)
 		}
 	})
 	b.Run("decode", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			if _, err := DecodeAnswer(dst); err != nil {
+			if _, err := DecodeResponse(dst); err != nil {
 				b.Fatal(err)
 			}
 		}

@@ -150,8 +150,8 @@ func drawMessage(t *rapid.T) replica.Message {
 			ID:           rapid.Uint64().Draw(t, "ID"),
 			Backpressure: replica.Backpressure(rapid.IntRange(0, int(replica.AllBackpressure)).Draw(t, "backpressure")),
 			ShuttingDown: rapid.Bool().Draw(t, "shutting down"), Starting: rapid.Bool().Draw(t, "starting"),
-			Refused: drawList(t, 5, func(t *rapid.T) replica.RefusedClaim {
-				return replica.RefusedClaim{Partition: drawPartition(t), Configuration: drawOptionalConfiguration(t)}
+			Rejected: drawList(t, 5, func(t *rapid.T) replica.RejectedClaim {
+				return replica.RejectedClaim{Partition: drawPartition(t), Configuration: drawOptionalConfiguration(t)}
 			}),
 		}
 	}
@@ -199,8 +199,8 @@ func drawOperation(t *rapid.T) replica.Operation {
 	return op
 }
 
-func drawAnswer(t *rapid.T) replica.Answer {
-	return replica.Answer{
+func drawResponse(t *rapid.T) replica.Response {
+	return replica.Response{
 		Outcome:   replica.Outcome(rapid.IntRange(int(replica.Done), int(replica.LastOutcome)).Draw(t, "outcome")),
 		Partition: drawPartition(t), Epoch: drawEpoch(t), Lineage: rapid.Uint32().Draw(t, "lineage"),
 		Result: entry.Result{

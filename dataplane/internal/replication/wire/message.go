@@ -1,5 +1,5 @@
 // Package wire encodes what data nodes send to each other: replica messages, forwarded
-// operations and their answers. Each encoding is the body of a transport message. The packages peer and
+// operations and their responses. Each encoding is the body of a transport message. The packages peer and
 // executor use package wire, which does no I/O and keeps no state. Decoders check the format of a
 // value, not its meaning. The walk functions are the layouts. DESIGN.md says how to add a field.
 package wire
@@ -15,7 +15,7 @@ import (
 )
 
 // ErrMalformed is wrapped by all errors of the decoders. The bytes are truncated, changed,
-// or of an unknown level.
+// or of an unknown cluster version.
 var ErrMalformed = errors.New("malformed")
 
 // minEntrySize is the smallest encoding of an entry, in bytes: kind, flags, position, logged time,
@@ -25,7 +25,7 @@ const minEntrySize = 7 + 4
 // detachedValueSize is the length, in bytes, from which values are detached.
 const detachedValueSize = replica.LargeValue
 
-// kindBits is how many bits of the first number of a message have its kind. The higher bits have its level.
+// kindBits is how many bits of the first number of a message have its kind. The higher bits have its cluster version.
 const kindBits = 5
 
 // notOwned stands for the size of a frame that the decoder must not keep.
@@ -75,17 +75,17 @@ func DecodeMessageInPlace(b []byte, frameSize int) (m replica.Message, rest []by
 
 // walkMessage visits all fields except the entries, which come last.
 func walkMessage(w *codec.Walker, m *replica.Message) {
-	head := uint32(m.Level)<<kindBits | uint32(m.Kind)
+	head := uint32(m.ClusterVersion)<<kindBits | uint32(m.Kind)
 	codec.Uint(w, &head, "kind")
 	if w.IsDecoding {
-		m.Level = partition.Level(head >> kindBits)
+		m.ClusterVersion = partition.ClusterVersion(head >> kindBits)
 		m.Kind = replica.MessageKind(head & (1<<kindBits - 1))
 	}
 	w.Check(m.Kind >= replica.Probe && int(m.Kind) < replica.KindCount, "kind")
-	w.Check(head>>kindBits <= uint32(partition.HighestLevel()), "level")
+	w.Check(head>>kindBits <= uint32(partition.HighestClusterVersion()), "cluster version")
 	codec.Uint(w, &m.Partition, "partition")
 	codec.Uint(w, &m.Epoch, "epoch")
-	if m.Level.IsTrial() {
+	if m.ClusterVersion.IsTrial() {
 		again := m.Epoch
 		codec.Fixed64(w, &again, "trial")
 		w.Check(again == m.Epoch, "trial")
@@ -125,7 +125,7 @@ func walkBeaconReply(w *codec.Walker, a *replica.BeaconReply) {
 	w.Check(a.Backpressure&^replica.AllBackpressure == 0, "backpressure")
 	codec.Bool(w, &a.Starting, "starting")
 	codec.Bool(w, &a.ShuttingDown, "shutting down")
-	for r := range codec.List(w, &a.Refused, "refused claims") {
+	for r := range codec.List(w, &a.Rejected, "rejected claims") {
 		codec.Uint(w, &r.Partition, "partition")
 		walkOptionalConfiguration(w, &r.Configuration)
 	}

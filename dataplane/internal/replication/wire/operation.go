@@ -114,28 +114,28 @@ func deadline(now replica.Time, remaining time.Duration) replica.Time {
 	return now.Add(remaining)
 }
 
-// AppendAnswer appends the encoding of an answer, without Tag, Leased and LeaseUntil. The
-// caller checks a leased answer (replica.Answer.CheckLease) before this call.
-func AppendAnswer(dst []byte, a *replica.Answer) []byte {
+// AppendResponse appends the encoding of a response, without Tag, Leased and LeaseUntil. The
+// caller checks a leased response (replica.Response.CheckLease) before this call.
+func AppendResponse(dst []byte, a *replica.Response) []byte {
 	w := codec.Walker{Out: dst}
-	walkAnswer(&w, a)
+	walkResponse(&w, a)
 	return w.Out
 }
 
-// DecodeAnswer decodes an answer that takes all of b. The answer shares no memory with b. An
+// DecodeResponse decodes a response that takes all of b. The response shares no memory with b. An
 // empty value is nil.
-func DecodeAnswer(b []byte) (a replica.Answer, err error) {
+func DecodeResponse(b []byte) (a replica.Response, err error) {
 	var w codec.Walker
-	w.Decode("answer", ErrMalformed, b)
-	walkAnswer(&w, &a)
+	w.Decode("response", ErrMalformed, b)
+	walkResponse(&w, &a)
 	if err := w.End(); err != nil {
-		return replica.Answer{}, err
+		return replica.Response{}, err
 	}
 	_, a.Value = copyKeyValue(nil, a.Value)
 	return a, nil
 }
 
-func walkAnswer(w *codec.Walker, a *replica.Answer) {
+func walkResponse(w *codec.Walker, a *replica.Response) {
 	codec.Uint(w, &a.Outcome, "outcome")
 	w.Check(a.Outcome >= replica.Done && a.Outcome <= replica.LastOutcome, "outcome")
 	codec.Uint(w, &a.Partition, "partition")

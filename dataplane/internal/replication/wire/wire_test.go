@@ -131,12 +131,12 @@ func TestOperationRoundTrip(t *testing.T) {
 	})
 }
 
-func TestAnswerRoundTrip(t *testing.T) {
+func TestResponseRoundTrip(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		sent := drawAnswer(t)
-		b := AppendAnswer(nil, &sent)
-		got, err := DecodeAnswer(b)
+		sent := drawResponse(t)
+		b := AppendResponse(nil, &sent)
+		got, err := DecodeResponse(b)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -165,9 +165,9 @@ func TestLocalFieldsAreNotEncoded(t *testing.T) {
 	if got, err := DecodeOperation(AppendOperation(nil, &op, time.Second), 0); err != nil || got.Tag != nil {
 		t.Errorf("operation: got %+v, %v, want no tag", got, err)
 	}
-	answer := replica.Answer{Outcome: replica.Found, Tag: "tag", Leased: true, LeaseUntil: 5}
-	if got, err := DecodeAnswer(AppendAnswer(nil, &answer)); err != nil || got.Tag != nil || got.Leased || got.LeaseUntil != 0 {
-		t.Errorf("answer: got %+v, %v, want no tag and no lease", got, err)
+	response := replica.Response{Outcome: replica.Found, Tag: "tag", Leased: true, LeaseUntil: 5}
+	if got, err := DecodeResponse(AppendResponse(nil, &response)); err != nil || got.Tag != nil || got.Leased || got.LeaseUntil != 0 {
+		t.Errorf("response: got %+v, %v, want no tag and no lease", got, err)
 	}
 	message := replica.Message{Kind: replica.Ack, Beacon: &replica.Beacon{}, Reply: &replica.BeaconReply{}}
 	if got, _, err := DecodeMessage(AppendMessage(nil, &message)); err != nil || got.Beacon != nil || got.Reply != nil {
@@ -206,7 +206,7 @@ func sample(kind replica.MessageKind) replica.Message {
 	case replica.BeaconMessage:
 		m.Beacon = &replica.Beacon{ID: 4, Lease: time.Second, Claims: []replica.Claim{{Partition: 5, Epoch: 7, Configuration: conf, Grant: time.Second}, {Partition: 6, Epoch: 1}}}
 	case replica.BeaconReplyMessage:
-		m.Reply = &replica.BeaconReply{ID: 4, Backpressure: replica.DiskPressure, Refused: []replica.RefusedClaim{{Partition: 5, Configuration: conf}, {Partition: 6}}}
+		m.Reply = &replica.BeaconReply{ID: 4, Backpressure: replica.DiskPressure, Rejected: []replica.RejectedClaim{{Partition: 5, Configuration: conf}, {Partition: 6}}}
 	}
 	return m
 }
@@ -220,9 +220,9 @@ func sampleOperation() replica.Operation {
 	}
 }
 
-func TestWrongLengthIsRefused(t *testing.T) {
+func TestWrongLengthIsRejected(t *testing.T) {
 	t.Parallel()
-	refused := func(format string, length int, err error) {
+	rejected := func(format string, length int, err error) {
 		if !errors.Is(err, ErrMalformed) || !strings.Contains(err.Error(), format+": malformed: bad ") {
 			t.Errorf("%s of %d bytes: got error %v, want %v", format, length, err, ErrMalformed)
 		}
@@ -232,36 +232,36 @@ func TestWrongLengthIsRefused(t *testing.T) {
 		whole := AppendMessage(nil, &m)
 		for n := range whole {
 			_, _, err := DecodeMessage(whole[:n])
-			refused("message", n, err)
+			rejected("message", n, err)
 		}
 	}
 	op := sampleOperation()
 	whole := AppendOperation(nil, &op, time.Second)
 	for n := range whole {
 		_, err := DecodeOperation(whole[:n], 0)
-		refused("operation", n, err)
+		rejected("operation", n, err)
 	}
 	_, err := DecodeOperation(append(whole, 0), 0)
-	refused("operation", len(whole)+1, err)
+	rejected("operation", len(whole)+1, err)
 
 	conf := sample(replica.Append).Configuration
 	whole = AppendConfiguration(nil, conf)
 	for n := range whole {
 		_, _, err := DecodeConfiguration(whole[:n])
-		refused("configuration", n, err)
+		rejected("configuration", n, err)
 	}
-	answer := replica.Answer{Outcome: replica.NotPrimary, Partition: 5, Epoch: 7, Result: entry.Result{Sequence: 1}, Configuration: conf}
-	whole = AppendAnswer(nil, &answer)
+	response := replica.Response{Outcome: replica.NotPrimary, Partition: 5, Epoch: 7, Result: entry.Result{Sequence: 1}, Configuration: conf}
+	whole = AppendResponse(nil, &response)
 	for n := range whole {
-		_, err := DecodeAnswer(whole[:n])
-		refused("answer", n, err)
+		_, err := DecodeResponse(whole[:n])
+		rejected("response", n, err)
 	}
-	_, err = DecodeAnswer(append(whole, 0))
-	refused("answer", len(whole)+1, err)
+	_, err = DecodeResponse(append(whole, 0))
+	rejected("response", len(whole)+1, err)
 }
 
 // An encoder trusts its caller, so the test makes most of its input from invalid values.
-func TestMalformedInputIsRefused(t *testing.T) {
+func TestMalformedInputIsRejected(t *testing.T) {
 	t.Parallel()
 	decodeMessage := func(b []byte) error { _, _, err := DecodeMessage(b); return err }
 	message := func(m replica.Message) error { return decodeMessage(AppendMessage(nil, &m)) }
@@ -269,7 +269,7 @@ func TestMalformedInputIsRefused(t *testing.T) {
 		_, err := DecodeOperation(AppendOperation(nil, &op, 0), 0)
 		return err
 	}
-	answer := func(a replica.Answer) error { _, err := DecodeAnswer(AppendAnswer(nil, &a)); return err }
+	response := func(a replica.Response) error { _, err := DecodeResponse(AppendResponse(nil, &a)); return err }
 	entries := func(b ...byte) error {
 		ack := AppendMessage(nil, &replica.Message{Kind: replica.Ack})
 		return decodeMessage(append(ack[:len(ack)-1], b...))
@@ -286,14 +286,14 @@ func TestMalformedInputIsRefused(t *testing.T) {
 	}{
 		{"message kind zero", message(replica.Message{}), "bad kind"},
 		{"unknown message kind", message(replica.Message{Kind: 31}), "bad kind"},
-		{"unknown level", message(replica.Message{Kind: replica.Probe, Level: 99}), "bad level"},
+		{"unknown cluster version", message(replica.Message{Kind: replica.Probe, ClusterVersion: 99}), "bad cluster version"},
 		{"unknown backpressure", message(replica.Message{Kind: replica.BeaconReplyMessage, Reply: &replica.BeaconReply{Backpressure: 0x80}}), "bad backpressure"},
 		{"more entries than bytes", entries(append([]byte{3, 9, 0, 0, 0}, make([]byte, 30)...)...), "bad entries"},
 		{"corrupt entry", decodeMessage(corrupt), "bad entry"},
 		{"unknown action", operation(replica.Operation{Action: 99}), "bad action"},
 		{"long format", operation(replica.Operation{Action: replica.Put, Format: entry.Format(make([]byte, 512))}), "bad format"},
 		{"malformed transaction", operation(replica.Operation{Action: replica.Transact, Value: []byte{2}}), "bad return current"},
-		{"unknown outcome", answer(replica.Answer{Outcome: 99}), "bad outcome"},
+		{"unknown outcome", response(replica.Response{Outcome: 99}), "bad outcome"},
 		{"list without a limit", noLimit, "bad limits"},
 		{"poll of another kind", otherKind, "bad kind"},
 	} {
@@ -339,16 +339,16 @@ func FuzzOperation(f *testing.F) {
 	})
 }
 
-func FuzzAnswer(f *testing.F) {
+func FuzzResponse(f *testing.F) {
 	conf := sample(replica.Append).Configuration
-	f.Add(AppendAnswer(nil, &replica.Answer{Outcome: replica.Found, Value: []byte("value"), Result: entry.Result{Sequence: 1, Existed: true}}))
-	f.Add(AppendAnswer(nil, &replica.Answer{Outcome: replica.NotPrimary, Configuration: conf}))
+	f.Add(AppendResponse(nil, &replica.Response{Outcome: replica.Found, Value: []byte("value"), Result: entry.Result{Sequence: 1, Existed: true}}))
+	f.Add(AppendResponse(nil, &replica.Response{Outcome: replica.NotPrimary, Configuration: conf}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		a, err := DecodeAnswer(b)
+		a, err := DecodeResponse(b)
 		if err != nil {
 			return
 		}
-		if again := AppendAnswer(nil, &a); !bytes.Equal(again, b) {
+		if again := AppendResponse(nil, &a); !bytes.Equal(again, b) {
 			t.Fatalf("decoded %x\nencoded %x", b, again)
 		}
 	})

@@ -1,5 +1,5 @@
-// Package faultfiles is a file system for the shared log in tests: any operation can fail, and a
-// simulated crash can lose unsynced writes and names. Tests pass it to storage in Options.LogFiles.
+// Package faultfiles is a file system for the WAL in tests: any operation can fail, and a
+// simulated crash can lose unsynced writes and names. Tests pass it to storage in Options.WALFiles.
 // Production code must not use it.
 package faultfiles
 

@@ -25,7 +25,7 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 	path := f.path
 	whole := readFile(t, path)
 	flips := 0
-	refused := 0
+	rejected := 0
 	right := 0
 	corrupt := 0
 	hidden := 0
@@ -41,7 +41,7 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 			if (!errors.Is(err, disk.ErrCorrupt) && !errors.Is(err, disk.ErrUnsupportedFormat)) || !strings.Contains(err.Error(), path) {
 				t.Errorf("flip in byte %d: open: %v, want ErrCorrupt with the path", at, err)
 			}
-			refused++
+			rejected++
 			writeByte(t, path, at, whole[at])
 			continue
 		}
@@ -66,10 +66,10 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 		_ = opened.Close() // bbolt may report its corrupt pages
 		writeByte(t, path, at, whole[at])
 	}
-	if refused == 0 || corrupt == 0 || right == 0 {
-		t.Errorf("%d files refused, %d values corrupt, %d right; want some of each", refused, corrupt, right)
+	if rejected == 0 || corrupt == 0 || right == 0 {
+		t.Errorf("%d files rejected, %d values corrupt, %d right; want some of each", rejected, corrupt, right)
 	}
-	t.Logf("%d flips: %d files refused, %d values corrupt, %d hidden, %d right", flips, refused, corrupt, hidden, right)
+	t.Logf("%d flips: %d files rejected, %d values corrupt, %d hidden, %d right", flips, rejected, corrupt, hidden, right)
 }
 
 // isPageStructure reports whether an offset in a page has no checksum of ours: in the header, in

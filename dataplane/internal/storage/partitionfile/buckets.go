@@ -177,7 +177,7 @@ var metaKey = []byte("meta")
 
 // Meta is the meta record of a partition's file. Its encoding:
 //
-//	level        1 or more: see partition.AppendLevel
+//	version      1 or more, the cluster version: see partition.AppendClusterVersion
 //	store        8        store ID
 //	partition    uvarint
 //	lineage      4
@@ -186,26 +186,26 @@ var metaKey = []byte("meta")
 //	             uvarint  epoch
 //	logged time  uvarint
 //	hash         8
-//	log end      uvarint
+//	WAL end      uvarint
 //	sums         5 × 8    in the order of bucketKind
 //	keys, bytes  uvarint each
 //	checksum     4        of everything before it
 type Meta struct {
-	Level      partition.Level // the level of the file's form
-	Store      partition.StoreID
-	Partition  partition.ID
-	Lineage    uint32
-	Generation uint64
-	Applied    entry.Position   // the last entry in the file
-	LoggedTime entry.LoggedTime // the partition's logged time as of Applied
-	Hash       uint64           // rolling hash of the entries up to Applied
-	LogEnd     uint64           // index of a batch that the shared log had reached
-	Stats      DataStats        // the file counts these itself
-	sums       bucketSums
+	ClusterVersion partition.ClusterVersion // the cluster version of the file's format
+	Store          partition.StoreID
+	Partition      partition.ID
+	Lineage        uint32
+	Generation     uint64
+	Applied        entry.Position   // the last entry in the file
+	LoggedTime     entry.LoggedTime // the partition's logged time as of Applied
+	Hash           uint64           // rolling hash of the entries up to Applied
+	WALEnd         uint64           // index of a batch that the WAL had reached
+	Stats          DataStats        // the file counts these itself
+	sums           bucketSums
 }
 
 func (m *Meta) encode() []byte {
-	w := codec.Walker{Out: partition.AppendLevel(nil, m.Level)}
+	w := codec.Walker{Out: partition.AppendClusterVersion(nil, m.ClusterVersion)}
 	m.walk(&w)
 	return disk.AppendChecksum(w.Out, 0)
 }
@@ -216,7 +216,7 @@ func decodeMeta(b []byte) (m Meta, err error) {
 	if err != nil {
 		return m, err
 	}
-	if m.Level, body, err = readLevel(body, what); err != nil {
+	if m.ClusterVersion, body, err = readClusterVersion(body, what); err != nil {
 		return m, err
 	}
 	var w codec.Walker
@@ -225,18 +225,18 @@ func decodeMeta(b []byte) (m Meta, err error) {
 	return m, w.End()
 }
 
-// readLevel reads the beginning of a meta record or a chunk.
-func readLevel(body []byte, what string) (level partition.Level, rest []byte, err error) {
-	level, rest, err = partition.ReadLevel(body)
-	if errors.As(err, new(*partition.LevelError)) {
+// readClusterVersion reads the beginning of a meta record or a chunk.
+func readClusterVersion(body []byte, what string) (clusterVersion partition.ClusterVersion, rest []byte, err error) {
+	clusterVersion, rest, err = partition.ReadClusterVersion(body)
+	if errors.As(err, new(*partition.ClusterVersionError)) {
 		err = fmt.Errorf("%s: %w: %w", what, disk.ErrUnsupportedFormat, err)
 	} else if err != nil {
 		err = fmt.Errorf("%s: %w: %w", what, disk.ErrCorrupt, err)
 	}
-	return level, rest, err
+	return clusterVersion, rest, err
 }
 
-// walk visits the fields between the level and the checksum.
+// walk visits the fields between the cluster version and the checksum.
 func (m *Meta) walk(w *codec.Walker) {
 	codec.Fixed64(w, &m.Store, "store")
 	codec.Uint(w, &m.Partition, "partition")
@@ -246,8 +246,8 @@ func (m *Meta) walk(w *codec.Walker) {
 	codec.Uint(w, &m.Applied.Epoch, "epoch")
 	codec.Uint(w, &m.LoggedTime, "logged time")
 	codec.Fixed64(w, &m.Hash, "hash")
-	codec.Uint(w, &m.LogEnd, "log end")
-	if m.Level.IsTrial() {
+	codec.Uint(w, &m.WALEnd, "WAL end")
+	if m.ClusterVersion.IsTrial() {
 		again := m.Hash
 		codec.Fixed64(w, &again, "trial")
 		w.Check(again == m.Hash, "trial")

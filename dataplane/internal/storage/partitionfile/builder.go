@@ -9,10 +9,10 @@ import (
 
 const (
 	// buildBatchBytes is the size of one transaction of a fileBuilder. The size is small, because a
-	// commit keeps a processor busy that requests need.
+	// commit keeps a CPU busy that requests need.
 	buildBatchBytes = 256 << 10
 	// buildSyncBytes is how many bytes are written between two syncs. The number is small, because the
-	// log's fsyncs wait for the same disk.
+	// WAL's fsyncs wait for the same disk.
 	buildSyncBytes = 4 << 20
 	// sortedFillPercent is bbolt's fill percent for pages whose keys are inserted in order. The
 	// rest is space for later changes.

@@ -58,7 +58,7 @@ type File struct {
 }
 
 // Create creates a file at a path that has none. The file is incomplete until the first Write, and the
-// caller must sync its name. The memory map has mapSize bytes, or fewer if the system refuses that many.
+// caller must sync its name. The memory map has mapSize bytes, or fewer if the system cannot map that many.
 func Create(path string, mapSize int64) (*File, error) {
 	f, err := openFile(path, mapSize)
 	return f, withoutCorruption(err)
@@ -158,7 +158,7 @@ func (f *File) Rename(path string) error {
 // Sync makes the transactions of an earlier process durable.
 func (f *File) Sync() error { return f.handle.Sync() }
 
-// RewriteMetaPages writes bbolt's meta pages again, and syncs them. If an earlier process ended because a
+// RewriteMetaPages writes bbolt's meta pages again, and syncs them. If an earlier process exited because a
 // sync had failed, the system may have a meta page only in its cache, and take the page for synced. bbolt
 // has synced all other pages before it wrote the meta page.
 func (f *File) RewriteMetaPages() error {
@@ -182,7 +182,7 @@ func (f *File) Size() (int64, error) {
 }
 
 // Close ends the open snapshots and closes the file. If the file is stuck, its memory map remains
-// until the process ends.
+// until the process exits.
 func (f *File) Close() error {
 	f.mu.Lock()
 	open := f.snapshots
@@ -218,12 +218,12 @@ func lockFile(f *os.File, how int) error {
 	if err != nil {
 		return err
 	}
-	var fault error
-	err = raw.Control(func(fd uintptr) { fault = unix.Flock(int(fd), how) })
-	return errors.Join(err, fault)
+	var lockErr error
+	err = raw.Control(func(fd uintptr) { lockErr = unix.Flock(int(fd), how) })
+	return errors.Join(err, lockErr)
 }
 
-// withoutCorruption returns err without the disk.ErrCorrupt mark. The faults of a new file say
+// withoutCorruption returns err without the disk.ErrCorrupt mark. The errors of a new file say
 // nothing about the replica.
 func withoutCorruption(err error) error {
 	if disk.IsCorrupt(err) {
@@ -266,7 +266,7 @@ const (
 )
 
 // FitAddressSpace halves size until the system grants twice as many addresses. Maps that took all
-// addresses would leave none for the heap, and Go would end the process.
+// addresses would leave none for the heap, and Go would terminate the process.
 func FitAddressSpace(size int64) int64 {
 	for ; size >= 2*minMapSize; size /= 2 {
 		if probe, err := unix.Mmap(-1, 0, int(2*size), unix.PROT_NONE, unix.MAP_PRIVATE|unix.MAP_ANON); err == nil {

@@ -70,7 +70,7 @@ func TestCloseStuckFile(t *testing.T) {
 		if err != nil {
 			t.Fatalf("open the file again: %v", err)
 		}
-		if err := errors.Join(again.Close(), tx.Rollback()); err != nil { // the rollback ends the goroutine that waits for tx
+		if err := errors.Join(again.Close(), tx.Rollback()); err != nil { // the rollback releases the goroutine that waits for tx
 			t.Error(err)
 		}
 	}
@@ -97,9 +97,9 @@ func TestClassifyOpenError(t *testing.T) {
 	}
 }
 
-// TestRefusedMapIsHalved opens a file with a larger map than any system grants. The map
+// TestRejectedMapIsHalved opens a file with a larger map than any system grants. The map
 // takes many of the process's addresses, so the test does not run in parallel.
-func TestRefusedMapIsHalved(t *testing.T) {
+func TestRejectedMapIsHalved(t *testing.T) {
 	f, err := openFile(filepath.Join(t.TempDir(), "00001.db"), 1<<60)
 	if err != nil {
 		t.Fatal(err)
@@ -118,9 +118,9 @@ func TestUnsupportedFormatErrorsNameVersions(t *testing.T) {
 		return disk.AppendChecksum(body, 0)
 	}
 	_, meta := decodeMeta(withVersion99((&Meta{}).encode()))
-	chunk := decodeChunk(withVersion99(disk.AppendChecksum(beginChunk(partition.FirstLevel, 1, 0), 0)), 1, func(*chunkItem) error { return nil })
+	chunk := decodeChunk(withVersion99(disk.AppendChecksum(beginChunk(partition.FirstClusterVersion, 1, 0), 0)), 1, func(*chunkItem) error { return nil })
 	for what, err := range map[string]error{"partition file": meta, "snapshot": chunk} {
-		if !errors.Is(err, disk.ErrUnsupportedFormat) || !strings.Contains(err.Error(), `level 99 needs holdfast version "9.0.0"`) {
+		if !errors.Is(err, disk.ErrUnsupportedFormat) || !strings.Contains(err.Error(), `cluster version 99 needs holdfast release "9.0.0"`) {
 			t.Errorf("%s: %v, want ErrUnsupportedFormat with both versions", what, err)
 		}
 	}

@@ -130,8 +130,8 @@ func (s *flushStep) endAfter(f *File, entries []*entry.Entry) (err error) {
 }
 
 // bbolt reads the pages that are not in the page cache one after the other, and each read blocks one of Go's
-// processors. So a step that changes a key for each readWholePerKey bytes of the file has the whole file read
-// ahead. The log's fsyncs would wait too long behind more than maxReadWhole bytes.
+// CPUs. So a step that changes a key for each readWholePerKey bytes of the file has the whole file read
+// ahead. The WAL's fsyncs would wait too long behind more than maxReadWhole bytes.
 const (
 	readWholePerKey = 32 << 10
 	maxReadWhole    = 32 << 20
@@ -286,7 +286,7 @@ func NextHash(hash uint64, e *entry.Entry) uint64 {
 	binary.LittleEndian.PutUint64(b[56:], xxhash.Sum64(e.Key))
 	binary.LittleEndian.PutUint64(b[64:], xxhash.Sum64(e.Value))
 	b[72] = byte(e.Kind)
-	b[76] = byte(e.Level)
+	b[76] = byte(e.ClusterVersion)
 	binary.LittleEndian.PutUint64(b[120:], uint64(e.Request.IncarnationID))
 	if e.Existed {
 		b[73] = 1
@@ -304,7 +304,7 @@ func NextHash(hash uint64, e *entry.Entry) uint64 {
 		copy(b[96:], i.ID[:])
 		binary.LittleEndian.PutUint64(b[112:], binary.LittleEndian.Uint64(i.Fingerprint[:]))
 	}
-	if e.Level.IsTrial() {
+	if e.ClusterVersion.IsTrial() {
 		return ^xxhash.Sum64(b[:])
 	}
 	return xxhash.Sum64(b[:])

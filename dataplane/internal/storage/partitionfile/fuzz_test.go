@@ -10,7 +10,7 @@ import (
 )
 
 func FuzzDecodeChunk(f *testing.F) {
-	b := beginChunk(partition.FirstLevel, 0, 100)
+	b := beginChunk(partition.FirstClusterVersion, 0, 100)
 	b = appendItem(b, &chunkItem{kind: itemHeader, header: snapshotHeader{partition: 1, lineage: 2, applied: entry.Position{Sequence: 3, Epoch: 4}, hash: 5}})
 	b = appendItem(b, &chunkItem{kind: itemValue, key: []byte("k"), stored: appendValue(nil, []byte("k"), entry.Version{Sequence: 1, Expires: 9}, []byte("v"))})
 	b = appendItem(b, &chunkItem{kind: itemSession, origin: 7, stored: (&session{incarnation: 1}).encode(7)})
@@ -18,7 +18,7 @@ func FuzzDecodeChunk(f *testing.F) {
 	b = appendItem(b, &chunkItem{kind: itemEnd, totals: snapshotTotals{1, 1, 1, 2, 3}})
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, body []byte) {
-		again := beginChunk(partition.FirstLevel, 0, len(body))
+		again := beginChunk(partition.FirstClusterVersion, 0, len(body))
 		if err := decodeChunk(disk.AppendChecksum(bytes.Clone(body), 0), 0, func(i *chunkItem) error {
 			again = appendItem(again, i)
 			return nil
@@ -75,7 +75,7 @@ func FuzzDecodeValue(f *testing.F) {
 }
 
 func FuzzDecodeFileMeta(f *testing.F) {
-	f.Add((&Meta{Store: 1, Partition: 2, Lineage: 3, Generation: 4, Applied: entry.Position{Sequence: 5, Epoch: 6}, Hash: 7, LogEnd: 8}).encode())
+	f.Add((&Meta{Store: 1, Partition: 2, Lineage: 3, Generation: 4, Applied: entry.Position{Sequence: 5, Epoch: 6}, Hash: 7, WALEnd: 8}).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := decodeMeta(b)
 		if err != nil {

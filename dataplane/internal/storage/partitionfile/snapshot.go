@@ -17,7 +17,7 @@ import (
 
 // A snapshot is sent as numbered chunks. A chunk:
 //
-//	level     1 or more, that of the sender's file: see partition.AppendLevel
+//	version   1 or more, the cluster version of the sender's file: see partition.AppendClusterVersion
 //	number    uvarint  from 0
 //	items              each: kind 1, and the fields of the kind
 //	checksum  4        of everything before it
@@ -75,17 +75,17 @@ func (t *snapshotTotals) add(i *chunkItem) {
 
 // chunkItem is one item of a chunk. The kind determines which fields are set.
 type chunkItem struct {
-	level  partition.Level // the level of the chunk
-	kind   byte
-	header snapshotHeader
-	key    []byte // the key of a value, or the ID of an itemIdempotency
-	stored []byte // the value in the file's bucket
-	origin partition.StoreID
-	totals snapshotTotals
+	clusterVersion partition.ClusterVersion // the cluster version of the chunk
+	kind           byte
+	header         snapshotHeader
+	key            []byte // the key of a value, or the ID of an itemIdempotency
+	stored         []byte // the value in the file's bucket
+	origin         partition.StoreID
+	totals         snapshotTotals
 }
 
-func beginChunk(level partition.Level, number uint64, capacity int) []byte {
-	b := partition.AppendLevel(make([]byte, 0, capacity), level)
+func beginChunk(clusterVersion partition.ClusterVersion, number uint64, capacity int) []byte {
+	b := partition.AppendClusterVersion(make([]byte, 0, capacity), clusterVersion)
 	return binary.AppendUvarint(b, number)
 }
 
@@ -132,7 +132,7 @@ func decodeChunk(b []byte, number uint64, visit func(*chunkItem) error) error {
 	if err != nil {
 		return err
 	}
-	level, body, err := readLevel(body, what)
+	clusterVersion, body, err := readClusterVersion(body, what)
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func decodeChunk(b []byte, number uint64, visit func(*chunkItem) error) error {
 		return fmt.Errorf("%s: %w: it has number %d", what, disk.ErrCorrupt, n)
 	}
 	for len(r.Rest()) > 0 {
-		i := chunkItem{level: level}
+		i := chunkItem{clusterVersion: clusterVersion}
 		i.walk(&r)
 		if r.Err() != nil {
 			break
@@ -161,8 +161,8 @@ type SnapshotReader struct {
 	Applied        entry.Position
 	EstimatedBytes int64 // size of all chunks, roughly
 
-	file  *File
-	level partition.Level
+	file           *File
+	clusterVersion partition.ClusterVersion
 
 	mu         sync.Mutex // mu guards the fields below
 	tx         *bbolt.Tx  // tx is nil once the snapshot has ended
@@ -201,7 +201,7 @@ func (s *SnapshotReader) begin(lineage uint32) (err error) {
 	}
 	s.Applied = m.Applied
 	s.EstimatedBytes = s.tx.Size()
-	s.level = m.Level
+	s.clusterVersion = m.ClusterVersion
 	s.items = itemReader{
 		header: snapshotHeader{partition: m.Partition, lineage: lineage, applied: m.Applied, loggedTime: m.LoggedTime, hash: m.Hash},
 		sums:   m.sums, unread: sentBuckets,
@@ -222,7 +222,7 @@ func (s *SnapshotReader) Next() (chunk []byte, err error) {
 		return nil, fmt.Errorf("snapshot of %s: %w", s.items.header.partition, disk.ErrClosed)
 	}
 	s.readahead.advance(s.tx, s.chunkBytes)
-	b := beginChunk(s.level, s.nextChunk, targetChunkSize+4096)
+	b := beginChunk(s.clusterVersion, s.nextChunk, targetChunkSize+4096)
 	err = recoverFault(s.file.path, func() error {
 		for len(b) < targetChunkSize && !s.items.hasEnded {
 			i, err := s.items.next(s.tx)
@@ -326,7 +326,7 @@ func (r *itemReader) verifyTotals() error {
 
 const (
 	// readaheadWindow is the minimum distance between a scan and the end of its readahead, in
-	// bytes. It is small, so that the log's fsyncs do not wait long for these reads.
+	// bytes. It is small, so that the WAL's fsyncs do not wait long for these reads.
 	readaheadWindow = 1 << 20
 	// readaheadStep is the size of one request, in bytes: what Linux reads for one madvise call
 	// with the default read_ahead_kb.

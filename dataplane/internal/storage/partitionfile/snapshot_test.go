@@ -13,9 +13,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// TestMixedSnapshotChunksAreRefused replaces one chunk by that of another snapshot, which differs
+// TestMixedSnapshotChunksAreRejected replaces one chunk by that of another snapshot, which differs
 // in a value or in a request's result. Each chunk is valid by itself.
-func TestMixedSnapshotChunksAreRefused(t *testing.T) {
+func TestMixedSnapshotChunksAreRejected(t *testing.T) {
 	t.Parallel()
 	at := entry.Position{Sequence: 2, Epoch: 1}
 	of := func(value string, sequence uint64) (chunks [][]byte) {
@@ -28,7 +28,7 @@ func TestMixedSnapshotChunksAreRefused(t *testing.T) {
 		}
 		for n := range items {
 			items[3].totals.add(&items[n])
-			chunks = append(chunks, disk.AppendChecksum(appendItem(beginChunk(partition.FirstLevel, uint64(n), 0), &items[n]), 0))
+			chunks = append(chunks, disk.AppendChecksum(appendItem(beginChunk(partition.FirstClusterVersion, uint64(n), 0), &items[n]), 0))
 		}
 		return chunks
 	}
@@ -64,7 +64,7 @@ func TestSnapshotValuesMustBeInOrder(t *testing.T) {
 		r := newWriter(t, at)
 		write := func(i *chunkItem) {
 			end.totals.add(i)
-			err = errors.Join(err, r.Write(disk.AppendChecksum(appendItem(beginChunk(partition.FirstLevel, r.decoder.nextChunk, 0), i), 0)))
+			err = errors.Join(err, r.Write(disk.AppendChecksum(appendItem(beginChunk(partition.FirstClusterVersion, r.decoder.nextChunk, 0), i), 0)))
 		}
 		write(&chunkItem{kind: itemHeader, header: snapshotHeader{partition: 1, lineage: lineage, applied: at}})
 		for _, k := range keys {
@@ -84,7 +84,7 @@ func TestSnapshotValuesMustBeInOrder(t *testing.T) {
 	}
 }
 
-func TestSnapshotWriterRefusesNonEmptyFile(t *testing.T) {
+func TestSnapshotWriterRejectsNonEmptyFile(t *testing.T) {
 	t.Parallel()
 	from := newTestFile(t, puts(1, 50, 100)...)
 	r := newWriter(t, from.Meta().Applied)

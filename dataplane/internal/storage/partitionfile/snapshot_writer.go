@@ -12,8 +12,8 @@ import (
 // the file of Finish. A SnapshotWriter is not safe for concurrent use.
 type SnapshotWriter struct {
 	*fileBuilder
-	// OnLevel, if set, is called with the level of the snapshot before the file gets any of its data.
-	OnLevel func(partition.Level) error
+	// OnClusterVersion, if set, is called with the cluster version of the snapshot before the file gets any of its data.
+	OnClusterVersion func(partition.ClusterVersion) error
 
 	meta Meta // the header must match Partition, Lineage and Applied, and sets LoggedTime and Hash
 
@@ -22,7 +22,7 @@ type SnapshotWriter struct {
 }
 
 // NewSnapshotWriter creates the file for a snapshot, in place of any file at the path. meta is the file's
-// meta record, except for Level, LoggedTime, Hash and LogEnd.
+// meta record, except for ClusterVersion, LoggedTime, Hash and WALEnd.
 func NewSnapshotWriter(path string, mapSize int64, meta Meta) (*SnapshotWriter, error) {
 	b, err := newFileBuilder(path, mapSize)
 	if err != nil {
@@ -33,14 +33,14 @@ func NewSnapshotWriter(path string, mapSize int64, meta Meta) (*SnapshotWriter, 
 
 // Finish checks that the snapshot is complete, writes the meta record and syncs the file. The caller must
 // sync the file's name.
-func (r *SnapshotWriter) Finish(logEnd uint64) (*File, error) {
+func (r *SnapshotWriter) Finish(walEnd uint64) (*File, error) {
 	if r.err != nil {
 		return nil, r.err
 	}
 	if !r.decoder.complete {
 		return nil, fmt.Errorf("%w: it ends after %d chunks, before its last item", disk.ErrCorrupt, r.decoder.nextChunk)
 	}
-	r.meta.LogEnd = logEnd
+	r.meta.WALEnd = walEnd
 	if err := r.finish(r.meta); err != nil {
 		return nil, err
 	}
@@ -67,7 +67,7 @@ func (r *SnapshotWriter) Write(chunk []byte) error {
 // its arguments until the commit, so keys and values are copied.
 func (r *SnapshotWriter) addItem(i *chunkItem) (err error) {
 	if i.kind == itemHeader {
-		if err := r.setHeader(i.header, i.level); err != nil {
+		if err := r.setHeader(i.header, i.clusterVersion); err != nil {
 			return err
 		}
 	}
@@ -94,12 +94,12 @@ func (r *SnapshotWriter) addItem(i *chunkItem) (err error) {
 	return nil
 }
 
-func (r *SnapshotWriter) setHeader(got snapshotHeader, level partition.Level) error {
-	r.meta.Level = level
+func (r *SnapshotWriter) setHeader(got snapshotHeader, clusterVersion partition.ClusterVersion) error {
+	r.meta.ClusterVersion = clusterVersion
 	r.meta.LoggedTime = got.loggedTime
 	r.meta.Hash = got.hash
-	if r.OnLevel != nil {
-		if err := r.OnLevel(level); err != nil {
+	if r.OnClusterVersion != nil {
+		if err := r.OnClusterVersion(clusterVersion); err != nil {
 			return err
 		}
 	}

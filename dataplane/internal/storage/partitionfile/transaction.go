@@ -11,7 +11,7 @@ import (
 )
 
 // bbolt may keep its locks when it panics. It panics in Begin if the file is truncated, or if both meta pages are
-// invalid. Every later call would wait for ever, even one that ends an earlier transaction. So all transactions
+// invalid. Every later call would wait forever, even one that ends an earlier transaction. So all transactions
 // begin and end here, and no caller waits for bbolt after such a panic.
 
 var errStuck = fmt.Errorf("%w: bbolt has panicked, and cannot use the file any more", disk.ErrCorrupt)
@@ -138,7 +138,7 @@ func (f *File) rollBack(tx *bbolt.Tx) error {
 }
 
 // isVisible reports whether bbolt reads a transaction. A file system such as FUSE copies a write to the page
-// cache before it refuses the write. If that is the meta page, bbolt continues from a commit that the disk
+// cache before it rejects the write. If that is the meta page, bbolt continues from a commit that the disk
 // lacks: a retry would store wrong sums, and overwrite pages that the meta page on the disk needs.
 func (f *File) isVisible(txID int) bool {
 	tx, err := f.begin(false)

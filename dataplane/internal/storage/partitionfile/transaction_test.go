@@ -82,7 +82,7 @@ func TestFlushEndsAfterPanicOfReader(t *testing.T) {
 	}))
 }
 
-// Any other error of a flush would end the process, again after each restart.
+// Any other error of a flush would terminate the process, again after each restart.
 func TestFlushReportsItemThatIsMarkedAsBucket(t *testing.T) {
 	t.Parallel()
 	f := newTestFile(t, puts(1, 200, 100)...)

@@ -12,12 +12,12 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// Each name in the log's directory is the index of a batch and a suffix.
+// Each name in the WAL's directory is the index of a batch and a suffix.
 const (
-	// fileSuffix marks a file of the log. The index is that of the file's first batch.
-	fileSuffix = ".log"
-	// startSuffix marks the start marker, an empty file. The index is that of the log's first batch.
-	// Without the marker, a lost first file would look like a truncation.
+	// segmentSuffix marks a WAL segment. The index is that of the file's first batch.
+	segmentSuffix = ".wal"
+	// startSuffix marks the start marker, an empty file. The index is that of the WAL's first batch.
+	// Without the marker, a lost first segment would look like a truncation.
 	startSuffix = ".start"
 )
 
@@ -46,7 +46,7 @@ func createStart(o *Options, first uint64) error {
 	return disk.JoinClose(f.Sync(), f)
 }
 
-// FileSystem has all operations that change the log's files. Tests replace it to inject faults. The log
+// FileSystem has all operations that change the WAL's files. Tests replace it to inject faults. The WAL
 // reads through the operating system.
 type FileSystem interface {
 	// Create creates a file of size zeros, in place of any file at the path, and reserves the file's

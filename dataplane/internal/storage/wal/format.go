@@ -13,10 +13,10 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// A file has a header, at least one batch, and an end mark if another file follows. Zeros fill the
-// rest. Integers are little-endian. The header of a file:
+// A segment has a header, at least one batch, and an end mark if another segment follows. Zeros fill the
+// rest. Integers are little-endian. The header of a segment:
 //
-//	salt      8  Options.Salt, so that no payload and no file of another log can pass for a part of this log
+//	salt      8  Options.Salt, so that no payload and no file of another WAL can pass for a part of this WAL
 //	size      8  bytes that the file had when it was created; a shorter file is corrupt
 //	checksum  4  of the 16 bytes before
 //
@@ -30,15 +30,15 @@ import (
 //	payload
 //
 // An end mark is the header of a batch with the length endMarkLength. Its index is that of the next
-// file's first batch.
+// segment's first batch.
 const (
-	fileHeaderSize = 8 + 8 + 4
+	segmentHeaderSize = 8 + 8 + 4
 	// HeaderSize is the space that a batch must leave before its payload, in bytes.
 	HeaderSize    = 8 + 8 + 4 + 4 + 4
 	endMarkLength = math.MaxUint32
 )
 
-func fileHeader(salt uint64, size int64) []byte {
+func segmentHeader(salt uint64, size int64) []byte {
 	b := binary.LittleEndian.AppendUint64(nil, salt)
 	return disk.AppendChecksum(binary.LittleEndian.AppendUint64(b, uint64(size)), 0)
 }
@@ -92,15 +92,15 @@ func findLater(b []byte, salt, above uint64) (index uint64, found bool) {
 	}
 }
 
-// readBytes is how many bytes a fileReader reads at once.
+// readBytes is how many bytes a segmentReader reads at once.
 const readBytes = 128 << 10
 
-// errEndMark is the result of fileReader.next at the end mark.
+// errEndMark is the result of segmentReader.next at the end mark.
 var errEndMark = errors.New("end mark")
 
-// fileReader verifies a file batch by batch. Its errors wrap disk.ErrCorrupt if the file's content is
+// segmentReader verifies a segment batch by batch. Its errors wrap disk.ErrCorrupt if the segment's content is
 // the cause.
-type fileReader struct {
+type segmentReader struct {
 	in     *bufio.Reader
 	length int64 // the file has this many bytes
 
@@ -112,10 +112,10 @@ type fileReader struct {
 	payload    []byte
 }
 
-// newFileReader reads the header of a file that has length bytes and begins with batch first.
-func newFileReader(file io.Reader, length int64, first uint64) (*fileReader, error) {
-	r := &fileReader{in: bufio.NewReaderSize(file, int(min(length, readBytes))), length: length, index: first, end: fileHeaderSize}
-	header := r.header[:fileHeaderSize]
+// newSegmentReader reads the header of a segment that has length bytes and begins with batch first.
+func newSegmentReader(file io.Reader, length int64, first uint64) (*segmentReader, error) {
+	r := &segmentReader{in: bufio.NewReaderSize(file, int(min(length, readBytes))), length: length, index: first, end: segmentHeaderSize}
+	header := r.header[:segmentHeaderSize]
 	if err := r.read(header); err != nil {
 		return nil, err
 	}
@@ -132,7 +132,7 @@ func newFileReader(file io.Reader, length int64, first uint64) (*fileReader, err
 
 // next returns the payload of the next batch, which is valid until the next call. The reader must not
 // be used after an error.
-func (r *fileReader) next() ([]byte, error) {
+func (r *segmentReader) next() ([]byte, error) {
 	if err := r.read(r.header[:]); err != nil {
 		return nil, err
 	}
@@ -158,7 +158,7 @@ func (r *fileReader) next() ([]byte, error) {
 	return r.payload, nil
 }
 
-func (r *fileReader) read(b []byte) error {
+func (r *segmentReader) read(b []byte) error {
 	_, err := io.ReadFull(r.in, b)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return r.invalid("exceeds the file")
@@ -166,6 +166,6 @@ func (r *fileReader) read(b []byte) error {
 	return err
 }
 
-func (r *fileReader) invalid(why string) error {
+func (r *segmentReader) invalid(why string) error {
 	return fmt.Errorf("%w: batch %d at byte %d %s", disk.ErrCorrupt, r.index, r.end, why)
 }

@@ -1,6 +1,6 @@
-// Package wal is the log that all partitions of a data node share: batches with consecutive
-// indexes, in numbered files. A batch is durable when the call that writes it returns. The storage
-// engine decides where a file begins, and truncates the log by whole files. The package never looks
+// Package wal is the write-ahead log that all partitions of a data node share: batches with consecutive
+// indexes, in numbered segment files. A batch is durable when the call that writes it returns. The storage
+// engine decides where a segment begins, and truncates the WAL by whole segments. The package never looks
 // into a batch. ../DESIGN.md describes the format and the recovery.
 package wal
 
@@ -18,29 +18,29 @@ import (
 
 // Options configure a Log. All fields must be set.
 type Options struct {
-	Dir      string
-	Salt     uint64 // random number that identifies the log; the caller stores the salt, and hides it from the authors of payloads
-	FileSize int64  // bytes that a new file reserves; IsFileFull compares with this size
-	FS       FileSystem
-	Logger   *slog.Logger
+	Dir         string
+	Salt        uint64 // random number that identifies the WAL; the caller stores the salt, and hides it from the authors of payloads
+	SegmentSize int64  // bytes that a new segment reserves; IsSegmentFull compares with this size
+	FS          FileSystem
+	Logger      *slog.Logger
 }
 
-// Log is an open log. One goroutine calls Append, BeginFile, IsFileFull and Close. All other methods
+// Log is an open WAL. One goroutine calls Append, BeginSegment, IsSegmentFull and Close. All other methods
 // are safe for concurrent use.
 type Log struct {
 	options Options
 	last    atomic.Uint64 // index of the last durable batch
 
 	// The goroutine that appends owns these fields.
-	tail   *tailFile
-	begun  *tailFile // the next file, while the end mark of tail is not written; otherwise nil
-	failed error     // the error after which the log accepts no batch
+	tail   *tailSegment
+	begun  *tailSegment // the next segment, while the end mark of tail is not written; otherwise nil
+	failed error        // the error after which the WAL accepts no batch
 
 	// truncateMu is held during I/O: while the start marker is renamed or checked.
 	truncateMu sync.Mutex
 
-	mu     sync.Mutex // mu guards firsts, and changes of last that belong to a new file
-	firsts []uint64   // index of the first batch of each file, in order; never empty
+	mu     sync.Mutex // mu guards firsts, and changes of last that belong to a new segment
+	firsts []uint64   // index of the first batch of each segment, in order; never empty
 }
 
 // FirstIndex returns the index of the oldest batch.
@@ -53,14 +53,14 @@ func (l *Log) FirstIndex() uint64 {
 // LastIndex returns the index of the last durable batch.
 func (l *Log) LastIndex() uint64 { return l.last.Load() }
 
-// IsFileFull reports whether the next batch should begin a file.
-func (l *Log) IsFileFull() bool { return l.tail.end >= min(l.tail.size, l.options.FileSize) }
+// IsSegmentFull reports whether the next batch should begin a segment.
+func (l *Log) IsSegmentFull() bool { return l.tail.end >= min(l.tail.size, l.options.SegmentSize) }
 
-// Append writes a batch to the last file, and syncs the file. The batch begins with HeaderSize bytes
+// Append writes a batch to the last segment, and syncs the segment. The batch begins with HeaderSize bytes
 // that Append overwrites.
 //
-// After an error that wraps disk.ErrTransient, the caller may only repeat the call with the same
-// batch. After any other error the log accepts no more batches.
+// After an error that wraps disk.ErrTransient, the caller may only retry the call with the same
+// batch. After any other error the WAL accepts no more batches.
 func (l *Log) Append(batch []byte) error {
 	if l.failed != nil {
 		return l.failed
@@ -74,16 +74,16 @@ func (l *Log) Append(batch []byte) error {
 	return nil
 }
 
-// BeginFile is Append for the first batch of a new file. First the new file and its name become
-// durable, and then the end mark of the previous file. So a file with an end mark proves that the next
-// file must exist, and no batch is acknowledged before that proof.
-func (l *Log) BeginFile(batch []byte) (err error) {
+// BeginSegment is Append for the first batch of a new segment. First the new segment and its name become
+// durable, and then the end mark of the previous segment. So a segment with an end mark proves that the next
+// segment must exist, and no batch is acknowledged before that proof.
+func (l *Log) BeginSegment(batch []byte) (err error) {
 	if l.failed != nil {
 		return l.failed
 	}
 	index := l.last.Load() + 1
 	if l.begun == nil {
-		if l.begun, err = createFile(&l.options, index, batch); err != nil {
+		if l.begun, err = createSegment(&l.options, index, batch); err != nil {
 			return l.writeFailed(index, err)
 		}
 	}
@@ -101,15 +101,15 @@ func (l *Log) BeginFile(batch []byte) (err error) {
 }
 
 func (l *Log) writeFailed(index uint64, err error) error {
-	err = fmt.Errorf("write log batch %d in %s: %w", index, l.options.Dir, err)
+	err = fmt.Errorf("write WAL batch %d in %s: %w", index, l.options.Dir, err)
 	if !errors.Is(err, disk.ErrTransient) {
 		l.failed = err
 	}
 	return err
 }
 
-// TruncateBefore removes the files before the file that begins with a batch. After an error that
-// wraps disk.ErrTransient, the next truncation also removes these files.
+// TruncateBefore removes the segments before the segment that begins with a batch. After an error that
+// wraps disk.ErrTransient, the next truncation also removes these segments.
 func (l *Log) TruncateBefore(first uint64) error {
 	l.truncateMu.Lock()
 	defer l.truncateMu.Unlock()
@@ -118,7 +118,7 @@ func (l *Log) TruncateBefore(first uint64) error {
 		err = l.removeTruncated()
 	}
 	if err != nil {
-		return fmt.Errorf("truncate log in %s before batch %d: %w", l.options.Dir, first, disk.MarkTransient(err))
+		return fmt.Errorf("truncate WAL in %s before batch %d: %w", l.options.Dir, first, disk.MarkTransient(err))
 	}
 	return nil
 }
@@ -133,10 +133,10 @@ func (l *Log) moveStart(first uint64) error {
 		return nil
 	}
 	if files < 0 {
-		return errors.New("no file begins with that batch")
+		return errors.New("no segment begins with that batch")
 	}
 	err := l.options.FS.Rename(l.options.path(from, startSuffix), l.options.path(first, startSuffix))
-	if errors.Is(err, os.ErrNotExist) { // the marker is lost, and this truncation repairs the log
+	if errors.Is(err, os.ErrNotExist) { // the marker is lost, and this truncation repairs the WAL
 		err = createStart(&l.options, first)
 	}
 	if err != nil {
@@ -148,26 +148,26 @@ func (l *Log) moveStart(first uint64) error {
 	return nil
 }
 
-// removeTruncated makes the start marker durable, and then removes the files before the start. The
-// removals need no sync: Open removes the files again.
+// removeTruncated makes the start marker durable, and then removes the segments before the start. The
+// removals need no sync: Open removes the segments again.
 func (l *Log) removeTruncated() error {
 	if err := l.options.FS.SyncDir(l.options.Dir); err != nil {
 		return err
 	}
-	firsts, err := l.options.list(fileSuffix)
+	firsts, err := l.options.list(segmentSuffix)
 	if err != nil {
 		return err
 	}
 	truncated, _ := slices.BinarySearch(firsts, l.FirstIndex())
 	for _, first := range firsts[:truncated] {
-		if err := l.options.FS.Remove(l.options.path(first, fileSuffix)); err != nil {
+		if err := l.options.FS.Remove(l.options.path(first, segmentSuffix)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// Close closes the log.
+// Close closes the WAL.
 func (l *Log) Close() error {
 	err := l.tail.file.Close()
 	if l.begun != nil {
@@ -188,24 +188,24 @@ const (
 // zeros is never written to.
 var zeros [zeroAheadBytes]byte
 
-// tailFile is the last file of the log. The log writes the file from front to back.
-type tailFile struct {
+// tailSegment is the last segment of the WAL. The WAL writes the segment from front to back.
+type tailSegment struct {
 	file    WritableFile
-	size    int64 // bytes that the file reserved; its last batch may exceed this size
+	size    int64 // bytes that the segment reserved; its last batch may exceed this size
 	end     int64 // offset after the last batch
 	written int64 // offset up to which the blocks have batches or written zeros
 }
 
-// createFile creates a file with its first batch, and makes the file and its name durable. An error
-// may leave an unfinished file, which the next createFile replaces and Open removes.
-func createFile(o *Options, first uint64, batch []byte) (*tailFile, error) {
-	t := &tailFile{size: max(o.FileSize, int64(fileHeaderSize+len(batch))), end: fileHeaderSize}
+// createSegment creates a segment with its first batch, and makes the segment and its name durable. An error
+// may leave an unfinished segment, which the next createSegment replaces and Open removes.
+func createSegment(o *Options, first uint64, batch []byte) (*tailSegment, error) {
+	t := &tailSegment{size: max(o.SegmentSize, int64(segmentHeaderSize+len(batch))), end: segmentHeaderSize}
 	var err error
-	if t.file, err = o.FS.Create(o.path(first, fileSuffix), t.size); err != nil {
+	if t.file, err = o.FS.Create(o.path(first, segmentSuffix), t.size); err != nil {
 		return nil, disk.MarkTransient(err)
 	}
 	putBatchHeader(batch, o.Salt, first)
-	_, err = t.file.WriteAt(fileHeader(o.Salt, t.size), 0)
+	_, err = t.file.WriteAt(segmentHeader(o.Salt, t.size), 0)
 	if err = disk.MarkTransient(err); err == nil {
 		err = t.append(batch)
 	}
@@ -219,13 +219,13 @@ func createFile(o *Options, first uint64, batch []byte) (*tailFile, error) {
 }
 
 // append writes and syncs a batch with its header. A failed sync is never transient.
-func (t *tailFile) append(batch []byte) error {
+func (t *tailSegment) append(batch []byte) error {
 	if _, err := t.file.WriteAt(batch, t.end); err != nil {
 		return disk.MarkTransient(err)
 	}
 	end := t.end + int64(len(batch))
 	if n := min(zeroAheadBytes, t.size-end); end > t.written && n > 0 && len(batch) <= maxZeroAheadBatch {
-		if _, err := t.file.WriteAt(zeros[:n], end); err == nil { // after an error, the next batch tries again
+		if _, err := t.file.WriteAt(zeros[:n], end); err == nil { // after an error, the next batch retries
 			t.written = end + n
 		}
 	}

@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	fileSize = 2000
-	salt     = 0x1122334455667788
+	segmentSize = 2000
+	salt        = 0x1122334455667788
 )
 
 func options(dir string, files wal.FileSystem) wal.Options {
-	return wal.Options{Dir: dir, Salt: salt, FileSize: fileSize, FS: files, Logger: slog.New(slog.DiscardHandler)}
+	return wal.Options{Dir: dir, Salt: salt, SegmentSize: segmentSize, FS: files, Logger: slog.New(slog.DiscardHandler)}
 }
 
 func must(t testing.TB, errs ...error) {
@@ -38,7 +38,7 @@ func batch(index uint64) []byte {
 	return fmt.Appendf(make([]byte, wal.HeaderSize), "%0*d", 100+index*300%1200, index)
 }
 
-// open opens a log, and checks the payloads of its batches.
+// open opens a WAL, and checks the payloads of its batches.
 func open(o wal.Options) (*wal.Log, error) {
 	return wal.Open(o, 0, func(b wal.StoredBatch) error {
 		if !bytes.Equal(b.Payload, batch(b.Index)[wal.HeaderSize:]) {
@@ -66,8 +66,8 @@ func createWithSalt(t testing.TB, files wal.FileSystem, salt uint64) (*wal.Log, 
 
 // write writes the next batch, as the engine does.
 func write(l *wal.Log) error {
-	if l.IsFileFull() {
-		return l.BeginFile(batch(l.LastIndex() + 1))
+	if l.IsSegmentFull() {
+		return l.BeginSegment(batch(l.LastIndex() + 1))
 	}
 	return l.Append(batch(l.LastIndex() + 1))
 }
@@ -88,9 +88,9 @@ func copyDir(t testing.TB, from string) string {
 	return to
 }
 
-func logFiles(t testing.TB, dir string) []string {
+func segmentPaths(t testing.TB, dir string) []string {
 	t.Helper()
-	paths, err := filepath.Glob(filepath.Join(dir, "*.log"))
+	paths, err := filepath.Glob(filepath.Join(dir, "*.wal"))
 	must(t, err)
 	return paths
 }
@@ -102,8 +102,8 @@ func readFile(t testing.TB, path string) []byte {
 	return b
 }
 
-// wantRefused opens a log. The error must wrap ErrCorrupt and name the file.
-func wantRefused(t *testing.T, what, dir, path string) {
+// wantRejected opens a WAL. The error must wrap ErrCorrupt and name the file.
+func wantRejected(t *testing.T, what, dir, path string) {
 	t.Helper()
 	l, err := open(options(dir, wal.OS{}))
 	if err == nil {
@@ -133,8 +133,8 @@ func crashes(t *testing.T, dir *string, states int, check func(image, what strin
 	return files
 }
 
-// TestCrashAtEveryOperation crashes while the log is written and truncated, and again during each
-// recovery. The log must keep the durable batches that are not truncated. Once a recovery has passed the
+// TestCrashAtEveryOperation crashes while the WAL is written and truncated, and again during each
+// recovery. The WAL must keep the durable batches that are not truncated. Once a recovery has passed the
 // batches of a file on, the loss of that file must be noticed.
 func TestCrashAtEveryOperation(t *testing.T) {
 	t.Parallel()
@@ -153,29 +153,29 @@ func TestCrashAtEveryOperation(t *testing.T) {
 	l, created := create(t, crashes(t, &dir, 4, func(image, what string) {
 		again := crashes(t, &image, 3, func(image, second string) { reopen(image, what+", then "+second, wal.OS{}) })
 		reopen(image, what, again)
-		paths := logFiles(t, image)
+		paths := segmentPaths(t, image)
 		must(t, again.Forget(image, image, func() bool { return false }))
 		for _, path := range paths {
 			must(t, os.Rename(path, path+".away"))
-			wantRefused(t, what+", file lost", image, path)
+			wantRejected(t, what+", file lost", image, path)
 			must(t, os.Rename(path+".away", path))
 		}
 	}))
 	for dir = created; last < 12; {
 		must(t, write(l))
 		last++
-		if len(logFiles(t, dir)) == 3 {
+		if len(segmentPaths(t, dir)) == 3 {
 			first = last
 			must(t, l.TruncateBefore(first))
 		}
 	}
-	if first == 1 || l.FirstIndex() != first || len(logFiles(t, dir)) > 2 {
-		t.Errorf("the log begins with batch %d and has the files %v, want a truncation before batch %d", l.FirstIndex(), logFiles(t, dir), first)
+	if first == 1 || l.FirstIndex() != first || len(segmentPaths(t, dir)) > 2 {
+		t.Errorf("the WAL begins with batch %d and has the files %v, want a truncation before batch %d", l.FirstIndex(), segmentPaths(t, dir), first)
 	}
 }
 
-// TestOneOperationFails lets each operation fail once. A write on a full disk can be repeated. After a
-// failed sync, whatever its cause, and after an I/O error, the log must accept nothing more.
+// TestOneOperationFails lets each operation fail once. A write on a full disk can be retried. After a
+// failed sync, whatever its cause, and after an I/O error, the WAL must accept nothing more.
 func TestOneOperationFails(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []error{syscall.ENOSPC, syscall.EIO} {
@@ -200,13 +200,13 @@ func TestOneOperationFails(t *testing.T) {
 			if mustFail := failed == "sync"; (mustFail && err == nil) || (!mustFail && fault == syscall.ENOSPC && err != nil) {
 				t.Errorf("%s: got %v", what, err)
 			}
-			if next := batch(l.LastIndex() + 1); err != nil && (l.Append(next) == nil || l.BeginFile(next) == nil) {
-				t.Errorf("%s: the log accepts a batch after %v", what, err)
+			if next := batch(l.LastIndex() + 1); err != nil && (l.Append(next) == nil || l.BeginSegment(next) == nil) {
+				t.Errorf("%s: the WAL accepts a batch after %v", what, err)
 			}
 			must(t, files.Forget(dir, dir, func() bool { return false }))
 			again, err := open(options(dir, wal.OS{}))
 			if err != nil || again.LastIndex() < l.LastIndex() {
-				t.Fatalf("%s: got %v, want a log with %d batches", what, err, l.LastIndex())
+				t.Fatalf("%s: got %v, want a WAL with %d batches", what, err, l.LastIndex())
 			}
 			must(t, verify(again), again.Close())
 			hasFailed = failed != ""
@@ -214,14 +214,14 @@ func TestOneOperationFails(t *testing.T) {
 	}
 }
 
-// TestEveryDamagedByte changes each written byte. Verify must notice the change. Open must refuse the
-// log, unless the byte is in the last batch or in an end mark.
+// TestEveryDamagedByte changes each written byte. Verify must notice the change. Open must reject the
+// WAL, unless the byte is in the last batch or in an end mark.
 func TestEveryDamagedByte(t *testing.T) {
 	t.Parallel()
 	const last = 7
 	l, dir := create(t, wal.OS{})
 	writeUpTo(t, l, last)
-	paths := logFiles(t, dir)
+	paths := segmentPaths(t, dir)
 	for n, path := range paths {
 		whole := readFile(t, path)
 		isTail := n == len(paths)-1
@@ -240,9 +240,9 @@ func TestEveryDamagedByte(t *testing.T) {
 				t.Fatalf("%s: Verify returns %v, want ErrCorrupt with the path", what, err)
 			}
 			if at < harmless {
-				wantRefused(t, what, dir, path)
+				wantRejected(t, what, dir, path)
 			} else if again, err := open(options(dir, wal.OS{})); err != nil || again.LastIndex() != want {
-				t.Fatalf("%s: got %v, want a log with %d batches", what, err, want)
+				t.Fatalf("%s: got %v, want a WAL with %d batches", what, err, want)
 			} else {
 				must(t, verify(again), again.Close())
 				if rest := bytes.TrimRight(readFile(t, path)[harmless:], "\x00"); isTail && len(rest) > 0 {
@@ -263,16 +263,16 @@ func TestReplacedFile(t *testing.T) {
 	for last := range uint64(12) {
 		writeUpTo(t, l, last)
 		writeUpTo(t, other, last)
-		if paths := logFiles(t, dir); older[paths[len(paths)-1]] == nil {
+		if paths := segmentPaths(t, dir); older[paths[len(paths)-1]] == nil {
 			older[paths[len(paths)-1]] = readFile(t, paths[len(paths)-1])
 		}
 	}
-	paths := logFiles(t, dir)
+	paths := segmentPaths(t, dir)
 	for n, path := range paths {
 		whole := readFile(t, path)
 		for what, content := range map[string][]byte{
-			"empty": nil, "zeros": make([]byte, len(whole)), "truncated": whole[:fileSize-1], "older": older[path],
-			"of another log": readFile(t, logFiles(t, otherDir)[n]), "another file": readFile(t, paths[(n+1)%len(paths)]),
+			"empty": nil, "zeros": make([]byte, len(whole)), "truncated": whole[:segmentSize-1], "older": older[path],
+			"of another WAL": readFile(t, segmentPaths(t, otherDir)[n]), "another file": readFile(t, paths[(n+1)%len(paths)]),
 		} {
 			must(t, os.WriteFile(path, content, 0o600))
 			if err := verify(l); !errors.Is(err, disk.ErrCorrupt) {
@@ -291,8 +291,8 @@ func TestVerifyDuringTruncation(t *testing.T) {
 	t.Parallel()
 	l, dir := create(t, wal.OS{})
 	writeUpTo(t, l, 12)
-	must(t, l.BeginFile(batch(13)), l.Verify(func(int64) error { return l.TruncateBefore(13) }))
-	if paths := logFiles(t, dir); len(paths) != 1 {
+	must(t, l.BeginSegment(batch(13)), l.Verify(func(int64) error { return l.TruncateBefore(13) }))
+	if paths := segmentPaths(t, dir); len(paths) != 1 {
 		t.Errorf("got the files %v, want one", paths)
 	}
 }
@@ -319,7 +319,7 @@ func (f cacheOnlyFile) WriteAt(b []byte, offset int64) (int, error) {
 	return f.WritableFile.WriteAt(b, offset)
 }
 
-// Open must write everything again that the last call of Append or BeginFile has written.
+// Open must write everything again that the last call of Append or BeginSegment has written.
 func TestOpenWritesLastWritesAgain(t *testing.T) {
 	t.Parallel()
 	l, dir := create(t, wal.OS{})
@@ -327,7 +327,7 @@ func TestOpenWritesLastWritesAgain(t *testing.T) {
 		before := copyDir(t, dir)
 		must(t, write(l))
 		files := cacheOnly{onDisk: map[string][]byte{}}
-		for _, path := range logFiles(t, dir) {
+		for _, path := range segmentPaths(t, dir) {
 			old, _ := os.ReadFile(filepath.Join(before, filepath.Base(path))) // a new file has only zeros
 			files.onDisk[path] = append(old, make([]byte, len(readFile(t, path))-len(old))...)
 		}
@@ -342,32 +342,32 @@ func TestOpenWritesLastWritesAgain(t *testing.T) {
 	}
 }
 
-func TestCreateReplacesOnlyUnusedLog(t *testing.T) {
+func TestCreateReplacesOnlyUnusedWAL(t *testing.T) {
 	t.Parallel()
 	l, dir := create(t, wal.OS{})
 	must(t, wal.Create(options(copyDir(t, dir), wal.OS{}), batch(1)))
 	for _, use := range []func() error{
 		func() error { return write(l) },
-		func() error { return errors.Join(l.BeginFile(batch(3)[:wal.HeaderSize]), l.TruncateBefore(3)) },
+		func() error { return errors.Join(l.BeginSegment(batch(3)[:wal.HeaderSize]), l.TruncateBefore(3)) },
 	} {
 		must(t, use())
 		if err := wal.Create(options(dir, wal.OS{}), batch(1)); !errors.Is(err, wal.ErrNotEmpty) {
-			t.Errorf("log with %d batches: got %v, want ErrNotEmpty", l.LastIndex(), err)
+			t.Errorf("WAL with %d batches: got %v, want ErrNotEmpty", l.LastIndex(), err)
 		}
 	}
 }
 
-// FuzzOpen opens a log with two files of any content. If Open accepts them, the log must be whole and
+// FuzzOpen opens a WAL with two files of any content. If Open accepts them, the WAL must be whole and
 // accept a batch.
 func FuzzOpen(f *testing.F) {
 	l, dir := create(f, wal.OS{})
-	must(f, write(l), l.BeginFile(batch(3)), write(l))
-	paths := logFiles(f, dir)
+	must(f, write(l), l.BeginSegment(batch(3)), write(l))
+	paths := segmentPaths(f, dir)
 	f.Add(readFile(f, paths[0]), readFile(f, paths[1]))
 	f.Add(readFile(f, paths[0])[:1100], []byte{})
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		o := options(copyDir(t, dir), wal.OS{})
-		paths := logFiles(t, o.Dir)
+		paths := segmentPaths(t, o.Dir)
 		must(t, os.WriteFile(paths[0], first, 0o600), os.WriteFile(paths[1], second, 0o600))
 		l, err := open(o)
 		if errors.Is(err, disk.ErrCorrupt) {

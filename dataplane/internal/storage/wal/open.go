@@ -11,19 +11,19 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// ErrNotEmpty is the error of Create for a directory that has a used log.
+// ErrNotEmpty is the error of Create for a directory that has a used WAL.
 var ErrNotEmpty = errors.New("has batches")
 
-// Create creates a log with one batch, durably. It replaces a log that has no more than that batch,
+// Create creates a WAL with one batch, durably. It replaces a WAL that has no more than that batch,
 // which an interrupted start may have left. The batch is as for Log.Append.
 func Create(o Options, batch []byte) error {
-	firsts, err := o.list(fileSuffix)
+	firsts, err := o.list(segmentSuffix)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	for _, first := range firsts {
-		path := o.path(first, fileSuffix)
-		rest, err := readFrom(path, int64(fileHeaderSize+len(batch)))
+		path := o.path(first, segmentSuffix)
+		rest, err := readFrom(path, int64(segmentHeaderSize+len(batch)))
 		if err != nil {
 			return err
 		}
@@ -37,7 +37,7 @@ func Create(o Options, batch []byte) error {
 	if err := createStart(&o, 1); err != nil {
 		return err
 	}
-	tail, err := createFile(&o, 1, batch)
+	tail, err := createSegment(&o, 1, batch)
 	if err != nil {
 		return err
 	}
@@ -46,24 +46,24 @@ func Create(o Options, batch []byte) error {
 
 // StoredBatch is a batch that Open has read.
 type StoredBatch struct {
-	Index      uint64
-	BeginsFile bool
-	Payload    []byte // the payload aliases a buffer that Open reuses
+	Index         uint64
+	BeginsSegment bool
+	Payload       []byte // the payload aliases a buffer that Open reuses
 }
 
-// Open opens a log and passes its batches to yield, in order. The batches are durable once Open has
-// returned. Open removes an unfinished write at the end of the log.
+// Open opens a WAL and passes its batches to yield, in order. The batches are durable once Open has
+// returned. Open removes an unfinished write at the end of the WAL.
 //
-// The caller knows that the log had reached the batch with the index reached. If the log may have lost
+// The caller knows that the WAL had reached the batch with the index reached. If the WAL may have lost
 // a durable batch, the error wraps disk.ErrCorrupt and names the file, and Open has changed nothing.
 func Open(o Options, reached uint64, yield func(StoredBatch) error) (*Log, error) {
 	r := recovery{options: &o, yield: yield}
-	if err := r.readFiles(); err != nil {
+	if err := r.readSegments(); err != nil {
 		return nil, err
 	}
 	tail := r.files[len(r.files)-1]
 	if tail.next <= reached {
-		return nil, fmt.Errorf("%s: %w: the log ends with batch %d, but had reached batch %d", tail.path, disk.ErrCorrupt, tail.next-1, reached)
+		return nil, fmt.Errorf("%s: %w: the WAL ends with batch %d, but had reached batch %d", tail.path, disk.ErrCorrupt, tail.next-1, reached)
 	}
 	l := &Log{options: o}
 	for _, f := range r.files {
@@ -74,7 +74,7 @@ func Open(o Options, reached uint64, yield func(StoredBatch) error) (*Log, error
 	if err != nil {
 		return nil, disk.MarkTransient(err)
 	}
-	l.tail = &tailFile{file: file, size: tail.size, end: tail.end}
+	l.tail = &tailSegment{file: file, size: tail.size, end: tail.end}
 	if err := r.repair(l); err != nil {
 		return nil, disk.JoinClose(err, l)
 	}
@@ -86,13 +86,13 @@ type recovery struct {
 	options *Options
 	yield   func(StoredBatch) error
 
-	files      []foundFile // the valid files so far, in order
-	lastBatch  []byte      // the last valid batch with its header, as it was verified
-	unfinished string      // path of a last file that a crash left half created; "" if there is none
+	files      []foundSegment // the valid segments so far, in order
+	lastBatch  []byte         // the last valid batch with its header, as it was verified
+	unfinished string         // path of a last segment that a crash left half created; "" if there is none
 }
 
-// foundFile describes the valid part of a file.
-type foundFile struct {
+// foundSegment describes the valid part of a segment.
+type foundSegment struct {
 	path        string
 	first, next uint64 // index of the first batch, and the index after the last valid batch
 	size        int64  // the size in the file's header
@@ -100,10 +100,10 @@ type foundFile struct {
 	stop        error  // why no batch follows: errEndMark, or an error that wraps disk.ErrCorrupt
 }
 
-func (f *foundFile) hasEndMark() bool { return errors.Is(f.stop, errEndMark) }
+func (f *foundSegment) hasEndMark() bool { return errors.Is(f.stop, errEndMark) }
 
-// readFiles reads all files from the start marker on.
-func (r *recovery) readFiles() error {
+// readSegments reads all segments from the start marker on.
+func (r *recovery) readSegments() error {
 	starts, err := r.options.list(startSuffix)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -111,25 +111,25 @@ func (r *recovery) readFiles() error {
 	if len(starts) != 1 {
 		return fmt.Errorf("%s: %w: want one file that ends in %s, found those of the batches %020d", r.options.Dir, disk.ErrCorrupt, startSuffix, starts)
 	}
-	firsts, err := r.options.list(fileSuffix)
+	firsts, err := r.options.list(segmentSuffix)
 	if err != nil {
 		return err
 	}
 	truncated, _ := slices.BinarySearch(firsts, starts[0])
 	firsts = firsts[truncated:]
-	// The start marker proves that the first file must exist, as an end mark does for the next file.
-	previous := foundFile{next: starts[0], stop: errEndMark}
+	// The start marker proves that the first segment must exist, as an end mark does for the next segment.
+	previous := foundSegment{next: starts[0], stop: errEndMark}
 	for i, first := range firsts {
-		path := r.options.path(first, fileSuffix)
+		path := r.options.path(first, segmentSuffix)
 		switch {
 		case first < previous.next:
 			return fmt.Errorf("%s: %w: %w: %s has that batch", path, disk.ErrCorrupt, ErrUnexpectedFile, previous.path)
 		case first > previous.next && previous.hasEndMark():
-			return r.missingFile(previous.next)
+			return r.missingSegment(previous.next)
 		case first > previous.next:
 			return fmt.Errorf("%s: %w, and the next file is %s", previous.path, previous.stop, path)
 		}
-		f, err := r.readFile(first)
+		f, err := r.readSegment(first)
 		if err != nil {
 			return fmt.Errorf("%s: %w", f.path, err)
 		}
@@ -144,20 +144,20 @@ func (r *recovery) readFiles() error {
 		previous = f
 	}
 	if previous.hasEndMark() {
-		return r.missingFile(previous.next)
+		return r.missingSegment(previous.next)
 	}
 	return checkUnfinished(&previous, r.options.Salt)
 }
 
-// missingFile returns the error for a log that lacks the file that begins with a batch.
-func (r *recovery) missingFile(first uint64) error {
-	return fmt.Errorf("%s: %w: the file is missing", r.options.path(first, fileSuffix), disk.ErrCorrupt)
+// missingSegment returns the error for a WAL that lacks the segment that begins with a batch.
+func (r *recovery) missingSegment(first uint64) error {
+	return fmt.Errorf("%s: %w: the file is missing", r.options.path(first, segmentSuffix), disk.ErrCorrupt)
 }
 
-// readFile passes the valid batches of a file to yield. Invalid content is no error: it ends the valid
+// readSegment passes the valid batches of a segment to yield. Invalid content is no error: it ends the valid
 // part.
-func (r *recovery) readFile(first uint64) (foundFile, error) {
-	f := foundFile{path: r.options.path(first, fileSuffix), first: first, next: first}
+func (r *recovery) readSegment(first uint64) (foundSegment, error) {
+	f := foundSegment{path: r.options.path(first, segmentSuffix), first: first, next: first}
 	file, err := os.Open(f.path)
 	if err != nil {
 		return f, err
@@ -165,14 +165,14 @@ func (r *recovery) readFile(first uint64) (foundFile, error) {
 	defer file.Close()
 	in, err := readHeader(file, first)
 	if err == nil && in.salt != r.options.Salt {
-		return f, errOtherLog
+		return f, errOtherWAL
 	}
 	for err == nil {
 		var payload []byte
 		if payload, err = in.next(); err != nil {
 			break
 		}
-		if err := r.yield(StoredBatch{Index: f.next, BeginsFile: f.next == first, Payload: payload}); err != nil {
+		if err := r.yield(StoredBatch{Index: f.next, BeginsSegment: f.next == first, Payload: payload}); err != nil {
 			return f, fmt.Errorf("batch %d at byte %d: %w", f.next, in.start, err)
 		}
 		f.next = in.index
@@ -188,41 +188,41 @@ func (r *recovery) readFile(first uint64) (foundFile, error) {
 	return f, nil
 }
 
-var errOtherLog = fmt.Errorf("%w: the file belongs to another log", disk.ErrCorrupt)
+var errOtherWAL = fmt.Errorf("%w: the file belongs to another WAL", disk.ErrCorrupt)
 
-func readHeader(file *os.File, first uint64) (*fileReader, error) {
+func readHeader(file *os.File, first uint64) (*segmentReader, error) {
 	info, err := file.Stat()
 	if err != nil {
 		return nil, err
 	}
-	return newFileReader(file, info.Size(), first)
+	return newSegmentReader(file, info.Size(), first)
 }
 
-// checkUnfinished checks that only an unfinished write follows the valid part of the last file. The
-// log writes a batch only after the previous batch is synced. So a later batch proves that the invalid
+// checkUnfinished checks that only an unfinished write follows the valid part of the last segment. The
+// WAL writes a batch only after the previous batch is synced. So a later batch proves that the invalid
 // batch was durable.
-func checkUnfinished(f *foundFile, salt uint64) error {
+func checkUnfinished(f *foundSegment, salt uint64) error {
 	rest, err := readFrom(f.path, f.end)
 	if err != nil {
 		return err
 	}
 	if later, found := findLater(rest, salt, f.next); found {
-		return fmt.Errorf("%s: %w, but the log continues with batch %d", f.path, f.stop, later)
+		return fmt.Errorf("%s: %w, but the WAL continues with batch %d", f.path, f.stop, later)
 	}
 	return nil
 }
 
-// repair makes everything durable that readFiles has accepted, and removes the rest. It keeps the
-// order of Log.BeginFile, so a crash during the repair does no harm.
+// repair makes everything durable that readSegments has accepted, and removes the rest. It keeps the
+// order of Log.BeginSegment, so a crash during the repair does no harm.
 //
-// If an earlier process ended because a sync had failed, the system may have the last writes only in
+// If an earlier process exited because a sync had failed, the system may have the last writes only in
 // its cache, and take them for synced. So repair writes the last batch and the last end mark again.
 func (r *recovery) repair(l *Log) error {
 	if err := r.rewriteTail(l.tail.file); err != nil {
 		return err
 	}
 	if r.unfinished != "" {
-		r.options.Logger.Warn("unfinished or damaged file at the end of the log removed; the replicas compare their logs with other nodes", "file", r.unfinished)
+		r.options.Logger.Warn("unfinished or damaged file at the end of the WAL removed; the replicas compare their logs with other nodes", "file", r.unfinished)
 		if err := r.options.FS.Remove(r.unfinished); err != nil {
 			return disk.MarkTransient(err)
 		}
@@ -247,9 +247,9 @@ func (r *recovery) rewriteTail(file WritableFile) error {
 	tail := &r.files[len(r.files)-1]
 	from := tail.start
 	content := r.lastBatch
-	if from == fileHeaderSize { // one sync covered the file's header and its first batch
+	if from == segmentHeaderSize { // one sync covered the file's header and its first batch
 		from = 0
-		content = append(fileHeader(r.options.Salt, tail.size), content...)
+		content = append(segmentHeader(r.options.Salt, tail.size), content...)
 	}
 	rest, err := readFrom(tail.path, tail.end)
 	if err != nil {
@@ -257,7 +257,7 @@ func (r *recovery) rewriteTail(file WritableFile) error {
 	}
 	unfinished := trimZeros(rest)
 	if len(unfinished) > 0 {
-		r.options.Logger.Warn("unfinished or damaged write at the end of the log removed; the replicas compare their logs with other nodes",
+		r.options.Logger.Warn("unfinished or damaged write at the end of the WAL removed; the replicas compare their logs with other nodes",
 			"file", tail.path, "offset", tail.end, "bytes", len(unfinished), "batch", tail.next)
 		clear(unfinished)
 	}

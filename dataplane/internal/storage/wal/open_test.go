@@ -15,14 +15,14 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
 )
 
-// wantBatches opens a log, which must be whole and end with the batch last.
+// wantBatches opens a WAL, which must be whole and end with the batch last.
 func wantBatches(t *testing.T, dir string, last uint64) {
 	t.Helper()
 	l, err := open(options(dir, wal.OS{}))
 	must(t, err)
 	must(t, verify(l), l.Close())
 	if l.LastIndex() != last {
-		t.Fatalf("the log ends with batch %d, want %d", l.LastIndex(), last)
+		t.Fatalf("the WAL ends with batch %d, want %d", l.LastIndex(), last)
 	}
 }
 
@@ -32,7 +32,7 @@ func written(t *testing.T, path string) []byte {
 	return bytes.TrimRight(readFile(t, path), "\x00")
 }
 
-// TestKillThenPowerLoss ends the process before each operation. The restart finds the unsynced writes in the
+// TestKillThenPowerLoss kills the process before each operation. The restart finds the unsynced writes in the
 // page cache. A power loss after the restart must keep all batches that the restart has passed on.
 func TestKillThenPowerLoss(t *testing.T) {
 	t.Parallel()
@@ -49,7 +49,7 @@ func TestKillThenPowerLoss(t *testing.T) {
 		}
 		var err error
 		for l.LastIndex() < 12 && err == nil {
-			if err = write(l); err == nil && len(logFiles(t, dir)) == 3 {
+			if err = write(l); err == nil && len(segmentPaths(t, dir)) == 3 {
 				err = l.TruncateBefore(l.LastIndex())
 			}
 		}
@@ -66,7 +66,7 @@ func TestKillThenPowerLoss(t *testing.T) {
 func TestOpenWritesEvictedBatchAgain(t *testing.T) {
 	t.Parallel()
 	l, dir := create(t, wal.OS{})
-	path := logFiles(t, dir)[0]
+	path := segmentPaths(t, dir)[0]
 	onDisk := readFile(t, path)
 	must(t, write(l))
 	files := faultfiles.New()
@@ -88,15 +88,15 @@ func TestDamagedEndMarkAndNextFile(t *testing.T) {
 	for what, test := range map[string]struct {
 		last   uint64
 		zeroed int // bytes at the start of the second file
-	}{"later batches": {last: 5, zeroed: 100}, "later files": {last: 8, zeroed: 2 * fileSize}} {
+	}{"later batches": {last: 5, zeroed: 100}, "later files": {last: 8, zeroed: 2 * segmentSize}} {
 		l, dir := create(t, wal.OS{})
 		writeUpTo(t, l, test.last)
-		paths := logFiles(t, dir)
+		paths := segmentPaths(t, dir)
 		first, second := readFile(t, paths[0]), readFile(t, paths[1])
 		first[bytes.LastIndex(first, first[:8])] ^= 1 // the end mark begins with the salt
 		clear(second[:min(test.zeroed, len(second))])
 		must(t, os.WriteFile(paths[0], first, 0o600), os.WriteFile(paths[1], second, 0o600))
-		wantRefused(t, what, dir, paths[1])
+		wantRejected(t, what, dir, paths[1])
 	}
 }
 
@@ -116,9 +116,9 @@ func TestBatchesWithAnotherSalt(t *testing.T) {
 		},
 	} {
 		l, dir := create(t, wal.OS{})
-		path := logFiles(t, dir)[0]
+		path := segmentPaths(t, dir)[0]
 		valid := written(t, path)
-		foreign := written(t, logFiles(t, otherDir)[0])[len(valid):] // batches 2 and 3
+		foreign := written(t, segmentPaths(t, otherDir)[0])[len(valid):] // batches 2 and 3
 		must(t, os.WriteFile(path, add(l, path, foreign), 0o600))
 		wantBatches(t, dir, 1)
 		if got := written(t, path); !bytes.Equal(got, valid) {
@@ -130,13 +130,13 @@ func TestBatchesWithAnotherSalt(t *testing.T) {
 // Verify and Open must name a stray file. Verify must not report corruption, which a truncation would repair.
 func TestUnexpectedFile(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"00000000000000000004.start", "00000000000000000002.log", "00000000000000009999.log"} {
+	for _, name := range []string{"00000000000000000004.start", "00000000000000000002.wal", "00000000000000009999.wal"} {
 		l, dir := create(t, wal.OS{})
 		writeUpTo(t, l, 9)
 		must(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 		if err := verify(l); !errors.Is(err, wal.ErrUnexpectedFile) || disk.IsCorrupt(err) || !strings.Contains(err.Error(), name) {
 			t.Errorf("Verify returns %v, want only ErrUnexpectedFile with %s", err, name)
 		}
-		wantRefused(t, name, dir, strings.TrimSuffix(name, ".start"))
+		wantRejected(t, name, dir, strings.TrimSuffix(name, ".start"))
 	}
 }

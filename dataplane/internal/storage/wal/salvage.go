@@ -11,28 +11,28 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// Paths returns the paths of the files in the log's directory, by the index of their first batch.
+// Paths returns the paths of the files in the WAL's directory, by the index of their first batch.
 func Paths(o Options) (map[uint64]string, error) {
-	firsts, err := o.list(fileSuffix)
+	firsts, err := o.list(segmentSuffix)
 	paths := map[uint64]string{}
 	for _, first := range firsts {
-		paths[first] = o.path(first, fileSuffix)
+		paths[first] = o.path(first, segmentSuffix)
 	}
 	return paths, err
 }
 
-// SalvagedBatch is a valid batch of a log that may be damaged.
+// SalvagedBatch is a valid batch of a WAL that may be damaged.
 type SalvagedBatch struct {
 	Payload    []byte
 	FollowsGap bool // the previous batch is damaged or truncated
-	BeginsLog  bool // the start marker names the batch
+	BeginsWAL  bool // the start marker names the batch
 }
 
 // Salvage passes the valid batches of some files to yield, in order, and changes nothing. paths is as
 // Paths returns it, and reached is as for Open. If Options.Salt is 0, each file's own salt counts.
-// hasEnd is false if the log shows that batches may have followed the last valid one.
+// hasEnd is false if the WAL shows that batches may have followed the last valid one.
 func Salvage(o Options, paths map[uint64]string, reached uint64, yield func(SalvagedBatch)) (hasEnd bool, err error) {
-	starts, _ := o.list(startSuffix) // without a start marker, no batch begins the log
+	starts, _ := o.list(startSuffix) // without a start marker, no batch begins the WAL
 	last := uint64(0)
 	for _, first := range slices.Sorted(maps.Keys(paths)) {
 		content, isReadable, err := readBlocks(paths[first])
@@ -40,7 +40,7 @@ func Salvage(o Options, paths map[uint64]string, reached uint64, yield func(Salv
 			return false, err
 		}
 		salt := o.Salt
-		if salt == 0 && len(content) >= fileHeaderSize {
+		if salt == 0 && len(content) >= segmentHeaderSize {
 			salt = binary.LittleEndian.Uint64(content)
 		}
 		end := 0
@@ -49,10 +49,10 @@ func Salvage(o Options, paths map[uint64]string, reached uint64, yield func(Salv
 				continue
 			}
 			end = at + int(h.length)
-			yield(SalvagedBatch{Payload: content[at:end], FollowsGap: h.index != last+1, BeginsLog: slices.Equal(starts, []uint64{h.index})})
+			yield(SalvagedBatch{Payload: content[at:end], FollowsGap: h.index != last+1, BeginsWAL: slices.Equal(starts, []uint64{h.index})})
 			last = h.index
 		}
-		_, headerErr := newFileReader(bytes.NewReader(content), int64(len(content)), first)
+		_, headerErr := newSegmentReader(bytes.NewReader(content), int64(len(content)), first)
 		hasEnd = isReadable && headerErr == nil && len(trimZeros(content[end:])) == 0
 	}
 	return hasEnd && last >= reached, nil

@@ -10,7 +10,7 @@ func FuzzValidBatches(f *testing.F) {
 	const salt = 7
 	batch := append(make([]byte, HeaderSize), "payload"...)
 	putBatchHeader(batch, salt, 3)
-	f.Add(fileHeader(salt, 100), endMark(salt, 4))
+	f.Add(segmentHeader(salt, 100), endMark(salt, 4))
 	f.Add(batch[:HeaderSize+1], batch[:HeaderSize+1])
 	f.Fuzz(func(t *testing.T, before, after []byte) {
 		isFound := false

@@ -9,16 +9,16 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// ErrUnexpectedFile marks a file that has a name of the log, but is no part of the log. Open refuses a log
+// ErrUnexpectedFile marks a file that has a name of the WAL, but is no part of the WAL. Open rejects a WAL
 // with such a file.
 var ErrUnexpectedFile = errors.New("unexpected file")
 
-// Verify reads the start marker and all durable batches, while the log is written and truncated. It
+// Verify reads the start marker and all durable batches, while the WAL is written and truncated. It
 // calls throttle after about every 128 KiB, with the number of bytes. An error of throttle ends Verify.
 //
-// If the log is damaged, the error wraps disk.ErrCorrupt and names the file. A truncation beyond the
-// present last file repairs any damage. If the system lacks a resource, the error wraps
-// disk.ErrTransient. An undamaged log with a stray file causes ErrUnexpectedFile, which no truncation repairs.
+// If the WAL is damaged, the error wraps disk.ErrCorrupt and names the file. A truncation beyond the
+// present last segment repairs any damage. If the system lacks a resource, the error wraps
+// disk.ErrTransient. An undamaged WAL with a stray file causes ErrUnexpectedFile, which no truncation repairs.
 func (l *Log) Verify(throttle func(bytes int64) error) error {
 	if err := l.verifyStart(); err != nil {
 		return err
@@ -27,12 +27,12 @@ func (l *Log) Verify(throttle func(bytes int64) error) error {
 	bounds := append(slices.Clone(l.firsts), l.last.Load()+1)
 	l.mu.Unlock()
 	for i, first := range bounds[:len(bounds)-1] {
-		err := l.verifyFile(first, bounds[i+1], i == len(bounds)-2, throttle)
+		err := l.verifySegment(first, bounds[i+1], i == len(bounds)-2, throttle)
 		if errors.Is(err, disk.ErrCorrupt) && first < l.FirstIndex() {
 			continue // a truncation has removed the file meanwhile
 		}
 		if err != nil {
-			return fmt.Errorf("%s: %w", l.options.path(first, fileSuffix), err)
+			return fmt.Errorf("%s: %w", l.options.path(first, segmentSuffix), err)
 		}
 	}
 	return l.verifyNames()
@@ -44,7 +44,7 @@ func (l *Log) verifyNames() error {
 	l.truncateMu.Lock()
 	defer l.truncateMu.Unlock()
 	starts, startsErr := l.options.list(startSuffix)
-	firsts, err := l.options.list(fileSuffix)
+	firsts, err := l.options.list(segmentSuffix)
 	if err := errors.Join(startsErr, err); err != nil {
 		return classifyReadError(err)
 	}
@@ -57,7 +57,7 @@ func (l *Log) verifyNames() error {
 	}
 	for _, first := range firsts {
 		if first > l.firsts[0] && first != l.last.Load()+1 && !slices.Contains(l.firsts, first) {
-			return fmt.Errorf("%s: %w", l.options.path(first, fileSuffix), ErrUnexpectedFile)
+			return fmt.Errorf("%s: %w", l.options.path(first, segmentSuffix), ErrUnexpectedFile)
 		}
 	}
 	return nil
@@ -70,10 +70,10 @@ func (l *Log) verifyStart() error {
 	return classifyReadError(err)
 }
 
-// verifyFile verifies the batches of a file from first to before next. Unless the file is the tail,
-// verifyFile reads the disk and not the page cache, and also verifies the end mark.
-func (l *Log) verifyFile(first, next uint64, isTail bool, throttle func(bytes int64) error) error {
-	file, err := os.Open(l.options.path(first, fileSuffix))
+// verifySegment verifies the batches of a segment from first to before next. Unless the segment is the tail,
+// verifySegment reads the disk and not the page cache, and also verifies the end mark.
+func (l *Log) verifySegment(first, next uint64, isTail bool, throttle func(bytes int64) error) error {
+	file, err := os.Open(l.options.path(first, segmentSuffix))
 	if err != nil {
 		return classifyReadError(err)
 	}
@@ -86,7 +86,7 @@ func (l *Log) verifyFile(first, next uint64, isTail bool, throttle func(bytes in
 		return classifyReadError(err)
 	}
 	if in.salt != l.options.Salt {
-		return errOtherLog
+		return errOtherWAL
 	}
 	for reported := int64(0); in.index < next; {
 		if _, err := in.next(); err != nil {

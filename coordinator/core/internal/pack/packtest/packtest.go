@@ -43,10 +43,10 @@ func (f Format) Add(t reflect.Type) string {
 	case reflect.Struct:
 		position := 0
 		for field := range t.Fields() {
-			switch level := pack.LevelOf(field); {
-			case level.IsTrial():
+			switch clusterVersion := pack.ClusterVersionOf(field); {
+			case clusterVersion.IsTrial():
 			case isEncoded(field):
-				f[fmt.Sprintf("%v %02d %s %s", t, position, field.Name, f.Add(field.Type))+levelSuffix(level)] = true
+				f[fmt.Sprintf("%v %02d %s %s", t, position, field.Name, f.Add(field.Type))+clusterVersionSuffix(clusterVersion)] = true
 				position++
 			default:
 				f[fmt.Sprintf("%v without %s", t, field.Name)] = true
@@ -61,16 +61,16 @@ func (f Format) Add(t reflect.Type) string {
 	}
 }
 
-func levelSuffix(level partition.Level) string {
-	if level <= partition.FirstLevel {
+func clusterVersionSuffix(clusterVersion partition.ClusterVersion) string {
+	if clusterVersion <= partition.FirstClusterVersion {
 		return ""
 	}
-	return fmt.Sprintf(" from level %d", level)
+	return fmt.Sprintf(" from cluster version %d", clusterVersion)
 }
 
-// isEncoded reports whether an encoding of the latest level has the field.
+// isEncoded reports whether an encoding of the latest cluster version has the field.
 func isEncoded(f reflect.StructField) bool {
-	return f.Tag.Get("codec") != "-" && !pack.LevelOf(f).IsTrial()
+	return f.Tag.Get("codec") != "-" && !pack.ClusterVersionOf(f).IsTrial()
 }
 
 // Compare fails the test unless the format is the one in the file. It creates a file that does not exist.
@@ -94,7 +94,7 @@ func (f Format) Compare(t *testing.T, path string) {
 	}
 	for _, line := range lines {
 		if !slices.Contains(recorded, line) {
-			t.Errorf("%s lacks %q: add the line; a field needs the tag of a level that is not released yet", path, line)
+			t.Errorf("%s lacks %q: add the line; a field needs the tag of a cluster version that is not released yet", path, line)
 		}
 	}
 }
@@ -136,7 +136,7 @@ func (n *filler) fill(v reflect.Value) {
 		n.fill(v.Index(v.Len() - 1))
 	default:
 		for field, value := range v.Fields() {
-			if field.Name == "Role" && value.Kind() == reflect.String { // a table refuses unknown roles
+			if field.Name == "Role" && value.Kind() == reflect.String { // a policy rejects unknown roles
 				value.SetString("viewer")
 			} else if isEncoded(field) {
 				n.fill(value)

@@ -1,4 +1,4 @@
-// The operator's commands. Each has a name for its button, the right it needs, what Confirm shows, and its request.
+// The operator's commands. Each has a name for its button, the permission it needs, what Confirm shows, and its request.
 import { request } from '../api.js';
 import { Action, bytes, can, duration, hasKeys, html, isLive, plural, sum, useConfirm, useState } from '../ui.js';
 
@@ -37,24 +37,24 @@ export function nodeCommands(status, n, load) {
     name, title: `${name} ${n.id}?`, action: `${name} ${n.id}`, command: `holdfast ${verb} ${n.id}`,
     path: `/v1/nodes/${encodeURIComponent(n.id)}/${verb}`,
   });
-  const moving = [`Other nodes take over its ${held}. Requests go on.`, effort(status, n, load)].filter(Boolean);
+  const moving = [`Other nodes take over its ${held}. Requests continue.`, effort(status, n, load)].filter(Boolean);
   const drain = {
     ...of('Drain'), short: `Move its ${held} to other nodes.`,
     effects: [...moving, `${n.id} stays in the cluster without replicas. Undrain gives it its share again.`],
   };
   const undrain = {
     ...of('Undrain'), short: 'Give it replicas again.',
-    effects: [`${n.id} stops ${n.membership === 'removing' ? 'leaving the cluster' : 'draining'}.`, 'Replicas move back to it. Requests go on.'],
+    effects: [`${n.id} stops ${n.membership === 'removing' ? 'leaving the cluster' : 'draining'}.`, 'Replicas move back to it. Requests continue.'],
   };
   const weight = {
     ...of('Weight'), title: `Change the weight of ${n.id}`, short: 'Change its share of the replicas.',
     field: { label: 'Weight', value: n.weight, type: 'number', min: 1, max: 2 ** 32 - 1, required: true },
     action: 'Set the weight', command: (w) => `holdfast weight ${n.id} ${Number(w)}`, body: (w) => ({ weight: Number(w) }),
-    effects: ['A node with weight 2 gets twice the replicas of a node with weight 1.', 'Replicas move until the shares fit. Requests go on.'],
+    effects: ['A node with weight 2 gets twice the replicas of a node with weight 1.', 'Replicas move until the shares fit. Requests continue.'],
   };
   const remove = {
-    ...of('Remove'), title: `Remove ${n.id} for good?`, short: 'Drain it, then take it out for good.', needs: 'admin', danger: true,
-    effects: [...moving, `Then ${n.id} leaves the cluster${hasKeys(status) ? ', and its process ends with exit code 8' : ''}.`,
+    ...of('Remove'), title: `Remove ${n.id} permanently?`, short: 'Drain it, then remove it permanently.', needs: 'admin', danger: true,
+    effects: [...moving, `Then ${n.id} leaves the cluster${hasKeys(status) ? ', and its process exits with code 8' : ''}.`,
       'It cannot join again with this data directory.'],
   };
   return [['draining', 'removing'].includes(n.membership) ? undrain : drain, weight, remove];
@@ -75,7 +75,7 @@ export function rebalanceCommands({ paused, throttle }) {
   const path = '/v1/rebalance';
   const pause = {
     name: 'Pause', title: 'Pause moves?', action: 'Pause', command: 'holdfast pause', path, body: () => ({ paused: true }),
-    effects: ['No new move begins. The moves under way finish.', 'No replica of a node that stays away is rebuilt until you resume.'],
+    effects: ['No new move begins. The moves under way finish.', 'No replica of a node that stays down is rebuilt until you resume.'],
   };
   const resume = {
     name: 'Resume', title: 'Resume moves?', action: 'Resume', command: 'holdfast resume', path, body: () => ({ paused: false }),

@@ -1,6 +1,6 @@
 // The forms of the Data view: the editor of a value, and the form for a new key.
 import { Problem, randomID } from '../api.js';
-import { AS_TYPED, Action, Refusal, bytes, html, isUnknown, useEffect, useLayoutEffect, useMemo, useRef, useState, useSubmit } from '../ui.js';
+import { AS_TYPED, Action, ErrorMessage, bytes, html, isUnknown, useEffect, useLayoutEffect, useMemo, useRef, useState, useSubmit } from '../ui.js';
 import { changedLines, fromArray, fromText, isJSON, label, parseLabel, shellWord, whyNotEditable } from './data-bytes.js';
 import { TO_CHANGE, goTo, linkTo, missing, put, write } from './data-model.js';
 
@@ -56,7 +56,7 @@ export function Editor({ name, value, draft, setDraft, change }) {
   const mayBeOwnChange = busy || (problem && isUnknown(problem));
   const conflict = value.etag !== seen.etag && !mayBeOwnChange;
   const field = useFocus();
-  const goOn = () => {
+  const keepEditing = () => {
     setDraft({ text, seen: value, type: value.etag && !whyNotEditable(value) ? value.type : type });
     field.current.focus();
   };
@@ -71,12 +71,12 @@ export function Editor({ name, value, draft, setDraft, change }) {
       ${breaksJSON ? html`<span class="state warn">This is not valid JSON.</span>` : html`<span class="muted">
         ${seen.etag ? html`Saved only if the ETag is still <code>${seen.etag}</code>. Type and expiry stay.`
           : 'Saved only if the key still has no value. The value will not expire.'}</span>`}</p>
-    ${conflict && html`<${Conflict} seen=${seen} value=${value} onGoOn=${goOn} onDiscard=${() => setDraft(null)} />`}
-    ${problem && !conflict && html`<${Refusal} problem=${problem} />`}`;
+    ${conflict && html`<${Conflict} seen=${seen} value=${value} onContinue=${keepEditing} onDiscard=${() => setDraft(null)} />`}
+    ${problem && !conflict && html`<${ErrorMessage} problem=${problem} />`}`;
 }
 
 // Conflict stands below the editor, so the text does not move while the visitor types.
-function Conflict({ seen, value, onGoOn, onDiscard }) {
+function Conflict({ seen, value, onContinue, onDiscard }) {
   const notice = useRef();
   useEffect(() => { notice.current.scrollIntoView({ block: 'nearest' }); }, []);
   const reason = value.etag && whyNotEditable(value);
@@ -88,9 +88,9 @@ function Conflict({ seen, value, onGoOn, onDiscard }) {
   return html`<div class="notice" ref=${notice}>
     <p role="alert"><b>${title}</b> Your text is not saved. ${detail}</p>
     ${lines.length > 0 && html`<pre tabindex="0" role="region" aria-label="Changed lines">${lines.join('\n')}</pre>`}
-    <p class="buttons"><button class="button" onClick=${onGoOn}>Go on with my text</button>
+    <p class="buttons"><button class="button" onClick=${onContinue}>Continue with my text</button>
       <button class="button" onClick=${onDiscard}>Discard my text</button>
-      <span class="muted">If you go on and save, your text replaces the change.</span></p></div>`;
+      <span class="muted">If you continue and save, your text replaces the change.</span></p></div>`;
 }
 
 // MAX_VALUE is the size of the largest value, in bytes.
@@ -163,7 +163,7 @@ export function Create({ caller, place, onWrite }) {
       onKeyDown=${(e) => { if (isCtrlEnter(e)) { e.preventDefault(); e.currentTarget.requestSubmit(); } }}><h1>New key</h1>
     <label class="field">Key <input ref=${useFocus()} ...${field('name')} required /></label>
     <div class="fields"><label class="field">Type <input ...${field('type')} /></label>
-      <label class="field">Time to live <input ...${field('ttl')} placeholder="none, or such as 15m" /></label></div>
+      <label class="field">TTL <input ...${field('ttl')} placeholder="none, or such as 15m" /></label></div>
     ${file ? html`<p class="field">Value <code>${file.name}, ${bytes(file.size)}</code></p>`
       : html`<label class="field">Value <textarea rows="8" ...${field('text')} /></label>`}
     <p class="buttons">
@@ -171,6 +171,6 @@ export function Create({ caller, place, onWrite }) {
       <${FileButton} onFile=${(chosen) => setDraft({ ...draft, file: chosen, type: chosen.type })}>Use a file</${FileButton}>
       <button type="button" class="button" disabled=${busy} onClick=${cancel}>Cancel</button>
       <span class="muted">Created only if the key has no value yet.</span></p>
-    ${problem && html`<${Refusal} problem=${problem}>
-      ${problem.status === 412 && html`<a href=${linkTo({ ...place, key, create: false })}>Show it</a>`}</${Refusal}>`}</form>`;
+    ${problem && html`<${ErrorMessage} problem=${problem}>
+      ${problem.status === 412 && html`<a href=${linkTo({ ...place, key, create: false })}>Show it</a>`}</${ErrorMessage}>`}</form>`;
 }

@@ -1,5 +1,5 @@
 // The left side of the Data view: the folders and keys below a prefix, and their changes.
-import { useRepeat } from '../api.js';
+import { usePollLoop } from '../api.js';
 import { AS_TYPED, Action, Prose, bytes, clock, html, list, plural, seconds, sentence, useEffect, useRef, useState } from '../ui.js';
 import { label, member, parseLabel } from './data-bytes.js';
 import { hasDraft } from './data-editor.js';
@@ -43,7 +43,7 @@ function Grants({ caller, scope, place: { follow } }) {
   return html`<ul class="keys">${below.map((prefix) => html`<li key=${prefix}>
       <a href=${linkTo({ prefix, follow })}><span class="name folder">${label(prefix)}</span></a></li>`)}</ul>
     <p class="muted foot">The role ${caller.role} lacks the verb list here.
-      ${below.length ? ' It has rights for the prefixes above.' : ' To open a key, type its name and press Enter.'}</p>`;
+      ${below.length ? ' It has permissions for the prefixes above.' : ' To open a key, type its name and press Enter.'}</p>`;
 }
 
 // Page lists one page of what is directly below the prefix.
@@ -51,7 +51,7 @@ function Page({ caller, scope, place, writes, isListStale }) {
   const [page, setPage] = useState(null);
   const [refreshes, setRefreshes] = useState(0);
   const loadedBy = useRef(); // each new reason to read the list comes with a new signal
-  const problem = useRepeat(async (signal) => {
+  const problem = usePollLoop(async (signal) => {
     if (loadedBy.current === signal && !isListStale.current) return;
     loadedBy.current = null;
     isListStale.current = false;
@@ -123,7 +123,7 @@ function Feed({ scope, place, isListStale }) {
     isListStale.current = true;
     setLines((old) => [...fresh, ...old].slice(0, FEED_LINES));
   };
-  const problem = useRepeat((signal) => watch(scope, onEvents, signal), []);
+  const problem = usePollLoop((signal) => watch(scope, onEvents, signal), []);
   useEffect(() => setBroken(Boolean(problem)), [problem]);
   return html`<ul class="feed" aria-label="Changes">
     ${broken && html`<li class="state warn" role="alert">Not following. ${problem?.status ? sentence(problem.message) : 'No connection.'}</li>`}

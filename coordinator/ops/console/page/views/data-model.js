@@ -1,4 +1,4 @@
-// What the parts of the Data view share: rights, the place, and requests. Keys travel in bodies and queries, never in
+// What the parts of the Data view share: permissions, the place, and requests. Keys travel in bodies and queries, never in
 // paths: browsers change the paths . and .., and proxies change more.
 import { Problem, getJSON, pause, request } from '../api.js';
 import { go, isUnknown, link } from '../ui.js';
@@ -83,7 +83,7 @@ export const put = (data, { type, encoding, ttl }) => ({
 
 const ATTEMPTS = 3;
 
-// inDoubt has the IDs of writes that may have been applied. The refusal of a later attempt does not change that.
+// inDoubt has the IDs of writes that may have been applied. The rejection of a later attempt does not change that.
 const inDoubt = new Set();
 
 // write applies an operation if the key still has the value seen, and otherwise throws a Problem with status 412.

@@ -1,5 +1,5 @@
 // Data: keys like folders, and the value of one. Every write is conditional, so it cannot undo an unseen change.
-import { Problem, useRepeat } from '../api.js';
+import { Problem, usePollLoop } from '../api.js';
 import { Action, Choice, Facts, Prose, bytes, html, partitionLink, seconds, sentence, useConfirm, useMemo, useRef, useState } from '../ui.js';
 import { dump, indentJSON, isJSON, label, shellWord, toArray, whyNotEditable } from './data-bytes.js';
 import { Create, Editor, FileButton, Heading, commandLine, draftOf, useDraft, writeFile } from './data-editor.js';
@@ -24,12 +24,12 @@ export function Data({ status, caller, params }) {
 
 function NoGrants({ caller }) {
   return html`<section class="waiting">
-    <h1>${caller.role ? `The role ${caller.role} has no rights for keys` : `${caller.subject} has no role`}</h1>
+    <h1>${caller.role ? `The role ${caller.role} has no permissions for keys` : `${caller.subject} has no role`}</h1>
     <p>To browse keys, you need the verbs list and read for a prefix. An administrator creates a role and a token:</p>
     <pre>${'holdfast role set NAME --grant list,read:PREFIX\nholdfast token create --role NAME'}</pre></section>`;
 }
 
-// useValue returns a key's value, which it checks once a second, or null before the first answer.
+// useValue returns a key's value, which it checks once a second, or null before the first response.
 function useValue(caller, key, isListStale) {
   const [, redraw] = useState();
   const state = useRef({ value: null, begun: 0, shown: 0 }).current;
@@ -41,7 +41,7 @@ function useValue(caller, key, isListStale) {
     Object.assign(state, { value, shown: number });
     redraw(number);
   };
-  const problem = useRepeat(refresh, [caller.subject]);
+  const problem = usePollLoop(refresh, [caller.subject]);
   return { value: state.value, problem, refresh };
 }
 
@@ -79,7 +79,7 @@ function Value({ status, caller, place, onWrite, isListStale }) {
         ${!whyNotEditable(value) && button('Edit', 'primary', () => setDraft(draftOf(value)))}
         <${FileButton} needs=${needs} onFile=${(file) => { setDone(''); ask(replacement(key, value, file)); }}>
           Replace</${FileButton}>
-        ${button('Time to live', '', () => ask(expiry(key, value)))}
+        ${button('TTL', '', () => ask(expiry(key, value)))}
         ${button('Delete', 'dangerous', () => ask(removal(key, value)))}`
         : button('Create', '', () => { location.hash = linkTo({ ...place, create: true }); })}</div>`}</header>
     ${value?.etag && html`<${Facts} kind="facts inline" of=${[
@@ -93,11 +93,11 @@ function Value({ status, caller, place, onWrite, isListStale }) {
     ${dialog}`;
 }
 
-// SHOWN is how much of a value each form shows, in characters or bytes. More would make the page slow.
+// SHOWN is how much of a value each format shows, in characters or bytes. More would make the page slow.
 const SHOWN = { json: 256 << 10, text: 256 << 10, bytes: 16 << 10 };
 
-// formsOf returns the forms in which a value can be shown. The first one suits the value best.
-function formsOf({ text, type }) {
+// formatsOf returns the formats in which a value can be shown. The first one suits the value best.
+function formatsOf({ text, type }) {
   if (text === null) return ['bytes'];
   const hasStructure = text.length <= SHOWN.json && /^\s*[{[]/.test(text) && isJSON(text);
   if (hasStructure) return /json/i.test(type ?? '') ? ['json', 'text', 'bytes'] : ['text', 'json', 'bytes'];
@@ -106,18 +106,18 @@ function formsOf({ text, type }) {
 
 function Content({ name, value }) {
   const [chosen, choose] = useState(null);
-  const forms = useMemo(() => formsOf(value), [value]);
-  const form = forms.includes(chosen) ? chosen : forms[0];
-  const whole = form === 'bytes' ? value.data : value.text;
-  const shown = useMemo(() => ({ json: indentJSON, text: String, bytes: dump })[form](whole.slice(0, SHOWN[form])), [value, form]);
+  const formats = useMemo(() => formatsOf(value), [value]);
+  const format = formats.includes(chosen) ? chosen : formats[0];
+  const whole = format === 'bytes' ? value.data : value.text;
+  const shown = useMemo(() => ({ json: indentJSON, text: String, bytes: dump })[format](whole.slice(0, SHOWN[format])), [value, format]);
   const reason = whyNotEditable(value);
   return html`<div class="tools">
-      <${Choice} label="Show as" value=${form} onChange=${choose}
-        options=${[['json', 'JSON'], ['text', 'Text'], ['bytes', 'Bytes']].filter(([id]) => forms.includes(id))} />
+      <${Choice} label="Show as" value=${format} onChange=${choose}
+        options=${[['json', 'JSON'], ['text', 'Text'], ['bytes', 'Bytes']].filter(([id]) => formats.includes(id))} />
       <button class="button" onClick=${() => download(name, value)}>Download</button></div>
     ${reason && html`<p class="muted hint">You cannot edit this value here: ${reason}. Download it, and replace it with a file.</p>`}
-    <pre class="content ${form}" tabindex="0" role="region" aria-label="Content">${shown || html`<i>empty</i>`}</pre>
-    ${whole.length > SHOWN[form] && html`<p class="muted hint">This is the beginning. Download the value to see all of it.</p>`}`;
+    <pre class="content ${format}" tabindex="0" role="region" aria-label="Content">${shown || html`<i>empty</i>`}</pre>
+    ${whole.length > SHOWN[format] && html`<p class="muted hint">This is the beginning. Download the value to see all of it.</p>`}`;
 }
 
 // download saves the stored bytes. The stored type is not used: a browser would run HTML with the page's origin.
@@ -133,7 +133,7 @@ function download(key, { data, encoding }) {
 const onlyIf = ({ etag }) => `Done only if the ETag is still ${etag}.`;
 
 const expiry = (key, seen) => ({
-  title: 'Change the time to live', report: 'The time to live is changed.', action: 'Set',
+  title: 'Change the TTL', report: 'The TTL is changed.', action: 'Set',
   field: { label: 'The value expires in', value: '1h', unit: 'such as 30s, 15m, 24h or none', required: true },
   effects: (ttl) => [ttl.trim() === 'none' ? 'The value does not expire.' : 'After this time the key has no value.', onlyIf(seen)],
   command: (ttl) => commandLine('touch', ['--if-match', seen.etag], key, shellWord(ttl.trim())),

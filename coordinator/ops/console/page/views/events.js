@@ -1,6 +1,6 @@
 // Events: what happened, newest first.
 import { useEvents } from '../api.js';
-import { Choice, Failure, Find, LEVELS, Prose, count, duration, go, html, link, nodeLink, partitionLink } from '../ui.js';
+import { Choice, Failure, Find, SEVERITIES, Prose, count, duration, go, html, link, nodeLink, partitionLink } from '../ui.js';
 import { plural, sentence, useState, when } from '../ui.js';
 
 const PAGE = 100;
@@ -39,7 +39,7 @@ export function fold(events) {
   const groups = [];
   for (const e of events) {
     const last = groups.at(-1);
-    const alike = last?.kind === e.kind && last.level === e.level, isRoutine = e.kind === 'move' && e.level === 'info';
+    const alike = last?.kind === e.kind && last.severity === e.severity, isRoutine = e.kind === 'move' && e.severity === 'info';
     if (alike && (isRoutine || (last.text === e.text && last.subject !== e.subject))) {
       last.subjects.add(e.subject);
       last.unsaid += Number(isRoutine);
@@ -52,9 +52,9 @@ export function fold(events) {
 
 // EventList shows some of the events that useEvents has returned.
 export function EventList({ status, of, shown, kind = '' }) {
-  const none = status.source || status.last_event ? 'No events.' : `No coordinator answers, and ${status.via} has no copy of the events.`;
+  const none = status.source || status.last_event ? 'No events.' : `No coordinator responds, and ${status.via} has no copy of the events.`;
   if (!shown.length) return html`<div class="empty">${of.data ? none : html`<${Failure} of=${of} />`}</div>`;
-  return html`<ul class="events ${kind}">${shown.map((e) => html`<li key=${e.id} class="event ${LEVELS[e.level] ?? ''}">
+  return html`<ul class="events ${kind}">${shown.map((e) => html`<li key=${e.id} class="event ${SEVERITIES[e.severity] ?? ''}">
     <time class="muted" datetime=${e.time}>${when(Date.parse(e.time), Date.parse(status.time))}</time><span class="kind state">${e.kind}</span>
     <span class="subject"><${Subject} e=${e} /></span>
     <span class="what"><${Prose} text=${sentence(e.text)} />

@@ -44,14 +44,14 @@ function keyLink(k) {
   return key && html`<a href=${linkTo({ prefix: folderOf(key), key })} title=${label(key)}><code>${label(key)}</code></a>`;
 }
 
-// Summary names the first key. Whether that is a fault, and what to do then, is the server's word.
+// Summary names the first key. Whether that is a finding, and what to do then, is the server's word.
 function Summary({ status, hot, first, by }) {
   if (!hot.data) return html`<h1>Hot keys</h1><div class="lead"><${Failure} of=${hot} /></div>`;
   if (!first) return html`<h1>No key is hot</h1><p class="lead">${hot.data.requests ? 'No key stands out of the samples.' : 'There are no requests.'}</p>`;
-  const fault = status.faults.find((f) => f.code === 'hot-key');
+  const finding = status.findings.find((f) => f.code === 'hot-key');
   const share = Math.min(1, first[by] / hot.data[by]);
   return html`<h1>The busiest key gets ${share < 0.01 ? 'less than 1 %' : percent(share)} of all ${by === 'requests' ? by : 'bytes'}</h1>
     <p class="lead">${keyLink(first) ?? 'It'} is in ${partitionLink(first.partition)}.
       ${` It gets ${rate(first.requests)} requests and ${bytes(first.traffic)} per second; ${percent(first.read_share)} are reads.`}
-      ${fault && html` <b><${Prose} text=${fault.title} /></b> <${Prose} text=${fault.todo} />`}</p>`;
+      ${finding && html` <b><${Prose} text=${finding.title} /></b> <${Prose} text=${finding.todo} />`}</p>`;
 }

@@ -1,6 +1,6 @@
-// Nodes and moves: the nodes' figures, and what an operator does with them.
+// Nodes and moves: the nodes' stats, and what an operator does with them.
 import { useEvents, useLoad } from '../api.js';
-import { Bar, Facts, Find, LEVELS, Prose, Table, bytes, count, hasKeys, html, isLive, known, link } from '../ui.js';
+import { Bar, Facts, Find, SEVERITIES, Prose, Table, bytes, count, hasKeys, html, isLive, known, link } from '../ui.js';
 import { partitionLink, perSecond, plural, seconds, useState } from '../ui.js';
 import { cancelCommand, nodeCommands, rebalanceCommands, useCommands } from './commands.js';
 import { EventList, concerns, fold } from './events.js';
@@ -11,10 +11,10 @@ export const MANY_NODES = 12;
 const { compare } = new Intl.Collator('en', { numeric: true });
 export const sorted = (nodes) => nodes.toSorted((a, b) => compare(a.id, b.id));
 
-const faultsOf = (status, n) => status.faults.filter((f) => f.nodes?.includes(n.id));
+const findingsOf = (status, n) => status.findings.filter((f) => f.nodes?.includes(n.id));
 
-// levelOf returns the class of the worst fault that names a node.
-export const levelOf = (status, n) => LEVELS[faultsOf(status, n)[0]?.level] ?? (isLive(n) ? '' : 'warn');
+// severityOf returns the class of the worst finding that names a node.
+export const severityOf = (status, n) => SEVERITIES[findingsOf(status, n)[0]?.severity] ?? (isLive(n) ? '' : 'warn');
 
 // stateOf returns a node's state in a word or two.
 export function stateOf(n) {
@@ -23,7 +23,7 @@ export function stateOf(n) {
   if (n.reported_slow_by?.length) return 'slow';
   if (n.unreachable_from?.length) return 'cut off';
   if (n.membership !== 'active') return n.membership;
-  return n.figures?.refused_connections ? 'refused clients' : 'live';
+  return n.stats?.rejected_connections ? 'rejected clients' : 'live';
 }
 
 const since = (status, time) => seconds(Date.parse(status.time) - Date.parse(time));
@@ -32,8 +32,8 @@ export function Nodes({ status, caller, params }) {
   const [button, dialog] = useCommands(caller);
   const [filter, setFilter] = useState('');
   const many = status.nodes.length > MANY_NODES;
-  const all = sorted(status.nodes), worstFirst = all.toSorted((a, b) => !levelOf(status, a) - !levelOf(status, b));
-  // The first choice stays, so that a fault cannot put another node's buttons under the pointer.
+  const all = sorted(status.nodes), worstFirst = all.toSorted((a, b) => !severityOf(status, a) - !severityOf(status, b));
+  // The first choice stays, so that a finding cannot put another node's buttons under the pointer.
   const [first] = useState(worstFirst[0]?.id);
   const id = params.node ?? first ?? all[0]?.id, selected = all.find((n) => n.id === id);
   const rows = many ? worstFirst.filter((n) => `${n.id} ${n.zone} ${stateOf(n)}`.includes(filter.trim())) : all;
@@ -52,10 +52,10 @@ export function Nodes({ status, caller, params }) {
 
 function NodeTable({ status, rows, selected, zones }) {
   const gauge = (used, total) => (used ? html`<${Bar} part=${used / total} />${bytes(used)}` : '–');
-  const figures = [
-    ['Disk', (n) => gauge(n.figures?.disk_used, n.figures?.disk_total), 'wide gauge'],
-    ['Memory', (n) => gauge(n.figures?.memory_used, n.figures?.memory_limit), 'wide gauge'],
-    ['Requests', (n) => known(n.figures?.requests, perSecond), 'number steady'],
+  const stats = [
+    ['Disk', (n) => gauge(n.stats?.disk_used, n.stats?.disk_total), 'wide gauge'],
+    ['Memory', (n) => gauge(n.stats?.memory_used, n.stats?.memory_limit), 'wide gauge'],
+    ['Requests', (n) => known(n.stats?.requests, perSecond), 'number steady'],
   ];
   const columns = [
     ['Node', (n) => html`<a href=${link('nodes', { node: n.id })} aria-current=${n === selected ? 'true' : null}><b>${n.id}</b></a>`],
@@ -65,25 +65,25 @@ function NodeTable({ status, rows, selected, zones }) {
     ['Weight', (n) => n.weight, 'number wide'],
     ['Primaries', (n) => count(n.primaries), 'number'],
     ['Replicas', (n) => count(n.replicas), 'number'],
-    ...(hasKeys(status) ? figures : []),
+    ...(hasKeys(status) ? stats : []),
   ];
-  const mark = (n) => `${levelOf(status, n)} ${n === selected ? 'selected' : ''}`;
+  const mark = (n) => `${severityOf(status, n)} ${n === selected ? 'selected' : ''}`;
   return html`<${Table} kind="node-table" columns=${columns} rows=${rows} id=${(n) => n.id} mark=${mark} />`;
 }
 
 function Coordinators({ cluster }) {
-  const level = (c) => (['leader', 'follower'].includes(c.state) ? '' : 'warn');
+  const severity = (c) => (['leader', 'follower'].includes(c.state) ? '' : 'warn');
   return html`<p class="legend muted">Coordinators${cluster.coordinators.map((c) => html`
-    <span key=${c.id} title=${c.http_addr}><b>${c.id}</b> <span class="state ${level(c)}">${c.state}</span></span>`)}</p>`;
+    <span key=${c.id} title=${c.http_addr}><b>${c.id}</b> <span class="state ${severity(c)}">${c.state}</span></span>`)}</p>`;
 }
 
 function Details({ status, n, button }) {
   const events = useEvents(status), load = useLoad(hasKeys(status)).data;
   const own = fold((events.data ?? []).filter((e) => concerns(e, n.id, [n])));
-  const f = n.figures;
+  const f = n.stats;
   const part = (used, total, format) => `${known(used, format)}${total ? ` of ${format(total)}` : ''}`;
   const day = (time) => new Date(time).toLocaleDateString('en-GB', { dateStyle: 'medium' });
-  return html`<h2>${n.id} <span class="state ${levelOf(status, n)}">${stateOf(n)}</span></h2>
+  return html`<h2>${n.id} <span class="state ${severityOf(status, n)}">${stateOf(n)}</span></h2>
     <${Facts} of=${[
       ['Address', n.http_addr || n.peer_addr],
       ['Replicas', `${count(n.replicas)} in sync${n.learners ? `, ${count(n.learners)} not` : ''}`],
@@ -94,12 +94,12 @@ function Details({ status, n, button }) {
         ['Connections', part(f?.connections, f?.max_connections, count)],
         Boolean(n.services?.['redis-cluster']) && ['Redis cluster port', n.services['redis-cluster']],
       ] : Object.entries(n.services ?? {})),
-      status.cluster.security === 'tls' && hasKeys(status) && ['Certificate', known(f?.certificate_expires, (t) => `ends ${day(t)}`)],
+      status.cluster.security === 'tls' && hasKeys(status) && ['Certificate', known(f?.certificate_expires, (t) => `expires ${day(t)}`)],
     ]} />
     <h3>Commands</h3>
     <ul class="commands">${nodeCommands(status, n, load).map((c, i) => html`<li key=${i}><span>${c.short}</span>${button(c)}</li>`)}</ul>
-    ${faultsOf(status, n).map((fault) => html`<p class="fault ${LEVELS[fault.level] ?? ''}">
-      <b><${Prose} text=${fault.title} /></b> <${Prose} text=${fault.todo ?? ''} /></p>`)}
+    ${findingsOf(status, n).map((finding) => html`<p class="finding ${SEVERITIES[finding.severity] ?? ''}">
+      <b><${Prose} text=${finding.title} /></b> <${Prose} text=${finding.todo ?? ''} /></p>`)}
     <h3><a href=${link('events', { about: n.id })}>Events</a></h3>
     <${EventList} status=${status} of=${events} shown=${own.slice(0, 4)} kind="narrow" />`;
 }
@@ -117,7 +117,7 @@ function copiedOf({ step, progress: p }) {
   return p.committed_sequence ? Math.min(0.99, p.durable_sequence / p.committed_sequence) : 0;
 }
 
-const Progress = ({ m }) => html`<span class="progress"><${Bar} part=${copiedOf(m)} level=${m.stuck_reason ? 'warn' : 'on'} />
+const Progress = ({ m }) => html`<span class="progress"><${Bar} part=${copiedOf(m)} severity=${m.stuck_reason ? 'warn' : 'on'} />
   <span>${Math.floor(100 * copiedOf(m))} %</span></span>`;
 
 function TimeLeft({ m }) {
@@ -133,7 +133,7 @@ export function MovesHeading({ status: { moves, planned_moves: planned, rebalanc
 
 // MoveTable shows moves. With button, it also has their reasons, rates and commands.
 export function MoveTable({ moves, button }) {
-  if (!moves.length) return html`<p class="empty">Replicas move when a node joins, is drained or stays away.</p>`;
+  if (!moves.length) return html`<p class="empty">Replicas move when a node joins, is drained or stays down.</p>`;
   const reason = (m) => html`${m.reason}${(m.stuck_reason || m.progress.wait_reason)
     && html`<br /><span class="state ${m.stuck_reason ? 'warn' : ''}">${m.stuck_reason || m.progress.wait_reason}</span>`}`;
   return html`<${Table} kind=${button && 'move-table'} rows=${moves} id=${(m) => m.partition} columns=${[

@@ -1,8 +1,8 @@
 // Overview: whether the cluster is well, and if not, what to do. The sentences are the server's.
 import { useEvents } from '../api.js';
-import { Bar, Facts, LEVELS, Prose, count, hasKeys, html, isLive, known, link, perSecond, percent, sentence } from '../ui.js';
+import { Bar, Facts, SEVERITIES, Prose, count, hasKeys, html, isLive, known, link, perSecond, percent, sentence } from '../ui.js';
 import { EventList, fold } from './events.js';
-import { MANY_NODES, MoveTable, MovesHeading, levelOf, sorted, stateOf } from './nodes.js';
+import { MANY_NODES, MoveTable, MovesHeading, severityOf, sorted, stateOf } from './nodes.js';
 import { Traffic } from './traffic.js';
 
 const ROWS = 6; // of events, and of moves
@@ -29,8 +29,8 @@ const RUNBOOKS = 'https://github.com/holdfast-io/holdfast/blob/main/docs/operate
 const runbookLink = (title) => html`<a class="runbook" target="_blank" rel="noreferrer"
   href="${RUNBOOKS}#${title.toLowerCase().replace(/[^\w -]/g, '').replaceAll(' ', '-')}">${title}</a>`;
 
-// Advice has the labelled lines of a fault. The details come last: their length changes, and must not move the rest.
-function Advice({ fault: { todo, wait, risk, detail, runbook } }) {
+// Advice has the labelled lines of a finding. The details come last: their length changes, and must not move the rest.
+function Advice({ finding: { todo, wait, risk, detail, runbook } }) {
   const prose = (text) => html`<${Prose} text=${text ?? ''} />`;
   const [, first, rest] = /^((?:[^`]|`[^`]*`)*?\.(?= |$))?(.*)$/s.exec(todo);
   return html`<${Facts} kind="facts advice" of=${[
@@ -43,26 +43,26 @@ function Advice({ fault: { todo, wait, risk, detail, runbook } }) {
 
 // Verdict is the first thing to read: what is wrong, what to do, and what still works.
 function Verdict({ status }) {
-  const worst = status.faults.find((f) => LEVELS[f.level]);
-  const others = status.faults.filter((f) => f !== worst);
+  const worst = status.findings.find((f) => SEVERITIES[f.severity]);
+  const others = status.findings.filter((f) => f !== worst);
   const [, title, detail] = /^([^:.]*)[:.]?\s*(.*)$/s.exec(status.summary ?? '');
-  return html`<section class="verdict ${LEVELS[worst?.level] ?? ''}">
+  return html`<section class="verdict ${SEVERITIES[worst?.severity] ?? ''}">
       <div><h1 aria-live="polite"><${Prose} text=${worst?.title ?? title} /></h1>
-        ${worst ? html`<${Advice} fault=${worst} />` : html`<p>${detail && sentence(detail)}</p><${Identity} status=${status} />`}</div>
+        ${worst ? html`<${Advice} finding=${worst} />` : html`<p>${detail && sentence(detail)}</p><${Identity} status=${status} />`}</div>
       <${Served} status=${status} />
     </section>
-    ${others.length > 0 && html`<ul class="faults">${others.map((f) => html`<li key=${f.code + f.nodes} class=${LEVELS[f.level]}>
-      <details><summary><span class="state">${LEVELS[f.level] ? 'Also' : 'Note'}</span>
+    ${others.length > 0 && html`<ul class="findings">${others.map((f) => html`<li key=${f.code + f.nodes} class=${SEVERITIES[f.severity]}>
+      <details><summary><span class="state">${SEVERITIES[f.severity] ? 'Also' : 'Note'}</span>
           <span><b><${Prose} text=${f.title} /></b> <span class="muted">To do:</span> <${Prose} text=${f.todo} /></span></summary>
-        <${Advice} fault=${{ ...f, todo: '' }} /></details></li>`)}
+        <${Advice} finding=${{ ...f, todo: '' }} /></details></li>`)}
     </ul>`}`;
 }
 
 const SECURITY = { tls: 'TLS', loopback: 'no TLS; only this machine can connect', insecure: 'no TLS, no access control' };
 
-// Identity stands where the advice stands during a fault, so that the page below keeps its place.
+// Identity stands where the advice stands if there is a finding, so that the page below keeps its place.
 function Identity({ status: { cluster, nodes } }) {
-  const versions = [...new Set(nodes.map((n) => n.figures?.version).filter(Boolean))];
+  const versions = [...new Set(nodes.map((n) => n.stats?.version).filter(Boolean))];
   return html`<${Facts} kind="facts identity muted wide" of=${[
     ['Cluster', html`<code>${cluster.id}</code>`],
     versions.length ? ['Version', versions.join(', ')] : ['Application', cluster.application],
@@ -73,8 +73,8 @@ function Identity({ status: { cluster, nodes } }) {
 // Served counts what works, in every state of the cluster. What is missing has a colour, and a link that lists it.
 function Served({ status: { served, nodes, cluster } }) {
   const coordinators = cluster.coordinators.filter((c) => c.state !== 'joining');
-  const row = (name, n, of, unit, to, level = 'warn') => [
-    name, html`<a href=${to}><b>${count(n)}</b> of ${count(of)} ${unit}</a>`, n < of ? level : '',
+  const row = (name, n, of, unit, to, severity = 'warn') => [
+    name, html`<a href=${to}><b>${count(n)}</b> of ${count(of)} ${unit}</a>`, n < of ? severity : '',
   ];
   return html`<${Facts} kind="facts works muted" of=${[
     row('Reads', served.readable, served.partitions, 'partitions', link('partitions', { show: served.readable < served.partitions ? 'none' : '' }), 'bad'),
@@ -87,11 +87,11 @@ function Served({ status: { served, nodes, cluster } }) {
 }
 
 function NodeCard({ status, n }) {
-  const f = n.figures ?? {};
-  const gauge = (name, used, total, level) => [name,
-    html`${used && total ? percent(used / total) : '–'}<${Bar} part=${used / total} level=${level} />`];
+  const f = n.stats ?? {};
+  const gauge = (name, used, total, severity) => [name,
+    html`${used && total ? percent(used / total) : '–'}<${Bar} part=${used / total} severity=${severity} />`];
   const keys = hasKeys(status);
-  return html`<li class="card ${levelOf(status, n)}">
+  return html`<li class="card ${severityOf(status, n)}">
     <h3><a href=${link('nodes', { node: n.id })}>${n.id}</a><span class="muted">${n.zone && `zone ${n.zone}`}</span>
       <span class="state">${stateOf(n)}</span></h3>
     <${Facts} of=${[
@@ -105,7 +105,7 @@ function NodeCard({ status, n }) {
 
 // NodeTile is the card of a node in a large cluster.
 function NodeTile({ status, n }) {
-  const plain = stateOf(n) === 'live' && n.figures;
-  return html`<li class=${levelOf(status, n)}><a href=${link('nodes', { node: n.id })}>
-    <b>${n.id}</b> <span class="state">${plain ? perSecond(n.figures.requests) : stateOf(n)}</span></a></li>`;
+  const plain = stateOf(n) === 'live' && n.stats;
+  return html`<li class=${severityOf(status, n)}><a href=${link('nodes', { node: n.id })}>
+    <b>${n.id}</b> <span class="state">${plain ? perSecond(n.stats.requests) : stateOf(n)}</span></a></li>`;
 }

@@ -103,7 +103,7 @@ const secondariesOf = (p) => p.inSync.filter((id) => id !== p.primary);
 const laggardsOf = (p) => [...p.replicas.filter((id) => id !== p.primary && !p.inSync.includes(id)), ...p.learners];
 const nodeLinks = (ids) => (ids.length ? ids.map((id, i) => html`${i ? ', ' : ''}${nodeLink(id)}`) : '–');
 
-// columnsOf returns what both the list and the panel tell of a partition.
+// columnsOf returns what both the list and the panel show about a partition.
 const columnsOf = (status) => [
   ['Primary', (p) => (p.primary ? html`${nodeLink(p.primary)}${p.state === 'none' && html` <span class="muted">down</span>`}` : '–')],
   ['Secondaries', (p) => nodeLinks(secondariesOf(p)), 'wide'],
@@ -125,17 +125,17 @@ function List({ status, rows, params, selected }) {
 
 function Details({ status, p, live, located, name }) {
   const { partitions, replication_factor: wanted } = status.cluster.settings, slots = SLOTS / partitions;
-  const [level, text] = {
+  const [severity, text] = {
     none: ['bad', 'No live primary. Reads and writes fail.'],
     blocked: ['bad', `${p.inSync.length} of ${wanted} replicas in sync. Writes fail.`],
     few: ['warn', `${p.inSync.length} of ${wanted} replicas in sync.`],
     moving: ['', `In sync. Moving: ${p.move && routeOf(p.move)}.`],
     sync: ['', 'All replicas are in sync.'],
   }[p.state];
-  const reader = secondariesOf(p).includes(status.via) ? `${status.via} answers a read itself, while it has a grant from ${p.primary}.`
-    : `${p.primary} answers a read.`;
+  const reader = secondariesOf(p).includes(status.via) ? `${status.via} serves a read itself, while it has a grant from ${p.primary}.`
+    : `${p.primary} serves a read.`;
   return html`<h2>partition-${p.id}</h2>
-    <p class="state ${level}">${text}</p>
+    <p class="state ${severity}">${text}</p>
     <${Facts} of=${[
       ...columnsOf(status).map(([heading, cell]) => [heading, cell(p)]),
       ['Hash slots', slots > 1 ? `${count(p.id * slots)} to ${count((p.id + 1) * slots - 1)}` : count(p.id)],

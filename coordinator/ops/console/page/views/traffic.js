@@ -6,7 +6,7 @@ import { useEffect, useLayoutEffect, useMemo, useRef, useState } from '../ui.js'
 const STEP = 10; // seconds between two values
 const FAILURES = [
   ['overloaded', '429', 'warn-fill'], ['unavailable', '503', 'bad'], ['unknown', '504', 'text'], ['disk_full', '507', 'muted'],
-  ['refused_connections', 'connections', 'warn'],
+  ['rejected_connections', 'connections', 'warn'],
 ];
 const LATENCIES = ['read_p50', 'read_p99', 'write_p50', 'write_p99'];
 

@@ -8,7 +8,7 @@ import (
 
 const spaces = " \t\r\n\v\f"
 
-// inline parses a command in the form that people type: words on one line, with quotes around spaces.
+// inline parses a command in the format that people type: words on one line, with quotes around spaces.
 func (r *Reader) inline(line []byte, l Limits) (args [][]byte, err error) {
 	total := 0
 	for line = bytes.TrimLeft(line, spaces); len(line) > 0; line = bytes.TrimLeft(line, spaces) {

@@ -33,7 +33,7 @@ var (
 	ErrNoMemory = errors.New("no memory for the command")
 )
 
-// ProtocolError means that the input is no command. The Reader cannot go on.
+// ProtocolError means that the input is no command. The Reader cannot continue.
 type ProtocolError string
 
 // Error implements error, with the words of Redis.
@@ -85,7 +85,7 @@ func (r *Reader) Read(l Limits) (args [][]byte, err error) {
 	return args, err
 }
 
-// array reads a command in the form that client libraries send.
+// array reads a command in the format that client libraries send.
 func (r *Reader) array(length []byte, l Limits) ([][]byte, error) {
 	count, ok := ParseInt(length)
 	switch {
@@ -154,7 +154,7 @@ func (r *Reader) argumentSize(l Limits) (int, error) {
 	}
 }
 
-// argument reads an argument of a command that holds some bytes already. If memory is refused, argument returns the
+// argument reads an argument of a command that holds some bytes already. If no memory is available, argument returns the
 // part that it has read, or nil.
 func (r *Reader) argument(size, held int) (arg []byte, err error) {
 	for arg == nil || len(arg) < size {

@@ -65,8 +65,8 @@ func MarkTransient(err error) error {
 // IsCorrupt reports whether an error wraps ErrCorrupt.
 func IsCorrupt(err error) bool { return errors.Is(err, ErrCorrupt) }
 
-// The log's records and the partitions' files have these encodings. Fixed-size integers
-// are little-endian. "uvarint" is a varint of 1 to 10 bytes in its shortest form.
+// The WAL's records and the partitions' files have these encodings. Fixed-size integers
+// are little-endian. "uvarint" is a varint of 1 to 10 bytes in its shortest encoding.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 

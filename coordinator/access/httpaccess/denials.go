@@ -1,0 +1,191 @@
+package httpaccess
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/wait"
+)
+
+const (
+	// denialWindow is the time over which the denied requests of an address are counted.
+	denialWindow = time.Minute
+	// freeFailures is how many wrong tokens in a window an address may send without a delay.
+	freeFailures = 10
+	// failureDelay is the delay of each response after that. Requests with a valid token never wait.
+	failureDelay = time.Second
+	// auditedDenials is how many denied requests of an address the audit log lists in a window. The log
+	// only counts the others.
+	auditedDenials = 100
+	// loggedCertificates is how many rejected certificates of an address the server's log lists in a window.
+	loggedCertificates = 10
+	// maxAddresses limits the addresses that are counted separately.
+	maxAddresses = 10_000
+)
+
+// denials counts denied requests and rejected certificates by address, and summarizes them.
+type denials struct {
+	log, audit *slog.Logger
+	auditFile  *auditFile // the protocol's name in the audit log, such as "redis"
+
+	mu     sync.Mutex
+	closed bool
+	from   map[string]*window
+
+	callers      map[string]bool // see isDuplicate
+	callersSince time.Time
+}
+
+// window has the denials of one address.
+type window struct {
+	denied int // denied counts requests and certificates
+	failed int // failed counts requests with a wrong token or certificate
+	certs  int // certs counts certificates that were rejected in the TLS handshake
+	end    *time.Timer
+}
+
+func (f *denials) close() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.closed = true
+	for address, w := range f.from {
+		w.end.Stop()
+		f.summarize(address, w)
+	}
+	if f.auditFile != nil {
+		_ = f.auditFile.Close() // each line was written at once
+	}
+}
+
+// note counts a denied request. The first ones are written at once, and the rest is summarized at the
+// end of the window. isFailure is set if the caller has sent a wrong token or certificate. attributes
+// describes the request for the audit log.
+func (f *denials) note(address string, isFailure bool, err error, attributes func(more ...any) []any) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	address, w := f.window(address)
+	if w == nil {
+		return
+	}
+	if isFailure {
+		w.failed++
+		if w.failed == 1 {
+			f.log.Warn("client with a wrong credential denied; more from this address are counted for a minute", slog.String("addr", address), slog.Any("err", err))
+		}
+	}
+	w.denied++
+	if w.denied <= auditedDenials {
+		f.audit.Warn("denied", attributes(slog.Any("err", err))...)
+	}
+}
+
+// isDuplicate reports whether it was called for the same caller in the present window.
+func (f *denials) isDuplicate(caller string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if time.Since(f.callersSince) >= denialWindow {
+		f.callers = map[string]bool{}
+		f.callersSince = time.Now()
+	}
+	isKnown := f.callers[caller]
+	f.callers[caller] = true
+	return isKnown
+}
+
+// noteCertificate counts a rejected certificate, and reports whether the server's log may have a line for the certificate.
+func (f *denials) noteCertificate(r *certs.Rejection) (mayLog bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	_, w := f.window(transport.SourceNetwork(r.Addr))
+	if w == nil {
+		return true
+	}
+	w.denied++
+	if w.denied <= auditedDenials {
+		f.audit.Warn("certificate rejected", slog.String("claims", r.Identity), slog.String("serial", r.Serial), slog.String("addr", r.Addr), slog.Any("err", r.Err))
+	}
+	w.certs++
+	return w.certs <= loggedCertificates
+}
+
+// window returns the window of an address. All new addresses above the limit share one. The result is nil
+// after close. The caller holds mu.
+func (f *denials) window(address string) (string, *window) {
+	if f.from[address] == nil && len(f.from) >= maxAddresses {
+		address = "others"
+	}
+	w := f.from[address]
+	if w == nil && !f.closed {
+		w = &window{}
+		w.end = time.AfterFunc(denialWindow, func() {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			if f.from[address] == w {
+				f.summarize(address, w)
+			}
+		})
+		f.from[address] = w
+	}
+	return address, w
+}
+
+// summarize ends a window. The caller holds mu.
+func (f *denials) summarize(address string, w *window) {
+	delete(f.from, address)
+	if w.failed > 1 {
+		f.log.Warn("requests with wrong credentials denied within a minute", slog.String("addr", address), slog.Int("requests", w.failed))
+	}
+	if w.certs > loggedCertificates {
+		f.log.Warn("TLS handshakes rejected within a minute because of the other side's certificate", slog.String("addr", address), slog.Int("handshakes", w.certs))
+	}
+	if w.denied > auditedDenials {
+		f.audit.Warn("denied, and not listed", slog.String("addr", address), slog.Int("requests", w.denied-auditedDenials))
+	}
+}
+
+// delay waits if the address has sent many wrong tokens.
+func (f *denials) delay(ctx context.Context, address string) {
+	f.mu.Lock()
+	_, w := f.window(address)
+	waits := w != nil && w.failed > freeFailures
+	f.mu.Unlock()
+	if !waits {
+		return
+	}
+	wait.Sleep(ctx, failureDelay)
+}
+
+// callerAddr returns the address of the client, HOST:PORT. A trusted proxy adds that address to X-Forwarded-For. What
+// stands before the added address comes from the client, and is ignored.
+func (a *Authorizer) callerAddr(r *http.Request) string {
+	if address, ok := relayedFor(r); ok {
+		return address
+	}
+	address := r.RemoteAddr
+	forwarded := strings.Split(strings.Join(r.Header["X-Forwarded-For"], ","), ",")
+	for i := len(forwarded) - 1; i >= 0 && a.isTrustedProxy(address); i-- {
+		next := strings.TrimSpace(forwarded[i])
+		if _, err := netip.ParseAddr(next); err != nil {
+			break
+		}
+		address = net.JoinHostPort(next, "0")
+	}
+	return address
+}
+
+func (a *Authorizer) isTrustedProxy(address string) bool {
+	if len(a.settings.TrustedProxies) == 0 {
+		return false
+	}
+	peer, err := netip.ParseAddrPort(address)
+	return err == nil && slices.ContainsFunc(a.settings.TrustedProxies, func(p netip.Prefix) bool { return p.Contains(peer.Addr().Unmap().WithZone("")) })
+}

@@ -1,0 +1,299 @@
+package access
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+	"strings"
+	"time"
+)
+
+// Limits of a policy.
+const (
+	// maxVersion leaves room for the jumps of a recovery.
+	maxVersion = 1 << 62
+	// MaxNameSize is the length of the longest name of a user or role, in bytes.
+	MaxNameSize = 255
+	// MaxPrefixSize is the length of the longest prefix of a grant, in bytes. No key is longer.
+	MaxPrefixSize = 1024
+	// MaxPolicySize limits the memory of a policy, in bytes. It suffices for about 8,000 tokens.
+	MaxPolicySize = 1 << 20
+	// entrySize is what each element of a policy takes besides its names, in bytes.
+	entrySize = 96
+)
+
+// The errors of policies and changes wrap one of these.
+var (
+	ErrInvalid     = errors.New("invalid RBAC policy or change")
+	ErrUnknownRole = errors.New("there is no such role")
+	ErrNotFound    = errors.New("not found")
+	ErrRoleInUse   = errors.New("users or tokens have the role")
+
+	errPrefixMissing = fmt.Errorf(`%w: a grant needs "prefix" or "prefix_base64"; an empty prefix means all keys`, ErrInvalid)
+)
+
+// Policy is the cluster's RBAC policy: its users, tokens, roles and revoked certificates. Its lists are sorted by name.
+type Policy struct {
+	Version     uint64       `json:"version"` // Version rises with each change
+	Users       []User       `json:"users,omitempty"`
+	Tokens      []Token      `json:"tokens,omitempty"`
+	Roles       []Role       `json:"roles,omitempty"` // the list lacks the built-in roles
+	Revocations []Revocation `json:"revocations,omitempty"`
+	Signature   Hash         `json:"signature,omitzero"` // Signed sets the signature
+}
+
+// User gives a role to a client that has a certificate.
+type User struct {
+	Name string `json:"name"` // the client's certificate has this name
+	Role string `json:"role"`
+}
+
+// Token is a bearer token without its secret.
+type Token struct {
+	ID        string `json:"id"`
+	Role      string `json:"role"`
+	Secret    Hash   `json:"secret_sha256"` // Secret is the SHA-256 of the secret's text
+	CreatedAt Time   `json:"created_at,omitzero"`
+	ExpiresAt Time   `json:"expires_at,omitzero"` // the token expires at this time, or Never
+}
+
+// Revocation invalidates certificates before their time.
+type Revocation struct {
+	// Subject is an identity such as "client/ci", or a certificate's serial number in lower-case
+	// hexadecimal.
+	Subject   string `json:"subject"`
+	RevokedAt Time   `json:"revoked_at,omitzero"`
+}
+
+// Time is a wall-clock time in milliseconds since 1970. 0 means none.
+type Time int64
+
+// Never is the expiry of a token or a certificate that does not expire.
+const Never Time = 0
+
+// TimeOf returns t as a Time.
+func TimeOf(t time.Time) Time { return Time(t.UnixMilli()) }
+
+// maxTime is the last moment of the year 9999. RFC 3339 has no later times.
+const maxTime = 253402300799999
+
+func (t Time) isValid() bool { return t >= 0 && t <= maxTime }
+
+// MarshalText implements encoding.TextMarshaler, as RFC 3339 does.
+func (t Time) MarshalText() ([]byte, error) { return time.UnixMilli(int64(t)).UTC().MarshalText() }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (t *Time) UnmarshalText(text []byte) error {
+	var at time.Time
+	if err := at.UnmarshalText(text); err != nil {
+		return err
+	}
+	*t = TimeOf(at)
+	return nil
+}
+
+// Hash is a SHA-256 hash. Its text is hexadecimal.
+type Hash [32]byte
+
+// MarshalText implements encoding.TextMarshaler.
+func (h Hash) MarshalText() ([]byte, error) { return hex.AppendEncode(nil, h[:]), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (h *Hash) UnmarshalText(text []byte) error {
+	if n, err := hex.Decode(h[:], text[:min(len(text), 2*len(h))]); err != nil || n != len(h) || len(text) != 2*len(h) {
+		return fmt.Errorf("%w: hash %.80q: want 64 hexadecimal digits", ErrInvalid, text)
+	}
+	return nil
+}
+
+// Role returns a role of the policy, or a built-in one.
+func (p *Policy) Role(name string) (*Role, bool) {
+	if i, found := find(builtInRoles, name, roleName); found {
+		return &builtInRoles[i], true
+	}
+	if i, found := find(p.Roles, name, roleName); found {
+		return &p.Roles[i], true
+	}
+	return nil, false
+}
+
+// KeepsPermissions reports whether no caller has lost a permission since an earlier policy. It is false also if one might
+// have: when an entry has changed, or an expired token was deleted.
+func (p *Policy) KeepsPermissions(earlier *Policy) bool {
+	isSameRole := func(a, b *Role) bool { return a.Capability == b.Capability && slices.Equal(a.Grants, b.Grants) }
+	return hasAll(p.Users, earlier.Users, userName, isSame) && hasAll(p.Tokens, earlier.Tokens, tokenID, isSame) &&
+		hasAll(p.Roles, earlier.Roles, roleName, isSameRole) && hasAll(earlier.Revocations, p.Revocations, revokedSubject, isSame)
+}
+
+// hasAll reports whether a sorted list has all entries of another one, unchanged.
+func hasAll[E any](list, wanted []E, nameOf func(*E) string, isSame func(a, b *E) bool) bool {
+	for i := range wanted {
+		if at, found := find(list, nameOf(&wanted[i]), nameOf); !found || !isSame(&list[at], &wanted[i]) {
+			return false
+		}
+	}
+	return true
+}
+
+func isSame[E comparable](a, b *E) bool { return *a == *b }
+
+func userName(u *User) string             { return u.Name }
+func tokenID(t *Token) string             { return t.ID }
+func roleName(r *Role) string             { return r.Name }
+func revokedSubject(r *Revocation) string { return r.Subject }
+
+// find returns the index of a name in a sorted list, or where the name would be.
+func find[E any](list []E, name string, nameOf func(*E) string) (int, bool) {
+	return sort.Find(len(list), func(i int) int { return cmp.Compare(name, nameOf(&list[i])) })
+}
+
+// IsValidName reports whether a user or role may have the name: letters, digits, '.', '_' and '-'.
+func IsValidName(name string) bool {
+	return name != "" && len(name) <= MaxNameSize && !strings.ContainsFunc(name, func(r rune) bool {
+		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '.' && r != '_' && r != '-'
+	})
+}
+
+// Validate returns everything that is wrong with the policy.
+func (p *Policy) Validate() error {
+	var errs []error
+	check := func(ok bool, format string, args ...any) {
+		if !ok {
+			errs = append(errs, fmt.Errorf("%w: "+format, append([]any{ErrInvalid}, args...)...))
+		}
+	}
+	check(isSorted(p.Users, userName) && isSorted(p.Tokens, tokenID) && isSorted(p.Roles, roleName) && isSorted(p.Revocations, revokedSubject),
+		"a list is not sorted, or has a name twice")
+	check(p.Version < maxVersion, "version %d: want less than %d", p.Version, uint64(maxVersion))
+	for i := range p.Roles {
+		errs = append(errs, p.Roles[i].validate())
+	}
+	for _, u := range p.Users {
+		_, known := p.Role(u.Role)
+		check(IsValidName(u.Name) && u.Name != adminUser, "user %.80q: want letters, digits, '.', '_' and '-', and not admin", u.Name)
+		check(known, "user %s has the unknown role %.80q", u.Name, u.Role)
+	}
+	for _, k := range p.Tokens {
+		_, known := p.Role(k.Role)
+		check(isValidTokenID(k.ID), "token %.80q: want an ID of 1 to %d lower-case letters and digits", k.ID, maxTokenID)
+		check(known, "token %s has the unknown role %.80q", k.ID, k.Role)
+		check(k.CreatedAt.isValid() && k.ExpiresAt.isValid(), "token %s begins at %d and expires at %d: want milliseconds up to the year 9999", k.ID, k.CreatedAt, k.ExpiresAt)
+	}
+	for _, r := range p.Revocations {
+		check(isValidSubject(r.Subject), "certificate %.80q: want an identity such as client/ci, or a serial number in hexadecimal", r.Subject)
+		check(r.RevokedAt.isValid(), "certificate %s was revoked at %d: want milliseconds up to the year 9999", r.Subject, r.RevokedAt)
+	}
+	check(p.size() <= MaxPolicySize, "%d bytes of users, tokens and roles, want at most %d: delete some", p.size(), MaxPolicySize)
+	return errors.Join(errs...)
+}
+
+func isSorted[E any](list []E, nameOf func(*E) string) bool {
+	for i := 1; i < len(list); i++ {
+		if nameOf(&list[i-1]) >= nameOf(&list[i]) {
+			return false
+		}
+	}
+	return true
+}
+
+func (r *Role) validate() error {
+	if _, builtIn := find(builtInRoles, r.Name, roleName); builtIn {
+		return fmt.Errorf("%w: role %s is built in, and cannot be changed", ErrInvalid, r.Name)
+	}
+	if !IsValidName(r.Name) {
+		return fmt.Errorf("%w: role %.80q: want letters, digits, '.', '_' and '-'", ErrInvalid, r.Name)
+	}
+	if r.Capability > Admin {
+		return fmt.Errorf("%w: role %s has the unknown %v", ErrInvalid, r.Name, r.Capability)
+	}
+	for _, g := range r.Grants {
+		if g.Verbs == 0 || g.Verbs&^AllVerbs != 0 || len(g.Prefix) > MaxPrefixSize {
+			return fmt.Errorf("%w: role %s: want a prefix of at most %d bytes, and one or more verbs, for each grant", ErrInvalid, r.Name, MaxPrefixSize)
+		}
+	}
+	return nil
+}
+
+// size returns roughly how much memory the policy takes, in bytes.
+func (p *Policy) size() int {
+	size := entrySize * (len(p.Users) + len(p.Tokens) + len(p.Roles) + len(p.Revocations))
+	for i := range p.Users {
+		size += len(p.Users[i].Name) + len(p.Users[i].Role)
+	}
+	for i := range p.Tokens {
+		size += len(p.Tokens[i].ID) + len(p.Tokens[i].Role)
+	}
+	for i := range p.Revocations {
+		size += len(p.Revocations[i].Subject)
+	}
+	for i := range p.Roles {
+		size += len(p.Roles[i].Name)
+		for _, g := range p.Roles[i].Grants {
+			size += entrySize/4 + len(g.Prefix)
+		}
+	}
+	return size
+}
+
+// Encode returns the policy as JSON, for a file.
+func (p *Policy) Encode() ([]byte, error) { return json.Marshal(p) }
+
+// Decode returns the policy that Encode has encoded. It accepts only valid policies.
+func Decode(text []byte) (*Policy, error) {
+	p := new(Policy)
+	if err := unmarshalStrictly(text, p); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	err := p.Validate()
+	return p, err
+}
+
+// unmarshalStrictly rejects unknown fields: one that a later release has added may limit a permission.
+func unmarshalStrictly(text []byte, into any) error {
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.DisallowUnknownFields()
+	if err := d.Decode(into); err != nil {
+		return err
+	}
+	if d.More() {
+		return errors.New("more than one JSON value")
+	}
+	return nil
+}
+
+// SigningKey is the key by which the coordinators recognise their own policies. Nodes do not have the key.
+type SigningKey [32]byte
+
+// Signed returns the policy with a signature. Coordinators that were restored from a backup get a newer
+// policy back from the nodes. The signature proves that no node has changed the policy.
+func (p *Policy) Signed(key SigningKey) *Policy {
+	signed := *p
+	signed.Signature = p.computeSignature(key)
+	return &signed
+}
+
+// HasSignature reports whether the policy was signed with a key, and is unchanged since.
+func (p *Policy) HasSignature(key SigningKey) bool {
+	want := p.computeSignature(key)
+	return hmac.Equal(p.Signature[:], want[:])
+}
+
+func (p *Policy) computeSignature(key SigningKey) (signature Hash) {
+	plain := *p
+	plain.Signature = Hash{}
+	text, err := plain.Encode()
+	if err != nil {
+		panic(err) // the types of this package can always be encoded
+	}
+	h := hmac.New(sha256.New, key[:])
+	h.Write(text)
+	h.Sum(signature[:0])
+	return signature
+}

@@ -1,0 +1,176 @@
+package state
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// UpgradeDelay is how long all processes know a higher cluster version before the leader proposes it.
+const UpgradeDelay = 24 * time.Hour
+
+// ProcessClusterVersion is the highest cluster version that a node or a coordinator knows.
+type ProcessClusterVersion struct {
+	Name    string
+	Highest partition.ClusterVersion
+}
+
+// RecordCoordinators replaces the list of the coordinators and their cluster versions.
+type RecordCoordinators struct {
+	Coordinators []ProcessClusterVersion // sorted by name
+}
+
+// SetClusterVersion raises the cluster version. It is rejected unless the cluster version is From, and all recorded processes
+// know To. The entry has the format of From, so a coordinator that does not know To can reject it like the others.
+type SetClusterVersion struct {
+	From partition.ClusterVersion
+	To   partition.ClusterVersionMark
+	// Since is the Upgrade.Since that the leader has seen. Unless an operator has asked for the command, it is
+	// rejected if that time has changed, or if the cluster version is held.
+	Since      access.Time
+	ByOperator bool // the command also ends a hold; To may be From then
+}
+
+// HoldClusterVersion keeps the cluster version until an operator's SetClusterVersion.
+type HoldClusterVersion struct{}
+
+func (RecordCoordinators) isCommand() {}
+func (SetClusterVersion) isCommand()  {}
+func (HoldClusterVersion) isCommand() {}
+
+// Upgrade is what decides when the cluster version is raised. The map has the cluster version itself, and each node's highest one.
+type Upgrade struct {
+	Coordinators []ProcessClusterVersion  // the list is immutable
+	Held         bool                     // only an operator raises the cluster version
+	Common       partition.ClusterVersion // the highest cluster version that all recorded processes know
+	Since        access.Time              // the time of the entry with which Common changed
+}
+
+// Upgrade returns what decides when the cluster version is raised.
+func (m *Machine) Upgrade() Upgrade { return m.bookkeeping.Upgrade }
+
+// processes returns all processes that count, the coordinators first.
+func (u Upgrade) processes(m *partition.Map) []ProcessClusterVersion {
+	all := slices.Grow(slices.Clone(u.Coordinators), len(m.Nodes))
+	for i := range m.Nodes {
+		all = append(all, ProcessClusterVersion{Name: string(m.Nodes[i].ID), Highest: m.Nodes[i].HighestClusterVersion})
+	}
+	return all
+}
+
+// Behind returns the highest cluster version that any process knows, and the processes that do not know it.
+func (u Upgrade) Behind(m *partition.Map) (highest partition.ClusterVersion, names []string) {
+	highest = m.ClusterVersion
+	all := u.processes(m)
+	for _, p := range all {
+		highest = max(highest, p.Highest)
+	}
+	for _, p := range all {
+		if p.Highest < highest {
+			names = append(names, p.Name)
+		}
+	}
+	return highest, names
+}
+
+// RaiseAt returns when the leader raises the cluster version. It returns false if the leader will not.
+func (u Upgrade) RaiseAt(m *partition.Map) (access.Time, bool) {
+	return u.Since + access.Time(UpgradeDelay.Milliseconds()), u.Common > m.ClusterVersion && !u.Held
+}
+
+// Due returns the command that the leader proposes at a time, or false.
+func (u Upgrade) Due(m *partition.Map, now access.Time) (SetClusterVersion, bool) {
+	at, isPlanned := u.RaiseAt(m)
+	return SetClusterVersion{From: m.ClusterVersion, To: u.Common.Mark(), Since: u.Since}, isPlanned && now >= at
+}
+
+// Finish returns an operator's command that raises the cluster version now, and ends a hold. It fails if some processes
+// know a higher cluster version, and the others prevent it.
+func (u Upgrade) Finish(m *partition.Map) (SetClusterVersion, error) {
+	if highest, behind := u.Behind(m); u.Common <= m.ClusterVersion && highest > m.ClusterVersion {
+		names := strings.Join(behind[:min(len(behind), maxEventNodes)], ", ")
+		if more := len(behind) - maxEventNodes; more > 0 {
+			names += fmt.Sprintf(" and %d more", more)
+		}
+		return SetClusterVersion{}, fmt.Errorf("cluster version %d is unknown to %s: start them with the new release, or remove them from the cluster", highest, names)
+	}
+	return SetClusterVersion{From: m.ClusterVersion, To: max(m.ClusterVersion, u.Common).Mark(), ByOperator: true}, nil
+}
+
+// update computes Common after a command that may have changed it. Without a recorded coordinator, no higher
+// cluster version is common.
+func (u *Upgrade) update(m *partition.Map, now access.Time) {
+	common := m.ClusterVersion
+	if len(u.Coordinators) > 0 {
+		common = u.Coordinators[0].Highest
+	}
+	for _, p := range u.processes(m) {
+		common = min(common, p.Highest)
+	}
+	if common != u.Common {
+		u.Common = common
+		u.Since = now
+	}
+}
+
+func (t *txn) setClusterVersion(c SetClusterVersion) error {
+	u := &t.bookkeeping.Upgrade
+	switch {
+	case c.To.ClusterVersion < c.From:
+		return fmt.Errorf("set cluster version %d: %w: the cluster version never decreases", c.To.ClusterVersion, ErrInvalid)
+	case c.From != t.old.ClusterVersion:
+		return fmt.Errorf("set cluster version %d: %w: the cluster version is %d, not %d", c.To.ClusterVersion, ErrStale, t.old.ClusterVersion, c.From)
+	case c.To.ClusterVersion > max(c.From, u.Common):
+		return fmt.Errorf("set cluster version %d: %w: a process knows only cluster version %d", c.To.ClusterVersion, ErrStale, u.Common)
+	case !c.ByOperator && (u.Held || u.Since != c.Since):
+		return fmt.Errorf("set cluster version %d: %w: the cluster version is held, or a process was rolled back meanwhile", c.To.ClusterVersion, ErrStale)
+	}
+	t.clusterVersion = c.To.ClusterVersion
+	u.Held = false
+	return nil
+}
+
+// checkClusterVersion rejects a node whose binary is too old for the cluster.
+func (t *txn) checkClusterVersion(n *partition.Node) error {
+	if n.HighestClusterVersion < t.old.ClusterVersion {
+		return &partition.ClusterVersionError{Needed: t.old.ClusterVersion.Mark(), Highest: n.HighestClusterVersion}
+	}
+	return nil
+}
+
+// recoverClusterVersion takes the highest cluster version that a node has reported. The delay of an upgrade begins again, because
+// the lost history may have had a hold.
+func (t *txn) recoverClusterVersion() {
+	for i := range t.bookkeeping.Frozen.Reports {
+		t.clusterVersion = max(t.clusterVersion, t.bookkeeping.Frozen.Reports[i].ClusterVersion)
+	}
+	t.bookkeeping.Upgrade.Since = t.bookkeeping.Events.Now
+}
+
+// checkOwnClusterVersion returns an error if a command has raised the cluster version beyond those that this binary knows.
+func (m *Machine) checkOwnClusterVersion(c Command) error {
+	needed := m.Map().ClusterVersion.Mark()
+	if admin, is := c.(AdminCommand); is {
+		c = admin.Command
+	}
+	if set, is := c.(SetClusterVersion); is && set.To.ClusterVersion == needed.ClusterVersion && needed.Release == "" {
+		needed = set.To
+	}
+	if err := needed.Check(); err != nil {
+		return fmt.Errorf("%w: %w", ErrUnknown, err)
+	}
+	return nil
+}
+
+// setClusterVersion records the event of a SetClusterVersion.
+func (n *eventRecorder) setClusterVersion(c SetClusterVersion) {
+	text := fmt.Sprintf("Cluster version raised from %d to %d: releases before %s cannot run any more", c.From, c.To.ClusterVersion, c.To.Release)
+	if c.To.ClusterVersion == c.From {
+		text = fmt.Sprintf("Cluster version not held: it is %d, and is raised a day after all processes know a higher one", c.From)
+	}
+	n.emit(Event{Kind: "setting", Subject: "upgrade", Text: text})
+}

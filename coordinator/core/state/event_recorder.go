@@ -1,0 +1,282 @@
+package state
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// eventRecorder records the events of one applied command. It reads the maps, and changes only the events.
+type eventRecorder struct {
+	*eventLog
+	old, next *partition.Map
+	operator  string // the caller of an admin command; "" if there is none, or authorization is off
+}
+
+// recordCommand records the events of a command that was not rejected.
+func (n *eventRecorder) recordCommand(c Command, r Result) {
+	switch c := c.(type) {
+	case ChangePartitions:
+		n.changes(c.Changes, r, nil)
+	case FailNode:
+		n.failNode(c, r)
+	case BeginMoves, EndMoves:
+	default:
+		n.endBatches()
+		n.command(c, r)
+		n.endBatches()
+	}
+	if n.next != n.old {
+		n.moves(c)
+		n.endSettled(n.next)
+	}
+}
+
+// command records the events of a command that is no part of a batch.
+func (n *eventRecorder) command(c Command, r Result) {
+	switch c := c.(type) {
+	case RecordEvents:
+		n.record(n.next, c)
+	case ChangeAccess:
+		subject, text := describeAccessChange(c.Change)
+		n.emit(Event{Kind: "access", Subject: subject, Text: text})
+	case AdoptAccess:
+		n.emit(Event{Kind: "recovery", Subject: "RBAC policy", Text: "Taken over from a node, which had a newer one"})
+	case SetClusterVersion:
+		n.setClusterVersion(c)
+	case HoldClusterVersion:
+		n.emit(Event{Kind: "setting", Subject: "upgrade", Text: fmt.Sprintf("Cluster version held at %d until holdfast upgrade finish", n.old.ClusterVersion)})
+	case AcceptIncarnation:
+		n.emitFor(c.Node, Event{Kind: "recovery", Text: "Data directory accepted"})
+	default:
+		if n.next != n.old {
+			n.mapChange(c, r)
+		}
+	}
+}
+
+// mapChange records the events of a command that has changed the map.
+func (n *eventRecorder) mapChange(c Command, r Result) {
+	switch c := c.(type) {
+	case CreateCluster:
+		n.emit(Event{Kind: "setting", Subject: "cluster", Text: fmt.Sprintf("Created with %s, replication factor %d and min-in-sync %d",
+			count(c.Settings.Partitions, "partition", "partitions"), c.Settings.ReplicationFactor, c.Settings.MinInSync)})
+	case PlacePartitions:
+		n.emit(Event{Kind: "replica", Subject: "cluster", Text: count(len(c.Configurations), "partition", "partitions") + " placed for the first time"})
+	case RegisterNode:
+		n.registerNode(&c, r)
+	case SetMembership:
+		n.setMembership(c)
+	case SetWeight:
+		before, _ := n.old.Node(c.Node)
+		n.emitFor(c.Node, Event{Kind: "setting", Text: fmt.Sprintf("Weight changed from %d to %d", before.Weight, c.Weight)})
+	case SetRebalance:
+		n.emit(Event{Kind: "setting", Subject: "moves", Text: describeRebalance(n.old.Rebalance, n.next.Rebalance)})
+	case ChangeSettings:
+		n.emit(Event{Kind: "setting", Subject: "cluster", Text: describeSettings(n.old.Settings, n.next.Settings)})
+	case AdjustMinInSync:
+		n.adjustMinInSync()
+	case LoseReplicas:
+		n.losses(c.Losses, r)
+	case RemoveNode:
+		if c.DiskLost {
+			n.removeNode(c.Node, Event{Severity: severityWarning, Text: "Removed with its disk: its replicas are given up"})
+		} else {
+			n.removeNode(c.Node, Event{Text: "Removed from the cluster"})
+		}
+	case ExpireNode:
+		n.removeNode(c.Node, Event{Text: "Removed: its lease has expired"})
+	default:
+		n.recovery(c, r)
+	}
+}
+
+// recovery records the event of a command that recovers partitions or the map.
+func (n *eventRecorder) recovery(c Command, r Result) {
+	e := Event{Kind: "recovery", Subject: "cluster"}
+	switch c := c.(type) {
+	case RecoverPartition:
+		e.Subject = c.Partition.String()
+		e.Nodes = []partition.NodeID{c.Node}
+		e.Partitions = []partition.ID{c.Partition}
+		e.Text = fmt.Sprintf("Recovered on %s, without loss", c.Node)
+	case UnsafeRecoverPartition:
+		e.Subject = c.Partition.String()
+		e.Nodes = []partition.NodeID{c.Node}
+		e.Partitions = []partition.ID{c.Partition}
+		e.Severity = severityCritical
+		e.Text = fmt.Sprintf("Recovered on %s, with possible loss of acknowledged writes", c.Node)
+	case PlaceEmpty:
+		for _, p := range r.Partitions {
+			if p.Err == nil {
+				e.Partitions = append(e.Partitions, p.Partition)
+			}
+		}
+		e.Severity = severityWarning
+		e.Text = count(len(e.Partitions), "partition has", "partitions have") + " started empty: all replicas were lost"
+	case RecoverMap:
+		e.Nodes = c.LostNodes
+		e.Text = "The map was rebuilt from the nodes' reports"
+	case SetRestore:
+		if e.Text = describeRestore(n.old.Restore, n.next.Restore); e.Text == "" {
+			return
+		}
+	case NewLineage:
+		e.Text = "All partitions got a new lineage, so earlier ETags and cursors match nothing"
+	default:
+		return
+	}
+	n.emit(e)
+}
+
+// emit adds an event, with the operator who caused it.
+func (n *eventRecorder) emit(e Event) {
+	e.Text = n.withOperator(e.Text)
+	n.add(e)
+}
+
+// emitFor is say for an event about a node.
+func (n *eventRecorder) emitFor(node partition.NodeID, e Event) {
+	e.Subject = string(node)
+	e.Nodes = []partition.NodeID{node}
+	n.emit(e)
+}
+
+func (n *eventRecorder) withOperator(text string) string {
+	if n.operator == "" {
+		return text
+	}
+	return text + ", by " + n.operator
+}
+
+func (n *eventRecorder) registerNode(c *RegisterNode, r Result) {
+	id := c.Node.ID
+	n.forget(ProcessRejected, string(id))
+	before, known := n.old.Node(id)
+	if !known {
+		e := Event{Kind: "node", Text: "Joined"}
+		if c.Node.Zone != "" {
+			e.Text += " in zone " + c.Node.Zone
+		}
+		n.emitFor(id, e)
+		return
+	}
+	e := Event{Kind: "restart", Text: "Restarted"}
+	if down, was := n.forget(NodeDown, string(id)); was {
+		e.Took = n.since(down.Since)
+	}
+	if before.Store != c.Node.Store && !c.StartsEmpty && !c.Stateless {
+		e.Severity = severityWarning
+		e.Text = "Restarted with another data directory: all its replicas are copied again"
+	}
+	n.emitFor(id, e)
+	if len(r.Partitions) > 0 {
+		lost := Event{Kind: "replica", Severity: severityWarning, Code: conditionEvents[ReplicaCorrupt].code}
+		for _, p := range r.Partitions {
+			lost.Partitions = append(lost.Partitions, p.Partition)
+		}
+		lost.Text = count(len(r.Partitions), "replica is", "replicas are") + " corrupt or missing after the restart, and will be copied again"
+		n.emitFor(id, lost)
+	}
+	n.allPartitions(string(id) + " has restarted")
+}
+
+func (n *eventRecorder) setMembership(c SetMembership) {
+	e := Event{Kind: "node"}
+	switch c.Membership {
+	case partition.Active:
+		e.Text = "Active again: it gets its share of the replicas"
+	case partition.Draining:
+		e.Text = "Draining"
+	case partition.Removing:
+		e.Text = "Draining, to be removed"
+	case partition.Replaced:
+		e.Severity = severityWarning
+		e.Text = "Down for too long: other nodes get its replicas"
+	}
+	n.emitFor(c.Node, e)
+	if c.Membership == partition.Draining || c.Membership == partition.Removing {
+		n.begin(n.next, Condition{Kind: draining, Subject: string(c.Node)})
+	} else {
+		n.forget(draining, string(c.Node))
+	}
+}
+
+// removeNode records that a node has left the map. Its conditions end in silence.
+func (n *eventRecorder) removeNode(id partition.NodeID, e Event) {
+	n.Conditions = slices.DeleteFunc(n.Conditions, func(c Condition) bool { return c.Subject == string(id) })
+	e.Kind = "node"
+	n.emitFor(id, e)
+	n.allPartitions(string(id) + " was removed")
+}
+
+// describeRebalance names the settings that differ.
+func describeRebalance(old, next partition.RebalanceSettings) string {
+	var parts []string
+	if old.Paused != next.Paused {
+		parts = append(parts, map[bool]string{true: "Paused", false: "Resumed"}[next.Paused])
+	}
+	return strings.Join(append(parts, describeChanges([][3]string{
+		{"Throttle", describeRate(old.Throttle), describeRate(next.Throttle)},
+		{"Concurrent moves", strconv.Itoa(old.MaxConcurrentMoves), strconv.Itoa(next.MaxConcurrentMoves)},
+		{"Concurrent moves for each node", strconv.Itoa(old.MaxConcurrentMovesPerNode), strconv.Itoa(next.MaxConcurrentMovesPerNode)},
+	})...), ". ")
+}
+
+// describeChanges returns a sentence for each setting that differs. A row has the name, the old value and the new one.
+func describeChanges(rows [][3]string) (parts []string) {
+	for _, s := range rows {
+		if s[1] != s[2] {
+			parts = append(parts, fmt.Sprintf("%s changed from %s to %s", s[0], s[1], s[2]))
+		}
+	}
+	return parts
+}
+
+// describeRate returns a throttle in the largest unit that divides it.
+func describeRate(rate int64) string {
+	if rate == 0 {
+		return "no limit"
+	}
+	units := []string{"B/s", "KiB/s", "MiB/s", "GiB/s"}
+	for len(units) > 1 && rate%1024 == 0 {
+		rate = rate / 1024
+		units = units[1:]
+	}
+	return fmt.Sprint(rate, " ", units[0])
+}
+
+// describeAccessChange names neither a secret nor a prefix, because the capability view is enough to read events.
+func describeAccessChange(change access.Change) (subject, text string) {
+	switch c := change.(type) {
+	case access.SetUser:
+		return "user " + c.User.Name, "Got role " + c.User.Role
+	case access.DeleteUser:
+		return "user " + c.Name, "Deleted"
+	case access.CreateToken:
+		return "token " + c.Token.ID, "Created with role " + c.Token.Role
+	case access.RevokeToken:
+		return "token " + c.ID, "Revoked"
+	case access.SetRole:
+		return "role " + c.Role.Name, fmt.Sprintf("Set to capability %s and %s", c.Role.Capability, count(len(c.Role.Grants), "grant", "grants"))
+	case access.DeleteRole:
+		return "role " + c.Name, "Deleted"
+	case access.RevokeCertificate:
+		return "certificate " + access.CertificateSubject(c.Revocation.Subject).String(), "Revoked"
+	case access.AcceptCertificate:
+		return "certificate " + access.CertificateSubject(c.Subject).String(), "Accepted again"
+	}
+	return "RBAC policy", "Changed"
+}
+
+// count returns a number with its noun.
+func count(n int, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return strconv.Itoa(n) + " " + many
+}

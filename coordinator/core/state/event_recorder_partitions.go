@@ -1,0 +1,187 @@
+package state
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// failNode records why a node has failed, and then what followed. Operators wait for a failover, so its batch
+// ends at once.
+func (n *eventRecorder) failNode(c FailNode, r Result) {
+	if n.next == n.old {
+		return
+	}
+	if c.Suspicion != nil {
+		n.begin(n.next, *c.Suspicion)
+	}
+	n.changes(c.Changes, r, &c)
+	n.endBatches()
+}
+
+// changes records the accepted changes. failure is nil unless they follow from a node's health.
+func (n *eventRecorder) changes(list []partition.Change, r Result, failure *FailNode) {
+	for i := range list {
+		if r.Partitions[i].Err == nil {
+			n.partition(list[i].Partition, list[i].Reason, failure)
+		}
+	}
+}
+
+// losses records the accepted losses of marked replicas.
+func (n *eventRecorder) losses(list []Loss, r Result) {
+	for i, loss := range list {
+		if r.Partitions[i].Err == nil {
+			n.partition(loss.Partition, fmt.Sprintf("the copy is corrupt on %s", loss.Node), nil)
+		}
+	}
+}
+
+// allPartitions records the changes of a command that may have changed any partition.
+func (n *eventRecorder) allPartitions(reason string) {
+	for i := range n.old.Partitions {
+		if n.old.Partitions[i].Epoch != n.next.Partitions[i].Epoch {
+			n.partition(partition.ID(i), reason, nil)
+		}
+	}
+}
+
+// partition records a partition's new primary, and its replicas that are no longer in sync.
+func (n *eventRecorder) partition(id partition.ID, reason string, failure *FailNode) {
+	before, after := &n.old.Partitions[id], &n.next.Partitions[id]
+	severity := severityWarning
+	took := time.Duration(0)
+	isShutdown := failure != nil && failure.Suspicion == nil
+	if isShutdown {
+		severity = severityInfo
+		reason = string(failure.Node) + " is shutting down"
+	} else if failure != nil {
+		took = failure.Silence
+		reason = string(failure.Node) + " has failed" // the event of the suspicion says how
+	}
+	gather := func(code string, e Event, node partition.NodeID, took time.Duration, one, many string) {
+		n.gather(code, node, id, took, func() (Event, string) {
+			e.Nodes = []partition.NodeID{node}
+			e.Text = withReason("1 "+one, reason)
+			return e, withReason(many, reason)
+		})
+	}
+	move, moving := n.old.Move(id)
+	switch {
+	case before.Primary == after.Primary:
+	case after.Primary == "":
+		gather("no-primary", Event{Kind: "failover", Severity: severityCritical}, before.Primary, 0, "partition has no primary", "partitions have no primary")
+	case isShutdown:
+		gather("handover", Event{Kind: "restart"}, before.Primary, 0, "partition was handed over", "partitions were handed over")
+	case failure == nil && moving && partition.Successor(move, before) == after.Primary: // the move has the event
+	default:
+		gather("new-primary", Event{Kind: "failover", Severity: severity}, cmp.Or(before.Primary, after.Primary), took, "partition has a new primary", "partitions have a new primary")
+	}
+	for _, r := range before.Replicas {
+		if after.IsLearner(r.Node) {
+			gather("out-of-sync", Event{Kind: "replica", Severity: severity}, r.Node, 0, "replica is out of sync", "replicas are out of sync")
+			if _, goesOn := n.findCondition(outOfSync, string(r.Node)); !goesOn {
+				n.begin(n.next, Condition{Kind: outOfSync, Subject: string(r.Node)})
+			}
+		}
+	}
+}
+
+// moves records the moves that a command has begun, completed or cancelled.
+func (n *eventRecorder) moves(c Command) {
+	if len(n.old.Moves)+len(n.next.Moves) == 0 {
+		return
+	}
+	cancelled := map[partition.ID]string{}
+	ends, _ := c.(EndMoves)
+	for _, e := range ends.Moves {
+		if e.Cancel {
+			cancelled[e.Partition] = cmp.Or(e.Reason, "it cannot be completed")
+		}
+	}
+	diff := partition.Diff(&partition.Map{Moves: n.old.Moves}, &partition.Map{Moves: n.next.Moves}).Moves
+	for _, d := range diff {
+		if d.Old != nil {
+			n.endMove(d.Old, cancelled[d.Old.Partition])
+		}
+		if d.New != nil {
+			n.gatherMove(d.New, moveBegun, d.New.Reason, 0)
+			if i, known := n.findMoveStart(d.New); !known {
+				n.MoveStarts = slices.Insert(n.MoveStarts, i, moveStart{d.New.StartVersion, n.Now})
+			}
+		}
+	}
+	if len(diff) > 0 {
+		inProgress := map[uint64]bool{}
+		for i := range n.next.Moves {
+			inProgress[n.next.Moves[i].StartVersion] = true
+		}
+		n.MoveStarts = slices.DeleteFunc(n.MoveStarts, func(s moveStart) bool { return !inProgress[s.Version] })
+	}
+}
+
+func (l *eventLog) findMoveStart(v *partition.Move) (int, bool) {
+	return slices.BinarySearchFunc(l.MoveStarts, v.StartVersion, func(s moveStart, version uint64) int { return cmp.Compare(s.Version, version) })
+}
+
+// endMove records the end of a move. Without a reason, the map shows whether the move was completed.
+func (n *eventRecorder) endMove(v *partition.Move, cancelReason string) {
+	took := time.Duration(0)
+	if i, known := n.findMoveStart(v); known {
+		took = n.since(n.MoveStarts[i].Time)
+	}
+	c, placed := n.next.Partition(v.Partition)
+	if cancelReason == "" && placed && (v.To == "" || c.InSync(v.To)) && !c.Contains(v.From) && (v.Primary == "" || c.Primary == v.Primary) {
+		n.gatherMove(v, moveCompleted, "", took)
+		return
+	}
+	n.gatherMove(v, moveCancelled, cmp.Or(cancelReason, "one of its nodes was removed, or is active again"), took)
+}
+
+// moveStep is what happened to a move. The code is a part of eventBatch.Code; the text is for people.
+type moveStep struct{ code, text string }
+
+var (
+	moveBegun     = moveStep{code: "begin", text: "begun"}
+	moveCompleted = moveStep{code: "complete", text: "completed"}
+	moveCancelled = moveStep{code: "cancel", text: "cancelled"}
+)
+
+// gatherMove adds a move to the batch of the node that the move leads to.
+func (n *eventRecorder) gatherMove(v *partition.Move, step moveStep, reason string, took time.Duration) {
+	node := cmp.Or(v.To, v.Primary, v.From)
+	code := "move-replica"
+	one := "Move of a replica from %[1]s to %[2]s"
+	many := "moves of replicas to %[2]s"
+	switch {
+	case v.Primary != "":
+		code = "move-primary"
+		one = "Move of the primary to %[2]s"
+		many = "moves of primaries to %[2]s"
+	case v.From == "":
+		one = "Move of a new replica to %[2]s"
+	case v.To == "":
+		code = "remove-replica"
+		one = "Removal of the replica on %[2]s"
+		many = "removals of replicas on %[2]s"
+	}
+	e := n.gather(code+"/"+step.code, node, v.Partition, took, func() (Event, string) {
+		describe := func(format string) string {
+			return withReason(n.withOperator(fmt.Sprintf(format, v.From, node)+" "+step.text), reason)
+		}
+		return Event{Kind: "move", Nodes: []partition.NodeID{node}, Text: describe(one)}, describe(many)
+	})
+	if v.From != "" && len(e.Nodes) < maxEventNodes && !slices.Contains(e.Nodes, v.From) {
+		e.Nodes = append(e.Nodes, v.From)
+	}
+}
+
+func withReason(text, reason string) string {
+	if reason == "" {
+		return text
+	}
+	return text + ". Reason: " + reason
+}

@@ -1,0 +1,99 @@
+package raftgroup
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+func init() { partition.EnableTrialClusterVersion() }
+
+func TestDirectoryHasClusterVersionBeforeItsData(t *testing.T) {
+	t.Parallel()
+	writers := map[string]func(d *directory, data []byte) (isStored bool, err error){
+		"log": func(d *directory, data []byte) (bool, error) {
+			store := raft.NewInmemStore()
+			err := admittingLog{store, d}.StoreLog(&raft.Log{Index: 1, Data: data})
+			last, _ := store.LastIndex()
+			return last == 1, err
+		},
+		"snapshot": func(d *directory, data []byte) (bool, error) {
+			store, err := raft.NewFileSnapshotStore(d.config.DataDir, 1, io.Discard)
+			if err != nil {
+				return false, err
+			}
+			_, transport := raft.NewInmemTransport("")
+			sink, err := admittingSnapshots{store, d}.Create(1, 1, 1, raft.Configuration{}, 1, transport)
+			if err != nil {
+				return false, err
+			}
+			for i := range data {
+				sink.Write(data[i : i+1])
+			}
+			err = sink.Close()
+			list, _ := store.List()
+			return len(list) > 0, err
+		},
+	}
+	for name, write := range writers {
+		for data, isKnown := range map[string]bool{string(partition.AppendClusterVersion(nil, partition.TrialClusterVersion)): true, "\x63\x057.0.0": false} {
+			log := slog.New(slog.DiscardHandler)
+			d := &directory{config: &Config{ID: "c1", DataDir: t.TempDir()}, log: log, scope: lifecycle.New(log, func(context.Context) error { return nil })}
+			if err := d.open(); err != nil {
+				t.Fatal(err)
+			}
+			isStored, err := write(d, []byte(data))
+			record, errRecord := readRecord(d.config.DataDir)
+			if err := errors.Join(errRecord, d.lock.Unlock()); err != nil {
+				t.Fatal(err)
+			}
+			if isStored != isKnown || (err == nil) != isKnown || (record.ClusterVersionMark == partition.TrialClusterVersion.Mark()) != isKnown || (d.scope.Err() == nil) != isKnown {
+				t.Errorf("%s with %q: got stored %v, error %v, %+v in the directory, and the stop %v", name, data, isStored, err, record.ClusterVersionMark, d.scope.Err())
+			}
+			d.scope.Stop(t.Context(), nil)
+			d.scope.Cancel()
+		}
+	}
+}
+
+func TestDirectoryOfLaterClusterVersionIsRejected(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, memberFile), []byte(`{"cluster_version": 99, "release": "7.0.0", "id": ["of another type"]}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := loadRecord(dir, "c1"); err == nil || !strings.Contains(err.Error(), `needs holdfast release "7.0.0"`) {
+		t.Errorf("got %v, want an error that names the release", err)
+	}
+}
+
+func TestDirectoryOfWithdrawnClusterVersionIsRejectedUnchanged(t *testing.T) {
+	t.Parallel()
+	for _, record := range []string{
+		`{"level": 0, "release": "0.1.0", "id": "c1"}`,
+		`{"level": 1, "release": "0.2.0", "id": "c1"}`,
+		"{\n  \"level\": 2,\n  \"release\": \"0.2.0\",\n  \"id\": \"c1\",\n  \"checksum\": 768676734\n}\n",
+	} {
+		dir := t.TempDir()
+		path := filepath.Join(dir, memberFile)
+		if err := os.WriteFile(path, []byte(record), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := loadRecord(dir, "c1"); !errors.As(err, new(*partition.ClusterVersionError)) || !strings.Contains(err.Error(), "holdfast export") {
+			t.Errorf("%s: got %v, want a ClusterVersionError that names the way out", record, err)
+		}
+		if got, err := os.ReadFile(path); err != nil || string(got) != record {
+			t.Errorf("got %s, %v, want %s", got, err, record)
+		}
+	}
+}

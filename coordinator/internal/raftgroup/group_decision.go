@@ -1,0 +1,113 @@
+package raftgroup
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
+)
+
+// ErrDataDirEmptied means that a coordinator was a member of the group and now has an empty data
+// directory. It must not vote, because it no longer knows what it has acknowledged.
+var ErrDataDirEmptied = errors.New("the cluster knows this coordinator with another data directory; " +
+	"with an empty one it could elect a leader that lacks committed changes")
+
+// errReplaceMember returns ErrDataDirEmptied with the commands that solve it.
+func errReplaceMember(id string) error {
+	return fmt.Errorf("%w. Put the directory of %s back; the other members continue without it. If it is lost: %s", ErrDataDirEmptied, id, replaceSteps(id))
+}
+
+// replaceSteps says how an operator replaces a lost data directory.
+func replaceSteps(id string) string {
+	return fmt.Sprintf("run holdfast coordinators remove %s, start the coordinator again with an empty directory, and run %s", id, AddCoordinatorCommand(id, "HOST:PORT"))
+}
+
+// AddCoordinatorCommand returns the command that adds a coordinator to the group.
+func AddCoordinatorCommand(id, addr string) string {
+	return "holdfast coordinators add " + id + " " + addr
+}
+
+// groupDecision is what a coordinator without Raft state does next.
+type groupDecision struct {
+	initialMembers Group    // those of the group to bootstrap or join, or nil if the coordinator must wait
+	members        Group    // the members of that group, this coordinator among them
+	missing        []string // the coordinators to wait for, sorted
+	awaitsOperator bool     // the coordinator waits for an operator to add it
+	awaitsPermit   bool     // the coordinator would bootstrap the group, but lacks permitFile
+}
+
+// decideGroup decides what a coordinator without Raft state does, from the replies of the others. asked are
+// the coordinators of initial, and those that have called.
+//
+// A member writes the IDs of all initial data directories to disk before it starts Raft. So one
+// member with a group is enough to tell a slow starter from an emptied member. The group names the
+// present data directory of a slow starter, and an earlier one of an emptied member.
+//
+// A new group is bootstrapped only if all coordinators have replied and none has a group. One that did
+// not reply could have voted and committed in an existing one. A coordinator that initial does not name bootstraps nothing.
+func decideGroup(self protocol.CoordinatorIdentity, initial, asked map[string]string, replies map[string]protocol.DiscoveryResponse) (groupDecision, error) {
+	if anyInGroup(replies) {
+		return existingGroup(self, initial, replies)
+	}
+	if _, isNamed := initial[self.ID]; !isNamed {
+		return groupDecision{awaitsOperator: true}, nil
+	}
+	group := Group{{ID: self.ID, Store: self.Store, Addr: initial[self.ID]}}
+	missing := []string(nil)
+	for _, id := range slices.Sorted(maps.Keys(asked)) {
+		switch a, replied := replies[id]; {
+		case id == self.ID:
+		case !replied:
+			missing = append(missing, id)
+		case a.Self.ID != id:
+			return groupDecision{}, fmt.Errorf("initial-cluster has %s=%s, but the coordinator at that address is %q", id, asked[id], a.Self.ID)
+		case initial[id] != "":
+			group = append(group, GroupMember{ID: id, Store: a.Self.Store, Addr: initial[id]})
+		}
+	}
+	if len(missing) > 0 {
+		return groupDecision{missing: missing}, nil
+	}
+	if len(group)%2 == 0 {
+		return groupDecision{}, fmt.Errorf("initial-cluster has %d members: to bootstrap a group, want an odd number, such as three or five", len(group))
+	}
+	group = sortGroup(group)
+	return groupDecision{initialMembers: group, members: group}, nil
+}
+
+// existingGroup is decideGroup if another coordinator has a group. The members may have applied different
+// changes. An ID is free before it is added again, so the directory counts as emptied only if all agree.
+func existingGroup(self protocol.CoordinatorIdentity, initial map[string]string, replies map[string]protocol.DiscoveryResponse) (groupDecision, error) {
+	var initialMembers, members Group
+	isFree := false
+	for _, id := range slices.Sorted(maps.Keys(replies)) {
+		theirs := decodeGroup(replies[id].InitialMembers)
+		current := decodeGroup(replies[id].Members)
+		if len(theirs) == 0 {
+			continue
+		}
+		if initialMembers != nil && !slices.EqualFunc(initialMembers, theirs, func(a, b GroupMember) bool { return a.ID == b.ID && a.Store == b.Store }) {
+			return groupDecision{}, errors.New("the others belong to different groups: check initial-cluster of each")
+		}
+		initialMembers = theirs
+		if _, isTaken := current.Find(self.ID); !isTaken {
+			isFree = true
+		} else if current.has(self) {
+			members = current
+		}
+	}
+	switch want := slices.Sorted(maps.Keys(initial)); {
+	case initialMembers.has(self) && !slices.Equal(initialMembers.IDs(), want):
+		return groupDecision{}, fmt.Errorf("initial-cluster names %s, but the others have bootstrapped a group of %s", strings.Join(want, ", "), strings.Join(initialMembers.IDs(), ", "))
+	case initialMembers.has(self):
+		return groupDecision{initialMembers: initialMembers, members: initialMembers}, nil
+	case members != nil:
+		return groupDecision{initialMembers: initialMembers, members: members}, nil
+	case isFree:
+		return groupDecision{awaitsOperator: true}, nil
+	}
+	return groupDecision{}, fmt.Errorf("the data directory of %s is empty, but %w", self.ID, errReplaceMember(self.ID))
+}

@@ -1,0 +1,230 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+// coordinatorsIn returns the names of the coordinators that have a state.
+func (d *diagnosis) coordinatorsIn(state string) (names []string) {
+	for _, c := range d.out.Cluster.Coordinators {
+		if c.State == state {
+			names = append(names, cmp.Or(c.ID, c.PeerAddr))
+		}
+	}
+	return names
+}
+
+// checkLeader reports a group without a leader in one finding, with the coordinators that are missing.
+func (d *diagnosis) checkLeader() {
+	c := &d.out.Cluster
+	if c.BootstrapBlocked != "" && len(c.ForeignNodes) == 0 {
+		d.add(Finding{
+			Code: "no-leader", Severity: Critical, Title: "The coordinators have empty data directories, and create no cluster.",
+			Detail: "Reason: " + c.BootstrapBlocked, Runbook: "A coordinator waits with an empty directory",
+			ToDo: "Find out whether the cluster exists on other machines. Run `holdfast coordinators bootstrap` only for a new cluster. If nodes have data and all coordinators are lost, set `--cluster-id` first, as the runbook says.",
+			Wait: "Nothing changes.",
+		})
+		return
+	}
+	if c.BootstrapBlocked != "" {
+		d.add(Finding{
+			Code: "no-leader", Severity: Critical, Title: "The coordinators have empty data directories, but nodes of a cluster call them.",
+			Detail: sentence("No cluster was created: " + c.BootstrapBlocked), Runbook: "Most or all coordinators are down",
+			ToDo: "Stop the coordinators, and start them with their old `--data-dir`. Do not restart nodes before that.",
+			Wait: "Nothing changes.",
+		})
+		return
+	}
+	if c.Leader != "" {
+		return
+	}
+	var missing []string
+	for _, one := range c.Coordinators {
+		if err := d.coordinators[one.ID].err; one.State == "unreachable" || errors.Is(err, context.DeadlineExceeded) {
+			missing = append(missing, cmp.Or(one.ID, one.PeerAddr))
+		}
+	}
+	majority := len(c.Coordinators)/2 + 1
+	f := Finding{
+		Code: "no-leader", Severity: Warning, Title: "No coordinator leads.", Runbook: "Most or all coordinators are down",
+		Detail: "The partition map cannot change.", Wait: "Reads and writes continue.",
+		ToDo: "Wait a few seconds for the election. If it lasts, read the coordinators' logs, and check the network between them.",
+		Risk: "If a node fails or restarts now, its partitions serve nothing until a coordinator leads.",
+	}
+	if !d.out.MapTime.IsZero() {
+		f.Detail = fmt.Sprintf("The partition map is %s old, and cannot change.", duration(d.now.Sub(d.out.MapTime)))
+	}
+	if len(missing) > 0 {
+		f.Detail += fmt.Sprintf(" %s cannot reach %s.", d.self, list(missing))
+	}
+	if lacking := majority - (len(c.Coordinators) - len(missing)); lacking > 0 {
+		f.ToDo = fmt.Sprintf("Start %s, with the same data %s. A leader needs %d of the %d coordinators. Do not restart nodes until one leads.",
+			list(missing), english.PluralWord(len(missing), "directory", "directories"), majority, len(c.Coordinators))
+	}
+	switch {
+	case d.report.ID != "" && d.report.isOfLeader():
+		f.Title = fmt.Sprintf("%s does not hear the leading coordinator, %s.", d.self, d.report.ID)
+		f.Detail = "The leader responds over HTTP, so this status may have an old partition map."
+		f.Wait = d.self + " retries all the time."
+		f.ToDo = fmt.Sprintf("If it lasts, check the network from %s to the coordinators' peer addresses.", d.self)
+		f.Risk = ""
+	case c.ID == "": // a coordinator that starts without a leader applies nothing of its log
+		f.Severity = Critical
+		f.Wait = "Nodes that run serve on, but a node that starts serves nothing."
+		f.Risk = ""
+		f.Detail += fmt.Sprintf(" Without a leader, %s does not know the cluster's state. A node that runs knows more.", d.self)
+	case d.isAllServed():
+		f.Title += " All requests are served."
+	default:
+		f.Wait = "Partitions that reject requests do not recover."
+	}
+	d.add(f)
+}
+
+// checkOwnMap finds a server that knows of a leader, but lacks its map. A coordinator does after each start, until it
+// has applied the log. Its status must not say that the cluster is healthy.
+func (d *diagnosis) checkOwnMap() {
+	c := &d.out.Cluster
+	if c.Leader == "" || c.BootstrapBlocked != "" || (c.ID != "" && !d.isBehind) {
+		return
+	}
+	f := Finding{
+		Code: "old-map", Severity: Warning, Title: d.self + " does not have the current partition map.", Runbook: "One coordinator lags or fails",
+		Detail: "So this status may lack findings.", Wait: "A server that has just started gets the map within seconds.",
+		ToDo: fmt.Sprintf("Ask another server: `holdfast status --server ADDRESS`. If it lasts, check the disk and the network of %s.", d.self),
+	}
+	if d.byID[partition.NodeID(d.self)] != nil {
+		f.Runbook = "A node is slow"
+	}
+	d.add(f)
+}
+
+// checkCoordinators adds the findings about single coordinators in a group that has a leader.
+func (d *diagnosis) checkCoordinators() {
+	if d.out.Cluster.Leader == "" {
+		return
+	}
+	add := func(code, state, title string, todo func(name string) string) {
+		names := slices.DeleteFunc(d.coordinatorsIn(state), func(name string) bool { // checkRejections has better advice
+			return state == "unreachable" && slices.ContainsFunc(d.out.Cluster.Rejected, func(p mapjson.RejectedProcess) bool { return p.Name == name })
+		})
+		if len(names) > 0 {
+			d.add(Finding{
+				Code: code, Severity: Warning, Runbook: "One coordinator lags or fails", ToDo: each(names, todo),
+				Title: fmt.Sprintf(english.PluralWord(len(names), "Coordinator %s is ", "Coordinators %s are "), list(names)) + title,
+				Wait:  "The other coordinators keep running, and no request waits for them.",
+				Risk:  "Without a majority of the coordinators, no node takes over from one that fails.",
+			})
+		}
+	}
+	add("coordinator-down", "unreachable", "unreachable.", func(name string) string {
+		return fmt.Sprintf("Start %s again, with the same data directory. If it exits or runs already, check its log and its network.", name)
+	})
+	add("coordinator-lags", "lagging", "seconds behind the leader.", func(name string) string {
+		return fmt.Sprintf("Check the disk and the network of %s.", name)
+	})
+	add("coordinator-joins", "joining", "being added, without a vote so far.", func(name string) string {
+		return fmt.Sprintf("If it lasts, rerun `holdfast coordinators add` to see what %s waits for, or run `holdfast coordinators remove %[1]s`.", name)
+	})
+	if n := len(d.out.Cluster.Coordinators) - len(d.coordinatorsIn("joining")); n > 0 && n%2 == 0 {
+		d.add(Finding{
+			Code: "coordinators-even", Severity: Warning, Runbook: "One coordinator lags or fails", Title: fmt.Sprintf("The group has %d coordinators.", n),
+			ToDo: "Complete the change with `holdfast coordinators add` or `holdfast coordinators remove`.", Wait: "The group works.",
+			Risk: fmt.Sprintf("A leader needs %d of them, so the group survives no more failures than with one coordinator less.", n/2+1),
+		})
+	}
+}
+
+// checkReports finds that the status lacks all that only coordinators know.
+func (d *diagnosis) checkReports() {
+	if d.out.Cluster.Leader == "" || d.report.ID != "" || len(d.coordinators) == 0 {
+		return
+	}
+	var errs []string
+	for _, id := range slices.Sorted(maps.Keys(d.coordinators)) {
+		if err := d.coordinators[id].err; err != nil {
+			errs = append(errs, "It cannot ask "+err.Error())
+		}
+	}
+	f := Finding{
+		Code: "no-report", Severity: Warning, Title: "No coordinator responds over HTTP.", Runbook: settingsRunbook,
+		Detail: sentences(d.self+" does not know whether the partition map is frozen, a disk is full, or a move is stuck.", each(errs, sentence)),
+		ToDo:   "Ask a coordinator: `holdfast status --server ADDRESS`. Check the coordinators' `--advertise-http-addr`, and the firewall.",
+	}
+	if d.isShortWait && len(errs) < len(d.coordinators) {
+		f.Severity = Info
+		f.Title = "No coordinator has responded yet."
+		f.ToDo = "Wait a second."
+		f.Runbook = ""
+	}
+	d.add(f)
+}
+
+// checkFrozenMap finds coordinators that were restored from an old backup.
+func (d *diagnosis) checkFrozenMap() {
+	frozen := d.report.FrozenMap
+	if frozen == nil {
+		return
+	}
+	f := Finding{
+		Code: "map-frozen", Severity: Warning, Nodes: frozen.Waiting, Title: "The partition map is frozen.", Runbook: "Restore coordinators from a backup",
+		Detail: "The coordinators were restored, or started with `--cluster-id`.",
+		ToDo:   "Start all nodes. To see what is missing: `holdfast recover-map --dry-run`. To continue: `holdfast recover-map`.",
+		Wait:   "The map stays frozen.", Risk: "No node takes over from one that fails, and a node that restarts serves nothing.",
+	}
+	if n := len(frozen.Frozen); n > 0 {
+		f.Detail += fmt.Sprintf(" %s frozen, because nodes have a newer configuration than the map: %s.", plural(n, "partition is", "partitions are"), list(frozen.Frozen))
+	}
+	if n := len(frozen.Waiting); n > 0 {
+		f.Severity = Critical
+		f.Detail += fmt.Sprintf(" %s no requests before the recovery: %s.", plural(n, "node serves", "nodes serve"), list(frozen.Waiting))
+	}
+	if n := len(frozen.Missing); n > 0 {
+		f.Detail += fmt.Sprintf(" %s: %s.", plural(n, "node has not reported its replicas", "nodes have not reported their replicas"), list(frozen.Missing))
+	}
+	d.addCause(f)
+}
+
+// checkWaitingStarts finds the starts of nodes that wait for the operator.
+func (d *diagnosis) checkWaitingStarts() {
+	f := Finding{
+		Code: "start-waits", Severity: Warning, Runbook: "Restored, copied and moved directories", Wait: "A node that waits serves nothing.",
+		Risk: "If you approve a copy while the original runs, acknowledged writes can be lost.",
+	}
+	var moved []partition.NodeID
+	for _, start := range d.out.WaitingStarts {
+		if !start.Conflicting {
+			moved = append(moved, start.Node)
+		}
+	}
+	single := d.out.WaitingStarts
+	if len(moved) > 1 {
+		single = slices.DeleteFunc(slices.Clone(single), func(start state.UnsettledIncarnation) bool { return !start.Conflicting })
+		f.Nodes = moved
+		f.Title = fmt.Sprintf("%d nodes run at new addresses, and wait for approval.", len(moved))
+		f.Detail = fmt.Sprintf("They are %s. A copy of a cluster looks the same.", list(moved))
+		f.ToDo = "If this is the original, and the earlier processes are stopped: `holdfast accept-start --all`."
+		d.addCause(f)
+	}
+	for _, start := range single {
+		f.Nodes = []partition.NodeID{start.Node}
+		f.Title = fmt.Sprintf("Node %s waits for approval.", start.Node)
+		f.Detail = fmt.Sprintf("It runs at a new address, %s, and no other live node has an in-sync replica of some of its partitions.", start.PeerAddr)
+		if start.Conflicting {
+			f.Detail = "Its data directory and the partition map have different histories."
+		}
+		f.ToDo = fmt.Sprintf("If the data directory is the right one, and the earlier process is stopped: `holdfast accept-start %s --store %v`.", start.Node, start.Store)
+		d.addCause(f)
+	}
+}

@@ -1,0 +1,103 @@
+package status
+
+import (
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const tooManyConnections = "too-many-connections"
+
+// isAtLimit reports whether a server has rejected a request because of its limit of connections.
+func isAtLimit(err error) bool {
+	statusErr, isStatusErr := errors.AsType[*httprelay.StatusError](err)
+	return isStatusErr && statusErr.Code == tooManyConnections
+}
+
+// checkConnections finds the servers that reject connections. Such a server may reject the request for its
+// stats too, and that says as much.
+func (d *diagnosis) checkConnections() {
+	f := Finding{
+		Code: tooManyConnections, Severity: Info, Runbook: "Too many connections",
+		Wait: "Open connections still work. New ones get status 429 until others are closed, or have been idle for `--http-idle-timeout`.",
+	}
+	var names, addrs, details []string
+	mildTitle := "come close to the limit of connections" // the title of a finding that is only a note
+	add := func(name, addr string, severity Severity, detail string) {
+		names = append(names, name)
+		addrs = append(addrs, addr)
+		details = append(details, detail)
+		if f.Severity != Critical && severity != Info {
+			f.Severity = severity
+		}
+	}
+	for i := range d.out.Nodes {
+		n := &d.out.Nodes[i]
+		switch own := n.Stats; {
+		case isAtLimit(d.nodes[string(n.ID)].err):
+			add(string(n.ID), n.HTTPAddr, Critical, fmt.Sprintf("%s has rejected a connection of %s.", n.ID, d.self))
+		case own != nil && own.RejectedConnections > 0:
+			severity := Critical
+			if 4*own.Connections < own.MaxConnections { // one address may have half of them, so they have been closed
+				severity = Info
+				mildTitle = "been at or near the limit of connections in the last minute"
+			}
+			add(string(n.ID), n.HTTPAddr, severity, fmt.Sprintf("%s has %d of %d connections, and has rejected %d in the last minute.",
+				n.ID, own.Connections, own.MaxConnections, own.RejectedConnections))
+		case own != nil && own.MaxConnections > 0 && 10*own.Connections >= 9*own.MaxConnections:
+			add(string(n.ID), n.HTTPAddr, Info, fmt.Sprintf("%s has %d of %d connections.", n.ID, own.Connections, own.MaxConnections))
+		default:
+			continue
+		}
+		f.Nodes = append(f.Nodes, n.ID)
+	}
+	for _, c := range d.out.Cluster.Coordinators {
+		if isAtLimit(d.coordinators[c.ID].err) {
+			add(c.ID, c.HTTPAddr, Warning, fmt.Sprintf("Coordinator %s has rejected a connection of %s.", c.ID, d.self))
+		}
+	}
+	if len(names) == 0 {
+		return
+	}
+	f.Title = fmt.Sprintf("%s %s too many connections, and new clients get status 429.", list(names), english.PluralWord(len(names), "has", "have"))
+	if f.Severity == Info {
+		f.Title = fmt.Sprintf("%s %s %s.", list(names), english.PluralWord(len(names), "has", "have"), mildTitle)
+	}
+	_, port, _ := net.SplitHostPort(addrs[0])
+	f.Detail = each(details, sentence) + " The clients at one address get at most half of the limit."
+	f.ToDo = fmt.Sprintf("Find the client on the machine of %s: `ss -tn state established 'sport = :%s'`. Make it reuse its connections, or spread the clients over more nodes. "+
+		"If the limit of a node is below 10,000, restart it with `ulimit -n 32768`.", names[0], port)
+	d.add(f)
+}
+
+// checkHotKeys reports the hot keys by their partitions. Their names need the permission to list them.
+func (d *diagnosis) checkHotKeys() {
+	hot := d.nodesWhere(func(n *Node) bool { return n.Stats != nil && n.Stats.HotPartition != nil })
+	if len(hot) == 0 {
+		return
+	}
+	var partitions []partition.ID
+	isListed := map[partition.ID]bool{}
+	for _, id := range hot {
+		if p := d.byID[id].Stats.HotPartition.Partition; !isListed[p] {
+			partitions = append(partitions, p)
+			isListed[p] = true
+		}
+	}
+	d.add(Finding{
+		Code: "hot-key", Severity: Info, Nodes: hot, Runbook: "A key is hot",
+		Title: fmt.Sprintf(english.PluralWord(len(partitions), "A key in %s is hot.", "Keys in %s are hot."), list(partitions)),
+		Detail: d.eachNode(hot, func(n *Node) string {
+			key := n.Stats.HotPartition
+			return fmt.Sprintf("At %s, one key of %v gets %.0f requests per second, %.0f %% of all.", n.ID, key.Partition, key.Requests, 100*key.Share)
+		}),
+		ToDo: "Find the key under Hot keys in the console, or with `GET /v1/hot-keys`. If clients read it, let them cache or watch it. If they write it, split it into several keys.",
+		Wait: "Holdfast does not spread one key over more nodes, so adding nodes does not help.",
+		Risk: "Other keys of the same partition get slower.",
+	})
+}

@@ -1,0 +1,271 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+// nodesAre returns the beginning of a sentence: "Nodes n1 and n2 are".
+func nodesAre(ids []partition.NodeID) string {
+	return fmt.Sprintf(english.PluralWord(len(ids), "Node %s is", "Nodes %s are"), list(ids))
+}
+
+// withHost returns a text such as "n1 on 10.0.0.1".
+func (n *Node) withHost() string {
+	if host, _, err := net.SplitHostPort(cmp.Or(n.PeerAddr, n.HTTPAddr)); err == nil {
+		return string(n.ID) + " on " + host
+	}
+	return string(n.ID)
+}
+
+// listWithHosts returns the nodes with their hosts, for a sentence.
+func (d *diagnosis) listWithHosts(ids []partition.NodeID) string {
+	names := make([]string, len(ids))
+	for i, id := range ids {
+		names[i] = d.byID[id].withHost()
+	}
+	return list(names)
+}
+
+// checkAbsentNodes reports all nodes that are not live in one finding, with the partitions that they leave weak.
+func (d *diagnosis) checkAbsentNodes() {
+	absent := d.nodesWhere(func(n *Node) bool { return n.State != live && !d.explained[n.ID] })
+	weak := d.takeWeak(absent)
+	needed := map[partition.NodeID]bool{}
+	for _, p := range weak {
+		for _, r := range slices.Concat(p.Learners, p.Eligible, p.Unavailable) {
+			needed[r.Node] = true
+		}
+	}
+	var down, replaced []partition.NodeID
+	for _, id := range absent {
+		if n := d.byID[id]; n.Membership == partition.Replaced && n.Replicas == 0 && !needed[id] {
+			replaced = append(replaced, id)
+		} else {
+			down = append(down, id)
+		}
+	}
+	if len(down) > 0 {
+		d.add(d.withEffects(d.nodesDown(down, weak), weak))
+	}
+	if len(replaced) > 0 {
+		d.add(Finding{
+			Code: "node-replaced", Severity: Info, Nodes: replaced, Runbook: "A machine was replaced",
+			Title: nodesAre(replaced) + " down, and other nodes have " + english.PluralWord(len(replaced), "its", "their") + " replicas.",
+			ToDo: d.eachNode(replaced, func(n *Node) string {
+				return fmt.Sprintf("If %s will not return: `holdfast remove %[1]s --lost`.", n.ID)
+			}),
+			Wait: "A node that returns gets replicas again.",
+		})
+	}
+}
+
+func (d *diagnosis) nodesDown(down []partition.NodeID, weak []weakPartition) Finding {
+	f := Finding{
+		Code: "node-down", Severity: Warning, Nodes: down, Title: nodesAre(down) + " down.", Runbook: "A process died",
+		Detail: d.eachNode(down, d.describeAbsence), Wait: d.describeReplacement(down),
+		ToDo: fmt.Sprintf("Start %s again, with the same data directory. If the process runs, check its log and its network.", d.listWithHosts(down)),
+	}
+	switch {
+	case d.out.Cluster.Leader == "":
+		f.ToDo = sentences("Start a majority of the coordinators first.", f.ToDo)
+	case slices.ContainsFunc(weak, func(p weakPartition) bool { return !p.canRead }):
+		f.Runbook = "A partition has no primary"
+	case d.isAllServed():
+		f.ToDo += fmt.Sprintf(" If the machine is permanently gone: `holdfast remove %s --lost`.", english.PluralWord(len(down), string(down[0]), "NODE"))
+	}
+	if s := d.local.Map.Settings; s.MinInSync == s.ReplicationFactor && s.MinInSync > 1 {
+		f.Detail += fmt.Sprintf(" `min-in-sync` is %d, so a write needs every replica.", s.MinInSync)
+	}
+	return f
+}
+
+// describeAbsence says how the absence of a node was noticed, and when.
+func (d *diagnosis) describeAbsence(n *Node) string {
+	if n.State == "unreachable" {
+		return fmt.Sprintf("%s cannot connect to %s.", d.self, n.ID)
+	}
+	text := fmt.Sprintf("%s is %s.", n.ID, n.StateText())
+	if since, isKnown := d.downSince(n); isKnown {
+		text += fmt.Sprintf(" That began %s.", d.ago(since))
+		if n.Reason.Code == mapjson.ReasonNoHeartbeat {
+			text = fmt.Sprintf("The heartbeats of %s stopped %s.", n.ID, d.ago(since))
+		}
+		for i := range d.events.Events {
+			if e := &d.events.Events[i]; e.Kind == "failover" && e.Subject == string(n.ID) && e.Took > 0 && e.Time.After(since.Add(-time.Second)) {
+				return fmt.Sprintf("%s Other nodes took over its primaries in %.1f s.", text, time.Duration(e.Took).Seconds())
+			}
+		}
+	}
+	return text
+}
+
+// downSince returns when the coordinators began to suspect a node, if no event says that it has returned since.
+func (d *diagnosis) downSince(n *Node) (since time.Time, isKnown bool) {
+	for i := range d.events.Events {
+		switch e := &d.events.Events[i]; {
+		case e.Subject != string(n.ID):
+		case e.Code == "node-down" && e.Kind == "node":
+			return e.Time, true
+		case e.Kind == "restart" || (e.Kind == "node" && e.Took > 0):
+			return since, false
+		}
+	}
+	return since, false
+}
+
+// describeReplacement says whether other nodes get the replicas of nodes that stay down, and when.
+func (d *diagnosis) describeReplacement(down []partition.NodeID) string {
+	first := d.byID[down[0]]
+	m := d.local.Map
+	others := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active && n.State == live })
+	copies := "copies of " + english.PluralWord(len(down), "its", "their") + " replicas"
+	after := time.Duration(d.report.ReplaceAfter)
+	switch since, isKnown := d.downSince(first); {
+	case !d.canChangeMap():
+		return "No other node takes over while the partition map cannot change."
+	case !m.Placed():
+		return ""
+	case len(d.report.Moves.NotReplaced) > 0:
+		return fmt.Sprintf("%s down together, so they are not replaced automatically. If they are lost and the others have free space, remove each: `holdfast remove NODE`.",
+			nodesAre(d.report.Moves.NotReplaced))
+	case len(others) < m.Settings.ReplicationFactor:
+		return "No other node is free to take " + copies + "."
+	case first.Membership != partition.Active:
+		return "Other nodes are getting " + copies + "."
+	case after == 0:
+		return "After the coordinators' `--replace-after`, other nodes get " + copies + "."
+	case isKnown:
+		after -= d.now.Sub(since)
+	}
+	return fmt.Sprintf("In %s, other nodes get %s.", duration(after), copies)
+}
+
+// checkSlowNodes finds the nodes that delay writes, and those whose disks have stalled.
+func (d *diagnosis) checkSlowNodes() {
+	isStalled := func(n *Node) bool { return n.Reason.Code == mapjson.ReasonSlowFsync }
+	slow := d.nodesWhere(func(n *Node) bool { return isStalled(n) || (n.State == live && len(n.ReportedSlowBy) > 0) })
+	if len(slow) == 0 {
+		return
+	}
+	todo := fmt.Sprintf("Check the disk and the load of %s, for example with `iostat -x 1`.", d.listWithHosts(slow))
+	others := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active && n.ID != slow[0] })
+	if len(others) >= d.local.Map.Settings.ReplicationFactor { // otherwise the coordinators reject the drain
+		todo += fmt.Sprintf(" To move the replicas away: `holdfast drain %s`.", slow[0])
+	}
+	d.addCause(Finding{
+		Code: "slow-node", Severity: Warning, Nodes: slow, Title: nodesAre(slow) + " slow.", Runbook: "A node is slow",
+		Detail: d.eachNode(slow, func(n *Node) string {
+			if isStalled(n) {
+				return fmt.Sprintf("The disk of %s stalls: %s.", n.ID, n.Reason.Text)
+			}
+			return fmt.Sprintf("%s %s that %s delays writes.", list(n.ReportedSlowBy), english.PluralWord(len(n.ReportedSlowBy), "reports", "report"), n.ID)
+		}),
+		ToDo: todo,
+		Wait: "Writes do not wait for a slow node if enough other replicas are in sync. The node returns by itself when it is fast again.",
+	})
+}
+
+// checkPeerAddresses finds the live nodes that other nodes cannot reach.
+func (d *diagnosis) checkPeerAddresses() {
+	cutOff := d.nodesWhere(func(n *Node) bool { return len(n.UnreachableFrom) > 0 })
+	if len(cutOff) == 0 {
+		return
+	}
+	d.addCause(Finding{
+		Code: "node-unreachable", Severity: Warning, Nodes: cutOff, Runbook: "Other nodes cannot reach a node",
+		Title: nodesAre(cutOff) + " live, but other nodes cannot connect.",
+		Detail: d.eachNode(cutOff, func(n *Node) string {
+			return fmt.Sprintf("%s cannot connect to %s at %s.", list(n.UnreachableFrom), n.ID, n.PeerAddr)
+		}),
+		ToDo: fmt.Sprintf("Check the `--advertise-peer-addr` of %s, the firewall and the network.", list(cutOff)),
+		Wait: "The other nodes retry all the time.",
+	})
+}
+
+func (d *diagnosis) checkDisks() {
+	const freeSpaceAdvice = "Free disk space, delete keys, or add a node."
+	if full := d.nodesWhere(func(n *Node) bool { return n.DiskFull && !isDown(n.State) }); len(full) > 0 {
+		f := Finding{
+			Code: "disk-full", Severity: Warning, Nodes: full, Runbook: "Writes fail with 507: the disk is full",
+			Title: fmt.Sprintf(english.PluralWord(len(full), "The disk of node %s is full.", "The disks of nodes %s are full."), list(full)),
+			Detail: d.eachNode(full, func(n *Node) string {
+				return fmt.Sprintf("%s has %d MiB free, too little for its `--disk-reserve`.", n.ID, n.DiskFree>>20)
+			}),
+			ToDo: fmt.Sprintf("%s `holdfast quarantine empty --server %[2]s` deletes the files of corrupt replicas, and `holdfast compact --server %[2]s` regains the space of deleted values.",
+				freeSpaceAdvice, d.byID[full[0]].HTTPAddr),
+			Wait: "Reads and deletes continue. A node accepts writes again by itself when it has free space.",
+		}
+		if slices.ContainsFunc(full, func(id partition.NodeID) bool { return d.byID[id].Replicas > 0 }) {
+			f.Severity = Critical
+			f.Title = f.Title + " Writes to " + english.PluralWord(len(full), "its", "their") + " partitions get status 507."
+		}
+		d.addCause(f)
+	}
+	tight := d.nodesWhere(func(n *Node) bool { return !n.DiskFull && slices.Contains(d.report.Moves.NoSpace, n.ID) })
+	if len(tight) > 0 {
+		f := Finding{
+			Code: "no-space", Severity: Info, Nodes: tight, Title: "Moves and repairs would wait for free space.", ToDo: freeSpaceAdvice,
+			Detail:  fmt.Sprintf("No further replica fits on %s, because `--disk-headroom` stays free for writes.", list(tight)),
+			Risk:    "When a disk is full, writes get status 507.",
+			Runbook: "Writes fail with 507: the disk is full",
+		}
+		if d.out.Served.ReplicasInSync < d.out.Served.Replicas {
+			f.Severity = Warning
+			f.Title = "Repairs may wait for free space."
+		}
+		d.add(f)
+	}
+}
+
+// corruptionMemory is how long a corrupt replica is a finding after it was replaced. Its cause may still be there.
+const corruptionMemory = time.Hour
+
+func (d *diagnosis) checkCorruptReplicas() {
+	const cause = "Check the disk and the memory of %s, for example with `smartctl -a DEVICE` and `dmesg`."
+	f := Finding{Code: "corrupt-replica", Runbook: "A replica is corrupt", Risk: "A machine that has changed data once may do so again."}
+	if f.Nodes = d.nodesWhere(func(n *Node) bool { return len(n.CorruptReplicas) > 0 }); len(f.Nodes) > 0 {
+		f.Severity = Warning
+		f.Title = fmt.Sprintf(english.PluralWord(len(f.Nodes), "Node %s has", "Nodes %s have"), list(f.Nodes)) + " corrupt data."
+		f.Detail = d.eachNode(f.Nodes, func(n *Node) string {
+			return fmt.Sprintf("%s has %s: %s.", n.ID, plural(len(n.CorruptReplicas), "corrupt replica", "corrupt replicas"), list(n.CorruptReplicas))
+		})
+		f.ToDo = fmt.Sprintf(cause+" If other nodes are down, start them. `holdfast partitions --partition %v` shows the other replicas. If all are corrupt, keep their directories for `holdfast salvage`.",
+			d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].CorruptReplicas[0])
+		f.Wait = "A corrupt replica is replaced as soon as an intact one with all writes is live. The last copy is kept."
+		if ids := d.withoutIntactReplica(); len(ids) > 0 {
+			f.Severity = Critical
+			f.Title = sentences(f.Title, partitionsHave(ids, "no intact replica"))
+			f.Wait = "Requests for the damaged keys fail. No repair starts without an intact replica."
+		}
+		d.addCause(f)
+	}
+	var past []*mapjson.Event
+	f.Nodes = nil
+	for _, e := range d.recentEvents(f.Code, corruptionMemory) {
+		if n := d.byID[partition.NodeID(e.Subject)]; n != nil && len(n.CorruptReplicas) == 0 {
+			past = append(past, e)
+			if !slices.Contains(f.Nodes, n.ID) {
+				f.Nodes = append(f.Nodes, n.ID)
+			}
+		}
+	}
+	if len(past) > 0 {
+		f.Severity = Info
+		f.Title = fmt.Sprintf(english.PluralWord(len(f.Nodes), "Node %s", "Nodes %s"), list(f.Nodes)) + " had corrupt data in the last hour."
+		f.Detail = each(past, func(e *mapjson.Event) string {
+			return fmt.Sprintf("%s found it %s, in %s.", e.Subject, d.ago(e.Time), list(e.Partitions))
+		})
+		f.ToDo = fmt.Sprintf(cause+" To see the damaged files: `holdfast quarantine list --server %s`.", d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].HTTPAddr)
+		f.Wait = "The damaged replicas have been removed, unless `unsafe-recover` has accepted them. A last copy stays in the quarantine for `holdfast salvage`. This note ends after an hour."
+		d.addCause(f)
+	}
+}

@@ -1,0 +1,306 @@
+package status
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// weakPartition is a partition with fewer replicas in sync than it should have, or without a primary.
+type weakPartition struct {
+	*partition.Configuration
+	inSync            int // inSync leaves out replicas on nodes that are down
+	canRead, canWrite bool
+}
+
+// countPartitions counts the replicas of each node and what is served, and finds the weak partitions. It does not
+// wait until the map shows that a node is down: without a leader, the map never does.
+func (d *diagnosis) countPartitions() {
+	m := d.local.Map
+	served := &d.out.Served
+	served.Partitions = len(m.Partitions)
+	served.Replicas = len(m.Partitions) * m.Settings.ReplicationFactor
+	for i := range m.Partitions {
+		p := weakPartition{Configuration: &m.Partitions[i]}
+		hasFullDisk := false
+		if n := d.byID[p.Primary]; n != nil {
+			n.Primaries++
+		}
+		for _, r := range p.Learners {
+			if n := d.byID[r.Node]; n != nil {
+				n.Learners++
+			}
+		}
+		for _, r := range p.Replicas {
+			if n := d.byID[r.Node]; n != nil {
+				n.Replicas++
+				if !isDown(n.State) {
+					p.inSync++
+					hasFullDisk = hasFullDisk || n.DiskFull
+				}
+			}
+		}
+		// A primary needs leases from all in-sync replicas, and only a new map takes one out of the set.
+		p.canRead = p.Primary != "" && p.inSync > 0 && (d.canChangeMap() || p.inSync == len(p.Replicas)) && !d.isBlocked(p.Configuration)
+		p.canWrite = p.canRead && p.inSync >= p.MinInSync
+		served.ReplicasInSync += min(p.inSync, m.Settings.ReplicationFactor)
+		if p.canRead {
+			served.Readable++
+		}
+		if p.canWrite && !hasFullDisk {
+			served.Writable++
+		}
+		if !p.canWrite || p.inSync < m.Settings.ReplicationFactor {
+			d.weak = append(d.weak, p)
+		}
+	}
+}
+
+// isBlocked reports whether a partition's only running replica is unverified, or its primary is diverged, or
+// damaged beside eligible replicas (rules T4 and C9).
+func (d *diagnosis) isBlocked(c *partition.Configuration) bool {
+	return slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool {
+		n := d.byID[r.Node]
+		if n == nil {
+			return false
+		}
+		_, isUnverified := slices.BinarySearch(n.UnverifiedReplicas, c.ID)
+		mayBeReplaced := len(c.Eligible) > 0 && slices.Contains(n.CorruptReplicas, c.ID)
+		cannotLead := mayBeReplaced || slices.Contains(n.DivergedReplicas, c.ID)
+		return isUnverified || (n.ID == c.Primary && cannotLead)
+	})
+}
+
+// withoutIntactReplica returns the partitions whose in-sync and eligible replicas are all corrupt.
+func (d *diagnosis) withoutIntactReplica() (ids []partition.ID) {
+	for i := range d.local.Map.Partitions {
+		c := &d.local.Map.Partitions[i]
+		mayBeIntact := func(r partition.Replica) bool {
+			n := d.byID[r.Node]
+			return n == nil || !slices.Contains(n.CorruptReplicas, c.ID)
+		}
+		if complete := c.Complete(); len(complete) > 0 && !slices.ContainsFunc(complete, mayBeIntact) {
+			ids = append(ids, c.ID)
+		}
+	}
+	return ids
+}
+
+// checkUnverifiedReplicas finds restarted nodes that wait for another log to compare theirs with.
+func (d *diagnosis) checkUnverifiedReplicas() {
+	nodes := d.nodesWhere(func(n *Node) bool { return len(n.UnverifiedReplicas) > 0 })
+	if len(nodes) == 0 {
+		return
+	}
+	var waiting []partition.ID
+	var awaited []partition.NodeID
+	for _, node := range nodes {
+		for _, id := range d.byID[node].UnverifiedReplicas {
+			if c, placed := d.local.Map.Partition(id); placed {
+				waiting = append(waiting, id)
+				awaited = append(awaited, partition.NodeIDs(c.Complete())...)
+			}
+		}
+	}
+	slices.Sort(awaited)
+	awaited = slices.DeleteFunc(slices.Compact(awaited), func(id partition.NodeID) bool { return slices.Contains(nodes, id) })
+	// The finding explains these partitions, so no other one claims that they catch up.
+	d.weak = slices.DeleteFunc(d.weak, func(p weakPartition) bool { return slices.Contains(waiting, p.ID) })
+	d.add(Finding{
+		Code: "unverified-replica", Severity: Critical, Nodes: nodes, Runbook: "A restarted node waits for another replica",
+		Title:  fmt.Sprintf(english.PluralWord(len(nodes), "Node %s has restarted, and waits", "Nodes %s have restarted, and wait"), list(nodes)) + " for another replica.",
+		Detail: sentences("A node cannot tell whether its WAL has lost the last writes.", partitionsHave(waiting, "no in-sync or eligible replica to compare it with")),
+		ToDo:   fmt.Sprintf("Start %s. One more replica of each partition is enough. If they are permanently gone, accept the risk: `holdfast unsafe-recover --all-lost`, which asks first.", list(awaited)),
+		Wait:   "These partitions serve nothing.",
+		Risk:   "If the end of the WAL is damaged, `unsafe-recover` loses the last acknowledged writes.",
+	})
+}
+
+// canChangeMap reports whether other nodes can take over from one that fails.
+func (d *diagnosis) canChangeMap() bool {
+	return d.out.Cluster.Leader != "" && d.report.FrozenMap == nil
+}
+
+// isAllServed reports whether all partitions are known to take reads and writes. A frozen map may be out of date.
+func (d *diagnosis) isAllServed() bool {
+	served := d.out.Served
+	return served.Partitions > 0 && served.Writable == served.Partitions && d.report.FrozenMap == nil && len(d.withoutIntactReplica()) == 0
+}
+
+// takeWeak returns the weak partitions that lack the replica on one of the nodes. No later finding reports them.
+func (d *diagnosis) takeWeak(nodes []partition.NodeID) (taken []weakPartition) {
+	isCause := map[partition.NodeID]bool{}
+	for _, id := range nodes {
+		isCause[id] = d.byID[id] != nil
+	}
+	isOut := func(r partition.Replica) bool { return isCause[r.Node] }
+	isSilent := func(r partition.Replica) bool { return isCause[r.Node] && isDown(d.byID[r.Node].State) }
+	d.weak = slices.DeleteFunc(d.weak, func(p weakPartition) bool {
+		lacks := slices.ContainsFunc(p.Replicas, isSilent) || slices.ContainsFunc(p.Learners, isOut) ||
+			slices.ContainsFunc(p.Eligible, isOut) || slices.ContainsFunc(p.Unavailable, isOut) || (isCause[p.Primary] && !p.canRead)
+		if lacks {
+			taken = append(taken, p)
+		}
+		return lacks
+	})
+	return taken
+}
+
+// addCause adds a finding about nodes, together with the partitions that are weak because of them.
+func (d *diagnosis) addCause(f Finding) {
+	for _, id := range f.Nodes {
+		d.explained[id] = true
+	}
+	d.add(d.withEffects(f, d.takeWeak(f.Nodes)))
+}
+
+// withEffects returns a finding that also tells what its weak partitions still serve, and what they risk.
+func (d *diagnosis) withEffects(f Finding, weak []weakPartition) Finding {
+	var unreadable, unwritable, others []partition.ID
+	needed := 0
+	for _, p := range weak {
+		switch {
+		case !p.canRead:
+			unreadable = append(unreadable, p.ID)
+		case !p.canWrite:
+			unwritable = append(unwritable, p.ID)
+			needed = max(needed, p.MinInSync)
+		default:
+			others = append(others, p.ID)
+		}
+	}
+	lacking := partitionsHave(others, fmt.Sprintf("fewer than %d replicas in sync", d.local.Map.Settings.ReplicationFactor))
+	if len(others) < len(weak) {
+		f.Detail = sentences(f.Detail, partitionsHave(unreadable, "no primary that serves, and cannot be read or written"),
+			partitionsHave(unwritable, fmt.Sprintf("fewer than %d replicas in sync, and cannot be written", needed)), lacking)
+	}
+	switch {
+	case len(unreadable) > 0:
+		f.Severity = Critical
+		f.Title = sentences(f.Title, plural(len(unreadable), "partition serves", "partitions serve")+" nothing.")
+		f.Risk = sentences("Acknowledged writes may exist only on the missing replicas. Keep their data directories.", f.Risk)
+	case len(unwritable) > 0:
+		f.Severity = Critical
+		f.Title = sentences(f.Title, plural(len(unwritable), "partition rejects", "partitions reject")+" writes.")
+		f.Risk = sentences("A partition that also loses its last replica in sync serves nothing.", f.Risk)
+	case len(others) > 0:
+		if f.Severity == Info {
+			f.Severity = Warning
+		}
+		if d.isAllServed() {
+			f.Title = sentences(f.Title, "All requests are served.")
+		}
+		f.Risk = sentences(lacking, d.riskOfNextFailure(weak), f.Risk)
+	}
+	return f
+}
+
+// partitionsHave returns a sentence such as "2 partitions have no primary", or "" for none. It names the partitions
+// only if they are few.
+func partitionsHave(ids []partition.ID, what string) string {
+	const few = 3
+	if len(ids) == 0 {
+		return ""
+	}
+	if len(ids) <= few {
+		what += ": " + list(ids)
+	}
+	return fmt.Sprintf("%s %s.", plural(len(ids), "partition has", "partitions have"), what)
+}
+
+// riskOfNextFailure says how many of the partitions the failure of one more node can stop.
+func (d *diagnosis) riskOfNextFailure(weak []weakPartition) string {
+	needed := map[partition.NodeID]int{}
+	most := 0
+	for _, p := range weak {
+		for _, r := range p.Replicas {
+			if n := d.byID[r.Node]; p.inSync <= p.MinInSync && n != nil && !isDown(n.State) {
+				needed[r.Node]++
+				most = max(most, needed[r.Node])
+			}
+		}
+	}
+	if most == 0 {
+		return "Writes continue even if one more node fails."
+	}
+	return fmt.Sprintf("If another node fails, %s reject writes.", english.PluralWord(len(weak), "it may", fmt.Sprintf("up to %d of them will", most)))
+}
+
+// checkOtherPartitions reports the weak partitions that no finding about a node explains.
+func (d *diagnosis) checkOtherPartitions() {
+	if len(d.weak) == 0 {
+		return
+	}
+	f := Finding{
+		Code: "under-replicated", Severity: Warning, Title: "Replicas are catching up.", Runbook: "A replica does not catch up",
+		ToDo: "Nothing, unless it lasts. `holdfast partitions` names the learners, and `holdfast throttle RATE` lets them copy faster.",
+		Wait: "Each replica is in sync as soon as it has all writes.",
+	}
+	active := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active })
+	switch factor := d.local.Map.Settings.ReplicationFactor; {
+	case slices.ContainsFunc(d.weak, d.hasNoSuccessor):
+		f.Code = "no-primary"
+		f.Title = "No replica can become primary."
+		f.Runbook = "A partition has no primary"
+		f.ToDo = "Start the nodes that had the partitions without a primary. If their files are damaged, save the rest with `holdfast salvage`. If their data is lost: `holdfast unsafe-recover --all-lost`, which asks first."
+		f.Wait = "Only a replica that has every acknowledged write becomes primary without an operator."
+	case len(active) < factor:
+		f.Title = fmt.Sprintf("The cluster has %s for %d replicas of each partition.", plural(len(active), "active node", "active nodes"), factor)
+		f.ToDo = "Add a node, or end a drain with `holdfast undrain NODE`."
+		f.Wait = "Nothing changes."
+	}
+	d.add(d.withEffects(f, d.weak))
+}
+
+// hasNoSuccessor reports whether a partition has no primary, and no replica that the coordinators will promote.
+func (d *diagnosis) hasNoSuccessor(p weakPartition) bool {
+	return p.Primary == "" && !slices.ContainsFunc(p.Eligible, func(r partition.Replica) bool {
+		n := d.byID[r.Node]
+		return n != nil && !isDown(n.State) && !slices.Contains(n.DivergedReplicas, p.ID)
+	})
+}
+
+// checkPlacement finds a cluster that waits for its first nodes.
+func (d *diagnosis) checkPlacement() {
+	if m := d.local.Map; !m.Placed() && m.ClusterID != "" && d.report.FrozenMap == nil {
+		d.add(Finding{
+			Code: "not-placed", Severity: Critical, Title: "No partition is placed yet.", Runbook: "A node does not become ready",
+			Detail: "The cluster " + m.PlacementStatus(d.nodesWhere(func(n *Node) bool { return isDown(n.State) })) + ".",
+			ToDo:   fmt.Sprintf("Start nodes until %d run. `holdfast settings set expect-nodes N` changes this number.", m.Settings.ExpectNodes),
+			Wait:   "Requests for keys get status 503.",
+		})
+	}
+}
+
+func (d *diagnosis) checkMoves() {
+	stuck := slices.DeleteFunc(slices.Clone(d.out.Moves), func(v Move) bool { return v.StuckReason == "" })
+	if len(stuck) > 0 {
+		f := Finding{
+			Code: "stuck-move", Severity: Warning, Title: plural(len(stuck), "move is", "moves are") + " stuck.", Runbook: "A move is stuck",
+			Detail: each(stuck, func(v Move) string { return fmt.Sprintf("%v: %s.", v.Move.Move, v.StuckReason) }),
+			Wait:   "A stuck move is cancelled after 10 minutes, and planned again.",
+			Risk:   "No data is at risk. Other moves and repairs may wait for the same nodes.",
+		}
+		command := "holdfast moves cancel"
+		for _, v := range stuck[:min(len(stuck), maxListed)] {
+			command += " " + v.Partition.String()
+			if n := v.To; n != "" && !slices.Contains(f.Nodes, n) {
+				f.Nodes = append(f.Nodes, n)
+			}
+		}
+		if len(f.Nodes) > 0 {
+			f.ToDo = fmt.Sprintf("Check the disk and the network of %s.", list(f.Nodes))
+		}
+		f.ToDo = sentences(f.ToDo, "`holdfast moves` shows the progress and the throttle. To cancel now: `"+command+"`.")
+		d.add(f)
+	}
+	if d.out.Rebalance.Paused {
+		d.add(Finding{
+			Code: "moves-paused", Severity: Info, Title: "Moves are paused.", ToDo: "To end the pause: `holdfast resume`.",
+			Wait: "Moves in progress finish, and no new one begins.",
+		})
+	}
+}

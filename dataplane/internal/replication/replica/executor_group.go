@@ -1,0 +1,296 @@
+// Package replica implements the replication protocol of partitions: primary-backup replication
+// after PacificA (Lin et al., 2008), with leases for reads. It is a deterministic state machine.
+// An executor of the node calls each ExecutorGroup with messages, operations, completed disk writes, maps
+// and clock readings. One goroutine makes all calls to an executor group. The package has no goroutine, clock,
+// socket, file or random source. The simulator runs the same code.
+//
+// DESIGN.md explains the protocol. RULES.md has the rules that comments name (W1, C2, T3, ...).
+package replica
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// ExecutorGroups is the number of executor groups of a node. The number is part of the protocol between nodes: a
+// beacon is about one group, and goes to the same group of the other node.
+const ExecutorGroups = 8
+
+// ExecutorGroupOf returns the executor group of a partition. A partition has the same group on every node.
+func ExecutorGroupOf(id partition.ID) int { return int(id % ExecutorGroups) }
+
+// Time is a reading of this node's monotonic clock, in nanoseconds. The clock also runs while the
+// machine sleeps (CLOCK_BOOTTIME). Readings of different nodes are never compared.
+type Time int64
+
+// NoTime is the time of an event that has not happened, or is not planned. It is before all readings of
+// the clock.
+const NoTime Time = 0
+
+// Add returns t+d.
+func (t Time) Add(d time.Duration) Time { return t + Time(d) }
+
+// Sub returns the duration t-u.
+func (t Time) Sub(u Time) time.Duration { return time.Duration(t - u) }
+
+// ExecutorGroup has the replicas of one group of a node's partitions, and the beacons about these replicas. An ExecutorGroup is not
+// safe for concurrent use. Its owner passes the current clock reading with each input, and calls
+// TakeOutput after each batch of inputs.
+type ExecutorGroup struct {
+	cfg      Config
+	now      Time // the time of the latest input
+	schedule schedule
+
+	mapState
+	replicas    map[partition.ID]*replica
+	sorted      []*replica                      // the replicas in the order of partitions, so that the simulator can replay runs
+	peers       map[partition.NodeID]Peer       // the newest incarnation seen of each node
+	connections map[partition.NodeID]connection // the state of each replication link
+
+	beacons          beacons
+	shuttingDown     bool // read grants are recalled, and no new ones are given (L4)
+	backpressure     Backpressure
+	commitsUpdatedAt Time // when idle replicas were last notified of commits before a tick
+	throttle         throttle
+	delays           delays
+	learnerLogLimit  int    // the most bytes of log that stay in memory for one learner alone
+	lastSnapshotID   uint64 // the highest ID of this incarnation's snapshot requests
+	nextSweep        int    // index among the visited replicas where the next sweep of expired values starts
+
+	lastRecord uint64     // the number of the last record handed out
+	unsynced   []unsynced // the list is sorted by record number
+	sendQueue  []*replica // these replicas have messages to send
+	out        Output
+}
+
+// connection is the state of the replication link to a node.
+type connection struct {
+	up    bool
+	since Time
+}
+
+// NewExecutorGroup returns an executor group without replicas.
+func NewExecutorGroup(cfg Config) *ExecutorGroup {
+	cfg.setDefaults()
+	return &ExecutorGroup{
+		cfg:      cfg,
+		now:      cfg.StartedAt,
+		schedule: schedule{lastTick: cfg.StartedAt},
+
+		learnerLogLimit: math.MaxInt,
+		replicas:        map[partition.ID]*replica{},
+		peers:           map[partition.NodeID]Peer{},
+		connections:     map[partition.NodeID]connection{},
+		beacons:         newBeacons(cfg.Self),
+	}
+}
+
+// Load adds a replica that storage recovered. It must be called before the first input.
+func (g *ExecutorGroup) Load(c Copy) {
+	r := g.replica(c.Partition)
+	r.lineage = c.Lineage
+	r.adopted = c.Adopted
+	r.adoptedDurable = c.Adopted
+	r.adoptedConf = c.Configuration
+	r.state = c.State
+	r.mark = c.Mark
+	r.markDurable = c.Mark
+	r.unverified = true
+	r.log.reset(c.Applied)
+	r.clock.observeEntry(c.LoggedAt, g.cfg.StartedAt)
+	for _, e := range c.Log {
+		r.clock.observeEntry(e.LoggedAt, g.cfg.StartedAt)
+		r.dirtyKeys.add(e)
+		r.log.append(e)
+	}
+	r.durable = r.log.last().Sequence
+	r.accepted = r.durable
+	r.committed = c.Applied.Sequence
+	r.applied = c.Applied.Sequence
+	r.flushed = c.Applied.Sequence
+	if r.isDiverged() {
+		r.publish() // stale reads need no view
+	}
+}
+
+// Step handles a message of another node's replica. It drops messages from superseded incarnations, and
+// from stores that the map does not name: incarnation numbers are comparable only within one store.
+func (g *ExecutorGroup) Step(now Time, from Peer, m *Message) {
+	g.advanceClock(now)
+	known := g.peers[from.Node]
+	if !g.registered || from.Node == g.cfg.Self.Node || from.Store != known.Store || from.Incarnation.SupersededBy(known.Incarnation) {
+		return
+	}
+	g.peers[from.Node] = from
+	switch m.Kind {
+	case BeaconMessage:
+		if m.Beacon != nil {
+			g.onBeacon(from, m.Beacon)
+		}
+	case BeaconReplyMessage:
+		if m.Reply != nil {
+			g.onBeaconReply(from, m.Reply)
+		}
+	default:
+		if g.owns(m.Partition) {
+			if r := g.replica(m.Partition); !r.installingSnapshot {
+				r.wake()
+				r.step(from, m)
+			}
+		}
+	}
+}
+
+// Propose handles a client's operation. The executor group responds to each operation exactly once, in the output of
+// this input or of a later input.
+func (g *ExecutorGroup) Propose(now Time, op Operation) {
+	g.advanceClock(now)
+	if g.fenced {
+		g.out.Responses = append(g.out.Responses, Response{Tag: op.Tag, Partition: op.Partition, Outcome: NotPrimary})
+		return
+	}
+	r := g.replica(op.Partition)
+	r.wake()
+	r.propose(op)
+}
+
+// SetConnected reports that the replication link to a node went up or down.
+func (g *ExecutorGroup) SetConnected(now Time, node partition.NodeID, up bool) {
+	g.advanceClock(now)
+	g.connections[node] = connection{up: up, since: g.now}
+	for _, r := range g.sorted {
+		pr := r.progressOf(node)
+		if pr == nil {
+			continue
+		}
+		r.wake()
+		if up && r.isPrimary() {
+			pr.resendUnacked(g.now)
+			pr.snapshot.failures = 0
+			r.queueSend()
+		}
+	}
+}
+
+// owns reports whether the partition belongs to this executor group.
+func (g *ExecutorGroup) owns(id partition.ID) bool {
+	return int(id) < g.current.Settings.Partitions && (g.cfg.Owns == nil || g.cfg.Owns(id))
+}
+
+// advanceClock sets the time of an input. Inputs may arrive with slightly older readings.
+func (g *ExecutorGroup) advanceClock(now Time) { g.now = max(g.now, now) }
+
+// replica returns the partition's replica. It adds an idle replica if the executor group has none.
+func (g *ExecutorGroup) replica(id partition.ID) *replica {
+	if r := g.replicas[id]; r != nil {
+		return r
+	}
+	r := &replica{group: g, id: id, slot: len(g.schedule.slots)}
+	g.schedule.slots = append(g.schedule.slots, slot{replica: r})
+	g.schedule.allDue = true // each log may keep less in memory now
+	r.dirtyKeys = new(DirtyKeys)
+	r.clock = loggedClock{at: g.now}
+	g.replicas[id] = r
+	at, _ := slices.BinarySearchFunc(g.sorted, id, func(r *replica, id partition.ID) int {
+		return int(int64(r.id) - int64(id))
+	})
+	g.sorted = slices.Insert(g.sorted, at, r)
+	return r
+}
+
+// shared returns a node's ID in the memory that all replicas of the executor group share. Beacons compare the IDs of each
+// partition, and a copy for each replica would cost a cache miss.
+func (g *ExecutorGroup) shared(node partition.NodeID) partition.NodeID {
+	return cmp.Or(g.peers[node].Node, node)
+}
+
+func compareNodes(a, b partition.NodeID) int { return strings.Compare(string(a), string(b)) }
+
+// Output is the work that an ExecutorGroup has for its driver. The driver hands the records to the WAL, then
+// sends the messages, gives the responses, and does the rest. The driver does not wait for the WAL in
+// between: the executor group acknowledges and commits entries only after ExecutorGroup.Synced.
+type Output struct {
+	// Records are for the WAL. The records of each partition are in order.
+	Records []entry.Record
+	// LastRecord is the number of the last record, for ExecutorGroup.Synced; zero without records. The
+	// records of an executor group are numbered from 1.
+	LastRecord       uint64
+	Messages         []Envelope
+	Responses        []Response
+	Changes          []partition.Change // the coordinators get these changes; the executor group resends lost changes
+	SnapshotRequests []SnapshotRequest
+	Findings         []Finding
+}
+
+// TakeOutput moves the output of all inputs since the last call into out. It reuses the slices of out,
+// and so overwrites their previous contents.
+func (g *ExecutorGroup) TakeOutput(out *Output) {
+	if g.fenced {
+		g.discardOutput()
+	}
+	for i := 0; i < len(g.sendQueue); i++ { // sending may queue more
+		g.sendQueue[i].sendQueued = false
+		g.sendQueue[i].sendPending()
+	}
+	g.sendQueue = g.sendQueue[:0]
+	if g.shouldSendBeacons() {
+		g.sendBeacons()
+	}
+	g.out.LastRecord = 0
+	if len(g.out.Records) > 0 {
+		g.out.LastRecord = g.lastRecord
+	}
+	empty := Output{
+		Records: out.Records[:0], Messages: out.Messages[:0], Responses: out.Responses[:0],
+		Changes: out.Changes[:0], SnapshotRequests: out.SnapshotRequests[:0], Findings: out.Findings[:0],
+	}
+	*out = g.out
+	g.out = empty
+}
+
+// queueSend makes the next TakeOutput call sendPending.
+func (r *replica) queueSend() {
+	if !r.sendQueued {
+		r.sendQueued = true
+		r.group.sendQueue = append(r.group.sendQueue, r)
+	}
+}
+
+// sendPending sends the entries that other replicas lack, or the acknowledgement that is due.
+func (r *replica) sendPending() {
+	switch r.role {
+	case Secondary, Learner:
+		r.sendAck()
+	case Comparing, Committing, Serving:
+		r.broadcastAppend()
+	case Idle, Waiting:
+	}
+}
+
+func (r *replica) respond(a Response) {
+	a.Partition = r.id
+	a.Lineage = r.lineage
+	if r.conf != nil {
+		a.Epoch = r.conf.Epoch
+	}
+	r.group.out.Responses = append(r.group.out.Responses, a)
+}
+
+func (r *replica) send(to partition.NodeID, m Message) {
+	m.Partition = r.id
+	if m.Epoch == noEpoch {
+		m.Epoch = r.conf.Epoch
+	}
+	r.group.send(to, m)
+}
+
+func (g *ExecutorGroup) send(to partition.NodeID, m Message) {
+	m.ClusterVersion = g.clusterVersion
+	g.out.Messages = append(g.out.Messages, Envelope{To: to, Message: m})
+}

@@ -1,0 +1,45 @@
+package storage
+
+import (
+	"sync/atomic"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// clusterVersions makes sure that store.json has a cluster version before any other file has data in its format.
+type clusterVersions struct {
+	stored atomic.Uint32 // the cluster version in store.json
+	queued atomic.Uint32 // the highest cluster version of an entry that was appended
+}
+
+// ClusterVersion returns the cluster version that a binary needs to read the directory. It never waits for the disk.
+func (e *Engine) ClusterVersion() partition.ClusterVersion {
+	return partition.ClusterVersion(e.clusterVersions.stored.Load())
+}
+
+// RaiseClusterVersion records durably that a binary needs a cluster version to read the directory. From then on, flushes write
+// the formats of that cluster version, which never decreases. Only a call that raises it waits for the disk.
+func (e *Engine) RaiseClusterVersion(clusterVersion partition.ClusterVersion) error {
+	if clusterVersion <= e.ClusterVersion() {
+		return nil
+	}
+	err := e.identity.update(func(s *storeState) error {
+		s.ClusterVersionMark = max(s.ClusterVersion, clusterVersion).Mark()
+		return nil
+	})
+	if err == nil {
+		raise(&e.clusterVersions.stored, clusterVersion)
+	}
+	return err
+}
+
+// storeQueuedClusterVersion runs before each write of the WAL, and each flush. A primary may know a cluster version before this node does.
+func (e *Engine) storeQueuedClusterVersion() error {
+	return e.RaiseClusterVersion(partition.ClusterVersion(e.clusterVersions.queued.Load()))
+}
+
+func raise(v *atomic.Uint32, clusterVersion partition.ClusterVersion) {
+	for old := v.Load(); old < uint32(clusterVersion) && !v.CompareAndSwap(old, uint32(clusterVersion)); {
+		old = v.Load()
+	}
+}

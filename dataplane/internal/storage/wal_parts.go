@@ -1,0 +1,177 @@
+package storage
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// The WAL writer writes a large append in several batches, and small appends of other partitions join
+// each batch. So a small write waits for a part of one large value, and not for all earlier ones.
+
+const (
+	// largeAppendBytes is the size of an append's values, in bytes, from which the append is large. Each of its
+	// batches has about this size. With 1 MiB, the p95 of small writes was a third higher.
+	largeAppendBytes = 512 << 10
+	// maxPartsAge limits small batches, because each costs a sync. A large append gets batches of
+	// groupCommitBytes once it has this age, or once the last small append has.
+	maxPartsAge = 500 * time.Millisecond
+)
+
+// valueBytes returns the size of the records' values.
+func valueBytes(records []entry.Record) (n int) {
+	for i := range records {
+		if e := records[i].Entry; e != nil {
+			n += len(e.Value)
+		}
+	}
+	return n
+}
+
+// writeLarge writes a large request, the following large ones that begin in its last batch, and the small ones
+// that overtake them.
+func (w *walWriter) writeLarge(r appendRequest) error {
+	w.isInLarge = true
+	defer func() { w.isInLarge = false }()
+	for {
+		for i := range r.records {
+			if err := w.addInParts(&r, newRecord(&r.records[i])); err != nil {
+				return err
+			}
+		}
+		w.added = append(w.added, appendRequest{done: r.done, queuedAt: r.queuedAt})
+		if w.isBatchFull(&r) || !w.takeLarge(&r) {
+			return w.commitWithOvertakers(&r)
+		}
+	}
+}
+
+// takeLarge moves the first request of the queue to r, if that request is large.
+func (w *walWriter) takeLarge(r *appendRequest) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.queue) == 0 || !w.queue[0].large {
+		return false
+	}
+	*r = w.queue[0]
+	w.queue = slices.Delete(w.queue, 0, 1)
+	return true
+}
+
+// addInParts adds a record of a large request: whole, or in parts if it has a large value. All parts are in one
+// WAL segment, so no truncation separates them.
+func (w *walWriter) addInParts(r *appendRequest, rec record) error {
+	if rec.entry == nil || len(rec.entry.Value) <= w.largeBytes {
+		err := w.makeRoom(r)
+		if err == nil {
+			w.add(rec)
+		}
+		return err
+	}
+	w.whole = appendRecord(w.whole[:0], &rec)
+	parts := (len(rec.entry.Value) + w.largeBytes - 1) / w.largeBytes
+	offset := uint64(0)
+	for part := range slices.Chunk(w.whole, len(w.whole)/parts+1) {
+		if err := w.makeRoom(r); err != nil {
+			return err
+		}
+		w.add(record{kind: partRecord, offset: offset, part: part})
+		w.isInParts = true
+		offset += uint64(len(part))
+	}
+	w.isInParts = false
+	w.apply(&rec)
+	return nil
+}
+
+// makeRoom commits the batch that is being gathered, if it is full.
+func (w *walWriter) makeRoom(large *appendRequest) error {
+	if !w.isBatchFull(large) {
+		return nil
+	}
+	return w.commitWithOvertakers(large)
+}
+
+// isBatchFull reports whether the batch that is being gathered must take no more of a large request.
+func (w *walWriter) isBatchFull(large *appendRequest) bool {
+	if len(w.buf) > 0 && !w.isInParts && !w.beginsSegment && w.wal.IsSegmentFull() {
+		return true // the batch began between two parts; if all later ones did too, no segment would ever begin
+	}
+	if max(time.Since(large.queuedAt), time.Since(w.lastSmall)) > maxPartsAge {
+		return len(w.buf) >= groupCommitBytes
+	}
+	return len(w.buf) >= w.largeBytes/2 // a part has at least this size
+}
+
+// commitWithOvertakers commits the batch that is being gathered, together with the requests of the queue that may
+// overtake the large one.
+func (w *walWriter) commitWithOvertakers(large *appendRequest) error {
+	w.mu.Lock()
+	small, rest := overtakers(large, w.queue)
+	w.queue = rest
+	w.oldestAppend = large.queuedAt
+	if len(w.added) > 0 {
+		w.oldestAppend = w.added[0].queuedAt
+	}
+	w.mu.Unlock()
+	batch := slices.Concat(w.added, small)
+	w.added = nil
+	return w.write(batch)
+}
+
+// overtakers splits the queue into the small requests that may overtake a large one, and the rest. The rest
+// reuses the memory of the queue.
+//
+//   - Appends of one partition keep their order.
+//   - Nothing overtakes an append that belongs to no partition, and such an append overtakes nothing.
+func overtakers(large *appendRequest, queue []appendRequest) (small, rest []appendRequest) {
+	waiting := map[partition.ID]bool{}
+	for _, id := range large.partitions() {
+		waiting[id] = true
+	}
+	rest = queue[:0]
+	for i := range queue {
+		ids := queue[i].partitions()
+		if len(ids) == 0 {
+			rest = append(rest, queue[i:]...)
+			break
+		}
+		if !queue[i].large && !slices.ContainsFunc(ids, func(id partition.ID) bool { return waiting[id] }) {
+			small = append(small, queue[i])
+			continue
+		}
+		rest = append(rest, queue[i])
+		for _, id := range ids {
+			waiting[id] = true
+		}
+	}
+	clear(queue[len(rest):])
+	return small, rest
+}
+
+// partJoiner puts a record together from its parts.
+type partJoiner struct{ whole []byte }
+
+func (j *partJoiner) reset() { j.whole = j.whole[:0] }
+
+// join takes the next part. It returns the whole record for the last part, and otherwise the part itself, which has
+// no effect. The result is valid until the next call. A first part replaces the parts that a crash has left.
+func (j *partJoiner) join(part *record) (record, error) {
+	if part.offset != 0 && part.offset != uint64(len(j.whole)) {
+		return *part, fmt.Errorf("WAL record: %w: a part begins at byte %d, want %d", ErrCorrupt, part.offset, len(j.whole))
+	}
+	j.whole = append(j.whole[:part.offset], part.part...)
+	if len(j.whole) < recordHeaderSize || uint64(len(j.whole)-recordHeaderSize) < uint64(binary.LittleEndian.Uint32(j.whole)) {
+		return *part, nil
+	}
+	whole, rest, err := decodeRecord(j.whole)
+	j.reset()
+	if err == nil && (len(rest) > 0 || whole.kind != entryRecord) {
+		err = fmt.Errorf("WAL record: %w: its parts are not one entry", ErrCorrupt)
+	}
+	return whole, err
+}

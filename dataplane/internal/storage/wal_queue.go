@@ -1,0 +1,154 @@
+package storage
+
+import (
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// appendRequest is what one call of append writes: either records or internal.
+type appendRequest struct {
+	records    []entry.Record
+	large      bool             // small appends of other partitions may overtake this request
+	internal   *record          // a record of storage itself
+	rewrite    *rewriteProgress // instead of internal, the writer copies the next entries of this rewrite
+	after      []partition.ID   // instead of internal, the request only follows the earlier ones of these partitions
+	fillsBlock bool             // instead of internal, the writer adds idle records of diskBlockSize bytes
+	newBatch   bool             // internal begins a batch
+	newSegment bool             // internal begins a WAL segment
+	done       func()           // the writer calls done, unless it is nil, once everything is synced
+	queuedAt   time.Time
+}
+
+// append queues a request. The writer's goroutine calls done once the request is synced, for
+// each partition in the order of the calls. After a failure, or after stop, done is never called.
+func (w *walWriter) append(r appendRequest) {
+	r.large = valueBytes(r.records) >= w.largeBytes
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.closing {
+		return
+	}
+	r.queuedAt = time.Now()
+	if w.commitStart.IsZero() {
+		w.commitStart = r.queuedAt
+		w.oldestAppend = r.queuedAt
+	}
+	w.queue = append(w.queue, r)
+	if w.idleEnded != nil {
+		close(w.idleEnded)
+		w.idleEnded = nil
+	}
+	if len(w.queue) == 1 {
+		w.wake.Signal()
+	}
+}
+
+// barrier waits until the earlier appends of some partitions are synced, or all earlier appends if it gets
+// no partition. It returns false if the writer has exited before.
+func (w *walWriter) barrier(of ...partition.ID) bool {
+	done := make(chan struct{})
+	w.append(appendRequest{after: of, done: func() { close(done) }})
+	return w.waitSynced(done)
+}
+
+// waitSynced waits until the done function of an append has closed the channel. It returns false
+// if the writer has exited before.
+func (w *walWriter) waitSynced(done <-chan struct{}) bool {
+	select {
+	case <-done:
+		return true
+	case <-w.done:
+	}
+	select {
+	case <-done:
+		return true
+	default:
+		return false
+	}
+}
+
+// takeQueue waits for appends and returns those that are written next. It returns none once the
+// writer must exit. spare is the previous batch, whose memory takes the rest of the queue.
+func (w *walWriter) takeQueue(spare []appendRequest) []appendRequest {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.commitStart = time.Time{}
+	for len(w.queue) == 0 && !w.closing {
+		w.wake.Wait()
+	}
+	if len(w.queue) > 0 {
+		w.mu.Unlock()
+		gather(len(spare))
+		w.mu.Lock()
+	}
+	batch, deferred := nextCommit(w.queue)
+	w.queue = append(spare[:0], deferred...)
+	clear(deferred) // the memory of batch becomes the next spare, and must keep no values
+	if len(batch) > 0 {
+		w.commitStart = time.Now()
+		w.oldestAppend = batch[0].queuedAt
+	}
+	return batch
+}
+
+// stop lets the writer exit once its queue is empty, and waits for it.
+func (w *walWriter) stop() {
+	w.mu.Lock()
+	w.closing = true
+	w.wake.Signal()
+	w.mu.Unlock()
+	<-w.done
+}
+
+// nextCommit splits the queue into what is written now and what is deferred. A large request is written
+// alone, after the requests before it.
+func nextCommit(queue []appendRequest) (next, deferred []appendRequest) {
+	first := slices.IndexFunc(queue, func(r appendRequest) bool { return r.large })
+	if first < 0 {
+		return queue, nil
+	}
+	return queue[:max(first, 1)], queue[max(first, 1):]
+}
+
+// partitions returns the partitions of a request; none if the request concerns the whole WAL.
+func (r *appendRequest) partitions() (ids []partition.ID) {
+	switch {
+	case r.rewrite != nil || r.newSegment:
+	case r.after != nil:
+		return r.after
+	case r.internal != nil && r.internal.kind.hasPartition():
+		return []partition.ID{r.internal.partition}
+	}
+	for i := range r.records {
+		ids = append(ids, r.records[i].Partition)
+	}
+	return ids
+}
+
+// queueAllowance is how long an append may wait in the queue before the wait counts as a stall. A
+// replica that catches up appends more than its disk writes in a second, which does not mean that
+// the disk hangs. But a disk that is several seconds behind delays all writes.
+const queueAllowance = 3 * time.Second
+
+// stall returns how long the disk seems to hang: see Engine.WALStall.
+func (w *walWriter) stall() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.commitStart.IsZero() {
+		return 0
+	}
+	return max(time.Since(w.commitStart), time.Since(w.oldestAppend)-queueAllowance)
+}
+
+// queueAge returns the age of the oldest append that is not synced; 0 if there is none.
+func (w *walWriter) queueAge() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.commitStart.IsZero() {
+		return 0
+	}
+	return time.Since(w.oldestAppend)
+}

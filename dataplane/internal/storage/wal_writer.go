@@ -1,0 +1,308 @@
+package storage
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
+)
+
+// groupCommitBytes is the size at which a group commit is synced. Larger commits are no faster for
+// each byte, and every append in a group commit waits for the whole commit.
+const groupCommitBytes = 8 << 20
+
+// errStopped is the error of a WAL write that waited for disk space when the engine was closed.
+var errStopped = errors.New("closed while the WAL waited for free space")
+
+// walWriter is the only writer of the WAL. It writes everything that was appended since
+// its last group commit as one batch with one fsync. Appends never wait for the disk.
+type walWriter struct {
+	wal         *wal.Log
+	manifest    *manifest
+	retention   *retention
+	metrics     *storageMetrics
+	onFailure   func(error)
+	onBlocked   func(wait time.Duration, cause error) // the writer calls onBlocked before each wait for disk space
+	beforeWrite func() error                          // an error counts as that of the write
+	largeBytes  int                                   // size of an append that small ones may overtake, and of its parts
+
+	lastIdle atomic.Uint64 // index of the last batch that has only idle records
+	idle     idleTimer     // writeIdleRecord owns the timer
+
+	mu           sync.Mutex // mu guards the fields up to closing
+	wake         *sync.Cond
+	queue        []appendRequest
+	commitStart  time.Time     // when the running group commit began; zero if the writer is idle
+	oldestAppend time.Time     // when the oldest append that is not synced was queued
+	idleEnded    chan struct{} // the next append closes the channel; nil: no goroutine waits for that
+	closing      bool
+
+	// The writer's goroutine uses these fields: the batch that is being gathered.
+	buf           []byte
+	recordCount   int
+	hasContent    bool            // the batch has more than idle records
+	beginsSegment bool            // the batch begins a WAL segment
+	isInLarge     bool            // writeLarge runs, so a large request is the oldest one that is not synced
+	isInParts     bool            // a record lacks its last part, so no WAL segment may begin
+	whole         []byte          // the encoding of the record that is written in parts
+	added         []appendRequest // the large requests that end in the batch, without their records
+	lastSmall     time.Time       // when the last small append with records was queued
+
+	stopped chan struct{} // Engine.Close closes this channel first, and the writer stops waiting for disk space
+	done    chan struct{} // the writer closes this channel when it exits
+}
+
+func newWALWriter(log *wal.Log, c *manifest, r *retention, m *storageMetrics, onFailure func(error)) *walWriter {
+	w := &walWriter{
+		wal: log, manifest: c, retention: r, metrics: m, largeBytes: largeAppendBytes, beforeWrite: func() error { return nil },
+		onFailure: onFailure, onBlocked: func(time.Duration, error) {}, stopped: make(chan struct{}), done: make(chan struct{}),
+	}
+	w.wake = sync.NewCond(&w.mu)
+	return w
+}
+
+// run writes until stop is called or a write fails. Everything that was appended before stop is
+// written.
+func (w *walWriter) run() {
+	defer close(w.done)
+	var spare []appendRequest
+	for {
+		batch := w.takeQueue(spare)
+		if len(batch) == 0 {
+			return
+		}
+		if err := w.write(batch); err != nil {
+			w.mu.Lock()
+			w.closing = true
+			w.queue = nil // appends that came since are never written
+			w.mu.Unlock()
+			if !errors.Is(err, errStopped) {
+				w.onFailure(err)
+			}
+			return
+		}
+		clear(batch)
+		spare = batch
+	}
+}
+
+// write writes the requests, as one batch unless the batch would be too large. write calls each request's
+// done once its last record is synced.
+func (w *walWriter) write(batch []appendRequest) error {
+	if len(batch) == 1 && batch[0].large {
+		return w.writeLarge(batch[0])
+	}
+	reported := 0
+	// commitUpTo commits what was gathered. Then the requests before batch[i] are synced.
+	commitUpTo := func(i int) error {
+		if err := w.commit(); err != nil {
+			return err
+		}
+		notifySynced(batch[reported:i])
+		reported = i
+		if !w.isInLarge {
+			w.mu.Lock()
+			w.oldestAppend = batch[i].queuedAt
+			w.mu.Unlock()
+		}
+		return nil
+	}
+	for i := range batch {
+		if len(batch[i].records) > 0 {
+			w.lastSmall = batch[i].queuedAt
+		}
+		for j := range batch[i].records {
+			w.add(newRecord(&batch[i].records[j]))
+			if len(w.buf) < groupCommitBytes {
+				continue
+			}
+			if err := commitUpTo(i); err != nil {
+				return err
+			}
+		}
+		if err := w.addInternal(&batch[i]); err != nil {
+			return err
+		}
+	}
+	if err := w.commit(); err != nil {
+		return err
+	}
+	notifySynced(batch[reported:])
+	return nil
+}
+
+func notifySynced(synced []appendRequest) {
+	for i := range synced {
+		if synced[i].done != nil {
+			synced[i].done()
+		}
+	}
+}
+
+// The delay before the WAL writer retries a write that failed for lack of space doubles from the
+// minimum to the maximum.
+const (
+	minWALRetryDelay = 50 * time.Millisecond
+	maxWALRetryDelay = time.Second
+)
+
+// add encodes a record into the batch that is being gathered, and applies the record to manifest and
+// retention.
+func (w *walWriter) add(r record) {
+	if len(w.buf) == 0 {
+		w.buf = beginBatch(w.buf)
+		if w.beginsSegment = w.beginsSegment || (w.wal.IsSegmentFull() && !w.isInParts); w.beginsSegment {
+			w.retention.beginSegment(w.wal.LastIndex() + 1)
+			w.buf = appendRecord(w.buf, &record{kind: checkpointRecord, replicas: w.manifest.sorted()})
+		}
+	}
+	w.buf = appendRecord(w.buf, &r)
+	w.recordCount++
+	w.hasContent = w.hasContent || r.kind != idleRecord
+	w.apply(&r)
+}
+
+// apply applies a record of the batch that is being gathered to manifest and retention.
+func (w *walWriter) apply(r *record) {
+	switch w.manifest.apply(r) {
+	case noEffect:
+	case addsEntry:
+		if r.kind != copyRecord { // retention learns of copies when their rewrite has finished
+			w.retention.add(r.partition, r.entry)
+		}
+	case discardsEntries:
+		w.retention.beginGeneration(r.partition, r.generation)
+	}
+}
+
+// addInternal adds storage's own record of a request, if the request has one.
+func (w *walWriter) addInternal(r *appendRequest) error {
+	if r.newBatch || r.newSegment {
+		if err := w.commit(); err != nil {
+			return err
+		}
+		w.beginsSegment = r.newSegment
+	}
+	if r.fillsBlock {
+		for start := len(w.buf); len(w.buf)-start < diskBlockSize; {
+			w.add(record{kind: idleRecord})
+		}
+	}
+	if r.rewrite != nil {
+		w.addCopies(r.rewrite)
+	}
+	if r.internal != nil {
+		w.add(*r.internal)
+	}
+	return nil
+}
+
+func newRecord(r *entry.Record) record {
+	if r.Entry != nil {
+		return record{kind: entryRecord, partition: r.Partition, lineage: r.Lineage, entry: r.Entry}
+	}
+	return record{kind: adoptedRecord, partition: r.Partition, lineage: r.Lineage, epoch: r.Adopted, configuration: r.Configuration, mark: r.Mark}
+}
+
+// commit writes and syncs the batch that was gathered. It waits as long as there is no disk space.
+func (w *walWriter) commit() error {
+	if len(w.buf) == 0 {
+		return nil
+	}
+	start := time.Now()
+	w.mu.Lock()
+	w.commitStart = start
+	w.mu.Unlock()
+	if err := w.writeBatch(); err != nil {
+		return err
+	}
+	if !w.hasContent {
+		w.lastIdle.Store(w.wal.LastIndex())
+	}
+	w.hasContent = false
+	w.metrics.commits.Inc()
+	w.metrics.commitRecords.Observe(float64(w.recordCount))
+	w.metrics.writtenBytes.Add(float64(len(w.buf)))
+	w.metrics.commitSeconds.Observe(time.Since(start).Seconds())
+	w.retention.addBytes(len(w.buf))
+	w.metrics.walBytes.Set(float64(w.retention.bytes()))
+	w.buf = w.buf[:0]
+	w.recordCount = 0
+	w.beginsSegment = false
+	return nil
+}
+
+// writeBatch writes and syncs the batch. It retries as long as the system lacks a resource.
+func (w *walWriter) writeBatch() error {
+	for wait := minWALRetryDelay; ; wait = min(2*wait, maxWALRetryDelay) {
+		err := w.beforeWrite()
+		switch {
+		case err != nil:
+		case w.beginsSegment:
+			err = w.wal.BeginSegment(w.buf)
+		default:
+			err = w.wal.Append(w.buf)
+		}
+		if !errors.Is(err, disk.ErrTransient) {
+			return err
+		}
+		w.onBlocked(wait, err)
+		select {
+		case <-time.After(wait):
+		case <-w.stopped:
+			return errStopped
+		}
+	}
+}
+
+const (
+	// idleAfter is how long the WAL must be idle before idle records are written.
+	idleAfter = time.Second
+	// restInterval is the time between two checks of the flusher, and of the disk, while the WAL is idle.
+	restInterval = time.Second
+	// diskBlockSize is how many bytes a disk may lose at once.
+	diskBlockSize = 4096
+)
+
+// idleTimer measures how long the last batch has been the last one.
+type idleTimer struct {
+	last      uint64 // index of the last batch, as last seen
+	since     time.Time
+	requested uint64 // the batch after which the last idle record was requested
+}
+
+// whileIdle returns a channel that the next append closes, if the WAL ends with its idle records; otherwise nil.
+// Goroutines that watch the effects of writes then wake up only every restInterval.
+func (w *walWriter) whileIdle() <-chan struct{} {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.wal.LastIndex() != w.lastIdle.Load() || !w.commitStart.IsZero() {
+		return nil
+	}
+	if w.idleEnded == nil {
+		w.idleEnded = make(chan struct{})
+	}
+	return w.idleEnded
+}
+
+// writeIdleRecord appends idle records if nothing was written for idleAfter. The flusher's
+// goroutine calls writeIdleRecord regularly.
+func (w *walWriter) writeIdleRecord(now time.Time) {
+	last := w.wal.LastIndex()
+	if last != w.idle.last {
+		w.idle.last = last
+		w.idle.since = now
+	}
+	if last == w.lastIdle.Load() || last == w.idle.requested || now.Sub(w.idle.since) < idleAfter {
+		return
+	}
+	w.idle.requested = last
+	// The second batch begins in another block of the disk than the last write ends in. So one damaged block
+	// cannot hide both.
+	w.append(appendRequest{fillsBlock: true})
+	w.append(appendRequest{internal: &record{kind: idleRecord}, newBatch: true})
+}

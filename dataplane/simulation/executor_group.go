@@ -1,0 +1,134 @@
+package simulation
+
+import (
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// executorGroup is a group of a process's replicas that one executor owns. All nodes have the same
+// number of executor groups.
+type executorGroup struct {
+	p          *process
+	number     int
+	replicas   *replica.ExecutorGroup
+	isBatching bool // the output of earlier inputs is not processed yet
+	// responsesAllowed: the next output may still have responses, because its inputs came before
+	// the map that superseded the process.
+	responsesAllowed bool
+
+	// justDropped has the corrupt copies that were deleted or replaced since the last output. The next
+	// output may still report them.
+	justDropped []partition.ID
+}
+
+// degradedRetentionFactor is how many times as much of a partition's log is kept while a
+// replica is missing.
+const degradedRetentionFactor = 20
+
+// newExecutorGroup makes an executor group without replicas. heldPromise is the longest promise that earlier
+// incarnations gave.
+func (p *process) newExecutorGroup(number int, heldPromise time.Duration) *executorGroup {
+	w := p.n.w
+	g := &executorGroup{p: p, number: number}
+	g.replicas = replica.NewExecutorGroup(replica.Config{
+		Self:    p.self,
+		Timings: w.timings, MaxAppendBytes: w.profile.maxAppendBytes, MaxInflightBytes: w.profile.maxUnackedBytes, LogRetention: w.profile.logRetention, DegradedLogRetention: degradedRetentionFactor * w.profile.logRetention,
+		StartedAt: p.now(), EarlierPromise: heldPromise, Driver: p,
+		Owns: func(id partition.ID) bool { return p.group(id) == g },
+	})
+	return g
+}
+
+// group returns the executor group that owns a partition.
+func (p *process) group(id partition.ID) *executorGroup {
+	return p.groups[int(id)%p.n.w.profile.groups]
+}
+
+// replicasWith returns the replicas of the executor group that owns a partition.
+func (p *process) replicasWith(id partition.ID) *replica.ExecutorGroup { return p.group(id).replicas }
+
+// groupFor returns the executor group that a message is for. Beacons and their replies carry the
+// number of the group in place of a partition.
+func (p *process) groupFor(m *replica.Message) *executorGroup { return p.group(m.Partition) }
+
+// isFenced reports whether the process must not act as the node any more.
+func (p *process) isFenced() bool {
+	return slices.ContainsFunc(p.groups, func(g *executorGroup) bool { return g.replicas.Fenced() })
+}
+
+func (p *process) statuses(visit func(s replica.Status)) {
+	for _, g := range p.groups {
+		g.replicas.Statuses(visit)
+	}
+}
+
+// forEachGroup gives each executor group an input.
+func (p *process) forEachGroup(do func(g *replica.ExecutorGroup, now replica.Time)) {
+	for _, g := range p.groups {
+		g.input(do)
+	}
+}
+
+// input gives the replicas one input, and processes the output: at once, or after more inputs,
+// as a busy executor does.
+func (g *executorGroup) input(do func(g *replica.ExecutorGroup, now replica.Time)) {
+	p := g.p
+	w := p.n.w
+	do(g.replicas, p.now())
+	p.checkRenewals()
+	switch {
+	case g.isBatching:
+		w.coverage[inputsBatched]++
+	case !w.chance(w.profile.batchedInputs):
+		g.processOutput()
+	default:
+		g.isBatching = true
+		d := w.between(0, 2*time.Millisecond)
+		if !w.healed && w.chance(0.02) {
+			d = w.between(0, 50*time.Millisecond) // a very busy executor
+		}
+		p.later(d, func() {
+			g.isBatching = false
+			g.processOutput()
+		})
+	}
+}
+
+func (g *executorGroup) processOutput() {
+	p := g.p
+	w := p.n.w
+	var out replica.Output
+	g.replicas.TakeOutput(&out)
+	w.trace.mix(uint64(w.now), uint64(p.n.index), uint64(g.number), uint64(len(out.Records)), uint64(len(out.Messages)), uint64(len(out.Responses)))
+	g.checkFencedOutput(&out)
+	if len(out.Records) > 0 {
+		p.n.disk.append(p, g, out.Records, out.LastRecord)
+	}
+	for i := range out.Messages {
+		m := &out.Messages[i].Message
+		if m.Kind == replica.BeaconMessage || m.Kind == replica.BeaconReplyMessage {
+			m.Partition = partition.ID(g.number)
+		}
+		if m.Kind == replica.Ack {
+			w.truth[m.Partition].recordAck(p, m.Epoch)
+		}
+		p.send(&out.Messages[i])
+	}
+	for _, a := range out.Responses {
+		p.settleResponse(a)
+	}
+	if len(out.Changes) > 0 {
+		p.sendProposals(out.Changes)
+	}
+	for _, o := range out.SnapshotRequests {
+		p.sendSnapshot(o)
+	}
+	for _, f := range out.Findings {
+		p.handleFinding(f)
+	}
+	g.justDropped = nil
+	w.checkCommitted(p)
+}

@@ -1,0 +1,133 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
+)
+
+// bug breaks one promise. The flag -sabotage plants the bug, and a trial must notice it.
+type bug struct {
+	name         string
+	noticedBy    string                 // a kind of fault, a kind of file, or an example
+	edits        []overlay.Edit         // changes of the binary
+	lie          func(path string) bool // the paths whose fsync has no effect
+	isRace       bool                   // only the race detector notices the bug
+	backups      int                    // this value replaces the flag -backups
+	restoreEvery int                    // this value replaces the flag -restore
+}
+
+func edit(file, old, replacement string) []overlay.Edit {
+	return []overlay.Edit{{File: file, Old: old, New: replacement}}
+}
+
+var faultBugs = []bug{
+	{name: "ignored-wal-error", noticedBy: "failed disk", edits: edit("dataplane/internal/storage/wal_writer.go",
+		"if err := w.writeBatch(); err != nil {", "if err := w.writeBatch(); err != nil && false {")},
+	{name: "ignored-raft-error", noticedBy: "failed disk of a coordinator", edits: edit("coordinator/internal/raftgroup/raft_stores.go",
+		`return s.fail(fmt.Errorf("write Raft's %s: %w", what, err))`, "return err")},
+	// These two leave out a half of rule R1 each.
+	{name: "dirty-reads", noticedBy: "delay", edits: edit("dataplane/internal/replication/replica/log.go",
+		"return counts == nil || counts[counterOf(key)].Load() == 0", "return counts == nil || len(key) >= 0")},
+	{name: "expired-grants", noticedBy: "isolate", edits: edit("dataplane/internal/replication/replica/read.go",
+		"return v != nil && now < v.GrantUntil()", "return v != nil && v.GrantUntil() != 0")},
+	{name: "redis-unchecked-write", noticedBy: "restart node", edits: edit("dataplane/internal/api/redis/plan.go",
+		"t.Checks = append(t.Checks, check)", "_ = check")},
+	// Most failovers end within a command's timeout, so the timeout is shorter too.
+	{name: "redis-unknown-as-rejected", noticedBy: "pause node", edits: append(
+		edit("dataplane/internal/api/redis/failure.go", `"OUTCOMEUNKNOWN "`, `"TRYAGAIN "`),
+		edit("dataplane/internal/api/request/call.go", "deadline: s.Backend.Now().Add(timeout)", "deadline: s.Backend.Now().Add(timeout / 5)")...)},
+	{name: "redis-one-wave", noticedBy: "restart node", edits: edit("dataplane/internal/api/redis/pipeline.go",
+		"j.wave = max(j.wave, p.lastWave[maphash.Bytes(keySeed, key)]+1)", "j.wave = min(1, len(key))")},
+	{name: "data-race", noticedBy: "kill everything", isRace: true, edits: edit("cmd/holdfast/node.go",
+		"	config := dataplane.Config{\n", "	go func() { c.Zone = \"\" }()\n	config := dataplane.Config{\n")},
+	// The bug shows only if a whole write fits between the replies of two nodes, so one node is slow.
+	{name: "no-hold", noticedBy: "restart node", backups: 50, edits: append(
+		edit("dataplane/internal/replication/replica/commit.go", "case r.isHeld():", "case r.isHeld() && false:"),
+		edit("dataplane/capture_node.go", "return n.executors.Hold(q)",
+			`if n.cfg.NodeID == "n2" { <-time.After(100 * time.Millisecond) }; return n.executors.Hold(q)`)...)},
+	{name: "long-pause", noticedBy: "stale requests", edits: edit("transport/httpguard/pause.go",
+		"maxPause = 10 * time.Second", "maxPause = time.Hour")},
+	{name: "any-directory", noticedBy: "returning directory", edits: edit("coordinator/internal/raftgroup/raft_stream.go",
+		" || binary.LittleEndian.Uint64(wanted[8:]) != uint64(s.store)", "")},
+	{name: "any-address", noticedBy: "copied cluster", edits: edit("dataplane/internal/replication/peer/handshake.go",
+		"&& h.Addr != n.PeerAddr {", "&& false {")},
+	{name: "forgotten-addresses", noticedBy: "silent DNS server", edits: edit("transport/resolver/resolver.go",
+		"return system.dial(ctx, network, address)", "return new(net.Dialer).DialContext(ctx, network, address)")},
+	{name: "every-copy-fits", noticedBy: "repair without free space", edits: edit("coordinator/core/rebalance/limits.go",
+		"return !isLimited || left >= r.copySize", "return !isLimited || left >= r.copySize || true")},
+}
+
+var powerBugs = []bug{
+	{name: "wal", lie: matches("wal/*.wal")},
+	{name: "directories", lie: func(path string) bool { return strings.HasSuffix(path, "/") }},
+	// Records of adopted epochs are in the same WAL as entries, so the binary must omit these records. The
+	// coordinators' map has the epochs too, so their loss shows only after the map was restored from a backup.
+	{name: "epochs", restoreEvery: 2, edits: edit("dataplane/internal/storage/wal_writer.go",
+		"func (w *walWriter) add(r record) {\n",
+		"func (w *walWriter) add(r record) {\n	if r.kind == adoptedRecord {\n		r = record{kind: idleRecord}\n	}\n")},
+	{name: "partitions", lie: matches("partitions/*.db")},
+	{name: "raft", lie: func(path string) bool { return matches("raft.db")(path) || matches("progress")(path) }},
+	{name: "store", lie: matches("store.json*")},
+}
+
+var damageBugs = []bug{
+	// A restarted node trusts the end of its WAL: rule T4 is left out.
+	{name: "trusted-wal", noticedBy: walTail, edits: edit("dataplane/internal/replication/replica/executor_group.go", "r.unverified = true", "r.unverified = false")},
+}
+
+var upgradeBugs = []bug{
+	// A node prevents a rollback as soon as it runs the new binary.
+	{name: "converts-at-start", edits: edit("dataplane/cluster.go", "RaiseClusterVersion(m.ClusterVersion)", "RaiseClusterVersion(partition.HighestClusterVersion())")},
+}
+
+var exampleBugs = []bug{
+	// No write is on the disk.
+	{name: "store-disk", noticedBy: "store", edits: edit(exampleSources+"store/disk.go",
+		"		return putWrite(b, w)\n", "		return b.SetSequence(b.Sequence())\n")},
+	// New replicas start empty.
+	{name: "cache-copies", noticedBy: "cache", edits: edit(exampleSources+"cache/cache.go",
+		"IsSnapshot: true, Entries: result.Entries})", `IsSnapshot: true, Entries: map[string]entry{"": result.Entries[""]}})`)},
+	// A server owns its partitions until it hears from the coordinators.
+	{name: "scheduler-lease", noticedBy: "scheduler", edits: edit("coordinator/core/ownership/lease.go",
+		"		if int64(now) < expiry {\n", "		if int64(now) < expiry || expiry != 0 {\n")},
+}
+
+// matches matches files by their path in a process's data directory.
+func matches(pattern string) func(path string) bool {
+	return func(full string) bool {
+		_, below, _ := strings.Cut(full, "/")
+		ok, err := path.Match(pattern, below)
+		return ok && err == nil
+	}
+}
+
+// runBugs runs a trial for each of the bugs that the flag -sabotage names.
+func (f *commonFlags) runBugs(ctx context.Context, bugs []bug, newTrial func(b *bug) trial) error {
+	trials, err := f.trialsOfBugs(bugs, newTrial)
+	if err != nil {
+		return err
+	}
+	return f.runTrials(ctx, trials)
+}
+
+func (f *commonFlags) trialsOfBugs(bugs []bug, newTrial func(b *bug) trial) ([]trial, error) {
+	var trials []trial
+	var names []string
+	for _, b := range bugs {
+		names = append(names, b.name)
+		if f.Sabotage == b.name || f.Sabotage == "all" {
+			t := newTrial(&b)
+			t.name = b.name
+			t.bug = &b
+			trials = append(trials, t)
+		}
+	}
+	if len(trials) == 0 {
+		return nil, fmt.Errorf("-sabotage %q: want \"all\" or one of %q", f.Sabotage, names)
+	}
+	return trials, nil
+}

@@ -1,0 +1,174 @@
+// Package ca creates certificates for package certs: those of a certificate authority, and those
+// that the CA signs. The command holdfast cert, holdfast dev and tests use the package. Servers
+// never do, because whoever has the CA's key can add nodes to the cluster.
+//
+// This package is not a supported API: it may change in any release.
+package ca
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"math/big"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+const (
+	// DefaultLifetime is how long a CA is valid by default.
+	DefaultLifetime = 10 * 365 * 24 * time.Hour
+	// DefaultLeafLifetime is how long other certificates are valid by default.
+	DefaultLeafLifetime = 5 * 365 * 24 * time.Hour
+	// backdate is how long before its creation a certificate begins. So the certificate is valid at once on
+	// machines whose clocks are late.
+	backdate = time.Hour
+	// organization is in the subject of all certificates.
+	organization = "Holdfast"
+)
+
+// CA is a certificate authority. It signs certificates.
+type CA struct {
+	certificate *x509.Certificate
+	key         crypto.Signer
+}
+
+// New returns a new CA for a cluster.
+func New(cluster string, lifetime time.Duration) (*CA, error) {
+	if err := certs.ValidateCluster(cluster); err != nil {
+		return nil, err
+	}
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	template := newTemplate(pkix.Name{Organization: []string{organization}, CommonName: cluster}, lifetime)
+	template.IsCA = true
+	template.BasicConstraintsValid = true
+	template.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
+	certificate, err := sign(template, template, key.Public(), key)
+	if err != nil {
+		return nil, err
+	}
+	return &CA{certificate, key}, nil
+}
+
+// Cluster returns the name of the cluster that the CA was created for, or "" if another
+// tool has created the CA.
+func (a *CA) Cluster() string {
+	if slices.Equal(a.certificate.Subject.Organization, []string{organization}) {
+		return a.certificate.Subject.CommonName
+	}
+	return ""
+}
+
+// Issue returns a new certificate and its key, both in PEM format. hosts are the host names and IP
+// addresses by which HTTP clients call the process. The certificate never outlasts the CA.
+func (a *CA) Issue(identity certs.Identity, hosts []string, lifetime time.Duration) (certificate, key []byte, err error) {
+	if err := identity.Validate(); err != nil {
+		return nil, nil, err
+	}
+	template := newTemplate(pkix.Name{Organization: []string{organization}, CommonName: string(identity.Role) + " " + identity.Name}, lifetime)
+	if template.NotAfter.After(a.certificate.NotAfter) {
+		template.NotAfter = a.certificate.NotAfter
+	}
+	template.KeyUsage = x509.KeyUsageDigitalSignature
+	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
+	template.URIs = []*url.URL{{Scheme: "holdfast", Host: identity.Cluster, Path: "/" + string(identity.Role) + "/" + identity.Name}}
+	if identity.Role == certs.Node || identity.Role == certs.Coordinator {
+		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
+		hosts = append(slices.Clone(hosts), "localhost", "127.0.0.1", "::1")
+	}
+	for _, host := range hosts {
+		if ip := net.ParseIP(host); ip != nil {
+			if !slices.ContainsFunc(template.IPAddresses, ip.Equal) {
+				template.IPAddresses = append(template.IPAddresses, ip)
+			}
+		} else if !certs.IsHostName(strings.TrimPrefix(host, "*.")) {
+			return nil, nil, fmt.Errorf("host %q: want a host name or an IP address, without a port", host)
+		} else if !slices.Contains(template.DNSNames, host) {
+			template.DNSNames = append(template.DNSNames, host)
+		}
+	}
+	secret, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, nil, err
+	}
+	issued, err := sign(template, a.certificate, secret.Public(), a.key)
+	if err != nil {
+		return nil, nil, err
+	}
+	key, err = encodeKey(secret)
+	return encodeCertificate(issued), key, err
+}
+
+func newTemplate(subject pkix.Name, lifetime time.Duration) *x509.Certificate {
+	now := time.Now()
+	return &x509.Certificate{
+		SerialNumber: newSerial(), Subject: subject, NotBefore: now.Add(-backdate), NotAfter: now.Add(lifetime),
+	}
+}
+
+// newSerial returns a random positive number of up to 127 bits.
+func newSerial() *big.Int {
+	var b [16]byte
+	_, _ = rand.Read(b[:]) // Read never fails
+	b[0] = b[0]&0x7f | 1
+	return new(big.Int).SetBytes(b[:])
+}
+
+func sign(template, parent *x509.Certificate, public crypto.PublicKey, key crypto.Signer) (*x509.Certificate, error) {
+	raw, err := x509.CreateCertificate(rand.Reader, template, parent, public, key)
+	if err != nil {
+		return nil, fmt.Errorf("sign the certificate: %w", err)
+	}
+	return x509.ParseCertificate(raw)
+}
+
+func encodeCertificate(c *x509.Certificate) []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})
+}
+
+func encodeKey(key crypto.Signer) ([]byte, error) {
+	raw, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return nil, err
+	}
+	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: raw}), nil
+}
+
+// decodeKey returns a private key in one of the usual formats.
+func decodeKey(text []byte) (crypto.Signer, error) {
+	block, _ := pem.Decode(text)
+	if block == nil {
+		return nil, errors.New("want a private key in PEM format")
+	}
+	var key any
+	var err error
+	switch block.Type {
+	case "EC PRIVATE KEY":
+		key, err = x509.ParseECPrivateKey(block.Bytes)
+	case "RSA PRIVATE KEY":
+		key, err = x509.ParsePKCS1PrivateKey(block.Bytes)
+	default:
+		key, err = x509.ParsePKCS8PrivateKey(block.Bytes)
+	}
+	if err != nil {
+		return nil, err
+	}
+	signer, ok := key.(crypto.Signer)
+	if !ok {
+		return nil, fmt.Errorf("a key of type %T cannot sign", key)
+	}
+	return signer, nil
+}

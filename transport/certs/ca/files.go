@@ -1,0 +1,130 @@
+package ca
+
+import (
+	"bytes"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// ErrExists means that a file would be replaced.
+var ErrExists = errors.New("exists already")
+
+// Create creates a CA and writes its key to keyFile, and its certificate to ca.crt in the
+// same directory. It replaces no file.
+func Create(keyFile, cluster string, lifetime time.Duration) (*CA, error) {
+	certificateFile := certificateBeside(keyFile)
+	for _, path := range []string{keyFile, certificateFile} {
+		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+			return nil, errors.Join(err, fmt.Errorf("%s %w; to replace a CA, create the next one in another directory", path, ErrExists))
+		}
+	}
+	a, err := New(cluster, lifetime)
+	if err != nil {
+		return nil, err
+	}
+	key, err := encodeKey(a.key)
+	if err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(filepath.Dir(keyFile), 0o700); err != nil {
+		return nil, err
+	}
+	return a, errors.Join(writeFile(keyFile, key), writeFile(certificateFile, encodeCertificate(a.certificate)))
+}
+
+// certificateBeside returns the path of the certificate that belongs to a CA's key.
+func certificateBeside(keyFile string) string {
+	return filepath.Join(filepath.Dir(keyFile), certs.CAFile)
+}
+
+// Open reads a CA. Its certificate is in ca.crt, in the directory of its key or in another
+// one of dirs. That file may have other certificates too.
+func Open(keyFile string, dirs ...string) (*CA, error) {
+	text, err := os.ReadFile(keyFile)
+	if err != nil {
+		return nil, fmt.Errorf("key of the certificate authority: %w", err)
+	}
+	if err := certs.CheckKeyMode(keyFile); err != nil {
+		return nil, err
+	}
+	key, err := decodeKey(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", keyFile, err)
+	}
+	public, err := x509.MarshalPKIXPublicKey(key.Public())
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", keyFile, err)
+	}
+	for _, dir := range append([]string{filepath.Dir(keyFile)}, dirs...) {
+		text, err := os.ReadFile(filepath.Join(dir, certs.CAFile))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		if c := findKey(text, public); c != nil {
+			return &CA{c, key}, nil
+		}
+	}
+	return nil, fmt.Errorf("%s has no certificate for the key %s", certificateBeside(keyFile), keyFile)
+}
+
+// findKey returns the certificate of a public key from a PEM file, or nil.
+func findKey(text, public []byte) *x509.Certificate {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil && bytes.Equal(c.RawSubjectPublicKeyInfo, public) {
+			return c
+		}
+	}
+	return nil
+}
+
+// Write issues a certificate and writes it to a directory, with its key. Write also writes ca.crt unless
+// the file exists. An existing ca.crt is kept, because it may have other CAs too, and must have
+// this one. Without replace, Write replaces no file.
+func (a *CA) Write(dir string, identity certs.Identity, hosts []string, lifetime time.Duration, replace bool) (path string, err error) {
+	certificateName, keyName := certs.Files(identity.Role)
+	path = filepath.Join(dir, certificateName)
+	if _, err := os.Lstat(path); !replace && !errors.Is(err, fs.ErrNotExist) {
+		return "", errors.Join(err, fmt.Errorf("%s %w", path, ErrExists))
+	}
+	certificate, key, err := a.Issue(identity, hosts, lifetime)
+	if err != nil {
+		return "", err
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return "", err
+	}
+	caFile := filepath.Join(dir, certs.CAFile)
+	text, err := os.ReadFile(caFile)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		err = writeFile(caFile, encodeCertificate(a.certificate))
+	case err == nil && findKey(text, a.certificate.RawSubjectPublicKeyInfo) == nil:
+		err = fmt.Errorf("%s does not have the CA that signs the new certificate: add its certificate to the file first", caFile)
+	}
+	if err != nil {
+		return "", err
+	}
+	return path, errors.Join(writeFile(filepath.Join(dir, keyName), key), writeFile(path, certificate))
+}
+
+// writeFile replaces a file atomically. Only this user can read it.
+func writeFile(path string, content []byte) error {
+	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.Remove(f.Name()) }() // the file is left only after an error
+	_, err = f.Write(content)
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), path)
+}
