@@ -53,7 +53,7 @@ linters:
       settings:
         ruleguard:
           failOn: all
-          rules: ${base-path}/scripts/lint/rules.go
+          rules: ${base-path}/scripts/internal/lint/rules.go
     gosec:
       excludes:
         - G103 # unsafe: three places, each with its reason beside it

@@ -235,8 +235,9 @@ func (f *Forwarder) step(now replica.Time) {
 // takeEnds gives the results of the attempts that have ended to their operations.
 func (f *Forwarder) takeEnds(now replica.Time) {
 	clear(f.taken)
+	f.taken = f.taken[:0]
 	f.mu.Lock()
-	f.taken, f.ends = f.ends, f.taken[:0]
+	f.taken, f.ends = f.ends, f.taken
 	f.mu.Unlock()
 	for i := range f.taken {
 		end := &f.taken[i]
