@@ -58,7 +58,7 @@ linters:
       excludes:
         - G103 # unsafe: three places, each with its reason beside it
         - G104 # errcheck looks for errors that are not handled
-        - G115 # conversions of integers: what decodes bytes checks ranges, and is fuzzed
+        - G115 # conversions of integers: the decoders check ranges, and are fuzzed
         - G304 # paths come from the operator's flags and from our own directories
         - G404 # random numbers here spread load and retries; they guard nothing
     nolintlint:
@@ -258,7 +258,7 @@ linters:
           deny:
             - { pkg: context$, desc: a pure package waits for nothing }
             - { pkg: crypto/rand, desc: a pure package is given its random values }
-            - { pkg: log, desc: a pure package returns what there is to say }
+            - { pkg: log, desc: a pure package leaves logging to its caller }
             - { pkg: math/rand, desc: a pure package is given its random values }
             - { pkg: net$, desc: a pure package does no I/O }
             - { pkg: net/http, desc: a pure package does no I/O }
@@ -268,9 +268,9 @@ linters:
           list-mode: lax
           files: ["$all"]
           deny:
-            - { pkg: "log$", desc: log/slog is what logs }
+            - { pkg: "log$", desc: use log/slog }
             - { pkg: "math/rand$", desc: math/rand/v2 }
-            - { pkg: io/ioutil, desc: io and os have it all }
+            - { pkg: io/ioutil, desc: use io or os }
 
     forbidigo:
       analyze-types: true
@@ -278,11 +278,11 @@ linters:
         - pattern: ^time\.Sleep$
           msg: wait on a condition, a timer with a context, or use testing/synctest
         - pattern: ^time\.(Now|Since|Until|After|AfterFunc|NewTimer|NewTicker|Tick)$
-          msg: a pure package is told the time
+          msg: a pure package takes the time as an argument
         - pattern: ^fmt\.Print(f|ln)?$
           msg: a library does not write to standard output
         - pattern: ^os\.Exit$
-          msg: os.Exit stands once, in cmd/holdfast/main.go
+          msg: os.Exit appears once, in cmd/holdfast/main.go
         - pattern: ^prometheus\.(MustRegister|Register|DefaultRegisterer|DefaultGatherer)$
           msg: metrics take the Registerer they are handed
         - pattern: ^promauto\.New
@@ -297,8 +297,8 @@ linters:
       # The clock is forbidden in the pure packages only (their tests included).
       - path-except: ^(partition/|coordinator/access/[^/]*$|coordinator/core/|dataplane/internal/(kv/entry|replication/(hold|replica|routing))/)
         linters: [forbidigo]
-        text: a pure package is told the time
-      # Commands are what standard output and exit codes are for.
+        text: a pure package takes the time as an argument
+      # Only commands write to standard output and set exit codes.
       - path: ^cmd/holdfast/main\.go$
         linters: [forbidigo]
         text: os\.Exit
@@ -314,7 +314,7 @@ linters:
         text: is unused for linter
       - path: ^scripts/
         linters: [errcheck]
-        text: os\.Remove # of what is temporary
+        text: os\.Remove # the files are temporary
       - path: _test\.go$
         linters: [forbidigo]
         text: os\.Exit # TestMain

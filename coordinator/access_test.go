@@ -99,7 +99,7 @@ func startAccessGroup(t *testing.T) *coordinatortest.Group {
 	return g
 }
 
-// requestAsAdmin is request for a client with the certificate of the admin.
+// requestAsAdmin is like request, for a client with the certificate of the admin.
 func requestAsAdmin(t *testing.T, c *coordinator.Coordinator, method, path, body string, into any) int {
 	t.Helper()
 	return requestWith(t, c, method, path, body, into, func(r *http.Request) *http.Request {
@@ -107,7 +107,7 @@ func requestAsAdmin(t *testing.T, c *coordinator.Coordinator, method, path, body
 	})
 }
 
-// requestWithToken is request for a client with a token.
+// requestWithToken is like request, for a client with a token.
 func requestWithToken(t *testing.T, c *coordinator.Coordinator, token, method, path string) (status int, responseBody string) {
 	t.Helper()
 	status = requestWith(t, c, method, path, "", &responseBody, func(r *http.Request) *http.Request {
@@ -156,7 +156,7 @@ func changeAccess(t *testing.T, c *coordinator.Coordinator, path, body string) (
 	return result
 }
 
-// A change is complete when all connected nodes have stored it. Nodes that have not are listed, also if they are
+// A change is complete when all connected nodes have stored it. Nodes that have not are listed, even if they are
 // not connected.
 func TestAccessChangeWaitsForNodes(t *testing.T) {
 	t.Parallel()
@@ -422,7 +422,7 @@ func TestFollowerGetsNoRBACPolicy(t *testing.T) {
 	})
 }
 
-// A removed node gets no RBAC policy any more, and its connections close, also if it sends nothing.
+// A removed node gets no RBAC policy any more, and its connections close, even if it sends nothing.
 func TestRemovedNodeIsDisconnected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -459,7 +459,7 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 	})
 }
 
-// The reason why a coordinator is not ready is for callers with the capability view.
+// The reason why a coordinator is not ready is for callers with the view capability.
 func TestReadinessReasons(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -521,7 +521,7 @@ func TestRevokedNodesCanBeAcceptedAgain(t *testing.T) {
 	})
 }
 
-// Coordinators that have lost all their directories get users and tokens back from the nodes, also if recover-map
+// Coordinators that have lost all their directories get users and tokens back from the nodes, even if recover-map
 // runs at the first possible moment.
 func TestRecreatedCoordinatorsKeepUsers(t *testing.T) {
 	t.Parallel()

@@ -55,10 +55,10 @@ type Config struct {
 	// With Certificates, it is always on.
 	Authorization httpaccess.Settings
 
-	// InitialCluster maps the ID of every initial member to its advertised peer address. A coordinator
-	// that it does not name bootstraps nothing, and waits until an operator adds it. Later the group knows its
-	// members itself, and only an address that has changed since the last start has an effect.
-	// A single initial member, or a majority on one host, also needs PermitBootstrap.
+	// InitialCluster maps the ID of every initial member to its advertised peer address. A coordinator that is not
+	// listed does not bootstrap, and waits until an operator adds it. Later the group knows its members itself, and
+	// only an address that has changed since the last start has an effect. A single initial member, or a majority
+	// on one host, also needs PermitBootstrap.
 	InitialCluster map[string]string
 	// Settings apply when the cluster is created. Later, Partitions and Ephemeral must be zero or match the
 	// cluster's. The others are ignored then, because an operator can change them.
@@ -71,12 +71,13 @@ type Config struct {
 	ClusterID string
 
 	Timings Timings
-	// SnapshotEntries is the number of entries in Raft's log after which a snapshot is made. Half as
+	// SnapshotEntries is the number of entries in Raft's log after which a snapshot is taken. Half as
 	// many stay in the log. Default 4096.
 	SnapshotEntries uint64
 
 	// Certificates secure both addresses with TLS. They belong to the coordinator ID, and are closed by
-	// the caller. One coordinator at a time may use them. Without them, all addresses must be loopback addresses, unless Insecure is set.
+	// the caller. One coordinator at a time may use them. Without them, all addresses must be loopback addresses,
+	// unless Insecure is set.
 	Certificates *certs.Store
 	Insecure     bool
 
@@ -85,7 +86,7 @@ type Config struct {
 	Gatherer   prometheus.Gatherer   // Gatherer serves /metrics; the default has the coordinator's own metrics
 	Logger     *slog.Logger          // the default logs nothing
 
-	// ListenHTTP opens HTTPAddr. Default: over TCP. Tests use a network in memory.
+	// ListenHTTP opens HTTPAddr. Default: over TCP. Tests use an in-memory network.
 	ListenHTTP func(addr string) (net.Listener, error)
 	// DialHTTP connects to the HTTP addresses of other servers. Default: over TCP.
 	DialHTTP func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -113,7 +114,7 @@ type Timings struct {
 	KeepaliveInterval    time.Duration // the time between keepalives to followers of the map; default 250 ms
 	RequestTimeout       time.Duration // how long a request waits for a leader; default 5 s
 	ReplaceAfter         time.Duration // how long a node is down before others get its replicas; default 5 min
-	DiskStallTimeout     time.Duration // how long a write of Raft's log may take before the leader gives up leadership; default 1 s
+	DiskStallTimeout     time.Duration // how long a Raft log write may take before the leader steps down; default 1 s
 	HTTPIdleTimeout      time.Duration // how long an HTTP connection stays open without a request; default 2 min
 	// BootstrapDelay is how long coordinators with empty directories wait for nodes of an existing
 	// cluster to call, before they create a new one. It ends early when enough nodes without a cluster
@@ -185,7 +186,8 @@ func (c Config) Validate() error {
 	if err := raftgroup.SettingsWithDefaults(c.Settings).Validate(); err != nil {
 		errs = append(errs, err)
 	}
-	if n := c.Settings.Partitions; n > 0 && n <= partition.MaxPartitions && n&(n-1) != 0 { // partitions would have different numbers of hash slots
+	if n := c.Settings.Partitions; n > 0 && n <= partition.MaxPartitions && n&(n-1) != 0 {
+		// Partitions would have different numbers of hash slots.
 		addError("%d partitions: want a power of two, such as %d", n, 1<<(bits.Len(uint(n))-1))
 	}
 	if c.Settings.Ephemeral && (c.Application == "" || c.Application == DefaultApplication) {

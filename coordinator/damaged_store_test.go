@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 )
 
-// pageSize is that of the memory, which bbolt uses for its file.
+// pageSize is the OS page size, which bbolt uses for its file.
 var pageSize = os.Getpagesize()
 
 // damage overwrites some pages of a file with garbage, up to the end if there is no second number.

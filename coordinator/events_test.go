@@ -111,7 +111,7 @@ func TestIdleClusterWritesNoEvents(t *testing.T) {
 	})
 }
 
-// Each fault that a node reports has one event, whoever leads, and however often the node changes its mind.
+// Each fault that a node reports has one event, whichever coordinator leads, and however often the report flaps.
 func TestEventsOfReportedFaults(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -153,7 +153,7 @@ func TestEventsOfReportedFaults(t *testing.T) {
 	})
 }
 
-// No coordinator has run during the outage, so the nodes tell its length.
+// No coordinator has run during the outage, so the nodes report its length.
 func TestEventOfOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -184,7 +184,7 @@ func TestFaultyCoordinatorGetsNoVote(t *testing.T) {
 	}
 }
 
-// A coordinator was down while all others were exchanged. It follows a leader that it has never known.
+// A coordinator was down while all others were replaced. It follows a leader that it has never known.
 func TestCoordinatorReturnsToExchangedGroup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -223,7 +223,7 @@ func TestEmptiedInitialMemberBootstrapsNoSecondGroup(t *testing.T) {
 }
 
 // growFromCopy lets a sole initial member with a node grow to three, and stops all coordinators. That member then has
-// its directory of the time when it was alone, and would lead itself.
+// its directory from when it was alone, and would lead itself.
 func growFromCopy(t *testing.T, file string) (*growingGroup, *cluster.Client) {
 	g := startGrowingGroup(t, 1)
 	old := t.TempDir()

@@ -200,7 +200,7 @@ func TestInterruptedRemovalIsCompleted(t *testing.T) {
 		if got := sendCommand(t, leader, "remove-1", path, ""); got.AdminResult != first.AdminResult {
 			t.Errorf("retried: got %+v, want %+v", got, first)
 		}
-		if o := sendCommand(t, leader, "remove-2", path, ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "no member") {
+		if o := sendCommand(t, leader, "remove-2", path, ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "not a member") {
 			t.Errorf("another removal: got %+v, want 409 because it was already removed", o)
 		}
 	})

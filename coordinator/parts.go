@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 )
 
-// newCoordinator puts the parts together, from the bottom up. Each part gets only parts that were made
+// newCoordinator puts the parts together, from the bottom up. Each part gets only parts that were created
 // before it. No part opens a port or starts a goroutine yet.
 func newCoordinator(config Config) (*Coordinator, error) {
 	c := &Coordinator{config: config, metrics: metrics.New(), httpClient: httprelay.NewClient(config.Certificates, config.DialHTTP)}

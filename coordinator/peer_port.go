@@ -120,7 +120,7 @@ func (p *peerPort) Request(conn transport.Conn, body []byte, reply func([]byte))
 	}
 	if _, discovers := m.(protocol.DiscoveryRequest); sender.Role == protocol.RoleCoordinator && !discovers && !p.discovery.IsMember(sender) {
 		// The sender may have just been added or removed. Invalid would stop a node whose registration it forwards.
-		reply(protocol.Encode(protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("coordinator %q is no member of the group", sender.Name)}))
+		reply(protocol.Encode(protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("coordinator %q is not a member of the group", sender.Name)}))
 		return
 	}
 	switch m := m.(type) {
@@ -178,7 +178,7 @@ func (p *peerPort) closeMalformed(conn transport.Conn, err error) {
 const (
 	// maxConcurrentRequests limits the requests that are served at the same time.
 	maxConcurrentRequests = 1024
-	// maxNodeRequests limits the requests of nodes. So no node can keep out the commands of operators, who
+	// maxNodeRequests limits the requests of nodes. So no node can crowd out the commands of operators, who
 	// may have to revoke that node's certificate.
 	maxNodeRequests = 896
 )

@@ -6,7 +6,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 )
 
-// Many requests of nodes do not keep out the commands of operators.
+// Many requests of nodes do not crowd out the commands of operators.
 func TestSlotsForOperators(t *testing.T) {
 	t.Parallel()
 	c := &peerPort{requestSlots: make(chan struct{}, maxConcurrentRequests)}

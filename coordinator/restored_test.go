@@ -43,7 +43,7 @@ func TestMarkRestored(t *testing.T) {
 			t.Errorf("marked twice: got %+v and error %v, want %+v", second, err, first)
 		}
 
-		// The group records the restoration. A mark after that is for a later backup.
+		// The group records the restore. A mark after that is for a later backup.
 		g.Start("c1")
 		coordinatortest.Eventually(t, "the map to be frozen", func() bool {
 			var r coordinator.MapRecovery

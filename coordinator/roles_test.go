@@ -71,7 +71,7 @@ func TestRequestsNeedTheirRole(t *testing.T) {
 		} {
 			switch m := call(t, g, leader, test.sender, test.request).(type) {
 			case protocol.Reply:
-				if allowed := m.Code != protocol.Invalid && !strings.Contains(m.Text, "no member"); allowed != test.allowed {
+				if allowed := m.Code != protocol.Invalid && !strings.Contains(m.Text, "not a member"); allowed != test.allowed {
 					t.Errorf("%s: got %+v, want it allowed: %v", name, m, test.allowed)
 				}
 			case protocol.DiscoveryResponse:

@@ -28,8 +28,8 @@ type router struct {
 	commands  *admin.Commands
 }
 
-// requestContext returns a context for a request with this timeout. The context also
-// is cancelled with the coordinator.
+// requestContext returns a context for a request with this timeout. The context is also cancelled when the
+// coordinator stops.
 func (rt *router) requestContext(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout == protocol.DefaultTimeout {
 		timeout = rt.requestTimeout
@@ -57,9 +57,9 @@ func (rt *router) RouteCommand(ctx context.Context, timeout time.Duration, m pro
 	return rt.routeFor(ctx, m, check)
 }
 
-// routeFor is route for a caller that may lose its permission while the request waits for a leader. A coordinator that
-// has just started also has an old RBAC policy until then. So check authorizes the caller before each attempt.
-// routeFor returns the error of check if nothing was applied.
+// routeFor is like route, for a caller that may lose its permission while the request waits for a leader. A
+// coordinator that has just started also has an old RBAC policy until then. So check authorizes the caller before
+// each attempt. routeFor returns the error of check if nothing was applied.
 func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func() error) (protocol.Reply, error) {
 	request := protocol.Encode(m)
 	var unknown *protocol.Reply

@@ -134,7 +134,7 @@ func TestMissingMembersAreNamed(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close(context.Background())
-		if err := c.Ready(); err == nil || !strings.Contains(err.Error(), "missing are [c2 c3]") {
+		if err := c.Ready(); err == nil || !strings.Contains(err.Error(), "waiting for [c2 c3]") {
 			t.Errorf("got %v, want an error that names the missing coordinators", err)
 		}
 	})

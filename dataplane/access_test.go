@@ -36,8 +36,8 @@ func newRBACPolicy() (t *access.Policy, text string) {
 	return &access.Policy{Version: 7, Tokens: []access.Token{token}, Roles: []access.Role{{Name: "r", Grants: []access.Grant{{Prefix: "a/", Verbs: access.Read}}}}}, text
 }
 
-// A node authorizes requests against the policy on its disk: also after a restart, and before it gets one from a
-// coordinator. Without a policy it lets no token in.
+// A node authorizes requests against the policy on its disk, even after a restart, and before it gets one from a
+// coordinator. Without a policy it denies every token.
 func TestRBACPolicySurvivesRestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -75,7 +75,7 @@ func TestRBACPolicySurvivesRestart(t *testing.T) {
 	})
 }
 
-// With --rbac-policy-timeout, a node without contact to the coordinators soon lets no token in.
+// With --rbac-policy-timeout, a node without contact to the coordinators soon denies every token.
 func TestTokensNeedCoordinators(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

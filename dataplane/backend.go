@@ -125,7 +125,7 @@ func (b backend) NodeState(id partition.NodeID) string {
 	return "unreachable"
 }
 
-// newListSlots limits the pages that a node makes at the same time. More pages at a time would only
+// newListSlots limits the pages that a node builds at the same time. More pages at a time would only
 // slow each other down.
 func newListSlots() chan struct{} { return make(chan struct{}, 2*runtime.GOMAXPROCS(0)) }
 
@@ -165,7 +165,7 @@ type requestIDs struct {
 
 	mu     sync.Mutex
 	newest uint64 // the last number that open returned
-	isOpen []bool // the list has an element for each number from the lowest open one to the newest
+	isOpen []bool // one element for each number from the lowest open one to the newest
 }
 
 func newRequestIDs(origin partition.StoreID, incarnation partition.Incarnation) *requestIDs {

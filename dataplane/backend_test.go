@@ -86,7 +86,7 @@ func BenchmarkRequestIDs(b *testing.B) {
 	})
 }
 
-// The connection to the primary breaks while a write is on its way, or its response. The write's condition
+// The connection to the primary breaks while a write or its response is in flight. The write's condition
 // does not hold. The client learns that, and not that the outcome is unknown (Q4).
 func TestConditionFailsAfterBrokenConnection(t *testing.T) {
 	t.Parallel()

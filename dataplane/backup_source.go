@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 )
 
-// backupSource is the node as its scheduler of backups sees it.
+// backupSource is the node as its backup scheduler sees it.
 type backupSource struct{ *DataNode }
 
 // MakesBackups implements backup.Node.

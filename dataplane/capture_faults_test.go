@@ -52,7 +52,7 @@ func TestCaptureGivesUpPartitionThatOutrunsIt(t *testing.T) {
 			c.do("n1", http.MethodDelete, "large", nil)
 			return nil
 		})
-		if want := "partition-0 was copied 10 times in vain"; err == nil || !strings.Contains(err.Error(), want) {
+		if want := "partition-0 was copied 10 times without success"; err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	})

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// historyAfterBackup is how long a node uses its whole history after a request of a backup. A backup asks each node
+// historyAfterBackup is how long a node uses its whole history after a backup request. A backup asks each node
 // every 5 s, unless it waits for its bucket.
 const historyAfterBackup = 5 * time.Minute
 

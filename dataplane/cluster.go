@@ -29,9 +29,9 @@ type clusterClient interface {
 
 // clusterState has what the node knows about its cluster. It implements peer.Cluster.
 type clusterState struct {
-	joined       atomic.Pointer[clusterClient] // the pointer is nil until the node has joined
+	joined       atomic.Pointer[clusterClient] // nil until the node has joined
 	acceptsPeers atomic.Bool                   // the replicas run, so other nodes may connect
-	newest       atomic.Pointer[partition.Map] // the pointer is nil until the first map
+	newest       atomic.Pointer[partition.Map] // nil until the first map
 	hasMap       chan struct{}                 // the first map closes the channel
 
 	// coordinators says which coordinators the node is connected to. The field is set from the start of
@@ -41,7 +41,7 @@ type clusterState struct {
 	rejected atomic.Pointer[mapclient.RejectedError]
 
 	mu    sync.Mutex
-	onMap func(m *partition.Map) // follow sets the function
+	onMap func(m *partition.Map) // set by follow
 }
 
 // client returns the coordinators' client, or nil if the node has not joined.
@@ -64,7 +64,7 @@ func (s *clusterState) ID() string {
 func (s *clusterState) Map() *partition.Map { return s.newest.Load() }
 
 // setMap stores the next map, and passes it on. The coordinators' client calls setMap with the maps in
-// order, also before join returns.
+// order, even before join returns.
 func (s *clusterState) setMap(m *partition.Map) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -162,8 +162,8 @@ func (n *DataNode) isConnected(id partition.NodeID) bool {
 // fence records that this incarnation must not serve (F1, F3): the map names another one, or the
 // coordinators reject this one. The data of a fenced node stays as it is.
 type fence struct {
-	reason atomic.Pointer[error] // the pointer is nil while the node is not fenced
-	ctx    context.Context       // the context is cancelled when the node is fenced or closes
+	reason atomic.Pointer[error] // nil while the node is not fenced
+	ctx    context.Context       // cancelled when the node is fenced or closes
 	cancel context.CancelFunc
 
 	replicasOnce sync.Once // see fenceReplicas

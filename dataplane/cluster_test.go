@@ -34,7 +34,7 @@ type testCluster struct {
 	configure    func(*Config)
 
 	mu    sync.Mutex
-	nodes map[partition.NodeID]*DataNode // those that run
+	nodes map[partition.NodeID]*DataNode // the running nodes
 	dirs  map[partition.NodeID]string
 }
 
@@ -250,7 +250,7 @@ func (c *testCluster) request(to *DataNode, method, path string, body []byte) (i
 	if err != nil {
 		c.t.Fatalf("%s %s at %s: %v", method, path, to.cfg.NodeID, err)
 	}
-	defer response.Body.Close() //nolint:errcheck // read from only
+	defer response.Body.Close() //nolint:errcheck // the body was only read
 	got, err := io.ReadAll(response.Body)
 	if err != nil {
 		c.t.Fatalf("%s %s at %s: %v", method, path, to.cfg.NodeID, err)

@@ -75,7 +75,8 @@ type Config struct {
 	AdvertiseHTTPAddr, AdvertisePeerAddr string
 	// RedisAddr is the address to listen on for Redis clients. "" means that the node has no Redis ports.
 	RedisAddr string
-	// RedisClusterAddr is the same for clients of Redis Cluster. Default: RedisAddr, with a port 10000 higher unless that is 0.
+	// RedisClusterAddr is the same for clients of Redis Cluster. Default: RedisAddr, with a port 10000 higher
+	// unless its port is 0.
 	RedisClusterAddr string
 	// AdvertiseRedisClusterAddr is the address that those clients connect to. Default: RedisClusterAddr. If that
 	// listens on every address, the default has the host of the advertised HTTP address.
@@ -102,7 +103,7 @@ type Config struct {
 	// limit are rejected before they are logged.
 	InboxBytes int64
 	// WatchHistory limits the newest changes that the node keeps in memory for watches that continue
-	// after a break, in bytes.
+	// after a disconnect, in bytes.
 	WatchHistory int64
 	// DiskReserve is the disk space to keep free, in bytes. With less free space the node rejects PUTs,
 	// until more than DiskResume is free. Default of DiskResume: 5/4 of DiskReserve.
@@ -123,7 +124,7 @@ type Config struct {
 	// AddressSpace is divided among the partitions, for the memory maps of their files, in bytes.
 	// Default 16 TiB. Nodes that share a process should set less.
 	AddressSpace int64
-	// FreeSpace returns the free bytes on the disk of a directory. Default: the file system's response.
+	// FreeSpace returns the free bytes on the disk of a directory. Default: what the file system reports.
 	FreeSpace func(dir string) (int64, error)
 	// Clock reads the monotonic clock for leases, promises, grants, logged time and deadlines. It never
 	// goes back, and never returns 0. Default: bootclock.Now. Tests use a clock in virtual time.
@@ -134,14 +135,14 @@ type Config struct {
 	// Authorization makes HTTP clients authenticate, and limits them to the permissions of their role.
 	// With Certificates, it is always on.
 	Authorization httpaccess.Settings
-	// Limits limit the requests of HTTP clients.
+	// Limits restrict the requests of HTTP clients.
 	Limits Limits
-	// Redis has the further limits of Redis clients.
+	// Redis has the additional limits of Redis clients.
 	Redis RedisLimits
 	// Executors is the number of goroutines that drive replicas, at most replica.ExecutorGroups. Default: one
-	// for two CPUs, at most 4.
+	// per two CPUs, at most 4.
 	Executors int
-	// Backup says where and when the cluster makes backups by itself. All nodes should have the same.
+	// Backup says where and when the cluster makes automatic backups. All nodes should have the same.
 	Backup backup.Schedule
 	// Timings are the durations of the replication protocol. All nodes of a cluster must have the
 	// same.

@@ -89,7 +89,7 @@ func (f *fakeCoordinators) changeMap(change func(next *partition.Map), joining .
 	f.changed = make(chan struct{})
 }
 
-// loseReplica makes a node's marked replica a learner, if the report is of the present epoch.
+// loseReplica makes a node's marked replica a learner, if the report is of the current epoch.
 func (f *fakeCoordinators) loseReplica(self partition.Replica, report mapclient.CorruptReplica) {
 	f.changeMap(func(m *partition.Map) {
 		c := &m.Partitions[report.Partition]

@@ -88,7 +88,7 @@ type freeze struct {
 	executorsRunning bool
 }
 
-// currentReplicas returns the replicas for a retried registration: the coordinators were restored
+// currentReplicas returns the replicas for a re-registration: the coordinators were restored
 // from an old backup, and the replicas may have adopted later epochs. Unless frozenUpTo is
 // replica.NotFrozen, the replicas adopt nothing from then on until a map above that version. Before the
 // executors run, currentReplicas returns the recovered replicas.
@@ -123,7 +123,7 @@ func (n *DataNode) loadRBACPolicy() {
 
 // setRBACPolicy gives a newer policy to the authorizer, and stores the policy.
 func (n *DataNode) setRBACPolicy(p *access.Policy) error {
-	n.requestService.Authorizer.SetPolicy(p) // the authorizer gets the policy first, so that a full disk keeps no revoked token alive
+	n.requestService.Authorizer.SetPolicy(p) // this comes first, so that a full disk cannot keep a revoked token valid
 	encoded, err := p.Encode()
 	return errors.Join(err, n.storage.SaveRBACPolicy(encoded))
 }

@@ -44,22 +44,22 @@ type DataNode struct {
 	backups    *backup.Scheduler
 
 	listener       *peer.Listener
-	closeListener  func() error // the function closes listener once
+	closeListener  func() error // listener.Close, called at most once
 	links          *peer.Links
 	snapshots      snapshots
-	captures       *capture.Server // captures serves the requests of backups
+	captures       *capture.Server // the server for backup requests
 	requestService *request.Service
 	gateway        *gateway.Gateway
 	http           net.Listener
 	redis          redisPorts
-	httpClient     *httprelay.Client // httpClient calls the HTTP ports of other servers
+	httpClient     *httprelay.Client // the client for the HTTP ports of other servers
 
 	// startReplicas sets these fields before ready. They do not change afterwards.
 	published executor.Published
 	executors executor.Set
 	watches   *watches
 
-	lists   chan struct{} // the channel has an element for each page that is being made
+	lists   chan struct{} // a semaphore for the pages that are being built
 	ready   atomic.Bool   // the replicas run
 	started chan struct{} // startReplicas closes the channel after it has set ready
 	freeze  freeze
@@ -67,7 +67,7 @@ type DataNode struct {
 	leaving leaving
 	fence   fence
 
-	findings    findings
+	noticeLog   noticeLog
 	longestHold atomic.Int64 // the time.Duration of the longest hold of a primary
 	// storedSettings are the cluster's settings in the data directory. After join, only setMap uses the field.
 	storedSettings partition.Settings
@@ -79,7 +79,7 @@ type DataNode struct {
 	// joinWait is cancelled when requests no longer wait for the node to join.
 	joinWait    context.Context
 	endJoinWait context.CancelFunc
-	ctx         context.Context // the context is cancelled when the node closes
+	ctx         context.Context // cancelled when the node closes
 	cancel      context.CancelFunc
 
 	stop       chan struct{}  // close stops the workers with this channel

@@ -55,7 +55,7 @@ func TestThrottleFollowsMap(t *testing.T) {
 
 // Coordinators that were restored from an old backup ask for the replicas again. The reply must
 // have the current epochs, not those from the start of the node.
-func TestRetriedRegistrationHasCurrentEpochs(t *testing.T) {
+func TestReregistrationHasCurrentEpochs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 8)

@@ -31,12 +31,12 @@ func TestNoticesOfStats(t *testing.T) {
 }
 
 // The coordinators close the connection of a node that sends more notices.
-func TestHeartbeatResendsNewestFindings(t *testing.T) {
+func TestHeartbeatResendsNewestNotices(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := newCluster(t, 1, 1).node("n1")
 		for id := range partition.ID(100) {
-			replicaHost{n}.Report(replica.Finding{Kind: replica.LearnerPaused, Partition: id, Learner: "n2"})
+			replicaHost{n}.Report(replica.Observation{Kind: replica.LearnerPaused, Partition: id, Learner: "n2"})
 		}
 		got := n.heartbeat(nil).Notices
 		newest := mapclient.Notice{Kind: mapclient.LearnerGivenUp, Partition: 99, Learner: "n2"}

@@ -73,7 +73,7 @@ func (n peerNode) List(q *listing.Query, partitions []partition.ID, done func(li
 const (
 	// maxPollBytes is roughly the largest reply to a poll.
 	maxPollBytes = 4 << 20
-	// pollCheckInterval is the shortest time between two looks for changes that a poll waits for. Under
+	// pollCheckInterval is the shortest time between two checks for changes that a poll waits for. Under
 	// load most changes are those of other partitions.
 	pollCheckInterval = 2 * time.Millisecond
 )
@@ -115,7 +115,7 @@ func (n *DataNode) hasNews(p *watch.Poll) bool {
 }
 
 // changesOf returns what this node's replicas know of followed partitions, and whether any of that
-// knowledge is new. The result ends with the batch that passes maxBytes.
+// knowledge is new. The result ends with the batch that exceeds maxBytes.
 func (n *DataNode) changesOf(p *watch.Poll, maxBytes int) (r *watch.PollResult, isNews bool) {
 	r = &watch.PollResult{}
 	size := 0

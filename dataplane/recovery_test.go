@@ -39,7 +39,7 @@ func TestWipedNodeIsRebuiltFromLogs(t *testing.T) {
 		c.wipe("n2")
 		c.start("n2")
 		waittest.Eventually(t, "n2 in sync again", c.isFullyReplicated)
-		c.makePrimary("n2") // so that it responds from its own replicas
+		c.makePrimary("n2") // so that it serves from its own replicas
 		c.checkAll(0, 40, "n2")
 	})
 }

@@ -19,8 +19,8 @@ const RedisClusterPortOffset = 10000
 // redisPorts is the node's server of the Redis protocol. The zero value means that the node has none.
 type redisPorts struct {
 	server            *redis.Server
-	addr, clusterAddr string // the listeners have these addresses
-	advertised        string // the other nodes name this address to cluster clients
+	addr, clusterAddr string // the addresses of the listeners
+	advertised        string // the address that other nodes give to cluster clients
 }
 
 // RedisAddr returns the address for Redis clients, with its actual port, or "" without Config.RedisAddr.

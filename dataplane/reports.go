@@ -121,35 +121,35 @@ func (n *DataNode) registerGauges() {
 }
 
 // Report implements executor.Host.
-func (n replicaHost) Report(f replica.Finding) {
-	attrs := []any{slog.String("partition", f.Partition.String()), slog.Uint64("sequence", f.Sequence)}
-	switch f.Kind {
+func (n replicaHost) Report(o replica.Observation) {
+	attrs := []any{slog.String("partition", o.Partition.String()), slog.Uint64("sequence", o.Sequence)}
+	switch o.Kind {
 	case replica.HoldEnded:
-		n.recordHold(f.Pause)
+		n.recordHold(o.Pause)
 	case replica.HashesEqual:
 		n.metrics.HashesEqual.Inc()
 	case replica.HashesDiffer:
 		n.metrics.HashesDiffer.Inc()
-		if f.CorruptNode == "" {
+		if o.CorruptNode == "" {
 			n.cfg.Logger.Error("replicas differ, and no majority shows which is right; see the runbook \"A replica is corrupt\"", attrs...)
 			return
 		}
-		n.cfg.Logger.Error("replicas differ; replacing the one that differs from the majority", append(attrs, slog.String("node", string(f.CorruptNode)))...)
+		n.cfg.Logger.Error("replicas differ; replacing the one that differs from the majority", append(attrs, slog.String("node", string(o.CorruptNode)))...)
 	case replica.CorruptReplica:
-		n.cfg.Logger.Error("corrupt replica; replacing it as soon as an intact one is live", append(attrs, slog.String("reason", f.Reason))...)
-		n.findings.add(n.cfg.Clock(), mapclient.Notice{Kind: mapclient.ReplicaCorrupt, Partition: f.Partition})
+		n.cfg.Logger.Error("corrupt replica; replacing it as soon as an intact one is live", append(attrs, slog.String("reason", o.Reason))...)
+		n.noticeLog.add(n.cfg.Clock(), mapclient.Notice{Kind: mapclient.ReplicaCorrupt, Partition: o.Partition})
 		n.metrics.ReplicasCorrupted.Inc()
 	case replica.LearnerPaused:
 		n.metrics.LearnersGivenUp.Inc()
-		n.findings.add(n.cfg.Clock(), mapclient.Notice{Kind: mapclient.LearnerGivenUp, Partition: f.Partition, Learner: f.Learner})
+		n.noticeLog.add(n.cfg.Clock(), mapclient.Notice{Kind: mapclient.LearnerGivenUp, Partition: o.Partition, Learner: o.Learner})
 		n.cfg.Logger.Warn("learner given up; retrying after a pause",
-			append(attrs, slog.String("node", string(f.Learner)), slog.String("reason", f.Reason), slog.Duration("pause", f.Pause))...)
+			append(attrs, slog.String("node", string(o.Learner)), slog.String("reason", o.Reason), slog.Duration("pause", o.Pause))...)
 	case replica.SlowNode:
 		n.cfg.Logger.Warn("slow node delays writes; removing it from in-sync sets if enough other replicas are in sync",
-			slog.String("node", string(f.Slow)), slog.Duration("took", f.AckTime))
+			slog.String("node", string(o.Slow)), slog.Duration("took", o.AckTime))
 	case replica.InvalidEntries:
 		n.metrics.EntriesRejected.Inc()
 		n.cfg.Logger.Error("rejected entries with a gap or out of order; the primary resends them",
-			append(attrs, slog.String("node", string(f.Sender)))...)
+			append(attrs, slog.String("node", string(o.Sender)))...)
 	}
 }

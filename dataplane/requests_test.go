@@ -188,7 +188,7 @@ func (c *testCluster) putWithKey(at partition.NodeID, key, idempotencyKey, value
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	defer response.Body.Close() //nolint:errcheck // read from only
+	defer response.Body.Close() //nolint:errcheck // the body was only read
 	if _, err := io.Copy(io.Discard, response.Body); err != nil {
 		c.t.Fatal(err)
 	}

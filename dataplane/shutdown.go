@@ -91,7 +91,7 @@ func (n *DataNode) Leave(ctx context.Context) {
 	}
 }
 
-// settleGrants ends all read grants. A grant that its holder does not return expires within the time of a
+// settleGrants ends all read grants. A grant that its holder does not return expires within the duration of a
 // promise.
 func (n *DataNode) settleGrants(ctx context.Context) {
 	n.executors.BeginShutdown()

@@ -52,7 +52,7 @@ func TestStuckExecutorFailsProbes(t *testing.T) {
 		}
 		c.putLarge("large", 100)
 		wantAfter(2*executor.StuckAfter, http.StatusOK)
-		c.corruptFiles("n1", []byte("larg")) // the executor logs the finding
+		c.corruptFiles("n1", []byte("larg")) // the executor logs the corruption
 		<-h.blocked
 		wantAfter(executor.StuckAfter-time.Second, http.StatusOK)
 		wantAfter(2*time.Second, http.StatusServiceUnavailable)

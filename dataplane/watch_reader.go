@@ -41,7 +41,7 @@ func (b backend) Watch(ctx context.Context, q watch.Request, send func(*watch.Co
 // watchReader reads what a watch needs. It implements watch.Reader.
 type watchReader struct {
 	backend
-	ctx     context.Context // the context is cancelled when the watch ends
+	ctx     context.Context // cancelled when the watch ends
 	request *watch.Request
 }
 

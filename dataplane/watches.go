@@ -35,12 +35,12 @@ const (
 	// spends most of its time on messages, not on changes.
 	busyInterval   = 25 * time.Millisecond
 	steadyMessages = 10
-	// pollInterval is how often a node that knows nothing new replies to a poll. All polls end at
+	// pollInterval is how often a node without new changes replies to a poll. All polls end at
 	// multiples of the interval, so that the next poll can combine their partitions.
 	pollInterval = 500 * time.Millisecond
 	// confirmedFor is how long a watch is up to date after a reply from a serving replica.
 	confirmedFor = time.Second
-	// confirmInterval is how often the hub looks at a replica without news.
+	// confirmInterval is how often the hub checks a replica without new changes.
 	confirmInterval = confirmedFor / 4
 	// announceInterval is how often a node with watches tells the other nodes, which may have restarted.
 	announceInterval = 5 * time.Second

@@ -10,7 +10,8 @@ import (
 // It is neither a binary's release nor Map.Version.
 // A binary reads the cluster versions from FirstClusterVersion to HighestClusterVersion. See docs/operate/upgrades.md.
 //
-// A map has the zero ClusterVersion until its cluster exists. Mark and AppendClusterVersion write FirstClusterVersion in its place.
+// A map has the zero ClusterVersion until its cluster exists. Mark and AppendClusterVersion write
+// FirstClusterVersion in its place.
 type ClusterVersion uint8
 
 // The cluster versions. To add one, give it a constant and a name in releases, and make it the LatestClusterVersion.
@@ -19,8 +20,8 @@ const (
 	FirstClusterVersion ClusterVersion = 2
 	// LatestClusterVersion is the highest cluster version that users' builds know.
 	LatestClusterVersion = FirstClusterVersion
-	// TrialClusterVersion stands for the cluster version of the next release in tests. It changes a log entry, a file, a Raft
-	// command with its effect, and a message: see the callers of IsTrial.
+	// TrialClusterVersion stands for the cluster version of the next release in tests. It changes a log entry, a
+	// file, a Raft command with its effect, and a message: see the callers of IsTrial.
 	TrialClusterVersion = LatestClusterVersion + 1
 )
 
@@ -49,29 +50,29 @@ func (v ClusterVersion) Mark() ClusterVersionMark {
 	return ClusterVersionMark{ClusterVersion: v, Release: releases[v]}
 }
 
-// ClusterVersionMark is a cluster version with the first release that knows it. Data has the name with the cluster version, because an older
+// ClusterVersionMark is a cluster version with the first release that knows it. Stored data carries both, because an older
 // binary must say which release it needs. The format of a ClusterVersionMark never changes.
 type ClusterVersionMark struct {
 	ClusterVersion ClusterVersion `json:"cluster_version"`
 	Release        string         `json:"release"`
 }
 
-// Check returns a *ClusterVersionError if the cluster version is withdrawn, or too high for this binary. It returns ErrNoClusterVersion for a
-// mark that no binary has written.
+// Check returns a *ClusterVersionError if the cluster version is withdrawn, or too high for this binary. It returns
+// ErrNoClusterVersion for a mark that no binary has written.
 func (m ClusterVersionMark) Check() error {
 	// Files of older builds name a release, but lack the key "cluster_version". Callers verify the checksum first.
 	lacksKey := m.ClusterVersion == 0 && slices.Contains(releases[:], m.Release)
 	if !lacksKey && m.ClusterVersion <= FirstClusterVersion && m.Release != releases[m.ClusterVersion] {
 		return ErrNoClusterVersion
 	}
-	if m.ClusterVersion > highestClusterVersion || m != m.ClusterVersion.Mark() { // a trial cluster version is not the later, real one
+	if m.ClusterVersion > highestClusterVersion || m != m.ClusterVersion.Mark() { // a trial version is not the real one
 		return &ClusterVersionError{Needed: m, Highest: highestClusterVersion}
 	}
 	return nil
 }
 
-// ClusterVersionError means that a binary is too old for a directory, a backup, a message or a cluster, or that their cluster version
-// is withdrawn.
+// ClusterVersionError means that a binary is too old for a directory, backup, message or cluster, or that its
+// cluster version is withdrawn.
 type ClusterVersionError struct {
 	Needed  ClusterVersionMark
 	Highest ClusterVersion // the highest cluster version that the binary knows
@@ -93,11 +94,11 @@ func (e *ClusterVersionError) Error() string {
 // maxReleaseSize limits the name of a release, in bytes.
 const maxReleaseSize = 32
 
-// ErrNoClusterVersion means that data does not begin with a cluster version, or with a damaged one.
+// ErrNoClusterVersion means that the cluster version at the start of the data is missing or damaged.
 var ErrNoClusterVersion = errors.New("the cluster version is missing or damaged")
 
-// AppendClusterVersion appends the beginning of an encoding: the cluster version in one byte. Above FirstClusterVersion, the length of the
-// release's name in one byte and the name follow.
+// AppendClusterVersion appends the beginning of an encoding: the cluster version in one byte. Above
+// FirstClusterVersion, the length of the release's name in one byte and the name follow.
 func AppendClusterVersion(b []byte, v ClusterVersion) []byte {
 	if v <= FirstClusterVersion {
 		return append(b, byte(FirstClusterVersion))
@@ -106,8 +107,8 @@ func AppendClusterVersion(b []byte, v ClusterVersion) []byte {
 	return append(append(b, byte(v), byte(len(release))), release...)
 }
 
-// ReadClusterVersion reads what AppendClusterVersion has written, and returns the remaining bytes. The error is a *ClusterVersionError if this
-// binary does not know the cluster version.
+// ReadClusterVersion reads what AppendClusterVersion has written, and returns the remaining bytes. The error is a
+// *ClusterVersionError if this binary does not know the cluster version.
 func ReadClusterVersion(b []byte) (v ClusterVersion, rest []byte, err error) {
 	switch {
 	case len(b) > 0 && ClusterVersion(b[0]) == FirstClusterVersion:
@@ -132,8 +133,8 @@ func OwnClusterVersions(cluster ClusterVersion) ClusterVersionRange {
 	return ClusterVersionRange{Lowest: FirstClusterVersion, Highest: highestClusterVersion, Cluster: cluster.Mark()}
 }
 
-// Check returns an error unless both the sender and this binary know the cluster version. cluster is that
-// cluster version as far as this binary knows.
+// Check returns an error unless both the sender and this binary know the cluster version. cluster is this process's
+// view of it.
 func (r ClusterVersionRange) Check(cluster ClusterVersion) error {
 	switch clusterVersion := max(cluster, r.Cluster.ClusterVersion); {
 	case r.Cluster.Check() != nil:

@@ -51,7 +51,7 @@ func TestEncodingOfWithdrawnClusterVersionIsRejected(t *testing.T) {
 	}
 }
 
-// No binary has written these marks, so an operator must not search for an old one.
+// No binary has written these marks, so an operator must not search for an old binary.
 func TestDamagedMarkIsNotWithdrawn(t *testing.T) {
 	t.Parallel()
 	for _, m := range []ClusterVersionMark{{}, {0, "0.2.1"}, {FirstClusterVersion, ""}, {FirstClusterVersion, "0.3.0"}} {

@@ -7,7 +7,7 @@ import (
 	"strconv"
 )
 
-// ID is the number of a partition, from 0 to the number of partitions less one.
+// ID is the number of a partition, from 0 to the number of partitions minus one.
 type ID uint32
 
 // String returns the partition's name: "partition-5".
@@ -32,7 +32,7 @@ type Configuration struct {
 	// Lineage is a random number. It changes when an operator asks for that, or recovers the partition with
 	// possible loss of data. It is the first half of every ETag.
 	Lineage uint32 `json:"lineage"`
-	Primary NodeID `json:"primary"` // Primary is "" while the partition has no primary
+	Primary NodeID `json:"primary"` // "" while the partition has no primary
 	// Replicas are the in-sync replicas, including the primary. Each has every acknowledged
 	// write on disk.
 	Replicas []Replica `json:"replicas"`
@@ -122,7 +122,7 @@ func (c *Configuration) Complete() []Replica { return slices.Concat(c.Replicas, 
 // the coordinators would assume that the node has deleted the replica, or never had it.
 type StoredReplica struct {
 	Partition ID
-	Epoch     Epoch // the highest that the node has adopted
+	Epoch     Epoch // the highest epoch that the node has adopted
 	Lineage   uint32
 	// Configuration is the one that the node adopted in Epoch. It is nil if the
 	// replica is lost, or if its application stores none.
@@ -140,7 +140,7 @@ type Mark uint8
 const (
 	// Unmarked means that no corruption is known.
 	Unmarked Mark = iota
-	// Damaged means that a part of the copy fails its checksums. The rest is right.
+	// Damaged means that a part of the copy fails its checksums. The rest is intact.
 	Damaged
 	// Diverged means that the copy differs from the committed data although its checksums hold. It serves nothing.
 	Diverged

@@ -20,10 +20,10 @@ type Map struct {
 	ClusterID      string            `json:"cluster_id"`
 	Application    string            `json:"application"` // the application that the cluster serves
 	Settings       Settings          `json:"settings"`
-	Nodes          []Node            `json:"nodes"`      // Nodes is sorted by ID
+	Nodes          []Node            `json:"nodes"`      // sorted by ID
 	Partitions     []Configuration   `json:"partitions"` // the index is the ID; the list is empty before the first placement
 	Rebalance      RebalanceSettings `json:"rebalance"`
-	Moves          []Move            `json:"moves"`           // the moves in progress, sorted by partition; a partition has at most one
+	Moves          []Move            `json:"moves"`           // moves in progress, sorted by partition; at most one each
 	ClusterVersion ClusterVersion    `json:"cluster_version"` // the version of all formats; it never decreases
 	Restore        Restore           `json:"restore,omitzero"`
 }
@@ -31,8 +31,8 @@ type Map struct {
 // Restore is the cluster's latest restore of a backup. The zero value means that there has been none.
 type Restore struct {
 	Backup     string       `json:"backup"`     // the ID of the backup
-	Partitions int          `json:"partitions"` // the keys of so many partitions of the backup, from the first on, are restored
-	ID         string       `json:"id"`         // ID is random, so that two restores of one backup differ
+	Partitions int          `json:"partitions"` // how many of the backup's partitions are restored, counted from the first
+	ID         string       `json:"id"`         // random, so that two restores of one backup differ
 	Phase      RestorePhase `json:"phase"`
 }
 
@@ -52,7 +52,7 @@ const (
 // RestoreStep begins a restore, records its progress, or ends it.
 type RestoreStep struct {
 	Restore  Restore `json:"restore"`
-	Previous string  `json:"previous,omitempty"` // the first step names the ID of the restore before, if there was one
+	Previous string  `json:"previous,omitempty"` // the first step names the ID of the previous restore, if there was one
 }
 
 // IsRunning reports whether a restore has begun, and has not ended.
@@ -155,9 +155,9 @@ const (
 
 // DefaultRebalance are the settings of a new cluster. With this throttle, the clients' p99
 // latency stays below twice its normal value while a node joins a cluster with 1 GiB of
-// small values on two CPUs and one disk. At 16 MiB/s it rose up to threefold (`make
-// elastic`). 1,000 nodes reach their own limits with 2,000 copies, so these decide, and the
-// limit of the cluster only bounds the size of a change of the map.
+// small values on two CPUs and one disk. At 16 MiB/s it rose up to threefold (`make measure
+// WHAT=elastic`). 1,000 nodes reach the per-node limit at 2,000 moves, so the cluster-wide limit only bounds the size of
+// a map change.
 var DefaultRebalance = RebalanceSettings{MaxConcurrentMoves: 4096, MaxConcurrentMovesPerNode: 4, Throttle: 8 << 20}
 
 // RebalanceChange changes some of the rebalance settings. A nil field keeps its setting, so

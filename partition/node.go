@@ -29,7 +29,7 @@ func (n NodeID) IsValid() bool {
 // the directory is created. The text format has 16 hexadecimal digits.
 type StoreID uint64
 
-// NoStore is the ID of no data directory.
+// NoStore means "no data directory".
 const NoStore StoreID = 0
 
 // String returns the ID as 16 hexadecimal digits.
@@ -59,14 +59,14 @@ type Node struct {
 	PeerAddr          string        `json:"peer_addr"`
 	// Services are the addresses that the server registered, by name. A data node may have "redis-cluster".
 	Services map[string]string `json:"services,omitempty"`
-	// Metadata describes the node to other applications, for example its version and role. It is no
-	// part of the node's identity. MetadataRevision counts its changes in this incarnation.
+	// Metadata describes the node to other applications, for example its version and role. It is not part of the
+	// node's identity. MetadataRevision counts its changes in this incarnation.
 	Metadata              map[string]string `json:"metadata,omitempty"`
 	MetadataRevision      uint64            `json:"metadata_revision,omitempty"`
 	Weight                uint32            `json:"weight"` // the share of the replicas relative to other nodes; default 1
 	Membership            Membership        `json:"membership"`
-	HighestClusterVersion ClusterVersion    `json:"highest_cluster_version"`   // the highest cluster version that the binary of the incarnation knows
-	Trial                 uint64            `json:"-" cluster_version:"trial"` // at TrialClusterVersion, the node's registrations
+	HighestClusterVersion ClusterVersion    `json:"highest_cluster_version"`   // the limit of this incarnation's binary
+	Trial                 uint64            `json:"-" cluster_version:"trial"` // registrations at TrialClusterVersion
 }
 
 // Clone returns a copy of the node, or nil if n is nil. The copy does not keep the map in
@@ -236,7 +236,7 @@ func (m *Membership) UnmarshalText(text []byte) error {
 	return fmt.Errorf("membership %q: want active, draining, removing or replaced", text)
 }
 
-// MaxMetadataSize is the size of a node's largest metadata: the bytes of all keys and values.
+// MaxMetadataSize is the maximum size of a node's metadata: the bytes of all keys and values.
 // The map has the metadata of all nodes, and each change of it goes to every node.
 const MaxMetadataSize = 4 << 10
 

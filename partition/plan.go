@@ -64,7 +64,7 @@ func Plan(m *Map, o PlanOptions) []Move {
 	return p.balancePrimaries()
 }
 
-// noNode stands in the place of a node's number if there is no such node.
+// noNode is the node number that means "none".
 const noNode = -1
 
 // plan is a placement under construction. It numbers the active nodes and their zones;

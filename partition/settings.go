@@ -11,8 +11,8 @@ import (
 type Settings struct {
 	Partitions        int `json:"partitions"`         // a power of two, at most MaxPartitions
 	ReplicationFactor int `json:"replication_factor"` // the replicas of each partition
-	// MinInSync is the min-in-sync that the coordinators give to each partition. It decides no commit:
-	// Configuration.MinInSync does.
+	// MinInSync is the min-in-sync that the coordinators give to each partition. Commits use
+	// Configuration.MinInSync, not this field.
 	MinInSync   int `json:"min_in_sync"`
 	ExpectNodes int `json:"expect_nodes"` // the nodes that must have joined before the first placement
 	// Ephemeral means that the servers keep their data in memory, or have none. A server that has
@@ -43,8 +43,8 @@ type SettingsChange struct {
 }
 
 // ApplyTo returns s with the change applied. Unless the change names them, min-in-sync follows the
-// replication factor if it is not fixed, and expect-nodes rises to the replication factor. The error
-// reports all errors in the result.
+// replication factor if it is not fixed, and expect-nodes rises to the replication factor. The error lists
+// everything that is invalid in the result.
 func (c SettingsChange) ApplyTo(s Settings) (Settings, error) {
 	next := s
 	setIfGiven(&next.ReplicationFactor, c.ReplicationFactor)

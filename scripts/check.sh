@@ -82,7 +82,7 @@ stage() {
   run_stage "$@" || finish 1
 }
 
-# has WHAT NEED... reports whether this machine has all needs: tools, or "root". If not, it notes that WHAT is skipped.
+# has WHAT NEED... reports whether this machine meets all requirements: tools, or "root". If not, it notes that WHAT is skipped.
 has() {
   local what=$1 need
   shift
@@ -137,7 +137,7 @@ chaos() {
 race_flags=(-race -large 0 -clients 12 -lists 3 -watches 4)
 
 # full_chaos FLAG... adds faults of disks and the race detector, if this machine can. With small memtables and
-# logs, the nodes also flush and send snapshots.
+# WALs, the nodes also flush and send snapshots.
 full_chaos() {
   local flags=(-small)
   if has "faults of disks in chaos" root; then
@@ -215,7 +215,7 @@ nightly() {
   source_checks stage 30 -race
   stage "unit tests" scripts/test.sh unit
   stage "race detector" scripts/test.sh race
-  stage "fuzz tests" scripts/test.sh fuzz # by day only their seeds run: the instrumented build alone takes minutes
+  stage "fuzz tests" scripts/test.sh fuzz # make ci runs only their seeds: the instrumented build alone takes minutes
   stage "simulation" go run ./scripts/simulate -minutes 8
   stage "random walk" make walk MINUTES=5
   stage "simulation of the library" env HOLDFAST_TEST_SCHEDULES=100 go test -count=1 -run 'Drops|Leases' ./coordinator/cluster/simulation

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Prints the licences of all that the binary contains for GOOS and GOARCH: Go's standard library,
+# Prints the licences of everything that the binary contains for GOOS and GOARCH: Go's standard library,
 # the modules that are linked, and the vendored files of the console. A module without a licence is an error.
 set -euo pipefail
 shopt -s nullglob

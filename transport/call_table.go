@@ -7,7 +7,7 @@ import "math"
 // needs no hash, and a call needs no allocation.
 type callTable struct {
 	slots     []call
-	firstFree int32 // firstFree is the first free slot plus one, so 0 ends the list
+	firstFree int32 // the first free slot plus one, so 0 ends the list
 	count     int
 	// earliest is a lower bound of all deadlines. It may stay below the true minimum after
 	// a reply, so the table is searched about once per timeout and not once per call.
@@ -17,7 +17,7 @@ type callTable struct {
 type call struct {
 	done       func(reply []byte, err error)
 	deadline   int64
-	offset     uint64 // the request begins here in the stream of normal-priority bytes
+	offset     uint64 // where the request begins in the stream of normal-priority bytes
 	generation uint32
 	nextFree   int32 // in a free slot, nextFree is the next free slot plus one, so 0 ends the list
 }

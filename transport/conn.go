@@ -24,15 +24,15 @@ const (
 	closeGrace = 500 * time.Millisecond
 )
 
-// These are the values of a connection's times that are not set.
+// noDeadline and notRetired mark a connection's unset timestamps.
 const noDeadline, notRetired = 0, 0
 
 // conn is one verified connection. Three goroutines serve it: the one that calls serve
 // reads frames and calls the handler, one writes, and one checks the timers.
 type conn struct {
 	options  *Options
-	nc, raw  net.Conn    // raw is the connection below TLS; without TLS, raw is nc
-	secured  *certs.Conn // secured is nil without TLS
+	nc, raw  net.Conn    // raw is the connection below TLS; without TLS, it equals nc
+	secured  *certs.Conn // nil without TLS
 	reader   *frameReader
 	identity any
 	remote   string
@@ -41,7 +41,7 @@ type conn struct {
 	onRenew  func()          // onRenew, if set, runs when another connection should replace this one
 
 	activity
-	requestBytes atomic.Int64 // requestBytes is the cost of the pending requests
+	requestBytes atomic.Int64 // the cost of the pending requests
 	closed       chan struct{}
 	wake         chan struct{} // a signal wakes the timer goroutine for an earlier deadline
 
@@ -49,20 +49,20 @@ type conn struct {
 	outputQueued  sync.Cond  // outputQueued wakes the writer: there is data, or the connection closes
 	queues        [priorityCount]queue
 	writing       bool   // a write is in progress
-	takenBytes    uint64 // the writer has taken this many normal-priority bytes so far
+	takenBytes    uint64 // normal-priority bytes that the writer has taken so far
 	calls         callTable
-	nextCheck     int64 // the timer goroutine wakes next at this time
+	nextCheck     int64 // when the timer goroutine wakes next
 	writerWaiting bool  // the writer waits for data
 	closing       bool  // Close was called: nothing more is queued
-	retiredAt     int64 // another connection replaced this one at this time, or retiredAt is notRetired
-	err           error // err says why the connection closed, and is set once
+	retiredAt     int64 // when another connection replaced this one, or notRetired
+	err           error // why the connection closed; set once
 }
 
 // activity has the times that the timers check, in nanoseconds since started.
 type activity struct {
 	lastRead, lastWrite atomic.Int64
-	frameDeadline       atomic.Int64 // the rest of the current frame must arrive by this time, or frameDeadline is noDeadline
-	pieceDeadline       atomic.Int64 // the next piece of a large message must arrive by this time, or pieceDeadline is noDeadline
+	frameDeadline       atomic.Int64 // deadline for the rest of the current frame, or noDeadline
+	pieceDeadline       atomic.Int64 // deadline for the next piece of a large message, or noDeadline
 }
 
 func (c *conn) now() int64 { return int64(time.Since(c.started)) }
@@ -155,7 +155,7 @@ func (c *conn) readFrames() error {
 		}
 		k, id, body, err := c.reader.next()
 		if c.frameDeadline.Load() != noDeadline {
-			c.frameDeadline.Store(noDeadline) // the time until the next read is not the peer's
+			c.frameDeadline.Store(noDeadline) // the time until the next read does not count against the peer
 		}
 		var began int64
 		if c.pieceDeadline.Load() != noDeadline {

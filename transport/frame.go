@@ -58,13 +58,13 @@ func appendFrame(dst []byte, k kind, id uint64, body []byte, shared ...Shared) [
 // arrive, not with the length that a header claims.
 type frameReader struct {
 	r          io.Reader
-	maxBody    int // a body has at most this length
+	maxBody    int // maximum length of a body
 	buf        []byte
 	start, end int // buf[start:end] is unread
-	underused  int // this many reads in a row needed little of a large buffer
+	underused  int // consecutive reads that needed little of a large buffer
 
 	largeMessages [priorityCount]assembly // each priority may have an incomplete large message
-	openLarge     int                     // this many large messages are incomplete
+	openLarge     int                     // number of incomplete large messages
 }
 
 // next returns the next frame. The body is valid until the next call, except for bodies
@@ -167,9 +167,9 @@ func unexpectedEOF(err error) error {
 type assembly struct {
 	kind     kind
 	id       uint64
-	size     int // size is 0 while no message is being assembled
+	size     int // 0 while no message is being assembled
 	body     []byte
-	deadline int64 // the next piece must arrive by this time, or deadline is still noDeadline
+	deadline int64 // when the next piece is due; noDeadline until set
 }
 
 // startLarge handles the announcement of a large message.

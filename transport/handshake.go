@@ -15,7 +15,7 @@ const (
 	firstByte = 0xF5
 	preamble  = "\xf5HF\x02"
 
-	maxHandshake = 64 << 10 // a handshake, and the reason for a rejection, have at most this length
+	maxHandshake = 64 << 10 // maximum length of a handshake, and of the reason for a rejection
 )
 
 // clientHandshake runs the handshake of the dialing side. That side speaks first and last,
@@ -46,7 +46,7 @@ func serverHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer)
 	return identity, err
 }
 
-// expectFrame returns the body of the next frame, which must be of a kind or a rejection.
+// expectFrame returns the body of the next frame, which must be of kind want, or a rejection.
 func expectFrame(in *frameReader, want kind, name string) ([]byte, error) {
 	switch k, id, body, err := in.next(); {
 	case err != nil:

@@ -17,7 +17,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 type recorder struct {
 	mu        sync.Mutex
 	events    []string // "up", "down", and "m:" followed by the body of a message
-	conn      Conn     // of the last Up
+	conn      Conn     // the connection of the last Up
 	downs     []error
 	changed   chan struct{}
 	onMessage func(c Conn, body []byte)

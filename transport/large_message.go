@@ -33,8 +33,8 @@ type largeMessage struct {
 	kind      kind
 	id        uint64
 	size      int
-	remaining int      // this many bytes were not taken yet, including the header before the first piece
-	parts     [][]byte // parts has the remaining bytes of the message
+	remaining int      // bytes not taken yet, including the header before the first piece
+	parts     [][]byte // the remaining bytes of the message
 }
 
 // newLargeMessage copies the body but not the shared parts.

@@ -13,27 +13,27 @@ import (
 type Limiter struct {
 	total, perSource int
 
-	mu   sync.Mutex
-	used int
-	of   map[string]int // of counts the slots that each source uses
+	mu       sync.Mutex
+	used     int
+	bySource map[string]int // slots in use, by source
 }
 
 // NewLimiter returns a Limiter with total slots. No source gets more than perSource.
 func NewLimiter(total, perSource int) *Limiter {
-	return &Limiter{total: total, perSource: perSource, of: map[string]int{}}
+	return &Limiter{total: total, perSource: perSource, bySource: map[string]int{}}
 }
 
 // Acquire takes a slot for a source. The error says which limit is reached.
 func (l *Limiter) Acquire(source string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	has := l.of[source]
+	has := l.bySource[source]
 	free := l.total - l.used
 	if has >= min(free, l.perSource) {
 		return fmt.Errorf("%s has %d, and %d of %d are free", source, has, free, l.total)
 	}
 	l.used++
-	l.of[source]++
+	l.bySource[source]++
 	return nil
 }
 
@@ -42,9 +42,9 @@ func (l *Limiter) Release(source string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.used--
-	l.of[source]--
-	if l.of[source] == 0 {
-		delete(l.of, source)
+	l.bySource[source]--
+	if l.bySource[source] == 0 {
+		delete(l.bySource, source)
 	}
 }
 

@@ -25,7 +25,7 @@ type link struct {
 	wg       sync.WaitGroup
 	retryNow chan struct{} // a signal ends the current backoff
 	current  atomic.Pointer[conn]
-	err      atomic.Pointer[error] // err says why there is no connection
+	err      atomic.Pointer[error] // why there is no connection
 }
 
 func newLink(addr string, o Options, dial dialFunc) *link {

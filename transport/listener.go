@@ -98,7 +98,7 @@ func (l *listener) acquire(held *slots, limiter *Limiter, source string) error {
 	return nil
 }
 
-// slots are those that one connection has of the limiters.
+// slots are the limiter slots that one connection holds.
 type slots struct {
 	once     sync.Once
 	releases []func()

@@ -72,7 +72,7 @@ const userTimeout = 30 * time.Second
 // ListenTCP accepts plain TCP connections on addr, "host:port". Port 0 selects a free port.
 func ListenTCP(addr string) (net.Listener, error) {
 	c := net.ListenConfig{Control: setUserTimeout}
-	c.SetMultipathTCP(false) // sockets of Multipath TCP do not take the timeout
+	c.SetMultipathTCP(false) // sockets of Multipath TCP do not support the timeout
 	return c.Listen(context.Background(), "tcp", addr)
 }
 
@@ -91,7 +91,7 @@ var ErrExposed = errors.New("other machines can reach it, and nothing is encrypt
 // must be loopback addresses, unless insecure is set. Empty addresses are allowed.
 func CheckExposure(certificates *certs.Store, insecure bool, addrs ...string) error {
 	if certificates != nil && insecure {
-		return errors.New("--insecure does not go together with --certs-dir")
+		return errors.New("--insecure and --certs-dir are mutually exclusive")
 	}
 	if certificates != nil || insecure {
 		return nil

@@ -47,15 +47,14 @@ type Options struct {
 	// At the limit, new connections are closed. Connections of Streams count too. Default:
 	// 8192, or a quarter of the files that the process may open.
 	MaxConns int
-	// MaxConnsPerPeer limits a Listener's open connections with the same certificate's
-	// identity. Default: 256.
+	// MaxConnsPerPeer limits a Listener's open connections with the same certificate identity. Default: 256.
 	MaxConnsPerPeer int
 	// Handler receives the events of the connections. Default: messages are dropped, and
 	// requests get an empty reply.
 	Handler Handler
 	// OnDialError, if set, is called with the error of each failed attempt of a Link.
 	OnDialError func(err error)
-	// HTTPResponse is what a Listener sends to an HTTP client, which has taken the wrong port.
+	// HTTPResponse is what a Listener sends to an HTTP client, which has connected to the wrong port.
 	HTTPResponse []byte
 	// Logger receives errors that no caller sees. Default: nothing is logged.
 	Logger *slog.Logger

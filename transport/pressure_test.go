@@ -289,7 +289,7 @@ func TestPriorities(t *testing.T) {
 	})
 }
 
-// Batches keep the order, have whole frames and respect the limit. Buffers are reused.
+// Batches preserve the order, have whole frames and respect the limit. Buffers are reused.
 func TestQueue(t *testing.T) {
 	t.Parallel()
 	var q queue

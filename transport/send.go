@@ -259,7 +259,7 @@ const chunkBytes = 256 << 10
 // queueItem is either a buffer of whole frames or a large message.
 type queueItem struct {
 	frames []byte
-	large  *largeMessage // large is nil for a buffer of frames
+	large  *largeMessage // nil for a buffer of frames
 }
 
 // queue holds the data of one priority that waits to be written. A long queue is never
@@ -267,12 +267,12 @@ type queueItem struct {
 // guards the fields, except for pieces, which belong to the writer.
 type queue struct {
 	items       []queueItem
-	bytes       int      // items have this many bytes
-	writing     int      // this many bytes are being written
-	inFlight    [][]byte // these buffers are being written
-	pieces      []piece  // these pieces are being written
-	freeBuffers [][]byte // these empty buffers can be used again
-	underused   int      // this many uses in a row needed little of a large buffer
+	bytes       int      // total size of items
+	writing     int      // bytes being written
+	inFlight    [][]byte // buffers being written
+	pieces      []piece  // pieces being written
+	freeBuffers [][]byte // empty buffers for reuse
+	underused   int      // consecutive uses that needed little of a large buffer
 }
 
 // backlog returns the number of bytes that are not written yet.

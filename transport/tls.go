@@ -87,16 +87,16 @@ func (l *listener) rejectProtocol(raw net.Conn, reason error) error {
 // isHTTP reports whether an HTTP request may begin with this byte. No protocol of Options.Streams may.
 func isHTTP(first byte) bool { return strings.IndexByte("CDGHOPT", first) >= 0 }
 
-// rejectHTTP tells an HTTP client that it has taken the wrong port.
+// rejectHTTP tells an HTTP client that it has connected to the wrong port.
 func (l *listener) rejectHTTP(nc net.Conn) error {
 	if _, err := nc.Write(l.options.HTTPResponse); err != nil {
 		return err
 	}
 	ReadRest(nc)
-	return fmt.Errorf("%w: an HTTP client has taken the wrong port", ErrProtocol)
+	return fmt.Errorf("%w: an HTTP client has connected to the wrong port", ErrProtocol)
 }
 
-// ReadRest closes the outgoing stream, and reads up to 64 KiB of what the peer has sent. Otherwise the system would
+// ReadRest closes the outgoing stream, and reads up to 64 KiB of what the peer has sent. Otherwise the kernel would
 // discard the last reply when it closes the connection.
 func ReadRest(nc net.Conn) {
 	if half, ok := nc.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {

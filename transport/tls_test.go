@@ -98,7 +98,7 @@ func (c *warningCount) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// Nodes that start at the same time reject each other until they have joined. That is no warning.
+// Nodes that start at the same time reject each other until they have joined. That logs no warning.
 func TestOnlyLastingRejectionsAreWarnings(t *testing.T) {
 	t.Parallel()
 	for reason, want := range map[error]bool{ErrNotJoined: false, errors.New("superseded"): true} {
@@ -138,7 +138,7 @@ func TestPlainAndTLS(t *testing.T) {
 	}
 }
 
-// Who sends HTTP to a peer port learns that, with and without certificates.
+// An HTTP client at a peer port gets an error that says so, with and without certificates.
 func TestHTTPAtPeerPort(t *testing.T) {
 	t.Parallel()
 	certificates := newStore(t, "n1")
@@ -191,7 +191,7 @@ func TestConnectionsPerPeerAreLimited(t *testing.T) {
 	waittest.Eventually(t, "a connection in place of the closed one", third.Connected)
 }
 
-// A connection whose certificate expires is replaced before, and no call fails.
+// A connection is replaced before its certificate expires, and no call fails.
 func TestConnectionIsReplacedBeforeItsCertificateExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

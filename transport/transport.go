@@ -129,7 +129,7 @@ var (
 	// *RejectedError with the reason.
 	ErrRejected = errors.New("handshake rejected")
 	// ErrNotJoined is for Options.Verify: this process cannot verify a peer yet. The rejection is not an error, and
-	// the peer retries, so only the level debug shows the rejection.
+	// the peer retries, so it is logged only at debug level.
 	ErrNotJoined = errors.New("has not joined its cluster yet")
 	// ErrProtocol means that the peer violated the protocol.
 	ErrProtocol = errors.New("protocol violation")

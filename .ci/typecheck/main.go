@@ -1,4 +1,4 @@
-// Command typecheck type-checks a module for other systems than this one:
+// Command typecheck type-checks a module for other platforms:
 //
 //	typecheck -dir .. darwin/arm64 linux/arm64
 //
@@ -30,7 +30,7 @@ func main() {
 	for _, system := range flag.Args() {
 		goos, goarch, ok := strings.Cut(system, "/")
 		if !ok {
-			fatal(fmt.Errorf("%q is no system; want GOOS/GOARCH", system))
+			fatal(fmt.Errorf("%q is not a platform; want GOOS/GOARCH", system))
 		}
 		n, err := check(root, goos, goarch)
 		if err != nil {

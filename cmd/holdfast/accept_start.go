@@ -14,7 +14,7 @@ type acceptStartCommand struct {
 	adminFlags
 	Node  string `arg:"" optional:"" help:"ID of the node, such as n1."`
 	Store string `env:"-" placeholder:"ID" limit:"16 hexadecimal digits" help:"Store ID of the data directory. Required if the coordinators rejected several directories."`
-	All   bool   `env:"-" help:"Accept all nodes that wait because their addresses have changed, in place of one node. Shows them and asks first."`
+	All   bool   `env:"-" help:"Accept all nodes that wait because their addresses have changed, instead of one node. Shows them and asks first."`
 	Yes   bool   `env:"-" help:"With --all: do not ask for confirmation."`
 }
 

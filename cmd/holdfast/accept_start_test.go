@@ -33,7 +33,7 @@ func TestAcceptAllStartsThroughForwardedPort(t *testing.T) {
 			io.WriteString(w, applied.body)
 		}))
 		defer server.Close()
-		if code, _, errOut := execute(t, "no\n", "accept-start", "--all", "--server", server.URL); code != exitNotApplied || accepted != nil || !strings.Contains(errOut, "must be stopped") {
+		if code, _, errOut := execute(t, "no\n", "accept-start", "--all", "--server", server.URL); code != exitNotApplied || accepted != nil || !strings.Contains(errOut, "must be permanently stopped") {
 			t.Errorf("not confirmed: got exit code %d, accepted %v: %s", code, accepted, errOut)
 		}
 		code, out, errOut := execute(t, "yes\n", "accept-start", "--all", "--server", server.URL)

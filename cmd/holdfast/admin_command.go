@@ -95,7 +95,7 @@ type adminRequest struct {
 	path        string
 	operationID string
 	readOnly    bool          // the command changes nothing
-	minAttempt  time.Duration // each attempt may take this long, if so much time is left
+	minAttempt  time.Duration // minimum timeout of an attempt, within the command's deadline
 	unknownErr  error         // the error of the last attempt that may have been applied; nil if there was none
 	lastErr     error         // the error of the last attempt
 }

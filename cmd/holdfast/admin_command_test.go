@@ -130,8 +130,8 @@ func TestAnAdminCommandReportsItsOutcome(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				s := newFakeCoordinator(t, "", c.responses...)
-				timeout := "1100ms" // it expires between two attempts, so the last one has its response
-				if c.attempts > 0 { // it exits by itself
+				timeout := "1100ms" // the timeout expires between two attempts, so the last one has its response
+				if c.attempts > 0 { // the command exits by itself
 					timeout = "30s"
 				}
 				code, out, errOut := execute(t, "", "drain", "n4", "--detach", "--server", s.URL, "--timeout", timeout)
@@ -210,7 +210,7 @@ func TestDrainWaitsUntilNodeIsEmpty(t *testing.T) {
 				s := newFakeCoordinator(t, c.nodes, applied)
 				begin := time.Now()
 				timeout := "1s"
-				if c.code != exitOutcomeUnknown { // it exits by itself
+				if c.code != exitOutcomeUnknown { // the command exits by itself
 					timeout = "30s"
 				}
 				code, out, errOut := execute(t, "", "drain", "n4", "--server", s.URL, "--timeout", timeout)

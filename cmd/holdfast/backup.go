@@ -45,7 +45,7 @@ func (a repositoryArgument) repository() backup.Repository {
 	return backup.Repository{Bucket: a.URL.bucket}
 }
 
-// backupError gives the errors about names their exit code.
+// backupError marks a missing backup, a name in use and a rejected request as usage errors.
 func backupError(err error) error {
 	if errors.Is(err, backup.ErrNotFound) || errors.Is(err, backup.ErrExists) || errors.Is(err, backup.ErrRejected) {
 		return usageError(err)
@@ -53,7 +53,7 @@ func backupError(err error) error {
 	return err
 }
 
-// speedText says how long some bytes have taken.
+// speedText formats the duration and the throughput of a transfer.
 func speedText(bytes int64, began time.Time) string {
 	took := time.Since(began)
 	return fmt.Sprintf("%v, %.1f MB/s", took.Round(10*time.Millisecond), float64(bytes)/1e6/took.Seconds())
@@ -62,7 +62,7 @@ func speedText(bytes int64, began time.Time) string {
 type backupCreateCommand struct {
 	serverFlags
 	repositoryArgument
-	Name string   `env:"-" placeholder:"NAME" computed:"the present time, as in 2026-03-01T040000Z" help:"Name of the backup."`
+	Name string   `env:"-" placeholder:"NAME" computed:"the current time, as in 2026-03-01T040000Z" help:"Name of the backup."`
 	Rate byteSize `env:"-" placeholder:"SIZE" default:"32MiB" help:"Bytes to copy per second, from all nodes together."`
 	Full bool     `env:"-" help:"Also copy the partitions that have not changed since the last backup."`
 }
@@ -92,7 +92,7 @@ func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, server *clie
 type httpSource struct {
 	flags   serverFlags // the servers in flags are all nodes
 	servers []string
-	current atomic.Int64 // calls go to this one of the servers, until a call fails
+	current atomic.Int64 // index into servers; a failed call advances it
 }
 
 // newHTTPSource chooses the servers: the nodes among those of the flags, or else the advertised addresses.
@@ -112,7 +112,7 @@ func newHTTPSource(ctx context.Context, f serverFlags, c *client.Client) (*httpS
 	return &httpSource{flags: f, servers: servers}, err
 }
 
-// describeAttempts is how often Describe asks the servers. A short outage must not end a long backup.
+// describeAttempts is how many times Describe asks the servers. A short outage must not end a long backup.
 const describeAttempts = 20
 
 // Describe implements backup.Source.

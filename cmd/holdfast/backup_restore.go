@@ -22,11 +22,11 @@ type backupRestoreCommand struct {
 	serverFlags
 	repositoryArgument
 	Name      string  `arg:"" help:"Name of the backup. holdfast backup list shows the names."`
-	Access    bool    `env:"-" help:"Also take over the backup's roles, users and tokens. A token that was revoked after the backup is valid again."`
+	Access    bool    `env:"-" help:"Also restore the backup's roles, users and tokens. A token that was revoked after the backup is valid again."`
 	Prefix    *string `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys that begin with this text, while the cluster serves its clients."`
-	To        *string `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Put this text in place of --prefix."`
+	To        *string `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Replace --prefix with this text."`
 	Overwrite bool    `env:"-" help:"With --prefix: continue although the cluster has keys there. The backup's values replace theirs, and other keys stay."`
-	GiveUp    bool    `env:"-" help:"End a restore that cannot be completed. The cluster then serves the keys that it has got so far."`
+	GiveUp    bool    `env:"-" help:"End a restore that cannot be completed. The cluster then serves the keys restored so far."`
 }
 
 func (c *backupRestoreCommand) validate() error {
@@ -34,7 +34,7 @@ func (c *backupRestoreCommand) validate() error {
 	case c.Prefix == nil && (c.To != nil || c.Overwrite):
 		return errors.New(`--to and --overwrite need --prefix; --prefix "" means all keys`)
 	case c.Prefix != nil && (c.Access || c.GiveUp), c.Access && c.GiveUp:
-		return errors.New("--prefix, --access and --give-up exclude each other; give one of them")
+		return errors.New("--prefix, --access and --give-up are mutually exclusive; give one of them")
 	}
 	return nil
 }
@@ -88,13 +88,13 @@ func (c *backupRestoreCommand) restoreAll(ctx context.Context, t *terminal, job 
 	switch {
 	case names.isEmpty():
 	case !c.Access:
-		fmt.Fprintf(t.err, "%v They are taken over only with --access, and not after the restore is complete.\n", names)
+		fmt.Fprintf(t.err, "%v They are restored only with --access, and not after the restore is complete.\n", names)
 	case cluster.Security != mapjson.SecurityTLS:
 		return backup.Totals{}, fmt.Errorf("%w: --access needs a cluster with certificates", restore.ErrRejected)
 	default:
 		lacksPolicy = true
 		job.BeforeEnd = func(ctx context.Context) error {
-			fmt.Fprintf(t.err, "%v They are taken over. Revoke again what you have revoked since %s.\n", names, m.Time.Format(time.RFC3339))
+			fmt.Fprintf(t.err, "%v They are restored. Revoke again what you have revoked since %s.\n", names, m.Time.Format(time.RFC3339))
 			err := c.restoreAccess(ctx, t, &m.Access)
 			lacksPolicy = err != nil
 			return err
@@ -108,7 +108,7 @@ func (c *backupRestoreCommand) restoreAll(ctx context.Context, t *terminal, job 
 	}
 	written, err := job.All(ctx)
 	if lacksPolicy && errors.Is(err, restore.ErrComplete) {
-		fmt.Fprintf(t.err, "Warning: this command has not taken over the RBAC policy, because that could undo a revocation. %v "+
+		fmt.Fprintf(t.err, "Warning: this command has not restored the RBAC policy, because that could undo a revocation. %v "+
 			"If the restore was completed without --access, create them again, or restore into a new cluster.\n", names)
 	}
 	return written, err
@@ -129,7 +129,7 @@ func (f serverFlags) sendRestoreStep(ctx context.Context, step partition.Restore
 // giveUp ends a restore. It does not read the backup, which may be lost.
 func (c *backupRestoreCommand) giveUp(ctx context.Context, t *terminal, current partition.Restore) error {
 	if !strings.HasPrefix(current.Backup, c.Name+"-") {
-		return exitError{fmt.Errorf("the cluster does not restore backup %s; see holdfast status", c.Name), exitPrecondition}
+		return exitError{fmt.Errorf("the cluster is not restoring backup %s; see holdfast status", c.Name), exitPrecondition}
 	}
 	current.Phase = partition.RestoreGivenUp
 	if err := c.sendRestoreStep(ctx, partition.RestoreStep{Restore: current}); err != nil {

@@ -59,7 +59,7 @@ func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name stri
 	names := accessNamesOf(&m.Access)
 	text := fmt.Sprintf("Backup %s is intact: %s in %s (%s).\n%v", m.Name, totalsText(totals), plural(len(m.Partitions), "partition", "partitions"), speedText(totals.Bytes, began), names)
 	if c.Restore {
-		if err := restoreOnTrial(ctx, t, r, m); err != nil {
+		if err := trialRestore(ctx, t, r, m); err != nil {
 			return fmt.Errorf("backup %s is intact, but its restore on this machine has failed: %w", m.Name, err)
 		}
 		text += "\nA cluster on this machine was restored from the backup, and had every key."
@@ -108,9 +108,9 @@ func (n accessNames) String() string {
 	return fmt.Sprintf("The backup has the roles %v, the users %v, the tokens %v and the revoked certificates %v.", n.Roles, n.Users, n.Tokens, n.Revoked)
 }
 
-// restoreOnTrial restores a backup into a new cluster in this process, and compares the two. The cluster has
+// trialRestore restores a backup into a new cluster in this process, and compares the two. The cluster has
 // certificates, so that other users of the machine cannot read it.
-func restoreOnTrial(ctx context.Context, t *terminal, r backup.Repository, m *backup.Manifest) (err error) {
+func trialRestore(ctx context.Context, t *terminal, r backup.Repository, m *backup.Manifest) (err error) {
 	dir, remove, err := devcluster.CreateTempDir(os.TempDir())
 	if err != nil {
 		return err

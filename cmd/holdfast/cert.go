@@ -47,7 +47,7 @@ func (c *certCreateCACommand) Run(t *terminal) error {
 type certFlags struct {
 	CertsDir    directory     `required:"" env:"-" placeholder:"DIR" help:"Directory for the certificate, its key and ca.crt. It is created if it does not exist."`
 	CAKey       directory     `name:"ca-key" env:"-" placeholder:"FILE" computed:"ca.key in --certs-dir" help:"Key of the CA. Its certificate must be in ca.crt beside it, or in --certs-dir."`
-	ClusterName string        `placeholder:"NAME" computed:"the name that create-ca got" help:"Name of the cluster."`
+	ClusterName string        `placeholder:"NAME" computed:"the name given to create-ca" help:"Name of the cluster."`
 	Lifetime    time.Duration `env:"-" placeholder:"DURATION" computed:"5 years" help:"Time after which the certificate expires."`
 	Overwrite   bool          `env:"-" help:"Replace the certificate that is in --certs-dir. A running server takes the new one within 10 seconds."`
 }
@@ -70,7 +70,7 @@ func (f certFlags) create(t *terminal, role certs.Role, name string, hosts []str
 
 // certHosts are the hosts of a server's certificate.
 type certHosts struct {
-	Hosts []string `arg:"" optional:"" name:"host" help:"Host names and IP addresses by which clients call the server. localhost is always added."`
+	Hosts []string `arg:"" optional:"" name:"host" help:"Host names and IP addresses that clients use to reach the server. localhost is always added."`
 }
 
 type certCreateNodeCommand struct {
@@ -159,7 +159,7 @@ func (c *certRevokeCommand) Run(ctx context.Context, t *terminal) error {
 
 type certAcceptCommand struct {
 	adminFlags
-	Subject certSubject `arg:"" help:"What holdfast cert revoke got."`
+	Subject certSubject `arg:"" help:"The argument that was given to holdfast cert revoke."`
 }
 
 // Run cancels the revocation.

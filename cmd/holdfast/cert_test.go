@@ -58,7 +58,7 @@ func TestCertCommands(t *testing.T) {
 	if all := listed.Certificates; len(all) != 2 || all[1].Owner != "holdfast://shop/node/n1" || len(all[1].Hosts) != 5 {
 		t.Errorf("cert list: got %+v", all)
 	}
-	for _, c := range listed.Certificates { // clocks of other machines may be late
+	for _, c := range listed.Certificates { // clocks of other machines may be behind
 		if c.Begins.Before(began.Add(-time.Hour-time.Second)) || c.Begins.After(time.Now().Add(-time.Hour)) {
 			t.Errorf("%s: the certificate began at %v, want an hour ago", c.File, c.Begins)
 		}

@@ -3,7 +3,7 @@ package main
 import "github.com/alecthomas/kong"
 
 // commandLine is what kong parses. It has a field for each command. kong calls the Run method of
-// the field's type. The help lists the groups in the order in which their first commands stand here.
+// the field's type. The help lists the groups in the order in which their first commands appear here.
 type commandLine struct {
 	Config      configFlag       `placeholder:"FILE" help:"YAML file with flags. Flags and environment variables override it. Only coordinator and node read HOLDFAST_CONFIG."`
 	ShowVersion kong.VersionFlag `name:"version" env:"-" help:"Print the version and exit."`
@@ -85,7 +85,7 @@ var groups = kong.ExplicitGroups([]kong.Group{
 
 	{Key: "addresses", Title: "Addresses:"},
 	{Key: "redis", Title: "Redis clients:", Description: "Give all nodes --redis-addr, or none."},
-	{Key: "cluster", Title: "Cluster settings:", Description: "They count only when the cluster is created. Later, holdfast settings set changes the replication factor, min-in-sync and expect-nodes. A coordinator with another value of the others does not start."},
+	{Key: "cluster", Title: "Cluster settings:", Description: "They apply only when the cluster is created. Later, holdfast settings set changes the replication factor, min-in-sync and expect-nodes. A coordinator with another value of the others does not start."},
 	{Key: "failures", Title: "Failures:"},
 	{Key: "memory", Title: "Memory:", Description: "A node lowers the defaults to fit the memory limit of its cgroup."},
 	{Key: "disk", Title: "Disk space:"},

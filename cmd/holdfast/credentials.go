@@ -18,11 +18,11 @@ const tokenVariable = "HOLDFAST_TOKEN"
 
 // credentialFlags say who the user of a client command is.
 type credentialFlags struct {
-	CertsDir  directory `placeholder:"DIR" help:"Directory with ca.crt, for servers with certificates. The command shows client.crt, if the directory has it."`
+	CertsDir  directory `placeholder:"DIR" help:"Directory with ca.crt, for servers with certificates. The command presents client.crt, if the directory has it."`
 	TokenFile directory `placeholder:"FILE" computed:"HOLDFAST_TOKEN" help:"File with the token to send, for servers with certificates. Without it, the token in HOLDFAST_TOKEN is sent."`
 }
 
-// credentials are what a command checks servers with, and what it shows them.
+// credentials let a command verify servers and authenticate to them.
 type credentials struct {
 	certificates *certs.Store  // nil if the servers have no certificates
 	token        *client.Token // nil if the user has no token
@@ -45,7 +45,7 @@ func credentialsWith(certificates *certs.Store, token *client.Token, transport h
 	}
 	c := &credentials{certificates: certificates, token: token, transport: transport, connections: connections, http: &http.Client{
 		Transport:     connections,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // another server would get the token
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // keep the token private
 	}}
 	if token != nil {
 		c.http.Transport = token.Transport(connections)
@@ -113,7 +113,7 @@ func credentialsOf(ctx context.Context) *credentials {
 	return credentialsWith(nil, nil, nil)
 }
 
-// scheme returns how servers are called whose address has no scheme.
+// scheme returns the URL scheme for addresses that have none.
 func (c *credentials) scheme() string {
 	if c.certificates != nil {
 		return "https"

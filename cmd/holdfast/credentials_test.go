@@ -65,7 +65,7 @@ func TestTokensOfRealCoordinator(t *testing.T) {
 		}
 		g.Start()
 		server.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			r = r.WithContext(httpaccess.WithIdentity(r.Context(), access.Identity{Name: "client/admin"})) // as the TLS layer does
+			r = r.WithContext(httpaccess.WithIdentity(r.Context(), access.Identity{Name: "client/admin"})) // as TLS does
 			g.Coordinator("c1").Handler().ServeHTTP(w, r)
 		})
 		defer server.Close()
@@ -88,7 +88,7 @@ func TestTokensOfRealCoordinator(t *testing.T) {
 		do(exitOK, "", "", "role set app --grant read:app/")
 		shop := do(exitOK, "Store it now", "", "token create --role shop --ttl 1d")
 		admin := do(exitOK, "", "", "token create --role admin")
-		do(exitDegraded, "", shop, "status --json") // it has no nodes
+		do(exitDegraded, "", shop, "status --json") // the cluster has no nodes
 		do(exitUsage, "capability admin", shop, "token list")
 		app := do(exitOK, "", "", "token create --role app")
 		do(exitUsage, "capability view", app, "status")

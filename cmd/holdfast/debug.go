@@ -50,9 +50,9 @@ var (
 type debugResult struct {
 	File      string            `json:"file"`
 	Time      time.Time         `json:"time"`
-	Version   string            `json:"version"` // the command has this version
+	Version   string            `json:"version"` // the version of this command
 	Processes []string          `json:"processes"`
-	Missing   map[string]string `json:"missing"` // Missing has the reason for each process or file
+	Missing   map[string]string `json:"missing"` // the reason for each process or file
 }
 
 // Run writes the archive. It fails only if the archive would be empty, or cannot be written.
@@ -88,11 +88,11 @@ func (c *debugCommand) Run(ctx context.Context, t *terminal) error {
 	return c.printResult(t, d.result, text)
 }
 
-// debugArchive asks all processes at the same time, so those that are stuck delay the archive only once.
+// debugArchive asks all processes at the same time, so all stuck processes together cost one timeout.
 type debugArchive struct {
 	command   *debugCommand
 	visits    sync.WaitGroup
-	downloads chan struct{} // downloads has an element for each process whose files are being fetched
+	downloads chan struct{} // an element for each process whose files are being fetched
 
 	mu        sync.Mutex // mu guards the fields below
 	zip       *zip.Writer
@@ -202,7 +202,7 @@ func (d *debugArchive) visitMembers(ctx context.Context, clusterJSON, nodesJSON 
 	}
 }
 
-// get returns the body of a response that takes the server some time. The servers of holdfast dev share a
+// get returns the body of a response; takes extends the timeout. The servers of holdfast dev share a
 // process, and so take their profiles in turn.
 func (d *debugArchive) get(ctx context.Context, address string, takes time.Duration) (body []byte, header http.Header, err error) {
 	ctx, cancel := context.WithTimeout(ctx, d.command.Timeout+takes)

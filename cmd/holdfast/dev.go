@@ -160,7 +160,7 @@ type devGuide struct {
 	dir         string
 	isTemporary bool
 	clientDir   string   // certificates for clients; "" without TLS
-	redis       []string // redis has an address for each node
+	redis       []string // an address for each node
 }
 
 // print prints the servers' addresses, and commands to try.

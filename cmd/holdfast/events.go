@@ -59,10 +59,10 @@ func (c *eventsCommand) Run(ctx context.Context, t *terminal) error {
 }
 
 // follow prints new events until the user stops it. It asks the named servers and the coordinators in turn,
-// because one that is cut off responds without news. IDs rise over changes of the leader and over restores.
+// because one that is cut off returns no new events. IDs keep increasing across leader changes and restores.
 func (c *eventsCommand) follow(ctx context.Context, t *terminal, query url.Values, last uint64) error {
 	servers := c.serverFlags
-	if coordinators, err := c.coordinators(ctx); err == nil { // otherwise the named servers must do
+	if coordinators, err := c.coordinators(ctx); err == nil { // otherwise only the named servers are asked
 		servers.Server = slices.Concat(c.Server, coordinators.Server)
 	}
 	isWaiting := false

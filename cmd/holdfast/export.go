@@ -66,11 +66,11 @@ func (w *exportWriter) finish() error {
 	return errors.Join(err, w.out.Flush())
 }
 
-// errExpired says that the value of a line has expired since the export. That is no failure.
+// errExpired says that the value of a line has expired since the export. That is not a failure.
 var errExpired = errors.New("the value has expired")
 
 // parseExportLine returns the operation that sets the key of a line. The decoder rejects texts that are not
-// Unicode, and members that come twice or are unknown: another key could be written.
+// Unicode, and duplicate or unknown fields: the wrong key could be written.
 func parseExportLine(line string) (client.Op, error) {
 	var item exportLine
 	if err := json.Unmarshal([]byte(line), &item, json.RejectUnknownMembers(true)); err != nil {

@@ -18,7 +18,7 @@ import (
 )
 
 // An import sends a few batches at the same time. They are small, so that each node has room for them, and
-// so that a lost response concerns few keys.
+// so that a lost response affects few keys.
 const (
 	parallelBatches = 4
 	batchLines      = 250
@@ -169,7 +169,7 @@ func (i *importer) note(line string, err error) {
 	fmt.Fprintln(i.failed, line)
 }
 
-// importAttempts is how often a key is written whose outcome is unknown. The client itself retries what was
+// importAttempts limits the attempts at a write whose outcome is unknown. The client itself retries what was
 // not applied.
 const importAttempts = 3
 

@@ -138,7 +138,7 @@ func (f writeFlags) options() (options []client.Option, err error) {
 	}
 	switch {
 	case f.IfAbsent && len(f.IfMatch) > 0:
-		return nil, usageError(errors.New("--if-absent and --if-match exclude each other; give one of them"))
+		return nil, usageError(errors.New("--if-absent and --if-match are mutually exclusive; give one of them"))
 	case f.IfAbsent:
 		options = append(options, client.IfAbsent())
 	case len(f.IfMatch) > 0:

@@ -101,7 +101,7 @@ func (c *removeCommand) remove(ctx context.Context, t *terminal) error {
 	return c.waitForMembership(ctx, t, c.Detach, done, func(n *nodeSummary) bool { return n == nil }, "is removed")
 }
 
-// removeLost removes a node with its replicas, after it showed the possible loss of data.
+// removeLost removes a node with its replicas, after showing the possible loss of data.
 func (c *removeCommand) removeLost(ctx context.Context, t *terminal) error {
 	var preview coordinator.AdminResult
 	if err := c.preview(ctx, nodePath(c.Node, "remove"), removeRequest{Lost: true}, &preview); err != nil {

@@ -4,5 +4,5 @@ package main
 
 import "github.com/holdfast-io/holdfast/partition"
 
-// With the build tag nextclusterversion, the binary stands for the next release in tests of upgrades.
+// With the build tag nextclusterversion, the binary simulates the next release in upgrade tests.
 func init() { partition.EnableTrialClusterVersion() }

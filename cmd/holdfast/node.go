@@ -43,7 +43,7 @@ type redisFlags struct {
 	RedisClusterAddr          string        `placeholder:"HOST:PORT" computed:"--redis-addr, with its port + 10000" help:"Address to which clients of Redis Cluster are sent. They learn it at --redis-addr."`
 	AdvertiseRedisClusterAddr string        `placeholder:"HOST:PORT" computed:"the address of --redis-cluster-addr; for all interfaces, the advertised HTTP host" help:"Address that clients of Redis Cluster use for this node. Each node needs its own."`
 	RedisTimeout              time.Duration `placeholder:"DURATION" default:"1.5s" limit:"10ms to 1m" help:"Time within which a command gets a reply. Keep it below the timeout of the clients, because many then retry the command."`
-	RedisMaxKeys              int           `placeholder:"N" default:"10000" limit:"above 0" help:"Most keys that KEYS returns. Above the limit, KEYS fails. SCAN has no limit."`
+	RedisMaxKeys              int           `placeholder:"N" default:"10000" limit:"above 0" help:"Maximum number of keys that KEYS returns. Above the limit, KEYS fails. SCAN has no limit."`
 	RedisAllowFlush           bool          `help:"Allow FLUSHDB and FLUSHALL. They delete the keys of all applications, also those written over HTTP."`
 }
 
@@ -53,9 +53,9 @@ type memoryFlags struct {
 	RequestMemory   byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 8MiB" help:"Memory for request bodies. Above it, clients get status 429."`
 	ResponseMemory  byteSize `placeholder:"SIZE" default:"128MiB" limit:"at least 8MiB" help:"Memory for values over 64 KiB while clients read them. Above it, clients get status 429."`
 	InboxMemory     byteSize `placeholder:"SIZE" default:"64MiB" limit:"at least 16MiB" help:"Memory for waiting operations, for each executor. A node has one executor for two CPUs, at most four. Above the limit, clients get status 429."`
-	WatchHistory    byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 1MiB" help:"Memory for the newest changes, so that watches can continue after a break. A watch whose next changes are gone begins again, and so does a backup of that partition. Until the first watch, and outside backups, a node uses 1/32 of it, and at least 8MiB."`
-	MaxWatches      int      `placeholder:"N" default:"8000" limit:"above 0" help:"Most watches at a time, with GETs that wait for a change. Each takes up to 32 KiB. Above the limit, clients are told to use another node."`
-	MaxInitialReads int      `placeholder:"N" default:"16" limit:"above 0" help:"Most watches that read their initial contents, or many changes that they have missed, at a time. Others wait up to 2 s, and are then told to retry later."`
+	WatchHistory    byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 1MiB" help:"Memory for the newest changes, so that watches can resume after a disconnect. A watch whose next changes are gone begins again, and so does a backup of that partition. Until the first watch, and outside backups, a node uses 1/32 of it, and at least 8MiB."`
+	MaxWatches      int      `placeholder:"N" default:"8000" limit:"above 0" help:"Maximum number of concurrent watches, including GETs that wait for a change. Each takes up to 32 KiB. Above the limit, clients are told to use another node."`
+	MaxInitialReads int      `placeholder:"N" default:"16" limit:"above 0" help:"Maximum number of watches that read their initial contents, or many changes that they have missed, at a time. Others wait up to 2 s, and are then told to retry later."`
 }
 
 type diskFlags struct {
@@ -68,7 +68,7 @@ type diskFlags struct {
 type backgroundFlags struct {
 	CompactRate       byteSize      `placeholder:"SIZE" default:"16MiB" help:"Bytes that compaction writes per second. Compaction returns the disk space of deleted values. The rate is four times as high while the disk is full."`
 	ScrubRate         byteSize      `placeholder:"SIZE" default:"2MiB" help:"Stored bytes that the node reads and verifies per second."`
-	ExpiryRate        int           `placeholder:"N" default:"4000" limit:"above 0" help:"Most expired values that the node deletes per second."`
+	ExpiryRate        int           `placeholder:"N" default:"4000" limit:"above 0" help:"Maximum number of expired values that the node deletes per second."`
 	HashCheckInterval time.Duration `placeholder:"DURATION" default:"1m" limit:"above 0" help:"Time between comparisons of a partition's replicas by their hashes."`
 	SlowReplicaAfter  time.Duration `placeholder:"DURATION" default:"10s" help:"Time after which writes no longer wait for a replica that is much slower than the others. 0: they always wait."`
 }

@@ -35,7 +35,7 @@ type unsafeRecoverCommand struct {
 	Yes       bool   `env:"-" help:"Do not ask for confirmation."`
 }
 
-// Run promotes the best replica left, after it showed the possible loss of data.
+// Run promotes the best replica left, after showing the possible loss of data.
 func (c *unsafeRecoverCommand) Run(ctx context.Context, t *terminal) error {
 	if c.AllLost {
 		return c.recoverAll(ctx, t)
@@ -100,7 +100,7 @@ func (f adminFlags) printRecovery(t *terminal, done coordinator.PartitionRecover
 	return f.printResult(t, done, fmt.Sprintf("%v: %s is the primary, in epoch %d", done.Partition, done.Node, done.Epoch))
 }
 
-// recoverAll promotes the best replica left of every partition without a live primary, after it showed the
+// recoverAll promotes the best replica left of every partition without a live primary, after showing the
 // possible loss of data. It skips partitions whose recovery the coordinators reject.
 func (c *unsafeRecoverCommand) recoverAll(ctx context.Context, t *terminal) error {
 	previews, rejected, err := c.previewAll(ctx, t)

@@ -26,7 +26,7 @@ type recoverMapRequest struct {
 	Confirm         bool               `json:"confirm,omitempty"`
 }
 
-// Run rebuilds the partition map from the nodes' reports, after it showed the result.
+// Run rebuilds the partition map from the nodes' reports, after showing the result.
 func (c *recoverMapCommand) Run(ctx context.Context, t *terminal) error {
 	request := recoverMapRequest{Lost: c.Lost}
 	var preview coordinator.MapRecovery

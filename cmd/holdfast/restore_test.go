@@ -102,7 +102,7 @@ func TestFork(t *testing.T) {
 		}
 	}
 
-	code, out, errOut := execute(t, "", "fork", "--cluster-id", "staging", "--json", forked) // rejected if a failed command has changed it
+	code, out, errOut := execute(t, "", "fork", "--cluster-id", "staging", "--json", forked) // needs an unchanged directory
 	var got struct {
 		ClusterID string `json:"cluster_id"`
 		Settings  partition.Settings

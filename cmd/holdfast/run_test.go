@@ -89,7 +89,7 @@ func TestExitCodesOfDataCommands(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				server := newFakeNode(t, problem(c.code), c.status)
 				timeout := "30s"
-				if c.get == exitNotApplied { // it retries the request until then
+				if c.get == exitNotApplied { // the command retries until its timeout
 					timeout = "1s"
 				}
 				var commands sync.WaitGroup

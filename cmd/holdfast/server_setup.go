@@ -116,13 +116,13 @@ func (f securityFlags) openCertificates(role certs.Role, id string, log *slog.Lo
 	case f.CertsDir == "":
 		return nil, func() {}, nil
 	case f.Insecure:
-		return nil, nil, usageError(errors.New("--insecure does not go together with --certs-dir"))
+		return nil, nil, usageError(errors.New("--insecure and --certs-dir are mutually exclusive"))
 	case f.ClusterName == "":
 		return nil, nil, usageError(errors.New("--certs-dir needs --cluster-name, the name of the cluster in its certificates"))
 	}
 	var hosts []string
 	for _, address := range advertised {
-		if host, err := splitAddress(address); err == nil && !isUnspecified(host) { // the server's configuration reports a wrong address
+		if host, err := splitAddress(address); err == nil && !isUnspecified(host) { // Config.Validate reports bad addresses
 			hosts = append(hosts, host)
 		}
 	}
@@ -142,8 +142,8 @@ func (f securityFlags) openCertificates(role certs.Role, id string, log *slog.Lo
 
 // authorizationFlags are the flags of nodes and coordinators for users, tokens and roles.
 type authorizationFlags struct {
-	AuditLog          string        `placeholder:"FILE" computed:"off" help:"File that gets admin commands and denied requests, one JSON object on each line."`
-	TrustedProxies    []network     `placeholder:"ADDRESS" help:"Addresses or networks of proxies whose X-Forwarded-For header is believed. The client's address is used in the audit log, and to delay clients with wrong tokens."`
+	AuditLog          string        `placeholder:"FILE" computed:"off" help:"File that records admin commands and denied requests, one JSON object on each line."`
+	TrustedProxies    []network     `placeholder:"ADDRESS" help:"Addresses or networks of proxies whose X-Forwarded-For header is trusted. The client's address is used in the audit log, and to delay clients with wrong tokens."`
 	RBACPolicyTimeout time.Duration `placeholder:"DURATION" default:"0" help:"Time without contact to the coordinators after which tokens are rejected with status 503, because they may be revoked. 0: they stay valid."`
 }
 

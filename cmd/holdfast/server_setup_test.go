@@ -37,7 +37,7 @@ func TestExposedServersNeedCertificates(t *testing.T) {
 		{node, []string{"--redis-addr", "127.0.0.1:6379", "--advertise-redis-cluster-addr", "n1.example:7"}, "n1.example:7: other machines"},
 		{coordinator, []string{"--http-addr", "10.0.0.1:7080"}, "other machines"},
 		{coordinator, []string{"--initial-cluster", "c1=10.0.0.1:1"}, "other machines"},
-		{node, []string{"--insecure", "--certs-dir", dir}, "does not go together"},
+		{node, []string{"--insecure", "--certs-dir", dir}, "mutually exclusive"},
 		{node, []string{"--certs-dir", dir}, "--certs-dir needs --cluster-name"},
 		{node, []string{"--cluster-name", "shop"}, "--cluster-name needs --certs-dir"},
 		{node, []string{"--certs-dir", dir, "--cluster-name", "shop"}, "ca.crt: no such file"},

@@ -22,7 +22,7 @@ const runAsHoldfast = "HOLDFAST_TEST_AS_HOLDFAST"
 func startHoldfast(t *testing.T, args ...string) (process *exec.Cmd, out, errOut io.ReadCloser) {
 	t.Helper()
 	hangups := make(chan os.Signal, 1)
-	signal.Notify(hangups, syscall.SIGHUP) // or the process inherits that it is ignored, if nohup runs the tests
+	signal.Notify(hangups, syscall.SIGHUP) // under nohup, the child would otherwise inherit an ignored SIGHUP
 	t.Cleanup(func() { signal.Stop(hangups) })
 	process = exec.CommandContext(t.Context(), os.Args[0], args...)
 	process.Env = append(os.Environ(), runAsHoldfast+"=1", "TMPDIR="+t.TempDir())

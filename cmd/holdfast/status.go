@@ -16,7 +16,7 @@ type statusCommand struct {
 	serverFlags
 }
 
-// Run prints the state of the cluster, in the words of a server. The exit code is 6 if it is degraded.
+// Run prints the state of the cluster, as a server reports it. The exit code is 6 if it is degraded.
 func (c *statusCommand) Run(ctx context.Context, t *terminal) error {
 	s, err := c.getStatus(ctx)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// plural returns a number with its wording: "1 partition has". Unlike english.Plural, it puts no commas
+// plural returns a number with the singular or plural form: "1 partition has". Unlike english.Plural, it puts no commas
 // into the number.
 func plural(n int, one, many string) string {
 	return strconv.Itoa(n) + " " + english.PluralWord(n, one, many)
@@ -62,7 +62,7 @@ func pairWord(text string) string {
 }
 
 // keyText returns a key for a line of text. It quotes one with control characters: other clients choose the
-// keys, and such a line could look like several, or change the terminal.
+// keys, and such a line could look like several, or send escape sequences to the terminal.
 func keyText(key string) string {
 	if strings.ContainsFunc(key, unicode.IsControl) {
 		return strconv.Quote(key)

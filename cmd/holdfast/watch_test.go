@@ -104,7 +104,7 @@ const (
 `
 )
 
-// The command continues at a node that the user has not named, where it was.
+// The command resumes from its cursor at a node that the user has not named.
 func TestWatchContinuesAtAnotherNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -149,7 +149,7 @@ func TestWatchInJSON(t *testing.T) {
 func TestInvalidWatchIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		if code, _, errOut := execute(t, "", "watch", "a/", "--key", "a"); code != exitUsage || !strings.Contains(errOut, "exclude each other") {
+		if code, _, errOut := execute(t, "", "watch", "a/", "--key", "a"); code != exitUsage || !strings.Contains(errOut, "are mutually exclusive") {
 			t.Errorf("got exit code %d and %q, want %d", code, errOut, exitUsage)
 		}
 		n := newWatchedNode(t)
@@ -160,7 +160,7 @@ func TestInvalidWatchIsRejected(t *testing.T) {
 	})
 }
 
-// Others choose the keys. A key must not look like several lines, or change the terminal.
+// Others choose the keys. A key must not look like several lines, or send escape sequences to the terminal.
 func TestKeysWithControlCharactersAreQuoted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -192,7 +192,7 @@ func TestRejectedChanges(t *testing.T) {
 }
 
 // A role that is deleted and made again must not give its earlier users and tokens any permissions.
-func TestDeletedRoleTakesItsUsersAlong(t *testing.T) {
+func TestDeletingRoleDeletesItsUsers(t *testing.T) {
 	t.Parallel()
 	policy, token, _ := testPolicy(t)
 	policy = mustApply(t, policy, DeleteRole{Name: "reader", Force: true})

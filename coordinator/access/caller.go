@@ -28,8 +28,8 @@ var (
 
 // Identity is what a certificate says about its owner.
 type Identity struct {
-	Name      string // Name is a subject such as "client/ci" or "node/n1"
-	Serial    string // Serial is the certificate's serial number, in lower-case hexadecimal
+	Name      string // a subject such as "client/ci" or "node/n1"
+	Serial    string // the certificate's serial number, in lower-case hexadecimal
 	ExpiresAt Time   // the certificate expires at this time, or Never
 }
 
@@ -40,17 +40,16 @@ func (i Identity) IsServer() bool {
 
 // Caller is the sender of a request, with its permissions in one version of the policy. It is immutable.
 type Caller struct {
-	kind      string // kind is "token/", or "" for an identity
+	kind      string // "token/", or "" for an identity
 	name      string
-	role      *Role // role is nil if the caller has no permissions
+	role      *Role // nil if the caller has no permissions
 	expiresAt Time
 
 	identity Identity
 	secret   Hash // only a token has a secret
 }
 
-// String returns the caller's name for messages and logs: "client/ci" or "token/k3j9x2". It is no
-// secret.
+// String returns the caller's name for messages and logs: "client/ci" or "token/k3j9x2". It is not a secret.
 func (c *Caller) String() string { return c.kind + c.name }
 
 // Role returns the name of the caller's role, or "".
@@ -153,8 +152,8 @@ func (p *Policy) IsRevoked(identity, serial string) bool {
 
 // DeniedError means that a caller lacks a permission. Its text names the permission.
 type DeniedError struct {
-	Caller  string // Caller is the result of Caller.String
-	Role    string // Role is "" if the caller has none
+	Caller  string // the result of Caller.String
+	Role    string // "" if the caller has none
 	Missing string // Missing names the permission, such as `the verb write for "a/b"`
 }
 

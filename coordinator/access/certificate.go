@@ -10,7 +10,7 @@ import (
 const minBareSerial = 16
 
 // CertificateSubject says whose certificates an operator revokes or accepts: an identity such as "client/ci", or
-// the serial number of one certificate. Its value is as in Revocation, and its text is as people write a subject.
+// the serial number of one certificate. Its value is that of Revocation.Subject, and its text is what operators type.
 type CertificateSubject string
 
 // String returns the text that UnmarshalText accepts.

@@ -126,7 +126,7 @@ func (c RevokeCertificate) apply(p *Policy) error {
 		return fmt.Errorf("%w: %s cannot be revoked, because it is the last way in; revoke the serial number of its certificate", ErrInvalid, c.Revocation.Subject)
 	}
 	if strings.HasPrefix(c.Revocation.Subject, "0") { // such a subject would match no certificate
-		return fmt.Errorf("%w: serial number %.80s: leave out the zeros at its beginning", ErrInvalid, c.Revocation.Subject)
+		return fmt.Errorf("%w: serial number %.80s: leave out its leading zeros", ErrInvalid, c.Revocation.Subject)
 	}
 	p.Revocations = with(p.Revocations, c.Revocation, revokedSubject)
 	return nil

@@ -59,12 +59,12 @@ type User struct {
 type Token struct {
 	ID        string `json:"id"`
 	Role      string `json:"role"`
-	Secret    Hash   `json:"secret_sha256"` // Secret is the SHA-256 of the secret's text
+	Secret    Hash   `json:"secret_sha256"` // the SHA-256 of the secret's text
 	CreatedAt Time   `json:"created_at,omitzero"`
 	ExpiresAt Time   `json:"expires_at,omitzero"` // the token expires at this time, or Never
 }
 
-// Revocation invalidates certificates before their time.
+// Revocation invalidates certificates before they expire.
 type Revocation struct {
 	// Subject is an identity such as "client/ci", or a certificate's serial number in lower-case
 	// hexadecimal.
@@ -86,7 +86,7 @@ const maxTime = 253402300799999
 
 func (t Time) isValid() bool { return t >= 0 && t <= maxTime }
 
-// MarshalText implements encoding.TextMarshaler, as RFC 3339 does.
+// MarshalText implements encoding.TextMarshaler. The format is RFC 3339.
 func (t Time) MarshalText() ([]byte, error) { return time.UnixMilli(int64(t)).UTC().MarshalText() }
 
 // UnmarshalText implements encoding.TextUnmarshaler.

@@ -153,7 +153,7 @@ func withChanges(m *partition.Map, n int) *partition.Map {
 	return &next
 }
 
-// Lookups allocate nothing, also right after the map has changed. Not parallel, because
+// Lookups allocate nothing, even right after the map has changed. Not parallel, because
 // AllocsPerRun counts the allocations of all goroutines.
 func TestLookupsDoNotAllocate(t *testing.T) {
 	c := largeClient(t)

@@ -25,7 +25,7 @@ var (
 	errHookExited  = errors.New("the hook exited its goroutine with runtime.Goexit")
 )
 
-// callbacks are the functions of the application that run now on goroutines of the client.
+// callbacks are the application functions that are currently running on goroutines of the client.
 type callbacks struct {
 	mu      sync.Mutex
 	running map[string]int // running counts the calls by name
@@ -126,17 +126,17 @@ func (c *Client) callHook(ctx context.Context, name string, onTimeout func(), ho
 	return err
 }
 
-// newHookRetry returns the delays between the calls of a hook that fails. They have no random part, so
+// newHookRetry returns the delays between the calls of a hook that fails. They have no jitter, so
 // the simulation can replay a seed.
 func newHookRetry() *backoff.ExponentialBackOff {
 	return &backoff.ExponentialBackOff{InitialInterval: hookRetryMin, MaxInterval: hookRetryMax, Multiplier: backoff.DefaultMultiplier}
 }
 
 // subscription calls one lifecycle hook with its events, in order and one at a time. It
-// retries a failed call with a growing delay; later events wait.
+// retries a failed call with exponential backoff; later events wait.
 type subscription[E any] struct {
 	c    *Client
-	name string // the log has this name
+	name string // the name in log lines
 	hook func(ctx context.Context, e E) error
 
 	mu      sync.Mutex

@@ -23,7 +23,7 @@ import (
 // # Writes
 //
 // A server that stores its own partitions loses no acknowledged write while one in-sync
-// replica survives, if it keeps these rules:
+// replica survives, if it follows these rules:
 //
 //  1. The primary makes every write through [Client.Write]. The function passed to Write
 //     sends the write to all of [Write.Targets]. The function calls [Write.MarkFailed] for each
@@ -71,10 +71,10 @@ type Client struct {
 	closed  chan struct{}
 
 	current      atomic.Pointer[view]            // lookups use this map
-	deliveredMap atomic.Pointer[partition.Stamp] // OnMap has handled this map last
+	deliveredMap atomic.Pointer[partition.Stamp] // the last map that OnMap handled
 	redelivery   chan struct{}                   // a signal lets the hooks see the current map again
 	partitions   partitionCache
-	nodes        atomic.Pointer[nodeList] // Nodes has returned this list last
+	nodes        atomic.Pointer[nodeList] // the last result of Nodes
 	metadata     atomic.Pointer[metadata]
 	leaving      atomic.Bool // heartbeats ask the coordinators for successors
 
@@ -240,7 +240,7 @@ func (c *Client) pause(d time.Duration) {
 // gatherTime is how long a loop that sends to the coordinators waits after it was woken.
 const gatherTime = time.Millisecond
 
-// gather waits for gatherTime, and takes the signals that came meanwhile. One event, such as a new map,
+// gather waits for gatherTime, and drains the signals that arrived meanwhile. One event, such as a new map,
 // often concerns many partitions and wakes several goroutines. After the pause, one message carries all
 // that the event has caused, in whatever order these goroutines ran. The simulation relies on this to
 // replay a seed. gather returns false if the client is closed.

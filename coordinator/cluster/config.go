@@ -22,7 +22,7 @@ type Report = mapclient.Report
 // CorruptReplica is a replica that a heartbeat reports as corrupt.
 type CorruptReplica = mapclient.CorruptReplica
 
-// StoredReplica is a replica on a node's disk, as the node's registration reports the replica.
+// StoredReplica is a replica on a node's disk, as reported in the node's registration.
 type StoredReplica = partition.StoredReplica
 
 // Config is the configuration with which an application joins a cluster. NodeID and Coordinators
@@ -55,7 +55,7 @@ type Config struct {
 	// Node.Services.
 	Services map[string]string
 	// Metadata describes this node to other applications and to operators, for example its version
-	// and role. Client.Nodes and holdfast nodes show the metadata, which may have 4 KiB, and may
+	// and role. Client.Nodes and holdfast nodes show the metadata, which is limited to 4 KiB, and may
 	// change: see Client.SetMetadata.
 	Metadata map[string]string
 	// Weight is this node's share of the replicas relative to other nodes. Zero keeps the
@@ -63,7 +63,7 @@ type Config struct {
 	Weight uint32
 
 	// Store is the random ID of the disk's contents. Zero means that the application starts
-	// empty each time; Join then draws an ID for this process.
+	// empty each time; Join then generates an ID for this process.
 	Store partition.StoreID
 	// Incarnation identifies this start of the process on the store. Number counts the
 	// starts: the application stores the new number durably before Join. ID is random and new

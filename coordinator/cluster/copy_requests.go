@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// requestRetryMin and requestRetryMax limit the time between two equal requests. The
+	// requestRetryMin and requestRetryMax limit the time between two identical requests. The
 	// first ones may come too early, because the primary's map is behind.
 	requestRetryMin, requestRetryMax = 25 * time.Millisecond, 250 * time.Millisecond
 	// noHooksWarning is how long a learner waits for a hook before the client logs a
@@ -26,7 +26,7 @@ type copyRequests struct {
 	wake chan struct{}
 	// The fields below belong to the goroutine of run.
 	turn         int       // turn selects the coordinator that forwards the next hints
-	noHooksSince time.Time // this node became a learner without hooks at this time
+	noHooksSince time.Time // when this node became a learner without hooks
 	warned       bool
 }
 
@@ -104,7 +104,8 @@ func (h *partitionHooks) hints() (out map[protocol.NodeIncarnation][]protocol.Co
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for id, task := range h.mu.tasks {
-		if !task.needed || h.c.leaving.Load() || h.c.copies.isDropping(id) { // the primary would send writes that this node cannot store
+		if !task.needed || h.c.leaving.Load() || h.c.copies.isDropping(id) {
+			// The primary would send writes that this node cannot store.
 			continue
 		}
 		if len(h.mu.hooks) == 0 && !h.c.config.NothingToCopy {

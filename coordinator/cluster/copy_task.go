@@ -16,7 +16,7 @@ type copyTask struct {
 	event     PartitionEvent
 	needed    bool // the map still names this node as a learner
 	attempt   int  // attempt rises when the copied data may be incomplete
-	hooksDone int  // this many hooks have returned nil in this attempt
+	hooksDone int  // the number of hooks that have returned nil in this attempt
 	copied    byteProgress
 	running   bool // a goroutine runs the hooks
 	cancel    context.CancelFunc
@@ -60,7 +60,8 @@ func (h *partitionHooks) runHooks(task *copyTask) {
 	retry := newHookRetry()
 	for {
 		h.mu.Lock()
-		if !h.hasWork(task) || h.c.ctx.Err() != nil || !h.c.copies.useForCopy(task.event.Partition, task.event.New.Lineage) { // endDrop calls startWorker
+		if !h.hasWork(task) || h.c.ctx.Err() != nil || !h.c.copies.useForCopy(task.event.Partition, task.event.New.Lineage) {
+			// endDrop calls startWorker.
 			task.running = false
 			h.mu.Unlock()
 			return

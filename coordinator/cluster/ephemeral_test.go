@@ -125,7 +125,7 @@ func TestAllServersRestartAtOnce(t *testing.T) {
 	})
 }
 
-// A server that exits in good order need not wait for its lease when it starts again.
+// A server that exits cleanly need not wait for its lease when it starts again.
 func TestRestartAfterCloseIsQuick(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

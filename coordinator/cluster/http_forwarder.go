@@ -41,8 +41,8 @@ const (
 // are required.
 //
 // If the primary does not serve a request, for example because it has just failed, HTTPForwarder
-// waits for the next map, or for a moment, and retries. It does so only for requests without an
-// effect so far, and not those with a body of more than 64 KiB or of unknown size. At last it responds:
+// waits for the next map, or for a moment, and retries. It retries only requests that have had no effect, and never
+// those with a body of more than 64 KiB or of unknown size. When it gives up, it responds:
 //
 //   - 503 with Retry-After: the request had no effect and may be retried.
 //   - 502: the request may have had an effect. The connection to the primary broke, the primary failed
@@ -130,7 +130,7 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// waitToRetry waits for the next map, or for forwardRetryInterval. It returns false if the time is over.
+// waitToRetry waits for the next map, or for forwardRetryInterval. It returns false once the retry timeout has expired.
 func (f HTTPForwarder) waitToRetry(waiting context.Context, version uint64) bool {
 	ctx, cancel := context.WithTimeout(waiting, forwardRetryInterval)
 	defer cancel()
@@ -139,7 +139,7 @@ func (f HTTPForwarder) waitToRetry(waiting context.Context, version uint64) bool
 }
 
 // isNotServed reports whether an error of a handler means that the request had no effect, and that
-// the next map may allow it. GET and HEAD never have an effect, also if they run inside a Write.
+// the next map may allow it. GET and HEAD never have an effect, even if they run inside a Write.
 func isNotServed(r *http.Request, err error) bool {
 	if errors.Is(err, ErrOutcomeUnknown) {
 		return r.Method == http.MethodGet || r.Method == http.MethodHead

@@ -19,7 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// respondWithLoopback responds to one DNS query in the format of TCP. Every name has the address 127.0.0.1.
+// respondWithLoopback responds to one DNS query over TCP. Every name has the address 127.0.0.1.
 func respondWithLoopback(conn net.Conn) {
 	defer conn.Close()
 	var size uint16

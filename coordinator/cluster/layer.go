@@ -59,7 +59,7 @@ func (l *layer) TakeMap(next *partition.Map) {
 	c.leaderships.handleMap(v)
 }
 
-// AppliedMap implements mapclient.Layer. Lookups and Write use a new map at once, also while OnMap runs. An application
+// AppliedMap implements mapclient.Layer. Lookups and Write use a new map at once, even while OnMap runs. An application
 // with Config.ManagesReplication learns its roles from OnMap.
 func (l *layer) AppliedMap() partition.Stamp {
 	if l.c.config.ManagesReplication {
@@ -108,7 +108,7 @@ func (l *layer) AmendRegistration(r *protocol.Register, frozenUpTo uint64) {
 	l.registeredFrom = c.config.Clock()
 }
 
-// keepCopies forbids to drop any copy while the coordinators' map is frozen.
+// keepCopies forbids dropping any copy while the coordinators' map is frozen.
 func (c *Client) keepCopies(frozenUpTo uint64) {
 	if frozenUpTo != mapclient.NotFrozen {
 		c.copies.keepUntilAfter(frozenUpTo)

@@ -28,13 +28,13 @@ type leadership struct {
 
 	mu struct {
 		sync.Mutex
-		p       *Partition // p is the partition in its newest epoch
+		p       *Partition // the partition in its newest epoch
 		ended   bool
 		changed chan struct{} // notify closes the channel when a field changes that a write may wait for
 		// takenOver is true once the in-sync replicas have the state of this primary.
 		takenOver    bool
-		lastSequence uint64                        // this sequence was issued last
-		open         map[*Write]context.CancelFunc // open has the open writes, with the cancel functions of their contexts
+		lastSequence uint64                        // the last sequence issued
+		open         map[*Write]context.CancelFunc // the open writes, with the cancel functions of their contexts
 		learners     map[partition.NodeID]*learner
 		// failedNodes did not store a write, and are or may be in sync. No write is
 		// acknowledged before an epoch without them.

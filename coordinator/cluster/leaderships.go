@@ -21,15 +21,15 @@ var ErrNotPrimary = errors.New("this node is not the partition's primary")
 // another epoch.
 const proposeInterval = 250 * time.Millisecond
 
-// leaderships manages the partitions whose primary is this incarnation, as far as
-// they have writes or learners. It proposes the changes that they need.
+// leaderships manages the partitions whose primary is this incarnation, if they have writes or learners. It
+// proposes the changes that they need.
 type leaderships struct {
 	c    *Client
 	wake chan struct{} // a partition may need a change, or be ready for its handover
 	mu   struct {
 		sync.Mutex
 		active         map[partition.ID]*leadership
-		lastSequences  map[partition.ID]uint64 // ended leaderships have issued these sequences last
+		lastSequences  map[partition.ID]uint64 // the last sequences issued by leaderships that have ended
 		takeover       TakeoverHook
 		warnNoTakeover bool // a missing takeover hook must still be logged
 	}
@@ -67,7 +67,8 @@ func (l *leaderships) remove(id partition.ID, lead *leadership) {
 func (l *leaderships) leadership(id partition.ID) (*leadership, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	v := l.c.current.Load() // the map is loaded first, because the client is fenced before it shows the map that causes the fence
+	// The map is loaded first, because the client is fenced before it shows the map that causes the fence.
+	v := l.c.current.Load()
 	if err := l.c.Fenced(); err != nil {
 		return nil, fmt.Errorf("%v: %w", id, err)
 	}
@@ -94,7 +95,8 @@ func (l *leaderships) leadership(id partition.ID) (*leadership, error) {
 // does not know this yet, handleRequest returns its sequence and true.
 func (l *leaderships) handleRequest(from protocol.NodeIncarnation, hint protocol.CopyHint) (sequence uint64, open bool) {
 	lead, err := l.leadership(hint.Partition)
-	if err != nil || l.c.copies.isDropping(hint.Partition) { // a partition may start empty on a node that still deletes its old data
+	if err != nil || l.c.copies.isDropping(hint.Partition) {
+		// A partition may start empty on a node that still deletes its old data.
 		return noSequence, false
 	}
 	sequence, open, ready := lead.handleRequest(time.Now(), from, hint)
@@ -104,8 +106,8 @@ func (l *leaderships) handleRequest(from protocol.NodeIncarnation, hint protocol
 	return sequence, open
 }
 
-// run proposes the changes that the partitions need. It is idle while they need none. What writes and
-// learners need replaces what a move needs.
+// run proposes the changes that the partitions need. It is idle while they need none. A change for writes or
+// learners takes precedence over one for a move.
 func (l *leaderships) run() {
 	defer l.endAll()
 	for {

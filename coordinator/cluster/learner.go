@@ -11,7 +11,7 @@ import (
 // further writes, because the learner could delay each write.
 const learnerRetryMin, learnerRetryMax = 250 * time.Millisecond, 10 * time.Second
 
-// learner is a learner as the partition's primary sees the learner. leadership.mu guards the fields.
+// learner is the primary's view of a learner. leadership.mu guards the fields.
 //
 // A learner gets no writes before it requests a copy, because it may be down or not know
 // its role yet. From the request on, it gets every new write. The copy opens once all

@@ -96,7 +96,7 @@ func (c *Client) handOver(ctx context.Context) error {
 	}
 }
 
-// pauseWrites lets new writes of this node's partitions wait. It reports whether no write is open.
+// pauseWrites pauses new writes to this node's partitions. It reports whether no write is open.
 func (l *leaderships) pauseWrites(m *partition.Map, until time.Time) (idle bool) {
 	idle = true
 	for i := range m.Partitions {

@@ -66,7 +66,7 @@ func TestLeaveHandsOver(t *testing.T) {
 	})
 }
 
-// Leave returns when its context is done, also if no other node can take over.
+// Leave returns when its context is done, even if no other node can take over.
 func TestLeaveWithoutSuccessor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -24,16 +24,16 @@ const (
 // NodeEvent describes a change of the cluster's nodes.
 type NodeEvent struct {
 	Kind     NodeEventKind
-	Node     *Node  // Node is the node after the change, or for NodeLeft before the change
-	Previous *Node  // Previous is the node before the change, or nil for NodeJoined
-	Version  uint64 // the map with this version has the change
+	Node     *Node  // the node after the change, or for NodeLeft before the change
+	Previous *Node  // the node before the change, or nil for NodeJoined
+	Version  uint64 // the version of the map with the change
 }
 
 // RebalanceEvent describes the start or the end of rebalancing.
 type RebalanceEvent struct {
-	Started bool             // Started is true if moves started, and false if no move is left
-	Moves   []partition.Move // these moves are in progress; the list must not be modified
-	Version uint64           // the map with this version has the change
+	Started bool             // true if moves started, and false if no move is left
+	Moves   []partition.Move // the moves in progress; the list must not be modified
+	Version uint64           // the version of the map with the change
 }
 
 // lifecycle has the observers of the lifecycle hooks.
@@ -77,7 +77,8 @@ func (c *Client) OnNodeEvent(hook func(ctx context.Context, e NodeEvent) error) 
 	last := &partition.Map{}
 	c.observe(func(m *partition.Map, _ Health) {
 		for _, d := range partition.Diff(&partition.Map{Nodes: last.Nodes}, &partition.Map{Nodes: m.Nodes}).Nodes {
-			e := NodeEvent{Node: d.New.Clone(), Previous: d.Old.Clone(), Version: m.Version} // the event has clones, because it may wait for long
+			// The event has clones, because it may wait for a long time.
+			e := NodeEvent{Node: d.New.Clone(), Previous: d.Old.Clone(), Version: m.Version}
 			switch {
 			case d.Old == nil:
 				e.Kind = NodeJoined
@@ -184,7 +185,7 @@ type PrimaryEvent struct {
 // and when it is not the primary any more. It is called like the hook of OnNodeEvent. If the
 // role changes several times at once, only the last change counts.
 //
-// The events only inform: another node may be the primary already while the hook runs. Use
+// The events are informational: another node may be the primary already while the hook runs. Use
 // OnTakeover to bring data up to date before the first write.
 func (c *Client) OnPrimaryEvent(hook func(ctx context.Context, e PrimaryEvent) error) {
 	s := &subscription[PrimaryEvent]{c: c, name: "primary", hook: hook}
@@ -201,11 +202,11 @@ func (c *Client) OnPrimaryEvent(hook func(ctx context.Context, e PrimaryEvent) e
 	})
 }
 
-// OnPrimary registers a hook for partitions whose primary this node becomes. It is a short form
+// OnPrimary registers a hook for partitions for which this node becomes the primary. It is a short form
 // of OnPrimaryEvent.
 func (c *Client) OnPrimary(hook func(id partition.ID)) { c.onPrimary(true, hook) }
 
-// OnNotPrimary registers a hook for partitions whose primary this node is not any more. It is a
+// OnNotPrimary registers a hook for partitions for which this node is no longer the primary. It is a
 // short form of OnPrimaryEvent.
 func (c *Client) OnNotPrimary(hook func(id partition.ID)) { c.onPrimary(false, hook) }
 

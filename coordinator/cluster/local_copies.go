@@ -27,9 +27,9 @@ type localCopy struct {
 	// epoch is the highest one that this process has accepted, or has stored a copy of. The epoch need not be
 	// durable, because the map that names the next incarnation has higher epochs.
 	epoch   partition.Epoch
-	lineage uint32 // lineage is noLineage if the copy is corrupt
-	copied  uint32 // the data that came from a primary or from the store has this lineage, or copied is noLineage
-	users   int    // this many functions of Write, takeover hooks and copy hooks run now
+	lineage uint32 // noLineage if the copy is corrupt
+	copied  uint32 // the lineage of the data from a primary or from the store, or noLineage
+	users   int    // the number of running Write functions, takeover hooks and copy hooks
 	waits   bool   // the drop hook waits for the users
 }
 
@@ -108,7 +108,7 @@ func (l *localCopies) use(id partition.ID) bool {
 	return true
 }
 
-// useForCopy is use for a function that copies the partition from its primary.
+// useForCopy is like use, for a function that copies the partition from its primary.
 func (l *localCopies) useForCopy(id partition.ID, lineage uint32) bool {
 	if !l.use(id) {
 		return false
@@ -126,7 +126,7 @@ func (l *localCopies) copiedLineage(id partition.ID) uint32 {
 	return l.get(id).copied
 }
 
-// releaseCopy is called after the function.
+// releaseCopy ends a use of a partition's data: see localCopies.use.
 func (c *Client) releaseCopy(id partition.ID) {
 	c.copies.mu.Lock()
 	own := c.copies.get(id)
@@ -152,7 +152,7 @@ func (l *localCopies) isDropping(id partition.ID) bool {
 	return l.get(id).state == copyDropping
 }
 
-// keepUntilAfter forbids to drop any copy before a map with a version above the given one.
+// keepUntilAfter forbids dropping any copy before a map with a version above the given one.
 func (l *localCopies) keepUntilAfter(version uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -24,7 +24,7 @@ func (l *nodeLease) isValid() bool {
 	return !l.required.Load() || l.IsValid(l.c.config.Clock())
 }
 
-// extend makes the lease last from the sending of a request that the leader accepted.
+// extend renews the lease from the send time of a request that the leader accepted.
 func (l *nodeLease) extend(sentAt time.Duration) {
 	l.Extend(sentAt)
 	l.update()
@@ -34,7 +34,7 @@ func (l *nodeLease) extend(sentAt time.Duration) {
 func (l *nodeLease) update() {
 	if lapsed := !l.isValid(); l.lapsed.Swap(lapsed) != lapsed {
 		if lapsed {
-			l.c.log.Warn("the lease of this node has expired; it is no primary until the coordinators renew it", "node", l.c.config.NodeID)
+			l.c.log.Warn("the lease of this node has expired; it is not a primary until the coordinators renew it", "node", l.c.config.NodeID)
 		}
 		l.c.maps.Notify()
 		l.c.redeliver()

@@ -49,7 +49,7 @@ func (c *Client) Nodes() []NodeState {
 // metadata is what this process last said about its node.
 type metadata struct {
 	values   map[string]string
-	revision uint64 // SetMetadata was called this many times
+	revision uint64 // the number of SetMetadata calls
 }
 
 // metadataRetry is the time between two attempts to change the metadata. The map usually shows

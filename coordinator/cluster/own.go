@@ -76,11 +76,11 @@ func (c ownerContext) Err() error {
 //     from the coordinators, or if the coordinators have no leader.
 //
 // Then the work must stop, and the application calls [Ownership.Release]. Without Release, another node
-// owns the partition some 4 seconds later.
+// owns the partition about 4 seconds later.
 //
 // [Client.IsPrimary] can be true at two nodes for a moment. The context of an Ownership cannot be
 // valid at two nodes. But a message or a write to a disk may still be on its way when the context
-// is done. If such late effects matter, send [Ownership.Token] along, and let the receiver reject lower tokens than
+// is done. If such late effects matter, send [Ownership.Token] along, and let the receiver reject tokens lower than
 // the highest one it has seen.
 //
 // Within a process, a partition has one owner too: a second call of Own waits for Release.

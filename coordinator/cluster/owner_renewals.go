@@ -22,7 +22,7 @@ const (
 
 // renewals says when the next renewal is due. All times are readings of Config.Clock.
 type renewals struct {
-	sentAt    time.Duration // the last renewal was sent at this time
+	sentAt    time.Duration // when the last renewal was sent
 	requestAt time.Duration // requests for changes may be resent from this time on
 	pause     time.Duration
 	pending   int
@@ -159,7 +159,7 @@ func (o *owners) send(r ownership.SentRenewal) (replied chan struct{}) {
 	return replied
 }
 
-// take takes the reply to a renewal.
+// take handles the reply to a renewal.
 func (o *owners) take(r *ownership.SentRenewal, a *ownership.Reply) {
 	if a.NodeRenewed {
 		o.c.lease.extend(r.SentAt)

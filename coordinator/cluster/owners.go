@@ -191,8 +191,8 @@ func (o *owners) closeAll(ctx context.Context, wait bool) {
 		o.mu.Lock()
 		o.updateWanted() // nothing is wanted any more
 		changed := o.mu.changed
-		canTell := o.c.maps.Fenced() == nil && !o.mu.holder.IsIdle()
-		done := (len(o.mu.working) == 0 && !canTell) || o.mu.holder.Remaining(o.c.config.Clock()) == 0
+		canNotify := o.c.maps.Fenced() == nil && !o.mu.holder.IsIdle()
+		done := (len(o.mu.working) == 0 && !canNotify) || o.mu.holder.Remaining(o.c.config.Clock()) == 0
 		o.mu.Unlock()
 		if done {
 			return

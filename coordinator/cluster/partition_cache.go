@@ -13,14 +13,14 @@ import (
 // that take a Partition read from the same map, so their results describe one epoch. Send
 // the Epoch along with every message that relies on it, as a fencing token.
 type Partition struct {
-	ID     string       // ID is a name such as "partition-5"
-	Number partition.ID // Number is the number in ID
+	ID     string       // a name such as "partition-5"
+	Number partition.ID // the number in ID
 	Epoch  partition.Epoch
 	// Configuration is the partition's full configuration. It must not be modified.
 	Configuration *partition.Configuration
 
-	primary  *Node   // primary is nil if the partition has none
-	replicas []*Node // these replicas are in sync; the list lacks the primary
+	primary  *Node   // nil if the partition has none
+	replicas []*Node // the in-sync replicas, without the primary
 	learners []*Node
 }
 
@@ -28,7 +28,7 @@ type Partition struct {
 type view struct {
 	m          *partition.Map
 	generation uint64                         // generation rises when the nodes of the map change
-	found      atomic.Pointer[partitionTable] // found is nil before the first lookup
+	found      atomic.Pointer[partitionTable] // nil before the first lookup
 }
 
 // partitionTable has a Partition for each partition of a map; nil if no lookup has asked for it.
@@ -50,7 +50,7 @@ func (v *view) table() partitionTable {
 type partitionCache struct {
 	mu struct {
 		sync.Mutex
-		nodes map[partition.NodeID]*Node // nodes has the newest copy of each node that a Partition names
+		nodes map[partition.NodeID]*Node // the newest copy of each node that a Partition names
 	}
 }
 

@@ -22,9 +22,9 @@ const (
 type PartitionEvent struct {
 	Partition partition.ID
 	Epoch     partition.Epoch
-	Reason    string                   // Reason is a text for operators
-	CopyFrom  *Node                    // CopyFrom is the partition's primary
-	CopyTo    *Node                    // CopyTo is this node
+	Reason    string                   // an explanation for operators
+	CopyFrom  *Node                    // the partition's primary
+	CopyTo    *Node                    // this node
 	Old, New  *partition.Configuration // Old is nil if the client does not know the earlier configuration
 	// Sequence separates the data to copy from new writes. The primary sends every write
 	// with this sequence or a higher one to this node. Every acknowledged write below it is
@@ -155,7 +155,8 @@ func (h *partitionHooks) startCopy(task *copyTask, m *partition.Map, cur, before
 		task.needed = true
 		task.event = PartitionEvent{
 			Partition: cur.ID, Epoch: cur.Epoch, Reason: "this node is a learner of the partition",
-			CopyFrom: from.Clone(), CopyTo: to.Clone(), Old: before.Clone(), New: cur.Clone(), // the event has clones, because a hook may run for long
+			// The event has clones, because a hook may run for a long time.
+			CopyFrom: from.Clone(), CopyTo: to.Clone(), Old: before.Clone(), New: cur.Clone(),
 			Sequence: task.event.Sequence,
 		}
 		h.c.copyRequests.wakeUp()

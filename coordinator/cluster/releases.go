@@ -14,7 +14,7 @@ const DefaultReleaseTimeout = 30 * time.Second
 // ReleaseEvent says that this node is about to hand a partition over to another primary.
 type ReleaseEvent struct {
 	Partition partition.ID
-	Epoch     partition.Epoch // the newest map has this epoch
+	Epoch     partition.Epoch // the epoch in the newest map
 }
 
 // OnReleaseEvent registers a hook for partitions that this node will hand over: a rebalancing move
@@ -50,7 +50,7 @@ type releases struct {
 
 // releaseCall is what the hooks do before one handover.
 type releaseCall struct {
-	reason   uint64 // reason is the move's StartVersion, or forLeave
+	reason   uint64 // the move's StartVersion, or forLeave
 	done     bool   // the handover need not wait
 	returned bool   // all hooks have returned
 }
@@ -85,7 +85,7 @@ func (r *releases) end() {
 	r.ended = true
 }
 
-// run calls all hooks, and retries failed ones until the time is over.
+// run calls all hooks, and retries failed ones until Config.ReleaseTimeout expires.
 func (r *releases) run(call *releaseCall, e ReleaseEvent) {
 	ctx, cancel := context.WithTimeout(r.c.ctx, r.c.config.ReleaseTimeout)
 	defer cancel()

@@ -41,7 +41,7 @@ func countAlive(versions []version, wanted int) (partitions, nodes int) {
 	return partitions, nodes
 }
 
-// An application's hook may run for long while the map changes. Its event, and the queued
+// An application's hook may run for a long time while the map changes. Its event, and the queued
 // events, must not keep old maps in memory.
 func TestHooksDoNotRetainMaps(t *testing.T) {
 	t.Parallel()

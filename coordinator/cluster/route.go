@@ -18,7 +18,7 @@ const routeTimeout = time.Second
 // Route says which node serves a request for a key.
 type Route struct {
 	Partition *Partition
-	Node      *Node // Node is the partition's primary
+	Node      *Node // the partition's primary
 	// Local means that this process is the primary and serves the request itself. Otherwise
 	// forward the request to Node, together with String.
 	Local bool
@@ -97,8 +97,8 @@ func receiver(id partition.NodeID, store partition.StoreID, incarnation partitio
 	return string(id) + "/" + store.String() + "/" + incarnation.String()
 }
 
-// CheckReceiver returns an error that wraps ErrMisdirected if the text of Receiver names another
-// process than this one. Then this process must not act on the message.
+// CheckReceiver returns an error that wraps ErrMisdirected if the text of Receiver names a different process. Then
+// this process must not act on the message.
 func (c *Client) CheckReceiver(text string) error {
 	if text != receiver(c.config.NodeID, c.config.Store, c.config.Incarnation) {
 		return fmt.Errorf("%w: for %.100q, not for this process of node %s", ErrMisdirected, text, c.config.NodeID)

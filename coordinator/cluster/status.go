@@ -43,11 +43,11 @@ func (c *Client) Fenced() error {
 
 // Health is the health of the cluster, as far as this client knows it.
 type Health struct {
-	Leader         string             // Leader is the ID of the leading coordinator, or "" if there is none, or if no coordinator is reachable
-	Suspected      []partition.NodeID // these nodes send no heartbeats; the list is sorted
-	Degraded       int                // this many partitions have fewer in-sync replicas than the replication factor
-	BelowMinInSync int                // this many partitions accept no writes, because fewer than min-in-sync replicas are in sync
-	NoPrimary      int                // this many partitions have no primary
+	Leader         string             // the leader's ID, or "" if there is none or no coordinator is reachable
+	Suspected      []partition.NodeID // the nodes that send no heartbeats, sorted
+	Degraded       int                // partitions with fewer in-sync replicas than the replication factor
+	BelowMinInSync int                // partitions with fewer than min-in-sync replicas in sync; they accept no writes
+	NoPrimary      int                // partitions without a primary
 }
 
 // IsHealthy reports whether there is a leader, no node is suspected, and every partition

@@ -11,14 +11,14 @@ import (
 )
 
 // Disk is the disk of one coordinator, with faults. They affect what Raft writes: its log, term and
-// vote. Reads and files of the test itself are not affected. A fault lasts until Repair, also if the
+// vote. Reads and files of the test itself are not affected. A fault lasts until Repair, even if the
 // coordinator restarts. The zero value has no fault.
 type Disk struct {
 	mu struct {
 		sync.Mutex
 		delay   time.Duration
 		fails   bool
-		stalled chan struct{} // stalled is nil unless writes wait; Repair closes the channel
+		stalled chan struct{} // nil unless writes wait; Repair closes the channel
 	}
 }
 

@@ -106,7 +106,7 @@ func TestDiskFaults(t *testing.T) {
 		coordinatortest.Eventually(t, "the first leader to follow", func() bool { return first.Leader() == second.ID() })
 
 		g.Disk(second.ID()).Fail()
-		n1, err := cluster.Join(t.Context(), g.ClusterConfig("n1")) // the leader must write this down
+		n1, err := cluster.Join(t.Context(), g.ClusterConfig("n1")) // the leader must persist this
 		if err != nil {
 			t.Fatal(err)
 		}

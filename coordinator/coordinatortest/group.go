@@ -77,7 +77,8 @@ func New(t testing.TB, coordinators int) *Group {
 func (g *Group) ClusterConfig(node partition.NodeID) cluster.Config {
 	return cluster.Config{
 		NodeID: node, Coordinators: g.PeerAddrs(), Application: g.Application, Network: g.Host(string(node)), Logger: Logger(g.t),
-		Clock: func() time.Duration { return time.Hour + time.Since(g.began) }, // unlike the default, this clock follows virtual time
+		// Unlike the default, this clock follows virtual time.
+		Clock: func() time.Duration { return time.Hour + time.Since(g.began) },
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// Restrict closes an existing data directory to other users. A directory with files of other applications
+// Restrict makes an existing data directory inaccessible to other users. A directory with files of other applications
 // stays as it is.
 func Restrict(dir string, log *slog.Logger) {
 	info, err := os.Stat(dir)

@@ -8,7 +8,7 @@ import (
 )
 
 // setPrivateUmask makes new files and directories private to the process's user. The libraries
-// that write logs and snapshots would create them readable for everyone.
+// that write logs and snapshots would create them world-readable.
 func setPrivateUmask() { syscall.Umask(0o077) }
 
 // userOf returns the ID of the user who owns a file.

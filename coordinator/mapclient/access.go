@@ -15,8 +15,8 @@ const storeAccessRetry = time.Second
 // rbacPolicies has the newest RBAC policy, for an application with Config.OnRBACPolicy. It never goes back
 // to an older one.
 type rbacPolicies struct {
-	newest atomic.Pointer[access.Policy] // newest is nil before the first policy
-	stored atomic.Uint64                 // the application has stored the policy of this version
+	newest atomic.Pointer[access.Policy] // nil before the first policy
+	stored atomic.Uint64                 // the version of the policy that the application has stored
 	wake   chan struct{}                 // a signal wakes storeRBACPolicies
 }
 
@@ -32,7 +32,8 @@ func (a *rbacPolicies) init(stored *access.Policy) {
 // sends each newer policy.
 func (c *Client) reportAccessVersion(conn transport.Conn) {
 	if c.config.OnRBACPolicy != nil {
-		_ = conn.Send(protocol.Encode(protocol.AccessVersion{Version: c.access.stored.Load()})) // the next connection reports the version again
+		// The next connection reports the version again.
+		_ = conn.Send(protocol.Encode(protocol.AccessVersion{Version: c.access.stored.Load()}))
 	}
 }
 

@@ -44,11 +44,11 @@ type Client struct {
 	announced    atomic.Pointer[[]knownCoordinator] // see group
 	generation   atomic.Uint64                      // the newest known generation of the coordinators
 	groupChanged chan struct{}                      // a signal wakes storeGroups
-	keepalive    atomic.Pointer[protocol.Keepalive] // the followed coordinator sent this one last
+	keepalive    atomic.Pointer[protocol.Keepalive] // the last one from the followed coordinator
 	stream       mapStream
 	mapUpdate    sync.Mutex // a stream holds the lock while it compares its map with newest, and replaces newest
 	newest       atomic.Pointer[partition.Map]
-	delivered    atomic.Pointer[partition.Map] // Config.OnMap has handled this map last
+	delivered    atomic.Pointer[partition.Map] // the last map that Config.OnMap handled
 	changed      atomic.Pointer[chan struct{}] // Notify closes and replaces the channel
 	proposals    proposalQueue
 	access       rbacPolicies

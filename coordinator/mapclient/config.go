@@ -44,7 +44,7 @@ type Config struct {
 	OnAccepted           func(mapVersion uint64) error
 	ClusterID            string
 	Settings             partition.Settings
-	StoredClusterVersion func() partition.ClusterVersion // StoredClusterVersion, if set, returns the cluster version that the store needs
+	StoredClusterVersion func() partition.ClusterVersion // optional: the cluster version that the store needs
 	StoredReplicas       []partition.StoredReplica
 	// CurrentReplicas, if set, returns the node's replicas when the client registers again. Unless frozenUpTo
 	// is NotFrozen, the coordinators went back to an old map. From then on, the application must ignore maps up
@@ -143,7 +143,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Addresses returns the addresses without surrounding blanks and without empty elements.
+// Addresses returns the addresses without surrounding whitespace and without empty elements.
 func Addresses(list []string) []string {
 	var out []string
 	for _, addr := range list {

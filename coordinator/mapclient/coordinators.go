@@ -21,7 +21,7 @@ type coordinator struct {
 
 	// The fields below belong to the goroutine of supervise.
 	wasConnected bool
-	warned       time.Time // the client last warned at this time that the coordinator is unreachable
+	warned       time.Time // when the client last warned that the coordinator is unreachable
 }
 
 // session is one connection to a coordinator.

@@ -55,7 +55,7 @@ func (c *Client) takeGroup(m *protocol.Keepalive) {
 }
 
 // takeGeneration takes the generation from a keepalive of any coordinator. It returns false if the sender leads an
-// earlier one: the client has connected before it knew better.
+// earlier one: the client connected before it knew the later generation.
 func (c *Client) takeGeneration(from *coordinator, m *protocol.Keepalive) bool {
 	sender, _ := from.identity()
 	if c.ClusterID() == "" || (sender.ClusterID != c.ClusterID() && from != c.stream.coordinator()) {

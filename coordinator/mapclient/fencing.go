@@ -15,8 +15,8 @@ var ErrFenced = errors.New("fenced: this incarnation is not a node of the cluste
 
 // RejectedError means that the coordinators do not accept the process.
 type RejectedError struct {
-	Node   partition.NodeID // Node is "" for a follower
-	Reason string           // Reason is a text for operators
+	Node   partition.NodeID // "" for a follower
+	Reason string           // an explanation for operators
 	// HighestIncarnation is a number that the node's next incarnation must exceed, because
 	// another copy of its store has used the number. Zero means no such limit.
 	HighestIncarnation uint64
@@ -49,7 +49,7 @@ func (e *RejectedError) Is(target error) bool {
 
 // acceptance says whether this incarnation may act as its node.
 type acceptance struct {
-	rejected atomic.Pointer[RejectedError] // rejected is the coordinators' last rejection, or nil if they accept the process
+	rejected atomic.Pointer[RejectedError] // the coordinators' last rejection, or nil if they accept the process
 	fenced   atomic.Pointer[RejectedError] // fenced says why the process must not act as its node, or is nil if it may
 	accepted atomic.Bool                   // a map has named this incarnation
 	isFinal  atomic.Bool                   // Fence was called, so the client never registers again
@@ -131,11 +131,10 @@ func (c *Client) fence(reason *RejectedError) {
 	}
 }
 
-// handleRejection records a rejection and wakes Join. It fences a node that is rejected for
-// good.
+// handleRejection records a rejection and wakes Join. It fences a node that is permanently rejected.
 func (c *Client) handleRejection(reason *RejectedError) {
 	switch last := c.rejected.Swap(reason); {
-	case last != nil && *last == *reason: // the log has this rejection already
+	case last != nil && *last == *reason: // this rejection is already logged
 	case reason.Temporary:
 		c.log.Error("coordinators do not accept this process yet; retrying", "node", c.config.NodeID, "err", reason)
 	default:

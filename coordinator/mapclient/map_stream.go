@@ -30,13 +30,13 @@ type mapStream struct {
 		connections map[*coordinator]transport.Conn // each connected coordinator has an entry
 		coordinator *coordinator
 		conn        transport.Conn // the stream uses this connection; conn is nil while the stream is down
-		streamCount uint64         // the client has started this many streams
-		rollback    rollback       // the stream reports this rollback now
-		recovered   rollback       // a new map has ended this rollback
+		streamCount uint64         // the number of streams started
+		rollback    rollback       // the rollback that the stream currently reports
+		recovered   rollback       // the rollback that a new map has ended
 		lastMessage time.Time
-		lastLeader  time.Time // a keepalive named a leader at this time, or the stream began
-		leaderAt    time.Time // a keepalive named a leader at this time
-		lastCurrent time.Time // a keepalive had a map at least as new as the client's at this time
+		lastLeader  time.Time // when a keepalive last named a leader, or the stream began
+		leaderAt    time.Time // when a keepalive last named a leader
+		lastCurrent time.Time // when a keepalive last had a map at least as new as the client's
 		newer       newerMap
 	}
 }
@@ -54,7 +54,7 @@ type newerMap struct {
 type rollback struct {
 	stream  uint64
 	id      uint64 // id is Keepalive.FrozenSince
-	version uint64 // the coordinators' map has this version
+	version uint64 // the version of the coordinators' map
 }
 
 // noRollback means that the coordinators' map is not frozen.
@@ -165,7 +165,8 @@ func (s *mapStream) recordRollback(b *protocol.Keepalive) bool {
 }
 
 // endRollback is called before a new map becomes current. An old map does not change before an operator has
-// recovered the map. If the node reported its replicas after the recovery, the replicas would wait for yet another map, and serve nothing.
+// recovered the map. If the node reported its replicas after the recovery, the replicas would wait for yet another
+// map, and serve nothing.
 func (s *mapStream) endRollback(version uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -141,7 +141,8 @@ func (c *Client) registration(current *partition.Map, replicas []partition.Store
 func (c *Client) waitRegistered(version uint64) {
 	ctx, cancel := context.WithTimeout(c.ctx, registeredTimeout)
 	defer cancel()
-	_ = c.WaitFor(ctx, func(m *partition.Map) bool { return c.namesSelf(m) || m.Version > version }) // registerLoop looks at the map again
+	// registerLoop looks at the map again.
+	_ = c.WaitFor(ctx, func(m *partition.Map) bool { return c.namesSelf(m) || m.Version > version })
 }
 
 // AddressCheckStream is the first byte of a connection with which a coordinator checks a

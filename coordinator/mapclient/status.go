@@ -14,15 +14,15 @@ const warnInterval = 10 * time.Second
 
 // Status is what a client knows about the coordinators, and about nodes beyond the map.
 type Status struct {
-	Leader       string              // Leader is the ID of the leading coordinator, or "" if there is none
-	LeaderAt     time.Time           // a coordinator last reported at this time that there is a leader
+	Leader       string              // the ID of the leading coordinator, or "" if there is none
+	LeaderAt     time.Time           // when a coordinator last reported a leader
 	Coordinators []CoordinatorStatus // the list begins with Config.Coordinators, in their order
 	Suspected    []partition.NodeID  // the followed coordinator suspects these nodes
 }
 
 // CoordinatorStatus is the state of the connection to one coordinator.
 type CoordinatorStatus struct {
-	ID        string // ID is "" until the client has learned it
+	ID        string // "" until the client has learned it
 	PeerAddr  string
 	HTTPAddr  string
 	Connected bool
@@ -73,7 +73,7 @@ func (s Status) ConnectErrors() error {
 // Keepalive returns the last keepalive of the followed coordinator, or nil. The keepalive must not be modified.
 func (c *Client) Keepalive() *protocol.Keepalive { return c.keepalive.Load() }
 
-// reportUnreachable logs unreachable coordinators at once, and members then every 10 s. It calls
+// reportUnreachable logs unreachable coordinators at once, and again every 10 s if they are members. It calls
 // Config.OnCoordinatorStatus after each change.
 func (c *Client) reportUnreachable(now time.Time) {
 	changed := false

@@ -21,7 +21,7 @@ import (
 
 // Source is the cluster of a backup.
 type Source interface {
-	// Describe returns the present state of the cluster.
+	// Describe returns the current state of the cluster.
 	Describe(ctx context.Context) (Cluster, error)
 	// Capture is capture.Run for the cluster.
 	Capture(ctx context.Context, o capture.Options, write func(capture.Piece) error) (*capture.Result, error)
@@ -38,7 +38,7 @@ type Cluster struct {
 // Options are the settings of one backup. Only Name is required.
 type Options struct {
 	Name        string
-	Rate        int64 // Rate limits the copying, in bytes per second; 0 means no limit
+	Rate        int64 // the rate limit for copying, in bytes per second; 0 means no limit
 	IsFull      bool  // unchanged partitions are copied too
 	IsScheduled bool
 	Logger      *slog.Logger

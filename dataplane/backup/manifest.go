@@ -20,10 +20,10 @@ import (
 )
 
 const (
-	// maxManifestBytes limits the JSON of a manifest. Each of 65,536 partitions can have 24 blocks. A later cluster version may
-	// raise the limit: see checkClusterVersionAtStart.
+	// maxManifestBytes limits the JSON of a manifest. Each of 65,536 partitions can have 24 blocks. A later cluster
+	// version may raise the limit: see checkClusterVersionAtStart.
 	maxManifestBytes = 128 << 20
-	// elementBytes is the JSON of a usual block. A manifest may have one list element for so many bytes of its limit.
+	// elementBytes is the JSON of a usual block. A manifest may have one list element per this many bytes of its limit.
 	elementBytes = 64
 )
 
@@ -39,8 +39,8 @@ type Summary struct {
 	NewBytes                     int64     `json:"new_bytes"` // the size of the blocks that no earlier backup had
 }
 
-// outline is the part of a manifest whose format and meaning no cluster version changes. So a cluster that was rolled back to
-// an older release still lists the later backups, and deletes its own beside them.
+// outline is the part of a manifest whose format and meaning no cluster version changes. So a cluster that was
+// rolled back to an older release still lists the later backups, and deletes its own beside them.
 type outline struct {
 	Summary
 	Objects []Object `json:"objects"`
@@ -141,8 +141,8 @@ func (m *Manifest) encode(limit int) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// decodeManifest reads the cluster version first. Of a manifest of a later or withdrawn cluster version, it returns only the outline: the caller
-// must check the cluster version before it uses more.
+// decodeManifest reads the cluster version first. If that version is later or withdrawn, it returns only the
+// outline: the caller must check the version before it uses more.
 func decodeManifest(data []byte, limit int) (*Manifest, error) {
 	var text []byte
 	r, err := gzip.NewReader(bytes.NewReader(data))
@@ -179,8 +179,8 @@ func decodeManifest(data []byte, limit int) (*Manifest, error) {
 	return m, nil
 }
 
-// checkClusterVersionAtStart returns a *partition.ClusterVersionError if the text begins like a manifest of a later cluster version. Such a
-// manifest is not damaged, however long it is.
+// checkClusterVersionAtStart returns a *partition.ClusterVersionError if the text begins like a manifest of a later
+// cluster version. Such a manifest is not damaged, however long it is.
 func checkClusterVersionAtStart(text []byte) error {
 	start, _, _ := bytes.Cut(text[:min(len(text), 1<<10)], []byte(`,"name":`))
 	var mark partition.ClusterVersionMark

@@ -41,7 +41,7 @@ type File struct {
 	Modified time.Time
 }
 
-// The directories and the endings of a repository's files. Other files are never read or deleted.
+// The directories and the suffixes of a repository's files. Other files are never read or deleted.
 const (
 	backupsDir     = "backups/"
 	objectsDir     = "objects/"
@@ -53,7 +53,7 @@ const (
 )
 
 // A backup that is being made renews its pending file every pendingInterval. After pendingTimeout, the backup
-// counts as given up.
+// counts as abandoned.
 const (
 	pendingInterval = time.Minute
 	pendingTimeout  = 10 * time.Minute

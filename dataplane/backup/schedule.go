@@ -15,12 +15,12 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// Schedule says when a cluster makes backups by itself. All nodes have the same. The zero value makes none.
+// Schedule says when a cluster makes backups by itself. All nodes have the same schedule. The zero value makes none.
 type Schedule struct {
 	Bucket Bucket
 	Every  time.Duration // backups are planned at the multiples of this time, in UTC
-	Keep   int           // so many scheduled backups of the cluster are kept; 0 means all
-	Rate   int64         // Rate limits the copying, in bytes per second; 0 means no limit
+	Keep   int           // the number of the cluster's scheduled backups to keep; 0 means all
+	Rate   int64         // the rate limit for copying, in bytes per second; 0 means no limit
 }
 
 // Validate reports everything that is wrong, with the names of the flags.
@@ -51,7 +51,7 @@ type Node interface {
 	MakesBackups() bool
 }
 
-// Scheduler makes the scheduled backups, while its node is the one for that.
+// Scheduler makes the scheduled backups, while its node is responsible for them.
 type Scheduler struct {
 	Schedule
 	node     Node
@@ -105,7 +105,7 @@ func (s *Scheduler) Run(ctx context.Context) {
 	}
 }
 
-// whileResponsible makes a backup. It gives up when another node has become the one for that.
+// whileResponsible makes a backup. It gives up when another node has become responsible.
 func (s *Scheduler) whileResponsible(ctx context.Context, name string) error {
 	ctx, stop := context.WithCancel(ctx)
 	var watching sync.WaitGroup

@@ -17,7 +17,7 @@ var errNotSent = errors.New("request not sent")
 // attempt is one attempt at an operation.
 type attempt struct {
 	op        *operation
-	server    string // server is a base URL
+	server    string // a base URL
 	number    int    // the first attempt has number 1
 	hasOthers bool   // there are other servers to try
 	isClosing bool   // the response closes its connection, as all do at a node that is about to stop
@@ -27,10 +27,10 @@ type attempt struct {
 // success, and with ErrNotFound and ErrNotModified.
 func (c *Client) tryOnce(ctx context.Context, at *attempt) (*response, *Error) {
 	op := at.op
-	a, err := c.send(ctx, at)
+	resp, err := c.send(ctx, at)
 	if !errors.Is(ctx.Err(), context.Canceled) {
-		// A request that meets a node while it closes its port gets no response, so leave the node before.
-		c.servers.observe(at.server, err == nil && !a.fromIntermediary && !at.isClosing)
+		// A request that arrives while a node closes its port gets no response, so switch to another node early.
+		c.servers.observe(at.server, err == nil && !resp.fromIntermediary && !at.isClosing)
 	}
 	if err != nil {
 		e := &Error{Operation: op.name, Key: op.key, Cause: err, Kind: op.kindWithoutResponse(), retryable: true}
@@ -39,11 +39,11 @@ func (c *Client) tryOnce(ctx context.Context, at *attempt) (*response, *Error) {
 		}
 		return nil, e
 	}
-	e := op.classify(a)
+	e := op.classify(resp)
 	if e != nil && !errors.Is(e.Kind, ErrNotFound) && !errors.Is(e.Kind, ErrNotModified) {
-		a = nil
+		resp = nil
 	}
-	return a, e
+	return resp, e
 }
 
 // send sends the request and reads the response. If the error wraps errNotSent, the server

@@ -16,7 +16,7 @@ const overloadDelay = time.Second
 
 // BatchError says which operations of a Batch failed. It wraps their errors.
 type BatchError struct {
-	Failed     []int // Failed has the indices of the failed operations
+	Failed     []int // the indices of the failed operations
 	Operations int   // the batch had this many operations
 	errs       []error
 }
@@ -96,7 +96,7 @@ func newBatchError(results []OpResult) error {
 	return e
 }
 
-// isReadResult reports whether the error tells what a read has found.
+// isReadResult reports whether the error is the result of a read, and not a failure.
 func isReadResult(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && e.Operation == "get" && (errors.Is(e.Kind, ErrNotFound) || errors.Is(e.Kind, ErrNotModified))

@@ -20,7 +20,7 @@ func TestOnlyUnappliedOperationsAreRetried(t *testing.T) {
 	t.Parallel()
 	const ok, overloaded, unknown = `{"status":200,"etag":"\"0000002a-7\""}`, `{"status":503,"code":"unavailable"}`, `{"status":504,"code":"outcome-unknown"}`
 	for name, test := range map[string]struct {
-		responses []string // to one request after another; "": the connection breaks
+		responses []string // one for each request; "" breaks the connection
 		want      error
 	}{
 		"applied":                         {[]string{ok + "," + ok}, nil},

@@ -37,7 +37,7 @@ type Client struct {
 	header   http.Header // every request has these fields
 	http     connections
 	watches  watchLimit
-	router   *directRouter // router is nil with ServerSide
+	router   *directRouter // nil with ServerSide
 }
 
 // New returns a client. It does not connect yet. The error lists everything that is wrong

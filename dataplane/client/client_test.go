@@ -119,7 +119,7 @@ func TestErrorsAndRetries(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name        string
-		first       http.HandlerFunc // of the first server; the second one succeeds
+		first       http.HandlerFunc // the first server's handler; the second one succeeds
 		read, write error
 		retried     bool
 	}{

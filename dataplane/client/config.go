@@ -35,9 +35,9 @@ type Config struct {
 	Servers []string
 	// Certificates check the certificates of the servers, and identify this application to the servers:
 	// see certs.Open. The client follows their changes. The caller closes the certificates after the
-	// client. Nil means that TLS applies.
+	// client. If nil, the TLS field applies.
 	Certificates *certs.Store
-	// Token says who the client is, in place of the client certificate. It is sent only over https, or to
+	// Token authenticates the client, in place of the client certificate. It is sent only over https, or to
 	// this machine. Nil means that there is none.
 	Token *Token
 	// Routing says whether the client or the cluster finds the node that has a key. The
@@ -61,7 +61,7 @@ type Config struct {
 	TLS *tls.Config
 	// MaxIdleConnsPerServer limits the idle connections to each server. The default is 64.
 	MaxIdleConnsPerServer int
-	// MaxWatches limits the Watches, Mirrors and Waits at a time. Each has a connection of its own.
+	// MaxWatches limits concurrent Watches, Mirrors and Waits. Each has a connection of its own.
 	// The default is 1,000.
 	MaxWatches int
 	// Transport sends the requests, and replaces Certificates, TLS and MaxIdleConnsPerServer. The default is
@@ -127,7 +127,7 @@ func (c Config) withDefaults() (Config, error) {
 	return c, errors.Join(errs...)
 }
 
-// invalidHeaderReason says what is wrong with a header field; "": nothing.
+// invalidHeaderReason says what is wrong with a header field, or returns "".
 func invalidHeaderReason(name string, values []string) string {
 	for _, value := range values {
 		if strings.ContainsFunc(value, func(r rune) bool { return (r < ' ' && r != '\t') || r == 0x7f }) {

@@ -15,20 +15,20 @@ import (
 // connections are the client's connections to all servers. After a change of its certificates, new
 // requests use new connections: servers reject connections with an old certificate.
 type connections struct {
-	transport    http.RoundTripper // transport comes from the caller, or is nil if the client has its own
-	certificates *certs.Store      // certificates may be nil
-	token        *Token            // token may be nil
+	transport    http.RoundTripper // the caller's transport, or nil if the client has its own
+	certificates *certs.Store      // may be nil
+	token        *Token            // may be nil
 	tls          *tls.Config
 	maxIdle      int // the limit applies to each server
 
-	mu     sync.Mutex // the client holds mu while it replaces pool
+	mu     sync.Mutex // held while the pool is replaced
 	latest atomic.Pointer[pool]
 }
 
 // pool has the connections that were made with the same certificates.
 type pool struct {
 	http.Client
-	generation any // generation identifies the pool's certificates
+	generation any // identifies the pool's certificates
 }
 
 // do sends a request. A request that begins on a replaced pool makes that pool keep its idle connections

@@ -42,11 +42,11 @@ const (
 type directRouter struct {
 	client      *Client
 	scheme      string
-	table       atomic.Pointer[routingTable] // table is nil before the first map
+	table       atomic.Pointer[routingTable] // nil before the first map
 	nextReplica atomic.Uint32
 
 	mu          sync.Mutex
-	refreshing  chan struct{} // the running refresh closes refreshing when it ends; the field is nil while none runs
+	refreshing  chan struct{} // closed when the running refresh ends; nil while none runs
 	lastRefresh time.Time     // the last refresh began at this time
 	refreshes   sync.WaitGroup
 	ctx         context.Context
@@ -102,10 +102,10 @@ func (d *directRouter) awaitFirstMap(ctx context.Context) {
 
 // observe fetches the map again if the result of a request shows that the map is out of date:
 // the node has another role for the key, or cannot be reached.
-func (d *directRouter) observe(a *response, e *Error, write bool) {
+func (d *directRouter) observe(resp *response, e *Error, write bool) {
 	switch {
-	case a != nil && (a.info.Role == "none" || (write && a.info.Role == "replica")):
-	case a == nil && e != nil && (e.Status == 0 || e.fromIntermediary || e.Status == http.StatusServiceUnavailable || e.Status == http.StatusGatewayTimeout):
+	case resp != nil && (resp.info.Role == "none" || (write && resp.info.Role == "replica")):
+	case resp == nil && e != nil && (e.Status == 0 || e.fromIntermediary || e.Status == http.StatusServiceUnavailable || e.Status == http.StatusGatewayTimeout):
 	default:
 		return
 	}
@@ -159,8 +159,8 @@ func (d *directRouter) fetch(ctx context.Context) (*routingTable, error) {
 type routingTable struct {
 	version   uint64 // the table comes from the map with this version
 	fetchedAt time.Time
-	primaries []string   // primaries has a base URL for each partition, or "" if the primary is unknown
-	replicas  [][]string // replicas has the base URLs for each partition, that of the primary included
+	primaries []string   // a base URL for each partition, or "" if the primary is unknown
+	replicas  [][]string // the base URLs for each partition, including the primary's
 }
 
 func newRoutingTable(scheme string, partitions *mapjson.Partitions, nodes *mapjson.Nodes) *routingTable {

@@ -38,21 +38,21 @@ var (
 // Error is the type of all errors that operations return. It wraps Kind and Cause. If the
 // caller's context ended the operation, the Error also wraps the context's error.
 type Error struct {
-	Operation  string // Operation is a name such as "put"
+	Operation  string // a name such as "put"
 	Key        string
-	Status     int           // Status is the response's HTTP status, or 0 if no response came
+	Status     int           // the response's HTTP status, or 0 if no response came
 	RetryAfter time.Duration // the server asks the client to wait this long before a retry
-	Code       string        // Code is the server's stable error code, such as "unavailable", or ""
-	Detail     string        // Detail is the server's explanation
-	ETag       string        // with ErrPreconditionFailed and ErrNotModified, ETag is that of the current value, if the key has one
-	Kind       error         // Kind is one of the errors above, such as ErrNotFound
-	Cause      error         // Cause says why no response came, or is the error of an earlier attempt, or is nil
+	Code       string        // the server's stable error code, such as "unavailable", or ""
+	Detail     string        // the server's explanation
+	ETag       string        // with ErrPreconditionFailed and ErrNotModified, the current value's ETag, if any
+	Kind       error         // one of the errors above, such as ErrNotFound
+	Cause      error         // why no response came, or the error of an earlier attempt, or nil
 	Info       ResponseInfo  // with ErrNotFound and ErrNotModified, Info describes the response
 
 	retryable        bool
-	rejection        error // rejection is ErrPermissionDenied, ErrInvalid or nil
+	rejection        error // ErrPermissionDenied, ErrInvalid or nil
 	fromIntermediary bool  // the response did not come from a Holdfast server
-	stopReason       error // stopReason says why the client did not retry, or is nil if no retry was needed
+	stopReason       error // why the client did not retry; nil if no retry was needed
 }
 
 // Retryable reports whether the same operation may succeed later, without a change. The client has already

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/client"
 )
 
-// A watch begins with the present contents, and then shows every change.
+// A watch begins with the current contents, and then shows every change.
 func ExampleClient_Watch() {
 	c := connect()
 	ctx := context.Background()

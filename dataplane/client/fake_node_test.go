@@ -24,7 +24,7 @@ type fakeNode struct {
 	items   map[string]fakeItem
 	log     [fakePartitions][]fakeEntry
 	changed chan struct{}     // closed after the next change
-	results map[string][]byte // of transactions, by Idempotency-Key
+	results map[string][]byte // the results of transactions, by Idempotency-Key
 }
 
 const fakePartitions = 8
@@ -310,7 +310,7 @@ func (n *fakeNode) serveOperations(w http.ResponseWriter, r *http.Request) {
 		Results     []fakeResult `json:"results"`
 	}
 	out.Results = []fakeResult{}
-	for _, o := range q.Operations { // of a batch
+	for _, o := range q.Operations { // the operations of a batch
 		out.Results = append(out.Results, n.apply(o)...)
 	}
 	failed := slices.IndexFunc(q.Checks, func(c fakeOperation) bool { return !n.holds(c) })

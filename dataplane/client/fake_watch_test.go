@@ -41,10 +41,10 @@ func (p positions) cursor() string {
 // watchFaults makes the streams of a fakeNode fail at random, in ways that a client must hide.
 type watchFaults struct {
 	random *rand.Rand // nil: no faults
-	every  int        // one message of so many has a fault
+	every  int        // one in this many messages has a fault
 }
 
-// next returns the fault of the next message; "": none. The caller holds the node's mu.
+// next returns the fault of the next message, or "". The caller holds the node's mu.
 func (f *watchFaults) next() string {
 	if f.random == nil || f.random.IntN(f.every) > 0 {
 		return ""

@@ -6,29 +6,29 @@ import (
 	"time"
 )
 
-// defaultContentType is that of values whose writer sent none.
+// defaultContentType is the type of values whose writer sent none.
 const defaultContentType = "application/octet-stream"
 
 // Value is a key's value.
 type Value struct {
 	Data            []byte
-	ETag            string        // ETag identifies this value, for IfMatch
+	ETag            string        // identifies this value, for IfMatch
 	ContentType     string        // the writer sent this type; the default is "application/octet-stream"
 	ContentEncoding string        // the writer sent this encoding, such as "gzip"; the client does not decode Data
-	ExpiresIn       time.Duration // ExpiresIn has whole milliseconds, and is 0 if the value does not expire
+	ExpiresIn       time.Duration // in whole milliseconds; 0 if the value does not expire
 	Info            ResponseInfo
 }
 
 // PutResult is the result of a Put.
 type PutResult struct {
-	Created bool   // the key had no value before; Created is false if the client may not read the key
-	ETag    string // ETag identifies the new value
+	Created bool   // the key had no value before; false if the client may not read the key
+	ETag    string // identifies the new value
 	Info    ResponseInfo
 }
 
 // DeleteResult is the result of a Delete.
 type DeleteResult struct {
-	Existed bool // the key had a value; Existed is false if the client may not read the key
+	Existed bool // the key had a value; false if the client may not read the key
 	Info    ResponseInfo
 }
 

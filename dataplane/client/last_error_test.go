@@ -3,7 +3,7 @@ package client
 import "testing"
 
 // A deadline that ends the last attempt does not hide why the attempts before have failed.
-func TestLastErrorSaysMost(t *testing.T) {
+func TestMostInformativeErrorIsReturned(t *testing.T) {
 	t.Parallel()
 	notApplied := &Error{Kind: ErrNotApplied, Status: 503}
 	unknown := &Error{Kind: ErrOutcomeUnknown, Status: 502}

@@ -21,10 +21,10 @@ type Item struct {
 	ETag            string
 	Size            int           // the value has this many bytes
 	Value           []byte        // only WithValues sets Value
-	ContentType     string        // ContentType is "" if the writer sent none
-	ContentEncoding string        // ContentEncoding is "" if the writer sent none
+	ContentType     string        // "" if the writer sent none
+	ContentEncoding string        // "" if the writer sent none
 	HasTTL          bool          // the value expires after ExpiresIn
-	ExpiresIn       time.Duration // ExpiresIn has whole milliseconds; at 0 the value may expire at any moment
+	ExpiresIn       time.Duration // in whole milliseconds; at 0 the value may expire at any moment
 }
 
 // aged returns the item as it is now. ExpiresIn was right when the item arrived.
@@ -46,7 +46,7 @@ func Delimiter(text string) Option {
 	return func(op *operation) { op.query.Set("delimiter", text) }
 }
 
-// After begins a list behind a key, or behind a common prefix.
+// After starts a list after a key, or after a common prefix.
 func After(key string) Option {
 	return func(op *operation) { op.query.Set("after", key) }
 }
@@ -58,7 +58,7 @@ func PageSize(items int) Option {
 
 // List returns the keys with a prefix in the order of their bytes; "" means all keys. It asks for one
 // page after another. The keys of a page that are in the same partition are as they were at one moment;
-// other keys may change between. After an error the list ends. To continue the list, use After with the last
+// other keys may change meanwhile. After an error the list ends. To continue the list, use After with the last
 // key.
 func (c *Client) List(ctx context.Context, prefix string, options ...Option) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {

@@ -14,15 +14,15 @@ import (
 // Mirror is a local copy of the keys with a prefix, with their values. It follows all changes until Close.
 // Its methods are safe for concurrent use, and need no server.
 //
-// Readers never see a part of a transaction. Changes of different partitions may become visible in another
+// Readers never see a part of a transaction. Changes of different partitions may become visible in a different
 // order than they were made.
 type Mirror struct {
 	view      atomic.Pointer[View]
 	currentAt atomic.Pointer[time.Time]
 	cancel    context.CancelCauseFunc
-	ready     chan struct{} // the mirror closes ready when the copy is complete for the first time
-	done      chan struct{} // the mirror closes done when it has ended
-	err       error         // err says why the mirror has ended; read it only after done is closed
+	ready     chan struct{} // closed when the copy is complete for the first time
+	done      chan struct{} // closed when the mirror has ended
+	err       error         // why the mirror has ended; read it only after done is closed
 
 	next viewBuilder // only the mirror's goroutine uses next
 }
@@ -33,8 +33,8 @@ var errMirrorClosed = errors.New("the mirror is closed")
 // Mirror returns a copy of the keys with a prefix; "" means all keys. It waits until the copy is complete.
 // ctx limits only this time. Close the mirror before the client.
 //
-// Mirror takes the option IgnoreTTL. Then the copy is out of date about ETags and times of expiry that only a
-// new TTL has changed.
+// Mirror takes the option IgnoreTTL. The copy then keeps a key's old ETag and expiry time if only the key's
+// TTL has changed.
 func (c *Client) Mirror(ctx context.Context, prefix string, options ...Option) (*Mirror, error) {
 	w := c.newWatcher(target{text: prefix}, append([]Option{WithInitial(), WithValues()}, options...))
 	if w.progress.cursor != "" {
@@ -67,10 +67,10 @@ func (m *Mirror) Close() {
 	<-m.done
 }
 
-// View returns the present contents.
+// View returns the current contents.
 func (m *Mirror) View() *View { return m.view.Load() }
 
-// Views returns the present contents, and then the newest contents after each change. If the loop is slower
+// Views returns the current contents, and then the newest contents after each change. If the loop is slower
 // than the changes, Views skips contents in between. The loop ends with an error if ctx is done, after Close, and
 // if the cluster rejects the watch.
 func (m *Mirror) Views(ctx context.Context) iter.Seq2[*View, error] {
@@ -131,7 +131,7 @@ func (m *Mirror) take(events []Event) bool {
 // Values belong to all its readers: do not change the values.
 type View struct {
 	keys     *btree.Map[string, *mirrorItem]
-	replaced chan struct{} // the mirror closes replaced when it has a newer view
+	replaced chan struct{} // closed when the mirror has a newer view
 }
 
 // mirrorItem is immutable.

@@ -38,9 +38,8 @@ func TouchOp(key string, ttl time.Duration, options ...Option) Op {
 	return Op{name: "touch", key: key, members: map[string]any{"ttl": ttlText(ttl)}, options: options}
 }
 
-// IncrementOp adds delta to the value, a decimal number of 64 bits. A missing value counts as 0. Only a
-// Txn takes this operation. With TTL, ContentType and ContentEncoding, the new value gets others than the
-// old one.
+// IncrementOp adds delta to the value, a 64-bit decimal integer. A missing value counts as 0. Only a
+// Txn takes this operation. The options TTL, ContentType and ContentEncoding replace those of the old value.
 func IncrementOp(key string, delta int64, options ...Option) Op {
 	return Op{name: "increment", key: key, members: map[string]any{"delta": delta}, options: options}
 }
@@ -90,11 +89,11 @@ func jsonOf(operations []Op) (objects []map[string]any, writes bool) {
 // OpResult is the result of an Op.
 type OpResult struct {
 	Existed bool   // the key had a value before the operation
-	ETag    string // ETag identifies the key's value after the operation, or is "" if the key has none
+	ETag    string // identifies the key's value after the operation; "" if the key has none
 	Value   *Value // GetOp sets Value, without Info, if the key has a value
 	Sum     int64  // IncrementOp sets Sum to the new value
 	// Err says why an operation of a Batch failed. It is an *Error. Operations of a Txn do not fail
-	// singly.
+	// individually.
 	Err error
 }
 
@@ -112,7 +111,7 @@ type opResult struct {
 	Detail          string          `json:"detail"`
 }
 
-// value returns the value that a read has found; nil: none.
+// value returns the value that a read has found, or nil.
 func (r *opResult) value() *Value {
 	if r.ETag == "" {
 		return nil

@@ -32,7 +32,7 @@ func TTL(d time.Duration) Option {
 	return func(op *operation) { op.query.Set("ttl", d.String()) }
 }
 
-// KeepTTL makes the value of a Put expire when the key's present value does. If the key has no value, the
+// KeepTTL makes the value of a Put expire when the key's current value does. If the key has no value, the
 // new one does not expire. A server rejects KeepTTL together with TTL.
 func KeepTTL() Option {
 	return func(op *operation) { op.query.Set(keepTTLParameter, "true") }

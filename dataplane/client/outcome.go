@@ -29,26 +29,26 @@ func (op *operation) invalidError(detail string) *Error {
 // classify returns the error that a response means, or nil for a success. It accepts only
 // documented responses of Holdfast servers. Any other response counts as none: a proxy may
 // have sent its own page after a node applied the write.
-func (op *operation) classify(a *response) *Error {
-	if op.isSuccess(a) {
+func (op *operation) classify(resp *response) *Error {
+	if op.isSuccess(resp) {
 		return nil
 	}
-	e := &Error{Operation: op.name, Key: op.key, Status: a.status, Kind: op.kindWithoutResponse(), retryable: true}
-	if a.fromIntermediary {
+	e := &Error{Operation: op.name, Key: op.key, Status: resp.status, Kind: op.kindWithoutResponse(), retryable: true}
+	if resp.fromIntermediary {
 		e.fromIntermediary = true
-		e.Detail = a.describe()
+		e.Detail = resp.describe()
 		return e
 	}
-	e.ETag = a.header.Get("ETag")
-	e.RetryAfter = parseRetryAfter(a.header)
-	e.Code, e.Detail = a.parseProblem()
+	e.ETag = resp.header.Get("ETag")
+	e.RetryAfter = parseRetryAfter(resp.header)
+	e.Code, e.Detail = resp.parseProblem()
 	isConditionalRead := op.method == http.MethodGet && op.header.Get("If-None-Match") != ""
 	switch {
-	case a.status == http.StatusNotModified && isConditionalRead && a.info.Node != "" && e.ETag != "":
+	case resp.status == http.StatusNotModified && isConditionalRead && resp.info.Node != "" && e.ETag != "":
 		e.Kind = ErrNotModified
 		e.retryable = false
-	case e.Code == "" && a.status != http.StatusTooManyRequests: // over HTTP/2, a 429 may have no body
-		e.Detail = a.describe()
+	case e.Code == "" && resp.status != http.StatusTooManyRequests: // over HTTP/2, a 429 may have no body
+		e.Detail = resp.describe()
 	default:
 		op.classifyStatus(e)
 	}
@@ -85,28 +85,28 @@ func rejectionOf(status int) error {
 }
 
 // isSuccess reports whether the response is a documented success of the operation.
-func (op *operation) isSuccess(a *response) bool {
+func (op *operation) isSuccess(resp *response) bool {
 	switch {
-	case a.fromIntermediary:
+	case resp.fromIntermediary:
 		return false
 	case !op.hasTimeout(): // the operation asks about the cluster, or lists keys
-		return a.status == http.StatusOK
-	case a.info.Node == "": // a coordinator has no values
+		return resp.status == http.StatusOK
+	case resp.info.Node == "": // a coordinator has no values
 		return false
 	case op.method == http.MethodPost:
-		return a.status == http.StatusOK
+		return resp.status == http.StatusOK
 	case op.method == http.MethodPut:
-		return (a.status == http.StatusOK || a.status == http.StatusCreated) && a.header.Get("ETag") != ""
+		return (resp.status == http.StatusOK || resp.status == http.StatusCreated) && resp.header.Get("ETag") != ""
 	case op.method == http.MethodPatch:
-		return a.status == http.StatusOK && a.header.Get("ETag") != ""
+		return resp.status == http.StatusOK && resp.header.Get("ETag") != ""
 	case op.method == http.MethodDelete:
-		existed := a.header.Get("Holdfast-Existed")
-		return a.status == http.StatusNoContent && (existed == "true" || existed == "false" || existed == "unknown")
+		existed := resp.header.Get("Holdfast-Existed")
+		return resp.status == http.StatusNoContent && (existed == "true" || existed == "false" || existed == "unknown")
 	}
 	// A proxy may have encoded or decoded the value.
-	coding := a.header.Get("Content-Encoding")
-	stored := a.header.Get("Holdfast-Content-Encoding")
-	return a.status == http.StatusOK && a.header.Get("ETag") != "" && (coding == stored || (coding == "identity" && stored == ""))
+	coding := resp.header.Get("Content-Encoding")
+	stored := resp.header.Get("Holdfast-Content-Encoding")
+	return resp.status == http.StatusOK && resp.header.Get("ETag") != "" && (coding == stored || (coding == "identity" && stored == ""))
 }
 
 // isNotApplied reports whether an error status of a Holdfast server means that the write was

@@ -83,7 +83,7 @@ func TestIntermediaryResponsesAreNotTrusted(t *testing.T) {
 	}
 }
 
-// An undocumented response of a node was changed by a proxy, or is of a later release.
+// An undocumented response of a node was changed by a proxy, or comes from a later release.
 func TestUndocumentedResponsesAreNotTrusted(t *testing.T) {
 	t.Parallel()
 	const tag = `"0000002a-7"`

@@ -48,10 +48,10 @@ var identityOnly = []string{"identity"}
 
 // operation is a request without what differs between its attempts.
 type operation struct {
-	name   string // errors have this name
+	name   string // used in errors
 	method string
-	key    string // errors and direct routing use key; it is "" if the operation has none
-	path   string // path is escaped
+	key    string // used in errors and for direct routing; "" if the operation has none
+	path   string // escaped
 	body   []byte
 	header http.Header
 	query  url.Values

@@ -32,7 +32,7 @@ type ResponseInfo struct {
 	Duration  time.Duration // the operation took this long, retries included
 	Attempts  int           // the client made this many requests
 
-	unknown *Error // unknown is the error of an earlier attempt with an unknown outcome, or nil
+	unknown *Error // the error of an earlier attempt with an unknown outcome, or nil
 }
 
 // response is a server's complete response.
@@ -97,34 +97,34 @@ type readerFunc func([]byte) (int, error)
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
 // expiresIn returns 0 if the response does not say when the value expires.
-func (a *response) expiresIn() time.Duration {
+func (resp *response) expiresIn() time.Duration {
 	var seconds mapjson.Seconds
-	_ = json.Unmarshal([]byte(a.header.Get("Holdfast-Expires-In")), &seconds) // the field is a number, or missing
+	_ = json.Unmarshal([]byte(resp.header.Get("Holdfast-Expires-In")), &seconds) // the field is a number, or missing
 	return time.Duration(seconds)
 }
 
 // parseProblem returns the code and detail of an error response (RFC 9457).
-func (a *response) parseProblem() (code, detail string) {
+func (resp *response) parseProblem() (code, detail string) {
 	var p struct{ Code, Detail, Title string }
-	if a.status < 400 || json.Unmarshal(a.body, &p) != nil {
+	if resp.status < 400 || json.Unmarshal(resp.body, &p) != nil {
 		return "", ""
 	}
 	return p.Code, cmp.Or(p.Detail, p.Title)
 }
 
 // describe describes a response that the client does not accept.
-func (a *response) describe() string {
-	sender := "node " + a.info.Node
+func (resp *response) describe() string {
+	sender := "node " + resp.info.Node
 	switch {
-	case a.fromIntermediary:
+	case resp.fromIntermediary:
 		sender = "a process that is not a Holdfast server"
-		if name := a.header.Get("Server"); name != "" {
+		if name := resp.header.Get("Server"); name != "" {
 			sender = fmt.Sprintf("%.60q, which is not a Holdfast server", name)
 		}
-	case a.info.Node == "":
-		sender = "coordinator " + a.header.Get("Holdfast-Coordinator")
+	case resp.info.Node == "":
+		sender = "coordinator " + resp.header.Get("Holdfast-Coordinator")
 	}
-	return fmt.Sprintf("unexpected response from %s: %d %.*q", sender, a.status, maxQuoteBytes, a.body)
+	return fmt.Sprintf("unexpected response from %s: %d %.*q", sender, resp.status, maxQuoteBytes, resp.body)
 }
 
 // parseRetryAfter parses a Retry-After header in seconds. It returns 0 for other formats.

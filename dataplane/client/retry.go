@@ -15,11 +15,11 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// resendWindow is how long a write may be retried after its first attempt with an unknown
+// retryWindow is how long a write may be retried after its first attempt with an unknown
 // outcome. The servers remember its Idempotency-Key for 10 minutes. If the client's clock is
 // 10 % slow and theirs are 10 % fast, that is 8.2 minutes here. The rest is a margin for
 // requests that the network delays.
-const resendWindow = 6 * time.Minute
+const retryWindow = 6 * time.Minute
 
 // These are the first and the longest delay between two attempts.
 const firstRetryDelay, maxRetryDelay = 10 * time.Millisecond, 500 * time.Millisecond
@@ -34,7 +34,7 @@ type retrier struct {
 	client    *Client
 	op        *operation
 	servers   []string // the attempts use the servers in this order, and start again at the end
-	target    string   // direct routing has chosen this server; target is "" if it has chosen none
+	target    string   // the server that direct routing has chosen, or ""
 	startedAt time.Time
 	delays    *backoff.ExponentialBackOff
 
@@ -75,8 +75,8 @@ func (c *Client) newRetrier(ctx context.Context, op *operation) *retrier {
 	return r
 }
 
-// beginAgain prepares the same read for another run. It begins with the server that has responded last.
-func (r *retrier) beginAgain() {
+// restart prepares the same read for another run. It begins with the server that has responded last.
+func (r *retrier) restart() {
 	last := (r.attempts - 1) % len(r.servers)
 	r.servers = slices.Concat(r.servers[last:], r.servers[:last])
 	r.attempts = 0
@@ -85,7 +85,7 @@ func (r *retrier) beginAgain() {
 	r.delays.Reset()
 }
 
-// newDelays returns delays that double from first to longest. Each differs by up to half, at random.
+// newDelays returns delays that double from first to longest. Each has up to 50 % of jitter.
 func newDelays(first, longest time.Duration) *backoff.ExponentialBackOff {
 	delays := &backoff.ExponentialBackOff{InitialInterval: first, RandomizationFactor: 0.5, Multiplier: 2, MaxInterval: longest}
 	delays.Reset()
@@ -120,7 +120,7 @@ func (r *retrier) try(ctx context.Context) (*response, *Error) {
 func (r *retrier) tryWithinWindow(ctx context.Context, at *attempt) (*response, *Error) {
 	if r.unknown.err != nil {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, r.unknown.resendTimeLeft(), errIdempotencyKeyExpired)
+		ctx, cancel = context.WithTimeoutCause(ctx, r.unknown.retryTimeLeft(), errIdempotencyKeyExpired)
 		defer cancel()
 	}
 	return r.client.tryOnce(ctx, at)
@@ -149,7 +149,7 @@ func (r *retrier) prepareRetry(ctx context.Context, e *Error) error {
 
 // wait waits before the next attempt. The error says why there is to be none.
 func (r *retrier) wait(ctx context.Context, pause time.Duration) error {
-	if r.unknown.resendTimeLeft() <= pause {
+	if r.unknown.retryTimeLeft() <= pause {
 		return errIdempotencyKeyExpired
 	}
 	// If the deadline ended the next attempt early, the outcome would be unknown. It is
@@ -163,7 +163,7 @@ func (r *retrier) wait(ctx context.Context, pause time.Duration) error {
 	if !wait.Sleep(ctx, pause) {
 		return contextError(ctx)
 	}
-	if r.unknown.resendTimeLeft() <= 0 { // the machine was suspended
+	if r.unknown.retryTimeLeft() <= 0 { // the machine was suspended
 		return errIdempotencyKeyExpired
 	}
 	return nil
@@ -171,7 +171,7 @@ func (r *retrier) wait(ctx context.Context, pause time.Duration) error {
 
 // unknownAttempt is the first attempt of a write with an unknown outcome.
 type unknownAttempt struct {
-	err   *Error // err is nil if there is no such attempt
+	err   *Error // nil if there is no such attempt
 	since time.Time
 }
 
@@ -194,12 +194,12 @@ func (d *unknownAttempt) combine(e *Error, startedAt time.Time) *Error {
 	return &unknown
 }
 
-// resendTimeLeft returns how long the write may still be retried.
-func (d *unknownAttempt) resendTimeLeft() time.Duration {
+// retryTimeLeft returns how long the write may still be retried.
+func (d *unknownAttempt) retryTimeLeft() time.Duration {
 	if d.err == nil {
 		return math.MaxInt64
 	}
-	return resendWindow - elapsed(d.since)
+	return retryWindow - elapsed(d.since)
 }
 
 // elapsed returns the time since a moment. It uses the monotonic clock or the wall clock, whichever advanced
@@ -221,7 +221,7 @@ func contextError(ctx context.Context) error {
 
 // retryDelay returns how long to wait because of the server's Retry-After. The client
 // also waits before it tries another server: if the partition's replicas are overloaded or full,
-// every server gives the same response. The random part keeps clients from retrying all at once.
+// every server gives the same response. The jitter keeps clients from retrying all at once.
 func retryDelay(e *Error) time.Duration {
 	switch e.Status {
 	case http.StatusConflict:

@@ -190,7 +190,7 @@ func TestNoWriteRetryNearDeadline(t *testing.T) {
 	})
 }
 
-// Only one operation in some seconds waits for a server that hangs, and never a batch, which cannot be retried.
+// Only one operation every few seconds waits for a server that hangs, and never a batch, which cannot be retried.
 func TestHangingServerIsAvoided(t *testing.T) {
 	t.Parallel()
 	for _, roundRobin := range []bool{false, true} {
@@ -235,7 +235,7 @@ func TestHangingServerIsAvoided(t *testing.T) {
 }
 
 // An error says why a request was rejected, and whether a retry helps. It comes without a value.
-func TestErrorsSayWhatHelps(t *testing.T) {
+func TestErrorsHaveReasonAndRetryability(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		status    int

@@ -18,7 +18,7 @@ type serverList struct {
 	roundRobin bool
 	next       atomic.Uint32 // only roundRobin uses next
 	createdAt  time.Time
-	// avoidUntil has a time since createdAt for each server whose last attempt got no response, and else 0.
+	// avoidUntil has a time since createdAt for each server whose last attempt got no response, otherwise 0.
 	avoidUntil map[string]*atomic.Int64
 }
 

@@ -105,7 +105,7 @@ func newLinkedClient(t *testing.T, servers ...*slowServer) *Client {
 
 const mebibyte = 1 << 20
 
-// valueStore responds as a node does that has one key.
+// valueStore responds like a node with one key.
 type valueStore struct{ value []byte }
 
 func (k *valueStore) handle(w http.ResponseWriter, r *http.Request) {
@@ -256,7 +256,7 @@ func (n *dedupServer) put(r *http.Request) {
 
 // The first attempt of the write is applied, but its response is lost. If the client retried
 // the write after the servers forgot its key, it would overwrite the values of others.
-func TestWriteIsNotResentAfterKeyExpiry(t *testing.T) {
+func TestWriteIsNotRetriedAfterKeyExpiry(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name   string
@@ -309,7 +309,7 @@ func TestWriteIsNotResentAfterKeyExpiry(t *testing.T) {
 	}
 }
 
-// A write that was not applied may be retried at any time, even after the resend window.
+// A write that was not applied may be retried at any time, even after the retry window.
 func TestUnsentWriteIsRetriedUntilDeadline(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -43,7 +43,7 @@ type stallDetector struct {
 
 	mu           sync.Mutex
 	timer        *time.Timer
-	conn         net.Conn // conn is nil before the attempt has a connection
+	conn         net.Conn // nil before the attempt has a connection
 	unacked      int      // unackedBytes returned this number at the last check
 	lastProgress time.Time
 	err          error // the detector sets err when the attempt has stalled

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// maxSilence is how long a stream may bring nothing. Nodes send a bookmark every 10 s.
+	// maxSilence is how long a stream may be silent. Nodes send a bookmark every 10 s.
 	maxSilence = 25 * time.Second
 	// maxMessageBytes limits a message. The largest one has a transaction with 8 MiB of values, whose JSON
 	// may be several times as long.
@@ -26,11 +26,11 @@ const (
 // stream is a response whose body has one JSON object on each line, and no end. One goroutine uses a stream. Each
 // stream has a connection of its own.
 type stream struct {
-	ctx     context.Context // ctx is the request's context
+	ctx     context.Context // the request's context
 	cancel  context.CancelCauseFunc
 	silence *time.Timer // the timer ends a silent stream
 	body    io.ReadCloser
-	limit   io.LimitedReader // limit bounds the present message
+	limit   io.LimitedReader // bounds the current message
 	lines   *bufio.Reader
 }
 
@@ -57,19 +57,19 @@ func (c *Client) openStream(ctx context.Context, at *attempt, timeout time.Durat
 
 // responseError returns the error that a response means, or nil if the response is a stream of a node.
 func (s *stream) responseError(op *operation, resp *http.Response) *Error {
-	a := newResponse(resp)
-	if a.status == http.StatusOK && a.info.Node != "" && strings.HasPrefix(a.header.Get("Content-Type"), linesType) {
+	res := newResponse(resp)
+	if res.status == http.StatusOK && res.info.Node != "" && strings.HasPrefix(res.header.Get("Content-Type"), linesType) {
 		return nil
 	}
 	s.limit.N = maxProblemBytes
-	if a.fromIntermediary {
+	if res.fromIntermediary {
 		s.limit.N = maxQuoteBytes
 	}
-	a.body, _ = io.ReadAll(&s.limit) // a part of the explanation is better than none
-	if e := op.classify(a); e != nil {
+	res.body, _ = io.ReadAll(&s.limit) // a part of the explanation is better than none
+	if e := op.classify(res); e != nil {
 		return e
 	}
-	return op.streamError(errors.New(a.describe()))
+	return op.streamError(errors.New(res.describe()))
 }
 
 // request sends the request, and returns the response's header.
@@ -134,7 +134,7 @@ func (s *stream) explain(err error) error {
 	return err
 }
 
-// streamError returns the error of a stream that has ended. Another one may do better.
+// streamError returns the error of a stream that has ended. The error is retryable.
 func (op *operation) streamError(err error) *Error {
 	return &Error{Operation: op.name, Key: op.key, Kind: ErrUnavailable, Cause: err, retryable: true}
 }

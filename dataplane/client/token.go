@@ -13,16 +13,16 @@ import (
 	"time"
 )
 
-// ErrTokenNotSent means that a request was not sent, because others could read its token on the way.
+// ErrTokenNotSent means that a request was not sent, because others could read its token in transit.
 var ErrTokenNotSent = errors.New("a token is sent only over https://, or to this machine")
 
 // tokenFileMaxAge is the time after which a token file is read again.
 const tokenFileMaxAge = 10 * time.Second
 
-// Token is a bearer token that says who the client is. Several clients may share a Token. A Token is safe for
+// Token is a bearer token that authenticates the client. Several clients may share a Token. A Token is safe for
 // concurrent use.
 type Token struct {
-	file string // file is "" if the text never changes
+	file string // "" if the text never changes
 
 	mu     sync.Mutex
 	text   string

@@ -33,15 +33,15 @@ func Equals(key string, value []byte) Check {
 }
 
 // Txn is a transaction on keys of one hash slot: keys with the same hash tag, as in {user-7}:name and
-// {user-7}:mail. The whole transaction happens at one moment, or nothing does. A Txn is used by one
+// {user-7}:mail. The transaction is applied atomically, or not at all. A Txn is used by one
 // goroutine, and runs once.
 type Txn struct {
 	client         *Client
 	checks         []Check
-	then, others   []Op
+	then, elseOps  []Op
 	returnCurrent  bool
 	idempotencyKey string
-	unknown        unknownAttempt // unknown comes from earlier calls of Do
+	unknown        unknownAttempt // set by earlier calls of Do
 	isDone         bool
 }
 
@@ -62,7 +62,7 @@ func (t *Txn) Then(operations ...Op) *Txn {
 
 // Else adds operations that run if a check does not hold. Either all these operations read, or all write.
 func (t *Txn) Else(operations ...Op) *Txn {
-	t.others = append(t.others, operations...)
+	t.elseOps = append(t.elseOps, operations...)
 	return t
 }
 
@@ -77,11 +77,11 @@ type TxnResult struct {
 	Succeeded   bool       // all checks held, so the operations of Then have run; otherwise those of Else have run
 	FailedCheck int        // unless Succeeded is set, the check with this index was the first that did not hold
 	Current     *Value     // ReturnCurrent sets Current to the value of that check's key, if the key has one
-	Results     []OpResult // Results has a result for each operation that has run
+	Results     []OpResult // one result for each operation that has run
 	Info        ResponseInfo
 }
 
-// Do runs the transaction. A check that does not hold is no error: see TxnResult.Succeeded.
+// Do runs the transaction. A check that does not hold is not an error: see TxnResult.Succeeded.
 //
 // The transaction has an Idempotency-Key, so it is applied once, however often it is sent. After an error
 // that wraps ErrOutcomeUnknown, call Do again within 6 minutes to learn the outcome. The outcome stays
@@ -100,8 +100,8 @@ func (t *Txn) Do(ctx context.Context, options ...Option) (*TxnResult, error) {
 
 func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 	then, writes := jsonOf(t.then)
-	others, alsoWrites := jsonOf(t.others)
-	request := map[string]any{"checks": t.checksJSON(), "then": then, "else": others, "return_current": t.returnCurrent}
+	elseOps, alsoWrites := jsonOf(t.elseOps)
+	request := map[string]any{"checks": t.checksJSON(), "then": then, "else": elseOps, "return_current": t.returnCurrent}
 	body, err := json.Marshal(request)
 	if err != nil {
 		return nil, fmt.Errorf("txn: %w", err)
@@ -121,13 +121,13 @@ func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 	}
 	ran := t.then
 	if !response.Succeeded {
-		ran = t.others
+		ran = t.elseOps
 	}
 	out, err := response.result(ran)
 	if err != nil {
 		return nil, &Error{Operation: op.name, Key: op.key, Status: http.StatusOK, Kind: op.kindWithoutResponse(), Cause: err}
 	}
-	if e := info.doubt(op, slices.ContainsFunc(ran, func(o Op) bool { return o.isWrite() })); writes && e != nil {
+	if e := info.unknownOutcomeError(op, slices.ContainsFunc(ran, func(o Op) bool { return o.isWrite() })); writes && e != nil {
 		return nil, e
 	}
 	t.isDone = true
@@ -135,9 +135,9 @@ func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 	return out, nil
 }
 
-// doubt returns an error if a transaction has written nothing, but an earlier attempt may still write. Servers
-// remember only what was written.
-func (i *ResponseInfo) doubt(op *operation, hasWritten bool) error {
+// unknownOutcomeError returns an error if a transaction has written nothing, but an earlier attempt may still write.
+// Servers remember only what was written.
+func (i *ResponseInfo) unknownOutcomeError(op *operation, hasWritten bool) error {
 	if hasWritten || i.unknown == nil {
 		return nil
 	}
@@ -180,7 +180,7 @@ func (t *Txn) firstKey() string {
 	if len(t.checks) > 0 {
 		return t.checks[0].key
 	}
-	if all := slices.Concat(t.then, t.others); len(all) > 0 {
+	if all := slices.Concat(t.then, t.elseOps); len(all) > 0 {
 		return all[0].key
 	}
 	return ""
@@ -194,7 +194,7 @@ func (c *Client) TxnJSON(ctx context.Context, transaction []byte, options ...Opt
 	if err != nil {
 		return nil, err
 	}
-	if err := resp.info.doubt(op, hasWritten(transaction, resp.body)); err != nil {
+	if err := resp.info.unknownOutcomeError(op, hasWritten(transaction, resp.body)); err != nil {
 		return nil, err
 	}
 	return resp.body, nil

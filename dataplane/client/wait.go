@@ -10,7 +10,7 @@ import (
 // maxWait is how long a server waits for a change until it responds that there was none.
 const maxWait = 20 * time.Second
 
-// Wait waits until the key's value has another ETag than the given one, and returns the new value. With
+// Wait waits until the key's value has an ETag other than the given one, and returns the new value. With
 // "", Wait waits until the key has a value. With "*", Wait waits until the key has none. If the value is
 // deleted, the error wraps ErrNotFound.
 //
@@ -36,7 +36,7 @@ func (c *Client) Wait(ctx context.Context, key, etag string, options ...Option) 
 	choosing, cancel := c.withDefaultTimeout(ctx)
 	r := c.newRetrier(choosing, op)
 	cancel()
-	for ; ; r.beginAgain() {
+	for ; ; r.restart() {
 		value, err := r.waitOnce(ctx)
 		isUnchanged := errors.Is(err, ErrNotModified) || (etag == "" && errors.Is(err, ErrNotFound))
 		if !isUnchanged {

@@ -16,7 +16,7 @@ const (
 	EventPut EventKind = iota + 1
 	// EventDelete means that a key has no value any more.
 	EventDelete
-	// EventItem is a key of the initial contents. The items come in no order.
+	// EventItem is a key of the initial contents. The items come in no particular order.
 	EventItem
 	// EventSynced means that the initial contents are complete. All later changes follow.
 	EventSynced
@@ -55,13 +55,13 @@ type Event struct {
 	// sequences. The changes of one transaction have the same sequence, and come one after another.
 	Partition partition.ID
 	Sequence  uint64
-	// Behind are partitions whose newest changes the node may not know yet. Only EventBookmark sets the field.
+	// Behind lists partitions whose newest changes the node may not know yet. Only EventBookmark sets the field.
 	Behind []partition.ID
 	// Cursor is where another watch can continue: see FromCursor. It is empty before EventSynced.
 	Cursor string
 }
 
-// WithInitial begins a watch with the present contents: an EventItem for each key, then EventSynced.
+// WithInitial begins a watch with the current contents: an EventItem for each key, then EventSynced.
 // Without WithInitial, a watch begins with EventSynced.
 func WithInitial() Option {
 	return func(op *operation) { op.query.Set("initial", "true") }
@@ -72,7 +72,7 @@ func IgnoreTTL() Option {
 	return func(op *operation) { op.query.Set("ignore", "ttl") }
 }
 
-// FromCursor continues an earlier watch of the same keys, also of another client. With "" the watch
+// FromCursor resumes an earlier watch of the same keys, even another client's. With "" the watch
 // starts over. Save the Cursor of an event when you have processed the event. Then no change is lost;
 // changes of the last second before the event may come again. If the cluster no longer knows the changes,
 // the watch begins with EventResync.
@@ -87,7 +87,7 @@ func FromCursor(cursor string) Option {
 // Watch follows the changes of the keys with a prefix; "" means all keys. It takes the options WithValues,
 // WithInitial, IgnoreTTL and FromCursor.
 //
-// The watch runs until the loop ends or ctx is done. If a node fails, the watch continues at another node. The
+// The watch runs until the loop ends or ctx is done. If a node fails, the watch resumes on another node. The
 // watch shows no change twice, and misses none without an EventResync. An EventResync also comes if the loop is so
 // slow that the cluster no longer knows the changes that are left.
 //

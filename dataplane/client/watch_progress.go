@@ -13,12 +13,12 @@ import (
 type watchProgress struct {
 	cursor   string // the next stream continues here, or starts over if cursor is ""
 	isSynced bool   // cursors are valid, which they are not between EventResync and EventSynced
-	hasKeys  bool   // the application has got something that a new beginning replaces
-	// seen has the sequence of the last change of each partition that the application has got.
-	seen     map[partition.ID]uint64
-	hasBegun bool // the application has got an event
-	isFirst  bool // the next message is the first one of its stream
-	behind   behindCount
+	hasKeys  bool   // the application has received something that a resync replaces
+	// seen has the sequence of the last change of each partition that the application has received.
+	seen       map[partition.ID]uint64
+	hasStarted bool // the application has received an event
+	isFirst    bool // the next message is the first one of its stream
+	behind     behindCount
 }
 
 func newWatchProgress(cursor string) watchProgress {
@@ -64,7 +64,7 @@ func (p *watchProgress) take(m *watchMessage) (events []Event, end *streamEnd) {
 			events[len(events)-1].Cursor = m.Cursor
 		}
 	}
-	p.hasBegun = p.hasBegun || len(events) > 0
+	p.hasStarted = p.hasStarted || len(events) > 0
 	p.isFirst = false
 	return events, end
 }
@@ -78,7 +78,7 @@ func (p *watchProgress) resync() Event {
 	return Event{Kind: EventResync}
 }
 
-// isDuplicate reports whether the application has got a change already, and notes the change. Streams replay
+// isDuplicate reports whether the application has received a change already, and notes the change. Streams replay
 // what follows their cursor. before are the events that come before the change in the same message: all changes of
 // a transaction have one sequence, and come together.
 func (p *watchProgress) isDuplicate(e *watchEvent, before []Event) bool {
@@ -120,7 +120,7 @@ func (b *behindCount) isTooLong(isBehind bool) bool {
 // watchMessage is the JSON of a message of a watch.
 type watchMessage struct {
 	Events []watchEvent `json:"events"`
-	Cursor string       `json:"cursor"` // Cursor is "" if the message has no position
+	Cursor string       `json:"cursor"` // "" if the message has no position
 }
 
 // watchEvent is the JSON of an event.

@@ -102,13 +102,13 @@ func TestWatchLeavesNode(t *testing.T) {
 				if err == nil && e.Kind == client.EventPut {
 					t.Fatal("the watch has left a healthy node")
 				}
-				pass(time.Minute) // a slow application is no silent node
+				pass(time.Minute) // a slow application does not count as a silent node
 			}
 		}, bookmarks(`{"type":"bookmark"}`), continued)
 	})
 }
 
-// Cuts and replays neither lose changes nor show them twice, also if only a part of what came after the
+// Disconnects and replays neither lose changes nor show them twice, even if only a part of what came after the
 // cursor was received.
 func TestWatchContinuesExactly(t *testing.T) {
 	t.Parallel()

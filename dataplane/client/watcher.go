@@ -17,27 +17,27 @@ const (
 	// The delays between two streams are 50 to 150 ms at first, later up to 7.5 s. So the watches of a node that
 	// has failed do not all come to the next one at the same moment.
 	firstStreamDelay, maxStreamDelay = 100 * time.Millisecond, 5 * time.Second
-	// usefulTime is how long a stream must last until the delay before the next one is the shortest again.
-	usefulTime = 10 * time.Second
-	// maxBeginDelay is the longest delay before a watch has begun, unless a node asks for more.
-	maxBeginDelay = time.Second
+	// backoffResetTime is how long a stream must last to reset the backoff.
+	backoffResetTime = 10 * time.Second
+	// maxStartDelay is the longest delay before a watch has begun, unless a node asks for more.
+	maxStartDelay = time.Second
 )
 
 // target is what a watch follows.
 type target struct {
-	text  string // text is the key, or the prefix of the keys
+	text  string // the key, or the prefix of the keys
 	isKey bool
 }
 
 // watcher is a watch, with one stream after another. One goroutine uses it.
 type watcher struct {
-	client   *Client
-	target   target
-	request  map[string]any // all streams have this JSON in common
-	progress watchProgress
-	servers  []string
-	begunBy  time.Time // the first message must have come by this time
-	reached  bool      // a node has received a request
+	client        *Client
+	target        target
+	request       map[string]any // all streams have this JSON in common
+	progress      watchProgress
+	servers       []string
+	startDeadline time.Time // the first message must have come by this time
+	reached       bool      // a node has received a request
 }
 
 func (c *Client) newWatcher(t target, options []Option) *watcher {
@@ -58,12 +58,12 @@ func (c *Client) newWatcher(t target, options []Option) *watcher {
 	} else {
 		request[name+"_base64"] = []byte(t.text)
 	}
-	return &watcher{client: c, target: t, request: request, progress: newWatchProgress(cursor), servers: c.servers.order(true), begunBy: time.Now().Add(c.timeout)}
+	return &watcher{client: c, target: t, request: request, progress: newWatchProgress(cursor), servers: c.servers.order(true), startDeadline: time.Now().Add(c.timeout)}
 }
 
-// run passes the events of each message to show, until show returns false. If the watch ends before, run
+// run passes the events of each message to deliver, until deliver returns false. If the watch ends before, run
 // returns why.
-func (w *watcher) run(ctx context.Context, show func([]Event) bool) error {
+func (w *watcher) run(ctx context.Context, deliver func([]Event) bool) error {
 	if err := w.client.watches.add("watch", w.target.text); err != nil {
 		return err
 	}
@@ -71,18 +71,18 @@ func (w *watcher) run(ctx context.Context, show func([]Event) bool) error {
 	delays := newDelays(firstStreamDelay, maxStreamDelay)
 	for n := 0; ; n++ {
 		startedAt := time.Now()
-		e := w.follow(ctx, n, show)
+		e := w.follow(ctx, n, deliver)
 		if e == nil {
 			return nil
 		}
-		if time.Since(startedAt) >= usefulTime {
+		if time.Since(startedAt) >= backoffResetTime {
 			delays.Reset()
 			n %= len(w.servers)
 		}
 		if err := w.prepareRetry(ctx, e, n+1, delays.NextBackOff()); err != nil {
 			return err
 		}
-		w.client.http.token.expire() // a token that was replaced has often ended the stream
+		w.client.http.token.expire() // streams often end because the token was replaced
 	}
 }
 
@@ -95,11 +95,11 @@ func (w *watcher) prepareRetry(ctx context.Context, e *Error, attempts int, dela
 	if !e.retryable || (!w.reached && w.client.failFast && attempts >= len(w.servers)) {
 		return e
 	}
-	if !w.progress.hasBegun {
-		delay = min(delay, maxBeginDelay)
+	if !w.progress.hasStarted {
+		delay = min(delay, maxStartDelay)
 	}
-	if delay = max(delay, retryDelay(e), e.RetryAfter); !w.progress.hasBegun && time.Until(w.begunBy) < delay {
-		return e.withStopReason(errNotBegun)
+	if delay = max(delay, retryDelay(e), e.RetryAfter); !w.progress.hasStarted && time.Until(w.startDeadline) < delay {
+		return e.withStopReason(errStartTimeout)
 	}
 	if !wait.Sleep(ctx, delay) {
 		return e.withStopReason(contextError(ctx))
@@ -107,11 +107,11 @@ func (w *watcher) prepareRetry(ctx context.Context, e *Error, attempts int, dela
 	return nil
 }
 
-var errNotBegun = fmt.Errorf("no node has begun the watch in time: %w", context.DeadlineExceeded)
+var errStartTimeout = fmt.Errorf("no node has begun the watch in time: %w", context.DeadlineExceeded)
 
-// follow opens stream number n, and shows its events until the stream ends. follow returns nil if show has
+// follow opens stream number n, and delivers its events until the stream ends. follow returns nil if deliver has
 // returned false.
-func (w *watcher) follow(ctx context.Context, n int, show func([]Event) bool) *Error {
+func (w *watcher) follow(ctx context.Context, n int, deliver func([]Event) bool) *Error {
 	op := w.operation()
 	server := w.servers[n%len(w.servers)]
 	s, e := w.client.openStream(ctx, &attempt{op: op, server: server}, w.openTimeout(n+1))
@@ -129,7 +129,7 @@ func (w *watcher) follow(ctx context.Context, n int, show func([]Event) bool) *E
 			return op.streamError(err)
 		}
 		events, end := w.progress.take(&m)
-		if len(events) > 0 && !show(events) {
+		if len(events) > 0 && !deliver(events) {
 			return nil
 		}
 		if end != nil {
@@ -146,8 +146,8 @@ func (w *watcher) openTimeout(attempts int) time.Duration {
 	if len(w.servers) > 1 {
 		timeout = min(timeout, time.Duration(attempts)*attemptTimeout)
 	}
-	if !w.progress.hasBegun {
-		timeout = min(timeout, time.Until(w.begunBy))
+	if !w.progress.hasStarted {
+		timeout = min(timeout, time.Until(w.startDeadline))
 	}
 	return timeout
 }

@@ -17,7 +17,7 @@ type Reply struct {
 	Type   byte    // the first byte on the wire, such as '+', '-', ':', '$', '*' or '%'
 	IsNull bool    // the reply is $-1, *-1 or _
 	Text   string  // the content of a string, an error or a number
-	Items  []Reply // the items of an array, a set or a push; the keys and values of a map, in turn
+	Items  []Reply // the items of an array, a set or a push; a map's alternating keys and values
 }
 
 // Code returns the first word of an error reply, such as "ERR" or "MOVED". It is empty for other replies.
@@ -29,7 +29,7 @@ func (r Reply) Code() string {
 	return code
 }
 
-// Int returns the reply as an integer, or 0 if it is none.
+// Int returns the reply as an integer, or 0 if it is not one.
 func (r Reply) Int() int {
 	n, _ := strconv.Atoi(r.Text)
 	return n

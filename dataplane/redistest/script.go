@@ -8,8 +8,8 @@ import (
 
 // Step is a line of a script, such as `SET k "" -> +OK`.
 type Step struct {
-	Command []string // Command has the words before the arrow; "" stands for an empty one
-	Want    string   // Want is a reply as Reply.String returns it; with ... at its end, it is the beginning of one
+	Command []string // the words before the arrow; "" stands for an empty one
+	Want    string   // a reply as Reply.String returns it; a trailing ... makes it a prefix
 }
 
 // ParseScript returns the steps of a script. It skips empty lines, and those that begin with #.

@@ -39,11 +39,10 @@ type adminCommand struct {
 	deadline     instant                // no attempt begins after the deadline
 	maybeApplied bool                   // an attempt may have been applied
 	applications int                    // log entries with this ID that changed the map
-	result       *state.OperationRecord // the result is nil until the command has one
+	result       *state.OperationRecord // nil until the command has a result
 }
 
-// runAdminCommand sends an admin command, and retries the command until it has a result or its time
-// is over.
+// runAdminCommand sends an admin command, and retries the command until it has a result or it times out.
 func (w *world) runAdminCommand(command state.Command) *adminCommand {
 	a := &adminCommand{
 		w: w, id: fmt.Sprintf("op-%d", len(w.commands)), command: command, seenMap: cmp.Or(w.operatorMap, w.raft.machine.Map()),

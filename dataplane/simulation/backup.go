@@ -13,7 +13,7 @@ import (
 const (
 	// backupInterval is the mean time between two attempts to find a point in time, while faults are injected.
 	backupInterval = 700 * time.Millisecond
-	// slowHolds is the share of requests that a node handles late, while the driver's timer is as late. The
+	// slowHolds is the share of requests that a node handles late, while the driver's timer is equally late. The
 	// driver's timeout would otherwise hide a hold that has ended.
 	slowHolds = 0.15
 )
@@ -125,7 +125,7 @@ func (p *process) handleHold(q *hold.Request) []hold.Reply {
 	return replies
 }
 
-// checkPointInTime checks that all partitions stood at the points at the same time, during the attempt. Time is counted
+// checkPointInTime checks that all partitions were at the points at the same time, during the attempt. Time is counted
 // in the commits of all partitions here, because several may have the same virtual instant. The attempt began
 // after the commit with the number began.
 func (w *world) checkPointInTime(points []replica.Point, began uint64) {

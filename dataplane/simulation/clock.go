@@ -9,7 +9,7 @@ import (
 // clock is a machine's monotonic clock. Its rate is within 10 % of true time, and may change.
 // The readings of two machines cannot be compared.
 type clock struct {
-	since instant      // the instant at which rate was set
+	since instant      // when rate was set
 	base  replica.Time // the reading at that instant
 	rate  float64
 }

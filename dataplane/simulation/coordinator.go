@@ -24,7 +24,7 @@ type coordinator struct {
 	pid   uint64 // pid counts the coordinator's processes
 	raftMember
 	binary                partition.ClusterVersion // the highest cluster version of the installed binary
-	highestClusterVersion partition.ClusterVersion // that of the running one
+	highestClusterVersion partition.ClusterVersion // the same for the running binary
 	isLeading             bool                     // the coordinator is Raft's leader, and has applied all earlier entries
 	isVerifying           bool                     // the coordinator verifies its leadership, to compare a node's map
 	restoreMark           state.RaftPosition       // the last entry of a restored and marked directory, or notMarked
@@ -63,7 +63,7 @@ func (c *coordinator) start() {
 	c.resetElectionTimer()
 }
 
-// stop stops the process and its connections.
+// stop terminates the process and closes its connections.
 func (c *coordinator) stop() {
 	c.stepDown()
 	c.up = false

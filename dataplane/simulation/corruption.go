@@ -158,35 +158,35 @@ func (w *world) checkCorruptRemoved() {
 	}
 }
 
-// handleFinding checks and counts a finding.
-func (p *process) handleFinding(f replica.Finding) {
+// handleObservation checks and counts an observation.
+func (p *process) handleObservation(o replica.Observation) {
 	w := p.n.w
 	n := p.n
-	w.logf("%s finding %d: %s at sequence %d, %d hashes compared, corrupt node %q, slow node %q", n.id, f.Kind, f.Partition, f.Sequence, f.HashCount, f.CorruptNode, f.Slow)
-	switch f.Kind {
+	w.logf("%s observation %d: %s at sequence %d, %d hashes compared, corrupt node %q, slow node %q", n.id, o.Kind, o.Partition, o.Sequence, o.HashCount, o.CorruptNode, o.Slow)
+	switch o.Kind {
 	case replica.HoldEnded: // only the metrics of a node use it
 	case replica.HashesEqual:
 		w.coverage[hashesEqual]++
 	case replica.HashesDiffer:
 		w.coverage[hashesDiffer]++
-		if !w.hadCorruptHash(f.Partition) {
-			w.fail("%s finds that copies of %s differ, but all are equal", n.id, f.Partition)
+		if !w.hadCorruptHash(o.Partition) {
+			w.fail("%s finds that copies of %s differ, but all are equal", n.id, o.Partition)
 		}
 	case replica.LearnerPaused:
 		w.coverage[learnersGivenUp]++
 	case replica.SlowNode:
-		if f.Slow == n.id {
+		if o.Slow == n.id {
 			w.coverage[slowDisksFound]++
 		} else {
 			w.coverage[slowNodesFound]++
 		}
 	case replica.CorruptReplica:
-		w.corruptAt[f.Partition] = w.now
-		if !n.disk.copies[f.Partition].isCorrupt() && !slices.Contains(p.group(f.Partition).justDropped, f.Partition) {
-			w.fail("%s gives up its copy of %s, which is not corrupt: %s", n.id, f.Partition, f.Reason)
+		w.corruptAt[o.Partition] = w.now
+		if !n.disk.copies[o.Partition].isCorrupt() && !slices.Contains(p.group(o.Partition).justDropped, o.Partition) {
+			w.fail("%s gives up its copy of %s, which is not corrupt: %s", n.id, o.Partition, o.Reason)
 		}
 	case replica.InvalidEntries:
-		w.fail("%s sends %s entries of %s with a gap after sequence %d", f.Sender, n.id, f.Partition, f.Sequence)
+		w.fail("%s sends %s entries of %s with a gap after sequence %d", o.Sender, n.id, o.Partition, o.Sequence)
 	}
 }
 

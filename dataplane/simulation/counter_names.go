@@ -169,7 +169,7 @@ var counterNames = [counters]string{
 	responsesBackpressure: "responses: backpressure",
 	responsesInProgress:   "responses: idempotency key in progress",
 	responsesKeyReused:    "responses: idempotency key reused",
-	responsesReplayed:     "responses retried for an idempotency key",
+	responsesReplayed:     "responses replayed for an idempotency key",
 	callsUnavailable:      "calls that ended unavailable",
 	callsOutcomeUnknown:   "calls with an unknown outcome",
 	callsLost:             "calls lost with their node",

@@ -19,11 +19,11 @@ type disk struct {
 	clusterVersion partition.ClusterVersion // a binary needs this cluster version to read the disk
 	heldPromise    time.Duration            // the longest promise given by a process on this disk, as store.json records it
 	settings       partition.Settings       // the cluster's settings, as store.json records them
-	copies         []diskCopy               // the index is the partition
+	copies         []diskCopy               // indexed by partition
 
 	pending       []pendingRecord // the records that are written and not synced, in order
 	syncing       bool
-	oldestPending instant // the instant at which the first pending record was written
+	oldestPending instant // when the first pending record was written
 	slowUntil     instant // until then, a sync takes up to 1.5 s
 	verySlowUntil instant // until then, every sync takes 0.7 s
 }
@@ -32,7 +32,7 @@ type disk struct {
 type pendingRecord struct {
 	entry.Record
 	opened, dropped bool           // an empty copy begins, or a copy ends
-	group           *executorGroup // group is nil in a record of storage itself
+	group           *executorGroup // nil in a record of storage itself
 	ticket          uint64
 }
 
@@ -96,8 +96,8 @@ func (d *disk) dropCopy(p *process, id partition.ID) {
 	d.sync(p)
 }
 
-// isDropping reports whether the deletion or replacement of a copy is not synced yet. Until then, copies has the deleted copy, and
-// the process may have a new replica.
+// isDropping reports whether the deletion or replacement of a copy is not synced yet. Until then, copies has the
+// deleted copy, and the process may have a new replica.
 func (d *disk) isDropping(id partition.ID) bool {
 	return slices.ContainsFunc(d.pending, func(r pendingRecord) bool { return (r.dropped || r.opened) && r.Partition == id })
 }
@@ -115,7 +115,7 @@ func (d *disk) neutralizeRecords(id partition.ID, lineage uint32) {
 }
 
 // reorderPending moves the records that the next sync writes to the front of pending, and
-// returns their number. Mostly these are all records. Sometimes one entry is large: then
+// returns their number. Usually these are all records. Sometimes one entry is large: then
 // the records of other partitions behind it are synced first.
 func (d *disk) reorderPending() int {
 	w := d.w

@@ -33,8 +33,7 @@ func (w *world) decodeOperation(body []byte, now replica.Time) replica.Operation
 	return op
 }
 
-// recodeResponse encodes a response, and decodes it as the node does that forwarded the
-// operation.
+// recodeResponse encodes a response, and decodes it as the forwarding node does.
 func (w *world) recodeResponse(a replica.Response) replica.Response {
 	tag := a.Tag
 	a, err := wire.DecodeResponse(recordMessage(w, "response", a.Outcome, wire.AppendResponse(nil, &a)))
@@ -79,8 +78,7 @@ func recodeAt[M protocol.Message](w *world, clusterVersion partition.ClusterVers
 	return decoded.(M)
 }
 
-// recodeRegistration encodes a registration, decodes it, and makes the coordinators'
-// command of it.
+// recodeRegistration encodes a registration, decodes it, and turns it into the coordinators' command.
 func (w *world) recodeRegistration(r state.RegisterNode) state.RegisterNode {
 	m := protocol.Register{
 		Node: r.Node, Replicas: r.Replicas, AcceptedIncarnation: r.AcceptedIncarnation, AcceptedMapVersion: r.AcceptedMapVersion, LaterIncarnations: r.LaterIncarnations, Stateless: r.Stateless, MapStamp: r.MapStamp, Settings: r.Settings, StartsEmpty: r.StartsEmpty, ClusterVersion: r.ClusterVersion,

@@ -126,8 +126,8 @@ func (g *executorGroup) processOutput() {
 	for _, o := range out.SnapshotRequests {
 		p.sendSnapshot(o)
 	}
-	for _, f := range out.Findings {
-		p.handleFinding(f)
+	for _, obs := range out.Observations {
+		p.handleObservation(obs)
 	}
 	g.justDropped = nil
 	w.checkCommitted(p)

@@ -109,7 +109,7 @@ func (w *world) replaceProcess(n *node) {
 
 // isReplaced reports whether a second process registers with the node's ID. The
 // coordinators may not know it yet, but the node's copies are about to stop counting. That is so
-// even if the node has restarted meanwhile: without a leader, a registration may wait for long.
+// even if the node has restarted meanwhile: without a leader, a registration may wait a long time.
 func (n *node) isReplaced() bool {
 	return n.replacedPID != 0 && (n.pid == n.replacedPID || n.w.raft.isRegistrationPending(n.id))
 }

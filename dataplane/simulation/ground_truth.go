@@ -33,11 +33,11 @@ type groundTruth struct {
 	recoverySource      partition.NodeID // the node whose copy was chosen
 	lineage             uint32           // the lineage that the recovery began
 	recoveredAt         instant          // the instant of the recovery, or never
-	recoveryRequestedAt instant          // the instant at which the operator last requested a recovery
+	recoveryRequestedAt instant          // when the operator last requested a recovery
 	before              beforeRecovery
 
-	lastCopyStartedAt instant // the instant at which a node last started with the only running copy
-	// lastMinInSync, of a partition without in-sync or eligible replicas, is the number with which it lost the last one.
+	lastCopyStartedAt instant // when a node last started with the only running copy
+	// lastMinInSync is the partition's min-in-sync when it lost its last in-sync or eligible replica.
 	lastMinInSync int
 }
 
@@ -52,7 +52,7 @@ type keyVersion struct {
 	sequence uint64
 	present  bool // false: the key was deleted
 	value    []byte
-	at       instant // the instant at which the first replica applied the write
+	at       instant // when the first replica applied the write
 	put      *entry.Entry
 	ttlFrom  *call // the call that chose when the value expires; nil: there is none
 }

@@ -116,7 +116,7 @@ func (w *world) checkHistories() {
 }
 
 // checkHistory checks one key's history. It returns Unknown if that takes too long. It
-// first tries a guess at the order, which mostly succeeds and is much faster.
+// first tries a guess at the order, which usually succeeds and is much faster.
 func checkHistory(history []*span) porcupine.CheckResult {
 	writes := orderWrites(history)
 	if !narrowSpans(history, writes) {

@@ -71,7 +71,7 @@ func (p *process) disconnect(to int) {
 	p.dial(to)
 }
 
-// disconnectPeers closes the links to a process that has exited. Mostly the peers notice at
+// disconnectPeers closes the links to a process that has exited. Usually the peers notice at
 // once, by a reset. After a power loss, or through a cut, they notice after seconds of
 // silence.
 func (w *world) disconnectPeers(dead *node, silent bool) {

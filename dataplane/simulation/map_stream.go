@@ -44,7 +44,7 @@ func (c *coordinator) sendMap(p *process) {
 	})
 }
 
-// A node moves its map stream to another coordinator when the present one has known no leader,
+// A node moves its map stream to another coordinator when the current one has known no leader,
 // or has had an older map than the node, for this long. coordinator/mapclient does the same.
 const (
 	maxLeaderless = time.Second
@@ -56,17 +56,17 @@ const noCoordinator = -1
 
 // mapClient is a node's side of its map stream.
 type mapClient struct {
-	currentMap     *partition.Map // currentMap is nil until the first map arrives
+	currentMap     *partition.Map // nil until the first map arrives
 	mapCoordinator int            // the index of the coordinator that streams the map, or noCoordinator
 	mapSession     uint64         // mapSession counts the streams
-	mapArrives     instant        // the instant at which the last map that was sent arrives
+	mapArrives     instant        // when the last map that was sent arrives
 	mapSource      mapSource
 }
 
 // mapSource is what a node knows about the coordinator that streams the map.
 type mapSource struct {
-	hadLeaderAt instant // the instant at which the coordinator last had a leader
-	caughtUpAt  instant // the instant at which the coordinator's map was last as new as the node's
+	hadLeaderAt instant // when the coordinator last had a leader
+	caughtUpAt  instant // when the coordinator's map was last as new as the node's
 }
 
 // checkMapStream ends the map stream if its coordinator has no leader or an old map. The

@@ -25,7 +25,7 @@ func (w *world) cutLink(from int, both bool) {
 }
 
 // isolateNode cuts a node off from all other nodes: what it sends, what it receives, or
-// both. Mostly the node is cut off from the coordinators too.
+// both. Usually the node is cut off from the coordinators too.
 func (w *world) isolateNode(n *node) {
 	w.coverage[faultIsolated]++
 	d := w.drawDuration(5 * time.Second)

@@ -23,11 +23,11 @@ type node struct {
 	up        bool     // the process has not exited, but may be paused
 	paused    bool
 	deferred  []func() // events that wait for the end of the pause
-	startedAt instant  // the instant at which process started
+	startedAt instant  // when process started
 	pid       uint64   // pid counts the processes, over all disks
 
 	replacedPID  uint64 // the process whose node ID was given to a second process
-	pendingCrash func() // the crash runs soon after the next write, mostly before the write is synced
+	pendingCrash func() // the crash runs soon after the next write, usually before the write is synced
 	hearsCopy    bool   // a copy of the cluster reaches the node when the node next becomes a learner
 	backpressure replica.Backpressure
 	throttle     learnerThrottle // the throttle of the link to learners on this node
@@ -38,7 +38,7 @@ type nodeDirectories struct {
 	backup         *disk   // an earlier copy of the disk
 	originalDisk   *disk   // the latest version of the disk, while a restored copy is in use
 	stoppedClones  []*disk // the disks of clones that were stopped before they replaced the node
-	cloneStoppedAt instant // the instant at which the last of them was stopped
+	cloneStoppedAt instant // when the last of them was stopped
 }
 
 func (w *world) newNode(index int) *node {

@@ -15,7 +15,7 @@ type process struct {
 	self                  replica.Peer
 	highestClusterVersion partition.ClusterVersion
 	groups                []*executorGroup
-	states                []*replicaState // each partition has a state, which is nil without a copy
+	states                []*replicaState // the state of each partition; nil without a copy
 	views                 []*replica.View // the published view of each partition
 	leases                []replica.Time  // the expiry of each view's lease, when it was last checked
 	links                 []link          // the link to each machine
@@ -35,7 +35,7 @@ type process struct {
 	grantsReleased bool // the process holds no read grants and has issued none; its heartbeats announce the shutdown
 }
 
-// tickInterval is the time between two ticks of a process's replicas, at least.
+// tickInterval is the minimum time between two ticks of a process's replicas.
 const tickInterval = 30 * time.Millisecond
 
 // newProcess makes a process with its executor groups, and without copies.
@@ -188,7 +188,7 @@ func (p *process) checkRenewals() {
 }
 
 // flushOne writes the state of a random partition to its file, as storage does before it
-// truncates its log.
+// truncates the WAL.
 func (p *process) flushOne() {
 	w := p.n.w
 	p.later(w.between(w.profile.flushInterval/4, w.profile.flushInterval), p.flushOne)

@@ -6,7 +6,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 )
 
-// cutCoordinators cuts a coordinator, mostly the leader, off from one of the others or from
+// cutCoordinators cuts a coordinator, usually the leader, off from one of the others or from
 // both.
 func (w *world) cutCoordinators(kind int) {
 	c := w.pickCoordinator()

@@ -50,7 +50,7 @@ func (c *coordinator) enqueue(e *logEntry, reply func(*state.Result)) {
 	if !w.healed && w.chance(w.profile.slowCommits) {
 		d += w.between(0, 600*time.Millisecond)
 	}
-	// Commands that have waited for longer are dropped, and take no time of the disk.
+	// Commands that have waited for longer are dropped, and take no disk time.
 	c.writesDoneAt = min(max(c.writesDoneAt, w.now), w.now.add(enqueueTimeout)).add(d)
 	c.pendingWrites = append(c.pendingWrites, pendingWrite{entry: e, proposedAt: w.now, doneAt: c.writesDoneAt, isFirst: len(c.pendingWrites) == 0, reply: reply})
 	w.at(c.writesDoneAt, c.whileRunning(c.completeWrites))

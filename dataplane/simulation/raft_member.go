@@ -36,7 +36,7 @@ type raftMember struct {
 
 	isRaftLeader     bool
 	raftLeader       *coordinator  // the leader that the member knows, or nil
-	lastHeard        instant       // the instant at which the member last heard from a leader, or gave a vote
+	lastHeard        instant       // when the member last heard from a leader, or granted a vote
 	electionTimeout  time.Duration // the time from lastHeard until the member stands for election
 	committed        int           // number of entries that the member knows to be committed
 	applied          int           // number of applied entries
@@ -57,13 +57,13 @@ type raftDirectory struct {
 type raftLeaderState struct {
 	peers          [coordinatorCount]peer
 	pendingWrites  []pendingWrite // the entries that are not on the leader's disk yet
-	writesDoneAt   instant        // the instant at which the last pending write is on disk
+	writesDoneAt   instant        // when the last pending write is on disk
 	pendingResults []pendingResult
 }
 
 // peer is what a leader knows about another member.
 type peer struct {
-	lastHeard instant // the instant at which the follower's last reply came
+	lastHeard instant // when the follower's last reply came
 	matched   int     // number of entries that both logs have
 	inFlight  bool    // a message to the follower has no reply yet
 }
@@ -166,7 +166,7 @@ func (w *world) checkCoordinatorsEqual() {
 			e := w.raft.log[c.applied]
 			c.applied++
 			if e.command != nil {
-				_, _ = c.machine.ApplyEntry(e.term, uint64(c.applied), e.time, e.command) // applyCommitted has checked the entry
+				_, _ = c.machine.ApplyEntry(e.term, uint64(c.applied), e.time, e.command) // applyCommitted checked the entry
 			}
 		}
 		if !w.hasFailed() && snapshotHash(c.machine) != snapshotHash(w.raft.machine) {

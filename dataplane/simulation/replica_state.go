@@ -11,7 +11,7 @@ import (
 // memtable and in bbolt.
 type replicaState struct {
 	w           *world
-	owner       *process // owner is nil in an immutable copy on disk
+	owner       *process // nil in an immutable copy on disk
 	id          partition.ID
 	lineage     uint32
 	applied     entry.Position

@@ -107,7 +107,7 @@ func (p *process) readLocally(q *request) {
 	})
 }
 
-// maybePauseBefore runs the last check before a response, mostly at once. Sometimes the
+// maybePauseBefore runs the last check before a response, usually at once. Sometimes the
 // process pauses before the check, so the check sees a later time than the value.
 func (p *process) maybePauseBefore(check func()) {
 	w := p.n.w

@@ -38,7 +38,7 @@ type Result struct {
 	Trace     []string // the last 20,000 events, oldest first, if Options.Trace is set
 	Coverage  Coverage
 	Faults    []Fault    // the injected faults, in order
-	Recording *Recording // Recording is nil without Options.Record, and if the cluster version was raised
+	Recording *Recording // nil without Options.Record, and if the cluster version was raised
 
 	onlyFaults []int
 }

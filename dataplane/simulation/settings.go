@@ -28,7 +28,7 @@ func (w *world) changeSettings() {
 	w.runAdminCommand(state.ChangeSettings{Change: change})
 }
 
-// replicationFactor returns the factor that the map has now. world.settings has that of the creation.
+// replicationFactor returns the factor that the map has now. world.settings has the initial one.
 func (w *world) replicationFactor() int { return w.raft.machine.Map().Settings.ReplicationFactor }
 
 // checkMinInSyncChange checks a partition's next configuration (rule C10). After a recovery of the map, any number
@@ -61,7 +61,7 @@ func (w *world) checkRecoveredSettings(m *partition.Map, reports []state.Recover
 }
 
 // checkSettingsFollowed checks at the end that partitions with all their replicas have the min-in-sync of the
-// settings, and no replica too many.
+// settings, and no excess replica.
 func (w *world) checkSettingsFollowed() {
 	m := w.raft.machine.Map()
 	for i := range m.Partitions {

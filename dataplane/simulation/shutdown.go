@@ -12,7 +12,7 @@ const (
 	shutdownTimeout      = 3 * time.Second // the handover may take this long
 )
 
-// shutDown begins a graceful shutdown. The node takes back its read grants, and its
+// shutDown begins a graceful shutdown. The node revokes its read grants, and its
 // heartbeats say that it leaves. The process exits when the node is in no in-sync set, or
 // after shutdownTimeout.
 func (n *node) shutDown() {
@@ -28,7 +28,7 @@ func (n *node) shutDown() {
 	p.awaitHandover(w.now.add(shutdownTimeout))
 }
 
-// awaitHandover stops the process when the node is out of all in-sync sets, or at an instant.
+// awaitHandover stops the process when the node is out of all in-sync sets, or at the deadline.
 func (p *process) awaitHandover(until instant) {
 	w := p.n.w
 	p.later(shutdownPollInterval, func() {

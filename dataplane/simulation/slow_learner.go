@@ -13,7 +13,7 @@ import (
 type learnerThrottle struct {
 	until          instant
 	bytesPerSecond int
-	busyUntil      instant // the instant at which all entries sent so far have passed
+	busyUntil      instant // when all entries sent so far have passed
 }
 
 // slowLearner throttles the link to a learner for a while. If there is no learner, slowLearner removes a

@@ -22,7 +22,7 @@ type outgoingSnapshot struct {
 	isThrottled bool         // the throttle delays the next part; the sender notices a break after the delay
 	nextPart    snapshotPart // the first part without a reply
 	isQuerying  bool         // the sender asks how many parts have arrived
-	brokenAt    instant      // the instant at which the sender began to ask
+	brokenAt    instant      // when the sender began to ask
 }
 
 // sendSnapshot sends a partition's state to a learner, after a delay until a slot is free.

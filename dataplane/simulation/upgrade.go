@@ -10,7 +10,7 @@ import (
 )
 
 // The simulator is a binary of the next cluster version. It stands for both builds: a process of the old one says that it
-// knows only oldBinary, and takes nothing in a higher cluster version.
+// knows only oldBinary, and accepts no data of a higher cluster version.
 func init() { partition.EnableTrialClusterVersion() }
 
 // The highest cluster versions of the two binaries.
@@ -99,8 +99,8 @@ func (p *process) rejectsMap(m *partition.Map) bool {
 	return true
 }
 
-// checkClusterVersion reports whether the process knows the cluster version of what it gets. If it does not, the coordinators must not
-// have accepted the process. Only restored coordinators may have.
+// checkClusterVersion reports whether the process knows the cluster version of what it receives. If it does not,
+// the coordinators must not have accepted the process. Only restored coordinators may have.
 func (p *process) checkClusterVersion(clusterVersion partition.ClusterVersion, what string) bool {
 	if clusterVersion <= p.highestClusterVersion {
 		return true
@@ -112,8 +112,8 @@ func (p *process) checkClusterVersion(clusterVersion partition.ClusterVersion, w
 	return false
 }
 
-// raiseClusterVersion records the cluster version of what the disk is about to get. No process may write a format before the cluster
-// has had its cluster version.
+// raiseClusterVersion records the cluster version of data that is about to be written. No process may write a
+// format before the cluster has reached that format's version.
 func (d *disk) raiseClusterVersion(clusterVersion partition.ClusterVersion) {
 	if clusterVersion > d.w.highestClusterVersion {
 		d.w.fail("a node writes the format of cluster version %d, but the cluster has had at most %d", clusterVersion, d.w.highestClusterVersion)
@@ -139,7 +139,8 @@ func (c *coordinator) recordClusterVersions() {
 	}
 }
 
-// checkOwnClusterVersion restarts a coordinator that was rolled back to the old binary just before the cluster version was raised.
+// checkOwnClusterVersion restarts a coordinator that was rolled back to the old binary just before the cluster
+// version was raised.
 func (c *coordinator) checkOwnClusterVersion() {
 	if w := c.w; w.replaceIfTooOld(c.highestClusterVersion, &c.binary, c.machine.Map().ClusterVersion) {
 		c.highestClusterVersion = newBinary

@@ -147,7 +147,7 @@ func (r *watchReader) Wait(ready <-chan struct{}, atMost time.Duration) error {
 	return nil
 }
 
-// Changes asks the present replicas, one after another, until one has the entries.
+// Changes asks the current replicas, one after another, until one has the entries.
 func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint64) ([]*entry.Entry, error) {
 	from := watch.Offset{Lineage: lineage, Sequence: after}
 	replied := 0

@@ -10,11 +10,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// watchHistory is what a client that watches knows, and what the checks remember of that client.
+// watchHistory is what a watching client knows, and what the checks remember of that client.
 type watchHistory struct {
 	have      map[string]uint64 // the sequence of each key's value
 	isSynced  bool              // the client has had all contents, and follows the changes
-	seen      []seenChanges     // the index is the partition
+	seen      []seenChanges     // indexed by partition
 	notBefore []uint64          // what another client had seen of each partition when the watch was asked for
 }
 

@@ -13,7 +13,7 @@ type watchFeeds struct {
 	hub     *watch.Hub
 	log     *history.Log
 	sources *watch.Sources
-	asked   []instant // each partition's instant of a question that a replica has not replied to, or never
+	asked   []instant // for each partition, when the pending request to a replica was sent, or never
 }
 
 // feedTimeout is how long a process waits for another one's entries.

@@ -36,12 +36,12 @@ type world struct {
 	recovery
 	checkState
 
-	startFaults func() // startFaults begins the faults
+	startFaults func() // the function that starts fault injection
 	// interceptForward, if a test sets it, sees each operation that is forwarded to another
 	// node. If interceptForward returns true, the test itself delivers the operation.
 	interceptForward func(q *request, arrive func()) bool
 
-	recording *Recording // recording is nil unless Options.Record is set
+	recording *Recording // nil unless Options.Record is set
 	trace     trace
 	coverage  Coverage
 	failure   string // the first failed check; see hasFailed
@@ -76,13 +76,13 @@ type recovery struct {
 
 // checkState is what the checks remember.
 type checkState struct {
-	truth         []*groundTruth        // the index is the partition
+	truth         []*groundTruth        // indexed by partition
 	lostDisks     []*disk               // each lost disk, with its contents at the time of the loss
 	lostWrongHash map[partition.ID]bool // a copy with a wrong hash was deleted or replaced
 	// foreignConfigurations came from a copy of the cluster. Their records may wait for a sync longer than the copy exists.
 	foreignConfigurations []*partition.Configuration
-	corruptAt             []instant       // each partition's instant at which a copy was last found corrupt
-	configuredAt          []instant       // each partition's instant of the last change of its epoch
+	corruptAt             []instant       // for each partition, when a copy was last found corrupt
+	configuredAt          []instant       // for each partition, when its epoch last changed
 	removals              map[removal]int // how often each replica was removed from an in-sync set
 	// mapNamesMissingProcess: the map names a process that does not exist in the schedule.
 	mapNamesMissingProcess bool

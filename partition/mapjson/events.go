@@ -21,7 +21,7 @@ type Event struct {
 	Severity string    `json:"severity"` // "info", "warning" or "critical"
 	// Subject is a node, a coordinator, a partition, a role or a setting.
 	Subject string `json:"subject"`
-	// Nodes and Partitions are those that the event concerns. Long lists are cut short.
+	// Nodes and Partitions are those that the event concerns. Long lists are truncated.
 	Nodes      []partition.NodeID `json:"nodes"`
 	Partitions []partition.ID     `json:"partitions"`
 	Text       string             `json:"text"`
@@ -51,7 +51,7 @@ type EventFilter struct {
 	Kind      string
 }
 
-// ParseEventFilter returns the filter in the query of /v1/events. Its error says what would be right.
+// ParseEventFilter returns the filter in the query of /v1/events. Its error names the valid values.
 func ParseEventFilter(query url.Values) (EventFilter, error) {
 	f := EventFilter{Node: partition.NodeID(query.Get("node")), Kind: query.Get("kind")}
 	if f.Kind != "" && !slices.Contains(EventKinds, f.Kind) {

@@ -44,8 +44,8 @@ type Node struct {
 	State                 string                   `json:"state"` // "live", "suspected", "leaving", "unknown" or "unreachable"
 	Membership            partition.Membership     `json:"membership"`
 	Weight                uint32                   `json:"weight"`
-	HighestClusterVersion partition.ClusterVersion `json:"highest_cluster_version"` // the highest cluster version that the node's binary knows
-	// Reason says why a coordinator does not find the node live.
+	HighestClusterVersion partition.ClusterVersion `json:"highest_cluster_version"` // the limit of the node's binary
+	// Reason says why a coordinator does not consider the node live.
 	Reason StateReason `json:"reason,omitzero"`
 	// Services and Metadata are those that the server registered.
 	Services map[string]string `json:"services,omitempty"`
@@ -100,7 +100,7 @@ type Nodes struct {
 type Coordinator struct {
 	ID       string `json:"id"`
 	PeerAddr string `json:"peer_addr"`
-	HTTPAddr string `json:"http_addr"` // HTTPAddr is "" if unknown
+	HTTPAddr string `json:"http_addr"` // "" if unknown
 	State    string `json:"state"`     // "leader", "follower", "lagging", "joining" or "unreachable"
 }
 
@@ -132,10 +132,11 @@ type Cluster struct {
 
 // Upgrade says what keeps the cluster version from being raised.
 type Upgrade struct {
-	HighestClusterVersion partition.ClusterVersion `json:"highest_cluster_version"` // the highest cluster version that any process knows
-	Behind                []string                 `json:"behind,omitempty"`        // the coordinators and nodes that do not know HighestClusterVersion
+	HighestClusterVersion partition.ClusterVersion `json:"highest_cluster_version"` // the highest that any process knows
+	Behind                []string                 `json:"behind,omitempty"`        // servers that do not know it
 	Held                  bool                     `json:"held"`
-	// RaiseAt is when the leader raises the cluster version, and the rollback window ends. It is zero if the leader will not.
+	// RaiseAt is when the leader raises the cluster version, and the rollback window ends. It is zero if the leader
+	// will not.
 	RaiseAt time.Time `json:"raise_at,omitzero"`
 }
 
@@ -345,8 +346,8 @@ const maxSeconds = math.MaxInt64 / int64(time.Second)
 // MarshalJSON implements json.Marshaler.
 func (s Seconds) MarshalJSON() ([]byte, error) { return s.AppendJSON(nil), nil }
 
-// AppendJSON appends the JSON to dst. It does not use time.Duration.Seconds, which adds whole seconds and their
-// rest, and so makes 1.6320000000000001 of 1632 ms.
+// AppendJSON appends the JSON to dst. It does not use time.Duration.Seconds, which adds whole seconds and the
+// fraction, and so turns 1632 ms into 1.6320000000000001.
 func (s Seconds) AppendJSON(dst []byte) []byte {
 	return strconv.AppendFloat(dst, float64(time.Duration(s).Milliseconds())/1000, 'f', -1, 64)
 }

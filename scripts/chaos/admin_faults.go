@@ -22,9 +22,9 @@ func (n *nemesis) request(ctx context.Context, command *cluster.AdminCommand) bo
 	return n.cluster.Send(ctx, command) == nil || command.MaybeApplied
 }
 
-// insist retries a command for up to 30 s until it is applied. A rejected command is
+// sendUntilApplied retries a command for up to 30 s until it is applied. A rejected command is
 // replaced by a new one.
-func (n *nemesis) insist(path, body string) error {
+func (n *nemesis) sendUntilApplied(path, body string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	command := &cluster.AdminCommand{Path: path, Body: body}
@@ -47,8 +47,8 @@ func (n *nemesis) drain(ctx context.Context, kind string) error {
 		return nil
 	}
 	defer n.record(kind, "drain "+m.Name)()
-	n.linger(ctx, time.Second, 6*time.Second)
-	return n.insist(nodeCommand(m, "undrain").Path, "")
+	n.sleepBetween(ctx, time.Second, 6*time.Second)
+	return n.sendUntilApplied(nodeCommand(m, "undrain").Path, "")
 }
 
 // changeWeight gives a node more replicas for a while.
@@ -60,8 +60,8 @@ func (n *nemesis) changeWeight(ctx context.Context, kind string) error {
 		return nil
 	}
 	defer n.record(kind, m.Name+" gets four times the weight")()
-	n.linger(ctx, time.Second, 4*time.Second)
-	return n.insist(command.Path, `{"weight": 1}`)
+	n.sleepBetween(ctx, time.Second, 4*time.Second)
+	return n.sendUntilApplied(command.Path, `{"weight": 1}`)
 }
 
 // remove removes a node from the cluster, and starts it again with an empty disk. If the
@@ -75,7 +75,7 @@ func (n *nemesis) remove(ctx context.Context, kind string) error {
 	select {
 	case <-m.Exited():
 	case <-time.After(30 * time.Second):
-		if err := n.insist(nodeCommand(m, "undrain").Path, ""); err == nil || !n.isRemoved(m) {
+		if err := n.sendUntilApplied(nodeCommand(m, "undrain").Path, ""); err == nil || !n.isRemoved(m) {
 			return err
 		}
 		<-m.Exited()
@@ -109,7 +109,7 @@ func (n *nemesis) replaceCoordinator(_ context.Context, kind string) error {
 	if err := m.Kill(); err != nil {
 		return err
 	}
-	if n.insist("/v1/coordinators/"+m.Name+"/remove", "") != nil {
+	if n.sendUntilApplied("/v1/coordinators/"+m.Name+"/remove", "") != nil {
 		return m.Start() // too few others run; a coordinator that was not removed needs its disk
 	}
 	if err := errors.Join(m.Wipe(), m.Start()); err != nil {
@@ -120,5 +120,5 @@ func (n *nemesis) replaceCoordinator(_ context.Context, kind string) error {
 
 // addCoordinator adds a coordinator that runs with an empty disk.
 func (n *nemesis) addCoordinator(m *cluster.Member) error {
-	return n.insist("/v1/coordinators/"+m.Name+"/add", fmt.Sprintf(`{"peer_addr":%q}`, n.cluster.AdvertisedPeer(m)))
+	return n.sendUntilApplied("/v1/coordinators/"+m.Name+"/add", fmt.Sprintf(`{"peer_addr":%q}`, n.cluster.AdvertisedPeer(m)))
 }

@@ -166,7 +166,7 @@ func checkNumbers(ctx context.Context, r backup.Repository, name string, lowest,
 	slices.Sort(numbers)
 	numbers = slices.Compact(numbers)
 	if len(numbers) != numberKeys || numbers[numberKeys-1]-numbers[0] != numberKeys-1 {
-		return violation("backup %s is of no single point in time: it has the numbers %v", name, numbers)
+		return violation("backup %s is not from a single point in time: it has the numbers %v", name, numbers)
 	}
 	if last := numbers[numberKeys-1]; last < lowest || last > highest {
 		return violation("backup %s ends with the number %d, but was made between %d and %d", name, last, lowest, highest)

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
 )
 
-// bug breaks one promise. The flag -sabotage plants the bug, and a trial must notice it.
+// bug breaks one guarantee. The flag -sabotage plants the bug, and a trial must notice it.
 type bug struct {
 	name         string
 	noticedBy    string                 // a kind of fault, a kind of file, or an example
@@ -29,7 +29,7 @@ var faultBugs = []bug{
 		"if err := w.writeBatch(); err != nil {", "if err := w.writeBatch(); err != nil && false {")},
 	{name: "ignored-raft-error", noticedBy: "failed disk of a coordinator", edits: edit("coordinator/internal/raftgroup/raft_stores.go",
 		`return s.fail(fmt.Errorf("write Raft's %s: %w", what, err))`, "return err")},
-	// These two leave out a half of rule R1 each.
+	// Each of these two removes half of rule R1.
 	{name: "dirty-reads", noticedBy: "delay", edits: edit("dataplane/internal/replication/replica/log.go",
 		"return counts == nil || counts[counterOf(key)].Load() == 0", "return counts == nil || len(key) >= 0")},
 	{name: "expired-grants", noticedBy: "isolate", edits: edit("dataplane/internal/replication/replica/read.go",

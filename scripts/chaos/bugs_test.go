@@ -58,7 +58,7 @@ func TestBugsNameTheirTrials(t *testing.T) {
 	}
 }
 
-func TestVoidRunIsReported(t *testing.T) {
+func TestInconclusiveRunIsReported(t *testing.T) {
 	t.Parallel()
 	c, err := cluster.New(cluster.Options{Binary: "holdfast", Dir: t.TempDir()})
 	if err != nil {

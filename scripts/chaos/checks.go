@@ -17,8 +17,8 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
 )
 
-// errViolation means that the cluster broke a promise. Other errors do not count as a noticed bug.
-var errViolation = errors.New("broken promise")
+// errViolation means that the cluster violated a guarantee. Other errors do not count as a noticed bug.
+var errViolation = errors.New("guarantee violated")
 
 func violation(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", errViolation, fmt.Sprintf(format, args...))
@@ -42,7 +42,7 @@ func checkVerdict(v *history.Verdict) error {
 	return nil
 }
 
-// checkFindings prints the findings about a history, and returns an error unless the history is right.
+// checkFindings prints the findings about a history, and returns an error unless the history is correct.
 func checkFindings(f *workload.Findings) error {
 	f.Print(os.Stdout)
 	if len(f.Violations) > 0 {
@@ -58,8 +58,8 @@ const (
 	corruptText = "corrupt replica;"
 )
 
-// checkLogs returns a violation for each log of a trial with a data race or a wrong replica. A log has all
-// starts of a process. So the log shows what the exit code and the metrics of a killed process do not.
+// checkLogs returns a violation for each log of a trial with a data race or a wrong replica. A log covers all
+// runs of a process. So the log shows what the exit code and the metrics of a killed process do not.
 // Only the damaged members may report a corrupt replica.
 func checkLogs(dir string, damaged ...*cluster.Member) error {
 	own, errOwn := filepath.Glob(filepath.Join(dir, "logs", "*.log"))

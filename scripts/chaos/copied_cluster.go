@@ -21,10 +21,10 @@ import (
 var errMapChanged = errors.New("the original changed")
 
 // copyCluster starts a copy of the cluster at other addresses. The original must not change. A busy machine
-// changes configurations too, by a failover. So a change is excused if the original then restarts, and one of two
+// changes configurations too, by a failover. So a change is tolerated if the original then restarts, and one of two
 // new copies leaves the original unchanged. An original that has adopted a copy's epochs changes again.
 func (n *nemesis) copyCluster(ctx context.Context, kind string) error {
-	if err := n.insist("/v1/rebalance", `{"paused": true}`); err != nil {
+	if err := n.sendUntilApplied("/v1/rebalance", `{"paused": true}`); err != nil {
 		return err
 	}
 	first := n.runCopy(ctx, kind)

@@ -169,7 +169,7 @@ func (r *damageReport) print(w io.Writer, took time.Duration) {
 	}
 	fmt.Fprintln(table)
 	table.Flush()
-	fmt.Fprintf(w, "\n%d trials in %.0f s, with %d acknowledged writes: %d broke a promise, %d were incomplete\n",
+	fmt.Fprintf(w, "\n%d trials in %.0f s, with %d acknowledged writes: %d violated a guarantee, %d were incomplete\n",
 		r.trials, took.Seconds(), r.acknowledged, len(r.broken), len(r.incomplete))
 }
 

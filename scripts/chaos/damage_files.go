@@ -27,7 +27,7 @@ const (
 	olderVersion damageMode = "older version"
 )
 
-// damageModes has the damages twice that leave a file's name and size as they are: these are harder to notice.
+// damageModes lists a mode twice if it keeps the file's name and size: such damage is harder to detect.
 var damageModes = []damageMode{flippedBit, flippedBit, zeroedBlock, zeroedBlock, olderVersion, olderVersion, truncation, deletion}
 
 const (
@@ -61,7 +61,7 @@ func readImage(dir string) (image, error) {
 	return files, err
 }
 
-// write changes a directory that has the image present, so that the directory has this image.
+// write makes a directory match this image. present is the directory's current image.
 func (files image) write(dir string, present image) (err error) {
 	if len(files) == 0 {
 		return os.RemoveAll(dir)
@@ -179,7 +179,7 @@ func (d *damage) apply(random *rand.Rand, files, older image) image {
 	return files
 }
 
-// drawOffset prefers the bytes that matter, without a knowledge of formats. Most of a file is reserved space, which
+// drawOffset prefers the bytes that matter, without knowing the file's format. Most of a file is reserved space, which
 // has zeros, and the structure of a page is at its start.
 func drawOffset(random *rand.Rand, content []byte, isTail bool) int {
 	var used [][2]int // start and length of the part of each block that precedes its last zeros

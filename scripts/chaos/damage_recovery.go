@@ -20,10 +20,10 @@ import (
 
 const (
 	pollInterval = 250 * time.Millisecond // frequent requests would cost more CPU time than the rest of a trial
-	// wholeTimeout includes the minute for which a node counts as slow after a stall of the machine.
-	wholeTimeout = recoveryTimeout + time.Minute
-	// witnessThrottle is the last setting that the coordinators acknowledge before the damage.
-	witnessThrottle = 9 << 20
+	// healthyTimeout includes the minute for which a node counts as slow after a stall of the machine.
+	healthyTimeout = recoveryTimeout + time.Minute
+	// canaryThrottle is the last setting that the coordinators acknowledge before the damage.
+	canaryThrottle = 9 << 20
 )
 
 var crashLine = regexp.MustCompile(`(?m)^(panic|fatal error): .*`)
@@ -52,7 +52,7 @@ func (t *damageTest) followRunbook(m *cluster.Member) error {
 	if m.Node {
 		return errors.Join(m.Wipe(), m.Start())
 	}
-	if err := t.insist("/v1/coordinators/"+m.Name+"/remove", ""); err != nil {
+	if err := t.sendUntilApplied("/v1/coordinators/"+m.Name+"/remove", ""); err != nil {
 		return err
 	}
 	return errors.Join(m.Wipe(), m.Start(), t.addCoordinator(m))
@@ -60,7 +60,7 @@ func (t *damageTest) followRunbook(m *cluster.Member) error {
 
 // poll follows the runbooks until all checks return nil in one round. All coordinators must have started.
 func (t *damageTest) poll(ctx context.Context, what string, checks ...func(context.Context) error) error {
-	for end := time.Now().Add(wholeTimeout); wait.Sleep(ctx, pollInterval); {
+	for end := time.Now().Add(healthyTimeout); wait.Sleep(ctx, pollInterval); {
 		err := errors.Join(forEach(t.machine(), t.followRunbook), t.cluster.UnexpectedExit())
 		if err != nil {
 			return err
@@ -73,14 +73,14 @@ func (t *damageTest) poll(ctx context.Context, what string, checks ...func(conte
 			return nil
 		}
 		if time.Now().After(end) {
-			return fmt.Errorf("wait %v until %s: %w", wholeTimeout, what, err)
+			return fmt.Errorf("wait %v until %s: %w", healthyTimeout, what, err)
 		}
 	}
 	return ctx.Err()
 }
 
-func (t *damageTest) awaitWhole(ctx context.Context) error {
-	return t.poll(ctx, "the cluster is whole", t.cluster.FullyReplicated, t.checkReady, t.checkStatus, t.checkMaps, t.checkScrubbed)
+func (t *damageTest) awaitHealthy(ctx context.Context) error {
+	return t.poll(ctx, "the cluster is healthy", t.cluster.FullyReplicated, t.checkReady, t.checkStatus, t.checkMaps, t.checkScrubbed)
 }
 
 func (t *damageTest) checkLeader(ctx context.Context) error {
@@ -140,10 +140,10 @@ func (t *damageTest) checkCluster(ctx context.Context) error {
 			return fmt.Errorf("at %s: %w", m.Name, err)
 		}
 	}
-	if err := t.putAll(ctx, t.workload.FixedKeys[:witnessKeys/4], 32<<10); err != nil {
+	if err := t.putAll(ctx, t.workload.FixedKeys[:canaryKeys/4], 32<<10); err != nil {
 		return err
 	}
-	if err := t.awaitWhole(ctx); err != nil { // some damage shows only in a flush
+	if err := t.awaitHealthy(ctx); err != nil { // some damage shows only in a flush
 		return err
 	}
 	if err := workload.WaitForHashChecks(ctx, t.cluster, damagePartitions, t.damaged...); err != nil {
@@ -160,8 +160,8 @@ func (t *damageTest) checkSetting(ctx context.Context) error {
 	return forEach(t.cluster.Coordinators, func(m *cluster.Member) error {
 		var moves mapjson.Moves
 		err := m.Get(ctx, "/v1/moves", &moves)
-		if err == nil && moves.Rebalance.Throttle != witnessThrottle {
-			return fmt.Errorf("%s has the throttle %d, want %d", m.Name, moves.Rebalance.Throttle, witnessThrottle)
+		if err == nil && moves.Rebalance.Throttle != canaryThrottle {
+			return fmt.Errorf("%s has the throttle %d, want %d", m.Name, moves.Rebalance.Throttle, canaryThrottle)
 		}
 		return err
 	})

@@ -47,7 +47,7 @@ func TestEachDamageChangesTheDisk(t *testing.T) {
 			t.Errorf("%s: the directory lacks the damage: %v", name, err)
 		}
 	}
-	// Four kinds have all five damages, the directory has two, and the empty file one.
+	// Four kinds have all five damage modes, the directory has two, and the empty file one.
 	if len(seen) != 4*5+2+1 {
 		t.Errorf("got %d combinations, want 23: %v", len(seen), seen)
 	}

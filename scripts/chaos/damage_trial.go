@@ -22,7 +22,7 @@ import (
 const (
 	stepsFile        = "steps.txt"
 	damagePartitions = 4
-	witnessKeys      = 64
+	canaryKeys       = 64
 )
 
 // damageTest damages the files of one machine, which has a node and a coordinator.
@@ -89,7 +89,7 @@ func (t *damageTest) run(ctx context.Context) error {
 	t.isLastStanding = t.flags.Only == walTail
 	// No client writes these keys after the damage, so no later write hides a loss.
 	t.workload = &workload.Workload{Nodes: t.cluster.Nodes, Start: t.start, History: t.history, Pause: 50 * time.Millisecond}
-	for i := range witnessKeys {
+	for i := range canaryKeys {
 		t.workload.FixedKeys = append(t.workload.FixedKeys, fmt.Sprintf("witness-%d", i))
 	}
 	err := t.damageUnderLoad(ctx)
@@ -105,7 +105,7 @@ func (t *damageTest) run(ctx context.Context) error {
 	return errors.Join(checkVerdict(&verdict), err)
 }
 
-// damageUnderLoad returns when the cluster is whole again, and all clients have stopped.
+// damageUnderLoad returns when the cluster is healthy again, and all clients have stopped.
 func (t *damageTest) damageUnderLoad(ctx context.Context) (err error) {
 	loading, stop := context.WithCancel(ctx)
 	var load errgroup.Group
@@ -131,11 +131,11 @@ func (t *damageTest) damageUnderLoad(ctx context.Context) (err error) {
 	if err := t.startProcesses(ctx, stopped); err != nil {
 		return err
 	}
-	return t.awaitWhole(ctx)
+	return t.awaitHealthy(ctx)
 }
 
-// fill writes and overwrites the witness keys, and keeps earlier images of the machine. The last writes are small
-// and recent: they are only in the end of the WAL.
+// fill writes and overwrites the canary keys, and keeps earlier images of the machine. The last writes are small
+// and recent: they are only in the tail of the WAL.
 func (t *damageTest) fill(ctx context.Context) error {
 	keys := t.workload.FixedKeys
 	if err := errors.Join(t.awaitFollowers(ctx), t.putAll(ctx, keys, 6000), t.keepImages(ctx)); err != nil {
@@ -143,14 +143,14 @@ func (t *damageTest) fill(ctx context.Context) error {
 	}
 	if t.random.IntN(4) == 0 { // the first images are then from another incarnation
 		t.log("restart %s", namesOf(t.machine()))
-		if err := errors.Join(forEach(t.machine(), (*cluster.Member).Kill), t.cluster.Start(), t.awaitWhole(ctx)); err != nil {
+		if err := errors.Join(forEach(t.machine(), (*cluster.Member).Kill), t.cluster.Start(), t.awaitHealthy(ctx)); err != nil {
 			return err
 		}
 	}
 	if err := errors.Join(t.putAll(ctx, keys[:len(keys)/2], 6000), t.keepImages(ctx)); err != nil {
 		return err
 	}
-	if err := t.insist("/v1/rebalance", fmt.Sprintf(`{"throttle": %d}`, witnessThrottle)); err != nil {
+	if err := t.sendUntilApplied("/v1/rebalance", fmt.Sprintf(`{"throttle": %d}`, canaryThrottle)); err != nil {
 		return err
 	}
 	return t.putAll(ctx, keys[:len(keys)/4], 100)
@@ -185,13 +185,13 @@ func (t *damageTest) keepImages(ctx context.Context) error {
 	})
 }
 
-// stopProcesses stops the machine, and mostly other processes too.
+// stopProcesses stops the machine, and usually other processes too.
 func (t *damageTest) stopProcesses(ctx context.Context) (stopped []*cluster.Member, err error) {
 	if t.isLastStanding {
 		others := without(t.cluster.Nodes, t.node)
 		t.log("kill -9 %s, then %s", namesOf(others), t.node.Name)
 		err = forEach(others, (*cluster.Member).Kill)
-		t.linger(ctx, 0, 400*time.Millisecond)
+		t.sleepBetween(ctx, 0, 400*time.Millisecond)
 		return t.cluster.Nodes, errors.Join(err, t.node.Kill())
 	}
 	nodes := append(slices.Clone(t.cluster.Nodes), t.coordinator)
@@ -214,7 +214,7 @@ func (t *damageTest) stopProcesses(ctx context.Context) (stopped []*cluster.Memb
 			defer cancel()
 			return m.Terminate(ctx)
 		}
-		t.linger(ctx, 0, 2*time.Second)
+		t.sleepBetween(ctx, 0, 2*time.Second)
 		t.log("kill -9 %s", m.Name)
 		return m.Kill()
 	})
@@ -268,7 +268,7 @@ func (t *damageTest) damageMachine() error {
 // with the coordinators for long enough to become the primary of all partitions.
 func (t *damageTest) startProcesses(ctx context.Context, stopped []*cluster.Member) error {
 	stopped = t.shuffled(stopped)
-	t.linger(ctx, 0, 3*time.Second)
+	t.sleepBetween(ctx, 0, 3*time.Second)
 	start := func(m *cluster.Member) error {
 		t.log("start %s", m.Name)
 		return m.Start()

@@ -18,7 +18,7 @@ func slowDisk(choose victims) injector {
 		defer n.record(kind, fmt.Sprintf("each fsync of %s takes %v longer", m.Name, by))()
 		n.disks.Faults(m.Name).Delay(powerfs.Sync, by)
 		defer n.disks.Faults(m.Name).Delay(powerfs.Sync, 0)
-		n.linger(ctx, 2*time.Second, 12*time.Second)
+		n.sleepBetween(ctx, 2*time.Second, 12*time.Second)
 		return nil
 	}
 }
@@ -27,7 +27,7 @@ func (n *nemesis) stallDisk(ctx context.Context, kind string) error {
 	m := n.anyNode()
 	defer n.record(kind, "no fsync of "+m.Name+" returns")()
 	defer n.disks.Faults(m.Name).Hold(powerfs.Sync)()
-	n.linger(ctx, 300*time.Millisecond, 6*time.Second)
+	n.sleepBetween(ctx, 300*time.Millisecond, 6*time.Second)
 	return nil
 }
 
@@ -37,7 +37,7 @@ func (n *nemesis) fillDisk(ctx context.Context, kind string) error {
 	defer n.record(kind, "the disk of "+m.Name+" is full")()
 	disk.Resize(max(1, disk.Used()))
 	defer disk.Resize(powerfs.Unlimited)
-	n.linger(ctx, time.Second, 6*time.Second)
+	n.sleepBetween(ctx, time.Second, 6*time.Second)
 	return nil
 }
 
@@ -46,7 +46,7 @@ func (n *nemesis) exceedQuota(ctx context.Context, kind string) error {
 	defer n.record(kind, "a quota keeps "+m.Name+" from writing")()
 	n.disks.Faults(m.Name).Fail(powerfs.Write, syscall.EDQUOT)
 	defer n.disks.Faults(m.Name).Fail(powerfs.Write, powerfs.NoError)
-	n.linger(ctx, time.Second, 6*time.Second)
+	n.sleepBetween(ctx, time.Second, 6*time.Second)
 	return nil
 }
 
@@ -69,7 +69,7 @@ func stallLeader(choose victims) injector {
 		if err := forEach(killed, (*cluster.Member).Kill); err != nil {
 			return err
 		}
-		n.linger(ctx, shortest, 8*time.Second)
+		n.sleepBetween(ctx, shortest, 8*time.Second)
 		return forEach(killed, (*cluster.Member).Start)
 	}
 }

@@ -72,8 +72,8 @@ func (c *examplesCommand) newTrial(name string) trial {
 type exampleTest struct {
 	flags *examplesCommand
 	*nemesis
-	arguments       func(m *cluster.Member) []string // arguments returns the flags that only this example has
-	recovered       func(context.Context) error      // recovered returns nil if the cluster has recovered
+	arguments       func(m *cluster.Member) []string // the flags that only this example has
+	recovered       func(context.Context) error      // the check returns nil if the cluster has recovered
 	separatesFaults bool                             // each fault waits until the cluster has recovered from the last one
 	revived         int
 }
@@ -118,7 +118,7 @@ func (e *exampleTest) injectNext(ctx context.Context) error {
 			return err
 		}
 	}
-	if !e.linger(ctx, 50*time.Millisecond, time.Second) {
+	if !e.sleepBetween(ctx, 50*time.Millisecond, time.Second) {
 		return nil
 	}
 	if err := e.revive(); err != nil {

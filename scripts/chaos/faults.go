@@ -29,7 +29,7 @@ type faultsCommand struct {
 	Lists      int           `default:"6" help:"Further clients, which list, and send batches and transactions."`
 	Redis      int           `default:"4" help:"Further clients, which send Redis commands for the same keys, to both Redis ports."`
 	Watches    int           `default:"8" help:"Clients that watch keys, and continue at other nodes."`
-	Backups    int           `help:"Make one backup after another, and check that each is of one point in time. The faults continue until there are this many backups."`
+	Backups    int           `help:"Make one backup after another, and check that each is from one point in time. The faults continue until there are this many backups."`
 	Keys       int           `default:"24" help:"Keys in use at a time."`
 	Pause      time.Duration `default:"15ms" help:"Mean time between two requests of a client."`
 	Large      int           `default:"1000" help:"One value in this many has up to 8 MiB. 0: none."`
@@ -236,7 +236,7 @@ func (t *faultsTest) injectNext(ctx context.Context) error {
 		})
 	}
 	switch p := t.random.IntN(100); {
-	case !t.linger(ctx, 500*time.Millisecond, 2500*time.Millisecond):
+	case !t.sleepBetween(ctx, 500*time.Millisecond, 2500*time.Millisecond):
 		return nil
 	case t.only != anyKind:
 		return t.only.inject(t.nemesis, ctx, t.only.name)
@@ -253,7 +253,7 @@ func (t *faultsTest) injectNext(ctx context.Context) error {
 	return inject(onlyProcesses, true)
 }
 
-// checkService checks that the recovered cluster serves all keys at every node, and that the watches follow again.
+// checkService checks that the recovered cluster serves all keys at every node, and that the watches resume.
 func (t *faultsTest) checkService(ctx context.Context, watching *workload.Watching) error {
 	if err := t.workload.ReadKeys(ctx, t.flags.Clients+1, t.history.Keys()); err != nil {
 		return err

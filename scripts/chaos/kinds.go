@@ -17,7 +17,7 @@ type kind struct {
 	needs                 need
 	isAlone               bool // no other fault may be injected at the same time
 	wipes                 bool // the fault loses the data of a node
-	// isLong kinds are injected once, in a cluster of their own. Each checks a promise that the history
+	// isLong kinds are injected once, in a cluster of their own. Each checks a guarantee that the history
 	// does not show.
 	isLong    bool
 	isScript  bool                     // the kind is injected once, and injects other faults itself
@@ -35,7 +35,7 @@ type outageLimit struct {
 	afterRepair bool // the time counts from the repair, because some keys cannot be written before
 }
 
-// need is a set of things that faults need. Each need takes root.
+// need is a set of things that faults need. Each of them requires root.
 type need int
 
 const (
@@ -110,10 +110,10 @@ func kindNamed(name string) *kind {
 
 // injectAny draws a kind by the weights that weigh returns, and injects it.
 func (n *nemesis) injectAny(ctx context.Context, weigh func(k *kind) int) error {
-	var lots []*kind
+	var weighted []*kind
 	for i := range kinds {
-		lots = append(lots, slices.Repeat([]*kind{&kinds[i]}, weigh(&kinds[i]))...)
+		weighted = append(weighted, slices.Repeat([]*kind{&kinds[i]}, weigh(&kinds[i]))...)
 	}
-	k := lots[n.random.IntN(len(lots))]
+	k := weighted[n.random.IntN(len(weighted))]
 	return k.inject(n, ctx, k.name)
 }

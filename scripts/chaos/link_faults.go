@@ -63,7 +63,7 @@ func breakLinks(choose sides, draw linkFault) injector {
 		description, change := draw(n)
 		defer n.record(kind, fmt.Sprintf("the links from %s to %s are %s", namesOf(first), namesOf(second), description))()
 		defer n.changeLinks(first, second, change)()
-		n.linger(ctx, 300*time.Millisecond, 4*time.Second)
+		n.sleepBetween(ctx, 300*time.Millisecond, 4*time.Second)
 		return nil
 	}
 }
@@ -76,7 +76,7 @@ func (n *nemesis) isolateAndKill(ctx context.Context, kind string) error {
 	defer n.record(kind, m.Name+" is cut off from the other nodes, and then killed")()
 	_, cut := cutBothWays(n)
 	heal := n.changeLinks([]*cluster.Member{m}, without(n.cluster.Nodes, m), cut)
-	n.linger(ctx, failover, failover+time.Second)
+	n.sleepBetween(ctx, failover, failover+time.Second)
 	err := m.Kill()
 	heal()
 	wait.Sleep(ctx, failover)

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// wipe loses the disk of a node. Data survives the loss of one disk at a time, so wipe waits until all
+// wipe erases the disk of a node. Data survives the loss of one disk at a time, so wipe waits until all
 // replicas are in sync, before and after.
 func (n *nemesis) wipe(ctx context.Context, kind string) error {
 	if err := n.waitForRecovery(); err != nil {
@@ -25,7 +25,7 @@ func (n *nemesis) wipe(ctx context.Context, kind string) error {
 	if err := errors.Join(m.Kill(), m.Wipe()); err != nil {
 		return err
 	}
-	n.linger(ctx, 100*time.Millisecond, 3*time.Second)
+	n.sleepBetween(ctx, 100*time.Millisecond, 3*time.Second)
 	if err := m.Start(); err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (n *nemesis) loseLastReplica(ctx context.Context, kind string) error {
 		}
 		return nil
 	})
-	n.linger(ctx, 50*time.Millisecond, time.Second) // the clients continue writing
+	n.sleepBetween(ctx, 50*time.Millisecond, time.Second) // the clients continue writing
 	if err := errors.Join(last.Kill(), last.Wipe(), n.cluster.Start()); err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func (n *nemesis) failCoordinatorDisk(ctx context.Context, kind string) error {
 		return err
 	}
 	return n.failDisk(kind, n.anyOf(n.cluster.Coordinators), func() error {
-		return n.insist("/v1/rebalance", fmt.Sprintf(`{"throttle": %d}`, 8<<20+n.random.IntN(1<<20)))
+		return n.sendUntilApplied("/v1/rebalance", fmt.Sprintf(`{"throttle": %d}`, 8<<20+n.random.IntN(1<<20)))
 	})
 }
 

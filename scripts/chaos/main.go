@@ -1,6 +1,6 @@
 // Command chaos injects faults into clusters of real processes, and checks what their clients saw. kinds.go
 // has the table of faults, and bugs.go the planted bugs that prove the checks. The tool exits with
-// exit code 2 if too little happened to prove anything. DESIGN.md describes the commands and their checks.
+// code 2 if too little happened to prove anything. DESIGN.md describes the commands and their checks.
 package main
 
 import (

@@ -31,7 +31,7 @@ const notYet time.Duration = 0
 // nemesis injects one fault after another into a cluster, and repairs each.
 type nemesis struct {
 	dir      string
-	output   io.Writer // output gets a line for each step
+	output   io.Writer // the destination of one line for each step
 	cluster  *cluster.Cluster
 	network  *network.Network // nil: links cannot be cut
 	disks    *powerfs.FS      // nil: disks cannot fail
@@ -101,7 +101,7 @@ func (n *nemesis) repeat(ctx context.Context, duration time.Duration, step func(
 const overtime, overtimeRound = time.Minute, 4 * time.Second
 
 // repeatUntilEnough calls repeat, and adds rounds until checkEnough returns nil or the overtime has passed. A short run
-// needs that, because one pause can stop all its clients. Too little is no error here: the caller checks again.
+// needs that, because one pause can stop all its clients. Too little activity is no error here: the caller checks again.
 func (n *nemesis) repeatUntilEnough(ctx context.Context, duration time.Duration, step func(context.Context) error, checkEnough func() error) error {
 	err := n.repeat(ctx, duration, step)
 	for began := time.Now(); err == nil && ctx.Err() == nil && time.Since(began) < overtime; {
@@ -115,8 +115,8 @@ func (n *nemesis) repeatUntilEnough(ctx context.Context, duration time.Duration,
 	return err
 }
 
-// linger waits for a random time. It returns false if ctx is done.
-func (n *nemesis) linger(ctx context.Context, from, to time.Duration) bool {
+// sleepBetween waits for a random time. It returns false if ctx is done.
+func (n *nemesis) sleepBetween(ctx context.Context, from, to time.Duration) bool {
 	return wait.Sleep(ctx, workload.Between(n.random, from, to))
 }
 

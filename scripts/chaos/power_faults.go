@@ -50,7 +50,7 @@ func (p *powerLosses) add(lost map[string]powerfs.Loss, members []*cluster.Membe
 // cutPower cuts the power at a random moment. One time in three a process is killed first, so that the
 // partition map is changing. One time in five the power fails again while the processes start.
 func (n *nemesis) cutPower(ctx context.Context, kind string) error {
-	n.linger(ctx, 300*time.Millisecond, 2*time.Second)
+	n.sleepBetween(ctx, 300*time.Millisecond, 2*time.Second)
 	defer n.record(kind, "the power is about to fail")()
 	choose := []victims{oneNode, oneCoordinator, noMember, noMember, noMember, noMember}[n.random.IntN(6)]
 	for _, m := range choose(n) {
@@ -58,7 +58,7 @@ func (n *nemesis) cutPower(ctx context.Context, kind string) error {
 		if err := m.Kill(); err != nil {
 			return err
 		}
-		n.linger(ctx, 0, 1500*time.Millisecond)
+		n.sleepBetween(ctx, 0, 1500*time.Millisecond)
 	}
 	for {
 		if err := n.loseUnsynced(ctx); err != nil {
@@ -67,7 +67,7 @@ func (n *nemesis) cutPower(ctx context.Context, kind string) error {
 		if err := n.startAfterLoss(ctx); err != nil {
 			return err
 		}
-		if n.random.IntN(5) > 0 || !n.linger(ctx, 0, 2*time.Second) {
+		if n.random.IntN(5) > 0 || !n.sleepBetween(ctx, 0, 2*time.Second) {
 			return nil
 		}
 	}
@@ -81,7 +81,7 @@ func (n *nemesis) loseUnsynced(ctx context.Context) error {
 			defer n.disks.Faults(m.Name).Hold(powerfs.Sync)()
 		}
 	}
-	n.linger(ctx, 0, 100*time.Millisecond)
+	n.sleepBetween(ctx, 0, 100*time.Millisecond)
 	n.disks.Cut()
 	awaitExit := n.cluster.Kill()
 	survivors := []float64{0, 0, 0, 0.1, 0.5, 0.9}[n.random.IntN(6)] // the disks have this share of the unsynced data

@@ -133,7 +133,7 @@ func (t *powerLossTest) cutPowerUnderLoad(ctx context.Context) error {
 	err := t.cutPower(ctx, powerLoss)
 	if err == nil {
 		err = t.waitForRecovery()
-		t.linger(ctx, 100*time.Millisecond, 500*time.Millisecond)
+		t.sleepBetween(ctx, 100*time.Millisecond, 500*time.Millisecond)
 	}
 	stop()
 	return errors.Join(err, load.Wait())

@@ -58,7 +58,7 @@ func kill(choose victims, longest time.Duration) injector {
 		if err := forEach(members, (*cluster.Member).Kill); err != nil {
 			return err
 		}
-		n.linger(ctx, 100*time.Millisecond, longest)
+		n.sleepBetween(ctx, 100*time.Millisecond, longest)
 		return forEach(members, (*cluster.Member).Start)
 	}
 }
@@ -70,7 +70,7 @@ func pause(choose victims) injector {
 		if err := forEach(members, (*cluster.Member).Pause); err != nil {
 			return err
 		}
-		n.linger(ctx, 200*time.Millisecond, n.longestPause)
+		n.sleepBetween(ctx, 200*time.Millisecond, n.longestPause)
 		return forEach(members, (*cluster.Member).Resume)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// outage is a time in which a key took no write, although clients tried.
+// outage is a period in which a key accepted no write, although clients tried.
 type outage struct {
 	key        string
 	start, end time.Duration
@@ -117,7 +117,7 @@ func printReport(w io.Writer, operations []history.Operation, faults []*fault, t
 		fmt.Fprintf(w, " %s %d;", kind, kinds[kind])
 	}
 	if n := kinds[starvation]; n > 0 {
-		fmt.Fprintf(w, "\nThe machine was too busy %d times, so the times below are not reliable. Rerun the run on an idle machine.", n)
+		fmt.Fprintf(w, "\nThe machine was too busy %d times, so the times below are not reliable. Run it again on an idle machine.", n)
 	}
 	outages := findOutages(operations, faults)
 	longest := map[string]outage{}

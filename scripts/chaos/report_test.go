@@ -71,7 +71,7 @@ func TestOutageLimits(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		kind string
-		end  time.Duration // of an outage that begins with the fault, which lasts 10 s
+		end  time.Duration // the end of an outage that begins with the fault, which lasts 10 s
 		want bool
 	}{
 		{"kill node", 2900 * time.Millisecond, false},

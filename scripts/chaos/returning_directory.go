@@ -37,7 +37,7 @@ func (n *nemesis) returnDirectory(ctx context.Context, kind string, round int) e
 		return err
 	}
 	throttle := int64(16+round) << 20
-	if err := errors.Join(behind.Kill(), n.insist("/v1/rebalance", fmt.Sprintf(`{"throttle": %d}`, throttle))); err != nil {
+	if err := errors.Join(behind.Kill(), n.sendUntilApplied("/v1/rebalance", fmt.Sprintf(`{"throttle": %d}`, throttle))); err != nil {
 		return err
 	}
 	if err := errors.Join(current.Kill(), replaced.Kill(), os.Rename(replaced.Data, replacement), os.Rename(old, replaced.Data), behind.Start(), replaced.Start()); err != nil {
@@ -76,7 +76,7 @@ func (n *nemesis) returnDirectory(ctx context.Context, kind string, round int) e
 
 // replaceKeepingDirectory gives a coordinator an empty directory, and moves its present one to old.
 func (n *nemesis) replaceKeepingDirectory(ctx context.Context, m *cluster.Member, old string) error {
-	if err := errors.Join(m.Kill(), os.Rename(m.Data, old), n.insist("/v1/coordinators/"+m.Name+"/remove", "")); err != nil {
+	if err := errors.Join(m.Kill(), os.Rename(m.Data, old), n.sendUntilApplied("/v1/coordinators/"+m.Name+"/remove", "")); err != nil {
 		return err
 	}
 	if err := errors.Join(m.Start(), n.addCoordinator(m)); err != nil {

@@ -36,7 +36,7 @@ type upgradeCommand struct {
 // Run runs one trial, or one for each bug.
 func (c *upgradeCommand) Run(ctx context.Context) error {
 	if len(c.Only) > 0 || (c.Sabotage != "" && c.Old != "") {
-		return errors.New("upgrade takes no -only, and no -sabotage together with -old")
+		return errors.New("upgrade does not accept -only, or -sabotage together with -old")
 	}
 	if !c.Faults {
 		c.Network = "none"
@@ -185,7 +185,7 @@ func (u *upgrade) roll(ctx context.Context, p *binary, clusterVersion partition.
 
 // replace restarts a member with a binary, and waits until the next member may be stopped.
 func (u *upgrade) replace(ctx context.Context, m *cluster.Member, p *binary) error {
-	if !u.linger(ctx, 500*time.Millisecond, time.Second) {
+	if !u.sleepBetween(ctx, 500*time.Millisecond, time.Second) {
 		return ctx.Err()
 	}
 	u.install(m, p)
@@ -243,7 +243,7 @@ func (u *upgrade) checkOldIsRejected(ctx context.Context) error {
 	return u.wantRejection(ctx, newcomer)
 }
 
-// wantRejection starts a member with the old binary. It must exit, and say which version it needs.
+// wantRejection starts a member with the old binary. It must exit, and say which release it needs.
 func (u *upgrade) wantRejection(ctx context.Context, m *cluster.Member) error {
 	u.install(m, &u.old)
 	if err := m.Start(); err != nil {

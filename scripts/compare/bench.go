@@ -37,7 +37,7 @@ var putCounters = []struct {
 	{"flushed keys", "holdfast_storage_flushed_keys_total", nil},
 }
 
-// result is what the rounds of one system took.
+// result has the measurements of all rounds of one system.
 type result struct {
 	bench.Stats
 	sent     int64              // requests, with those of the warm-ups; the next two fields are about all of them

@@ -32,7 +32,7 @@ type clientsCommand struct {
 // flight is chance with both stores, and so is the fate of the request that then waits for a connection.
 const chanceErrors = 2 * 3 // there are three kills
 
-// Run prints a line for each application, and fails if Holdfast has broken a promise.
+// Run prints a line for each application, and fails if Holdfast has violated a guarantee.
 func (c *clientsCommand) Run(ctx context.Context) error {
 	logging.Disable() // go-redis logs each failed dial
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
@@ -115,12 +115,12 @@ func (c *clientsCommand) try(ctx context.Context, s *store) ([]*user, error) {
 
 // writeDuringFaults makes a rolling restart, and then kills each server in turn.
 func (c *clientsCommand) writeDuringFaults(ctx context.Context, s *store, users []*user) error {
-	var isAiming, isOver atomic.Bool
-	// aim lets the applications write without a pause for a moment, so that the next fault hits requests in flight.
-	aim := func() {
-		isAiming.Store(true)
+	var isBursting, isOver atomic.Bool
+	// burst lets the applications write without a pause for a moment, so that the next fault hits requests in flight.
+	burst := func() {
+		isBursting.Store(true)
 		wait.Sleep(ctx, 2*c.Pause)
-		isAiming.Store(false)
+		isBursting.Store(false)
 	}
 	began := time.Now()
 	note := func(text string) { fmt.Printf("%5.1f s  %s: %s\n", time.Since(began).Seconds(), s.name, text) }
@@ -136,7 +136,7 @@ func (c *clientsCommand) writeDuringFaults(ctx context.Context, s *store, users 
 						note(u.String() + ": " + first)
 					}
 				}
-				if err != nil || !isAiming.Load() {
+				if err != nil || !isBursting.Load() {
 					wait.Sleep(ctx, c.Pause)
 				}
 			}
@@ -149,13 +149,13 @@ func (c *clientsCommand) writeDuringFaults(ctx context.Context, s *store, users 
 	}()
 	for i, server := range s.servers {
 		note("restart " + server.Name)
-		if err := s.restart(ctx, i, aim); err != nil {
+		if err := s.restart(ctx, i, burst); err != nil {
 			return err
 		}
 		wait.Sleep(ctx, time.Second) // applications reconnect
 	}
 	for i, server := range s.servers {
-		aim()
+		burst()
 		note("kill -9 " + server.Name)
 		if err := server.Kill(); err != nil {
 			return err

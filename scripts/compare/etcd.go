@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
-// etcdCommand compares what the APIs of Holdfast and etcd have in common beside PUT and GET. It measures one
+// etcdCommand compares what the APIs of Holdfast and etcd have in common besides PUT and GET. It measures one
 // system at a time. Meanwhile, the processes of the other are paused.
 type etcdCommand struct {
 	Operations  []string      `default:"txn,tag,range,watch" enum:"txn,tag,range,watch" help:"txn: replace a value if it has not changed. tag: read keys of one hash tag, in order. range: the same over all partitions. watch: follow steady writes."`
@@ -32,7 +32,7 @@ type etcdCommand struct {
 	bench.ClusterFlags
 	peerFlags
 
-	writers int // writers counts the calls that write transactions; each call has keys of its own
+	writers int // the number of calls that write transactions; each call has keys of its own
 }
 
 // interfaceOf is an interface of a system.

@@ -84,7 +84,7 @@ func (s *etcdGateway) Page(_ context.Context, prefix, after string, limit int) (
 	return bytes.Count(response, []byte(`"mod_revision"`)), err
 }
 
-// etcdRange returns the first key behind after, and the end of the prefix.
+// etcdRange returns the first key greater than after, and the end of the prefix.
 func etcdRange(prefix, after string) (first, end []byte) {
 	end = []byte(prefix)
 	end[len(end)-1]++ // no prefix here ends with 0xff

@@ -16,10 +16,10 @@ import (
 
 // redisCommand measures Holdfast's cluster port and Redis Cluster with the same clients, in alternating rounds.
 type redisCommand struct {
-	Operations  []string      `default:"set,get" enum:"set,get" help:"Commands: set, with WAIT 1 behind each pipeline, and get, which redis-benchmark sends."`
+	Operations  []string      `default:"set,get" enum:"set,get" help:"Commands: set, with WAIT 1 after each pipeline, and get, which redis-benchmark sends."`
 	Connections []int         `default:"64,256" help:"Numbers of connections, spread over the primaries."`
 	Pipelines   []int         `default:"1,16" help:"Numbers of commands that a connection sends at once."`
-	WaitEach    bool          `help:"Send WAIT 1 behind each SET of a pipeline."`
+	WaitEach    bool          `help:"Send WAIT 1 after each SET of a pipeline."`
 	Rounds      int           `default:"3" help:"Rounds of each measurement."`
 	Duration    time.Duration `default:"3s" help:"Duration of a round."`
 	WarmUp      time.Duration `default:"500ms" help:"Time of load before each round of SETs that is not measured."`
@@ -54,7 +54,7 @@ type redisSystem struct {
 	isFilled map[int]bool // the slots whose keys redis-benchmark finds
 }
 
-// redisResult is what the rounds of one system took.
+// redisResult has the measurements of all rounds of one system.
 type redisResult struct {
 	rates            []float64 // commands a second of each round, without WAIT
 	commands, failed int64

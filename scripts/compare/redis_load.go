@@ -28,7 +28,7 @@ type primary struct {
 	firstSlot int
 }
 
-// readSlots returns the primaries, and the place of each slot's primary among them.
+// readSlots returns the primaries, and the index of each slot's primary among them.
 func (s *redisSystem) readSlots(ctx context.Context) (primaries []primary, owners map[int]int, err error) {
 	conn, err := redistest.Dial(ctx, s.address)
 	if err != nil {
@@ -54,7 +54,7 @@ func (s *redisSystem) readSlots(ctx context.Context) (primaries []primary, owner
 	return primaries, owners, nil
 }
 
-// setAndWait sends a SET for each key, and WAIT 1 behind each group of so many, in one pipeline. It returns how many
+// setAndWait pipelines a SET for each key, and WAIT 1 after each group of that size. It returns how many
 // SETs got an error.
 func setAndWait(conn *redistest.Conn, keys []string, group int, value string) (failed int64, err error) {
 	for some := range slices.Chunk(keys, group) {

@@ -23,8 +23,8 @@ type store struct {
 	clusterAddresses []string // the addresses that CLUSTER SLOTS names
 	tag              string   // the hash tag that an application with one address needs in its keys
 	servers          []*cluster.Process
-	// restart is step i of a rolling restart. It calls aim just before clients are affected.
-	restart func(ctx context.Context, i int, aim func()) error
+	// restart is step i of a rolling restart. It calls burst just before clients are affected.
+	restart func(ctx context.Context, i int, burst func()) error
 	// settle waits until server i takes its share of the writes again, and its data has all copies.
 	settle func(ctx context.Context, i int) error
 }
@@ -44,8 +44,8 @@ func holdfastStore(c *cluster.Cluster) *store {
 		s.servers = append(s.servers, n.Process)
 	}
 	s.settle = func(ctx context.Context, _ int) error { return c.WaitFullyReplicated(ctx) }
-	s.restart = func(ctx context.Context, i int, aim func()) error {
-		aim()
+	s.restart = func(ctx context.Context, i int, burst func()) error {
+		burst()
 		if err := restartProcess(ctx, s.servers[i]); err != nil {
 			return err
 		}
@@ -85,7 +85,7 @@ func redisStore(system *bench.System) *store {
 		return err
 	}
 	// Each server restarts while it is a replica, as the manual of Redis Cluster says.
-	s.restart = func(ctx context.Context, i int, aim func()) error {
+	s.restart = func(ctx context.Context, i int, burst func()) error {
 		replica, err := promote(ctx, primaries[i])
 		if err != nil {
 			return err
@@ -96,7 +96,7 @@ func redisStore(system *bench.System) *store {
 		if err := s.settle(ctx, i); err != nil {
 			return err
 		}
-		aim()
+		burst()
 		if _, err := promote(ctx, replica); err != nil {
 			return err
 		}

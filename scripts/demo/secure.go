@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// user is who sends the requests for keys. Without certificates, it is zero.
+// user has the credentials for requests for keys. Without certificates, it is zero.
 type user struct {
 	caDir   string       // a directory that has only ca.crt
 	servers *certs.Store // this store checks the servers' certificates

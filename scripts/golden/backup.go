@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	backupsDir = "backups" // beside the data directories
+	backupsDir = "backups" // a sibling of the data directories
 	backupName = "golden"
 )
 
@@ -76,8 +76,8 @@ func writeBackup(ctx context.Context, c *cluster.Cluster) ([][]byte, error) {
 	return s.requests, err
 }
 
-// checkBackup checks that the node takes the requests of a release's backup, that the manifest has the RBAC policy, and that
-// the cluster's binary restores the backup.
+// checkBackup checks that the node accepts the requests of a release's backup, that the manifest has the RBAC policy,
+// and that the cluster's binary restores the backup.
 func checkBackup(ctx context.Context, c *cluster.Cluster, requests [][]byte, policy *access.Policy) error {
 	for _, request := range requests {
 		if err := c.Wait(ctx, "the node takes a request of a backup", func(ctx context.Context) error {

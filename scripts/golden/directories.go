@@ -76,8 +76,8 @@ func withCluster(ctx context.Context, o cluster.Options, use func(ctx context.Co
 	return errors.Join(use(ctx, c), c.UnexpectedExit())
 }
 
-// writeDirectories leaves the directories and a backup of a cluster in o.Data. They have an RBAC policy, and values, expiries and remembered
-// results both in the WAL and in the files of partitions.
+// writeDirectories leaves the directories and a backup of a cluster in o.Data. They have an RBAC policy, and values,
+// expiries and remembered results both in the WAL and in the files of partitions.
 func writeDirectories(ctx context.Context, o cluster.Options) (*responses, error) {
 	var a responses
 	err := withCluster(ctx, o, func(ctx context.Context, c *cluster.Cluster) error {
@@ -91,7 +91,7 @@ func writeDirectories(ctx context.Context, o cluster.Options) (*responses, error
 			}
 			a.Exchanges = append(a.Exchanges, e)
 			if e.Path == "/v1/kv/large" && e.Method == http.MethodPut {
-				if a.BackupRequests, err = writeBackup(ctx, c); err != nil { // it flushes all partitions; later writes stay in the WAL
+				if a.BackupRequests, err = writeBackup(ctx, c); err != nil { // the backup flushes all partitions; later writes stay in the WAL
 					return err
 				}
 			}

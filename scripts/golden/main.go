@@ -1,6 +1,7 @@
 // Command golden writes the golden files of a release, and checks that this build reads those of all releases.
-// make release calls write, and make ci calls check. Each release has one archive in testdata, which never changes:
-// logs.go describes its logs, messages.go its messages, directories.go its data directories, and backup.go its backup.
+// make release calls write, and make ci calls check. Each release has one archive in testdata, which never changes.
+// Package dataplane/simulation/golden describes its logs and messages, directories.go its data directories, and
+// backup.go its backup.
 package main
 
 import (

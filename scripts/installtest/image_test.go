@@ -51,7 +51,7 @@ func testHealthCheck(t *testing.T, image unpackedImage) {
 	}
 }
 
-// unpackedImage is an image whose layers lie in a directory.
+// unpackedImage is an image whose layers are extracted into a directory.
 type unpackedImage struct {
 	v1.Config
 	root     string
@@ -147,7 +147,7 @@ func stop(t *testing.T, grace map[*container]time.Duration) {
 	}
 	for c, period := range grace {
 		select {
-		case <-c.ended:
+		case <-c.exited:
 		case <-time.After(time.Until(began.Add(period))):
 			t.Fatalf("a container still runs %v after SIGTERM", period)
 		}

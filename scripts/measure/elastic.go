@@ -76,7 +76,7 @@ func (e *elasticCommand) changes(ctx context.Context) error {
 			return err
 		}
 	}
-	return e.returns(ctx)
+	return e.restartNode(ctx)
 }
 
 // load is the steady load. It goes to the first four nodes.
@@ -145,9 +145,9 @@ func (e *elasticCommand) measure(ctx context.Context, name string, before *load.
 	return r, nil
 }
 
-// returns kills a node, writes 10,000 values, starts the node again, and prints how long
+// restartNode kills a node, writes 10,000 values, starts the node again, and prints how long
 // it takes until all replicas are in sync.
-func (e *elasticCommand) returns(ctx context.Context) error {
+func (e *elasticCommand) restartNode(ctx context.Context) error {
 	n := e.cluster.Member("n3")
 	if err := n.Kill(); err != nil {
 		return err

@@ -98,7 +98,7 @@ func (v *storedValues) write(ctx context.Context, step string, servers []*cluste
 	})
 }
 
-// read reads every key, and returns how many have not the right value.
+// read reads every key, and returns how many have a wrong value.
 func (v *storedValues) read(ctx context.Context, step string, servers []*cluster.Member) (wrong int) {
 	return v.each(step, func(i int) error {
 		value, err := requestKey(ctx, http.MethodGet, servers[i%len(servers)], i, "")

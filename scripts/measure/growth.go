@@ -25,7 +25,7 @@ type growthCommand struct {
 	Values      []int         `default:"100,32768,8388608" help:"Bytes of a value."`
 	Partitions  []int         `default:"256,4096" help:"Numbers of partitions."`
 	Connections int           `default:"256" help:"Connections, spread over all nodes. There are fewer if their values exceed 32 MiB."`
-	Duration    time.Duration `default:"3s" help:"Duration of the GETs, and least duration of the PUTs."`
+	Duration    time.Duration `default:"3s" help:"Duration of the GETs, and minimum duration of the PUTs."`
 	Cycle       time.Duration `default:"10m" help:"Longest duration of a cycle. A shorter cycle makes flushes count too little or too much."`
 	Memtables   int           `default:"192" help:"MiB of --memtable-size and of --wal-retention, of all nodes together. Less makes the run shorter, and flushes more costly. 0: the nodes' defaults."`
 	bench.ClusterFlags
@@ -85,7 +85,7 @@ func (g *growthCommand) Run(ctx context.Context) error {
 	return nil
 }
 
-// cost is what the requests of a line took.
+// cost has the measurements for one line of the table.
 type cost struct {
 	puts, gets  bench.Stats
 	rejected    uint64  // PUTs that got status 429

@@ -192,7 +192,7 @@ func diskUsage(n *cluster.Member) (all, wal int64, err error) {
 		}
 		info, err := d.Info()
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil // the node removed a file of its WAL meanwhile
+			return nil // the node removed a WAL segment meanwhile
 		}
 		if err != nil {
 			return err

@@ -39,7 +39,7 @@ func (c *accessCluster) newToken(flags ...string) string {
 // idOf returns the ID of a token.
 func idOf(token string) string { return strings.Split(token, "_")[1] }
 
-// clientWith returns the certificate of a client, and an HTTP client that shows it.
+// clientWith returns the certificate of a client, and an HTTP client that presents it.
 func (c *accessCluster) clientWith(name string) (*certs.Store, *http.Client) {
 	c.t.Helper()
 	dir := c.t.TempDir()
@@ -66,7 +66,7 @@ type longRequest struct {
 
 type longResponse struct {
 	status int
-	last   string // line
+	last   string // the last line
 	at     time.Time
 }
 

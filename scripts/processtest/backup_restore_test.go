@@ -27,15 +27,15 @@ type stepHook func(send func() error) error
 func killAfterStep(send func() error) error { return errors.Join(send(), errKilled) }
 func killBeforeStep(func() error) error     { return errKilled }
 
-// restoreScene is a cluster of one node, and a backup of its only key.
-type restoreScene struct {
+// restoreFixture is a cluster of one node, and a backup of its only key.
+type restoreFixture struct {
 	*cluster.Cluster
 	t   *testing.T
 	dir string
 }
 
 // restore restores the backup, with a hook in place of the first step to a phase.
-func (s restoreScene) restore(phase partition.RestorePhase, hook stepHook) error {
+func (s restoreFixture) restore(phase partition.RestorePhase, hook stepHook) error {
 	files, err := bucket.Open(s.dir)
 	must(s.t, err)
 	r := restore.Restore{Repository: backup.Repository{Bucket: files}, Client: client.Config{Servers: []string{s.Nodes[0].HTTP}, Certificates: s.Client, Timeout: time.Minute}}
@@ -61,7 +61,7 @@ func (s restoreScene) restore(phase partition.RestorePhase, hook stepHook) error
 	return err
 }
 
-func (s restoreScene) waitForPhase(phase partition.RestorePhase) {
+func (s restoreFixture) waitForPhase(phase partition.RestorePhase) {
 	s.t.Helper()
 	waitUntil(s.t, time.Minute, "the node knows the phase "+string(phase), func() error {
 		var seen mapjson.Cluster
@@ -73,7 +73,7 @@ func (s restoreScene) waitForPhase(phase partition.RestorePhase) {
 }
 
 // takeKey checks the value of the key, and deletes it.
-func (s restoreScene) takeKey(want string) {
+func (s restoreFixture) takeKey(want string) {
 	s.t.Helper()
 	if got := mustRun(s.t, s.Nodes, "get", "k"); strings.TrimSpace(got) != want {
 		s.t.Fatalf("got %q, want %q", got, want)
@@ -81,7 +81,7 @@ func (s restoreScene) takeKey(want string) {
 	mustRun(s.t, s.Nodes, "delete", "k")
 }
 
-func (s restoreScene) wantError(err error, text string) {
+func (s restoreFixture) wantError(err error, text string) {
 	s.t.Helper()
 	if err == nil || !strings.Contains(err.Error(), text) {
 		s.t.Fatalf("got %v, want %q", err, text)
@@ -90,7 +90,7 @@ func (s restoreScene) wantError(err error, text string) {
 
 func TestRestoreSurvivesKilledAndPausedCommands(t *testing.T) {
 	t.Parallel()
-	s := restoreScene{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}), t, t.TempDir()}
+	s := restoreFixture{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}), t, t.TempDir()}
 	mustRun(t, s.Nodes, "put", "k", "backup")
 	runBackup(t, s.Nodes, 0, "", "create", s.dir, "--name", "a")
 	s.takeKey("backup")

@@ -277,14 +277,14 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 	options.Nodes = 1 // the new cluster has the same schedule
 	c := accessCluster{start(t, options), t}
 	c.run("backup", "restore", dir, name)
-	if out := c.run("backup", "restore", dir, name, "--access"); !strings.Contains(out, "has not taken over the RBAC policy") || strings.Contains(out, "are taken over") {
+	if out := c.run("backup", "restore", dir, name, "--access"); !strings.Contains(out, "has not restored the RBAC policy") || strings.Contains(out, "They are restored") {
 		t.Errorf("--access after the end of the restore:\n%s", out)
 	}
 	if out := c.run("token", "list"); strings.Contains(out, idOf(token)) {
 		t.Fatalf("the old token is back:\n%s", out)
 	}
 	c.run("delete", "app/k")
-	if out := c.run("backup", "restore", dir, name, "--access"); !strings.Contains(out, "are taken over") || strings.Contains(out, "Warning") {
+	if out := c.run("backup", "restore", dir, name, "--access"); !strings.Contains(out, "They are restored") || strings.Contains(out, "Warning") {
 		t.Errorf("--access with an empty cluster:\n%s", out)
 	}
 	waitUntil(t, time.Minute, "the old token reads the key", func() error { // the restore ends with a new epoch

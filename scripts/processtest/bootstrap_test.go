@@ -10,7 +10,7 @@ import (
 )
 
 // A cluster grows from one machine. That machine restarts with an empty disk and its old flags, while the others
-// are silent. It bootstraps no second cluster, says why, and returns by the runbook.
+// are silent. It bootstraps no second cluster, says why, and rejoins as the runbook describes.
 func TestFirstMachineBootstrapsNoSecondCluster(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})

@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// rebound is the host name of the attacker that leads to the node in the end.
+// rebound is the attacker's host name, which DNS rebinding points at the node.
 const rebound = "attacker.example"
 
 // site is the web site of an attacker, with the pages in testdata/browser. It is also the browser's
@@ -31,10 +31,10 @@ type site struct {
 	node  *cluster.Member
 	pages *strings.Replacer
 
-	finished chan struct{} // finished gets a value from each page that has done its worst
+	finished chan struct{} // each page sends a value after its last attack
 
 	mu        sync.Mutex // mu guards the fields below
-	reports   []string   // of scripts that should not have run, or have read something
+	reports   []string   // reports from scripts that should not have run, or have read something
 	forwarded int        // requests to the node by the name rebound
 }
 

@@ -30,7 +30,7 @@ const wide, phone = 1440, 400
 // browser is a headless Chromium that exits with its test.
 type browser struct {
 	t       *testing.T
-	context func(...chromedp.ContextOption) (context.Context, context.CancelFunc) // context returns the context of a new tab
+	context func(...chromedp.ContextOption) (context.Context, context.CancelFunc) // the constructor of a new tab's context
 }
 
 // newBrowser starts Chromium, or skips the test without it. The browser accepts the certificate of any server.
@@ -224,7 +224,7 @@ func (p *tab) fill(selector, text string) {
 	p.do(chromedp.KeyEvent(text))
 }
 
-// signIn answers the page's question for a token.
+// signIn enters a token at the page's prompt.
 func (p *tab) signIn(token string) {
 	p.t.Helper()
 	p.fill("input[name=token]", token+"\r")
@@ -262,7 +262,7 @@ func (p *tab) setLook(width int64, scheme string) {
 }
 
 // inspect checks what the tab shows: dark, on a phone, and wide. axe-core must find nothing serious, and the page
-// must not be wider than the window. If HOLDFAST_SCREENSHOTS names a directory, it gets a screenshot of each look.
+// must not be wider than the window. If HOLDFAST_SCREENSHOTS names a directory, it gets a screenshot of each variant.
 func (p *tab) inspect(name string) {
 	p.t.Helper()
 	if !evaluate[bool](p, "'axe' in window") {

@@ -166,7 +166,7 @@ func gzipped(t *testing.T, text string) string {
 	return b.String()
 }
 
-// An edit changes only what the visitor has changed, whatever the bytes of the value and of the key are.
+// An edit changes only what the user has changed, whatever the bytes of the value and of the key are.
 func TestConsoleKeepsBytes(t *testing.T) {
 	t.Parallel()
 	plainOnly(t)

@@ -10,7 +10,7 @@ func (p *tab) interceptWrites(function string) {
 		true`)
 }
 
-// The Data view loses nothing, and reports nothing wrong, if a proxy, a response or the visitor is slow.
+// The Data view loses nothing, and reports nothing wrong, if a proxy, a response or the user is slow.
 func TestConsoleLosesNothingWhileItWaits(t *testing.T) {
 	t.Parallel()
 	plainOnly(t)
@@ -36,7 +36,7 @@ func TestConsoleLosesNothingWhileItWaits(t *testing.T) {
 	p.waitForText(".error-message", "Outcome unknown")
 	d.want("a", "applied")
 
-	// The visitor leaves a slow save, comes back, and types more.
+	// The user leaves a slow save, comes back, and types more.
 	p.interceptWrites(`(response) => new Promise((resolve) => { window.deliver = () => resolve(response); })`)
 	p.click("button", "Save")
 	p.waitFor("window.deliver")
@@ -54,7 +54,7 @@ func TestConsoleLosesNothingWhileItWaits(t *testing.T) {
 	}
 	p.click("button", "Discard my text")
 
-	// The end of a slow command does not close the dialog that the visitor has opened since.
+	// The end of a slow command does not close the dialog that the user has opened since.
 	evaluate[bool](p, "delete window.deliver")
 	p.click("button", "TTL")
 	p.click("dialog button", "Set")

@@ -101,7 +101,7 @@ func TestConsoleShowsFailures(t *testing.T) {
 	p.waitFor("!document.querySelector('.lost')")
 }
 
-// Another site cannot show the console in a frame, and so cannot make a visitor click its buttons.
+// Another site cannot show the console in a frame, and so cannot make a user click its buttons.
 func TestConsoleRejectsFrames(t *testing.T) {
 	plainOnly(t)
 	t.Parallel()
@@ -192,7 +192,7 @@ func TestConsoleFollowsPermissions(t *testing.T) {
 		t.Errorf("a role without view has the views %q, and has asked for the status %d times", views, asked)
 	}
 
-	// The proxy shows a client certificate for the browser. A node cannot pass that on to a coordinator.
+	// The proxy presents a client certificate for the browser. A node cannot pass that on to a coordinator.
 	proxy := httptest.NewTLSServer(proxyOf(t, server))
 	t.Cleanup(proxy.Close)
 	p = b.open(proxy.URL, "#/nodes")

@@ -23,7 +23,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// command clicks the button of a command, and confirms it when the dialog shows its form for the command line.
+// command clicks the button of a command, and confirms it when the dialog shows the equivalent command line.
 // A value goes into the dialog's field.
 func (p *tab) command(button, commandLine string, value ...string) {
 	p.t.Helper()

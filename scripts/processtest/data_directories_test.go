@@ -87,7 +87,7 @@ func TestCopiedDataDirectoryReplacesSilentNode(t *testing.T) {
 	l.waitForWrites(t, 100)
 	must(t, n3.Pause())
 	twin := copyNode(t, c, n3)
-	l.waitForWrites(t, 200) // which the copy does not have
+	l.waitForWrites(t, 200) // the copy lacks these writes
 	must(t, twin.Start())
 	c.Nodes[2] = twin
 	waitForReplicas(t, c)

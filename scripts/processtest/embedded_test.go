@@ -19,7 +19,7 @@ import (
 func embeddedCoordinator(t *testing.T) (coordinator.Config, *powerfs.Faults) {
 	t.Helper()
 	// This process serves the file system, and maps a file of it. A goroutine in a page fault cannot be stopped,
-	// so a collection would wait for it, after it has stopped those that serve the page.
+	// so a garbage collection would wait for it, after it has stopped those that serve the page.
 	percent := debug.SetGCPercent(-1)
 	t.Cleanup(func() { debug.SetGCPercent(percent) })
 	disks := powerfs.MountForTest(t)

@@ -28,12 +28,13 @@ type incident struct {
 	t          *testing.T
 	cluster    *cluster.Cluster
 	prometheus *prometheusServer
-	code       string         // of the finding and of its event
+	code       string         // the code of the finding and of its event
 	alerts     []string       // all of them must fire
-	finding    status.Finding // as it was shown last
+	finding    status.Finding // the finding as last shown
 }
 
-// expectIncident starts Prometheus, and checks that the cluster is healthy, has no alert, and has no finding or event with the code.
+// expectIncident starts Prometheus, and checks that the cluster is healthy, has no alert, and has no finding
+// or event with the code.
 func expectIncident(t *testing.T, c *cluster.Cluster, code string, alerts ...string) *incident {
 	t.Helper()
 	i := &incident{t: t, cluster: c, prometheus: startPrometheus(t, c, alerts), code: code, alerts: alerts}

@@ -26,7 +26,7 @@ import (
 // load writes increasing numbers to keys, and reads each number back. One goroutine uses
 // each key. Each request is sent once, to one server.
 type load struct {
-	choose    func(i int) *cluster.Member // choose returns the server for a request; nil: none is ready
+	choose    func(i int) *cluster.Member // the server for a request; nil: none is ready
 	transport *http.Transport
 	// certificates are those of the last server, if it has any.
 	certificates atomic.Pointer[certs.Store]
@@ -37,10 +37,10 @@ type load struct {
 	mu       sync.Mutex
 	lowest   map[string]int          // last acknowledged number of each key
 	highest  map[string]int          // last number that was sent
-	writes   int                     // acknowledged
-	longest  time.Duration           // between two acknowledged writes of a key
+	writes   int                     // acknowledged writes
+	longest  time.Duration           // longest time between two acknowledged writes of a key
 	slowest  string                  // that key
-	failures []error                 // of requests
+	failures []error                 // errors of requests
 	open     map[*cluster.Member]int // requests under way
 }
 

@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// defaultPartitions is how many partitions a cluster has. With as few, files and moves take less time. make nightly
+// defaultPartitions is how many partitions a cluster has. With so few, files and moves take less time. make nightly
 // uses as many as the binary does by default.
 var defaultPartitions = func() int {
 	if isNightly() {
@@ -42,7 +42,7 @@ var defaultPartitions = func() int {
 // isNightly reports whether the tests have time for their slow cases.
 func isNightly() bool { return os.Getenv("HOLDFAST_NIGHTLY") != "" }
 
-// nightlyOnly skips a slow test by day. scripts/test.sh knows the reason: CI allows this skip, and no other.
+// nightlyOnly skips a slow test outside make nightly. scripts/test.sh knows the reason: CI allows this skip, and no other.
 func nightlyOnly(t *testing.T) {
 	t.Helper()
 	if !isNightly() {

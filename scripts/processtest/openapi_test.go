@@ -27,7 +27,7 @@ import (
 type exchange struct {
 	to        *cluster.Member
 	operation string // method and path, as in the document
-	parameter string // in the path
+	parameter string // the parameter in the path
 	query     string
 	body      string
 	status    int

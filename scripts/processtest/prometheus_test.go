@@ -23,7 +23,7 @@ import (
 // prometheusServer is a real Prometheus that scrapes a cluster. It exits with the test.
 type prometheusServer struct {
 	*cluster.Member
-	token string // token has the role viewer; "" without certificates
+	token string // a token with the role viewer; "" without certificates
 }
 
 // startPrometheus starts Prometheus with the files in scripts/deploy/monitoring. The alerts with these names

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// The whole cluster goes back to a backup, and gives the sequence of a lost write to another one. A client has
+// The whole cluster is restored from a backup, and gives the sequence of a lost write to another one. A client has
 // the ETag of the lost write, and a mirror its value.
 func TestClientsNoticeRestoredCluster(t *testing.T) {
 	t.Parallel()

@@ -221,7 +221,7 @@ func (h upHandler) Up(transport.Conn)              { h.result <- nil }
 func (h upHandler) Down(transport.Conn, error)     {}
 func (h upHandler) Message(transport.Conn, []byte) {}
 
-// A certificate opens only what its owner may do. Without one, nothing is possible.
+// A certificate permits only what its owner may do. Without one, nothing is possible.
 func TestEachRoleHasItsOwnCertificate(t *testing.T) {
 	t.Parallel()
 	c := start(t, processes.Options{Partitions: 16, Secure: true})
@@ -272,7 +272,7 @@ func TestEachRoleHasItsOwnCertificate(t *testing.T) {
 		}
 		must(t, conn.SetReadDeadline(time.Now().Add(time.Second)))
 		_, err = conn.Read(make([]byte, 1))
-		waits := errors.Is(err, os.ErrDeadlineExceeded) // for the group's token
+		waits := errors.Is(err, os.ErrDeadlineExceeded) // the server waits for the group's token
 		conn.Close()
 		if waits != (name == "a member") {
 			t.Errorf("raft connection of %s: got %v", name, err)

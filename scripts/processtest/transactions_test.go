@@ -23,7 +23,7 @@ type counters struct {
 	client *client.Client
 
 	mu         sync.Mutex
-	sums       []map[int64]bool // that were returned, by pair
+	sums       []map[int64]bool // the returned sums, by pair
 	unknown    []int            // transactions with an unknown outcome, by pair
 	violations []error
 }

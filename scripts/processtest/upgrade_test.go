@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
 )
 
-// make upgrade tests restarts under load. This test has what the operator sees, and what happens after the day, which
-// takes a second here. The test itself is an old binary that follows the map.
+// make upgrade tests restarts under load. This test covers what the operator sees, and the automatic raise after
+// 24 hours, which take a second here. The test itself is an old binary that follows the map.
 func TestClusterVersionIsRaisedAndSurvivesRestore(t *testing.T) {
 	t.Parallel()
 	plainOnly(t)

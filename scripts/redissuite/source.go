@@ -13,9 +13,9 @@ import (
 
 // source is the upstream archive in one of Debian's source packages.
 type source struct {
-	name, release   string // of the package, and of Debian
+	name, release   string // the package's name, and Debian's release
 	archive, sha256 string
-	flags           []string // for the suite
+	flags           []string // extra flags for the suite
 }
 
 var sources = map[string]source{

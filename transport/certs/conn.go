@@ -15,7 +15,7 @@ import (
 
 const (
 	// renewSpread is the time over which the connections of a process are renewed after its
-	// certificate has changed. With the second until each check, that takes at most 5 s.
+	// certificate has changed. Including the wait for the next check, renewal takes at most 5 s.
 	renewSpread = 3 * time.Second
 	// renewBefore is how long before the expiry of a certificate its connections are renewed. If the
 	// certificate has less than ten times as long left, the time is a tenth of what is left.
@@ -32,10 +32,10 @@ const FirstByte = 0x16
 // Peer is the other side of a connection, as its certificate proves.
 type Peer struct {
 	Identity  Identity
-	Subject   string    // Subject has role and name, as in "client/ci"
-	Serial    string    // Serial is the certificate's serial number, in lower-case hexadecimal digits
-	ExpiresAt time.Time // the certificate expires at this time
-	issuers   []*Peer   // issuers are the intermediate certificates, with their serial numbers only
+	Subject   string    // role and name, as in "client/ci"
+	Serial    string    // the certificate's serial number, in lower-case hexadecimal digits
+	ExpiresAt time.Time // when the certificate expires
+	issuers   []*Peer   // the intermediate certificates, with their serial numbers only
 }
 
 // Check returns an error unless the peer has this role and this name. An empty name means any.
@@ -55,19 +55,19 @@ func (p *Peer) Check(role Role, name string) error {
 type Conn struct {
 	*tls.Conn
 	store  *Store
-	set    *set // set has the certificate that this side has shown
+	set    *set // the certificate that this side presented
 	usage  x509.ExtKeyUsage
 	remote string
 
-	chain []*x509.Certificate // the peer has shown this chain, which is empty for an HTTP client without a certificate
-	peer  *Peer               // peer is nil if the certificate has no identity of this cluster
+	chain []*x509.Certificate // the peer's chain; empty for an HTTP client without a certificate
+	peer  *Peer               // nil if the certificate has no identity of this cluster
 
 	mu        sync.Mutex // mu guards the fields below
-	verified  *set       // this set has verified the chain last
-	expires   time.Time  // the chain expires at this time
-	invalid   error      // invalid says why the chain is not valid
-	untrusted time.Time  // the chain's CA was first missing at this time
-	renewAt   time.Time  // renewAt is zero if the connection needs no renewal
+	verified  *set       // the set that last verified the chain
+	expires   time.Time  // when the chain expires
+	invalid   error      // why the chain is not valid
+	untrusted time.Time  // when the chain's CA was first found missing
+	renewAt   time.Time  // zero if the connection needs no renewal
 	renew     func()     // renew may be nil
 	end       func(error)
 }
@@ -78,7 +78,7 @@ func (s *Store) Server(ctx context.Context, raw net.Conn) (*Conn, error) {
 	c := s.newConn(raw, x509.ExtKeyUsageClientAuth)
 	return c.handshake(ctx, tls.Server(raw, &tls.Config{
 		MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true, Certificates: []tls.Certificate{*c.set.own},
-		ClientAuth: tls.RequestClientCert, VerifyConnection: c.verifyProcess, // verifyProcess rejects a client without a certificate
+		ClientAuth: tls.RequestClientCert, VerifyConnection: c.verifyProcess, // verifyProcess requires a certificate
 	}))
 }
 
@@ -88,7 +88,7 @@ func (s *Store) Client(ctx context.Context, raw net.Conn) (*Conn, error) {
 	c := s.newConn(raw, x509.ExtKeyUsageServerAuth)
 	return c.handshake(ctx, tls.Client(raw, &tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{*c.set.own},
-		InsecureSkipVerify: true, VerifyConnection: c.verifyProcess, //nolint:gosec // verifyProcess checks the chain; only the host does not matter
+		InsecureSkipVerify: true, VerifyConnection: c.verifyProcess, //nolint:gosec // verifyProcess checks the chain
 	}))
 }
 
@@ -200,7 +200,7 @@ func (c *Conn) check(now time.Time) error {
 
 // Watch checks the certificates of both sides every second until stop is called. It calls end when
 // the connection must close, and renew when another connection should replace this one. renew may be nil,
-// and is called again every few seconds. Both functions must not block.
+// and is called again every few seconds. Neither function may block.
 func (c *Conn) Watch(renew func(), end func(reason error)) (stop func()) {
 	c.mu.Lock()
 	c.renew = renew
@@ -264,7 +264,7 @@ func (c *Conn) recheck(now time.Time) {
 	}
 }
 
-// renewSoon plans a renewal, unless one is planned for the next seconds. The caller holds mu.
+// renewSoon schedules a renewal, unless one is due in the next few seconds. The caller holds mu.
 func (c *Conn) renewSoon(now time.Time) {
 	if within := c.renewWithin(now); c.renewAt.IsZero() || c.renewAt.After(now.Add(within)) {
 		c.renewAt = now.Add(rand.N(within))

@@ -317,7 +317,7 @@ func TestHTTPClients(t *testing.T) {
 	}
 }
 
-// Clients on other machines may lack TLS 1.3. Those between processes are our own.
+// Clients on other machines may lack TLS 1.3. Peer connections have only Holdfast processes as clients.
 func TestOldVersionsOfTLSAreRejected(t *testing.T) {
 	t.Parallel()
 	a, _ := newCA(t)

@@ -9,7 +9,7 @@ import (
 )
 
 // CheckKeyMode returns an error if other users can read a key. As for PostgreSQL and CockroachDB,
-// a group may read a key of root's. A container that does not run as root gets its key that way.
+// a group may read a key owned by root. A container that does not run as root gets its key that way.
 func CheckKeyMode(path string) error {
 	info, err := os.Stat(path)
 	if err != nil {

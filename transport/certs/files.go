@@ -37,8 +37,8 @@ type files struct {
 	caCerts, certificate, key []byte // certificate and key are nil for a client without them
 }
 
-// readFiles reads a directory. A new version may replace the files at any moment, so the files may not fit
-// together: newSet checks whether they fit.
+// readFiles reads a directory. A new version may replace the files at any moment, so the files may not match:
+// newSet checks that they do.
 func readFiles(dir string, role Role) (f files, err error) {
 	if role != Client {
 		path := filepath.Join(dir, CAKeyFile)

@@ -86,7 +86,7 @@ func writeCustom(t testing.TB, dir, caKey string, change func(*x509.Certificate)
 }
 
 // insertIntermediate signs the certificate in a directory with an intermediate CA. It returns the serial
-// number of that one's certificate.
+// number of the intermediate certificate.
 func insertIntermediate(t testing.TB, dir, caKey string) (serial string) {
 	t.Helper()
 	decode := func(path string) (first []byte) {

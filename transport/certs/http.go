@@ -26,7 +26,7 @@ func (s *Store) ServerForClient(ctx context.Context, raw net.Conn, protocols ...
 	return c.handshake(ctx, tls.Server(raw, &tls.Config{
 		MinVersion: tls.VersionTLS12, SessionTicketsDisabled: true, Certificates: []tls.Certificate{*c.set.own},
 		NextProtos: protocols,
-		ClientAuth: tls.RequestClientCert, ClientCAs: c.set.pool, VerifyConnection: c.verifyHTTPClient, // VerifyConnection also checks the chain
+		ClientAuth: tls.RequestClientCert, ClientCAs: c.set.pool, VerifyConnection: c.verifyHTTPClient, // checks the chain
 	}))
 }
 
@@ -64,7 +64,7 @@ func WithServerRole(ctx context.Context, role Role) context.Context {
 	return context.WithValue(ctx, serverRoleKey{}, role)
 }
 
-// ErrWrongServer means that another process responds at a server's address. It has got no request.
+// ErrWrongServer means that another process responds at a server's address. No request was sent to it.
 var ErrWrongServer = errors.New("another process responds at the server's address")
 
 // checkServerRole checks the certificate of a server for WithServerRole.

@@ -11,9 +11,9 @@ import (
 // Role is what the owner of a certificate is.
 type Role string
 
-// A certificate is good for one of these roles.
+// A certificate is valid for one of these roles.
 const (
-	Node        Role = "node" // a node is a data node, or a server that joins with the cluster library
+	Node        Role = "node" // a data node, or a server that joins with the cluster library
 	Coordinator Role = "coordinator"
 	Client      Role = "client"   // a client uses the HTTP interface
 	Follower    Role = "follower" // a follower only follows the partition map
@@ -21,9 +21,9 @@ const (
 
 // Identity says whom a certificate belongs to.
 type Identity struct {
-	Cluster string // Cluster is the cluster's name
+	Cluster string // the cluster's name
 	Role    Role
-	Name    string // Name is the ID of the node or the coordinator, or a name that the operator has chosen
+	Name    string // the ID of the node or the coordinator, or a name that the operator has chosen
 }
 
 // String returns the URI that the certificate of this identity has, such as

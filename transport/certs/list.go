@@ -11,11 +11,11 @@ import (
 // Certificate describes a certificate in a directory.
 type Certificate struct {
 	File    string    `json:"file"`
-	Owner   string    `json:"owner"` // Owner is the identity, or a CA's subject
+	Owner   string    `json:"owner"` // the identity, or a CA's subject
 	Serial  string    `json:"serial"`
 	Begins  time.Time `json:"begins"`
 	Expires time.Time `json:"expires"`
-	Hosts   []string  `json:"hosts"` // Hosts are host names and IP addresses
+	Hosts   []string  `json:"hosts"` // host names and IP addresses
 }
 
 // List returns the certificates in a directory, without intermediate ones. It does not check

@@ -13,15 +13,15 @@ import (
 // set is the content of the files, after all checks. It is immutable.
 type set struct {
 	files    files
-	pool     *x509.CertPool // pool has the CAs of ca.crt
+	pool     *x509.CertPool // the CAs of ca.crt
 	caCerts  []*x509.Certificate
-	own      *tls.Certificate // own is nil for a client without a certificate
-	identity Identity         // own has this identity
-	serial   string           // own has this serial number
-	expires  time.Time        // own expires at this time, or its CA expires earlier at this time
+	own      *tls.Certificate // nil for a client without a certificate
+	identity Identity         // the identity in own
+	serial   string           // the serial number of own
+	expires  time.Time        // when own or its CA expires, whichever is first
 }
 
-// newSet checks the contents of the files, as at a start. It reports all errors at once.
+// newSet checks the contents of the files, as at startup. It reports all errors at once.
 func newSet(c *Config, f files, now time.Time) (*set, error) {
 	s := &set{files: f, pool: x509.NewCertPool()}
 	errs := []error{s.addCAs(now)}
@@ -34,7 +34,7 @@ func newSet(c *Config, f files, now time.Time) (*set, error) {
 	return s, nil
 }
 
-// addCAs takes over ca.crt. While a CA is being replaced, the file has the old
+// addCAs loads ca.crt. While a CA is being replaced, the file has the old
 // and the new CA. A CA that has expired does no harm, but one CA must be valid.
 func (s *set) addCAs(now time.Time) (err error) {
 	if s.caCerts, err = parseCertificates(s.files.caCerts); err != nil {
@@ -55,7 +55,7 @@ func (s *set) addCAs(now time.Time) (err error) {
 	return nil
 }
 
-// addOwn takes over the certificate of this process, with its key.
+// addOwn loads the certificate of this process, with its key.
 func (s *set) addOwn(c *Config, now time.Time) error {
 	name, keyName := Files(c.Role)
 	errorf := func(format string, args ...any) error { return fmt.Errorf(name+": "+format, args...) }
@@ -107,7 +107,7 @@ func (c *Config) checkIdentity(got Identity) error {
 	return nil
 }
 
-// usages returns what a role's certificate must be good for. Nodes and coordinators both accept
+// usages returns the extended key usages that a role's certificate needs. Nodes and coordinators both accept
 // and open connections.
 func usages(role Role) []x509.ExtKeyUsage {
 	if role == Node || role == Coordinator {

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// pollInterval is the time between two looks at the files.
+	// pollInterval is the time between two reads of the files.
 	pollInterval = 10 * time.Second
 	// checkInterval is the time between two checks of the open connections' certificates.
 	checkInterval = time.Second
@@ -27,11 +27,11 @@ const (
 // Config says whose certificates a Store has. Dir and Role are required. Servers also need
 // Cluster and Name.
 type Config struct {
-	Dir     string // Dir has the files that Files and CAFile name
-	Cluster string // all certificates name this cluster; a client may leave the field empty, and then uses the name in its certificate
+	Dir     string // the directory with the files that Files and CAFile name
+	Cluster string // the cluster name in all certificates; for a client, "" means the one in its certificate
 	Role    Role
-	Name    string // the certificate must give this process this name, unless Name is ""
-	// Hosts are the host names and IP addresses by which HTTP clients call this process. The
+	Name    string // the process name that the certificate must have; "" accepts any
+	// Hosts are the host names and IP addresses that HTTP clients use to reach this process. The
 	// certificate must have all hosts.
 	Hosts  []string
 	Logger *slog.Logger // without a Logger, nothing is logged
@@ -45,7 +45,7 @@ type Revocations interface {
 }
 
 // Store has the certificates of a process. It reads the files again every 10 seconds. New
-// certificates are used only if they pass all checks of a start. Its methods are safe for
+// certificates are used only if they pass all startup checks. Its methods are safe for
 // concurrent use.
 type Store struct {
 	config      Config
@@ -56,15 +56,15 @@ type Store struct {
 	onRejection atomic.Pointer[func(Rejection) bool]
 
 	reloadFailed atomic.Bool
-	rejected     atomic.Uint64 // rejected counts rejected handshakes
+	rejected     atomic.Uint64 // rejected handshakes
 
 	reload struct {
 		sync.Mutex
-		failure string // failure is the error of the last attempt, or "" if the files are in use
+		failure string // the error of the last attempt, or "" if the files are in use
 	}
 	mu       sync.Mutex // mu guards the fields below
 	conns    map[*Conn]struct{}
-	replaced map[string]time.Time // replaced says by serial number when each certificate was replaced that conns may still use
+	replaced map[string]time.Time // when each old certificate that conns may still use was replaced, by serial number
 
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -203,8 +203,8 @@ func (s *Store) SetRevocations(r Revocations) { s.revocations.Store(&r) }
 
 // Rejection is a TLS handshake that was rejected because of the other side's certificate.
 type Rejection struct {
-	Addr             string // the other side has this address
-	Identity, Serial string // the certificate says these; both are "" if there is no certificate
+	Addr             string // the peer's address
+	Identity, Serial string // the certificate's values; both "" if there is no certificate
 	Err              error
 }
 
@@ -228,7 +228,7 @@ func (s *Store) IsCA(serial string) bool {
 	return slices.ContainsFunc(s.current.Load().caCerts, func(c *x509.Certificate) bool { return serialOf(c) == serial })
 }
 
-// HasIssuer reports whether a serial number is that of an intermediate certificate that this process shows with its own.
+// HasIssuer reports whether a serial number is that of an intermediate certificate that this process presents with its own.
 func (s *Store) HasIssuer(serial string) bool {
 	own := s.current.Load().own
 	return own != nil && slices.ContainsFunc(own.Certificate[1:], func(raw []byte) bool {
@@ -262,9 +262,9 @@ func (s *Store) checkConns(now time.Time) {
 // Stats are the statistics of a Store at one moment. Package certmetrics exports the stats to Prometheus.
 type Stats struct {
 	ReloadFailed bool                     // the files are not valid, so older certificates are in use
-	Rejected     uint64                   // this many handshakes failed because of the other side's certificate
-	Expiries     map[FileSerial]time.Time // Expiries has the expiry of each certificate in use
-	Connections  map[string]int           // Connections counts the open connections by the serial number of this process's certificate
+	Rejected     uint64                   // handshakes that failed because of the other side's certificate
+	Expiries     map[FileSerial]time.Time // the expiry of each certificate in use
+	Connections  map[string]int           // open connections, by the serial number of this process's certificate
 }
 
 // FileSerial names a certificate in the directory of a Store.

@@ -10,8 +10,8 @@ import (
 // Conn is what this package knows of an accepted connection. A server whose protocol is not HTTP checks its commands
 // with a Conn. It is safe for concurrent use.
 type Conn struct {
-	limited *limitedConn // limited is nil if no Listener has accepted the connection
-	client  *clientConn  // client is nil without TLS
+	limited *limitedConn // nil if no Listener has accepted the connection
+	client  *clientConn  // nil without TLS
 }
 
 // ConnOf describes a connection that a Listener or Secure has returned.
@@ -32,7 +32,7 @@ func (c Conn) IsSpare() bool { return c.limited != nil && c.limited.isSpare }
 // then, and its commands must not run. Ask after a command's deadline is set, as with AbortIfPaused.
 func (c Conn) WasPaused() bool { return c.limited != nil && c.limited.wasPaused() }
 
-// Certificate returns the client's certificate, or nil if the client has shown none of this cluster.
+// Certificate returns the client's certificate, or nil if the client has presented none of this cluster.
 func (c Conn) Certificate() *certs.Peer {
 	if c.client == nil {
 		return nil
@@ -41,7 +41,7 @@ func (c Conn) Certificate() *certs.Peer {
 }
 
 // Err returns why the client's certificate is not valid any more, or nil. A connection whose certificate has expired
-// or was revoked is closed within a second, also if it is idle.
+// or was revoked is closed within a second, even if it is idle.
 func (c Conn) Err() error {
 	if c.client == nil {
 		return nil

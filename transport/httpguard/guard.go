@@ -2,7 +2,7 @@
 // many connections, from requests that waited while the process was paused, and from handlers that panic.
 // With certificates the package adds TLS, and says who sent a request.
 // A port with another protocol may share the guard: see Slots.Share and ConnOf.
-// Data nodes and coordinators use the package, which has the format of their errors and serves no routes.
+// Data nodes and coordinators use the package, which defines their error format and serves no routes.
 //
 // This package is not a supported API: it may change in any release.
 package httpguard
@@ -93,7 +93,7 @@ func IsBrowser(r *http.Request) bool {
 	return len(agent) > 0 && strings.HasPrefix(agent[0], "Mozilla/")
 }
 
-// CheckExpectation returns an ErrorResponse if a request over HTTP/2 expects something else than 100-continue, else
+// CheckExpectation returns an ErrorResponse if a request over HTTP/2 expects anything other than 100-continue, else
 // nil. Over HTTP/1.1, net/http rejects such requests itself.
 func CheckExpectation(r *http.Request) *ErrorResponse {
 	if r.ProtoMajor < 2 || r.Header.Get("Expect") == "" { // net/http has removed 100-continue

@@ -29,8 +29,8 @@ type Slots struct {
 	OnRejected func()
 
 	mu    sync.Mutex     // also guards the fields of the Listeners
-	open  int            // open counts the connections that have a slot
-	spare []*limitedConn // spare has the oldest connection first
+	open  int            // the connections that have a slot
+	spare []*limitedConn // connections beyond the limit, oldest first
 }
 
 // Listener guards the connections of a net.Listener, below TLS. A Listener counts them in its Slots, and closes
@@ -48,7 +48,7 @@ type Listener struct {
 	isSecure bool // TLS runs over the connections; Secure sets this before the first connection
 }
 
-// onceAMinute limits equal warnings.
+// onceAMinute rate-limits identical warnings.
 func onceAMinute() rate.Sometimes { return rate.Sometimes{Interval: time.Minute} }
 
 // NewSlots returns a limit of connections. At least half of the files that the process may open are
@@ -135,7 +135,7 @@ func (l *Listener) acquire(from string) bool {
 	return err == nil
 }
 
-// remove ends the counting of a connection. remove may be called more than once.
+// remove stops counting a connection. remove may be called more than once.
 func (l *Listener) remove(c *limitedConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -5,24 +5,25 @@ import (
 	"time"
 )
 
-// The system keeps the requests that arrive while a process is paused. The clients retry those requests at other
-// nodes, and the replicas forget an Idempotency-Key after 10 minutes. So a process that continues must not
-// serve the kept requests: an old write would replace a newer one.
+// The kernel queues the requests that arrive while a process is paused. The clients retry those requests at other
+// nodes, and the replicas forget an Idempotency-Key after 10 minutes. So a process that resumes must not serve the
+// queued requests: an old write would replace a newer one.
 const (
-	// maxPause is how long a process may not run without losing its HTTP connections.
+	// maxPause is how long a process may be paused without losing its HTTP connections.
 	maxPause = 10 * time.Second
-	// tickInterval is how often a Listener notes that the process runs, or five times within its limit if that is more often.
+	// tickInterval is how often a Listener notes that the process runs, or five times within its limit if that is
+	// more often.
 	tickInterval = 500 * time.Millisecond
-	// drainTime is for how long after a pause new connections are closed: such connections have waited in the
-	// system's queue. Ticks are counted, not seconds, because the process may be paused again.
+	// drainTime is how long after a pause new connections are closed: such connections have waited in the
+	// kernel's accept queue. Ticks are counted, not seconds, because the process may be paused again.
 	drainTime = 3 * tickInterval
 )
 
 // pauseDetector is the part of a Listener that notices pauses.
 type pauseDetector struct {
 	limit, interval time.Duration // see maxPause and tickInterval
-	ranAt           atomic.Int64  // ranAt follows Slots.clock, and changes only under Listener.mu, after old connections are marked
-	drainTicks      int           // this many ticks are left; Listener.mu guards the field
+	ranAt           atomic.Int64  // Slots.clock time; set only under Listener.mu, after old connections are marked
+	drainTicks      int           // ticks left; Listener.mu guards the field
 }
 
 func (l *Listener) startTicks(limit time.Duration) {

@@ -12,8 +12,8 @@ import (
 // ErrorResponse says why a request failed.
 type ErrorResponse struct {
 	Status int    // an HTTP status code
-	Code   string // clients decide by the code, which never changes
-	Detail string // people read the detail
+	Code   string // machine-readable; never changes
+	Detail string // human-readable explanation
 }
 
 // WrongPort rejects an HTTP request at a peer port: see transport.Options.HTTPResponse.
@@ -56,7 +56,7 @@ func (r ErrorResponse) Response(header string) []byte {
 		r.Status, http.StatusText(r.Status), header, len(body), body)
 }
 
-// MarshalJSON returns the body of a response: a line of JSON. It panics if the value's type has no JSON.
+// MarshalJSON returns the body of a response: a line of JSON. It panics if the value's type cannot be encoded.
 func MarshalJSON(value any) []byte {
 	var line bytes.Buffer
 	encoder := json.NewEncoder(&line)

@@ -21,8 +21,9 @@ import (
 type SecureOptions struct {
 	Certificates *certs.Store  // if this is nil, there is no TLS
 	Timeout      time.Duration // Timeout limits a TLS handshake
-	Header       string        // Header is a header field of the reply to a client that does not use TLS
-	// PlainReply, if set, says that the port's protocol is not HTTP. These bytes are the reply to a client that does not use TLS.
+	Header       string        // a header field of the reply to a client that does not use TLS
+	// PlainReply, if set, says that the port's protocol is not HTTP. These bytes are the reply to a client that
+	// does not use TLS.
 	PlainReply []byte
 	Logger     *slog.Logger
 }
@@ -47,7 +48,7 @@ type secureListener struct {
 	SecureOptions
 	accepted   chan acceptResult
 	plain      rate.Sometimes  // plain limits the warnings about clients without TLS
-	ctx        context.Context // ctx is cancelled by Close
+	ctx        context.Context // cancelled by Close
 	cancel     context.CancelFunc
 	goroutines sync.WaitGroup
 }
@@ -159,9 +160,9 @@ func (s *secureListener) Close() error {
 // clientConn is a client's connection below TLS.
 type clientConn struct {
 	net.Conn
-	raw      net.Conn // the Listener has accepted this connection
+	raw      net.Conn // the connection that the Listener accepted
 	secured  *certs.Conn
-	stop     func()      // stop stops secured.Watch; nil before the end of the handshake
+	stop     func()      // stops secured.Watch; nil before the end of the handshake
 	outdated atomic.Bool // the client should open another connection, because of a certificate
 
 	onOutdated atomic.Pointer[func()] // see Conn.OnOutdated

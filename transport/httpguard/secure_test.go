@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
-// After a server has got a new certificate, its connections close after their next response. That includes
+// After a server has loaded a new certificate, its connections close after their next response. That includes
 // those of clients without a certificate.
 func TestConnectionsWithOldCertificateClose(t *testing.T) {
 	t.Parallel()

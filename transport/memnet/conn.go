@@ -21,11 +21,11 @@ type flow struct {
 	cond          sync.Cond
 	segments      []segment
 	size          int
-	lastArrival   time.Time // the last segment arrives at this time
+	lastArrival   time.Time // when the last segment arrives
 	writeClosed   bool      // the writer has closed the stream
 	readerClosed  bool      // the reader has closed the connection
 	dropNext      bool      // the next write is lost
-	err           error     // err is set if the connection is broken
+	err           error     // set if the connection is broken
 	readDeadline  deadline
 	writeDeadline deadline
 	arrivalTimer  *time.Timer // the timer wakes the reader when the first segment arrives

@@ -18,7 +18,7 @@ const loopback = "127.0.0.1"
 
 var (
 	lastPort  atomic.Int64
-	httpHosts sync.Map // httpHosts has a *Host for each address. Each host has its own network, because bubbles must not share one
+	httpHosts sync.Map // *Host by address; each has its own network, because synctest bubbles must not share one
 )
 
 // FreeHTTPAddr returns an address on which nothing listens.
@@ -28,7 +28,7 @@ func FreeHTTPAddr() string { return fmt.Sprintf("%s:%d", loopback, 10000+lastPor
 // address has a listener.
 //
 // Addresses look like those of the loopback interface, but only DialHTTP reaches them. No port is given out
-// twice in a process, so parallel tests never meet. A port belongs to the synctest bubble that has opened it.
+// twice in a process, so parallel tests never collide. A port belongs to the synctest bubble that has opened it.
 func ListenHTTP(addr string) (net.Listener, error) {
 	if addr == "" || strings.HasSuffix(addr, ":0") {
 		addr = FreeHTTPAddr()
@@ -52,7 +52,8 @@ func DialHTTP(ctx context.Context, network, addr string) (c net.Conn, err error)
 // NewHTTPServer starts a server at a free address. The caller closes the server.
 func NewHTTPServer(handler http.Handler) *httptest.Server { return NewHTTPServerAt("", handler) }
 
-// NewHTTPServerAt is NewHTTPServer with an address, as for ListenHTTP. Like httptest, NewHTTPServerAt panics if it cannot listen.
+// NewHTTPServerAt is NewHTTPServer with an address, as for ListenHTTP. Like httptest, NewHTTPServerAt panics if it
+// cannot listen.
 func NewHTTPServerAt(addr string, handler http.Handler) *httptest.Server {
 	l, err := ListenHTTP(addr)
 	if err != nil {
@@ -69,7 +70,7 @@ func NewHTTPTransport() *http.Transport {
 }
 
 // NewHTTPClient returns a client that keeps no connection open, so nothing is left to close. It follows no
-// redirect, and gives up a request after a minute.
+// redirect, and times out after a minute.
 func NewHTTPClient() *http.Client {
 	return &http.Client{
 		Transport: &http.Transport{DialContext: DialHTTP, DisableKeepAlives: true}, Timeout: time.Minute,

@@ -22,8 +22,8 @@ type Network struct {
 	lastPort  int
 	listeners map[string]*listener
 	faults    map[route]fault
-	paused    map[string]struct{} // paused has the paused hosts
-	flows     map[*flow]struct{}  // flows has the flows of all open connections
+	paused    map[string]struct{} // the paused hosts
+	flows     map[*flow]struct{}  // the flows of all open connections
 }
 
 // route is one direction between two hosts.
@@ -33,7 +33,7 @@ type route struct{ from, to string }
 type fault struct {
 	cut   bool
 	delay time.Duration
-	rate  int // rate is in bytes per second; 0 means no limit
+	rate  int // bytes per second; 0 means no limit
 }
 
 // New returns an empty network without faults.

@@ -16,9 +16,9 @@ import (
 
 const (
 	// fallbackDelay is how long a dial waits for the DNS server if the name has known addresses. It is
-	// shorter than the timeout of an election.
+	// shorter than the election timeout.
 	fallbackDelay = 100 * time.Millisecond
-	// lookupTimeout limits a lookup. It continues after the dial, so that a slow DNS server is heard too.
+	// lookupTimeout limits a lookup. It continues after the dial, so that a slow DNS server's response is still cached.
 	lookupTimeout = 10 * time.Second
 	// maxNames limits the remembered names. Beyond the limit, a random name is forgotten.
 	maxNames = 4096
@@ -34,13 +34,13 @@ type resolver struct {
 
 // name is what is known of a host name. resolver.mu guards the fields.
 type name struct {
-	addrs     []netip.Addr  // the last successful lookup found these addresses
-	err       error         // the last lookup returned this error
+	addrs     []netip.Addr  // result of the last successful lookup
+	err       error         // error of the last lookup
 	done      chan struct{} // the running lookup closes done when it ends; the field is nil while none runs
-	startedAt time.Time     // the running lookup began at this time
+	startedAt time.Time     // when the running lookup began
 }
 
-// system is shared by the whole process: one connection to a host teaches all others its address.
+// system is shared by the whole process: all connections to a host use the same cached addresses.
 var system = &resolver{lookUp: net.DefaultResolver.LookupNetIP, names: map[string]*name{}}
 
 // Dial connects to "host:port" like net.Dialer.DialContext. If the host's name does not resolve within
@@ -73,7 +73,7 @@ func (r *resolver) dial(ctx context.Context, network, address string) (net.Conn,
 	return nil, first
 }
 
-// resolve returns the host's present addresses, or else its last ones.
+// resolve returns the host's current addresses, or else its last ones.
 func (r *resolver) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 	r.mu.Lock()
 	n := r.startLookup(ctx, host)

@@ -9,7 +9,7 @@ import (
 )
 
 // Eventually waits until condition returns true. It fails the test after a minute, which only a hang
-// exceeds, also on a busy machine. what names the condition in the failure message.
+// exceeds, even on a busy machine. what names the condition in the failure message.
 func Eventually(t testing.TB, what string, condition func() bool) {
 	t.Helper()
 	Within(t, time.Minute, what, condition)

@@ -78,7 +78,7 @@ func (c *Cluster) startCoordinator(ctx context.Context, a Addresses) error {
 	running, err := coordinator.Start(ctx, coordinator.Config{
 		ID: a.Name, DataDir: filepath.Join(c.cfg.Dir, a.Name), HTTPAddr: a.HTTP, PeerAddr: a.Peer, InitialCluster: c.cfg.Layout.initialCluster(),
 		Settings:   partition.Settings{ReplicationFactor: min(3, nodes), ExpectNodes: nodes},
-		Timings:    coordinator.Timings{LeaderTimeout: coordinator.DedicatedLeaderTimeout}, // the first election then comes sooner
+		Timings:    coordinator.Timings{LeaderTimeout: coordinator.DedicatedLeaderTimeout}, // faster first election
 		Registerer: registry, Gatherer: registry, Logger: c.cfg.Logger, Certificates: certificates,
 	})
 	if err != nil {
@@ -124,7 +124,7 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 	return errors.Join(errs...)
 }
 
-// addRedis gives the node with an index its Redis ports. The layout does not store them: a Redis server may
+// addRedis assigns Redis ports to the node at index. The layout does not store them: a Redis server may
 // have taken a port since the last start.
 func (c *Cluster) addRedis(config *dataplane.Config, index int) {
 	port := 0
@@ -138,7 +138,7 @@ func (c *Cluster) addRedis(config *dataplane.Config, index int) {
 	}
 	config.RedisAddr = loopback(port)
 	config.RedisClusterAddr = loopback(clusterPort)
-	config.Redis.AllowFlush = true // the tests of applications begin with it
+	config.Redis.AllowFlush = true // application tests start with a flush
 	wanted := map[string]int{config.RedisAddr: port, config.RedisClusterAddr: clusterPort}
 	config.ListenHTTP = func(addr string) (net.Listener, error) {
 		first, isRedis := wanted[addr]
@@ -154,7 +154,7 @@ func (c *Cluster) addRedis(config *dataplane.Config, index int) {
 func (c *Cluster) RedisAddrs() []string { return c.redisAddrs }
 
 // nodeAddressSpace is what each node divides among the memory maps of its files, in bytes. All
-// nodes share the addresses of one process.
+// nodes share the address space of one process.
 const nodeAddressSpace = 64 << 30
 
 func (c *Cluster) nodeConfig(a Addresses, memoryLimit int64) dataplane.Config {

@@ -16,7 +16,7 @@ const (
 	// partitionDelay is how long the first record about a partition waits for records about other
 	// partitions. The failure of a node causes hundreds of them.
 	partitionDelay = time.Second
-	// maxListedPartitions is the most partitions that a summary lists.
+	// maxListedPartitions is the maximum number of partitions that a summary lists.
 	maxListedPartitions = 100
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// maxBuffered is the most bytes that wait for a blocked reader. Later lines are dropped.
+// maxBuffered is the maximum number of bytes that wait for a blocked reader. Later lines are dropped.
 const maxBuffered = 1 << 20
 
 // Writer passes lines on to another writer in the background. Write never blocks and never fails. It is

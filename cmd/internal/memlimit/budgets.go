@@ -14,7 +14,7 @@ const (
 	// learner. It has room for a burst of large values.
 	minLearnerMemory = 96 << 20
 	// minBudget is the smallest budget of most parts: two values of the largest size. Watches without a
-	// history begin again after each break, so theirs may be smaller.
+	// history start over after each disconnect, so theirs may be smaller.
 	minBudget = 16 << 20
 	// watchMemory is what an idle watch needs: see BenchmarkIdleWatchers in package gateway. It belongs to
 	// the base.

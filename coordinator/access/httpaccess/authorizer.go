@@ -12,7 +12,7 @@
 //		denial := httpaccess.ErrorResponseOf(err) // 403, with the missing permission
 //	}
 //
-// A request that runs for long, such as a watch, uses the context of Session.Follow. That context is cancelled when the
+// A long-running request, such as a watch, uses the context of Session.Follow. That context is cancelled when the
 // caller loses its permission.
 //
 // A port with another protocol calls Authorizer.Open for a connection, and Session.Renew for each command.
@@ -45,8 +45,8 @@ import (
 // Settings are an operator's settings for authorization. The zero value switches authorization off.
 type Settings struct {
 	Enabled bool
-	// TrustedProxies are the addresses whose X-Forwarded-For header is believed. The address there is
-	// used for the delay of callers with wrong tokens, and in the audit log.
+	// TrustedProxies are the addresses whose X-Forwarded-For header is trusted. The address there is used to delay
+	// callers with wrong tokens, and in the audit log.
 	TrustedProxies []netip.Prefix
 	// AuditLog is a file that gets admin commands and denied requests, one JSON object on each line. ""
 	// means that there is no audit log.
@@ -73,13 +73,13 @@ type Authorizer struct {
 	settings    Settings
 	server      Server
 	policy      atomic.Pointer[access.Policy]
-	confirmedAt atomic.Int64 // confirmedAt is when a coordinator last confirmed the policy, in milliseconds since 1970
+	confirmedAt atomic.Int64 // when a coordinator last confirmed the policy, in milliseconds since 1970
 	denials     denials
 	release     func() // release frees Server.Certificates; nil without them
 
-	mu        sync.Mutex // mu is held while long requests are authorized again
-	sessions  map[*longRequest]struct{}
-	oldPolicy *time.Timer // oldPolicy calls endWithOldPolicy; nil without Settings.PolicyTimeout, and after Close
+	mu             sync.Mutex // mu is held while long-running requests are authorized again
+	sessions       map[*longRequest]struct{}
+	policyAgeTimer *time.Timer // policyAgeTimer calls enforcePolicyAge; nil without Settings.PolicyTimeout, and after Close
 }
 
 // New returns an Authorizer without an RBAC policy, or nil if authorization is off. Call Close at the
@@ -113,19 +113,19 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 	if settings.PolicyTimeout > 0 {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		a.oldPolicy = time.AfterFunc(oldPolicyInterval, a.endWithOldPolicy)
+		a.policyAgeTimer = time.AfterFunc(policyAgeInterval, a.enforcePolicyAge)
 	}
 	return a, nil
 }
 
-// oldPolicyInterval is the time between two looks whether the policy is too old for tokens.
-const oldPolicyInterval = time.Second
+// policyAgeInterval is how often the Authorizer checks whether the policy is too old for tokens.
+const policyAgeInterval = time.Second
 
-// endWithOldPolicy ends the long requests with tokens if the policy is too old for tokens.
-func (a *Authorizer) endWithOldPolicy() {
+// enforcePolicyAge ends the long-running requests with tokens if the policy is too old for tokens.
+func (a *Authorizer) enforcePolicyAge() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.oldPolicy == nil { // Close was called
+	if a.policyAgeTimer == nil { // Close was called
 		return
 	}
 	if a.checkPolicyAge(access.TimeOf(time.Now())) != nil {
@@ -133,7 +133,7 @@ func (a *Authorizer) endWithOldPolicy() {
 			l.reauthorize()
 		}
 	}
-	a.oldPolicy.Reset(oldPolicyInterval)
+	a.policyAgeTimer.Reset(policyAgeInterval)
 }
 
 // checkPolicyAge returns an error if the policy is too old for tokens.
@@ -156,13 +156,14 @@ func (a *Authorizer) Close() {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.oldPolicy != nil {
-		a.oldPolicy.Stop()
-		a.oldPolicy = nil
+	if a.policyAgeTimer != nil {
+		a.policyAgeTimer.Stop()
+		a.policyAgeTimer = nil
 	}
 }
 
-// SetPolicy authorizes requests against a later policy from now on, long requests too. SetPolicy ignores an earlier policy.
+// SetPolicy authorizes requests against a later policy from now on, long-running requests too.
+// SetPolicy ignores an earlier policy.
 func (a *Authorizer) SetPolicy(p *access.Policy) {
 	if a == nil || p == nil {
 		return
@@ -241,7 +242,7 @@ func (a *Authorizer) Require(permission Permission, next http.HandlerFunc) http.
 		}
 		r = r.WithContext(context.WithValue(r.Context(), sessionKey{}, s))
 		if permission.capability < access.Operate || r.Method == http.MethodGet || r.Method == http.MethodHead ||
-			(permission.isRepeated && a.denials.isDuplicate(s.caller.String())) {
+			(permission.isBulk && a.denials.isDuplicate(s.caller.String())) {
 			next(w, r)
 			return
 		}
@@ -286,7 +287,7 @@ func WithIdentity(ctx context.Context, i access.Identity) context.Context {
 	return context.WithValue(ctx, identityKey{}, i)
 }
 
-// identityOf returns what the client's certificate says. ok is false if the client has shown none.
+// identityOf returns what the client's certificate says. ok is false if the client has presented none.
 func identityOf(r *http.Request) (i access.Identity, ok bool) {
 	if p := httpguard.Client(r); p != nil {
 		return identityOfPeer(p), true

@@ -35,7 +35,7 @@ const (
 // denials counts denied requests and rejected certificates by address, and summarizes them.
 type denials struct {
 	log, audit *slog.Logger
-	auditFile  *auditFile // the protocol's name in the audit log, such as "redis"
+	auditFile  *auditFile // nil without an audit log
 
 	mu     sync.Mutex
 	closed bool
@@ -164,8 +164,8 @@ func (f *denials) delay(ctx context.Context, address string) {
 	wait.Sleep(ctx, failureDelay)
 }
 
-// callerAddr returns the address of the client, HOST:PORT. A trusted proxy adds that address to X-Forwarded-For. What
-// stands before the added address comes from the client, and is ignored.
+// callerAddr returns the address of the client, HOST:PORT. A trusted proxy adds that address to X-Forwarded-For.
+// Anything before the added address comes from the client, and is ignored.
 func (a *Authorizer) callerAddr(r *http.Request) string {
 	if address, ok := relayedFor(r); ok {
 		return address

@@ -197,7 +197,7 @@ func TestAuthorizationOff(t *testing.T) {
 	a.Close()
 }
 
-// A long request ends when its caller loses the permission, and not before.
+// A long-running request ends when its caller loses the permission, and not before.
 func TestFollow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -237,7 +237,7 @@ func TestFollow(t *testing.T) {
 			t.Errorf("got %d %s, want 401 because the token has expired", w.Code, w.Body)
 		}
 		if n := len(s.sessions); n != 0 {
-			t.Errorf("got %d long requests left, want 0", n)
+			t.Errorf("got %d long-running requests left, want 0", n)
 		}
 	})
 }
@@ -417,7 +417,7 @@ func TestPolicyTimeout(t *testing.T) {
 				t.Errorf("%s: got %d %s, want %d", when, w.Code, w.Body, want)
 			}
 		}
-		var requests []context.Context // that run for long: with the token, and with a certificate
+		var requests []context.Context // long-running requests: one with the token, and one with a certificate
 		s.routes.Add("GET /watch", PerKey, func(_ http.ResponseWriter, r *http.Request) {
 			ctx, end := s.Session(r).Follow(context.Background(), func(*access.Caller) error { return nil })
 			t.Cleanup(end)
@@ -432,13 +432,13 @@ func TestPolicyTimeout(t *testing.T) {
 		<-time.After(time.Minute)
 		check("confirmed a minute ago", 200)
 		if err := errors.Join(LostPermission(requests[0]), LostPermission(requests[1])); err != nil {
-			t.Errorf("confirmed a minute ago: a long request ended: %v", err)
+			t.Errorf("confirmed a minute ago: a long-running request ended: %v", err)
 		}
 		<-time.After(time.Millisecond)
 		check("confirmed earlier", 503)
 		<-time.After(2 * time.Second)
 		if got := LostPermission(requests[0]); !errors.Is(got, errPolicyTimeout) || requests[1].Err() != nil {
-			t.Errorf("long requests with an old policy: got %v with a token and %v with a certificate, want only the first to end", got, requests[1].Err())
+			t.Errorf("long-running requests with an old policy: got %v with a token and %v with a certificate, want only the first to end", got, requests[1].Err())
 		}
 	})
 }

@@ -12,25 +12,28 @@ import (
 
 // Client is the other side of a connection whose protocol is not HTTP.
 type Client struct {
-	Addr        string // Addr is the remote address, HOST:PORT
-	Protocol    string // Protocol is for the audit log, such as "redis"
+	Addr        string // the remote address, HOST:PORT
+	Protocol    string // the protocol's name in the audit log, such as "redis"
 	Token       string
 	HasToken    bool        // an empty token is a wrong token, not a missing one
-	Certificate *certs.Peer // Certificate is nil if the client has shown none
+	Certificate *certs.Peer // nil if the client has presented none
 }
 
 // Open returns the session of a connection. Open identifies the client by its token, or else by its certificate. A nil
 // Authorizer returns nil, nil.
 //
-// After an error the session is nil too, and must not be used. The error is ErrNoCredential, or ErrorResponseOf classifies it.
-// Open counts and audits each error. If the address has sent many wrong tokens, Open waits for a second, or until ctx is done.
+// After an error the session is nil too, and must not be used. The error is ErrNoCredential, or
+// ErrorResponseOf classifies it.
+// Open counts and audits each error. If the address has sent many wrong tokens, Open waits for
+// a second, or until ctx is done.
 //
-// Call Renew before each command. Renew and SetCommand must not run beside other methods of the session.
+// Call Renew before each command. Renew and SetCommand must not run concurrently with other methods of the session.
 func (a *Authorizer) Open(ctx context.Context, c Client) (*Session, error) {
 	if a == nil {
 		return nil, nil
 	}
-	s := &Session{authorizer: a, client: &Client{Addr: c.Addr, Protocol: c.Protocol, Certificate: c.Certificate}} // the token is not kept
+	// The token is not kept.
+	s := &Session{authorizer: a, client: &Client{Addr: c.Addr, Protocol: c.Protocol, Certificate: c.Certificate}}
 	if err := s.identify(c.Token, c.HasToken); err != nil {
 		return nil, s.noteAndDelay(ctx, err)
 	}
@@ -77,7 +80,7 @@ func (s *Session) identify(token string, hasToken bool) (err error) {
 	return ErrNoCredential
 }
 
-// identity returns what the caller's certificate says. ok is false if the caller has shown none.
+// identity returns what the caller's certificate says. ok is false if the caller has presented none.
 func (s *Session) identity() (i access.Identity, ok bool) {
 	switch {
 	case s.request != nil:

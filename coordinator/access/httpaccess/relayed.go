@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// relayHeader marks a request that a server passes on for a caller, and has the caller's address. The
-// certificate of such a request is no credential. So a client that sends the header gains nothing.
+// relayHeader marks a request that a server relays for a caller, and has the caller's address. The
+// certificate of such a request is not a credential. So a client that sends the header gains nothing.
 const relayHeader = "Holdfast-Relayed-For"
 
 var (
@@ -19,10 +19,10 @@ var (
 	tokenRequired = httpguard.ErrorResponse{Status: http.StatusUnauthorized, Code: "token-required", Detail: errTokenRequired.Error() + ". Nothing was applied"}
 )
 
-// IsRelayed reports whether a request says that a server has passed it on.
+// IsRelayed reports whether a request says that a server has relayed it.
 func IsRelayed(r *http.Request) bool { return r.Header[relayHeader] != nil }
 
-// MarkRelayed marks out as the request that passes on the request in.
+// MarkRelayed marks the outgoing request out as the relayed copy of the incoming request in.
 func (a *Authorizer) MarkRelayed(in, out *http.Request) {
 	address := in.RemoteAddr
 	if a != nil {
@@ -31,7 +31,7 @@ func (a *Authorizer) MarkRelayed(in, out *http.Request) {
 	out.Header.Set(relayHeader, address)
 }
 
-// relayedFor returns the address of the caller for which a server of the cluster has passed on a request.
+// relayedFor returns the address of the caller for which a server of the cluster has relayed a request.
 func relayedFor(r *http.Request) (address string, ok bool) {
 	if i, has := identityOf(r); !has || !i.IsServer() {
 		return "", false

@@ -14,7 +14,7 @@ import (
 type Permission struct {
 	isPublic   bool
 	needsToken bool
-	isRepeated bool // one command makes thousands of requests, so the audit log has a caller once a minute
+	isBulk     bool // one command makes thousands of requests, so the audit log has a caller once a minute
 	capability access.Capability
 }
 
@@ -27,7 +27,7 @@ var (
 	CanView    = Permission{capability: access.View}
 	CanOperate = Permission{capability: access.Operate}
 	CanAdmin   = Permission{capability: access.Admin}
-	CanBackUp  = Permission{capability: access.Admin, isRepeated: true}
+	CanBackUp  = Permission{capability: access.Admin, isBulk: true}
 )
 
 // Routes adds routes to a router. No route can be added without its permission.

@@ -11,17 +11,17 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 )
 
-// Session is the caller of one HTTP request, or of one connection: see Open. All its methods may be called on nil: then authorization is off,
-// and everything is allowed.
+// Session is the caller of one HTTP request, or of one connection: see Open. All its methods may be called on nil:
+// then authorization is off, and everything is allowed.
 type Session struct {
 	authorizer *Authorizer
 	caller     access.Caller // caller has no role if the caller is not known
 	hasToken   bool          // otherwise the caller has a certificate, or no credential
 	claim      string        // claim tells the audit log whose token or certificate was rejected
 	permission Permission    // the route needs this permission
-	request    *http.Request // request is nil for a connection
-	client     *Client       // client is nil for an HTTP request
-	command    string        // SetCommand has set this name
+	request    *http.Request // nil for a connection
+	client     *Client       // nil for an HTTP request
+	command    string        // the name from SetCommand
 }
 
 type sessionKey struct{}
@@ -55,7 +55,7 @@ func (s *Session) CheckPrefix(v access.Verbs, prefix string) error {
 	return s.noteDenial(s.caller.CheckPrefix(v, prefix))
 }
 
-// Check returns the error of a check of the caller: one that Follow asks again later.
+// Check runs a check on the caller, and returns its error. Follow can run the same check again later.
 func (s *Session) Check(check func(*access.Caller) error) error {
 	if s == nil {
 		return nil
@@ -63,8 +63,8 @@ func (s *Session) Check(check func(*access.Caller) error) error {
 	return s.noteDenial(check(&s.caller))
 }
 
-// CheckAgain authorizes the caller against the newest RBAC policy, and returns an error if the caller has lost the permission of the
-// route. Use CheckAgain for a request that has waited, and respond to an error with Deny.
+// CheckAgain authorizes the caller against the newest RBAC policy, and returns an error if the caller has lost the
+// permission of the route. Use CheckAgain for a request that has waited, and respond to an error with Deny.
 func (s *Session) CheckAgain() error {
 	if s == nil {
 		return nil
@@ -131,7 +131,7 @@ func (s *Session) noteDenial(err error) error {
 	return err
 }
 
-// noteAndDelay is noteDenial, and then lets a caller with many wrong tokens wait.
+// noteAndDelay is noteDenial, and then delays a caller with many wrong tokens.
 func (s *Session) noteAndDelay(ctx context.Context, err error) error {
 	if isWrongCredential(s.noteDenial(err)) {
 		s.authorizer.denials.delay(ctx, s.address())
@@ -180,10 +180,10 @@ type longRequest struct {
 	check      func(*access.Caller) error
 	note       func(error) // note counts a denial of the request, once
 	cancel     context.CancelCauseFunc
-	expiry     *time.Timer // expiry is nil if the credential does not expire
+	expiry     *time.Timer // nil if the credential does not expire
 }
 
-// Follow returns a context for a request that runs for long. The context is cancelled when ctx is done, and when the caller
+// Follow returns a context for a long-running request. The context is cancelled when ctx is done, and when the caller
 // loses its permission: because its role, its token or its certificate has changed or expired. LostPermission
 // then returns the reason. check asks for the permission, and must not block. Call the returned
 // function at the end of the request.
@@ -249,7 +249,7 @@ type lostPermission struct {
 // Unwrap returns the reason.
 func (l *lostPermission) Unwrap() error { return l.error }
 
-// LostPermission returns why the caller of a long request has lost its permission, or nil if the caller still has the permission. ctx comes
+// LostPermission returns why the caller of a long-running request has lost its permission, or nil if it has not. ctx comes
 // from Session.Follow, or is derived from such a context. ErrorResponseOf turns the error into a response.
 func LostPermission(ctx context.Context) error {
 	var lost *lostPermission

@@ -20,7 +20,7 @@ var errUnreachable = errors.New("unreachable")
 type disk struct {
 	store                 partition.StoreID
 	incarnation, accepted partition.Incarnation
-	later                 []partition.Incarnation // these incarnations have started after accepted
+	later                 []partition.Incarnation // the incarnations started after accepted
 
 	mu       sync.Mutex
 	replicas map[partition.ID]*replica
@@ -29,7 +29,7 @@ type disk struct {
 // replica is the data of one partition. For each key, it has the sequence of the last write.
 type replica struct {
 	values   map[int]uint64
-	snapshot uint64 // the last snapshot had this sequence
+	snapshot uint64 // the sequence of the last snapshot
 	// configuration is the last one that gave the node a role. It is nil while the data is being
 	// deleted, and afterwards.
 	configuration *partition.Configuration
@@ -63,7 +63,7 @@ func (d *disk) stored() (out []cluster.StoredReplica) {
 }
 
 // forgetIncompleteLineages is called at a start. The disk has no lineage for data that the hook has begun to
-// delete, so the next process may delete the rest, also if the cluster has lost the partition since.
+// delete, so the next process may delete the rest, even if the cluster has lost the partition since.
 func (d *disk) forgetIncompleteLineages() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -74,23 +74,23 @@ func (d *disk) forgetIncompleteLineages() {
 	}
 }
 
-// process is a server that keeps the rules of cluster.Client.
+// process is a server that follows the rules of cluster.Client.
 type process struct {
 	w      *world
 	id     partition.NodeID
 	disk   *disk
 	client *cluster.Client
-	name   string // name has the node's ID and the number of the start
+	name   string // the node's ID and the number of the start
 
 	// world.mu guards the fields below.
 	links          []*link
 	hasLostAddress bool      // another process runs at the address of this one
-	replaced       time.Time // the other process had joined at this time
+	replaced       time.Time // when the other process joined
 
 	// disk.mu guards the fields below.
-	frozenUpTo uint64 // frozenUpTo is the highest argument of Config.CurrentReplicas
+	frozenUpTo uint64 // the highest argument of Config.CurrentReplicas
 	exited     bool
-	users      [partitions]int  // this many functions of Write and hooks use the data now
+	users      [partitions]int  // the number of Write functions and hooks that are using the data
 	dropping   [partitions]bool // the drop hook runs
 }
 
@@ -213,7 +213,7 @@ type attempt struct {
 	newestLineage uint32 // the coordinators' map has this lineage
 	isAlone       bool   // the primary's map has no other in-sync replica
 	copies        int    // the primary and its targets
-	minInSync     int    // the number of the write's epoch
+	minInSync     int    // min-in-sync in the write's epoch
 }
 
 // write writes a key as the primary.

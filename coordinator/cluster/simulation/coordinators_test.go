@@ -89,7 +89,7 @@ func (c *coordinators) currentMap() *partition.Map {
 	return c.machine.Map()
 }
 
-// sendMap sends the newest map to a client, as coordinator.mapStream does.
+// sendMap sends the newest map to a client, as streams.mapStream does.
 func (c *coordinators) sendMap(l *link) {
 	have := l.stamp
 	m := c.machine.Map()
@@ -121,7 +121,7 @@ func (c *coordinators) sendKeepalives() {
 	}
 }
 
-// leaderOf returns the coordinator that k takes for the leader, or nil. The caller holds mu.
+// leaderOf returns the coordinator that k considers the leader, or nil. The caller holds mu.
 func (c *coordinators) leaderOf(k *coordinator) *coordinator {
 	if k.leads {
 		return k

@@ -23,7 +23,7 @@ type coordinator struct {
 	rebalancer *rebalance.Rebalancer // only ephemeral clusters use it
 
 	term  uint64
-	leads bool // the coordinator takes itself for the leader
+	leads bool // the coordinator considers itself the leader
 	// isCutOff means that Raft's messages do not reach the coordinator. It commits nothing, and keeps its
 	// term, its map and its owners.
 	isCutOff bool
@@ -136,7 +136,7 @@ func (c *coordinators) commit(rng randSource, k *coordinator, command state.Comm
 	return c.applyLocked(command), true
 }
 
-// renew replies to a node's renewal, as coordinator k does if it takes itself for the leader. The caller holds mu.
+// renew replies to a node's renewal, as coordinator k does if it considers itself the leader. The caller holds mu.
 func (c *coordinators) renew(rng randSource, k *coordinator, r *ownership.Renewal) protocol.Reply {
 	lessor := k.lessor
 	term := lessor.Term()
@@ -184,7 +184,7 @@ func (c *coordinators) expireLeases(rng randSource, k *coordinator) {
 	}
 }
 
-// repair is a leader's loop for failovers and moves. In other clusters than ephemeral ones, world.operate does this.
+// repair is a leader's loop for failovers and moves. In clusters that are not ephemeral, world.operate does this.
 func (c *coordinators) repair(rng randSource, k *coordinator) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -80,7 +80,7 @@ func (w *world) checkOwners(id partition.ID) (only *process) {
 }
 
 // checkLeases runs after each reply and each commit. It also checks that an ephemeral cluster has not removed a
-// server whose lease lasts.
+// server whose lease is still valid.
 func (w *world) checkLeases(m *partition.Map) {
 	for id := range partition.ID(partitions) {
 		w.checkOwners(id)

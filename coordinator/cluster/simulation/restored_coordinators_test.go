@@ -37,7 +37,7 @@ func TestCopiesReportedToRestoredCoordinators(t *testing.T) {
 					}
 					return nil
 				})
-				p.client.OnRelease(func(id partition.ID) { // it still uses the data after its time is over
+				p.client.OnRelease(func(id partition.ID) { // it still uses the data after its timeout
 					if !hookRuns && id == 0 {
 						<-proceed
 					}

@@ -31,7 +31,7 @@ func TestDropsLoseNoAcknowledgedWrite(t *testing.T) {
 	search(t, dropKinds, 3, func(c counts) bool { return c.drops > 0 && c.writes > 0 })
 }
 
-// A partition never has two owners, and an ephemeral cluster never removes a server whose lease lasts.
+// A partition never has two owners, and an ephemeral cluster never removes a server whose lease is still valid.
 func TestLeasesNeverOverlap(t *testing.T) {
 	t.Parallel()
 	search(t, leaseKinds, 6, func(c counts) bool { return c.ownerships > partitions })

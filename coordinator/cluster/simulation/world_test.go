@@ -60,7 +60,7 @@ type world struct {
 	joined     []*process // these processes have not exited, although other processes may have taken their places
 	acked      map[partition.ID][]ack
 	owners     map[partition.ID][]owner // owners has all owners so far, the oldest first
-	givenUp    [partitions]time.Time    // each partition was last recovered with loss at this time
+	givenUp    [partitions]time.Time    // when each partition was last recovered with loss
 	openWrites int
 	starts     uint64
 	violations []string

@@ -40,7 +40,7 @@ func TestEvaluateAccusation(t *testing.T) {
 		name      string
 		minInSync int
 		prepare   func(w *testDetector)
-		silent    map[partition.NodeID]time.Duration // for how long, when the change is evaluated
+		silent    map[partition.NodeID]time.Duration // how long each node has been silent when the change is evaluated
 		change    partition.Change
 		want      string // primary and replicas of the result
 	}{

@@ -28,7 +28,7 @@ const (
 	neverHeardAfter = 10 * time.Second
 	// notServingAfter is how long a primary may not serve a partition whose replicas are all live.
 	notServingAfter = 2 * time.Second
-	// maxTickDelay is how late a tick may be before all periods restart.
+	// maxTickDelay is how late a tick may be before all timeouts restart.
 	maxTickDelay = 500 * time.Millisecond
 	// aliveWithin is how recent a heartbeat must be to prove that an accused node is alive: two heartbeats.
 	aliveWithin = 500 * time.Millisecond
@@ -119,7 +119,7 @@ func (d *Detector) ensureStarted(now time.Duration) {
 	}
 }
 
-// BecameLeader restarts all periods. The coordinator may have been cut off from the nodes until
+// BecameLeader restarts all timeouts. The coordinator may have been cut off from the nodes until
 // now.
 func (d *Detector) BecameLeader(now time.Duration) {
 	d.ensureStarted(now)
@@ -134,7 +134,7 @@ func (d *Detector) BecameLeader(now time.Duration) {
 	}
 }
 
-// resetAfterPause restarts all periods if the last tick is too long ago. The coordinator's process
+// resetAfterPause restarts all timeouts if the last tick is too long ago. The coordinator's process
 // was stopped then, and may have missed heartbeats. Every query calls it first, so that none
 // suspects a node because of the pause.
 func (d *Detector) resetAfterPause(now time.Duration) {

@@ -14,14 +14,14 @@ import (
 type State uint8
 
 const (
-	// Unknown means that no heartbeat has come since the periods restarted, and that it is too
+	// Unknown means that no heartbeat has come since the timeouts restarted, and that it is too
 	// early to suspect the node. The node is neither removed nor promoted.
 	Unknown State = iota
-	// Live means that heartbeats come and report no fault.
+	// Live means that heartbeats arrive and report no fault.
 	Live
-	// Suspected means that no heartbeats come, or that the node reports a fault.
+	// Suspected means that no heartbeats arrive, or that the node reports a fault.
 	Suspected
-	// Leaving means that heartbeats come and say that the node shuts down.
+	// Leaving means that heartbeats arrive and say that the node is shutting down.
 	Leaving
 )
 
@@ -31,7 +31,7 @@ func (s State) String() string { return [...]string{"unknown", "live", "suspecte
 // Health is a node's state, and what heartbeats say about the node.
 type Health struct {
 	State  State
-	Reason string // the reason for people
+	Reason string // the human-readable reason
 	// NoHeartbeat and SlowFsync give two of the reasons in a form that code can test.
 	NoHeartbeat, SlowFsync bool
 	// DiskFull says that the disk has less free space than the node's reserve. The node takes no writes,
@@ -196,8 +196,7 @@ func (d *Detector) evaluateHeartbeats(now time.Duration, mapNode *partition.Node
 	return Health{State: Live, Reason: "heartbeats arrive"}
 }
 
-// evaluateUnheard returns the state of an incarnation without a heartbeat since the periods
-// restarted.
+// evaluateUnheard returns the state of an incarnation without a heartbeat since the timeouts restarted.
 func (d *Detector) evaluateUnheard(now time.Duration, n *nodeState) Health {
 	if now-max(d.resetAt, n.registeredAt) <= suspectAfter {
 		return Health{State: Unknown, NoHeartbeat: true, Reason: "no heartbeat yet"}

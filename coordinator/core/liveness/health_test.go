@@ -270,7 +270,7 @@ func TestOldIncarnationsAreForgotten(t *testing.T) {
 }
 
 // A late tick means that the coordinator's process was stopped, and may have missed heartbeats.
-func TestLateTickRestartsPeriods(t *testing.T) {
+func TestLateTickRestartsTimeouts(t *testing.T) {
 	t.Parallel()
 	w := newTestDetector(t, 3, 2, "n1 n2 n3")
 	w.mustStayIdle(time.Second)
@@ -310,7 +310,7 @@ func TestQueryAfterPauseSuspectsNoNode(t *testing.T) {
 }
 
 // A coordinator may have been cut off from the nodes before it became the leader.
-func TestElectionRestartsPeriods(t *testing.T) {
+func TestElectionRestartsTimeouts(t *testing.T) {
 	t.Parallel()
 	w := newTestDetector(t, 3, 2, "n1 n2 n3")
 	w.mustStayIdle(time.Second)

@@ -28,8 +28,8 @@ type testDetector struct {
 	index       uint64
 	now         time.Duration
 	silentNodes map[partition.NodeID]bool
-	connected   bool                        // of the incarnation that a claim is against
-	reports     map[partition.NodeID]Report // of the next heartbeats; MapVersion 0 means the newest
+	connected   bool                        // the incarnation that a claim is against is connected
+	reports     map[partition.NodeID]Report // the reports of the next heartbeats; MapVersion 0 means the newest
 }
 
 // newTestDetector returns a detector for a cluster with these partitions. A partition is written as

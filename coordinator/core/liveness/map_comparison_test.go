@@ -45,7 +45,7 @@ func TestSilenceBeforeElectionCounts(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		heard, sameHistory bool
-		waits              time.Duration // for n3, after the election
+		waits              time.Duration // how long the leader waits for n3 after the election
 	}{
 		"heard with a map of this history":    {true, true, 1500 * ms},
 		"heard with a map of another history": {true, false, 2000 * ms},

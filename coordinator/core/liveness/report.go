@@ -13,16 +13,16 @@ type Report struct {
 	MapVersion uint64 `json:"map_version"`
 	// MapHistory is that map's history: see partition.Stamp.
 	MapHistory uint64 `json:"map_history"`
-	// MapPending is for how long the node has had a newer map without applying it.
+	// MapPending is how long the node has had a newer map without applying it.
 	MapPending time.Duration `json:"map_pending_ns"`
-	// OldestFsync is for how long the oldest unfinished fsync has been under way.
+	// OldestFsync is how long the oldest unfinished fsync has been under way.
 	OldestFsync time.Duration `json:"oldest_fsync_ns"`
-	// OldestUnsynced is for how long the oldest log entry has waited to be synced. It also grows
+	// OldestUnsynced is how long the oldest log entry has waited to be synced. It also grows
 	// on a healthy disk that gets many writes at once.
 	OldestUnsynced time.Duration `json:"oldest_unsynced_ns"`
 	// NotServing lists the partitions that the node is primary of and does not serve.
 	NotServing []NotServing `json:"not_serving,omitempty"`
-	// Leaving says that the node shuts down, or cannot continue. It has revoked its read grants,
+	// Leaving says that the node is shutting down, or cannot continue. It has revoked its read grants,
 	// and waits for successors.
 	Leaving bool `json:"leaving,omitempty"`
 	// Learners is the progress of the node's learners.
@@ -42,7 +42,7 @@ type Report struct {
 	Load      Load               `json:"load"`
 	// Notices are findings that only this node knows, at most MaxNotices. They only become events.
 	Notices []Notice `json:"notices,omitempty"`
-	// Leaderless is for how long the node has heard of no leading coordinator. The node still reports it
+	// Leaderless is how long the node has heard of no leading coordinator. The node still reports it
 	// for some seconds after it has heard of one again.
 	Leaderless time.Duration `json:"leaderless_ns,omitempty"`
 	// Stuck says that the goroutine of some replicas has been blocked for many seconds.
@@ -65,8 +65,8 @@ const (
 // text, so it cannot name a key.
 type Notice struct {
 	Kind      state.ConditionKind `json:"kind"`
-	Partition partition.ID        `json:"partition"` // of ReplicaCorrupt, LearnerGivenUp and KeyHot
-	Learner   partition.NodeID    `json:"learner"`   // of LearnerGivenUp
+	Partition partition.ID        `json:"partition"` // the partition, for ReplicaCorrupt, LearnerGivenUp and KeyHot
+	Learner   partition.NodeID    `json:"learner"`   // the learner, for LearnerGivenUp
 	// Value is the key's requests per second for KeyHot, the limit for TooManyConnections, and the expiry in Unix
 	// seconds for CertificateExpiring.
 	Value int64 `json:"value"`

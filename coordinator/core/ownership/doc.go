@@ -1,4 +1,4 @@
-// Package ownership has the leases under which nodes own partitions alone. Lessor is the part of
+// Package ownership has the leases under which nodes own partitions exclusively. Lessor is the part of
 // the leading coordinator, Holder is the part of a node. Both are pure state machines: their
 // callers pass in the time, and send the messages. DESIGN.md explains why two nodes never own a
 // partition at the same time.

@@ -26,8 +26,7 @@ type nodeLeases struct {
 	// renewed has the time of the last reply to each incarnation that renewed its lease. For an incarnation
 	// without a reply, renewed has the time when the leader first saw the incarnation in the map.
 	renewed map[process]time.Duration
-	// ended has the incarnations that the leader has proposed to remove. The leader renews their leases no
-	// more.
+	// ended has the incarnations that the leader has proposed to remove. The leader no longer renews their leases.
 	ended  map[process]struct{}
 	lostAt time.Duration // live nodes have had no partition since this time, or lostAt is notLost
 }

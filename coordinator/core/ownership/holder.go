@@ -15,16 +15,16 @@ import (
 type Holder struct {
 	session partition.OwnerSession
 	random  func() uint64
-	lease   *lease // lease is nil until the session's first renewal gets a reply
+	lease   *lease // nil until the session's first renewal gets a reply
 	wanted  map[partition.ID]struct{}
 	owned   map[partition.ID]*Ownership
-	highest map[partition.ID]uint64 // highest has the last token of each partition
+	highest map[partition.ID]uint64 // the last token of each partition
 	// releases and revocations wait until the leader has applied them.
 	releases    tokenSet
 	revocations tokenSet
-	sent        uint64 // the last renewal had this number
-	replied     uint64 // the last renewal whose reply counted had this number
-	gained      uint64 // this many ownerships have begun
+	sent        uint64 // the number of the last renewal
+	replied     uint64 // the number of the last renewal whose reply counted
+	gained      uint64 // the number of ownerships that have begun
 }
 
 // Ownership is a partition that the node owns, or has owned.
@@ -38,7 +38,7 @@ type Ownership struct {
 // it never returns true again.
 func (o *Ownership) IsValid(now time.Duration) bool { return !o.ended.Load() && o.lease.isValid(now) }
 
-// Remaining returns for how long the ownership is valid without another renewal.
+// Remaining returns how long the ownership is valid without another renewal.
 func (o *Ownership) Remaining(now time.Duration) time.Duration {
 	if o.ended.Load() {
 		return 0
@@ -50,7 +50,7 @@ func (o *Ownership) Remaining(now time.Duration) time.Duration {
 // has ended the ownership.
 func (o *Ownership) HasExpired(now time.Duration) bool { return !o.lease.isValid(now) }
 
-// SentRenewal is a renewal with what the holder needs to take its reply.
+// SentRenewal is a renewal with what the holder needs to process its reply.
 type SentRenewal struct {
 	Renewal
 	number uint64
@@ -147,8 +147,8 @@ func (h *Holder) Expire(now time.Duration) (lost []*Ownership) {
 	return lost
 }
 
-// Take takes the reply to a renewal. It returns the ownerships that began and those that ended.
-// A reply that comes late or out of order counts for nothing.
+// Take processes the reply to a renewal. It returns the ownerships that began and those that ended.
+// A reply that comes late or out of order is ignored.
 func (h *Holder) Take(now time.Duration, r *SentRenewal, a *Reply) (gained, lost []*Ownership) {
 	lost = h.Expire(now)
 	if r.Session != h.session || r.number <= h.replied || (a.Matches && r.gained != h.gained) {

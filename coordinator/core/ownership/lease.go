@@ -7,14 +7,14 @@ import (
 
 // lease is the time until which a session may act, by the clock of its node. A lease that has expired
 // never begins again. Any goroutine may use a lease.
-type lease struct{ expiry atomic.Int64 } // expiry is in ns, or expiredForGood
+type lease struct{ expiry atomic.Int64 } // expiry is in ns, or expiredPermanently
 
-// expiredForGood is the expiry of a lease that never begins again.
-const expiredForGood = 0
+// expiredPermanently is the expiry of a lease that never begins again.
+const expiredPermanently = 0
 
 func newLease(expiry time.Duration) *lease {
 	l := &lease{}
-	l.expiry.Store(max(expiredForGood, int64(expiry)))
+	l.expiry.Store(max(expiredPermanently, int64(expiry)))
 	return l
 }
 
@@ -25,7 +25,7 @@ func (l *lease) isValid(now time.Duration) bool {
 		if int64(now) < expiry {
 			return true
 		}
-		if expiry == expiredForGood || l.expiry.CompareAndSwap(expiry, expiredForGood) {
+		if expiry == expiredPermanently || l.expiry.CompareAndSwap(expiry, expiredPermanently) {
 			return false
 		}
 	}
@@ -35,7 +35,7 @@ func (l *lease) isValid(now time.Duration) bool {
 func (l *lease) extend(now, expiry time.Duration) {
 	for l.isValid(now) {
 		old := l.expiry.Load()
-		if old == expiredForGood || int64(expiry) <= old || l.expiry.CompareAndSwap(old, int64(expiry)) {
+		if old == expiredPermanently || int64(expiry) <= old || l.expiry.CompareAndSwap(old, int64(expiry)) {
 			return
 		}
 	}

@@ -24,7 +24,7 @@ type Lessor struct {
 	renewed map[uint64]time.Duration
 	// revoked has the time since which no reply has listed a revoked token.
 	revoked map[uint64]time.Duration
-	// ended has the tokens that the leader has proposed to end. Replies list these tokens no more.
+	// ended has the tokens that the leader has proposed to end. Replies no longer list these tokens.
 	ended map[uint64]struct{}
 	nodes nodeLeases
 }

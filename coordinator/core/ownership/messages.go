@@ -19,23 +19,21 @@ const (
 // Renewal is a node's request to renew its lease, and to own other partitions.
 type Renewal struct {
 	Session partition.OwnerSession
-	Digest  uint64 // Digest stands for the tokens that the node owns
+	Digest  uint64 // the digest of the tokens that the node owns
 	Acquire []partition.ID
 	Release []partition.OwnerToken // the work of these ownerships has stopped
 	Revoke  []partition.OwnerToken // the work of these ownerships may continue until the lease expires
-	// Resign means that the node leaves an ephemeral cluster, and acts in the cluster no more.
+	// Resign means that the node leaves an ephemeral cluster, and no longer acts in it.
 	Resign bool
 }
 
-// Reply is the leader's reply to a renewal. The lease then lasts from the sending of the
-// renewal.
+// Reply is the leader's reply to a renewal. The lease then lasts from when the renewal was sent.
 type Reply struct {
 	// Changed means that Release and Revoke are applied, and Acquire as far as possible.
 	Changed bool
 	Matches bool                   // the session owns what the node's digest says
 	Owned   []partition.OwnerToken // Owned has all that the session owns, unless Matches is set
-	// NodeRenewed means that the node may act in an ephemeral cluster until the lease runs
-	// out.
+	// NodeRenewed means that the node may act in an ephemeral cluster until the lease expires.
 	NodeRenewed bool
 	// FirstToken is the lowest token of Owned with which an ownership may begin. Earlier leaders have granted
 	// the lower ones. If the coordinators were restored from a backup, other owners may have followed these
@@ -46,7 +44,7 @@ type Reply struct {
 // Digest returns a number that almost certainly differs for two different sets of tokens. The
 // order of the tokens does not matter.
 func Digest(tokens ...uint64) (sum uint64) {
-	for _, t := range tokens { // the loop has the mixing function of splitmix64
+	for _, t := range tokens { // the mixing function of splitmix64
 		t += 0x9e3779b97f4a7c15
 		t = (t ^ t>>30) * 0xbf58476d1ce4e5b9
 		t = (t ^ t>>27) * 0x94d049bb133111eb

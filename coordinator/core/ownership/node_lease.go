@@ -21,7 +21,7 @@ func (l *NodeLease) Remaining(now time.Duration) time.Duration {
 	return time.Duration(l.expiry.Load()) - now
 }
 
-// Extend makes the lease last from the sending of a request that the leader has accepted.
+// Extend makes the lease last from sentAt, when the node sent a request that the leader has accepted.
 func (l *NodeLease) Extend(sentAt time.Duration) {
 	for expiry := int64(sentAt + Lease); ; {
 		if old := l.expiry.Load(); old == resigned || expiry <= old || l.expiry.CompareAndSwap(old, expiry) {

@@ -1,11 +1,10 @@
 package ownership
 
 // TermVotes counts the coordinators that confirm a leader's term. A coordinator votes for another
-// leader only in a later term. So if a majority is still in this one, no other leader was elected
-// before the question.
+// leader only in a later term. So if a majority is still in this one, no other leader was elected before the leader asked.
 //
 // hashicorp/raft has VerifyLeader for this purpose. It also counts replies to heartbeats that were
-// sent before the question, and these may be old if the leader was paused.
+// sent before the call, and these may be old if the leader was paused.
 type TermVotes struct {
 	term    uint64
 	members int

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ErrMalformed means that bytes are no message of this protocol, or that the sender may not
+// ErrMalformed means that the bytes are not a message of this protocol, or that the sender may not
 // send the message.
 var ErrMalformed = errors.New("malformed message")
 

@@ -35,8 +35,8 @@ func (r Role) String() string {
 type Handshake struct {
 	Role            Role
 	Name            string // ID of the node or the coordinator; "" for a follower
-	ClusterID       string // ClusterID is "" if unknown
-	Application     string // Application is "" if unknown
+	ClusterID       string // "" if unknown
+	Application     string // "" if unknown
 	Store           partition.StoreID
 	Incarnation     partition.Incarnation // a follower has none; a coordinator's is random
 	HTTPAddr        string                // only a coordinator advertises this address
@@ -99,10 +99,11 @@ type GroupMember struct {
 // DiscoveryResponse is the reply to a DiscoveryRequest.
 type DiscoveryResponse struct {
 	Self CoordinatorIdentity
-	// InitialMembers have bootstrapped the sender's group, and Members are in it now. Both are empty if the sender has no group.
+	// InitialMembers have bootstrapped the sender's group, and Members are in it now. Both are
+	// empty if the sender has no group.
 	InitialMembers, Members []GroupMember
-	ClusterID               string // ClusterID is "" if the sender knows of no cluster
-	// ExistingClusterID is the cluster that the sender's operator wants continued,
+	ClusterID               string // "" if the sender knows of no cluster
+	// ExistingClusterID is the cluster that the sender's operator wants to continue,
 	// although the sender's data directory is empty; "" for none.
 	ExistingClusterID string
 	// Removed means that the requester has a group, and that its removal is committed.
@@ -110,7 +111,7 @@ type DiscoveryResponse struct {
 	// Applied is the index of the last Raft entry that the sender has applied. It is zero unless the sender
 	// is ready.
 	Applied      uint64
-	LiveNodes    int      // the sender receives the heartbeats of so many nodes
+	LiveNodes    int      // the number of nodes whose heartbeats the sender receives
 	Connected    []string // the sender is connected to these members
 	ForeignNodes []ForeignNode
 }
@@ -129,8 +130,7 @@ const (
 	AddressCheckHeader = "Holdfast-Node"
 )
 
-// AddressCheckReply returns what a node with that store and incarnation sends on a
-// AddressCheckStream.
+// AddressCheckReply returns what a node with that store and incarnation sends on an AddressCheckStream.
 func AddressCheckReply(store partition.StoreID, incarnation partition.Incarnation) []byte {
 	b := binary.LittleEndian.AppendUint64(nil, uint64(store))
 	b = binary.LittleEndian.AppendUint64(b, incarnation.Number)

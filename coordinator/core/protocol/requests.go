@@ -17,7 +17,7 @@ type Register struct {
 	Application string
 	Replicas    []partition.StoredReplica
 	// AcceptedIncarnation is the last incarnation of the store that the coordinators
-	// accepted, as the data directory has it; zero if there is none.
+	// accepted, according to the data directory; zero if there is none.
 	AcceptedIncarnation partition.Incarnation
 	// LaterIncarnations are those between AcceptedIncarnation and this one, oldest first.
 	LaterIncarnations []partition.Incarnation
@@ -140,7 +140,7 @@ type Reply struct {
 	Code    Code
 	Text    string // the reason, unless the code is OK
 	Version uint64 // the version of the map after the request, if the code is OK
-	// HighestIncarnation, of a rejected registration, is a number that the next incarnation
+	// HighestIncarnation, for a rejected registration, is a number that the next incarnation
 	// of the node must exceed.
 	HighestIncarnation uint64
 	Body               []byte          // JSON for the operator
@@ -175,7 +175,7 @@ var adminActionNames = [...]string{ActionDrain: "drain", ActionUndrain: "undrain
 	ActionNewLineage: "new-lineage", ActionFinishUpgrade: "upgrade finish", ActionHoldUpgrade: "upgrade hold", ActionSettings: "settings set",
 	ActionRestore: "backup restore", ActionMoveCoordinator: "move coordinator"}
 
-// String returns the action's name, as the command line has it.
+// String returns the action's name, as on the command line.
 func (a AdminAction) String() string {
 	if a == 0 || int(a) >= len(adminActionNames) {
 		return fmt.Sprintf("action %d", uint8(a))
@@ -187,10 +187,10 @@ func (a AdminAction) String() string {
 type AdminRequest struct {
 	Action AdminAction
 	Node   partition.NodeID // the ID of the node or of the coordinator
-	// DiskLost, of ActionRemove: the node's process is permanently stopped, and the replicas on
+	// DiskLost, for ActionRemove: the node's process is permanently stopped, and the replicas on
 	// its disk are given up.
 	DiskLost bool
-	// Confirmed, of ActionRemove with DiskLost: remove the node. Without it, the reply only
+	// Confirmed, for ActionRemove with DiskLost: remove the node. Without it, the reply only
 	// says what may be lost.
 	Confirmed bool
 	Weight    uint32                    // the argument of ActionWeight
@@ -199,7 +199,7 @@ type AdminRequest struct {
 	Moves     []partition.ID            // the partitions for ActionCancelMoves; an empty list means all
 	// Operation is the operation ID. The same command with the same ID is applied once.
 	Operation string
-	// IncarnationNumber, of ActionRemove with DiskLost, is the incarnation that the operator
+	// IncarnationNumber, for ActionRemove with DiskLost, is the incarnation that the operator
 	// decided about; 0 for the current one.
 	IncarnationNumber uint64
 	Settings          partition.SettingsChange // the argument of ActionSettings

@@ -46,7 +46,7 @@ type Keepalive struct {
 type CoordinatorAddrs struct {
 	ID       string
 	PeerAddr string
-	HTTPAddr string // HTTPAddr is "" if the sender does not know the address
+	HTTPAddr string // "" if the sender does not know the address
 }
 
 // maxChunkedSize limits a message that comes in chunks, in bytes. The largest map takes

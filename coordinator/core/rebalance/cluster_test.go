@@ -25,7 +25,7 @@ type testCluster struct {
 	primariesKeepOutgoing bool             // primaries never remove the outgoing replica of a move
 	stuckNode             partition.NodeID // copies to this node make no progress
 
-	epochs    map[partition.ID]partition.Epoch // at the last tick
+	epochs    map[partition.ID]partition.Epoch // the epochs at the last tick
 	changedAt map[partition.ID]time.Duration   // the tick that first saw the epoch, except the first epoch
 }
 

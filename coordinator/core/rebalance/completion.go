@@ -237,7 +237,7 @@ func lacksOtherReplica(m *partition.Map, c *partition.Configuration, v *partitio
 // a longer gap means that the process was stopped.
 const maxTickTime = time.Second
 
-// stalls measures for how long each move has made no progress. A node receives its copies one
+// stalls measures how long each move has made no progress. A node receives its copies one
 // after the other, so a move is not stuck while another copy on the same node makes progress.
 type stalls struct {
 	// watchedTime is the time for which moves were watched. It does not advance while the
@@ -303,7 +303,7 @@ func (s *stalls) observe(m *partition.Map, health NodeHealth) {
 	s.moves = moves
 }
 
-// withoutProgress returns for how long neither the move nor another copy to its target has made
+// withoutProgress returns how long neither the move nor another copy to its target has made
 // progress.
 func (s *stalls) withoutProgress(v *partition.Move) time.Duration {
 	p, known := s.moves[moveID{v.Partition, v.StartVersion}]

@@ -237,7 +237,7 @@ func TestWatchAvoidsNoNode(t *testing.T) {
 }
 
 // Time in which the process was stopped does not count as time without progress.
-func TestPausedProcessIsNoStall(t *testing.T) {
+func TestPausedProcessIsNotAStall(t *testing.T) {
 	t.Parallel()
 	w := newStuckCluster(t)
 	w.now += time.Hour
@@ -309,7 +309,7 @@ func TestNewLeaderKeepsCopiesWithUnknownProgress(t *testing.T) {
 		w.now += 100 * time.Millisecond
 		w.r.Watch(w.now, w.m.Map(), w.health)
 	}
-	report(liveness.Unknown, 1) // it becomes the leader, and all periods restart
+	report(liveness.Unknown, 1) // it becomes the leader, and all timeouts restart
 	w.run(200 * time.Millisecond)
 	report(liveness.Live, 1<<30)
 	w.run(10 * time.Second)

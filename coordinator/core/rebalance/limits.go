@@ -11,7 +11,7 @@ import (
 type moveLimits struct {
 	m           *partition.Map
 	remaining   int                          // the moves that may still begin in the cluster
-	movesOfNode map[partition.NodeID]float64 // the weight of the moves under way that each node works for
+	movesOfNode map[partition.NodeID]float64 // the weight of the moves under way that each node takes part in
 	begun       map[partition.ID]bool        // the partitions that begin a move in this round
 	throttle    *moveThrottle
 	space       freeSpace
@@ -52,7 +52,7 @@ func (r *moveLimits) weight(v *partition.Move) float64 {
 	return min(1, allHandoversWeight/float64(len(r.m.Partitions)))
 }
 
-// busyNodes returns the nodes that work for a move: the primary sends the copy, the target
+// busyNodes returns the nodes that take part in a move: the primary sends the copy, the target
 // receives it, and the outgoing replica's node deletes its own.
 func (r *moveLimits) busyNodes(v *partition.Move) []partition.NodeID {
 	var out []partition.NodeID
@@ -93,7 +93,7 @@ func (r *moveLimits) tryBegin(v *partition.Move) bool {
 }
 
 // moveCost is the least that a move counts for against the throttle, in bytes. A move changes
-// the map about three times, and each new epoch costs a round between the partition's replicas.
+// the map about three times, and each new epoch costs a round trip between the partition's replicas.
 // That slows clients as much as copying 4 MiB. Without this cost, 30 small moves began in a
 // second, and writes became several times slower.
 const moveCost = 4 << 20

@@ -37,12 +37,12 @@ const DefaultReplaceAfter = 5 * time.Minute
 type NodeHealth = map[partition.NodeID]liveness.Health
 
 // Rebalancer decides which moves begin and end. Every coordinator runs one, so that a new leader
-// knows for how long nodes have been down. It is not safe for concurrent use.
+// knows how long nodes have been down. It is not safe for concurrent use.
 type Rebalancer struct {
 	replaceAfter   time.Duration
 	suspectedSince map[nodeIncarnation]time.Duration // a value of stalls.watchedTime, like removableSince
 	removableSince map[moveID]time.Duration          // since when the outgoing replica is not needed any more
-	nextPlan       time.Duration                     // no plan is made before
+	nextPlan       time.Duration                     // no plan is made before this time
 	idleMap        *partition.Map                    // a plan for this map, with all nodes live, had no moves
 	adjustedMap    *partition.Map                    // no partition of this map can get another min-in-sync
 	countedMap     *partition.Map                    // the map that replicaCounts is about
@@ -106,7 +106,7 @@ func (r *Rebalancer) Watch(now time.Duration, m *partition.Map, health NodeHealt
 	r.watch(now, m, health)
 }
 
-// watch updates all periods. It returns the commands that need no plan, and the nodes to which a
+// watch updates all timers. It returns the commands that need no plan, and the nodes to which a
 // copy failed.
 func (r *Rebalancer) watch(now time.Duration, m *partition.Map, health NodeHealth) (commands []state.Command, failed []partition.NodeID) {
 	r.stalls.advance(now)

@@ -79,7 +79,7 @@ func TestSlowNodeGetsNoPrimaries(t *testing.T) {
 	}
 }
 
-// A replica too many is being removed when the nodes of the other ones are lost.
+// An excess replica is being removed when the nodes of the other ones are lost.
 func TestRemovalOfTheLastReplicaIsCancelled(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t, 3, partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 3})

@@ -6,8 +6,8 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 )
 
-// firstAccess is the policy of a cluster in which nothing was changed yet.
-var firstAccess = &access.Policy{Version: 1}
+// initialPolicy is the policy of a cluster in which nothing was changed yet.
+var initialPolicy = &access.Policy{Version: 1}
 
 // Access returns the RBAC policy, or nil before the cluster exists. The policy is immutable.
 func (m *Machine) Access() *access.Policy {
@@ -22,7 +22,7 @@ func (m *Machine) CheckAdoptAccess(p *access.Policy) error { return m.bookkeepin
 
 func (m *bookkeeping) rbacPolicy() *access.Policy {
 	if m.Access == nil {
-		return firstAccess
+		return initialPolicy
 	}
 	return m.Access
 }
@@ -82,7 +82,7 @@ func (m *bookkeeping) hasLostAccess() bool {
 	return m.Frozen.IsFrozen() && isRestored && m.SigningKey == (access.SigningKey{})
 }
 
-// restoreAccess takes the RBAC policy of a RecoverMap over. Certificates that were revoked while the map is
+// restoreAccess adopts the RBAC policy of a RecoverMap. Certificates that were revoked while the map is
 // frozen stay revoked.
 func (m *bookkeeping) restoreAccess(p *access.Policy) {
 	current := m.rbacPolicy()

@@ -120,7 +120,7 @@ func TestRBACPolicyWithoutKeyNeedsOperator(t *testing.T) {
 }
 
 // A stolen node key can freeze the map. Its certificate can still be revoked, and stays revoked when the
-// coordinators take a newer policy over.
+// coordinators adopt a newer policy.
 func TestCertificatesAreRevokedWhileMapIsFrozen(t *testing.T) {
 	t.Parallel()
 	for name, first := range map[string]Command{"with a key": setUser("first"), "without a key": ConfirmReplicas{}} {

@@ -45,7 +45,7 @@ type bookkeeping struct {
 	Operations        []OperationRecord // the oldest comes first
 	Owners            []Owner           // the owner of each partition; the list is nil before the first owner
 	LastOwnerToken    uint64            // the highest one so far
-	Access            *access.Policy    // Access is nil before the first change
+	Access            *access.Policy    // nil before the first change
 	SigningKey        access.SigningKey // the key signs Access, and is zero before the first change
 	Events            eventLog
 	Upgrade           Upgrade

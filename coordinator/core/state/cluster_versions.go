@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// UpgradeDelay is how long all processes know a higher cluster version before the leader proposes it.
+// UpgradeDelay is how long all processes must know a higher cluster version before the leader proposes it.
 const UpgradeDelay = 24 * time.Hour
 
 // ProcessClusterVersion is the highest cluster version that a node or a coordinator knows.
@@ -24,8 +24,9 @@ type RecordCoordinators struct {
 	Coordinators []ProcessClusterVersion // sorted by name
 }
 
-// SetClusterVersion raises the cluster version. It is rejected unless the cluster version is From, and all recorded processes
-// know To. The entry has the format of From, so a coordinator that does not know To can reject it like the others.
+// SetClusterVersion raises the cluster version. It is rejected unless the cluster version is From, and
+// all recorded processes know To. The entry has the format of From, so a coordinator that does not know
+// To can reject it like the others.
 type SetClusterVersion struct {
 	From partition.ClusterVersion
 	To   partition.ClusterVersionMark
@@ -42,7 +43,8 @@ func (RecordCoordinators) isCommand() {}
 func (SetClusterVersion) isCommand()  {}
 func (HoldClusterVersion) isCommand() {}
 
-// Upgrade is what decides when the cluster version is raised. The map has the cluster version itself, and each node's highest one.
+// Upgrade is what decides when the cluster version is raised. The map has the cluster version
+// itself, and each node's highest one.
 type Upgrade struct {
 	Coordinators []ProcessClusterVersion  // the list is immutable
 	Held         bool                     // only an operator raises the cluster version
@@ -142,8 +144,8 @@ func (t *txn) checkClusterVersion(n *partition.Node) error {
 	return nil
 }
 
-// recoverClusterVersion takes the highest cluster version that a node has reported. The delay of an upgrade begins again, because
-// the lost history may have had a hold.
+// recoverClusterVersion takes the highest cluster version that a node has reported. The delay of an upgrade begins
+// again, because the lost history may have had a hold.
 func (t *txn) recoverClusterVersion() {
 	for i := range t.bookkeeping.Frozen.Reports {
 		t.clusterVersion = max(t.clusterVersion, t.bookkeeping.Frozen.Reports[i].ClusterVersion)

@@ -41,8 +41,8 @@ type RegisterNode struct {
 	LiveNodes []partition.NodeID
 	// Settings are the cluster's settings, as the node knows them; zero if it does not.
 	Settings partition.Settings
-	// AcceptedIncarnation is the last incarnation of the store that was accepted, as the data
-	// directory has it; zero if there is none.
+	// AcceptedIncarnation is the last incarnation of the store that was accepted, according to the data
+	// directory; zero if there is none.
 	AcceptedIncarnation partition.Incarnation
 	// LaterIncarnations are those between AcceptedIncarnation and this one.
 	LaterIncarnations []partition.Incarnation
@@ -97,7 +97,7 @@ type FailNode struct {
 	Node              partition.NodeID
 	IncarnationNumber uint64
 	Changes           []partition.Change
-	// Suspicion and Silence are for the events. Suspicion is nil if the node shuts down. Silence is the time
+	// Suspicion and Silence are for the events. Suspicion is nil if the node is shutting down. Silence is the time
 	// for which the node has failed already.
 	Suspicion *Condition
 	Silence   time.Duration
@@ -222,7 +222,7 @@ type AdminCommand struct {
 	Command    Command `codec:"-"`
 	Rejected   string  // why the leader rejected the request
 	Unfinished bool    // more steps follow
-	// RemovedStore, of the first step of a coordinator's removal, is its data directory.
+	// RemovedStore, in the first step of a coordinator's removal, is its data directory.
 	RemovedStore partition.StoreID
 	// Node, Partition and Note are part of the recorded result.
 	Node      partition.NodeID
@@ -230,7 +230,7 @@ type AdminCommand struct {
 	Note      string
 	// Operator is the caller, for the events: "token/k3j9x2". It is "" if authorization is off.
 	Operator string
-	// Event, of the last step of a change of the coordinators, is the text of its event.
+	// Event, in the last step of a change of the coordinators, is the text of its event.
 	Event string
 }
 
@@ -347,10 +347,10 @@ type Result struct {
 	// or had been applied before.
 	Err error
 	// Partitions has one result for each change of ChangePartitions and FailNode, and for each
-	// move of BeginMoves and EndMoves, in their order. Of RegisterNode, it has the partitions
+	// move of BeginMoves and EndMoves, in their order. For RegisterNode, it has the partitions
 	// whose replica on the node is lost.
 	Partitions []PartitionResult
-	// HighestIncarnation, of a rejected registration, is the number that the node's next
+	// HighestIncarnation, for a rejected registration, is the number that the node's next
 	// incarnation must exceed; 0 if any will do.
 	HighestIncarnation uint64
 	// Operation is the recorded result of an AdminCommand, possibly of an earlier one with the

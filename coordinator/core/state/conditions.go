@@ -11,7 +11,7 @@ import (
 )
 
 // RecordEvents records what only the leader knows, and ends the batches of events. It never changes the map,
-// and may be repeated: a condition that persists does not begin again.
+// and may be retried: a condition that persists does not begin again.
 type RecordEvents struct {
 	Begun []Condition // their Since is ignored
 	Ended []ConditionEnd
@@ -43,7 +43,7 @@ type ConditionEnd struct {
 type Election struct {
 	Leader string
 	Term   uint64
-	// Leaderless is for how long there was no leader; 0 if that is unknown. IsOutage means that it was
+	// Leaderless is how long there was no leader; 0 if that is unknown. IsOutage means that it was
 	// longer than an election takes.
 	Leaderless time.Duration
 	IsOutage   bool
@@ -72,7 +72,7 @@ const (
 	LastReportedCondition = CoordinatorDown
 )
 
-// conditionEvents describes the events of each kind of condition. A condition without an end text ends in silence.
+// conditionEvents describes the events of each kind of condition. A condition without an end text ends without an event.
 var conditionEvents = map[ConditionKind]struct{ kind, severity, code, end string }{
 	NodeDown:            {"node", severityWarning, "node-down", "Back: its heartbeats arrive"},
 	NodeSlow:            {"disk", severityWarning, "slow-node", "No longer delays writes"},
@@ -152,12 +152,12 @@ func (l *eventLog) begin(m *partition.Map, c Condition) {
 	c.Partitions = firstOf(c.Partitions, maxEventPartitions)
 	c.Since = l.Now
 	d, isKind := conditionEvents[c.Kind]
-	i, goesOn := l.findCondition(c.Kind, c.Subject)
+	i, isActive := l.findCondition(c.Kind, c.Subject)
 	switch {
-	case goesOn && l.Conditions[i].HasSpreadTo(c.Partitions):
+	case isActive && l.Conditions[i].HasSpreadTo(c.Partitions):
 		c.Since = l.Conditions[i].Since
 		l.Conditions[i] = c
-	case goesOn, !isKind, !(EventState{Conditions: l.Conditions}).HasCapacityFor(c.Kind):
+	case isActive, !isKind, !(EventState{Conditions: l.Conditions}).HasCapacityFor(c.Kind):
 		return
 	default:
 		l.Conditions = slices.Insert(l.Conditions, i, c)
@@ -174,7 +174,7 @@ func (c *Condition) HasSpreadTo(partitions []partition.ID) bool {
 
 // end forgets a condition, and records its event.
 func (l *eventLog) end(m *partition.Map, e ConditionEnd) {
-	if c, went := l.forget(e.Kind, e.Subject); went && conditionEvents[e.Kind].end != "" {
+	if c, wasActive := l.forget(e.Kind, e.Subject); wasActive && conditionEvents[e.Kind].end != "" {
 		d := conditionEvents[e.Kind]
 		l.add(Event{Kind: d.kind, Subject: c.Subject, Nodes: nodeNamed(m, c.Subject), Partitions: c.Partitions, Text: d.end, Took: l.since(c.Since) - e.Ago})
 	}
@@ -182,8 +182,8 @@ func (l *eventLog) end(m *partition.Map, e ConditionEnd) {
 
 // forget ends a condition without an event. It returns false if there was none.
 func (l *eventLog) forget(kind ConditionKind, subject string) (Condition, bool) {
-	i, goesOn := l.findCondition(kind, subject)
-	if !goesOn {
+	i, isActive := l.findCondition(kind, subject)
+	if !isActive {
 		return Condition{}, false
 	}
 	c := l.Conditions[i]

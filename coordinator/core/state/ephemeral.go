@@ -29,7 +29,7 @@ type PlaceEmpty struct{ Configurations []partition.Configuration }
 // again for as long as it does not know that it was removed.
 const maxExpiredNodes = 256
 
-// checkEphemeral decides whether an incarnation may join an ephemeral cluster. Known is the node in
+// checkEphemeral decides whether an incarnation may join an ephemeral cluster. known is the node in
 // the map, or nil.
 //
 // A removed incarnation must not join again. It may still get an old map, in which it is the primary of
@@ -49,7 +49,7 @@ func (t *txn) checkEphemeral(known *partition.Node, c *RegisterNode) error {
 
 // CheckLease returns an error if a registration would be rejected because the lease of the node's earlier
 // incarnation has not expired. The leader asks before it commits a registration, because a waiting process
-// retries it all the time.
+// keeps retrying it.
 func (m *Machine) CheckLease(c *RegisterNode) error {
 	t := &txn{old: m.Map(), bookkeeping: &m.bookkeeping}
 	known, exists := t.old.Node(c.Node.ID)

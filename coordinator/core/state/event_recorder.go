@@ -36,7 +36,7 @@ func (n *eventRecorder) recordCommand(c Command, r Result) {
 	}
 }
 
-// command records the events of a command that is no part of a batch.
+// command records the events of a command that is not part of a batch.
 func (n *eventRecorder) command(c Command, r Result) {
 	switch c := c.(type) {
 	case RecordEvents:
@@ -139,7 +139,7 @@ func (n *eventRecorder) emit(e Event) {
 	n.add(e)
 }
 
-// emitFor is say for an event about a node.
+// emitFor is emit for an event about a node.
 func (n *eventRecorder) emitFor(node partition.NodeID, e Event) {
 	e.Subject = string(node)
 	e.Nodes = []partition.NodeID{node}
@@ -206,7 +206,7 @@ func (n *eventRecorder) setMembership(c SetMembership) {
 	}
 }
 
-// removeNode records that a node has left the map. Its conditions end in silence.
+// removeNode records that a node has left the map. Its conditions end without an event.
 func (n *eventRecorder) removeNode(id partition.NodeID, e Event) {
 	n.Conditions = slices.DeleteFunc(n.Conditions, func(c Condition) bool { return c.Subject == string(id) })
 	e.Kind = "node"

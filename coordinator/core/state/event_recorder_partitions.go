@@ -83,7 +83,7 @@ func (n *eventRecorder) partition(id partition.ID, reason string, failure *FailN
 	for _, r := range before.Replicas {
 		if after.IsLearner(r.Node) {
 			gather("out-of-sync", Event{Kind: "replica", Severity: severity}, r.Node, 0, "replica is out of sync", "replicas are out of sync")
-			if _, goesOn := n.findCondition(outOfSync, string(r.Node)); !goesOn {
+			if _, isActive := n.findCondition(outOfSync, string(r.Node)); !isActive {
 				n.begin(n.next, Condition{Kind: outOfSync, Subject: string(r.Node)})
 			}
 		}
@@ -141,7 +141,7 @@ func (n *eventRecorder) endMove(v *partition.Move, cancelReason string) {
 	n.gatherMove(v, moveCancelled, cmp.Or(cancelReason, "one of its nodes was removed, or is active again"), took)
 }
 
-// moveStep is what happened to a move. The code is a part of eventBatch.Code; the text is for people.
+// moveStep is what happened to a move. The code is a part of eventBatch.Code; the text is human-readable.
 type moveStep struct{ code, text string }
 
 var (

@@ -59,7 +59,7 @@ func isAllowedWhileFrozen(c Command) bool {
 
 // IsAccessChangeAllowedWhileFrozen reports whether a change of the RBAC policy is applied while the map is frozen. A
 // stolen node key can freeze the map, and must not prevent its own revocation. A wrong revocation can be undone:
-// otherwise RecoverMap would need that the node is named lost, with its data.
+// otherwise RecoverMap would require the operator to declare the node lost, with its data.
 func IsAccessChangeAllowedWhileFrozen(c access.Change) bool {
 	switch c.(type) {
 	case access.RevokeCertificate, access.AcceptCertificate:
@@ -129,7 +129,7 @@ func (t *txn) isForeignReplica(replica partition.StoredReplica) bool {
 }
 
 // registerWhileFrozen records what a node reports. The registration is rejected until RecoverMap.
-// IncarnationErr is the result of checkIncarnation.
+// incarnationErr is the result of checkIncarnation.
 func (t *txn) registerWhileFrozen(n partition.Node, c *RegisterNode, incarnationErr error) Result {
 	conflicting := errors.Is(incarnationErr, ErrConflictingIncarnations)
 	if incarnationErr != nil && !conflicting && !errors.Is(incarnationErr, ErrMapFrozen) {
@@ -167,7 +167,7 @@ func (t *txn) checkFirstReport(n *partition.Node, c *RegisterNode) error {
 		ErrNodeIDTaken, known.Store, known.Address(), n.Store, n.Address())
 }
 
-// recordReport records a node's report. Approved means that an operator has approved its data
+// recordReport records a node's report. approved means that an operator has approved its data
 // directory, although its history conflicts with the map's.
 func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) error {
 	t.freeze()

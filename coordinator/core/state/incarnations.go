@@ -8,18 +8,19 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// keepOldDirectory follows each advice to start a node with an empty data directory.
+// keepOldDirectory follows any advice to start a node with an empty data directory.
 const keepOldDirectory = ". Keep the old directory: it may have the last copy of some keys"
 
 // UnsettledIncarnation is an incarnation that could not register, because its data directory
 // and the map disagree, or because an earlier incarnation may still run at another address. An
 // operator can approve the directory with AcceptIncarnation.
 type UnsettledIncarnation struct {
-	Node                partition.NodeID      `json:"node"`
-	Store               partition.StoreID     `json:"store_id"`
-	PeerAddr            string                `json:"peer_addr"`
-	Incarnation         partition.Incarnation `json:"incarnation"`          // the last one that tried to register
-	AcceptedIncarnation partition.Incarnation `json:"accepted_incarnation"` // the last accepted incarnation, according to the directory
+	Node        partition.NodeID      `json:"node"`
+	Store       partition.StoreID     `json:"store_id"`
+	PeerAddr    string                `json:"peer_addr"`
+	Incarnation partition.Incarnation `json:"incarnation"` // the last one that tried to register
+	// AcceptedIncarnation is the last accepted incarnation, according to the directory.
+	AcceptedIncarnation partition.Incarnation `json:"accepted_incarnation"`
 	// HighestIncarnation is the highest number that the map or a registration has named for
 	// the store.
 	HighestIncarnation uint64 `json:"highest_incarnation"`

@@ -90,7 +90,7 @@ func WithTerm(c Command, term uint64) Command {
 	return c
 }
 
-// Apply applies a command as if it stood in the Raft log at that index. Tests and the
+// Apply applies a command as if it were in the Raft log at that index. Tests and the
 // simulator use it.
 func (m *Machine) Apply(index uint64, c Command) Result { return m.ApplyAt(index, 0, c) }
 
@@ -294,7 +294,7 @@ type snapshot struct {
 }
 
 // Snapshot returns the encoded state of the machine, in the format of its cluster version. Machines that applied the same
-// commands return the same bytes. In another release, the texts for people may differ: see Hash.
+// commands return the same bytes. In another release, the human-readable texts may differ: see Hash.
 func (m *Machine) Snapshot() []byte {
 	return pack.Append(pack.Begin(m.Map().ClusterVersion), snapshot{Map: m.Map(), Bookkeeping: &m.bookkeeping})
 }

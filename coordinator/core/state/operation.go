@@ -24,7 +24,7 @@ type OperationRecord struct {
 	Fingerprint uint64 // the hash of the request
 	// Unfinished means that more steps follow.
 	Unfinished bool
-	// RemovedStore, of a coordinator's removal, is its data directory.
+	// RemovedStore, for a coordinator's removal, is its data directory.
 	RemovedStore partition.StoreID
 	// Rejected says why the command was not applied; "" if it was.
 	Rejected string
@@ -35,7 +35,7 @@ type OperationRecord struct {
 	Weight         uint32
 	Rebalance      partition.RebalanceSettings
 	Epoch          partition.Epoch // the epoch of the recovered partition
-	Note           string          // the leader's text for people
+	Note           string          // the leader's human-readable text
 	ClusterVersion partition.ClusterVersion
 }
 

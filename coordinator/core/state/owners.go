@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Owner is the node that owns a partition alone. The zero value means that no node does.
+// Owner is the node that owns a partition exclusively. The zero value means that no node does.
 type Owner struct {
 	Token   uint64 // each owner of any partition gets a higher token than all owners before
 	Session partition.OwnerSession

@@ -22,10 +22,10 @@ type RecoveryPlan struct {
 	ReportsRevision uint64             // the FrozenMap.ReportsRevision that the plan is based on
 	Version         uint64             // the version of the map after the recovery
 	LostNodes       []partition.NodeID // their disks are lost
-	// MissingNodes must report first, or be named lost. Nodes whose certificates are revoked cannot report.
+	// MissingNodes must report first, or be declared lost. Nodes whose certificates are revoked cannot report.
 	MissingNodes []partition.NodeID
 	// UnapprovedNodes have the only replicas of a partition, and have moved to another address. An
-	// operator must approve them with AcceptIncarnation, or name them lost.
+	// operator must approve them with AcceptIncarnation, or declare them lost.
 	UnapprovedNodes []partition.NodeID
 	Partitions      []RecoveredPartition
 	Settings        partition.Settings // the settings after the recovery
@@ -40,7 +40,7 @@ type RecoveredPartition struct {
 	MayLose string // which acknowledged writes may be lost, "" if none
 }
 
-// PlanRecovery returns what RecoverMap would do with these nodes named lost. Its error wraps
+// PlanRecovery returns what RecoverMap would do with these nodes declared lost. Its error wraps
 // ErrMapNotFrozen, or says why the reports are not enough for a map.
 func (m *Machine) PlanRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 	t := &txn{old: m.Map(), bookkeeping: &m.bookkeeping}

@@ -80,7 +80,7 @@ func TestRecoverMapWithMovedNode(t *testing.T) {
 			t.Errorf("got unapproved %v, %v, want n1: the approval was for another directory", p.UnapprovedNodes, err)
 		}
 	})
-	t.Run("named lost", func(t *testing.T) {
+	t.Run("declared lost", func(t *testing.T) {
 		t.Parallel()
 		h, later := frozen(t, 1)
 		h.apply(movedReport(later, 1, firstIncarnation(1)))

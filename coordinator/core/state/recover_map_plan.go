@@ -13,7 +13,7 @@ import (
 // recoveryPlanner computes a new map from the nodes' reports.
 type recoveryPlanner struct {
 	*txn
-	lostNodes map[partition.NodeID]bool // the operator named them lost
+	lostNodes map[partition.NodeID]bool // the operator declared them lost
 	reports   []*RecoveryReport         // the reports of the other nodes
 	// reportOf has the same reports by node. A plan looks up several for each partition.
 	reportOf map[partition.NodeID]*RecoveryReport
@@ -24,7 +24,7 @@ type recoveryPlanner struct {
 	lowestSetting int                // the result of lowestMinInSync
 }
 
-// counts reports whether a node's report counts. If its certificates are revoked, the report may be that of a thief.
+// counts reports whether a node's report counts. If its certificates are revoked, the report may come from an attacker.
 func (v *recoveryPlanner) counts(id partition.NodeID) bool {
 	return !v.lostNodes[id] && !v.bookkeeping.rbacPolicy().IsRevoked(access.NodeSubject(string(id)), "")
 }
@@ -212,7 +212,7 @@ func (v *recoveryPlanner) missingNodes(sources []partitionSource) []partition.No
 
 // planPartition returns the partition's new configuration, and which writes may be lost. It is
 // the source in a higher epoch, without lost replicas and without the incoming replica of a move.
-// Primaries counts the partitions that each node is primary of so far.
+// primaries counts the partitions that each node is primary of so far.
 func (v *recoveryPlanner) planPartition(s *partitionSource, primaries map[partition.NodeID]int) (partition.Configuration, string) {
 	base := s.configuration
 	next := partition.Configuration{ID: base.ID, Lineage: base.Lineage, Epoch: max(s.highestEpoch, base.Epoch) + recoveryEpochGap, MinInSync: base.MinInSync}
@@ -293,7 +293,8 @@ func (v *recoveryPlanner) hasCountedReplica(from *partition.Configuration, m par
 	if !ok || replica.IsLost() {
 		return false
 	}
-	if replica.Lineage != from.Lineage { // an unsafe recovery may have chosen the replica, whose node has not learned of that yet
+	if replica.Lineage != from.Lineage {
+		// An unsafe recovery may have chosen the replica, whose node has not learned of that yet.
 		return len(from.Replicas) == 1 && from.InSync(m.Node) && replica.Epoch < from.Epoch
 	}
 	// A replica that was lost after the backup, and then copied again, was a learner.

@@ -71,7 +71,7 @@ func TestAbandonedNodeDoesNotFreezeMap(t *testing.T) {
 		r.AcceptedMapVersion = later.Version
 		return r
 	}
-	t.Run("named lost", func(t *testing.T) {
+	t.Run("declared lost", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 4))
 		h.mustApply(h.nextIncarnation(3)) // accepted after the backup

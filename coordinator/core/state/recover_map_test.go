@@ -55,7 +55,7 @@ func reportOf(m *partition.Map, i int, restarted bool) RegisterNode {
 	return r
 }
 
-// recoverMap recovers the map with these nodes named lost.
+// recoverMap recovers the map with these nodes declared lost.
 func (c *cluster) recoverMap(lost ...partition.NodeID) RecoveryPlan {
 	c.t.Helper()
 	p, err := c.m.PlanRecovery(lost)
@@ -227,7 +227,7 @@ func TestRecoverMapWithLostDisk(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 3))
 		h.mustApply(h.changePartition("n2", 2))
-		other := h.m.Map() // of another history
+		other := h.m.Map() // a map of another history
 		h.restoreBackup()
 		h.apply(reportOf(other, 2, true))
 		for _, i := range []int{1, 3} {

@@ -67,7 +67,7 @@ func (t *txn) registerNode(c RegisterNode) Result {
 }
 
 // acceptRegistration puts the incarnation into the map, and changes the partitions that list the
-// node. It returns those whose replica is lost. Known is nil for a new node.
+// node. It returns those whose replica is lost. known is nil for a new node.
 func (t *txn) acceptRegistration(n partition.Node, known *partition.Node, c *RegisterNode) []PartitionResult {
 	exists := known != nil
 	b := &nodeUpdate{txn: t, node: n, liveNodes: c.LiveNodes, replicas: make(map[partition.ID]partition.StoredReplica, len(c.Replicas)), addressChanged: exists && c.SilentIncarnation == known.Incarnation()}
@@ -116,8 +116,8 @@ func (t *txn) checkNotTaken(n *partition.Node, c *RegisterNode) error {
 	return nil
 }
 
-// checkRegistration decides whether the incarnation may replace the one in the map. Known is nil
-// for a new node. IncarnationErr is the result of checkIncarnation.
+// checkRegistration decides whether the incarnation may replace the one in the map. known is nil
+// for a new node. incarnationErr is the result of checkIncarnation.
 func (t *txn) checkRegistration(n, known *partition.Node, c *RegisterNode, incarnationErr error) error {
 	if incarnationErr != nil {
 		return incarnationErr

@@ -62,7 +62,7 @@ func (t *txn) recoverRestore() {
 	}
 }
 
-// describeRestore returns the text of a step's event. Progress has no event, and the text "".
+// describeRestore returns the text of a step's event. It returns "" for mere progress, which has no event.
 func describeRestore(old, next partition.Restore) string {
 	switch {
 	case old.IsRunning() == next.IsRunning():

@@ -39,8 +39,8 @@ func (t *txn) changeSettings(c ChangeSettings) error {
 	return nil
 }
 
-// CanAdjustMinInSync reports whether a partition has another min-in-sync than the settings, and may get
-// theirs now. A higher one needs as many in-sync replicas (rule C10).
+// CanAdjustMinInSync reports whether a partition differs from the settings in its min-in-sync, and may be adjusted
+// now. A higher one needs as many in-sync replicas (rule C10).
 func CanAdjustMinInSync(c *partition.Configuration, s *partition.Settings) bool {
 	return s.MinInSync < c.MinInSync || (s.MinInSync > c.MinInSync && len(c.Replicas) >= s.MinInSync)
 }

@@ -105,7 +105,7 @@ func TestRecoverMapTakesNewestSettings(t *testing.T) {
 
 // Only the lost primary has adopted the lower min-in-sync. The setting may have risen again, but not the number of
 // a partition with one replica in sync.
-func TestRecoverMapCountsWithLowestMinInSync(t *testing.T) {
+func TestRecoverMapAssumesLowestMinInSync(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		beforeBackup, afterBackup []int

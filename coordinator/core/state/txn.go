@@ -13,18 +13,18 @@ import (
 type txn struct {
 	index          uint64
 	old            *partition.Map
-	created        *CreateCluster               // created is nil unless the command creates the cluster
-	nodes          []partition.Node             // nodes is nil if unchanged
-	partitions     []partition.Configuration    // partitions is nil if unchanged
-	rebalance      *partition.RebalanceSettings // rebalance is nil if unchanged
-	settings       *partition.Settings          // settings is nil if unchanged
-	restore        *partition.Restore           // restore is nil if unchanged
+	created        *CreateCluster               // nil unless the command creates the cluster
+	nodes          []partition.Node             // nil if unchanged
+	partitions     []partition.Configuration    // nil if unchanged
+	rebalance      *partition.RebalanceSettings // nil if unchanged
+	settings       *partition.Settings          // nil if unchanged
+	restore        *partition.Restore           // nil if unchanged
 	moves          []partition.Move             // moves is valid if movesChanged
 	movesChanged   bool
-	primaryCounts  map[partition.NodeID]int // primaryCounts is nil until fewestPrimaries is called
+	primaryCounts  map[partition.NodeID]int // nil until fewestPrimaries is called
 	version        uint64                   // the version of the new map, if RecoverMap has chosen one
-	owners         []Owner                  // owners is nil if unchanged
-	clusterVersion partition.ClusterVersion // the cluster version of the new map, if it is higher than that of the old one
+	owners         []Owner                  // nil if unchanged
+	clusterVersion partition.ClusterVersion // the cluster version of the new map, if the command raises it
 	bookkeeping    *bookkeeping
 }
 

@@ -50,7 +50,8 @@ func (c *Commands) changeAccess(ctx context.Context, m protocol.ChangeAccessRequ
 		return operationReply(&op, recorded, err, nil)
 	}
 	left := lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)
-	ctx, cancel := context.WithTimeout(ctx, min(storeAccessTimeout, left-min(left/5, 500*time.Millisecond))) // the rest is for the reply
+	// The wait leaves some time for the reply.
+	ctx, cancel := context.WithTimeout(ctx, min(storeAccessTimeout, left-min(left/5, 500*time.Millisecond)))
 	defer cancel()
 	result := AccessResult{Version: c.FSM.Access().Version, Warnings: accessWarnings(m.Change), Operation: op.id}
 	result.MissingNodes = c.Nodes.WaitAccessStored(ctx, result.Version, c.enforcers)
@@ -59,7 +60,7 @@ func (c *Commands) changeAccess(ctx context.Context, m protocol.ChangeAccessRequ
 }
 
 // checkNodesReported returns an error unless half of the nodes have said which RBAC policy they have. If the
-// coordinators were restored from a backup, they must first take over what was changed since. Otherwise a change
+// coordinators were restored from a backup, they must first adopt what was changed since. Otherwise a change
 // could bring back a revoked token permanently. Nodes whose certificates are revoked do not count: they cannot connect
 // before a change accepts them again.
 func (c *Commands) checkNodesReported(current *access.Policy) error {
@@ -134,7 +135,7 @@ func (c *Commands) applyAccessChange(ctx context.Context, op *operation, m *prot
 	return c.applyOperation(ctx, op, state.AdminCommand{Command: command})
 }
 
-// checkRevocation rejects to revoke all certificates of a coordinator that votes. Without a majority, the
+// checkRevocation rejects the revocation of all certificates of a coordinator that votes. Without a majority, the
 // coordinators could never accept them again. The same is true for an intermediate CA that has signed
 // these certificates. A CA in ca.crt cannot be revoked either: each process trusts its own file, and ignores the policy.
 func (c *Commands) checkRevocation(change access.Change) error {
@@ -192,7 +193,7 @@ func accessChangeName(change access.Change) string {
 	return fmt.Sprintf("%T", change)
 }
 
-// accessWarnings returns what an operator may not have meant.
+// accessWarnings returns warnings about effects that the operator may not intend.
 func accessWarnings(change access.Change) (warnings []string) {
 	set, is := change.(access.SetRole)
 	if !is {

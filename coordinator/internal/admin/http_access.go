@@ -97,14 +97,14 @@ func (s *Server) getAccess(part func(*access.Policy) any) http.HandlerFunc {
 	}
 }
 
-// postAccess is post for a change of the RBAC policy. The path may name the subject of the change.
+// postAccess is like post, for a change of the RBAC policy. The path may name the subject of the change.
 func postAccess[Body any](s *Server, change func(id string, body Body) access.Change) http.HandlerFunc {
 	return post(s, func(operation, id string, body Body) (protocol.Message, error) {
 		return protocol.ChangeAccessRequest{Operation: operation, Change: change(id, body)}, nil
 	})
 }
 
-// tokenCommand adds a token. The caller has made its secret, and sends only the hash.
+// tokenCommand adds a token. The caller has generated its secret, and sends only the hash.
 func tokenCommand(operation, _ string, body struct {
 	ID     string      `json:"id"`
 	Secret access.Hash `json:"secret_sha256"`

@@ -62,7 +62,7 @@ func (s *Server) serveCommand(w http.ResponseWriter, r *http.Request, m protocol
 	writeAdminReply(w, reply)
 }
 
-// commandName names an admin command for the audit log, with what it is about.
+// commandName names an admin command for the audit log, with its subject.
 func commandName(m protocol.Message) string {
 	switch m := m.(type) {
 	case protocol.AdminRequest:
@@ -187,7 +187,7 @@ type recoverBody struct {
 	Partition *partition.ID    `json:"partition"`
 	Node      partition.NodeID `json:"node"`
 	Confirm   bool             `json:"confirm"`
-	Epoch     partition.Epoch  `json:"epoch"` // the preview has this epoch
+	Epoch     partition.Epoch  `json:"epoch"` // the epoch of the preview
 }
 
 // recoverCommand recovers a partition.
@@ -211,7 +211,7 @@ func cancelMovesCommand(operation, _ string, body struct {
 
 // recoverMapCommand recovers the map, or previews the recovery.
 func recoverMapCommand(operation, _ string, body struct {
-	ReportsRevision uint64             `json:"reports_revision"` // the preview has this revision
+	ReportsRevision uint64             `json:"reports_revision"` // the revision of the preview
 	Lost            []partition.NodeID `json:"lost"`
 	Confirm         bool               `json:"confirm"`
 }) (protocol.Message, error) {

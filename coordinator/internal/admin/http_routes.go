@@ -58,11 +58,11 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	// A started coordinator has opened its data directory, and has waited up to a second for the
 	// others. The next process may then start.
 	r.Add("GET /startupz", httpaccess.Public, getStatus("started"))
-	r.Add("GET /readyz", httpaccess.Public, s.getReady) // the reason needs the capability view
+	r.Add("GET /readyz", httpaccess.Public, s.getReady) // the reason needs the view capability
 	r.Add("GET /metrics", httpaccess.CanView, promhttp.HandlerFor(s.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}).ServeHTTP)
 }
 
-// NewAuthorizer returns the authorizer for these permissions, or nil if authorization is off.
+// NewAuthorizer returns the authorizer for these settings, or nil if authorization is off.
 func NewAuthorizer(settings httpaccess.Settings, certificates *certs.Store, log *slog.Logger, m *metrics.Set) (*httpaccess.Authorizer, error) {
 	return httpaccess.New(settings, httpaccess.Server{
 		Certificates: certificates, Logger: log, OnDenied: func(code string) { m.Denied.WithLabelValues(code).Inc() },

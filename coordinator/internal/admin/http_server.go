@@ -50,12 +50,12 @@ type ServerConfig struct {
 	Gatherer      prometheus.Gatherer
 	ListenHTTP    func(addr string) (net.Listener, error)
 
-	CoordinatorConfig any // CoordinatorConfig is the struct that /v1/debug/settings shows
+	CoordinatorConfig any // the struct that /v1/debug/settings shows
 
 	Scope      *lifecycle.Scope
 	FSM        *fsm.FSM
 	Metrics    *metrics.Set
-	Authorizer *httpaccess.Authorizer // Authorizer is nil if authorization is off
+	Authorizer *httpaccess.Authorizer // nil if authorization is off
 	HTTPClient *httprelay.Client
 	Router     Router
 	Commands   *Commands
@@ -123,7 +123,7 @@ type rejectedConnection struct {
 	limit int
 }
 
-// ReachedConnectionLimit returns the limit of connections if the server has rejected one in the last minute, or else 0.
+// ReachedConnectionLimit returns the limit if the server has rejected a connection in the last minute, or else 0.
 func (s *Server) ReachedConnectionLimit() int {
 	if r := s.rejection.Load(); r != nil && s.Scope.Now()-r.at < time.Minute {
 		return r.limit
@@ -144,16 +144,16 @@ func (s *Server) Addr() string { return s.addr }
 // AdvertisedAddr returns the HTTP address that others use, or "".
 func (s *Server) AdvertisedAddr() string { return cmp.Or(s.AdvertiseAddr, s.addr) }
 
-// close gives requests under way one second to end.
+// close gives in-flight requests one second to finish.
 func (s *Server) close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_ = errors.Join(s.listener.Close(), s.server.Shutdown(ctx), s.server.Close())
-	return nil // requests that were cut off are no failure
+	return nil // requests that were cut off are not a failure
 }
 
 // checkClient rejects requests with another server's name in Host, those with a certificate that is
-// not valid any more, and those beyond the limit of connections.
+// not valid any more, and those beyond the connection limit.
 func (s *Server) checkClient(next http.Handler) http.Handler {
 	guard := httpguard.New(slices.Concat(s.AllowedHosts, []string{s.HTTPAddr, s.AdvertiseAddr})...)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -229,7 +229,7 @@ func writeJSON(w http.ResponseWriter, v any) {
 	_ = json.NewEncoder(w).Encode(v)
 }
 
-// problem responds with an error. The code is stable, the detail is for people.
+// problem responds with an error. The code is stable, the detail is human-readable.
 func problem(w http.ResponseWriter, status int, code, detail string) {
 	httpguard.ErrorResponse{Status: status, Code: code, Detail: detail}.Write(w)
 }

@@ -61,8 +61,8 @@ type planCount struct {
 // maxPlanDelay is how long a count is reported after the next one was due.
 const maxPlanDelay = 5 * time.Second
 
-// countPlannedMoves returns the length of the last plan, or nil if that is old. The plan of a large map takes
-// long. So no report waits for it, and plans take at most a tenth of the time.
+// countPlannedMoves returns the length of the last plan, or nil if that is old. Planning is slow for a large map.
+// So no report waits for it, and plans take at most a tenth of the time.
 func (s *Server) countPlannedMoves(m *partition.Map) *int {
 	p := &s.responses.planCount
 	now := s.Scope.Now()

@@ -22,9 +22,9 @@ type Result struct {
 	Weight         uint32                      `json:"weight,omitempty"`
 	Rebalance      partition.RebalanceSettings `json:"rebalance"`
 	ClusterVersion partition.ClusterVersion    `json:"cluster_version"` // the cluster version after the command
-	Done           bool                        `json:"done"`            // Done is false in a preview, which changes nothing
+	Done           bool                        `json:"done"`            // false in a preview, which changes nothing
 	Operation      string                      `json:"operation_id,omitempty"`
-	MayLose        string                      `json:"may_lose,omitempty"`    // possible data loss, for people
+	MayLose        string                      `json:"may_lose,omitempty"`    // a description of the possible data loss
 	Incarnation    uint64                      `json:"incarnation,omitempty"` // the node's incarnation that a preview is about
 }
 
@@ -170,7 +170,8 @@ func lossWithoutNode(m *partition.Map, id partition.NodeID, health map[partition
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		switch {
-		case len(c.Replicas) == 0 && len(c.Eligible) == 1 && c.Eligible[0].Node == id: // the eligible replica has every acknowledged write
+		case len(c.Replicas) == 0 && len(c.Eligible) == 1 && c.Eligible[0].Node == id:
+			// The eligible replica has every acknowledged write.
 			onlyReplicas++
 		case leavesDoubtfulReplicas(c, id, health):
 			doubtful++
@@ -215,7 +216,7 @@ func validateRebalance(m *partition.Map, change *partition.RebalanceChange) erro
 }
 
 // chooseIncarnation returns the command that accepts an incarnation which waits for the operator.
-// Either its data directory has another history than the map, or it has the only replica of a
+// Either its data directory has a different history than the map, or it has the only replica of a
 // partition and runs at a new address.
 func (c *Commands) chooseIncarnation(o *protocol.AdminRequest) (state.Command, error) {
 	var command *state.AcceptIncarnation
@@ -272,7 +273,7 @@ func (c *Commands) avoidCancelledTargets(m *partition.Map, command state.Command
 	}
 }
 
-// checkUnmarked rejects a new lineage beside a corrupt replica. A last copy would take the lineage for an unsafe
+// checkUnmarked rejects a new lineage while a replica is corrupt. A last copy would mistake the lineage for an unsafe
 // recovery, and clear its mark.
 func checkUnmarked(m *partition.Map, health map[partition.NodeID]liveness.Health) error {
 	for _, id := range nodeIDs(m) {

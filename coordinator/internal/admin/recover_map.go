@@ -15,19 +15,19 @@ import (
 // MapRecovery is the result of recover-map.
 type MapRecovery struct {
 	Behind bool `json:"behind"` // the map is frozen until recover-map
-	Done   bool `json:"done"`   // Done is false in a preview, which changes nothing
+	Done   bool `json:"done"`   // false in a preview, which changes nothing
 	// ReportsRevision identifies the reports that a preview is based on. The command that confirms the
 	// preview sends it back.
 	ReportsRevision uint64             `json:"reports_revision,omitempty"`
-	Version         uint64             `json:"version"`  // the map's version after the recovery; a preview has the present one
+	Version         uint64             `json:"version"`  // the map's version after the recovery; a preview has the current one
 	Reported        []partition.NodeID `json:"reported"` // the nodes that have reported their replicas
 	Missing         []partition.NodeID `json:"missing"`  // the nodes that must report, or be named lost
-	// UnapprovedNodes have the only replica of a partition, and run at another address than before. An
+	// UnapprovedNodes have the only replica of a partition, and run at a different address than before. An
 	// operator must accept them with accept-start.
 	UnapprovedNodes []partition.NodeID `json:"unapproved_nodes"`
-	Waiting         []partition.NodeID `json:"waiting"` // these nodes serve nothing, because their incarnations are not in the map
+	Waiting         []partition.NodeID `json:"waiting"` // nodes that serve nothing: the map lacks their incarnations
 	Lost            []partition.NodeID `json:"lost"`    // the nodes named lost
-	// AccessFrom are the nodes whose users, tokens and roles the coordinators take over, because they have lost
+	// AccessFrom are the nodes whose users, tokens and roles the coordinators adopt, because they have lost
 	// theirs. Most nodes have the same.
 	AccessFrom []partition.NodeID `json:"access_from,omitempty"`
 	// Settings are those after the recovery: the newest that the map or a node has.

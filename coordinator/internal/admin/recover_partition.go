@@ -21,8 +21,8 @@ import (
 type PartitionRecovery struct {
 	Partition partition.ID     `json:"partition"`
 	Node      partition.NodeID `json:"node"`  // the node whose replica becomes primary
-	Done      bool             `json:"done"`  // Done is false in a preview, which changes nothing
-	Epoch     partition.Epoch  `json:"epoch"` // the epoch after the recovery; a preview has the present one
+	Done      bool             `json:"done"`  // false in a preview, which changes nothing
+	Epoch     partition.Epoch  `json:"epoch"` // the epoch after the recovery; a preview has the current one
 	MayLose   string           `json:"may_lose"`
 	Next      string           `json:"next,omitempty"` // how to confirm a preview
 	Operation string           `json:"operation_id,omitempty"`
@@ -235,7 +235,7 @@ func unreportedCandidates(candidates []candidate) []candidate {
 }
 
 // learnerEntries returns how many log entries a node's learner has, and knows to be committed, in the
-// partition's present epoch.
+// partition's current epoch.
 func (c *Commands) learnerEntries(config *partition.Configuration, node partition.NodeID) (have, want uint64, reported bool) {
 	n, ok := c.FSM.Map().Node(node)
 	if !ok {

@@ -65,7 +65,7 @@ func (c *Commands) removeCoordinator(ctx context.Context, op *operation, progres
 	case progress.Unfinished && m.Store != progress.RemovedStore:
 		return c.finishOperation(ctx, op, event)
 	case !isMember:
-		return progress, rejectf("it is no member of the group; want one of %v", members.IDs())
+		return progress, rejectf("it is not a member of the group; want one of %v", members.IDs())
 	case len(remaining) == 0:
 		return progress, rejectf("it is the last coordinator: add another one first")
 	}
@@ -148,7 +148,8 @@ func (c *Commands) checkAddition(ctx context.Context, members raftgroup.Group, i
 
 // promote gives a joining member its vote, when it has the log, and is connected to the other members and the nodes.
 func (c *Commands) promote(ctx context.Context, m raftgroup.GroupMember) error {
-	if err := c.Member.RecordClusterVersions(ctx); err != nil { // from here on, the cluster version is raised only if the member knows it
+	// From here on, the cluster version is raised only if the member knows it.
+	if err := c.Member.RecordClusterVersions(ctx); err != nil {
 		return err
 	}
 	m.Joining = false
@@ -190,13 +191,13 @@ func (c *Commands) moveCoordinator(ctx context.Context, op *operation, progress 
 	m, isMember := members.Find(string(op.node))
 	switch {
 	case !isMember:
-		return progress, rejectf("it is no member of the group; want one of %v", members.IDs())
+		return progress, rejectf("it is not a member of the group; want one of %v", members.IDs())
 	case progress.Unfinished && m.Addr == addr:
 		return c.finishMove(ctx, op, m)
 	}
 	switch h, err := c.probe(ctx, members, m.ID, addr); {
 	case err != nil && len(members.Voting()) < 3:
-		return progress, fmt.Errorf("%w. With fewer than three coordinators, better add one with a new ID at that address, and then remove %s", err, m.ID)
+		return progress, fmt.Errorf("%w. With fewer than three coordinators, it is better to add one with a new ID at that address, and then remove %s", err, m.ID)
 	case err != nil:
 		return progress, err
 	case h.Store != m.Store:

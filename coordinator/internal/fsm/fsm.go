@@ -22,10 +22,10 @@ import (
 // concurrent use.
 type FSM struct {
 	current           atomic.Pointer[partition.Map]
-	changed           chan struct{}                 // changed has an element after a change, for the map stream
-	access            atomic.Pointer[access.Policy] // access is nil before the cluster exists
-	permissionsLostAt atomic.Uint64                 // the version of the last RBAC policy with which a caller may have lost a permission
-	accessChanged     chan struct{}                 // accessChanged has an element after a change, for the access stream
+	changed           chan struct{}                 // changed is signalled after a change, for the map stream
+	access            atomic.Pointer[access.Policy] // nil before the cluster exists
+	permissionsLostAt atomic.Uint64                 // see PermissionsLostAt
+	accessChanged     chan struct{}                 // accessChanged is signalled after a change, for the access stream
 	generation        atomic.Uint64
 	onFailure         func(error)
 	onAccess          func(*access.Policy)
@@ -51,7 +51,7 @@ func New(onFailure func(error), onAccess func(*access.Policy)) *FSM {
 // Map returns the newest map applied here.
 func (f *FSM) Map() *partition.Map { return f.current.Load() }
 
-// MapChanged returns a channel that has an element after a change of the map. Only the map stream
+// MapChanged returns a channel that is signalled after a change of the map. Only the map stream
 // receives from the channel.
 func (f *FSM) MapChanged() <-chan struct{} { return f.changed }
 
@@ -101,7 +101,8 @@ func (f *FSM) Apply(l *raft.Log) any {
 // apply applies an entry to the state machine. It returns a panic as an error.
 func (f *FSM) apply(l *raft.Log) (r state.Result, err error) {
 	defer lifecycle.RecoverTo(&err)
-	return f.mu.machine.ApplyEntry(l.Term, l.Index, max(0, access.TimeOf(l.AppendedAt)), l.Data) // Raft replicates the leader's time with the entry
+	// Raft replicates the leader's time with the entry.
+	return f.mu.machine.ApplyEntry(l.Term, l.Index, max(0, access.TimeOf(l.AppendedAt)), l.Data)
 }
 
 // publish makes the state machine's map and RBAC policy visible to readers. isRestored means that they come from a

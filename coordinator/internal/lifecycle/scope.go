@@ -183,7 +183,7 @@ func (s *Scope) WaitTick(interval time.Duration) bool {
 }
 
 // TimeLeft returns the time until the deadline of ctx, at most limit. The result is above zero,
-// because Raft takes zero for no limit.
+// because Raft treats zero as no limit.
 func TimeLeft(ctx context.Context, limit time.Duration) time.Duration {
 	if deadline, bounded := ctx.Deadline(); bounded {
 		limit = min(limit, time.Until(deadline))

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Raft takes zero for no limit, so TimeLeft must always be above zero.
+// Raft treats zero as no limit, so TimeLeft must always be above zero.
 func TestTimeLeft(t *testing.T) {
 	t.Parallel()
 	expired, cancel := context.WithDeadline(t.Context(), time.Now().Add(-time.Hour))

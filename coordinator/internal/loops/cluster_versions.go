@@ -7,9 +7,9 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 )
 
-// tendClusterVersion records the cluster versions of the coordinators, and raises the cluster version when that is due, as the
-// leader. The next call retries what has failed.
-func (l *Loops) tendClusterVersion() {
+// maybeRaiseClusterVersion runs on the leader. It records the highest cluster version that each coordinator knows,
+// and raises the cluster's when that is due. The next call retries what has failed.
+func (l *Loops) maybeRaiseClusterVersion() {
 	ctx, cancel := context.WithTimeout(l.Scope.Context(), time.Second)
 	defer cancel()
 	if err := l.Member.RecordClusterVersions(ctx); err != nil {

@@ -96,7 +96,7 @@ func (d *Detector) Report(n *partition.Node) liveness.Report {
 }
 
 // heartbeat records a heartbeat, and whether the node's map has the coordinators' history. It returns
-// the report of the heartbeat before.
+// the previous heartbeat's report.
 func (d *Detector) heartbeat(process liveness.NodeIncarnation, report liveness.Report, isMapKnown bool) (previous liveness.Report) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -113,8 +113,8 @@ func (d *Detector) tick(m *partition.Map) []state.Command {
 	return d.mu.detector.Tick(d.scope.Now(), m)
 }
 
-// evaluateChanges applies rule C4 to changes that nodes propose. It leaves out a change that is too early
-// to decide; the node proposes that change again.
+// evaluateChanges applies the rule for accusations (C4) to changes that nodes propose. It leaves out a change that
+// is too early to decide; the node proposes that change again.
 func (d *Detector) evaluateChanges(changes []partition.Change) []partition.Change {
 	m := d.fsm.Map()
 	evaluated := make([]partition.Change, 0, len(changes))

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// eventsInterval is the time between two looks at the cluster. So events take at most four entries of
+	// eventsInterval is the time between two surveys of the cluster. So events take at most four entries of
 	// Raft's log in a second, whatever the nodes report.
 	eventsInterval = 250 * time.Millisecond
 	// batchTime is how long an event collects partitions.
@@ -56,7 +56,7 @@ func (l *Loops) eventsLoop() {
 			l.sendReport()
 			continue
 		}
-		l.tendClusterVersion()
+		l.maybeRaiseClusterVersion()
 		if r == nil || r.term != term {
 			r = newRecorder(term, now)
 		}
@@ -107,7 +107,7 @@ func (l *Loops) HandleReport(report protocol.CoordinatorReport) protocol.Reply {
 	case l.reports <- report:
 		return protocol.Reply{Code: protocol.OK}
 	default:
-		return protocol.Reply{Code: protocol.Retry, Text: "too many reports wait"}
+		return protocol.Reply{Code: protocol.Retry, Text: "too many pending reports"}
 	}
 }
 
@@ -170,13 +170,13 @@ func (r *recorder) command(now time.Duration, recorded state.EventState, v *surv
 		if !known {
 			s = sighting{now, now}
 		}
-		current, goesOn := fresh[key]
-		if goesOn && now-s.reportedAt >= spreadInterval && open.HasSpreadTo(current.Partitions) {
+		current, persists := fresh[key]
+		if persists && now-s.reportedAt >= spreadInterval && open.HasSpreadTo(current.Partitions) {
 			s.reportedAt = now
 		} else {
 			delete(fresh, key)
 		}
-		if goesOn || (v.unknown[open.Subject] && open.Kind != state.ProcessRejected) {
+		if persists || (v.unknown[open.Subject] && open.Kind != state.ProcessRejected) {
 			s.seenAt = now
 		} else if now-s.seenAt >= quietTime(open.Kind) && len(c.Ended) < maxConditionChanges {
 			c.Ended = append(c.Ended, state.ConditionEnd{Kind: open.Kind, Subject: open.Subject, Ago: now - s.seenAt})

@@ -27,7 +27,7 @@ type Leases struct {
 // NewLeases returns leases that need Init.
 func NewLeases(scope *lifecycle.Scope) *Leases { return &Leases{scope: scope} }
 
-// Init is called before Raft starts. isNew means that no earlier leader can have given a lease.
+// Init is called before Raft starts. isNew means that no earlier leader can have granted a lease.
 func (o *Leases) Init(isNew bool) {
 	grantsFrom := ownership.Expiry
 	if isNew {

@@ -27,7 +27,7 @@ type Config struct {
 	LeaderTimeout time.Duration
 	// ExpiringCertificate returns the expiry of this coordinator's certificates if it is near, or else zero.
 	ExpiringCertificate func() time.Time
-	// ReachedConnectionLimit returns the limit of HTTP connections if one was rejected lately, or else 0.
+	// ReachedConnectionLimit returns the limit of HTTP connections if one was rejected recently, or else 0.
 	ReachedConnectionLimit func() int
 
 	Scope    *lifecycle.Scope

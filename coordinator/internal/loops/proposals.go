@@ -26,7 +26,7 @@ func (l *Loops) Propose(ctx context.Context, m protocol.ProposeChanges) protocol
 	return protocol.Reply{Code: protocol.OK, Version: l.FSM.Map().Version}
 }
 
-// commitChanges commits changes that nodes propose as one entry. The detector first applies rule C4
+// commitChanges commits changes that nodes propose as one entry. The detector first applies the rule for accusations (C4)
 // to each.
 func (l *Loops) commitChanges(changes []partition.Change) error {
 	evaluated := l.Detector.evaluateChanges(changes)

@@ -11,7 +11,7 @@ import (
 // Set is the metrics of one coordinator. They have its ID as a label, because several coordinators
 // may run in one process.
 type Set struct {
-	registerer  prometheus.Registerer // registerer is nil if only registry has the metrics
+	registerer  prometheus.Registerer // nil if only registry has the metrics
 	registry    *prometheus.Registry  // registry serves /metrics, if no gatherer is configured
 	collectors  []prometheus.Collector
 	Heartbeats  prometheus.Counter

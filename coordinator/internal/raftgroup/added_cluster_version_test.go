@@ -77,7 +77,7 @@ func TestOldCoordinatorIsNotAdded(t *testing.T) {
 	})
 }
 
-// A coordinator with an empty directory learns the cluster version only from the rejection by a member.
+// A coordinator with an empty directory learns the cluster version only from a member's rejection.
 func TestOldCoordinatorWithEmptyDirectoryStops(t *testing.T) {
 	t.Parallel()
 	withoutCode := &partition.ClusterVersionError{Needed: partition.ClusterVersionMark{ClusterVersion: 7, Release: "7.0.0"}, Highest: partition.HighestClusterVersion()}

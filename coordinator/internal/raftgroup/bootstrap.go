@@ -15,7 +15,7 @@ import (
 )
 
 // permitFile is an empty file that permits a data directory to bootstrap a group. Unlike a flag, it is lost
-// with the disk. It is no field of member.json, because an operator may create it while the coordinator runs.
+// with the disk. It is not a field of member.json, because an operator may create it while the coordinator runs.
 const permitFile = datadir.PermitFile
 
 // needsPermit reports whether these flags bootstrap a group only with permitFile.
@@ -87,7 +87,7 @@ func (d *directory) removePermit() error {
 	})
 }
 
-// errNoPermit says what an operator does about a coordinator that lacks permitFile. The harmless way comes first.
+// errNoPermit says what an operator does about a coordinator that lacks permitFile. The safe option comes first.
 func (d *directory) errNoPermit() error {
 	id := d.config.ID
 	purpose := "to create a new, empty cluster"

@@ -24,7 +24,7 @@ type callers struct {
 }
 
 type caller struct {
-	clusterID string // clusterID is "" if the caller belongs to no cluster yet
+	clusterID string // "" if the caller belongs to no cluster yet
 	store     partition.StoreID
 }
 

@@ -25,7 +25,7 @@ type checkedLog struct {
 	*raftboltdb.BoltStore
 	progress *progressTracker
 
-	writing sync.Mutex // writing makes one step of a write and its progress, and guards vote
+	writing sync.Mutex // writing is held across a write and its progress update, and guards vote
 	vote    voteRecord
 }
 

@@ -23,7 +23,7 @@ type checkedSnapshots struct {
 	progress *progressTracker
 	onDamage func(error)
 
-	replacing sync.Mutex // replacing keeps List from taking a replaced snapshot for a lost one
+	replacing sync.Mutex // replacing keeps List from mistaking a replaced snapshot for a lost one
 }
 
 func metaChecksum(m *raft.SnapshotMeta) []byte {

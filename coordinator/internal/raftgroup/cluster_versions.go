@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// coordinatorClusterVersions returns the highest cluster version that each voter knows. A voter that is not connected counts with
-// what is recorded, or else with the current cluster version.
+// coordinatorClusterVersions returns the highest cluster version that each voter knows. For a disconnected voter it
+// uses the recorded one, or else the current cluster version.
 func (mb *Member) coordinatorClusterVersions(recorded []state.ProcessClusterVersion) (clusterVersions []state.ProcessClusterVersion) {
 	for _, id := range slices.Sorted(maps.Keys(mb.voters.Stores())) {
 		p := state.ProcessClusterVersion{Name: id, Highest: max(mb.fsm.Map().ClusterVersion, partition.FirstClusterVersion)}
@@ -32,8 +32,8 @@ func (mb *Member) coordinatorClusterVersions(recorded []state.ProcessClusterVers
 	return clusterVersions
 }
 
-// RecordClusterVersions commits the cluster versions of the coordinators if they have changed, as the leader. Its errors are those
-// of Commit.
+// RecordClusterVersions commits the coordinators' highest cluster versions if they have changed, as the leader. Its
+// errors are those of Commit.
 func (mb *Member) RecordClusterVersions(ctx context.Context) error {
 	recorded := mb.fsm.Upgrade().Coordinators
 	clusterVersions := mb.coordinatorClusterVersions(recorded)
@@ -47,9 +47,9 @@ func (mb *Member) RecordClusterVersions(ctx context.Context) error {
 // bootstrapClusterVersionWait is longer than the longest pause of a link between two attempts to connect.
 const bootstrapClusterVersionWait = 2 * time.Second
 
-// bootstrapClusterVersion returns the cluster version of a new cluster: the highest one that all coordinators know. It waits for the
-// links to them, because the one that started last may have bootstrapped the group over its own links. Recreated
-// coordinators learn the cluster version from the nodes.
+// bootstrapClusterVersion returns the cluster version of a new cluster: the highest one that all coordinators know.
+// It waits for the links to them, because the one that started last may have bootstrapped the group over its own
+// links. Recreated coordinators learn the cluster version from the nodes.
 func (mb *Member) bootstrapClusterVersion() partition.ClusterVersion {
 	if mb.config.ClusterID != "" {
 		return partition.FirstClusterVersion
@@ -75,7 +75,7 @@ func (d *Discovery) clusterVersion() partition.ClusterVersion {
 }
 
 // checkClusterVersions returns an error unless both sides of a connection know the cluster version. A follower of the map
-// may know less. If another member has a cluster version that this binary does not know, the coordinator stops.
+// may know only older ones. If another member has a cluster version that this binary does not know, the coordinator stops.
 func (d *Discovery) checkClusterVersions(h protocol.Handshake) error {
 	if h.Role == protocol.RoleFollower {
 		return nil
@@ -86,7 +86,8 @@ func (d *Discovery) checkClusterVersions(h protocol.Handshake) error {
 	return h.ClusterVersions.Check(d.clusterVersion())
 }
 
-// StoreClusterVersion writes the cluster version of the applied map to member.json, if it was raised. An error stops the coordinator.
+// StoreClusterVersion writes the cluster version of the applied map to member.json, if it was raised. An error
+// stops the coordinator.
 func (mb *Member) StoreClusterVersion() {
 	if err := mb.dir.raiseClusterVersion(mb.fsm.Map().ClusterVersion); err != nil {
 		mb.scope.Fail(err)

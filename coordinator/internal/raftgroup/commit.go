@@ -93,12 +93,12 @@ func (mb *Member) CommitInternal(command state.Command) (state.Result, error) {
 }
 
 // Followers learn of a commit from the next request of the leader. Without new entries, Raft sends such a request
-// after its CommitTimeout, also if nothing was committed. With the default of 50 ms, these requests took 1 % of a
+// after its CommitTimeout, even if nothing was committed. With the default of 50 ms, these requests took 1 % of a
 // core on an idle leader. So the timeout is long, and the leader appends a barrier after its commits instead.
 const (
 	// idleAppendInterval is Raft's CommitTimeout. Raft waits up to twice as long.
 	idleAppendInterval = 250 * time.Millisecond
-	// announceDelay is how long commits gather for one barrier.
+	// announceDelay is how long commits are batched for one barrier.
 	announceDelay = 20 * time.Millisecond
 )
 

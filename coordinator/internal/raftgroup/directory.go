@@ -36,7 +36,7 @@ type directory struct {
 	log    *slog.Logger
 	scope  *lifecycle.Scope
 
-	lock    *flock.Flock // lock is nil until open has locked the directory
+	lock    *flock.Flock // nil until open has locked the directory
 	writing sync.Mutex   // writing is held while member.json is changed
 	current atomic.Pointer[memberRecord]
 
@@ -77,15 +77,15 @@ func (d *directory) update(change func(*memberRecord)) error {
 }
 
 // memberRecord is the content of member.json: what a coordinator knows about itself and the group without
-// Raft. It tells a new member from one with an emptied directory.
+// Raft. It distinguishes a new member from one with an emptied directory.
 type memberRecord struct {
 	partition.ClusterVersionMark                   // a binary needs this cluster version to read the directory
 	ID                           string            `json:"id"`
 	Store                        partition.StoreID `json:"store_id"` // Store identifies the data directory
 	// Revision counts the changes of the file.
 	Revision uint64 `json:"revision"`
-	// InitialMembers are the members that bootstrapped the group, with their data directories. They are written before Raft has
-	// any state.
+	// InitialMembers are the members that bootstrapped the group, with their data directories. They are written
+	// before Raft has any state.
 	InitialMembers Group `json:"initial_members,omitempty"`
 	// Members are the members that this coordinator knew last.
 	Members Group `json:"members,omitempty"`
@@ -97,7 +97,7 @@ type memberRecord struct {
 	// RaftStarted is written before Raft runs for the first time. From then on Raft's files must exist.
 	RaftStarted bool `json:"started,omitempty"`
 	// RestoredThrough is the last Raft entry of a directory that MarkRestored has marked. It is zero
-	// when the group has recorded the restoration.
+	// when the group has recorded the restore.
 	RestoredThrough state.RaftPosition `json:"restored,omitzero"`
 	// ClusterID, Application and Settings are what the cluster was created with, once this member has
 	// applied that.

@@ -45,7 +45,7 @@ type Discovery struct {
 
 	members     func() Group          // see Member.Members
 	updatePeers func()                // see Member.updatePeers
-	incarnation partition.Incarnation // incarnation tells this process from one with a copy of its directory
+	incarnation partition.Incarnation // this distinguishes the process from one with a copy of its directory
 
 	// The last generations above this coordinator's that another coordinator, and a node, have named.
 	coordinatorGeneration, nodeGeneration atomic.Uint64
@@ -54,7 +54,7 @@ type Discovery struct {
 	callers    callers
 	rejections rejections
 	blockers   atomic.Pointer[[]protocol.ForeignNode] // why no cluster was created at the last attempt
-	waiting    atomic.Pointer[groupDecision]          // waiting is nil once the group is bootstrapped
+	waiting    atomic.Pointer[groupDecision]          // nil once the group is bootstrapped
 }
 
 // waitReason returns what a coordinator without a group waits for.
@@ -63,13 +63,13 @@ func (d *Discovery) waitReason(id string) error {
 	case waiting == nil:
 		return errGroupIncomplete
 	case waiting.awaitsOperator:
-		return fmt.Errorf("coordinator %s is no member of the group: to add it, run %s", id, AddCoordinatorCommand(id, d.config.AdvertisePeerAddr))
+		return fmt.Errorf("coordinator %s is not a member of the group: to add it, run %s", id, AddCoordinatorCommand(id, d.config.AdvertisePeerAddr))
 	case waiting.awaitsPermit:
 		return d.dir.errNoPermit()
 	case len(waiting.missing) == 0:
 		return fmt.Errorf("%w: waiting for nodes of an existing cluster to connect", errGroupIncomplete)
 	default:
-		return fmt.Errorf("%w: the first start needs all of them; missing are %v", errGroupIncomplete, waiting.missing)
+		return fmt.Errorf("%w: the first start needs all of them; waiting for %v", errGroupIncomplete, waiting.missing)
 	}
 }
 
@@ -77,8 +77,8 @@ func (d *Discovery) waitReason(id string) error {
 // to member.json.
 //
 // It returns errGroupIncomplete if that is not possible before ctx is done. Unless timeout is noTimeout,
-// it also returns that after the timeout, or as soon as all missing members are unreachable. It returns the
-// rejection by a member if this binary is too old for the cluster.
+// it also returns that after the timeout, or as soon as all missing members are unreachable. It returns a member's
+// rejection if this binary is too old for the cluster.
 func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 	if timeout != noTimeout {
 		var cancel context.CancelFunc
@@ -87,7 +87,7 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 	}
 	own := d.dir.record()
 	began := time.Now()
-	nextWarning := began.Add(2 * time.Second) // a first start that goes well has ended by then
+	nextWarning := began.Add(2 * time.Second) // a normal first start has finished by then
 	for {
 		d.updatePeers()
 		if _, err := d.peersRejecting(transport.RejectBinaryTooOld); err != nil {
@@ -121,7 +121,7 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		}
 		d.waiting.Store(&decision)
 		if (timeout != noTimeout && d.allUnreachable(decision)) || ctx.Err() != nil {
-			return fmt.Errorf("%w: missing are %v", errGroupIncomplete, decision.missing)
+			return fmt.Errorf("%w: waiting for %v", errGroupIncomplete, decision.missing)
 		}
 		if time.Now().After(nextWarning) {
 			nextWarning = time.Now().Add(5 * time.Second)
@@ -216,7 +216,7 @@ func (d *Discovery) askPeers() map[string]protocol.DiscoveryResponse {
 // request says as much as a reply. The request often arrives earlier, because this member's own link may be
 // waiting to reconnect.
 type discoveryRequests struct {
-	wake    chan struct{} // wake has an element after a request with new content
+	wake    chan struct{} // wake is signalled after a request with new content
 	mu      sync.Mutex
 	replies map[string]protocol.DiscoveryResponse // each request as a reply
 	callers map[string]string                     // the peer addresses of coordinators that have called, and have a cluster

@@ -15,7 +15,7 @@ import (
 var ErrDataDirEmptied = errors.New("the cluster knows this coordinator with another data directory; " +
 	"with an empty one it could elect a leader that lacks committed changes")
 
-// errReplaceMember returns ErrDataDirEmptied with the commands that solve it.
+// errReplaceMember returns ErrDataDirEmptied with the commands that fix it.
 func errReplaceMember(id string) error {
 	return fmt.Errorf("%w. Put the directory of %s back; the other members continue without it. If it is lost: %s", ErrDataDirEmptied, id, replaceSteps(id))
 }
@@ -32,22 +32,23 @@ func AddCoordinatorCommand(id, addr string) string {
 
 // groupDecision is what a coordinator without Raft state does next.
 type groupDecision struct {
-	initialMembers Group    // those of the group to bootstrap or join, or nil if the coordinator must wait
+	initialMembers Group    // the initial members of the group to bootstrap or join, or nil if the coordinator must wait
 	members        Group    // the members of that group, this coordinator among them
 	missing        []string // the coordinators to wait for, sorted
 	awaitsOperator bool     // the coordinator waits for an operator to add it
 	awaitsPermit   bool     // the coordinator would bootstrap the group, but lacks permitFile
 }
 
-// decideGroup decides what a coordinator without Raft state does, from the replies of the others. asked are
-// the coordinators of initial, and those that have called.
+// decideGroup decides what a coordinator without Raft state does, from the replies of the others. asked holds the
+// coordinators in initial, and those that have called.
 //
 // A member writes the IDs of all initial data directories to disk before it starts Raft. So one
-// member with a group is enough to tell a slow starter from an emptied member. The group names the
-// present data directory of a slow starter, and an earlier one of an emptied member.
+// member with a group is enough to tell a late starter from a wiped member. The group names the current data
+// directory of a late starter, and an earlier one of a wiped member.
 //
 // A new group is bootstrapped only if all coordinators have replied and none has a group. One that did
-// not reply could have voted and committed in an existing one. A coordinator that initial does not name bootstraps nothing.
+// not reply could have voted and committed in an existing one. A coordinator that is not in initial never
+// bootstraps a group.
 func decideGroup(self protocol.CoordinatorIdentity, initial, asked map[string]string, replies map[string]protocol.DiscoveryResponse) (groupDecision, error) {
 	if anyInGroup(replies) {
 		return existingGroup(self, initial, replies)

@@ -97,7 +97,7 @@ var certificateRoles = map[protocol.Role]certs.Role{
 	protocol.RoleNode: certs.Node, protocol.RoleFollower: certs.Follower, protocol.RoleCoordinator: certs.Coordinator,
 }
 
-// checkOwner returns an error if a handshake has another role or name than the certificate of its
+// checkOwner returns an error if a handshake has a different role or name than the certificate of its
 // connection. Followers have names only in their certificates.
 func checkOwner(h protocol.Handshake, peer *certs.Peer) error {
 	return peer.Check(certificateRoles[h.Role], h.Name)

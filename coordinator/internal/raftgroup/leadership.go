@@ -17,8 +17,8 @@ import (
 type leadership struct {
 	ready            atomic.Bool   // this coordinator leads, and has applied everything committed before its election
 	diskStalled      atomic.Bool   // a write of Raft's log takes too long, so this coordinator must not lead
-	diskResumed      chan struct{} // diskResumed has an element when the disk responds again
-	committed        chan struct{} // committed has an element if the followers may not know of a commit
+	diskResumed      chan struct{} // diskResumed is signalled when the disk responds again
+	committed        chan struct{} // committed is signalled if the followers may not know of a commit
 	checkingRollback atomic.Bool   // CheckRollback is running
 	followerLag      followerLag
 }

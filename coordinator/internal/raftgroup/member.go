@@ -62,9 +62,9 @@ type Detector interface {
 	LiveNodes() []partition.NodeID
 }
 
-// Leases are the leases that a leader gives to nodes.
+// Leases are the leases that a leader grants to nodes.
 type Leases interface {
-	// Init is called before Raft starts. isNew means that no earlier leader can have given a lease.
+	// Init is called before Raft starts. isNew means that no earlier leader can have granted a lease.
 	Init(isNew bool)
 	// BecameLeader is called just before Leading returns true.
 	BecameLeader(term uint64, owners []state.Owner)
@@ -85,7 +85,7 @@ type Member struct {
 	peers      *peers
 	discovery  *Discovery
 	voters     *Voters
-	running    atomic.Pointer[runningRaft] // running is nil until the group is bootstrapped
+	running    atomic.Pointer[runningRaft] // nil until the group is bootstrapped
 	leadership leadership
 }
 

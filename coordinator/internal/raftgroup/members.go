@@ -25,7 +25,7 @@ type GroupMember struct {
 	Store partition.StoreID `json:"store_id"`
 	Addr  string            `json:"peer_addr"`
 	// FlagAddr is another address that the operator has since written into this coordinator's initial-cluster,
-	// or "". It ends when Addr changes.
+	// or "". It is cleared when Addr changes.
 	FlagAddr string `json:"flag_addr,omitempty"`
 	Joining  bool   `json:"joining,omitempty"` // the member gets the log, and has no vote yet
 }
@@ -137,7 +137,7 @@ func (g Group) withChangedFlags(before, now map[string]string) (Group, error) {
 			next[i].FlagAddr = addr
 		}
 	}
-	hasNewAddr := false // also of an initial member that is no member any more
+	hasNewAddr := false // this includes an initial member that is no longer a member
 	for id, addr := range now {
 		hasNewAddr = hasNewAddr || addr != before[id]
 	}
@@ -168,13 +168,13 @@ func (d *directory) applyChangedFlags() error {
 	})
 }
 
-// membersLoop follows Raft's configuration with the links and with member.json. It also finds out
+// membersLoop keeps the links and member.json in line with Raft's configuration. It also finds out
 // whether the data directory still belongs to the group.
 func (mb *Member) membersLoop() {
 	sawLeader := false
 	for mb.scope.WaitTick(mb.config.TickInterval) {
 		if mb.running.Load() == nil {
-			continue // discover has the links
+			continue // discover manages the links
 		}
 		mb.updatePeers()
 		var err error
@@ -219,7 +219,7 @@ func (mb *Member) checkGeneration() error {
 		"Only if all coordinators are lost: holdfast coordinators mark-restored", mb.config.DataDir, mb.config.ID, replaceSteps(mb.config.ID))
 }
 
-// checkMembership returns an error if a member says that this data directory is no member. Unless this
+// checkMembership returns an error if a member says that this data directory is not a member. Unless this
 // coordinator has seen a leader, it also returns one if most members say that it belongs to another cluster.
 func (mb *Member) checkMembership(sawLeader bool) error {
 	d := mb.discovery

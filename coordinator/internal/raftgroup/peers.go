@@ -159,7 +159,7 @@ func (mb *Member) checkRaftCaller(peer *certs.Peer) error {
 		return err
 	}
 	if _, isMember := mb.Members().Find(peer.Identity.Name); !isMember && mb.Leader() != "" {
-		return fmt.Errorf("coordinator %s is no member of the group", peer.Identity.Name)
+		return fmt.Errorf("coordinator %s is not a member of the group", peer.Identity.Name)
 	}
 	return nil
 }

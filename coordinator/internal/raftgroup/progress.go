@@ -33,7 +33,7 @@ type progress struct {
 	SnapshotIndex  uint64             `json:"snapshot_index"`
 }
 
-// progressSize is the size of the progress file, which spaces fill up. A write replaces the content in
+// progressSize is the size of the progress file, which is padded with spaces. A write replaces the content in
 // place, so it needs only one sync.
 const progressSize = 512
 

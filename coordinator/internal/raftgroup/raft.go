@@ -109,7 +109,7 @@ func (d *directory) raftConfig(log *raftLogger) *raft.Config {
 	return conf
 }
 
-// replyTimeout is how long close waits for the results of commands under way.
+// replyTimeout is how long close waits for the results of in-flight commands.
 const replyTimeout = 100 * time.Millisecond
 
 // close stops Raft, and waits until it has stopped. If the disk hangs, that takes until the disk responds.
@@ -126,7 +126,7 @@ func (g *runningRaft) close() error {
 	return errors.Join(err, g.files.Close())
 }
 
-// awaitReplies waits for the results of the requests under way. Once Raft stops, it never replies to a request
+// awaitReplies waits for the results of in-flight requests. Once Raft stops, it never replies to a request
 // that it has queued, or committed and not applied. Raft can neither reply nor stop while it waits for its disk, so
 // that time does not count.
 func (g *runningRaft) awaitReplies() {
@@ -152,7 +152,7 @@ func (members memberAddresses) ServerAddr(id raft.ServerID) (raft.ServerAddress,
 	if m, found := members().Find(name); found {
 		return raft.ServerAddress(serverID(m.DialAddr(), store)), nil // streamLayer.Dial asks for that directory
 	}
-	return "", fmt.Errorf("coordinator %s is no member of the group", id)
+	return "", fmt.Errorf("coordinator %s is not a member of the group", id)
 }
 
 // raftLogger writes Raft's log, which uses hclog, to slog. Raft's errors become warnings, because most

@@ -18,7 +18,7 @@ type Stores struct {
 }
 
 // failStop stops the coordinator when Raft's log, term or vote cannot be written or read. Raft itself
-// would continue with a log that may lack entries which it believes written, and no leader could repair
+// would continue with a log that may lack entries which it considers written, and no leader could repair
 // that. If Raft cannot write its term or read a committed entry, it panics.
 type failStop struct {
 	raft.LogStore
@@ -148,7 +148,7 @@ func (s *failStop) SetUint64(key []byte, value uint64) error {
 func (s *failStop) probe() { _ = s.Set([]byte("probe"), []byte{1}) }
 
 // guardFile runs a function that uses bbolt's file. bbolt panics if a page is damaged. If the disk cannot
-// read a page, or the file was truncated, the access to its memory faults, which would crash the process.
+// read a page, or the file was truncated, the mapped memory causes a fault, which would crash the process.
 // guardFile returns both as errors.
 func guardFile(do func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))

@@ -178,7 +178,7 @@ func (c *raftConn) Close() error {
 	return c.Conn.Close()
 }
 
-// raftTransport adds two things to Raft's network transport. It remembers how far the followers are. And it
+// raftTransport adds two things to Raft's network transport. It tracks the followers' progress. And it
 // stops heartbeats before Raft's store is closed: Raft handles them on the connections' goroutines, which its
 // Shutdown does not wait for, and panics if the store is closed.
 type raftTransport struct {

@@ -57,7 +57,7 @@ func markRestored(dir string) (*memberRecord, error) {
 		return nil, err
 	}
 	if files.last.Index == 0 {
-		return nil, errors.Join(errors.New("the log of Raft is empty"), files.Close())
+		return nil, errors.Join(errors.New("the Raft log is empty"), files.Close())
 	}
 	m.RestoredThrough = files.last
 	return m, errors.Join(m.saveRevision(dir, &tracker), files.Close())
@@ -71,7 +71,7 @@ func (mb *Member) commitRestored() bool {
 		return true
 	}
 	if _, err := mb.CommitInternal(state.ReportRestore{LastEntry: own.RestoredThrough}); err != nil {
-		mb.log.Warn("restoration from a backup not recorded; retrying", "err", err)
+		mb.log.Warn("restore from a backup not recorded; retrying", "err", err)
 		return false
 	}
 	mb.clearRestored()
@@ -108,7 +108,7 @@ func (mb *Member) reportRestore(last state.RaftPosition) protocol.Reply {
 // RecordRestore commits a member's mark, as the leader.
 func (mb *Member) RecordRestore(ctx context.Context, m protocol.ReportRestoreRequest) protocol.Reply {
 	if _, err := mb.Commit(ctx, state.ReportRestore{LastEntry: state.RaftPosition{Term: m.Term, Index: m.Index}}); err != nil {
-		return ErrorReply("record a restoration", err)
+		return ErrorReply("record a restore", err)
 	}
 	return protocol.Reply{Code: protocol.OK}
 }

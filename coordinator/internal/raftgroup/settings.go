@@ -80,7 +80,7 @@ func (mb *Member) saveClusterSettings() {
 // ignoredSettingsDelay is the time in which a member that starts catches up with the leader's log.
 const ignoredSettingsDelay = 3 * time.Second
 
-// warnOfIgnoredSettings logs the configured settings that differ from the cluster's present ones. An operator
+// warnOfIgnoredSettings logs the configured settings that differ from the cluster's current ones. An operator
 // may have edited the flags, and expects an effect.
 func (mb *Member) warnOfIgnoredSettings() {
 	for mb.scope.WaitTick(ignoredSettingsDelay) {
@@ -113,7 +113,7 @@ func (d *directory) checkSettings(m memberRecord) error {
 }
 
 // compareSettings returns an error that names every given setting which differs from the stored
-// one, and cannot change. A zero value is not given.
+// one, and cannot change. A zero value counts as not given.
 func compareSettings(given, stored partition.Settings, application, storedApplication string) error {
 	var errs []error
 	if given.Partitions != 0 && given.Partitions != stored.Partitions {

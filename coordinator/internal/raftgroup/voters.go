@@ -20,7 +20,7 @@ import (
 const MaxMembers = 8
 
 // serverID returns a coordinator's name in Raft: its ID and its data directory. So a vote belongs to a
-// directory, and one that was replaced is no member when it comes back.
+// directory, and one that was replaced is not a member when it comes back.
 func serverID(id string, store partition.StoreID) raft.ServerID {
 	return raft.ServerID(id + "/" + store.String())
 }
@@ -89,7 +89,7 @@ func (v *Voters) Probe(ctx context.Context, id, addr string) (protocol.Handshake
 	}
 }
 
-// RunsElsewhere reports whether another process than that of the handshake runs as the same member.
+// RunsElsewhere reports whether a process other than the handshake's sender runs as the same member.
 func (v *Voters) RunsElsewhere(h protocol.Handshake) bool {
 	if h.Name == v.mb.config.ID {
 		return h.Incarnation != v.mb.discovery.incarnation
@@ -105,8 +105,8 @@ type Replies map[string]protocol.DiscoveryResponse
 // paused or without a working disk, is not.
 func (a Replies) IsReady(id string) bool { return a[id].Applied != 0 }
 
-// Survey commits an entry, and then polls the other members. It passes check their replies, with
-// one for the leader.
+// Survey commits an entry, and then polls the other members. It calls check with their replies, and with one for
+// the leader.
 //
 // Survey ends when check returns nil, or after the timeout: unmet is the last result of check. err means that
 // the entry was not committed, or that the term has ended.

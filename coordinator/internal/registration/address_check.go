@@ -29,7 +29,7 @@ var errWrongProcess = errors.New("another process responds there")
 
 // checkAddresses connects to the addresses that a registering node advertises, if they are not in the
 // map yet. It returns an error if one does not lead to the node. Otherwise a node with a wrong address
-// could keep out the node that the address belongs to.
+// could lock out the node that the address belongs to.
 //
 // Clients may reach an HTTP address that coordinators cannot, for example that of a load balancer. So
 // a wrong HTTP address is an error only if another node has it too.

@@ -109,12 +109,14 @@ func (r *Registrar) register(ctx context.Context, m protocol.Register) (protocol
 	if rejection != nil {
 		return *rejection, nil
 	}
-	// A removed node learns that it was removed, also if its certificate is already revoked, and no address check reaches the node.
+	// A removed node learns that it was removed, even if its certificate is already revoked, and no address check
+	// reaches the node.
 	if !r.State.IsFrozen() && !r.State.IsRemoved(m.Node.ID, m.Node.Store) {
 		if err := r.checkAddresses(ctx, current, &m); err != nil {
 			return protocol.Reply{Code: r.slowAddressChecks.replyCode(m.Node.Incarnation(), err), Text: err.Error()}, err
 		}
-		if silent, rejection = r.checkPreviousIncarnation(&m.Node); rejection != nil { // the earlier incarnation may have sent a heartbeat meanwhile
+		// The earlier incarnation may have sent a heartbeat meanwhile.
+		if silent, rejection = r.checkPreviousIncarnation(&m.Node); rejection != nil {
 			return *rejection, nil
 		}
 	}

@@ -117,8 +117,8 @@ func (o *accessOffers) add(node partition.NodeID, p *access.Policy) {
 	o.policies[node] = p
 }
 
-// choose returns the policy that most of these nodes have, and their names. If several policies have as many, it
-// returns the newest. One node with a stolen key does not win against two others.
+// choose returns the policy that most of these nodes have, and their names. On a tie, it
+// returns the newest. One node with a stolen key cannot outvote two others.
 func (o *accessOffers) choose(nodes []partition.NodeID) (p *access.Policy, from []partition.NodeID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

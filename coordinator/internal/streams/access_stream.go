@@ -19,23 +19,23 @@ const (
 	// adoptTimeout is how long changes wait for the newer policy that a node says it has. Without a limit, a
 	// node without such a policy could prevent the revocation of its own certificate.
 	adoptTimeout = 3 * time.Second
-	// maxClaims limits the nodes that are remembered for that.
+	// maxClaims limits how many nodes with such a claim are remembered.
 	maxClaims = 1000
 )
 
 // accessStream sends the RBAC policy to the data nodes. The policy is small, so it is always sent as a
 // whole. A node says which version it has stored, and gets only newer ones.
 type accessStream struct {
-	current   func() *access.Policy // current is nil before the cluster exists
+	current   func() *access.Policy // current returns nil before the cluster exists
 	isLeading func() bool
-	wake      chan struct{} // wake has an element if a node may lack something
-	published chan struct{} // published has an element after a change, for confirmAccess
+	wake      chan struct{} // wake is signalled if a node may lack something
+	published chan struct{} // published is signalled after a change, for confirmAccess
 
 	mu struct {
 		sync.Mutex
 		nodes   map[transport.Conn]*accessNode
 		changed chan struct{} // changed is closed when a node has stored another version, or has disconnected
-		// claims has when each node first said that it has a newer policy. A new connection of the node does
+		// claims records when each node first said that it has a newer policy. A new connection of the node does
 		// not change the time.
 		claims map[string]time.Time
 	}
@@ -103,7 +103,7 @@ func (s *accessStream) notify() {
 	s.mu.changed = make(chan struct{})
 }
 
-// run sends until ctx is done. changed has an element after each change of the policy.
+// run sends until ctx is done. changed is signalled after each change of the policy.
 func (s *accessStream) run(ctx context.Context, changed <-chan struct{}) {
 	retries := time.NewTicker(accessRetryInterval)
 	defer retries.Stop()
@@ -137,7 +137,8 @@ func (s *accessStream) sendAll() {
 		switch {
 		case n.isPeer:
 		case n.stored > p.Version && s.isLeading():
-			_ = conn.Send(protocol.Encode(protocol.AccessVersion{Version: p.Version})) // the message is resent until the node has replied
+			// The message is resent until the node has replied.
+			_ = conn.Send(protocol.Encode(protocol.AccessVersion{Version: p.Version}))
 		case n.stored < p.Version && n.sent != p.Version:
 			if policy == nil {
 				policy = protocol.Encode(protocol.RBACPolicy{Policy: p})

@@ -19,7 +19,7 @@ const (
 	maxDeltas = 256
 	// slowFollowerRetry is the pause after a follower's connection was full.
 	slowFollowerRetry = 100 * time.Millisecond
-	// unchangedKeepaliveInterval is the time between equal keepalives to a node that follows another
+	// unchangedKeepaliveInterval is the time between identical keepalives to a node that follows another
 	// coordinator. They tell the node nothing new, and each one wakes an idle process.
 	unchangedKeepaliveInterval = time.Second
 	// maxMessageSize is the largest message to a follower, in bytes. Larger ones are sent in chunks, so
@@ -43,7 +43,7 @@ type mapSource struct {
 type mapStream struct {
 	source       mapSource
 	wake         chan struct{}
-	messageLimit int // messageLimit is maxMessageSize, except in tests
+	messageLimit int // maxMessageSize, except in tests
 
 	mu struct {
 		sync.Mutex
@@ -74,8 +74,8 @@ type follower struct {
 	keepaliveAt   time.Time       // when the follower got the last keepalive
 	have          partition.Stamp // the stamp of the follower's map
 	clusterID     string          // the cluster of the follower's map, or "" if the follower has no map
-	verified      bool            // compareStamp has found have in this history
-	// foreign means that have belongs to another history. The follower then gets no maps. It gets
+	verified      bool            // compareStamp has found the follower's map in this history
+	// foreign means that the follower's map belongs to another history. The follower then gets no maps. It gets
 	// keepalives only while the map is frozen, because others would say that its map is current.
 	foreign       bool
 	wantsSnapshot bool
@@ -144,7 +144,7 @@ func (s *mapStream) wakeUp() {
 	}
 }
 
-// run sends until ctx is done: changes at once when changed has an element, and a keepalive at every
+// run sends until ctx is done: changes at once when changed is signalled, and a keepalive at every
 // interval.
 func (s *mapStream) run(ctx context.Context, changed <-chan struct{}, interval time.Duration) {
 	s.last = s.source.current()
@@ -193,7 +193,7 @@ func (s *mapStream) update() {
 	s.last = m
 }
 
-// resetVerified has the map of every follower compared again.
+// resetVerified forces a new comparison of every follower's map.
 func (s *mapStream) resetVerified() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -338,8 +338,8 @@ func (s *mapStream) send(f *follower, body []byte, stamp partition.Stamp) error 
 	return nil
 }
 
-// translate returns a snapshot or a delta in a cluster version that the receiver knows. A node that is too old gets the
-// message as it is, and stops.
+// translate returns a snapshot or a delta encoded for a cluster version that the receiver knows. A node that is too
+// old gets the message as it is, and stops.
 func (s *mapStream) translate(body []byte, to transport.Conn) ([]byte, error) {
 	clusterVersion := partition.ClusterVersion(body[0])
 	if clusterVersion == partition.FirstClusterVersion {

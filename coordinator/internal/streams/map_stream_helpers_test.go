@@ -28,7 +28,7 @@ type reader struct {
 	limit      int // size of the largest message; 0: no limit
 	capacity   int // messages until slow becomes true; 0: no limit
 	chunks     protocol.ChunkAssembler
-	changed    chan struct{} // changed has an element after a message
+	changed    chan struct{} // changed is signalled after a message
 }
 
 func newReader(t *testing.T) *reader {

@@ -30,7 +30,7 @@ type Config struct {
 	FSM        *fsm.FSM
 	Member     *raftgroup.Member
 	Detector   Detector
-	Authorizer *httpaccess.Authorizer // Authorizer is nil if authorization is off
+	Authorizer *httpaccess.Authorizer // nil if authorization is off
 }
 
 // Streams sends to the nodes and followers that are connected to this coordinator. Its methods are safe

@@ -1,5 +1,5 @@
 // Package console serves the web page that shows a cluster. The files of the page are in the binary, and need no
-// credential: all that the page shows comes from the HTTP API, with the visitor's permissions. So the page loads whatever
+// credential: all that the page shows comes from the HTTP API, with the user's permissions. So the page loads whatever
 // state its server is in.
 //
 // Nodes and coordinators call Handler for the paths that their API does not have.
@@ -29,11 +29,11 @@ import (
 //go:embed page
 var embedded embed.FS
 
-// filesPrefix begins the path of each file but the index. No stored value has such a path, so the policy can
-// allow these scripts and no others.
+// filesPrefix begins the path of each file but the index. No stored value has such a path, so the
+// Content-Security-Policy can allow these scripts and no others.
 const filesPrefix = "/console/"
 
-// contentTypes replaces package mime, whose responses depend on the machine's files.
+// contentTypes replaces package mime, whose results depend on the machine's files.
 var contentTypes = map[string]string{
 	".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8", ".txt": "text/plain; charset=utf-8",
 }
@@ -49,7 +49,7 @@ func newFile(name string, content []byte) *file {
 	return &file{cmp.Or(contentTypes[path.Ext(name)], "application/octet-stream"), content, sync.OnceValue(func() []byte {
 		var out bytes.Buffer
 		w := gzip.NewWriter(&out)
-		_, _ = w.Write(content) // a buffer takes all
+		_, _ = w.Write(content) // a write to a buffer cannot fail
 		_ = w.Close()
 		return out.Bytes()
 	})}

@@ -34,7 +34,7 @@ var (
 	badSeconds = httpguard.ErrorResponse{Status: http.StatusBadRequest, Code: "bad-parameter",
 		Detail: fmt.Sprintf("seconds is not valid; use a whole number from 1 to %d, without debug", maxSeconds)}
 	inProgress = httpguard.ErrorResponse{Status: http.StatusTooManyRequests, Code: "profile-in-progress",
-		Detail: fmt.Sprintf("the process takes another profile now; it ends within %d s", maxSeconds)}
+		Detail: fmt.Sprintf("another profile is in progress; it ends within %d s", maxSeconds)}
 )
 
 // busy has an element while the process takes a profile. The runtime has one CPU profile and one trace, also if
@@ -56,7 +56,7 @@ func begin(ctx context.Context) bool {
 	}
 }
 
-// Handler returns the handler of Route. If isOpen is set, the server knows no callers, and only those on its
+// Handler returns the handler of Route. If isOpen is set, the server does not authenticate callers, and only those on its
 // own machine get a profile.
 func Handler(isOpen bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {

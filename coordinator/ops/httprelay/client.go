@@ -1,5 +1,5 @@
-// Package httprelay lets a server call the HTTP port of another server of its cluster. A Client asks in the
-// server's own name. A Relay passes on the request of a caller, with the caller's token.
+// Package httprelay lets a server call the HTTP port of another server of its cluster. A Client uses the server's own
+// identity. A Relay forwards the request of a caller, with the caller's token.
 //
 // Nodes and coordinators use the package for the console. Requests for keys between nodes never pass through it.
 //
@@ -35,9 +35,9 @@ const (
 
 // Server is a server of the cluster.
 type Server struct {
-	Role certs.Role // Role is certs.Node or certs.Coordinator
+	Role certs.Role // certs.Node or certs.Coordinator
 	ID   string
-	Addr string // Addr is the advertised HTTP address, HOST:PORT
+	Addr string // the advertised HTTP address, HOST:PORT
 }
 
 // String returns a text such as "node n1 at 10.0.0.1:7070".

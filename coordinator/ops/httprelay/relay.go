@@ -48,12 +48,12 @@ var (
 		Detail: "the value has no length; send Content-Length, 0 for an empty value, or Transfer-Encoding: chunked. Nothing was applied"}
 )
 
-// Relay passes on the requests that its server cannot serve. It sends a request once, to one server, and keeps
-// neither the request nor the response in memory. So the receiver's status means for the caller what it says.
+// Relay forwards the requests that its server cannot serve. It sends a request once, to one server, and keeps
+// neither the request nor the response in memory. So the receiver's status code holds for the caller too.
 type Relay struct {
 	Client     *Client
-	Authorizer *httpaccess.Authorizer // Authorizer is nil if authorization is off
-	Paths      []string               // Paths is CoordinatorPaths or NodePaths
+	Authorizer *httpaccess.Authorizer // nil if authorization is off
+	Paths      []string               // CoordinatorPaths or NodePaths
 	// Receivers returns the servers that have these paths, the most promising one first. It must not block.
 	Receivers func() []Server
 	Logger    *slog.Logger
@@ -148,7 +148,8 @@ func (x *exchange) rewrite(r *httputil.ProxyRequest) {
 	x.relay.Authorizer.MarkRelayed(r.In, r.Out)
 	r.Out.URL.RawQuery = r.In.URL.RawQuery // ReverseProxy drops a malformed parameter, such as the prefix of a deletion
 	h := r.Out.Header
-	for _, name := range []string{"Origin", "Sec-Fetch-Site", "Expect", "Upgrade", "Connection"} { // these concern the first server
+	// These concern the first server.
+	for _, name := range []string{"Origin", "Sec-Fetch-Site", "Expect", "Upgrade", "Connection"} {
 		h.Del(name)
 	}
 	// net/http retries a request that has this field in its usual form. A 503 to the second attempt would
@@ -181,7 +182,7 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 	return response, nil
 }
 
-// fail responds after the receiver has not.
+// fail sends an error response if the receiver has not responded.
 func (x *exchange) fail(w http.ResponseWriter, r *http.Request, err error) {
 	err = fmt.Errorf("%s: %w", x.to, err)
 	if !x.isSent.Load() || r.Method == http.MethodGet || r.Method == http.MethodHead {

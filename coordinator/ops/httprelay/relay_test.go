@@ -56,7 +56,7 @@ func (c *testCluster) newBrowser(user string) *browser {
 	return b
 }
 
-// open sends a request with header fields, whose names and values take turns.
+// open sends a request with header fields, whose names and values alternate.
 func (b *browser) open(to *testServer, method, path string, body io.Reader, headers ...string) *http.Response {
 	b.t.Helper()
 	r, err := http.NewRequestWithContext(b.t.Context(), method, "http://"+to.Addr+path, body)

@@ -86,7 +86,7 @@ paths:
           schema: { $ref: "#/components/schemas/Duration" }
         - name: ignore
           in: query
-          description: "With `wait`: do not wait for a new time of expiry."
+          description: "With `wait`: do not wait for a new expiry time."
           schema: { const: ttl }
       responses: &readResponses
         "200": { $ref: "#/components/responses/Value" }
@@ -210,7 +210,7 @@ paths:
     get:
       operationId: listKeys
       x-permission: keys
-      summary: List keys in the order of their bytes
+      summary: List keys in byte order
       description: |
         The response is a page. With `Accept: application/x-ndjson` it has all keys, one on each
         line.
@@ -276,7 +276,7 @@ paths:
     post:
       operationId: runBatch
       x-permission: keys
-      summary: Run up to 1,000 operations, each for itself
+      summary: Run up to 1,000 independent operations
       description: |
         A batch is not atomic, and its operations have no order. Each has a status of its own in the
         response. The request takes no `Idempotency-Key`: use conditions to make it safe to retry.
@@ -309,7 +309,7 @@ paths:
       x-permission: keys
       summary: Run a transaction on keys of one hash slot
       description: |
-        If all `checks` hold, `then` runs, otherwise `else`. All happens at one moment, or nothing does. A
+        If all `checks` hold, `then` runs, otherwise `else`. The transaction is atomic. A
         list of operations either reads or writes.
       tags: [nodes]
       parameters:
@@ -381,7 +381,7 @@ paths:
         - name: Last-Event-ID
           in: header
           description: |
-            The last cursor, to continue behind it. `none` means that the client has lost it and must begin
+            The last cursor, to resume after it. `none` means that the client has lost it and must begin
             again. Browsers send this header by themselves.
           schema: { type: string }
       responses:
@@ -530,7 +530,7 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/Traffic" }
-        "304": { description: The caller has this response. }
+        "304": { description: The caller already has this response. }
         "503": { $ref: "#/components/responses/Unavailable" }
         default: { $ref: "#/components/responses/AnyRequest" }
 
@@ -548,7 +548,7 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/Load" }
-        "304": { description: The caller has this response. }
+        "304": { description: The caller already has this response. }
         "503": { $ref: "#/components/responses/Unavailable" }
         default: { $ref: "#/components/responses/AnyRequest" }
 
@@ -566,7 +566,7 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/HotKeys" }
-        "304": { description: The caller has this response. }
+        "304": { description: The caller already has this response. }
         "503": { $ref: "#/components/responses/Unavailable" }
         default: { $ref: "#/components/responses/AnyRequest" }
 
@@ -667,7 +667,7 @@ paths:
     get:
       operationId: getStatus
       x-permission: view
-      summary: Say how the cluster is, what is wrong, and what to do
+      summary: Report the cluster's health, what is wrong, and what to do
       description: The server asks the other servers at most once a second, for all callers together.
       tags: [nodes, coordinators]
       parameters:
@@ -684,7 +684,7 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/Status" }
         "304":
-          description: The caller has this status.
+          description: The caller already has this status.
           headers: *gatheredHeaders
         "400": &invalidParameter
           description: A parameter is invalid.
@@ -715,7 +715,7 @@ paths:
     get:
       operationId: getOwners
       x-permission: view
-      summary: List the partitions that a server owns alone
+      summary: List the partitions that a server owns exclusively
       tags: [coordinators]
       responses:
         "200":
@@ -1031,7 +1031,7 @@ paths:
               required: [restore]
               properties:
                 restore: { $ref: "#/components/schemas/Restore" }
-                previous: { type: string, description: "In the first step, the ID of the cluster's restore before, if there was one." }
+                previous: { type: string, description: "In the first step, the ID of the cluster's previous restore, if there was one." }
       responses: *commandResponses
 
   /v1/moves/cancel:
@@ -1249,7 +1249,7 @@ paths:
     post:
       operationId: deleteUser
       x-permission: admin
-      summary: Remove a role
+      summary: Remove a user's role
       tags: [coordinators]
       responses: *accessResponses
 
@@ -1480,7 +1480,7 @@ paths:
           content:
             text/plain: { schema: { type: string } }
         "503":
-          description: Four other requests read the metrics now.
+          description: Four other requests are reading the metrics.
           headers: *serverHeaders
           content:
             text/plain: { schema: { type: string } }
@@ -1544,7 +1544,7 @@ paths:
           content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-request, bad-parameter] } } } } }
         "403": { $ref: "#/components/responses/LocalOnly" }
         "429":
-          description: The process takes another profile now.
+          description: Another profile is in progress.
           headers: *errorHeaders
           content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: profile-in-progress } } } } }
         "500":
@@ -1575,7 +1575,7 @@ components:
     token:
       type: http
       scheme: bearer
-      description: A token of `holdfast token create`.
+      description: A token from `holdfast token create`.
     certificate:
       type: mutualTLS
       description: "A client certificate of the cluster's CA. Its URI is `holdfast://CLUSTER/client/NAME`."
@@ -1634,12 +1634,12 @@ components:
     After:
       name: after
       in: query
-      description: Only keys behind this one. Pass `next` of the page before.
+      description: Only keys after this one. Pass `next` from the previous page.
       schema: { type: string }
     AfterBase64:
       name: after_base64
       in: query
-      description: "`after`, if it is not valid UTF-8. Pass `next_base64` of the page before."
+      description: "`after`, if it is not valid UTF-8. Pass `next_base64` from the previous page."
       schema: { $ref: "#/components/schemas/Base64" }
     Limit:
       name: limit
@@ -1705,7 +1705,7 @@ components:
         Content-Encoding: { description: As sent with the value., schema: { type: string } }
         Holdfast-Content-Encoding: { description: The same. A response without it was encoded by a proxy., schema: { type: string } }
         Holdfast-Expires-In: { description: Seconds until the value expires; absent if it does not., schema: { type: number } }
-        Cache-Control: { description: "A cache must ask with the ETag before each use. With `wait`, it must not keep the value.", schema: { enum: [no-cache, no-store] } }
+        Cache-Control: { description: "A cache must revalidate with the ETag before each use. With `wait`, it must not keep the value.", schema: { enum: [no-cache, no-store] } }
         Holdfast-Node: { $ref: "#/components/headers/Node" }
         Holdfast-Partition: { $ref: "#/components/headers/Partition" }
         Holdfast-Role: { $ref: "#/components/headers/Role" }
@@ -1722,7 +1722,7 @@ components:
         Holdfast-Route: { $ref: "#/components/headers/Route" }
         Server-Timing: { $ref: "#/components/headers/ServerTiming" }
     Written:
-      description: The value is replaced, or its time of expiry is changed.
+      description: The value is replaced, or its expiry time is changed.
       headers: *writtenHeaders
     Watch:
       description: The stream.
@@ -1773,7 +1773,7 @@ components:
         | 417 | `expectation-failed` | over HTTP/2, `Expect` is not `100-continue` |
         | 421 | `host-not-allowed` | `Host` names another server |
         | 429 | `overloaded` | the server relays as many requests as it may |
-        | 503 | `unavailable` | the server has not received the users and tokens yet, or no server responds to which it could relay |
+        | 503 | `unavailable` | the server has not received the RBAC policy yet, or no relay target responds |
 
         A request that is not valid HTTP gets plain text, without `Holdfast-Node` or `Holdfast-Coordinator`:
 
@@ -1914,7 +1914,7 @@ components:
       headers: *errorHeaders
       content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: value-too-large } } } } }
     TxnTooLarge:
-      description: The transaction has more than 8 MiB, or the values that it would write or return.
+      description: The transaction or the values that it would write or return exceed 8 MiB.
       headers: *errorHeaders
       content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [value-too-large, response-too-large] } } } } }
     TxnRejected:
@@ -2173,7 +2173,7 @@ components:
       type: object
       required: [operations]
       properties:
-        operations: { type: array, maxItems: 1000, items: { $ref: "#/components/schemas/Operation" }, description: Each has another key. }
+        operations: { type: array, maxItems: 1000, items: { $ref: "#/components/schemas/Operation" }, description: Each has a different key. }
       additionalProperties: false
     BatchResponse:
       type: object
@@ -2235,7 +2235,7 @@ components:
         values: { type: boolean, description: Whether events have the values. }
         initial: { type: boolean, description: Whether the stream begins with all keys. }
         ignore: { const: ttl, description: Leave out changes that only say when a value expires. }
-        cursor: { type: string, description: "The last cursor, to continue behind it." }
+        cursor: { type: string, description: "The last cursor, to resume after it." }
       oneOf:
         - required: [prefix]
         - required: [prefix_base64]
@@ -2286,7 +2286,7 @@ components:
           properties:
             type: { const: put }
             created: { type: boolean, description: The key had no value before. }
-            refreshed: { type: boolean, description: "Only the time of expiry is new. The event has no value." }
+            refreshed: { type: boolean, description: "Only the expiry time is new. The event has no value." }
             partition: { $ref: "#/components/schemas/PartitionID" }
             sequence: { type: integer, format: int64 }
     DeleteEvent:
@@ -2366,7 +2366,7 @@ components:
             Nodes report `live` or `unreachable`. Coordinators report `live`, `suspected`, `leaving` or `unknown`.
         reason:
           type: object
-          description: Why a coordinator does not find the node live.
+          description: Why a coordinator does not consider the node live.
           required: [text]
           properties:
             code: { type: string, description: "`no-heartbeat` or `slow-fsync`. Other reasons have no code." }
@@ -2424,7 +2424,7 @@ components:
         settings: { $ref: "#/components/schemas/Settings" }
         too_few_replicas: { type: integer, description: Partitions with fewer replicas in sync than the replication factor. }
         too_many_replicas: { type: integer, description: Partitions that must still give up a replica. }
-        other_min_in_sync: { type: integer, description: Partitions with another min-in-sync than the settings. }
+        other_min_in_sync: { type: integer, description: Partitions whose min-in-sync differs from the settings. }
         adopted_version: { type: integer, format: int64, description: Version of the oldest map that a primary acts on. }
     Cluster:
       description: The cluster. Only coordinators report the fields from `foreign_nodes` on.
@@ -2454,7 +2454,7 @@ components:
               reason: { type: string }
               since: { type: string, format: date-time }
         upgrade:
-          description: Present while a process knows a higher cluster version than the current one, or that one is held.
+          description: Present while a process knows a higher cluster version than the current one, or the cluster version is held.
           type: object
           required: [highest_cluster_version, held]
           properties:
@@ -2471,7 +2471,7 @@ components:
         id: { type: string, description: The random ID of the restore. }
         phase: { type: string, enum: [checking, writing, unknown, complete, rejected, given-up], description: The cluster serves no clients in the first three phases. }
         backup: { type: string, description: The ID of the backup. }
-        partitions: { type: integer, description: "The keys of so many partitions of the backup, from the first on, are restored." }
+        partitions: { type: integer, description: "The keys of this many partitions of the backup, from the first on, are restored." }
     ForeignNode:
       description: A node of another cluster that calls this coordinator.
       type: object
@@ -2527,7 +2527,7 @@ components:
             progress: { $ref: "#/components/schemas/Progress" }
             stuck_reason: { type: string, description: Why the move makes no progress. }
     Progress:
-      description: How far a new replica is. It copies the content first, and then follows the log.
+      description: The progress of a new replica. It copies the content first, and then follows the log.
       type: object
       required: [copied_bytes, total_bytes, durable_sequence, committed_sequence]
       properties:
@@ -2594,7 +2594,7 @@ components:
       required: [code, severity, nodes, title, todo]
       properties:
         code: { type: string, examples: [node-down] }
-        severity: { enum: [critical, warning, info], description: "Requests fail; safety is lost; there is time." }
+        severity: { enum: [critical, warning, info], description: "Requests fail; safety is reduced; not urgent." }
         nodes: { $ref: "#/components/schemas/NodeIDs" }
         title: { type: string }
         detail: { type: string }
@@ -2724,7 +2724,7 @@ components:
       type: object
       required: [version, missing_nodes, operation_id]
       properties:
-        version: { type: integer, format: int64, description: "Version of the users, tokens and roles after the change." }
+        version: { type: integer, format: int64, description: "Version of the RBAC policy after the change." }
         missing_nodes: { type: array, items: { type: string }, description: "Nodes and coordinators that have not confirmed the change within 5 s, or are not connected. They may enforce the old RBAC policy." }
         warnings: { type: array, items: { type: string } }
         operation_id: { type: string }
@@ -2809,7 +2809,7 @@ components:
         partition: { $ref: "#/components/schemas/PartitionID" }
         node: { type: string, description: The node whose replica is promoted. }
         done: { type: boolean, description: False for a preview. }
-        epoch: { $ref: "#/components/schemas/Epoch", description: "The epoch after the recovery; in a preview, the present one. Send it back to confirm." }
+        epoch: { $ref: "#/components/schemas/Epoch", description: "The epoch after the recovery; in a preview, the current one. Send it back to confirm." }
         may_lose: { type: string, description: What may be lost. }
         next: { type: string, description: How to confirm a preview. }
         operation_id: { type: string }
@@ -2820,11 +2820,11 @@ components:
         behind: { type: boolean, description: Whether the map is frozen. }
         done: { type: boolean, description: False for a preview. }
         reports_revision: { type: integer, format: int64, description: Identifies the reports of a preview. Send it back to confirm. }
-        version: { type: integer, format: int64, description: "Version of the map after the recovery; in a preview, the present one." }
+        version: { type: integer, format: int64, description: "Version of the map after the recovery; in a preview, the current one." }
         reported: { $ref: "#/components/schemas/NodeIDs", description: Nodes that have reported their replicas. }
         missing: { $ref: "#/components/schemas/NodeIDs", description: "Nodes that must report, or be named lost." }
         unapproved_nodes: { $ref: "#/components/schemas/NodeIDs", description: Nodes that need `accept-start`. }
-        access_from: { $ref: "#/components/schemas/NodeIDs", description: "Nodes whose users, tokens and roles are taken over, because the coordinators have lost theirs." }
+        access_from: { $ref: "#/components/schemas/NodeIDs", description: "Nodes whose users, tokens and roles are recovered, because the coordinators have lost theirs." }
         settings: { $ref: "#/components/schemas/Settings", description: The settings after the recovery. }
         waiting: { $ref: "#/components/schemas/NodeIDs", description: Nodes that serve nothing until the recovery. }
         lost: { $ref: "#/components/schemas/NodeIDs", description: Nodes named lost. }
@@ -2881,7 +2881,7 @@ components:
           properties:
             partition: { $ref: "#/components/schemas/PartitionID" }
             requests: { type: number, description: The key's requests per second at this node. }
-            share: { type: number, description: "The key's part of this node's operations, from 0 to 1." }
+            share: { type: number, description: "The key's share of this node's operations, from 0 to 1." }
     NodeTraffic:
       type: object
       required: [run, from, next, age, steps]
@@ -2986,7 +2986,7 @@ components:
         partition: { $ref: "#/components/schemas/PartitionID" }
         requests: { type: number }
         traffic: { type: number }
-        read_share: { type: number, description: "The part of the requests that are reads, from 0 to 1." }
+        read_share: { type: number, description: "The fraction of the requests that are reads, from 0 to 1." }
     Compaction:
       type: object
       required: [number, running, files, candidates, skipped, bytes_before, bytes_after, reclaimable]

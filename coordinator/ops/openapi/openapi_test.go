@@ -83,7 +83,7 @@ func codes(schema *openapi3.Schema) (out []string) {
 // sentProblems returns the status and code of each problem in the sources of nodes and coordinators.
 func sentProblems(t *testing.T) map[string]bool {
 	t.Helper()
-	numbers := map[string]string{} // of the constants of net/http
+	numbers := map[string]string{} // the values of the constants of net/http
 	for status := 400; status < 600; status++ {
 		numbers["http.Status"+strings.ReplaceAll(http.StatusText(status), " ", "")] = strconv.Itoa(status)
 	}

@@ -22,7 +22,7 @@ const (
 // CertificateExpiry says when the certificates of a server expire. Both times are zero without TLS.
 type CertificateExpiry struct {
 	Own time.Time `json:"own,omitzero"`
-	CA  time.Time `json:"ca,omitzero"` // CA is the earliest expiry in ca.crt
+	CA  time.Time `json:"ca,omitzero"` // the earliest expiry in ca.crt
 }
 
 // ExpiryOf returns the expiry times of the certificates in a store, which may be nil.

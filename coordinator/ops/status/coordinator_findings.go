@@ -73,15 +73,15 @@ func (d *diagnosis) checkLeader() {
 			list(missing), english.PluralWord(len(missing), "directory", "directories"), majority, len(c.Coordinators))
 	}
 	switch {
-	case d.report.ID != "" && d.report.isOfLeader():
+	case d.report.ID != "" && d.report.isFromLeader():
 		f.Title = fmt.Sprintf("%s does not hear the leading coordinator, %s.", d.self, d.report.ID)
 		f.Detail = "The leader responds over HTTP, so this status may have an old partition map."
-		f.Wait = d.self + " retries all the time."
+		f.Wait = d.self + " keeps retrying."
 		f.ToDo = fmt.Sprintf("If it lasts, check the network from %s to the coordinators' peer addresses.", d.self)
 		f.Risk = ""
 	case c.ID == "": // a coordinator that starts without a leader applies nothing of its log
 		f.Severity = Critical
-		f.Wait = "Nodes that run serve on, but a node that starts serves nothing."
+		f.Wait = "Running nodes keep serving, but a node that starts serves nothing."
 		f.Risk = ""
 		f.Detail += fmt.Sprintf(" Without a leader, %s does not know the cluster's state. A node that runs knows more.", d.self)
 	case d.isAllServed():
@@ -92,8 +92,8 @@ func (d *diagnosis) checkLeader() {
 	d.add(f)
 }
 
-// checkOwnMap finds a server that knows of a leader, but lacks its map. A coordinator does after each start, until it
-// has applied the log. Its status must not say that the cluster is healthy.
+// checkOwnMap finds a server that knows of a leader, but lacks its map. A coordinator is in that state after each
+// start, until it has applied the log. Its status must not say that the cluster is healthy.
 func (d *diagnosis) checkOwnMap() {
 	c := &d.out.Cluster
 	if c.Leader == "" || c.BootstrapBlocked != "" || (c.ID != "" && !d.isBehind) {
@@ -141,7 +141,7 @@ func (d *diagnosis) checkCoordinators() {
 		d.add(Finding{
 			Code: "coordinators-even", Severity: Warning, Runbook: "One coordinator lags or fails", Title: fmt.Sprintf("The group has %d coordinators.", n),
 			ToDo: "Complete the change with `holdfast coordinators add` or `holdfast coordinators remove`.", Wait: "The group works.",
-			Risk: fmt.Sprintf("A leader needs %d of them, so the group survives no more failures than with one coordinator less.", n/2+1),
+			Risk: fmt.Sprintf("A leader needs %d of them, so the group survives no more failures than with one coordinator fewer.", n/2+1),
 		})
 	}
 }

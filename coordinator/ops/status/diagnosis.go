@@ -82,7 +82,7 @@ func (f *facts) reports() (all []*CoordinatorReport) {
 func (f *facts) bestReport() *CoordinatorReport {
 	rank := func(r *CoordinatorReport) int {
 		switch {
-		case r.isOfLeader() && r.ID == f.local.Cluster.Leader:
+		case r.isFromLeader() && r.ID == f.local.Cluster.Leader:
 			return 2
 		case r.ID == f.self:
 			return 1
@@ -119,7 +119,7 @@ func (d *diagnosis) describeCluster() {
 	d.out.MapTime = d.local.LeaderAt.UTC().Truncate(time.Millisecond)
 	if c.Leader != "" {
 		d.out.MapTime = d.now
-		if d.report.ID == c.Leader && d.report.isOfLeader() {
+		if d.report.ID == c.Leader && d.report.isFromLeader() {
 			c.Coordinators = d.report.Cluster.Coordinators
 			d.out.PlannedMoves = d.report.PlannedMoves
 		}

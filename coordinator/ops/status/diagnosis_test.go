@@ -306,7 +306,7 @@ var findingCases = map[string]struct {
 		s.node(2).UnverifiedReplicas = []partition.ID{0}
 	}, "critical unverified-replica", []string{"Node n2 has restarted, and waits", "partition-0", "`holdfast unsafe-recover --all-lost`"}},
 	"corrupt replica that was replaced": {func(s *scene) {
-		s.happened(corruptionMemory, mapjson.Event{Subject: "n2", Code: "corrupt-replica"})
+		s.happened(corruptionRetention, mapjson.Event{Subject: "n2", Code: "corrupt-replica"})
 		s.happened(5*time.Minute, mapjson.Event{Subject: "n3", Code: "corrupt-replica", Partitions: []partition.ID{1}})
 	}, "info corrupt-replica", []string{"Node n3 had corrupt data", "5 min ago, in partition-1", "`holdfast quarantine list --server 10.0.0.3:7070`"}},
 

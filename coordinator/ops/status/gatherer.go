@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// statusInterval and partsInterval are the least times between two rounds.
+	// statusInterval and partsInterval are the minimum times between two rounds.
 	statusInterval = time.Second
 	partsInterval  = 10 * time.Second
 	// maxStatusAge is the age of the oldest round that serves a page. A page that asks later waits for the next
@@ -30,16 +30,16 @@ const (
 	pageTimeout = 500 * time.Millisecond
 	// fullTimeout is that time for a caller that asks only once, or seldom.
 	fullTimeout = 1500 * time.Millisecond
-	// mapTimeout is how long a server waits for a map that a coordinator has reported, and mapInterval how often it looks.
+	// mapTimeout is how long a server waits for a map that a coordinator has reported, and mapInterval how often it checks.
 	mapTimeout, mapInterval = 500 * time.Millisecond, 20 * time.Millisecond
 )
 
 // Config says where a Gatherer gets its facts. Its functions are safe for concurrent use, and do not block.
 type Config struct {
-	Self         string                 // Self is the ID of the server
+	Self         string                 // the ID of the server
 	Client       *httprelay.Client      // if this is nil, no other server is asked
-	Certificates *certs.Store           // Certificates is nil without TLS
-	Authorizer   *httpaccess.Authorizer // Authorizer is nil if authorization is off
+	Certificates *certs.Store           // nil without TLS
+	Authorizer   *httpaccess.Authorizer // nil if authorization is off
 	// Local returns what the server knows without asking, or why it cannot describe the cluster.
 	Local func() (Local, error)
 	// OwnReport returns the report of a coordinator, with the events after an ID. It is nil at a node.
@@ -56,7 +56,7 @@ type Local struct {
 	NodeReasons map[partition.NodeID]mapjson.StateReason
 	// LeaderAt is when the server last heard of a leader. It is zero if the server never did.
 	LeaderAt time.Time
-	// HasDataNodes is false if the nodes belong to another application, which have no /v1/report.
+	// HasDataNodes is false if the nodes belong to another application, and so have no /v1/report.
 	HasDataNodes bool
 }
 
@@ -126,16 +126,16 @@ func (g *Gatherer) status(ctx context.Context, maxAge, timeout time.Duration) ([
 		s := diagnose(f)
 		g.estimateRates(s)
 		if s.IsDegraded() {
-			g.endRests()
+			g.endCooldowns()
 		}
 		return httpguard.MarshalJSON(s)
 	}), nil
 }
 
-// endRests makes the next round ask all servers. Otherwise it may ask only the leader.
-func (g *Gatherer) endRests() {
-	g.coordinators.endRests()
-	g.nodes.endRests()
+// endCooldowns makes the next round ask all servers. Otherwise it may ask only the leader.
+func (g *Gatherer) endCooldowns() {
+	g.coordinators.endCooldowns()
+	g.nodes.endCooldowns()
 }
 
 // awaitMap returns what the server knows once it has the newest map that a coordinator has reported, or after
@@ -229,7 +229,7 @@ func (g *Gatherer) estimateRates(s *Status) {
 type gatheredParts struct {
 	Map       *partition.Map
 	Reports   []*Report          // Reports are sorted by node
-	ArrivedAt []time.Time        // ArrivedAt has the time of each report
+	ArrivedAt []time.Time        // the time of each report
 	Missing   []partition.NodeID // these nodes did not respond
 }
 

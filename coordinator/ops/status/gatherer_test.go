@@ -134,7 +134,7 @@ func TestPagesShareOneRoundASecond(t *testing.T) {
 	})
 }
 
-func TestNoServerRestsForFreshOrDegradedStatus(t *testing.T) {
+func TestNoServerIsSkippedForFreshOrDegradedStatus(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := newGathering(t, 4)
@@ -274,7 +274,7 @@ func TestNodeKeepsEventsWithoutCoordinators(t *testing.T) {
 		}
 		report(1, 1500)
 		report(1400, 2100)
-		report(1, 5) // of a coordinator that lags
+		report(1, 5) // the report of a coordinator that lags
 		g.coordinator.delay.Store(int64(time.Hour))
 		pass(time.Hour)
 		var got mapjson.Events
@@ -330,7 +330,7 @@ func TestStatusOfOldMapIsDegraded(t *testing.T) {
 	})
 }
 
-func TestCoordinatorOfAnotherClusterIsNoSource(t *testing.T) {
+func TestCoordinatorOfAnotherClusterIsIgnored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := newGathering(t, 4)

@@ -23,11 +23,11 @@ type HotKeys struct {
 // HotKey has the estimated rates of a key. A key that the caller may not list has no name.
 type HotKey struct {
 	Key       string       `json:"key,omitempty"`
-	KeyBase64 []byte       `json:"key_base64,omitempty"` // KeyBase64 is the name if that is not UTF-8
+	KeyBase64 []byte       `json:"key_base64,omitempty"` // the name if that is not UTF-8
 	Partition partition.ID `json:"partition"`
 	Requests  float64      `json:"requests"`
 	Traffic   float64      `json:"traffic"`
-	ReadShare float64      `json:"read_share"` // ReadShare is the part of the requests that are reads, from 0 to 1
+	ReadShare float64      `json:"read_share"` // the fraction of the requests that are reads, from 0 to 1
 }
 
 // SetName sets the key's name. The empty name hides it.

@@ -6,7 +6,7 @@ import "github.com/holdfast-io/holdfast/partition"
 type Load struct {
 	Keys     []*int64  `json:"keys"`     // an element is nil if no in-sync replica responded
 	Bytes    []*int64  `json:"bytes"`    // Bytes has the bytes of keys and values
-	Requests []float64 `json:"requests"` // Requests has the operations per second
+	Requests []float64 `json:"requests"` // the operations per second
 	Traffic  []float64 `json:"traffic"`  // Traffic has the operations' bytes per second
 	// MissingNodes did not respond, so the requests of their clients are not counted.
 	MissingNodes []partition.NodeID `json:"missing_nodes"`

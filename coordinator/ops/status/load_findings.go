@@ -20,7 +20,7 @@ func isAtLimit(err error) bool {
 }
 
 // checkConnections finds the servers that reject connections. Such a server may reject the request for its
-// stats too, and that says as much.
+// stats too, which shows the same.
 func (d *diagnosis) checkConnections() {
 	f := Finding{
 		Code: tooManyConnections, Severity: Info, Runbook: "Too many connections",

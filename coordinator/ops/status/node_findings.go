@@ -187,7 +187,7 @@ func (d *diagnosis) checkPeerAddresses() {
 			return fmt.Sprintf("%s cannot connect to %s at %s.", list(n.UnreachableFrom), n.ID, n.PeerAddr)
 		}),
 		ToDo: fmt.Sprintf("Check the `--advertise-peer-addr` of %s, the firewall and the network.", list(cutOff)),
-		Wait: "The other nodes retry all the time.",
+		Wait: "The other nodes keep retrying.",
 	})
 }
 
@@ -226,8 +226,8 @@ func (d *diagnosis) checkDisks() {
 	}
 }
 
-// corruptionMemory is how long a corrupt replica is a finding after it was replaced. Its cause may still be there.
-const corruptionMemory = time.Hour
+// corruptionRetention is how long a corrupt replica is a finding after it was replaced. Its cause may still be there.
+const corruptionRetention = time.Hour
 
 func (d *diagnosis) checkCorruptReplicas() {
 	const cause = "Check the disk and the memory of %s, for example with `smartctl -a DEVICE` and `dmesg`."
@@ -250,7 +250,7 @@ func (d *diagnosis) checkCorruptReplicas() {
 	}
 	var past []*mapjson.Event
 	f.Nodes = nil
-	for _, e := range d.recentEvents(f.Code, corruptionMemory) {
+	for _, e := range d.recentEvents(f.Code, corruptionRetention) {
 		if n := d.byID[partition.NodeID(e.Subject)]; n != nil && len(n.CorruptReplicas) == 0 {
 			past = append(past, e)
 			if !slices.Contains(f.Nodes, n.ID) {

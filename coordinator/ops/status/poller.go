@@ -20,17 +20,17 @@ const (
 	// requestRate is how many requests one poller sends in a second, after the first requestBurst.
 	requestRate  = 100
 	requestBurst = 1000
-	// restTime is how long a server that has responded is left alone: for two rounds of a status. With six servers, that
+	// cooldownTime is how long a server that has responded is skipped: for two rounds of a status. With six servers, that
 	// saves 10 of the 18 requests that three gatherers would send in a second.
-	restTime = 2500 * time.Millisecond
+	cooldownTime = 2500 * time.Millisecond
 )
 
-// poller asks servers the same question in rounds, and keeps their last responses. A round begins only when a
+// poller sends the same request to the servers in rounds, and keeps their last responses. A round begins only when a
 // caller polls. It is safe for concurrent use.
 type poller[T any] struct {
 	workers  *workers
 	client   *httprelay.Client
-	interval time.Duration // interval is the least time between two rounds
+	interval time.Duration // the minimum time between two rounds
 	slots    chan struct{}
 	limiter  *rate.Limiter
 	query    func(httprelay.Server) string // if set, it returns the end of the path for a server
@@ -52,13 +52,13 @@ type round struct {
 // response is the result of the last request to a server. It has a value or an error, or neither before the
 // first request has ended.
 type response[T any] struct {
-	value        *T
-	err          error
-	at           time.Time // the request ended at this time
-	failingSince time.Time
-	askedAt      time.Time
-	restsUntil   time.Time
-	isPending    bool
+	value         *T
+	err           error
+	at            time.Time // the request ended at this time
+	failingSince  time.Time
+	askedAt       time.Time
+	cooldownUntil time.Time
+	isPending     bool
 }
 
 func newPoller[T any](w *workers, client *httprelay.Client, interval time.Duration) *poller[T] {
@@ -69,8 +69,8 @@ func newPoller[T any](w *workers, client *httprelay.Client, interval time.Durati
 }
 
 // poll returns the current round. It begins one if the last began an interval before now, or earlier. It
-// calls question only then, and does not block. The server with the ID restless is asked in every round.
-func (p *poller[T]) poll(now time.Time, restless string, question func() (servers []httprelay.Server, path string)) *round {
+// calls question only then, and does not block. The server with the ID alwaysPolled is asked in every round.
+func (p *poller[T]) poll(now time.Time, alwaysPolled string, question func() (servers []httprelay.Server, path string)) *round {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if r := p.mu.round; r != nil && now.Sub(r.began) < p.interval {
@@ -89,8 +89,8 @@ func (p *poller[T]) poll(now time.Time, restless string, question func() (server
 	for _, s := range servers {
 		a := known[s]
 		ended := func() {}
-		isResting := a.value != nil && s.ID != restless && now.Before(a.restsUntil)
-		if isResting || a.isPending || p.client == nil || !p.limiter.AllowN(now, 1) {
+		inCooldown := a.value != nil && s.ID != alwaysPolled && now.Before(a.cooldownUntil)
+		if inCooldown || a.isPending || p.client == nil || !p.limiter.AllowN(now, 1) {
 			continue
 		}
 		if !errors.Is(a.err, context.DeadlineExceeded) {
@@ -98,7 +98,7 @@ func (p *poller[T]) poll(now time.Time, restless string, question func() (server
 			ended = awaited.Done
 		}
 		a.askedAt = now
-		a.restsUntil = now.Add(restTime)
+		a.cooldownUntil = now.Add(cooldownTime)
 		a.isPending = true
 		if !p.workers.start(func() { defer ended(); p.ask(s, path, a) }) {
 			ended()
@@ -113,18 +113,18 @@ func (p *poller[T]) poll(now time.Time, restless string, question func() (server
 	return r
 }
 
-// endRests makes all servers due in the next round.
-func (p *poller[T]) endRests() {
+// endCooldowns makes all servers due in the next round.
+func (p *poller[T]) endCooldowns() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, a := range p.mu.servers {
-		a.restsUntil = time.Time{}
+		a.cooldownUntil = time.Time{}
 	}
 }
 
 // ask sends one request, and stores its result.
 func (p *poller[T]) ask(s httprelay.Server, path string, a *response[T]) {
-	p.slots <- struct{}{} // at the end of the workers, all requests fail at once, and free their slots
+	p.slots <- struct{}{} // when the workers stop, all requests fail at once, and free their slots
 	p.mu.Lock()
 	isWanted := p.mu.servers[s] == a
 	p.mu.Unlock()

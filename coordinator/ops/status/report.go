@@ -40,8 +40,8 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 	decode("traffic", raw.Traffic, 512<<10, &r.Traffic)
 	decode("load", raw.Load, 16<<20, &r.Load)
 	decode("hot_keys", raw.HotKeys, 1<<20, &r.HotKeys)
-	_, unfit := json.Marshal(r.Stats) // a status repeats the stats, and Go parses times that it does not encode
-	return errors.Join(err, unfit)
+	_, encodeErr := json.Marshal(r.Stats) // a status repeats the stats, and Go parses times that it does not encode
+	return errors.Join(err, encodeErr)
 }
 
 // Stats are the current statistics of a data node. Sizes are in bytes, and rates are per second. A statistic that
@@ -74,8 +74,8 @@ type Stats struct {
 // HotPartition describes a hot key without its name, which needs the permission to list the key.
 type HotPartition struct {
 	Partition partition.ID `json:"partition"`
-	Requests  float64      `json:"requests"` // Requests is the key's rate at this node
-	Share     float64      `json:"share"`    // Share is the key's part of all operations at this node, from 0 to 1
+	Requests  float64      `json:"requests"` // the key's rate at this node
+	Share     float64      `json:"share"`    // Share is the key's fraction of all operations at this node, from 0 to 1
 }
 
 const (
@@ -109,7 +109,7 @@ type Counts struct {
 	Unavailable int64 `json:"unavailable,omitempty"` // status 503
 	Unknown     int64 `json:"unknown,omitempty"`     // status 504
 	DiskFull    int64 `json:"disk_full,omitempty"`   // status 507
-	// RejectedConnections were beyond the limit. They are no requests: they get status 429 whatever they ask for.
+	// RejectedConnections were beyond the limit. They are not requests: they get status 429 whatever they ask for.
 	RejectedConnections int64 `json:"rejected_connections,omitempty"`
 
 	ReadLatency  Buckets `json:"read_latency,omitzero"`
@@ -149,7 +149,7 @@ func (c *Counts) Requests() int64 {
 // NodeLoad has what a node knows of the load of partitions.
 type NodeLoad struct {
 	Replicas []ReplicaSize   `json:"replicas"`
-	Rates    []PartitionRate `json:"rates"` // Rates has the requests of this node's clients in the last minute
+	Rates    []PartitionRate `json:"rates"` // the requests of this node's clients in the last minute
 }
 
 // ReplicaSize has the number of keys of a replica, and the bytes of its keys and values.

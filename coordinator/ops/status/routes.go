@@ -41,7 +41,7 @@ func (g *Gatherer) getStatus(w http.ResponseWriter, r *http.Request) {
 	case "true":
 		maxAge = 0
 		timeout = fullTimeout
-		g.endRests()
+		g.endCooldowns()
 	default:
 		writeBadQuery(w, "fresh: want true or false")
 		return

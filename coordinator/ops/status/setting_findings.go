@@ -48,8 +48,8 @@ func (d *diagnosis) checkRejections() {
 	}
 }
 
-// addRejection adds the finding about a rejected process. If a node of that name is absent, the rejection is the cause. Otherwise
-// the cluster lacks nothing, and the process may have exited long ago.
+// addRejection adds the finding about a rejected process. If a node of that name is absent, the rejection is the
+// cause. Otherwise the cluster lacks nothing, and the process may have exited long ago.
 func (d *diagnosis) addRejection(name string, f Finding) {
 	f.Code = wrongSettings
 	f.Runbook = settingsRunbook
@@ -84,14 +84,14 @@ func (d *diagnosis) checkHTTPAddresses() {
 	}
 }
 
-// checkSettings finds the settings that are allowed, but seldom meant.
+// checkSettings finds the settings that are allowed, but seldom intended.
 func (d *diagnosis) checkSettings() {
 	m := d.local.Map
 	if s := m.Settings; m.ClusterID != "" && s.MinInSync == s.ReplicationFactor {
 		d.add(Finding{
 			Code: "no-spare-replica", Severity: Info, Title: "Writes stop when a node fails.", Runbook: settingsRunbook,
 			Detail: fmt.Sprintf("Each partition has %s, and a write needs %d in sync.", plural(s.ReplicationFactor, "replica", "replicas"), s.MinInSync),
-			ToDo:   "Nothing, if that is meant. Otherwise start enough nodes, and raise the replication factor above min-in-sync: `holdfast settings set replication-factor N`.",
+			ToDo:   "Nothing, if that is intended. Otherwise start enough nodes, and raise the replication factor above min-in-sync: `holdfast settings set replication-factor N`.",
 		})
 	}
 	if n := mapjson.SettingsOf(m, func(*partition.Node) uint64 { return 0 }).OtherMinInSync; n > 0 {

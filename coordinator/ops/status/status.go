@@ -1,6 +1,6 @@
-// Package status says how the cluster is, what is wrong with it, and what an operator should do. Nodes and
-// coordinators each have a Gatherer, which asks the other servers while a console or holdfast status looks. Both
-// show its words unchanged.
+// Package status reports the cluster's health, what is wrong with it, and what an operator should do. Nodes and
+// coordinators each have a Gatherer, which asks the other servers while a console or holdfast status polls it.
+// Both show its texts unchanged.
 //
 // The package changes nothing in the cluster, and no request for a key depends on it. See DESIGN.md.
 //
@@ -19,7 +19,7 @@ import (
 // Status is the response to GET /v1/status.
 type Status struct {
 	Time time.Time `json:"time"`
-	Via  string    `json:"via"` // Via is the server that responded
+	Via  string    `json:"via"` // the server that responded
 	// MapTime is when that server last knew that its map was the leader's. It is zero if the server never did.
 	MapTime time.Time `json:"map_time,omitzero"`
 	// Source is the coordinator whose report the status has used. It is "" if none responded.
@@ -52,7 +52,7 @@ const (
 	Info     Severity = "info"     // there is time
 )
 
-// Finding is one cause with its effects. Its texts are whole sentences, and commands stand in backticks.
+// Finding is one cause with its effects. Its texts are whole sentences, and commands are in backticks.
 type Finding struct {
 	Code     string             `json:"code"` // clients decide by the code; the texts may change
 	Severity Severity           `json:"severity"`
@@ -62,7 +62,7 @@ type Finding struct {
 	ToDo     string             `json:"todo"`
 	Wait     string             `json:"wait,omitempty"` // Wait says what happens if the operator does nothing
 	Risk     string             `json:"risk,omitempty"`
-	Runbook  string             `json:"runbook,omitempty"` // Runbook is a heading of docs/operate/runbooks.md
+	Runbook  string             `json:"runbook,omitempty"` // a heading of docs/operate/runbooks.md
 }
 
 // Served counts what the cluster still serves.
@@ -70,24 +70,24 @@ type Served struct {
 	Partitions     int `json:"partitions"`
 	Readable       int `json:"readable"`
 	Writable       int `json:"writable"`
-	Replicas       int `json:"replicas"`         // the partitions should have so many
+	Replicas       int `json:"replicas"`         // the number that the partitions should have
 	ReplicasInSync int `json:"replicas_in_sync"` // ReplicasInSync leaves out replicas on nodes that are down
 }
 
 // Node is a node with the numbers of its replicas, and with its own stats.
 type Node struct {
 	mapjson.Node
-	Since     time.Time `json:"since,omitzero"` // Since is the time of the last event about the node's state
+	Since     time.Time `json:"since,omitzero"` // the time of the last event about the node's state
 	Primaries int       `json:"primaries"`
 	Replicas  int       `json:"replicas"` // Replicas counts the replicas that the map has in sync
 	Learners  int       `json:"learners"`
-	Stats     *Stats    `json:"stats,omitempty"` // Stats is nil if the node did not respond
+	Stats     *Stats    `json:"stats,omitempty"` // nil if the node did not respond
 }
 
 // Move is a move in progress. Rate and TimeLeft are zero while they are unknown.
 type Move struct {
 	mapjson.Move
-	Rate     float64         `json:"rate,omitempty"` // Rate is in bytes per second
+	Rate     float64         `json:"rate,omitempty"` // in bytes per second
 	TimeLeft mapjson.Seconds `json:"time_left,omitempty"`
 }
 
@@ -106,10 +106,10 @@ type CoordinatorReport struct {
 	Events       mapjson.Events               `json:"events"` // the events that the caller lacks
 }
 
-// isOfLeader reports whether the leader has made the report.
-func (r *CoordinatorReport) isOfLeader() bool { return r.ID == r.Cluster.Leader }
+// isFromLeader reports whether the leader has made the report.
+func (r *CoordinatorReport) isFromLeader() bool { return r.ID == r.Cluster.Leader }
 
-// FrozenMap says what a map that waits for holdfast recover-map lacks. coordinator.MapRecovery explains the fields.
+// FrozenMap says what a map that waits for holdfast recover-map lacks. admin.MapRecovery explains the fields.
 type FrozenMap struct {
 	Frozen          []partition.ID     `json:"frozen"`
 	Waiting         []partition.NodeID `json:"waiting"`

@@ -15,7 +15,7 @@ import (
 // Traffic is the response to GET /v1/traffic: the last hour of all nodes, with the oldest step first. Rates are per
 // second, and latencies are seconds. A value is nil if no known node ran then, and so is a latency without requests.
 type Traffic struct {
-	Time        []int64    `json:"time"` // Time has the end of each step, in Unix seconds
+	Time        []int64    `json:"time"` // the end of each step, in Unix seconds
 	Reads       []*float64 `json:"reads"`
 	Writes      []*float64 `json:"writes"`
 	Overloaded  []*float64 `json:"overloaded"`
@@ -39,10 +39,10 @@ const (
 
 // trafficSums has the last hour of the cluster. It adds each step of a node once, to the slot in which the step lies on
 // this server's wall clock. Slot n begins at the Unix time n*stepSeconds. So the memory does not grow with the nodes'
-// pasts, and the past of a dead node stays. It is safe for concurrent use.
+// histories, and the history of a dead node stays. It is safe for concurrent use.
 type trafficSums struct {
 	mu      sync.Mutex
-	origin  time.Time // origin is the wall clock's time at which the monotonic clock was 0
+	origin  time.Time // the wall clock's time at which the monotonic clock was 0
 	slots   map[int64]*Counts
 	first   int64 // no known node ran before this slot
 	cursors map[partition.NodeID]trafficCursor
@@ -64,11 +64,11 @@ func (s *trafficSums) query(node partition.NodeID) string {
 	return fmt.Sprintf("&from=%s.%d", url.QueryEscape(c.run), c.next)
 }
 
-// merge adds the steps that the sums lack, and returns the last hour. monotonic is the time of a clock that is never set.
+// merge adds the steps that the sums lack, and returns the last hour. monotonic is a reading of the monotonic clock.
 func (s *trafficSums) merge(parts *gatheredParts, now time.Time, monotonic time.Duration) *Traffic {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// If the wall clock was set, or the machine slept, the slots are in the wrong places. The nodes resend their pasts.
+	// If the wall clock was set, or the machine slept, the slots are in the wrong places. The nodes resend their histories.
 	if origin := now.Round(0).Add(-monotonic); s.slots == nil || origin.Sub(s.origin).Abs() > TrafficStep/2 {
 		s.origin = origin
 		s.slots = map[int64]*Counts{}

@@ -1,6 +1,6 @@
 // Package bucket has the places where backups are kept: a directory, and a prefix in S3. Both implement
 // backup.Bucket. Only the holdfast command imports the package, so other binaries and tests do without the
-// client of S3.
+// S3 client.
 //
 // This package is not a supported API: it may change in any release.
 package bucket
@@ -43,7 +43,7 @@ func (d directory) Put(ctx context.Context, name string, data []byte) error {
 	if err := errors.Join(ctx.Err(), makeDirectory(filepath.Dir(path))); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), "*-"+filepath.Base(path)+backup.PartialSuffix) // two processes may store the same name
+	f, err := os.CreateTemp(filepath.Dir(path), "*-"+filepath.Base(path)+backup.PartialSuffix) // writers may share a name
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ const (
 	attemptTimeout = 5 * time.Minute
 	// maxAttempts is how often a request is sent. The pauses between all attempts are about half a minute.
 	maxAttempts = 10
-	// metadataTimeout limits the question for the credentials of the machine's role. Outside AWS it has no response.
+	// metadataTimeout limits the request for the credentials of the machine's IAM role. Outside AWS it gets no response.
 	metadataTimeout = 3 * time.Second
 )
 
@@ -34,10 +34,10 @@ const (
 type s3 struct {
 	client *minio.Client
 	bucket string
-	prefix string // prefix is empty, or ends with a slash
+	prefix string // empty, or ends with a slash
 }
 
-// openS3 takes the credentials from where the tools of AWS take them.
+// openS3 looks for credentials in the same places as the AWS tools.
 func openS3(text string) (backup.Bucket, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" || u.User != nil { // the text may have a secret
@@ -57,7 +57,7 @@ func openS3(text string) (backup.Bucket, error) {
 	}
 	client, err := minio.New(endpoint.Host, &minio.Options{
 		Secure: endpoint.Scheme == "https", Region: region,
-		MaxRetries: 1, // retry does the retrying, because minio-go does not retry one whose response breaks off
+		MaxRetries: 1, // s3.retry retries instead, because minio-go does not retry after a truncated response
 		Creds: credentials.NewChainCredentials([]credentials.Provider{
 			&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, &credentials.IAM{Client: &http.Client{Timeout: metadataTimeout}},
 		}),
@@ -121,7 +121,7 @@ func (s *s3) Get(ctx context.Context, name string, offset, size int64) ([]byte, 
 			return backoff.Permanent(io.ErrUnexpectedEOF)
 		}
 		if _, err := io.ReadFull(body, data); err != nil {
-			return errors.New("the response broke off: " + err.Error()) // io.ErrUnexpectedEOF would mean that the file is too short
+			return errors.New("the response broke off: " + err.Error()) // io.ErrUnexpectedEOF would mean a short file
 		}
 		return nil
 	})

@@ -27,7 +27,7 @@ type run struct {
 	*Restore
 	id, previous   string // the IDs of the restore and of the one before
 	user, restorer *client.Client
-	tags           []string // each partition of the cluster has a hash tag here
+	tags           []string // one hash tag for each partition of the cluster
 	written        backup.Totals
 }
 
@@ -102,7 +102,7 @@ func (u *run) checkRunning(ctx context.Context) error {
 
 func (u *run) newBatcher() batcher { return batcher{client: u.restorer, mayRetry: u.checkRunning} }
 
-// begin closes the cluster to its clients, and opens it again if a client has written a key until then.
+// begin closes the cluster to its clients, and opens it again if a client has written a key by then.
 func (u *run) begin(ctx context.Context) error {
 	if err := u.step(ctx, partition.RestoreChecking, 0); err != nil {
 		return err
@@ -132,7 +132,7 @@ func (u *run) fenceClients(ctx context.Context) error {
 }
 
 // writeAll writes the keys of the partitions from first on, then the results of all partitions, and ends the
-// restore. The results come last, because their time runs from when they are written.
+// restore. The results come last, because their retention starts when they are written.
 func (u *run) writeAll(ctx context.Context, first int) error {
 	count := len(u.Manifest.Partitions)
 	if err := u.step(ctx, partition.RestoreWriting, first); err != nil {

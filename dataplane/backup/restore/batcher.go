@@ -30,7 +30,7 @@ type batcher struct {
 	client *client.Client
 	// check, if set, gets the results of each batch.
 	check func([]client.OpResult) error
-	// keepsValues makes put leave a key alone that has a value.
+	// keepsValues makes put skip keys that already have a value.
 	keepsValues bool
 	// mayRetry, if set, returns an error if a batch that has failed can never succeed.
 	mayRetry func(context.Context) error

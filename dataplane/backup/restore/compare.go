@@ -18,7 +18,7 @@ import (
 var ErrDiffers = errors.New("the restored cluster differs from the backup")
 
 // Compare reads each key of the backup from the cluster, and compares value, format and TTL. Then it
-// checks that the cluster has no other keys. The restore began at a time, and values may have expired since.
+// checks that the cluster has no other keys. began is the start of the restore; values may have expired since.
 func (r *Restore) Compare(ctx context.Context, began time.Time) error {
 	c, err := client.New(r.Client)
 	if err != nil {

@@ -18,19 +18,19 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ErrRejected means that the cluster is in no state for the restore. No key was changed.
+// ErrRejected means that the cluster's state does not allow the restore. No key was changed.
 var ErrRejected = errors.New("nothing was restored")
 
 // Restore is one backup and one cluster.
 type Restore struct {
 	Repository backup.Repository
 	Manifest   *backup.Manifest
-	Client     client.Config // Client says how to reach the cluster
+	Client     client.Config // how to reach the cluster
 	// Step sends a command to the coordinators. Only All needs it.
 	Step func(context.Context, partition.RestoreStep) error
 	// BeforeEnd, if set, is called by All when the cluster has all keys, and does not serve clients yet.
 	BeforeEnd func(context.Context) error
-	// Progress, if set, is called by All now and then, with the number of partitions whose keys are restored.
+	// Progress, if set, is called by All periodically, with the number of partitions whose keys are restored.
 	Progress func(partitions int)
 }
 

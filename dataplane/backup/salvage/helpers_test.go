@@ -104,7 +104,7 @@ func (n *node) sync(records ...entry.Record) {
 	<-done
 }
 
-// adoption returns the record of the present configuration.
+// adoption returns the record of the current configuration.
 func (c *cluster) adoption(id partition.ID) entry.Record {
 	conf := &partition.Configuration{ID: id, Epoch: c.epoch, Lineage: c.lineage, MinInSync: min(2, len(c.nodes))}
 	for _, n := range c.nodes {

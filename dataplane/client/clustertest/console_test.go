@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
-// send sends a request with header fields, whose names and values take turns. The body of the response is closed.
+// send sends a request with header fields, given as alternating names and values. The body of the response is closed.
 func send(t *testing.T, method, addr, path, body string, headers ...string) (*http.Response, string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+addr+path, strings.NewReader(body))

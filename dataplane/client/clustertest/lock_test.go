@@ -148,7 +148,7 @@ func TestLateResponseGivesNoLock(t *testing.T) {
 	})
 }
 
-// Requests and responses are delayed and lost. No client believes to have the lock while another one gets it.
+// Requests and responses are delayed and lost. No client believes that it holds the lock while another one acquires it.
 func TestLockHasOneOwner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

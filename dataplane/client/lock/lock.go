@@ -3,7 +3,7 @@
 // A lock has at most one owner. The owner renews the lock in the background, and the lock's context is cancelled
 // before another client can get the lock. This holds while clock rates differ by less than 10 %.
 //
-// A lock alone does not protect data: an owner may be paused between its last look at the context and its
+// A lock alone does not protect data: an owner may be paused between its last check of the context and its
 // write. So what the lock protects must check the writer, by Lock.Check or by the fencing token (Kleppmann,
 // "How to do distributed locking", 2016).
 //
@@ -75,11 +75,11 @@ type Lock struct {
 	sentAt  atomic.Pointer[time.Time]
 	ctx     context.Context
 	end     context.CancelCauseFunc
-	stopped chan struct{} // renew closes stopped when it exits
+	stopped chan struct{} // closed when renew exits
 }
 
 // Acquire waits until it has the lock, or until ctx is done. ctx limits only the wait. Acquire hides failures
-// of nodes, but returns errors that no retry changes. Call Release at the end.
+// of nodes, but returns non-retryable errors. Call Release at the end.
 func Acquire(ctx context.Context, c *client.Client, name string, o Options) (*Lock, error) {
 	k, err := keysOf(name)
 	if err != nil {
@@ -139,7 +139,7 @@ func TryAcquire(ctx context.Context, c *client.Client, name string, o Options) (
 }
 
 // Token returns the fencing token. The token is higher than that of every earlier owner, unless an operator has
-// recovered the partition with a loss, or restored the partition.
+// recovered the partition with data loss, or restored the partition.
 func (l *Lock) Token() int64 { return l.token }
 
 // Check returns a check for a transaction on keys with the lock's hash tag. It holds only for this owner.

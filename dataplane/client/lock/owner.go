@@ -14,11 +14,11 @@ import (
 
 // Owner is the owner of a lock, or the leader of an election. The zero value means that there is none.
 type Owner struct {
-	Value string // Value is the owner's Options.Value
-	Token int64  // Token is the owner's fencing token, or term, and is above 0
+	Value string // the owner's Options.Value
+	Token int64  // the owner's fencing token, or term; above 0
 }
 
-// GetOwner returns the present owner of a lock.
+// GetOwner returns the current owner of a lock.
 func GetOwner(ctx context.Context, c *client.Client, name string) (Owner, error) {
 	k, err := keysOf(name)
 	if err != nil {
@@ -49,7 +49,7 @@ func (k keys) read(ctx context.Context, c *client.Client) (owner Owner, etag str
 	return owner, lock.ETag, nil
 }
 
-// Observe yields the present owner of a lock, and then each change. It may leave out an owner that had the
+// Observe yields the current owner of a lock, and then each change. It may leave out an owner that had the
 // lock only briefly. It hides failures of nodes, and ends with ctx or after another error.
 func Observe(ctx context.Context, c *client.Client, name string) iter.Seq2[Owner, error] {
 	return func(yield func(Owner, error) bool) {

@@ -48,10 +48,10 @@ type Read int
 
 // The reads.
 const (
-	ReadForwarded Read = iota // the primary serves it, because this node has neither a lease nor a read grant
-	ReadDirty                 // the primary serves it, because the key has an unapplied entry (R1)
-	ReadTTL                   // the primary serves it, because it decides whether the value has expired
-	ReadLocal                 // this node serves it
+	ReadForwarded Read = iota // sent to the primary: this node has neither a lease nor a read grant
+	ReadDirty                 // sent to the primary: the key has an unapplied entry (R1)
+	ReadTTL                   // sent to the primary, which decides whether the value has expired
+	ReadLocal                 // served by this node
 	reads
 )
 

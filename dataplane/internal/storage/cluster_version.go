@@ -6,7 +6,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// clusterVersions makes sure that store.json has a cluster version before any other file has data in its format.
+// clusterVersions ensures that store.json records a cluster version before any other file has data in its format.
 type clusterVersions struct {
 	stored atomic.Uint32 // the cluster version in store.json
 	queued atomic.Uint32 // the highest cluster version of an entry that was appended
@@ -17,8 +17,8 @@ func (e *Engine) ClusterVersion() partition.ClusterVersion {
 	return partition.ClusterVersion(e.clusterVersions.stored.Load())
 }
 
-// RaiseClusterVersion records durably that a binary needs a cluster version to read the directory. From then on, flushes write
-// the formats of that cluster version, which never decreases. Only a call that raises it waits for the disk.
+// RaiseClusterVersion records durably which cluster version a binary needs to read the directory. From then on,
+// flushes write the formats of that version, which never decreases. Only a call that raises it waits for the disk.
 func (e *Engine) RaiseClusterVersion(clusterVersion partition.ClusterVersion) error {
 	if clusterVersion <= e.ClusterVersion() {
 		return nil
@@ -33,7 +33,8 @@ func (e *Engine) RaiseClusterVersion(clusterVersion partition.ClusterVersion) er
 	return err
 }
 
-// storeQueuedClusterVersion runs before each write of the WAL, and each flush. A primary may know a cluster version before this node does.
+// storeQueuedClusterVersion runs before each WAL write and each flush. A primary may learn of a new cluster version
+// before this node does.
 func (e *Engine) storeQueuedClusterVersion() error {
 	return e.RaiseClusterVersion(partition.ClusterVersion(e.clusterVersions.queued.Load()))
 }

@@ -14,7 +14,7 @@ import (
 
 func init() { partition.EnableTrialClusterVersion() }
 
-// A primary may know a cluster version before this node does.
+// A primary may learn of a new cluster version before this node does.
 func TestDirectoryHasClusterVersionBeforeItsData(t *testing.T) {
 	t.Parallel()
 	o := smallOptions(t.TempDir())

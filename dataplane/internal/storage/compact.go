@@ -29,7 +29,7 @@ func compactingPath(dir string, id partition.ID) string {
 }
 
 // compactFile compacts a partition's file. It calls throttle with the new file's size after each
-// batch; an error of throttle ends the compaction. After an error the old file stays in use. If the
+// batch; an error from throttle aborts the compaction. After an error the old file stays in use. If the
 // old file is corrupt, compactFile calls Options.OnCorruption.
 func (e *Engine) compactFile(id partition.ID, throttle func(size int64) error) error {
 	c, err := e.newCompaction(id)

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// TestPowerLossDuringCompaction loses the power before every WAL operation, and before names are
+// TestPowerLossDuringCompaction loses power before every WAL operation, and before names are
 // synced, while a file is compacted, written to and flushed. Each time the old file or the new
 // one has all acknowledged entries.
 func TestPowerLossDuringCompaction(t *testing.T) {

@@ -38,7 +38,7 @@ var errNoSpace = errors.New("the disk became too full")
 // goroutine.
 type compactor struct {
 	engine    *Engine
-	rate      int64 // bytes written a second
+	rate      int64 // bytes written per second
 	automatic bool  // if false, only Compact starts compactions
 	quit      <-chan struct{}
 
@@ -242,7 +242,7 @@ func (c *compactor) compact(id partition.ID, candidate *compactionCandidate, req
 	return before, after, nil
 }
 
-// throttle waits until writing bytes since began keeps the rate. It returns false if the engine
+// throttle sleeps until the bytes written since began are within the rate. It returns false if the engine
 // closes.
 func (c *compactor) throttle(began time.Time, bytes, rate int64) bool {
 	return sleep(c.quit, time.Duration(float64(bytes)/float64(rate)*float64(time.Second))-time.Since(began))

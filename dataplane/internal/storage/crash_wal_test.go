@@ -238,7 +238,7 @@ func failFrom(t *testing.T, failing int, fault error) bool {
 	return failedAny.Load()
 }
 
-// After a failed sync, the system may have the last writes only in its cache, and take them for synced. So a start
+// After a failed sync, the system may have the last writes only in its cache, and treat them as synced. So recovery
 // writes them again.
 func TestLastWritesAreWrittenAgain(t *testing.T) {
 	t.Parallel()

@@ -19,7 +19,7 @@ const (
 	// diskCheckInterval is the time between measurements of the free space. A disk that writes
 	// 200 MB/s fills a twentieth of the default reserve in that time.
 	diskCheckInterval = 100 * time.Millisecond
-	// ampleSpace is the free space above the reserve that snapshots and compactions cannot fill in a restInterval.
+	// ampleSpace is the free space above the reserve that snapshots and compactions cannot fill in an idlePollInterval.
 	ampleSpace = 2 << 30
 	// noSpaceDuration is how long the disk counts as full after a write failed for lack of space,
 	// whatever the measured free space is: the measurement does not include quotas. Failed writes are retried
@@ -98,7 +98,7 @@ func (e *Engine) watchDisk(quit <-chan struct{}) {
 		interval := diskCheckInterval
 		idleEnded := e.writer.whileIdle()
 		if idleEnded != nil && !e.DiskFull() && e.DiskFree()-e.options.DiskReserve > ampleSpace {
-			interval = restInterval
+			interval = idlePollInterval
 		}
 		select {
 		case <-quit:

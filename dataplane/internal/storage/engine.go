@@ -31,7 +31,7 @@ var (
 	ErrClosed = disk.ErrClosed
 	// ErrLocked is the error of Open while another process uses the data directory.
 	ErrLocked = errors.New("in use by another process")
-	// ErrUnsupportedFormat marks data that a version of Holdfast with another format wrote.
+	// ErrUnsupportedFormat marks data that a Holdfast release with a different format wrote.
 	ErrUnsupportedFormat = disk.ErrUnsupportedFormat
 	// ErrWrongNode is the error of Open for the data directory of another node.
 	ErrWrongNode = errors.New("belongs to another node")
@@ -193,7 +193,7 @@ type backpressure struct{ large, all hysteresis }
 
 // hysteresis turns on above high and off below low. It is safe for concurrent use.
 type hysteresis struct {
-	high, low int64 // both thresholds are bytes
+	high, low int64 // thresholds in bytes
 	exceeded  atomic.Bool
 }
 

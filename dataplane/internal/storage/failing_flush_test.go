@@ -58,7 +58,7 @@ func (f faultyDB) failSync(t *testing.T, n int) {
 		done, err := write(b, offset)
 		count++
 		if count == n {
-			f.swap(t, os.DevNull) // which cannot be synced
+			f.swap(t, os.DevNull) // the null device cannot be synced
 		}
 		return done, err
 	}

@@ -41,7 +41,7 @@ func mixedEntries(last uint64) (entries []*entry.Entry) {
 
 // TestFlushStepsAreConsistent fills the disk at each write of a large flush. A crash must then leave
 // a file as after a whole flush of fewer entries, and the other entries in the WAL. The retry must
-// continue behind the last step.
+// continue after the last step.
 func TestFlushStepsAreConsistent(t *testing.T) {
 	t.Parallel()
 	const first, last = 20, 100

@@ -85,7 +85,7 @@ func TestFlusherKeepsLimits(t *testing.T) {
 }
 
 // TestUncommittedEntriesAreRewritten has entries that cannot be flushed, because they are not
-// committed. They must not keep the WAL of other partitions.
+// committed. They must not block WAL truncation for other partitions.
 func TestUncommittedEntriesAreRewritten(t *testing.T) {
 	t.Parallel()
 	o := smallOptions(t.TempDir())

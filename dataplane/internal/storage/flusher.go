@@ -16,22 +16,22 @@ const (
 	// minFlushPressure is the pressure below which nothing is flushed. A flush costs bbolt time
 	// for each page that it changes, so one late flush is cheaper than two early ones.
 	minFlushPressure = 0.5
-	// maxRestFactor is the rest after a flush at minFlushPressure, as a multiple of the flush's
-	// duration. At pressure 1 there is no rest.
-	maxRestFactor = 6
+	// maxPauseFactor is the pause after a flush at minFlushPressure, as a multiple of the flush's
+	// duration. At pressure 1 there is no pause.
+	maxPauseFactor = 6
 	// rewritePressure is the pressure of the WAL from which entries that cannot be flushed are rewritten.
 	rewritePressure = 2
-	// rewriteInterval is the rest after unflushed entries were rewritten.
+	// rewriteInterval is the pause after unflushed entries were rewritten.
 	rewriteInterval = 100 * time.Millisecond
 	// flushRetryDelay is the time before a flush or a WAL repair that failed for lack of space is retried.
 	flushRetryDelay = time.Second
-	// measureInterval is how long a result of usefulMemory counts. With 4,096 replicas it costs more than a flush.
+	// measureInterval is how long a result of usefulMemory is cached. With 4,096 replicas it costs more than a flush.
 	measureInterval = 250 * time.Millisecond
 	// noRepair is flusher.repairBefore while no WAL repair runs. No batch has this index.
 	noRepair = 0
 )
 
-// A flush costs two syncs, and writes at most the whole file. So late flushes pay only if a node has many replicas
+// A flush costs two syncs, and writes at most the whole file. So late flushes pay off only if a node has many replicas
 // or much data, and other nodes do not use all of MemtableSize. These constants are the terms of usefulMemory.
 const (
 	minUsefulMemory   = 32 << 20
@@ -87,7 +87,7 @@ func (f *flusher) run() {
 	for {
 		walCorrupt := f.walCorrupt
 		if f.repairBefore != noRepair {
-			walCorrupt = nil // each repair reserves a file, so a request waits for the end of the running repair
+			walCorrupt = nil // each repair preallocates a segment, so a request waits for the running repair
 		}
 		select {
 		case <-f.quit:
@@ -111,14 +111,14 @@ func (f *flusher) run() {
 			}
 			next := f.nextTick()
 			if idleEnded = f.engine.writer.whileIdle(); idleEnded != nil && next == idleFlushTick {
-				next = restInterval
+				next = idlePollInterval
 			}
 			tick.Reset(next)
 		}
 	}
 }
 
-// nextTick returns the time until the next look at the pressure.
+// nextTick returns the time until the next check of the pressure.
 func (f *flusher) nextTick() time.Duration {
 	if memory, wal := f.pressure(); max(memory, wal) < minFlushPressure && f.repairBefore == noRepair {
 		return idleFlushTick
@@ -133,7 +133,7 @@ func (f *flusher) pressure() (memory, wal float64) {
 		float64(f.engine.retention.bytes()) / float64(f.engine.options.WALRetention)
 }
 
-// usefulMemory returns the limit of unflushed entries in memory for the present replicas, in bytes.
+// usefulMemory returns the limit of unflushed entries in memory for the current replicas, in bytes.
 func (e *Engine) usefulMemory() int64 {
 	var sum int64
 	for _, size := range e.Sizes {
@@ -145,7 +145,7 @@ func (e *Engine) usefulMemory() int64 {
 	return min(max(sum, minUsefulMemory), e.options.MemtableSize)
 }
 
-// flushUntilIdle flushes until the pressure is low enough or a rest is due.
+// flushUntilIdle flushes until the pressure is low enough or a pause is due.
 func (f *flusher) flushUntilIdle() error {
 	for !time.Now().Before(f.notBefore) {
 		flushed, err := f.flushNext()
@@ -162,7 +162,7 @@ func (f *flusher) flushUntilIdle() error {
 	return nil
 }
 
-// flushNext flushes one partition if the pressure is high enough, and sets the rest after the flush.
+// flushNext flushes one partition if the pressure is high enough, and sets the pause after the flush.
 func (f *flusher) flushNext() (flushed bool, err error) {
 	memory, wal := f.pressure()
 	if memory >= minFlushPressure && time.Since(f.measuredAt) >= measureInterval { // an idle node does not visit its replicas
@@ -192,7 +192,7 @@ func (f *flusher) flushNext() (flushed bool, err error) {
 	if flushed, err := f.flush(id); !flushed {
 		return false, err
 	}
-	f.restFor(time.Duration(float64(time.Since(start)) * maxRestFactor * max(0, 1-pressure) / (1 - minFlushPressure)))
+	f.pauseFor(time.Duration(float64(time.Since(start)) * maxPauseFactor * max(0, 1-pressure) / (1 - minFlushPressure)))
 	return true, nil
 }
 
@@ -206,7 +206,7 @@ func (f *flusher) flush(id partition.ID) (flushed bool, err error) {
 			f.engine.options.Logger.Warn("flush failed; retrying until it succeeds", "partition", id.String(), "err", err)
 		}
 		f.retryAt[id] = time.Now().Add(flushRetryDelay)
-		f.restFor(rewriteInterval) // a smaller partition may fit
+		f.pauseFor(rewriteInterval) // a smaller partition may fit
 		return false, nil
 	case errors.Is(err, ErrClosed), errors.Is(err, ErrNoReplica), disk.IsCorrupt(err):
 		return false, nil // corruption was reported already
@@ -217,8 +217,8 @@ func (f *flusher) flush(id partition.ID) (flushed bool, err error) {
 	return true, nil
 }
 
-// restFor delays the next flush of any partition.
-func (f *flusher) restFor(d time.Duration) { f.notBefore = time.Now().Add(d) }
+// pauseFor delays the next flush of any partition.
+func (f *flusher) pauseFor(d time.Duration) { f.notBefore = time.Now().Add(d) }
 
 // largestHolder returns the partition with the largest memtable among those whose flush helps to
 // remove the oldest WAL segment. holders is the result of retention.oldestHolders.

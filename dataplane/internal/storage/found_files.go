@@ -49,7 +49,7 @@ func readFiles(dir string, mapSize int64) (*foundFiles, error) {
 	return f, nil
 }
 
-// read opens one file. A corrupt file is no error: its replica is lost, or its snapshot was not
+// read opens one file. A corrupt file is not an error: its replica is lost, or its snapshot was not
 // finished.
 func (f *foundFiles) read(path string, mapSize int64) error {
 	if strings.HasSuffix(path, compactingSuffix) {

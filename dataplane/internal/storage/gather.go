@@ -14,12 +14,12 @@ const (
 	idleYield = 20 * time.Microsecond
 )
 
-// gather lets more appends join the next group commit, which takes no longer with them. The previous group
-// commit had that many appends.
+// gather lets more appends join the next group commit, which takes no longer with them. previousAppends is the
+// number of appends in the previous group commit.
 //
 // gather yields instead of sleeping. So the writer waits only while the CPU has other work, and a
 // machine with time to spare syncs at once. On two busy cores with 64 connections, a PUT takes a fifth less
-// CPU time, and its p99 is a third lower. A single client would only lose by the yields of the thread.
+// CPU time, and its p99 is a third lower. A single client would only be slowed down by the yields.
 func gather(previousAppends int) {
 	runtime.Gosched()
 	if previousAppends < 2 {

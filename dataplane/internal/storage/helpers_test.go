@@ -224,7 +224,7 @@ func copyFile(t *testing.T, from, to string) {
 	}
 }
 
-// scrubber returns a scrubber that the test steps, and that hardly rests.
+// scrubber returns a scrubber that the test steps, and that hardly pauses.
 func (f *fixture) scrubber() *scrubber {
 	return &scrubber{engine: f.Engine, rate: 1 << 40, quit: f.flusher.quit}
 }

@@ -24,12 +24,12 @@ import (
 
 // StoreIdentity says which store, node and cluster a data directory belongs to.
 type StoreIdentity struct {
-	ClusterID   string // the ID is "" until BindCluster
+	ClusterID   string // "" until BindCluster
 	NodeID      partition.NodeID
 	StoreID     partition.StoreID
-	Incarnation partition.Incarnation // Open has drawn and synced the incarnation of this process
+	Incarnation partition.Incarnation // this process's incarnation, which Open has generated and synced
 	HeldPromise time.Duration         // the longest promise that any incarnation may have given
-	Settings    partition.Settings    // the cluster's settings are zero until BindCluster
+	Settings    partition.Settings    // the cluster's settings; zero until BindCluster
 
 	// Accepted is the last incarnation of this store that the coordinators accepted; zero if
 	// none.
@@ -151,7 +151,7 @@ func randomID() uint64 {
 	}
 }
 
-// accessFile has the cluster's users, tokens and roles, as the node last received them.
+// accessFile holds the cluster's RBAC policy, as the node last received it.
 const accessFile = "access.json"
 
 // SaveRBACPolicy replaces the stored RBAC policy durably. Storage does not interpret the policy.
@@ -207,7 +207,7 @@ type storeState struct {
 	WALEnd uint64 `json:"wal_end"`
 }
 
-// nextIncarnation draws the incarnation of a process that opens the store.
+// nextIncarnation generates the incarnation of a process that opens the store.
 func (s *storeState) nextIncarnation() {
 	if !s.Incarnation.IsZero() && s.Incarnation != s.Accepted {
 		s.LaterIncarnations = append(s.LaterIncarnations, s.Incarnation)
@@ -316,7 +316,7 @@ func (f *identityFile) update(change func(*storeState) error) error {
 	return nil
 }
 
-// repair compares the file with the state in memory, and rewrites the file if both differ. repair
+// repair compares the file with the state in memory, and rewrites the file if they differ. repair
 // returns how many bytes it read, and the difference as an error.
 func (f *identityFile) repair() (read int64, corruption error) {
 	f.mu.Lock()

@@ -28,7 +28,7 @@ type replicaMeta struct {
 	// generation counts the replicas of the partition that this directory has had. A file with
 	// another generation belongs to another replica.
 	generation    uint64
-	exists        bool // exists is false after a drop
+	exists        bool // false after a drop
 	lineage       uint32
 	adoptedEpoch  partition.Epoch
 	configuration *partition.Configuration // the configuration of adoptedEpoch; nil if it is unknown

@@ -14,8 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Options configure an Engine. A zero field means its default. Sizes are in bytes, rates in bytes
-// a second.
+// Options configure an Engine. A zero field means its default. Sizes are in bytes, rates in bytes per second.
 type Options struct {
 	// Dir is the node's data directory. Open creates the directory if it is missing.
 	Dir string
@@ -55,9 +54,9 @@ type Options struct {
 	// FreeSpace returns the free bytes on the disk of a directory. Default: FreeSpace of this
 	// package.
 	FreeSpace func(dir string) (int64, error)
-	// Logger takes log messages. Default: none are logged.
+	// Logger receives log messages. Default: none are logged.
 	Logger *slog.Logger
-	// Registerer takes the metrics. Default: they are not exported.
+	// Registerer registers the metrics. Default: they are not exported.
 	Registerer prometheus.Registerer
 
 	// OnFailure is called once, when the WAL or a partition file could not be written or synced,

@@ -40,12 +40,12 @@ type Partition struct {
 	hash         uint64    // rolling hash of all applied entries
 	requests     partitionfile.Requests
 	fileExpiries partitionfile.ExpiryScan
-	fileStats    partitionfile.DataStats // the file had these when the last flush ended
-	cachedUntil  time.Time               // the page cache is taken to have the whole file until then
+	fileStats    partitionfile.DataStats // the file's statistics as of the last flush
+	cachedUntil  time.Time               // the page cache is assumed to hold the whole file until then
 	flushCount   uint64                  // how many flushes have ended
 	postponed    *flushBatch             // a failed flush that is to be retried
 	flushErr     error                   // why no flush is possible any more
-	file         *partitionfile.File     // the file is nil until the first flush
+	file         *partitionfile.File     // nil until the first flush
 	retired      bool                    // the replica was dropped or replaced, and total does not count its memtables
 }
 
@@ -255,8 +255,7 @@ func (p *Partition) Logged() entry.LoggedTime {
 	return p.loggedTime
 }
 
-// LoggedNow returns about what the partition's logged time is now: the time since the last entry is
-// added.
+// LoggedNow estimates the partition's current logged time, by adding the time since the last entry.
 func (p *Partition) LoggedNow() entry.LoggedTime {
 	p.mu.RLock()
 	defer p.mu.RUnlock()

@@ -53,7 +53,7 @@ func (p *powerLoss) options() Options {
 	return o
 }
 
-// syncNames is Options.syncPartitionsDir. It loses the power before it syncs.
+// syncNames is Options.syncPartitionsDir. It loses power before it syncs.
 func (p *powerLoss) syncNames(dir string) error {
 	if p.check.Load() != nil {
 		p.losePower("before names are synced")
@@ -73,14 +73,14 @@ func (p *powerLoss) syncNames(dir string) error {
 	return nil
 }
 
-// everyOperation loses the power before every later operation on the WAL, except while a
+// everyOperation loses power before every later operation on the WAL, except while a
 // partition file is written to. check opens the directory in that state.
 func (p *powerLoss) everyOperation(check func(dir, when string)) {
 	p.check.Store(&check)
 	p.active.Store(true)
 }
 
-// watchWAL makes every WAL operation lose the power first, once everyOperation was called. It must
+// watchWAL makes every WAL operation lose power first, once everyOperation was called. It must
 // be called before the WAL is used.
 func (p *powerLoss) watchWAL() {
 	p.wal.At = func(operation string) error {
@@ -125,7 +125,7 @@ func (p *powerLoss) losePower(when string) {
 	}
 }
 
-// nameOf returns the present name of a watched file, which may have been renamed.
+// nameOf returns the current name of a watched file, which may have been renamed.
 func (p *powerLoss) nameOf(path string, f *unsyncedFile) string {
 	list, err := os.ReadDir(filepath.Join(p.dir, "partitions"))
 	if err != nil {
@@ -269,7 +269,7 @@ func wantEntries(t *testing.T, dir, when string, acked uint64, size int) {
 	}
 }
 
-// TestPowerLossAfterFlush loses the power around flushes that create a file. The file's name must
+// TestPowerLossAfterFlush loses power around flushes that create a file. The file's name must
 // be durable before the flushed record in the WAL is.
 func TestPowerLossAfterFlush(t *testing.T) {
 	t.Parallel()
@@ -291,7 +291,7 @@ func TestPowerLossAfterFlush(t *testing.T) {
 	}
 }
 
-// TestPowerLossDuringInstall loses the power while a received snapshot replaces a replica. Each
+// TestPowerLossDuringInstall loses power while a received snapshot replaces a replica. Each
 // time one of the two must be complete.
 func TestPowerLossDuringInstall(t *testing.T) {
 	t.Parallel()

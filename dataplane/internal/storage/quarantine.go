@@ -15,7 +15,7 @@ import (
 )
 
 // QuarantineDir is the name of the quarantine in the data directory. The quarantine has the files of lost
-// and discarded replicas, for inspection and salvage. A file stays at least until its partition is whole.
+// and discarded replicas, for inspection and salvage. A file stays at least until its partition is fully replicated.
 const QuarantineDir = "quarantine"
 
 // quarantineName is the format of a file's name in the quarantine: its partition, and its generation.
@@ -112,7 +112,7 @@ func (e *Engine) QuarantinedFiles() ([]QuarantinedFile, error) {
 			id, _, ok = parseQuarantineName(quarantineWALName, n.Name())
 		}
 		info, err := n.Info()
-		if !ok || err != nil { // the file is no partition's, or was removed meanwhile
+		if !ok || err != nil { // the file belongs to no partition, or was removed meanwhile
 			continue
 		}
 		files = append(files, QuarantinedFile{Partition: id, Path: filepath.Join(QuarantineDir, n.Name()), Bytes: info.Size(), Modified: info.ModTime()})
@@ -121,7 +121,7 @@ func (e *Engine) QuarantinedFiles() ([]QuarantinedFile, error) {
 	return files, nil
 }
 
-// EmptyQuarantine removes the files of all partitions that are whole, and returns these files.
+// EmptyQuarantine removes the files of all fully replicated partitions, and returns these files.
 func (e *Engine) EmptyQuarantine() (removed []QuarantinedFile, err error) {
 	files, err := e.QuarantinedFiles()
 	for _, f := range files {
@@ -140,7 +140,7 @@ func (e *Engine) EmptyQuarantine() (removed []QuarantinedFile, err error) {
 	return removed, err
 }
 
-// enforceQuarantineLimit removes the oldest files of whole partitions until the quarantine is within
+// enforceQuarantineLimit removes the oldest files of fully replicated partitions until the quarantine is within
 // Options.QuarantineLimit.
 func (e *Engine) enforceQuarantineLimit() {
 	files, err := e.QuarantinedFiles()

@@ -24,7 +24,7 @@ const (
 	// on. Fields: lineage 4, the entry as package entry encodes it.
 	entryRecord recordKind = iota + 1
 	// adoptedRecord says that the replica has adopted an epoch, its configuration and its
-	// lineage, or has got a mark. Fields: lineage 4, epoch uvarint, configuration (see appendConfiguration), mark 1.
+	// lineage, or has been marked. Fields: lineage 4, epoch uvarint, configuration (see appendConfiguration), mark 1.
 	adoptedRecord
 	// createdRecord begins an empty replica. Earlier records of the partition are void. Fields:
 	// lineage 4, generation uvarint.

@@ -94,7 +94,7 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 }
 
 // loadReplica returns a replica in the state of its file. lost says why the replica cannot be
-// used. err ends the start.
+// used. err makes Open fail.
 func (e *Engine) loadReplica(meta replicaMeta, l *recoveredLog, files *foundFiles) (p *Partition, lost, err error) {
 	found, err := files.claim(e.partitionsDir(), meta)
 	if err != nil {
@@ -147,7 +147,7 @@ func (r *replay) batch(batch wal.StoredBatch) error {
 	}
 	if batch.BeginsSegment {
 		r.retention.beginSegment(batch.Index)
-		r.parts.reset() // the parts of an entry are in one file
+		r.parts.reset() // the parts of an entry are in one segment
 	}
 	for b, wantCheckpoint := batch.Payload, batch.BeginsSegment; len(b) > 0; wantCheckpoint = false {
 		rec, rest, err := decodeRecord(b)

@@ -14,17 +14,17 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// partitionHandle has a partition's present replica, and guards the partition's file. A handle stays the
+// partitionHandle has a partition's current replica, and guards the partition's file. A handle stays the
 // same when the replica is dropped or replaced.
 type partitionHandle struct {
-	current    *Partition    // Engine.mu guards the replica, which is nil if there is none
-	generation uint64        // Engine.mu guards the highest generation that a replica was given
+	current    *Partition    // the replica, or nil; guarded by Engine.mu
+	generation uint64        // the highest generation that a replica was given; guarded by Engine.mu
 	discarded  atomic.Uint64 // the generation of the last replica that CreatePartition has replaced
 
 	// fileMu is held during I/O. Flush, drop, compaction and snapshot installation take fileMu before
 	// they write or replace the partition's file.
 	fileMu         sync.Mutex
-	fileGeneration uint64 // fileMu guards the generation of the partition's file, or noFile
+	fileGeneration uint64 // the generation of the partition's file, or noFile; guarded by fileMu
 }
 
 // CreatePartition creates an empty replica, in place of any that exists, whose file goes to the
@@ -232,6 +232,6 @@ func receivingPath(dir string, id partition.ID, generation uint64) string {
 
 // mapSize returns the size of a file's memory map: one partition's share of the address space.
 func (e *Engine) mapSize() int64 {
-	partitions := cmp.Or(e.identity.get().Settings.Partitions, partition.MaxPartitions) // the number is unknown before BindCluster
+	partitions := cmp.Or(e.identity.get().Settings.Partitions, partition.MaxPartitions) // unknown before BindCluster
 	return e.options.AddressSpace / int64(partitions)
 }

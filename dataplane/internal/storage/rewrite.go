@@ -5,7 +5,7 @@ import (
 )
 
 // Entries cannot be flushed while they are not committed, or if their partition's file is corrupt.
-// Such entries would keep the WAL of all partitions. A rewrite copies these entries to the end of the WAL:
+// Such entries would block WAL truncation for all partitions. A rewrite copies these entries to the end of the WAL:
 //
 //  1. The flusher notes the last WAL segment.
 //  2. The WAL writer copies the partition's entries in order, one batch at a time, until it has
@@ -39,7 +39,7 @@ func (f *flusher) rewriteOldest() {
 	if first != oldest {
 		return // the entries were flushed just before
 	}
-	defer f.restFor(rewriteInterval)
+	defer f.pauseFor(rewriteInterval)
 	var total int64
 	for id := range holders {
 		if _, hasFailed := f.retryAt[id]; hasFailed && f.engine.DiskFull() {
@@ -119,7 +119,7 @@ func (f *flusher) continueWALRepair() error {
 	if first >= f.repairBefore {
 		f.engine.retention.dropBefore(f.repairBefore)
 		if !f.truncateBefore(f.repairBefore) {
-			f.restFor(flushRetryDelay)
+			f.pauseFor(flushRetryDelay)
 			return nil
 		}
 		f.engine.options.Logger.Warn("WAL repaired: its corrupt part was removed, and no entry is lost", "batch", f.repairBefore)

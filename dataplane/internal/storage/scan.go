@@ -150,7 +150,7 @@ func (s *Scan) Item(withValue bool) (partitionfile.ScanItem, error) {
 type tableCursor struct {
 	exists   bool
 	iterator btree.IterG[*entry.Entry]
-	current  *entry.Entry // current is nil at the end
+	current  *entry.Entry // nil at the end
 }
 
 func (t *tableCursor) seek(key []byte) {

@@ -13,7 +13,7 @@ import (
 )
 
 // A scan has the keys of its moment, whatever is written or flushed while it runs.
-func TestScanIsOneMoment(t *testing.T) {
+func TestScanIsPointInTime(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		f := open(t, smallOptions(t.TempDir()))

@@ -25,13 +25,13 @@ const scrubBatchBytes = 128 << 10
 // would notice corruption of rarely read data only when the other replicas are lost. The scrubber has one
 // goroutine.
 type scrubber struct {
-	engine   *Engine
-	rate     int64 // bytes a second
-	quit     chan struct{}
-	owedRest time.Duration                         // the scrubber owes this rest for the bytes since its last rest
-	readTime time.Duration                         // how long reading those bytes took
-	due      time.Time                             // start of the pass, plus the time that the bytes read since then take at the rate
-	pass     struct{ read, total, replicas int64 } // bytes read in the running pass, an estimate of all bytes, and the visited replicas
+	engine    *Engine
+	rate      int64 // bytes per second
+	quit      chan struct{}
+	owedPause time.Duration                         // the pause owed for the bytes read since the last pause
+	readTime  time.Duration                         // how long reading those bytes took
+	due       time.Time                             // when the bytes read in this pass are due at the rate
+	pass      struct{ read, total, replicas int64 } // this pass: bytes read, estimated total bytes, replicas visited
 }
 
 func (s *scrubber) run() {
@@ -52,7 +52,7 @@ func (s *scrubber) run() {
 // engine closes, as do the other methods below.
 func (s *scrubber) runPass() bool {
 	s.due = time.Now()
-	s.owedRest = 0
+	s.owedPause = 0
 	s.readTime = 0
 	s.pass.read = 0
 	s.pass.total = s.engine.measureFiles() + s.engine.retention.bytes()
@@ -66,21 +66,21 @@ func (s *scrubber) runPass() bool {
 	return s.scrubWAL() && s.scrubIdentity()
 }
 
-// throttle rests so that reading keeps the rate. If reading was slow or waited for a flush, later
-// rests are shorter, by half at most, until the delay is made up for. A rest is never shorter
-// than the preceding reads: a slow disk has other work.
+// throttle pauses so that reading stays within the rate. If reading was slow or waited for a flush, later pauses
+// are shorter, by half at most, until the delay is made up for. A pause is never shorter than the preceding reads:
+// a slow disk has other work.
 func (s *scrubber) throttle(bytes int64, took time.Duration) bool {
 	s.pass.read += bytes
 	s.engine.metrics.scrubProgressed(bytes, s.pass.read, s.pass.total)
 	cost := time.Duration(float64(bytes) / float64(s.rate) * float64(time.Second))
 	s.due = s.due.Add(cost)
-	s.owedRest += cost
+	s.owedPause += cost
 	s.readTime += took
-	if s.owedRest < 10*time.Millisecond {
+	if s.owedPause < 10*time.Millisecond {
 		return true
 	}
-	d := max(s.readTime, min(s.owedRest, max(s.owedRest/2, time.Until(s.due))))
-	s.owedRest = 0
+	d := max(s.readTime, min(s.owedPause, max(s.owedPause/2, time.Until(s.due))))
+	s.owedPause = 0
 	s.readTime = 0
 	return sleep(s.quit, d)
 }

@@ -41,10 +41,10 @@ func (c *sizeChange) appliedTo(below partitionfile.DataStats) partitionfile.Data
 		return partitionfile.DataStats{}
 	}
 	deletedBytes := int64(float64(below.Bytes) * float64(c.deleted) / float64(max(1, below.Keys)))
-	return partitionfile.DataStats{Keys: keys, Bytes: max(keys, below.Bytes+c.added.Bytes-deletedBytes)} // a key has at least one byte
+	return partitionfile.DataStats{Keys: keys, Bytes: max(keys, below.Bytes+c.added.Bytes-deletedBytes)} // no key is empty
 }
 
-// Size returns the number of keys, and about the bytes of keys and values. An expired value counts until its
+// Size returns the number of keys, and the approximate bytes of keys and values. An expired value counts until its
 // deletion is applied. Size does not read the file.
 func (p *Partition) Size() partitionfile.DataStats {
 	p.mu.RLock()

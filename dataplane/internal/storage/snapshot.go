@@ -70,12 +70,12 @@ type Installer struct {
 	id     partition.ID
 	writer *partitionfile.SnapshotWriter
 	// isLogged is true once the WAL may have the installedRecord. Then the next start needs the received
-	// file, also if Commit fails.
+	// file, even if Commit fails.
 	isLogged bool
 }
 
 // Receive begins to receive a snapshot of a partition at a position. An existing replica stays in
-// use until Commit. If Receive, CreatePartition or Drop is called for the partition before Commit,
+// use until Commit. If Receive, CreatePartition or BeginDrop is called for the partition before Commit,
 // Commit fails.
 func (e *Engine) Receive(id partition.ID, lineage uint32, applied entry.Position) (*Installer, error) {
 	e.mu.Lock()
@@ -94,7 +94,7 @@ func (e *Engine) Receive(id partition.ID, lineage uint32, applied entry.Position
 	if err != nil {
 		return nil, fmt.Errorf("receive snapshot of %s: %w", id, err)
 	}
-	w.OnClusterVersion = e.RaiseClusterVersion // the sender may know a cluster version before this node does
+	w.OnClusterVersion = e.RaiseClusterVersion // the sender may learn of a new cluster version before this node does
 	return &Installer{engine: e, id: id, writer: w}, nil
 }
 

@@ -15,7 +15,7 @@ import (
 )
 
 // multiFileDir returns a crashed data directory whose WAL has several segments. Each batch has one entry
-// of partition 1. The last file has several batches.
+// of partition 1. The last segment has several batches.
 func multiFileDir(t *testing.T) string {
 	t.Helper()
 	f := open(t, smallOptions(t.TempDir()))

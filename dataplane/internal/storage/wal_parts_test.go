@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// TestPowerLossWhileAppendsOvertake loses the power before every WAL operation while small
+// TestPowerLossWhileAppendsOvertake loses power before every WAL operation while small
 // appends overtake the parts of large ones, and segments become full between two parts. Each partition must
 // have all acknowledged entries, and the WAL must take further parts after those that the loss has left.
 func TestPowerLossWhileAppendsOvertake(t *testing.T) {
@@ -35,7 +35,8 @@ func TestPowerLossWhileAppendsOvertake(t *testing.T) {
 			f.CreatePartition(id, lineage)
 		}
 		f.sync()
-		// reopen checks the logs, and appends an entry in parts to partition 1. It returns how many entries that partition had.
+		// reopen checks the logs, and appends an entry in parts to partition 1. It returns how many entries that
+		// partition had.
 		reopen := func(dir, when string) (had uint64) {
 			o := smallOptions(dir)
 			o.ScrubRate = -1

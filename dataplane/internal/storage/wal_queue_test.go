@@ -100,15 +100,14 @@ func (f slowFile) Sync() error {
 	return f.WritableFile.Sync()
 }
 
-// TestWALStallIgnoresShortQueue appends more than the disk writes in a second, as a replica does
-// that catches up. WALStall must not report the time in the queue, unless it exceeds
-// queueAllowance.
+// TestWALStallIgnoresShortQueue appends more than the disk writes in a second, like a replica that is catching up.
+// WALStall must not report the time in the queue, unless it exceeds queueAllowance.
 func TestWALStallIgnoresShortQueue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		files := &slowFiles{}
 		o := smallOptions(t.TempDir())
-		// One file, so one sync for each batch.
+		// One segment, so one sync for each batch.
 		o.WALFiles = files
 		o.segmentBytes = 128 << 20
 		o.MemtableSize = 1 << 30

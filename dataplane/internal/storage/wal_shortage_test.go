@@ -32,7 +32,7 @@ func newShortageFiles() *shortageFiles {
 	return s
 }
 
-// TestWALContinuesAfterRepeatedFailures lets the first batch of a file fail three times, for different
+// TestWALContinuesAfterRepeatedFailures lets the first batch of a segment fail three times, for different
 // reasons. The full disk must free the reserve. The write must succeed in the end, and be in the WAL.
 func TestWALContinuesAfterRepeatedFailures(t *testing.T) {
 	t.Parallel()
@@ -42,7 +42,7 @@ func TestWALContinuesAfterRepeatedFailures(t *testing.T) {
 	o.WALFiles = s
 	f := open(t, o)
 	p := f.CreatePartition(1, lineage)
-	f.write(1, p, puts(1, 20, 1000)...) // these writes fill the file
+	f.write(1, p, puts(1, 20, 1000)...) // these writes fill the segment
 	if err := f.ensureReserve(); err != nil {
 		t.Fatal(err)
 	}

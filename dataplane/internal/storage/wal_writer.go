@@ -262,8 +262,8 @@ func (w *walWriter) writeBatch() error {
 const (
 	// idleAfter is how long the WAL must be idle before idle records are written.
 	idleAfter = time.Second
-	// restInterval is the time between two checks of the flusher, and of the disk, while the WAL is idle.
-	restInterval = time.Second
+	// idlePollInterval is the time between two checks of the flusher, and of the disk, while the WAL is idle.
+	idlePollInterval = time.Second
 	// diskBlockSize is how many bytes a disk may lose at once.
 	diskBlockSize = 4096
 )
@@ -276,7 +276,7 @@ type idleTimer struct {
 }
 
 // whileIdle returns a channel that the next append closes, if the WAL ends with its idle records; otherwise nil.
-// Goroutines that watch the effects of writes then wake up only every restInterval.
+// Goroutines that watch the effects of writes then wake up only every idlePollInterval.
 func (w *walWriter) whileIdle() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()

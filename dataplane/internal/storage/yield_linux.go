@@ -2,5 +2,5 @@ package storage
 
 import "golang.org/x/sys/unix"
 
-// yieldThread lets the other threads run that wait for this CPU, also those of other processes.
+// yieldThread yields to the other threads that wait for this CPU, including those of other processes.
 func yieldThread() { unix.RawSyscallNoError(unix.SYS_SCHED_YIELD, 0, 0, 0) }

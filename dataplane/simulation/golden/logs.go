@@ -25,7 +25,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Schedules is how many schedules of the simulator give their Raft logs. Each has other faults, and so other commands.
+// Schedules is how many schedules of the simulator give their Raft logs. Each has different faults, and so
+// different commands.
 const Schedules = 16
 
 // Logs are what a release has written and computed. Archives have these types, so their fields stay.

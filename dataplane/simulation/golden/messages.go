@@ -88,7 +88,8 @@ func checkMessage(kind string, b []byte) error {
 	return nil
 }
 
-// recode decodes a message, and encodes it at the same cluster version. An older process must get the same bytes from this build.
+// recode decodes a message, and encodes it at the same cluster version. An older process must get the same bytes
+// from this build.
 func recode(kind string, b []byte) ([]byte, error) {
 	switch family, _, _ := strings.Cut(kind, " "); family {
 	case "message":

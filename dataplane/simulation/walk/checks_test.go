@@ -81,14 +81,14 @@ func (n *node) checkResponse(a replica.Response) {
 	}
 }
 
-// checkFinding checks that no intact copy is marked.
-func (n *node) checkFinding(f replica.Finding) {
-	if f.Kind != replica.CorruptReplica {
+// checkObservation checks that no intact copy is marked.
+func (n *node) checkObservation(o replica.Observation) {
+	if o.Kind != replica.CorruptReplica {
 		return
 	}
-	n.w.notef("%s marks its copy: %s", n, f.Reason)
+	n.w.notef("%s marks its copy: %s", n, o.Reason)
 	if *n.state.file == (file{}) && !n.disk.isShort {
-		n.w.failf("%s marks an intact copy: %s", n, f.Reason)
+		n.w.failf("%s marks an intact copy: %s", n, o.Reason)
 	}
 }
 

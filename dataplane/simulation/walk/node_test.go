@@ -75,10 +75,10 @@ func (n *node) start() state.RegisterNode {
 	return c
 }
 
-// later adds an input for the node's present process.
+// later adds an input for the node's current process.
 func (n *node) later(kind eventKind, input func()) { n.w.later(kind, n.bind(input)) }
 
-// bind returns an event that has no effect after the node's present process has exited.
+// bind returns an event that has no effect after the node's current process has exited.
 func (n *node) bind(input func()) func() {
 	group := n.group
 	return func() {
@@ -114,8 +114,8 @@ func (n *node) takeOutput() {
 	for _, request := range n.out.SnapshotRequests {
 		n.later(snapshotEvent, func() { n.sendSnapshot(request) })
 	}
-	for _, f := range n.out.Findings {
-		n.checkFinding(f)
+	for _, obs := range n.out.Observations {
+		n.checkObservation(obs)
 	}
 }
 

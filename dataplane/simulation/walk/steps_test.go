@@ -147,7 +147,7 @@ func (n *node) failOver() {
 	}
 }
 
-// damageFile may hit any number of copies. It mostly spares the last intact one, because repairs end with it.
+// damageFile may hit any number of copies. It usually spares the last intact one, because repairs end with it.
 func (n *node) damageFile() {
 	hasOther := n.w.hasCompleteCopy(func(o *node) bool { return o != n && !o.disk.isDamaged() })
 	if n.disk.file != nil && !n.disk.isDamaged() && (hasOther || n.w.IntN(10) == 0) {

@@ -114,7 +114,7 @@ func run(seed uint64, isTraced bool) (w *walk) {
 	return w
 }
 
-// eventKind is a kind of pending events.
+// eventKind is a kind of pending event.
 type eventKind int
 
 const (
@@ -159,7 +159,7 @@ func (w *walk) takeSteps(steps []step) {
 
 func (w *walk) later(kind eventKind, event func()) { w.pending[kind] = append(w.pending[kind], event) }
 
-// take removes a pending event, mostly the oldest.
+// take removes a pending event, usually the oldest.
 func (w *walk) take(kind eventKind) func() {
 	i := 0
 	if w.IntN(4) == 0 {

@@ -81,7 +81,7 @@ groups:
         for: 10m
         labels: {severity: info}
         annotations:
-          summary: "{{ $labels.instance }} denies {{ $value | humanize }} requests per second because of their callers."
+          summary: "{{ $labels.instance }} denies {{ $value | humanize }} unauthenticated or unauthorized requests per second."
           description: A client has no valid token, or lacks a permission. The audit log has its address.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#requests-fail-with-401-or-403
 
@@ -137,7 +137,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Learners of {{ $labels.instance }} are slower than the writes.
-          description: The primary gives them up repeatedly. Its log names their node.
+          description: The primary repeatedly gives up on them. Its log names their node.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-replica-does-not-catch-up
 
       - alert: HoldfastMoveStuck

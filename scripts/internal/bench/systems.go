@@ -1,4 +1,4 @@
-// Package bench has what the tools that measure have in common: systems that run in turn, the
+// Package bench has the code that the benchmark tools share: systems that run in turn, the
 // requests that Holdfast and etcd share, and stats. scripts/measure and scripts/compare use it.
 package bench
 
@@ -26,8 +26,8 @@ type System struct {
 	Targets   []string // host:port
 	Processes []*cluster.Process
 	Ready     func(context.Context) error // Ready waits until requests succeed
-	Client    load.Config                 // Client says how to send requests: only Etcd, Dial and Send are set
-	Cluster   *cluster.Cluster            // Cluster is nil if the system is not Holdfast
+	Client    load.Config                 // how to send requests: only Etcd, Dial and Send are set
+	Cluster   *cluster.Cluster            // nil if the system is not Holdfast
 }
 
 // Peers has the systems that are not Holdfast, by name. Each function returns a system whose processes have not

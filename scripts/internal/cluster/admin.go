@@ -19,7 +19,7 @@ var ErrRejected = errors.New("the coordinators rejected the command")
 // AdminCommand is a command to the coordinators. It may be retried: its operation ID
 // makes sure that the command is applied once.
 type AdminCommand struct {
-	Path string // an example is /v1/nodes/n1/drain
+	Path string // for example /v1/nodes/n1/drain
 	Body string // JSON, or empty
 	// MaybeApplied is set when the outcome of an attempt is unknown.
 	MaybeApplied bool

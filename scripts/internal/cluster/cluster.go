@@ -66,7 +66,7 @@ type Member struct {
 	https    *http.Client // nil: requests use plain HTTP
 }
 
-// Cluster is a set of processes. Join and Remove may not run beside other methods.
+// Cluster is a set of processes. Join and Remove must not run concurrently with other methods.
 type Cluster struct {
 	Options      Options
 	Coordinators []*Member
@@ -74,7 +74,7 @@ type Cluster struct {
 	created      int // number in the name of the newest node
 	hasStarted   bool
 
-	// With Options.Secure: who signs the certificates, and those of a client named admin.
+	// With Options.Secure: the CA, and the certificates of a client named admin.
 	CA          *ca.CA
 	Client      *certs.Store
 	ClientCerts string // the directory of Client's certificates

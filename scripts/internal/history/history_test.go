@@ -130,7 +130,7 @@ func TestCheck(t *testing.T) {
 }
 
 // TestStalledOperationsAreDecided has many operations that wait for the same failover. The first order
-// that porcupine tries is wrong, and it notices that only behind them.
+// that porcupine tries is wrong, and it notices that only after them.
 func TestStalledOperationsAreDecided(t *testing.T) {
 	t.Parallel()
 	for name, stalled := range map[string]func(value string) Operation{

@@ -15,7 +15,7 @@ import (
 // the order of their ranks. An empty name means no queue.
 type order func(*input) (queue string, rank uint64)
 
-// promisedOrder is all that clients are promised beside the order of time: that of their pipelines.
+// promisedOrder is all that clients are promised besides real-time order: the order of their pipelines.
 func promisedOrder(in *input) (queue string, rank uint64) {
 	if in.Turn == 0 {
 		return "", 0

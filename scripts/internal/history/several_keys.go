@@ -8,7 +8,7 @@ import (
 // Page is what a list says about the keys in a range: which of them have a value.
 type Page struct {
 	Prefix   string `json:"prefix"`
-	After    string `json:"after,omitempty"`     // the range begins behind this key
+	After    string `json:"after,omitempty"`     // the range begins after this key
 	Last     string `json:"last,omitempty"`      // the last key of the range; empty: the last one with the prefix
 	IsStream bool   `json:"is_stream,omitempty"` // a stream has several pages, so its keys are from different moments
 	Items    []Item `json:"items,omitempty"`

@@ -10,7 +10,7 @@ import (
 // unit has the operations that are checked together: those on the keys with one hash tag, or on a single
 // key without a tag.
 type unit struct {
-	keys       map[string]int // the place of each key's content in the state
+	keys       map[string]int // the index of each key's content in the state
 	operations []*input
 }
 
@@ -20,7 +20,7 @@ type input struct {
 	reads []Operation // a list reads each key of the unit in its range
 }
 
-// String returns the operation and its outcome. Of a list it has only the unit's keys.
+// String returns the operation and its outcome. For a list it includes only the unit's keys.
 func (in *input) String() string {
 	if in.Page == nil {
 		return in.Operation.String()

@@ -30,7 +30,7 @@ type Config struct {
 	FirstKey    int           // number of the first key
 	KeyPrefix   string
 	InOrder     bool          // the requests use each key in turn, not random keys
-	ValueSize   int           // the size is in bytes
+	ValueSize   int           // the size in bytes
 	Timeout     time.Duration // the timeout of one request; default: 15 s
 	// Dial connects to the targets, with TLS for instance; nil: net.Dialer.
 	Dial      func(ctx context.Context, network, address string) (net.Conn, error)

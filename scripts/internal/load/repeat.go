@@ -21,7 +21,7 @@ type Pace struct {
 // Call sends a request. number counts the requests of a round, from 0.
 type Call func(ctx context.Context, number int) error
 
-// Round is what a series of requests took.
+// Round has the measurements of a series of requests.
 type Round struct {
 	Elapsed time.Duration
 	All     Latencies // only requests that succeeded count

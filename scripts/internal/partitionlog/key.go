@@ -2,7 +2,7 @@ package partitionlog
 
 import "strings"
 
-// PartitionOf returns the partition of a key in a cluster with that many, as docs/reference/http-api.md defines it.
+// PartitionOf returns the partition of a key among that many partitions, as docs/reference/http-api.md defines it.
 func PartitionOf(key string, partitions int) int {
 	if open := strings.IndexByte(key, '{'); open >= 0 {
 		if length := strings.IndexByte(key[open+1:], '}'); length > 0 {

@@ -104,7 +104,7 @@ func (l *Log) addResponses(responses [][]*response, o *history.Operation) {
 	}
 }
 
-// checkPartition goes through the calls and returns of all responses in the order of time. It gives each
+// checkPartition goes through the calls and returns of all responses in real-time order. It gives each
 // read the first position that fits: a later position could only leave less room for the other reads.
 func (l *Log) checkPartition(id int, responses []*response) {
 	type event struct {
@@ -157,7 +157,7 @@ func (l *Log) checkPartition(id int, responses []*response) {
 	}
 }
 
-// position returns the first position that fits to what a read shows, and to what was seen before. If
+// position returns the first position that fits what a read shows, and what was seen before. If
 // there is none, wrong says why.
 func (l *Log) position(a *response) (position uint64, wrong string) {
 	position = max(a.low, a.seen)

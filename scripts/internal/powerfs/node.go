@@ -174,8 +174,8 @@ func (n *node) Link(ctx context.Context, target fs.InodeEmbedder, name string, o
 	})
 }
 
-// Fsync makes the changes durable that were made before the call: of a file its
-// content, of a directory its names.
+// Fsync makes all changes from before the call durable: a file's content, or a
+// directory's names.
 func (n *node) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno {
 	var last uint64
 	errno := n.inspect(func() syscall.Errno { // with FS.mu held, no rename is half done

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
 )
 
-// batch runs operations on several keys, each for itself.
+// batch runs operations on several keys, each independently.
 func (c *SeveralKeys) batch(keys *KeySet) error {
 	names := slices.Clone(keys.Keys)
 	for i := range groupsPerSet {

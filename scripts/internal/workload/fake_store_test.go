@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// What the client draws keeps the promises: a store that runs one request after another passes all checks.
+// The client's random requests keep the invariants: a store that runs one request after another passes all checks.
 func TestRequestsKeepPromises(t *testing.T) {
 	t.Parallel()
 	store := &fakeStore{values: map[string]storedValue{}, remembered: map[string][]byte{}}

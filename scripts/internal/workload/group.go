@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
 )
 
-// group is the beginning of some keys with a common hash tag. Transactions keep promises about them:
+// group is the prefix of some keys with a common hash tag. Transactions keep these invariants:
 //   - left and right have the same value, or both have none;
 //   - the accounts add up to 0;
 //   - count is the number of transactions that incremented it.
@@ -34,7 +34,7 @@ func groupOf(key string) (g group, name string, ok bool) {
 	return group(key[:end+1]), key[end+1:], end > 0
 }
 
-// CheckGroups checks the promises about groups of keys, in lists and transactions. It needs no sequences,
+// CheckGroups checks the invariants of groups of keys, in lists and transactions. It needs no sequences,
 // and no search for an order. It returns what is wrong, and how many reads it has checked.
 func CheckGroups(operations []history.Operation) (violations []string, checked int) {
 	counters := map[group]*counter{}

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
 )
 
-// The checks find a server that breaks a promise, and accept one that keeps them.
+// The checks find a server that breaks an invariant, and accept one that keeps them.
 func TestCheckGroups(t *testing.T) {
 	t.Parallel()
 	const g = "k-{k-0}"

@@ -18,7 +18,7 @@ type redisCommand struct {
 	history.Operation
 	words  []string
 	queued [][]string // EXEC: the commands that go before it, from MULTI on
-	// note notes the results from a reply that is no error. It reports whether the reply fits the command.
+	// note records the results of a successful reply. It reports whether the reply fits the command.
 	note func(o *history.Operation, r redistest.Reply) bool
 }
 

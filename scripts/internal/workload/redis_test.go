@@ -22,7 +22,7 @@ func TestRedisRepliesBecomeOutcomes(t *testing.T) {
 	rejected := outcome{history.NotApplied, 0}
 	unknown := outcome{history.Unknown, 0}
 	for replies, test := range map[string]struct {
-		want    [3]outcome // of SET, SET NX and GET in one pipeline
+		want    [3]outcome // the outcomes of SET, SET NX and GET in one pipeline
 		isWrong bool
 	}{
 		"+OK\r\n_\r\n$1\r\nv\r\n":                   {want: [3]outcome{applied, {history.ConditionFailed, 2}, {history.Applied, 3}}},

@@ -46,7 +46,7 @@ func (r *jsonResult) value() string {
 	return r.Value
 }
 
-// newJSONOperation returns what asks for an operation.
+// newJSONOperation returns the JSON request for an operation.
 func newJSONOperation(o *history.Operation) jsonOperation {
 	out := jsonOperation{Op: string(o.Kind), Key: o.Key, KeepTTL: o.KeepTTL}
 	switch o.Kind {
@@ -84,7 +84,7 @@ var httpClient = &http.Client{Transport: transport}
 
 var transport = &http.Transport{MaxIdleConnsPerHost: 8, IdleConnTimeout: 10 * time.Second}
 
-// UseCertificates makes this package's own requests with certificates. Call it before the first request.
+// UseCertificates makes this package's own requests use certificates. Call it before the first request.
 func UseCertificates(c *certs.Store) { transport.DialTLSContext = c.DialHTTP }
 
 // closeIdleConnections closes connections that no request uses.

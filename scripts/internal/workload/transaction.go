@@ -48,7 +48,7 @@ func transaction(keyOrTag string, t *history.Transaction) history.Operation {
 	return history.Operation{Kind: history.Transact, Key: keyOrTag, Transaction: t}
 }
 
-// drawTransaction returns a random transaction on a group of keys. The transaction keeps the group's promises. If a
+// drawTransaction returns a random transaction on a group of keys. The transaction keeps the group's invariants. If a
 // key with a TTL is checked, Else writes nothing: see package history.
 func (s *Session) drawTransaction(g group) *history.Transaction {
 	operation := func(kind history.Kind, name string) history.Operation {

@@ -49,7 +49,7 @@ func TestWatcher(t *testing.T) {
 	}
 	continued := 0
 	for i, s := range watcher.streams[:8] {
-		if s.Cursor != "" { // it forgets some
+		if s.Cursor != "" { // the watcher forgets some cursors
 			continued++
 		}
 		if want := fmt.Sprintf("c%d", i); (s.Cursor != "" && s.Cursor != want) || cursors[i] != s.Cursor || len(s.Messages) != 1 || s.Messages[0].Events[0].Sequence != uint64(i+1) {

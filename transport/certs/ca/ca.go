@@ -30,8 +30,8 @@ const (
 	DefaultLifetime = 10 * 365 * 24 * time.Hour
 	// DefaultLeafLifetime is how long other certificates are valid by default.
 	DefaultLeafLifetime = 5 * 365 * 24 * time.Hour
-	// backdate is how long before its creation a certificate begins. So the certificate is valid at once on
-	// machines whose clocks are late.
+	// backdate is how long before its creation a certificate becomes valid. So the certificate is valid at once on
+	// machines whose clocks are behind.
 	backdate = time.Hour
 	// organization is in the subject of all certificates.
 	organization = "Holdfast"
@@ -73,7 +73,7 @@ func (a *CA) Cluster() string {
 }
 
 // Issue returns a new certificate and its key, both in PEM format. hosts are the host names and IP
-// addresses by which HTTP clients call the process. The certificate never outlasts the CA.
+// addresses that HTTP clients use to reach the process. The certificate never outlasts the CA.
 func (a *CA) Issue(identity certs.Identity, hosts []string, lifetime time.Duration) (certificate, key []byte, err error) {
 	if err := identity.Validate(); err != nil {
 		return nil, nil, err

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// cache is one server with its copies of partitions. It keeps the rules in the documentation of
+// cache is one server with its copies of partitions. It follows the rules in the documentation of
 // cluster.Client.
 type cache struct {
 	client *cluster.Client
@@ -23,7 +23,7 @@ type cache struct {
 type shard struct {
 	mu       sync.Mutex
 	lineage  uint32 // lineage changes when the partition starts empty, because all its replicas were lost
-	snapshot uint64 // the last snapshot had this sequence
+	snapshot uint64 // the sequence of the last snapshot
 	entries  map[string]entry
 }
 

@@ -68,7 +68,7 @@ func (c *cache) serveKey(w http.ResponseWriter, r *http.Request, p *cluster.Part
 func keyOf(r *http.Request) string { return strings.TrimPrefix(r.URL.Path, "/kv/") }
 
 // serveSync returns 200 if all copies are complete. In a rolling restart, wait for that before you stop
-// the next server. It is not for load balancers, because this server can serve requests before.
+// the next server. It is not for load balancers, because this server can serve requests earlier.
 func (c *cache) serveSync(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), syncTimeout)
 	defer cancel()

@@ -1,4 +1,4 @@
-// Command cache is a cache in memory, sharded over several servers with the cluster library. Each
+// Command cache is an in-memory cache, sharded over several servers with the cluster library. Each
 // value is on as many servers as the replication factor says. A value is lost only if all these servers exit at
 // once. Every server accepts every request, and a read never returns an older value than the last
 // one that was acknowledged.

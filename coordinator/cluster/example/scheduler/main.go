@@ -1,6 +1,6 @@
-// Command scheduler sends HTTP requests at regular times, such as a nightly report. Several servers
+// Command scheduler sends HTTP requests at regular intervals, such as a nightly report. Several servers
 // share the jobs, and no job ever runs at two servers. If a server exits, another one has its jobs
-// some four seconds later.
+// about four seconds later.
 //
 // Start three coordinators for servers without data, and then some servers with the same jobs:
 //

@@ -16,7 +16,7 @@ import (
 type receiver struct {
 	log     *slog.Logger
 	mu      sync.Mutex        // a job holds mu while it works
-	highest map[string]uint64 // highest has the highest token of each job
+	highest map[string]uint64 // the highest token of each job
 }
 
 func (c *receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {

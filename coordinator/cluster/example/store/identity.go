@@ -26,9 +26,9 @@ type identity struct {
 // storedIdentity is the part of the identity that the disk has.
 type storedIdentity struct {
 	Store              partition.StoreID
-	Accepted           partition.Incarnation // the coordinators have accepted this incarnation last
+	Accepted           partition.Incarnation // the last incarnation that the coordinators accepted
 	AcceptedMapVersion uint64
-	Started            []partition.Incarnation // these incarnations have started after Accepted, oldest first
+	Started            []partition.Incarnation // the incarnations started after Accepted, oldest first
 	ClusterID          string
 	Settings           partition.Settings
 	Replicas           []cluster.StoredReplica

@@ -18,7 +18,8 @@ func (s *server) put(ctx context.Context, p *cluster.Partition, key, text string
 		if err := s.sendToAll(ctx, w, s.targets(w), "write", one); err != nil {
 			return err
 		}
-		return s.replicas[p.Number].apply(one) // the primary stores last, so every value that can be read here is on all replicas
+		// The primary stores last, so every value that can be read here is on all replicas.
+		return s.replicas[p.Number].apply(one)
 	})
 	return sequence, err
 }

@@ -41,7 +41,7 @@ type replica struct {
 	accept func(partition.Epoch) error
 
 	mu               sync.Mutex
-	snapshotSequence uint64 // the last snapshot had this sequence
+	snapshotSequence uint64 // the sequence of the last snapshot
 	values           map[binaryText]value
 }
 

@@ -53,7 +53,8 @@ type field struct {
 	since  partition.ClusterVersion // encodings of lower cluster versions lack the field
 }
 
-// ClusterVersionOf returns the cluster version that adds a field: `cluster_version:"3"`, or `cluster_version:"trial"`; 0 without a tag. It panics at another tag.
+// ClusterVersionOf returns the cluster version that adds a field: `cluster_version:"3"`, or
+// `cluster_version:"trial"`; 0 without a tag. It panics on any other tag.
 func ClusterVersionOf(f reflect.StructField) partition.ClusterVersion {
 	tag := cmp.Or(f.Tag.Get("cluster_version"), "0")
 	if tag == "trial" {

@@ -47,8 +47,9 @@ func Begin(clusterVersion partition.ClusterVersion) []byte {
 	return partition.AppendClusterVersion(nil, clusterVersion)
 }
 
-// Append appends a value to an encoding, without the fields of later cluster versions. Equal values have equal encodings, and an empty slice or map
-// equals nil. Invalid UTF-8 in a string is replaced. Append panics if the type cannot be encoded.
+// Append appends a value to an encoding, without the fields of later cluster versions. Equal values have
+// equal encodings, and an empty slice or map equals nil. Invalid UTF-8 in a string is replaced. Append panics
+// if the type cannot be encoded.
 func Append(b []byte, v any) []byte {
 	l := layoutOf(reflect.TypeOf(v))
 	e := encoders.Get().(*encoder)

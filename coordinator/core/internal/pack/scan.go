@@ -60,7 +60,7 @@ var families = [...]family{
 	arrayShape: rawFamily, structShape: arrayFamily, sliceShape: arrayFamily, mapShape: mapFamily,
 }
 
-// scanner walks an encoded value beside the layout of its Go type. The library cannot limit memory, and
+// scanner walks an encoded value alongside the layout of its Go type. The library cannot limit memory, and
 // it accepts more than the encoder writes, so the scanner reads all input first.
 type scanner struct {
 	b      []byte
@@ -199,7 +199,7 @@ func (s *scanner) replace(start int, replacement ...byte) {
 }
 
 // readHeader reads the beginning of a value. It returns the number of values that follow for an array
-// or a map, and otherwise the number of bytes. At least so many bytes are left. It knows only the formats
+// or a map, and otherwise the number of bytes. At least that many bytes are left. It knows only the formats
 // that the encoder writes.
 func (s *scanner) readHeader() (f family, n int, err error) {
 	if s.at == len(s.b) {

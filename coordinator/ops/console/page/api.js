@@ -45,7 +45,7 @@ export function askForToken(problem) {
   return promise;
 }
 
-// useEvent draws a component again after each event of a type.
+// useEvent re-renders a component after each event of a type.
 function useEvent(target, type, read) {
   const [value, setValue] = useState(read);
   useEffect(() => {

@@ -49,7 +49,7 @@ function App() {
     <main tabindex="-1" class="${view?.id ?? ''} ${connection.problem ? 'stale' : ''}">
       ${ready && html`<${view.View} status=${status} caller=${caller} params=${Object.fromEntries(new URLSearchParams(query))} />`}
       ${!ready && connection.problem && html`<section class="waiting" role="alert"><h1>This server cannot show the cluster yet</h1>
-        <p><${Prose} text=${sentence(connection.problem.detail)} /></p><p class="muted">The page keeps asking.</p></section>`}
+        <p><${Prose} text=${sentence(connection.problem.detail)} /></p><p class="muted">The page keeps retrying.</p></section>`}
     </main>
     ${ready && connection.problem && html`<${Lost} connection=${connection} status=${status} />`}
     ${question && html`<${Dialog} onClose=${isOptional(question) ? () => question.answer('') : null}>
@@ -102,7 +102,7 @@ function Lost({ connection: { problem, received }, status }) {
   const address = (n) => `${location.protocol}//${n.http_addr}/${location.hash}`;
   return html`<footer class="lost">
     <b role="alert">${problem.status ? sentence(problem.detail.split('\n')[0]) : `${status?.via ?? 'The server'} does not respond.`}</b>
-    <span>What you see is ${seconds(Date.now() - received)} old. The page keeps asking.</span>
+    <span>What you see is ${seconds(Date.now() - received)} old. The page keeps retrying.</span>
     ${others.length > 0 && hasKeys(status) && html`<span>Open the console at${others.map((n) => html` <a href=${address(n)}>${n.id}</a>`)}</span>`}
   </footer>`;
 }

@@ -18,7 +18,7 @@ export const hasKeys = (status) => ['holdfast', ''].includes(status.cluster.appl
 // isLive is false for a node that serves nothing, as far as the server knows. A node that is leaving still serves.
 export const isLive = (node) => !['unreachable', 'suspected'].includes(node.state);
 
-// Formats. Numbers have at most three digits that matter.
+// Formats. Numbers have at most three significant digits.
 export const count = (n) => Math.round(n).toLocaleString('en');
 export const plural = (n, one, many = `${one}s`) => `${count(n)} ${n === 1 ? one : many}`;
 export const sum = (values) => values.reduce((all, n) => all + n, 0);
@@ -75,18 +75,18 @@ export function go(view, params) {
 export const nodeLink = (id) => html`<a href=${link('nodes', { node: id })}>${id}</a>`;
 export const partitionLink = (id) => html`<a href=${link('partitions', { id })}>partition-${id}</a>`;
 
-// Prose shows a text of the servers, in which commands stand in backticks.
+// Prose shows a text of the servers, in which commands are in backticks.
 export const Prose = ({ text }) => text.split('`').map((part, i) => (i % 2 ? html`<code>${part}</code>` : part));
 
 // Failure says why a polled path has no data.
 export const Failure = ({ of }) => (of.problem && !of.data ? html`<p class="state warn">${sentence(of.problem.detail)}</p>` : null);
 
-// Bar repeats a number that stands beside it, so screen readers skip it.
+// Bar repeats a number that is shown beside it, so screen readers skip it.
 export function Bar({ part, severity = '' }) {
   return html`<span class="bar ${severity}"><span style=${{ width: `${Math.min(100, part * 100 || 0)}%` }} /></span>`;
 }
 
-// Choice is a row of options, of which one is on.
+// Choice is a row of options, with one selected.
 export function Choice({ label, options, value, onChange }) {
   return html`<div class="choice" role="group" aria-label=${label}>${options.map(([id, text]) => html`
     <button key=${id} aria-pressed=${id === value} onClick=${() => onChange(id)}>${text}</button>`)}</div>`;
@@ -117,7 +117,7 @@ export function useSubmit(input, send) {
 }
 
 export const ErrorMessage = ({ problem, title = 'Not saved.', children }) => html`<p class="error-message" role="alert">
-  <b>${isUnknown(problem) ? 'Outcome unknown. It is safe to repeat.' : title}</b> <${Prose} text=${sentence(problem.message)} /> ${children}</p>`;
+  <b>${isUnknown(problem) ? 'Outcome unknown. It is safe to retry.' : title}</b> <${Prose} text=${sentence(problem.message)} /> ${children}</p>`;
 
 // Dialog is modal: the browser keeps the focus inside. Escape calls onClose; without onClose the dialog stays.
 export function Dialog({ onClose, title = 'dialog-title', children }) {
@@ -159,7 +159,7 @@ function Confirm({ title, field, effects, command, action, danger, onDone, onClo
 }
 
 // useConfirm returns a function that asks a question with the props of Confirm, and the dialog. A slow command whose
-// dialog the visitor has closed does not close the next one.
+// dialog the user has closed does not close the next one.
 export function useConfirm(onDone) {
   const [question, ask] = useState(null);
   return [ask, question && html`<${Confirm} ...${question} onDone=${(value, id) => onDone(question, value, id)}

@@ -30,7 +30,7 @@ type Operation struct {
 	Partitions int // the cluster has this many partitions
 	IsRead     bool
 	ValueBytes int    // the request or the response has this many bytes of the value
-	From       string // From is the client's address, with its port
+	From       string // the client's address, with its port
 }
 
 // amount has operations, and the bytes of their keys and values.

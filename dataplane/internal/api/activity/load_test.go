@@ -163,7 +163,7 @@ func TestRatesOfLargeClusterAreSampled(t *testing.T) {
 	})
 }
 
-func TestOperationThatIsNoSampleCostsLittle(t *testing.T) { // AllocsPerRun does not allow t.Parallel
+func TestUnsampledOperationIsCheap(t *testing.T) { // AllocsPerRun does not allow t.Parallel
 	n := newTestNode()
 	n.config.Now = nil
 	n.sampler.level.Store(62)

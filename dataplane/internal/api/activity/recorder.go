@@ -27,7 +27,7 @@ const (
 type Config struct {
 	// Now reads a monotonic clock, which should run while the machine sleeps.
 	Now func() time.Duration
-	// Totals reads the node's counters. They never fall, and need not begin at zero.
+	// Totals reads the node's counters. They never decrease, and need not begin at zero.
 	Totals func() status.Counts
 }
 
@@ -39,16 +39,16 @@ type Recorder struct {
 	startedAt time.Duration // the value of started on the monotonic clock
 	origin    time.Duration // step 0 began at this time of the monotonic clock
 
-	partitions atomic.Pointer[[]partitionCounter] // partitions has the step in progress; nil before the first operation
+	partitions atomic.Pointer[[]partitionCounter] // the counters of the step in progress; nil before the first operation
 	sampler    sampler
 	hot        atomic.Pointer[status.HotPartition]
 
 	mu     sync.Mutex
-	next   int64         // next is the number of the step in progress
+	next   int64         // the number of the step in progress
 	began  reading       // the reading at the start of that step
 	marks  [2]reading    // RequestRate measures from the older, first mark
-	hour   []status.Step // hour has the finished steps with requests
-	recent []recentStep  // recent has the finished steps of the last minute
+	hour   []status.Step // the finished steps with requests
+	recent []recentStep  // the finished steps of the last minute
 }
 
 // reading has the totals at a time of the monotonic clock.
@@ -60,7 +60,7 @@ type reading struct {
 // recentStep has the details of a step, which are kept for a minute.
 type recentStep struct {
 	number     int64
-	partitions []amount // partitions is nil for a step without operations
+	partitions []amount // nil for a step without operations
 	keys       []keyCount
 }
 
@@ -89,12 +89,12 @@ func (r *Recorder) Run(ctx context.Context) {
 		}
 		r.mu.Lock()
 		now := r.advance()
-		timer.Reset(r.beginOf(r.next+1) - now)
+		timer.Reset(r.startOf(r.next+1) - now)
 		r.mu.Unlock()
 	}
 }
 
-func (r *Recorder) beginOf(step int64) time.Duration {
+func (r *Recorder) startOf(step int64) time.Duration {
 	return r.origin + time.Duration(step)*status.TrafficStep
 }
 
@@ -130,7 +130,7 @@ func (r *Recorder) mark(now reading) {
 	}
 }
 
-// RequestRate returns the requests per second: of the last 2 to 6 s while a console looks, and of at most two
+// RequestRate returns the requests per second: of the last 2 to 6 s while a console polls, and of at most two
 // steps otherwise.
 func (r *Recorder) RequestRate() float64 {
 	r.mu.Lock()
@@ -163,7 +163,7 @@ func (r *Recorder) Traffic(run string, from int64) *status.NodeTraffic {
 	if run != r.run {
 		from = 0
 	}
-	out := &status.NodeTraffic{Run: r.run, From: from, Next: r.next, Age: mapjson.Seconds(now - r.beginOf(r.next)), Steps: []status.Step{}}
+	out := &status.NodeTraffic{Run: r.run, From: from, Next: r.next, Age: mapjson.Seconds(now - r.startOf(r.next)), Steps: []status.Step{}}
 	for i := range r.hour {
 		if r.hour[i].Number >= from {
 			out.Steps = append(out.Steps, r.hour[i])
@@ -174,5 +174,5 @@ func (r *Recorder) Traffic(run string, from int64) *status.NodeTraffic {
 
 // window returns the time that the recent steps and the step in progress cover. The caller holds mu.
 func (r *Recorder) window(now time.Duration) time.Duration {
-	return max(time.Second, now-max(r.startedAt, r.beginOf(r.next-recentSteps)))
+	return max(time.Second, now-max(r.startedAt, r.startOf(r.next-recentSteps)))
 }

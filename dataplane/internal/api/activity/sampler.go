@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// samplesPerLevel is the number of samples after which the sampler halves its chance. So the first operations of a
+	// samplesPerLevel is the number of samples after which the sampler halves its rate. So the first operations of a
 	// step are all counted, and the number of samples grows with the logarithm of the traffic.
 	samplesPerLevel = 512
 	// bytesPerChance is the size for which an operation gets another chance to be a sample.
@@ -21,7 +21,7 @@ const (
 )
 
 // sampler finds the keys with the most requests and the most bytes in the step in progress. A sample stands for the
-// inverse of its chance, so that a change of the chance does not bias the sums (Horvitz and Thompson, 1952).
+// inverse of its probability, so that a change of the rate does not bias the sums (Horvitz and Thompson, 1952).
 type sampler struct {
 	level atomic.Uint32 // one of 2^level operations is a sample
 
@@ -96,7 +96,7 @@ func (s *sampler) top() []keyCount {
 type summary struct {
 	indices map[string]int
 	counts  []keyCount
-	// weights decide which key leaves. Each includes the weight of the key that this one has replaced. A scan of
+	// weights decide which key is evicted. Each includes the weight of the key that this one has replaced. A scan of
 	// them is faster than a heap, whose pointers are not in the CPU's cache between two samples.
 	weights []float64
 }

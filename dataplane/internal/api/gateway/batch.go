@@ -26,18 +26,18 @@ const (
 	abandonedTime = 2 * time.Second
 )
 
-// batchRequest is a request for several operations, each for itself.
+// batchRequest is a request for several independent operations.
 type batchRequest struct {
 	exchange
-	operations []replica.Operation
-	conditions []replica.Condition // belong to reads: a replica ignores such conditions, so the response applies them
-	results    []batchResult
-	pending    []int  // these operations have no result yet
-	partitions int    // the cluster has this many partitions
-	restore    string // the ID of the restore that sends the batch, or ""
-	reads      int
-	largeBytes int  // the size of the response's values above firstReadSize
-	isShort    bool // the batch has got no memory, and does not wait for memory again
+	operations    []replica.Operation
+	conditions    []replica.Condition // the conditions of reads: replicas ignore them, so the gateway applies them
+	results       []batchResult
+	pending       []int  // these operations have no result yet
+	partitions    int    // the cluster has this many partitions
+	restore       string // the ID of the restore that sends the batch, or ""
+	reads         int
+	largeBytes    int  // the size of the response's values above firstReadSize
+	isOutOfMemory bool // a reservation has failed, so the batch does not wait for memory again
 }
 
 func (g *Gateway) batch(w http.ResponseWriter, r *http.Request) {
@@ -73,7 +73,7 @@ func (req *batchRequest) read() *problem {
 
 // execute waits until the node may run more operations. Then it decodes the batch, and gets its results.
 func (req *batchRequest) execute() (p *problem) {
-	// Decoding is too costly for a batch that is rejected. The braces count at least each operation.
+	// Decoding is too costly for a batch that is rejected. Each operation has at least one opening brace.
 	count := int64(min(max(1, bytes.Count(req.body.bytes, []byte("{"))), maxBatchOperations))
 	running := req.gateway.requests.RunningOperations
 	req.w.expectLongWait()
@@ -173,11 +173,11 @@ func (req *batchRequest) runRound(indices []int) {
 	for n, i := range indices {
 		op := &req.operations[i]
 		if op.Action == replica.Get {
-			if a, ok := req.gateway.backend.Read(op); ok {
-				if a.OmittedSize > 0 {
-					large[i] = a
+			if resp, ok := req.gateway.backend.Read(op); ok {
+				if resp.OmittedSize > 0 {
+					large[i] = resp
 				} else {
-					req.take(i, &routing.Decision{Verdict: routing.Responded, Response: a})
+					req.take(i, &routing.Decision{Verdict: routing.Responded, Response: resp})
 				}
 				continue
 			}
@@ -246,8 +246,8 @@ func (req *batchRequest) take(i int, d *routing.Decision) {
 	case req.largeBytes > maxLargeValues:
 		req.results[i] = problemResult(responseTooLarge)
 		req.largeBytes = before
-	case req.isShort || !req.reserveResponse(req.responseBytes()):
-		req.isShort = true
+	case req.isOutOfMemory || !req.reserveResponse(req.responseBytes()):
+		req.isOutOfMemory = true
 		req.results[i] = problemResult(overloaded)
 		req.largeBytes = before
 	default:

@@ -28,9 +28,9 @@ func problemOf(err *request.Error) *problem {
 	return p.with(err.Detail)
 }
 
-// responseProblem returns the problem for a response that is no success.
-func responseProblem(a *replica.Response) *problem {
-	switch a.Outcome {
+// responseProblem returns the problem for a response that is not a success.
+func responseProblem(resp *replica.Response) *problem {
+	switch resp.Outcome {
 	case replica.NotFound:
 		return keyNotFound
 	case replica.PreconditionFailed:
@@ -48,25 +48,25 @@ func responseProblem(a *replica.Response) *problem {
 	}
 }
 
-// responseProblem returns the problem for a response that is no success, with details of the request.
-func (req *keyRequest) responseProblem(a *replica.Response) *problem {
-	p := responseProblem(a)
+// responseProblem returns the problem for a response that is not a success, with details of the request.
+func (req *keyRequest) responseProblem(resp *replica.Response) *problem {
+	p := responseProblem(resp)
 	switch p {
 	case overloaded:
 		return p.with("a node with a replica of " + req.partition.id.String() + " is short of memory; retry after Retry-After. Nothing was applied")
 	case diskFull:
 		return p
 	case preconditionFailed:
-		p = req.conditionProblem(a)
+		p = req.conditionProblem(resp)
 	}
 	req.countServed()
 	return p
 }
 
-// conditionProblem returns the problem for a condition that does not hold, and sets the ETag of the present value.
-func (req *keyRequest) conditionProblem(a *replica.Response) *problem {
-	if a.Result.Sequence != 0 {
-		req.w.Header()[headerETag] = []string{etagOf(a).String()}
+// conditionProblem returns the problem for a condition that does not hold, and sets the ETag of the current value.
+func (req *keyRequest) conditionProblem(resp *replica.Response) *problem {
+	if resp.Result.Sequence != 0 {
+		req.w.Header()[headerETag] = []string{etagOf(resp).String()}
 	}
 	if hasWeakTag(req.r.Header[headerIfMatch]) {
 		return preconditionFailed.with(`If-Match has a weak ETag (W/"..."), which never matches (RFC 9110, section 13.1.1); send the ETag without W/. Nothing was applied`)

@@ -387,7 +387,7 @@ type response struct {
 	body []byte
 }
 
-// do sends a request. headers are names and values in turn.
+// do sends a request. headers are alternating names and values.
 func (n *testNode) do(method, path string, body string, headers ...string) response {
 	n.t.Helper()
 	r, err := http.NewRequest(method, n.url+path, bytes.NewReader([]byte(body)))

@@ -85,7 +85,7 @@ type Gateway struct {
 	partitionsJSON httpguard.ResponseCache[weak.Pointer[partition.Map]]
 }
 
-// New returns a gateway. Call Serve to accept connections, and Close at the end, before that of Options.Requests.
+// New returns a gateway. Call Serve to accept connections, and Close before closing Options.Requests.
 func New(o Options) (*Gateway, error) {
 	if o.Backend == nil || o.Requests == nil {
 		return nil, errors.New("gateway: Options.Backend and Options.Requests are required")

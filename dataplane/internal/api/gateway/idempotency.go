@@ -86,7 +86,7 @@ func b2i(b bool) int {
 	return 0
 }
 
-// hideAbsence makes the primary store a DELETE also if the key has no value. Otherwise the time that the
+// hideAbsence makes the primary store a DELETE even if the key has no value. Otherwise the time that the
 // DELETE takes, and the ETags of later writes, would tell the caller whether the key had a value.
 func hideAbsence(op *replica.Operation) {
 	if op.Action == replica.Delete {

@@ -58,7 +58,7 @@ func TestFingerprint(t *testing.T) {
 	}
 }
 
-// An Idempotency-Key of a transaction belongs to the hash tag of its keys, also if two tags are in one
+// An Idempotency-Key of a transaction belongs to the hash tag of its keys, even if two tags are in one
 // partition.
 func TestIdempotencyOfTransaction(t *testing.T) {
 	t.Parallel()

@@ -99,39 +99,39 @@ func newBatchResult(op *replica.Operation, condition *replica.Condition, d *rout
 	default:
 		return problemResult(unavailable)
 	}
-	a := &d.Response
-	switch a.Outcome {
+	resp := &d.Response
+	switch resp.Outcome {
 	case replica.Found:
-		return foundResult(a, readStatus(condition, etagOf(a)))
+		return foundResult(resp, readStatus(condition, etagOf(resp)))
 	case replica.Done:
 		out := batchResult{Status: http.StatusOK}
-		existed := a.Result.Existed // the result outlives the forwarder, which owns the response
+		existed := resp.Result.Existed // the result outlives the forwarder, which owns the response
 		out.Existed = &existed
 		if op.Action != replica.Delete {
-			out.ETag = etagOf(a).String()
+			out.ETag = etagOf(resp).String()
 		}
 		return out
 	case replica.PreconditionFailed:
 		out := problemResult(preconditionFailed)
-		if a.Result.Sequence != 0 {
-			out.ETag = etagOf(a).String()
+		if resp.Result.Sequence != 0 {
+			out.ETag = etagOf(resp).String()
 		}
 		return out
 	default:
-		return problemResult(responseProblem(a))
+		return problemResult(responseProblem(resp))
 	}
 }
 
 // foundResult returns the result of a read that found a value. status is the result of its conditions.
-func foundResult(a *replica.Response, status int) batchResult {
+func foundResult(resp *replica.Response, status int) batchResult {
 	if status == http.StatusOK {
-		return batchResult{Status: status, operationResult: valueResult(etagOf(a), a.Format, a.ExpiresIn, a.Value)}
+		return batchResult{Status: status, operationResult: valueResult(etagOf(resp), resp.Format, resp.ExpiresIn, resp.Value)}
 	}
 	out := batchResult{Status: status}
 	if status == http.StatusPreconditionFailed {
 		out = problemResult(preconditionFailed)
 	}
-	out.ETag = etagOf(a).String()
+	out.ETag = etagOf(resp).String()
 	return out
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 )
 
-// maxJSONElements limits each list while it is decoded. No list may have as many, but a list that is only a
+// maxJSONElements limits each list while it is decoded. The real limits are lower: a list that is only a
 // little too long gets a better error afterwards.
 const maxJSONElements = 10 * maxBatchOperations
 
@@ -27,7 +27,7 @@ func (e *exchange) parseJSONHeader() (idempotencyKey string, p *problem) {
 	}
 	e.timeout = q.timeout
 	if hasConditionFields(e.r) {
-		return noIdempotencyKey, badCondition.with("conditions belong into the body here; leave out If-Match and If-None-Match. Nothing was applied")
+		return noIdempotencyKey, badCondition.with("conditions belong in the body here; leave out If-Match and If-None-Match. Nothing was applied")
 	}
 	if p = checkWriteFields(e.r); p != nil {
 		return noIdempotencyKey, p
@@ -49,7 +49,7 @@ func checkJSONType(r *http.Request) *problem {
 	return nil
 }
 
-// rejectNull rejects lists that are longer than any may be, and null. A client that sends "if_match":null
+// rejectNull rejects null, and lists longer than maxJSONElements. A client that sends "if_match":null
 // has lost an ETag, and does not mean an unconditional write. rejectNull takes half the time of a large body, so
 // decodeJSON uses it only for bodies in which it may find something.
 var rejectNull = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.Decoder, _ any) error {

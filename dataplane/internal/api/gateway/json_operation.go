@@ -163,7 +163,7 @@ func (o *jsonOperation) condition() (c replica.Condition, err error) {
 // operationResult is the result of an operation of a batch or a transaction.
 type operationResult struct {
 	Existed         *bool            `json:"existed,omitempty"` // the key had a value before
-	ETag            string           `json:"etag,omitempty"`    // belongs to the present value
+	ETag            string           `json:"etag,omitempty"`    // the ETag of the current value
 	ContentType     string           `json:"content_type,omitempty"`
 	ContentEncoding string           `json:"content_encoding,omitempty"`
 	ExpiresIn       *mapjson.Seconds `json:"expires_in,omitempty"`

@@ -62,7 +62,7 @@ func (req *listRequest) serve() (p *problem) {
 }
 
 // stream sends all keys, one on each line, page by page. Only a problem of the first page has a status. Later
-// ones stand in the last line.
+// ones are reported in the last line.
 func (req *listRequest) stream() *problem {
 	req.query.Limit = maxListLimit // each page begins with a search in every partition
 	page, p := req.next()
@@ -87,7 +87,7 @@ func (req *listRequest) stream() *problem {
 	return nil
 }
 
-// next returns the next page, and moves the query behind that page. The page's memory is reserved until the
+// next returns the next page, and advances the query past that page. The page's memory is reserved until the
 // next call.
 func (req *listRequest) next() (page listing.Page, p *problem) {
 	if p = lostPermission(req.r.Context()); p != nil {
@@ -111,7 +111,7 @@ func (req *listRequest) readPage() (page listing.Page, p *problem) {
 	return page, problemOf(request.ListError(err))
 }
 
-// hold sets how much memory is reserved for the present page.
+// hold sets how much memory is reserved for the current page.
 func (req *listRequest) hold(bytes int) bool {
 	if req.memory != nil && int64(bytes) < req.memory.Reserved() {
 		req.gateway.requests.ResponseMemory.Shrink(req.memory, int64(bytes))
@@ -119,7 +119,7 @@ func (req *listRequest) hold(bytes int) bool {
 	return req.reserveResponse(bytes)
 }
 
-// write sends the present page. If the budget stops the response, the client gets a truncated list and a closed
+// write sends the current page. If the budget stops the response, the client gets a truncated list and a closed
 // connection.
 func (req *listRequest) write(page []byte) error {
 	defer req.gateway.requests.ResponseMemory.RestartClock(req.memory, nil) // the read of the next page does not count
@@ -142,7 +142,7 @@ type listQuery struct {
 	confirmed bool // the query has confirm=all
 }
 
-// parseListQuery parses the query of a request for many keys. parseListQuery rejects unknown parameters: without a
+// parseListQuery parses the query of a request for many keys. It rejects unknown parameters: if it ignored a
 // misspelt prefix, the request would be for all keys. It also rejects confirm=all with a prefix: a script that
 // sends both would delete everything if its prefix is empty, or if the shell cuts the URL at a &.
 func (g *Gateway) parseListQuery(r *http.Request) (q listQuery, p *problem) {

@@ -22,8 +22,8 @@ type deletedKeys struct {
 	listNext
 }
 
-// deletePrefix deletes the next keys with a prefix: as many as the limit says. The client retries the
-// request with the returned position, until there is none. After an error some keys may be
+// deletePrefix deletes the next keys with a prefix: as many as the limit says. The client sends the
+// next request with the returned position, until there is none. After an error some keys may be
 // deleted, and the client can retry the request.
 func (g *Gateway) deletePrefix(w http.ResponseWriter, r *http.Request) {
 	req := listRequest{exchange: g.newExchange(w, r, request.MethodDeletePrefix)}
@@ -90,7 +90,7 @@ type deletionCounts struct {
 	unknown, unavailable, overloaded int
 }
 
-// problem returns the error of a deletion of so many keys, or nil.
+// problem returns the error of a deletion of the given number of keys, or nil.
 func (c *deletionCounts) problem(keys int) *problem {
 	failed := fmt.Sprintf("%d of %d keys", c.unknown+c.unavailable+c.overloaded, keys)
 	switch {

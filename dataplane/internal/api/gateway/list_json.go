@@ -76,7 +76,8 @@ func newListNext(after []byte) listNext {
 	return listNext{Next: k.Text, NextBase64: k.Base64}
 }
 
-// encodePage returns the JSON of a page that ends with the key after. The rest of the page is small, and surrounds the items.
+// encodePage returns the JSON of a page that ends with the key after. The rest of the page is small, and
+// surrounds the items.
 func encodePage(page *listing.Page, after []byte) []byte {
 	rest := listPage{Items: []listItem{}}
 	body := make([]byte, 0, page.Bytes())

@@ -46,7 +46,7 @@ type query struct {
 	ttl       time.Duration // the TTL of a PUT or PATCH, or noTTL
 	keepTTL   bool          // a PUT keeps the expiry of the key's value
 	wait      time.Duration // how long a GET waits for a change, or noWait
-	ignoreTTL bool          // a GET does not wait for a new time of expiry
+	ignoreTTL bool          // a GET does not wait for a new expiry time
 }
 
 // queryValues returns the parameters of a request. It rejects a parameter that is repeated.

@@ -47,8 +47,8 @@ func verbsFor(action replica.Action, isConditional bool) access.Verbs {
 	return access.Write
 }
 
-// stopWhenDenied stops a large response when the caller loses the permission to read its values, until end is called. A client
-// may read such a response slowly.
+// stopWhenDenied stops a large response when the caller loses the permission to read its values, until end is
+// called. A client may read such a response slowly.
 func (e *exchange) stopWhenDenied(needed permission) (end func()) {
 	if e.gateway.authorizer == nil || e.memory == nil {
 		return func() {}
@@ -78,7 +78,7 @@ var transactionVerbs = map[transaction.Action]access.Verbs{
 	transaction.Touch: access.Write | access.Read, transaction.Increment: access.Write | access.Read,
 }
 
-// transactionPermission returns what a transaction needs: permissions for the checks, and for the operations of both branches.
+// transactionPermission returns what a transaction needs: permissions for the checks and for both branches.
 // A caller could learn from a branch that does not run whether the checks hold. ReturnCurrent returns the value of a
 // check's key.
 func transactionPermission(t *transaction.Transaction) permission {

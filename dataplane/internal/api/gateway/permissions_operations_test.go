@@ -196,7 +196,7 @@ func (largeMessageBackend) Watch(ctx context.Context, _ watch.Request, send func
 	return ctx.Err()
 }
 
-// A client that takes a large message steadily gets no more time for the message than a client that takes nothing.
+// A client that reads a large message steadily gets no more time for the message than a client that reads nothing.
 func TestWatchEndsWhenDeniedDuringLargeMessage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

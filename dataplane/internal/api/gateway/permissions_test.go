@@ -32,7 +32,7 @@ type protectedNode struct {
 }
 
 // protect starts a node with a role and a token for each grant, named after its verbs. The grants are for
-// the keys below "a/". The role none has no permissions, and the role viewer the capability view.
+// the keys below "a/". The role none has no permissions, and the role viewer the view capability.
 func protect(t testing.TB, grants ...access.Verbs) *protectedNode {
 	t.Helper()
 	return addTokens(serve(t, newFakeBackend("n4"), Limits{}, withAuthorization), grants)
@@ -197,7 +197,7 @@ func TestResponsesHideExistence(t *testing.T) {
 	})
 }
 
-// For a caller that may only write, the primary stores a deletion also if the key has no value. Otherwise the next
+// For a caller that may only write, the primary stores a deletion even if the key has no value. Otherwise the next
 // ETag in the partition would tell whether it had one.
 func TestDeletionsHideAbsence(t *testing.T) {
 	t.Parallel()
@@ -444,7 +444,7 @@ func TestBodyIsNotRequested(t *testing.T) {
 	})
 }
 
-// The reason why a node is not ready is for callers with the capability view.
+// The reason why a node is not ready is for callers with the view capability.
 func TestReadinessReasons(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

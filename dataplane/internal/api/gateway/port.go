@@ -49,7 +49,7 @@ func (p *port) Close() error {
 	return p.closeSocket()
 }
 
-// drain refuses new connections. It returns when open counts no connection, after drainTime, or when ctx is done.
+// drain refuses new connections. It returns when open returns 0, after drainTime, or when ctx is done.
 func (p *port) drain(ctx context.Context, open func() int) {
 	p.drainOnce.Do(func() { close(p.draining) })
 	_ = p.closeSocket() // Close returns the error

@@ -59,27 +59,27 @@ func (req *readRequest) parseHeader() (q query, p *problem) {
 
 // read responds with the key's value, or returns a problem.
 func (req *readRequest) read() *problem {
-	var a replica.Response
-	p := req.fetch(&a)
+	var resp replica.Response
+	p := req.fetch(&resp)
 	if p == nil {
-		p = req.respond(&a)
+		p = req.respond(&resp)
 	}
-	req.count(&a)
+	req.count(&resp)
 	return p
 }
 
 // count counts the read for the load of its key, after the response.
-func (req *readRequest) count(a *replica.Response) {
+func (req *readRequest) count(resp *replica.Response) {
 	size := 0
 	if req.outcome == request.OutcomeOK && req.r.Method != http.MethodHead {
-		size = len(a.Value)
+		size = len(resp.Value)
 	}
 	activity.Count(req.gateway.requests.Activity, req.key, req.operation(true, size))
 }
 
 // fetch gets the response of a replica. It reads a large value in two steps: the first step returns only the size.
 // After memory is reserved for the value, the second step returns the value.
-func (req *readRequest) fetch(a *replica.Response) *problem {
+func (req *readRequest) fetch(resp *replica.Response) *problem {
 	f := req.gateway.requests.AcquireForwarder(0)
 	defer f.Finish()
 	f.KeyBuffer = append(f.KeyBuffer[:0], req.key...)
@@ -91,24 +91,24 @@ func (req *readRequest) fetch(a *replica.Response) *problem {
 	op.MaxValueSize = req.unreservedSize()
 	req.trace.endPhase(phaseBody)
 	for {
-		if p := req.fetchOnce(f, a); p != nil || !req.needsValue(a) {
+		if p := req.fetchOnce(f, resp); p != nil || !req.needsValue(resp) {
 			return p
 		}
-		if !req.reserveResponse(a.OmittedSize) {
+		if !req.reserveResponse(resp.OmittedSize) {
 			return cmp.Or(lostPermission(req.r.Context()), overloaded)
 		}
-		op.MaxValueSize = a.OmittedSize
+		op.MaxValueSize = resp.OmittedSize
 	}
 }
 
 // fetchOnce asks this node's replica. If that replica cannot respond at once, fetchOnce asks the primary.
-func (req *readRequest) fetchOnce(f *request.Forwarder, a *replica.Response) *problem {
+func (req *readRequest) fetchOnce(f *request.Forwarder, resp *replica.Response) *problem {
 	op := &f.Operations[0].Op
 	isLocal := false
 	if req.isStale {
-		*a, isLocal = req.gateway.backend.ReadStale(op)
+		*resp, isLocal = req.gateway.backend.ReadStale(op)
 	} else {
-		*a, isLocal = req.gateway.backend.Read(op)
+		*resp, isLocal = req.gateway.backend.Read(op)
 	}
 	if isLocal {
 		req.route = request.RouteLocal
@@ -116,28 +116,28 @@ func (req *readRequest) fetchOnce(f *request.Forwarder, a *replica.Response) *pr
 	}
 	forwarded, p := req.forward(f)
 	if p = cmp.Or(lostPermission(req.r.Context()), p); p == nil {
-		*a = *forwarded
+		*resp = *forwarded
 	}
 	return p
 }
 
 // needsValue reports whether the response needs a value that the replica has omitted for its size.
-func (req *readRequest) needsValue(a *replica.Response) bool {
-	return a.OmittedSize > 0 && req.r.Method != http.MethodHead && readStatus(&req.condition, etagOf(a)) == http.StatusOK
+func (req *readRequest) needsValue(resp *replica.Response) bool {
+	return resp.OmittedSize > 0 && req.r.Method != http.MethodHead && readStatus(&req.condition, etagOf(resp)) == http.StatusOK
 }
 
 // respond responds with the value from the replica, or with the result of the request's conditions.
-func (req *readRequest) respond(a *replica.Response) *problem {
-	if a.Outcome != replica.Found {
-		return req.responseProblem(a)
+func (req *readRequest) respond(resp *replica.Response) *problem {
+	if resp.Outcome != replica.Found {
+		return req.responseProblem(resp)
 	}
 	req.countServed()
-	tag := etagOf(a)
+	tag := etagOf(resp)
 	status := readStatus(&req.condition, tag)
 	if status == http.StatusPreconditionFailed {
-		return req.conditionProblem(a)
+		return req.conditionProblem(resp)
 	}
-	h := req.setHeaders(a)
+	h := req.setHeaders(resp)
 	h[headerETag] = []string{tag.String()}
 	if req.method != request.MethodWait { // a cache may keep a value and ask whether its ETag holds, but must not serve a wait
 		h[headerCacheControl] = noCache
@@ -147,7 +147,7 @@ func (req *readRequest) respond(a *replica.Response) *problem {
 		req.w.WriteHeader(status)
 		return nil
 	}
-	req.setValueHeaders(h, a)
+	req.setValueHeaders(h, resp)
 	req.w.WriteHeader(status)
 	if req.r.Method == http.MethodHead {
 		req.outcome = request.OutcomeOK
@@ -156,25 +156,25 @@ func (req *readRequest) respond(a *replica.Response) *problem {
 	if req.memory != nil {
 		defer req.stopWhenDenied(readPermission(req.key))()
 	}
-	req.writeBody(a.Value)
+	req.writeBody(resp.Value)
 	return nil
 }
 
 // setValueHeaders sets the headers that describe a value. Holdfast-Content-Encoding tells clients that the value
 // was stored encoded, and that no proxy has encoded it.
-func (req *readRequest) setValueHeaders(h http.Header, a *replica.Response) {
+func (req *readRequest) setValueHeaders(h http.Header, resp *replica.Response) {
 	// For short responses net/http sets the length. A ninth header would make the map grow.
-	if size := max(len(a.Value), a.OmittedSize); size > autoLengthSize || req.r.Method == http.MethodHead || req.w.isHTTP2 {
+	if size := max(len(resp.Value), resp.OmittedSize); size > autoLengthSize || req.r.Method == http.MethodHead || req.w.isHTTP2 {
 		h[headerContentLength] = []string{formatLength(size)}
 	}
-	if a.ExpiresIn > 0 {
-		h[headerExpiresIn] = []string{strconv.FormatFloat(a.ExpiresIn.Seconds(), 'f', 3, 64)}
+	if resp.ExpiresIn > 0 {
+		h[headerExpiresIn] = []string{strconv.FormatFloat(resp.ExpiresIn.Seconds(), 'f', 3, 64)}
 	}
 	h[headerContentType] = bytesType
-	if contentType := a.Format.ContentType(); contentType != "" {
+	if contentType := resp.Format.ContentType(); contentType != "" {
 		h[headerContentType] = []string{contentType}
 	}
-	if contentEncoding := a.Format.ContentEncoding(); contentEncoding != "" {
+	if contentEncoding := resp.Format.ContentEncoding(); contentEncoding != "" {
 		h[headerContentEncoding] = []string{contentEncoding}
 		h[headerStoredEncoding] = h[headerContentEncoding]
 	}

@@ -136,7 +136,7 @@ func (g *Gateway) newKeyRequest(w http.ResponseWriter, r *http.Request, method r
 	return keyRequest{exchange: g.newExchange(w, r, method), trace: newTrace(r)}
 }
 
-// findPartition sets a key's partition if the map has partitions, and no restore keeps the request out. m may be nil.
+// findPartition sets a key's partition if the map has partitions, and no restore blocks the request. m may be nil.
 func (req *keyRequest) findPartition(m *partition.Map, key string) {
 	if m == nil || len(m.Partitions) == 0 || (m.Restore.IsRunning() && req.checkRestore(m) != nil) {
 		return
@@ -201,7 +201,7 @@ func (req *keyRequest) fail(p *problem) {
 }
 
 // setHeaders sets the headers of every response for a key.
-func (req *keyRequest) setHeaders(a *replica.Response) http.Header {
+func (req *keyRequest) setHeaders(resp *replica.Response) http.Header {
 	h := req.w.Header()
 	h[headerCacheControl] = noStore
 	req.setConnection()
@@ -211,13 +211,13 @@ func (req *keyRequest) setHeaders(a *replica.Response) http.Header {
 	}
 	h[headerRole] = req.partition.role
 	h[headerPartition] = req.gateway.partitionHeader(req.partition.id, req.partition.count)
-	req.trace.setHeaders(h, req.gateway.backend.Self(), req.partition.role, a)
+	req.trace.setHeaders(h, req.gateway.backend.Self(), req.partition.role, resp)
 	return h
 }
 
 // etagOf returns the ETag of the value that a response is about.
-func etagOf(a *replica.Response) entry.ETag {
-	return entry.ETag{Lineage: a.Lineage, Sequence: a.Result.Sequence}
+func etagOf(resp *replica.Response) entry.ETag {
+	return entry.ETag{Lineage: resp.Lineage, Sequence: resp.Result.Sequence}
 }
 
 // roleOf returns the Holdfast-Role header of a node for a partition.

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// writeChunkSize is how many bytes of a response are written at a time. The client must take
+// writeChunkSize is how many bytes of a response are written at a time. The client must read
 // each chunk within the write timeout. So a slow client may take as long as it needs for a
 // large response, and a client that stops reading is disconnected.
 const writeChunkSize = 64 << 10
@@ -28,7 +28,7 @@ var (
 // Only the handler's goroutine uses a responseWriter, except for stop and endWithin.
 type responseWriter struct {
 	http.ResponseWriter
-	timeout time.Duration // the client must take a chunk within this time
+	timeout time.Duration // the client must read a chunk within this time
 	isHTTP2 bool
 
 	status            int           // the handler has passed this status to WriteHeader
@@ -38,9 +38,9 @@ type responseWriter struct {
 	err               error         // a write has failed, so all later writes fail
 
 	mu       sync.Mutex
-	deadline time.Time     // ends the write in progress; is noDeadline between writes
+	deadline time.Time     // ends the write in progress; noDeadline between writes
 	timeLeft time.Duration // endWithin has left this time for the rest, and no write has begun since
-	endsAt   time.Time     // limits all writes; is noDeadline until stop or endWithin
+	endsAt   time.Time     // limits all writes; noDeadline until stop or endWithin
 }
 
 func newResponseWriter(w http.ResponseWriter, r *http.Request, timeout time.Duration) *responseWriter {
@@ -59,7 +59,7 @@ func (w *responseWriter) expectWait(d time.Duration) {
 	}
 }
 
-// expectLongWait says that the handler may now wait for any time.
+// expectLongWait says that the handler may now wait indefinitely.
 func (w *responseWriter) expectLongWait() {
 	if w.hasServerDeadline {
 		w.hasServerDeadline = false
@@ -151,7 +151,7 @@ func (w *responseWriter) stop() {
 	w.endAt(aLongTimeAgo)
 }
 
-// endWithin leaves the client the time d for all that it has still to take. If no write is in progress, the time
+// endWithin gives the client d to read the rest of the response. If no write is in progress, the time
 // begins with the next write. Any goroutine may call endWithin, also after the request.
 func (w *responseWriter) endWithin(d time.Duration) {
 	w.mu.Lock()
@@ -188,7 +188,7 @@ func (w *responseWriter) finish() {
 	}
 }
 
-// awaitClient waits until a client over HTTP/2 has taken the body. Until then the body is in memory.
+// awaitClient waits until a client over HTTP/2 has read the body. Until then the body is in memory.
 func (w *responseWriter) awaitClient() {
 	if w.isHTTP2 && w.mayBuffer {
 		_ = w.FlushError() // if the flush fails, the client has gone

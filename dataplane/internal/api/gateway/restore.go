@@ -31,7 +31,8 @@ func (e *exchange) servingMap() (*partition.Map, *problem) {
 	return m, nil
 }
 
-// checkRestore admits only the requests of a restore while it runs. At other times it rejects the batches and lists of a restore.
+// checkRestore admits only the requests of a restore while it runs. At other times it rejects a restore's
+// batches and lists.
 func (e *exchange) checkRestore(m *partition.Map) *problem {
 	switch id := e.r.Header.Get(headerRestore); {
 	case id == "" && m.Restore.IsRunning():

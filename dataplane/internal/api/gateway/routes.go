@@ -46,8 +46,8 @@ func (g *Gateway) addRoutes(o Options) {
 
 	routes.Add("GET /livez", httpaccess.Public, g.livez)
 	routes.Add("GET /startupz", httpaccess.Public, g.startupz)
-	routes.Add("GET /readyz", httpaccess.Public, g.readyz) // the reason needs the capability view
-	routes.Add("GET /syncz", httpaccess.Public, g.syncz)   // the reason needs the capability view
+	routes.Add("GET /readyz", httpaccess.Public, g.readyz) // the reason needs the view capability
+	routes.Add("GET /syncz", httpaccess.Public, g.syncz)   // the reason needs the view capability
 	routes.Add("GET /v1/openapi.yaml", httpaccess.Public, getOpenAPI)
 	routes.Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(g.authorizer == nil))
 	routes.Add("GET "+httpprofile.SettingsRoute, httpaccess.CanAdmin, httpprofile.SettingsHandler(o.NodeConfig))

@@ -303,7 +303,7 @@ func TestStalledStreamsAreLimited(t *testing.T) {
 }
 
 // After a pause of the process, a write that has waited in a socket is not applied, with any protocol.
-func TestWritesOfPauseAreNotApplied(t *testing.T) {
+func TestWritesSentDuringPauseAreNotApplied(t *testing.T) {
 	t.Parallel()
 	for _, protocol := range []string{"HTTP/1.1", "HTTP/1.1 over TLS", "HTTP/2"} {
 		for _, request := range [][3]string{

@@ -100,7 +100,7 @@ func (s *server) closeUnusedConns() {
 	}
 }
 
-// ResponseAtPeerPort returns what an HTTP client gets that has taken the peer port of a node.
+// ResponseAtPeerPort returns the response for an HTTP client that connects to a node's peer port.
 func ResponseAtPeerPort(node partition.NodeID) []byte {
 	return httpguard.WrongPort.Response(headerNode + ": " + string(node))
 }
@@ -179,11 +179,11 @@ func (g *Gateway) serveHTTP(w *responseWriter, r *http.Request) {
 	}
 	httpguard.Admit(w, r, func() {
 		g.route(w, r)
-		w.awaitClient() // afterwards the request counts for no limit
+		w.awaitClient() // afterwards the request counts against no limit
 	})
 }
 
-// route calls the handler of a request. A request for a key does not pass the router, which would take
+// route calls the handler of a request. A request for a key bypasses the router, which would take
 // 5 % of the instructions of a GET. Like the router, route decides by the escaped path.
 func (g *Gateway) route(w *responseWriter, r *http.Request) {
 	if handler := g.keyRoutes[r.Method]; handler != nil && strings.HasPrefix(cmp.Or(r.URL.RawPath, r.URL.Path), kvPrefix) {

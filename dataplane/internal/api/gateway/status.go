@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 )
 
-// leaderSilence is how long a node believes in a leader without a keepalive. Keepalives come four times a second.
+// leaderSilence is how long a node still reports a leader without a keepalive. Keepalives come four times a second.
 const leaderSilence = 2 * time.Second
 
 // newGatherer returns the part that serves /v1/status.

@@ -62,12 +62,12 @@ func (t *trace) StartAttempt(to partition.NodeID, c *partition.Configuration) {
 }
 
 // setHeaders sets Holdfast-Route and Server-Timing.
-func (t *trace) setHeaders(h http.Header, self partition.NodeID, role []string, a *replica.Response) {
+func (t *trace) setHeaders(h http.Header, self partition.NodeID, role []string, resp *replica.Response) {
 	if t == nil {
 		return
 	}
 	t.endPhase(phaseWait)
-	h[headerRoute] = []string{t.routeText(self, role, a)}
+	h[headerRoute] = []string{t.routeText(self, role, resp)}
 	ms := func(p phase) float64 { return float64(t.durations[p]) / float64(time.Millisecond) }
 	h[headerServerTiming] = []string{fmt.Sprintf(`body;dur=%.3f, wait;dur=%.3f, primary;dur=%.3f, attempts;desc="%d"`,
 		ms(phaseBody), ms(phaseWait), ms(phaseAttempt), t.attempts)}
@@ -75,13 +75,13 @@ func (t *trace) setHeaders(h http.Header, self partition.NodeID, role []string, 
 
 // routeText returns the nodes that received, served and stored the request, as in
 // "n4 > n2 (primary) > n1, n3".
-func (t *trace) routeText(self partition.NodeID, role []string, a *replica.Response) string {
+func (t *trace) routeText(self partition.NodeID, role []string, resp *replica.Response) string {
 	text := fmt.Sprintf("%s > %s (primary)", self, t.target)
 	if t.attempts == 0 || t.target == self {
 		text = fmt.Sprintf("%s (%s)", self, role[0])
 	}
 	separator := " > "
-	isStored := a.Outcome == replica.Done && a.Result.Sequence != 0
+	isStored := resp.Outcome == replica.Done && resp.Result.Sequence != 0
 	for _, r := range t.replicas {
 		if isStored && r.Node != t.target {
 			text = text + separator + string(r.Node)

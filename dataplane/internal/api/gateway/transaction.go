@@ -14,10 +14,10 @@ import (
 
 // transactionResponse is the result of a transaction.
 type transactionResponse struct {
-	Succeeded   bool              `json:"succeeded"`              // all checks held, and then has run
+	Succeeded   bool              `json:"succeeded"`              // all checks held, so the "then" branch has run
 	FailedCheck *int              `json:"failed_check,omitempty"` // the index of the first check that did not hold
 	Current     *operationResult  `json:"current,omitempty"`      // what that check's key has, with return_current
-	Results     []operationResult `json:"results"`                // belong to the operations that have run
+	Results     []operationResult `json:"results"`                // one for each operation that has run
 }
 
 // transactionRequest is a request for a transaction on keys of one hash slot.
@@ -88,17 +88,17 @@ func (req *transactionRequest) run() *problem {
 	}
 	req.trace.endPhase(phaseBody)
 	for {
-		a, p := req.forward(f) // each round has a new ID: the primary may reject first attempts of the last ID (Q4)
+		resp, p := req.forward(f) // each round has a new ID: the primary may reject first attempts of the last ID (Q4)
 		switch {
 		case p != nil:
 			req.countOperations(req.transaction.Then, nil)
 			return p
-		case a.OmittedSize == 0:
-			return req.respond(a)
-		case !req.reserveResponse(2 * a.OmittedSize): // the response has each value a second time, as JSON
+		case resp.OmittedSize == 0:
+			return req.respond(resp)
+		case !req.reserveResponse(2 * resp.OmittedSize): // the response has each value a second time, as JSON
 			return overloaded
 		}
-		op.MaxValueSize = a.OmittedSize
+		op.MaxValueSize = resp.OmittedSize
 	}
 }
 
@@ -123,19 +123,19 @@ func (req *transactionRequest) fill(op *replica.Operation) *problem {
 }
 
 // respond responds with the result of the transaction, or returns a problem.
-func (req *transactionRequest) respond(a *replica.Response) *problem {
-	encoded := a.Value
-	if a.Outcome == replica.Done {
-		encoded = []byte(a.Result.Details)
-	} else if a.Outcome != replica.Decided {
+func (req *transactionRequest) respond(resp *replica.Response) *problem {
+	encoded := resp.Value
+	if resp.Outcome == replica.Done {
+		encoded = []byte(resp.Result.Details)
+	} else if resp.Outcome != replica.Decided {
 		req.countOperations(req.transaction.Then, nil)
-		return req.responseProblem(a)
+		return req.responseProblem(resp)
 	}
 	req.countServed()
 	result, err := transaction.DecodeResult(encoded)
 	if err != nil {
 		p := unavailable
-		if a.Outcome == replica.Done { // the transaction has written, so the client must not simply retry it
+		if resp.Outcome == replica.Done { // the transaction has written, so the client must not simply retry it
 			p = outcomeUnknown
 		}
 		return p.with("the primary sent a result that this node does not understand; run the same version of holdfast everywhere")
@@ -153,9 +153,9 @@ func (req *transactionRequest) respond(a *replica.Response) *problem {
 	if result.Rejection != transaction.NotRejected {
 		return rejectionProblem(result, branch, fmt.Sprintf("%s[%d]", name, result.Rejected))
 	}
-	req.setHeaders(a)
+	req.setHeaders(resp)
 	defer req.stopWhenDenied(transactionPermission(req.transaction))()
-	req.respondJSON(req.response(a, result, branch))
+	req.respondJSON(req.response(resp, result, branch))
 	return nil
 }
 
@@ -171,7 +171,7 @@ func (req *transactionRequest) countOperations(branch []transaction.Op, results 
 }
 
 // response returns the JSON of a result. branch has the operations that have run.
-func (req *transactionRequest) response(a *replica.Response, result *transaction.Result, branch []transaction.Op) transactionResponse {
+func (req *transactionRequest) response(resp *replica.Response, result *transaction.Result, branch []transaction.Op) transactionResponse {
 	succeeded := result.FailedCheck < 0
 	out := transactionResponse{Succeeded: succeeded, Results: make([]operationResult, len(result.Operations))}
 	if !succeeded {
@@ -181,13 +181,13 @@ func (req *transactionRequest) response(a *replica.Response, result *transaction
 		existed := result.Current != nil
 		out.Current = &operationResult{}
 		if existed {
-			*out.Current = transactionValue(a, result.Current)
+			*out.Current = transactionValue(resp, result.Current)
 		}
 		out.Current.Existed = &existed
 	}
 	s := req.session()
 	for i := range out.Results {
-		out.Results[i] = transactionResult(a, &branch[i], &result.Operations[i])
+		out.Results[i] = transactionResult(resp, &branch[i], &result.Operations[i])
 		if !s.MayRead(string(branch[i].Key)) {
 			out.Results[i].Existed = nil
 		}
@@ -195,7 +195,7 @@ func (req *transactionRequest) response(a *replica.Response, result *transaction
 	return out
 }
 
-// rejectionProblem returns the problem for the operation that the primary has rejected. name says where it stands.
+// rejectionProblem returns the problem for the operation that the primary has rejected. name is its position.
 func rejectionProblem(result *transaction.Result, branch []transaction.Op, name string) *problem {
 	switch {
 	case result.Rejection == transaction.NotAnInteger:
@@ -209,22 +209,22 @@ func rejectionProblem(result *transaction.Result, branch []transaction.Op, name 
 	}
 }
 
-func transactionValue(a *replica.Response, v *transaction.Value) operationResult {
-	return valueResult(entry.ETag{Lineage: a.Lineage, Sequence: v.Sequence}, v.Format, v.ExpiresIn, v.Data)
+func transactionValue(resp *replica.Response, v *transaction.Value) operationResult {
+	return valueResult(entry.ETag{Lineage: resp.Lineage, Sequence: v.Sequence}, v.Format, v.ExpiresIn, v.Data)
 }
 
 // transactionResult returns the JSON of an operation's result.
-func transactionResult(a *replica.Response, o *transaction.Op, r *transaction.OperationResult) (out operationResult) {
+func transactionResult(resp *replica.Response, o *transaction.Op, r *transaction.OperationResult) (out operationResult) {
 	switch o.Action {
 	case transaction.Get:
 		if r.Value != nil {
-			out = transactionValue(a, r.Value)
+			out = transactionValue(resp, r.Value)
 		}
 	case transaction.Put, transaction.Increment:
-		out.ETag = etagOf(a).String()
+		out.ETag = etagOf(resp).String()
 	case transaction.Touch:
 		if r.Existed {
-			out.ETag = etagOf(a).String()
+			out.ETag = etagOf(resp).String()
 		}
 	case transaction.Delete:
 	}

@@ -19,7 +19,7 @@ var errHasResponse = errors.New("the request has its response")
 type waitRequest struct {
 	readRequest
 	wait      time.Duration
-	ignoreTTL bool // a new time of expiry is no change
+	ignoreTTL bool // a new expiry time does not count as a change
 
 	response replica.Response // the response to the latest read
 	problem  *problem         // set if the latest read has failed, or if the wait has ended early
@@ -51,7 +51,7 @@ func (req *waitRequest) serve() *problem {
 	return req.respond(&req.response)
 }
 
-// awaitChange reads the key after each change, and at the end of the wait. It leaves a response or a problem.
+// awaitChange reads the key after each change, and at the end of the wait. It sets the response or the problem.
 func (req *waitRequest) awaitChange() {
 	g := req.gateway
 	ctx, remove, why := g.watches.begin(req.r.Context(), req.r.RemoteAddr)
@@ -85,7 +85,7 @@ func (req *waitRequest) awaitChange() {
 	}
 }
 
-// endEarly leaves a response or a problem after the node has ended the watch.
+// endEarly sets the response or the problem after the node has ended the watch.
 func (req *waitRequest) endEarly(why *watchEnd) {
 	req.problem = why.problem
 	if req.problem == nil {

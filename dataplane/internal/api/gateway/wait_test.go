@@ -14,7 +14,7 @@ func TestWaitForChange(t *testing.T) {
 	for name, test := range map[string]struct {
 		path   string
 		before string // the value before; "": none
-		match  string // If-None-Match; "tag": the present ETag
+		match  string // If-None-Match; "tag": the current ETag
 		change func(n *testNode)
 		status int
 		body   string
@@ -85,7 +85,7 @@ func TestWaitIsNotNeeded(t *testing.T) {
 	})
 }
 
-// A client that has gone does not keep its watch until the end of the time.
+// A client that has gone does not keep its watch until the wait times out.
 func TestDisconnectEndsWait(t *testing.T) {
 	t.Parallel()
 	f := newFakeBackend("n2")
@@ -100,7 +100,7 @@ func TestDisconnectEndsWait(t *testing.T) {
 	waittest.Within(t, soon, "the watch ends", func() bool { return n.gateway.openWatches() == 0 })
 }
 
-// The deadline of the last read is behind the end of the time.
+// The deadline of the last read is after the end of the wait.
 func TestWaitRespondsAtItsEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -98,11 +98,11 @@ func (s *stream) run(q watch.Request) request.Outcome {
 	return s.gateway.outcomeOf(why)
 }
 
-// freeBacklog is how much a watch may read for itself alone without waiting for others, in bytes. Most
-// watches that continue after a break need less.
+// freeBacklog is how many bytes of its own backlog a watch may read without waiting for others. Most
+// watches that resume after an interruption need less.
 const freeBacklog = 1 << 20
 
-// take sends a message. If a watch reads much for itself alone, take waits for its turn.
+// take sends a message. If the watch has a large backlog of its own, take waits for its turn.
 func (s *stream) take(c *watch.Content, readsContents bool) error {
 	if err := s.ctx.Err(); err != nil { // the caller may have lost its permission
 		return err

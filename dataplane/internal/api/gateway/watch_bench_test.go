@@ -19,7 +19,7 @@ const (
 )
 
 // runWatchers is the main function of a process with clients that watch all keys. So they take neither
-// memory nor files of the measured process. It exits with its standard input.
+// memory nor files of the measured process. It exits when its standard input closes.
 func runWatchers(address string) {
 	var open []net.Conn
 	for i := range benchmarkWatchers {

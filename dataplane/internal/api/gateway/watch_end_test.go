@@ -55,7 +55,7 @@ func TestShutdownEndsWatches(t *testing.T) {
 	})
 }
 
-// A browser gives up after any other status than 200. So it gets a stream that ends at once, and with it
+// A browser gives up after any status other than 200. So it gets a stream that ends at once, and with it
 // the ID that it needs for the next attempt.
 func TestRejectedWatchKeepsID(t *testing.T) {
 	t.Parallel()
@@ -90,7 +90,7 @@ func TestDisconnectEndsWatch(t *testing.T) {
 	}
 }
 
-// slowWriter is the response of a client that takes nothing while it is blocked.
+// slowWriter is the response of a client that reads nothing while it is blocked.
 type slowWriter struct {
 	*httptest.ResponseRecorder
 	mu       sync.Mutex
@@ -206,7 +206,7 @@ func TestClientThatTakesNoMessageIsDisconnected(t *testing.T) {
 	})
 }
 
-// The end of a watch does not wait for a client that takes nothing.
+// The end of a watch does not wait for a client that reads nothing.
 func TestEndDoesNotWaitForClient(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

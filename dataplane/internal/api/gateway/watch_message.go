@@ -31,12 +31,12 @@ type putEvent struct {
 	Type string `json:"type"`
 	listItem
 	Created   bool         `json:"created,omitempty"`   // the key had no value before
-	Refreshed bool         `json:"refreshed,omitempty"` // only the time of expiry changes; the value is left out
+	Refreshed bool         `json:"refreshed,omitempty"` // only the expiry time changes; the value is left out
 	Partition partition.ID `json:"partition"`
 	Sequence  uint64       `json:"sequence"`
 }
 
-// deleteEvent is the end of a value.
+// deleteEvent is the deletion or expiry of a value.
 type deleteEvent struct {
 	Type string `json:"type"`
 	mapjson.Key

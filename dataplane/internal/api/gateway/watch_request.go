@@ -32,7 +32,7 @@ type watchBody struct {
 	Cursor       string    `json:"cursor,omitempty"`
 }
 
-// parse parses a request for a watch. The cursor stays a text, because only a node with a map can parse it.
+// parse parses a request for a watch. The cursor stays a string, because only a node with a map can parse it.
 func (s *stream) parse() (q watch.Request, p *problem) {
 	var w watchBody
 	invalid := badParameter

@@ -27,7 +27,7 @@ const (
 	// quietInterval is how often a client hears from a watch that has not begun yet. Later, package watch
 	// sends bookmarks.
 	quietInterval = 10 * time.Second
-	// timedPart is how much of a message the client must take within messageTimeout, in bytes.
+	// timedPart is how much of a message the client must read within messageTimeout, in bytes.
 	timedPart = 1 << 20
 	// messagePart is how much of a message is written at a time, in bytes.
 	messagePart = 256 << 10
@@ -41,7 +41,7 @@ type stream struct {
 	values  bool // the client wants values
 
 	mu       sync.Mutex        // held while the response is written
-	position string            // says where the client can continue: a cursor, noCursor, or noPosition
+	position string            // where the client can resume: a cursor, noCursor, or noPosition
 	sentID   string            // the last ID that the client got in this response
 	quiet    *time.Timer       // sends bookmarks until there is a cursor, and is nil afterwards
 	read     *request.Transfer // set while the watch reads initial contents, or many missed changes
@@ -143,7 +143,7 @@ func (s *stream) sendEvent(event any, fields ...string) {
 	s.sendMessage(httpguard.MarshalJSON(m), fields...)
 }
 
-// sendMessage sends the JSON of a message. fields stand before the data of a server-sent event.
+// sendMessage sends the JSON of a message. fields precede the data of a server-sent event.
 // The caller holds mu.
 func (s *stream) sendMessage(data []byte, fields ...string) {
 	s.gateway.metrics.watchMessages.Inc()

@@ -29,7 +29,7 @@ type testStream struct {
 	retry    string
 }
 
-// watch opens a stream. headers are names and values in turn.
+// watch opens a stream. headers are alternating names and values.
 func (n *testNode) watch(t *testing.T, method, path, body string, headers ...string) *testStream {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -202,7 +202,7 @@ func TestWatchEvents(t *testing.T) {
 	})
 }
 
-// A client continues at another connection where it was, or learns that it must begin again.
+// A client resumes on another connection, or learns that it must start over.
 func TestWatchResumes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -317,7 +317,7 @@ func TestWatchesShareEncoding(t *testing.T) {
 }
 
 // A cursor that is too long for a header is only in the data.
-func TestLongCursorIsNoID(t *testing.T) {
+func TestLongCursorIsNotSentAsID(t *testing.T) {
 	t.Parallel()
 	g, err := newGateway(testOptions{Backend: newFakeBackend("n2")})
 	if err != nil {

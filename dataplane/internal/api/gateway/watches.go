@@ -16,9 +16,9 @@ import (
 type watchEnd struct {
 	reason string // clients decide by the reason, which never changes
 	detail string
-	// The client should wait between minRetry and maxRetry. A random time spreads many clients.
+	// The client should wait between minRetry and maxRetry. The jitter spreads out reconnects.
 	minRetry, maxRetry time.Duration
-	// A GET that waits for a change gets the problem. Without a problem, that GET gets the present state of the key.
+	// A GET that waits for a change gets the problem. Without a problem, that GET gets the current state of the key.
 	problem *problem
 }
 
@@ -62,7 +62,7 @@ type watches struct {
 	mu    sync.Mutex
 	slots *transport.Limiter
 	open  map[context.Context]context.CancelCauseFunc
-	ended *watchEnd // says why new watches are rejected; is nil until endAll
+	ended *watchEnd // why new watches are rejected; nil until endAll
 }
 
 // begin adds a watch of the client at addr. The watch's context is cancelled with ctx, or with a *watchEnd as its cause.

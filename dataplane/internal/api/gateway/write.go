@@ -51,14 +51,14 @@ func (req *writeRequest) serve() *problem {
 		hideAbsence(op)
 	}
 	req.trace.endPhase(phaseBody)
-	a, p := req.forward(f)
+	resp, p := req.forward(f)
 	if p != nil {
 		return p
 	}
-	if a.Outcome != replica.Done {
-		return req.responseProblem(a)
+	if resp.Outcome != replica.Done {
+		return req.responseProblem(resp)
 	}
-	req.respond(a)
+	req.respond(resp)
 	return nil
 }
 
@@ -134,23 +134,23 @@ func (req *writeRequest) readValue() *problem {
 }
 
 // respond responds to an applied write.
-func (req *writeRequest) respond(a *replica.Response) {
+func (req *writeRequest) respond(resp *replica.Response) {
 	req.countServed()
 	req.outcome = request.OutcomeOK
-	h := req.setHeaders(a)
+	h := req.setHeaders(resp)
 	if req.method == request.MethodDelete {
 		h[headerExisted] = valueFalse
 		switch {
 		case req.hidesExistence:
 			h[headerExisted] = valueUnknown
-		case a.Result.Existed:
+		case resp.Result.Existed:
 			h[headerExisted] = valueTrue
 		}
 		req.w.WriteHeader(http.StatusNoContent)
 		return
 	}
-	h[headerETag] = []string{etagOf(a).String()}
-	if a.Result.Existed || req.hidesExistence {
+	h[headerETag] = []string{etagOf(resp).String()}
+	if resp.Result.Existed || req.hidesExistence {
 		req.w.WriteHeader(http.StatusOK)
 		return
 	}

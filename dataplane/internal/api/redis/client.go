@@ -18,7 +18,7 @@ import (
 // maxName is the length of the longest name of a client or of its library, in bytes.
 const maxName = 256
 
-// client is who uses a connection. Other connections call only describe.
+// client describes the user of a connection. Other connections call only describe.
 type client struct {
 	conn        *conn
 	id          int64
@@ -75,7 +75,7 @@ func (cl *client) identify(command string) error {
 	return denied(err)
 }
 
-// open finds the caller by a token, or by the certificate. After an error, the caller stays the same.
+// open authenticates the caller by a token, or by the certificate. After an error, the caller stays the same.
 func (cl *client) open(who httpaccess.Client) error {
 	s := cl.conn.server
 	who.Addr = cl.addr
@@ -90,7 +90,7 @@ func (cl *client) open(who httpaccess.Client) error {
 	return err
 }
 
-// authenticate takes a password as a token. Without authorization, every password is right.
+// authenticate takes a password as a token. Without authorization, every password is accepted.
 func (cl *client) authenticate(password []byte) error {
 	err := cl.open(httpaccess.Client{Token: string(password), HasToken: true})
 	if request.KindOf(denied(err)) == request.KindUnauthenticated {
@@ -203,7 +203,7 @@ const (
 	errNoDatabase    replyError = "ERR no database is selected, because a SELECT has failed: Holdfast has only database 0. Send SELECT 0, or end the URL with /0"
 )
 
-// checkDatabase rejects a SELECT of another database than 0, and commands for data after a failed SELECT. Many clients
+// checkDatabase rejects a SELECT of a database other than 0, and commands for data after a failed SELECT. Many clients
 // ignore that failure, and would change database 0. The check runs before MULTI queues a command, so EXEC aborts.
 func (c *conn) checkDatabase(cmd *command, args [][]byte) error {
 	if c.hasFailedSelect && cmd.usesData() {

@@ -37,7 +37,7 @@ func appendLower(name, arg []byte) []byte {
 	return name
 }
 
-// find returns the command of some arguments, if it has as many as it needs.
+// find returns the command that the arguments name, and checks its arity.
 func (t commandTable) find(args [][]byte) (*command, error) {
 	cmd, err := t.lookUp(args)
 	if err != nil {
@@ -73,7 +73,7 @@ func (cmd *command) acceptsArity(n int) bool {
 	return n >= -cmd.arity
 }
 
-// unknownCommand begins with the words that libraries look for.
+// unknownCommand returns an error that begins with the words that client libraries look for.
 func unknownCommand(words [][]byte, name string) replyError {
 	text := fmt.Sprintf("%.64s", words[0])
 	if len(words) > 1 {

@@ -28,7 +28,7 @@ type flags uint8
 const (
 	reads       flags = 1 << iota
 	writes            // the command may change keys
-	noAuth            // the command needs no caller
+	noAuth            // the command needs no authentication
 	neverQueued       // the command runs at once, also after MULTI
 	notInMulti        // the command is rejected after MULTI
 	deferred          // the command only replies, so later commands need not wait for those before it

@@ -51,7 +51,7 @@ type conn struct {
 	isClosing bool         // the connection closes after the replies so far
 	flushedAt replica.Time // no unsent reply is older
 
-	hasFailedSelect bool // the client may believe that it uses another database than 0
+	hasFailedSelect bool // the client may believe that it uses a database other than 0
 
 	memory       *request.Reservation // covers the pipeline, the transaction, and the command that is being read
 	commandBytes int                  // the size of that command so far

@@ -51,7 +51,7 @@ func (c *conn) dispatch(args [][]byte) {
 		c.pipeline.run()
 		c.pipeline.addReply(cmd.run(c, args))
 	}
-	if isExec { // also after an error, the client takes the transaction for ended
+	if isExec { // even after an error, the client considers the transaction finished
 		c.multi = multi{}
 	}
 	if isWatchedExec && isRetryable(err) {
@@ -102,7 +102,7 @@ func (c *conn) locate(cmd *command, args [][]byte) (keys [][]byte, slot int, err
 	if c.port == ClusterPort && slot != severalSlots && !c.isAsking && len(c.multi.watched) == 0 {
 		err = c.redirect(slot)
 	} else if moved := c.pipeline.moved; moved != nil && slices.ContainsFunc(keys, func(key []byte) bool { return moved[int(partition.SlotOf(key))] != nil }) {
-		err = errBehindFailure
+		err = errEarlierFailure
 	}
 	return keys, slot, err
 }

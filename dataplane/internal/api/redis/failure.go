@@ -31,9 +31,9 @@ const (
 )
 
 var (
-	errBehindFailure = request.NewUnavailable("an earlier command of the pipeline has failed; this one was not applied")
-	errConflict      = request.NewUnavailable("other clients changed the keys repeatedly; nothing was applied")
-	errPartial       = &request.Error{Kind: request.KindOutcomeUnknown, Detail: "some keys may have been changed, and others not; read them to find out"}
+	errEarlierFailure = request.NewUnavailable("an earlier command of the pipeline has failed; this one was not applied")
+	errConflict       = request.NewUnavailable("other clients changed the keys repeatedly; nothing was applied")
+	errPartial        = &request.Error{Kind: request.KindOutcomeUnknown, Detail: "some keys may have been changed, and others not; read them to find out"}
 )
 
 // failed converts e to an error that is nil if e is nil.

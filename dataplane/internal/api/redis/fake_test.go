@@ -28,7 +28,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // The fake cluster has four partitions, with the primaries n1, n1, n2 and n3. The keys b, c, d and a lie in them.
 const fakePartitions = 4
 
-// fakeCluster is the node n1, and responds for all primaries. A key's name decides what becomes of its operations:
+// fakeCluster is the node n1, and responds for all primaries. A key's name decides the outcome of its operations:
 // see Send.
 type fakeCluster struct {
 	request.Backend // the server needs no other methods

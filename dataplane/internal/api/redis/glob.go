@@ -6,7 +6,7 @@ func matches(pattern, key []byte) bool {
 	p := 0
 	k := 0
 	afterStar := -1
-	starTook := 0 // the last * stands for the key up to starTook
+	starEnd := 0 // the last * stands for the key up to starEnd
 	for k < len(key) {
 		if p < len(pattern) && pattern[p] == '*' {
 			p++
@@ -14,7 +14,7 @@ func matches(pattern, key []byte) bool {
 				return true
 			}
 			afterStar = p
-			starTook = k
+			starEnd = k
 			continue
 		}
 		if n := matchByte(pattern[p:], key[k]); n > 0 {
@@ -25,9 +25,9 @@ func matches(pattern, key []byte) bool {
 		if afterStar < 0 {
 			return false
 		}
-		starTook++
+		starEnd++
 		p = afterStar
-		k = starTook
+		k = starEnd
 	}
 	for p < len(pattern) && pattern[p] == '*' {
 		p++

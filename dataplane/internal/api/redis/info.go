@@ -43,7 +43,7 @@ func functionFlush(_ *conn, args [][]byte) resp.Reply {
 	return resp.OK
 }
 
-// mode tells clients that find out by themselves how to use a port.
+// mode returns the port's mode, for clients that detect it automatically.
 func (c *conn) mode() string {
 	if c.port == ClusterPort {
 		return "cluster"
@@ -51,7 +51,7 @@ func (c *conn) mode() string {
 	return "standalone"
 }
 
-// fields returns names and values in turn as the lines of INFO.
+// fields formats alternating names and values as the lines of INFO.
 func fields(pairs ...any) string {
 	var text strings.Builder
 	for pair := range slices.Chunk(pairs, 2) {

@@ -24,7 +24,7 @@ type job struct {
 	wave   int // 0 for a command without keys
 	server *Server
 	call   request.Call
-	share  int                  // the job may hold so many bytes of values without reserved memory
+	share  int                  // the job may hold this many bytes of values without reserved memory
 	held   int                  // counts the bytes of its values
 	memory *request.Reservation // nil within the share
 
@@ -92,7 +92,7 @@ func (j *job) run() {
 	j.isDone = true
 }
 
-// isAtomic reports whether so many different keys of the job fit into one transaction.
+// isAtomic reports whether this many different keys of the job fit into one transaction.
 func (j *job) isAtomic(keys int) bool { return j.checkAtomic(keys) == nil }
 
 func (j *job) checkAtomic(keys int) error {
@@ -105,7 +105,7 @@ func (j *job) checkAtomic(keys int) error {
 	return nil
 }
 
-// writeEach writes each key for itself.
+// writeEach writes each key separately.
 func (j *job) writeEach() (resp.Reply, error) {
 	all := transaction.Result{FailedCheck: transaction.AllHeld}
 	for writes := range slices.Chunk(j.write.Then, maxOperations) {
@@ -134,7 +134,7 @@ func (j *job) writeEach() (resp.Reply, error) {
 }
 
 // runOnCopies reads the keys, runs the command on the copies, and writes those that it has changed. If another client
-// has changed a key meanwhile, the command begins again.
+// has changed a key meanwhile, the command is retried.
 func (j *job) runOnCopies() (resp.Reply, error) {
 	for attempt := 0; ; attempt++ {
 		reply, isDone, err := j.tryOnCopies()
@@ -155,7 +155,7 @@ func (j *job) runOnCopies() (resp.Reply, error) {
 	}
 }
 
-// turns has locks for the commands that have lost against another client, by their slots. Without them, all
+// turns has locks for the commands that have lost a race with another client, by slot. Without them, all
 // commands for a hot key would try at once, and some would lose until their timeout.
 type turns [256]chan struct{}
 
@@ -234,23 +234,23 @@ var plainActions = [...]replica.Action{transaction.Put: replica.Put, transaction
 
 // resultOf returns the result of an operation in the form of a transaction's, and notes a write.
 func (j *job) resultOf(op *replica.Operation, r *request.Result) (transaction.Result, error) {
-	a := &r.Response
-	d := durability(1 + a.Replicas)
+	response := &r.Response
+	d := durability(1 + response.Replicas)
 	if r.Failure != nil && r.Failure.Kind == request.KindOutcomeUnknown {
 		j.written = inDoubt
-	} else if a.Outcome == replica.Done && a.Result.Sequence != 0 && (j.written == notWritten || d < j.written) {
+	} else if response.Outcome == replica.Done && response.Result.Sequence != 0 && (j.written == notWritten || d < j.written) {
 		j.written = d
 	}
-	encoded := a.Value
+	encoded := response.Value
 	switch {
 	case r.Failure != nil:
 		return transaction.Result{}, r.Failure
-	case a.Outcome == replica.PreconditionFailed:
+	case response.Outcome == replica.PreconditionFailed:
 		return transaction.Result{FailedCheck: 0}, nil
 	case op.Transaction == nil:
-		return transaction.Result{FailedCheck: transaction.AllHeld, Operations: []transaction.OperationResult{{Existed: a.Result.Existed}}}, nil
-	case a.Outcome == replica.Done:
-		encoded = []byte(a.Result.Details)
+		return transaction.Result{FailedCheck: transaction.AllHeld, Operations: []transaction.OperationResult{{Existed: response.Result.Existed}}}, nil
+	case response.Outcome == replica.Done:
+		encoded = []byte(response.Result.Details)
 	}
 	result, err := transaction.DecodeResult(encoded)
 	if err != nil {

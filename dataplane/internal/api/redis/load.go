@@ -25,7 +25,7 @@ func newCopies(keys [][]byte) (values, distinct []*value) {
 	return values, distinct
 }
 
-// load reads keys into their copies: at one point in time if they fit into a transaction, and otherwise each for itself.
+// load reads keys into their copies: atomically if they fit into a transaction, and otherwise separately.
 func (j *job) load(values []*value) error {
 	if len(values) > 1 && j.isAtomic(len(values)) {
 		return j.loadTogether(values)
@@ -88,13 +88,13 @@ func (j *job) fill(v *value, op *replica.Operation, r *request.Result) error {
 	if err != nil {
 		return err
 	}
-	if a := &r.Response; a.Outcome == replica.Found {
+	if response := &r.Response; response.Outcome == replica.Found {
 		v.exists = true
-		v.data = slices.Clip(a.Value)
-		v.omittedSize = a.OmittedSize
-		v.format = a.Format
-		v.ttl = a.ExpiresIn
-		v.etag = entry.ETag{Lineage: a.Lineage, Sequence: a.Result.Sequence}
+		v.data = slices.Clip(response.Value)
+		v.omittedSize = response.OmittedSize
+		v.format = response.Format
+		v.ttl = response.ExpiresIn
+		v.etag = entry.ETag{Lineage: response.Lineage, Sequence: response.Result.Sequence}
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ const maxTransactionWork = 4 * transaction.MaxBytes
 type multi struct {
 	watched   []watchedKey
 	isOpen    bool
-	rejection error // says why a command was not queued
+	rejection error // why a command was not queued
 	queued    []queuedCommand
 	bytes     int // the size of the keys and the commands
 }

@@ -19,7 +19,7 @@ const (
 )
 
 // output sends the replies of a connection. Many clients send a whole pipeline before they read, so the connection
-// must read on while a write blocks. Therefore another goroutine writes, which exists only while replies wait.
+// must keep reading while a write blocks. Therefore another goroutine writes, which exists only while replies wait.
 type output struct {
 	server    *Server
 	socket    net.Conn
@@ -58,7 +58,7 @@ func (o *output) add(reply *resp.Reply, memory *request.Reservation) {
 	}
 }
 
-// flush hands the replies to the writer. It waits for the client only if that has left very many replies unread, or
+// flush hands the replies to the writer. It waits for the client only if the client has left very many replies unread, or
 // if there is no memory for them.
 func (o *output) flush() {
 	b := o.next

@@ -19,25 +19,25 @@ const (
 )
 
 // pipeline has the commands of a connection that are read and not replied to. They run in waves: a command is in the
-// wave after the last earlier command with one of its keys. The commands of a wave run side by side.
+// wave after the last earlier command with one of its keys. The commands of a wave run concurrently.
 type pipeline struct {
 	conn      *conn
 	*round               // nil while there are no commands
 	bytes     int        // the size of the commands
-	lastWrite durability // belongs to the last command that has written
+	lastWrite durability // the durability of the last command that wrote
 	// These fields keep commands from overtaking one that the client will retry. They last until the
-	// connection has replied to all that has arrived, and no command has arrived in part.
+	// connection has replied to all that has arrived, and no command is partly received.
 	hasFailed bool          // a command has failed, so later waves are rejected; they would also miss the timeout
-	moved     map[int]error // these slots have got MOVED
+	moved     map[int]error // these slots were redirected with MOVED
 }
 
 // round has the lists of a pipeline. They are reused, and an idle connection has none.
 type round struct {
 	jobs     []job
-	replied  int            // so many jobs have their replies in the output
-	waves    int            // so many waves have jobs
+	replied  int            // this many jobs have their replies in the output
+	waves    int            // this many waves have jobs
 	lastWave map[uint64]int // the hashes of keys; keys with equal hashes only wait for each other
-	singles  []*job         // these jobs of the present wave begin with one operation
+	singles  []*job         // these jobs of the current wave begin with one operation
 	ops      []replica.Operation
 	results  []request.Result
 }
@@ -83,7 +83,7 @@ func (p *pipeline) run() {
 	p.release()
 }
 
-// runWave sends the commands that are one operation together. Each other command gets a goroutine.
+// runWave sends all single-operation commands together. Each other command gets a goroutine.
 func (p *pipeline) runWave(wave int) {
 	call := p.conn.newCall()
 	share := max(minShare, maxUnreserved/len(p.jobs))
@@ -97,7 +97,7 @@ func (p *pipeline) runWave(wave int) {
 		j.call = call
 		j.share = share
 		if p.hasFailed {
-			j.err = errBehindFailure
+			j.err = errEarlierFailure
 			j.isDone = true
 		} else if op, ok := j.onlyOperation(); ok {
 			p.singles = append(p.singles, j)

@@ -87,7 +87,7 @@ func TestOrder(t *testing.T) {
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		c := n.dial(PlainPort)
 		for _, test := range []struct {
-			steps  time.Duration // so many operations run one after the other
+			steps  time.Duration // this many operations run one after the other
 			script string
 		}{
 			{1, "SET slow1 a -> +OK\n WAIT 1 0 -> :2\n SET slow2 b -> +OK\n PING -> +PONG\n MGET slow3 slow4 -> [nil nil]"},
@@ -189,8 +189,8 @@ func TestFailureOutlastsPartOfPipeline(t *testing.T) {
 	})
 }
 
-// The race detector checks this test: the commands run side by side, and each notes a change of its own key.
-func TestCommandsForWatchedKeysRunSideBySide(t *testing.T) {
+// The race detector checks this test: the commands run concurrently, and each notes a change of its own key.
+func TestCommandsForWatchedKeysRunConcurrently(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		n.latency.Store(int64(time.Millisecond))

@@ -21,13 +21,13 @@ type plan struct {
 
 	write   *transaction.Transaction // the transaction has each key once, and no Else
 	replyTo func(*transaction.Result) resp.Reply
-	// hidesAbsence means that a deletion is logged even if the key has no value. Otherwise its time, or WAIT, would
-	// tell a caller that may not read.
+	// hidesAbsence means that a deletion is logged even if the key has no value. Otherwise its latency, or WAIT,
+	// would tell a caller without read permission whether the key existed.
 	hidesAbsence bool
 
 	onCopies    func(values []*value) resp.Reply // gets a value for each key; after an error, nothing is written
 	needsNoData bool                             // onCopies does not look at the bytes of a value
-	growth      int                              // onCopies may allocate so many bytes for padding
+	growth      int                              // onCopies may allocate this many bytes for padding
 }
 
 // reading returns the plan of a command that changes nothing.
@@ -66,7 +66,7 @@ func (p *plan) apply(values []*value) resp.Reply {
 	for i := 0; result.FailedCheck == transaction.AllHeld && i < len(p.write.Then); i++ {
 		op := &p.write.Then[i]
 		var r transaction.OperationResult
-		r, result.Rejection = find(op.Key).apply(op) // only an increment is rejected, which is alone
+		r, result.Rejection = find(op.Key).apply(op) // only an increment can be rejected, and it is the only operation
 		result.Operations = append(result.Operations, r)
 	}
 	return p.replyTo(&result)
@@ -78,7 +78,7 @@ const noTTL time.Duration = 0
 // value is the copy of a key, with the changes of commands.
 type value struct {
 	key         []byte
-	etag        entry.ETag // belongs to what was read; it is zero if the key had no value
+	etag        entry.ETag // the ETag that was read; zero if the key had no value
 	exists      bool
 	data        []byte // may be appended to, but never changed: replies and storage share it
 	omittedSize int    // the size of data that was not read

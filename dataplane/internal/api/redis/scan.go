@@ -27,7 +27,7 @@ const (
 	rememberedCursors = 2048
 )
 
-// cursorAt returns the cursor behind a key of a partition. Without a key it is that of the partition's beginning.
+// cursorAt returns the cursor after a key of a partition. Without a key it is that of the partition's beginning.
 func cursorAt(id partition.ID, key []byte) uint64 {
 	if key == nil {
 		return uint64(id) << hashBits
@@ -67,7 +67,7 @@ type keyspace struct {
 	partitions []partition.ID // sorted
 	pattern    []byte
 	prefix     []byte               // all keys that match the pattern have this prefix
-	memory     *request.Reservation // covers the present page
+	memory     *request.Reservation // covers the current page
 }
 
 // openKeyspace authorizes the caller, and returns the keys of the port that match a pattern. Release its memory.
@@ -181,7 +181,7 @@ func (c *conn) scan(args [][]byte) resp.Reply {
 	})
 }
 
-// scan looks at so many keys after a cursor, partition by partition. It returns those that match, and the next cursor.
+// scan examines count keys after a cursor, partition by partition. It returns those that match, and the next cursor.
 func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys []resp.Reply, err error) {
 	first, isCovered := slices.BinarySearch(k.partitions, partition.ID(cursor>>hashBits))
 	rest := k.partitions[first:]
@@ -215,7 +215,7 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 }
 
 // findCursor looks for the key of a cursor that this node does not remember. It returns nil if the key is gone, or
-// after half of the time. The scan then begins the partition again.
+// after half of the time. The scan then restarts the partition.
 func (s *Server) findCursor(k *keyspace, one []partition.ID, cursor uint64) ([]byte, error) {
 	for after := []byte(nil); k.call.TimeLeft() > s.limits.Timeout/2; {
 		page, err := k.list(one, after, maxPage)
@@ -256,7 +256,8 @@ func (c *conn) dbSize([][]byte) resp.Reply {
 	})
 }
 
-// flush deletes all keys, page by page. Each page has the timeout of a command, and is authorized against the newest RBAC policy.
+// flush deletes all keys, page by page. Each page has the timeout of a command, and is authorized against the
+// newest RBAC policy.
 func (c *conn) flush(args [][]byte) resp.Reply {
 	if !isFlushMode(args[1:]) {
 		return errSyntax.reply()
@@ -265,7 +266,7 @@ func (c *conn) flush(args [][]byte) resp.Reply {
 		return resp.Error("ERR FLUSHDB and FLUSHALL are disabled, because they delete the keys of all applications. Delete keys by prefix, or start the nodes with --redis-allow-flush")
 	}
 	if c.pipeline.hasFailed || c.pipeline.moved != nil {
-		return c.errorReply(errBehindFailure, severalSlots)
+		return c.errorReply(errEarlierFailure, severalSlots)
 	}
 	return c.forKeyspace(access.List|access.Write, everyKey, func(k *keyspace) (resp.Reply, error) {
 		j := job{server: c.server, slot: severalSlots}

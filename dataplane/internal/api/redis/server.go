@@ -37,7 +37,7 @@ const (
 const ClusterService = "redis-cluster"
 
 const (
-	// maxPause is how long the process may not run without losing its connections. Jedis gives up after this time,
+	// maxPause is how long the process may be paused without losing its connections. Jedis gives up after this time,
 	// and sends its command to another node. The copy that has waited here must not run too.
 	maxPause = 2 * time.Second
 	// closeGrace is how long Close waits for the replies to commands that have been read.
@@ -46,7 +46,7 @@ const (
 	acceptBackoff = 100 * time.Millisecond
 )
 
-// Limits are the limits for Redis clients, besides request.Limits. A zero field has the default that ends
+// Limits are the limits for Redis clients, besides request.Limits. A zero field gets the default at the end of
 // its comment.
 type Limits struct {
 	Timeout    time.Duration // a command gets its reply within this time: 1.5 s
@@ -106,7 +106,7 @@ type Server struct {
 	lastID    int64
 }
 
-// NewServer returns a server. Call Serve for each port, and Close at the end, before that of Options.Requests.
+// NewServer returns a server. Call Serve for each port, and Close before closing Options.Requests.
 func NewServer(o Options) *Server {
 	s := &Server{
 		requests: o.Requests, backend: o.Requests.Backend, limits: o.Limits.WithDefaults(), version: o.Version,
@@ -200,7 +200,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return nil
 }
 
-// Close is Shutdown for 2 s. Then it abandons the commands in progress, and closes all connections.
+// Close calls Shutdown with a timeout of 2 s. Then it abandons the commands in progress, and closes all connections.
 func (s *Server) Close() {
 	for _, grace := range []time.Duration{closeGrace, lingerTime} { // the second round is for the replies to abandoned commands
 		ctx, cancel := context.WithTimeout(context.Background(), grace)

@@ -30,7 +30,7 @@ type Backend interface {
 	// The response is valid only if the delivery is routing.Replied.
 	//
 	// The backend may keep a write's key and value. The backend does not use a read's key after done.
-	Send(to partition.NodeID, op replica.Operation, done func(a replica.Response, delivery routing.Delivery))
+	Send(to partition.NodeID, op replica.Operation, done func(resp replica.Response, delivery routing.Delivery))
 
 	// List returns a page of the partitions that a node can serve now, and the other partitions. The
 	// node may be this one. List blocks until ctx is done.

@@ -60,7 +60,7 @@ func (c *Call) Map() (*partition.Map, *Error) {
 	return m, err
 }
 
-// Do runs operations side by side, each for itself, and sets their results. It sets the partitions and the
+// Do runs operations concurrently and independently, and sets their results. It sets the partitions and the
 // deadlines of the operations. The node may keep their keys and values.
 func (c *Call) Do(ops []replica.Operation, results []Result) {
 	began := time.Now()
@@ -78,7 +78,7 @@ func (c *Call) Do(ops []replica.Operation, results []Result) {
 		if err != nil {
 			results[i] = Result{Failure: err}
 		}
-		if results[i].Response.OmittedSize == 0 || ops[i].MaxValueSize == SizeOnly { // otherwise the operation comes again
+		if results[i].Response.OmittedSize == 0 || ops[i].MaxValueSize == SizeOnly { // otherwise the caller sends the operation again
 			c.service.Metrics.CountRequest(methodOf(&ops[i]), results[i].outcome(), took)
 		}
 	}
@@ -96,9 +96,9 @@ func (c *Call) run(partitions int, ops []replica.Operation, results []Result) {
 		op.Partition = partition.Of(firstKey(op), partitions)
 		op.Deadline = c.deadline.Add(-c.responseTime())
 		if op.Action == replica.Get {
-			if a, ok := s.Backend.Read(op); ok {
-				results[i] = Result{Response: a}
-				c.countServed(op, &a, RouteLocal, partitions)
+			if resp, ok := s.Backend.Read(op); ok {
+				results[i] = Result{Response: resp}
+				c.countServed(op, &resp, RouteLocal, partitions)
 				continue
 			}
 		}
@@ -144,7 +144,7 @@ func (c *Call) result(o *Forwarded) Result {
 	}
 }
 
-// List returns a page of the keys of some partitions. The memory of the page is reserved in memory.
+// List returns a page of the keys of some partitions. The given reservation covers the page.
 func (c *Call) List(q listing.Query, partitions []partition.ID, memory *Reservation) (page listing.Page, failure *Error) {
 	q.MaxBytes = MaxNodePage
 	failure = c.query(func(ctx context.Context) (err error) {
@@ -181,10 +181,10 @@ func (c *Call) query(read func(context.Context) error) *Error {
 }
 
 // countServed counts an operation that got a response, also for the load of its key.
-func (c *Call) countServed(op *replica.Operation, a *replica.Response, route Route, partitions int) {
+func (c *Call) countServed(op *replica.Operation, resp *replica.Response, route Route, partitions int) {
 	c.service.Metrics.CountServed(route)
 	activity.Count(c.service.Activity, firstKey(op), activity.Operation{
-		Partition: op.Partition, Partitions: partitions, IsRead: IsRead(op), ValueBytes: len(op.Value) + len(a.Value), From: c.from,
+		Partition: op.Partition, Partitions: partitions, IsRead: IsRead(op), ValueBytes: len(op.Value) + len(resp.Value), From: c.from,
 	})
 }
 

@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// atOnce is before, and never is after every other time.
+	// atOnce is before every other time, and never is after every other time.
 	atOnce = replica.Time(math.MinInt64)
 	never  = replica.Time(math.MaxInt64)
-	// noMapAwaited is forwarder.mapVersion while no operation waits for a map.
+	// noMapAwaited is Forwarder.mapVersion while no operation waits for a map.
 	noMapAwaited = math.MaxUint64
 	// MapCheckInterval is how often a forwarder looks for a newer map while it also waits for responses.
 	MapCheckInterval = 20 * time.Millisecond
@@ -298,7 +298,7 @@ func (f *Forwarder) advance(now replica.Time, index int) {
 	f.wakeAt = min(f.wakeAt, o.Decision.Until)
 }
 
-// send starts an attempt. The operation's earlier attempts count no more.
+// send starts an attempt. The operation's earlier attempts no longer count.
 func (f *Forwarder) send(index int) {
 	o := &f.Operations[index]
 	o.attempt++
@@ -308,9 +308,9 @@ func (f *Forwarder) send(index int) {
 	attempt := o.attempt
 	f.refs.Add(1)
 	f.isSending = true
-	f.service.Backend.Send(o.target, o.Op, func(a replica.Response, d routing.Delivery) {
+	f.service.Backend.Send(o.target, o.Op, func(resp replica.Response, d routing.Delivery) {
 		f.mu.Lock()
-		f.ends = append(f.ends, attemptEnd{index, attempt, a, d})
+		f.ends = append(f.ends, attemptEnd{index, attempt, resp, d})
 		f.mu.Unlock()
 		select {
 		case f.wake <- struct{}{}:

@@ -17,12 +17,12 @@ const (
 	// MaxNodePage is roughly the largest part of a page that one node adds, in bytes.
 	MaxNodePage = 1 << 20
 	// MaxRunningOperations limits the operations of all batches that a node decodes and runs at a time. A small
-	// body is much work. Without the limit, five times the load that three nodes can take delayed their
-	// heartbeats until two were suspected, and writes were back only 19 s after the load had ended.
+	// body can cause a lot of work. Without the limit, five times the load that three nodes can take delayed their
+	// heartbeats until two were suspected, and writes resumed only 19 s after the load had ended.
 	MaxRunningOperations = 8 << 10
 )
 
-// Limits are the limits for clients. Sizes are in bytes. A zero field has the default that ends its comment.
+// Limits are the limits for clients. Sizes are in bytes. A zero field gets the default at the end of its comment.
 type Limits struct {
 	MaxValueBytes     int64         // limits a value: 8 MiB
 	RequestMemory     int64         // limits all request bodies together: 256 MiB
@@ -32,7 +32,7 @@ type Limits struct {
 	IdleTimeout       time.Duration // a connection may have no request for this time: 2 min
 	BodyStallTimeout  time.Duration // the next bytes of a body must arrive within this time: 10 s
 	MinBodyRate       int64         // a body must arrive at this average rate, per second: 1 KiB
-	MaxConnections    int           // limits open connections, which also get at most half of the process's files: 10,000, or 5/4 of MaxWatches if that is more
+	MaxConnections    int           // limits open connections, which also get at most half of the open-file limit: 10,000, or 5/4 of MaxWatches if that is more
 	MaxWatches        int           // limits watches and waiting GETs, which also get at most 4/5 of the connections: 8,000
 	MaxInitialReads   int           // limits the watches that read initial contents, or many missed changes, at a time: 16
 	WriteStallTimeout time.Duration // a client must take the next 64 KiB of a response within this time: 60 s

@@ -25,7 +25,7 @@ func (r *Reservation) Bytes() int {
 	return int(r.bytes)
 }
 
-// Grow makes sure that so many bytes are reserved, at most the whole budget. It waits up to the timeout.
+// Grow makes sure that this many bytes are reserved, at most the whole budget. It waits up to the timeout.
 func (r *Reservation) Grow(ctx context.Context, bytes int, timeout time.Duration) bool {
 	more := min(int64(bytes), r.budget.size) - r.bytes
 	if more <= 0 {
@@ -45,7 +45,7 @@ func (r *Reservation) Grow(ctx context.Context, bytes int, timeout time.Duration
 	return true
 }
 
-// Shrink releases what is reserved beyond so many bytes.
+// Shrink releases what is reserved beyond this many bytes.
 func (r *Reservation) Shrink(bytes int) {
 	size := min(int64(bytes), r.bytes)
 	if r.transfer == nil {
@@ -76,7 +76,7 @@ func (r *Reservation) StopIfSlow(stop func()) {
 	}
 }
 
-// AddProgress notes that the client has sent or received so many bytes.
+// AddProgress notes that the client has sent or received this many bytes.
 func (r *Reservation) AddProgress(bytes int) {
 	if r != nil && r.transfer != nil {
 		r.transfer.AddProgress(bytes)

@@ -120,15 +120,15 @@ func (s *Service) Close() {
 }
 
 // Guard protects a port whose protocol is not HTTP. The port gets the node's certificates, and its connections count
-// for Limits.MaxConnections. httpguard.ConnOf describes them. They are closed if the process does not run for maxPause.
-// plainReply replies to a client that should use TLS and does not. The caller closes the result.
+// against Limits.MaxConnections. httpguard.ConnOf describes them. They are closed if the process is paused for maxPause.
+// plainReply is sent to a client that should use TLS and does not. The caller closes the result.
 func (s *Service) Guard(l net.Listener, protocol string, maxPause time.Duration, plainReply []byte) net.Listener {
 	return httpguard.Secure(s.Slots.Share(l, protocol, maxPause), httpguard.SecureOptions{
 		Certificates: s.Certificates, Timeout: s.Limits.ReadHeaderTimeout, PlainReply: plainReply, Logger: s.log,
 	})
 }
 
-// RBACPolicy returns the present users, tokens, roles and revoked certificates, for a backup. The policy has no
+// RBACPolicy returns the current users, tokens, roles and revoked certificates, for a backup. The policy has no
 // signature. Without authorization, it is empty.
 func (s *Service) RBACPolicy() (p access.Policy) {
 	if current := s.Authorizer.Policy(); current != nil {

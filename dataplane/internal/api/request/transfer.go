@@ -11,13 +11,13 @@ import (
 
 // MinAge and minRate define a slow transfer.
 // When memory runs short, a transfer may be stopped if it is older than MinAge, and has moved fewer than
-// minRate bytes per second on average. A pause says nothing: the system takes a steady download in bursts.
+// minRate bytes per second on average. Pauses prove nothing: the kernel accepts a steady download in bursts.
 const (
 	MinAge  = time.Second
 	minRate = 64 << 10
 )
 
-// notWaiting is transfer.requested while the transfer waits for no memory.
+// notWaiting is Transfer.requested while the transfer waits for no memory.
 const notWaiting = 0
 
 // Transfer is a large request body or response. Only the request that has added it may call its methods.

@@ -134,7 +134,7 @@ func OptionalBytes(w *Walker, v *[]byte, field string) {
 	}
 }
 
-// Array visits bytes whose number is fixed.
+// Array visits a fixed number of bytes.
 func Array(w *Walker, v []byte, field string) {
 	if w.IsDecoding {
 		copy(v, w.Bytes(uint64(len(v)), field))
@@ -153,7 +153,7 @@ func Optional[T any](w *Walker, v **T, field string) bool {
 	return isPresent
 }
 
-// maxReserved is the most elements that a decoder allocates before it has read them.
+// maxReserved is the maximum number of elements that a decoder allocates before it has read them.
 const maxReserved = 1024
 
 // List visits the length of a list, and yields its elements for the caller to visit. Each element must take

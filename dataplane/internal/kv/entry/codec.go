@@ -192,8 +192,8 @@ func (e *Entry) decodeRequest(r *codec.Reader) {
 // minWriteSize is the smallest encoding of a transaction's write, in bytes: kind, flags and lengths.
 const minWriteSize = 4
 
-// NewTransaction returns an entry that changes several keys at one moment. Each write is a Put or a
-// Delete of another key. details is a part of the remembered result: see Result.
+// NewTransaction returns an entry that changes several keys atomically. Each write is a Put or a
+// Delete of a distinct key. details is a part of the remembered result: see Result.
 func NewTransaction(details string, writes []Entry) *Entry {
 	size := len(details) + 2*binary.MaxVarintLen64
 	for i := range writes {

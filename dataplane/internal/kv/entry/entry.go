@@ -40,9 +40,9 @@ const (
 	// Delete removes a key. If the key has no value, a delete is logged only to remember
 	// its idempotency key.
 	Delete
-	// Transaction changes several keys at one moment: see Entry.Write.
+	// Transaction changes several keys atomically: see Entry.Write.
 	Transaction
-	// Remember changes no key. It brings the result of an Idempotency-Key back from a backup: Existed, the
+	// Remember changes no key. It restores the result of an Idempotency-Key from a backup: Existed, the
 	// details in Value, and in Expires the logged time at which the result is forgotten.
 	Remember
 )
@@ -69,7 +69,7 @@ type Entry struct {
 	Existed bool // the key had a value before; the remembered result says so
 	// Refreshed means that a Put only changes when the value expires. The entry has the value again.
 	Refreshed bool
-	// ClusterVersion is the cluster version, as the primary knew it. It decides the entry's format, and all that replicas
+	// ClusterVersion is the one that the primary knew. It determines the entry's format, and all that replicas
 	// compute from the entry, because they learn a new cluster version at different times.
 	ClusterVersion partition.ClusterVersion
 	Request        RequestID
@@ -82,9 +82,9 @@ type Entry struct {
 	// Idempotency is set if the client sent an Idempotency-Key. The result is then
 	// remembered for that key (rule Q2).
 	Idempotency *Idempotency
-	Format      Format // a Put has the format of its value
+	Format      Format // Put: the format of the value
 	Key         []byte
-	Value       []byte // a Transaction has the encoding of its writes here
+	Value       []byte // Transaction: the encoded writes
 
 	transaction *transaction // only a Transaction has one, so that other entries take 160 bytes instead of 192
 }
@@ -279,7 +279,7 @@ func (t *ETag) Walk(w *codec.Walker) {
 // ErrBadETag is wrapped by the errors of ParseETag.
 var ErrBadETag = errors.New(`not a Holdfast ETag such as "0badcafe-17"`)
 
-// String returns the ETag as it stands in HTTP headers, with quotes: "0badcafe-17". The
+// String returns the ETag as it appears in HTTP headers, with quotes: "0badcafe-17". The
 // lineage has 8 hexadecimal digits, the sequence is decimal.
 func (t ETag) String() string { return string(t.AppendTo(make([]byte, 0, 32))) }
 

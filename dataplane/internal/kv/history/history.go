@@ -1,5 +1,5 @@
 // Package history keeps the newest committed entries of a node's replicas in memory, so that watches
-// can follow them and continue after a break. Package storage adds the entries that it applies.
+// can follow them and resume after a disconnect. Package storage adds the entries that it applies.
 //
 // The entries are kept in their encoding, in blocks without pointers. A node has up to a million of
 // them, and the garbage collector would follow the pointers of each in every cycle. Only large entries
@@ -15,17 +15,17 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// Log has the histories of all replicas of a node. Together they take at most a number of bytes: the
+// Log has the histories of all replicas of a node. Their total size is limited: the
 // oldest entries are dropped first. It is safe for concurrent use.
 type Log struct {
 	limit   int64       // the most bytes that are kept
 	watched atomic.Bool // the cluster has had a watch, so all of limit is used
 
-	mu      sync.Mutex
-	bytes   int64
-	chunks  []chunk       // the oldest chunk is first
-	changed chan struct{} // the next entries close this channel; nil if no goroutine waits
-	keeping *time.Timer   // keeping ends the time of KeepAllFor; nil outside that time
+	mu        sync.Mutex
+	bytes     int64
+	chunks    []chunk       // the oldest chunk is first
+	changed   chan struct{} // the next entries close this channel; nil if no goroutine waits
+	keepTimer *time.Timer   // the timer that ends KeepAllFor; nil if none is in effect
 }
 
 // chunk is what one call of Add has added.
@@ -52,20 +52,20 @@ func (l *Log) MarkWatched() { l.watched.Store(true) }
 func (l *Log) KeepAllFor(d time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.keeping != nil {
-		l.keeping.Reset(d)
+	if l.keepTimer != nil {
+		l.keepTimer.Reset(d)
 		return
 	}
-	l.keeping = time.AfterFunc(d, func() {
+	l.keepTimer = time.AfterFunc(d, func() {
 		l.mu.Lock()
-		l.keeping = nil
+		l.keepTimer = nil
 		l.trimAndUnlock()
 	})
 }
 
 // currentLimit returns the most bytes that are kept now. The caller holds mu.
 func (l *Log) currentLimit() int64 {
-	if l.watched.Load() || l.keeping != nil {
+	if l.watched.Load() || l.keepTimer != nil {
 		return l.limit
 	}
 	return min(l.limit, max(l.limit/unwatchedShare, minUnwatched))
@@ -137,7 +137,7 @@ func (h *History) Add(entries []*entry.Entry) {
 	h.log.add(chunk{h, last, int64(size)})
 }
 
-// add accounts for new entries, drops the oldest ones if there are too many, and wakes those that wait.
+// add accounts for new entries, drops the oldest ones if there are too many, and wakes the waiters.
 func (l *Log) add(c chunk) {
 	l.mu.Lock()
 	l.chunks = append(l.chunks, c)

@@ -41,7 +41,7 @@ const largeItemOverhead = 4096
 
 // Gather returns a page of the whole cluster. It asks this node first, and then the primaries of the
 // other partitions. A partition that no node can serve yet is retried until ctx is done: a page never
-// lacks one. A large value comes alone. ctx must have a deadline.
+// lacks one. A large value gets its own page. ctx must have a deadline.
 //
 // Gather calls hold whenever the memory that it needs changes, with the new total in bytes. It needs a whole
 // page for a node only while it asks that node. The last call is for the returned page.
@@ -96,7 +96,7 @@ func GatherFrom(ctx context.Context, c Cluster, q *Query, partitions []partition
 }
 
 // Count returns the number of keys in some of the cluster's partitions. It asks the nodes as Gather does. The
-// number of each partition is linearizable, but the numbers are of different points in time. An expired value counts
+// number of each partition is linearizable, but the numbers are from different points in time. An expired value counts
 // until its deletion is applied.
 func Count(ctx context.Context, c Cluster, partitions []partition.ID) (int64, error) {
 	if m := c.Map(); m == nil || len(m.Partitions) == 0 {

@@ -12,7 +12,7 @@ type Source interface {
 	Seek(key []byte) error
 	// Next moves to the next key.
 	Next() error
-	// Key returns the current key, or nil at the end. It is valid until the next movement.
+	// Key returns the current key, or nil at the end. It is valid until the next Seek or Next.
 	Key() []byte
 	// Item returns the current key, with its value if asked for.
 	Item(withValue bool) (Item, error)
@@ -161,12 +161,12 @@ func (b *builder) add(i Item) bool {
 const MaxPageBytes = 4 << 20
 
 // Combine returns the page that the pages of all nodes make together. Each partition is in one of
-// them. An item whose value was omitted comes alone.
+// them. An item whose value was omitted gets its own page.
 func Combine(q *Query, pages []Page) Page {
 	if len(pages) == 1 && (len(pages[0].Items) == 0 || !pages[0].Items[0].IsOmitted) {
 		return pages[0]
 	}
-	// A page that was cut says nothing about the keys after its last one.
+	// A truncated page says nothing about the keys after its last one.
 	var bound []byte
 	for _, p := range pages {
 		if n := len(p.Items); p.More && n > 0 && (bound == nil || bytes.Compare(p.Items[n-1].Name, bound) < 0) {

@@ -54,7 +54,7 @@ func (i *Item) bytes() int { return itemOverhead + len(i.Name) + len(i.Format) +
 // Page has items in the order of their names.
 type Page struct {
 	Items []Item
-	// More means that there may be keys after the last item. A page without items has all.
+	// More means that there may be keys after the last item. An empty page is always the last.
 	More bool
 	// Offsets says for each partition which entries the page shows, if the query asked for that.
 	Offsets []PartitionOffset

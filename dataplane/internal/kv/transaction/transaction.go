@@ -21,7 +21,7 @@ const (
 	MaxBytes = 8 << 20
 )
 
-// Transaction is a transaction. It is immutable.
+// Transaction has checks, and a branch for each outcome. It is immutable.
 type Transaction struct {
 	Checks     []Check
 	Then, Else []Op

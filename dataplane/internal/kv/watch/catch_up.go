@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// hubCheckInterval is how often a watch looks whether the hub has caught up with it.
+	// hubCheckInterval is how often a watch checks whether the hub has caught up with it.
 	hubCheckInterval = 10 * time.Millisecond
 	// maxUnknownInterval is the longest interval while the offset of a partition is unknown. The
 	// interval grows up to this limit, because all watches of the node may wait as long as an outage
@@ -16,7 +16,7 @@ const (
 	maxUnknownInterval = time.Second
 	// maxHubDelay is how long a watch waits for the hub before it checks its cursor.
 	maxHubDelay = 2 * time.Second
-	// closeBehind is how long ago a watch may have had all changes when it begins to follow its group.
+	// closeBehind is how far a watch may lag when it begins to follow its group.
 	// The hub has only limited memory for the messages that wait meanwhile.
 	closeBehind = time.Second
 )

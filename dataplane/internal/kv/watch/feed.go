@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// MaxBatchBytes is roughly the size of the largest Batch. A larger entry comes alone.
+// MaxBatchBytes is roughly the size of the largest Batch. A larger entry gets its own batch.
 const MaxBatchBytes = 1 << 20
 
 // Batch is what one replica knows of a followed partition. All its entries are committed.
@@ -29,7 +29,7 @@ type Poll struct {
 	Wait time.Duration
 }
 
-// PollResult is the reply to a Poll. Partitions in neither list have serving replicas without news.
+// PollResult is the reply to a Poll. Partitions in neither list have serving replicas without changes.
 type PollResult struct {
 	Batches []Batch
 	Others  []partition.ID // the reply says nothing about these partitions
@@ -52,7 +52,7 @@ func ReadBatch(id partition.ID, lineage uint32, h *history.History, after Offset
 	return b
 }
 
-// Take gives the hub what a replica knows. The replica must have the partition's present lineage. It returns
+// Take gives the hub what a replica knows. The replica must have the partition's current lineage. It returns
 // true if the replica is ahead, but lacks the next entries: then the driver asks another replica, and
 // calls Restart if all replicas lack the entries.
 func (h *Hub) Take(f Followed, b *Batch) (isMissing bool) {

@@ -9,16 +9,16 @@ import (
 
 // group has the watches with the same target.
 type group struct {
-	hub      *Hub
-	target   Target
-	first    partition.ID
-	count    int // the number of partitions
-	watches  int
-	tail     *message
-	pending  []Event
-	isDirty  bool
-	cursorAt time.Time // when the last message with a cursor was made
-	owes     bool      // the last messages have no cursor
+	hub         *Hub
+	target      Target
+	first       partition.ID
+	count       int // the number of partitions
+	watches     int
+	tail        *message
+	pending     []Event
+	isDirty     bool
+	cursorAt    time.Time // when the last message with a cursor was made
+	needsCursor bool      // the last messages have no cursor
 }
 
 // join adds a watch to the group of its target. The watch must call leave at the end.

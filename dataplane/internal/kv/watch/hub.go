@@ -131,14 +131,14 @@ func (h *Hub) breakWatches(id partition.ID) {
 	for _, g := range h.groups {
 		if id >= g.first && int(id) < int(g.first)+g.count {
 			g.pending = nil
-			g.owes = false
+			g.needsCursor = false
 			h.append(g, &Content{isBroken: true})
 		}
 	}
 }
 
 // Advance passes on committed entries of a partition. The entries must have the lineage of the hub's offset.
-// Entries that the hub has had are ignored, and so are entries after a gap.
+// Entries that the hub has seen are ignored, and so are entries after a gap.
 func (h *Hub) Advance(id partition.ID, lineage uint32, entries []*entry.Entry) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -194,13 +194,13 @@ func (h *Hub) Flush(now time.Time) (hadChanges bool) {
 			h.flush(g, now)
 			hadChanges = true
 		}
-		if g.owes {
+		if g.needsCursor {
 			g.isDirty = true
 			h.dirty = append(h.dirty, g)
 			if now.Sub(g.cursorAt) >= cursorInterval {
 				h.append(g, &Content{Events: []Event{{Kind: Bookmark, Behind: h.behind(g)}}, Offsets: h.offsetsOf(g)})
 				g.cursorAt = now
-				g.owes = false
+				g.needsCursor = false
 			}
 		}
 	}
@@ -223,7 +223,7 @@ func (h *Hub) flush(g *group, now time.Time) {
 		if i == len(parts)-1 && (g.count == 1 || now.Sub(g.cursorAt) >= cursorInterval) {
 			c.Offsets = h.offsetsOf(g)
 		}
-		if g.owes = c.Offsets == nil; !g.owes {
+		if g.needsCursor = c.Offsets == nil; !g.needsCursor {
 			g.cursorAt = now
 		}
 		h.append(g, c)
@@ -260,7 +260,7 @@ func (h *Hub) append(g *group, c *Content) {
 	h.queue = h.queue[n:]
 }
 
-// offsetsOf returns the present offsets of a group's partitions; nil if one is not known. The caller
+// offsetsOf returns the current offsets of a group's partitions; nil if one is not known. The caller
 // holds mu.
 func (h *Hub) offsetsOf(g *group) *Offsets {
 	if g.count == 1 {

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Reader does for a watch what takes time. All methods block, and return an error when the watch must end.
+// Reader performs the slow operations of a watch. All methods block, and return an error when the watch must end.
 type Reader interface {
 	// Page returns the keys that follow the key after; nil: the first keys. The page has the offsets of
 	// its partitions, and is linearizable. If one is true, the page has at most one key.
@@ -128,7 +128,7 @@ func (w *watch) run(resync bool) error {
 
 // readInitial sends the keys page by page. Before each page, readInitial sends the new changes of the
 // keys that the client already has. So after each page the client has these keys as they were at one
-// offset of each partition. Without Initial, it only learns the present offsets.
+// offset of each partition. Without Initial, it only learns the current offsets.
 func (w *watch) readInitial() error {
 	at := &Offsets{First: w.group.first, List: make([]Offset, w.group.count)}
 	known := make([]bool, w.group.count)

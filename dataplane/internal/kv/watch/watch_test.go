@@ -72,7 +72,7 @@ func TestResumeReplaysNothing(t *testing.T) {
 	})
 }
 
-// A watch that changes are missing for begins again, and says so.
+// A watch that has missed changes begins again, and says so.
 func TestMissingChangesMakeWatchBeginAgain(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		w.put("{t}a", "1")
@@ -168,7 +168,7 @@ func (r *countingReader) Wait(ready <-chan struct{}, atMost time.Duration) error
 }
 
 // A watch that has missed many changes also gets those that come meanwhile, although the messages with them
-// are dropped. Now and then it gets a cursor, so that it need not start over after another break.
+// are dropped. Now and then it gets a cursor, so that it need not start over after another disconnect.
 func TestWatchCatchesUpWhileKeysChange(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		w.hub.limit = 500
@@ -260,7 +260,7 @@ func TestTargets(t *testing.T) {
 		w.put("abc", "1")
 		w.put("b", "1")
 		w.apply(&entry.Entry{Kind: entry.Put, Existed: true, Refreshed: true, Key: []byte("ab"), Value: []byte("1")})
-		w.apply(&entry.Entry{Kind: entry.Delete, Key: []byte("abd")}) // of nothing
+		w.apply(&entry.Entry{Kind: entry.Delete, Key: []byte("abd")}) // the key does not exist
 		w.apply(&entry.Entry{Kind: entry.Delete, Existed: true, Key: []byte("abc")})
 		for _, test := range []struct {
 			messages chan *Content

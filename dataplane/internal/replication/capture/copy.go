@@ -13,13 +13,13 @@ import (
 const (
 	// partitionTimeout is how long all requests for a partition may fail. It covers a failover, and the restart of a node.
 	partitionTimeout = 2 * time.Minute
-	// maxCopies is how often a partition's copy may begin.
+	// maxCopies is how many times a partition's copy may start.
 	maxCopies = 10
 	// avoidFor is how long Run prefers other replicas to those of a node that has failed.
 	avoidFor = 30 * time.Second
 )
 
-// stage is how far the copy of a partition is.
+// stage is the progress of a partition's copy.
 type stage uint8
 
 const (
@@ -50,7 +50,7 @@ type partitionCopy struct {
 type source struct {
 	node        partition.NodeID
 	failedAt    time.Time
-	isAsked     bool      // a request for entries is on its way
+	inFlight    bool      // a request for entries is in flight
 	askedAt     time.Time // when the last one ended, or there was nothing to ask
 	announcedAt time.Time // when the last one began
 	hasMore     bool      // the last reply had no room for all entries
@@ -88,7 +88,7 @@ func (r *run) chooseNext(c *partitionCopy) {
 	r.choose(c)
 }
 
-// isNodeError reports whether the node that was to reply has failed, and not the way to the cluster.
+// isNodeError reports whether the target node has failed, and not the connection to the cluster.
 func isNodeError(err error) bool {
 	_, ok := errors.AsType[nodeError](err)
 	return ok
@@ -111,9 +111,9 @@ func (r *run) restart(c *partitionCopy, reason error) {
 	if c.stage != unread {
 		c.restarts++
 		if c.restarts >= maxCopies {
-			r.stop(fmt.Errorf("%s was copied %d times in vain: %w", c.id, c.restarts, reason))
+			r.stop(fmt.Errorf("%s was copied %d times without success: %w", c.id, c.restarts, reason))
 		}
-		r.Logger.Info("copy for the backup broken off; copying the partition again", slog.String("partition", c.id.String()), slog.Any("err", reason))
+		r.Logger.Info("copy for the backup interrupted; copying the partition again", slog.String("partition", c.id.String()), slog.Any("err", reason))
 	}
 	if i := slices.IndexFunc(r.transfers, func(t *transfer) bool { return t.copy == c }); i >= 0 {
 		r.release(r.transfers[i])

@@ -40,7 +40,7 @@ type Visitor struct {
 
 // Decode reads the copy of a partition: first all pieces of entries, then all pieces of the snapshot, each list
 // once. Decode keeps the newest entry of each key in memory, but not the snapshot. It verifies all checksums, and
-// that the snapshot's rolling hash, continued over the entries, is that of the point. The visitor may have got
+// that the snapshot's rolling hash, continued over the entries, is that of the point. The visitor may have received
 // a part of the contents before an error.
 func Decode(id partition.ID, at Point, snapshot, entries iter.Seq2[[]byte, error], v Visitor) error {
 	d := &decoder{at: at, visitor: v, writes: map[string]*entry.Entry{}}
@@ -100,7 +100,7 @@ type decoder struct {
 
 	first, last Point                   // the state before the first entry, without its epoch, and after the last
 	writes      map[string]*entry.Entry // the newest write of each key
-	keys        []string                // the keys of writes that the visitor has not got yet, sorted
+	keys        []string                // the keys of writes that the visitor has not received yet, sorted
 	results     partitionfile.IdempotencyResults
 }
 
@@ -151,7 +151,7 @@ func (d *decoder) verify(id partition.ID, chunks *partitionfile.SnapshotDecoder)
 	return verifyPoint(Point{Lineage: lineage, Position: position, Hash: hash}, d.at)
 }
 
-// verifyPoint checks that a copy ends with the state that the primary has named.
+// verifyPoint checks that a copy ends with the state that the primary reported.
 func verifyPoint(got, want Point) error {
 	got.Now = want.Now
 	if got == want {

@@ -37,7 +37,7 @@ var (
 
 // following is the part of a run that reads entries.
 type following struct {
-	follows   int // the requests on their way
+	follows   int // the requests in flight
 	unwritten int // the bytes of partitionCopy.entries
 }
 
@@ -52,7 +52,7 @@ func (r *run) needsEntries(c *partitionCopy) bool {
 	return c.stage != unread && (r.points == nil || c.at.Position.Sequence < r.points[c.id].Position.Sequence)
 }
 
-// requestEntries sends one request to each node whose time has come.
+// requestEntries sends one request to each node that is due.
 func (r *run) requestEntries() {
 	interval := max(followInterval, followGap*time.Duration(len(r.sources)))
 	if r.points != nil {
@@ -61,7 +61,7 @@ func (r *run) requestEntries() {
 	now := time.Now()
 	due := map[*source][]followed{}
 	for _, s := range r.sources {
-		if !s.isAsked && (s.hasMore || now.Sub(s.askedAt) >= interval) {
+		if !s.inFlight && (s.hasMore || now.Sub(s.askedAt) >= interval) {
 			due[s] = nil
 		}
 	}
@@ -89,7 +89,7 @@ func (r *run) follow(s *source, list []followed) {
 	var poll watch.Poll
 	for _, f := range list {
 		p := watch.Followed{Partition: f.copy.id}
-		if f.copy.stage != comparing { // otherwise the node says only where its replica stands
+		if f.copy.stage != comparing { // otherwise the node reports only its replica's position
 			at := &f.copy.at
 			p.IsKnown = true
 			p.At = watch.Offset{Lineage: at.Lineage, Sequence: at.Position.Sequence}
@@ -102,11 +102,11 @@ func (r *run) follow(s *source, list []followed) {
 			q.sessions = append(q.sessions, t.session)
 		}
 	}
-	s.isAsked = true
+	s.inFlight = true
 	s.announcedAt = time.Now()
 	r.follows++
 	r.start(q, func(a *reply, err error) {
-		s.isAsked = false
+		s.inFlight = false
 		s.askedAt = time.Now()
 		s.hasMore = false
 		r.follows--
@@ -175,22 +175,22 @@ func (r *run) failFollow(c *partitionCopy, s *source, err error, triesAnother bo
 // takeBatch continues a copy with what a replica knows. Every applied entry is committed, so any replica of the
 // lineage may give entries. Only a serving replica can say that there are no more.
 func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
-	isOfLineage := b.Lineage == c.at.Lineage
+	sameLineage := b.Lineage == c.at.Lineage
 	switch {
-	case c.stage != comparing && isOfLineage && len(b.Entries) > 0:
+	case c.stage != comparing && sameLineage && len(b.Entries) > 0:
 		r.takeEntries(c, s, b)
 	case !b.IsServing:
 		r.failFollow(c, s, errNotServing, true)
 	case c.stage == comparing:
 		c.failingSince = time.Time{}
 		c.behindSince = time.Time{}
-		if c.continues = isOfLineage && b.Last == c.at.Position.Sequence; c.continues {
-			c.stage = copied // the primary names its hash at the point in time
+		if c.continues = sameLineage && b.Last == c.at.Position.Sequence; c.continues {
+			c.stage = copied // the primary reports its hash at the point in time
 		} else {
 			c.stage = unread
 			r.waiting = append(r.waiting, c)
 		}
-	case !isOfLineage:
+	case !sameLineage:
 		r.restart(c, errLineage)
 	case b.IsMissing:
 		c.misses++

@@ -39,9 +39,9 @@ func (k kind) timeout() time.Duration {
 // request is a request to a node. The kind determines which fields are set.
 type request struct {
 	kind    kind
-	cluster string                   // the caller has met this cluster before; "" in its first request
-	to      partition.NodeID         // this node is to reply; "": the node that gets the request
-	highest partition.ClusterVersion // the caller knows no higher cluster version
+	cluster string                   // the cluster ID that the caller expects; "" in its first request
+	to      partition.NodeID         // the target node; "": the node that gets the request
+	highest partition.ClusterVersion // the highest that the caller supports
 
 	session   uint64 // kindPiece, kindRelease: the caller's random number for the snapshot
 	partition partition.ID
@@ -64,7 +64,7 @@ func (q *request) encode() []byte {
 // decodeRequest returns a request that shares memory with b.
 func decodeRequest(b []byte) (*request, error) {
 	if !wire.IsCapture(b) {
-		return nil, errors.New("this is no request of a backup; use holdfast backup create")
+		return nil, errors.New("this is not a backup request; use holdfast backup create")
 	}
 	_, b, err := partition.ReadClusterVersion(b[1:])
 	if err != nil {
@@ -130,7 +130,7 @@ func (r *reply) encode() []byte {
 	return w.Out
 }
 
-// nodeError is the failure in a reply. Other errors of a call concern the way to the cluster.
+// nodeError is the failure in a reply. Other errors of a call concern the connection to the cluster.
 type nodeError string
 
 // Error implements error.

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// tickInterval is the time between two looks for work that depends on time.
+	// tickInterval is the time between two checks for work that depends on time.
 	tickInterval = 20 * time.Millisecond
-	// callGrace is the time for a call beyond the time that its node waits for another node.
+	// callGrace is how much longer the caller waits than the node that forwards the call.
 	callGrace = 10 * time.Second
 	// retryPause is the time before a failed request is retried, and between two requests for the layout.
 	retryPause = 250 * time.Millisecond
@@ -51,7 +51,7 @@ type run struct {
 
 	points      []Point // the point in time, by partition; nil: there is none yet, or it is void
 	heldAt      time.Time
-	failedHolds int // in a row
+	failedHolds int // consecutive failures
 	nextHoldAt  time.Time
 }
 
@@ -231,7 +231,7 @@ func (r *run) hold() {
 	case errors.Is(err, ErrRejected), r.ctx.Err() != nil:
 		r.stop(cmp.Or(context.Cause(r.ctx), err))
 	case r.failedHolds >= hold.MaxAttempts:
-		r.stop(fmt.Errorf("the primaries did not stand still together in %d attempts: %w", r.failedHolds, err))
+		r.stop(fmt.Errorf("the primaries could not all be held at once in %d attempts: %w", r.failedHolds, err))
 	default:
 		pause := hold.RetryAfter(r.failedHolds)
 		r.nextHoldAt = time.Now().Add(pause)

@@ -25,7 +25,7 @@ type Node interface {
 	Ask(ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration) ([]byte, error)
 	// Hold passes a request to this node's replicas.
 	Hold(q *hold.Request) []hold.Reply
-	// Changes replies to a poll at once. The result ends with the batch that passes maxBytes.
+	// Changes replies to a poll at once. The result ends with the batch that exceeds maxBytes.
 	Changes(p *watch.Poll, maxBytes int) *watch.PollResult
 	// Snapshot begins a snapshot of this node's replica.
 	Snapshot(id partition.ID) (Snapshot, error)
@@ -75,12 +75,12 @@ func (s *Server) Call(ctx context.Context, request []byte) ([]byte, error) {
 		return nil, errNotReady
 	case q.cluster != "" && q.cluster != m.ClusterID:
 		return nil, fmt.Errorf("%w: node %s belongs to cluster %s, and the backup began in cluster %s; name the nodes of one cluster", ErrRejected, s.node.Self(), m.ClusterID, q.cluster)
-	case q.highest < m.ClusterVersion: // the caller would take the new entries for damage, and try other replicas for minutes
+	case q.highest < m.ClusterVersion: // the caller would mistake new entries for damage, and try other replicas for minutes
 		return nil, fmt.Errorf("%w: %w", ErrRejected, &partition.ClusterVersionError{Needed: m.ClusterVersion.Mark(), Highest: q.highest})
 	case q.kind == kindHold: // a caller could repeat it, or never resume
 		return nil, fmt.Errorf("%w: only nodes may hold primaries", ErrRejected)
 	case q.kind == kindPointInTime:
-		return s.findPointInTime(context.WithoutCancel(ctx), m) // the primaries resume also if the caller has left
+		return s.findPointInTime(context.WithoutCancel(ctx), m) // the primaries resume even if the caller has left
 	}
 	return s.ask(ctx, q, q.kind.timeout()), nil
 }
@@ -162,7 +162,7 @@ func layoutOf(m *partition.Map) layout {
 	}
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
-		for j := range c.Replicas { // the partitions begin at different secondaries, which so share the work
+		for j := range c.Replicas { // the partitions begin at different secondaries, to spread the load
 			if node := c.Replicas[(i+j)%len(c.Replicas)].Node; node != c.Primary {
 				l.replicas[i] = append(l.replicas[i], index[node])
 			}
@@ -189,13 +189,13 @@ func (s *Server) follow(q *request) ([]byte, error) {
 func (s *Server) findPointInTime(ctx context.Context, m *partition.Map) ([]byte, error) {
 	attempt, requests := hold.Begin(rand.Uint64(), m)
 	var (
-		mu     sync.Mutex // mu guards attempt
-		asking sync.WaitGroup
-		send   func([]hold.Request)
+		mu   sync.Mutex // mu guards attempt
+		wg   sync.WaitGroup
+		send func([]hold.Request)
 	)
 	send = func(requests []hold.Request) {
 		for _, q := range requests {
-			asking.Go(func() {
+			wg.Go(func() {
 				var holds []hold.Reply
 				r, err := decodeReply(s.ask(ctx, &request{kind: kindHold, to: q.To, hold: q}, q.Timeout()))
 				if err == nil {
@@ -208,7 +208,7 @@ func (s *Server) findPointInTime(ctx context.Context, m *partition.Map) ([]byte,
 		}
 	}
 	send(requests)
-	asking.Wait()
+	wg.Wait()
 	points, err := attempt.Result()
 	if err != nil {
 		return nil, err

@@ -38,7 +38,7 @@ type sessions struct {
 // session is a snapshot that a caller reads piece by piece.
 type session struct {
 	snapshot Snapshot
-	idle     *time.Timer // idle ends the session
+	idle     *time.Timer // the timer that ends an idle session
 
 	mu    sync.Mutex // mu is held while a piece is read, because a caller may retry its request meanwhile
 	count uint64     // the pieces so far

@@ -16,7 +16,7 @@ const (
 	// minTransferRate is the share of the rate, in bytes per second, that each snapshot gets if Run reads several.
 	// While a snapshot is open, its file cannot reuse free space.
 	minTransferRate = 4 << 20
-	// burst is the time whose bytes Run may take at once, at its rate.
+	// burst limits what Run may read at once: this much time's worth of bytes at its rate.
 	burst = 50 * time.Millisecond
 	// releaseTimeout limits the call that ends an unwanted snapshot. The node ends it later in any case.
 	releaseTimeout = time.Second
@@ -24,21 +24,22 @@ const (
 
 // snapshots is the part of a run that reads snapshots.
 type snapshots struct {
-	waiting   []*partitionCopy // these partitions need a snapshot
-	transfers []*transfer      // the one that has waited longest is the first
-	paidUntil time.Time        // the pieces so far take until then, at the rate
+	waiting        []*partitionCopy // these partitions need a snapshot
+	transfers      []*transfer      // the one that has waited longest is the first
+	throttledUntil time.Time        // the pieces so far take until then, at the rate
 }
 
 // transfer is a snapshot that is being read.
 type transfer struct {
-	copy    *partitionCopy
-	source  *source
-	session uint64
-	pieces  uint64 // so many have arrived
-	chunks  partitionfile.SnapshotDecoder
-	isAsked bool
-	retryAt time.Time
-	// failingSince is that of the partition, but replies with entries do not clear it: a proxy may let only them pass.
+	copy     *partitionCopy
+	source   *source
+	session  uint64
+	pieces   uint64 // the number of pieces received
+	chunks   partitionfile.SnapshotDecoder
+	inFlight bool
+	retryAt  time.Time
+	// failingSince is like partitionCopy.failingSince, but replies with entries do not clear it: a proxy may let
+	// only those through.
 	failingSince time.Time
 }
 
@@ -58,10 +59,10 @@ func (r *run) requestPieces() {
 		r.transfers = append(r.transfers, &transfer{copy: c, source: c.source, session: rand.Uint64()})
 	}
 	for _, t := range r.transfers {
-		if t.isAsked || now.Before(t.retryAt) || now.Before(r.paidUntil) {
+		if t.inFlight || now.Before(t.retryAt) || now.Before(r.throttledUntil) {
 			continue
 		}
-		t.isAsked = true
+		t.inFlight = true
 		q := &request{kind: kindPiece, to: t.source.node, session: t.session, partition: t.copy.id, index: t.pieces, maxBytes: maxBytes}
 		r.start(q, func(a *reply, err error) { r.takePiece(t, a, err) })
 	}
@@ -73,7 +74,7 @@ func (r *run) takePiece(t *transfer, a *reply, err error) {
 		return // the partition's copy has begun again
 	}
 	c := t.copy
-	t.isAsked = false
+	t.inFlight = false
 	if err == nil {
 		err = t.decode(a.data)
 	}
@@ -87,7 +88,7 @@ func (r *run) takePiece(t *transfer, a *reply, err error) {
 		}
 		return
 	}
-	r.pay(len(a.data))
+	r.charge(len(a.data))
 	r.emit(Piece{Partition: c.id, IsFirst: t.pieces == 0, Data: a.data})
 	t.pieces++
 	if t.pieces == 1 {
@@ -114,15 +115,16 @@ func (t *transfer) decode(piece []byte) error {
 	return nil
 }
 
-// pay delays the next requests by the time of some bytes. The size of a piece is known only when it has arrived.
-func (r *run) pay(bytes int) {
+// charge delays the next requests by the time that the bytes take at the rate. The size of a piece is known only
+// when it has arrived.
+func (r *run) charge(bytes int) {
 	if r.Rate <= 0 {
 		return
 	}
-	if earliest := time.Now().Add(-burst); r.paidUntil.Before(earliest) {
-		r.paidUntil = earliest
+	if earliest := time.Now().Add(-burst); r.throttledUntil.Before(earliest) {
+		r.throttledUntil = earliest
 	}
-	r.paidUntil = r.paidUntil.Add(time.Duration(float64(bytes) / float64(r.Rate) * float64(time.Second)))
+	r.throttledUntil = r.throttledUntil.Add(time.Duration(float64(bytes) / float64(r.Rate) * float64(time.Second)))
 }
 
 // release ends a snapshot on its node, also after the run's context is done.

@@ -50,7 +50,7 @@ type Host interface {
 	// replica.Unlimited.
 	LearnerLimit() int
 	// Report counts and logs an observation of a replica.
-	Report(replica.Finding)
+	Report(replica.Observation)
 }
 
 // Workers start the goroutines that may wait for the disk. Any goroutine may call Go.
@@ -102,7 +102,7 @@ type Executor struct {
 	large    largeWrites
 	touched  []*ownedGroup // these executor groups had an input in this batch
 	ticks    int
-	ticker   *time.Timer // ticker fires at tickAt
+	ticker   *time.Timer // the timer for tickAt
 	tickAt   replica.Time
 }
 
@@ -152,7 +152,7 @@ func (e *Executor) Run(stop <-chan struct{}) {
 }
 
 // shutDown runs the events that wait, because other goroutines wait for their results. It rejects the
-// operations that no replica has got, and abandons the operations that the replicas have not completed.
+// operations that no replica has received, and abandons the operations that the replicas have not completed.
 func (e *Executor) shutDown(b batch) {
 	e.inbox.close()
 	b = e.inbox.take(b)
@@ -332,10 +332,10 @@ func (e *Executor) respond(t replica.Time, a *replica.Response) {
 	r.respond(a.CheckLease(t))
 }
 
-// passOn passes findings, proposals and snapshot requests to the node.
+// passOn passes observations, proposals and snapshot requests to the node.
 func (e *Executor) passOn(o *replica.Output) {
-	for _, f := range o.Findings {
-		e.Host.Report(f)
+	for _, obs := range o.Observations {
+		e.Host.Report(obs)
 	}
 	for _, change := range o.Changes {
 		e.Coordinators.ProposeNotify(change, func() { // no coordinator has received the proposal (C1)

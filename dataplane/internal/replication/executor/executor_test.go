@@ -94,7 +94,7 @@ func (testHost) Fenced() error                      { return nil }
 func (testHost) Backpressure() replica.Backpressure { return replica.NoBackpressure }
 func (testHost) LearnerLimit() int                  { return replica.Unlimited }
 func (testHost) TakeEntries(int) int                { return replica.Unlimited }
-func (testHost) Report(replica.Finding)             {}
+func (testHost) Report(replica.Observation)         {}
 func (h testHost) Go(read func())                   { h.reads <- read }
 
 // memoryDriver keeps the states of replicas in memory, and publishes nothing.
@@ -235,7 +235,7 @@ func TestLongBatchDoesNotDelayNextTick(t *testing.T) {
 	})
 }
 
-// The disk does not respond to the read of a cold operation. That delays no other one, but takes room in the inbox.
+// The disk read of a cold operation hangs. That delays no other operation, but takes room in the inbox.
 func TestColdOperationDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	var d testDisk

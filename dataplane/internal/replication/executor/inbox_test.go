@@ -40,7 +40,7 @@ func TestInboxLimitsMessagesUntilTaken(t *testing.T) {
 	t.Parallel()
 	in := newInbox(100)
 	one := []peer.Message{{}}
-	for i, want := range []bool{true, true, false} { // the message that passes the limit is accepted
+	for i, want := range []bool{true, true, false} { // the message that exceeds the limit is accepted
 		if got := in.addMessages(peer.Data, one, 90); got != want {
 			t.Errorf("message %d accepted: got %t, want %t", i, got, want)
 		}

@@ -101,13 +101,13 @@ func (s Set) GrantsSettled() bool {
 	return true
 }
 
-// Hold passes a request to the replicas of its partitions, and waits for their responses. The executors work at
+// Hold passes a request to the replicas of its partitions, and waits for their replies. The executors work at
 // the same time. One that has stopped rejects the request.
 func (s Set) Hold(q *hold.Request) []hold.Reply {
 	replies := make([]hold.Reply, len(q.Partitions))
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	for _, e := range s {
-		asking.Go(func() {
+		wg.Go(func() {
 			e.ask(func(t replica.Time) bool {
 				for i, id := range q.Partitions {
 					if s.Of(id) == e {
@@ -118,7 +118,7 @@ func (s Set) Hold(q *hold.Request) []hold.Reply {
 			})
 		})
 	}
-	asking.Wait()
+	wg.Wait()
 	return replies
 }
 

@@ -23,7 +23,7 @@ func TestAttemptResumesAllAfterLastReply(t *testing.T) { // B2
 	t.Parallel()
 	held := func(hash uint64) Reply { return Reply{Result: replica.Held, Point: replica.Point{Hash: hash}} }
 	for _, test := range []struct {
-		hold, resume []Reply // of n2
+		hold, resume []Reply // the replies of n2
 		err          error
 		want         string
 	}{

@@ -21,7 +21,7 @@ type handshake struct {
 	Class       Class
 	Target      partition.NodeID
 	TargetStore partition.StoreID
-	Addr        string // Addr is the dialing node's peer address in its own map
+	Addr        string // the dialing node's peer address in its own map
 }
 
 var (

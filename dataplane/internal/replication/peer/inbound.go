@@ -52,14 +52,14 @@ func Listen(addr string, c Config, node Handler) (*Listener, error) {
 	return &Listener{Listener: l, handler: h}, nil
 }
 
-// SetMap closes the connections of nodes that a new map does not have any more, or that have restarted.
+// SetMap closes the connections of nodes that are no longer in the map, or that have restarted.
 func (l *Listener) SetMap(m *partition.Map) { l.handler.closeOthers(m) }
 
 // inboundHandler handles the connections that other nodes open. It implements transport.Handler.
 type inboundHandler struct {
 	Config
 	node     Handler
-	sessions atomic.Uint64 // sessions counts the sessions that were accepted
+	sessions atomic.Uint64 // the number of accepted sessions
 
 	mu   sync.Mutex // mu guards open
 	open map[transport.Conn]struct{}
@@ -165,7 +165,7 @@ func (h *inboundHandler) closeUnlessInMap(c transport.Conn, s *Session, m *parti
 	return err == nil
 }
 
-// closeOthers closes the connections of nodes that have left the map, also if those nodes send nothing.
+// closeOthers closes the connections of nodes that have left the map, even if those nodes send nothing.
 func (h *inboundHandler) closeOthers(m *partition.Map) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -276,9 +276,9 @@ type Session struct {
 	Number uint64
 
 	class        Class
-	partitions   int       // the cluster has this many partitions
+	partitions   int       // the number of partitions in the cluster
 	mapVersion   uint64    // the other node was last found in the map with this version
-	leaseWarning sync.Once // leaseWarning logs that the other node has longer leases
+	leaseWarning sync.Once // the warning that the other node has longer leases
 	// batches has the messages of the frame that is being read, by executor.
 	batches [replica.ExecutorGroups]batch
 }

@@ -40,12 +40,12 @@ type remotes map[partition.NodeID]*remote
 
 // remote is another node with the links to its address.
 type remote struct {
-	node  partition.Node // node is the entry of the map when the links were dialed
+	node  partition.Node // the entry of the map when the links were dialed
 	links [lastClass + 1]transport.Link
 
 	// Links.mu guards these fields.
 	incarnation partition.Incarnation // the node's latest incarnation in the map
-	conn        transport.Conn        // conn is the newest connection of the data link
+	conn        transport.Conn        // the newest connection of the data link
 	downSince   time.Time             // the data link went down at this time; zero while the link is up
 }
 

@@ -63,10 +63,10 @@ type Config struct {
 	// Certificates secure the connections with TLS, and belong to Self. Without them, the connections are plain TCP.
 	Certificates *certs.Store
 	Now          func() replica.Time
-	Lease        time.Duration // Lease is the longest lease for which this node gives promises (L2)
+	Lease        time.Duration // the longest lease for which this node gives promises (L2)
 	Metrics      *metrics.Counters
 	Logger       *slog.Logger
-	HTTPResponse []byte // HTTPResponse is what HTTP clients get at the peer address
+	HTTPResponse []byte // what HTTP clients get at the peer address
 }
 
 // Handler is the data node that receives what other nodes send. Its methods must not block.
@@ -78,14 +78,14 @@ type Handler interface {
 	// Deliver gives messages to an executor, in the order in which they were sent. Deliver returns false if
 	// the executor has no room for them. The slice is reused after the call.
 	Deliver(executor int, c Class, messages []Message, bytes int64) bool
-	// Operation handles a forwarded operation. The backend responds with Reply, once, on any goroutine.
+	// Operation handles a forwarded operation. The handler responds with Reply, once, on any goroutine.
 	Operation(op replica.Operation, reply func(body []byte))
-	// List makes a page of the partitions that the node can serve. The backend calls done once, on another
+	// List makes a page of the partitions that the node can serve. The handler calls done once, on another
 	// goroutine, with the other partitions too.
 	List(q *listing.Query, partitions []partition.ID, done func(listing.Page, []partition.ID))
-	// Poll waits for changes of followed partitions. The backend calls done once, on another goroutine.
+	// Poll waits for changes of followed partitions. The handler calls done once, on another goroutine.
 	Poll(p *watch.Poll, done func(*watch.PollResult))
-	// Capture replies to a request of a backup. The backend keeps the request, and calls reply once, on another goroutine.
+	// Capture replies to a backup request. The handler keeps the request, and calls reply once, on another goroutine.
 	Capture(request []byte, reply func(body []byte))
 	// Snapshots returns the receiver of the snapshots that other nodes send.
 	Snapshots() SnapshotReceiver

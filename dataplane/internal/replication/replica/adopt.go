@@ -11,7 +11,7 @@ import (
 // mapState is what the executor group knows of the partition map.
 type mapState struct {
 	current        *partition.Map
-	clusterVersion partition.ClusterVersion // the highest cluster version of a map; the executor group writes its formats
+	clusterVersion partition.ClusterVersion // the highest in any map so far; it determines the formats written
 	registered     bool                     // the map names this incarnation; until then the node acts in no epoch (W4)
 	wasRegistered  bool                     // some map has named this incarnation
 	fenced         bool                     // the executor group is permanently fenced: see Fence
@@ -151,7 +151,7 @@ func (r *replica) adoptAsPrimary(old *partition.Configuration) {
 	case r.isPrimary() && r.conf.Epoch == old.Epoch+1:
 		r.continueAsPrimary(old)
 	case r.isPrimary():
-		// Another node may have been primary in an epoch between. Replicas may then have replaced
+		// Another node may have been primary in an intervening epoch. Replicas may then have replaced
 		// entries that they acknowledged to this node (C6).
 		r.stepDown()
 		r.startTakeover(old)

@@ -85,7 +85,7 @@ func TestMapOfRestoredCoordinatorsIsAdopted(t *testing.T) {
 	c.waitUntilServing("n2") // after n1's read grants have expired
 }
 
-// The restored map names earlier incarnations. The present ones were registered before, so they
+// The restored map names earlier incarnations. The current ones were registered before, so they
 // continue until they have registered again.
 func TestRestoredMapWithEarlierIncarnationStopsNoNode(t *testing.T) { // W4
 	t.Parallel()
@@ -197,7 +197,7 @@ func (c *cluster) supersede(id partition.NodeID, store partition.StoreID, incarn
 func wantSilent(t *testing.T, n *testNode) {
 	t.Helper()
 	n.group.TakeOutput(&n.out)
-	if len(n.out.Messages)+len(n.out.Records)+len(n.out.Changes)+len(n.out.SnapshotRequests)+len(n.out.Findings) > 0 {
+	if len(n.out.Messages)+len(n.out.Records)+len(n.out.Changes)+len(n.out.SnapshotRequests)+len(n.out.Observations) > 0 {
 		t.Errorf("got output %+v from a fenced group, want only responses", n.out)
 	}
 	for _, a := range n.out.Responses {

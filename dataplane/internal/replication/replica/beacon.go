@@ -111,8 +111,8 @@ type recipient struct {
 	incarnation partition.Incarnation
 	takesGrants bool // the node is connected, and neither node shuts down
 	isSlow      bool
-	claims      repeatedList[Claim]
-	replicas    repeatedList[*replica]
+	claims      reusedList[Claim]
+	replicas    reusedList[*replica]
 }
 
 func (g *ExecutorGroup) recipient(node partition.NodeID) *recipient {
@@ -127,14 +127,14 @@ func (g *ExecutorGroup) recipient(node partition.NodeID) *recipient {
 	return to
 }
 
-// repeatedList builds a list that usually equals an earlier one, and then takes no memory. It does not change
+// reusedList builds a list that usually equals an earlier one, and then takes no memory. It does not change
 // the earlier list.
-type repeatedList[T comparable] struct {
+type reusedList[T comparable] struct {
 	all    []T // the earlier list, until an element differs
 	length int
 }
 
-func (l *repeatedList[T]) add(v T) {
+func (l *reusedList[T]) add(v T) {
 	if l.length == len(l.all) {
 		l.all = append(l.all, v)
 	} else if l.all[l.length] != v {
@@ -144,7 +144,7 @@ func (l *repeatedList[T]) add(v T) {
 }
 
 // list returns the added elements. The result has no spare capacity, so an append copies it.
-func (l *repeatedList[T]) list() []T { return slices.Clip(l.all[:l.length]) }
+func (l *reusedList[T]) list() []T { return slices.Clip(l.all[:l.length]) }
 
 // onBeaconReply extends the leases of the promised partitions. A lease counts from when the beacon
 // was sent (L3).
@@ -225,7 +225,7 @@ func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
 	since, known := received.repliedAt(b.LastReply)
 	tooLong := b.Lease > g.cfg.Timings.Lease // this node stored a shorter longest promise (L5)
 	length := g.promiseDuration(b.Lease)
-	replicas := repeatedList[*replica]{all: received.replicas}
+	replicas := reusedList[*replica]{all: received.replicas}
 	for i := range b.Claims {
 		c := &b.Claims[i]
 		if !g.owns(c.Partition) {

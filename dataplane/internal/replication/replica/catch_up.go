@@ -128,13 +128,13 @@ func (r *replica) pauseLearner(pr *progress, retained int) {
 	pr.snapshot.id = noID
 	pr.snapshot.started = false
 	pr.snapshot.retainUntil = NoTime
-	r.report(Finding{
+	r.report(Observation{
 		Kind: LearnerPaused, Partition: r.id, Sequence: r.log.last().Sequence, Learner: pr.node,
 		Reason: fmt.Sprintf("slower than the writes: %d bytes of log were kept in memory for it", retained), Pause: pause,
 	})
 }
 
-// throttle limits how fast primaries send the backlog to learners that a move brings: the entries
+// throttle limits how fast primaries send the backlog to the incoming replicas of moves: the entries
 // that were in the log when replication started. New entries are not throttled, or a learner would
 // never catch up with fast writers. Replicas that return are not throttled either, because one disk
 // fewer has each acknowledged write until such a replica is in sync.

@@ -129,7 +129,7 @@ func TestLearnerCatchesUpWithLogBeyondInflightLimit(t *testing.T) { // K1
 	}
 }
 
-// Entries that are written while a replica is missing stay in memory, also when they are flushed,
+// Entries that are written while a replica is missing stay in memory, even when they are flushed,
 // until the replica is in sync again.
 func TestEntriesAreRetainedForMissingReplica(t *testing.T) { // K1
 	t.Parallel()
@@ -294,13 +294,13 @@ func (c *cluster) write(writes int) {
 	}
 }
 
-func (n *testNode) pausedLearners() (findings []Finding) {
-	for _, f := range n.findings {
-		if f.Kind == LearnerPaused {
-			findings = append(findings, f)
+func (n *testNode) pausedLearners() (observations []Observation) {
+	for _, obs := range n.observations {
+		if obs.Kind == LearnerPaused {
+			observations = append(observations, obs)
 		}
 	}
-	return findings
+	return observations
 }
 
 func TestLogRetainedForSlowLearnerIsBounded(t *testing.T) { // K1
@@ -313,7 +313,7 @@ func TestLogRetainedForSlowLearnerIsBounded(t *testing.T) { // K1
 	}
 	found := c.nodes["n1"].pausedLearners()
 	if len(found) != 1 || found[0].Learner != "n3" || found[0].Pause == 0 {
-		t.Errorf("got findings %+v, want one for n3 with a pause", found)
+		t.Errorf("got observations %+v, want one for n3 with a pause", found)
 	}
 	c.snapshotRequests = nil
 	c.advance(c.status("n1").Learners[0].PausedUntil.Sub(c.now) - 50*time.Millisecond)
@@ -331,7 +331,7 @@ func TestLearnerIsNotPausedAtOnce(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterWithStalledLearner(t, Unlimited, 100)
 	if found := c.nodes["n1"].pausedLearners(); len(found) > 0 {
-		t.Errorf("got findings %+v, want none", found)
+		t.Errorf("got observations %+v, want none", found)
 	}
 }
 
@@ -354,7 +354,7 @@ func TestPausedLearnerCancelsSnapshot(t *testing.T) { // K1
 	}
 	found := c.nodes["n1"].pausedLearners()
 	if len(found) != 2 || found[1].Pause != 2*found[0].Pause {
-		t.Errorf("got findings %+v, want a second pause twice as long as the first", found)
+		t.Errorf("got observations %+v, want a second pause twice as long as the first", found)
 	}
 }
 

@@ -177,7 +177,7 @@ func (r *replica) ackTimeout(pr *progress) time.Duration {
 	return r.group.cfg.Timings.SecondaryTimeout
 }
 
-// removeReplica proposes to remove a replica that responds, once no grant is out. Then no commit
+// removeReplica proposes to remove a replica that responds, once no grant is outstanding. Then no commit
 // has to wait for a grant (C3).
 func (r *replica) removeReplica(node partition.NodeID, reason string) {
 	if r.group.now < max(r.grants.to(node).until, r.unknownGrantsUntil) {
@@ -198,7 +198,7 @@ func (g *ExecutorGroup) ChangeNotSent(now Time, notSent partition.Change) {
 }
 
 // changeNotSent withdraws the change when no coordinator can have received any of its proposals.
-// The partition then commits with its present configuration (C1). Proposals that only raise the
+// The partition then commits with its current configuration (C1). Proposals that only raise the
 // epoch are not counted, because they do not change the in-sync set.
 func (r *replica) changeNotSent(notSent *partition.Change) {
 	c := r.change

@@ -172,7 +172,7 @@ func (r *replica) mustWaitFor(pr *progress) bool {
 }
 
 // isBelowMinInSync reports whether too few replicas are in sync to commit anything (W3). The number is that of
-// the present epoch (C10).
+// the current epoch (C10).
 func (r *replica) isBelowMinInSync() bool { return r.inSyncCount() < r.conf.MinInSync }
 
 // inSyncCount returns the number of replicas that min-in-sync is compared with. While a change is

@@ -13,7 +13,7 @@ type Timings struct {
 	Lease             time.Duration // L: a lease lasts this long after its beacon was sent
 	Promise           time.Duration // G: a promise lasts this long after it was given
 	BeaconInterval    time.Duration // the time between two beacons
-	SecondaryTimeout  time.Duration // a secondary that leaves an entry or a beacon without a reply for this long is removed (C3)
+	SecondaryTimeout  time.Duration // a secondary is removed if its reply to an entry or a beacon takes this long (C3)
 	ConnectionTimeout time.Duration // a secondary without a connection for this long is removed (C3)
 	ResendAfter       time.Duration // messages without a reply for this long are resent
 	ChangeRetry       time.Duration // the time between two proposals of the same change
@@ -37,11 +37,11 @@ func DefaultTimings() Timings {
 type Config struct {
 	Self                 Peer
 	Timings              Timings
-	MaxAppendBytes       int // an Append has at most these bytes of entries; default 1 MiB
+	MaxAppendBytes       int // the maximum size of the entries in an Append; default 1 MiB
 	MaxInflightBytes     int // the limit of a partition's uncommitted bytes, and of a peer's unacknowledged bytes; default 8 MiB
-	ExpiryBatch          int // the executor group removes at most this many expired values in one tick; default 16
-	LogRetention         int // the executor group keeps these bytes of log in memory for replicas that return; default 64 MiB
-	DegradedLogRetention int // this limit replaces LogRetention while a replica of the partition is missing; default and minimum: LogRetention
+	ExpiryBatch          int // the maximum number of expired values removed per tick; default 16
+	LogRetention         int // the bytes of log kept in memory for replicas that return; default 64 MiB
+	DegradedLogRetention int // the limit while a replica of the partition is missing; default and minimum: LogRetention
 	// Owns reports which partitions belong to this executor group; nil: all.
 	Owns func(partition.ID) bool
 	// StartedAt is when this incarnation started.
@@ -119,7 +119,7 @@ type State interface {
 	// Apply applies committed entries, in order and without gaps. The entries are readable when Apply
 	// returns.
 	Apply(entries []*entry.Entry)
-	// SetLoggedNow tells the partition's present logged time, for readers outside the executor group. At a
+	// SetLoggedNow publishes the partition's current logged time, for readers outside the executor group. At a
 	// replica that returns, the time of the last entry may be far in the past.
 	SetLoggedNow(t entry.LoggedTime)
 	// Hash returns the rolling hash of all applied entries. Replicas that applied the same entries

@@ -4,9 +4,9 @@ import "github.com/holdfast-io/holdfast/partition"
 
 // A copy never goes backwards. It is discarded only after the coordinators have removed it in a higher epoch (C9):
 //
-//  1. Every finding marks the copy. Heartbeats report the mark once it is on disk.
+//  1. Any detected corruption marks the copy. Heartbeats report the mark once it is on disk.
 //  2. If a better copy is live, the coordinators make this one a learner that is not eligible.
-//  3. When its primary calls, the replica discards the copy, and continues as an empty learner.
+//  3. When its primary contacts it, the replica discards the copy, and continues as an empty learner.
 
 // MarkDamaged reports that storage cannot read a part of the copy. Checksums protect what is read from the rest, so
 // the copy keeps its role until the coordinators remove it.
@@ -26,7 +26,7 @@ func (r *replica) markCorrupt(mark partition.Mark, reason string) {
 	r.mark = mark
 	r.markedIn = r.adopted
 	r.persistAdoption()
-	r.report(Finding{Kind: CorruptReplica, Partition: r.id, Sequence: r.applied, Reason: reason})
+	r.report(Observation{Kind: CorruptReplica, Partition: r.id, Sequence: r.applied, Reason: reason})
 	r.grantUntil = NoTime
 	if r.isDiverged() && r.isPrimary() {
 		r.rejectUnlogged()
@@ -37,7 +37,7 @@ func (r *replica) markCorrupt(mark partition.Mark, reason string) {
 	r.publish()
 }
 
-// clearMark makes the copy an ordinary one, until the next finding.
+// clearMark makes the copy an ordinary one, until corruption is detected again.
 func (r *replica) clearMark() {
 	if r.isMarked() && r.state != nil {
 		r.state.ForgetDamage()

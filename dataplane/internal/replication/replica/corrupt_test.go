@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A corrupt copy is not used any more. The driver gets a finding with the reason, and the status
+// A corrupt copy is not used any more. The driver gets an observation with the reason, and the status
 // shows the mark until another copy has replaced this one.
 func TestCorruptReplicaIsReported(t *testing.T) {
 	t.Parallel()
@@ -43,8 +43,8 @@ func TestCorruptReplicaIsReported(t *testing.T) {
 			t.Parallel()
 			c, n := test.happen(t)
 			c.settle()
-			if len(n.findings) != 1 || n.findings[0].Kind != CorruptReplica || n.findings[0].Reason == "" {
-				t.Fatalf("got findings %+v, want CorruptReplica with a reason", n.findings)
+			if len(n.observations) != 1 || n.observations[0].Kind != CorruptReplica || n.observations[0].Reason == "" {
+				t.Fatalf("got observations %+v, want CorruptReplica with a reason", n.observations)
 			}
 			if s := c.status(n.self.Node); s.Mark != partition.Diverged {
 				t.Errorf("got mark %v, want diverged", s.Mark)
@@ -56,7 +56,7 @@ func TestCorruptReplicaIsReported(t *testing.T) {
 	}
 }
 
-// A secondary's copy ends with another entry than the primary's log has there. So it does not have
+// A secondary's copy ends with an entry that differs from the primary's. So it does not have
 // what was committed, and must not continue from there.
 func TestReplicaWithDifferentBaseIsCorrupt(t *testing.T) { // T2
 	t.Parallel()
@@ -72,8 +72,8 @@ func TestReplicaWithDifferentBaseIsCorrupt(t *testing.T) { // T2
 	c.do("n1", c.operation("more", Put, "k", "w"))
 	c.advance(2 * time.Second)
 	c.want("more", Done)
-	if len(n2.findings) != 1 || n2.findings[0].Kind != CorruptReplica {
-		t.Errorf("got findings %+v, want CorruptReplica; the log ends at %+v", n2.findings, r.log.last())
+	if len(n2.observations) != 1 || n2.observations[0].Kind != CorruptReplica {
+		t.Errorf("got observations %+v, want CorruptReplica; the log ends at %+v", n2.observations, r.log.last())
 	}
 }
 
@@ -133,13 +133,13 @@ func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
 				n3.group.FinishSnapshotInstall(c.now, snapshot, newTestState())
 			}
 			c.settle()
-			if f := n3.findings; len(f) != 1 || f[0].Kind != CorruptReplica {
-				t.Errorf("got findings %+v, want CorruptReplica", f)
+			if f := n3.observations; len(f) != 1 || f[0].Kind != CorruptReplica {
+				t.Errorf("got observations %+v, want CorruptReplica", f)
 			}
 			if got := n3.group.replicas[0].conf; !got.Equal(&c.m.Partitions[0]) {
 				t.Errorf("got configuration %+v, want that of the map", got)
 			}
-			c.setPrimary("n1", "n1", "n2") // the coordinators have got the mark
+			c.setPrimary("n1", "n1", "n2") // the coordinators have received the mark
 			c.advance(3 * time.Second)
 			if s := c.status("n3"); n3.state == old || s.Mark != partition.Unmarked || s.Last != c.status("n1").Last {
 				t.Errorf("got %+v, want a new copy with the log of n1", s)
@@ -165,7 +165,7 @@ func TestForeignPrimaryReleasesNoPromiseToOthers(t *testing.T) { // L4
 		t.Fatal("n3 has not taken over")
 	}
 	c.setPrimary("n2", "n1", "n2")
-	c.setPrimary("n2", "n1", "n2") // the coordinators have got the mark
+	c.setPrimary("n2", "n1", "n2") // the coordinators have received the mark
 	c.advance(3 * time.Second)
 	for _, d := range c.held {
 		if m := d.env.Message; m.Kind == ReleasePromise && m.Last.Epoch != 0 {

@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ExecutorGroups is the number of executor groups of a node. The number is part of the protocol between nodes: a
+// ExecutorGroups is the number of executor groups per node. It is part of the protocol between nodes: a
 // beacon is about one group, and goes to the same group of the other node.
 const ExecutorGroups = 8
 
@@ -39,7 +39,7 @@ func (t Time) Add(d time.Duration) Time { return t + Time(d) }
 // Sub returns the duration t-u.
 func (t Time) Sub(u Time) time.Duration { return time.Duration(t - u) }
 
-// ExecutorGroup has the replicas of one group of a node's partitions, and the beacons about these replicas. An ExecutorGroup is not
+// ExecutorGroup has the replicas of one group of a node's partitions, and their beacons. It is not
 // safe for concurrent use. Its owner passes the current clock reading with each input, and calls
 // TakeOutput after each batch of inputs.
 type ExecutorGroup struct {
@@ -213,7 +213,7 @@ func (g *ExecutorGroup) shared(node partition.NodeID) partition.NodeID {
 func compareNodes(a, b partition.NodeID) int { return strings.Compare(string(a), string(b)) }
 
 // Output is the work that an ExecutorGroup has for its driver. The driver hands the records to the WAL, then
-// sends the messages, gives the responses, and does the rest. The driver does not wait for the WAL in
+// sends the messages and the responses, and does the rest. The driver does not wait for the WAL in
 // between: the executor group acknowledges and commits entries only after ExecutorGroup.Synced.
 type Output struct {
 	// Records are for the WAL. The records of each partition are in order.
@@ -225,7 +225,7 @@ type Output struct {
 	Responses        []Response
 	Changes          []partition.Change // the coordinators get these changes; the executor group resends lost changes
 	SnapshotRequests []SnapshotRequest
-	Findings         []Finding
+	Observations     []Observation
 }
 
 // TakeOutput moves the output of all inputs since the last call into out. It reuses the slices of out,
@@ -248,7 +248,7 @@ func (g *ExecutorGroup) TakeOutput(out *Output) {
 	}
 	empty := Output{
 		Records: out.Records[:0], Messages: out.Messages[:0], Responses: out.Responses[:0],
-		Changes: out.Changes[:0], SnapshotRequests: out.SnapshotRequests[:0], Findings: out.Findings[:0],
+		Changes: out.Changes[:0], SnapshotRequests: out.SnapshotRequests[:0], Observations: out.Observations[:0],
 	}
 	*out = g.out
 	g.out = empty

@@ -164,7 +164,7 @@ func (r *replica) scheduleAck(urgency ackUrgency) {
 	}
 }
 
-// tickAck sends the acknowledgements whose time has come.
+// tickAck sends the acknowledgements that are due.
 func (r *replica) tickAck() {
 	if r.ackDue == ackWhenSynced || (r.ackDue == ackLater && r.group.now.Sub(r.ackDueSince) >= r.commitAckDelay()) {
 		r.scheduleAck(ackNow)

@@ -190,8 +190,8 @@ func TestEntriesThatAreNotContiguousAreRejected(t *testing.T) { // W2
 			if len(n2.disk) != written || after.Last != before.Last || after.Committed != before.Committed {
 				t.Errorf("got %d new records and a log that ends at %d, want 0 and %d", len(n2.disk)-written, after.Last, before.Last)
 			}
-			if f := n2.findings; len(f) != 1 || f[0].Kind != InvalidEntries || f[0].Sender != "n1" {
-				t.Errorf("got findings %+v, want InvalidEntries from n1", f)
+			if f := n2.observations; len(f) != 1 || f[0].Kind != InvalidEntries || f[0].Sender != "n1" {
+				t.Errorf("got observations %+v, want InvalidEntries from n1", f)
 			}
 			c.deliverHeld(anyMessage)
 			c.do("n1", c.operation("third", Put, "k", "x"))

@@ -15,7 +15,7 @@ type testState struct {
 	idempotency map[entry.IdempotencyID]entry.IdempotencyResult
 	applied     entry.Position
 	logged      entry.LoggedTime
-	loggedNow   entry.LoggedTime // for readers: about the present time
+	loggedNow   entry.LoggedTime // for readers: about the current time
 	hash        uint64
 }
 

@@ -35,19 +35,19 @@ type delivery struct {
 }
 
 type testNode struct {
-	c          *cluster
-	self       Peer
-	group      *ExecutorGroup
-	state      *testState
-	view       *View
-	disk       []entry.Record // synced
-	pending    []entry.Record
-	lastRecord uint64
-	stalled    bool
-	down       bool
-	withoutMap bool // it receives no maps, only configurations in messages
-	out        Output
-	findings   []Finding
+	c            *cluster
+	self         Peer
+	group        *ExecutorGroup
+	state        *testState
+	view         *View
+	disk         []entry.Record // synced
+	pending      []entry.Record
+	lastRecord   uint64
+	stalled      bool
+	down         bool
+	withoutMap   bool // it receives no maps, only configurations in messages
+	out          Output
+	observations []Observation
 }
 
 // newCluster starts n nodes. n1, n2 and n3 are in sync, and n1 is primary.
@@ -129,7 +129,7 @@ func (n *testNode) start(earlierPromise time.Duration) {
 	n.group.SetMap(n.c.now, n.c.m)
 }
 
-// settle delivers and syncs everything until nothing is left to do at the present time.
+// settle delivers and syncs everything until nothing is left to do at the current time.
 func (c *cluster) settle() {
 	c.t.Helper()
 	for range 10_000 {
@@ -155,7 +155,7 @@ func (c *cluster) settle() {
 				c.responses[tag] = a.CheckLease(c.now)
 			}
 			c.proposed = append(c.proposed, n.out.Changes...)
-			n.findings = append(n.findings, n.out.Findings...)
+			n.observations = append(n.observations, n.out.Observations...)
 			c.snapshotRequests = append(c.snapshotRequests, n.out.SnapshotRequests...)
 			for _, p := range n.out.Changes {
 				switch {

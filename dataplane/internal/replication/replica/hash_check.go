@@ -16,7 +16,7 @@ const hashCheckTimeout = 5 * time.Second
 const hashRecheckDelay = time.Second
 
 // hashCheck is the state of a primary's hash checks. A check compares the rolling hashes of all
-// in-sync replicas at one sequence. The hashes differ only if a replica applied other entries than the
+// in-sync replicas at one sequence. The hashes differ only if a replica applied different entries from the
 // rest, because of a hardware fault or a bug.
 type hashCheck struct {
 	nextAt    Time   // when the next check starts; NoTime before the first check
@@ -30,7 +30,7 @@ func (r *replica) checkHashes() {
 	c := &r.hashCheck
 	interval := r.group.cfg.Timings.HashCheckInterval
 	now := r.group.now
-	// The first check is at once: a finding of the last primary may be lost. After the first check,
+	// The first check runs at once: the previous primary's result may be lost. After the first check,
 	// the partitions of a node take turns. Each turn wakes up idle nodes, so there are few turns.
 	if c.nextAt == NoTime {
 		interval = interval / 16 * time.Duration(1+r.id%16)
@@ -115,27 +115,27 @@ func (r *replica) compareHashes() {
 			}
 		}
 	}
-	finding := Finding{Partition: r.id, Sequence: c.sequence, HashCount: len(c.hashes)}
+	observation := Observation{Partition: r.id, Sequence: c.sequence, HashCount: len(c.hashes)}
 	if len(c.hashes) < 2 {
 		return
 	}
 	if len(counts) == 1 {
-		finding.Kind = HashesEqual
-		r.report(finding)
+		observation.Kind = HashesEqual
+		r.report(observation)
 		return
 	}
-	finding.Kind = HashesDiffer
+	observation.Kind = HashesDiffer
 	if 2*counts[majority] > len(r.conf.Replicas) {
-		finding.CorruptNode = r.firstOutlier(c.hashes, majority)
+		observation.CorruptNode = r.firstOutlier(c.hashes, majority)
 	}
-	r.report(finding)
-	switch finding.CorruptNode {
+	r.report(observation)
+	switch observation.CorruptNode {
 	case noNode:
 	case r.self():
 		r.markCorrupt(partition.Diverged, corruptHashReason(c.sequence))
 	default:
 		r.hashCheck.nextAt = r.group.now.Add(hashRecheckDelay)
-		r.send(finding.CorruptNode, Message{Kind: MarkCorrupt, Last: entry.Position{Sequence: c.sequence, Epoch: r.conf.Epoch}})
+		r.send(observation.CorruptNode, Message{Kind: MarkCorrupt, Last: entry.Position{Sequence: c.sequence, Epoch: r.conf.Epoch}})
 	}
 }
 

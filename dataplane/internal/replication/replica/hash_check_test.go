@@ -9,17 +9,17 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// findingsDuring moves the clock, and returns the findings of that time by node.
-func (c *cluster) findingsDuring(d time.Duration) map[partition.NodeID][]Finding {
+// observationsDuring moves the clock, and returns the observations of that time by node.
+func (c *cluster) observationsDuring(d time.Duration) map[partition.NodeID][]Observation {
 	c.t.Helper()
-	found := map[partition.NodeID][]Finding{}
+	found := map[partition.NodeID][]Observation{}
 	for _, n := range c.nodes {
-		n.findings = nil
+		n.observations = nil
 	}
 	c.advance(d)
 	for id, n := range c.nodes {
-		if len(n.findings) > 0 {
-			found[id] = n.findings
+		if len(n.observations) > 0 {
+			found[id] = n.observations
 		}
 	}
 	return found
@@ -30,7 +30,7 @@ func TestHashesOfReplicasAreCompared(t *testing.T) {
 	for name, test := range map[string]struct {
 		nodes   int
 		wrong   []partition.NodeID
-		want    FindingKind
+		want    ObservationKind
 		corrupt partition.NodeID
 	}{
 		"all equal":           {3, nil, HashesEqual, ""},
@@ -48,8 +48,8 @@ func TestHashesOfReplicasAreCompared(t *testing.T) {
 			for i, id := range test.wrong {
 				c.nodes[id].state.hash = uint64(i + 1)
 			}
-			found := c.findingsDuring(70 * time.Second)
-			first := Finding{}
+			found := c.observationsDuring(70 * time.Second)
+			first := Observation{}
 			if len(found["n1"]) > 0 {
 				first = found["n1"][0]
 			}
@@ -57,9 +57,9 @@ func TestHashesOfReplicasAreCompared(t *testing.T) {
 				t.Fatalf("got %+v from the primary, want kind %d, corrupt node %q", first, test.want, test.corrupt)
 			}
 			for id, n := range c.nodes {
-				marked := slices.ContainsFunc(n.findings, func(f Finding) bool { return f.Kind == CorruptReplica })
+				marked := slices.ContainsFunc(n.observations, func(f Observation) bool { return f.Kind == CorruptReplica })
 				if marked != (id == test.corrupt) {
-					t.Errorf("%s: got findings %+v, want corrupt node %q", id, n.findings, test.corrupt)
+					t.Errorf("%s: got observations %+v, want corrupt node %q", id, n.observations, test.corrupt)
 				}
 				if marked && (!n.view.Diverged || n.view.Serving || n.view.GrantUntil() != 0) {
 					t.Errorf("%s still uses its corrupt copy", id)
@@ -76,13 +76,13 @@ func TestHashesAreComparedAtOneSequence(t *testing.T) {
 	c.waitUntilServing("n1")
 	n1 := c.nodes["n1"]
 	n2 := c.nodes["n2"]
-	for i := 0; len(n1.findings) == 0 && i < 2000; i++ {
+	for i := 0; len(n1.observations) == 0 && i < 2000; i++ {
 		n2.stalled = i%2 == 0
 		c.do("n1", c.operation(fmt.Sprint(i), Put, "k", "v"))
 		c.advance(50 * time.Millisecond)
 	}
-	if len(n1.findings) == 0 || n1.findings[0].Kind != HashesEqual || n1.findings[0].HashCount != 3 {
-		t.Fatalf("got findings %+v, want three equal hashes", n1.findings)
+	if len(n1.observations) == 0 || n1.observations[0].Kind != HashesEqual || n1.observations[0].HashCount != 3 {
+		t.Fatalf("got observations %+v, want three equal hashes", n1.observations)
 	}
 }
 
@@ -126,7 +126,7 @@ func TestHashOfReplacedCopyDoesNotCount(t *testing.T) {
 	if !c.m.Partitions[0].InSync("n3") {
 		t.Fatal("n3 is not in sync again")
 	}
-	found := c.findingsDuring(6 * time.Second)
+	found := c.observationsDuring(6 * time.Second)
 	for id, list := range found {
 		for _, f := range list {
 			if f.Kind != HashesEqual {

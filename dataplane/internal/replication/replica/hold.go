@@ -15,7 +15,7 @@ type Point struct {
 	Lineage  uint32
 	Position entry.Position   // the last applied entry
 	Hash     uint64           // the rolling hash of all entries up to there
-	Now      entry.LoggedTime // the partition's logged time at the point in time
+	Now      entry.LoggedTime // the partition's logged time at that point
 }
 
 // HoldResult is the result of ExecutorGroup.Hold or ExecutorGroup.Resume.
@@ -94,7 +94,7 @@ func (r *replica) expireHold() {
 // endHold removes the mark, if there is one.
 func (r *replica) endHold() {
 	if r.isHeld() {
-		r.report(Finding{Kind: HoldEnded, Partition: r.id, Pause: r.group.now.Sub(r.hold.since)})
+		r.report(Observation{Kind: HoldEnded, Partition: r.id, Pause: r.group.now.Sub(r.hold.since)})
 		r.hold = hold{}
 	}
 }

@@ -42,7 +42,7 @@ func TestGrantsEndWithRestartAtSameAddress(t *testing.T) { // L6
 	}
 }
 
-// The earlier incarnation's grant blocks commits also when the new one is in sync. The new one gets
+// The earlier incarnation's grant blocks commits even when the new one is in sync. The new one gets
 // no grant that would replace the record of the earlier one.
 func TestGrantsOfEarlierIncarnationBindAfterReadmission(t *testing.T) { // L6, L7
 	t.Parallel()

@@ -267,7 +267,7 @@ func (w *window) findConflictByEpoch(p entry.Position) uint64 {
 }
 
 // loggedClock tells a partition's logged time (Q5): the time of the last entry, plus the time since
-// this replica made or received that entry. So a new primary continues from the present time, and not
+// this replica made or received that entry. So a new primary continues from the current time, and not
 // from the time of the last entry.
 type loggedClock struct {
 	last  entry.LoggedTime // the newest time that is known

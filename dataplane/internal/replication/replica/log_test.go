@@ -114,7 +114,7 @@ func TestLateAppendDoesNotSetLoggedTimeBack(t *testing.T) { // Q5
 	}
 }
 
-// A replica that returns to an idle partition gets old entries. Lists must not show that much too long times
+// A replica that returns to an idle partition gets old entries. Lists must not overstate the time left
 // until its values expire.
 func TestReturningReplicaTellsPresentTime(t *testing.T) { // Q5
 	t.Parallel()

@@ -52,7 +52,7 @@ const (
 	lastKind = MarkCorrupt
 )
 
-// KindCount is the number of message kinds, including zero, which is no kind.
+// KindCount is the number of message kinds, including zero, which is not a kind.
 const KindCount = int(lastKind) + 1
 
 var messageKindNames = [KindCount]string{
@@ -73,7 +73,7 @@ const LargeValue = 64 << 10
 // partition in one epoch. Messages may be lost, delayed, reordered or duplicated.
 type Message struct {
 	Kind           MessageKind
-	ClusterVersion partition.ClusterVersion // the cluster version that the sender knows; it decides the encoding
+	ClusterVersion partition.ClusterVersion // the one that the sender knows; it determines the encoding
 	Partition      partition.ID
 	Epoch          partition.Epoch
 	// Configuration belongs to Epoch. Messages carry the configuration until the receiver has replied

@@ -67,9 +67,9 @@ type Operation struct {
 	Condition  Condition
 	// Transaction is the decoded Value of a Transact, and shares memory with Value.
 	Transaction *transaction.Transaction
-	TTL         time.Duration // a Put or Touch has a TTL, in whole milliseconds; zero: no expiry
+	TTL         time.Duration // Put, Touch: in whole milliseconds; zero: no expiry
 	KeepTTL     bool          // a Put keeps the expiry of the key's value, if there is one; TTL is zero then
-	Format      entry.Format  // a Put has the format of its value
+	Format      entry.Format  // Put: the format of the value
 	// MaxValueSize is the size of the largest value, in bytes, that the sender of a Get has memory
 	// for; zero: any size. The driver omits larger values from the response. The replica ignores the field.
 	MaxValueSize int
@@ -141,7 +141,7 @@ type Response struct {
 	// Result is set for Done. For Found and PreconditionFailed, Result.Sequence belongs to the current
 	// value, and is zero if the key has no value.
 	Result entry.Result
-	// Replicas is set for Done if the write was logged: so many other in-sync replicas have the entry on
+	// Replicas is set for Done if the write was logged: this many other in-sync replicas have the entry on
 	// disk (W6). It is zero if nothing was logged; Result.Sequence is zero then.
 	Replicas      int
 	Value         []byte        // Found, Decided

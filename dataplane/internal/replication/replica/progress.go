@@ -127,7 +127,7 @@ func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 }
 
 // recordReply records that a replica has replied in this epoch. It returns nil if the reply does
-// not count: this replica is no primary, or the sender is not the replica's current store and incarnation.
+// not count: this replica is not a primary, or the sender is not the replica's current store and incarnation.
 func (r *replica) recordReply(from Peer) *progress {
 	pr := r.progressOf(from.Node)
 	if pr == nil || !r.isPrimary() || pr.store != from.Store || from.Incarnation.SupersededBy(pr.incarnation) {

@@ -21,7 +21,7 @@ type release struct {
 	pending   bool
 	lastEpoch partition.Epoch // the last epoch in which this node was primary; noEpoch: the release covers only this node
 	nextAt    Time            // when the release is sent next
-	remaining int             // how many times the release is still sent
+	remaining int             // how many more times the release is sent
 }
 
 const (

@@ -257,7 +257,7 @@ const (
 	AllBackpressure = MemoryPressure | DiskPressure | LargeValuePressure
 )
 
-// SetBackpressure sets what this node lacks. The next responses to beacons tell the primaries on other nodes.
+// SetBackpressure sets what this node lacks. The next replies to beacons tell the primaries on other nodes.
 func (g *ExecutorGroup) SetBackpressure(now Time, b Backpressure) {
 	g.advanceClock(now)
 	g.backpressure = b

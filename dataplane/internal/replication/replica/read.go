@@ -13,7 +13,7 @@ import (
 type View struct {
 	Epoch       partition.Epoch
 	Lineage     uint32
-	Serving     bool // the replica is a primary whose no-op entry is committed: its applied values are the newest acknowledged
+	Serving     bool // a primary whose no-op entry is committed: its applied values are the newest acknowledged
 	SoleReplica bool // no other replica is in sync, so reads need no lease
 	Diverged    bool // the copy serves nothing, not even stale reads (C9)
 	DirtyKeys   *DirtyKeys

@@ -82,7 +82,7 @@ type localData struct {
 
 	mark        partition.Mark  // what is wrong with the copy (C9)
 	markDurable partition.Mark  // the mark on disk
-	markedIn    partition.Epoch // the epoch of the finding; noEpoch: an earlier incarnation set the mark
+	markedIn    partition.Epoch // when the mark was set; noEpoch: by an earlier incarnation
 
 	// unverified means that the log may have lost its end before this incarnation started (T4).
 	unverified         bool
@@ -138,7 +138,7 @@ type primary struct {
 
 func (r *replica) self() partition.NodeID { return r.group.cfg.Self.Node }
 
-// isPrimary reports whether this replica acts as primary: it has waited for the expiry of its
+// isPrimary reports whether this replica acts as primary: it has waited out its
 // promises. A Waiting replica does not act as primary yet.
 func (r *replica) isPrimary() bool { return r.role >= Comparing }
 

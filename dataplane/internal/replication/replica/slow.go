@@ -15,7 +15,7 @@ import (
 const (
 	// slowAck is the least acknowledgement time that counts as slow.
 	slowAck = 100 * time.Millisecond
-	// slowAckFactor is how many times as long as other nodes a slow node takes.
+	// slowAckFactor is the factor by which a slow node is slower than the others.
 	slowAckFactor = 10
 	// maxTimedBytes is the most bytes that may be on the way to a disk while an entry is timed.
 	// More bytes take long on any disk.
@@ -53,7 +53,7 @@ func (g *ExecutorGroup) delayOf(node partition.NodeID) *delay {
 }
 
 // measureAck measures an acknowledgement. A learner is measured only while its node is slow, to see
-// whether the node recovers. Other learners may be late only because they have much to catch up with.
+// whether the node recovers. Other learners may be late only because they have a large backlog.
 func (r *replica) measureAck(pr *progress) {
 	d := r.group.delayOf(pr.node)
 	if pr.inSync || d.slow {
@@ -100,7 +100,7 @@ func (g *ExecutorGroup) compareDelays() {
 func (g *ExecutorGroup) reportSlow(node partition.NodeID, ackTime time.Duration) {
 	g.schedule.allDue = true
 	g.beacons.due = true // the beacons recall the grants that the removal would wait for
-	g.out.Findings = append(g.out.Findings, Finding{Kind: SlowNode, Slow: node, AckTime: ackTime})
+	g.out.Observations = append(g.out.Observations, Observation{Kind: SlowNode, Slow: node, AckTime: ackTime})
 }
 
 // medianExcept returns the median time of all nodes, this node included, but without except and without

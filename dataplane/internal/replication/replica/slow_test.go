@@ -16,7 +16,7 @@ type slowDisks struct {
 	primary      partition.NodeID
 	ackDelay     map[partition.NodeID]time.Duration
 	delayed      []lateAck
-	syncedAt     Time // of the primary's disk
+	syncedAt     Time // when the primary's disk last synced
 	writes       int
 	fewestInSync int
 }
@@ -77,9 +77,9 @@ func (s *slowDisks) inSync(id partition.NodeID) bool { return s.m.Partitions[0].
 
 func (s *slowDisks) slowNodes() (slow []partition.NodeID) {
 	for _, n := range s.sorted() {
-		for _, f := range n.findings {
-			if f.Kind == SlowNode {
-				slow = append(slow, f.Slow)
+		for _, obs := range n.observations {
+			if obs.Kind == SlowNode {
+				slow = append(slow, obs.Slow)
 			}
 		}
 	}

@@ -23,7 +23,7 @@ type Status struct {
 	Last              uint64          // the end of the log
 	Durable           uint64          // entries up to this one are on disk
 	Committed         uint64
-	KnownCommitted    uint64 // the primary has committed so far; a learner may lack these entries
+	KnownCommitted    uint64 // the primary has committed up to here; a learner may lack these entries
 	Applied           uint64
 	CommitWait        CommitWait // what a primary waits for before it commits more; NoWait in other roles
 	LogBytes          int        // the size of the log in memory
@@ -116,30 +116,30 @@ func (r *replica) learnerStatuses() []LearnerStatus {
 	return out
 }
 
-// FindingKind says what a Finding is about.
-type FindingKind uint8
+// ObservationKind says what an Observation is about.
+type ObservationKind uint8
 
 const (
 	// HashesEqual means that all replicas that replied to a hash check have the same hash.
-	HashesEqual FindingKind = iota + 1
+	HashesEqual ObservationKind = iota + 1
 	// HashesDiffer means that the hashes of these replicas differ. If CorruptNode is empty, there is no
 	// majority: an operator must compare the replicas.
 	HashesDiffer
-	// CorruptReplica means that this node's copy has got a mark (C9).
+	// CorruptReplica means that this node's copy has been marked (C9).
 	CorruptReplica
 	// InvalidEntries means that Sender sent entries with a gap or out of order. No entry was written.
 	InvalidEntries
 	// LearnerPaused means that Learner was slower than the writes. The primary retries after Pause.
 	LearnerPaused
-	// SlowNode means that the node Slow delays writes. The finding is about no partition.
+	// SlowNode means that the node Slow delays writes. Partition is not set.
 	SlowNode
-	// HoldEnded means that a primary has committed nothing for the time Pause, because of a backup (B1).
+	// HoldEnded means that a primary has committed nothing for the duration Pause, because of a backup (B1).
 	HoldEnded
 )
 
-// Finding is an observation that the driver counts and logs.
-type Finding struct {
-	Kind        FindingKind
+// Observation is something that a replica or its executor group has noticed. The driver counts and logs it.
+type Observation struct {
+	Kind        ObservationKind
 	Partition   partition.ID
 	Sequence    uint64
 	HashCount   int              // HashesEqual, HashesDiffer: how many replicas replied
@@ -152,8 +152,10 @@ type Finding struct {
 	AckTime     time.Duration    // SlowNode: how long the node takes to write entries to disk
 }
 
-func (r *replica) report(f Finding) { r.group.out.Findings = append(r.group.out.Findings, f) }
+func (r *replica) report(o Observation) {
+	r.group.out.Observations = append(r.group.out.Observations, o)
+}
 
 func (r *replica) reportInvalidEntries(from Peer, m *Message) {
-	r.report(Finding{Kind: InvalidEntries, Partition: r.id, Sequence: m.Previous.Sequence, Sender: from.Node})
+	r.report(Observation{Kind: InvalidEntries, Partition: r.id, Sequence: m.Previous.Sequence, Sender: from.Node})
 }

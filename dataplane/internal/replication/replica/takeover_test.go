@@ -164,8 +164,8 @@ func TestFetchedEntriesThatAreNotContiguousAreRejected(t *testing.T) { // T1
 	if got := c.status("n2").Last; got != last {
 		t.Errorf("got a log that ends at %d, want %d", got, last)
 	}
-	if f := n2.findings; len(f) != 1 || f[0].Kind != InvalidEntries || f[0].Sender != "n3" {
-		t.Errorf("got findings %+v, want InvalidEntries from n3", f)
+	if f := n2.observations; len(f) != 1 || f[0].Kind != InvalidEntries || f[0].Sender != "n3" {
+		t.Errorf("got observations %+v, want InvalidEntries from n3", f)
 	}
 }
 

@@ -136,7 +136,7 @@ func (r *replica) dueAt() Time {
 }
 
 // restsUntil returns when this replica has work again if it gets no input, or NoTime if it may have work at
-// any tick. Only a replica in a plain state rests: all of its operations, messages and changes have ended.
+// any tick. Only a replica in a steady state rests: all of its operations, messages and changes have ended.
 func (r *replica) restsUntil() Time {
 	switch {
 	case len(r.queue)+len(r.waiters)+len(r.leaseWaiters) > 0, r.release.pending, r.isMarked(), r.unverified, r.isHeld():
@@ -242,6 +242,6 @@ func (r *replica) effects() effects {
 		role: r.role, logBytes: r.logBytes(), last: r.log.last(), committed: r.committed,
 		follower: r.follower, release: r.release, change: r.change, hashing: r.hashCheck.sequence,
 		flags:   [...]bool{r.state == nil, r.sendQueued, r.commitBlocked, r.recallingGrants, r.throttled, r.group.beacons.due},
-		outputs: len(o.Records) + len(o.Messages) + len(o.Responses) + len(o.Changes) + len(o.SnapshotRequests) + len(o.Findings),
+		outputs: len(o.Records) + len(o.Messages) + len(o.Responses) + len(o.Changes) + len(o.SnapshotRequests) + len(o.Observations),
 	}
 }

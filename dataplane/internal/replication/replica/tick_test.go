@@ -70,11 +70,11 @@ func TestCheckSkippedNoticesMissingWake(t *testing.T) {
 	}
 }
 
-func TestRepeatedListKeepsEarlierList(t *testing.T) {
+func TestReusedListKeepsEarlierList(t *testing.T) {
 	t.Parallel()
 	for _, want := range [][]int{{1, 2, 3}, {1, 2}, {1, 5, 3}, {1, 2, 3, 4}, {7}} {
 		earlier := []int{1, 2, 3}
-		l := repeatedList[int]{all: earlier}
+		l := reusedList[int]{all: earlier}
 		for _, v := range want {
 			l.add(v)
 		}

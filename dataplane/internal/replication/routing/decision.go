@@ -13,15 +13,15 @@ type Decision struct {
 	// Send sets these fields.
 	To      partition.NodeID
 	Epoch   partition.Epoch
-	Attempt int // Attempt goes into replica.Operation.Attempt
+	Attempt int // the value for replica.Operation.Attempt
 
 	// WaitForMap sets MapVersion. The decision is based on the map with that version.
 	MapVersion uint64
 
 	// Finish sets these fields.
 	Verdict  Verdict
-	Response replica.Response // Response is set if the verdict is Responded
-	Reason   Reason           // Reason is set for the other verdicts, and by WaitForMap
+	Response replica.Response // set if the verdict is Responded
+	Reason   Reason           // set for the other verdicts, and by WaitForMap
 }
 
 // Step is what the caller does next with a request.

@@ -39,7 +39,7 @@ const notInDoubt partition.Epoch = 0
 type Request struct {
 	partition partition.ID
 	action    replica.Action
-	deadline  replica.Time // deadline follows the clock of the node that received the request
+	deadline  replica.Time // by the clock of the node that received the request
 
 	// inDoubt is the highest epoch of an attempt that may be in a log, or may still get
 	// there (rule Q4). Reads are always notInDoubt.
@@ -51,7 +51,7 @@ type Request struct {
 	last     attempt
 	backoff  time.Duration
 	retryAt  replica.Time // no attempt begins before this time, unless there is a newer epoch
-	reason   Reason       // reason says why the last attempt did not complete the request
+	reason   Reason       // why the last attempt did not complete the request
 
 	finished bool
 	result   Decision

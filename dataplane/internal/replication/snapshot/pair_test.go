@@ -36,7 +36,7 @@ type pair struct {
 	sender   *Sender
 	receiver *Receiver
 	source   *storage.Engine
-	dir      string        // of the receiver's storage
+	dir      string        // the receiver's data directory
 	finished chan error    // the error of each request for n2
 	received chan struct{} // closed when the receiver has installed a snapshot
 

@@ -23,7 +23,7 @@ const maxWaitingParts = 4
 
 // ReceiverConfig has the parts of a node that a Receiver uses.
 type ReceiverConfig struct {
-	Partitions  int // the cluster has this many partitions
+	Partitions  int // the number of partitions in the cluster
 	Learners    Learners
 	Destination Destination
 	Counter     Counter
@@ -261,7 +261,7 @@ type incoming struct {
 
 	// Only the transfer's goroutine uses the fields below.
 	received uint64             // parts that were handled without an error
-	files    *storage.Installer // the field is nil before the first part, and after the last
+	files    *storage.Installer // nil before the first part, and after the last
 }
 
 // incomingPart is a part with the function that replies to it.

@@ -23,7 +23,7 @@ import (
 const (
 	// maxSenders is how many snapshots a node sends at the same time. Other requests wait.
 	maxSenders = 2
-	// maxResumed is how many more snapshots a node may send after a break. So a resumed transfer does
+	// maxResumed is how many more snapshots a node may send after a reconnect. So a resumed transfer does
 	// not wait for transfers that began in the meantime.
 	maxResumed = 2
 	// partTimeout is how long the reply to a part may take. The receiver writes and syncs the whole
@@ -268,7 +268,7 @@ func (s *Sender) logFailure(r replica.SnapshotRequest, err error) {
 // transfer is the sender's side of one snapshot. One goroutine at a time uses it.
 type transfer struct {
 	request  replica.SnapshotRequest
-	snapshot *storage.Snapshot // open sets the field
+	snapshot *storage.Snapshot // set by open
 	meta     replica.SnapshotMeta
 
 	part      []byte // the latest part

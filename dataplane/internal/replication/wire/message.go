@@ -58,7 +58,7 @@ func DecodeMessage(b []byte) (m replica.Message, rest []byte, err error) {
 	return DecodeMessageInPlace(b, notOwned)
 }
 
-// DecodeMessageInPlace is DecodeMessage for a frame that the caller gives away. b is the end
+// DecodeMessageInPlace is DecodeMessage for a frame whose ownership the caller transfers. b is the end
 // of the frame, and frameSize is the length of the whole frame. Entries that take at least
 // half of the frame are not copied: they keep its memory. Fewer entries are copied, so that
 // a small entry does not keep a large frame.
@@ -156,7 +156,7 @@ func appendEntries(dst []byte, detached *[]DetachedValue, entries []*entry.Entry
 }
 
 // decodeEntries makes three allocations for any number of entries, or two if the entries are not
-// copied. ownedSize is the length of the frame if the caller gives the frame away, and otherwise
+// copied. ownedSize is the length of the frame if the caller hands the frame over, and otherwise
 // notOwned.
 func decodeEntries(r *codec.Reader, ownedSize int) []*entry.Entry {
 	n := r.Count(minEntrySize, "entries")

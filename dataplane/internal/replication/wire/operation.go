@@ -40,7 +40,7 @@ func DecodeOperation(b []byte, now replica.Time) (replica.Operation, error) {
 	return decodeOperation(b, now, false)
 }
 
-// DecodeOperationInPlace is DecodeOperation for bytes that the caller gives away. A value
+// DecodeOperationInPlace is DecodeOperation for bytes whose ownership the caller transfers. A value
 // that takes at least half of b is not copied: it keeps the memory of b.
 func DecodeOperationInPlace(b []byte, now replica.Time) (replica.Operation, error) {
 	return decodeOperation(b, now, true)

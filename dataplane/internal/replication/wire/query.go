@@ -157,7 +157,7 @@ func walkPollResult(w *codec.Walker, r *watch.PollResult) {
 	}
 }
 
-// CaptureRequest is the first byte of a request of a backup: see listRequest. Package capture encodes the rest.
+// CaptureRequest is the first byte of a backup request: see listRequest. Package capture encodes the rest.
 const CaptureRequest = 0x82
 
 // IsCapture reports whether a request belongs to a backup.
@@ -169,7 +169,7 @@ func walkPartitions(w *codec.Walker, list *[]partition.ID) {
 	}
 }
 
-// walkRequestKind visits the first byte of a request that is no operation.
+// walkRequestKind visits the first byte of a request that is not an operation.
 func walkRequestKind(w *codec.Walker, want byte) {
 	kind := [1]byte{want}
 	codec.Array(w, kind[:], "kind")

@@ -53,7 +53,7 @@ func (s *bucketSums) verify(kind bucketKind, read uint64) error {
 	return nil
 }
 
-// itemSum returns what an item adds to the sum of its bucket. Of a stored value itemSum reads only the
+// itemSum returns what an item adds to the sum of its bucket. For a stored value, itemSum reads only the
 // header, which has checksums of the rest.
 func itemSum(kind bucketKind, key, stored []byte) uint64 {
 	if kind == dataKind {
@@ -132,7 +132,7 @@ func (w *bucketWriter) get(kind bucketKind, key []byte) []byte {
 	return nil
 }
 
-// put stores an item. old is the present value, as get returns it; nil for a new key. key and
+// put stores an item. old is the current value, as get returns it; nil for a new key. key and
 // stored must not change before the transaction ends.
 func (w *bucketWriter) put(kind bucketKind, key, old, stored []byte) error {
 	b, err := w.ensureBucket(kind)
@@ -153,7 +153,7 @@ func (w *bucketWriter) put(kind bucketKind, key, old, stored []byte) error {
 	return b.Put(key, stored)
 }
 
-// delete removes a key. old is its present value; nil if there is none, and then delete does
+// delete removes a key. old is its current value; nil if there is none, and then delete does
 // nothing.
 func (w *bucketWriter) delete(kind bucketKind, key, old []byte) error {
 	if old == nil {

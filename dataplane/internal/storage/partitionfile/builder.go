@@ -23,7 +23,7 @@ const (
 // must not be used, until finish has returned nil.
 type fileBuilder struct {
 	path           string
-	file           *File         // file is nil after Abort
+	file           *File         // nil after Abort
 	tx             *bbolt.Tx     // the open transaction; nil between transactions
 	writer         *bucketWriter // the writer of tx
 	sums           bucketSums    // the sums as of the last commit

@@ -82,7 +82,7 @@ func (i *copiedItem) size() int { return len(i.key) + len(i.stored) }
 
 // Copy copies all items, and most of what flushes have changed meanwhile. It reads in many short
 // transactions: a long one would make the old file grow. It calls throttle with the new file's size after
-// each batch, and ends with an error of throttle. An error wraps disk.ErrCorrupt only if the old file is
+// each batch, and aborts if throttle returns an error. An error wraps disk.ErrCorrupt only if the old file is
 // corrupt.
 func (c *Compaction) Copy(throttle func(size int64) error) error {
 	for c.position.kind < numBuckets {

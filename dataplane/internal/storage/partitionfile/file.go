@@ -159,7 +159,7 @@ func (f *File) Rename(path string) error {
 func (f *File) Sync() error { return f.handle.Sync() }
 
 // RewriteMetaPages writes bbolt's meta pages again, and syncs them. If an earlier process exited because a
-// sync had failed, the system may have a meta page only in its cache, and take the page for synced. bbolt
+// sync had failed, the system may have a meta page only in its cache, and treat the page as synced. bbolt
 // has synced all other pages before it wrote the meta page.
 func (f *File) RewriteMetaPages() error {
 	pages := make([]byte, 2*f.pageSize)
@@ -256,7 +256,7 @@ func recoverFault(path string, f func() error) (err error) {
 
 // bbolt maps a file into memory, and replaces the map when the file outgrows it. For that bbolt
 // waits for all readers and blocks new ones, but a snapshot reads for minutes. So each file gets
-// one map that the file is not likely to outgrow. A map takes addresses, not memory.
+// one map that the file is not likely to outgrow. A map takes address space, not memory.
 
 const (
 	minMapSize = 8 << 20

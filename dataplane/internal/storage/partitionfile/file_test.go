@@ -70,7 +70,7 @@ func TestCloseStuckFile(t *testing.T) {
 		if err != nil {
 			t.Fatalf("open the file again: %v", err)
 		}
-		if err := errors.Join(again.Close(), tx.Rollback()); err != nil { // the rollback releases the goroutine that waits for tx
+		if err := errors.Join(again.Close(), tx.Rollback()); err != nil { // the rollback unblocks the waiting goroutine
 			t.Error(err)
 		}
 	}

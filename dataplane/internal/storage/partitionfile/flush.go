@@ -129,9 +129,9 @@ func (s *flushStep) endAfter(f *File, entries []*entry.Entry) (err error) {
 	return nil
 }
 
-// bbolt reads the pages that are not in the page cache one after the other, and each read blocks one of Go's
-// CPUs. So a step that changes a key for each readWholePerKey bytes of the file has the whole file read
-// ahead. The WAL's fsyncs would wait too long behind more than maxReadWhole bytes.
+// bbolt reads the pages that are not in the page cache one after the other, and each read blocks one of the Go
+// scheduler's processors. So a step that changes a key for each readWholePerKey bytes of the file prefetches the
+// whole file. The WAL's fsyncs would wait too long behind more than maxReadWhole bytes.
 const (
 	readWholePerKey = 32 << 10
 	maxReadWhole    = 32 << 20

@@ -22,7 +22,7 @@ func (f *File) Lookup(key []byte) (version entry.Version, found bool, err error)
 // AnySize is the maxSize of a read without a limit.
 const AnySize = 0
 
-// Get returns a copy of a key's value, and its version. Of a value of more than maxSize bytes, Get
+// Get returns a copy of a key's value, and its version. For a value of more than maxSize bytes, Get
 // returns only the size.
 func (f *File) Get(key []byte, maxSize int) (value []byte, size int, version entry.Version, found bool, err error) {
 	found, err = f.find(dataKind, key, func(stored []byte) (err error) {
@@ -91,7 +91,7 @@ func findItem(b *bbolt.Bucket, kind bucketKind, key []byte) ([]byte, error) {
 	return nil, nil
 }
 
-// checkNeighbour verifies an item beside an absent key. Of a value, which may be large, checkNeighbour
+// checkNeighbour verifies an item beside an absent key. For a value, which may be large, checkNeighbour
 // reads only the header.
 func checkNeighbour(kind bucketKind, key, stored []byte) error {
 	if kind != dataKind {
@@ -105,9 +105,9 @@ func checkNeighbour(kind bucketKind, key, stored []byte) error {
 // iterator without keys. An Iterator is not safe for concurrent use.
 type Iterator struct {
 	file    *File
-	tx      *bbolt.Tx // tx is nil without a file, and after Close
+	tx      *bbolt.Tx // nil without a file, and after Close
 	cursor  *bbolt.Cursor
-	key     []byte // key is a copy, because a read of the memory map may fail
+	key     []byte // a copy, because a read of the memory map may fail
 	buffer  []byte // the buffer holds key
 	stored  []byte
 	started bool
@@ -121,7 +121,7 @@ type ScanItem struct {
 	Key     []byte
 	Version entry.Version
 	Size    int    // the value has this many bytes
-	Value   []byte // Value is nil unless the caller asked for it
+	Value   []byte // nil unless the caller asked for it
 }
 
 // Begin begins to read a file. The caller must close the iterator soon: the file cannot reuse free pages

@@ -41,7 +41,7 @@ func ItemOf(e *entry.Entry) SalvagedItem {
 }
 
 // Salvage returns the newest state of a file, without bbolt. If that state has lost its meta record, an
-// earlier state may follow. Damage is no error, but an unsupported format is.
+// earlier state may follow. Damage is not an error, but an unsupported format is.
 func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
 	pages := pageReader{file: file, pageSize: os.Getpagesize(), pageCount: uint64(size) / uint64(os.Getpagesize())}
 	r := pages

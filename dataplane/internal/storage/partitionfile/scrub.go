@@ -20,7 +20,7 @@ import (
 type Scrub struct {
 	file       *File
 	expected   Meta     // only Partition and Generation are set
-	direct     *os.File // direct reads past the page cache; it is nil if the file system cannot do that
+	direct     *os.File // a descriptor that bypasses the page cache; nil without O_DIRECT
 	pages      pageReader
 	batch      int64 // a transaction reads about this many bytes
 	scan       scrubScan

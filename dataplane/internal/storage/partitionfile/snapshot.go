@@ -32,7 +32,7 @@ import (
 //	itemEnd          once: number of values uvarint, of sessions uvarint, of results uvarint,
 //	                 sum of values 8, sum of sessions and results 8
 const (
-	targetChunkSize = 64 << 10 // a chunk has few bytes, so that building one does not delay requests
+	targetChunkSize = 64 << 10 // chunks are small, so that building one does not delay requests
 
 	itemHeader      = 1
 	itemValue       = 2
@@ -165,7 +165,7 @@ type SnapshotReader struct {
 	clusterVersion partition.ClusterVersion
 
 	mu         sync.Mutex // mu guards the fields below
-	tx         *bbolt.Tx  // tx is nil once the snapshot has ended
+	tx         *bbolt.Tx  // nil once the snapshot has ended
 	items      itemReader
 	nextChunk  uint64
 	chunkBytes int64 // size of the chunks so far
@@ -334,7 +334,7 @@ const (
 )
 
 // readahead makes the system read a file before a scan needs the pages. A page that is not in memory is
-// read when the scan touches the page. Each such read blocks one of Go's processors meanwhile.
+// read when the scan touches the page. Each such read blocks one of the Go scheduler's processors.
 // While partitions moved, that happened 600 times a second on each of five nodes and took a sixth
 // of their CPU time.
 type readahead struct {

@@ -24,7 +24,7 @@ type SnapshotDecoder struct {
 	totals    snapshotTotals
 }
 
-// Decode takes the next chunk. After an error the decoder is of no use.
+// Decode takes the next chunk. After an error the decoder must not be used.
 func (d *SnapshotDecoder) Decode(chunk []byte) error {
 	return d.decode(chunk, func(*chunkItem) error { return nil })
 }
@@ -34,7 +34,7 @@ func (d *SnapshotDecoder) State() (id partition.ID, lineage uint32, applied entr
 	return d.header.partition, d.header.lineage, d.header.applied, d.header.hash
 }
 
-// IsComplete reports whether the decoder has got the last chunk.
+// IsComplete reports whether the decoder has received the last chunk.
 func (d *SnapshotDecoder) IsComplete() bool { return d.complete }
 
 // decode passes each verified item to then.

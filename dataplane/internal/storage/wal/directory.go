@@ -49,7 +49,7 @@ func createStart(o *Options, first uint64) error {
 // FileSystem has all operations that change the WAL's files. Tests replace it to inject faults. The WAL
 // reads through the operating system.
 type FileSystem interface {
-	// Create creates a file of size zeros, in place of any file at the path, and reserves the file's
+	// Create creates a zero-filled file of the given size, in place of any file at the path, and reserves the file's
 	// disk space.
 	Create(path string, size int64) (WritableFile, error)
 	// Open opens a file for writing.

@@ -19,7 +19,7 @@ import (
 // Options configure a Log. All fields must be set.
 type Options struct {
 	Dir         string
-	Salt        uint64 // random number that identifies the WAL; the caller stores the salt, and hides it from the authors of payloads
+	Salt        uint64 // random ID of the WAL; the caller stores it, and hides it from the authors of payloads
 	SegmentSize int64  // bytes that a new segment reserves; IsSegmentFull compares with this size
 	FS          FileSystem
 	Logger      *slog.Logger

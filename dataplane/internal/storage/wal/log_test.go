@@ -286,7 +286,7 @@ func TestReplacedFile(t *testing.T) {
 	}
 }
 
-// Verify must not take a file that a truncation removes for a lost file.
+// Verify must not mistake a file that a truncation removes for a lost file.
 func TestVerifyDuringTruncation(t *testing.T) {
 	t.Parallel()
 	l, dir := create(t, wal.OS{})

@@ -154,7 +154,7 @@ func (r *recovery) missingSegment(first uint64) error {
 	return fmt.Errorf("%s: %w: the file is missing", r.options.path(first, segmentSuffix), disk.ErrCorrupt)
 }
 
-// readSegment passes the valid batches of a segment to yield. Invalid content is no error: it ends the valid
+// readSegment passes the valid batches of a segment to yield. Invalid content is not an error: it ends the valid
 // part.
 func (r *recovery) readSegment(first uint64) (foundSegment, error) {
 	f := foundSegment{path: r.options.path(first, segmentSuffix), first: first, next: first}
@@ -216,7 +216,7 @@ func checkUnfinished(f *foundSegment, salt uint64) error {
 // order of Log.BeginSegment, so a crash during the repair does no harm.
 //
 // If an earlier process exited because a sync had failed, the system may have the last writes only in
-// its cache, and take them for synced. So repair writes the last batch and the last end mark again.
+// its cache, and treat them as synced. So repair writes the last batch and the last end mark again.
 func (r *recovery) repair(l *Log) error {
 	if err := r.rewriteTail(l.tail.file); err != nil {
 		return err

@@ -100,7 +100,7 @@ func TestDamagedEndMarkAndNextFile(t *testing.T) {
 	}
 }
 
-// Batches with another salt are no batches, whether the disk or a client has put them after the last batch.
+// Batches with a different salt are invalid, whether the disk or a client has put them after the last batch.
 // Open must overwrite these bytes with zeros.
 func TestBatchesWithAnotherSalt(t *testing.T) {
 	t.Parallel()

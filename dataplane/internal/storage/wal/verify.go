@@ -9,12 +9,12 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// ErrUnexpectedFile marks a file that has a name of the WAL, but is no part of the WAL. Open rejects a WAL
+// ErrUnexpectedFile marks a file that is named like a WAL file, but is not part of the WAL. Open rejects a WAL
 // with such a file.
 var ErrUnexpectedFile = errors.New("unexpected file")
 
 // Verify reads the start marker and all durable batches, while the WAL is written and truncated. It
-// calls throttle after about every 128 KiB, with the number of bytes. An error of throttle ends Verify.
+// calls throttle after about every 128 KiB, with the number of bytes. An error from throttle aborts Verify.
 //
 // If the WAL is damaged, the error wraps disk.ErrCorrupt and names the file. A truncation beyond the
 // present last segment repairs any damage. If the system lacks a resource, the error wraps

@@ -55,7 +55,7 @@ export const label = (key) => key.replace(UNUSUAL, (binary) => {
   return text === null || /[\p{C}\p{Z}\\]/u.test(text) ? escaped(binary) : text;
 });
 
-// parseLabel is the reverse of label, for what the visitor types.
+// parseLabel is the reverse of label, for what the user types.
 export const parseLabel = (text) => fromText(text).replace(/\\x([\da-fA-F]{2})/g, (_, n) => String.fromCharCode(parseInt(n, 16)));
 
 // shellWord quotes bytes for a command line.

@@ -6,7 +6,7 @@ import { TO_CHANGE, goTo, linkTo, missing, put, write } from './data-model.js';
 
 const isCtrlEnter = (e) => e.key === 'Enter' && (e.ctrlKey || e.metaKey);
 
-// drafts has the open editors by key. A draft stays while the visitor looks at other keys or views.
+// drafts has the open editors by key. A draft stays while the user looks at other keys or views.
 const drafts = new Map();
 const NEW_KEY = ''; // names the draft of Create, because no key is empty
 
@@ -24,7 +24,7 @@ export function useDraft(key) {
   }];
 }
 
-// isCurrent is false if the visitor has left a slow save, come back, and typed more. That text is not saved.
+// isCurrent is false if the user has left a slow save, come back, and typed more. That text is not saved.
 const isCurrent = (key, id) => drafts.get(key)?.id === id;
 
 // draftOf begins with the stored text, never with its JSON view.
@@ -46,7 +46,7 @@ function useFocus() {
   return field;
 }
 
-// Editor saves only over the value that the visitor has seen. After another client's change, it shows that change first.
+// Editor saves only over the value that the user has seen. After another client's change, it shows that change first.
 export function Editor({ name, value, draft, setDraft, change }) {
   const { seen, text, type, id } = draft;
   const { busy, problem, submit } = useSubmit(id, async () => {
@@ -75,7 +75,7 @@ export function Editor({ name, value, draft, setDraft, change }) {
     ${problem && !conflict && html`<${ErrorMessage} problem=${problem} />`}`;
 }
 
-// Conflict stands below the editor, so the text does not move while the visitor types.
+// Conflict appears below the editor, so the text does not move while the user types.
 function Conflict({ seen, value, onContinue, onDiscard }) {
   const notice = useRef();
   useEffect(() => { notice.current.scrollIntoView({ block: 'nearest' }); }, []);
@@ -96,7 +96,7 @@ function Conflict({ seen, value, onContinue, onDiscard }) {
 // MAX_VALUE is the size of the largest value, in bytes.
 const MAX_VALUE = 8 << 20;
 
-// FileButton lets the visitor choose a file, and calls onFile({ name, size, data }). A file that is too large has no data.
+// FileButton lets the user choose a file, and calls onFile({ name, size, data }). A file that is too large has no data.
 // It calls the onFile of the moment of the click: the value may change unseen while the file chooser covers the page.
 export function FileButton({ needs, onFile, children }) {
   const input = useRef(), atClick = useRef();
@@ -143,7 +143,7 @@ export function Create({ caller, place, onWrite }) {
   const draft = stored ?? { ...empty, id: firstID };
   const { name, text, type, file, id } = draft;
   const key = parseLabel(name), options = { type: type.trim(), ttl: draft.ttl.trim() || 'none' };
-  const isOpen = useRef(true); // a slow write must not bring back a visitor who has left
+  const isOpen = useRef(true); // a slow write must not bring back a user who has left
   useEffect(() => () => { isOpen.current = false; }, []);
   const { busy, problem, submit } = useSubmit(id, async () => {
     await (file ? writeFile(key, null, file, options, id) : write(key, null, put(fromText(text), options), id));

@@ -37,7 +37,7 @@ export function Keys({ caller, place, writes, isListStale }) {
         writes=${writes} isListStale=${isListStale} />`}`;
 }
 
-// Grants stands in place of a list that the caller may not read. It shows the granted prefixes below.
+// Grants replaces a list that the caller may not read. It shows the granted prefixes below.
 function Grants({ caller, scope, place: { follow } }) {
   const below = [...new Set(grantsOf(caller).map((g) => g.prefix))].filter((p) => p.startsWith(scope) && p !== scope).sort();
   return html`<ul class="keys">${below.map((prefix) => html`<li key=${prefix}>

@@ -25,7 +25,7 @@ export const folderOf = (key) => key.slice(0, key.lastIndexOf('/') + 1);
 //
 //   prefix  the open folder                     key     the open key, or ''
 //   begins  typed text that follows the prefix  create  the form for a new key is open
-//   after   the page begins behind this key     follow  the changes of the listed keys are shown
+//   after   the page begins after this key     follow  the changes of the listed keys are shown
 export function readPlace(params, caller) {
   const bytesOf = (name) => orNull(() => member(params, name)); // the address may have no valid base64
   const key = bytesOf('key') ?? '';
@@ -58,7 +58,7 @@ const describe = (json) => ({
   expires: json.expires_in === undefined ? null : Date.now() + json.expires_in * 1000,
 });
 
-// transact runs operations only if the key still has the value that the visitor has seen. A value without an ETag
+// transact runs operations only if the key still has the value that the user has seen. A value without an ETag
 // stands for an absent key.
 async function transact(key, seen, members, { headers, signal }) {
   const check = { key_base64: btoa(key), ...(seen?.etag ? { etag: seen.etag } : { absent: true }) };

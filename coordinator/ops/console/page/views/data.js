@@ -128,7 +128,7 @@ function download(key, { data, encoding }) {
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
-// The questions for Confirm. Each keeps the value that the visitor saw when the dialog opened.
+// The questions for Confirm. Each keeps the value that the user saw when the dialog opened.
 
 const onlyIf = ({ etag }) => `Done only if the ETag is still ${etag}.`;
 

@@ -44,7 +44,7 @@ function keyLink(k) {
   return key && html`<a href=${linkTo({ prefix: folderOf(key), key })} title=${label(key)}><code>${label(key)}</code></a>`;
 }
 
-// Summary names the first key. Whether that is a finding, and what to do then, is the server's word.
+// Summary names the first key. The server decides whether that is a finding, and what to do then.
 function Summary({ status, hot, first, by }) {
   if (!hot.data) return html`<h1>Hot keys</h1><div class="lead"><${Failure} of=${hot} /></div>`;
   if (!first) return html`<h1>No key is hot</h1><p class="lead">${hot.data.requests ? 'No key stands out of the samples.' : 'There are no requests.'}</p>`;

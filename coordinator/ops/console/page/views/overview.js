@@ -1,11 +1,11 @@
-// Overview: whether the cluster is well, and if not, what to do. The sentences are the server's.
+// Overview: whether the cluster is healthy, and if not, what to do. The sentences are the server's.
 import { useEvents } from '../api.js';
 import { Bar, Facts, SEVERITIES, Prose, count, hasKeys, html, isLive, known, link, perSecond, percent, sentence } from '../ui.js';
 import { EventList, fold } from './events.js';
 import { MANY_NODES, MoveTable, MovesHeading, severityOf, sorted, stateOf } from './nodes.js';
 import { Traffic } from './traffic.js';
 
-const ROWS = 6; // of events, and of moves
+const ROWS = 6; // the rows of events, and of moves
 
 export function Overview({ status }) {
   const events = useEvents(status);
@@ -60,7 +60,7 @@ function Verdict({ status }) {
 
 const SECURITY = { tls: 'TLS', loopback: 'no TLS; only this machine can connect', insecure: 'no TLS, no access control' };
 
-// Identity stands where the advice stands if there is a finding, so that the page below keeps its place.
+// Identity takes the space that a finding's advice would take, so that the page below keeps its place.
 function Identity({ status: { cluster, nodes } }) {
   const versions = [...new Set(nodes.map((n) => n.stats?.version).filter(Boolean))];
   return html`<${Facts} kind="facts identity muted wide" of=${[

@@ -1,10 +1,10 @@
 // The drawings of the Partitions view: the grid, and the path of a request.
 import { count, html, list, useLayoutEffect, useMemo, useRef, useState } from '../ui.js';
 
-const MARGIN = 44; // for the numbers of the rows
-const LARGEST = 34; // of a cell with its gap
+const MARGIN = 44; // the space for the row numbers
+const LARGEST = 34; // the largest size of a cell with its gap
 
-// FILLED is the height of a cell's colour: a cell is as full as the partition has replicas, so colour is not alone.
+// FILLED is the height of a cell's colour: a cell is as full as the partition has replicas, so colour is not the only cue.
 const FILLED = { few: 2 / 3, blocked: 1 / 3 };
 
 // layoutOf returns the number of columns, a power of two like that of the cells, and the size of a cell.
@@ -61,7 +61,7 @@ export function Grid({ kinds, selected, found, describe, onSelect }) {
     if (id in kinds) onSelect(id);
   };
   const ring = (id, kind) => html`<rect class=${kind} x=${corner(id)[0] - 2} y=${corner(id)[1] - 2} width=${size + 4} height=${size + 4} rx="2" />`;
-  const every = 2 ** Math.max(0, Math.ceil(Math.log2(18 / step))); // row that has a number
+  const every = 2 ** Math.max(0, Math.ceil(Math.log2(18 / step))); // the distance between numbered rows
   const numbered = Array.from({ length: Math.ceil(rows / every) }, (_, i) => i * every * columns);
   return html`<div class="grid ${found ? 'found' : ''}" ref=${place} tabindex="0" role="slider" aria-label="Partition"
       aria-valuemin="0" aria-valuemax=${kinds.length - 1} aria-valuenow=${selected} aria-valuetext=${describe(selected)}

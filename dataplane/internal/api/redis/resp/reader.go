@@ -17,12 +17,12 @@ const (
 	maxBuffer = 32 << 10
 	// maxAnnounced is the longest argument that a client may announce, in bytes, as in Redis.
 	maxAnnounced = 512 << 20
-	// A client that is not authenticated may send so many arguments of so many bytes, as in Redis.
+	// A client that is not authenticated may send this many arguments of this many bytes, as in Redis.
 	untrustedArguments = 10
 	untrustedBytes     = 16 << 10
 	// maxSkippedName limits the name that is kept of a skipped command, in bytes. No memory is reserved for it.
 	maxSkippedName = 32
-	// ArgumentOverhead is what an argument counts beside its bytes: the server needs memory for each key.
+	// ArgumentOverhead is added to the size of each argument: the server needs memory for each key.
 	ArgumentOverhead = 256
 )
 
@@ -33,7 +33,7 @@ var (
 	ErrNoMemory = errors.New("no memory for the command")
 )
 
-// ProtocolError means that the input is no command. The Reader cannot continue.
+// ProtocolError means that the input is not a command. The Reader cannot continue.
 type ProtocolError string
 
 // Error implements error, with the words of Redis.
@@ -52,7 +52,7 @@ type Reader struct {
 	reserve    func(bytes int) bool
 	buffer     []byte
 	start, end int  // these bytes of the buffer are not parsed yet
-	lastRead   int  // the last read of the source returned so many bytes
+	lastRead   int  // the last read of the source returned this many bytes
 	isInside   bool // a part of a command has been read
 }
 

@@ -11,7 +11,7 @@ type Reply struct {
 	integer int64
 	text    string
 	bytes   []byte
-	// Items are the elements of an array or a set, or the names and values of a map in turn.
+	// Items are the elements of an array or a set, or the alternating names and values of a map.
 	Items []Reply
 }
 
@@ -69,7 +69,7 @@ func Array(items ...Reply) Reply { return Reply{kind: kindArray, Items: items} }
 // Set returns a set. Version 2 has an array for it.
 func Set(items ...Reply) Reply { return Reply{kind: kindSet, Items: items} }
 
-// Map returns a map of names and values in turn. Version 2 has an array for it.
+// Map returns a map of alternating names and values. Version 2 has an array for it.
 func Map(items ...Reply) Reply { return Reply{kind: kindMap, Items: items} }
 
 // IsError reports whether the reply is an error.

@@ -24,9 +24,9 @@ var (
 	// ErrCorrupt marks data that is not what was written. The error that wraps ErrCorrupt names the
 	// file.
 	ErrCorrupt = errors.New("corrupt")
-	// ErrUnsupportedFormat marks data that a version of Holdfast with another format wrote.
+	// ErrUnsupportedFormat marks data that a Holdfast release with a different format wrote.
 	ErrUnsupportedFormat = errors.New("written by another version of holdfast")
-	// ErrClosed is the error of an operation on something that has ended.
+	// ErrClosed is the error of an operation on something that is closed.
 	ErrClosed = errors.New("storage is closed")
 	// ErrTransient marks an operation that failed for a reason outside its data: no disk space,
 	// memory or file descriptors, or a lock of another process. Nothing is corrupt, so the caller can
@@ -130,7 +130,7 @@ func MakeDir(path string) error {
 	return datadir.SyncDir(parent)
 }
 
-// Create creates a file of size zeros, in place of any file at the path, and reserves the file's disk
+// Create creates a zero-filled file of the given size, in place of any file at the path, and reserves the file's disk
 // space. Create syncs nothing. If the space cannot be reserved, Create removes the file.
 func Create(path string, size int64) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
