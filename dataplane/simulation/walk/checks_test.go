@@ -125,18 +125,20 @@ func (w *walk) checkProgress() {
 	w.await("the partition is not repaired, or does not serve", w.nodes, func() bool {
 		c := w.configuration()
 		if w.hasCompleteCopy((*node).isIntact) {
-			return w.isWhole() && w.serves()
+			return w.isFullyReplicated() && w.serves()
 		}
 		hasWrongData := w.hasCompleteCopy(func(n *node) bool { return n.disk.isShort || n.disk.hasWrongHash() })
 		return hasWrongData || len(c.Complete()) < c.MinInSync || w.serves()
 	})
-	if w.isWhole() && w.configuration().MinInSync < len(w.nodes) && w.IntN(4) == 0 {
+	if w.isFullyReplicated() && w.configuration().MinInSync < len(w.nodes) && w.IntN(4) == 0 {
 		w.checkStaggeredStart()
 	}
 }
 
 // checkStaggeredStart crashes all nodes, and starts two of them with a gap. They must serve without the third (T4).
 func (w *walk) checkStaggeredStart() {
+	// A heartbeat from the time of the faults could make one node fail first. Its copy would then not be eligible.
+	w.await("the partition does not stay fully replicated", w.nodes, w.isFullyReplicated)
 	for _, n := range w.nodes {
 		n.crash()
 	}
@@ -151,7 +153,7 @@ func (n *node) isIntact() bool {
 	return !n.disk.isShort && !n.disk.isDamaged() && !n.disk.hasWrongHash()
 }
 
-func (w *walk) isWhole() bool {
+func (w *walk) isFullyReplicated() bool {
 	return len(w.configuration().Replicas) == len(w.nodes) && !w.hasCompleteCopy(func(n *node) bool { return !n.isIntact() })
 }
 
