@@ -118,6 +118,7 @@ linters:
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/coordinator/access
+            - github.com/holdfast-io/holdfast/coordinator/datadir$
             - github.com/holdfast-io/holdfast/transport
         core: # the coordinators' decisions
           list-mode: lax

@@ -39,9 +39,9 @@ func TestRestartedCoordinatorPassesOnNoCommandsOfRevokedTokens(t *testing.T) {
 		}
 		token, text := access.NewToken(access.TokenRandomness{7})
 		secret, _ := token.Secret.MarshalText()
-		created := changeAccess(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":%q,"secret_sha256":%q,"role":"admin"}`, token.ID, secret))
+		created := changePolicy(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":%q,"secret_sha256":%q,"role":"admin"}`, token.ID, secret))
 		for i := range 5 { // so that a snapshot is due
-			changeAccess(t, leader, fmt.Sprintf("/v1/users/other%d", i), `{"role":"viewer"}`)
+			changePolicy(t, leader, fmt.Sprintf("/v1/users/other%d", i), `{"role":"viewer"}`)
 		}
 		coordinatortest.Eventually(t, "a snapshot with the token", func() bool {
 			snapshots, _ := os.ReadDir(filepath.Join(g.DataDir(follower), "snapshots"))
@@ -55,7 +55,7 @@ func TestRestartedCoordinatorPassesOnNoCommandsOfRevokedTokens(t *testing.T) {
 			return false
 		})
 		g.Stop(follower)
-		changeAccess(t, leader, "/v1/tokens/"+token.ID+"/revoke?timeout=2s", "")
+		changePolicy(t, leader, "/v1/tokens/"+token.ID+"/revoke?timeout=2s", "")
 		isolate(g, follower)
 		g.Start(follower)
 		restarted := g.Coordinator(follower)
@@ -103,16 +103,16 @@ func TestForwardedCommandsWaitForLostPermissions(t *testing.T) {
 		forward := func(version uint64) protocol.Code {
 			drain := protocol.Encode(protocol.AdminRequest{Action: protocol.ActionDrain, Node: "absent", Operation: "drain-1"})
 			reply, _ := call(t, g, leader, protocol.Handshake{Role: protocol.RoleCoordinator, Name: other}, protocol.ForwardedRequest{
-				Timeout: coordinatortest.Timeout, Request: drain, AccessVersion: version,
+				Timeout: coordinatortest.Timeout, Request: drain, RBACPolicyVersion: version,
 			}).(protocol.Reply)
 			return reply.Code
 		}
-		first := changeAccess(t, leader, "/v1/users/ann", `{"role":"admin"}`).Version
-		changeAccess(t, leader, "/v1/users/bob", `{"role":"admin"}`)
+		first := changePolicy(t, leader, "/v1/users/ann", `{"role":"admin"}`).Version
+		changePolicy(t, leader, "/v1/users/bob", `{"role":"admin"}`)
 		if code := forward(first); code != protocol.Rejected {
 			t.Errorf("after a new user: got code %v, want the reply that there is no such node", code)
 		}
-		last := changeAccess(t, leader, "/v1/users/ann", `{"role":"viewer"}`).Version
+		last := changePolicy(t, leader, "/v1/users/ann", `{"role":"viewer"}`).Version
 		if code := forward(last - 1); code != protocol.Retry {
 			t.Errorf("after a user has lost permissions: got code %v, want Retry", code)
 		}

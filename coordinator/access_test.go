@@ -29,14 +29,14 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// accessStore is what a data node does with RBAC policies.
-type accessStore struct {
+// policyStore is what a data node does with RBAC policies.
+type policyStore struct {
 	mu     sync.Mutex
 	policy *access.Policy
 	full   bool // the disk
 }
 
-func (s *accessStore) store(t *access.Policy) error {
+func (s *policyStore) store(t *access.Policy) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.full {
@@ -49,20 +49,20 @@ func (s *accessStore) store(t *access.Policy) error {
 	return nil
 }
 
-func (s *accessStore) setFull(full bool) {
+func (s *policyStore) setFull(full bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.full = full
 }
 
-func (s *accessStore) newest() *access.Policy {
+func (s *policyStore) newest() *access.Policy {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.policy
 }
 
-// joinWithAccess starts node n, which stores RBAC policies in s.
-func joinWithAccess(t *testing.T, g *coordinatortest.Group, n int, incarnation uint64, s *accessStore) *mapclient.Client {
+// joinWithPolicy starts node n, which stores RBAC policies in s.
+func joinWithPolicy(t *testing.T, g *coordinatortest.Group, n int, incarnation uint64, s *policyStore) *mapclient.Client {
 	t.Helper()
 	c := dataNodeConfig(nodeConfig(g, n, numbered(incarnation), numbered(incarnation-1)))
 	c.RBACPolicy = s.newest()
@@ -134,8 +134,8 @@ func requestWith(t *testing.T, c *coordinator.Coordinator, method, path, body st
 	return w.Code
 }
 
-// changeAccess sends a command until it is applied. On a busy machine, the leader may change meanwhile.
-func changeAccess(t *testing.T, c *coordinator.Coordinator, path, body string) (result coordinator.AccessResult) {
+// changePolicy sends a command until it is applied. On a busy machine, the leader may change meanwhile.
+func changePolicy(t *testing.T, c *coordinator.Coordinator, path, body string) (result coordinator.RBACPolicyResult) {
 	t.Helper()
 	var raw json.RawMessage
 	var status int
@@ -158,25 +158,25 @@ func changeAccess(t *testing.T, c *coordinator.Coordinator, path, body string) (
 
 // A change is complete when all connected nodes have stored it. Nodes that have not are listed, even if they are
 // not connected.
-func TestAccessChangeWaitsForNodes(t *testing.T) {
+func TestRBACPolicyChangeWaitsForNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
-		var n1, n2 accessStore
-		leaving := joinWithAccess(t, g, 1, 1, &n1)
-		joinWithAccess(t, g, 2, 1, &n2)
+		var n1, n2 policyStore
+		leaving := joinWithPolicy(t, g, 1, 1, &n1)
+		joinWithPolicy(t, g, 2, 1, &n2)
 		join(t, g, 3, 1) // a server that authorizes no clients
 		for _, id := range g.IDs {
 			coordinatortest.Eventually(t, id+" to have the cluster", func() bool { return g.Coordinator(id).Map().ClusterID != "" })
-			result := changeAccess(t, g.Coordinator(id), "/v1/users/ci-"+id, `{"role":"viewer"}`)
-			for _, s := range []*accessStore{&n1, &n2} {
+			result := changePolicy(t, g.Coordinator(id), "/v1/users/ci-"+id, `{"role":"viewer"}`)
+			for _, s := range []*policyStore{&n1, &n2} {
 				if got := s.newest(); len(result.MissingNodes) > 0 || got == nil || got.Version != result.Version {
 					t.Errorf("%s: got %+v, and a node with %+v, want the same version and no missing node", id, result, got)
 				}
 			}
 		}
 		n2.setFull(true)
-		result := changeAccess(t, g.Leader(), "/v1/users/ci-c1/delete?timeout=1s", `{}`)
+		result := changePolicy(t, g.Leader(), "/v1/users/ci-c1/delete?timeout=1s", `{}`)
 		if !slices.Equal(result.MissingNodes, []string{"n2"}) || n1.newest().Version != result.Version {
 			t.Errorf("got %+v, want n2 missing", result)
 		}
@@ -184,15 +184,15 @@ func TestAccessChangeWaitsForNodes(t *testing.T) {
 		coordinatortest.Eventually(t, "n2 to store the change", func() bool { return n2.newest().Version == result.Version })
 		leaving.Close(context.Background())
 		coordinatortest.Eventually(t, "a change to name the node that has gone", func() bool {
-			return slices.Equal(changeAccess(t, g.Leader(), "/v1/users/ci-c1", `{"role":"viewer"}`).MissingNodes, []string{"n1"})
+			return slices.Equal(changePolicy(t, g.Leader(), "/v1/users/ci-c1", `{"role":"viewer"}`).MissingNodes, []string{"n1"})
 		})
-		var n4 accessStore
-		joinWithAccess(t, g, 4, 1, &n4)
+		var n4 policyStore
+		joinWithPolicy(t, g, 4, 1, &n4)
 		coordinatortest.Eventually(t, "a new node to get the policy", func() bool { s := n4.newest(); return s != nil && s.Version > result.Version })
 	})
 }
 
-func TestAccessCommands(t *testing.T) {
+func TestRBACCommands(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
@@ -216,11 +216,11 @@ func TestAccessCommands(t *testing.T) {
 			{"/v1/roles/writer", `{"grants":[{"verbs":["write"]}]}`, "bad-request", "prefix", 400},
 			{"/v1/roles/writer", `{"grants":[{"prefix":"","verbs":["writ"]}]}`, "bad-request", "want read, write, list or watch", 400},
 			{"/v1/certificates/revoke", `{"subject":"client/ci"}`, "", "", 200},
-			{"/v1/certificates/accept", `{"subject":"client/ci"}`, "", "", 200},
+			{"/v1/certificates/unrevoke", `{"subject":"client/ci"}`, "", "", 200},
 			{"/v1/certificates/revoke", `{"subject":"coordinator/c2"}`, "rejected", "serial number", 409}, // with another one, there would be no majority
-			{"/v1/certificates/revoke", `{"subject":"coordinator/c9"}`, "", "", 200}, {"/v1/certificates/accept", `{"subject":"coordinator/c9"}`, "", "", 200},
+			{"/v1/certificates/revoke", `{"subject":"coordinator/c9"}`, "", "", 200}, {"/v1/certificates/unrevoke", `{"subject":"coordinator/c9"}`, "", "", 200},
 			{"/v1/certificates/revoke", `{"subject":"c1"}`, "bad-request", "coordinator/c1", 400}, // it is also a hexadecimal number
-			{"/v1/certificates/accept", `{"subject":"c1"}`, "bad-request", "coordinator/c1", 400},
+			{"/v1/certificates/unrevoke", `{"subject":"c1"}`, "bad-request", "coordinator/c1", 400},
 			{"/v1/certificates/revoke", `{"subject":"0xc1"}`, "", "", 200},
 			{"/v1/tokens/none/revoke", ``, "rejected", "not found", 409},
 		} {
@@ -239,11 +239,11 @@ func TestAccessCommands(t *testing.T) {
 				t.Errorf("%s: got %s, want %s in it, and no secret", path, got, want)
 			}
 		}
-		if result := changeAccess(t, leader, "/v1/roles/open", `{"grants":[{"prefix":"team1","verbs":["read"]}]}`); len(result.Warnings) != 1 || !strings.Contains(result.Warnings[0], `"team10"`) {
+		if result := changePolicy(t, leader, "/v1/roles/open", `{"grants":[{"prefix":"team1","verbs":["read"]}]}`); len(result.Warnings) != 1 || !strings.Contains(result.Warnings[0], `"team10"`) {
 			t.Errorf("a prefix without a separator: got warnings %q, want one that names team10", result.Warnings)
 		}
-		changeAccess(t, leader, "/v1/roles/reader/delete", `{"force":true}`)
-		changeAccess(t, leader, "/v1/roles/reader", `{"grants":[{"prefix":"","verbs":["read"]}]}`)
+		changePolicy(t, leader, "/v1/roles/reader/delete", `{"force":true}`)
+		changePolicy(t, leader, "/v1/roles/reader", `{"grants":[{"prefix":"","verbs":["read"]}]}`)
 		var got string
 		requestAsAdmin(t, leader, http.MethodGet, "/v1/tokens", "", &got)
 		if !strings.Contains(got, `"tokens":[]`) {
@@ -263,8 +263,8 @@ func TestPermissionsOfRoutes(t *testing.T) {
 		for i, capability := range capabilities {
 			token, text := access.NewToken(access.TokenRandomness{byte(i)})
 			secret, _ := token.Secret.MarshalText()
-			changeAccess(t, leader, "/v1/roles/"+capability, fmt.Sprintf(`{"capability":%q}`, capability))
-			changeAccess(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":%q,"secret_sha256":%q,"role":%q}`, token.ID, secret, capability))
+			changePolicy(t, leader, "/v1/roles/"+capability, fmt.Sprintf(`{"capability":%q}`, capability))
+			changePolicy(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":%q,"secret_sha256":%q,"role":%q}`, token.ID, secret, capability))
 			tokens = append(tokens, text)
 		}
 		routes := 0
@@ -306,13 +306,13 @@ func TestTokenIsKnownEverywhere(t *testing.T) {
 		for i := range 5 {
 			token, text := access.NewToken(access.TokenRandomness{byte(i)})
 			secret, _ := token.Secret.MarshalText()
-			changeAccess(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":%q,"secret_sha256":%q,"role":"viewer"}`, token.ID, secret))
+			changePolicy(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":%q,"secret_sha256":%q,"role":"viewer"}`, token.ID, secret))
 			for _, id := range g.IDs {
 				if status, got := requestWithToken(t, g.Coordinator(id), text, http.MethodGet, "/v1/plan"); status == http.StatusUnauthorized {
 					t.Errorf("%s after the creation: got %d %s, want the token known", id, status, got)
 				}
 			}
-			changeAccess(t, leader, "/v1/tokens/"+token.ID+"/revoke", "")
+			changePolicy(t, leader, "/v1/tokens/"+token.ID+"/revoke", "")
 			for _, id := range g.IDs {
 				if status, got := requestWithToken(t, g.Coordinator(id), text, http.MethodGet, "/v1/plan"); status != http.StatusUnauthorized {
 					t.Errorf("%s after the revocation: got %d %s, want 401", id, status, got)
@@ -323,7 +323,7 @@ func TestTokenIsKnownEverywhere(t *testing.T) {
 }
 
 // Without authorization, any caller could create a token that is valid once it is switched on.
-func TestAccessCommandsNeedAuthorization(t *testing.T) {
+func TestRBACCommandsNeedAuthorization(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, leader := startUnreplicatedGroup(t)
@@ -340,9 +340,9 @@ func TestRestoredCoordinatorsTakeRBACPolicyFromNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
-		var n1 accessStore
-		joinWithAccess(t, g, 1, 1, &n1)
-		changeAccess(t, g.Leader(), "/v1/users/ci", `{"role":"admin"}`)
+		var n1 policyStore
+		joinWithPolicy(t, g, 1, 1, &n1)
+		changePolicy(t, g.Leader(), "/v1/users/ci", `{"role":"admin"}`)
 		g.Stop(g.IDs...)
 		backups := map[string]string{}
 		for _, id := range g.IDs {
@@ -352,7 +352,7 @@ func TestRestoredCoordinatorsTakeRBACPolicyFromNodes(t *testing.T) {
 			}
 		}
 		g.Start()
-		last := changeAccess(t, g.Leader(), "/v1/users/ci/delete", `{}`)
+		last := changePolicy(t, g.Leader(), "/v1/users/ci/delete", `{}`)
 		g.Stop(g.IDs...)
 		for _, id := range g.IDs {
 			g.RemoveDataDir(id)
@@ -373,17 +373,17 @@ func TestRestoredCoordinatorsTakeRBACPolicyFromNodes(t *testing.T) {
 	})
 }
 
-// accessListener records whether a connection gets an RBAC policy, and when it closes.
-type accessListener struct {
+// policyListener records whether a connection gets an RBAC policy, and when it closes.
+type policyListener struct {
 	ended chan struct{} // closed with the first connection
 	once  sync.Once
 	got   atomic.Bool
 }
 
-func (*accessListener) Up(transport.Conn)                                  {}
-func (l *accessListener) Down(transport.Conn, error)                       { l.once.Do(func() { close(l.ended) }) }
-func (*accessListener) Request(_ transport.Conn, _ []byte, _ func([]byte)) {}
-func (l *accessListener) Message(_ transport.Conn, body []byte) {
+func (*policyListener) Up(transport.Conn)                                  {}
+func (l *policyListener) Down(transport.Conn, error)                       { l.once.Do(func() { close(l.ended) }) }
+func (*policyListener) Request(_ transport.Conn, _ []byte, _ func([]byte)) {}
+func (l *policyListener) Message(_ transport.Conn, body []byte) {
 	if m, err := protocol.Decode(body); err == nil {
 		if _, is := m.(protocol.RBACPolicy); is {
 			l.got.Store(true)
@@ -397,12 +397,12 @@ func TestFollowerGetsNoRBACPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
 		for role, want := range map[protocol.Role]bool{protocol.RoleNode: true, protocol.RoleFollower: false} {
-			l := &accessListener{ended: make(chan struct{})}
+			l := &policyListener{ended: make(chan struct{})}
 			link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
 				Handshake: protocol.Handshake{Role: role, Name: "n9", Store: 9, Incarnation: numbered(1), ClusterVersions: ownClusterVersions}.Encode, Handler: l,
 			})
 			coordinatortest.Eventually(t, "a connection", link.Connected)
-			for _, m := range []protocol.Message{protocol.Follow{}, protocol.AccessVersion{}} {
+			for _, m := range []protocol.Message{protocol.Follow{}, protocol.RBACPolicyVersion{}} {
 				if err := link.Send(protocol.Encode(m)); err != nil {
 					t.Fatal(err)
 				}
@@ -427,11 +427,11 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
-		var kept accessStore
-		joinWithAccess(t, g, 1, 1, &kept)
+		var kept policyStore
+		joinWithPolicy(t, g, 1, 1, &kept)
 		removed := join(t, g, 2, 1)
-		dial := func() (*accessListener, transport.Link) {
-			l := &accessListener{ended: make(chan struct{})}
+		dial := func() (*policyListener, transport.Link) {
+			l := &policyListener{ended: make(chan struct{})}
 			link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
 				Handshake: protocol.Handshake{Role: protocol.RoleNode, Name: "n2", Store: 102, Incarnation: numbered(1), ClusterVersions: ownClusterVersions}.Encode, Handler: l,
 			})
@@ -447,7 +447,7 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 			return !known
 		})
 		later, link := dial()
-		if err := link.Send(protocol.Encode(protocol.AccessVersion{})); err != nil {
+		if err := link.Send(protocol.Encode(protocol.RBACPolicyVersion{})); err != nil {
 			t.Fatal(err)
 		}
 		<-silent.ended
@@ -480,16 +480,16 @@ func TestReadinessReasons(t *testing.T) {
 
 // Nodes may have a newer policy than coordinators from a backup. So these change nothing before they have heard from
 // half of the nodes. Otherwise a revoked admin could raise the version, and stay admin.
-func TestAccessChangesNeedHalfOfNodes(t *testing.T) {
+func TestRBACPolicyChangesNeedHalfOfNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
-		stores := make([]accessStore, 3)
+		stores := make([]policyStore, 3)
 		var nodes []*mapclient.Client
 		for i := range stores {
-			nodes = append(nodes, joinWithAccess(t, g, i+1, 1, &stores[i]))
+			nodes = append(nodes, joinWithPolicy(t, g, i+1, 1, &stores[i]))
 		}
-		changeAccess(t, g.Leader(), "/v1/users/ci", `{"role":"viewer"}`)
+		changePolicy(t, g.Leader(), "/v1/users/ci", `{"role":"viewer"}`)
 		for _, n := range nodes[1:] {
 			n.Close(context.Background())
 		}
@@ -498,26 +498,26 @@ func TestAccessChangesNeedHalfOfNodes(t *testing.T) {
 			status := requestAsAdmin(t, g.Leader(), http.MethodPost, "/v1/certificates/revoke?timeout=100ms", `{"subject":"client/x"}`, &p)
 			return status == http.StatusServiceUnavailable && strings.Contains(p.Detail, "only 1 of 3 nodes")
 		})
-		joinWithAccess(t, g, 2, 2, &stores[1])
-		changeAccess(t, g.Leader(), "/v1/certificates/revoke", `{"subject":"client/x"}`)
+		joinWithPolicy(t, g, 2, 2, &stores[1])
+		changePolicy(t, g.Leader(), "/v1/certificates/revoke", `{"subject":"client/x"}`)
 	})
 }
 
-// Nodes with revoked certificates cannot connect. An operator who has revoked too many can still accept them again.
-func TestRevokedNodesCanBeAcceptedAgain(t *testing.T) {
+// Nodes with revoked certificates cannot connect. An operator who has revoked too many can still unrevoke them.
+func TestRevokedNodesCanBeUnrevoked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
-		stores := make([]accessStore, 3)
+		stores := make([]policyStore, 3)
 		var nodes []*mapclient.Client
 		for i := range stores {
-			nodes = append(nodes, joinWithAccess(t, g, i+1, 1, &stores[i]))
+			nodes = append(nodes, joinWithPolicy(t, g, i+1, 1, &stores[i]))
 		}
 		for i, n := range nodes[:2] {
-			changeAccess(t, g.Leader(), "/v1/certificates/revoke", fmt.Sprintf(`{"subject":"node/n%d"}`, i+1))
+			changePolicy(t, g.Leader(), "/v1/certificates/revoke", fmt.Sprintf(`{"subject":"node/n%d"}`, i+1))
 			n.Close(context.Background()) // this closes its connections, without TLS
 		}
-		changeAccess(t, g.Leader(), "/v1/certificates/accept", `{"subject":"node/n2"}`)
+		changePolicy(t, g.Leader(), "/v1/certificates/unrevoke", `{"subject":"node/n2"}`)
 	})
 }
 
@@ -527,12 +527,12 @@ func TestRecreatedCoordinatorsKeepUsers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
-		stores := make([]accessStore, 2)
+		stores := make([]policyStore, 2)
 		for i := range stores {
-			n := joinWithAccess(t, g, i+1, 1, &stores[i])
+			n := joinWithPolicy(t, g, i+1, 1, &stores[i])
 			coordinatortest.Eventually(t, "the node to know all partitions", func() bool { return n.Map().Placed() })
 		}
-		changeAccess(t, g.Leader(), "/v1/users/ci", `{"role":"viewer"}`)
+		changePolicy(t, g.Leader(), "/v1/users/ci", `{"role":"viewer"}`)
 		id := g.Leader().Map().ClusterID
 		g.Stop(g.IDs...)
 		for _, one := range g.IDs {

@@ -208,8 +208,8 @@ func TestEventsNameOperatorButNoPrefix(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
 		leader := g.Leader()
-		changeAccess(t, g.Coordinator(others(g, leader.ID())[0]), "/v1/roles/shop", `{"grants":[{"prefix":"secret/","verbs":["read"]}]}`)
-		e := waitEvent(t, leader, "kind=access", "")
+		changePolicy(t, g.Coordinator(others(g, leader.ID())[0]), "/v1/roles/shop", `{"grants":[{"prefix":"secret/","verbs":["read"]}]}`)
+		e := waitEvent(t, leader, "kind=rbac", "")
 		if want := "Set to capability none and 1 grant, by client/admin"; e.Subject != "role shop" || e.Text != want {
 			t.Errorf("got %+v, want %q about role shop", e, want)
 		}

@@ -14,7 +14,7 @@ func (c *Coordinator) addGauges(detector *loops.Detector) {
 	m := c.metrics
 	f := c.fsm
 	m.Gauge("leading", "1 if this coordinator leads.", func() float64 { return boolValue(c.member.Leading()) })
-	m.Gauge("map_behind", "1 while the map is frozen, because nodes have a newer one or the coordinators were restored.",
+	m.Gauge("map_frozen", "1 while the map is frozen, because nodes have a newer one or the coordinators were restored.",
 		func() float64 { return boolValue(f.IsFrozen()) })
 	m.Gauge("map_version", "Version of the newest map applied here.", func() float64 { return float64(f.Map().Version) })
 	m.Gauge("cluster_version", "Cluster version in the newest map applied here.", func() float64 { return float64(f.Map().ClusterVersion) })
@@ -53,7 +53,7 @@ func (c *Coordinator) addGauges(detector *loops.Detector) {
 
 	m.Gauge("rejected_processes", "Nodes and coordinators that were rejected because of their settings, cluster or address, in the last ten minutes.",
 		func() float64 { return float64(len(admin.RejectedProcesses(f))) })
-	m.Gauge("moves_underway", "Moves of replicas and primaries under way.", func() float64 { return float64(len(f.Map().Moves)) })
+	m.Gauge("moves_in_progress", "Moves of replicas and primaries in progress.", func() float64 { return float64(len(f.Map().Moves)) })
 	m.Gauge("moves_stuck", "Moves that make no progress.", func() float64 { return float64(len(c.loops.PlanState().StuckMoves)) })
 	m.Gauge("moves_paused", "1 while an operator has paused the moves.", func() float64 { return boolValue(f.Map().Rebalance.Paused) })
 }

@@ -378,7 +378,7 @@ func TestSecondStartKeepsRevocations(t *testing.T) {
 		if !isAccepted() {
 			t.Fatal("a valid certificate is rejected")
 		}
-		changeAccess(t, leader, "/v1/certificates/revoke", `{"subject":"client/alice"}`)
+		changePolicy(t, leader, "/v1/certificates/revoke", `{"subject":"client/alice"}`)
 		if _, err := g.TryStart("c1"); !errors.Is(err, certs.ErrInUse) {
 			t.Errorf("second start: got %v, want %v", err, certs.ErrInUse)
 		}

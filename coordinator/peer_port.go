@@ -81,13 +81,13 @@ func (p *peerPort) Message(conn transport.Conn, body []byte) {
 			return
 		}
 		p.streams.ForwardHints(sender, m)
-	case protocol.AccessVersion, protocol.RBACPolicy:
-		if _, isVersion := m.(protocol.AccessVersion); sender.Role != protocol.RoleNode && !(isVersion && sender.Role == protocol.RoleCoordinator) {
+	case protocol.RBACPolicyVersion, protocol.RBACPolicy:
+		if _, isVersion := m.(protocol.RBACPolicyVersion); sender.Role != protocol.RoleNode && !(isVersion && sender.Role == protocol.RoleCoordinator) {
 			p.closeMalformed(conn, fmt.Errorf("%w: %T from a %s, want a node", protocol.ErrMalformed, m, sender.Role))
 			return
 		}
 		if sender.Role == protocol.RoleNode || p.discovery.IsMember(sender) { // a new member resends its message
-			p.streams.HandleAccess(conn, sender, m)
+			p.streams.HandleRBACPolicy(conn, sender, m)
 		}
 	case protocol.Follow:
 		if !m.Stop && m.ClusterID != "" { // the sender may have learned its cluster after the handshake
@@ -130,7 +130,7 @@ func (p *peerPort) Request(conn transport.Conn, body []byte, reply func([]byte))
 		reply(protocol.Encode(protocol.Reply{Code: protocol.OK, Term: p.member.Term()}))
 	case protocol.ForwardedRequest:
 		p.handleTimed(conn, m.Timeout, m.Request, reply, func(ctx context.Context, request protocol.Message) protocol.Reply {
-			return p.router.handleForwarded(raftgroup.WithOperator(ctx, m.Operator), request, m.AccessVersion)
+			return p.router.handleForwarded(raftgroup.WithOperator(ctx, m.Operator), request, m.RBACPolicyVersion)
 		})
 	case protocol.TimedRequest:
 		p.handleTimed(conn, m.Timeout, m.Request, reply, p.router.route)

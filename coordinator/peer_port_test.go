@@ -14,7 +14,7 @@ func TestSlotsForOperators(t *testing.T) {
 	for c.takeSlot(protocol.Register{}) {
 		taken++
 	}
-	if taken != maxNodeRequests || !c.takeSlot(protocol.ChangeAccessRequest{}) || c.takeSlot(protocol.ProposeChanges{}) {
+	if taken != maxNodeRequests || !c.takeSlot(protocol.ChangeRBACPolicyRequest{}) || c.takeSlot(protocol.ProposeChanges{}) {
 		t.Errorf("got %d requests of nodes, want %d, and room for a command", taken, maxNodeRequests)
 	}
 	for c.takeSlot(protocol.AdminRequest{}) {

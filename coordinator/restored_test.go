@@ -47,7 +47,7 @@ func TestMarkRestored(t *testing.T) {
 		g.Start("c1")
 		coordinatortest.Eventually(t, "the map to be frozen", func() bool {
 			var r coordinator.MapRecovery
-			return request(t, g.Coordinator("c1"), http.MethodGet, "/v1/recover-map", "", &r) == http.StatusOK && r.Behind
+			return request(t, g.Coordinator("c1"), http.MethodGet, "/v1/recover-map", "", &r) == http.StatusOK && r.Frozen
 		})
 		g.Stop(g.IDs...)
 		if later, err := coordinator.MarkRestored(g.DataDir("c1")); err != nil || !later.Last.IsAfter(first.Last) {

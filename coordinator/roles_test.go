@@ -112,9 +112,9 @@ func TestFollowerCannotFreezeMap(t *testing.T) {
 		g := startGroupWithNodes(t, 4, slowElections)
 		leader := g.Leader()
 		isFrozen := func() bool {
-			var m struct{ Behind bool }
+			var m struct{ Frozen bool }
 			request(t, leader, http.MethodGet, "/v1/recover-map", "", &m)
-			return m.Behind
+			return m.Frozen
 		}
 		for _, test := range []struct {
 			role   protocol.Role

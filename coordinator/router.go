@@ -65,7 +65,7 @@ func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func()
 	var unknown *protocol.Reply
 	for {
 		leading := rt.member.Leading()
-		version := rt.fsm.AccessVersion() // the version is read first, so check has at least this policy
+		version := rt.fsm.RBACPolicyVersion() // the version is read first, so check has at least this policy
 		if err := check(); err != nil {
 			if unknown != nil {
 				return *unknown, nil

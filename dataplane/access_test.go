@@ -57,7 +57,7 @@ func TestRBACPolicySurvivesRestart(t *testing.T) {
 		}
 		check("with a policy", http.StatusNotFound, http.StatusForbidden)
 		c.stop("n1")
-		path := filepath.Join(c.dirs["n1"], "access.json")
+		path := filepath.Join(c.dirs["n1"], "rbac-policy.json")
 		if content, err := os.ReadFile(path); err != nil || strings.Contains(string(content), text[12:]) {
 			t.Errorf("got %s, %v, want no secret on disk", content, err)
 		}

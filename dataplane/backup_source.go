@@ -19,7 +19,7 @@ func (s backupSource) MakesBackups() bool {
 // Describe implements backup.Source.
 func (s backupSource) Describe(context.Context) (backup.Cluster, error) {
 	m := s.cluster.client().Map()
-	return backup.Cluster{ID: m.ClusterID, ClusterVersion: m.ClusterVersion, Restore: m.Restore, Access: s.requestService.RBACPolicy()}, nil
+	return backup.Cluster{ID: m.ClusterID, ClusterVersion: m.ClusterVersion, Restore: m.Restore, RBACPolicy: s.requestService.RBACPolicy()}, nil
 }
 
 // Capture implements backup.Source.

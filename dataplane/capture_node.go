@@ -30,8 +30,8 @@ func (n captureNode) Map() *partition.Map {
 	return nil
 }
 
-// Ask implements capture.Node. A hold must not wait behind snapshots.
-func (n captureNode) Ask(ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration) ([]byte, error) {
+// Forward implements capture.Node. A hold must not wait behind snapshots.
+func (n captureNode) Forward(ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration) ([]byte, error) {
 	class := peer.Bulk
 	if isUrgent {
 		class = peer.Data

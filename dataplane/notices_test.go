@@ -39,7 +39,7 @@ func TestHeartbeatResendsNewestNotices(t *testing.T) {
 			replicaHost{n}.Report(replica.Observation{Kind: replica.LearnerPaused, Partition: id, Learner: "n2"})
 		}
 		got := n.heartbeat(nil).Notices
-		newest := mapclient.Notice{Kind: mapclient.LearnerGivenUp, Partition: 99, Learner: "n2"}
+		newest := mapclient.Notice{Kind: mapclient.LearnerPaused, Partition: 99, Learner: "n2"}
 		if len(got) != mapclient.MaxNotices || !slices.Contains(got, newest) {
 			t.Errorf("got %+v, want %d notices with %+v", got, mapclient.MaxNotices, newest)
 		}

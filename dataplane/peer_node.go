@@ -92,8 +92,8 @@ func (n peerNode) Poll(p *watch.Poll, done func(*watch.PollResult)) {
 func (n *DataNode) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollResult {
 	for isFirst := true; ; isFirst = false {
 		changed := n.history.Changed()
-		if isFirst || ctx.Err() != nil || n.hasNews(p) {
-			if r, isNews := n.changesOf(p, maxPollBytes); isNews || ctx.Err() != nil {
+		if isFirst || ctx.Err() != nil || n.hasChanges(p) {
+			if r, isAhead := n.changesOf(p, maxPollBytes); isAhead || ctx.Err() != nil {
 				return r
 			}
 		}
@@ -105,9 +105,9 @@ func (n *DataNode) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollR
 	}
 }
 
-func (n *DataNode) hasNews(p *watch.Poll) bool {
+func (n *DataNode) hasChanges(p *watch.Poll) bool {
 	for i := range p.Partitions {
-		if n.published.HasNews(&p.Partitions[i]) {
+		if n.published.HasChanges(&p.Partitions[i]) {
 			return true
 		}
 	}
@@ -116,7 +116,7 @@ func (n *DataNode) hasNews(p *watch.Poll) bool {
 
 // changesOf returns what this node's replicas know of followed partitions, and whether any of that
 // knowledge is new. The result ends with the batch that exceeds maxBytes.
-func (n *DataNode) changesOf(p *watch.Poll, maxBytes int) (r *watch.PollResult, isNews bool) {
+func (n *DataNode) changesOf(p *watch.Poll, maxBytes int) (r *watch.PollResult, isAhead bool) {
 	r = &watch.PollResult{}
 	size := 0
 	for i := range p.Partitions {
@@ -130,8 +130,8 @@ func (n *DataNode) changesOf(p *watch.Poll, maxBytes int) (r *watch.PollResult, 
 			r.Others = append(r.Others, f.Partition)
 			continue
 		}
-		if b.IsNews(f) {
-			isNews = true
+		if b.IsAheadOf(f) {
+			isAhead = true
 		} else if b.IsServing {
 			continue
 		}
@@ -140,5 +140,5 @@ func (n *DataNode) changesOf(p *watch.Poll, maxBytes int) (r *watch.PollResult, 
 			size += e.Size()
 		}
 	}
-	return r, isNews
+	return r, isAhead
 }

@@ -226,9 +226,9 @@ func (n *DataNode) onCorruption(id partition.ID, err error) {
 	})
 }
 
-// isWhole reports whether the newest map has all replicas of a partition in sync. A map from before the
+// isFullyReplicated reports whether the newest map has all replicas of a partition in sync. A map from before the
 // registration does not count, because it still has the replicas that this start has found lost.
-func (n *DataNode) isWhole(id partition.ID) bool {
+func (n *DataNode) isFullyReplicated(id partition.ID) bool {
 	select {
 	case <-n.started:
 	default:

@@ -140,9 +140,9 @@ func (n replicaHost) Report(o replica.Observation) {
 		n.noticeLog.add(n.cfg.Clock(), mapclient.Notice{Kind: mapclient.ReplicaCorrupt, Partition: o.Partition})
 		n.metrics.ReplicasCorrupted.Inc()
 	case replica.LearnerPaused:
-		n.metrics.LearnersGivenUp.Inc()
-		n.noticeLog.add(n.cfg.Clock(), mapclient.Notice{Kind: mapclient.LearnerGivenUp, Partition: o.Partition, Learner: o.Learner})
-		n.cfg.Logger.Warn("learner given up; retrying after a pause",
+		n.metrics.LearnersPaused.Inc()
+		n.noticeLog.add(n.cfg.Clock(), mapclient.Notice{Kind: mapclient.LearnerPaused, Partition: o.Partition, Learner: o.Learner})
+		n.cfg.Logger.Warn("learner paused; retrying later",
 			append(attrs, slog.String("node", string(o.Learner)), slog.String("reason", o.Reason), slog.Duration("pause", o.Pause))...)
 	case replica.SlowNode:
 		n.cfg.Logger.Warn("slow node delays writes; removing it from in-sync sets if enough other replicas are in sync",

@@ -110,7 +110,7 @@ func TestNoWriteIsRejectedForASlowLearner(t *testing.T) {
 		}
 		c.network.Throttle("n1", "n4", 25<<10)
 		place("n4")
-		pauses := func() float64 { return c.metric("n1", "holdfast_learners_given_up_total") }
+		pauses := func() float64 { return c.metric("n1", "holdfast_learners_paused_total") }
 		var writing sync.WaitGroup
 		for w := range 4 {
 			writing.Go(func() {

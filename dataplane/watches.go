@@ -120,7 +120,7 @@ func (w *watches) feed(followed []watch.Followed) {
 	w.announce(m, now)
 	for _, f := range followed {
 		confirmed := replica.Time(w.confirmed[f.Partition].Load())
-		if w.asked[f.Partition] || (now.Sub(confirmed) < confirmInterval && !w.node.published.HasNews(&f)) {
+		if w.asked[f.Partition] || (now.Sub(confirmed) < confirmInterval && !w.node.published.HasChanges(&f)) {
 			continue
 		}
 		c := &m.Partitions[f.Partition]

@@ -46,7 +46,7 @@ const (
 	RestoreUnknown  RestorePhase = "unknown"  // the map was recovered, so the restore may have ended long ago
 	RestoreComplete RestorePhase = "complete"
 	RestoreRejected RestorePhase = "rejected" // the cluster had keys, and the restore has written none
-	RestoreGivenUp  RestorePhase = "given-up"
+	RestoreAborted  RestorePhase = "aborted"
 )
 
 // RestoreStep begins a restore, records its progress, or ends it.

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// largeMap returns a balanced map of 1,000 nodes and 65,536 partitions.
+// largeMap returns a balanced map of 1,000 nodes and 16,384 partitions.
 func largeMap(b *testing.B, zones int) *Map {
 	names := make([]string, 1000)
 	for i := range names {
@@ -15,7 +15,7 @@ func largeMap(b *testing.B, zones int) *Map {
 	for i := range nodes {
 		nodes[i].ID = NodeID(fmt.Sprintf("n%04d", i))
 	}
-	return placeMap(b, nodes, settings(65536, 3))
+	return placeMap(b, nodes, settings(MaxPartitions, 3))
 }
 
 func BenchmarkPlan(b *testing.B) {

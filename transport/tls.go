@@ -80,7 +80,7 @@ func (l *listener) rejectProtocol(raw net.Conn, reason error) error {
 		l.options.Logger.Warn("connection rejected: only one side uses TLS", "addr", raw.RemoteAddr().String(), "reason", "this process: "+reason.Error())
 	})
 	err := reject(raw, reason)
-	ReadRest(raw)
+	DrainConn(raw)
 	return err
 }
 
@@ -92,13 +92,13 @@ func (l *listener) rejectHTTP(nc net.Conn) error {
 	if _, err := nc.Write(l.options.HTTPResponse); err != nil {
 		return err
 	}
-	ReadRest(nc)
+	DrainConn(nc)
 	return fmt.Errorf("%w: an HTTP client has connected to the wrong port", ErrProtocol)
 }
 
-// ReadRest closes the outgoing stream, and reads up to 64 KiB of what the peer has sent. Otherwise the kernel would
+// DrainConn closes the outgoing stream, and reads up to 64 KiB of what the peer has sent. Otherwise the kernel would
 // discard the last reply when it closes the connection.
-func ReadRest(nc net.Conn) {
+func DrainConn(nc net.Conn) {
 	if half, ok := nc.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
 		_, _ = io.Copy(io.Discard, io.LimitReader(nc, maxHandshake))
 	}

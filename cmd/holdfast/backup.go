@@ -121,7 +121,7 @@ func (s *httpSource) Describe(ctx context.Context) (c backup.Cluster, err error)
 		err = s.flags.firstResponse(ctx, func(ctx context.Context, server string) error {
 			var cluster mapjson.Cluster
 			c = backup.Cluster{}
-			err := cmp.Or(getJSON(ctx, server+"/v1/rbac-policy", &c.Access), getJSON(ctx, server+"/v1/cluster", &cluster))
+			err := cmp.Or(getJSON(ctx, server+"/v1/rbac-policy", &c.RBACPolicy), getJSON(ctx, server+"/v1/cluster", &cluster))
 			c.ID = cluster.ID
 			c.ClusterVersion = cluster.ClusterVersion
 			c.Restore = cluster.Restore

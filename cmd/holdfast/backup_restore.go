@@ -21,20 +21,20 @@ import (
 type backupRestoreCommand struct {
 	serverFlags
 	repositoryArgument
-	Name      string  `arg:"" help:"Name of the backup. holdfast backup list shows the names."`
-	Access    bool    `env:"-" help:"Also restore the backup's roles, users and tokens. A token that was revoked after the backup is valid again."`
-	Prefix    *string `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys that begin with this text, while the cluster serves its clients."`
-	To        *string `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Replace --prefix with this text."`
-	Overwrite bool    `env:"-" help:"With --prefix: continue although the cluster has keys there. The backup's values replace theirs, and other keys stay."`
-	GiveUp    bool    `env:"-" help:"End a restore that cannot be completed. The cluster then serves the keys restored so far."`
+	Name       string  `arg:"" help:"Name of the backup. holdfast backup list shows the names."`
+	RBACPolicy bool    `env:"-" help:"Also restore the backup's roles, users and tokens. A token that was revoked after the backup is valid again."`
+	Prefix     *string `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys that begin with this text, while the cluster serves its clients."`
+	To         *string `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Replace --prefix with this text."`
+	Overwrite  bool    `env:"-" help:"With --prefix: continue although the cluster has keys there. The backup's values replace theirs, and other keys stay."`
+	Abort      bool    `env:"-" help:"Abort a restore that cannot be completed. The cluster then serves the keys restored so far."`
 }
 
 func (c *backupRestoreCommand) validate() error {
 	switch {
 	case c.Prefix == nil && (c.To != nil || c.Overwrite):
 		return errors.New(`--to and --overwrite need --prefix; --prefix "" means all keys`)
-	case c.Prefix != nil && (c.Access || c.GiveUp), c.Access && c.GiveUp:
-		return errors.New("--prefix, --access and --give-up are mutually exclusive; give one of them")
+	case c.Prefix != nil && (c.RBACPolicy || c.Abort), c.RBACPolicy && c.Abort:
+		return errors.New("--prefix, --rbac-policy and --abort are mutually exclusive; give one of them")
 	}
 	return nil
 }
@@ -50,8 +50,8 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, server *cli
 	if err != nil {
 		return dataError(err)
 	}
-	if c.GiveUp {
-		return c.giveUp(ctx, t, cluster.Restore)
+	if c.Abort {
+		return c.abort(ctx, t, cluster.Restore)
 	}
 	m, err := r.Open(ctx, c.Name)
 	if err != nil {
@@ -83,19 +83,19 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, server *cli
 
 func (c *backupRestoreCommand) restoreAll(ctx context.Context, t *terminal, job *restore.Restore, cluster *mapjson.Cluster) (backup.Totals, error) {
 	m := job.Manifest
-	names := accessNamesOf(&m.Access)
+	names := policyNamesOf(&m.RBACPolicy)
 	lacksPolicy := false
 	switch {
 	case names.isEmpty():
-	case !c.Access:
-		fmt.Fprintf(t.err, "%v They are restored only with --access, and not after the restore is complete.\n", names)
+	case !c.RBACPolicy:
+		fmt.Fprintf(t.err, "%v They are restored only with --rbac-policy, and not after the restore is complete.\n", names)
 	case cluster.Security != mapjson.SecurityTLS:
-		return backup.Totals{}, fmt.Errorf("%w: --access needs a cluster with certificates", restore.ErrRejected)
+		return backup.Totals{}, fmt.Errorf("%w: --rbac-policy needs a cluster with certificates", restore.ErrRejected)
 	default:
 		lacksPolicy = true
 		job.BeforeEnd = func(ctx context.Context) error {
 			fmt.Fprintf(t.err, "%v They are restored. Revoke again what you have revoked since %s.\n", names, m.Time.Format(time.RFC3339))
-			err := c.restoreAccess(ctx, t, &m.Access)
+			err := c.restorePolicy(ctx, t, &m.RBACPolicy)
 			lacksPolicy = err != nil
 			return err
 		}
@@ -109,7 +109,7 @@ func (c *backupRestoreCommand) restoreAll(ctx context.Context, t *terminal, job 
 	written, err := job.All(ctx)
 	if lacksPolicy && errors.Is(err, restore.ErrComplete) {
 		fmt.Fprintf(t.err, "Warning: this command has not restored the RBAC policy, because that could undo a revocation. %v "+
-			"If the restore was completed without --access, create them again, or restore into a new cluster.\n", names)
+			"If the restore was completed without --rbac-policy, create them again, or restore into a new cluster.\n", names)
 	}
 	return written, err
 }
@@ -126,21 +126,21 @@ func (f serverFlags) sendRestoreStep(ctx context.Context, step partition.Restore
 	return adminFlags{serverFlags: f}.apply(ctx, "/v1/restore", step, nil)
 }
 
-// giveUp ends a restore. It does not read the backup, which may be lost.
-func (c *backupRestoreCommand) giveUp(ctx context.Context, t *terminal, current partition.Restore) error {
+// abort ends a restore. It does not read the backup, which may be lost.
+func (c *backupRestoreCommand) abort(ctx context.Context, t *terminal, current partition.Restore) error {
 	if !strings.HasPrefix(current.Backup, c.Name+"-") {
 		return exitError{fmt.Errorf("the cluster is not restoring backup %s; see holdfast status", c.Name), exitPrecondition}
 	}
-	current.Phase = partition.RestoreGivenUp
+	current.Phase = partition.RestoreAborted
 	if err := c.sendRestoreStep(ctx, partition.RestoreStep{Restore: current}); err != nil {
 		return err
 	}
-	return c.printResult(t, current, "The restore is given up. The cluster serves clients, and may lack keys of the backup.")
+	return c.printResult(t, current, "The restore is aborted. The cluster serves clients, and may lack keys of the backup.")
 }
 
-// restoreAccess adds the RBAC policy of a backup to that of the cluster, with the usual commands. It keeps the roles,
+// restorePolicy adds the RBAC policy of a backup to that of the cluster, with the usual commands. It keeps the roles,
 // users and tokens that the cluster has, so the operator keeps the permissions that this command needs.
-func (c *backupRestoreCommand) restoreAccess(ctx context.Context, t *terminal, policy *access.Policy) error {
+func (c *backupRestoreCommand) restorePolicy(ctx context.Context, t *terminal, policy *access.Policy) error {
 	var has access.Policy
 	for _, path := range []string{"/v1/roles", "/v1/users", "/v1/tokens"} {
 		if err := c.getFromCoordinators(ctx, path, &has); err != nil {
@@ -150,7 +150,7 @@ func (c *backupRestoreCommand) restoreAccess(ctx context.Context, t *terminal, p
 	var failure error
 	change := func(isKnown bool, path string, body any) {
 		if failure == nil && !isKnown {
-			_, failure = adminFlags{serverFlags: c.serverFlags}.applyAccess(ctx, t, path, body)
+			_, failure = adminFlags{serverFlags: c.serverFlags}.applyPolicyChange(ctx, t, path, body)
 		}
 	}
 	for _, r := range policy.Revocations { // a user's revoked certificate must never have the user's role

@@ -28,9 +28,9 @@ type backupVerifyCommand struct {
 // verification is the JSON output of backup verify.
 type verification struct {
 	backup.Summary
-	Contents backup.Totals `json:"contents"`
-	Access   accessNames   `json:"access"`
-	Restored bool          `json:"restored"`
+	Contents   backup.Totals `json:"contents"`
+	RBACPolicy policyNames   `json:"rbac_policy"`
+	Restored   bool          `json:"restored"`
 }
 
 // Run checks a backup. Without a name, an unreadable manifest is an error too, because it may be the newest.
@@ -56,7 +56,7 @@ func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name stri
 	if err != nil {
 		return err
 	}
-	names := accessNamesOf(&m.Access)
+	names := policyNamesOf(&m.RBACPolicy)
 	text := fmt.Sprintf("Backup %s is intact: %s in %s (%s).\n%v", m.Name, totalsText(totals), plural(len(m.Partitions), "partition", "partitions"), speedText(totals.Bytes, began), names)
 	if c.Restore {
 		if err := trialRestore(ctx, t, r, m); err != nil {
@@ -71,16 +71,16 @@ func totalsText(t backup.Totals) string {
 	return fmt.Sprintf("%s with %v and %s", plural(int(t.Keys), "key", "keys"), byteSize(t.Bytes), plural(int(t.Results), "result of an Idempotency-Key", "results of Idempotency-Keys"))
 }
 
-// accessNames lists the names in a backup's RBAC policy.
-type accessNames struct {
+// policyNames lists the names in a backup's RBAC policy.
+type policyNames struct {
 	Roles   []string `json:"roles"`
 	Users   []string `json:"users"`
 	Tokens  []string `json:"tokens"`
 	Revoked []string `json:"revoked_certificates"`
 }
 
-func accessNamesOf(p *access.Policy) accessNames {
-	n := accessNames{Roles: []string{}, Users: []string{}, Tokens: []string{}, Revoked: []string{}}
+func policyNamesOf(p *access.Policy) policyNames {
+	n := policyNames{Roles: []string{}, Users: []string{}, Tokens: []string{}, Revoked: []string{}}
 	for _, r := range p.Roles {
 		n.Roles = append(n.Roles, r.Name)
 	}
@@ -96,12 +96,12 @@ func accessNamesOf(p *access.Policy) accessNames {
 	return n
 }
 
-func (n accessNames) isEmpty() bool {
+func (n policyNames) isEmpty() bool {
 	return len(n.Roles)+len(n.Users)+len(n.Tokens)+len(n.Revoked) == 0
 }
 
 // String returns a sentence.
-func (n accessNames) String() string {
+func (n policyNames) String() string {
 	if n.isEmpty() {
 		return "The backup has no roles, users or tokens."
 	}

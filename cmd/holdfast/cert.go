@@ -22,7 +22,7 @@ type certCommand struct {
 	CreateFollower    certCreateFollowerCommand    `cmd:"" help:"Create the certificate of a process that only follows the partition map."`
 	List              certListCommand              `cmd:"" help:"List the certificates in a directory."`
 	Revoke            certRevokeCommand            `cmd:"" help:"Revoke certificates before they expire. Their connections close within 2 s."`
-	Accept            certAcceptCommand            `cmd:"" help:"Cancel a revocation."`
+	Unrevoke          certUnrevokeCommand          `cmd:"" help:"Cancel a revocation."`
 	Revoked           certRevokedCommand           `cmd:"" help:"List the revoked certificates."`
 }
 
@@ -126,7 +126,7 @@ func (c *certListCommand) Run(t *terminal) error {
 	}
 	rows := table{{"FILE", "OWNER", "EXPIRES", "SERIAL", "HOSTS"}}
 	for _, one := range all {
-		rows.add(one.File, one.Owner, one.Expires.Format(time.DateOnly), one.Serial, strings.Join(one.Hosts, " "))
+		rows.add(one.File, one.Owner, one.NotAfter.Format(time.DateOnly), one.Serial, strings.Join(one.Hosts, " "))
 	}
 	return c.printTable(t, map[string]any{"certificates": all}, rows)
 }
@@ -153,19 +153,19 @@ func (c *certRevokeCommand) Run(ctx context.Context, t *terminal) error {
 	if !strings.Contains(c.Subject.String(), "/") {
 		result = fmt.Sprintf("The certificate %s is revoked.", c.Subject)
 	}
-	return c.changeAccess(ctx, t, "/v1/certificates/revoke", map[string]any{"subject": c.Subject},
-		fmt.Sprintf("%s holdfast cert accept %s cancels that.", result, c.Subject))
+	return c.changePolicy(ctx, t, "/v1/certificates/revoke", map[string]any{"subject": c.Subject},
+		fmt.Sprintf("%s holdfast cert unrevoke %s cancels that.", result, c.Subject))
 }
 
-type certAcceptCommand struct {
+type certUnrevokeCommand struct {
 	adminFlags
 	Subject certSubject `arg:"" help:"The argument that was given to holdfast cert revoke."`
 }
 
 // Run cancels the revocation.
-func (c *certAcceptCommand) Run(ctx context.Context, t *terminal) error {
-	return c.changeAccess(ctx, t, "/v1/certificates/accept", map[string]any{"subject": c.Subject},
-		fmt.Sprintf("Certificates of %s are accepted again.", c.Subject))
+func (c *certUnrevokeCommand) Run(ctx context.Context, t *terminal) error {
+	return c.changePolicy(ctx, t, "/v1/certificates/unrevoke", map[string]any{"subject": c.Subject},
+		fmt.Sprintf("Certificates of %s are no longer revoked.", c.Subject))
 }
 
 type certRevokedCommand struct{ serverFlags }

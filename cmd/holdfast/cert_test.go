@@ -59,8 +59,8 @@ func TestCertCommands(t *testing.T) {
 		t.Errorf("cert list: got %+v", all)
 	}
 	for _, c := range listed.Certificates { // clocks of other machines may be behind
-		if c.Begins.Before(began.Add(-time.Hour-time.Second)) || c.Begins.After(time.Now().Add(-time.Hour)) {
-			t.Errorf("%s: the certificate began at %v, want an hour ago", c.File, c.Begins)
+		if c.NotBefore.Before(began.Add(-time.Hour-time.Second)) || c.NotBefore.After(time.Now().Add(-time.Hour)) {
+			t.Errorf("%s: the certificate began at %v, want an hour ago", c.File, c.NotBefore)
 		}
 	}
 	mustExecute("cert", "create-ca", "--certs-dir", at("open"), "--cluster-name", "shop")

@@ -66,7 +66,7 @@ type removeCommand struct {
 	Lost   bool `env:"-" help:"Remove the node at once, without draining it. Its process must be permanently stopped, and its disk must be lost."`
 	Yes    bool `env:"-" help:"With --lost: do not ask for confirmation."`
 	Detach bool `help:"Do not wait until the node is removed."`
-	Revoke bool `env:"-" help:"Then revoke the node's certificates, so that it cannot join again with an empty disk. holdfast cert accept cancels that."`
+	Revoke bool `env:"-" help:"Then revoke the node's certificates, so that it cannot join again with an empty disk. holdfast cert unrevoke cancels that."`
 }
 
 // removeRequest is the body of the request.
@@ -84,7 +84,7 @@ func (c *removeCommand) Run(ctx context.Context, t *terminal) error {
 	if err := c.remove(ctx, t); err != nil || !c.Revoke {
 		return err
 	}
-	if _, err := c.forPart("revoke").applyAccess(ctx, t, "/v1/certificates/revoke", map[string]string{"subject": "node/" + c.Node}); err != nil {
+	if _, err := c.forPart("revoke").applyPolicyChange(ctx, t, "/v1/certificates/revoke", map[string]string{"subject": "node/" + c.Node}); err != nil {
 		return fmt.Errorf("%s is removed, but its certificates are still valid: %w", c.Node, err)
 	}
 	return nil

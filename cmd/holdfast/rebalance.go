@@ -30,8 +30,8 @@ func (c *planCommand) Run(ctx context.Context, t *terminal) error {
 	if len(plan.Moves) == 0 {
 		text = "Nothing to move: the cluster is balanced"
 	}
-	if plan.Underway > 0 {
-		text += fmt.Sprintf(", %d in progress", plan.Underway)
+	if plan.InProgress > 0 {
+		text += fmt.Sprintf(", %d in progress", plan.InProgress)
 	}
 	if plan.Paused {
 		text += "; moves are paused: holdfast resume ends the pause"
@@ -103,7 +103,7 @@ func (c *movesListCommand) watch(ctx context.Context, t *terminal) error {
 			if err := c.getFromCoordinators(ctx, "/v1/plan", &plan); err != nil {
 				return err
 			}
-			left = plan.Underway + len(plan.Moves)
+			left = plan.InProgress + len(plan.Moves)
 		}
 		quiet++
 		if left > 0 {

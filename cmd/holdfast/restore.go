@@ -92,10 +92,10 @@ func printMapRecovery(w io.Writer, p *coordinator.MapRecovery) {
 	line("Nodes that did not report:", p.Missing)
 	line("Nodes that need approval:", p.UnapprovedNodes)
 	line("Nodes that serve nothing:", p.Waiting)
-	line("Nodes named lost:", p.Lost)
-	line("Users and tokens are those of:", p.AccessFrom)
+	line("Nodes declared lost:", p.Lost)
+	line("Users and tokens are those of:", p.RBACPolicyFrom)
 	fmt.Fprintf(w, "The cluster continues with replication factor %d and min-in-sync %s.\n", p.Settings.ReplicationFactor, minInSyncText(p.Settings))
-	fmt.Fprintf(w, "%s a newer configuration than the map.\n", plural(len(p.Frozen), "partition has", "partitions have"))
+	fmt.Fprintf(w, "%s a newer configuration than the map.\n", plural(len(p.FrozenPartitions), "partition has", "partitions have"))
 	losses := 0
 	for i := range p.Partitions {
 		one := &p.Partitions[i]
@@ -107,7 +107,7 @@ func printMapRecovery(w io.Writer, p *coordinator.MapRecovery) {
 		}
 	}
 	if losses == 0 {
-		fmt.Fprintln(w, "No acknowledged write is lost, if all nodes except those named lost have reported.")
+		fmt.Fprintln(w, "No acknowledged write is lost, if all nodes except those declared lost have reported.")
 	}
 	if len(p.Lost) > 0 && p.Settings.MinInSync > 1 {
 		fmt.Fprintln(w, "This assumes that min-in-sync was not lowered after the remaining nodes got their last map. If it was, any partition of a lost node may lose writes.")

@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
-const restoredMapJSON = `{"behind":true,"reports_revision":77,"version":50,"reported":["n1","n2"],"missing":[%s],"waiting":["n2"],"lost":[],"frozen":[3],
+const restoredMapJSON = `{"frozen":true,"reports_revision":77,"version":50,"reported":["n1","n2"],"missing":[%s],"waiting":["n2"],"lost":[],"frozen_partitions":[3],
 	"partitions":[{"id":3,"epoch":5,"adopted":9,"primary":"n2","replicas":["n1","n2"],"learners":[],"eligible":[],"may_lose":"%s"}],"done":%v}`
 
 // newRestoredCoordinator starts a coordinator with an old partition map. requests returns the bodies of

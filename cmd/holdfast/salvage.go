@@ -57,7 +57,7 @@ func (c *salvageCommand) Run(ctx context.Context, t *terminal) (err error) {
 	if out.uncertain.keys > 0 && c.Uncertain == "" {
 		fmt.Fprintln(t.err, "The output lacks the uncertain values. To save them, add --uncertain FILE.")
 	}
-	if out.hasDoubt {
+	if out.hasWarning {
 		return exitCode(exitDegraded)
 	}
 	return nil
@@ -81,7 +81,7 @@ func (c *salvageCommand) partitions(count int) (ids []partition.ID, err error) {
 type salvageOutput struct {
 	certain, uncertain exportWriter
 	report             io.Writer
-	hasDoubt           bool
+	hasWarning         bool
 }
 
 // Item implements salvage.Output.
@@ -96,12 +96,12 @@ func (o *salvageOutput) Item(i salvage.Item) error {
 	})
 }
 
-// Doubt implements salvage.Output.
-func (o *salvageOutput) Doubt(d salvage.Doubt) {
-	o.hasDoubt = true
-	if d.Key == "" {
-		fmt.Fprintf(o.report, "%v: %s\n", d.Partition, d.Reason)
+// Warn implements salvage.Output.
+func (o *salvageOutput) Warn(w salvage.Warning) {
+	o.hasWarning = true
+	if w.Key == "" {
+		fmt.Fprintf(o.report, "%v: %s\n", w.Partition, w.Reason)
 		return
 	}
-	fmt.Fprintf(o.report, "%v: key %q: %s\n", d.Partition, d.Key, d.Reason)
+	fmt.Fprintf(o.report, "%v: key %q: %s\n", w.Partition, w.Key, w.Reason)
 }

@@ -31,7 +31,7 @@ func (c *tokenCreateCommand) Run(ctx context.Context, t *terminal) error {
 	if c.TTL != 0 {
 		body["ttl"] = time.Duration(c.TTL).String()
 	}
-	done, err := adminFlags{serverFlags: c.serverFlags}.applyAccess(ctx, t, "/v1/tokens", body)
+	done, err := adminFlags{serverFlags: c.serverFlags}.applyPolicyChange(ctx, t, "/v1/tokens", body)
 	if exitCodeOf(err) == exitOutcomeUnknown { // a retried command would make another token
 		return exitError{fmt.Errorf("outcome unknown: token %s may have been created. Its secret is lost: revoke it if holdfast token list shows it, and create another", token.ID), exitOutcomeUnknown}
 	}
@@ -54,7 +54,7 @@ type tokenRevokeCommand struct {
 // Run revokes the token. It also accepts the whole token, whose secret is not sent.
 func (c *tokenRevokeCommand) Run(ctx context.Context, t *terminal) error {
 	id := access.TokenID(c.ID)
-	return c.changeAccess(ctx, t, "/v1/tokens/"+url.PathEscape(id)+"/revoke", nil, fmt.Sprintf("Token %s is revoked.", id))
+	return c.changePolicy(ctx, t, "/v1/tokens/"+url.PathEscape(id)+"/revoke", nil, fmt.Sprintf("Token %s is revoked.", id))
 }
 
 type tokenListCommand struct{ serverFlags }

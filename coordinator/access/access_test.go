@@ -183,7 +183,7 @@ func TestRejectedChanges(t *testing.T) {
 		{RevokeCertificate{Revocation{Subject: "client/admin"}}, ErrInvalid, "serial number"},
 		{RevokeCertificate{Revocation{Subject: "AB"}}, ErrInvalid, "hexadecimal"},
 		{RevokeCertificate{Revocation{Subject: "0ab"}}, ErrInvalid, "zeros"},
-		{AcceptCertificate{"ab"}, ErrNotFound, "ab"},
+		{UnrevokeCertificate{"ab"}, ErrNotFound, "ab"},
 	} {
 		if next, err := policy.Apply(test.change, 99, now); !errors.Is(err, test.want) || !strings.Contains(err.Error(), test.text) || next != nil {
 			t.Errorf("%+v: got %v, want %v with %q", test.change, err, test.want, test.text)
@@ -349,7 +349,7 @@ func TestKeepsPermissions(t *testing.T) {
 		{SetUser{User: User{Name: "dan", Role: "ci"}}, 1, true},
 		{CreateToken{Token: Token{ID: "t0", Role: "admin"}}, 1, true},
 		{SetRole{Role: Role{Name: "a"}}, 1, true},
-		{AcceptCertificate{Subject: "client/bob"}, 1, true},
+		{UnrevokeCertificate{Subject: "client/bob"}, 1, true},
 		{SetUser{User: User{Name: "eve", Role: "viewer"}}, 1, false},
 		{DeleteUser{Name: "eve"}, 1, false},
 		{RevokeToken{ID: "t1"}, 1, false},

@@ -9,7 +9,7 @@ import (
 // the name of a process: c1 is also a hexadecimal number.
 const minBareSerial = 16
 
-// CertificateSubject says whose certificates an operator revokes or accepts: an identity such as "client/ci", or
+// CertificateSubject says whose certificates an operator revokes or unrevokes: an identity such as "client/ci", or
 // the serial number of one certificate. Its value is that of Revocation.Subject, and its text is what operators type.
 type CertificateSubject string
 

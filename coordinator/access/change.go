@@ -38,8 +38,8 @@ type DeleteRole struct {
 // RevokeCertificate revokes certificates.
 type RevokeCertificate struct{ Revocation Revocation }
 
-// AcceptCertificate cancels a RevokeCertificate.
-type AcceptCertificate struct{ Subject string }
+// UnrevokeCertificate cancels a RevokeCertificate.
+type UnrevokeCertificate struct{ Subject string }
 
 // Apply returns the policy after a change. now is the time of the change by the leader's clock. A
 // rejected change returns an error that says what would be right.
@@ -132,7 +132,7 @@ func (c RevokeCertificate) apply(p *Policy) error {
 	return nil
 }
 
-func (c AcceptCertificate) apply(p *Policy) (err error) {
+func (c UnrevokeCertificate) apply(p *Policy) (err error) {
 	p.Revocations, err = remove(p.Revocations, c.Subject, revokedSubject, "revoked certificate")
 	return err
 }

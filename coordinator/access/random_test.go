@@ -31,7 +31,7 @@ func drawChange(t *rapid.T) Change {
 	case 5:
 		return RevokeCertificate{Revocation{Subject: rapid.SampledFrom([]string{"client/a", "ab", "client/admin"}).Draw(t, "certificate")}}
 	case 6:
-		return AcceptCertificate{"ab"}
+		return UnrevokeCertificate{"ab"}
 	default:
 		r := Role{Name: name("role"), Capability: Capability(rapid.IntRange(0, int(Admin)).Draw(t, "capability"))}
 		for range rapid.IntRange(0, 3).Draw(t, "grants") {

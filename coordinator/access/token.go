@@ -43,8 +43,8 @@ func isValidTokenID(id string) bool {
 
 // TokenID returns the ID of a token that is named by its ID or by its whole text.
 func TokenID(text string) string {
-	rest, isWhole := strings.CutPrefix(text, tokenPrefix)
-	if !isWhole {
+	rest, hasPrefix := strings.CutPrefix(text, tokenPrefix)
+	if !hasPrefix {
 		return text
 	}
 	id, _, _ := strings.Cut(rest, "_")

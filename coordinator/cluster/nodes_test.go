@@ -103,7 +103,7 @@ func TestSetMetadataWhileMapIsFrozen(t *testing.T) {
 		restore()
 		coordinatortest.Eventually(t, "the report of n1", func() bool {
 			r, _ := recoverMap(t, g, "{}")
-			return r.Behind && len(r.Reported) == 1
+			return r.Frozen && len(r.Reported) == 1
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()

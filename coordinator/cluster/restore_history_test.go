@@ -58,7 +58,7 @@ func TestOtherHistoryIsDetectedAtHigherVersion(t *testing.T) {
 				g.Heal()
 				coordinatortest.Eventually(t, "the report of n1", func() bool {
 					r, _ := recoverMap(t, g, "{}")
-					return frozenReports.Load() > 0 && r.Behind && slices.Contains(r.Reported, partition.NodeID("n1"))
+					return frozenReports.Load() > 0 && r.Frozen && slices.Contains(r.Reported, partition.NodeID("n1"))
 				})
 				if n.Map().Stamp() != has.Stamp() {
 					t.Errorf("got map %+v, want the node to keep %+v", n.Map().Stamp(), has.Stamp())
@@ -88,7 +88,7 @@ func TestNodesReportAgainAfterSecondRestore(t *testing.T) {
 			restore()
 			coordinatortest.Eventually(t, "both reports", func() bool {
 				r, _ := recoverMap(t, g, "{}")
-				return r.Behind && slices.Equal(r.Reported, []partition.NodeID{"n1", "n2"})
+				return r.Frozen && slices.Equal(r.Reported, []partition.NodeID{"n1", "n2"})
 			})
 		}
 	})

@@ -48,7 +48,7 @@ func TestRestoredCoordinatorsFreezeMap(t *testing.T) {
 				g.Start()
 				coordinatortest.Eventually(t, "the frozen map", func() bool {
 					r, _ := recoverMap(t, g, "{}")
-					return r.Behind && slices.Equal(r.Missing, []partition.NodeID{"n1"})
+					return r.Frozen && slices.Equal(r.Missing, []partition.NodeID{"n1"})
 				})
 				if r, status := recoverMap(t, g, `{"confirm": true}`); status != http.StatusConflict {
 					t.Errorf("recovery without the report of n1: got %d, %+v, want 409", status, r)

@@ -95,7 +95,7 @@ func TestRestoreFromBackup(t *testing.T) {
 		coordinatortest.Eventually(t, "the report of n1", func() bool { return frozenReports.Load() > 0 })
 		coordinatortest.Eventually(t, "both reports", func() bool {
 			r, _ := recoverMap(t, g, "{}")
-			return r.Behind && slices.Equal(r.Reported, []partition.NodeID{"n1", "n2"}) && slices.Equal(r.Waiting, []partition.NodeID{"n2"})
+			return r.Frozen && slices.Equal(r.Reported, []partition.NodeID{"n1", "n2"}) && slices.Equal(r.Waiting, []partition.NodeID{"n2"})
 		})
 		if v := n.Map().Version; v != version {
 			t.Errorf("got map version %d, want the node to keep %d", v, version)
@@ -126,7 +126,7 @@ func TestRestoreFromBackup(t *testing.T) {
 			t.Errorf("recovery without an unknown node: got %d, want 409", status)
 		}
 		preview, _ := recoverMap(t, g, "{}")
-		if preview.Done || !slices.Equal(preview.Frozen, []partition.ID{0}) || preview.Partitions[0].Adopted != 7 {
+		if preview.Done || !slices.Equal(preview.FrozenPartitions, []partition.ID{0}) || preview.Partitions[0].Adopted != 7 {
 			t.Errorf("got preview %+v, want partition 0 frozen with epoch 7 adopted", preview)
 		}
 		if _, status := recoverMap(t, g, `{"reports_revision": 1, "confirm": true}`); status != http.StatusConflict {
@@ -168,7 +168,7 @@ func TestRunningApplicationReportsReplicas(t *testing.T) {
 		restore()
 		coordinatortest.Eventually(t, "both reports", func() bool {
 			r, _ := recoverMap(t, g, "{}")
-			return r.Behind && slices.Equal(r.Reported, []partition.NodeID{"n1", "n2"})
+			return r.Frozen && slices.Equal(r.Reported, []partition.NodeID{"n1", "n2"})
 		})
 		if done, status := recoverMap(t, g, `{"confirm": true}`); status != http.StatusOK {
 			t.Fatalf("recovery: got %d, %+v, want 200", status, done)

@@ -51,7 +51,7 @@ type Client struct {
 	delivered    atomic.Pointer[partition.Map] // the last map that Config.OnMap handled
 	changed      atomic.Pointer[chan struct{}] // Notify closes and replaces the channel
 	proposals    proposalQueue
-	access       rbacPolicies
+	policies     rbacPolicies
 }
 
 // Layer is a library on top of the client that must act in step with it. Its methods must not block.
@@ -99,7 +99,7 @@ func New(ctx context.Context, config Config, layer Layer) *Client {
 	c.stream.check = make(chan struct{}, 1)
 	c.stream.mu.connections = map[*coordinator]transport.Conn{}
 	c.proposals.init()
-	c.access.init(config.RBACPolicy)
+	c.policies.init(config.RBACPolicy)
 	return c
 }
 
@@ -223,7 +223,7 @@ func (c *Client) WaitFor(ctx context.Context, isMet func(m *partition.Map) bool)
 
 // publish makes a map the newest one. The caller holds mapUpdate.
 func (c *Client) publish(m *partition.Map) {
-	c.stream.endRollback(m.Version)
+	c.stream.endFreeze(m.Version)
 	if c.config.IsFollower {
 		c.rejected.Store(nil)
 	} else {

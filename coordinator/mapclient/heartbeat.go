@@ -28,7 +28,7 @@ const MaxNotices = liveness.MaxNotices
 // The kinds of notices.
 const (
 	ReplicaCorrupt      = liveness.ReplicaCorrupt
-	LearnerGivenUp      = liveness.LearnerGivenUp
+	LearnerPaused       = liveness.LearnerPaused
 	CertificateExpiring = liveness.CertificateExpiring
 	KeyHot              = liveness.KeyHot
 	TooManyConnections  = liveness.TooManyConnections
@@ -95,7 +95,7 @@ func (u *undeliveredMap) pendingFor(now time.Time, acted, newest uint64) time.Du
 }
 
 const (
-	// minLeaderGap is the shortest time without news of a leader that counts: two keepalives.
+	// minLeaderGap is the shortest time without a report of a leader that counts: two keepalives.
 	minLeaderGap = 500 * time.Millisecond
 	// reportGapFor is how long heartbeats still report a gap after its end. The node may connect to the new
 	// leader only then.
@@ -104,13 +104,13 @@ const (
 
 // leaderGap measures the time without a leader. A coordinator that was down itself cannot know that time.
 type leaderGap struct {
-	leaderAt time.Time     // the last news of a leader
+	leaderAt time.Time     // the last report of a leader
 	last     time.Duration // the length of the last gap that has ended
 	endedAt  time.Time
 }
 
 // length returns the length of the gap that continues or has just ended, or 0. leaderAt is the time of the
-// last news of a leader.
+// last report of a leader.
 func (g *leaderGap) length(now, leaderAt time.Time) time.Duration {
 	if leaderAt.IsZero() {
 		return 0

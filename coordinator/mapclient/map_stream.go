@@ -31,8 +31,8 @@ type mapStream struct {
 		coordinator *coordinator
 		conn        transport.Conn // the stream uses this connection; conn is nil while the stream is down
 		streamCount uint64         // the number of streams started
-		rollback    rollback       // the rollback that the stream currently reports
-		recovered   rollback       // the rollback that a new map has ended
+		freeze      freeze         // the freeze that the stream currently reports
+		recovered   freeze         // the freeze that a new map has ended
 		lastMessage time.Time
 		lastLeader  time.Time // when a keepalive last named a leader, or the stream began
 		leaderAt    time.Time // when a keepalive last named a leader
@@ -48,23 +48,23 @@ type newerMap struct {
 	since   time.Time
 }
 
-// rollback describes a report that the coordinators went back to an old map. The same
+// freeze describes a report that the coordinators went back to an old map. The same
 // backup can be restored twice with the same id. The number of the stream tells the two
 // restores apart, because each restore ends the stream.
-type rollback struct {
+type freeze struct {
 	stream  uint64
 	id      uint64 // id is Keepalive.FrozenSince
 	version uint64 // the version of the coordinators' map
 }
 
-// noRollback means that the coordinators' map is not frozen.
-var noRollback = rollback{}
+// noFreeze means that the coordinators' map is not frozen.
+var noFreeze = freeze{}
 
-// rollback returns the last report of the followed stream.
-func (s *mapStream) rollback() rollback {
+// freeze returns the last report of the followed stream.
+func (s *mapStream) freeze() freeze {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mu.rollback
+	return s.mu.freeze
 }
 
 // coordinator returns the followed coordinator, or the last one that was followed. It returns
@@ -150,29 +150,29 @@ func (s *mapStream) recordNewerMap(from *coordinator, b *protocol.Keepalive, hav
 	}
 }
 
-// recordRollback records what a keepalive reports about an old map. It returns false if
+// recordFreeze records what a keepalive reports about an old map. It returns false if
 // nothing has changed.
-func (s *mapStream) recordRollback(b *protocol.Keepalive) bool {
+func (s *mapStream) recordFreeze(b *protocol.Keepalive) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	reported := noRollback
+	reported := noFreeze
 	if b.FrozenSince != 0 && (b.FrozenSince != s.mu.recovered.id || s.mu.streamCount != s.mu.recovered.stream) {
-		reported = rollback{stream: s.mu.streamCount, id: b.FrozenSince, version: b.Version}
+		reported = freeze{stream: s.mu.streamCount, id: b.FrozenSince, version: b.Version}
 	}
-	fresh := reported != s.mu.rollback
-	s.mu.rollback = reported
+	fresh := reported != s.mu.freeze
+	s.mu.freeze = reported
 	return fresh
 }
 
-// endRollback is called before a new map becomes current. An old map does not change before an operator has
+// endFreeze is called before a new map becomes current. An old map does not change before an operator has
 // recovered the map. If the node reported its replicas after the recovery, the replicas would wait for yet another
 // map, and serve nothing.
-func (s *mapStream) endRollback(version uint64) {
+func (s *mapStream) endFreeze(version uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.rollback != noRollback && version > s.mu.rollback.version {
-		s.mu.recovered = s.mu.rollback
-		s.mu.rollback = noRollback
+	if s.mu.freeze != noFreeze && version > s.mu.freeze.version {
+		s.mu.recovered = s.mu.freeze
+		s.mu.freeze = noFreeze
 	}
 }
 

@@ -53,18 +53,18 @@ func TestOlderMapIsIgnored(t *testing.T) {
 
 // Recover-map may run right after the coordinators have said that their map is old. A node that then still reported its
 // replicas would wait for a map after the recovered one.
-func TestRollbackEndsWithNewMap(t *testing.T) {
+func TestFreezeEndsWithNewMap(t *testing.T) {
 	t.Parallel()
 	c := newNode(t)
 	old := protocol.Keepalive{Version: 5, FrozenSince: 9}
-	c.stream.recordRollback(&old)
+	c.stream.recordFreeze(&old)
 	c.publish(mapAtVersion(5)) // the old one, to a node that has just started
-	if c.stream.rollback().id != 9 {
+	if c.stream.freeze().id != 9 {
 		t.Fatal("the old map ends the report")
 	}
-	reported := c.stream.rollback()
+	reported := c.stream.freeze()
 	c.publish(mapAtVersion(1 << 20))
-	if late := c.stream.recordRollback(&old); late || c.stream.rollback().id != 0 {
+	if late := c.stream.recordFreeze(&old); late || c.stream.freeze().id != 0 {
 		t.Error("the report continues after the recovery")
 	}
 	c.connections.Store(&[]*coordinator{{conn: failingLink{err: transport.ErrDown}}})
@@ -72,8 +72,8 @@ func TestRollbackEndsWithNewMap(t *testing.T) {
 		t.Errorf("got %v, want that nothing is sent for the earlier report", err)
 	}
 	c.stream.mu.streamCount++ // another restore ends the stream
-	c.stream.recordRollback(&old)
-	if c.stream.rollback().id != 9 {
+	c.stream.recordFreeze(&old)
+	if c.stream.freeze().id != 9 {
 		t.Error("the next restore is ignored")
 	}
 }

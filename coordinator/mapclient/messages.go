@@ -27,7 +27,7 @@ func (h streamHandler) Up(conn transport.Conn) {
 		h.c.startStream(h.from, conn)
 	}
 	signal(h.c.stream.check)
-	h.c.reportAccessVersion(conn)
+	h.c.reportRBACPolicyVersion(conn)
 }
 
 // Down implements transport.Handler.
@@ -59,7 +59,7 @@ func (h streamHandler) Message(conn transport.Conn, body []byte) {
 	case protocol.RBACPolicy:
 		h.c.takeRBACPolicy(m.Policy)
 		return
-	case protocol.AccessVersion:
+	case protocol.RBACPolicyVersion:
 		h.c.returnRBACPolicy(conn, m.Version)
 		return
 	}
@@ -118,7 +118,7 @@ func (h streamHandler) handleStream(conn transport.Conn, m protocol.Message) {
 func (c *Client) takeKeepalive(m *protocol.Keepalive) {
 	last := c.keepalive.Swap(m)
 	c.takeGroup(m)
-	if c.stream.recordRollback(m) {
+	if c.stream.recordFreeze(m) {
 		c.Notify() // the node must report its replicas, or need not wait any more
 	}
 	if last == nil || last.Leader != m.Leader || !slices.Equal(last.SuspectedNodes, m.SuspectedNodes) {

@@ -25,34 +25,34 @@ const (
 // replicas.
 func (c *Client) registerLoop() {
 	first := true
-	reported := noRollback
+	reported := noFreeze
 	logged := "" // the last reason of a coordinator that was logged as a warning
 	for c.ctx.Err() == nil && c.permanentRejection() == nil {
 		changed := c.Changed()
 		m := c.Map()
-		back := c.stream.rollback()
+		frozen := c.stream.freeze()
 		first = first && !c.accepted.Load() // the reply to the first registration may be lost
 		// The first registration does not wait for a map.
-		if (c.namesSelf(m) && (back == noRollback || reported == back)) || (!first && m.Version == 0) {
+		if (c.namesSelf(m) && (frozen == noFreeze || reported == frozen)) || (!first && m.Version == 0) {
 			select {
 			case <-changed:
 			case <-c.ctx.Done():
 			}
 			continue
 		}
-		reply, err := c.register(first, back)
+		reply, err := c.register(first, frozen)
 		var rejection *RejectedError
 		switch {
 		case errors.As(err, &rejection) && rejection.Temporary && c.namesSelf(m):
 			c.log.Warn("coordinators went back to an old map; this node has reported its replicas and keeps its map", "node", c.config.NodeID, "err", rejection)
-			reported = back
+			reported = frozen
 			c.pause(rejectedRetry, changed)
 		case errors.As(err, &rejection):
 			c.handleRejection(rejection)
 			if !rejection.Temporary {
 				return // this incarnation will never be accepted
 			}
-			reported = back
+			reported = frozen
 			// handleRejection has closed changed.
 			changed = c.Changed()
 			if c.Map() == m {
@@ -69,7 +69,7 @@ func (c *Client) registerLoop() {
 			c.pause(registerRetry, nil)
 		default:
 			first = false
-			reported = back
+			reported = frozen
 			c.rejected.Store(nil)
 			c.registerError.Store(nil)
 			c.waitRegistered(reply.Version)
@@ -79,19 +79,19 @@ func (c *Client) registerLoop() {
 
 // register sends one registration. If the coordinators went back to an old map, the registration reports
 // the node's current replicas.
-func (c *Client) register(first bool, back rollback) (protocol.Reply, error) {
+func (c *Client) register(first bool, frozen freeze) (protocol.Reply, error) {
 	if c.BestCoordinator() == nil {
 		return protocol.Reply{}, errNotConnected
 	}
 	current := c.Map()
 	replicas := c.config.StoredReplicas
 	frozenUpTo := NotFrozen
-	if c.stream.rollback() != back {
+	if c.stream.freeze() != frozen {
 		return protocol.Reply{}, errors.New("the coordinators' map was recovered, or is another one")
 	}
-	if back != noRollback {
+	if frozen != noFreeze {
 		// The next map to adopt is the recovered one, which has a higher version than both.
-		frozenUpTo = max(current.Version, back.version)
+		frozenUpTo = max(current.Version, frozen.version)
 	}
 	if !first && c.config.CurrentReplicas != nil {
 		replicas = c.config.CurrentReplicas(frozenUpTo)

@@ -32,7 +32,7 @@ type Cluster struct {
 	ID             string
 	ClusterVersion partition.ClusterVersion
 	Restore        partition.Restore
-	Access         access.Policy
+	RBACPolicy     access.Policy
 }
 
 // Options are the settings of one backup. Only Name is required.
@@ -218,7 +218,7 @@ func (c *creation) manifest(cluster *Cluster, result *capture.Result) *Manifest 
 			ClusterVersionMark: cluster.ClusterVersion.Mark(), Name: c.options.Name, ID: c.writer.id, ClusterID: result.ClusterID,
 			Time: result.Time.UTC().Truncate(time.Millisecond), IsScheduled: c.options.IsScheduled,
 		},
-		Access: cluster.Access, Objects: c.writer.objects,
+		RBACPolicy: cluster.RBACPolicy, Objects: c.writer.objects,
 	}
 	for id, at := range result.Points {
 		m.Partitions = append(m.Partitions, Partition{

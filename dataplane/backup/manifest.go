@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// maxManifestBytes limits the JSON of a manifest. Each of 65,536 partitions can have 24 blocks. A later cluster
+	// maxManifestBytes limits the JSON of a manifest. Each of 16,384 partitions can have 96 blocks. A later cluster
 	// version may raise the limit: see checkClusterVersionAtStart.
 	maxManifestBytes = 128 << 20
 	// elementBytes is the JSON of a usual block. A manifest may have one list element per this many bytes of its limit.
@@ -49,7 +49,7 @@ type outline struct {
 // Manifest describes a complete backup.
 type Manifest struct {
 	Summary
-	Access     access.Policy `json:"access"`
+	RBACPolicy access.Policy `json:"rbac_policy"`
 	Objects    []Object      `json:"objects"`
 	Partitions []Partition   `json:"partitions"`
 }

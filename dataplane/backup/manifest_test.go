@@ -24,9 +24,9 @@ func TestManifestIsLimited(t *testing.T) {
 	many := strings.Repeat("{},", limit/elementBytes) + "{}"
 	for name, fields := range map[string]string{
 		"long text":       strings.Repeat(" ", limit) + `"id":"a"`,
-		"long list":       `"access":{"users":[` + many + `]}`,
+		"long list":       `"rbac_policy":{"users":[` + many + `]}`,
 		"repeated field":  `"partitions":[` + many + `]`,
-		"colons in texts": `"name":"\"` + strings.Repeat(":", limit/2) + `\\","access":{"users":[` + many + `]}`,
+		"colons in texts": `"name":"\"` + strings.Repeat(":", limit/2) + `\\","rbac_policy":{"users":[` + many + `]}`,
 	} {
 		_, err := decodeManifest(gzipped(`{`+fields+`,"id":"a","partitions":[{}]}`), limit)
 		if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "more than") {

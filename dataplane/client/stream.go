@@ -38,7 +38,7 @@ type stream struct {
 func (c *Client) openStream(ctx context.Context, at *attempt, timeout time.Duration) (*stream, *Error) {
 	s := &stream{}
 	s.ctx, s.cancel = context.WithCancelCause(ctx)
-	s.silence = time.AfterFunc(timeout, func() { s.cancel(fmt.Errorf("the server sent nothing for %v", timeout)) })
+	s.silence = time.AfterFunc(timeout, func() { s.cancel(errors.New("the server sent nothing for too long")) })
 	resp, err := s.request(c, at) //nolint:bodyclose // stream.close closes the body
 	if err != nil {
 		s.close()

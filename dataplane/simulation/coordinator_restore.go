@@ -215,9 +215,9 @@ func (c *coordinator) reportRestored() {
 	c.w.after(50*time.Millisecond, c.reportRestored)
 }
 
-// reportIfMapBehind reports the node's copies if its coordinator's map is frozen, and lacks
+// reportIfMapFrozen reports the node's copies if its coordinator's map is frozen, and lacks
 // that report.
-func (p *process) reportIfMapBehind() {
+func (p *process) reportIfMapFrozen() {
 	w := p.n.w
 	if p.mapCoordinator == noCoordinator || p.currentMap == nil {
 		return

@@ -173,7 +173,7 @@ func (p *process) handleObservation(o replica.Observation) {
 			w.fail("%s finds that copies of %s differ, but all are equal", n.id, o.Partition)
 		}
 	case replica.LearnerPaused:
-		w.coverage[learnersGivenUp]++
+		w.coverage[learnersPaused]++
 	case replica.SlowNode:
 		if o.Slow == n.id {
 			w.coverage[slowDisksFound]++

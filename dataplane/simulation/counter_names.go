@@ -150,7 +150,7 @@ var counterNames = [counters]string{
 	snapshotsInstalled:   "installed snapshots",
 	recoveriesExtended:   "snapshots or commits that arrived after an unsafe recovery",
 	learnersThrottled:    "ticks in which learners waited for the throttle",
-	learnersGivenUp:      "learners paused because of their log",
+	learnersPaused:       "learners paused because of their log",
 
 	callsMade:             "client calls",
 	callsForwarded:        "forwarded operations",

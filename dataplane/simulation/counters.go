@@ -164,7 +164,7 @@ const (
 	snapshotsInstalled
 	recoveriesExtended
 	learnersThrottled
-	learnersGivenUp
+	learnersPaused
 
 	// Clients.
 	callsMade

@@ -49,8 +49,8 @@ func (p *process) register() {
 	}
 	r := p.registration()
 	p.sendToLeader(func(c *coordinator) {
-		behind := c.machine.FrozenMap()
-		verdict, silent := c.detector.EvaluateClaim(c.now(), behind.WithReported(c.machine.Map(), &r.Node), &r.Node, c.hasConnectionTo(&r.Node))
+		frozen := c.machine.FrozenMap()
+		verdict, silent := c.detector.EvaluateClaim(c.now(), frozen.WithReported(c.machine.Map(), &r.Node), &r.Node, c.hasConnectionTo(&r.Node))
 		switch verdict {
 		case liveness.ClaimPending:
 			return
@@ -195,7 +195,7 @@ func (p *process) heartbeat() {
 	if p.mapCoordinator == noCoordinator {
 		p.openMapStream()
 	}
-	p.reportIfMapBehind()
+	p.reportIfMapFrozen()
 	report := recode(w, protocol.Heartbeat{Report: p.healthReport()}).Report
 	for _, c := range w.coordinators {
 		w.net.send(p.n.index, c.index, func() {

@@ -52,7 +52,7 @@ var scenarios = []scenario{
 		only(kindSlowLearner, kindWipedDisk, kindFalseSuspicion)(w)
 		w.profile.learnerLogLimit = 500
 		w.profile.logRetention = 1
-	}, learnersGivenUp},
+	}, learnersPaused},
 	{"parts of two snapshots are mixed after a learner restarted", func(w *world) {
 		only(kindWipedDisk, kindSnapshotInterrupted)(w)
 		w.profile.snapshotTime = time.Second

@@ -113,7 +113,7 @@ func TestSchedulesMeetRareEvents(t *testing.T) {
 		sentFetches, sentRejects, sentReleases, accusationsReversed, responsesFailed, responsesBackpressure, callsOutcomeUnknown, callsUnavailable, faultCoordinatorsRestored, faultCoordinatorsRecreated, faultHistoryOvertaken, faultRestoredMarked, inputsBatched, recordsReordered, commandsDeferred, mapsRecovered,
 		faultCoordinatorCutOneWay, faultCoordinatorCutBothWays, faultCoordinatorIsolated, faultStaleLeader, faultFollowerStalled, faultLeaderStalled,
 		staleLeaders, staleProposals, raftLeasesLost, commandsLost, oldMapsStreamed, mapStreamsMoved,
-		proposalsDropped, entriesSlowed, learnersGivenUp, slowNodesFound, slowDisksFound,
+		proposalsDropped, entriesSlowed, learnersPaused, slowNodesFound, slowDisksFound,
 		valuesExpired, valuesRefreshed, expiriesKept, listsMade, secondaryLists, transactionsApplied, transactionsDecided,
 		watchesSynced, watchesResumed, watchesRestarted, changesWatched, pointsInTimeFound, holdsOver, holdsWithoutLease,
 		adminRetried, adminRepliesLost, adminAttemptsLate, adminResultsLate, adminRejected, adminUnknown,

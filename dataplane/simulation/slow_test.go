@@ -31,7 +31,7 @@ func TestSlowLearnerDelaysNoWrites(t *testing.T) {
 				t.Errorf("seed %d: %d replicas are in sync at the end, want 3: %s", r.Seed, len(c.Replicas), describeConfiguration(&c))
 			}
 		}
-		paused += r.Coverage[learnersGivenUp]
+		paused += r.Coverage[learnersPaused]
 	})
 	if paused == 0 {
 		t.Error("no learner was paused because of its log, want some")
@@ -63,7 +63,7 @@ func TestMoveWaitsForPausedLearner(t *testing.T) {
 		if c := &w.raft.machine.Map().Partitions[0]; len(c.Replicas) < 3 {
 			t.Errorf("seed %d: %d replicas are in sync at the end, want 3: %s", r.Seed, len(c.Replicas), describeConfiguration(c))
 		}
-		paused += r.Coverage[learnersGivenUp]
+		paused += r.Coverage[learnersPaused]
 	})
 	if paused == 0 {
 		t.Error("no learner was paused, want some")

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 )
 
-// commit handles the news that the first n entries are committed.
+// commit handles the notification that the first n entries are committed.
 func (c *coordinator) commit(n int) {
 	if n <= c.committed {
 		return

@@ -39,7 +39,7 @@ type Events struct {
 
 // EventKinds are the values of Event.Kind.
 var EventKinds = []string{
-	"failover", "node", "restart", "move", "replica", "disk", "setting", "access", "coordinator", "recovery", "certificate", "load",
+	"failover", "node", "restart", "move", "replica", "disk", "setting", "rbac", "coordinator", "recovery", "certificate", "load",
 }
 
 // EventFilter selects events. Its zero value selects all.

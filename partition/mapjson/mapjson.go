@@ -242,9 +242,9 @@ func Locate(m *partition.Map, key []byte) (Location, bool) {
 type Plan struct {
 	Version uint64           `json:"version"`
 	Moves   []partition.Move `json:"moves"`
-	// Underway is the number of moves in progress. The plan counts them as completed.
-	Underway int  `json:"underway"`
-	Paused   bool `json:"paused"`
+	// InProgress is the number of moves in progress. The plan counts them as completed.
+	InProgress int  `json:"in_progress"`
+	Paused     bool `json:"paused"`
 }
 
 // Progress is the progress of a learner, as its node last reported it. First the learner
@@ -291,7 +291,7 @@ func PlanOf(m *partition.Map, moves []partition.Move) Plan {
 	if moves == nil {
 		moves = []partition.Move{}
 	}
-	return Plan{Version: m.Version, Moves: moves, Underway: len(m.Moves), Paused: m.Rebalance.Paused}
+	return Plan{Version: m.Version, Moves: moves, InProgress: len(m.Moves), Paused: m.Rebalance.Paused}
 }
 
 // MovesOf returns the JSON representation of the moves in progress. progress returns how far a

@@ -32,7 +32,7 @@ type source struct {
 
 func (s *source) Describe(ctx context.Context) (c backup.Cluster, err error) {
 	var described mapjson.Cluster
-	err = errors.Join(s.node.Get(ctx, "/v1/rbac-policy", &c.Access), s.node.Get(ctx, "/v1/cluster", &described))
+	err = errors.Join(s.node.Get(ctx, "/v1/rbac-policy", &c.RBACPolicy), s.node.Get(ctx, "/v1/cluster", &described))
 	c.ID = described.ID
 	c.ClusterVersion = described.ClusterVersion
 	return c, err
@@ -96,9 +96,9 @@ func checkBackup(ctx context.Context, c *cluster.Cluster, requests [][]byte, pol
 	if err != nil {
 		return err
 	}
-	m.Access.Signature = policy.Signature
-	if !reflect.DeepEqual(&m.Access, policy) { // a backup has no signature
-		return fmt.Errorf("the backup has the RBAC policy %+v, want %+v", m.Access, policy)
+	m.RBACPolicy.Signature = policy.Signature
+	if !reflect.DeepEqual(&m.RBACPolicy, policy) { // a backup has no signature
+		return fmt.Errorf("the backup has the RBAC policy %+v, want %+v", m.RBACPolicy, policy)
 	}
 	if out, err := exec.CommandContext(ctx, c.Options.Binary, "backup", "verify", "--restore", dir).CombinedOutput(); err != nil {
 		return fmt.Errorf("holdfast backup verify: %w: %s", err, out)

@@ -204,7 +204,7 @@ func createPolicy(ctx context.Context, c *cluster.Cluster) (string, error) {
 // storedPolicy decodes the node's RBAC policy. This build must encode it to the same bytes.
 func storedPolicy(data string) (*access.Policy, error) {
 	const checksumSize = 4
-	b, err := os.ReadFile(filepath.Join(data, "n1", "access.json"))
+	b, err := os.ReadFile(filepath.Join(data, "n1", "rbac-policy.json"))
 	if err != nil {
 		return nil, err
 	}

@@ -113,7 +113,7 @@ func TestRestoreSurvivesKilledAndPausedCommands(t *testing.T) {
 
 	// A command is paused before its last step. It must not end the next restore of the same backup.
 	s.wantError(s.restore(partition.RestoreComplete, func(send func() error) error {
-		runBackup(t, s.Nodes, 0, "may lack keys", "restore", s.dir, "a", "--give-up")
+		runBackup(t, s.Nodes, 0, "may lack keys", "restore", s.dir, "a", "--abort")
 		s.takeKey("backup")
 		s.wantError(s.restore(partition.RestoreWriting, killAfterStep), "killed")
 		return send()

@@ -240,7 +240,7 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	mustRun(t, c.Nodes, "delete", "--prefix", "data/", "--yes")
 	flipBit()
 	runBackup(t, c.Nodes, 1, "damaged", "restore", dir, "a")
-	runBackup(t, c.Nodes, 0, "may lack keys", "restore", dir, "a", "--give-up")
+	runBackup(t, c.Nodes, 0, "may lack keys", "restore", dir, "a", "--abort")
 	writeAndRead(t, c, "open")
 }
 
@@ -277,15 +277,15 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 	options.Nodes = 1 // the new cluster has the same schedule
 	c := accessCluster{start(t, options), t}
 	c.run("backup", "restore", dir, name)
-	if out := c.run("backup", "restore", dir, name, "--access"); !strings.Contains(out, "has not restored the RBAC policy") || strings.Contains(out, "They are restored") {
-		t.Errorf("--access after the end of the restore:\n%s", out)
+	if out := c.run("backup", "restore", dir, name, "--rbac-policy"); !strings.Contains(out, "has not restored the RBAC policy") || strings.Contains(out, "They are restored") {
+		t.Errorf("--rbac-policy after the end of the restore:\n%s", out)
 	}
 	if out := c.run("token", "list"); strings.Contains(out, idOf(token)) {
 		t.Fatalf("the old token is back:\n%s", out)
 	}
 	c.run("delete", "app/k")
-	if out := c.run("backup", "restore", dir, name, "--access"); !strings.Contains(out, "They are restored") || strings.Contains(out, "Warning") {
-		t.Errorf("--access with an empty cluster:\n%s", out)
+	if out := c.run("backup", "restore", dir, name, "--rbac-policy"); !strings.Contains(out, "They are restored") || strings.Contains(out, "Warning") {
+		t.Errorf("--rbac-policy with an empty cluster:\n%s", out)
 	}
 	waitUntil(t, time.Minute, "the old token reads the key", func() error { // the restore ends with a new epoch
 		if status := statusOf(t, c.Nodes[0], token, "app/k"); status != http.StatusOK {

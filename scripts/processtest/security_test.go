@@ -324,13 +324,13 @@ func revokeStolenKey(t *testing.T, c *processes.Cluster, stolen *certs.Store) {
 		defer links[i].Close()
 		waitUntil(t, 10*time.Second, "the stolen key opens a connection", links[i].Err)
 		waitUntil(t, 10*time.Second, "messages are sent", func() error {
-			return errors.Join(links[i].Send(protocol.Encode(protocol.AccessVersion{Version: 1 << 60})),
+			return errors.Join(links[i].Send(protocol.Encode(protocol.RBACPolicyVersion{Version: 1 << 60})),
 				links[i].Send(protocol.Encode(protocol.Heartbeat{Report: protocol.Report{MapVersion: 1 << 40, MapHistory: 5}})))
 		})
 	}
 	waitUntil(t, 10*time.Second, "the map is frozen", func() error {
-		var m struct{ Behind bool }
-		if err := c.Coordinators[0].Get(t.Context(), "/v1/recover-map", &m); err != nil || m.Behind {
+		var m struct{ Frozen bool }
+		if err := c.Coordinators[0].Get(t.Context(), "/v1/recover-map", &m); err != nil || m.Frozen {
 			return err
 		}
 		return errors.New("it is not")

@@ -10,12 +10,12 @@ import (
 
 // Certificate describes a certificate in a directory.
 type Certificate struct {
-	File    string    `json:"file"`
-	Owner   string    `json:"owner"` // the identity, or a CA's subject
-	Serial  string    `json:"serial"`
-	Begins  time.Time `json:"begins"`
-	Expires time.Time `json:"expires"`
-	Hosts   []string  `json:"hosts"` // host names and IP addresses
+	File      string    `json:"file"`
+	Owner     string    `json:"owner"` // the identity, or a CA's subject
+	Serial    string    `json:"serial"`
+	NotBefore time.Time `json:"not_before"`
+	NotAfter  time.Time `json:"not_after"`
+	Hosts     []string  `json:"hosts"` // host names and IP addresses
 }
 
 // List returns the certificates in a directory, without intermediate ones. It does not check
@@ -37,7 +37,7 @@ func List(dir string) ([]Certificate, error) {
 			if i > 0 && name != CAFile {
 				break
 			}
-			one := Certificate{File: name, Owner: ownerOf(c), Serial: serialOf(c), Begins: c.NotBefore, Expires: c.NotAfter, Hosts: append([]string{}, c.DNSNames...)}
+			one := Certificate{File: name, Owner: ownerOf(c), Serial: serialOf(c), NotBefore: c.NotBefore, NotAfter: c.NotAfter, Hosts: append([]string{}, c.DNSNames...)}
 			for _, ip := range c.IPAddresses {
 				one.Hosts = append(one.Hosts, ip.String())
 			}

@@ -25,8 +25,8 @@ func ConnOf(c net.Conn) (out Conn) {
 	return out
 }
 
-// IsSpare reports whether the connection is beyond the limit. The server should say so, and close the connection.
-func (c Conn) IsSpare() bool { return c.limited != nil && c.limited.isSpare }
+// IsOverLimit reports whether the connection is beyond the limit. The server should say so, and close the connection.
+func (c Conn) IsOverLimit() bool { return c.limited != nil && c.limited.isOverLimit }
 
 // WasPaused reports whether the process has been paused since the connection was accepted. The connection is closed
 // then, and its commands must not run. Ask after a command's deadline is set, as with AbortIfPaused.

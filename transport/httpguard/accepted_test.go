@@ -63,7 +63,7 @@ func TestPortsShareSlotsButNotPauses(t *testing.T) {
 		}
 		patient := ConnOf(connect("a", first))
 		impatient := ConnOf(connect("b", second))
-		if patient.IsSpare() || impatient.IsSpare() || !ConnOf(connect("c", first)).IsSpare() || !ConnOf(connect("d", second)).IsSpare() {
+		if patient.IsOverLimit() || impatient.IsOverLimit() || !ConnOf(connect("c", first)).IsOverLimit() || !ConnOf(connect("d", second)).IsOverLimit() {
 			t.Error("want a slot for the first two connections only")
 		}
 		if first.Open() != 2 || rejected != 2 {
@@ -104,7 +104,7 @@ func TestCertificatesAtPortWithoutHTTP(t *testing.T) {
 		own, err := tls.LoadX509KeyPair(clientDir+"/"+certs.ClientFile, clientDir+"/"+certs.ClientKeyFile)
 		noError(t, err)
 		network := memnet.New()
-		l := Secure(NewSlots(10, monotonicClock(), log).Share(listenAt(t, network, "server:6379"), "Redis", time.Second),
+		l := Secure(NewConnLimiter(10, monotonicClock(), log).Share(listenAt(t, network, "server:6379"), "Redis", time.Second),
 			SecureOptions{Certificates: store, Timeout: time.Minute, PlainReply: []byte("-ERR TLS\r\n"), Logger: log})
 		defer l.Close()
 

@@ -16,12 +16,12 @@ import (
 // limitedConn is a connection of a Listener. The connection counts until it is closed.
 type limitedConn struct {
 	net.Conn
-	l        *Listener
-	from     string
-	isSpare  bool         // the connection is beyond the limit, and has no slot
-	hasData  bool         // the client has sent something; only the reading goroutine uses this field
-	isStale  atomic.Bool  // the process was paused while the connection was open
-	requests atomic.Int32 // Admit counts the requests here
+	l           *Listener
+	from        string
+	isOverLimit bool         // the connection is beyond the limit, and has no slot
+	hasData     bool         // the client has sent something; only the reading goroutine uses this field
+	isStale     atomic.Bool  // the process was paused while the connection was open
+	requests    atomic.Int32 // Admit counts the requests here
 }
 
 // Read implements net.Conn. Read warns if the client uses TLS and the server does not: the client sees
@@ -117,10 +117,10 @@ func Admit(w http.ResponseWriter, r *http.Request, serve func()) {
 	c := connOf(r.Context())
 	isHTTP2 := r.ProtoMajor >= 2
 	switch {
-	case c == nil, !c.isSpare && !isHTTP2:
+	case c == nil, !c.isOverLimit && !isHTTP2:
 		serve()
 		return
-	case c.isSpare:
+	case c.isOverLimit:
 		w.Header().Set("Connection", "close")
 		if c.requests.Add(1) == 1 && slices.Contains(probes, r.URL.Path) {
 			serve()

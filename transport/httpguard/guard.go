@@ -1,7 +1,7 @@
 // Package httpguard protects an HTTP port: from web pages of other origins, from clients that open too
 // many connections, from requests that waited while the process was paused, and from handlers that panic.
 // With certificates the package adds TLS, and says who sent a request.
-// A port with another protocol may share the guard: see Slots.Share and ConnOf.
+// A port with another protocol may share the guard: see ConnLimiter.Share and ConnOf.
 // Data nodes and coordinators use the package, which defines their error format and serves no routes.
 //
 // This package is not a supported API: it may change in any release.

@@ -12,32 +12,32 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// maxSpare limits the connections beyond the limit. At maxSpare, the oldest one is closed.
-const maxSpare = 128
+// maxExcess limits the connections beyond the limit. At maxExcess, the oldest one is closed.
+const maxExcess = 128
 
-// Slots is the limit of connections that the ports of a process share. It is safe for concurrent use.
+// ConnLimiter is the limit of connections that the ports of a process share. It is safe for concurrent use.
 //
-// Slots limits connections as transport.Limiter does. A connection beyond the limit is a spare one, which may send one
+// ConnLimiter limits connections as transport.Limiter does. A connection beyond the limit may send one
 // request, and Admit lets only a probe pass.
-type Slots struct {
-	limit, maxSpare int
-	slots           *transport.Limiter
-	clock           func() time.Duration
-	log             *slog.Logger
+type ConnLimiter struct {
+	limit, maxExcess int
+	slots            *transport.Limiter
+	clock            func() time.Duration
+	log              *slog.Logger
 
 	// OnRejected, if set, is called for each connection beyond the limit. Set it before the first Accept.
 	OnRejected func()
 
-	mu    sync.Mutex     // also guards the fields of the Listeners
-	open  int            // the connections that have a slot
-	spare []*limitedConn // connections beyond the limit, oldest first
+	mu     sync.Mutex     // also guards the fields of the Listeners
+	open   int            // the connections that have a slot
+	excess []*limitedConn // connections beyond the limit, oldest first
 }
 
-// Listener guards the connections of a net.Listener, below TLS. A Listener counts them in its Slots, and closes
+// Listener guards the connections of a net.Listener, below TLS. A Listener counts them in its ConnLimiter, and closes
 // them all after a pause of the process.
 type Listener struct {
 	net.Listener
-	*Slots
+	*ConnLimiter
 	protocol string // the protocol's name in the log
 	pauses   pauseDetector
 	conns    map[*limitedConn]struct{} // mu guards the field
@@ -51,36 +51,36 @@ type Listener struct {
 // onceAMinute rate-limits identical warnings.
 func onceAMinute() rate.Sometimes { return rate.Sometimes{Interval: time.Minute} }
 
-// NewSlots returns a limit of connections. At least half of the files that the process may open are
+// NewConnLimiter returns a limit of connections. At least half of the files that the process may open are
 // left for other uses, even if limit is higher. clock is monotonic, and should run while the machine sleeps.
-func NewSlots(limit int, clock func() time.Duration, log *slog.Logger) *Slots {
+func NewConnLimiter(limit int, clock func() time.Duration, log *slog.Logger) *ConnLimiter {
 	files := transport.OpenFileLimit()
-	spare := min(maxSpare, files/16)
-	limit = min(limit, files/2-spare)
-	return &Slots{limit: limit, maxSpare: spare, slots: transport.NewLimiter(limit, limit), clock: clock, log: log}
+	excess := min(maxExcess, files/16)
+	limit = min(limit, files/2-excess)
+	return &ConnLimiter{limit: limit, maxExcess: excess, slots: transport.NewLimiter(limit, limit), clock: clock, log: log}
 }
 
-// NewListener guards an HTTP port with Slots of its own.
+// NewListener guards an HTTP port with a ConnLimiter of its own.
 func NewListener(l net.Listener, limit int, clock func() time.Duration, log *slog.Logger) *Listener {
-	return NewSlots(limit, clock, log).HTTP(l)
+	return NewConnLimiter(limit, clock, log).HTTP(l)
 }
 
-// HTTP guards an HTTP port, whose connections take these slots.
-func (s *Slots) HTTP(l net.Listener) *Listener { return s.Share(l, "HTTP", maxPause) }
+// HTTP guards an HTTP port, whose connections count towards this limit.
+func (s *ConnLimiter) HTTP(l net.Listener) *Listener { return s.Share(l, "HTTP", maxPause) }
 
-// Share guards a port whose connections take these slots. protocol names the port's clients in the log. The port
+// Share guards a port whose connections count towards this limit. protocol names the port's clients in the log. The port
 // loses its connections if the process does not run for maxPause.
-func (s *Slots) Share(other net.Listener, protocol string, maxPause time.Duration) *Listener {
-	l := &Listener{Listener: other, Slots: s, protocol: protocol, conns: map[*limitedConn]struct{}{}, rejected: onceAMinute(), wrongTLS: onceAMinute()}
+func (s *ConnLimiter) Share(other net.Listener, protocol string, maxPause time.Duration) *Listener {
+	l := &Listener{Listener: other, ConnLimiter: s, protocol: protocol, conns: map[*limitedConn]struct{}{}, rejected: onceAMinute(), wrongTLS: onceAMinute()}
 	l.startTicks(maxPause)
 	return l
 }
 
 // Limit returns how many connections there may be.
-func (s *Slots) Limit() int { return s.limit }
+func (s *ConnLimiter) Limit() int { return s.limit }
 
 // Open returns how many connections are open at all ports, without those beyond the limit.
-func (s *Slots) Open() int {
+func (s *ConnLimiter) Open() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.open
@@ -110,10 +110,10 @@ func (l *Listener) add(c *limitedConn) bool {
 		return false
 	}
 	l.conns[c] = struct{}{}
-	if c.isSpare = !l.acquire(c.from); c.isSpare {
-		if l.spare = append(l.spare, c); len(l.spare) > l.maxSpare {
-			_ = l.spare[0].Conn.Close() // the connection's goroutine then calls Close
-			l.spare = l.spare[1:]
+	if c.isOverLimit = !l.acquire(c.from); c.isOverLimit {
+		if l.excess = append(l.excess, c); len(l.excess) > l.maxExcess {
+			_ = l.excess[0].Conn.Close() // the connection's goroutine then calls Close
+			l.excess = l.excess[1:]
 		}
 	} else {
 		l.open++
@@ -143,8 +143,8 @@ func (l *Listener) remove(c *limitedConn) {
 		return
 	}
 	delete(l.conns, c)
-	if c.isSpare {
-		l.spare = slices.DeleteFunc(l.spare, func(other *limitedConn) bool { return other == c })
+	if c.isOverLimit {
+		l.excess = slices.DeleteFunc(l.excess, func(other *limitedConn) bool { return other == c })
 	} else {
 		l.open--
 		l.slots.Release(c.from)

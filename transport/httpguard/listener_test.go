@@ -94,14 +94,14 @@ func TestAddressesShareConnections(t *testing.T) {
 		want("the last slot", get(s.dial("c"), "/v1/kv/k"), http.StatusOK)
 		want("beyond the total", get(s.dial("d"), "/v1/kv/k"), http.StatusTooManyRequests)
 		oldest := s.dial("a")
-		for range maxSpare {
+		for range maxExcess {
 			s.dial("a")
 		}
-		want("the oldest spare connection", get(oldest, "/livez"), 0)
+		want("the oldest excess connection", get(oldest, "/livez"), 0)
 		for _, path := range probes {
 			c := s.dial("a")
 			want(path, get(c, path), http.StatusOK)
-			want("a second request on a spare connection", get(c, path), 0)
+			want("a second request on an excess connection", get(c, path), 0)
 		}
 		first.Close()
 		synctest.Wait()
@@ -113,8 +113,8 @@ func TestHalfOfFilesIsLeft(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		files := transport.OpenFileLimit()
-		if l := NewListener(nil, files, monotonicClock(), nil); l.Limit()+l.maxSpare != files/2 {
-			t.Errorf("got %d and %d spare connections with %d files, want half as many together", l.Limit(), l.maxSpare, files)
+		if l := NewListener(nil, files, monotonicClock(), nil); l.Limit()+l.maxExcess != files/2 {
+			t.Errorf("got %d and %d excess connections with %d files, want half as many together", l.Limit(), l.maxExcess, files)
 		}
 		if got := NewListener(nil, 3, monotonicClock(), nil).Limit(); got != 3 {
 			t.Errorf("got a limit of %d, want the 3 that were asked for", got)

@@ -22,7 +22,7 @@ const (
 // pauseDetector is the part of a Listener that notices pauses.
 type pauseDetector struct {
 	limit, interval time.Duration // see maxPause and tickInterval
-	ranAt           atomic.Int64  // Slots.clock time; set only under Listener.mu, after old connections are marked
+	ranAt           atomic.Int64  // ConnLimiter.clock time; set only under Listener.mu, after old connections are marked
 	drainTicks      int           // ticks left; Listener.mu guards the field
 }
 

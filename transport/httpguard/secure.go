@@ -135,7 +135,7 @@ func (s *secureListener) rejectPlain(raw net.Conn) error {
 		reply = needsTLS.Response(s.Header)
 	}
 	_, _ = raw.Write(reply)
-	transport.ReadRest(raw)
+	transport.DrainConn(raw)
 	return errors.New("the client does not use TLS")
 }
 

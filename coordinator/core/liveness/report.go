@@ -55,7 +55,7 @@ const MaxNotices = 16
 // The kinds of notices. The leader ignores others.
 const (
 	ReplicaCorrupt      = state.ReplicaCorrupt
-	LearnerGivenUp      = state.LearnerGivenUp
+	LearnerPaused       = state.LearnerPaused
 	CertificateExpiring = state.CertificateExpiring
 	KeyHot              = state.KeyHot
 	TooManyConnections  = state.TooManyConnections
@@ -65,8 +65,8 @@ const (
 // text, so it cannot name a key.
 type Notice struct {
 	Kind      state.ConditionKind `json:"kind"`
-	Partition partition.ID        `json:"partition"` // the partition, for ReplicaCorrupt, LearnerGivenUp and KeyHot
-	Learner   partition.NodeID    `json:"learner"`   // the learner, for LearnerGivenUp
+	Partition partition.ID        `json:"partition"` // the partition, for ReplicaCorrupt, LearnerPaused and KeyHot
+	Learner   partition.NodeID    `json:"learner"`   // the learner, for LearnerPaused
 	// Value is the key's requests per second for KeyHot, the limit for TooManyConnections, and the expiry in Unix
 	// seconds for CertificateExpiring.
 	Value int64 `json:"value"`

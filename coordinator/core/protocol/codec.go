@@ -44,9 +44,9 @@ var messages = pack.Kinds[Message]{
 	19: Reply{},
 	20: RenewOwnership{},
 	21: ConfirmTerm{},
-	22: AccessVersion{},
+	22: RBACPolicyVersion{},
 	23: RBACPolicy{},
-	24: ChangeAccessRequest{},
+	24: ChangeRBACPolicyRequest{},
 	25: CoordinatorReport{},
 }
 
@@ -71,9 +71,9 @@ func (DiscoveryResponse) isMessage()       {}
 func (Reply) isMessage()                   {}
 func (RenewOwnership) isMessage()          {}
 func (ConfirmTerm) isMessage()             {}
-func (AccessVersion) isMessage()           {}
+func (RBACPolicyVersion) isMessage()       {}
 func (RBACPolicy) isMessage()              {}
-func (ChangeAccessRequest) isMessage()     {}
+func (ChangeRBACPolicyRequest) isMessage() {}
 func (CoordinatorReport) isMessage()       {}
 
 // Encode is EncodeAt for a message that is the same at all cluster versions.
@@ -82,8 +82,8 @@ func Encode(m Message) []byte { return EncodeAt(partition.FirstClusterVersion, m
 // EncodeAt returns the message in the format of a cluster version. Two equal messages have equal encodings.
 func EncodeAt(clusterVersion partition.ClusterVersion, m Message) []byte {
 	b := messages.Append(pack.Begin(clusterVersion), m)
-	if m, ok := m.(ChangeAccessRequest); ok {
-		b = pack.AccessChanges.Append(b, m.Change)
+	if m, ok := m.(ChangeRBACPolicyRequest); ok {
+		b = pack.RBACPolicyChanges.Append(b, m.Change)
 	}
 	return b
 }
@@ -93,8 +93,8 @@ func EncodeAt(clusterVersion partition.ClusterVersion, m Message) []byte {
 func Decode(b []byte) (Message, error) {
 	d := pack.NewDecoder(b)
 	m := messages.Read(d)
-	if change, ok := m.(ChangeAccessRequest); ok {
-		change.Change = pack.AccessChanges.Read(d)
+	if change, ok := m.(ChangeRBACPolicyRequest); ok {
+		change.Change = pack.RBACPolicyChanges.Read(d)
 		m = change
 	}
 	if err := d.Finish(); err != nil {
@@ -140,7 +140,7 @@ func validate(m Message) error {
 		if m.Policy == nil {
 			return errors.New("no RBAC policy")
 		}
-	case ChangeAccessRequest:
+	case ChangeRBACPolicyRequest:
 		if m.Change == nil {
 			return errors.New("no change of the RBAC policy")
 		}

@@ -87,7 +87,7 @@ func sampleMessages() []Message {
 		CoordinatorReport{Coordinator: "c2", CertificateExpires: 1 << 31, Rejections: map[string]string{"n1": "it belongs to another cluster"}},
 		ReportRestoreRequest{Term: 7, Index: 300},
 		TimedRequest{Timeout: -1, Request: []byte{1}},
-		ForwardedRequest{Timeout: time.Minute, Request: []byte{1, 2, 3}, AccessVersion: 9},
+		ForwardedRequest{Timeout: time.Minute, Request: []byte{1, 2, 3}, RBACPolicyVersion: 9},
 		DiscoveryRequest{HasGroup: true, Self: self},
 		DiscoveryRequest{Self: self, ForeignNodes: []ForeignNode{{"n1", "other"}, {"", "another"}}},
 		DiscoveryResponse{
@@ -104,9 +104,9 @@ func sampleMessages() []Message {
 			Release: []partition.OwnerToken{{Partition: 1, Token: 2}}, Revoke: []partition.OwnerToken{{Partition: 3, Token: 4}}, Resign: true,
 		}},
 		ConfirmTerm{},
-		AccessVersion{Version: 1 << 40},
+		RBACPolicyVersion{Version: 1 << 40},
 		RBACPolicy{Policy: &access.Policy{Version: 3, Users: []access.User{{Name: "ci", Role: "viewer"}}, Signature: access.Hash{1}}},
-		ChangeAccessRequest{Change: access.DeleteRole{Name: "r", Force: true}, TTL: time.Hour, Operation: "op"},
+		ChangeRBACPolicyRequest{Change: access.DeleteRole{Name: "r", Force: true}, TTL: time.Hour, Operation: "op"},
 	}
 }
 
@@ -138,7 +138,7 @@ func TestFormatIsUnchanged(t *testing.T) {
 	f := packtest.Format{}
 	f.Add(reflect.TypeFor[Handshake]())
 	packtest.AddKinds(f, messages)
-	packtest.AddKinds(f, pack.AccessChanges)
+	packtest.AddKinds(f, pack.RBACPolicyChanges)
 	f.Compare(t, "testdata/messages.txt")
 }
 
@@ -146,7 +146,7 @@ func TestEveryFieldSurvives(t *testing.T) {
 	t.Parallel()
 	for _, kind := range messages[1:] {
 		want := packtest.Filled(kind)
-		if m, ok := want.(ChangeAccessRequest); ok {
+		if m, ok := want.(ChangeRBACPolicyRequest); ok {
 			m.Change = packtest.Filled(access.SetRole{})
 			want = m
 		}
@@ -180,7 +180,7 @@ func TestMessageWithInvalidValueIsRejected(t *testing.T) {
 		Register{Node: partition.Node{Membership: partition.Replaced + 1}},
 		Register{Settings: partition.Settings{Partitions: -1}}, Register{Settings: partition.Settings{ExpectNodes: 1 << 31}},
 		MapSnapshot{Map: &partition.Map{Rebalance: partition.RebalanceSettings{Throttle: -1}}},
-		nil, MapSnapshot{}, RBACPolicy{}, ChangeAccessRequest{}, ChangeAccessRequest{Change: access.DeleteUser{}, TTL: -1},
+		nil, MapSnapshot{}, RBACPolicy{}, ChangeRBACPolicyRequest{}, ChangeRBACPolicyRequest{Change: access.DeleteUser{}, TTL: -1},
 	} {
 		if got, err := Decode(Encode(m)); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%+v: got %+v, %v, want %v", m, got, err, ErrMalformed)
@@ -202,13 +202,13 @@ func TestRegistrationWithTooManyReplicasIsRejected(t *testing.T) {
 // A later release may add fields and kinds of messages.
 func TestUnknownFieldsAreIgnored(t *testing.T) {
 	t.Parallel()
-	type laterAccessVersion struct {
+	type laterPolicyVersion struct {
 		Version uint64
 		Added   []string
 	}
-	beginning := Encode(AccessVersion{})[:2] // the version and the kind
-	later := pack.Append(beginning, laterAccessVersion{Version: 7, Added: []string{"from a later release"}})
-	if got, err := Decode(later); err != nil || got != (AccessVersion{Version: 7}) {
+	beginning := Encode(RBACPolicyVersion{})[:2] // the version and the kind
+	later := pack.Append(beginning, laterPolicyVersion{Version: 7, Added: []string{"from a later release"}})
+	if got, err := Decode(later); err != nil || got != (RBACPolicyVersion{Version: 7}) {
 		t.Errorf("an unknown field: got %+v, %v, want version 7", got, err)
 	}
 	for name, b := range map[string][]byte{

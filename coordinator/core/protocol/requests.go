@@ -96,10 +96,10 @@ type TimedRequest struct {
 type ForwardedRequest struct {
 	Timeout time.Duration // Timeout counts as in TimedRequest
 	Request []byte
-	// AccessVersion is that of the RBAC policy against which the sender has authorized the caller. The leader
+	// RBACPolicyVersion is the version of the policy against which the sender has authorized the caller. The leader
 	// accepts no admin command if a caller has lost a permission since that policy.
-	AccessVersion uint64
-	Operator      string // the caller of an admin command, for the events; "" if authorization is off
+	RBACPolicyVersion uint64
+	Operator          string // the caller of an admin command, for the events; "" if authorization is off
 }
 
 // MaxRequestTimeout is the longest timeout that a request may have.
@@ -233,8 +233,8 @@ type RecoverMapRequest struct {
 	Operation string
 }
 
-// ChangeAccessRequest is an operator's change of the RBAC policy. The leader sets the times in it.
-type ChangeAccessRequest struct {
+// ChangeRBACPolicyRequest is an operator's change of the RBAC policy. The leader sets the times in it.
+type ChangeRBACPolicyRequest struct {
 	Change access.Change `codec:"-"` // Change follows the message, with its kind
 	TTL    time.Duration // the lifetime of a new token, or 0 if the token does not expire
 	// Operation is the operation ID. The same command with the same ID is applied once.

@@ -102,10 +102,10 @@ func (c *ChunkAssembler) Add(m Chunk) (Message, error) {
 	return nil, fmt.Errorf("%w: %T in chunks: want a MapSnapshot or a MapDelta", ErrMalformed, whole)
 }
 
-// AccessVersion says which RBAC policy its sender has. A node sends it when it connects, and when it
+// RBACPolicyVersion says which RBAC policy its sender has. A node sends it when it connects, and when it
 // has stored another policy. The coordinator replies with its own policy if that is newer. A leader whose
-// policy is older replies with an AccessVersion; the node then sends its policy.
-type AccessVersion struct{ Version uint64 }
+// policy is older replies with an RBACPolicyVersion; the node then sends its policy.
+type RBACPolicyVersion struct{ Version uint64 }
 
 // RBACPolicy is a whole RBAC policy. Followers of the map never get it.
 type RBACPolicy struct{ Policy *access.Policy }

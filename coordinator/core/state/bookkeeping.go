@@ -45,8 +45,8 @@ type bookkeeping struct {
 	Operations        []OperationRecord // the oldest comes first
 	Owners            []Owner           // the owner of each partition; the list is nil before the first owner
 	LastOwnerToken    uint64            // the highest one so far
-	Access            *access.Policy    // nil before the first change
-	SigningKey        access.SigningKey // the key signs Access, and is zero before the first change
+	RBACPolicy        *access.Policy    // nil before the first change
+	SigningKey        access.SigningKey // the key signs RBACPolicy, and is zero before the first change
 	Events            eventLog
 	Upgrade           Upgrade
 	Generation        uint64 // see Machine.Generation

@@ -49,7 +49,7 @@ func sampleCommands() []Command {
 		SetMembership{Node: "n1", Store: 1 << 60, IncarnationNumber: 3, PreviousMembership: partition.Removing, Membership: partition.Draining},
 		ReportForeignMap{Stamp: partition.Stamp{Version: 1 << 40, History: 1 << 63}},
 		ReportRestore{LastEntry: RaftPosition{Term: 1 << 20, Index: 1 << 40}},
-		RecoverMap{ReportsRevision: 1 << 40, LostNodes: []partition.NodeID{"n1", "n2"}, Access: sampleAccess()},
+		RecoverMap{ReportsRevision: 1 << 40, LostNodes: []partition.NodeID{"n1", "n2"}, RBACPolicy: samplePolicy()},
 		SetWeight{Node: "n1", Weight: 7},
 		SetMetadata{Node: "n1", Store: 1 << 60, Incarnation: partition.Incarnation{Number: 6, ID: 7}, Metadata: map[string]string{"role": "cache"}, Revision: 1 << 40},
 		SetMetadata{Node: "n1", Store: node(1).Store, Incarnation: partition.Incarnation{Number: 1, ID: 1000}, Metadata: map[string]string{"role": "cache"}, Revision: 1},
@@ -74,15 +74,15 @@ func sampleCommands() []Command {
 		},
 		ExpireNode{Node: "n1", Incarnation: partition.Incarnation{Number: 6, ID: 7}, LiveNodes: []partition.NodeID{"n2"}, Term: 1 << 40},
 		PlaceEmpty{Configurations: []partition.Configuration{{ID: 1, Epoch: 2, Lineage: 3, Primary: "n1", Replicas: replicas(1)}}},
-		ChangeAccess{Change: access.SetUser{User: access.User{Name: "ci", Role: "viewer"}}, Time: 1 << 40, SigningKey: access.SigningKey{1}},
-		ChangeAccess{Change: access.DeleteUser{Name: "ci"}},
-		ChangeAccess{Change: access.CreateToken{Token: access.Token{ID: "a", Role: "viewer", Secret: access.Hash{2}, CreatedAt: 3, ExpiresAt: 1 << 42}}},
-		ChangeAccess{Change: access.RevokeToken{ID: "a"}},
-		ChangeAccess{Change: access.SetRole{Role: access.Role{Name: "r", Capability: access.Admin, Grants: []access.Grant{{Prefix: "\xff", Verbs: access.AllVerbs}, {Verbs: access.Read}}}}},
-		ChangeAccess{Change: access.DeleteRole{Name: "r", Force: true}},
-		ChangeAccess{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "client/x", RevokedAt: 5}}},
-		ChangeAccess{Change: access.AcceptCertificate{Subject: "client/x"}},
-		AdoptAccess{Policy: sampleAccess()},
+		ChangeRBACPolicy{Change: access.SetUser{User: access.User{Name: "ci", Role: "viewer"}}, Time: 1 << 40, SigningKey: access.SigningKey{1}},
+		ChangeRBACPolicy{Change: access.DeleteUser{Name: "ci"}},
+		ChangeRBACPolicy{Change: access.CreateToken{Token: access.Token{ID: "a", Role: "viewer", Secret: access.Hash{2}, CreatedAt: 3, ExpiresAt: 1 << 42}}},
+		ChangeRBACPolicy{Change: access.RevokeToken{ID: "a"}},
+		ChangeRBACPolicy{Change: access.SetRole{Role: access.Role{Name: "r", Capability: access.Admin, Grants: []access.Grant{{Prefix: "\xff", Verbs: access.AllVerbs}, {Verbs: access.Read}}}}},
+		ChangeRBACPolicy{Change: access.DeleteRole{Name: "r", Force: true}},
+		ChangeRBACPolicy{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "client/x", RevokedAt: 5}}},
+		ChangeRBACPolicy{Change: access.UnrevokeCertificate{Subject: "client/x"}},
+		AdoptRBACPolicy{Policy: samplePolicy()},
 		EndOwners{Term: 1 << 40, Tokens: []partition.OwnerToken{{Partition: 0, Token: 1 << 50}}},
 	}
 }
@@ -119,7 +119,7 @@ func TestFormatIsUnchanged(t *testing.T) {
 	entries := packtest.Format{}
 	snapshots := packtest.Format{}
 	packtest.AddKinds(entries, commands)
-	packtest.AddKinds(entries, pack.AccessChanges)
+	packtest.AddKinds(entries, pack.RBACPolicyChanges)
 	entries.Compare(t, "testdata/entries.txt")
 	snapshots.Add(reflect.TypeFor[snapshot]())
 	snapshots.Compare(t, "testdata/snapshots.txt")
@@ -129,12 +129,12 @@ func TestEveryFieldOfCommandSurvives(t *testing.T) {
 	t.Parallel()
 	var all []Command
 	for _, kind := range commands[1:] {
-		if _, ok := kind.(ChangeAccess); !ok {
+		if _, ok := kind.(ChangeRBACPolicy); !ok {
 			all = append(all, packtest.Filled(kind))
 		}
 	}
-	for _, kind := range pack.AccessChanges[1:] {
-		c := packtest.Filled(ChangeAccess{})
+	for _, kind := range pack.RBACPolicyChanges[1:] {
+		c := packtest.Filled(ChangeRBACPolicy{})
 		c.Change = packtest.Filled(kind)
 		all = append(all, c, AdminCommand{ID: "a", Command: c})
 	}
@@ -196,8 +196,8 @@ func TestInvalidCommandIsNotEncoded(t *testing.T) {
 		RegisterNode{Settings: partition.Settings{MinInSync: -1}},
 		AdminCommand{ID: "a", Command: AdminCommand{ID: "b"}},
 		AdminCommand{ID: "a", Command: SetRebalance{Change: partition.RebalanceChange{Throttle: new(int64(-1))}}},
-		ChangeAccess{},
-		AdoptAccess{},
+		ChangeRBACPolicy{},
+		AdoptRBACPolicy{},
 	} {
 		if _, err := Encode(c); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%+v: got %v, want %v", c, err, ErrInvalid)

@@ -269,22 +269,22 @@ type RecoverMap struct {
 	ReportsRevision uint64
 	// LostNodes are nodes whose disks are lost. Their reports are ignored.
 	LostNodes []partition.NodeID
-	// Access is the RBAC policy that the nodes have, for coordinators that have lost theirs: see
-	// Machine.HasLostAccess. Otherwise it is nil.
-	Access *access.Policy
+	// RBACPolicy is the policy that the nodes have, for coordinators that have lost theirs: see
+	// Machine.HasLostRBACPolicy. Otherwise it is nil.
+	RBACPolicy *access.Policy
 }
 
-// ChangeAccess changes the RBAC policy.
-type ChangeAccess struct {
+// ChangeRBACPolicy changes the RBAC policy.
+type ChangeRBACPolicy struct {
 	Change access.Change `codec:"-"` // Change follows the command in the log
 	Time   access.Time   // the time of the change, by the leader's clock
 	// SigningKey is random. The machine keeps the first one, and signs all its policies with it.
 	SigningKey access.SigningKey
 }
 
-// AdoptAccess takes a newer RBAC policy back from a node. The coordinators were restored from a backup
+// AdoptRBACPolicy takes a newer RBAC policy back from a node. The coordinators were restored from a backup
 // that is older than the policy. The command is rejected with ErrBadSignature if the coordinators have not made the policy.
-type AdoptAccess struct{ Policy *access.Policy }
+type AdoptRBACPolicy struct{ Policy *access.Policy }
 
 // The reasons for which commands are rejected. The errors of a Result wrap one of these, and
 // add the subject and what an operator can do. A rejected command has changed nothing, except

@@ -39,8 +39,8 @@ var commands = pack.Kinds[Command]{
 	23: EndOwners{},
 	24: ExpireNode{},
 	25: PlaceEmpty{},
-	26: ChangeAccess{},
-	27: AdoptAccess{},
+	26: ChangeRBACPolicy{},
+	27: AdoptRBACPolicy{},
 	28: RecordEvents{},
 	29: RecordCoordinators{},
 	30: SetClusterVersion{},
@@ -78,8 +78,8 @@ func (ChangeOwners) isCommand()           {}
 func (EndOwners) isCommand()              {}
 func (ExpireNode) isCommand()             {}
 func (PlaceEmpty) isCommand()             {}
-func (ChangeAccess) isCommand()           {}
-func (AdoptAccess) isCommand()            {}
+func (ChangeRBACPolicy) isCommand()       {}
+func (AdoptRBACPolicy) isCommand()        {}
 func (RecordEvents) isCommand()           {}
 func (ChangeSettings) isCommand()         {}
 func (AdjustMinInSync) isCommand()        {}
@@ -110,8 +110,8 @@ func appendCommand(b []byte, c Command) []byte {
 	switch c := c.(type) {
 	case AdminCommand:
 		return appendCommand(b, c.Command)
-	case ChangeAccess:
-		return pack.AccessChanges.Append(b, c.Change)
+	case ChangeRBACPolicy:
+		return pack.RBACPolicyChanges.Append(b, c.Change)
 	}
 	return b
 }
@@ -136,8 +136,8 @@ func Decode(entry []byte) (Command, error) {
 // readCommand reads a command with its change of the RBAC policy, if it has one.
 func readCommand(d *pack.Decoder) Command {
 	c := commands.Read(d)
-	if change, ok := c.(ChangeAccess); ok {
-		change.Change = pack.AccessChanges.Read(d)
+	if change, ok := c.(ChangeRBACPolicy); ok {
+		change.Change = pack.RBACPolicyChanges.Read(d)
 		return change
 	}
 	return c
@@ -171,11 +171,11 @@ func validateCommand(c Command) error {
 		if len(c.Partitions) > MaxAdjustedPartitions {
 			return fmt.Errorf("%w: %d partitions: want at most %d", ErrInvalid, len(c.Partitions), MaxAdjustedPartitions)
 		}
-	case ChangeAccess:
+	case ChangeRBACPolicy:
 		if c.Change == nil {
 			return fmt.Errorf("%w: no change of the RBAC policy", ErrInvalid)
 		}
-	case AdoptAccess:
+	case AdoptRBACPolicy:
 		if c.Policy == nil {
 			return fmt.Errorf("%w: no RBAC policy to adopt", ErrInvalid)
 		}

@@ -59,7 +59,7 @@ const (
 	NodeSlow
 	DiskFull
 	ReplicaCorrupt
-	LearnerGivenUp
+	LearnerPaused
 	MoveStuck
 	CertificateExpiring
 	KeyHot
@@ -78,7 +78,7 @@ var conditionEvents = map[ConditionKind]struct{ kind, severity, code, end string
 	NodeSlow:            {"disk", severityWarning, "slow-node", "No longer delays writes"},
 	DiskFull:            {"disk", severityCritical, "disk-full", "The disk has free space again"},
 	ReplicaCorrupt:      {"replica", severityWarning, "corrupt-replica", "No corrupt replica is left"},
-	LearnerGivenUp:      {"replica", severityWarning, "", ""},
+	LearnerPaused:       {"replica", severityWarning, "", ""},
 	MoveStuck:           {"move", severityWarning, "stuck-move", "No move is stuck any more"},
 	CertificateExpiring: {"certificate", severityWarning, "certificate-expiring", "Its certificates were renewed"},
 	KeyHot:              {"load", severityInfo, "hot-key", "No key is hot any more"},

@@ -41,10 +41,10 @@ func (n *eventRecorder) command(c Command, r Result) {
 	switch c := c.(type) {
 	case RecordEvents:
 		n.record(n.next, c)
-	case ChangeAccess:
-		subject, text := describeAccessChange(c.Change)
-		n.emit(Event{Kind: "access", Subject: subject, Text: text})
-	case AdoptAccess:
+	case ChangeRBACPolicy:
+		subject, text := describePolicyChange(c.Change)
+		n.emit(Event{Kind: "rbac", Subject: subject, Text: text})
+	case AdoptRBACPolicy:
 		n.emit(Event{Kind: "recovery", Subject: "RBAC policy", Text: "Taken over from a node, which had a newer one"})
 	case SetClusterVersion:
 		n.setClusterVersion(c)
@@ -250,8 +250,8 @@ func describeRate(rate int64) string {
 	return fmt.Sprint(rate, " ", units[0])
 }
 
-// describeAccessChange names neither a secret nor a prefix, because the capability view is enough to read events.
-func describeAccessChange(change access.Change) (subject, text string) {
+// describePolicyChange names neither a secret nor a prefix, because the capability view is enough to read events.
+func describePolicyChange(change access.Change) (subject, text string) {
 	switch c := change.(type) {
 	case access.SetUser:
 		return "user " + c.User.Name, "Got role " + c.User.Role
@@ -267,8 +267,8 @@ func describeAccessChange(change access.Change) (subject, text string) {
 		return "role " + c.Name, "Deleted"
 	case access.RevokeCertificate:
 		return "certificate " + access.CertificateSubject(c.Revocation.Subject).String(), "Revoked"
-	case access.AcceptCertificate:
-		return "certificate " + access.CertificateSubject(c.Subject).String(), "Accepted again"
+	case access.UnrevokeCertificate:
+		return "certificate " + access.CertificateSubject(c.Subject).String(), "Unrevoked"
 	}
 	return "RBAC policy", "Changed"
 }

@@ -142,8 +142,8 @@ func TestEventsOfOperators(t *testing.T) {
 	s.wantEvents(byAnna("b", SetWeight{Node: "n9", Weight: 2}))
 	s.wantEvents(byAnna("c", SetRebalance{Change: partition.RebalanceChange{Paused: new(true), Throttle: new(int64(32 << 20))}}),
 		"setting info moves: Paused. Throttle changed from 8 MiB/s to 32 MiB/s, by token/anna")
-	s.wantEvents(byAnna("d", ChangeAccess{Change: access.CreateToken{Token: access.Token{ID: "k3", Role: "viewer", Secret: access.Hash{1}}}}),
-		"access info token k3: Created with role viewer, by token/anna")
+	s.wantEvents(byAnna("d", ChangeRBACPolicy{Change: access.CreateToken{Token: access.Token{ID: "k3", Role: "viewer", Secret: access.Hash{1}}}}),
+		"rbac info token k3: Created with role viewer, by token/anna")
 	s.wantEvents(AdminCommand{ID: "e", Node: "c3", Unfinished: true, RemovedStore: 5})
 	s.wantEvents(AdminCommand{ID: "e", Node: "c3", Operator: "token/anna", Event: "Removed"}, "coordinator info c3: Removed, by token/anna")
 	s.wantEvents(AdminCommand{ID: "f", Node: "c3", Unfinished: true})

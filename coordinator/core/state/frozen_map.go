@@ -49,20 +49,20 @@ func (m *Machine) FrozenMap() FrozenMap { return m.bookkeeping.Frozen }
 // change the map, or users and tokens, on the basis of old data.
 func isAllowedWhileFrozen(c Command) bool {
 	switch c := c.(type) {
-	case CreateCluster, RegisterNode, ReportForeignMap, ReportRestore, RecoverMap, AcceptIncarnation, AdoptAccess, RecordEvents, RecordCoordinators:
+	case CreateCluster, RegisterNode, ReportForeignMap, ReportRestore, RecoverMap, AcceptIncarnation, AdoptRBACPolicy, RecordEvents, RecordCoordinators:
 		return true
-	case ChangeAccess:
-		return IsAccessChangeAllowedWhileFrozen(c.Change)
+	case ChangeRBACPolicy:
+		return IsRBACPolicyChangeAllowedWhileFrozen(c.Change)
 	}
 	return false
 }
 
-// IsAccessChangeAllowedWhileFrozen reports whether a change of the RBAC policy is applied while the map is frozen. A
+// IsRBACPolicyChangeAllowedWhileFrozen reports whether a change of the RBAC policy is applied while the map is frozen. A
 // stolen node key can freeze the map, and must not prevent its own revocation. A wrong revocation can be undone:
 // otherwise RecoverMap would require the operator to declare the node lost, with its data.
-func IsAccessChangeAllowedWhileFrozen(c access.Change) bool {
+func IsRBACPolicyChangeAllowedWhileFrozen(c access.Change) bool {
 	switch c.(type) {
-	case access.RevokeCertificate, access.AcceptCertificate:
+	case access.RevokeCertificate, access.UnrevokeCertificate:
 		return true
 	}
 	return false

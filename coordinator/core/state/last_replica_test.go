@@ -100,7 +100,7 @@ func TestLastInSyncStoreReturns(t *testing.T) {
 		c.mustApply(damaged)
 		c.mustReject(c.recoverPartition("n1"), ErrNotEligible)
 	})
-	t.Run("after recover-map named it lost", func(t *testing.T) {
+	t.Run("after recover-map declared it lost", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 3))
 		h.mustApply(h.changePartition("n1", 1))

@@ -212,10 +212,10 @@ func (t *txn) execute(c Command) Result {
 		return Result{Err: t.expireNode(c)}
 	case PlaceEmpty:
 		return Result{Partitions: t.placeEmpty(c.Configurations)}
-	case ChangeAccess:
-		return Result{Err: t.changeAccess(c)}
-	case AdoptAccess:
-		return Result{Err: t.bookkeeping.adoptAccess(c.Policy)}
+	case ChangeRBACPolicy:
+		return Result{Err: t.changePolicy(c)}
+	case AdoptRBACPolicy:
+		return Result{Err: t.bookkeeping.adoptPolicy(c.Policy)}
 	case RecordCoordinators:
 		t.bookkeeping.Upgrade.Coordinators = c.Coordinators
 		return Result{}

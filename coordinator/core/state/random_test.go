@@ -105,7 +105,7 @@ func drawCommand(t *rapid.T, m *partition.Map) Command {
 		return EndOwners{Term: rapid.Uint64Range(0, 1).Draw(t, "term"), Tokens: []partition.OwnerToken{drawOwnerToken(t)}}
 	case 21:
 		role := rapid.SampledFrom([]string{"viewer", "a", "b"}).Draw(t, "role")
-		return ChangeAccess{Change: rapid.SampledFrom([]access.Change{
+		return ChangeRBACPolicy{Change: rapid.SampledFrom([]access.Change{
 			access.SetRole{Role: access.Role{Name: role}}, access.DeleteRole{Name: role}, access.SetUser{User: access.User{Name: "ci", Role: role}},
 		}).Draw(t, "change"), SigningKey: access.SigningKey{1}}
 	case 9, 10:

@@ -60,7 +60,7 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	case len(p.UnapprovedNodes) > 0:
 		return fmt.Errorf("recover-map: %w: %v", ErrOnlyReplica, p.UnapprovedNodes)
 	}
-	if c.Access != nil && !t.bookkeeping.hasLostAccess() {
+	if c.RBACPolicy != nil && !t.bookkeeping.hasLostPolicy() {
 		return fmt.Errorf("recover-map: %w", ErrBadSignature)
 	}
 	next := *t.old
@@ -91,13 +91,13 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	t.recoverClusterVersion()
 	t.recoverRestore()
 	t.bookkeeping.markAllAdopted(len(next.Partitions))
-	if c.Access != nil {
-		t.bookkeeping.restoreAccess(c.Access)
+	if c.RBACPolicy != nil {
+		t.bookkeeping.restorePolicy(c.RBACPolicy)
 	}
 	t.bookkeeping.Frozen = FrozenMap{}
 	t.bookkeeping.RecoveredVersion = p.Version
 	t.bookkeeping.History.RecentStamps = nil // the nodes still have maps of the lost history
-	t.bookkeeping.supersedeAccess()
+	t.bookkeeping.supersedePolicy()
 	return nil
 }
 

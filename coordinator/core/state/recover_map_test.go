@@ -355,7 +355,7 @@ func TestReportsOfRevokedNodesDoNotCount(t *testing.T) {
 	for _, r := range []RegisterNode{reportOf(later, 1, false), reportOf(later, 2, false), forged} {
 		h.apply(r)
 	}
-	h.mustApply(ChangeAccess{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n3"}}})
+	h.mustApply(ChangeRBACPolicy{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n3"}}})
 	p, err := h.m.PlanRecovery(nil)
 	if err != nil || !slices.Equal(p.MissingNodes, []partition.NodeID{"n3"}) {
 		t.Fatalf("got %+v, %v, want that n3 is missing", p, err)

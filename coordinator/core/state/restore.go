@@ -21,7 +21,7 @@ var earlierPhases = map[partition.RestorePhase][]partition.RestorePhase{
 	partition.RestoreWriting:  {partition.RestoreChecking, partition.RestoreWriting},
 	partition.RestoreComplete: {partition.RestoreWriting},
 	partition.RestoreRejected: {partition.RestoreChecking},
-	partition.RestoreGivenUp:  {partition.RestoreChecking, partition.RestoreWriting, partition.RestoreUnknown},
+	partition.RestoreAborted:  {partition.RestoreChecking, partition.RestoreWriting, partition.RestoreUnknown},
 }
 
 func (t *txn) setRestore(c SetRestore) error {

@@ -29,7 +29,7 @@ func TestRestoreOnlyMovesForward(t *testing.T) {
 		{restoreStep("1", "writing", 5, ""), nil, false},
 		{restoreStep("1", "writing", 3, ""), nil, false},
 		{restoreStep("1", "rejected", 0, ""), ErrStale, false}, // the keys are those of a second command
-		{restoreStep("1", "given-up", 5, ""), nil, true},
+		{restoreStep("1", "aborted", 5, ""), nil, true},
 		{restoreStep("1", "checking", 0, "1"), ErrStale, false},
 		{restoreStep("2", "checking", 0, ""), ErrStale, false}, // the command was paused during restore 1
 		{restoreStep("2", "checking", 0, "1"), nil, true},
@@ -83,5 +83,5 @@ func TestRestoreDoesNotContinueWithRecoveredMap(t *testing.T) {
 		t.Errorf("got %+v, want a restore that admits no request", r)
 	}
 	c.mustReject(restoreStep("1", "writing", 1, ""), ErrStale)
-	c.mustApply(restoreStep("1", "given-up", 0, ""))
+	c.mustApply(restoreStep("1", "aborted", 0, ""))
 }

@@ -42,10 +42,10 @@ type Rebalancer interface {
 type Nodes interface {
 	IsConnected(*partition.Node) bool
 	ReportedNodes() map[string]bool
-	NodeWithNewerAccess(version uint64) string
-	WaitAccessStored(ctx context.Context, version uint64, enforcers func() []string) (missing []string)
+	NodeWithNewerRBACPolicy(version uint64) string
+	WaitRBACPolicyStored(ctx context.Context, version uint64, enforcers func() []string) (missing []string)
 	WaitForOffers(context.Context)
-	ChooseAccess(reported, lost []partition.NodeID) (*access.Policy, []partition.NodeID)
+	ChooseRBACPolicy(reported, lost []partition.NodeID) (*access.Policy, []partition.NodeID)
 }
 
 // CommandsConfig has what admin commands need. The fields up to Certificates are those of coordinator.Config.
@@ -81,7 +81,7 @@ func NewCommands(c CommandsConfig) *Commands {
 // IsCommand reports whether a request comes from an operator, not from a node.
 func IsCommand(m protocol.Message) bool {
 	switch m.(type) {
-	case protocol.AdminRequest, protocol.ChangeAccessRequest, protocol.RecoverPartitionRequest, protocol.RecoverMapRequest:
+	case protocol.AdminRequest, protocol.ChangeRBACPolicyRequest, protocol.RecoverPartitionRequest, protocol.RecoverMapRequest:
 		return true
 	}
 	return false
@@ -92,8 +92,8 @@ func (c *Commands) Handle(ctx context.Context, m protocol.Message) protocol.Repl
 	switch m := m.(type) {
 	case protocol.AdminRequest:
 		return c.runAdminCommand(ctx, m)
-	case protocol.ChangeAccessRequest:
-		return c.changeAccess(ctx, m)
+	case protocol.ChangeRBACPolicyRequest:
+		return c.changePolicy(ctx, m)
 	case protocol.RecoverPartitionRequest:
 		return c.recoverPartition(ctx, m)
 	case protocol.RecoverMapRequest:

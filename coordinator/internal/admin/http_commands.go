@@ -47,7 +47,7 @@ func post[Body any](s *Server, parse parseCommand[Body]) http.HandlerFunc {
 
 // serveCommand sends an admin command to the leader, and responds with its result.
 func (s *Server) serveCommand(w http.ResponseWriter, r *http.Request, m protocol.Message, timeout time.Duration) {
-	if _, changesAccess := m.(protocol.ChangeAccessRequest); changesAccess && s.Authorizer == nil {
+	if _, changesPolicy := m.(protocol.ChangeRBACPolicyRequest); changesPolicy && s.Authorizer == nil {
 		problem(w, http.StatusConflict, "rejected", errAuthorizationOff.Error()) // the leader may have another setting
 		return
 	}
@@ -73,8 +73,8 @@ func commandName(m protocol.Message) string {
 		}
 		text, _ := json.Marshal(change) // the change has plain fields only
 		return op.name + " " + string(text)
-	case protocol.ChangeAccessRequest:
-		return accessChangeName(m.Change)
+	case protocol.ChangeRBACPolicyRequest:
+		return policyChangeName(m.Change)
 	case protocol.RecoverPartitionRequest:
 		return recoverOperation(&m).name
 	case protocol.RecoverMapRequest:

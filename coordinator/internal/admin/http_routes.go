@@ -51,7 +51,7 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	r.Add("POST /v1/recover", httpaccess.CanAdmin, post(s, recoverCommand(false)))
 	r.Add("POST /v1/unsafe-recover", httpaccess.CanAdmin, post(s, recoverCommand(true)))
 
-	s.addAccessRoutes(r)
+	s.addRBACRoutes(r)
 	s.status.AddRoutes(r)
 
 	r.Add("GET /livez", httpaccess.Public, getStatus("live"))

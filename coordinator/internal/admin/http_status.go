@@ -45,7 +45,7 @@ func (s *Server) report(after uint64) *status.CoordinatorReport {
 	}
 	if s.FSM.IsFrozen() {
 		p := s.Commands.previewMapRecovery(nil)
-		r.FrozenMap = &status.FrozenMap{Frozen: p.Frozen, Waiting: p.Waiting, Missing: p.Missing, UnapprovedNodes: p.UnapprovedNodes}
+		r.FrozenMap = &status.FrozenMap{FrozenPartitions: p.FrozenPartitions, Waiting: p.Waiting, Missing: p.Missing, UnapprovedNodes: p.UnapprovedNodes}
 	}
 	return r
 }

@@ -14,29 +14,29 @@ import (
 
 // MapRecovery is the result of recover-map.
 type MapRecovery struct {
-	Behind bool `json:"behind"` // the map is frozen until recover-map
+	Frozen bool `json:"frozen"` // the map is frozen until recover-map
 	Done   bool `json:"done"`   // false in a preview, which changes nothing
 	// ReportsRevision identifies the reports that a preview is based on. The command that confirms the
 	// preview sends it back.
 	ReportsRevision uint64             `json:"reports_revision,omitempty"`
 	Version         uint64             `json:"version"`  // the map's version after the recovery; a preview has the current one
 	Reported        []partition.NodeID `json:"reported"` // the nodes that have reported their replicas
-	Missing         []partition.NodeID `json:"missing"`  // the nodes that must report, or be named lost
+	Missing         []partition.NodeID `json:"missing"`  // the nodes that must report, or be declared lost
 	// UnapprovedNodes have the only replica of a partition, and run at a different address than before. An
 	// operator must accept them with accept-start.
 	UnapprovedNodes []partition.NodeID `json:"unapproved_nodes"`
 	Waiting         []partition.NodeID `json:"waiting"` // nodes that serve nothing: the map lacks their incarnations
-	Lost            []partition.NodeID `json:"lost"`    // the nodes named lost
-	// AccessFrom are the nodes whose users, tokens and roles the coordinators adopt, because they have lost
+	Lost            []partition.NodeID `json:"lost"`    // the nodes declared lost
+	// RBACPolicyFrom are the nodes whose users, tokens and roles the coordinators adopt, because they have lost
 	// theirs. Most nodes have the same.
-	AccessFrom []partition.NodeID `json:"access_from,omitempty"`
+	RBACPolicyFrom []partition.NodeID `json:"rbac_policy_from,omitempty"`
 	// Settings are those after the recovery: the newest that the map or a node has.
 	Settings partition.Settings `json:"settings"`
 
-	Frozen     []partition.ID         `json:"frozen"`     // the partitions whose nodes have a newer configuration than the map
-	Partitions []MapRecoveryPartition `json:"partitions"` // the partitions whose replicas change, or that may lose data
-	Problem    string                 `json:"problem,omitempty"`
-	Operation  string                 `json:"operation_id,omitempty"`
+	FrozenPartitions []partition.ID         `json:"frozen_partitions"` // the partitions whose nodes have a newer configuration than the map
+	Partitions       []MapRecoveryPartition `json:"partitions"`        // the partitions whose replicas change, or that may lose data
+	Problem          string                 `json:"problem,omitempty"`
+	Operation        string                 `json:"operation_id,omitempty"`
 }
 
 // MapRecoveryPartition is a partition before and after recover-map.
@@ -56,14 +56,14 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 	m := c.FSM.Map()
 	frozen := c.FSM.FrozenMap()
 	out := MapRecovery{
-		Behind: frozen.IsFrozen(), Version: m.Version, Settings: m.Settings,
+		Frozen: frozen.IsFrozen(), Version: m.Version, Settings: m.Settings,
 		Reported: []partition.NodeID{}, Missing: []partition.NodeID{}, UnapprovedNodes: []partition.NodeID{}, Waiting: []partition.NodeID{},
-		Lost: append([]partition.NodeID{}, lost...), Frozen: []partition.ID{}, Partitions: []MapRecoveryPartition{},
+		Lost: append([]partition.NodeID{}, lost...), FrozenPartitions: []partition.ID{}, Partitions: []MapRecoveryPartition{},
 	}
-	if !out.Behind {
+	if !out.Frozen {
 		return out
 	}
-	revoked := c.FSM.Access()
+	revoked := c.FSM.RBACPolicy()
 	for i := range frozen.Reports {
 		n := &frozen.Reports[i].Node
 		if revoked != nil && revoked.IsRevoked(access.NodeSubject(string(n.ID)), "") {
@@ -74,7 +74,7 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 			out.Waiting = append(out.Waiting, n.ID)
 		}
 	}
-	_, out.AccessFrom = c.Nodes.ChooseAccess(out.Reported, lost)
+	_, out.RBACPolicyFrom = c.Nodes.ChooseRBACPolicy(out.Reported, lost)
 	plan, err := c.FSM.PlanRecovery(lost)
 	if err != nil {
 		out.Problem = err.Error()
@@ -86,11 +86,11 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 	out.UnapprovedNodes = append(out.UnapprovedNodes, plan.UnapprovedNodes...)
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
-		isBehind := !p.Source.Equal(&p.Before)
-		if isBehind {
-			out.Frozen = append(out.Frozen, p.After.ID)
+		isFrozen := !p.Source.Equal(&p.Before)
+		if isFrozen {
+			out.FrozenPartitions = append(out.FrozenPartitions, p.After.ID)
 		}
-		if isBehind || p.MayLose != "" || !slices.Equal(p.Before.Replicas, p.After.Replicas) {
+		if isFrozen || p.MayLose != "" || !slices.Equal(p.Before.Replicas, p.After.Replicas) {
 			out.Partitions = append(out.Partitions, MapRecoveryPartition{
 				ID: p.After.ID, Epoch: p.Before.Epoch, Adopted: p.Source.Epoch, Primary: p.After.Primary,
 				Replicas: partition.NodeIDs(p.After.Replicas), Learners: partition.NodeIDs(p.After.Learners),
@@ -109,7 +109,7 @@ func (c *Commands) recoverMap(ctx context.Context, m protocol.RecoverMapRequest)
 	done := c.previewMapRecovery(m.LostNodes)
 	response := func(recorded state.OperationRecord) any {
 		done.Done = true
-		done.Behind = false
+		done.Frozen = false
 		done.Version = recorded.Version
 		done.Operation = recorded.ID
 		return done
@@ -139,7 +139,7 @@ func (c *Commands) recoverMap(ctx context.Context, m protocol.RecoverMapRequest)
 // planMapRecovery returns the state machine's command for a recovery.
 func (c *Commands) planMapRecovery(m *protocol.RecoverMapRequest, preview *MapRecovery) (state.Command, error) {
 	switch unknownNodes := c.unknownNodes(m.LostNodes); {
-	case !preview.Behind:
+	case !preview.Frozen:
 		return nil, state.ErrMapNotFrozen
 	case preview.Problem != "":
 		return nil, errors.New(preview.Problem)
@@ -153,8 +153,8 @@ func (c *Commands) planMapRecovery(m *protocol.RecoverMapRequest, preview *MapRe
 		return nil, fmt.Errorf("%w: %s; if its earlier process is permanently stopped, and this is its data directory and not a copy, run holdfast accept-start; otherwise start the node at its known address, or name it with --lost",
 			state.ErrOnlyReplica, joinIDs(preview.UnapprovedNodes))
 	}
-	policy, _ := c.Nodes.ChooseAccess(preview.Reported, m.LostNodes)
-	return state.RecoverMap{ReportsRevision: preview.ReportsRevision, LostNodes: m.LostNodes, Access: policy}, nil
+	policy, _ := c.Nodes.ChooseRBACPolicy(preview.Reported, m.LostNodes)
+	return state.RecoverMap{ReportsRevision: preview.ReportsRevision, LostNodes: m.LostNodes, RBACPolicy: policy}, nil
 }
 
 // unknownNodes returns the nodes that neither the map nor a report names.

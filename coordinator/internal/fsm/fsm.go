@@ -23,12 +23,12 @@ import (
 type FSM struct {
 	current           atomic.Pointer[partition.Map]
 	changed           chan struct{}                 // changed is signalled after a change, for the map stream
-	access            atomic.Pointer[access.Policy] // nil before the cluster exists
+	policy            atomic.Pointer[access.Policy] // nil before the cluster exists
 	permissionsLostAt atomic.Uint64                 // see PermissionsLostAt
-	accessChanged     chan struct{}                 // accessChanged is signalled after a change, for the access stream
+	policyChanged     chan struct{}                 // policyChanged is signalled after a change, for the policy stream
 	generation        atomic.Uint64
 	onFailure         func(error)
-	onAccess          func(*access.Policy)
+	onPolicy          func(*access.Policy)
 
 	mu struct {
 		sync.Mutex
@@ -39,9 +39,9 @@ type FSM struct {
 }
 
 // New returns a state without a cluster. onFailure is called once, if an entry cannot be applied.
-// onAccess is called with each RBAC policy before the change has a result, and must not block.
-func New(onFailure func(error), onAccess func(*access.Policy)) *FSM {
-	f := &FSM{changed: make(chan struct{}, 1), accessChanged: make(chan struct{}, 1), onFailure: onFailure, onAccess: onAccess}
+// onPolicy is called with each RBAC policy before the change has a result, and must not block.
+func New(onFailure func(error), onPolicy func(*access.Policy)) *FSM {
+	f := &FSM{changed: make(chan struct{}, 1), policyChanged: make(chan struct{}, 1), onFailure: onFailure, onPolicy: onPolicy}
 	f.mu.machine = state.New()
 	f.mu.nextMap = make(chan struct{})
 	f.current.Store(f.mu.machine.Map())
@@ -55,18 +55,18 @@ func (f *FSM) Map() *partition.Map { return f.current.Load() }
 // receives from the channel.
 func (f *FSM) MapChanged() <-chan struct{} { return f.changed }
 
-// Access returns the newest RBAC policy applied here, or nil before the cluster exists.
-func (f *FSM) Access() *access.Policy { return f.access.Load() }
+// RBACPolicy returns the newest RBAC policy applied here, or nil before the cluster exists.
+func (f *FSM) RBACPolicy() *access.Policy { return f.policy.Load() }
 
-// AccessChanged is MapChanged for the RBAC policy and its stream.
-func (f *FSM) AccessChanged() <-chan struct{} { return f.accessChanged }
+// RBACPolicyChanged is MapChanged for the RBAC policy and its stream.
+func (f *FSM) RBACPolicyChanged() <-chan struct{} { return f.policyChanged }
 
 // PermissionsLostAt returns the version of the last RBAC policy with which a caller may have lost a permission.
 func (f *FSM) PermissionsLostAt() uint64 { return f.permissionsLostAt.Load() }
 
-// AccessVersion returns the version of the newest RBAC policy applied here, or 0.
-func (f *FSM) AccessVersion() uint64 {
-	if t := f.access.Load(); t != nil {
+// RBACPolicyVersion returns the version of the newest RBAC policy applied here, or 0.
+func (f *FSM) RBACPolicyVersion() uint64 {
+	if t := f.policy.Load(); t != nil {
 		return t.Version
 	}
 	return 0
@@ -109,14 +109,14 @@ func (f *FSM) apply(l *raft.Log) (r state.Result, err error) {
 // snapshot, which does not show the changes before. The caller holds mu.
 func (f *FSM) publish(isRestored bool) {
 	f.generation.Store(f.mu.machine.Generation())
-	if p := f.mu.machine.Access(); p != f.access.Load() {
-		if earlier := f.access.Load(); p != nil && (earlier == nil || isRestored || !p.KeepsPermissions(earlier)) {
+	if p := f.mu.machine.RBACPolicy(); p != f.policy.Load() {
+		if earlier := f.policy.Load(); p != nil && (earlier == nil || isRestored || !p.KeepsPermissions(earlier)) {
 			f.permissionsLostAt.Store(p.Version)
 		}
-		f.onAccess(p) // onAccess comes first, so no caller is authorized against an older policy than AccessVersion says
-		f.access.Store(p)
+		f.onPolicy(p) // onPolicy comes first, so no caller is authorized against an older policy than RBACPolicyVersion says
+		f.policy.Store(p)
 		select {
-		case f.accessChanged <- struct{}{}:
+		case f.policyChanged <- struct{}{}:
 		default:
 		}
 	}
@@ -269,18 +269,18 @@ func (f *FSM) CompareStamp(s partition.Stamp) state.StampRelation {
 	return f.mu.machine.CompareStamp(s)
 }
 
-// HasLostAccess reports whether the coordinators cannot recognise their own RBAC policies.
-func (f *FSM) HasLostAccess() bool {
+// HasLostRBACPolicy reports whether the coordinators cannot recognise their own RBAC policies.
+func (f *FSM) HasLostRBACPolicy() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.mu.machine.HasLostAccess()
+	return f.mu.machine.HasLostRBACPolicy()
 }
 
-// CheckAdoptAccess returns why the RBAC policy of a node would not be adopted now, or nil.
-func (f *FSM) CheckAdoptAccess(p *access.Policy) error {
+// CheckAdoptRBACPolicy returns why the RBAC policy of a node would not be adopted now, or nil.
+func (f *FSM) CheckAdoptRBACPolicy(p *access.Policy) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.mu.machine.CheckAdoptAccess(p)
+	return f.mu.machine.CheckAdoptRBACPolicy(p)
 }
 
 // PlanRecovery returns what recover-map would change now.

@@ -35,7 +35,7 @@ func quietTime(kind state.ConditionKind) time.Duration {
 	switch kind {
 	case state.NodeDown, state.CoordinatorDown:
 		return time.Second
-	case state.MoveStuck, state.LearnerGivenUp: // a new leader finds stuck moves after 30 s, and a primary pauses a learner
+	case state.MoveStuck, state.LearnerPaused: // a new leader finds stuck moves after 30 s, and a primary pauses a learner
 		return time.Minute
 	case state.ProcessRejected: // the process has exited, and the operator needs time to see why
 		return 10 * time.Minute

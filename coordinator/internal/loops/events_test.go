@@ -23,13 +23,13 @@ func surveyOf(report liveness.Report, stuck map[partition.ID]string) *survey {
 	return v
 }
 
-func TestSurveyBelievesOnlyPrimaryAboutLearner(t *testing.T) {
+func TestSurveyTrustsOnlyPrimaryAboutLearner(t *testing.T) {
 	t.Parallel()
 	v := surveyOf(liveness.Report{Notices: []liveness.Notice{
-		{Kind: state.LearnerGivenUp, Partition: 1, Learner: "n2"}, {Kind: state.LearnerGivenUp, Partition: 1, Learner: "n7"},
-		{Kind: state.LearnerGivenUp, Partition: 9, Learner: "n2"}, {Kind: state.NodeDown}, {Kind: state.ProcessRejected},
+		{Kind: state.LearnerPaused, Partition: 1, Learner: "n2"}, {Kind: state.LearnerPaused, Partition: 1, Learner: "n7"},
+		{Kind: state.LearnerPaused, Partition: 9, Learner: "n2"}, {Kind: state.NodeDown}, {Kind: state.ProcessRejected},
 	}}, nil)
-	if c := v.conditions[conditionKey{state.LearnerGivenUp, "n2"}]; len(v.conditions) != 1 || c == nil || len(c.Partitions) != 1 {
+	if c := v.conditions[conditionKey{state.LearnerPaused, "n2"}]; len(v.conditions) != 1 || c == nil || len(c.Partitions) != 1 {
 		t.Errorf("got %+v, want only the learner on n2", v.conditions)
 	}
 }

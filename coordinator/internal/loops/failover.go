@@ -17,7 +17,7 @@ func (l *Loops) HandleHeartbeat(sender protocol.Handshake, report protocol.Repor
 	nodeMap := partition.Stamp{Version: report.MapVersion, History: report.MapHistory}
 	known := l.FSM.CompareStamp(nodeMap) == state.KnownStamp
 	if !known {
-		l.Member.CheckRollback(nodeMap) // the node may follow another coordinator's map stream
+		l.Member.DetectRestore(nodeMap) // the node may follow another coordinator's map stream
 	}
 	previous := l.Detector.heartbeat(process, report, known)
 	l.logCorruptReplicas(process.Node, &previous, &report)

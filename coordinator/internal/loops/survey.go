@@ -81,9 +81,9 @@ func (v *survey) addNotice(node string, n liveness.Notice) {
 	switch n.Kind {
 	case state.ReplicaCorrupt:
 		v.add(n.Kind, node, "Corrupt data found: the replica is copied again as soon as an intact one is live", n.Partition)
-	case state.LearnerGivenUp:
+	case state.LearnerPaused:
 		if c, placed := v.m.Partition(n.Partition); placed && string(c.Primary) == node && c.IsLearner(n.Learner) {
-			v.add(n.Kind, string(n.Learner), "Learner given up: writes arrive faster than it stores them. Its primary retries after a pause", n.Partition)
+			v.add(n.Kind, string(n.Learner), "Learner paused: writes arrive faster than it stores them. Its primary retries later", n.Partition)
 		}
 	case state.CertificateExpiring:
 		v.add(n.Kind, node, "A certificate expires on "+time.Unix(n.Value, 0).UTC().Format("2006-01-02 at 15:04 UTC"))

@@ -78,7 +78,7 @@ func (mb *Member) CanChangeMap() bool {
 // changesMap reports whether a command may change the map of an existing cluster.
 func changesMap(command state.Command) bool {
 	switch command.(type) {
-	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap, state.AdoptAccess, state.RecordEvents, state.RecordCoordinators:
+	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap, state.AdoptRBACPolicy, state.RecordEvents, state.RecordCoordinators:
 		return false
 	}
 	return true

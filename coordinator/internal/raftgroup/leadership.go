@@ -19,7 +19,7 @@ type leadership struct {
 	diskStalled      atomic.Bool   // a write of Raft's log takes too long, so this coordinator must not lead
 	diskResumed      chan struct{} // diskResumed is signalled when the disk responds again
 	committed        chan struct{} // committed is signalled if the followers may not know of a commit
-	checkingRollback atomic.Bool   // CheckRollback is running
+	detectingRestore atomic.Bool   // DetectRestore is running
 	followerLag      followerLag
 }
 

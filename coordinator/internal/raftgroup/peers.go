@@ -208,7 +208,7 @@ func (mb *Member) Forward(ctx context.Context, request []byte, version uint64) p
 	}
 	left := lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)
 	replied := make(chan protocol.Reply, 1)
-	p.link.Call(protocol.Encode(protocol.ForwardedRequest{Timeout: left, Request: request, AccessVersion: version, Operator: OperatorOf(ctx)}), left, func(raw []byte, err error) {
+	p.link.Call(protocol.Encode(protocol.ForwardedRequest{Timeout: left, Request: request, RBACPolicyVersion: version, Operator: OperatorOf(ctx)}), left, func(raw []byte, err error) {
 		replied <- forwardedReply(leader, raw, err)
 	})
 	select {

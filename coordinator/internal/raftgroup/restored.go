@@ -102,7 +102,7 @@ func (mb *Member) reportRestore(last state.RaftPosition) protocol.Reply {
 	if mb.Leading() {
 		return mb.RecordRestore(ctx, request)
 	}
-	return mb.Forward(ctx, protocol.Encode(request), mb.fsm.AccessVersion())
+	return mb.Forward(ctx, protocol.Encode(request), mb.fsm.RBACPolicyVersion())
 }
 
 // RecordRestore commits a member's mark, as the leader.
@@ -127,24 +127,24 @@ func (mb *Member) MapMayBeStale() bool {
 	return mb.dir.record().isRestored() || mb.fsm.IsFrozen()
 }
 
-// rollbackCheckPause is the time between two checks for a rollback.
-const rollbackCheckPause = 100 * time.Millisecond
+// detectRestorePause is the time between two runs of DetectRestore.
+const detectRestorePause = 100 * time.Millisecond
 
-// CheckRollback finds out whether the coordinators were restored from an old backup. It is called
+// DetectRestore finds out whether the coordinators were restored from an old backup. It is called
 // when another process has a map that this coordinator does not know.
 //
 // A leader that has applied everything committed, and still does not know the map, belongs to another
 // history. That leader freezes the map. Processes with a newer map keep it.
-func (mb *Member) CheckRollback(seen partition.Stamp) {
+func (mb *Member) DetectRestore(seen partition.Stamp) {
 	g := mb.running.Load()
 	if g == nil || !mb.Leading() {
 		return
 	}
-	if b := mb.fsm.FrozenMap(); (b.IsFrozen() && b.HighestVersion >= seen.Version) || !mb.leadership.checkingRollback.CompareAndSwap(false, true) {
+	if b := mb.fsm.FrozenMap(); (b.IsFrozen() && b.HighestVersion >= seen.Version) || !mb.leadership.detectingRestore.CompareAndSwap(false, true) {
 		return
 	}
 	mb.scope.Go(func() {
-		defer mb.leadership.checkingRollback.Store(false)
+		defer mb.leadership.detectingRestore.Store(false)
 		if err := mb.barrier(mb.scope.Context(), g); err != nil {
 			return
 		}
@@ -154,6 +154,6 @@ func (mb *Member) CheckRollback(seen partition.Stamp) {
 				mb.log.Error("the coordinators have an older map than the nodes: it is frozen until holdfast recover-map", "version", version, "seen", seen.Version)
 			}
 		}
-		mb.scope.Sleep(rollbackCheckPause)
+		mb.scope.Sleep(detectRestorePause)
 	})
 }

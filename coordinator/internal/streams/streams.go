@@ -40,15 +40,15 @@ type Streams struct {
 	log *slog.Logger
 
 	maps           *mapStream
-	access         *accessStream
-	accessOffers   accessOffers
-	adoptingAccess atomic.Bool // adoptAccess is running
+	policies       *policyStream
+	policyOffers   policyOffers
+	adoptingPolicy atomic.Bool // adoptPolicy is running
 	conns          *nodeConns
 }
 
 // New returns streams without connections.
 func New(c Config) *Streams {
-	s := &Streams{Config: c, log: c.Scope.Logger(), access: newAccessStream(c.FSM.Access, c.Member.Leading), conns: newNodeConns()}
+	s := &Streams{Config: c, log: c.Scope.Logger(), policies: newPolicyStream(c.FSM.RBACPolicy, c.Member.Leading), conns: newNodeConns()}
 	s.maps = newMapStream(mapSource{
 		current: c.FSM.Map, compareStamp: c.FSM.CompareStamp, keepalive: s.keepalive, onUnknownMap: s.checkFollowerMap, mayBeStale: c.Member.MapMayBeStale,
 	})
@@ -58,10 +58,10 @@ func New(c Config) *Streams {
 // Start starts the goroutines that send. They run until the coordinator stops.
 func (s *Streams) Start() {
 	s.Scope.Go(func() { s.maps.run(s.Scope.Context(), s.FSM.MapChanged(), s.KeepaliveInterval) })
-	s.Scope.Go(func() { s.access.run(s.Scope.Context(), s.FSM.AccessChanged()) })
+	s.Scope.Go(func() { s.policies.run(s.Scope.Context(), s.FSM.RBACPolicyChanged()) })
 	s.Scope.Go(s.removedNodesLoop)
 	if s.Authorizer != nil {
-		s.Scope.Go(s.confirmAccess)
+		s.Scope.Go(s.confirmPolicy)
 	}
 }
 
@@ -72,7 +72,7 @@ func (s *Streams) Add(conn transport.Conn) { s.conns.add(conn) }
 func (s *Streams) Remove(conn transport.Conn) {
 	s.conns.remove(conn)
 	s.maps.unfollow(conn)
-	s.access.remove(conn)
+	s.policies.remove(conn)
 }
 
 // Follow starts, restarts or stops the map stream of a connection.
@@ -111,10 +111,10 @@ func (s *Streams) keepalive(m *partition.Map) protocol.Keepalive {
 	return b
 }
 
-// checkFollowerMap calls Member.CheckRollback for the map of a node. Processes that only follow the map may change
+// checkFollowerMap calls Member.DetectRestore for the map of a node. Processes that only follow the map may change
 // nothing, so they must not be able to freeze it.
 func (s *Streams) checkFollowerMap(from transport.Conn, have partition.Stamp) {
 	if sender, _ := from.Identity().(protocol.Handshake); sender.Role == protocol.RoleNode && protocol.IsPlausible(have.Version, s.FSM.Map().Version) {
-		s.Member.CheckRollback(have)
+		s.Member.DetectRestore(have)
 	}
 }

@@ -770,7 +770,7 @@ paths:
                 properties:
                   version: { type: integer, format: int64 }
                   users: { type: array, items: { $ref: "#/components/schemas/User" } }
-                  roles: { type: array, items: { $ref: "#/components/schemas/AccessRole" } }
+                  roles: { type: array, items: { $ref: "#/components/schemas/RBACRole" } }
                   tokens: { type: array, items: { type: object, additionalProperties: true }, description: Each has its `secret_sha256` too. }
                   revocations: { type: array, items: { type: object, additionalProperties: true } }
         default: { $ref: "#/components/responses/AnyRequest" }
@@ -1208,7 +1208,7 @@ paths:
         default: { $ref: "#/components/responses/AnyRequest" }
 
   /v1/users/{id}:
-    parameters: &accessParameters
+    parameters: &policyParameters
       - name: id
         in: path
         required: true
@@ -1230,13 +1230,13 @@ paths:
               required: [role]
               properties:
                 role: { type: string }
-      responses: &accessResponses
+      responses: &policyResponses
         "200":
           description: All servers but `missing_nodes` enforce the change.
           headers: *commandHeaders
           content:
             application/json:
-              schema: { $ref: "#/components/schemas/AccessResult" }
+              schema: { $ref: "#/components/schemas/RBACPolicyResult" }
         "400": { $ref: "#/components/responses/InvalidCommand" }
         "409": { $ref: "#/components/responses/Rejected" }
         "422": { $ref: "#/components/responses/UnknownRole" }
@@ -1245,13 +1245,13 @@ paths:
         default: { $ref: "#/components/responses/AnyRequest" }
 
   /v1/users/{id}/delete:
-    parameters: *accessParameters
+    parameters: *policyParameters
     post:
       operationId: deleteUser
       x-permission: admin
       summary: Remove a user's role
       tags: [coordinators]
-      responses: *accessResponses
+      responses: *policyResponses
 
   /v1/tokens:
     get:
@@ -1294,16 +1294,16 @@ paths:
                 role: { type: string }
                 secret_sha256: { type: string, pattern: "^[0-9a-f]{64}$", description: SHA-256 of the text of the secret. }
                 ttl: { $ref: "#/components/schemas/Duration", description: The token expires after this time. }
-      responses: *accessResponses
+      responses: *policyResponses
 
   /v1/tokens/{id}/revoke:
-    parameters: *accessParameters
+    parameters: *policyParameters
     post:
       operationId: revokeToken
       x-permission: admin
       summary: Revoke a token
       tags: [coordinators]
-      responses: *accessResponses
+      responses: *policyResponses
 
   /v1/roles:
     get:
@@ -1321,11 +1321,11 @@ paths:
                 type: object
                 required: [roles]
                 properties:
-                  roles: { type: array, items: { $ref: "#/components/schemas/AccessRole" } }
+                  roles: { type: array, items: { $ref: "#/components/schemas/RBACRole" } }
         default: { $ref: "#/components/responses/AnyRequest" }
 
   /v1/roles/{id}:
-    parameters: *accessParameters
+    parameters: *policyParameters
     post:
       operationId: setRole
       x-permission: admin
@@ -1340,10 +1340,10 @@ paths:
               properties:
                 capability: { $ref: "#/components/schemas/Capability" }
                 grants: { type: array, items: { $ref: "#/components/schemas/Grant" } }
-      responses: *accessResponses
+      responses: *policyResponses
 
   /v1/roles/{id}/delete:
-    parameters: *accessParameters
+    parameters: *policyParameters
     post:
       operationId: deleteRole
       x-permission: admin
@@ -1356,7 +1356,7 @@ paths:
               type: object
               properties:
                 force: { type: boolean, description: Also delete the users and tokens that have the role. }
-      responses: *accessResponses
+      responses: *policyResponses
 
   /v1/certificates:
     get:
@@ -1395,17 +1395,17 @@ paths:
               required: [subject]
               properties:
                 subject: { $ref: "#/components/schemas/CertificateSubject" }
-      responses: *accessResponses
+      responses: *policyResponses
 
-  /v1/certificates/accept:
+  /v1/certificates/unrevoke:
     parameters: *certificateParameters
     post:
-      operationId: acceptCertificate
+      operationId: unrevokeCertificate
       x-permission: admin
       summary: Cancel a revocation
       tags: [coordinators]
       requestBody: *certificateBody
-      responses: *accessResponses
+      responses: *policyResponses
 
   # Probes, metrics and this document
 
@@ -2469,7 +2469,7 @@ components:
       required: [backup, partitions, id, phase]
       properties:
         id: { type: string, description: The random ID of the restore. }
-        phase: { type: string, enum: [checking, writing, unknown, complete, rejected, given-up], description: The cluster serves no clients in the first three phases. }
+        phase: { type: string, enum: [checking, writing, unknown, complete, rejected, aborted], description: The cluster serves no clients in the first three phases. }
         backup: { type: string, description: The ID of the backup. }
         partitions: { type: integer, description: "The keys of this many partitions of the backup, from the first on, are restored." }
     ForeignNode:
@@ -2503,7 +2503,7 @@ components:
         took: { type: number, description: "How long it took, in seconds." }
         code: { type: string, description: "The code of the finding that the event reports, such as `node-down`." }
     EventKind:
-      enum: [failover, node, restart, move, replica, disk, setting, access, coordinator, recovery, certificate, load]
+      enum: [failover, node, restart, move, replica, disk, setting, rbac, coordinator, recovery, certificate, load]
 
     # Rebalancing
 
@@ -2538,11 +2538,11 @@ components:
         wait_reason: { type: string, description: Why the copy waits. }
     Plan:
       type: object
-      required: [version, moves, underway, paused]
+      required: [version, moves, in_progress, paused]
       properties:
         version: { type: integer, format: int64, description: Version of the partition map. }
         moves: { type: array, items: { $ref: "#/components/schemas/Move" } }
-        underway: { type: integer, description: Number of moves under way. }
+        in_progress: { type: integer, description: Number of moves in progress. }
         paused: { type: boolean }
     Moves:
       type: object
@@ -2646,9 +2646,9 @@ components:
     FrozenMap:
       description: Present while the map waits for `recover-map`. MapRecovery explains the fields.
       type: object
-      required: [frozen, waiting, missing, unapproved_nodes]
+      required: [frozen_partitions, waiting, missing, unapproved_nodes]
       properties:
-        frozen: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
+        frozen_partitions: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
         waiting: { $ref: "#/components/schemas/NodeIDs" }
         missing: { $ref: "#/components/schemas/NodeIDs" }
         unapproved_nodes: { $ref: "#/components/schemas/NodeIDs" }
@@ -2720,7 +2720,7 @@ components:
 
     # Results of admin commands
 
-    AccessResult:
+    RBACPolicyResult:
       type: object
       required: [version, missing_nodes, operation_id]
       properties:
@@ -2763,7 +2763,7 @@ components:
         role: { type: string, description: Empty if the caller has no role. }
         capability: { $ref: "#/components/schemas/Capability" }
         grants: { type: array, items: { $ref: "#/components/schemas/Grant" } }
-    AccessRole:
+    RBACRole:
       type: object
       required: [name, capability]
       properties:
@@ -2815,20 +2815,20 @@ components:
         operation_id: { type: string }
     MapRecovery:
       type: object
-      required: [behind, done, version, reported, missing, unapproved_nodes, waiting, lost, settings, frozen, partitions]
+      required: [frozen, done, version, reported, missing, unapproved_nodes, waiting, lost, settings, frozen_partitions, partitions]
       properties:
-        behind: { type: boolean, description: Whether the map is frozen. }
+        frozen: { type: boolean, description: Whether the map is frozen. }
         done: { type: boolean, description: False for a preview. }
         reports_revision: { type: integer, format: int64, description: Identifies the reports of a preview. Send it back to confirm. }
         version: { type: integer, format: int64, description: "Version of the map after the recovery; in a preview, the current one." }
         reported: { $ref: "#/components/schemas/NodeIDs", description: Nodes that have reported their replicas. }
-        missing: { $ref: "#/components/schemas/NodeIDs", description: "Nodes that must report, or be named lost." }
+        missing: { $ref: "#/components/schemas/NodeIDs", description: "Nodes that must report, or be declared lost." }
         unapproved_nodes: { $ref: "#/components/schemas/NodeIDs", description: Nodes that need `accept-start`. }
-        access_from: { $ref: "#/components/schemas/NodeIDs", description: "Nodes whose users, tokens and roles are recovered, because the coordinators have lost theirs." }
+        rbac_policy_from: { $ref: "#/components/schemas/NodeIDs", description: "Nodes whose users, tokens and roles are recovered, because the coordinators have lost theirs." }
         settings: { $ref: "#/components/schemas/Settings", description: The settings after the recovery. }
         waiting: { $ref: "#/components/schemas/NodeIDs", description: Nodes that serve nothing until the recovery. }
-        lost: { $ref: "#/components/schemas/NodeIDs", description: Nodes named lost. }
-        frozen: { type: array, items: { $ref: "#/components/schemas/PartitionID" }, description: Partitions whose nodes have a newer configuration than the map. }
+        lost: { $ref: "#/components/schemas/NodeIDs", description: Nodes declared lost. }
+        frozen_partitions: { type: array, items: { $ref: "#/components/schemas/PartitionID" }, description: Partitions whose nodes have a newer configuration than the map. }
         partitions: { type: array, items: { $ref: "#/components/schemas/RecoveredPartition" } }
         problem: { type: string, description: Why the map cannot be recovered yet. }
         operation_id: { type: string }

@@ -183,8 +183,8 @@ func (d *diagnosis) checkFrozenMap() {
 		ToDo:   "Start all nodes. To see what is missing: `holdfast recover-map --dry-run`. To continue: `holdfast recover-map`.",
 		Wait:   "The map stays frozen.", Risk: "No node takes over from one that fails, and a node that restarts serves nothing.",
 	}
-	if n := len(frozen.Frozen); n > 0 {
-		f.Detail += fmt.Sprintf(" %s frozen, because nodes have a newer configuration than the map: %s.", plural(n, "partition is", "partitions are"), list(frozen.Frozen))
+	if n := len(frozen.FrozenPartitions); n > 0 {
+		f.Detail += fmt.Sprintf(" %s frozen, because nodes have a newer configuration than the map: %s.", plural(n, "partition is", "partitions are"), list(frozen.FrozenPartitions))
 	}
 	if n := len(frozen.Waiting); n > 0 {
 		f.Severity = Critical

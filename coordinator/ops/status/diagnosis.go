@@ -27,10 +27,10 @@ type facts struct {
 // diagnosis is a Status under construction.
 type diagnosis struct {
 	*facts
-	out    *Status
-	report *CoordinatorReport // the best coordinator's report, or an empty one
-	byID   map[partition.NodeID]*Node
-	weak   []weakPartition // no finding has explained these yet
+	out             *Status
+	report          *CoordinatorReport // the best coordinator's report, or an empty one
+	byID            map[partition.NodeID]*Node
+	underReplicated []underReplicatedPartition // no finding has explained these yet
 	// explained are the absent nodes for which a finding has better advice than to start them.
 	explained map[partition.NodeID]bool
 }
@@ -47,7 +47,8 @@ func diagnose(f *facts) *Status {
 	d.findWaitingStarts()
 	d.countPartitions()
 
-	// Causes come before their effects: the first finding that explains an absent node or a weak partition reports it.
+	// Causes come before their effects: the first finding that explains an absent node or an under-replicated
+	// partition reports it.
 	for _, check := range []func(){
 		d.checkFrozenMap, d.checkUnverifiedReplicas, d.checkWaitingStarts, d.checkRejections, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
 		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkCorruptReplicas,

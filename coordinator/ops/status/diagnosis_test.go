@@ -217,7 +217,7 @@ var findingCases = map[string]struct {
 		s.m.Nodes = s.m.Nodes[:1]
 	}, "critical not-placed", []string{"waits for 3 nodes, has 1", "expect-nodes"}},
 	"frozen map": {func(s *scene) {
-		s.leader.FrozenMap = &FrozenMap{Frozen: []partition.ID{3}, Waiting: []partition.NodeID{"n2"}, Missing: []partition.NodeID{"n3"}}
+		s.leader.FrozenMap = &FrozenMap{FrozenPartitions: []partition.ID{3}, Waiting: []partition.NodeID{"n2"}, Missing: []partition.NodeID{"n3"}}
 		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", AddressChanged: true}} // recover-map does not ask for its approval
 		s.silence(2)
 	}, "critical map-frozen", []string{"map is frozen. 3 partitions serve nothing", "`holdfast recover-map`", "1 partition is frozen", "partition-3", "1 node serves no requests before the recovery: n2", "has not reported its replicas: n3"}},

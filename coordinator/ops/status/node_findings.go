@@ -35,12 +35,13 @@ func (d *diagnosis) listWithHosts(ids []partition.NodeID) string {
 	return list(names)
 }
 
-// checkAbsentNodes reports all nodes that are not live in one finding, with the partitions that they leave weak.
+// checkAbsentNodes reports all nodes that are not live in one finding, with the partitions that they leave
+// under-replicated.
 func (d *diagnosis) checkAbsentNodes() {
 	absent := d.nodesWhere(func(n *Node) bool { return n.State != live && !d.explained[n.ID] })
-	weak := d.takeWeak(absent)
+	affected := d.takeUnderReplicated(absent)
 	needed := map[partition.NodeID]bool{}
-	for _, p := range weak {
+	for _, p := range affected {
 		for _, r := range slices.Concat(p.Learners, p.Eligible, p.Unavailable) {
 			needed[r.Node] = true
 		}
@@ -54,7 +55,7 @@ func (d *diagnosis) checkAbsentNodes() {
 		}
 	}
 	if len(down) > 0 {
-		d.add(d.withEffects(d.nodesDown(down, weak), weak))
+		d.add(d.withEffects(d.nodesDown(down, affected), affected))
 	}
 	if len(replaced) > 0 {
 		d.add(Finding{
@@ -68,7 +69,7 @@ func (d *diagnosis) checkAbsentNodes() {
 	}
 }
 
-func (d *diagnosis) nodesDown(down []partition.NodeID, weak []weakPartition) Finding {
+func (d *diagnosis) nodesDown(down []partition.NodeID, affected []underReplicatedPartition) Finding {
 	f := Finding{
 		Code: "node-down", Severity: Warning, Nodes: down, Title: nodesAre(down) + " down.", Runbook: "A process died",
 		Detail: d.eachNode(down, d.describeAbsence), Wait: d.describeReplacement(down),
@@ -77,7 +78,7 @@ func (d *diagnosis) nodesDown(down []partition.NodeID, weak []weakPartition) Fin
 	switch {
 	case d.out.Cluster.Leader == "":
 		f.ToDo = sentences("Start a majority of the coordinators first.", f.ToDo)
-	case slices.ContainsFunc(weak, func(p weakPartition) bool { return !p.canRead }):
+	case slices.ContainsFunc(affected, func(p underReplicatedPartition) bool { return !p.canRead }):
 		f.Runbook = "A partition has no primary"
 	case d.isAllServed():
 		f.ToDo += fmt.Sprintf(" If the machine is permanently gone: `holdfast remove %s --lost`.", english.PluralWord(len(down), string(down[0]), "NODE"))

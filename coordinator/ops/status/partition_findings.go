@@ -9,22 +9,22 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// weakPartition is a partition with fewer replicas in sync than it should have, or without a primary.
-type weakPartition struct {
+// underReplicatedPartition is a partition with fewer replicas in sync than it should have, or without a primary.
+type underReplicatedPartition struct {
 	*partition.Configuration
 	inSync            int // inSync leaves out replicas on nodes that are down
 	canRead, canWrite bool
 }
 
-// countPartitions counts the replicas of each node and what is served, and finds the weak partitions. It does not
-// wait until the map shows that a node is down: without a leader, the map never does.
+// countPartitions counts the replicas of each node and what is served, and finds the under-replicated partitions.
+// It does not wait until the map shows that a node is down: without a leader, the map never does.
 func (d *diagnosis) countPartitions() {
 	m := d.local.Map
 	served := &d.out.Served
 	served.Partitions = len(m.Partitions)
 	served.Replicas = len(m.Partitions) * m.Settings.ReplicationFactor
 	for i := range m.Partitions {
-		p := weakPartition{Configuration: &m.Partitions[i]}
+		p := underReplicatedPartition{Configuration: &m.Partitions[i]}
 		hasFullDisk := false
 		if n := d.byID[p.Primary]; n != nil {
 			n.Primaries++
@@ -54,7 +54,7 @@ func (d *diagnosis) countPartitions() {
 			served.Writable++
 		}
 		if !p.canWrite || p.inSync < m.Settings.ReplicationFactor {
-			d.weak = append(d.weak, p)
+			d.underReplicated = append(d.underReplicated, p)
 		}
 	}
 }
@@ -108,7 +108,7 @@ func (d *diagnosis) checkUnverifiedReplicas() {
 	slices.Sort(awaited)
 	awaited = slices.DeleteFunc(slices.Compact(awaited), func(id partition.NodeID) bool { return slices.Contains(nodes, id) })
 	// The finding explains these partitions, so no other one claims that they catch up.
-	d.weak = slices.DeleteFunc(d.weak, func(p weakPartition) bool { return slices.Contains(waiting, p.ID) })
+	d.underReplicated = slices.DeleteFunc(d.underReplicated, func(p underReplicatedPartition) bool { return slices.Contains(waiting, p.ID) })
 	d.add(Finding{
 		Code: "unverified-replica", Severity: Critical, Nodes: nodes, Runbook: "A restarted node waits for another replica",
 		Title:  fmt.Sprintf(english.PluralWord(len(nodes), "Node %s has restarted, and waits", "Nodes %s have restarted, and wait"), list(nodes)) + " for another replica.",
@@ -130,15 +130,16 @@ func (d *diagnosis) isAllServed() bool {
 	return served.Partitions > 0 && served.Writable == served.Partitions && d.report.FrozenMap == nil && len(d.withoutIntactReplica()) == 0
 }
 
-// takeWeak returns the weak partitions that lack the replica on one of the nodes. No later finding reports them.
-func (d *diagnosis) takeWeak(nodes []partition.NodeID) (taken []weakPartition) {
+// takeUnderReplicated returns the under-replicated partitions that lack the replica on one of the nodes.
+// No later finding reports them.
+func (d *diagnosis) takeUnderReplicated(nodes []partition.NodeID) (taken []underReplicatedPartition) {
 	isCause := map[partition.NodeID]bool{}
 	for _, id := range nodes {
 		isCause[id] = d.byID[id] != nil
 	}
 	isOut := func(r partition.Replica) bool { return isCause[r.Node] }
 	isSilent := func(r partition.Replica) bool { return isCause[r.Node] && isDown(d.byID[r.Node].State) }
-	d.weak = slices.DeleteFunc(d.weak, func(p weakPartition) bool {
+	d.underReplicated = slices.DeleteFunc(d.underReplicated, func(p underReplicatedPartition) bool {
 		lacks := slices.ContainsFunc(p.Replicas, isSilent) || slices.ContainsFunc(p.Learners, isOut) ||
 			slices.ContainsFunc(p.Eligible, isOut) || slices.ContainsFunc(p.Unavailable, isOut) || (isCause[p.Primary] && !p.canRead)
 		if lacks {
@@ -149,19 +150,19 @@ func (d *diagnosis) takeWeak(nodes []partition.NodeID) (taken []weakPartition) {
 	return taken
 }
 
-// addCause adds a finding about nodes, together with the partitions that are weak because of them.
+// addCause adds a finding about nodes, together with the partitions that are under-replicated because of them.
 func (d *diagnosis) addCause(f Finding) {
 	for _, id := range f.Nodes {
 		d.explained[id] = true
 	}
-	d.add(d.withEffects(f, d.takeWeak(f.Nodes)))
+	d.add(d.withEffects(f, d.takeUnderReplicated(f.Nodes)))
 }
 
-// withEffects returns a finding that also tells what its weak partitions still serve, and what they risk.
-func (d *diagnosis) withEffects(f Finding, weak []weakPartition) Finding {
+// withEffects returns a finding that also tells what its under-replicated partitions still serve, and what they risk.
+func (d *diagnosis) withEffects(f Finding, affected []underReplicatedPartition) Finding {
 	var unreadable, unwritable, others []partition.ID
 	needed := 0
-	for _, p := range weak {
+	for _, p := range affected {
 		switch {
 		case !p.canRead:
 			unreadable = append(unreadable, p.ID)
@@ -173,7 +174,7 @@ func (d *diagnosis) withEffects(f Finding, weak []weakPartition) Finding {
 		}
 	}
 	lacking := partitionsHave(others, fmt.Sprintf("fewer than %d replicas in sync", d.local.Map.Settings.ReplicationFactor))
-	if len(others) < len(weak) {
+	if len(others) < len(affected) {
 		f.Detail = sentences(f.Detail, partitionsHave(unreadable, "no primary that serves, and cannot be read or written"),
 			partitionsHave(unwritable, fmt.Sprintf("fewer than %d replicas in sync, and cannot be written", needed)), lacking)
 	}
@@ -193,7 +194,7 @@ func (d *diagnosis) withEffects(f Finding, weak []weakPartition) Finding {
 		if d.isAllServed() {
 			f.Title = sentences(f.Title, "All requests are served.")
 		}
-		f.Risk = sentences(lacking, d.riskOfNextFailure(weak), f.Risk)
+		f.Risk = sentences(lacking, d.riskOfNextFailure(affected), f.Risk)
 	}
 	return f
 }
@@ -212,10 +213,10 @@ func partitionsHave(ids []partition.ID, what string) string {
 }
 
 // riskOfNextFailure says how many of the partitions the failure of one more node can stop.
-func (d *diagnosis) riskOfNextFailure(weak []weakPartition) string {
+func (d *diagnosis) riskOfNextFailure(affected []underReplicatedPartition) string {
 	needed := map[partition.NodeID]int{}
 	most := 0
-	for _, p := range weak {
+	for _, p := range affected {
 		for _, r := range p.Replicas {
 			if n := d.byID[r.Node]; p.inSync <= p.MinInSync && n != nil && !isDown(n.State) {
 				needed[r.Node]++
@@ -226,12 +227,12 @@ func (d *diagnosis) riskOfNextFailure(weak []weakPartition) string {
 	if most == 0 {
 		return "Writes continue even if one more node fails."
 	}
-	return fmt.Sprintf("If another node fails, %s reject writes.", english.PluralWord(len(weak), "it may", fmt.Sprintf("up to %d of them will", most)))
+	return fmt.Sprintf("If another node fails, %s reject writes.", english.PluralWord(len(affected), "it may", fmt.Sprintf("up to %d of them will", most)))
 }
 
-// checkOtherPartitions reports the weak partitions that no finding about a node explains.
+// checkOtherPartitions reports the under-replicated partitions that no finding about a node explains.
 func (d *diagnosis) checkOtherPartitions() {
-	if len(d.weak) == 0 {
+	if len(d.underReplicated) == 0 {
 		return
 	}
 	f := Finding{
@@ -241,7 +242,7 @@ func (d *diagnosis) checkOtherPartitions() {
 	}
 	active := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active })
 	switch factor := d.local.Map.Settings.ReplicationFactor; {
-	case slices.ContainsFunc(d.weak, d.hasNoSuccessor):
+	case slices.ContainsFunc(d.underReplicated, d.hasNoSuccessor):
 		f.Code = "no-primary"
 		f.Title = "No replica can become primary."
 		f.Runbook = "A partition has no primary"
@@ -252,11 +253,11 @@ func (d *diagnosis) checkOtherPartitions() {
 		f.ToDo = "Add a node, or end a drain with `holdfast undrain NODE`."
 		f.Wait = "Nothing changes."
 	}
-	d.add(d.withEffects(f, d.weak))
+	d.add(d.withEffects(f, d.underReplicated))
 }
 
 // hasNoSuccessor reports whether a partition has no primary, and no replica that the coordinators will promote.
-func (d *diagnosis) hasNoSuccessor(p weakPartition) bool {
+func (d *diagnosis) hasNoSuccessor(p underReplicatedPartition) bool {
 	return p.Primary == "" && !slices.ContainsFunc(p.Eligible, func(r partition.Replica) bool {
 		n := d.byID[r.Node]
 		return n != nil && !isDown(n.State) && !slices.Contains(n.DivergedReplicas, p.ID)

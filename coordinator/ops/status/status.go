@@ -111,8 +111,8 @@ func (r *CoordinatorReport) isFromLeader() bool { return r.ID == r.Cluster.Leade
 
 // FrozenMap says what a map that waits for holdfast recover-map lacks. admin.MapRecovery explains the fields.
 type FrozenMap struct {
-	Frozen          []partition.ID     `json:"frozen"`
-	Waiting         []partition.NodeID `json:"waiting"`
-	Missing         []partition.NodeID `json:"missing"`
-	UnapprovedNodes []partition.NodeID `json:"unapproved_nodes"`
+	FrozenPartitions []partition.ID     `json:"frozen_partitions"`
+	Waiting          []partition.NodeID `json:"waiting"`
+	Missing          []partition.NodeID `json:"missing"`
+	UnapprovedNodes  []partition.NodeID `json:"unapproved_nodes"`
 }

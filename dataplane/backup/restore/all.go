@@ -72,7 +72,7 @@ func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
 func (r *Restore) choose(ctx context.Context, user *client.Client, last partition.Restore) (partition.Restore, error) {
 	switch {
 	case last.Phase == partition.RestoreUnknown:
-		return last, fmt.Errorf("%w: the map was recovered, so clients may have written since the restore of backup %s; end it with --give-up", ErrRejected, last.Backup)
+		return last, fmt.Errorf("%w: the map was recovered, so clients may have written since the restore of backup %s; end it with --abort", ErrRejected, last.Backup)
 	case last.IsRunning() && last.Backup != r.Manifest.ID:
 		return last, fmt.Errorf("%w: the restore of another backup, %s, is not complete; continue that one, or begin with a new cluster", ErrRejected, last.Backup)
 	case last.IsRunning():
@@ -180,7 +180,8 @@ type progress struct {
 
 func (p *progress) add(ctx context.Context, id partition.ID) {
 	p.mu.Lock()
-	for p.isDone[id] = true; p.complete < len(p.isDone) && p.isDone[p.complete]; {
+	p.isDone[id] = true
+	for p.complete < len(p.isDone) && p.isDone[p.complete] {
 		p.complete++
 	}
 	complete := p.complete

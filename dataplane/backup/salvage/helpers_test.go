@@ -239,13 +239,13 @@ func (c *cluster) files() map[string][]byte {
 }
 
 type result struct {
-	items   map[string]Item
-	certain int
-	twice   []string
-	doubts  []Doubt
+	items    map[string]Item
+	certain  int
+	twice    []string
+	warnings []Warning
 }
 
-func (r *result) Doubt(d Doubt) { r.doubts = append(r.doubts, d) }
+func (r *result) Warn(w Warning) { r.warnings = append(r.warnings, w) }
 
 func (r *result) Item(i Item) error {
 	if _, ok := r.items[i.Key]; ok {
@@ -259,7 +259,7 @@ func (r *result) Item(i Item) error {
 	return nil
 }
 
-// salvage checks what must always hold: a certain value is the committed one, and every other key has a doubt.
+// salvage checks what must always hold: a certain value is the committed one, and every other key has a warning.
 func (c *cluster) salvage(what string, dirs ...string) *result {
 	c.t.Helper()
 	s, err := Open(dirs)
@@ -276,9 +276,9 @@ func (c *cluster) salvage(what string, dirs ...string) *result {
 		if item.IsCertain && string(item.Value) != c.want[key] {
 			c.t.Fatalf("%s: %s is certain with %.20q, want %.20q", what, key, item.Value, c.want[key])
 		}
-		concerns := func(d Doubt) bool { return d.Key == key || (d.Key == "" && d.Partition == partition.ID(key[0]-'0')) }
-		if !item.IsCertain && !slices.ContainsFunc(r.doubts, concerns) {
-			c.t.Fatalf("%s: %s is missing or uncertain, but the doubts are %v", what, key, r.doubts)
+		concerns := func(w Warning) bool { return w.Key == key || (w.Key == "" && w.Partition == partition.ID(key[0]-'0')) }
+		if !item.IsCertain && !slices.ContainsFunc(r.warnings, concerns) {
+			c.t.Fatalf("%s: %s is missing or uncertain, but the warnings are %v", what, key, r.warnings)
 		}
 	}
 	return r
@@ -287,8 +287,8 @@ func (c *cluster) salvage(what string, dirs ...string) *result {
 func (c *cluster) wantAllCertain() *result {
 	c.t.Helper()
 	r := c.salvage("all directories", c.dirs...)
-	if len(r.doubts) > 0 {
-		c.t.Fatalf("%d of %d values are certain: %v", r.certain, len(c.want), r.doubts)
+	if len(r.warnings) > 0 {
+		c.t.Fatalf("%d of %d values are certain: %v", r.certain, len(c.want), r.warnings)
 	}
 	return r
 }

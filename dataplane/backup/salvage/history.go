@@ -62,7 +62,7 @@ type history struct {
 	entries []*entry.Entry // in order; those up to gap are a guess
 	gap     uint64         // the highest sequence whose entry is unknown, or 0
 	commit  uint64         // the entries up to this sequence are committed, or any primary would commit them
-	doubt   string         // why no key is certain, or ""
+	warning string         // why no key is certain, or ""
 }
 
 func newHistory(copies []storedCopy, dirs []*storage.Remains) *history {
@@ -81,8 +81,8 @@ func newHistory(copies []storedCopy, dirs []*storage.Remains) *history {
 	}
 	h.confirm(h.head)
 	h.chooseEntries()
-	h.doubt = cmp.Or(h.doubt, h.doubtAboutEnd(dirs))
-	if h.doubt == "" {
+	h.warning = cmp.Or(h.warning, h.warningAboutEnd(dirs))
+	if h.warning == "" {
 		h.commit = max(h.commit, h.sharedSequence())
 	}
 	return h
@@ -103,7 +103,7 @@ func (h *history) chooseCopies(copies []storedCopy) {
 			h.configuration = c.Configuration
 		}
 		if c.dir.Store == 0 {
-			h.doubt = fmt.Sprintf("store.json in %s is damaged or missing", c.dir.Dir)
+			h.warning = fmt.Sprintf("store.json in %s is damaged or missing", c.dir.Dir)
 		}
 	}
 	if h.configuration != nil && h.configuration.Epoch >= newest {
@@ -123,7 +123,7 @@ func (h *history) chooseCopies(copies []storedCopy) {
 	if rest := slices.Concat(diverged, h.obsolete); len(rest) > 0 && !slices.ContainsFunc(h.copies, storedCopy.hasData) {
 		h.copies = rest
 		h.obsolete = nil
-		h.doubt = "all copies have diverged, or are from an earlier lineage"
+		h.warning = "all copies have diverged, or are from an earlier lineage"
 	}
 }
 
@@ -137,7 +137,7 @@ func (h *history) chooseEntries() {
 			latest := map[uint64]entry.Position{}
 			for _, e := range run {
 				if same := byPosition[e.Position]; same != nil && partitionfile.NextHash(0, same) != partitionfile.NextHash(0, e) {
-					h.doubt = fmt.Sprintf("the copies differ in entry %d", e.Sequence)
+					h.warning = fmt.Sprintf("the copies differ in entry %d", e.Sequence)
 				}
 				byPosition[e.Position] = e
 				latest[e.Sequence] = e.Position
@@ -180,9 +180,9 @@ func (h *history) holders() []partition.Replica {
 	return h.configuration.Unavailable
 }
 
-// doubtAboutEnd returns why acknowledged writes may follow head, or "". In the newest configuration such a
+// warningAboutEnd returns why acknowledged writes may follow head, or "". In the newest configuration such a
 // write has reached every holder. In a later one it has reached min-in-sync replicas.
-func (h *history) doubtAboutEnd(dirs []*storage.Remains) string {
+func (h *history) warningAboutEnd(dirs []*storage.Remains) string {
 	switch {
 	case len(h.copies) == 0:
 		return "no directory has a copy"

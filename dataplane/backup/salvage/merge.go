@@ -30,19 +30,19 @@ type merger struct {
 
 func merge(ctx context.Context, id partition.ID, h *history, out Output) error {
 	m := merger{history: h, id: id, out: out, now: h.loggedTime()}
-	files, baseDoubt := m.chooseBase(ctx)
+	files, baseWarning := m.chooseBase(ctx)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	m.report("", h.doubt)
-	m.report("", baseDoubt)
+	m.report("", h.warning)
+	m.report("", baseWarning)
 	for _, c := range h.obsolete {
 		m.report("", fmt.Sprintf("a copy of an earlier lineage in %s is left out", c.dir.Dir))
 	}
 	after := h.gap // the entries after the gap are known, whatever the files have
 	if len(files) == 0 {
 		after = 0
-	} else if baseDoubt == "" || files[0].sequence < after {
+	} else if baseWarning == "" || files[0].sequence < after {
 		after = files[0].sequence
 	}
 	later := h.writes(after, h.head.Sequence)
@@ -50,13 +50,13 @@ func merge(ctx context.Context, id partition.ID, h *history, out Output) error {
 		if later[item.Key] != nil {
 			continue
 		}
-		if err := m.write(item, baseDoubt == ""); err != nil {
+		if err := m.write(item, baseWarning == ""); err != nil {
 			return err
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(later)) {
 		e := later[key]
-		if e.Sequence > h.commit && h.doubt == "" {
+		if e.Sequence > h.commit && h.warning == "" {
 			m.report(key, "its last write or deletion may not be committed")
 		}
 		if e.Kind != entry.Put {
@@ -71,7 +71,7 @@ func merge(ctx context.Context, id partition.ID, h *history, out Output) error {
 
 func (m *merger) report(key, reason string) {
 	if reason != "" {
-		m.out.Doubt(Doubt{Partition: m.id, Key: key, Reason: reason})
+		m.out.Warn(Warning{Partition: m.id, Key: key, Reason: reason})
 	}
 }
 
@@ -81,15 +81,15 @@ func (m *merger) write(item partitionfile.SalvagedItem, isCertain bool) error {
 	case !item.HasValue:
 		m.report(item.Key, "its value is damaged in all copies")
 	default:
-		return m.out.Item(Item{Key: item.Key, Value: item.Value, Format: v.Format, TimeLeft: v.TimeLeft(m.now), IsCertain: isCertain && m.doubt == ""})
+		return m.out.Item(Item{Key: item.Key, Value: item.Value, Format: v.Format, TimeLeft: v.TimeLeft(m.now), IsCertain: isCertain && m.warning == ""})
 	}
 	return nil
 }
 
 // chooseBase returns the files for rebuild. It prefers a base that the log continues without a gap, and
-// whose sum proves the rebuilt state. If there is none, doubt says why, and the base is the newest file.
-func (m *merger) chooseBase(ctx context.Context) (files []fileState, doubt string) {
-	if m.gap == 0 && m.doubt == "" {
+// whose sum proves the rebuilt state. If there is none, warning says why, and the base is the newest file.
+func (m *merger) chooseBase(ctx context.Context) (files []fileState, warning string) {
+	if m.gap == 0 && m.warning == "" {
 		return nil, "" // the log has everything
 	}
 	for _, c := range m.copies {
@@ -99,7 +99,7 @@ func (m *merger) chooseBase(ctx context.Context) (files []fileState, doubt strin
 	}
 	slices.SortStableFunc(files, func(a, b fileState) int { return cmp.Compare(b.sequence, a.sequence) })
 	if m.gap > 0 {
-		doubt = fmt.Sprintf("no copy has entry %d, which may have changed any earlier key", m.gap)
+		warning = fmt.Sprintf("no copy has entry %d, which may have changed any earlier key", m.gap)
 	}
 	for i, base := range files {
 		if base.sequence < m.gap {
@@ -112,14 +112,14 @@ func (m *merger) chooseBase(ctx context.Context) (files []fileState, doubt strin
 		}
 		switch {
 		case !base.HasSum(sum):
-			doubt = "the files do not add up to their checksum: keys are missing or stale"
+			warning = "the files do not add up to their checksum: keys are missing or stale"
 		case !base.isTrusted:
-			doubt = "a file in the quarantine is complete, but its replica may have diverged"
+			warning = "a file in the quarantine is complete, but its replica may have diverged"
 		default:
 			return ordered, ""
 		}
 	}
-	return files, doubt
+	return files, warning
 }
 
 // cursor is a position in the items of a file. At the end, the item has no key.

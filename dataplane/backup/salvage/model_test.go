@@ -28,7 +28,7 @@ func TestRandomDamage(t *testing.T) {
 			c := newCluster(t, []int{3, 3, 1}[seed%3], []int64{shortWAL, longWAL}[seed%2])
 			older := runHistory(c, random)
 			if r := c.salvage("no damage", c.dirs...); r.certain < len(c.want)-1 { // the last write may be uncommitted
-				t.Fatalf("without damage %d of %d values are certain: %v", r.certain, len(c.want), r.doubts)
+				t.Fatalf("without damage %d of %d values are certain: %v", r.certain, len(c.want), r.warnings)
 			}
 			intact := c.files()
 			paths := slices.DeleteFunc(slices.Sorted(maps.Keys(intact)), func(path string) bool { return strings.HasSuffix(path, "lock") })

@@ -27,17 +27,17 @@ type Item struct {
 	IsCertain bool
 }
 
-// Doubt says why a key is uncertain. Without a key it concerns the partition, which may also lack keys.
-type Doubt struct {
+// Warning says why a key is uncertain. Without a key it concerns the partition, which may also lack keys.
+type Warning struct {
 	Partition partition.ID
 	Key       string
 	Reason    string
 }
 
-// Output receives the results. A Doubt precedes each uncertain Item.
+// Output receives the results. A Warning precedes each uncertain Item.
 type Output interface {
 	Item(Item) error
-	Doubt(Doubt)
+	Warn(Warning)
 }
 
 // passWALBytes is about how many bytes of all WALs are in memory. Larger WALs are read in several passes,

@@ -92,7 +92,7 @@ func TestOnlyFile(t *testing.T) {
 			c.edit(0, firstFile, test.damage)
 			r := c.salvage(name, c.dirs...)
 			if len(c.want)-len(r.items) != test.lost || len(r.items)-r.certain != test.uncertain {
-				t.Errorf("got %d of %d values, %d certain; want %d lost, %d uncertain: %v", len(r.items), len(c.want), r.certain, test.lost, test.uncertain, r.doubts)
+				t.Errorf("got %d of %d values, %d certain; want %d lost, %d uncertain: %v", len(r.items), len(c.want), r.certain, test.lost, test.uncertain, r.warnings)
 			}
 		})
 	}
@@ -236,8 +236,8 @@ func TestEarlierLineageIsLeftOut(t *testing.T) {
 	c.lineage++
 	c.adopt(c.nodes[1:]...)
 	c.stop()
-	if r := c.salvage("all", c.dirs...); r.certain != 1 || len(r.doubts) != partitions {
-		t.Errorf("got %d certain values and %v, want 1 and a doubt for each copy of n0", r.certain, r.doubts)
+	if r := c.salvage("all", c.dirs...); r.certain != 1 || len(r.warnings) != partitions {
+		t.Errorf("got %d certain values and %v, want 1 and a warning for each copy of n0", r.certain, r.warnings)
 	}
 }
 

@@ -18,7 +18,7 @@ type Counters struct {
 	OperationsForwarded prometheus.Counter             // the operations that other nodes forwarded to this one
 
 	Takeovers         prometheus.Counter
-	LearnersGivenUp   prometheus.Counter
+	LearnersPaused    prometheus.Counter
 	ReplicasDeleted   prometheus.Counter
 	ReplicasCorrupted prometheus.Counter // the replicas that were quarantined
 	HashesEqual       prometheus.Counter
@@ -69,7 +69,7 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 		Records:             r.Counter("replication_records_total", "Records written to the WAL: entries and adopted epochs."),
 		OperationsForwarded: r.Counter("operations_forwarded_in_total", "Operations that other nodes forwarded to this one."),
 		Takeovers:           r.Counter("takeovers_total", "Partitions that this node began to serve as primary."),
-		LearnersGivenUp:     r.Counter("learners_given_up_total", "How often a learner was paused because it was slower than the writes."),
+		LearnersPaused:      r.Counter("learners_paused_total", "How often a learner was paused because it was slower than the writes."),
 		ReplicasDeleted:     r.Counter("replicas_deleted_total", "Replicas deleted because their partition moved to another node."),
 		ReplicasCorrupted:   r.Counter("replicas_quarantined_total", "Corrupt replicas that were quarantined, to be copied from another node."),
 		Holds:               r.Histogram("hold_seconds", "How long backups have stopped the commits of primaries. Each primary counts.", []float64{0.002, 0.01, 0.05, 0.1, 0.25}),

@@ -151,13 +151,13 @@ func randomID() uint64 {
 	}
 }
 
-// accessFile holds the cluster's RBAC policy, as the node last received it.
-const accessFile = "access.json"
+// rbacPolicyFile holds the cluster's RBAC policy, as the node last received it.
+const rbacPolicyFile = "rbac-policy.json"
 
 // SaveRBACPolicy replaces the stored RBAC policy durably. Storage does not interpret the policy.
 func (e *Engine) SaveRBACPolicy(encoded []byte) error {
 	content := disk.AppendChecksum(append(make([]byte, 0, len(encoded)+4), encoded...), 0)
-	if err := datadir.WriteFileAtomic(filepath.Join(e.options.Dir, accessFile), content); err != nil {
+	if err := datadir.WriteFileAtomic(filepath.Join(e.options.Dir, rbacPolicyFile), content); err != nil {
 		return fmt.Errorf("write the RBAC policy: %w", err)
 	}
 	return nil
@@ -166,7 +166,7 @@ func (e *Engine) SaveRBACPolicy(encoded []byte) error {
 // RBACPolicy returns the stored RBAC policy, or nil if there is none. If the policy is damaged, the error
 // wraps ErrCorrupt.
 func (e *Engine) RBACPolicy() ([]byte, error) {
-	path := filepath.Join(e.options.Dir, accessFile)
+	path := filepath.Join(e.options.Dir, rbacPolicyFile)
 	content, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

@@ -121,7 +121,7 @@ func TestRBACPolicyIsStored(t *testing.T) {
 			t.Errorf("got %q, %v, want %q", got, err, want)
 		}
 	}
-	path := filepath.Join(e.options.Dir, accessFile)
+	path := filepath.Join(e.options.Dir, rbacPolicyFile)
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("got %v, %v, want a file that only its owner can read", info, err)
 	}

@@ -41,9 +41,9 @@ type Options struct {
 	// QuarantineLimit limits the size of all quarantined files. The oldest are removed first.
 	// Default 1 GiB.
 	QuarantineLimit int64
-	// IsWhole reports whether a partition has all its replicas in sync. Until then its quarantined files may be
+	// IsFullyReplicated reports whether a partition has all its replicas in sync. Until then its quarantined files may be
 	// the last copy, and are not removed. Default: always true.
-	IsWhole func(partition.ID) bool
+	IsFullyReplicated func(partition.ID) bool
 	// AddressSpace is divided among the cluster's partitions, for the memory maps of their files.
 	// Addresses take no memory. Open halves the size while the system cannot map that size. Default 16 TiB.
 	AddressSpace int64
@@ -162,8 +162,8 @@ func (o Options) withDefaultHooks() Options {
 	if o.OnFailure == nil {
 		o.OnFailure = func(err error) { panic(err) }
 	}
-	if o.IsWhole == nil {
-		o.IsWhole = func(partition.ID) bool { return true }
+	if o.IsFullyReplicated == nil {
+		o.IsFullyReplicated = func(partition.ID) bool { return true }
 	}
 	if o.OnCorruption == nil {
 		o.OnCorruption = func(partition.ID, error) {}

@@ -125,7 +125,7 @@ func (e *Engine) QuarantinedFiles() ([]QuarantinedFile, error) {
 func (e *Engine) EmptyQuarantine() (removed []QuarantinedFile, err error) {
 	files, err := e.QuarantinedFiles()
 	for _, f := range files {
-		if !e.options.IsWhole(f.Partition) {
+		if !e.options.IsFullyReplicated(f.Partition) {
 			continue
 		}
 		if removeErr := os.Remove(filepath.Join(e.options.Dir, f.Path)); removeErr != nil && !errors.Is(removeErr, os.ErrNotExist) {
@@ -152,7 +152,7 @@ func (e *Engine) enforceQuarantineLimit() {
 		if total <= e.options.QuarantineLimit {
 			return
 		}
-		if !e.options.IsWhole(f.Partition) {
+		if !e.options.IsFullyReplicated(f.Partition) {
 			continue
 		}
 		total -= f.Bytes

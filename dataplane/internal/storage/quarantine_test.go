@@ -51,12 +51,12 @@ func TestReplacedFilesAreQuarantined(t *testing.T) {
 	}
 }
 
-func TestLostFileStaysUntilPartitionIsWhole(t *testing.T) {
+func TestLostFileStaysUntilPartitionIsFullyReplicated(t *testing.T) {
 	t.Parallel()
-	var isWhole atomic.Bool
+	var isFullyReplicated atomic.Bool
 	o := smallOptions(t.TempDir())
 	o.QuarantineLimit = 1
-	o.IsWhole = func(partition.ID) bool { return isWhole.Load() }
+	o.IsFullyReplicated = func(partition.ID) bool { return isFullyReplicated.Load() }
 	f := open(t, o)
 	f.replaceWith("last copy")
 	f.close()
@@ -72,7 +72,7 @@ func TestLostFileStaysUntilPartitionIsWhole(t *testing.T) {
 		}
 		f.close()
 	}
-	isWhole.Store(true)
+	isFullyReplicated.Store(true)
 	if open(t, o).isInQuarantine("last copy") {
 		t.Error("the file exceeds the limit, and stays although its partition is whole")
 	}

@@ -66,7 +66,7 @@ func Record(schedules int, dir string) (*Logs, error) {
 		maps.Copy(l.Messages, r.Messages)
 		raft := raftLog{Commands: r.Commands}
 		p := partitionLog{}
-		err := raft.addAccessChanges()
+		err := raft.addPolicyChanges()
 		if err == nil {
 			raft.Hashes, raft.Snapshot, err = raft.replay()
 		}
@@ -85,8 +85,8 @@ func Record(schedules int, dir string) (*Logs, error) {
 	return l, nil
 }
 
-// addAccessChanges appends commands that the simulator does not have.
-func (l *raftLog) addAccessChanges() error {
+// addPolicyChanges appends commands that the simulator does not have.
+func (l *raftLog) addPolicyChanges() error {
 	for _, change := range []access.Change{
 		access.SetRole{Role: access.Role{Name: "r", Grants: []access.Grant{{Prefix: "a/", Verbs: access.Read}}}},
 		access.SetUser{User: access.User{Name: "u", Role: "r"}},
@@ -95,7 +95,7 @@ func (l *raftLog) addAccessChanges() error {
 		access.RevokeToken{ID: "t"},
 	} {
 		next := l.Commands[len(l.Commands)-1]
-		encoded, err := state.EncodeAt(partition.LatestClusterVersion, state.ChangeAccess{Change: change, Time: 3, SigningKey: access.SigningKey{1}})
+		encoded, err := state.EncodeAt(partition.LatestClusterVersion, state.ChangeRBACPolicy{Change: change, Time: 3, SigningKey: access.SigningKey{1}})
 		if err != nil {
 			return err
 		}

@@ -48,7 +48,7 @@ func samples() map[string][]byte {
 			{Action: transaction.Delete, Key: key}, {Action: transaction.Touch, Key: key, TTL: 4}, {Action: transaction.Increment, Key: key, Delta: -5},
 		}, Else: []transaction.Op{{Action: transaction.Get, Key: key}}}).Encode(),
 		"result":                  (&transaction.Result{FailedCheck: 1, Current: value, Operations: []transaction.OperationResult{{Existed: true, Sum: -2, Value: value}}}).Encode(),
-		"result with a rejection": (&transaction.Result{FailedCheck: transaction.AllHeld, Rejection: transaction.Overflow, Rejected: 3}).Encode(),
+		"result with a rejection": (&transaction.Result{FailedCheck: transaction.NoFailedCheck, Rejection: transaction.Overflow, Rejected: 3}).Encode(),
 
 		"numbers of messages": numbers(replica.Probe, replica.ProbeReply, replica.Fetch, replica.FetchReply, replica.Append, replica.Ack, replica.Reject,
 			replica.WrongEpoch, replica.ReleasePromise, replica.BeaconMessage, replica.BeaconReplyMessage, replica.HashCheck, replica.HashReply, replica.MarkCorrupt),

@@ -132,12 +132,12 @@ groups:
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-replica-does-not-catch-up
 
       - alert: HoldfastReplicaDoesNotCatchUp
-        expr: increase(holdfast_learners_given_up_total[5m]) > 0
+        expr: increase(holdfast_learners_paused_total[5m]) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: Learners of {{ $labels.instance }} are slower than the writes.
-          description: The primary repeatedly gives up on them. Its log names their node.
+          description: The primary repeatedly pauses them. Its log names their node.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-replica-does-not-catch-up
 
       - alert: HoldfastMoveStuck
@@ -258,7 +258,7 @@ groups:
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#one-coordinator-lags-or-fails
 
       - alert: HoldfastMapFrozen
-        expr: max by (job) (holdfast_coordinator_map_behind) == 1
+        expr: max by (job) (holdfast_coordinator_map_frozen) == 1
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -15,7 +15,7 @@ tests:
       - {series: 'process_start_time_seconds{job="holdfast", instance="n1"}', values: -1000000x180}
       - {series: 'process_start_time_seconds{job="another-app", instance="x"}', values: 0+60x180}
       - {series: 'holdfast_coordinator_leading{job="holdfast", instance="c1"}', values: 1x180}
-      - {series: 'holdfast_coordinator_map_behind{job="holdfast", instance="c1"}', values: 0x180}
+      - {series: 'holdfast_coordinator_map_frozen{job="holdfast", instance="c1"}', values: 0x180}
       - {series: 'holdfast_coordinator_partitions_without_primary{job="holdfast", instance="c1"}', values: 0x180}
       - {series: 'holdfast_coordinator_partitions_below_min_in_sync{job="holdfast", instance="c1"}', values: 0x180}
       - {series: 'holdfast_coordinator_partitions_under_replicated{job="holdfast", instance="c1"}', values: 0x180}
@@ -27,7 +27,7 @@ tests:
       - {series: 'holdfast_gateway_connections_rejected_total{job="holdfast", instance="n1"}', values: 3x180}
       - {series: 'holdfast_coordinator_connections_rejected_total{job="holdfast", instance="c1"}', values: 3x180}
       - {series: 'holdfast_backup_failures_total{job="holdfast", instance="n1"}', values: 3x180}
-      - {series: 'holdfast_learners_given_up_total{job="holdfast", instance="n1"}', values: 3x180}
+      - {series: 'holdfast_learners_paused_total{job="holdfast", instance="n1"}', values: 3x180}
       - {series: 'holdfast_replicas_quarantined_total{job="holdfast", instance="n1"}', values: 3x180}
       - {series: 'holdfast_replication_entries_rejected_total{job="holdfast", instance="n1"}', values: 3x180}
       - {series: 'holdfast_storage_scrub_errors_total{job="holdfast", instance="n1"}', values: 3x180}
@@ -81,7 +81,7 @@ tests:
       - {series: 'process_start_time_seconds{job="holdfast", instance="n5"}', values: -1000000x23 stale _ 1560x34}
       - {series: 'process_start_time_seconds{job="holdfast", instance="n6"}', values: -1000000x27 stale _ 1800x30}
       - {series: 'holdfast_partitions_not_serving{job="holdfast", instance="n1"}', values: 0x7 stale _ 40 0x49}
-      - {series: 'holdfast_learners_given_up_total{job="holdfast", instance="n2"}', values: 0x9 1 2 stale _ 0x46}
+      - {series: 'holdfast_learners_paused_total{job="holdfast", instance="n2"}', values: 0x9 1 2 stale _ 0x46}
       - {series: 'holdfast_replicas_quarantined_total{job="holdfast", instance="n1"}', values: 3x7 stale _ 0x50}
       - {series: 'holdfast_storage_scrub_last_pass_timestamp_seconds{job="holdfast", instance="n1"}', values: -3600x7 stale _ -1700000000x50}
       - {series: 'holdfast_gateway_requests_total{job="holdfast", instance="n1", outcome="ok"}', values: 0+60000x7 stale _ 0+60000x50}
@@ -249,7 +249,7 @@ tests:
   - name: a learner is too slow
     interval: 1m
     input_series:
-      - {series: 'holdfast_learners_given_up_total{job="holdfast", instance="n1"}', values: 0+1x30}
+      - {series: 'holdfast_learners_paused_total{job="holdfast", instance="n1"}', values: 0+1x30}
     promql_expr_test:
       - expr: *fired
         eval_time: 30m
@@ -331,7 +331,7 @@ tests:
   - name: the coordinators were restored
     interval: 1m
     input_series:
-      - {series: 'holdfast_coordinator_map_behind{job="holdfast", instance="c1"}', values: 1x30}
+      - {series: 'holdfast_coordinator_map_frozen{job="holdfast", instance="c1"}', values: 1x30}
     promql_expr_test:
       - expr: *fired
         eval_time: 30m

@@ -139,7 +139,7 @@ func (c *Cluster) Balanced(ctx context.Context, nodes int) error {
 		if err = m.Get(ctx, "/v1/plan", &plan); err != nil {
 			continue
 		}
-		if left := plan.Underway + len(plan.Moves); left > 0 {
+		if left := plan.InProgress + len(plan.Moves); left > 0 {
 			return fmt.Errorf("%d moves are under way or planned", left)
 		}
 		return nil

@@ -133,8 +133,8 @@ func (d *Decoder) Finish() error {
 // another type.
 type Kinds[T any] []T
 
-// AccessChanges are the kinds of changes of the RBAC policy. Log entries and messages contain them.
-var AccessChanges = Kinds[access.Change]{
+// RBACPolicyChanges are the kinds of changes of the RBAC policy. Log entries and messages contain them.
+var RBACPolicyChanges = Kinds[access.Change]{
 	1: access.SetUser{},
 	2: access.DeleteUser{},
 	3: access.CreateToken{},
@@ -142,7 +142,7 @@ var AccessChanges = Kinds[access.Change]{
 	5: access.SetRole{},
 	6: access.DeleteRole{},
 	7: access.RevokeCertificate{},
-	8: access.AcceptCertificate{},
+	8: access.UnrevokeCertificate{},
 }
 
 // Append appends the kind of v to an encoding, and then v. It panics if the type has no kind.

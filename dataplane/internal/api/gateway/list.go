@@ -73,7 +73,8 @@ func (req *listRequest) stream() *problem {
 	h := req.w.Header()
 	h[headerCacheControl] = noStore
 	h[headerContentType] = linesType
-	for req.outcome = request.OutcomeTruncated; p == nil; page, p = req.next() {
+	req.outcome = request.OutcomeTruncated
+	for ; p == nil; page, p = req.next() {
 		if req.write(encodeLines(&page)) != nil {
 			return nil
 		}

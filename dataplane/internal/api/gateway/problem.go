@@ -97,7 +97,7 @@ func outcomeOf(status int) request.Outcome {
 	case http.StatusServiceUnavailable:
 		return request.OutcomeUnavailable
 	case http.StatusGatewayTimeout:
-		return request.OutcomeIndeterminate
+		return request.OutcomeUnknown
 	case http.StatusInsufficientStorage:
 		return request.OutcomeDiskFull
 	}

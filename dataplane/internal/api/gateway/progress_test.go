@@ -183,7 +183,7 @@ func TestReaderIsNotStoppedForSlowPrimary(t *testing.T) {
 		g, c := servePipes(t, f, Limits{MaxValueBytes: value, RequestMemory: value, ResponseMemory: value})
 		fmt.Fprint(c, "GET /v1/kv/large HTTP/1.1\r\nHost: localhost\r\n\r\n")
 		response := <-fetched
-		advance(2 * request.MinAge)
+		advance(2 * request.SlowTransferGrace)
 		granted := make(chan bool)
 		go func() {
 			other := g.requests.ResponseMemory.Add(nil)

@@ -44,8 +44,8 @@ func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
 // asks for them. Reading all counters that often would take 1 % of the time of a node with 2,000 requests a second.
 func (g *Gateway) HealthStats() status.Stats {
 	f := status.Stats{RejectedConnections: g.requests.Activity.RejectedConnections(g.requests.Metrics.RejectedConnections()), HotPartition: g.requests.Activity.HotPartition()}
-	f.Connections = g.requests.Slots.Open()
-	f.MaxConnections = g.requests.Slots.Limit()
+	f.Connections = g.requests.ConnLimiter.Open()
+	f.MaxConnections = g.requests.ConnLimiter.Limit()
 	if g.certificates != nil {
 		f.CertificateExpires = g.certificates.Expires().UTC()
 	}

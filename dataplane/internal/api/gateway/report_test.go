@@ -77,7 +77,7 @@ func TestWhatCountsAsRequest(t *testing.T) {
 			case op.Transaction != nil && op.Transaction.IsReadOnly():
 				read := []transaction.OperationResult{{Existed: true, Value: &transaction.Value{Sequence: 1, Data: []byte("1234")}}}
 				a.Outcome = replica.Decided
-				a.Value = (&transaction.Result{FailedCheck: transaction.AllHeld, Operations: read}).Encode()
+				a.Value = (&transaction.Result{FailedCheck: transaction.NoFailedCheck, Operations: read}).Encode()
 			case op.Transaction != nil:
 				a.Outcome = replica.Decided
 				a.Value = (&transaction.Result{FailedCheck: 0}).Encode()

@@ -110,7 +110,7 @@ func ResponseAtPeerPort(node partition.NodeID) []byte {
 func (g *Gateway) Serve(l net.Listener) error {
 	p := newPort(l)
 	g.server.port.Store(p)
-	limited := g.requests.Slots.HTTP(p)
+	limited := g.requests.ConnLimiter.HTTP(p)
 	recording, stopRecording := context.WithCancel(context.Background())
 	var recorder sync.WaitGroup
 	recorder.Go(func() { g.requests.Activity.Run(recording) })
@@ -132,7 +132,7 @@ func (g *Gateway) Serve(l net.Listener) error {
 func (g *Gateway) Shutdown(ctx context.Context) error {
 	g.watches.endAll(endLeaving)
 	if p := g.server.port.Load(); p != nil {
-		p.drain(ctx, g.requests.Slots.Open)
+		p.drain(ctx, g.requests.ConnLimiter.Open)
 	}
 	if err := g.server.http.Shutdown(ctx); err != nil {
 		return fmt.Errorf("gateway: shutdown with requests in progress: %w", err)

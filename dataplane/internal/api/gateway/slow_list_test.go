@@ -38,7 +38,7 @@ func TestSlowListIsStopped(t *testing.T) {
 					_, err = io.CopyN(io.Discard, r.Body, 8<<10)
 				}
 			})
-			advance(2 * request.MinAge)
+			advance(2 * request.SlowTransferGrace)
 			other := g.requests.ResponseMemory.Add(nil)
 			if !g.requests.ResponseMemory.Reserve(t.Context(), other, value) {
 				t.Errorf("%s: a reader got no memory, because the client of a list is slow", accept)

@@ -25,7 +25,7 @@ import (
 
 var authorized = request.Options{Authorization: httpaccess.Settings{Enabled: true}}
 
-func (n *testNode) changeAccess(c access.Change) {
+func (n *testNode) changePolicy(c access.Change) {
 	policy := n.server.requests.RBACPolicy()
 	next, err := policy.Apply(c, policy.Version+1, access.TimeOf(time.Now()))
 	noError(n.t, err)
@@ -37,8 +37,8 @@ func (n *testNode) newToken(verbs access.Verbs, prefix string) string {
 	number := n.server.requests.RBACPolicy().Version
 	token, text := access.NewToken(access.TokenRandomness{byte(number)})
 	token.Role = fmt.Sprint("role", number)
-	n.changeAccess(access.SetRole{Role: access.Role{Name: token.Role, Grants: []access.Grant{{Prefix: prefix, Verbs: verbs}}}})
-	n.changeAccess(access.CreateToken{Token: token})
+	n.changePolicy(access.SetRole{Role: access.Role{Name: token.Role, Grants: []access.Grant{{Prefix: prefix, Verbs: verbs}}}})
+	n.changePolicy(access.CreateToken{Token: token})
 	return text
 }
 
@@ -110,9 +110,9 @@ func TestPermissions(t *testing.T) {
 		if got := other.do("CLIENT", "LIST").Text; strings.Count(got, "\n") != 1 {
 			t.Errorf("got %q, want only the caller's connection", got)
 		}
-		n.changeAccess(access.SetRole{Role: access.Role{Name: "role0", Grants: []access.Grant{{Prefix: "{a}/", Verbs: access.Read}}}})
+		n.changePolicy(access.SetRole{Role: access.Role{Name: "role0", Grants: []access.Grant{{Prefix: "{a}/", Verbs: access.Read}}}})
 		c.run("EXEC -> -NOPERM ...\n GET {a}/1 -> \"x\"\n MULTI -> +OK")
-		n.changeAccess(access.RevokeToken{ID: strings.Split(token, "_")[1]})
+		n.changePolicy(access.RevokeToken{ID: strings.Split(token, "_")[1]})
 		other.run("GET {a}/1 -> -NOAUTH ...").write("*11\r\n").wantEnd("-ERR Protocol error: unauthenticated...")
 		c.run("EXEC -> -NOAUTH ...\n AUTH " + n.newToken(access.Read, "") + " -> +OK\n GET {a}/1 -> \"x\"")
 	})

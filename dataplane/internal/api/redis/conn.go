@@ -73,7 +73,7 @@ func newConn(s *Server, socket net.Conn, port Port) *conn {
 // serve runs commands until the connection closes.
 func (c *conn) serve() {
 	defer c.close()
-	if c.guard.IsSpare() {
+	if c.guard.IsOverLimit() {
 		c.pipeline.addReply(resp.Error("ERR max number of clients reached"))
 		c.isClosing = true
 	}

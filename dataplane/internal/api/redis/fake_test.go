@@ -145,7 +145,7 @@ func (f *fakeCluster) apply(op *replica.Operation) replica.Response {
 		r := f.transact(op.Transaction)
 		a.Outcome = replica.Decided
 		a.Value = r.Encode()
-		if r.FailedCheck == transaction.AllHeld && !op.Transaction.IsReadOnly() {
+		if r.FailedCheck == transaction.NoFailedCheck && !op.Transaction.IsReadOnly() {
 			a.Outcome = replica.Done
 			a.Value = nil
 			a.Replicas = 2
@@ -153,7 +153,7 @@ func (f *fakeCluster) apply(op *replica.Operation) replica.Response {
 		}
 	case op.Action != replica.Get:
 		a.Outcome = replica.PreconditionFailed
-		if f.transact(asTransaction(op)).FailedCheck == transaction.AllHeld {
+		if f.transact(asTransaction(op)).FailedCheck == transaction.NoFailedCheck {
 			a.Outcome = replica.Done
 			a.Replicas = 2
 			a.Result = entry.Result{Sequence: f.sequence, Existed: v.exists}
@@ -182,7 +182,7 @@ func (f *fakeCluster) transact(t *transaction.Transaction) *transaction.Result {
 		v := f.values[string(c.Key)]
 		return (c.Condition == transaction.HasETag && v.etag != c.ETag) || (c.Condition != transaction.HasETag && !v.meets(&c))
 	})}
-	for i := 0; r.FailedCheck == transaction.AllHeld && i < len(t.Then); i++ {
+	for i := 0; r.FailedCheck == transaction.NoFailedCheck && i < len(t.Then); i++ {
 		op := &t.Then[i]
 		v := f.values[string(op.Key)]
 		result := transaction.OperationResult{Existed: v.exists}

@@ -107,7 +107,7 @@ func (j *job) checkAtomic(keys int) error {
 
 // writeEach writes each key separately.
 func (j *job) writeEach() (resp.Reply, error) {
-	all := transaction.Result{FailedCheck: transaction.AllHeld}
+	all := transaction.Result{FailedCheck: transaction.NoFailedCheck}
 	for writes := range slices.Chunk(j.write.Then, maxOperations) {
 		ops := make([]replica.Operation, len(writes))
 		results := make([]request.Result, len(writes))
@@ -193,7 +193,7 @@ func (j *job) tryOnCopies() (reply resp.Reply, isDone bool, err error) {
 		return reply, false, err
 	}
 	result, err := j.resultOf(&op, j.do(op))
-	return reply, result.FailedCheck == transaction.AllHeld, err
+	return reply, result.FailedCheck == transaction.NoFailedCheck, err
 }
 
 func (j *job) do(op replica.Operation) *request.Result {
@@ -248,7 +248,7 @@ func (j *job) resultOf(op *replica.Operation, r *request.Result) (transaction.Re
 	case response.Outcome == replica.PreconditionFailed:
 		return transaction.Result{FailedCheck: 0}, nil
 	case op.Transaction == nil:
-		return transaction.Result{FailedCheck: transaction.AllHeld, Operations: []transaction.OperationResult{{Existed: response.Result.Existed}}}, nil
+		return transaction.Result{FailedCheck: transaction.NoFailedCheck, Operations: []transaction.OperationResult{{Existed: response.Result.Existed}}}, nil
 	case response.Outcome == replica.Done:
 		encoded = []byte(response.Result.Details)
 	}

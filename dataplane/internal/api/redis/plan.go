@@ -63,7 +63,7 @@ func (p *plan) apply(values []*value) resp.Reply {
 		return values[slices.IndexFunc(values, func(v *value) bool { return bytes.Equal(v.key, key) })]
 	}
 	result := transaction.Result{FailedCheck: slices.IndexFunc(p.write.Checks, func(c transaction.Check) bool { return !find(c.Key).meets(&c) })}
-	for i := 0; result.FailedCheck == transaction.AllHeld && i < len(p.write.Then); i++ {
+	for i := 0; result.FailedCheck == transaction.NoFailedCheck && i < len(p.write.Then); i++ {
 		op := &p.write.Then[i]
 		var r transaction.OperationResult
 		r, result.Rejection = find(op.Key).apply(op) // only an increment can be rejected, and it is the only operation

@@ -52,14 +52,14 @@ func planGetRange(r invocation) (plan, error) {
 }
 
 func okOrNull(r *transaction.Result) resp.Reply {
-	if r.FailedCheck != transaction.AllHeld {
+	if r.FailedCheck != transaction.NoFailedCheck {
 		return resp.Null
 	}
 	return resp.OK
 }
 
 func oneIfApplied(r *transaction.Result) resp.Reply {
-	return resp.Bool(r.FailedCheck == transaction.AllHeld)
+	return resp.Bool(r.FailedCheck == transaction.NoFailedCheck)
 }
 
 // setOptions are the options of SET and GETEX.

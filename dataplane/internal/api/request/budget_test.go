@@ -91,7 +91,7 @@ func TestOnlySlowTransfersAreStopped(t *testing.T) {
 			return tr
 		}
 		begin("fast", minute*time.Second, 2*minute*minRate)
-		begin("new", MinAge/4, 0)
+		begin("new", SlowTransferGrace/4, 0)
 		begin("paused", minute*time.Second, 2*minute*minRate) // the system has taken its last bytes long ago
 		begin("slow", minute*time.Second, minute*minRate/2)
 		slower := begin("slower", minute*time.Second, minute*minRate/4)

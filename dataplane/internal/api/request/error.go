@@ -79,7 +79,7 @@ func ListError(err error) *Error {
 // kindOutcomes has the label of the metrics for each kind.
 var kindOutcomes = map[Kind]Outcome{
 	KindUnavailable:      OutcomeUnavailable,
-	KindOutcomeUnknown:   OutcomeIndeterminate,
+	KindOutcomeUnknown:   OutcomeUnknown,
 	KindOverloaded:       OutcomeOverloaded,
 	KindDiskFull:         OutcomeDiskFull,
 	KindUnauthenticated:  OutcomeRejected,

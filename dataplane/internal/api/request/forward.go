@@ -149,7 +149,8 @@ func (f *Forwarder) Run(ctx context.Context, now replica.Time) {
 		o.Decision = routing.Decision{}
 	}
 	f.pending = len(f.Operations)
-	for f.wakeAt = atOnce; backend.Fenced() == nil; {
+	f.wakeAt = atOnce
+	for backend.Fenced() == nil {
 		f.step(now)
 		if f.pending == 0 {
 			return

@@ -23,7 +23,7 @@ const (
 	OutcomeOverloaded
 	OutcomeDiskFull
 	OutcomeUnavailable
-	OutcomeIndeterminate
+	OutcomeUnknown
 	OutcomeTruncated // the client received only a part of the value
 	outcomeCount
 )

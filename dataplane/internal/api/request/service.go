@@ -44,7 +44,7 @@ type Service struct {
 	Limits       Limits                 // the defaults are filled in
 	Certificates *certs.Store           // nil without TLS
 	Authorizer   *httpaccess.Authorizer // nil if authorization is off
-	Slots        *httpguard.Slots       // the connection limit of all ports together
+	ConnLimiter  *httpguard.ConnLimiter // the connection limit of all ports together
 	Activity     *activity.Recorder     // the gateway runs the recorder, and serves its reports
 	Metrics      *Metrics
 
@@ -74,8 +74,8 @@ func New(o Options) (*Service, error) {
 	s.Metrics = newMetrics(s.registry)
 	now := func() time.Duration { return time.Duration(s.Backend.Now()) }
 	s.Activity = activity.NewRecorder(activity.Config{Now: now, Totals: s.Metrics.totals})
-	s.Slots = httpguard.NewSlots(limits.MaxConnections, now, s.log)
-	s.Slots.OnRejected = s.Metrics.connectionsRejected.Inc
+	s.ConnLimiter = httpguard.NewConnLimiter(limits.MaxConnections, now, s.log)
+	s.ConnLimiter.OnRejected = s.Metrics.connectionsRejected.Inc
 	s.createBudgets()
 	s.registerGauges()
 	err := s.registry.Err()
@@ -109,8 +109,8 @@ func (s *Service) registerGauges() {
 	r := s.registry
 	r.GaugeFunc("hot_key_requests_per_second", "Requests of this node's clients for a hot key; 0 while no key is hot.", func() float64 { return hot().Requests })
 	r.GaugeFunc("hot_key_share", "Part of the operations of this node's clients that a hot key gets; 0 while no key is hot.", func() float64 { return hot().Share })
-	r.GaugeFunc("gateway_connections", "Open connections of clients, HTTP and Redis.", func() float64 { return float64(s.Slots.Open()) })
-	r.GaugeFunc("gateway_max_connections", "Most connections of clients that may be open.", func() float64 { return float64(s.Slots.Limit()) })
+	r.GaugeFunc("gateway_connections", "Open connections of clients, HTTP and Redis.", func() float64 { return float64(s.ConnLimiter.Open()) })
+	r.GaugeFunc("gateway_max_connections", "Maximum number of open client connections.", func() float64 { return float64(s.ConnLimiter.Limit()) })
 }
 
 // Close closes the authorizer and unregisters the gauges.
@@ -123,7 +123,7 @@ func (s *Service) Close() {
 // against Limits.MaxConnections. httpguard.ConnOf describes them. They are closed if the process is paused for maxPause.
 // plainReply is sent to a client that should use TLS and does not. The caller closes the result.
 func (s *Service) Guard(l net.Listener, protocol string, maxPause time.Duration, plainReply []byte) net.Listener {
-	return httpguard.Secure(s.Slots.Share(l, protocol, maxPause), httpguard.SecureOptions{
+	return httpguard.Secure(s.ConnLimiter.Share(l, protocol, maxPause), httpguard.SecureOptions{
 		Certificates: s.Certificates, Timeout: s.Limits.ReadHeaderTimeout, PlainReply: plainReply, Logger: s.log,
 	})
 }

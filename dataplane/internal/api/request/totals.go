@@ -42,7 +42,7 @@ func (m *Metrics) totals() status.Counts {
 func addOutcomes(c *status.Counts, served *int64, counters *[outcomeCount]prometheus.Counter) {
 	for o, sum := range [outcomeCount]*int64{
 		OutcomeOK: served, OutcomeNotFound: served, OutcomeNotModified: served, OutcomePrecondition: served, OutcomeTruncated: served,
-		OutcomeOverloaded: &c.Overloaded, OutcomeUnavailable: &c.Unavailable, OutcomeIndeterminate: &c.Unknown, OutcomeDiskFull: &c.DiskFull,
+		OutcomeOverloaded: &c.Overloaded, OutcomeUnavailable: &c.Unavailable, OutcomeUnknown: &c.Unknown, OutcomeDiskFull: &c.DiskFull,
 	} {
 		if sum != nil {
 			*sum += valueOf(counters[o])

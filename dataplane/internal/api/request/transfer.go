@@ -9,12 +9,13 @@ import (
 	"time"
 )
 
-// MinAge and minRate define a slow transfer.
-// When memory runs short, a transfer may be stopped if it is older than MinAge, and has moved fewer than
-// minRate bytes per second on average. Pauses prove nothing: the kernel accepts a steady download in bursts.
+// SlowTransferGrace and minRate define a slow transfer.
+// When memory runs short, a transfer may be stopped if it is older than SlowTransferGrace, and has moved
+// fewer than minRate bytes per second on average.
+// Pauses prove nothing: the kernel accepts a steady download in bursts.
 const (
-	MinAge  = time.Second
-	minRate = 64 << 10
+	SlowTransferGrace = time.Second
+	minRate           = 64 << 10
 )
 
 // notWaiting is Transfer.requested while the transfer waits for no memory.
@@ -90,7 +91,7 @@ func (t *Transfer) stopOnce() {
 func (t *Transfer) rate(now time.Time) (rate float64, slow bool) {
 	active := now.Sub(t.startedAt) - t.waitTime
 	rate = float64(t.transferred.Load()) / active.Seconds()
-	return rate, active > MinAge && rate < minRate
+	return rate, active > SlowTransferGrace && rate < minRate
 }
 
 // stopSlowTransfers stops slow transfers, the slowest first, until their memory is enough for

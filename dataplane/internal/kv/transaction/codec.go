@@ -123,7 +123,7 @@ func DecodeResult(b []byte) (*Result, error) {
 
 func (t *Result) walk(w *codec.Walker) {
 	codec.Int(w, &t.FailedCheck, "failed check")
-	w.Check(t.FailedCheck >= AllHeld, "failed check")
+	w.Check(t.FailedCheck >= NoFailedCheck, "failed check")
 	codec.Uint(w, &t.Rejection, "rejection")
 	w.Check(t.Rejection <= lastRejection, "rejection")
 	if t.Rejection != NotRejected {

@@ -134,12 +134,12 @@ const (
 	lastRejection = TooLarge
 )
 
-// AllHeld is the FailedCheck of a transaction whose checks all held.
-const AllHeld = -1
+// NoFailedCheck is the FailedCheck of a transaction whose checks all held.
+const NoFailedCheck = -1
 
 // Result is the result of a transaction.
 type Result struct {
-	FailedCheck int // the index of the first check that did not hold, or AllHeld
+	FailedCheck int // the index of the first check that did not hold, or NoFailedCheck
 	Rejection   Rejection
 	Rejected    int               // the index in its branch of the operation that Rejection is about
 	Operations  []OperationResult // the results of the branch that ran

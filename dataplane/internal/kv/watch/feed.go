@@ -35,8 +35,8 @@ type PollResult struct {
 	Others  []partition.ID // the reply says nothing about these partitions
 }
 
-// IsNews reports whether a replica knows more than its followers.
-func (b *Batch) IsNews(f *Followed) bool {
+// IsAheadOf reports whether a replica knows more than its followers.
+func (b *Batch) IsAheadOf(f *Followed) bool {
 	return !f.IsKnown || f.At.Lineage != b.Lineage || b.Last > f.At.Sequence
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// MaxRequestBytes limits the request of a Call. A poll of 65,536 partitions fits.
+// MaxRequestBytes limits the request of a Call. A poll of all partitions fits.
 const MaxRequestBytes = 2 << 20
 
 var errMalformed = errors.New("malformed")

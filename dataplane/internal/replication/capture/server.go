@@ -21,8 +21,8 @@ type Node interface {
 	// Map returns the newest map, or nil if the node must not serve. The server calls the methods below only after
 	// it has got a map.
 	Map() *partition.Map
-	// Ask passes a request to Server.Handle on another node, at most once.
-	Ask(ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration) ([]byte, error)
+	// Forward passes a request to Server.Handle on another node, at most once.
+	Forward(ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration) ([]byte, error)
 	// Hold passes a request to this node's replicas.
 	Hold(q *hold.Request) []hold.Reply
 	// Changes replies to a poll at once. The result ends with the batch that exceeds maxBytes.
@@ -90,7 +90,7 @@ func (s *Server) ask(ctx context.Context, q *request, timeout time.Duration) []b
 	if q.to == "" || q.to == s.node.Self() {
 		return s.handleWithin(ctx, q, timeout).encode()
 	}
-	b, err := s.node.Ask(ctx, q.to, q.encode(), q.kind == kindHold, timeout)
+	b, err := s.node.Forward(ctx, q.to, q.encode(), q.kind == kindHold, timeout)
 	if err != nil {
 		return failed(fmt.Errorf("node %s gets no reply from it: %w", s.node.Self(), err)).encode()
 	}

@@ -77,7 +77,8 @@ func (s *session) read(index uint64, maxBytes int) (piece []byte, isLast bool, e
 		if s.count == 0 {
 			s.ahead, s.err = s.snapshot.Next()
 		}
-		for s.last = nil; s.err == nil && len(s.last) < max(1, maxBytes); s.ahead, s.err = s.snapshot.Next() {
+		s.last = nil
+		for ; s.err == nil && len(s.last) < max(1, maxBytes); s.ahead, s.err = s.snapshot.Next() {
 			s.last = codec.AppendString(s.last, s.ahead)
 		}
 		s.count++

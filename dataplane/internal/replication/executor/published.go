@@ -179,9 +179,9 @@ func (p Published) Changes(f watch.Followed, now func() replica.Time) (watch.Bat
 	}
 }
 
-// HasNews reports whether Changes may return anything new. HasNews is much cheaper, because it does not
+// HasChanges reports whether Changes may return anything new. HasChanges is much cheaper, because it does not
 // read the clock.
-func (p Published) HasNews(f *watch.Followed) bool {
+func (p Published) HasChanges(f *watch.Followed) bool {
 	if int(f.Partition) >= len(p) {
 		return false
 	}

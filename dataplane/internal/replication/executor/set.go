@@ -237,10 +237,10 @@ func (e *Executor) HeldBytes() int64 { return e.held.Load() }
 func (e *Executor) PublishStatus() {
 	var s Status
 	for _, group := range e.groups {
-		resting := group.AwakeStatuses(func(r replica.Status) { s.add(&r) })
-		s.Serving += resting.Serving
-		s.Secondaries += resting.Secondaries
-		s.LogBytes += resting.LogBytes
+		quiescent := group.AwakeStatuses(func(r replica.Status) { s.add(&r) })
+		s.Serving += quiescent.Serving
+		s.Secondaries += quiescent.Secondaries
+		s.LogBytes += quiescent.LogBytes
 		s.SlowNodes = append(s.SlowNodes, group.SlowNodes()...)
 	}
 	e.status.Store(&s)

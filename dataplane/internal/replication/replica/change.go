@@ -269,8 +269,8 @@ func (r *replica) applyMove(m *partition.Map) {
 }
 
 func (r *replica) targetsOfMove(m *partition.Map) (t moveTargets) {
-	move, underway := m.Move(r.id)
-	if !underway || r.conf == nil || r.conf.Primary != r.self() {
+	move, isMoving := m.Move(r.id)
+	if !isMoving || r.conf == nil || r.conf.Primary != r.self() {
 		return t
 	}
 	t.successor = partition.Successor(move, r.conf)

@@ -10,7 +10,7 @@ func heldCluster(t *testing.T) *cluster {
 	t.Helper()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
-	c.advance(time.Second) // the primary rests
+	c.advance(time.Second) // the primary is quiescent
 	point, result := c.nodes["n1"].group.Hold(c.now, 7, 0)
 	if s := c.status("n1"); result != Held || point.Position.Sequence != s.Applied || point.Lineage != s.Lineage {
 		t.Fatalf("hold: got %+v and %q, want the state of %+v", point, result, s)

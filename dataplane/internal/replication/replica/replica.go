@@ -51,7 +51,7 @@ type replica struct {
 	sendQueued bool                     // the replica is in ExecutorGroup.sendQueue
 
 	slot   int  // the index of the replica in ExecutorGroup.schedule
-	workAt Time // the result of restsUntil after the last visit; NoTime: the replica is awake
+	workAt Time // the result of quiescentUntil after the last visit; NoTime: the replica is awake
 
 	obligations
 	follower

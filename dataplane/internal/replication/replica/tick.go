@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// A tick visits only the replicas that have something due. After its visit, a replica rests until the time
-// that restsUntil returns. Each input that may give the replica work calls wake first. Visits of all replicas
+// A tick visits only the replicas that have something due. After its visit, a replica is quiescent until the time
+// that quiescentUntil returns. Each input that may give the replica work calls wake first. Visits of all replicas
 // took 19 % of a core on an idle node with 16,384 partitions.
 
 // never is after all readings of the clock.
@@ -28,9 +28,9 @@ type schedule struct {
 // slot is a replica's place in the schedule.
 type slot struct {
 	replica *replica
-	dueAt   Time // the replica rests until then; NoTime: the replica is awake
+	dueAt   Time // the replica is quiescent until then; NoTime: the replica is awake
 
-	// A resting replica has this role and this size of its log in memory.
+	// A quiescent replica has this role and this size of its log in memory.
 	role     Role
 	logBytes int
 }
@@ -121,7 +121,7 @@ func (r *replica) wake() {
 // rest ends a visit, and schedules the next one.
 func (r *replica) rest() {
 	c := &r.group.schedule
-	r.workAt = r.restsUntil()
+	r.workAt = r.quiescentUntil()
 	c.slots[r.slot] = slot{replica: r, dueAt: r.dueAt(), role: r.role, logBytes: r.logBytes()}
 	c.earliest = min(c.earliest, c.slots[r.slot].dueAt)
 }
@@ -135,9 +135,9 @@ func (r *replica) dueAt() Time {
 	return at
 }
 
-// restsUntil returns when this replica has work again if it gets no input, or NoTime if it may have work at
-// any tick. Only a replica in a steady state rests: all of its operations, messages and changes have ended.
-func (r *replica) restsUntil() Time {
+// quiescentUntil returns when this replica has work again if it gets no input, or NoTime if it may have work at
+// any tick. Only a replica in a steady state is quiescent: all of its operations, messages and changes have ended.
+func (r *replica) quiescentUntil() Time {
 	switch {
 	case len(r.queue)+len(r.waiters)+len(r.leaseWaiters) > 0, r.release.pending, r.isMarked(), r.unverified, r.isHeld():
 		return NoTime
@@ -160,15 +160,15 @@ func (r *replica) needsAttention(pr *progress) bool {
 		pr.match < r.committed || pr.sentCommit < r.committed || !r.group.connections[pr.node].up
 }
 
-// Resting describes the replicas of an executor group that have nothing to do.
-type Resting struct {
+// Quiescent describes the replicas of an executor group that have nothing to do.
+type Quiescent struct {
 	Serving, Secondaries int
 	LogBytes             int64 // the size of their logs in memory
 }
 
 // AwakeStatuses is Statuses for the replicas that do not rest, in no particular order. It returns the sums of
 // the others, which is much cheaper.
-func (g *ExecutorGroup) AwakeStatuses(yield func(Status)) (sum Resting) {
+func (g *ExecutorGroup) AwakeStatuses(yield func(Status)) (sum Quiescent) {
 	for i := range g.schedule.slots {
 		slot := &g.schedule.slots[i]
 		if slot.dueAt == NoTime {

@@ -27,8 +27,8 @@ func TestIdleExecutorGroupsNeedTicksOnlyForBeacons(t *testing.T) {
 			}
 		}
 	}
-	got := c.nodes["n1"].group.AwakeStatuses(func(s Status) { t.Errorf("got the status of a resting replica: %+v", s) })
-	if want := (Resting{Serving: 1, LogBytes: int64(c.status("n1").LogBytes)}); got != want {
+	got := c.nodes["n1"].group.AwakeStatuses(func(s Status) { t.Errorf("got the status of a quiescent replica: %+v", s) })
+	if want := (Quiescent{Serving: 1, LogBytes: int64(c.status("n1").LogBytes)}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
@@ -48,7 +48,7 @@ func TestRestDoesNotCountAsSilence(t *testing.T) { // C3
 	}
 }
 
-func TestRestingPrimaryNoticesMissingBeaconReplies(t *testing.T) { // C3
+func TestQuiescentPrimaryNoticesMissingBeaconReplies(t *testing.T) { // C3
 	t.Parallel()
 	c := restingCluster(t)
 	c.hold = func(from partition.NodeID, e Envelope) bool {
@@ -66,7 +66,7 @@ func TestCheckSkippedNoticesMissingWake(t *testing.T) {
 	g := c.nodes["n2"].group
 	g.replicas[0].scheduleAck(ackWhenSynced)
 	if g.CheckSkipped(c.now) == nil {
-		t.Fatal("got no error for a resting secondary that owes an acknowledgement")
+		t.Fatal("got no error for a quiescent secondary that owes an acknowledgement")
 	}
 }
 

@@ -28,7 +28,7 @@ func (r *replica) transact(op Operation) {
 		r.queue = append(r.queue, op)
 		return
 	}
-	ev := evaluation{replica: r, result: transaction.Result{FailedCheck: transaction.AllHeld}}
+	ev := evaluation{replica: r, result: transaction.Result{FailedCheck: transaction.NoFailedCheck}}
 	branch, err := ev.choose(op.Transaction)
 	var writes []entry.Entry
 	if err == nil {

@@ -15,31 +15,31 @@ import (
 // maxTokenTTL is the longest lifetime of a token that expires.
 const maxTokenTTL = 10 * 365 * 24 * time.Hour
 
-// addAccessRoutes adds the routes for users, tokens, roles and revoked certificates.
-func (s *Server) addAccessRoutes(r httpaccess.Routes) {
-	r.Add("GET /v1/users", httpaccess.CanAdmin, s.getAccess(func(p *access.Policy) any { return map[string]any{"users": append([]access.User{}, p.Users...)} }))
-	r.Add("GET /v1/tokens", httpaccess.CanAdmin, s.getAccess(func(p *access.Policy) any { return map[string]any{"tokens": tokensJSON(p.Tokens)} }))
-	r.Add("GET /v1/roles", httpaccess.CanAdmin, s.getAccess(func(p *access.Policy) any {
+// addRBACRoutes adds the routes for users, tokens, roles and revoked certificates.
+func (s *Server) addRBACRoutes(r httpaccess.Routes) {
+	r.Add("GET /v1/users", httpaccess.CanAdmin, s.getPolicy(func(p *access.Policy) any { return map[string]any{"users": append([]access.User{}, p.Users...)} }))
+	r.Add("GET /v1/tokens", httpaccess.CanAdmin, s.getPolicy(func(p *access.Policy) any { return map[string]any{"tokens": tokensJSON(p.Tokens)} }))
+	r.Add("GET /v1/roles", httpaccess.CanAdmin, s.getPolicy(func(p *access.Policy) any {
 		return map[string]any{"roles": slices.Concat(access.BuiltInRoles(), p.Roles)}
 	}))
-	r.Add("GET /v1/certificates", httpaccess.CanAdmin, s.getAccess(func(p *access.Policy) any {
+	r.Add("GET /v1/certificates", httpaccess.CanAdmin, s.getPolicy(func(p *access.Policy) any {
 		return map[string]any{"revoked": revocationsOf(p)}
 	}))
-	r.Add("POST /v1/users/{id}", httpaccess.CanAdmin, postAccess(s, func(id string, body struct {
+	r.Add("POST /v1/users/{id}", httpaccess.CanAdmin, postPolicy(s, func(id string, body struct {
 		Role string `json:"role"`
 	}) access.Change {
 		return access.SetUser{User: access.User{Name: id, Role: body.Role}}
 	}))
-	r.Add("POST /v1/users/{id}/delete", httpaccess.CanAdmin, postAccess(s, func(id string, _ struct{}) access.Change { return access.DeleteUser{Name: id} }))
+	r.Add("POST /v1/users/{id}/delete", httpaccess.CanAdmin, postPolicy(s, func(id string, _ struct{}) access.Change { return access.DeleteUser{Name: id} }))
 	r.Add("POST /v1/tokens", httpaccess.CanAdmin, post(s, tokenCommand))
-	r.Add("POST /v1/tokens/{id}/revoke", httpaccess.CanAdmin, postAccess(s, func(id string, _ struct{}) access.Change { return access.RevokeToken{ID: access.TokenID(id)} }))
-	r.Add("POST /v1/roles/{id}", httpaccess.CanAdmin, postAccess(s, func(id string, body struct {
+	r.Add("POST /v1/tokens/{id}/revoke", httpaccess.CanAdmin, postPolicy(s, func(id string, _ struct{}) access.Change { return access.RevokeToken{ID: access.TokenID(id)} }))
+	r.Add("POST /v1/roles/{id}", httpaccess.CanAdmin, postPolicy(s, func(id string, body struct {
 		Capability access.Capability `json:"capability"`
 		Grants     []access.Grant    `json:"grants"`
 	}) access.Change {
 		return access.SetRole{Role: access.Role{Name: id, Capability: body.Capability, Grants: body.Grants}}
 	}))
-	r.Add("POST /v1/roles/{id}/delete", httpaccess.CanAdmin, postAccess(s, func(id string, body struct {
+	r.Add("POST /v1/roles/{id}/delete", httpaccess.CanAdmin, postPolicy(s, func(id string, body struct {
 		Force bool `json:"force"`
 	}) access.Change {
 		return access.DeleteRole{Name: id, Force: body.Force}
@@ -47,11 +47,11 @@ func (s *Server) addAccessRoutes(r httpaccess.Routes) {
 	type certificate struct {
 		Subject access.CertificateSubject `json:"subject"`
 	}
-	r.Add("POST /v1/certificates/revoke", httpaccess.CanAdmin, postAccess(s, func(_ string, body certificate) access.Change {
+	r.Add("POST /v1/certificates/revoke", httpaccess.CanAdmin, postPolicy(s, func(_ string, body certificate) access.Change {
 		return access.RevokeCertificate{Revocation: access.Revocation{Subject: string(body.Subject)}}
 	}))
-	r.Add("POST /v1/certificates/accept", httpaccess.CanAdmin, postAccess(s, func(_ string, body certificate) access.Change {
-		return access.AcceptCertificate{Subject: string(body.Subject)}
+	r.Add("POST /v1/certificates/unrevoke", httpaccess.CanAdmin, postPolicy(s, func(_ string, body certificate) access.Change {
+		return access.UnrevokeCertificate{Subject: string(body.Subject)}
 	}))
 }
 
@@ -85,10 +85,10 @@ func tokensJSON(tokens []access.Token) []tokenJSON {
 	return out
 }
 
-// getAccess responds with a part of the RBAC policy.
-func (s *Server) getAccess(part func(*access.Policy) any) http.HandlerFunc {
+// getPolicy responds with a part of the RBAC policy.
+func (s *Server) getPolicy(part func(*access.Policy) any) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
-		p := s.FSM.Access()
+		p := s.FSM.RBACPolicy()
 		if p == nil {
 			problem(w, http.StatusServiceUnavailable, "unavailable", "the cluster is not created yet")
 			return
@@ -97,10 +97,10 @@ func (s *Server) getAccess(part func(*access.Policy) any) http.HandlerFunc {
 	}
 }
 
-// postAccess is like post, for a change of the RBAC policy. The path may name the subject of the change.
-func postAccess[Body any](s *Server, change func(id string, body Body) access.Change) http.HandlerFunc {
+// postPolicy is like post, for a change of the RBAC policy. The path may name the subject of the change.
+func postPolicy[Body any](s *Server, change func(id string, body Body) access.Change) http.HandlerFunc {
 	return post(s, func(operation, id string, body Body) (protocol.Message, error) {
-		return protocol.ChangeAccessRequest{Operation: operation, Change: change(id, body)}, nil
+		return protocol.ChangeRBACPolicyRequest{Operation: operation, Change: change(id, body)}, nil
 	})
 }
 
@@ -114,7 +114,7 @@ func tokenCommand(operation, _ string, body struct {
 	if body.Secret == (access.Hash{}) {
 		return nil, errors.New("secret_sha256 is missing: want the SHA-256 of a random secret, in hexadecimal")
 	}
-	m := protocol.ChangeAccessRequest{Operation: operation, Change: access.CreateToken{Token: access.Token{ID: body.ID, Role: body.Role, Secret: body.Secret}}}
+	m := protocol.ChangeRBACPolicyRequest{Operation: operation, Change: access.CreateToken{Token: access.Token{ID: body.ID, Role: body.Role, Secret: body.Secret}}}
 	if body.TTL != "" {
 		if m.TTL, err = time.ParseDuration(body.TTL); err != nil || m.TTL < time.Second || m.TTL > maxTokenTTL {
 			return nil, fmt.Errorf("ttl %q: want a duration from 1s to %v, for example 720h", body.TTL, maxTokenTTL)

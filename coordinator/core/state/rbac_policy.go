@@ -9,25 +9,27 @@ import (
 // initialPolicy is the policy of a cluster in which nothing was changed yet.
 var initialPolicy = &access.Policy{Version: 1}
 
-// Access returns the RBAC policy, or nil before the cluster exists. The policy is immutable.
-func (m *Machine) Access() *access.Policy {
+// RBACPolicy returns the RBAC policy, or nil before the cluster exists. The policy is immutable.
+func (m *Machine) RBACPolicy() *access.Policy {
 	if m.Map().ClusterID == "" {
 		return nil
 	}
 	return m.bookkeeping.rbacPolicy()
 }
 
-// CheckAdoptAccess returns why AdoptAccess would be rejected now, or nil.
-func (m *Machine) CheckAdoptAccess(p *access.Policy) error { return m.bookkeeping.checkAdoptAccess(p) }
-
-func (m *bookkeeping) rbacPolicy() *access.Policy {
-	if m.Access == nil {
-		return initialPolicy
-	}
-	return m.Access
+// CheckAdoptRBACPolicy returns why AdoptRBACPolicy would be rejected now, or nil.
+func (m *Machine) CheckAdoptRBACPolicy(p *access.Policy) error {
+	return m.bookkeeping.checkAdoptPolicy(p)
 }
 
-func (t *txn) changeAccess(c ChangeAccess) error {
+func (m *bookkeeping) rbacPolicy() *access.Policy {
+	if m.RBACPolicy == nil {
+		return initialPolicy
+	}
+	return m.RBACPolicy
+}
+
+func (t *txn) changePolicy(c ChangeRBACPolicy) error {
 	b := t.bookkeeping
 	current := b.rbacPolicy()
 	next, err := current.Apply(c.Change, max(t.index, current.Version+1), c.Time)
@@ -37,32 +39,32 @@ func (t *txn) changeAccess(c ChangeAccess) error {
 	if b.SigningKey == (access.SigningKey{}) && !b.Frozen.IsFrozen() { // otherwise nodes may have a policy with another key
 		b.SigningKey = c.SigningKey
 	}
-	b.setAccess(next)
+	b.setPolicy(next)
 	return nil
 }
 
-// setAccess signs a policy, if there is a key.
-func (m *bookkeeping) setAccess(p *access.Policy) {
-	m.Access = p
+// setPolicy signs a policy, if there is a key.
+func (m *bookkeeping) setPolicy(p *access.Policy) {
+	m.RBACPolicy = p
 	if m.SigningKey != (access.SigningKey{}) {
-		m.Access = p.Signed(m.SigningKey)
+		m.RBACPolicy = p.Signed(m.SigningKey)
 	}
 }
 
-// adoptAccess replaces the policy by a newer one of the same cluster. An older one changes nothing. The newer one
+// adoptPolicy replaces the policy by a newer one of the same cluster. An older one changes nothing. The newer one
 // may lack certificates that were revoked while the map is frozen: these certificates stay revoked.
-func (m *bookkeeping) adoptAccess(p *access.Policy) error {
-	if err := m.checkAdoptAccess(p); err != nil {
+func (m *bookkeeping) adoptPolicy(p *access.Policy) error {
+	if err := m.checkAdoptPolicy(p); err != nil {
 		return err
 	}
 	if m.Frozen.IsFrozen() {
 		p = p.WithRevocations(m.rbacPolicy().Revocations)
 	}
-	m.setAccess(p)
+	m.setPolicy(p)
 	return nil
 }
 
-func (m *bookkeeping) checkAdoptAccess(p *access.Policy) error {
+func (m *bookkeeping) checkAdoptPolicy(p *access.Policy) error {
 	if current := m.rbacPolicy().Version; p.Version <= current {
 		return fmt.Errorf("adopt RBAC policy %d: %w: it has version %d", p.Version, ErrStale, current)
 	}
@@ -72,29 +74,29 @@ func (m *bookkeeping) checkAdoptAccess(p *access.Policy) error {
 	return nil
 }
 
-// HasLostAccess reports whether the coordinators have no key to recognise their own RBAC policies: they were
+// HasLostRBACPolicy reports whether the coordinators have no key to recognise their own RBAC policies: they were
 // recreated, or restored from a backup without one. Then any node could send a forged policy. So RecoverMap
 // brings the one that the operator has seen. A node can freeze the map too, but not cause this.
-func (m *Machine) HasLostAccess() bool { return m.bookkeeping.hasLostAccess() }
+func (m *Machine) HasLostRBACPolicy() bool { return m.bookkeeping.hasLostPolicy() }
 
-func (m *bookkeeping) hasLostAccess() bool {
+func (m *bookkeeping) hasLostPolicy() bool {
 	isRestored := m.Frozen.Since == m.LastRestore.Index || (m.Recreated && m.RecoveredVersion == 0)
 	return m.Frozen.IsFrozen() && isRestored && m.SigningKey == (access.SigningKey{})
 }
 
-// restoreAccess adopts the RBAC policy of a RecoverMap. Certificates that were revoked while the map is
+// restorePolicy adopts the RBAC policy of a RecoverMap. Certificates that were revoked while the map is
 // frozen stay revoked.
-func (m *bookkeeping) restoreAccess(p *access.Policy) {
+func (m *bookkeeping) restorePolicy(p *access.Policy) {
 	current := m.rbacPolicy()
 	merged := *p.WithRevocations(current.Revocations)
 	merged.Version = max(merged.Version, current.Version+1)
-	m.setAccess(&merged)
+	m.setPolicy(&merged)
 }
 
-// supersedeAccess raises the version after a RecoverMap. A node that returns later may still have a
+// supersedePolicy raises the version after a RecoverMap. A node that returns later may still have a
 // policy of the lost history, and must not bring that back.
-func (m *bookkeeping) supersedeAccess() {
+func (m *bookkeeping) supersedePolicy() {
 	next := *m.rbacPolicy()
 	next.Version += recoveryVersionGap
-	m.setAccess(&next)
+	m.setPolicy(&next)
 }

@@ -17,13 +17,13 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// storeAccessTimeout is how long a change of the RBAC policy waits for the nodes.
-const storeAccessTimeout = 5 * time.Second
+// storePolicyTimeout is how long a change of the RBAC policy waits for the nodes.
+const storePolicyTimeout = 5 * time.Second
 
 var errAuthorizationOff = errors.New("authorization is off, so users, tokens and roles cannot be changed: otherwise any caller could prepare permissions for later")
 
-// AccessResult is the result of a change of users, tokens, roles or revoked certificates.
-type AccessResult struct {
+// RBACPolicyResult is the result of a change of users, tokens, roles or revoked certificates.
+type RBACPolicyResult struct {
 	Version uint64 `json:"version"` // the version of the RBAC policy
 	// MissingNodes are the nodes and coordinators that have not confirmed the change within 5 s. Those
 	// without a connection are named at once. They may still enforce the old RBAC policy.
@@ -32,16 +32,16 @@ type AccessResult struct {
 	Operation    string   `json:"operation_id"`
 }
 
-// changeAccess changes the RBAC policy, as the leader. It returns when all connected nodes have stored
-// the change, or after storeAccessTimeout.
-func (c *Commands) changeAccess(ctx context.Context, m protocol.ChangeAccessRequest) protocol.Reply {
-	op := operation{name: accessChangeName(m.Change), id: m.Operation}
+// changePolicy changes the RBAC policy, as the leader. It returns when all connected nodes have stored
+// the change, or after storePolicyTimeout.
+func (c *Commands) changePolicy(ctx context.Context, m protocol.ChangeRBACPolicyRequest) protocol.Reply {
+	op := operation{name: policyChangeName(m.Change), id: m.Operation}
 	request := m
 	request.Operation = ""
 	op.fingerprint = fingerprintOf(request)
 	recorded, found, err := c.lookUpOperation(&op)
 	if err == nil && !found {
-		recorded, err = c.applyAccessChange(ctx, &op, &m)
+		recorded, err = c.applyPolicyChange(ctx, &op, &m)
 	}
 	if errors.Is(err, access.ErrUnknownRole) {
 		return protocol.Reply{Code: protocol.UnknownRole, Text: fmt.Sprintf("%s: %v", op.name, err)}
@@ -51,10 +51,10 @@ func (c *Commands) changeAccess(ctx context.Context, m protocol.ChangeAccessRequ
 	}
 	left := lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)
 	// The wait leaves some time for the reply.
-	ctx, cancel := context.WithTimeout(ctx, min(storeAccessTimeout, left-min(left/5, 500*time.Millisecond)))
+	ctx, cancel := context.WithTimeout(ctx, min(storePolicyTimeout, left-min(left/5, 500*time.Millisecond)))
 	defer cancel()
-	result := AccessResult{Version: c.FSM.Access().Version, Warnings: accessWarnings(m.Change), Operation: op.id}
-	result.MissingNodes = c.Nodes.WaitAccessStored(ctx, result.Version, c.enforcers)
+	result := RBACPolicyResult{Version: c.FSM.RBACPolicy().Version, Warnings: policyWarnings(m.Change), Operation: op.id}
+	result.MissingNodes = c.Nodes.WaitRBACPolicyStored(ctx, result.Version, c.enforcers)
 	c.log.Info("admin command applied", "command", op.name, "operation", op.id)
 	return okReply(recorded.Version, result)
 }
@@ -62,7 +62,7 @@ func (c *Commands) changeAccess(ctx context.Context, m protocol.ChangeAccessRequ
 // checkNodesReported returns an error unless half of the nodes have said which RBAC policy they have. If the
 // coordinators were restored from a backup, they must first adopt what was changed since. Otherwise a change
 // could bring back a revoked token permanently. Nodes whose certificates are revoked do not count: they cannot connect
-// before a change accepts them again.
+// before a change unrevokes them.
 func (c *Commands) checkNodesReported(current *access.Policy) error {
 	m := c.FSM.Map()
 	reported := c.Nodes.ReportedNodes()
@@ -102,23 +102,23 @@ func (c *Commands) enforcers() (names []string) {
 	return names
 }
 
-// applyAccessChange applies a new command, or records why it is rejected. The error for an unknown role
+// applyPolicyChange applies a new command, or records why it is rejected. The error for an unknown role
 // is not recorded: the role may be created next.
-func (c *Commands) applyAccessChange(ctx context.Context, op *operation, m *protocol.ChangeAccessRequest) (state.OperationRecord, error) {
-	current := c.FSM.Access()
+func (c *Commands) applyPolicyChange(ctx context.Context, op *operation, m *protocol.ChangeRBACPolicyRequest) (state.OperationRecord, error) {
+	current := c.FSM.RBACPolicy()
 	now := access.TimeOf(time.Now())
 	switch {
 	case current == nil:
 		return state.OperationRecord{}, state.ErrNoCluster
 	case !c.IsAuthorizing:
 		return state.OperationRecord{}, errAuthorizationOff
-	case c.FSM.IsFrozen() && !state.IsAccessChangeAllowedWhileFrozen(m.Change):
+	case c.FSM.IsFrozen() && !state.IsRBACPolicyChangeAllowedWhileFrozen(m.Change):
 		return state.OperationRecord{}, state.ErrMapFrozen
 	}
 	if err := c.checkNodesReported(current); err != nil {
 		return state.OperationRecord{}, err
 	}
-	if node := c.Nodes.NodeWithNewerAccess(current.Version); node != "" {
+	if node := c.Nodes.NodeWithNewerRBACPolicy(current.Version); node != "" {
 		return state.OperationRecord{}, fmt.Errorf("%w: node %s has a newer RBAC policy, which the coordinators take over first", raftgroup.ErrNotApplied, node)
 	}
 	change := withTimes(m.Change, now, m.TTL)
@@ -130,13 +130,13 @@ func (c *Commands) applyAccessChange(ctx context.Context, op *operation, m *prot
 	} else if err != nil {
 		return c.recordRejection(ctx, op, err)
 	}
-	command := state.ChangeAccess{Change: change, Time: now}
+	command := state.ChangeRBACPolicy{Change: change, Time: now}
 	_, _ = rand.Read(command.SigningKey[:]) // rand.Read never fails
 	return c.applyOperation(ctx, op, state.AdminCommand{Command: command})
 }
 
 // checkRevocation rejects the revocation of all certificates of a coordinator that votes. Without a majority, the
-// coordinators could never accept them again. The same is true for an intermediate CA that has signed
+// coordinators could never unrevoke them. The same is true for an intermediate CA that has signed
 // these certificates. A CA in ca.crt cannot be revoked either: each process trusts its own file, and ignores the policy.
 func (c *Commands) checkRevocation(change access.Change) error {
 	revocation, _ := change.(access.RevokeCertificate)
@@ -170,8 +170,8 @@ func withTimes(change access.Change, now access.Time, ttl time.Duration) access.
 	return change
 }
 
-// accessChangeName names a change as the command line does.
-func accessChangeName(change access.Change) string {
+// policyChangeName names a change as the command line does.
+func policyChangeName(change access.Change) string {
 	switch change := change.(type) {
 	case access.SetUser:
 		return "user set " + change.User.Name
@@ -187,14 +187,14 @@ func accessChangeName(change access.Change) string {
 		return "role delete " + change.Name
 	case access.RevokeCertificate:
 		return "cert revoke " + access.CertificateSubject(change.Revocation.Subject).String()
-	case access.AcceptCertificate:
-		return "cert accept " + access.CertificateSubject(change.Subject).String()
+	case access.UnrevokeCertificate:
+		return "cert unrevoke " + access.CertificateSubject(change.Subject).String()
 	}
 	return fmt.Sprintf("%T", change)
 }
 
-// accessWarnings returns warnings about effects that the operator may not intend.
-func accessWarnings(change access.Change) (warnings []string) {
+// policyWarnings returns warnings about effects that the operator may not intend.
+func policyWarnings(change access.Change) (warnings []string) {
 	set, is := change.(access.SetRole)
 	if !is {
 		return nil

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// accessRetryInterval is the time after which a node gets a message again that its connection had no
+	// policyRetryInterval is the time after which a node gets a message again that its connection had no
 	// room for, or that it has not acknowledged.
-	accessRetryInterval = time.Second
+	policyRetryInterval = time.Second
 	// adoptTimeout is how long changes wait for the newer policy that a node says it has. Without a limit, a
 	// node without such a policy could prevent the revocation of its own certificate.
 	adoptTimeout = 3 * time.Second
@@ -23,17 +23,17 @@ const (
 	maxClaims = 1000
 )
 
-// accessStream sends the RBAC policy to the data nodes. The policy is small, so it is always sent as a
+// policyStream sends the RBAC policy to the data nodes. The policy is small, so it is always sent as a
 // whole. A node says which version it has stored, and gets only newer ones.
-type accessStream struct {
+type policyStream struct {
 	current   func() *access.Policy // current returns nil before the cluster exists
 	isLeading func() bool
 	wake      chan struct{} // wake is signalled if a node may lack something
-	published chan struct{} // published is signalled after a change, for confirmAccess
+	published chan struct{} // published is signalled after a change, for confirmPolicy
 
 	mu struct {
 		sync.Mutex
-		nodes   map[transport.Conn]*accessNode
+		nodes   map[transport.Conn]*policyNode
 		changed chan struct{} // changed is closed when a node has stored another version, or has disconnected
 		// claims records when each node first said that it has a newer policy. A new connection of the node does
 		// not change the time.
@@ -41,29 +41,29 @@ type accessStream struct {
 	}
 }
 
-// accessNode is a connected node or coordinator that authorizes requests.
-type accessNode struct {
+// policyNode is a connected node or coordinator that authorizes requests.
+type policyNode struct {
 	name   string
 	stored uint64 // the version that the server has on disk
 	sent   uint64 // the version that the server got last on this connection
 	isPeer bool   // another coordinator, which gets the policy from Raft's log
 }
 
-func newAccessStream(current func() *access.Policy, isLeading func() bool) *accessStream {
-	s := &accessStream{current: current, isLeading: isLeading, wake: make(chan struct{}, 1), published: make(chan struct{}, 1)}
-	s.mu.nodes = map[transport.Conn]*accessNode{}
+func newPolicyStream(current func() *access.Policy, isLeading func() bool) *policyStream {
+	s := &policyStream{current: current, isLeading: isLeading, wake: make(chan struct{}, 1), published: make(chan struct{}, 1)}
+	s.mu.nodes = map[transport.Conn]*policyNode{}
 	s.mu.changed = make(chan struct{})
 	s.mu.claims = map[string]time.Time{}
 	return s
 }
 
 // setStored notes which version a node or another coordinator has stored.
-func (s *accessStream) setStored(conn transport.Conn, sender protocol.Handshake, version uint64) {
+func (s *policyStream) setStored(conn transport.Conn, sender protocol.Handshake, version uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n := s.mu.nodes[conn]
 	if n == nil {
-		n = &accessNode{name: sender.Name, isPeer: sender.Role == protocol.RoleCoordinator}
+		n = &policyNode{name: sender.Name, isPeer: sender.Role == protocol.RoleCoordinator}
 		s.mu.nodes[conn] = n
 	}
 	n.stored = version
@@ -76,7 +76,7 @@ func (s *accessStream) setStored(conn transport.Conn, sender protocol.Handshake,
 }
 
 // noteClaim notes when a node first says that it has a newer policy. The caller holds mu.
-func (s *accessStream) noteClaim(n *accessNode) {
+func (s *policyStream) noteClaim(n *policyNode) {
 	p := s.current()
 	if _, known := s.mu.claims[n.name]; known || n.isPeer || p == nil || n.stored <= p.Version {
 		return
@@ -88,7 +88,7 @@ func (s *accessStream) noteClaim(n *accessNode) {
 }
 
 // remove forgets a connection that has closed.
-func (s *accessStream) remove(conn transport.Conn) {
+func (s *policyStream) remove(conn transport.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.nodes[conn] != nil {
@@ -98,14 +98,14 @@ func (s *accessStream) remove(conn transport.Conn) {
 }
 
 // notify wakes waitStored. The caller holds mu.
-func (s *accessStream) notify() {
+func (s *policyStream) notify() {
 	close(s.mu.changed)
 	s.mu.changed = make(chan struct{})
 }
 
 // run sends until ctx is done. changed is signalled after each change of the policy.
-func (s *accessStream) run(ctx context.Context, changed <-chan struct{}) {
-	retries := time.NewTicker(accessRetryInterval)
+func (s *policyStream) run(ctx context.Context, changed <-chan struct{}) {
+	retries := time.NewTicker(policyRetryInterval)
 	defer retries.Stop()
 	for {
 		select {
@@ -125,7 +125,7 @@ func (s *accessStream) run(ctx context.Context, changed <-chan struct{}) {
 
 // sendAll sends the policy to all nodes that lack it. If a node has a newer one, the coordinators were
 // restored from a backup. The leader then asks for that policy.
-func (s *accessStream) sendAll() {
+func (s *policyStream) sendAll() {
 	p := s.current()
 	if p == nil {
 		return
@@ -138,7 +138,7 @@ func (s *accessStream) sendAll() {
 		case n.isPeer:
 		case n.stored > p.Version && s.isLeading():
 			// The message is resent until the node has replied.
-			_ = conn.Send(protocol.Encode(protocol.AccessVersion{Version: p.Version}))
+			_ = conn.Send(protocol.Encode(protocol.RBACPolicyVersion{Version: p.Version}))
 		case n.stored < p.Version && n.sent != p.Version:
 			if policy == nil {
 				policy = protocol.Encode(protocol.RBACPolicy{Policy: p})
@@ -154,7 +154,7 @@ func (s *accessStream) sendAll() {
 
 // newerThan returns a node that has a newer policy than a version, or "". After adoptTimeout, the
 // coordinators would have adopted any policy that they had signed.
-func (s *accessStream) newerThan(version uint64) string {
+func (s *policyStream) newerThan(version uint64) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, n := range s.mu.nodes {
@@ -166,7 +166,7 @@ func (s *accessStream) newerThan(version uint64) string {
 }
 
 // reported returns the names of the connected nodes that have said which version they have.
-func (s *accessStream) reported() map[string]bool {
+func (s *policyStream) reported() map[string]bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out := map[string]bool{}
@@ -179,7 +179,7 @@ func (s *accessStream) reported() map[string]bool {
 }
 
 // nodesWithNewer returns the names of the connected nodes that have a newer policy than the coordinators.
-func (s *accessStream) nodesWithNewer() (names []string) {
+func (s *policyStream) nodesWithNewer() (names []string) {
 	p := s.current()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -194,7 +194,7 @@ func (s *accessStream) nodesWithNewer() (names []string) {
 // waitStored waits until all connected servers have stored a version, or ctx is done. It returns those that have
 // not, sorted, and those of enforcers that are not connected. A node with a newer policy than the coordinators'
 // does not enforce theirs.
-func (s *accessStream) waitStored(ctx context.Context, version uint64, enforcers func() []string) (missing []string) {
+func (s *policyStream) waitStored(ctx context.Context, version uint64, enforcers func() []string) (missing []string) {
 	for {
 		s.mu.Lock()
 		changed := s.mu.changed

@@ -17,32 +17,32 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// HandleAccess handles the messages of a data node about the RBAC policy. It ignores those of a
+// HandleRBACPolicy handles the messages of a data node about the RBAC policy. It ignores those of a
 // removed node.
-func (s *Streams) HandleAccess(conn transport.Conn, sender protocol.Handshake, m protocol.Message) {
+func (s *Streams) HandleRBACPolicy(conn transport.Conn, sender protocol.Handshake, m protocol.Message) {
 	if s.isRemovedSender(sender) {
 		return
 	}
 	switch m := m.(type) {
-	case protocol.AccessVersion:
-		s.access.setStored(conn, sender, m.Version)
+	case protocol.RBACPolicyVersion:
+		s.policies.setStored(conn, sender, m.Version)
 	case protocol.RBACPolicy:
-		s.adoptAccess(sender.Name, m.Policy)
+		s.adoptPolicy(sender.Name, m.Policy)
 	}
 }
 
-// adoptAccess takes a newer policy back from a node, as the leader.
-func (s *Streams) adoptAccess(node string, p *access.Policy) {
-	if s.Member.Leading() && s.FSM.HasLostAccess() {
-		s.accessOffers.add(partition.NodeID(node), p) // recover-map decides
+// adoptPolicy takes a newer policy back from a node, as the leader.
+func (s *Streams) adoptPolicy(node string, p *access.Policy) {
+	if s.Member.Leading() && s.FSM.HasLostRBACPolicy() {
+		s.policyOffers.add(partition.NodeID(node), p) // recover-map decides
 		return
 	}
-	if !s.Member.Leading() || s.FSM.CheckAdoptAccess(p) != nil || !s.adoptingAccess.CompareAndSwap(false, true) {
+	if !s.Member.Leading() || s.FSM.CheckAdoptRBACPolicy(p) != nil || !s.adoptingPolicy.CompareAndSwap(false, true) {
 		return
 	}
 	s.Scope.Go(func() {
-		defer s.adoptingAccess.Store(false)
-		if _, err := s.Member.CommitInternal(state.AdoptAccess{Policy: p}); err != nil {
+		defer s.adoptingPolicy.Store(false)
+		if _, err := s.Member.CommitInternal(state.AdoptRBACPolicy{Policy: p}); err != nil {
 			s.log.Warn("newer RBAC policy of a node not adopted; retrying", "node", node, "err", err)
 			return
 		}
@@ -50,52 +50,54 @@ func (s *Streams) adoptAccess(node string, p *access.Policy) {
 	})
 }
 
-// confirmAccess tells the other coordinators which RBAC policy this one enforces, so that a change is
+// confirmPolicy tells the other coordinators which RBAC policy this one enforces, so that a change is
 // complete when all know it. It also confirms the policy while the coordinators have a leader.
-func (s *Streams) confirmAccess() {
-	ticks := time.NewTicker(accessRetryInterval)
+func (s *Streams) confirmPolicy() {
+	ticks := time.NewTicker(policyRetryInterval)
 	defer ticks.Stop()
 	for {
 		if s.Member.Ready() == nil {
 			s.Authorizer.ConfirmPolicy(time.Now())
 		}
-		if p := s.FSM.Access(); p != nil {
-			s.Member.SendToPeers(protocol.AccessVersion{Version: p.Version}) // the message is resent every second
+		if p := s.FSM.RBACPolicy(); p != nil {
+			s.Member.SendToPeers(protocol.RBACPolicyVersion{Version: p.Version}) // the message is resent every second
 		}
 		select {
 		case <-s.Scope.Context().Done():
 			return
-		case <-s.access.published:
+		case <-s.policies.published:
 		case <-ticks.C:
 		}
 	}
 }
 
-// accessReportTime is how soon a data node says which RBAC policy it has. A node that has said nothing by then does
+// policyReportTime is how soon a data node says which RBAC policy it has. A node that has said nothing by then does
 // not authorize requests.
-const accessReportTime = time.Second
+const policyReportTime = time.Second
 
 // ReportedNodes returns the connected nodes that have said which RBAC policy they have, or that have
-// had accessReportTime to do so.
+// had policyReportTime to do so.
 func (s *Streams) ReportedNodes() map[string]bool {
-	nodes := s.access.reported()
-	maps.Copy(nodes, s.conns.connectedFor(accessReportTime))
+	nodes := s.policies.reported()
+	maps.Copy(nodes, s.conns.connectedFor(policyReportTime))
 	return nodes
 }
 
-// NodeWithNewerAccess returns a node whose RBAC policy is newer than a version and may still be adopted,
+// NodeWithNewerRBACPolicy returns a node whose RBAC policy is newer than a version and may still be adopted,
 // or "".
-func (s *Streams) NodeWithNewerAccess(version uint64) string { return s.access.newerThan(version) }
-
-// WaitAccessStored waits until all connected servers have stored a version of the RBAC policy, or ctx
-// is done. It returns the servers that have not, and those of enforcers that are not connected.
-func (s *Streams) WaitAccessStored(ctx context.Context, version uint64, enforcers func() []string) (missing []string) {
-	return s.access.waitStored(ctx, version, enforcers)
+func (s *Streams) NodeWithNewerRBACPolicy(version uint64) string {
+	return s.policies.newerThan(version)
 }
 
-// accessOffers has the RBAC policies of the nodes while the coordinators have lost theirs: see
-// state.Machine.HasLostAccess. Only the leader gets them.
-type accessOffers struct {
+// WaitRBACPolicyStored waits until all connected servers have stored a version of the RBAC policy, or ctx
+// is done. It returns the servers that have not, and those of enforcers that are not connected.
+func (s *Streams) WaitRBACPolicyStored(ctx context.Context, version uint64, enforcers func() []string) (missing []string) {
+	return s.policies.waitStored(ctx, version, enforcers)
+}
+
+// policyOffers has the RBAC policies of the nodes while the coordinators have lost theirs: see
+// state.Machine.HasLostRBACPolicy. Only the leader gets them.
+type policyOffers struct {
 	mu       sync.Mutex
 	policies map[partition.NodeID]*access.Policy
 }
@@ -105,7 +107,7 @@ type accessOffers struct {
 const maxOfferedVersion = 1 << 61
 
 // add notes the policy that a node has, unless its version cannot be real.
-func (o *accessOffers) add(node partition.NodeID, p *access.Policy) {
+func (o *policyOffers) add(node partition.NodeID, p *access.Policy) {
 	if p.Version > maxOfferedVersion {
 		return
 	}
@@ -119,7 +121,7 @@ func (o *accessOffers) add(node partition.NodeID, p *access.Policy) {
 
 // choose returns the policy that most of these nodes have, and their names. On a tie, it
 // returns the newest. One node with a stolen key cannot outvote two others.
-func (o *accessOffers) choose(nodes []partition.NodeID) (p *access.Policy, from []partition.NodeID) {
+func (o *policyOffers) choose(nodes []partition.NodeID) (p *access.Policy, from []partition.NodeID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	owners := map[string][]partition.NodeID{}
@@ -141,7 +143,7 @@ func (o *accessOffers) choose(nodes []partition.NodeID) (p *access.Policy, from 
 }
 
 // lacks reports whether one of these nodes has not sent its policy.
-func (o *accessOffers) lacks(nodes []string) bool {
+func (o *policyOffers) lacks(nodes []string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.ContainsFunc(nodes, func(id string) bool { return o.policies[partition.NodeID(id)] == nil })
@@ -151,14 +153,14 @@ func (o *accessOffers) lacks(nodes []string) bool {
 // leader has none yet, and without one, recover-map would delete all users and tokens. The wait is short, because a
 // node with a stolen key may never send its policy.
 func (s *Streams) WaitForOffers(ctx context.Context) {
-	if !s.FSM.HasLostAccess() {
+	if !s.FSM.HasLostRBACPolicy() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(2*accessRetryInterval, lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)/2))
+	ctx, cancel := context.WithTimeout(ctx, min(2*policyRetryInterval, lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)/2))
 	defer cancel()
 	ticks := time.NewTicker(raftgroup.RetryInterval)
 	defer ticks.Stop()
-	for s.accessOffers.lacks(s.access.nodesWithNewer()) {
+	for s.policyOffers.lacks(s.policies.nodesWithNewer()) {
 		select {
 		case <-ticks.C:
 		case <-ctx.Done():
@@ -167,11 +169,11 @@ func (s *Streams) WaitForOffers(ctx context.Context) {
 	}
 }
 
-// ChooseAccess returns the RBAC policy that recover-map brings back, and the nodes that have it. The policy is nil if the
-// coordinators have not lost theirs.
-func (s *Streams) ChooseAccess(reported, lost []partition.NodeID) (*access.Policy, []partition.NodeID) {
-	if !s.FSM.HasLostAccess() {
+// ChooseRBACPolicy returns the RBAC policy that recover-map brings back, and the nodes that have it.
+// The policy is nil if the coordinators have not lost theirs.
+func (s *Streams) ChooseRBACPolicy(reported, lost []partition.NodeID) (*access.Policy, []partition.NodeID) {
+	if !s.FSM.HasLostRBACPolicy() {
 		return nil, nil
 	}
-	return s.accessOffers.choose(slices.DeleteFunc(slices.Clone(reported), func(id partition.NodeID) bool { return slices.Contains(lost, id) }))
+	return s.policyOffers.choose(slices.DeleteFunc(slices.Clone(reported), func(id partition.NodeID) bool { return slices.Contains(lost, id) }))
 }

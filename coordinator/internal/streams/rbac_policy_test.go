@@ -35,7 +35,7 @@ func TestChooseRBACPolicy(t *testing.T) {
 		"no real version":    {map[partition.NodeID]*access.Policy{"n1": older, "n3": {Version: 1<<62 - 1}}, []partition.NodeID{"n1", "n3"}, older, []partition.NodeID{"n1"}},
 		"none":               {nil, []partition.NodeID{"n1"}, nil, nil},
 	} {
-		var o accessOffers
+		var o policyOffers
 		for id, policy := range test.offers {
 			o.add(id, policy)
 		}
@@ -50,7 +50,7 @@ func TestChooseRBACPolicy(t *testing.T) {
 func TestRecoverMapWaitsForRBACPolicies(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct{ sentAfter, want time.Duration }{
-		"an honest node": {500 * time.Millisecond, 500 * time.Millisecond}, "a stolen key": {time.Hour, 2 * accessRetryInterval},
+		"an honest node": {500 * time.Millisecond, 500 * time.Millisecond}, "a stolen key": {time.Hour, 2 * policyRetryInterval},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := &Streams{Config: Config{FSM: fsm.New(func(err error) { t.Error(err) }, func(*access.Policy) {})}}
@@ -60,9 +60,9 @@ func TestRecoverMapWaitsForRBACPolicies(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.FSM.Apply(&raft.Log{Index: 1, Data: entry})
-			c.access = newAccessStream(c.FSM.Access, func() bool { return true })
-			c.access.setStored(&accessConn{}, protocol.Handshake{Role: protocol.RoleNode, Name: "n1"}, 7)
-			sent := time.AfterFunc(test.sentAfter, func() { c.accessOffers.add("n1", &access.Policy{Version: 7}) })
+			c.policies = newPolicyStream(c.FSM.RBACPolicy, func() bool { return true })
+			c.policies.setStored(&policyConn{}, protocol.Handshake{Role: protocol.RoleNode, Name: "n1"}, 7)
+			sent := time.AfterFunc(test.sentAfter, func() { c.policyOffers.add("n1", &access.Policy{Version: 7}) })
 			defer sent.Stop()
 			began := time.Now()
 			c.WaitForOffers(context.Background())

@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// sampleAccess returns an RBAC policy with every field set.
-func sampleAccess() *access.Policy {
+// samplePolicy returns an RBAC policy with every field set.
+func samplePolicy() *access.Policy {
 	return (&access.Policy{
 		Version: 1 << 40, Users: []access.User{{Name: "ci", Role: "reader"}},
 		Tokens:      []access.Token{{ID: "a", Role: "reader", Secret: access.Hash{1}, CreatedAt: 2, ExpiresAt: 1 << 42}},
@@ -19,33 +19,33 @@ func sampleAccess() *access.Policy {
 	}).Signed(access.SigningKey{9})
 }
 
-func setUser(name string) ChangeAccess {
-	return ChangeAccess{Change: access.SetUser{User: access.User{Name: name, Role: "viewer"}}, SigningKey: access.SigningKey{1}}
+func setUser(name string) ChangeRBACPolicy {
+	return ChangeRBACPolicy{Change: access.SetUser{User: access.User{Name: name, Role: "viewer"}}, SigningKey: access.SigningKey{1}}
 }
 
 func TestRBACPolicyHasItsOwnVersion(t *testing.T) {
 	t.Parallel()
-	if got := New().Access(); got != nil {
+	if got := New().RBACPolicy(); got != nil {
 		t.Errorf("before the cluster exists: got %+v, want none", got)
 	}
 	c := threeReplicas(t, 3)
-	first := c.m.Access()
+	first := c.m.RBACPolicy()
 	before := c.m.Map()
 	if first.Version != 1 {
 		t.Errorf("got version %d, want 1", first.Version)
 	}
 	c.mustApply(setUser("ci"))
-	second := c.m.Access()
+	second := c.m.RBACPolicy()
 	if c.m.Map() != before || second.Version != c.index || len(second.Users) != 1 || len(first.Users) != 0 {
 		t.Errorf("got %+v after %+v, want one more user in version %d, and the same map", second, first, c.index)
 	}
-	c.mustReject(ChangeAccess{Change: access.SetUser{User: access.User{Name: "ci", Role: "typo"}}}, access.ErrUnknownRole)
-	if c.m.Access() != second {
+	c.mustReject(ChangeRBACPolicy{Change: access.SetUser{User: access.User{Name: "ci", Role: "typo"}}}, access.ErrUnknownRole)
+	if c.m.RBACPolicy() != second {
 		t.Error("a rejected change changed the RBAC policy")
 	}
 	restored, err := Restore(c.m.Snapshot())
-	if err != nil || restored.Access().Version != second.Version || len(restored.Access().Users) != 1 {
-		t.Errorf("restored: got %+v, %v, want %+v", restored.Access(), err, second)
+	if err != nil || restored.RBACPolicy().Version != second.Version || len(restored.RBACPolicy().Users) != 1 {
+		t.Errorf("restored: got %+v, %v, want %+v", restored.RBACPolicy(), err, second)
 	}
 }
 
@@ -57,7 +57,7 @@ func TestRestoredCoordinatorsAdoptNewerRBACPolicy(t *testing.T) {
 	c.mustApply(setUser("first"))
 	backup := c.m.Snapshot()
 	c.mustApply(setUser("second"))
-	newer := c.m.Access()
+	newer := c.m.RBACPolicy()
 	restored, err := Restore(backup)
 	if err != nil {
 		t.Fatal(err)
@@ -65,15 +65,15 @@ func TestRestoredCoordinatorsAdoptNewerRBACPolicy(t *testing.T) {
 	c.m = restored
 	forged := *newer
 	forged.Users = append(forged.Users[:1:1], access.User{Name: "second", Role: "admin"})
-	c.mustReject(AdoptAccess{&forged}, ErrBadSignature)
-	c.mustApply(AdoptAccess{newer})
-	if got := c.m.Access(); got.Version != newer.Version || len(got.Users) != 2 {
+	c.mustReject(AdoptRBACPolicy{&forged}, ErrBadSignature)
+	c.mustApply(AdoptRBACPolicy{newer})
+	if got := c.m.RBACPolicy(); got.Version != newer.Version || len(got.Users) != 2 {
 		t.Errorf("got %+v, want %+v", got, newer)
 	}
-	c.mustReject(AdoptAccess{newer}, ErrStale)
+	c.mustReject(AdoptRBACPolicy{newer}, ErrStale)
 	c.index = 1 // the log of the restored group is shorter
 	c.mustApply(setUser("third"))
-	if got := c.m.Access(); got.Version <= newer.Version {
+	if got := c.m.RBACPolicy(); got.Version <= newer.Version {
 		t.Errorf("got version %d, want more than %d", got.Version, newer.Version)
 	}
 }
@@ -83,7 +83,7 @@ func TestRestoredCoordinatorsAdoptNewerRBACPolicy(t *testing.T) {
 func TestRBACPolicyWithoutKeyNeedsOperator(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
-	c.mustReject(AdoptAccess{sampleAccess()}, ErrBadSignature)
+	c.mustReject(AdoptRBACPolicy{samplePolicy()}, ErrBadSignature)
 	recreated := &cluster{t: t, m: New()}
 	recreated.mustApply(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: c.m.Map().Settings, Recreated: true})
 	for name, h := range map[string]*cluster{"restored": newBackupCluster(threeReplicas(t, 3)).cluster, "recreated": recreated} {
@@ -93,29 +93,29 @@ func TestRBACPolicyWithoutKeyNeedsOperator(t *testing.T) {
 		for i := range 3 {
 			h.apply(reportOf(c.m.Map(), i+1, false))
 		}
-		h.mustReject(AdoptAccess{sampleAccess()}, ErrBadSignature)
+		h.mustReject(AdoptRBACPolicy{samplePolicy()}, ErrBadSignature)
 		h.mustReject(setUser("x"), ErrMapFrozen)
 		p, err := h.m.PlanRecovery(nil)
-		if err != nil || !h.m.HasLostAccess() {
+		if err != nil || !h.m.HasLostRBACPolicy() {
 			t.Fatalf("%s: got %v, want that the operator decides about the RBAC policy", name, err)
 		}
-		h.mustApply(RecoverMap{ReportsRevision: p.ReportsRevision, Access: sampleAccess()})
-		if got := h.m.Access(); len(got.Tokens) != 1 || got.Version <= sampleAccess().Version {
+		h.mustApply(RecoverMap{ReportsRevision: p.ReportsRevision, RBACPolicy: samplePolicy()})
+		if got := h.m.RBACPolicy(); len(got.Tokens) != 1 || got.Version <= samplePolicy().Version {
 			t.Errorf("%s: got %+v, want the policy of RecoverMap in a later version", name, got)
 		}
 
 		// A node can freeze the map, also after an earlier restore. It must not get permissions that way.
 		h.mustApply(ReportForeignMap{Stamp: partition.Stamp{Version: 1 << 40, History: 5}})
-		forged := sampleAccess()
+		forged := samplePolicy()
 		forged.Version = 1 << 50
-		h.mustReject(AdoptAccess{forged}, ErrBadSignature)
+		h.mustReject(AdoptRBACPolicy{forged}, ErrBadSignature)
 		for i := range 3 {
 			h.apply(reportOf(h.m.Map(), i+1, false))
 		}
-		if p, err = h.m.PlanRecovery(nil); err != nil || h.m.HasLostAccess() {
+		if p, err = h.m.PlanRecovery(nil); err != nil || h.m.HasLostRBACPolicy() {
 			t.Fatalf("%s: got %v, want that the coordinators have their RBAC policy", name, err)
 		}
-		h.mustReject(RecoverMap{ReportsRevision: p.ReportsRevision, Access: forged}, ErrBadSignature)
+		h.mustReject(RecoverMap{ReportsRevision: p.ReportsRevision, RBACPolicy: forged}, ErrBadSignature)
 	}
 }
 
@@ -128,7 +128,7 @@ func TestCertificatesAreRevokedWhileMapIsFrozen(t *testing.T) {
 		c.mustApply(first)
 		backup := c.m.Snapshot()
 		c.mustApply(setUser("second"))
-		newer := c.m.Access()
+		newer := c.m.RBACPolicy()
 		restored, err := Restore(backup)
 		if err != nil {
 			t.Fatal(err)
@@ -136,18 +136,18 @@ func TestCertificatesAreRevokedWhileMapIsFrozen(t *testing.T) {
 		c.m = restored
 		c.mustApply(ReportRestore{LastEntry: RaftPosition{Term: 1, Index: c.index - 1}, Term: 2})
 		c.mustReject(setUser("x"), ErrMapFrozen)
-		c.mustApply(ChangeAccess{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n3"}}, SigningKey: access.SigningKey{2}})
-		if !c.m.Access().IsRevoked("node/n3", "") {
+		c.mustApply(ChangeRBACPolicy{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n3"}}, SigningKey: access.SigningKey{2}})
+		if !c.m.RBACPolicy().IsRevoked("node/n3", "") {
 			t.Errorf("%s: the certificate is not revoked", name)
 		}
 		newer.Version += 1 << 20 // the lost history was longer
 		newer = newer.Signed(access.SigningKey{1})
 		if name == "with a key" {
-			c.mustApply(AdoptAccess{newer})
+			c.mustApply(AdoptRBACPolicy{newer})
 		} else {
-			c.m.bookkeeping.restoreAccess(newer) // as RecoverMap does
+			c.m.bookkeeping.restorePolicy(newer) // as RecoverMap does
 		}
-		got := c.m.Access()
+		got := c.m.RBACPolicy()
 		if got.Version <= newer.Version || !got.IsRevoked("node/n3", "") || len(got.Users) != len(newer.Users) {
 			t.Errorf("%s: got %+v, want the users of %+v, and the revocation", name, got, newer)
 		}
@@ -158,7 +158,7 @@ func TestCertificatesAreRevokedWhileMapIsFrozen(t *testing.T) {
 }
 
 // The data of a node whose certificate was revoked by mistake is not lost, although RecoverMap ignores its report.
-func TestCertificatesAreAcceptedWhileMapIsFrozen(t *testing.T) {
+func TestCertificatesAreUnrevokedWhileMapIsFrozen(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
 	c.mustApply(ReportForeignMap{Stamp: partition.Stamp{Version: 1 << 40, History: 5}})
@@ -172,11 +172,11 @@ func TestCertificatesAreAcceptedWhileMapIsFrozen(t *testing.T) {
 		}
 		return p.MissingNodes
 	}
-	c.mustApply(ChangeAccess{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n2"}}})
+	c.mustApply(ChangeRBACPolicy{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n2"}}})
 	if got := missing(); !slices.Equal(got, []partition.NodeID{"n2"}) {
 		t.Errorf("got the missing nodes %v, want n2", got)
 	}
-	c.mustApply(ChangeAccess{Change: access.AcceptCertificate{Subject: "node/n2"}})
+	c.mustApply(ChangeRBACPolicy{Change: access.UnrevokeCertificate{Subject: "node/n2"}})
 	if got := missing(); len(got) != 0 {
 		t.Errorf("after its certificate is accepted: got the missing nodes %v, want none", got)
 	}
@@ -186,13 +186,13 @@ func TestRecoverMapSupersedesRBACPolicies(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
 	c.mustApply(setUser("first"))
-	lost := c.m.Access()
-	c.m.bookkeeping.supersedeAccess() // as RecoverMap does
-	if got := c.m.Access(); got.Version < lost.Version+recoveryVersionGap || !got.HasSignature(access.SigningKey{1}) {
+	lost := c.m.RBACPolicy()
+	c.m.bookkeeping.supersedePolicy() // as RecoverMap does
+	if got := c.m.RBACPolicy(); got.Version < lost.Version+recoveryVersionGap || !got.HasSignature(access.SigningKey{1}) {
 		t.Errorf("got %+v, want a signed policy far above version %d", got, lost.Version)
 	}
-	c.mustReject(AdoptAccess{lost}, ErrStale)
-	if err := c.m.CheckAdoptAccess(lost); !errors.Is(err, ErrStale) {
+	c.mustReject(AdoptRBACPolicy{lost}, ErrStale)
+	if err := c.m.CheckAdoptRBACPolicy(lost); !errors.Is(err, ErrStale) {
 		t.Errorf("got %v, want %v", err, ErrStale)
 	}
 }

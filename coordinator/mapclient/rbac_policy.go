@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// storeAccessRetry is the pause after Config.OnRBACPolicy has failed.
-const storeAccessRetry = time.Second
+// storePolicyRetry is the pause after Config.OnRBACPolicy has failed.
+const storePolicyRetry = time.Second
 
 // rbacPolicies has the newest RBAC policy, for an application with Config.OnRBACPolicy. It never goes back
 // to an older one.
@@ -28,12 +28,12 @@ func (a *rbacPolicies) init(stored *access.Policy) {
 	}
 }
 
-// reportAccessVersion tells a coordinator which policy the application has stored. The coordinator then
+// reportRBACPolicyVersion tells a coordinator which policy the application has stored. The coordinator then
 // sends each newer policy.
-func (c *Client) reportAccessVersion(conn transport.Conn) {
+func (c *Client) reportRBACPolicyVersion(conn transport.Conn) {
 	if c.config.OnRBACPolicy != nil {
 		// The next connection reports the version again.
-		_ = conn.Send(protocol.Encode(protocol.AccessVersion{Version: c.access.stored.Load()}))
+		_ = conn.Send(protocol.Encode(protocol.RBACPolicyVersion{Version: c.policies.stored.Load()}))
 	}
 }
 
@@ -43,12 +43,12 @@ func (c *Client) takeRBACPolicy(p *access.Policy) {
 		return
 	}
 	for {
-		newest := c.access.newest.Load()
+		newest := c.policies.newest.Load()
 		if newest != nil && p.Version <= newest.Version {
 			return
 		}
-		if c.access.newest.CompareAndSwap(newest, p) {
-			signal(c.access.wake)
+		if c.policies.newest.CompareAndSwap(newest, p) {
+			signal(c.policies.wake)
 			return
 		}
 	}
@@ -57,7 +57,7 @@ func (c *Client) takeRBACPolicy(p *access.Policy) {
 // returnRBACPolicy sends the application's policy to coordinators that have only an older policy, because they
 // were restored from a backup.
 func (c *Client) returnRBACPolicy(conn transport.Conn, version uint64) {
-	if p := c.access.newest.Load(); p != nil && p.Version > version {
+	if p := c.policies.newest.Load(); p != nil && p.Version > version {
 		_ = conn.Send(protocol.Encode(protocol.RBACPolicy{Policy: p})) // the coordinator retries
 	}
 }
@@ -69,18 +69,18 @@ func (c *Client) storeRBACPolicies() {
 		select {
 		case <-c.ctx.Done():
 			return
-		case <-c.access.wake:
+		case <-c.policies.wake:
 		}
-		p := c.access.newest.Load()
+		p := c.policies.newest.Load()
 		if err := c.config.OnRBACPolicy(p); err != nil {
 			c.log.Error("RBAC policy not stored; retrying", "version", p.Version, "err", err)
-			c.pause(storeAccessRetry, nil)
-			signal(c.access.wake)
+			c.pause(storePolicyRetry, nil)
+			signal(c.policies.wake)
 			continue
 		}
-		c.access.stored.Store(p.Version)
+		c.policies.stored.Store(p.Version)
 		for _, l := range c.coordinators() {
-			c.reportAccessVersion(l.conn)
+			c.reportRBACPolicyVersion(l.conn)
 		}
 	}
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
-// newAccessCoordinator is the only coordinator of a cluster. It records the last admin command, and
+// newRBACCoordinator is the only coordinator of a cluster. It records the last admin command, and
 // responds with a status and a body.
-func newAccessCoordinator(t *testing.T, status int, body string) (url string, last *string) {
+func newRBACCoordinator(t *testing.T, status int, body string) (url string, last *string) {
 	t.Helper()
 	last = new(string)
 	var server *httptest.Server
@@ -38,22 +38,22 @@ func newAccessCoordinator(t *testing.T, status int, body string) (url string, la
 	return server.URL, last
 }
 
-const accessApplied = `{"version":9,"missing_nodes":["n3"],"warnings":["the prefix \"team1\" also opens \"team10\""]}`
+const policyChangeApplied = `{"version":9,"missing_nodes":["n3"],"warnings":["the prefix \"team1\" also opens \"team10\""]}`
 
-func TestAccessCommandsSendChanges(t *testing.T) {
+func TestRBACCommandsSendChanges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		server, last := newAccessCoordinator(t, http.StatusOK, accessApplied)
+		server, last := newRBACCoordinator(t, http.StatusOK, policyChangeApplied)
 		for args, want := range map[string]string{
-			"user set ci --role reader":             `POST /v1/users/ci {"role":"reader"}`,
-			"user delete ci":                        `POST /v1/users/ci/delete {}`,
-			"role delete reader --force":            `POST /v1/roles/reader/delete {"force":true}`,
-			"token revoke k3j9":                     `POST /v1/tokens/k3j9/revoke {}`,
-			"token revoke hf_k3j9_xyz":              `POST /v1/tokens/k3j9/revoke {}`,
-			"cert revoke node/n3":                   `POST /v1/certificates/revoke {"subject":"node/n3"}`,
-			"cert revoke 0A:1B":                     `POST /v1/certificates/revoke {"subject":"0xa1b"}`,
-			"cert accept 0xc1":                      `POST /v1/certificates/accept {"subject":"0xc1"}`,
-			"cert accept holdfast://shop/client/ci": `POST /v1/certificates/accept {"subject":"client/ci"}`,
+			"user set ci --role reader":               `POST /v1/users/ci {"role":"reader"}`,
+			"user delete ci":                          `POST /v1/users/ci/delete {}`,
+			"role delete reader --force":              `POST /v1/roles/reader/delete {"force":true}`,
+			"token revoke k3j9":                       `POST /v1/tokens/k3j9/revoke {}`,
+			"token revoke hf_k3j9_xyz":                `POST /v1/tokens/k3j9/revoke {}`,
+			"cert revoke node/n3":                     `POST /v1/certificates/revoke {"subject":"node/n3"}`,
+			"cert revoke 0A:1B":                       `POST /v1/certificates/revoke {"subject":"0xa1b"}`,
+			"cert unrevoke 0xc1":                      `POST /v1/certificates/unrevoke {"subject":"0xc1"}`,
+			"cert unrevoke holdfast://shop/client/ci": `POST /v1/certificates/unrevoke {"subject":"client/ci"}`,
 			"role set r --grant read,list:a,b: --grant write: --capability view": `POST /v1/roles/r {"capability":"view","grants":[{"prefix":"a,b:","verbs":["read","list"]},{"prefix":"","verbs":["write"]}]}`,
 			"role set r --grant read:\xff\xfe":                                   `POST /v1/roles/r {"capability":"none","grants":[{"prefix_base64":"//4=","verbs":["read"]}]}`,
 			"role set r --grant read:a\u00a0":                                    `POST /v1/roles/r {"capability":"none","grants":[{"prefix":"a` + "\u00a0" + `","verbs":["read"]}]}`,
@@ -66,7 +66,7 @@ func TestAccessCommandsSendChanges(t *testing.T) {
 				t.Errorf("%s: got %q, want the node without the change, and the warning", args, errOut)
 			}
 		}
-		for _, args := range []string{"role set r --grant read", "role set r --grant reed:a", "role set r --capability all", "user set ci", "cert revoke n3", "cert revoke c1", "cert accept c1", "token create --role r --ttl 30x", "token create --role r --ttl -1d"} {
+		for _, args := range []string{"role set r --grant read", "role set r --grant reed:a", "role set r --capability all", "user set ci", "cert revoke n3", "cert revoke c1", "cert unrevoke c1", "token create --role r --ttl 30x", "token create --role r --ttl -1d"} {
 			if code, _, errOut := execute(t, "", append(strings.Split(args, " "), "--server", server)...); code != exitUsage {
 				t.Errorf("%s: got exit code %d, want %d: %s", args, code, exitUsage, errOut)
 			}
@@ -78,7 +78,7 @@ func TestAccessCommandsSendChanges(t *testing.T) {
 func TestTokenCreatePrintsToken(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		server, last := newAccessCoordinator(t, http.StatusOK, accessApplied)
+		server, last := newRBACCoordinator(t, http.StatusOK, policyChangeApplied)
 		code, out, errOut := execute(t, "", "token", "create", "--role", "reader", "--ttl", "30d", "--server", server)
 		token := regexp.MustCompile(`^hf_([a-z2-7]{8})_([a-z2-7]{32})\n$`).FindStringSubmatch(out)
 		if code != exitOK || token == nil {
@@ -97,7 +97,7 @@ func TestTokenCreatePrintsToken(t *testing.T) {
 		if sent.ID != token[1] || sent.Secret != hex.EncodeToString(hash[:]) || sent.Role != "reader" || sent.TTL != "720h0m0s" || strings.Contains(*last+errOut, token[2]) {
 			t.Errorf("got %s for the token %s", *last, out)
 		}
-		unknown, _ := newAccessCoordinator(t, http.StatusGatewayTimeout, `{"code":"outcome-unknown","detail":"no commit"}`)
+		unknown, _ := newRBACCoordinator(t, http.StatusGatewayTimeout, `{"code":"outcome-unknown","detail":"no commit"}`)
 		code, out, errOut = execute(t, "", "token", "create", "--role", "reader", "--server", unknown, "--timeout", "1s")
 		if code != exitOutcomeUnknown || out != "" || !strings.Contains(errOut, "holdfast token list") {
 			t.Errorf("outcome unknown: got exit code %d, %q and %q, want %d, no token, and what to do", code, out, errOut, exitOutcomeUnknown)
@@ -105,7 +105,7 @@ func TestTokenCreatePrintsToken(t *testing.T) {
 	})
 }
 
-func TestAccessLists(t *testing.T) {
+func TestRBACLists(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		for command, test := range map[string]struct{ body, want string }{
@@ -113,7 +113,7 @@ func TestAccessLists(t *testing.T) {
 			"token": {`{"tokens":[{"id":"k3j9","role":"reader","created_at":"2030-01-02T03:04:05.006Z"}]}`, "k3j9   reader  2030-01-02 03:04:05  never"},
 			"role":  {`{"roles":[{"name":"r","capability":"view","grants":[{"prefix_base64":"/w==","verbs":["read"]},{"prefix":"","verbs":["list","watch"]}]}]}`, `r     view        read:"\xff" list,watch:`},
 		} {
-			server, _ := newAccessCoordinator(t, http.StatusOK, test.body)
+			server, _ := newRBACCoordinator(t, http.StatusOK, test.body)
 			if code, out, errOut := execute(t, "", command, "list", "--server", server); code != exitOK || !strings.Contains(out, test.want) {
 				t.Errorf("%s list: got exit code %d and %q, want %q: %s", command, code, out, test.want, errOut)
 			}

@@ -15,22 +15,22 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 )
 
-// changeAccess sends a change of users, tokens or roles, and prints the result.
-func (f adminFlags) changeAccess(ctx context.Context, t *terminal, path string, body any, result string) error {
-	done, err := f.applyAccess(ctx, t, path, body)
+// changePolicy sends a change of users, tokens or roles, and prints the result.
+func (f adminFlags) changePolicy(ctx context.Context, t *terminal, path string, body any, result string) error {
+	done, err := f.applyPolicyChange(ctx, t, path, body)
 	if err != nil {
 		return err
 	}
 	return f.printResult(t, done, result)
 }
 
-// accessAttemptTime is how long each attempt at a change of access may take: the coordinator waits for the nodes.
-const accessAttemptTime = 6 * time.Second
+// policyAttemptTime is how long each attempt at a change of the RBAC policy may take: the coordinator waits for the nodes.
+const policyAttemptTime = 6 * time.Second
 
-// applyAccess sends a change of users, tokens, roles or certificates. It prints warnings, and which nodes and
+// applyPolicyChange sends a change of users, tokens, roles or certificates. It prints warnings, and which nodes and
 // coordinators may still enforce the old RBAC policy.
-func (f adminFlags) applyAccess(ctx context.Context, t *terminal, path string, body any) (done coordinator.AccessResult, err error) {
-	request := &adminRequest{path: path, operationID: cmp.Or(f.OperationID, rand.Text()), minAttempt: accessAttemptTime}
+func (f adminFlags) applyPolicyChange(ctx context.Context, t *terminal, path string, body any) (done coordinator.RBACPolicyResult, err error) {
+	request := &adminRequest{path: path, operationID: cmp.Or(f.OperationID, rand.Text()), minAttempt: policyAttemptTime}
 	if err := f.send(ctx, request, body, &done); err != nil {
 		return done, err
 	}
@@ -57,7 +57,7 @@ type userSetCommand struct {
 
 // Run sets the role.
 func (c *userSetCommand) Run(ctx context.Context, t *terminal) error {
-	return c.changeAccess(ctx, t, "/v1/users/"+url.PathEscape(c.Name), map[string]string{"role": c.Role}, fmt.Sprintf("%s has the role %s.", c.Name, c.Role))
+	return c.changePolicy(ctx, t, "/v1/users/"+url.PathEscape(c.Name), map[string]string{"role": c.Role}, fmt.Sprintf("%s has the role %s.", c.Name, c.Role))
 }
 
 type userDeleteCommand struct {
@@ -67,7 +67,7 @@ type userDeleteCommand struct {
 
 // Run removes the role.
 func (c *userDeleteCommand) Run(ctx context.Context, t *terminal) error {
-	return c.changeAccess(ctx, t, "/v1/users/"+url.PathEscape(c.Name)+"/delete", nil, c.Name+" has no role any more.")
+	return c.changePolicy(ctx, t, "/v1/users/"+url.PathEscape(c.Name)+"/delete", nil, c.Name+" has no role any more.")
 }
 
 type userListCommand struct{ serverFlags }
@@ -125,7 +125,7 @@ func (c *roleSetCommand) Run(ctx context.Context, t *terminal) error {
 		grants[i] = g.Grant
 	}
 	body := map[string]any{"capability": c.Capability, "grants": grants}
-	return c.changeAccess(ctx, t, "/v1/roles/"+url.PathEscape(c.Name), body, fmt.Sprintf("Role %s is set.", c.Name))
+	return c.changePolicy(ctx, t, "/v1/roles/"+url.PathEscape(c.Name), body, fmt.Sprintf("Role %s is set.", c.Name))
 }
 
 type roleDeleteCommand struct {
@@ -136,7 +136,7 @@ type roleDeleteCommand struct {
 
 // Run deletes the role.
 func (c *roleDeleteCommand) Run(ctx context.Context, t *terminal) error {
-	return c.changeAccess(ctx, t, "/v1/roles/"+url.PathEscape(c.Name)+"/delete", map[string]bool{"force": c.Force}, fmt.Sprintf("Role %s is deleted.", c.Name))
+	return c.changePolicy(ctx, t, "/v1/roles/"+url.PathEscape(c.Name)+"/delete", map[string]bool{"force": c.Force}, fmt.Sprintf("Role %s is deleted.", c.Name))
 }
 
 type roleListCommand struct{ serverFlags }

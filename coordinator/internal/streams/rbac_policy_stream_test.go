@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// accessConn is the connection of a data node. It records what the node gets.
-type accessConn struct {
+// policyConn is the connection of a data node. It records what the node gets.
+type policyConn struct {
 	transport.Conn
 	mu       sync.Mutex
 	full     bool     // Send returns ErrBacklog
@@ -23,7 +23,7 @@ type accessConn struct {
 	ownSeen  []uint64 // versions that the coordinator reported as its own
 }
 
-func (c *accessConn) Send(body []byte) error {
+func (c *policyConn) Send(body []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.full {
@@ -33,13 +33,13 @@ func (c *accessConn) Send(body []byte) error {
 	switch m := m.(type) {
 	case protocol.RBACPolicy:
 		c.policies = append(c.policies, m.Policy.Version)
-	case protocol.AccessVersion:
+	case protocol.RBACPolicyVersion:
 		c.ownSeen = append(c.ownSeen, m.Version)
 	}
 	return err
 }
 
-func (c *accessConn) received() (policies, ownSeen []uint64) {
+func (c *policyConn) received() (policies, ownSeen []uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Clone(c.policies), slices.Clone(c.ownSeen)
@@ -49,13 +49,13 @@ func none() []string { return nil }
 
 // A node may say that it has a newer policy, and never send a valid one. It must not prevent changes: one of them
 // may revoke its certificate.
-func TestNodeCannotHoldUpAccessChanges(t *testing.T) {
+func TestNodeCannotHoldUpRBACPolicyChanges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newAccessStream(func() *access.Policy { return &access.Policy{Version: 5} }, func() bool { return true })
+		s := newPolicyStream(func() *access.Policy { return &access.Policy{Version: 5} }, func() bool { return true })
 		n3 := protocol.Handshake{Role: protocol.RoleNode, Name: "n3"}
 		for i := range 10 { // a new connection does not prolong it
-			conn := &accessConn{}
+			conn := &policyConn{}
 			s.setStored(conn, n3, 1<<60+uint64(i))
 			if got, want := s.newerThan(5) != "", i < 3; got != want {
 				t.Errorf("after %d s: got that changes wait for the node: %v, want %v", i, got, want)
@@ -73,26 +73,26 @@ func TestNodeCannotHoldUpAccessChanges(t *testing.T) {
 	})
 }
 
-func TestAccessStream(t *testing.T) {
+func TestRBACPolicyStream(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var current atomic.Pointer[access.Policy]
 		current.Store(&access.Policy{Version: 5})
 		changed := make(chan struct{}, 1)
-		s := newAccessStream(current.Load, func() bool { return true })
+		s := newPolicyStream(current.Load, func() bool { return true })
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go s.run(ctx, changed)
-		same := &accessConn{}
-		old := &accessConn{}
-		newer := &accessConn{}
-		slow := &accessConn{full: true}
+		same := &policyConn{}
+		old := &policyConn{}
+		newer := &policyConn{}
+		slow := &policyConn{full: true}
 		s.setStored(same, protocol.Handshake{Role: protocol.RoleNode, Name: "n1"}, 5)
 		s.setStored(old, protocol.Handshake{Role: protocol.RoleNode, Name: "n2"}, 3)
 		s.setStored(newer, protocol.Handshake{Role: protocol.RoleNode, Name: "n3"}, 9)
 		s.setStored(slow, protocol.Handshake{Role: protocol.RoleNode, Name: "n4"}, 0)
 		synctest.Wait()
-		check := func(name string, c *accessConn, want ...uint64) {
+		check := func(name string, c *policyConn, want ...uint64) {
 			t.Helper()
 			if policies, _ := c.received(); !slices.Equal(policies, want) {
 				t.Errorf("%s: got policies %v, want %v", name, policies, want)
@@ -114,7 +114,7 @@ func TestAccessStream(t *testing.T) {
 		slow.mu.Lock()
 		slow.full = false
 		slow.mu.Unlock()
-		<-time.After(accessRetryInterval)
+		<-time.After(policyRetryInterval)
 		synctest.Wait()
 		check("connection with room again", slow, 5)
 		check("sent once", old, 5)
