@@ -218,7 +218,7 @@ linters:
           list-mode: lax
           files: ["!**/cmd/**", "!**/scripts/**", "!$test"]
           deny:
-            - { pkg: github.com/holdfast-io/holdfast/transport/certs/ca, desc: a server never has the key of the CA }
+            - { pkg: github.com/holdfast-io/holdfast/coordinator/access/ca, desc: a server never has the key of the CA }
         library-users:
           list-mode: lax
           files: ["**/dataplane/**", "**/cmd/**", "!$test"]

@@ -4,8 +4,8 @@ import (
 	"net/http"
 	"path/filepath"
 
+	"github.com/holdfast-io/holdfast/coordinator/access/ca"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/ca"
 )
 
 // ClusterName is the name of the cluster in all certificates.

@@ -20,8 +20,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/access/ca"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/certs/ca"
 )
 
 // Options describe a cluster.

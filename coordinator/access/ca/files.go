@@ -2,6 +2,7 @@ package ca
 
 import (
 	"bytes"
+	"context"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
@@ -122,9 +124,5 @@ func writeFile(path string, content []byte) error {
 		return err
 	}
 	defer func() { _ = os.Remove(f.Name()) }() // the file is left only after an error
-	_, err = f.Write(content)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
+	return datadir.WriteAndRename(context.Background(), f, path, content)
 }
