@@ -200,7 +200,7 @@ func TestUsageErrors(t *testing.T) {
 		"log format":                    {append(node, "--log-format", "xml"), "log-format"},
 		"size":                          {append(node, "--memtable-size", "-1"), "memtable-size"},
 		"server":                        {[]string{"get", "k", "--server", "ftp://x"}, "server"},
-		"conditions":                    {[]string{"put", "k", "v", "--if-absent", "--if-match", "x"}, "exclude"},
+		"conditions":                    {[]string{"put", "k", "v", "--if-absent", "--if-match", "x"}, "mutually exclusive"},
 		"partition":                     {[]string{"recover", "--partition", "x"}, "partition"},
 		"a partition to list":           {[]string{"partitions", "--partition", "x"}, "partition"},
 		"unsafe recovery of what":       {[]string{"unsafe-recover"}, "--partition"},
