@@ -141,6 +141,9 @@ func (g *ExecutorGroup) WantsSnapshot(meta SnapshotMeta) bool {
 	if r == nil || r.role != Learner || r.installingSnapshot || r.isMarked() {
 		return false
 	}
+	if meta.Applied.Epoch > r.conf.Epoch { // the entries of the primary that this replica follows could contradict it
+		return false
+	}
 	return meta.Lineage == r.conf.Lineage && meta.Lineage == r.lineage && meta.Applied.Sequence > max(r.applied, r.accepted)
 }
 

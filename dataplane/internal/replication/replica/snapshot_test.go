@@ -34,6 +34,18 @@ func TestLateSnapshotReplacesNoAcknowledgedEntry(t *testing.T) { // K1, K2, W2
 	}
 }
 
+func TestSnapshotOfUnknownEpochIsRejected(t *testing.T) { // K1
+	t.Parallel()
+	c, meta := clusterWithLearner(t)
+	learner := c.nodes["n3"].group
+	for ahead, want := range map[partition.Epoch]bool{0: true, 1: false} {
+		meta.Applied.Epoch = learner.replicas[0].conf.Epoch + ahead
+		if got := learner.WantsSnapshot(meta); got != want {
+			t.Errorf("%d epochs ahead: got wanted %t, want %t", ahead, got, want)
+		}
+	}
+}
+
 // The entries are on the way to the disk, so they are about to be acknowledged.
 func TestSnapshotReplacesNoEntryBeingSynced(t *testing.T) { // K1, W2
 	t.Parallel()
