@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -104,7 +105,10 @@ func pauseInTurns(ctx context.Context, m *cluster.Member, paused, running time.D
 func awaitStart(m *cluster.Member) *cluster.Member {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	_ = wait.Until(ctx, m.Name+" responds", func(ctx context.Context) error { return m.Get(ctx, "/livez", nil) })
+	_ = wait.Until(ctx, m.Name+" responds", func(ctx context.Context) error {
+		_, err := m.Do(ctx, http.MethodGet, "/livez", "") // any status counts, because the examples lack this route
+		return err
+	})
 	return m
 }
 
