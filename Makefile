@@ -86,7 +86,7 @@ chaos: build ## inject faults into real processes: CHAOS="-race -secure"; -grey 
 upgrade: build ## upgrade and roll back under load: OLD=path/to/holdfast UPGRADE="-rounds 10 -faults"
 	@go run ./scripts/chaos upgrade $(if $(OLD),-old '$(OLD)') $(UPGRADE)
 
-examples: build ## inject faults into the cluster library's examples: EXAMPLES="-only store"
+examples: build ## inject faults into the cluster library's examples: EXAMPLES="-only bbolt"
 	@go run ./scripts/chaos examples $(EXAMPLES)
 
 powerloss: build ## cut the power of a cluster: LOSSES=200 (root)

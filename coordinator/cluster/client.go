@@ -20,45 +20,9 @@ import (
 // node of the cluster. All methods are safe for concurrent use. While no coordinator can be
 // reached, the Client keeps the last map.
 //
-// # Writes
-//
-// A server that stores its own partitions loses no acknowledged write while one in-sync
-// replica survives, if it follows these rules:
-//
-//  1. The primary makes every write through [Client.Write]. The function passed to Write
-//     sends the write to all of [Write.Targets]. The function calls [Write.MarkFailed] for each
-//     target that is unreachable or cannot store the write. The function stores the write locally
-//     last. Write may call the function again, which then makes the same write. The server
-//     acknowledges a write only if Write returned nil.
-//  2. The server stores each value with the Sequence of its write. A value never replaces
-//     one with a higher sequence. For a deletion, the server stores a marker with the
-//     sequence. The marker must outlive every copy in progress and every delayed message.
-//  3. A receiver calls [Client.Accept] under the lock that protects its data, and stores
-//     nothing that Accept rejects. The sender returns such a rejection as the error of its
-//     function and does not call MarkFailed.
-//  4. The hook of [Client.OnPartitionEvent] copies the partition from the primary. The hook
-//     replaces all values below the event's Sequence, keeps the others, and returns nil
-//     once everything is stored.
-//  5. The hook of [Client.OnTakeover] brings the in-sync replicas to the state of a new
-//     primary in the same way.
-//  6. A server that sets [Config.Store] syncs a write to disk before it confirms the write. A
-//     server without a Store starts empty and copies its partitions again. If all replicas
-//     restart empty at once, no copy is left. The operator then lets the partitions start
-//     empty: holdfast unsafe-recover --all-lost --node ID.
-//  7. Every message between servers names its receiver with [Receiver]. The receiving process
-//     passes the name to [Client.CheckReceiver], and echoes the name in the response. So no process
-//     responds for another one that had its address before.
-//
-// # Reads
-//
-// A linearizable read runs inside the function of a Write:
-//
-//  1. It reads the local value.
-//  2. It sends the write's Epoch to each node of [Client.GetReplicas], and each node passes
-//     the epoch to [Client.Accept]. An unreachable node is marked as failed, as for a write.
-//
-// If all accept the epoch, no later primary has started. [Client.IsPrimary] does not prove this: for a
-// moment, IsPrimary may be true at two nodes. A read that may return an older value needs none of this.
+// With a [Config.Storage], the Client replicates keys and values: see [Client.Put] and [Client.Get]. The lookups, such as
+// [Client.GetReplicas], are not enough to replicate data. A server with a protocol of its own uses [Client.Write], and
+// follows the rules in docs/use/library.md#replicate-with-your-own-protocol.
 type Client struct {
 	config Config
 	log    *slog.Logger
@@ -87,6 +51,7 @@ type Client struct {
 	owners       owners
 	lease        nodeLease
 	releases     releases
+	kv           *kv // nil without a Config.Storage
 }
 
 // Join makes the process a node of the cluster. It returns once the partition map names this
@@ -99,12 +64,15 @@ func Join(ctx context.Context, config Config) (*Client, error) {
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("join the cluster: %w", err)
 	}
-	c := newClient(context.Background(), config)
+	c, err := newNodeClient(config)
+	if err != nil {
+		return nil, fmt.Errorf("join the cluster as node %s: %w", config.NodeID, err)
+	}
 	c.start()
 	if config.NothingToCopy && !config.ManagesReplication {
 		c.log.Info("nothing to copy: learners on this node are promoted without a hook", "node", config.NodeID)
 	}
-	err := c.maps.WaitAccepted(ctx)
+	err = c.maps.WaitAccepted(ctx)
 	if err == nil {
 		err = c.maps.WaitFor(ctx, func(m *partition.Map) bool { return c.namesSelf(m) && c.lease.isValid() })
 	}
@@ -218,6 +186,9 @@ func (c *Client) Close(ctx context.Context) error {
 			c.wg.Wait()
 			c.releases.end()
 			c.hooks.waitDone()
+			if c.kv != nil {
+				c.kv.close()
+			}
 			close(c.closed)
 		}()
 	})

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/bootclock"
@@ -26,7 +27,7 @@ type CorruptReplica = mapclient.CorruptReplica
 type StoredReplica = partition.StoredReplica
 
 // Config is the configuration with which an application joins a cluster. NodeID and Coordinators
-// are required. A server without a disk usually adds Application, Services and a Logger.
+// are required, and one of Storage, NothingToCopy, UsesWrite and ManagesReplication.
 //
 // The functions in a Config run on goroutines of the client. They may call all methods of the client, Close
 // too, but must not block. The client does not recover their panics, so a panic crashes the process.
@@ -48,7 +49,7 @@ type Config struct {
 	// in different zones if there are enough.
 	Zone string
 	// HTTPAddr and PeerAddr are this node's advertised addresses. Other applications find the addresses in the
-	// map. Both are optional.
+	// map. Both are optional, but a Storage needs a PeerAddr.
 	HTTPAddr string
 	PeerAddr string
 	// Services are the addresses of the application's own services, by name. Other applications find the addresses in
@@ -61,6 +62,16 @@ type Config struct {
 	// Weight is this node's share of the replicas relative to other nodes. Zero keeps the
 	// weight in the map, which is 1 for a new node.
 	Weight uint32
+
+	// Storage holds this server's keys and values. The client then forwards, replicates, copies and deletes them: see
+	// Client.Put. It listens at PeerAddr for the other servers, and sets the fields from Store to CurrentReplicas itself.
+	// Close the Storage after the Client.
+	Storage Storage
+	// ListenAddr is where a client with a Storage listens, if that differs from PeerAddr.
+	ListenAddr string
+	// UsesWrite says that the application sends its writes itself, inside Client.Write, and follows the rules in
+	// docs/use/library.md#replicate-with-your-own-protocol.
+	UsesWrite bool
 
 	// Store is the random ID of the disk's contents. Zero means that the application starts
 	// empty each time; Join then generates an ID for this process.
@@ -129,9 +140,9 @@ type Config struct {
 	OnCoordinatorStatus func([]CoordinatorStatus)
 
 	// OnFenced, if set, is called when the process must stop acting as its node at once:
-	// the map names another incarnation, or the coordinators reject this one permanently. OnFenced returns before
-	// lookups and OnMap show that map. The error wraps ErrFenced. OnRejected follows when the coordinators have
-	// confirmed the rejection.
+	// the map names another incarnation, the coordinators reject this one permanently, or the Storage has failed.
+	// OnFenced returns before lookups and OnMap show that map. The error wraps ErrFenced. OnRejected follows when the
+	// coordinators have confirmed the rejection.
 	OnFenced func(error)
 	// OnRejected, if set, is called each time the coordinators reject the process. If the
 	// error's Temporary is false, the client does not register again.
@@ -171,7 +182,7 @@ const DefaultApplication = mapclient.DefaultApplication
 // Validate reports all errors in the configuration at once.
 func (c Config) Validate() error {
 	full := c.withDefaults()
-	errs := []error{full.forMapClient().Validate(), partition.ValidateMetadata(c.Metadata)}
+	errs := []error{full.forMapClient().Validate(), partition.ValidateMetadata(c.Metadata), c.validateReplication()}
 	if c.HookTimeout < 0 || c.ReleaseTimeout < 0 {
 		errs = append(errs, fmt.Errorf("HookTimeout %v, ReleaseTimeout %v: want positive durations, or 0 for the defaults", c.HookTimeout, c.ReleaseTimeout))
 	}
@@ -179,6 +190,28 @@ func (c Config) Validate() error {
 		errs = append(errs, errors.New("AcceptedIncarnation is set without a Store"))
 	}
 	return errors.Join(errs...)
+}
+
+// errNoReplication stops a server that would replicate with the lookups alone.
+var errNoReplication = errors.New("the Config does not say how data is replicated. Set Storage, and call Put and Get: " +
+	"a server that sends its writes to GetReplicas loses them when a partition moves. " +
+	"A server without data sets NothingToCopy. See docs/use/library.md#why-lookups-are-not-enough")
+
+func (c *Config) validateReplication() error {
+	host, port, _ := net.SplitHostPort(c.PeerAddr) // a malformed address has no port
+	switch {
+	case c.Storage == nil && !c.NothingToCopy && !c.UsesWrite && !c.ManagesReplication:
+		return errNoReplication
+	case c.Storage == nil:
+		return nil
+	case c.NothingToCopy, c.ManagesReplication, c.Store != 0, c.OnAccepted != nil, c.ClusterID != "", c.StoredReplicas != nil, c.CurrentReplicas != nil:
+		return errors.New("the client manages a Storage itself: leave NothingToCopy, ManagesReplication and the fields from Store to CurrentReplicas empty")
+	case host == "", net.ParseIP(host).IsUnspecified(), port == "", port == "0":
+		return fmt.Errorf("PeerAddr %q: a Storage needs the host and the port at which the other servers reach this one", c.PeerAddr)
+	case c.Network == nil || transport.ReachesOtherMachines(c.Network):
+		return transport.CheckExposure(c.Certificates, c.Insecure, c.ListenAddr)
+	}
+	return nil
 }
 
 // forMapClient returns the configuration of the coordinators' client, without the functions that newMapClient adds.

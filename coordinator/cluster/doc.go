@@ -1,9 +1,7 @@
-// Package cluster connects a server to a Holdfast cluster. [Join] makes the server a node
-// of the cluster, [Follow] only follows the partition map. A server that stores its own
-// partitions learns from a [Client] where they belong, and replicates its writes without
-// losing any. The package never touches the server's data, and no
-// lookup waits for the coordinators.
+// Package cluster makes a server a node of a Holdfast cluster. The server passes a [Storage] to [Join]. The [Client]
+// then forwards, replicates and moves its keys, and loses no acknowledged write. Lookups and hooks say where each
+// partition is, and never wait for the coordinators. [Follow] only follows the partition map.
 //
-// DESIGN.md explains the replication. The directory example has a complete server. Package
-// coordinatortest runs coordinators in tests.
+// docs/use/library.md has a complete server, and DESIGN.md explains the replication. Package coordinatortest runs
+// coordinators in tests, and checks a Storage.
 package cluster

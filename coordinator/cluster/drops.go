@@ -38,7 +38,12 @@ var errDropping = errors.New("its old data is still being deleted")
 //
 // A read outside Write may run at the same time and find nothing. After such a read, look the
 // partition up again, and retry the read if the partition's epoch has changed.
+//
+// With a Config.Storage, the client deletes the data itself, and then calls the hook.
 func (c *Client) OnDrop(hook DropHook) {
+	if c.kv != nil {
+		hook = c.kv.withDrop(hook)
+	}
 	c.hooks.mu.Lock()
 	c.hooks.mu.dropHook = hook
 	c.hooks.mu.Unlock()

@@ -16,10 +16,11 @@ func ExampleJoin() {
 	defer coordinators.stop()
 
 	client, err := cluster.Join(context.Background(), cluster.Config{
-		NodeID:       "node-1",
-		Coordinators: coordinators.PeerAddrs(),                  // "10.0.0.1:7081", "10.0.0.2:7081", ...
-		Network:      coordinators.Host("node-1"),               // default: TCP
-		Services:     map[string]string{"kv": "10.0.0.7:10080"}, // where this server listens
+		NodeID:        "node-1",
+		Coordinators:  coordinators.PeerAddrs(),                  // "10.0.0.1:7081", "10.0.0.2:7081", ...
+		Network:       coordinators.Host("node-1"),               // default: TCP
+		Services:      map[string]string{"kv": "10.0.0.7:10080"}, // where this server listens
+		NothingToCopy: true,                                      // a server with data sets Storage
 	})
 	if err != nil {
 		panic(err)

@@ -79,9 +79,9 @@ var defaultTransport http.RoundTripper = &http.Transport{
 }
 
 var (
-	errNotServed     = errors.New("the primary did not accept the request")
-	errOtherNode     = errors.New("another process responded at the primary's address")
-	errPrimaryFailed = errors.New("the primary failed before it responded")
+	errNotServed  = errors.New("the primary did not accept the request")
+	errOtherNode  = errors.New("another process responded at the primary's address")
+	errNodeFailed = errors.New("the node failed before it responded")
 )
 
 // ServeHTTP implements http.Handler.
@@ -119,7 +119,7 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				return
 			}
 		}
-		if (tried && r.GetBody == nil) || !f.waitToRetry(waiting, version) {
+		if (tried && r.GetBody == nil) || !f.Client.waitToRetry(waiting, version) {
 			w.Header().Set("Retry-After", "1")
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
@@ -131,10 +131,10 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // waitToRetry waits for the next map, or for forwardRetryInterval. It returns false once the retry timeout has expired.
-func (f HTTPForwarder) waitToRetry(waiting context.Context, version uint64) bool {
+func (c *Client) waitToRetry(waiting context.Context, version uint64) bool {
 	ctx, cancel := context.WithTimeout(waiting, forwardRetryInterval)
 	defer cancel()
-	err := f.Client.WaitMap(ctx, version)
+	err := c.WaitMap(ctx, version)
 	return waiting.Err() == nil && !errors.Is(err, errClosed)
 }
 
@@ -254,14 +254,20 @@ type forwardedRequest struct {
 
 // watch returns the context of the request. The context is cancelled when the node fails before its response.
 func (q *forwardedRequest) watch(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) { q.dialed.Store(true) },
 		GotConn: func(httptrace.GotConnInfo) { q.connected.Store(true) },
-	}))
+	})
+	return q.client.untilFailed(ctx, q.to, func() bool { return !q.responded.Load() })
+}
+
+// untilFailed returns a context that is cancelled if a node fails while the caller waits for it.
+func (c *Client) untilFailed(ctx context.Context, n *Node, isWaiting func() bool) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
 	check := time.AfterFunc(primaryCheckInterval, func() {
-		for ctx.Err() == nil && !q.responded.Load() {
-			if q.client.hasFailed(q.to) {
-				cancel(errPrimaryFailed)
+		for ctx.Err() == nil && isWaiting() {
+			if c.hasFailed(n) {
+				cancel(errNodeFailed)
 			}
 			wait.Sleep(ctx, primaryCheckInterval)
 		}

@@ -30,8 +30,13 @@ func newMapClient(c *Client) *mapclient.Client {
 		c.owners.fence(reason)
 		c.redeliver() // the delivery cancels the hooks that copy partitions
 	}
-	if own.OnRejected != nil {
-		config.OnRejected = func(reason *RejectedError) { c.callbacks.call("OnRejected", func() { own.OnRejected(reason) }) }
+	config.OnRejected = func(reason *RejectedError) {
+		if c.kv != nil {
+			_ = c.kv.identity.skipIncarnations(reason.HighestIncarnation) // an error fences the server
+		}
+		if own.OnRejected != nil {
+			c.callbacks.call("OnRejected", func() { own.OnRejected(reason) })
+		}
 	}
 	if own.OnCoordinatorStatus != nil {
 		config.OnCoordinatorStatus = func(all []CoordinatorStatus) {
@@ -144,6 +149,9 @@ func (c *Client) report() (r Report) {
 	if r.Learners == nil {
 		r.Learners = c.hooks.progress()
 	}
+	if c.kv != nil {
+		r.OldestFsync = max(r.OldestFsync, c.kv.storage.oldestApply())
+	}
 	r.Leaving = r.Leaving || c.leaving.Load()
 	return r
 }
@@ -159,6 +167,9 @@ func (c *Client) deliverMaps() {
 		changed := c.maps.Changed()
 		m := c.Map()
 		isNew := m != last && m.Version > 0
+		if isNew && c.kv != nil {
+			_ = c.kv.identity.saveMap(c) // an error fences the server
+		}
 		if isNew && c.config.OnMap != nil {
 			c.callbacks.call("OnMap", func() { c.config.OnMap(m) })
 		}

@@ -40,7 +40,7 @@ func (l *leaderships) init(c *Client) {
 	l.wake = make(chan struct{}, 1)
 	l.mu.active = make(map[partition.ID]*leadership)
 	l.mu.lastSequences = make(map[partition.ID]uint64)
-	l.mu.warnNoTakeover = !c.config.NothingToCopy
+	l.mu.warnNoTakeover = !c.config.NothingToCopy && c.config.Storage == nil
 }
 
 func (l *leaderships) wakeUp() { signal(l.wake) }

@@ -14,6 +14,21 @@ var ErrNotPlaced = errors.New("the partitions are not placed yet")
 // Node is a node of the map. Nodes that a lookup returns must not be modified.
 type Node = partition.Node
 
+// NodeID is the name of a node.
+type NodeID = partition.NodeID
+
+// PartitionID is the number of a partition.
+type PartitionID = partition.ID
+
+// Epoch numbers the configurations of a partition. It is a fencing token.
+type Epoch = partition.Epoch
+
+// Map is the partition map.
+type Map = partition.Map
+
+// Move is a replica on its way to another node.
+type Move = partition.Move
+
 // GetPartition returns the partition of a key in the newest known map. It does not block
 // and does not contact the coordinators. The error wraps ErrNotPlaced before the first
 // placement, and ErrFenced if this node was fenced.
@@ -83,8 +98,8 @@ func (c *Client) GetPrimary(p *Partition) *Node {
 }
 
 // GetReplicas returns the partition's in-sync replicas when p was looked up, without the
-// primary. The list must not be modified. To replicate a write, use Write.Targets, which
-// includes learners.
+// primary. The list must not be modified. Never replicate a write to this list: it lacks the
+// learners, which would lose the write. Use Put, or Write.Targets.
 func (c *Client) GetReplicas(p *Partition) []*Node {
 	if p == nil {
 		return nil

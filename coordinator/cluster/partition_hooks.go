@@ -214,6 +214,8 @@ func (h *partitionHooks) waitDone() { h.wg.Wait() }
 // does, and is called again until a call has returned. If copyFrom is nil, there is nothing to copy: the
 // partition was placed for the first time, or starts empty because all its replicas are lost. If an
 // operator recovers a partition from data that this node has, the hook is not called.
+//
+// With a Config.Storage, the client has copied the partition before it calls the hook.
 func (c *Client) OnPartitionChange(hook func(partitionID string, copyFrom, copyTo *Node)) {
 	c.OnPartitionEvent(func(_ context.Context, e PartitionEvent) error {
 		hook(e.Partition.String(), e.CopyFrom, e.CopyTo)

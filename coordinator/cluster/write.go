@@ -151,10 +151,13 @@ func (l *leadership) write(ctx context.Context, takeover bool, function func(ctx
 		return false, err
 	}
 	defer func() { l.finish(w) }()
-	giveUp := time.Now().Add(rejectedRetryPeriod)
+	var giveUp time.Time
 	for {
 		if err = function(ctx, w); err == nil {
 			return true, l.waitReplicated(ctx, w)
+		}
+		if giveUp.IsZero() { // the first attempt may have waited for a failed target, whose removal raised the epoch
+			giveUp = time.Now().Add(rejectedRetryPeriod)
 		}
 		isRejected := errors.Is(err, ErrStaleEpoch) || errors.Is(err, ErrNotReplica)
 		if !isRejected || time.Now().After(giveUp) || !l.waitAfterRejection(ctx, w.Epoch) {

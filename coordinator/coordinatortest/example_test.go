@@ -19,7 +19,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // server is the server under test. It keeps the values of one partition in memory. To keep
 // the test short, it calls its peers directly and never copies a partition. A complete
-// server is in coordinator/cluster/example/store.
+// server is in coordinator/cluster/example/bbolt.
 type server struct {
 	client *cluster.Client
 	peers  map[partition.NodeID]*server

@@ -28,13 +28,21 @@ type RejectedError struct {
 	// HandshakeRejected is true if every coordinator rejects the connection, because the process
 	// belongs to another cluster or is too old for its cluster version. The node is not ready meanwhile.
 	HandshakeRejected bool
+	// Cause is the local failure for which the process has fenced itself, or nil.
+	Cause error
 }
+
+// Unwrap returns Cause.
+func (e *RejectedError) Unwrap() error { return e.Cause }
 
 // Error implements error.
 func (e *RejectedError) Error() string {
 	process := fmt.Sprintf("node %s", e.Node)
 	if e.Node == "" {
 		process = "this follower"
+	}
+	if e.Cause != nil {
+		return fmt.Sprintf("%s is fenced: %v", process, e.Cause)
 	}
 	if e.Temporary {
 		return fmt.Sprintf("coordinators do not accept %s yet: %s", process, e.Reason)

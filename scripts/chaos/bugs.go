@@ -85,12 +85,12 @@ var upgradeBugs = []bug{
 }
 
 var exampleBugs = []bug{
-	// No write is on the disk.
-	{name: "store-disk", noticedBy: "store", edits: edit(exampleSources+"store/disk.go",
-		"		return putWrite(b, w)\n", "		return b.SetSequence(b.Sequence())\n")},
+	// A restart loses the keys, and keeps the metadata.
+	{name: "bbolt-disk", noticedBy: "bbolt", edits: edit("coordinator/cluster/kv_replica.go",
+		"r.lineage != at.Lineage && c.Map().Settings.Ephemeral", "r.lineage != at.Lineage")},
 	// New replicas start empty.
-	{name: "cache-copies", noticedBy: "cache", edits: edit(exampleSources+"cache/cache.go",
-		"IsSnapshot: true, Entries: result.Entries})", `IsSnapshot: true, Entries: map[string]entry{"": result.Entries[""]}})`)},
+	{name: "memory-copies", noticedBy: "memory", edits: edit("coordinator/cluster/kv_replica.go",
+		"range p.Records {", "range p.Records[:0] {")},
 	// A server owns its partitions until it hears from the coordinators.
 	{name: "scheduler-lease", noticedBy: "scheduler", edits: edit("coordinator/core/ownership/lease.go",
 		"		if int64(now) < expiry {\n", "		if int64(now) < expiry || expiry != 0 {\n")},

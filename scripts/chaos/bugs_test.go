@@ -52,7 +52,7 @@ func TestBugsNameTheirTrials(t *testing.T) {
 		}
 	}
 	for _, b := range exampleBugs {
-		if examples[b.noticedBy] == nil {
+		if examples[b.noticedBy].prepare == nil {
 			t.Errorf("%s: %q is no example", b.name, b.noticedBy)
 		}
 	}

@@ -23,7 +23,7 @@ const (
 	maxMapDelay = 2 * time.Second
 )
 
-// cacheTest checks that the cache loses values only with all replicas of a partition.
+// cacheTest checks that an ephemeral cluster loses values only with all replicas of a partition.
 type cacheTest struct {
 	*keyTest
 	mu       sync.Mutex
@@ -37,7 +37,11 @@ func prepareCache(e *exampleTest, o *cluster.Options) (func(context.Context) err
 	o.Replicas = 2
 	o.CoordinatorFlags = append(o.CoordinatorFlags, "--min-in-sync", "1")
 	e.makeEphemeral(o)
-	e.arguments = func(m *cluster.Member) []string { return []string{"-addr", m.HTTP} }
+	server := o.Server
+	o.Server = func(m *cluster.Member, coordinators []string) []string { // each start has an empty directory
+		return append([]string{"sh", "-c", `rm -rf "$0" && exec "$@"`, m.Data}, server(m, coordinators)...)
+	}
+	e.arguments = bboltArguments
 	t := &cacheTest{keyTest: newKeyTest(e), lineages: make([]uint32, examplePartitions), losses: map[partition.ID][]history.Operation{}}
 	return t.run, nil
 }
@@ -87,7 +91,7 @@ func (t *cacheTest) run(ctx context.Context) error {
 	for _, m := range t.cluster.Coordinators {
 		coordinators = append(coordinators, m.Peer)
 	}
-	follower, err := holdfast.Follow(ctx, holdfast.FollowConfig{Coordinators: coordinators, Application: "cache", OnMap: t.observe})
+	follower, err := holdfast.Follow(ctx, holdfast.FollowConfig{Coordinators: coordinators, Application: "shop", OnMap: t.observe})
 	if err != nil {
 		return err
 	}

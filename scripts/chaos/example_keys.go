@@ -33,14 +33,15 @@ const (
 // keyTest sends requests to servers that have keys and values, and records the requests.
 type keyTest struct {
 	*exampleTest
-	http   *http.Client
-	values atomic.Int64
+	http    *http.Client
+	values  atomic.Int64
+	joining int // the number of servers that join under load
 }
 
 func newKeyTest(e *exampleTest) *keyTest {
 	t := &keyTest{exampleTest: e, http: &http.Client{Timeout: requestTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: e.flags.Clients}}}
 	e.recovered = func(ctx context.Context) error {
-		if err := forEach(e.cluster.Nodes, func(m *cluster.Member) error { return m.Get(ctx, "/syncz", nil) }); err != nil {
+		if err := forEach(e.cluster.Nodes, t.checkServes); err != nil {
 			return err
 		}
 		return e.cluster.FullyReplicated(ctx)
@@ -48,28 +49,76 @@ func newKeyTest(e *exampleTest) *keyTest {
 	return t
 }
 
-// prepareStore returns the test that the store loses no acknowledged write.
-func prepareStore(e *exampleTest, o *cluster.Options) (func(context.Context) error, error) {
+func (t *keyTest) checkServes(m *cluster.Member) error {
+	if outcome, detail := t.send(m, http.MethodGet, &history.Operation{Kind: history.Get, Key: "probe"}); outcome != history.Applied {
+		return fmt.Errorf("%s: %s", m.Name, detail)
+	}
+	return nil
+}
+
+func memoryArguments(m *cluster.Member) []string {
+	return []string{"-addr", m.HTTP, "-peer-addr", m.Peer}
+}
+
+func bboltArguments(m *cluster.Member) []string { return append(memoryArguments(m), "-dir", m.Data) }
+
+func prepareMemory(e *exampleTest, o *cluster.Options) (func(context.Context) error, error) {
+	e.arguments = memoryArguments
+	e.separatesFaults = true
+	e.keepsOneServer = true
+	return prepareTenServers(e, o), nil
+}
+
+func prepareBbolt(e *exampleTest, o *cluster.Options) (func(context.Context) error, error) {
+	e.arguments = bboltArguments
+	return prepareTenServers(e, o), nil
+}
+
+// prepareTenServers returns the test that no acknowledged write is lost. Six of the servers join under load.
+func prepareTenServers(e *exampleTest, o *cluster.Options) func(context.Context) error {
 	o.Nodes = 4
 	o.Replicas = 3
-	e.arguments = func(m *cluster.Member) []string { return []string{"-addr", m.HTTP, "-dir", m.Data} }
+	o.Partitions = 16
 	t := newKeyTest(e)
+	t.joining = 6
 	return func(ctx context.Context) error {
 		if err := t.injectUnderLoad(ctx); err != nil {
 			return err
 		}
 		return t.check()
-	}, nil
+	}
+}
+
+// join starts the servers that do not run yet, and waits until they have their share.
+func (t *keyTest) join(ctx context.Context) error {
+	if t.joining == 0 {
+		return nil
+	}
+	defer t.record("join nodes", fmt.Sprintf("%d servers join", t.joining))()
+	if err := t.cluster.Start(); err != nil {
+		return err
+	}
+	return await(ctx, t.cluster, "the new servers have their share", func(ctx context.Context) error { return t.cluster.Balanced(ctx, len(t.cluster.Nodes)) })
 }
 
 // injectUnderLoad injects faults while clients run. Then it reads every key, so that a lost write is in the history.
 func (t *keyTest) injectUnderLoad(ctx context.Context) error {
+	for range t.joining { // the list must not change while clients run
+		m, err := t.cluster.NewNode()
+		if err != nil {
+			return err
+		}
+		t.cluster.Nodes = append(t.cluster.Nodes, m)
+	}
 	loading, stop := context.WithCancel(ctx)
 	var clients sync.WaitGroup
 	for i := range t.flags.Clients {
 		clients.Go(func() { t.runClient(loading, i+1) })
 	}
-	err := t.injectFaults(ctx, t.checkEnough)
+	err := t.join(ctx)
+	if err == nil {
+		err = t.injectFaults(ctx, t.checkEnough)
+	}
 	stop()
 	clients.Wait()
 	for _, key := range t.history.Keys() {

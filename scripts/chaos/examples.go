@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,16 +23,26 @@ const (
 	removedText = "does not have this node any more"
 )
 
-// examples describe the cluster of each example application, and return its test.
-var examples = map[string]func(e *exampleTest, o *cluster.Options) (func(context.Context) error, error){
-	"store": prepareStore, "cache": prepareCache, "scheduler": prepareScheduler,
+// example is a test of an example application.
+type example struct {
+	source, application string
+	// prepare describes the cluster, and returns the test.
+	prepare func(e *exampleTest, o *cluster.Options) (func(context.Context) error, error)
+}
+
+var examples = map[string]example{
+	"memory":    {"memory", "shop", prepareMemory},
+	"bbolt":     {"bbolt", "shop", prepareBbolt},
+	"cache":     {"bbolt", "shop", prepareCache},
+	"scheduler": {"scheduler", "scheduler", prepareScheduler},
 }
 
 type examplesCommand struct {
 	commonFlags
 	Duration time.Duration `default:"1m" help:"How long faults are injected into each example."`
-	Only     string        `enum:",store,cache,scheduler" default:"" help:"Run only this example: store, cache or scheduler."`
-	Clients  int           `default:"8" help:"Clients of the store and the cache, each with one request at a time."`
+	Only     string        `enum:",memory,bbolt,cache,scheduler" default:"" help:"Run only this example: memory, bbolt, cache or scheduler."`
+	Server   string        `type:"existingfile" placeholder:"BINARY" help:"Test this server in place of the example of -only. It needs the same flags and routes."`
+	Clients  int           `default:"8" help:"Clients of the servers with keys, each with one request at a time."`
 	Longest  time.Duration `help:"Fail if a partition had no owner for longer than this after one server of the scheduler was killed. 0: no limit."`
 }
 
@@ -39,6 +50,9 @@ type examplesCommand struct {
 func (c *examplesCommand) Run(ctx context.Context) error {
 	if c.Sabotage != "" {
 		return c.runBugs(ctx, exampleBugs, func(b *bug) trial { return c.newTrial(b.noticedBy) })
+	}
+	if c.Server != "" && c.Only == "" {
+		return errors.New("-server needs -only memory or -only bbolt")
 	}
 	var trials []trial
 	for _, name := range slices.Sorted(maps.Keys(examples)) {
@@ -50,21 +64,21 @@ func (c *examplesCommand) Run(ctx context.Context) error {
 }
 
 func (c *examplesCommand) newTrial(name string) trial {
-	return trial{name: name, example: name, prepare: func(n *nemesis, o *cluster.Options) (func(context.Context) error, error) {
+	return trial{name: name, example: examples[name].source, prepare: func(n *nemesis, o *cluster.Options) (func(context.Context) error, error) {
 		e := &exampleTest{flags: c, nemesis: n}
 		o.Partitions = examplePartitions
-		o.CoordinatorFlags = append(o.CoordinatorFlags, "--application", name)
+		o.CoordinatorFlags = append(o.CoordinatorFlags, "--application", examples[name].application)
 		o.Server = func(m *cluster.Member, coordinators []string) []string {
 			if n.isEphemeral {
 				m.ExpectExit(removedText)
 			}
-			return append([]string{filepath.Join(n.dir, serverFile), "-id", m.Name, "-coordinators", strings.Join(coordinators, ",")}, e.arguments(m)...)
+			return append([]string{cmp.Or(c.Server, filepath.Join(n.dir, serverFile)), "-id", m.Name, "-coordinators", strings.Join(coordinators, ",")}, e.arguments(m)...)
 		}
 		n.longestPause = 8 * time.Second // a lease is shorter
 		n.awaitRecovery = func(ctx context.Context) error {
 			return n.cluster.Wait(ctx, "the cluster has recovered", func(ctx context.Context) error { return errors.Join(e.revive(), e.recovered(ctx)) })
 		}
-		return examples[name](e, o)
+		return examples[name].prepare(e, o)
 	}}
 }
 
@@ -75,6 +89,7 @@ type exampleTest struct {
 	arguments       func(m *cluster.Member) []string // the flags that only this example has
 	recovered       func(context.Context) error      // the check returns nil if the cluster has recovered
 	separatesFaults bool                             // each fault waits until the cluster has recovered from the last one
+	keepsOneServer  bool                             // the data is in memory, so the servers never die all at once
 	revived         int
 }
 
@@ -124,5 +139,10 @@ func (e *exampleTest) injectNext(ctx context.Context) error {
 	if err := e.revive(); err != nil {
 		return err
 	}
-	return e.injectAny(ctx, func(k *kind) int { return k.exampleWeight })
+	return e.injectAny(ctx, func(k *kind) int {
+		if e.keepsOneServer && k.name == killAllNodes {
+			return 0
+		}
+		return k.exampleWeight
+	})
 }

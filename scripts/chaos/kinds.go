@@ -47,14 +47,15 @@ const (
 
 // The kinds that other code names.
 const (
-	killNode  = "kill node"
-	powerLoss = "power loss"
+	killNode     = "kill node"
+	killAllNodes = "kill nodes"
+	powerLoss    = "power loss"
 )
 
 var kinds = []kind{
 	{name: killNode, weight: 25, exampleWeight: 30, inject: kill(oneNode, 4*time.Second)},
 	{name: "kill two nodes", weight: 6, inject: kill(twoNodes, 3*time.Second), outage: outageLimit{5 * time.Second, true}},
-	{name: "kill nodes", exampleWeight: 8, inject: kill(allNodes, time.Second)},
+	{name: killAllNodes, exampleWeight: 8, inject: kill(allNodes, time.Second)},
 	{name: "kill coordinator", weight: 8, exampleWeight: 7, inject: kill(oneCoordinator, 3*time.Second)},
 	{name: "kill coordinators", weight: 6, exampleWeight: 6, inject: kill(allCoordinators, 3*time.Second)},
 	{name: "kill everything", weight: 3, inject: kill(allMembers, time.Second), outage: outageLimit{10 * time.Second, true}},

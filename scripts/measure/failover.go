@@ -29,16 +29,16 @@ type failoverCommand struct {
 func (f *failoverCommand) Run(ctx context.Context) error {
 	return cli.InDirectory(f.Dir, false, func(dir string) error {
 		binary := filepath.Join(dir, "example")
-		build := exec.CommandContext(ctx, "go", "build", "-o", binary, "./coordinator/cluster/example/store")
+		build := exec.CommandContext(ctx, "go", "build", "-o", binary, "./coordinator/cluster/example/memory")
 		if out, err := build.CombinedOutput(); err != nil {
 			return fmt.Errorf("build the example application: %w: %s", err, out)
 		}
 		o := f.Options(f.Servers)
 		o.Dir = dir
 		o.Partitions = f.Partitions
-		o.CoordinatorFlags = append(o.CoordinatorFlags, "--application", "store")
+		o.CoordinatorFlags = append(o.CoordinatorFlags, "--application", "shop")
 		o.Server = func(m *cluster.Member, coordinators []string) []string {
-			return []string{binary, "-id", m.Name, "-addr", m.HTTP, "-coordinators", strings.Join(coordinators, ",")}
+			return []string{binary, "-id", m.Name, "-addr", m.HTTP, "-peer-addr", m.Peer, "-coordinators", strings.Join(coordinators, ",")}
 		}
 		return cluster.Run(ctx, o, func(c *cluster.Cluster) error { return f.steps(ctx, c) })
 	})

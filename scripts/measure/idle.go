@@ -95,7 +95,7 @@ type idleAppCommand struct {
 // Run joins the cluster and waits until the process is terminated.
 func (p *idleAppCommand) Run(ctx context.Context) error {
 	client, err := library.Join(ctx, library.Config{
-		NodeID: partition.NodeID(p.Node), Coordinators: p.Coordinators, Application: idleApplication,
+		NodeID: partition.NodeID(p.Node), Coordinators: p.Coordinators, Application: idleApplication, NothingToCopy: true,
 	})
 	if err != nil {
 		return err

@@ -95,6 +95,25 @@ var libraryWriteRules = []rule{
 	}},
 }
 
+// storageRules has the rules by which the library replicates a Storage.
+var storageRules = []rule{
+	{"11 a write does not go to learners", []edit{{libraryDir + "kv.go", "range w.Targets()", "range k.c.GetReplicas(w.Partition)"}}},
+	{"11 a target that lacks a write stays in sync", []edit{{libraryDir + "kv.go", "w.MarkFailed(target)", ""}}},
+	{"11 a read does not replicate its value", []edit{{libraryDir + "kv.go",
+		"own.get(ctx, at, r.Change.Key); err != nil", "own.get(ctx, at, r.Change.Key); true"}}},
+	{"11 a write of unknown outcome is retried", []edit{{libraryDir + "kv.go", "mayBeApplied := ", "mayBeApplied := false && "}}},
+	{"11 a server accepts messages for another process", []edit{{libraryDir + "kv.go", "(r.Receiver); err != nil", "(r.Receiver); false"}}},
+	{"11 a replica accepts an old epoch", []edit{{libraryDir + "kv_replica.go", "c.Accept(p, at.Epoch); err != nil", "c.Accept(p, at.Epoch); false"}}},
+	{"11 a late update replaces a later one", []edit{{libraryDir + "kv_replica.go", "update.Sequence <= r.sequence", "false"}}},
+	{"11 a page replaces a later update", []edit{{libraryDir + "kv_replica.go", "r.updated[change.Key] = true", ""}}},
+	{"11 a page is read during a write", []edit{
+		{libraryDir + "kv_replica.go", "r.turn.Acquire(ctx, 1)", "ctx.Err()"},
+		{libraryDir + "kv_replica.go", "defer r.turn.Release(1)", ""},
+	}},
+	{"11 a copy keeps deleted keys", []edit{{libraryDir + "kv_replica.go", "changes[key] = Change{Key: key, Deleted: true}", ""}}},
+	{"11 an empty partition keeps old values", []edit{{libraryDir + "kv_replica.go", "r.lineage != at.Lineage &&", "false &&"}}},
+}
+
 // test is a test that notices rules in place of the simulator.
 type test struct {
 	dir, pattern string
@@ -109,6 +128,7 @@ var (
 
 // testedRules has the rules that a test notices.
 var testedRules = map[test][]rule{
+	{libraryDir, "^TestKV|^TestNoAcknowledgedWriteIsLost$", failedTest}:                             storageRules,
 	{"dataplane/simulation/walk", "^TestWalk$", failedWalk}:                                         walkRules,
 	{stateDir, "ClusterVersion", failedTest}:                                                        clusterVersionRules,
 	{libraryDir + "simulation", "^TestLeasesNeverOverlap$/^owners$", failedSchedule}:                ownerRules,

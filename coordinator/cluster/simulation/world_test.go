@@ -130,7 +130,7 @@ func (w *world) start(id partition.NodeID) {
 	rng := w.seed.newRand("start", p.name)
 	config := cluster.Config{
 		NodeID: id, Coordinators: []string{"c1:1", "c2:1", "c3:1"}, Application: "simulation", PeerAddr: string(id) + ":1", Network: network{p}, Clock: newClock(rng),
-		OnMap: p.handleMap, ManagesReplication: w.kind.replicate, Logger: coordinatortest.Logger(w.t).With("self", id),
+		OnMap: p.handleMap, UsesWrite: true, ManagesReplication: w.kind.replicate, Logger: coordinatortest.Logger(w.t).With("self", id),
 	}
 	if w.kind.hasStores {
 		d.forgetIncompleteLineages()

@@ -1,0 +1,234 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+const (
+	// requestTimeout limits Get, Put and Delete, and the request for one page of a copy. It exceeds a failover.
+	requestTimeout = 10 * time.Second
+	// replicateTimeout is how long a target may take to store a write before it counts as failed.
+	replicateTimeout = 2 * time.Second
+)
+
+// Put sets a key. Any server with a Config.Storage may call it: the client forwards the write to the primary. If Put
+// returns nil, every in-sync replica has the value.
+//
+// During a failover, Put retries for up to 10 seconds, or until ctx is done. If the error wraps ErrOutcomeUnknown, the
+// write may have taken effect, or may still do so. After any other error, such as ErrInvalid, it has no effect.
+func (c *Client) Put(ctx context.Context, key string, value []byte) error {
+	_, err := c.kv.do(ctx, kvRequest{Kind: writeRequest, Change: Change{Key: key, Value: bytes.Clone(value)}})
+	return err
+}
+
+// Delete deletes a key, if it exists. It is otherwise like Put.
+func (c *Client) Delete(ctx context.Context, key string) error {
+	_, err := c.kv.do(ctx, kvRequest{Kind: writeRequest, Change: Change{Key: key, Deleted: true}})
+	return err
+}
+
+// Get returns the value of a key. It is linearizable: it sees every write that was acknowledged, or read, before the
+// call. Like Put, it needs the primary and min-in-sync replicas, and retries for up to 10 seconds.
+func (c *Client) Get(ctx context.Context, key string) (value []byte, found bool, err error) {
+	read, err := c.kv.do(ctx, kvRequest{Kind: readRequest, Change: Change{Key: key}})
+	if err != nil || read.Deleted {
+		return nil, false, err
+	}
+	return bytes.Clone(read.Value), true, nil
+}
+
+// kv replicates a Config.Storage by the rules in DESIGN.md.
+type kv struct {
+	c        *Client
+	storage  *guardedStorage
+	identity *identity
+	peers    *kvPeers
+
+	mu       sync.Mutex
+	replicas map[PartitionID]*kvReplica
+	running  sync.WaitGroup // the calls between enter and exit
+}
+
+// newNodeClient is newClient for Join. If the configuration has a Storage, the client listens already.
+func newNodeClient(config Config) (*Client, error) {
+	if config.Storage == nil {
+		return newClient(context.Background(), config), nil
+	}
+	storage := &guardedStorage{storage: config.Storage}
+	identity, err := openIdentity(storage, &config)
+	if err != nil {
+		return nil, err
+	}
+	c := newClient(context.Background(), config)
+	k := &kv{c: c, storage: storage, identity: identity, replicas: map[PartitionID]*kvReplica{}}
+	c.kv = k
+	storage.fence = func(err error) { c.maps.Fence(&RejectedError{Node: config.NodeID, Cause: err}) }
+	c.OnPartitionEvent(func(ctx context.Context, e PartitionEvent) error { return k.replica(e.Partition).copy(ctx, e) })
+	c.OnDrop(nil)
+	k.peers = newKVPeers(k)
+	if err := k.peers.listen(); err != nil {
+		c.cancel()
+		return nil, err
+	}
+	return c, nil
+}
+
+func (k *kv) replica(id PartitionID) *kvReplica {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.replicas[id] == nil {
+		k.replicas[id] = newKVReplica(k, id)
+	}
+	return k.replicas[id]
+}
+
+// enter begins a request. Close cancels the returned context, and waits for exit.
+func (k *kv) enter(ctx context.Context) (_ context.Context, exit func(), _ error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.c.ctx.Err() != nil {
+		return nil, nil, errClosed
+	}
+	k.running.Add(1)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	stop := context.AfterFunc(k.c.ctx, cancel)
+	return ctx, func() {
+		stop()
+		cancel()
+		k.running.Done()
+	}, nil
+}
+
+// close waits for all requests. The client's context must be done.
+func (k *kv) close() {
+	k.mu.Lock()
+	k.mu.Unlock() //nolint:staticcheck // every later enter sees that the context is done
+	k.running.Wait()
+	k.peers.close()
+}
+
+// do runs a read or a write at the key's primary. It retries while the request has had no effect.
+func (k *kv) do(ctx context.Context, r kvRequest) (Change, error) {
+	if k == nil {
+		return Change{}, errors.New("the client has no keys: set Config.Storage")
+	}
+	if err := r.Change.validate(); err != nil {
+		return Change{}, err
+	}
+	ctx, exit, err := k.enter(ctx)
+	if err != nil {
+		return Change{}, err
+	}
+	defer exit()
+	for {
+		version := k.c.Map().Version
+		result, err := k.attempt(ctx, r)
+		mayBeApplied := r.Kind == writeRequest && errors.Is(err, ErrOutcomeUnknown)
+		if err == nil || mayBeApplied || errors.Is(err, ErrFenced) {
+			return result, err
+		}
+		if !k.c.waitToRetry(ctx, version) {
+			return Change{}, errors.Join(err, ctx.Err())
+		}
+	}
+}
+
+// attempt serves a read or a write here, or forwards it. A forwarded request is never forwarded again.
+func (k *kv) attempt(ctx context.Context, r kvRequest) (Change, error) {
+	route, err := k.c.Route(ctx, r.Change.Key, r.Route)
+	if err != nil {
+		return Change{}, err
+	}
+	if route.Local {
+		return k.serveAsPrimary(ctx, route.Partition, &r)
+	}
+	r.Route = route.String()
+	reply, err := k.peers.call(ctx, route.Node, r)
+	return reply.Change, err
+}
+
+// serveAsPrimary replicates a write. A read replicates the value that it has found, as in ABD (Attiya, Bar-Noy and
+// Dolev, 1995). So no later primary returns an older value, and a new primary needs no takeover.
+func (k *kv) serveAsPrimary(ctx context.Context, p *Partition, r *kvRequest) (Change, error) {
+	own := k.replica(p.Number)
+	if err := own.turn.Acquire(ctx, 1); err != nil {
+		return Change{}, err
+	}
+	defer own.turn.Release(1)
+	change := r.Change
+	err := k.c.Write(ctx, p, func(ctx context.Context, w *Write) (err error) {
+		at := originOf(w.Partition)
+		if r.Kind == readRequest {
+			if change, err = own.get(ctx, at, r.Change.Key); err != nil {
+				return err
+			}
+		}
+		update := kvRequest{Kind: replicateRequest, Partition: p.Number, Origin: at, Sequence: w.Sequence, Change: change}
+		if err := k.replicate(ctx, w, update); err != nil {
+			return err
+		}
+		return own.apply(ctx, &update)
+	})
+	if err != nil || r.Kind == writeRequest {
+		return Change{}, err
+	}
+	return change, nil
+}
+
+// replicate sends an update to all targets. Unless it returns an error, each has stored it or is marked as failed.
+func (k *kv) replicate(ctx context.Context, w *Write, update kvRequest) error {
+	limited, cancel := context.WithTimeout(ctx, replicateTimeout)
+	defer cancel()
+	var sending errgroup.Group
+	for _, target := range w.Targets() {
+		sending.Go(func() error {
+			_, err := k.peers.call(limited, target, update)
+			if err == nil || errors.Is(err, ErrStaleEpoch) || ctx.Err() != nil {
+				return err
+			}
+			k.c.log.Warn("replica did not store a write; it must copy the partition again", "partition", w.Partition.ID, "node", target.ID, "err", err)
+			w.MarkFailed(target)
+			return nil
+		})
+	}
+	return sending.Wait()
+}
+
+// serve handles the request of another server.
+func (k *kv) serve(ctx context.Context, r *kvRequest) (reply kvReply, err error) {
+	if err := k.c.CheckReceiver(r.Receiver); err != nil {
+		return reply, err
+	}
+	p, err := k.c.GetPartitionByID(r.Partition)
+	if err != nil {
+		return reply, err
+	}
+	switch r.Kind {
+	case readRequest, writeRequest:
+		reply.Change, err = k.attempt(ctx, *r)
+	case replicateRequest:
+		err = k.replica(p.Number).apply(ctx, r)
+	case pageRequest:
+		reply.Page, err = k.replica(p.Number).readPage(ctx, r.From)
+	default:
+		err = fmt.Errorf("unknown kind of request %d", r.Kind)
+	}
+	return reply, err
+}
+
+// withDrop returns a hook that deletes a partition from the Storage, and then calls the application's hook, if any.
+func (k *kv) withDrop(hook DropHook) DropHook {
+	return func(ctx context.Context, id PartitionID) error {
+		if err := k.replica(id).drop(ctx); err != nil || hook == nil {
+			return err
+		}
+		return hook(ctx, id)
+	}
+}

@@ -1,0 +1,157 @@
+package cluster
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// metadataPartition has the storedIdentity under identityKey, and a StoredReplica under the name of each partition.
+// They are in the same Storage as the data, so a server cannot lose its data and keep its identity.
+const (
+	metadataPartition = "metadata"
+	identityKey       = "identity"
+)
+
+// maxLaterIncarnations limits the record of a server that restarts in a loop.
+const maxLaterIncarnations = 1000
+
+// storedIdentity is what a server tells the coordinators when it starts. Config explains the fields.
+type storedIdentity struct {
+	NodeID              NodeID
+	Store               partition.StoreID
+	HighestIncarnation  uint64
+	AcceptedIncarnation partition.Incarnation
+	AcceptedMapVersion  uint64
+	LaterIncarnations   []partition.Incarnation
+	ClusterID           string
+	Settings            partition.Settings
+}
+
+// identity keeps a server's identity and its list of replicas in its Storage.
+type identity struct {
+	storage *guardedStorage
+
+	mu      sync.Mutex // held across I/O, because calls for one partition must not overlap
+	stored  storedIdentity
+	epochs  map[PartitionID]Epoch // the epoch of each StoredReplica
+	lastMap *partition.Map        // the last map that saveMap has stored
+}
+
+// openIdentity stores a new incarnation, and completes the configuration for it.
+func openIdentity(storage *guardedStorage, config *Config) (*identity, error) {
+	i := &identity{storage: storage, epochs: map[PartitionID]Epoch{}}
+	s := &i.stored
+	var errDecode error
+	err := storage.scan(metadataPartition, "", func(key string, value []byte) bool {
+		if key == identityKey {
+			errDecode = json.Unmarshal(value, s)
+		} else {
+			var r StoredReplica
+			errDecode = json.Unmarshal(value, &r)
+			config.StoredReplicas = append(config.StoredReplicas, r)
+		}
+		return errDecode == nil
+	})
+	if err := errors.Join(err, errDecode); err != nil {
+		return nil, fmt.Errorf("read the metadata in Config.Storage: %w", err)
+	}
+	if s.Store == 0 {
+		*s = storedIdentity{NodeID: config.NodeID, Store: randomStore()}
+		config.startsEmpty = true
+	}
+	if s.NodeID != config.NodeID {
+		return nil, fmt.Errorf("the data in Config.Storage belongs to node %s: use that NodeID, or an empty Storage", s.NodeID)
+	}
+	s.HighestIncarnation++
+	incarnation := partition.Incarnation{Number: s.HighestIncarnation, ID: partition.IncarnationID(randomStore())}
+	config.Store = s.Store
+	config.Incarnation = incarnation
+	config.AcceptedIncarnation = s.AcceptedIncarnation
+	config.AcceptedMapVersion = s.AcceptedMapVersion
+	config.LaterIncarnations = s.LaterIncarnations[max(0, len(s.LaterIncarnations)-maxLaterIncarnations):]
+	config.ClusterID = s.ClusterID
+	config.Settings = s.Settings
+	config.OnAccepted = func(mapVersion uint64) error { return i.accept(incarnation, mapVersion) }
+	s.LaterIncarnations = append(config.LaterIncarnations, incarnation)
+	return i, i.save()
+}
+
+func (i *identity) accept(incarnation partition.Incarnation, mapVersion uint64) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.stored.AcceptedIncarnation = incarnation
+	i.stored.AcceptedMapVersion = mapVersion
+	i.stored.LaterIncarnations = nil
+	return i.save()
+}
+
+// skipIncarnations makes the next start exceed a number that another copy of the store has used.
+func (i *identity) skipIncarnations(highest uint64) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if highest <= i.stored.HighestIncarnation {
+		return nil
+	}
+	i.stored.HighestIncarnation = highest
+	return i.save()
+}
+
+// saveMap stores the replicas that the client's newest map gives this server.
+func (i *identity) saveMap(c *Client) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	m := c.Map()
+	if m == i.lastMap || !c.namesSelf(m) {
+		return nil
+	}
+	var changed []StoredReplica
+	for _, r := range c.replicasInMap() {
+		if i.epochs[r.Partition] != r.Epoch {
+			changed = append(changed, r)
+		}
+	}
+	if len(changed) > 0 || i.stored.ClusterID == "" || i.stored.Settings != m.Settings {
+		i.stored.ClusterID = m.ClusterID
+		i.stored.Settings = m.Settings
+		if err := i.save(changed...); err != nil {
+			return err
+		}
+	}
+	i.lastMap = m
+	return nil
+}
+
+// markIncomplete precedes the deletion of a partition: see Client.OnDrop.
+func (i *identity) markIncomplete(id PartitionID) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.lastMap = nil // that map may have given the partition back already
+	return i.save(StoredReplica{Partition: id})
+}
+
+// save stores the identity and the given replicas. The caller holds mu.
+func (i *identity) save(replicas ...StoredReplica) error {
+	changes := []Change{jsonChange(identityKey, &i.stored)}
+	for _, r := range replicas {
+		changes = append(changes, jsonChange(r.Partition.String(), &r))
+	}
+	if err := i.storage.apply(metadataPartition, changes...); err != nil {
+		return err
+	}
+	for _, r := range replicas {
+		i.epochs[r.Partition] = r.Epoch
+	}
+	return nil
+}
+
+func jsonChange(key string, v any) Change {
+	value, err := json.Marshal(v)
+	if err != nil {
+		panic(err) // the metadata can always be encoded
+	}
+	return Change{Key: key, Value: value}
+}

@@ -1,0 +1,95 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/hashicorp/go-msgpack/v2/codec"
+)
+
+// kvProtocol is the handshake between two servers with a Config.Storage. It changes with the messages.
+const kvProtocol = "holdfast-library/1"
+
+type requestKind uint8
+
+const (
+	readRequest      requestKind = iota + 1 // a forwarded Get
+	writeRequest                            // a forwarded Put or Delete
+	replicateRequest                        // an update from the primary
+	pageRequest                             // from a learner to the primary
+)
+
+// kvRequest is a message to another server.
+type kvRequest struct {
+	Kind      requestKind
+	Receiver  string
+	Route     string // the Route.String of a forwarded request
+	Partition PartitionID
+	Origin    origin
+	Sequence  uint64
+	Change    Change
+	From      string // the first key of a page
+}
+
+type replyCode uint8
+
+const (
+	outcomeUnknown replyCode = iota
+	applied
+	notApplied
+	otherEpoch // not applied, because the two servers have different maps
+)
+
+type kvReply struct {
+	Code   replyCode
+	Error  string
+	Change Change
+	Page   page
+}
+
+func errorReply(err error) kvReply {
+	code := notApplied
+	switch {
+	case errors.Is(err, ErrOutcomeUnknown):
+		code = outcomeUnknown
+	case errors.Is(err, ErrStaleEpoch), errors.Is(err, ErrNotReplica), errors.Is(err, ErrNotPlaced):
+		code = otherEpoch
+	}
+	return kvReply{Code: code, Error: err.Error()}
+}
+
+func (r *kvReply) err() error {
+	switch r.Code {
+	case applied:
+		return nil
+	case notApplied:
+		return errors.New(r.Error)
+	case otherEpoch:
+		return fmt.Errorf("%w: %s", ErrStaleEpoch, r.Error)
+	default:
+		return fmt.Errorf("%w: %s", ErrOutcomeUnknown, r.Error)
+	}
+}
+
+var msgpack codec.MsgpackHandle
+
+func encodeMessage(message any) (b []byte) {
+	codec.NewEncoderBytes(&b, &msgpack).MustEncode(message)
+	return b
+}
+
+// decodeRequest also checks the key and the value, because an error of the Storage would fence this server.
+func decodeRequest(b []byte) (r kvRequest, err error) {
+	err = codec.NewDecoderBytes(b, &msgpack).Decode(&r)
+	if err == nil && r.Kind != pageRequest {
+		err = r.Change.validate()
+	}
+	return r, err
+}
+
+func decodeReply(b []byte) (r kvReply) {
+	if err := codec.NewDecoderBytes(b, &msgpack).Decode(&r); err != nil {
+		return kvReply{Code: outcomeUnknown, Error: err.Error()}
+	}
+	return r
+}

@@ -1,0 +1,160 @@
+package cluster
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/wait"
+)
+
+// resendInterval is the time between two attempts to send a request while there is no connection.
+const resendInterval = 10 * time.Millisecond
+
+// kvPeers are the connections between servers with a Config.Storage. It implements transport.Handler.
+type kvPeers struct {
+	k        *kv
+	network  transport.Network
+	options  transport.Options
+	listener transport.Listener
+	closing  sync.WaitGroup // the links that are being closed
+
+	mu    sync.Mutex
+	links map[string]transport.Link // by address
+}
+
+func newKVPeers(k *kv) *kvPeers {
+	config := &k.c.config
+	p := &kvPeers{k: k, network: cmp.Or(config.Network, transport.TCP()), links: map[string]transport.Link{}}
+	p.options = transport.Options{
+		Certificates: config.Certificates, Logger: config.Logger, Handler: p, Verify: verifyPeer,
+		Handshake: func() []byte { return []byte(kvProtocol) },
+	}
+	return p
+}
+
+func verifyPeer(handshake []byte, peer *certs.Peer) (any, error) {
+	if peer != nil && peer.Identity.Role != certs.Node {
+		return nil, fmt.Errorf("the certificate belongs to %s, want that of a node", peer.Subject)
+	}
+	if string(handshake) != kvProtocol {
+		return nil, fmt.Errorf("the peer speaks %.40q, want %q", handshake, kvProtocol)
+	}
+	return nil, nil
+}
+
+func (p *kvPeers) listen() (err error) {
+	config := &p.k.c.config
+	p.listener, err = p.network.Listen(cmp.Or(config.ListenAddr, config.PeerAddr), p.options)
+	return err
+}
+
+// close closes all connections. No call may run.
+func (p *kvPeers) close() {
+	for _, link := range p.links {
+		p.closing.Go(func() { _ = link.Close() })
+	}
+	_ = p.listener.Close()
+	p.closing.Wait()
+}
+
+// link returns the link to an address. Before it dials, it closes the links to addresses that have left the map.
+func (p *kvPeers) link(addr string) transport.Link {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.links[addr] == nil {
+		for old, link := range p.links {
+			if !slices.ContainsFunc(p.k.c.Map().Nodes, func(n Node) bool { return n.PeerAddr == old }) {
+				delete(p.links, old)
+				p.closing.Go(func() { _ = link.Close() })
+			}
+		}
+		p.links[addr] = p.network.Dial(addr, p.options)
+	}
+	return p.links[addr]
+}
+
+// call sends a request, and waits until the reply arrives, ctx is done, or the server has failed. The error wraps
+// ErrOutcomeUnknown if the server may have received the request.
+func (p *kvPeers) call(ctx context.Context, to *Node, r kvRequest) (kvReply, error) {
+	ctx, cancel := p.k.c.untilFailed(ctx, to, func() bool { return true })
+	defer cancel()
+	r.Receiver = Receiver(to)
+	body := encodeMessage(&r)
+	link := p.link(to.PeerAddr)
+	if !link.Connected() {
+		link.RetryNow()
+	}
+	reply, isSent := send(ctx, link, body)
+	for !isSent && wait.Sleep(ctx, resendInterval) {
+		reply, isSent = send(ctx, link, body)
+	}
+	if err := reply.err(); err != nil {
+		return kvReply{}, fmt.Errorf("node %s at %s: %w", to.ID, to.PeerAddr, err)
+	}
+	return reply, nil
+}
+
+// send makes one attempt. It turns a failure of the connection into a reply.
+func send(ctx context.Context, link transport.Link, body []byte) (reply kvReply, isSent bool) {
+	var encoded []byte
+	done := make(chan error, 1)
+	link.Call(body, requestTimeout, func(b []byte, err error) {
+		encoded = bytes.Clone(b)
+		done <- err
+	})
+	var err error
+	select {
+	case err = <-done:
+	case <-ctx.Done():
+		err = context.Cause(ctx)
+	}
+	switch {
+	case err == nil:
+		return decodeReply(encoded), true
+	case errors.Is(err, transport.ErrDown), errors.Is(err, transport.ErrBacklog):
+		return kvReply{Code: notApplied, Error: cmp.Or(link.Err(), err).Error()}, false
+	}
+	return kvReply{Code: outcomeUnknown, Error: err.Error()}, true
+}
+
+// Request implements transport.Handler.
+func (p *kvPeers) Request(_ transport.Conn, body []byte, sendReply func([]byte)) {
+	respond := func(reply kvReply, err error) {
+		reply.Code = applied
+		if err != nil {
+			reply = errorReply(err)
+		}
+		sendReply(encodeMessage(&reply))
+	}
+	r, err := decodeRequest(bytes.Clone(body))
+	if err != nil {
+		respond(kvReply{}, err)
+		return
+	}
+	ctx, exit, err := p.k.enter(context.Background())
+	if err != nil {
+		respond(kvReply{}, err)
+		return
+	}
+	go func() {
+		defer exit()
+		respond(p.k.serve(ctx, &r))
+	}()
+}
+
+// Up implements transport.Handler.
+func (*kvPeers) Up(transport.Conn) {}
+
+// Down implements transport.Handler.
+func (*kvPeers) Down(transport.Conn, error) {}
+
+// Message implements transport.Handler.
+func (*kvPeers) Message(transport.Conn, []byte) {}

@@ -1,0 +1,211 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/semaphore"
+)
+
+// A page of a copy ends when it reaches one of these limits. The partition's requests wait while it is read.
+const (
+	maxPageBytes = 1 << 20
+	maxPageKeys  = 1024
+)
+
+// errSuperseded means that an update arrived after a later one.
+var errSuperseded = errors.New("the replica has a later write")
+
+// origin says under which configuration a primary has read or sent data.
+type origin struct {
+	Epoch   Epoch
+	Lineage uint32
+}
+
+func originOf(p *Partition) origin { return origin{p.Epoch, p.Configuration.Lineage} }
+
+// page has all keys of a primary in a range.
+type page struct {
+	Origin  origin
+	Records []Change
+	Next    string // the first key after the range, or "" at the end of the partition
+}
+
+// kvReplica is this server's replica of a partition in a Config.Storage.
+type kvReplica struct {
+	k    *kv
+	id   PartitionID
+	name string
+	// turn orders the requests of a primary: one has ended at all targets before the next begins.
+	turn *semaphore.Weighted
+	// lock guards the partition in the Storage, and the fields below. They need not be durable, because a
+	// message reaches only the incarnation that it names.
+	lock     *semaphore.Weighted
+	lineage  uint32
+	sequence uint64          // the sequence of the last update or copy
+	updated  map[string]bool // the keys that were updated since the request for a page; nil outside a copy
+}
+
+func newKVReplica(k *kv, id PartitionID) *kvReplica {
+	return &kvReplica{k: k, id: id, name: id.String(), turn: semaphore.NewWeighted(1), lock: semaphore.NewWeighted(1)}
+}
+
+func (r *kvReplica) locked(ctx context.Context, use func() error) error {
+	if err := r.lock.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer r.lock.Release(1)
+	return use()
+}
+
+// accepted calls use under the lock, unless this server knows a later primary.
+func (r *kvReplica) accepted(ctx context.Context, at origin, use func() error) error {
+	c := r.k.c
+	return r.locked(ctx, func() error {
+		p, err := c.GetPartitionByID(r.id)
+		if err != nil {
+			return err
+		}
+		if err := c.Accept(p, at.Epoch); err != nil {
+			return err
+		}
+		if err := r.k.identity.saveMap(c); err != nil {
+			return err
+		}
+		if r.lineage != at.Lineage && c.Map().Settings.Ephemeral { // the partition has started empty
+			if err := r.k.storage.drop(r.name); err != nil {
+				return err
+			}
+		}
+		r.lineage = at.Lineage
+		return use()
+	})
+}
+
+func (r *kvReplica) get(ctx context.Context, at origin, key string) (stored Change, err error) {
+	err = r.accepted(ctx, at, func() error {
+		stored, err = r.k.storage.get(r.name, key)
+		return err
+	})
+	return stored, err
+}
+
+// apply stores an update. That of a read usually changes nothing, and then costs no sync.
+func (r *kvReplica) apply(ctx context.Context, update *kvRequest) error {
+	return r.accepted(ctx, update.Origin, func() error {
+		if update.Sequence <= r.sequence {
+			return errSuperseded
+		}
+		r.sequence = update.Sequence
+		change := update.Change
+		if r.updated != nil {
+			r.updated[change.Key] = true
+		}
+		stored, err := r.k.storage.get(r.name, change.Key)
+		if err != nil || (stored.Deleted == change.Deleted && bytes.Equal(stored.Value, change.Value)) {
+			return err
+		}
+		return r.k.storage.apply(r.name, change)
+	})
+}
+
+// readPage returns a page for a learner. It takes the turn, so the page has every write that the learner has
+// stored before its request.
+func (r *kvReplica) readPage(ctx context.Context, from string) (page, error) {
+	if err := r.turn.Acquire(ctx, 1); err != nil {
+		return page{}, err
+	}
+	defer r.turn.Release(1)
+	p, err := r.k.c.GetPartitionByID(r.id)
+	if err != nil || !r.k.c.IsPrimary(p) {
+		return page{}, errors.Join(ErrNotPrimary, err)
+	}
+	result := page{Origin: originOf(p)}
+	size := 0
+	err = r.accepted(ctx, result.Origin, func() error {
+		return r.k.storage.scan(r.name, from, func(key string, value []byte) bool {
+			if size >= maxPageBytes || len(result.Records) == maxPageKeys {
+				result.Next = key
+				return false
+			}
+			size += len(key) + len(value)
+			result.Records = append(result.Records, Change{Key: key, Value: bytes.Clone(value)})
+			return true
+		})
+	})
+	return result, err
+}
+
+// copy is the hook of a learner. It never clears the replica first, because an eligible replica must keep every
+// acknowledged write at each moment.
+func (r *kvReplica) copy(ctx context.Context, e PartitionEvent) error {
+	track := func(ctx context.Context, updated map[string]bool) error {
+		return r.locked(ctx, func() error {
+			r.sequence = max(r.sequence, e.Sequence)
+			r.updated = updated
+			return nil
+		})
+	}
+	defer func() { _ = track(context.WithoutCancel(ctx), nil) }() // only a context makes it fail
+	from := ""
+	var copied int64
+	for {
+		if err := track(ctx, map[string]bool{}); err != nil {
+			return err
+		}
+		reply, err := r.k.peers.call(ctx, e.CopyFrom, kvRequest{Kind: pageRequest, Partition: r.id, From: from})
+		if err != nil {
+			return fmt.Errorf("request a page: %w", err)
+		}
+		err = r.accepted(ctx, reply.Page.Origin, func() error { return r.storePage(from, &reply.Page) })
+		if err != nil || reply.Page.Next == "" {
+			return err
+		}
+		for _, record := range reply.Page.Records {
+			copied += int64(len(record.Key) + len(record.Value))
+		}
+		e.ReportProgress(copied, 0)
+		from = reply.Page.Next
+	}
+}
+
+// storePage makes a range equal to the primary's, except for the keys that were updated meanwhile. The caller holds lock.
+func (r *kvReplica) storePage(from string, p *page) error {
+	changes := map[string]Change{}
+	for _, record := range p.Records {
+		changes[record.Key] = record
+	}
+	err := r.k.storage.scan(r.name, from, func(key string, value []byte) bool {
+		if p.Next != "" && key >= p.Next {
+			return false
+		}
+		if record, exists := changes[key]; !exists {
+			changes[key] = Change{Key: key, Deleted: true}
+		} else if bytes.Equal(record.Value, value) {
+			delete(changes, key)
+		}
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	for key := range r.updated {
+		delete(changes, key)
+	}
+	byKey := func(a, b Change) int { return strings.Compare(a.Key, b.Key) }
+	return r.k.storage.apply(r.name, slices.SortedFunc(maps.Values(changes), byKey)...)
+}
+
+func (r *kvReplica) drop(ctx context.Context) error {
+	return r.locked(ctx, func() error {
+		if err := r.k.identity.markIncomplete(r.id); err != nil {
+			return err
+		}
+		return r.k.storage.drop(r.name)
+	})
+}

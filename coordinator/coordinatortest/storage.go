@@ -1,0 +1,176 @@
+package coordinatortest
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"runtime/debug"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/holdfast-io/holdfast/coordinator/cluster"
+)
+
+// TestStorage checks an empty cluster.Storage, in the manner of fstest.TestFS, and returns the first violation of its
+// contract. reopen closes the Storage and opens it again; pass nil for one in memory.
+//
+// TestStorage uses several partitions concurrently, so run it with the race detector. It cannot see whether Apply syncs.
+func TestStorage(s cluster.Storage, reopen func() (cluster.Storage, error)) error {
+	var models []*partitionModel
+	for i, name := range []string{"metadata", "partition-1", "partition-10"} { // one name is a prefix of another
+		models = append(models, &partitionModel{name: name, random: rand.New(rand.NewPCG(uint64(i), 0)), want: map[string][]byte{}})
+	}
+	for round := range 2 {
+		var changing errgroup.Group
+		for _, m := range models {
+			changing.Go(func() error { return m.change(s) })
+		}
+		if err := changing.Wait(); err != nil {
+			return err
+		}
+		dropped := models[1+round]
+		for _, name := range []string{dropped.name, dropped.name, "partition-7"} { // the last two are empty
+			if err := s.Drop(name); err != nil {
+				return fmt.Errorf("call Drop(%q): %w", name, err)
+			}
+		}
+		clear(dropped.want)
+		if err := compareAll(s, models); err != nil {
+			return fmt.Errorf("after Drop(%q): %w", dropped.name, err)
+		}
+		if reopen == nil {
+			continue
+		}
+		var err error
+		if s, err = reopen(); err != nil {
+			return fmt.Errorf("reopen: %w", err)
+		}
+		if err := compareAll(s, models); err != nil {
+			return fmt.Errorf("after reopen: %w", err)
+		}
+	}
+	return nil
+}
+
+// awkwardKeys break encodings, file names, collations and prefixes.
+var awkwardKeys = []string{
+	"\x00", "\x00\x00", " ", "%", "..", "/", "0", "0a", "A", "a", "a\x00", "a ", "a/b", "é", "\xfe", "\xff", "\xff\xff",
+	strings.Repeat("k", cluster.MaxKeyBytes-1), strings.Repeat("k", cluster.MaxKeyBytes),
+}
+
+// partitionModel has what a partition of the Storage must have.
+type partitionModel struct {
+	name   string
+	random *rand.Rand
+	want   map[string][]byte
+}
+
+// change applies random changes, and compares the Storage after each batch.
+func (m *partitionModel) change(s cluster.Storage) (err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // a value may point into a file that is no longer mapped
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("a call panicked, or a value from Get did not stay valid: %v\n%s", p, debug.Stack())
+		}
+	}()
+	var returned, clones [][]byte
+	for step := range 20 {
+		values, err := m.compare(s)
+		if err != nil {
+			return err
+		}
+		for _, value := range values {
+			returned = append(returned, value)
+			clones = append(clones, bytes.Clone(value))
+		}
+		if err := s.Apply(m.name, m.drawChanges(step)); err != nil {
+			return fmt.Errorf("call Apply(%q): %w", m.name, err)
+		}
+	}
+	if !slices.EqualFunc(returned, clones, bytes.Equal) {
+		return fmt.Errorf("a value from Get(%q) did not stay valid after Apply: return a copy", m.name)
+	}
+	_, err = m.compare(s)
+	return err
+}
+
+// drawChanges returns a batch, and applies it to the model. One batch has the largest value, and one has many keys.
+func (m *partitionModel) drawChanges(step int) (changes []cluster.Change) {
+	for _, i := range m.random.Perm(len(awkwardKeys))[:1+m.random.IntN(10)] {
+		c := cluster.Change{Key: awkwardKeys[i], Deleted: m.random.IntN(4) == 0}
+		for range [...]int{0, 1, 100, 5000}[m.random.IntN(4)] {
+			if !c.Deleted {
+				c.Value = append(c.Value, byte(m.random.Uint32()))
+			}
+		}
+		changes = append(changes, c)
+	}
+	switch step {
+	case 10:
+		changes[0] = cluster.Change{Key: changes[0].Key, Value: bytes.Repeat([]byte{0xff}, cluster.MaxValueBytes)}
+	case 19:
+		for i := range 1100 {
+			changes = append(changes, cluster.Change{Key: fmt.Sprint("many-", i), Value: []byte(m.name)})
+		}
+	}
+	for _, c := range changes {
+		m.want[c.Key] = bytes.Clone(c.Value)
+		if c.Deleted {
+			delete(m.want, c.Key)
+		}
+	}
+	return changes
+}
+
+func compareAll(s cluster.Storage, models []*partitionModel) error {
+	for _, m := range models {
+		if _, err := m.compare(s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// compare reads the partition with Get and Scan. It returns the values from Get.
+func (m *partitionModel) compare(s cluster.Storage) (values [][]byte, err error) {
+	for _, key := range awkwardKeys {
+		got, found, err := s.Get(m.name, key)
+		if err != nil {
+			return nil, fmt.Errorf("call Get(%q, %.20q): %w", m.name, key, err)
+		}
+		if want, exists := m.want[key]; found != exists || !bytes.Equal(got, want) {
+			return nil, fmt.Errorf("call Get(%q, %.20q): got %.20q and found %t, want %.20q and %t", m.name, key, got, found, want, exists)
+		}
+		values = append(values, got)
+	}
+	if err := m.compareScan(s, "", len(m.want)+1); err != nil {
+		return nil, err
+	}
+	return values, m.compareScan(s, awkwardKeys[m.random.IntN(len(awkwardKeys))], 2)
+}
+
+func (m *partitionModel) compareScan(s cluster.Storage, from string, limit int) error {
+	want := slices.DeleteFunc(slices.Sorted(maps.Keys(m.want)), func(key string) bool { return key < from })
+	want = want[:min(limit, len(want))]
+	var got, wrongValues []string
+	err := s.Scan(m.name, from, func(key string, value []byte) bool {
+		got = append(got, key)
+		if !bytes.Equal(value, m.want[key]) {
+			wrongValues = append(wrongValues, key)
+		}
+		return len(got) < limit
+	})
+	call := fmt.Sprintf("call Scan(%q, %.20q) until yield has %d keys", m.name, from, limit)
+	switch {
+	case err != nil:
+		return fmt.Errorf("%s: %w", call, err)
+	case !slices.Equal(got, want):
+		return fmt.Errorf("%s: got %d keys %.10q, want %d keys %.10q", call, len(got), got[:min(20, len(got))], len(want), want[:min(20, len(want))])
+	case len(wrongValues) > 0:
+		return fmt.Errorf("%s: got a wrong value for %.20q", call, wrongValues[0])
+	}
+	return nil
+}
