@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 )
 
 const (
@@ -89,6 +91,21 @@ func (k *kv) replica(id PartitionID) *kvReplica {
 	return k.replicas[id]
 }
 
+// emptyLearners returns the partitions without a primary for which this server certainly has no data. unsafe-recover
+// chooses a replica only if it knows that of all candidates.
+func (k *kv) emptyLearners() (out []liveness.Learner) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	m := k.c.Map()
+	for i := range m.Partitions {
+		p := &m.Partitions[i]
+		if p.Primary == "" && p.IsLearner(k.c.config.NodeID) && k.c.config.startsEmpty && k.replicas[p.ID] == nil {
+			out = append(out, liveness.Learner{Partition: p.ID, Epoch: p.Epoch})
+		}
+	}
+	return out
+}
+
 // enter begins a request. Close cancels the returned context, and waits for exit.
 func (k *kv) enter(ctx context.Context) (_ context.Context, exit func(), _ error) {
 	k.mu.Lock()
@@ -154,14 +171,38 @@ func (k *kv) attempt(ctx context.Context, r kvRequest) (Change, error) {
 	return reply.Change, err
 }
 
-// serveAsPrimary replicates a write. A read replicates the value that it has found, as in ABD (Attiya, Bar-Noy and
-// Dolev, 1995). So no later primary returns an older value, and a new primary needs no takeover.
+// serveAsPrimary waits for the partition's turn. From then on, the request continues even if ctx is done. Otherwise
+// callers with short deadlines would never let a target count as failed.
 func (k *kv) serveAsPrimary(ctx context.Context, p *Partition, r *kvRequest) (Change, error) {
 	own := k.replica(p.Number)
 	if err := own.turn.Acquire(ctx, 1); err != nil {
 		return Change{}, err
 	}
-	defer own.turn.Release(1)
+	detached, exit, err := k.enter(context.WithoutCancel(ctx))
+	if err != nil {
+		own.turn.Release(1)
+		return Change{}, err
+	}
+	var result Change
+	done := make(chan struct{})
+	go func() {
+		defer exit()
+		defer close(done)
+		defer own.turn.Release(1)
+		result, err = k.write(detached, p, r)
+	}()
+	select {
+	case <-done:
+		return result, err
+	case <-ctx.Done():
+		return Change{}, fmt.Errorf("%w: %w", ErrOutcomeUnknown, ctx.Err())
+	}
+}
+
+// write replicates a write. A read replicates the value that it has found, as in ABD (Attiya, Bar-Noy and
+// Dolev, 1995). So no later primary returns an older value, and a new primary needs no takeover.
+func (k *kv) write(ctx context.Context, p *Partition, r *kvRequest) (Change, error) {
+	own := k.replica(p.Number)
 	change := r.Change
 	err := k.c.Write(ctx, p, func(ctx context.Context, w *Write) (err error) {
 		at := originOf(w.Partition)

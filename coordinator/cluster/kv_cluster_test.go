@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -44,6 +45,9 @@ func (s *testStorage) Get(name, key string) ([]byte, bool, error) {
 }
 
 func (s *testStorage) Apply(name string, changes []cluster.Change) error {
+	if len(changes) > 1024 {
+		return fmt.Errorf("got %d changes, want at most 1024", len(changes))
+	}
 	if before := s.beforeApply.Load(); before != nil && name != "metadata" {
 		if err := (*before)(); err != nil {
 			return err
@@ -86,10 +90,11 @@ func (s *testStorage) Drop(name string) error {
 
 // kvCluster has servers with a Storage, whose messages to each other are delayed and reordered.
 type kvCluster struct {
-	t       *testing.T
-	g       *coordinatortest.Group
-	history kvHistory
-	started time.Time
+	t         *testing.T
+	g         *coordinatortest.Group
+	history   kvHistory
+	started   time.Time
+	redeliver atomic.Pointer[func()] // it delivers the last request between servers again
 
 	mu      sync.Mutex
 	servers map[cluster.NodeID]*kvServer // the running ones
@@ -122,7 +127,7 @@ func (w *kvCluster) config(id cluster.NodeID, storage *testStorage) cluster.Conf
 	config := w.g.ClusterConfig(id)
 	config.Storage = storage
 	config.PeerAddr = coordinatortest.PeerAddr(string(id))
-	config.Network = slowNetwork{config.Network}
+	config.Network = slowNetwork{config.Network, &w.redeliver}
 	return config
 }
 
@@ -188,10 +193,17 @@ func (w *kvCluster) waitHealthy() {
 
 func (w *kvCluster) command(s *kvServer, action string) {
 	w.t.Helper()
-	path := fmt.Sprintf("/v1/nodes/%s/%s", s.NodeID(), action)
+	w.post(fmt.Sprintf("/v1/nodes/%s/%s", s.NodeID(), action), "")
+}
+
+// post sends an admin command until it succeeds.
+func (w *kvCluster) post(path, body string) {
+	w.t.Helper()
 	coordinatortest.Eventually(w.t, path, func() bool {
 		response := httptest.NewRecorder()
-		w.g.Leader().Handler().ServeHTTP(response, httptest.NewRequestWithContext(w.t.Context(), http.MethodPost, path, nil))
+		r := httptest.NewRequestWithContext(w.t.Context(), http.MethodPost, path, strings.NewReader(body))
+		r.Header.Set("Content-Type", "application/json")
+		w.g.Leader().Handler().ServeHTTP(response, r)
 		return response.Code == http.StatusOK
 	})
 }
@@ -214,14 +226,20 @@ func (w *kvCluster) get(s *kvServer, key string) string {
 }
 
 // slowNetwork delays each request that a server receives from another, and each reply.
-type slowNetwork struct{ transport.Network }
+type slowNetwork struct {
+	transport.Network
+	redeliver *atomic.Pointer[func()]
+}
 
 func (n slowNetwork) Listen(addr string, o transport.Options) (transport.Listener, error) {
-	o.Handler = slowHandler{o.Handler}
+	o.Handler = slowHandler{o.Handler, n.redeliver}
 	return n.Network.Listen(addr, o)
 }
 
-type slowHandler struct{ transport.Handler }
+type slowHandler struct {
+	transport.Handler
+	redeliver *atomic.Pointer[func()]
+}
 
 func (h slowHandler) Request(c transport.Conn, body []byte, reply func([]byte)) {
 	delay := func() time.Duration {
@@ -231,6 +249,7 @@ func (h slowHandler) Request(c transport.Conn, body []byte, reply func([]byte)) 
 		return rand.N(2 * time.Millisecond)
 	}
 	body = slices.Clone(body)
+	h.redeliver.Store(new(func() { h.Handler.Request(c, body, func([]byte) {}) }))
 	time.AfterFunc(delay(), func() {
 		h.Handler.Request(c, body, func(b []byte) { time.AfterFunc(delay(), func() { reply(b) }) })
 	})

@@ -61,8 +61,8 @@ func openIdentity(storage *guardedStorage, config *Config) (*identity, error) {
 	}
 	if s.Store == 0 {
 		*s = storedIdentity{NodeID: config.NodeID, Store: randomStore()}
-		config.startsEmpty = true
 	}
+	config.startsEmpty = s.ClusterID == "" // saveMap sets the ID before any data is stored
 	if s.NodeID != config.NodeID {
 		return nil, fmt.Errorf("the data in Config.Storage belongs to node %s: use that NodeID, or an empty Storage", s.NodeID)
 	}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -88,7 +89,11 @@ func decodeRequest(b []byte) (r kvRequest, err error) {
 }
 
 func decodeReply(b []byte) (r kvReply) {
-	if err := codec.NewDecoderBytes(b, &msgpack).Decode(&r); err != nil {
+	err := codec.NewDecoderBytes(b, &msgpack).Decode(&r)
+	for _, record := range r.Page.Records {
+		err = cmp.Or(err, record.validate())
+	}
+	if err != nil {
 		return kvReply{Code: outcomeUnknown, Error: err.Error()}
 	}
 	return r

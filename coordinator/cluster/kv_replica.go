@@ -66,6 +66,9 @@ func (r *kvReplica) locked(ctx context.Context, use func() error) error {
 // accepted calls use under the lock, unless this server knows a later primary.
 func (r *kvReplica) accepted(ctx context.Context, at origin, use func() error) error {
 	c := r.k.c
+	if err := r.awaitEpoch(ctx, at.Epoch); err != nil {
+		return err
+	}
 	return r.locked(ctx, func() error {
 		p, err := c.GetPartitionByID(r.id)
 		if err != nil {
@@ -85,6 +88,24 @@ func (r *kvReplica) accepted(ctx context.Context, at origin, use func() error) e
 		r.lineage = at.Lineage
 		return use()
 	})
+}
+
+// awaitEpoch waits for the sender's map. A replica stores a configuration before the data of its epoch, because
+// recover-map finds the in-sync replicas in the stored configurations.
+func (r *kvReplica) awaitEpoch(ctx context.Context, epoch Epoch) error {
+	isKnown := func(m *Map) bool {
+		p, placed := m.Partition(r.id)
+		return placed && p.Epoch >= epoch
+	}
+	if isKnown(r.k.c.Map()) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, routeTimeout)
+	defer cancel()
+	if err := r.k.c.maps.WaitFor(ctx, isKnown); err != nil {
+		return fmt.Errorf("wait for the map with epoch %d of %s: %w", epoch, r.name, err)
+	}
+	return nil
 }
 
 func (r *kvReplica) get(ctx context.Context, at origin, key string) (stored Change, err error) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -78,17 +79,30 @@ func TestKVReplicasAgreeAfterRead(t *testing.T) {
 	})
 }
 
+func TestKVReplacedPrimaryServesNothing(t *testing.T) {
+	withOnePartition(t, func(t *testing.T, w *kvCluster, primary *kvServer, others []*kvServer) {
+		w.g.CutOff(string(primary.NodeID()), coordinatortest.Both)
+		coordinatortest.WaitPrimary(t, "k", others[0].Client, others[1].Client)
+		if err := primary.Put(t.Context(), "k", nil); err == nil {
+			t.Error("the replaced primary has acknowledged a write")
+		}
+		if _, _, err := primary.Get(t.Context(), "k"); err == nil {
+			t.Error("the replaced primary has served a read")
+		}
+	})
+}
+
 // An abandoned write can arrive after the next one.
 func TestKVLateUpdateIsRejected(t *testing.T) {
 	withOnePartition(t, func(t *testing.T, w *kvCluster, primary *kvServer, others []*kvServer) {
-		for range 100 {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-			primary.Put(ctx, "k", []byte("abandoned"))
-			cancel()
-			w.put(primary, "k", "acknowledged")
-			w.sleep(60 * time.Millisecond)
-			if got := others[0].storage.content("partition-0")["k"]; string(got) != "acknowledged" {
-				t.Fatalf("a replica has %q", got)
+		w.put(primary, "k", "old")
+		late := *w.redeliver.Load()
+		w.put(primary, "k", "new")
+		late()
+		synctest.Wait()
+		for _, s := range others {
+			if got := s.storage.content("partition-0")["k"]; string(got) != "new" {
+				t.Errorf("%s has %q", s.NodeID(), got)
 			}
 		}
 	})
@@ -98,13 +112,20 @@ func TestKVLateUpdateIsRejected(t *testing.T) {
 func TestKVCopyDuringWrites(t *testing.T) {
 	withOnePartition(t, func(t *testing.T, w *kvCluster, primary *kvServer, others []*kvServer) {
 		learner := others[0]
+		for i := range 2100 {
+			primary.storage.Apply("partition-0", []cluster.Change{{Key: fmt.Sprint("key-", i)}})
+			learner.storage.Apply("partition-0", []cluster.Change{{Key: fmt.Sprint("stale-", i)}})
+		}
+		w.put(primary, "key-0", strings.Repeat("v", cluster.MaxValueBytes))
 		for round := range 50 {
+			// In every second round, a write stays open long after the learner has stored it.
+			others[1].storage.beforeApply.Store(new(func() error {
+				w.sleep(time.Duration(round%2) * 100 * time.Millisecond)
+				return nil
+			}))
 			w.kill(learner)
 			w.put(primary, "first", "removes the learner")
 			learner.storage.Apply("partition-0", []cluster.Change{{Key: "0"}, {Key: "key-1500-stale"}, {Key: "z"}})
-			for i := 0; round == 49 && i < 2500; i++ {
-				primary.storage.Apply("partition-0", []cluster.Change{{Key: fmt.Sprint("key-", i), Value: make([]byte, i)}})
-			}
 			var stopped atomic.Bool
 			var writer sync.WaitGroup
 			writer.Go(func() {
@@ -248,6 +269,78 @@ func TestKVValuesOfOldLineageDoNotReturn(t *testing.T) {
 		w.kill(primary)
 		if got := w.get(others[0], "k"); got != "" {
 			t.Errorf("got %q, want no value", got)
+		}
+	})
+}
+
+func TestKVShortDeadlinesRemoveUnreachableReplica(t *testing.T) {
+	withOnePartition(t, func(t *testing.T, w *kvCluster, primary *kvServer, others []*kvServer) {
+		w.g.Network.CutBoth(string(primary.NodeID()), string(others[0].NodeID()))
+		coordinatortest.Eventually(t, "a write", func() bool {
+			ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+			defer cancel()
+			return primary.Put(ctx, "k", nil) == nil
+		})
+	})
+}
+
+func TestKVUnsafeRecoveryAfterAllRestartEmpty(t *testing.T) {
+	withOnePartition(t, func(t *testing.T, w *kvCluster, primary *kvServer, _ []*kvServer) {
+		w.put(primary, "k", "lost")
+		all := w.all()
+		for _, s := range all {
+			w.kill(s)
+		}
+		for _, s := range all {
+			w.start(s.NodeID(), newTestStorage())
+		}
+		w.post("/v1/unsafe-recover", `{"partition": 0, "confirm": true}`)
+		w.put(w.any(), "k", "new")
+	})
+}
+
+// A replica whose map is late must not store a write: restored coordinators would not learn of the write's epoch.
+func TestKVReplicaNeedsTheMapOfAWrite(t *testing.T) {
+	withOnePartition(t, func(t *testing.T, w *kvCluster, primary *kvServer, others []*kvServer) {
+		w.g.Network.Delay("c1", string(others[0].NodeID()), 5*time.Second)
+		w.kill(others[1])
+		coordinatortest.Eventually(t, "a new epoch", func() bool { return primary.Health().Degraded > 0 })
+		epoch := primary.Map().Partitions[0].Epoch
+		if primary.Put(t.Context(), "k", nil) == nil && others[0].Map().Partitions[0].Epoch < epoch {
+			t.Errorf("a write of epoch %d is acknowledged, and its only secondary does not know that epoch", epoch)
+		}
+	})
+}
+
+func TestKVRestartUnderRestoredCoordinators(t *testing.T) {
+	withOnePartition(t, func(t *testing.T, w *kvCluster, primary *kvServer, others []*kvServer) {
+		copyCoordinator := func(to, from string) {
+			w.g.Stop("c1")
+			if err := errors.Join(os.RemoveAll(to), os.CopyFS(to, os.DirFS(from))); err != nil {
+				t.Fatal(err)
+			}
+			w.g.Start("c1")
+		}
+		backup := t.TempDir()
+		copyCoordinator(backup, w.g.DataDir("c1"))
+		for _, s := range others {
+			w.kill(s)
+			w.start(s.NodeID(), s.storage)
+			w.waitHealthy()
+		}
+		w.put(primary, "k", "acknowledged")
+		for _, s := range w.all() {
+			w.kill(s)
+		}
+		copyCoordinator(w.g.DataDir("c1"), backup)
+		var joining sync.WaitGroup
+		for _, s := range others {
+			joining.Go(func() { w.start(s.NodeID(), s.storage) })
+		}
+		w.post("/v1/recover-map", fmt.Sprintf(`{"confirm": true, "lost": [%q]}`, primary.NodeID()))
+		joining.Wait()
+		if got := w.get(w.any(), "k"); got != "acknowledged" {
+			t.Errorf("got %q", got)
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
@@ -106,7 +107,8 @@ func (l *layer) AmendRegistration(r *protocol.Register, frozenUpTo uint64) {
 	r.Node.MetadataRevision = described.revision
 	r.StartsEmpty = c.config.startsEmpty
 	c.keepCopies(frozenUpTo)
-	if frozenUpTo != mapclient.NotFrozen && c.config.CurrentReplicas == nil {
+	hasJoined := c.namesSelf(c.Map()) || c.maps.Fenced() != nil // until then, Config.StoredReplicas is current
+	if frozenUpTo != mapclient.NotFrozen && c.config.CurrentReplicas == nil && hasJoined {
 		r.Replicas = c.replicasInMap()
 	}
 	r.Replicas = c.copies.withoutDropped(r.Replicas)
@@ -150,7 +152,8 @@ func (c *Client) report() (r Report) {
 		r.Learners = c.hooks.progress()
 	}
 	if c.kv != nil {
-		r.OldestFsync = max(r.OldestFsync, c.kv.storage.oldestApply())
+		r.OldestFsync = max(r.OldestFsync, c.kv.storage.oldestCall())
+		r.Learners = append(slices.Clip(r.Learners), c.kv.emptyLearners()...)
 	}
 	r.Leaving = r.Leaving || c.leaving.Load()
 	return r

@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 )
@@ -24,8 +25,8 @@ const (
 type Storage interface {
 	// Get returns the value of a key. The value must stay valid after later calls; the client never modifies it.
 	Get(partition, key string) (value []byte, found bool, err error)
-	// Apply stores changes of distinct keys, and syncs them before it returns. It may keep the values. Each change
-	// must be atomic; the list need not be.
+	// Apply stores up to 1,024 changes of distinct keys, and syncs them before it returns. It may keep the values.
+	// Each change must be atomic; the list need not be.
 	Apply(partition string, changes []Change) error
 	// Scan calls yield for each key from the given one on, in ascending byte order, until yield returns false. The
 	// value must be valid only during that call.
@@ -54,47 +55,63 @@ func (c *Change) validate() error {
 	return nil
 }
 
-// guardedStorage makes the failures of a Storage visible to the cluster: errors, and writes that hang.
+// bulkAllowance is how long a Scan or a Drop may take before the server counts as slow.
+const bulkAllowance = time.Minute
+
+// guardedStorage makes the failures of a Storage visible to the cluster: errors, and calls that hang.
 type guardedStorage struct {
-	storage  Storage
-	fence    func(error) // nil until the client exists
-	applying sync.Map    // the start time of the running Apply, by partition
+	storage Storage
+	fence   func(error) // nil until the client exists
+	running sync.Map    // when the allowance of the running call ends, by partition
 }
 
 func (s *guardedStorage) get(partition, key string) (Change, error) {
-	value, found, err := s.storage.Get(partition, key)
-	return Change{Key: key, Value: value, Deleted: !found}, s.check("Get", partition, err)
+	stored := Change{Key: key}
+	err := s.call("Get", partition, 0, func() error {
+		value, found, err := s.storage.Get(partition, key)
+		stored.Value = value
+		stored.Deleted = !found
+		return err
+	})
+	return stored, err
 }
 
 func (s *guardedStorage) apply(partition string, changes ...Change) error {
-	if len(changes) == 0 {
-		return nil
+	for batch := range slices.Chunk(changes, maxPageKeys) {
+		if err := s.call("Apply", partition, 0, func() error { return s.storage.Apply(partition, batch) }); err != nil {
+			return err
+		}
 	}
-	s.applying.Store(partition, time.Now())
-	defer s.applying.Delete(partition)
-	return s.check("Apply", partition, s.storage.Apply(partition, changes))
+	return nil
 }
 
 // scan also checks the order of the keys, because a copy would silently lose keys without it.
 func (s *guardedStorage) scan(partition, from string, yield func(key string, value []byte) bool) error {
 	var errOrder error
 	wantsMore := true
-	err := s.storage.Scan(partition, from, func(key string, value []byte) bool {
+	checked := func(key string, value []byte) bool {
 		if key < from {
 			errOrder = fmt.Errorf("key %q follows %q, want ascending order", key, from)
 		}
 		from = key
 		wantsMore = wantsMore && errOrder == nil && yield(key, value)
 		return wantsMore
+	}
+	return s.call("Scan", partition, bulkAllowance, func() error {
+		err := s.storage.Scan(partition, from, checked)
+		return errors.Join(err, errOrder)
 	})
-	return s.check("Scan", partition, errors.Join(err, errOrder))
 }
 
 func (s *guardedStorage) drop(partition string) error {
-	return s.check("Drop", partition, s.storage.Drop(partition))
+	return s.call("Drop", partition, bulkAllowance, func() error { return s.storage.Drop(partition) })
 }
 
-func (s *guardedStorage) check(method, partition string, err error) error {
+// call makes one call of the Storage. The time beyond its allowance counts like that of a slow fsync.
+func (s *guardedStorage) call(method, partition string, allowance time.Duration, f func() error) error {
+	s.running.Store(partition, time.Now().Add(allowance))
+	defer s.running.Delete(partition)
+	err := f()
 	if err == nil {
 		return nil
 	}
@@ -105,9 +122,9 @@ func (s *guardedStorage) check(method, partition string, err error) error {
 	return err
 }
 
-// oldestApply returns how long the oldest running Apply has taken so far.
-func (s *guardedStorage) oldestApply() (age time.Duration) {
-	for _, began := range s.applying.Range {
+// oldestCall returns how long the oldest running call has exceeded its allowance.
+func (s *guardedStorage) oldestCall() (age time.Duration) {
+	for _, began := range s.running.Range {
 		age = max(age, time.Since(began.(time.Time)))
 	}
 	return age
