@@ -303,6 +303,10 @@ linters:
       - path: ^cmd/holdfast/main\.go$
         linters: [forbidigo]
         text: os\.Exit
+      # The examples use log.Fatal, and serve values as application/octet-stream.
+      - path: ^coordinator/cluster/example/
+        linters: [depguard, gosec]
+        text: (import 'log'|G705)
       - path: ^scripts/
         linters: [forbidigo]
         text: (os\.Exit|standard output)

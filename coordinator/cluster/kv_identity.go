@@ -77,7 +77,8 @@ func openIdentity(storage *guardedStorage, config *Config) (*identity, error) {
 	config.Settings = s.Settings
 	config.OnAccepted = func(mapVersion uint64) error { return i.accept(incarnation, mapVersion) }
 	s.LaterIncarnations = append(config.LaterIncarnations, incarnation)
-	return i, i.save()
+	err = i.save()
+	return i, err
 }
 
 func (i *identity) accept(incarnation partition.Incarnation, mapVersion uint64) error {

@@ -337,6 +337,7 @@ func TestKVRestartUnderRestoredCoordinators(t *testing.T) {
 		for _, s := range others {
 			joining.Go(func() { w.start(s.NodeID(), s.storage) })
 		}
+		w.sleep(5 * time.Second) // the servers register again, once they know that the map is frozen
 		w.post("/v1/recover-map", fmt.Sprintf(`{"confirm": true, "lost": [%q]}`, primary.NodeID()))
 		joining.Wait()
 		if got := w.get(w.any(), "k"); got != "acknowledged" {

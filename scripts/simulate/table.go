@@ -199,7 +199,7 @@ var nodeRules = []rule{
 	{"10 a watch replays the last change before its cursor", []edit{{watchDir + "offsets.go",
 		"Offset{now.List[i].Lineage, c.sequences[i]}", "Offset{now.List[i].Lineage, max(c.sequences[i], 1) - 1}"}}},
 	{"10 a cursor is sent before changes that wait", []edit{{watchDir + "hub.go",
-		"		if len(g.pending) > 0 {\n			h.flush(g, now)\n			hadChanges = true", "		if len(g.pending) > 0 && !g.owes {\n			h.flush(g, now)\n			hadChanges = true"}}},
+		"		if len(g.pending) > 0 {\n			h.flush(g, now)\n			hadChanges = true", "		if len(g.pending) > 0 && !g.needsCursor {\n			h.flush(g, now)\n			hadChanges = true"}}},
 	{"10 a cursor of another lineage is accepted", []edit{{watchDir + "offsets.go",
 		" || c.lineages != now.lineages() {", " {"}}},
 	{"10 changes between two pages of the initial contents are lost", []edit{{watchDir + "run.go",
