@@ -51,7 +51,7 @@ func countCode(events []mapjson.Event, code string) int {
 	return len(slices.DeleteFunc(events, func(e mapjson.Event) bool { return e.Code != code }))
 }
 
-// pass lets the time of a bubble pass.
+// pass advances synctest's fake clock.
 func pass(d time.Duration) { <-time.After(d) }
 
 // All coordinators have the same events, also after they have read their logs and snapshots again.

@@ -34,10 +34,10 @@ func (c *Client) group() []knownCoordinator {
 	return nil
 }
 
-// takeGroup takes the members from a keepalive of the followed coordinator. One without a leader may have an
+// updateMembers takes the members from a keepalive of the followed coordinator. One without a leader may have an
 // old list, or wait to be added, so its list counts only if the client has none. One with an old map may belong to
 // restored coordinators, or have come back beside the real group, so its list only adds members.
-func (c *Client) takeGroup(m *protocol.Keepalive) {
+func (c *Client) updateMembers(m *protocol.Keepalive) {
 	var members []knownCoordinator
 	if m.FrozenSince != 0 || m.Version < max(c.Map().Version, c.config.AcceptedMapVersion) {
 		members = slices.Clone(c.group())
@@ -54,9 +54,9 @@ func (c *Client) takeGroup(m *protocol.Keepalive) {
 	}
 }
 
-// takeGeneration takes the generation from a keepalive of any coordinator. It returns false if the sender leads an
+// observeGeneration takes the generation from a keepalive of any coordinator. It returns false if the sender leads an
 // earlier one: the client connected before it knew the later generation.
-func (c *Client) takeGeneration(from *coordinator, m *protocol.Keepalive) bool {
+func (c *Client) observeGeneration(from *coordinator, m *protocol.Keepalive) bool {
 	sender, _ := from.identity()
 	if c.ClusterID() == "" || (sender.ClusterID != c.ClusterID() && from != c.stream.coordinator()) {
 		return true // the sender may belong to another cluster

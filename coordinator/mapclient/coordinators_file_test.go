@@ -33,7 +33,7 @@ func TestOnlyCurrentCoordinatorRemovesAddresses(t *testing.T) {
 		c.announced.Store(&[]knownCoordinator{c2})
 		test.keepalive.Coordinators = []protocol.CoordinatorAddrs{{ID: c1.ID, PeerAddr: c1.PeerAddr}}
 		for range 2 {
-			c.takeGroup(&test.keepalive)
+			c.updateMembers(&test.keepalive)
 			if !slices.Equal(c.group(), test.want) {
 				t.Errorf("%s: got %v, want %v", name, c.group(), test.want)
 			}
@@ -81,7 +81,7 @@ func TestLeaderOfEarlierGenerationIsDropped(t *testing.T) {
 		isKept            bool
 	}{{"other", "c1", 9, true}, {"own", "c1", 5, true}, {"own", "c2", 6, true}, {"own", "c2", 5, true}, {"own", "c1", 5, false}} {
 		from := &coordinator{conn: identifiedLink{clusterID: step.clusterID}}
-		if got := c.takeGeneration(from, &protocol.Keepalive{Leader: step.leader, Generation: step.generation}); got != step.isKept {
+		if got := c.observeGeneration(from, &protocol.Keepalive{Leader: step.leader, Generation: step.generation}); got != step.isKept {
 			t.Errorf("%+v: got %v", step, got)
 		}
 	}

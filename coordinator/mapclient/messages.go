@@ -64,7 +64,7 @@ func (h streamHandler) Message(conn transport.Conn, body []byte) {
 		return
 	}
 	if b, is := m.(protocol.Keepalive); is {
-		if !h.c.takeGeneration(h.from, &b) {
+		if !h.c.observeGeneration(h.from, &b) {
 			_ = conn.Close() // the next handshake says why
 			return
 		}
@@ -117,7 +117,7 @@ func (h streamHandler) handleStream(conn transport.Conn, m protocol.Message) {
 // takeKeepalive stores a keepalive of the followed coordinator.
 func (c *Client) takeKeepalive(m *protocol.Keepalive) {
 	last := c.keepalive.Swap(m)
-	c.takeGroup(m)
+	c.updateMembers(m)
 	if c.stream.recordFreeze(m) {
 		c.Notify() // the node must report its replicas, or need not wait any more
 	}

@@ -67,7 +67,7 @@ var nodeRules = []rule{
 		"	if r.change == nil || r.change.allRespond {\n		return len(r.conf.Replicas)\n	}", "	if r.change == nil || r.change.allRespond {\n		return len(r.conf.Replicas)\n	}\n	if true {\n		return len(r.change.Replicas)\n	}"}}},
 	{"C5 removed replicas are not remembered as eligible", []edit{{stateDir + "txn.go",
 		"	return exclude(union(cur.Eligible, removed), replicas)", "	return nil"}}},
-	{"C5 replicas stay eligible beside enough in-sync replicas", []edit{{stateDir + "txn.go",
+	{"C5 replicas stay eligible despite enough in-sync replicas", []edit{{stateDir + "txn.go",
 		"	if len(replicas) >= minInSync {\n		return nil\n	}\n	return exclude(union(cur.Eligible, removed), replicas)",
 		"	return exclude(union(exclude(cur.Eligible, removed), removed), replicas)"}}},
 	{"C10 a primary uses the min-in-sync of an earlier epoch", []edit{
@@ -151,7 +151,7 @@ var nodeRules = []rule{
 		"if r.respondToKnownRequest(&op) || r", "if r"}}},
 	{"Q2 a transaction is not remembered under its Idempotency-Key", []edit{{replicaDir + "transact.go",
 		"	e.Idempotency = op.Idempotency\n", ""}}},
-	{"Q3 a request below the lowest open ID is applied", []edit{{replicaDir + "propose.go",
+	{"Q3 a request below the lowest in-flight ID is applied", []edit{{replicaDir + "propose.go",
 		"	case forgotten:\n", "	case forgotten && false:\n"}}},
 	{"Q4 backpressure rejects a request before its ID is looked up", []edit{{replicaDir + "propose.go",
 		"	if r.respondToKnownRequest(&op) ||", "	if outcome := r.backpressure().rejection(&op); outcome != 0 {\n		r.respond(Response{Tag: op.Tag, Outcome: outcome})\n		return\n	}\n	if r.respondToKnownRequest(&op) ||"}}},

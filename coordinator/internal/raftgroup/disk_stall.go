@@ -11,7 +11,7 @@ import (
 )
 
 // errDiskStalled means that a write of Raft's log takes too long.
-var errDiskStalled = errors.New("the disk of Raft's log does not respond")
+var errDiskStalled = errors.New("the disk of the Raft log is stalled")
 
 // probeInterval is how long a leader writes nothing before it writes a probe.
 const probeInterval = 500 * time.Millisecond
@@ -63,7 +63,7 @@ func (l *writeTimer) writeState(now time.Time) (waiting, idle time.Duration) {
 	return waiting, idle
 }
 
-// diskLoop gives up leadership while the disk of Raft's log does not respond. It also updates which
+// diskLoop gives up leadership while the disk of the Raft log is stalled. It also updates which
 // followers lag.
 func (mb *Member) diskLoop() {
 	stallLimit := mb.config.DiskStallTimeout
@@ -104,7 +104,7 @@ func (mb *Member) diskLoop() {
 func (mb *Member) yieldLeadership(g *runningRaft, waiting time.Duration) bool {
 	isLeader := g.raft.State() == raft.Leader
 	if mb.leadership.diskStalled.CompareAndSwap(false, true) {
-		mb.log.Error("the disk of Raft's log does not respond: this coordinator does not lead until it does", "waiting", waiting, "leading", isLeader)
+		mb.log.Error("the disk of the Raft log is stalled: this coordinator does not lead until it does", "waiting", waiting, "leading", isLeader)
 	}
 	return isLeader && g.layer.pause()
 }

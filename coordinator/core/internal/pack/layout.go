@@ -69,7 +69,7 @@ func ClusterVersionOf(f reflect.StructField) partition.ClusterVersion {
 
 var layouts sync.Map // the keys are reflect.Type, the values *layout
 
-// layoutOf returns the layout of a type, which must not contain itself. It panics if the library would
+// layoutOf returns the layout of a type, which must not contain itself. It panics if go-msgpack would
 // drop a part of the type, or could not decode it. The tests encode every type.
 func layoutOf(t reflect.Type) *layout {
 	if l, known := layouts.Load(t); known {
@@ -130,14 +130,14 @@ func fieldsOf(t reflect.Type) (fields []field) {
 }
 
 // valueChecks limit the types that log entries, snapshots and messages share. The decoder applies a
-// check wherever its type occurs. shareNodeIDs rejects nothing: it only saves memory.
+// check wherever its type occurs. internNodeIDs rejects nothing: it only saves memory.
 var valueChecks = map[reflect.Type]func(reflect.Value) error{
 	reflect.TypeFor[partition.Membership]():        checkWith(checkMembership),
 	reflect.TypeFor[partition.Settings]():          checkWith(checkSettings),
 	reflect.TypeFor[partition.RebalanceSettings](): checkWith((*partition.RebalanceSettings).Validate),
 	reflect.TypeFor[access.Policy]():               checkWith((*access.Policy).Validate),
 	reflect.TypeFor[access.Role]():                 checkWith(checkRole),
-	reflect.TypeFor[[]partition.Configuration]():   checkWith(shareNodeIDs),
+	reflect.TypeFor[[]partition.Configuration]():   checkWith(internNodeIDs),
 }
 
 func checkWith[T any](check func(*T) error) func(reflect.Value) error {
@@ -177,9 +177,9 @@ func checkRole(r *access.Role) error {
 	return nil
 }
 
-// shareNodeIDs makes equal node IDs share their bytes. The library allocates a string for each
+// internNodeIDs makes equal node IDs share their bytes. The library allocates a string for each
 // occurrence, and a map names each node thousands of times.
-func shareNodeIDs(list *[]partition.Configuration) error {
+func internNodeIDs(list *[]partition.Configuration) error {
 	first := map[partition.NodeID]partition.NodeID{}
 	share := func(id *partition.NodeID) {
 		if _, known := first[*id]; !known {

@@ -123,7 +123,7 @@ func TestSnapshotRequestIDsAreUnique(t *testing.T) { // K1
 
 // The former primary n1 has entries that differ, from before the start of the new primary's log. So each attempt
 // with the log sends it entries that are not applied, and they are rejected.
-func TestLearnerWithOtherEntriesGetsSnapshotBelowMinInSync(t *testing.T) { // K1
+func TestLearnerWithConflictingEntriesGetsSnapshotBelowMinInSync(t *testing.T) { // K1
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
