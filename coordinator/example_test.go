@@ -44,7 +44,7 @@ func (p *instance) start(ctx context.Context, id, dir string, coordinators map[s
 	if err != nil {
 		return err
 	}
-	config := cluster.Config{NodeID: partition.NodeID("node-" + id), Application: "shop", NothingToCopy: true}
+	config := cluster.Config{NodeID: partition.NodeID("node-" + id), Application: "shop", UsesWrite: true}
 	for _, addr := range coordinators {
 		config.Coordinators = append(config.Coordinators, addr)
 	}
