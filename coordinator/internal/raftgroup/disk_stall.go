@@ -104,7 +104,7 @@ func (mb *Member) diskLoop() {
 func (mb *Member) yieldLeadership(g *runningRaft, waiting time.Duration) bool {
 	isLeader := g.raft.State() == raft.Leader
 	if mb.leadership.diskStalled.CompareAndSwap(false, true) {
-		mb.log.Error("the disk of the Raft log is stalled: this coordinator does not lead until it does", "waiting", waiting, "leading", isLeader)
+		mb.log.Error("the disk of the Raft log is stalled: this coordinator does not lead until it recovers", "waiting", waiting, "leading", isLeader)
 	}
 	return isLeader && g.layer.pause()
 }

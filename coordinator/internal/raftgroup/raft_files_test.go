@@ -11,6 +11,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -65,6 +66,10 @@ func (s testStore) appendEntries(term, from, to uint64) error {
 }
 
 func (s testStore) snapshot(term, index uint64) error {
+	// A snapshot's name has the time in milliseconds, and a retry must get another name.
+	for began := time.Now().UnixMilli(); time.Now().UnixMilli() == began; {
+		runtime.Gosched()
+	}
 	_, transport := raft.NewInmemTransport("")
 	sink, err := s.snapshots.Create(1, index, term, raft.Configuration{Servers: []raft.Server{{ID: "c1", Address: "a1"}}}, 1, transport)
 	if err != nil {
