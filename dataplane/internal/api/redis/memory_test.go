@@ -92,7 +92,7 @@ func TestClientThatDoesNotRead(t *testing.T) {
 		for range 4 { // these clients fill the budget, and lose their connections when another one needs it
 			n.dial(PlainPort).write("GET a\r\nGET a\r\n")
 		}
-		<-time.After(2 * time.Second)
+		<-time.After(10 * time.Second) // what a socket buffers counts as 4 s of progress, so only now all are slow
 		if got := n.dial(PlainPort).do("MGET", "a", "a"); len(got.Items) != 2 {
 			t.Errorf("got %.100v beside slow clients", got)
 		}
