@@ -40,6 +40,9 @@ func (n *node) checkView() {
 	if n.hasDivergedCopy() && (n.view.MayRead(n.now) || n.view.MayReadClean(n.now) || !n.view.Diverged) {
 		w.failf("%s may read from a diverged copy", n)
 	}
+	if n.view.MayRead(n.now.Add(time.Hour)) && w.configuration().Primary != n.self.Node {
+		w.failf("%s may read without a lease, but is no longer the primary", n)
+	}
 	logEnd := n.disk.Applied.Sequence + uint64(len(n.disk.Log))
 	if err := model.CheckReader(n.view, n.now, logEnd, w.servedEpoch, uint64(len(w.committed))); err != nil {
 		w.failf("%s: %w", n, err)
@@ -130,9 +133,33 @@ func (w *walk) checkProgress() {
 		hasWrongData := w.hasCompleteCopy(func(n *node) bool { return n.disk.isShort || n.disk.hasWrongHash() })
 		return hasWrongData || len(c.Complete()) < c.MinInSync || w.serves()
 	})
-	if w.isFullyReplicated() && w.configuration().MinInSync < len(w.nodes) && w.IntN(4) == 0 {
+}
+
+// checkLastFault injects a last fault into a repaired partition. No later fault hides a repair that never starts.
+func (w *walk) checkLastFault() {
+	switch draw := w.IntN(4); {
+	case !w.isFullyReplicated():
+	case draw == 0 && w.configuration().MinInSync < len(w.nodes):
 		w.checkStaggeredStart()
+	case draw == 1:
+		w.checkDamagedLearner(w.nodes[w.IntN(len(w.nodes))])
 	}
+}
+
+// checkDamagedLearner lets a node miss writes, so that it needs a snapshot. Its file is damaged when it returns.
+func (w *walk) checkDamagedLearner(n *node) {
+	n.dropInput()
+	for range 10 {
+		w.advance()
+		w.serves()
+		for _, other := range w.nodes {
+			other.flush()
+		}
+	}
+	n.heal()
+	w.take(mapEvent)()
+	n.damageFile()
+	w.checkProgress()
 }
 
 // checkStaggeredStart crashes all nodes, and starts two of them with a gap. They must serve without the third (T4).

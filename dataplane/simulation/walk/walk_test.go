@@ -111,6 +111,7 @@ func run(seed uint64, isTraced bool) (w *walk) {
 		w.takeSteps(steps)
 	}
 	w.checkProgress()
+	w.checkLastFault()
 	return w
 }
 
