@@ -47,6 +47,20 @@ func (w *world) runOperator() {
 	}
 }
 
+// stopReplacedSolePrimary keeps an assumption of rule C5: the operator stops the only in-sync replica before a new
+// disk takes its ID and address. That replica reads without a lease, so the protocol cannot fence it.
+func (w *world) stopReplacedSolePrimary(old, now *partition.Configuration) {
+	if len(old.Replicas) != 1 || len(now.Replicas) > 0 || len(now.Eligible) == 0 {
+		return
+	}
+	n := w.machineOf(old.Replicas[0].Node)
+	w.after(0, func() {
+		if n.up && n.isReplaced() {
+			w.stopForRecovery(n)
+		}
+	})
+}
+
 // stopForRecovery stops the node of an unusable replica for a while, as the runbook does before a recovery.
 func (w *world) stopForRecovery(n *node) {
 	n.crash(false)

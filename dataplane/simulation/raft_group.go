@@ -161,6 +161,7 @@ func (w *world) checkPartitionChange(old, now *partition.Configuration, recovers
 		w.truth[now.ID].startLineage(old, now)
 	}
 	w.configuredAt[now.ID] = w.now
+	w.stopReplacedSolePrimary(old, now)
 	switch {
 	case now.Primary != old.Primary:
 		w.coverage[primariesMoved]++
