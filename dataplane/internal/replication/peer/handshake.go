@@ -83,7 +83,7 @@ func verifyDialer(h *handshake, cluster Cluster, self replica.Peer) error {
 	if h.Class == noClass {
 		return errMalformed
 	}
-	if err := verifyPeer(h, cluster); err != nil {
+	if err := verifyPeer(h, cluster, m); err != nil {
 		return err
 	}
 	if n, _ := m.Node(h.Self.Node); h.Self.Incarnation != n.Incarnation() && h.Addr != n.PeerAddr {
@@ -105,12 +105,11 @@ func verifyListener(h *handshake, cluster Cluster, target *partition.Node) error
 		return fmt.Errorf("%w: got node %s with store %v, want node %s with store %v",
 			errWrongTarget, h.Self.Node, h.Self.Store, target.ID, target.Store)
 	}
-	return verifyPeer(h, cluster)
+	return verifyPeer(h, cluster, cluster.Map())
 }
 
-// verifyPeer makes the checks of both sides.
-func verifyPeer(h *handshake, cluster Cluster) error {
-	m := cluster.Map()
+// verifyPeer makes the checks of both sides. It takes the caller's map, because the cluster's may change meanwhile.
+func verifyPeer(h *handshake, cluster Cluster, m *partition.Map) error {
 	if err := verifyInMap(h, cluster.ID(), m); err != nil {
 		return err
 	}

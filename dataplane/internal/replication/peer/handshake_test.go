@@ -78,6 +78,29 @@ func TestVerifyDialer(t *testing.T) {
 	}
 }
 
+// growingCluster has its nodes only from the second map on.
+type growingCluster struct {
+	namedCluster
+	reads int
+}
+
+func (c *growingCluster) Map() *partition.Map {
+	m := *c.namedCluster.Map()
+	if c.reads == 0 {
+		m.Nodes = nil
+	}
+	c.reads++
+	return &m
+}
+
+func TestDialerJoinsDuringHandshake(t *testing.T) {
+	t.Parallel()
+	h := handshake{ClusterVersions: ownClusterVersions, Cluster: "c", Self: peerOf("n2", 22, 7), Class: Data, Target: "n1", TargetStore: 11}
+	if err := verifyDialer(&h, &growingCluster{namedCluster: namedCluster{"c"}}, peerOf("n1", 11, 1)); !errors.Is(err, errUnknown) {
+		t.Errorf("got %v, want %v", err, errUnknown)
+	}
+}
+
 func TestVerifyListener(t *testing.T) {
 	t.Parallel()
 	target := twoNodes.Nodes[1]
@@ -110,11 +133,11 @@ func TestNodeOfUnknownClusterVersionIsRejected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := verifyPeer(&h, namedCluster{"c"}); err == nil || !strings.Contains(err.Error(), "3.0.0") {
+	if err := verifyPeer(&h, namedCluster{"c"}, twoNodes); err == nil || !strings.Contains(err.Error(), "3.0.0") {
 		t.Errorf("at cluster version 8: got %v, want an error that names the release", err)
 	}
 	h.ClusterVersions.Cluster = partition.FirstClusterVersion.Mark()
-	if err := verifyPeer(&h, namedCluster{"c"}); err != nil {
+	if err := verifyPeer(&h, namedCluster{"c"}, twoNodes); err != nil {
 		t.Errorf("a newer binary at the first cluster version: %v", err)
 	}
 }
