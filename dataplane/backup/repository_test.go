@@ -41,7 +41,7 @@ type memoryBucket struct {
 
 func newRepository() (Repository, *memoryBucket) {
 	b := &memoryBucket{data: map[string][]byte{}, files: map[string]File{}}
-	return Repository{b}, b
+	return Repository{Bucket: b}, b
 }
 
 func (b *memoryBucket) do(verb, name string, run func() error) error {

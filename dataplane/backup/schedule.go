@@ -1,12 +1,10 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -123,7 +121,7 @@ func (s *Scheduler) whileResponsible(ctx context.Context, name string) error {
 
 // makeAndPrune makes the backup unless it exists, and then deletes the old ones.
 func (s *Scheduler) makeAndPrune(ctx context.Context, name string) error {
-	r := Repository{s.Bucket}
+	r := Repository{Bucket: s.Bucket}
 	cluster, err := s.node.Describe(ctx)
 	if err != nil {
 		return err
@@ -152,24 +150,8 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, name string) error {
 		return nil
 	}
 	s.newest.Store(m.Time.Unix())
-	if err := s.prune(ctx, r, cluster.ID, name); err != nil {
+	if err := r.Prune(ctx, cluster.ID, name, Retention{Last: s.Keep}); err != nil {
 		return fmt.Errorf("backup %s is complete, but old data remains: %w", name, err)
 	}
 	return nil
-}
-
-// prune deletes the oldest scheduled backups of a cluster. The backups of other clusters stay: a new, empty
-// cluster with the same flags must not delete what is to be restored into it. The newest stays too, even if a wrong
-// clock has given later times to others. A backup that cannot be read stays, does not count, and causes an error.
-func (s *Scheduler) prune(ctx context.Context, r Repository, clusterID, newest string) error {
-	all, errList := r.List(ctx)
-	all = slices.DeleteFunc(all, func(b Summary) bool { return !b.IsScheduled || b.ClusterID != clusterID })
-	var old []string
-	for i := 0; s.Keep > 0 && i < len(all)-s.Keep; i++ {
-		if all[i].Name != newest {
-			old = append(old, all[i].Name)
-		}
-	}
-	_, err := r.Delete(ctx, old...)
-	return cmp.Or(err, errList)
 }

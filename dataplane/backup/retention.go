@@ -1,0 +1,56 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+)
+
+// Retention says which scheduled backups stay. A backup stays if any field keeps it. The zero value keeps all.
+// Days and weeks are in UTC, and a week begins on Monday. Only those with a backup count, so an outage deletes nothing.
+type Retention struct {
+	Last   int // the number of newest backups
+	Daily  int // the number of days whose newest backup stays
+	Weekly int // the number of weeks whose newest backup stays
+}
+
+// expired returns the backups that no field keeps. Both lists have the oldest backup first.
+func (k Retention) expired(all []Summary) (old []Summary) {
+	if k == (Retention{}) {
+		return nil
+	}
+	const day = 24 * time.Hour
+	isKept := make([]bool, len(all))
+	for period, left := range map[time.Duration]int{day: k.Daily, 7 * day: k.Weekly} {
+		for i := len(all) - 1; i >= 0 && left > 0; i-- {
+			// Truncate counts from the zero time, which is a Monday.
+			if i == len(all)-1 || !all[i].Time.Truncate(period).Equal(all[i+1].Time.Truncate(period)) {
+				isKept[i] = true
+				left--
+			}
+		}
+	}
+	for i, b := range all {
+		if !isKept[i] && i < len(all)-k.Last {
+			old = append(old, b)
+		}
+	}
+	return old
+}
+
+// Prune deletes the scheduled backups of a cluster that have expired. The backups of other clusters stay: a new, empty
+// cluster with the same URL must not delete what is to be restored into it. The backup newest stays too, even if a wrong
+// clock has given later times to others. A backup that cannot be read stays, does not count, and causes an error.
+func (r Repository) Prune(ctx context.Context, clusterID, newest string, keep Retention) error {
+	all, errList := r.List(ctx)
+	all = slices.DeleteFunc(all, func(b Summary) bool { return !b.IsScheduled || b.ClusterID != clusterID })
+	var old []string
+	for _, b := range keep.expired(all) {
+		if b.Name != newest {
+			old = append(old, b.Name)
+		}
+	}
+	_, err := r.Delete(ctx, old...)
+	return cmp.Or(err, errList)
+}
