@@ -113,3 +113,26 @@ func TestLearnerThatIsOneEntryBehindIsAdded(t *testing.T) {
 		}
 	}
 }
+
+// A primary that has restarted knows of no commit, so it has no commit to tell a learner about.
+func TestLearnerIsComparedAgainAlthoughNothingIsCommitted(t *testing.T) { // K2
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.acceptChanges = false
+	c.setPrimary("n1", "n1")
+	c.kill("n3")
+	c.kill("n1")
+	c.restart("n1")
+	c.advance(2 * time.Second)
+	c.configure(func(*partition.Configuration) {})
+	epoch := c.m.Partitions[0].Epoch
+	// The learner acknowledges in the new epoch before the logs are compared.
+	ack := Message{Kind: Ack, Epoch: epoch}
+	c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n1", Message: ack}})
+	c.acceptChanges = true
+	c.advance(2 * time.Second)
+	if !c.m.Partitions[0].InSync("n2") {
+		t.Fatal("n2 has all entries, but is not in sync after 2 s")
+	}
+}

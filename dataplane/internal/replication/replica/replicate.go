@@ -147,10 +147,13 @@ func (r *replica) updateCommits() {
 	}
 }
 
-// updateCommit tells an idle replica what is committed, and what the epoch is. It returns false if there
-// is nothing to tell.
+// updateCommit tells an idle replica what is committed, and what the epoch is. The reply also confirms
+// how far the logs match. updateCommit returns false if there is nothing to tell or to confirm.
 func (r *replica) updateCommit(pr *progress) bool {
-	if (pr.sentCommit >= r.committed && pr.knowsEpoch) || pr.inflight || r.adoptedDurable < r.conf.Epoch || pr.next-1 < r.log.base.Sequence {
+	last := r.log.last().Sequence
+	isUnconfirmed := pr.match < last && pr.next > last
+	isCurrent := pr.sentCommit >= r.committed && pr.knowsEpoch && !isUnconfirmed
+	if isCurrent || pr.inflight || r.adoptedDurable < r.conf.Epoch || pr.next-1 < r.log.base.Sequence {
 		return false
 	}
 	r.sendAppend(pr, nil)
