@@ -172,6 +172,9 @@ func (n replicaHost) Backpressure() (s replica.Backpressure) {
 	if n.storage.DiskFull() {
 		s |= replica.DiskPressure
 	}
+	if n.storage.DiskSpaceLow() {
+		s |= replica.LowDiskSpace
+	}
 	return s
 }
 

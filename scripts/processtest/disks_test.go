@@ -44,12 +44,13 @@ func waitForWritableDisks(t *testing.T, user *client.Client) {
 	})
 }
 
-// One node's free space falls below its reserve. Writes are rejected at every node, and
+// The free space of two nodes falls below their reserve. Writes are rejected at every node, and
 // reads and deletes continue. Once there is space, writes are applied.
 func TestDiskReserveRejectsWrites(t *testing.T) {
 	t.Parallel()
 	c, disks := startOnDisks(t, cluster.Options{Nodes: 3, Partitions: 16, NodeFlags: []string{"--disk-reserve", "64MiB", "--disk-resume", "72MiB"}})
 	writeAndRead(t, c, "before")
+	disks.Faults("n2").Resize(disks.Faults("n2").Used() + 32<<20)
 	disk := disks.Faults("n3")
 	disk.Resize(disk.Used() + 32<<20)
 	user := newClient(t, client.Config{Timeout: 900 * time.Millisecond}, c.Nodes...)
@@ -68,6 +69,36 @@ func TestDiskReserveRejectsWrites(t *testing.T) {
 	waitForRejections(t, user)
 	disk.Resize(0)
 	waitForWritableDisks(t, user)
+	writeAndRead(t, c, "after")
+}
+
+// One disk of three is too small for the data. No write fails. After deletes, its node is in sync again, although
+// its outdated copies had filled the disk.
+func TestFullNodeLeavesAndReturns(t *testing.T) {
+	t.Parallel()
+	c, disks := startOnDisks(t, cluster.Options{Nodes: 3, Partitions: 4, NodeFlags: []string{
+		"--memtable-size", "4MiB", "--wal-retention", "4MiB", "--disk-reserve", "64MiB", "--disk-resume", "65MiB",
+	}})
+	disk := disks.Faults("n3")
+	disk.Resize(disk.Used() + 100<<20)
+	user := newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...)
+	value := bytes.Repeat([]byte("value "), 40_000)
+	count := 0
+	waitUntil(t, 2*time.Minute, "n3 has no replica in sync", func() error {
+		for range 20 {
+			_, err := user.Put(t.Context(), fmt.Sprintf("key-%d", count), value)
+			must(t, err)
+			count++
+		}
+		counts, err := c.ReplicasPerNode(t.Context())
+		if counts["n3"] > 0 {
+			return fmt.Errorf("%d replicas after %d writes", counts["n3"], count)
+		}
+		return err
+	})
+	_, err := user.DeletePrefix(t.Context(), "key-")
+	must(t, err)
+	waitForReplicas(t, c)
 	writeAndRead(t, c, "after")
 }
 

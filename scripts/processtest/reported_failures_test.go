@@ -83,7 +83,6 @@ func testDiskFull(t *testing.T) {
 	user := newClient(t, client.Config{Timeout: 900 * time.Millisecond}, c.Nodes[0])
 	disk := disks.Faults(n3.Name)
 	disk.Resize(disk.Used() + 32<<20)
-	waitForRejections(t, user)
 	i.waitForReports(n3)
 	i.waitForEvent()
 

@@ -48,6 +48,9 @@ func (e *Engine) DiskFull() bool {
 	return e.disk.full.Load() || (lastNoSpace != nil && time.Since(*lastNoSpace) < noSpaceDuration)
 }
 
+// DiskSpaceLow reports whether the disk has less free space than twice Options.DiskReserve.
+func (e *Engine) DiskSpaceLow() bool { return e.DiskFree()/2 < e.options.DiskReserve }
+
 // FreeSpace returns the bytes that an unprivileged process can still write to the disk of dir. It
 // returns 0 if the disk is out of inodes.
 func FreeSpace(dir string) (int64, error) {

@@ -30,8 +30,9 @@ const addReplicaTimeout = time.Second
 //
 //  1. remove replicas that do not respond (C3);
 //  2. add learners that have caught up (K2);
-//  3. hand over, or remove a replica, as the map's move says;
-//  4. avoid a slow node (C7, C8).
+//  3. avoid a full node (C11);
+//  4. hand over, or remove a replica, as the map's move says;
+//  5. avoid a slow node (C7, C8).
 func (r *replica) maybeProposeChange() {
 	if r.adoptedDurable < r.conf.Epoch {
 		return
@@ -59,6 +60,8 @@ func (r *replica) maybeProposeChange() {
 	case r.role != Serving:
 	case len(r.attempts) >= maxRequestsInDoubt:
 		r.proposeChange(r.conf.Replicas, r.self(), "many writes are in doubt", false)
+	case r.isAvoidingFull():
+		r.avoidFull()
 	case r.move.successor != noNode:
 		r.handOver(r.move.successor, fmt.Sprintf("move: hand over to %s", r.move.successor))
 	case r.move.outgoing != noNode:

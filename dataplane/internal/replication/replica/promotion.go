@@ -25,7 +25,7 @@ func (r *replica) isPromotable(pr *progress) bool {
 
 // mayBeAdded reports whether a learner may be added once it has caught up.
 func (r *replica) mayBeAdded(pr *progress) bool {
-	return !pr.inSync && r.group.now < pr.lease.until && r.mayReturn(pr.node) && r.mayReadmit(pr.node) && r.isSteady(pr)
+	return !pr.inSync && r.group.now < pr.lease.until && r.mayReturn(pr.node) && r.mayReadmit(pr.node) && r.isSteady(pr) && !r.isFullLearner(pr)
 }
 
 // finish is the last stretch of a learner. In a busy partition a learner may always be one entry behind, so

@@ -99,7 +99,7 @@ func (r *replica) write(op Operation) {
 		return
 	}
 	if outcome := r.backpressure().rejection(&op); outcome != notRejected {
-		r.respond(Response{Tag: op.Tag, Outcome: outcome})
+		r.rejectOrQueue(&op, outcome)
 		return
 	}
 	if r.isCommitStalled() {
@@ -237,73 +237,4 @@ func (r *replica) respondToKnownIdempotencyKey(op *Operation) bool {
 		r.respondCommitted(op.Tag, first.Result)
 	}
 	return true
-}
-
-// Backpressure is the set of resources that a node lacks for more writes. It does not affect
-// safety: a rejected write was not logged.
-type Backpressure uint8
-
-const (
-	// MemoryPressure means that too many bytes in memory are not flushed to a file yet.
-	MemoryPressure Backpressure = 1 << iota
-	// DiskPressure means that the disk is nearly full.
-	DiskPressure
-	// LargeValuePressure means that there is no memory for more large values.
-	LargeValuePressure
-
-	// NoBackpressure means that the node lacks nothing.
-	NoBackpressure Backpressure = 0
-	// AllBackpressure has all bits set.
-	AllBackpressure = MemoryPressure | DiskPressure | LargeValuePressure
-)
-
-// SetBackpressure sets what this node lacks. The next replies to beacons tell the primaries on other nodes.
-func (g *ExecutorGroup) SetBackpressure(now Time, b Backpressure) {
-	g.advanceClock(now)
-	g.backpressure = b
-}
-
-// backpressure returns what this node lacks, or any other node that must log this primary's entries. A
-// secondary cannot reject entries, so the primary rejects the write.
-func (r *replica) backpressure() Backpressure {
-	b := r.group.backpressure
-	for _, pr := range r.progress {
-		if a := r.group.beacons.lastReplies[pr.node]; r.mustWaitFor(pr) && a.from == r.group.peers[pr.node] {
-			b |= a.backpressure
-		}
-	}
-	return b
-}
-
-// notRejected is the result of rejection for a write that may be logged.
-const notRejected Outcome = 0
-
-// rejection returns the outcome of a write that is rejected, or notRejected. Deletes are
-// accepted on a full disk, because their entries are small and free space later. A Touch logs the
-// value again, which may be large.
-func (b Backpressure) rejection(op *Operation) Outcome {
-	switch {
-	case b&DiskPressure != 0 && op.Action != Delete:
-		return DiskFull
-	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && (len(op.Value) >= LargeValue || op.Action == Touch):
-		return Overloaded
-	}
-	return notRejected
-}
-
-// rejectionOf is rejection for the writes of a transaction.
-func (b Backpressure) rejectionOf(writes []entry.Entry) Outcome {
-	size := 0
-	deletesOnly := true
-	for i := range writes {
-		size += len(writes[i].Value)
-		deletesOnly = deletesOnly && writes[i].Kind == entry.Delete
-	}
-	switch {
-	case b&DiskPressure != 0 && !deletesOnly:
-		return DiskFull
-	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && size >= LargeValue:
-		return Overloaded
-	}
-	return notRejected
 }

@@ -333,6 +333,7 @@ func TestBackpressureRejectsWritesBeforeLogging(t *testing.T) {
 	for _, limited := range []string{"n1", "n3"} {
 		c := newCluster(t, 3)
 		c.waitUntilServing("n1")
+		c.setMinInSync(3) // the partition needs the full node
 		c.do("n1", c.operation("before", Put, "k", "v"))
 		c.want("before", Done)
 		set := func(s Backpressure) {

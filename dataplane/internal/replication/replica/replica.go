@@ -124,6 +124,7 @@ type primary struct {
 	hashCheck    hashCheck
 	hold         hold
 
+	avoidingFullSince   Time // when a write began to wait for the removal of a full node (C11), or NoTime
 	commitsBlockedUntil Time // the expiry of the read grants that block commits (C3)
 	commitBlocked       bool // entries wait for commitsBlockedUntil
 	recallingGrants     bool // grants are recalled, so that a learner can be added (L7)
@@ -215,6 +216,7 @@ func (r *replica) tick() {
 		r.checkProgress()
 		r.awaitLearners()
 		r.recallGrants()
+		r.checkFullDisks()
 		r.maybeProposeChange()
 		if r.role == Serving {
 			r.checkHashes()

@@ -36,7 +36,7 @@ func (r *replica) broadcastAppend() {
 func (r *replica) sendEntries(pr *progress) {
 	last := r.log.last().Sequence
 	for pr.next <= last && !(pr.awaitingMatch && pr.inflight) {
-		if pr.next-1 < r.log.base.Sequence {
+		if pr.next-1 < r.log.base.Sequence || r.isFullLearner(pr) {
 			r.requestSnapshot(pr)
 			return
 		}

@@ -43,7 +43,7 @@ func (r *replica) transact(op Operation) {
 		return
 	}
 	if outcome := r.backpressure().rejectionOf(writes); outcome != notRejected {
-		r.respond(Response{Tag: op.Tag, Outcome: outcome})
+		r.rejectOrQueue(&op, outcome)
 		return
 	}
 	if r.isCommitStalled() {

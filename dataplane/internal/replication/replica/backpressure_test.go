@@ -1,0 +1,89 @@
+package replica
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// setBackpressure sets what a node lacks, and waits for a beacon and its reply.
+func (c *cluster) setBackpressure(node partition.NodeID, b Backpressure) {
+	c.nodes[node].group.SetBackpressure(c.now, b)
+	c.advance(300 * time.Millisecond)
+}
+
+// putWithRetries sends a write to the primary of each new epoch, as the gateway does.
+func (c *cluster) putWithRetries(name string) Outcome {
+	for attempt := range 3 {
+		tag := fmt.Sprint(name, attempt)
+		c.do(c.m.Partitions[0].Primary, c.operation(tag, Put, "k", name))
+		for c.responses[tag].Tag == nil {
+			c.advance(25 * time.Millisecond)
+		}
+		if outcome := c.responses[tag].Outcome; outcome != NotPrimary {
+			return outcome
+		}
+	}
+	return NotPrimary
+}
+
+func TestFullNodeIsRemovedAndReadmitted(t *testing.T) { // C11
+	t.Parallel()
+	for _, full := range []partition.NodeID{"n1", "n3"} {
+		c := newCluster(t, 3)
+		c.waitUntilServing("n1")
+		c.setBackpressure(full, DiskPressure)
+		c.advance(5 * time.Second)
+		if !c.m.Partitions[0].InSync(full) {
+			t.Fatalf("%s was removed from a partition without writes", full)
+		}
+		began := c.now
+		for _, name := range []string{"first", "second"} {
+			if got := c.putWithRetries(name); got != Done {
+				t.Fatalf("%s is full: the %s write got outcome %d", full, name, got)
+			}
+		}
+		if took := c.now.Sub(began); took > 200*time.Millisecond {
+			t.Errorf("%s is full: the writes took %v", full, took)
+		}
+		c.advance(5 * time.Second)
+		primary := c.m.Partitions[0].Primary
+		if c.m.Partitions[0].InSync(full) || c.status(full).Last == c.status(primary).Last {
+			t.Fatalf("%s is full, but still gets entries", full)
+		}
+		if len(c.snapshotRequests) != 1 {
+			t.Fatalf("%s was offered %d snapshots, want 1", full, len(c.snapshotRequests))
+		}
+		c.nodes[primary].group.FinishSnapshotSend(c.now, c.snapshotRequests[0], fmt.Errorf("%s is full", full))
+		c.setBackpressure(full, NoBackpressure)
+		c.advance(2 * time.Second)
+		if !c.m.Partitions[0].InSync(full) {
+			t.Fatalf("%s has room again, but is not in sync", full)
+		}
+	}
+}
+
+func TestFullNodeIsKept(t *testing.T) { // C11
+	t.Parallel()
+	for name, prepare := range map[string]func(*cluster){
+		"min-in-sync needs it":   func(c *cluster) { c.setMinInSync(3) },
+		"others have no room":    func(c *cluster) { c.setBackpressure("n2", LowDiskSpace) },
+		"the primary is damaged": func(c *cluster) { c.nodes["n1"].group.MarkDamaged(c.now, 0, "test") },
+		"no coordinator replies": func(c *cluster) { c.acceptChanges = false },
+		"no proposal is sent":    func(c *cluster) { c.dropChanges = true },
+	} {
+		c := newCluster(t, 3)
+		c.waitUntilServing("n1")
+		prepare(c)
+		c.setBackpressure("n3", DiskPressure)
+		if got := c.putWithRetries("full"); got != DiskFull {
+			t.Errorf("%s: got outcome %d, want DiskFull", name, got)
+		}
+		c.setBackpressure("n3", NoBackpressure)
+		if got := c.putWithRetries("room"); got != Done {
+			t.Errorf("%s: got outcome %d with free space, want Done", name, got)
+		}
+	}
+}
