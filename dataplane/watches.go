@@ -4,13 +4,15 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // watches feeds the watches of this node's clients with changes: the changes of this node's replicas,
-// and changes from other nodes. The goroutine of run owns sources, asked and announced.
+// and changes from other nodes. The goroutine of run owns sources, asked, announced and probed.
 type watches struct {
 	node      *DataNode
 	hub       *watch.Hub
@@ -19,6 +21,7 @@ type watches struct {
 	replies   chan pollReply // the channel has room for the replies to all polls
 	confirmed []atomic.Int64 // by partition: the replica.Time of the last reply from a serving replica
 	announced replica.Time   // when the other nodes were last told that this node has watches
+	probed    time.Time      // when the hub was last asked for probes
 }
 
 // pollReply is the reply of a node to a poll; the result is nil if there is none.
@@ -44,6 +47,8 @@ const (
 	confirmInterval = confirmedFor / 4
 	// announceInterval is how often a node with watches tells the other nodes, which may have restarted.
 	announceInterval = 5 * time.Second
+	// probeInterval is the shortest time between two rounds of probes. It is less than a tick of run.
+	probeInterval = 200 * time.Millisecond
 	// maxWatchBacklog limits the messages that wait for slow watches, in bytes.
 	maxWatchBacklog = 32 << 20
 )
@@ -118,6 +123,7 @@ func (w *watches) feed(followed []watch.Followed) {
 	polls := map[partition.NodeID]*watch.Poll{}
 	now := w.node.cfg.Clock()
 	w.announce(m, now)
+	w.probe(m, now)
 	for _, f := range followed {
 		confirmed := replica.Time(w.confirmed[f.Partition].Load())
 		if w.asked[f.Partition] || (now.Sub(confirmed) < confirmInterval && !w.node.published.HasChanges(&f)) {
@@ -154,6 +160,26 @@ func (w *watches) announce(m *partition.Map, now replica.Time) {
 	w.node.history.MarkWatched()
 	for i := range m.Nodes {
 		w.node.links.Poll(m.Nodes[i].ID, &watch.Poll{}, func(*watch.PollResult) {})
+	}
+}
+
+// probe reads the watched keys that may have expired, so that their primaries delete them.
+func (w *watches) probe(m *partition.Map, now replica.Time) {
+	if time.Since(w.probed) < probeInterval {
+		return
+	}
+	w.probed = time.Now()
+	for _, p := range w.hub.DueProbes(w.probed) {
+		c := &m.Partitions[p.Partition]
+		op := replica.Operation{
+			Action: replica.Get, Partition: p.Partition, Epoch: c.Epoch, Key: []byte(p.Key),
+			MaxValueSize: request.SizeOnly, Deadline: now.Add(watch.ProbeTimeout),
+		}
+		backend{w.node}.Send(c.Primary, op, func(a replica.Response, _ routing.Delivery) {
+			if a.Outcome == replica.Found || a.Outcome == replica.NotFound {
+				p.Finish(a.ExpiresIn)
+			}
+		})
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/partition"
@@ -180,6 +181,52 @@ func TestWatchMakesAllNodesKeepChanges(t *testing.T) {
 		}
 		for _, id := range []partition.NodeID{"n1", "n2", "n3"} {
 			waittest.Eventually(t, "all changes at "+string(id), func() bool { return c.node(id).history.Bytes() >= values*size })
+		}
+	})
+}
+
+// A watch of one key learns of an expiry although the primary's sweep is seconds behind. That holds at each node, and also if the
+// TTL is shortened by a write that the watch ignores.
+func TestWatchedKeyExpiresOnTime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 4, 1, func(c *Config) { c.ExpiryRate = 1 })
+		write := func(method, path string) {
+			if status, body := c.do("n1", method, path, nil); status/100 != 2 {
+				t.Fatalf("%s %s: got %d %s", method, path, status, body)
+			}
+		}
+		for i := range 400 {
+			write(http.MethodPut, fmt.Sprintf("other-%d?ttl=1900ms", i))
+		}
+		nodes := []partition.NodeID{"n1", "n2", "n3", "n4"}
+		var waits sync.WaitGroup
+		for _, id := range nodes {
+			for key, ttl := range map[string]string{"lock-" + string(id): "2s", "shortened-" + string(id): "1h"} {
+				write(http.MethodPut, key+"?ttl="+ttl)
+				waits.Go(func() {
+					ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+					defer cancel()
+					q := watch.Request{Target: watch.Target{Text: key, IsKey: true, IgnoreTTL: true}}
+					err := backend{c.node(id)}.Watch(ctx, q, func(c *watch.Content) error {
+						if c.Events[0].Kind == watch.Changed {
+							cancel()
+						}
+						return nil
+					})
+					if !errors.Is(err, context.Canceled) {
+						t.Errorf("%s: no event within a second of the expiry: %v", key, err)
+					}
+				})
+			}
+		}
+		<-time.After(time.Second)
+		for _, id := range nodes {
+			write(http.MethodPatch, "shortened-"+string(id)+"?ttl=1s")
+		}
+		waits.Wait()
+		if _, body := c.request(c.node("n1"), http.MethodGet, "/v1/kv?limit=1", nil); !strings.Contains(body, "other-") {
+			t.Errorf("the sweep is not behind: the list is %s", body)
 		}
 	})
 }

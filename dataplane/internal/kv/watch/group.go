@@ -19,6 +19,7 @@ type group struct {
 	isDirty     bool
 	cursorAt    time.Time // when the last message with a cursor was made
 	needsCursor bool      // the last messages have no cursor
+	probes      probeSchedule
 }
 
 // join adds a watch to the group of its target. The watch must call leave at the end.

@@ -130,6 +130,7 @@ func (h *Hub) Restart(id partition.ID) {
 func (h *Hub) breakWatches(id partition.ID) {
 	for _, g := range h.groups {
 		if id >= g.first && int(id) < int(g.first)+g.count {
+			g.probes.reset()
 			g.pending = nil
 			g.needsCursor = false
 			h.append(g, &Content{isBroken: true})
@@ -161,6 +162,9 @@ func (h *Hub) dispatch(id partition.ID, lineage uint32, e *entry.Entry) {
 		w := e.Write(i)
 		isCopy := false
 		h.index.match(w.Key, func(g *group) {
+			if w.Expires != entry.Never {
+				g.probes.reset()
+			}
 			if !g.target.matches(w) {
 				return
 			}
