@@ -233,7 +233,7 @@ func (c *compactor) compact(id partition.ID, candidate *compactionCandidate, req
 	}
 	before = candidate.Size
 	if now := c.inspect(id); now != nil {
-		now.unreclaimableShare = now.ReclaimableShare()
+		now.excess = max(0, float64(now.Size-emptyFileBytes)/float64(max(1, now.CompactedSize))-1)
 		after = now.Size
 	}
 	c.updateReclaimable()
@@ -261,20 +261,30 @@ var (
 	normalThreshold = compactionThreshold{4 << 20, 0.5}
 	// urgentThreshold is for a full disk and for requested compactions.
 	urgentThreshold = compactionThreshold{64 << 10, 0.2}
+	// nearlyEmptyThreshold always applies too. Without it, each replica could keep 4 MiB after its keys are deleted.
+	nearlyEmptyThreshold = compactionThreshold{64 << 10, 0.75}
 )
+
+// emptyFileBytes is about the size of a compacted file without keys.
+const emptyFileBytes = 32 << 10
+
+func (t compactionThreshold) isMetBy(c *compactionCandidate) bool {
+	gain := c.reclaimableBytes()
+	return gain >= t.bytes && float64(gain) >= t.share*float64(c.Size)
+}
 
 // compactionCandidate has the measured usage of a partition's file.
 type compactionCandidate struct {
 	file       *partitionfile.File
 	measuredAt *partitionfile.Meta // the file's meta record when Usage was measured; nil before
 	partitionfile.Usage
-	unreclaimableShare float64   // this share was free right after the last compaction: values do not fill their pages
-	notBefore          time.Time // the file is not compacted before this time
+	excess    float64   // the last compaction exceeded CompactedSize by this share: values do not fill their pages
+	notBefore time.Time // the file is not compacted before this time
 }
 
 // reclaimableBytes returns how many bytes a compaction would free.
 func (c *compactionCandidate) reclaimableBytes() int64 {
-	return max(0, int64((c.ReclaimableShare()-c.unreclaimableShare)*float64(c.Size)))
+	return max(0, c.Size-emptyFileBytes-int64((1+c.excess)*float64(c.CompactedSize)))
 }
 
 // updateReclaimable updates the sum over all candidates.
@@ -300,8 +310,8 @@ func (c *compactor) findCandidates(threshold compactionThreshold) (files []parti
 		if candidate == nil {
 			continue
 		}
-		gain := candidate.reclaimableBytes()
-		if gain >= threshold.bytes && float64(gain) >= threshold.share*float64(candidate.Size) && time.Now().After(candidate.notBefore) && !candidate.file.HasSnapshots() {
+		isWorthwhile := threshold.isMetBy(candidate) || nearlyEmptyThreshold.isMetBy(candidate)
+		if isWorthwhile && time.Now().After(candidate.notBefore) && !candidate.file.HasSnapshots() {
 			files = append(files, id)
 		}
 	}

@@ -182,6 +182,7 @@ func (p *Partition) finishFlush(f *partitionfile.File, b *flushBatch) (retired b
 	p.fileStats = b.stats
 	p.fileExpiries = partitionfile.ExpiryScan{Next: b.nextExpiry}
 	p.flushCount++
+	p.skips.Store(0)
 	if !p.retired {
 		p.total.Add(-p.immutable.bytes)
 	}

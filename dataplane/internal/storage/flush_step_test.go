@@ -124,7 +124,7 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 func wantSameState(t *testing.T, what string, got, want *Partition) {
 	t.Helper()
 	list := func(p *Partition) (items []string) {
-		s, err := p.Scan()
+		s, err := p.Scan(nil)
 		if err != nil {
 			t.Fatal(err)
 		}

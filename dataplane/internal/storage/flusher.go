@@ -13,7 +13,7 @@ const (
 	flushTick = 20 * time.Millisecond
 	// idleFlushTick replaces flushTick while there is nothing to flush.
 	idleFlushTick = 100 * time.Millisecond
-	// minFlushPressure is the pressure below which nothing is flushed. A flush costs bbolt time
+	// minFlushPressure is the pressure below which only overdue memtables are flushed. A flush costs bbolt time
 	// for each page that it changes, so one late flush is cheaper than two early ones.
 	minFlushPressure = 0.5
 	// maxPauseFactor is the pause after a flush at minFlushPressure, as a multiple of the flush's
@@ -49,6 +49,8 @@ type flusher struct {
 	memoryLimit  int64                      // the last result of usefulMemory
 	measuredAt   time.Time                  // the time of that result
 	repairBefore uint64                     // a WAL repair removes the batches before this one; or noRepair
+	unchecked    []partition.ID             // the running search for overdue memtables has not reached these partitions
+	searchAt     time.Time                  // the next search begins then
 
 	mu          sync.Mutex
 	flushesDone []flushDone // the flusher has not handled these yet
@@ -62,6 +64,7 @@ func newFlusher(e *Engine) *flusher {
 	return &flusher{
 		engine: e, retryAt: map[partition.ID]time.Time{}, wake: make(chan struct{}, 1), walCorrupt: make(chan struct{}, 1),
 		quit: make(chan struct{}), done: make(chan struct{}), memoryLimit: min(minUsefulMemory, e.options.MemtableSize),
+		searchAt: time.Now().Add(overdueInterval),
 	}
 }
 
@@ -120,7 +123,7 @@ func (f *flusher) run() {
 
 // nextTick returns the time until the next check of the pressure.
 func (f *flusher) nextTick() time.Duration {
-	if memory, wal := f.pressure(); max(memory, wal) < minFlushPressure && f.repairBefore == noRepair {
+	if memory, wal := f.pressure(); max(memory, wal) < minFlushPressure && f.repairBefore == noRepair && len(f.unchecked) == 0 {
 		return idleFlushTick
 	}
 	return flushTick
@@ -162,7 +165,7 @@ func (f *flusher) flushUntilIdle() error {
 	return nil
 }
 
-// flushNext flushes one partition if the pressure is high enough, and sets the pause after the flush.
+// flushNext flushes one partition if one needs a flush, and sets the pause after the flush.
 func (f *flusher) flushNext() (flushed bool, err error) {
 	memory, wal := f.pressure()
 	if memory >= minFlushPressure && time.Since(f.measuredAt) >= measureInterval { // an idle node does not visit its replicas
@@ -170,12 +173,29 @@ func (f *flusher) flushNext() (flushed bool, err error) {
 		f.measuredAt = time.Now()
 		memory, wal = f.pressure()
 	}
-	pressure := max(memory, wal)
-	if pressure < minFlushPressure {
+	pressure := max(memory, wal, minFlushPressure)
+	id, found := f.choose(memory, wal)
+	if !found {
 		return false, nil
 	}
-	id := partition.ID(0)
-	found := false
+	start := time.Now()
+	if flushed, err := f.flush(id); !flushed {
+		return false, err
+	}
+	f.pauseFor(time.Duration(float64(time.Since(start)) * maxPauseFactor * max(0, 1-pressure) / (1 - minFlushPressure)))
+	return true, nil
+}
+
+// choose returns the partition to flush at these pressures. If no flush can shorten a WAL that is too long,
+// choose rewrites the oldest entries.
+func (f *flusher) choose(memory, wal float64) (id partition.ID, found bool) {
+	pressure := max(memory, wal)
+	if pressure < 1 {
+		id, found = f.nextOverdue()
+	}
+	if found || pressure < minFlushPressure {
+		return id, found
+	}
 	if wal >= min(memory, rewritePressure) {
 		_, holders := f.engine.retention.oldestHolders()
 		if id, found = f.largestHolder(holders); !found && wal >= rewritePressure {
@@ -186,14 +206,9 @@ func (f *flusher) flushNext() (flushed bool, err error) {
 		id, found = f.largestMemtable()
 	}
 	if !found {
-		return false, nil
+		return f.nextOverdue()
 	}
-	start := time.Now()
-	if flushed, err := f.flush(id); !flushed {
-		return false, err
-	}
-	f.pauseFor(time.Duration(float64(time.Since(start)) * maxPauseFactor * max(0, 1-pressure) / (1 - minFlushPressure)))
-	return true, nil
+	return id, true
 }
 
 // flush flushes a partition. An error stops the engine. A flush that failed for lack of space, or

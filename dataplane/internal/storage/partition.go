@@ -29,6 +29,7 @@ type Partition struct {
 	total        *atomic.Int64 // size of all memtables of the engine, in bytes
 	onCorruption func(partition.ID, error)
 	history      *history.History
+	skips        atomic.Int64 // how often scans have skipped a deleted key since the last flush
 
 	mu           sync.RWMutex   // mu guards the fields below
 	mutable      memtable       // Apply puts the entries here
@@ -58,11 +59,20 @@ type memtable struct {
 	idempotency partitionfile.IdempotencyResults
 	expiries    expiryHeap
 	change      sizeChange
+	since       time.Time // when the first entry was applied
+	deletes     int64     // how many of entries are deletes
 }
 
 // put sets the latest entry of a key.
 func (t *memtable) put(e *entry.Entry) {
-	t.change.record(t.entries[string(e.Key)], e)
+	old := t.entries[string(e.Key)]
+	t.change.record(old, e)
+	if old != nil && old.Kind == entry.Delete {
+		t.deletes--
+	}
+	if e.Kind == entry.Delete {
+		t.deletes++
+	}
 	t.entries[e.KeyString()] = e
 	if t.sorted != nil {
 		t.sorted.Set(e)
@@ -299,8 +309,11 @@ func (p *Partition) apply(entries []*entry.Entry) {
 			p.mutable.put(e.Write(i))
 		}
 	}
-	p.mutable.log = append(p.mutable.log, entries...)
 	p.loggedSince = time.Now()
+	if len(p.mutable.log) == 0 {
+		p.mutable.since = p.loggedSince
+	}
+	p.mutable.log = append(p.mutable.log, entries...)
 	p.mutable.bytes += grown
 	if !p.retired {
 		p.total.Add(grown)

@@ -215,6 +215,14 @@ func (r *retention) oldestHolders() (first uint64, holders map[partition.ID]uint
 	return first, holders
 }
 
+// needsOldSegment reports whether a partition has unflushed entries before the last segment.
+func (r *retention) needsOldSegment(id partition.ID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	u := r.unflushed[id]
+	return u != nil && u.spans[0].segment < r.segments[len(r.segments)-1].first
+}
+
 // lastSegment returns the index of the first batch of the last segment.
 func (r *retention) lastSegment() uint64 {
 	r.mu.Lock()

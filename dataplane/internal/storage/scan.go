@@ -17,19 +17,21 @@ type Scan struct {
 	partition *Partition
 	tables    [2]tableCursor // these read the mutable and the immutable memtable
 	file      partitionfile.Iterator
+	end       []byte       // the scan ends before this key; nil: it has no bound
+	skips     int64        // how many deleted keys the scan has skipped
 	applied   uint64       // the sequence of the last entry that the scan shows
 	key       []byte       // the current key; nil at the end
 	entry     *entry.Entry // the entry of the current key; nil if the key is in the file
 }
 
-// Scan begins a scan. Seek moves the scan to its first key.
-func (p *Partition) Scan() (*Scan, error) {
+// Scan begins a scan of the keys that are less than end, or of all keys if end is nil. Seek moves the scan to its first key.
+func (p *Partition) Scan(end []byte) (*Scan, error) {
 	for {
 		p.mu.RLock()
 		f := p.file
 		flushes := p.flushCount
 		p.mu.RUnlock()
-		s := &Scan{partition: p}
+		s := &Scan{partition: p, end: end}
 		if f != nil {
 			if err := s.file.Begin(f); p.wasCompacted(f, err) {
 				continue
@@ -67,7 +69,10 @@ func (s *Scan) copyTables(f *partitionfile.File, flushes uint64) bool {
 }
 
 // Close ends the scan.
-func (s *Scan) Close() { s.file.Close() }
+func (s *Scan) Close() {
+	s.file.Close()
+	s.partition.skips.Add(s.skips)
+}
 
 // Applied returns the sequence of the last entry that the scan shows.
 func (s *Scan) Applied() uint64 { return s.applied }
@@ -109,9 +114,14 @@ func (s *Scan) skipDeleted() error {
 			s.key = k
 			s.entry = nil
 		}
+		if s.end != nil && bytes.Compare(s.key, s.end) >= 0 {
+			s.key = nil
+			s.entry = nil
+		}
 		if s.entry == nil || s.entry.Kind == entry.Put {
 			return nil
 		}
+		s.skips++
 		if err := s.pass(); err != nil {
 			return err
 		}

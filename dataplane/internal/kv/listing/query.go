@@ -88,6 +88,16 @@ func (q *Query) start() ([]byte, bool) {
 	return append(bytes.Clone(q.After), 0), true
 }
 
+// End returns the smallest key that follows all keys of the query; nil if there is none. A source that stops
+// there need not skip the deleted keys of other prefixes.
+func (q *Query) End() []byte {
+	if q.IsKey {
+		return append(bytes.Clone(q.Prefix), 0)
+	}
+	end, _ := afterPrefix(q.Prefix)
+	return end
+}
+
 // groupOf returns the common prefix that stands for a key; nil: the key stands for itself.
 func (q *Query) groupOf(key []byte) []byte {
 	if len(q.Delimiter) == 0 || !bytes.HasPrefix(key, q.Prefix) {

@@ -198,10 +198,11 @@ func (p Published) List(q *listing.Query, partitions []partition.ID, now func() 
 	if q.Count {
 		return p.count(partitions, q.Stale, now)
 	}
+	end := q.End()
 	for len(partitions) > 0 {
 		sources := make([]listing.Source, 0, len(partitions))
 		for _, id := range partitions {
-			if s := p.scan(id, q.Stale); s != nil {
+			if s := p.scan(id, end, q.Stale); s != nil {
 				sources = append(sources, s)
 			} else {
 				others = append(others, id)
@@ -296,12 +297,12 @@ func (p Published) listable(id partition.ID, stale bool) *publishedReplica {
 }
 
 // scan begins a scan of a replica; nil if this node may not serve the partition.
-func (p Published) scan(id partition.ID, stale bool) *replicaScan {
+func (p Published) scan(id partition.ID, end []byte, stale bool) *replicaScan {
 	at := p.listable(id, stale)
 	if at == nil {
 		return nil
 	}
-	s, err := at.state.Scan()
+	s, err := at.state.Scan(end)
 	if err != nil {
 		return nil
 	}

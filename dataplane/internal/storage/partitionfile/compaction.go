@@ -285,11 +285,6 @@ type Usage struct {
 	BytesRead     int64 // the estimate has read about this much
 }
 
-// ReclaimableShare returns the share of the file that a compaction would free, from 0 to 1.
-func (u Usage) ReclaimableShare() float64 {
-	return float64(max(0, u.Size-u.CompactedSize)) / float64(max(1, u.Size))
-}
-
 // usageSamples is how many pages are read to estimate how full all pages are.
 const usageSamples = 64
 
