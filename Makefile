@@ -100,7 +100,7 @@ damage: build ## damage the files of one machine: TRIALS=300
 bench: build $(ETCD_SERVER) ## compare PUT and GET with etcd, Redis Cluster and a bare HTTP handler
 	@$(COMPARE) bench --etcd $(ETCD_SERVER) $(BENCH) $(FLAGS)
 
-MEASUREMENTS := batches consoles elastic failover growth idle largevalues listing memory recovery routing watches
+MEASUREMENTS := batches builds consoles elastic failover growth idle largevalues listing memory recovery routing watches
 COMPARISONS  := clients etcd redis
 
 # $(call require_what,CHOICES) stops make unless WHAT is exactly one of the choices.

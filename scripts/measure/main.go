@@ -18,6 +18,7 @@ func main() {
 		Largevalues largeValuesCommand `cmd:"" help:"Latency of small requests beside connections that write large values."`
 		Idle        idleCommand        `cmd:"" help:"CPU time and memory of nodes and coordinators that get no requests."`
 		Failover    failoverCommand    `cmd:"" help:"Kill and restart a server of the cluster library's example, and check all values."`
+		Builds      buildsCommand      `cmd:"" help:"Compare the CPU time of an operation in several builds, with an identical control."`
 		Batches     batchesCommand     `cmd:"" help:"Compare PUTs in batches with single ones."`
 		Listing     listingCommand     `cmd:"" help:"Pages of keys at random places, and streams of all keys."`
 		Watches     watchesCommand     `cmd:"" help:"How soon a watch shows a write, and what many watches cost."`

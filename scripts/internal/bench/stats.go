@@ -75,19 +75,19 @@ const StatsHeader = "      calls         p50         p99     CPU each"
 
 // CPUDuring calls do, and returns the CPU time that the processes used meanwhile. do may add processes.
 func CPUDuring(processes func() []*cluster.Process, do func() error) (time.Duration, error) {
-	before, err := cpuTime(processes())
+	before, err := CPUTime(processes())
 	if err != nil {
 		return 0, err
 	}
 	if err := do(); err != nil {
 		return 0, err
 	}
-	after, err := cpuTime(processes())
+	after, err := CPUTime(processes())
 	return after - before, err
 }
 
-// cpuTime returns the CPU time that the processes have used.
-func cpuTime(processes []*cluster.Process) (sum time.Duration, err error) {
+// CPUTime returns the CPU time that the processes have used.
+func CPUTime(processes []*cluster.Process) (sum time.Duration, err error) {
 	for _, p := range processes {
 		used, err := p.CPU()
 		if err != nil {

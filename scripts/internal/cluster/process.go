@@ -276,13 +276,3 @@ func (p *Process) CPU() (time.Duration, error) {
 	}
 	return used, nil
 }
-
-// CPUTime returns the CPU time that a process has used, user and system.
-func CPUTime(pid int) (time.Duration, error) {
-	process, err := procfs.NewProc(pid)
-	if err != nil {
-		return 0, err
-	}
-	stat, err := process.Stat()
-	return time.Duration(stat.CPUTime() * float64(time.Second)), err
-}

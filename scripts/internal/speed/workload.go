@@ -1,0 +1,153 @@
+package speed
+
+import (
+	"bytes"
+	"context"
+	cryptorand "crypto/rand"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+	"github.com/holdfast-io/holdfast/scripts/internal/load"
+)
+
+// Workload is one kind of requests for random keys.
+type Workload struct {
+	Title    string
+	IsRead   bool
+	Pipeline int // commands that a connection sends at once in the Redis protocol; 0: HTTP
+
+	hasTTL     bool // all values expire after an hour
+	isKeyed    bool // each write has an Idempotency-Key
+	reconnects bool // each request has a connection of its own
+}
+
+var workloads = map[string]Workload{
+	"put":              {Title: "PUT"},
+	"put-keyed":        {Title: "PUT with an Idempotency-Key", isKeyed: true},
+	"put-ttl":          {Title: "PUT with a TTL", hasTTL: true},
+	"get":              {Title: "GET", IsRead: true},
+	"get-ttl":          {Title: "GET with a TTL", IsRead: true, hasTTL: true},
+	"get-connect":      {Title: "GET with a new connection", IsRead: true, reconnects: true},
+	"set":              {Title: "Redis SET", Pipeline: 1},
+	"set-16":           {Title: "Redis SET, pipelines of 16", Pipeline: 16},
+	"set-16-ttl":       {Title: "Redis SET with a TTL, pipelines of 16", Pipeline: 16, hasTTL: true},
+	"redis-get":        {Title: "Redis GET", IsRead: true, Pipeline: 1},
+	"redis-get-16":     {Title: "Redis GET, pipelines of 16", IsRead: true, Pipeline: 16},
+	"redis-get-16-ttl": {Title: "Redis GET with a TTL, pipelines of 16", IsRead: true, Pipeline: 16, hasTTL: true},
+}
+
+// FindWorkload returns the workload with a name.
+func FindWorkload(name string) (Workload, error) {
+	w, exists := workloads[name]
+	if !exists {
+		return w, fmt.Errorf("unknown workload %q; want one of: %s", name, strings.Join(slices.Sorted(maps.Keys(workloads)), ", "))
+	}
+	return w, nil
+}
+
+// operations returns the number of operations in a call.
+func (w Workload) operations() int { return max(1, w.Pipeline) }
+
+// fill returns the fastest writes that give keys the workload's kind of values.
+func (w Workload) fill() Workload { return Workload{Pipeline: 100, hasTTL: w.hasTTL} }
+
+// aging returns the fastest writes that leave the workload's kind of entries in the memtables.
+func (w Workload) aging() Workload {
+	if w.isKeyed {
+		return w
+	}
+	return w.fill()
+}
+
+// clients are the connections of a workload to a system.
+type clients struct {
+	calls   []load.Call
+	closers []func()
+}
+
+func (c *clients) close() {
+	for _, closeOne := range c.closers {
+		closeOne()
+	}
+}
+
+// chooser returns the source of a connection's keys, given all keys of its server.
+type chooser func(keys []string) (next func() string)
+
+func atRandom(keys []string) func() string {
+	return func() string { return keys[rand.IntN(len(keys))] }
+}
+
+// route is a server, and the keys that it gets.
+type route struct {
+	address string
+	keys    []string
+}
+
+// routes returns the servers. Only a client of the Redis protocol knows the primaries.
+func (s *System) routes(ctx context.Context, w Workload, keys []string) (all []route, err error) {
+	switch {
+	case s.NewCall != nil:
+		return []route{{keys: keys}}, nil
+	case w.Pipeline > 0:
+		return s.redisRoutes(ctx, keys)
+	}
+	for _, address := range s.cluster.HTTPAddresses() {
+		all = append(all, route{address, keys})
+	}
+	return all, nil
+}
+
+// connect spreads connections over the routes.
+func (s *System) connect(ctx context.Context, w Workload, routes []route, connections int, choose chooser, value []byte) (*clients, error) {
+	c := &clients{}
+	for i := range connections {
+		r := routes[i%len(routes)]
+		switch {
+		case s.NewCall != nil:
+			c.calls = append(c.calls, s.NewCall(w, i, choose(r.keys), value))
+		case w.Pipeline > 0:
+			conn, err := s.dial(ctx, "tcp", r.address)
+			if err != nil {
+				c.close()
+				return nil, err
+			}
+			c.closers = append(c.closers, func() { conn.Close() })
+			c.calls = append(c.calls, w.redisCall(conn, choose(r.keys), string(value)))
+		default:
+			conn := &load.Conn{Target: r.address, Timeout: bench.RequestTimeout, Dial: s.dial}
+			c.closers = append(c.closers, conn.Close)
+			c.calls = append(c.calls, w.httpCall(conn, choose(r.keys), value))
+		}
+	}
+	return c, nil
+}
+
+func (w Workload) httpCall(conn *load.Conn, next func() string, value []byte) load.Call {
+	return func(context.Context, int) error {
+		r := load.Request{Method: http.MethodGet, Path: "/v1/kv/" + next()}
+		if !w.IsRead {
+			r.Method = http.MethodPut
+			r.Body = value
+			if w.hasTTL {
+				r.Path += "?ttl=1h"
+			}
+		}
+		if w.isKeyed { // the Go client sends this field with each write
+			r.Header = "idempotency-key: " + cryptorand.Text() + "\r\n"
+		}
+		if w.reconnects {
+			conn.Close()
+		}
+		body, err := conn.Do(&r)
+		if err == nil && w.IsRead && !bytes.Equal(body, value) {
+			return fmt.Errorf("GET %s returned %.100q, not the value", r.Path, body)
+		}
+		return err
+	}
+}
