@@ -1,6 +1,8 @@
 package coordinator
 
 import (
+	"time"
+
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/internal/admin"
@@ -56,6 +58,9 @@ func (c *Coordinator) addGauges(detector *loops.Detector) {
 	m.Gauge("moves_in_progress", "Moves of replicas and primaries in progress.", func() float64 { return float64(len(f.Map().Moves)) })
 	m.Gauge("moves_stuck", "Moves that make no progress.", func() float64 { return float64(len(c.loops.PlanState().StuckMoves)) })
 	m.Gauge("moves_paused", "1 while an operator has paused the moves.", func() float64 { return boolValue(f.Map().Rebalance.Paused) })
+	m.Gauge("backup_overdue", "1 while the scheduled backup is overdue.", func() float64 { return boolValue(f.Map().IsBackupOverdue(time.Now())) })
+	m.Gauge("backup_last_timestamp_seconds", "Point in time of the last scheduled backup; 0 before the first.",
+		func() float64 { return float64(f.Map().Backups.Last.Time) / 1000 })
 }
 
 func reportNodeFaults(health map[partition.NodeID]liveness.Health, report func(node, fault string)) {

@@ -134,7 +134,7 @@ func (p *peerPort) Request(conn transport.Conn, body []byte, reply func([]byte))
 		})
 	case protocol.TimedRequest:
 		p.handleTimed(conn, m.Timeout, m.Request, reply, p.router.route)
-	case protocol.Register, protocol.SetMetadataRequest, protocol.ProposeChanges:
+	case protocol.Register, protocol.SetMetadataRequest, protocol.RecordBackupRequest, protocol.ProposeChanges:
 		setProposer(sender, m)
 		p.serveRequest(protocol.DefaultTimeout, m, reply, p.router.route)
 	}
@@ -231,6 +231,8 @@ func checkRole(sender protocol.Handshake, m protocol.Message) error {
 		allowed = sender.Role == protocol.RoleNode && string(m.Session.Node) == sender.Name && m.Session.Incarnation == sender.Incarnation
 	case protocol.SetMetadataRequest:
 		allowed = sender.Role == protocol.RoleNode && m.Sender == sender.NodeIncarnation()
+	case protocol.RecordBackupRequest:
+		allowed = sender.Role == protocol.RoleNode && string(m.Report.Node) == sender.Name
 	case protocol.Register:
 		incarnation := protocol.NodeIncarnation{Node: m.Node.ID, Store: m.Node.Store, Incarnation: m.Node.Incarnation()}
 		allowed = sender.Role == protocol.RoleNode && incarnation == sender.NodeIncarnation()

@@ -5,15 +5,15 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // backupSource is the node as its backup scheduler sees it.
-type backupSource struct{ *DataNode }
+type backupSource struct{ backend }
 
-// MakesBackups implements backup.Node.
-func (s backupSource) MakesBackups() bool {
-	m := backend(s).Map()
-	return m != nil && m.Placed() && m.Partitions[0].Primary == s.cfg.NodeID && !m.Restore.IsRunning()
+// RecordBackup implements backup.Node.
+func (s backupSource) RecordBackup(ctx context.Context, r partition.BackupReport) bool {
+	return s.cluster.client().RecordBackup(ctx, r)
 }
 
 // Describe implements backup.Source.

@@ -21,6 +21,7 @@ type clusterClient interface {
 	ClusterID() string
 	// ProposeNotify proposes a change. It calls dropped if the change was never sent, and will not be.
 	ProposeNotify(change partition.Change, dropped func())
+	RecordBackup(ctx context.Context, r partition.BackupReport) (isSettled bool)
 	Status() mapclient.Status
 	// Err returns why the coordinators do not accept this incarnation now, or nil.
 	Err() error

@@ -142,8 +142,8 @@ type Config struct {
 	// Executors is the number of goroutines that drive replicas, at most replica.ExecutorGroups. Default: one
 	// per two CPUs, at most 4.
 	Executors int
-	// Backup says where and when the cluster makes automatic backups. All nodes should have the same.
-	Backup backup.Schedule
+	// OpenRepository opens the URL of the cluster's backup schedule. If it is nil, other nodes make the backups.
+	OpenRepository func(url string) (backup.Repository, error)
 	// Timings are the durations of the replication protocol. All nodes of a cluster must have the
 	// same.
 	Timings replica.Timings
@@ -242,7 +242,7 @@ func (c Config) Validate() error {
 	errs = append(errs,
 		checkAdvertised("http-addr", c.HTTPAddr, "advertise-http-addr", c.AdvertiseHTTPAddr),
 		checkAdvertised("peer-addr", c.PeerAddr, "advertise-peer-addr", c.AdvertisePeerAddr))
-	errs = append(errs, c.checkRedis(), c.Redis.Validate(), c.checkSecurity(), c.Backup.Validate())
+	errs = append(errs, c.checkRedis(), c.Redis.Validate(), c.checkSecurity())
 	errorIf(c.MemtableSize < 0, "memtable-size: %d is negative", c.MemtableSize)
 	errorIf(c.WALRetention < 0, "wal-retention: %d is negative", c.WALRetention)
 	errorIf(c.ExpiryRate < 0, "expiry-rate: %d is negative", c.ExpiryRate)

@@ -132,6 +132,8 @@ func (c *fakeClient) WaitMap(ctx context.Context, after uint64) error {
 
 func (c *fakeClient) ClusterID() string { return "test cluster" }
 
+func (c *fakeClient) RecordBackup(context.Context, partition.BackupReport) bool { return true }
+
 func (c *fakeClient) ProposeNotify(change partition.Change, _ func()) {
 	if c.coordinators.propose != nil {
 		c.coordinators.propose(change)

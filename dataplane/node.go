@@ -160,7 +160,7 @@ func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 // openStorage opens the data directory, and recovers its replicas.
 func (n *DataNode) openStorage(context.Context) error {
 	n.metrics = metrics.NewCounters(n.registry, replica.MessageKindNames())
-	n.backups = backup.NewScheduler(n.cfg.Backup, backupSource{n}, n.cfg.Logger, n.registry)
+	n.backups = backup.NewScheduler(n.cfg.OpenRepository, backupSource{backend{n}}, n.cfg.Logger, n.registry)
 	if err := n.registry.Err(); err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
@@ -234,8 +234,8 @@ func (n *DataNode) serveHTTP(context.Context) error {
 	n.gateway, err = gateway.New(gateway.Options{
 		Backend: backend{n}, Requests: n.requestService, HTTPClient: n.httpClient, NodeConfig: n.cfg, StorageAdmin: storageAdmin{n.storage}, Capture: n.captures.Call, Logger: n.cfg.Logger,
 		Registerer: n.cfg.Registerer, Gatherer: n.cfg.Gatherer, Version: n.cfg.Version,
-		Insecure: n.cfg.Insecure, BackupFailure: n.backups.Failure,
-		Hosts: slices.Concat(n.cfg.AllowedHosts, []string{n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr}),
+		Insecure: n.cfg.Insecure,
+		Hosts:    slices.Concat(n.cfg.AllowedHosts, []string{n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr}),
 	})
 	if err != nil {
 		return errors.Join(err, n.http.Close())

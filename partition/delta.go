@@ -27,6 +27,7 @@ type Delta struct {
 	EndedMoves     []ID               `json:"ended_moves,omitempty"` // the partitions whose move has ended, sorted
 	ClusterVersion ClusterVersion     `json:"cluster_version"`       // the cluster version of the resulting map
 	Restore        *Restore           `json:"restore,omitempty"`
+	Backups        *Backups           `json:"backups,omitempty"`
 }
 
 // Cluster is the part of a map that describes the whole cluster.
@@ -60,6 +61,9 @@ func NewDelta(old, new *Map) Delta {
 	}
 	if changed := new.Restore; changed != old.Restore {
 		d.Restore = &changed
+	}
+	if changed := new.Backups; changed != old.Backups {
+		d.Backups = &changed
 	}
 	for _, v := range diff.Moves {
 		if v.New == nil {
@@ -107,6 +111,9 @@ func (m *Map) Apply(d Delta) (*Map, error) {
 	}
 	if d.Restore != nil {
 		next.Restore = *d.Restore
+	}
+	if d.Backups != nil {
+		next.Backups = *d.Backups
 	}
 	if len(d.Moves) > 0 || len(d.EndedMoves) > 0 {
 		next.Moves = merge(m.Moves, d.Moves, d.EndedMoves, func(v Move) ID { return v.Partition })

@@ -26,6 +26,7 @@ type Map struct {
 	Moves          []Move            `json:"moves"`           // moves in progress, sorted by partition; at most one each
 	ClusterVersion ClusterVersion    `json:"cluster_version"` // the version of all formats; it never decreases
 	Restore        Restore           `json:"restore,omitzero"`
+	Backups        Backups           `json:"backups,omitzero"`
 }
 
 // Restore is the cluster's latest restore of a backup. The zero value means that there has been none.

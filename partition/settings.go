@@ -25,7 +25,8 @@ type Settings struct {
 	// replication factor, as its majority.
 	FixedMinInSync bool `json:"fixed_min_in_sync,omitempty"`
 	// Revision counts the changes. Restored coordinators take the highest one that a node reports.
-	Revision uint64 `json:"revision,omitempty"`
+	Revision uint64         `json:"revision,omitempty"`
+	Backup   BackupSchedule `json:"backup,omitzero"`
 }
 
 // Majority returns the smallest number of replicas that is more than half of them.
@@ -40,6 +41,8 @@ type SettingsChange struct {
 	ReplicationFactor *int `json:"replication_factor,omitempty"`
 	MinInSync         *int `json:"min_in_sync,omitempty"` // a number, or FollowMajority
 	ExpectNodes       *int `json:"expect_nodes,omitempty"`
+	// Backup replaces the whole schedule. The zero schedule ends the backups.
+	Backup *BackupSchedule `json:"backup,omitempty"`
 }
 
 // ApplyTo returns s with the change applied. Unless the change names them, min-in-sync follows the
@@ -57,6 +60,7 @@ func (c SettingsChange) ApplyTo(s Settings) (Settings, error) {
 	}
 	next.ExpectNodes = max(next.ExpectNodes, next.ReplicationFactor)
 	setIfGiven(&next.ExpectNodes, c.ExpectNodes)
+	setIfGiven(&next.Backup, c.Backup)
 	if next != s {
 		next.Revision++
 	}
@@ -68,7 +72,7 @@ func (c SettingsChange) ApplyTo(s Settings) (Settings, error) {
 
 // Validate reports all errors in the settings at once.
 func (s Settings) Validate() error {
-	var errs []error
+	errs := []error{s.Backup.Validate()}
 	check := func(ok bool, format string, args ...any) {
 		if !ok {
 			errs = append(errs, fmt.Errorf(format, args...))

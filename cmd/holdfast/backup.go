@@ -21,11 +21,13 @@ import (
 )
 
 type backupCommand struct {
-	Create  backupCreateCommand  `cmd:"" help:"Store all keys as they are at one point in time, while the cluster serves."`
-	List    backupListCommand    `cmd:"" help:"List the backups at a URL."`
-	Verify  backupVerifyCommand  `cmd:"" help:"Read a whole backup, and check it."`
-	Restore backupRestoreCommand `cmd:"" help:"Fill an empty cluster of any size with a backup, or put one prefix into a cluster in use."`
-	Delete  backupDeleteCommand  `cmd:"" help:"Delete backups. Data that other backups need is kept."`
+	Create   backupCreateCommand   `cmd:"" help:"Store all keys as they are at one point in time, while the cluster serves."`
+	Init     backupInitCommand     `cmd:"" help:"Mark a URL as the place of backups, so that an empty mount point is not mistaken for it."`
+	Schedule backupScheduleCommand `cmd:"" help:"Show or change when the cluster makes backups by itself."`
+	List     backupListCommand     `cmd:"" help:"List the backups at a URL."`
+	Verify   backupVerifyCommand   `cmd:"" help:"Read a whole backup, and check it."`
+	Restore  backupRestoreCommand  `cmd:"" help:"Fill an empty cluster of any size with a backup, or put one prefix into a cluster in use."`
+	Delete   backupDeleteCommand   `cmd:"" help:"Delete backups. Data that other backups need is kept."`
 }
 
 // bucketURL is a flag or an argument that says where backups are.
@@ -62,9 +64,10 @@ func speedText(bytes int64, began time.Time) string {
 type backupCreateCommand struct {
 	serverFlags
 	repositoryArgument
-	Name string   `env:"-" placeholder:"NAME" computed:"the current time, as in 2026-03-01T040000Z" help:"Name of the backup."`
-	Rate byteSize `env:"-" placeholder:"SIZE" default:"32MiB" help:"Bytes to copy per second, from all nodes together."`
-	Full bool     `env:"-" help:"Also copy the partitions that have not changed since the last backup."`
+	Name        string   `env:"-" placeholder:"NAME" computed:"the current time, as in 2026-03-01T040000Z" help:"Name of the backup."`
+	Rate        byteSize `env:"-" placeholder:"SIZE" default:"32MiB" help:"Bytes to copy per second, from all nodes together."`
+	Full        bool     `env:"-" help:"Also copy the partitions that have not changed since the last backup."`
+	Initialized bool     `env:"-" help:"Fail unless holdfast backup init has marked the URL. Use it in jobs, which must not write to an empty mount point."`
 }
 
 // Run makes a backup.
@@ -73,6 +76,13 @@ func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, server *clie
 	name := cmp.Or(c.Name, backup.NameOf(began))
 	if err := backup.CheckName(name); err != nil {
 		return usageError(err)
+	}
+	if c.Initialized {
+		if err := c.repository().CheckInitialized(ctx); err != nil {
+			return err
+		}
+	} else if c.repository().IsUnused(ctx) && !c.JSON {
+		fmt.Fprintln(t.err, "This is the first backup at this URL. If you expect others, check the prefix, or that the directory is mounted.")
 	}
 	source, err := newHTTPSource(ctx, c.serverFlags, server)
 	if err != nil {

@@ -52,7 +52,7 @@ type commandLine struct {
 	Compact    compactCommand    `cmd:"" group:"disks" help:"Return the disk space of deleted values now. Nodes also do this by themselves."`
 	Quarantine quarantineCommand `cmd:"" group:"disks" help:"List or delete the files of corrupt replicas."`
 
-	Backup backupCommand `cmd:"" group:"backups" help:"Create, list, verify, restore or delete backups of all keys."`
+	Backup backupCommand `cmd:"" group:"backups" help:"Create, schedule, list, verify, restore or delete backups of all keys."`
 
 	Recover       recoverCommand       `cmd:"" group:"recovery" help:"Promote an eligible replica of a partition without a primary. Loses no data."`
 	UnsafeRecover unsafeRecoverCommand `cmd:"" group:"recovery" help:"Promote the best replica left of a partition. May lose acknowledged writes."`
@@ -90,7 +90,6 @@ var groups = kong.ExplicitGroups([]kong.Group{
 	{Key: "memory", Title: "Memory:", Description: "A node lowers the defaults to fit the memory limit of its cgroup."},
 	{Key: "disk", Title: "Disk space:"},
 	{Key: "background", Title: "Background work:"},
-	{Key: "schedule", Title: "Scheduled backups:", Description: "Give all nodes the same values. The primary of partition 0 makes the backups."},
 	{Key: "shutdown", Title: "Shutdown:"},
 	{Key: "authorization", Title: "Authorization:", Description: "Authentication and RBAC need --certs-dir, and so do these flags. Without it, every client may do everything."},
 	{Key: "logs", Title: "Logs:"},

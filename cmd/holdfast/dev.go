@@ -66,7 +66,7 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 	if n := len(layout.Nodes); n != c.Nodes {
 		return usageError(fmt.Errorf("--nodes %d: the cluster in %s has %d; use that number, or another --data-dir", c.Nodes, dir, n))
 	}
-	config := devcluster.Config{Dir: dir, Layout: layout, Logger: logs.Logger, NewRegistry: newRegistry, Secure: c.Secure, Redis: true, RedisPort: c.RedisPort}
+	config := devcluster.Config{OpenRepository: openRepository, Dir: dir, Layout: layout, Logger: logs.Logger, NewRegistry: newRegistry, Secure: c.Secure, Redis: true, RedisPort: c.RedisPort}
 	guide := devGuide{Layout: layout, dir: dir, isTemporary: isTemporary}
 	if c.Secure {
 		if guide.clientDir, err = devcluster.CreateCertificates(dir, layout); err != nil {

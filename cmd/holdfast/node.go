@@ -13,7 +13,6 @@ import (
 	"github.com/holdfast-io/holdfast/cmd/internal/memlimit"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane"
-	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
@@ -33,7 +32,6 @@ type nodeCommand struct {
 	memoryFlags        `group:"memory"`
 	diskFlags          `group:"disk"`
 	backgroundFlags    `group:"background"`
-	scheduleFlags      `group:"schedule"`
 	shutdownFlags      `group:"shutdown"`
 	logFlags           `group:"logs"`
 }
@@ -71,13 +69,6 @@ type backgroundFlags struct {
 	ExpiryRate        int           `placeholder:"N" default:"4000" limit:"above 0" help:"Maximum number of expired values that the node deletes per second."`
 	HashCheckInterval time.Duration `placeholder:"DURATION" default:"1m" limit:"above 0" help:"Time between comparisons of a partition's replicas by their hashes."`
 	SlowReplicaAfter  time.Duration `placeholder:"DURATION" default:"10s" help:"Time after which writes no longer wait for a replica that is much slower than the others. 0: they always wait."`
-}
-
-type scheduleFlags struct {
-	BackupURL   bucketURL     `name:"backup-url" placeholder:"URL" help:"Where the backups are kept: s3://BUCKET/PREFIX, or a directory that all nodes share."`
-	BackupEvery time.Duration `placeholder:"DURATION" computed:"no backups" limit:"whole seconds" help:"Time between two backups. They begin at its multiples in UTC: 24h means at midnight."`
-	BackupKeep  int           `placeholder:"N" default:"48" help:"Number of scheduled backups that are kept. Older ones are deleted. 0 keeps all."`
-	BackupRate  byteSize      `placeholder:"SIZE" default:"32MiB" help:"Bytes that a backup copies per second, from all nodes together."`
 }
 
 type shutdownFlags struct {
@@ -191,8 +182,8 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 		},
 		DiskReserve: int64(c.DiskReserve), DiskResume: int64(c.DiskResume), DiskHeadroom: c.DiskHeadroom, ExpiryRate: c.ExpiryRate, ScrubRate: int64(c.ScrubRate),
 		CompactRate: int64(c.CompactRate), QuarantineLimit: int64(c.QuarantineLimit),
-		Backup:     backup.Schedule{Bucket: c.BackupURL.bucket, Every: c.BackupEvery, Keep: c.BackupKeep, Rate: int64(c.BackupRate)},
-		Registerer: registry, Gatherer: registry, Logger: log, Version: version,
+		OpenRepository: openRepository,
+		Registerer:     registry, Gatherer: registry, Logger: log, Version: version,
 		Failed: fail,
 	}.WithDefaults()
 	config.Timings.HashCheckInterval = c.HashCheckInterval

@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -56,6 +57,9 @@ func printStatus(w io.Writer, s *status.Status) {
 	if c.ID != "" {
 		fmt.Fprintf(w, "Partitions    %d with %s each; a write needs %d in sync\n", s.Served.Partitions,
 			plural(c.Settings.ReplicationFactor, "replica", "replicas"), c.Settings.MinInSync)
+	}
+	if c.Application == state.DataNodeApplication {
+		fmt.Fprintf(w, "Backups       %s\n", backupsText(s))
 	}
 	if s.Summary != "" {
 		fmt.Fprintf(w, "\n%s\n", s.Summary)

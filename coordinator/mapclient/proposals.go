@@ -1,6 +1,7 @@
 package mapclient
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"slices"
@@ -130,4 +131,10 @@ func (c *Client) sendTogether(l transport.Link, proposals []Proposal) <-chan str
 // seen the request.
 func neverSent(err error) bool {
 	return errors.Is(err, transport.ErrDown) || errors.Is(err, transport.ErrBacklog) || errors.Is(err, transport.ErrTooLarge)
+}
+
+// RecordBackup tells the coordinators of an attempt at a scheduled backup. It returns false if the caller should retry.
+func (c *Client) RecordBackup(ctx context.Context, r partition.BackupReport) (isSettled bool) {
+	reply, err := c.Call(ctx, protocol.RecordBackupRequest{Report: r})
+	return err == nil && reply.Code != protocol.Retry && reply.Code != protocol.OutcomeUnknown
 }

@@ -132,7 +132,7 @@ func (m *Manifest) encode(limit int) ([]byte, error) {
 		return nil, err
 	}
 	if err := checkSize(text, limit); err != nil {
-		return nil, fmt.Errorf("the manifest is too large: %w; raise --rate or --backup-rate, so that clients write less during the backup", err)
+		return nil, fmt.Errorf("the manifest is too large: %w; raise --rate, so that clients write less during the backup", err)
 	}
 	var out bytes.Buffer
 	w := gzip.NewWriter(&out)

@@ -5,132 +5,161 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
-
-// Schedule says when a cluster makes backups by itself. All nodes have the same schedule. The zero value makes none.
-type Schedule struct {
-	Bucket Bucket
-	Every  time.Duration // backups are planned at the multiples of this time, in UTC
-	Keep   int           // the number of the cluster's scheduled backups to keep; 0 means all
-	Rate   int64         // the rate limit for copying, in bytes per second; 0 means no limit
-}
-
-// Validate reports everything that is wrong, with the names of the flags.
-func (s Schedule) Validate() (err error) {
-	if (s.Bucket == nil) != (s.Every == 0) {
-		err = errors.New("backup-url and backup-every: set both, or neither")
-	}
-	if s.Every < 0 || s.Every%time.Second != 0 {
-		err = errors.Join(err, fmt.Errorf("backup-every: got %v, want whole seconds, such as 1h", s.Every))
-	}
-	if s.Keep < 0 || s.Rate < 0 {
-		err = errors.Join(err, errors.New("backup-keep and backup-rate must not be negative"))
-	}
-	return err
-}
 
 const (
 	// checkInterval is how often a scheduler looks at the time and at its node's role.
 	checkInterval = time.Second
 	// retryInterval is the pause after a failure.
 	retryInterval = time.Minute
+	// reportTimeout limits one attempt to reach the coordinators.
+	reportTimeout = 5 * time.Second
 )
 
 // Node is the node of a Scheduler.
 type Node interface {
 	Source
-	// MakesBackups reports whether the node is the primary of partition 0, in a cluster that serves clients.
-	MakesBackups() bool
+	Self() partition.NodeID
+	// Map returns the newest map, or nil if the node must not serve.
+	Map() *partition.Map
+	// RecordBackup tells the coordinators of an attempt. It returns false if the caller should retry.
+	RecordBackup(ctx context.Context, r partition.BackupReport) (isSettled bool)
 }
 
-// Scheduler makes the scheduled backups, while its node is responsible for them.
+// Scheduler makes the backups of the map's schedule, while it is its node's turn. Run owns the mutable fields.
 type Scheduler struct {
-	Schedule
+	open     func(url string) (Repository, error)
 	node     Node
 	log      *slog.Logger
 	failures interface{ Inc() }
-	began    time.Time              // when the node started
-	newest   atomic.Int64           // the point in time of the last backup that this node made or found, in seconds since 1970
-	failure  atomic.Pointer[string] // why the last attempt has failed; nil after a success
+	began    time.Time // when the node started
+
+	url        string
+	repository Repository // the repository at url; it stays open, because it limits the calls that hang
 }
 
-// NewScheduler returns a scheduler, and registers its metrics.
-func NewScheduler(schedule Schedule, node Node, log *slog.Logger, r *metrics.Registry) *Scheduler {
-	s := &Scheduler{Schedule: schedule, node: node, log: log, began: time.Now()}
+// job is a planned backup. A job that differs from the last one needs an attempt.
+type job struct {
+	partition.BackupSchedule
+	name  string
+	since int64 // Backups.Since: a recovered map may have lost the last report
+}
+
+// NewScheduler returns a scheduler, and registers its metrics. If open is nil, all attempts fail.
+func NewScheduler(open func(url string) (Repository, error), node Node, log *slog.Logger, r *metrics.Registry) *Scheduler {
+	s := &Scheduler{open: open, node: node, log: log, began: time.Now()}
 	s.failures = r.Counter("backup_failures_total", "Attempts at a scheduled backup that have failed on this node.")
-	r.GaugeFunc("backup_last_timestamp_seconds", "Point in time of the last scheduled backup that this node has made or found; 0 before the first.",
-		func() float64 { return float64(s.newest.Load()) })
 	return s
 }
 
-// Failure returns why the last attempt of this node has failed, or "". It is safe for concurrent use.
-func (s *Scheduler) Failure() string {
-	if text := s.failure.Load(); text != nil {
-		return *text
+// currentJob returns the newest planned backup. It returns false unless that backup is this node's task.
+func (s *Scheduler) currentJob() (job, bool) {
+	m := s.node.Map()
+	if m == nil || !m.Settings.Backup.IsSet() || m.Restore.IsRunning() || m.BackupNode() != s.node.Self() {
+		return job{}, false
 	}
-	return ""
+	return job{m.Settings.Backup, NameOf(time.Now().Truncate(m.Settings.Backup.Interval())), m.Backups.Since}, true
 }
 
 // Run makes backups until ctx is done. Of the backups that were missed, it makes the last one.
 func (s *Scheduler) Run(ctx context.Context) {
-	var done, retryAt time.Time
-	for s.Every > 0 && wait.Sleep(ctx, checkInterval) {
-		planned := time.Now().Truncate(s.Every)
-		if !s.node.MakesBackups() {
-			s.failure.Store(nil)
-			continue
+	var done, failed job
+	var retryAt time.Time
+	var unsent *partition.BackupReport
+	for wait.Sleep(ctx, checkInterval) {
+		switch j, isMine := s.currentJob(); {
+		case !isMine:
+			done = job{} // if the turn returns, another node may have left a failure in the map
+		case j == done, j == failed && time.Now().Before(retryAt):
+		default:
+			made, err := s.whileResponsible(ctx, j)
+			unsent = &partition.BackupReport{Node: s.node.Self(), URL: j.URL, Made: made}
+			switch {
+			case err == nil:
+				done = j
+			case ctx.Err() != nil, errors.Is(err, errSuperseded):
+				unsent = nil
+			default:
+				failed = j
+				retryAt = time.Now().Add(retryInterval)
+				text := err.Error()
+				unsent.Failure = strings.ToValidUTF8(text[:min(len(text), partition.MaxBackupText)], "")
+				s.failures.Inc()
+				s.log.Error("scheduled backup failed; the nodes retry in turn", slog.String("backup", j.name), slog.Any("err", err))
+			}
 		}
-		if planned.Equal(done) || time.Now().Before(retryAt) {
-			continue
-		}
-		switch err := s.whileResponsible(ctx, NameOf(planned)); {
-		case err == nil:
-			done = planned
-			s.failure.Store(nil)
-		case ctx.Err() == nil && s.node.MakesBackups():
-			pause := min(retryInterval, s.Every)
-			retryAt = time.Now().Add(pause)
-			s.failures.Inc()
-			s.failure.Store(new(err.Error()))
-			s.log.Error("scheduled backup failed; retrying", slog.String("backup", NameOf(planned)), slog.Duration("retry_in", pause), slog.Any("err", err))
+		if unsent != nil && s.report(ctx, *unsent) {
+			unsent = nil
 		}
 	}
 }
 
-// whileResponsible makes a backup. It gives up when another node has become responsible.
-func (s *Scheduler) whileResponsible(ctx context.Context, name string) error {
-	ctx, stop := context.WithCancel(ctx)
+func (s *Scheduler) report(ctx context.Context, r partition.BackupReport) (isSettled bool) {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	return s.node.RecordBackup(ctx, r)
+}
+
+var errSuperseded = errors.New("the schedule has changed, or it is another node's turn")
+
+// whileResponsible makes a backup. It may give up with errSuperseded.
+func (s *Scheduler) whileResponsible(ctx context.Context, j job) (partition.LastBackup, error) {
+	ctx, stop := context.WithCancelCause(ctx)
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	defer stop()
+	defer stop(nil)
 	watching.Go(func() {
 		for wait.Sleep(ctx, checkInterval) {
-			if !s.node.MakesBackups() {
-				stop()
+			if current, _ := s.currentJob(); current.BackupSchedule != j.BackupSchedule {
+				stop(errSuperseded)
 			}
 		}
 	})
-	return s.makeAndPrune(ctx, name)
+	made, err := s.makeAndPrune(ctx, j.BackupSchedule, j.name)
+	if err != nil && ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	return made, err
+}
+
+// repositoryAt returns the repository at a URL, if it is initialized.
+func (s *Scheduler) repositoryAt(ctx context.Context, url string) (Repository, error) {
+	if s.open == nil {
+		return Repository{}, errors.New("the node's configuration has no OpenRepository")
+	}
+	if url != s.url {
+		r, err := s.open(url)
+		if err != nil {
+			return r, err
+		}
+		s.url = url
+		s.repository = r
+	}
+	return s.repository, s.repository.CheckInitialized(ctx)
 }
 
 // makeAndPrune makes the backup unless it exists, and then deletes the old ones.
-func (s *Scheduler) makeAndPrune(ctx context.Context, name string) error {
-	r := Repository{Bucket: s.Bucket}
+func (s *Scheduler) makeAndPrune(ctx context.Context, schedule partition.BackupSchedule, name string) (made partition.LastBackup, _ error) {
+	r, err := s.repositoryAt(ctx, schedule.URL)
+	if err != nil {
+		return made, err
+	}
 	cluster, err := s.node.Describe(ctx)
 	if err != nil {
-		return err
+		return made, err
 	}
 	var errRemains error
-	if s.Failure() != "" { // the remains of a failed or killed backup may be what fills the disk
+	if m := s.node.Map(); m != nil && m.Backups.Failure != "" { // the remains of a failed or killed backup may be what fills the disk
 		_, errRemains = r.Delete(ctx)
 	}
-	m, err := r.Create(ctx, s.node, Options{Name: name, Rate: s.Rate, IsScheduled: true, Logger: s.log})
+	m, err := r.Create(ctx, s.node, Options{Name: name, Rate: schedule.Rate, IsScheduled: true, Logger: s.log})
 	if err == nil {
 		s.log.Info("scheduled backup made", slog.String("backup", name), slog.Int64("bytes", m.Bytes), slog.Int64("new_bytes", m.NewBytes))
 	} else if errors.Is(err, ErrExists) {
@@ -139,19 +168,22 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, name string) error {
 		err = fmt.Errorf("%w; remove the remains of failed backups: %w", err, errRemains)
 	}
 	if err != nil {
-		return err
+		return made, err
 	}
 	if m.ClusterID != cluster.ID {
 		if m.Time.After(s.began) { // an earlier one may be of the lost cluster that this one replaces
-			return fmt.Errorf("cluster %s has made backup %s, so this cluster has none; give each running cluster a URL of its own", m.ClusterID, name)
+			return made, fmt.Errorf("cluster %s has made backup %s, so this cluster has none; give each running cluster a URL of its own", m.ClusterID, name)
 		}
 		s.log.Warn("scheduled backup skipped: an earlier cluster has made one of this name",
 			slog.String("backup", name), slog.String("cluster", m.ClusterID))
-		return nil
+		return made, nil
 	}
-	s.newest.Store(m.Time.Unix())
-	if err := r.Prune(ctx, cluster.ID, name, Retention{Last: s.Keep}); err != nil {
-		return fmt.Errorf("backup %s is complete, but old data remains: %w", name, err)
+	if err := r.CheckInitialized(ctx); err != nil { // the file system may have been unmounted meanwhile
+		return made, err
 	}
-	return nil
+	made = partition.LastBackup{Name: name, Time: m.Time.UnixMilli(), Bytes: m.Bytes}
+	if err := r.Prune(ctx, cluster.ID, name, Retention{Last: schedule.KeepLast, Daily: schedule.KeepDaily, Weekly: schedule.KeepWeekly}); err != nil {
+		return made, fmt.Errorf("backup %s is complete, but old data remains: %w", name, err)
+	}
+	return made, nil
 }

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"slices"
@@ -13,17 +14,59 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // fakeNode takes a minute for a capture.
 type fakeNode struct {
 	*fakeCluster
-	isPrimary atomic.Bool
-	captures  atomic.Int32 // captures counts the complete captures
+	hasTurn  atomic.Bool
+	captures atomic.Int32 // captures counts the complete captures
+	reports  atomic.Int32
+	report   atomic.Value
 }
 
-func (n *fakeNode) MakesBackups() bool { return n.isPrimary.Load() }
+func (n *fakeNode) Self() partition.NodeID { return "n1" }
+
+func (n *fakeNode) Map() *partition.Map {
+	m := &partition.Map{Settings: partition.Settings{Backup: hourly(2)}, Backups: partition.Backups{Failure: n.lastReport().Failure}}
+	if n.hasTurn.Load() {
+		m.Partitions = []partition.Configuration{{Replicas: []partition.Replica{{Node: n.Self()}}}}
+	}
+	return m
+}
+
+// RecordBackup loses every other report.
+func (n *fakeNode) RecordBackup(_ context.Context, r partition.BackupReport) bool {
+	if n.reports.Add(1)%2 == 1 {
+		return false
+	}
+	n.report.Store(r)
+	return true
+}
+
+func (n *fakeNode) lastReport() partition.BackupReport {
+	r, _ := n.report.Load().(partition.BackupReport)
+	return r
+}
+
+func hourly(keep int) partition.BackupSchedule {
+	return partition.BackupSchedule{URL: "/mnt", Every: 3600, KeepLast: keep}
+}
+
+// newScheduler initializes the bucket, and returns a scheduler for it.
+func newScheduler(b Bucket, n *fakeNode) *Scheduler {
+	r := Repository{Bucket: b}
+	r.Init(context.Background())
+	return NewScheduler(func(string) (Repository, error) { return r, nil }, n, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
+}
+
+// makeOnly makes a backup, and keeps no other.
+func (s *Scheduler) makeOnly(ctx context.Context, name string) error {
+	_, err := s.makeAndPrune(ctx, hourly(1), name)
+	return err
+}
 
 func (n *fakeNode) Capture(ctx context.Context, o capture.Options, write func(capture.Piece) error) (*capture.Result, error) {
 	if !wait.Sleep(ctx, time.Minute) {
@@ -47,14 +90,14 @@ func TestScheduleMakesEachBackupOnce(t *testing.T) {
 			}
 			return nil
 		}
-		start := func() (*fakeNode, *Scheduler) {
+		start := func() *fakeNode {
 			n := &fakeNode{fakeCluster: newFakeCluster("shop")}
-			s := NewScheduler(Schedule{Bucket: b, Every: time.Hour, Keep: 2}, n, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
+			s := newScheduler(b, n)
 			go s.Run(t.Context())
-			return n, s
+			return n
 		}
-		first, _ := start()
-		second, scheduler := start()
+		first := start()
+		second := start()
 		after := func(d time.Duration, captures int32, hours ...string) {
 			t.Helper()
 			wait.Sleep(t.Context(), d)
@@ -68,24 +111,24 @@ func TestScheduleMakesEachBackupOnce(t *testing.T) {
 				t.Fatalf("at %v: %d captures and %+v, %v; want %d and %v", time.Now(), made, all, err, captures, want)
 			}
 		}
-		setPrimary := func(n *fakeNode) { first.isPrimary.Store(n == first); second.isPrimary.Store(n == second) }
-		setPrimary(first)
+		setTurn := func(n *fakeNode) { first.hasTurn.Store(n == first); second.hasTurn.Store(n == second) }
+		setTurn(first)
 		after(30*time.Second, 0)
-		setPrimary(second) // during the backup
+		setTurn(second) // during the backup
 		after(10*time.Minute, 1, "00")
-		setPrimary(first) // after the backup
+		setTurn(first) // after the backup
 		after(2*time.Hour, 3, "01", "02")
 
-		setPrimary(second)
+		setTurn(second)
 		isFull.Store(true)
 		after(2*time.Hour, 3, "01", "02")
-		if !strings.Contains(scheduler.Failure(), "no space") {
-			t.Errorf("the failure is %q", scheduler.Failure())
+		if !strings.Contains(second.lastReport().Failure, "no space") {
+			t.Errorf("the failure is %q", second.lastReport().Failure)
 		}
 		isFull.Store(false)
 		after(5*time.Minute, 4, "02", "04")
-		if scheduler.Failure() != "" {
-			t.Errorf("the failure is still %q", scheduler.Failure())
+		if second.lastReport().Failure != "" {
+			t.Errorf("the failure is still %q", second.lastReport().Failure)
 		}
 	})
 }
@@ -107,12 +150,12 @@ func TestScheduleFreesTheSpaceOfFailedBackups(t *testing.T) {
 			return nil
 		}
 		n := &fakeNode{fakeCluster: c}
-		n.isPrimary.Store(true)
-		s := NewScheduler(Schedule{Bucket: b, Every: time.Hour}, n, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
+		n.hasTurn.Store(true)
+		s := newScheduler(b, n)
 		go s.Run(t.Context())
 		wait.Sleep(t.Context(), 10*time.Minute)
 		if err := check(t, r, "2000-01-01T000000Z"); err != nil || manifests.Load() != 2 {
-			t.Errorf("got %v after %d manifests, want the backup with the second; the failure is %q", err, manifests.Load(), s.Failure())
+			t.Errorf("got %v after %d manifests, want the backup with the second; the failure is %q", err, manifests.Load(), n.lastReport().Failure)
 		}
 	})
 }
@@ -129,11 +172,11 @@ func TestScheduleReportsRemainsThatItCannotRemove(t *testing.T) {
 			return nil
 		}
 		n := &fakeNode{fakeCluster: c}
-		n.isPrimary.Store(true)
-		s := NewScheduler(Schedule{Bucket: b, Every: time.Hour}, n, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
+		n.hasTurn.Store(true)
+		s := newScheduler(b, n)
 		go s.Run(t.Context())
 		wait.Sleep(t.Context(), 10*time.Minute)
-		if got := s.Failure(); !strings.Contains(got, "no space") || !strings.Contains(got, "permission denied") {
+		if got := n.lastReport().Failure; !strings.Contains(got, "no space") || !strings.Contains(got, "permission denied") {
 			t.Errorf("the failure is %q, want the full disk and the failed deletion", got)
 		}
 	})
@@ -143,9 +186,9 @@ func TestScheduleLosesNoBackupInSilence(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
 		mustCreate(t, r, newFakeCluster("lost"), "before", defaultSizes)
-		s := NewScheduler(Schedule{Bucket: b, Every: time.Hour, Keep: 1}, &fakeNode{fakeCluster: c}, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
+		s := newScheduler(b, &fakeNode{fakeCluster: c})
 		mustCreate(t, r, newFakeCluster("running"), "after", defaultSizes)
-		if before, after := s.makeAndPrune(t.Context(), "before"), s.makeAndPrune(t.Context(), "after"); before != nil || after == nil {
+		if before, after := s.makeOnly(t.Context(), "before"), s.makeOnly(t.Context(), "after"); before != nil || after == nil {
 			t.Errorf("a name is taken by a lost cluster: %v; by a running one: %v; want only the second to fail", before, after)
 		}
 
@@ -154,7 +197,7 @@ func TestScheduleLosesNoBackupInSilence(t *testing.T) {
 		m.Time = m.Time.AddDate(1, 0, 0)
 		data, _ := m.encode(maxManifestBytes)
 		b.Put(t.Context(), manifestPath(m.Name), data)
-		if err := s.makeAndPrune(t.Context(), "now"); err != nil || check(t, r, "now") != nil {
+		if err := s.makeOnly(t.Context(), "now"); err != nil || check(t, r, "now") != nil {
 			t.Errorf("after a backup with a wrong clock: %v, %v", err, check(t, r, "now"))
 		}
 	})
@@ -164,11 +207,11 @@ func TestPruningContinuesBesideUnreadableBackup(t *testing.T) {
 	t.Parallel()
 	for _, isDamaged := range []bool{true, false} {
 		inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
-			s := NewScheduler(Schedule{Bucket: b, Every: time.Hour, Keep: 1}, &fakeNode{fakeCluster: c}, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
+			s := newScheduler(b, &fakeNode{fakeCluster: c})
 			next := func() (name string, err error) {
 				wait.Sleep(t.Context(), time.Hour)
 				name = NameOf(time.Now())
-				return name, s.makeAndPrune(t.Context(), name)
+				return name, s.makeOnly(t.Context(), name)
 			}
 			next()
 			c.sequences[0]++
@@ -196,7 +239,7 @@ func TestPruningContinuesBesideUnreadableBackup(t *testing.T) {
 				if err == nil || (!strings.Contains(err.Error(), "holdfast backup delete URL "+bad) && isDamaged) {
 					t.Errorf("got %v, want an error, which for damage names the way out", err)
 				}
-				if err := check(t, r, name); err != nil || len(b.files) != 3+2 {
+				if err := check(t, r, name); err != nil || len(b.files) != 1+3+2 {
 					t.Errorf("got %v and %v, want the files of %s and %s", err, slices.Sorted(maps.Keys(b.files)), bad, name)
 				}
 			}
@@ -204,9 +247,24 @@ func TestPruningContinuesBesideUnreadableBackup(t *testing.T) {
 			if check(t, r, bad) != nil {
 				t.Errorf("when the manifest is back: %v", check(t, r, bad))
 			}
-			if _, err := next(); err != nil || len(b.files) != 2 {
+			if _, err := next(); err != nil || len(b.files) != 1+2 {
 				t.Errorf("got %v and %v, want one backup", err, b.files)
 			}
 		})
 	}
+}
+
+func TestScheduleNeedsItsMount(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, _ Repository, b *memoryBucket, c *fakeCluster) {
+		s := newScheduler(b, &fakeNode{fakeCluster: c})
+		c.during = func() error { return b.Delete(t.Context(), markerPath) }
+		if made, err := s.makeAndPrune(t.Context(), hourly(1), "a"); !errors.Is(err, ErrNotInitialized) || made.Name != "" {
+			t.Errorf("unmounted during the backup: got %+v, %v", made, err)
+		}
+		clear(b.files)
+		if err := s.makeOnly(t.Context(), "b"); !errors.Is(err, ErrNotInitialized) || len(b.files) > 0 {
+			t.Errorf("empty mount point: got %v and the files %v", err, b.files)
+		}
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -247,8 +248,10 @@ func TestBrokenRestoreContinues(t *testing.T) {
 func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	options := cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 4, Secure: true, NodeFlags: []string{"--backup-url", dir, "--backup-every", "1s", "--backup-keep", "2"}}
+	options := cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 4, Secure: true}
 	old := accessCluster{start(t, options), t}
+	runBackup(t, nil, 0, "is ready", "init", dir)
+	old.run("backup", "schedule", "set", dir, "--every", "1s", "--keep", "2")
 	old.run("role", "set", "app", "--grant", "read,write:app/")
 	old.run("user", "set", "ci", "--role", "app")
 	old.run("cert", "revoke", "client/stolen")
@@ -259,9 +262,9 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 		method, path, _ := strings.Cut(path, " ")
 		mustDo(t, old.Nodes[0], http.StatusForbidden, method, path, "", "Authorization", "Bearer "+token)
 	}
-	var first mapjson.Partition
-	must(t, old.Get(t.Context(), "/v1/partitions/0", &first))
-	killAll(t, old.Member(string(first.Primary)))
+	var before status.Status
+	must(t, old.Get(t.Context(), "/v1/status", &before))
+	killAll(t, old.Member(string(before.Backups.Node)))
 	killedAt := time.Now()
 	waitUntil(t, time.Minute, "two newer backups are the only ones", func() error {
 		var list struct{ Backups []backup.Summary }
@@ -271,11 +274,19 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 		}
 		return nil
 	})
+	waitUntil(t, time.Minute, "the cluster knows its last backup", func() error {
+		var s status.Status
+		if err := old.Get(t.Context(), "/v1/status", &s); err != nil || s.Backups.Last == nil || s.Backups.Last.Time.Before(killedAt) {
+			return fmt.Errorf("got %+v, %v", s.Backups, err)
+		}
+		return nil
+	})
 	lose(t, old.Cluster)
 	name := strings.Fields(runBackup(t, nil, 0, "the roles [app], the users [ci=app], the tokens ["+idOf(token), "verify", dir))[1]
 
-	options.Nodes = 1 // the new cluster has the same schedule
+	options.Nodes = 1
 	c := accessCluster{start(t, options), t}
+	c.run("backup", "schedule", "set", dir, "--every", "1s", "--keep", "2")
 	c.run("backup", "restore", dir, name)
 	if out := c.run("backup", "restore", dir, name, "--rbac-policy"); !strings.Contains(out, "has not restored the RBAC policy") || strings.Contains(out, "They are restored") {
 		t.Errorf("--rbac-policy after the end of the restore:\n%s", out)

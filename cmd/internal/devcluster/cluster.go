@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/cmd/internal/memlimit"
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/dataplane"
+	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -37,6 +38,8 @@ type Config struct {
 	// Redis gives each node its two Redis ports. The first node tries RedisPort, and the others the next ports. 0 means any.
 	Redis     bool
 	RedisPort int
+	// OpenRepository is that of dataplane.Config.
+	OpenRepository func(url string) (backup.Repository, error)
 }
 
 // Cluster is the servers of a cluster. Start and Close are called from one goroutine.
@@ -101,6 +104,7 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 	var starting sync.WaitGroup
 	for i, a := range all {
 		config := c.nodeConfig(a, memoryLimit)
+		config.OpenRepository = c.cfg.OpenRepository
 		if c.cfg.Redis {
 			c.addRedis(&config, i)
 		}

@@ -48,6 +48,7 @@ var messages = pack.Kinds[Message]{
 	23: RBACPolicy{},
 	24: ChangeRBACPolicyRequest{},
 	25: CoordinatorReport{},
+	26: RecordBackupRequest{},
 }
 
 func (Heartbeat) isMessage()               {}
@@ -58,6 +59,7 @@ func (Chunk) isMessage()                   {}
 func (Keepalive) isMessage()               {}
 func (Register) isMessage()                {}
 func (SetMetadataRequest) isMessage()      {}
+func (RecordBackupRequest) isMessage()     {}
 func (ProposeChanges) isMessage()          {}
 func (CopyHints) isMessage()               {}
 func (AdminRequest) isMessage()            {}

@@ -74,6 +74,7 @@ func sampleMessages() []Message {
 			Stateless: true, MapStamp: partition.Stamp{Version: 1 << 40, History: 3}, Settings: settings, ServesAddressChecks: true, StartsEmpty: true,
 		},
 		SetMetadataRequest{Sender: NodeIncarnation{Node: "n1", Store: 7, Incarnation: incarnation}, Metadata: map[string]string{"role": "cache"}, Revision: 4},
+		RecordBackupRequest{Report: partition.BackupReport{Node: "n1", URL: "/b", Made: partition.LastBackup{Name: "a", Time: 1, Bytes: 2}, Failure: "full"}},
 		ProposeChanges{Changes: []partition.Change{change, {}}},
 		CopyHints{
 			From: NodeIncarnation{Node: "n1", Store: 7, Incarnation: incarnation}, To: NodeIncarnation{Node: "n2", Store: 8, Incarnation: incarnation},

@@ -49,6 +49,9 @@ type SetMetadataRequest struct {
 	Revision uint64
 }
 
+// RecordBackupRequest tells the leader of the sending node's attempt at a scheduled backup.
+type RecordBackupRequest struct{ Report partition.BackupReport }
+
 // maxReported limits the map versions and epochs that a node reports, unless those of the coordinators are
 // nearly as high. recover-map continues above the highest ones, and must not overflow.
 const maxReported = 1 << 62

@@ -49,6 +49,7 @@ var commands = pack.Kinds[Command]{
 	33: AdjustMinInSync{},
 	34: SetRestore{},
 	35: LoseReplicas{},
+	36: RecordBackup{},
 }
 
 func (CreateCluster) isCommand()          {}
@@ -68,6 +69,7 @@ func (EndMoves) isCommand()               {}
 func (SetRebalance) isCommand()           {}
 func (NewLineage) isCommand()             {}
 func (SetRestore) isCommand()             {}
+func (RecordBackup) isCommand()           {}
 func (SetWeight) isCommand()              {}
 func (AcceptIncarnation) isCommand()      {}
 func (AdminCommand) isCommand()           {}
@@ -167,6 +169,10 @@ func validateCommand(c Command) error {
 		}
 	case SetRebalance:
 		return c.Change.ApplyTo(partition.DefaultRebalance).Validate()
+	case RecordBackup:
+		if r := c.Report; max(len(r.URL), len(r.Made.Name), len(r.Failure)) > partition.MaxBackupText {
+			return fmt.Errorf("%w: a text about a backup has more than %d bytes", ErrInvalid, partition.MaxBackupText)
+		}
 	case AdjustMinInSync:
 		if len(c.Partitions) > MaxAdjustedPartitions {
 			return fmt.Errorf("%w: %d partitions: want at most %d", ErrInvalid, len(c.Partitions), MaxAdjustedPartitions)

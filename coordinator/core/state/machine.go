@@ -194,6 +194,8 @@ func (t *txn) execute(c Command) Result {
 		return Result{Err: t.newLineage(c)}
 	case SetRestore:
 		return Result{Err: t.setRestore(c)}
+	case RecordBackup:
+		return Result{Err: t.recordBackup(c.Report)}
 	case AcceptIncarnation:
 		return Result{Err: t.acceptIncarnation(c)}
 	case SetRebalance:

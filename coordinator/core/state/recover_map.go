@@ -90,6 +90,7 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	}
 	t.recoverClusterVersion()
 	t.recoverRestore()
+	t.restartBackups(next.Settings.Backup)
 	t.bookkeeping.markAllAdopted(len(next.Partitions))
 	if c.RBACPolicy != nil {
 		t.bookkeeping.restorePolicy(c.RBACPolicy)

@@ -33,6 +33,12 @@ func (t *txn) changeSettings(c ChangeSettings) error {
 	if active := t.old.ActiveNodes(); t.old.Placed() && next.ReplicationFactor > max(active, t.old.Settings.ReplicationFactor) {
 		return fmt.Errorf("%w: replication factor %d needs as many active nodes, and the cluster has %d; start more nodes first", ErrInvalid, next.ReplicationFactor, active)
 	}
+	if next.Backup.IsSet() && t.old.Application != DataNodeApplication {
+		return fmt.Errorf("%w: the cluster serves application %q, and only data nodes make backups", ErrInvalid, t.old.Application)
+	}
+	if old := t.old.Settings.Backup; next.Backup.URL != old.URL || next.Backup.Every != old.Every {
+		t.restartBackups(next.Backup)
+	}
 	if next != t.old.Settings {
 		t.settings = &next
 	}
@@ -116,6 +122,7 @@ func describeSettings(old, next partition.Settings) string {
 		{"Replication factor", strconv.Itoa(old.ReplicationFactor), strconv.Itoa(next.ReplicationFactor)},
 		{"Min-in-sync", minInSync(old), minInSync(next)},
 		{"Expected nodes", strconv.Itoa(old.ExpectNodes), strconv.Itoa(next.ExpectNodes)},
+		{"Backup schedule", describeSchedule(old.Backup), describeSchedule(next.Backup)},
 	}), ". ")
 }
 

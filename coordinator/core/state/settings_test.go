@@ -91,6 +91,7 @@ func TestRecoverMapTakesNewestSettings(t *testing.T) {
 	h := newBackupCluster(threeReplicas(t, 4))
 	old := h.m.Map()
 	h.mustApply(setFactor(4))
+	h.mustApply(scheduleAt("/mnt", 1))
 	h.setMinInSync(3)
 	later := h.restoreBackup()
 	h.apply(reportOf(later, 1, false))

@@ -19,6 +19,7 @@ type txn struct {
 	rebalance      *partition.RebalanceSettings // nil if unchanged
 	settings       *partition.Settings          // nil if unchanged
 	restore        *partition.Restore           // nil if unchanged
+	backups        *partition.Backups           // nil if unchanged
 	moves          []partition.Move             // moves is valid if movesChanged
 	movesChanged   bool
 	primaryCounts  map[partition.NodeID]int // nil until fewestPrimaries is called
@@ -30,7 +31,7 @@ type txn struct {
 
 // commit returns the new map, or the old one if nothing has changed.
 func (t *txn) commit() *partition.Map {
-	if t.created == nil && t.nodes == nil && t.partitions == nil && t.rebalance == nil && t.settings == nil && t.restore == nil && !t.movesChanged && t.clusterVersion <= t.old.ClusterVersion {
+	if t.created == nil && t.nodes == nil && t.partitions == nil && t.rebalance == nil && t.settings == nil && t.restore == nil && t.backups == nil && !t.movesChanged && t.clusterVersion <= t.old.ClusterVersion {
 		return t.old
 	}
 	next := *t.old
@@ -66,6 +67,9 @@ func (t *txn) commit() *partition.Map {
 	}
 	if t.restore != nil {
 		next.Restore = *t.restore
+	}
+	if t.backups != nil {
+		next.Backups = *t.backups
 	}
 	if t.movesChanged {
 		next.Moves = t.moves

@@ -175,6 +175,11 @@ func settingsCommand(operation, _ string, change partition.SettingsChange) (prot
 	if change == (partition.SettingsChange{}) {
 		return nil, errors.New(`no setting is named: want for example {"replication_factor": 3}, as application/json`)
 	}
+	if change.Backup != nil { // a URL with a secret must reach neither Raft's log nor the audit log
+		if err := change.Backup.Validate(); err != nil {
+			return nil, err
+		}
+	}
 	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionSettings, Settings: change}, nil
 }
 

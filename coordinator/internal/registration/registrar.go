@@ -285,6 +285,14 @@ func (r *Registrar) SetMetadata(ctx context.Context, m protocol.SetMetadataReque
 	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
 }
 
+// RecordBackup records the sending node's attempt at a scheduled backup, as the leader.
+func (r *Registrar) RecordBackup(ctx context.Context, m protocol.RecordBackupRequest) protocol.Reply {
+	if _, err := r.Member.Commit(ctx, state.RecordBackup(m)); err != nil {
+		return raftgroup.ErrorReply("record a backup", err)
+	}
+	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
+}
+
 // rejections remembers the last registration of each store that must wait for an operator. The node registers
 // again each second, with up to 1.2 MB. While nothing has changed, the reply comes from here, without an entry in
 // Raft's log.

@@ -972,7 +972,7 @@ paths:
     post:
       operationId: changeClusterSettings
       x-permission: admin
-      summary: Change the replication factor, min-in-sync or expect-nodes
+      summary: Change the replication factor, min-in-sync, expect-nodes or the backup schedule
       description: Settings that the request does not have stay as they are. The response does not wait for the partitions.
       tags: [coordinators]
       parameters: *commandParameters
@@ -2410,12 +2410,40 @@ components:
         key_hash: { const: crc16 }
         fixed_min_in_sync: { type: boolean, description: Whether min-in-sync was set by hand. Otherwise it is the majority of the replication factor. }
         revision: { type: integer, format: int64, description: Counts the changes of the settings. }
+        backup: { $ref: "#/components/schemas/BackupSchedule" }
+    BackupSchedule:
+      description: Where and when the cluster makes backups. A change replaces the whole schedule, and an empty object ends the backups.
+      type: object
+      properties:
+        url: { type: string, description: "An absolute path, or `s3://BUCKET/PREFIX`." }
+        every: { type: integer, format: int64, description: Seconds between two backups. }
+        keep_last: { type: integer, description: "The number of newest backups that stay. If all three numbers are 0, all stay." }
+        keep_daily: { type: integer, description: The number of days whose newest backup stays. }
+        keep_weekly: { type: integer, description: The number of weeks whose newest backup stays. }
+        rate: { type: integer, format: int64, description: Bytes per second; 0 means no limit. }
+    Backups:
+      description: The state of the backup schedule; absent without a schedule.
+      type: object
+      required: [schedule, node, overdue]
+      properties:
+        schedule: { $ref: "#/components/schemas/BackupSchedule" }
+        node: { type: string, description: The node that makes the next backup. }
+        last: { $ref: "#/components/schemas/LastBackup" }
+        overdue: { type: boolean }
+    LastBackup:
+      type: object
+      required: [name, time, bytes]
+      properties:
+        name: { type: string }
+        time: { type: string, format: date-time }
+        bytes: { type: integer, format: int64 }
     SettingsChange:
       type: object
       properties:
         replication_factor: { type: integer, minimum: 1, description: It cannot rise above the number of active nodes. }
         min_in_sync: { type: integer, minimum: 0, description: "At most the replication factor. With 0 it follows the factor, as its majority." }
         expect_nodes: { type: integer, minimum: 1, description: At least the replication factor. }
+        backup: { $ref: "#/components/schemas/BackupSchedule" }
     SettingsProgress:
       type: object
       required: [version, settings, too_few_replicas, too_many_replicas, other_min_in_sync, adopted_version]
@@ -2582,6 +2610,7 @@ components:
         findings: { type: array, items: { $ref: "#/components/schemas/Finding" }, description: The worst comes first. }
         summary: { type: string, description: A sentence; empty if a finding is critical or a warning. }
         served: { $ref: "#/components/schemas/Served" }
+        backups: { $ref: "#/components/schemas/Backups" }
         nodes: { type: array, items: { $ref: "#/components/schemas/NodeStatus" } }
         waiting_starts: { type: array, items: { $ref: "#/components/schemas/UnsettledIncarnation" }, description: Starts that wait for `accept-start`. }
         rebalance: { $ref: "#/components/schemas/RebalanceSettings" }
@@ -2873,7 +2902,6 @@ components:
         max_connections: { type: integer }
         rejected_connections: { type: integer, description: Connections beyond the limit in the last minute. }
         certificate_expires: { type: string, format: date-time, description: The earliest expiry of the node's certificate and its CAs. }
-        backup_failure: { type: string, description: Why the last attempt of this node at a scheduled backup has failed. }
         hot_partition:
           type: object
           description: Present while a key is hot at this node.

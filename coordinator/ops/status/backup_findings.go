@@ -2,6 +2,7 @@ package status
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -16,15 +17,58 @@ func (d *diagnosis) checkBackups() {
 			Wait:   "Requests for keys get status 503.",
 		})
 	}
-	for i := range d.out.Nodes {
-		if n := &d.out.Nodes[i]; n.Stats != nil && n.Stats.BackupFailure != "" {
-			d.add(Finding{
-				Code: "backup-failed", Severity: Warning, Nodes: []partition.NodeID{n.ID}, Title: "The scheduled backup fails.", Runbook: "Backups fail",
-				Detail: sentence(fmt.Sprintf("Node %s reports: %s", n.ID, n.Stats.BackupFailure)),
-				ToDo:   fmt.Sprintf("Check that %s can write to its `--backup-url`, and that there is free space.", n.ID),
-				Wait:   "The node retries every minute.",
-				Risk:   "If the cluster is lost, so are the writes since the last backup.",
-			})
-		}
+	if d.local.Map.Settings.Backup.IsSet() {
+		d.out.Backups = backupsOf(d.local.Map, d.now)
+		d.checkSchedule(d.out.Backups)
+	}
+}
+
+// Backups is the state of the backup schedule.
+type Backups struct {
+	Schedule  partition.BackupSchedule `json:"schedule"`
+	Node      partition.NodeID         `json:"node"`           // the node that makes the next backup
+	Last      *Backup                  `json:"last,omitempty"` // nil before the first backup
+	IsOverdue bool                     `json:"overdue"`
+}
+
+// Backup is a scheduled backup.
+type Backup struct {
+	Name  string    `json:"name"`
+	Time  time.Time `json:"time"`
+	Bytes int64     `json:"bytes"`
+}
+
+func backupsOf(m *partition.Map, now time.Time) *Backups {
+	b := &Backups{Schedule: m.Settings.Backup, Node: m.BackupNode(), IsOverdue: m.IsBackupOverdue(now)}
+	if last := m.Backups.Last; last.Name != "" {
+		b.Last = &Backup{Name: last.Name, Time: time.UnixMilli(last.Time).UTC(), Bytes: last.Bytes}
+	}
+	return b
+}
+
+// checkSchedule adds at most one finding. Its Nodes are empty, because a lasting failure goes from node to node.
+func (d *diagnosis) checkSchedule(b *Backups) {
+	f := Finding{
+		Severity: Warning, Runbook: "Backups fail",
+		Detail: "The schedule has made no backup yet.",
+		ToDo:   fmt.Sprintf("Read the log of node %s, and check its clock. If a backup takes longer than the interval, raise `--rate` or `--every` with `holdfast backup schedule set`.", b.Node),
+		Risk:   "If the cluster is lost, so are the writes since the last backup.",
+	}
+	if b.Last != nil {
+		f.Detail = fmt.Sprintf("The last backup is %s, from %s.", b.Last.Name, d.ago(b.Last.Time))
+	}
+	if attempt := d.local.Map.Backups; attempt.Failure != "" {
+		f.Code = "backup-failed"
+		f.Title = "The scheduled backup fails."
+		f.Detail += sentence(fmt.Sprintf(" Node %s reports: %s", attempt.FailedNode, attempt.Failure))
+		f.ToDo = fmt.Sprintf("Check that the nodes can write to %s, and that there is free space.", b.Schedule.URL)
+		f.Wait = "The nodes retry in turn."
+	}
+	if b.IsOverdue {
+		f.Code = "backup-overdue"
+		f.Title = "The scheduled backup is overdue."
+	}
+	if f.Code != "" {
+		d.add(f)
 	}
 }

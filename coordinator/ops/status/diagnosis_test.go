@@ -280,7 +280,11 @@ var findingCases = map[string]struct {
 	"restore": {func(s *scene) {
 		s.m.Restore = partition.Restore{Backup: "b-1", Partitions: 2, Phase: partition.RestoreWriting}
 	}, "critical restoring", []string{"2 partitions of backup b-1"}},
-	"too few nodes": {func(s *scene) { s.m.Settings.ReplicationFactor = 5 }, "warning under-replicated", []string{"4 active nodes for 5 replicas", "4 partitions have fewer than 5 replicas in sync. ", "Add a node"}},
+	"backup in time":        {func(s *scene) { s.backedUp(89*time.Minute, "") }, "", nil},
+	"backup overdue":        {func(s *scene) { s.backedUp(91*time.Minute, "") }, "warning backup-overdue", []string{"b-1, from 91 min ago", "log of node n1"}},
+	"backup fails":          {func(s *scene) { s.backedUp(time.Hour, "no space") }, "warning backup-failed", []string{"n2 reports: no space", "/mnt"}},
+	"backup fails for long": {func(s *scene) { s.backedUp(9*time.Hour, "no space") }, "warning backup-overdue", []string{"n2 reports: no space"}},
+	"too few nodes":         {func(s *scene) { s.m.Settings.ReplicationFactor = 5 }, "warning under-replicated", []string{"4 active nodes for 5 replicas", "4 partitions have fewer than 5 replicas in sync. ", "Add a node"}},
 	"insecure": {func(s *scene) { s.local.Cluster.Security = mapjson.SecurityLoopback },
 		"info insecure", []string{"c1, c2, n1, n2, n3 and n4 were started with `--insecure`"}},
 
@@ -321,6 +325,11 @@ var findingCases = map[string]struct {
 		"warning too-many-connections", []string{"Coordinator c2", "sport = :7080"}},
 	"connections that were closed": {func(s *scene) { s.stats(2).RejectedConnections = 7 }, "info too-many-connections", []string{"in the last minute.\n"}},
 	"many connections":             {func(s *scene) { s.stats(2).Connections = 90 }, "info too-many-connections", []string{"90 of 100"}},
+}
+
+func (s *scene) backedUp(ago time.Duration, failure string) {
+	s.m.Settings.Backup = partition.BackupSchedule{URL: "/mnt", Every: 3600}
+	s.m.Backups = partition.Backups{Last: partition.LastBackup{Name: "b-1", Time: s.now.Add(-ago).UnixMilli()}, Failure: failure, FailedNode: "n2"}
 }
 
 func TestFindingsSayWhatToDo(t *testing.T) {

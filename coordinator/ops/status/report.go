@@ -67,8 +67,6 @@ type Stats struct {
 	CertificateExpires time.Time `json:"certificate_expires,omitzero"`
 	// HotPartition is nil unless one key is hot enough to be a finding.
 	HotPartition *HotPartition `json:"hot_partition,omitempty"`
-	// BackupFailure says why the last attempt at a scheduled backup has failed, if this node makes them.
-	BackupFailure string `json:"backup_failure,omitempty"`
 }
 
 // HotPartition describes a hot key without its name, which needs the permission to list the key.

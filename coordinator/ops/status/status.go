@@ -28,6 +28,7 @@ type Status struct {
 	Findings []Finding       `json:"findings"` // the worst comes first
 	Summary  string          `json:"summary"`  // Summary is "" if the cluster is degraded
 	Served   Served          `json:"served"`
+	Backups  *Backups        `json:"backups,omitempty"` // nil without a schedule
 	Nodes    []Node          `json:"nodes"`
 	// WaitingStarts are the starts of nodes that wait for holdfast accept-start.
 	WaitingStarts []state.UnsettledIncarnation `json:"waiting_starts"`

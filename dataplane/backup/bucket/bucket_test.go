@@ -21,6 +21,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 func TestBucketsKeepFiles(t *testing.T) {
@@ -93,7 +94,7 @@ func TestWritersOfOneNameDoNotMix(t *testing.T) {
 	writers.Wait()
 }
 
-// hanging is a directory that stores the pending file of a backup, and then hangs until the channel is closed.
+// hanging is a directory that lists its mark, stores the pending file of a backup, and then hangs until the channel is closed.
 type hanging struct {
 	backup.Bucket
 	end   chan struct{}
@@ -101,7 +102,7 @@ type hanging struct {
 }
 
 func (h *hanging) call() error {
-	if h.calls.Add(1) > 1 {
+	if h.calls.Add(1) > 2 {
 		<-h.end
 	}
 	return nil
@@ -110,11 +111,28 @@ func (h *hanging) call() error {
 func (h *hanging) Put(context.Context, string, []byte) error { return h.call() }
 func (h *hanging) Delete(context.Context, string) error      { return h.call() }
 
-func (h *hanging) List(context.Context, string) (map[string]backup.File, error) { return nil, h.call() }
+func (h *hanging) List(context.Context, string) (map[string]backup.File, error) {
+	return map[string]backup.File{"backups/.repository": {}}, h.call()
+}
 
-type idleNode struct{ backup.Node }
+type idleNode struct {
+	backup.Node
+	failure *string
+}
 
-func (idleNode) MakesBackups() bool                               { return true }
+func (idleNode) Map() *partition.Map {
+	return &partition.Map{
+		Settings:   partition.Settings{Backup: partition.BackupSchedule{URL: "/mnt", Every: 3600}},
+		Partitions: []partition.Configuration{{Replicas: []partition.Replica{{Node: "n1"}}}},
+	}
+}
+
+func (n idleNode) RecordBackup(_ context.Context, r partition.BackupReport) bool {
+	*n.failure = r.Failure
+	return true
+}
+
+func (idleNode) Self() partition.NodeID                           { return "n1" }
 func (idleNode) Describe(context.Context) (backup.Cluster, error) { return backup.Cluster{}, nil }
 
 func TestHungDirectoryFailsBackupAndLetsNodeStop(t *testing.T) {
@@ -126,16 +144,18 @@ func TestHungDirectoryFailsBackupAndLetsNodeStop(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			h := &hanging{end: make(chan struct{})}
 			defer close(h.end)
-			s := backup.NewScheduler(backup.Schedule{Bucket: detach(h, "/mnt"), Every: time.Hour}, idleNode{}, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
+			var failure string
+			open := func(url string) (backup.Repository, error) { return backup.Repository{Bucket: detach(h, url)}, nil }
+			s := backup.NewScheduler(open, idleNode{failure: &failure}, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
 			ctx, cancel := context.WithTimeout(t.Context(), stopAfter)
 			defer cancel()
 			began := time.Now()
 			s.Run(ctx)
-			if late := time.Since(began) - stopAfter; late > 3*time.Second || h.calls.Load() > 1+maxCalls {
+			if late := time.Since(began) - stopAfter; late > 3*time.Second || h.calls.Load() > 2+maxCalls {
 				t.Errorf("the scheduler has stopped %v late, after %d calls", late, h.calls.Load())
 			}
-			if stopAfter > time.Hour && !strings.Contains(s.Failure(), "/mnt: the file system does not respond") {
-				t.Errorf("the failure is %q", s.Failure())
+			if stopAfter > time.Hour && !strings.Contains(failure, "/mnt: the file system does not respond") {
+				t.Errorf("the failure is %q", failure)
 			}
 		})
 	}

@@ -10,11 +10,14 @@ import (
 func TestOnlyForkedDirectoryJoinsNewCluster(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	want := partition.Settings{Partitions: 4, ReplicationFactor: 1, MinInSync: 1}
+	want := partition.Settings{Partitions: 4, ReplicationFactor: 1, MinInSync: 1, Backup: partition.BackupSchedule{URL: "/mnt", Every: 1}}
 	join := func(cluster string) error {
 		e, err := Open(smallOptions(dir))
 		if err != nil {
 			return err
+		}
+		if id := e.Identity(); id.ClusterID == "staging" && id.Settings.Backup.IsSet() {
+			t.Error("the fork has the backup schedule of the original")
 		}
 		return errors.Join(e.BindCluster(cluster, want), e.Close())
 	}

@@ -123,8 +123,13 @@ func Fork(clusterID string, dirs []string) (settings partition.Settings, err err
 	if from == "" {
 		return settings, fmt.Errorf("the directories belong to cluster %q already: either they are forked, or this is the original's ID", clusterID)
 	}
+	fork := func(s *storeState) error {
+		s.ClusterID = clusterID
+		s.Settings.Backup = partition.BackupSchedule{} // the copy would take the names of the original's backups
+		return nil
+	}
 	for _, f := range files {
-		if err := f.update(func(s *storeState) error { s.ClusterID = clusterID; return nil }); err != nil {
+		if err := f.update(fork); err != nil {
 			return settings, err
 		}
 	}

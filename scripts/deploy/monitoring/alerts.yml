@@ -74,6 +74,15 @@ groups:
           description: If the cluster is lost, so are the writes since the last backup. holdfast status has the reason.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#backups-fail
 
+      - alert: HoldfastBackupOverdue
+        expr: min by (job) (holdfast_coordinator_backup_overdue) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The scheduled backup of {{ $labels.job }} is overdue.
+          description: If the cluster is lost, so are the writes since the last backup. holdfast status has the reason.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#backups-fail
+
       - alert: HoldfastCallersDenied
         expr: |
           sum by (job, instance) (rate(holdfast_gateway_requests_denied_total[5m])) > 1

@@ -59,24 +59,23 @@ type Backend interface {
 
 // Gateway serves the HTTP interface of a node. It is safe for concurrent use.
 type Gateway struct {
-	backend       Backend
-	requests      *request.Service
-	storage       StorageAdmin // may be nil
-	version       string
-	backupFailure func() string // may be nil
-	limits        request.Limits
-	log           *slog.Logger
-	certificates  *certs.Store // nil for plain HTTP
-	insecure      bool
-	guard         *httpguard.Guard
-	authorizer    *httpaccess.Authorizer // nil if authorization is off
-	metrics       *gatewayMetrics
-	router        *chi.Mux
-	status        *status.Gatherer
-	keyRoutes     map[string]http.HandlerFunc // a handler for each method; the router has these routes too
-	server        *server
-	initialReads  *request.Budget // counts reads, not bytes
-	watches       watches
+	backend      Backend
+	requests     *request.Service
+	storage      StorageAdmin // may be nil
+	version      string
+	limits       request.Limits
+	log          *slog.Logger
+	certificates *certs.Store // nil for plain HTTP
+	insecure     bool
+	guard        *httpguard.Guard
+	authorizer   *httpaccess.Authorizer // nil if authorization is off
+	metrics      *gatewayMetrics
+	router       *chi.Mux
+	status       *status.Gatherer
+	keyRoutes    map[string]http.HandlerFunc // a handler for each method; the router has these routes too
+	server       *server
+	initialReads *request.Budget // counts reads, not bytes
+	watches      watches
 
 	nodeHeader         []string // the value of Holdfast-Node
 	keepAlivesDisabled atomic.Bool
@@ -98,7 +97,7 @@ func New(o Options) (*Gateway, error) {
 		backend: o.Backend, storage: o.StorageAdmin, version: o.Version, log: o.Logger, insecure: o.Insecure,
 		requests: o.Requests, limits: limits, certificates: o.Requests.Certificates, authorizer: o.Requests.Authorizer,
 		nodeHeader: []string{string(o.Backend.Self())},
-		guard:      httpguard.New(o.Hosts...), backupFailure: o.BackupFailure,
+		guard:      httpguard.New(o.Hosts...),
 	}
 	var err error
 	if g.metrics, err = newMetrics(o.Registerer); err != nil {

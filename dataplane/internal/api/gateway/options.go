@@ -23,8 +23,6 @@ type Options struct {
 	Logger       *slog.Logger          // if this is nil, the gateway does not log
 	Insecure     bool                  // the operator has accepted that there is no TLS
 	Version      string                // the binary's version, for /v1/report
-	// BackupFailure, if set, returns why the node's last scheduled backup has failed, or "". It is for /v1/report.
-	BackupFailure func() string
 	// Hosts are the host names that clients may use for this node. IP addresses and localhost
 	// are always allowed. "*" allows all names.
 	Hosts []string

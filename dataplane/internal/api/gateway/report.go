@@ -62,9 +62,6 @@ func (g *Gateway) stats() status.Stats {
 	if g.storage != nil {
 		f.DiskUsed, f.DiskTotal = g.storage.Disk()
 	}
-	if g.backupFailure != nil {
-		f.BackupFailure = g.backupFailure()
-	}
 	return f
 }
 

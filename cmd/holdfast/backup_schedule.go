@@ -1,0 +1,100 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+func openRepository(url string) (backup.Repository, error) {
+	b, err := bucket.Open(url)
+	return backup.Repository{Bucket: b}, err
+}
+
+type backupInitCommand struct {
+	URL string `arg:"" name:"url" help:"An existing directory, or s3://BUCKET/PREFIX."`
+}
+
+// Run marks a URL as a repository.
+func (c *backupInitCommand) Run(ctx context.Context, t *terminal) error {
+	r, err := openRepository(c.URL)
+	if err != nil {
+		return usageError(err)
+	}
+	if !strings.Contains(c.URL, "://") {
+		if _, err := os.Stat(c.URL); err != nil {
+			return usageError(fmt.Errorf("%w; mount or create the directory first", err))
+		}
+	}
+	if err := r.Init(ctx); err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(t.out, "%s is ready for backups.\n", c.URL)
+	return err
+}
+
+type backupScheduleCommand struct {
+	Show scheduleShowCommand `cmd:"" default:"withargs" help:"Show the schedule and its last backup."`
+	Set  scheduleSetCommand  `cmd:"" help:"Set the whole schedule. The URL needs holdfast backup init first."`
+	Off  scheduleOffCommand  `cmd:"" help:"End the scheduled backups. Existing backups stay."`
+}
+
+type scheduleShowCommand struct{ serverFlags }
+
+// Run shows the schedule.
+func (c *scheduleShowCommand) Run(ctx context.Context, t *terminal) error {
+	s, err := c.getStatus(ctx)
+	if err != nil {
+		return err
+	}
+	return c.printResult(t, map[string]any{"backups": s.Backups}, "Backups: "+backupsText(s))
+}
+
+// backupsText describes the schedule and its last backup in one line.
+func backupsText(s *status.Status) string {
+	switch b := s.Backups; {
+	case b == nil:
+		return "no schedule"
+	case b.Last == nil:
+		return keyText(fmt.Sprintf("none yet; %v", b.Schedule))
+	default:
+		age := max(0, s.Time.Sub(b.Last.Time)).Round(time.Second)
+		return keyText(fmt.Sprintf("last %s, %v ago, %v; %v", b.Last.Name, age, byteSize(b.Last.Bytes), b.Schedule))
+	}
+}
+
+type scheduleSetCommand struct {
+	adminFlags
+	URL        string        `arg:"" name:"url" help:"s3://BUCKET/PREFIX, or the absolute path of a directory that the nodes share."`
+	Every      time.Duration `env:"-" placeholder:"DURATION" default:"24h" help:"Time between two backups, in whole seconds. They begin at its multiples in UTC: 24h means at midnight."`
+	Keep       int           `env:"-" placeholder:"N" default:"48" help:"Keep this many of the newest backups. If all three numbers are 0, no backup is deleted."`
+	KeepDaily  int           `env:"-" placeholder:"N" default:"0" help:"Also keep the newest backup of this many days."`
+	KeepWeekly int           `env:"-" placeholder:"N" default:"0" help:"Also keep the newest backup of this many weeks."`
+	Rate       byteSize      `env:"-" placeholder:"SIZE" default:"32MiB" help:"Bytes to copy per second, from all nodes together."`
+}
+
+// Run replaces the schedule.
+func (c *scheduleSetCommand) Run(ctx context.Context, t *terminal) error {
+	if c.Every < time.Second || c.Every%time.Second != 0 {
+		return usageError(fmt.Errorf("--every %v: want whole seconds, such as 1h", c.Every))
+	}
+	s := partition.BackupSchedule{URL: c.URL, Every: int64(c.Every / time.Second), KeepLast: c.Keep, KeepDaily: c.KeepDaily, KeepWeekly: c.KeepWeekly, Rate: int64(c.Rate)}
+	if err := s.Validate(); err != nil {
+		return usageError(err)
+	}
+	return c.change(ctx, t, "/v1/settings", partition.SettingsChange{Backup: &s}, fmt.Sprintf("The cluster makes backups %v. Check the first one with holdfast status.", s))
+}
+
+type scheduleOffCommand struct{ adminFlags }
+
+// Run removes the schedule.
+func (c *scheduleOffCommand) Run(ctx context.Context, t *terminal) error {
+	return c.change(ctx, t, "/v1/settings", partition.SettingsChange{Backup: &partition.BackupSchedule{}}, "The cluster makes no more backups.")
+}
