@@ -202,7 +202,7 @@ func TestRBACCommands(t *testing.T) {
 			path, body, code, detail string
 			status                   int
 		}{
-			{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `"}`, "unknown-role", "want one of admin, operator, viewer", 422},
+			{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `"}`, "unknown-role", "want one of admin, backup, operator, viewer", 422},
 			{"/v1/roles/reader", `{"capability":"view","grants":[{"prefix":"a/","verbs":["read","list"]},{"prefix":"team1","verbs":["read"]}]}`, "", "", 200},
 			{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `","ttl":"720h"}`, "", "", 200},
 			{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `"}`, "rejected", "exists already", 409},

@@ -115,7 +115,7 @@ type roleSetCommand struct {
 	adminFlags
 	Name       string      `arg:"" help:"Name of the role."`
 	Grant      []grantFlag `env:"-" sep:"none" placeholder:"VERBS:PREFIX" computed:"none" help:"Allow verbs for all keys with a prefix, as in read,list:users/. The verbs are read, write, list and watch. An empty prefix means all keys. The flag can be repeated."`
-	Capability string      `env:"-" enum:"none,view,operate,admin" default:"none" help:"What the role may do with the cluster. Each value includes those before it."`
+	Capability string      `env:"-" enum:"none,view,operate,admin,backup" default:"none" help:"What the role may do with the cluster. operate includes view, and admin includes all. backup allows only to make backups."`
 }
 
 // Run sets the role.

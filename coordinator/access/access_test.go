@@ -167,7 +167,7 @@ func TestRejectedChanges(t *testing.T) {
 		want   error
 		text   string
 	}{
-		{SetUser{User{"x", "typo"}}, ErrUnknownRole, "admin, operator, viewer, reader, writer"},
+		{SetUser{User{"x", "typo"}}, ErrUnknownRole, "admin, backup, operator, viewer, reader, writer"},
 		{CreateToken{Token{ID: "x", Role: "typo"}}, ErrUnknownRole, "typo"},
 		{CreateToken{taken}, ErrInvalid, "exists already"},
 		{CreateToken{Token{ID: "X", Role: "reader"}}, ErrInvalid, "lower-case"},
@@ -365,6 +365,18 @@ func TestKeepsPermissions(t *testing.T) {
 		}
 		if got := next.KeepsPermissions(start); got != c.want {
 			t.Errorf("%T %+v: got %v, want %v", c.change, c.change, got, c.want)
+		}
+	}
+}
+
+func TestBackupCapabilityAllowsNothingElse(t *testing.T) {
+	t.Parallel()
+	for other := View; other <= Admin; other++ {
+		if job := (Caller{role: &Role{Capability: Backup}}); job.CheckCapability(other) == nil || job.CheckCapability(Backup) != nil {
+			t.Errorf("backup includes %v, or not itself", other)
+		}
+		if c := (Caller{role: &Role{Capability: other}}); (c.CheckCapability(Backup) == nil) != (other == Admin) {
+			t.Errorf("%v: got %v for a backup", other, c.CheckCapability(Backup))
 		}
 	}
 }

@@ -200,7 +200,7 @@ func (c *Caller) missing(v Verbs, prefix string) Verbs {
 
 // CheckCapability returns nil if the caller has the capability, and a *DeniedError otherwise.
 func (c *Caller) CheckCapability(needed Capability) error {
-	if needed == NoCapability || (c.role != nil && c.role.Capability >= needed) {
+	if needed == NoCapability || (c.role != nil && c.role.Capability.includes(needed)) {
 		return nil
 	}
 	return c.denied("the capability " + needed.String())

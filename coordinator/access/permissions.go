@@ -62,7 +62,7 @@ func (v *Verbs) UnmarshalJSON(text []byte) (err error) {
 	return err
 }
 
-// Capability is what a caller may do with the cluster. Each capability includes the lower ones.
+// Capability is what a caller may do with the cluster. Up to Admin, each capability includes the lower ones.
 type Capability uint8
 
 // The capabilities.
@@ -71,13 +71,22 @@ const (
 	View                    // the caller may see the cluster's state, metrics and plans
 	Operate                 // the caller may drain nodes, move partitions and free disk space
 	Admin                   // the caller may remove nodes, recover partitions, and change who may do what
+	Backup                  // the caller may copy all keys and the RBAC policy into a backup; only Admin includes it
 )
 
-var capabilityNames = []string{"none", "view", "operate", "admin"}
+var capabilityNames = []string{"none", "view", "operate", "admin", "backup"}
+
+// IsValid reports whether this binary knows the capability.
+func (c Capability) IsValid() bool { return int(c) < len(capabilityNames) }
+
+// includes reports whether c allows all that needed allows.
+func (c Capability) includes(needed Capability) bool {
+	return c == needed || c == Admin || (needed < c && c < Admin)
+}
 
 // String returns the capability's name, as UnmarshalText takes it.
 func (c Capability) String() string {
-	if int(c) >= len(capabilityNames) {
+	if !c.IsValid() {
 		return fmt.Sprintf("capability %d", uint8(c))
 	}
 	return capabilityNames[c]
@@ -90,7 +99,7 @@ func (c Capability) MarshalText() ([]byte, error) { return []byte(c.String()), n
 func (c *Capability) UnmarshalText(text []byte) error {
 	i := slices.Index(capabilityNames, string(text))
 	if i < 0 {
-		return fmt.Errorf("%w: capability %.20q: want none, view, operate or admin", ErrInvalid, text)
+		return fmt.Errorf("%w: capability %.20q: want none, view, operate, admin or backup", ErrInvalid, text)
 	}
 	*c = Capability(i)
 	return nil

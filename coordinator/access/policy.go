@@ -210,7 +210,7 @@ func (r *Role) validate() error {
 	if !IsValidName(r.Name) {
 		return fmt.Errorf("%w: role %.80q: want letters, digits, '.', '_' and '-'", ErrInvalid, r.Name)
 	}
-	if r.Capability > Admin {
+	if !r.Capability.IsValid() {
 		return fmt.Errorf("%w: role %s has the unknown %v", ErrInvalid, r.Name, r.Capability)
 	}
 	for _, g := range r.Grants {

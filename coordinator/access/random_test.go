@@ -33,7 +33,7 @@ func drawChange(t *rapid.T) Change {
 	case 6:
 		return UnrevokeCertificate{"ab"}
 	default:
-		r := Role{Name: name("role"), Capability: Capability(rapid.IntRange(0, int(Admin)).Draw(t, "capability"))}
+		r := Role{Name: name("role"), Capability: Capability(rapid.IntRange(0, int(Backup)).Draw(t, "capability"))}
 		for range rapid.IntRange(0, 3).Draw(t, "grants") {
 			r.Grants = append(r.Grants, Grant{rapid.SampledFrom(prefixes).Draw(t, "prefix"), Verbs(rapid.IntRange(1, int(AllVerbs)).Draw(t, "verbs"))})
 		}

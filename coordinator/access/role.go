@@ -24,6 +24,7 @@ type Grant struct {
 // builtInRoles exist in every cluster, and never change. They are sorted by name.
 var builtInRoles = []Role{
 	{Name: "admin", Capability: Admin, Grants: []Grant{{Verbs: AllVerbs}}},
+	{Name: "backup", Capability: Backup},
 	{Name: "operator", Capability: Operate},
 	{Name: "viewer", Capability: View},
 }
@@ -33,7 +34,7 @@ func BuiltInRoles() []Role { return slices.Clone(builtInRoles) }
 
 var (
 	adminRole  = &builtInRoles[0]
-	viewerRole = &builtInRoles[2]
+	viewerRole = &builtInRoles[3]
 )
 
 // verbsFor returns the verbs that the role has for all keys with a prefix. A key is such a prefix

@@ -27,7 +27,7 @@ var (
 	CanView    = Permission{capability: access.View}
 	CanOperate = Permission{capability: access.Operate}
 	CanAdmin   = Permission{capability: access.Admin}
-	CanBackUp  = Permission{capability: access.Admin, isBulk: true}
+	CanBackUp  = Permission{capability: access.Backup, isBulk: true}
 )
 
 // Routes adds routes to a router. No route can be added without its permission.

@@ -25,7 +25,7 @@ info:
     - Clients must ignore JSON fields that they do not know.
     - Servers with certificates need `https://`, and a token or a client certificate. `x-permission` says what
       an operation requires of the caller: nothing, any valid credential, verbs for the keys in the request
-      (`keys`), or the capability `view`, `operate` or `admin`. See access.md.
+      (`keys`), or the capability `view`, `operate`, `backup` or `admin`. See access.md.
 security:
   - {} # servers without certificates
   - token: []
@@ -755,7 +755,7 @@ paths:
   /v1/rbac-policy:
     get:
       operationId: getRBACPolicy
-      x-permission: admin
+      x-permission: backup
       summary: Return the RBAC policy that a backup stores
       tags: [nodes]
       responses:
@@ -822,7 +822,7 @@ paths:
   /v1/capture:
     post:
       operationId: capture
-      x-permission: admin
+      x-permission: backup
       summary: Read a part of the cluster for a backup
       description: Only `holdfast` itself sends it. Any node accepts it, and asks the others.
       tags: [nodes]
@@ -2773,7 +2773,7 @@ components:
         expires_at: { type: string, format: date-time }
     Capability:
       description: Each one includes those before it.
-      enum: [none, view, operate, admin]
+      enum: [none, view, operate, admin, backup]
     Grant:
       type: object
       required: [verbs]

@@ -166,7 +166,7 @@ func checkSettings(s *partition.Settings) error {
 
 // checkRole rejects unknown permissions. The RBAC policy finds other errors, and explains them to the operator.
 func checkRole(r *access.Role) error {
-	if r.Capability > access.Admin {
+	if !r.Capability.IsValid() {
 		return fmt.Errorf("unknown capability %d", r.Capability)
 	}
 	for _, g := range r.Grants {

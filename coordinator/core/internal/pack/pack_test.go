@@ -221,7 +221,7 @@ func TestInvalidValuesAreRejectedAnywhere(t *testing.T) {
 		partition.Delta{Rebalance: &partition.RebalanceSettings{Throttle: -1}},
 		partition.Map{Settings: partition.Settings{ReplicationFactor: -1}},
 		struct{ Policy *access.Policy }{&access.Policy{Users: []access.User{{Name: "ci", Role: "unknown"}}}},
-		access.SetRole{Role: access.Role{Capability: access.Admin + 1}},
+		access.SetRole{Role: access.Role{Capability: access.Backup + 1}},
 		access.SetRole{Role: access.Role{Grants: []access.Grant{{Verbs: access.AllVerbs + 1}}}},
 	} {
 		d := NewDecoder(encode(v))

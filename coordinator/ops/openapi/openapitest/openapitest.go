@@ -79,7 +79,7 @@ func PermissionOf(t testing.TB, method, route string) string {
 		t.Fatalf("coordinator/ops/openapi/openapi.yaml has no %s %s", method, path)
 	}
 	permission, _ := item.GetOperation(method).Extensions["x-permission"].(string)
-	if !slices.Contains([]string{"none", "any", "keys", "view", "operate", "admin"}, permission) {
+	if !slices.Contains([]string{"none", "any", "keys", "view", "operate", "backup", "admin"}, permission) {
 		t.Fatalf("coordinator/ops/openapi/openapi.yaml, %s %s: got x-permission %q", method, path, permission)
 	}
 	return permission

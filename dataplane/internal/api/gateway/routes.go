@@ -42,7 +42,7 @@ func (g *Gateway) addRoutes(o Options) {
 	routes.Add("GET /v1/locate/*", httpaccess.Identified, g.getLocation)
 	routes.Add("GET /v1/caller", httpaccess.Identified, g.authorizer.ServeCaller)
 	routes.Add("GET /v1/report", httpaccess.CanView, g.getReport)
-	routes.Add("GET /v1/rbac-policy", httpaccess.CanAdmin, func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, g.requests.RBACPolicy()) })
+	routes.Add("GET /v1/rbac-policy", httpaccess.CanBackUp, func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, g.requests.RBACPolicy()) })
 
 	routes.Add("GET /livez", httpaccess.Public, g.livez)
 	routes.Add("GET /startupz", httpaccess.Public, g.startupz)

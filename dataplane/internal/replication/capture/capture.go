@@ -15,7 +15,7 @@ import (
 )
 
 // Path is the HTTP route of a Call. The method is POST, both bodies are application/octet-stream, and the
-// caller needs the capability admin.
+// caller needs the capability backup.
 const Path = "/v1/capture"
 
 // MaxReplyBytes limits the reply to a Call, and the data of a Piece.
