@@ -268,7 +268,7 @@ func TestPermissionsOfRoutes(t *testing.T) {
 			tokens = append(tokens, text)
 		}
 		routes := 0
-		needed := map[string]int{"none": 0, "any": 0, "view": 1, "operate": 2, "admin": 3}
+		needed := map[string]int{"none": 0, "any": 0, "view": 1, "operate": 2, "backup": 3, "admin": 3}
 		err := chi.Walk(leader.Handler().(chi.Routes), func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
 			if method == http.MethodHead { // a response to HEAD has no detail; the route has the handler of GET
 				return nil

@@ -257,7 +257,11 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 	old.run("cert", "revoke", "client/stolen")
 	token := old.newToken("--ttl", "1h")
 	old.run("put", "app/k", "v")
-	old.run("backup", "create", t.TempDir())
+	job := tokenText.FindString(old.run("token", "create", "--role", "backup"))
+	jobFile := filepath.Join(t.TempDir(), "token")
+	must(t, os.WriteFile(jobFile, []byte(job), 0o600))
+	old.run("backup", "create", t.TempDir(), "--token-file", jobFile)
+	old.run("token", "revoke", idOf(job))
 	for _, path := range []string{"GET /v1/rbac-policy", "POST /v1/capture"} {
 		method, path, _ := strings.Cut(path, " ")
 		mustDo(t, old.Nodes[0], http.StatusForbidden, method, path, "", "Authorization", "Bearer "+token)

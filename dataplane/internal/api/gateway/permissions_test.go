@@ -90,13 +90,14 @@ func TestPermissionsOfRoutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := protect(t)
 		n.addToken("operate", access.Operate)
+		n.addToken("job", access.Backup)
 		queries := map[string]string{"GET /v1/kv": "?prefix=a", "DELETE /v1/kv": "?prefix=a", "GET /v1/watch": "?prefix=a"}
 		bodies := map[string]string{"/v1/batch": `{"operations":[{"op":"get","key":"a"}]}`, "/v1/txn": `{"then":[{"op":"get","key":"a"}]}`, "/v1/watch": `{"prefix":"a"}`}
-		roles := map[string][]string{"none": {"", "none", "view", "operate"}, "any": {"none", "view", "operate"}, "view": {"view", "operate"}, "operate": {"operate"}}
+		roles := map[string][]string{"none": {"", "none", "view", "operate", "job"}, "any": {"none", "view", "operate", "job"}, "view": {"view", "operate"}, "operate": {"operate"}, "backup": {"job"}}
 		err := chi.Walk(n.gateway.router, func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
 			permission := openapitest.PermissionOf(t, method, route)
 			path := strings.NewReplacer("{id}", "3", "{profile}", "goroutine", "*", "a").Replace(route) + queries[strings.Replace(method, "HEAD", "GET", 1)+" "+route]
-			for _, role := range []string{"", "none", "view", "operate"} {
+			for _, role := range []string{"", "none", "view", "operate", "job"} {
 				body := ""
 				headers := []string{}
 				if method == http.MethodPost && bodies[route] != "" {
