@@ -196,6 +196,33 @@ func TestLockHasOneOwner(t *testing.T) {
 	})
 }
 
+func TestTokenRisesAfterRestore(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := delayedClient(t, startInBubble(t), nil)
+		last := int64(0)
+		acquireAfter := func(what string, change client.Op) {
+			<-time.After(time.Second)
+			if _, err := c.Txn().Then(change).Do(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			l, err := lock.TryAcquire(t.Context(), c, "a", lock.Options{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := l.Release(t.Context()); err != nil || l.Token() <= last {
+				t.Errorf("%s: got token %d after %d, %v", what, l.Token(), last, err)
+			}
+			last = l.Token()
+		}
+		acquireAfter("a new lock", client.DeleteOp("{a}token"))
+		acquireAfter("the backup has an earlier token", client.IncrementOp("{a}token", -5))
+		acquireAfter("the backup is older than the lock", client.DeleteOp("{a}token"))
+		last += time.Hour.Microseconds()
+		acquireAfter("another owner's clock is ahead", client.IncrementOp("{a}token", time.Hour.Microseconds()))
+	})
+}
+
 func TestElection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -238,7 +265,7 @@ func TestElection(t *testing.T) {
 		}
 		cancel()
 		observer.Wait()
-		if want := []string{"{ 0} <nil>", "{10.0.0.1:80 1} <nil>", "{ 0} <nil>", "{10.0.0.2:80 2} <nil>", "{ 0} <nil>"}; !slices.Equal(seen, want) {
+		if want := []string{"{ 0} <nil>", fmt.Sprintf("{10.0.0.1:80 %d} <nil>", first.Token()), "{ 0} <nil>", fmt.Sprintf("{10.0.0.2:80 %d} <nil>", second.Token()), "{ 0} <nil>"}; !slices.Equal(seen, want) {
 			t.Errorf("observed %q, want %q", seen, want)
 		}
 		if _, err := lock.Acquire(t.Context(), c, "a{b}", lock.Options{}); !errors.Is(err, client.ErrInvalid) {

@@ -17,6 +17,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -115,11 +116,15 @@ func TryAcquire(ctx context.Context, c *client.Client, name string, o Options) (
 	if l.ttl < minTTL {
 		return nil, fmt.Errorf("lock %q: %w: TTL %v: want at least %v", name, client.ErrInvalid, o.TTL, minTTL)
 	}
+	isUnchanged, delta, err := k.nextToken(ctx, c)
+	if err != nil {
+		return nil, fmt.Errorf("acquire lock %q: %w", name, err)
+	}
 	sentAt := time.Now()
 	l.sentAt.Store(&sentAt)
 	attempt, cancel := context.WithTimeout(ctx, l.ttl) // a later response would be of no use
 	defer cancel()
-	result, err := c.Txn().If(client.Absent(k.lock)).Then(client.PutOp(k.lock, l.value, client.TTL(l.ttl)), client.IncrementOp(k.token, 1)).Do(attempt)
+	result, err := c.Txn().If(client.Absent(k.lock), isUnchanged).Then(client.PutOp(k.lock, l.value, client.TTL(l.ttl)), client.IncrementOp(k.token, delta)).Do(attempt)
 	switch {
 	case err == nil && !result.Succeeded:
 		err = ErrLocked
@@ -138,8 +143,24 @@ func TryAcquire(ctx context.Context, c *client.Client, name string, o Options) (
 	return nil, fmt.Errorf("acquire lock %q: %w", name, err)
 }
 
-// Token returns the fencing token. The token is higher than that of every earlier owner, unless an operator has
-// recovered the partition with data loss, or restored the partition.
+// nextToken returns the delta that raises the token to the current time in microseconds, and at least by one. A mere
+// count would repeat tokens after a restore. The check fails if the lock has had another owner since the call.
+func (k keys) nextToken(ctx context.Context, c *client.Client) (isUnchanged client.Check, delta int64, err error) {
+	var last int64
+	switch v, err := c.Get(ctx, k.token); {
+	case errors.Is(err, client.ErrNotFound):
+		isUnchanged = client.Absent(k.token)
+	case err != nil:
+		return isUnchanged, 0, err
+	default:
+		isUnchanged = client.Equals(k.token, v.Data)
+		last, _ = strconv.ParseInt(string(v.Data), 10, 64) // the increment rejects any other value
+	}
+	return isUnchanged, max(1, time.Now().UnixMicro()-last), nil
+}
+
+// Token returns the fencing token, which needs 64 bits. It is higher than that of every earlier owner, whatever the
+// clocks say. After a restore or an unsafe recovery, this holds if the clients' clocks differ by less than the outage.
 func (l *Lock) Token() int64 { return l.token }
 
 // Check returns a check for a transaction on keys with the lock's hash tag. It holds only for this owner.
