@@ -191,6 +191,7 @@ func (t *txn) unsafeRecoverPartition(c UnsafeRecoverPartition) error {
 		Replicas: []partition.Replica{r}, Learners: exclude(all, []partition.Replica{r}),
 	}
 	t.applyOverride(cur, next, r, true)
+	t.restartRestore(c.Lineage)
 	return nil
 }
 

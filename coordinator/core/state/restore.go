@@ -62,6 +62,16 @@ func (t *txn) recoverRestore() {
 	}
 }
 
+// restartRestore makes a running restore begin again, because an unsafe recovery may have lost restored keys. The new
+// ID stops the commands that have verified those keys already.
+func (t *txn) restartRestore(lineage uint32) {
+	if r := t.old.Restore; r.IsRunning() {
+		r.ID = fmt.Sprintf("%08x-%d", lineage, t.index)
+		r.Partitions = 0
+		t.restore = &r
+	}
+}
+
 // describeRestore returns the text of a step's event. It returns "" for mere progress, which has no event.
 func describeRestore(old, next partition.Restore) string {
 	switch {

@@ -85,3 +85,18 @@ func TestRestoreDoesNotContinueWithRecoveredMap(t *testing.T) {
 	c.mustReject(restoreStep("1", "writing", 1, ""), ErrStale)
 	c.mustApply(restoreStep("1", "aborted", 0, ""))
 }
+
+func TestUnsafeRecoveryRestartsRestore(t *testing.T) {
+	t.Parallel()
+	c := threeReplicas(t, 3)
+	c.mustApply(restoreStep("1", "checking", 0, ""))
+	c.mustApply(restoreStep("1", "writing", 5, ""))
+	c.mustApply(UnsafeRecoverPartition{Node: "n3", Lineage: 77, Epoch: c.m.Map().Partitions[0].Epoch})
+	r := c.m.Map().Restore
+	if r.Partitions != 0 || r.Admits("") || r.Admits("1") {
+		t.Errorf("got %+v, want a new restore without progress", r)
+	}
+	c.mustReject(restoreStep("1", "writing", 6, ""), ErrStale)
+	c.mustReject(restoreStep("1", "complete", 8, ""), ErrStale)
+	c.mustApply(restoreStep(r.ID, "complete", 8, ""))
+}
