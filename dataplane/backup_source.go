@@ -19,7 +19,7 @@ func (s backupSource) RecordBackup(ctx context.Context, r partition.BackupReport
 // Describe implements backup.Source.
 func (s backupSource) Describe(context.Context) (backup.Cluster, error) {
 	m := s.cluster.client().Map()
-	return backup.Cluster{ID: m.ClusterID, ClusterVersion: m.ClusterVersion, Restore: m.Restore, RBACPolicy: s.requestService.RBACPolicy()}, nil
+	return backup.Cluster{ID: m.ClusterID, ClusterVersion: m.ClusterVersion, Restore: m.Restore, Settings: m.Settings, RBACPolicy: s.requestService.RBACPolicy()}, nil
 }
 
 // Capture implements backup.Source.

@@ -27,6 +27,8 @@ type backupCommand struct {
 	List     backupListCommand     `cmd:"" help:"List the backups at a URL."`
 	Verify   backupVerifyCommand   `cmd:"" help:"Read a whole backup, and check it."`
 	Restore  backupRestoreCommand  `cmd:"" help:"Fill an empty cluster of any size with a backup, or put one prefix into a cluster in use."`
+	Pin      backupPinCommand      `cmd:"" help:"Keep a backup until it is unpinned: neither the schedule nor a command deletes it."`
+	Unpin    backupUnpinCommand    `cmd:"" help:"Allow the deletion of a pinned backup."`
 	Delete   backupDeleteCommand   `cmd:"" help:"Delete backups. Data that other backups need is kept."`
 }
 
@@ -39,16 +41,48 @@ func (u *bucketURL) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
+// keyFile is a flag that names a file with encryption keys.
+type keyFile struct{ keys backup.Keys }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (f *keyFile) UnmarshalText(text []byte) (err error) {
+	if len(text) == 0 { // an unset shell variable must not turn the encryption off
+		return errors.New("want the path of a file")
+	}
+	f.keys, err = backup.ReadKeys(string(text))
+	return err
+}
+
 type repositoryArgument struct {
-	URL bucketURL `arg:"" name:"url" help:"Where the backups are: a directory, or s3://BUCKET/PREFIX."`
+	EncryptionKeyFile keyFile   `placeholder:"FILE" computed:"no encryption" help:"File with the keys that encrypt and authenticate the backups. With it, plain backups are rejected."`
+	URL               bucketURL `arg:"" name:"url" help:"Where the backups are: a directory, or s3://BUCKET/PREFIX."`
 }
 
 func (a repositoryArgument) repository() backup.Repository {
-	return backup.Repository{Bucket: a.URL.bucket}
+	return backup.Repository{Bucket: a.URL.bucket, Keys: a.EncryptionKeyFile.keys}
+}
+
+// beginReading opens a backup, and protects it until the caller calls end. A read-only URL only causes a warning.
+func (a repositoryArgument) beginReading(ctx context.Context, t *terminal, name string) (m *backup.Manifest, end func(willReturn bool), err error) {
+	if m, err = a.repository().Open(ctx, name); err != nil {
+		return nil, nil, backupError(err)
+	}
+	end, err = a.repository().BeginReading(ctx, name)
+	if errors.Is(err, backup.ErrNotFound) {
+		return nil, nil, backupError(err)
+	} else if err != nil {
+		fmt.Fprintf(t.err, "Warning: unless backup %s is pinned, a schedule may delete it while this command reads it: %v\n", name, err)
+		end = func(bool) {}
+	}
+	return m, end, nil
 }
 
 // backupError marks a missing backup, a name in use and a rejected request as usage errors.
+// A protected backup is a failed precondition.
 func backupError(err error) error {
+	if errors.Is(err, backup.ErrProtected) {
+		return exitError{err, exitPrecondition}
+	}
 	if errors.Is(err, backup.ErrNotFound) || errors.Is(err, backup.ErrExists) || errors.Is(err, backup.ErrRejected) {
 		return usageError(err)
 	}
@@ -133,6 +167,7 @@ func (s *httpSource) Describe(ctx context.Context) (c backup.Cluster, err error)
 			c = backup.Cluster{}
 			err := cmp.Or(getJSON(ctx, server+"/v1/rbac-policy", &c.RBACPolicy), getJSON(ctx, server+"/v1/cluster", &cluster))
 			c.ID = cluster.ID
+			c.Settings = cluster.Settings
 			c.ClusterVersion = cluster.ClusterVersion
 			c.Restore = cluster.Restore
 			return err
@@ -183,11 +218,36 @@ func (c *backupListCommand) Run(ctx context.Context, t *terminal) error {
 	if len(all) == 0 && !c.JSON {
 		fmt.Fprintln(t.err, "There is no backup at this URL. If you expect one, check the prefix, or that the directory is mounted.")
 	}
-	rows := table{{"NAME", "TIME", "CLUSTER", "SIZE", "NEW", "MADE BY"}}
+	rows := table{{"NAME", "TIME", "CLUSTER", "SIZE", "NEW", "MADE BY", "PINNED"}}
 	for _, b := range all {
-		rows.add(b.Name, b.Time.Format(time.RFC3339), b.ClusterID, byteSize(b.Bytes), byteSize(b.NewBytes), map[bool]string{true: "schedule", false: "command"}[b.IsScheduled])
+		rows.add(b.Name, b.Time.Format(time.RFC3339), b.ClusterID, byteSize(b.Bytes), byteSize(b.NewBytes), map[bool]string{true: "schedule", false: "command"}[b.IsScheduled],
+			map[bool]string{true: "yes", false: "no"}[b.IsPinned])
 	}
 	return errors.Join(c.printTable(t, map[string]any{"backups": append([]backup.Summary{}, all...)}, rows), err)
+}
+
+type backupPinCommand struct {
+	outputFlags
+	repositoryArgument
+	Name string `arg:"" help:"Name of the backup."`
+}
+
+// Run pins a backup.
+func (c *backupPinCommand) Run(ctx context.Context, t *terminal) error {
+	if err := c.repository().Pin(ctx, c.Name); err != nil {
+		return backupError(err)
+	}
+	return c.printResult(t, map[string]any{"name": c.Name, "pinned": true}, fmt.Sprintf("Backup %s is pinned. It stays until holdfast backup unpin.", c.Name))
+}
+
+type backupUnpinCommand backupPinCommand
+
+// Run removes a pin.
+func (c *backupUnpinCommand) Run(ctx context.Context, t *terminal) error {
+	if err := c.repository().Unpin(ctx, c.Name); err != nil {
+		return backupError(err)
+	}
+	return c.printResult(t, map[string]any{"name": c.Name, "pinned": false}, fmt.Sprintf("Backup %s is not pinned.", c.Name))
 }
 
 type backupDeleteCommand struct {

@@ -21,12 +21,13 @@ import (
 type backupRestoreCommand struct {
 	serverFlags
 	repositoryArgument
-	Name       string  `arg:"" help:"Name of the backup. holdfast backup list shows the names."`
-	RBACPolicy bool    `env:"-" help:"Also restore the backup's roles, users and tokens. A token that was revoked after the backup is valid again."`
-	Prefix     *string `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys that begin with this text, while the cluster serves its clients."`
-	To         *string `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Replace --prefix with this text."`
-	Overwrite  bool    `env:"-" help:"With --prefix: continue although the cluster has keys there. The backup's values replace theirs, and other keys stay."`
-	Abort      bool    `env:"-" help:"Abort a restore that cannot be completed. The cluster then serves the keys restored so far."`
+	Name        string  `arg:"" help:"Name of the backup. holdfast backup list shows the names."`
+	RBACPolicy  bool    `env:"-" help:"Also restore the backup's roles, users and tokens. A token that was revoked after the backup is valid again."`
+	Prefix      *string `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys that begin with this text, while the cluster serves its clients."`
+	To          *string `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Replace --prefix with this text."`
+	Overwrite   bool    `env:"-" help:"With --prefix: continue although the cluster has keys there. The backup's values replace theirs, and other keys stay."`
+	AllowWeaker bool    `env:"-" help:"Continue although the cluster has a lower replication factor or min-in-sync than the backup's cluster had."`
+	Abort       bool    `env:"-" help:"Abort a restore that cannot be completed. The cluster then serves the keys restored so far."`
 }
 
 func (c *backupRestoreCommand) validate() error {
@@ -53,15 +54,18 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, server *cli
 	if c.Abort {
 		return c.abort(ctx, t, cluster.Restore)
 	}
-	m, err := r.Open(ctx, c.Name)
+	m, end, err := c.beginReading(ctx, t, c.Name)
 	if err != nil {
-		return backupError(err)
+		return err
 	}
+	willReturn := false
+	defer func() { end(willReturn) }()
 	source, err := newHTTPSource(ctx, c.serverFlags, server) // coordinators relay requests for keys only with a token
 	if err != nil {
 		return err
 	}
-	job := c.newRestore(ctx, r, m)
+	job := c.newRestore(ctx, t, r, m)
+	job.AllowsWeaker = c.AllowWeaker
 	job.Client.Servers = source.servers
 	var written backup.Totals
 	if c.Prefix != nil {
@@ -76,9 +80,10 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, server *cli
 	} else if isInvalidRequest(err) {
 		return usageError(err)
 	} else if err != nil {
+		willReturn = true
 		return err
 	}
-	return c.printResult(t, written, fmt.Sprintf("Restored %s from backup %s (%s).", totalsText(written), m.Name, speedText(written.Bytes, began)))
+	return c.printResult(t, written, fmt.Sprintf("Restored %s from backup %s, and verified the keys (%s).", totalsText(written), m.Name, speedText(written.Bytes, began)))
 }
 
 func (c *backupRestoreCommand) restoreAll(ctx context.Context, t *terminal, job *restore.Restore, cluster *mapjson.Cluster) (backup.Totals, error) {
@@ -100,9 +105,6 @@ func (c *backupRestoreCommand) restoreAll(ctx context.Context, t *terminal, job 
 			return err
 		}
 	}
-	job.Progress = func(partitions int) {
-		fmt.Fprintf(t.err, "The keys of %d of %d partitions are restored.\n", partitions, len(m.Partitions))
-	}
 	if cluster.Restore.Backup == m.ID && cluster.Restore.Phase == partition.RestoreWriting {
 		fmt.Fprintf(t.err, "The restore continues after %d of %d partitions.\n", cluster.Restore.Partitions, len(m.Partitions))
 	}
@@ -115,11 +117,13 @@ func (c *backupRestoreCommand) restoreAll(ctx context.Context, t *terminal, job 
 }
 
 // newRestore returns the restore of a backup into the cluster of the servers.
-func (f serverFlags) newRestore(ctx context.Context, r backup.Repository, m *backup.Manifest) *restore.Restore {
+func (f serverFlags) newRestore(ctx context.Context, t *terminal, r backup.Repository, m *backup.Manifest) *restore.Restore {
 	config := f.clientConfig(ctx)
 	config.RoundRobin = true
 	config.FailFast = false
-	return &restore.Restore{Repository: r, Manifest: m, Client: config, Step: f.sendRestoreStep}
+	return &restore.Restore{Repository: r, Manifest: m, Client: config, Step: f.sendRestoreStep, Progress: func(p restore.Progress) {
+		fmt.Fprintf(t.err, "%s: %d so far, %d of %d partitions done.\n", p.Stage, p.Items, p.Partitions, len(m.Partitions))
+	}}
 }
 
 func (f serverFlags) sendRestoreStep(ctx context.Context, step partition.RestoreStep) error {

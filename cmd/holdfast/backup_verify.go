@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
@@ -28,9 +29,12 @@ type backupVerifyCommand struct {
 // verification is the JSON output of backup verify.
 type verification struct {
 	backup.Summary
-	Contents   backup.Totals `json:"contents"`
-	RBACPolicy policyNames   `json:"rbac_policy"`
-	Restored   bool          `json:"restored"`
+	Contents   backup.Totals   `json:"contents"`
+	RBACPolicy policyNames     `json:"rbac_policy"`
+	Restored   bool            `json:"restored"`
+	Settings   backup.Settings `json:"settings"`
+	Encrypted  bool            `json:"encrypted"`
+	Damaged    []partition.ID  `json:"damaged_partitions,omitempty"`
 }
 
 // Run checks a backup. Without a name, an unreadable manifest is an error too, because it may be the newest.
@@ -48,23 +52,36 @@ func (c *backupVerifyCommand) Run(ctx context.Context, t *terminal) error {
 func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name string) error {
 	began := time.Now()
 	r := c.repository()
-	m, err := r.Open(ctx, name)
-	if err != nil {
-		return backupError(err)
-	}
-	totals, err := r.Verify(ctx, m)
+	m, end, err := c.beginReading(ctx, t, name)
 	if err != nil {
 		return err
 	}
+	defer end(false)
+	totals, err := r.Verify(ctx, m)
 	names := policyNamesOf(&m.RBACPolicy)
+	result := verification{Summary: m.Summary, Contents: totals, RBACPolicy: names, Settings: m.Settings, Encrypted: len(r.Keys) > 0}
+	if damage, isDamage := errors.AsType[*backup.DamageError](err); isDamage {
+		result.Damaged = damage.Partitions
+		text := fmt.Sprintf("Backup %s is damaged in %d of %d partitions. The others have %s.", m.Name, len(result.Damaged), len(m.Partitions), totalsText(totals))
+		return errors.Join(c.printResult(t, result, text), err)
+	} else if err != nil {
+		return err
+	}
 	text := fmt.Sprintf("Backup %s is intact: %s in %s (%s).\n%v", m.Name, totalsText(totals), plural(len(m.Partitions), "partition", "partitions"), speedText(totals.Bytes, began), names)
+	text += fmt.Sprintf("\nIts cluster had replication-factor %d and min-in-sync %d.", m.Settings.ReplicationFactor, m.Settings.MinInSync)
+	if result.Encrypted {
+		text += "\nIt is encrypted, and the key authenticates it."
+	} else {
+		text += "\nIt is not encrypted, so this check finds damage, but no deliberate change."
+	}
 	if c.Restore {
 		if err := trialRestore(ctx, t, r, m); err != nil {
 			return fmt.Errorf("backup %s is intact, but its restore on this machine has failed: %w", m.Name, err)
 		}
+		result.Restored = true
 		text += "\nA cluster on this machine was restored from the backup, and had every key."
 	}
-	return c.printResult(t, verification{m.Summary, totals, names, c.Restore}, text)
+	return c.printResult(t, result, text)
 }
 
 func totalsText(t backup.Totals) string {
@@ -149,10 +166,8 @@ func trialRestore(ctx context.Context, t *terminal, r backup.Repository, m *back
 		return err
 	}
 	flags := serverFlags{Server: []string{layout.Nodes[0].HTTP}, Timeout: 6 * client.DefaultTimeout}
-	job := flags.newRestore(ctx, r, m)
-	began := time.Now()
-	if _, err := job.All(ctx); err != nil {
-		return err
-	}
-	return job.Compare(ctx, began)
+	job := flags.newRestore(ctx, t, r, m)
+	job.AllowsWeaker = true
+	_, err = job.All(ctx)
+	return err
 }

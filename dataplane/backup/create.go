@@ -33,6 +33,7 @@ type Cluster struct {
 	ClusterVersion partition.ClusterVersion
 	Restore        partition.Restore
 	RBACPolicy     access.Policy
+	Settings       partition.Settings
 }
 
 // Options are the settings of one backup. Only Name is required.
@@ -70,7 +71,7 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 		return nil, err
 	}
 	c := creation{Repository: r, source: source, options: o}
-	c.writer = writer{bucket: r.Bucket, id: o.Name + "-" + rand.Text()[:10], sizes: s, encoder: encoder, blocks: map[list][]Block{}, buffers: map[list][]byte{}}
+	c.writer = writer{bucket: r.Bucket, key: r.Keys.current(), id: o.Name + "-" + rand.Text()[:10], sizes: s, encoder: encoder, blocks: map[list][]Block{}, buffers: map[list][]byte{}}
 	pending := backupsDir + c.writer.id + pendingSuffix
 	c.renewedAt.Store(time.Now().UnixNano())
 	if err := r.Bucket.Put(ctx, pending, nil); err != nil {
@@ -130,12 +131,16 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 		return nil, err
 	}
 	o := capture.Options{Rate: c.options.Rate, Logger: c.options.Logger}
-	if !c.options.IsFull {
-		if o.Previous, err = c.continueNewest(ctx, files, cluster.ID); err != nil {
+	base, err := c.findBase(ctx, files, cluster.ID)
+	if err != nil {
+		return nil, err
+	}
+	if base != nil && !c.options.IsFull {
+		if o.Previous, err = c.continueFrom(ctx, base); err != nil {
 			return nil, err
 		}
 	}
-	result, err := c.source.Capture(ctx, o, func(p capture.Piece) error { return c.writer.add(ctx, p) })
+	result, err := c.capture(ctx, o)
 	if err != nil {
 		return nil, err
 	}
@@ -176,20 +181,10 @@ func (c *creation) checkNameIsFree(ctx context.Context) (map[string]File, error)
 	return files, err
 }
 
-// continueNewest gives the writer the blocks of the cluster's newest backup, and returns their points. It leaves
+// continueFrom gives the writer the blocks of an earlier backup, and returns their points. It leaves
 // out a partition with a block in an object that is missing, or that is less than half in use. So a few unchanged
 // partitions do not keep many old objects.
-func (c *creation) continueNewest(ctx context.Context, files map[string]File, clusterID string) (*capture.Result, error) {
-	var base *Manifest
-	for _, name := range backupNames(files) {
-		if m, err := c.open(ctx, files, name); err == nil && m.ClusterID == clusterID && m.Check() == nil {
-			base = m
-			break
-		}
-	}
-	if base == nil {
-		return nil, nil
-	}
+func (c *creation) continueFrom(ctx context.Context, base *Manifest) (*capture.Result, error) {
 	stored, err := c.Bucket.List(ctx, objectsDir)
 	if err != nil {
 		return nil, err
@@ -199,7 +194,7 @@ func (c *creation) continueNewest(ctx context.Context, files map[string]File, cl
 		o := base.Objects[b.Object]
 		return stored[o.path()].Size != o.Size || 2*used[b.Object] < o.Size
 	}
-	previous := &capture.Result{ClusterID: clusterID, Time: base.Time, Points: make([]capture.Point, len(base.Partitions))}
+	previous := &capture.Result{ClusterID: base.ClusterID, Time: base.Time, Points: make([]capture.Point, len(base.Partitions))}
 	for id, p := range base.Partitions {
 		if !slices.ContainsFunc(p.blocks(), isUnfit) {
 			previous.Points[id] = p.point()
@@ -218,7 +213,8 @@ func (c *creation) manifest(cluster *Cluster, result *capture.Result) *Manifest 
 			ClusterVersionMark: cluster.ClusterVersion.Mark(), Name: c.options.Name, ID: c.writer.id, ClusterID: result.ClusterID,
 			Time: result.Time.UTC().Truncate(time.Millisecond), IsScheduled: c.options.IsScheduled,
 		},
-		RBACPolicy: cluster.RBACPolicy, Objects: c.writer.objects,
+		RBACPolicy: cluster.RBACPolicy, Objects: c.writer.objects, key: c.writer.key,
+		Settings: Settings{ReplicationFactor: cluster.Settings.ReplicationFactor, MinInSync: cluster.Settings.MinInSync},
 	}
 	for id, at := range result.Points {
 		m.Partitions = append(m.Partitions, Partition{
@@ -242,6 +238,9 @@ func (c *creation) commit(ctx context.Context, m *Manifest) error {
 		}
 	}
 	data, err := m.encode(c.writer.sizes.manifest)
+	if err == nil {
+		data, err = m.key.sealManifest(m.Name, data)
+	}
 	if _, errName := c.checkNameIsFree(ctx); err != nil || errName != nil {
 		return errors.Join(err, errName)
 	}

@@ -33,10 +33,11 @@ type Summary struct {
 	Name                         string    `json:"name"`
 	ID                           string    `json:"id"` // ID differs between two backups of the same name
 	ClusterID                    string    `json:"cluster_id"`
-	Time                         time.Time `json:"time"`      // the point in time
-	IsScheduled                  bool      `json:"scheduled"` // a node has made the backup, and will delete it
-	Bytes                        int64     `json:"bytes"`     // the size of all blocks
-	NewBytes                     int64     `json:"new_bytes"` // the size of the blocks that no earlier backup had
+	Time                         time.Time `json:"time"`             // the point in time
+	IsScheduled                  bool      `json:"scheduled"`        // a node has made the backup, and will delete it
+	Bytes                        int64     `json:"bytes"`            // the size of all blocks
+	NewBytes                     int64     `json:"new_bytes"`        // the size of the blocks that no earlier backup had
+	IsPinned                     bool      `json:"pinned,omitempty"` // the pin is a file of its own
 }
 
 // outline is the part of a manifest whose format and meaning no cluster version changes. So a cluster that was
@@ -52,6 +53,15 @@ type Manifest struct {
 	RBACPolicy access.Policy `json:"rbac_policy"`
 	Objects    []Object      `json:"objects"`
 	Partitions []Partition   `json:"partitions"`
+	Settings   Settings      `json:"settings"`
+
+	key key // the key of the manifest and of all its blocks
+}
+
+// Settings are those settings of a cluster that decide which failures its data survives.
+type Settings struct {
+	ReplicationFactor int `json:"replication_factor"`
+	MinInSync         int `json:"min_in_sync"`
 }
 
 // Object is a file with blocks of any partitions. Several backups may name it.
@@ -79,7 +89,7 @@ func (p *Partition) point() capture.Point {
 
 func (p *Partition) blocks() []Block { return slices.Concat(p.Snapshot, p.Entries) }
 
-// Block is a part of an object: some pieces, compressed.
+// Block is a part of an object: some pieces, compressed, and then encrypted if the backup has a key.
 type Block struct {
 	Object   int    `json:"object"` // an index of Manifest.Objects
 	Offset   int64  `json:"offset"`

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"iter"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sync/errgroup"
@@ -21,17 +22,53 @@ import (
 // parallelPartitions is how many partitions EachPartition works on at a time.
 const parallelPartitions = 8
 
-// EachPartition calls do for the partitions from first on, for several at a time. The first error ends all calls.
+// maxCauses is how many causes the text of a DamageError has.
+const maxCauses = 10
+
+// DamageError lists the damaged partitions of a backup. It wraps their errors.
+type DamageError struct {
+	Partitions []partition.ID
+	causes     []error
+}
+
+// Error implements error.
+func (e *DamageError) Error() string {
+	return fmt.Sprintf("%v\ndamaged partitions: %d", errors.Join(e.causes[:min(len(e.causes), maxCauses)]...), e.Partitions)
+}
+
+// Unwrap returns the error of each partition.
+func (e *DamageError) Unwrap() []error { return e.causes }
+
+// EachPartition calls do for the partitions from first on, for several at a time. It continues after damaged
+// partitions, and then returns a *DamageError. Any other error ends all calls.
 func (m *Manifest) EachPartition(ctx context.Context, first int, do func(context.Context, partition.ID) error) error {
 	group, running := errgroup.WithContext(ctx)
 	group.SetLimit(parallelPartitions)
+	causes := make([]error, len(m.Partitions))
 	for id := first; id < len(m.Partitions) && running.Err() == nil; id++ {
-		group.Go(func() error { return do(running, partition.ID(id)) })
+		group.Go(func() error {
+			err := do(running, partition.ID(id))
+			if errors.Is(err, ErrCorrupt) || errors.Is(err, capture.ErrCorrupt) {
+				causes[id] = err
+				return nil
+			}
+			return err
+		})
 	}
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	return ctx.Err()
+	var damage DamageError
+	for id, err := range causes {
+		if err != nil {
+			damage.Partitions = append(damage.Partitions, partition.ID(id))
+			damage.causes = append(damage.causes, err)
+		}
+	}
+	if len(damage.causes) == 0 || ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return &damage
 }
 
 // Read passes the contents of a partition to a visitor, and verifies them as capture.Decode does.
@@ -47,17 +84,14 @@ func (r Repository) Read(ctx context.Context, m *Manifest, id partition.ID, v ca
 func (r Repository) pieces(ctx context.Context, m *Manifest, blocks []Block) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		for _, b := range blocks {
-			path := m.Objects[b.Object].path()
-			data, err := r.Bucket.Get(ctx, path, b.Offset, b.Size)
-			var pieces [][]byte
-			if err == nil {
-				pieces, err = decodeBlock(data, b.Checksum)
-			} else if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, io.ErrUnexpectedEOF) {
+			frame, err := r.readBlock(ctx, m.key, m.Objects[b.Object], b)
+			if err != nil {
 				yield(nil, err)
 				return
 			}
+			pieces, err := decodeBlock(frame)
 			if err != nil {
-				yield(nil, fmt.Errorf("%w: %s at byte %d: %w", ErrCorrupt, path, b.Offset, err))
+				yield(nil, blockError(m.Objects[b.Object], b, err))
 				return
 			}
 			for _, piece := range pieces {
@@ -69,13 +103,31 @@ func (r Repository) pieces(ctx context.Context, m *Manifest, blocks []Block) ite
 	}
 }
 
+// readBlock returns the verified zstd frame of a block. A bad sector is damage too, but a bucket that fails is not.
+func (r Repository) readBlock(ctx context.Context, k key, o Object, b Block) ([]byte, error) {
+	data, err := r.Bucket.Get(ctx, o.path(), b.Offset, b.Size)
+	switch {
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.EIO):
+		return nil, blockError(o, b, err)
+	case err != nil:
+		return nil, err
+	case crc32.Checksum(data, castagnoli) != b.Checksum:
+		return nil, blockError(o, b, errors.New("wrong checksum"))
+	}
+	if data, err = k.open(o.path(), b.Offset, data); err != nil {
+		return nil, blockError(o, b, err)
+	}
+	return data, nil
+}
+
+func blockError(o Object, b Block, cause error) error {
+	return fmt.Errorf("%w: %s at byte %d: %w", ErrCorrupt, o.path(), b.Offset, cause)
+}
+
 var errMalformed = errors.New("malformed")
 
 // decodeBlock returns the pieces of a block.
-func decodeBlock(block []byte, checksum uint32) (pieces [][]byte, err error) {
-	if crc32.Checksum(block, castagnoli) != checksum {
-		return nil, errors.New("wrong checksum")
-	}
+func decodeBlock(block []byte) (pieces [][]byte, err error) {
 	d, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxBlockBytes))
 	if err != nil {
 		return nil, err
@@ -106,6 +158,7 @@ func (t *Totals) Add(more Totals) {
 }
 
 // Verify reads a whole backup. It compares all checksums, and each partition with its primary's rolling hash.
+// With a *DamageError, the totals are those of the intact partitions.
 func (r Repository) Verify(ctx context.Context, m *Manifest) (Totals, error) {
 	var all Totals
 	err := m.EachPartition(ctx, 0, func(ctx context.Context, id partition.ID) error {
@@ -121,7 +174,9 @@ func (r Repository) Verify(ctx context.Context, m *Manifest) (Totals, error) {
 			},
 			Remembered: func(capture.Remembered) error { own.Results++; return nil },
 		})
-		all.Add(own)
+		if err == nil {
+			all.Add(own)
+		}
 		return err
 	})
 	return all, err

@@ -47,6 +47,8 @@ const (
 	objectsDir     = "objects/"
 	manifestSuffix = ".json.gz"
 	pendingSuffix  = ".pending"
+	pinSuffix      = ".pin"
+	readerSuffix   = ".reader"
 	objectSuffix   = ".blocks"
 	// PartialSuffix follows the name of a file while a Bucket writes it.
 	PartialSuffix = ".partial"
@@ -67,7 +69,10 @@ var (
 )
 
 // Repository is the backups in one Bucket. Several processes may use a repository at the same time.
-type Repository struct{ Bucket Bucket }
+type Repository struct {
+	Bucket Bucket
+	Keys   Keys
+}
 
 func manifestPath(name string) string { return backupsDir + name + manifestSuffix }
 
@@ -114,13 +119,14 @@ func (r Repository) open(ctx context.Context, files map[string]File, name string
 	} else if err != nil {
 		return nil, err
 	}
-	m, err := decodeManifest(data, maxManifestBytes)
+	m, err := r.Keys.openManifest(name, data)
 	if errors.Is(err, ErrCorrupt) {
 		return nil, fmt.Errorf("backup %s: %w; put back a good copy of %s, or run holdfast backup delete URL %[1]s", name, err, manifestPath(name))
 	} else if err != nil {
 		return nil, fmt.Errorf("backup %s: %w", name, err)
 	}
 	m.Name = name
+	_, m.IsPinned = files[pinPath(name)]
 	return m, nil
 }
 
@@ -148,7 +154,7 @@ type Deletion struct {
 }
 
 // Delete deletes backups, also damaged ones. Then it removes all objects that no manifest names. If one of the
-// names is unknown, Delete changes nothing. If another manifest cannot be read, Delete keeps the objects that it
+// names is unknown or protected, Delete changes nothing. If another manifest cannot be read, Delete keeps the objects that it
 // may name, does the rest, and returns an error.
 func (r Repository) Delete(ctx context.Context, names ...string) (Deletion, error) {
 	files, err := r.Bucket.List(ctx, backupsDir)
@@ -159,9 +165,12 @@ func (r Repository) Delete(ctx context.Context, names ...string) (Deletion, erro
 		if _, exists := files[manifestPath(name)]; !exists {
 			return Deletion{}, fmt.Errorf("%q: %w; nothing was deleted", name, ErrNotFound)
 		}
+		if err := checkUnprotected(files, name, pendingTimeout); err != nil {
+			return Deletion{}, fmt.Errorf("%w; nothing was deleted", err)
+		}
 	}
 	for _, name := range names {
-		if err := r.Bucket.Delete(ctx, manifestPath(name)); err != nil {
+		if err := r.deleteManifest(ctx, files, name); err != nil {
 			return Deletion{}, err
 		}
 	}
@@ -178,17 +187,8 @@ func (r Repository) removeUnused(ctx context.Context) (d Deletion, err error) {
 	if err != nil {
 		return d, err
 	}
-	for path, file := range before {
-		if strings.HasSuffix(path, pendingSuffix) {
-			if time.Since(file.Modified) < pendingTimeout {
-				return Deletion{IsPostponed: true}, nil
-			}
-			unused[path] = file
-		} else if strings.HasSuffix(path, manifestSuffix+PartialSuffix) || strings.HasSuffix(path, pendingSuffix+PartialSuffix) {
-			if time.Since(file.Modified) >= pendingTimeout {
-				unused[path] = file
-			}
-		}
+	if isBusy := addLeftovers(unused, before); isBusy {
+		return Deletion{IsPostponed: true}, nil
 	}
 	var errUnread error
 	for _, name := range backupNames(before) {
@@ -218,6 +218,32 @@ func (r Repository) removeUnused(ctx context.Context) (d Deletion, err error) {
 		d.FreedBytes += file.Size
 	}
 	return d, errUnread
+}
+
+// addLeftovers adds the files beside the manifests that have expired to unused. It reports whether a process
+// may need objects that no manifest names.
+func addLeftovers(unused, files map[string]File) (isBusy bool) {
+	for path, file := range files {
+		age := time.Since(file.Modified)
+		whole, isPartial := strings.CutSuffix(path, PartialSuffix)
+		protected := protectedBy(whole)
+		_, hasManifest := files[manifestPath(protected)]
+		isMarker := protected != "" || strings.HasSuffix(whole, pendingSuffix)
+		hasExpired := false
+		switch {
+		case isPartial:
+			hasExpired = age >= pendingTimeout && (isMarker || strings.HasSuffix(whole, manifestSuffix))
+		case protected != "" && hasManifest:
+			hasExpired = age >= readerGrace && strings.HasSuffix(path, readerSuffix)
+		case isMarker:
+			hasExpired = age >= pendingTimeout
+			isBusy = isBusy || !hasExpired
+		}
+		if hasExpired {
+			unused[path] = file
+		}
+	}
+	return isBusy
 }
 
 // isLater reports whether an object was made after a manifest, which then cannot name it. The object's name must

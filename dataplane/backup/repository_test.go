@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"io/fs"
 	"maps"
@@ -431,5 +430,5 @@ func TestBackupOfWithdrawnClusterVersionIsRejectedAndKept(t *testing.T) {
 
 func FuzzBlock(f *testing.F) {
 	f.Add([]byte("\x28\xb5\x2f\xfd\x20\x02\x11\x00\x00\x01a"))
-	f.Fuzz(func(t *testing.T, block []byte) { decodeBlock(block, crc32.Checksum(block, castagnoli)) })
+	f.Fuzz(func(t *testing.T, block []byte) { decodeBlock(block) })
 }

@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 )
@@ -42,15 +43,22 @@ func (k Retention) expired(all []Summary) (old []Summary) {
 // Prune deletes the scheduled backups of a cluster that have expired. The backups of other clusters stay: a new, empty
 // cluster with the same URL must not delete what is to be restored into it. The backup newest stays too, even if a wrong
 // clock has given later times to others. A backup that cannot be read stays, does not count, and causes an error.
+// A backup that is pinned or being read stays in addition to those of the retention.
 func (r Repository) Prune(ctx context.Context, clusterID, newest string, keep Retention) error {
 	all, errList := r.List(ctx)
 	all = slices.DeleteFunc(all, func(b Summary) bool { return !b.IsScheduled || b.ClusterID != clusterID })
-	var old []string
+	files, err := r.Bucket.List(ctx, backupsDir)
+	if err != nil {
+		return err
+	}
 	for _, b := range keep.expired(all) {
-		if b.Name != newest {
-			old = append(old, b.Name)
+		if _, exists := files[manifestPath(b.Name)]; !exists || b.Name == newest || checkUnprotected(files, b.Name, readerGrace) != nil {
+			continue
+		}
+		if err := r.deleteManifest(ctx, files, b.Name); err != nil && !errors.Is(err, ErrProtected) {
+			return err
 		}
 	}
-	_, err := r.Delete(ctx, old...)
+	_, err = r.removeUnused(ctx)
 	return cmp.Or(err, errList)
 }

@@ -40,6 +40,7 @@ type list struct {
 // writer is not safe for concurrent use.
 type writer struct {
 	bucket  Bucket
+	key     key
 	id      string // the names of the new objects begin with the ID of the backup
 	sizes   sizes
 	encoder *zstd.Encoder
@@ -48,6 +49,7 @@ type writer struct {
 	blocks   map[list][]Block
 	buffers  map[list][]byte // the pieces that are in no block yet, each with its length
 	buffered int             // the size of all buffers
+	frame    []byte          // pack compresses each block into this buffer
 	object   []byte          // the blocks of the next object
 	storing  chan error      // storing gets the result of the running Put; nil if none runs
 }
@@ -89,7 +91,12 @@ func (w *writer) packAll(ctx context.Context, size int) error {
 // pack makes a block of a buffer.
 func (w *writer) pack(ctx context.Context, l list) error {
 	offset := len(w.object)
-	w.object = w.encoder.EncodeAll(w.buffers[l], w.object)
+	w.frame = w.encoder.EncodeAll(w.buffers[l], w.frame[:0])
+	object, err := w.key.seal(w.object, w.nextObject().path(), w.frame)
+	if err != nil {
+		return err
+	}
+	w.object = object
 	block := w.object[offset:]
 	w.blocks[l] = append(w.blocks[l], Block{Object: len(w.objects), Offset: int64(offset), Size: int64(len(block)), Checksum: crc32.Checksum(block, castagnoli)})
 	w.buffered -= len(w.buffers[l])
@@ -100,12 +107,17 @@ func (w *writer) pack(ctx context.Context, l list) error {
 	return w.store(ctx)
 }
 
+// nextObject describes the object that is being filled.
+func (w *writer) nextObject() Object {
+	return Object{Name: fmt.Sprintf("%s-%06d", w.id, len(w.objects)), Size: int64(len(w.object))}
+}
+
 // store begins to store the object, when the one before is stored.
 func (w *writer) store(ctx context.Context) error {
 	if err := w.wait(); err != nil || len(w.object) == 0 {
 		return err
 	}
-	o := Object{Name: fmt.Sprintf("%s-%06d", w.id, len(w.objects)), Size: int64(len(w.object))}
+	o := w.nextObject()
 	data := w.object
 	done := make(chan error, 1)
 	w.objects = append(w.objects, o)

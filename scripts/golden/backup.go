@@ -34,6 +34,7 @@ func (s *source) Describe(ctx context.Context) (c backup.Cluster, err error) {
 	var described mapjson.Cluster
 	err = errors.Join(s.node.Get(ctx, "/v1/rbac-policy", &c.RBACPolicy), s.node.Get(ctx, "/v1/cluster", &described))
 	c.ID = described.ID
+	c.Settings = described.Settings
 	c.ClusterVersion = described.ClusterVersion
 	return c, err
 }

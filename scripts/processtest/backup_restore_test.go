@@ -130,3 +130,29 @@ func TestRestoreSurvivesKilledAndPausedCommands(t *testing.T) {
 	runBackup(t, s.Nodes, 0, "complete already", "restore", s.dir, "a")
 	s.takeKey("client")
 }
+
+func TestRestoreVerifiesItsResult(t *testing.T) {
+	t.Parallel()
+	s := restoreFixture{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}), t, t.TempDir()}
+	mustRun(t, s.Nodes, "put", "k", "backup")
+	runBackup(t, s.Nodes, 0, "", "create", s.dir, "--name", "a")
+	changeBeforeEnd := func(op client.Op) {
+		s.takeKey("backup")
+		s.wantError(s.restore(partition.RestoreComplete, killBeforeStep), "killed")
+		var seen mapjson.Cluster
+		must(t, s.Nodes[0].Get(t.Context(), "/v1/cluster", &seen))
+		config := client.Config{Timeout: time.Minute, Header: http.Header{"Holdfast-Restore": {seen.Restore.ID}}}
+		_, err := newClient(t, config, s.Nodes...).Batch(t.Context(), []client.Op{op})
+		must(t, err)
+	}
+	for _, op := range []client.Op{client.DeleteOp("k"), client.PutOp("k", []byte("other"))} {
+		changeBeforeEnd(op)
+		runBackup(t, s.Nodes, 0, "verified", "restore", s.dir, "a")
+	}
+	runBackup(t, nil, 0, "is pinned", "pin", s.dir, "a")
+	runBackup(t, nil, 3, "backup unpin", "delete", s.dir, "a")
+	runBackup(t, nil, 0, "not pinned", "unpin", s.dir, "a")
+	changeBeforeEnd(client.PutOp("extra", nil))
+	runBackup(t, s.Nodes, 1, "it has more keys", "restore", s.dir, "a")
+	runBackup(t, nil, 3, "a restore or a verification reads a", "delete", s.dir, "a")
+}

@@ -165,10 +165,10 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 		}
 	}
 
-	// The results are in the next backup too: once for each of the four partitions that share slots with an old one.
+	// The results are in the next backup too, once each.
 	// The restore has also begun with a result in each of the 64 partitions.
 	runBackup(t, c.Nodes, 0, "", "create", dir, "--name", "third", "--rate", "1GiB")
-	runBackup(t, nil, 0, "76 results of Idempotency-Keys", "verify", dir)
+	runBackup(t, nil, 0, "67 results of Idempotency-Keys", "verify", dir)
 
 	runBackup(t, c.Nodes, 3, "--overwrite", "restore", dir, "second", "--prefix", "data/")
 	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", backupKeys), "restore", dir, "second", "--prefix", "data/", "--to", "copy/")
@@ -193,16 +193,16 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	must(t, err)
 	m, err := backup.Repository{Bucket: files}.Open(t.Context(), "a")
 	must(t, err)
-	last := m.Partitions[63].Snapshot[0]
+	block := m.Partitions[20].Snapshot[0]
 	flipBit := func() {
-		path := filepath.Join(dir, "objects", m.Objects[last.Object].Name+".blocks")
+		path := filepath.Join(dir, "objects", m.Objects[block.Object].Name+".blocks")
 		data, err := os.ReadFile(path)
 		must(t, err)
-		data[last.Offset] ^= 1
+		data[block.Offset] ^= 1
 		must(t, os.WriteFile(path, data, 0o600))
 	}
 	flipBit()
-	runBackup(t, nil, 1, "partition-63: the backup is damaged", "verify", dir, "a")
+	runBackup(t, nil, 1, "partition-20: the backup is damaged", "verify", dir, "a")
 	must(t, os.WriteFile(filepath.Join(dir, "backups", "unreadable.json.gz"), []byte("?"), 0o600))
 	runBackup(t, nil, 1, "Backup full is intact", "verify", dir)
 
@@ -243,6 +243,17 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	runBackup(t, c.Nodes, 1, "damaged", "restore", dir, "a")
 	runBackup(t, c.Nodes, 0, "may lack keys", "restore", dir, "a", "--abort")
 	writeAndRead(t, c, "open")
+	runBackup(t, c.Nodes, 1, "damaged partitions: [20]", "restore", dir, "a", "--prefix", "data/", "--to", "copy/")
+	has := map[string]bool{}
+	for item, err := range newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...).List(t.Context(), "") {
+		must(t, err)
+		has[item.Key] = true
+	}
+	for i := range backupKeys {
+		if key := backupKey(i); partition.OfString(key, 64) != 20 && (!has[key] || !has[strings.Replace(key, "data/", "copy/", 1)]) {
+			t.Fatalf("%s of an intact partition, or its copy, is missing", key)
+		}
+	}
 }
 
 func TestNodesMakeBackupsWithPermissions(t *testing.T) {
@@ -291,7 +302,8 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 	options.Nodes = 1
 	c := accessCluster{start(t, options), t}
 	c.run("backup", "schedule", "set", dir, "--every", "1s", "--keep", "2")
-	c.run("backup", "restore", dir, name)
+	runBackup(t, c.Nodes, 3, "had replication-factor 3", "restore", dir, name, "--certs-dir", c.ClientCerts)
+	c.run("backup", "restore", dir, name, "--allow-weaker")
 	if out := c.run("backup", "restore", dir, name, "--rbac-policy"); !strings.Contains(out, "has not restored the RBAC policy") || strings.Contains(out, "They are restored") {
 		t.Errorf("--rbac-policy after the end of the restore:\n%s", out)
 	}
@@ -299,7 +311,7 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 		t.Fatalf("the old token is back:\n%s", out)
 	}
 	c.run("delete", "app/k")
-	if out := c.run("backup", "restore", dir, name, "--rbac-policy"); !strings.Contains(out, "They are restored") || strings.Contains(out, "Warning") {
+	if out := c.run("backup", "restore", dir, name, "--rbac-policy", "--allow-weaker"); !strings.Contains(out, "They are restored") || strings.Contains(out, "Warning") {
 		t.Errorf("--rbac-policy with an empty cluster:\n%s", out)
 	}
 	waitUntil(t, time.Minute, "the old token reads the key", func() error { // the restore ends with a new epoch

@@ -12,11 +12,12 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// progressInterval is how often the coordinators record the progress.
+// progressInterval is how often the coordinators record the progress, and how often it is reported.
 const progressInterval = 5 * time.Second
 
 // ErrComplete means that the restore is complete, although the call has not seen its last step succeed.
@@ -47,6 +48,11 @@ func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
 	if err != nil {
 		return backup.Totals{}, err
 	}
+	if !cluster.Restore.IsRunning() {
+		if err := r.checkSettings(cluster.Settings); err != nil {
+			return backup.Totals{}, err
+		}
+	}
 	u := run{Restore: r, id: state.ID, previous: cluster.Restore.ID, user: user, tags: hashTags(cluster.Settings.Partitions)}
 	config := r.Client
 	config.Header = http.Header{"Holdfast-Restore": {u.id}}
@@ -62,6 +68,11 @@ func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
 	}
 	if err == nil {
 		_, _ = firstKey(ctx, user, "") // this only waits until a node has the new map
+	} else if errors.As(err, new(*backup.DamageError)) {
+		err = fmt.Errorf("%w. All other partitions are restored and verified, but the cluster serves no clients yet. "+
+			"Put back good copies of the files and retry the command, and the restore continues. Or add --abort to serve the restored keys", err)
+	} else if errors.Is(err, ErrDiffers) {
+		err = fmt.Errorf("%w. The cluster serves no clients: begin again with a new cluster, or add --abort to serve its keys", err)
 	} else if !errors.Is(err, ErrRejected) {
 		err = cmp.Or(u.checkRunning(ctx), fmt.Errorf("%w. The cluster serves no clients until the restore is complete: retry the command, and the restore continues", err))
 	}
@@ -85,19 +96,39 @@ func (r *Restore) choose(ctx context.Context, user *client.Client, last partitio
 	return partition.Restore{ID: rand.Text(), Phase: partition.RestoreChecking}, err
 }
 
+// checkSettings rejects a cluster that survives fewer failures than the backup's did.
+func (r *Restore) checkSettings(has partition.Settings) error {
+	had := r.Manifest.Settings
+	if had.ReplicationFactor == 0 {
+		return fmt.Errorf(`%w: the manifest has no settings, so it is in an earlier format; restore its keys with --prefix ""`, ErrRejected)
+	}
+	if r.AllowsWeaker || (has.ReplicationFactor >= had.ReplicationFactor && has.MinInSync >= had.MinInSync) {
+		return nil
+	}
+	return fmt.Errorf("%w: the backup's cluster had replication-factor %d and min-in-sync %d, and this one has %d and %d. "+
+		"Raise them with holdfast settings set, or add --allow-weaker", ErrRejected, had.ReplicationFactor, had.MinInSync, has.ReplicationFactor, has.MinInSync)
+}
+
 func (u *run) step(ctx context.Context, phase partition.RestorePhase, partitions int) error {
 	return u.Step(ctx, partition.RestoreStep{Restore: partition.Restore{Backup: u.Manifest.ID, Partitions: partitions, ID: u.id, Phase: phase}, Previous: u.previous})
 }
 
 // checkRunning returns an error if a node knows that the restore has ended.
 func (u *run) checkRunning(ctx context.Context) error {
-	if cluster, err := u.user.Cluster(ctx); err == nil && cluster.Restore.ID == u.id && !cluster.Restore.Admits(u.id) {
-		if cluster.Restore.Phase == partition.RestoreComplete {
-			return ErrComplete
-		}
-		return fmt.Errorf("the restore cannot continue, because it is in the phase %q", cluster.Restore.Phase)
+	cluster, err := u.user.Cluster(ctx)
+	if err != nil {
+		return nil
 	}
-	return nil
+	switch now := cluster.Restore; {
+	case now.ID != u.id && now.ID != u.previous && now.IsRunning():
+		return errors.New("another restore has replaced this one, for example because an unsafe recovery has lost restored keys; retry the command")
+	case now.ID != u.id, now.Admits(u.id):
+		return nil
+	case now.Phase == partition.RestoreComplete:
+		return ErrComplete
+	default:
+		return fmt.Errorf("the restore cannot continue, because it is in the phase %q", now.Phase)
+	}
 }
 
 func (u *run) newBatcher() batcher { return batcher{client: u.restorer, mayRetry: u.checkRunning} }
@@ -131,38 +162,36 @@ func (u *run) fenceClients(ctx context.Context) error {
 	return b.flush(ctx)
 }
 
-// writeAll writes the keys of the partitions from first on, then the results of all partitions, and ends the
-// restore. The results come last, because their retention starts when they are written.
+// writeAll writes the keys of the partitions from first on, verifies all keys, writes the results, and ends the
+// restore unless partitions are damaged. The results come last, because they expire soon.
 func (u *run) writeAll(ctx context.Context, first int) error {
 	count := len(u.Manifest.Partitions)
 	if err := u.step(ctx, partition.RestoreWriting, first); err != nil {
 		return err
 	}
-	hasNoResults := make([]bool, count)
-	p := progress{run: u, complete: first, isDone: make([]bool, count), recordedAt: time.Now()}
-	err := u.Manifest.EachPartition(ctx, first, func(ctx context.Context, id partition.ID) error {
-		results, err := u.writeKeys(ctx, u.newBatcher(), id, nil, "", &u.written)
-		hasNoResults[id] = results == 0
+	began := time.Now()
+	all := newPasses(u.Restore, u.newBatcher())
+	p := progress{run: u, complete: first, isDone: make([]bool, count), recordedAt: began}
+	err := all.run(ctx, stageKeys, first, func(ctx context.Context, b batcher, id partition.ID) error {
+		err := u.writeKeys(ctx, b, id, selection{}, &u.written)
 		if err == nil {
 			p.add(ctx, id)
 		}
 		return err
 	})
+	if err == nil {
+		err = u.verify(ctx, all, first, began)
+	}
 	// The step also keeps BeforeEnd from running after another call has ended the restore.
 	if err = cmp.Or(err, u.step(context.WithoutCancel(ctx), partition.RestoreWriting, p.complete)); err == nil && u.BeforeEnd != nil {
 		err = u.BeforeEnd(ctx)
 	}
-	if err != nil {
-		return err
+	if err == nil && u.timeLeft(time.Duration(entry.IdempotencyRetention)*time.Millisecond) > 0 {
+		err = all.run(ctx, stageResults, 0, func(ctx context.Context, b batcher, id partition.ID) error {
+			return u.writeResults(ctx, b, id, u.tags, &u.written)
+		})
 	}
-	err = u.Manifest.EachPartition(ctx, 0, func(ctx context.Context, id partition.ID) error {
-		if hasNoResults[id] {
-			return nil
-		}
-		from, to := sharingSlots(id, count, len(u.tags))
-		return u.writeResults(ctx, u.newBatcher(), id, u.tags[from:to], &u.written)
-	})
-	if err != nil {
+	if err = cmp.Or(err, all.damage); err != nil {
 		return err
 	}
 	return u.step(ctx, partition.RestoreComplete, count)
@@ -192,8 +221,5 @@ func (p *progress) add(ctx context.Context, id partition.ID) {
 	p.mu.Unlock()
 	if isDue {
 		_ = p.run.step(ctx, partition.RestoreWriting, complete) // without the record, the next attempt writes more again
-		if p.run.Progress != nil {
-			p.run.Progress(complete)
-		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -34,6 +35,8 @@ type batcher struct {
 	keepsValues bool
 	// mayRetry, if set, returns an error if a batch that has failed can never succeed.
 	mayRetry func(context.Context) error
+	// added, if set, counts the operations.
+	added *atomic.Int64
 
 	operations []client.Op
 	bytes      int
@@ -48,6 +51,9 @@ func (b *batcher) add(ctx context.Context, op client.Op, size int) error {
 	}
 	b.operations = append(b.operations, op)
 	b.bytes += size
+	if b.added != nil {
+		b.added.Add(1)
+	}
 	return nil
 }
 

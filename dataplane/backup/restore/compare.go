@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/partition"
@@ -17,44 +18,65 @@ import (
 // ErrDiffers means that a cluster does not have what a backup has.
 var ErrDiffers = errors.New("the restored cluster differs from the backup")
 
-// Compare reads each key of the backup from the cluster, and compares value, format and TTL. Then it
-// checks that the cluster has no other keys. began is the start of the restore; values may have expired since.
-func (r *Restore) Compare(ctx context.Context, began time.Time) error {
-	c, err := client.New(r.Client)
-	if err != nil {
+// unknownAge is the age of the values that another call has written.
+const unknownAge = 100 * 365 * 24 * time.Hour
+
+// keyCounts counts the keys without and with a TTL.
+type keyCounts struct{ lasting, expiring int64 }
+
+// compareKeys reads the selected keys of a partition from the cluster, and passes each value, or nil, to compare.
+func (r *Restore) compareKeys(ctx context.Context, b batcher, id partition.ID, s selection, compare func(got *client.Value, want capture.Value) error) (counts keyCounts, err error) {
+	var want []capture.Value
+	b.check = func(results []client.OpResult) (err error) {
+		for i := 0; i < len(results) && err == nil; i++ {
+			err = compare(results[i].Value, want[i])
+		}
+		want = want[len(results):]
 		return err
 	}
-	defer c.Close()
-	var lasting, expiring atomic.Int64
-	err = r.Manifest.EachPartition(ctx, 0, func(ctx context.Context, id partition.ID) error {
-		var want []capture.Value
-		b := batcher{client: c, check: func(results []client.OpResult) (err error) {
-			for i := 0; i < len(results) && err == nil; i++ {
-				err = compareValue(results[i].Value, want[i], time.Since(began))
-			}
-			want = want[len(results):]
-			return err
-		}}
-		err := r.Repository.Read(ctx, r.Manifest, id, capture.Visitor{Value: func(v capture.Value) error {
-			if v.TTL == 0 {
-				lasting.Add(1)
-			} else {
-				expiring.Add(1)
-			}
-			v.Key = bytes.Clone(v.Key)
-			v.Value = bytes.Clone(v.Value)
-			want = append(want, v)
-			return b.add(ctx, client.GetOp(string(v.Key)), len(v.Key)+len(v.Value))
-		}})
-		if err != nil {
-			return err
+	_, err = r.read(ctx, id, s, func(key string, v capture.Value) error {
+		if v.TTL == 0 {
+			counts.lasting++
+		} else {
+			counts.expiring++
 		}
-		return b.flush(ctx)
+		v.Key = []byte(key)
+		v.Value = bytes.Clone(v.Value)
+		want = append(want, v)
+		return b.add(ctx, client.GetOp(key), len(key)+len(v.Value))
 	})
 	if err != nil {
+		return counts, err
+	}
+	return counts, b.flush(ctx)
+}
+
+// verify compares value, format and TTL of each key with the cluster. It writes a partition that differs once more,
+// because the recorded progress would keep a retried command from doing so. Then it checks that the cluster has no
+// other keys. This call has written the partitions from first on, since began.
+func (u *run) verify(ctx context.Context, p *passes, first int, began time.Time) error {
+	var lasting, expiring atomic.Int64
+	err := p.run(ctx, stageVerification, 0, func(ctx context.Context, b batcher, id partition.ID) error {
+		compare := func(got *client.Value, want capture.Value) error {
+			if int(id) < first {
+				return compareValue(got, want, unknownAge)
+			}
+			return compareValue(got, want, time.Since(began)*11/10) // clock rates may differ by 10 %
+		}
+		counts, err := u.compareKeys(ctx, b, id, selection{}, compare)
+		if errors.Is(err, ErrDiffers) {
+			if err = u.writeKeys(ctx, b, id, selection{}, new(backup.Totals)); err == nil {
+				counts, err = u.compareKeys(ctx, b, id, selection{}, compare)
+			}
+		}
+		lasting.Add(counts.lasting)
+		expiring.Add(counts.expiring)
+		return err
+	})
+	if err != nil || p.damage != nil { // a damaged partition has an unknown number of keys
 		return err
 	}
-	for item, err := range c.List(ctx, "", client.PageSize(10_000)) {
+	for item, err := range u.restorer.List(ctx, "", client.PageSize(10_000)) {
 		left := &lasting
 		if item.HasTTL {
 			left = &expiring

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -30,8 +31,10 @@ type Restore struct {
 	Step func(context.Context, partition.RestoreStep) error
 	// BeforeEnd, if set, is called by All when the cluster has all keys, and does not serve clients yet.
 	BeforeEnd func(context.Context) error
-	// Progress, if set, is called by All periodically, with the number of partitions whose keys are restored.
-	Progress func(partitions int)
+	// Progress, if set, is called periodically, and by one goroutine at a time.
+	Progress func(Progress)
+	// AllowsWeaker lets All fill a cluster with a lower replication factor or min-in-sync than the backup's.
+	AllowsWeaker bool
 }
 
 // firstKey returns the first key with a prefix, or "".
@@ -53,43 +56,30 @@ func checkEmpty(ctx context.Context, c *client.Client, prefix string) error {
 	}
 }
 
-// writeKeys writes the keys of a partition that have a prefix, with another prefix in its place. It returns the
-// number of the partition's results.
-func (r *Restore) writeKeys(ctx context.Context, b batcher, id partition.ID, prefix []byte, to string, written *backup.Totals) (results int, err error) {
-	var own backup.Totals
-	err = r.Repository.Read(ctx, r.Manifest, id, capture.Visitor{
-		Value: func(v capture.Value) error {
-			rest, isWanted := bytes.CutPrefix(v.Key, prefix)
-			if !isWanted {
-				return nil
-			}
-			own.Keys++
-			own.Bytes += int64(len(v.Key) + len(v.Value))
-			return b.put(ctx, to+string(rest), v)
-		},
-		Remembered: func(capture.Remembered) error { results++; return nil },
-	})
-	if err == nil {
-		err = b.flush(ctx)
+// selection is the keys with a prefix. They get the prefix to in its place. The zero value is all keys.
+type selection struct{ prefix, to string }
+
+// read passes the selected values of a partition to visit, with their new keys. It returns their totals.
+func (r *Restore) read(ctx context.Context, id partition.ID, s selection, visit func(key string, v capture.Value) error) (totals backup.Totals, err error) {
+	prefix := []byte(s.prefix)
+	if only, isInOne := partition.OfPrefix(prefix, len(r.Manifest.Partitions)); isInOne && id != only {
+		return totals, nil
 	}
-	written.Add(own)
-	return results, err
+	err = r.Repository.Read(ctx, r.Manifest, id, capture.Visitor{Value: func(v capture.Value) error {
+		rest, isWanted := bytes.CutPrefix(v.Key, prefix)
+		if !isWanted {
+			return nil
+		}
+		totals.Keys++
+		totals.Bytes += int64(len(v.Key) + len(v.Value))
+		return visit(s.to+string(rest), v)
+	}})
+	return totals, err
 }
 
-// writeResults writes each result of a partition to the partitions of some hash tags. The ID of a result is a
-// hash, so it does not tell which of them has the request's key.
-func (r *Restore) writeResults(ctx context.Context, b batcher, id partition.ID, tags []string, written *backup.Totals) error {
-	var own backup.Totals
-	err := r.Repository.Read(ctx, r.Manifest, id, capture.Visitor{Remembered: func(m capture.Remembered) error {
-		own.Results++
-		for _, tag := range tags {
-			key := tag + strconv.FormatInt(own.Results, 10) // the keys of a batch must differ
-			if err := b.remember(ctx, key, m); err != nil {
-				return err
-			}
-		}
-		return nil
-	}})
+// writeKeys writes the selected keys of a partition.
+func (r *Restore) writeKeys(ctx context.Context, b batcher, id partition.ID, s selection, written *backup.Totals) error {
+	own, err := r.read(ctx, id, s, func(key string, v capture.Value) error { return b.put(ctx, key, v) })
 	if err != nil {
 		return err
 	}
@@ -97,10 +87,31 @@ func (r *Restore) writeResults(ctx context.Context, b batcher, id partition.ID, 
 	return b.flush(ctx)
 }
 
-// sharingSlots returns the range of the new partitions that share hash slots with an old one.
-func sharingSlots(id partition.ID, old, partitions int) (from, to int) {
-	from = int(id) * partitions / old
-	return from, from + max(1, partitions/old)
+// clockMargin is how far this machine's clock may be ahead of the one that has dated the backup.
+const clockMargin = 5 * time.Minute
+
+// timeLeft returns how long a client may still retry a request whose result had a TTL at the backup's point in time.
+func (r *Restore) timeLeft(ttl time.Duration) time.Duration {
+	return (ttl - max(0, time.Since(r.Manifest.Time)-clockMargin)).Truncate(time.Millisecond)
+}
+
+// writeResults writes the results of a partition that a client may still ask for. tags has a hash tag for each
+// partition of the cluster.
+func (r *Restore) writeResults(ctx context.Context, b batcher, id partition.ID, tags []string, written *backup.Totals) error {
+	var own backup.Totals
+	err := r.Repository.Read(ctx, r.Manifest, id, capture.Visitor{Remembered: func(m capture.Remembered) error {
+		if m.TTL = r.timeLeft(m.TTL); m.TTL <= 0 {
+			return nil
+		}
+		own.Results++
+		tag := tags[m.ID.Partition(len(tags))]
+		return b.remember(ctx, tag+strconv.FormatInt(own.Results, 10), m) // the keys of a batch must differ
+	}})
+	if err != nil {
+		return err
+	}
+	written.Add(own)
+	return b.flush(ctx)
 }
 
 // hashTags returns a hash tag for each partition.
@@ -118,7 +129,7 @@ func hashTags(partitions int) []string {
 
 // Prefix writes the keys with a prefix into a cluster that serves clients, with the prefix to in its place.
 // Unless overwrite is set, the cluster must have no key with that prefix, and what clients write meanwhile stays.
-// Prefix deletes no key.
+// Prefix deletes no key. At the end, it checks that the cluster has each key.
 func (r *Restore) Prefix(ctx context.Context, prefix, to string, overwrite bool) (written backup.Totals, err error) {
 	c, err := client.New(r.Client)
 	if err != nil {
@@ -130,13 +141,28 @@ func (r *Restore) Prefix(ctx context.Context, prefix, to string, overwrite bool)
 			return written, err
 		}
 	}
-	only, isInOne := partition.OfPrefix([]byte(prefix), len(r.Manifest.Partitions))
-	err = r.Manifest.EachPartition(ctx, 0, func(ctx context.Context, id partition.ID) (err error) {
-		if !isInOne || id == only {
-			_, err = r.writeKeys(ctx, batcher{client: c, keepsValues: !overwrite}, id, []byte(prefix), to, &written)
-		}
-		return err
+	s := selection{prefix, to}
+	began := time.Now()
+	p := newPasses(r, batcher{client: c, keepsValues: !overwrite})
+	err = p.run(ctx, stageKeys, 0, func(ctx context.Context, b batcher, id partition.ID) error {
+		return r.writeKeys(ctx, b, id, s, &written)
 	})
+	if err == nil {
+		err = p.run(ctx, stageVerification, 0, func(ctx context.Context, b batcher, id partition.ID) error {
+			_, err := r.compareKeys(ctx, b, id, s, func(got *client.Value, want capture.Value) error {
+				if got != nil { // a client may have written any value
+					return nil
+				}
+				return compareValue(nil, want, time.Since(began))
+			})
+			return err
+		})
+	}
+	if errors.Is(err, ErrDiffers) {
+		err = fmt.Errorf("%w: the cluster has lost it, or a client has deleted it", err)
+	} else if err == nil && p.damage != nil {
+		return written, fmt.Errorf("%w. The keys of all other partitions are restored", p.damage)
+	}
 	if err != nil {
 		return written, fmt.Errorf("%w. Some keys may be restored: retry the command with --overwrite, which also replaces what clients have written to these keys", err)
 	}

@@ -7,30 +7,72 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 func TestResultsReachThePartitionOfTheirKey(t *testing.T) {
 	t.Parallel()
-	for _, counts := range [][2]int{{1, 1}, {4, 64}, {64, 4}, {256, partition.Slots}} {
-		tags := hashTags(counts[1])
+	for _, count := range []int{1, 4, 64, partition.Slots} {
+		tags := hashTags(count)
 		for _, key := range hashTags(512) {
-			from, to := sharingSlots(partition.OfString(key, counts[0]), counts[0], counts[1])
-			id := partition.OfString(key, counts[1])
-			if int(id) < from || int(id) >= to || partition.OfString(tags[id]+"1", counts[1]) != id {
-				t.Fatalf("%v partitions: the result of %s goes to %d up to %d, want %v", counts, key, from, to, id)
+			tag := tags[entry.NewIdempotencyID(nil, []byte(key)).Partition(count)]
+			if got, want := partition.OfString(tag+"1", count), partition.OfString(key, count); got != want {
+				t.Fatalf("%d partitions: the result of %s goes to %v, want %v", count, key, got, want)
 			}
 		}
 	}
+}
+
+func TestResultsAgeWithTheBackup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		for age, want := range map[time.Duration]time.Duration{-time.Hour: time.Minute, clockMargin: time.Minute, clockMargin + time.Second: 59 * time.Second, time.Hour: 0} {
+			r := Restore{Manifest: &backup.Manifest{Summary: backup.Summary{Time: time.Now().Add(-age)}}}
+			if got := max(0, r.timeLeft(time.Minute)); got != want {
+				t.Errorf("after %v: got %v, want %v", age, got, want)
+			}
+		}
+	})
+}
+
+func TestWeakerClusterIsRejected(t *testing.T) {
+	t.Parallel()
+	r := Restore{Manifest: &backup.Manifest{Settings: backup.Settings{ReplicationFactor: 3, MinInSync: 2}}}
+	for has, want := range map[[2]int]error{{3, 2}: nil, {5, 3}: nil, {2, 2}: ErrRejected, {3, 1}: ErrRejected} {
+		if err := r.checkSettings(partition.Settings{ReplicationFactor: has[0], MinInSync: has[1]}); !errors.Is(err, want) {
+			t.Errorf("%v: got %v, want %v", has, err, want)
+		}
+	}
+}
+
+func TestPassContinuesAfterDamageAndShowsProgress(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var seen []Progress
+		p := newPasses(&Restore{Manifest: &backup.Manifest{Partitions: make([]backup.Partition, 64)}, Progress: func(p Progress) { seen = append(seen, p) }}, batcher{})
+		err := p.run(t.Context(), stageKeys, 0, func(ctx context.Context, b batcher, id partition.ID) error {
+			b.put(ctx, "k", capture.Value{})
+			if id == 5 {
+				<-time.After(progressInterval + time.Second)
+			}
+			return map[partition.ID]error{2: backup.ErrCorrupt, 40: capture.ErrCorrupt}[id]
+		})
+		if err != nil || p.damage == nil || !strings.Contains(p.damage.Error(), "[2 40]") || !slices.Equal(seen, []Progress{{stageKeys, 63, 64}}) {
+			t.Errorf("got %v, the damage %v and the progress %v", err, p.damage, seen)
+		}
+	})
 }
 
 func TestDifferencesAreNoticed(t *testing.T) {
@@ -125,7 +167,7 @@ func TestUncommittedWriteOfClientIsFound(t *testing.T) {
 	for _, key := range hashTags(4) {
 		committed := ""
 		phase := partition.RestorePhase("")
-		r := Restore{Manifest: &backup.Manifest{}, Step: func(_ context.Context, s partition.RestoreStep) error { phase = s.Restore.Phase; return nil }}
+		r := Restore{AllowsWeaker: true, Manifest: &backup.Manifest{Settings: backup.Settings{ReplicationFactor: 1}}, Step: func(_ context.Context, s partition.RestoreStep) error { phase = s.Restore.Phase; return nil }}
 		r.Client = fakeNode(t, func() string { return committed }, func(written string) string {
 			if partition.OfString(written, 4) == partition.OfString(key, 4) {
 				committed = `{"key":"` + key + `"}`

@@ -14,7 +14,7 @@ import (
 )
 
 // newIdempotency returns the two hashes by which replicas recognise a retried write (rule Q2).
-// They are the first 128 bits of SHA-256, because clients must not be able to make two
+// They have 112 and 128 bits of SHA-256, because clients must not be able to make two
 // different requests look the same.
 //
 // Callers with different roles get different IDs. The role, unlike the token, stays the same when a client
@@ -25,7 +25,7 @@ func newIdempotency(role, key string, op *replica.Operation) *entry.Idempotency 
 	hashField(h, role)
 	hashField(h, idempotencyScope(op))
 	hashField(h, key)
-	copy(out.ID[:], h.Sum(nil))
+	out.ID = entry.NewIdempotencyID(h.Sum(nil), idempotencyScope(op))
 
 	h.Reset()
 	h.Write([]byte{byte(op.Action)})

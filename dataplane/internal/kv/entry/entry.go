@@ -5,6 +5,7 @@ package entry
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"strconv"
@@ -200,8 +201,22 @@ const Never LoggedTime = 0
 // (rule Q2).
 const IdempotencyRetention LoggedTime = 10 * 60 * 1000
 
-// IdempotencyID is a hash of the caller, the key and the Idempotency-Key.
+// IdempotencyID is a hash of the caller, the key and the Idempotency-Key. Its last two bytes are the key's hash slot,
+// so that a restore finds the result's partition in a cluster of any size.
 type IdempotencyID [16]byte
+
+// NewIdempotencyID returns the ID with a hash, for a request with a key or a hash tag.
+func NewIdempotencyID(hash, key []byte) (id IdempotencyID) {
+	copy(id[:], hash)
+	binary.BigEndian.PutUint16(id[len(id)-2:], partition.SlotOf(key))
+	return id
+}
+
+// Partition returns the partition of the request's key.
+func (id IdempotencyID) Partition(partitions int) partition.ID {
+	slot := int(binary.BigEndian.Uint16(id[len(id)-2:])) % partition.Slots
+	return partition.ID(slot * partitions / partition.Slots)
+}
 
 // Fingerprint is a hash of a request's method, key, body, conditions and ttl. Two requests
 // with the same IdempotencyID but different fingerprints are different requests.

@@ -1,0 +1,155 @@
+package backup
+
+import (
+	"bytes"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+const (
+	keyBytes        = 32
+	maxKeyFileBytes = 64 << 10
+	// encryptedMagic begins an encrypted manifest.
+	encryptedMagic = "holdfast encrypted manifest 1\n"
+)
+
+// ErrKey means that a backup and the encryption keys do not match.
+var ErrKey = errors.New("the encryption key does not match")
+
+// Keys are the encryption keys of a repository. The first one encrypts, and all decrypt. With keys, a repository
+// accepts only encrypted backups. Without keys, it accepts only plain ones.
+type Keys []key
+
+// key is one secret. The nil key leaves data as it is.
+type key []byte
+
+// ReadKeys reads a file with one key on each line. The path "" means no keys. Errors never quote the file's contents.
+func ReadKeys(path string) (Keys, error) {
+	if path == "" {
+		return nil, nil
+	}
+	if err := certs.CheckKeyMode(path); err != nil {
+		return nil, fmt.Errorf("encryption key file: %w", err)
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, fmt.Errorf("encryption key file: %w", err)
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, maxKeyFileBytes+1))
+	if err != nil {
+		return nil, fmt.Errorf("encryption key file: %w", err)
+	}
+	keys := parseKeys(string(text))
+	if len(keys) == 0 || len(text) > maxKeyFileBytes {
+		return nil, fmt.Errorf("encryption key file %s: want lines of 64 hexadecimal digits, at most 64 KiB; openssl rand -hex 32 makes one", path)
+	}
+	return keys, nil
+}
+
+// parseKeys returns nil if any line is invalid.
+func parseKeys(text string) (keys Keys) {
+	for line := range strings.FieldsSeq(text) {
+		k, err := hex.DecodeString(line)
+		if err != nil || len(k) != keyBytes {
+			return nil
+		}
+		keys = append(keys, k)
+	}
+	return keys
+}
+
+// current returns the key of new backups.
+func (keys Keys) current() key {
+	if len(keys) == 0 {
+		return nil
+	}
+	return keys[0]
+}
+
+// cipherOf derives the cipher of one file. So data is valid only under its file's name, and no AES key has
+// enough messages for random nonces to collide.
+func (k key) cipherOf(path string) (cipher.AEAD, error) {
+	derived, err := hkdf.Key(sha256.New, k, nil, "holdfast backup "+path, keyBytes)
+	if err != nil {
+		return nil, err
+	}
+	block, err := aes.NewCipher(derived)
+	if err != nil {
+		return nil, err
+	}
+	return cipher.NewGCMWithRandomNonce(block)
+}
+
+// seal encrypts data, and appends it to the contents of a file. The result is valid only at that offset.
+func (k key) seal(file []byte, path string, data []byte) ([]byte, error) {
+	if k == nil {
+		return append(file, data...), nil
+	}
+	c, err := k.cipherOf(path)
+	if err != nil {
+		return nil, err
+	}
+	sealed := c.Seal(nil, nil, data, binary.BigEndian.AppendUint64(nil, uint64(len(file)))) //nolint:gosec // the cipher draws the nonce
+	return append(file, sealed...), nil
+}
+
+// open authenticates and decrypts what seal has put at an offset of a file.
+func (k key) open(path string, offset int64, sealed []byte) ([]byte, error) {
+	if k == nil {
+		return sealed, nil
+	}
+	c, err := k.cipherOf(path)
+	if err != nil {
+		return nil, err
+	}
+	return c.Open(nil, nil, sealed, binary.BigEndian.AppendUint64(nil, uint64(offset)))
+}
+
+// sealManifest returns the file of an encoded manifest. The checksum only distinguishes damage from a wrong key.
+func (k key) sealManifest(name string, data []byte) ([]byte, error) {
+	if k == nil {
+		return data, nil
+	}
+	file, err := k.seal([]byte(encryptedMagic), manifestPath(name), data)
+	return binary.BigEndian.AppendUint32(file, crc32.Checksum(file, castagnoli)), err
+}
+
+// openManifest decodes the file of a manifest. The manifest remembers the key of its blocks.
+func (keys Keys) openManifest(name string, file []byte) (*Manifest, error) {
+	end := len(file) - crc32.Size
+	switch {
+	case end < 0 || !bytes.HasPrefix(file[:end], []byte(encryptedMagic)):
+		m, err := decodeManifest(file, maxManifestBytes)
+		if err == nil && len(keys) > 0 {
+			return nil, fmt.Errorf("%w: the backup is not encrypted, so it may be forged; if you trust it, read it without a key", ErrKey)
+		}
+		return m, err
+	case crc32.Checksum(file[:end], castagnoli) != binary.BigEndian.Uint32(file[end:]):
+		return nil, fmt.Errorf("%w: its manifest: wrong checksum", ErrCorrupt)
+	case len(keys) == 0:
+		return nil, fmt.Errorf("%w: the backup is encrypted; give its key with --encryption-key-file", ErrKey)
+	}
+	for _, k := range keys {
+		if data, err := k.open(manifestPath(name), int64(len(encryptedMagic)), file[len(encryptedMagic):end]); err == nil {
+			m, err := decodeManifest(data, maxManifestBytes)
+			if err == nil {
+				m.key = k
+			}
+			return m, err
+		}
+	}
+	return nil, fmt.Errorf("%w: the backup has another key, or its manifest was renamed or forged", ErrKey)
+}

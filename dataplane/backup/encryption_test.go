@@ -1,0 +1,131 @@
+package backup
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+var (
+	firstKey  = key(bytes.Repeat([]byte{1}, keyBytes))
+	secondKey = key(bytes.Repeat([]byte{2}, keyBytes))
+)
+
+func TestDamagedBlockIsNotReused(t *testing.T) {
+	t.Parallel()
+	for _, keys := range []Keys{nil, {firstKey}} {
+		inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
+			r.Keys = keys
+			m := mustCreate(t, r, c, "a", defaultSizes)
+			b.data[m.Objects[0].path()][m.Partitions[2].Snapshot[0].Offset+20] ^= 1
+			b.data[m.Objects[0].path()][m.Partitions[5].Entries[0].Offset+20] ^= 1
+			c.sequences[7]++
+			mustCreate(t, r, c, "b", defaultSizes)
+			if err := check(t, r, "b"); err != nil || !slices.Equal(c.copied, []partition.ID{2, 5}) {
+				t.Errorf("got %v, and the second capture has copied %v, want the damaged partitions", err, c.copied)
+			}
+			b.before = func(verb, name string) error {
+				return map[bool]error{true: syscall.EACCES}[verb == "get" && name == m.Objects[0].path()]
+			}
+			mustCreate(t, r, c, "c", defaultSizes)
+			if err := check(t, r, "c"); err != nil {
+				t.Errorf("after an unreadable object: %v", err)
+			}
+		})
+	}
+}
+
+func TestEncryptionHidesContentsAndNeedsItsKey(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
+		r.Keys = Keys{firstKey}
+		mustCreate(t, r, c, "a", smallSizes)
+		for path, data := range b.data {
+			if bytes.Contains(data, slices.MaxFunc(piecesOf(0, 0, false), func(a, b []byte) int { return len(a) - len(b) })) || bytes.Contains(data, gzipped("")[:8]) {
+				t.Errorf("%s has plain text", path)
+			}
+		}
+		for _, keys := range []Keys{nil, {secondKey}} {
+			other := Repository{Bucket: b, Keys: keys}
+			_, errCreate := other.Create(t.Context(), c, Options{Name: "b", IsFull: true})
+			_, errDelete := other.Delete(t.Context())
+			if err := check(t, other, "a"); !errors.Is(err, ErrKey) || !errors.Is(errCreate, ErrKey) || !errors.Is(errDelete, ErrKey) {
+				t.Errorf("got %v, %v and %v, want ErrKey", err, errCreate, errDelete)
+			}
+		}
+		r.Keys = Keys{secondKey, firstKey}
+		mustCreate(t, r, c, "b", smallSizes)
+		if err := errors.Join(check(t, r, "a"), check(t, Repository{Bucket: b, Keys: Keys{secondKey}}, "b")); err != nil {
+			t.Errorf("after a rotation: %v", err)
+		}
+	})
+}
+
+func TestForgeryIsRejected(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
+		r.Keys = Keys{firstKey}
+		m := mustCreate(t, r, c, "a", defaultSizes)
+		mustCreate(t, r, c, "b", defaultSizes)
+		plain, _ := m.encode(maxManifestBytes)
+		changed := bytes.Clone(b.data[manifestPath("a")])
+		changed[60] ^= 1
+		if _, err := r.Keys.openManifest("a", changed); !errors.Is(err, ErrCorrupt) {
+			t.Errorf("a flipped bit: got %v, want ErrCorrupt", err)
+		}
+		changed = changed[:len(changed)-crc32.Size]
+		changed = binary.BigEndian.AppendUint32(changed, crc32.Checksum(changed, castagnoli))
+		for name, file := range map[string][]byte{"plain": plain, "swapped": b.data[manifestPath("b")], "changed": changed} {
+			b.Put(t.Context(), manifestPath("a"), file)
+			if _, err := r.Open(t.Context(), "a"); !errors.Is(err, ErrKey) {
+				t.Errorf("%s manifest: got %v, want ErrKey", name, err)
+			}
+		}
+
+		// The moved block has the right checksum, so only its authentication can fail.
+		data := b.data[m.Objects[0].path()]
+		for o, shift := range map[Object]int64{{Name: "other"}: 0, m.Objects[0]: 1} {
+			b.Put(t.Context(), o.path(), slices.Concat(make([]byte, shift), data))
+			block := m.Partitions[0].Snapshot[0]
+			block.Offset += shift
+			if _, err := r.readBlock(t.Context(), firstKey, o, block); !errors.Is(err, ErrCorrupt) {
+				t.Errorf("a block moved to %s by %d: got %v, want ErrCorrupt", o.Name, shift, err)
+			}
+		}
+	})
+}
+
+func TestKeyFile(t *testing.T) {
+	t.Parallel()
+	line := strings.Repeat("ab", keyBytes)
+	path := filepath.Join(t.TempDir(), "key")
+	for text, want := range map[string]int{line: 1, line + "\r\n" + line + "\n": 2, "": 0, line[2:]: 0, line + "\npassword": 0, line + strings.Repeat("\n", maxKeyFileBytes): 0} {
+		os.WriteFile(path, []byte(text), 0o600)
+		if keys, err := ReadKeys(path); len(keys) != want || (err != nil) != (want == 0) {
+			t.Errorf("%.200q: got %d keys and %v, want %d", text, len(keys), err, want)
+		}
+	}
+}
+
+func FuzzEncryptedManifest(f *testing.F) {
+	f.Add([]byte{})
+	f.Add(gzipped(`{"id":"a"}`))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		parseKeys(string(body))
+		file := append([]byte(encryptedMagic), body...)
+		for _, file := range [][]byte{body, file, binary.BigEndian.AppendUint32(file, crc32.Checksum(file, castagnoli))} {
+			if _, err := (Keys{firstKey}).openManifest("a", file); err == nil {
+				t.Errorf("%q is accepted", file)
+			}
+		}
+	})
+}

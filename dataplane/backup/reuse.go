@@ -1,0 +1,93 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// findBase returns the cluster's newest backup if its blocks have the current key, or nil. It fails if the keys
+// match none of the backups: a forgotten or wrong key must not produce a backup that is plain, or unreadable.
+func (c *creation) findBase(ctx context.Context, files map[string]File, clusterID string) (*Manifest, error) {
+	var errKey error
+	hasMatch := false
+	for _, name := range backupNames(files) {
+		m, err := c.open(ctx, files, name)
+		hasMatch = hasMatch || err == nil
+		switch {
+		case errors.Is(err, ErrKey):
+			errKey = fmt.Errorf("encrypted and plain backups, or those of different key files, need separate URLs: %w", err)
+		case err != nil, m.ClusterID != clusterID, m.Check() != nil:
+		case bytes.Equal(m.key, c.writer.key):
+			return m, nil
+		default:
+			return nil, nil
+		}
+	}
+	if hasMatch {
+		return nil, nil
+	}
+	return nil, errKey
+}
+
+// capture reads the cluster. Only then is it known which earlier blocks the backup reuses. If some of them are
+// bad, a second capture continues the first one, and copies their partitions again.
+func (c *creation) capture(ctx context.Context, o capture.Options) (*capture.Result, error) {
+	write := func(p capture.Piece) error { return c.writer.add(ctx, p) }
+	result, err := c.source.Capture(ctx, o, write)
+	if err != nil {
+		return nil, err
+	}
+	isBad, cause := c.verifyReused(ctx, len(result.Points))
+	if cause == nil || ctx.Err() != nil {
+		return result, ctx.Err()
+	}
+	if o.Logger != nil {
+		o.Logger.Warn("earlier backups have unreadable blocks; copying their partitions again", slog.String("backup", c.options.Name), slog.Any("err", cause))
+	}
+	for id := range result.Points {
+		if isBad[id] {
+			result.Points[id] = capture.Point{}
+		}
+	}
+	o.Previous = result
+	return c.source.Capture(ctx, o, write)
+}
+
+// verifyReused reads the blocks that the writer has kept of the earlier backup. It returns which partitions
+// must be copied again, and the first reason.
+func (c *creation) verifyReused(ctx context.Context, partitions int) ([]bool, error) {
+	isBad := make([]bool, partitions)
+	var isDown atomic.Bool // the bucket fails, and each further read could take minutes
+	var group errgroup.Group
+	group.SetLimit(parallelPartitions / 2) // a node has each block in memory twice
+	for id := range partition.ID(partitions) {
+		group.Go(func() error {
+			for _, b := range slices.Concat(c.writer.blocks[list{id, false}], c.writer.blocks[list{id, true}]) {
+				if b.Object >= c.firstNew {
+					continue
+				}
+				if isDown.Load() {
+					isBad[id] = true
+					return nil
+				}
+				if _, err := c.readBlock(ctx, c.writer.key, c.writer.objects[b.Object], b); err != nil {
+					isBad[id] = true
+					isDown.CompareAndSwap(false, !errors.Is(err, ErrCorrupt))
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	return isBad, group.Wait()
+}
