@@ -19,10 +19,12 @@ type BackupSchedule struct {
 	KeepDaily  int    `json:"keep_daily"`
 	KeepWeekly int    `json:"keep_weekly"`
 	Rate       int64  `json:"rate"` // in bytes per second; 0 means no limit
+	// EncryptionKeyFile is a path on the nodes; "" means no encryption. A node without the file makes no backup.
+	EncryptionKeyFile string `json:"encryption_key_file,omitempty"`
 }
 
 const (
-	// MaxBackupText limits the URL of a schedule and each text of a BackupReport, in bytes.
+	// MaxBackupText limits each path of a schedule and each text of a BackupReport, in bytes.
 	MaxBackupText = 1024
 	// maxBackupEvery is a year, in seconds.
 	maxBackupEvery = 366 * 24 * 60 * 60
@@ -45,7 +47,11 @@ func (s BackupSchedule) String() string {
 	if max(s.KeepLast, s.KeepDaily, s.KeepWeekly) > 0 {
 		kept = fmt.Sprintf("the last %d, %d daily and %d weekly", s.KeepLast, s.KeepDaily, s.KeepWeekly)
 	}
-	return fmt.Sprintf("every %v to %s, keeping %s", s.Interval(), s.URL, kept)
+	target := s.URL
+	if s.EncryptionKeyFile != "" {
+		target += ", encrypted"
+	}
+	return fmt.Sprintf("every %v to %s, keeping %s", s.Interval(), target, kept)
 }
 
 // Validate reports all errors at once. The errors do not repeat the URL, because a wrong one may have a secret.
@@ -56,6 +62,9 @@ func (s BackupSchedule) Validate() error {
 	var errs []error
 	if len(s.URL) > MaxBackupText || (!path.IsAbs(s.URL) && !isS3URL(s.URL)) {
 		errs = append(errs, fmt.Errorf("backup URL: want an absolute path, or s3://BUCKET/PREFIX without credentials and with no parameters but endpoint and region, in at most %d bytes", MaxBackupText))
+	}
+	if file := s.EncryptionKeyFile; len(file) > MaxBackupText || (file != "" && !path.IsAbs(file)) {
+		errs = append(errs, fmt.Errorf("encryption key file: want its absolute path on the nodes, in at most %d bytes", MaxBackupText))
 	}
 	if s.Every < 1 || s.Every > maxBackupEvery {
 		errs = append(errs, fmt.Errorf("a backup every %d s: want 1 s to 366 days", s.Every))

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -78,6 +79,8 @@ type scheduleSetCommand struct {
 	KeepDaily  int           `env:"-" placeholder:"N" default:"0" help:"Also keep the newest backup of this many days."`
 	KeepWeekly int           `env:"-" placeholder:"N" default:"0" help:"Also keep the newest backup of this many weeks."`
 	Rate       byteSize      `env:"-" placeholder:"SIZE" default:"32MiB" help:"Bytes to copy per second, from all nodes together."`
+
+	EncryptionKeyFile *string `placeholder:"FILE" computed:"no encryption" help:"Absolute path of the file with the encryption keys, on the nodes."`
 }
 
 // Run replaces the schedule.
@@ -86,6 +89,11 @@ func (c *scheduleSetCommand) Run(ctx context.Context, t *terminal) error {
 		return usageError(fmt.Errorf("--every %v: want whole seconds, such as 1h", c.Every))
 	}
 	s := partition.BackupSchedule{URL: c.URL, Every: int64(c.Every / time.Second), KeepLast: c.Keep, KeepDaily: c.KeepDaily, KeepWeekly: c.KeepWeekly, Rate: int64(c.Rate)}
+	if c.EncryptionKeyFile != nil {
+		if s.EncryptionKeyFile = *c.EncryptionKeyFile; s.EncryptionKeyFile == "" {
+			return usageError(errors.New("--encryption-key-file: want the path of a file"))
+		}
+	}
 	if err := s.Validate(); err != nil {
 		return usageError(err)
 	}

@@ -40,6 +40,9 @@ func ReadKeys(path string) (Keys, error) {
 	if path == "" {
 		return nil, nil
 	}
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() { // a pipe could block a node forever
+		return nil, fmt.Errorf("encryption key file %s: want a regular file", path)
+	}
 	if err := certs.CheckKeyMode(path); err != nil {
 		return nil, fmt.Errorf("encryption key file: %w", err)
 	}

@@ -104,6 +104,29 @@ func TestForgeryIsRejected(t *testing.T) {
 	})
 }
 
+func TestScheduleMakesNoBackupWithoutItsKey(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
+		s := newScheduler(b, &fakeNode{fakeCluster: c})
+		schedule := hourly(1)
+		schedule.EncryptionKeyFile = filepath.Join(t.TempDir(), "key")
+		if _, err := s.makeAndPrune(t.Context(), schedule, "a"); !errors.Is(err, os.ErrNotExist) || len(b.files) != 1 {
+			t.Errorf("without the file: got %v and %v, want no backup", err, b.files)
+		}
+		os.WriteFile(schedule.EncryptionKeyFile, []byte(strings.Repeat("01", keyBytes)), 0o600)
+		r.Keys = Keys{firstKey}
+		for _, name := range []string{"a", "b"} {
+			_, err := s.makeAndPrune(t.Context(), schedule, name)
+			if err = errors.Join(err, check(t, r, name)); err != nil || len(b.files) != 3 {
+				t.Errorf("got %v and %v, want only the encrypted backup %s", err, b.files, name)
+			}
+		}
+		if err := s.makeOnly(t.Context(), "c"); !errors.Is(err, ErrKey) {
+			t.Errorf("a schedule that has lost its key file: got %v, want ErrKey", err)
+		}
+	})
+}
+
 func TestKeyFile(t *testing.T) {
 	t.Parallel()
 	line := strings.Repeat("ab", keyBytes)

@@ -151,6 +151,9 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, schedule partition.BackupS
 	if err != nil {
 		return made, err
 	}
+	if r.Keys, err = ReadKeys(schedule.EncryptionKeyFile); err != nil { // a rotation needs no restart
+		return made, err
+	}
 	cluster, err := s.node.Describe(ctx)
 	if err != nil {
 		return made, err

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -155,4 +157,23 @@ func TestRestoreVerifiesItsResult(t *testing.T) {
 	changeBeforeEnd(client.PutOp("extra", nil))
 	runBackup(t, s.Nodes, 1, "it has more keys", "restore", s.dir, "a")
 	runBackup(t, nil, 3, "a restore or a verification reads a", "delete", s.dir, "a")
+}
+
+func TestEncryptedScheduledBackupRestores(t *testing.T) {
+	t.Parallel()
+	s := restoreFixture{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}), t, t.TempDir()}
+	file := filepath.Join(t.TempDir(), "key")
+	must(t, os.WriteFile(file, []byte(strings.Repeat("5a", 32)), 0o600))
+	key := "--encryption-key-file=" + file
+	mustRun(t, s.Nodes, "put", "k", "secret")
+	runBackup(t, nil, 0, "", "init", s.dir)
+	runBackup(t, s.Nodes, 0, "encrypted", "schedule", "set", s.dir, key)
+	waitForExitCode(t, nil, 0, []string{"schedule"}, "backup", "list", s.dir, key)
+	name := strings.Fields(runBackup(t, nil, 0, "the key authenticates it", "verify", s.dir, key))[1]
+	runBackup(t, s.Nodes, 1, "the backup is encrypted", "create", s.dir, "--name", "plain")
+	runBackup(t, s.Nodes, 2, "path of a file", "create", t.TempDir(), "--encryption-key-file", "")
+	s.takeKey("secret")
+	runBackup(t, s.Nodes, 1, "the backup is encrypted", "restore", s.dir, name)
+	runBackup(t, s.Nodes, 0, "Restored 1 key", "restore", s.dir, name, key)
+	s.takeKey("secret")
 }

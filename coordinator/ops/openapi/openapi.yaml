@@ -2420,6 +2420,7 @@ components:
         keep_last: { type: integer, description: "The number of newest backups that stay. If all three numbers are 0, all stay." }
         keep_daily: { type: integer, description: The number of days whose newest backup stays. }
         keep_weekly: { type: integer, description: The number of weeks whose newest backup stays. }
+        encryption_key_file: { type: string, description: The absolute path of the key file on the nodes; absent for plain backups. }
         rate: { type: integer, format: int64, description: Bytes per second; 0 means no limit. }
     Backups:
       description: The state of the backup schedule; absent without a schedule.
