@@ -16,7 +16,7 @@ import (
 func parseArgs(t testing.TB, args ...string) (*commandLine, error) {
 	t.Helper()
 	line := &commandLine{}
-	_, err := newParser(line, &bytes.Buffer{}, &bytes.Buffer{}, onlyCommand(args)).Parse(args)
+	_, err := parseCommand(line, &terminal{out: &bytes.Buffer{}, err: &bytes.Buffer{}, args: args})
 	return line, err
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/logging"
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 )
 
@@ -45,19 +46,27 @@ func runCommand(ctx context.Context, t *terminal, transport http.RoundTripper) (
 			code = int(exited)
 		}
 	}()
-	var line commandLine
-	parsed, err := newParser(&line, t.out, t.err, onlyCommand(t.args)).Parse(t.args)
+	parsed, err := parseCommand(&commandLine{}, t)
 	if err != nil {
-		fmt.Fprintf(t.err, "holdfast: %v%s\n", err, usageHint(err))
+		fmt.Fprintf(t.err, "holdfast: %v%s\n", datadir.Explain(err), usageHint(err))
 		return exitUsage
 	}
 	err = runParsed(ctx, t, parsed, transport)
 	if err != nil && !errors.As(err, new(exitCode)) { // with an exitCode, the command has printed everything
 		stderr := logging.NewWriter(t.err) // a blocked reader must not keep a server from exiting
-		fmt.Fprintf(stderr, "holdfast: %v\n", err)
+		fmt.Fprintf(stderr, "holdfast: %v\n", datadir.Explain(err))
 		stderr.Flush(time.Second)
 	}
 	return exitCodeOf(err)
+}
+
+// parseCommand fills line from the arguments, the environment and the configuration file.
+func parseCommand(line *commandLine, t *terminal) (*kong.Context, error) {
+	parser := newParser(line, t.out, t.err, onlyCommand(t.args))
+	if err := cleanEnvironment(parser.Model.Node); err != nil {
+		return nil, err
+	}
+	return parser.Parse(t.args)
 }
 
 // runParsed calls the Run method of the selected command. kong passes the arguments that the method asks for: the

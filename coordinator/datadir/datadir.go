@@ -1,7 +1,7 @@
 // Package datadir protects the data directory of a server. The server commands call Prepare before
 // they start a server. It rejects the directory of another kind of server. Nodes and coordinators call
 // Restrict when they open their directory, also in applications that embed them. The package also replaces
-// files atomically, syncs directories, and gives small files checksums. It does not create or lock the directory.
+// files atomically, creates and syncs directories, and gives small files checksums. It does not lock the directory.
 //
 // This package is not a supported API: it may change in any release.
 package datadir

@@ -3,8 +3,11 @@ package datadir
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 )
 
 // WriteFileAtomic replaces a file durably, with one that only its owner can read. After an error or a crash,
@@ -41,4 +44,30 @@ func SyncDir(dir string) error {
 		return err
 	}
 	return errors.Join(d.Sync(), d.Close())
+}
+
+// MakeDir creates a directory and its parents, if they are missing, and syncs their names. Otherwise a power loss
+// could remove the directory with all its files, although these are synced.
+func MakeDir(path string) error {
+	path = filepath.Clean(path)
+	parent := filepath.Dir(path)
+	if _, err := os.Stat(parent); errors.Is(err, fs.ErrNotExist) && parent != path {
+		if err := MakeDir(parent); err != nil {
+			return err
+		}
+	}
+	err := os.Mkdir(path, 0o700)
+	exists := errors.Is(err, fs.ErrExist)
+	if err != nil && !exists {
+		return err
+	}
+	err = SyncDir(parent) // even if the directory exists, an earlier process may have crashed before this step
+	isOffLimits := errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EINVAL)
+	switch {
+	case !isOffLimits:
+		return err
+	case exists: // the operator has created the directory, in a parent that is unreadable or read-only
+		return nil
+	}
+	return errors.Join(fmt.Errorf("create %s before the start, because this process cannot sync its parent: %w", path, err), os.Remove(path))
 }

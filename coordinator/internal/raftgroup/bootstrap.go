@@ -58,7 +58,7 @@ func permitBootstrap(dir string) error {
 	if hasGroup || findRaftFile(dir) != "" {
 		return errors.New("the directory already belongs to a group of coordinators: a cluster is bootstrapped only once, in an empty directory")
 	}
-	if err := mkdirAllSynced(dir); err != nil {
+	if err := datadir.MakeDir(dir); err != nil {
 		return err
 	}
 	return datadir.WriteFileAtomic(filepath.Join(dir, permitFile), nil)

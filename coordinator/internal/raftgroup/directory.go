@@ -46,7 +46,7 @@ type directory struct {
 // open creates and locks the directory, and reads member.json.
 func (d *directory) open() (err error) {
 	datadir.Restrict(d.config.DataDir, d.log)
-	if err := mkdirAllSynced(d.config.DataDir); err != nil {
+	if err := datadir.MakeDir(d.config.DataDir); err != nil {
 		return err
 	}
 	if d.lock, err = lockDir(d.config.DataDir); err != nil {
@@ -231,24 +231,4 @@ func lockDir(dir string) (*flock.Flock, error) {
 		return nil, fmt.Errorf("directory %s is in use: another process uses it, or a coordinator of this process has not stopped yet", dir)
 	}
 	return lock, nil
-}
-
-// mkdirAllSynced creates a directory and its parents, and syncs each parent. Otherwise a power loss
-// could remove the directory with all its files, although these are synced.
-func mkdirAllSynced(path string) error {
-	parent := filepath.Dir(path)
-	if _, err := os.Stat(parent); errors.Is(err, fs.ErrNotExist) {
-		if err := mkdirAllSynced(parent); err != nil {
-			return err
-		}
-	}
-	err := os.Mkdir(path, 0o700)
-	if err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	exists := err != nil
-	if err := datadir.SyncDir(parent); err != nil && !(exists && errors.Is(err, fs.ErrPermission)) {
-		return err // without permission to read the parent, this process has not created the directory
-	}
-	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
@@ -22,7 +23,7 @@ func Open(o Options) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := disk.MakeDir(o.Dir); err != nil {
+	if err := datadir.MakeDir(o.Dir); err != nil {
 		return nil, fmt.Errorf("open data directory: %w", err)
 	}
 	if fitted := partitionfile.FitAddressSpace(o.AddressSpace); fitted < o.AddressSpace {

@@ -49,7 +49,7 @@ func (e *Engine) quarantineWAL(id partition.ID) {
 // quarantine links the partition's file to the quarantine, durably. The file may be missing, or be there already.
 func (e *Engine) quarantine(id partition.ID, generation uint64) error {
 	dir := filepath.Join(e.options.Dir, QuarantineDir)
-	if err := disk.MakeDir(dir); err != nil {
+	if err := datadir.MakeDir(dir); err != nil {
 		return disk.MarkTransient(err)
 	}
 	from := partitionPath(e.partitionsDir(), id)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
@@ -17,7 +18,7 @@ const corruptWALHelp = "acknowledged records may be lost, so the node cannot use
 
 // recoverReplicas reads the partition files and replays the WAL.
 func (e *Engine) recoverReplicas() (err error) {
-	if err := disk.MakeDir(e.partitionsDir()); err != nil {
+	if err := datadir.MakeDir(e.partitionsDir()); err != nil {
 		return fmt.Errorf("open data directory: %w", err)
 	}
 	files, err := readFiles(e.partitionsDir(), e.mapSize())

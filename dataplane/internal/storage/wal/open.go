@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
@@ -31,7 +32,7 @@ func Create(o Options, batch []byte) error {
 			return fmt.Errorf("%s %w", path, ErrNotEmpty)
 		}
 	}
-	if err := disk.MakeDir(o.Dir); err != nil {
+	if err := datadir.MakeDir(o.Dir); err != nil {
 		return err
 	}
 	if err := createStart(&o, 1); err != nil {

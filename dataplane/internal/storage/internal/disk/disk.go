@@ -11,10 +11,8 @@ import (
 	"io/fs"
 	"math"
 	"os"
-	"path/filepath"
 	"syscall"
 
-	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/partition"
@@ -115,20 +113,6 @@ func ReadPosition(r *codec.Reader) entry.Position {
 
 // JoinClose closes c, and returns err together with the error of Close.
 func JoinClose(err error, c io.Closer) error { return errors.Join(err, c.Close()) }
-
-// MakeDir creates a directory and its parents, if they are missing, and syncs their names.
-func MakeDir(path string) error {
-	parent := filepath.Dir(path)
-	if _, err := os.Stat(parent); errors.Is(err, fs.ErrNotExist) {
-		if err := MakeDir(parent); err != nil {
-			return err
-		}
-	}
-	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	return datadir.SyncDir(parent)
-}
 
 // Create creates a zero-filled file of the given size, in place of any file at the path, and reserves the file's disk
 // space. Create syncs nothing. If the space cannot be reserved, Create removes the file.

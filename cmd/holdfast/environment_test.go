@@ -1,0 +1,56 @@
+package main
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+func TestEnvironmentFiles(t *testing.T) {
+	t.Setenv("HOLDFAST_CONFIG", writeConfig(t, "node: {id: n1, data-dir: /file, coordinators: 'a:1'}\n")+"\r")
+	t.Setenv("HOLDFAST_MAX_WATCHES", "")
+	t.Setenv("HOLDFAST_INSECURE", `"true" `)
+	t.Setenv("HOLDFAST_PARTITIONS", "8 # only coordinators read this")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "\"a$B #c\"\r")
+	for raw, want := range map[string]string{
+		"/d": "/d", "/d\r": "/d", " /d \t": "/d", `"/d"`: "/d", "'/d' \r": "/d", `"/a #b "`: "/a #b ", "/a#b": "/a#b", "/o'neil": "/o'neil", "'/$A'": "/$A",
+		"": "/file", `""`: "/file", "\r": "/file",
+		"/d # data": "comment", `"/d" # data`: "comment", " # unset": "comment", `"/d`: "quote", `"`: "quote", `/d'`: "quote", `"a","b"`: "quote",
+		"$HOME/d": "not expanded", `"/${A}"`: "not expanded", "/$(POD)": "not expanded",
+	} {
+		t.Setenv("HOLDFAST_DATA_DIR", raw)
+		line, err := parseArgs(t, "node")
+		if want[0] != '/' {
+			if err == nil || !strings.Contains(err.Error(), "HOLDFAST_DATA_DIR") || !strings.Contains(err.Error(), want) {
+				t.Errorf("%q: got %v, want an error with the variable and %q", raw, err, want)
+			}
+		} else if err != nil || string(line.Node.DataDir) != want || !line.Node.Insecure {
+			t.Errorf("%q: got %q, %v, want %q", raw, line.Node.DataDir, err, want)
+		}
+	}
+	if got := os.Getenv("AWS_SECRET_ACCESS_KEY"); got != "a$B #c" {
+		t.Errorf("got the secret %q, want it without its quotes", got)
+	}
+}
+
+// Kubernetes sets such variables for each service, also for one named holdfast or holdfast-redis.
+func TestNoFlagReadsKubernetesServiceVariables(t *testing.T) {
+	t.Parallel()
+	ofService := regexp.MustCompile(`_(SERVICE_HOST|SERVICE_PORT_.*|PORT|PORT_\d+_.*)$`)
+	for _, name := range flagVariables(allCommands()) {
+		if ofService.MatchString(name) {
+			t.Errorf("a service would set %s: rename the flag, or give it no variable", name)
+		}
+	}
+}
+
+func FuzzParseVariable(f *testing.F) {
+	f.Add(`"a" # b`)
+	f.Fuzz(func(t *testing.T, raw string) {
+		value, mistake := parseVariable(raw)
+		if got, other := parseVariable(raw + " \r"); got != value || other != mistake || !strings.Contains(raw, value) {
+			t.Errorf("%q: got %q, %q, and with a line end %q, %q", raw, value, mistake, got, other)
+		}
+	})
+}
