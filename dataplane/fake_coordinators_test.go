@@ -135,6 +135,9 @@ func (c *fakeClient) ClusterID() string { return "test cluster" }
 func (c *fakeClient) RecordBackup(context.Context, partition.BackupReport) bool { return true }
 
 func (c *fakeClient) ProposeNotify(change partition.Change, _ func()) {
+	if c.coordinators.isDown.Load() {
+		return
+	}
 	if c.coordinators.propose != nil {
 		c.coordinators.propose(change)
 	}

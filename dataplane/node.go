@@ -67,6 +67,7 @@ type DataNode struct {
 	leaving leaving
 	fence   fence
 
+	isolated    atomic.Bool // see detectIsolation
 	noticeLog   noticeLog
 	longestHold atomic.Int64 // the time.Duration of the longest hold of a primary
 	// storedSettings are the cluster's settings in the data directory. After join, only setMap uses the field.

@@ -1,6 +1,7 @@
 package dataplane
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -39,7 +40,7 @@ func (b backend) Live() error {
 func (n *DataNode) isStuck() bool { return n.ready.Load() && n.executors.IsStuck(n.cfg.Clock()) }
 
 // Ready implements request.Backend. A node that is ready stays ready if coordinators or other nodes
-// fail, because it still serves requests.
+// fail, as long as it can serve a partition.
 func (b backend) Ready() error {
 	switch {
 	case b.Fenced() != nil:
@@ -68,7 +69,7 @@ func (b backend) Ready() error {
 	if err := b.cluster.client().Err(); err != nil {
 		return fmt.Errorf("waiting for the coordinators: %w", err)
 	}
-	return b.catchUp.check(m, b.cfg.NodeID, b.serves)
+	return cmp.Or(b.catchUp.check(m, b.cfg.NodeID, b.serves), b.Isolated())
 }
 
 // InSync implements gateway.Backend.

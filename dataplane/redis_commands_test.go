@@ -31,7 +31,12 @@ func withRedisCluster(t *testing.T, test func(*testing.T, *testCluster)) {
 
 func (c *testCluster) dialRedis(id partition.NodeID) *redistest.Conn {
 	c.t.Helper()
-	raw, err := memnet.DialHTTP(c.t.Context(), "tcp", c.node(id).RedisAddr())
+	return c.dialRedisAddr(c.node(id).RedisAddr())
+}
+
+func (c *testCluster) dialRedisAddr(addr string) *redistest.Conn {
+	c.t.Helper()
+	raw, err := memnet.DialHTTP(c.t.Context(), "tcp", addr)
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -49,6 +49,7 @@ func (n *DataNode) startReplicas(context.Context) error {
 	n.cluster.follow(n.setMap)
 	n.catchUp.begin(client.Map(), n.cfg.NodeID)
 	n.ready.Store(true)
+	n.background.Go(n.detectIsolation)
 	n.workers.Go(func() { n.backups.Run(n.ctx) })
 	if n.cfg.Authorization.PolicyTimeout > 0 {
 		n.background.Go(n.confirmRBACPolicy) // the node must be ready, or the first confirmation comes a second late

@@ -21,7 +21,7 @@ All flags of Holdfast's servers. The code generates this page: ` + "`go test ./c
 ## Where a value comes from
 
 1. The flag on the command line.
-2. The environment variable.
+2. The environment variable, unless it is empty. Blanks and one pair of quotes around its value are ignored.
 3. The YAML file that ` + "`--config` or `HOLDFAST_CONFIG`" + ` names. ` + "`holdfast dev`" + ` reads a file only with ` + "`--config`" + `.
 4. The default.
 

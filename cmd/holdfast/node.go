@@ -25,6 +25,8 @@ type nodeCommand struct {
 	Coordinators []string  `required:"" placeholder:"HOST:PORT" help:"Peer addresses of the coordinators."`
 	Zone         string    `placeholder:"NAME" limit:"at most 255 bytes" help:"Zone of this node, such as a rack. Replicas of a partition are kept in different zones."`
 
+	MaxConnectionAge time.Duration `group:"addresses" placeholder:"DURATION" default:"10m" limit:"0, or at least 1s" help:"Time within which HTTP clients are told to reconnect, and watches to resume, so that a node that returns gets its share of them. 0: no limit."`
+
 	addressFlags       `group:"addresses"`
 	redisFlags         `group:"redis"`
 	securityFlags      `group:"security"`
@@ -41,6 +43,7 @@ type redisFlags struct {
 	RedisClusterAddr          string        `placeholder:"HOST:PORT" computed:"--redis-addr, with its port + 10000" help:"Address to which clients of Redis Cluster are sent. They learn it at --redis-addr."`
 	AdvertiseRedisClusterAddr string        `placeholder:"HOST:PORT" computed:"the address of --redis-cluster-addr; for all interfaces, the advertised HTTP host" help:"Address that clients of Redis Cluster use for this node. Each node needs its own."`
 	RedisTimeout              time.Duration `placeholder:"DURATION" default:"1.5s" limit:"10ms to 1m" help:"Time within which a command gets a reply. Keep it below the timeout of the clients, because many then retry the command."`
+	RedisMaxConnectionAge     time.Duration `placeholder:"DURATION" default:"0" limit:"0, or at least 1s" help:"Like --max-connection-age, for --redis-addr. The protocol cannot announce a close, so a client that does not retry may see a command fail. 0: no limit."`
 	RedisMaxKeys              int           `placeholder:"N" default:"10000" limit:"above 0" help:"Maximum number of keys that KEYS returns. Above the limit, KEYS fails. SCAN has no limit."`
 	RedisAllowFlush           bool          `help:"Allow FLUSHDB and FLUSHALL. They delete the keys of all applications, also those written over HTTP."`
 }
@@ -172,13 +175,13 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 		NodeID: partition.NodeID(c.ID), DataDir: string(c.DataDir), HTTPAddr: c.HTTPAddr, PeerAddr: c.PeerAddr,
 		AdvertiseHTTPAddr: c.AdvertiseHTTPAddr, AdvertisePeerAddr: c.AdvertisePeerAddr,
 		RedisAddr: c.RedisAddr, RedisClusterAddr: c.RedisClusterAddr, AdvertiseRedisClusterAddr: c.AdvertiseRedisClusterAddr,
-		Redis:         dataplane.RedisLimits{Timeout: c.RedisTimeout, MaxKeys: c.RedisMaxKeys, AllowFlush: c.RedisAllowFlush},
+		Redis:         dataplane.RedisLimits{Timeout: c.RedisTimeout, MaxConnectionAge: c.RedisMaxConnectionAge, MaxKeys: c.RedisMaxKeys, AllowFlush: c.RedisAllowFlush},
 		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, Insecure: c.Insecure, Coordinators: c.Coordinators, Zone: c.Zone,
 		MemtableSize: int64(c.MemtableSize), WALRetention: int64(c.WALRetention),
 		InboxBytes: int64(c.InboxMemory), WatchHistory: int64(c.WatchHistory),
 		Limits: dataplane.Limits{
 			RequestMemory: int64(c.RequestMemory), ResponseMemory: int64(c.ResponseMemory), MaxWatches: c.MaxWatches, MaxInitialReads: c.MaxInitialReads,
-			IdleTimeout: c.HTTPIdleTimeout,
+			IdleTimeout: c.HTTPIdleTimeout, MaxConnectionAge: c.MaxConnectionAge,
 		},
 		DiskReserve: int64(c.DiskReserve), DiskResume: int64(c.DiskResume), DiskHeadroom: c.DiskHeadroom, ExpiryRate: c.ExpiryRate, ScrubRate: int64(c.ScrubRate),
 		CompactRate: int64(c.CompactRate), QuarantineLimit: int64(c.QuarantineLimit),

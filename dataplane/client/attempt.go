@@ -21,6 +21,7 @@ type attempt struct {
 	number    int    // the first attempt has number 1
 	hasOthers bool   // there are other servers to try
 	isClosing bool   // the response closes its connection, as all do at a node that is about to stop
+	hasMaxAge bool   // the node is healthy, and closes the connection because of its age
 }
 
 // tryOnce makes one attempt and classifies its result. It returns the response after a
@@ -82,6 +83,7 @@ func (c *Client) send(ctx context.Context, at *attempt) (*response, error) {
 		return nil, err
 	}
 	defer resp.Body.Close()
-	at.isClosing = resp.Close
+	at.hasMaxAge = resp.Header.Get("Holdfast-Close-Reason") == reasonMaxAge
+	at.isClosing = resp.Close && !at.hasMaxAge
 	return readResponse(resp, at.op, stall)
 }

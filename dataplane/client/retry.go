@@ -38,10 +38,11 @@ type retrier struct {
 	startedAt time.Time
 	delays    *backoff.ExponentialBackOff
 
-	attempts int
-	unknown  unknownAttempt
-	lastErr  *Error
-	reached  bool // a server has received an attempt
+	attempts  int
+	unknown   unknownAttempt
+	lastErr   *Error
+	reached   bool // a server has received an attempt
+	hasMaxAge bool // the connection of the last attempt has reached its maximum age
 }
 
 // do executes the operation. It tries one server after another until one gives a final
@@ -75,10 +76,14 @@ func (c *Client) newRetrier(ctx context.Context, op *operation) *retrier {
 	return r
 }
 
-// restart prepares the same read for another run. It begins with the server that has responded last.
-func (r *retrier) restart() {
+// restart prepares the same read for another run. It begins with the server that has responded last, unless
+// that server has asked the client to choose again.
+func (r *retrier) restart(ctx context.Context) {
 	last := (r.attempts - 1) % len(r.servers)
 	r.servers = slices.Concat(r.servers[last:], r.servers[:last])
+	if r.hasMaxAge {
+		r.servers, r.target = r.client.serverOrder(ctx, r.op)
+	}
 	r.attempts = 0
 	r.lastErr = nil
 	r.startedAt = time.Now()
@@ -98,6 +103,7 @@ func (r *retrier) try(ctx context.Context) (*response, *Error) {
 	r.attempts++
 	startedAt := time.Now()
 	resp, e := r.tryWithinWindow(ctx, &at)
+	r.hasMaxAge = at.hasMaxAge
 	if r.target != "" && at.server == r.target {
 		r.client.router.observe(resp, e, r.op.write)
 	}

@@ -11,6 +11,9 @@ import (
 // avoidTime is how long operations begin elsewhere after a server has not responded, or has closed a connection.
 const avoidTime = 5 * time.Second
 
+// reasonMaxAge is why a healthy node ends a connection or a stream. The client then chooses a server again.
+const reasonMaxAge = "max-age"
+
 // serverList has the configured servers, and knows which of them have not responded. It is safe for
 // concurrent use.
 type serverList struct {

@@ -36,7 +36,7 @@ func (c *Client) Wait(ctx context.Context, key, etag string, options ...Option) 
 	choosing, cancel := c.withDefaultTimeout(ctx)
 	r := c.newRetrier(choosing, op)
 	cancel()
-	for ; ; r.restart() {
+	for ; ; r.restart(ctx) {
 		value, err := r.waitOnce(ctx)
 		isUnchanged := errors.Is(err, ErrNotModified) || (etag == "" && errors.Is(err, ErrNotFound))
 		if !isUnchanged {

@@ -148,6 +148,7 @@ func (e *watchEvent) event(kind EventKind, cursor string) Event {
 // streamEnd is the error of a stream that should not continue.
 type streamEnd struct {
 	reason     string
+	hasMaxAge  bool          // nothing has failed
 	retryAfter time.Duration // the node asks the client to wait this long before the next stream
 }
 
@@ -157,7 +158,7 @@ func (e *streamEnd) Error() string { return e.reason }
 // end returns why the node has ended the stream. A node that rejects the stream at once does not delay an
 // attempt at the next node.
 func (e *watchEvent) end(isFirst bool) *streamEnd {
-	end := &streamEnd{reason: fmt.Sprintf("the node has ended the watch: %s (%s)", e.Detail, e.Reason)}
+	end := &streamEnd{reason: fmt.Sprintf("the node has ended the watch: %s (%s)", e.Detail, e.Reason), hasMaxAge: e.Reason == reasonMaxAge}
 	if !isFirst {
 		end.retryAfter = time.Duration(e.RetryAfter)
 	}

@@ -75,7 +75,11 @@ func (w *watcher) run(ctx context.Context, deliver func([]Event) bool) error {
 		if e == nil {
 			return nil
 		}
-		if time.Since(startedAt) >= backoffResetTime {
+		if end, ok := errors.AsType[*streamEnd](e.Cause); ok && end.hasMaxAge {
+			delays.Reset()
+			w.servers = w.client.servers.order(true)
+			n = -1 // the next stream is number 0, as in a new watch
+		} else if time.Since(startedAt) >= backoffResetTime {
 			delays.Reset()
 			n %= len(w.servers)
 		}

@@ -2313,7 +2313,7 @@ components:
       required: [type, reason, detail, retry_after]
       properties:
         type: { const: end }
-        reason: { enum: [leaving, too-slow, too-many-watchers, overloaded, unavailable, unauthenticated, permission-denied], description: "For clients. More may follow." }
+        reason: { enum: [leaving, max-age, too-slow, too-many-watchers, overloaded, unavailable, unauthenticated, permission-denied], description: "For clients. More may follow." }
         detail: { type: string, description: "For people." }
         retry_after: { type: number, description: Seconds to wait before the next attempt. }
 

@@ -108,6 +108,7 @@ func (f *fakeBackend) Self() partition.NodeID { return f.self }
 func (f *fakeBackend) Map() *partition.Map    { return f.partitionMap.Load() }
 func (f *fakeBackend) Now() replica.Time      { return replica.Time(time.Hour + time.Since(f.started)) }
 func (f *fakeBackend) Live() error            { return nil }
+func (*fakeBackend) Isolated() error          { return nil }
 func (f *fakeBackend) Ready() error           { return f.readyError }
 func (f *fakeBackend) InSync() error          { return f.syncError }
 func (f *fakeBackend) Fenced() error {

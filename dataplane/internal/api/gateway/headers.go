@@ -9,6 +9,7 @@ import (
 const (
 	headerAccelBuffering        = "X-Accel-Buffering" // nginx reads this header
 	headerCacheControl          = "Cache-Control"
+	headerCloseReason           = "Holdfast-Close-Reason"
 	headerConnection            = "Connection"
 	headerContentLength         = "Content-Length"
 	headerContentType           = "Content-Type"

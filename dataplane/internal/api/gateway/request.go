@@ -53,10 +53,15 @@ func (e *exchange) fail(p *problem) {
 	}
 }
 
-// setConnection closes the connection after the response if the node is about to stop.
+// setConnection closes the connection after the response if the client should choose a node again.
 func (e *exchange) setConnection() {
-	if e.gateway.keepAlivesDisabled.Load() {
-		e.w.Header()[headerConnection] = closeConnection
+	lifetime, _ := e.r.Context().Value(lifetimeKey{}).(request.Lifetime)
+	switch h := e.w.Header(); {
+	case e.gateway.keepAlivesDisabled.Load(), e.gateway.backend.Isolated() != nil:
+		h[headerConnection] = closeConnection
+	case lifetime.IsOver():
+		h[headerConnection] = closeConnection
+		h.Set(headerCloseReason, endMaxAge.reason) // otherwise the Go client would avoid this node
 	}
 }
 

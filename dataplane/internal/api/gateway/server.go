@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
@@ -56,7 +57,7 @@ func newServer(g *Gateway) *server {
 		MaxHeaderBytes: g.limits.MaxHeaderBytes,
 		ErrorLog:       slog.NewLogLogger(g.log.Handler(), slog.LevelDebug),
 		BaseContext:    func(net.Listener) context.Context { return ctx },
-		ConnContext:    httpguard.ConnContext,
+		ConnContext:    s.connContext,
 		ConnState:      s.connState,
 		// net/http's own response to OPTIONS * has no Holdfast-Node header.
 		DisableGeneralOptionsHandler: true,
@@ -76,6 +77,13 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if isCancelled && !response.isHTTP2 && response.status/100 != 4 {
 		panic(http.ErrAbortHandler)
 	}
+}
+
+// lifetimeKey is the context key of a connection's request.Lifetime.
+type lifetimeKey struct{}
+
+func (s *server) connContext(ctx context.Context, c net.Conn) context.Context {
+	return context.WithValue(httpguard.ConnContext(ctx, c), lifetimeKey{}, request.NewLifetime(s.gateway.limits.MaxConnectionAge))
 }
 
 func (s *server) connState(c net.Conn, state http.ConnState) {

@@ -77,6 +77,7 @@ func (s *stream) run(q watch.Request) request.Outcome {
 	}
 	defer remove()
 	s.ctx = ctx
+	s.lifetime = request.NewLifetime(s.gateway.limits.MaxConnectionAge)
 	defer context.AfterFunc(ctx, func() { s.w.endWithin(endTimeout) })()
 	s.begin()
 	defer s.endRead()
@@ -117,6 +118,9 @@ func (s *stream) take(c *watch.Content, readsContents bool) error {
 	}
 	if c.Offsets != nil && !c.More {
 		s.endRead()
+		if s.lifetime.IsOver() && s.isResumable() { // the cursor is new, so the next node has little to replay
+			return endMaxAge
+		}
 	}
 	if c.Events[0].Kind == watch.Resync && readsContents {
 		return s.beginRead()

@@ -36,9 +36,10 @@ const (
 // stream is a request for a watch, with its response: server-sent events, or lines of JSON.
 type stream struct {
 	exchange
-	ctx     context.Context // cancelled when the watch ends
-	isLines bool
-	values  bool // the client wants values
+	ctx      context.Context // cancelled when the watch ends
+	lifetime request.Lifetime
+	isLines  bool
+	values   bool // the client wants values
 
 	mu       sync.Mutex        // held while the response is written
 	position string            // where the client can resume: a cursor, noCursor, or noPosition
@@ -51,6 +52,9 @@ type stream struct {
 func (s *stream) setHeaders() {
 	h := s.w.Header()
 	s.setConnection()
+	if s.gateway.limits.MaxConnectionAge > 0 && !s.w.isHTTP2 {
+		h[headerConnection] = closeConnection // behind a TCP load balancer, the next stream needs a new connection
+	}
 	h[headerCacheControl] = noStoreNoTransform
 	h[headerAccelBuffering] = bufferingOff
 	h[headerContentType] = eventsType
@@ -113,6 +117,13 @@ func (s *stream) send(c *watch.Content) error {
 	defer c.AfterDrop(s.w.stop)()
 	s.sendMessage(data)
 	return s.err
+}
+
+// isResumable reports whether the client has got its cursor in the form that it sends back.
+func (s *stream) isResumable() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.isLines || s.sentID == s.position
 }
 
 // stopQuiet ends the bookmarks of the stream itself. The caller holds mu.

@@ -27,6 +27,7 @@ func (e *watchEnd) Error() string { return e.reason + ": " + e.detail }
 
 var (
 	endLeaving = &watchEnd{reason: "leaving", detail: "this node is shutting down; continue at another one", minRetry: 500 * time.Millisecond, maxRetry: 5 * time.Second}
+	endMaxAge  = &watchEnd{reason: "max-age", detail: "the stream has reached its maximum age; resume it at any node", minRetry: 10 * time.Millisecond, maxRetry: 100 * time.Millisecond}
 	endSlow    = &watchEnd{reason: "too-slow", detail: "the client reads more slowly than keys change; watch fewer keys, or leave out the values", minRetry: 30 * time.Second, maxRetry: 30 * time.Second}
 	endTooMany = endOf(tooManyWatchers)
 	endTooBusy = endOf(overloaded.with("too many watches read their initial contents or missed changes now; retry later, or at another node"))

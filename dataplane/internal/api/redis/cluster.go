@@ -86,6 +86,9 @@ func (c *conn) clusterInfo([][]byte) resp.Reply {
 		slots = partition.Slots
 		epoch = m.Version
 	}
+	if c.server.backend.Isolated() != nil {
+		state = "fail"
+	}
 	known := len(t.endpoints)
 	size := len(slices.DeleteFunc(t.endpoints, func(e *endpoint) bool { return len(e.ranges) == 0 }))
 	return resp.Verbatim(fields("cluster_state", state, "cluster_slots_assigned", slots, "cluster_slots_ok", slots, "cluster_slots_pfail", 0, "cluster_slots_fail", 0,

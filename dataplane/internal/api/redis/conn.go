@@ -44,6 +44,7 @@ type conn struct {
 	output output
 	closed chan struct{}
 
+	lifetime  request.Lifetime
 	client    client
 	pipeline  pipeline
 	multi     multi
@@ -62,6 +63,9 @@ type conn struct {
 func newConn(s *Server, socket net.Conn, port Port) *conn {
 	c := &conn{server: s, socket: socket, guard: httpguard.ConnOf(socket), port: port, memory: s.requests.RequestMemory.NewReservation(), closed: make(chan struct{})}
 	c.reader = resp.NewReader(c, c.reserve)
+	if port == PlainPort { // cluster clients follow the primaries
+		c.lifetime = request.NewLifetime(s.limits.MaxConnectionAge)
+	}
 	c.output.init(s, socket)
 	c.client.init(c)
 	c.pipeline.conn = c
@@ -116,6 +120,9 @@ func (c *conn) Read(b []byte) (int, error) {
 		c.pipeline.hasFailed = false
 		c.pipeline.moved = nil
 		c.memoryWait = 0
+		if c.lifetime.IsOver() && !c.multi.isOpen && len(c.multi.watched) == 0 {
+			return 0, io.EOF
+		}
 	}
 	c.memory.Shrink(c.heldBytes())
 	if !c.client.isTrusted() {

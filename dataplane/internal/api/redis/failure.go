@@ -67,6 +67,9 @@ var errorCodes = map[request.Kind]string{
 // after TRYAGAIN, but all follow MOVED.
 func (c *conn) errorReply(err error, slot int) resp.Reply {
 	c.pipeline.hasFailed = c.pipeline.hasFailed || isRetryable(err)
+	if isRetryable(err) && c.server.backend.Isolated() != nil {
+		c.stopReading() // a retry on this connection would fail too
+	}
 	if c.port == ClusterPort && slot != severalSlots && isRetryable(err) && len(c.multi.watched) == 0 {
 		if addr := c.server.otherAddr(slot); addr != "" {
 			return moved(slot, addr).reply()

@@ -62,6 +62,7 @@ func fakeMap(version uint64, primaries ...partition.NodeID) *partition.Map {
 
 func (*fakeCluster) Self() partition.NodeID       { return "n1" }
 func (*fakeCluster) Fenced() error                { return nil }
+func (*fakeCluster) Isolated() error              { return nil }
 func (*fakeCluster) Ready() error                 { return nil }
 func (*fakeCluster) CloseRequest(entry.RequestID) {}
 func (*fakeCluster) Read(*replica.Operation) (replica.Response, bool) {

@@ -18,14 +18,24 @@ const redisVersion = "7.2.0"
 
 func replyOK(*conn, [][]byte) resp.Reply { return resp.OK }
 
-func ping(_ *conn, args [][]byte) resp.Reply {
-	switch len(args) {
-	case 1:
-		return resp.Status("PONG")
-	case 2:
+// ping fails while the node can serve no key, because load balancers use it as their health check. A node that shuts
+// down still serves, and a failed PING would make connection pools fail their commands.
+func ping(c *conn, args [][]byte) resp.Reply {
+	if len(args) > 2 {
+		return wrongArity("ping").reply()
+	}
+	backend := c.server.backend
+	if backend.Fenced() != nil || backend.Isolated() != nil {
+		c.stopReading() // a load balancer sends the next connection to another node
+		return resp.Error("CLUSTERDOWN this node can serve no key; use another node. /readyz has the reason")
+	}
+	if m := backend.Map(); m == nil || !m.Placed() {
+		return resp.Error("LOADING this node has no partitions yet; /readyz has the reason")
+	}
+	if len(args) == 2 {
 		return resp.Bytes(args[1])
 	}
-	return wrongArity("ping").reply()
+	return resp.Status("PONG")
 }
 
 func echo(_ *conn, args [][]byte) resp.Reply { return resp.Bytes(args[1]) }
@@ -74,10 +84,14 @@ func (c *conn) info(args [][]byte) resp.Reply {
 	if m := s.backend.Map(); m == nil || !m.Placed() {
 		loading = 1
 	}
+	ready := 0
+	if s.backend.Ready() == nil {
+		ready = 1
+	}
 	var sections []string
 	for _, section := range [][2]string{
 		{"Server", fields("redis_version", redisVersion, "server_name", "holdfast", "holdfast_version", s.version, "holdfast_node", s.backend.Self(), "redis_mode", c.mode(),
-			"arch_bits", strconv.IntSize, "tcp_port", port, "uptime_in_seconds", int(time.Since(s.startedAt).Seconds()))},
+			"arch_bits", strconv.IntSize, "tcp_port", port, "uptime_in_seconds", int(time.Since(s.startedAt).Seconds()), "holdfast_ready", ready)},
 		{"Clients", fields("connected_clients", s.connCount(), "maxclients", s.requests.Limits.MaxConnections, "blocked_clients", 0)},
 		{"Memory", fields("maxmemory", 0, "maxmemory_policy", "noeviction")},
 		{"Persistence", fields("loading", loading, "aof_enabled", 1)},

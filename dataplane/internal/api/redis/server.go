@@ -49,9 +49,10 @@ const (
 // Limits are the limits for Redis clients, besides request.Limits. A zero field gets the default at the end of
 // its comment.
 type Limits struct {
-	Timeout    time.Duration // a command gets its reply within this time: 1.5 s
-	MaxKeys    int           // limits the keys that KEYS returns: 10,000
-	AllowFlush bool          // FLUSHDB and FLUSHALL may delete all keys: false
+	Timeout          time.Duration // a command gets its reply within this time: 1.5 s
+	MaxKeys          int           // limits the keys that KEYS returns: 10,000
+	AllowFlush       bool          // FLUSHDB and FLUSHALL may delete all keys: false
+	MaxConnectionAge time.Duration // a client of the PlainPort must reconnect within this time: no limit
 }
 
 // WithDefaults returns the limits with defaults for the zero fields.
@@ -63,7 +64,7 @@ func (l Limits) WithDefaults() Limits {
 
 // Validate reports everything that is wrong with the limits. Call WithDefaults first.
 func (l Limits) Validate() error {
-	var errs []error
+	errs := []error{request.CheckMaxAge("redis-max-connection-age", l.MaxConnectionAge)}
 	if l.Timeout < 10*time.Millisecond || l.Timeout > time.Minute {
 		errs = append(errs, fmt.Errorf("redis-timeout: %v, want 10ms to 1m", l.Timeout))
 	}

@@ -46,6 +46,8 @@ type Backend interface {
 	Fenced() error
 	// Ready returns why this node should not receive requests now, or nil.
 	Ready() error
+	// Isolated returns an error while this node can serve no partition, neither itself nor by forwarding.
+	Isolated() error
 	// NodeState returns the state of a node as this node sees it: "live" or "unreachable".
 	NodeState(id partition.NodeID) string
 }

@@ -30,6 +30,7 @@ type Limits struct {
 	MaxHeaderBytes    int           // limits a request header: 32 KiB
 	ReadHeaderTimeout time.Duration // a request header must arrive within this time: 10 s
 	IdleTimeout       time.Duration // a connection may have no request for this time: 2 min
+	MaxConnectionAge  time.Duration // an HTTP client must reconnect, or resume its watch, within this time: no limit
 	BodyStallTimeout  time.Duration // the next bytes of a body must arrive within this time: 10 s
 	MinBodyRate       int64         // a body must arrive at this average rate, per second: 1 KiB
 	MaxConnections    int           // limits open connections, which also get at most half of the open-file limit: 10,000, or 5/4 of MaxWatches if that is more
@@ -76,5 +77,6 @@ func (l Limits) Validate() error {
 	check(l.MaxWatches > 0, "max-watches: %d, want more than 0", l.MaxWatches)
 	check(l.MaxInitialReads > 0, "max-initial-reads: %d, want more than 0", l.MaxInitialReads)
 	check(l.DefaultTimeout > 0 && l.MaxTimeout >= l.DefaultTimeout, "longest request timeout: %v, want at least the default, %v", l.MaxTimeout, l.DefaultTimeout)
+	errs = append(errs, CheckMaxAge("max-connection-age", l.MaxConnectionAge))
 	return errors.Join(errs...)
 }

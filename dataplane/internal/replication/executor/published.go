@@ -71,6 +71,16 @@ func (p Published) Serves(c *partition.Configuration, self partition.NodeID, now
 	return at.view.MayReadClean(now)
 }
 
+// MayReadAny reports whether any replica has a lease or a read grant.
+func (p Published) MayReadAny(now replica.Time) bool {
+	for id := range p {
+		if at := p.load(partition.ID(id)); at != nil && (at.view.MayRead(now) || at.view.MayReadClean(now)) {
+			return true
+		}
+	}
+	return false
+}
+
 // Read serves a linearizable read from this node's replica, if a lease or a read grant allows it.
 // The result is then metrics.ReadLocal. Any other result is the reason to ask the primary.
 //

@@ -1,0 +1,77 @@
+package dataplane
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
+)
+
+const (
+	// isolationInterval is the time between two checks whether the node can serve a partition.
+	isolationInterval = time.Second
+	// isolationChecks is how many checks in a row must fail. Together they outlast a failover, during which all leases
+	// of a small cluster expire. A count, unlike a time, does not grow while the process is paused.
+	isolationChecks = 5
+)
+
+var errIsolated = errors.New("this node is isolated: none of its replicas serves, and it reaches no primary that does; check its network, and run holdfast status at another server")
+
+// Isolated implements request.Backend.
+func (b backend) Isolated() error {
+	// The replicas end the isolation at once, without the next check.
+	if b.isolated.Load() && !b.published.MayReadAny(b.cfg.Clock()) {
+		return errIsolated
+	}
+	return nil
+}
+
+// detectIsolation keeps DataNode.isolated up to date, until the node is fenced or closes.
+func (n *DataNode) detectIsolation() {
+	failed := 0
+	for next := time.Now(); wait.Sleep(n.fence.ctx, time.Until(next)); {
+		next = time.Now().Add(isolationInterval)
+		failed++
+		if m := n.cluster.Map(); !m.Placed() || n.published.MayReadAny(n.cfg.Clock()) || n.reachesServingPrimary(m) {
+			failed = 0
+		}
+		isIsolated := failed >= isolationChecks
+		switch wasIsolated := n.isolated.Swap(isIsolated); {
+		case isIsolated && !wasIsolated:
+			n.cfg.Logger.Warn("node is isolated: it can serve no partition; /readyz and PING fail until it can")
+		case wasIsolated && !isIsolated:
+			n.cfg.Logger.Info("node is no longer isolated")
+		}
+	}
+}
+
+// reachesServingPrimary reports whether another node would serve a forwarded read. A connection does not prove that:
+// the other node may be cut off together with this one. So the node asks for a count of keys, which needs a lease
+// and reads no file.
+func (n *DataNode) reachesServingPrimary(m *partition.Map) bool {
+	byPrimary := map[partition.NodeID][]partition.ID{}
+	for i := range m.Partitions {
+		if p := &m.Partitions[i]; p.Primary != "" && p.Primary != n.cfg.NodeID {
+			byPrimary[p.Primary] = append(byPrimary[p.Primary], p.ID)
+		}
+	}
+	ctx, cancel := context.WithTimeout(n.fence.ctx, 2*isolationInterval) // List waits for half of the time
+	defer cancel()
+	var isServed atomic.Bool
+	var calls sync.WaitGroup
+	for primary, partitions := range byPrimary {
+		calls.Go(func() {
+			if _, missing := n.links.List(ctx, primary, &listing.Query{Count: true, Limit: 1, MaxBytes: 1}, partitions); len(missing) < len(partitions) {
+				isServed.Store(true)
+				cancel()
+			}
+		})
+	}
+	calls.Wait()
+	return isServed.Load()
+}
