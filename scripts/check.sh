@@ -211,7 +211,7 @@ nightly() {
     exit 2
   fi
   export CI=true HOLDFAST_NIGHTLY=1
-  run_stage "packages" install_packages haproxy:haproxy mmdebstrap:mmdebstrap rpm:rpm npm:npm || finish 1
+  run_stage "packages" install_packages haproxy:haproxy nginx:nginx mmdebstrap:mmdebstrap rpm:rpm npm:npm || finish 1
   source_checks stage 30 -race
   stage "unit tests" scripts/test.sh unit
   stage "race detector" scripts/test.sh race

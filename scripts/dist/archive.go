@@ -25,6 +25,8 @@ func (b build) writeArchive() error {
 	files := []archived{
 		{filepath.Join(b.dir, "holdfast"), ".", 0o755},
 		{"LICENSE", ".", 0o644},
+		{"scripts/deploy/proxy/haproxy.cfg", "proxy", 0o644},
+		{"scripts/deploy/proxy/nginx.conf", "proxy", 0o644},
 		{filepath.Join(b.dir, "THIRD-PARTY-LICENSES"), ".", 0o644},
 	}
 	if b.os == "linux" {

@@ -8,12 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -76,55 +71,6 @@ func TestRollingRestartBehindSlowBalancer(t *testing.T) {
 	c := start(t, cluster.Options{Nodes: 3, NodeFlags: []string{"--shutdown-delay", "3s"}})
 	l, _ := startBalancedLoad(t, c, keys("balanced", 12), time.Second, 2)
 	restartAll(t, c, c.Members(), l, waitUntilReady)
-}
-
-// The configuration of HAProxy and the wait between two nodes are those of
-// docs/operate/operations.md.
-func TestRollingRestartBehindHAProxy(t *testing.T) {
-	plainOnly(t)
-	nightlyOnly(t)
-	t.Parallel()
-	binary, err := exec.LookPath("haproxy")
-	if err != nil {
-		t.Skip("needs haproxy")
-	}
-	c := start(t, cluster.Options{Nodes: 3, NodeFlags: []string{"--shutdown-delay", "5s"}}) // the default, but on loopback
-	l := startLoad(t, keys("haproxy", 12), inTurn(startHAProxy(t, binary, c)))
-	restartAll(t, c, c.Nodes, l, func(t *testing.T, m *cluster.Member) {
-		t.Helper()
-		mustRun(t, []*cluster.Member{m}, "wait-ready", "--timeout", "50s")
-	})
-}
-
-// startHAProxy starts HAProxy with the documented configuration, but other addresses.
-func startHAProxy(t *testing.T, binary string, c *cluster.Cluster) *cluster.Member {
-	t.Helper()
-	page, err := os.ReadFile("../../docs/operate/operations.md")
-	must(t, err)
-	found := regexp.MustCompile("(?s)```haproxy\n(.*?)```").FindSubmatch(page)
-	if found == nil {
-		t.Fatal("docs/operate/operations.md has no configuration of HAProxy")
-	}
-	free, err := cluster.FreeAddresses(1)
-	must(t, err)
-	addresses := []string{":7000", free[0]}
-	for i, host := range []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"} {
-		addresses = append(addresses, host+":7070", c.Nodes[i].HTTP)
-	}
-	for i := 0; i < len(addresses); i += 2 {
-		if strings.Count(string(found[1]), " "+addresses[i]+"\n") != 1 {
-			t.Fatalf("the configuration does not have %s once:\n%s", addresses[i], found[1])
-		}
-	}
-	file := filepath.Join(t.TempDir(), "haproxy.cfg")
-	must(t, os.WriteFile(file, []byte(strings.NewReplacer(addresses...).Replace(string(found[1]))), 0o600))
-	m := &cluster.Member{HTTP: free[0], Process: &cluster.Process{
-		Name: "haproxy", Args: []string{binary, "-db", "-f", file}, Log: filepath.Join(c.Options.Dir, "logs", "haproxy.log"),
-	}}
-	must(t, m.Start())
-	t.Cleanup(func() { m.Stop(5 * time.Second) })
-	waitUntilReady(t, m)
-	return m
 }
 
 func TestUploadFinishesDuringShutdown(t *testing.T) {

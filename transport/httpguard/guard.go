@@ -24,7 +24,7 @@ const MaxConcurrentScrapes = 4
 var (
 	badHost = ErrorResponse{http.StatusMisdirectedRequest, "host-not-allowed",
 		"the Host header must be an IP address, localhost or the server's advertised host; " +
-			"allow other names with --allowed-hosts. Nothing was applied"}
+			"allow other names with --allowed-hosts. A proxy must pass on the client's header; in nginx: proxy_set_header Host $http_host. Nothing was applied"}
 	badOrigin = ErrorResponse{http.StatusForbidden, "cross-origin",
 		"a web page of another origin must not change data; nothing was applied"}
 	badExpectation = ErrorResponse{http.StatusExpectationFailed, "expectation-failed",

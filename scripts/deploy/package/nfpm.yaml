@@ -19,6 +19,7 @@ contents:
   - {dst: /etc/holdfast, type: dir}
   - {src: scripts/deploy/systemd/holdfast.yaml, dst: /etc/holdfast/holdfast.yaml, type: config|noreplace, file_info: {mode: 0644}}
   - {dst: /usr/share/doc/holdfast, type: dir}
+  - {src: scripts/deploy/proxy/*, dst: /usr/share/doc/holdfast/, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/doc/holdfast/LICENSE, file_info: {mode: 0644}}
   - {src: "${BUILT}/THIRD-PARTY-LICENSES", dst: /usr/share/doc/holdfast/THIRD-PARTY-LICENSES, expand: true, file_info: {mode: 0644}}
 
