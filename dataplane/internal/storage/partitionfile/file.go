@@ -45,6 +45,8 @@ type File struct {
 	mu        sync.Mutex                   // mu guards snapshots
 	snapshots map[*SnapshotReader]struct{} // open snapshots; nil once the file is closed
 
+	kept keptReader
+
 	// gate admits one goroutine at a time to bbolt.DB.Begin, and none after a panic there.
 	gate struct {
 		sync.Mutex
@@ -191,6 +193,8 @@ func (f *File) Close() error {
 	for s := range open {
 		s.release()
 	}
+	resume := f.suspendKept()
+	defer resume()
 	select {
 	case <-f.stuck:
 		return f.release()

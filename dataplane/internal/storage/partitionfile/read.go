@@ -40,10 +40,10 @@ func (f *File) Get(key []byte, maxSize int) (value []byte, size int, version ent
 // find reports no key as absent: several corrupt keys, or an item that a flush has moved to another page, can
 // hide a key from findItem.
 func (f *File) find(kind bucketKind, key []byte, decode func(stored []byte) error) (found bool, err error) {
-	err = f.view(func(tx *bbolt.Tx) (err error) {
+	err = f.viewBucket(kind, func(c *bbolt.Cursor) (err error) {
 		var stored []byte
-		if b := tx.Bucket(bucketNames[kind]); b != nil {
-			stored, err = findItem(b, kind, key)
+		if c != nil {
+			stored, err = findItem(c, kind, key)
 		} else if kind == dataKind {
 			err = fmt.Errorf("%w: bucket %s is missing", disk.ErrCorrupt, dataBucket)
 		}
@@ -64,8 +64,7 @@ func (f *File) find(kind bucketKind, key []byte, decode func(stored []byte) erro
 //
 // The offsets in bbolt's pages have no checksum. Corruption there can hide a key until the scrub
 // finds the corruption.
-func findItem(b *bbolt.Bucket, kind bucketKind, key []byte) ([]byte, error) {
-	c := b.Cursor()
+func findItem(c *bbolt.Cursor, kind bucketKind, key []byte) ([]byte, error) {
 	k, stored := c.Seek(key)
 	if bytes.Equal(k, key) && k != nil {
 		if stored == nil { // a corrupt page marks the item as a bucket

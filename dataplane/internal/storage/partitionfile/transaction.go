@@ -89,6 +89,8 @@ func (f *File) view(read func(tx *bbolt.Tx) error) error {
 
 // update runs a write transaction. The transaction is synced when update returns nil.
 func (f *File) update(write func(tx *bbolt.Tx) error) error {
+	resume := f.suspendKept()
+	defer resume()
 	var tx *bbolt.Tx
 	err := recoverFault(f.path, func() (err error) {
 		if tx, err = f.begin(true); err != nil {
