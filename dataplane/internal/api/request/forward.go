@@ -20,6 +20,8 @@ const (
 	noMapAwaited = math.MaxUint64
 	// MapCheckInterval is how often a forwarder looks for a newer map while it also waits for responses.
 	MapCheckInterval = 20 * time.Millisecond
+	// maxPooledOperations limits the lists that an idle forwarder keeps. A usual pipeline fits, a large batch does not.
+	maxPooledOperations = 40
 )
 
 // Forwarder sends the operations of a client request to the nodes that routing chooses, until each has a
@@ -45,10 +47,11 @@ type Forwarder struct {
 	refs     atomic.Int32
 	reserved atomic.Int64 // the body holds these bytes of RequestMemory
 
-	wake  chan struct{} // the channel has a token if there may be results
-	taken []attemptEnd  // takeEnds swaps this list with ends
-	mu    sync.Mutex
-	ends  []attemptEnd
+	wake    chan struct{} // the channel has a token if there may be results
+	taken   []attemptEnd  // takeEnds swaps this list with ends
+	mu      sync.Mutex
+	ends    []attemptEnd
+	awaited int // the handler wakes when ends has this length; zero while it does not wait
 }
 
 // Tracer observes the attempts of a Forwarder.
@@ -75,6 +78,17 @@ type attemptEnd struct {
 	index, attempt int
 	response       replica.Response // valid if delivery is Replied
 	delivery       routing.Delivery
+}
+
+// isFinal reports whether the operation needs no further attempt. Routing decides that; a wrong guess only delays a
+// retry until the operation is due.
+func (e *attemptEnd) isFinal() bool {
+	switch e.response.Outcome {
+	case replica.Done, replica.Found, replica.NotFound, replica.PreconditionFailed, replica.Decided:
+		return e.delivery == routing.Replied && e.attempt == 1
+	default:
+		return false
+	}
 }
 
 func newForwarder(s *Service) *Forwarder {
@@ -121,7 +135,7 @@ func (f *Forwarder) unref() {
 		return
 	}
 	f.service.RequestMemory.Release(f.reserved.Load())
-	if cap(f.Operations) > 1 || f.isSending { // the pool must not keep the lists of a batch
+	if cap(f.Operations) > maxPooledOperations || f.isSending {
 		return
 	}
 	clear(f.Operations)
@@ -180,7 +194,7 @@ func IsRead(op *replica.Operation) bool {
 	return op.Action == replica.Get || (op.Transaction != nil && op.Transaction.IsReadOnly())
 }
 
-// wait waits until an attempt ends, an operation is due, or ctx is done.
+// wait waits until all attempts have ended, an operation may need a retry or is due, or ctx is done.
 func (f *Forwarder) wait(ctx context.Context, now replica.Time) {
 	if !f.hasAttemptInFlight() {
 		f.waitMap(ctx, f.wakeAt.Sub(now))
@@ -190,6 +204,12 @@ func (f *Forwarder) wait(ctx context.Context, now replica.Time) {
 	if f.mapVersion != noMapAwaited {
 		timeout = min(timeout, MapCheckInterval)
 	}
+	f.mu.Lock()
+	f.awaited = f.pending
+	if len(f.ends) >= f.awaited {
+		f.signal()
+	}
+	f.mu.Unlock()
 	f.timer.Reset(timeout)
 	select {
 	case <-f.wake:
@@ -239,6 +259,7 @@ func (f *Forwarder) takeEnds(now replica.Time) {
 	f.taken = f.taken[:0]
 	f.mu.Lock()
 	f.taken, f.ends = f.ends, f.taken
+	f.awaited = 0
 	f.mu.Unlock()
 	for i := range f.taken {
 		end := &f.taken[i]
@@ -310,16 +331,29 @@ func (f *Forwarder) send(index int) {
 	f.refs.Add(1)
 	f.isSending = true
 	f.service.Backend.Send(o.target, o.Op, func(resp replica.Response, d routing.Delivery) {
-		f.mu.Lock()
-		f.ends = append(f.ends, attemptEnd{index, attempt, resp, d})
-		f.mu.Unlock()
-		select {
-		case f.wake <- struct{}{}:
-		default: // the channel has a token already
-		}
+		f.addEnd(&attemptEnd{index, attempt, resp, d})
 		f.unref()
 	})
 	f.isSending = false
+}
+
+// addEnd passes the end of an attempt to the handler. The handler responds only when all operations have a verdict, so
+// a pipeline without retries wakes it once.
+func (f *Forwarder) addEnd(end *attemptEnd) {
+	f.mu.Lock()
+	f.ends = append(f.ends, *end)
+	isLast := len(f.ends) == f.awaited
+	f.mu.Unlock()
+	if isLast || !end.isFinal() {
+		f.signal()
+	}
+}
+
+func (f *Forwarder) signal() {
+	select {
+	case f.wake <- struct{}{}:
+	default: // the channel has a token already
+	}
 }
 
 // closeRequest says that an operation gets no more attempts with its request ID.
