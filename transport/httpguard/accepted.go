@@ -3,6 +3,7 @@ package httpguard
 import (
 	"crypto/tls"
 	"net"
+	"syscall"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
@@ -31,6 +32,20 @@ func (c Conn) IsOverLimit() bool { return c.limited != nil && c.limited.isOverLi
 // WasPaused reports whether the process has been paused since the connection was accepted. The connection is closed
 // then, and its commands must not run. Ask after a command's deadline is set, as with AbortIfPaused.
 func (c Conn) WasPaused() bool { return c.limited != nil && c.limited.wasPaused() }
+
+// PlainSocket returns the system's socket, for writes that must not block. It returns nil if the connection has TLS,
+// or no such socket. A read from it would bypass the check for pauses.
+func (c Conn) PlainSocket() syscall.RawConn {
+	if c.limited == nil || c.client != nil {
+		return nil
+	}
+	socket, ok := c.limited.Conn.(syscall.Conn)
+	if !ok {
+		return nil
+	}
+	raw, _ := socket.SyscallConn() // raw is nil after an error
+	return raw
+}
 
 // Certificate returns the client's certificate, or nil if the client has presented none of this cluster.
 func (c Conn) Certificate() *certs.Peer {

@@ -52,6 +52,9 @@ type conn struct {
 	isClosing bool         // the connection closes after the replies so far
 	flushedAt replica.Time // no unsent reply is older
 
+	get           replica.Operation // getAtOnce reuses this operation
+	localReadTime time.Duration     // getAtOnce has delayed the unsent replies by at most this time
+
 	hasFailedSelect bool // the client may believe that it uses a database other than 0
 
 	memory       *request.Reservation // covers the pipeline, the transaction, and the command that is being read
@@ -66,6 +69,7 @@ func newConn(s *Server, socket net.Conn, port Port) *conn {
 	if port == PlainPort { // cluster clients follow the primaries
 		c.lifetime = request.NewLifetime(s.limits.MaxConnectionAge)
 	}
+	c.get = replica.Operation{Action: replica.Get, MaxValueSize: maxUnreserved}
 	c.output.init(s, socket)
 	c.client.init(c)
 	c.pipeline.conn = c
@@ -84,7 +88,7 @@ func (c *conn) serve() {
 	for !c.isClosing && !c.output.hasFailed.Load() {
 		limits := resp.Limits{ArgumentBytes: int(c.server.requests.Limits.MaxValueBytes), IsUntrusted: !c.client.isTrusted()}
 		limits.CommandBytes = max(maxCommandBytes, limits.ArgumentBytes+request.MaxKeySize+8*resp.ArgumentOverhead)
-		args, err := c.reader.Read(limits)
+		args, err := c.readCommand(limits)
 		if err == nil {
 			c.dispatch(args)
 		} else {
@@ -116,6 +120,7 @@ func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {
 func (c *conn) Read(b []byte) (int, error) {
 	c.pipeline.run()
 	c.output.flush()
+	c.localReadTime = 0
 	if !c.reader.IsInsideCommand() { // otherwise the client's pipeline continues
 		c.pipeline.hasFailed = false
 		c.pipeline.moved = nil

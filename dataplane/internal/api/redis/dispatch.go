@@ -81,7 +81,11 @@ func (c *conn) addForKeys(cmd *command, args [][]byte) error {
 		return err
 	}
 	p, err := c.plan(cmd, args, keys)
-	if err == nil {
+	switch {
+	case err != nil:
+	case cmd.name == "get" && c.canGetAtOnce():
+		c.getAtOnce(&p, slot)
+	default:
 		c.multi.observe(&p)
 		c.pipeline.add(job{plan: p, slot: slot})
 	}

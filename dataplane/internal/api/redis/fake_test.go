@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"maps"
@@ -36,6 +37,7 @@ type fakeCluster struct {
 	paused          atomic.Int64 // added to the clock
 	latency         atomic.Int64 // the time of an operation
 	requests        atomic.Uint64
+	localReads      atomic.Int64 // counts the calls of Read
 	partitionMap    atomic.Pointer[partition.Map]
 	down            sync.Map // the nodes that are not live
 
@@ -65,10 +67,19 @@ func (*fakeCluster) Fenced() error                { return nil }
 func (*fakeCluster) Isolated() error              { return nil }
 func (*fakeCluster) Ready() error                 { return nil }
 func (*fakeCluster) CloseRequest(entry.RequestID) {}
-func (*fakeCluster) Read(*replica.Operation) (replica.Response, bool) {
-	return replica.Response{}, false
+func (f *fakeCluster) Map() *partition.Map        { return f.partitionMap.Load() }
+
+// Read serves the keys that begin with "local".
+func (f *fakeCluster) Read(op *replica.Operation) (replica.Response, bool) {
+	f.localReads.Add(1)
+	if !bytes.HasPrefix(op.Key, []byte("local")) {
+		return replica.Response{}, false
+	}
+	if bytes.HasSuffix(op.Key, []byte("slow")) {
+		<-time.After(slowTime)
+	}
+	return f.apply(op), true
 }
-func (f *fakeCluster) Map() *partition.Map { return f.partitionMap.Load() }
 
 func (f *fakeCluster) Now() replica.Time {
 	return replica.Time(time.Hour + time.Since(f.began) + time.Duration(f.paused.Load()))

@@ -107,8 +107,10 @@ func (p *pipeline) runWave(wave int) {
 		}
 	}
 	waitForOthers := p.start(others)
-	defer waitForOthers() // after a panic too, they must exit before their memory is released
-	p.results = slices.Grow(p.results, len(p.ops))[:len(p.ops)]
+	defer waitForOthers()             // after a panic too, they must exit before their memory is released
+	for len(p.results) < len(p.ops) { // getAtOnce may have left the first one
+		p.results = append(p.results, request.Result{})
+	}
 	if len(p.ops) > 0 {
 		call.Do(p.ops, p.results)
 	}

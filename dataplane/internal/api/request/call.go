@@ -26,6 +26,47 @@ type Call struct {
 type Result struct {
 	Response replica.Response // set if Failure is nil; a missing key or a failed condition is a response too
 	Failure  *Error           // unavailable, outcome unknown, overloaded or disk full
+
+	local localRead
+}
+
+// localRead says what this node's replica has done with a read.
+type localRead uint8
+
+const (
+	notTried localRead = iota
+	servedLocally
+	needsPrimary
+)
+
+// ReadLocal serves a read of the client at an address from this node's replica, and returns the time that it took.
+// It needs no deadline, and does not keep the key. If the result has no outcome, or omits the value, the caller
+// passes the result on to Call.Do.
+func (s *Service) ReadLocal(from string, op *replica.Operation, r *Result) time.Duration {
+	m := s.Backend.Map()
+	if m == nil || len(m.Partitions) == 0 || m.Restore.IsRunning() {
+		return 0
+	}
+	began := time.Since(s.created) // time.Now would read the wall clock too
+	op.Partition = partition.Of(op.Key, len(m.Partitions))
+	c := Call{service: s, from: from}
+	c.readLocal(op, r, len(m.Partitions))
+	took := time.Since(s.created) - began
+	if r.local == servedLocally && r.Response.OmittedSize == 0 {
+		s.Metrics.CountRequest(MethodGet, r.outcome(), took)
+	}
+	return took
+}
+
+func (c *Call) readLocal(op *replica.Operation, r *Result, partitions int) {
+	resp, ok := c.service.Backend.Read(op)
+	if !ok {
+		r.local = needsPrimary
+		return
+	}
+	r.local = servedLocally
+	r.Response = resp
+	c.countServed(op, &resp, RouteLocal, partitions)
 }
 
 // NewCall begins a request of the client at an address. All methods of the call return within the timeout, counted
@@ -61,7 +102,7 @@ func (c *Call) Map() (*partition.Map, *Error) {
 }
 
 // Do runs operations concurrently and independently, and sets their results. It sets the partitions and the
-// deadlines of the operations. The node may keep their keys and values.
+// deadlines of the operations. The node may keep their keys and values. Each result is zero, or comes from ReadLocal.
 func (c *Call) Do(ops []replica.Operation, results []Result) {
 	began := time.Now()
 	running := Reservation{budget: c.service.RunningOperations}
@@ -95,14 +136,12 @@ func (c *Call) run(partitions int, ops []replica.Operation, results []Result) {
 		op := &ops[i]
 		op.Partition = partition.Of(firstKey(op), partitions)
 		op.Deadline = c.deadline.Add(-c.responseTime())
-		if op.Action == replica.Get {
-			if resp, ok := s.Backend.Read(op); ok {
-				results[i] = Result{Response: resp}
-				c.countServed(op, &resp, RouteLocal, partitions)
-				continue
-			}
+		if op.Action == replica.Get && results[i].local == notTried {
+			c.readLocal(op, &results[i], partitions)
 		}
-		sent = append(sent, i)
+		if results[i].local != servedLocally {
+			sent = append(sent, i)
+		}
 	}
 	if len(sent) == 0 {
 		return

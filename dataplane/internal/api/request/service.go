@@ -52,6 +52,7 @@ type Service struct {
 	ResponseMemory    *Budget // bytes of large responses
 	RunningOperations *Budget // operations of batches and pipelines
 
+	created    time.Time
 	log        *slog.Logger
 	registry   *metrics.Registry
 	forwarders sync.Pool // idle *Forwarder values
@@ -67,7 +68,7 @@ func New(o Options) (*Service, error) {
 		return nil, fmt.Errorf("request limits: %w", err)
 	}
 	s := &Service{
-		Backend: o.Backend, Limits: limits, Certificates: o.Certificates,
+		Backend: o.Backend, Limits: limits, Certificates: o.Certificates, created: time.Now(),
 		log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), registry: metrics.NewRegistry(o.Registerer),
 	}
 	s.forwarders.New = func() any { return newForwarder(s) }

@@ -51,9 +51,10 @@ type Reader struct {
 	source     io.Reader
 	reserve    func(bytes int) bool
 	buffer     []byte
-	start, end int  // these bytes of the buffer are not parsed yet
-	lastRead   int  // the last read of the source returned this many bytes
-	isInside   bool // a part of a command has been read
+	start, end int       // these bytes of the buffer are not parsed yet
+	lastRead   int       // the last read of the source returned this many bytes
+	isInside   bool      // a part of a command has been read
+	borrowed   [2][]byte // the result of BorrowPair
 }
 
 // NewReader returns a Reader. Before a command takes more memory, the Reader calls reserve with the command's new
@@ -231,6 +232,7 @@ func (r *Reader) fill() error {
 	case size > minBuffer && max(r.lastRead, len(unread)) < size/8:
 		r.buffer = make([]byte, size/2)
 	}
+	r.borrowed = [2][]byte{} // it must not keep an earlier buffer alive
 	r.start = 0
 	r.end = copy(r.buffer, unread)
 	n, err := r.source.Read(r.buffer[r.end:])

@@ -107,3 +107,29 @@ func FuzzRead(f *testing.F) {
 		}
 	})
 }
+
+// BorrowPair returns what Read would, or consumes nothing.
+func FuzzBorrowPair(f *testing.F) {
+	get := encode("GeT", "a\r\nb")
+	for i := range len(get) {
+		f.Add(get[:i])
+		f.Add(get[:i] + "0" + get[i:])
+	}
+	f.Add(get + encode("get", "") + encode("del", "a") + encode("get", strings.Repeat("x", 65)))
+	f.Fuzz(func(t *testing.T, input string) {
+		l := Limits{ArgumentBytes: 64, CommandBytes: 2000}
+		borrowing := NewReader(strings.NewReader(input), func(int) bool { return true })
+		copying := NewReader(strings.NewReader(input), borrowing.reserve)
+		for err := borrowing.Await(); err == nil; {
+			got := borrowing.BorrowPair("get", l)
+			if got == nil {
+				got, err = borrowing.Read(l)
+			} else if strings.ToLower(string(got[0])) != "get" {
+				t.Fatalf("borrowed %q", got)
+			}
+			if want, wantErr := copying.Read(l); err != wantErr || !slices.EqualFunc(got, want, bytes.Equal) {
+				t.Fatalf("got %q, %v, want %q, %v", got, err, want, wantErr)
+			}
+		}
+	})
+}

@@ -1,0 +1,55 @@
+package redis
+
+import (
+	"bytes"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+// A GET that waits for no other command runs to completion before the next command is read. It passes the checks of
+// dispatch like any command, but needs no copy of its key, no reserved memory, no job and no deadline. That saves a
+// fifth of its CPU time.
+
+// canGetAtOnce reports whether a GET would be independent of all earlier commands.
+func (c *conn) canGetAtOnce() bool {
+	return c.pipeline.round == nil && !c.pipeline.hasFailed && !c.multi.isOpen && len(c.multi.watched) == 0
+}
+
+// readCommand returns the next command. The arguments of a GET for getAtOnce may be a part of the read buffer.
+func (c *conn) readCommand(limits resp.Limits) ([][]byte, error) {
+	if err := c.reader.Await(); err != nil {
+		return nil, err
+	}
+	if c.canGetAtOnce() {
+		if args := c.reader.BorrowPair("get", limits); args != nil {
+			return args, nil
+		}
+	}
+	return c.reader.Read(limits)
+}
+
+// getAtOnce replies to a GET from this node's replica. If the value is large, or the primary must serve it, the GET
+// begins a pipeline.
+func (c *conn) getAtOnce(p *plan, slot int) {
+	var result request.Result
+	c.get.Key = p.keys[0]
+	c.localReadTime += c.server.requests.ReadLocal(c.client.addr, &c.get, &result)
+	c.get.Key = nil
+	switch response := &result.Response; {
+	case response.Outcome == replica.NotFound:
+		c.output.add(&resp.Null, nil)
+	case response.Outcome == replica.Found && response.OmittedSize == 0:
+		reply := resp.Bytes(response.Value)
+		c.output.add(&reply, nil)
+	default:
+		p.keys = [][]byte{bytes.Clone(p.keys[0])}
+		c.pipeline.add(job{plan: *p, slot: slot})
+		c.pipeline.results = append(c.pipeline.results, result) // the job's operation is the first of the first wave
+	}
+	if c.localReadTime >= maxReplyDelay { // the disk is slow
+		c.localReadTime = 0
+		c.output.flush()
+	}
+}

@@ -1,0 +1,140 @@
+package redis
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+func bulk(text string) string { return fmt.Sprintf("$%d\r\n%s\r\n", len(text), text) }
+
+func encodeGet(key string) string { return "*2\r\n" + bulk("GET") + bulk(key) }
+
+// wantBytes sends commands, and checks the encoding of the next replies.
+func wantBytes(t *testing.T, c net.Conn, commands, want string) {
+	t.Helper()
+	_, err := io.WriteString(c, commands)
+	noError(t, err)
+	got := make([]byte, len(want))
+	if _, err := io.ReadFull(c, got); err != nil || string(got) != want {
+		t.Fatalf("%.100q: got %.100q, %v, want %.100q", commands, got, err, want)
+	}
+}
+
+func TestGetAtOnceKeepsOrder(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		c := n.dialRaw(PlainPort)
+		get := encodeGet("local")
+		wantBytes(t, c, get+"SET local 1\n"+get, "$-1\r\n+OK\r\n"+bulk("1"))
+		wantBytes(t, c, "MULTI\n", "+OK\r\n")
+		wantBytes(t, c, get, "+QUEUED\r\n")
+		wantBytes(t, c, strings.Repeat(" ", len(get))+"EXEC\n", "*1\r\n"+bulk("1"))
+
+		// The incomplete command moves to the place of the first key in the read buffer, before that key is sent.
+		n.put("remote", []byte("2"))
+		wantBytes(t, c, encodeGet("remote")+get+strings.Repeat(" ", 100), bulk("2")+bulk("1"))
+	})
+}
+
+func TestGetAtOnceRepeatsNoRead(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		c := n.dialRaw(PlainPort)
+		for _, test := range []struct {
+			key   string
+			size  int
+			reads int64
+		}{{"local", maxUnreserved, 1}, {"local", maxUnreserved + 1, 2}, {"remote", 1, 1}} {
+			data := strings.Repeat("v", test.size)
+			n.put(test.key, []byte(data))
+			wantBytes(t, c, encodeGet(test.key), bulk(data))
+			if got := n.localReads.Swap(0); got != test.reads {
+				t.Errorf("%+v: got %d reads", test, got)
+			}
+		}
+	})
+}
+
+func TestSlowDiskDelaysNoEarlierReply(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		c := n.dialRaw(PlainPort)
+		began := time.Now()
+		wantBytes(t, c, strings.Repeat(encodeGet("local-slow"), 3), "$-1\r\n")
+		if took := time.Since(began); took >= 2*slowTime {
+			t.Errorf("the first reply took %v, want %v", took, slowTime)
+		}
+		wantBytes(t, c, "PING\n", "$-1\r\n$-1\r\n+PONG\r\n")
+	})
+}
+
+// dialTCP starts a server with a real socket, because only that gets inline writes.
+func dialTCP(t *testing.T) (*fakeCluster, net.Conn) {
+	f := &fakeCluster{began: time.Now(), values: map[string]value{}}
+	f.partitionMap.Store(fakeMap(1, "n1", "n1", "n2", "n3"))
+	requests, err := request.New(request.Options{Backend: stoppedClock{f}})
+	noError(t, err)
+	t.Cleanup(requests.Close)
+	s := NewServer(Options{Requests: requests})
+	t.Cleanup(s.Close)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	noError(t, err)
+	go s.Serve(l, PlainPort)
+	c, err := net.Dial("tcp", l.Addr().String())
+	noError(t, err)
+	t.Cleanup(func() { c.Close() })
+	return f, c
+}
+
+// stoppedClock keeps a busy machine from looking like a pause of the process.
+type stoppedClock struct{ *fakeCluster }
+
+func (stoppedClock) Now() replica.Time { return 1 }
+
+// The client reads nothing until the server has run all commands, so the socket takes only a part of the replies.
+func TestFullSocketKeepsRepliesInOrder(t *testing.T) {
+	t.Parallel()
+	f, c := dialTCP(t)
+	var commands, want strings.Builder
+	for i := range 600 {
+		key := fmt.Sprint("local", i)
+		data := strings.Repeat(key, 1250)
+		f.put(key, []byte(data))
+		commands.WriteString(encodeGet(key))
+		want.WriteString(bulk(data))
+	}
+	hasRunAll := make(chan struct{})
+	f.locked(func() {
+		f.before = func(op *replica.Operation) {
+			if string(op.Key) == "local599" {
+				close(hasRunAll)
+			}
+		}
+	})
+	wantBytes(t, c, commands.String(), "")
+	<-hasRunAll
+	wantBytes(t, c, "PING\n", want.String()+"+PONG\r\n")
+}
+
+func TestGetAllocatesNothing(t *testing.T) { // AllocsPerRun does not allow t.Parallel
+	f, c := dialTCP(t)
+	f.put("local", []byte("value"))
+	command := []byte(encodeGet("local"))
+	reply := []byte(bulk("value"))
+	// The average is rounded down. It hides the samples of hot keys, which become rare.
+	got := testing.AllocsPerRun(2000, func() {
+		c.Write(command)
+		_, err := io.ReadFull(c, reply)
+		noError(t, err)
+	})
+	if got != 0 || string(reply) != bulk("value") {
+		t.Errorf("got %v allocations for %q, want 0", got, reply)
+	}
+}

@@ -1,0 +1,47 @@
+package resp
+
+import "bytes"
+
+// Await reads from the source if the buffer is empty.
+func (r *Reader) Await() error {
+	if r.start < r.end {
+		return nil
+	}
+	return r.fill()
+}
+
+// BorrowPair returns the next command without a copy, if the buffer has all of it, and it consists of this name and
+// one argument. Otherwise it returns nil, and leaves the command to Read. The result is valid until the next call of
+// any method. No memory is reserved for it.
+func (r *Reader) BorrowPair(name string, l Limits) [][]byte {
+	rest, ok := bytes.CutPrefix(r.buffer[r.start:r.end], []byte("*2\r\n"))
+	if !ok || l.IsUntrusted {
+		return nil
+	}
+	first, rest := cutArgument(rest, l.ArgumentBytes)
+	if len(first) != len(name) || !bytes.EqualFold(first, []byte(name)) {
+		return nil
+	}
+	second, rest := cutArgument(rest, l.ArgumentBytes)
+	if second == nil || len(first)+len(second)+2*ArgumentOverhead > l.CommandBytes {
+		return nil
+	}
+	r.start = r.end - len(rest)
+	r.borrowed = [2][]byte{first, second}
+	return r.borrowed[:]
+}
+
+// cutArgument returns the argument at the start of b, and the bytes after it. Both are nil unless the argument is
+// whole, valid, and within the limit.
+func cutArgument(b []byte, limit int) (arg, rest []byte) {
+	end := bytes.IndexByte(b, '\n')
+	if end < 2 || b[0] != '$' || b[end-1] != '\r' {
+		return nil, nil
+	}
+	rest = b[end+1:]
+	size, ok := ParseInt(b[1 : end-1])
+	if !ok || size < 0 || size > int64(min(limit, len(rest)-2)) || string(rest[size:size+2]) != "\r\n" {
+		return nil, nil
+	}
+	return rest[:size:size], rest[size+2:]
+}
