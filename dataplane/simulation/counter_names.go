@@ -176,6 +176,8 @@ var counterNames = [counters]string{
 	retriedCalls:          "retried calls",
 	keysReused:            "idempotency keys reused for another request",
 	valuesExpired:         "expired values",
+	localReadsWithTTL:     "local reads of values with a TTL",
+	readsNearExpiry:       "reads left to the primary near an expiry",
 	valuesRefreshed:       "touched values",
 	expiriesKept:          "writes that kept an expiry",
 	listsMade:             "lists of a partition",

@@ -191,6 +191,8 @@ const (
 	retriedCalls
 	keysReused
 	valuesExpired
+	localReadsWithTTL
+	readsNearExpiry
 	valuesRefreshed
 	expiriesKept
 	listsMade

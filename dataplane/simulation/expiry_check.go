@@ -46,6 +46,40 @@ func (t *groundTruth) checkExpiry(k *keyHistory, e *entry.Entry) {
 	}
 }
 
+// checkHorizon checks a view that allows a read now: the view must reject a value that has just expired at the
+// serving primary (rule R2).
+func (t *groundTruth) checkHorizon(reader *process, v *replica.View) {
+	for _, n := range t.w.nodes {
+		if !n.up {
+			continue
+		}
+		primary := n.process.views[t.id]
+		now := n.process.now()
+		if !primary.MayRead(now) || primary.Lineage != v.Lineage || primary.Epoch < v.Epoch {
+			continue
+		}
+		if logged := primary.LoggedAt(now); v.IsUnexpired(logged, reader.now()) {
+			t.w.fail("%s: %s would serve a value that has expired at primary %s, in logged time %d", t.id, reader.n.id, n.id, logged)
+		}
+	}
+}
+
+// checkUnexpired checks a value with a TTL that is read without the executor, against true time (rule R2). Within
+// an epoch, logged time runs at least as fast as the slowest clock.
+func (t *groundTruth) checkUnexpired(c *call, v *replica.View, read entry.Version) {
+	w := t.w
+	w.coverage[localReadsWithTTL]++
+	for _, s := range t.key(c.key.name).versions {
+		if s.sequence != read.Sequence || s.put.Epoch != v.Epoch || t.recoveredAt != never {
+			continue
+		}
+		longest := time.Duration(float64(read.TimeLeft(s.put.LoggedAt)) / minClockRate)
+		if age := time.Duration(w.now - s.at); age > longest {
+			w.fail("%s finds the value with sequence %d after %v, want at most %v", c, s.sequence, age, longest)
+		}
+	}
+}
+
 // checkRefreshed checks that an entry which only changes a value's expiry keeps the value.
 func (t *groundTruth) checkRefreshed(k *keyHistory, e *entry.Entry) {
 	n := len(k.versions)

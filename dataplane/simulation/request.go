@@ -58,7 +58,7 @@ func (p *process) handleCall(c *call) {
 	q.advance()
 }
 
-// readLocally serves a read without the executor (rules L3 and R1). It reads the published
+// readLocally serves a read without the executor (rules L3, R1 and R2). It reads the published
 // view, the value, the view again, and then the clock. A secondary first checks that the key is
 // clean. The process may pause before the value is read, and before the last check.
 func (p *process) readLocally(q *request) {
@@ -77,8 +77,8 @@ func (p *process) readLocally(q *request) {
 	t := p.states[id]
 	p.maybePauseBefore(func() {
 		value, version, found, err := t.Get(q.op.Key)
-		if err != nil || (found && version.Expires != 0) {
-			q.advance() // only the primary decides whether a value has expired
+		if err != nil {
+			q.advance()
 			return
 		}
 		a := replica.Response{Outcome: replica.NotFound, Partition: id, Epoch: before.Epoch, Lineage: before.Lineage}
@@ -96,12 +96,20 @@ func (p *process) readLocally(q *request) {
 				w.coverage[localReadsRejected]++
 				q.advance()
 				return
+			case found && version.Expires != entry.Never && !after.IsUnexpired(version.Expires, now):
+				w.coverage[readsNearExpiry]++
+				q.advance()
+				return
 			case after.Serving:
 				w.coverage[localReads]++
 			default:
 				w.coverage[secondaryReads]++
 			}
 			p.checkFencedRead(q)
+			w.truth[id].checkHorizon(p, after)
+			if found && version.Expires != entry.Never {
+				w.truth[id].checkUnexpired(q.call, after, version)
+			}
 			q.finish(routing.Responded, a)
 		})
 	})

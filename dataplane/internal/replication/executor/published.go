@@ -20,7 +20,7 @@ import (
 // length never changes, and all methods are safe for concurrent use.
 type Published []atomic.Pointer[publishedReplica]
 
-// publishedReplica is immutable, except for the expiry of its view's lease or grant. Both fields are replaced
+// publishedReplica is immutable, except for the times of its view's lease or grant. Both fields are replaced
 // together, so a view never comes with the state of another replica.
 type publishedReplica struct {
 	state *storage.Partition
@@ -91,6 +91,7 @@ func (p Published) MayReadAny(now replica.Time) bool {
 //  3. read the value
 //  4. load the published replica again, and check that state and epoch are the same
 //  5. read the clock, and check the lease or the grant
+//  6. for a value with a TTL: check that it cannot have expired (R2)
 //
 // Step 4 is for a reader that was paused after step 3. Another node may have been primary in the
 // meantime, and this node may be primary again.
@@ -108,15 +109,20 @@ func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica
 		}
 	}
 	a, version, ok := lookup(before.state, op)
-	switch {
-	case !ok:
+	if !ok {
 		return a, metrics.ReadForwarded
-	case version.Expires != entry.Never:
-		return replica.Response{}, metrics.ReadTTL
 	}
 	after := p[op.Partition].Load()
-	if !before.validAfter(after, now) {
+	t := now()
+	if !before.validAfter(after, t) {
 		return replica.Response{}, metrics.ReadForwarded
+	}
+	if version.Expires != entry.Never {
+		if !after.view.IsUnexpired(version.Expires, t) {
+			return replica.Response{}, metrics.ReadTTL
+		}
+		// A secondary's estimate may be before the value's own entry. No value has more time left than its TTL.
+		a.ExpiresIn = version.TimeLeft(max(after.view.LoggedAt(t), after.state.Logged()))
 	}
 	a.Epoch = after.view.Epoch
 	a.Lineage = after.view.Lineage
@@ -124,12 +130,11 @@ func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica
 }
 
 // validAfter reports whether a value that was read from p is a linearizable result. The parameter after
-// is what was published after the read, and nil if the replica was removed meanwhile.
-func (p *publishedReplica) validAfter(after *publishedReplica, now func() replica.Time) bool {
+// is what was published after the read, and nil if the replica was removed meanwhile. The clock was read last.
+func (p *publishedReplica) validAfter(after *publishedReplica, t replica.Time) bool {
 	if after == nil || after.state != p.state || after.view == nil || after.view.Epoch != p.view.Epoch {
 		return false
 	}
-	t := now()
 	return after.view.MayRead(t) || after.view.MayReadClean(t)
 }
 
@@ -264,7 +269,7 @@ func (p Published) count(partitions []partition.ID, stale bool, now func() repli
 	}
 	t := now()
 	for _, r := range readings {
-		if stale || r.before.validAfter(r.after, func() replica.Time { return t }) {
+		if stale || r.before.validAfter(r.after, t) {
 			page.Count += uint64(r.keys)
 		} else {
 			others = append(others, r.id)
@@ -283,7 +288,7 @@ func (p Published) validAfter(sources []listing.Source, now func() replica.Time)
 	t := now()
 	valid := make([]bool, len(sources))
 	for i, s := range sources {
-		valid[i] = s.(*replicaScan).published.validAfter(after[i], func() replica.Time { return t })
+		valid[i] = s.(*replicaScan).published.validAfter(after[i], t)
 	}
 	return valid
 }

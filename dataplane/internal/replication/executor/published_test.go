@@ -100,7 +100,7 @@ func TestReadIsInvalidAfterStateOrEpochChange(t *testing.T) {
 		{"another state without a view", &publishedReplica{state: other}, false},
 		{"replica removed", nil, false},
 	} {
-		if got := before.validAfter(test.after, func() replica.Time { return 1 }); got != test.want {
+		if got := before.validAfter(test.after, 1); got != test.want {
 			t.Errorf("%s: got %t, want %t", test.name, got, test.want)
 		}
 	}
@@ -157,7 +157,17 @@ func TestReadOnSecondary(t *testing.T) {
 	expiring := put(2, "expiring")
 	expiring.Expires = 1
 	state.Apply([]*entry.Entry{expiring})
-	check("value with a TTL", "expiring", metrics.ReadTTL)
+	check("value that may expire during the grant", "expiring", metrics.ReadTTL)
+	lasting := put(3, "lasting")
+	lasting.LoggedAt = 20
+	lasting.Expires = 1020
+	state.Apply([]*entry.Entry{lasting})
+	for after, want := range map[time.Duration]time.Duration{0: time.Second, 120 * time.Millisecond: 900 * time.Millisecond} {
+		a, result := p.Read(&replica.Operation{Action: replica.Get, Key: lasting.Key}, func() replica.Time { return now.Add(after) })
+		if result != metrics.ReadLocal || a.ExpiresIn != want {
+			t.Errorf("value that outlasts the grant, after %v: got result %d with %v left, want a local read with %v", after, result, a.ExpiresIn, want)
+		}
+	}
 	now = now.Add(500 * time.Millisecond)
 	check("after the grant expired", "k", metrics.ReadForwarded)
 }

@@ -88,14 +88,14 @@ func (g *ExecutorGroup) sendBeacons() {
 			}
 			to.claims.add(Claim{
 				Partition: r.id, Epoch: r.conf.Epoch, Configuration: r.configurationFor(pr),
-				Grant: r.issueGrant(pr, to, g.beacons.lastID),
+				Grant: r.issueGrant(pr, to, g.beacons.lastID), LoggedOrigin: r.clock.origin(),
 			})
 			to.replicas.add(r)
 		}
 	}
 	for _, node := range slices.SortedFunc(maps.Keys(recipients), compareNodes) {
 		to := recipients[node]
-		b := &Beacon{ID: g.beacons.lastID, Lease: g.cfg.Timings.Lease, Claims: to.claims.list()}
+		b := &Beacon{ID: g.beacons.lastID, Lease: g.cfg.Timings.Lease, SentAt: g.now, Claims: to.claims.list()}
 		if a := g.beacons.lastReplies[node]; a.from == g.peers[node] {
 			b.LastReply = a.beaconID
 		}
@@ -249,7 +249,7 @@ func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
 		}
 		r.promise(from, c.Epoch, length)
 		if newest && !g.shuttingDown {
-			r.receiveGrant(from, c, since, known)
+			r.receiveGrant(from, c, b.SentAt.Sub(c.LoggedOrigin), since, known)
 		}
 	}
 	received.replicas = replicas.list()

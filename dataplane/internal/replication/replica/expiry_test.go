@@ -219,3 +219,39 @@ func TestPutKeepsExpiry(t *testing.T) {
 		t.Errorf("after an uncommitted touch: got expiry %d, want %d", got, want)
 	}
 }
+
+func TestPrimaryViewHasExactLoggedTime(t *testing.T) { // R2
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	check := func(n *testNode) {
+		t.Helper()
+		afterPause := c.now.Add(time.Hour + time.Microsecond)
+		logged := n.group.replicas[0].clock.now(afterPause)
+		if n.view.IsUnexpired(logged, afterPause) || !n.view.IsUnexpired(logged+1, afterPause) {
+			t.Errorf("the view has logged time %d, want %d", n.view.LoggedAt(afterPause), logged)
+		}
+	}
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	check(c.nodes["n1"])
+	c.kill("n1")
+	c.setPrimary("n2", "n2", "n3")
+	c.waitUntilServing("n2")
+	check(c.nodes["n2"])
+}
+
+// The primary's logged time is an hour ahead of what the secondary knows from its log.
+func TestHorizonCoversGrantOfFastestPrimary(t *testing.T) { // R2
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	r := c.nodes["n2"].group.replicas[0]
+	// A reader may still rely on the first grant when the shorter one arrives.
+	for _, grant := range []time.Duration{600 * time.Millisecond, time.Millisecond} {
+		r.receiveGrant(Peer{Node: "n1"}, &Claim{Epoch: r.conf.Epoch, Grant: grant}, time.Hour, c.now, true)
+		if r.view.IsUnexpired(toLoggedTime(time.Hour+600*time.Millisecond*11/9), c.now) {
+			t.Errorf("after a grant of %v: a value is served that may expire during the first grant", grant)
+		}
+		if !r.view.IsUnexpired(toLoggedTime(time.Hour+751*time.Millisecond), c.now) {
+			t.Errorf("after a grant of %v: a value is not served although it outlasts all grants", grant)
+		}
+	}
+}

@@ -112,14 +112,16 @@ func (r *replica) mayGrant(pr *progress, to *recipient) bool {
 
 // receiveGrant takes the read grant of a claim. The grant counts from since: when this node sent the
 // reply that the beacon acknowledges, if that time is known. A claim without a grant ends earlier
-// grants (L6).
-func (r *replica) receiveGrant(from Peer, c *Claim, since Time, known bool) {
+// grants (L6). logged is the primary's logged time when it sent the claim (R2).
+func (r *replica) receiveGrant(from Peer, c *Claim, logged time.Duration, since Time, known bool) {
 	if r.role != Secondary || r.conf.Primary != from.Node {
 		return
 	}
 	r.grantUntil = NoTime
 	if known && c.Grant > 0 && c.Epoch == r.conf.Epoch && !r.isMarked() {
 		r.grantUntil = since.Add(min(c.Grant, r.group.cfg.Timings.Lease))
+		r.grantOrigin = r.group.now.Add(-logged)
+		r.grantHorizon = toLoggedTime(logged + r.group.promiseDuration(c.Grant))
 	}
 	r.publish()
 }

@@ -280,6 +280,14 @@ func (c *loggedClock) now(now Time) entry.LoggedTime {
 	return c.last + entry.LoggedTime(max(0, now.Sub(c.at))/time.Millisecond)
 }
 
+// origin returns the reading of this node's clock that stands for logged time zero. advance does not change it.
+func (c *loggedClock) origin() Time { return c.at.Add(-time.Duration(c.last) * time.Millisecond) }
+
+// toLoggedTime returns the logged time that is d after its origin.
+func toLoggedTime(d time.Duration) entry.LoggedTime {
+	return entry.LoggedTime(max(0, d) / time.Millisecond)
+}
+
 // advance returns the logged time for a new entry of this primary. Fractions of a millisecond count
 // for the next entry, because entries may follow each other within a millisecond.
 func (c *loggedClock) advance(now Time) entry.LoggedTime {

@@ -105,6 +105,7 @@ type Beacon struct {
 	// LastReply is the ID of the newest beacon whose reply the sender has; zero: none. Grants
 	// count from when that reply was sent (L6).
 	LastReply uint64
+	SentAt    Time // the sender's clock; it is compared only with the LoggedOrigin of the claims (R2)
 	Claims    []Claim
 }
 
@@ -117,6 +118,9 @@ type Claim struct {
 	Epoch         partition.Epoch
 	Configuration *partition.Configuration // the field is set like Message.Configuration
 	Grant         time.Duration            // the read grant for the receiver, or NoGrant
+	// LoggedOrigin is the reading of the sender's clock that stands for logged time zero (R2). Unlike the logged time,
+	// it stays the same from beacon to beacon, so beacons can share their list of claims.
+	LoggedOrigin Time
 }
 
 // BeaconReply is the reply to a Beacon. The sender promises all partitions that Rejected does not list.

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// View is what readers outside the executor may know of a replica. Only the expiry of its lease or grant changes.
+// View is what readers outside the executor may know of a replica. Only the times of its lease or grant change.
 // For any other change, a replica publishes a new View (Driver.Publish).
 type View struct {
 	Epoch       partition.Epoch
@@ -18,7 +18,9 @@ type View struct {
 	Diverged    bool // the copy serves nothing, not even stale reads (C9)
 	DirtyKeys   *DirtyKeys
 
-	until atomic.Int64 // the expiry of the lease if Serving is set, otherwise of the grant
+	until   atomic.Int64  // the expiry of the lease if Serving is set, otherwise of the grant
+	origin  atomic.Int64  // the reading of this node's clock that stands for logged time zero
+	horizon atomic.Uint64 // the highest grantHorizon so far
 }
 
 // Until sets the expiry of the view's lease or grant, and returns the view. Only the replica's owner calls Until.
@@ -62,26 +64,52 @@ func (v *View) MayRead(now Time) bool {
 	return v != nil && v.Serving && (v.SoleReplica || now < v.LeaseUntil())
 }
 
+// LoggedAt returns the primary's logged time at now. At a secondary it is an estimate, which is behind by the
+// delay of the last beacon.
+func (v *View) LoggedAt(now Time) entry.LoggedTime {
+	return toLoggedTime(now.Sub(Time(v.origin.Load())))
+}
+
+// IsUnexpired reports whether a value with that expiry has certainly not expired at the primary (R2). The reader
+// calls it after MayRead or MayReadClean, with the same time.
+func (v *View) IsUnexpired(expires entry.LoggedTime, now Time) bool {
+	if v.Serving {
+		return expires > v.LoggedAt(now)
+	}
+	return expires > entry.LoggedTime(v.horizon.Load())
+}
+
+// renew sets the times of a lease or a grant. A reader that has seen an expiry must find a horizon that covers it.
+// So the expiry is stored last, and the horizon never falls.
+func (v *View) renew(until, origin Time, horizon entry.LoggedTime) {
+	v.origin.Store(int64(origin))
+	v.horizon.Store(max(v.horizon.Load(), uint64(horizon)))
+	v.Until(until)
+}
+
 // publish brings the View of readers outside the executor up to date.
 func (r *replica) publish() {
 	epoch := noEpoch
 	serving := r.role == Serving
 	until := NoTime
+	origin := r.grantOrigin
 	alone := false
 	if r.conf != nil {
 		epoch = r.conf.Epoch
 	}
 	if serving {
 		until, alone = r.lease()
+		origin = r.clock.origin()
 	} else if r.role == Secondary {
 		until = r.grantUntil
 	}
 	if v := r.view; v != nil && v.Epoch == epoch && v.Lineage == r.lineage && v.Serving == serving && v.SoleReplica == alone && v.Diverged == r.isDiverged() {
-		v.Until(until)
+		v.renew(until, origin, r.grantHorizon)
 		return
 	}
 	r.view = &View{Epoch: epoch, Lineage: r.lineage, Serving: serving, SoleReplica: alone, Diverged: r.isDiverged(), DirtyKeys: r.dirtyKeys}
-	r.group.cfg.Driver.Publish(r.id, r.view.Until(until))
+	r.view.renew(until, origin, r.grantHorizon)
+	r.group.cfg.Driver.Publish(r.id, r.view)
 }
 
 // read serves a read under the lease (L3). Until the no-op entry is committed, keys with

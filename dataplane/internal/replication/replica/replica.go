@@ -106,9 +106,11 @@ type follower struct {
 	primaryEnd      uint64 // the end of the primary's log in its first Append, or noSequence (T4)
 	ackDue          ackUrgency
 	ackDueSince     Time
-	ackedSinceProbe bool           // the follower has sent an acknowledgement since the last Probe or Reject
-	hashRequest     entry.Position // the primary wants the hash of the state there; zero: no request
-	grantUntil      Time           // the expiry of the read grant of this epoch's primary (L6), or NoTime
+	ackedSinceProbe bool             // the follower has sent an acknowledgement since the last Probe or Reject
+	hashRequest     entry.Position   // the primary wants the hash of the state there; zero: no request
+	grantUntil      Time             // the expiry of the read grant of this epoch's primary (L6), or NoTime
+	grantOrigin     Time             // the origin of the primary's logged time on this node's clock, late by the beacon's delay
+	grantHorizon    entry.LoggedTime // the primary's logged time does not pass this time while the grant is valid (R2)
 }
 
 // primary is the state of a primary, from Waiting on.

@@ -140,9 +140,10 @@ func drawMessage(t *rapid.T) replica.Message {
 		m.Hash = rapid.Uint64().Draw(t, "hash")
 	case replica.BeaconMessage:
 		m.Beacon = &replica.Beacon{
-			ID: rapid.Uint64().Draw(t, "ID"), Lease: drawDuration(t), LastReply: rapid.Uint64().Draw(t, "last reply"),
+			SentAt: replica.Time(drawDuration(t)),
+			ID:     rapid.Uint64().Draw(t, "ID"), Lease: drawDuration(t), LastReply: rapid.Uint64().Draw(t, "last reply"),
 			Claims: drawList(t, 5, func(t *rapid.T) replica.Claim {
-				return replica.Claim{Partition: drawPartition(t), Epoch: drawEpoch(t), Configuration: drawOptionalConfiguration(t), Grant: drawDuration(t)}
+				return replica.Claim{Partition: drawPartition(t), Epoch: drawEpoch(t), Configuration: drawOptionalConfiguration(t), Grant: drawDuration(t), LoggedOrigin: replica.Time(drawDuration(t) - drawDuration(t))}
 			}),
 		}
 	case replica.BeaconReplyMessage:

@@ -111,11 +111,13 @@ func walkBeacon(w *codec.Walker, b *replica.Beacon) {
 	codec.Uint(w, &b.ID, "beacon ID")
 	codec.Duration(w, &b.Lease, "lease")
 	codec.Uint(w, &b.LastReply, "last reply")
+	codec.Int(w, &b.SentAt, "time of sending")
 	for c := range codec.List(w, &b.Claims, "claims") {
 		codec.Uint(w, &c.Partition, "partition")
 		codec.Uint(w, &c.Epoch, "epoch")
 		walkOptionalConfiguration(w, &c.Configuration)
 		codec.Duration(w, &c.Grant, "grant")
+		codec.Int(w, &c.LoggedOrigin, "origin of logged time")
 	}
 }
 
