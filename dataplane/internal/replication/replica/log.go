@@ -119,6 +119,11 @@ func (r *replica) synced(last entry.Position, adopted partition.Epoch) {
 type window struct {
 	base    entry.Position
 	entries []sizedEntry
+
+	// These fields repeat what the first and the last entry say. Each message and tick needs them, and with hundreds of
+	// partitions those entries are not in the CPU's cache: reading them took 4 % of the CPU time of a pipelined SET.
+	end               entry.Position // the position of the last entry, or base
+	baseSize, endSize uint64         // the cumulative sizes at base and at end
 }
 
 // sizedEntry is an entry with the size of the log up to its end, so that the size of a range is one
@@ -128,14 +133,9 @@ type sizedEntry struct {
 	cumulativeSize uint64
 }
 
-func (w *window) reset(base entry.Position) { *w = window{base: base} }
+func (w *window) reset(base entry.Position) { *w = window{base: base, end: base} }
 
-func (w *window) last() entry.Position {
-	if n := len(w.entries); n > 0 {
-		return w.entries[n-1].Position
-	}
-	return w.base
-}
+func (w *window) last() entry.Position { return w.end }
 
 // at returns the entry with that sequence; nil outside the window.
 func (w *window) at(sequence uint64) *entry.Entry {
@@ -149,6 +149,9 @@ func (w *window) at(sequence uint64) *entry.Entry {
 func (w *window) position(sequence uint64) (entry.Position, bool) {
 	if sequence == w.base.Sequence {
 		return w.base, true
+	}
+	if sequence == w.end.Sequence {
+		return w.end, true
 	}
 	if e := w.at(sequence); e != nil {
 		return e.Position, true
@@ -164,6 +167,8 @@ func (w *window) has(p entry.Position) bool {
 		return true
 	case p.Sequence == w.base.Sequence:
 		return p.Epoch == w.base.Epoch
+	case p == w.end:
+		return true
 	}
 	e := w.at(p.Sequence)
 	return e != nil && e.Epoch == p.Epoch
@@ -182,17 +187,17 @@ func isContiguous(previous entry.Position, entries []*entry.Entry, highest parti
 }
 
 func (w *window) append(e *entry.Entry) {
-	var total uint64
-	if n := len(w.entries); n > 0 {
-		total = w.entries[n-1].cumulativeSize
-	}
-	w.entries = append(w.entries, sizedEntry{e, total + uint64(e.Size())})
+	w.end = e.Position
+	w.endSize += uint64(e.Size())
+	w.entries = append(w.entries, sizedEntry{e, w.endSize})
 }
 
 // truncate removes the entries after sequence. Slices that were returned earlier keep their contents.
 func (w *window) truncate(sequence uint64) {
 	if sequence < w.last().Sequence {
 		n := int(sequence - w.base.Sequence)
+		w.endSize = w.sizeUpTo(sequence)
+		w.end, _ = w.position(sequence)
 		w.entries = w.entries[:n:n]
 	}
 }
@@ -201,6 +206,7 @@ func (w *window) truncate(sequence uint64) {
 func (w *window) trim(sequence uint64) {
 	if e := w.at(sequence); e != nil {
 		n := sequence - w.base.Sequence
+		w.baseSize = w.sizeUpTo(sequence)
 		w.base = e.Position
 		clear(w.entries[:n]) // the values are freed, although the array may stay
 		w.entries = w.entries[n:]
@@ -217,12 +223,10 @@ func (w *window) bytes(from, to uint64) int {
 
 func (w *window) sizeUpTo(sequence uint64) uint64 {
 	switch {
-	case len(w.entries) == 0:
-		return 0
 	case sequence <= w.base.Sequence:
-		return w.entries[0].cumulativeSize - uint64(w.entries[0].Size())
+		return w.baseSize
 	case sequence >= w.last().Sequence:
-		return w.entries[len(w.entries)-1].cumulativeSize
+		return w.endSize
 	}
 	return w.entries[sequence-w.base.Sequence-1].cumulativeSize
 }
