@@ -56,7 +56,7 @@ linters:
           rules: ${base-path}/scripts/internal/lint/rules.go
     gosec:
       excludes:
-        - G103 # unsafe: three places, each with its reason beside it
+        - G103 # unsafe: a few places, each with its reason beside it
         - G104 # errcheck looks for errors that are not handled
         - G115 # conversions of integers: the decoders check ranges, and are fuzzed
         - G304 # paths come from the operator's flags and from our own directories

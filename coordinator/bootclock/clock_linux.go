@@ -1,13 +1,18 @@
 package bootclock
 
-import "golang.org/x/sys/unix"
+import (
+	"unsafe"
 
-// monotonicNanoseconds reads CLOCK_BOOTTIME. That takes 0.2 to 0.4 µs. Go's own monotonic clock is ten
-// times faster, but stops while the machine sleeps.
+	"golang.org/x/sys/unix"
+)
+
+// monotonicNanoseconds reads CLOCK_BOOTTIME. Go's own monotonic clock is several times faster, but stops while the
+// machine sleeps. Only the wall clock could reveal such a sleep, and a lease must not depend on a clock that can be set.
 func monotonicNanoseconds() int64 {
 	var ts unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
-		panic("clock_gettime(CLOCK_BOOTTIME): " + err.Error()) // every Linux since 2.6.39 has the clock
+	// The call never blocks. unix.ClockGettime would tell the scheduler that it may, and wake the runtime's monitor thread.
+	if _, _, errno := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&ts)), 0); errno != 0 {
+		panic("clock_gettime(CLOCK_BOOTTIME): " + errno.Error()) // every Linux since 2.6.39 has the clock
 	}
 	return ts.Nano()
 }

@@ -48,9 +48,9 @@ type conn struct {
 	client    client
 	pipeline  pipeline
 	multi     multi
-	isAsking  bool         // the last command was ASKING
-	isClosing bool         // the connection closes after the replies so far
-	flushedAt replica.Time // no unsent reply is older
+	isAsking  bool      // the last command was ASKING
+	isClosing bool      // the connection closes after the replies so far
+	flushedAt time.Time // no unsent reply is older
 
 	get           replica.Operation // getAtOnce reuses this operation
 	localReadTime time.Duration     // getAtOnce has delayed the unsent replies by at most this time
@@ -145,7 +145,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 	n, err := c.socket.Read(b)
 	c.memory.AddProgress(n)
-	c.flushedAt = c.server.backend.Now()
+	c.flushedAt = time.Now()
 	return n, err
 }
 
@@ -185,8 +185,8 @@ func (c *conn) reserveHeld() bool {
 // commands to another node.
 func (c *conn) newCall() request.Call {
 	s := c.server
-	if now := s.backend.Now(); now.Sub(c.flushedAt) >= maxReplyDelay {
-		c.flushedAt = now
+	if time.Since(c.flushedAt) >= maxReplyDelay {
+		c.flushedAt = time.Now()
 		c.output.flush()
 	}
 	call := s.requests.NewCall(s.ctx, c.client.addr, max(0, s.limits.Timeout-c.memoryWait))

@@ -152,9 +152,8 @@ func (c *Call) run(partitions int, ops []replica.Operation, results []Result) {
 	for _, i := range sent {
 		f.Add(ops[i])
 	}
-	ctx, cancel := c.context()
-	defer cancel()
-	f.Run(ctx, s.Backend.Now())
+	f.abandonAt = c.deadline
+	f.Run(c.ctx, s.Backend.Now())
 	for n, i := range sent {
 		o := &f.Operations[n]
 		results[i] = c.result(o)

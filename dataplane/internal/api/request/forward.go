@@ -37,6 +37,7 @@ type Forwarder struct {
 	service *Service
 	timer   *time.Timer
 
+	abandonAt  replica.Time // Run ends then, as if ctx were done; a context with a timeout would need a second timer
 	pending    int          // this many operations have no verdict
 	wakeAt     replica.Time // no operation is due before this time
 	mapVersion uint64       // the operations that wait for a newer map have seen this version
@@ -103,6 +104,7 @@ func (s *Service) AcquireForwarder(reserved int64) *Forwarder {
 	f := s.forwarders.Get().(*Forwarder)
 	f.reserved.Store(reserved)
 	f.refs.Store(1)
+	f.abandonAt = never
 	return f
 }
 
@@ -171,7 +173,7 @@ func (f *Forwarder) Run(ctx context.Context, now replica.Time) {
 		}
 		f.wait(ctx, now)
 		now = backend.Now()
-		if ctx.Err() != nil {
+		if ctx.Err() != nil || now >= f.abandonAt {
 			break
 		}
 	}
@@ -196,11 +198,11 @@ func IsRead(op *replica.Operation) bool {
 
 // wait waits until all attempts have ended, an operation may need a retry or is due, or ctx is done.
 func (f *Forwarder) wait(ctx context.Context, now replica.Time) {
+	timeout := min(f.wakeAt, f.abandonAt).Sub(now)
 	if !f.hasAttemptInFlight() {
-		f.waitMap(ctx, f.wakeAt.Sub(now))
+		f.waitMap(ctx, timeout)
 		return
 	}
-	timeout := f.wakeAt.Sub(now)
 	if f.mapVersion != noMapAwaited {
 		timeout = min(timeout, MapCheckInterval)
 	}

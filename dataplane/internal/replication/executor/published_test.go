@@ -271,3 +271,17 @@ func BenchmarkCount(b *testing.B) {
 		p.List(&listing.Query{Count: true}, all, func() replica.Time { return 1 })
 	}
 }
+
+func TestReadFromMemtableAllocatesNothing(t *testing.T) { // AllocsPerRun does not allow t.Parallel
+	state := openStorage(t).CreatePartition(0, 7)
+	op := &replica.Operation{Action: replica.Get, Key: []byte("k")}
+	state.Apply([]*entry.Entry{{Position: entry.Position{Sequence: 1, Epoch: 3}, Kind: entry.Put, Key: op.Key, Value: []byte("v"), Expires: 1000}})
+	p := make(Published, 1)
+	p.Install(0, state)
+	p.Publish(0, &replica.View{Epoch: 3, Serving: true, SoleReplica: true})
+	var result metrics.Read
+	got := testing.AllocsPerRun(1000, func() { _, result = p.Read(op, func() replica.Time { return 1 }) })
+	if got != 0 || result != metrics.ReadLocal {
+		t.Errorf("got %v allocations and result %d, want a local read with none", got, result)
+	}
+}
