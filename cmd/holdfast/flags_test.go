@@ -29,6 +29,7 @@ func TestFlagsReachServerConfiguration(t *testing.T) {
 			c.Failed = nil
 			c.Clock = nil
 			c.ListenHTTP = nil
+			c.OpenRepository = nil
 			return c
 		})
 	})
