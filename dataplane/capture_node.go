@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
@@ -16,19 +17,17 @@ import (
 // every 5 s, unless it waits for its bucket.
 const historyAfterBackup = 5 * time.Minute
 
-// captureNode is the part of the node that backups use. The embedded backend has the method Self.
+// captureNode is the part of the node that backups use. The embedded backend has the methods Self and Map.
 type captureNode struct{ backend }
 
-// Map implements capture.Node. A node that needs other nodes and reaches none returns an error, so that the caller uses
-// another node.
-func (n captureNode) Map() *partition.Map {
-	m := n.backend.Map()
-	if m == nil || slices.ContainsFunc(m.Nodes, func(other partition.Node) bool { return n.isConnected(other.ID) }) ||
-		!slices.ContainsFunc(m.Partitions, func(c partition.Configuration) bool { return c.Primary != "" && c.Primary != n.Self() }) {
-		return m
-	}
-	return nil
+// IsIsolated implements capture.Node.
+func (n captureNode) IsIsolated(m *partition.Map) bool {
+	return !slices.ContainsFunc(m.Nodes, func(other partition.Node) bool { return n.isConnected(other.ID) }) &&
+		slices.ContainsFunc(m.Partitions, func(c partition.Configuration) bool { return c.Primary != "" && c.Primary != n.Self() })
 }
+
+// Tail implements capture.Node.
+func (n captureNode) Tail(id partition.ID) []*entry.Entry { return n.executors.Tail(id) }
 
 // Forward implements capture.Node. A hold must not wait behind snapshots.
 func (n captureNode) Forward(ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration) ([]byte, error) {

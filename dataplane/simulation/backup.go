@@ -6,8 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 const (
@@ -51,7 +53,8 @@ func (w *world) findPointInTime(done func(error)) {
 		return
 	}
 	var began uint64
-	attempt, requests := hold.Begin(w.random.Uint64(), p.currentMap)
+	id := w.random.Uint64()
+	attempt, requests := hold.Begin(id, p.currentMap)
 	var send func([]hold.Request)
 	send = func(requests []hold.Request) {
 		for _, q := range requests {
@@ -63,7 +66,7 @@ func (w *world) findPointInTime(done func(error)) {
 		points, err := attempt.Result()
 		w.logf("%s ends a hold: %v, error %v", n.id, points, err)
 		if err == nil {
-			w.checkPointInTime(points, began)
+			w.checkPointInTime(id, points, began)
 		}
 		done(err)
 	}
@@ -112,7 +115,12 @@ func (p *process) handleHold(q *hold.Request) []hold.Reply {
 	w := p.n.w
 	replies := make([]hold.Reply, len(q.Partitions))
 	for i, id := range q.Partitions {
-		p.group(id).input(func(g *replica.ExecutorGroup, now replica.Time) { replies[i] = q.Reply(g, now, id) })
+		p.group(id).input(func(g *replica.ExecutorGroup, now replica.Time) {
+			replies[i] = q.Reply(g, now, id, hashEntry)
+			if tail := g.Tail(id); tail != nil && !q.IsResume {
+				w.tails[heldPartition{q.ID, id}] = tail
+			}
+		})
 		switch replies[i].Result {
 		case replica.HoldOver:
 			w.coverage[holdsOver]++
@@ -128,7 +136,7 @@ func (p *process) handleHold(q *hold.Request) []hold.Reply {
 // checkPointInTime checks that all partitions were at the points at the same time, during the attempt. Time is counted
 // in the commits of all partitions here, because several may have the same virtual instant. The attempt began
 // after the commit with the number began.
-func (w *world) checkPointInTime(points []replica.Point, began uint64) {
+func (w *world) checkPointInTime(attempt uint64, points []replica.Point, began uint64) {
 	w.coverage[pointsInTimeFound]++
 	from := began
 	until := uint64(math.MaxUint64)
@@ -137,6 +145,13 @@ func (w *world) checkPointInTime(points []replica.Point, began uint64) {
 		at := p.Position.Sequence
 		if t.recoveredAt != never {
 			continue // an unsafe recovery has replaced the partition's history
+		}
+		if tail := w.tails[heldPartition{attempt, t.id}]; tail != nil {
+			w.coverage[tailsHeld]++
+			first, next := t.commitsAroundTail(tail, at)
+			from = max(from, first)
+			until = min(until, next)
+			continue
 		}
 		if at == 0 || at > uint64(len(t.log)) || t.log[at-1].Position != p.Position || t.log[at-1].LoggedAt > p.Now ||
 			(t.hashes[at-1] != p.Hash && !w.hadCorruptHash(t.id)) {
@@ -151,6 +166,31 @@ func (w *world) checkPointInTime(points []replica.Point, began uint64) {
 	if from >= until {
 		w.fail("a backup has the partitions at %+v, where they never stood together during its hold: it needs commit %d of the cluster, and lacks commit %d", points, from, until)
 	}
+}
+
+// heldPartition is a partition in one attempt.
+type heldPartition struct {
+	attempt uint64
+	id      partition.ID
+}
+
+// commitsAroundTail returns the numbers of two commits, for a backup of a stranded primary up to the sequence end: the
+// last applied one, and the first one that the backup lacks. The tail itself may commit later, or never (B4).
+func (t *groundTruth) commitsAroundTail(tail []*entry.Entry, end uint64) (applied, lacked uint64) {
+	committed := uint64(len(t.log))
+	at := min(tail[0].Sequence-1, committed)
+	if at > 0 {
+		applied = t.commitNumbers[at-1]
+	}
+	for _, e := range tail {
+		if at < min(end, committed) && t.log[at].Position == e.Position {
+			at++
+		}
+	}
+	if at == committed {
+		return applied, math.MaxUint64
+	}
+	return applied, t.commitNumbers[at]
 }
 
 // checkBackupProbe checks that a backup was possible after the faults.

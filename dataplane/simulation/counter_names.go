@@ -190,6 +190,7 @@ var counterNames = [counters]string{
 	changesWatched:        "changes that watches got",
 	pointsInTimeFound:     "points in time found for backups",
 	holdsOver:             "holds that ended before their resume",
+	tailsHeld:             "stranded primaries in a point in time",
 	holdsWithoutLease:     "holds of primaries without a lease",
 	historiesChecked:      "key histories checked",
 	historiesUndecided:    "key histories not decided in time",

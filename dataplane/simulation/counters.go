@@ -205,6 +205,7 @@ const (
 	changesWatched
 	pointsInTimeFound
 	holdsOver
+	tailsHeld
 	holdsWithoutLease
 	historiesChecked
 	historiesUndecided

@@ -70,6 +70,8 @@ type recovery struct {
 	recoveryPeriod time.Duration // the time from healedAt to the final checks
 	backupErr      error         // the result of the last attempt of probeBackup
 
+	tails map[heldPartition][]*entry.Entry // what stranded primaries had when they were held
+
 	pausedLearners map[partition.ID]int // see notePausedLearners
 	longestPause   time.Duration        // the longest time that was left of these learners' pauses
 }
@@ -110,6 +112,7 @@ func newWorld(o Options, adjust func(w *world)) *world {
 	}
 	w.recoveryPeriod = recoveryTime
 	w.backupErr = errNotDone
+	w.tails = map[heldPartition][]*entry.Entry{}
 	if w.profile.faultWeights[kindHashCorruption]+w.profile.faultWeights[kindDamagedFile] > 0 {
 		w.recoveryPeriod += replacementTime
 	}

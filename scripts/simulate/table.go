@@ -198,6 +198,8 @@ var nodeRules = []rule{
 		"r.hold.id != id {\n		return HoldOver\n", "r.hold.id != id {\n		return result\n"}}},
 	{"B2 a node resumes before the last one has replied", []edit{{holdDir + "hold.go",
 		"	if a.replies != len(a.holds) {", "	if !q.IsResume {\n		q.IsResume = true\n		return []Request{q}\n	} else if true {"}}},
+	{"B4 a backup lacks the tail of a stranded primary", []edit{{holdDir + "hold.go",
+		"range g.Tail(id) {", "range g.Tail(id)[:0] {"}}},
 
 	// Watches miss no change, and duplicate none.
 	{"10 a replica applies entries, and so shows them to watches, before they are committed", []edit{{replicaDir + "follower.go",

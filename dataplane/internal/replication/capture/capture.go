@@ -53,6 +53,8 @@ type Options struct {
 	// Rate limits the snapshots, in bytes per second; 0 means no limit. Entries come as fast as clients write.
 	Rate   int64
 	Logger *slog.Logger // Logger may be nil
+	// IsPartial makes Run skip the partitions that are unavailable, unless all are.
+	IsPartial bool
 }
 
 // Result describes a complete capture.
@@ -63,4 +65,6 @@ type Result struct {
 	// Continues says, by partition, that both lists of pieces begin with those of Options.Previous. Run has then
 	// written no piece, or only entries that clients wrote while it ran.
 	Continues []bool
+	// Skipped has the partitions that a partial capture lacks, sorted. Their pieces are void, and their points zero.
+	Skipped []partition.ID
 }

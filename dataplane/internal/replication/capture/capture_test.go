@@ -28,6 +28,8 @@ type fakeNode struct {
 	stall          chan struct{} // if this is set, a snapshot begins when the channel is closed
 }
 
+func (*fakeNode) IsIsolated(*partition.Map) bool { return false }
+
 func (*fakeNode) Self() partition.NodeID { return "n1" }
 
 func (n *fakeNode) Map() *partition.Map {
@@ -215,7 +217,7 @@ func TestEncodingIsFixed(t *testing.T) {
 	t.Parallel()
 	encode := func(k kind) []byte {
 		return (&request{
-			kind: k, cluster: "one", to: "n1", highest: 7, session: 8, partition: 9, index: 10, maxBytes: 11,
+			kind: k, cluster: "one", to: "n1", highest: 7, acceptsIsolated: true, skipped: []partition.ID{16}, session: 8, partition: 9, index: 10, maxBytes: 11,
 			poll: []byte{12}, sessions: []uint64{13}, hold: hold.Request{ID: 14, IsResume: true, Partitions: []partition.ID{15}},
 		}).encode()
 	}
@@ -225,12 +227,12 @@ func TestEncodingIsFixed(t *testing.T) {
 		got  []byte
 		want string
 	}{
-		{encode(kindLayout), "820201036f6e65026e3107"},
-		{encode(kindPiece), "820202036f6e65026e31070800000000000000090a0b"},
-		{encode(kindRelease), "820203036f6e65026e31070800000000000000090a0b"},
-		{encode(kindFollow), "820204036f6e65026e3107010c010d00000000000000"},
-		{encode(kindPointInTime), "820205036f6e65026e3107"},
-		{encode(kindHold), "820206036f6e65026e31070e0000000000000001010f"},
+		{encode(kindLayout), "820201036f6e65026e310701"},
+		{encode(kindPiece), "820202036f6e65026e3107010800000000000000090a0b"},
+		{encode(kindRelease), "820203036f6e65026e3107010800000000000000090a0b"},
+		{encode(kindFollow), "820204036f6e65026e310701010c010d00000000000000"},
+		{encode(kindPointInTime), "820205036f6e65026e3107010110"},
+		{encode(kindHold), "820206036f6e65026e3107010e0000000000000001010f"},
 		{full.encode(), "026e6f036f6e6502026e31026e32010201000105010406000000070809000000000000000a"},
 	} {
 		if got := hex.EncodeToString(test.got); got != test.want {

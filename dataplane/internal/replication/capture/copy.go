@@ -13,6 +13,8 @@ import (
 const (
 	// partitionTimeout is how long all requests for a partition may fail. It covers a failover, and the restart of a node.
 	partitionTimeout = 2 * time.Minute
+	// skipAfter is how long a partial capture waits for a partition that no replica serves. It covers a failover.
+	skipAfter = 15 * time.Second
 	// maxCopies is how many times a partition's copy may start.
 	maxCopies = 10
 	// avoidFor is how long Run prefers other replicas to those of a node that has failed.
@@ -27,6 +29,7 @@ const (
 	comparing              // no replica has said yet whether the previous copy is still up to date
 	copying                // the snapshot has begun, and entries follow it
 	copied                 // only entries follow
+	skipped                // a partial capture has given the partition up
 )
 
 // partitionCopy is the progress of one partition.
@@ -38,12 +41,13 @@ type partitionCopy struct {
 	at        Point  // the state after the last entry that was taken, without the time
 	entries   []byte // a piece that is not written yet
 
-	source       *source
-	turn         int       // the index of source among the partition's replicas
-	misses       int       // how many replicas in a row have lacked the next entries
-	behindSince  time.Time // since then no reply has had all entries; zero: the last one had
-	failingSince time.Time // since then all requests have failed; zero: the last one has not
-	retryAt      time.Time // no snapshot begins before then
+	source        *source
+	turn          int       // the index of source among the partition's replicas
+	misses        int       // how many replicas in a row have lacked the next entries
+	behindSince   time.Time // since then no reply has had all entries; zero: the last one had
+	failingSince  time.Time // since then all requests have failed; zero: the last one has not
+	retryAt       time.Time // no snapshot begins before then
+	unservedSince time.Time // like failingSince, without the failures of the connection to the cluster
 }
 
 // source is a node that has replicas.
@@ -101,20 +105,58 @@ func (r *run) noteFailure(c *partitionCopy, since *time.Time, from *source, err 
 		*since = time.Now()
 	}
 	if time.Since(*since) >= partitionTimeout {
-		r.stop(fmt.Errorf("no replica of %s could be read for %v; the last attempt was at node %q: %w", c.id, partitionTimeout, from.node, err))
+		r.stop(fmt.Errorf("no replica of %s could be read for %v; the last attempt was at node %q: %w; --partial skips such partitions", c.id, partitionTimeout, from.node, err))
 	}
 }
 
 // restart makes a partition wait for a new snapshot, from another replica. The point in time is void then, because the
 // snapshot may be later.
 func (r *run) restart(c *partitionCopy, reason error) {
-	if c.stage != unread {
+	if c.stage != unread || r.IsPartial {
 		c.restarts++
 		if c.restarts >= maxCopies {
-			r.stop(fmt.Errorf("%s was copied %d times without success: %w", c.id, c.restarts, reason))
+			r.giveUp(c, fmt.Errorf("%s was copied %d times without success: %w", c.id, c.restarts, reason))
+			return
 		}
 		r.Logger.Info("copy for the backup interrupted; copying the partition again", slog.String("partition", c.id.String()), slog.Any("err", reason))
 	}
+	r.discard(c)
+	c.retryAt = time.Now().Add(retryPause << min(c.restarts, 4))
+	r.chooseNext(c)
+	switch {
+	case r.IsPartial:
+		c.probe()
+	case isNodeError(reason): // the wait behind other partitions would use up partitionTimeout
+		r.waiting = slices.Insert(r.waiting, 0, c)
+	default: // a replica has replied
+		r.waiting = append(r.waiting, c)
+		c.failingSince = time.Time{}
+	}
+}
+
+// probe makes the snapshot wait until a replica serves, by a comparison that cannot match. So all unavailable
+// partitions use up skipAfter at the same time, and not in turns of maxTransfers.
+func (c *partitionCopy) probe() {
+	c.stage = comparing
+	c.at = Point{}
+}
+
+// giveUp skips a partition if the capture is partial, and otherwise ends the run. A capture needs one partition.
+func (r *run) giveUp(c *partitionCopy, reason error) {
+	if !r.IsPartial || len(r.skipped)+1 == len(r.copies) {
+		r.stop(reason)
+		return
+	}
+	r.Logger.Warn("partition skipped; the backup continues without it", slog.String("partition", c.id.String()), slog.Any("err", reason))
+	r.discard(c)
+	c.stage = skipped
+	c.at = Point{}
+	at, _ := slices.BinarySearch(r.skipped, c.id)
+	r.skipped = slices.Insert(r.skipped, at, c.id)
+}
+
+// discard makes a copy and the point in time void.
+func (r *run) discard(c *partitionCopy) {
 	if i := slices.IndexFunc(r.transfers, func(t *transfer) bool { return t.copy == c }); i >= 0 {
 		r.release(r.transfers[i])
 		r.transfers = slices.Delete(r.transfers, i, i+1)
@@ -125,13 +167,5 @@ func (r *run) restart(c *partitionCopy, reason error) {
 	c.entries = nil
 	c.misses = 0
 	c.behindSince = time.Time{}
-	c.retryAt = time.Now().Add(retryPause << min(c.restarts, 4))
-	r.chooseNext(c)
 	r.points = nil
-	if isNodeError(reason) { // the wait behind other partitions would use up partitionTimeout
-		r.waiting = slices.Insert(r.waiting, 0, c)
-	} else { // a replica has replied
-		r.waiting = append(r.waiting, c)
-		c.failingSince = time.Time{}
-	}
 }

@@ -49,7 +49,7 @@ type followed struct {
 
 // needsEntries reports whether a copy may lack entries.
 func (r *run) needsEntries(c *partitionCopy) bool {
-	return c.stage != unread && (r.points == nil || c.at.Position.Sequence < r.points[c.id].Position.Sequence)
+	return c.stage != unread && c.stage != skipped && (r.points == nil || c.at.Position.Sequence < r.points[c.id].Position.Sequence)
 }
 
 // requestEntries sends one request to each node that is due.
@@ -129,10 +129,8 @@ func (r *run) takeResult(s *source, list []followed, result *watch.PollResult, e
 	if err == nil {
 		for i := range result.Batches {
 			batches[result.Batches[i].Partition] = &result.Batches[i]
-			for _, e := range result.Batches[i].Entries {
-				size += e.Size()
-			}
 		}
+		size = sizeOfEntries(result)
 		for _, id := range result.Others {
 			others[id] = true
 		}
@@ -167,6 +165,13 @@ func (c *partitionCopy) noteBehind() {
 func (r *run) failFollow(c *partitionCopy, s *source, err error, triesAnother bool) {
 	c.noteBehind()
 	r.noteFailure(c, &c.failingSince, s, err)
+	if c.unservedSince.Before(c.failingSince) || !triesAnother {
+		c.unservedSince = time.Now()
+	}
+	if r.IsPartial && time.Since(c.unservedSince) >= skipAfter {
+		r.giveUp(c, fmt.Errorf("no replica has served %s for %v: %w", c.id, skipAfter, err))
+		return
+	}
 	if triesAnother {
 		r.chooseNext(c)
 	}

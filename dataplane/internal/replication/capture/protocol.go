@@ -43,6 +43,9 @@ type request struct {
 	to      partition.NodeID         // the target node; "": the node that gets the request
 	highest partition.ClusterVersion // the highest that the caller supports
 
+	acceptsIsolated bool           // a node that reaches no other node serves the request too
+	skipped         []partition.ID // kindPointInTime: these partitions are not held; sorted
+
 	session   uint64 // kindPiece, kindRelease: the caller's random number for the snapshot
 	partition partition.ID
 	index     uint64 // the pieces of a snapshot count from 0
@@ -82,8 +85,13 @@ func (q *request) walk(w *codec.Walker) {
 	codec.String(w, &q.cluster, "cluster")
 	codec.String(w, &q.to, "node")
 	codec.Uint(w, &q.highest, "highest cluster version")
+	codec.Bool(w, &q.acceptsIsolated, "accepts isolated")
 	switch q.kind {
-	case kindLayout, kindPointInTime:
+	case kindLayout:
+	case kindPointInTime:
+		for id := range codec.List(w, &q.skipped, "skipped") {
+			codec.Uint(w, id, "partition")
+		}
 	case kindPiece, kindRelease:
 		codec.Fixed64(w, &q.session, "session")
 		codec.Uint(w, &q.partition, "partition")

@@ -39,12 +39,14 @@ type run struct {
 	replies chan func()
 	err     error // the first error that ends the run
 
-	cluster       string
-	layout        layout
-	layoutAt      time.Time // when the layout was last requested
-	isLayoutStale bool      // something has failed since then
+	cluster         string
+	layout          layout
+	layoutAt        time.Time // when the layout was last requested
+	isLayoutStale   bool      // something has failed since then
+	acceptsIsolated bool      // only begin sets the field
 
 	copies  []partitionCopy // by partition
+	skipped []partition.ID  // sorted
 	sources map[partition.NodeID]*source
 	snapshots
 	following
@@ -83,7 +85,7 @@ func Run(ctx context.Context, call Call, o Options, write func(Piece) error) (*R
 	if r.err != nil {
 		return nil, r.err
 	}
-	result := &Result{ClusterID: r.cluster, Time: r.heldAt, Points: r.points, Continues: make([]bool, len(r.copies))}
+	result := &Result{ClusterID: r.cluster, Time: r.heldAt, Points: r.points, Skipped: r.skipped, Continues: make([]bool, len(r.copies))}
 	for i := range r.copies {
 		result.Continues[i] = r.copies[i].continues
 	}
@@ -114,6 +116,10 @@ func (r *run) begin() error {
 			r.setLayout(a.layout)
 			break
 		}
+		if r.IsPartial && !r.acceptsIsolated && time.Now().After(end) { // the last node that runs is better than none
+			r.acceptsIsolated = true
+			end = time.Now().Add(startTimeout)
+		}
 		if errors.Is(err, ErrRejected) || time.Now().After(end) {
 			return fmt.Errorf("read the partitions of the cluster: %w", err)
 		}
@@ -126,10 +132,13 @@ func (r *run) begin() error {
 		c := &r.copies[i]
 		c.id = partition.ID(i)
 		r.choose(c)
-		if previous != nil && previous.ClusterID == r.cluster && len(previous.Points) == len(r.copies) {
+		switch {
+		case previous != nil && previous.ClusterID == r.cluster && len(previous.Points) == len(r.copies):
 			c.stage = comparing
 			c.at = previous.Points[i]
-		} else {
+		case r.IsPartial:
+			c.probe()
+		default:
 			r.waiting = append(r.waiting, c)
 		}
 	}
@@ -152,6 +161,7 @@ func (r *run) ask(ctx context.Context, q *request) (*reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, q.kind.timeout()+callGrace)
 	defer cancel()
 	q.cluster = r.cluster
+	q.acceptsIsolated = r.acceptsIsolated
 	q.highest = partition.HighestClusterVersion()
 	b, err := r.call(ctx, q.encode())
 	if err != nil {
@@ -209,13 +219,13 @@ func (r *run) refreshLayout() {
 func (r *run) mayHold() bool {
 	now := time.Now()
 	return len(r.waiting)+len(r.transfers) == 0 && !now.Before(r.nextHoldAt) && !slices.ContainsFunc(r.copies, func(c partitionCopy) bool {
-		return c.stage != copied || (!c.behindSince.IsZero() && now.Sub(c.behindSince) >= maxLag)
+		return c.stage < copied || (!c.behindSince.IsZero() && now.Sub(c.behindSince) >= maxLag)
 	})
 }
 
 // hold makes one attempt to find a point in time. The run takes no entries meanwhile, because they may be later.
 func (r *run) hold() {
-	a, err := r.ask(r.ctx, &request{kind: kindPointInTime})
+	a, err := r.ask(r.ctx, &request{kind: kindPointInTime, skipped: r.skipped})
 	if err == nil && len(a.holds) != len(r.copies) {
 		err = fmt.Errorf("got %d positions for %d partitions", len(a.holds), len(r.copies))
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -21,6 +22,10 @@ type Node interface {
 	// Map returns the newest map, or nil if the node must not serve. The server calls the methods below only after
 	// it has got a map.
 	Map() *partition.Map
+	// IsIsolated reports whether the node needs other nodes, and reaches none. The caller should use another node then.
+	IsIsolated(m *partition.Map) bool
+	// Tail is replica.ExecutorGroup.Tail.
+	Tail(id partition.ID) []*entry.Entry
 	// Forward passes a request to Server.Handle on another node, at most once.
 	Forward(ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration) ([]byte, error)
 	// Hold passes a request to this node's replicas.
@@ -71,7 +76,7 @@ func (s *Server) Call(ctx context.Context, request []byte) ([]byte, error) {
 	}
 	m := s.node.Map()
 	switch {
-	case m == nil || !m.Placed():
+	case m == nil || !m.Placed() || (!q.acceptsIsolated && s.node.IsIsolated(m)):
 		return nil, errNotReady
 	case q.cluster != "" && q.cluster != m.ClusterID:
 		return nil, fmt.Errorf("%w: node %s belongs to cluster %s, and the backup began in cluster %s; name the nodes of one cluster", ErrRejected, s.node.Self(), m.ClusterID, q.cluster)
@@ -80,7 +85,7 @@ func (s *Server) Call(ctx context.Context, request []byte) ([]byte, error) {
 	case q.kind == kindHold: // a caller could repeat it, or never resume
 		return nil, fmt.Errorf("%w: only nodes may hold primaries", ErrRejected)
 	case q.kind == kindPointInTime:
-		return s.findPointInTime(context.WithoutCancel(ctx), m) // the primaries resume even if the caller has left
+		return s.findPointInTime(context.WithoutCancel(ctx), m, q.skipped) // the primaries resume even if the caller has left
 	}
 	return s.ask(ctx, q, q.kind.timeout()), nil
 }
@@ -141,7 +146,7 @@ func (s *Server) handle(q *request) *reply {
 	case kindRelease:
 		s.sessions.end(q.session)
 	case kindFollow:
-		r.data, err = s.follow(q)
+		r.data, err = s.follow(q, m)
 	case kindHold:
 		r.holds = s.node.Hold(&q.hold)
 	default:
@@ -174,20 +179,61 @@ func layoutOf(m *partition.Map) layout {
 	return l
 }
 
-func (s *Server) follow(q *request) ([]byte, error) {
+func (s *Server) follow(q *request, m *partition.Map) ([]byte, error) {
 	p, err := wire.DecodePoll(q.poll)
 	if err != nil {
 		return nil, err
 	}
 	s.sessions.keep(q.sessions)
-	return wire.AppendPollResult(nil, s.node.Changes(p, maxFollowBytes)), nil
+	result := s.node.Changes(p, maxFollowBytes)
+	s.addTails(m, p, result)
+	return wire.AppendPollResult(nil, result), nil
+}
+
+// addTails makes the batches of stranded primaries look as if their tails were applied (B4). If a later primary
+// replaces such entries, the copy fails the comparison of the hashes, and begins again.
+func (s *Server) addTails(m *partition.Map, p *watch.Poll, result *watch.PollResult) {
+	offsets := map[partition.ID]watch.Offset{}
+	for _, f := range p.Partitions {
+		offsets[f.Partition] = f.At
+	}
+	size := sizeOfEntries(result)
+	for i := range result.Batches {
+		b := &result.Batches[i]
+		if c, ok := m.Partition(b.Partition); !ok || b.IsServing || c.Primary != s.node.Self() {
+			continue
+		}
+		tail := s.node.Tail(b.Partition)
+		if len(tail) == 0 || tail[0].Sequence != b.Last+1 {
+			continue
+		}
+		at := offsets[b.Partition]
+		hasApplied := at.Lineage == b.Lineage && at.Sequence >= b.Last
+		b.IsServing = true
+		b.Last += uint64(len(tail))
+		for _, e := range tail {
+			if hasApplied && e.Sequence > at.Sequence && size <= maxFollowBytes {
+				b.Entries = append(b.Entries, e)
+				size += e.Size()
+			}
+		}
+	}
+}
+
+func sizeOfEntries(result *watch.PollResult) (size int) {
+	for i := range result.Batches {
+		for _, e := range result.Batches[i].Entries {
+			size += e.Size()
+		}
+	}
+	return size
 }
 
 // findPointInTime makes one attempt, and returns the points of all partitions. It asks all nodes at the same time.
 // A failed attempt is an error of the call, so that another node makes the next one: this node's map may be old, or
 // one of its links broken.
-func (s *Server) findPointInTime(ctx context.Context, m *partition.Map) ([]byte, error) {
-	attempt, requests := hold.Begin(rand.Uint64(), m)
+func (s *Server) findPointInTime(ctx context.Context, m *partition.Map, skipped []partition.ID) ([]byte, error) {
+	attempt, requests := hold.Begin(rand.Uint64(), m, skipped...)
 	var (
 		mu   sync.Mutex // mu guards attempt
 		wg   sync.WaitGroup

@@ -6,9 +6,11 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -111,7 +113,7 @@ func (s Set) Hold(q *hold.Request) []hold.Reply {
 			e.ask(func(t replica.Time) bool {
 				for i, id := range q.Partitions {
 					if s.Of(id) == e {
-						replies[i] = q.Reply(e.touch(replica.ExecutorGroupOf(id)), t, id)
+						replies[i] = q.Reply(e.touch(replica.ExecutorGroupOf(id)), t, id, partitionfile.NextHash)
 					}
 				}
 				return true
@@ -120,6 +122,16 @@ func (s Set) Hold(q *hold.Request) []hold.Reply {
 	}
 	wg.Wait()
 	return replies
+}
+
+// Tail returns the tail of a stranded primary, or nil: see replica.ExecutorGroup.Tail. It waits for an executor.
+func (s Set) Tail(id partition.ID) (tail []*entry.Entry) {
+	e := s.Of(id)
+	e.ask(func(replica.Time) bool {
+		tail = e.touch(replica.ExecutorGroupOf(id)).Tail(id)
+		return true
+	})
+	return tail
 }
 
 // Replicas returns the replicas of all executors, for a registration with the coordinators. Unless

@@ -1,12 +1,14 @@
 // Package hold finds one point in time of a whole cluster: a position of each partition, at which all partitions stood
-// at the same time. It is the driver of the rules B1 to B3 in ../replica/RULES.md. Package capture and the
+// at the same time. It is the driver of the rules B1 to B4 in ../replica/RULES.md. Package capture and the
 // simulator carry its requests. The package is pure: it has no goroutine, clock, socket or random source.
 package hold
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -34,12 +36,16 @@ type Reply struct {
 	Point  replica.Point // only the reply to a hold has a point
 }
 
-// Reply passes the request to the replica of one of its partitions.
-func (q *Request) Reply(g *replica.ExecutorGroup, now replica.Time, id partition.ID) Reply {
+// Reply passes the request to the replica of one of its partitions. nextHash continues a rolling hash.
+func (q *Request) Reply(g *replica.ExecutorGroup, now replica.Time, id partition.ID, nextHash func(uint64, *entry.Entry) uint64) Reply {
 	if q.IsResume {
 		return Reply{Result: g.Resume(now, q.ID, id)}
 	}
 	point, result := g.Hold(now, q.ID, id)
+	for _, e := range g.Tail(id) {
+		point.Position = e.Position
+		point.Hash = nextHash(point.Hash, e)
+	}
 	return Reply{Result: result, Point: point}
 }
 
@@ -52,12 +58,16 @@ type Attempt struct {
 }
 
 // Begin returns an attempt and its first requests, one for each node with a primary. id is a random number, and m
-// has partitions. If one of them has no primary, the attempt is done at once.
-func Begin(id uint64, m *partition.Map) (*Attempt, []Request) {
+// has partitions. If one of them has no primary, the attempt is done at once. The attempt leaves out the
+// skipped partitions, which are sorted.
+func Begin(id uint64, m *partition.Map, skipped ...partition.ID) (*Attempt, []Request) {
 	a := &Attempt{points: make([]replica.Point, len(m.Partitions))}
 	index := map[partition.NodeID]int{}
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
+		if _, isSkipped := slices.BinarySearch(skipped, c.ID); isSkipped {
+			continue
+		}
 		if c.Primary == "" {
 			return &Attempt{err: fmt.Errorf("%s has no primary", c.ID)}, nil
 		}

@@ -13,7 +13,7 @@ const MaxHold = 200 * time.Millisecond
 // Point is the state of a partition at one point in time.
 type Point struct {
 	Lineage  uint32
-	Position entry.Position   // the last applied entry
+	Position entry.Position   // the last entry
 	Hash     uint64           // the rolling hash of all entries up to there
 	Now      entry.LoggedTime // the partition's logged time at that point
 }
@@ -46,13 +46,27 @@ type hold struct {
 
 func (r *replica) isHeld() bool { return r.hold != hold{} }
 
-// Hold stops the commits of a serving primary until Resume, and returns its state (B1). Everything else continues.
+// isStranded reports whether a new primary cannot commit its no-op entry, because too few replicas are in sync (B4).
+func (r *replica) isStranded() bool { return r.role == Committing && r.isBelowMinInSync() }
+
+// Tail returns the unapplied entries of a stranded primary, up to its no-op entry. The previous primary may have
+// acknowledged them, so a backup needs them (B4). Any other replica has no tail.
+func (g *ExecutorGroup) Tail(p partition.ID) []*entry.Entry {
+	r := g.replicas[p]
+	if r == nil || !r.isStranded() || !r.hasLease() {
+		return nil
+	}
+	return r.log.between(r.applied, r.noopSequence)
+}
+
+// Hold stops the commits of a serving or stranded primary until Resume, and returns its applied state (B1). The
+// driver adds the Tail in the same step. Everything else continues.
 // The driver passes each ID to a partition at most once.
 func (g *ExecutorGroup) Hold(now Time, id uint64, p partition.ID) (Point, HoldResult) {
 	g.advanceClock(now)
 	r := g.replicas[p]
 	switch {
-	case r == nil || r.role != Serving:
+	case r == nil || (r.role != Serving && g.Tail(p) == nil):
 		return Point{}, HoldNotServing
 	case r.isHeld(): // holds that overlap could stop the commits forever
 		return Point{}, HoldBusy
@@ -68,7 +82,7 @@ func (g *ExecutorGroup) Hold(now Time, id uint64, p partition.ID) (Point, HoldRe
 func (g *ExecutorGroup) Resume(now Time, id uint64, p partition.ID) HoldResult {
 	g.advanceClock(now)
 	r := g.replicas[p]
-	if r == nil || r.role != Serving {
+	if r == nil || r.role < Committing {
 		return HoldOver
 	}
 	result := Held
