@@ -101,6 +101,7 @@ type backupCreateCommand struct {
 	Name        string   `env:"-" placeholder:"NAME" computed:"the current time, as in 2026-03-01T040000Z" help:"Name of the backup."`
 	Rate        byteSize `env:"-" placeholder:"SIZE" default:"32MiB" help:"Bytes to copy per second, from all nodes together."`
 	Full        bool     `env:"-" help:"Also copy the partitions that have not changed since the last backup."`
+	Partial     bool     `env:"-" help:"Skip the partitions that are unavailable, and name them. The exit code is 6 if there are any."`
 	Initialized bool     `env:"-" help:"Fail unless holdfast backup init has marked the URL. Use it in jobs, which must not write to an empty mount point."`
 }
 
@@ -124,12 +125,21 @@ func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, server *clie
 	}
 	logs := logging.New(t.err, slog.LevelWarn, false)
 	defer logs.Close()
-	m, err := c.repository().Create(ctx, source, backup.Options{Name: name, Rate: int64(c.Rate), IsFull: c.Full, Logger: logs.Logger})
+	m, err := c.repository().Create(ctx, source, backup.Options{Name: name, Rate: int64(c.Rate), IsFull: c.Full, IsPartial: c.Partial, Logger: logs.Logger})
 	if err != nil {
 		return backupError(fmt.Errorf("no backup was made: %w", err))
 	}
-	return c.printResult(t, m.Summary, fmt.Sprintf("Backup %s has the cluster as it was at %s: %v, %v of them new (%s).",
+	err = c.printResult(t, m.Summary, fmt.Sprintf("Backup %s has the cluster as it was at %s: %v, %v of them new (%s).",
 		m.Name, m.Time.Format(time.RFC3339), byteSize(m.Bytes), byteSize(m.NewBytes), speedText(m.NewBytes, began)))
+	return cmp.Or(err, partialError(m))
+}
+
+// partialError names the partitions that a backup lacks. It returns nil for a whole backup.
+func partialError(m *backup.Manifest) error {
+	if err := m.CheckWhole(); err != nil {
+		return exitError{err, exitDegraded}
+	}
+	return nil
 }
 
 // httpSource is a cluster that the command reaches over HTTP.
@@ -218,9 +228,9 @@ func (c *backupListCommand) Run(ctx context.Context, t *terminal) error {
 	if len(all) == 0 && !c.JSON {
 		fmt.Fprintln(t.err, "There is no backup at this URL. If you expect one, check the prefix, or that the directory is mounted.")
 	}
-	rows := table{{"NAME", "TIME", "CLUSTER", "SIZE", "NEW", "MADE BY", "PINNED"}}
+	rows := table{{"NAME", "TIME", "CLUSTER", "SIZE", "NEW", "MISSING PARTITIONS", "MADE BY", "PINNED"}}
 	for _, b := range all {
-		rows.add(b.Name, b.Time.Format(time.RFC3339), b.ClusterID, byteSize(b.Bytes), byteSize(b.NewBytes), map[bool]string{true: "schedule", false: "command"}[b.IsScheduled],
+		rows.add(b.Name, b.Time.Format(time.RFC3339), b.ClusterID, byteSize(b.Bytes), byteSize(b.NewBytes), len(b.Missing), map[bool]string{true: "schedule", false: "command"}[b.IsScheduled],
 			map[bool]string{true: "yes", false: "no"}[b.IsPinned])
 	}
 	return errors.Join(c.printTable(t, map[string]any{"backups": append([]backup.Summary{}, all...)}, rows), err)

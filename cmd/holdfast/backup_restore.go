@@ -26,6 +26,7 @@ type backupRestoreCommand struct {
 	Prefix      *string `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys that begin with this text, while the cluster serves its clients."`
 	To          *string `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Replace --prefix with this text."`
 	Overwrite   bool    `env:"-" help:"With --prefix: continue although the cluster has keys there. The backup's values replace theirs, and other keys stay."`
+	Partial     bool    `env:"-" help:"Accept a partial backup. The keys of its missing partitions are not restored."`
 	AllowWeaker bool    `env:"-" help:"Continue although the cluster has a lower replication factor or min-in-sync than the backup's cluster had."`
 	Abort       bool    `env:"-" help:"Abort a restore that cannot be completed. The cluster then serves the keys restored so far."`
 }
@@ -60,6 +61,11 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, server *cli
 	}
 	willReturn := false
 	defer func() { end(willReturn) }()
+	if err := m.CheckWhole(); err != nil && !c.Partial {
+		return exitError{fmt.Errorf("%w; choose another backup, or add --partial to restore the other keys", err), exitPrecondition}
+	} else if err != nil {
+		fmt.Fprintf(t.err, "Warning: %v.\n", err)
+	}
 	source, err := newHTTPSource(ctx, c.serverFlags, server) // coordinators relay requests for keys only with a token
 	if err != nil {
 		return err

@@ -81,7 +81,7 @@ func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name stri
 		result.Restored = true
 		text += "\nA cluster on this machine was restored from the backup, and had every key."
 	}
-	return c.printResult(t, result, text)
+	return cmp.Or(c.printResult(t, result, text), partialError(m))
 }
 
 func totalsText(t backup.Totals) string {

@@ -34,7 +34,7 @@ var exitCodes = []struct {
 	{exitPrecondition, "writes, admin commands", "the condition does not hold, or the coordinators reject the command"},
 	{exitNotApplied, "clients", "no response, or not applied: retry it"},
 	{exitOutcomeUnknown, "writes, admin commands", "the outcome is unknown: retry it with the same ID"},
-	{exitDegraded, "status, salvage", "the cluster is degraded, or salvaged data is uncertain"},
+	{exitDegraded, "status, salvage, backup, export", "the cluster is degraded, or saved data is partial or uncertain"},
 	{exitIncarnationRejected, "node, dev", "the coordinators reject this node: do not restart it automatically"},
 	{exitNodeRemoved, "node, coordinator", "the server was removed from the cluster: do not restart it"},
 }

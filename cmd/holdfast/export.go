@@ -2,14 +2,23 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"os"
+	"slices"
 	"time"
 
 	"github.com/go-json-experiment/json"
 
+	"github.com/holdfast-io/holdfast/cmd/internal/logging"
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // exportEnd is the last line of an export. A file without it is incomplete.
@@ -33,19 +42,79 @@ func newExportLine(i *client.Item) exportLine {
 
 type exportCommand struct {
 	serverFlags
-	Prefix string `arg:"" optional:"" help:"Export only keys that begin with this text."`
+	Prefix   string `arg:"" optional:"" help:"Export only keys that begin with this text."`
+	Snapshot bool   `env:"-" help:"Export one point in time, from a temporary backup of all keys in TMPDIR. The keys are not sorted. The caller needs the capability backup."`
+	Partial  bool   `env:"-" help:"Like --snapshot, but skip the partitions that are unavailable, and name them. The exit code is 6 if there are any."`
 }
 
 // Run prints keys with their values, one on each line. Keys that change meanwhile may be old or new.
 func (c *exportCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	w := exportWriter{out: bufio.NewWriter(t.out)}
+	if c.Snapshot || c.Partial {
+		return c.exportSnapshot(ctx, t, server, &w)
+	}
 	for i, err := range server.List(ctx, c.Prefix, client.WithValues()) {
+		if w.keys == 0 && exitCodeOf(dataError(err)) == exitNotApplied && isBelowMinInSync(ctx, server) {
+			fmt.Fprintf(t.err, "%v\nPartitions have too few replicas in sync, so the export continues as with --snapshot.\n", err)
+			return c.exportSnapshot(ctx, t, server, &w)
+		}
 		if err == nil {
 			err = w.write(&i)
 		}
 		if err != nil {
 			return errors.Join(dataError(err), w.out.Flush())
 		}
+	}
+	return w.finish()
+}
+
+// isBelowMinInSync reports whether a partition may have a stranded primary, which serves backups, but no lists.
+func isBelowMinInSync(ctx context.Context, server *client.Client) bool {
+	all, err := server.Partitions(ctx)
+	return err == nil && slices.ContainsFunc(all.Partitions, func(p mapjson.Partition) bool { return len(p.Replicas) < p.MinInSync })
+}
+
+// snapshotRate is the default rate of backups, in bytes per second.
+const snapshotRate = 32 << 20
+
+// exportSnapshot prints the keys of a temporary backup. A partial export lacks the last line, so an import says
+// that the file is incomplete.
+func (c *exportCommand) exportSnapshot(ctx context.Context, t *terminal, server *client.Client, w *exportWriter) (err error) {
+	source, err := newHTTPSource(ctx, c.serverFlags, server)
+	if err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp("", "holdfast-export-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, w.out.Flush(), os.RemoveAll(dir)) }()
+	var r backup.Repository
+	if r.Bucket, err = bucket.Open(dir); err != nil {
+		return err
+	}
+	logs := logging.New(t.err, slog.LevelWarn, false)
+	defer logs.Close()
+	m, err := r.Create(ctx, source, backup.Options{Name: "export", Rate: snapshotRate, IsPartial: c.Partial, Logger: logs.Logger})
+	if err != nil {
+		return backupError(err)
+	}
+	visitor := backup.Visitor{Value: func(v backup.Value) error {
+		if !bytes.HasPrefix(v.Key, []byte(c.Prefix)) {
+			return nil
+		}
+		return w.write(&client.Item{
+			Key: string(v.Key), Value: v.Value, Size: len(v.Value), HasTTL: v.TTL > 0, ExpiresIn: v.TTL - time.Since(m.Time),
+			ContentType: v.Format.ContentType(), ContentEncoding: v.Format.ContentEncoding(),
+		})
+	}}
+	for id := range partition.ID(len(m.Partitions)) {
+		if err := r.Read(ctx, m, id, visitor); err != nil {
+			return err
+		}
+	}
+	if err := partialError(m); err != nil {
+		return err
 	}
 	return w.finish()
 }

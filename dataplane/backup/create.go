@@ -41,6 +41,7 @@ type Options struct {
 	Name        string
 	Rate        int64 // the rate limit for copying, in bytes per second; 0 means no limit
 	IsFull      bool  // unchanged partitions are copied too
+	IsPartial   bool  // unavailable partitions are skipped
 	IsScheduled bool
 	Logger      *slog.Logger
 }
@@ -130,7 +131,7 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := capture.Options{Rate: c.options.Rate, Logger: c.options.Logger}
+	o := capture.Options{Rate: c.options.Rate, IsPartial: c.options.IsPartial, Logger: c.options.Logger}
 	base, err := c.findBase(ctx, files, cluster.ID)
 	if err != nil {
 		return nil, err
@@ -221,6 +222,10 @@ func (c *creation) manifest(cluster *Cluster, result *capture.Result) *Manifest 
 			Lineage: at.Lineage, Sequence: at.Position.Sequence, Epoch: at.Position.Epoch, Hash: at.Hash, Now: at.Now,
 			Snapshot: c.writer.blocks[list{partition.ID(id), false}], Entries: c.writer.blocks[list{partition.ID(id), true}],
 		})
+	}
+	m.Missing = result.Skipped
+	for _, id := range m.Missing {
+		m.Partitions[id] = Partition{}
 	}
 	m.dropUnusedObjects(c.firstNew)
 	return m

@@ -33,11 +33,13 @@ type Summary struct {
 	Name                         string    `json:"name"`
 	ID                           string    `json:"id"` // ID differs between two backups of the same name
 	ClusterID                    string    `json:"cluster_id"`
-	Time                         time.Time `json:"time"`             // the point in time
-	IsScheduled                  bool      `json:"scheduled"`        // a node has made the backup, and will delete it
-	Bytes                        int64     `json:"bytes"`            // the size of all blocks
-	NewBytes                     int64     `json:"new_bytes"`        // the size of the blocks that no earlier backup had
-	IsPinned                     bool      `json:"pinned,omitempty"` // the pin is a file of its own
+	Time                         time.Time `json:"time"`      // the point in time
+	IsScheduled                  bool      `json:"scheduled"` // a node has made the backup, and will delete it
+	Bytes                        int64     `json:"bytes"`     // the size of all blocks
+	NewBytes                     int64     `json:"new_bytes"` // the size of the blocks that no earlier backup had
+	// Missing has the partitions that a partial backup lacks, sorted.
+	Missing  []partition.ID `json:"missing_partitions,omitempty"`
+	IsPinned bool           `json:"pinned,omitempty"` // the pin is a file of its own
 }
 
 // outline is the part of a manifest whose format and meaning no cluster version changes. So a cluster that was
@@ -204,6 +206,11 @@ func (m *Manifest) validate() error {
 	if n := len(m.Partitions); bits.OnesCount(uint(n)) != 1 || n > partition.Slots || m.ID == "" {
 		return fmt.Errorf("it has the ID %q and %d partitions, want an ID and a power of two up to %d", m.ID, n, partition.Slots)
 	}
+	for i, id := range m.Missing {
+		if int(id) >= len(m.Partitions) || len(m.Partitions[id].blocks()) > 0 || (i > 0 && id <= m.Missing[i-1]) {
+			return fmt.Errorf("it names %v as missing, want sorted partitions without blocks", id)
+		}
+	}
 	for _, o := range m.Objects {
 		if !validObjectName.MatchString(o.Name) {
 			return fmt.Errorf("it names the object %q", o.Name)
@@ -217,6 +224,14 @@ func (m *Manifest) validate() error {
 		}
 	}
 	return nil
+}
+
+// CheckWhole returns an error that names the missing partitions, if the backup is partial.
+func (m *Manifest) CheckWhole() error {
+	if len(m.Missing) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s is partial: it lacks all keys of %d of %d partitions: %d", m.Name, len(m.Missing), len(m.Partitions), m.Missing)
 }
 
 // usedBytes returns how much of each object the backup needs.

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"iter"
+	"slices"
 	"sync/atomic"
 	"syscall"
 
@@ -72,7 +73,11 @@ func (m *Manifest) EachPartition(ctx context.Context, first int, do func(context
 }
 
 // Read passes the contents of a partition to a visitor, and verifies them as capture.Decode does.
+// A partition that a partial backup lacks has no contents: see Manifest.CheckWhole.
 func (r Repository) Read(ctx context.Context, m *Manifest, id partition.ID, v capture.Visitor) error {
+	if _, isMissing := slices.BinarySearch(m.Missing, id); isMissing {
+		return nil
+	}
 	p := &m.Partitions[id]
 	if err := capture.Decode(id, p.point(), r.pieces(ctx, m, p.Snapshot), r.pieces(ctx, m, p.Entries), v); err != nil {
 		return fmt.Errorf("backup %s, %v: %w", m.Name, id, err)

@@ -181,6 +181,9 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, schedule partition.BackupS
 			slog.String("backup", name), slog.String("cluster", m.ClusterID))
 		return made, nil
 	}
+	if err := m.CheckWhole(); err != nil { // an operator's backup has taken the name
+		return made, err
+	}
 	if err := r.CheckInitialized(ctx); err != nil { // the file system may have been unmounted meanwhile
 		return made, err
 	}

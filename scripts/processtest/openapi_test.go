@@ -185,7 +185,7 @@ func nodeExchanges(n *cluster.Member) []exchange {
 		{n, "GET /v1/compact", "", "", "", 200, nil},
 		{n, "POST /v1/compact", "", "", "", 200, nil},
 		{n, "POST /v1/compact", "", "", "", 403, []string{"Via", "1.1 proxy"}},
-		{n, "POST /v1/capture", "", "", "\x82\x02\x01\x00\x00\x7f", 200, []string{"Content-Type", "application/octet-stream"}}, // the request asks for the replicas, and knows all cluster versions
+		{n, "POST /v1/capture", "", "", "\x82\x02\x01\x00\x00\x7f\x00", 200, []string{"Content-Type", "application/octet-stream"}}, // the request asks for the replicas, and knows all cluster versions
 		{n, "POST /v1/capture", "", "", "", 400, nil},
 		{n, "GET /v1/quarantine", "", "", "", 200, nil},
 		{n, "POST /v1/quarantine/empty", "", "", "", 200, nil},
