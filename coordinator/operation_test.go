@@ -192,15 +192,15 @@ func TestConcurrentCommandsAreBothApplied(t *testing.T) {
 			sendCommand(t, leader, "", "/v1/nodes/n4/undrain", "")
 			var wg sync.WaitGroup
 			var drain, setWeight commandResult
-			weight := uint32(2 + i%2)
+			weight := partition.Weight(i%2) + 0.5
 			wg.Go(func() { drain = sendCommand(t, leader, "", "/v1/nodes/n4/drain", "") })
 			wg.Go(func() {
-				setWeight = sendCommand(t, leader, "", "/v1/nodes/n4/weight", fmt.Sprintf(`{"weight": %d}`, weight))
+				setWeight = sendCommand(t, leader, "", "/v1/nodes/n4/weight", fmt.Sprintf(`{"weight": %v}`, weight))
 			})
 			wg.Wait()
 			n, _ := leader.Map().Node("n4")
 			if drain.status != http.StatusOK || setWeight.status != http.StatusOK || n.Membership != partition.Draining || n.Weight != weight {
-				t.Fatalf("got status %d and %d, n4 %v with weight %d; want 200 and 200, draining with weight %d", drain.status, setWeight.status, n.Membership, n.Weight, weight)
+				t.Fatalf("got status %d and %d, n4 %v with weight %v; want 200 and 200, draining with weight %v", drain.status, setWeight.status, n.Membership, n.Weight, weight)
 			}
 		}
 	})

@@ -202,10 +202,10 @@ type storageAdmin struct{ engine *storage.Engine }
 
 var _ gateway.StorageAdmin = storageAdmin{}
 
-// Disk implements gateway.StorageAdmin. Space that only root may use counts as used.
-func (a storageAdmin) Disk() (used, total int64) {
+// Disk implements gateway.StorageAdmin.
+func (a storageAdmin) Disk() (own, used, total int64) {
 	total = a.engine.DiskSize()
-	return max(0, total-a.engine.DiskFree()), total
+	return a.engine.DiskUsage().OwnBytes, max(0, total-a.engine.DiskFree()), total
 }
 
 // ReplicaSizes implements gateway.StorageAdmin.

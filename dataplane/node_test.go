@@ -137,5 +137,16 @@ func TestHeartbeatReportsSpace(t *testing.T) {
 		if load := n.heartbeat(nil).Load; load.HeadroomBytes <= uint64(max(0, n.cfg.DiskReserve)) || load.HeadroomBytes >= load.FreeBytes+load.StoredBytes {
 			t.Errorf("got %+v, want a headroom above the reserve, and below the usable space", load)
 		}
+		load := n.heartbeat(nil).Load
+		sum := uint64(0)
+		for i, r := range load.LargestReplicas {
+			sum += r.Bytes
+			if i > 0 && r.Bytes > load.LargestReplicas[i-1].Bytes {
+				t.Errorf("got %v, want the largest replica first", load.LargestReplicas)
+			}
+		}
+		if usage := n.storage.DiskUsage(); sum != load.StoredBytes || usage.OwnBytes <= usage.FileBytes {
+			t.Errorf("got %+v and %+v, want the sizes of all files, and own bytes that include the WAL", load, usage)
+		}
 	})
 }

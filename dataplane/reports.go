@@ -19,13 +19,7 @@ const unreachableAfter = 3 * time.Second
 // during join, when only the registered replicas are known.
 func (n *DataNode) heartbeat(registered []partition.StoredReplica) mapclient.Report {
 	r := mapclient.Report{OldestFsync: n.storage.WALStall(), OldestUnsynced: n.storage.WALQueueAge()}
-	r.Load.FreeBytes = uint64(max(0, n.storage.DiskFree()))
-	r.Load.DiskFull = n.storage.DiskFull()
-	// The headroom is a share of the space that this node can use, not of the disk, which others may fill.
-	stored := n.storage.FileBytes()
-	usable := max(0, stored+n.storage.DiskFree()-n.cfg.DiskReserve)
-	r.Load.StoredBytes = uint64(stored)
-	r.Load.HeadroomBytes = uint64(max(0, n.cfg.DiskReserve) + usable/100*int64(n.cfg.DiskHeadroom))
+	n.reportDisk(&r)
 	// A node that failed may still send heartbeats for a while. Such a node must not count as alive:
 	// the coordinators would believe the heartbeats, and not the accusations of other nodes (C4).
 	r.Leaving = n.leaving.grantsSettled.Load() || n.Err() != nil
@@ -50,6 +44,22 @@ func (n *DataNode) heartbeat(registered []partition.StoredReplica) mapclient.Rep
 	return r
 }
 
+// reportDisk adds the disk space, and the sizes of the largest replicas.
+func (n *DataNode) reportDisk(r *mapclient.Report) {
+	usage := n.storage.DiskUsage()
+	r.Load.FreeBytes = uint64(max(0, n.storage.DiskFree()))
+	r.Load.DiskFull = n.storage.DiskFull()
+	// The headroom is a share of the space that this node can use, not of the disk, which others may fill.
+	stored := usage.FileBytes
+	usable := max(0, stored+n.storage.DiskFree()-n.cfg.DiskReserve)
+	r.Load.StoredBytes = uint64(stored)
+	r.Load.HeadroomBytes = uint64(max(0, n.cfg.DiskReserve) + usable/100*int64(n.cfg.DiskHeadroom))
+	r.Load.ReserveBytes = uint64(max(0, n.cfg.DiskReserve))
+	for _, f := range usage.Files[:min(len(usage.Files), mapclient.MaxLargestReplicas)] {
+		r.Load.LargestReplicas = append(r.Load.LargestReplicas, mapclient.ReplicaSize{Partition: f.Partition, Bytes: uint64(f.Bytes)})
+	}
+}
+
 // reportRegistered adds the marks of replicas that do not run yet. All of them are unverified.
 func reportRegistered(r *mapclient.Report, registered []partition.StoredReplica) {
 	for _, stored := range registered {
@@ -71,6 +81,7 @@ func (n *DataNode) reportStatus(r *mapclient.Report, s *executor.Status, now rep
 	}
 	for _, l := range s.CatchingUp {
 		l.CopiedBytes, l.TotalBytes = n.snapshots.receiver.Progress(l.Partition)
+		l.NoSpace = n.snapshots.receiver.LacksSpace(l.Partition, l.Epoch)
 		r.Learners = append(r.Learners, l)
 	}
 }

@@ -45,6 +45,8 @@ func withField[T any](field string) *T {
 		f.Set(reflect.ValueOf(map[string]string{"kv": ":1"}))
 	case reflect.Int:
 		f.SetInt(1)
+	case reflect.Float64:
+		f.SetFloat(0.5)
 	default:
 		f.SetUint(1)
 	}

@@ -63,7 +63,7 @@ type Node struct {
 	// node's identity. MetadataRevision counts its changes in this incarnation.
 	Metadata              map[string]string `json:"metadata,omitempty"`
 	MetadataRevision      uint64            `json:"metadata_revision,omitempty"`
-	Weight                uint32            `json:"weight"` // the share of the replicas relative to other nodes; default 1
+	Weight                Weight            `json:"weight"` // the share of the replicas relative to other nodes; default 1
 	Membership            Membership        `json:"membership"`
 	HighestClusterVersion ClusterVersion    `json:"highest_cluster_version"`   // the limit of this incarnation's binary
 	Trial                 uint64            `json:"-" cluster_version:"trial"` // registrations at TrialClusterVersion

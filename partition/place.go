@@ -107,7 +107,7 @@ func newPlacer(nodes []Node, s Settings) *placer {
 	numbers := map[string]int{}
 	var sizes []int
 	for i, node := range p.nodes {
-		p.weights[i] = max(1, int(node.Weight))
+		p.weights[i] = node.Weight.thousandths()
 		p.sharedPartitions[i] = make([]int, n)
 		z, seen := numbers[node.Zone]
 		if !seen {

@@ -149,10 +149,10 @@ func TestPlaceByWeight(t *testing.T) {
 	replicas, primaries, _ := countReplicas(nodes, list)
 	for _, n := range nodes {
 		if want := 300 * int(n.Weight); replicas[n.ID] != want {
-			t.Errorf("node %s of weight %d has %d replicas, want %d", n.ID, n.Weight, replicas[n.ID], want)
+			t.Errorf("node %s of weight %v has %d replicas, want %d", n.ID, n.Weight, replicas[n.ID], want)
 		}
 		if want := 100 * int(n.Weight); primaries[n.ID] != want {
-			t.Errorf("node %s of weight %d has %d primaries, want %d", n.ID, n.Weight, primaries[n.ID], want)
+			t.Errorf("node %s of weight %v has %d primaries, want %d", n.ID, n.Weight, primaries[n.ID], want)
 		}
 	}
 }

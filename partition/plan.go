@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 )
@@ -13,8 +14,14 @@ type PlanOptions struct {
 	// IsFull reports whether a node's disk is full. Such a node gets no replicas, and its
 	// primary roles go to other nodes.
 	IsFull func(NodeID) bool
-	// HasNoSpace reports whether no further replica fits on a node. It still takes primary roles.
-	HasNoSpace func(NodeID) bool
+	// Size returns the bytes that a copy of a partition takes. A nil function means 0.
+	Size func(ID) int64
+	// Space has the disk space of the nodes. A node that is missing has no limit. A node without
+	// available space still takes primary roles.
+	Space map[NodeID]Space
+	// HasNoSpaceFor reports whether a node's learner cannot catch up, because its snapshot does not fit.
+	// Another node gets the replica.
+	HasNoSpaceFor func(ID, NodeID) bool
 	// ShouldAvoid reports whether a node should get a replica only if a partition lacks one
 	// and no other node can take it.
 	ShouldAvoid func(NodeID) bool
@@ -33,12 +40,15 @@ type PlanOptions struct {
 //   - The same holds for primaries.
 //   - Other nodes hold no replicas.
 //
+// Disk space comes before balance: a node gets only replicas that fit.
+//
 // The moves are in the order in which they should start:
 //
 //  1. transfers of the primary role away from full nodes
 //  2. missing replicas
-//  3. replicas that must leave their node
-//  4. replicas that balance the load
+//  3. replicas of nodes that are short of disk space
+//  4. replicas that must leave their node
+//  5. replicas that balance the load
 //
 // Plan balances the primaries only if no replica has to move and every active node is live
 // and has free space. It skips partitions that are moving already and those that wait for an
@@ -48,20 +58,40 @@ type PlanOptions struct {
 // empty although the placement is uneven, until the node returns or is replaced. If only
 // zones at their limit have space for a missing replica, one of them gets it until another
 // zone has free space.
-func Plan(m *Map, o PlanOptions) []Move {
+func Plan(m *Map, o PlanOptions) []Move { return Explain(m, o).Moves }
+
+// Explanation is a plan, and what it leaves undone.
+type Explanation struct {
+	Moves []Move
+	// Obstacles say why the placement is not balanced after the moves.
+	Obstacles []string
+	// Unplaced is sorted by partition. It is empty while replicas move, because they may free space.
+	Unplaced []Unplaced
+}
+
+// Explain is Plan, and also says what the moves do not achieve.
+func Explain(m *Map, o PlanOptions) Explanation {
 	if !m.Placed() {
-		return nil
+		return Explanation{Obstacles: []string{"no partition is placed yet"}}
 	}
 	p := newPlan(m, o)
 	relief := p.relieveFullNodes()
 	p.trimExcess()
 	p.setQuotas() // the quotas are set again: among equals, a node that keeps a replica gets the higher one
 	p.addMissing()
+	p.keepUnreplaced()
+	p.shed()
 	p.balance()
-	if moves := append(relief, p.moves()...); len(moves) > 0 {
-		return moves
+	e := Explanation{Moves: append(relief, p.moves()...), Obstacles: p.obstacles()}
+	if len(e.Moves) > 0 {
+		return e
 	}
-	return p.balancePrimaries()
+	e.Moves = p.balancePrimaries()
+	if !slices.ContainsFunc(m.Moves, func(v Move) bool { return v.Primary == "" }) {
+		slices.SortStableFunc(p.unplaced, func(a, b Unplaced) int { return cmp.Compare(a.Partition, b.Partition) })
+		e.Unplaced = slices.CompactFunc(p.unplaced, func(a, b Unplaced) bool { return a.Partition == b.Partition })
+	}
+	return e
 }
 
 // noNode is the node number that means "none".
@@ -90,6 +120,12 @@ type plan struct {
 	hosted       [][]ID  // the planned partitions of each node
 	replicaCount []int   // the length of hosted for each node
 	quota        []int   // the replicas that each node should have
+
+	sizes    []int64 // the bytes of each partition
+	space    []Space // the space of each node, after the planned moves
+	blocked  [][]int // the nodes of each partition whose learners lack the space to catch up
+	shedding []Move  // the moves away from nodes that are short of space; their partitions are pinned
+	unplaced []Unplaced
 }
 
 func newPlan(m *Map, o PlanOptions) *plan {
@@ -113,23 +149,23 @@ func newPlan(m *Map, o PlanOptions) *plan {
 		sizes[z]++
 		p.index[n.ID] = len(p.nodes)
 		p.nodes = append(p.nodes, n)
-		p.weights = append(p.weights, max(1, int(n.Weight)))
+		p.weights = append(p.weights, n.Weight.thousandths())
 		p.zone = append(p.zone, z)
 		full := o.IsFull != nil && o.IsFull(n.ID)
 		mayLead := !full && (o.IsLive == nil || o.IsLive(n.ID))
-		accepts := mayLead && (o.HasNoSpace == nil || !o.HasNoSpace(n.ID))
 		p.mayLead = append(p.mayLead, mayLead)
-		p.accepts = append(p.accepts, accepts)
+		p.accepts = append(p.accepts, mayLead)
 		p.full = append(p.full, full)
 		avoid := o.ShouldAvoid != nil && o.ShouldAvoid(n.ID)
-		if accepts && avoid {
+		if mayLead && avoid {
 			p.avoided = append(p.avoided, len(p.nodes)-1)
 		}
 		p.allMayLead = p.allMayLead && mayLead && !avoid
 	}
 	p.factor = min(m.Settings.ReplicationFactor, len(p.nodes))
 	p.zoneLimit = smallestZoneLimit(sizes, p.factor)
-	p.loadPlacement()
+	p.loadSpace(o)
+	p.loadPlacement(o)
 	p.setQuotas()
 	return p
 }
@@ -140,11 +176,12 @@ func (p *plan) setQuotas() {
 }
 
 // loadPlacement sets the current placement, with the moves in progress completed. It
-// ignores learners on full nodes, because they may never get in sync.
-func (p *plan) loadPlacement() {
+// ignores learners without disk space, because they may never get in sync.
+func (p *plan) loadPlacement(o PlanOptions) {
 	total := len(p.m.Partitions)
 	p.current = make([][]int, total)
 	p.planned = make([][]int, total)
+	p.blocked = make([][]int, total)
 	p.pinned = make([]bool, total)
 	p.hosted = make([][]ID, len(p.nodes))
 	p.replicaCount = make([]int, len(p.nodes))
@@ -159,7 +196,11 @@ func (p *plan) loadPlacement() {
 		for _, list := range [2][]Replica{c.Replicas, c.Learners} {
 			for _, r := range list {
 				n, ok := p.index[r.Node]
-				if ok && (!moves || r.Node != move.From) && !(p.full[n] && c.IsLearner(r.Node)) {
+				switch {
+				case !ok || (moves && r.Node == move.From):
+				case c.IsLearner(r.Node) && (p.full[n] || (o.HasNoSpaceFor != nil && o.HasNoSpaceFor(c.ID, r.Node))):
+					p.blocked[i] = append(p.blocked[i], n)
+				default:
 					p.current[i] = append(p.current[i], n)
 				}
 			}
@@ -194,7 +235,7 @@ func (p *plan) countInZone(id ID, zone int) (count int) {
 // canPlace reports whether a node may get a replica of the partition. The replica replaces
 // the one on the node replaced, or none if replaced is noNode.
 func (p *plan) canPlace(id ID, node, replaced int) bool {
-	if !p.accepts[node] || p.pinned[id] || slices.Contains(p.planned[id], node) {
+	if !p.accepts[node] || p.pinned[id] || slices.Contains(p.planned[id], node) || !p.fits(id, node) {
 		return false
 	}
 	return (replaced != noNode && p.zone[replaced] == p.zone[node]) || p.countInZone(id, p.zone[node]) < p.zoneLimit
@@ -204,6 +245,7 @@ func (p *plan) addReplica(id ID, node int) {
 	p.planned[id] = append(p.planned[id], node)
 	p.hosted[node] = append(p.hosted[node], id)
 	p.replicaCount[node]++
+	p.space[node].Available -= int64(p.moveCost(id, node)) * p.sizes[id]
 }
 
 func (p *plan) removeReplica(id ID, node int) {
@@ -212,6 +254,7 @@ func (p *plan) removeReplica(id ID, node int) {
 	p.hosted[node][at] = p.hosted[node][len(p.hosted[node])-1]
 	p.hosted[node] = p.hosted[node][:len(p.hosted[node])-1]
 	p.replicaCount[node]--
+	p.space[node].Available += int64(p.moveCost(id, node)) * p.sizes[id]
 }
 
 // urgency is the class of a move. More urgent moves come first in a plan.
@@ -219,6 +262,7 @@ type urgency uint8
 
 const (
 	missingReplica urgency = iota // a partition lacks a replica
+	shortOfSpace                  // a node gives a replica away before its disk is full
 	mustLeave                     // a replica must leave its node
 	unevenLoad                    // the nodes' shares are uneven
 	urgencyCount
@@ -226,7 +270,7 @@ const (
 
 // moves returns the planned moves, the most urgent first.
 func (p *plan) moves() []Move {
-	var byUrgency [urgencyCount][]Move
+	byUrgency := [urgencyCount][]Move{shortOfSpace: p.shedding}
 	for i := range p.planned {
 		if p.pinned[i] {
 			continue
@@ -254,12 +298,22 @@ func (p *plan) partitionMoves(c *Configuration) (out []Move) {
 		if n < len(removed) {
 			v.From = removed[n]
 		}
-		if v.To == "" && len(c.Replicas)+len(c.Learners) <= p.m.Settings.ReplicationFactor {
+		if v.To == "" && !p.isSpare(c, v.From) {
 			continue // there is no other node, so the replica stays
 		}
 		out = append(out, v)
 	}
 	return out
+}
+
+// isSpare reports whether a partition has all its replicas without the one on a node. Learners without disk
+// space do not count: the leader would cancel the removal, and the next plan would begin it again.
+func (p *plan) isSpare(c *Configuration, node NodeID) bool {
+	others := len(p.current[c.ID])
+	if n, isActive := p.index[node]; isActive && slices.Contains(p.current[c.ID], n) {
+		others--
+	}
+	return others >= p.factor && len(c.Replicas)+len(c.Learners) > p.m.Settings.ReplicationFactor
 }
 
 // nodesOnlyInFirst returns the nodes that are in a and not in b.
@@ -306,6 +360,9 @@ func (p *plan) classify(c *Configuration, v Move) (u urgency, reason string) {
 	}
 	if p.full[from] && !c.InSync(v.From) {
 		return missingReplica, fmt.Sprintf("the disk of %s is full and its replica is not in sync", v.From)
+	}
+	if slices.Contains(p.blocked[c.ID], from) {
+		return missingReplica, fmt.Sprintf("%s lacks the disk space to catch up", v.From)
 	}
 	to := p.index[v.To]
 	if p.zone[from] != p.zone[to] && p.exceedsZoneLimit(c, p.zone[from]) {

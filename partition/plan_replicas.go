@@ -26,7 +26,7 @@ func (p *plan) addBeyondZoneLimit(id ID) bool {
 	}
 	best := noNode
 	for n := range p.nodes {
-		canHold := p.accepts[n] || slices.Contains(p.current[id], n)
+		canHold := (p.accepts[n] && p.fits(id, n)) || slices.Contains(p.current[id], n)
 		if canHold && !slices.Contains(p.planned[id], n) && (best == noNode || isBetter(n, best)) {
 			best = n
 		}
@@ -140,8 +140,8 @@ func (p *plan) trimExcess() {
 }
 
 // prefersRemoving reports whether to remove the replica on a rather than the one on b.
-// Corrupt replicas go first, then those in a zone above its limit, then learners, then the
-// replica of the node with the most excess.
+// Corrupt replicas go first, then those in a zone above its limit, then learners, then those on nodes
+// that are short of space, then the replica of the node with the most excess.
 func (p *plan) prefersRemoving(id ID, a, b int) bool {
 	if x, y := p.isCorrupt(id, p.nodes[a].ID), p.isCorrupt(id, p.nodes[b].ID); x != y {
 		return x
@@ -151,6 +151,9 @@ func (p *plan) prefersRemoving(id ID, a, b int) bool {
 	}
 	if x, y := p.isInSync(id, a), p.isInSync(id, b); x != y {
 		return y
+	}
+	if x, y := p.space[a].Shortage > 0, p.space[b].Shortage > 0; x != y {
+		return x
 	}
 	return p.hasMoreExcess(a, b)
 }

@@ -204,7 +204,7 @@ func TestPlansConvergeToBalance(t *testing.T) {
 		nodes := nodesIn(names...)
 		if rapid.Bool().Draw(t, "weighted") {
 			for i := range nodes {
-				nodes[i].Weight = uint32(rapid.IntRange(1, 3).Draw(t, "weight"))
+				nodes[i].Weight = Weight(rapid.IntRange(1, 3).Draw(t, "weight")) / 2
 			}
 		}
 		s := settings(rapid.IntRange(1, 60).Draw(t, "partitions"), factor)

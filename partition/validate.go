@@ -61,8 +61,8 @@ func (v *validator) checkNodes() {
 		if i > 0 && v.m.Nodes[i-1].ID >= n.ID {
 			v.addError("nodes are not sorted: %q follows %q", n.ID, v.m.Nodes[i-1].ID)
 		}
-		if n.ID == "" || n.Store == NoStore || n.IncarnationNumber == 0 || n.Weight == 0 {
-			v.addError("node %q: ID, store %v, incarnation %d and weight %d must all be set", n.ID, n.Store, n.IncarnationNumber, n.Weight)
+		if n.ID == "" || n.Store == NoStore || n.IncarnationNumber == 0 || n.Weight.Validate() != nil {
+			v.addError("node %q: ID, store %v, incarnation %d and weight %v must all be set", n.ID, n.Store, n.IncarnationNumber, n.Weight)
 		}
 		if other, taken := owners[n.Store]; taken {
 			v.addError("nodes %q and %q have the same store %v", other, n.ID, n.Store)

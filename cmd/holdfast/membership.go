@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -49,16 +50,16 @@ func (c *undrainCommand) Run(ctx context.Context, t *terminal) error {
 
 type weightCommand struct {
 	nodeFlags
-	Weight uint32 `arg:"" help:"The weight. A node of weight 2 gets twice as much data as one of weight 1."`
+	Weight partition.Weight `arg:"" help:"The weight, from 0.001 to 1000000. A node of weight 0.5 gets half as many replicas as one of weight 1."`
 }
 
 // Run sets a node's weight.
 func (c *weightCommand) Run(ctx context.Context, t *terminal) error {
-	done, err := c.runCommand(ctx, "weight", map[string]uint32{"weight": c.Weight})
+	done, err := c.runCommand(ctx, "weight", map[string]partition.Weight{"weight": c.Weight})
 	if err != nil {
 		return err
 	}
-	return c.printResult(t, done, fmt.Sprintf("%s has weight %d", c.Node, done.Weight))
+	return c.printResult(t, done, fmt.Sprintf("%s has weight %v", c.Node, done.Weight))
 }
 
 type removeCommand struct {

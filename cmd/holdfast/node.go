@@ -62,7 +62,7 @@ type memoryFlags struct {
 type diskFlags struct {
 	DiskReserve     byteSize `placeholder:"SIZE" default:"512MiB" help:"Disk space that stays free. Below it, the node stores no more PUTs."`
 	DiskResume      byteSize `placeholder:"SIZE" computed:"5/4 of --disk-reserve" limit:"at least --disk-reserve" help:"Free disk space at which PUTs are accepted again."`
-	DiskHeadroom    int      `placeholder:"PERCENT" default:"15" limit:"1 to 90" help:"Share of the node's usable disk space that is kept free for writes. Repairs and moves do not take it."`
+	DiskHeadroom    int      `placeholder:"PERCENT" default:"15" limit:"1 to 90" help:"Share of the node's usable disk space that is kept free for writes. Repairs and moves do not take it. A node that has used half of it gives replicas away."`
 	QuarantineLimit byteSize `placeholder:"SIZE" default:"1GiB" help:"Disk space for quarantined files of corrupt replicas. The oldest files are deleted first."`
 }
 

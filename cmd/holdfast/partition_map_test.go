@@ -53,3 +53,22 @@ func TestPartitionsAndLocatePrintReplicas(t *testing.T) {
 		}
 	})
 }
+
+func TestPlanSaysBalancedOnlyIfItIs(t *testing.T) {
+	t.Parallel()
+	for plan, want := range map[string]string{
+		`{}`:                "Nothing to move: the cluster is balanced.\n",
+		`{"in_progress":2}`: "No further move is planned, 2 in progress.\n",
+		`{"obstacles":["n5 has a full disk"],"unplaced":[{"partition":3,"bytes":2048,"reason":"why"}]}`: "partition-3 needs 2.0 KiB and fits on no other node (why)\n" +
+			"n5 has a full disk\nNothing can move now, and the cluster is not balanced.\n",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			leader := newFakeNode(t, map[string]string{"GET /v1/plan": plan}, 200)
+			cluster := fmt.Sprintf(`{"leader":"c1","coordinators":[{"id":"c1","http_addr":%q}]}`, strings.TrimPrefix(leader, "http://"))
+			server := newFakeNode(t, map[string]string{"GET /v1/cluster": cluster}, 200)
+			if _, got, errOut := execute(t, "", "plan", "--server", server); got != want {
+				t.Errorf("got %q and %q, want %q", got, errOut, want)
+			}
+		})
+	}
+}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/wait"
@@ -26,8 +28,20 @@ func (c *planCommand) Run(ctx context.Context, t *terminal) error {
 	for _, v := range plan.Moves {
 		fmt.Fprintf(t.out, "%v (%s)\n", v, v.Reason)
 	}
+	for _, u := range plan.Unplaced {
+		fmt.Fprintf(t.out, "%v needs %s and fits on no other node (%s)\n", u.Partition, humanize.IBytes(uint64(u.Bytes)), u.Reason)
+	}
+	for _, obstacle := range plan.Obstacles {
+		fmt.Fprintln(t.out, obstacle)
+	}
 	text := plural(len(plan.Moves), "move", "moves") + " planned"
-	if len(plan.Moves) == 0 {
+	switch {
+	case len(plan.Moves) > 0:
+	case plan.InProgress > 0:
+		text = "No further move is planned"
+	case len(plan.Obstacles)+len(plan.Unplaced) > 0:
+		text = "Nothing can move now, and the cluster is not balanced"
+	default:
 		text = "Nothing to move: the cluster is balanced"
 	}
 	if plan.InProgress > 0 {

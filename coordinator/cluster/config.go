@@ -20,6 +20,9 @@ import (
 // Report is the content of a node's heartbeat.
 type Report = mapclient.Report
 
+// ReplicaSize is an element of a Report's Load.LargestReplicas.
+type ReplicaSize = mapclient.ReplicaSize
+
 // CorruptReplica is a replica that a heartbeat reports as corrupt.
 type CorruptReplica = mapclient.CorruptReplica
 
@@ -59,9 +62,9 @@ type Config struct {
 	// and role. Client.Nodes and holdfast nodes show the metadata, which is limited to 4 KiB, and may
 	// change: see Client.SetMetadata.
 	Metadata map[string]string
-	// Weight is this node's share of the replicas relative to other nodes. Zero keeps the
+	// Weight is this node's share of the replicas relative to other nodes, such as 0.5 or 2. Zero keeps the
 	// weight in the map, which is 1 for a new node.
-	Weight uint32
+	Weight partition.Weight
 
 	// Storage holds this server's keys and values. The client then forwards, replicates, copies and deletes them: see
 	// Client.Put. It listens at PeerAddr for the other servers, and sets the fields from Store to CurrentReplicas itself.
@@ -183,6 +186,9 @@ const DefaultApplication = mapclient.DefaultApplication
 func (c Config) Validate() error {
 	full := c.withDefaults()
 	errs := []error{full.forMapClient().Validate(), partition.ValidateMetadata(c.Metadata), c.validateReplication()}
+	if c.Weight != 0 {
+		errs = append(errs, c.Weight.Validate())
+	}
 	if c.HookTimeout < 0 || c.ReleaseTimeout < 0 {
 		errs = append(errs, fmt.Errorf("HookTimeout %v, ReleaseTimeout %v: want positive durations, or 0 for the defaults", c.HookTimeout, c.ReleaseTimeout))
 	}

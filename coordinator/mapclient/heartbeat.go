@@ -1,6 +1,8 @@
 package mapclient
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
@@ -15,6 +17,12 @@ type CorruptReplica = liveness.CorruptReplica
 
 // Learner is the progress of a learner in a heartbeat.
 type Learner = liveness.Learner
+
+// ReplicaSize is the disk space that a replica takes.
+type ReplicaSize = liveness.ReplicaSize
+
+// MaxLargestReplicas limits the sizes in a heartbeat.
+const MaxLargestReplicas = liveness.MaxLargestReplicas
 
 // NotServing is a partition that a heartbeat reports as not served yet.
 type NotServing = liveness.NotServing
@@ -67,12 +75,21 @@ func (c *Client) sendHeartbeat(pending *undeliveredMap, gap *leaderGap) {
 		r.MapVersion = applied.Version
 		r.MapHistory = applied.History
 	}
+	r.Load.LargestReplicas = keepLargest(r.Load.LargestReplicas)
 	r.MapPending = pending.pendingFor(time.Now(), r.MapVersion, c.Map().Version)
 	r.Leaderless = gap.length(time.Now(), c.stream.leaderAt())
 	body := protocol.Encode(protocol.Heartbeat{Report: r})
 	for _, l := range c.coordinators() {
 		_ = l.conn.Send(body) // a disconnected coordinator gets the next heartbeat
 	}
+}
+
+// keepLargest shortens an application's list of sizes, because the coordinators reject a heartbeat with too many.
+func keepLargest(sizes []ReplicaSize) []ReplicaSize {
+	if len(sizes) <= MaxLargestReplicas {
+		return sizes
+	}
+	return slices.SortedFunc(slices.Values(sizes), func(a, b ReplicaSize) int { return cmp.Compare(b.Bytes, a.Bytes) })[:MaxLargestReplicas]
 }
 
 // undeliveredMap is the oldest known map that the application has not acted on yet.

@@ -92,7 +92,7 @@ func (w *world) checkNodeChange(id partition.NodeID, before, after *partition.Ma
 	want := *was
 	change(&want)
 	if want.Membership != is.Membership || want.Weight != is.Weight || want.Store != is.Store || want.IncarnationNumber != is.IncarnationNumber {
-		w.fail("%s is %v with weight %d, want %v with %d", id, is.Membership, is.Weight, want.Membership, want.Weight)
+		w.fail("%s is %v with weight %v, want %v with %v", id, is.Membership, is.Weight, want.Membership, want.Weight)
 	}
 }
 

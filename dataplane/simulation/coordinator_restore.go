@@ -273,7 +273,7 @@ func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
 	id := m.Map().Nodes[r.w.pick(len(m.Map().Nodes))].ID
 	for m.Map().Version < version {
 		n, _ := m.Map().Node(id)
-		raw, err := state.EncodeAt(m.Map().ClusterVersion, state.SetWeight{Node: id, Weight: n.Weight%2 + 1})
+		raw, err := state.EncodeAt(m.Map().ClusterVersion, state.SetWeight{Node: id, Weight: partition.Weight(int(n.Weight)%2 + 1)})
 		if err != nil {
 			r.w.fail("encode a weight for %s: %v", id, err)
 			return

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // runCoordinatorScenario runs a scenario about the coordinators in a cluster without other faults.
@@ -31,7 +32,7 @@ func runCoordinatorScenario(t *testing.T, scenario func(w *world, leader *coordi
 
 // proposeWeight proposes a weight for n1. result and replied are set when the proposal is
 // decided.
-func (c *coordinator) proposeWeight(weight uint32) (result **state.Result, replied *bool) {
+func (c *coordinator) proposeWeight(weight partition.Weight) (result **state.Result, replied *bool) {
 	result = new(*state.Result)
 	replied = new(bool)
 	c.propose(state.SetWeight{Node: "n1", Weight: weight}, func(r *state.Result) {
@@ -41,7 +42,7 @@ func (c *coordinator) proposeWeight(weight uint32) (result **state.Result, repli
 	return result, replied
 }
 
-func (c *coordinator) weight() uint32 {
+func (c *coordinator) weight() partition.Weight {
 	n, _ := c.machine.Map().Node("n1")
 	return n.Weight
 }
@@ -69,7 +70,7 @@ func TestIsolatedLeaderCommitsNothing(t *testing.T) {
 		w.after(7*time.Second, func() {
 			for _, c := range w.coordinators {
 				if c.weight() != 5 {
-					t.Errorf("seed %d: %s has weight %d, want 5 from the new leader", w.seed, c.name(), c.weight())
+					t.Errorf("seed %d: %s has weight %v, want 5 from the new leader", w.seed, c.name(), c.weight())
 				}
 			}
 		})
@@ -87,7 +88,7 @@ func TestLeaderWithMajorityKeepsLeading(t *testing.T) {
 		})
 		w.after(4*time.Second, func() {
 			if leader.weight() != 5 || others[0].weight() != 1 {
-				t.Errorf("seed %d: weight %d at the leader and %d at the isolated follower, want 5 and 1", w.seed, leader.weight(), others[0].weight())
+				t.Errorf("seed %d: weight %v at the leader and %v at the isolated follower, want 5 and 1", w.seed, leader.weight(), others[0].weight())
 			}
 		})
 	})
@@ -133,12 +134,12 @@ func TestStalledIsolatedLeaderKeepsOldMap(t *testing.T) {
 		w.after(3*time.Second, func() {
 			next := w.raft.leader()
 			if !leader.isLeading || next == leader || leader.weight() != 1 || next.weight() != 5 {
-				t.Errorf("seed %d: old leader: leads %v with weight %d, new leader: weight %d; want true, 1 and 5", w.seed, leader.isLeading, leader.weight(), next.weight())
+				t.Errorf("seed %d: old leader: leads %v with weight %v, new leader: weight %v; want true, 1 and 5", w.seed, leader.isLeading, leader.weight(), next.weight())
 			}
 		})
 		w.after(5*time.Second, func() {
 			if leader.isLeading || leader.weight() != 5 {
-				t.Errorf("seed %d: old leader after its disk resumed: leads %v with weight %d, want false and 5", w.seed, leader.isLeading, leader.weight())
+				t.Errorf("seed %d: old leader after its disk resumed: leads %v with weight %v, want false and 5", w.seed, leader.isLeading, leader.weight())
 			}
 		})
 	})
@@ -151,19 +152,19 @@ func TestStalledCoordinatorDisk(t *testing.T) {
 		leader.proposeWeight(5)
 		w.after(time.Second, func() {
 			if leader.weight() != 5 || others[0].weight() != 1 || others[0].raftLeader != leader {
-				t.Errorf("seed %d: weight %d at the leader and %d at the stalled follower, want 5 and 1", w.seed, leader.weight(), others[0].weight())
+				t.Errorf("seed %d: weight %v at the leader and %v at the stalled follower, want 5 and 1", w.seed, leader.weight(), others[0].weight())
 			}
 		})
 		w.after(3*time.Second, func() {
 			if others[0].weight() != 5 {
-				t.Errorf("seed %d: weight %d at the follower after its stall, want 5", w.seed, others[0].weight())
+				t.Errorf("seed %d: weight %v at the follower after its stall, want 5", w.seed, others[0].weight())
 			}
 			w.stallDisk(leader, 2*time.Second)
 			leader.proposeWeight(7)
 		})
 		w.after(4500*time.Millisecond, func() {
 			if !leader.isLeading || leader.weight() != 5 {
-				t.Errorf("seed %d: stalled leader: leads %v with weight %d, want true and 5", w.seed, leader.isLeading, leader.weight())
+				t.Errorf("seed %d: stalled leader: leads %v with weight %v, want true and 5", w.seed, leader.isLeading, leader.weight())
 			}
 		})
 	})

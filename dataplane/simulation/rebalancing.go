@@ -55,7 +55,7 @@ func (w *world) changeWeight(n *node) {
 		return
 	}
 	w.coverage[faultWeight]++
-	w.runAdminCommand(state.SetWeight{Node: n.id, Weight: uint32(1 + w.pick(3))})
+	w.runAdminCommand(state.SetWeight{Node: n.id, Weight: []partition.Weight{1, 0.5, 3}[w.pick(3)]})
 }
 
 // undrainAll ends all drains and removals, and restores the rebalancing settings, after all

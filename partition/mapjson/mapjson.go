@@ -43,7 +43,7 @@ type Node struct {
 	PeerAddr              string                   `json:"peer_addr"`
 	State                 string                   `json:"state"` // "live", "suspected", "leaving", "unknown" or "unreachable"
 	Membership            partition.Membership     `json:"membership"`
-	Weight                uint32                   `json:"weight"`
+	Weight                partition.Weight         `json:"weight"`
 	HighestClusterVersion partition.ClusterVersion `json:"highest_cluster_version"` // the limit of the node's binary
 	// Reason says why a coordinator does not consider the node live.
 	Reason StateReason `json:"reason,omitzero"`
@@ -245,6 +245,10 @@ type Plan struct {
 	// InProgress is the number of moves in progress. The plan counts them as completed.
 	InProgress int  `json:"in_progress"`
 	Paused     bool `json:"paused"`
+	// Obstacles say why the placement is not balanced after the moves.
+	Obstacles []string `json:"obstacles,omitempty"`
+	// Unplaced lists the partitions that need a new replica, and fit nowhere.
+	Unplaced []partition.Unplaced `json:"unplaced,omitempty"`
 }
 
 // Progress is the progress of a learner, as its node last reported it. First the learner
@@ -273,8 +277,10 @@ type Moves struct {
 	Version   uint64                      `json:"version"`
 	Rebalance partition.RebalanceSettings `json:"rebalance"`
 	Moves     []Move                      `json:"moves"`
-	// NoSpace lists the live nodes on whose disks no further copy fits.
+	// NoSpace lists the live nodes on whose disks no copy of average size fits.
 	NoSpace []partition.NodeID `json:"no_space,omitempty"`
+	// Unplaced lists the partitions that need a new replica, and fit nowhere. Only the leader knows them.
+	Unplaced []partition.Unplaced `json:"unplaced,omitempty"`
 	// NotReplaced lists the nodes that are down in such numbers that only an operator replaces them.
 	NotReplaced []partition.NodeID `json:"not_replaced,omitempty"`
 }
@@ -287,11 +293,12 @@ const (
 )
 
 // PlanOf returns the JSON representation of a plan.
-func PlanOf(m *partition.Map, moves []partition.Move) Plan {
+func PlanOf(m *partition.Map, e partition.Explanation) Plan {
+	moves := e.Moves
 	if moves == nil {
 		moves = []partition.Move{}
 	}
-	return Plan{Version: m.Version, Moves: moves, InProgress: len(m.Moves), Paused: m.Rebalance.Paused}
+	return Plan{Version: m.Version, Moves: moves, InProgress: len(m.Moves), Paused: m.Rebalance.Paused, Obstacles: e.Obstacles, Unplaced: e.Unplaced}
 }
 
 // MovesOf returns the JSON representation of the moves in progress. progress returns how far a

@@ -57,8 +57,9 @@ var faultBugs = []bug{
 		"&& h.Addr != n.PeerAddr {", "&& false {")},
 	{name: "forgotten-addresses", noticedBy: "silent DNS server", edits: edit("transport/resolver/resolver.go",
 		"return system.dial(ctx, network, address)", "return new(net.Dialer).DialContext(ctx, network, address)")},
-	{name: "every-copy-fits", noticedBy: "repair without free space", edits: edit("coordinator/core/rebalance/limits.go",
-		"return !isLimited || left >= r.copySize", "return !isLimited || left >= r.copySize || true")},
+	{name: "every-copy-fits", noticedBy: "repair without free space", edits: append(
+		edit("coordinator/core/rebalance/space.go", "if h.HeadroomBytes > 0 {", "if h.HeadroomBytes > 0 && false {"),
+		edit("dataplane/internal/replication/snapshot/receiver.go", "r.reserveSpace(in); err != nil", "r.reserveSpace(in); err != nil && false")...)},
 }
 
 var powerBugs = []bug{

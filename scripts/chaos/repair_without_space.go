@@ -107,7 +107,7 @@ func (n *nemesis) checkNoDiskFull() error {
 }
 
 // waitsForSpace returns nil if a node has more replicas than before, no copy is under way, and the leader says
-// that none fits on the node.
+// that the other partitions fit nowhere.
 func (n *nemesis) waitsForSpace(ctx context.Context, m *cluster.Member, before int) error {
 	leader := n.cluster.Leader(ctx, nil)
 	if leader == nil {
@@ -118,9 +118,16 @@ func (n *nemesis) waitsForSpace(ctx context.Context, m *cluster.Member, before i
 	if err := errors.Join(err, leader.Get(ctx, "/v1/moves", &moves)); err != nil {
 		return err
 	}
+	var events mapjson.Events
+	if err := leader.Get(ctx, "/v1/events", &events); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(events.Events, func(e mapjson.Event) bool { return e.Code == "disk-full" }) {
+		return violation("the repair has filled the disk of %s", m.Name)
+	}
 	id := partition.NodeID(m.Name)
-	if counts[id] <= before || len(moves.Moves) > 0 || !slices.Contains(moves.NoSpace, id) {
-		return fmt.Errorf("%s had %d replicas, and has %d; %d moves are under way; nodes without free space: %v", id, before, counts[id], len(moves.Moves), moves.NoSpace)
+	if counts[id] <= before || len(moves.Moves) > 0 || len(moves.Unplaced) == 0 {
+		return fmt.Errorf("%s had %d replicas, and has %d; %d moves are under way; partitions that fit nowhere: %v", id, before, counts[id], len(moves.Moves), moves.Unplaced)
 	}
 	return nil
 }

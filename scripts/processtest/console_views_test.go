@@ -115,7 +115,7 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	p.setHidden(true)
 
 	p = b.open(c.Coordinators[0].URL(), "#/nodes?node=n4")
-	done(p, "Weight", "holdfast weight n4 2", "2")
+	done(p, "Weight", "holdfast weight n4 2.5", "2.5")
 	done(p, "Remove", "holdfast remove n4")
 	p.waitForText("aside h2", "removing")
 	done(p, "Pause", "holdfast pause")
@@ -128,8 +128,8 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	p.waitForText("aside h2", "live")
 	var nodes mapjson.Nodes
 	must(t, c.Coordinators[0].Get(t.Context(), "/v1/nodes", &nodes))
-	if n := nodes.Nodes[3]; n.Weight != 2 || n.Membership != partition.Active {
-		t.Errorf("got %+v, want an active node with weight 2", n)
+	if n := nodes.Nodes[3]; n.Weight != 2.5 || n.Membership != partition.Active {
+		t.Errorf("got %+v, want an active node with weight 2.5", n)
 	}
 
 	// These views need no moves, so they come last.

@@ -144,7 +144,7 @@ func TestRetriedDrainReturnsOutcome(t *testing.T) {
 	waitUntil(t, 20*time.Second, "n4 has weight 2", func() error {
 		n, err := findNode(t, c, "n4")
 		if err == nil && n.Weight != 2 {
-			err = fmt.Errorf("weight %d", n.Weight)
+			err = fmt.Errorf("weight %v", n.Weight)
 		}
 		return err
 	})

@@ -37,8 +37,9 @@ type Health struct {
 	// DiskFull says that the disk has less free space than the node's reserve. The node takes no writes,
 	// so it should get no replica and no primary role.
 	DiskFull bool
-	// FreeBytes, StoredBytes and HeadroomBytes are those of the node's Load.
-	FreeBytes, StoredBytes, HeadroomBytes uint64
+	// These are the fields of the node's Load. Callers must not change LargestReplicas.
+	FreeBytes, StoredBytes, HeadroomBytes, ReserveBytes uint64
+	LargestReplicas                                     []ReplicaSize
 	// UnreachableFrom lists the live nodes that cannot connect to this live node.
 	UnreachableFrom []partition.NodeID
 	// ReportedSlowBy lists the live nodes that find this live node slow. It may list itself.
@@ -65,6 +66,11 @@ func (h Health) IsCorrupt(id partition.ID) bool { return h.Mark(id) != partition
 func (h Health) IsUnverified(id partition.ID) bool {
 	_, found := slices.BinarySearch(h.UnverifiedReplicas, id)
 	return found
+}
+
+// HasNoSpaceFor reports whether the node's learner of a partition lacks the disk space to catch up.
+func (h Health) HasNoSpaceFor(id partition.ID) bool {
+	return h.DiskFull || slices.ContainsFunc(h.Learners, func(l Learner) bool { return l.NoSpace && l.Partition == id })
 }
 
 // CanBeLastCopy reports whether the map may rely on the node's replica alone: it is live, unmarked and verified.
@@ -132,6 +138,8 @@ func (d *Detector) addReports(m *partition.Map, health map[partition.NodeID]Heal
 			h.Learners = b.report.Learners
 			h.StoredBytes = b.report.Load.StoredBytes
 			h.HeadroomBytes = b.report.Load.HeadroomBytes
+			h.ReserveBytes = b.report.Load.ReserveBytes
+			h.LargestReplicas = b.report.Load.LargestReplicas
 			h.CorruptReplicas = b.report.CorruptReplicas
 			h.UnverifiedReplicas = b.report.UnverifiedReplicas
 			health[m.Nodes[i].ID] = h

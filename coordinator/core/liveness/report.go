@@ -89,6 +89,8 @@ type Learner struct {
 	// that is being copied. Both are 0 if there is none.
 	CopiedBytes int64 `json:"bytes"`
 	TotalBytes  int64 `json:"total_bytes"`
+	// NoSpace says that the node has rejected the snapshot, and still lacks the disk space for it.
+	NoSpace bool `json:"no_space,omitempty"`
 }
 
 // CorruptReplica is a replica whose data failed a check.
@@ -108,6 +110,21 @@ type Load struct {
 	DiskFull    bool   `json:"disk_full"`  // FreeBytes is below the node's reserve
 	// HeadroomBytes is the part of FreeBytes that copies of replicas must leave free. Zero means no limit.
 	HeadroomBytes uint64 `json:"headroom_bytes"`
+	// ReserveBytes is the part of HeadroomBytes that writes must leave free too. A node that has used half of the
+	// rest gives replicas away.
+	ReserveBytes uint64 `json:"reserve_bytes"`
+	// LargestReplicas has the node's MaxLargestReplicas largest replicas, or all if it has fewer. Without them,
+	// each replica counts as one of average size.
+	LargestReplicas []ReplicaSize `json:"largest_replicas,omitempty"`
+}
+
+// MaxLargestReplicas limits the sizes in a heartbeat.
+const MaxLargestReplicas = 32
+
+// ReplicaSize is the disk space that a replica takes.
+type ReplicaSize struct {
+	Partition partition.ID `json:"partition"`
+	Bytes     uint64       `json:"bytes"`
 }
 
 // CorruptPartitions returns the partitions of CorruptReplicas.

@@ -173,7 +173,7 @@ func newCandidates(m *partition.Map, live []partition.NodeID) *candidates {
 func (c *candidates) next() *partition.Node {
 	best := c.nodes[0]
 	for _, n := range c.nodes[1:] {
-		if (c.primaries[n.ID]+1)*int(best.Weight) < (c.primaries[best.ID]+1)*int(n.Weight) {
+		if partition.Weight(c.primaries[n.ID]+1)*best.Weight < partition.Weight(c.primaries[best.ID]+1)*n.Weight {
 			best = n
 		}
 	}

@@ -114,6 +114,9 @@ func validate(m Message) error {
 	case nil:
 		return errors.New("no kind of message")
 	case Heartbeat:
+		if sizes := len(m.Report.Load.LargestReplicas); sizes > liveness.MaxLargestReplicas {
+			return fmt.Errorf("%d sizes of replicas: want at most %d", sizes, liveness.MaxLargestReplicas)
+		}
 		if len(m.Report.Notices) > liveness.MaxNotices {
 			return fmt.Errorf("%d notices: want at most %d", len(m.Report.Notices), liveness.MaxNotices)
 		}

@@ -52,7 +52,7 @@ func sampleMessages() []Message {
 			Learners:         []liveness.Learner{{Partition: 3, Epoch: 4, DurableSequence: 5, CommittedSequence: 6, CopiedBytes: 7, TotalBytes: 8}},
 			CorruptReplicas:  []liveness.CorruptReplica{{Partition: 7, Mark: partition.Diverged}, {Partition: 300}},
 			UnreachableNodes: []partition.NodeID{"n2", "n3"}, SlowNodes: []partition.NodeID{"n4"},
-			Load: liveness.Load{Operations: 1, StoredBytes: 2, FreeBytes: 3, DiskFull: true},
+			Load: liveness.Load{Operations: 1, StoredBytes: 2, FreeBytes: 3, DiskFull: true, ReserveBytes: 4, LargestReplicas: []liveness.ReplicaSize{{Partition: 5, Bytes: 6}}},
 		}},
 		Heartbeat{},
 		Follow{Stamp: partition.Stamp{Version: 99, History: 1 << 63}, WantSnapshot: true, ClusterID: "abc"},

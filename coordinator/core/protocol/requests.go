@@ -196,7 +196,7 @@ type AdminRequest struct {
 	// Confirmed, for ActionRemove with DiskLost: remove the node. Without it, the reply only
 	// says what may be lost.
 	Confirmed bool
-	Weight    uint32                    // the argument of ActionWeight
+	Weight    partition.Weight          // the argument of ActionWeight
 	Rebalance partition.RebalanceChange // the argument of ActionRebalance
 	Store     partition.StoreID         // the argument of ActionAcceptStart; it may be NoStore if only one store waits
 	Moves     []partition.ID            // the partitions for ActionCancelMoves; an empty list means all

@@ -153,10 +153,10 @@ func (w *testCluster) actAsPrimaries(acts func() bool) {
 	}
 }
 
-// addLearner adds the first live learner to the replicas of a change.
+// addLearner adds the first live learner with disk space to the replicas of a change.
 func (w *testCluster) addLearner(m *partition.Map, c *partition.Configuration, change *partition.Change) {
 	for _, l := range c.Learners {
-		if w.health[l.Node].State == liveness.Live && l.Node != w.stuckNode {
+		if w.health[l.Node].State == liveness.Live && l.Node != w.stuckNode && !w.health[l.Node].HasNoSpaceFor(c.ID) {
 			n, _ := m.Node(l.Node)
 			change.Replicas = append(slices.Clone(c.Replicas), l)
 			change.Promoted = []partition.Promoted{{Node: l.Node, Incarnation: n.Incarnation()}}

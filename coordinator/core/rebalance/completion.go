@@ -154,7 +154,7 @@ func ineligibleReason(m *partition.Map, id partition.NodeID) string {
 // countOtherReplicas is countActiveReplicas without the replica on a node.
 func countOtherReplicas(m *partition.Map, c *partition.Configuration, node partition.NodeID, health NodeHealth) int {
 	count := countActiveReplicas(m, c, health)
-	if c.InSync(node) || (c.IsLearner(node) && !health[node].DiskFull) {
+	if c.InSync(node) || (c.IsLearner(node) && !health[node].HasNoSpaceFor(c.ID)) {
 		if ineligibleReason(m, node) == "" {
 			count--
 		}
@@ -171,7 +171,7 @@ func countActiveReplicas(m *partition.Map, c *partition.Configuration, health No
 		}
 	}
 	for _, r := range c.Learners {
-		if ineligibleReason(m, r.Node) == "" && !health[r.Node].DiskFull {
+		if ineligibleReason(m, r.Node) == "" && !health[r.Node].HasNoSpaceFor(c.ID) {
 			count++
 		}
 	}
@@ -208,6 +208,8 @@ func (r *Rebalancer) stuckReason(m *partition.Map, c *partition.Configuration, v
 	switch {
 	case isCopying(c, v) && health[v.To].DiskFull:
 		return fmt.Sprintf("the disk of %s is full", v.To)
+	case isCopying(c, v) && health[v.To].HasNoSpaceFor(c.ID):
+		return fmt.Sprintf("the copy does not fit on the disk of %s", v.To)
 	case r.stalls.withoutAnyProgress(c, v) >= cancelAfter:
 		return fmt.Sprintf("no progress for %v", cancelAfter)
 	case !r.isStuck(v, health):

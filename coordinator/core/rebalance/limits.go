@@ -14,7 +14,6 @@ type moveLimits struct {
 	movesOfNode map[partition.NodeID]float64 // the weight of the moves under way that each node takes part in
 	begun       map[partition.ID]bool        // the partitions that begin a move in this round
 	throttle    *moveThrottle
-	space       freeSpace
 }
 
 // newMoveLimits counts the moves under way. A stuck move holds no slot, so that others begin in
@@ -74,7 +73,7 @@ func (r *moveLimits) busyNodes(v *partition.Move) []partition.NodeID {
 
 // tryBegin reports whether the move may begin, and counts it if so.
 func (r *moveLimits) tryBegin(v *partition.Move) bool {
-	if r.remaining <= 0 || r.begun[v.Partition] || !r.space.fits(v.To) {
+	if r.remaining <= 0 || r.begun[v.Partition] {
 		return false
 	}
 	for _, id := range r.busyNodes(v) {
@@ -84,7 +83,6 @@ func (r *moveLimits) tryBegin(v *partition.Move) bool {
 	}
 	r.remaining--
 	r.begun[v.Partition] = true
-	r.space.take(v.To)
 	r.countMove(v)
 	for _, id := range r.busyNodes(v) {
 		r.throttle.charge(id, r.weight(v))
@@ -134,56 +132,6 @@ func (p *moveThrottle) charge(id partition.NodeID, weight float64) {
 		owed = p.minDebt
 	}
 	p.debt[id] = owed + weight*moveCost
-}
-
-// freeSpace is the disk space that new copies may take on each node. Without this limit, the repair after a lost
-// node would fill the disks of the others, and they would reject writes.
-type freeSpace struct {
-	copySize int64                      // the bytes of an average replica, or 0 if the nodes do not report their data
-	left     map[partition.NodeID]int64 // bytes, after the copies under way; a node without a limit is missing
-}
-
-// freeSpaceOf returns the space that the nodes have reported.
-func (r *Rebalancer) freeSpaceOf(m *partition.Map, health NodeHealth) freeSpace {
-	if r.countedMap != m {
-		r.countedMap = m
-		r.replicaCounts = map[partition.NodeID]int64{}
-		for i := range m.Partitions {
-			for _, c := range m.Partitions[i].Replicas {
-				r.replicaCounts[c.Node]++
-			}
-		}
-	}
-	free := freeSpace{left: map[partition.NodeID]int64{}}
-	var stored, replicas int64
-	for id, h := range health {
-		if count := r.replicaCounts[id]; count > 0 && h.StoredBytes > 0 {
-			stored += int64(h.StoredBytes)
-			replicas += count
-		}
-		if h.HeadroomBytes > 0 {
-			free.left[id] = int64(h.FreeBytes) - int64(h.HeadroomBytes)
-		}
-	}
-	free.copySize = stored / max(1, replicas)
-	for i := range m.Moves {
-		if v := &m.Moves[i]; isCopying(&m.Partitions[v.Partition], v) {
-			free.take(v.To)
-		}
-	}
-	return free
-}
-
-// fits reports whether one more copy fits on a node.
-func (r freeSpace) fits(id partition.NodeID) bool {
-	left, isLimited := r.left[id]
-	return !isLimited || left >= r.copySize
-}
-
-func (r freeSpace) take(id partition.NodeID) {
-	if _, isLimited := r.left[id]; isLimited {
-		r.left[id] -= r.copySize
-	}
 }
 
 // cooldown tracks when each partition changed last. If a move begins right after another

@@ -70,7 +70,7 @@ func (w *testCluster) randomEvent(t *rapid.T, nodes *int) {
 		}
 	case 4:
 		w.apply(state.SetMembership{Node: n.ID, Membership: partition.Active})
-		w.apply(state.SetWeight{Node: n.ID, Weight: uint32(rapid.IntRange(1, 3).Draw(t, "weight"))})
+		w.apply(state.SetWeight{Node: n.ID, Weight: partition.Weight(rapid.IntRange(1, 6).Draw(t, "weight")) / 2})
 	case 5:
 		if otherActive >= m.Settings.ReplicationFactor {
 			w.apply(state.SetMembership{Node: n.ID, Membership: partition.Removing})

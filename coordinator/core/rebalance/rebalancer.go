@@ -6,6 +6,7 @@
 package rebalance
 
 import (
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
@@ -20,6 +21,8 @@ const (
 	// planInterval is the shortest time between two plans. Each partition adds a ten-thousandth
 	// of it, because large plans take longer.
 	planInterval = 100 * time.Millisecond
+	// spacePlanInterval is the time between two plans of the same map, if only disk space prevents moves.
+	spacePlanInterval = time.Second
 	// cooldownTime is how long a partition must be unchanged before a move of it begins. Its primary
 	// learns of the last change in this time.
 	cooldownTime = 250 * time.Millisecond
@@ -44,6 +47,8 @@ type Rebalancer struct {
 	removableSince map[moveID]time.Duration          // since when the outgoing replica is not needed any more
 	nextPlan       time.Duration                     // no plan is made before this time
 	idleMap        *partition.Map                    // a plan for this map, with all nodes live, had no moves
+	idleUntil      time.Duration                     // disk space has limited that plan, so it holds until this time; otherwise 0
+	unplaced       []partition.Unplaced              // see PlanState
 	adjustedMap    *partition.Map                    // no partition of this map can get another min-in-sync
 	countedMap     *partition.Map                    // the map that replicaCounts is about
 	replicaCounts  map[partition.NodeID]int64        // the number of in-sync replicas on each node
@@ -53,6 +58,7 @@ type Rebalancer struct {
 	cooldown cooldown
 	stalls   stalls
 	avoided  avoidedNodes
+	recent   recentMoves
 }
 
 // nodeIncarnation identifies one incarnation of a node.
@@ -76,7 +82,7 @@ func New(replaceAfter time.Duration) *Rebalancer {
 	}
 	return &Rebalancer{
 		replaceAfter: replaceAfter, suspectedSince: map[nodeIncarnation]time.Duration{}, removableSince: map[moveID]time.Duration{},
-		throttle: newMoveThrottle(), stalls: newStalls(), avoided: newAvoidedNodes(),
+		throttle: newMoveThrottle(), stalls: newStalls(), avoided: newAvoidedNodes(), recent: recentMoves{},
 	}
 }
 
@@ -95,6 +101,7 @@ func (r *Rebalancer) Tick(now time.Duration, m *partition.Map, health NodeHealth
 		return []state.Command{state.AdjustMinInSync{Partitions: ids}}
 	}
 	if moves := r.beginMoves(now, m, health); len(moves) > 0 {
+		r.rememberMoves(now, m, health, moves) // a small move may end before the next tick
 		commands = append(commands, state.BeginMoves{Version: m.Version, Moves: moves})
 	}
 	return commands
@@ -104,6 +111,7 @@ func (r *Rebalancer) Tick(now time.Duration, m *partition.Map, health NodeHealth
 // coordinator whose log is behind sees no progress of any move.
 func (r *Rebalancer) Watch(now time.Duration, m *partition.Map, health NodeHealth) {
 	r.watch(now, m, health)
+	r.unplaced = nil
 }
 
 // watch updates all timers. It returns the commands that need no plan, and the nodes to which a
@@ -114,6 +122,7 @@ func (r *Rebalancer) watch(now time.Duration, m *partition.Map, health NodeHealt
 	if !m.Placed() {
 		return commands, nil
 	}
+	r.rememberMoves(now, m, health, m.Moves)
 	r.cooldown.observe(now, m)
 	r.stalls.observe(m, health)
 	ends, failed := r.finishedMoves(r.stalls.watchedTime, m, health)
@@ -128,37 +137,52 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 	r.throttle.advance(now, m.Rebalance)
 	limits := newMoveLimits(m, r.throttle, func(v *partition.Move) bool { return r.isStuck(v, health) })
 	if m.Rebalance.Paused || limits.remaining <= 0 {
+		r.unplaced = nil
 		return nil
 	}
-	limits.space = r.freeSpaceOf(m, health)
-	options := r.planOptions(now, m, health, limits.space)
+	options := r.planOptions(now, m, health)
 	allAccept := true
+	lacksSpace := false
 	for i := range m.Nodes {
 		id := m.Nodes[i].ID
 		if health[id].State == liveness.Unknown {
 			return nil // the node's state is known soon, and changes the plan
 		}
-		allAccept = allAccept && options.IsLive(id) && !options.IsFull(id) && !options.HasNoSpace(id) && !options.ShouldAvoid(id) && len(health[id].CorruptReplicas) == 0
+		allAccept = allAccept && options.IsLive(id) && !options.IsFull(id) && !options.ShouldAvoid(id) && len(health[id].CorruptReplicas) == 0
+		lacksSpace = lacksSpace || options.Space[id].Shortage > 0 || slices.ContainsFunc(health[id].Learners, func(l liveness.Learner) bool { return l.NoSpace })
 	}
-	if allAccept && r.idleMap == m {
+	isStillIdle := now < r.idleUntil || (r.idleUntil == 0 && !lacksSpace)
+	if allAccept && r.idleMap == m && isStillIdle {
 		return nil
 	}
 	r.nextPlan = now + planInterval + planInterval*time.Duration(len(m.Partitions))/10_000
-	planned := partition.Plan(m, options)
-	if allAccept && len(planned) == 0 {
+	plan := partition.Explain(m, options)
+	r.rememberPlan(now, m, &plan, allAccept)
+	return r.chooseMoves(now, m, health, plan.Moves, limits)
+}
+
+// rememberPlan records what fits nowhere, and for how long the map needs no other plan.
+func (r *Rebalancer) rememberPlan(now time.Duration, m *partition.Map, plan *partition.Explanation, allAccept bool) {
+	r.unplaced = nil
+	if len(r.recent) == 0 { // otherwise a copy may count twice
+		r.unplaced = plan.Unplaced
+	}
+	r.idleMap = nil
+	r.idleUntil = 0
+	if allAccept && len(plan.Moves) == 0 {
 		r.idleMap = m
 	}
-	return r.chooseMoves(now, m, health, planned, limits)
+	if len(plan.Obstacles)+len(plan.Unplaced)+len(r.recent) > 0 {
+		r.idleUntil = now + spacePlanInterval
+	}
 }
 
 // planOptions returns which nodes a plan may use. The result is immutable.
-func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health NodeHealth, space freeSpace) partition.PlanOptions {
+func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health NodeHealth) partition.PlanOptions {
 	live := map[partition.NodeID]bool{}
-	hasNoSpace := map[partition.NodeID]bool{}
 	avoided := map[partition.NodeID]bool{}
 	for id, h := range health {
 		live[id] = h.State == liveness.Live && now >= r.avoided.afterFailure[id]
-		hasNoSpace[id] = !space.fits(id)
 		// A slow node has handed its primaries over. It gets its share again when no node reports it as slow.
 		avoided[id] = now < r.avoided.byOperator[id] || len(h.ReportedSlowBy) > 0
 	}
@@ -167,12 +191,15 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 			live[v.To] = false
 		}
 	}
+	sizes := r.sizesOf(m, health)
 	return partition.PlanOptions{
-		IsLive:      func(id partition.NodeID) bool { return live[id] },
-		IsFull:      func(id partition.NodeID) bool { return health[id].DiskFull },
-		HasNoSpace:  func(id partition.NodeID) bool { return hasNoSpace[id] },
-		ShouldAvoid: func(id partition.NodeID) bool { return avoided[id] },
-		IsCorrupt:   func(p partition.ID, id partition.NodeID) bool { return health[id].IsCorrupt(p) },
+		IsLive:        func(id partition.NodeID) bool { return live[id] },
+		IsFull:        func(id partition.NodeID) bool { return health[id].DiskFull },
+		Size:          sizes.of,
+		Space:         r.spaceOf(sizes),
+		HasNoSpaceFor: func(p partition.ID, id partition.NodeID) bool { return health[id].HasNoSpaceFor(p) },
+		ShouldAvoid:   func(id partition.NodeID) bool { return avoided[id] },
+		IsCorrupt:     func(p partition.ID, id partition.NodeID) bool { return health[id].IsCorrupt(p) },
 	}
 }
 
@@ -180,16 +207,18 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 type PlanState struct {
 	Options     partition.PlanOptions
 	StuckMoves  map[partition.ID]string // the reason for each
-	NoSpace     []partition.NodeID      // the live nodes on whose disks no further copy fits
+	NoSpace     []partition.NodeID      // the live nodes on whose disks no copy of average size fits
+	Unplaced    []partition.Unplaced    // the partitions that fit nowhere, as of the leader's last plan
 	NotReplaced []partition.NodeID      // these nodes have been down for too long, but only an operator replaces so many
 }
 
 // PlanState returns the plan state after the last Tick or Watch. The caller must not change health afterwards.
 func (r *Rebalancer) PlanState(now time.Duration, m *partition.Map, health NodeHealth) PlanState {
-	space := r.freeSpaceOf(m, health)
-	o := PlanState{Options: r.planOptions(now, m, health, space), StuckMoves: r.StuckMoves(m, health), NotReplaced: r.notReplaced}
+	mean := r.sizesOf(m, health).mean
+	o := PlanState{Options: r.planOptions(now, m, health), Unplaced: r.unplaced, StuckMoves: r.StuckMoves(m, health), NotReplaced: r.notReplaced}
 	for i := range m.Nodes {
-		if id := m.Nodes[i].ID; health[id].State == liveness.Live && !space.fits(id) {
+		id := m.Nodes[i].ID
+		if space, isLimited := o.Options.Space[id]; isLimited && space.Available < mean && health[id].State == liveness.Live {
 			o.NoSpace = append(o.NoSpace, id)
 		}
 	}

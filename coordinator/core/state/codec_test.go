@@ -19,7 +19,7 @@ func sampleCommands() []Command {
 	change := partition.Change{Partition: 3, Epoch: 1 << 40, Primary: "n1", Replicas: replicas(1, 2), Promoted: []partition.Promoted{{Node: "n2", Incarnation: partition.Incarnation{Number: 3, ID: 1 << 60}}}, Proposer: "n2", Reason: "slow"}
 	full := node(1)
 	full.Zone = "z"
-	full.Weight = 4
+	full.Weight = 0.4
 	full.Services = map[string]string{"kv": ":1", "admin": ":2"}
 	full.Metadata = map[string]string{"version": "1.2", "canary": ""}
 	full.MetadataRevision = 3

@@ -160,7 +160,7 @@ type SetMembership struct {
 // SetWeight sets a node's weight, and keeps its membership.
 type SetWeight struct {
 	Node   partition.NodeID
-	Weight uint32 // the weight is 1 or more
+	Weight partition.Weight
 }
 
 // RemoveNode removes a node from the cluster permanently. Its store can never register again.

@@ -73,7 +73,7 @@ func (n *eventRecorder) mapChange(c Command, r Result) {
 		n.setMembership(c)
 	case SetWeight:
 		before, _ := n.old.Node(c.Node)
-		n.emitFor(c.Node, Event{Kind: "setting", Text: fmt.Sprintf("Weight changed from %d to %d", before.Weight, c.Weight)})
+		n.emitFor(c.Node, Event{Kind: "setting", Text: fmt.Sprintf("Weight changed from %v to %v", before.Weight, c.Weight)})
 	case SetRebalance:
 		n.emit(Event{Kind: "setting", Subject: "moves", Text: describeRebalance(n.old.Rebalance, n.next.Rebalance)})
 	case ChangeSettings:

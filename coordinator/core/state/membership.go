@@ -59,8 +59,8 @@ func (t *txn) setWeight(c SetWeight) error {
 	switch {
 	case !known:
 		return fmt.Errorf("set the weight of node %q: %w", c.Node, ErrUnknownNode)
-	case c.Weight == 0:
-		return fmt.Errorf("set the weight of node %q: %w: the weight must be 1 or more; to move all replicas away, drain the node", c.Node, ErrInvalid)
+	case c.Weight.Validate() != nil:
+		return fmt.Errorf("set the weight of node %q: %w: %w", c.Node, ErrInvalid, c.Weight.Validate())
 	case c.Weight != n.Weight:
 		next := *n
 		next.Weight = c.Weight

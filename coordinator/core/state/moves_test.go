@@ -164,13 +164,13 @@ func TestMembershipSurvivesRestart(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 4)
 	c.mustApply(SetMembership{Node: "n2", Membership: partition.Draining})
-	c.mustApply(SetWeight{Node: "n2", Weight: 5})
+	c.mustApply(SetWeight{Node: "n2", Weight: 0.5})
 	next := c.nextIncarnation(2)
 	next.Node.Weight = 0
 	next.Node.Membership = partition.Active
 	c.mustApply(next)
-	if n, _ := c.m.Map().Node("n2"); n.Membership != partition.Draining || n.Weight != 5 {
-		t.Errorf("after a restart: got %v with weight %d, want %v with 5", n.Membership, n.Weight, partition.Draining)
+	if n, _ := c.m.Map().Node("n2"); n.Membership != partition.Draining || n.Weight != 0.5 {
+		t.Errorf("after a restart: got %v with weight %v, want %v with 0.5", n.Membership, n.Weight, partition.Draining)
 	}
 	c.mustReject(markReplaced(2, 2), ErrStale)
 	c.mustReject(SetMembership{Node: "n2", Membership: partition.Replaced}, ErrInvalid)

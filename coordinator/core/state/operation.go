@@ -32,7 +32,7 @@ type OperationRecord struct {
 	Version        uint64
 	Node           partition.NodeID
 	Membership     partition.Membership
-	Weight         uint32
+	Weight         partition.Weight
 	Rebalance      partition.RebalanceSettings
 	Epoch          partition.Epoch // the epoch of the recovered partition
 	Note           string          // the leader's human-readable text

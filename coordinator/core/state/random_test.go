@@ -70,7 +70,7 @@ func drawCommand(t *rapid.T, m *partition.Map) Command {
 		}
 		return a
 	case 14:
-		return SetWeight{Node: drawNode(t), Weight: rapid.Uint32Range(0, 3).Draw(t, "weight")}
+		return SetWeight{Node: drawNode(t), Weight: partition.Weight(rapid.IntRange(0, 3).Draw(t, "weight")) / 2}
 	case 15:
 		r := partition.RebalanceSettings{Paused: rapid.Bool().Draw(t, "paused"), MaxConcurrentMoves: rapid.IntRange(0, 3).Draw(t, "moves")}
 		return SetRebalance{Change: partition.RebalanceChange{Paused: &r.Paused, MaxConcurrentMoves: &r.MaxConcurrentMoves}}

@@ -52,7 +52,7 @@ func (v *recoveryPlanner) planNodes() []partition.Node {
 				n.Weight = known.Weight
 			}
 		}
-		n.Weight = max(1, n.Weight)
+		n.Weight = cmp.Or(n.Weight, partition.DefaultWeight)
 		all[n.ID] = n
 	}
 	out := make([]partition.Node, 0, len(all))

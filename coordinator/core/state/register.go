@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,7 +14,7 @@ import (
 // records what the node reports.
 func (t *txn) registerNode(c RegisterNode) Result {
 	n := c.Node
-	n.Weight = max(1, n.Weight)
+	n.Weight = cmp.Or(n.Weight, partition.DefaultWeight)
 	n.Services = maps.Clone(n.Services)
 	n.Metadata = maps.Clone(n.Metadata)
 	n.Membership = partition.Active

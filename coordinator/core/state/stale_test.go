@@ -1,6 +1,7 @@
 package state
 
 import (
+	"math"
 	"testing"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -59,10 +60,10 @@ func TestCommandForEarlierIncarnationIsRejected(t *testing.T) {
 func TestSetWeightKeepsMembership(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 4)
-	wantNode := func(membership partition.Membership, weight uint32) {
+	wantNode := func(membership partition.Membership, weight partition.Weight) {
 		t.Helper()
 		if n, _ := c.m.Map().Node("n4"); n.Membership != membership || n.Weight != weight {
-			t.Errorf("n4: got %v with weight %d, want %v with %d", n.Membership, n.Weight, membership, weight)
+			t.Errorf("n4: got %v with weight %v, want %v with %v", n.Membership, n.Weight, membership, weight)
 		}
 	}
 	c.mustApply(SetMembership{Node: "n4", Membership: partition.Draining})
@@ -146,4 +147,17 @@ func TestMovePlannedBeforePauseIsRejected(t *testing.T) {
 	planned := c.beginMove(partition.Move{From: "n3", To: "n4"})
 	c.mustApply(c.changePartition("n1", 1, 2, 3))
 	c.mustApply(planned)
+}
+
+func TestNodeRegistersWithFractionalWeight(t *testing.T) {
+	t.Parallel()
+	m := New()
+	m.Apply(1, CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}})
+	r := m.Apply(2, RegisterNode{Node: partition.Node{ID: "n1", Store: 1, IncarnationNumber: 1, PeerAddr: "a:1", Weight: 0.25}})
+	if n, _ := m.Map().Node("n1"); r.Err != nil || n.Weight != 0.25 {
+		t.Errorf("got %+v and %v, want weight 0.25", n, r.Err)
+	}
+	if _, err := Decode(encode(partition.FirstClusterVersion, SetWeight{Node: "n1", Weight: partition.Weight(math.NaN())})); err == nil {
+		t.Error("a weight that is not a number was decoded")
+	}
 }

@@ -130,7 +130,7 @@ func writeAdminReply(w http.ResponseWriter, reply protocol.Reply) {
 type memberBody struct {
 	Lost        bool              `json:"lost"`
 	Confirm     bool              `json:"confirm"`
-	Weight      uint32            `json:"weight"`
+	Weight      partition.Weight  `json:"weight"`
 	Incarnation uint64            `json:"incarnation"` // a lost disk needs the incarnation of the preview
 	Store       partition.StoreID `json:"store_id"`    // accept-start accepts this store
 }
@@ -138,6 +138,9 @@ type memberBody struct {
 // memberCommand is a command about a node or a coordinator.
 func memberCommand(action protocol.AdminAction) parseCommand[memberBody] {
 	return func(operation, id string, body memberBody) (protocol.Message, error) {
+		if err := body.Weight.Validate(); err != nil && (action == protocol.ActionWeight || body.Weight != 0) {
+			return nil, err
+		}
 		return protocol.AdminRequest{
 			Operation: operation, Action: action, Node: partition.NodeID(id), DiskLost: body.Lost, Confirmed: body.Confirm, Weight: body.Weight,
 			IncarnationNumber: body.Incarnation, Store: body.Store,

@@ -195,7 +195,7 @@ func (s *Server) getPlan(w http.ResponseWriter, _ *http.Request) {
 	m := s.FSM.Map()
 	key := planKey{weak.Make(m), int64(s.Scope.Now() / time.Second)}
 	writeJSON(w, json.RawMessage(s.responses.plan.Get(key, func() []byte {
-		return httpguard.MarshalJSON(mapjson.PlanOf(m, partition.Plan(m, s.Rebalancer.PlanState().Options)))
+		return httpguard.MarshalJSON(mapjson.PlanOf(m, partition.Explain(m, s.Rebalancer.PlanState().Options)))
 	})))
 }
 
@@ -211,6 +211,7 @@ func (s *Server) moves(m *partition.Map) mapjson.Moves {
 	moves := mapjson.MovesOf(m, s.learnerProgress)
 	planState := s.Rebalancer.PlanState()
 	moves.NoSpace = planState.NoSpace
+	moves.Unplaced = planState.Unplaced
 	moves.NotReplaced = planState.NotReplaced
 	for i := range moves.Moves {
 		moves.Moves[i].StuckReason = planState.StuckMoves[moves.Moves[i].Partition]

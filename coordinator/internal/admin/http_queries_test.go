@@ -67,6 +67,7 @@ func TestOpenAPIDocumentMatchesTypes(t *testing.T) {
 		"PartitionRecovery":    PartitionRecovery{},
 		"Partitions":           mapjson.Partitions{},
 		"Plan":                 mapjson.Plan{},
+		"Unplaced":             partition.Unplaced{},
 		"Progress":             mapjson.Progress{},
 		"RebalanceChange":      partition.RebalanceChange{},
 		"RebalanceSettings":    partition.RebalanceSettings{},

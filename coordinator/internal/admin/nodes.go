@@ -19,7 +19,7 @@ type Result struct {
 	Version        uint64                      `json:"version"` // the version of the map after the command
 	Node           partition.NodeID            `json:"node,omitempty"`
 	Membership     partition.Membership        `json:"membership"`
-	Weight         uint32                      `json:"weight,omitempty"`
+	Weight         partition.Weight            `json:"weight,omitempty"`
 	Rebalance      partition.RebalanceSettings `json:"rebalance"`
 	ClusterVersion partition.ClusterVersion    `json:"cluster_version"` // the cluster version after the command
 	Done           bool                        `json:"done"`            // false in a preview, which changes nothing

@@ -918,7 +918,7 @@ paths:
               type: object
               required: [weight]
               properties:
-                weight: { type: integer, minimum: 1, maximum: 4294967295, description: The share relative to a node with weight 1. }
+                weight: { type: number, minimum: 0.001, maximum: 1000000, description: The share relative to a node with weight 1. }
       responses: *commandResponses
 
   /v1/nodes/{id}/accept-start:
@@ -2372,7 +2372,7 @@ components:
             code: { type: string, description: "`no-heartbeat` or `slow-fsync`. Other reasons have no code." }
             text: { type: string, description: For people. It may change in any release. }
         membership: { $ref: "#/components/schemas/Membership" }
-        weight: { type: integer, description: The node's share of the replicas. }
+        weight: { type: number, description: The node's share of the replicas. }
         highest_cluster_version: { type: integer, description: The highest cluster version that the node's binary knows. }
         services: { type: object, additionalProperties: { type: string }, description: "Addresses of your own servers. A data node with Redis ports has `redis-cluster`." }
         metadata: { type: object, additionalProperties: { type: string }, description: Metadata of your own servers. }
@@ -2573,6 +2573,15 @@ components:
         moves: { type: array, items: { $ref: "#/components/schemas/Move" } }
         in_progress: { type: integer, description: Number of moves in progress. }
         paused: { type: boolean }
+        obstacles: { type: array, items: { type: string }, description: Why the placement is not balanced after the moves. }
+        unplaced: { type: array, items: { $ref: "#/components/schemas/Unplaced" }, description: Partitions that need a new replica and fit nowhere. }
+    Unplaced:
+      type: object
+      required: [partition, bytes, reason]
+      properties:
+        partition: { type: integer }
+        bytes: { type: integer, format: int64, description: Disk space that a copy needs. }
+        reason: { type: string, description: Why the partition needs a new replica. }
     Moves:
       type: object
       required: [version, rebalance, moves]
@@ -2580,7 +2589,8 @@ components:
         version: { type: integer, format: int64, description: Version of the partition map. }
         rebalance: { $ref: "#/components/schemas/RebalanceSettings" }
         moves: { type: array, items: { $ref: "#/components/schemas/ActiveMove" } }
-        no_space: { $ref: "#/components/schemas/NodeIDs", description: Live nodes on whose disks no further copy fits. }
+        no_space: { $ref: "#/components/schemas/NodeIDs", description: Live nodes on whose disks no copy of average size fits. }
+        unplaced: { type: array, items: { $ref: "#/components/schemas/Unplaced" }, description: Partitions that need a new replica and fit nowhere. Only the leader knows them. }
         not_replaced: { $ref: "#/components/schemas/NodeIDs", description: Nodes that are down in such numbers that only an operator replaces them. }
     RebalanceChange:
       type: object
@@ -2819,7 +2829,7 @@ components:
         version: { type: integer, format: int64, description: Version of the map after the command. }
         node: { type: string, description: The node or coordinator that the command is about. }
         membership: { $ref: "#/components/schemas/Membership" }
-        weight: { type: integer }
+        weight: { type: number }
         rebalance: { $ref: "#/components/schemas/RebalanceSettings" }
         cluster_version: { type: integer, description: The cluster version after the command. }
         done: { type: boolean, description: False for a preview. }
@@ -2897,6 +2907,15 @@ components:
         requests: { type: number, description: Requests of this node's clients per second. }
         disk_used: { type: integer, format: int64 }
         disk_total: { type: integer, format: int64, description: Bytes of the data directory's file system. }
+        disk_own: { type: integer, format: int64, description: The part of disk_used that this node's files take. }
+        largest_replica:
+          type: object
+          description: The replica with the most bytes of keys and values.
+          required: [partition, keys, bytes]
+          properties:
+            partition: { type: integer }
+            keys: { type: integer, format: int64 }
+            bytes: { type: integer, format: int64 }
         memory_used: { type: integer, format: int64, description: Bytes of the Go runtime. Cached files do not count. }
         memory_limit: { type: integer, format: int64, description: "The sum of the node's memory budgets, or GOMEMLIMIT." }
         connections: { type: integer }

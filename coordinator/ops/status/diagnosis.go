@@ -51,7 +51,7 @@ func diagnose(f *facts) *Status {
 	// partition reports it.
 	for _, check := range []func(){
 		d.checkFrozenMap, d.checkUnverifiedReplicas, d.checkWaitingStarts, d.checkRejections, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
-		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkCorruptReplicas,
+		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkSpace, d.checkCorruptReplicas,
 		d.checkConnections, d.checkOtherPartitions, d.checkMoves, d.checkHotKeys, d.checkBackups, d.checkHTTPAddresses, d.checkSettings, d.checkUpgrade,
 	} {
 		check()

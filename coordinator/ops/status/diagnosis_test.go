@@ -70,6 +70,15 @@ func healthyScene() *scene {
 func (s *scene) node(n int) *mapjson.Node { return &s.leader.Nodes[n-1] }
 func (s *scene) stats(n int) *Stats       { return &s.nodes[fmt.Sprint("n", n)].value.Stats }
 
+// useDisk gives a node a disk of 100 GiB. The sizes are in GiB.
+func (s *scene) useDisk(n int, used, largestReplica int64) {
+	stats := s.stats(n)
+	stats.DiskTotal = 100 << 30
+	stats.DiskOwn = 30 << 30
+	stats.DiskUsed = used << 30
+	stats.LargestReplica = ReplicaSize{Partition: 2, Bytes: largestReplica << 30}
+}
+
 // leaveSync makes all replicas of a node learners.
 func (s *scene) leaveSync(n int) {
 	for i := range s.m.Partitions {
@@ -130,6 +139,15 @@ var findingCases = map[string]struct {
 	}, "critical disk-full", []string{"The disk of node n3 is full", "status 507", "2 MiB free", "`holdfast quarantine empty --server 10.0.0.3:7070`"}},
 	"no space":            {func(s *scene) { s.leader.Moves.NoSpace = []partition.NodeID{"n3"} }, "info no-space", []string{"would wait for free space", "fits on n3"}},
 	"no space for repair": {func(s *scene) { s.leader.Moves.NoSpace = []partition.NodeID{"n3"}; s.kill(4) }, "warning node-down, warning no-space", []string{"Repairs may wait"}},
+	"disk at 84 %":        {func(s *scene) { s.useDisk(3, 84, 1) }, "", nil},
+	"disk at 85 %": {func(s *scene) { s.useDisk(3, 85, 1) },
+		"warning disk-nearly-full", []string{"node n3 is nearly full", "85 % of 100 GiB", "30 GiB by this node, and 55 GiB by other files"}},
+	"large partition": {func(s *scene) { s.useDisk(3, 50, 2) }, "info large-partition", []string{"partition-2 has 2.0 GiB"}},
+	"partition that outgrows a disk": {func(s *scene) { s.useDisk(2, 50, 24); s.useDisk(3, 50, 25) },
+		"warning large-partition", []string{"A partition has", "25 % of the disk of n3"}},
+	"partition that fits nowhere": {func(s *scene) {
+		s.leader.Moves.Unplaced = []partition.Unplaced{{Partition: 2, Bytes: 120 << 20, Reason: "n3 is short of disk space"}}
+	}, "warning partition-unplaced", []string{"partition-2 needs 120 MiB, because n3 is short"}},
 	"slow disk": {func(s *scene) { s.node(3).ReportedSlowBy = []partition.NodeID{"n1", "n2"}; s.leaveSync(3) },
 		"warning slow-node", []string{"Node n3 is slow. All requests are served.", "n1 and n2 report that n3 delays writes", "3 partitions have fewer than 3", "`holdfast drain n3`"}},
 	"slow disk, and no node to drain to": {func(s *scene) {

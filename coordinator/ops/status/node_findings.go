@@ -199,7 +199,7 @@ func (d *diagnosis) checkDisks() {
 			Code: "disk-full", Severity: Warning, Nodes: full, Runbook: "Writes fail with 507: the disk is full",
 			Title: fmt.Sprintf(english.PluralWord(len(full), "The disk of node %s is full.", "The disks of nodes %s are full."), list(full)),
 			Detail: d.eachNode(full, func(n *Node) string {
-				return fmt.Sprintf("%s has %d MiB free, too little for its `--disk-reserve`.", n.ID, n.DiskFree>>20)
+				return sentences(fmt.Sprintf("%s has %d MiB free, too little for its `--disk-reserve`.", n.ID, n.DiskFree>>20), describeDiskUsage(n))
 			}),
 			ToDo: fmt.Sprintf("%s `holdfast quarantine empty --server %[2]s` deletes the files of corrupt replicas, and `holdfast compact --server %[2]s` regains the space of deleted values.",
 				freeSpaceAdvice, d.byID[full[0]].HTTPAddr),
@@ -215,7 +215,7 @@ func (d *diagnosis) checkDisks() {
 	if len(tight) > 0 {
 		f := Finding{
 			Code: "no-space", Severity: Info, Nodes: tight, Title: "Moves and repairs would wait for free space.", ToDo: freeSpaceAdvice,
-			Detail:  fmt.Sprintf("No further replica fits on %s, because `--disk-headroom` stays free for writes.", list(tight)),
+			Detail:  fmt.Sprintf("No further replica of average size fits on %s, because `--disk-headroom` stays free for writes.", list(tight)),
 			Risk:    "When a disk is full, writes get status 507.",
 			Runbook: "Writes fail with 507: the disk is full",
 		}

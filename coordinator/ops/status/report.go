@@ -54,6 +54,10 @@ type Stats struct {
 	// DiskUsed and DiskTotal describe the file system of the data directory.
 	DiskUsed  int64 `json:"disk_used,omitempty"`
 	DiskTotal int64 `json:"disk_total,omitempty"`
+	// DiskOwn is the part of DiskUsed that this node's files take.
+	DiskOwn int64 `json:"disk_own,omitempty"`
+	// LargestReplica is the replica with the most bytes of keys and values.
+	LargestReplica ReplicaSize `json:"largest_replica,omitzero"`
 	// MemoryUsed is the memory of the Go runtime, and MemoryLimit is its soft limit: the sum of the node's budgets.
 	// Files that the kernel caches do not count.
 	MemoryUsed  int64 `json:"memory_used,omitempty"`

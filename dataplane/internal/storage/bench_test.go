@@ -153,7 +153,7 @@ func BenchmarkGetRandom(b *testing.B) {
 		}
 	}
 	b.ReportMetric(float64((cpuTime()-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
-	b.ReportMetric(float64((e.measureFiles()+e.retention.bytes())>>20), "MiB-stored")
+	b.ReportMetric(float64((e.measureUsage().FileBytes+e.retention.bytes())>>20), "MiB-stored")
 }
 
 func BenchmarkApply(b *testing.B) {
@@ -225,7 +225,7 @@ func BenchmarkManyKeys(b *testing.B) {
 				}
 			}
 			b.ReportMetric(float64((cpuTime()-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
-			b.ReportMetric(float64(e.measureFiles()>>20), "MiB-stored")
+			b.ReportMetric(float64(e.measureUsage().FileBytes>>20), "MiB-stored")
 		})
 	}
 	value := make([]byte, 100)

@@ -1,10 +1,12 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 const (
@@ -33,7 +36,7 @@ const (
 type diskMonitor struct {
 	free         atomic.Int64              // free bytes
 	size         atomic.Int64              // bytes of the file system
-	files        atomic.Int64              // bytes of all partition files
+	usage        atomic.Pointer[DiskUsage] // nil before the first measurement
 	full         atomic.Bool               // measureDisk has found too little free space
 	lastNoSpace  atomic.Pointer[time.Time] // when a write last failed for lack of space
 	reserveMu    sync.Mutex                // the engine holds reserveMu while it creates or removes the reserve file
@@ -72,20 +75,62 @@ func availableBytes(s *unix.Statfs_t) int64 {
 func (e *Engine) DiskFree() int64 { return e.disk.free.Load() }
 
 // DiskSize returns the size of the data directory's file system in bytes, or 0 if it is not known yet. The engine
-// measures the size every fileBytesInterval, because an operator may enlarge a volume.
+// measures the size every fileBytesInterval, because an operator may enlarge a volume. Free space that only root
+// may use does not count, so the used share is the one that df shows.
 func (e *Engine) DiskSize() int64 { return e.disk.size.Load() }
 
 func (e *Engine) measureDiskSize() {
 	var s unix.Statfs_t
 	if unix.Statfs(e.options.Dir, &s) == nil { // a disk that does not work fails the next write
-		e.disk.size.Store(int64(s.Blocks * uint64(s.Bsize)))
+		e.disk.size.Store(int64((s.Blocks - s.Bfree + s.Bavail) * uint64(s.Bsize)))
 	}
 }
 
-// FileBytes returns the size of all partition files. The engine measures the size every fileBytesInterval.
-func (e *Engine) FileBytes() int64 { return e.disk.files.Load() }
+// SpaceAboveReserve returns the bytes that can be written before the disk counts as full.
+func (e *Engine) SpaceAboveReserve() int64 { return e.DiskFree() - max(0, e.options.DiskReserve) }
 
-const fileBytesInterval = 5 * time.Second
+// DiskUsage is the disk space that the engine's files take. It is immutable.
+type DiskUsage struct {
+	Files     []FileSize // the partition files, the largest first
+	FileBytes int64      // the sum of Files
+	OwnBytes  int64      // FileBytes, the WAL, the quarantine and the reserve file
+}
+
+// FileSize is the size of a partition's file.
+type FileSize struct {
+	Partition partition.ID
+	Bytes     int64
+}
+
+// DiskUsage returns the last measurement. It is at most fileBytesInterval old.
+func (e *Engine) DiskUsage() DiskUsage {
+	if u := e.disk.usage.Load(); u != nil {
+		return *u
+	}
+	return DiskUsage{}
+}
+
+// The engine measures its files every fileBytesInterval, and every busyFileBytesInterval while it writes.
+const (
+	fileBytesInterval     = 5 * time.Second
+	busyFileBytesInterval = time.Second
+)
+
+func (e *Engine) measureUsage() *DiskUsage {
+	u := &DiskUsage{}
+	for _, f := range e.currentFiles() {
+		size, _ := f.Size() // a file that was closed meanwhile counts as 0
+		u.Files = append(u.Files, FileSize{f.Meta().Partition, size})
+		u.FileBytes += size
+	}
+	slices.SortFunc(u.Files, func(a, b FileSize) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	quarantined, _ := e.QuarantinedFiles() // Open has logged a directory that cannot be read
+	u.OwnBytes = u.FileBytes + e.retention.bytes() + totalBytes(quarantined)
+	if info, err := os.Stat(e.options.reservePath()); err == nil {
+		u.OwnBytes += info.Size()
+	}
+	return u
+}
 
 // noteDiskFull records that a write failed for lack of space.
 func (e *Engine) noteDiskFull() {
@@ -108,9 +153,9 @@ func (e *Engine) watchDisk(quit <-chan struct{}) {
 			return
 		case <-idleEnded:
 		case now := <-time.After(interval):
-			if now.Sub(filesMeasured) >= fileBytesInterval {
+			if age := now.Sub(filesMeasured); age >= fileBytesInterval || (idleEnded == nil && age >= busyFileBytesInterval) {
 				filesMeasured = now
-				e.disk.files.Store(e.measureFiles())
+				e.disk.usage.Store(e.measureUsage())
 				e.measureDiskSize()
 				e.enforceQuarantineLimit()
 			}

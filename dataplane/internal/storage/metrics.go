@@ -68,6 +68,8 @@ func (m *storageMetrics) register(e *Engine) error {
 			return float64(totalBytes(files))
 		}},
 		{"disk_free_bytes", "Free space on the disk of the data directory.", func() float64 { return float64(e.disk.free.Load()) }},
+		{"disk_size_bytes", "Size of the disk of the data directory, without free space that only root may use.", func() float64 { return float64(e.DiskSize()) }},
+		{"disk_own_bytes", "Disk space that this node takes: partition files, WAL, quarantine and reserve file.", func() float64 { return float64(e.DiskUsage().OwnBytes) }},
 		{"disk_reserve_bytes", "Free space below which the disk counts as full.", func() float64 { return float64(e.options.DiskReserve) }},
 		{"disk_full", "1 while the disk counts as full, so that PUTs are rejected.", func() float64 {
 			if e.DiskFull() {

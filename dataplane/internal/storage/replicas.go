@@ -156,15 +156,6 @@ func (e *Engine) dataStats() (all partitionfile.DataStats) {
 	return all
 }
 
-// measureFiles returns the size of all partition files.
-func (e *Engine) measureFiles() (sum int64) {
-	for _, f := range e.currentFiles() {
-		size, _ := f.Size() // a file that was closed meanwhile counts as 0
-		sum += size
-	}
-	return sum
-}
-
 // BeginDrop ends the partition's replica and returns at once. finish waits until the drop is durable,
 // and removes the file. If the process crashes before finish returns, the next Open may recover the
 // replica. The caller may create another replica before it calls finish.

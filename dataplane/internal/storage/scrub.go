@@ -55,7 +55,7 @@ func (s *scrubber) runPass() bool {
 	s.owedPause = 0
 	s.readTime = 0
 	s.pass.read = 0
-	s.pass.total = s.engine.measureFiles() + s.engine.retention.bytes()
+	s.pass.total = s.engine.measureUsage().FileBytes + s.engine.retention.bytes()
 	ids := s.engine.partitionIDs()
 	s.pass.replicas = int64(len(ids))
 	for _, id := range ids {

@@ -286,6 +286,18 @@ groups:
           description: Writes to its partitions get 507. Delete keys, free disk space, or add a node.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#writes-fail-with-507-the-disk-is-full
 
+      - alert: HoldfastDiskNearlyFull
+        expr: |
+          holdfast_storage_disk_own_bytes
+            and holdfast_storage_disk_free_bytes / holdfast_storage_disk_size_bytes <= 0.15
+            and holdfast_storage_disk_full == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.instance }} is at least 85 % full.
+          description: The node's own files take {{ $value | humanize1024 }}B. Remove other files, delete keys, or add a node.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-disk-is-nearly-full
+
       - alert: HoldfastDiskFillsUp
         expr: |
           predict_linear(holdfast_storage_disk_free_bytes[6h], 24 * 3600) < holdfast_storage_disk_reserve_bytes

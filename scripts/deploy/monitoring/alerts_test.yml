@@ -49,6 +49,8 @@ tests:
       - {series: 'holdfast_corrupt_replicas{job="holdfast", instance="n1"}', values: 0x180}
       - {series: 'holdfast_storage_disk_full{job="holdfast", instance="n1"}', values: 0x180}
       - {series: 'holdfast_storage_disk_free_bytes{job="holdfast", instance="n1"}', values: 100e9-1e6x180}
+      - {series: 'holdfast_storage_disk_size_bytes{job="holdfast", instance="n1"}', values: 600e9x180}
+      - {series: 'holdfast_storage_disk_own_bytes{job="holdfast", instance="n1"}', values: 50e9x180}
       - {series: 'holdfast_storage_disk_reserve_bytes{job="holdfast", instance="n1"}', values: 5e8x180}
       - {series: 'holdfast_storage_scrub_last_pass_timestamp_seconds{job="holdfast", instance="n1"}', values: -3600x180}
       - {series: 'holdfast_certificate_expiry_seconds{job="holdfast", instance="n1", file="node.crt"}', values: 7776000-60x180}
@@ -340,6 +342,19 @@ tests:
         eval_time: 30m
         exp_samples:
           - {value: 1, labels: '{alertname="HoldfastMapFrozen", severity="critical", job="holdfast"}'}
+
+  - name: other files take most of a disk
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_storage_disk_full{job="holdfast", instance="n1"}', values: 0x10}
+      - {series: 'holdfast_storage_disk_free_bytes{job="holdfast", instance="n1"}', values: 14e9x10}
+      - {series: 'holdfast_storage_disk_size_bytes{job="holdfast", instance="n1"}', values: 100e9x10}
+      - {series: 'holdfast_storage_disk_own_bytes{job="holdfast", instance="n1"}', values: 1e9x10}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 10m
+        exp_samples:
+          - {value: 1, labels: '{alertname="HoldfastDiskNearlyFull", severity="warning", job="holdfast", instance="n1"}'}
 
   - name: one disk is full, and one fills up
     interval: 1m

@@ -20,7 +20,7 @@ const tagName = "codec"
 type shape uint8
 
 const (
-	scalarShape  shape = iota // an integer or a bool
+	scalarShape  shape = iota // an integer, a float64 or a bool
 	textShape                 // a string of valid UTF-8
 	binaryShape               // a string of any bytes
 	bytesShape                // a []byte
@@ -77,7 +77,7 @@ func layoutOf(t reflect.Type) *layout {
 	}
 	l := &layout{size: int64(t.Size()), check: valueChecks[t]}
 	switch kind := t.Kind(); {
-	case kind == reflect.Bool, reflect.Zero(t).CanInt(), reflect.Zero(t).CanUint():
+	case kind == reflect.Bool, kind == reflect.Float64, reflect.Zero(t).CanInt(), reflect.Zero(t).CanUint():
 		l.shape = scalarShape
 	case kind == reflect.String:
 		l.shape = textShape
@@ -133,6 +133,7 @@ func fieldsOf(t reflect.Type) (fields []field) {
 // check wherever its type occurs. internNodeIDs rejects nothing: it only saves memory.
 var valueChecks = map[reflect.Type]func(reflect.Value) error{
 	reflect.TypeFor[partition.Membership]():        checkWith(checkMembership),
+	reflect.TypeFor[partition.Weight]():            checkWith(checkWeight),
 	reflect.TypeFor[partition.Settings]():          checkWith(checkSettings),
 	reflect.TypeFor[partition.RebalanceSettings](): checkWith((*partition.RebalanceSettings).Validate),
 	reflect.TypeFor[access.Policy]():               checkWith((*access.Policy).Validate),
@@ -149,6 +150,14 @@ func checkMembership(m *partition.Membership) error {
 		return fmt.Errorf("unknown membership %d", *m)
 	}
 	return nil
+}
+
+// checkWeight accepts zero, which stands for no weight.
+func checkWeight(w *partition.Weight) error {
+	if *w == 0 {
+		return nil
+	}
+	return w.Validate()
 }
 
 // checkSettings does not reject all invalid settings, because all zeros stand for unknown ones.

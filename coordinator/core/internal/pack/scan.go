@@ -223,6 +223,9 @@ func (s *scanner) readHeader() (f family, n int, err error) {
 	case first <= 0xbf:
 		f = rawFamily
 		length = uint64(first & 0x1f)
+	case first == 0xcb: // float of 64 bits
+		f = scalarFamily
+		length = 8
 	case first >= 0xcc && first <= 0xd3: // uint and int of 8, 16, 32 and 64 bits
 		f = scalarFamily
 		length = 1 << (first & 3)

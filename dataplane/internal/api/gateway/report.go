@@ -60,7 +60,12 @@ func (g *Gateway) stats() status.Stats {
 	f.Requests = status.Round(g.requests.Activity.RequestRate())
 	f.MemoryUsed, f.MemoryLimit = processMemory()
 	if g.storage != nil {
-		f.DiskUsed, f.DiskTotal = g.storage.Disk()
+		f.DiskOwn, f.DiskUsed, f.DiskTotal = g.storage.Disk()
+		for _, size := range g.storage.ReplicaSizes() {
+			if size.Bytes > f.LargestReplica.Bytes {
+				f.LargestReplica = size
+			}
+		}
 	}
 	return f
 }

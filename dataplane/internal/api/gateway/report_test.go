@@ -43,7 +43,7 @@ func TestReportHasStats(t *testing.T) {
 		<-time.After(4 * time.Second)
 		r := n.report(t, "")
 		want := status.Stats{
-			Started: started.UTC(), Version: "1.2", Requests: 5, DiskUsed: 30, DiskTotal: 100, MemoryUsed: r.Stats.MemoryUsed, MemoryLimit: r.Stats.MemoryLimit,
+			Started: started.UTC(), Version: "1.2", Requests: 5, DiskOwn: 20, LargestReplica: new(fakeStorage).ReplicaSizes()[0], DiskUsed: 30, DiskTotal: 100, MemoryUsed: r.Stats.MemoryUsed, MemoryLimit: r.Stats.MemoryLimit,
 			Connections: 1, MaxConnections: 50, CertificateExpires: started.Add(time.Hour).UTC(),
 		}
 		if r != (status.Report{Node: "n4", Stats: want}) || want.MemoryUsed < 1<<20 {

@@ -12,8 +12,8 @@ import (
 
 // StorageAdmin says what takes disk space, and has the commands that free it. Its methods return at once.
 type StorageAdmin interface {
-	// Disk returns the used and the total bytes of the data directory's file system, or zeros if they are not known.
-	Disk() (used, total int64)
+	// Disk returns the bytes of the node's files, and the used and total bytes of their file system. Zero means unknown.
+	Disk() (own, used, total int64)
 	// ReplicaSizes returns the sizes of all replicas.
 	ReplicaSizes() []status.ReplicaSize
 	// Compact starts a compaction of all partition files. If one is running, Compact does nothing.

@@ -20,7 +20,7 @@ type fakeStorage struct {
 	err                  error
 }
 
-func (d *fakeStorage) Disk() (used, total int64) { return 30, 100 }
+func (d *fakeStorage) Disk() (own, used, total int64) { return 20, 30, 100 }
 
 func (d *fakeStorage) ReplicaSizes() []status.ReplicaSize {
 	return []status.ReplicaSize{{Partition: 3, Keys: 2, Bytes: 20}}

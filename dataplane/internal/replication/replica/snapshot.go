@@ -131,7 +131,7 @@ type SnapshotMeta struct {
 	ID             uint64           // the ID of the request
 	Applied        entry.Position   // the last entry that the state contains
 	LoggedAt       entry.LoggedTime // the state's logged time; the learner's driver sets the field after the installation
-	EstimatedBytes int64            // the rough size of all chunks, for progress displays
+	EstimatedBytes int64            // the rough size of all chunks, for progress displays and the check of disk space
 }
 
 // WantsSnapshot reports whether a learner on this node can use a snapshot. A copy never goes backwards, so the

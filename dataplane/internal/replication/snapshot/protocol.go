@@ -59,6 +59,7 @@ var (
 	errEnded     = errors.New("the receiver ended the transfer: a newer one began, its connection did not come back, or the node is closing")
 	errTooMany   = errors.New("the node receives too many snapshots already")
 	errDiskFull  = errors.New("the disk is nearly full; the node receives no snapshots")
+	errNoSpace   = errors.New("the snapshot does not fit on the disk")
 	errNoLink    = errors.New("no connection")
 	errClosing   = errors.New("the node is closing")
 )

@@ -46,6 +46,8 @@ type Learners interface {
 // Destination is the storage that snapshots are written to.
 type Destination interface {
 	DiskFull() bool
+	// SpaceAboveReserve returns the bytes that can be written before the disk is full.
+	SpaceAboveReserve() int64
 	// Receive creates the files of a new replica.
 	Receive(id partition.ID, lineage uint32, applied entry.Position) (*storage.Installer, error)
 }
@@ -63,6 +65,8 @@ type Receiver struct {
 	// latest has a channel for each partition. The channel is closed when the partition's latest
 	// transfer has ended.
 	latest map[partition.ID]chan struct{}
+	// tooLarge has the latest snapshot of each partition, if it would not even fit without the other transfers.
+	tooLarge map[partition.ID]replica.SnapshotMeta
 }
 
 var _ peer.SnapshotReceiver = (*Receiver)(nil)
@@ -78,7 +82,7 @@ type incomingKey struct {
 func NewReceiver(c ReceiverConfig) *Receiver {
 	return &Receiver{
 		ReceiverConfig: c, idleTimeout: idleTimeout,
-		open: map[incomingKey]*incoming{}, latest: map[partition.ID]chan struct{}{},
+		open: map[incomingKey]*incoming{}, latest: map[partition.ID]chan struct{}{}, tooLarge: map[partition.ID]replica.SnapshotMeta{},
 	}
 }
 
@@ -254,10 +258,11 @@ func (r *Receiver) Close() {
 
 // incoming is the receiver's side of one snapshot.
 type incoming struct {
-	meta    replica.SnapshotMeta
-	session *peer.Session // the transfer uses this connection; Receiver.mu guards the field
-	bytes   atomic.Int64  // the size of the received chunks
-	parts   chan incomingPart
+	meta     replica.SnapshotMeta
+	session  *peer.Session // the transfer uses this connection; Receiver.mu guards the field
+	bytes    atomic.Int64  // the size of the received chunks
+	parts    chan incomingPart
+	hasSpace bool // reserveSpace has accepted the transfer; Receiver.mu guards the field
 
 	// Only the transfer's goroutine uses the fields below.
 	received uint64             // parts that were handled without an error
@@ -322,6 +327,9 @@ func (r *Receiver) handlePart(in *incoming, p incomingPart) (err error) {
 		}
 		if r.Destination.DiskFull() {
 			return errDiskFull
+		}
+		if err := r.reserveSpace(in); err != nil {
+			return err
 		}
 		if in.files, err = r.Destination.Receive(in.meta.Partition, in.meta.Lineage, in.meta.Applied); err != nil {
 			return fmt.Errorf("receive: %w", err)

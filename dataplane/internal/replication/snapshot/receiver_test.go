@@ -23,7 +23,12 @@ func newTestReceiver(t *testing.T) *Receiver {
 }
 
 // noFiles is a destination that creates no files.
-type noFiles struct{ isFull bool }
+type noFiles struct {
+	isFull bool
+	space  int64
+}
+
+func (d noFiles) SpaceAboveReserve() int64 { return d.space }
 
 func (d noFiles) DiskFull() bool { return d.isFull }
 
@@ -218,4 +223,26 @@ func TestTransferWaitsForPreviousOne(t *testing.T) {
 			t.Fatalf("got %q, want %q", node.events, want)
 		}
 	})
+}
+
+func TestSnapshotMustFit(t *testing.T) {
+	t.Parallel()
+	r := newTestReceiver(t)
+	defer r.Close()
+	r.Destination = noFiles{space: 100}
+	for i, step := range []struct {
+		bytes                  int64
+		isAccepted, lacksSpace bool
+	}{{101, false, true}, {60, true, false}, {60, false, false}, {40, true, false}} {
+		id := partition.ID(i)
+		meta := replica.SnapshotMeta{Epoch: 3, Applied: entry.Position{Sequence: 9, Epoch: 1}, EstimatedBytes: step.bytes}
+		replies := make(chan error, 1)
+		r.Request(&peer.Session{}, appendMeta(appendPart(nil, partBegin, transferID{partition: id, number: 1}), &meta), func(reply []byte) { replies <- decodeReply(reply) })
+		if err := <-replies; (err == nil) != step.isAccepted || r.LacksSpace(id, 3) != step.lacksSpace {
+			t.Errorf("snapshot %d: got %v, lacks space: %t; want %+v", i, err, r.LacksSpace(id, 3), step)
+		}
+	}
+	if r.LacksSpace(0, 4) {
+		t.Error("a rejection counts in a later epoch")
+	}
 }

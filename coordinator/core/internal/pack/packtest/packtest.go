@@ -120,6 +120,8 @@ func (n *filler) fill(v reflect.Value) {
 		v.SetUint(1)
 	case v.CanUint():
 		v.SetUint(uint64(*n))
+	case v.CanFloat():
+		v.SetFloat(float64(*n) + 0.5)
 	case v.CanInt():
 		v.SetInt(int64(*n))
 	case kind == reflect.String:

@@ -48,7 +48,7 @@ export function nodeCommands(status, n, load) {
   };
   const weight = {
     ...of('Weight'), title: `Change the weight of ${n.id}`, short: 'Change its share of the replicas.',
-    field: { label: 'Weight', value: n.weight, type: 'number', min: 1, max: 2 ** 32 - 1, required: true },
+    field: { label: 'Weight', value: n.weight, type: 'number', min: 0.001, max: 1e6, step: 'any', required: true },
     action: 'Set the weight', command: (w) => `holdfast weight ${n.id} ${Number(w)}`, body: (w) => ({ weight: Number(w) }),
     effects: ['A node with weight 2 gets twice the replicas of a node with weight 1.', 'Replicas move until the shares fit. Requests continue.'],
   };

@@ -1,0 +1,135 @@
+package rebalance
+
+import (
+	"maps"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// reportDelay is how long heartbeats may take to show the disk space that a move has taken or freed.
+const reportDelay = 2 * time.Second
+
+// replicaMove identifies a move of a replica, also before the map has it.
+type replicaMove struct {
+	partition partition.ID
+	from, to  partition.NodeID
+}
+
+// recentMoves has the moves of replicas that heartbeats may not show yet.
+type recentMoves map[replicaMove]recentMove
+
+type recentMove struct {
+	at    time.Duration // when the move was last under way
+	bytes int64         // the partition's size; right after the move, no heartbeat may name it
+}
+
+// rememberMoves adds moves that are under way to the recent ones, and forgets those that ended reportDelay ago.
+func (r *Rebalancer) rememberMoves(now time.Duration, m *partition.Map, health NodeHealth, moves []partition.Move) {
+	maps.DeleteFunc(r.recent, func(_ replicaMove, v recentMove) bool { return now-v.at > reportDelay })
+	if len(moves) == 0 {
+		return
+	}
+	sizes := r.sizesOf(m, health)
+	for i := range moves {
+		if v := &moves[i]; v.Primary == "" {
+			r.recent[replicaMove{v.Partition, v.From, v.To}] = recentMove{at: now, bytes: sizes.of(v.Partition)}
+		}
+	}
+}
+
+// sizes estimates the sizes of partitions from heartbeats. It is immutable.
+type sizes struct {
+	m      *partition.Map
+	health NodeHealth
+	mean   int64                  // the bytes of an average replica, or 0 if the nodes do not report their data
+	moved  map[partition.ID]int64 // the sizes from the recent moves
+}
+
+func (r *Rebalancer) sizesOf(m *partition.Map, health NodeHealth) sizes {
+	if r.countedMap != m {
+		r.countedMap = m
+		r.replicaCounts = map[partition.NodeID]int64{}
+		for i := range m.Partitions {
+			for _, c := range m.Partitions[i].Replicas {
+				r.replicaCounts[c.Node]++
+			}
+		}
+	}
+	var stored, replicas int64
+	for id, h := range health {
+		if count := r.replicaCounts[id]; count > 0 && h.StoredBytes > 0 {
+			stored += int64(h.StoredBytes)
+			replicas += count
+		}
+	}
+	moved := map[partition.ID]int64{}
+	for v, known := range r.recent {
+		moved[v.partition] = max(moved[v.partition], known.bytes)
+	}
+	return sizes{moved: moved, m: m, health: health, mean: stored / max(1, replicas)}
+}
+
+// of returns the bytes that a copy of the partition may take: those of its largest in-sync replica (D1).
+func (s sizes) of(id partition.ID) int64 {
+	size := s.moved[id]
+	if c, placed := s.m.Partition(id); placed {
+		for _, r := range c.Replicas {
+			size = max(size, s.ofReplica(id, s.health[r.Node].LargestReplicas))
+		}
+	}
+	return size
+}
+
+// ofReplica returns the size of a replica, from the largest replicas of its node.
+func (s sizes) ofReplica(id partition.ID, largest []liveness.ReplicaSize) int64 {
+	smallest := s.mean
+	for i, r := range largest {
+		if r.Partition == id {
+			return int64(r.Bytes)
+		}
+		if i == 0 || int64(r.Bytes) < smallest {
+			smallest = int64(r.Bytes)
+		}
+	}
+	if len(largest) < liveness.MaxLargestReplicas {
+		return s.mean // the node names no sizes, or has not measured this replica yet
+	}
+	return smallest
+}
+
+// spaceOf returns the space of the nodes that report a headroom, after the recent moves (D2 to D4).
+func (r *Rebalancer) spaceOf(s sizes) map[partition.NodeID]partition.Space {
+	incoming := map[partition.NodeID]int64{}
+	outgoing := map[partition.NodeID]int64{}
+	for v := range r.recent {
+		size := s.of(v.partition)
+		incoming[v.to] += size
+		if move, isMoving := s.m.Move(v.partition); !isMoving || !r.isStuck(move, s.health) {
+			outgoing[v.from] += size
+		}
+	}
+	space := map[partition.NodeID]partition.Space{}
+	for id, h := range s.health {
+		if h.HeadroomBytes > 0 {
+			space[id] = partition.Space{
+				Available: int64(h.FreeBytes) - int64(h.HeadroomBytes) - incoming[id],
+				Shortage:  shortage(&h) - outgoing[id],
+			}
+		}
+	}
+	return space
+}
+
+// shortage returns the bytes that a node must free to have its reserve, and half of the headroom above it.
+func shortage(h *liveness.Health) int64 {
+	missing := int64(h.ReserveBytes+h.HeadroomBytes)/2 - int64(h.FreeBytes)
+	switch {
+	case h.State != liveness.Live:
+		return 0 // the report is old
+	case h.DiskFull:
+		return max(1, missing) // the free space does not show a quota, or a high --disk-resume
+	}
+	return missing
+}

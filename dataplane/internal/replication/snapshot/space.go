@@ -1,0 +1,38 @@
+package snapshot
+
+import (
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// reserveSpace rejects a snapshot that would fill the disk, together with the rest of the accepted ones. The
+// learner's old file frees nothing until the snapshot is complete. A snapshot may take the headroom, because a
+// replica that the node has already must be able to catch up.
+func (r *Receiver) reserveSpace(in *incoming) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	space := r.Destination.SpaceAboveReserve()
+	delete(r.tooLarge, in.meta.Partition)
+	if in.meta.EstimatedBytes > space {
+		r.tooLarge[in.meta.Partition] = in.meta
+	}
+	for _, other := range r.open {
+		if other.hasSpace {
+			space -= max(0, other.meta.EstimatedBytes-other.bytes.Load())
+		}
+	}
+	if in.meta.EstimatedBytes > space {
+		return fmt.Errorf("%w: it has about %d bytes, and %d are available", errNoSpace, in.meta.EstimatedBytes, max(0, space))
+	}
+	in.hasSpace = true
+	return nil
+}
+
+// LacksSpace reports whether the node has rejected a partition's snapshot in this epoch, and still has no space for it.
+func (r *Receiver) LacksSpace(id partition.ID, epoch partition.Epoch) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	meta, isRejected := r.tooLarge[id]
+	return isRejected && meta.Epoch == epoch && meta.EstimatedBytes > r.Destination.SpaceAboveReserve()
+}

@@ -1,0 +1,65 @@
+package partition
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+)
+
+// spaceMap returns a balanced map of the nodes n1, n2 and so on, without zones.
+func spaceMap(t *testing.T, nodes, partitions, factor int) *Map {
+	t.Helper()
+	m := &Map{Version: 1, ClusterID: "c", Application: "a", Settings: Settings{Partitions: partitions, ReplicationFactor: factor, MinInSync: 1, ExpectNodes: factor}}
+	for i := range nodes {
+		m.Nodes = append(m.Nodes, Node{ID: NodeID(fmt.Sprint("n", i+1)), Store: StoreID(i + 1), IncarnationNumber: 1, Weight: 1})
+	}
+	var err error
+	if m.Partitions, err = Place(m.Nodes, m.Settings, func() uint32 { return 1 }); err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+// n1 has the partitions 0, 2, 4 and 6, of 100, 300, 500 and 700 bytes.
+func TestShortNodeShedsLargestReplicasThatFit(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		shortage, available int64
+		want                []ID
+		unplaced            int
+	}{{0, 9999, nil, 0}, {1, 9999, []ID{6}, 0}, {701, 9999, []ID{6, 4}, 0}, {701, 600, []ID{4, 0}, 0}, {1, 99, nil, 1}} {
+		e := Explain(spaceMap(t, 2, 8, 1), PlanOptions{
+			Size:  func(id ID) int64 { return 100 * int64(id+1) },
+			Space: map[NodeID]Space{"n1": {Available: -1, Shortage: test.shortage}, "n2": {Available: test.available}},
+		})
+		var got []ID
+		for _, v := range e.Moves {
+			got = append(got, v.Partition)
+		}
+		if !slices.Equal(got, test.want) || len(e.Unplaced) != test.unplaced || (len(e.Obstacles) > 0) != (test.shortage > 0) {
+			t.Errorf("%+v: got %+v", test, e)
+		}
+	}
+}
+
+func TestDrainWithoutSpaceIsExplained(t *testing.T) {
+	t.Parallel()
+	m := spaceMap(t, 2, 8, 1)
+	m.Nodes[0].Membership = Draining
+	e := Explain(m, PlanOptions{Size: func(ID) int64 { return 100 }, Space: map[NodeID]Space{"n2": {Available: 99}}})
+	if len(e.Moves) > 0 || len(e.Unplaced) != 4 || !slices.Contains(e.Obstacles, "n2 has disk space for only 4 of its share of 8 replicas") {
+		t.Errorf("got %+v, want four unplaced partitions, and n2 as the obstacle", e)
+	}
+}
+
+func TestLearnersOnFullDisksMakeNoReplicaSpare(t *testing.T) {
+	t.Parallel()
+	m := spaceMap(t, 4, 1, 4)
+	m.Settings.ReplicationFactor = 3
+	c := &m.Partitions[0]
+	c.Learners = c.Replicas[2:]
+	c.Replicas = c.Replicas[:2]
+	if moves := Plan(m, PlanOptions{IsFull: c.IsLearner}); len(moves) > 0 {
+		t.Errorf("got %v, want no moves", moves)
+	}
+}
