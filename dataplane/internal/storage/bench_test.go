@@ -156,23 +156,6 @@ func BenchmarkGetRandom(b *testing.B) {
 	b.ReportMetric(float64((e.measureUsage().FileBytes+e.retention.bytes())>>20), "MiB-stored")
 }
 
-func BenchmarkApply(b *testing.B) {
-	e := benchEngine(b)
-	p := e.CreatePartition(0, lineage)
-	keys := make([][]byte, 10_000)
-	for i := range keys {
-		keys[i] = fmt.Appendf(nil, "key-%08d", i)
-	}
-	value := make([]byte, 100)
-	b.ReportAllocs()
-	s := uint64(0)
-	for b.Loop() {
-		s++
-		p.Apply([]*entry.Entry{{Position: entry.Position{Sequence: s, Epoch: 1}, Kind: entry.Put, Key: keys[s%10_000], Value: value,
-			Request: entry.RequestID{Origin: 1, Incarnation: 1, Counter: s}, LowestOpen: s - min(s, 64)}})
-	}
-}
-
 func BenchmarkFlush(b *testing.B) {
 	for _, n := range []uint64{1000, 10_000, 100_000} {
 		b.Run(fmt.Sprintf("keys=%d", n), func(b *testing.B) {
