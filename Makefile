@@ -19,7 +19,7 @@ ETCD_VERSION := $(shell sed -n 's|.*go.etcd.io/etcd/server/v3 \(v[^ ]*\).*|\1|p'
 ETCD_SERVER  := bin/tools/etcd-$(ETCD_VERSION)-$(shell go env GOVERSION)
 COMPARE      := go build -C scripts/compare -o ../../bin/tools/compare . && bin/tools/compare
 
-.PHONY: help build run fmt clean test ci nightly soak lint fuzz-test process-test redis-suite simulate walk rules chaos upgrade examples powerloss damage bench measure compare dist install-test vulncheck release
+.PHONY: help build run fmt clean test ci nightly soak lint fuzz-test process-test redis-suite simulate walk rules chaos upgrade examples powerloss damage bench instructions measure compare dist install-test vulncheck release
 
 ##@ Build and run
 
@@ -97,11 +97,14 @@ damage: build ## damage the files of one machine: TRIALS=300
 
 ##@ Measure (without WHAT, a target lists its choices; FLAGS=--help lists the flags)
 
-bench: build $(ETCD_SERVER) ## compare PUT and GET with etcd, Redis Cluster and a bare HTTP handler
-	@$(COMPARE) bench --etcd $(ETCD_SERVER) $(BENCH) $(FLAGS)
+bench: build $(ETCD_SERVER) ## compare writes and reads with etcd and Valkey: OLD=path/to/holdfast
+	@$(COMPARE) bench --etcd $(ETCD_SERVER) $(if $(OLD),--old '$(OLD)') $(FLAGS)
+
+instructions: ## count the instructions of a write at three nodes; needs valgrind: CASES=put
+	@scripts/instructions.sh $(CASES)
 
 MEASUREMENTS := batches builds consoles elastic failover growth idle largevalues listing memory recovery routing watches
-COMPARISONS  := clients etcd redis
+COMPARISONS  := clients etcd
 
 # $(call require_what,CHOICES) stops make unless WHAT is exactly one of the choices.
 require_what = $(if $(and $(filter 1,$(words $(WHAT))),$(filter $1,$(WHAT))),,$(error make $@ needs WHAT= with one of: $1))
@@ -112,7 +115,7 @@ measure: ## measure Holdfast alone: WHAT=growth FLAGS="-axes keys"
 	@$(MAKE) --no-print-directory build
 	@go run ./scripts/measure $(WHAT) $(FLAGS)
 
-compare: ## compare more operations with etcd or Redis Cluster: WHAT=redis
+compare: ## compare more operations with etcd or Redis Cluster: WHAT=etcd
 	$(call require_what,$(COMPARISONS))
 	@$(MAKE) --no-print-directory build
 ifeq ($(WHAT),clients)

@@ -5,142 +5,116 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
-	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/cli"
+	"github.com/holdfast-io/holdfast/scripts/internal/speed"
 )
 
-// benchCommand measures all systems in one run, with the same load generator, in
-// interleaved rounds. While it measures one system, the processes of the others are paused.
+// benchCommand measures the table of the README. docs/reference/benchmarks.md explains the method.
 type benchCommand struct {
-	Systems     []string `default:"holdfast,etcd,etcd-grpc,redis,handler" help:"Systems to measure: holdfast, secure (holdfast with certificates and access control), etcd (its HTTP gateway), etcd-grpc, redis, handler, or the path of another holdfast binary."`
-	Operations  []string `default:"put,get" enum:"put,get,mix,connect" help:"Kinds of requests: put, get, mix, which is half of each, and connect, which is a get with a new HTTP connection."`
-	Connections []int    `default:"1,64,256" help:"Numbers of requests at a time, spread over all servers. Each has a connection of its own, except with gRPC."`
-	Rounds      int      `default:"3" help:"Rounds of each measurement."`
-	Nodes       int      `default:"3" help:"Nodes of Holdfast."`
-	bench.Requests
-	bench.ClusterFlags
+	Build   string `default:"bin/holdfast" help:"The build to measure: the path of a binary, and after commas any of: partitions=N, secure, VARIABLE=VALUE, --node-flag=VALUE."`
+	Old     string `help:"An older build to measure too."`
+	OldName string `default:"older build" help:"Name of the older build in the results."`
+	Valkey  string `default:"valkey-server" help:"The Valkey server. valkey-cli must be in the same directory."`
+	Dir     string `help:"Directory for data and logs, which are kept there. Default: a temporary directory."`
+	Out     string `default:"bin/bench" help:"Directory for results.md and the plot."`
+	Publish bool   `help:"Also replace the results in README.md and docs/reference."`
+	speed.Method
 	peerFlags
 }
 
-// putCounters are the metrics of Holdfast that are printed for each PUT, if the nodes have them.
-var putCounters = []struct {
-	title, metric string
-	labels        []string
-}{
-	{"WAL commits", "holdfast_storage_wal_commits_total", nil},
-	{"executor steps", "holdfast_executor_steps_total", nil},
-	{"frames", "holdfast_replication_frames_total", nil},
-	{"messages", "holdfast_replication_messages_total", []string{"direction", "out"}},
-	{"flushed keys", "holdfast_storage_flushed_keys_total", nil},
-}
-
-// result has the measurements of all rounds of one system.
-type result struct {
-	bench.Stats
-	sent     int64              // requests, with those of the warm-ups; the next two fields are about all of them
-	client   time.Duration      // CPU time of this process
-	counters map[string]float64 // increase of putCounters, by title
-}
-
-// Run starts the systems, fills them, and prints a line for each measurement.
-func (b *benchCommand) Run(ctx context.Context) error {
-	return bench.WithSystems(ctx, b.Systems, b.Options(b.Nodes), b.peers(), func(systems []*bench.System) error {
-		fmt.Printf("%d keys, values of %d bytes, %d rounds of %v\n\n", b.Keys, b.ValueSize, b.Rounds, b.Duration)
-		fmt.Println("      at a                                   latency, ms  µs of a request     memory, MiB      etcd's gateway    bare handler")
-		fmt.Println("      time  system     requests/s spread     p50     p99      CPU  client  resident anonymous    rate     p99    rate     CPU")
-		if err := b.Fill(ctx, systems); err != nil {
+// Run measures, and prints and saves the results.
+func (b *benchCommand) Run(ctx context.Context) (err error) {
+	if b.Valkey, err = exec.LookPath(b.Valkey); err != nil {
+		return fmt.Errorf("%w; install the package valkey-server of Debian 13 or conda-forge, or set -valkey", err)
+	}
+	r := &speed.Report{Method: b.Method, Build: b.Build, Old: b.Old, OldName: b.OldName}
+	err = cli.InDirectory(b.Dir, false, func(dir string) (err error) {
+		if r.Machine, err = b.describe(dir); err != nil {
 			return err
 		}
-		for _, operation := range b.Operations {
-			for _, connections := range b.Connections {
-				if err := b.compare(ctx, systems, operation, connections); err != nil {
-					return err
-				}
-			}
+		if err := b.measureRates(ctx, dir, r); err != nil {
+			return err
 		}
-		return nil
+		return r.MeasureCosts(ctx, filepath.Join(dir, "costs"))
 	})
-}
-
-// compare measures all systems at one operation and number of connections.
-func (b *benchCommand) compare(ctx context.Context, systems []*bench.System, operation string, connections int) error {
-	results := make([]*result, len(systems))
-	byName := map[string]*result{}
-	for i, s := range systems {
-		results[i] = &result{counters: map[string]float64{}}
-		byName[s.Name] = results[i]
-	}
-	for range b.Rounds {
-		for i, s := range systems {
-			if err := s.WhileResumed(ctx, func() error { return b.measure(ctx, s, operation, connections, results[i]) }); err != nil {
-				return fmt.Errorf("%s, %s at %d connections: %w", s.Name, operation, connections, err)
-			}
-		}
-	}
-	for i, s := range systems {
-		fmt.Printf("%-5s %4d  %-9s ", operation, connections, s.Name)
-		results[i].print(byName["etcd"], byName["handler"])
-	}
-	fmt.Println()
-	return nil
-}
-
-// measure adds a round to the result.
-func (b *benchCommand) measure(ctx context.Context, s *bench.System, operation string, connections int, r *result) error {
-	var counted []*cluster.Member
-	if s.Cluster != nil && operation == "put" {
-		counted = s.Cluster.Nodes
-	}
-	if err := r.addCounters(ctx, counted, -1); err != nil {
+	if err != nil {
 		return err
 	}
-	before, errBefore := cluster.CPUTime(os.Getpid())
-	sent, err := b.Measure(ctx, s, operation, connections, &r.Stats)
-	after, errAfter := cluster.CPUTime(os.Getpid())
-	r.sent += sent
-	r.client = r.client + after - before
-	return errors.Join(err, errBefore, errAfter, r.addCounters(ctx, counted, 1))
+	fmt.Printf("\n%s\nThe results and the plot are in %s\n", r.Markdown(), b.Out)
+	if err := r.Save(b.Out); err != nil || !b.Publish {
+		return err
+	}
+	return r.Publish(".")
 }
 
-// addCounters adds the nodes' counters with a sign.
-func (r *result) addCounters(ctx context.Context, nodes []*cluster.Member, sign float64) error {
-	for _, n := range nodes {
-		metrics, err := n.Metrics(ctx)
-		if err != nil {
-			return err
-		}
-		for _, c := range putCounters {
-			if metrics[c.metric] != nil {
-				r.counters[c.title] += sign * metrics.Sum(c.metric, c.labels...)
+// describe returns what the results depend on. It rejects a directory in memory.
+func (b *benchCommand) describe(dir string) (string, error) {
+	const tmpfs = 0x01021994
+	var fs syscall.Statfs_t
+	if err := syscall.Statfs(dir, &fs); err != nil || fs.Type == tmpfs {
+		return "", errors.Join(fmt.Errorf("%s is not on a disk, so an fsync would cost nothing: set -dir or TMPDIR", dir), err)
+	}
+	text := "Measured with"
+	for _, s := range [][2]string{{"Holdfast", b.Build}, {b.OldName, b.Old}, {"etcd", b.Etcd}, {"Valkey", b.Valkey}} {
+		if binary, _, _ := strings.Cut(s[1], ","); binary != "" {
+			v, err := version(binary)
+			if err != nil {
+				return "", err
 			}
+			text += " " + s[0] + " " + v + ","
 		}
 	}
-	return nil
+	return text + " on " + bench.Machine(dir) + ".", nil
 }
 
-// print prints the stats, and their ratios to those of two systems, which are nil if they were not measured.
-func (r *result) print(etcd, handler *result) {
-	rate := r.MedianRate()
-	p99 := r.Latencies.Milliseconds(99)
-	fmt.Printf("%11.0f %5.0f%% %7.2f %7.2f %8.1f %7.1f %9d %9d", rate, (slices.Max(r.Rates)-slices.Min(r.Rates))/rate*100,
-		r.Latencies.Milliseconds(50), p99, r.CPUEach().Seconds()*1e6, r.client.Seconds()*1e6/float64(r.sent), r.Memory>>20, r.Anonymous>>20)
-	if etcd != nil {
-		fmt.Printf(" %6.2fx %6.2fx", rate/etcd.MedianRate(), p99/etcd.Latencies.Milliseconds(99))
-	} else {
-		fmt.Printf("%16s", "")
+// version returns the version that a server prints.
+func version(binary string) (string, error) {
+	out, err := exec.Command(binary, "--version").Output()
+	found := regexp.MustCompile(`(?:^holdfast |Version: |v=)([^\s,]+)`).FindSubmatch(out)
+	if err != nil || found == nil {
+		return "", errors.Join(fmt.Errorf("%s --version printed no version: %q", binary, out), err)
 	}
-	if handler != nil {
-		fmt.Printf(" %6.2fx %6.2fx", rate/handler.MedianRate(), r.CPUEach().Seconds()/handler.CPUEach().Seconds())
+	return string(found[1]), nil
+}
+
+func (b *benchCommand) measureRates(ctx context.Context, dir string, r *speed.Report) error {
+	others := filepath.Join(dir, "others")
+	if err := os.Mkdir(others, 0o755); err != nil {
+		return err
 	}
-	separator := "\n              all nodes, for each PUT: "
-	for _, c := range putCounters {
-		if count, exists := r.counters[c.title]; exists {
-			fmt.Printf("%s%.2f %s", separator, count/float64(r.sent), c.title)
-			separator = ", "
+	etcd, err := b.newEtcd(others)
+	if err != nil {
+		return err
+	}
+	valkey, err := newRedisCluster(others, b.Valkey, filepath.Join(filepath.Dir(b.Valkey), "valkey-cli"), 2)
+	if err != nil {
+		return err
+	}
+	starting, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	for _, s := range []*bench.System{etcd, valkey} {
+		for _, p := range s.Processes {
+			if err := p.Start(); err != nil {
+				return err
+			}
+			defer p.Stop(0)
 		}
 	}
-	fmt.Println()
+	if err := errors.Join(valkey.Ready(starting), etcd.Ready(starting)); err != nil {
+		return err
+	}
+	clients := dialAll(etcd.Targets)
+	defer clients.close()
+	return r.MeasureRates(ctx, filepath.Join(dir, "rates"),
+		&speed.System{Name: "etcd", Processes: etcd.Processes, NewCall: clients.newCall},
+		&speed.System{Name: "Valkey", Processes: valkey.Processes, SlotsAddr: valkey.Targets[0],
+			BesideWrites: func(ctx context.Context) error { return requestAcknowledgements(ctx, valkey.Targets[:redisShards]) }})
 }

@@ -19,7 +19,7 @@ import (
 // system at a time. Meanwhile, the processes of the other are paused.
 type etcdCommand struct {
 	Operations  []string      `default:"txn,tag,range,watch" enum:"txn,tag,range,watch" help:"txn: replace a value if it has not changed. tag: read keys of one hash tag, in order. range: the same over all partitions. watch: follow steady writes."`
-	Interfaces  []string      `default:"holdfast,grpc,gateway" enum:"holdfast,grpc,grpc-each,gateway" help:"Holdfast, and etcd's two interfaces. grpc has one connection to each server, as one application has; grpc-each has one for each request at a time, as many applications have."`
+	Interfaces  []string      `default:"holdfast,grpc" enum:"holdfast,grpc,grpc-each" help:"Holdfast, and etcd over gRPC. grpc has one connection to each server, as one application has; grpc-each has one for each request at a time, as many applications have."`
 	Connections []int         `default:"1,64" help:"Numbers of requests at a time, spread over all servers."`
 	Rounds      int           `default:"3" help:"Rounds of each measurement."`
 	Duration    time.Duration `default:"3s" help:"Duration of a round."`
@@ -56,8 +56,6 @@ func (e *etcdCommand) open(name string, systems []*bench.System) (i interfaceOf,
 	switch name {
 	case "holdfast":
 		i.open = bench.NewHoldfastStore
-	case "gateway":
-		i.open = newEtcdGateway
 	case "grpc-each":
 		i.open = func(target string) bench.Store { return &etcdGRPC{client: dial(target)} }
 	case "grpc":
@@ -81,7 +79,7 @@ func (e *etcdCommand) Run(ctx context.Context) error {
 			names = append(names, name)
 		}
 	}
-	return bench.WithSystems(ctx, names, e.Options(3), e.peers(), func(systems []*bench.System) error {
+	return bench.WithSystems(ctx, names, e.Options(3), bench.Peers{"etcd": e.newEtcd}, func(systems []*bench.System) error {
 		var all []interfaceOf
 		for _, name := range e.Interfaces {
 			i, err := e.open(name, systems)

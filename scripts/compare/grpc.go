@@ -1,14 +1,17 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
+	"github.com/holdfast-io/holdfast/scripts/internal/speed"
 )
 
 // etcdGRPC uses etcd's own client.
@@ -26,21 +29,51 @@ func dial(target string) *clientv3.Client {
 	return client
 }
 
-// grpcSender sends requests over one connection to each server, as one application with etcd's client does.
-func grpcSender(targets []string) load.Sender {
-	clients := map[string]*clientv3.Client{}
+// etcdClients has one connection to each server, as one application with etcd's client does.
+type etcdClients []*etcdGRPC
+
+func dialAll(targets []string) (all etcdClients) {
 	for _, target := range targets {
-		clients[target] = dial(target)
+		all = append(all, &etcdGRPC{client: dial(target)})
 	}
-	return func(ctx context.Context, target, key string, value []byte, read bool) (bool, error) {
-		s := etcdGRPC{client: clients[target]}
-		if !read {
-			return false, s.Put(ctx, key, value)
+	return all
+}
+
+func (c etcdClients) close() {
+	for _, s := range c {
+		s.Close()
+	}
+}
+
+// newCall is speed.System.NewCall. A transaction stands for a pipeline, which only the fill uses.
+func (c etcdClients) newCall(w speed.Workload, connection int, next func() string, value []byte) load.Call {
+	s := c[connection%len(c)]
+	return func(ctx context.Context, _ int) error {
+		switch {
+		case w.IsRead:
+			return s.expect(ctx, next(), value)
+		case w.Pipeline == 0:
+			return s.Put(ctx, next(), value)
 		}
-		var response clientv3.OpResponse
-		err := s.do(ctx, clientv3.OpGet(key), &response) // etcd's reads are linearizable by default
-		return err == nil && len(response.Get().Kvs) > 0, err
+		keys := make([]string, w.Pipeline)
+		for i := range keys {
+			keys[i] = next()
+		}
+		slices.Sort(keys)
+		return s.PutAll(ctx, slices.Compact(keys), value) // a transaction must not have a key twice
 	}
+}
+
+// expect reads a key, and compares its value. etcd's reads are linearizable by default.
+func (s *etcdGRPC) expect(ctx context.Context, key string, value []byte) error {
+	var response clientv3.OpResponse
+	if err := s.do(ctx, clientv3.OpGet(key), &response); err != nil {
+		return err
+	}
+	if found := response.Get().Kvs; len(found) != 1 || !bytes.Equal(found[0].Value, value) {
+		return fmt.Errorf("%s has %v, not the value", key, found)
+	}
+	return nil
 }
 
 // Close implements Store.
@@ -110,4 +143,11 @@ func (s *etcdGRPC) do(ctx context.Context, operation clientv3.Op, into *clientv3
 		*into = response
 	}
 	return err
+}
+
+// etcdRange returns the first key greater than after, and the end of the prefix.
+func etcdRange(prefix, after string) (first, end []byte) {
+	end = []byte(prefix)
+	end[len(end)-1]++ // no prefix here ends with 0xff
+	return append([]byte(after), 0), end
 }

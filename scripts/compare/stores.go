@@ -57,11 +57,10 @@ func holdfastStore(c *cluster.Cluster) *store {
 // withRedisStore runs a Redis Cluster while use runs. Its settings favor Redis: it fails over after 2 s in
 // place of 15 s, and the other shards serve meanwhile.
 func withRedisStore(ctx context.Context, dir string, use func(*store) error) error {
-	system, err := newRedis(dir)
-	if system == nil {
-		return errors.Join(err, errors.New("the comparison needs redis-server"))
+	system, err := newRedisCluster(dir, "redis-server", "redis-cli", 1)
+	if err != nil {
+		return err
 	}
-	fmt.Println("  Only the warm-up sends WAIT: the applications are the same for both stores")
 	for _, p := range system.Processes {
 		p.Args = append(p.Args, "--cluster-node-timeout", "2000", "--cluster-require-full-coverage", "no")
 		if err := p.Start(); err != nil {

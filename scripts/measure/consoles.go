@@ -48,7 +48,7 @@ func (c *consolesCommand) compare(ctx context.Context, b *bench.Requests, s *ben
 	for pair := range c.Pairs {
 		for _, i := range []int{pair % 2, 1 - pair%2} { // the order alternates
 			var f bench.Stats
-			err := withConsoles(ctx, s.Targets, i*c.Consoles, func() error { _, err := b.Measure(ctx, s, operation, c.Connections, &f); return err })
+			err := withConsoles(ctx, s.Targets, i*c.Consoles, func() error { return b.Measure(ctx, s, operation, c.Connections, &f) })
 			if err != nil {
 				return err
 			}

@@ -8,12 +8,11 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
-// Requests describes rounds of PUTs and GETs of random keys. Its fields are flags.
+// Requests describes rounds of PUTs and GETs of random keys.
 type Requests struct {
-	Duration  time.Duration `default:"2s" help:"Duration of a round."`
-	WarmUp    time.Duration `default:"500ms" help:"Time of load before each round that is not measured."`
-	Keys      int           `default:"100000" help:"Number of different keys."`
-	ValueSize int           `default:"100" help:"Bytes of a value."`
+	Duration        time.Duration
+	WarmUp          time.Duration // the load before each round, which is not measured
+	Keys, ValueSize int
 }
 
 // Fill writes each key once to each system.
@@ -37,32 +36,23 @@ func (r *Requests) load(s *System, operation string, connections int) load.Confi
 	c.Keys = r.Keys
 	c.KeyPrefix = SpreadPrefix
 	c.ValueSize = r.ValueSize
-	switch operation {
-	case "get":
+	if operation == "get" {
 		c.Reads = 1
-	case "mix":
-		c.Reads = 0.5
-	case "connect":
-		c.Reads = 1
-		c.Reconnect = true
 	}
 	return c
 }
 
-// Measure adds a round to the stats. The operation is put, get, mix or connect. The system must not be paused.
-// Measure returns how many requests it sent, with those of the warm-up.
-func (r *Requests) Measure(ctx context.Context, s *System, operation string, connections int, f *Stats) (sent int64, err error) {
+// Measure adds a round to the stats. The operation is put or get. The system must not be paused.
+func (r *Requests) Measure(ctx context.Context, s *System, operation string, connections int, f *Stats) error {
 	c := r.load(s, operation, connections)
 	if r.WarmUp > 0 {
 		warmUp := c
 		warmUp.Duration = r.WarmUp
-		result, err := load.Run(ctx, warmUp)
-		if err != nil {
-			return 0, err
+		if _, err := load.Run(ctx, warmUp); err != nil {
+			return err
 		}
-		sent = result.Operations()
 	}
-	err = f.Add(s.Processes, func() (*load.Round, error) {
+	return f.Add(s.Processes, func() (*load.Round, error) {
 		result, err := RunLoad(ctx, c)
 		if err != nil {
 			return nil, err
@@ -70,8 +60,6 @@ func (r *Requests) Measure(ctx context.Context, s *System, operation string, con
 		if result.Misses > 0 {
 			return nil, fmt.Errorf("%d reads found no value", result.Misses)
 		}
-		sent += result.Operations()
 		return &result.Round, nil
 	})
-	return sent, err
 }

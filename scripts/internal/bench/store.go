@@ -155,16 +155,12 @@ func (s *HoldfastStore) Page(_ context.Context, prefix, after string, limit int)
 
 // Watch implements Store.
 func (s *HoldfastStore) Watch(ctx context.Context, prefix string, seen func(changes int)) error {
-	return WatchLines(ctx, &s.Conn, &load.Request{
-		Method: http.MethodGet, Path: "/v1/watch?values=true&prefix=" + url.QueryEscape(prefix), Header: "Accept: application/x-ndjson\r\n",
-	}, `"type":"synced"`, `"type":"put"`, seen)
-}
-
-// WatchLines reads a stream of lines of JSON. started is in the first line after which the watch sees all
-// changes, and change is in a line once for each of them.
-func WatchLines(ctx context.Context, c *load.Conn, r *load.Request, started, change string, seen func(changes int)) error {
+	const started, change = `"type":"synced"`, `"type":"put"`
+	c := &s.Conn
 	c.Timeout = time.Hour
-	response, err := c.Open(r)
+	response, err := c.Open(&load.Request{
+		Method: http.MethodGet, Path: "/v1/watch?values=true&prefix=" + url.QueryEscape(prefix), Header: "Accept: application/x-ndjson\r\n",
+	})
 	if err != nil {
 		return err
 	}

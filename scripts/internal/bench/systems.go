@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -26,12 +25,12 @@ type System struct {
 	Targets   []string // host:port
 	Processes []*cluster.Process
 	Ready     func(context.Context) error // Ready waits until requests succeed
-	Client    load.Config                 // how to send requests: only Etcd, Dial and Send are set
+	Client    load.Config                 // how to send requests: only Etcd is set
 	Cluster   *cluster.Cluster            // nil if the system is not Holdfast
 }
 
 // Peers has the systems that are not Holdfast, by name. Each function returns a system whose processes have not
-// started, with its files in dir, or nil if its binary is not installed.
+// started, with its files in dir.
 type Peers map[string]func(dir string) (*System, error)
 
 func (s *System) close() {
@@ -86,37 +85,26 @@ func WithSystems(ctx context.Context, names []string, o cluster.Options, peers P
 	if err != nil {
 		return err
 	}
-	printMachine(o.Dir)
+	fmt.Println(Machine(o.Dir))
 	return use(systems)
 }
 
 // startSystems starts one system after another. The options are Holdfast's; all systems get directories
 // in theirs. The caller must close all that it returns, also after an error.
 func startSystems(ctx context.Context, names []string, o cluster.Options, peers Peers) (out []*System, err error) {
-	for i, name := range names {
-		dir := filepath.Join(o.Dir, fmt.Sprintf("%d-%s", i+1, filepath.Base(name))) // a system may be named twice
+	for _, name := range names {
+		dir := filepath.Join(o.Dir, name)
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return out, err
 		}
 		var s *System
-		other := o
-		switch {
-		case name == "holdfast" || name == "secure":
-			other.Secure = o.Secure || name == "secure"
-			s, err = newHoldfast(dir, other)
-		case peers[name] != nil:
-			s, err = peers[name](dir)
-		default:
-			if other.Binary, err = exec.LookPath(name); err != nil {
-				return out, fmt.Errorf("%s is neither a system that --help names, nor a binary: %w", name, err)
-			}
-			s, err = newHoldfast(dir, other)
+		if newPeer := peers[name]; newPeer != nil {
+			s, err = newPeer(dir)
+		} else {
+			s, err = newHoldfast(dir, o)
 		}
 		if err != nil {
 			return out, err
-		}
-		if s == nil {
-			continue
 		}
 		s.Name = name
 		out = append(out, s)
@@ -136,11 +124,7 @@ func newHoldfast(dir string, o cluster.Options) (*System, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &System{Targets: c.HTTPAddresses(), Processes: c.Processes(), Ready: c.WaitFullyReplicated, Cluster: c}
-	if o.Secure {
-		s.Client.Dial = c.Client.DialHTTP
-	}
-	return s, nil
+	return &System{Targets: c.HTTPAddresses(), Processes: c.Processes(), Ready: c.WaitFullyReplicated, Cluster: c}, nil
 }
 
 // WaitForWrites waits until each target has applied 20 writes in a row. The timeout is short: after a pause,
@@ -159,9 +143,9 @@ func (s *System) WaitForWrites(ctx context.Context) error {
 	})
 }
 
-// printMachine prints what the results depend on.
-func printMachine(dir string) {
-	fmt.Printf("%d cores, %s; an fsync takes %v; servers and load generator share the machine\n", runtime.NumCPU(), runtime.Version(), fsyncTime(dir))
+// Machine describes what the results depend on.
+func Machine(dir string) string {
+	return fmt.Sprintf("%d cores, %s; an fsync takes %v; servers and load generator share the machine", runtime.NumCPU(), runtime.Version(), fsyncTime(dir))
 }
 
 // fsyncTime returns the median time of a synced write of 4 KiB, or 0 after an error.

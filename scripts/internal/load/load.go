@@ -32,16 +32,7 @@ type Config struct {
 	InOrder     bool          // the requests use each key in turn, not random keys
 	ValueSize   int           // the size in bytes
 	Timeout     time.Duration // the timeout of one request; default: 15 s
-	// Dial connects to the targets, with TLS for instance; nil: net.Dialer.
-	Dial      func(ctx context.Context, network, address string) (net.Conn, error)
-	Reconnect bool // each request has a connection of its own
-	// Send, if set, sends the requests in place of HTTP.
-	Send Sender
 }
-
-// Sender reads a key at a target, or writes the value. found reports whether a read returned a value. As many
-// goroutines call it as there are connections.
-type Sender func(ctx context.Context, target, key string, value []byte, read bool) (found bool, err error)
 
 func (c *Config) validate() error {
 	var errs []error
@@ -107,10 +98,7 @@ func Run(ctx context.Context, c Config) (*Result, error) {
 	}
 	conns := make([]Conn, c.Connections)
 	for i := range conns {
-		conns[i] = Conn{Target: c.Targets[i%len(c.Targets)], Timeout: c.Timeout, Dial: c.Dial}
-		if c.Send != nil {
-			continue
-		}
+		conns[i] = Conn{Target: c.Targets[i%len(c.Targets)], Timeout: c.Timeout}
 		if err := conns[i].dial(); err != nil {
 			return nil, fmt.Errorf("load: %w", err)
 		}

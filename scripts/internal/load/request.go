@@ -23,11 +23,8 @@ func (r *run) request(ctx context.Context, conn *Conn, number int, due time.Time
 	if !r.InOrder {
 		key = rand.IntN(r.Keys)
 	}
-	if r.Reconnect {
-		conn.Close()
-	}
 	read := rand.Float64() < r.Reads
-	found, err := r.send(ctx, conn, r.KeyPrefix+strconv.Itoa(r.FirstKey+key), read)
+	found, err := r.send(conn, r.KeyPrefix+strconv.Itoa(r.FirstKey+key), read)
 	r.record(read, found, err, time.Since(due))
 	if err != nil && conn.conn == nil {
 		wait.Sleep(ctx, 50*time.Millisecond) // the server may be down
@@ -35,10 +32,7 @@ func (r *run) request(ctx context.Context, conn *Conn, number int, due time.Time
 }
 
 // send sends a request. found reports whether a read returned a value.
-func (r *run) send(ctx context.Context, conn *Conn, key string, read bool) (found bool, err error) {
-	if r.Send != nil {
-		return r.Send(ctx, conn.Target, key, r.value, read)
-	}
+func (r *run) send(conn *Conn, key string, read bool) (found bool, err error) {
 	request := Request{Method: http.MethodPut, Path: "/v1/kv/" + key, Body: r.value}
 	switch {
 	case r.Etcd:

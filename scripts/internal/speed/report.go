@@ -1,0 +1,186 @@
+package speed
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// Report has the results of make bench.
+type Report struct {
+	Method
+	Build, Old string // the builds, as buildHelp describes them; Old may be empty
+	OldName    string
+	Machine    string // a sentence about the machine and the versions
+
+	rates, costs []comparison
+}
+
+// comparison is a row of the summary: build over base, and old over oldBase. Without an older build,
+// old and oldBase are nil. control is the same as twin, in another cluster.
+type comparison struct{ build, base, old, oldBase, control, twin *Trial }
+
+// trials returns each trial once.
+func (c *comparison) trials() (all []*Trial) {
+	for _, t := range []*Trial{c.twin, c.control, c.build, c.base, c.oldBase, c.old} {
+		if t != nil && !slices.Contains(all, t) {
+			all = append(all, t)
+		}
+	}
+	return all
+}
+
+// MeasureRates compares the rates of Holdfast with those of the other stores.
+func (r *Report) MeasureRates(ctx context.Context, dir string, etcd, valkey *System) error {
+	builds := []Build{{"Holdfast", r.Build}, {"control", r.Build}}
+	if r.Old != "" {
+		builds = append(builds, Build{r.OldName, r.Old})
+	}
+	return WithBuilds(dir, builds, func(systems []*System) error {
+		for _, name := range []string{"put", "get", "set", "redis-get", "set-16", "redis-get-16"} {
+			other := etcd
+			if workloads[name].Pipeline > 0 {
+				other = valkey
+			}
+			t := Trials(workloads[name], append([]*System{other}, systems...)...)
+			c := comparison{base: t[0], build: t[1], twin: t[1], control: t[2]}
+			if r.Old != "" {
+				c.old = t[3]
+				c.oldBase = c.base
+			}
+			if err := r.InTurn(ctx, c.trials()); err != nil {
+				return err
+			}
+			r.rates = append(r.rates, c)
+		}
+		return nil
+	})
+}
+
+// MeasureCosts compares the CPU times of requests with those of their plain forms.
+func (r *Report) MeasureCosts(ctx context.Context, dir string) error {
+	builds := []Build{{"Holdfast", r.Build}, {"control", r.Build}, {"Holdfast", r.Build}}
+	if r.Old != "" {
+		builds = append(builds, Build{r.OldName, r.Old}, Build{r.OldName, r.Old})
+	}
+	for _, names := range [][2]string{{"get", "get-ttl"}, {"put", "put-keyed"}} {
+		err := WithBuilds(filepath.Join(dir, names[1]), builds, func(systems []*System) error {
+			plain := Trials(workloads[names[0]], systems...)
+			special := Trials(workloads[names[1]], systems...)
+			c := comparison{base: plain[0], twin: plain[0], control: plain[1], build: special[2]}
+			if r.Old != "" {
+				c.oldBase = plain[3]
+				c.old = special[4]
+			}
+			r.costs = append(r.costs, c)
+			return r.Together(ctx, c.trials())
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func trialsOf(comparisons []comparison) (all []*Trial) {
+	for _, c := range comparisons {
+		all = append(all, c.trials()...)
+	}
+	return all
+}
+
+func (c *comparison) row(title string, measure func(sample) float64) []string {
+	row := []string{title, "**" + c.build.over(c.base, measure).String() + "**"}
+	if c.old != nil {
+		row = append(row, c.old.over(c.oldBase, measure).String())
+	}
+	return append(row, c.control.over(c.twin, measure).String())
+}
+
+// peakMemory returns the most memory that a system had during the comparisons of rates.
+func (r *Report) peakMemory(s *System) (peak int64) {
+	for _, t := range trialsOf(r.rates) {
+		if t.System == s {
+			peak = max(peak, t.memory)
+		}
+	}
+	return peak
+}
+
+// summary returns the plot and the ratios in Markdown.
+func (r *Report) summary(plotPath string) string {
+	first := r.rates[0]
+	peak := r.peakMemory(first.build.System)
+	header := []string{"", "Holdfast"}
+	memory := []string{"memory of the cluster under load", fmt.Sprintf("**%d MiB**", peak>>20)}
+	if first.old != nil {
+		header = append(header, r.OldName)
+		memory = append(memory, fmt.Sprintf("%d MiB", r.peakMemory(first.old.System)>>20))
+	}
+	rows := table{append(header, "control")}
+	for _, c := range r.rates {
+		rows = append(rows, c.row(c.build.Workload.Title+": rate, times "+c.base.System.Name, sample.rate))
+	}
+	for _, c := range r.costs {
+		rows = append(rows, c.row(c.build.Workload.Title+": CPU, times a plain "+c.base.Workload.Title, sample.cpuEach))
+	}
+	rows = append(rows, append(memory, fmt.Sprintf("%.2f", float64(r.peakMemory(first.control.System))/float64(peak))))
+	return fmt.Sprintf("![Operations a second of Holdfast, etcd and Valkey; the table has the ratios](%s)\n\n%s\n"+
+		"± is the 95 %% confidence interval from %d rounds. The control is the ratio between two identical clusters: its distance from 1 is noise.\n%s",
+		plotPath, rows, r.Rounds, Warnings(trialsOf(slices.Concat(r.rates, r.costs))))
+}
+
+// Markdown returns the summary, and the figures of each trial.
+func (r *Report) Markdown() string {
+	rows := table{{"workload", "system", "rate", "p50", "p99", "CPU", "flushed keys", "memory"}}
+	for _, t := range trialsOf(r.rates) {
+		rows = append(rows, []string{t.Workload.Title, t.System.Name, t.rateText(), fmt.Sprintf("%.1f ms", t.latencies.Milliseconds(50)),
+			fmt.Sprintf("%.1f ms", t.latencies.Milliseconds(99)), t.cpuText(), t.each(t.counters.flushedKeys), t.memoryText()})
+	}
+	text := fmt.Sprintf("%s\n%s\n\nOne system at a time:\n\n%s\nAll clusters of a table at the same time:\n", r.summary(plotName), r.Machine, rows)
+	for _, c := range r.costs {
+		text += "\n" + CostTable(c.trials())
+	}
+	return text
+}
+
+const (
+	plotName    = "benchmarks.svg"
+	beginMarker = "<!-- make bench: begin -->\n\n"
+	endMarker   = "\n<!-- make bench: end -->\n"
+)
+
+// Save writes results.md and the plot into a directory.
+func (r *Report) Save(dir string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(dir, "results.md"), []byte(r.Markdown()), 0o644); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(dir, plotName), []byte(r.plot()), 0o644)
+}
+
+// Publish replaces the results in the README and the benchmarks page of the repository at root.
+func (r *Report) Publish(root string) error {
+	const plotPath = "docs/reference/" + plotName
+	for name, results := range map[string]string{"README.md": r.summary(plotPath), "docs/reference/benchmarks.md": r.Markdown()} {
+		path := filepath.Join(root, name)
+		page, err := os.ReadFile(path)
+		if err != nil {
+			return err
+		}
+		before, rest, _ := strings.Cut(string(page), beginMarker)
+		_, after, found := strings.Cut(rest, endMarker)
+		if !found {
+			return fmt.Errorf("%s: want the results between %q and %q", path, beginMarker, endMarker)
+		}
+		if err := os.WriteFile(path, []byte(before+beginMarker+results+endMarker+after), 0o644); err != nil {
+			return err
+		}
+	}
+	return os.WriteFile(filepath.Join(root, plotPath), []byte(r.plot()), 0o644)
+}

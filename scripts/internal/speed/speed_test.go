@@ -1,0 +1,158 @@
+package speed
+
+import (
+	"encoding/xml"
+	"io"
+	"math"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/load"
+)
+
+// The machine's speed varies by a third, and each trial by 2 % more.
+func TestIntervalIsNarrowAndCoversTheTrueRatio(t *testing.T) {
+	t.Parallel()
+	random := rand.New(rand.NewPCG(1, 2))
+	for _, rounds := range []int{2, 3, 8, 30} {
+		covered := 0
+		for range 2000 {
+			var a, b Trial
+			for range rounds {
+				machine := 1 + random.Float64()/3
+				a.rounds = append(a.rounds, sample{1, 1, 0.8 * machine * (1 + 0.02*random.NormFloat64())})
+				b.rounds = append(b.rounds, sample{1, 1, machine * (1 + 0.02*random.NormFloat64())})
+			}
+			r := a.over(&b, sample.cpuEach)
+			if math.Abs(r.value-0.8) <= r.spread {
+				covered++
+			}
+			if rounds >= 8 && r.spread > 0.05 {
+				t.Fatalf("%d rounds: %v; want the machine's speed to cancel out", rounds, r)
+			}
+		}
+		if covered < 1860 || covered > 1940 {
+			t.Errorf("%d rounds: %d of 2000 intervals cover the ratio, want 95 %%", rounds, covered)
+		}
+	}
+}
+
+func TestLateFlushesLowerTheRate(t *testing.T) {
+	t.Parallel()
+	if s := (sample{1000, 1, 2}).extendedTo(2.5); s.rate() != 800 || s.cpu != 2.5 {
+		t.Errorf("got %+v, want 800 operations a second", s)
+	}
+}
+
+func TestBuildOptions(t *testing.T) {
+	t.Parallel()
+	o, err := parseBuild("sh,secure,partitions=64,GODEBUG=a=1,--memtable-size=1GiB")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, command, _ := o.Place("n1")
+	if !o.Secure || o.Partitions != 64 || !slices.Contains(command, "GODEBUG=a=1") || !slices.Contains(o.NodeFlags, "--memtable-size=1GiB") {
+		t.Errorf("got %+v, started with %v", o, command)
+	}
+	for _, build := range []string{"", "./absent", "sh,", "sh,partitions=x", "sh,parts=4"} {
+		if _, err := parseBuild(build); err == nil {
+			t.Errorf("%q: want an error", build)
+		}
+	}
+}
+
+func TestRedisCallsCountOnlyFullSuccesses(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		workload, reply string
+		ok              bool
+	}{
+		{"set", "+OK *2 :1 :2 ", true},
+		{"set", "+OK *2 :1 :1 ", false},
+		{"set", "+OK *2 :0 :2 ", false},
+		{"set", "-MOVED *2 :1 :2 ", false},
+		{"redis-get", "$1 v ", true},
+		{"redis-get", "$1 w ", false},
+		{"redis-get-16", strings.Repeat("$1 v ", 15) + "$-1 ", false},
+	} {
+		client, server := net.Pipe()
+		go io.Copy(io.Discard, server)
+		go io.WriteString(server, strings.ReplaceAll(c.reply, " ", "\r\n"))
+		if err := workloads[c.workload].redisCall(client, atRandom([]string{"k"}), "v")(t.Context(), 0); (err == nil) != c.ok {
+			t.Errorf("%s with the reply %q: %v", c.workload, c.reply, err)
+		}
+		client.Close()
+	}
+}
+
+func TestHTTPWorkloads(t *testing.T) {
+	t.Parallel()
+	requests := make(chan *http.Request, 1)
+	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { requests <- r }))
+	defer server.Close()
+	conn := &load.Conn{Target: server.Listener.Addr().String(), Timeout: time.Minute}
+	defer conn.Close()
+	seen := map[string]bool{"": true}
+	for name, w := range workloads {
+		call := w.httpCall(conn, atRandom([]string{"k"}), []byte("v"))
+		for i := 0; i < 2 && w.Pipeline == 0; i++ {
+			if err := call(t.Context(), i); (err != nil) != w.IsRead {
+				t.Fatalf("%s: %v; want an error only for a read of the wrong value", name, err)
+			}
+			r := <-requests
+			key := r.Header.Get("Idempotency-Key")
+			if seen[key] == (name == "put-keyed") || r.URL.Query().Has("ttl") != (name == "put-ttl") {
+				t.Errorf("%s sent %s with the Idempotency-Key %q", name, r.URL, key)
+			}
+			seen[key] = true
+		}
+	}
+}
+
+func TestPublishReplacesOnlyTheResults(t *testing.T) {
+	t.Parallel()
+	trial := func(name string, operations float64) *Trial {
+		return &Trial{System: &System{Name: name}, Workload: workloads["put"], memory: 1, rounds: []sample{{operations, 1, 1}, {operations, 1, 1}}}
+	}
+	c := comparison{build: trial("Holdfast", 300), base: trial("etcd", 100), old: trial("<old>", 200), control: trial("control", 330)}
+	c.twin = c.build
+	c.oldBase = c.base
+	c.build.isDisturbed = true
+	c.build.System.cluster = &cluster.Cluster{}
+	root := t.TempDir()
+	os.MkdirAll(filepath.Join(root, "docs/reference"), 0o755)
+	pages := map[string]string{}
+	for _, name := range []string{"README.md", "docs/reference/benchmarks.md"} {
+		page, _ := os.ReadFile("../../../" + name)
+		pages[name] = string(page)
+		os.WriteFile(filepath.Join(root, name), page, 0o644)
+	}
+	for range 2 {
+		if err := (&Report{rates: []comparison{c}}).Publish(root); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, old := range pages {
+		page, _ := os.ReadFile(filepath.Join(root, name))
+		before, _, _ := strings.Cut(old, beginMarker)
+		_, after, _ := strings.Cut(old, endMarker)
+		for _, want := range []string{before, after, "| **3.00 ± 0.00** | 2.00 ± 0.00 | 1.10 ± 0.00 |", "set changed; repeat", "caused no flush;"} {
+			if n := strings.Count(string(page), want); n != 1 {
+				t.Errorf("%s has %.60q %d times, want once", name, want, n)
+			}
+		}
+	}
+	plot, _ := os.ReadFile(filepath.Join(root, "docs/reference", plotName))
+	if err := xml.Unmarshal(plot, new(struct{})); err != nil {
+		t.Errorf("the plot is malformed: %v", err)
+	}
+}
