@@ -24,7 +24,7 @@ type benchCommand struct {
 	OldName string `default:"older build" help:"Name of the older build in the results."`
 	Valkey  string `default:"valkey-server" help:"The Valkey server. valkey-cli must be in the same directory."`
 	Dir     string `help:"Directory for data and logs, which are kept there. Default: a temporary directory."`
-	Out     string `default:"bin/bench" help:"Directory for results.md and the plot."`
+	Out     string `default:"bin/bench" help:"Directory for the results and the plot."`
 	Publish bool   `help:"Also replace the results in README.md and docs/reference."`
 	speed.Method
 	peerFlags

@@ -33,7 +33,7 @@ func (b *buildsCommand) Run(ctx context.Context) error {
 		builds = append(builds, speed.Build{Name: spec, Spec: spec})
 	}
 	return cli.InDirectory(b.Dir, false, func(dir string) error {
-		return speed.WithBuilds(filepath.Join(dir, "builds"), builds, func(systems []*speed.System) error {
+		return speed.WithBuilds(filepath.Join(dir, "builds"), speed.WithoutScrub(builds), func(systems []*speed.System) error {
 			for _, w := range workloads {
 				trials := speed.Trials(w, systems...)
 				if err := b.Together(ctx, trials); err != nil {

@@ -62,27 +62,33 @@ func (r *Report) MeasureRates(ctx context.Context, dir string, etcd, valkey *Sys
 
 // MeasureCosts compares the CPU times of requests with those of their plain forms.
 func (r *Report) MeasureCosts(ctx context.Context, dir string) error {
-	builds := []Build{{"Holdfast", r.Build}, {"control", r.Build}, {"Holdfast", r.Build}}
+	if err := r.measureCost(ctx, dir, r.Method, "", "get", "get-ttl"); err != nil {
+		return err
+	}
+	// A keyed PUT costs more as a partition stores more results, and those of ten minutes do not fit into a run.
+	// So these clusters have a sixteenth of the partitions, keys and memtable space: each write stands for 16.
+	model := r.Method
+	model.Keys = max(1, r.Keys/16)
+	model.agingWrites = r.Keys
+	return r.measureCost(ctx, dir, model, ",partitions=16,--memtable-size=2400KiB", "put", "put-keyed")
+}
+
+func (r *Report) measureCost(ctx context.Context, dir string, m Method, options, plainName, specialName string) error {
+	builds := []Build{{"Holdfast", r.Build + options}, {"control", r.Build + options}, {"Holdfast", r.Build + options}}
 	if r.Old != "" {
-		builds = append(builds, Build{r.OldName, r.Old}, Build{r.OldName, r.Old})
+		builds = append(builds, Build{r.OldName, r.Old + options}, Build{r.OldName, r.Old + options})
 	}
-	for _, names := range [][2]string{{"get", "get-ttl"}, {"put", "put-keyed"}} {
-		err := WithBuilds(filepath.Join(dir, names[1]), builds, func(systems []*System) error {
-			plain := Trials(workloads[names[0]], systems...)
-			special := Trials(workloads[names[1]], systems...)
-			c := comparison{base: plain[0], twin: plain[0], control: plain[1], build: special[2]}
-			if r.Old != "" {
-				c.oldBase = plain[3]
-				c.old = special[4]
-			}
-			r.costs = append(r.costs, c)
-			return r.Together(ctx, c.trials())
-		})
-		if err != nil {
-			return err
+	return WithBuilds(filepath.Join(dir, specialName), WithoutScrub(builds), func(systems []*System) error {
+		plain := Trials(workloads[plainName], systems...)
+		special := Trials(workloads[specialName], systems...)
+		c := comparison{base: plain[0], twin: plain[0], control: plain[1], build: special[2]}
+		if r.Old != "" {
+			c.oldBase = plain[3]
+			c.old = special[4]
 		}
-	}
-	return nil
+		r.costs = append(r.costs, c)
+		return m.Together(ctx, c.trials())
+	})
 }
 
 func trialsOf(comparisons []comparison) (all []*Trial) {
@@ -153,12 +159,12 @@ const (
 	endMarker   = "\n<!-- make bench: end -->\n"
 )
 
-// Save writes results.md and the plot into a directory.
+// Save writes the results and the plot into a directory.
 func (r *Report) Save(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(dir, "results.md"), []byte(r.Markdown()), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "benchmarks.md"), []byte(r.Markdown()), 0o644); err != nil {
 		return err
 	}
 	return os.WriteFile(filepath.Join(dir, plotName), []byte(r.plot()), 0o644)

@@ -1,6 +1,7 @@
 package speed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,6 +25,8 @@ type Method struct {
 	ValueSize   int           `default:"100" help:"Bytes of a value."`
 	Rounds      int           `default:"8" help:"Rounds of each measurement. Four times as many halve the spread."`
 	Duration    time.Duration `default:"400ms" help:"Duration of a round, for each system in it."`
+
+	agingWrites int // the random writes after the fill; 0: half of Keys
 }
 
 // Validate checks the flags.
@@ -133,7 +136,7 @@ func forEach(ctx context.Context, trials []*Trial, atOnce int, do func(context.C
 	return group.Wait()
 }
 
-// prepare writes each key once, in a random order, and then half as many random keys. With the default sizes, the
+// prepare writes each key once, in a random order, and then random keys. With the default sizes, the
 // memtables are then as full as under a lasting load, so each further write causes its share of flushes.
 func (m *Method) prepare(ctx context.Context, t *Trial) error {
 	s := t.System
@@ -156,13 +159,13 @@ func (m *Method) prepare(ctx context.Context, t *Trial) error {
 	if routes, err = s.routes(ctx, s.filled, m.keys()); err != nil {
 		return err
 	}
-	return m.write(ctx, s, s.filled, routes, atRandom, m.Keys/2)
+	return m.write(ctx, s, s.filled, routes, atRandom, cmp.Or(m.agingWrites, m.Keys/2))
 }
 
 // write writes at least count keys.
 func (m *Method) write(ctx context.Context, s *System, w Workload, routes []route, choose chooser, count int) error {
-	const bytesInFlight = 200 << 10
-	connections := min(256, max(len(routes), bytesInFlight/m.ValueSize/w.operations()))
+	inFlight := min(200<<10/m.ValueSize, m.Keys/16) // more writes at once could fill the memtables
+	connections := min(256, max(len(routes), inFlight/w.operations()))
 	c, err := s.connect(ctx, w, routes, connections, choose, m.value())
 	if err != nil {
 		return err

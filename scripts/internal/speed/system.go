@@ -70,6 +70,18 @@ func parseBuild(build string) (o cluster.Options, err error) {
 // Build is a cluster of Holdfast to start. buildHelp describes Spec.
 type Build struct{ Name, Spec string }
 
+// WithoutScrub nearly stops the scrub of builds that will share the CPUs, unless a build sets its rate. The cost of
+// the scrub depends on time, not on requests, so it would count once for each cluster.
+func WithoutScrub(builds []Build) (changed []Build) {
+	for _, b := range builds {
+		if !strings.Contains(b.Spec, ",--scrub-rate=") {
+			b.Spec += ",--scrub-rate=1KiB"
+		}
+		changed = append(changed, b)
+	}
+	return changed
+}
+
 // WithBuilds runs three nodes of each build while use runs.
 func WithBuilds(dir string, builds []Build, use func([]*System) error) error {
 	var systems []*System
