@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -84,6 +85,63 @@ func TestFullNodeIsKept(t *testing.T) { // C11
 		c.setBackpressure("n3", NoBackpressure)
 		if got := c.putWithRetries("room"); got != Done {
 			t.Errorf("%s: got outcome %d with free space, want Done", name, got)
+		}
+	}
+}
+
+func TestFullPrimaryServesWithoutCoordinators(t *testing.T) { // C11
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.putWithRetries("value")
+	c.acceptChanges = false
+	c.setBackpressure("n1", DiskPressure)
+	if got := c.putWithRetries("full"); got != DiskFull {
+		t.Errorf("got outcome %d, want DiskFull", got)
+	}
+	c.do("n1", c.operation("get", Get, "k", ""))
+	c.do("n1", c.operation("delete", Delete, "k", ""))
+	c.advance(100 * time.Millisecond)
+	if read, deleted := c.responses["get"].Outcome, c.responses["delete"].Outcome; read != Found || deleted != Done {
+		t.Errorf("got outcomes %d and %d, want Found and Done", read, deleted)
+	}
+}
+
+func TestFullLearnerReturnsBelowMinInSync(t *testing.T) { // C11
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.setBackpressure("n3", DiskPressure)
+	c.putWithRetries("value")
+	offers := 0
+	rejectOffers := func(d time.Duration) {
+		for range d / (25 * time.Millisecond) {
+			c.advance(25 * time.Millisecond)
+			for ; offers < len(c.snapshotRequests); offers++ {
+				c.nodes["n1"].group.FinishSnapshotSend(c.now, c.snapshotRequests[offers], errors.New("n3 is full"))
+			}
+		}
+	}
+	rejectOffers(time.Minute)
+	if offers == 0 || offers > 10 {
+		t.Errorf("got %d offers of a snapshot in a minute, want 1 to 10: each costs a flush", offers)
+	}
+	c.setMinInSync(3)
+	rejectOffers(3 * time.Second)
+	if !c.m.Partitions[0].InSync("n3") {
+		t.Error("min-in-sync needs n3, but it is not in sync")
+	}
+}
+
+func TestLowDiskSpaceNeedsNoTicks(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.advance(5 * time.Second)
+	for b, want := range map[Backpressure]bool{LowDiskSpace: false, LowDiskSpace | DiskPressure: true} {
+		c.setBackpressure("n3", b)
+		if got := c.nodes["n3"].group.NextTick() == NoTime; got != want {
+			t.Errorf("backpressure %d: a tick is due at once: %t, want %t", b, got, want)
 		}
 	}
 }

@@ -46,8 +46,8 @@ const (
 // NextTick returns when the executor group needs its next tick. Any input may make that time earlier. While the time
 // has passed, the driver calls Tick every 10 to 50 ms.
 func (g *ExecutorGroup) NextTick() Time {
-	// The driver reports the end of backpressure with a tick.
-	if g.schedule.allDue || g.beacons.due || !g.registered || g.backpressure != NoBackpressure {
+	// The driver reports the end of backpressure with a tick. Low disk space rejects no write, and may last for months.
+	if g.schedule.allDue || g.beacons.due || !g.registered || g.backpressure&^LowDiskSpace != NoBackpressure {
 		return NoTime
 	}
 	return min(g.schedule.earliest, g.beacons.nextAt, g.schedule.lastTick.Add(maxRest))
