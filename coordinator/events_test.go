@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -280,6 +281,47 @@ func TestEventsOfCoordinatorsCertificates(t *testing.T) {
 		waitEvent(t, leader, "node=c2", "A certificate expires on 2000-01-01 at 02:00 UTC")
 		if n := countCode(eventsAt(t, leader, ""), "certificate-expiring"); n != 2 {
 			t.Errorf("got %d events of certificates, want 2", n)
+		}
+	})
+}
+
+// A finding has one start and one pair of events without any caller, although it flaps and the leader changes.
+func TestEventsOfFindings(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, leader := startUnreplicatedGroup(t)
+		join(t, g, 1, 1)
+		const query = "kind=finding&node=moves-paused"
+		run := func(command string, d time.Duration) {
+			t.Helper()
+			var response string
+			if code := request(t, leader, http.MethodPost, "/v1/rebalance", fmt.Sprintf(`{"paused":%v}`, command == "pause"), &response); code != http.StatusOK {
+				t.Fatalf("%s: got status %d: %s", command, code, response)
+			}
+			pass(d)
+		}
+		run("pause", 3*time.Second)
+		run("resume", 5*time.Second)
+		if got := eventsAt(t, leader, query); len(got) != 0 {
+			t.Errorf("got %+v, want no event for a short finding", got)
+		}
+		run("pause", 8*time.Second)
+		begun := waitEvent(t, leader, query, "Moves are paused")
+		g.Stop(leader.ID())
+		leader = g.Leader(leader.ID())
+		run("resume", 15*time.Second)
+		run("pause", 8*time.Second)
+		var s status.Status
+		request(t, leader, http.MethodGet, "/v1/status", "", &s)
+		if !slices.ContainsFunc(s.Findings, func(f status.Finding) bool { return f.Code == begun.Code && f.Since.Equal(begun.Time) }) {
+			t.Errorf("got %+v, want the start of %+v", s.Findings, begun)
+		}
+		run("resume", 65*time.Second)
+		if got := eventsAt(t, leader, query); len(got) != 2 || got[0].Text != "Ended: Moves are paused" {
+			t.Errorf("got %+v, want one beginning and one end", got)
+		}
+		if n := countCode(eventsAt(t, leader, ""), "coordinator-down"); n != 1 {
+			t.Errorf("got %d events for the stopped coordinator, want 1", n)
 		}
 	})
 }

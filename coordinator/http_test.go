@@ -254,16 +254,21 @@ func TestConnectionsAreLimited(t *testing.T) {
 		leader := g.Leader()
 		follower := g.IDs[(slices.Index(g.IDs, leader.ID())+1)%len(g.IDs)]
 		const most = 500
+		var conns []io.Closer
 		for n := 1; n <= most+1; n++ {
 			c, err := memnet.DialHTTP(t.Context(), "tcp", g.Coordinator(follower).HTTPAddr())
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer c.Close()
+			conns = append(conns, c)
 			io.WriteString(c, "GET /v1/cluster HTTP/1.1\r\nHost: localhost\r\n\r\n")
 			if line, _ := bufio.NewReader(c).ReadString('\n'); strings.Contains(line, "429") {
 				if e := waitEvent(t, leader, "node="+follower, "Rejects connections"); e.Code != "too-many-connections" {
 					t.Errorf("got %+v, want the code too-many-connections", e)
+				}
+				for _, c := range conns { // otherwise the follower keeps rejecting the leader's polls
+					c.Close()
 				}
 				pass(time.Minute)
 				waitEvent(t, leader, "node="+follower, "No longer rejects")

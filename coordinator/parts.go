@@ -34,6 +34,7 @@ func newCoordinator(config Config) (*Coordinator, error) {
 	c.loops = loops.New(loops.Config{
 		ID: config.ID, TickInterval: t.TickInterval, ReplaceAfter: t.ReplaceAfter, LeaderTimeout: t.LeaderTimeout, ExpiringCertificate: c.expiringCertificate,
 		ReachedConnectionLimit: func() int { return c.http.ReachedConnectionLimit() },
+		Findings:               func() []status.Finding { return c.http.Findings() },
 		Scope:                  c.scope, FSM: c.fsm, Metrics: c.metrics, Member: c.member, Detector: detector, Leases: leases,
 	})
 	c.streams = streams.New(streams.Config{

@@ -213,6 +213,25 @@ func (c Config) WithDefaults() Config {
 	return c
 }
 
+// sharedSettings returns the flags that holdfast status compares between nodes. It leaves out addresses, and the sizes
+// and rates that depend on the machine.
+func (c *Config) sharedSettings() map[string]string {
+	presence := map[bool]string{true: "set", false: "not set"}
+	return map[string]string{
+		"zone":                presence[c.Zone != ""],
+		"redis-addr":          presence[c.RedisAddr != ""],
+		"redis-allow-flush":   presence[c.Redis.AllowFlush],
+		"redis-max-keys":      strconv.Itoa(c.Redis.MaxKeys),
+		"redis-timeout":       c.Redis.Timeout.String(),
+		"http-idle-timeout":   c.Limits.IdleTimeout.String(),
+		"audit-log":           presence[c.Authorization.AuditLog != ""],
+		"trusted-proxies":     presence[len(c.Authorization.TrustedProxies) > 0],
+		"rbac-policy-timeout": c.Authorization.PolicyTimeout.String(),
+		"hash-check-interval": c.Timings.HashCheckInterval.String(),
+		"slow-replica-after":  max(0, c.Timings.SlowReplicaAfter).String(),
+	}
+}
+
 func setDefault[T comparable](field *T, value T) {
 	var zero T
 	if *field == zero {

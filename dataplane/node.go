@@ -217,12 +217,13 @@ func (n *DataNode) listen(context.Context) (err error) {
 func (n *DataNode) startRequestService(context.Context) (err error) {
 	n.requestService, err = request.New(request.Options{
 		Backend: backend{n}, Limits: n.cfg.Limits, Logger: n.cfg.Logger, Registerer: n.cfg.Registerer,
-		Certificates: n.cfg.Certificates, Authorization: n.cfg.Authorization,
+		Certificates: n.cfg.Certificates, Authorization: n.cfg.Authorization, SavedHour: n.loadHour(),
 	})
 	if err != nil {
 		return err
 	}
 	n.requestService.Authorizer.SetPolicy(n.rbacPolicy)
+	n.workers.Go(n.saveHourLoop)
 	return nil
 }
 
@@ -236,7 +237,7 @@ func (n *DataNode) serveHTTP(context.Context) error {
 		Backend: backend{n}, Requests: n.requestService, HTTPClient: n.httpClient, NodeConfig: n.cfg, StorageAdmin: storageAdmin{n.storage}, Capture: n.captures.Call, Logger: n.cfg.Logger,
 		Registerer: n.cfg.Registerer, Gatherer: n.cfg.Gatherer, Version: n.cfg.Version,
 		Insecure: n.cfg.Insecure,
-		Hosts:    slices.Concat(n.cfg.AllowedHosts, []string{n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr}),
+		Hosts:    slices.Concat(n.cfg.AllowedHosts, []string{n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr}), SharedSettings: n.cfg.sharedSettings(),
 	})
 	if err != nil {
 		return errors.Join(err, n.http.Close())

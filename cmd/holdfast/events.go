@@ -18,7 +18,7 @@ type eventsCommand struct {
 	Follow    bool   `short:"f" env:"-" help:"Continue to print new events as they happen."`
 	Node      string `env:"-" placeholder:"ID" computed:"all" help:"Show only events of this node or coordinator."`
 	Partition string `env:"-" placeholder:"PARTITION" computed:"all" help:"Show only events of this partition."`
-	Kind      string `env:"-" placeholder:"KIND" computed:"all" help:"Show only events of this kind: failover, node, restart, move, replica, disk, setting, rbac, coordinator, recovery, certificate or load."`
+	Kind      string `env:"-" placeholder:"KIND" computed:"all" help:"Show only events of this kind: failover, node, restart, move, replica, disk, setting, rbac, coordinator, recovery, certificate, load or finding."`
 	Limit     uint   `env:"-" default:"50" help:"Show this many of the newest events; 0 shows all."`
 }
 

@@ -73,6 +73,9 @@ var severityNames = map[status.Severity]string{status.Critical: "Critical", stat
 
 func printFinding(w io.Writer, f *status.Finding) {
 	fmt.Fprintf(w, "\n%s: %s\n", severityNames[f.Severity], keyText(f.Title))
+	if !f.Since.IsZero() {
+		fmt.Fprintf(w, "  Since: %s\n", f.Since.Local().Format("2006-01-02 15:04:05 MST"))
+	}
 	for _, line := range [][2]string{
 		{"", f.Detail}, {"To do: ", f.ToDo}, {"If you wait: ", f.Wait}, {"Risk: ", f.Risk}, {"Runbook: ", f.Runbook},
 	} {

@@ -19,7 +19,7 @@ type Event struct {
 	Time     time.Time `json:"time"`     // by the leader's clock, in whole milliseconds
 	Kind     string    `json:"kind"`     // one of EventKinds
 	Severity string    `json:"severity"` // "info", "warning" or "critical"
-	// Subject is a node, a coordinator, a partition, a role or a setting.
+	// Subject is a node, a coordinator, a partition, a role, a setting or the code of a finding.
 	Subject string `json:"subject"`
 	// Nodes and Partitions are those that the event concerns. Long lists are truncated.
 	Nodes      []partition.NodeID `json:"nodes"`
@@ -39,7 +39,7 @@ type Events struct {
 
 // EventKinds are the values of Event.Kind.
 var EventKinds = []string{
-	"failover", "node", "restart", "move", "replica", "disk", "setting", "rbac", "coordinator", "recovery", "certificate", "load",
+	"failover", "node", "restart", "move", "replica", "disk", "setting", "rbac", "coordinator", "recovery", "certificate", "load", "finding",
 }
 
 // EventFilter selects events. Its zero value selects all.

@@ -23,7 +23,7 @@ type RecordEvents struct {
 // remembers it meanwhile, so that a new leader does not report it again.
 type Condition struct {
 	Kind    ConditionKind
-	Subject string // a node or a coordinator
+	Subject string // a node, a coordinator, or the code of a finding
 	// IncarnationNumber is that of the node when the leader looked, or 0 if the map has no such node. If the
 	// node has registered or was removed since, the condition does not begin.
 	IncarnationNumber uint64
@@ -52,8 +52,7 @@ type Election struct {
 // ConditionKind is what a condition is about. The numbers are part of the format.
 type ConditionKind uint8
 
-// The kinds of conditions. The leader reports those up to LastReportedCondition. The machine finds the others in
-// the map.
+// The kinds of conditions. The leader reports the exported ones. The machine finds the others in the map.
 const (
 	NodeDown ConditionKind = iota + 1
 	NodeSlow
@@ -68,9 +67,29 @@ const (
 	CoordinatorDown
 	outOfSync
 	draining
-
-	LastReportedCondition = CoordinatorDown
 )
+
+// These kinds stand for any finding of holdfast status that has no kind of its own. The subject is the finding's
+// code. A code has one condition, with the highest severity so far.
+const (
+	FindingInfo ConditionKind = iota + 64
+	FindingWarning
+	FindingCritical
+)
+
+// IsFinding reports whether the subject of this kind is the code of a finding.
+func (k ConditionKind) IsFinding() bool { return k >= FindingInfo && k <= FindingCritical }
+
+// IsReported reports whether the leader begins and ends the conditions of this kind.
+func (k ConditionKind) IsReported() bool { return k != outOfSync && k != draining }
+
+// Code returns the code of the finding that describes the condition, or "".
+func (c *Condition) Code() string {
+	if c.Kind.IsFinding() {
+		return c.Subject
+	}
+	return conditionEvents[c.Kind].code
+}
 
 // conditionEvents describes the events of each kind of condition. A condition without an end text ends without an event.
 var conditionEvents = map[ConditionKind]struct{ kind, severity, code, end string }{
@@ -83,10 +102,13 @@ var conditionEvents = map[ConditionKind]struct{ kind, severity, code, end string
 	CertificateExpiring: {"certificate", severityWarning, "certificate-expiring", "Its certificates were renewed"},
 	KeyHot:              {"load", severityInfo, "hot-key", "No key is hot any more"},
 	TooManyConnections:  {"load", severityWarning, "too-many-connections", "No longer rejects connections"},
-	ProcessRejected:     {"setting", severityWarning, "wrong-settings", ""},
-	CoordinatorDown:     {"coordinator", severityWarning, "", "The leader reaches it again"},
+	ProcessRejected:     {"setting", severityWarning, "wrong-settings", "No longer tries to join"},
+	CoordinatorDown:     {"coordinator", severityWarning, "coordinator-down", "The leader reaches it again"},
 	outOfSync:           {"replica", severityInfo, "", "All its replicas are in sync again"},
 	draining:            {"node", severityInfo, "", "Drained: it has no replicas"},
+	FindingInfo:         {"finding", severityInfo, "", "Ended"},
+	FindingWarning:      {"finding", severityWarning, "", "Ended"},
+	FindingCritical:     {"finding", severityCritical, "", "Ended"},
 }
 
 // maxRejected limits the conditions of rejected processes. Without TLS, a caller can claim any number of names.
@@ -151,6 +173,11 @@ func (l *eventLog) begin(m *partition.Map, c Condition) {
 	c.Text = printable(c.Text, maxEventText)
 	c.Partitions = firstOf(c.Partitions, maxEventPartitions)
 	c.Since = l.Now
+	for milder := c.Kind - 1; c.Kind.IsFinding() && milder.IsFinding(); milder-- {
+		if before, wasActive := l.forget(milder, c.Subject); wasActive {
+			c.Since = before.Since
+		}
+	}
 	d, isKind := conditionEvents[c.Kind]
 	i, isActive := l.findCondition(c.Kind, c.Subject)
 	switch {
@@ -163,7 +190,7 @@ func (l *eventLog) begin(m *partition.Map, c Condition) {
 		l.Conditions = slices.Insert(l.Conditions, i, c)
 	}
 	if c.Text != "" {
-		l.add(Event{Kind: d.kind, Severity: d.severity, Code: d.code, Subject: c.Subject, Nodes: nodeNamed(m, c.Subject), Partitions: c.Partitions, Text: c.Text})
+		l.add(Event{Kind: d.kind, Severity: d.severity, Code: c.Code(), Subject: c.Subject, Nodes: nodeNamed(m, c.Subject), Partitions: c.Partitions, Text: c.Text})
 	}
 }
 
@@ -176,6 +203,9 @@ func (c *Condition) HasSpreadTo(partitions []partition.ID) bool {
 func (l *eventLog) end(m *partition.Map, e ConditionEnd) {
 	if c, wasActive := l.forget(e.Kind, e.Subject); wasActive && conditionEvents[e.Kind].end != "" {
 		d := conditionEvents[e.Kind]
+		if e.Kind.IsFinding() {
+			d.end += ": " + c.Text
+		}
 		l.add(Event{Kind: d.kind, Subject: c.Subject, Nodes: nodeNamed(m, c.Subject), Partitions: c.Partitions, Text: d.end, Took: l.since(c.Since) - e.Ago})
 	}
 }
@@ -195,7 +225,7 @@ func (l *eventLog) forget(kind ConditionKind, subject string) (Condition, bool) 
 func (l *eventLog) endSettled(m *partition.Map) {
 	var open []Condition
 	for _, c := range l.Conditions {
-		if c.Kind > LastReportedCondition {
+		if !c.Kind.IsReported() {
 			open = append(open, c)
 		}
 	}

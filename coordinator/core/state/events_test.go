@@ -258,3 +258,15 @@ func TestRewordedBatchContinues(t *testing.T) {
 	s.wantEvents(s.change(1, 2, "slow", "n1", 1, 2))
 	s.wantEvents(RecordEvents{}, "replica warning n3: 2 replicas lag")
 }
+
+func TestFindingThatGetsWorseKeepsItsStart(t *testing.T) {
+	t.Parallel()
+	var l eventLog
+	for _, kind := range []ConditionKind{FindingInfo, FindingCritical} {
+		l.Now += 1000
+		l.begin(&partition.Map{}, Condition{Kind: kind, Subject: "no-space", Text: "Full"})
+	}
+	if len(l.Conditions) != 1 || l.Conditions[0].Since != 1000 || len(l.Events) != 2 || l.Events[1].Severity != severityCritical {
+		t.Errorf("got %+v, want one condition with the first start, and two events", l)
+	}
+}

@@ -131,8 +131,10 @@ func (s *Server) ReachedConnectionLimit() int {
 	return 0
 }
 
-// Start serves requests until the coordinator stops, if Listen has opened an address.
+// Start serves requests until the coordinator stops, if Listen has opened an address. It also monitors the
+// cluster while this coordinator leads.
 func (s *Server) Start() {
+	s.Scope.Go(func() { s.status.Monitor(s.Scope.Context(), s.Member.Leading) })
 	if s.server != nil {
 		s.Scope.Go(func() { _ = s.server.Serve(s.listener) })
 	}

@@ -16,8 +16,12 @@ import (
 func (s *Server) newGatherer() *status.Gatherer {
 	return status.NewGatherer(status.Config{
 		Self: s.ID, Client: s.HTTPClient, Certificates: s.Certificates, Authorizer: s.Authorizer, Local: s.localStatus, OwnReport: s.report,
+		PlannedMoves: s.countPlannedMoves,
 	})
 }
+
+// Findings returns the lasting findings while this coordinator leads. It does not block.
+func (s *Server) Findings() []status.Finding { return s.status.LastingFindings() }
 
 func (s *Server) localStatus() (status.Local, error) {
 	m := s.FSM.Map()
@@ -34,15 +38,12 @@ func (s *Server) report(after uint64) *status.CoordinatorReport {
 	r := &status.CoordinatorReport{
 		ID: s.ID, Cluster: s.cluster(m), Nodes: s.nodes(m).Nodes, Moves: s.moves(m), ReplaceAfter: mapjson.Seconds(cmp.Or(s.ReplaceAfter, rebalance.DefaultReplaceAfter)),
 		Unsettled: s.FSM.Unsettled(), Certificates: status.ExpiryOf(s.Certificates),
-		Events: mapjson.Events{LastEvent: s.FSM.LastEvent()},
+		Events: mapjson.Events{LastEvent: s.FSM.LastEvent()}, Conditions: status.ConditionsOf(s.FSM.EventState().Conditions),
 	}
 	if r.Events.LastEvent > after {
 		r.Events = Events(s.FSM)
 	}
 	r.Events = r.Events.Filter(mapjson.EventFilter{After: after})
-	if s.Member.Leading() {
-		r.PlannedMoves = s.countPlannedMoves(m)
-	}
 	if s.FSM.IsFrozen() {
 		p := s.Commands.previewMapRecovery(nil)
 		r.FrozenMap = &status.FrozenMap{FrozenPartitions: p.FrozenPartitions, Waiting: p.Waiting, Missing: p.Missing, UnapprovedNodes: p.UnapprovedNodes}
@@ -63,7 +64,11 @@ const maxPlanDelay = 5 * time.Second
 
 // countPlannedMoves returns the length of the last plan, or nil if that is old. Planning is slow for a large map.
 // So no report waits for it, and plans take at most a tenth of the time.
-func (s *Server) countPlannedMoves(m *partition.Map) *int {
+func (s *Server) countPlannedMoves() *int {
+	if !s.Member.Leading() {
+		return nil
+	}
+	m := s.FSM.Map()
 	p := &s.responses.planCount
 	now := s.Scope.Now()
 	p.Lock()

@@ -37,6 +37,8 @@ func quietTime(kind state.ConditionKind) time.Duration {
 		return time.Second
 	case state.MoveStuck, state.LearnerPaused: // a new leader finds stuck moves after 30 s, and a primary pauses a learner
 		return time.Minute
+	case state.FindingInfo, state.FindingWarning, state.FindingCritical: // many follow the load, which comes in bursts
+		return time.Minute
 	case state.ProcessRejected: // the process has exited, and the operator needs time to see why
 		return 10 * time.Minute
 	default:
@@ -69,6 +71,7 @@ func (l *Loops) eventsLoop() {
 			v.forgetNodes()
 		}
 		recorded := l.FSM.EventState()
+		v.addFindings(l.Findings(), recorded.Conditions)
 		command, isNeeded := r.command(now, recorded, v)
 		if recorded.Term != term {
 			gap := v.leaderless()
@@ -162,7 +165,7 @@ func (r *recorder) command(now time.Duration, recorded state.EventState, v *surv
 	fresh := maps.Clone(v.conditions)
 	seen := make(map[conditionKey]sighting, len(recorded.Conditions))
 	for _, open := range recorded.Conditions {
-		if open.Kind > state.LastReportedCondition {
+		if !open.Kind.IsReported() {
 			continue
 		}
 		key := conditionKey{open.Kind, open.Subject}

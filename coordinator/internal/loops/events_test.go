@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -67,5 +68,17 @@ func TestSpreadingConditionIsReportedSeldom(t *testing.T) {
 	}
 	if reports != 2 {
 		t.Errorf("got %d reports, want 2", reports)
+	}
+}
+
+func TestOnlyHigherSeverityOfFindingIsReported(t *testing.T) {
+	t.Parallel()
+	recorded := state.EventState{Conditions: []state.Condition{{Kind: state.FindingWarning, Subject: "no-space"}}}
+	for severity, want := range map[status.Severity]int{status.Info: 0, status.Warning: 0, status.Critical: 1} {
+		v := surveyOf(liveness.Report{}, nil)
+		v.addFindings([]status.Finding{{Code: "no-space", Severity: severity}}, recorded.Conditions)
+		if c, _ := newRecorder(1, 0).command(0, recorded, v); len(c.Begun) != want {
+			t.Errorf("%s: got %+v, want %d conditions", severity, c, want)
+		}
 	}
 }

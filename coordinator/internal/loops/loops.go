@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/internal/metrics"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 )
 
 // Config has what the loops need. The durations are those of coordinator.Timings.
@@ -29,6 +30,8 @@ type Config struct {
 	ExpiringCertificate func() time.Time
 	// ReachedConnectionLimit returns the limit of HTTP connections if one was rejected recently, or else 0.
 	ReachedConnectionLimit func() int
+	// Findings returns the lasting findings of the leader's status. It does not block.
+	Findings func() []status.Finding
 
 	Scope    *lifecycle.Scope
 	FSM      *fsm.FSM

@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -114,6 +116,23 @@ func (v *survey) addStuckMoves(reasons map[partition.ID]string) {
 		if move, moving := v.m.Move(id); moving {
 			v.add(state.MoveStuck, string(cmp.Or(move.To, move.Primary, move.From)), fmt.Sprintf("The move of %v is stuck: %s", id, reasons[id]), id)
 		}
+	}
+}
+
+var findingKinds = map[status.Severity]state.ConditionKind{
+	status.Info: state.FindingInfo, status.Warning: state.FindingWarning, status.Critical: state.FindingCritical,
+}
+
+// addFindings adds a condition for each finding. A finding that has become milder continues its recorded condition.
+func (v *survey) addFindings(findings []status.Finding, recorded []state.Condition) {
+	for _, f := range findings {
+		kind := findingKinds[f.Severity]
+		for _, c := range recorded {
+			if c.Kind.IsFinding() && c.Subject == f.Code {
+				kind = max(kind, c.Kind)
+			}
+		}
+		v.add(kind, f.Code, strings.TrimSuffix(f.Title, "."))
 	}
 }
 

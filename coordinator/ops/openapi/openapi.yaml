@@ -521,7 +521,7 @@ paths:
       operationId: getTraffic
       x-permission: view
       summary: Describe the requests of the last hour
-      description: A node that has restarted or stopped counts only with the steps that this server has fetched before.
+      description: While a node is down, it counts only with the steps that this server has fetched before.
       tags: [nodes, coordinators]
       responses:
         "200":
@@ -2532,7 +2532,7 @@ components:
         took: { type: number, description: "How long it took, in seconds." }
         code: { type: string, description: "The code of the finding that the event reports, such as `node-down`." }
     EventKind:
-      enum: [failover, node, restart, move, replica, disk, setting, rbac, coordinator, recovery, certificate, load]
+      enum: [failover, node, restart, move, replica, disk, setting, rbac, coordinator, recovery, certificate, load, finding]
 
     # Rebalancing
 
@@ -2615,6 +2615,7 @@ components:
       properties:
         time: { type: string, format: date-time }
         via: { type: string, description: The server that responds. }
+        name: { type: string, description: The cluster's name in its certificates; absent without TLS. }
         map_time: { type: string, format: date-time, description: When that server last knew that its map was the leader's. }
         source: { type: string, description: The coordinator whose report was used; absent if none responded. }
         cluster: { $ref: "#/components/schemas/Cluster" }
@@ -2631,8 +2632,9 @@ components:
     Finding:
       description: One cause with its effects. The texts are sentences, with commands in backticks, and may change.
       type: object
-      required: [code, severity, nodes, title, todo]
+      required: [code, severity, nodes, since, title, todo]
       properties:
+        since: { type: string, format: date-time, description: When the finding began. }
         code: { type: string, examples: [node-down] }
         severity: { enum: [critical, warning, info], description: "Requests fail; safety is reduced; not urgent." }
         nodes: { $ref: "#/components/schemas/NodeIDs" }
@@ -2682,6 +2684,16 @@ components:
         frozen_map: { $ref: "#/components/schemas/FrozenMap" }
         unsettled_incarnations: { type: array, items: { $ref: "#/components/schemas/UnsettledIncarnation" } }
         certificates: { $ref: "#/components/schemas/CertificateExpiry" }
+        conditions:
+          type: array
+          description: The recorded starts of findings that have not ended.
+          items:
+            type: object
+            required: [code, since]
+            properties:
+              code: { type: string }
+              subject: { type: string, description: A server; absent if the record is for the whole finding. }
+              since: { type: string, format: date-time }
         events: { $ref: "#/components/schemas/Events" }
     FrozenMap:
       description: Present while the map waits for `recover-map`. MapRecovery explains the fields.
@@ -2894,17 +2906,28 @@ components:
       properties:
         node: { $ref: "#/components/schemas/ServerID" }
         stats: { $ref: "#/components/schemas/Stats" }
+        settings: { type: object, additionalProperties: { type: string }, description: The flags that should be the same at all nodes. }
         traffic: { $ref: "#/components/schemas/NodeTraffic" }
         load: { $ref: "#/components/schemas/NodeLoad" }
         hot_keys: { $ref: "#/components/schemas/HotKeys" }
     Stats:
       type: object
       description: A statistic that is not known is left out.
-      required: [started, version, requests, connections, max_connections, rejected_connections]
+      required: [started, version, requests, cpu_used, connections, max_connections, rejected_connections]
       properties:
         started: { type: string, format: date-time }
         version: { type: string }
         requests: { type: number, description: Requests of this node's clients per second. }
+        failures:
+          type: object
+          description: Present while the requests of this node's clients keep failing.
+          required: [age, count, statuses]
+          properties:
+            age: { type: number, description: Seconds since the first of these requests began. }
+            count: { type: integer }
+            statuses: { type: array, items: { type: integer }, description: A Redis error has the HTTP status of the same meaning. }
+        cpu_used: { type: number, description: CPU cores that the process has used in the last seconds. }
+        cpu_limit: { type: integer, description: CPU cores that it may use. }
         disk_used: { type: integer, format: int64 }
         disk_total: { type: integer, format: int64, description: Bytes of the data directory's file system. }
         disk_own: { type: integer, format: int64, description: The part of disk_used that this node's files take. }

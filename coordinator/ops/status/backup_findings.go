@@ -65,6 +65,7 @@ func (d *diagnosis) checkSchedule(b *Backups) {
 		f.Wait = "The nodes retry in turn."
 	}
 	if b.IsOverdue {
+		d.out.superseded = append(d.out.superseded, f.Code)
 		f.Code = "backup-overdue"
 		f.Title = "The scheduled backup is overdue."
 	}

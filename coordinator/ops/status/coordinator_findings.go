@@ -63,6 +63,7 @@ func (d *diagnosis) checkLeader() {
 		Risk: "If a node fails or restarts now, its partitions serve nothing until a coordinator leads.",
 	}
 	if !d.out.MapTime.IsZero() {
+		f.Since = d.out.MapTime
 		f.Detail = fmt.Sprintf("The partition map is %s old, and cannot change.", duration(d.now.Sub(d.out.MapTime)))
 	}
 	if len(missing) > 0 {

@@ -53,6 +53,7 @@ func diagnose(f *facts) *Status {
 		d.checkFrozenMap, d.checkUnverifiedReplicas, d.checkWaitingStarts, d.checkRejections, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
 		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkSpace, d.checkCorruptReplicas,
 		d.checkConnections, d.checkOtherPartitions, d.checkMoves, d.checkHotKeys, d.checkBackups, d.checkHTTPAddresses, d.checkSettings, d.checkUpgrade,
+		d.checkFailingRequests, d.checkZones, d.checkLoadBalance, d.checkEqualSettings,
 	} {
 		check()
 	}
@@ -66,6 +67,9 @@ func diagnose(f *facts) *Status {
 
 func (d *diagnosis) add(f Finding) {
 	f.Nodes = append([]partition.NodeID{}, f.Nodes...)
+	if f.Since.IsZero() {
+		f.Since = d.recordedStart(&f)
+	}
 	d.out.Findings = append(d.out.Findings, f)
 }
 

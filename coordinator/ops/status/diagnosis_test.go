@@ -195,7 +195,32 @@ var findingCases = map[string]struct {
 	"wrong HTTP address": {func(s *scene) {
 		s.nodes["n2"] = response[Report]{err: errors.New("node n2 at h:1: connection refused"), at: s.now, failingSince: s.now.Add(-silenceLimit)}
 		s.nodes["n3"] = response[Report]{err: errors.New("it has just died"), at: s.now, failingSince: s.now}
-	}, "info wrong-settings", []string{"Node n2 is live", "h:1: connection refused", "--advertise-http-addr"}},
+	}, "info node-silent", []string{"Node n2 is live", "h:1: connection refused", "--advertise-http-addr"}},
+
+	"wrong HTTP address that the leader has recorded": {func(s *scene) {
+		s.nodes["n2"] = response[Report]{err: errors.New("timeout"), at: s.now, failingSince: s.now}
+		s.leader.Conditions = []Condition{{Code: "node-silent", Since: s.now}}
+	}, "info node-silent", nil},
+
+	"failing requests":                  {(*scene).failRequests, "critical requests-fail", []string{"at n2 fail with status 503 and 504", "9 requests have failed in 12 s"}},
+	"failing requests beside a warning": {func(s *scene) { s.failRequests(); s.kill(4) }, "critical requests-fail, warning node-down", []string{"Node n4 is down.\n"}},
+	"failing requests with a cause":     {func(s *scene) { s.failRequests(); s.kill(3, 4) }, "critical node-down", nil},
+
+	"two zones":             {func(s *scene) { s.setZones("a", "a", "b", "b") }, "info zone-risk", []string{"zones a and b", "zone a, 2 of 4", "at least 3 zones"}},
+	"zone and no zone":      {func(s *scene) { s.setZones("a", "a") }, "info zone-risk", []string{"if zone a fails"}},
+	"one zone":              {func(s *scene) { s.setZones("a", "a", "a", "a") }, "", nil},
+	"two zones are enough":  {func(s *scene) { s.setZones("a", "a", "b", "b"); s.setMinInSync(1) }, "", nil},
+	"zones and a dead node": {func(s *scene) { s.setZones("a", "b", "c", "d"); s.kill(4) }, "warning node-down", nil},
+	"single replica":        {func(s *scene) { s.m.Settings.ReplicationFactor = 1; s.setMinInSync(1) }, "info single-replica", []string{"only one copy"}},
+	"most requests":         {func(s *scene) { s.setRequests(100, 900, 100, 100) }, "info uneven-load", []string{"n2 gets most", "900 of 1200"}},
+	"most of few requests":  {func(s *scene) { s.setRequests(0, 400, 0, 0) }, "", nil},
+	"requests by weight":    {func(s *scene) { s.setRequests(100, 900, 100, 100); s.m.Nodes[1].Weight *= 9 }, "", nil},
+	"most work":             {func(s *scene) { s.setRequests(200, 200, 200, 200); s.stats(3).CPUUsed = 2 }, "info uneven-load", []string{"n3 does most"}},
+	"settings differ": {func(s *scene) {
+		for id, timeout := range map[string]string{"n1": "1s", "n2": "5s", "n3": "1s"} {
+			s.nodes[id].value.Settings = map[string]string{"redis-timeout": timeout, "zone": "set"}
+		}
+	}, "info settings-differ", []string{"differ in `--redis-timeout`.", "is 1s at n1 and n3; 5s at n2."}},
 
 	"no majority": {(*scene).killCoordinators, "warning no-leader", []string{
 		"No coordinator leads. All requests are served.", "map is 3 min old", "Start c1 and c2", "A leader needs 2 of the 3 coordinators. Do not restart nodes",
@@ -432,5 +457,53 @@ func (s *scene) setMinInSync(n int) {
 	s.m.Settings.MinInSync = n
 	for i := range s.m.Partitions {
 		s.m.Partitions[i].MinInSync = n
+	}
+}
+
+func (s *scene) setZones(zones ...string) {
+	for i, zone := range zones {
+		s.m.Nodes[i].Zone = zone
+	}
+}
+
+func (s *scene) setRequests(rates ...float64) {
+	for i, rate := range rates {
+		s.m.Nodes[i].Weight = 1
+		s.stats(i + 1).Requests = rate
+	}
+}
+
+func (s *scene) failRequests() {
+	s.stats(2).Failures = &Failures{Age: mapjson.Seconds(12 * time.Second), Count: 9, Statuses: []int{504, 503}}
+}
+
+func TestFindingsKeepTheirStartsWithoutCoordinators(t *testing.T) {
+	t.Parallel()
+	s := healthyScene()
+	s.unreachable = []partition.NodeID{"n4"}
+	s.m.Rebalance.Paused = true
+	want := map[string]time.Time{"node-down": s.now.Add(-time.Hour), "moves-paused": s.now, "no-leader": s.now.Add(-3 * time.Minute)}
+	s.leader.Conditions = []Condition{{"node-down", "n3", s.now.Add(-day)}, {"node-down", "n4", want["node-down"]}}
+	var starts findingStarts
+	for range 2 {
+		status := diagnose(&s.facts)
+		starts.complete(status)
+		for _, f := range status.Findings {
+			if !f.Since.Equal(want[f.Code]) {
+				t.Errorf("%s: got the start %v, want %v", f.Code, f.Since, want[f.Code])
+			}
+		}
+		s.killCoordinators()
+		s.now = s.now.Add(time.Second)
+	}
+}
+
+func TestSupersededFindingContinuesItsCondition(t *testing.T) {
+	t.Parallel()
+	s := healthyScene()
+	findingCases["failing requests with a cause"].change(s)
+	s.leader.Conditions = []Condition{{Code: "node-down", Subject: "n3"}, {Code: "requests-fail"}}
+	if got := findingsToRecord(&s.facts); len(got) != 1 || got[0].Code != "requests-fail" {
+		t.Errorf("got %+v, want only requests-fail", got)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
@@ -44,6 +45,8 @@ type Config struct {
 	Local func() (Local, error)
 	// OwnReport returns the report of a coordinator, with the events after an ID. It is nil at a node.
 	OwnReport func(after uint64) *CoordinatorReport
+	// PlannedMoves returns that part of the report. It is separate because plans are costly, and Monitor needs none.
+	PlannedMoves func() *int
 }
 
 // Local is what a server knows without asking.
@@ -60,8 +63,8 @@ type Local struct {
 	HasDataNodes bool
 }
 
-// Gatherer serves queries about the whole cluster. It asks other servers only while it is asked itself, and
-// all callers share the responses. It is safe for concurrent use.
+// Gatherer serves queries about the whole cluster. It asks other servers only while it is asked itself or
+// Monitor runs, and all callers share the responses. It is safe for concurrent use.
 type Gatherer struct {
 	config       Config
 	workers      workers
@@ -70,7 +73,9 @@ type Gatherer struct {
 	events       eventCopy
 
 	response httpguard.ResponseCache[statusKey]
-	rates    map[partition.Move]*RateEstimator // the lock of response guards rates
+	rates    map[partition.Move]*RateEstimator // the lock of response guards rates and starts
+	starts   findingStarts
+	lasting  atomic.Pointer[[]Finding] // Monitor stores the lasting findings
 
 	partPollers map[string]*poller[Report] // partPollers has a poller for each optional part of a report
 	traffic     trafficSums
@@ -101,29 +106,43 @@ func NewGatherer(c Config) *Gatherer {
 // Close cancels the requests to other servers, and waits for their goroutines. It may be called more than once.
 func (g *Gatherer) Close() { g.workers.stop() }
 
-// status returns the JSON of a Status whose round began at most maxAge before the call.
-func (g *Gatherer) status(ctx context.Context, maxAge, timeout time.Duration) ([]byte, error) {
+// gather waits for a round that began at most maxAge before the call.
+func (g *Gatherer) gather(ctx context.Context, maxAge, timeout time.Duration) (Local, statusKey, error) {
 	oldest := time.Now().Add(-maxAge)
 	local, r, err := g.pollCoordinators()
 	for err == nil && r.began.Before(oldest) {
 		if !wait.Sleep(ctx, time.Until(r.began.Add(statusInterval))) {
-			return nil, context.Cause(ctx)
+			return local, statusKey{}, context.Cause(ctx)
 		}
 		local, r, err = g.pollCoordinators()
 	}
 	if err != nil {
-		return nil, err
+		return local, statusKey{}, err
 	}
 	nodes := g.nodes.poll(r.began, "", func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report" })
 	key := statusKey{round: r, coordinators: r.wait(ctx, timeout), nodes: nodes.wait(ctx, timeout), timeout: timeout}
-	if local, key.isBehind, err = g.awaitMap(ctx); cmp.Or(err, context.Cause(ctx)) != nil {
-		return nil, cmp.Or(err, context.Cause(ctx))
+	local, key.isBehind, err = g.awaitMap(ctx)
+	return local, key, cmp.Or(err, context.Cause(ctx))
+}
+
+// status returns the JSON of a Status whose round began at most maxAge before the call.
+func (g *Gatherer) status(ctx context.Context, maxAge, timeout time.Duration) ([]byte, error) {
+	local, key, err := g.gather(ctx, maxAge, timeout)
+	if err != nil {
+		return nil, err
 	}
 	return g.response.Get(key, func() []byte {
 		f := g.collectFacts(local)
 		f.isShortWait = timeout < fullTimeout
 		f.isBehind = key.isBehind
+		if g.config.OwnReport != nil {
+			f.coordinators[g.config.Self].value.PlannedMoves = g.config.PlannedMoves()
+		}
 		s := diagnose(f)
+		g.starts.complete(s)
+		if g.config.Certificates != nil {
+			s.Name = g.config.Certificates.Identity().Cluster
+		}
 		g.estimateRates(s)
 		if s.IsDegraded() {
 			g.endCooldowns()

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
+	"time"
 
 	"github.com/dustin/go-humanize/english"
 
@@ -99,5 +101,42 @@ func (d *diagnosis) checkHotKeys() {
 		ToDo: "Find the key under Hot keys in the console, or with `GET /v1/hot-keys`. If clients read it, let them cache or watch it. If they write it, split it into several keys.",
 		Wait: "Holdfast does not spread one key over more nodes, so adding nodes does not help.",
 		Risk: "Other keys of the same partition get slower.",
+	})
+}
+
+// failingNodes returns the nodes whose clients keep getting errors.
+func (d *diagnosis) failingNodes() []partition.NodeID {
+	return d.nodesWhere(func(n *Node) bool { return n.Stats != nil && n.Stats.Failures != nil })
+}
+
+// checkFailingRequests reports the errors of clients if no other finding says that requests fail. It looks at the
+// effect, so it covers the causes that no other check knows.
+func (d *diagnosis) checkFailingRequests() {
+	nodes := d.failingNodes()
+	const code = "requests-fail"
+	if len(nodes) == 0 {
+		return
+	}
+	if slices.ContainsFunc(d.out.Findings, func(f Finding) bool { return f.Severity == Critical }) {
+		d.out.superseded = append(d.out.superseded, code)
+		return
+	}
+	var longest time.Duration
+	var statuses []int
+	for _, id := range nodes {
+		failures := d.byID[id].Stats.Failures
+		longest = max(longest, time.Duration(failures.Age))
+		statuses = append(statuses, failures.Statuses...)
+	}
+	slices.Sort(statuses)
+	d.add(Finding{
+		Code: code, Severity: Critical, Nodes: nodes, Since: d.now.Add(-longest).Truncate(time.Second), Runbook: "Requests keep failing",
+		Title: fmt.Sprintf("Requests at %s fail with status %s.", list(nodes), list(slices.Compact(statuses))),
+		Detail: d.eachNode(nodes, func(n *Node) string {
+			failures := n.Stats.Failures
+			return fmt.Sprintf("At %s, %s failed in %s.", n.ID, plural(failures.Count, "request has", "requests have"), duration(time.Duration(failures.Age)))
+		}),
+		ToDo: "Read the error that a client gets: it names the cause. Other findings may name it too.",
+		Wait: "This finding ends a few seconds after the last failure.",
 	})
 }

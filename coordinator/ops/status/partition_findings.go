@@ -127,7 +127,8 @@ func (d *diagnosis) canChangeMap() bool {
 // isAllServed reports whether all partitions are known to take reads and writes. A frozen map may be out of date.
 func (d *diagnosis) isAllServed() bool {
 	served := d.out.Served
-	return served.Partitions > 0 && served.Writable == served.Partitions && d.report.FrozenMap == nil && len(d.withoutIntactReplica()) == 0
+	return served.Partitions > 0 && served.Writable == served.Partitions && d.report.FrozenMap == nil && len(d.withoutIntactReplica()) == 0 &&
+		len(d.failingNodes()) == 0
 }
 
 // takeUnderReplicated returns the under-replicated partitions that lack the replica on one of the nodes.
@@ -237,7 +238,7 @@ func (d *diagnosis) checkOtherPartitions() {
 	}
 	f := Finding{
 		Code: "under-replicated", Severity: Warning, Title: "Replicas are catching up.", Runbook: "A replica does not catch up",
-		ToDo: "Nothing, unless it lasts. `holdfast partitions` names the learners, and `holdfast throttle RATE` lets them copy faster.",
+		ToDo: "If it lasts, check the network between the nodes. `holdfast partitions` names the learners, and `holdfast throttle RATE` lets them copy faster.",
 		Wait: "Each replica is in sync as soon as it has all writes.",
 	}
 	active := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active })

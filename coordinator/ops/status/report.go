@@ -14,6 +14,8 @@ import (
 type Report struct {
 	Node  partition.NodeID `json:"node"`
 	Stats Stats            `json:"stats"`
+	// Settings has the flags that should be the same at all nodes, without their dashes.
+	Settings map[string]string `json:"settings,omitempty"`
 	// The other parts are nil unless the parameter "with" names them.
 	Traffic *NodeTraffic `json:"traffic,omitempty"`
 	Load    *NodeLoad    `json:"load,omitempty"`
@@ -24,8 +26,8 @@ type Report struct {
 // largest real size, because a list can take over 100 times the memory of its JSON.
 func (r *Report) UnmarshalJSON(text []byte) error {
 	var raw struct {
-		Node, Stats, Traffic, Load json.RawMessage
-		HotKeys                    json.RawMessage `json:"hot_keys"`
+		Node, Stats, Settings, Traffic, Load json.RawMessage
+		HotKeys                              json.RawMessage `json:"hot_keys"`
 	}
 	err := json.Unmarshal(text, &raw)
 	decode := func(name string, part json.RawMessage, limit int, into any) {
@@ -37,6 +39,7 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 	}
 	decode("node", raw.Node, 1<<10, &r.Node)
 	decode("stats", raw.Stats, 2<<10, &r.Stats)
+	decode("settings", raw.Settings, 2<<10, &r.Settings)
 	decode("traffic", raw.Traffic, 512<<10, &r.Traffic)
 	decode("load", raw.Load, 16<<20, &r.Load)
 	decode("hot_keys", raw.HotKeys, 1<<20, &r.HotKeys)
@@ -51,6 +54,11 @@ type Stats struct {
 	Version string    `json:"version"`
 	// Requests is the rate of requests for keys that clients have sent to this node in the last seconds.
 	Requests float64 `json:"requests"`
+	// Failures is nil unless the requests of this node's clients keep failing.
+	Failures *Failures `json:"failures,omitempty"`
+	// CPUUsed is how many cores the process has used in the last seconds, and CPULimit how many it may use.
+	CPUUsed  float64 `json:"cpu_used"`
+	CPULimit int     `json:"cpu_limit,omitempty"`
 	// DiskUsed and DiskTotal describe the file system of the data directory.
 	DiskUsed  int64 `json:"disk_used,omitempty"`
 	DiskTotal int64 `json:"disk_total,omitempty"`
@@ -73,6 +81,13 @@ type Stats struct {
 	HotPartition *HotPartition `json:"hot_partition,omitempty"`
 }
 
+// Failures describes a series of failed requests that has not ended.
+type Failures struct {
+	Age      mapjson.Seconds `json:"age"` // the time since the first request began
+	Count    int             `json:"count"`
+	Statuses []int           `json:"statuses"` // a Redis error has the HTTP status of the same meaning
+}
+
 // HotPartition describes a hot key without its name, which needs the permission to list the key.
 type HotPartition struct {
 	Partition partition.ID `json:"partition"`
@@ -90,7 +105,7 @@ const (
 // NodeTraffic is the last hour of a node. The node numbers its steps from 0 by its monotonic clock, and reports no
 // time of day. So the node's wall clock may be wrong, or be set.
 type NodeTraffic struct {
-	Run   string          `json:"run"`   // Run differs for each start of the node
+	Run   string          `json:"run"`   // Run changes when the numbers begin again
 	From  int64           `json:"from"`  // the steps before this number are left out
 	Next  int64           `json:"next"`  // Next is the number of the step in progress
 	Age   mapjson.Seconds `json:"age"`   // Age is the time since that step began

@@ -89,7 +89,9 @@ func (g *Gatherer) getCoordinatorReport(w http.ResponseWriter, r *http.Request) 
 		writeBadQuery(w, err.Error())
 		return
 	}
-	writeJSON(w, r, g.config.OwnReport(filter.After))
+	report := g.config.OwnReport(filter.After)
+	report.PlannedMoves = g.config.PlannedMoves()
+	writeJSON(w, r, report)
 }
 
 func writeBadQuery(w http.ResponseWriter, detail string) {

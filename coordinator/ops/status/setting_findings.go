@@ -68,13 +68,15 @@ const silenceLimit = 5 * time.Second
 
 // checkHTTPAddresses finds the live nodes that do not respond at their advertised addresses.
 func (d *diagnosis) checkHTTPAddresses() {
+	const code = "node-silent"
+	isRecorded := !d.recordedStart(&Finding{Code: code}).IsZero() // a caller that asks once sees only one failure
 	silent := d.nodesWhere(func(n *Node) bool {
 		a := d.nodes[string(n.ID)]
-		return n.State == live && a.err != nil && !isAtLimit(a.err) && a.at.Sub(a.failingSince) >= silenceLimit
+		return n.State == live && a.err != nil && !isAtLimit(a.err) && (isRecorded || a.at.Sub(a.failingSince) >= silenceLimit)
 	})
 	if len(silent) > 0 {
 		d.add(Finding{
-			Code: wrongSettings, Severity: Info, Nodes: silent, Title: nodesAre(silent) + " live, but silent over HTTP.", Runbook: settingsRunbook,
+			Code: code, Severity: Info, Nodes: silent, Title: nodesAre(silent) + " live, but silent over HTTP.", Runbook: settingsRunbook,
 			Detail: d.eachNode(silent, func(n *Node) string {
 				return sentence(fmt.Sprintf("%s cannot ask %v", d.self, d.nodes[string(n.ID)].err))
 			}),
@@ -87,9 +89,16 @@ func (d *diagnosis) checkHTTPAddresses() {
 // checkSettings finds the settings that are allowed, but seldom intended.
 func (d *diagnosis) checkSettings() {
 	m := d.local.Map
-	if s := m.Settings; m.ClusterID != "" && s.MinInSync == s.ReplicationFactor {
+	if s := m.Settings; s.ReplicationFactor == 1 {
 		d.add(Finding{
-			Code: "no-spare-replica", Severity: Info, Title: "Writes stop when a node fails.", Runbook: settingsRunbook,
+			Code: "single-replica", Severity: Info, Title: "Each key has only one copy.", Runbook: singleFailureRunbook,
+			Detail: "The replication factor is 1.",
+			ToDo:   "Nothing, if the data may be lost. Otherwise run three nodes, then `holdfast settings set replication-factor 3` and `holdfast settings set min-in-sync 2`.",
+			Risk:   "While a node is down, its partitions serve nothing. If its disk is lost, so are its keys.",
+		})
+	} else if m.ClusterID != "" && s.MinInSync == s.ReplicationFactor {
+		d.add(Finding{
+			Code: "no-spare-replica", Severity: Info, Title: "Writes stop when a node fails.", Runbook: singleFailureRunbook,
 			Detail: fmt.Sprintf("Each partition has %s, and a write needs %d in sync.", plural(s.ReplicationFactor, "replica", "replicas"), s.MinInSync),
 			ToDo:   "Nothing, if that is intended. Otherwise start enough nodes, and raise the replication factor above min-in-sync: `holdfast settings set replication-factor N`.",
 		})

@@ -1,6 +1,6 @@
 // Package status reports the cluster's health, what is wrong with it, and what an operator should do. Nodes and
 // coordinators each have a Gatherer, which asks the other servers while a console or holdfast status polls it.
-// Both show its texts unchanged.
+// Both show its texts unchanged. The leader also polls by itself, so that findings have events.
 //
 // The package changes nothing in the cluster, and no request for a key depends on it. See DESIGN.md.
 //
@@ -20,6 +20,8 @@ import (
 type Status struct {
 	Time time.Time `json:"time"`
 	Via  string    `json:"via"` // the server that responded
+	// Name is the cluster's name in its certificates. It is "" without TLS.
+	Name string `json:"name,omitempty"`
 	// MapTime is when that server last knew that its map was the leader's. It is zero if the server never did.
 	MapTime time.Time `json:"map_time,omitzero"`
 	// Source is the coordinator whose report the status has used. It is "" if none responded.
@@ -36,6 +38,8 @@ type Status struct {
 	Moves         []Move                       `json:"moves"`
 	PlannedMoves  *int                         `json:"planned_moves,omitempty"` // only the leader knows them
 	LastEvent     uint64                       `json:"last_event"`
+
+	superseded []string // these codes still apply, but another finding says more
 }
 
 // IsDegraded reports whether a finding is critical or a warning.
@@ -58,6 +62,7 @@ type Finding struct {
 	Code     string             `json:"code"` // clients decide by the code; the texts may change
 	Severity Severity           `json:"severity"`
 	Nodes    []partition.NodeID `json:"nodes"`
+	Since    time.Time          `json:"since"` // when the finding began
 	Title    string             `json:"title"`
 	Detail   string             `json:"detail,omitempty"`
 	ToDo     string             `json:"todo"`
@@ -105,6 +110,7 @@ type CoordinatorReport struct {
 	Unsettled    []state.UnsettledIncarnation `json:"unsettled_incarnations"`
 	Certificates CertificateExpiry            `json:"certificates"`
 	Events       mapjson.Events               `json:"events"` // the events that the caller lacks
+	Conditions   []Condition                  `json:"conditions,omitempty"`
 }
 
 // isFromLeader reports whether the leader has made the report.

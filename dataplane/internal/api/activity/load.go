@@ -16,6 +16,9 @@ const (
 	// A key is hot if it has hotRate operations per second in a step, and hotShare of all. It stays hot while it has
 	// half of both, so that a key near the limits does not cause an event in each step.
 	hotRate, hotShare = 200, 0.25
+	// loneHotRate takes the place of hotRate for one connection that is not known to pipeline. A node cannot tell
+	// that for HTTP.
+	loneHotRate = 5000
 	// keptKeys is how many keys a step keeps and a report has: by requests, and as many by bytes.
 	keptKeys = 32
 	// minSamples is how many samples an estimate needs. One sample of many requests says nothing of its key.
@@ -26,11 +29,12 @@ const (
 
 // Operation is a read or a write of one key.
 type Operation struct {
-	Partition  partition.ID
-	Partitions int // the cluster has this many partitions
-	IsRead     bool
-	ValueBytes int    // the request or the response has this many bytes of the value
-	From       string // the client's address, with its port
+	Partition   partition.ID
+	Partitions  int // the cluster has this many partitions
+	IsRead      bool
+	ValueBytes  int    // the request or the response has this many bytes of the value
+	From        string // the client's address, with its port
+	IsPipelined bool   // the client has sent the operation together with others
 }
 
 // amount has operations, and the bytes of their keys and values.
@@ -161,10 +165,12 @@ func (r *Recorder) HotKeys() *status.HotKeys {
 // the result.
 func (r *Recorder) HotPartition() *status.HotPartition { return r.hot.Load() }
 
-// findHot returns the hot key of a step, or nil. before is the result for the previous step. A key that only one
-// client uses is not hot: the client waits for each response, so it cannot overload a node.
+// findHot returns the hot key of a step, or nil. before is the result for the previous step. One client that waits
+// for each response cannot overload a node, so its key needs loneHotRate.
 func findHot(step *recentStep, took time.Duration, before *status.HotPartition) *status.HotPartition {
-	i := slices.IndexFunc(step.keys, func(c keyCount) bool { return c.clients.areSeveral }) // the keys are in order
+	i := slices.IndexFunc(step.keys, func(c keyCount) bool { // the keys are in order
+		return c.clients.areSeveral || c.isPipelined || c.requests >= loneHotRate*took.Seconds()
+	})
 	if i < 0 {
 		return nil
 	}

@@ -101,7 +101,7 @@ func TestWhenKeyIsHot(t *testing.T) {
 	}{
 		"two connections":             {inTurn, []step{{300, 0, true}, {0, 0, false}}},
 		"two hosts":                   {func(i int) string { return fmt.Sprintf("10.0.0.%d:%d", i%2, i) }, []step{{300, 300, true}}},
-		"one connection":              {func(int) string { return "10.0.0.1:4000" }, []step{{3000, 0, false}}},
+		"one connection":              {func(int) string { return "10.0.0.1:4000" }, []step{{3000, 0, false}, {8000, 0, true}}},
 		"a connection for each":       {func(i int) string { return fmt.Sprint("[::1]:", i) }, []step{{3000, 0, false}}},
 		"few requests":                {inTurn, []step{{150, 0, false}}},
 		"small share":                 {inTurn, []step{{300, 2000, false}}},

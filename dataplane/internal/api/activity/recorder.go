@@ -1,6 +1,6 @@
 // Package activity remembers what the clients of one data node ask for: the requests of the last hour, and the
 // load of partitions and keys in the last minute. The gateway counts, and returns the results at /v1/report.
-// Package status merges the reports of all nodes. Nothing here is stored, and no request depends on it.
+// Package status merges the reports of all nodes. No request depends on this package.
 // dataplane/DESIGN.md#activity describes the steps and the sampling.
 package activity
 
@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
@@ -19,7 +20,7 @@ import (
 const (
 	// recentSteps is how many finished steps count as the last minute, besides the step in progress.
 	recentSteps = 6
-	// rateWindow is the shortest time over which RequestRate measures.
+	// rateWindow is the shortest time over which Rates measures.
 	rateWindow = 2 * time.Second
 )
 
@@ -29,6 +30,8 @@ type Config struct {
 	Now func() time.Duration
 	// Totals reads the node's counters. They never decrease, and need not begin at zero.
 	Totals func() status.Counts
+	// Saved is the last hour of the node's previous process, if there is one.
+	Saved SavedHour
 }
 
 // Recorder divides the time of a node into steps, and keeps what has happened in each. It is safe for concurrent use.
@@ -41,20 +44,29 @@ type Recorder struct {
 
 	partitions atomic.Pointer[[]partitionCounter] // the counters of the step in progress; nil before the first operation
 	sampler    sampler
+	failures   failureSeries
 	hot        atomic.Pointer[status.HotPartition]
 
-	mu     sync.Mutex
-	next   int64         // the number of the step in progress
-	began  reading       // the reading at the start of that step
-	marks  [2]reading    // RequestRate measures from the older, first mark
-	hour   []status.Step // the finished steps with requests
-	recent []recentStep  // the finished steps of the last minute
+	mu      sync.Mutex
+	next    int64         // the number of the step in progress
+	began   reading       // the reading at the start of that step
+	marks   [2]reading    // Rates measures from the older, first mark
+	hour    []status.Step // the finished steps with requests
+	earlier []status.Step // the steps of earlier processes; the step of a restart has a part from each
+	recent  []recentStep  // the finished steps of the last minute
 }
 
 // reading has the totals at a time of the monotonic clock.
 type reading struct {
 	status.Counts
-	at time.Duration
+	at  time.Duration
+	cpu time.Duration // the CPU time of the process
+}
+
+func (r *Recorder) read(now time.Duration) reading {
+	var usage syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // only wrong arguments make it fail
+	return reading{r.config.Totals(), now, time.Duration(usage.Utime.Nano() + usage.Stime.Nano())}
 }
 
 // recentStep has the details of a step, which are kept for a minute.
@@ -67,9 +79,10 @@ type recentStep struct {
 // NewRecorder returns a recorder whose first step is in progress. Call Run.
 func NewRecorder(c Config) *Recorder {
 	r := &Recorder{config: c, run: rand.Text(), started: time.Now(), startedAt: c.Now()}
-	// The steps of all nodes end together if the wall clocks agree now. The recorder never reads that clock again.
+	// The steps of all nodes end together if the wall clocks agree now. Later changes of that clock move no step.
 	r.origin = r.startedAt - r.started.Sub(r.started.Truncate(status.TrafficStep))
-	r.began = reading{c.Totals(), r.startedAt}
+	r.resume(c.Saved)
+	r.began = r.read(r.startedAt)
 	r.marks = [2]reading{r.began, r.began}
 	return r
 }
@@ -106,22 +119,28 @@ func (r *Recorder) advance() (now time.Duration) {
 	if next <= r.next {
 		return now
 	}
-	ended := reading{r.config.Totals(), now}
-	step := status.Step{Number: r.next, Counts: ended.Counts}
-	step.Add(&r.began.Counts, -1)
-	if step.Counts != (status.Counts{}) {
+	ended := r.read(now)
+	if step := r.stepUntil(ended.Counts); step.Counts != (status.Counts{}) {
 		r.hour = append(r.hour, step)
 	}
 	details := recentStep{number: r.next, partitions: r.takePartitions(), keys: r.sampler.take()}
 	// The first step may be short, and a short burst must not count as a high rate.
 	r.hot.Store(findHot(&details, max(status.TrafficStep, now-r.began.at), r.hot.Load()))
 
-	r.hour = slices.DeleteFunc(r.hour, func(s status.Step) bool { return s.Number < next-status.TrafficSteps })
+	isOld := func(s status.Step) bool { return s.Number < next-status.TrafficSteps }
+	r.hour = slices.DeleteFunc(r.hour, isOld)
+	r.earlier = slices.DeleteFunc(r.earlier, isOld)
 	r.recent = slices.DeleteFunc(append(r.recent, details), func(s recentStep) bool { return s.number < next-recentSteps })
 	r.next = next
 	r.began = ended
 	r.mark(ended)
 	return now
+}
+
+// stepUntil returns the step in progress, given the present totals. The caller holds mu.
+func (r *Recorder) stepUntil(totals status.Counts) status.Step {
+	totals.Add(&r.began.Counts, -1)
+	return status.Step{Number: r.next, Counts: totals}
 }
 
 func (r *Recorder) mark(now reading) {
@@ -130,15 +149,16 @@ func (r *Recorder) mark(now reading) {
 	}
 }
 
-// RequestRate returns the requests per second: of the last 2 to 6 s while a console polls, and of at most two
-// steps otherwise.
-func (r *Recorder) RequestRate() float64 {
+// Rates returns the requests per second, and the CPU cores in use: of the last 2 to 6 s while a server polls, and of
+// at most two steps otherwise.
+func (r *Recorder) Rates() (requests, cores float64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	at := r.advance()
-	now := reading{r.config.Totals(), at}
+	now := r.read(at)
 	r.mark(now)
-	return float64(now.Requests()-r.marks[0].Requests()) / max(rateWindow, at-r.marks[0].at).Seconds()
+	seconds := max(rateWindow, at-r.marks[0].at).Seconds()
+	return float64(now.Requests()-r.marks[0].Requests()) / seconds, (now.cpu - r.marks[0].cpu).Seconds() / seconds
 }
 
 // RejectedConnections returns how many connections were rejected in the last minute. total is the value that
@@ -164,9 +184,9 @@ func (r *Recorder) Traffic(run string, from int64) *status.NodeTraffic {
 		from = 0
 	}
 	out := &status.NodeTraffic{Run: r.run, From: from, Next: r.next, Age: mapjson.Seconds(now - r.startOf(r.next)), Steps: []status.Step{}}
-	for i := range r.hour {
-		if r.hour[i].Number >= from {
-			out.Steps = append(out.Steps, r.hour[i])
+	for _, step := range slices.Concat(r.earlier, r.hour) {
+		if step.Number >= from && step.Number < r.next {
+			out.Steps = append(out.Steps, step)
 		}
 	}
 	return out

@@ -1,6 +1,7 @@
 package activity
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"sync"
@@ -134,7 +135,7 @@ func TestRequestRateFollowsWithinSeconds(t *testing.T) {
 			for range 5 {
 				n.read(rate)
 				pass(time.Second)
-				got = n.RequestRate()
+				got, _ = n.Rates()
 			}
 			if got != float64(rate) {
 				t.Errorf("got %v requests per second, want %d", got, rate)
@@ -159,6 +160,52 @@ func TestRejectedConnectionsCountForOneMinute(t *testing.T) {
 		}
 		if steps := n.Traffic("", 0).Steps; len(steps) != 1 || steps[0].RejectedConnections != 3 || steps[0].Requests() != 0 {
 			t.Errorf("got %+v, want one step with the connections, and without requests", steps)
+		}
+	})
+}
+
+func TestWhenRequestsKeepFailing(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		count       int
+		pause, took time.Duration
+		want        bool
+	}{
+		"failover":            {30, 100 * time.Millisecond, 0, false},
+		"rare":                {10, 8 * time.Second, 0, false},
+		"steady":              {8, time.Second, 0, true},
+		"client with backoff": {3, 5 * time.Second, 0, true},
+		"timeout":             {1, 0, 10 * time.Second, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newTestNode()
+			for range c.count {
+				pass(c.pause + c.took)
+				n.CountFailures(503, 1, c.took)
+			}
+			pass(c.took) // the retry is under way
+			if got := n.Failures(); (got != nil) != c.want || (c.want && got.Count != c.count) {
+				t.Errorf("%s: got %+v, want failures: %v", name, got, c.want)
+			}
+			pass(failureGap + time.Second)
+			if got := n.Failures(); got != nil {
+				t.Errorf("%s: got %+v after the end", name, got)
+			}
+		})
+	}
+}
+
+func FuzzDecodeHour(f *testing.F) {
+	var seed bytes.Buffer
+	(&SavedHour{Run: "A", Elapsed: time.Minute, Steps: []status.Step{{Number: 2}}}).Encode(&seed)
+	f.Add(seed.Bytes())
+	f.Fuzz(func(t *testing.T, content []byte) {
+		n := newTestNode()
+		h, _ := DecodeHour(bytes.NewReader(content))
+		h.At = n.started
+		n.resume(h)
+		if got := n.Traffic("", 0); got.Next < 0 {
+			t.Errorf("got step %d", got.Next)
 		}
 	})
 }

@@ -33,11 +33,12 @@ type sampler struct {
 // keyCount has the samples of a key since it entered a summary. So the count never includes another key's samples.
 type keyCount struct {
 	amount
-	key       string
-	partition partition.ID
-	reads     float64
-	samples   int
-	clients   clients
+	key         string
+	partition   partition.ID
+	reads       float64
+	samples     int
+	clients     clients
+	isPipelined bool
 }
 
 // add adds a sample that stands for scale operations.
@@ -49,6 +50,7 @@ func (s *sampler) add(key string, o *Operation, bytes, scale float64) {
 		c.partition = o.Partition
 		c.samples++
 		c.clients.add(o.From)
+		c.isPipelined = c.isPipelined || o.IsPipelined
 		if o.IsRead {
 			c.reads += scale
 		}

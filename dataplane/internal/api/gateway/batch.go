@@ -207,6 +207,9 @@ func (req *batchRequest) countResults() {
 		}
 	}
 	req.gateway.requests.Metrics.CountBatch(&reads, &writes)
+	if !req.isCancelled() {
+		req.gateway.requests.Metrics.CountBatchFailures(&reads, &writes, time.Since(req.startedAt))
+	}
 }
 
 // valuesPermission returns an error if a caller has lost the permission to read a value in the response.

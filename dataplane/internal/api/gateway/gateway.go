@@ -78,6 +78,7 @@ type Gateway struct {
 	watches      watches
 
 	nodeHeader         []string // the value of Holdfast-Node
+	sharedSettings     map[string]string
 	keepAlivesDisabled atomic.Bool
 	partitionHeaders   atomic.Pointer[[][]string] // the values of Holdfast-Partition
 	// partitionsJSON caches the response of /v1/partitions: some MB for 16,384 partitions.
@@ -106,6 +107,7 @@ func New(o Options) (*Gateway, error) {
 	g.initialReads = request.NewBudget(int64(limits.MaxInitialReads), g.metrics.initialReads, g.metrics.readsRejected)
 	g.watches = watches{gauge: g.metrics.watches, open: map[context.Context]context.CancelCauseFunc{}}
 	g.watches.setLimit(limits.MaxWatches)
+	g.sharedSettings = o.SharedSettings
 	g.status = g.newGatherer(o)
 	g.addRoutes(o)
 	g.server = newServer(g)

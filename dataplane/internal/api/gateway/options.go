@@ -26,4 +26,6 @@ type Options struct {
 	// Hosts are the host names that clients may use for this node. IP addresses and localhost
 	// are always allowed. "*" allows all names.
 	Hosts []string
+	// SharedSettings are the flags that should be the same at all nodes, for /v1/report.
+	SharedSettings map[string]string
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"net/http"
+	"runtime"
 	runtimemetrics "runtime/metrics"
 	"strconv"
 	"strings"
@@ -15,7 +16,7 @@ import (
 // getReport returns the node's own stats, and the parts that the parameter "with" names.
 func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
-	report := status.Report{Node: g.backend.Self(), Stats: g.stats()}
+	report := status.Report{Node: g.backend.Self(), Stats: g.stats(), Settings: g.sharedSettings}
 	run, step, _ := strings.Cut(cmp.Or(query.Get("from"), ".0"), ".")
 	from, err := strconv.ParseInt(step, 10, 64)
 	if err != nil {
@@ -57,7 +58,11 @@ func (g *Gateway) stats() status.Stats {
 	f := g.HealthStats()
 	f.Started = g.requests.Activity.Started().UTC().Truncate(time.Millisecond)
 	f.Version = g.version
-	f.Requests = status.Round(g.requests.Activity.RequestRate())
+	requests, cores := g.requests.Activity.Rates()
+	f.Requests = status.Round(requests)
+	f.Failures = g.requests.Activity.Failures()
+	f.CPUUsed = status.Round(cores)
+	f.CPULimit = runtime.GOMAXPROCS(0)
 	f.MemoryUsed, f.MemoryLimit = processMemory()
 	if g.storage != nil {
 		f.DiskOwn, f.DiskUsed, f.DiskTotal = g.storage.Disk()

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"reflect"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -44,9 +46,9 @@ func TestReportHasStats(t *testing.T) {
 		r := n.report(t, "")
 		want := status.Stats{
 			Started: started.UTC(), Version: "1.2", Requests: 5, DiskOwn: 20, LargestReplica: new(fakeStorage).ReplicaSizes()[0], DiskUsed: 30, DiskTotal: 100, MemoryUsed: r.Stats.MemoryUsed, MemoryLimit: r.Stats.MemoryLimit,
-			Connections: 1, MaxConnections: 50, CertificateExpires: started.Add(time.Hour).UTC(),
+			Connections: 1, MaxConnections: 50, CertificateExpires: started.Add(time.Hour).UTC(), CPUUsed: r.Stats.CPUUsed, CPULimit: runtime.GOMAXPROCS(0),
 		}
-		if r != (status.Report{Node: "n4", Stats: want}) || want.MemoryUsed < 1<<20 {
+		if !reflect.DeepEqual(r, status.Report{Node: "n4", Stats: want}) || want.MemoryUsed < 1<<20 {
 			t.Errorf("got %+v, want %+v", r, want)
 		}
 		for _, query := range []string{"?with=all", "?with=load,load", "?with=traffic&from=7"} {

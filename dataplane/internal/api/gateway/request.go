@@ -41,7 +41,20 @@ func (g *Gateway) newExchange(w http.ResponseWriter, r *http.Request, method req
 func (e *exchange) finish() {
 	e.releaseBody()
 	e.releaseResponse()
+	if e.outcome.IsFailure() && e.isCancelled() {
+		e.gateway.requests.Metrics.CountCancelled(e.method, e.outcome, time.Since(e.startedAt))
+		return
+	}
 	e.gateway.requests.Metrics.CountRequest(e.method, e.outcome, time.Since(e.startedAt))
+}
+
+// minClientTimeout is the shortest wait after which a client that disconnects is taken to have timed out.
+const minClientTimeout = 500 * time.Millisecond
+
+// isCancelled reports whether the client has disconnected because it does not need the response any more.
+func (e *exchange) isCancelled() bool {
+	isOpenEnded := e.method == request.MethodWait || e.method == request.MethodWatch
+	return e.r.Context().Err() != nil && (isOpenEnded || time.Since(e.startedAt) < minClientTimeout)
 }
 
 // fail responds with a problem, unless p is nil.

@@ -86,6 +86,7 @@ func (p *pipeline) run() {
 // runWave sends all single-operation commands together. Each other command gets a goroutine.
 func (p *pipeline) runWave(wave int) {
 	call := p.conn.newCall()
+	call.IsPipelined = len(p.jobs) > 1
 	share := max(minShare, maxUnreserved/len(p.jobs))
 	var others []*job
 	for i := p.replied; i < len(p.jobs); i++ {

@@ -20,6 +20,9 @@ type Call struct {
 	from     string
 	timeout  time.Duration
 	deadline replica.Time
+
+	// IsPipelined says that the client has sent several commands without waiting for their replies.
+	IsPipelined bool
 }
 
 // Result is the result of an operation of a Call.
@@ -223,6 +226,7 @@ func (c *Call) countServed(op *replica.Operation, resp *replica.Response, route 
 	c.service.Metrics.CountServed(route)
 	activity.Count(c.service.Activity, firstKey(op), activity.Operation{
 		Partition: op.Partition, Partitions: partitions, IsRead: IsRead(op), ValueBytes: len(op.Value) + len(resp.Value), From: c.from,
+		IsPipelined: c.IsPipelined,
 	})
 }
 

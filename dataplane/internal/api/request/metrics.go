@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
 )
 
@@ -71,6 +72,8 @@ var routeNames = [routeCount]string{"local", "primary", "forwarded"}
 // Metrics has a counter for each combination of labels. Finding the counter for each request would
 // cost more than counting.
 type Metrics struct {
+	activity *activity.Recorder // the recorder gets the failures
+
 	requests                [methodCount][outcomeCount]prometheus.Counter
 	duration                [methodCount]prometheus.Histogram
 	batchReads, batchWrites [outcomeCount]prometheus.Counter // count operations
@@ -121,8 +124,25 @@ func newMetrics(r *metrics.Registry) *Metrics {
 	return m
 }
 
+// failureStatuses has the HTTP status of each outcome that is the cluster's failure, not the client's.
+var failureStatuses = [outcomeCount]int{OutcomeFailed: 500, OutcomeOverloaded: 429, OutcomeUnavailable: 503, OutcomeUnknown: 504, OutcomeDiskFull: 507}
+
+// IsFailure reports whether the cluster could not serve a valid request.
+func (o Outcome) IsFailure() bool { return failureStatuses[o] != 0 }
+
 // CountRequest counts a request that has ended.
 func (m *Metrics) CountRequest(method Method, o Outcome, took time.Duration) {
+	m.CountCancelled(method, o, took)
+	if o.IsFailure() {
+		if method == MethodWait || method == MethodWatch { // the client has asked for the wait
+			took = 0
+		}
+		m.activity.CountFailures(failureStatuses[o], 1, took)
+	}
+}
+
+// CountCancelled is CountRequest for a request that its client has cancelled. Its outcome causes no finding.
+func (m *Metrics) CountCancelled(method Method, o Outcome, took time.Duration) {
 	m.requests[method][o].Inc()
 	if method != MethodWatch { // the client chooses the duration of a watch
 		m.duration[method].Observe(took.Seconds())
@@ -138,6 +158,15 @@ func (m *Metrics) CountBatch(reads, writes *OutcomeCounts) {
 		if reads[o]+writes[o] > 0 {
 			m.batchReads[o].Add(reads[o])
 			m.batchWrites[o].Add(writes[o])
+		}
+	}
+}
+
+// CountBatchFailures lets the failed operations of a batch cause a finding.
+func (m *Metrics) CountBatchFailures(reads, writes *OutcomeCounts, took time.Duration) {
+	for o := range outcomeCount {
+		if count := int(reads[o] + writes[o]); count > 0 && o.IsFailure() {
+			m.activity.CountFailures(failureStatuses[o], count, took)
 		}
 	}
 }

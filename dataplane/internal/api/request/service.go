@@ -35,6 +35,8 @@ type Options struct {
 	Certificates *certs.Store          // if this is nil, clients connect without TLS
 	// Authorization limits clients to the permissions of their role. The zero value switches authorization off.
 	Authorization httpaccess.Settings
+	// SavedHour has the requests of the node's previous process.
+	SavedHour activity.SavedHour
 }
 
 // Service is the state that all protocols of a node share. It is safe for concurrent use. Its fields do not change
@@ -74,7 +76,8 @@ func New(o Options) (*Service, error) {
 	s.forwarders.New = func() any { return newForwarder(s) }
 	s.Metrics = newMetrics(s.registry)
 	now := func() time.Duration { return time.Duration(s.Backend.Now()) }
-	s.Activity = activity.NewRecorder(activity.Config{Now: now, Totals: s.Metrics.totals})
+	s.Activity = activity.NewRecorder(activity.Config{Now: now, Totals: s.Metrics.totals, Saved: o.SavedHour})
+	s.Metrics.activity = s.Activity
 	s.ConnLimiter = httpguard.NewConnLimiter(limits.MaxConnections, now, s.log)
 	s.ConnLimiter.OnRejected = s.Metrics.connectionsRejected.Inc
 	s.createBudgets()

@@ -1,0 +1,59 @@
+package activity
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+const (
+	// failingAfter is how long a series of failures must last to be reported. A failover takes much less.
+	failingAfter = 6 * time.Second
+	// failureGap is the longest pause within a series.
+	failureGap = 5 * time.Second
+	// maxFailureWait limits how long a series waits for the retry of a request that has failed slowly.
+	maxFailureWait = 11 * time.Second
+)
+
+// failureSeries has the newest failed requests that followed each other closely.
+type failureSeries struct {
+	sync.Mutex
+	began, last, expires time.Duration
+	count                int
+	statuses             []int
+}
+
+// CountFailures counts requests that have just failed with an HTTP status. Their clients have waited for took.
+func (r *Recorder) CountFailures(httpStatus, count int, took time.Duration) {
+	s := &r.failures
+	s.Lock()
+	defer s.Unlock()
+	now := r.config.Now()
+	if s.count == 0 || now-took > s.expires {
+		s.began = now - took
+		s.count = 0
+		s.statuses = nil
+	}
+	s.began = min(s.began, now-took)
+	s.last = now
+	s.expires = max(s.expires, now+min(failureGap+took, maxFailureWait))
+	s.count += count
+	if !slices.Contains(s.statuses, httpStatus) {
+		s.statuses = append(s.statuses, httpStatus)
+	}
+}
+
+// Failures describes the failed requests if they keep coming, or returns nil.
+func (r *Recorder) Failures() *status.Failures {
+	s := &r.failures
+	s.Lock()
+	defer s.Unlock()
+	now := r.config.Now()
+	if now > s.expires || s.last-s.began < failingAfter {
+		return nil
+	}
+	return &status.Failures{Age: mapjson.Seconds(now - s.began), Count: s.count, Statuses: slices.Clone(s.statuses)}
+}

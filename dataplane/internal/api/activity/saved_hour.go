@@ -1,0 +1,75 @@
+package activity
+
+import (
+	"compress/gzip"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+)
+
+const (
+	// maxSavedBytes limits the JSON of a saved hour.
+	maxSavedBytes = 512 << 10
+	// maxRunTime limits a saved run, so that its times cannot overflow.
+	maxRunTime = 100 * 365 * 24 * time.Hour
+)
+
+// SavedHour is what a node needs to continue its last hour after a restart. Its zero value has no steps.
+type SavedHour struct {
+	Run     string        `json:"run"`
+	At      time.Time     `json:"at"`      // only the wall clock tells how long the node was down
+	Elapsed time.Duration `json:"elapsed"` // the time from the start of step 0 to At
+	Steps   []status.Step `json:"steps"`   // the last step may be unfinished
+}
+
+// Encode writes the hour as JSON with gzip, which has a checksum.
+func (h *SavedHour) Encode(w io.Writer) error {
+	compressed := gzip.NewWriter(w)
+	return errors.Join(json.NewEncoder(compressed).Encode(h), compressed.Close())
+}
+
+// DecodeHour reads what Encode has written. After an error, the hour is empty.
+func DecodeHour(r io.Reader) (h SavedHour, err error) {
+	compressed, err := gzip.NewReader(r)
+	if err != nil {
+		return h, fmt.Errorf("decompress: %w", err)
+	}
+	text, err := io.ReadAll(io.LimitReader(compressed, maxSavedBytes))
+	if err == nil {
+		err = json.Unmarshal(text, &h)
+	}
+	if err != nil {
+		return SavedHour{}, fmt.Errorf("decode: %w", err)
+	}
+	return h, nil
+}
+
+// SavedHour returns the last hour, with the step in progress.
+func (r *Recorder) SavedHour() SavedHour {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := r.advance()
+	steps := slices.Concat(r.earlier, r.hour)
+	if step := r.stepUntil(r.config.Totals()); step.Counts != (status.Counts{}) {
+		steps = append(steps, step)
+	}
+	return SavedHour{Run: r.run, At: time.Now(), Elapsed: now - r.origin, Steps: steps}
+}
+
+// resume continues the run and the numbers of a saved hour, so a gatherer that has some steps adds none twice. It
+// ignores an hour that is over, or lies in the future.
+func (r *Recorder) resume(h SavedHour) {
+	pause := r.started.Sub(h.At)
+	if pause < 0 || pause > status.TrafficSteps*status.TrafficStep || h.Elapsed < 0 || h.Elapsed > maxRunTime {
+		return
+	}
+	r.run = h.Run
+	r.origin = r.startedAt - pause - h.Elapsed
+	r.next = int64((r.startedAt - r.origin) / status.TrafficStep)
+	r.earlier = h.Steps
+}

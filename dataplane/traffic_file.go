@@ -1,0 +1,66 @@
+package dataplane
+
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
+)
+
+// trafficFile has the node's part of the console's charts. Nothing else depends on the file, so it is never synced,
+// and no error in it stops the node.
+const trafficFile = "traffic.json.gz"
+
+// loadHour returns the hour that the previous process has saved, or an empty one.
+func (n *DataNode) loadHour() (h activity.SavedHour) {
+	f, err := os.Open(filepath.Join(n.cfg.DataDir, trafficFile))
+	if err == nil {
+		defer f.Close()
+		h, err = activity.DecodeHour(f)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		n.cfg.Logger.Info("saved traffic not readable; the charts lack this node's last hour", slog.Any("err", err))
+	}
+	return h
+}
+
+// saveHourLoop saves the last hour once in each step and when the node closes, if the hour has changed.
+func (n *DataNode) saveHourLoop() {
+	ticker := time.NewTicker(status.TrafficStep)
+	defer ticker.Stop()
+	var saved []status.Step
+	for isClosing := false; !isClosing; {
+		select {
+		case <-n.stop:
+			isClosing = true
+		case <-ticker.C:
+		}
+		h := n.requestService.Activity.SavedHour()
+		if slices.Equal(h.Steps, saved) {
+			continue
+		}
+		if err := saveHour(filepath.Join(n.cfg.DataDir, trafficFile), &h); err != nil {
+			n.cfg.Logger.Debug("traffic not saved; retrying", slog.Any("err", err)) // storage reports a full or failed disk
+			continue
+		}
+		saved = h.Steps
+	}
+}
+
+func saveHour(path string, h *activity.SavedHour) error {
+	var content bytes.Buffer
+	if err := h.Encode(&content); err != nil {
+		return err
+	}
+	if err := os.WriteFile(path+".tmp", content.Bytes(), 0o600); err != nil {
+		return err
+	}
+	return os.Rename(path+".tmp", path)
+}
