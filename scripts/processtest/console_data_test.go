@@ -413,3 +413,26 @@ func TestConsoleBeginsAtGrants(t *testing.T) {
 	p.click("dialog button", "Delete")
 	p.waitForText(".feed", "deleted")
 }
+
+// Folders with either delimiter appear on one page, although each has more keys than a page.
+func TestConsoleGroupsKeysByColon(t *testing.T) {
+	t.Parallel()
+	plainOnly(t)
+	d := newDataViewTest(t)
+	for i := range 110 {
+		d.put(fmt.Sprint("cart:", i), "v")
+		d.put(fmt.Sprint("files/", i), "v")
+	}
+	d.put("user:7:photos/1", "v")
+	d.put("user:7:name", "Ada")
+	d.put("version", "1")
+	p := d.open(d.cluster.Nodes[0].URL(), "")
+	p.waitForText(".works", "223 keys")
+	p.waitForText(".works", "none scheduled")
+	p.show("#/data")
+	p.waitForText(".pages", "3 folders and 1 key")
+	p.click(".keys .folder", "user:")
+	p.click(".keys .folder", "7:")
+	p.waitForText(".keys .folder", "photos/")
+	p.openKey("user:7:name")
+}

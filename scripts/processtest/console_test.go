@@ -168,6 +168,7 @@ func TestConsoleFollowsPermissions(t *testing.T) {
 	p.waitForText(".error-message", "token")
 	p.signIn(viewer)
 	p.waitForText("button", "Remove needs admin")
+	p.waitForText(".brand span", c.Client.Identity().Cluster)
 	p.click("button", "Pause needs operate")
 	if evaluate[bool](p, "document.querySelector('dialog') !== null") {
 		t.Error("a button without its permission opens a dialog")

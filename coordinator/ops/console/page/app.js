@@ -33,13 +33,15 @@ function App() {
   const offered = VIEWS.filter((v) => (sees ? !(library && v.keys) : caller && v.id === 'data'));
   const view = offered.find((v) => v.id === name) ?? offered[0];
   const severity = SEVERITIES[status?.findings[0]?.severity] ?? '';
-  useEffect(() => { document.title = view ? `${view.title} – Holdfast` : 'Holdfast'; }, [view]);
+  // Only certificates give a cluster a name. Without one, the beginning of its ID tells it from others.
+  const clusterName = status?.name ?? (library ? status.cluster.application : status?.cluster.id.slice(0, 8));
+  useEffect(() => { document.title = [view?.title, clusterName, 'Holdfast'].filter(Boolean).join(' – '); }, [view, clusterName]);
 
   if (question && !caller) return html`<main class="sign-in"><${SignIn} question=${question} /></main>`;
   const ready = caller && (status || !sees);
   return html`<header>
       <button class="skip button" onClick=${() => document.querySelector('main').focus()}>Skip to content</button>
-      <p class="brand muted"><b>Holdfast</b> ${library ? status.cluster.application : ''}</p>
+      <p class="brand muted"><b>Holdfast</b> <span title="Cluster">${clusterName}</span></p>
       <nav aria-label="Views">${offered.map((v) => html`
         <a key=${v.id} href=${link(v.id)} aria-current=${v === view ? 'page' : null}>${v.title}
           ${v.id === 'overview' && html`<i class="dot ${severity}" role="img" aria-label=${severity ? 'has findings' : 'no findings'} />`}</a>`)}

@@ -9,11 +9,11 @@ import { TO_CHANGE, folderOf, goTo, grantsOf, linkTo, listPage, missing, watch }
 const TYPING = 0.2;
 
 export function Crumbs({ place: { prefix, follow } }) {
-  const parts = [...prefix.matchAll(/[^/]*\/|[^/]+$/g)];
+  const parts = [...prefix.matchAll(/[^/:]*[/:]|[^/:]+$/g)];
   return html`<nav class="crumbs" aria-label="Prefix"><a href=${linkTo({ follow })}>All keys</a>
-    ${parts.map(({ 0: part, index }) => html`<span class="muted" aria-hidden="true">/</span>
+    ${parts.map(({ 0: part, index }) => html`<span class="muted" aria-hidden="true">${prefix[index - 1] ?? '/'}</span>
       <a href=${linkTo({ prefix: prefix.slice(0, index + part.length), follow })}>
-        ${label(part.replace('/', '')) || html`<i>empty</i>`}</a>`)}</nav>`;
+        ${label(part.replace(/[/:]/, '')) || html`<i>empty</i>`}</a>`)}</nav>`;
 }
 
 export function Keys({ caller, place, writes, isListStale }) {
@@ -24,7 +24,7 @@ export function Keys({ caller, place, writes, isListStale }) {
   const open = (e) => {
     e.preventDefault();
     const { follow } = place;
-    location.hash = linkTo(scope.endsWith('/') ? { prefix: scope, follow } : { ...place, key: scope, create: false });
+    location.hash = linkTo(/[/:]$/.test(scope) ? { prefix: scope, follow } : { ...place, key: scope, create: false });
   };
   return html`<form class="tools" onSubmit=${open}>
       <input ...${AS_TYPED} aria-label="Begins with" value=${place.begins} placeholder="Begins with…"

@@ -19,7 +19,8 @@ export function missing(caller, verbs, key) {
 // TO_CHANGE has the verbs for any write of this view, because a condition reads the key.
 export const TO_CHANGE = ['read', 'write'];
 
-export const folderOf = (key) => key.slice(0, key.lastIndexOf('/') + 1);
+// A folder ends with / or, as is usual with Redis, with a colon.
+export const folderOf = (key) => key.slice(0, Math.max(key.lastIndexOf('/'), key.lastIndexOf(':')) + 1);
 
 // readPlace returns the place: the state of the Data view that its address holds:
 //
@@ -45,7 +46,7 @@ function firstPrefix(caller, key) {
 
 // paramsOf is the reverse of readPlace. An address has no empty parameters, so top stands for the empty prefix.
 const paramsOf = ({ prefix = '', begins, after = '', key = '', create, follow }) => ({
-  ...asMember('prefix', prefix), top: !prefix && key.includes('/') ? 1 : '', begins, ...asMember('after', after),
+  ...asMember('prefix', prefix), top: !prefix && folderOf(key) ? 1 : '', begins, ...asMember('after', after),
   ...asMember('key', key), create: create ? 1 : '', follow: follow ? 1 : '',
 });
 
@@ -107,14 +108,37 @@ export async function write(key, seen, operation, id) {
 
 const PAGE_SIZE = 100;
 
+// MAX_LISTS limits the requests for one page.
+const MAX_LISTS = 8;
+
 // listPage returns the folders and keys directly below a prefix. next is undefined on the last page.
+//
+// The server groups by one delimiter, and this function by the other. If a response ends inside a folder, the next request
+// has that folder's delimiter, so the server skips the folder's other keys.
 export async function listPage(prefix, after, signal) {
-  const query = new URLSearchParams({ prefix_base64: btoa(prefix), delimiter: '/', limit: PAGE_SIZE });
-  if (after) query.set('after_base64', btoa(after));
-  const page = await getJSON(`/v1/kv?${query}`, { signal, timeout: TIMEOUT });
-  const folders = [...(page.common_prefixes ?? []).map(fromText), ...(page.common_prefixes_base64 ?? []).map(atob)];
-  const keys = page.items.map((item) => ({ ...describe(item), key: member(item, 'key'), size: item.size }));
-  return { folders: folders.sort(), keys, next: member(page, 'next') };
+  const folderBelow = (key) => {
+    const at = key.slice(prefix.length).search(/[/:]/);
+    return at < 0 ? undefined : key.slice(0, prefix.length + at + 1);
+  };
+  const folders = new Set(), keys = [];
+  let next = after;
+  for (let lists = 0; lists < MAX_LISTS && next !== undefined && folders.size + keys.length < PAGE_SIZE; lists++) {
+    const query = new URLSearchParams({
+      prefix_base64: btoa(prefix), delimiter: next.endsWith(':') ? ':' : '/', limit: PAGE_SIZE - folders.size - keys.length,
+    });
+    if (next) query.set('after_base64', btoa(next));
+    const page = await getJSON(`/v1/kv?${query}`, { signal, timeout: TIMEOUT });
+    const groups = [...(page.common_prefixes ?? []).map(fromText), ...(page.common_prefixes_base64 ?? []).map(atob)];
+    for (const group of groups) folders.add(folderBelow(group));
+    for (const item of page.items) {
+      const key = member(item, 'key'), folder = folderBelow(key);
+      if (folder) folders.add(folder);
+      else keys.push({ ...describe(item), key, size: item.size });
+    }
+    const last = member(page, 'next');
+    next = last ? folderBelow(last) ?? last : undefined;
+  }
+  return { folders: [...folders].sort(), keys, next };
 }
 
 // MAX_SILENCE is in seconds. A healthy stream has a bookmark every 10 s.

@@ -59,7 +59,7 @@ export function EventList({ status, of, shown, kind = '' }) {
     <span class="subject"><${Subject} e=${e} /></span>
     <span class="what"><${Prose} text=${sentence(e.text)} />
       ${e.unsaid > 0 ? html` <a class="muted" href=${link('events', { kind: e.kind })}>And ${count(e.unsaid)} more.</a>`
-        : e.took > 0 && html` <span class="muted">Took ${duration(e.took * 1000)}.</span>`}</span></li>`)}</ul>`;
+        : e.took > 0 && html` <span class="muted">${e.kind === 'finding' ? 'Lasted' : 'Took'} ${duration(e.took * 1000)}.</span>`}</span></li>`)}</ul>`;
 }
 
 function Subject({ e }) {

@@ -1,7 +1,7 @@
 // Nodes and moves: the nodes' stats, and what an operator does with them.
 import { useEvents, useLoad } from '../api.js';
 import { Bar, Facts, Find, SEVERITIES, Prose, Table, bytes, count, hasKeys, html, isLive, known, link } from '../ui.js';
-import { partitionLink, perSecond, plural, seconds, useState } from '../ui.js';
+import { partitionLink, perSecond, percent, plural, seconds, useState } from '../ui.js';
 import { cancelCommand, nodeCommands, rebalanceCommands, useCommands } from './commands.js';
 import { EventList, concerns, fold } from './events.js';
 
@@ -22,11 +22,12 @@ export function stateOf(n) {
   if (n.disk_full) return 'disk full';
   if (n.reported_slow_by?.length) return 'slow';
   if (n.unreachable_from?.length) return 'cut off';
+  if (n.stats?.failures) return 'requests fail';
   if (n.membership !== 'active') return n.membership;
   return n.stats?.rejected_connections ? 'rejected clients' : 'live';
 }
 
-const since = (status, time) => seconds(Date.parse(status.time) - Date.parse(time));
+export const since = (status, time) => seconds(Date.parse(status.time) - Date.parse(time));
 
 export function Nodes({ status, caller, params }) {
   const [button, dialog] = useCommands(caller);
@@ -53,6 +54,7 @@ export function Nodes({ status, caller, params }) {
 function NodeTable({ status, rows, selected, zones }) {
   const gauge = (used, total) => (used ? html`<${Bar} part=${used / total} />${bytes(used)}` : '–');
   const stats = [
+    ['CPU', (n) => known(n.stats?.cpu_limit, (limit) => percent(n.stats.cpu_used / limit)), 'number wide cpu'],
     ['Disk', (n) => gauge(n.stats?.disk_used, n.stats?.disk_total), 'wide gauge'],
     ['Memory', (n) => gauge(n.stats?.memory_used, n.stats?.memory_limit), 'wide gauge'],
     ['Requests', (n) => known(n.stats?.requests, perSecond), 'number steady'],
@@ -89,6 +91,7 @@ function Details({ status, n, button }) {
       ['Replicas', `${count(n.replicas)} in sync${n.learners ? `, ${count(n.learners)} not` : ''}`],
       ...(hasKeys(status) ? [
         ['Running', f ? `${since(status, f.started)}, version ${f.version}` : '–'],
+        ['CPU', known(f?.cpu_limit, (limit) => `${f.cpu_used.toFixed(2)} of ${plural(limit, 'core')}`)],
         ['Disk', part(f?.disk_used, f?.disk_total, bytes)],
         ['Memory', part(f?.memory_used, f?.memory_limit, bytes)],
         ['Connections', part(f?.connections, f?.max_connections, count)],

@@ -1,8 +1,8 @@
 // Overview: whether the cluster is healthy, and if not, what to do. The sentences are the server's.
-import { useEvents } from '../api.js';
-import { Bar, Facts, SEVERITIES, Prose, count, hasKeys, html, isLive, known, link, perSecond, percent, sentence } from '../ui.js';
+import { useEvents, useLoad } from '../api.js';
+import { Bar, Facts, SEVERITIES, Prose, bytes, count, hasKeys, html, isLive, known, link, perSecond, percent, sentence, sum, when } from '../ui.js';
 import { EventList, fold } from './events.js';
-import { MANY_NODES, MoveTable, MovesHeading, severityOf, sorted, stateOf } from './nodes.js';
+import { MANY_NODES, MoveTable, MovesHeading, severityOf, since, sorted, stateOf } from './nodes.js';
 import { Traffic } from './traffic.js';
 
 const ROWS = 6; // the rows of events, and of moves
@@ -30,13 +30,14 @@ const runbookLink = (title) => html`<a class="runbook" target="_blank" rel="nore
   href="${RUNBOOKS}#${title.toLowerCase().replace(/[^\w -]/g, '').replaceAll(' ', '-')}">${title}</a>`;
 
 // Advice has the labelled lines of a finding. The details come last: their length changes, and must not move the rest.
-function Advice({ finding: { todo, wait, risk, detail, runbook } }) {
+function Advice({ status, finding: { todo, wait, risk, detail, runbook, since: began } }) {
   const prose = (text) => html`<${Prose} text=${text ?? ''} />`;
   const [, first, rest] = /^((?:[^`]|`[^`]*`)*?\.(?= |$))?(.*)$/s.exec(todo);
   return html`<${Facts} kind="facts advice" of=${[
     todo && ['Do now', html`<b>${prose(first)}</b>${prose(rest)}`],
     wait && ['If you wait', prose(wait)],
     risk && ['Risk', prose(risk)],
+    began && ['Since', `${when(Date.parse(began), Date.parse(status.time))}, for ${since(status, began)}`],
     (detail || runbook) && ['Details', html`${prose(detail)}${runbook && html` Runbook: ${runbookLink(runbook)}.`}`, 'muted'],
   ]} />`;
 }
@@ -48,13 +49,14 @@ function Verdict({ status }) {
   const [, title, detail] = /^([^:.]*)[:.]?\s*(.*)$/s.exec(status.summary ?? '');
   return html`<section class="verdict ${SEVERITIES[worst?.severity] ?? ''}">
       <div><h1 aria-live="polite"><${Prose} text=${worst?.title ?? title} /></h1>
-        ${worst ? html`<${Advice} finding=${worst} />` : html`<p>${detail && sentence(detail)}</p><${Identity} status=${status} />`}</div>
+        ${worst ? html`<${Advice} status=${status} finding=${worst} />` : html`<p>${detail && sentence(detail)}</p><${Identity} status=${status} />`}</div>
       <${Served} status=${status} />
     </section>
     ${others.length > 0 && html`<ul class="findings">${others.map((f) => html`<li key=${f.code + f.nodes} class=${SEVERITIES[f.severity]}>
       <details><summary><span class="state">${SEVERITIES[f.severity] ? 'Also' : 'Note'}</span>
-          <span><b><${Prose} text=${f.title} /></b> <span class="muted">To do:</span> <${Prose} text=${f.todo} /></span></summary>
-        <${Advice} finding=${{ ...f, todo: '' }} /></details></li>`)}
+          <span><b><${Prose} text=${f.title} /></b> <span class="muted">To do:</span> <${Prose} text=${f.todo} /></span>
+          <span class="age muted wide">${f.since && `for ${since(status, f.since)}`}</span></summary>
+        <${Advice} status=${status} finding=${{ ...f, todo: '' }} /></details></li>`)}
     </ul>`}`;
 }
 
@@ -71,7 +73,8 @@ function Identity({ status: { cluster, nodes } }) {
 }
 
 // Served counts what works, in every state of the cluster. What is missing has a colour, and a link that lists it.
-function Served({ status: { served, nodes, cluster } }) {
+function Served({ status }) {
+  const { served, nodes, cluster } = status, load = useLoad(hasKeys(status)).data;
   const coordinators = cluster.coordinators.filter((c) => c.state !== 'joining');
   const row = (name, n, of, unit, to, severity = 'warn') => [
     name, html`<a href=${to}><b>${count(n)}</b> of ${count(of)} ${unit}</a>`, n < of ? severity : '',
@@ -83,13 +86,29 @@ function Served({ status: { served, nodes, cluster } }) {
     row('Nodes', nodes.filter(isLive).length, nodes.length, 'live', link('nodes')),
     row('Coordinators', coordinators.filter((c) => c.state !== 'unreachable').length, coordinators.length,
       cluster.leader ? `live, ${cluster.leader} leads` : 'live', link('nodes')),
+    hasKeys(status) && ['Data', sizeOf(load), 'apart'],
+    hasKeys(status) && backupRow(status),
   ]} />`;
+}
+
+// sizeOf counts each key once, whatever its replicas. A partition that no node has reported makes the sum a lower bound.
+function sizeOf(load) {
+  if (!load?.keys.some((n) => n !== null)) return '–';
+  const keys = sum(load.keys);
+  return html`${load.keys.includes(null) && 'at least '}<b>${count(keys)}</b> ${keys === 1 ? 'key' : 'keys'}, <b>${bytes(sum(load.bytes))}</b>`;
+}
+
+function backupRow(status) {
+  const { backups, findings } = status, last = backups?.last;
+  if (!backups) return ['Last backup', 'none scheduled'];
+  const severity = SEVERITIES[findings.find((f) => f.code.startsWith('backup-'))?.severity];
+  return ['Last backup', last ? html`<span title=${last.name}><b>${since(status, last.time)}</b> ago</span>` : html`<b>none yet</b>`, severity];
 }
 
 function NodeCard({ status, n }) {
   const f = n.stats ?? {};
   const gauge = (name, used, total, severity) => [name,
-    html`${used && total ? percent(used / total) : '–'}<${Bar} part=${used / total} severity=${severity} />`];
+    html`${used != null && total ? percent(used / total) : '–'}<${Bar} part=${used / total} severity=${severity} />`];
   const keys = hasKeys(status);
   return html`<li class="card ${severityOf(status, n)}">
     <h3><a href=${link('nodes', { node: n.id })}>${n.id}</a><span class="muted">${n.zone && `zone ${n.zone}`}</span>
@@ -98,6 +117,7 @@ function NodeCard({ status, n }) {
       keys && ['Requests', known(f.requests, perSecond)],
       ['Primaries', count(n.primaries)],
       ['Replicas', html`${count(n.replicas)}${n.learners > 0 && html` <span class="muted">of ${count(n.replicas + n.learners)}</span>`}`],
+      keys && gauge('CPU', f.cpu_used, f.cpu_limit),
       keys && gauge('Disk', f.disk_used, f.disk_total, n.disk_full ? 'warn' : ''),
       keys && gauge('Memory', f.memory_used, f.memory_limit),
     ]} /></li>`;
