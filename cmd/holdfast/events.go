@@ -26,7 +26,7 @@ type eventsCommand struct {
 const followInterval = 500 * time.Millisecond
 
 // eventRow has columns of a fixed width, so that later lines fit under the first ones.
-const eventRow = "%-19s  %-8s  %-11s  %-14s  %7s  %s\n"
+const eventRow = "%-19s  %-8s  %-11s  %-16s  %7s  %s\n"
 
 // Run prints the events, oldest first.
 func (c *eventsCommand) Run(ctx context.Context, t *terminal) error {

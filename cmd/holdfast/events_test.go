@@ -60,9 +60,9 @@ func TestEventsCommand(t *testing.T) {
 		server := memnet.NewHTTPServer(f)
 		defer server.Close()
 		now := time.Now().Format(time.DateTime)
-		want := "TIME                 SEVERITY  KIND         SUBJECT            TOOK  EVENT\n" +
-			now + "  info      node         n2                    -  event 3\n" +
-			now + "  info      failover     n1                 1.4s  event 4\n"
+		want := "TIME                 SEVERITY  KIND         SUBJECT              TOOK  EVENT\n" +
+			now + "  info      node         n2                      -  event 3\n" +
+			now + "  info      failover     n1                   1.4s  event 4\n"
 		if code, out, errOut := execute(t, "", "events", "--server", server.URL, "--limit", "2"); code != exitOK || out != want {
 			t.Errorf("got exit code %d and\n%s%s, want\n%s", code, out, errOut, want)
 		}

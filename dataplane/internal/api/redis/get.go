@@ -35,7 +35,7 @@ func (c *conn) readCommand(limits resp.Limits) ([][]byte, error) {
 func (c *conn) getAtOnce(p *plan, slot int) {
 	var result request.Result
 	c.get.Key = p.keys[0]
-	c.localReadTime += c.server.requests.ReadLocal(c.client.addr, &c.get, &result)
+	c.localReadTime += c.server.requests.ReadLocal(c.client.addr, c.reader.IsInsideCommand(), &c.get, &result)
 	c.get.Key = nil
 	switch response := &result.Response; {
 	case response.Outcome == replica.NotFound:

@@ -45,14 +45,14 @@ const (
 // ReadLocal serves a read of the client at an address from this node's replica, and returns the time that it took.
 // It needs no deadline, and does not keep the key. If the result has no outcome, or omits the value, the caller
 // passes the result on to Call.Do.
-func (s *Service) ReadLocal(from string, op *replica.Operation, r *Result) time.Duration {
+func (s *Service) ReadLocal(from string, isPipelined bool, op *replica.Operation, r *Result) time.Duration {
 	m := s.Backend.Map()
 	if m == nil || len(m.Partitions) == 0 || m.Restore.IsRunning() {
 		return 0
 	}
 	began := time.Since(s.created) // time.Now would read the wall clock too
 	op.Partition = partition.Of(op.Key, len(m.Partitions))
-	c := Call{service: s, from: from}
+	c := Call{service: s, from: from, IsPipelined: isPipelined}
 	c.readLocal(op, r, len(m.Partitions))
 	took := time.Since(s.created) - began
 	if r.local == servedLocally && r.Response.OmittedSize == 0 {
