@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/binary"
-	"hash"
 	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -21,29 +20,31 @@ import (
 // renews its token and retries the write.
 func newIdempotency(role, key string, op *replica.Operation) *entry.Idempotency {
 	var out entry.Idempotency
-	h := sha256.New()
-	hashField(h, role)
-	hashField(h, idempotencyScope(op))
-	hashField(h, key)
-	out.ID = entry.NewIdempotencyID(h.Sum(nil), idempotencyScope(op))
+	b := make([]byte, 0, 256) // the buffer stays on the stack; a write to the hash for each field would allocate
+	b = appendField(b, role)
+	b = appendField(b, idempotencyScope(op))
+	b = appendField(b, key)
+	id := sha256.Sum256(b)
+	out.ID = entry.NewIdempotencyID(id[:], idempotencyScope(op))
 
-	h.Reset()
-	h.Write([]byte{byte(op.Action)})
-	hashField(h, op.Key)
-	hashField(h, op.Value)
-	hashField(h, op.Format)
-	hashNumber(h, uint64(op.TTL))
+	h := sha256.New()
+	b = appendField(append(b[:0], byte(op.Action)), op.Key)
+	h.Write(appendNumber(b, uint64(len(op.Value))))
+	h.Write(op.Value)
+	b = appendField(b[:0], op.Format)
+	b = appendNumber(b, uint64(op.TTL))
 	c := &op.Condition
-	hashNumber(h, uint64(b2i(c.IfMatchAny)|b2i(c.IfNoneMatchAny)<<1|b2i(op.KeepTTL)<<2))
+	b = appendNumber(b, uint64(b2i(c.IfMatchAny)|b2i(c.IfNoneMatchAny)<<1|b2i(op.KeepTTL)<<2))
 	for _, list := range [2][]entry.ETag{c.IfMatch, c.IfNoneMatch} {
 		list = sortedETags(list)
-		hashNumber(h, uint64(len(list)))
+		b = appendNumber(b, uint64(len(list)))
 		for _, t := range list {
-			hashNumber(h, uint64(t.Lineage))
-			hashNumber(h, t.Sequence)
+			b = appendNumber(b, uint64(t.Lineage))
+			b = appendNumber(b, t.Sequence)
 		}
 	}
-	copy(out.Fingerprint[:], h.Sum(nil))
+	h.Write(b)
+	copy(out.Fingerprint[:], h.Sum(b[:0]))
 	return &out
 }
 
@@ -69,15 +70,12 @@ func sortedETags(list []entry.ETag) []entry.ETag {
 	return slices.Compact(list)
 }
 
-// hashField hashes the length and the bytes of s, so that different fields give different input.
-func hashField[T ~string | []byte](h hash.Hash, s T) {
-	hashNumber(h, uint64(len(s)))
-	h.Write([]byte(s))
+// appendField appends the length and the bytes of s, so that different fields give different input.
+func appendField[T ~string | []byte](b []byte, s T) []byte {
+	return append(appendNumber(b, uint64(len(s))), s...)
 }
 
-func hashNumber(h hash.Hash, n uint64) {
-	h.Write(binary.LittleEndian.AppendUint64(nil, n))
-}
+func appendNumber(b []byte, n uint64) []byte { return binary.LittleEndian.AppendUint64(b, n) }
 
 func b2i(b bool) int {
 	if b {
