@@ -262,7 +262,7 @@ func TestUnsafeRecoveryClearsMark(t *testing.T) {
 // there too, while clients write other keys of the file.
 func TestReplicaWithDamagedIndexIsReplaced(t *testing.T) {
 	t.Parallel()
-	for _, bucket := range []string{"expiry", "keyed", "keyed-since"} {
+	for _, bucket := range []string{"expiry", "keyed"} {
 		t.Run(bucket, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {

@@ -25,7 +25,7 @@ func (c storedCopy) isTrusted() bool { return !c.IsQuarantined || c.HasEnd }
 func (c storedCopy) applied() []entry.Position {
 	all := []entry.Position{c.Flushed}
 	for _, s := range c.States {
-		all = append(all, s.Meta.Applied)
+		all = append(all, s.Meta.Applied, s.Meta.Unfinished.End)
 	}
 	return all
 }

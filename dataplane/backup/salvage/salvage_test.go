@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -271,4 +273,40 @@ func TestOpenRejectsWrongDirectories(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
+}
+
+// A file with an unfinished flush has old and new values. They are certain only with the entries of that flush.
+func TestUnfinishedFlush(t *testing.T) {
+	t.Parallel()
+	c := newFlushedCluster(t, 1)
+	c.walRetention = longWAL
+	c.start(0)
+	c.fill(0, "v2")
+	c.stop()
+	path := filepath.Join(c.dirs[0], firstFile)
+	// flushUpTo ends a flush at a key, because bbolt rejects the long key that follows.
+	flushUpTo := func(key string) {
+		f, err := partitionfile.Open(path, 0)
+		must(t, err)
+		defer f.Close()
+		b := partitionfile.Flush{Meta: f.Meta(), Entries: slices.Clone(c.logs[0][f.Meta().Applied.Sequence:])}
+		b.Meta.Applied = b.Entries[len(b.Entries)-1].Position
+		b.Entries = append(b.Entries, put(key+strings.Repeat(".", 1<<16), ""))
+		_, err = f.Write(&b, 1)
+		if m := f.Meta(); !m.IsUnfinished() {
+			t.Fatalf("the flush is not unfinished: %v", err)
+		}
+	}
+	before, err := os.ReadFile(path)
+	must(t, err)
+	for i := range 30 {
+		must(t, os.WriteFile(path, before, 0o600))
+		flushUpTo(fmt.Sprintf("0-%02d", i))
+		c.wantAllCertain()
+	}
+	must(t, os.WriteFile(path, before, 0o600))
+	c.logs[0] = append(c.logs[0], c.place(0, put("0-20", "<in no WAL>")))
+	c.want["0-20"] = "<in no WAL>"
+	flushUpTo("0-10")
+	c.salvage("the WAL lacks the last entry of the flush", c.dirs...)
 }

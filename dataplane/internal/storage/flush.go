@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -65,7 +66,11 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 	b.Meta.Store = e.identity.get().StoreID
 	b.Meta.Lineage = meta.lineage
 	b.Meta.WALEnd = e.wal.LastIndex()
+	b.IsUrgent = e.MemoryNearlyFull()
+	b.BeforeSplit = func() error { return e.awaitLogged(p.id, b.Meta.Applied) }
+	before := f.FlushedBytes()
 	b.nextExpiry, err = f.Write(&b.Flush, e.options.flushStepBytes)
+	e.metrics.flushedBytes.Add(float64(f.FlushedBytes() - before))
 	if err == nil && created {
 		err = e.syncPartitions()
 	}
@@ -89,6 +94,46 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 	return nil
 }
 
+// errNotLogged postpones the flush of a learner, which may apply entries before it appends them.
+var errNotLogged = fmt.Errorf("%w: the WAL lacks entries of the flush", disk.ErrTransient)
+
+// awaitLogged waits until the WAL has synced a partition's entries up to a position. Recovery needs them for an
+// unfinished flush.
+func (e *Engine) awaitLogged(id partition.ID, last entry.Position) error {
+	for range 2 { // the entry may be in the writer's queue at first
+		found, _ := e.retention.entriesFrom(id, last.Sequence, 1)
+		if !e.writer.barrier(id) { // retention learns of an entry before its sync
+			return ErrClosed
+		}
+		if len(found) > 0 && found[0].Position == last {
+			return nil
+		}
+	}
+	return errNotLogged
+}
+
+// resumeFlush restores the flush that a crash has left unfinished, if there is one. It applies the flush's entries, which
+// were committed, and returns the rest of the log. The partition is then as after a failed flush. ok is false if the log
+// lacks an entry of the flush.
+func (p *Partition) resumeFlush(log []*entry.Entry) (rest []*entry.Entry, ok bool) {
+	if p.file == nil {
+		return log, true
+	}
+	m := p.file.Meta()
+	if !m.IsUnfinished() {
+		return log, true
+	}
+	n := m.Unfinished.End.Sequence - m.Applied.Sequence
+	if n > uint64(len(log)) || log[n-1].Position != m.Unfinished.End {
+		return log, false
+	}
+	p.fileStats = m.Unfinished.StatsBefore
+	p.Apply(log[:n])
+	b, _ := p.beginFlush(false)
+	p.postponeFlush(&b)
+	return slices.Clone(log[n:]), true
+}
+
 // flushFailed handles an error of writeFlush and returns the error of the flush.
 func (e *Engine) flushFailed(p *Partition, b *flushBatch, err error) error {
 	switch retired := p.checkFlushable(); {
@@ -106,7 +151,6 @@ func (e *Engine) flushFailed(p *Partition, b *flushBatch, err error) error {
 		if disk.IsFull(err) {
 			e.noteDiskFull()
 		}
-		b.retry = true
 		p.postponeFlush(b)
 		return err
 	}
@@ -207,6 +251,7 @@ const (
 func (p *Partition) postponeFlush(b *flushBatch) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	b.retry = true
 	p.postponed = b
 }
 

@@ -31,7 +31,7 @@ const (
 	noRepair = 0
 )
 
-// A flush costs two syncs, and writes at most the whole file. So late flushes pay off only if a node has many replicas
+// A flush costs at least two syncs, and writes at most the whole file. So late flushes pay off only if a node has many replicas
 // or much data, and other nodes do not use all of MemtableSize. These constants are the terms of usefulMemory.
 const (
 	minUsefulMemory   = 32 << 20
@@ -217,7 +217,7 @@ func (f *flusher) flush(id partition.ID) (flushed bool, err error) {
 	err = f.engine.flush(id, false)
 	switch {
 	case errors.Is(err, disk.ErrTransient):
-		if _, known := f.retryAt[id]; !known {
+		if _, known := f.retryAt[id]; !known && !errors.Is(err, errNotLogged) {
 			f.engine.options.Logger.Warn("flush failed; retrying until it succeeds", "partition", id.String(), "err", err)
 		}
 		f.retryAt[id] = time.Now().Add(flushRetryDelay)

@@ -133,7 +133,7 @@ func (f *foundFiles) claim(dir string, meta replicaMeta) (*foundFile, error) {
 	if err := found.file.Sync(); err != nil {
 		return nil, err
 	}
-	if found.meta.Applied.Sequence > meta.flushed.Sequence { // the WAL does not say that the last flush was synced
+	if found.meta.IsUnfinished() || found.meta.Applied.Sequence > meta.flushed.Sequence { // the WAL does not say that the last flush was synced
 		if err := found.file.RewriteMetaPages(); err != nil {
 			return nil, err
 		}

@@ -55,7 +55,7 @@ func (b *busyPartition) hide(bucket string) {
 func TestHiddenIdempotencyKeyIsNotAbsent(t *testing.T) {
 	t.Parallel()
 	b := newBusyPartition(t, smallOptions(t.TempDir()), 1)
-	id := entry.IdempotencyID(b.flipKey("keyed"))
+	id := entry.IdempotencyID(b.flipKey("keyed")[16:]) // the key of a block ends with an ID
 	if _, found, err := b.state.IdempotencyResult(id); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("look up: found %v, %v; want ErrCorrupt", found, err)
 	}
@@ -78,7 +78,7 @@ func TestCorruptIndexItemIsReported(t *testing.T) {
 	t.Run("age of idempotency keys", func(t *testing.T) {
 		t.Parallel()
 		b := newBusyPartition(t, smallOptions(t.TempDir()), 1)
-		b.flipKey("keyed-since")
+		b.flipKey("keyed")
 		e := put(b.next, "later", "")
 		e.LoggedAt = entry.IdempotencyRetention * 2 // all results are forgotten then
 		b.write(1, b.state, e)

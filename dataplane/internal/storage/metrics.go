@@ -19,7 +19,7 @@ type storageMetrics struct {
 	walBytes                                   prometheus.Gauge
 	flushes                                    prometheus.Counter
 	flushSeconds                               prometheus.Histogram
-	flushedKeys                                prometheus.Counter
+	flushedKeys, flushedBytes                  prometheus.Counter
 	scrubBytes, scrubErrors, scrubPasses       prometheus.Counter
 	scrubPassSeconds, scrubProgress, lastScrub prometheus.Gauge
 	compactions, compactedBytes                prometheus.Counter
@@ -37,6 +37,7 @@ func newMetrics(to prometheus.Registerer) *storageMetrics {
 		walBytes:      r.Gauge("storage_wal_bytes", "Size of the WAL, as of the last group commit."),
 		flushes:       r.Counter("storage_flushes_total", "Memtables flushed to partition files."),
 		flushSeconds:  r.Histogram("storage_flush_seconds", "Duration of one flush: write and fsync.", seconds),
+		flushedBytes:  r.Counter("storage_flushed_bytes_total", "Bytes written to partition files by flushes."),
 		flushedKeys:   r.Counter("storage_flushed_keys_total", "Keys written to partition files by flushes."),
 
 		scrubBytes:       r.Counter("storage_scrubbed_bytes_total", "Bytes of partition files and WAL that the scrub read."),

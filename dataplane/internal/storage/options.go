@@ -72,7 +72,7 @@ type Options struct {
 	WALFiles wal.FileSystem
 	// syncPartitionsDir makes the names in partitions/ durable. Default: datadir.SyncDir.
 	syncPartitionsDir func(dir string) error
-	// flushStepBytes limits the pages that one transaction of a flush changes. Default 32 MiB.
+	// flushStepBytes limits the pages that one transaction of a flush changes. Default: MemtableSize/4, from 32 KiB to 32 MiB.
 	flushStepBytes int64
 	// segmentBytes is the size of a WAL segment. Default: WALRetention/32, from 4 KiB to 32 MiB.
 	segmentBytes int64
@@ -89,11 +89,12 @@ const (
 	defaultCompactRate      = 16 << 20
 	defaultQuarantineLimit  = 1 << 30
 	defaultAddressSpace     = 16 << 40
-	defaultFlushStepBytes   = 32 << 20
 	defaultReserveFileBytes = maxSegmentBytes + 256<<10
 
-	minSegmentBytes = 4 << 10
-	maxSegmentBytes = 32 << 20
+	minFlushStepBytes = 32 << 10
+	maxFlushStepBytes = 32 << 20
+	minSegmentBytes   = 4 << 10
+	maxSegmentBytes   = 32 << 20
 )
 
 // withDefaults fills in the defaults. Its error lists everything that is wrong.
@@ -112,7 +113,6 @@ func (o Options) withDefaults() (Options, error) {
 	}{
 		{"memtable size", &o.MemtableSize, defaultMemtableSize},
 		{"WAL retention", &o.WALRetention, defaultWALRetention},
-		{"size of a flush step", &o.flushStepBytes, defaultFlushStepBytes},
 		{"size of the reserve file", &o.reserveFileBytes, defaultReserveFileBytes},
 		{"disk reserve", &o.DiskReserve, defaultDiskReserve},
 		{"quarantine limit", &o.QuarantineLimit, defaultQuarantineLimit},
@@ -133,6 +133,9 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.segmentBytes == 0 {
 		o.segmentBytes = min(max(o.WALRetention/32, minSegmentBytes), maxSegmentBytes)
+	}
+	if o.flushStepBytes == 0 {
+		o.flushStepBytes = min(max(o.MemtableSize/4, minFlushStepBytes), maxFlushStepBytes)
 	}
 	if o.ScrubRate == 0 {
 		o.ScrubRate = defaultScrubRate

@@ -54,7 +54,7 @@ type Partition struct {
 type memtable struct {
 	entries     map[string]*entry.Entry     // the latest entry of each key; keys alias the entries
 	sorted      *btree.BTreeG[*entry.Entry] // the same entries by key, for scans; nil until sort is called
-	log         []*entry.Entry              // all applied entries, in order, for the steps of a flush
+	log         []*entry.Entry              // all applied entries, in order, for the flush
 	bytes       int64                       // memory of log, with its replaced entries, and of idempotency
 	idempotency partitionfile.IdempotencyResults
 	expiries    expiryHeap
@@ -318,6 +318,12 @@ func (p *Partition) apply(entries []*entry.Entry) {
 	if !p.retired {
 		p.total.Add(grown)
 	}
+}
+
+// IsResultInMemory reports whether IdempotencyResult can look up an ID without a wait for the disk.
+func (p *Partition) IsResultInMemory(id entry.IdempotencyID) bool {
+	f := p.currentFile()
+	return f == nil || !f.MayHaveResult(id)
 }
 
 // IdempotencyResult returns the result of an applied request with an Idempotency-Key; false if

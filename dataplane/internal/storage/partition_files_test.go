@@ -159,7 +159,7 @@ func changeMeta(t *testing.T, path string, change func(*partitionfile.Meta)) {
 	if f, err = partitionfile.Create(path, 0); err != nil {
 		t.Fatal(err)
 	}
-	_, err = f.Write(&partitionfile.Flush{Meta: m, Entries: puts(1, m.Applied.Sequence, 300)}, defaultFlushStepBytes)
+	_, err = f.Write(&partitionfile.Flush{Meta: m, Entries: puts(1, m.Applied.Sequence, 300)}, maxFlushStepBytes)
 	if err := errors.Join(err, f.Close()); err != nil {
 		t.Fatal(err)
 	}

@@ -75,8 +75,11 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 		}
 		return err
 	}
-	e.retention.flushed(meta.partition, meta.generation, p.applied.Sequence)
+	e.retention.flushed(meta.partition, meta.generation, p.flushed.Sequence)
 	h.current = p
+	if p.postponed != nil {
+		e.options.Logger.Info("unfinished flush found; continuing it from the WAL", "partition", meta.partition.String())
+	}
 	if p.file != nil {
 		h.fileGeneration = meta.generation
 		if meta.mark != partition.Unmarked {
@@ -94,7 +97,7 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 	return nil
 }
 
-// loadReplica returns a replica in the state of its file. lost says why the replica cannot be
+// loadReplica returns a replica in the state of its file's latest flush. lost says why the replica cannot be
 // used. err makes Open fail.
 func (e *Engine) loadReplica(meta replicaMeta, l *recoveredLog, files *foundFiles) (p *Partition, lost, err error) {
 	found, err := files.claim(e.partitionsDir(), meta)
@@ -115,9 +118,12 @@ func (e *Engine) loadReplica(meta replicaMeta, l *recoveredLog, files *foundFile
 		}
 	}
 	if end := p.applied.Sequence + uint64(len(l.entries)); !l.hasGap && end >= meta.flushed.Sequence {
-		return p, nil, nil
+		if rest, ok := p.resumeFlush(l.entries); ok {
+			l.entries = rest
+			return p, nil, nil
+		}
 	}
-	lost = fmt.Errorf("%s: %w: it has entries up to %d, and the WAL lacks the next one", path, ErrCorrupt, p.applied.Sequence)
+	lost = fmt.Errorf("%s: %w: it has entries up to %d, and the WAL lacks a later one", path, ErrCorrupt, p.applied.Sequence)
 	if p.file != nil {
 		lost = errors.Join(lost, p.file.Close())
 	}

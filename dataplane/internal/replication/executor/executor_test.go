@@ -247,7 +247,15 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 	})
 	reads := e.Workers.(testHost).reads
 	e.Published = make(Published, 1)
-	e.Published.Install(0, openStorage(t).CreatePartition(0, 1))
+	engine := openStorage(t)
+	state := engine.CreatePartition(0, 1)
+	state.Apply([]*entry.Entry{{Position: entry.Position{Sequence: 1, Epoch: 1}, Kind: entry.Delete, Key: []byte("k"), Idempotency: &entry.Idempotency{}}})
+	snapshot, err := engine.Snapshot(0) // the flush moves the idempotency result to the file
+	if err != nil {
+		t.Fatal(err)
+	}
+	snapshot.Close()
+	e.Published.Install(0, state)
 	submit := func(op replica.Operation) <-chan result {
 		end := make(chan result, 1)
 		op.Epoch = 1

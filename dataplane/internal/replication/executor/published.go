@@ -351,7 +351,10 @@ func (s *replicaScan) Item(withValue bool) (listing.Item, error) {
 // IsCold reports whether an operation may have to read the partition's file.
 func (p Published) IsCold(op *replica.Operation) bool {
 	at := p.load(op.Partition)
-	return at != nil && (op.Transaction != nil || op.Idempotency != nil || !at.state.IsInMemory(op.Key))
+	if at == nil {
+		return false
+	}
+	return op.Transaction != nil || !at.state.IsInMemory(op.Key) || (op.Idempotency != nil && !at.state.IsResultInMemory(op.Idempotency.ID))
 }
 
 // warm reads what an operation needs into the page cache, so that the executor does not wait for the disk.

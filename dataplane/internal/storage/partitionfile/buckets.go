@@ -14,15 +14,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The buckets of a partition's file. The last three are created for the first value that expires,
+// The buckets of a partition's file. The last two are created for the first value that expires,
 // and for the first idempotency result.
 var (
-	dataBucket           = []byte("data")        // key → stored value (value.go)
-	requestBucket        = []byte("requests")    // origin → session (results.go)
-	metaBucket           = []byte("meta")        // metaKey → meta record
-	expiryBucket         = []byte("expiry")      // expiry and key → index value (index.go)
-	idempotencyBucket    = []byte("keyed")       // idempotency ID → result (results.go)
-	idempotencyAgeBucket = []byte("keyed-since") // logged time and idempotency ID → index value (index.go)
+	dataBucket        = []byte("data")     // key → stored value (value.go)
+	requestBucket     = []byte("requests") // origin → session (results.go)
+	metaBucket        = []byte("meta")     // metaKey → meta record
+	expiryBucket      = []byte("expiry")   // expiry and key → index value (index.go)
+	idempotencyBucket = []byte("keyed")    // run and last ID → block of results (idempotency.go)
 )
 
 // bucketKind numbers the buckets that bucketSums covers: all but the meta bucket. Scrub and
@@ -34,11 +33,10 @@ const (
 	expiryKind
 	dedupKind
 	idempotencyKind
-	idempotencyAgeKind
 	numBuckets
 )
 
-var bucketNames = [numBuckets][]byte{dataBucket, expiryBucket, requestBucket, idempotencyBucket, idempotencyAgeBucket}
+var bucketNames = [numBuckets][]byte{dataBucket, expiryBucket, requestBucket, idempotencyBucket}
 
 // bucketSums has for each bucket the sum of itemSum over all its items, modulo 2^64. Every
 // transaction that changes items updates the sums. A sum shows what an item's checksum cannot: a missing
@@ -68,12 +66,12 @@ func checkItem(kind bucketKind, key, stored []byte) (err error) {
 	switch kind {
 	case dataKind:
 		_, _, err = decodeValue(key, stored)
-	case expiryKind, idempotencyAgeKind:
-		_, err = decodeIndexItem(kind, key, stored)
+	case expiryKind:
+		_, err = decodeIndexItem(key, stored)
 	case dedupKind:
 		_, _, err = decodeSessionItem(key, stored)
 	case idempotencyKind:
-		_, _, err = decodeIdempotency(key, stored)
+		err = decodeBlock(key, stored, nil)
 	case numBuckets:
 	}
 	return err
@@ -187,8 +185,10 @@ var metaKey = []byte("meta")
 //	logged time  uvarint
 //	hash         8
 //	WAL end      uvarint
-//	sums         5 × 8    in the order of bucketKind
+//	sums         4 × 8    in the order of bucketKind
+//	layout       8        fileLayout
 //	keys, bytes  uvarint each
+//	unfinished   uvarint  each: sequence, epoch, keys, bytes
 //	checksum     4        of everything before it
 type Meta struct {
 	ClusterVersion partition.ClusterVersion // the cluster version of the file's format
@@ -201,8 +201,23 @@ type Meta struct {
 	Hash           uint64           // rolling hash of the entries up to Applied
 	WALEnd         uint64           // index of a batch that the WAL had reached
 	Stats          DataStats        // the file counts these itself
+	Unfinished     UnfinishedFlush
 	sums           bucketSums
 }
+
+// UnfinishedFlush describes a flush whose last step is not in the file. The zero value means that there is none.
+// A key that the entries after Meta.Applied change has either its old value, or its value as of End. Sums and Stats
+// cover the items as they are.
+type UnfinishedFlush struct {
+	End         entry.Position // the last entry of the flush
+	StatsBefore DataStats      // the statistics as of Meta.Applied
+}
+
+// IsUnfinished reports whether the file has a part of a flush.
+func (m *Meta) IsUnfinished() bool { return m.Unfinished.End.Sequence > 0 }
+
+// fileLayout tells this layout of the buckets from that of builds before 0.2.0, which had a sum in its place.
+const fileLayout uint64 = 2
 
 func (m *Meta) encode() []byte {
 	w := codec.Walker{Out: partition.AppendClusterVersion(nil, m.ClusterVersion)}
@@ -221,7 +236,9 @@ func decodeMeta(b []byte) (m Meta, err error) {
 	}
 	var w codec.Walker
 	w.Decode(what, disk.ErrCorrupt, body)
-	m.walk(&w)
+	if layout := m.walk(&w); layout != fileLayout {
+		return m, fmt.Errorf("%s: %w: an unreleased build wrote it; export the keys with that build", what, disk.ErrUnsupportedFormat)
+	}
 	return m, w.End()
 }
 
@@ -237,7 +254,7 @@ func readClusterVersion(body []byte, what string) (clusterVersion partition.Clus
 }
 
 // walk visits the fields between the cluster version and the checksum.
-func (m *Meta) walk(w *codec.Walker) {
+func (m *Meta) walk(w *codec.Walker) (layout uint64) {
 	codec.Fixed64(w, &m.Store, "store")
 	codec.Uint(w, &m.Partition, "partition")
 	codec.Fixed32(w, &m.Lineage, "lineage")
@@ -255,12 +272,23 @@ func (m *Meta) walk(w *codec.Walker) {
 	for kind := range m.sums {
 		codec.Fixed64(w, &m.sums[kind], "sum")
 	}
-	keys := uint64(m.Stats.Keys)
-	size := uint64(m.Stats.Bytes)
+	layout = fileLayout
+	codec.Fixed64(w, &layout, "layout")
+	m.Stats.walk(w)
+	codec.Uint(w, &m.Unfinished.End.Sequence, "sequence of the unfinished flush")
+	codec.Uint(w, &m.Unfinished.End.Epoch, "epoch of the unfinished flush")
+	m.Unfinished.StatsBefore.walk(w)
+	w.Check(!m.IsUnfinished() || m.Unfinished.End.Sequence > m.Applied.Sequence, "end of the unfinished flush")
+	return layout
+}
+
+func (s *DataStats) walk(w *codec.Walker) {
+	keys := uint64(s.Keys)
+	size := uint64(s.Bytes)
 	codec.Uint(w, &keys, "keys")
 	codec.Uint(w, &size, "bytes")
 	if w.IsDecoding {
-		m.Stats = DataStats{Keys: int64(keys), Bytes: int64(size)}
+		*s = DataStats{Keys: int64(keys), Bytes: int64(size)}
 	}
 }
 

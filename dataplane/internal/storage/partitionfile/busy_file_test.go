@@ -25,7 +25,7 @@ func newBusyFile(t *testing.T, seed uint64) *busyFile {
 	t.Helper()
 	b := &busyFile{random: rand.New(rand.NewPCG(seed, 0)), sequence: 1}
 	var entries []*entry.Entry
-	for i := range 750 {
+	for i := range 1300 {
 		entries = append(entries, b.nextEntry(fmt.Sprintf("%c-%04d", "ak"[i%2], i), entry.LoggedTime(1_000_000+i*i%601)))
 	}
 	b.testFile = newTestFile(t, entries...)
@@ -220,7 +220,7 @@ func alteredItem(t *testing.T, kind bucketKind, key, stored []byte) []byte {
 		}
 		v.Sequence ^= 1
 		other = append(append([]byte(nil), key...), appendValue(nil, key, v, value)...)
-	case expiryKind, idempotencyAgeKind:
+	case expiryKind:
 		k := append([]byte(nil), key...)
 		k[7] ^= 1
 		other = append(k, indexValue(k)...)
@@ -232,12 +232,9 @@ func alteredItem(t *testing.T, kind bucketKind, key, stored []byte) []byte {
 		s.results[0].result.Existed = !s.results[0].result.Existed
 		other = append(append([]byte(nil), key...), s.encode(origin)...)
 	case idempotencyKind:
-		id, m, err := decodeIdempotency(key, stored)
-		if err != nil {
-			t.Fatal(err)
-		}
-		m.Fingerprint[0] ^= 1
-		other = append(append([]byte(nil), key...), encodeIdempotency(id, &m)...)
+		block := append([]byte(nil), stored[:len(stored)-4]...)
+		block[len(block)-1] ^= 1 // whether the key of the last result existed
+		other = append(append([]byte(nil), key...), sealBlock(key, block)...)
 	}
 	if len(other) != len(key)+len(stored) {
 		t.Fatalf("altered item has %d bytes, want %d", len(other), len(key)+len(stored))

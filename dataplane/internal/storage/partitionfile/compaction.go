@@ -63,6 +63,7 @@ func (c *Compaction) Finish() (*File, error) {
 	if err := c.target.finish(meta); err != nil {
 		return nil, withoutCorruption(err)
 	}
+	c.target.file.filters.Store(c.source.filters.Load())
 	return c.target.file, nil
 }
 
@@ -155,6 +156,9 @@ func insertItems(w *bucketWriter, items []copiedItem) error {
 			return err
 		}
 		b.FillPercent = sortedFillPercent
+		if item.kind == idempotencyKind {
+			b.FillPercent = 1 // a run never changes
+		}
 		if err := w.put(item.kind, []byte(item.key), nil, item.stored); err != nil {
 			return err
 		}

@@ -37,6 +37,11 @@ type File struct {
 	corrupt        atomic.Bool // an operation has found the file corrupt
 	metaPagesValid atomic.Bool // both bbolt meta pages were valid when last read or written
 
+	filters   atomic.Pointer[runFilters] // the filters may be out of date: see currentFilters
+	filtersMu sync.Mutex                 // one lookup at a time updates filters
+
+	flushedBytes atomic.Int64
+
 	// Write reports its changes to a running scrub and a running compaction. Each pointer is nil
 	// otherwise.
 	scrubScan         atomic.Pointer[scrubScan]
@@ -70,6 +75,7 @@ func Create(path string, mapSize int64) (*File, error) {
 func openFile(path string, mapSize int64) (*File, error) {
 	f := &File{path: path, mapSize: int(FitAddressSpace(max(minMapSize, mapSize))), snapshots: map[*SnapshotReader]struct{}{}, stuck: make(chan struct{})}
 	f.meta.Store(&Meta{})
+	f.filters.Store(&runFilters{})
 	err := recoverFault(path, func() (err error) {
 		if f.db, f.handle, err = openBolt(path, f.mapSize); err != nil {
 			return err
@@ -119,6 +125,9 @@ func Open(path string, mapSize int64) (f *File, err error) {
 
 // Meta returns the meta record of the last committed transaction.
 func (f *File) Meta() Meta { return *f.meta.Load() }
+
+// FlushedBytes returns how many bytes Write has written since the file was opened.
+func (f *File) FlushedBytes() int64 { return f.flushedBytes.Load() }
 
 // MarkCorrupt records that an operation has found the file corrupt. From then on no key counts as absent.
 func (f *File) MarkCorrupt() { f.corrupt.Store(true) }
@@ -266,7 +275,7 @@ const (
 	minMapSize = 8 << 20
 	noMaxSize  = 0 // this bbolt.DB.MaxSize means no limit
 	// GrowStep is how much a file grows at a time, in bytes.
-	GrowStep = 1 << 20
+	GrowStep = 256 << 10
 )
 
 // FitAddressSpace halves size until the system grants twice as many addresses. Maps that took all

@@ -20,168 +20,201 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// bbolt keeps every page that a transaction changes in memory until the commit. So a flush writes
-// its entries in steps, in the order of the log. Each step is one transaction, and leaves the file
-// as a flush that ended at the step's last entry would. The engine's immutable memtable stays until the
-// last step has ended, so reads do not notice the steps.
+// A transaction of bbolt keeps each changed page in memory, and writes it to a free page. A flush of random keys
+// changes most pages, so one transaction would double the file. So a flush writes its keys in order, in steps that
+// reuse each other's pages. Each step is one transaction. The position advances with the last step; until then the
+// meta record says that the flush is unfinished, and the engine's immutable memtable hides the changed keys.
 
 // Flush is the content of a flush.
 type Flush struct {
 	Meta     Meta                         // the meta record as of the last entry
 	Entries  []*entry.Entry               // all entries since the last flush, without gaps
 	Sessions map[partition.StoreID][]byte // the result of Requests.TakeChanged after the last entry
+	IsUrgent bool                         // the flush saves syncs instead of disk space
+	// BeforeSplit, if set, is called before the first of several steps commits. It must make Entries durable,
+	// or fail: the file is then useless without them.
+	BeforeSplit func() error
 }
 
-// flushStep is the content of one transaction of a flush.
-type flushStep struct {
-	meta        Meta
-	entries     map[string]*entry.Entry // the latest entry of each key
-	bytes       int64                   // about how much entries and idempotency results add to the file
-	sessions    map[partition.StoreID][]byte
-	idempotency IdempotencyResults
-	nextExpiry  entry.LoggedTime // put sets the earliest expiry in the file
+const (
+	// A step ends when it has changed one of stepsPerFile parts of the file's pages, and at least minStepPages.
+	stepsPerFile = 16
+	minStepPages = 128
+	// maxLargeItemsPerPage is how many items bbolt keeps in one page, however large they are.
+	maxLargeItemsPerPage = 4
+	// itemOverhead is about how much memory bbolt takes for a changed item beside its key and value, in bytes.
+	itemOverhead = 176
+)
+
+// flushPlan has what a flush has yet to write. The index comes first: only the old values say which of its items
+// must go, and a retry computes the plan again. A change that is written twice has no further effect.
+type flushPlan struct {
+	*Flush
+	index      []indexChange    // in key order
+	writes     []*entry.Entry   // the latest write of each key, in key order
+	isAppended [numBuckets]bool // most new keys of the bucket follow its last key
+	pageBytes  int64            // about the size of a page with values
+	stepBytes  int64
+	stepPages  int64
+
+	current    Meta             // the meta record of the latest step
+	nextExpiry entry.LoggedTime // the last step sets the earliest expiry in the file
 }
 
-// maxLargeItemsPerPage is how many items bbolt keeps in one page, however large they are.
-const maxLargeItemsPerPage = 4
-
-// itemOverhead is about how much memory bbolt takes for a changed item beside its key and value, in bytes.
-const itemOverhead = 176
-
-func itemCost(e *entry.Entry) int64 {
-	return int64(len(e.Format) + len(e.Key) + len(e.Value) + itemOverhead)
-}
-
-// Write writes the entries of a flush that the file lacks, in synced transactions that each change
-// about stepBytes of pages. It returns the earliest expiry in the file, or Never. After an error that wraps
-// disk.ErrTransient, the caller may write the same flush again. After any other error, the file may have
-// the failed step or not, and the caller must not write to the file again.
+// Write writes a flush, in synced transactions that each take at most about stepBytes of memory. It returns the
+// earliest expiry in the file, or Never. After an error that wraps disk.ErrTransient, the caller may write the same flush
+// again. After any other error, the file may have the failed step or not, and the caller must not write to the file again.
 func (f *File) Write(b *Flush, stepBytes int64) (nextExpiry entry.LoggedTime, err error) {
+	p := &flushPlan{Flush: b, writes: latestWrites(b.Entries), stepBytes: stepBytes, current: f.Meta()}
+	if p.current.IsUnfinished() && p.current.Unfinished.End != b.Meta.Applied {
+		return Never, fmt.Errorf("%s: the flush up to %v must be finished first", f.path, p.current.Unfinished.End)
+	}
+	p.pageBytes = max(int64(f.pageSize), maxLargeItemsPerPage*p.current.Stats.Bytes/max(1, p.current.Stats.Keys))
+	if err := f.view(p.prepare); err != nil {
+		return Never, err
+	}
 	for {
-		s, err := f.nextStep(b, stepBytes)
-		if err != nil {
+		if err := f.writeStep(p); err != nil {
 			return Never, err
 		}
-		if err := f.writeStep(s); err != nil {
-			return Never, err
-		}
-		if s.meta.Applied == b.Meta.Applied {
-			return s.nextExpiry, nil
+		if !p.current.IsUnfinished() {
+			f.dropForgottenFilters(p.current.LoggedTime)
+			return p.nextExpiry, nil
 		}
 	}
 }
 
-// nextStep returns the step that continues at the file's position. The step has at least one
-// entry, unless the flush has none.
-func (f *File) nextStep(b *Flush, stepBytes int64) (*flushStep, error) {
-	fileSize, err := f.Size()
-	if err != nil {
-		return nil, disk.MarkTransient(err)
-	}
-	meta := f.meta.Load()
-	pageBytes := max(int64(f.pageSize), maxLargeItemsPerPage*meta.Stats.Bytes/max(1, meta.Stats.Keys))
-	log := b.Entries[len(b.Entries)-int(b.Meta.Applied.Sequence-meta.Applied.Sequence):]
-	s := &flushStep{meta: b.Meta, entries: make(map[string]*entry.Entry, min(int64(len(log)), stepBytes/pageBytes)), sessions: b.Sessions}
-	for i, e := range log {
-		// Each item may change a page of its own, but a small file has few pages.
-		if items := int64(len(s.entries) + len(s.idempotency)); i > 0 && s.bytes+min(items*pageBytes, fileSize) >= stepBytes {
-			err := s.endAfter(f, log[:i])
-			return s, err
-		}
-		s.add(e)
-	}
-	return s, nil
-}
-
-// add adds the writes and the idempotency result of the next entry.
-func (s *flushStep) add(e *entry.Entry) {
-	s.bytes += s.idempotency.Remember(e)
-	for i := range e.WriteCount() {
-		w := e.Write(i)
-		if old := s.entries[string(w.Key)]; old != nil {
-			s.bytes -= itemCost(old)
-		}
-		s.entries[w.KeyString()] = w
-		s.bytes += itemCost(w)
-	}
-}
-
-// endAfter sets the meta record and the sessions of a step that is not the last one. The flush
-// has both only as of its last entry, so endAfter applies the step's entries to those of the file.
-func (s *flushStep) endAfter(f *File, entries []*entry.Entry) (err error) {
-	before := f.meta.Load()
-	dedup := NewRequests()
-	if before.Applied.Sequence > 0 { // a new file has no buckets
-		if dedup, err = f.Requests(); err != nil {
-			return err
-		}
-	}
-	m := &s.meta
-	m.LoggedTime = before.LoggedTime
-	m.Hash = before.Hash
+// latestWrites returns the last write of each key, in key order.
+func latestWrites(entries []*entry.Entry) []*entry.Entry {
+	latest := make(map[string]*entry.Entry, len(entries))
 	for _, e := range entries {
-		m.Applied = e.Position
-		m.LoggedTime = max(m.LoggedTime, e.LoggedAt)
-		m.Hash = NextHash(m.Hash, e)
-		dedup.Record(e)
+		for i := range e.WriteCount() {
+			latest[e.Write(i).KeyString()] = e.Write(i)
+		}
 	}
-	s.sessions = dedup.TakeChanged()
-	return nil
+	sorted := slices.AppendSeq(make([]*entry.Entry, 0, len(latest)), maps.Values(latest))
+	slices.SortFunc(sorted, func(a, b *entry.Entry) int { return bytes.Compare(a.Key, b.Key) })
+	return sorted
 }
 
 // bbolt reads the pages that are not in the page cache one after the other, and each read blocks one of the Go
-// scheduler's processors. So a step that changes a key for each readWholePerKey bytes of the file prefetches the
+// scheduler's processors. So a flush that changes a key for each readWholePerKey bytes of the file prefetches the
 // whole file. The WAL's fsyncs would wait too long behind more than maxReadWhole bytes.
 const (
 	readWholePerKey = 32 << 10
 	maxReadWhole    = 32 << 20
 )
 
-// put writes everything in the step, and the meta record.
-func (s *flushStep) put(w *bucketWriter) (err error) {
-	data, err := w.ensureBucket(dataKind)
-	if err != nil {
-		return err
+// prepare completes the plan from the file's state.
+func (p *flushPlan) prepare(tx *bbolt.Tx) (err error) {
+	if len(p.writes) == 0 {
+		return nil
 	}
-	sorted := slices.AppendSeq(make([]*entry.Entry, 0, len(s.entries)), maps.Values(s.entries))
-	slices.SortFunc(sorted, func(a, b *entry.Entry) int { return bytes.Compare(a.Key, b.Key) })
-	if isMostlyAppended(data, sorted) {
-		data.FillPercent = sortedFillPercent
-	} else if size := w.tx.Size(); size <= min(maxReadWhole, int64(len(sorted))*readWholePerKey) {
-		_ = willNeed(w.tx, 0, size) // the request is only a hint
+	p.stepPages = max(minStepPages, tx.Size()/p.pageBytes/stepsPerFile)
+	p.isAppended[dataKind] = followsLastKey(tx, dataKind, p.writes[len(p.writes)/2].Key)
+	if !p.isAppended[dataKind] && tx.Size() <= min(maxReadWhole, int64(len(p.writes))*readWholePerKey) {
+		_ = willNeed(tx, 0, tx.Size()) // the request is only a hint
 	}
-	for _, e := range sorted {
-		if err := putEntry(w, e); err != nil {
+	p.index, err = indexChanges(tx, p.writes)
+	if len(p.index) > 0 { // up to half of the changes remove the items of overwritten values
+		p.isAppended[expiryKind] = followsLastKey(tx, expiryKind, p.index[len(p.index)*3/4].key)
+	}
+	return err
+}
+
+// followsLastKey reports whether a key is higher than all keys of a bucket. bbolt leaves a new
+// page half empty, and the pages of such keys would stay so: the file would be 1.8 times as large.
+func followsLastKey(tx *bbolt.Tx, kind bucketKind, key []byte) bool {
+	b := tx.Bucket(bucketNames[kind])
+	if b == nil {
+		return true
+	}
+	following, _ := b.Cursor().Seek(key)
+	return following == nil
+}
+
+// put writes the next step, and its meta record.
+func (p *flushPlan) put(w *bucketWriter) error {
+	for _, kind := range []bucketKind{dataKind, dedupKind} {
+		if _, err := w.ensureBucket(kind); err != nil {
 			return err
 		}
 	}
-	if err := putSessions(w, s.sessions); err != nil {
+	if err := p.putChanges(w); err != nil {
 		return err
 	}
-	if err := putIdempotency(w, s.idempotency, s.meta.LoggedTime); err != nil {
+	for kind, b := range w.buckets {
+		if b != nil && p.isAppended[kind] {
+			b.FillPercent = sortedFillPercent
+		}
+	}
+	end := p.finish
+	if len(p.writes) > 0 {
+		end = p.split
+	}
+	if err := end(w); err != nil {
 		return err
 	}
-	if s.nextExpiry, err = nextExpiry(w.tx); err != nil {
-		return err
-	}
-	s.meta.sums = w.sums
-	s.meta.Stats = w.stats
-	return putMeta(w.tx, &s.meta)
+	p.current.sums = w.sums
+	p.current.Stats = w.stats
+	return putMeta(w.tx, &p.current)
 }
 
-// isMostlyAppended reports whether at least half of the keys follow the bucket's last key. bbolt leaves a new
-// page half empty, and the pages of such keys would stay so: the file would be 1.8 times as large.
-func isMostlyAppended(b *bbolt.Bucket, sorted []*entry.Entry) bool {
-	if len(sorted) == 0 {
-		return false
+// putChanges writes changes until the step is full.
+func (p *flushPlan) putChanges(w *bucketWriter) (err error) {
+	for size := 0; len(p.writes) > 0 && err == nil; size += itemOverhead {
+		stats := w.tx.Stats()
+		pages := stats.GetNodeCount()
+		isFull := int64(size)+pages*p.pageBytes >= p.stepBytes || (pages >= p.stepPages && !p.IsUrgent)
+		switch e := p.writes[0]; {
+		case isFull && size > 0:
+			return nil
+		case len(p.index) > 0:
+			size += len(p.index[0].key)
+			err = p.index[0].put(w)
+			p.index = p.index[1:]
+		default:
+			size += len(e.Format) + len(e.Key) + len(e.Value)
+			err = putEntry(w, e)
+			p.writes = p.writes[1:]
+		}
 	}
-	following, _ := b.Cursor().Seek(sorted[len(sorted)/2].Key)
-	return following == nil
+	return err
+}
+
+// split ends a step that is not the last one.
+func (p *flushPlan) split(*bucketWriter) error {
+	before := p.current
+	if before.IsUnfinished() {
+		return nil
+	}
+	p.current = p.Meta
+	p.current.Applied = before.Applied
+	p.current.LoggedTime = before.LoggedTime
+	p.current.Hash = before.Hash
+	p.current.Unfinished = UnfinishedFlush{End: p.Meta.Applied, StatsBefore: before.Stats}
+	if p.BeforeSplit == nil {
+		return nil
+	}
+	return p.BeforeSplit()
+}
+
+// finish ends the last step. It writes the results of requests, which therefore always match the file's position.
+func (p *flushPlan) finish(w *bucketWriter) (err error) {
+	p.current = p.Meta
+	if err := putSessions(w, p.Sessions); err != nil {
+		return err
+	}
+	if err := putIdempotency(w, p.Flush); err != nil {
+		return err
+	}
+	p.nextExpiry, err = nextExpiry(w.tx)
+	return err
 }
 
 // writeStep writes a step in one synced transaction. After an error that wraps disk.ErrTransient, the
 // file is unchanged. After any other error, the file may have the step or not.
-func (f *File) writeStep(step *flushStep) error {
+func (f *File) writeStep(p *flushPlan) error {
 	f.limitGrowth()
 	var a *announcedFlush
 	var txID int
@@ -190,7 +223,7 @@ func (f *File) writeStep(step *flushStep) error {
 	w := &bucketWriter{sums: before.sums, stats: before.Stats, recordChanges: compactionChanges != nil || f.scrubScan.Load() != nil}
 	err := f.update(func(tx *bbolt.Tx) error {
 		w.tx = tx
-		if err := step.put(w); err != nil {
+		if err := p.put(w); err != nil {
 			return err
 		}
 		txID = tx.ID()
@@ -205,7 +238,9 @@ func (f *File) writeStep(step *flushStep) error {
 		}
 		return err
 	}
-	meta := step.meta // a copy, so that the file does not keep the step's entries
+	stats := w.tx.Stats()
+	f.flushedBytes.Add(stats.GetPageAlloc() + int64(f.pageSize)) // bbolt does not count its meta page
+	meta := p.current                                            // a copy, because the next step changes the plan
 	f.meta.Store(&meta)
 	f.committedTx.Store(int64(txID))
 	f.metaPagesValid.Store(true) // one meta page was valid before, and the commit has written the other
@@ -220,18 +255,15 @@ func (f *File) writeStep(step *flushStep) error {
 
 func putEntry(w *bucketWriter, e *entry.Entry) error {
 	old := w.get(dataKind, e.Key)
-	if err := unindexExpiry(w, e.Key, old); err != nil {
-		return err
-	}
 	if e.Kind == entry.Delete {
 		return w.delete(dataKind, e.Key, old)
 	}
 	version := e.Version()
 	stored := appendValue(make([]byte, 0, storedSize(version, e.Value)), e.Key, version, e.Value)
-	if err := w.put(dataKind, e.Key, old, stored); err != nil {
-		return err
+	if bytes.Equal(old, stored) {
+		return nil // an earlier attempt has written the value
 	}
-	return indexExpiry(w, e.Key, e.Expires)
+	return w.put(dataKind, e.Key, old, stored)
 }
 
 // putSessions writes encoded sessions, by origin.

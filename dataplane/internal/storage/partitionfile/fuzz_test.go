@@ -14,7 +14,7 @@ func FuzzDecodeChunk(f *testing.F) {
 	b = appendItem(b, &chunkItem{kind: itemHeader, header: snapshotHeader{partition: 1, lineage: 2, applied: entry.Position{Sequence: 3, Epoch: 4}, hash: 5}})
 	b = appendItem(b, &chunkItem{kind: itemValue, key: []byte("k"), stored: appendValue(nil, []byte("k"), entry.Version{Sequence: 1, Expires: 9}, []byte("v"))})
 	b = appendItem(b, &chunkItem{kind: itemSession, origin: 7, stored: (&session{incarnation: 1}).encode(7)})
-	b = appendItem(b, &chunkItem{kind: itemIdempotency, key: []byte("0123456789abcdef"), stored: encodeIdempotency(entry.IdempotencyID{}, &entry.IdempotencyResult{})})
+	b = appendItem(b, &chunkItem{kind: itemIdempotency, key: []byte("0123456789abcdef"), stored: appendIdempotency(nil, entry.IdempotencyID{}, entry.IdempotencyResult{})})
 	b = appendItem(b, &chunkItem{kind: itemEnd, totals: snapshotTotals{1, 1, 1, 2, 3}})
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, body []byte) {
@@ -46,13 +46,14 @@ func FuzzDecodeSession(f *testing.F) {
 
 func FuzzDecodeIdempotency(f *testing.F) {
 	id := entry.IdempotencyID{1, 2, 3}
-	f.Add(id[:], encodeIdempotency(id, &entry.IdempotencyResult{Fingerprint: entry.Fingerprint{4}, LoggedAt: 5000, Result: entry.Result{Sequence: 9, Existed: true}}))
+	f.Add(runName{}.key(id), appendIdempotency(nil, id, entry.IdempotencyResult{Fingerprint: entry.Fingerprint{4}, LoggedAt: 5000, Result: entry.Result{Sequence: 9, Existed: true}}))
 	f.Fuzz(func(t *testing.T, key, b []byte) {
-		id, m, err := decodeIdempotency(key, b)
-		if err != nil {
-			return
-		}
-		if again := encodeIdempotency(id, &m); !bytes.Equal(again, b) {
+		var again []byte
+		err := decodeBlock(key, sealBlock(key, bytes.Clone(b)), func(id entry.IdempotencyID, r entry.IdempotencyResult) error {
+			again = appendIdempotency(again, id, r)
+			return nil
+		})
+		if err == nil && !bytes.Equal(again, b) {
 			t.Fatalf("decoded %x, encoded %x", b, again)
 		}
 	})

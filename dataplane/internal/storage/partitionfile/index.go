@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	"go.etcd.io/bbolt"
 
@@ -11,10 +12,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// Two buckets are indexes by time. The expiry bucket has one item for each value that expires, and the
-// age index has one for each idempotency result:
+// The expiry bucket is an index by time. It has one item for each value that expires:
 //
-//	key:   logged time 8 (big-endian), then the value's key or the idempotency ID
+//	key:   logged time 8 (big-endian), then the value's key
 //	value: checksum 4 of the key
 
 func indexKey(at entry.LoggedTime, key []byte) []byte {
@@ -25,21 +25,21 @@ func indexValue(key []byte) []byte {
 	return binary.LittleEndian.AppendUint32(make([]byte, 0, 4), disk.Checksum(key))
 }
 
-// decodeIndexItem verifies an item of an index, and returns its time.
-func decodeIndexItem(kind bucketKind, k, stored []byte) (entry.LoggedTime, error) {
+// decodeIndexItem verifies an item of the index, and returns its time.
+func decodeIndexItem(k, stored []byte) (entry.LoggedTime, error) {
 	if len(stored) != 4 || binary.LittleEndian.Uint32(stored) != disk.Checksum(k) {
-		return 0, fmt.Errorf("item %x of bucket %s: %w: wrong checksum", k, bucketNames[kind], disk.ErrCorrupt)
+		return 0, fmt.Errorf("item %x of bucket %s: %w: wrong checksum", k, expiryBucket, disk.ErrCorrupt)
 	}
-	if len(k) <= 8 || (kind == idempotencyAgeKind && len(k) != 8+len(entry.IdempotencyID{})) {
-		return 0, fmt.Errorf("item of bucket %s: %w: its key has %d bytes", bucketNames[kind], disk.ErrCorrupt, len(k))
+	if len(k) <= 8 {
+		return 0, fmt.Errorf("item of bucket %s: %w: its key has %d bytes", expiryBucket, disk.ErrCorrupt, len(k))
 	}
 	return entry.LoggedTime(binary.BigEndian.Uint64(k)), nil
 }
 
-// scanIndex returns copies of up to limit keys of an index that follow the key after, as long as their times
-// are due. next is the time of the following item, or Never.
-func scanIndex(tx *bbolt.Tx, kind bucketKind, after []byte, limit int, isDue func(entry.LoggedTime) bool) (due [][]byte, next entry.LoggedTime, err error) {
-	b := tx.Bucket(bucketNames[kind])
+// scanIndex returns copies of up to limit keys of the index that follow the key after, as long as their times
+// are at most until. next is the time of the following item, or Never.
+func scanIndex(tx *bbolt.Tx, after []byte, limit int, until entry.LoggedTime) (due [][]byte, next entry.LoggedTime, err error) {
+	b := tx.Bucket(expiryBucket)
 	if b == nil {
 		return nil, Never, nil
 	}
@@ -51,8 +51,8 @@ func scanIndex(tx *bbolt.Tx, kind bucketKind, after []byte, limit int, isDue fun
 		}
 	}
 	for ; k != nil; k, stored = c.Next() {
-		at, err := decodeIndexItem(kind, k, stored)
-		if err != nil || len(due) >= limit || !isDue(at) {
+		at, err := decodeIndexItem(k, stored)
+		if err != nil || len(due) >= limit || at > until {
 			return due, at, err
 		}
 		due = append(due, bytes.Clone(k))
@@ -72,7 +72,7 @@ type ExpiryScan struct {
 // Expired continues a scan, and returns up to limit keys whose values expire by a logged time.
 func (f *File) Expired(scan ExpiryScan, until entry.LoggedTime, limit int) (keys [][]byte, next ExpiryScan, err error) {
 	err = f.view(func(tx *bbolt.Tx) (err error) {
-		keys, scan.Next, err = scanIndex(tx, expiryKind, scan.after, limit, func(at entry.LoggedTime) bool { return at <= until })
+		keys, scan.Next, err = scanIndex(tx, scan.after, limit, until)
 		return err
 	})
 	if len(keys) > 0 {
@@ -86,7 +86,7 @@ func (f *File) Expired(scan ExpiryScan, until entry.LoggedTime, limit int) (keys
 
 // nextExpiry returns the earliest expiry in the file, or Never.
 func nextExpiry(tx *bbolt.Tx) (entry.LoggedTime, error) {
-	_, next, err := scanIndex(tx, expiryKind, nil, 0, nil)
+	_, next, err := scanIndex(tx, nil, 0, Never)
 	return next, err
 }
 
@@ -99,18 +99,48 @@ func (f *File) NextExpiry() (at entry.LoggedTime, err error) {
 	return at, err
 }
 
-// unindexExpiry removes a value that is about to be replaced from the index. old is the stored
-// value; nil if there is none. unindexExpiry reads nothing if no value in the file expires.
-func unindexExpiry(w *bucketWriter, key, old []byte) error {
-	if old == nil || w.bucket(expiryKind) == nil {
-		return nil
+// indexChange adds an item to the index, or removes one.
+type indexChange struct {
+	key       []byte
+	isRemoval bool
+}
+
+// indexChanges returns how writes change the index, in key order. It reads no value if the file has no index.
+func indexChanges(tx *bbolt.Tx, writes []*entry.Entry) (changes []indexChange, err error) {
+	var values *bbolt.Cursor
+	if tx.Bucket(expiryBucket) != nil {
+		values = tx.Bucket(dataBucket).Cursor()
 	}
-	v, err := decodeVersion(key, old)
-	if err != nil || v.Expires == Never {
-		return err
+	for _, e := range writes {
+		var old entry.Version
+		if values != nil {
+			if k, stored := values.Seek(e.Key); bytes.Equal(k, e.Key) {
+				old, err = decodeVersion(k, stored)
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		if e.Kind == entry.Put && e.Expires == old.Expires {
+			continue
+		}
+		if old.Expires != Never {
+			changes = append(changes, indexChange{key: indexKey(old.Expires, e.Key), isRemoval: true})
+		}
+		if e.Kind == entry.Put && e.Expires != Never {
+			changes = append(changes, indexChange{key: indexKey(e.Expires, e.Key)})
+		}
 	}
-	k := indexKey(v.Expires, key)
-	return w.delete(expiryKind, k, w.get(expiryKind, k))
+	slices.SortFunc(changes, func(a, b indexChange) int { return bytes.Compare(a.key, b.key) })
+	return changes, nil
+}
+
+func (c indexChange) put(w *bucketWriter) error {
+	old := w.get(expiryKind, c.key)
+	if c.isRemoval {
+		return w.delete(expiryKind, c.key, old)
+	}
+	return w.put(expiryKind, c.key, old, indexValue(c.key))
 }
 
 // indexExpiry adds a value to the index, unless at is Never.

@@ -1,11 +1,9 @@
 package partitionfile
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/binary"
 	"fmt"
-	"maps"
 	"slices"
 
 	"go.etcd.io/bbolt"
@@ -17,7 +15,7 @@ import (
 )
 
 // Besides the values, an applied entry changes the results of requests. The engine keeps the results
-// in memory as of the last applied entry. A flush computes the results again for each of its steps.
+// in memory as of the last applied entry.
 
 // Requests has the results of applied requests, by the store of the node that took them (rules
 // Q1 and Q3). Only applied entries change the table, so the table is the same on every replica.
@@ -150,114 +148,6 @@ func (r *IdempotencyResults) Remember(e *entry.Entry) (grown int64) {
 	}
 	(*r)[e.Idempotency.ID] = e.IdempotencyResult()
 	return grown
-}
-
-// Results of requests with an Idempotency-Key (rule Q2) are kept for entry.IdempotencyRetention
-// of logged time: in the memtable first, and then in two buckets of the partition's file. Older
-// results count as forgotten at once, and later flushes delete them.
-//
-// An item of the idempotency bucket:
-//
-//	key:   idempotency ID 16
-//	value: logged time uvarint, fingerprint 16, result (appendResult), checksum 4 of the key and
-//	       everything before it
-//
-// The age index has the ID of each result under its logged time (index.go).
-
-// maxForgottenPerFlush limits how many forgotten results one step of a flush deletes, unless the
-// step adds more than half as many.
-const maxForgottenPerFlush = 20_000
-
-func encodeIdempotency(id entry.IdempotencyID, r *entry.IdempotencyResult) []byte {
-	b := append(make([]byte, 0, 64), id[:]...) // the ID is only for the checksum
-	b = binary.AppendUvarint(b, uint64(r.LoggedAt))
-	b = append(b, r.Fingerprint[:]...)
-	b = appendResult(b, &r.Result)
-	return disk.AppendChecksum(b, 0)[len(id):]
-}
-
-func decodeIdempotency(key, b []byte) (id entry.IdempotencyID, m entry.IdempotencyResult, err error) {
-	const what = "result of an idempotency key"
-	if len(key) != len(id) {
-		return id, m, fmt.Errorf("%s: %w: its ID has %d bytes, want %d", what, disk.ErrCorrupt, len(key), len(id))
-	}
-	copy(id[:], key)
-	body, err := disk.VerifyChecksum(append(append(make([]byte, 0, len(key)+len(b)), key...), b...), what)
-	if err != nil {
-		return id, m, err
-	}
-	if len(body) < len(key) {
-		return id, m, fmt.Errorf("%s: %w: truncated to %d bytes", what, disk.ErrCorrupt, len(b))
-	}
-	r := codec.NewReader(what, disk.ErrCorrupt, body[len(key):])
-	m.LoggedAt = entry.LoggedTime(r.Uvarint("logged time"))
-	copy(m.Fingerprint[:], r.Bytes(uint64(len(m.Fingerprint)), "fingerprint"))
-	m.Result = readResult(&r)
-	return id, m, r.End()
-}
-
-// IdempotencyResult returns a result from the file. In a file that is known to be corrupt,
-// IdempotencyResult reports no result as absent.
-func (f *File) IdempotencyResult(id entry.IdempotencyID) (m entry.IdempotencyResult, found bool, err error) {
-	found, err = f.find(idempotencyKind, id[:], func(stored []byte) (err error) {
-		_, m, err = decodeIdempotency(id[:], stored)
-		return err
-	})
-	return m, found, err
-}
-
-// putIdempotency stores results, and deletes those that are forgotten at the logged time now.
-func putIdempotency(w *bucketWriter, results IdempotencyResults, now entry.LoggedTime) error {
-	if len(results) == 0 && w.bucket(idempotencyKind) == nil {
-		return nil
-	}
-	// bbolt splits pages only at the commit, so items that are not in order take quadratic time.
-	ages := make([][]byte, 0, len(results))
-	for _, id := range slices.SortedFunc(maps.Keys(results), func(a, b entry.IdempotencyID) int { return bytes.Compare(a[:], b[:]) }) {
-		key := bytes.Clone(id[:])
-		r := results[id]
-		if err := w.put(idempotencyKind, key, w.get(idempotencyKind, key), encodeIdempotency(id, &r)); err != nil {
-			return err
-		}
-		ages = append(ages, indexKey(r.LoggedAt, id[:]))
-	}
-	slices.SortFunc(ages, bytes.Compare)
-	for _, age := range ages {
-		if err := w.put(idempotencyAgeKind, age, w.get(idempotencyAgeKind, age), indexValue(age)); err != nil {
-			return err
-		}
-	}
-	return forgetIdempotency(w, now, max(maxForgottenPerFlush, 2*len(results)))
-}
-
-func forgetIdempotency(w *bucketWriter, now entry.LoggedTime, limit int) error {
-	if w.bucket(idempotencyAgeKind) == nil {
-		return fmt.Errorf("%w: bucket %s is missing", disk.ErrCorrupt, idempotencyAgeBucket)
-	}
-	forgotten, _, err := scanIndex(w.tx, idempotencyAgeKind, nil, limit, func(at entry.LoggedTime) bool { return at+entry.IdempotencyRetention <= now })
-	if err != nil {
-		return err
-	}
-	for _, k := range forgotten {
-		if err := w.delete(idempotencyAgeKind, k, w.get(idempotencyAgeKind, k)); err != nil {
-			return err
-		}
-		stored := w.get(idempotencyKind, k[8:])
-		if stored == nil {
-			continue
-		}
-		_, m, err := decodeIdempotency(k[8:], stored)
-		if err != nil {
-			return err
-		}
-		if uint64(m.LoggedAt) != binary.BigEndian.Uint64(k) {
-			continue // the key was used again, and has a newer result
-		}
-		if err := w.delete(idempotencyKind, k[8:], stored); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // A session is stored in the requests bucket. The key is the origin's store ID, 8 bytes big-endian. The

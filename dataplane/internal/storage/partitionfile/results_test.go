@@ -1,11 +1,8 @@
 package partitionfile
 
 import (
-	"encoding/binary"
 	"reflect"
 	"testing"
-
-	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/partition"
@@ -110,68 +107,5 @@ func TestRequestOfEarlierIncarnation(t *testing.T) {
 	}
 	if _, _, forgotten := r.Lookup(entry.RequestID{Origin: 1, Incarnation: 1, Counter: 9}); !forgotten {
 		t.Error("request of the earlier incarnation is not forgotten")
-	}
-}
-
-// bbolt splits pages only at the commit, so items that are not in order take quadratic time.
-func TestFlushWritesResultsInOrder(t *testing.T) {
-	t.Parallel()
-	var results IdempotencyResults
-	for _, e := range puts(1, 50, 1) {
-		e.LoggedAt = entry.LoggedTime(200 - e.Sequence)
-		e.Idempotency = &entry.Idempotency{ID: entry.IdempotencyID{byte(e.Sequence)}}
-		results.Remember(e)
-	}
-	w := &bucketWriter{recordChanges: true}
-	if err := newTestFile(t).update(func(tx *bbolt.Tx) error { w.tx = tx; return putIdempotency(w, results, 0) }); err != nil {
-		t.Fatal(err)
-	}
-	var last [numBuckets]string
-	for _, c := range w.changes {
-		if c.key <= last[c.kind] {
-			t.Fatalf("bucket %s gets key %x after %x", bucketNames[c.kind], c.key, last[c.kind])
-		}
-		last[c.kind] = c.key
-	}
-}
-
-// Each flush deletes at least as many forgotten results as the one before has added. A snapshot with many results
-// is written in small transactions.
-func TestManyIdempotencyResults(t *testing.T) {
-	t.Parallel()
-	f := newTestFile(t)
-	n := fullOrShort[uint64](maxForgottenPerFlush+1000, 500)
-	for round := range uint64(2) {
-		var entries []*entry.Entry
-		for s := round*n + 1; s <= (round+1)*n; s++ {
-			e := put(s, "key", "value")
-			e.LoggedAt = entry.LoggedTime(round+1) * 11 * 60 * 1000
-			e.Idempotency = &entry.Idempotency{}
-			binary.BigEndian.PutUint64(e.Idempotency.ID[:], s)
-			entries = append(entries, e)
-		}
-		f.flush(entries...)
-	}
-	err := f.view(func(tx *bbolt.Tx) error {
-		if got := tx.Bucket(idempotencyBucket).Stats().KeyN; got != int(n) {
-			t.Errorf("the file has %d results, want the last %d", got, n)
-		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if testing.Short() {
-		return // too few results for several chunks
-	}
-	w := newWriter(t, f.Meta().Applied)
-	first := w.file.committedTx.Load()
-	for _, chunk := range f.chunks()[:6] {
-		if err := w.Write(chunk); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if w.file.committedTx.Load() == first {
-		t.Error("six chunks of results are in one transaction, want at most 256 KiB")
 	}
 }

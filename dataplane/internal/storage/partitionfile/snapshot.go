@@ -28,8 +28,8 @@ import (
 //	                 logged time uvarint, rolling hash 8
 //	itemValue        each key: length uvarint, key; length uvarint, stored value (value.go)
 //	itemSession      each session: store ID 8; length uvarint, encoded session (results.go)
-//	itemIdempotency  each result: length uvarint, ID; length uvarint, encoded result (results.go)
-//	itemEnd          once: number of values uvarint, of sessions uvarint, of results uvarint,
+//	itemIdempotency  each block of results: length uvarint, key; length uvarint, block (idempotency.go)
+//	itemEnd          once: number of values uvarint, of sessions uvarint, of blocks uvarint,
 //	                 sum of values 8, sum of sessions and results 8
 const (
 	targetChunkSize = 64 << 10 // chunks are small, so that building one does not delay requests
@@ -38,7 +38,7 @@ const (
 	itemValue       = 2
 	itemSession     = 3
 	itemEnd         = 4
-	itemIdempotency = 5
+	itemIdempotency = 6 // builds before 0.2.0 had single results as kind 5
 )
 
 // snapshotHeader identifies the state that a snapshot has.
@@ -78,7 +78,7 @@ type chunkItem struct {
 	clusterVersion partition.ClusterVersion // the cluster version of the chunk
 	kind           byte
 	header         snapshotHeader
-	key            []byte // the key of a value, or the ID of an itemIdempotency
+	key            []byte // the key of a value, or of a block
 	stored         []byte // the value in the file's bucket
 	origin         partition.StoreID
 	totals         snapshotTotals
@@ -198,6 +198,9 @@ func (s *SnapshotReader) begin(lineage uint32) (err error) {
 	m, err := decodeMeta(s.tx.Bucket(metaBucket).Get(metaKey))
 	if err != nil {
 		return err
+	}
+	if m.IsUnfinished() {
+		return fmt.Errorf("%w: a flush is unfinished", disk.ErrTransient)
 	}
 	s.Applied = m.Applied
 	s.EstimatedBytes = s.tx.Size()

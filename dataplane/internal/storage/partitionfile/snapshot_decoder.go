@@ -12,7 +12,8 @@ import (
 // SnapshotDecoder verifies the chunks of a snapshot, in their order. The zero value is ready, and is not safe
 // for concurrent use.
 type SnapshotDecoder struct {
-	// OnValue and OnResult get the contents, unless they are nil. The bytes alias the chunk.
+	// OnValue and OnResult get the contents, unless they are nil. The bytes alias the chunk. OnResult also gets
+	// forgotten results, so it may get an ID again.
 	OnValue  func(key, value []byte, v entry.Version) error
 	OnResult func(entry.IdempotencyID, entry.IdempotencyResult) error
 
@@ -63,11 +64,7 @@ func (d *SnapshotDecoder) verify(i *chunkItem) error {
 		_, err := decodeSession(i.origin, i.stored)
 		return err
 	case itemIdempotency:
-		id, result, err := decodeIdempotency(i.key, i.stored)
-		if err != nil || d.OnResult == nil {
-			return err
-		}
-		return d.OnResult(id, result)
+		return decodeBlock(i.key, i.stored, d.OnResult)
 	case itemEnd:
 		if d.totals != i.totals {
 			return fmt.Errorf("%w: it has %+v, want %+v", disk.ErrCorrupt, d.totals, i.totals)

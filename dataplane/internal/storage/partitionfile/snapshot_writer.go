@@ -81,11 +81,7 @@ func (r *SnapshotWriter) addItem(i *chunkItem) (err error) {
 	case itemSession:
 		return putSessions(r.writer, map[partition.StoreID][]byte{i.origin: bytes.Clone(i.stored)})
 	case itemIdempotency:
-		id, m, err := decodeIdempotency(i.key, i.stored)
-		if err != nil {
-			return err
-		}
-		return putIdempotency(r.writer, IdempotencyResults{id: m}, 0)
+		return putBlock(r.writer, bytes.Clone(i.key), bytes.Clone(i.stored))
 	case itemEnd:
 		if sums := &r.writer.sums; sums[dedupKind]+sums[idempotencyKind] != i.totals.dedupSum {
 			return fmt.Errorf("%w: it has a request result twice", disk.ErrCorrupt)

@@ -1,0 +1,159 @@
+package partitionfile
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// Results of requests with an Idempotency-Key (rule Q2) are kept for entry.IdempotencyRetention of logged time.
+// Their IDs are random, so a bucket in the order of IDs would have a changed page for each result. Instead, each flush
+// appends its results as one run, which never changes, and which a later flush deletes as a whole. A run is sorted by
+// ID, and consists of blocks. A block is an item of the idempotency bucket:
+//
+//	key:   the run's name, and the block's last ID 16
+//	value: for each result: ID 16, logged time uvarint, fingerprint 16, result (appendResult)
+//	       checksum 4 of the key and the results
+
+const (
+	// blockBytes is the size at which a block ends. Four such blocks fill a page of 4 KiB.
+	blockBytes = 930
+	// maxForgottenBlocks limits how many more blocks a flush deletes than it adds, apart from the rest of a run.
+	maxForgottenBlocks = 16 << 10
+	blockKeySize       = len(runName{}) + len(entry.IdempotencyID{})
+)
+
+// runName is the last sequence of a run's flush, and the latest logged time of its results. Both are big-endian.
+type runName [16]byte
+
+func (n runName) sequence() uint64 { return binary.BigEndian.Uint64(n[:]) }
+
+func (n runName) isForgotten(now entry.LoggedTime) bool {
+	return entry.LoggedTime(binary.BigEndian.Uint64(n[8:]))+entry.IdempotencyRetention <= now
+}
+
+func (n runName) key(id entry.IdempotencyID) []byte { return slices.Concat(n[:], id[:]) }
+
+// appendIdempotency adds a result to a block.
+func appendIdempotency(block []byte, id entry.IdempotencyID, r entry.IdempotencyResult) []byte {
+	block = binary.AppendUvarint(append(block, id[:]...), uint64(r.LoggedAt))
+	return appendResult(append(block, r.Fingerprint[:]...), &r.Result)
+}
+
+// sealBlock appends the checksum.
+func sealBlock(key, block []byte) []byte {
+	return binary.LittleEndian.AppendUint32(block, disk.ExtendChecksum(disk.Checksum(key), block))
+}
+
+// verifyBlock verifies the checksum of a block, and returns the bytes before the checksum.
+func verifyBlock(key, stored []byte) ([]byte, error) {
+	n := len(stored) - 4
+	if len(key) != blockKeySize || n <= 0 || disk.ExtendChecksum(disk.Checksum(key), stored[:n]) != binary.LittleEndian.Uint32(stored[n:]) {
+		return nil, fmt.Errorf("block of idempotency results: %w: wrong checksum", disk.ErrCorrupt)
+	}
+	return stored[:n], nil
+}
+
+// decodeBlock verifies a block, and passes its results to visit, unless visit is nil.
+func decodeBlock(key, stored []byte, visit func(entry.IdempotencyID, entry.IdempotencyResult) error) error {
+	body, err := verifyBlock(key, stored)
+	if err != nil {
+		return err
+	}
+	r := codec.NewReader("block of idempotency results", disk.ErrCorrupt, body)
+	var last []byte
+	for len(r.Rest()) > 0 && r.Err() == nil && err == nil {
+		id := r.Bytes(uint64(len(entry.IdempotencyID{})), "ID")
+		result := entry.IdempotencyResult{LoggedAt: entry.LoggedTime(r.Uvarint("logged time"))}
+		copy(result.Fingerprint[:], r.Bytes(uint64(len(result.Fingerprint)), "fingerprint"))
+		result.Result = readResult(&r)
+		if bytes.Compare(id, last) <= 0 {
+			r.Fail("order of IDs")
+		}
+		last = id
+		if r.Err() == nil && visit != nil {
+			err = visit(entry.IdempotencyID(id), result)
+		}
+	}
+	if !bytes.HasSuffix(key, last) {
+		r.Fail("last ID")
+	}
+	return cmp.Or(err, r.End())
+}
+
+// newRun returns the name of a flush's run, and the latest entry of each ID, sorted by ID.
+func newRun(b *Flush) (name runName, entries []*entry.Entry) {
+	var latest entry.LoggedTime
+	for _, e := range b.Entries {
+		if e.Idempotency != nil {
+			entries = append(entries, e)
+			latest = max(latest, e.IdempotencyResult().LoggedAt)
+		}
+	}
+	binary.BigEndian.PutUint64(name[:], b.Meta.Applied.Sequence)
+	binary.BigEndian.PutUint64(name[8:], uint64(latest))
+	slices.SortFunc(entries, func(a, b *entry.Entry) int {
+		return cmp.Or(bytes.Compare(a.Idempotency.ID[:], b.Idempotency.ID[:]), cmp.Compare(b.Sequence, a.Sequence))
+	})
+	return name, slices.CompactFunc(entries, func(a, b *entry.Entry) bool { return a.Idempotency.ID == b.Idempotency.ID })
+}
+
+// putIdempotency appends the run of a flush, and deletes forgotten runs.
+func putIdempotency(w *bucketWriter, b *Flush) error {
+	name, entries := newRun(b)
+	var block []byte
+	blocks := 0
+	for i, e := range entries {
+		block = appendIdempotency(block, e.Idempotency.ID, e.IdempotencyResult())
+		if len(block) < blockBytes && i < len(entries)-1 {
+			continue
+		}
+		key := name.key(e.Idempotency.ID)
+		if err := putBlock(w, key, bytes.Clone(sealBlock(key, block))); err != nil {
+			return err
+		}
+		block = block[:0]
+		blocks++
+	}
+	return deleteForgottenRuns(w, b.Meta.LoggedTime, blocks+maxForgottenBlocks)
+}
+
+func putBlock(w *bucketWriter, key, stored []byte) error {
+	b, err := w.ensureBucket(idempotencyKind)
+	if err != nil {
+		return err
+	}
+	b.FillPercent = 1
+	return w.put(idempotencyKind, key, b.Get(key), stored)
+}
+
+// deleteForgottenRuns deletes the oldest runs. It begins no further run after limit blocks.
+func deleteForgottenRuns(w *bucketWriter, now entry.LoggedTime, limit int) error {
+	b := w.bucket(idempotencyKind)
+	if b == nil {
+		return nil
+	}
+	var keys [][]byte
+	c := b.Cursor()
+	for k, stored := c.First(); k != nil; k, stored = c.Next() {
+		if _, err := verifyBlock(k, stored); err != nil {
+			return err
+		}
+		if name := runName(k); !name.isForgotten(now) || (len(keys) >= limit && name != runName(keys[len(keys)-1])) {
+			break
+		}
+		keys = append(keys, k)
+	}
+	for _, k := range keys {
+		if err := w.delete(idempotencyKind, k, b.Get(k)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

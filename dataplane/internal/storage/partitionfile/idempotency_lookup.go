@@ -1,0 +1,194 @@
+package partitionfile
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+	"go.etcd.io/bbolt"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+)
+
+// Nearly every lookup is for a new ID. A Bloom filter for each run spares those lookups the file. The first lookup
+// after a change of the bucket builds the missing filters, so only primaries have filters.
+
+// runFilters describes one state of the idempotency bucket. It is immutable.
+type runFilters struct {
+	sum  uint64      // the sum of the bucket identifies the state
+	runs []runFilter // the oldest run is first
+}
+
+// runFilter is a blocked Bloom filter: an ID sets one bit in each word of one line.
+type runFilter struct {
+	lines []filterLine
+	name  runName
+	sum   uint64 // what the run adds to the sum of the bucket
+}
+
+type filterLine [8]uint32
+
+// resultsPerLine gives each result 2.7 bytes. A filter then passes about one of 3,000 other IDs.
+const resultsPerLine = 12
+
+func (r *runFilter) line(hash uint64) *filterLine {
+	return &r.lines[(hash>>40)*uint64(len(r.lines))>>24]
+}
+
+func (l *filterLine) add(hash uint64) {
+	for i := range l {
+		l[i] |= 1 << (hash >> (5 * i) & 31)
+	}
+}
+
+func (l *filterLine) has(hash uint64) bool {
+	all := uint32(1)
+	for _, word := range l { // a branch here would serialize the cache misses of all runs
+		all &= word >> (hash & 31)
+		hash >>= 5
+	}
+	return all == 1
+}
+
+// candidates returns the runs that may have an ID, the newest first.
+func (s *runFilters) candidates(id entry.IdempotencyID) (names []runName) {
+	hash := xxhash.Sum64(id[:])
+	for i := len(s.runs) - 1; i >= 0; i-- {
+		if s.runs[i].line(hash).has(hash) {
+			names = append(names, s.runs[i].name)
+		}
+	}
+	return names
+}
+
+// currentFilters returns the filters, or nil if the bucket has changed since they were built.
+func (f *File) currentFilters() *runFilters {
+	if s := f.filters.Load(); s.sum == f.meta.Load().sums[idempotencyKind] {
+		return s
+	}
+	return nil
+}
+
+// MayHaveResult reports whether IdempotencyResult would read the file.
+func (f *File) MayHaveResult(id entry.IdempotencyID) bool {
+	s := f.currentFilters()
+	return s == nil || len(s.candidates(id)) > 0
+}
+
+// IdempotencyResult returns the latest result of an ID. In a file that is known to be corrupt,
+// IdempotencyResult reports no result as absent.
+func (f *File) IdempotencyResult(id entry.IdempotencyID) (r entry.IdempotencyResult, found bool, err error) {
+	s := f.currentFilters()
+	if s == nil {
+		if s, err = f.updateFilters(); err != nil {
+			return r, false, err
+		}
+	}
+	for _, name := range s.candidates(id) {
+		if r, found, err = f.findInRun(name, id); found || err != nil {
+			return r, found, err
+		}
+	}
+	if f.corrupt.Load() {
+		err = fmt.Errorf("%s: %w", f.path, errMayBeHidden)
+	}
+	return r, false, err
+}
+
+func (f *File) findInRun(name runName, id entry.IdempotencyID) (r entry.IdempotencyResult, found bool, err error) {
+	err = f.view(func(tx *bbolt.Tx) error {
+		b := tx.Bucket(idempotencyBucket)
+		key := name.key(id)
+		if _, err := findItem(b.Cursor(), idempotencyKind, key); err != nil { // damage may mislead the search
+			return err
+		}
+		k, stored := b.Cursor().Seek(key)
+		if !bytes.HasPrefix(k, name[:]) {
+			return nil
+		}
+		return decodeBlock(k, stored, func(other entry.IdempotencyID, result entry.IdempotencyResult) error {
+			if other == id {
+				r = result
+				found = true
+			}
+			return nil
+		})
+	})
+	return r, found && err == nil, err
+}
+
+// updateFilters brings the filters up to date, and verifies that they cover all results.
+func (f *File) updateFilters() (*runFilters, error) {
+	f.filtersMu.Lock()
+	defer f.filtersMu.Unlock()
+	if s := f.currentFilters(); s != nil {
+		return s, nil
+	}
+	if f.corrupt.Load() { // each lookup would read the whole bucket again
+		return nil, fmt.Errorf("%s: %w", f.path, errMayBeHidden)
+	}
+	s := &runFilters{}
+	err := f.view(func(tx *bbolt.Tx) error {
+		m, err := decodeMeta(tx.Bucket(metaBucket).Get(metaKey))
+		if err != nil {
+			return err
+		}
+		if s.runs, err = readRuns(tx.Bucket(idempotencyBucket), f.filters.Load().runs); err != nil {
+			return err
+		}
+		for i := range s.runs {
+			s.sum += s.runs[i].sum
+		}
+		return m.sums.verify(idempotencyKind, s.sum)
+	})
+	if err == nil {
+		f.filters.Store(s)
+	}
+	return s, err
+}
+
+// readRuns returns the filters of all runs. It reads only the runs that follow the known ones.
+func readRuns(b *bbolt.Bucket, known []runFilter) (runs []runFilter, err error) {
+	if b == nil { // a compaction omits an empty bucket
+		return nil, nil
+	}
+	c := b.Cursor()
+	k, stored := c.First()
+	if first := slices.IndexFunc(known, func(r runFilter) bool { return bytes.HasPrefix(k, r.name[:]) }); first >= 0 {
+		runs = slices.Clone(known[first:])
+		k, stored = c.Seek(binary.BigEndian.AppendUint64(nil, known[len(known)-1].name.sequence()+1))
+	}
+	var run runFilter
+	var hashes []uint64
+	for k != nil {
+		err := decodeBlock(k, stored, func(id entry.IdempotencyID, _ entry.IdempotencyResult) error {
+			hashes = append(hashes, xxhash.Sum64(id[:]))
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+		run.name = runName(k)
+		run.sum += itemSum(idempotencyKind, k, stored)
+		if k, stored = c.Next(); bytes.HasPrefix(k, run.name[:]) {
+			continue
+		}
+		run.lines = make([]filterLine, len(hashes)/resultsPerLine+1)
+		for _, hash := range hashes {
+			run.line(hash).add(hash)
+		}
+		runs = append(runs, run)
+		run = runFilter{}
+		hashes = hashes[:0]
+	}
+	return runs, nil
+}
+
+// dropForgottenFilters frees the filters of a replica that gets no more lookups.
+func (f *File) dropForgottenFilters(now entry.LoggedTime) {
+	if s := f.filters.Load(); len(s.runs) > 0 && s.runs[len(s.runs)-1].name.isForgotten(now) {
+		f.filters.CompareAndSwap(s, &runFilters{})
+	}
+}
