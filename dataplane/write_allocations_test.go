@@ -46,7 +46,7 @@ func TestWriteAllocations(t *testing.T) { // the runtime counts for all goroutin
 			{"PUT", "n1", overHTTP("PUT /v1/kv/k", "", value), ok, 76, 6300},
 			{"forwarded PUT", "n2", overHTTP("PUT /v1/kv/k", "", value), ok, 86, 6900},
 			{"PUT with a TTL", "n1", overHTTP("PUT /v1/kv/k?ttl=1h", "", value), ok, 79, 6700},
-			{"keyed PUT", "n1", overHTTP("PUT /v1/kv/k?timeout=9s", "idempotency-key: #\r\n", value), ok, 98, 7700},
+			{"keyed PUT", "n1", overHTTP("PUT /v1/kv/k?timeout=9s", "idempotency-key: #\r\n", value), ok, 84, 7100},
 			{"PUT of a new key", "n1", overHTTP("PUT /v1/kv/k#", "", value), ok, 78, 6600},
 			{"DELETE", "n1", overHTTP("DELETE /v1/kv/k#", "", ""), ok, 66, 5500},
 			{"transaction", "n1", overHTTP("POST /v1/txn", isJSON, `{"then":`+puts+"}"), ok, 134, 13300},

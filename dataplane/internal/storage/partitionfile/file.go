@@ -50,7 +50,8 @@ type File struct {
 	mu        sync.Mutex                   // mu guards snapshots
 	snapshots map[*SnapshotReader]struct{} // open snapshots; nil once the file is closed
 
-	kept keptReader
+	readers openReaders
+	kept    keptReader
 
 	// gate admits one goroutine at a time to bbolt.DB.Begin, and none after a panic there.
 	gate struct {
@@ -76,6 +77,7 @@ func openFile(path string, mapSize int64) (*File, error) {
 	f := &File{path: path, mapSize: int(FitAddressSpace(max(minMapSize, mapSize))), snapshots: map[*SnapshotReader]struct{}{}, stuck: make(chan struct{})}
 	f.meta.Store(&Meta{})
 	f.filters.Store(&runFilters{})
+	f.readers.ended = make(chan struct{}, 1)
 	err := recoverFault(path, func() (err error) {
 		if f.db, f.handle, err = openBolt(path, f.mapSize); err != nil {
 			return err

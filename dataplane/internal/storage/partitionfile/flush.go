@@ -30,7 +30,7 @@ type Flush struct {
 	Meta     Meta                         // the meta record as of the last entry
 	Entries  []*entry.Entry               // all entries since the last flush, without gaps
 	Sessions map[partition.StoreID][]byte // the result of Requests.TakeChanged after the last entry
-	IsUrgent bool                         // the flush saves syncs instead of disk space
+	IsUrgent bool                         // the flush saves time instead of disk space
 	// BeforeSplit, if set, is called before the first of several steps commits. It must make Entries durable,
 	// or fail: the file is then useless without them.
 	BeforeSplit func() error
@@ -38,8 +38,8 @@ type Flush struct {
 
 const (
 	// A step ends when it has changed one of stepsPerFile parts of the file's pages, and at least minStepPages.
-	stepsPerFile = 16
-	minStepPages = 128
+	stepsPerFile = 24
+	minStepPages = 96
 	// maxLargeItemsPerPage is how many items bbolt keeps in one page, however large they are.
 	maxLargeItemsPerPage = 4
 	// itemOverhead is about how much memory bbolt takes for a changed item beside its key and value, in bytes.
@@ -73,6 +73,7 @@ func (f *File) Write(b *Flush, stepBytes int64) (nextExpiry entry.LoggedTime, er
 	if err := f.view(p.prepare); err != nil {
 		return Never, err
 	}
+	readerWait := maxReaderWait
 	for {
 		if err := f.writeStep(p); err != nil {
 			return Never, err
@@ -80,6 +81,9 @@ func (f *File) Write(b *Flush, stepBytes int64) (nextExpiry entry.LoggedTime, er
 		if !p.current.IsUnfinished() {
 			f.dropForgottenFilters(p.current.LoggedTime)
 			return p.nextExpiry, nil
+		}
+		if !b.IsUrgent && !f.HasSnapshots() { // a snapshot reads for minutes
+			readerWait = f.readers.awaitEarlier(int(f.committedTx.Load()), readerWait)
 		}
 	}
 }

@@ -29,6 +29,9 @@ func (f *File) begin(writable bool) (tx *bbolt.Tx, err error) {
 		return err
 	})
 	f.gate.hasPanicked = false
+	if err == nil && !writable {
+		f.readers.add(tx.ID())
+	}
 	return tx, err
 }
 
@@ -64,13 +67,19 @@ func (f *File) beginRead() (*bbolt.Tx, error) {
 func (f *File) endRead(tx *bbolt.Tx) {
 	if !f.gate.TryLock() {
 		// A running Begin may panic. It may also wait for this transaction, behind Close or a new memory map.
-		go tx.Rollback() //nolint:errcheck // a read transaction has nothing to lose
+		go f.rollBackRead(tx)
 		return
 	}
 	defer f.gate.Unlock()
 	if !f.gate.hasPanicked {
-		_ = tx.Rollback() // a read transaction has nothing to lose
+		f.rollBackRead(tx)
 	}
+}
+
+func (f *File) rollBackRead(tx *bbolt.Tx) {
+	id := tx.ID()
+	_ = tx.Rollback() // a read transaction has nothing to lose
+	f.readers.remove(id)
 }
 
 // view runs a read transaction.
