@@ -98,6 +98,7 @@ func TestFullNodeLeavesAndReturns(t *testing.T) {
 	})
 	_, err := user.DeletePrefix(t.Context(), "key-")
 	must(t, err)
+	mustRun(t, c.Nodes[:1], "compact", "--all") // the other nodes would wait for 40 s
 	waitForReplicas(t, c)
 	writeAndRead(t, c, "after")
 }

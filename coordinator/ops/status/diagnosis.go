@@ -31,6 +31,7 @@ type diagnosis struct {
 	report          *CoordinatorReport // the best coordinator's report, or an empty one
 	byID            map[partition.NodeID]*Node
 	underReplicated []underReplicatedPartition // no finding has explained these yet
+	needsFullDisk   bool                       // a partition cannot take writes without a full node
 	// explained are the absent nodes for which a finding has better advice than to start them.
 	explained map[partition.NodeID]bool
 }

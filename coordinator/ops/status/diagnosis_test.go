@@ -136,7 +136,11 @@ var findingCases = map[string]struct {
 		s.node(3).DiskFull = true
 		s.node(3).DiskFree = 2 << 20
 		s.leader.Moves.NoSpace = []partition.NodeID{"n3"}
-	}, "critical disk-full", []string{"The disk of node n3 is full", "status 507", "2 MiB free", "`holdfast quarantine empty --server 10.0.0.3:7070`"}},
+	}, "warning disk-full", []string{"The disk of node n3 is full", "2 MiB free", "`holdfast quarantine empty --server 10.0.0.3:7070`"}},
+	"two disks full": {func(s *scene) {
+		s.node(2).DiskFull = true
+		s.node(3).DiskFull = true
+	}, "critical disk-full", []string{"status 507"}},
 	"no space":            {func(s *scene) { s.leader.Moves.NoSpace = []partition.NodeID{"n3"} }, "info no-space", []string{"would wait for free space", "fits on n3"}},
 	"no space for repair": {func(s *scene) { s.leader.Moves.NoSpace = []partition.NodeID{"n3"}; s.kill(4) }, "warning node-down, warning no-space", []string{"Repairs may wait"}},
 	"disk at 84 %":        {func(s *scene) { s.useDisk(3, 84, 1) }, "", nil},
@@ -423,7 +427,7 @@ func TestFindingsSayWhatToDo(t *testing.T) {
 func TestServedLeavesOutWhatFails(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string]Served{
-		"healthy": {4, 4, 4, 12, 12}, "disk full": {4, 4, 1, 12, 12}, "node gone": {4, 4, 4, 12, 9}, "two nodes gone": {4, 4, 2, 12, 6},
+		"healthy": {4, 4, 4, 12, 12}, "disk full": {4, 4, 4, 12, 12}, "two disks full": {4, 4, 2, 12, 12}, "node gone": {4, 4, 4, 12, 9}, "two nodes gone": {4, 4, 2, 12, 6},
 		"no majority": {4, 4, 4, 12, 12}, "no majority, and a node gone": {4, 1, 1, 12, 9},
 	} {
 		s := healthyScene()

@@ -203,9 +203,9 @@ func (d *diagnosis) checkDisks() {
 			}),
 			ToDo: fmt.Sprintf("%s `holdfast quarantine empty --server %[2]s` deletes the files of corrupt replicas, and `holdfast compact --server %[2]s` regains the space of deleted values.",
 				freeSpaceAdvice, d.byID[full[0]].HTTPAddr),
-			Wait: "Reads and deletes continue. A node accepts writes again by itself when it has free space.",
+			Wait: "Reads and deletes continue, and so do writes while enough other replicas have room. A node returns by itself when it has free space.",
 		}
-		if slices.ContainsFunc(full, func(id partition.NodeID) bool { return d.byID[id].Replicas > 0 }) {
+		if d.needsFullDisk {
 			f.Severity = Critical
 			f.Title = f.Title + " Writes to " + english.PluralWord(len(full), "its", "their") + " partitions get status 507."
 		}

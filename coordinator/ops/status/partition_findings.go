@@ -25,7 +25,7 @@ func (d *diagnosis) countPartitions() {
 	served.Replicas = len(m.Partitions) * m.Settings.ReplicationFactor
 	for i := range m.Partitions {
 		p := underReplicatedPartition{Configuration: &m.Partitions[i]}
-		hasFullDisk := false
+		fullDisks := 0
 		if n := d.byID[p.Primary]; n != nil {
 			n.Primaries++
 		}
@@ -39,7 +39,9 @@ func (d *diagnosis) countPartitions() {
 				n.Replicas++
 				if !isDown(n.State) {
 					p.inSync++
-					hasFullDisk = hasFullDisk || n.DiskFull
+				}
+				if !isDown(n.State) && n.DiskFull {
+					fullDisks++
 				}
 			}
 		}
@@ -50,7 +52,10 @@ func (d *diagnosis) countPartitions() {
 		if p.canRead {
 			served.Readable++
 		}
-		if p.canWrite && !hasFullDisk {
+		// The next write removes full replicas, unless the partition needs them (rule C11).
+		needsFullDisk := fullDisks > 0 && (p.inSync-fullDisks < p.MinInSync || !d.canChangeMap())
+		d.needsFullDisk = d.needsFullDisk || needsFullDisk
+		if p.canWrite && !needsFullDisk {
 			served.Writable++
 		}
 		if !p.canWrite || p.inSync < m.Settings.ReplicationFactor {

@@ -86,8 +86,19 @@ func (e *Engine) measureDiskSize() {
 	}
 }
 
-// SpaceAboveReserve returns the bytes that can be written before the disk counts as full.
-func (e *Engine) SpaceAboveReserve() int64 { return e.DiskFree() - max(0, e.options.DiskReserve) }
+// SpaceForSnapshot returns the bytes that a partition's snapshot of that size may take; negative: none. A snapshot
+// that replaces a much larger file may use the reserve, as a compaction does.
+func (e *Engine) SpaceForSnapshot(id partition.ID, bytes int64) int64 {
+	reserve := max(0, e.options.DiskReserve)
+	isReplacedBySmaller := func(f FileSize) bool { return f.Partition == id && bytes < f.Bytes/5*4 }
+	switch {
+	case slices.ContainsFunc(e.DiskUsage().Files, isReplacedBySmaller):
+		return e.DiskFree() - reserve/16
+	case e.DiskFull():
+		return -1
+	}
+	return e.DiskFree() - reserve
+}
 
 // DiskUsage is the disk space that the engine's files take. It is immutable.
 type DiskUsage struct {

@@ -283,7 +283,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The disk of {{ $labels.instance }} is full.
-          description: Writes to its partitions get 507. Delete keys, free disk space, or add a node.
+          description: Its partitions lose a replica, or writes get 507. Delete keys, free disk space, or add a node.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#writes-fail-with-507-the-disk-is-full
 
       - alert: HoldfastDiskNearlyFull

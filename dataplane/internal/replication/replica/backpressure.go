@@ -167,5 +167,9 @@ func (r *replica) avoidFull() {
 // isFullLearner reports whether a learner gets no entries, and is not added, because its disk is full. The primary
 // still offers snapshots, because one that is smaller than the learner's copy frees space (C11).
 func (r *replica) isFullLearner(pr *progress) bool {
-	return !r.mustWaitFor(pr) && r.group.isFull(pr.node) && !r.needsReplicas()
+	if r.mustWaitFor(pr) || !r.group.isFull(pr.node) || r.needsReplicas() {
+		return false
+	}
+	takesWrites := r.backpressure()&DiskPressure == 0 || r.removableFullNode() != noNode
+	return takesWrites || r.log.bytes(pr.resumePoint(), r.log.last().Sequence) > r.group.cfg.MaxAppendBytes
 }

@@ -145,3 +145,17 @@ func TestLowDiskSpaceNeedsNoTicks(t *testing.T) {
 		}
 	}
 }
+
+func TestFullLearnerReturnsIfAllAreFull(t *testing.T) { // C11
+	t.Parallel()
+	c := clusterWithoutN3(t)
+	c.setBackpressure("n1", DiskPressure)
+	c.setBackpressure("n2", DiskPressure)
+	c.restart("n3")
+	c.setBackpressure("n3", DiskPressure)
+	c.setPrimary("n1", "n1", "n2")
+	c.advance(10 * time.Second)
+	if !c.m.Partitions[0].InSync("n3") {
+		t.Fatal("n3 stays out, although that lets no write succeed")
+	}
+}

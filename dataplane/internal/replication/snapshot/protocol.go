@@ -47,6 +47,7 @@ const (
 	replyFailed   = 3
 	replyResumeAt = 4
 	replyUnknown  = 5 // the receiver has no such transfer on this connection
+	replyNoSpace  = 6
 )
 
 var (
@@ -58,7 +59,6 @@ var (
 	errUnknown   = errors.New("the receiver has no such transfer")
 	errEnded     = errors.New("the receiver ended the transfer: a newer one began, its connection did not come back, or the node is closing")
 	errTooMany   = errors.New("the node receives too many snapshots already")
-	errDiskFull  = errors.New("the disk is nearly full; the node receives no snapshots")
 	errNoSpace   = errors.New("the snapshot does not fit on the disk")
 	errNoLink    = errors.New("no connection")
 	errClosing   = errors.New("the node is closing")
@@ -123,6 +123,8 @@ func encodeReply(err error) []byte {
 		return []byte{replyUnwanted}
 	case errors.Is(err, errUnknown):
 		return []byte{replyUnknown}
+	case errors.Is(err, errNoSpace):
+		return []byte{replyNoSpace}
 	}
 	return append([]byte{replyFailed}, err.Error()...)
 }
@@ -135,6 +137,8 @@ func decodeReply(b []byte) error {
 		return errUnwanted
 	case len(b) == 1 && b[0] == replyUnknown:
 		return errUnknown
+	case len(b) == 1 && b[0] == replyNoSpace:
+		return errNoSpace
 	case len(b) > 0 && b[0] == replyFailed:
 		return fmt.Errorf("%w: %s", errFailed, b[1:])
 	}

@@ -45,9 +45,8 @@ type Learners interface {
 
 // Destination is the storage that snapshots are written to.
 type Destination interface {
-	DiskFull() bool
-	// SpaceAboveReserve returns the bytes that can be written before the disk is full.
-	SpaceAboveReserve() int64
+	// SpaceForSnapshot returns the bytes that a partition's snapshot of that size may take; negative: none.
+	SpaceForSnapshot(id partition.ID, bytes int64) int64
 	// Receive creates the files of a new replica.
 	Receive(id partition.ID, lineage uint32, applied entry.Position) (*storage.Installer, error)
 }
@@ -324,9 +323,6 @@ func (r *Receiver) handlePart(in *incoming, p incomingPart) (err error) {
 	case p.kind == partBegin && in.files == nil:
 		if !r.Learners.WantsSnapshot(in.meta) {
 			return errUnwanted
-		}
-		if r.Destination.DiskFull() {
-			return errDiskFull
 		}
 		if err := r.reserveSpace(in); err != nil {
 			return err

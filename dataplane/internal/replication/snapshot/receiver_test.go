@@ -23,14 +23,9 @@ func newTestReceiver(t *testing.T) *Receiver {
 }
 
 // noFiles is a destination that creates no files.
-type noFiles struct {
-	isFull bool
-	space  int64
-}
+type noFiles struct{ space int64 }
 
-func (d noFiles) SpaceAboveReserve() int64 { return d.space }
-
-func (d noFiles) DiskFull() bool { return d.isFull }
+func (d noFiles) SpaceForSnapshot(partition.ID, int64) int64 { return d.space }
 
 func (noFiles) Receive(partition.ID, uint32, entry.Position) (*storage.Installer, error) {
 	return &storage.Installer{}, nil
@@ -40,9 +35,9 @@ func TestFullDiskReceivesNoSnapshot(t *testing.T) {
 	t.Parallel()
 	r := newTestReceiver(t)
 	defer r.Close()
-	r.Destination = noFiles{isFull: true}
-	if err := r.send(&peer.Session{}, partBegin, 0); !errors.Is(err, errFailed) {
-		t.Errorf("got %v, want %v", err, errFailed)
+	r.Destination = noFiles{space: -1}
+	if err := r.send(&peer.Session{}, partBegin, 0); !errors.Is(err, errNoSpace) {
+		t.Errorf("got %v, want %v", err, errNoSpace)
 	}
 }
 

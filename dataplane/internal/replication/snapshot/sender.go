@@ -252,13 +252,14 @@ func (s *Sender) finish(t *transfer, err error) {
 	s.Primaries.FinishSnapshotSend(t.request, err)
 }
 
-// logFailure logs a broken connection only at debug level, because such breaks are normal.
+// logFailure logs a broken connection only at debug level, because such breaks are normal. The same holds for a
+// lack of space, which the status reports.
 func (s *Sender) logFailure(r replica.SnapshotRequest, err error) {
 	level := slog.LevelWarn
 	switch {
 	case err == nil, errors.Is(err, errUnwanted), errors.Is(err, context.Canceled):
 		return
-	case isConnectionError(err):
+	case isConnectionError(err), errors.Is(err, errNoSpace):
 		level = slog.LevelDebug
 	}
 	s.Logger.Log(s.ctx, level, "snapshot not sent; the primary asks the learner again what it needs",

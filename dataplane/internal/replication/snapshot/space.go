@@ -1,10 +1,6 @@
 package snapshot
 
-import (
-	"fmt"
-
-	"github.com/holdfast-io/holdfast/partition"
-)
+import "github.com/holdfast-io/holdfast/partition"
 
 // reserveSpace rejects a snapshot that would fill the disk, together with the rest of the accepted ones. The
 // learner's old file frees nothing until the snapshot is complete. A snapshot may take the headroom, because a
@@ -12,7 +8,7 @@ import (
 func (r *Receiver) reserveSpace(in *incoming) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	space := r.Destination.SpaceAboveReserve()
+	space := r.Destination.SpaceForSnapshot(in.meta.Partition, in.meta.EstimatedBytes)
 	delete(r.tooLarge, in.meta.Partition)
 	if in.meta.EstimatedBytes > space {
 		r.tooLarge[in.meta.Partition] = in.meta
@@ -23,7 +19,7 @@ func (r *Receiver) reserveSpace(in *incoming) error {
 		}
 	}
 	if in.meta.EstimatedBytes > space {
-		return fmt.Errorf("%w: it has about %d bytes, and %d are available", errNoSpace, in.meta.EstimatedBytes, max(0, space))
+		return errNoSpace
 	}
 	in.hasSpace = true
 	return nil
@@ -34,5 +30,5 @@ func (r *Receiver) LacksSpace(id partition.ID, epoch partition.Epoch) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	meta, isRejected := r.tooLarge[id]
-	return isRejected && meta.Epoch == epoch && meta.EstimatedBytes > r.Destination.SpaceAboveReserve()
+	return isRejected && meta.Epoch == epoch && meta.EstimatedBytes > r.Destination.SpaceForSnapshot(id, meta.EstimatedBytes)
 }
