@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 )
@@ -40,13 +41,29 @@ func (k Retention) expired(all []Summary) (old []Summary) {
 	return old
 }
 
+// maxClockSkew is how far in the future the time of a backup may be.
+const maxClockSkew = 10 * time.Minute
+
+var errFuture = errors.New("a backup's time is in the future")
+
+// withoutFuture removes the backups that a fast clock has dated, and reports them. As the newest ones, they would
+// displace all others. They have also taken the names of coming backups. The list has the oldest backup first.
+func withoutFuture(all []Summary) ([]Summary, error) {
+	i := slices.IndexFunc(all, func(b Summary) bool { return time.Until(b.Time) > maxClockSkew })
+	if i < 0 {
+		return all, nil
+	}
+	return all[:i], fmt.Errorf("%w: check this node's clock; if it is right, delete backup %s and all later ones", errFuture, all[i].Name)
+}
+
 // Prune deletes the scheduled backups of a cluster that have expired. The backups of other clusters stay: a new, empty
 // cluster with the same URL must not delete what is to be restored into it. The backup newest stays too, even if a wrong
-// clock has given later times to others. A backup that cannot be read stays, does not count, and causes an error.
-// A backup that is pinned or being read stays in addition to those of the retention.
+// clock has given later times to others. A backup that cannot be read, or whose time is in the future, stays, does not
+// count, and causes an error. A backup that is pinned or being read stays in addition to those of the retention.
 func (r Repository) Prune(ctx context.Context, clusterID, newest string, keep Retention) error {
 	all, errList := r.List(ctx)
 	all = slices.DeleteFunc(all, func(b Summary) bool { return !b.IsScheduled || b.ClusterID != clusterID })
+	all, errClock := withoutFuture(all)
 	files, err := r.Bucket.List(ctx, backupsDir)
 	if err != nil {
 		return err
@@ -60,5 +77,5 @@ func (r Repository) Prune(ctx context.Context, clusterID, newest string, keep Re
 		}
 	}
 	_, err = r.removeUnused(ctx)
-	return cmp.Or(err, errList)
+	return cmp.Or(err, errList, errClock)
 }

@@ -194,11 +194,32 @@ func TestScheduleLosesNoBackupInSilence(t *testing.T) {
 
 		m := mustCreate(t, r, c, "future", defaultSizes)
 		m.IsScheduled = true
-		m.Time = m.Time.AddDate(1, 0, 0)
+		m.Time = m.Time.Add(maxClockSkew)
 		data, _ := m.encode(maxManifestBytes)
 		b.Put(t.Context(), manifestPath(m.Name), data)
 		if err := s.makeOnly(t.Context(), "now"); err != nil || check(t, r, "now") != nil {
 			t.Errorf("after a backup with a wrong clock: %v, %v", err, check(t, r, "now"))
+		}
+	})
+}
+
+func TestBackupsOfFastClockDisplaceNoOthers(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
+		for _, name := range []string{"future-1", "future-2"} {
+			m := mustCreate(t, r, c, name, defaultSizes)
+			m.IsScheduled = true
+			m.Time = m.Time.AddDate(1, 0, 0)
+			data, _ := m.encode(maxManifestBytes)
+			b.Put(t.Context(), manifestPath(name), data)
+		}
+		createScheduled(t, r, c, "expired", "kept")
+		made, err := newScheduler(b, &fakeNode{fakeCluster: c}).makeAndPrune(t.Context(), hourly(2), "now")
+		if made.Name != "now" || !errors.Is(err, errFuture) {
+			t.Errorf("got %+v and %v, want a backup and errFuture", made, err)
+		}
+		if all, err := r.List(t.Context()); err != nil || len(all) != 4 || all[0].Name != "kept" {
+			t.Errorf("got %+v and %v, want all but the expired backup", all, err)
 		}
 	})
 }
