@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"path"
+	"regexp"
 	"strings"
 	"time"
 )
@@ -61,7 +62,7 @@ func (s BackupSchedule) Validate() error {
 	}
 	var errs []error
 	if len(s.URL) > MaxBackupText || (!path.IsAbs(s.URL) && !isS3URL(s.URL)) {
-		errs = append(errs, fmt.Errorf("backup URL: want an absolute path, or s3://BUCKET/PREFIX without credentials and with no parameters but endpoint and region, in at most %d bytes", MaxBackupText))
+		errs = append(errs, fmt.Errorf("backup URL: want an absolute path, or s3://BUCKET/PREFIX without credentials and with no parameters but region and endpoint=http[s]://HOST:PORT, in at most %d bytes", MaxBackupText))
 	}
 	if file := s.EncryptionKeyFile; len(file) > MaxBackupText || (file != "" && !path.IsAbs(file)) {
 		errs = append(errs, fmt.Errorf("encryption key file: want its absolute path on the nodes, in at most %d bytes", MaxBackupText))
@@ -75,17 +76,25 @@ func (s BackupSchedule) Validate() error {
 	return errors.Join(errs...)
 }
 
-// isS3URL reports whether the text is a URL of S3 without credentials.
+// validEndpoint matches an endpoint of S3 that has only a scheme, a host and a port.
+var validEndpoint = regexp.MustCompile(`^https?://[^/@?#]+/?$`)
+
+// isS3URL reports whether the text is a URL of S3 without credentials. If the secret in s3://ID:SECRET@BUCKET has a
+// slash, the parser may find a host with a colon instead of a user.
 func isS3URL(text string) bool {
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "s3" || u.Host == "" || u.User != nil {
+	if err != nil || u.Scheme != "s3" || u.Host == "" || u.User != nil || strings.Contains(u.Host, ":") || u.Fragment != "" {
 		return false
 	}
 	query, err := url.ParseQuery(u.RawQuery)
-	hasUser := strings.Contains(query.Get("endpoint"), "@")
+	for _, endpoint := range query["endpoint"] {
+		if !validEndpoint.MatchString(endpoint) {
+			return false
+		}
+	}
 	query.Del("endpoint")
 	query.Del("region")
-	return err == nil && !hasUser && len(query) == 0
+	return err == nil && len(query) == 0
 }
 
 // Backups is the state of the backup schedule. Its times are in Unix milliseconds.

@@ -16,6 +16,7 @@ func (t *txn) recordBackup(r partition.BackupReport) error {
 	}
 	next := t.old.Backups
 	r.Made.Time = min(r.Made.Time, t.unixMilli()) // a node's fast clock must not hide that backups stop
+	next.Since = min(next.Since, t.unixMilli())   // the same holds for the clock of an earlier leader
 	isNewer := r.Made.Time >= next.Last.Time || next.Last.Time > t.unixMilli()
 	if r.Made.Name != "" && r.Made.Name != next.Last.Name && isNewer {
 		next.Last = r.Made

@@ -65,10 +65,25 @@ func TestOnlyBackupOrNewScheduleEndsOverdue(t *testing.T) {
 	}
 }
 
+func TestFastClockOfEarlierLeaderHidesNoOverdueBackup(t *testing.T) {
+	t.Parallel()
+	c := threeReplicas(t, 3)
+	now := time.Unix(1e9, 0)
+	c.m.ApplyAt(1000, access.Time(now.AddDate(1, 0, 0).UnixMilli()), scheduleAt("/a", 1))
+	c.m.ApplyAt(1001, access.Time(now.UnixMilli()), RecordBackup{partition.BackupReport{Node: "n1", URL: "/a"}})
+	if m := c.m.Map(); !m.IsBackupOverdue(now.Add(2 * time.Hour)) {
+		t.Errorf("got %+v, want an overdue backup", m.Backups)
+	}
+}
+
 func TestScheduleHasNoSecret(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
-	for _, url := range []string{"", "relative", "s3://id:secret@b/p", "s3://b/p?key=secret", "s3://b?endpoint=https://id:secret@host", "/" + strings.Repeat("a", partition.MaxBackupText)} {
+	for _, url := range []string{
+		"", "relative", "s3://id:secret@b/p", "s3://b/p?key=secret", "s3://b?endpoint=https://id:secret@host", "/" + strings.Repeat("a", partition.MaxBackupText),
+		"s3://id:/secret@b/p", "s3://id:7/secret@b/p", "s3://b/p#secret", "s3://b?endpoint=https://host?token=secret",
+		"s3://b?endpoint=https://host&endpoint=https://id:secret@host", "s3://b?endpoint=https://host/secret", "s3://b?endpoint=host:9000",
+	} {
 		c.mustReject(scheduleAt(url, 1), ErrInvalid)
 	}
 	c.mustApply(scheduleAt("s3://b/p?endpoint=https://host:9000&region=eu", 1))
