@@ -2795,7 +2795,7 @@ components:
         created_at: { type: string, format: date-time }
         expires_at: { type: string, format: date-time }
     Capability:
-      description: Each one includes those before it.
+      description: The capability `operate` includes `view`, and `admin` includes all others.
       enum: [none, view, operate, admin, backup]
     Grant:
       type: object
