@@ -67,7 +67,7 @@ func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name stri
 	} else if err != nil {
 		return err
 	}
-	text := fmt.Sprintf("Backup %s is intact: %s in %s (%s).\n%v", m.Name, totalsText(totals), plural(len(m.Partitions), "partition", "partitions"), speedText(totals.Bytes, began), names)
+	text := fmt.Sprintf("Backup %s is intact: %s in %s (%s).\n%v", m.Name, totalsText(totals), plural(len(m.Partitions)-len(m.Missing), "partition", "partitions"), speedText(totals.Bytes, began), names)
 	text += fmt.Sprintf("\nIts cluster had replication-factor %d and min-in-sync %d.", m.Settings.ReplicationFactor, m.Settings.MinInSync)
 	if result.Encrypted {
 		text += "\nIt is encrypted, and the key authenticates it."

@@ -57,7 +57,7 @@ func TestEncryptionHidesContentsAndNeedsItsKey(t *testing.T) {
 		for _, keys := range []Keys{nil, {secondKey}} {
 			other := Repository{Bucket: b, Keys: keys}
 			_, errCreate := other.Create(t.Context(), c, Options{Name: "b", IsFull: true})
-			_, errDelete := other.Delete(t.Context())
+			_, errDelete := other.Delete(t.Context(), "a")
 			if err := check(t, other, "a"); !errors.Is(err, ErrKey) || !errors.Is(errCreate, ErrKey) || !errors.Is(errDelete, ErrKey) {
 				t.Errorf("got %v, %v and %v, want ErrKey", err, errCreate, errDelete)
 			}

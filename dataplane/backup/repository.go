@@ -130,6 +130,19 @@ func (r Repository) open(ctx context.Context, files map[string]File, name string
 	return m, nil
 }
 
+// checkKeys returns ErrKey if the keys open no backup, and some backup needs other keys.
+func (r Repository) checkKeys(ctx context.Context, files map[string]File) (errKey error) {
+	for _, name := range backupNames(files) {
+		switch _, err := r.open(ctx, files, name); {
+		case err == nil:
+			return nil
+		case errors.Is(err, ErrKey):
+			errKey = err
+		}
+	}
+	return errKey
+}
+
 // List returns the summaries of all backups, the oldest first. If some manifests cannot be read, List returns
 // the others and an error.
 func (r Repository) List(ctx context.Context) (all []Summary, err error) {
@@ -154,8 +167,8 @@ type Deletion struct {
 }
 
 // Delete deletes backups, also damaged ones. Then it removes all objects that no manifest names. If one of the
-// names is unknown or protected, Delete changes nothing. If another manifest cannot be read, Delete keeps the objects that it
-// may name, does the rest, and returns an error.
+// names is unknown or protected, or the keys match no backup, Delete changes nothing. If another manifest cannot be
+// read, Delete keeps the objects that it may name, does the rest, and returns an error.
 func (r Repository) Delete(ctx context.Context, names ...string) (Deletion, error) {
 	files, err := r.Bucket.List(ctx, backupsDir)
 	if err != nil {
@@ -168,6 +181,9 @@ func (r Repository) Delete(ctx context.Context, names ...string) (Deletion, erro
 		if err := checkUnprotected(files, name, pendingTimeout); err != nil {
 			return Deletion{}, fmt.Errorf("%w; nothing was deleted", err)
 		}
+	}
+	if err := r.checkKeys(ctx, files); err != nil {
+		return Deletion{}, fmt.Errorf("%w; nothing was deleted", err)
 	}
 	for _, name := range names {
 		if err := r.deleteManifest(ctx, files, name); err != nil {

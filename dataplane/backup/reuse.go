@@ -18,14 +18,8 @@ import (
 // findBase returns the cluster's newest backup if its blocks have the current key, or nil. It fails if the keys
 // match none of the backups: a forgotten or wrong key must not produce a backup that is plain, or unreadable.
 func (c *creation) findBase(ctx context.Context, files map[string]File, clusterID string) (*Manifest, error) {
-	var errKey error
-	hasMatch := false
 	for _, name := range backupNames(files) {
-		m, err := c.open(ctx, files, name)
-		hasMatch = hasMatch || err == nil
-		switch {
-		case errors.Is(err, ErrKey):
-			errKey = fmt.Errorf("encrypted and plain backups, or those of different key files, need separate URLs: %w", err)
+		switch m, err := c.open(ctx, files, name); {
 		case err != nil, m.ClusterID != clusterID, m.Check() != nil:
 		case bytes.Equal(m.key, c.writer.key):
 			return m, nil
@@ -33,10 +27,10 @@ func (c *creation) findBase(ctx context.Context, files map[string]File, clusterI
 			return nil, nil
 		}
 	}
-	if hasMatch {
-		return nil, nil
+	if err := c.checkKeys(ctx, files); err != nil {
+		return nil, fmt.Errorf("encrypted and plain backups, or those of different key files, need separate URLs: %w", err)
 	}
-	return nil, errKey
+	return nil, nil
 }
 
 // capture reads the cluster. Only then is it known which earlier blocks the backup reuses. If some of them are
