@@ -325,3 +325,29 @@ func TestEventsOfFindings(t *testing.T) {
 		}
 	})
 }
+
+func TestEventsOfOverdueBackup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, leader := startUnreplicatedGroup(t)
+		node := joinWithPolicy(t, g, 1, 1, &policyStore{})
+		coordinatortest.Eventually(t, "the first placement", func() bool { return leader.Map().Placed() })
+		var response string
+		if code := request(t, leader, http.MethodPost, "/v1/settings", `{"backup":{"url":"/b","every":60}}`, &response); code != http.StatusOK {
+			t.Fatalf("got status %d: %s", code, response)
+		}
+		const query = "kind=finding&node=backup-overdue"
+		pass(85 * time.Second)
+		if got := eventsAt(t, leader, query); len(got) != 0 {
+			t.Errorf("got %+v, want no event before the backup is overdue", got)
+		}
+		pass(15 * time.Second)
+		waitEvent(t, leader, query, "The scheduled backup is overdue")
+		report := partition.BackupReport{Node: "n1", URL: "/b", Made: partition.LastBackup{Name: "b-1", Time: time.Now().UnixMilli()}}
+		coordinatortest.Eventually(t, "the backup is recorded", func() bool { return node.RecordBackup(t.Context(), report) })
+		pass(70 * time.Second)
+		if got := eventsAt(t, leader, query); len(got) != 2 || got[0].Text != "Ended: The scheduled backup is overdue" {
+			t.Errorf("got %+v, want one beginning and one end", got)
+		}
+	})
+}
