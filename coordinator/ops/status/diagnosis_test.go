@@ -145,8 +145,9 @@ var findingCases = map[string]struct {
 	"no space for repair": {func(s *scene) { s.leader.Moves.NoSpace = []partition.NodeID{"n3"}; s.kill(4) }, "warning node-down, warning no-space", []string{"Repairs may wait"}},
 	"disk at 84 %":        {func(s *scene) { s.useDisk(3, 84, 1) }, "", nil},
 	"disk at 85 %": {func(s *scene) { s.useDisk(3, 85, 1) },
-		"warning disk-nearly-full", []string{"node n3 is nearly full", "85 % of 100 GiB", "30 GiB by this node, and 55 GiB by other files"}},
-	"large partition": {func(s *scene) { s.useDisk(3, 50, 2) }, "info large-partition", []string{"partition-2 has 2.0 GiB"}},
+		"info disk-nearly-full", []string{"node n3 is nearly full", "85 % of 100 GiB", "30 GiB by this node, and 55 GiB by other files"}},
+	"disk with less than 1 GiB": {func(s *scene) { s.useDisk(3, 99, 1); s.stats(3).DiskUsed++ }, "warning disk-nearly-full", []string{"99 % of 100 GiB"}},
+	"large partition":           {func(s *scene) { s.useDisk(3, 50, 2) }, "info large-partition", []string{"partition-2 has 2.0 GiB"}},
 	"partition that outgrows a disk": {func(s *scene) { s.useDisk(2, 50, 24); s.useDisk(3, 50, 25) },
 		"warning large-partition", []string{"A partition has", "25 % of the disk of n3"}},
 	"partition that fits nowhere": {func(s *scene) {

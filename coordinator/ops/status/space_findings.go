@@ -13,6 +13,9 @@ import (
 const (
 	// diskWarningPercent is the usage from which a disk is a finding. The alert HoldfastDiskNearlyFull has the same number.
 	diskWarningPercent = 85
+	// scarceDiskBytes is the free space below which that finding is a warning: twice the default reserve. Above it,
+	// scripts that wait for a healthy cluster must end. A laptop, or a node with a small disk, may stay at 90 %.
+	scarceDiskBytes = 1 << 30
 	// largePartitionBytes is the most data that docs/operate/capacity.md recommends for a partition.
 	largePartitionBytes = 1 << 30
 	// largePartitionPercent is the share of a disk from which a partition is a risk. Its file may have twice the size
@@ -54,8 +57,14 @@ func (d *diagnosis) checkNearlyFullDisks() {
 	if len(nodes) == 0 {
 		return
 	}
+	severity := Info
+	for _, id := range nodes {
+		if s := d.byID[id].Stats; s.DiskTotal-s.DiskUsed < scarceDiskBytes {
+			severity = Warning
+		}
+	}
 	d.add(Finding{
-		Code: "disk-nearly-full", Severity: Warning, Nodes: nodes, Runbook: "A disk is nearly full",
+		Code: "disk-nearly-full", Severity: severity, Nodes: nodes, Runbook: "A disk is nearly full",
 		Title:  fmt.Sprintf(english.PluralWord(len(nodes), "The disk of node %s is nearly full.", "The disks of nodes %s are nearly full."), list(nodes)),
 		Detail: d.eachNode(nodes, describeDiskUsage),
 		ToDo:   "Remove other files, delete keys, enlarge the disk, or add a node. If other nodes have free space, lower the node's weight.",
