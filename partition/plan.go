@@ -19,6 +19,8 @@ type PlanOptions struct {
 	// Space has the disk space of the nodes. A node that is missing has no limit. A node without
 	// available space still takes primary roles.
 	Space map[NodeID]Space
+	// IsSpaceChanging says that Space may not show the last moves yet.
+	IsSpaceChanging bool
 	// HasNoSpaceFor reports whether a node's learner cannot catch up, because its snapshot does not fit.
 	// Another node gets the replica.
 	HasNoSpaceFor func(ID, NodeID) bool
@@ -46,7 +48,7 @@ type PlanOptions struct {
 //
 //  1. transfers of the primary role away from full nodes
 //  2. missing replicas
-//  3. replicas of nodes that are short of disk space
+//  3. replicas of nodes that are short of disk space, or that need the space for another replica
 //  4. replicas that must leave their node
 //  5. replicas that balance the load
 //
@@ -67,6 +69,8 @@ type Explanation struct {
 	Obstacles []string
 	// Unplaced is sorted by partition. It is empty while replicas move, because they may free space.
 	Unplaced []Unplaced
+	// Cleared is the node that gives replicas away to make space for another one, or "". See Space.IsCleared.
+	Cleared NodeID
 }
 
 // Explain is Plan, and also says what the moves do not achieve.
@@ -81,8 +85,9 @@ func Explain(m *Map, o PlanOptions) Explanation {
 	p.addMissing()
 	p.keepUnreplaced()
 	p.shed()
+	cleared := p.clearSpace(o.IsSpaceChanging)
 	p.balance()
-	e := Explanation{Moves: append(relief, p.moves()...), Obstacles: p.obstacles()}
+	e := Explanation{Moves: append(relief, p.moves()...), Obstacles: p.obstacles(), Cleared: cleared}
 	if len(e.Moves) > 0 {
 		return e
 	}
@@ -124,8 +129,11 @@ type plan struct {
 	sizes    []int64 // the bytes of each partition
 	space    []Space // the space of each node, after the planned moves
 	blocked  [][]int // the nodes of each partition whose learners lack the space to catch up
-	shedding []Move  // the moves away from nodes that are short of space; their partitions are pinned
+	shedding []Move  // the moves that free disk space; their partitions are pinned
 	unplaced []Unplaced
+	needs    []need
+
+	failedSearches int // see maxFailedSearchWork
 }
 
 func newPlan(m *Map, o PlanOptions) *plan {
@@ -235,7 +243,12 @@ func (p *plan) countInZone(id ID, zone int) (count int) {
 // canPlace reports whether a node may get a replica of the partition. The replica replaces
 // the one on the node replaced, or none if replaced is noNode.
 func (p *plan) canPlace(id ID, node, replaced int) bool {
-	if !p.accepts[node] || p.pinned[id] || slices.Contains(p.planned[id], node) || !p.fits(id, node) {
+	return p.accepts[node] && !p.pinned[id] && p.fits(id, node) && p.keepsSpread(id, node, replaced)
+}
+
+// keepsSpread reports whether such a replica is the only one on its node, and within the limit of its zone.
+func (p *plan) keepsSpread(id ID, node, replaced int) bool {
+	if slices.Contains(p.planned[id], node) {
 		return false
 	}
 	return (replaced != noNode && p.zone[replaced] == p.zone[node]) || p.countInZone(id, p.zone[node]) < p.zoneLimit

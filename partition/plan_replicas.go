@@ -88,7 +88,7 @@ func (p *plan) addOne(id ID) bool {
 			return true
 		}
 	}
-	if p.applyCheapestChain(p.searchFromPartition(id)) {
+	if p.addByChain(id) {
 		return true
 	}
 	for n := range p.nodes {
@@ -101,6 +101,22 @@ func (p *plan) addOne(id ID) bool {
 	}
 	p.addReplica(id, best)
 	return true
+}
+
+// maxFailedSearchWork limits a plan's failed searches for a chain, times its partitions. If the nodes below their
+// quotas lack disk space, the search fails for every missing replica, and visits all replicas each time.
+const maxFailedSearchWork = 1 << 16
+
+// addByChain adds a replica by a chain of moves that ends at a node below its quota.
+func (p *plan) addByChain(id ID) bool {
+	if p.failedSearches*len(p.planned) >= maxFailedSearchWork {
+		return false
+	}
+	if p.applyCheapestChain(p.searchFromPartition(id)) {
+		return true
+	}
+	p.failedSearches++
+	return false
 }
 
 // raiseQuota exchanges a node's quota with that of an equal node which has one more and does
@@ -162,6 +178,9 @@ func (p *plan) isInSync(id ID, node int) bool { return p.m.Partitions[id].InSync
 
 // balance moves replicas from nodes above their quota to nodes below it.
 func (p *plan) balance() {
+	for n := range p.nodes {
+		p.accepts[n] = p.accepts[n] && !p.space[n].IsUnreliable
+	}
 	for to := range p.nodes {
 		for p.accepts[to] && p.replicaCount[to] < p.quota[to] && p.moveDirectly(to) {
 		}

@@ -13,6 +13,12 @@ type Space struct {
 	Available int64
 	// Shortage is positive if the node should give replicas of that size away.
 	Shortage int64
+	// Capacity is what would be available if the node had no replicas.
+	Capacity int64
+	// IsUnreliable says that the available space has not lasted before. The node gets no replica for balance.
+	IsUnreliable bool
+	// IsCleared says that an earlier plan has made space on the node. Only replicas that must move may take it.
+	IsCleared bool
 }
 
 // Unplaced is a partition that needs a new replica, and fits on no node that may have one.
@@ -54,7 +60,7 @@ func (p *plan) keepUnreplaced() {
 			continue
 		}
 		if p.lacksSpace(id) {
-			p.addUnplaced(id, p.describeNeed(id))
+			p.addUnplaced(need{ids: []ID{id}, from: noNode}, p.describeNeed(id))
 		}
 		for _, n := range p.current[i] {
 			if len(p.planned[i]) < p.factor && !slices.Contains(p.planned[i], n) {
@@ -86,7 +92,9 @@ func (p *plan) describeNeed(id ID) string {
 	return "a zone has too many of its replicas"
 }
 
-func (p *plan) addUnplaced(id ID, reason string) {
+func (p *plan) addUnplaced(n need, reason string) {
+	id := n.ids[0]
+	p.needs = append(p.needs, n)
 	p.unplaced = append(p.unplaced, Unplaced{Partition: id, Bytes: p.sizes[id], Reason: reason})
 }
 
@@ -108,12 +116,27 @@ func (p *plan) shed() {
 	}
 }
 
-// shedFrom gives a node's largest replicas that fit elsewhere away, until they make up for its shortage. Their
-// targets may exceed their quotas.
+// shedFrom makes up for a node's shortage, as far as its replicas fit elsewhere.
 func (p *plan) shedFrom(from int) {
-	ids := slices.SortedFunc(slices.Values(p.hosted[from]), func(a, b ID) int { return cmp.Or(cmp.Compare(p.sizes[b], p.sizes[a]), cmp.Compare(a, b)) })
 	reason := fmt.Sprintf("%s is short of disk space", p.nodes[from].ID)
-	for _, id := range ids {
+	p.space[from].Shortage = p.giveAway(from, p.space[from].Shortage, reason)
+	if p.space[from].Shortage <= 0 || len(p.hosted[from]) == 0 {
+		return
+	}
+	// If every node has every partition, a full disk says all that there is to say.
+	if !p.full[from] || len(p.nodes) > p.factor {
+		p.addUnplaced(need{ids: p.largestFirst(from), from: from}, reason)
+	}
+}
+
+func (p *plan) largestFirst(node int) []ID {
+	return slices.SortedFunc(slices.Values(p.hosted[node]), func(a, b ID) int { return cmp.Or(cmp.Compare(p.sizes[b], p.sizes[a]), cmp.Compare(a, b)) })
+}
+
+// giveAway moves a node's largest replicas that fit elsewhere, until they free some bytes. Their targets may exceed
+// their quotas. It returns the bytes that are still to free.
+func (p *plan) giveAway(from int, bytes int64, reason string) int64 {
+	for _, id := range p.largestFirst(from) {
 		to := p.targetWithMostSpace(id, from)
 		if to == noNode || p.isChanged(id) {
 			continue
@@ -122,15 +145,12 @@ func (p *plan) shedFrom(from int) {
 		p.addReplica(id, to)
 		p.pinned[id] = true
 		p.shedding = append(p.shedding, Move{Partition: id, From: p.nodes[from].ID, To: p.nodes[to].ID, Reason: reason})
-		p.space[from].Shortage -= p.sizes[id]
-		if p.space[from].Shortage <= 0 {
-			return
+		bytes -= p.sizes[id]
+		if bytes <= 0 {
+			break
 		}
 	}
-	// If every node has every partition, a full disk says all that there is to say.
-	if len(ids) > 0 && (!p.full[from] || len(p.nodes) > p.factor) {
-		p.addUnplaced(ids[0], reason)
-	}
+	return bytes
 }
 
 // isChanged reports whether the plan has a move of the partition already.
@@ -139,11 +159,18 @@ func (p *plan) isChanged(id ID) bool {
 }
 
 // targetWithMostSpace returns the node that can take a replica from another one, and leaves it the most space to
-// grow. It returns noNode if there is none.
+// grow. It returns noNode if there is none. An unreliable node is the last resort, and only of a reliable one.
 func (p *plan) targetWithMostSpace(id ID, from int) int {
+	isBetter := func(a, b Space) bool {
+		if a.IsUnreliable != b.IsUnreliable {
+			return b.IsUnreliable
+		}
+		return a.Available > b.Available
+	}
 	best := noNode
-	for n := range p.nodes {
-		if p.canPlace(id, n, from) && (best == noNode || p.space[n].Available > p.space[best].Available) {
+	for n, space := range p.space {
+		mayReturn := space.IsUnreliable && p.space[from].IsUnreliable
+		if !mayReturn && p.canPlace(id, n, from) && (best == noNode || isBetter(space, p.space[best])) {
 			best = n
 		}
 	}
@@ -165,6 +192,10 @@ func (p *plan) obstacles() (out []string) {
 			text = "gets only repairs now: it is slow, or a move to it was cancelled"
 		case p.replicaCount[n] >= p.quota[n]:
 			continue
+		case p.space[n].IsUnreliable:
+			text = "was short of disk space repeatedly, so it gets its share later, or after its restart"
+		case p.space[n].IsCleared:
+			text = "keeps its disk space for a partition that fits nowhere"
 		case p.space[n].Available < slices.Max(p.sizes):
 			text = fmt.Sprintf("has disk space for only %d of its share of %d replicas", p.replicaCount[n], p.quota[n])
 		default:

@@ -63,3 +63,14 @@ func TestLearnersOnFullDisksMakeNoReplicaSpare(t *testing.T) {
 		t.Errorf("got %v, want no moves", moves)
 	}
 }
+
+func TestRepairBesideSmallDiskSearchesFewChains(t *testing.T) {
+	t.Parallel()
+	m := spaceMap(t, 6, 16384, 3)
+	m.Nodes[0].Membership = Replaced
+	p := newPlan(m, PlanOptions{Size: func(ID) int64 { return 100 }, Space: map[NodeID]Space{"n2": {}}})
+	p.addMissing()
+	if got := len(p.moves()); got != 8192 || p.failedSearches != 4 {
+		t.Errorf("got %d moves after %d failed searches, want 8192 after 4", got, p.failedSearches)
+	}
+}

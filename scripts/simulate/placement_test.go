@@ -27,6 +27,7 @@ func TestPlantedPlacementBugs(t *testing.T) {
 		{"no shedding", "stays short", []overlay.Edit{edit("space.go", "shortage(&h) - outgoing[id]", "0")}},
 		{"a node accepts until it is full", "moves do not end", []overlay.Edit{
 			edit("space.go", "- int64(h.HeadroomBytes)", "- int64(h.ReserveBytes)"),
+			edit("space.go", "r.shortages.isUnreliable(now, id)", "false"),   // the backoff would hide the bug
 			edit("disks_test.go", "d.free-d.incoming < d.headroom", "false"), // this check would fail first
 		}},
 	} {

@@ -21,9 +21,11 @@ const (
 // space at its end, and nodes report only once a second.
 type diskCluster struct {
 	*testCluster
-	sizes  []int64
-	disks  map[partition.NodeID]int64 // the bytes that other processes leave to each node; hugeDisk if it is missing
-	copies int                        // the copies that have begun
+	sizes      []int64
+	disks      map[partition.NodeID]int64 // the bytes that other processes leave to each node; hugeDisk if it is missing
+	hasQuota   partition.NodeID           // this node reports much free space, also when it is full
+	sharedDisk int64                      // if this is not 0, all nodes are on one disk of that size
+	copies     int                        // the copies that have begun
 }
 
 // newDiskCluster returns a cluster whose partitions have 100 bytes each.
@@ -51,6 +53,12 @@ func (w *diskCluster) disk(id partition.NodeID) (d testDisk) {
 		}
 	}
 	d.free = max(0, cmp.Or(w.disks[id], hugeDisk)-d.stored)
+	if w.sharedDisk > 0 {
+		d.free = w.sharedDisk
+		for i, c := range m.Partitions {
+			d.free = max(0, d.free-w.sizes[i]*int64(len(c.Replicas)+len(c.Learners)))
+		}
+	}
 	d.headroom = testReserve + max(0, d.stored+d.free-testReserve)*15/100
 	return d
 }
@@ -65,6 +73,9 @@ func (w *diskCluster) report() {
 		h.HeadroomBytes = uint64(d.headroom)
 		h.ReserveBytes = testReserve
 		h.DiskFull = d.free < testReserve
+		if id == w.hasQuota {
+			h.FreeBytes = hugeDisk
+		}
 		w.health[id] = h
 	}
 }
@@ -91,6 +102,9 @@ func (w *diskCluster) runSecond() {
 				continue
 			}
 			w.copies++
+			if v.To == w.hasQuota || w.sharedDisk > 0 {
+				continue // the leader does not know the true space
+			}
 			if d := w.disk(v.To); d.free-d.incoming < d.headroom {
 				w.t.Fatalf("%v takes the target's headroom: %+v", v, d)
 			}
@@ -151,7 +165,8 @@ func (w *diskCluster) findTarget(c *partition.Configuration, from *partition.Nod
 	for _, to := range nodes {
 		isZoneTaken := to.Zone != from.Zone && slices.ContainsFunc(nodes, func(n partition.Node) bool { return n.Zone == to.Zone && c.Contains(n.ID) })
 		isUsable := to.Membership == partition.Active && w.now >= w.r.avoided.afterFailure[to.ID]
-		if d := w.disk(to.ID); isUsable && !isZoneTaken && !c.Contains(to.ID) && d.free-size >= d.headroom {
+		mayReturn := w.r.shortages.isUnreliable(w.now, from.ID) && w.r.shortages.isUnreliable(w.now, to.ID)
+		if d := w.disk(to.ID); isUsable && !mayReturn && !isZoneTaken && !c.Contains(to.ID) && d.free-size >= d.headroom {
 			return to.ID
 		}
 	}

@@ -54,11 +54,13 @@ type Rebalancer struct {
 	replicaCounts  map[partition.NodeID]int64        // the number of in-sync replicas on each node
 	notReplaced    []partition.NodeID                // see PlanState
 
-	throttle *moveThrottle
-	cooldown cooldown
-	stalls   stalls
-	avoided  avoidedNodes
-	recent   recentMoves
+	throttle  *moveThrottle
+	cooldown  cooldown
+	stalls    stalls
+	avoided   avoidedNodes
+	recent    recentMoves
+	shortages shortages
+	cleared   map[partition.NodeID]bool // these nodes keep their space until every partition fits (D6)
 }
 
 // nodeIncarnation identifies one incarnation of a node.
@@ -82,7 +84,8 @@ func New(replaceAfter time.Duration) *Rebalancer {
 	}
 	return &Rebalancer{
 		replaceAfter: replaceAfter, suspectedSince: map[nodeIncarnation]time.Duration{}, removableSince: map[moveID]time.Duration{},
-		throttle: newMoveThrottle(), stalls: newStalls(), avoided: newAvoidedNodes(), recent: recentMoves{},
+		throttle: newMoveThrottle(), stalls: newStalls(), avoided: newAvoidedNodes(), recent: recentMoves{}, shortages: shortages{},
+		cleared: map[partition.NodeID]bool{},
 	}
 }
 
@@ -123,6 +126,7 @@ func (r *Rebalancer) watch(now time.Duration, m *partition.Map, health NodeHealt
 		return commands, nil
 	}
 	r.rememberMoves(now, m, health, m.Moves)
+	r.shortages.observe(now, m, health)
 	r.cooldown.observe(now, m)
 	r.stalls.observe(m, health)
 	ends, failed := r.finishedMoves(r.stalls.watchedTime, m, health)
@@ -167,6 +171,11 @@ func (r *Rebalancer) rememberPlan(now time.Duration, m *partition.Map, plan *par
 	if len(r.recent) == 0 { // otherwise a copy may count twice
 		r.unplaced = plan.Unplaced
 	}
+	if plan.Cleared != "" {
+		r.cleared[plan.Cleared] = true
+	} else if len(r.recent)+len(m.Moves)+len(plan.Moves)+len(plan.Unplaced) == 0 {
+		clear(r.cleared)
+	}
 	r.idleMap = nil
 	r.idleUntil = 0
 	if allAccept && len(plan.Moves) == 0 {
@@ -193,13 +202,14 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 	}
 	sizes := r.sizesOf(m, health)
 	return partition.PlanOptions{
-		IsLive:        func(id partition.NodeID) bool { return live[id] },
-		IsFull:        func(id partition.NodeID) bool { return health[id].DiskFull },
-		Size:          sizes.of,
-		Space:         r.spaceOf(sizes),
-		HasNoSpaceFor: func(p partition.ID, id partition.NodeID) bool { return health[id].HasNoSpaceFor(p) },
-		ShouldAvoid:   func(id partition.NodeID) bool { return avoided[id] },
-		IsCorrupt:     func(p partition.ID, id partition.NodeID) bool { return health[id].IsCorrupt(p) },
+		IsLive:          func(id partition.NodeID) bool { return live[id] },
+		IsFull:          func(id partition.NodeID) bool { return health[id].DiskFull },
+		Size:            sizes.of,
+		Space:           r.spaceOf(now, sizes),
+		IsSpaceChanging: len(r.recent) > 0,
+		HasNoSpaceFor:   func(p partition.ID, id partition.NodeID) bool { return health[id].HasNoSpaceFor(p) },
+		ShouldAvoid:     func(id partition.NodeID) bool { return avoided[id] },
+		IsCorrupt:       func(p partition.ID, id partition.NodeID) bool { return health[id].IsCorrupt(p) },
 	}
 }
 

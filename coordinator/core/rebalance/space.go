@@ -34,6 +34,7 @@ func (r *Rebalancer) rememberMoves(now time.Duration, m *partition.Map, health N
 	sizes := r.sizesOf(m, health)
 	for i := range moves {
 		if v := &moves[i]; v.Primary == "" {
+			r.shortages.noteMoveTo(v.To)
 			r.recent[replicaMove{v.Partition, v.From, v.To}] = recentMove{at: now, bytes: sizes.of(v.Partition)}
 		}
 	}
@@ -100,7 +101,7 @@ func (s sizes) ofReplica(id partition.ID, largest []liveness.ReplicaSize) int64 
 }
 
 // spaceOf returns the space of the nodes that report a headroom, after the recent moves (D2 to D4).
-func (r *Rebalancer) spaceOf(s sizes) map[partition.NodeID]partition.Space {
+func (r *Rebalancer) spaceOf(now time.Duration, s sizes) map[partition.NodeID]partition.Space {
 	incoming := map[partition.NodeID]int64{}
 	outgoing := map[partition.NodeID]int64{}
 	for v := range r.recent {
@@ -113,9 +114,13 @@ func (r *Rebalancer) spaceOf(s sizes) map[partition.NodeID]partition.Space {
 	space := map[partition.NodeID]partition.Space{}
 	for id, h := range s.health {
 		if h.HeadroomBytes > 0 {
+			available := int64(h.FreeBytes) - int64(h.HeadroomBytes)
 			space[id] = partition.Space{
-				Available: int64(h.FreeBytes) - int64(h.HeadroomBytes) - incoming[id],
-				Shortage:  shortage(&h) - outgoing[id],
+				Available:    available - incoming[id],
+				Shortage:     shortage(&h) - outgoing[id],
+				Capacity:     available + int64(h.StoredBytes),
+				IsUnreliable: r.shortages.isUnreliable(now, id),
+				IsCleared:    r.cleared[id],
 			}
 		}
 	}

@@ -144,3 +144,102 @@ func TestLearnerWhoseSnapshotDoesNotFitIsReplaced(t *testing.T) {
 		t.Errorf("got %+v, want the replica on n07", c)
 	}
 }
+
+// The large partition fits on no node, until that node has given small replicas to the others.
+func TestRandomSmallReplicasMakeSpaceForLargeOne(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		nodes := rapid.IntRange(3, 5).Draw(t, "nodes")
+		w := newDiskCluster(t, nodes, partition.Settings{Partitions: 32, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1})
+		for i := range w.sizes {
+			w.sizes[i] = rapid.Int64Range(100, 250).Draw(t, "size")
+		}
+		for i := range nodes {
+			w.disks[nodeID(i+1)] = testReserve + 10_000
+		}
+		large := rapid.IntRange(0, 31).Draw(t, "partition")
+		w.sizes[large] = rapid.Int64Range(8000, 8500).Draw(t, "large size")
+		from := w.m.Map().Partitions[large].Primary
+		if rapid.Bool().Draw(t, "drain") {
+			w.apply(state.SetMembership{Node: from, Membership: partition.Draining})
+		} else {
+			w.disks[from] = testReserve + 8100
+		}
+		w.settle()
+		if w.m.Map().Partitions[large].Contains(from) {
+			t.Fatalf("the large partition stays on %s: %+v", from, w.explain())
+		}
+	})
+}
+
+// A move between nodes on one disk frees nothing.
+func TestRandomMovesOnSharedDiskEnd(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		nodes := rapid.IntRange(3, 6).Draw(t, "nodes")
+		w := newDiskCluster(t, nodes, threeReplicas(16))
+		for i := range w.sizes {
+			w.sizes[i] = 10_000 / rapid.Int64Range(1, 100).Draw(t, "rank")
+			w.sharedDisk += 3 * w.sizes[i]
+		}
+		w.sharedDisk += w.sharedDisk * rapid.Int64Range(0, 20).Draw(t, "percent free") / 100
+		w.join(nodes + 1)
+		w.settle()
+		if w.copies > 48 {
+			t.Fatalf("got %d copies of 48 replicas", w.copies)
+		}
+	})
+}
+
+func TestDiskThatFillsRepeatedlyIsRefilledOnce(t *testing.T) {
+	t.Parallel()
+	w := newDiskCluster(t, 6, threeReplicas(16))
+	id := nodeID(1)
+	for round, want := range []int{8, 0, 0, 0} {
+		w.disks[id] = 1
+		w.settle()
+		w.disks[id] = hugeDisk
+		w.report()
+		w.now += 24 * time.Hour
+		w.settle()
+		if got := w.replicaCount(id); got != want {
+			t.Fatalf("day %d: got %d replicas, want %d", round, got, want)
+		}
+	}
+	w.suspect(id)
+	w.restart(id)
+	w.settle()
+	if got := w.replicaCount(id); got != 8 {
+		t.Errorf("after a restart: got %d replicas, want 8", got)
+	}
+}
+
+func TestNodeWithQuotaIsRefilledEverMoreRarely(t *testing.T) {
+	t.Parallel()
+	w := newDiskCluster(t, 6, threeReplicas(16))
+	w.hasQuota = nodeID(1)
+	w.disks[w.hasQuota] = 600
+	busyHours := 0
+	for range 100 {
+		before := w.copies
+		w.settle()
+		busyHours += min(1, w.copies-before)
+		w.now += time.Hour
+	}
+	if busyHours < 3 || busyHours > 6 {
+		t.Errorf("replicas moved in %d of 100 hours, want 3 to 6", busyHours)
+	}
+}
+
+// A node seems to make space by giving replicas away, but a shared disk gains nothing.
+func TestFutileClearingIsNotRepeated(t *testing.T) {
+	t.Parallel()
+	w := newDiskCluster(t, 3, partition.Settings{Partitions: 16, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1})
+	w.sizes[0] = 2000
+	w.sharedDisk = 3500 + testReserve + 2200
+	w.apply(state.SetMembership{Node: w.m.Map().Partitions[0].Primary, Membership: partition.Draining})
+	w.settle()
+	if len(w.r.cleared) == 0 || len(w.planState().Unplaced) != 1 {
+		t.Errorf("got %+v after clearing %v, want one unplaced partition after an attempt", w.explain(), w.r.cleared)
+	}
+}
