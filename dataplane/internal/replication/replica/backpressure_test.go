@@ -102,9 +102,8 @@ func TestFullPrimaryServesWithoutCoordinators(t *testing.T) { // C11
 	c.do("n1", c.operation("get", Get, "k", ""))
 	c.do("n1", c.operation("delete", Delete, "k", ""))
 	c.advance(100 * time.Millisecond)
-	if read, deleted := c.responses["get"].Outcome, c.responses["delete"].Outcome; read != Found || deleted != Done {
-		t.Errorf("got outcomes %d and %d, want Found and Done", read, deleted)
-	}
+	c.want("get", Found)
+	c.want("delete", Done)
 }
 
 func TestFullLearnerReturnsBelowMinInSync(t *testing.T) { // C11
