@@ -80,9 +80,6 @@ func (r *retention) add(id partition.ID, e *entry.Entry) {
 
 // truncate removes the entries from a sequence on, and returns the memory that they took.
 func (u *unflushedLog) truncate(sequence uint64) (freed int64) {
-	if n := len(u.spans); n > 0 && u.spans[n-1].max < sequence {
-		return 0 // a look at the last entry would be a cache miss: 1 % of the CPU time of a pipelined SET
-	}
 	for len(u.spans) > 0 {
 		last := &u.spans[len(u.spans)-1]
 		if last.min < sequence {
