@@ -50,11 +50,11 @@ func TestWriteAllocations(t *testing.T) { // the runtime counts for all goroutin
 			{"PUT of a new key", "n1", overHTTP("PUT /v1/kv/k#", "", value), ok, 78, 6600},
 			{"DELETE", "n1", overHTTP("DELETE /v1/kv/k#", "", ""), ok, 66, 5500},
 			{"transaction", "n1", overHTTP("POST /v1/txn", isJSON, `{"then":`+puts+"}"), ok, 134, 13300},
-			{"batch", "n1", overHTTP("POST /v1/batch", isJSON, `{"operations":`+puts+"}"), ok, 139, 15300},
-			{"SET", "n1", "*3\r\n" + set, "+OK", 53, 3300},
-			{"SET with a TTL", "n1", "*5\r\n" + set + "$2\r\nEX\r\n$4\r\n3600\r\n", "+OK", 55, 3400},
-			{"INCR", "n1", "*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n", ":", 72, 4300},
-			{"16 SETs", "n1", pipelineOfSets(value), strings.Repeat("+OK\r\n", 16), 254, 65500},
+			{"batch", "n1", overHTTP("POST /v1/batch", isJSON, `{"operations":`+puts+"}"), ok, 131, 12300},
+			{"SET", "n1", "*3\r\n" + set, "+OK", 48, 2950},
+			{"SET with a TTL", "n1", "*5\r\n" + set + "$2\r\nEX\r\n$4\r\n3600\r\n", "+OK", 50, 3050},
+			{"INCR", "n1", "*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n", ":", 67, 3900},
+			{"16 SETs", "n1", pipelineOfSets(value), strings.Repeat("+OK\r\n", 16), 234, 43000},
 		} {
 			address := c.node(w.at).RedisAddr()
 			if w.response == ok {
@@ -104,4 +104,33 @@ func leastAllocations(t *testing.T, address, request, response string) (objects,
 	}
 	const warmUp = 20 // the first writes may include work for the previous kind of request
 	return slices.Min(counts[warmUp:]), slices.Min(sizes[warmUp:])
+}
+
+// TestReadAllocations is TestWriteAllocations for reads at a secondary. A forwarded read would exceed the limits.
+func TestReadAllocations(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 3, 1, func(c *Config) { c.RedisAddr = "127.0.0.1:0" })
+		<-time.After(10 * time.Second) // the primary gets its lease
+		c.makePrimary("n1")
+		c.putAll(0, 20, "n1", "n2")
+		n := c.node("n2")
+		leastAllocations(t, n.RedisAddr(), "SET k v\nSET t v EX 3600\n", "+OK\r\n+OK\r\n")
+		<-time.After(2 * time.Second) // the secondary applies the writes, and gets a grant
+		for _, r := range []struct {
+			name, address, request, response string
+			objects, bytes                   uint64
+		}{
+			{"GET", n.HTTPAddr(), "GET /v1/kv/k HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n", "HTTP/1.1 200", 34, 3750},
+			{"GET with a TTL", n.HTTPAddr(), "GET /v1/kv/t HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n", "HTTP/1.1 200", 41, 5000},
+			{"16 Redis GETs with a TTL", n.RedisAddr(), strings.Repeat("*2\r\n$3\r\nGET\r\n$1\r\nt\r\n", 16), strings.Repeat("$1\r\nv\r\n", 16), 8, 800},
+		} {
+			objects, bytes := leastAllocations(t, r.address, r.request, r.response)
+			t.Logf("%s: %d objects, %d bytes", r.name, objects, bytes)
+			if objects > r.objects || bytes > r.bytes {
+				t.Errorf("%s: want at most %d objects and %d bytes", r.name, r.objects, r.bytes)
+			}
+		}
+	})
 }
