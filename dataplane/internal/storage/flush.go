@@ -94,16 +94,16 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 	return nil
 }
 
-// errNotLogged postpones the flush of a learner, which may apply entries before it appends them.
-var errNotLogged = fmt.Errorf("%w: the WAL lacks entries of the flush", disk.ErrTransient)
+// errNotLogged postpones a flush. The WAL waits for disk space, or a learner has applied entries before appending them.
+var errNotLogged = fmt.Errorf("%w: the WAL may lack entries of the flush", disk.ErrTransient)
 
 // awaitLogged waits until the WAL has synced a partition's entries up to a position. Recovery needs them for an
 // unfinished flush.
 func (e *Engine) awaitLogged(id partition.ID, last entry.Position) error {
 	for range 2 { // the entry may be in the writer's queue at first
 		found, _ := e.retention.entriesFrom(id, last.Sequence, 1)
-		if !e.writer.barrier(id) { // retention learns of an entry before its sync
-			return ErrClosed
+		if err := e.writer.barrierUnlessBlocked(id); err != nil { // retention learns of an entry before its sync
+			return err
 		}
 		if len(found) > 0 && found[0].Position == last {
 			return nil
@@ -177,8 +177,8 @@ func (e *Engine) notifyFlushDone(n flushDone) {
 func (e *Engine) createFile(h *partitionHandle, id partition.ID) (*partitionfile.File, error) {
 	// The record that replaced the earlier replica must be synced before that replica's file is
 	// removed.
-	if !e.writer.barrier(id) {
-		return nil, ErrClosed
+	if err := e.writer.barrierUnlessBlocked(id); err != nil {
+		return nil, err
 	}
 	e.quarantineDiscarded(h, id)
 	path := partitionPath(e.partitionsDir(), id)

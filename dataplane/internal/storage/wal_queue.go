@@ -54,6 +54,26 @@ func (w *walWriter) barrier(of ...partition.ID) bool {
 	return w.waitSynced(done)
 }
 
+// barrierUnlessBlocked is barrier for a flush. It returns errNotLogged if the writer waits for disk space: the flush holds
+// fileMu, which the compactor needs to free space.
+func (w *walWriter) barrierUnlessBlocked(id partition.ID) error {
+	if w.isBlocked.Load() { // retries must not fill the queue
+		return errNotLogged
+	}
+	done := make(chan struct{})
+	w.append(appendRequest{after: []partition.ID{id}, done: func() { close(done) }})
+	for !w.isBlocked.Load() {
+		select {
+		case <-done:
+			return nil
+		case <-w.done:
+			return ErrClosed
+		case <-time.After(minWALRetryDelay):
+		}
+	}
+	return errNotLogged
+}
+
 // waitSynced waits until the done function of an append has closed the channel. It returns false
 // if the writer has exited before.
 func (w *walWriter) waitSynced(done <-chan struct{}) bool {

@@ -152,3 +152,35 @@ func TestAppendLargerThanGroupCommit(t *testing.T) {
 		_ = e.Close() // after a failure it may return the error again
 	}
 }
+
+// Partition 1 needs the WAL for a flush in steps, and partition 2 for its first file.
+func TestBlockedWALDoesNotBlockCompactor(t *testing.T) {
+	t.Parallel()
+	s := newShortageFiles()
+	o := smallOptions(t.TempDir())
+	o.ScrubRate = -1
+	o.flushStepBytes = 1
+	o.WALFiles = s
+	f := open(t, o)
+	f.flusher.stop()
+	p := f.CreatePartition(1, lineage)
+	f.mustFlush()
+	f.write(1, p, puts(1, 5, 10)...)
+	f.write(2, f.CreatePartition(2, lineage), puts(1, 5, 10)...)
+	s.failWrite.Store(true)
+	defer time.AfterFunc(time.Minute, func() { s.failWrite.Store(false) }).Stop() // a flush that waits then succeeds
+	f.Append(records(1, puts(6, 6, 10)...), func() {})
+	for _, err := range []error{f.flush(1, false), f.flush(2, false)} {
+		if !errors.Is(err, errNotLogged) {
+			t.Errorf("flush: got %v, want errNotLogged", err)
+		}
+	}
+	if err := f.compactFile(1, unthrottled); err != nil {
+		t.Error(err)
+	}
+	s.failWrite.Store(false)
+	f.sync()
+	if err := errors.Join(f.flush(1, false), f.flush(2, false)); err != nil || p.file.Meta().Stats.Keys != 5 {
+		t.Errorf("retry: got %v and %+v, want 5 keys", err, p.file.Meta().Stats)
+	}
+}

@@ -30,8 +30,9 @@ type walWriter struct {
 	beforeWrite func() error                          // an error counts as that of the write
 	largeBytes  int                                   // size of an append that small ones may overtake, and of its parts
 
-	lastIdle atomic.Uint64 // index of the last batch that has only idle records
-	idle     idleTimer     // writeIdleRecord owns the timer
+	lastIdle  atomic.Uint64 // index of the last batch that has only idle records
+	idle      idleTimer     // writeIdleRecord owns the timer
+	isBlocked atomic.Bool   // the writer waits for disk space or another resource
 
 	mu           sync.Mutex // mu guards the fields up to closing
 	wake         *sync.Cond
@@ -248,8 +249,10 @@ func (w *walWriter) writeBatch() error {
 			err = w.wal.Append(w.buf)
 		}
 		if !errors.Is(err, disk.ErrTransient) {
+			w.isBlocked.Store(false)
 			return err
 		}
+		w.isBlocked.Store(true)
 		w.onBlocked(wait, err)
 		select {
 		case <-time.After(wait):

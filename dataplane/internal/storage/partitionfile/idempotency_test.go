@@ -123,3 +123,15 @@ func TestEarlierLayoutIsRejected(t *testing.T) {
 		t.Errorf("got %v, want ErrUnsupportedFormat", err)
 	}
 }
+
+// An executor looks up an ID without help only if MayHaveResult is false. It must not be the one that builds the filters.
+func TestLookupIsColdUntilFiltersExist(t *testing.T) {
+	t.Parallel()
+	f := newTestFile(t, keyedPuts(1, 100, 0)...)
+	if !f.MayHaveResult(idOf(101)) || len(f.filters.Load().runs) > 0 {
+		t.Error("want a cold lookup, and no filters yet")
+	}
+	if _, _, err := f.IdempotencyResult(idOf(101)); err != nil || f.MayHaveResult(idOf(101)) {
+		t.Errorf("the second lookup is cold too; the first returned %v", err)
+	}
+}
