@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
@@ -123,6 +124,32 @@ func TestScheduleMakesNoBackupWithoutItsKey(t *testing.T) {
 		}
 		if err := s.makeOnly(t.Context(), "c"); !errors.Is(err, ErrKey) {
 			t.Errorf("a schedule that has lost its key file: got %v, want ErrKey", err)
+		}
+	})
+}
+
+func TestHangingKeyFileFailsBackup(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, _ Repository, b *memoryBucket, c *fakeCluster) {
+		s := newScheduler(b, &fakeNode{fakeCluster: c})
+		hanging := make(chan struct{}, 2)
+		s.readKeys = func(path string) (Keys, error) {
+			if path == "dead" {
+				hanging <- struct{}{}
+				<-t.Context().Done()
+			}
+			return Keys{firstKey}, nil
+		}
+		schedule := hourly(1)
+		schedule.EncryptionKeyFile = "dead"
+		for range 2 {
+			if _, err := s.makeAndPrune(t.Context(), schedule, "a"); !errors.Is(err, context.DeadlineExceeded) || len(hanging) != 1 {
+				t.Errorf("got %v and %d reads, want a timeout and one read", err, len(hanging))
+			}
+		}
+		schedule.EncryptionKeyFile = "local"
+		if _, err := s.makeAndPrune(t.Context(), schedule, "a"); err != nil {
+			t.Errorf("with another file: %v", err)
 		}
 	})
 }

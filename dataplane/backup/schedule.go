@@ -21,6 +21,8 @@ const (
 	retryInterval = time.Minute
 	// reportTimeout limits one attempt to reach the coordinators.
 	reportTimeout = 5 * time.Second
+	// keyFileTimeout limits one read of the key file.
+	keyFileTimeout = time.Minute
 )
 
 // Node is the node of a Scheduler.
@@ -43,6 +45,10 @@ type Scheduler struct {
 
 	url        string
 	repository Repository // the repository at url; it stays open, because it limits the calls that hang
+
+	readKeys func(path string) (Keys, error)
+	keyFile  string
+	keyReads chan struct{} // keyReads has an element while a read of keyFile runs or hangs
 }
 
 // job is a planned backup. A job that differs from the last one needs an attempt.
@@ -54,7 +60,7 @@ type job struct {
 
 // NewScheduler returns a scheduler, and registers its metrics. If open is nil, all attempts fail.
 func NewScheduler(open func(url string) (Repository, error), node Node, log *slog.Logger, r *metrics.Registry) *Scheduler {
-	s := &Scheduler{open: open, node: node, log: log, began: time.Now()}
+	s := &Scheduler{open: open, node: node, log: log, began: time.Now(), readKeys: ReadKeys}
 	s.failures = r.Counter("backup_failures_total", "Attempts at a scheduled backup that have failed on this node.")
 	return s
 }
@@ -145,13 +151,24 @@ func (s *Scheduler) repositoryAt(ctx context.Context, url string) (Repository, e
 	return s.repository, s.repository.CheckInitialized(ctx)
 }
 
+// keysAt reads a key file. A read that hangs is a failure, so that the turn passes to another node.
+func (s *Scheduler) keysAt(ctx context.Context, path string) (Keys, error) {
+	if s.keyReads == nil || path != s.keyFile {
+		s.keyFile = path
+		s.keyReads = make(chan struct{}, 1)
+	}
+	ctx, cancel := context.WithTimeout(ctx, keyFileTimeout)
+	defer cancel()
+	return AwaitFile(ctx, s.keyReads, "encryption key file "+path, func(context.Context) (Keys, error) { return s.readKeys(path) })
+}
+
 // makeAndPrune makes the backup unless it exists, and then deletes the old ones.
 func (s *Scheduler) makeAndPrune(ctx context.Context, schedule partition.BackupSchedule, name string) (made partition.LastBackup, _ error) {
 	r, err := s.repositoryAt(ctx, schedule.URL)
 	if err != nil {
 		return made, err
 	}
-	if r.Keys, err = ReadKeys(schedule.EncryptionKeyFile); err != nil { // a rotation needs no restart
+	if r.Keys, err = s.keysAt(ctx, schedule.EncryptionKeyFile); err != nil { // a rotation needs no restart
 		return made, err
 	}
 	cluster, err := s.node.Describe(ctx)

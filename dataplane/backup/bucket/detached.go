@@ -2,21 +2,14 @@ package bucket
 
 import (
 	"context"
-	"fmt"
-	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 )
 
-const (
-	// maxCalls limits the calls of a directory that run or hang. Each has a thread.
-	maxCalls = 16
-	// abandonAfter is how long a call may still take after its context is done.
-	abandonAfter = 500 * time.Millisecond
-)
+// maxCalls limits the calls of a directory that run or hang. Each has a thread.
+const maxCalls = 16
 
-// detached makes the calls of a bucket in goroutines of their own, and abandons those that hang. Nothing can
-// interrupt a system call on a dead NFS mount.
+// detached makes the calls of a bucket in goroutines of their own, and abandons those that hang.
 type detached struct {
 	bucket backup.Bucket
 	url    string
@@ -28,35 +21,10 @@ func detach(b backup.Bucket, url string) detached {
 }
 
 // await returns the result of a call, unless ctx is done or attemptTimeout passes.
-func await[T any](ctx context.Context, d detached, name string, call func(context.Context) (T, error)) (none T, _ error) {
-	if err := ctx.Err(); err != nil {
-		return none, err
-	}
+func await[T any](ctx context.Context, d detached, name string, call func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	var result T
-	done := make(chan error, 1)
-	select {
-	case d.calls <- struct{}{}:
-		go func() {
-			var err error
-			result, err = call(ctx)
-			<-d.calls
-			done <- err
-		}()
-	case <-ctx.Done():
-	}
-	select {
-	case err := <-done:
-		return result, err
-	case <-ctx.Done():
-	}
-	select {
-	case err := <-done:
-		return result, err
-	case <-time.After(abandonAfter):
-		return none, fmt.Errorf("%s in %s: the file system does not respond: %w", name, d.url, ctx.Err())
-	}
+	return backup.AwaitFile(ctx, d.calls, name+" in "+d.url, call)
 }
 
 // Put implements backup.Bucket.
