@@ -37,7 +37,7 @@ func (n *DataNode) detectIsolation() {
 	for next := time.Now(); wait.Sleep(n.fence.ctx, time.Until(next)); {
 		next = time.Now().Add(isolationInterval)
 		failed++
-		if m := n.cluster.Map(); !m.Placed() || n.published.MayReadAny(n.cfg.Clock()) || n.reachesServingPrimary(m) {
+		if m := n.cluster.Map(); !m.Placed() || n.published.MayReadAny(n.cfg.Clock()) || n.hasStrandedPrimary(m) || n.reachesServingPrimary(m) {
 			failed = 0
 		}
 		isIsolated := failed >= isolationChecks
@@ -48,6 +48,17 @@ func (n *DataNode) detectIsolation() {
 			n.cfg.Logger.Info("node is no longer isolated")
 		}
 	}
+}
+
+// hasStrandedPrimary reports whether this node has a stranded primary with a lease. Such a primary serves backups and
+// reads of clean keys, but only through its executor, so its view does not show the lease.
+func (n *DataNode) hasStrandedPrimary(m *partition.Map) bool {
+	for i := range m.Partitions {
+		if p := &m.Partitions[i]; p.Primary == n.cfg.NodeID && len(p.Replicas) < p.MinInSync && n.executors.Tail(p.ID) != nil {
+			return true
+		}
+	}
+	return false
 }
 
 // reachesServingPrimary reports whether another node would serve a forwarded read. A connection does not prove that:

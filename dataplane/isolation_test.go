@@ -115,3 +115,23 @@ func TestIsolatedNodeClosesConnections(t *testing.T) {
 		}
 	})
 }
+
+func TestStrandedPrimaryLeavesNodeReady(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newReadyCluster(t, 3, 1)
+		c.makePrimary("n2")
+		c.do("n2", http.MethodPut, "k", []byte("clean"))
+		<-time.After(time.Second)
+		c.stop("n2")
+		c.stop("n3")
+		c.removeFromInSync("n3")
+		c.removeFromInSync("n2")
+		<-time.After(10 * time.Second)
+		n := c.node("n1")
+		if _, got := c.request(n, http.MethodGet, "/v1/kv/k", nil); got != "clean" || n.published.MayReadAny(n.cfg.Clock()) {
+			t.Fatalf("got %q, want the value from a stranded primary", got)
+		}
+		c.wantIsolated()
+	})
+}
