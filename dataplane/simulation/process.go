@@ -159,6 +159,10 @@ func (p *process) endCopy(id partition.ID) {
 	if p.n.disk.copies[id].isCorrupt() {
 		g := p.group(id)
 		g.justDropped = append(g.justDropped, id)
+		// A paused primary may still commit an entry that this copy has acknowledged.
+		lost := &disk{w: p.n.w, copies: make([]diskCopy, len(p.n.disk.copies))}
+		lost.copies[id] = p.n.disk.copies[id]
+		p.n.w.lostDisks = append(p.n.w.lostDisks, lost)
 	}
 }
 
