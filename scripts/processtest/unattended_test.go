@@ -91,9 +91,10 @@ func startUnattended(t *testing.T) *unattended {
 	u := &unattended{t: t, links: links, backups: t.TempDir()}
 	u.Cluster, u.disks = startOnDisks(t, cluster.Options{
 		Nodes: 6, Partitions: 32, Place: links.Place, CoordinatorFlags: []string{"--replace-after", "20s"},
-		NodeFlags: []string{"--memtable-size", "8MiB", "--wal-retention", "8MiB", "--disk-reserve", "32MiB"},
+		// On disks this small, the default headroom would fill before one replica is copied.
+		NodeFlags: []string{"--memtable-size", "8MiB", "--wal-retention", "8MiB", "--disk-reserve", "32MiB", "--disk-headroom", "40"},
 	})
-	for i, mebibytes := range []int64{110, 130, 450, 500, 600, 700} {
+	for i, mebibytes := range []int64{110, 130, 600, 700, 800, 900} {
 		disk := u.disks.Faults(u.Nodes[i].Name)
 		disk.Resize(disk.Used() + mebibytes<<20)
 	}
@@ -196,7 +197,8 @@ func (u *unattended) probeNodes() (reported *atomic.Int64, stop func()) {
 	for _, n := range u.Nodes {
 		one := newClient(u.t, client.Config{Timeout: time.Second}, n)
 		namesNode := func(f status.Finding) bool {
-			return f.Severity != status.Info && slices.Contains(f.Nodes, partition.NodeID(n.Name))
+			isOutage := f.Severity != status.Info || f.Code == "node-replaced"
+			return isOutage && slices.Contains(f.Nodes, partition.NodeID(n.Name))
 		}
 		succeeded := time.Now()
 		probes = append(probes, func() error {

@@ -51,8 +51,8 @@ func (e *Engine) DiskFull() bool {
 	return e.disk.full.Load() || (lastNoSpace != nil && time.Since(*lastNoSpace) < noSpaceDuration)
 }
 
-// DiskSpaceLow reports whether the disk has less free space than twice Options.DiskReserve.
-func (e *Engine) DiskSpaceLow() bool { return e.DiskFree()/2 < e.options.DiskReserve }
+// DiskSpaceLow reports whether the disk has less free space than Options.DiskResume.
+func (e *Engine) DiskSpaceLow() bool { return e.DiskFree() < e.options.DiskResume }
 
 // FreeSpace returns the bytes that an unprivileged process can still write to the disk of dir. It
 // returns 0 if the disk is out of inodes.
@@ -241,7 +241,7 @@ func (e *Engine) measureDisk() {
 		return
 	}
 	if full {
-		e.options.Logger.Warn("disk nearly full, or out of inodes; writes are rejected until enough space is free", "free", free, "reserve", e.options.DiskReserve, "resume", e.options.DiskResume)
+		e.options.Logger.Warn("disk nearly full, or out of inodes; this node stores no PUTs until enough space is free", "free", free, "reserve", e.options.DiskReserve, "resume", e.options.DiskResume)
 	} else {
 		e.options.Logger.Info("disk has free space again; writes are accepted", "free", free)
 	}
