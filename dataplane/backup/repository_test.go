@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -254,11 +255,10 @@ func TestDeletionKeepsWhatAnotherBackupNeeds(t *testing.T) {
 				if !deletionIsOuter {
 					inner, outer = outer, inner
 				}
-				left := step
+				var steps atomic.Int64 // reused blocks are read concurrently
 				hasRun = false
 				b.before = func(string, string) error {
-					left--
-					if left == -1 {
+					if steps.Add(1) == int64(step)+1 {
 						inner()
 						hasRun = true
 					}
