@@ -97,14 +97,14 @@ func (c *compactor) run() {
 }
 
 // flushAll flushes all partitions, the smallest memtable first, until the next one does not fit
-// on the disk.
+// on the disk. It also waits for a flush that is running.
 func (c *compactor) flushAll() {
 	c.chooseKeepFree(0)
 	defer func() { c.lastFlush = time.Now() }()
 	bytes := map[partition.ID]int64{}
 	for _, id := range c.engine.partitionIDs() {
 		if _, p, err := c.engine.lookup(id); err == nil {
-			if n, unflushed := p.unflushedSize(); unflushed {
+			if n, unflushed := p.unflushedSize(); unflushed || p.isFlushing() {
 				bytes[id] = n
 			}
 		}

@@ -273,6 +273,12 @@ func (p *Partition) checkFlushable() error {
 	return p.flushErr
 }
 
+func (p *Partition) isFlushing() bool {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return p.immutable.entries != nil && p.flushErr == nil
+}
+
 // unflushedSize returns the memory that a flush would free. unflushed is false if there is
 // nothing to flush, or if a flush is running or has found the file corrupt.
 func (p *Partition) unflushedSize() (bytes int64, unflushed bool) {
