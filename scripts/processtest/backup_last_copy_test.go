@@ -9,9 +9,7 @@ import (
 )
 
 func TestLastCopyIsSaved(t *testing.T) {
-	if !isNightly() {
-		t.Skip("the test waits for timeouts; set HOLDFAST_NIGHTLY=1")
-	}
+	nightlyOnly(t)
 	t.Parallel()
 	const keys = 20
 	export := func(t *testing.T, at []*cluster.Member, wantCode int, flags ...string) int {
