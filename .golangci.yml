@@ -176,7 +176,7 @@ linters:
             - github.com/holdfast-io/holdfast/transport
         protocol: # the state machines that the simulator runs
           list-mode: lax
-          files: ["**/dataplane/internal/replication/{replica,routing,hold}/**", "!$test"]
+          files: ["**/dataplane/internal/replication/{replica,routing,hold,twophase}/**", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/dataplane/internal/kv
@@ -250,7 +250,7 @@ linters:
             - "**/dataplane/internal/kv/entry/*.go"
             - "**/dataplane/internal/replication/hold/*.go"
             - "**/dataplane/internal/replication/replica/*.go"
-            - "**/dataplane/internal/replication/routing/*.go"
+            - "**/dataplane/internal/replication/{routing,twophase}/*.go"
             - "**/coordinator/core/state/*.go"
             - "**/coordinator/core/liveness/*.go"
             - "**/coordinator/core/rebalance/*.go"

@@ -40,7 +40,7 @@ go_test() {
 }
 
 # The simulator has one goroutine, and these packages have none: the race detector has nothing to find in them.
-sequential='partition.*|coordinator/(access|core/.*|ops/openapi)|dataplane/simulation.*|dataplane/internal/(replication/(replica|routing|wire)|kv/(entry|codec|transaction))'
+sequential='partition.*|coordinator/(access|core/.*|ops/openapi)|dataplane/simulation.*|dataplane/internal/(replication/(replica|routing|twophase|wire)|kv/(entry|codec|transaction))'
 planting='scripts/(chaos|simulate|internal/overlay)'
 
 kind=${1:-}

@@ -169,6 +169,9 @@ func (s *replicaState) requestLog(id entry.RequestID, create bool) *requestLog {
 // ForgetDamage implements replica.State.
 func (s *replicaState) ForgetDamage() {}
 
+// Unfinished implements replica.State.
+func (s *replicaState) Unfinished() []*entry.Entry { return nil }
+
 // SetLoggedNow implements replica.State. No check reads outside the executor group.
 func (s *replicaState) SetLoggedNow(entry.LoggedTime) {}
 

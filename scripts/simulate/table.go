@@ -152,8 +152,8 @@ var nodeRules = []rule{
 	{"W5 a transaction that writes nothing returns before the entries that it read are committed", []edit{{replicaDir + "transact.go",
 		"	ev.newest = max(ev.newest, v.Sequence)\n", ""}}},
 	{"R1 only the first key of a transaction is dirty", []edit{
-		{replicaDir + "log.go", "d.counts.Load()[counterOf(e.Write(i).Key)].Add(1)", "d.counts.Load()[counterOf(e.Write(0*i).Key)].Add(1)"},
-		{replicaDir + "log.go", "d.counts.Load()[counterOf(e.Write(i).Key)].Add(^uint32(0))", "d.counts.Load()[counterOf(e.Write(0*i).Key)].Add(^uint32(0))"},
+		{replicaDir + "log.go", "d.count(e.Write(i).Key, 1)", "d.count(e.Write(0*i).Key, 1)"},
+		{replicaDir + "log.go", "d.count(e.Write(i).Key, -1)", "d.count(e.Write(0*i).Key, -1)"},
 	}},
 	{"Q1 a retried transaction is applied again", []edit{{replicaDir + "transact.go",
 		"if r.respondToKnownRequest(&op) || r", "if r"}}},

@@ -40,6 +40,7 @@ type Partition struct {
 	loggedSince  time.Time // when the partition's logged time was loggedTime
 	hash         uint64    // rolling hash of all applied entries
 	requests     partitionfile.Requests
+	unfinished   entry.Unfinished
 	fileExpiries partitionfile.ExpiryScan
 	fileStats    partitionfile.DataStats // the file's statistics as of the last flush
 	cachedUntil  time.Time               // the page cache is assumed to hold the whole file until then
@@ -244,6 +245,13 @@ func (p *Partition) Request(id entry.RequestID) (result entry.Result, applied, f
 	return p.requests.Lookup(id)
 }
 
+// Unfinished implements replica.State.
+func (p *Partition) Unfinished() []*entry.Entry {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return p.unfinished.Entries()
+}
+
 // Applied returns the position of the last applied entry, and the rolling hash of all applied
 // entries. The hash is the same on every replica.
 func (p *Partition) Applied() (at entry.Position, hash uint64) {
@@ -304,6 +312,7 @@ func (p *Partition) apply(entries []*entry.Entry) {
 		p.loggedTime = max(p.loggedTime, e.LoggedAt)
 		p.hash = partitionfile.NextHash(p.hash, e)
 		p.requests.Record(e)
+		p.unfinished.Apply(e)
 		grown += unflushedCost(e) + p.mutable.idempotency.Remember(e)
 		for i := range e.WriteCount() {
 			p.mutable.put(e.Write(i))

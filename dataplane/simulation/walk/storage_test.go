@@ -89,6 +89,9 @@ func (s *appliedState) Get(key []byte) ([]byte, entry.Version, bool, error) {
 
 func (s *appliedState) ForgetDamage() {}
 
+// Unfinished implements replica.State.
+func (s *appliedState) Unfinished() []*entry.Entry { return nil }
+
 func (s *appliedState) SetLoggedNow(now entry.LoggedTime) {
 	if _, logged := s.n.w.at(s.applied); now < logged {
 		s.n.w.failf("the logged time of %s is before that of its state", s.n)

@@ -85,7 +85,7 @@ type attemptEnd struct {
 // retry until the operation is due.
 func (e *attemptEnd) isFinal() bool {
 	switch e.response.Outcome {
-	case replica.Done, replica.Found, replica.NotFound, replica.PreconditionFailed, replica.Decided:
+	case replica.Done, replica.Found, replica.NotFound, replica.PreconditionFailed, replica.Decided, replica.Voted:
 		return e.delivery == routing.Replied && e.attempt == 1
 	default:
 		return false
@@ -193,7 +193,7 @@ func (f *Forwarder) abandon(now replica.Time) {
 
 // IsRead reports whether an operation cannot change anything.
 func IsRead(op *replica.Operation) bool {
-	return op.Action == replica.Get || (op.Transaction != nil && op.Transaction.IsReadOnly())
+	return op.Action == replica.Get || (op.Action == replica.Transact && op.Transaction.IsReadOnly())
 }
 
 // wait waits until all attempts have ended, an operation may need a retry or is due, or ctx is done.

@@ -102,12 +102,12 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	var r codec.Reader
 	r.Reset("entry", ErrCorrupt, b)
 	e.Kind = Kind(r.Byte("kind"))
-	if e.Kind < Noop || e.Kind > Remember {
+	if e.Kind < Noop || e.Kind > lastKind {
 		r.Fail("kind")
 	}
 	flags := r.Byte("flags")
 	if flags&^entryFlags != 0 || (e.Kind != Put && flags&(flagRefreshed|flagFormat) != 0) || (e.Kind != Put && e.Kind != Remember && flags&flagExpires != 0) ||
-		(e.Kind == Noop && flags&flagIdempotency != 0) || (e.Kind == Remember && flags&flagIdempotency == 0) || (e.Kind == Transaction && flags&flagExisted != 0) {
+		(e.Kind == Noop && flags&flagIdempotency != 0) || (e.Kind == Remember && flags&flagIdempotency == 0) || (e.Kind.isTransactional() && flags&flagExisted != 0) {
 		r.Fail("flags")
 	}
 	e.Existed = flags&flagExisted != 0
@@ -151,7 +151,7 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	if sum != crc32.Checksum(b[:size], castagnoli) {
 		return Entry{}, nil, fmt.Errorf("entry: %w: wrong checksum", ErrCorrupt)
 	}
-	if e.Kind == Transaction {
+	if e.Kind.isTransactional() {
 		if err := e.decodeTransaction(); err != nil {
 			return Entry{}, nil, err
 		}
@@ -159,14 +159,15 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	return e, r.Rest(), nil
 }
 
+// decodeTransaction decodes the entry's value. The result shares memory with that value.
 func (e *Entry) decodeTransaction() error {
-	r := codec.NewReader("transaction", ErrCorrupt, e.Value)
-	e.decodeWrites(&r)
-	if len(e.Key) > 0 {
-		r.Fail("key")
-	}
+	var w codec.Walker
+	w.Decode("transaction", ErrCorrupt, e.Value)
+	e.transaction = new(transaction)
+	e.transaction.walk(&w, e.Kind)
+	w.Check(len(e.Key) == 0, "key")
 	e.Place(e.Position, e.LoggedAt)
-	return r.End()
+	return w.End()
 }
 
 func (e *Entry) decodeFormat(r *codec.Reader) {
@@ -189,25 +190,74 @@ func (e *Entry) decodeRequest(r *codec.Reader) {
 	}
 }
 
-// minWriteSize is the smallest encoding of a transaction's write, in bytes: kind, flags and lengths.
-const minWriteSize = 4
-
 // NewTransaction returns an entry that changes several keys atomically. Each write is a Put or a
 // Delete of a distinct key. details is a part of the remembered result: see Result.
 func NewTransaction(details string, writes []Entry) *Entry {
-	size := len(details) + 2*binary.MaxVarintLen64
+	return newEntry(Transaction, &transaction{details: details, writes: writes})
+}
+
+// newEntry returns an entry that shares no memory with t.
+func newEntry(kind Kind, t *transaction) *Entry {
+	w := codec.Walker{Out: make([]byte, 0, t.encodedSize())}
+	t.walk(&w, kind)
+	e := &Entry{Kind: kind, Value: w.Out}
+	_ = e.decodeTransaction() // an encoder trusts its caller
+	return e
+}
+
+// encodedSize returns a number of bytes that is enough for the encoding.
+func (t *transaction) encodedSize() int {
+	size := len(t.details) + 2*binary.MaxVarintLen64 + sizeOfWrites(t.writes)
+	if t.step != nil {
+		size += 64 + 2*len(t.step.Participants)
+	}
+	if t.lock != nil {
+		size += sizeOfWrites(t.lock.Then) + sizeOfWrites(t.lock.Else)
+		for _, key := range t.lock.Keys {
+			size += 3 + len(key)
+		}
+	}
+	return size
+}
+
+func sizeOfWrites(writes []Entry) (size int) {
 	for i := range writes {
 		size += 32 + len(writes[i].Format) + len(writes[i].Key) + len(writes[i].Value)
 	}
-	b := codec.AppendString(make([]byte, 0, size), details)
-	b = binary.AppendUvarint(b, uint64(len(writes)))
-	for i := range writes {
-		b = writes[i].appendWrite(b)
+	return size
+}
+
+func (t *transaction) walk(w *codec.Walker, kind Kind) {
+	if kind != Transaction {
+		if w.IsDecoding {
+			t.step = new(Step)
+		}
+		t.step.Walk(w)
 	}
-	e := &Entry{Kind: Transaction, Value: b}
-	r := codec.NewReader("transaction", ErrCorrupt, b)
-	e.decodeWrites(&r)
-	return e
+	switch kind {
+	case Prepare:
+		if w.IsDecoding {
+			t.lock = new(Lock)
+		}
+		t.lock.walk(w)
+	case Transaction, Decide:
+		codec.String(w, &t.details, "details")
+		walkWrites(w, &t.writes)
+		w.Check(kind == Decide || len(t.writes) > 0, "writes")
+	case Finish:
+		walkWrites(w, &t.writes)
+	default:
+	}
+}
+
+func walkWrites(w *codec.Walker, writes *[]Entry) {
+	for e := range codec.List(w, writes, "writes") {
+		if w.IsDecoding {
+			e.decodeWrite(&w.Reader)
+		} else {
+			w.Out = e.appendWrite(w.Out)
+		}
+	}
 }
 
 func (e *Entry) appendWrite(b []byte) []byte {
@@ -232,21 +282,6 @@ func (e *Entry) appendWrite(b []byte) []byte {
 		b = codec.AppendString(b, e.Format)
 	}
 	return codec.AppendString(codec.AppendString(b, e.Key), e.Value)
-}
-
-// decodeWrites reads the value of a Transaction. The writes share memory with that value.
-func (e *Entry) decodeWrites(r *codec.Reader) {
-	t := &transaction{details: r.String("details")}
-	n := r.Count(minWriteSize, "writes")
-	if n == 0 {
-		r.Fail("writes")
-		return
-	}
-	e.transaction = t
-	t.writes = make([]Entry, n)
-	for i := range t.writes {
-		t.writes[i].decodeWrite(r)
-	}
 }
 
 func (e *Entry) decodeWrite(r *codec.Reader) {

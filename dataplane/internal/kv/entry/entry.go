@@ -46,7 +46,19 @@ const (
 	// Remember changes no key. It restores the result of an Idempotency-Key from a backup: Existed, the
 	// details in Value, and in Expires the logged time at which the result is forgotten.
 	Remember
+	// Prepare locks keys for a transaction across partitions: see Entry.Lock and Entry.Step.
+	Prepare
+	// Decide commits such a transaction at its home. It has the home's writes, and leaves a commit record.
+	Decide
+	// Finish has a participant's writes, and removes its lock.
+	Finish
+	// Forget removes a commit record.
+	Forget
+	lastKind = Forget
 )
+
+// isTransactional reports whether the value of such an entry is an encoded transaction.
+func (k Kind) isTransactional() bool { return k == Transaction || k >= Prepare }
 
 // RequestID identifies a client request: the incarnation of the node that received it, and a
 // counter (RIFL, Lee et al. 2015). The ID has the incarnation's random number too, because a copied
@@ -85,18 +97,20 @@ type Entry struct {
 	Idempotency *Idempotency
 	Format      Format // Put: the format of the value
 	Key         []byte
-	Value       []byte // Transaction: the encoded writes
+	Value       []byte // Transaction, and Prepare to Forget: the encoded transaction
 
-	transaction *transaction // only a Transaction has one, so that other entries take 160 bytes instead of 192
+	transaction *transaction // the pointer lets other entries take 160 bytes instead of 192
 }
 
-// transaction is the decoded value of a Transaction.
+// transaction is the decoded value of a Transaction, or of an entry of two-phase commit.
 type transaction struct {
 	writes  []Entry
 	details string // see Result.Details
+	step    *Step  // nil in a Transaction
+	lock    *Lock  // only a Prepare has one
 }
 
-// writes returns the writes of a Transaction; nil for other entries.
+// writes returns the writes of a Transaction, Decide or Finish; nil for other entries.
 func (e *Entry) writes() []Entry {
 	if e.transaction == nil {
 		return nil
@@ -106,7 +120,11 @@ func (e *Entry) writes() []Entry {
 
 // Size returns the approximate size of the entry in memory and in messages, in bytes.
 func (e *Entry) Size() int {
-	return 136 + 192*len(e.writes()) + len(e.Format) + len(e.Key) + len(e.Value)
+	writes := len(e.writes())
+	if l := e.Lock(); l != nil {
+		writes = len(l.Keys) + len(l.Then) + len(l.Else)
+	}
+	return 136 + 192*writes + len(e.Format) + len(e.Key) + len(e.Value)
 }
 
 // Version returns the version of the value that a Put sets.
@@ -119,17 +137,17 @@ func (e *Entry) WriteCount() int {
 	switch e.Kind {
 	case Noop, Remember:
 		return 0
-	case Transaction:
+	case Transaction, Prepare, Decide, Finish, Forget:
 		return len(e.writes())
 	default:
 		return 1
 	}
 }
 
-// Write returns the entry's change of one key: a Put or a Delete at the entry's position. Unless the
-// entry is a Transaction, the change is the entry itself. A Delete without Existed changes nothing.
+// Write returns the entry's change of one key: a Put or a Delete at the entry's position. For a
+// Put or a Delete, the change is the entry itself. A Delete without Existed changes nothing.
 func (e *Entry) Write(i int) *Entry {
-	if e.Kind == Transaction {
+	if e.transaction != nil {
 		return &e.transaction.writes[i]
 	}
 	return e
@@ -161,10 +179,8 @@ func (e *Entry) Clone() *Entry {
 	if len(c.Value) == 0 {
 		c.Value = nil
 	}
-	if e.Kind == Transaction {
-		r := codec.NewReader("transaction", ErrCorrupt, c.Value)
-		c.decodeWrites(&r)
-		c.Place(e.Position, e.LoggedAt)
+	if e.transaction != nil {
+		_ = c.decodeTransaction() // the same bytes have been decoded before
 	}
 	return &c
 }

@@ -11,6 +11,13 @@ var ErrMalformed = errors.New("malformed")
 
 // Encode returns the encoding of a transaction.
 func (t *Transaction) Encode() []byte {
+	w := codec.Walker{Out: make([]byte, 0, t.size())}
+	t.walk(&w)
+	return w.Out
+}
+
+// size returns a number of bytes that is enough for the encoding.
+func (t *Transaction) size() int {
 	size := 64
 	for key := range t.Keys {
 		size += 32 + len(key)
@@ -23,9 +30,7 @@ func (t *Transaction) Encode() []byte {
 			size += len(branch[i].Value) + len(branch[i].Format)
 		}
 	}
-	w := codec.Walker{Out: make([]byte, 0, size)}
-	t.walk(&w)
-	return w.Out
+	return size
 }
 
 // Decode decodes a transaction that takes all of b. The transaction shares memory with b.
@@ -130,11 +135,15 @@ func (t *Result) walk(w *codec.Walker) {
 		codec.Size(w, &t.Rejected, "rejected operation")
 	}
 	for o := range codec.List(w, &t.Operations, "operations") {
-		codec.Bool(w, &o.Existed, "existed")
-		codec.Int(w, &o.Sum, "sum")
-		walkOptionalValue(w, &o.Value)
+		o.walk(w)
 	}
 	walkOptionalValue(w, &t.Current)
+}
+
+func (o *OperationResult) walk(w *codec.Walker) {
+	codec.Bool(w, &o.Existed, "existed")
+	codec.Int(w, &o.Sum, "sum")
+	walkOptionalValue(w, &o.Value)
 }
 
 func walkOptionalValue(w *codec.Walker, optional **Value) {
@@ -142,6 +151,7 @@ func walkOptionalValue(w *codec.Walker, optional **Value) {
 		return
 	}
 	v := *optional
+	codec.Fixed32(w, &v.Lineage, "lineage")
 	codec.Uint(w, &v.Sequence, "sequence")
 	v.Format.Walk(w)
 	codec.Duration(w, &v.ExpiresIn, "expires in")

@@ -1,5 +1,5 @@
-// Package transaction defines transactions on the keys of one partition, their results, and the
-// encoding of both. A transaction has checks and two lists of operations. If all checks hold, the
+// Package transaction defines transactions, their parts in each partition, their results, and the
+// encodings. A transaction has checks and two lists of operations. If all checks hold, the
 // first list runs, otherwise the second. Package replica evaluates transactions, and package gateway
 // translates them from and to JSON.
 package transaction
@@ -155,6 +155,7 @@ type OperationResult struct {
 
 // Value is a value that a transaction returns.
 type Value struct {
+	Lineage   uint32 // the lineage of the key's partition
 	Sequence  uint64 // the sequence of the entry that set the value
 	Format    entry.Format
 	ExpiresIn time.Duration // the time left, in whole milliseconds; 0: the value does not expire

@@ -48,6 +48,9 @@ func (memoryState) Hash() uint64 { return 0 }
 
 func (s memoryState) ForgetDamage() {}
 
+// Unfinished implements replica.State.
+func (s memoryState) Unfinished() []*entry.Entry { return nil }
+
 func (s memoryState) SetLoggedNow(entry.LoggedTime) {}
 
 func (s memoryState) Apply(entries []*entry.Entry) {

@@ -87,7 +87,7 @@ func (p Published) MayReadAny(now replica.Time) bool {
 // Read takes these steps, in this order (see replica.View):
 //
 //  1. load the published replica
-//  2. on a secondary: check that the key is clean
+//  2. check that the key is not locked, and on a secondary that it is clean
 //  3. read the value
 //  4. load the published replica again, and check that state and epoch are the same
 //  5. read the clock, and check the lease or the grant
@@ -107,6 +107,9 @@ func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica
 		if !v.DirtyKeys.IsClean(op.Key) {
 			return replica.Response{}, metrics.ReadDirty
 		}
+	}
+	if before.view.MayBeLocked(op.Key) {
+		return replica.Response{}, metrics.ReadDirty
 	}
 	a, version, ok := lookup(before.state, op)
 	if !ok {
@@ -354,7 +357,18 @@ func (p Published) IsCold(op *replica.Operation) bool {
 	if at == nil {
 		return false
 	}
-	return op.Transaction != nil || !at.state.IsInMemory(op.Key) || (op.Idempotency != nil && !at.state.IsResultInMemory(op.Idempotency.ID))
+	if op.Idempotency != nil && !at.state.IsResultInMemory(op.Idempotency.ID) {
+		return true
+	}
+	if op.Transaction == nil {
+		return !at.state.IsInMemory(op.Key)
+	}
+	for key := range op.Transaction.Keys {
+		if !at.state.IsInMemory(key) {
+			return true
+		}
+	}
+	return false
 }
 
 // warm reads what an operation needs into the page cache, so that the executor does not wait for the disk.

@@ -66,8 +66,11 @@ func (e *Executor) enqueue(op *replica.Operation, r *request) {
 }
 
 // limitFor returns how many bytes may wait, the operation included. Large writes leave an eighth of
-// InboxBytes to small ones.
+// InboxBytes to small ones. Operations that wait for a lock must not keep out those that remove it (X7).
 func (e *Executor) limitFor(op *replica.Operation) int64 {
+	if op.Action.EndsTransaction() {
+		return 2 * e.InboxBytes
+	}
 	if len(op.Value) >= replica.LargeValue {
 		return e.InboxBytes - e.InboxBytes/8
 	}

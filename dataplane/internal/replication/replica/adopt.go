@@ -298,6 +298,7 @@ func (r *replica) isWriting() bool {
 // forgetCopy forgets the log, the state and the mark. The adopted epoch stays.
 func (r *replica) forgetCopy() {
 	r.clearDirtyKeys(r.applied + 1)
+	r.transactions.reset(nil)
 	r.localData = localData{adopted: r.adopted, adoptedConf: r.adoptedConf, adoptedDurable: r.adoptedDurable, dirtyKeys: r.dirtyKeys}
 	r.follower = follower{}
 	r.view = nil // readers need a new view for the next state

@@ -102,6 +102,9 @@ func (r *replica) maybeCommit() {
 		r.publish()
 	}
 	r.respondToWaiters(upTo)
+	if r.transactions.locks.hasFreed {
+		r.retryLockQueue()
+	}
 	if begins {
 		r.retryQueue()
 	} else {
@@ -130,6 +133,7 @@ func (r *replica) apply(sequence uint64) {
 	r.state.Apply(entries)
 	for _, e := range entries {
 		r.dirtyKeys.remove(e) // the key stays dirty until the value is readable (R1)
+		r.transactions.applied(e)
 	}
 	r.applied = sequence
 	r.maybeReportHash()
@@ -276,13 +280,17 @@ func (r *replica) respondToWaiters(sequence uint64) {
 // respondCommitted responds to a write whose entry is committed. The response counts the other in-sync replicas that
 // have acknowledged the entry to this primary (W6).
 func (r *replica) respondCommitted(tag any, result entry.Result) {
-	a := Response{Tag: tag, Outcome: Done, Result: result}
-	for _, pr := range r.progress {
-		if pr.inSync && pr.match >= result.Sequence {
-			a.Replicas++
+	r.respond(Response{Tag: tag, Outcome: Done, Result: result, Replicas: r.replicasWith(result.Sequence)})
+}
+
+// replicasWith returns how many other in-sync replicas have acknowledged an entry.
+func (p *primary) replicasWith(sequence uint64) (n int) {
+	for _, pr := range p.progress {
+		if pr.inSync && pr.match >= sequence {
+			n++
 		}
 	}
-	r.respond(a)
+	return n
 }
 
 // maxReusedWaiters is the size of the largest array of waiters that a replica keeps for its next writes.
@@ -294,6 +302,7 @@ type uncommittedIndex struct {
 	uncommittedRequests    map[entry.RequestID]*entry.Entry
 	uncommittedIdempotency map[entry.IdempotencyID]*entry.Entry
 	unindexedUpTo          uint64 // entries up to this one are in none of the maps
+	lastDelete             uint64 // the last indexed entry that removes a value (X11)
 }
 
 // indexUncommitted indexes all uncommitted entries of the log.
@@ -315,6 +324,9 @@ func (r *replica) indexEntry(e *entry.Entry) {
 	for i := range e.WriteCount() {
 		w := e.Write(i)
 		r.uncommitted[w.KeyString()] = w
+		if w.Kind == entry.Delete && w.Existed {
+			r.lastDelete = e.Sequence
+		}
 	}
 	if !e.Request.IsZero() {
 		r.uncommittedRequests[e.Request] = e

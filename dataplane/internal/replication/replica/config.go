@@ -110,6 +110,8 @@ type State interface {
 	// IdempotencyResult returns the result of an applied request with an Idempotency-Key, for
 	// entry.IdempotencyRetention.
 	IdempotencyResult(id entry.IdempotencyID) (entry.IdempotencyResult, bool, error)
+	// Unfinished returns the locks and commit records: see entry.Unfinished. It reads no file.
+	Unfinished() []*entry.Entry
 	// NextExpiry returns a logged time before which no value expires, or entry.Never if no value has a
 	// TTL. Ticks call NextExpiry, so the call must be cheap.
 	NextExpiry() entry.LoggedTime

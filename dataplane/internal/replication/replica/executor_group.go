@@ -60,6 +60,7 @@ type ExecutorGroup struct {
 	throttle         throttle
 	delays           delays
 	learnerLogLimit  int    // the most bytes of log that stay in memory for one learner alone
+	preparedBytes    int    // the size of the locks of all replicas
 	lastSnapshotID   uint64 // the highest ID of this incarnation's snapshot requests
 	nextSweep        int    // index among the visited replicas where the next sweep of expired values starts
 
@@ -104,9 +105,11 @@ func (g *ExecutorGroup) Load(c Copy) {
 	r.unverified = true
 	r.log.reset(c.Applied)
 	r.clock.observeEntry(c.LoggedAt, g.cfg.StartedAt)
+	r.transactions.reset(c.State.Unfinished())
 	for _, e := range c.Log {
 		r.clock.observeEntry(e.LoggedAt, g.cfg.StartedAt)
 		r.dirtyKeys.add(e)
+		r.transactions.appended(e)
 		r.log.append(e)
 	}
 	r.durable = r.log.last().Sequence
@@ -195,6 +198,7 @@ func (g *ExecutorGroup) replica(id partition.ID) *replica {
 	g.schedule.slots = append(g.schedule.slots, slot{replica: r})
 	g.schedule.allDue = true // each log may keep less in memory now
 	r.dirtyKeys = new(DirtyKeys)
+	r.transactions.locks.groupBytes = &g.preparedBytes
 	r.clock = loggedClock{at: g.now}
 	g.replicas[id] = r
 	at, _ := slices.BinarySearchFunc(g.sorted, id, func(r *replica, id partition.ID) int {
@@ -226,6 +230,7 @@ type Output struct {
 	Changes          []partition.Change // the coordinators get these changes; the executor group resends lost changes
 	SnapshotRequests []SnapshotRequest
 	Observations     []Observation
+	Overdue          []Overdue // the driver runs twophase.Recover for each
 }
 
 // TakeOutput moves the output of all inputs since the last call into out. It reuses the slices of out,
@@ -248,7 +253,7 @@ func (g *ExecutorGroup) TakeOutput(out *Output) {
 	}
 	empty := Output{
 		Records: out.Records[:0], Messages: out.Messages[:0], Responses: out.Responses[:0],
-		Changes: out.Changes[:0], SnapshotRequests: out.SnapshotRequests[:0], Observations: out.Observations[:0],
+		Changes: out.Changes[:0], SnapshotRequests: out.SnapshotRequests[:0], Observations: out.Observations[:0], Overdue: out.Overdue[:0],
 	}
 	*out = g.out
 	g.out = empty

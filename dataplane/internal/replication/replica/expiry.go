@@ -91,6 +91,9 @@ func (r *replica) sweepExpired(limit int) int {
 		return 0 // storage reports the damage itself
 	}
 	for _, key := range keys {
+		if r.transactions.locks.isLocked(key) {
+			continue
+		}
 		version, ok, err := r.newestVersion(key) // an uncommitted entry may have replaced the value
 		if err == nil && ok && r.isExpired(version) {
 			r.deleteExpired(key)

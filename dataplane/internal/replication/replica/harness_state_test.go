@@ -74,6 +74,9 @@ func (s *testState) Hash() uint64 { return s.hash }
 
 func (s *testState) ForgetDamage() {}
 
+// Unfinished implements replica.State.
+func (s *testState) Unfinished() []*entry.Entry { return nil }
+
 func (s *testState) SetLoggedNow(t entry.LoggedTime) { s.loggedNow = t }
 
 func (s *testState) Apply(entries []*entry.Entry) {

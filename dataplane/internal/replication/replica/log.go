@@ -17,6 +17,7 @@ import (
 func (r *replica) appendEntry(e *entry.Entry) {
 	r.clock.observeEntry(e.LoggedAt, r.group.now)
 	r.dirtyKeys.add(e)
+	r.transactions.appended(e)
 	r.log.append(e)
 	if r.log.bytes(r.durable, e.Sequence) <= maxTimedBytes {
 		r.diskTimer.start(e.Sequence, r.group.now)
@@ -38,7 +39,7 @@ func (r *replica) truncateFrom(sequence uint64) {
 	r.accepted = min(r.accepted, sequence-1)
 }
 
-// clearDirtyKeys removes the log's entries from sequence on from the dirty keys. None of these entries
+// clearDirtyKeys removes the log's entries from sequence on from the dirty and the locked keys. None of these entries
 // is applied.
 func (r *replica) clearDirtyKeys(sequence uint64) {
 	for s := sequence; ; s++ {
@@ -47,6 +48,7 @@ func (r *replica) clearDirtyKeys(sequence uint64) {
 			return
 		}
 		r.dirtyKeys.remove(e)
+		r.transactions.truncated(e)
 	}
 }
 
@@ -367,17 +369,20 @@ func (d *DirtyKeys) AllClean() bool { return d.total.Load() == 0 }
 
 func (d *DirtyKeys) add(e *entry.Entry) {
 	for i := range e.WriteCount() {
-		if d.counts.Load() == nil {
-			d.counts.Store(new([dirtyKeyCounters]atomic.Uint32))
-		}
-		d.total.Add(1)
-		d.counts.Load()[counterOf(e.Write(i).Key)].Add(1)
+		d.count(e.Write(i).Key, 1)
 	}
 }
 
 func (d *DirtyKeys) remove(e *entry.Entry) {
 	for i := range e.WriteCount() {
-		d.counts.Load()[counterOf(e.Write(i).Key)].Add(^uint32(0))
-		d.total.Add(^uint32(0))
+		d.count(e.Write(i).Key, -1)
 	}
+}
+
+func (d *DirtyKeys) count(key []byte, n int) {
+	if d.counts.Load() == nil {
+		d.counts.Store(new([dirtyKeyCounters]atomic.Uint32))
+	}
+	d.total.Add(uint32(n))
+	d.counts.Load()[counterOf(key)].Add(uint32(n))
 }

@@ -26,10 +26,28 @@ const (
 	// Remember restores the result of an Idempotency-Key from a backup, for TTL. The first byte of Value is 1 if
 	// the key existed, and the details follow.
 	Remember
+	// Inspect evaluates a Part without a lock (X11).
+	Inspect
+	// Prepare evaluates a Part at a participant, and locks its keys (X1).
+	Prepare
+	// Decide evaluates a Part at the home, and commits the transaction (X4).
+	Decide
+	// Resolve asks the home for its decision (X5).
+	Resolve
+	// Finish applies the decision at a participant, and removes the lock (X7).
+	Finish
+	// Forget removes the home's commit record (X8).
+	Forget
 
 	// LastAction is the highest Action.
-	LastAction = Remember
+	LastAction = Forget
 )
+
+// IsTwoPhase reports whether the action belongs to a transaction across partitions. Its operations have a Part.
+func (a Action) IsTwoPhase() bool { return a >= Inspect }
+
+// EndsTransaction reports whether the action helps to remove a lock or a commit record. No limit may reject it (X7).
+func (a Action) EndsTransaction() bool { return a >= Resolve }
 
 // Condition must hold for a key before a write changes it. The zero value always holds.
 type Condition struct {
@@ -67,9 +85,11 @@ type Operation struct {
 	Condition  Condition
 	// Transaction is the decoded Value of a Transact, and shares memory with Value.
 	Transaction *transaction.Transaction
-	TTL         time.Duration // Put, Touch: in whole milliseconds; zero: no expiry
-	KeepTTL     bool          // a Put keeps the expiry of the key's value, if there is one; TTL is zero then
-	Format      entry.Format  // Put: the format of the value
+	// Part is the decoded Value of an action of two-phase commit. Transaction is the part's then.
+	Part    *transaction.Part
+	TTL     time.Duration // Put, Touch: in whole milliseconds; zero: no expiry
+	KeepTTL bool          // a Put keeps the expiry of the key's value, if there is one; TTL is zero then
+	Format  entry.Format  // Put: the format of the value
 	// MaxValueSize is the size of the largest value, in bytes, that the sender of a Get has memory
 	// for; zero: any size. The driver omits larger values from the response. The replica ignores the field.
 	MaxValueSize int
@@ -81,6 +101,15 @@ type Operation struct {
 	Attempt  int
 	Deadline Time // the operation is not logged after this time of this node's clock
 	Tag      any  // the driver gets the Tag back in the Response
+}
+
+// keys calls yield for each key of the operation. Keys may come several times.
+func (op *Operation) keys(yield func(key []byte) bool) {
+	if op.Transaction != nil {
+		op.Transaction.Keys(yield)
+	} else {
+		yield(op.Key)
+	}
 }
 
 // Outcome is the result of an Operation.
@@ -124,11 +153,19 @@ const (
 	// this request (Q2).
 	KeyReused
 	// Decided means that a transaction wrote nothing: its branch is empty, reads, or was rejected.
-	// Response.Value has the encoded transaction.Result.
+	// Response.Value has the encoded transaction.Result. For a Resolve, it has the committed entry.Branch.
 	Decided
+	// Voted means that Response.Value has an encoded transaction.Vote, which relies on the entries up to
+	// Result.Sequence. A Prepare has locked its keys. A Decide has logged nothing.
+	Voted
+	// Aborted means that this try of a transaction across partitions cannot commit. Nothing was logged.
+	Aborted
+	// Duplicate means that a Decide has the Idempotency-Key of a committed transaction. Nothing was logged.
+	// The other fields are those of Done for that transaction.
+	Duplicate
 
 	// LastOutcome is the highest Outcome.
-	LastOutcome = Decided
+	LastOutcome = Duplicate
 )
 
 // Response ends an Operation. Each operation gets exactly one.
@@ -142,7 +179,8 @@ type Response struct {
 	// value, and is zero if the key has no value.
 	Result entry.Result
 	// Replicas is set for Done if the write was logged: this many other in-sync replicas have the entry on
-	// disk (W6). It is zero if nothing was logged; Result.Sequence is zero then.
+	// disk (W6). It is zero if nothing was logged; Result.Sequence is zero then. A Finish
+	// has the number even if an earlier Finish has logged the entry.
 	Replicas      int
 	Value         []byte        // Found, Decided
 	OmittedSize   int           // Found, Decided: the size of a value omitted because of MaxValueSize, else zero

@@ -23,6 +23,8 @@ func (r *replica) propose(op Operation) {
 		r.respond(Response{Tag: op.Tag, Outcome: TimedOut})
 	case op.Action == Transact:
 		r.transact(op)
+	case op.Action.IsTwoPhase():
+		twoPhase{r}.handle(&op)
 	default:
 		r.write(op)
 	}
@@ -30,6 +32,7 @@ func (r *replica) propose(op Operation) {
 
 // retryQueue proposes the queued operations again. Operations that must still wait return to the queue.
 func (r *replica) retryQueue() {
+	r.retryLockQueue()
 	if len(r.queue) == 0 {
 		return
 	}
@@ -64,7 +67,7 @@ func (r *replica) write(op Operation) {
 		r.queue = append(r.queue, op)
 		return
 	}
-	if r.respondToKnownRequest(&op) || r.respondToKnownIdempotencyKey(&op) {
+	if r.respondToKnownRequest(&op) || r.respondToKnownIdempotencyKey(&op) || r.waitsForLock(&op) {
 		return
 	}
 	current, ok, err := r.newestVersion(op.Key)
@@ -203,12 +206,16 @@ const maxRequestsInDoubt = 10_000
 func (r *replica) isEndedAttempt(op *Operation) bool {
 	latest := r.attempts[op.Request]
 	if op.Attempt > latest {
-		if r.attempts == nil {
-			r.attempts = map[entry.RequestID]int{}
-		}
-		r.attempts[op.Request] = op.Attempt
+		r.recordAttempt(op.Request, op.Attempt)
 	}
 	return op.Attempt < latest
+}
+
+func (p *primary) recordAttempt(id entry.RequestID, attempt int) {
+	if p.attempts == nil {
+		p.attempts = map[entry.RequestID]int{}
+	}
+	p.attempts[id] = attempt
 }
 
 // respondToKnownIdempotencyKey responds to a write whose Idempotency-Key is known, and reports whether the key
@@ -233,6 +240,8 @@ func (r *replica) respondToKnownIdempotencyKey(op *Operation) bool {
 		return false
 	case first.Fingerprint != op.Idempotency.Fingerprint:
 		r.respondUnlogged(op, noSequence, Response{Tag: op.Tag, Outcome: KeyReused})
+	case op.Action == Decide:
+		r.respond(Response{Tag: op.Tag, Outcome: Duplicate, Result: first.Result, Replicas: r.replicasWith(first.Result.Sequence)})
 	default:
 		r.respondCommitted(op.Tag, first.Result)
 	}

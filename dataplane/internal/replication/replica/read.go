@@ -17,6 +17,7 @@ type View struct {
 	SoleReplica bool // no other replica is in sync, so reads need no lease
 	Diverged    bool // the copy serves nothing, not even stale reads (C9)
 	DirtyKeys   *DirtyKeys
+	lockedKeys  *DirtyKeys
 
 	until   atomic.Int64  // the expiry of the lease if Serving is set, otherwise of the grant
 	origin  atomic.Int64  // the reading of this node's clock that stands for logged time zero
@@ -44,6 +45,12 @@ func (v *View) GrantUntil() Time {
 		return NoTime
 	}
 	return Time(v.until.Load())
+}
+
+// MayBeLocked reports whether a transaction may have locked the key (X3). A reader at any replica calls it before it
+// reads the value, and leaves such a key to the primary's executor.
+func (v *View) MayBeLocked(key []byte) bool {
+	return v.lockedKeys != nil && !v.lockedKeys.AllClean() && !v.lockedKeys.IsClean(key)
 }
 
 // MayReadClean reports whether a secondary may return a value as a linearizable result (R1). The
@@ -108,6 +115,7 @@ func (r *replica) publish() {
 		return
 	}
 	r.view = &View{Epoch: epoch, Lineage: r.lineage, Serving: serving, SoleReplica: alone, Diverged: r.isDiverged(), DirtyKeys: r.dirtyKeys}
+	r.view.lockedKeys = &r.transactions.locks.published
 	r.view.renew(until, origin, r.grantHorizon)
 	r.group.cfg.Driver.Publish(r.id, r.view)
 }
@@ -117,6 +125,9 @@ func (r *replica) publish() {
 func (r *replica) read(op Operation) {
 	if r.role < Committing || !r.hasLease() || (r.role == Committing && r.uncommitted[string(op.Key)] != nil) {
 		r.queue = append(r.queue, op)
+		return
+	}
+	if r.waitsForLock(&op) {
 		return
 	}
 	value, version, ok, err := r.state.Get(op.Key)

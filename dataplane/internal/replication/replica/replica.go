@@ -53,6 +53,8 @@ type replica struct {
 	slot   int  // the index of the replica in ExecutorGroup.schedule
 	workAt Time // the result of quiescentUntil after the last visit; NoTime: the replica is awake
 
+	transactions transactionTable
+
 	obligations
 	follower
 	localData
@@ -132,11 +134,12 @@ type primary struct {
 	recallingGrants     bool // grants are recalled, so that a learner can be added (L7)
 	throttled           bool // a learner waits for ExecutorGroup.AllowCatchUp
 
-	attempts map[entry.RequestID]int // the latest attempt of each request that is in doubt in this epoch (Q4)
+	attempts map[entry.RequestID]int // the latest attempt of each request that is in doubt in this epoch (Q4), and barred tries (X5)
 
 	queue        []Operation // these operations wait until this replica can handle them
-	waiters      []waiter    // these operations wait for an entry to commit; the list is sorted by sequence
-	leaseWaiters []waiter    // these operations wait for the lease; their entries are committed (W5)
+	lockQueue    lockQueue
+	waiters      []waiter // these operations wait for an entry to commit; the list is sorted by sequence
+	leaseWaiters []waiter // these operations wait for the lease; their entries are committed (W5)
 }
 
 func (r *replica) self() partition.NodeID { return r.group.cfg.Self.Node }
@@ -149,7 +152,9 @@ func (r *replica) isPrimary() bool { return r.role >= Comparing }
 func (r *replica) isEligible() bool { return r.conf.IsEligible(r.self()) }
 
 // resetPrimary forgets the state of a primary, except for queued operations and recent removals.
-func (r *replica) resetPrimary() { r.primary = primary{queue: r.queue, removals: r.removals} }
+func (r *replica) resetPrimary() {
+	r.primary = primary{queue: append(r.lockQueue.operations, r.queue...), removals: r.removals}
+}
 
 // step handles a message about this partition. A message of another epoch gets the reply
 // WrongEpoch, and has no other effect (W4).
@@ -222,6 +227,7 @@ func (r *replica) tick() {
 		r.maybeProposeChange()
 		if r.role == Serving {
 			r.checkHashes()
+			twoPhase{r}.reportOverdue()
 		}
 	case Idle:
 		r.tryRelease()
@@ -238,6 +244,9 @@ func (r *replica) tick() {
 // commit, so its outcome is unknown.
 func (r *replica) timeOutOperations() {
 	now := r.group.now
+	if r.lockQueue.hasTimedOut(now) {
+		r.retryLockQueue()
+	}
 	r.queue = slices.DeleteFunc(r.queue, func(op Operation) bool {
 		if now < op.Deadline {
 			return false

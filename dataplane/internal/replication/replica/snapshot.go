@@ -176,6 +176,7 @@ func (g *ExecutorGroup) FinishSnapshotInstall(now Time, meta SnapshotMeta, state
 	r.lineage = meta.Lineage
 	r.installingSnapshot = false
 	r.clearDirtyKeys(r.applied + 1)
+	r.transactions.reset(state.Unfinished())
 	r.log.reset(meta.Applied)
 	r.clock = loggedClock{last: meta.LoggedAt, at: g.now, entry: meta.LoggedAt} // the old copy's time may be ahead (Q5)
 	r.durable = at

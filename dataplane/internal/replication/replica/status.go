@@ -29,6 +29,7 @@ type Status struct {
 	LogBytes          int        // the size of the log in memory
 	QueuedOperations  int        // these operations wait until the primary can handle them
 	PendingOperations int        // these operations wait for an entry to commit, or for the lease
+	Transactions      TransactionStatus
 	Learners          []LearnerStatus
 }
 
@@ -81,7 +82,8 @@ func (r *replica) status() Status {
 		FirstSequence: r.log.base.Sequence, Last: r.log.last().Sequence, Durable: r.durable,
 		Committed: r.committed, KnownCommitted: max(r.committed, r.leaderCommit), Applied: r.applied,
 		LogBytes:         r.logBytes(),
-		QueuedOperations: len(r.queue), PendingOperations: len(r.waiters) + len(r.leaseWaiters),
+		Transactions:     r.transactions.status(r.loggedNow()),
+		QueuedOperations: len(r.queue) + len(r.lockQueue.operations), PendingOperations: len(r.waiters) + len(r.leaseWaiters),
 	}
 	if r.conf != nil {
 		s.Epoch = r.conf.Epoch

@@ -139,12 +139,12 @@ func (r *replica) dueAt() Time {
 // any tick. Only a replica in a steady state is quiescent: all of its operations, messages and changes have ended.
 func (r *replica) quiescentUntil() Time {
 	switch {
-	case len(r.queue)+len(r.waiters)+len(r.leaseWaiters) > 0, r.release.pending, r.isMarked(), r.unverified, r.isHeld(), r.isAvoidingFull():
+	case len(r.queue)+len(r.lockQueue.operations)+len(r.waiters)+len(r.leaseWaiters) > 0, r.release.pending, r.isMarked(), r.unverified, r.isHeld(), r.isAvoidingFull():
 		return NoTime
 	case r.role == Idle && r.state == nil, r.role == Secondary && r.ackDue == ackNone:
 		return never
 	case r.role != Serving, r.change != nil, r.commitBlocked, r.move != moveTargets{}, r.group.delays.disk.slow,
-		len(r.attempts) >= maxRequestsInDoubt, r.committed < r.log.last().Sequence, slices.ContainsFunc(r.progress, r.needsAttention):
+		len(r.transactions.byID) > 0, len(r.attempts) >= maxRequestsInDoubt, r.committed < r.log.last().Sequence, slices.ContainsFunc(r.progress, r.needsAttention):
 		return NoTime
 	}
 	if at := min(r.nextHashCheck(), r.nextSweep()); at > r.group.now {
@@ -242,6 +242,6 @@ func (r *replica) effects() effects {
 		role: r.role, logBytes: r.logBytes(), last: r.log.last(), committed: r.committed,
 		follower: r.follower, release: r.release, change: r.change, hashing: r.hashCheck.sequence,
 		flags:   [...]bool{r.state == nil, r.sendQueued, r.commitBlocked, r.recallingGrants, r.throttled, r.group.beacons.due},
-		outputs: len(o.Records) + len(o.Messages) + len(o.Responses) + len(o.Changes) + len(o.SnapshotRequests) + len(o.Observations),
+		outputs: len(o.Records) + len(o.Messages) + len(o.Responses) + len(o.Changes) + len(o.SnapshotRequests) + len(o.Observations) + len(o.Overdue),
 	}
 }

@@ -17,18 +17,10 @@ func (r *replica) transact(op Operation) {
 		r.queue = append(r.queue, op)
 		return
 	}
-	if r.respondToKnownRequest(&op) || r.respondToKnownIdempotencyKey(&op) {
+	if r.respondToKnownRequest(&op) || r.respondToKnownIdempotencyKey(&op) || !r.mayEvaluate(&op) {
 		return
 	}
-	switch isStalled, err := r.deleteDueKeys(op.Transaction); {
-	case err != nil:
-		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
-		return
-	case isStalled:
-		r.queue = append(r.queue, op)
-		return
-	}
-	ev := evaluation{replica: r, result: transaction.Result{FailedCheck: transaction.NoFailedCheck}}
+	ev := newEvaluation(r)
 	branch, err := ev.choose(op.Transaction)
 	var writes []entry.Entry
 	if err == nil {
@@ -42,15 +34,26 @@ func (r *replica) transact(op Operation) {
 		r.respondUnlogged(&op, ev.newest, Response{Tag: op.Tag, Outcome: Decided, Value: ev.result.Encode()})
 		return
 	}
+	if r.mayLog(&op, writes) {
+		r.logTransaction(&op, entry.NewTransaction(string(ev.result.Encode()), writes))
+	}
+}
+
+// mayLog reports whether the writes of a transaction may be logged now. If not, the operation is rejected or queued.
+func (r *replica) mayLog(op *Operation, writes []entry.Entry) bool {
 	if outcome := r.backpressure().rejectionOf(writes); outcome != notRejected {
-		r.rejectOrQueue(&op, outcome)
-		return
+		r.rejectOrQueue(op, outcome)
+		return false
 	}
 	if r.isCommitStalled() {
-		r.queue = append(r.queue, op)
-		return
+		r.queue = append(r.queue, *op)
+		return false
 	}
-	e := entry.NewTransaction(string(ev.result.Encode()), writes)
+	return true
+}
+
+// logTransaction logs the entry of an operation. The response waits until the entry commits.
+func (r *replica) logTransaction(op *Operation, e *entry.Entry) {
 	e.Request = op.Request
 	e.LowestOpen = op.LowestOpen
 	e.Idempotency = op.Idempotency
@@ -58,23 +61,28 @@ func (r *replica) transact(op Operation) {
 	r.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
 }
 
-// deleteDueKeys logs the deletion of the transaction's keys whose values have expired. If entries do
-// not commit now, it logs nothing and returns true.
-func (r *replica) deleteDueKeys(t *transaction.Transaction) (isStalled bool, err error) {
-	for key := range t.Keys {
+// mayEvaluate reports whether no key of a transaction is locked, and logs the deletion of its expired values. If the
+// result is false, the operation is rejected or queued.
+func (r *replica) mayEvaluate(op *Operation) bool {
+	if r.waitsForLock(op) {
+		return false
+	}
+	for key := range op.Transaction.Keys {
 		version, ok, err := r.newestVersion(key)
 		if err != nil {
-			return false, err
+			r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
+			return false
 		}
 		if !ok || !r.isExpired(version) {
 			continue
 		}
 		if r.isCommitStalled() {
-			return true, nil
+			r.queue = append(r.queue, *op)
+			return false
 		}
 		r.deleteExpired(key)
 	}
-	return false, nil
+	return true
 }
 
 // evaluation is the state of one transaction while the primary evaluates it.
@@ -83,12 +91,19 @@ type evaluation struct {
 	result transaction.Result
 	newest uint64 // the newest entry that the result relies on
 	bytes  int    // the size of the values that the branch returns or writes
+
+	hasAbsentKey bool // the result relies on the absence of a value
+}
+
+func newEvaluation(r *replica) evaluation {
+	return evaluation{replica: r, result: transaction.Result{FailedCheck: transaction.NoFailedCheck}}
 }
 
 // version returns the newest version of a key, and notes that the result relies on that version.
 func (ev *evaluation) version(key []byte) (entry.Version, bool, error) {
 	v, ok, err := ev.newestVersion(key)
 	ev.newest = max(ev.newest, v.Sequence)
+	ev.hasAbsentKey = ev.hasAbsentKey || !ok
 	return v, ok, err
 }
 
@@ -141,47 +156,49 @@ func (ev *evaluation) value(key []byte) (*transaction.Value, error) {
 	}
 	data, _, err := ev.newestValue(key)
 	ev.bytes += len(data)
-	return &transaction.Value{Sequence: version.Sequence, Format: version.Format, ExpiresIn: version.TimeLeft(ev.loggedNow()), Data: data}, err
+	return &transaction.Value{Lineage: ev.lineage, Sequence: version.Sequence, Format: version.Format, ExpiresIn: version.TimeLeft(ev.loggedNow()), Data: data}, err
 }
 
 // run runs a branch, and returns its writes. A rejected branch has no writes.
-func (ev *evaluation) run(branch []transaction.Op) ([]entry.Entry, error) {
-	var writes []entry.Entry
+func (ev *evaluation) run(branch []transaction.Op) (writes []entry.Entry, err error) {
 	if transaction.Writes(branch) {
 		writes = make([]entry.Entry, 0, len(branch))
 	}
 	ev.result.Operations = make([]transaction.OperationResult, len(branch))
 	for i := range branch {
-		o := &branch[i]
-		result := &ev.result.Operations[i]
-		version, ok, err := ev.version(o.Key)
+		var rejection transaction.Rejection
+		writes, rejection, err = ev.runOne(writes, &branch[i], &ev.result.Operations[i])
 		if err != nil {
 			return nil, err
 		}
-		result.Existed = ok
-		if o.Action == transaction.Get {
-			if result.Value, err = ev.value(o.Key); err != nil {
-				return nil, err
-			}
-		} else {
-			w := entry.Entry{Kind: entry.Put, Key: o.Key, Existed: ok, Format: o.Format}
-			rejection, err := ev.fill(&w, o, version, result)
-			if err != nil {
-				return nil, err
-			}
-			if rejection != transaction.NotRejected {
-				ev.reject(rejection, i)
-				return nil, nil
-			}
-			ev.bytes += len(w.Value)
-			writes = append(writes, w)
-		}
-		if ev.bytes > transaction.MaxBytes {
-			ev.reject(transaction.TooLarge, i)
+		if rejection != transaction.NotRejected {
+			ev.reject(rejection, i)
 			return nil, nil
 		}
 	}
 	return writes, nil
+}
+
+// runOne sets the result of an operation, and appends its write.
+func (ev *evaluation) runOne(writes []entry.Entry, o *transaction.Op, result *transaction.OperationResult) ([]entry.Entry, transaction.Rejection, error) {
+	rejection := transaction.NotRejected
+	version, ok, err := ev.version(o.Key)
+	if err != nil {
+		return nil, rejection, err
+	}
+	result.Existed = ok
+	if o.Action == transaction.Get {
+		result.Value, err = ev.value(o.Key)
+	} else {
+		w := entry.Entry{Kind: entry.Put, Key: o.Key, Existed: ok, Format: o.Format}
+		rejection, err = ev.fill(&w, o, version, result)
+		ev.bytes += len(w.Value)
+		writes = append(writes, w)
+	}
+	if rejection == transaction.NotRejected && ev.bytes > transaction.MaxBytes {
+		rejection = transaction.TooLarge
+	}
+	return writes, rejection, err
 }
 
 func (ev *evaluation) reject(why transaction.Rejection, operation int) {

@@ -203,7 +203,7 @@ func (r *Request) Responded(now replica.Time, a replica.Response) {
 		default: // the response does not match the request
 			r.retryLater(now, WrongPrimary)
 		}
-	case replica.PreconditionFailed, replica.InProgress, replica.KeyReused, replica.Decided:
+	case replica.PreconditionFailed, replica.InProgress, replica.KeyReused, replica.Decided, replica.Voted, replica.Aborted, replica.Duplicate:
 		r.handleUnlogged(now, a)
 	case replica.Overloaded, replica.DiskFull:
 		// There is no retry here: the waiting request would hold its value in memory, which

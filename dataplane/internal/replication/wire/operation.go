@@ -62,10 +62,15 @@ func decodeOperation(b []byte, now replica.Time, isOwned bool) (op replica.Opera
 	} else if len(op.Key) == 0 {
 		op.Key = nil
 	}
-	if op.Action == replica.Transact {
-		if op.Transaction, err = transaction.Decode(op.Value); err != nil {
-			return replica.Operation{}, fmt.Errorf("operation: %w: %w", ErrMalformed, err)
-		}
+	switch {
+	case op.Action == replica.Transact:
+		op.Transaction, err = transaction.Decode(op.Value)
+	case op.Action.IsTwoPhase():
+		op.Part, err = transaction.DecodePart(op.Value)
+		op.Transaction = &op.Part.Transaction
+	}
+	if err != nil {
+		return replica.Operation{}, fmt.Errorf("operation: %w: %w", ErrMalformed, err)
 	}
 	return op, nil
 }

@@ -1,0 +1,138 @@
+package entry
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// TransactionID identifies one try of a transaction across partitions. It is a request ID that no request has.
+type TransactionID RequestID
+
+// Walk encodes or decodes the ID, as a field of a message.
+func (id *TransactionID) Walk(w *codec.Walker) {
+	codec.Fixed64(w, &id.Origin, "origin")
+	codec.Uint(w, &id.Incarnation, "incarnation")
+	codec.Fixed64(w, &id.IncarnationID, "incarnation ID")
+	codec.Uint(w, &id.Counter, "counter")
+}
+
+// Branch says which writes of a transaction take effect.
+type Branch uint8
+
+const (
+	// Abort means that no write takes effect.
+	Abort Branch = iota
+	// Then is the branch of a transaction whose checks all hold.
+	Then
+	// Else is the other branch.
+	Else
+)
+
+// Step is what the operations and entries of two-phase commit say about their transaction. It is immutable.
+type Step struct {
+	ID           TransactionID
+	Home         partition.ID    // this partition decides
+	HomeEpoch    partition.Epoch // the home may commit only in this epoch (rule X4)
+	Timeout      time.Duration   // recovery begins for a lock or a commit record of this age (rule X9)
+	Branch       Branch          // the decision, in a Decide entry and a Finish
+	Participants []partition.ID  // the other partitions, in a Decide
+}
+
+// Walk encodes or decodes the step, as a field of a message.
+func (s *Step) Walk(w *codec.Walker) {
+	s.ID.Walk(w)
+	codec.Uint(w, &s.Home, "home")
+	codec.Uint(w, &s.HomeEpoch, "home's epoch")
+	codec.Duration(w, &s.Timeout, "timeout")
+	codec.Uint(w, &s.Branch, "branch")
+	w.Check(s.Branch <= Else, "branch")
+	for p := range codec.List(w, &s.Participants, "participants") {
+		codec.Uint(w, p, "participant")
+	}
+}
+
+// Lock is what a Prepare entry stores until its Finish. It is immutable.
+type Lock struct {
+	Keys       [][]byte // each key is listed once
+	Then, Else []Entry  // the writes have no positions
+}
+
+// Writes returns the writes of a branch; nil for Abort.
+func (l *Lock) Writes(b Branch) []Entry { return [...][]Entry{Then: l.Then, Else: l.Else}[b] }
+
+func (l *Lock) walk(w *codec.Walker) {
+	for key := range codec.List(w, &l.Keys, "keys") {
+		codec.Bytes(w, key, "key")
+	}
+	walkWrites(w, &l.Then)
+	walkWrites(w, &l.Else)
+}
+
+// NewPrepare returns an entry that locks keys.
+func NewPrepare(s Step, l Lock) *Entry { return newEntry(Prepare, &transaction{step: &s, lock: &l}) }
+
+// NewDecide returns an entry that commits a transaction. details and writes are as in NewTransaction, but there
+// may be no writes.
+func NewDecide(s Step, details string, writes []Entry) *Entry {
+	return newEntry(Decide, &transaction{step: &s, details: details, writes: writes})
+}
+
+// NewFinish returns an entry that has a participant's writes, and removes its lock.
+func NewFinish(s Step, writes []Entry) *Entry {
+	return newEntry(Finish, &transaction{step: &s, writes: writes})
+}
+
+// NewForget returns an entry that removes a commit record.
+func NewForget(s Step) *Entry { return newEntry(Forget, &transaction{step: &s}) }
+
+// Step returns the step of an entry of two-phase commit; nil for other entries.
+func (e *Entry) Step() *Step {
+	if e.transaction == nil {
+		return nil
+	}
+	return e.transaction.step
+}
+
+// Lock returns the lock of a Prepare; nil for other entries.
+func (e *Entry) Lock() *Lock {
+	if e.transaction == nil {
+		return nil
+	}
+	return e.transaction.lock
+}
+
+// Unfinished has the locks and commit records of a partition's applied state (rule X2). A lock is its Prepare entry.
+// A commit record is its Decide entry without writes and result. The zero value is empty.
+type Unfinished map[TransactionID]*Entry
+
+// Apply takes the next applied entry, of any kind.
+func (u *Unfinished) Apply(e *Entry) {
+	s := e.Step()
+	if s == nil {
+		return
+	}
+	if *u == nil {
+		*u = Unfinished{}
+	}
+	switch e.Kind {
+	case Prepare:
+		(*u)[s.ID] = e
+	case Decide:
+		record := NewDecide(*s, "", nil)
+		record.ClusterVersion = e.ClusterVersion
+		record.Place(e.Position, e.LoggedAt)
+		(*u)[s.ID] = record
+	default:
+		delete(*u, s.ID)
+	}
+}
+
+// Entries returns the locks and commit records in the order of the log.
+func (u Unfinished) Entries() []*Entry {
+	return slices.SortedFunc(maps.Values(u), func(a, b *Entry) int { return cmp.Compare(a.Sequence, b.Sequence) })
+}

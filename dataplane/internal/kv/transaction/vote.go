@@ -1,0 +1,162 @@
+package transaction
+
+import (
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+)
+
+// Vote is what some partitions have found for their parts of a transaction. A partition does not know the checks of
+// the others, so it evaluates both branches. Indexes are those of the whole transaction.
+type Vote struct {
+	FailedCheck int    // the first check that did not hold, or NoFailedCheck
+	Current     Effect // with ReturnCurrent, a read of that check's key
+	Then, Else  []Effect
+}
+
+// Effect is what an operation does if its branch runs.
+type Effect struct {
+	OperationResult
+	Index     int
+	Writes    bool
+	Rejection Rejection // a partition evaluates no operation of the branch after a rejected one
+	Size      int       // the bytes of the value that the operation returns or writes
+	IsOmitted bool      // the operation returns a value, but the vote does not have it
+}
+
+// NewVote returns the vote of no partition.
+func NewVote() *Vote { return &Vote{FailedCheck: NoFailedCheck} }
+
+// Merge returns the vote of the partitions of several votes. It changes none of them, and skips nil.
+func Merge(votes ...*Vote) *Vote {
+	all := NewVote()
+	for _, v := range votes {
+		if v == nil {
+			continue
+		}
+		if v.FailedCheck != NoFailedCheck && (all.FailedCheck == NoFailedCheck || v.FailedCheck < all.FailedCheck) {
+			all.FailedCheck = v.FailedCheck
+			all.Current = v.Current
+		}
+		all.Then = append(all.Then, v.Then...)
+		all.Else = append(all.Else, v.Else...)
+	}
+	byIndex := func(a, b Effect) int { return a.Index - b.Index }
+	slices.SortFunc(all.Then, byIndex)
+	slices.SortFunc(all.Else, byIndex)
+	return all
+}
+
+// OmitValues removes the values of each branch that has more than maxSize bytes of them. Zero means no limit.
+func (v *Vote) OmitValues(maxSize int) {
+	if maxSize == 0 {
+		return
+	}
+	if v.Current.Size > maxSize {
+		v.Current.omit()
+	}
+	for _, branch := range [2][]Effect{v.Then, v.Else} {
+		if sizeOf(branch) <= maxSize {
+			continue
+		}
+		for i := range branch {
+			branch[i].omit()
+		}
+	}
+}
+
+func (e *Effect) omit() {
+	if e.Value != nil {
+		e.Value = nil
+		e.IsOmitted = true
+	}
+}
+
+func sizeOf(branch []Effect) (size int) {
+	for i := range branch {
+		size += branch[i].Size
+	}
+	return size
+}
+
+// chosen returns the branch that runs.
+func (v *Vote) chosen() []Effect {
+	if v.FailedCheck == NoFailedCheck {
+		return v.Then
+	}
+	return v.Else
+}
+
+// Result returns the result of a transaction from the merged votes of all its partitions, and whether the
+// transaction writes.
+func (v *Vote) Result() (r *Result, writes bool) {
+	r = &Result{FailedCheck: v.FailedCheck, Current: v.Current.Value}
+	size := v.Current.Size
+	for _, e := range v.chosen() {
+		size += e.Size
+		if e.Rejection == NotRejected && size > MaxBytes {
+			e.Rejection = TooLarge
+		}
+		if e.Rejection != NotRejected {
+			return &Result{FailedCheck: v.FailedCheck, Rejection: e.Rejection, Rejected: e.Index}, false
+		}
+		r.Operations = append(r.Operations, e.OperationResult)
+		writes = e.Writes
+	}
+	return r, writes
+}
+
+// OmittedSize returns the size of all values of the result, if the vote lacks some of them; otherwise zero.
+func (v *Vote) OmittedSize() int {
+	if !v.Current.IsOmitted && !slices.ContainsFunc(v.chosen(), func(e Effect) bool { return e.IsOmitted }) {
+		return 0
+	}
+	return v.Current.Size + sizeOf(v.chosen())
+}
+
+// Branch returns the branch that has run.
+func (t *Result) Branch() entry.Branch {
+	if t.FailedCheck == NoFailedCheck {
+		return entry.Then
+	}
+	return entry.Else
+}
+
+// Encode returns the encoding of a vote.
+func (v *Vote) Encode() []byte {
+	w := codec.Walker{Out: make([]byte, 0, 64)}
+	v.walk(&w)
+	return w.Out
+}
+
+// DecodeVote decodes a vote that takes all of b. Its values share memory with b. Errors wrap ErrMalformed.
+func DecodeVote(b []byte) (*Vote, error) {
+	var w codec.Walker
+	w.Decode("vote", ErrMalformed, b)
+	v := new(Vote)
+	v.walk(&w)
+	return v, w.End()
+}
+
+func (v *Vote) walk(w *codec.Walker) {
+	codec.Int(w, &v.FailedCheck, "failed check")
+	w.Check(v.FailedCheck >= NoFailedCheck, "failed check")
+	v.Current.walk(w)
+	for e := range codec.List(w, &v.Then, "effects") {
+		e.walk(w)
+	}
+	for e := range codec.List(w, &v.Else, "effects") {
+		e.walk(w)
+	}
+}
+
+func (e *Effect) walk(w *codec.Walker) {
+	codec.Size(w, &e.Index, "index")
+	codec.Bool(w, &e.Writes, "writes")
+	codec.Uint(w, &e.Rejection, "rejection")
+	w.Check(e.Rejection <= lastRejection, "rejection")
+	codec.Size(w, &e.Size, "size")
+	codec.Bool(w, &e.IsOmitted, "omitted")
+	e.OperationResult.walk(w)
+}

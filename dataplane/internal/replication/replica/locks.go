@@ -1,0 +1,240 @@
+package replica
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// unfinished is a lock or a commit record.
+type unfinished struct {
+	*entry.Entry        // the Prepare or the Decide
+	endedBy      uint64 // the sequence of its unapplied Finish or Forget, or noSequence
+	reportedAt   Time   // when the primary has last asked for its recovery, or NoTime
+}
+
+// age returns how long before a logged time the entry was logged.
+func (u *unfinished) age(now entry.LoggedTime) time.Duration {
+	return time.Duration(max(now, u.LoggedAt)-u.LoggedAt) * time.Millisecond
+}
+
+// transactionTable has the locks and commit records of a replica's state and log, in every role. Each counts from
+// when its entry is appended until its end is applied (X2, X3).
+type transactionTable struct {
+	byID  map[entry.TransactionID]*unfinished
+	locks lockTable
+}
+
+// reset replaces the table's contents by those of a state.
+func (t *transactionTable) reset(entries []*entry.Entry) {
+	for id := range t.byID {
+		t.remove(id)
+	}
+	for _, e := range entries {
+		t.appended(e)
+	}
+}
+
+// appended takes the next entry of the log.
+func (t *transactionTable) appended(e *entry.Entry) {
+	switch e.Kind {
+	case entry.Prepare, entry.Decide:
+		if t.byID == nil {
+			t.byID = map[entry.TransactionID]*unfinished{}
+		}
+		t.byID[e.Step().ID] = &unfinished{Entry: e}
+		t.locks.count(e, 1)
+	case entry.Finish, entry.Forget:
+		t.setEnd(e.Step().ID, e.Sequence)
+	default:
+	}
+}
+
+// truncated takes an entry that is removed from the log.
+func (t *transactionTable) truncated(e *entry.Entry) {
+	switch e.Kind {
+	case entry.Prepare, entry.Decide:
+		t.remove(e.Step().ID)
+	case entry.Finish, entry.Forget:
+		t.setEnd(e.Step().ID, noSequence)
+	default:
+	}
+}
+
+// applied takes an entry whose values are readable.
+func (t *transactionTable) applied(e *entry.Entry) {
+	if e.Kind == entry.Finish || e.Kind == entry.Forget {
+		t.remove(e.Step().ID)
+	}
+}
+
+func (t *transactionTable) setEnd(id entry.TransactionID, sequence uint64) {
+	if u := t.byID[id]; u != nil {
+		u.endedBy = sequence
+	}
+}
+
+func (t *transactionTable) remove(id entry.TransactionID) {
+	if u := t.byID[id]; u != nil {
+		delete(t.byID, id)
+		t.locks.count(u.Entry, -1)
+	}
+}
+
+// find returns a transaction's entry of a kind, Prepare or Decide; nil if there is none.
+func (t *transactionTable) find(kind entry.Kind, id entry.TransactionID) *unfinished {
+	if u := t.byID[id]; u != nil && u.Kind == kind {
+		return u
+	}
+	return nil
+}
+
+// Overdue is a lock or a commit record whose driver may have failed (X9).
+type Overdue struct {
+	Partition partition.ID // the partition has a commit record if it is the step's home, otherwise a lock
+	Step      entry.Step
+}
+
+// RecoveryInterval is how often a primary reports an Overdue again.
+const RecoveryInterval = time.Second
+
+// takeOverdue returns the committed entries whose recovery is due, in the order of the log.
+func (t *transactionTable) takeOverdue(now Time, logged entry.LoggedTime, committed uint64) (due []*entry.Entry) {
+	for _, u := range t.byID {
+		isOld := u.Sequence <= committed && u.endedBy == noSequence && u.age(logged) >= u.Step().Timeout
+		if isOld && (u.reportedAt == NoTime || now.Sub(u.reportedAt) >= RecoveryInterval) {
+			u.reportedAt = now
+			due = append(due, u.Entry)
+		}
+	}
+	slices.SortFunc(due, func(a, b *entry.Entry) int { return cmp.Compare(a.Sequence, b.Sequence) })
+	return due
+}
+
+// TransactionStatus describes a replica's unfinished transactions.
+type TransactionStatus struct {
+	Locks, CommitRecords int
+	LockedKeys           int
+	OldestLock           time.Duration // the age of the oldest lock, in logged time
+	OldestLockHome       partition.ID  // that lock waits for this partition
+}
+
+func (t *transactionTable) status(now entry.LoggedTime) TransactionStatus {
+	s := TransactionStatus{LockedKeys: len(t.locks.keys)}
+	oldest := noSequence
+	for _, u := range t.byID {
+		if u.Kind == entry.Decide {
+			s.CommitRecords++
+			continue
+		}
+		s.Locks++
+		if oldest == noSequence || u.Sequence < oldest {
+			oldest = u.Sequence
+			s.OldestLock = u.age(now)
+			s.OldestLockHome = u.Step().Home
+		}
+	}
+	return s
+}
+
+// lockTable finds the locked keys of a replica.
+type lockTable struct {
+	// keys has the number of locks of each key. A follower may get a key's next Prepare before it applies a Finish.
+	keys       map[string]int
+	published  DirtyKeys // readers outside the executor see the same keys
+	groupBytes *int      // the size of all locks of the executor group
+	hasFreed   bool      // a lock has ended since the waiting operations were last retried
+}
+
+// count adds the lock of an entry if n is 1, and removes it if n is -1. It ignores entries without a lock.
+func (l *lockTable) count(e *entry.Entry, n int) {
+	if e.Lock() == nil {
+		return
+	}
+	if l.keys == nil {
+		l.keys = map[string]int{}
+	}
+	*l.groupBytes += n * e.Size()
+	for _, key := range e.Lock().Keys {
+		l.published.count(key, n)
+		l.keys[string(key)] += n
+		if l.keys[string(key)] == 0 {
+			delete(l.keys, string(key))
+			l.hasFreed = true
+		}
+	}
+}
+
+func (l *lockTable) isLocked(key []byte) bool { return l.keys[string(key)] > 0 }
+
+// blocks reports whether a key of the operation is locked.
+func (l *lockTable) blocks(op *Operation) bool { return hasKeyOf(l.keys, op) }
+
+func hasKeyOf(keys map[string]int, op *Operation) bool {
+	if len(keys) == 0 {
+		return false
+	}
+	for key := range op.keys {
+		if keys[string(key)] > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// lockQueue has a primary's operations that wait for locks, in the order of arrival.
+type lockQueue struct {
+	operations []Operation
+	keys       map[string]int // the keys of these operations
+}
+
+func (q *lockQueue) add(op *Operation) {
+	if q.keys == nil {
+		q.keys = map[string]int{}
+	}
+	q.operations = append(q.operations, *op)
+	for key := range op.keys {
+		q.keys[string(key)]++
+	}
+}
+
+// take empties the queue.
+func (q *lockQueue) take() []Operation {
+	operations := q.operations
+	*q = lockQueue{}
+	return operations
+}
+
+func (q *lockQueue) hasTimedOut(now Time) bool {
+	return slices.ContainsFunc(q.operations, func(op Operation) bool { return now >= op.Deadline })
+}
+
+// waitsForLock queues an operation if one of its keys is locked, and reports whether it has done so (X3).
+func (r *replica) waitsForLock(op *Operation) bool {
+	isBlocked := r.transactions.locks.blocks(op)
+	if isBlocked {
+		r.lockQueue.add(op)
+	}
+	return isBlocked
+}
+
+// retryLockQueue proposes the operations again that wait for locks. Those that can run and take no lock go first,
+// because they delay no other operation.
+func (r *replica) retryLockQueue() {
+	r.transactions.locks.hasFreed = false
+	waiting := r.lockQueue.take()
+	later := waiting[:0]
+	for _, op := range waiting {
+		if op.Action == Prepare || r.transactions.locks.blocks(&op) {
+			later = append(later, op)
+		} else {
+			r.propose(op)
+		}
+	}
+	for _, op := range later {
+		r.propose(op)
+	}
+}

@@ -1,0 +1,239 @@
+package replica
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+)
+
+// twoPhase is a primary as a participant or the home of transactions across partitions. Package twophase sends the
+// operations, and its DESIGN.md has the rules X1 to X11.
+type twoPhase struct{ *replica }
+
+// maxPreparedBytes limits the locks of an executor group, because no backpressure stops their Finish entries (X7).
+const maxPreparedBytes = 2 * transaction.MaxBytes
+
+func (p twoPhase) handle(op *Operation) {
+	if p.role < Serving {
+		p.queue = append(p.queue, *op)
+		return
+	}
+	switch op.Action {
+	case Inspect:
+		p.inspect(op)
+	case Prepare:
+		p.prepare(op)
+	case Decide:
+		p.decide(op)
+	case Resolve:
+		p.resolve(op)
+	case Finish:
+		p.end(op, entry.Prepare)
+	default:
+		p.end(op, entry.Decide)
+	}
+}
+
+// inspect votes without a lock. The verdict has a sequence that rises with each change of a key (X11).
+func (p twoPhase) inspect(op *Operation) {
+	if !p.mayEvaluate(op) {
+		return
+	}
+	b := p.evaluate(op)
+	if b == nil {
+		return
+	}
+	if b.hasAbsentKey {
+		b.newest = max(b.newest, p.noopSequence, p.lastDelete)
+	}
+	p.respondVote(op, b.vote, b.newest)
+}
+
+// prepare locks a participant's keys, and votes when the lock is committed (X1).
+func (p twoPhase) prepare(op *Operation) {
+	if p.respondToKnownPrepare(op) {
+		return
+	}
+	if p.transactions.locks.blocks(op) || hasKeyOf(p.lockQueue.keys, op) {
+		if op.Part.MayWait {
+			p.lockQueue.add(op)
+		} else {
+			p.respond(Response{Tag: op.Tag, Outcome: Aborted})
+		}
+		return
+	}
+	if p.group.preparedBytes > maxPreparedBytes {
+		p.respond(Response{Tag: op.Tag, Outcome: Overloaded})
+		return
+	}
+	if !p.mayEvaluate(op) {
+		return
+	}
+	b := p.evaluate(op)
+	if b == nil || !p.mayLog(op, slices.Concat(b.lock.Then, b.lock.Else)) {
+		return
+	}
+	b.lock.Keys = slices.CompactFunc(slices.SortedFunc(op.Transaction.Keys, bytes.Compare), bytes.Equal)
+	e := entry.NewPrepare(op.Part.Step, b.lock)
+	e.Request = op.Request
+	e.LowestOpen = op.LowestOpen
+	p.appendOwnEntry(e)
+	p.respondVote(op, b.vote, e.Sequence)
+}
+
+// respondToKnownPrepare handles a Prepare that has been logged before, and reports whether it has. Locked keys do not
+// change, so a second evaluation gives the same vote.
+func (p twoPhase) respondToKnownPrepare(op *Operation) bool {
+	lock := p.transactions.find(entry.Prepare, op.Part.Step.ID)
+	if lock != nil && lock.endedBy == noSequence {
+		if b := p.evaluate(op); b != nil {
+			p.respondVote(op, b.vote, lock.Sequence)
+		}
+		return true
+	}
+	_, applied, forgotten := p.state.Request(op.Request)
+	hasEnded := lock != nil || applied || forgotten
+	if hasEnded {
+		p.respond(Response{Tag: op.Tag, Outcome: Aborted})
+	}
+	return hasEnded
+}
+
+// decide chooses the branch at the home. If the branch writes in any partition, the commit of the home's entry commits
+// the transaction (X4).
+func (p twoPhase) decide(op *Operation) {
+	step := op.Part.Step
+	if p.respondToKnownRequest(op) {
+		return
+	}
+	if _, isBarred := p.attempts[entry.RequestID(step.ID)]; isBarred || step.HomeEpoch != p.conf.Epoch {
+		p.respondUnlogged(op, noSequence, Response{Tag: op.Tag, Outcome: Aborted})
+		return
+	}
+	if p.respondToKnownIdempotencyKey(op) || !p.mayEvaluate(op) {
+		return
+	}
+	b := p.evaluate(op)
+	if b == nil {
+		return
+	}
+	result, writes := transaction.Merge(b.vote, op.Part.Votes).Result()
+	if !writes {
+		p.respondVote(op, b.vote, b.newest)
+		return
+	}
+	step.Branch = result.Branch()
+	if own := b.lock.Writes(step.Branch); p.mayLog(op, own) {
+		p.logTransaction(op, entry.NewDecide(step, string(result.Encode()), own))
+	}
+}
+
+// resolve tells a participant's recovery the decision. Without a commit record, there will never be one (X5).
+func (p twoPhase) resolve(op *Operation) {
+	step := &op.Part.Step
+	if p.conf.Epoch < step.HomeEpoch {
+		p.queue = append(p.queue, *op)
+		return
+	}
+	if record := p.transactions.find(entry.Decide, step.ID); record != nil {
+		p.respondUnlogged(op, record.Sequence, Response{Tag: op.Tag, Outcome: Decided, Value: []byte{byte(record.Step().Branch)}})
+		return
+	}
+	if p.conf.Epoch == step.HomeEpoch {
+		p.recordAttempt(entry.RequestID(step.ID), 1) // the item bars the Decide, and lasts as long as the epoch
+	}
+	p.respondUnlogged(op, noSequence, Response{Tag: op.Tag, Outcome: Aborted})
+}
+
+// end removes a lock with a Finish, or a commit record with a Forget. kind is that of the entry to remove.
+// Backpressure rejects neither (X7).
+func (p twoPhase) end(op *Operation, kind entry.Kind) {
+	step := op.Part.Step
+	switch u := p.transactions.find(kind, step.ID); {
+	case p.isCommitStalled():
+		p.queue = append(p.queue, *op)
+	case u == nil:
+		p.respondUnlogged(op, noSequence, Response{Tag: op.Tag, Outcome: Done, Replicas: p.replicasWith(p.committed)})
+	case u.endedBy != noSequence:
+		p.addWaiter(waiter{sequence: u.endedBy, tag: op.Tag, deadline: op.Deadline})
+	case kind == entry.Prepare:
+		p.logEnd(op, entry.NewFinish(step, u.Lock().Writes(step.Branch)))
+	default:
+		p.logEnd(op, entry.NewForget(step))
+	}
+}
+
+// logEnd logs an entry without a request ID: a retry finds nothing to remove.
+func (p twoPhase) logEnd(op *Operation, e *entry.Entry) {
+	p.appendOwnEntry(e)
+	p.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
+}
+
+// reportOverdue asks the node to recover old locks and commit records (X9).
+func (p twoPhase) reportOverdue() {
+	for _, e := range p.transactions.takeOverdue(p.group.now, p.loggedNow(), p.committed) {
+		p.group.out.Overdue = append(p.group.out.Overdue, Overdue{Partition: p.id, Step: *e.Step()})
+	}
+}
+
+// respondVote gives a vote as a verdict, once the log is committed up to sequence (W5).
+func (p twoPhase) respondVote(op *Operation, vote *transaction.Vote, sequence uint64) {
+	vote.OmitValues(op.Part.MaxValueSize)
+	p.respondUnlogged(op, sequence, Response{Tag: op.Tag, Outcome: Voted, Value: vote.Encode(), Result: entry.Result{Sequence: sequence}})
+}
+
+// evaluate evaluates the operation's part. If storage fails, evaluate responds and returns nil.
+func (p twoPhase) evaluate(op *Operation) *ballot {
+	b := &ballot{evaluation: newEvaluation(p.replica), vote: transaction.NewVote()}
+	if err := b.cast(op.Part); err != nil {
+		p.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
+		return nil
+	}
+	return b
+}
+
+// ballot is the evaluation of both branches of a part. They share the limit of bytes, because they share an entry
+// and a response.
+type ballot struct {
+	evaluation
+	vote *transaction.Vote
+	lock entry.Lock
+}
+
+func (b *ballot) cast(part *transaction.Part) (err error) {
+	t := &part.Transaction
+	if _, err = b.choose(t); err != nil {
+		return err
+	}
+	if failed := b.result.FailedCheck; failed != transaction.NoFailedCheck {
+		b.vote.FailedCheck = part.CheckIndexes[failed]
+		b.vote.Current.Value = b.result.Current
+		b.vote.Current.Size = b.bytes
+	} else if b.vote.Then, b.lock.Then, err = b.effects(t.Then, part.ThenIndexes); err != nil {
+		return err
+	}
+	b.vote.Else, b.lock.Else, err = b.effects(t.Else, part.ElseIndexes)
+	return err
+}
+
+// effects evaluates a branch up to its first rejected operation. A rejected branch has no writes.
+func (b *ballot) effects(branch []transaction.Op, indexes []int) (effects []transaction.Effect, writes []entry.Entry, err error) {
+	for i := range branch {
+		e := transaction.Effect{Index: indexes[i], Writes: branch[i].Writes()}
+		before := b.bytes
+		writes, e.Rejection, err = b.runOne(writes, &branch[i], &e.OperationResult)
+		if err != nil {
+			return nil, nil, err
+		}
+		if e.Rejection != transaction.NotRejected {
+			b.bytes = before
+			e.Value = nil
+			return append(effects, e), nil, nil
+		}
+		e.Size = b.bytes - before
+		effects = append(effects, e)
+	}
+	return effects, writes, nil
+}

@@ -1,0 +1,174 @@
+package twophase
+
+import (
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// awaitPartitions begins a try when its partitions accept writes, so that a known outage locks no keys elsewhere. A
+// Forget of an unknown ID waits like a write, and changes nothing.
+func (d *Driver) awaitPartitions() {
+	d.step.ID = d.node.NewTransactionID()
+	var awaited []partition.ID
+	for _, m := range d.members {
+		if c := d.configuration(m.id); c.Primary == "" || len(c.Replicas) < c.MinInSync {
+			awaited = append(awaited, m.id)
+			d.send(replica.Forget, m.id, transaction.Part{})
+		}
+	}
+	d.then(func(verdicts []routing.Decision) {
+		for i := range verdicts {
+			if outcomeOf(&verdicts[i]) != replica.Done {
+				d.fail(awaited[i], verdicts[i])
+				return
+			}
+		}
+		d.tries++
+		d.step.HomeEpoch = max(d.step.HomeEpoch, d.configuration(d.step.Home).Epoch)
+		d.prepare(d.participants())
+	})
+}
+
+// configuration returns a partition's configuration in the node's map. It is empty if there is none.
+func (d *Driver) configuration(id partition.ID) *partition.Configuration {
+	m := d.node.Map()
+	if m == nil || int(id) >= len(m.Partitions) {
+		return new(partition.Configuration)
+	}
+	return &m.Partitions[id]
+}
+
+// prepare locks the keys of the remaining participants: all at once, or in order (X1, X10).
+func (d *Driver) prepare(remaining []member) {
+	if len(remaining) == 0 {
+		d.decide()
+		return
+	}
+	asked := remaining
+	if d.isOrdered {
+		asked = remaining[:1]
+	}
+	for _, m := range asked {
+		m.part.MayWait = d.isOrdered
+		d.send(replica.Prepare, m.id, *m.part)
+	}
+	d.then(func(verdicts []routing.Decision) {
+		if d.takeVotes(asked, verdicts) {
+			d.prepare(remaining[len(asked):])
+		} else {
+			d.abort()
+		}
+	})
+}
+
+// takeVotes reports whether all Prepares have locked their keys. Any failure but a conflict is the result.
+func (d *Driver) takeVotes(asked []member, verdicts []routing.Decision) bool {
+	haveAllVoted := true
+	for i := range asked {
+		m := &asked[i]
+		isConflict := outcomeOf(&verdicts[i]) == replica.Aborted
+		m.mayHaveLock = !isConflict
+		if m.takeVote(&verdicts[i]) {
+			continue
+		}
+		haveAllVoted = false
+		if !isConflict {
+			d.fail(m.id, verdicts[i])
+		}
+	}
+	return haveAllVoted
+}
+
+// decide asks the home to commit (X4).
+func (d *Driver) decide() {
+	part := *d.home().part
+	part.Votes = mergeVotes(d.participants())
+	part.Votes.OmitValues(noValues)
+	d.send(replica.Decide, d.step.Home, part)
+	d.then(func(verdicts []routing.Decision) { d.takeDecision(verdicts[0]) })
+}
+
+// takeDecision commits or aborts. Routing's verdicts are proofs (Q4): all but two say that no attempt at the Decide
+// was logged, or ever will be (X6).
+func (d *Driver) takeDecision(verdict routing.Decision) {
+	switch outcome := outcomeOf(&verdict); {
+	case outcome == replica.Done:
+		d.commit(verdict)
+		return
+	case verdict.Verdict == routing.OutcomeUnknown && !d.request.Transaction.IsReadOnly():
+		d.conclude(d.step.Home, verdict)
+		return
+	case outcome == replica.Aborted && verdict.Response.Epoch == d.step.HomeEpoch:
+		d.step.Timeout *= 2
+	case outcome == replica.Aborted:
+		d.step.HomeEpoch = verdict.Response.Epoch // this node's map may be old
+	case outcome == replica.Duplicate:
+		verdict.Response.Outcome = replica.Done
+		d.conclude(d.step.Home, verdict)
+	case d.home().takeVote(&verdict):
+		d.concludeWithVotes(verdict)
+	default:
+		d.fail(d.step.Home, verdict)
+	}
+	d.abort()
+}
+
+// abort removes the try's locks. Another try follows unless there is a result. Recovery removes what remains.
+func (d *Driver) abort() {
+	for i := range d.members {
+		if m := &d.members[i]; m.mayHaveLock {
+			m.mayHaveLock = false
+			d.send(replica.Finish, m.id, transaction.Part{})
+		}
+	}
+	d.then(func([]routing.Decision) {
+		if d.result == nil {
+			d.isOrdered = true
+			d.awaitPartitions()
+		}
+	})
+}
+
+// commit applies the participants' writes. The result waits for all of them (X8).
+func (d *Driver) commit(decided routing.Decision) {
+	result, err := transaction.DecodeResult([]byte(decided.Response.Result.Details))
+	if err != nil {
+		d.conclude(d.step.Home, withoutResponse(routing.OutcomeUnknown, decided))
+		return
+	}
+	d.finish(result.Branch())
+	d.then(func(verdicts []routing.Decision) {
+		for i, m := range d.participants() {
+			a := &verdicts[i].Response
+			mayBeLost := a.Result.Sequence == 0 && a.Lineage != m.version.Lineage // an unsafe recovery can lose a lock
+			if outcomeOf(&verdicts[i]) != replica.Done || mayBeLost {
+				d.conclude(m.id, withoutResponse(routing.OutcomeUnknown, verdicts[i]))
+			}
+			decided.Response.Replicas = min(decided.Response.Replicas, a.Replicas)
+		}
+		d.conclude(d.step.Home, decided)
+		d.forget(verdicts)
+	})
+}
+
+// finish sends the decision to all participants.
+func (d *Driver) finish(branch entry.Branch) {
+	d.step.Branch = branch
+	for _, m := range d.participants() {
+		d.send(replica.Finish, m.id, transaction.Part{})
+	}
+}
+
+// forget removes the commit record, if every Finish has committed (X8).
+func (d *Driver) forget(finished []routing.Decision) {
+	for i := range finished {
+		if outcomeOf(&finished[i]) != replica.Done {
+			return
+		}
+	}
+	d.send(replica.Forget, d.step.Home, transaction.Part{})
+	d.then(ignore)
+}

@@ -1,0 +1,214 @@
+// Package twophase drives transactions across partitions: two-phase commit with presumed abort (Mohan, Lindsay and
+// Obermarck, 1986), in which one of the transaction's partitions decides. A Driver says which operations to send
+// next. The node's request layer and the simulator route them.
+//
+// The package is pure: it has no goroutines, no clock and no I/O. DESIGN.md has the rules X1 to X11.
+package twophase
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// LockTimeout is the age at which a lock is recovered. It doubles after each try that recovery has aborted, so
+	// that a slow transaction can commit (X9).
+	LockTimeout = time.Second
+	// cleanupTimeout is the time for a round that no client waits for. Recovery repeats a round that has failed.
+	cleanupTimeout = 2 * replica.RecoveryInterval
+	// noValues is the MaxValueSize of a vote whose values are not needed.
+	noValues = 1
+)
+
+// Node is what a driver needs of the node that runs it.
+type Node interface {
+	// Now returns the node's clock.
+	Now() replica.Time
+	// Map returns the node's newest map; nil if the node is fenced.
+	Map() *partition.Map
+	// NewTransactionID returns a request ID that is not open, and is never used again.
+	NewTransactionID() entry.TransactionID
+}
+
+// Driver is the state of one transaction, or of one recovery. It works in rounds:
+//
+//	for ops := d.Round(); len(ops) > 0; ops = d.Round() {
+//		d.Advance(route(ops))
+//	}
+//
+// The caller routes the operations of a round concurrently, each as a write with a request ID of its own. It may
+// respond as soon as there is a Result, and may stop at any time: recovery does the rest. A Driver is not safe for
+// concurrent use.
+type Driver struct {
+	node    Node
+	request replica.Operation // zero in a recovery
+	members []member          // the participants in the order of partitions, and then the home
+
+	step      entry.Step // the current try
+	tries     int
+	isOrdered bool // the try prepares one participant after the other, and waits for locks (X10)
+
+	round  []replica.Operation
+	next   func([]routing.Decision) // this function takes the verdicts of round
+	result *Result
+}
+
+// member is a partition of the transaction.
+type member struct {
+	id   partition.ID
+	part *transaction.Part
+
+	// These fields belong to the current try.
+	vote        *transaction.Vote
+	version     entry.ETag // the lineage and the sequence that came with the vote
+	mayHaveLock bool
+}
+
+// Result is what the client of a transaction learns.
+type Result struct {
+	// Decision has the verdict and the response, as for a transaction in one partition. But the response's sequence
+	// and lineage are only the home's.
+	Decision routing.Decision
+	// Partition has caused the failure, or is the home.
+	Partition partition.ID
+	// Tries counts the tries that took locks. It is zero if a read needed none.
+	Tries int
+}
+
+// Begin returns the driver of a Transact operation whose keys are in several partitions. It uses the operation's
+// Transaction, Idempotency, MaxValueSize and Deadline.
+func Begin(node Node, partitions int, request replica.Operation) *Driver {
+	d := &Driver{node: node, request: request}
+	parts := request.Transaction.Split(partitions)
+	for _, id := range slices.Sorted(maps.Keys(parts)) {
+		parts[id].MaxValueSize = request.MaxValueSize
+		d.members = append(d.members, member{id: id, part: parts[id]})
+	}
+	d.step = entry.Step{Home: d.home().id, Timeout: LockTimeout}
+	d.isOrdered = len(d.participants()) == 1
+	if request.Transaction.IsReadOnly() {
+		d.inspect()
+	} else {
+		d.awaitPartitions()
+	}
+	return d
+}
+
+// Round returns the operations to route now. There are none when the driver has ended.
+func (d *Driver) Round() []replica.Operation { return d.round }
+
+// Advance takes the final decision of each operation of the round, in the same order.
+func (d *Driver) Advance(verdicts []routing.Decision) {
+	d.round = nil
+	d.next(verdicts)
+}
+
+// Result returns the result; nil until the client may learn it. A driver from Begin has one before it ends. The
+// rounds after the result do not use the memory of the request.
+func (d *Driver) Result() *Result { return d.result }
+
+func (d *Driver) home() *member { return &d.members[len(d.members)-1] }
+
+func (d *Driver) participants() []member { return d.members[:len(d.members)-1] }
+
+// send adds an operation to the round.
+func (d *Driver) send(action replica.Action, to partition.ID, part transaction.Part) {
+	part.Step = d.step
+	op := replica.Operation{Action: action, Partition: to, Part: &part, Transaction: &part.Transaction, Deadline: d.request.Deadline}
+	if d.result != nil || d.request.Transaction == nil {
+		op.Deadline = d.node.Now().Add(cleanupTimeout)
+	}
+	if action == replica.Decide {
+		op.Idempotency = d.request.Idempotency
+		for _, m := range d.participants() {
+			part.Step.Participants = append(part.Step.Participants, m.id)
+		}
+	}
+	op.Value = part.Encode()
+	d.round = append(d.round, op)
+}
+
+// then names the function that takes the round's verdicts. It calls the function at once if the round is empty.
+func (d *Driver) then(next func([]routing.Decision)) {
+	d.next = next
+	if len(d.round) == 0 {
+		next(nil)
+	}
+}
+
+// ignore ends the driver after a round.
+func ignore([]routing.Decision) {}
+
+// conclude sets the result, unless there is one.
+func (d *Driver) conclude(id partition.ID, decision routing.Decision) {
+	if d.result == nil {
+		d.result = &Result{Decision: decision, Partition: id, Tries: d.tries}
+	}
+}
+
+// fail sets the result of a transaction that certainly writes nothing, from the verdict of a failed operation.
+func (d *Driver) fail(id partition.ID, verdict routing.Decision) {
+	switch outcomeOf(&verdict) {
+	case replica.Overloaded, replica.DiskFull, replica.InProgress, replica.KeyReused:
+	default:
+		verdict = withoutResponse(routing.Unavailable, verdict)
+	}
+	d.conclude(id, verdict)
+}
+
+// concludeWithVotes sets the result of a transaction that has written nothing. home is the home's vote.
+func (d *Driver) concludeWithVotes(home routing.Decision) {
+	votes := mergeVotes(d.members)
+	result, _ := votes.Result()
+	a := &home.Response
+	*a = replica.Response{Outcome: replica.Decided, Partition: a.Partition, Epoch: a.Epoch, Lineage: a.Lineage}
+	if result.Rejection == transaction.NotRejected {
+		a.OmittedSize = votes.OmittedSize()
+	}
+	if a.OmittedSize == 0 {
+		a.Value = result.Encode()
+	}
+	d.conclude(d.step.Home, home)
+}
+
+func mergeVotes(members []member) *transaction.Vote {
+	votes := make([]*transaction.Vote, len(members))
+	for i := range members {
+		votes[i] = members[i].vote
+	}
+	return transaction.Merge(votes...)
+}
+
+// takeVote stores the vote of a verdict, and reports whether the verdict has one.
+func (m *member) takeVote(verdict *routing.Decision) bool {
+	if outcomeOf(verdict) != replica.Voted {
+		return false
+	}
+	vote, err := transaction.DecodeVote(verdict.Response.Value)
+	m.vote = vote
+	m.version = versionOf(verdict)
+	return err == nil
+}
+
+func versionOf(verdict *routing.Decision) entry.ETag {
+	return entry.ETag{Lineage: verdict.Response.Lineage, Sequence: verdict.Response.Result.Sequence}
+}
+
+// outcomeOf returns the outcome of a verdict's response; zero if there is no response.
+func outcomeOf(verdict *routing.Decision) replica.Outcome {
+	if verdict.Verdict != routing.Responded {
+		return 0
+	}
+	return verdict.Response.Outcome
+}
+
+func withoutResponse(verdict routing.Verdict, cause routing.Decision) routing.Decision {
+	return routing.Decision{Step: routing.Finish, Verdict: verdict, Reason: cause.Reason}
+}
