@@ -59,18 +59,10 @@ case "$kind" in
   race)
     list=$(packages '.*' "$sequential|$planting|scripts/(documents|processtest)")
     export GORACE="${GORACE:-} suppressions='$PWD/scripts/race-suppressions.txt'"
-    # The detector itself can crash when two goroutines run timers of one synctest bubble (golang/go#78156).
-    # The crash is a failed check of the detector, or a segmentation fault in such a timer.
-    # Only then, and only without another failure, the package runs again: those that passed are cached.
-    out=$(mktemp)
-    trap 'rm -f "$out"' EXIT
+    # The detector itself can crash when two threads run timers of one synctest bubble (golang/go#78156). So each
+    # package gets one thread. The detector finds races by the order of events, and needs no parallelism.
     # The test of replays takes a minute here, and runs the same code as the other tests of its package.
-    race() { CGO_ENABLED=1 go_test -race -p 3 -timeout 15m -skip '^TestSeedReplaysSchedule$' "$@" $list; }
-    if ! race "$@" | tee "$out"; then
-      grep -q '^ThreadSanitizer: CHECK failed' "$out" || [[ "$(grep -A8 '^SIGSEGV' "$out")" == *'(*timer).maybeRunChan'* ]] || exit 1
-      ! grep -qE '^ *--- FAIL|DATA RACE|^panic:' "$out" || exit 1
-      race "$@"
-    fi
+    CGO_ENABLED=1 go_test -race -cpu 1 -parallel 2 -p 3 -timeout 15m -skip '^TestSeedReplaysSchedule$' "$@" $list
     ;;
   planted)
     list=$(packages "$planting" '')
