@@ -13,6 +13,7 @@ type testState struct {
 	values      map[string]*entry.Entry
 	requests    map[entry.RequestID]entry.Result
 	idempotency map[entry.IdempotencyID]entry.IdempotencyResult
+	unfinished  entry.Unfinished
 	applied     entry.Position
 	logged      entry.LoggedTime
 	loggedNow   entry.LoggedTime // for readers: about the current time
@@ -75,7 +76,7 @@ func (s *testState) Hash() uint64 { return s.hash }
 func (s *testState) ForgetDamage() {}
 
 // Unfinished implements replica.State.
-func (s *testState) Unfinished() []*entry.Entry { return nil }
+func (s *testState) Unfinished() []*entry.Entry { return s.unfinished.Entries() }
 
 func (s *testState) SetLoggedNow(t entry.LoggedTime) { s.loggedNow = t }
 
@@ -85,6 +86,7 @@ func (s *testState) Apply(entries []*entry.Entry) {
 			panic(fmt.Sprintf("Apply got entry %d after %d", e.Sequence, s.applied.Sequence))
 		}
 		s.applied = e.Position
+		s.unfinished.Apply(e)
 		s.logged = e.LoggedAt
 		s.loggedNow = e.LoggedAt
 		if e.Idempotency != nil {

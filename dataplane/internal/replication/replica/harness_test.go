@@ -26,6 +26,7 @@ type cluster struct {
 	held             []delivery
 	responses        map[string]Response
 	proposed         []partition.Change
+	overdue          []Overdue
 	snapshotRequests []SnapshotRequest
 }
 
@@ -154,6 +155,7 @@ func (c *cluster) settle() {
 				}
 				c.responses[tag] = a.CheckLease(c.now)
 			}
+			c.overdue = append(c.overdue, n.out.Overdue...)
 			c.proposed = append(c.proposed, n.out.Changes...)
 			n.observations = append(n.observations, n.out.Observations...)
 			c.snapshotRequests = append(c.snapshotRequests, n.out.SnapshotRequests...)

@@ -1,0 +1,170 @@
+package replica
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+)
+
+// step returns an operation of a transaction that sets the keys to its number.
+func (c *cluster) step(tag string, action Action, number uint64, keys ...string) Operation {
+	part := &transaction.Part{MayWait: true}
+	part.Step = entry.Step{ID: entry.TransactionID{Origin: 1, Counter: number}, HomeEpoch: 1, Timeout: time.Second, Branch: entry.Then}
+	for i, key := range keys {
+		part.Transaction.Then = append(part.Transaction.Then, transaction.Op{Action: transaction.Put, Key: []byte(key), Value: fmt.Append(nil, number)})
+		part.ThenIndexes = append(part.ThenIndexes, i)
+	}
+	op := c.operation(tag, action, "", "")
+	op.Part = part
+	op.Transaction = &part.Transaction
+	op.Request = entry.RequestID{Origin: 2, Counter: 100*number + uint64(action)}
+	return op
+}
+
+// ask sends an operation to the primary, and checks its outcome.
+func (c *cluster) ask(op Operation, want Outcome) Response {
+	c.t.Helper()
+	c.do(c.m.Partitions[0].Primary, op)
+	return c.want(op.Tag.(string), want)
+}
+
+func newServingCluster(t *testing.T) *cluster {
+	t.Helper()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.advance(time.Second)
+	return c
+}
+
+func (c *cluster) wantLocked(key string, want bool) {
+	c.t.Helper()
+	for id, n := range c.nodes {
+		if got := n.view.MayBeLocked([]byte(key)); got != want && !n.down {
+			c.t.Fatalf("%s: %q is locked: %t, want %t", id, key, got, want)
+		}
+	}
+}
+
+func TestLockedKeyWaitsThroughFailover(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	vote := c.ask(c.step("prepare", Prepare, 1, "a"), Voted)
+	c.kill("n1")
+	c.setPrimary("n2", "n2", "n3")
+	c.waitUntilServing("n2")
+	c.wantLocked("a", true)
+	if again := c.ask(c.step("retry", Prepare, 1, "a"), Voted); !bytes.Equal(again.Value, vote.Value) {
+		t.Errorf("the retry got the vote %x, want %x", again.Value, vote.Value)
+	}
+	c.do("n2", c.operation("get", Get, "a", ""))
+	c.do("n2", c.operation("put", Put, "a", "later"))
+	c.ask(c.operation("other key", Put, "b", ""), Done)
+	c.wantNoResponse("get")
+	c.wantNoResponse("put")
+
+	c.ask(c.step("finish", Finish, 1), Done)
+	if got := c.want("get", Found).Value; string(got) != "1" {
+		t.Errorf("got %q, want the transaction's value", got)
+	}
+	c.want("put", Done)
+	c.ask(c.step("late retry", Prepare, 1, "a"), Aborted)
+	c.advance(time.Second)
+	c.wantLocked("a", false)
+}
+
+func TestPrepareDoesNotOvertakeWaitingOperation(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	c.ask(c.step("holder", Prepare, 1, "a"), Voted)
+	both := c.step("both", Prepare, 2, "a", "b")
+	both.Deadline = c.now.Add(time.Second)
+	c.do("n1", both)
+	c.do("n1", c.step("later", Prepare, 3, "b"))
+	c.wantNoResponse("later")
+	impatient := c.step("first try", Prepare, 4, "b")
+	impatient.Part.MayWait = false
+	c.ask(impatient, Aborted)
+
+	c.advance(time.Second)
+	c.want("both", TimedOut)
+	c.want("later", Voted)
+}
+
+func TestLockedValueDoesNotExpire(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	put := c.operation("put", Put, "a", "old")
+	put.TTL = time.Second
+	c.ask(put, Done)
+	c.ask(c.step("prepare", Prepare, 1, "a"), Voted)
+	c.advance(2500 * time.Millisecond)
+	if c.nodes["n1"].state.values["a"] == nil {
+		t.Error("the sweep has deleted a locked value")
+	}
+	if len(c.overdue) != 2 {
+		t.Errorf("the lock was reported %d times, want once a second", len(c.overdue))
+	}
+}
+
+func TestResolveAndDecideAgree(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	c.ask(c.step("resolve first", Resolve, 1), Aborted)
+	c.ask(c.step("barred", Decide, 1, "a"), Aborted)
+
+	c.nodes["n2"].stalled = true
+	c.do("n1", c.step("decide first", Decide, 2, "a"))
+	c.do("n1", c.step("resolve", Resolve, 2))
+	c.wantNoResponse("resolve")
+	c.nodes["n2"].stalled = false
+	c.settle()
+	c.want("resolve", Decided)
+	c.ask(c.step("forget", Forget, 2), Done)
+
+	early := c.step("resolve of a later epoch", Resolve, 3)
+	early.Part.Step.HomeEpoch = 2
+	c.do("n1", early)
+	c.wantNoResponse("resolve of a later epoch")
+
+	c.setMinInSync(1)
+	c.advance(time.Second)
+	c.ask(c.step("barred in the last epoch", Decide, 1, "a"), Aborted)
+	c.ask(c.step("committed in the last epoch", Decide, 2, "a"), Done)
+}
+
+func TestLimitsRejectPrepareButNotFinish(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	for i, key := range []string{"a", "b"} {
+		op := c.step(key, Prepare, uint64(i+1), key)
+		op.Transaction.Then[0].Value = make([]byte, transaction.MaxBytes)
+		c.ask(op, Voted)
+	}
+	c.ask(c.step("too many bytes", Prepare, 3, "c"), Overloaded)
+	for id := range c.nodes {
+		c.nodes[id].group.SetBackpressure(c.now, AllBackpressure)
+	}
+	c.advance(time.Second)
+	c.ask(c.step("finish", Finish, 1), Done)
+	c.ask(c.step("full disk", Prepare, 4, "c"), DiskFull)
+}
+
+func TestInspectNoticesValueThatCameAndWent(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	inspect := func(tag string) uint64 { return c.ask(c.step(tag, Inspect, 1, "a"), Voted).Result.Sequence }
+	first := inspect("first")
+	c.ask(c.operation("other key", Put, "b", ""), Done)
+	if got := inspect("second"); got != first {
+		t.Errorf("a put of another key has changed the sequence from %d to %d", first, got)
+	}
+	c.ask(c.operation("put", Put, "a", ""), Done)
+	c.ask(c.operation("delete", Delete, "a", ""), Done)
+	if got := inspect("third"); got == first {
+		t.Error("two absences with a value between them are equal")
+	}
+}

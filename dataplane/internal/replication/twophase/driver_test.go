@@ -1,0 +1,168 @@
+package twophase
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+type testNode struct {
+	m   partition.Map
+	ids uint64
+}
+
+func (n *testNode) Now() replica.Time   { return 1 }
+func (n *testNode) Map() *partition.Map { return &n.m }
+
+func (n *testNode) NewTransactionID() entry.TransactionID {
+	n.ids++
+	return entry.TransactionID{Counter: n.ids}
+}
+
+func newTestNode() *testNode {
+	c := partition.Configuration{Epoch: 1, Primary: "n1"}
+	return &testNode{m: partition.Map{Partitions: []partition.Configuration{c, c, c}}}
+}
+
+// begin starts a transaction with a key in each of the partitions 0, 1 and 2.
+func begin(n *testNode, action transaction.Action) *Driver {
+	t := new(transaction.Transaction)
+	for _, key := range []string{"a", "b", "c"} {
+		t.Then = append(t.Then, transaction.Op{Action: action, Key: []byte(key)})
+	}
+	return Begin(n, 3, replica.Operation{Action: replica.Transact, Transaction: t})
+}
+
+func responded(a replica.Response) routing.Decision {
+	return routing.Decision{Verdict: routing.Responded, Response: a}
+}
+
+var (
+	committed = entry.Result{Sequence: 1, Details: string((&transaction.Result{FailedCheck: transaction.NoFailedCheck}).Encode())}
+
+	scriptedVerdicts = map[string]routing.Decision{
+		"voted":     responded(replica.Response{Outcome: replica.Voted, Value: transaction.NewVote().Encode()}),
+		"changed":   responded(replica.Response{Outcome: replica.Voted, Result: entry.Result{Sequence: 2}}),
+		"done":      responded(replica.Response{Outcome: replica.Done, Result: committed}),
+		"lost":      responded(replica.Response{Outcome: replica.Done, Lineage: 2}),
+		"duplicate": responded(replica.Response{Outcome: replica.Duplicate, Result: committed}),
+		"decided":   responded(replica.Response{Outcome: replica.Decided, Value: []byte{byte(entry.Then)}}),
+		"aborted":   responded(replica.Response{Outcome: replica.Aborted, Epoch: 1}),
+		"epoch-5":   responded(replica.Response{Outcome: replica.Aborted, Epoch: 5}),
+		"507":       responded(replica.Response{Outcome: replica.DiskFull}),
+		"503":       {Verdict: routing.Unavailable},
+		"504":       {Verdict: routing.OutcomeUnknown},
+	}
+	actionNames = map[replica.Action]string{
+		replica.Inspect: "inspect", replica.Prepare: "prepare", replica.Decide: "decide",
+		replica.Resolve: "resolve", replica.Finish: "commit", replica.Forget: "forget",
+	}
+)
+
+func describe(round []replica.Operation) string {
+	if len(round) == 0 {
+		return "end"
+	}
+	text := actionNames[round[0].Action]
+	if round[0].Action == replica.Finish && round[0].Part.Step.Branch == entry.Abort {
+		text = "abort"
+	} else if round[0].Part.MayWait {
+		text = "wait"
+	}
+	for i := range round {
+		text += fmt.Sprintf(" %d", round[i].Partition)
+	}
+	return text
+}
+
+// play checks a driver against a script. A step is "ROUND: VERDICTS", or "= RESULT" where the result appears.
+func play(t *testing.T, d *Driver, script string) {
+	t.Helper()
+	hasResult := false
+	for step := range strings.SplitSeq(script, "; ") {
+		name, isResult := strings.CutPrefix(step, "= ")
+		hasResult = hasResult || isResult
+		if (d.Result() != nil) != hasResult {
+			t.Fatalf("at %q: the result is %+v", step, d.Result())
+		}
+		if isResult {
+			if got, want := d.Result().Decision, scriptedVerdicts[name]; got.Verdict != want.Verdict || outcomeOf(&got) != outcomeOf(&want) {
+				t.Fatalf("got %+v, want %s", got, name)
+			}
+			continue
+		}
+		round, names, _ := strings.Cut(step, ": ")
+		if got := describe(d.Round()); got != round {
+			t.Fatalf("got the round %q, want %q", got, round)
+		}
+		var verdicts []routing.Decision
+		for name := range strings.FieldsSeq(names) {
+			verdicts = append(verdicts, scriptedVerdicts[name])
+		}
+		if len(verdicts) > 0 {
+			d.Advance(verdicts)
+		}
+	}
+}
+
+const prepared = "prepare 0 1: voted voted; "
+
+func TestRoundsOfWrite(t *testing.T) {
+	t.Parallel()
+	for name, script := range map[string]string{
+		"commit":            prepared + "decide 2: done; commit 0 1: done done; = done; forget 2: done; end",
+		"nothing to write":  prepared + "decide 2: voted; = decided; abort 0 1: done done; end",
+		"idempotency key":   prepared + "decide 2: duplicate; = done; abort 0 1: done done; end",
+		"home not reached":  prepared + "decide 2: 503; = 503; abort 0 1: done done; end",
+		"decision in doubt": prepared + "decide 2: 504; = 504; end",
+		"finish fails":      prepared + "decide 2: done; commit 0 1: done 503; = 504; end",
+		"lock lost":         prepared + "decide 2: done; commit 0 1: done lost; = 504; forget 2",
+		"prepare in doubt":  "prepare 0 1: voted 504; = 503; abort 0 1: done 503; end",
+		"full disk":         "prepare 0 1: aborted 507; = 507; abort 1: done; end",
+		"conflict":          "prepare 0 1: aborted voted; abort 1: done; wait 0: voted; wait 1: voted; decide 2",
+	} {
+		t.Run(name, func(t *testing.T) { play(t, begin(newTestNode(), transaction.Put), script) })
+	}
+}
+
+func TestReadTakesLocksOnlyAfterChange(t *testing.T) {
+	t.Parallel()
+	const read = "inspect 0 1 2: voted voted voted; "
+	play(t, begin(newTestNode(), transaction.Get), read+read+"= decided; end")
+	play(t, begin(newTestNode(), transaction.Get), read+"inspect 0 1 2: voted changed voted; "+prepared+"decide 2: 504; = 503; abort 0 1")
+}
+
+func TestNextTryLearnsFromAbort(t *testing.T) {
+	t.Parallel()
+	d := begin(newTestNode(), transaction.Put)
+	const retried = "abort 0 1: done done; wait 0: voted; wait 1: voted; "
+	play(t, d, prepared+"decide 2: aborted; "+retried+"decide 2: epoch-5; "+retried+"decide 2")
+	if s := d.Round()[0].Part.Step; s.ID.Counter != 3 || s.Timeout != 2*LockTimeout || s.HomeEpoch != 5 {
+		t.Errorf("got %+v, want the third ID, twice the timeout, and epoch 5", s)
+	}
+}
+
+func TestKnownOutageLocksNothing(t *testing.T) {
+	t.Parallel()
+	n := newTestNode()
+	n.m.Partitions[2].Primary = ""
+	play(t, begin(n, transaction.Put), "forget 2: 503; = 503; end")
+	play(t, begin(n, transaction.Put), "forget 2: done; prepare 0 1")
+}
+
+func TestRoundsOfRecovery(t *testing.T) {
+	t.Parallel()
+	lock := replica.Overdue{Partition: 1, Step: entry.Step{Home: 2}}
+	play(t, Recover(newTestNode(), lock), "resolve 2: decided; commit 1: done; end")
+	play(t, Recover(newTestNode(), lock), "resolve 2: aborted; abort 1: done; end")
+	play(t, Recover(newTestNode(), lock), "resolve 2: 503; end")
+	record := replica.Overdue{Partition: 2, Step: entry.Step{Home: 2, Branch: entry.Else, Participants: []partition.ID{0, 1}}}
+	play(t, Recover(newTestNode(), record), "commit 0 1: done done; forget 2: done; end")
+	play(t, Recover(newTestNode(), record), "commit 0 1: done 504; end")
+}
