@@ -161,6 +161,9 @@ func (n replicaHost) Drop(id partition.ID) {
 	})
 }
 
+// Recover implements executor.Host.
+func (n replicaHost) Recover(o replica.Overdue) { n.requestService.Recover(o) }
+
 // Backpressure implements executor.Host. Primaries on other nodes get the same flags in the replies to
 // their beacons.
 func (n replicaHost) Backpressure() (s replica.Backpressure) {

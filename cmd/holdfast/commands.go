@@ -18,7 +18,7 @@ type commandLine struct {
 	Watch  watchCommand  `cmd:"" group:"data" help:"Print the changes of keys as they happen."`
 	Export exportCommand `cmd:"" group:"data" help:"Print keys with their values, for holdfast import."`
 	Import importCommand `cmd:"" group:"data" help:"Set the keys that holdfast export has printed."`
-	Txn    txnCommand    `cmd:"" group:"data" help:"Run a transaction on keys with the same hash tag."`
+	Txn    txnCommand    `cmd:"" group:"data" help:"Check and change several keys atomically."`
 	Locate locateCommand `cmd:"" group:"data" help:"Show the partition of a key, and its nodes."`
 
 	Coordinator coordinatorCommand `cmd:"" group:"servers" help:"Run a coordinator. A cluster has three."`

@@ -307,10 +307,11 @@ paths:
     post:
       operationId: runTransaction
       x-permission: keys
-      summary: Run a transaction on keys of one hash slot
+      summary: Run a transaction
       description: |
         If all `checks` hold, `then` runs, otherwise `else`. The transaction is atomic. A
-        list of operations either reads or writes.
+        list of operations either reads or writes. The keys may be in any partitions. Writes
+        return ETags only if all keys are in one hash slot.
       tags: [nodes]
       parameters:
         - $ref: "#/components/parameters/IdempotencyKey"
@@ -1918,9 +1919,9 @@ components:
       headers: *errorHeaders
       content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [value-too-large, response-too-large] } } } } }
     TxnRejected:
-      description: The keys are in different hash slots, an increment is not possible, or the `Idempotency-Key` belongs to another request.
+      description: An increment is not possible, or the `Idempotency-Key` belongs to another request.
       headers: *errorHeaders
-      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [keys-in-different-partitions, not-an-integer, integer-overflow, idempotency-key-reused] } } } } }
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [not-an-integer, integer-overflow, idempotency-key-reused] } } } } }
     IdempotencyKeyReused:
       description: The `Idempotency-Key` belongs to another request.
       headers: *errorHeaders

@@ -37,11 +37,10 @@ func TestTxn(t *testing.T) {
 	}
 	var e *client.Error
 	for want, txn := range map[string]*client.Txn{
-		"not-an-integer":               c.Txn().Then(client.DeleteOp(count), client.IncrementOp(name, 1)),
-		"integer-overflow":             c.Txn().Then(client.IncrementOp(count, -1)),
-		"keys-in-different-partitions": c.Txn().Then(client.DeleteOp(count), client.DeleteOp("other")),
-		"get-in-writing-branch":        c.Txn().Then(client.DeleteOp(count), client.GetOp(name)),
-		"bad-operation":                c.Txn().Then(client.DeleteOp(count, client.IfExists())),
+		"not-an-integer":        c.Txn().Then(client.DeleteOp(count), client.IncrementOp(name, 1)),
+		"integer-overflow":      c.Txn().Then(client.IncrementOp(count, -1)),
+		"get-in-writing-branch": c.Txn().Then(client.DeleteOp(count), client.GetOp(name)),
+		"bad-operation":         c.Txn().Then(client.DeleteOp(count, client.IfExists())),
 	} {
 		if result, err := txn.Do(ctx); result != nil || !errors.As(err, &e) || e.Code != want || !errors.Is(err, client.ErrNotApplied) {
 			t.Errorf("got %+v, %v, want %s", result, err, want)

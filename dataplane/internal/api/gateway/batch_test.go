@@ -158,7 +158,6 @@ func TestInvalidJSONIsRejected(t *testing.T) {
 			{"/v1/txn", `{"then":[{"op":"put","key":"k","value":""},{"op":"get","key":"k"}]}`, 400, "get-in-writing-branch"},
 			{"/v1/txn", `{"else":[{"op":"delete","key":"k"}],"return_current":true}`, 400, "get-in-writing-branch"},
 			{"/v1/txn", `{"then":[{"op":"delete","key":"k"},{"op":"delete","key":"k"}]}`, 400, "duplicate-key"},
-			{"/v1/txn", `{"then":[{"op":"delete","key":"{a}1"},{"op":"delete","key":"{b}1"}]}`, 422, "keys-in-different-partitions"},
 		} {
 			n.post(test.path, test.body).want(t, test.status, test.code)
 		}

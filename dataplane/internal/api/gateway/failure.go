@@ -83,7 +83,7 @@ func (req *keyRequest) verdictProblem(o *request.Forwarded) *problem {
 		}
 		return unavailable.with(detail)
 	}
-	detail := outcomeUnknown.detail
+	detail := o.Blame(outcomeUnknown.detail)
 	if len(req.r.Header[headerIdempotencyKey]) > 0 {
 		detail += ", or retry the request with its Idempotency-Key"
 	}

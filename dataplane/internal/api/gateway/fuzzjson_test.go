@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"testing"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
@@ -34,6 +35,9 @@ func fuzzJSON(f *testing.F, path string, apply func(*fakeBackend, replica.Operat
 		r.Header.Set("Content-Type", jsonHeader)
 		w := httptest.NewRecorder()
 		g.serveDirectly(w, r)
+		for g.requests.TransactionParts.InUse() > 0 { // a driver outlasts its request
+			runtime.Gosched()
+		}
 		fake.mu.Lock()
 		sent := fake.sent
 		fake.mu.Unlock()
@@ -79,6 +83,9 @@ func FuzzTransaction(f *testing.F) {
 		f.Add([]byte(body))
 	}
 	apply := func(_ *fakeBackend, op replica.Operation) replica.Response {
+		if op.Part != nil {
+			return agreeTo(&op)
+		}
 		branch := op.Transaction.Then
 		result := transaction.Result{FailedCheck: -1, Operations: make([]transaction.OperationResult, len(branch))}
 		a := replica.Response{Outcome: replica.Decided, Partition: op.Partition, Epoch: op.Epoch, Lineage: lineage, Value: result.Encode()}
@@ -90,13 +97,28 @@ func FuzzTransaction(f *testing.F) {
 		return a
 	}
 	fuzzJSON(f, "/v1/txn", apply, func(t *testing.T, body []byte, sent []replica.Operation) {
-		if len(sent) != 1 {
-			t.Fatalf("%q: %d operations were sent, want 1", body, len(sent))
+		if len(sent) == 0 || (len(sent) > 1 && sent[0].Part == nil) {
+			t.Fatalf("%q: %d operations were sent, want 1 or those of a driver", body, len(sent))
 		}
-		for key := range sent[0].Transaction.Keys {
-			if partition.Of(key, 8) != sent[0].Partition || len(key) > request.MaxKeySize {
-				t.Fatalf("%q: key %q was sent to %s, want its own partition, and 1 to %d bytes", body, key, sent[0].Partition, request.MaxKeySize)
+		for _, op := range sent {
+			for key := range op.Transaction.Keys {
+				if partition.Of(key, 8) != op.Partition || len(key) > request.MaxKeySize {
+					t.Fatalf("%q: key %q was sent to %s, want its own partition, and 1 to %d bytes", body, key, op.Partition, request.MaxKeySize)
+				}
 			}
 		}
 	})
+}
+
+// agreeTo responds to an operation of two-phase commit. All checks hold.
+func agreeTo(op *replica.Operation) replica.Response {
+	vote := transaction.NewVote()
+	for _, index := range op.Part.ThenIndexes {
+		vote.Then = append(vote.Then, transaction.Effect{Index: index, Writes: transaction.Writes(op.Transaction.Then)})
+	}
+	result, writes := transaction.Merge(vote, op.Part.Votes).Result()
+	if op.Action.EndsTransaction() || (op.Action == replica.Decide && writes) {
+		return replica.Response{Outcome: replica.Done, Epoch: op.Epoch, Result: entry.Result{Sequence: 1, Details: string(result.Encode())}}
+	}
+	return replica.Response{Outcome: replica.Voted, Epoch: op.Epoch, Value: vote.Encode()}
 }

@@ -49,13 +49,11 @@ func newIdempotency(role, key string, op *replica.Operation) *entry.Idempotency 
 }
 
 // idempotencyScope returns what an Idempotency-Key belongs to: the key of a write, or the hash tag of a
-// transaction. Without the tag, transactions of different users with equal Idempotency-Keys would get 422
+// transaction's home key. Without the tag, transactions of different users with equal Idempotency-Keys would get 422
 // if the transactions happen to be in one partition.
 func idempotencyScope(op *replica.Operation) []byte {
 	if op.Transaction != nil {
-		for key := range op.Transaction.Keys {
-			return partition.HashTag(key)
-		}
+		return partition.HashTag(op.Transaction.HomeKey())
 	}
 	return op.Key
 }

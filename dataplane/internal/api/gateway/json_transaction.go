@@ -6,7 +6,6 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // transactionBody is the body of a request for a transaction.
@@ -80,22 +79,14 @@ func parseTransaction(body []byte) (t *transaction.Transaction, p *problem) {
 	return t, checkKeys(t)
 }
 
-// checkKeys checks that the transaction has keys, not too many, and all in one hash slot.
+// checkKeys checks that the transaction has keys, and not too many.
 func checkKeys(t *transaction.Transaction) *problem {
-	var first []byte
 	distinct := map[string]struct{}{}
 	for key := range t.Keys {
-		if first == nil {
-			first = key
-		}
-		if partition.SlotOf(key) != partition.SlotOf(first) {
-			return differentPartitions.with(fmt.Sprintf("keys %s and %s are in different hash slots; give all keys of a transaction the same hash tag, as in {user-7}:name and {user-7}:mail. Nothing was applied",
-				quoteInput(string(first)), quoteInput(string(key))))
-		}
 		distinct[string(key)] = struct{}{}
 	}
 	switch {
-	case first == nil:
+	case len(distinct) == 0:
 		return badOperation.with("the transaction has no keys; add checks or operations")
 	case len(distinct) > transaction.MaxKeys:
 		return tooManyOperations.with(fmt.Sprintf("the transaction has %d keys; it may have %d. Nothing was applied", len(distinct), transaction.MaxKeys))

@@ -2,7 +2,10 @@ package gateway
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -17,6 +20,8 @@ type trace struct {
 	target    partition.NodeID    // the last attempt went to this node
 	replicas  []partition.Replica // the in-sync replicas at the last attempt, as far as this node knew
 	attempts  int
+
+	targets map[partition.ID]partition.NodeID // nil unless the request is a transaction across partitions
 }
 
 // phase is a part of a request's time.
@@ -61,6 +66,13 @@ func (t *trace) StartAttempt(to partition.NodeID, c *partition.Configuration) {
 	}
 }
 
+// EndTransaction implements request.Tracer.
+func (t *trace) EndTransaction(targets map[partition.ID]partition.NodeID, tries int) {
+	t.endPhase(phaseAttempt)
+	t.targets = targets
+	t.attempts += max(1, tries)
+}
+
 // setHeaders sets Holdfast-Route and Server-Timing.
 func (t *trace) setHeaders(h http.Header, self partition.NodeID, role []string, resp *replica.Response) {
 	if t == nil {
@@ -76,6 +88,9 @@ func (t *trace) setHeaders(h http.Header, self partition.NodeID, role []string, 
 // routeText returns the nodes that received, served and stored the request, as in
 // "n4 > n2 (primary) > n1, n3".
 func (t *trace) routeText(self partition.NodeID, role []string, resp *replica.Response) string {
+	if len(t.targets) > 0 {
+		return t.transactionRoute(self)
+	}
 	text := fmt.Sprintf("%s > %s (primary)", self, t.target)
 	if t.attempts == 0 || t.target == self {
 		text = fmt.Sprintf("%s (%s)", self, role[0])
@@ -89,4 +104,20 @@ func (t *trace) routeText(self partition.NodeID, role []string, resp *replica.Re
 		}
 	}
 	return text
+}
+
+// maxRoutePartitions limits the partitions in Holdfast-Route, because proxies limit the size of headers.
+const maxRoutePartitions = 8
+
+// transactionRoute returns the primaries of a transaction across partitions, as in
+// "n4 (driver) > n2 (partition-3), n1 (partition-9)". The home is the last one, if the transaction has reached it.
+func (t *trace) transactionRoute(self partition.NodeID) string {
+	var parts []string
+	for _, id := range slices.Sorted(maps.Keys(t.targets)) {
+		parts = append(parts, fmt.Sprintf("%s (%s)", t.targets[id], id))
+	}
+	if more := len(parts) - maxRoutePartitions; more > 0 {
+		parts = slices.Replace(parts, maxRoutePartitions-1, len(parts)-1, fmt.Sprintf("%d more", more))
+	}
+	return fmt.Sprintf("%s (driver) > %s", self, strings.Join(parts, ", "))
 }

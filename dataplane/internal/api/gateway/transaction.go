@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // transactionResponse is the result of a transaction.
@@ -20,7 +21,7 @@ type transactionResponse struct {
 	Results     []operationResult `json:"results"`                // one for each operation that has run
 }
 
-// transactionRequest is a request for a transaction on keys of one hash slot.
+// transactionRequest is a request for a transaction.
 type transactionRequest struct {
 	keyRequest
 	transaction    *transaction.Transaction
@@ -50,11 +51,7 @@ func (req *transactionRequest) serve() (p *problem) {
 	if p = req.authorize(); p != nil {
 		return p
 	}
-	for key := range req.transaction.Keys { // all keys have the same partition
-		p = req.awaitPartition(string(key))
-		break
-	}
-	if p != nil {
+	if p = req.awaitPartition(string(req.transaction.HomeKey())); p != nil {
 		return p
 	}
 	return req.run()
@@ -77,7 +74,7 @@ func (req *transactionRequest) authorize() *problem {
 	return nil
 }
 
-// run sends the transaction to the primary. If the result is large, run reserves memory and sends the
+// run forwards the transaction. If the result is large, run reserves memory and sends the
 // transaction again: a transaction with such a result has changed nothing.
 func (req *transactionRequest) run() *problem {
 	f := req.gateway.requests.AcquireForwarder(req.handOverBody())
@@ -94,7 +91,7 @@ func (req *transactionRequest) run() *problem {
 			req.countOperations(req.transaction.Then, nil)
 			return p
 		case resp.OmittedSize == 0:
-			return req.respond(resp)
+			return req.respond(&f.Operations[0])
 		case !req.reserveResponse(2 * resp.OmittedSize): // the response has each value a second time, as JSON
 			return overloaded
 		}
@@ -123,12 +120,17 @@ func (req *transactionRequest) fill(op *replica.Operation) *problem {
 }
 
 // respond responds with the result of the transaction, or returns a problem.
-func (req *transactionRequest) respond(resp *replica.Response) *problem {
+func (req *transactionRequest) respond(o *request.Forwarded) *problem {
+	resp := &o.Decision.Response
 	encoded := resp.Value
 	if resp.Outcome == replica.Done {
 		encoded = []byte(resp.Result.Details)
 	} else if resp.Outcome != replica.Decided {
 		req.countOperations(req.transaction.Then, nil)
+		if resp.Outcome == replica.Overloaded || resp.Outcome == replica.DiskFull {
+			p := responseProblem(resp)
+			return p.with(o.Op.Partition.String() + ": " + p.detail)
+		}
 		return req.responseProblem(resp)
 	}
 	req.countServed()
@@ -148,7 +150,7 @@ func (req *transactionRequest) respond(resp *replica.Response) *problem {
 	}
 	req.countOperations(branch, result.Operations)
 	if len(branch) == 0 && result.FailedCheck >= 0 && result.FailedCheck < len(req.transaction.Checks) { // clients may compete for the check's key
-		activity.Count(req.gateway.requests.Activity, req.transaction.Checks[result.FailedCheck].Key, req.operation(true, 0))
+		req.countKey(req.transaction.Checks[result.FailedCheck].Key, true, 0)
 	}
 	if result.Rejection != transaction.NotRejected {
 		return rejectionProblem(result, branch, fmt.Sprintf("%s[%d]", name, result.Rejected))
@@ -166,8 +168,14 @@ func (req *transactionRequest) countOperations(branch []transaction.Op, results 
 		if i < len(results) && results[i].Value != nil {
 			size = len(results[i].Value.Data)
 		}
-		activity.Count(req.gateway.requests.Activity, branch[i].Key, req.operation(!branch[i].Writes(), size))
+		req.countKey(branch[i].Key, !branch[i].Writes(), size)
 	}
+}
+
+func (req *transactionRequest) countKey(key []byte, isRead bool, valueBytes int) {
+	o := req.operation(isRead, valueBytes)
+	o.Partition = partition.Of(key, o.Partitions)
+	activity.Count(req.gateway.requests.Activity, key, o)
 }
 
 // response returns the JSON of a result. branch has the operations that have run.
@@ -181,13 +189,17 @@ func (req *transactionRequest) response(resp *replica.Response, result *transact
 		existed := result.Current != nil
 		out.Current = &operationResult{}
 		if existed {
-			*out.Current = transactionValue(resp, result.Current)
+			*out.Current = transactionValue(result.Current)
 		}
 		out.Current.Existed = &existed
 	}
+	etag := ""
+	if !req.transaction.Spans(partition.Slots) { // a response must not depend on the number of partitions
+		etag = etagOf(resp).String()
+	}
 	s := req.session()
 	for i := range out.Results {
-		out.Results[i] = transactionResult(resp, &branch[i], &result.Operations[i])
+		out.Results[i] = transactionResult(etag, &branch[i], &result.Operations[i])
 		if !s.MayRead(string(branch[i].Key)) {
 			out.Results[i].Existed = nil
 		}
@@ -209,22 +221,22 @@ func rejectionProblem(result *transaction.Result, branch []transaction.Op, name 
 	}
 }
 
-func transactionValue(resp *replica.Response, v *transaction.Value) operationResult {
-	return valueResult(entry.ETag{Lineage: resp.Lineage, Sequence: v.Sequence}, v.Format, v.ExpiresIn, v.Data)
+func transactionValue(v *transaction.Value) operationResult {
+	return valueResult(entry.ETag{Lineage: v.Lineage, Sequence: v.Sequence}, v.Format, v.ExpiresIn, v.Data)
 }
 
-// transactionResult returns the JSON of an operation's result.
-func transactionResult(resp *replica.Response, o *transaction.Op, r *transaction.OperationResult) (out operationResult) {
+// transactionResult returns the JSON of an operation's result. etag belongs to the written values, and may be empty.
+func transactionResult(etag string, o *transaction.Op, r *transaction.OperationResult) (out operationResult) {
 	switch o.Action {
 	case transaction.Get:
 		if r.Value != nil {
-			out = transactionValue(resp, r.Value)
+			out = transactionValue(r.Value)
 		}
 	case transaction.Put, transaction.Increment:
-		out.ETag = etagOf(resp).String()
+		out.ETag = etag
 	case transaction.Touch:
 		if r.Existed {
-			out.ETag = etagOf(resp).String()
+			out.ETag = etag
 		}
 	case transaction.Delete:
 	}

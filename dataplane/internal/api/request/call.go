@@ -137,7 +137,7 @@ func (c *Call) run(partitions int, ops []replica.Operation, results []Result) {
 	sent := make([]int, 0, 16)
 	for i := range ops {
 		op := &ops[i]
-		op.Partition = partition.Of(firstKey(op), partitions)
+		op.Partition = partition.Of(homeKey(op), partitions)
 		op.Deadline = c.deadline.Add(-c.responseTime())
 		if op.Action == replica.Get && results[i].local == notTried {
 			c.readLocal(op, &results[i], partitions)
@@ -170,16 +170,16 @@ func (c *Call) run(partitions int, ops []replica.Operation, results []Result) {
 func (c *Call) result(o *Forwarded) Result {
 	switch d := &o.Decision; {
 	case d.Verdict == routing.OutcomeUnknown:
-		return Result{Failure: ErrOutcomeUnknown}
+		return Result{Failure: o.failure(ErrOutcomeUnknown)}
 	case d.Verdict != routing.Responded:
 		if d.Reason == routing.Abandoned && c.TimeLeft() <= 0 {
 			d.Reason = routing.NoResponse
 		}
 		return Result{Failure: NewUnavailable(c.service.UnavailableReason(o, c.timeout))}
 	case d.Response.Outcome == replica.Overloaded:
-		return Result{Failure: ErrOverloaded}
+		return Result{Failure: o.failure(ErrOverloaded)}
 	case d.Response.Outcome == replica.DiskFull:
-		return Result{Failure: ErrDiskFull}
+		return Result{Failure: o.failure(ErrDiskFull)}
 	default:
 		return Result{Response: d.Response}
 	}
@@ -224,7 +224,7 @@ func (c *Call) query(read func(context.Context) error) *Error {
 // countServed counts an operation that got a response, also for the load of its key.
 func (c *Call) countServed(op *replica.Operation, resp *replica.Response, route Route, partitions int) {
 	c.service.Metrics.CountServed(route)
-	activity.Count(c.service.Activity, firstKey(op), activity.Operation{
+	activity.Count(c.service.Activity, homeKey(op), activity.Operation{
 		Partition: op.Partition, Partitions: partitions, IsRead: IsRead(op), ValueBytes: len(op.Value) + len(resp.Value), From: c.from,
 		IsPipelined: c.IsPipelined,
 	})
@@ -249,10 +249,10 @@ func methodOf(op *replica.Operation) Method {
 	return [...]Method{replica.Get: MethodGet, replica.Put: MethodPut, replica.Delete: MethodDelete, replica.Touch: MethodPatch, replica.Transact: MethodTransaction}[op.Action]
 }
 
-// firstKey returns the key of an operation. The first operation of a transaction stands for all.
-func firstKey(op *replica.Operation) []byte {
+// homeKey returns the key of an operation. The home key of a transaction stands for all its keys.
+func homeKey(op *replica.Operation) []byte {
 	if op.Transaction != nil {
-		return op.Transaction.Then[0].Key
+		return op.Transaction.HomeKey()
 	}
 	return op.Key
 }

@@ -61,6 +61,9 @@ type Tracer interface {
 	StartAttempt(to partition.NodeID, c *partition.Configuration)
 	// EndAttemptWait is called after each wait for an attempt.
 	EndAttemptWait()
+	// EndTransaction replaces both for a transaction across partitions. targets has the node of each partition that
+	// got an attempt. tries is zero if the transaction took no locks.
+	EndTransaction(targets map[partition.ID]partition.NodeID, tries int)
 }
 
 // Forwarded is an operation with the state of its attempts.
@@ -72,6 +75,8 @@ type Forwarded struct {
 	isOpen  bool             // the operation has a request ID that is open
 	attempt int              // the number of the latest attempt; the ends of earlier ones are ignored
 	target  partition.NodeID // the latest attempt went to this node
+
+	driven *drivenTransaction // nil unless the operation is a transaction across partitions
 }
 
 // attemptEnd is the result of one attempt at one operation.
@@ -151,10 +156,17 @@ func (f *Forwarder) unref() {
 }
 
 // Run makes attempts until each operation has a verdict. Each call gives the writes new request IDs.
+// A transaction may have keys of any partitions. Its Op.Partition then becomes the home, or the cause of the failure.
 func (f *Forwarder) Run(ctx context.Context, now replica.Time) {
 	backend := f.service.Backend
+	f.pending = 0
 	for i := range f.Operations {
 		o := &f.Operations[i]
+		o.driven = nil
+		if o.Op.Action == replica.Transact && f.startDriver(ctx, o) {
+			continue
+		}
+		f.pending++
 		action := replica.Get
 		if !IsRead(&o.Op) {
 			action = o.Op.Action
@@ -164,7 +176,17 @@ func (f *Forwarder) Run(ctx context.Context, now replica.Time) {
 		o.request.Reset(o.Op.Partition, action, o.Op.Deadline)
 		o.Decision = routing.Decision{}
 	}
-	f.pending = len(f.Operations)
+	f.makeAttempts(ctx, now)
+	for i := range f.Operations {
+		if o := &f.Operations[i]; o.driven != nil {
+			f.awaitDriver(ctx, o)
+		}
+	}
+}
+
+// makeAttempts returns when each operation without a driver has a verdict.
+func (f *Forwarder) makeAttempts(ctx context.Context, now replica.Time) {
+	backend := f.service.Backend
 	f.wakeAt = atOnce
 	for backend.Fenced() == nil {
 		f.step(now)
@@ -300,7 +322,7 @@ func (f *Forwarder) advance(now replica.Time, index int) {
 		return
 	}
 	m := f.service.Backend.Map()
-	if m != nil && !m.Restore.Admits(f.Restore) {
+	if m != nil && !m.Restore.Admits(f.Restore) && !o.Op.Action.EndsTransaction() {
 		o.Decision = o.request.Abandon(now) // a restore has begun or ended since the request arrived
 	} else {
 		o.Decision = o.request.Next(now, m)

@@ -22,7 +22,9 @@ type scriptedBackend struct {
 func (*scriptedBackend) Fenced() error                                           { return nil }
 func (*scriptedBackend) StartAttempt(partition.NodeID, *partition.Configuration) {}
 func (b *scriptedBackend) EndAttemptWait()                                       { b.wakeUps++ }
-func (b *scriptedBackend) Now() replica.Time                                     { return replica.Time(time.Since(b.began)) }
+
+func (*scriptedBackend) EndTransaction(map[partition.ID]partition.NodeID, int) {}
+func (b *scriptedBackend) Now() replica.Time                                   { return replica.Time(time.Since(b.began)) }
 
 func (*scriptedBackend) Map() *partition.Map {
 	return &partition.Map{Partitions: []partition.Configuration{{Epoch: 1, Primary: "n1"}}}

@@ -20,6 +20,9 @@ const (
 	// body can cause a lot of work. Without the limit, five times the load that three nodes can take delayed their
 	// heartbeats until two were suspected, and writes resumed only 19 s after the load had ended.
 	MaxRunningOperations = 8 << 10
+	// MaxTransactionParts limits the transactions across partitions that a node drives at a time. Each counts with
+	// the number of its partitions.
+	MaxTransactionParts = 4 << 10
 )
 
 // Limits are the limits for clients. Sizes are in bytes. A zero field gets the default at the end of its comment.

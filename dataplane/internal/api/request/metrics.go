@@ -8,6 +8,9 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/twophase"
 )
 
 // Outcome is the result of a request, as a label of the metrics.
@@ -88,6 +91,12 @@ type Metrics struct {
 	responsesRejected       prometheus.Counter
 	runningOperations       prometheus.Gauge
 	batchesRejected         prometheus.Counter
+
+	// These metrics are about transactions across partitions.
+	committed, unwritten, failed, inDoubt    prometheus.Counter
+	transactionRetries, transactionsRejected prometheus.Counter
+	recoveries                               prometheus.Counter
+	transactionParts                         prometheus.Gauge
 }
 
 func newMetrics(r *metrics.Registry) *Metrics {
@@ -121,7 +130,35 @@ func newMetrics(r *metrics.Registry) *Metrics {
 	for route, label := range routeNames {
 		m.served[route] = served.WithLabelValues(label)
 	}
+	m.registerTransactions(r)
 	return m
+}
+
+func (m *Metrics) registerTransactions(r *metrics.Registry) {
+	results := r.CounterVec("transactions_total", "Transactions across partitions that this node has driven, by outcome.", "outcome")
+	m.committed = results.WithLabelValues("committed")
+	m.unwritten = results.WithLabelValues("no-write")
+	m.failed = results.WithLabelValues("failed")
+	m.inDoubt = results.WithLabelValues("outcome-unknown")
+	m.transactionRetries = r.Counter("transaction_retries_total", "Aborted tries of transactions across partitions that this node has repeated.")
+	m.transactionsRejected = r.Counter("transactions_rejected_total", "Transactions across partitions rejected because too many others were running.")
+	m.recoveries = r.Counter("transaction_recoveries_total", "Attempts to end an overdue lock or commit record.")
+	m.transactionParts = r.Gauge("transaction_parts_running", "Partitions of the transactions that this node drives, summed over the transactions.")
+}
+
+// countTransaction counts the result of a driver.
+func (m *Metrics) countTransaction(r *twophase.Result) {
+	m.transactionRetries.Add(float64(max(0, r.Tries-1)))
+	switch d := &r.Decision; {
+	case d.Verdict == routing.OutcomeUnknown:
+		m.inDoubt.Inc()
+	case d.Response.Outcome == replica.Done:
+		m.committed.Inc()
+	case d.Response.Outcome != replica.Decided:
+		m.failed.Inc()
+	case d.Response.OmittedSize == 0: // otherwise the handler runs the transaction again
+		m.unwritten.Inc()
+	}
 }
 
 // failureStatuses has the HTTP status of each outcome that is the cluster's failure, not the client's.

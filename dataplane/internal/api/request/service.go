@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/twophase"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
@@ -53,6 +54,10 @@ type Service struct {
 	RequestMemory     *Budget // bytes that clients send
 	ResponseMemory    *Budget // bytes of large responses
 	RunningOperations *Budget // operations of batches and pipelines
+	TransactionParts  *Budget // partitions of the transactions that have a driver
+
+	drivers    *driverGroup
+	recoveries *recoveries
 
 	created    time.Time
 	log        *slog.Logger
@@ -72,6 +77,7 @@ func New(o Options) (*Service, error) {
 	s := &Service{
 		Backend: o.Backend, Limits: limits, Certificates: o.Certificates, created: time.Now(),
 		log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), registry: metrics.NewRegistry(o.Registerer),
+		drivers: newDriverGroup(), recoveries: newRecoveries(),
 	}
 	s.forwarders.New = func() any { return newForwarder(s) }
 	s.Metrics = newMetrics(s.registry)
@@ -106,6 +112,7 @@ func (s *Service) createBudgets() {
 	s.ResponseMemory = NewBudget(s.Limits.ResponseMemory, m.responseMemory, m.responsesRejected)
 	s.ResponseMemory.largeLimit = s.Limits.ResponseMemory
 	s.RunningOperations = NewBudget(MaxRunningOperations, m.runningOperations, m.batchesRejected)
+	s.TransactionParts = NewBudget(MaxTransactionParts, m.transactionParts, m.transactionsRejected)
 }
 
 func (s *Service) registerGauges() {
@@ -117,8 +124,11 @@ func (s *Service) registerGauges() {
 	r.GaugeFunc("gateway_max_connections", "Maximum number of open client connections.", func() float64 { return float64(s.ConnLimiter.Limit()) })
 }
 
-// Close closes the authorizer and unregisters the gauges.
+// Close lets the drivers of transactions remove their locks, so the backend must still work. Then it closes the
+// authorizer and unregisters the gauges.
 func (s *Service) Close() {
+	s.recoveries.workers.close(0)
+	s.drivers.close(twophase.LockTimeout)
 	s.Authorizer.Close()
 	s.registry.Close()
 }

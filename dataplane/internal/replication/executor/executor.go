@@ -51,6 +51,8 @@ type Host interface {
 	LearnerLimit() int
 	// Report counts and logs an observation of a replica.
 	Report(replica.Observation)
+	// Recover starts the recovery of a lock or a commit record (X9).
+	Recover(replica.Overdue)
 }
 
 // Workers start the goroutines that may wait for the disk. Any goroutine may call Go.
@@ -332,10 +334,13 @@ func (e *Executor) respond(t replica.Time, a *replica.Response) {
 	r.respond(a.CheckLease(t))
 }
 
-// passOn passes observations, proposals and snapshot requests to the node.
+// passOn passes observations, overdue transactions, proposals and snapshot requests to the node.
 func (e *Executor) passOn(o *replica.Output) {
 	for _, obs := range o.Observations {
 		e.Host.Report(obs)
+	}
+	for _, overdue := range o.Overdue {
+		e.Host.Recover(overdue)
 	}
 	for _, change := range o.Changes {
 		e.Coordinators.ProposeNotify(change, func() { // no coordinator has received the proposal (C1)

@@ -98,6 +98,7 @@ func (testHost) Backpressure() replica.Backpressure { return replica.NoBackpress
 func (testHost) LearnerLimit() int                  { return replica.Unlimited }
 func (testHost) TakeEntries(int) int                { return replica.Unlimited }
 func (testHost) Report(replica.Observation)         {}
+func (testHost) Recover(replica.Overdue)            {}
 func (h testHost) Go(read func())                   { h.reads <- read }
 
 // memoryDriver keeps the states of replicas in memory, and publishes nothing.

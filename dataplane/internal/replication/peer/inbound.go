@@ -224,7 +224,7 @@ func (h *inboundHandler) Request(c transport.Conn, body []byte, reply func(body 
 		h.list(s, body, reply)
 	case ok && s.class == Large && wire.IsPoll(body):
 		h.poll(s, body, reply)
-	case ok && (s.class == Data || s.class == Large):
+	case ok && s.class != Bulk:
 		h.operation(s, body, reply)
 	case ok && s.class == Bulk:
 		h.node.Snapshots().Request(s, body, reply)
@@ -249,7 +249,7 @@ func (h *inboundHandler) operation(s *Session, body []byte, reply func(body []by
 		decode = wire.DecodeOperationInPlace
 	}
 	op, err := decode(body, h.Now())
-	if err != nil || int(op.Partition) >= s.partitions {
+	if err != nil || int(op.Partition) >= s.partitions || (s.class == Beacon && !op.Action.EndsTransaction()) {
 		reply(nil)
 		return
 	}

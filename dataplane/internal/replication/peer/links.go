@@ -85,7 +85,10 @@ const replyGrace = 500 * time.Millisecond
 
 // classOf returns the link of an operation. Entries must not wait behind a large request or reply.
 func classOf(op *replica.Operation) Class {
-	if wire.IsLarge(op.Value) || op.MaxValueSize > replica.LargeValue {
+	switch {
+	case op.Action.EndsTransaction(): // operations that wait for a lock may have filled the other connections (X7)
+		return Beacon
+	case wire.IsLarge(op.Value), op.MaxValueSize > replica.LargeValue, op.Part != nil && op.Part.MaxValueSize > replica.LargeValue:
 		return Large
 	}
 	return Data

@@ -28,7 +28,7 @@ const (
 	// frames are written and read instead of one.
 	Data
 	// Beacon connections carry beacons and their replies. Leases depend on these messages, which must not
-	// wait behind other messages.
+	// wait behind other messages. The connections also carry the small operations that end transactions.
 	Beacon
 	// Large connections carry entries and forwarded operations with large values, so that small messages
 	// do not wait behind large ones.

@@ -1,0 +1,85 @@
+package request
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/twophase"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// driverGroup has the goroutines of drivers, which may outlast their requests. It is safe for concurrent use.
+type driverGroup struct {
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	mu       sync.Mutex
+	isClosed bool
+}
+
+func newDriverGroup() *driverGroup {
+	ctx, cancel := context.WithCancel(context.Background())
+	return &driverGroup{ctx: ctx, cancel: cancel}
+}
+
+// start runs a function on a new goroutine. It returns false if the group is closed.
+func (g *driverGroup) start(run func()) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.isClosed {
+		g.running.Go(run)
+	}
+	return !g.isClosed
+}
+
+// close waits for the goroutines, and cancels them after the grace.
+func (g *driverGroup) close(grace time.Duration) {
+	g.mu.Lock()
+	g.isClosed = true
+	g.mu.Unlock()
+	timer := time.AfterFunc(grace, g.cancel)
+	g.running.Wait()
+	timer.Stop()
+	g.cancel()
+}
+
+// driverNode implements twophase.Node.
+type driverNode struct{ Backend }
+
+// NewTransactionID implements twophase.Node.
+func (n driverNode) NewTransactionID() entry.TransactionID {
+	id, _ := n.OpenRequest()
+	n.CloseRequest(id)
+	return entry.TransactionID(id)
+}
+
+// routeRound forwards the operations of a driver's round, and returns their verdicts. It records the node that got each
+// partition's last attempt, unless targets is nil.
+func (s *Service) routeRound(ctx context.Context, round []replica.Operation, abandonAt replica.Time, targets map[partition.ID]partition.NodeID) []routing.Decision {
+	f := s.AcquireForwarder(0)
+	defer f.Finish()
+	now := s.Backend.Now()
+	for _, op := range round {
+		if op.Action == replica.Finish { // a client's short timeout must not leave the lock to recovery
+			op.Deadline = max(op.Deadline, now.Add(twophase.LockTimeout))
+		}
+		f.Add(op)
+	}
+	f.abandonAt = abandonAt
+	f.Run(ctx, now)
+	verdicts := make([]routing.Decision, len(round))
+	for i := range verdicts {
+		o := &f.Operations[i]
+		verdicts[i] = o.Decision
+		s.Metrics.CountRetries(o)
+		if targets != nil && o.target != "" {
+			targets[o.Op.Partition] = o.target
+		}
+	}
+	return verdicts
+}

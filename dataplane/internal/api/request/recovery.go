@@ -1,0 +1,107 @@
+package request
+
+import (
+	"sync"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/twophase"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// maxRecoveryWorkers limits the running recoveries of one recoveryQueue.
+const maxRecoveryWorkers = 16
+
+// recoveries has the overdue locks and commit records that this node works on (X9). It is safe for concurrent use.
+type recoveries struct {
+	workers *driverGroup
+
+	mu      sync.Mutex
+	queues  map[recoveryClass]*recoveryQueue // only queues with workers
+	pending map[recoveryID]bool              // these recoveries wait or run
+}
+
+// recoveryClass selects a queue. So an unavailable home delays only its own locks, and commit records delay no lock.
+type recoveryClass struct {
+	home   partition.ID
+	isLock bool
+}
+
+type recoveryID struct {
+	partition   partition.ID
+	transaction entry.TransactionID
+}
+
+type recoveryQueue struct {
+	waiting []replica.Overdue
+	workers int
+}
+
+func newRecoveries() *recoveries {
+	return &recoveries{workers: newDriverGroup(), queues: map[recoveryClass]*recoveryQueue{}, pending: map[recoveryID]bool{}}
+}
+
+// Recover tries to end a lock or a commit record in the background, unless it does so already. It does not block.
+func (s *Service) Recover(o replica.Overdue) {
+	class := recoveryClass{home: o.Step.Home, isLock: o.Partition != o.Step.Home}
+	if s.recoveries.add(class, o) {
+		s.recoveries.workers.start(func() { s.recoverAll(class) })
+	}
+}
+
+// recoverAll works on a queue until it is empty.
+func (s *Service) recoverAll(class recoveryClass) {
+	r := s.recoveries
+	ctx := r.workers.ctx
+	for o, ok := r.take(class); ok && ctx.Err() == nil; o, ok = r.take(class) {
+		s.Metrics.recoveries.Inc()
+		for d := twophase.Recover(driverNode{s.Backend}, o); len(d.Round()) > 0; {
+			d.Advance(s.routeRound(ctx, d.Round(), never, nil))
+		}
+		r.remove(o)
+	}
+}
+
+// add queues a recovery that is not pending, and reports whether the caller must start a worker.
+func (r *recoveries) add(class recoveryClass, o replica.Overdue) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	id := recoveryID{o.Partition, o.Step.ID}
+	if r.pending[id] {
+		return false
+	}
+	r.pending[id] = true
+	if r.queues[class] == nil {
+		r.queues[class] = &recoveryQueue{}
+	}
+	q := r.queues[class]
+	q.waiting = append(q.waiting, o)
+	if q.workers == maxRecoveryWorkers {
+		return false
+	}
+	q.workers++
+	return true
+}
+
+// take returns the oldest recovery of a queue. If there is none, the worker must exit.
+func (r *recoveries) take(class recoveryClass) (o replica.Overdue, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	q := r.queues[class]
+	if len(q.waiting) > 0 {
+		o = q.waiting[0]
+		q.waiting = q.waiting[1:]
+		return o, true
+	}
+	q.workers--
+	if q.workers == 0 {
+		delete(r.queues, class)
+	}
+	return o, false
+}
+
+func (r *recoveries) remove(o replica.Overdue) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.pending, recoveryID{o.Partition, o.Step.ID})
+}

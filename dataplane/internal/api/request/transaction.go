@@ -1,0 +1,183 @@
+package request
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/twophase"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// resultOverhead is roughly what the encoding of a result adds to each value, in bytes.
+const resultOverhead = 128
+
+// notSent is the verdict of an operation that this node has given up before its first attempt.
+var notSent = routing.Decision{Step: routing.Finish, Verdict: routing.Unavailable, Reason: routing.Abandoned}
+
+// drivenTransaction is a transaction across partitions. Its driver has a goroutine of its own, so that it removes its
+// locks also when the client has disconnected.
+type drivenTransaction struct {
+	service    *Service
+	op         replica.Operation
+	partitions int          // the cluster has this many partitions
+	abandonAt  replica.Time // the result is due at this time
+
+	// The handler may read result and targets when done is closed.
+	done    chan struct{}
+	result  twophase.Result
+	targets map[partition.ID]partition.NodeID // nil without a trace
+
+	mu          sync.Mutex
+	isAbandoned bool // the handler does not wait any more
+	mayCommit   bool // the current try has sent a Decide that can write
+}
+
+// startDriver starts the driver of a Transact operation, if its keys are in several partitions. It returns false if the
+// operation goes to one partition like any other.
+func (f *Forwarder) startDriver(ctx context.Context, o *Forwarded) bool {
+	s := f.service
+	m := s.Backend.Map()
+	isPlaced := m != nil && len(m.Partitions) > 0
+	if isPlaced && !o.Op.Transaction.Spans(len(m.Partitions)) {
+		return false
+	}
+	o.Decision = notSent
+	if !isPlaced { // the node was fenced after the request had arrived
+		return true
+	}
+	t := &drivenTransaction{
+		service: s, op: o.Op, partitions: len(m.Partitions), done: make(chan struct{}),
+		abandonAt: min(f.abandonAt, o.Op.Deadline.Add(routing.DeadlineGrace)),
+	}
+	if f.Tracer != nil {
+		t.targets = map[partition.ID]partition.NodeID{}
+	}
+	f.refs.Add(1) // the driver keeps the request's body
+	run := func() {
+		defer f.unref()
+		t.run(ctx)
+	}
+	if s.drivers.start(run) {
+		o.driven = t
+	} else {
+		f.unref()
+	}
+	return true
+}
+
+// awaitDriver sets the verdict of an operation that has a driver.
+func (f *Forwarder) awaitDriver(ctx context.Context, o *Forwarded) {
+	t := o.driven
+	select {
+	case <-t.done:
+	case <-ctx.Done():
+	}
+	select {
+	case <-t.done:
+		o.Decision = t.result.Decision
+		o.Op.Partition = t.result.Partition
+		if f.Tracer != nil {
+			f.Tracer.EndTransaction(t.targets, t.result.Tries)
+		}
+	default:
+		o.Decision = t.abandon()
+	}
+}
+
+// run drives the transaction to its end. ctx belongs to the request.
+func (t *drivenTransaction) run(ctx context.Context) {
+	s := t.service
+	parts := Reservation{budget: s.TransactionParts}
+	defer parts.Release()
+	if !parts.Grow(ctx, countParts(t.op.Transaction, t.partitions), t.op.Deadline.Sub(s.Backend.Now())) {
+		overloaded := routing.Decision{Step: routing.Finish, Verdict: routing.Responded, Response: replica.Response{Outcome: replica.Overloaded}}
+		t.publish(twophase.Result{Decision: overloaded, Partition: t.op.Partition})
+		return
+	}
+	d := twophase.Begin(driverNode{s.Backend}, t.partitions, t.op)
+	for d.Result() == nil {
+		d.Advance(t.route(ctx, d.Round()))
+	}
+	t.publish(*d.Result())
+	for len(d.Round()) > 0 {
+		d.Advance(s.routeRound(s.drivers.ctx, d.Round(), never, nil))
+	}
+}
+
+// countParts returns how many partitions have keys of a transaction.
+func countParts(t *transaction.Transaction, partitions int) int {
+	seen := map[partition.ID]bool{}
+	for key := range t.Keys {
+		seen[partition.Of(key, partitions)] = true
+	}
+	return len(seen)
+}
+
+// route returns the verdicts of a round before the result. Only rounds without locks end with the request: a Prepare
+// that was given up could lock its keys after the abort.
+func (t *drivenTransaction) route(ctx context.Context, round []replica.Operation) []routing.Decision {
+	action := round[0].Action
+	if action != replica.Finish && !t.mayContinue(action) {
+		return slices.Repeat([]routing.Decision{notSent}, len(round))
+	}
+	if action == replica.Prepare || action == replica.Decide || action == replica.Finish {
+		ctx = t.service.drivers.ctx
+	}
+	return t.service.routeRound(ctx, round, t.abandonAt, t.targets)
+}
+
+// mayContinue records the next round, and reports whether the handler still waits.
+func (t *drivenTransaction) mayContinue(next replica.Action) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.mayCommit = next == replica.Decide && !t.op.Transaction.IsReadOnly()
+	return !t.isAbandoned
+}
+
+// abandon prevents any further Decide, and returns what is known of the outcome (X6).
+func (t *drivenTransaction) abandon() routing.Decision {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.isAbandoned = true
+	verdict := notSent
+	if t.mayCommit {
+		verdict.Verdict = routing.OutcomeUnknown
+	}
+	return verdict
+}
+
+// publish passes the result to the handler.
+func (t *drivenTransaction) publish(r twophase.Result) {
+	if r.Decision.Reason == routing.Abandoned && t.service.Backend.Now() >= t.abandonAt {
+		r.Decision.Reason = routing.NoResponse
+	}
+	a := &r.Decision.Response
+	if a.OmittedSize > 0 { // votes count only values, but MaxValueSize limits the encoding
+		a.OmittedSize += resultOverhead * (1 + max(len(t.op.Transaction.Then), len(t.op.Transaction.Else)))
+	}
+	a.OmitLongValue(t.op.MaxValueSize)
+	t.service.Metrics.countTransaction(&r)
+	t.result = r
+	close(t.done)
+}
+
+// Blame returns the detail of an operation's failure. For a transaction across partitions, it adds the partition
+// that has caused the failure.
+func (o *Forwarded) Blame(detail string) string {
+	if o.driven == nil || o.Decision.Reason == routing.Abandoned {
+		return detail
+	}
+	return o.Op.Partition.String() + ": " + detail
+}
+
+// failure is Blame for an Error.
+func (o *Forwarded) failure(e *Error) *Error {
+	if o.driven == nil {
+		return e
+	}
+	return &Error{e.Kind, o.Blame(e.Detail)}
+}
