@@ -115,7 +115,7 @@ func TestLimitsOfFlagsAreEnforced(t *testing.T) {
 		{node, "--watch-history", "1023KiB"},
 		{node, "--disk-resume", "511MiB"},
 		{node, "--expiry-rate", "-1"}, {node, "--expiry-rate", "0"}, {node, "--hash-check-interval", "0"},
-		{node, "--redis-timeout", "0"}, {node, "--redis-max-keys", "0"},
+		{node, "--redis-timeout", "0"}, {node, "--redis-max-keys", "0"}, {node, "--redis-script-workers", "0"},
 		{node, "--max-watches", "0"}, {node, "--max-initial-reads", "0"},
 		{node, "--http-idle-timeout", "0"}, {coordinator, "--http-idle-timeout", "0"},
 		{coordinator, "--replace-after", "0"},

@@ -45,6 +45,7 @@ type redisFlags struct {
 	RedisTimeout              time.Duration `placeholder:"DURATION" default:"1.5s" limit:"10ms to 1m" help:"Time within which a command gets a reply. Keep it below the timeout of the clients, because many then retry the command."`
 	RedisMaxConnectionAge     time.Duration `placeholder:"DURATION" default:"0" limit:"0, or at least 1s" help:"Like --max-connection-age, for --redis-addr. The protocol cannot announce a close, so a client that does not retry may see a command fail. 0: no limit."`
 	RedisMaxKeys              int           `placeholder:"N" default:"10000" limit:"above 0" help:"Maximum number of keys that KEYS returns. Above the limit, KEYS fails. SCAN has no limit."`
+	RedisScriptWorkers        int           `placeholder:"N" default:"4" limit:"1 to 256" help:"Maximum number of processes that run Lua scripts. They start on demand, and each may use 128 MiB."`
 	RedisAllowFlush           bool          `help:"Allow FLUSHDB and FLUSHALL. They delete the keys of all applications, also those written over HTTP."`
 }
 
@@ -83,7 +84,7 @@ type shutdownFlags struct {
 func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
 	err := errors.Join(c.validate(c.HTTPAddr, c.PeerAddr), checkAboveZero("expiry-rate", c.ExpiryRate), checkAboveZero("hash-check-interval", c.HashCheckInterval),
 		checkAboveZero("max-watches", c.MaxWatches), checkAboveZero("max-initial-reads", c.MaxInitialReads),
-		checkAboveZero("redis-timeout", c.RedisTimeout), checkAboveZero("redis-max-keys", c.RedisMaxKeys))
+		checkAboveZero("redis-timeout", c.RedisTimeout), checkAboveZero("redis-max-keys", c.RedisMaxKeys), checkAboveZero("redis-script-workers", c.RedisScriptWorkers))
 	if err != nil {
 		return usageError(err)
 	}
@@ -175,7 +176,7 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 		NodeID: partition.NodeID(c.ID), DataDir: string(c.DataDir), HTTPAddr: c.HTTPAddr, PeerAddr: c.PeerAddr,
 		AdvertiseHTTPAddr: c.AdvertiseHTTPAddr, AdvertisePeerAddr: c.AdvertisePeerAddr,
 		RedisAddr: c.RedisAddr, RedisClusterAddr: c.RedisClusterAddr, AdvertiseRedisClusterAddr: c.AdvertiseRedisClusterAddr,
-		Redis:         dataplane.RedisLimits{Timeout: c.RedisTimeout, MaxConnectionAge: c.RedisMaxConnectionAge, MaxKeys: c.RedisMaxKeys, AllowFlush: c.RedisAllowFlush},
+		Redis:         dataplane.RedisLimits{Timeout: c.RedisTimeout, MaxConnectionAge: c.RedisMaxConnectionAge, MaxKeys: c.RedisMaxKeys, AllowFlush: c.RedisAllowFlush, ScriptWorkers: c.RedisScriptWorkers},
 		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, Insecure: c.Insecure, Coordinators: c.Coordinators, Zone: c.Zone,
 		MemtableSize: int64(c.MemtableSize), WALRetention: int64(c.WALRetention),
 		InboxBytes: int64(c.InboxMemory), WatchHistory: int64(c.WatchHistory),

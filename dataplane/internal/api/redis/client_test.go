@@ -58,6 +58,9 @@ func TestVerbsOfCommands(t *testing.T) {
 			l:     "SCAN 0,KEYS *,DBSIZE,INFO keyspace",
 			l | w: "FLUSHDB,FLUSHALL",
 		}
+		digest := n.server.scripts.add([]byte("return"))
+		needs[r] += ",EVAL_RO return 1 k,EVALSHA_RO " + digest + " 1 k"
+		needs[r|w] += ",EVAL return 1 k,EVALSHA " + digest + " 1 k"
 		for _, has := range []access.Verbs{r, w, l, r | w, r | l, w | l} {
 			c := n.dialWith(n.newToken(has, ""))
 			elsewhere := n.dialWith(n.newToken(has, "other/"))

@@ -82,9 +82,6 @@ func unknownCommand(words [][]byte, name string) replyError {
 	parent, _, _ := strings.Cut(name, "|")
 	for feature, names := range missingFeatures {
 		if list := strings.Fields(names); slices.Contains(list, name) || slices.Contains(list, parent) {
-			if feature == "scripts" {
-				feature += ", which the lock of a library may use"
-			}
 			return replyError("ERR unknown command '" + text + "': Holdfast has no " + feature + "; see " + page)
 		}
 	}
@@ -97,6 +94,10 @@ func wrongArity(name string) replyError {
 
 // keysOf returns the keys among the arguments of a command that has keys.
 func (cmd *command) keysOf(args [][]byte) [][]byte {
+	if cmd.keys == countedKeys {
+		keys, _ := scriptKeys(args) // planEval reports the error
+		return keys
+	}
 	keys := args[cmd.keys.first:]
 	if cmd.keys.last > 0 {
 		keys = args[cmd.keys.first : cmd.keys.last+1]
@@ -155,7 +156,12 @@ func infoOf(commands []*command) resp.Reply {
 		if cmd.keys.first > 0 {
 			specs = append(specs, cmd.keys.spec(access))
 		}
-		items[i] = resp.Array(resp.Text(cmd.name), resp.Int(cmd.arity), resp.Set(flags...), resp.Int(cmd.keys.first), resp.Int(cmd.keys.last), resp.Int(cmd.keys.step),
+		fixed := cmd.keys
+		if fixed == countedKeys {
+			fixed = keyRange{}
+			flags = append(flags, resp.Status("movablekeys"))
+		}
+		items[i] = resp.Array(resp.Text(cmd.name), resp.Int(cmd.arity), resp.Set(flags...), resp.Int(fixed.first), resp.Int(fixed.last), resp.Int(fixed.step),
 			resp.Set(categories...), resp.Set(tips[cmd.name]...), resp.Set(specs...), infoOf(cmd.subcommands))
 	}
 	return resp.Array(items...)
@@ -175,11 +181,17 @@ func (k keyRange) spec(access string) resp.Reply {
 	if last > 0 {
 		last -= k.first
 	}
+	find := resp.Map(resp.Text("type"), resp.Text("range"), resp.Text("spec"),
+		resp.Map(resp.Text("lastkey"), resp.Int(last), resp.Text("keystep"), resp.Int(k.step), resp.Text("limit"), resp.Int(0)))
+	if k == countedKeys {
+		k.first--
+		find = resp.Map(resp.Text("type"), resp.Text("keynum"), resp.Text("spec"),
+			resp.Map(resp.Text("keynumidx"), resp.Int(0), resp.Text("firstkey"), resp.Int(1), resp.Text("keystep"), resp.Int(1)))
+	}
 	return resp.Map(
 		resp.Text("flags"), resp.Set(resp.Status(access)),
 		resp.Text("begin_search"), resp.Map(resp.Text("type"), resp.Text("index"), resp.Text("spec"), resp.Map(resp.Text("index"), resp.Int(k.first))),
-		resp.Text("find_keys"), resp.Map(resp.Text("type"), resp.Text("range"), resp.Text("spec"),
-			resp.Map(resp.Text("lastkey"), resp.Int(last), resp.Text("keystep"), resp.Int(k.step), resp.Text("limit"), resp.Int(0))),
+		resp.Text("find_keys"), find,
 	)
 }
 

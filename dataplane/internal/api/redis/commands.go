@@ -23,6 +23,9 @@ type keyRange struct{ first, last, step int }
 
 var oneKey, twoKeys, onlyKeys, keysAndValues = keyRange{1, 1, 1}, keyRange{1, 2, 1}, keyRange{1, -1, 1}, keyRange{1, -1, 2}
 
+// countedKeys stands for the keys of a script, which follow their number.
+var countedKeys = keyRange{first: 3}
+
 type flags uint8
 
 const (
@@ -144,6 +147,14 @@ func commandGroups() map[string][]*command {
 			withoutKeys("command|getkeys", -3, 0, (*conn).commandGetKeys, "Returns the keys of a command."),
 		},
 		"scripting": {
+			forKeys("eval", -3, writes, countedKeys, planEval, "Runs a Lua script atomically on the keys that it declares."),
+			forKeys("evalsha", -3, writes, countedKeys, planEval, "Runs the script with a digest."),
+			forKeys("eval_ro", -3, reads, countedKeys, planEval, "Runs a script that only reads."),
+			forKeys("evalsha_ro", -3, reads, countedKeys, planEval, "Runs the script with a digest, which only reads."),
+			withoutKeys("script", -2, 0, nil, "Manages the cache of scripts."),
+			withoutKeys("script|load", 3, 0, (*conn).scriptLoad, "Caches a script, and returns its digest."),
+			withoutKeys("script|exists", -3, 0, (*conn).scriptExists, "Returns whether scripts are cached."),
+			withoutKeys("script|flush", -2, 0, (*conn).scriptFlush, "Empties the cache of scripts."),
 			withoutKeys("function", -2, 0, nil, "Holdfast has no functions."),
 			withoutKeys("function|flush", -2, 0, functionFlush, "Changes nothing."),
 		},
@@ -161,6 +172,6 @@ var missingFeatures = map[string]string{
 		"zrevrangebyscore zrevrank zscan zscore zunion zunionstore",
 	"streams":             "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xtrim",
 	"pub/sub":             "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
-	"scripts":             "eval eval_ro evalsha evalsha_ro fcall fcall_ro script function",
+	"functions":           "fcall fcall_ro function",
 	"client-side caching": "client|tracking client|caching",
 }

@@ -34,6 +34,9 @@ func (c *conn) dispatch(args [][]byte) {
 	if err == nil {
 		err = c.checkDatabase(cmd, args)
 	}
+	if err == nil {
+		cmd, args, err = c.withScript(cmd, args)
+	}
 	switch {
 	case cmd == nil && is(args[0], "exec"): // as in Redis, an EXEC with arguments ends the transaction
 		c.multi = multi{}

@@ -45,7 +45,7 @@ const (
 // onlyOperation returns the operation of a command that needs only one. Call finish with its result.
 func (j *job) onlyOperation() (op replica.Operation, ok bool) {
 	switch {
-	case j.isRead() && len(j.keys) == 1:
+	case j.isRead() && len(j.keys) == 1 && j.bind == nil:
 		return j.get(j.keys[0]), true
 	case j.write != nil && j.isAtomic(len(j.write.Then)):
 		op, err := j.operationFor(j.write)
@@ -168,7 +168,7 @@ func newTurns() (t turns) {
 
 func (j *job) tryOnCopies() (reply resp.Reply, isDone bool, err error) {
 	values, distinct := newCopies(j.keys)
-	if err = j.checkAtomic(len(distinct)); err != nil && !j.isRead() {
+	if err = j.checkAtomic(len(distinct)); err != nil && (!j.isRead() || j.bind != nil) {
 		return reply, false, err
 	}
 	j.held = 0
@@ -178,8 +178,12 @@ func (j *job) tryOnCopies() (reply resp.Reply, isDone bool, err error) {
 	if err != nil {
 		return reply, false, err
 	}
-	if reply = j.onCopies(values); reply.IsError() {
-		return reply, true, nil
+	limits := scriptLimits{server: j.server, timeLeft: j.call.TimeLeft, hold: j.hold}
+	if j.bind != nil {
+		j.bind(&limits)
+	}
+	if reply = j.onCopies(values); reply.IsError() || limits.err != nil {
+		return reply, true, limits.err
 	}
 	if err = j.holdReply(&reply); err != nil || j.isRead() {
 		return reply, true, err

@@ -186,6 +186,7 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 		j.growth = j.growth + p.growth
 		j.hidesAbsence = j.hidesAbsence || p.hidesAbsence
 	}
+	j.bind = bindAll(plans)
 	if len(j.keys) > 0 {
 		j.slot = slotOf(j.keys)
 	}

@@ -28,6 +28,9 @@ type plan struct {
 	onCopies    func(values []*value) resp.Reply // gets a value for each key; after an error, nothing is written
 	needsNoData bool                             // onCopies does not look at the bytes of a value
 	growth      int                              // onCopies may allocate this many bytes for padding
+
+	// bind is set if onCopies runs scripts. The job calls it first.
+	bind func(*scriptLimits)
 }
 
 // reading returns the plan of a command that changes nothing.

@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
@@ -53,12 +54,14 @@ type Limits struct {
 	MaxKeys          int           // limits the keys that KEYS returns: 10,000
 	AllowFlush       bool          // FLUSHDB and FLUSHALL may delete all keys: false
 	MaxConnectionAge time.Duration // a client of the PlainPort must reconnect within this time: no limit
+	ScriptWorkers    int           // limits the processes that run scripts: 4
 }
 
 // WithDefaults returns the limits with defaults for the zero fields.
 func (l Limits) WithDefaults() Limits {
 	l.Timeout = cmp.Or(l.Timeout, 1500*time.Millisecond)
 	l.MaxKeys = cmp.Or(l.MaxKeys, 10_000)
+	l.ScriptWorkers = cmp.Or(l.ScriptWorkers, 4)
 	return l
 }
 
@@ -70,6 +73,9 @@ func (l Limits) Validate() error {
 	}
 	if l.MaxKeys < 1 {
 		errs = append(errs, fmt.Errorf("redis-max-keys: %d, want more than 0", l.MaxKeys))
+	}
+	if l.ScriptWorkers < 1 || l.ScriptWorkers > 256 {
+		errs = append(errs, fmt.Errorf("redis-script-workers: %d, want 1 to 256", l.ScriptWorkers))
 	}
 	return errors.Join(errs...)
 }
@@ -96,6 +102,10 @@ type Server struct {
 	newestMap mapAge
 	attacks   rate.Sometimes // limits the warnings about HTTP requests
 
+	scripts        scriptCache
+	workers        *sandbox.Pool
+	workerFailures rate.Sometimes // limits their warnings
+
 	ctx     context.Context // cancels the commands in progress
 	cancel  context.CancelFunc
 	running sync.WaitGroup // counts the connections
@@ -114,6 +124,8 @@ func NewServer(o Options) *Server {
 		log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), startedAt: time.Now(), commands: newCommandTable(), turns: newTurns(),
 		attacks: rate.Sometimes{Interval: time.Minute}, conns: map[int64]*conn{},
 	}
+	s.workers = sandbox.NewPool(s.limits.ScriptWorkers, s.limits.scriptTime())
+	s.workerFailures.Interval = time.Minute
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -213,6 +225,7 @@ func (s *Server) Close() {
 		c.output.abort()
 	}
 	s.running.Wait()
+	s.workers.Close()
 }
 
 func (s *Server) connCount() int {

@@ -76,6 +76,7 @@ var routeNames = [routeCount]string{"local", "primary", "forwarded"}
 // cost more than counting.
 type Metrics struct {
 	activity *activity.Recorder // the recorder gets the failures
+	scripts  scriptMetrics
 
 	requests                [methodCount][outcomeCount]prometheus.Counter
 	duration                [methodCount]prometheus.Histogram
@@ -101,6 +102,7 @@ type Metrics struct {
 
 func newMetrics(r *metrics.Registry) *Metrics {
 	m := &Metrics{
+		scripts:             newScriptMetrics(r),
 		retries:             r.Counter("gateway_retries_total", "Retries of client requests."),
 		denied:              r.CounterVec("gateway_requests_denied_total", "Requests denied because of their caller's permissions, by error code.", "code"),
 		connectionsRejected: r.Counter("gateway_connections_rejected_total", "HTTP connections that were beyond the limit."),

@@ -28,6 +28,9 @@ const (
 	kindArray
 	kindSet
 	kindMap
+	kindBoolean
+	kindDouble
+	kindBigNumber
 )
 
 // These replies have no arguments. Null stands for a missing value, and NullArray for a transaction that has not run.
@@ -72,6 +75,29 @@ func Set(items ...Reply) Reply { return Reply{kind: kindSet, Items: items} }
 // Map returns a map of alternating names and values. Version 2 has an array for it.
 func Map(items ...Reply) Reply { return Reply{kind: kindMap, Items: items} }
 
+// Boolean returns a boolean. Version 2 has an integer for it.
+func Boolean(b bool) Reply { return Reply{kind: kindBoolean, integer: Bool(b).integer} }
+
+// Double returns a floating-point number. Version 2 has a bulk string for it.
+func Double(text string) Reply { return Reply{kind: kindDouble, text: text} }
+
+// BigNumber returns an integer of any size. Version 2 has a bulk string for it.
+func BigNumber(text string) Reply { return Reply{kind: kindBigNumber, text: text} }
+
+// Type returns the first byte of the reply's encoding. For null it is '_' in both versions.
+func (r *Reply) Type(v Version) byte {
+	if v == 3 {
+		return "__+-:$=*~%#,("[r.kind]
+	}
+	return "__+-:$$***:$$"[r.kind]
+}
+
+// Integer returns the value of an integer.
+func (r *Reply) Integer() int64 { return r.integer }
+
+// Content returns the text of a string or an error.
+func (r *Reply) Content() string { return r.text + string(r.bytes) }
+
 // IsError reports whether the reply is an error.
 func (r *Reply) IsError() bool { return r.kind == kindError }
 
@@ -97,12 +123,16 @@ func (r *Reply) Append(out []byte, v Version) []byte {
 		return appendLine(append(out, '+'), r.text)
 	case r.kind == kindError:
 		return appendLine(append(out, '-'), r.text)
-	case r.kind == kindInteger:
+	case r.kind == kindBoolean && v == 3:
+		return append(out, '#', "ft"[r.integer&1], '\r', '\n')
+	case (r.kind == kindDouble || r.kind == kindBigNumber) && v == 3:
+		return appendLine(append(out, r.Type(v)), r.text)
+	case r.Type(v) == ':':
 		return appendNumber(out, ':', r.integer)
 	case r.kind == kindVerbatim && v == 3:
 		out = append(appendNumber(out, '=', int64(4+len(r.text))), "txt:"...)
 		return append(append(out, r.text...), "\r\n"...)
-	case r.kind == kindBulk, r.kind == kindVerbatim:
+	case r.Type(v) == '$':
 		out = appendNumber(out, '$', int64(len(r.text)+len(r.bytes)))
 		return append(append(append(out, r.text...), r.bytes...), "\r\n"...)
 	case r.kind == kindMap && v == 3:

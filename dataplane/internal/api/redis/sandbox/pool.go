@@ -1,0 +1,134 @@
+// Package sandbox runs the scripts of Redis clients in worker processes, so that no script can harm the node. A worker
+// is the node's own binary. Package redis uses a Pool, and runs the commands that a script sends back.
+//
+// The package knows no command and no key. DESIGN.md has the reasons for it, and the measurements.
+package sandbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
+
+// These errors end a script without a reply.
+var (
+	ErrTimeLimit   = errors.New("the script has exceeded its CPU time")
+	ErrMemoryLimit = errors.New("the script has exceeded its memory")
+	ErrDeadline    = errors.New("no worker has finished the script in time")
+	ErrWorker      = errors.New("the worker process for scripts has failed")
+)
+
+// Script is one run of a script. Its functions are called on the goroutine of Run.
+type Script struct {
+	Text       []byte
+	Keys, Args [][]byte
+	// Call runs a command, and may keep its arguments. An error ends the script. Without Call, the script is only compiled.
+	Call func(args [][]byte) (resp.Reply, error)
+	// Reserve, if set, gets the reply before the worker takes another script. So the number of workers limits the
+	// results that have no reserved memory.
+	Reserve func(*resp.Reply) error
+}
+
+// Pool has the workers of a node. It starts them when they are needed, and has no goroutine. It is safe for
+// concurrent use.
+type Pool struct {
+	cpuTime time.Duration
+	running chan struct{} // an element for each script that has a worker
+	// shares limit each script to half of the workers, so that an endless one does not stop all others. The hash of
+	// its text selects the share.
+	shares [256]chan struct{}
+
+	mu       sync.Mutex
+	idle     []*process
+	isClosed bool
+}
+
+// NewPool returns a pool that gives each script this much CPU time.
+func NewPool(workers int, cpuTime time.Duration) *Pool {
+	p := &Pool{cpuTime: cpuTime, running: make(chan struct{}, workers)}
+	for i := range p.shares {
+		p.shares[i] = make(chan struct{}, max(1, workers/2))
+	}
+	return p
+}
+
+// Run returns the reply of a script, which may be an error reply. The error is one of this package, or that of Call
+// or Reserve.
+func (p *Pool) Run(ctx context.Context, s *Script) (resp.Reply, error) {
+	for _, limit := range []chan struct{}{p.shares[xxhash.Sum64(s.Text)%uint64(len(p.shares))], p.running} {
+		select {
+		case limit <- struct{}{}:
+			defer func() { <-limit }()
+		case <-ctx.Done():
+			return resp.Null, ErrDeadline
+		}
+	}
+	for ctx.Err() == nil {
+		reply, err := p.runOnce(ctx, s)
+		if err == nil && s.Reserve != nil {
+			err = s.Reserve(&reply)
+		}
+		if !errors.Is(err, errExitedWhileIdle) {
+			return reply, err
+		}
+	}
+	return resp.Null, ErrDeadline
+}
+
+func (p *Pool) runOnce(ctx context.Context, s *Script) (reply resp.Reply, err error) {
+	w := p.takeIdle()
+	if w == nil {
+		if w, err = startProcess(); err != nil {
+			return reply, fmt.Errorf("%w: %w", ErrWorker, err)
+		}
+	}
+	isFinished := false
+	cancelKill := context.AfterFunc(ctx, w.kill)
+	defer func() { // Call may panic
+		if !cancelKill() || !isFinished || !p.addIdle(w) {
+			w.close()
+		}
+	}()
+	reply, err = w.run(s, p.cpuTime)
+	isFinished = err == nil
+	if errors.Is(err, ErrWorker) && ctx.Err() != nil {
+		err = ErrDeadline
+	}
+	return reply, err
+}
+
+// takeIdle returns the worker that was used last, or nil.
+func (p *Pool) takeIdle() (w *process) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if last := len(p.idle) - 1; last >= 0 {
+		w = p.idle[last]
+		p.idle = p.idle[:last]
+	}
+	return w
+}
+
+func (p *Pool) addIdle(w *process) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.isClosed {
+		p.idle = append(p.idle, w)
+	}
+	return !p.isClosed
+}
+
+// Close ends the idle workers. Each other one ends before its Run returns.
+func (p *Pool) Close() {
+	p.mu.Lock()
+	p.isClosed = true
+	p.mu.Unlock()
+	for w := p.takeIdle(); w != nil; w = p.takeIdle() {
+		w.close()
+	}
+}

@@ -1,0 +1,136 @@
+package sandbox
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
+
+// errExitedWhileIdle means that the worker has not received the script, so another one may run it.
+var errExitedWhileIdle = errors.New("the worker has exited while it was idle")
+
+// workerEnvironment replaces the node's, which may have secrets. In a binary with cgo, each arena of malloc would
+// take 64 MiB of the address space.
+var workerEnvironment = []string{"GOMAXPROCS=1", "GOTRACEBACK=none", "MALLOC_ARENA_MAX=1"}
+
+// process is the node's side of a worker.
+type process struct {
+	pipes
+	process    *os.Process
+	wait       func() (*os.ProcessState, error)
+	output     *os.File // the worker's standard output and error
+	files      []*os.File
+	hasGreeted bool
+}
+
+func startProcess() (*process, error) {
+	path, err := executable()
+	requestsIn, requestsOut, requestsErr := os.Pipe()
+	repliesIn, repliesOut, repliesErr := os.Pipe()
+	outputIn, outputOut, outputErr := os.Pipe()
+	defer closeAll(requestsIn, repliesOut, outputOut)
+	w := &process{pipes: newPipes(repliesIn, requestsOut), output: outputIn, files: []*os.File{requestsOut, repliesIn, outputIn}}
+	if err = errors.Join(err, requestsErr, repliesErr, outputErr); err == nil {
+		w.process, err = os.StartProcess(path, []string{workerName}, &os.ProcAttr{ //nolint:gosec // the path is that of this binary
+			Env: workerEnvironment, Files: []*os.File{requestsIn, outputOut, outputOut, repliesFile: repliesOut},
+			Sys: &syscall.SysProcAttr{Setpgid: true}, // Ctrl-C is for the node, which finishes its commands
+		})
+	}
+	if err != nil {
+		closeAll(w.files...)
+		return nil, err
+	}
+	w.wait = sync.OnceValues(w.process.Wait)
+	return w, nil
+}
+
+func closeAll(files ...*os.File) {
+	for _, f := range files {
+		f.Close()
+	}
+}
+
+// run sends a script, and serves its commands. After an error, the worker must be closed.
+func (w *process) run(s *Script, cpuTime time.Duration) (resp.Reply, error) {
+	wasIdle := w.hasGreeted
+	if !w.hasGreeted {
+		if kind, m, err := w.receive(); err != nil {
+			return resp.Null, w.failure(err)
+		} else if kind != kindGreeting || m.Integer() != protocolVersion {
+			return resp.Null, fmt.Errorf("%w: the binary was replaced by another version; restart the node", ErrWorker)
+		}
+		w.hasGreeted = true
+	}
+	kind := kindRun
+	if s.Call == nil {
+		kind = kindCompile
+	}
+	err := w.send(kind, resp.Array(resp.Int(int64(cpuTime)), resp.Bytes(s.Text), arrayOf(s.Keys), arrayOf(s.Args)))
+	if err != nil && wasIdle {
+		return resp.Null, errExitedWhileIdle
+	} else if err != nil {
+		return resp.Null, w.failure(err)
+	}
+	return w.serveCommands(s)
+}
+
+func (w *process) serveCommands(s *Script) (resp.Reply, error) {
+	for {
+		kind, m, err := w.receive()
+		switch {
+		case err != nil:
+			return resp.Null, w.failure(err)
+		case kind == kindReply:
+			return m, nil
+		case kind != kindCommand || len(m.Items) == 0 || s.Call == nil:
+			return resp.Null, w.failure(resp.ErrMalformed)
+		}
+		args := make([][]byte, len(m.Items))
+		for i := range args {
+			args[i] = []byte(m.Items[i].Content())
+		}
+		reply, err := s.Call(args)
+		if err != nil {
+			return resp.Null, err
+		}
+		if err = w.send(kindReply, reply); err != nil {
+			return resp.Null, w.failure(err)
+		}
+	}
+}
+
+func arrayOf(list [][]byte) resp.Reply {
+	items := make([]resp.Reply, len(list))
+	for i, b := range list {
+		items[i] = resp.Bytes(b)
+	}
+	return resp.Array(items...)
+}
+
+// failure ends the worker, and returns why its pipe has failed.
+func (w *process) failure(cause error) error {
+	w.kill()
+	state, _ := w.wait() // a nil state has the code -1
+	switch code := state.ExitCode(); {
+	case code == exitTime:
+		return ErrTimeLimit
+	case code == exitMemory && w.hasGreeted:
+		return ErrMemoryLimit
+	}
+	output, _ := io.ReadAll(io.LimitReader(w.output, 512)) // the output only adds detail
+	return fmt.Errorf("%w: %w; %v; output %q", ErrWorker, cause, state, output)
+}
+
+func (w *process) kill() { _ = w.process.Kill() } // an error means that the worker has exited
+
+func (w *process) close() {
+	w.kill()
+	_, _ = w.wait() // only failure needs the exit code
+	closeAll(w.files...)
+}

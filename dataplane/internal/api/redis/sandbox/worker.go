@@ -1,0 +1,157 @@
+package sandbox
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"runtime/debug"
+	"runtime/metrics"
+	"sync"
+	"syscall"
+	"time"
+
+	lua "github.com/yuin/gopher-lua"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
+
+const (
+	// workerName is the whole command line of a worker.
+	workerName = "holdfast-script"
+	// repliesFile is the descriptor on which a worker sends. Another package's init may write to standard output.
+	repliesFile = 3
+	// MaxMemory limits the memory of a worker, in bytes.
+	MaxMemory = 128 << 20
+	// checkInterval is how often a worker checks a running script.
+	checkInterval = 5 * time.Millisecond
+)
+
+// These are the exit codes of a worker.
+const (
+	exitFailed = 1
+	exitMemory = 2 // Go's runtime uses this code too, if it gets no memory or no stack
+	exitTime   = 3
+)
+
+// init turns the process into a worker before main runs. So every binary that contains a node can be its worker,
+// also a test or an application that embeds it.
+func init() {
+	if len(os.Args) == 1 && os.Args[0] == workerName {
+		failed := make(chan error)
+		go func() { failed <- serve() }() // this goroutine is locked to its thread, which makes scheduling slow
+		fmt.Fprintln(os.Stderr, <-failed)
+		syscall.Exit(exitFailed)
+	}
+}
+
+// serve runs scripts until the node closes the pipe, or exits.
+func serve() error {
+	node := newPipes(os.Stdin, os.NewFile(repliesFile, "replies"))
+	in := interpreter.New(func(args []resp.Reply) resp.Reply {
+		sendErr := node.send(kindCommand, resp.Array(args...))
+		_, reply, err := node.receive()
+		if sendErr != nil || err != nil {
+			syscall.Exit(exitFailed) // the script could catch an error
+		}
+		return reply
+	})
+	w := newWatchdog() // the runtime opens files for its first timer
+	if err := confine(); err != nil {
+		return fmt.Errorf("set resource limits: %w", err)
+	}
+	err := node.send(kindGreeting, resp.Int(protocolVersion))
+	for err == nil {
+		err = serveScript(node, in, w)
+	}
+	return err
+}
+
+func serveScript(node pipes, in *interpreter.Interpreter, w *watchdog) error {
+	kind, m, err := node.receive()
+	if err != nil {
+		return err
+	}
+	w.start(time.Duration(m.Items[0].Integer()))
+	reply := in.Check(m.Items[1].Content())
+	if kind == kindRun && !reply.IsError() {
+		reply = in.Run(m.Items[1].Content(), &m.Items[2], &m.Items[3])
+	}
+	wasLarge := w.stop()
+	err = node.send(kindReply, reply)
+	if wasLarge {
+		debug.FreeOSMemory()
+	}
+	return err
+}
+
+// confine sets the limits of the worker. It cannot open a file or a socket afterwards.
+func confine() error {
+	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP) // systemd signals all processes of a service
+	debug.SetGCPercent(400)
+	debug.SetMemoryLimit(MaxMemory * 3 / 4)
+	debug.SetMaxStack(MaxMemory / 4)
+	lua.MaxArrayIndex = MaxMemory / 16 // no array can be that long, so larger keys belong in the hash table
+	err := confineMemory()
+	for _, resource := range []int{syscall.RLIMIT_NOFILE, syscall.RLIMIT_FSIZE, syscall.RLIMIT_CORE} {
+		err = errors.Join(err, syscall.Setrlimit(resource, &syscall.Rlimit{}))
+	}
+	return err
+}
+
+// watchdog exits the worker if a script exceeds a limit. Go preempts the script, also inside a library function.
+type watchdog struct {
+	mu       sync.Mutex
+	timer    *time.Timer
+	cpuLimit time.Duration // 0 between scripts
+	memory   uint64        // the bytes at the script's last check
+}
+
+func newWatchdog() *watchdog {
+	w := &watchdog{}
+	w.timer = time.AfterFunc(checkInterval, w.check)
+	return w
+}
+
+func (w *watchdog) start(cpuTime time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.cpuLimit = usedCPU() + cpuTime
+	w.memory = 0
+	w.timer.Reset(checkInterval)
+}
+
+// stop reports whether the script has left so much garbage that the next one might lack memory.
+func (w *watchdog) stop() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.cpuLimit = 0
+	w.timer.Stop()
+	return w.memory > MaxMemory/3
+}
+
+func (w *watchdog) check() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.cpuLimit == 0 {
+		return
+	}
+	samples := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
+	metrics.Read(samples)
+	w.memory = samples[0].Value.Uint64() - samples[1].Value.Uint64()
+	switch {
+	case w.memory > MaxMemory:
+		syscall.Exit(exitMemory)
+	case usedCPU() > w.cpuLimit:
+		syscall.Exit(exitTime)
+	}
+	w.timer.Reset(checkInterval)
+}
+
+// usedCPU returns the CPU time of the process. Unlike a clock, it does not advance while the machine is busy or paused.
+func usedCPU() time.Duration {
+	var usage syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // it fails only for wrong arguments
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}

@@ -1,0 +1,261 @@
+package redis
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+)
+
+// maxScriptBytes limits the text of a script.
+const maxScriptBytes = 256 << 10
+
+const (
+	errNoScript       replyError = "NOSCRIPT No matching script. Please use EVAL."
+	errScriptTooLarge replyError = "ERR a script may have 256 KiB; pass data as arguments"
+)
+
+var (
+	errScriptDeadline = request.NewUnavailable("the script has not finished in time, or all workers were busy; nothing was applied")
+	errScriptWorker   = request.NewUnavailable("the worker process for scripts has failed; nothing was applied. The node's log has the reason")
+)
+
+// scriptLimits is what a job lends to its scripts.
+type scriptLimits struct {
+	server   *Server
+	timeLeft func() time.Duration
+	hold     func(bytes int) error // reserves memory until the job ends
+	err      error                 // a script sets a retryable error, which fails the whole job
+}
+
+// bindAll returns the bind of a transaction, or nil if it has no script.
+func bindAll(plans []plan) func(*scriptLimits) {
+	if !slices.ContainsFunc(plans, func(p plan) bool { return p.bind != nil }) {
+		return nil
+	}
+	return func(l *scriptLimits) {
+		for i := range plans {
+			if bind := plans[i].bind; bind != nil {
+				bind(l)
+			}
+		}
+	}
+}
+
+// script is a parsed EVAL.
+type script struct {
+	text       []byte
+	keys, args [][]byte
+	verbs      access.Verbs // the caller has these permissions for each key, and no command may need more
+	maxValue   int
+	limits     *scriptLimits
+}
+
+// scriptKeys returns the keys that an EVAL declares.
+func scriptKeys(args [][]byte) ([][]byte, error) {
+	count, err := parseInt(args[2])
+	switch {
+	case err != nil:
+		return nil, err
+	case count < 0:
+		return nil, replyError("ERR Number of keys can't be negative")
+	case count > int64(len(args)-3):
+		return nil, replyError("ERR Number of keys can't be greater than number of args")
+	}
+	return slices.Clip(args[3 : 3+count]), nil
+}
+
+// planEval plans all forms of EVAL. withScript has replaced each EVALSHA whose script is known.
+func planEval(r invocation) (plan, error) {
+	keys, err := scriptKeys(r.args)
+	if err != nil {
+		return plan{}, err
+	}
+	if strings.HasPrefix(r.name, "evalsha") {
+		return plan{}, errNoScript
+	}
+	if len(keys) > transaction.MaxKeys { // a job that only reads would read them separately
+		return plan{}, errTooManyKeys
+	}
+	s := &script{text: r.args[1], keys: keys, args: r.args[3+len(keys):], verbs: access.Read, maxValue: r.maxValue}
+	isReadOnly, err := parseHeader(s.text)
+	if !isReadOnly && r.name == "eval" {
+		s.verbs |= access.Write
+	}
+	return plan{verbs: s.verbs, onCopies: s.run, bind: func(l *scriptLimits) { s.limits = l }}, err
+}
+
+// parseHeader checks the size of a script, and its first line if that is like "#!lua flags=no-writes".
+func parseHeader(text []byte) (isReadOnly bool, err error) {
+	if len(text) > maxScriptBytes {
+		return false, errScriptTooLarge
+	}
+	if !bytes.HasPrefix(text, []byte("#!")) {
+		return false, nil
+	}
+	line, _, _ := bytes.Cut(text, []byte("\n"))
+	words := strings.Fields(string(line))
+	if words[0] != "#!lua" {
+		return false, replyError(fmt.Sprintf("ERR Unexpected engine in script shebang: %.64s", words[0]))
+	}
+	for _, word := range words[1:] {
+		list, ok := strings.CutPrefix(word, "flags=")
+		if !ok {
+			return false, replyError(fmt.Sprintf("ERR Unknown lua shebang option: %.64s", word))
+		}
+		for flag := range strings.SplitSeq(list, ",") {
+			switch flag {
+			case "no-writes":
+				isReadOnly = true
+			case "", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys":
+			default:
+				return false, replyError(fmt.Sprintf("ERR Unexpected flag in script shebang: %.64s", flag))
+			}
+		}
+	}
+	return isReadOnly, nil
+}
+
+// drafts has a script's own copies, by key. They replace those of the job only if the script succeeds.
+type drafts map[string]*value
+
+// newBytes returns the size of the changed values.
+func (d drafts) newBytes() (size int) {
+	for _, v := range d {
+		if v.hasNewData {
+			size += len(v.data)
+		}
+	}
+	return size
+}
+
+func (s *script) run(values []*value) resp.Reply {
+	l := s.limits
+	if l.err != nil { // an earlier script of the transaction has failed
+		return resp.Error(l.err.Error())
+	}
+	own := drafts{}
+	for _, v := range values {
+		own[string(v.key)] = new(*v)
+	}
+	before := own.newBytes()
+	reply, err := l.server.runScript(l.timeLeft(), &sandbox.Script{
+		Text: s.text, Keys: s.keys, Args: s.args,
+		Call: func(args [][]byte) (resp.Reply, error) {
+			reply := s.call(args, own)
+			if own.newBytes()+reply.Size() > maxTransactionWork {
+				return resp.Null, errTooLarge
+			}
+			return reply, nil
+		},
+		Reserve: func(reply *resp.Reply) error { return l.hold(max(own.newBytes()-before, reply.Size()-minShare, 0)) },
+	})
+	if isRetryable(err) {
+		l.err = err
+	}
+	if err != nil {
+		return resp.Error(err.Error())
+	}
+	for i := 0; i < len(values) && !reply.IsError(); i++ {
+		*values[i] = *own[string(values[i].key)]
+	}
+	return reply
+}
+
+// call runs a command of the script.
+func (s *script) call(args [][]byte, own drafts) resp.Reply {
+	cmd, err := s.limits.server.commands.lookUp(args)
+	switch {
+	case err != nil:
+		return resp.Error("ERR Unknown Redis command called from script: " + strings.TrimPrefix(err.Error(), "ERR "))
+	case !cmd.acceptsArity(len(args)):
+		return resp.Error("ERR Wrong number of args calling Redis command from script")
+	case slices.ContainsFunc(args, func(arg []byte) bool { return len(arg) > s.maxValue }):
+		return resp.Error(fmt.Sprintf("ERR the command is too large; a value may have %d bytes", s.maxValue))
+	case cmd.name == "time":
+		return wallTime(nil, args)
+	case cmd.name == "echo", cmd.name == "ping" && len(args) == 2:
+		return resp.Bytes(args[1])
+	case cmd.name == "ping" && len(args) == 1:
+		return resp.Status("PONG")
+	case cmd.plan == nil || cmd.keys == countedKeys:
+		return resp.Error("ERR This Redis command is not allowed from script: '" + cmd.name + "'")
+	case cmd.flags&writes != 0 && s.verbs&access.Write == 0:
+		return resp.Error("ERR Write commands are not allowed from read-only scripts.")
+	}
+	keys := cmd.keysOf(args)
+	values := make([]*value, len(keys))
+	for i, key := range keys {
+		if values[i] = own[string(key)]; values[i] == nil {
+			return resp.Error(fmt.Sprintf("ERR Script attempted to access the undeclared key '%.64s'; pass each key in KEYS", key))
+		}
+	}
+	p, err := cmd.plan(invocation{name: cmd.name, args: args, keys: keys, maxValue: s.maxValue})
+	if err != nil {
+		return resp.Error(err.Error())
+	}
+	p.keys = keys
+	return p.apply(values)
+}
+
+// scriptTime returns the CPU time of a script. The rest of the timeout is for the queue, the read and the commit.
+func (l Limits) scriptTime() time.Duration { return l.Timeout / 3 }
+
+// runScript runs a script in a worker, counts it, and translates the errors.
+func (s *Server) runScript(timeout time.Duration, run *sandbox.Script) (resp.Reply, error) {
+	ctx, cancel := context.WithTimeout(s.ctx, timeout)
+	defer cancel()
+	began := time.Now()
+	reply, err := s.workers.Run(ctx, run)
+	outcome := request.ScriptOK
+	switch {
+	case errors.Is(err, sandbox.ErrTimeLimit):
+		outcome = request.ScriptTimeLimit
+		err = replyError(fmt.Sprintf("ERR %v of %v; nothing was applied", err, s.limits.scriptTime().Round(time.Millisecond)))
+	case errors.Is(err, sandbox.ErrMemoryLimit):
+		outcome = request.ScriptMemoryLimit
+		err = replyError(fmt.Sprintf("ERR %v of %d MiB; nothing was applied", err, sandbox.MaxMemory>>20))
+	case errors.Is(err, sandbox.ErrDeadline):
+		outcome = request.ScriptDeadline
+		err = errScriptDeadline
+	case errors.Is(err, sandbox.ErrWorker):
+		s.workerFailures.Do(func() { s.log.Warn("script worker failed; the next script starts a new one", slog.Any("err", err)) })
+		outcome = request.ScriptWorkerFailed
+		err = errScriptWorker
+	case err != nil || reply.IsError():
+		outcome = request.ScriptError
+	}
+	s.requests.Metrics.CountScript(outcome, time.Since(began))
+	return reply, err
+}
+
+// evalWithoutKeys runs a script that needs no job. It reserves no memory, so its reply must be small.
+func (c *conn) evalWithoutKeys(args [][]byte) resp.Reply {
+	p, err := c.plan(c.server.commands[strings.ToLower(string(args[0]))], args, nil)
+	if err != nil {
+		return c.errorReply(err, severalSlots)
+	}
+	call := c.newCall()
+	limits := scriptLimits{server: c.server, timeLeft: call.TimeLeft, hold: func(bytes int) error {
+		if bytes > maxUnreserved-minShare {
+			return replyError("ERR a script without keys may return 64 KiB; declare a key")
+		}
+		return nil
+	}}
+	p.bind(&limits)
+	reply := p.onCopies(nil)
+	if limits.err != nil {
+		return c.errorReply(limits.err, severalSlots)
+	}
+	return reply
+}

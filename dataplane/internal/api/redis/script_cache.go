@@ -1,0 +1,133 @@
+package redis
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+)
+
+const (
+	// maxCachedBytes limits one generation of a scriptCache. Each script counts resp.ArgumentOverhead more.
+	maxCachedBytes = 8 << 20
+	digestLength   = 40
+)
+
+// scriptCache has the texts of the scripts that were used last, by digest. It is safe for concurrent use.
+type scriptCache struct {
+	mu           sync.Mutex
+	newer, older map[string][]byte
+	bytes        int // the size of newer
+}
+
+func (sc *scriptCache) add(text []byte) (digest string) {
+	digest = interpreter.Digest(text)
+	if _, ok := sc.get(digest); !ok && len(text) <= maxScriptBytes {
+		sc.mu.Lock()
+		defer sc.mu.Unlock()
+		sc.addLocked(digest, bytes.Clone(text))
+	}
+	return digest
+}
+
+func (sc *scriptCache) addLocked(digest string, text []byte) {
+	if sc.newer == nil || sc.bytes >= maxCachedBytes {
+		sc.older = sc.newer
+		sc.newer = map[string][]byte{}
+		sc.bytes = 0
+	}
+	sc.newer[digest] = text
+	sc.bytes += len(text) + resp.ArgumentOverhead
+}
+
+func (sc *scriptCache) get(digest string) ([]byte, bool) {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	text, ok := sc.newer[digest]
+	if !ok {
+		if text, ok = sc.older[digest]; ok {
+			sc.addLocked(digest, text)
+		}
+	}
+	return text, ok
+}
+
+func (sc *scriptCache) flush() {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	sc.newer = nil
+	sc.older = nil
+}
+
+// withScript turns EVALSHA into EVAL, so that a job carries its script. For a script without keys, it returns a command
+// that has no plan. It caches scripts before they run, because the next command of a pipeline may name them.
+func (c *conn) withScript(cmd *command, args [][]byte) (*command, [][]byte, error) {
+	if cmd.name == "script|load" && c.multi.isOpen {
+		c.server.scripts.add(args[2])
+	}
+	if cmd.keys != countedKeys {
+		return cmd, args, nil
+	}
+	if suffix, hasDigest := strings.CutPrefix(cmd.name, "evalsha"); !hasDigest {
+		c.server.scripts.add(args[1])
+	} else if text, ok := c.findScript(args[1]); ok {
+		cmd = c.server.commands["eval"+suffix]
+		args = slices.Concat([][]byte{[]byte(cmd.name), text}, args[2:])
+		if !c.reserve(c.commandBytes + len(text)) {
+			return cmd, args, request.ErrOverloaded
+		}
+	}
+	if len(cmd.keysOf(args)) == 0 {
+		cmd = withoutKeys(cmd.name, cmd.arity, cmd.flags, (*conn).evalWithoutKeys, cmd.summary)
+	}
+	return cmd, args, nil
+}
+
+func (c *conn) findScript(digest []byte) ([]byte, bool) {
+	if len(digest) != digestLength {
+		return nil, false
+	}
+	return c.server.scripts.get(strings.ToLower(string(digest)))
+}
+
+func (c *conn) scriptLoad(args [][]byte) resp.Reply {
+	if _, err := parseHeader(args[2]); err != nil {
+		return c.errorReply(err, severalSlots)
+	}
+	call := c.newCall()
+	reply, err := c.server.runScript(call.TimeLeft(), &sandbox.Script{Text: args[2]})
+	switch {
+	case err != nil:
+		return c.errorReply(err, severalSlots)
+	case reply.IsError():
+		return reply
+	}
+	return resp.Text(c.server.scripts.add(args[2]))
+}
+
+func (c *conn) scriptExists(args [][]byte) resp.Reply {
+	var items []resp.Reply
+	for _, digest := range args[2:] {
+		_, ok := c.findScript(digest)
+		items = append(items, resp.Bool(ok))
+	}
+	return resp.Array(items...)
+}
+
+// scriptFlush affects all applications, so it needs the permission to write all keys.
+func (c *conn) scriptFlush(args [][]byte) resp.Reply {
+	if !isFlushMode(args[2:]) {
+		return resp.Error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+	}
+	if err := denied(c.client.session.CheckPrefix(access.Write, "")); err != nil {
+		return c.errorReply(err, severalSlots)
+	}
+	c.server.scripts.flush()
+	return resp.OK
+}
