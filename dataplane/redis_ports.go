@@ -9,8 +9,12 @@ import (
 	"math"
 	"net"
 	"strconv"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // RedisClusterPortOffset is the distance between the two Redis ports, unless both are set.
@@ -74,7 +78,7 @@ func (n *DataNode) serveRedis(context.Context) (err error) {
 		return nil
 	}
 	r := &n.redis
-	r.server = redis.NewServer(redis.Options{Requests: n.requestService, Limits: n.cfg.Redis, Version: n.cfg.Version, Logger: n.cfg.Logger})
+	r.server = redis.NewServer(redis.Options{Requests: n.requestService, Limits: n.cfg.Redis, Version: n.cfg.Version, Logger: n.cfg.Logger, CallNode: n.callForScript})
 	if r.addr, err = n.serveRedisPort(n.cfg.RedisAddr, redis.PlainPort); err != nil {
 		return err
 	}
@@ -96,6 +100,20 @@ func (n *DataNode) serveRedisPort(addr string, port redis.Port) (bound string, e
 		}
 	})
 	return l.Addr().String(), nil
+}
+
+// callForScript is a redis.ScriptCall.
+func (n *DataNode) callForScript(ctx context.Context, to partition.NodeID, request string, timeout time.Duration) []byte {
+	reply, _ := n.links.Call(ctx, to, peer.Large, append([]byte{wire.ScriptRequest}, request...), timeout) // after NOSCRIPT, the client sends the script
+	return reply
+}
+
+// Script implements peer.Handler.
+func (n peerNode) Script(request string) []byte {
+	if !n.ready.Load() || n.redis.server == nil {
+		return nil
+	}
+	return n.redis.server.HandleScriptRequest(request)
 }
 
 // services returns what the node registers as partition.Node.Services.

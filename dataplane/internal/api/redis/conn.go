@@ -59,7 +59,7 @@ type conn struct {
 
 	memory       *request.Reservation // covers the pipeline, the transaction, and the command that is being read
 	commandBytes int                  // the size of that command so far
-	memoryWait   time.Duration        // time spent waiting for that memory; the next call has less time
+	memoryWait   time.Duration        // time spent waiting for that memory, or for a script's text; the next call has less time
 	isStopped    atomic.Bool          // nothing more is read from the socket
 }
 

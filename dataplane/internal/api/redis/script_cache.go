@@ -65,7 +65,7 @@ func (sc *scriptCache) flush() {
 	sc.older = nil
 }
 
-// withScript turns EVALSHA into EVAL, so that a job carries its script. For a script without keys, it returns a command
+// withScript turns EVALSHA into EVAL, so that a queued command keeps its script. For a script without keys, it returns a command
 // that has no plan. It caches scripts before they run, because the next command of a pipeline may name them.
 func (c *conn) withScript(cmd *command, args [][]byte) (*command, [][]byte, error) {
 	if cmd.name == "script|load" && c.multi.isOpen {
@@ -87,13 +87,6 @@ func (c *conn) withScript(cmd *command, args [][]byte) (*command, [][]byte, erro
 		cmd = withoutKeys(cmd.name, cmd.arity, cmd.flags, (*conn).evalWithoutKeys, cmd.summary)
 	}
 	return cmd, args, nil
-}
-
-func (c *conn) findScript(digest []byte) ([]byte, bool) {
-	if len(digest) != digestLength {
-		return nil, false
-	}
-	return c.server.scripts.get(strings.ToLower(string(digest)))
 }
 
 func (c *conn) scriptLoad(args [][]byte) resp.Reply {
@@ -128,6 +121,7 @@ func (c *conn) scriptFlush(args [][]byte) resp.Reply {
 	if err := denied(c.client.session.CheckPrefix(access.Write, "")); err != nil {
 		return c.errorReply(err, severalSlots)
 	}
+	c.askOtherNodes(flushRequest)
 	c.server.scripts.flush()
 	return resp.OK
 }

@@ -1,7 +1,7 @@
 // Package redis serves the protocol of Redis and Redis Cluster on the ports of a data node. It translates commands
 // into the operations that HTTP has too, and hands them to package request. The package dataplane creates the Server.
 //
-// The package stores nothing, and talks to no other node. docs/use/redis.md describes the commands for users, and
+// The package stores nothing, and asks other nodes only for scripts. docs/use/redis.md describes the commands for users, and
 // DESIGN.md follows a command through the files.
 package redis
 
@@ -86,6 +86,7 @@ type Options struct {
 	Limits   Limits
 	Version  string       // the binary's version, for INFO
 	Logger   *slog.Logger // if this is nil, the server does not log
+	CallNode ScriptCall   // if this is nil, EVALSHA knows only the scripts of this node
 }
 
 // Server serves Redis clients. It is safe for concurrent use.
@@ -104,6 +105,7 @@ type Server struct {
 
 	scripts        scriptCache
 	workers        *sandbox.Pool
+	callNode       ScriptCall
 	workerFailures rate.Sometimes // limits their warnings
 
 	ctx     context.Context // cancels the commands in progress
@@ -125,6 +127,7 @@ func NewServer(o Options) *Server {
 		attacks: rate.Sometimes{Interval: time.Minute}, conns: map[int64]*conn{},
 	}
 	s.workers = sandbox.NewPool(s.limits.ScriptWorkers, s.limits.scriptTime())
+	s.callNode = o.CallNode
 	s.workerFailures.Interval = time.Minute
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s

@@ -224,6 +224,8 @@ func (h *inboundHandler) Request(c transport.Conn, body []byte, reply func(body 
 		h.list(s, body, reply)
 	case ok && s.class == Large && wire.IsPoll(body):
 		h.poll(s, body, reply)
+	case ok && s.class == Large && wire.IsScriptRequest(body):
+		reply(h.node.Script(string(body[1:])))
 	case ok && s.class != Bulk:
 		h.operation(s, body, reply)
 	case ok && s.class == Bulk:

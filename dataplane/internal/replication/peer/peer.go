@@ -87,6 +87,8 @@ type Handler interface {
 	Poll(p *watch.Poll, done func(*watch.PollResult))
 	// Capture replies to a backup request. The handler keeps the request, and calls reply once, on another goroutine.
 	Capture(request []byte, reply func(body []byte))
+	// Script returns the reply to a request to the cache of Redis scripts.
+	Script(request string) []byte
 	// Snapshots returns the receiver of the snapshots that other nodes send.
 	Snapshots() SnapshotReceiver
 }

@@ -163,6 +163,12 @@ const CaptureRequest = 0x82
 // IsCapture reports whether a request belongs to a backup.
 func IsCapture(b []byte) bool { return len(b) > 0 && b[0] == CaptureRequest }
 
+// ScriptRequest is the first byte of a request to the cache of Redis scripts. Package redis encodes the rest.
+const ScriptRequest = 0x83
+
+// IsScriptRequest reports whether a request is for the cache of Redis scripts.
+func IsScriptRequest(b []byte) bool { return len(b) > 0 && b[0] == ScriptRequest }
+
 func walkPartitions(w *codec.Walker, list *[]partition.ID) {
 	for id := range codec.List(w, list, "partitions") {
 		codec.Uint(w, id, "partition")

@@ -67,6 +67,12 @@ func correct(node any) {
 		if n.Step != nil {
 			n.Step = callOf(numberFunction, n.Step)
 		}
+	case *ast.LocalAssignStmt: // only "local function f", which has a last line, can see itself
+		if len(n.Exprs) == 1 && n.LastLine() == 0 {
+			if f, ok := n.Exprs[0].(*ast.FunctionExpr); ok {
+				n.Exprs[0] = callOf(valuesFunction, f)
+			}
+		}
 	case *ast.AssignStmt: // a, b = b, a reads both before it assigns one
 		if len(n.Rhs) > 1 {
 			n.Rhs = []ast.Expr{callOf(valuesFunction, n.Rhs...)}

@@ -1,0 +1,66 @@
+package redis
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// flushRequest asks another node to empty its cache. Every other request is a digest.
+const flushRequest = "flush"
+
+// ScriptCall sends a request to HandleScriptRequest of another node, and returns the reply, or nil.
+type ScriptCall func(ctx context.Context, to partition.NodeID, request string, timeout time.Duration) []byte
+
+// HandleScriptRequest returns the cached script that another node asks for, or nil. It does not block.
+func (s *Server) HandleScriptRequest(request string) []byte {
+	if request == flushRequest {
+		s.scripts.flush()
+	}
+	text, _ := s.scripts.get(request)
+	return text
+}
+
+// findScript returns the script with a digest. Behind a load balancer, the client may have sent it to another node.
+func (c *conn) findScript(name []byte) ([]byte, bool) {
+	if len(name) != digestLength {
+		return nil, false
+	}
+	digest := strings.ToLower(string(name))
+	if text, ok := c.server.scripts.get(digest); ok {
+		return text, true
+	}
+	c.askOtherNodes(digest)
+	return c.server.scripts.get(digest)
+}
+
+// askOtherNodes sends a request to all nodes that are connected, and caches the first reply that has the digest.
+// A node may be paused. So the commands that run together wait for at most a third of their timeout in all.
+func (c *conn) askOtherNodes(request string) {
+	s := c.server
+	m := s.backend.Map()
+	timeout := s.limits.Timeout/3 - c.memoryWait
+	if m == nil || s.callNode == nil || timeout <= 0 {
+		return
+	}
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(s.ctx, timeout)
+	defer cancel()
+	var calls sync.WaitGroup
+	for i := range m.Nodes {
+		if id := m.Nodes[i].ID; id != s.backend.Self() && s.backend.NodeState(id) == "live" {
+			calls.Go(func() {
+				if text := s.callNode(ctx, id, request, timeout); interpreter.Digest(text) == request {
+					s.scripts.add(text)
+					cancel()
+				}
+			})
+		}
+	}
+	calls.Wait()
+	c.memoryWait += time.Since(began)
+}
