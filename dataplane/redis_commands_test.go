@@ -130,6 +130,19 @@ func TestRedisSharesValuesWithHTTP(t *testing.T) {
 				t.Errorf("%s: got %q over HTTP, want %q", test.script, got, test.want)
 			}
 		}
+		const hashType = "application/vnd.holdfast.hash+json"
+		for _, test := range []struct{ body, script, want string }{
+			{`{ "a": "base64:eA==" }`, "HGET k a -> \"x\"\n HSET k a <é\"> b \xff -> :1", `{"a":"<é\">","b":"base64:/w=="}`},
+			{`{"a":1}`, "HSET k b 1 -> -ERR the value has the content type of a hash, but...", `{"a":1}`},
+			{`{"a":"","a":""}`, "HDEL k a -> -ERR the value has the content type of a hash, but...", `{"a":"","a":""}`},
+			{`1`, "INCR k -> -WRONGTYPE ...", `1`},
+		} {
+			send(http.MethodPut, test.body, http.Header{"Content-Type": {hashType}})
+			c.runRedis(conn, test.script)
+			if got := send(http.MethodGet, "", http.Header{}); got != test.want+" "+hashType {
+				t.Errorf("%s: got %q over HTTP, want %q", test.script, got, test.want)
+			}
+		}
 	})
 }
 

@@ -23,7 +23,7 @@ func TestRepliesEqualThoseOfRedis(t *testing.T) {
 	socket := startReferenceRedis(t)
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Redis: true, NodeFlags: []string{"--redis-timeout", "1m", "--redis-allow-flush"}})
 	first := uint64(0)
-	seeds := uint64(20)
+	seeds := uint64(30)
 	if isNightly() {
 		first = rand.Uint64N(1 << 32)
 		seeds = 400
@@ -69,7 +69,8 @@ func startReferenceRedis(t *testing.T) string {
 		t.Skip("needs redis-server")
 	}
 	socket := filepath.Join(t.TempDir(), "s")
-	cmd := exec.CommandContext(t.Context(), "redis-server", "--port", "0", "--unixsocket", socket, "--save", "", "--databases", "1")
+	cmd := exec.CommandContext(t.Context(), "redis-server", "--port", "0", "--unixsocket", socket, "--save", "", "--databases", "1",
+		"--hash-max-ziplist-value", "100000") // a small hash keeps the order of its fields
 	cmd.Dir = filepath.Dir(socket)
 	must(t, cmd.Start())
 	t.Cleanup(func() { cmd.Wait() })

@@ -37,6 +37,16 @@ var (
 		"TTL key", "PTTL key", "EXPIRETIME key", "PERSIST key", "EXPIRE key seconds", "EXPIRE key seconds condition",
 		"PEXPIRE key millis condition condition", "EXPIREAT key at condition", "PEXPIREAT key millisAt",
 	}
+	formsForHashes = []string{
+		"HSET key field value", "HSET key field integer field value", "HMSET key field float field value", "HSETNX key field value", "HDEL key field field",
+		"HGET key field", "HMGET key field field", "HGETALL key", "HKEYS key", "HVALS key", "HLEN key", "HEXISTS key field", "HSTRLEN key field",
+		"HINCRBY key field integer", "HINCRBYFLOAT key field float", "HSCAN key 0 MATCH pattern", "HSCAN key 0 COUNT integer", "HRANDFIELD key index WITHVALUES",
+	}
+	formsForLists = []string{
+		"LPUSH key field value field", "RPUSH key field field field field", "LPUSHX key field", "RPUSHX key field value", "LPOP key", "RPOP key", "LPOP key index", "RPOP key integer",
+		"LLEN key", "LINDEX key integer", "LRANGE key integer integer", "LTRIM key index integer", "LSET key integer value", "LINSERT key side field value", "LREM key index field",
+		"LPOS key field", "LPOS key field search index", "LPOS key field search index search index", "LMOVE near near end end", "RPOPLPUSH near near",
+	}
 	formsInMulti      = slices.Concat(formsWithKeys, []string{"PING", "PING value", "ECHO value", "UNWATCH", "MULTI", "WATCH near"})
 	formsOutsideMulti = slices.Concat(formsWithKeys, []string{
 		"PING", "PING value", "ECHO value", "UNWATCH", "EXEC", "DISCARD", "SELECT 0", "KEYS pattern", "CLIENT SETNAME pattern", "CLIENT GETNAME",
@@ -49,13 +59,15 @@ var (
 // randomCommands makes pipelines from a seed.
 type randomCommands struct {
 	*rand.Rand
-	start int64 // Unix time in seconds
-	steps []int // the multiples of expiryStep that no command has used
+	start   int64    // Unix time in seconds
+	favored []string // half of the commands have these forms, so that most find a value of their type
+	steps   []int    // the multiples of expiryStep that no command has used
 }
 
 func newRandomCommands(seed uint64) *randomCommands {
 	r := rand.New(rand.NewPCG(seed, 0))
-	return &randomCommands{r, time.Now().Unix(), r.Perm(5000)}
+	favored := [][]string{formsWithKeys, formsForHashes, formsForLists, formsWithKeys, slices.Concat(formsForHashes, formsForLists)}
+	return &randomCommands{r, time.Now().Unix(), favored[seed%5], r.Perm(5000)}
 }
 
 func (g *randomCommands) pick(from ...string) string { return from[g.IntN(len(from))] }
@@ -81,16 +93,16 @@ func (g *randomCommands) pipeline() (commands [][]string) {
 	// MGET makes Redis remove expired keys, which its DBSIZE would count.
 	commands = append(commands, append([]string{"MGET"}, keysOfAnySlot...), []string{"DBSIZE"})
 	for _, key := range keysOfAnySlot {
-		commands = append(commands, []string{"TTL", key})
+		commands = append(commands, []string{"TTL", key}, []string{"HGETALL", key}, []string{"LRANGE", key, "0", "-1"})
 	}
 	return commands
 }
 
 // command returns a command of one of the forms. Some have an argument too few or too many.
 func (g *randomCommands) command(forms, keys []string) []string {
-	args := g.expand(g.pick(forms...), keys)
+	args := g.expand(g.pick(g.pick(forms...), g.pick(g.favored...)), keys)
 	switch n := g.IntN(40); {
-	case args[0] == "INCRBYFLOAT" && runtime.GOARCH != "amd64": // Redis's precision depends on the CPU
+	case strings.HasSuffix(args[0], "INCRBYFLOAT") && runtime.GOARCH != "amd64": // Redis's precision depends on the CPU
 		return g.command(forms, keys)
 	case args[0] == "SELECT": // after a failed SELECT, only Holdfast rejects commands
 		return args
@@ -106,6 +118,11 @@ func (g *randomCommands) expand(form string, keys []string) (args []string) {
 	choices := map[string][]string{
 		"key": keys, "near": keysOfOneSlot, "value": awkwardValues, "float": floats, "pattern": awkwardPatterns,
 		"integer":   slices.Concat(integers, integers, integers, badIntegers),
+		"field":     {"b", "1", "\xff", "base64:Yg==", `"\`},
+		"index":     {"0", "1", "2", "5", "-1", "-2", "-9", "x"},
+		"side":      {"BEFORE", "AFTER", "after", "FOO"},
+		"end":       {"LEFT", "RIGHT", "left", "right", "FOO"},
+		"search":    {"RANK", "COUNT", "MAXLEN"},
 		"offset":    {"0", "1", "5", "40", "-1", "x", "536870913"},
 		"condition": {"NX", "XX", "GT", "LT", "gt", "FOO"},
 	}
@@ -149,7 +166,7 @@ func (g *randomCommands) expiry(origin, perSecond int64) string {
 }
 
 // normalize returns a reply without what may differ: what HELLO says of the server, the pages of SCAN, the order of keys,
-// and the last digits of times. queued are the commands whose replies EXEC returns.
+// random fields, and the last digits of times. queued are the commands whose replies EXEC returns.
 func (g *randomCommands) normalize(command []string, queued [][]string, r redistest.Reply) string {
 	var elements []string
 	n := int64(r.Int())
@@ -163,6 +180,10 @@ func (g *randomCommands) normalize(command []string, queued [][]string, r redist
 	case name == "EXEC" && r.Type == '*' && len(r.Items) == len(queued):
 		for i, element := range r.Items {
 			elements = append(elements, g.normalize(queued[i], nil, element))
+		}
+	case name == "HRANDFIELD" && r.Code() == "":
+		for _, element := range r.Items {
+			elements = append(elements, fmt.Sprint(element.Type, len(element.Items)))
 		}
 	case name == "KEYS" && r.Type == '*':
 		for _, element := range r.Items {

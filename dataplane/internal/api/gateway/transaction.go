@@ -210,7 +210,7 @@ func (req *transactionRequest) response(resp *replica.Response, result *transact
 // rejectionProblem returns the problem for the operation that the primary has rejected. name is its position.
 func rejectionProblem(result *transaction.Result, branch []transaction.Op, name string) *problem {
 	switch {
-	case result.Rejection == transaction.NotAnInteger:
+	case result.Rejection == transaction.NotAnInteger, result.Rejection == transaction.WrongType:
 		return notAnInteger.with(name + " increments a value that is not a decimal number of 64 bits. Nothing was applied")
 	case result.Rejection == transaction.Overflow:
 		return integerOverflow.with(name + " has a sum that does not fit into 64 bits. Nothing was applied")

@@ -51,9 +51,12 @@ func TestVerbsOfCommands(t *testing.T) {
 	withNode(t, authorized, func(t *testing.T, n *testNode) {
 		const r, w, l = access.Read, access.Write, access.List
 		needs := map[access.Verbs]string{
-			r: "GET k,MGET k k2,STRLEN k,GETRANGE k 0 1,EXISTS k,TOUCH k,TYPE k,TTL k,PTTL k,EXPIRETIME k,PEXPIRETIME k,WATCH k,GETEX k",
+			r: "GET k,MGET k k2,STRLEN k,GETRANGE k 0 1,EXISTS k,TOUCH k,TYPE k,TTL k,PTTL k,EXPIRETIME k,PEXPIRETIME k,WATCH k,GETEX k,MEMORY USAGE k," +
+				"HGET k f,HMGET k f,HGETALL k,HKEYS k,HVALS k,HLEN k,HEXISTS k f,HSTRLEN k f,HSCAN k 0,HRANDFIELD k,HRANDFIELD k 1,LLEN k,LINDEX k 0,LRANGE k 0 1,LPOS k 1",
 			w: "SET k 1,SET k 1 KEEPTTL,SET k 1 PXAT 1,SETEX k 9 1,PSETEX k 9 1,MSET k 1 k2 2,DEL k,UNLINK k k2",
 			r | w: "SET k 1 NX,SET k 1 XX,SET k 1 IFEQ 1,SET k 1 GET,SETNX k 1,MSETNX k 1,GETSET k 1,GETDEL k,GETEX k EX 9,DELIFEQ k 1,APPEND k 1,SETRANGE k 0 1," +
+				"HMSET k f 1,RPUSH k 1,LPUSHX k 1,RPUSHX k 1,LMOVE k k LEFT LEFT," +
+				"HSET k f 1,HSETNX k f 1,HDEL k f,HINCRBY k f 1,HINCRBYFLOAT k f 1,LPUSH k 1,LPOP k,RPOP k 1,LSET k 0 1,LINSERT k AFTER 1 1,LREM k 0 1,LTRIM k 0 1,RPOPLPUSH k k," +
 				"INCR k,INCRBY k 1,DECR k,DECRBY k 1,INCRBYFLOAT k 1,EXPIRE k 9,PEXPIRE k 0,EXPIREAT k 1 NX,PEXPIREAT k 1,PERSIST k,RENAME k k",
 			l:     "SCAN 0,KEYS *,DBSIZE,INFO keyspace",
 			l | w: "FLUSHDB,FLUSHALL",

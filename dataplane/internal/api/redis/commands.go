@@ -75,10 +75,12 @@ func commandGroups() map[string][]*command {
 			forKeys("decrby", 3, writes, oneKey, planIncrement(-1), "Subtracts from an integer."),
 			forKeys("incrbyfloat", 3, writes, oneKey, planIncrByFloat, "Adds to a floating-point number."),
 		},
+		"hash": hashCommands(),
+		"list": listCommands(),
 		"generic": {
 			forKeys("exists", -2, reads, onlyKeys, planExists, "Counts the keys that have a value."),
 			forKeys("touch", -2, reads, onlyKeys, planExists, "Counts the keys that have a value."),
-			forKeys("type", 2, reads, oneKey, planType, "Returns string, or none."),
+			forKeys("type", 2, reads, oneKey, planType, "Returns string, hash, list or none."),
 			forKeys("ttl", 2, reads, oneKey, seconds.planTTL, "Returns the seconds until a value expires."),
 			forKeys("pttl", 2, reads, oneKey, milliseconds.planTTL, "Returns the milliseconds until a value expires."),
 			forKeys("expiretime", 2, reads, oneKey, unixSeconds.planTTL, "Returns when a value expires, in seconds since 1970."),
@@ -138,6 +140,8 @@ func commandGroups() map[string][]*command {
 			withoutKeys("flushall", -1, writes|notInMulti, (*conn).flush, "Deletes all keys, one after the other."),
 			withoutKeys("info", -1, 0, (*conn).info, "Describes this node."),
 			withoutKeys("time", 1, 0, wallTime, "Returns the time of this node."),
+			withoutKeys("memory", -2, 0, nil, "Describes sizes."),
+			forKeys("memory|usage", -3, reads, keyRange{first: 2, last: 2, step: 1}, planMemoryUsage, "Returns the size of a key and its value."),
 			withoutKeys("config", -2, 0, nil, "Describes settings."),
 			withoutKeys("config|get", -3, 0, (*conn).configGet, "Returns the parameters that match patterns."),
 			withoutKeys("command", -1, notInMulti, (*conn).commandInfo, "Describes all commands."),
@@ -163,10 +167,9 @@ func commandGroups() map[string][]*command {
 
 // missingFeatures has the commands of Redis that Holdfast rejects with a reason.
 var missingFeatures = map[string]string{
-	"hashes": "hdel hexists hexpire hexpireat hexpiretime hget hgetall hgetdel hgetex hincrby hincrbyfloat hkeys hlen hmget hmset hpersist hpexpire hpexpireat " +
-		"hpexpiretime hpttl hrandfield hscan hset hsetex hsetnx hstrlen httl hvals",
-	"lists": "blmove blmpop blpop brpop brpoplpush lindex linsert llen lmove lmpop lpop lpos lpush lpushx lrange lrem lset ltrim rpop rpoplpush rpush rpushx",
-	"sets":  "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember smove spop srandmember srem sscan sunion sunionstore",
+	"expiry of hash fields": "hexpire hexpireat hexpiretime hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl",
+	"blocking commands":     "blmove blmpop blpop brpop brpoplpush",
+	"sets":                  "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember smove spop srandmember srem sscan sunion sunionstore",
 	"sorted sets": "bzmpop bzpopmax bzpopmin zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard zinterstore zlexcount zmpop zmscore zpopmax zpopmin " +
 		"zrandmember zrange zrangebylex zrangebyscore zrangestore zrank zrem zremrangebylex zremrangebyrank zremrangebyscore zrevrange zrevrangebylex " +
 		"zrevrangebyscore zrevrank zscan zscore zunion zunionstore",

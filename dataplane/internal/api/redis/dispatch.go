@@ -18,6 +18,7 @@ const severalSlots = -1
 // dispatch checks a command, and adds it to the transaction or the pipeline. A command without keys runs at once,
 // after all commands before it.
 func (c *conn) dispatch(args [][]byte) {
+	c.server.received.Add(1)
 	cmd, err := c.server.commands.find(args)
 	if err != nil && (is(args[0], "post") || is(args[0], "host:")) {
 		c.server.attacks.Do(func() {

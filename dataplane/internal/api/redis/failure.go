@@ -22,6 +22,7 @@ const (
 	errNotAnInteger replyError = "ERR value is not an integer or out of range"
 	errOverflow     replyError = "ERR increment or decrement would overflow"
 	errNotAFloat    replyError = "ERR value is not a valid float"
+	errWrongType    replyError = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	errEncoded      replyError = "ERR the value has a Content-Encoding, so it can only be replaced as a whole"
 	errCrossSlot    replyError = "CROSSSLOT Keys in request don't hash to the same slot; give them one {hash tag}"
 	// pipelineHint follows errCrossSlot for a MULTI without WATCH, which is the default pipeline of redis-py.

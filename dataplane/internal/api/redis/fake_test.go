@@ -151,6 +151,7 @@ func (f *fakeCluster) apply(op *replica.Operation) replica.Response {
 	case op.Action == replica.Get && v.exists:
 		a.Outcome = replica.Found
 		a.Value = v.data
+		a.Format = v.format
 		a.ExpiresIn = v.ttl
 		a.Result.Sequence = v.etag.Sequence
 	case op.Action == replica.Transact:
@@ -177,7 +178,7 @@ func (f *fakeCluster) apply(op *replica.Operation) replica.Response {
 
 func asTransaction(op *replica.Operation) *transaction.Transaction {
 	action := transaction.Action(slices.Index(plainActions[:], op.Action))
-	t := &transaction.Transaction{Then: []transaction.Op{{Action: action, Key: op.Key, Value: op.Value, TTL: op.TTL, KeepTTL: op.KeepTTL}}}
+	t := &transaction.Transaction{Then: []transaction.Op{{Action: action, Key: op.Key, Value: op.Value, Format: op.Format, TTL: op.TTL, KeepTTL: op.KeepTTL}}}
 	switch c := op.Condition; {
 	case c.IfNoneMatchAny:
 		t.Checks = []transaction.Check{{Key: op.Key, Condition: transaction.Absent}}
@@ -204,7 +205,7 @@ func (f *fakeCluster) transact(t *transaction.Transaction) *transaction.Result {
 			}
 			f.store(string(op.Key), v)
 		} else if v.exists {
-			result.Value = &transaction.Value{Sequence: v.etag.Sequence, ExpiresIn: v.ttl, Data: v.data}
+			result.Value = &transaction.Value{Sequence: v.etag.Sequence, ExpiresIn: v.ttl, Format: v.format, Data: v.data}
 		}
 		r.Operations = append(r.Operations, result)
 	}

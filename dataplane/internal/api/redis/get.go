@@ -30,7 +30,7 @@ func (c *conn) readCommand(limits resp.Limits) ([][]byte, error) {
 	return c.reader.Read(limits)
 }
 
-// getAtOnce replies to a GET from this node's replica. If the value is large, or the primary must serve it, the GET
+// getAtOnce replies to a GET from this node's replica. If the value is large or no string, or the primary must serve it, the GET
 // begins a pipeline.
 func (c *conn) getAtOnce(p *plan, slot int) {
 	var result request.Result
@@ -40,7 +40,7 @@ func (c *conn) getAtOnce(p *plan, slot int) {
 	switch response := &result.Response; {
 	case response.Outcome == replica.NotFound:
 		c.output.add(&resp.Null, nil)
-	case response.Outcome == replica.Found && response.OmittedSize == 0:
+	case response.Outcome == replica.Found && response.OmittedSize == 0 && !response.Format.IsCollection():
 		reply := resp.Bytes(response.Value)
 		c.output.add(&reply, nil)
 	default:

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"net"
+	"runtime/metrics"
 	"slices"
 	"strconv"
 	"strings"
@@ -70,8 +71,8 @@ func fields(pairs ...any) string {
 	return text.String()
 }
 
-// info is INFO. It counts the keys only if the section is named: clients send INFO on each connection, and a count
-// waits for all partitions.
+// info is INFO. It counts the keys only if that section or all are named: clients send INFO on each connection,
+// and a count waits for all partitions.
 func (c *conn) info(args [][]byte) resp.Reply {
 	s := c.server
 	isNamed := func(names ...string) bool {
@@ -93,8 +94,9 @@ func (c *conn) info(args [][]byte) resp.Reply {
 		{"Server", fields("redis_version", redisVersion, "server_name", "holdfast", "holdfast_version", s.version, "holdfast_node", s.backend.Self(), "redis_mode", c.mode(),
 			"arch_bits", strconv.IntSize, "tcp_port", port, "uptime_in_seconds", int(time.Since(s.startedAt).Seconds()), "holdfast_ready", ready)},
 		{"Clients", fields("connected_clients", s.connCount(), "maxclients", s.requests.Limits.MaxConnections, "blocked_clients", 0)},
-		{"Memory", fields("maxmemory", 0, "maxmemory_policy", "noeviction")},
+		{"Memory", fields("used_memory", heapBytes(), "maxmemory", 0, "maxmemory_policy", "noeviction")},
 		{"Persistence", fields("loading", loading, "aof_enabled", 1)},
+		{"Stats", fields("total_connections_received", s.acceptedCount(), "total_commands_processed", s.received.Load(), "evicted_keys", 0)},
 		{"Replication", fields("role", "master")},
 		{"Cluster", fields("cluster_enabled", 1)},
 	} {
@@ -102,17 +104,41 @@ func (c *conn) info(args [][]byte) resp.Reply {
 			sections = append(sections, "# "+section[0]+"\r\n"+section[1])
 		}
 	}
-	if !isNamed("keyspace") {
-		return resp.Verbatim(strings.Join(sections, "\r\n"))
-	}
-	return c.forKeyspace(access.List, everyKey, func(k *keyspace) (resp.Reply, error) {
-		keys, failure := k.call.Count(k.partitions)
-		section := "# Keyspace\r\n"
-		if keys > 0 {
-			section += fields("db0", "keys="+strconv.FormatInt(keys, 10))
+	if isNamed("keyspace", "all", "everything") {
+		if section, err := c.keyspaceSection(); err == nil {
+			sections = append(sections, section)
+		} else if isNamed("keyspace") { // an exporter needs the other sections most while a partition is unavailable
+			return c.errorReply(err, severalSlots)
 		}
-		return resp.Verbatim(strings.Join(append(sections, section), "\r\n")), failed(failure)
-	})
+	}
+	return resp.Verbatim(strings.Join(sections, "\r\n"))
+}
+
+// keyspaceSection counts the keys. It does not count expiries, but parsers need their fields.
+func (c *conn) keyspaceSection() (string, error) {
+	k, err := c.openKeyspace(access.List, everyKey)
+	if err != nil {
+		return "", err
+	}
+	defer k.memory.Release()
+	keys, failure := k.call.Count(k.partitions)
+	section := "# Keyspace\r\n"
+	if keys > 0 {
+		section += fields("db0", fmt.Sprintf("keys=%d,expires=0,avg_ttl=0", keys))
+	}
+	return section, failed(failure)
+}
+
+func heapBytes() uint64 {
+	samples := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
+	metrics.Read(samples)
+	return samples[0].Value.Uint64()
+}
+
+func (s *Server) acceptedCount() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.lastID
 }
 
 // configGet describes Holdfast with the parameters of Redis that clients ask for.

@@ -51,7 +51,25 @@ func planType(invocation) (plan, error) {
 		if !v[0].exists {
 			return resp.Status("none")
 		}
-		return resp.Status("string")
+		return resp.Status(typeName(v[0].format))
+	}), nil
+}
+
+// planMemoryUsage returns the size of a key and its value. The size is exact, so SAMPLES changes nothing.
+func planMemoryUsage(r invocation) (plan, error) {
+	for option := range slices.Chunk(r.args[3:], 2) {
+		if len(option) == 1 || !is(option[0], "samples") {
+			return plan{}, errSyntax
+		}
+		if _, err := parseCount(option[1], errSyntax); err != nil {
+			return plan{}, err
+		}
+	}
+	return inspecting(func(v []*value) resp.Reply {
+		if !v[0].exists {
+			return resp.Null
+		}
+		return resp.Int(len(v[0].key) + len(v[0].data) + v[0].omittedSize)
 	}), nil
 }
 

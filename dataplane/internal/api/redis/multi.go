@@ -226,8 +226,8 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 		}
 		replies[i] = p.apply(rest[:len(p.keys)])
 		work += replies[i].Size()
-		if p.growth > 0 {
-			work += len(rest[0].data)
+		for k := 0; p.growth > 0 && k < len(p.keys); k++ {
+			work += len(rest[k].data)
 		}
 		rest = rest[len(p.keys):]
 		if work > maxTransactionWork {

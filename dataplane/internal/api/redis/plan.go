@@ -2,7 +2,6 @@ package redis
 
 import (
 	"bytes"
-	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -27,7 +26,7 @@ type plan struct {
 
 	onCopies    func(values []*value) resp.Reply // gets a value for each key; after an error, nothing is written
 	needsNoData bool                             // onCopies does not look at the bytes of a value
-	growth      int                              // onCopies may allocate this many bytes for padding
+	growth      int                              // onCopies may allocate this many bytes, and passes over its whole values
 
 	// bind is set if onCopies runs scripts. The job calls it first.
 	bind func(*scriptLimits)
@@ -95,6 +94,9 @@ func (v *value) reply() resp.Reply {
 	if !v.exists {
 		return resp.Null
 	}
+	if v.format.IsCollection() {
+		return errWrongType.reply()
+	}
 	return resp.Bytes(v.data)
 }
 
@@ -133,7 +135,7 @@ func (v *value) apply(op *transaction.Op) (transaction.OperationResult, transact
 	switch op.Action {
 	case transaction.Put:
 		v.setData(slices.Clip(op.Value))
-		v.format = ""
+		v.format = op.Format
 		if !op.KeepTTL {
 			v.setTTL(op.TTL)
 		}
@@ -142,11 +144,14 @@ func (v *value) apply(op *transaction.Op) (transaction.OperationResult, transact
 			v.setTTL(op.TTL)
 		}
 	case transaction.Increment:
+		if v.format.IsCollection() {
+			return r, transaction.WrongType
+		}
 		old, ok := resp.ParseInt(v.data)
 		if v.exists && !ok {
 			return r, transaction.NotAnInteger
 		}
-		if (op.Delta > 0 && old > math.MaxInt64-op.Delta) || (op.Delta < 0 && old < math.MinInt64-op.Delta) {
+		if overflows(old, op.Delta) {
 			return r, transaction.Overflow
 		}
 		r.Sum = old + op.Delta

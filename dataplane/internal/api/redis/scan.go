@@ -65,6 +65,7 @@ func (c *cursors) key(cursor uint64) []byte {
 type keyspace struct {
 	call       request.Call
 	partitions []partition.ID // sorted
+	types      typeFilter
 	pattern    []byte
 	prefix     []byte               // all keys that match the pattern have this prefix
 	memory     *request.Reservation // covers the current page
@@ -119,7 +120,7 @@ func (k *keyspace) list(partitions []partition.ID, after []byte, limit int) (lis
 // appendMatches appends the keys of a page that match the pattern, and have not expired.
 func (k *keyspace) appendMatches(keys []resp.Reply, page *listing.Page) []resp.Reply {
 	for i := range page.Items {
-		if item := &page.Items[i]; (!item.HasTTL || item.ExpiresIn > 0) && matches(k.pattern, item.Name) {
+		if item := &page.Items[i]; (!item.HasTTL || item.ExpiresIn > 0) && k.types.admits(item) && matches(k.pattern, item.Name) {
 			keys = append(keys, resp.Text(string(item.Name))) // the copy frees the page
 		}
 	}
@@ -130,12 +131,22 @@ func lastKey(page *listing.Page) []byte { return page.Items[len(page.Items)-1].N
 
 var everyKey = []byte("*")
 
+// typeFilter is the option TYPE of SCAN.
+type typeFilter struct {
+	hasType bool
+	name    []byte
+}
+
+func (f typeFilter) admits(item *listing.Item) bool {
+	return !f.hasType || is(f.name, typeName(item.Format))
+}
+
 // scanOptions are the arguments of SCAN.
 type scanOptions struct {
-	cursor      uint64
-	pattern     []byte
-	count       int
-	isOtherType bool // all values are strings, so nothing is found
+	cursor  uint64
+	pattern []byte
+	count   int
+	typeFilter
 }
 
 func parseScan(args [][]byte) (o scanOptions, err error) {
@@ -150,7 +161,7 @@ func parseScan(args [][]byte) (o scanOptions, err error) {
 		case is(option[0], "match"):
 			o.pattern = option[1]
 		case is(option[0], "type"):
-			o.isOtherType = !is(option[1], "string")
+			o.typeFilter = typeFilter{hasType: true, name: option[1]}
 		case is(option[0], "count"):
 			count, err := parseInt(option[1])
 			if err != nil {
@@ -173,9 +184,7 @@ func (c *conn) scan(args [][]byte) resp.Reply {
 		return c.errorReply(err, severalSlots)
 	}
 	return c.forKeyspace(access.List, o.pattern, func(k *keyspace) (resp.Reply, error) {
-		if o.isOtherType {
-			k.partitions = nil
-		}
+		k.types = o.typeFilter
 		cursor, keys, err := c.server.scan(k, o.cursor, o.count)
 		return resp.Array(resp.Text(strconv.FormatUint(cursor, 10)), resp.Array(keys...)), err
 	})

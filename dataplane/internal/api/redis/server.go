@@ -15,6 +15,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -102,6 +103,7 @@ type Server struct {
 	turns     turns
 	newestMap mapAge
 	attacks   rate.Sometimes // limits the warnings about HTTP requests
+	received  atomic.Int64   // counts the commands, for INFO
 
 	scripts        scriptCache
 	workers        *sandbox.Pool

@@ -11,6 +11,17 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
+// forString makes a plan reject a hash or a list. The primary compares values without their types, so a write becomes
+// a function on copies.
+func (p plan) forString() plan {
+	return plan{verbs: p.verbs, needsNoData: p.needsNoData, onCopies: func(v []*value) resp.Reply {
+		if v[0].format.IsCollection() {
+			return errWrongType.reply()
+		}
+		return p.apply(v)
+	}}
+}
+
 func planGet(invocation) (plan, error) {
 	return reading(func(v []*value) resp.Reply { return v[0].reply() }), nil
 }
@@ -19,22 +30,20 @@ func planMGet(invocation) (plan, error) {
 	return reading(func(values []*value) resp.Reply {
 		items := make([]resp.Reply, len(values))
 		for i, v := range values {
-			items[i] = v.reply()
+			if !v.format.IsCollection() {
+				items[i] = v.reply()
+			}
 		}
 		return resp.Array(items...)
 	}), nil
 }
 
 func planStrLen(invocation) (plan, error) {
-	return inspecting(func(v []*value) resp.Reply { return resp.Int(len(v[0].data) + v[0].omittedSize) }), nil
+	return inspecting(func(v []*value) resp.Reply { return resp.Int(len(v[0].data) + v[0].omittedSize) }).forString(), nil
 }
 
 func planGetRange(r invocation) (plan, error) {
-	start, err := parseInt(r.args[2])
-	if err != nil {
-		return plan{}, err
-	}
-	end, err := parseInt(r.args[3])
+	start, end, err := parseSpan(r.args[2:])
 	return reading(func(v []*value) resp.Reply {
 		size := int64(len(v[0].data))
 		position := func(n int64) int64 {
@@ -48,7 +57,7 @@ func planGetRange(r invocation) (plan, error) {
 			return resp.Bytes(nil)
 		}
 		return resp.Bytes(v[0].data[first : last+1])
-	}), err
+	}).forString(), err
 }
 
 func okOrNull(r *transaction.Result) resp.Reply {
@@ -148,6 +157,9 @@ func (o setOptions) plan(r invocation, data []byte, replyTo func(*transaction.Re
 	if o.returnsOld {
 		return withOldValue(write), nil
 	}
+	if o.check.Condition == transaction.HasValue {
+		return write.forString(), nil
+	}
 	return write, nil
 }
 
@@ -157,7 +169,7 @@ func withOldValue(write plan) plan {
 		old := v[0].reply()
 		write.apply(v)
 		return old
-	})
+	}).forString()
 }
 
 // planMSet parses MSET and MSETNX. The last value of a duplicate key counts.
@@ -183,7 +195,7 @@ func planMSet(r invocation) (plan, error) {
 
 func planDelIfEq(r invocation) (plan, error) {
 	check := transaction.Check{Key: r.keys[0], Condition: transaction.HasValue, Value: r.args[2]}
-	return writing([]transaction.Check{check}, []transaction.Op{{Action: transaction.Delete, Key: r.keys[0]}}, oneIfApplied), nil
+	return writing([]transaction.Check{check}, []transaction.Op{{Action: transaction.Delete, Key: r.keys[0]}}, oneIfApplied).forString(), nil
 }
 
 func planGetDel(invocation) (plan, error) {
@@ -193,7 +205,7 @@ func planGetDel(invocation) (plan, error) {
 			v[0].remove()
 		}
 		return old
-	}), nil
+	}).forString(), nil
 }
 
 func planGetEx(r invocation) (plan, error) {
@@ -216,7 +228,7 @@ func planGetEx(r invocation) (plan, error) {
 			v[0].setTTL(noTTL)
 		}
 		return old
-	}), nil
+	}).forString(), nil
 }
 
 // planIncrement returns the parser of INCR and INCRBY, or of DECR and DECRBY.
@@ -236,6 +248,8 @@ func sum(r *transaction.Result) resp.Reply {
 	switch r.Rejection {
 	case transaction.NotRejected:
 		return resp.Int(r.Operations[0].Sum)
+	case transaction.WrongType:
+		return errWrongType.reply()
 	case transaction.Overflow:
 		return errOverflow.reply()
 	default:
@@ -250,7 +264,7 @@ func changingPart(change func(*value) resp.Reply) plan {
 			return errEncoded.reply()
 		}
 		return change(v[0])
-	})
+	}).forString()
 }
 
 func valueTooLarge(limit int) replyError {
@@ -278,7 +292,7 @@ func planSetRange(r invocation) (plan, error) {
 	case len(part) == 0:
 		return changingPart(func(v *value) resp.Reply { return resp.Int(len(v.data)) }), nil
 	case offset > int64(r.maxValue-len(part)):
-		return plan{}, valueTooLarge(r.maxValue)
+		return changingPart(func(*value) resp.Reply { return valueTooLarge(r.maxValue).reply() }), nil
 	}
 	end := int(offset) + len(part)
 	p := changingPart(func(v *value) resp.Reply {
@@ -314,28 +328,29 @@ func parseFloat(text []byte) (f *big.Float, ok bool) {
 }
 
 func planIncrByFloat(r invocation) (plan, error) {
-	const notFinite replyError = "ERR increment would produce NaN or Infinity"
-	delta, ok := parseFloat(r.args[2])
-	if !ok {
-		return plan{}, errNotAFloat
-	}
+	delta, isFloat := parseFloat(r.args[2])
 	return changingPart(func(v *value) resp.Reply {
 		old := new(big.Float)
 		ok := true
 		if v.exists {
 			old, ok = parseFloat(v.data)
 		}
-		if !ok {
+		if !ok || !isFloat {
 			return errNotAFloat.reply()
 		}
-		if old.IsInf() || delta.IsInf() || old.Add(old, delta).MantExp(nil) > maxFloatExponent {
-			return notFinite.reply()
-		}
-		text := bytes.TrimSuffix(bytes.TrimRight(old.Append(nil, 'f', 17), "0"), []byte("."))
-		if string(text) == "-0" {
-			text = text[1:]
-		}
-		v.setData(text)
-		return v.reply()
+		return addFloats(old, delta, v.setData)
 	}), nil
+}
+
+// addFloats stores and returns a sum, if that is finite. It changes old.
+func addFloats(old, delta *big.Float, store func(text []byte)) resp.Reply {
+	if old.IsInf() || delta.IsInf() || old.Add(old, delta).MantExp(nil) > maxFloatExponent {
+		return resp.Error("ERR increment would produce NaN or Infinity")
+	}
+	text := bytes.TrimSuffix(bytes.TrimRight(old.Append(nil, 'f', 17), "0"), []byte("."))
+	if string(text) == "-0" {
+		text = text[1:]
+	}
+	store(text)
+	return resp.Bytes(text)
 }

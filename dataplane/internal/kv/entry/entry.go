@@ -348,9 +348,18 @@ func ParseETag(s string) (ETag, error) {
 }
 
 // Format says how clients read a value: its Content-Type, and after a line feed its
-// Content-Encoding. The format is empty if the writer sent neither header. Holdfast does not interpret
-// the format.
+// Content-Encoding. The format is empty if the writer sent neither header. Holdfast interprets only
+// the formats of collections.
 type Format string
+
+// These are the formats of the hashes and lists of Redis clients.
+const (
+	HashFormat Format = "application/vnd.holdfast.hash+json"
+	ListFormat Format = "application/vnd.holdfast.list+json"
+)
+
+// IsCollection reports whether the value is a hash or a list.
+func (f Format) IsCollection() bool { return f == HashFormat || f == ListFormat }
 
 const (
 	// MaxFormatField is the greatest length of a Content-Type or a Content-Encoding, in bytes.

@@ -131,7 +131,9 @@ const (
 	Overflow
 	// TooLarge means that the values that the branch returns, or writes again, exceed MaxBytes.
 	TooLarge
-	lastRejection = TooLarge
+	// WrongType means that the value of an Increment's key is a hash or a list.
+	WrongType
+	lastRejection = WrongType
 )
 
 // NoFailedCheck is the FailedCheck of a transaction whose checks all held.

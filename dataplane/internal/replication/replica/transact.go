@@ -240,6 +240,9 @@ func (ev *evaluation) fill(w *entry.Entry, o *transaction.Op, version entry.Vers
 func (ev *evaluation) increment(w *entry.Entry, o *transaction.Op, version entry.Version, result *transaction.OperationResult) (transaction.Rejection, error) {
 	old := int64(0)
 	if w.Existed {
+		if version.Format.IsCollection() {
+			return transaction.WrongType, nil
+		}
 		value, _, err := ev.newestValue(o.Key)
 		if err != nil {
 			return transaction.NotRejected, err

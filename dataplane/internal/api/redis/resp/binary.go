@@ -21,7 +21,7 @@ func (r *Reply) Encode(out []byte) []byte {
 	case kindNull, kindNullArray:
 	case kindInteger, kindBoolean:
 		out = binary.AppendUvarint(out, uint64(r.integer))
-	case kindArray, kindSet, kindMap:
+	case kindArray, kindPairs, kindSet, kindMap:
 		out = binary.AppendUvarint(out, uint64(len(r.Items)))
 		for i := range r.Items {
 			out = r.Items[i].Encode(out)
@@ -49,9 +49,9 @@ func decode(in *codec.Reader, depth int) Reply {
 	case kindNull, kindNullArray:
 	case kindInteger, kindBoolean:
 		r.integer = int64(in.Uvarint("integer"))
-	case kindArray, kindSet, kindMap:
+	case kindArray, kindPairs, kindSet, kindMap:
 		count := in.Count(1, "items")
-		if r.kind == kindMap && count%2 != 0 {
+		if (r.kind == kindMap || r.kind == kindPairs) && count%2 != 0 {
 			in.Fail("pairs")
 		}
 		r.Items = make([]Reply, 0, min(count, 16))

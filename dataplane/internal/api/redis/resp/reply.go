@@ -26,6 +26,7 @@ const (
 	kindBulk
 	kindVerbatim
 	kindArray
+	kindPairs
 	kindSet
 	kindMap
 	kindBoolean
@@ -87,9 +88,9 @@ func BigNumber(text string) Reply { return Reply{kind: kindBigNumber, text: text
 // Type returns the first byte of the reply's encoding. For null it is '_' in both versions.
 func (r *Reply) Type(v Version) byte {
 	if v == 3 {
-		return "__+-:$=*~%#,("[r.kind]
+		return "__+-:$=**~%#,("[r.kind]
 	}
-	return "__+-:$$***:$$"[r.kind]
+	return "__+-:$$****:$$"[r.kind]
 }
 
 // Integer returns the value of an integer.
@@ -97,6 +98,21 @@ func (r *Reply) Integer() int64 { return r.integer }
 
 // Content returns the text of a string or an error.
 func (r *Reply) Content() string { return r.text + string(r.bytes) }
+
+// Pairs returns an array of pairs, from alternating items. Version 2 has a flat array for it.
+func Pairs(items ...Reply) Reply { return Reply{kind: kindPairs, Items: items} }
+
+// In returns the reply with the items that it has in a version. Only Pairs differ.
+func (r *Reply) In(v Version) Reply {
+	if r.kind != kindPairs || v != 3 {
+		return *r
+	}
+	nested := Array()
+	for i := 0; i < len(r.Items); i += 2 {
+		nested.Items = append(nested.Items, Array(r.Items[i:i+2]...))
+	}
+	return nested
+}
 
 // IsError reports whether the reply is an error.
 func (r *Reply) IsError() bool { return r.kind == kindError }
@@ -137,6 +153,13 @@ func (r *Reply) Append(out []byte, v Version) []byte {
 		return append(append(append(out, r.text...), r.bytes...), "\r\n"...)
 	case r.kind == kindMap && v == 3:
 		out = appendNumber(out, '%', int64(len(r.Items)/2))
+	case r.kind == kindPairs && v == 3:
+		out = appendNumber(out, '*', int64(len(r.Items)/2))
+		for i := 0; i < len(r.Items); i += 2 {
+			out = r.Items[i].Append(appendNumber(out, '*', 2), v)
+			out = r.Items[i+1].Append(out, v)
+		}
+		return out
 	case r.kind == kindSet && v == 3:
 		out = appendNumber(out, '~', int64(len(r.Items)))
 	default:
