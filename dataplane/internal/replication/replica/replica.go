@@ -135,6 +135,7 @@ type primary struct {
 	throttled           bool // a learner waits for ExecutorGroup.AllowCatchUp
 
 	attempts map[entry.RequestID]int // the latest attempt of each request that is in doubt in this epoch (Q4), and barred tries (X5)
+	votedOn  uint64                  // the newest entry that the vote on any Decide has relied on (X5)
 
 	queue        []Operation // these operations wait until this replica can handle them
 	lockQueue    lockQueue

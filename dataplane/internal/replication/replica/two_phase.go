@@ -121,6 +121,7 @@ func (p twoPhase) decide(op *Operation) {
 	}
 	result, writes := transaction.Merge(b.vote, op.Part.Votes).Result()
 	if !writes {
+		p.votedOn = max(p.votedOn, b.newest)
 		p.respondVote(op, b.vote, b.newest)
 		return
 	}
@@ -144,7 +145,8 @@ func (p twoPhase) resolve(op *Operation) {
 	if p.conf.Epoch == step.HomeEpoch {
 		p.recordAttempt(entry.RequestID(step.ID), 1) // the item bars the Decide, and lasts as long as the epoch
 	}
-	p.respondUnlogged(op, noSequence, Response{Tag: op.Tag, Outcome: Aborted})
+	// A vote of the home holds only when the entries that it relies on commit. Its try needs the locks until then.
+	p.respondUnlogged(op, p.votedOn, Response{Tag: op.Tag, Outcome: Aborted})
 }
 
 // end removes a lock with a Finish, or a commit record with a Forget. kind is that of the entry to remove.

@@ -136,6 +136,25 @@ func TestResolveAndDecideAgree(t *testing.T) {
 	c.ask(c.step("committed in the last epoch", Decide, 2, "a"), Done)
 }
 
+// Otherwise a participant's key could change before the home's value, and the result would mix two moments.
+func TestLocksOutlastEntriesThatHomeVotedOn(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	c.nodes["n2"].stalled = true
+	c.do("n1", c.operation("put", Put, "a", "new"))
+	c.ask(c.step("resolve without a vote", Resolve, 1), Aborted)
+	read := c.step("decide", Decide, 2, "a")
+	read.Transaction.Then[0].Action = transaction.Get
+	c.do("n1", read)
+	c.do("n1", c.step("resolve", Resolve, 2))
+	c.wantNoResponse("resolve")
+
+	c.nodes["n2"].stalled = false
+	c.settle()
+	c.want("decide", Voted)
+	c.want("resolve", Aborted)
+}
+
 func TestLimitsRejectPrepareButNotFinish(t *testing.T) {
 	t.Parallel()
 	c := newServingCluster(t)
