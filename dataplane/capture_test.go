@@ -101,7 +101,7 @@ func (c *captured) contents(t *testing.T) (values map[string]capture.Value, resu
 	for i, at := range c.Points {
 		id := partition.ID(i)
 		last := ""
-		err := capture.Decode(id, at, eachPiece(c.snapshots[id]), eachPiece(c.entries[id]), capture.Visitor{
+		err := capture.Decode(id, at, c.Decisions, eachPiece(c.snapshots[id]), eachPiece(c.entries[id]), capture.Visitor{
 			Value: func(v capture.Value) error {
 				if string(v.Key) <= last {
 					t.Errorf("%s: got key %s after %s", id, v.Key, last)
@@ -296,7 +296,7 @@ func TestCaptureHasTimeLeftAndResults(t *testing.T) {
 			"no entries": {snapshot, nil}, "no snapshot": {nil, entries}, "entries twice": {snapshot, slices.Concat(entries, entries)},
 			"snapshot twice": {slices.Concat(snapshot, snapshot), entries}, "entries of another history": {snapshot, {flipped}},
 		} {
-			if err := capture.Decode(0, got.Points[0], eachPiece(pieces[0]), eachPiece(pieces[1]), capture.Visitor{}); !errors.Is(err, capture.ErrCorrupt) {
+			if err := capture.Decode(0, got.Points[0], nil, eachPiece(pieces[0]), eachPiece(pieces[1]), capture.Visitor{}); !errors.Is(err, capture.ErrCorrupt) {
 				t.Errorf("%s: got %v, want %v", name, err, capture.ErrCorrupt)
 			}
 		}

@@ -214,7 +214,7 @@ func (c *creation) manifest(cluster *Cluster, result *capture.Result) *Manifest 
 			ClusterVersionMark: cluster.ClusterVersion.Mark(), Name: c.options.Name, ID: c.writer.id, ClusterID: result.ClusterID,
 			Time: result.Time.UTC().Truncate(time.Millisecond), IsScheduled: c.options.IsScheduled,
 		},
-		RBACPolicy: cluster.RBACPolicy, Objects: c.writer.objects, key: c.writer.key,
+		RBACPolicy: cluster.RBACPolicy, Objects: c.writer.objects, Decisions: result.Decisions, key: c.writer.key,
 		Settings: Settings{ReplicationFactor: cluster.Settings.ReplicationFactor, MinInSync: cluster.Settings.MinInSync},
 	}
 	for id, at := range result.Points {

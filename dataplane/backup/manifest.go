@@ -56,6 +56,8 @@ type Manifest struct {
 	Objects    []Object      `json:"objects"`
 	Partitions []Partition   `json:"partitions"`
 	Settings   Settings      `json:"settings"`
+	// Decisions resolve the locks of all partitions, even if the copy of a home is damaged.
+	Decisions entry.Decisions `json:"commit_records,omitempty"`
 
 	key key // the key of the manifest and of all its blocks
 }

@@ -79,7 +79,7 @@ func (r Repository) Read(ctx context.Context, m *Manifest, id partition.ID, v ca
 		return nil
 	}
 	p := &m.Partitions[id]
-	if err := capture.Decode(id, p.point(), r.pieces(ctx, m, p.Snapshot), r.pieces(ctx, m, p.Entries), v); err != nil {
+	if err := capture.Decode(id, p.point(), m.Decisions, r.pieces(ctx, m, p.Snapshot), r.pieces(ctx, m, p.Entries), v); err != nil {
 		return fmt.Errorf("backup %s, %v: %w", m.Name, id, err)
 	}
 	return nil

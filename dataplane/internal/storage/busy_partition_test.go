@@ -42,6 +42,9 @@ func newBusyPartition(t *testing.T, o Options, seed uint64) *busyPartition {
 	for i := range 600 {
 		entries = append(entries, b.nextEntry(fmt.Sprintf("%c-%04d", "ak"[i%2], i), entry.LoggedTime(1_000_000+i*i%601)))
 	}
+	for try, kind := range []entry.Kind{entry.Prepare, entry.Decide} {
+		entries = append(entries, twoPhaseEntry(kind, uint64(try), b.nextEntry("a-0000", 0)))
+	}
 	f.write(1, b.state, entries...)
 	if err := f.flush(1, true); err != nil {
 		t.Fatal(err)

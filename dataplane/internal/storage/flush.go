@@ -302,6 +302,9 @@ func (p *Partition) load(f *partitionfile.File, o *Options) (err error) {
 	if p.requests, err = f.Requests(); err != nil {
 		return err
 	}
+	if p.unfinished, err = f.Transactions(); err != nil {
+		return err
+	}
 	p.loggedSince = time.Now()
 	p.history = o.History.Begin(m.Applied.Sequence)
 	p.fileExpiries.Next, err = f.NextExpiry()

@@ -100,10 +100,25 @@ func TestHiddenSessionMakesReplicaLost(t *testing.T) {
 	}
 }
 
+// A home without its commit record would abort a committed transaction.
+func TestHiddenCommitRecordIsNotAbsent(t *testing.T) {
+	t.Parallel()
+	b := newBusyPartition(t, smallOptions(t.TempDir()), 1)
+	b.hide("twophase")
+	again := open(t, smallOptions(crashImage(t, b.dir)))
+	if lost := again.LostReplicas(); len(lost) != 1 || !errors.Is(lost[0].Reason, ErrCorrupt) {
+		t.Errorf("lost replicas %v, want 1 with ErrCorrupt", lost)
+	}
+	b.write(1, b.state, twoPhaseEntry(entry.Prepare, 7, b.nextEntry("key", 0)))
+	if err := b.flush(1, false); !errors.Is(err, ErrCorrupt) || len(b.state.Unfinished()) != 3 {
+		t.Errorf("flush returns %v, and memory has %v; want ErrCorrupt and 3 entries", err, sequences(b.state.Unfinished()))
+	}
+}
+
 // TestSnapshotFailsOnHiddenItem hides an item of each bucket that a snapshot has.
 func TestSnapshotFailsOnHiddenItem(t *testing.T) {
 	t.Parallel()
-	for _, kind := range []string{"data", "requests", "keyed"} {
+	for _, kind := range []string{"data", "requests", "keyed", "twophase"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			b := newBusyPartition(t, smallOptions(t.TempDir()), 1)

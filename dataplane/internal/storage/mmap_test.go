@@ -119,7 +119,7 @@ func TestFailedSnapshotLeavesNoTransaction(t *testing.T) {
 	meta := 0
 	pages := len(readFile(t, partitionPath(b.partitionsDir(), 1))) / pageSize
 	for id := 2; id < pages; id++ { // corrupt every version of the list of buckets
-		if p := b.page(id); p[8] == leafPage && p[10] == 5 {
+		if p := b.page(id); p[8] == leafPage && p[10] == 6 {
 			meta++
 			b.writeBytes(id, 8, 0x40)
 		}

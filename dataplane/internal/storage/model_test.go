@@ -22,6 +22,7 @@ type model struct {
 	state       *Partition
 	loggedTime  entry.LoggedTime // of the newest entry
 	appliedTime entry.LoggedTime // of applied
+	unfinished  entry.Unfinished
 	idempotency map[entry.IdempotencyID]entry.IdempotencyResult
 }
 
@@ -129,6 +130,9 @@ func (m *machine) append(rt *rapid.T) {
 			other := fmt.Sprintf("key-%d", rapid.IntRange(10, 12).Draw(rt, "other key"))
 			e = transactionEntry(e, other, p.hasValue(other, batch))
 		}
+		if rapid.IntRange(0, 3).Draw(rt, "two-phase") == 0 {
+			e = twoPhaseEntry(entry.Prepare+entry.Kind(rapid.IntRange(0, 3).Draw(rt, "step")), rapid.Uint64Range(1, 5).Draw(rt, "try"), e)
+		}
 		batch = append(batch, e)
 	}
 	m.sync(records(id, batch...))
@@ -160,6 +164,22 @@ func transactionEntry(e *entry.Entry, other string, otherExisted bool) *entry.En
 	return t
 }
 
+// twoPhaseEntry returns an entry of two-phase commit with the position and the writes of e.
+func twoPhaseEntry(kind entry.Kind, try uint64, e *entry.Entry) *entry.Entry {
+	step := entry.Step{ID: entry.TransactionID{Counter: try}, Branch: entry.Then}
+	var lock entry.Lock
+	for i := range e.WriteCount() {
+		lock.Keys = append(lock.Keys, e.Write(i).Key)
+		lock.Then = append(lock.Then, *e.Write(i))
+	}
+	t := map[entry.Kind]*entry.Entry{
+		entry.Prepare: entry.NewPrepare(step, lock), entry.Decide: entry.NewDecide(step, "details", lock.Then),
+		entry.Finish: entry.NewFinish(step, lock.Then), entry.Forget: entry.NewForget(step),
+	}[kind]
+	t.Place(e.Position, e.LoggedAt)
+	return t
+}
+
 // replace overwrites entries that are not applied, in a later epoch.
 func (m *machine) replace(rt *rapid.T) {
 	_, p := m.partition(rt)
@@ -184,6 +204,7 @@ func (m *machine) apply(rt *rapid.T) {
 	p.state.Apply(p.pending[:n])
 	for _, e := range p.pending[:n] {
 		p.applied = e.Position
+		p.unfinished.Apply(e)
 		p.appliedTime = max(p.appliedTime, e.LoggedAt)
 		if e.Idempotency != nil {
 			p.idempotency[e.Idempotency.ID] = entry.IdempotencyResult{
@@ -319,6 +340,10 @@ func (m *machine) check(rt *rapid.T) {
 	for id, p := range m.models {
 		if at, _ := p.state.Applied(); at != p.applied {
 			rt.Fatalf("%s applied %v, want %v", id, at, p.applied)
+		}
+		isSame := func(a, b *entry.Entry) bool { return slices.Equal(a.AppendTo(nil), b.AppendTo(nil)) }
+		if got, want := p.state.Unfinished(), p.unfinished.Entries(); !slices.EqualFunc(got, want, isSame) {
+			rt.Fatalf("%s has the locks and commit records %v, want %v", id, sequences(got), sequences(want))
 		}
 		if got := p.state.Size().Keys; got != int64(len(p.values)) {
 			rt.Fatalf("%s counts %d keys, want %d", id, got, len(p.values))

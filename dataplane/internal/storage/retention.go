@@ -260,5 +260,5 @@ func (r *retention) bytes() int64 {
 const unflushedOverhead = 260
 
 func unflushedCost(e *entry.Entry) int64 {
-	return int64(len(e.Format) + len(e.Key) + len(e.Value) + unflushedOverhead*max(1, e.WriteCount()))
+	return int64(len(e.Format) + len(e.Key) + len(e.Value) + unflushedOverhead*max(1, e.ItemCount()))
 }

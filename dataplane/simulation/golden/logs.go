@@ -242,7 +242,7 @@ func (l *partitionLog) replay(dir string) (hashes []uint64, chunks [][]byte, err
 }
 
 // hashState hashes what a replica has computed up to an entry: the rolling hash, the logged time, the keys that have
-// expired, the entry's values, and its remembered results.
+// expired, the entry's values, its remembered results, and the locks and commit records.
 func hashState(p *storage.Partition, e *entry.Entry) (uint64, error) {
 	h := xxhash.New()
 	expired, err := p.Expired(p.Logged(), 1000)
@@ -254,6 +254,9 @@ func hashState(p *storage.Partition, e *entry.Entry) (uint64, error) {
 		if found {
 			fmt.Fprintln(h, string(value), v.Sequence, uint64(v.Expires), string(v.Format))
 		}
+	}
+	for _, u := range p.Unfinished() {
+		fmt.Fprintln(h, string(u.AppendTo(nil)))
 	}
 	result, applied, forgotten := p.Request(e.Request)
 	fmt.Fprintln(h, result.Sequence, result.Existed, result.Details, applied, forgotten)

@@ -120,11 +120,15 @@ func (e *Entry) writes() []Entry {
 
 // Size returns the approximate size of the entry in memory and in messages, in bytes.
 func (e *Entry) Size() int {
-	writes := len(e.writes())
+	return 136 + 192*e.ItemCount() + len(e.Format) + len(e.Key) + len(e.Value)
+}
+
+// ItemCount returns how many writes and locked keys the entry's value has. Each takes memory beside its encoding.
+func (e *Entry) ItemCount() int {
 	if l := e.Lock(); l != nil {
-		writes = len(l.Keys) + len(l.Then) + len(l.Else)
+		return len(l.Keys) + len(l.Then) + len(l.Else)
 	}
-	return 136 + 192*writes + len(e.Format) + len(e.Key) + len(e.Value)
+	return len(e.writes())
 }
 
 // Version returns the version of the value that a Put sets.

@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"bytes"
 	"cmp"
 	"maps"
 	"slices"
@@ -64,6 +65,15 @@ type Lock struct {
 
 // Writes returns the writes of a branch; nil for Abort.
 func (l *Lock) Writes(b Branch) []Entry { return [...][]Entry{Then: l.Then, Else: l.Else}[b] }
+
+// WrittenKeys returns the keys that either branch writes, sorted.
+func (l *Lock) WrittenKeys() (keys [][]byte) {
+	for _, w := range slices.Concat(l.Then, l.Else) {
+		keys = append(keys, w.Key)
+	}
+	slices.SortFunc(keys, bytes.Compare)
+	return slices.CompactFunc(keys, bytes.Equal)
+}
 
 func (l *Lock) walk(w *codec.Walker) {
 	for key := range codec.List(w, &l.Keys, "keys") {

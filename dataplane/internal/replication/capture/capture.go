@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -62,6 +63,8 @@ type Result struct {
 	ClusterID string
 	Time      time.Time // the point in time, by the wall clock of the caller
 	Points    []Point   // by partition
+	// Decisions has the commit records at the point in time. Decode needs them for each partition.
+	Decisions entry.Decisions
 	// Continues says, by partition, that both lists of pieces begin with those of Options.Previous. Run has then
 	// written no piece, or only entries that clients wrote while it ran.
 	Continues []bool

@@ -190,7 +190,7 @@ func FuzzDecode(f *testing.F) {
 	for k := kindLayout; k <= kindHold; k++ {
 		f.Add((&request{kind: k, cluster: "one", to: "n1", sessions: []uint64{1}, hold: hold.Request{Partitions: []partition.ID{1}}}).encode())
 	}
-	f.Add((&reply{layout: layoutOf((&fakeNode{}).Map()), data: []byte{1}, holds: []hold.Reply{{Result: replica.Held}}}).encode())
+	f.Add((&reply{layout: layoutOf((&fakeNode{}).Map()), data: []byte{1}, holds: []hold.Reply{{Result: replica.Held, Decisions: []entry.Decision{{Branch: entry.Then}}}}}).encode())
 	f.Add((&entry.Entry{Position: entry.Position{Sequence: 1, Epoch: 1}, Kind: entry.Put, Key: []byte("k")}).AppendTo(beginEntries(1)))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if q, err := decodeRequest(b); err == nil {
@@ -205,7 +205,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		piece := func(yield func([]byte, error) bool) { yield(b, nil) }
 		for _, entries := range []func(func([]byte, error) bool){piece, func(func([]byte, error) bool) {}} {
-			if err := Decode(0, Point{Hash: 1}, piece, entries, Visitor{}); !errors.Is(err, ErrCorrupt) {
+			if err := Decode(0, Point{Hash: 1}, nil, piece, entries, Visitor{}); !errors.Is(err, ErrCorrupt) {
 				t.Errorf("got %v, want %v", err, ErrCorrupt)
 			}
 		}
@@ -222,6 +222,7 @@ func TestEncodingIsFixed(t *testing.T) {
 		}).encode()
 	}
 	handle := hold.Reply{Result: replica.Held, Point: Point{Lineage: 6, Position: entry.Position{Sequence: 7, Epoch: 8}, Hash: 9, Now: 10}}
+	handle.Decisions = []entry.Decision{{ID: entry.TransactionID{Origin: 1, Incarnation: 2, IncarnationID: 3, Counter: 4}, Branch: entry.Else}}
 	full := reply{failure: "no", layout: layout{cluster: "one", nodes: []partition.NodeID{"n1", "n2"}, replicas: [][]uint32{{1, 0}}}, data: []byte{5}, holds: []hold.Reply{handle}}
 	for i, test := range []struct {
 		got  []byte
@@ -233,7 +234,7 @@ func TestEncodingIsFixed(t *testing.T) {
 		{encode(kindFollow), "820204036f6e65026e310701010c010d00000000000000"},
 		{encode(kindPointInTime), "820205036f6e65026e3107010110"},
 		{encode(kindHold), "820206036f6e65026e3107010e0000000000000001010f"},
-		{full.encode(), "026e6f036f6e6502026e31026e32010201000105010406000000070809000000000000000a"},
+		{full.encode(), "026e6f036f6e6502026e31026e32010201000105010406000000070809000000000000000a0101000000000000000203000000000000000402"},
 	} {
 		if got := hex.EncodeToString(test.got); got != test.want {
 			t.Errorf("encoding %d: got %s, want %s", i, got, test.want)

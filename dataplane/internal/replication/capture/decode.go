@@ -36,14 +36,18 @@ type Remembered struct {
 type Visitor struct {
 	Value      func(Value) error      // Value gets the keys in their order, without expired values
 	Remembered func(Remembered) error // Remembered is called after the last value
+	// Undecided gets each key that a transaction without a commit record would write, with the transaction's home.
+	// The key keeps its value.
+	Undecided func(key []byte, home partition.ID)
 }
 
 // Decode reads the copy of a partition: first all pieces of entries, then all pieces of the snapshot, each list
 // once. Decode keeps the newest entry of each key in memory, but not the snapshot. It verifies all checksums, and
 // that the snapshot's rolling hash, continued over the entries, is that of the point. The visitor may have received
-// a part of the contents before an error.
-func Decode(id partition.ID, at Point, snapshot, entries iter.Seq2[[]byte, error], v Visitor) error {
-	d := &decoder{at: at, visitor: v, writes: map[string]*entry.Entry{}}
+// a part of the contents before an error. decisions is Result.Decisions: a key that a committed transaction still locks
+// has its new value (B5).
+func Decode(id partition.ID, at Point, decisions entry.Decisions, snapshot, entries iter.Seq2[[]byte, error], v Visitor) error {
+	d := &decoder{at: at, decisions: decisions, visitor: v, writes: map[string]*entry.Entry{}, ended: map[entry.TransactionID]bool{}}
 	corrupt := func(err error) error {
 		if d.visitorErr != nil {
 			return d.visitorErr
@@ -58,8 +62,7 @@ func Decode(id partition.ID, at Point, snapshot, entries iter.Seq2[[]byte, error
 			return corrupt(err)
 		}
 	}
-	d.keys = slices.Sorted(maps.Keys(d.writes))
-	chunks := partitionfile.SnapshotDecoder{OnValue: d.onValue, OnResult: d.onResult}
+	chunks := partitionfile.SnapshotDecoder{OnValue: d.onValue, OnResult: d.onResult, OnUnfinished: d.onUnfinished}
 	for piece, err := range snapshot {
 		if err != nil {
 			return err
@@ -95,6 +98,7 @@ func beginEntries(hash uint64) []byte { return binary.LittleEndian.AppendUint64(
 // decoder lays the entries of a partition over its snapshot.
 type decoder struct {
 	at         Point
+	decisions  entry.Decisions
 	visitor    Visitor
 	visitorErr error
 
@@ -102,6 +106,10 @@ type decoder struct {
 	writes      map[string]*entry.Entry // the newest write of each key
 	keys        []string                // the keys of writes that the visitor has not received yet, sorted
 	results     partitionfile.IdempotencyResults
+
+	unfinished entry.Unfinished             // the locks and commit records at the point
+	ended      map[entry.TransactionID]bool // the entries end these locks and commit records of the snapshot
+	isResolved bool                         // writes has the committed writes of the locks, and keys is set
 }
 
 func (d *decoder) hasEntries() bool { return d.last.Position.Sequence > 0 }
@@ -126,11 +134,48 @@ func (d *decoder) addEntries(piece []byte) error {
 		hash = partitionfile.NextHash(hash, &e)
 		d.last = Point{Position: e.Position, Hash: hash}
 		d.results.Remember(&e)
+		d.addStep(&e)
 		for i := range e.WriteCount() {
 			d.writes[string(e.Write(i).Key)] = e.Write(i).Clone()
 		}
 	}
 	return nil
+}
+
+// addStep takes the next entry, of any kind.
+func (d *decoder) addStep(e *entry.Entry) {
+	switch e.Kind {
+	case entry.Prepare:
+		e = e.Clone()
+	case entry.Finish, entry.Forget:
+		if id := e.Step().ID; d.unfinished[id] == nil {
+			d.ended[id] = true
+		}
+	default:
+	}
+	d.unfinished.Apply(e)
+}
+
+func (d *decoder) onUnfinished(e *entry.Entry) {
+	if !d.ended[e.Step().ID] {
+		d.unfinished.Apply(e.Clone())
+	}
+}
+
+// resolveLocks completes the writes. No entry changes a locked key, so the write of a lock is the newest.
+func (d *decoder) resolveLocks() {
+	for _, w := range d.unfinished.CommittedWrites(d.decisions) {
+		d.writes[string(w.Key)] = &w
+	}
+	d.keys = slices.Sorted(maps.Keys(d.writes))
+	d.isResolved = true
+	for _, e := range d.unfinished.Entries() {
+		if d.visitor.Undecided != nil && e.Kind == entry.Prepare && d.decisions.Of(e.Step()) == entry.Abort {
+			for _, key := range e.Lock().WrittenKeys() {
+				d.visitor.Undecided(key, e.Step().Home)
+			}
+		}
+	}
 }
 
 // verify checks that snapshot and entries lead to the point.
@@ -148,7 +193,13 @@ func (d *decoder) verify(id partition.ID, chunks *partitionfile.SnapshotDecoder)
 		position = d.last.Position
 		hash = d.last.Hash
 	}
-	return verifyPoint(Point{Lineage: lineage, Position: position, Hash: hash}, d.at)
+	if err := verifyPoint(Point{Lineage: lineage, Position: position, Hash: hash}, d.at); err != nil {
+		return err
+	}
+	if own := d.unfinished.Decisions(); !slices.Equal(own, d.decisions[id]) {
+		return fmt.Errorf("the copy's %d commit records are not the %d that the primary had", len(own), len(d.decisions[id]))
+	}
+	return nil
 }
 
 // verifyPoint checks that a copy ends with the state that the primary reported.
@@ -172,6 +223,9 @@ func (d *decoder) onValue(key, value []byte, v entry.Version) error {
 
 // visitWrites visits the values of entries up to a key, or all if the key is nil.
 func (d *decoder) visitWrites(upTo []byte) error {
+	if !d.isResolved { // a snapshot begins with its locks
+		d.resolveLocks()
+	}
 	for ; len(d.keys) > 0 && (upTo == nil || d.keys[0] <= string(upTo)); d.keys = d.keys[1:] {
 		if e := d.writes[d.keys[0]]; e.Kind == entry.Put {
 			if err := d.visitValue(e.Key, e.Value, e.Version()); err != nil {

@@ -180,5 +180,8 @@ func (r *reply) walk(w *codec.Walker) {
 		codec.Uint(w, &a.Point.Position.Epoch, "epoch")
 		codec.Fixed64(w, &a.Point.Hash, "hash")
 		codec.Uint(w, &a.Point.Now, "logged time")
+		for d := range codec.List(w, &a.Decisions, "commit records") {
+			d.Walk(w)
+		}
 	}
 }

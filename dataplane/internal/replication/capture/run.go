@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/wait"
@@ -51,7 +52,8 @@ type run struct {
 	snapshots
 	following
 
-	points      []Point // the point in time, by partition; nil: there is none yet, or it is void
+	points      []Point         // the point in time, by partition; nil: there is none yet, or it is void
+	decisions   entry.Decisions // the commit records at points
 	heldAt      time.Time
 	failedHolds int // consecutive failures
 	nextHoldAt  time.Time
@@ -85,7 +87,7 @@ func Run(ctx context.Context, call Call, o Options, write func(Piece) error) (*R
 	if r.err != nil {
 		return nil, r.err
 	}
-	result := &Result{ClusterID: r.cluster, Time: r.heldAt, Points: r.points, Skipped: r.skipped, Continues: make([]bool, len(r.copies))}
+	result := &Result{ClusterID: r.cluster, Time: r.heldAt, Points: r.points, Decisions: r.decisions, Skipped: r.skipped, Continues: make([]bool, len(r.copies))}
 	for i := range r.copies {
 		result.Continues[i] = r.copies[i].continues
 	}
@@ -233,10 +235,14 @@ func (r *run) hold() {
 	switch {
 	case err == nil:
 		r.points = make([]Point, len(a.holds))
+		r.decisions = entry.Decisions{}
 		r.heldAt = time.Now()
 		r.failedHolds = 0
 		for i := range a.holds {
 			r.points[i] = a.holds[i].Point
+			if records := a.holds[i].Decisions; len(records) > 0 {
+				r.decisions[partition.ID(i)] = records
+			}
 		}
 	case errors.Is(err, ErrRejected), r.ctx.Err() != nil:
 		r.stop(cmp.Or(context.Cause(r.ctx), err))

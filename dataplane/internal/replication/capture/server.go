@@ -261,7 +261,7 @@ func (s *Server) findPointInTime(ctx context.Context, m *partition.Map, skipped 
 	}
 	r := &reply{holds: make([]hold.Reply, len(points))}
 	for i, p := range points {
-		r.holds[i] = hold.Reply{Result: replica.Held, Point: p}
+		r.holds[i] = hold.Reply{Result: replica.Held, Point: p, Decisions: attempt.Decisions()[partition.ID(i)]}
 	}
 	return r.encode(), nil
 }

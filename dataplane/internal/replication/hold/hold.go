@@ -1,5 +1,5 @@
 // Package hold finds one point in time of a whole cluster: a position of each partition, at which all partitions stood
-// at the same time. It is the driver of the rules B1 to B4 in ../replica/RULES.md. Package capture and the
+// at the same time. It is the driver of the rules B1 to B5 in ../replica/RULES.md. Package capture and the
 // simulator carry its requests. The package is pure: it has no goroutine, clock, socket or random source.
 package hold
 
@@ -32,8 +32,9 @@ func (q *Request) Timeout() time.Duration {
 
 // Reply is what a node says about one partition of a request.
 type Reply struct {
-	Result replica.HoldResult
-	Point  replica.Point // only the reply to a hold has a point
+	Result    replica.HoldResult
+	Point     replica.Point    // only the reply to a hold has a point
+	Decisions []entry.Decision // the commit records at that point
 }
 
 // Reply passes the request to the replica of one of its partitions. nextHash continues a rolling hash.
@@ -46,22 +47,23 @@ func (q *Request) Reply(g *replica.ExecutorGroup, now replica.Time, id partition
 		point.Position = e.Position
 		point.Hash = nextHash(point.Hash, e)
 	}
-	return Reply{Result: result, Point: point}
+	return Reply{Result: result, Point: point, Decisions: g.Decisions(id)}
 }
 
 // Attempt is one attempt to find a point in time. It is not safe for concurrent use.
 type Attempt struct {
-	holds   []Request
-	replies int // each node replies twice: to the hold, and to the resume
-	points  []replica.Point
-	err     error // the first reason why the points are void
+	holds     []Request
+	replies   int // each node replies twice: to the hold, and to the resume
+	points    []replica.Point
+	decisions entry.Decisions
+	err       error // the first reason why the points are void
 }
 
 // Begin returns an attempt and its first requests, one for each node with a primary. id is a random number, and m
 // has partitions. If one of them has no primary, the attempt is done at once. The attempt leaves out the
 // skipped partitions, which are sorted.
 func Begin(id uint64, m *partition.Map, skipped ...partition.ID) (*Attempt, []Request) {
-	a := &Attempt{points: make([]replica.Point, len(m.Partitions))}
+	a := &Attempt{points: make([]replica.Point, len(m.Partitions)), decisions: entry.Decisions{}}
 	index := map[partition.NodeID]int{}
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
@@ -114,6 +116,9 @@ func (a *Attempt) record(q *Request, replies []Reply, err error) error {
 		if !q.IsResume {
 			a.points[id] = replies[i].Point
 		}
+		if len(replies[i].Decisions) > 0 {
+			a.decisions[id] = replies[i].Decisions
+		}
 	}
 	return nil
 }
@@ -128,6 +133,9 @@ func (a *Attempt) Result() ([]replica.Point, error) {
 	}
 	return a.points, nil
 }
+
+// Decisions returns the commit records at the points of Result (B5).
+func (a *Attempt) Decisions() entry.Decisions { return a.decisions }
 
 // MaxAttempts is how many attempts in a row may fail before a backup does.
 const MaxAttempts = 10

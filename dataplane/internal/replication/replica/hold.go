@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -57,6 +58,19 @@ func (g *ExecutorGroup) Tail(p partition.ID) []*entry.Entry {
 		return nil
 	}
 	return r.log.between(r.applied, r.noopSequence)
+}
+
+// Decisions returns a held primary's commit records as of its applied state and its Tail (B5).
+func (g *ExecutorGroup) Decisions(p partition.ID) []entry.Decision {
+	r := g.replicas[p]
+	if r == nil || !r.isHeld() {
+		return nil
+	}
+	var u entry.Unfinished
+	for _, e := range slices.Concat(r.state.Unfinished(), g.Tail(p)) {
+		u.Apply(e)
+	}
+	return u.Decisions()
 }
 
 // Hold stops the commits of a serving or stranded primary until Resume, and returns its applied state (B1). The

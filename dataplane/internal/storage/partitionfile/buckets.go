@@ -14,14 +14,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The buckets of a partition's file. The last two are created for the first value that expires,
-// and for the first idempotency result.
+// The buckets of a partition's file. Each of the last three is created for its first item.
 var (
 	dataBucket        = []byte("data")     // key → stored value (value.go)
 	requestBucket     = []byte("requests") // origin → session (results.go)
 	metaBucket        = []byte("meta")     // metaKey → meta record
 	expiryBucket      = []byte("expiry")   // expiry and key → index value (index.go)
 	idempotencyBucket = []byte("keyed")    // run and last ID → block of results (idempotency.go)
+	twoPhaseBucket    = []byte("twophase") // transaction ID → lock or commit record (two_phase.go)
 )
 
 // bucketKind numbers the buckets that bucketSums covers: all but the meta bucket. Scrub and
@@ -33,10 +33,11 @@ const (
 	expiryKind
 	dedupKind
 	idempotencyKind
+	twoPhaseKind
 	numBuckets
 )
 
-var bucketNames = [numBuckets][]byte{dataBucket, expiryBucket, requestBucket, idempotencyBucket}
+var bucketNames = [numBuckets][]byte{dataBucket, expiryBucket, requestBucket, idempotencyBucket, twoPhaseBucket}
 
 // bucketSums has for each bucket the sum of itemSum over all its items, modulo 2^64. Every
 // transaction that changes items updates the sums. A sum shows what an item's checksum cannot: a missing
@@ -72,6 +73,8 @@ func checkItem(kind bucketKind, key, stored []byte) (err error) {
 		_, _, err = decodeSessionItem(key, stored)
 	case idempotencyKind:
 		err = decodeBlock(key, stored, nil)
+	case twoPhaseKind:
+		_, err = decodeTwoPhaseItem(key, stored)
 	case numBuckets:
 	}
 	return err
@@ -185,8 +188,9 @@ var metaKey = []byte("meta")
 //	logged time  uvarint
 //	hash         8
 //	WAL end      uvarint
-//	sums         4 × 8    in the order of bucketKind
+//	sums         4 × 8    of the first buckets, in the order of bucketKind
 //	layout       8        fileLayout
+//	sum          8        of the bucket twophase
 //	keys, bytes  uvarint each
 //	unfinished   uvarint  each: sequence, epoch, keys, bytes
 //	checksum     4        of everything before it
@@ -216,8 +220,8 @@ type UnfinishedFlush struct {
 // IsUnfinished reports whether the file has a part of a flush.
 func (m *Meta) IsUnfinished() bool { return m.Unfinished.End.Sequence > 0 }
 
-// fileLayout tells this layout of the buckets from that of builds before 0.2.0, which had a sum in its place.
-const fileLayout uint64 = 2
+// fileLayout tells this layout of the buckets from those of builds before 0.2.0. Its place in the record never changes.
+const fileLayout uint64 = 3
 
 func (m *Meta) encode() []byte {
 	w := codec.Walker{Out: partition.AppendClusterVersion(nil, m.ClusterVersion)}
@@ -269,11 +273,12 @@ func (m *Meta) walk(w *codec.Walker) (layout uint64) {
 		codec.Fixed64(w, &again, "trial")
 		w.Check(again == m.Hash, "trial")
 	}
-	for kind := range m.sums {
+	for kind := range twoPhaseKind {
 		codec.Fixed64(w, &m.sums[kind], "sum")
 	}
 	layout = fileLayout
 	codec.Fixed64(w, &layout, "layout")
+	codec.Fixed64(w, &m.sums[twoPhaseKind], "sum")
 	m.Stats.walk(w)
 	codec.Uint(w, &m.Unfinished.End.Sequence, "sequence of the unfinished flush")
 	codec.Uint(w, &m.Unfinished.End.Epoch, "epoch of the unfinished flush")

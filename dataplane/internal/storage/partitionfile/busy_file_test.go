@@ -28,6 +28,10 @@ func newBusyFile(t *testing.T, seed uint64) *busyFile {
 	for i := range 1300 {
 		entries = append(entries, b.nextEntry(fmt.Sprintf("%c-%04d", "ak"[i%2], i), entry.LoggedTime(1_000_000+i*i%601)))
 	}
+	for range 200 {
+		entries = append(entries, prepare(b.sequence, "value"))
+		b.sequence++
+	}
 	b.testFile = newTestFile(t, entries...)
 	return b
 }
@@ -235,6 +239,13 @@ func alteredItem(t *testing.T, kind bucketKind, key, stored []byte) []byte {
 		block := append([]byte(nil), stored[:len(stored)-4]...)
 		block[len(block)-1] ^= 1 // whether the key of the last result existed
 		other = append(append([]byte(nil), key...), sealBlock(key, block)...)
+	case twoPhaseKind:
+		e, err := decodeTwoPhaseItem(key, stored)
+		if err != nil {
+			t.Fatal(err)
+		}
+		e.Sequence ^= 1
+		other = e.AppendTo(append([]byte(nil), key...))
 	}
 	if len(other) != len(key)+len(stored) {
 		t.Fatalf("altered item has %d bytes, want %d", len(other), len(key)+len(stored))

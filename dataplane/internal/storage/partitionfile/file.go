@@ -1,5 +1,6 @@
-// Package partitionfile is the file of one partition: a bbolt file with the values and the request
-// results up to a position of the partition's log. Every item has a checksum, and every bucket has a sum.
+// Package partitionfile is the file of one partition: a bbolt file with the values, the request results, the
+// locks and the commit records up to a position of the partition's log.
+// Every item has a checksum, and every bucket has a sum.
 // The package reads, flushes, scrubs, compacts, sends and receives one file. The storage engine decides
 // when, and which file belongs to which replica. ../DESIGN.md describes the formats.
 package partitionfile

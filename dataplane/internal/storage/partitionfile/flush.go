@@ -203,13 +203,17 @@ func (p *flushPlan) split(*bucketWriter) error {
 	return p.BeforeSplit()
 }
 
-// finish ends the last step. It writes the results of requests, which therefore always match the file's position.
+// finish ends the last step. It writes the results of requests, the locks and the commit records, which
+// therefore always match the file's position.
 func (p *flushPlan) finish(w *bucketWriter) (err error) {
 	p.current = p.Meta
 	if err := putSessions(w, p.Sessions); err != nil {
 		return err
 	}
 	if err := putIdempotency(w, p.Flush); err != nil {
+		return err
+	}
+	if err := putTwoPhase(w, p.Entries); err != nil {
 		return err
 	}
 	p.nextExpiry, err = nextExpiry(w.tx)

@@ -12,6 +12,7 @@ import (
 func FuzzDecodeChunk(f *testing.F) {
 	b := beginChunk(partition.FirstClusterVersion, 0, 100)
 	b = appendItem(b, &chunkItem{kind: itemHeader, header: snapshotHeader{partition: 1, lineage: 2, applied: entry.Position{Sequence: 3, Epoch: 4}, hash: 5}})
+	b = appendItem(b, &chunkItem{kind: itemTwoPhase, key: []byte("id"), stored: prepare(1, "v").AppendTo(nil)})
 	b = appendItem(b, &chunkItem{kind: itemValue, key: []byte("k"), stored: appendValue(nil, []byte("k"), entry.Version{Sequence: 1, Expires: 9}, []byte("v"))})
 	b = appendItem(b, &chunkItem{kind: itemSession, origin: 7, stored: (&session{incarnation: 1}).encode(7)})
 	b = appendItem(b, &chunkItem{kind: itemIdempotency, key: []byte("0123456789abcdef"), stored: appendIdempotency(nil, entry.IdempotencyID{}, entry.IdempotencyResult{})})
@@ -84,6 +85,16 @@ func FuzzDecodeFileMeta(f *testing.F) {
 		}
 		if again := m.encode(); !bytes.Equal(again, b) {
 			t.Fatalf("decoded %x, encoded %x", b, again)
+		}
+	})
+}
+
+func FuzzDecodeTwoPhaseItem(f *testing.F) {
+	lock := prepare(1, "v")
+	f.Add(twoPhaseKey(lock.Step().ID), lock.AppendTo(nil))
+	f.Fuzz(func(t *testing.T, key, b []byte) {
+		if e, err := decodeTwoPhaseItem(key, b); err == nil && !bytes.Equal(e.AppendTo(nil), b) {
+			t.Fatalf("decoded %x, encoded %x", b, e.AppendTo(nil))
 		}
 	})
 }

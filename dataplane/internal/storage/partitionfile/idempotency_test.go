@@ -118,7 +118,7 @@ func TestSnapshotWithManyResults(t *testing.T) {
 func TestEarlierLayoutIsRejected(t *testing.T) {
 	t.Parallel()
 	b := (&Meta{}).encode()
-	b = append(b[:len(b)-8-6-4], make([]byte, 8+2)...)
+	b = append(b[:len(b)-8-8-6-4], make([]byte, 8+2)...)
 	if _, err := decodeMeta(disk.AppendChecksum(b, 0)); !errors.Is(err, disk.ErrUnsupportedFormat) {
 		t.Errorf("got %v, want ErrUnsupportedFormat", err)
 	}

@@ -1,6 +1,9 @@
 package partitionfile
 
-import "slices"
+import (
+	"maps"
+	"slices"
+)
 
 // checkLoops returns an error if a branch page of a transaction leads back to itself. bbolt would follow the loop
 // until the stack or the heap is exhausted, and Go cannot recover from either.
@@ -15,7 +18,8 @@ func (f *File) checkLoops(txID int) error {
 	pages.pageCount = m.pageCount
 	free, _ := pages.readFreelist(m.freelist)
 	buckets, _ := pages.readBuckets(m.root)
-	for _, b := range buckets {
+	trees := slices.AppendSeq([]bucketRoot{{root: m.root}}, maps.Values(buckets)) // the list of buckets is a tree too
+	for _, b := range trees {
 		if b.root == inlineRoot {
 			continue
 		}

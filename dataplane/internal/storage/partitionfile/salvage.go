@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"iter"
+	"math"
 	"os"
 	"slices"
 
@@ -20,8 +21,8 @@ type SalvagedState struct {
 	HasMeta  bool
 	IsNewest bool // the meta pages prove that the file had no later state
 
-	pages pageReader // each walk uses a copy, with buffers of its own
-	data  bucketRoot
+	pages   pageReader // each walk uses a copy, with buffers of its own
+	buckets map[string]bucketRoot
 }
 
 // SalvagedItem is a key whose version has a valid checksum.
@@ -66,7 +67,9 @@ func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
 		if err != nil {
 			return nil, err
 		}
-		if s.HasMeta && s.Meta.Applied.Sequence >= best.Meta.Applied.Sequence {
+		// A page may have only a part of the list of buckets.
+		order := cmp.Or(cmp.Compare(s.Meta.Applied.Sequence, best.Meta.Applied.Sequence), cmp.Compare(len(s.buckets), len(best.buckets)))
+		if s.HasMeta && order >= 0 {
 			best = s
 		}
 	}
@@ -80,7 +83,7 @@ func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
 // no meta record.
 func readState(pages pageReader, root uint64) (*SalvagedState, error) {
 	buckets, _ := pages.readBuckets(root) // the map is empty after an error
-	s := &SalvagedState{pages: pageReader{file: pages.file, pageSize: pages.pageSize, pageCount: pages.pageCount}, data: buckets[string(dataBucket)]}
+	s := &SalvagedState{pages: pageReader{file: pages.file, pageSize: pages.pageSize, pageCount: pages.pageCount}, buckets: buckets}
 	walk := treeWalk{pages: &pages, item: func(_, stored []byte) error {
 		m, err := decodeMeta(stored)
 		if err == nil {
@@ -98,6 +101,15 @@ func readState(pages pageReader, root uint64) (*SalvagedState, error) {
 // HasSum reports whether items whose sums add up to sum are exactly those of the state.
 func (s *SalvagedState) HasSum(sum uint64) bool { return s.HasMeta && sum == s.Meta.sums[dataKind] }
 
+// Transactions returns the locks and commit records that precede any damage, and whether the sum proves that they are all.
+func (s *SalvagedState) Transactions() (u entry.Unfinished, areAll bool) {
+	var r twoPhaseReader
+	pages := s.pages
+	walk := treeWalk{pages: &pages, until: math.MaxInt64, item: r.add}
+	_ = walk.visitBucket(s.buckets[string(twoPhaseBucket)]) // the sum decides
+	return r.unfinished, s.HasMeta && r.sum == s.Meta.sums[twoPhaseKind]
+}
+
 // Items returns the items in key order. An item without a key follows the last one, and tells whether the
 // end is damaged. A value is valid until the next item.
 func (s *SalvagedState) Items() iter.Seq[SalvagedItem] {
@@ -107,8 +119,8 @@ func (s *SalvagedState) Items() iter.Seq[SalvagedItem] {
 			w.visitItem(key, stored)
 			return nil
 		}}
-		if s.data.root != inlineRoot || inline.visitBucket(s.data) != nil {
-			w.visitTree(s.data.root, 0, nil, nil)
+		if data := s.buckets[string(dataBucket)]; data.root != inlineRoot || inline.visitBucket(data) != nil {
+			w.visitTree(data.root, 0, nil, nil)
 		}
 		if !w.hasStopped {
 			yield(SalvagedItem{FollowsGap: w.isInGap})

@@ -26,11 +26,12 @@ import (
 //
 //	itemHeader       once: partition uvarint, lineage 4, applied sequence uvarint, applied epoch uvarint,
 //	                 logged time uvarint, rolling hash 8
+//	itemTwoPhase     each lock and commit record: length uvarint, key; length uvarint, entry (two_phase.go)
 //	itemValue        each key: length uvarint, key; length uvarint, stored value (value.go)
 //	itemSession      each session: store ID 8; length uvarint, encoded session (results.go)
 //	itemIdempotency  each block of results: length uvarint, key; length uvarint, block (idempotency.go)
 //	itemEnd          once: number of values uvarint, of sessions uvarint, of blocks uvarint,
-//	                 sum of values 8, sum of sessions and results 8
+//	                 sum of values 8, sum of all other items 8
 const (
 	targetChunkSize = 64 << 10 // chunks are small, so that building one does not delay requests
 
@@ -39,6 +40,7 @@ const (
 	itemSession     = 3
 	itemEnd         = 4
 	itemIdempotency = 6 // builds before 0.2.0 had single results as kind 5
+	itemTwoPhase    = 7
 )
 
 // snapshotHeader identifies the state that a snapshot has.
@@ -55,8 +57,11 @@ type snapshotHeader struct {
 type snapshotTotals struct {
 	values, sessions, idempotency uint64
 	valueSum                      uint64 // the sum of itemSum over all values, as in the file's meta record
-	dedupSum                      uint64 // the sum of itemSum over all sessions and idempotency results
+	otherSum                      uint64 // the sum of itemSum over all sessions, idempotency results, locks and commit records
 }
+
+// otherSum returns what snapshotTotals.otherSum must be for a file.
+func (s *bucketSums) otherSum() uint64 { return s[dedupKind] + s[idempotencyKind] + s[twoPhaseKind] }
 
 // add counts an item.
 func (t *snapshotTotals) add(i *chunkItem) {
@@ -66,10 +71,12 @@ func (t *snapshotTotals) add(i *chunkItem) {
 		t.valueSum += itemSum(dataKind, i.key, i.stored)
 	case itemSession:
 		t.sessions++
-		t.dedupSum += itemSum(dedupKind, binary.BigEndian.AppendUint64(nil, uint64(i.origin)), i.stored)
+		t.otherSum += itemSum(dedupKind, binary.BigEndian.AppendUint64(nil, uint64(i.origin)), i.stored)
 	case itemIdempotency:
 		t.idempotency++
-		t.dedupSum += itemSum(idempotencyKind, i.key, i.stored)
+		t.otherSum += itemSum(idempotencyKind, i.key, i.stored)
+	case itemTwoPhase:
+		t.otherSum += itemSum(twoPhaseKind, i.key, i.stored)
 	}
 }
 
@@ -78,7 +85,7 @@ type chunkItem struct {
 	clusterVersion partition.ClusterVersion // the cluster version of the chunk
 	kind           byte
 	header         snapshotHeader
-	key            []byte // the key of a value, or of a block
+	key            []byte // the key in the file's bucket; a session has none
 	stored         []byte // the value in the file's bucket
 	origin         partition.StoreID
 	totals         snapshotTotals
@@ -106,7 +113,7 @@ func (i *chunkItem) walk(w *codec.Walker) {
 		codec.Uint(w, &i.header.applied.Epoch, "epoch")
 		codec.Uint(w, &i.header.loggedTime, "logged time")
 		codec.Fixed64(w, &i.header.hash, "hash")
-	case itemValue, itemIdempotency:
+	case itemValue, itemIdempotency, itemTwoPhase:
 		codec.Bytes(w, &i.key, "key")
 		w.Check(len(i.key) > 0, "key")
 		codec.Bytes(w, &i.stored, "value")
@@ -118,7 +125,7 @@ func (i *chunkItem) walk(w *codec.Walker) {
 		codec.Uint(w, &i.totals.sessions, "sessions")
 		codec.Uint(w, &i.totals.idempotency, "idempotency results")
 		codec.Fixed64(w, &i.totals.valueSum, "sum of values")
-		codec.Fixed64(w, &i.totals.dedupSum, "sum of requests")
+		codec.Fixed64(w, &i.totals.otherSum, "sum of other items")
 	default:
 		w.Check(false, "kind")
 	}
@@ -282,7 +289,8 @@ type sentBucket struct {
 	item   byte
 }
 
-var sentBuckets = []sentBucket{{dataKind, itemValue}, {dedupKind, itemSession}, {idempotencyKind, itemIdempotency}}
+// The locks precede the values, because the reader of a backup lays their writes over the values in one pass.
+var sentBuckets = []sentBucket{{twoPhaseKind, itemTwoPhase}, {dataKind, itemValue}, {dedupKind, itemSession}, {idempotencyKind, itemIdempotency}}
 
 // next verifies and returns the next item. After an invalid item it returns the same error again.
 func (r *itemReader) next(tx *bbolt.Tx) (chunkItem, error) {
@@ -321,8 +329,8 @@ func (r *itemReader) verifyTotals() error {
 	if err := r.sums.verify(dataKind, r.totals.valueSum); err != nil {
 		return err
 	}
-	if got, want := r.totals.dedupSum, r.sums[dedupKind]+r.sums[idempotencyKind]; got != want {
-		return fmt.Errorf("%w: the request results have sum %x, want %x", disk.ErrCorrupt, got, want)
+	if got, want := r.totals.otherSum, r.sums.otherSum(); got != want {
+		return fmt.Errorf("%w: the request results, locks and commit records have sum %x, want %x", disk.ErrCorrupt, got, want)
 	}
 	return nil
 }

@@ -16,6 +16,8 @@ type SnapshotDecoder struct {
 	// forgotten results, so it may get an ID again.
 	OnValue  func(key, value []byte, v entry.Version) error
 	OnResult func(entry.IdempotencyID, entry.IdempotencyResult) error
+	// OnUnfinished gets each lock and commit record, before all values and results, unless it is nil.
+	OnUnfinished func(*entry.Entry)
 
 	header    snapshotHeader
 	nextChunk uint64
@@ -58,6 +60,8 @@ func (d *SnapshotDecoder) verify(i *chunkItem) error {
 	case itemHeader:
 		d.header = i.header
 		d.hasHeader = true
+	case itemTwoPhase:
+		return d.verifyTwoPhase(i)
 	case itemValue:
 		return d.verifyValue(i)
 	case itemSession:
@@ -87,4 +91,15 @@ func (d *SnapshotDecoder) verifyValue(i *chunkItem) error {
 		return nil
 	}
 	return d.OnValue(i.key, value, version)
+}
+
+func (d *SnapshotDecoder) verifyTwoPhase(i *chunkItem) error {
+	if d.totals.values+d.totals.idempotency > 0 {
+		return fmt.Errorf("%w: a lock or a commit record follows a value or a result", disk.ErrCorrupt)
+	}
+	e, err := decodeTwoPhaseItem(i.key, i.stored)
+	if err == nil && d.OnUnfinished != nil {
+		d.OnUnfinished(e)
+	}
+	return err
 }

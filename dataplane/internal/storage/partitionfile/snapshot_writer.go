@@ -82,9 +82,11 @@ func (r *SnapshotWriter) addItem(i *chunkItem) (err error) {
 		return putSessions(r.writer, map[partition.StoreID][]byte{i.origin: bytes.Clone(i.stored)})
 	case itemIdempotency:
 		return putBlock(r.writer, bytes.Clone(i.key), bytes.Clone(i.stored))
+	case itemTwoPhase:
+		return r.writer.put(twoPhaseKind, bytes.Clone(i.key), r.writer.get(twoPhaseKind, i.key), bytes.Clone(i.stored))
 	case itemEnd:
-		if sums := &r.writer.sums; sums[dedupKind]+sums[idempotencyKind] != i.totals.dedupSum {
-			return fmt.Errorf("%w: it has a request result twice", disk.ErrCorrupt)
+		if r.writer.sums.otherSum() != i.totals.otherSum {
+			return fmt.Errorf("%w: it has a request result, a lock or a commit record twice", disk.ErrCorrupt)
 		}
 	}
 	return nil

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"math"
 )
 
 // errBatchFull ends a walk because the batch has enough bytes. The walk can continue at
@@ -19,6 +20,8 @@ type treeWalk struct {
 	batch int64                         // a transaction reads about this many bytes
 	until int64                         // the walk ends after the leaf with which pages.bytesRead reaches until
 	next  string                        // where the walk has ended: all lower keys were visited; "" at the end
+
+	isBucketList bool // all items must be buckets; otherwise none may be one
 }
 
 // visitTree visits a page and its descendants. All keys must be in [low, high); high nil
@@ -71,8 +74,8 @@ func (w *treeWalk) contiguousChildren(children []element) int {
 func (w *treeWalk) visitLeaf(id uint64, items []element, high []byte) error {
 	for i := range items {
 		e := &items[i]
-		if e.bucket {
-			return corruptPage(id, "key %q is marked as a bucket", e.key)
+		if e.bucket != w.isBucketList {
+			return corruptPage(id, "key %q is marked as a bucket: %t, want %t", e.key, e.bucket, w.isBucketList)
 		}
 		if string(e.key) < w.from {
 			continue
@@ -98,29 +101,23 @@ type bucketRoot struct {
 // inlineRoot is the root of a bucket whose only page is inside the list of buckets.
 const inlineRoot = 0
 
-// readBuckets returns the buckets of a file by name. root is the page ID in the meta page.
+// readBuckets returns the buckets of a file by name. root is the page ID in the meta page. The list may have
+// several leaves, because each inline bucket takes up to a quarter of a page.
 func (r *pageReader) readBuckets(root uint64) (map[string]bucketRoot, error) {
-	p, err := r.readPage(root, 0, 1)
-	if err != nil {
-		return nil, err
-	}
-	if p.flags != leafPage { // the few short names fit into one leaf
-		return nil, corruptPage(root, "it has kind %#x, want the list of buckets", p.flags)
-	}
-	all, err := p.elements(r.pageSize)
-	if err != nil {
-		return nil, err
-	}
 	out := map[string]bucketRoot{}
-	for _, e := range all {
-		if !e.bucket || len(e.value) < bucketHeader {
-			return nil, corruptPage(root, "%q is not a bucket", e.key)
+	w := treeWalk{pages: r, until: math.MaxInt64, isBucketList: true, item: func(name, value []byte) error {
+		if len(value) < bucketHeader {
+			return corruptPage(root, "%q is not a bucket", name)
 		}
-		b := bucketRoot{root: binary.NativeEndian.Uint64(e.value)}
+		b := bucketRoot{root: binary.NativeEndian.Uint64(value)}
 		if b.root == inlineRoot {
-			b.inline = bytes.Clone(e.value[bucketHeader:])
+			b.inline = bytes.Clone(value[bucketHeader:])
 		}
-		out[string(e.key)] = b
+		out[string(name)] = b
+		return nil
+	}}
+	if err := w.visitTree(root, 0, 1, nil, nil); err != nil {
+		return nil, err
 	}
 	return out, nil
 }

@@ -1,0 +1,105 @@
+package partitionfile
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"slices"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// The bucket twophase has the locks and commit records as of the file's position (rule X2). The engine reads it once,
+// and keeps all of it in memory. An item:
+//
+//	key:   the transaction's ID, as TransactionID.Walk encodes it
+//	value: the entry that entry.Unfinished has, encoded with its checksum
+
+func twoPhaseKey(id entry.TransactionID) []byte {
+	var w codec.Walker
+	id.Walk(&w)
+	return w.Out
+}
+
+// decodeTwoPhaseItem returns a lock or a commit record that shares memory with stored.
+func decodeTwoPhaseItem(key, stored []byte) (*entry.Entry, error) {
+	e, rest, err := entry.DecodeEntry(stored)
+	if err != nil {
+		return nil, fmt.Errorf("lock or commit record: %w: %w", disk.ErrCorrupt, err)
+	}
+	isUnfinished := e.Kind == entry.Prepare || e.Kind == entry.Decide
+	if !isUnfinished || len(rest) > 0 || !bytes.Equal(key, twoPhaseKey(e.Step().ID)) {
+		return nil, fmt.Errorf("%w: the item is not the lock or commit record of transaction %x", disk.ErrCorrupt, key)
+	}
+	return &e, nil
+}
+
+// putTwoPhase writes what entries change in the bucket. A transaction that begins and ends in them changes nothing.
+func putTwoPhase(w *bucketWriter, entries []*entry.Entry) error {
+	if !slices.ContainsFunc(entries, func(e *entry.Entry) bool { return e.Step() != nil }) {
+		return nil
+	}
+	stored, err := readTwoPhase(w.tx, &w.sums)
+	if err != nil {
+		return err
+	}
+	after := maps.Clone(stored)
+	for _, e := range entries {
+		after.Apply(e)
+	}
+	for _, e := range stored.Entries() {
+		if id := e.Step().ID; after[id] != e {
+			// The old value is not looked up. If damage hides the item from Delete, the sum shows that it has stayed.
+			if err := w.delete(twoPhaseKind, twoPhaseKey(id), e.AppendTo(nil)); err != nil {
+				return err
+			}
+		}
+	}
+	for _, e := range after.Entries() {
+		if id := e.Step().ID; stored[id] != e {
+			if err := w.put(twoPhaseKind, twoPhaseKey(id), nil, e.AppendTo(nil)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// twoPhaseReader collects the items of the bucket.
+type twoPhaseReader struct {
+	unfinished entry.Unfinished
+	sum        uint64
+}
+
+func (r *twoPhaseReader) add(key, stored []byte) error {
+	e, err := decodeTwoPhaseItem(key, stored)
+	if err != nil {
+		return err
+	}
+	r.unfinished.Apply(e.Clone())
+	r.sum += itemSum(twoPhaseKind, key, stored)
+	return nil
+}
+
+func readTwoPhase(tx *bbolt.Tx, sums *bucketSums) (entry.Unfinished, error) {
+	var r twoPhaseReader
+	if b := tx.Bucket(twoPhaseBucket); b != nil { // the sum shows a lost bucket
+		if err := b.ForEach(r.add); err != nil {
+			return nil, err
+		}
+	}
+	return r.unfinished, sums.verify(twoPhaseKind, r.sum)
+}
+
+// Transactions reads all locks and commit records, and verifies that none is missing.
+func (f *File) Transactions() (u entry.Unfinished, err error) {
+	err = f.view(func(tx *bbolt.Tx) (err error) {
+		u, err = readTwoPhase(tx, &f.meta.Load().sums)
+		return err
+	})
+	return u, err
+}
