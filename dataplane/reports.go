@@ -119,6 +119,9 @@ func (n *DataNode) registerGauges() {
 			}
 			return float64(waiting)
 		}},
+		{"transaction_commit_records", "Commit records at this node's primaries.", func() float64 { return float64(n.transactionTotals().CommitRecords) }},
+		{"transaction_locks", "Locks of transactions at this node's primaries.", func() float64 { return float64(n.transactionTotals().Locks) }},
+		{"transaction_oldest_lock_seconds", "Age of the oldest lock at this node's primaries; 0 without locks.", func() float64 { return n.transactionTotals().OldestLock.Seconds() }},
 		{"watch_history_bytes", "Bytes of the newest changes that are kept for watches.", func() float64 { return float64(n.history.Bytes()) }},
 		{"longest_hold_seconds", "The longest time for which a backup has stopped the commits of a primary on this node, since the node's start.", func() float64 {
 			return time.Duration(n.longestHold.Load()).Seconds()

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -12,6 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -31,12 +35,12 @@ type txnResult struct{ ETag, Value string }
 
 // postTxn sends a transaction once. headers has names and values in turn.
 func (c *testCluster) postTxn(ctx context.Context, at partition.NodeID, query, body string, headers ...string) (r txnResponse) {
-	request, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+c.node(at).HTTPAddr()+"/v1/txn"+query, strings.NewReader(body))
-	request.Header.Set("Content-Type", "application/json")
+	post, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+c.node(at).HTTPAddr()+"/v1/txn"+query, strings.NewReader(body))
+	post.Header.Set("Content-Type", "application/json")
 	for i := 0; i < len(headers); i += 2 {
-		request.Header.Set(headers[i], headers[i+1])
+		post.Header.Set(headers[i], headers[i+1])
 	}
-	response, err := c.client.Do(request)
+	response, err := c.client.Do(post)
 	if err != nil {
 		return txnResponse{Detail: err.Error()}
 	}
@@ -175,4 +179,143 @@ func (c *testCluster) wantZeroSum(at partition.NodeID, accounts []string) {
 	if !r.Succeeded || sum != 0 {
 		c.t.Errorf("got %+v, want a sum of 0", r)
 	}
+}
+
+func TestTransactionWithMostAndLongestKeys(t *testing.T) {
+	t.Parallel()
+	for _, partitions := range []int{2, transaction.MaxKeys} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 2, partitions)
+			keys := keysIn(transaction.MaxKeys, partitions)
+			for i, tag := range keys {
+				keys[i] = "{" + tag + "}" + strings.Repeat("x", request.MaxKeySize-len(tag)-2)
+			}
+			const largest = "9223372036854775807"
+			body := fmt.Sprintf(`{"checks":%s,"then":%s,"else":%s}`,
+				forEach(keys, `"absent":true`), forEach(keys, `"op":"increment","delta":`+largest), forEach(keys, `"op":"delete"`))
+			if route := c.mustTxn("n1", body, "Idempotency-Key", "a", "Holdfast-Explain", "1").header.Get("Holdfast-Route"); len(route) > 256 {
+				t.Errorf("got route %q, want a short one", route)
+			}
+			c.postTxn(t.Context(), "n1", "", `{"checks":[{"key":"one more","absent":true}],`+thenEach(keys, `"op":"delete"`)[1:]).want(t, 400, "129 keys")
+			c.wantValues("n2", keys, largest)
+			c.mustTxn("n2", body)
+			c.wantValues("n1", keys, "")
+			c.awaitTransactions()
+		})
+	}
+}
+
+// transactOperation returns the operation of a transaction, for request.Call.
+func transactOperation(t transaction.Transaction) replica.Operation {
+	return replica.Operation{Action: replica.Transact, Transaction: &t, Value: t.Encode()}
+}
+
+// call runs operations without the cost of JSON. All must get a response.
+func (c *testCluster) call(at partition.NodeID, ops ...replica.Operation) []request.Result {
+	results := make([]request.Result, len(ops))
+	call := c.node(at).requestService.NewCall(c.t.Context(), "client", 10*time.Second)
+	call.Do(ops, results)
+	for i, r := range results {
+		if r.Failure != nil {
+			c.t.Errorf("operation %d: %v", i, r.Failure)
+		}
+	}
+	return results
+}
+
+// putSizes returns a transaction that gives each key a value of its size.
+func putSizes(keys []string, sizes ...int) replica.Operation {
+	var t transaction.Transaction
+	for i, size := range sizes {
+		t.Then = append(t.Then, transaction.Op{Action: transaction.Put, Key: []byte(keys[i]), Value: slices.Repeat([]byte("v"), size)})
+	}
+	return transactOperation(t)
+}
+
+func TestLargestTransactionAcrossPartitions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2, 2)
+		keys := keysIn(2, 2)
+		const rest = 64 // the keys and the encoding take some bytes
+		c.call("n1", putSizes(keys, transaction.MaxBytes-rest, 1))
+		touch := thenEach(keys, `"op":"touch","ttl":"1h"`)
+		c.do("n1", http.MethodPut, keys[1], make([]byte, rest))
+		c.mustTxn("n2", touch)
+		c.do("n1", http.MethodPut, keys[1], make([]byte, rest+1))
+		c.postTxn(t.Context(), "n1", "", thenEach(keys, opGet)).want(t, 413, "then[1]")
+		c.postTxn(t.Context(), "n1", "", touch).want(t, 413, "then[1]")
+		for _, size := range []int{40 << 10, 200 << 10} { // at first, only the sum needs reserved memory
+			value := strings.Repeat("v", size)
+			c.mustTxn("n1", thenEach(keys, `"op":"put","value":"`+value+`"`))
+			c.wantValues("n2", keys, value)
+		}
+		c.awaitTransactions()
+	})
+}
+
+// The Prepare that waits for the lock must leave room for the large Decide that ends the lock.
+func TestLargeTransactionsDoNotBlockEachOther(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 2, 2, func(c *Config) { c.Executors = 1 })
+		c.makePrimary("n1")
+		keys := keysIn(2, 2)
+		c.mustTxn("n1", thenEach(keys, opIncrement))
+		c.network.Delay("n2", "n1", 10*time.Millisecond)
+		began := time.Now()
+		var first sync.WaitGroup
+		first.Go(func() { c.call("n1", putSizes(keys, 1, 4<<20)) })
+		synctest.Wait()
+		c.call("n1", putSizes(keys, 4<<20, 1))
+		first.Wait()
+		if took := time.Since(began); took >= time.Second {
+			t.Errorf("got %v of virtual time, want no wait for a timeout", took)
+		}
+	})
+}
+
+func TestCallRunsTransactionsBesideOtherOperations(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2, 2)
+		keys := keysIn(4, 2)
+		checks := transactOperation(transaction.Transaction{Checks: []transaction.Check{
+			{Key: []byte(keys[2]), Condition: transaction.Absent}, {Key: []byte(keys[3]), Condition: transaction.Exists},
+		}})
+		results := c.call("n1", checks, replica.Operation{Action: replica.Put, Key: []byte("other")}, putSizes(keys, 1, 1))
+		if r, err := transaction.DecodeResult(results[0].Response.Value); err != nil || r.FailedCheck != 1 {
+			t.Errorf("got %+v, %v, want that check 1 fails", r, err)
+		}
+		if slices.ContainsFunc(results[1:], func(r request.Result) bool { return r.Response.Outcome != replica.Done }) {
+			t.Errorf("got %+v, want two writes", results[1:])
+		}
+		c.wantValues("n2", keys[:2], "v")
+	})
+}
+
+func TestWatchesAndListsSeeOnlyCommittedTransactions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newReadyCluster(t, 4, 8)
+		w := startWatch(t, c.node("n4"), "")
+		w.awaitKeys(0, 0)
+		var puts []string
+		for i := range 16 {
+			puts = append(puts, fmt.Sprintf(`{"op":"put","key":"key-%d","value":"value-%d"}`, i, i))
+		}
+		for i, condition := range []string{"exists", "absent"} {
+			c.mustTxn("n1", fmt.Sprintf(`{"checks":[{"key":%q,%q:true}],"then":[%s]}`, keyOf(7, 8, 0), condition, strings.Join(puts, ",")))
+			if status, page := c.request(c.node("n2"), http.MethodGet, "/v1/kv?prefix=key-", nil); status != http.StatusOK || strings.Count(page, `"key-`) != i*len(puts) {
+				t.Errorf("got %d %s, want %d keys", status, page, i*len(puts))
+			}
+		}
+		w.awaitKeys(0, len(puts))
+		w.stop()
+		for key := range w.keys {
+			if w.changes[key] != 1 {
+				t.Errorf("%s: got %d changes, want 1", key, w.changes[key])
+			}
+		}
+	})
 }

@@ -234,7 +234,7 @@ func (c *touchCommand) Run(ctx context.Context, t *terminal, server *client.Clie
 const maxTransactionBytes = 16<<20 + 1
 
 type txnCommand struct {
-	serverFlags
+	dataFlags
 	IdempotencyKey *string `env:"-" placeholder:"NAME" computed:"a random name" help:"Name of this transaction. It is applied only once if it is retried with the same name within 10 minutes."`
 	File           string  `arg:"" optional:"" help:"File with the transaction as JSON: checks, then and else. Without it, or if it is -, the command reads standard input."`
 }
@@ -250,13 +250,16 @@ func (c *txnCommand) Run(ctx context.Context, t *terminal, server *client.Client
 	if err != nil {
 		return exitError{fmt.Errorf("read the transaction: %w; nothing was changed", err), exitNotApplied}
 	}
-	var options []client.Option
+	options := c.options()
 	if c.IdempotencyKey != nil {
 		options = append(options, client.IdempotencyKey(*c.IdempotencyKey))
 	}
-	response, err := server.TxnJSON(ctx, transaction, options...)
+	response, info, err := server.TxnJSON(ctx, transaction, options...)
 	if err != nil {
 		return dataError(err)
+	}
+	if c.Verbose {
+		fmt.Fprintln(t.err, explainTransaction(info))
 	}
 	if _, err := t.out.Write(response); err != nil {
 		return err
@@ -271,4 +274,18 @@ func (c *txnCommand) Run(ctx context.Context, t *terminal, server *client.Client
 		return exitCode(exitPrecondition)
 	}
 	return nil
+}
+
+// explainTransaction is explainRoute for a transaction.
+func explainTransaction(r client.ResponseInfo) string {
+	route, _ := r.ParseRoute()
+	switch {
+	case route.Primaries != "":
+		return fmt.Sprintf("received and driven by %s; ran on %s; %s is the home; %s", r.Node, route.Primaries, r.Partition, milliseconds(r.Duration))
+	case len(route.StoredBy) > 0:
+		return explainRoute(r, true)
+	case route.ServedBy != "":
+		return fmt.Sprintf("received by %s; ran on %s (%s); %s", r.Node, route.ServedBy, r.Partition, milliseconds(r.Duration))
+	}
+	return fmt.Sprintf("received by %s; %s", r.Node, milliseconds(r.Duration)) // the caller may not see the route
 }

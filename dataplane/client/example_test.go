@@ -265,7 +265,7 @@ func ExampleClient_TxnJSON() {
 	ctx := context.Background()
 	defer c.Close()
 
-	result, err := c.TxnJSON(ctx, []byte(`{"checks":[{"key":"greeting","absent":true}],"then":[{"op":"delete","key":"greeting"}]}`))
+	result, _, err := c.TxnJSON(ctx, []byte(`{"checks":[{"key":"greeting","absent":true}],"then":[{"op":"delete","key":"greeting"}]}`))
 	if err != nil {
 		panic(err)
 	}

@@ -140,8 +140,9 @@ func parseRetryAfter(h http.Header) time.Duration {
 type Route struct {
 	ReceivedBy string   // this node received the request
 	ServedBy   string   // this node served the request
-	Role       string   // ServedBy has this role: "primary" or "replica"
+	Role       string   // ServedBy has this role: "primary", "replica", or "driver" of a transaction across partitions
 	StoredBy   []string // these other nodes stored a write
+	Primaries  string   // a driver has called these nodes, as in "n2 (partition-3), n1 (partition-9)"
 }
 
 // ParseRoute parses i.Route. It returns false if the request had no Explain option. Then only
@@ -157,6 +158,8 @@ func (i ResponseInfo) ParseRoute() (Route, bool) {
 			r.ReceivedBy = name
 		}
 		switch {
+		case r.Role == "driver":
+			r.Primaries = hop
 		case hasRole:
 			r.ServedBy = name
 			r.Role = role

@@ -188,16 +188,16 @@ func (t *Txn) firstKey() string {
 
 // TxnJSON runs a transaction in the JSON of POST /v1/txn, and returns the JSON of the response. It takes the
 // same options as Txn.Do. To retry the transaction after ErrOutcomeUnknown, use IdempotencyKey.
-func (c *Client) TxnJSON(ctx context.Context, transaction []byte, options ...Option) ([]byte, error) {
+func (c *Client) TxnJSON(ctx context.Context, transaction []byte, options ...Option) ([]byte, ResponseInfo, error) {
 	op := newPostOperation("txn", txnRoute, transaction, true, append([]Option{IdempotencyKey(rand.Text())}, options...))
 	resp, err := c.do(ctx, op)
 	if err != nil {
-		return nil, err
+		return nil, ResponseInfo{}, err
 	}
 	if err := resp.info.unknownOutcomeError(op, hasWritten(transaction, resp.body)); err != nil {
-		return nil, err
+		return nil, resp.info, err
 	}
-	return resp.body, nil
+	return resp.body, resp.info, nil
 }
 
 // hasWritten reports whether the branch that has run has writes.

@@ -43,7 +43,7 @@ func TestTxnIsAppliedOnce(t *testing.T) {
 		if r, err := c.Txn().Then(client.IncrementOp(key, 1)).Do(t.Context()); err != nil || r.Results[0].Sum != 2 {
 			t.Errorf("another transaction: got %+v, %v, want sum 2", r, err)
 		}
-		response, err := c.TxnJSON(t.Context(), []byte(`{"then":[{"op":"increment","key":"{once}","delta":40}]}`), client.IdempotencyKey("add 40"))
+		response, _, err := c.TxnJSON(t.Context(), []byte(`{"then":[{"op":"increment","key":"{once}","delta":40}]}`), client.IdempotencyKey("add 40"))
 		if err != nil || !contains(response, `"value":"42"`) {
 			t.Errorf("in JSON: got %s, %v, want 42", response, err)
 		}

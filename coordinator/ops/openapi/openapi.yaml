@@ -2946,6 +2946,17 @@ components:
         max_connections: { type: integer }
         rejected_connections: { type: integer, description: Connections beyond the limit in the last minute. }
         certificate_expires: { type: string, format: date-time, description: The earliest expiry of the node's certificate and its CAs. }
+        old_locks:
+          type: array
+          description: Up to 16 partitions of this primary in which a transaction's lock is at least 5 s old.
+          items:
+            type: object
+            required: [partition, home, age, locked_keys]
+            properties:
+              partition: { $ref: "#/components/schemas/PartitionID" }
+              home: { $ref: "#/components/schemas/PartitionID", description: The oldest lock waits for this partition. }
+              age: { type: number, description: The age of that lock in seconds. }
+              locked_keys: { type: integer, description: Keys of all locks in the partition. }
         hot_partition:
           type: object
           description: Present while a key is hot at this node.

@@ -298,6 +298,9 @@ var findingCases = map[string]struct {
 		s.leader.Certificates.CA = s.now.Add(3 * day)
 		s.stats(2).CertificateExpires = s.now.Add(3 * day)
 	}, "warning certificate-expiring", []string{"The certificate authority expires in 3 days", "holdfast cert create-ca"}},
+	"old locks": {func(s *scene) {
+		s.stats(2).OldLocks = []OldLock{{Partition: 1, Home: 3, Age: mapjson.Seconds(time.Minute), LockedKeys: 2}}
+	}, "warning old-locks", []string{"they wait for partition-3", "At n2, partition-1 has 2 locked keys"}},
 	"hot key": {func(s *scene) { s.stats(2).HotPartition = &HotPartition{Partition: 3, Requests: 1840, Share: 0.31} },
 		"info hot-key", []string{"A key in partition-3 is hot", "1840 requests per second, 31 %", "Hot keys"}},
 

@@ -104,6 +104,39 @@ func (d *diagnosis) checkHotKeys() {
 	})
 }
 
+// checkOldLocks reports the keys that transactions keep locked, and the partitions that the locks wait for.
+func (d *diagnosis) checkOldLocks() {
+	nodes := d.nodesWhere(func(n *Node) bool { return n.Stats != nil && len(n.Stats.OldLocks) > 0 })
+	if len(nodes) == 0 {
+		return
+	}
+	var awaited []partition.ID
+	var details []string
+	var oldest time.Duration
+	for _, id := range nodes {
+		for _, l := range d.byID[id].Stats.OldLocks {
+			cause := l.Home
+			if c, ok := d.local.Map.Partition(l.Partition); ok && len(c.Replicas) < c.MinInSync {
+				cause = l.Partition // the partition cannot log the end of its own lock
+			}
+			awaited = append(awaited, cause)
+			oldest = max(oldest, time.Duration(l.Age))
+			details = append(details, fmt.Sprintf("At %s, %v has %s; its oldest lock has waited %s for %v.",
+				id, l.Partition, plural(l.LockedKeys, "locked key", "locked keys"), duration(time.Duration(l.Age)), cause))
+		}
+	}
+	slices.Sort(awaited)
+	names := list(slices.Compact(awaited))
+	d.add(Finding{
+		Code: "old-locks", Severity: Warning, Nodes: nodes, Since: d.now.Add(-oldest).Truncate(time.Second), Runbook: "Keys stay locked",
+		Title:  fmt.Sprintf("Transactions keep keys locked while they wait for %s.", names),
+		Detail: each(details, sentence),
+		ToDo:   fmt.Sprintf("Make %s available for writes, and reachable from %s. Other findings may name the cause.", names, list(nodes)),
+		Wait:   "The locks end a few seconds after that. They never expire, because their transactions may have committed.",
+		Risk:   "Reads and writes of the locked keys fail with status 503.",
+	})
+}
+
 // failingNodes returns the nodes whose clients keep getting errors.
 func (d *diagnosis) failingNodes() []partition.NodeID {
 	return d.nodesWhere(func(n *Node) bool { return n.Stats != nil && n.Stats.Failures != nil })

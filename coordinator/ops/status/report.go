@@ -79,6 +79,23 @@ type Stats struct {
 	CertificateExpires time.Time `json:"certificate_expires,omitzero"`
 	// HotPartition is nil unless one key is hot enough to be a finding.
 	HotPartition *HotPartition `json:"hot_partition,omitempty"`
+	// OldLocks has up to MaxOldLocks partitions that this node serves as primary, the oldest lock first.
+	OldLocks []OldLock `json:"old_locks,omitempty"`
+}
+
+const (
+	// OldLockAge is the age at which a transaction's lock is a finding. A failover and a recovery take less time.
+	OldLockAge = 5 * time.Second
+	// MaxOldLocks limits Stats.OldLocks.
+	MaxOldLocks = 16
+)
+
+// OldLock describes the oldest lock of a partition.
+type OldLock struct {
+	Partition  partition.ID    `json:"partition"`
+	Home       partition.ID    `json:"home"` // the lock waits for the decision of this partition
+	Age        mapjson.Seconds `json:"age"`
+	LockedKeys int             `json:"locked_keys"` // all locks of Partition have this many keys
 }
 
 // Failures describes a series of failed requests that has not ended.

@@ -57,6 +57,15 @@ groups:
           description: Requests on new connections get 429. Make clients reuse their connections, or raise ulimit -n.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#too-many-connections
 
+      - alert: HoldfastOldLocks
+        expr: holdfast_transaction_oldest_lock_seconds >= 5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Transactions keep keys locked at {{ $labels.instance }}.
+          description: Requests for these keys get 503. holdfast status names the partition that the locks wait for.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#keys-stay-locked
+
       - alert: HoldfastHotKey
         expr: holdfast_hot_key_requests_per_second > 0
         for: 10m

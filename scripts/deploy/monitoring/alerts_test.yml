@@ -153,6 +153,17 @@ tests:
           - {value: 1, labels: '{alertname="HoldfastTooManyConnections", severity="critical", job="holdfast", instance="n1"}'}
           - {value: 1, labels: '{alertname="HoldfastTooManyConnections", severity="critical", job="holdfast", instance="c1"}'}
 
+  - name: old locks
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_transaction_oldest_lock_seconds{job="holdfast", instance="n1"}', values: 0+60x30}
+      - {series: 'holdfast_transaction_oldest_lock_seconds{job="holdfast", instance="n2"}', values: 1x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {value: 1, labels: '{alertname="HoldfastOldLocks", severity="warning", job="holdfast", instance="n1"}'}
+
   - name: a hot key
     interval: 1m
     input_series:

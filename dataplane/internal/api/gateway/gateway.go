@@ -79,6 +79,7 @@ type Gateway struct {
 
 	nodeHeader         []string // the value of Holdfast-Node
 	sharedSettings     map[string]string
+	oldLocks           func() []status.OldLock // nil without Options.OldLocks
 	keepAlivesDisabled atomic.Bool
 	partitionHeaders   atomic.Pointer[[][]string] // the values of Holdfast-Partition
 	// partitionsJSON caches the response of /v1/partitions: some MB for 16,384 partitions.
@@ -108,6 +109,7 @@ func New(o Options) (*Gateway, error) {
 	g.watches = watches{gauge: g.metrics.watches, open: map[context.Context]context.CancelCauseFunc{}}
 	g.watches.setLimit(limits.MaxWatches)
 	g.sharedSettings = o.SharedSettings
+	g.oldLocks = o.OldLocks
 	g.status = g.newGatherer(o)
 	g.addRoutes(o)
 	g.server = newServer(g)

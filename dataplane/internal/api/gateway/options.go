@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 )
@@ -28,4 +29,6 @@ type Options struct {
 	Hosts []string
 	// SharedSettings are the flags that should be the same at all nodes, for /v1/report.
 	SharedSettings map[string]string
+	// OldLocks returns the old locks of the node's primaries, for /v1/report. It may be nil.
+	OldLocks func() []status.OldLock
 }

@@ -75,6 +75,7 @@ func TestVerbsOfNestedOperations(t *testing.T) {
 		for _, body := range []string{
 			`{"then":[{"op":"put","key":"{k}","value":""},{"op":"put","key":"a/{k}","value":""}]}`,
 			`{"then":[{"op":"put","key":"a/{k}","value":""}],"else":[{"op":"put","key":"{k}","value":""}]}`,
+			`{"then":[{"op":"delete","key":"a/k"},{"op":"delete","key":"b"},{"op":"delete","key":"a/l"}]}`,
 			`{"checks":[{"key":"{k}","absent":true}],"then":[{"op":"put","key":"a/{k}","value":""}]}`,
 		} {
 			n.as("read-write", "POST", "/v1/txn", body, "Content-Type", jsonHeader).want(t, 403, "permission-denied")

@@ -64,6 +64,9 @@ func (g *Gateway) stats() status.Stats {
 	f.CPUUsed = status.Round(cores)
 	f.CPULimit = runtime.GOMAXPROCS(0)
 	f.MemoryUsed, f.MemoryLimit = processMemory()
+	if g.oldLocks != nil {
+		f.OldLocks = g.oldLocks()
+	}
 	if g.storage != nil {
 		f.DiskOwn, f.DiskUsed, f.DiskTotal = g.storage.Disk()
 		for _, size := range g.storage.ReplicaSizes() {

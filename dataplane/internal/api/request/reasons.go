@@ -32,6 +32,9 @@ func (s *Service) UnavailableReason(o *Forwarded, waited time.Duration) string {
 			return fmt.Sprintf("%s accepts no writes: it has %d in-sync replicas and needs %d", name, len(c.Replicas), c.MinInSync)
 		}
 	}
+	if o.Decision.Reason == routing.KeyLocked {
+		return "a key in " + name + " was still locked by a transaction after " + timeout + "; holdfast status shows what old locks wait for"
+	}
 	return "the primary of " + name + " could not serve the request within " + timeout
 }
 

@@ -245,8 +245,13 @@ func (e *Executor) tick(t replica.Time) {
 }
 
 func (e *Executor) propose(t replica.Time, op *replica.Operation) {
-	e.requests.add(op.Tag.(*request))
-	e.touch(replica.ExecutorGroupOf(op.Partition)).Propose(t, *op)
+	r := op.Tag.(*request)
+	e.requests.add(r)
+	group := e.touch(replica.ExecutorGroupOf(op.Partition))
+	group.Propose(t, *op)
+	if r.reserved > 0 && group.WaitsForLock(op) { // the lock's transaction may need the room for its next large part
+		e.large.release(r)
+	}
 }
 
 // touch returns an executor group for an input. The group's output is handled after this batch.

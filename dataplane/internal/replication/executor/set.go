@@ -223,6 +223,13 @@ type Status struct {
 	Corrupt          []mapclient.CorruptReplica
 	Unverified       []partition.ID
 	SlowNodes        []partition.NodeID // these nodes delay writes; the list may have duplicates
+	Transactions     []Transactions     // only serving primaries with locks or commit records
+}
+
+// Transactions describes the unfinished transactions of a partition.
+type Transactions struct {
+	Partition partition.ID
+	replica.TransactionStatus
 }
 
 // PendingTakeover is a partition that this node should serve as primary, and does not serve yet.
@@ -263,6 +270,9 @@ func (s *Status) add(r *replica.Status) {
 	switch {
 	case r.Role == replica.Serving:
 		s.Serving++
+		if r.Transactions.Locks+r.Transactions.CommitRecords > 0 {
+			s.Transactions = append(s.Transactions, Transactions{r.Partition, r.Transactions})
+		}
 	case r.Role >= replica.Waiting:
 		s.NotServing++
 	case r.Role == replica.Secondary:

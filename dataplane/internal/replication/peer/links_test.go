@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
@@ -247,6 +248,15 @@ func TestLargeReadTakesLargeLink(t *testing.T) {
 	for size, want := range map[int]Class{100: Data, 8 << 20: Large} {
 		if got := classOf(&replica.Operation{Action: replica.Get, MaxValueSize: size}); got != want {
 			t.Errorf("read of up to %d bytes: got the %v link, want %v", size, got, want)
+		}
+	}
+}
+
+func TestLinksOfTransactions(t *testing.T) {
+	t.Parallel()
+	for action, want := range map[replica.Action]Class{replica.Prepare: Large, replica.Resolve: Beacon, replica.Finish: Beacon, replica.Forget: Beacon} {
+		if got := classOf(&replica.Operation{Action: action, Part: &transaction.Part{MaxValueSize: 8 << 20}}); got != want {
+			t.Errorf("action %d: got the %v link, want %v", action, got, want)
 		}
 	}
 }

@@ -163,6 +163,15 @@ func (g *ExecutorGroup) Propose(now Time, op Operation) {
 	r.propose(op)
 }
 
+// WaitsForLock reports whether the operation of the last Propose waits for a lock.
+func (g *ExecutorGroup) WaitsForLock(op *Operation) bool {
+	if g.fenced {
+		return false
+	}
+	waiting := g.replica(op.Partition).lockQueue.operations
+	return len(waiting) > 0 && waiting[len(waiting)-1].Tag == op.Tag
+}
+
 // SetConnected reports that the replication link to a node went up or down.
 func (g *ExecutorGroup) SetConnected(now Time, node partition.NodeID, up bool) {
 	g.advanceClock(now)

@@ -187,6 +187,7 @@ type Response struct {
 	Format        entry.Format  // Found
 	ExpiresIn     time.Duration // Found: time until the value expires, in whole milliseconds; zero: the value never expires
 	Configuration *partition.Configuration
+	IsLocked      bool // TimedOut: a key of the operation is locked (X3)
 	// Leased means that the response is valid only before LeaseUntil (L3, W5). See CheckLease.
 	Leased     bool
 	LeaseUntil Time

@@ -12,7 +12,7 @@ import (
 func (r *replica) propose(op Operation) {
 	switch {
 	case r.group.now >= op.Deadline:
-		r.respond(Response{Tag: op.Tag, Outcome: TimedOut})
+		r.respond(Response{Tag: op.Tag, Outcome: TimedOut, IsLocked: r.transactions.locks.blocks(&op)})
 	case r.conf == nil || op.Epoch > r.conf.Epoch || !r.group.registered:
 		r.queue = append(r.queue, op)
 	case op.Epoch < r.conf.Epoch || r.role < Waiting:

@@ -77,6 +77,8 @@ const (
 	NoResponse
 	// Abandoned means that the caller stopped waiting.
 	Abandoned
+	// KeyLocked means that a transaction had locked a key at the deadline.
+	KeyLocked
 )
 
 // Delivery says how an attempt ended at the sending node.

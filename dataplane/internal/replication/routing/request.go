@@ -213,6 +213,9 @@ func (r *Request) Responded(now replica.Time, a replica.Response) {
 		r.retryLater(now, WrongPrimary)
 	case replica.TimedOut:
 		r.retryLater(now, NotReady)
+		if a.IsLocked {
+			r.reason = KeyLocked
+		}
 	case replica.LeaseExpired:
 		r.retryLater(now, LeaseLost)
 	case replica.StorageFailed:

@@ -201,7 +201,7 @@ func drawOperation(t *rapid.T) replica.Operation {
 }
 
 func drawResponse(t *rapid.T) replica.Response {
-	return replica.Response{
+	a := replica.Response{
 		Outcome:   replica.Outcome(rapid.IntRange(int(replica.Done), int(replica.LastOutcome)).Draw(t, "outcome")),
 		Partition: drawPartition(t), Epoch: drawEpoch(t), Lineage: rapid.Uint32().Draw(t, "lineage"),
 		Result: entry.Result{
@@ -210,6 +210,8 @@ func drawResponse(t *rapid.T) replica.Response {
 		Value: drawBytes(t, 300), Configuration: drawOptionalConfiguration(t),
 		Replicas: drawSize(t), OmittedSize: drawSize(t), Format: drawFormat(t), ExpiresIn: drawDuration(t),
 	}
+	a.IsLocked = a.Outcome == replica.TimedOut && rapid.Bool().Draw(t, "locked")
+	return a
 }
 
 func drawSize(t *rapid.T) int { return int(rapid.Uint32Max(1<<30).Draw(t, "size")) }

@@ -143,6 +143,9 @@ func DecodeResponse(b []byte) (a replica.Response, err error) {
 func walkResponse(w *codec.Walker, a *replica.Response) {
 	codec.Uint(w, &a.Outcome, "outcome")
 	w.Check(a.Outcome >= replica.Done && a.Outcome <= replica.LastOutcome, "outcome")
+	if a.Outcome == replica.TimedOut {
+		codec.Bool(w, &a.IsLocked, "locked")
+	}
 	codec.Uint(w, &a.Partition, "partition")
 	codec.Uint(w, &a.Epoch, "epoch")
 	codec.Fixed32(w, &a.Lineage, "lineage")

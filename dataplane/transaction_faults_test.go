@@ -1,0 +1,258 @@
+package dataplane
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
+)
+
+// awaitTransactions waits until no lock, commit record or driver remains.
+func (c *testCluster) awaitTransactions() {
+	c.t.Helper()
+	<-time.After(300 * time.Millisecond) // the gauges lag
+	for id, n := range c.nodes {
+		s := n.requestService
+		waittest.Eventually(c.t, "the end of all transactions at "+string(id), func() bool {
+			return c.metric(id, "holdfast_transaction_locks")+c.metric(id, "holdfast_transaction_commit_records") == 0 &&
+				s.TransactionParts.InUse()+s.RequestMemory.InUse()+s.ResponseMemory.InUse() == 0
+		})
+	}
+}
+
+// txnScene is a cluster for a transaction that increments two keys from 1 to 2. n1 is the primary of the participant,
+// partition-0. n3 is the primary of the home, partition-2. The driver n4 has no replicas.
+type txnScene struct {
+	*testCluster
+	keys       []string
+	isDiskFull atomic.Bool
+}
+
+func withTxnScene(t *testing.T, test func(*testing.T, *txnScene)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &txnScene{keys: []string{keyOf(0, 4, 0), keyOf(2, 4, 0)}}
+		s.testCluster = newConfiguredCluster(t, 3, 4, func(c *Config) { c.FreeSpace = s.freeSpace })
+		s.setPrimary(0, "n1")
+		s.setPrimary(2, "n3")
+		s.setPrimary(3, "n3")
+		s.wipe("n4")
+		s.start("n4")
+		<-time.After(3 * time.Second)
+		s.mustTxn("n4", thenEach(s.keys, opIncrement))
+		synctest.Wait()
+		test(t, s)
+		s.awaitTransactions()
+	})
+}
+
+func (s *txnScene) freeSpace(string) (int64, error) {
+	if s.isDiskFull.Load() {
+		return 1 << 20, nil
+	}
+	return 1 << 40, nil
+}
+
+func (s *txnScene) setPrimary(id partition.ID, node partition.NodeID) {
+	s.coordinators.changeMap(func(m *partition.Map) {
+		m.Partitions[id] = nextConfiguration(m, m.Partitions[id], node, m.Partitions[id].Replicas)
+	})
+}
+
+// begin sends the transaction, and returns when it cannot continue at once.
+func (s *txnScene) begin(ctx context.Context, query string) <-chan txnResponse {
+	response := make(chan txnResponse, 1)
+	go func() {
+		response <- s.postTxn(ctx, "n4", query, thenEach(s.keys, opIncrement), "Idempotency-Key", "once")
+	}()
+	synctest.Wait()
+	return response
+}
+
+// leaveCommittedLock loses the response to the Decide, so that only recovery can end the lock.
+func (s *txnScene) leaveCommittedLock() {
+	s.t.Helper()
+	s.network.Cut("n3", "n4")
+	(<-s.begin(s.t.Context(), "?timeout=100ms")).want(s.t, 504, "partition-2: ")
+	s.network.HealAll()
+}
+
+func (s *txnScene) wantNoRecovery() {
+	s.t.Helper()
+	s.awaitTransactions()
+	if got := s.metric("n1", "holdfast_transaction_recoveries_total") + s.metric("n3", "holdfast_transaction_recoveries_total"); got != 0 {
+		s.t.Errorf("got %v recoveries, want none", got)
+	}
+}
+
+func TestRecoveryAbortsTransactionOfDeadDriver(t *testing.T) {
+	withTxnScene(t, func(t *testing.T, s *txnScene) {
+		s.coordinators.isDown.Store(true)
+		s.network.Cut("n4", "n3")
+		(<-s.begin(t.Context(), "?timeout=100ms")).want(t, 504, "partition-2: ")
+		s.wantValues("n2", s.keys, "1")
+		s.network.HealAll() // the Decide arrives late
+		s.stop("n4")
+		s.wantValues("n2", s.keys, "1")
+	})
+}
+
+func TestRecoveryCompletesTransactionOfDeadDriver(t *testing.T) {
+	withTxnScene(t, func(t *testing.T, s *txnScene) {
+		s.coordinators.isDown.Store(true)
+		s.leaveCommittedLock()
+		s.stop("n4")
+		if _, got := s.do("n2", http.MethodGet, s.keys[0], nil); got != "2" {
+			t.Errorf("got %q at a secondary, want 2", got)
+		}
+		s.mustTxn("n2", thenEach(s.keys, opIncrement), "Idempotency-Key", "once")
+		s.wantValues("n2", s.keys, "2")
+	})
+}
+
+func TestSilentParticipantGives503(t *testing.T) {
+	withTxnScene(t, func(t *testing.T, s *txnScene) {
+		s.network.Cut("n1", "n4")
+		(<-s.begin(t.Context(), "?timeout=100ms")).want(t, 503, "partition-0")
+		s.network.HealAll()
+		s.wantValues("n2", s.keys, "1")
+		s.wantNoRecovery()
+	})
+}
+
+func TestDisconnectedClientLeavesNoLock(t *testing.T) {
+	t.Parallel()
+	for delayed, want := range map[string]string{"n1": "1", "n3": "2"} {
+		t.Run(delayed, func(t *testing.T) {
+			withTxnScene(t, func(t *testing.T, s *txnScene) {
+				s.network.Delay("n4", delayed, 100*time.Millisecond)
+				ctx, cancel := context.WithCancel(t.Context())
+				response := s.begin(ctx, "")
+				cancel()
+				<-response
+				s.wantNoRecovery()
+				s.wantValues("n2", s.keys, want)
+			})
+		})
+	}
+}
+
+func TestClosingNodeCompletesItsTransactions(t *testing.T) {
+	withTxnScene(t, func(t *testing.T, s *txnScene) {
+		s.network.Delay("n3", "n4", 200*time.Millisecond)
+		ctx, cancel := context.WithCancel(t.Context())
+		response := s.begin(ctx, "")
+		cancel()
+		<-response
+		s.stop("n4")
+		s.wantNoRecovery()
+		s.wantValues("n2", s.keys, "2")
+	})
+}
+
+func TestCommitAtDeadlineLeavesNoLock(t *testing.T) {
+	withTxnScene(t, func(t *testing.T, s *txnScene) {
+		s.network.Delay("n3", "n4", 200*time.Millisecond)
+		(<-s.begin(t.Context(), "?timeout=100ms")).want(t, 200, "")
+		s.wantNoRecovery()
+	})
+}
+
+func TestOldLocksNameTheirHomeAndSurviveFullDisk(t *testing.T) {
+	withTxnScene(t, func(t *testing.T, s *txnScene) {
+		s.leaveCommittedLock()
+		s.setPrimary(2, "")
+		s.isDiskFull.Store(true)
+		<-time.After(status.OldLockAge)
+		if code, body := s.do("n4", http.MethodGet, s.keys[0]+"?timeout=1s", nil); code != 503 || !strings.Contains(body, "partition-0 was still locked") {
+			t.Errorf("got %d %s, want 503 because of the lock", code, body)
+		}
+		(<-s.begin(t.Context(), "?timeout=1s")).want(t, 503, "partition-2 had no primary")
+		if old := s.report("n1").Stats.OldLocks; len(old) != 1 || old[0].Partition != 0 || old[0].Home != 2 || old[0].LockedKeys != 1 {
+			t.Errorf("got %+v, want a key of partition-0 that waits for partition-2", old)
+		}
+		if s.metric("n1", "holdfast_transaction_locks") != 1 || s.metric("n1", "holdfast_transaction_oldest_lock_seconds") < 5 {
+			t.Error("the gauges lack the old lock")
+		}
+		s.setPrimary(2, "n2")
+		s.postTxn(t.Context(), "n4", "", thenEach(s.keys, opIncrement)).want(t, 507, "partition-0: ")
+		s.wantValues("n4", s.keys, "2")
+		s.mustTxn("n4", thenEach(s.keys, `"op":"delete"`))
+	})
+}
+
+func TestUnavailableHomeDelaysNoOtherRecovery(t *testing.T) {
+	withTxnScene(t, func(t *testing.T, s *txnScene) {
+		s.network.Cut("n3", "n4")
+		var clients sync.WaitGroup
+		other := []string{s.keys[0], keyOf(3, 4, 0)}
+		for i := range 40 {
+			clients.Go(func() {
+				s.postTxn(t.Context(), "n4", "?timeout=100ms", thenEach([]string{keyOf(0, 4, i+1), s.keys[1]}, opIncrement))
+			})
+		}
+		synctest.Wait()
+		s.network.Cut("n4", "n3") // without a commit record, only the participant can end this lock
+		s.postTxn(t.Context(), "n4", "?timeout=100ms", thenEach(other, opIncrement)).want(t, 504, "partition-3: ")
+		clients.Wait()
+		s.setPrimary(2, "")
+		s.postTxn(t.Context(), "n2", "?timeout=1s", thenEach(other, opGet)).want(t, 200, "")
+		if got := s.metric("n1", "holdfast_transaction_recoveries_total"); got != 16+1 {
+			t.Errorf("got %v recoveries, want 16 for one home and 1 for the other", got)
+		}
+		s.network.HealAll()
+		s.setPrimary(2, "n3")
+	})
+}
+
+func TestLockMovesWithItsPartition(t *testing.T) {
+	withTxnScene(t, func(t *testing.T, s *txnScene) {
+		s.leaveCommittedLock()
+		s.setPrimary(2, "")
+		s.coordinators.changeMap(func(m *partition.Map) {
+			m.Partitions[0].Epoch++
+			m.Partitions[0].Learners = []partition.Replica{{Node: "n4", Store: s.node("n4").self.Store}}
+		})
+		waittest.Eventually(t, "n4 in sync", func() bool { return s.coordinators.currentMap().Partitions[0].InSync("n4") })
+		s.coordinators.changeMap(func(m *partition.Map) {
+			p := &m.Partitions[0]
+			p.Epoch++
+			p.Primary = "n4"
+			p.Replicas = slices.DeleteFunc(slices.Clone(p.Replicas), func(r partition.Replica) bool { return r.Node == "n1" })
+		})
+		waittest.Eventually(t, "the lock at n4", func() bool { return s.metric("n4", "holdfast_transaction_locks") == 1 })
+		s.setPrimary(2, "n2")
+		s.wantValues("n1", s.keys, "2")
+	})
+}
+
+func TestRecoveryRunsDuringRestore(t *testing.T) {
+	withTxnScene(t, func(t *testing.T, s *txnScene) {
+		s.leaveCommittedLock()
+		s.coordinators.changeMap(func(m *partition.Map) { m.Restore = partition.Restore{ID: "1", Phase: partition.RestoreChecking} })
+		(<-s.begin(t.Context(), "")).want(t, 503, "being restored")
+	})
+}
+
+func TestRunningTransactionsAreLimited(t *testing.T) {
+	withTxnScene(t, func(t *testing.T, s *txnScene) {
+		budget := s.node("n4").requestService.TransactionParts
+		budget.TryReserve(request.MaxTransactionParts - 1)
+		(<-s.begin(t.Context(), "")).want(t, 429, "")
+		response := s.begin(t.Context(), "")
+		budget.Release(1)
+		(<-response).want(t, 200, "")
+		budget.Release(request.MaxTransactionParts - 2)
+		s.wantValues("n1", s.keys, "2")
+	})
+}
