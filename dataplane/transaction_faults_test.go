@@ -256,3 +256,20 @@ func TestRunningTransactionsAreLimited(t *testing.T) {
 		s.wantValues("n1", s.keys, "2")
 	})
 }
+
+// Each waiting Prepare would otherwise lock the key for another second.
+func TestDeadDriverBlocksKeyOnlyOnce(t *testing.T) {
+	withTxnScene(t, func(t *testing.T, s *txnScene) {
+		s.network.Cut("n1", "n4")
+		var responses []<-chan txnResponse
+		for range 5 {
+			responses = append(responses, s.begin(t.Context(), ""))
+		}
+		s.postTxn(t.Context(), "n2", "?timeout=2s", thenEach(s.keys, opIncrement)).want(t, 200, "")
+		s.network.HealAll()
+		for _, response := range responses { // the driver was only cut off
+			(<-response).want(t, 200, "")
+		}
+		s.wantValues("n2", s.keys, "3") // the five have one Idempotency-Key
+	})
+}

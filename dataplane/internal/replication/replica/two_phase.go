@@ -161,9 +161,24 @@ func (p twoPhase) end(op *Operation, kind entry.Kind) {
 	case u.endedBy != noSequence:
 		p.addWaiter(waiter{sequence: u.endedBy, tag: op.Tag, deadline: op.Deadline})
 	case kind == entry.Prepare:
+		if u.age(p.loggedNow()) >= u.Step().Timeout {
+			p.rejectWaitingPrepares(step.ID)
+		}
 		p.logEnd(op, entry.NewFinish(step, u.Lock().Writes(step.Branch)))
 	default:
 		p.logEnd(op, entry.NewForget(step))
+	}
+}
+
+// rejectWaitingPrepares rejects the waiting Prepares from the node of an overdue transaction. That node may be dead, and
+// each of them would then lock its keys until recovery. A live driver begins another try (X9).
+func (p twoPhase) rejectWaitingPrepares(overdue entry.TransactionID) {
+	for _, op := range p.lockQueue.take() {
+		if op.Action == Prepare && op.Part.Step.ID.Origin == overdue.Origin {
+			p.respond(Response{Tag: op.Tag, Outcome: Aborted})
+			continue
+		}
+		p.lockQueue.add(&op)
 	}
 }
 
