@@ -161,6 +161,9 @@ func (g *ExecutorGroup) Propose(now Time, op Operation) {
 	r := g.replica(op.Partition)
 	r.wake()
 	r.propose(op)
+	if op.Turn.Step == EndTurn || op.Turn.Step == CancelTurn {
+		r.retryLockQueue()
+	}
 }
 
 // WaitsForLock reports whether the operation of the last Propose waits for a lock.

@@ -146,7 +146,7 @@ type lockTable struct {
 	keys       map[string]int
 	published  DirtyKeys // readers outside the executor see the same keys
 	groupBytes *int      // the size of all locks of the executor group
-	hasFreed   bool      // a lock has ended since the waiting operations were last retried
+	hasFreed   bool      // a lock or a turn has ended since the waiting operations were last retried
 }
 
 // count adds the lock of an entry if n is 1, and removes it if n is -1. It ignores entries without a lock.
@@ -185,7 +185,7 @@ func hasKeyOf(keys map[string]int, op *Operation) bool {
 	return false
 }
 
-// lockQueue has a primary's operations that wait for locks, in the order of arrival.
+// lockQueue has a primary's operations that wait for locks or turns, in the order of arrival.
 type lockQueue struct {
 	operations []Operation
 	keys       map[string]int // the keys of these operations
@@ -212,11 +212,23 @@ func (q *lockQueue) hasTimedOut(now Time) bool {
 	return slices.ContainsFunc(q.operations, func(op Operation) bool { return now >= op.Deadline })
 }
 
-// waitsForLock queues an operation if one of its keys is locked, and reports whether it has done so (X3).
+// isBlocked reports whether an operation must wait for a lock or a turn.
+func (r *replica) isBlocked(op *Operation) bool {
+	return r.transactions.locks.blocks(op) || r.turns.blocks(op)
+}
+
+// isNextFor reports whether an operation may take its keys: it is not blocked, and overtakes others only in its turn.
+func (r *replica) isNextFor(op *Operation) bool {
+	return !r.isBlocked(op) && (!hasKeyOf(r.lockQueue.keys, op) || r.turns.isHeldBy(op))
+}
+
+// waitsForLock queues an operation if it is blocked, and reports whether it has done so (X3).
 func (r *replica) waitsForLock(op *Operation) bool {
-	isBlocked := r.transactions.locks.blocks(op)
+	isBlocked := r.isBlocked(op)
 	if isBlocked {
 		r.lockQueue.add(op)
+	} else if op.Turn.Step == EndTurn {
+		r.endTurn(op)
 	}
 	return isBlocked
 }
@@ -228,7 +240,7 @@ func (r *replica) retryLockQueue() {
 	waiting := r.lockQueue.take()
 	later := waiting[:0]
 	for _, op := range waiting {
-		if op.Action == Prepare || r.transactions.locks.blocks(&op) {
+		if op.Action == Prepare || op.Turn.Step == TakeTurn || r.isBlocked(&op) {
 			later = append(later, op)
 		} else {
 			r.propose(op)

@@ -99,6 +99,7 @@ type Operation struct {
 	// Attempt counts the attempts of Request, if an earlier attempt in Epoch got no response; otherwise
 	// Attempt is zero. The primary rejects all earlier attempts from then on (Q4).
 	Attempt  int
+	Turn     Turn // zero unless the sender computes a contended write
 	Deadline Time // the operation is not logged after this time of this node's clock
 	Tag      any  // the driver gets the Tag back in the Response
 }

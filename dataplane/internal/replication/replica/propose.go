@@ -21,6 +21,11 @@ func (r *replica) propose(op Operation) {
 		r.read(op)
 	case r.isEndedAttempt(&op):
 		r.respond(Response{Tag: op.Tag, Outcome: TimedOut})
+	case op.Turn.Step == TakeTurn:
+		r.takeTurn(&op)
+	case op.Turn.Step == CancelTurn:
+		r.endTurn(&op)
+		r.respond(Response{Tag: op.Tag, Outcome: Decided})
 	case op.Action == Transact:
 		r.transact(op)
 	case op.Action.IsTwoPhase():

@@ -139,6 +139,7 @@ type primary struct {
 
 	queue        []Operation // these operations wait until this replica can handle them
 	lockQueue    lockQueue
+	turns        turnTable
 	waiters      []waiter // these operations wait for an entry to commit; the list is sorted by sequence
 	leaseWaiters []waiter // these operations wait for the lease; their entries are committed (W5)
 }
@@ -245,7 +246,7 @@ func (r *replica) tick() {
 // commit, so its outcome is unknown.
 func (r *replica) timeOutOperations() {
 	now := r.group.now
-	if r.lockQueue.hasTimedOut(now) {
+	if r.turns.expire(now) || r.transactions.locks.hasFreed || r.lockQueue.hasTimedOut(now) {
 		r.retryLockQueue()
 	}
 	r.queue = slices.DeleteFunc(r.queue, func(op Operation) bool {

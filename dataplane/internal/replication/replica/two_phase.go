@@ -56,7 +56,7 @@ func (p twoPhase) prepare(op *Operation) {
 	if p.respondToKnownPrepare(op) {
 		return
 	}
-	if p.transactions.locks.blocks(op) || hasKeyOf(p.lockQueue.keys, op) {
+	if !p.isNextFor(op) {
 		if op.Part.MayWait {
 			p.lockQueue.add(op)
 		} else {

@@ -83,7 +83,7 @@ type Result struct {
 }
 
 // Begin returns the driver of a Transact operation whose keys are in several partitions. It uses the operation's
-// Transaction, Idempotency, MaxValueSize and Deadline.
+// Transaction, Idempotency, MaxValueSize, Turn and Deadline.
 func Begin(node Node, partitions int, request replica.Operation) *Driver {
 	d := &Driver{node: node, request: request}
 	parts := request.Transaction.Split(partitions)
@@ -124,6 +124,9 @@ func (d *Driver) send(action replica.Action, to partition.ID, part transaction.P
 	op := replica.Operation{Action: action, Partition: to, Part: &part, Transaction: &part.Transaction, Deadline: d.request.Deadline}
 	if d.result != nil || d.request.Transaction == nil {
 		op.Deadline = d.node.Now().Add(cleanupTimeout)
+	}
+	if !action.EndsTransaction() {
+		op.Turn = d.request.Turn
 	}
 	if action == replica.Decide {
 		op.Idempotency = d.request.Idempotency

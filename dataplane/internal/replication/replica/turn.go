@@ -1,0 +1,101 @@
+package replica
+
+import (
+	"maps"
+	"time"
+)
+
+// MaxTurn is how long a turn lasts if its node does not end it.
+const MaxTurn = time.Second
+
+// Turn lets a node read keys, compute and write them back, while other writes of these keys wait. A turn only delays
+// operations. It is in the primary's memory, and may end at any time, so the write must still check its keys.
+type Turn struct {
+	ID   uint64 // a random number other than zero
+	Step TurnStep
+}
+
+// TurnStep says what an operation does with its Turn.
+type TurnStep uint8
+
+const (
+	// KeepTurn changes no turn. The operation does not wait for the turn with its ID.
+	KeepTurn TurnStep = iota
+	// TakeTurn begins a turn for the keys of a read-only Transact, which is not evaluated. The response is Decided.
+	TakeTurn
+	// EndTurn is KeepTurn, but the turn ends when the operation is evaluated.
+	EndTurn
+	// CancelTurn undoes TakeTurn, with the same kind of operation.
+	CancelTurn
+)
+
+// turnTable has the current turn of each key that has one.
+type turnTable map[string]heldTurn
+
+type heldTurn struct {
+	id    uint64
+	until Time
+}
+
+// blocks reports whether the operation must wait for the turn of another node.
+func (t turnTable) blocks(op *Operation) bool {
+	if len(t) == 0 || op.ignoresTurns() {
+		return false
+	}
+	for key := range op.keys {
+		if held, ok := t[string(key)]; ok && held.id != op.Turn.ID {
+			return true
+		}
+	}
+	return false
+}
+
+// isHeldBy reports whether the operation's turn is the current one.
+func (t turnTable) isHeldBy(op *Operation) bool {
+	for key := range op.keys {
+		if held, ok := t[string(key)]; ok && held.id == op.Turn.ID {
+			return true
+		}
+	}
+	return false
+}
+
+// expire ends the turns whose time is over, and reports whether there were any.
+func (t turnTable) expire(now Time) bool {
+	before := len(t)
+	maps.DeleteFunc(t, func(_ string, held heldTurn) bool { return now >= held.until })
+	return len(t) < before
+}
+
+// ignoresTurns reports whether the operation only reads.
+func (op *Operation) ignoresTurns() bool {
+	if op.Action == Transact {
+		return op.Transaction.IsReadOnly() && op.Turn.Step != TakeTurn
+	}
+	return op.Action == Get || op.Action == Inspect
+}
+
+// takeTurn begins a turn when a Prepare could lock the keys. So turns and locks have one order (X10).
+func (r *replica) takeTurn(op *Operation) {
+	if !r.isNextFor(op) {
+		r.lockQueue.add(op)
+		return
+	}
+	if r.turns == nil {
+		r.turns = turnTable{}
+	}
+	for key := range op.keys {
+		r.turns[string(key)] = heldTurn{op.Turn.ID, min(op.Deadline, r.group.now.Add(MaxTurn))}
+	}
+	r.respond(Response{Tag: op.Tag, Outcome: Decided})
+}
+
+// endTurn ends the operation's turn. The waiting operations are retried after this one.
+func (r *replica) endTurn(op *Operation) {
+	for key := range op.keys {
+		if r.turns[string(key)].id == op.Turn.ID {
+			delete(r.turns, string(key))
+			r.transactions.locks.hasFreed = true
+		}
+	}
+}

@@ -1,0 +1,77 @@
+package replica
+
+import (
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+)
+
+// turn returns a read-only transaction with a turn.
+func (c *cluster) turn(tag string, turn Turn, keys ...string) Operation {
+	op := c.operation(tag, Transact, "", "")
+	op.Turn = turn
+	op.Transaction = &transaction.Transaction{}
+	for _, key := range keys {
+		op.Transaction.Then = append(op.Transaction.Then, transaction.Op{Action: transaction.Get, Key: []byte(key)})
+	}
+	return op
+}
+
+func TestTurnsAndWritesAlternate(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	c.ask(c.turn("first", Turn{1, TakeTurn}, "a"), Decided)
+	c.do("n1", c.turn("second", Turn{2, TakeTurn}, "a", "b"))
+	c.do("n1", c.turn("third", Turn{3, TakeTurn}, "b"))
+	c.do("n1", c.operation("put", Put, "a", "plain"))
+	c.ask(c.turn("retry", Turn{1, TakeTurn}, "a"), Decided)
+	c.ask(c.turn("cancel of another turn", Turn{4, CancelTurn}, "a"), Decided)
+	c.ask(c.operation("get", Get, "a", ""), NotFound)
+	c.ask(c.turn("read", Turn{}, "a"), Decided)
+	c.ask(c.operation("other key", Put, "b", ""), Done)
+	c.wantNoResponse("second")
+	c.wantNoResponse("put")
+
+	write := c.operation("write", Put, "a", "computed")
+	write.Turn = Turn{1, EndTurn}
+	write.Condition.IfNoneMatchAny = true
+	c.ask(write, Done)
+	c.want("put", Done)
+	c.want("second", Decided)
+	c.wantNoResponse("third")
+	c.ask(c.turn("cancel", Turn{2, CancelTurn}, "a", "b"), Decided)
+	c.want("third", Decided)
+}
+
+func TestTurnExpires(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	c.ask(c.turn("turn", Turn{1, TakeTurn}, "a"), Decided)
+	c.advance(MaxTurn / 2)
+	c.do("n1", c.operation("put", Put, "a", ""))
+	c.wantNoResponse("put")
+	c.advance(MaxTurn/2 + 100*time.Millisecond)
+	c.want("put", Done)
+}
+
+func TestTurnsAndLocksHaveOneOrder(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	c.ask(c.step("prepare", Prepare, 1, "a"), Voted)
+	c.do("n1", c.turn("turn", Turn{1, TakeTurn}, "a"))
+	c.wantNoResponse("turn")
+	c.ask(c.step("finish", Finish, 1), Done)
+	c.want("turn", Decided)
+
+	unordered := c.step("unordered", Prepare, 2, "a")
+	unordered.Part.MayWait = false
+	c.ask(unordered, Aborted)
+	c.do("n1", c.step("ordered", Prepare, 3, "a"))
+	own := c.step("own", Prepare, 4, "a")
+	own.Turn = Turn{1, EndTurn}
+	c.ask(own, Voted)
+	c.wantNoResponse("ordered")
+	c.ask(c.step("own finish", Finish, 4), Done)
+	c.want("ordered", Voted)
+}
