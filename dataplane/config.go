@@ -218,17 +218,18 @@ func (c Config) WithDefaults() Config {
 func (c *Config) sharedSettings() map[string]string {
 	presence := map[bool]string{true: "set", false: "not set"}
 	return map[string]string{
-		"zone":                presence[c.Zone != ""],
-		"redis-addr":          presence[c.RedisAddr != ""],
-		"redis-allow-flush":   presence[c.Redis.AllowFlush],
-		"redis-max-keys":      strconv.Itoa(c.Redis.MaxKeys),
-		"redis-timeout":       c.Redis.Timeout.String(),
-		"http-idle-timeout":   c.Limits.IdleTimeout.String(),
-		"audit-log":           presence[c.Authorization.AuditLog != ""],
-		"trusted-proxies":     presence[len(c.Authorization.TrustedProxies) > 0],
-		"rbac-policy-timeout": c.Authorization.PolicyTimeout.String(),
-		"hash-check-interval": c.Timings.HashCheckInterval.String(),
-		"slow-replica-after":  max(0, c.Timings.SlowReplicaAfter).String(),
+		"zone":                   presence[c.Zone != ""],
+		"redis-addr":             presence[c.RedisAddr != ""],
+		"redis-allow-flush":      presence[c.Redis.AllowFlush],
+		"redis-atomic-multi-key": presence[c.Redis.AtomicMultiKey],
+		"redis-max-keys":         strconv.Itoa(c.Redis.MaxKeys),
+		"redis-timeout":          c.Redis.Timeout.String(),
+		"http-idle-timeout":      c.Limits.IdleTimeout.String(),
+		"audit-log":              presence[c.Authorization.AuditLog != ""],
+		"trusted-proxies":        presence[len(c.Authorization.TrustedProxies) > 0],
+		"rbac-policy-timeout":    c.Authorization.PolicyTimeout.String(),
+		"hash-check-interval":    c.Timings.HashCheckInterval.String(),
+		"slow-replica-after":     max(0, c.Timings.SlowReplicaAfter).String(),
 	}
 }
 

@@ -17,12 +17,15 @@ import (
 )
 
 // withRedisCluster runs a test with three nodes that have the Redis ports.
-func withRedisCluster(t *testing.T, test func(*testing.T, *testCluster)) {
+func withRedisCluster(t *testing.T, test func(*testing.T, *testCluster), options ...func(*Config)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 3, 4, func(c *Config) {
 			c.RedisAddr = "127.0.0.1:0"
 			c.Redis.AllowFlush = true
+			for _, option := range options {
+				option(c)
+			}
 		})
 		<-time.After(10 * time.Second) // the primaries get their leases
 		test(t, c)

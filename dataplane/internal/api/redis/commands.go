@@ -35,6 +35,7 @@ const (
 	neverQueued       // the command runs at once, also after MULTI
 	notInMulti        // the command is rejected after MULTI
 	deferred          // the command only replies, so later commands need not wait for those before it
+	splittable        // outside a transaction, the command need not be atomic
 )
 
 // usesData reports whether the command reads, changes or watches keys.
@@ -54,15 +55,15 @@ func commandGroups() map[string][]*command {
 	return map[string][]*command{
 		"string": {
 			forKeys("get", 2, reads, oneKey, planGet, "Returns the value of a key."),
-			forKeys("mget", -2, reads, onlyKeys, planMGet, "Returns the values of keys."),
+			forKeys("mget", -2, reads|splittable, onlyKeys, planMGet, "Returns the values of keys."),
 			forKeys("strlen", 2, reads, oneKey, planStrLen, "Returns the length of a value."),
 			forKeys("getrange", 4, reads, oneKey, planGetRange, "Returns a part of a value."),
 			forKeys("set", -3, writes, oneKey, planSet, "Sets the value of a key."),
 			forKeys("setnx", 3, writes, oneKey, planSetNX, "Sets a value if the key has none."),
 			forKeys("setex", 4, writes, oneKey, planSetEx("ex"), "Sets a value that expires after seconds."),
 			forKeys("psetex", 4, writes, oneKey, planSetEx("px"), "Sets a value that expires after milliseconds."),
-			forKeys("mset", -3, writes, keysAndValues, planMSet, "Sets the values of keys; atomic only within a slot."),
-			forKeys("msetnx", -3, writes, keysAndValues, planMSet, "Sets the values of keys of one slot if none has a value."),
+			forKeys("mset", -3, writes|splittable, keysAndValues, planMSet, "Sets the values of keys."),
+			forKeys("msetnx", -3, writes, keysAndValues, planMSet, "Sets the values of keys if none has a value."),
 			forKeys("getset", 3, writes, oneKey, planGetSet, "Sets a value, and returns the old one."),
 			forKeys("getdel", 2, writes, oneKey, planGetDel, "Deletes a key, and returns its value."),
 			forKeys("getex", -2, writes, oneKey, planGetEx, "Returns a value, and changes its expiry."),
@@ -78,21 +79,21 @@ func commandGroups() map[string][]*command {
 		"hash": hashCommands(),
 		"list": listCommands(),
 		"generic": {
-			forKeys("exists", -2, reads, onlyKeys, planExists, "Counts the keys that have a value."),
-			forKeys("touch", -2, reads, onlyKeys, planExists, "Counts the keys that have a value."),
+			forKeys("exists", -2, reads|splittable, onlyKeys, planExists, "Counts the keys that have a value."),
+			forKeys("touch", -2, reads|splittable, onlyKeys, planExists, "Counts the keys that have a value."),
 			forKeys("type", 2, reads, oneKey, planType, "Returns string, hash, list or none."),
 			forKeys("ttl", 2, reads, oneKey, seconds.planTTL, "Returns the seconds until a value expires."),
 			forKeys("pttl", 2, reads, oneKey, milliseconds.planTTL, "Returns the milliseconds until a value expires."),
 			forKeys("expiretime", 2, reads, oneKey, unixSeconds.planTTL, "Returns when a value expires, in seconds since 1970."),
 			forKeys("pexpiretime", 2, reads, oneKey, unixMilliseconds.planTTL, "Returns when a value expires, in milliseconds since 1970."),
-			forKeys("del", -2, writes, onlyKeys, planDel, "Deletes keys."),
-			forKeys("unlink", -2, writes, onlyKeys, planDel, "Deletes keys."),
+			forKeys("del", -2, writes|splittable, onlyKeys, planDel, "Deletes keys."),
+			forKeys("unlink", -2, writes|splittable, onlyKeys, planDel, "Deletes keys."),
 			forKeys("expire", -3, writes, oneKey, seconds.planExpire, "Lets a value expire after seconds."),
 			forKeys("pexpire", -3, writes, oneKey, milliseconds.planExpire, "Lets a value expire after milliseconds."),
 			forKeys("expireat", -3, writes, oneKey, unixSeconds.planExpire, "Lets a value expire at a time in seconds since 1970."),
 			forKeys("pexpireat", -3, writes, oneKey, unixMilliseconds.planExpire, "Lets a value expire at a time in milliseconds since 1970."),
 			forKeys("persist", 2, writes, oneKey, planPersist, "Removes the expiry of a value."),
-			forKeys("rename", 3, writes, twoKeys, planRename, "Moves a value to another key of the same slot."),
+			forKeys("rename", 3, writes, twoKeys, planRename, "Moves a value to another key."),
 			withoutKeys("scan", -2, reads|notInMulti, (*conn).scan, "Returns the next keys."),
 			withoutKeys("keys", 2, reads|notInMulti, (*conn).allKeys, "Returns the keys that match a pattern, up to a limit."),
 			withoutKeys("wait", 3, deferred, (*conn).wait, "Returns how many other replicas had the last write."),
@@ -101,7 +102,7 @@ func commandGroups() map[string][]*command {
 		"transactions": {
 			{name: "watch", arity: -2, flags: neverQueued, keys: onlyKeys, run: (*conn).watch, summary: "Lets the next EXEC fail if keys change."},
 			withoutKeys("unwatch", 1, 0, (*conn).unwatch, "Forgets the watched keys."),
-			withoutKeys("multi", 1, neverQueued, (*conn).beginMulti, "Begins a transaction on keys of one slot."),
+			withoutKeys("multi", 1, neverQueued, (*conn).beginMulti, "Begins a transaction."),
 			withoutKeys("exec", 1, neverQueued, nil, "Runs the transaction."),
 			withoutKeys("discard", 1, neverQueued, (*conn).discard, "Discards the transaction."),
 		},

@@ -24,16 +24,15 @@ const (
 	errNotAFloat    replyError = "ERR value is not a valid float"
 	errWrongType    replyError = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	errEncoded      replyError = "ERR the value has a Content-Encoding, so it can only be replaced as a whole"
-	errCrossSlot    replyError = "CROSSSLOT Keys in request don't hash to the same slot; give them one {hash tag}"
-	// pipelineHint follows errCrossSlot for a MULTI without WATCH, which is the default pipeline of redis-py.
-	pipelineHint   replyError = ". With redis-py, use pipeline(transaction=False) if you need no transaction"
-	errTooManyKeys replyError = "ERR an atomic command or a transaction may have 128 keys; nothing was applied"
-	errTooLarge    replyError = "ERR the values are too large for one command or transaction; use fewer keys. Nothing was applied"
+	errCrossSlot    replyError = "CROSSSLOT Keys in request don't hash to the same slot; give them one {hash tag}, or use a standalone client"
+	errTooManyKeys  replyError = "ERR an atomic command or a transaction may have 128 keys; nothing was applied"
+	errTooLarge     replyError = "ERR the values are too large for one command or transaction; use fewer keys. Nothing was applied"
 )
 
 var (
 	errEarlierFailure = request.NewUnavailable("an earlier command of the pipeline has failed; this one was not applied")
 	errConflict       = request.NewUnavailable("other clients changed the keys repeatedly; nothing was applied")
+	errQueueTimeout   = request.NewUnavailable("earlier commands for the same keys took too long; nothing was applied")
 	errPartial        = &request.Error{Kind: request.KindOutcomeUnknown, Detail: "some keys may have been changed, and others not; read them to find out"}
 )
 

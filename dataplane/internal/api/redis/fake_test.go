@@ -44,6 +44,7 @@ type fakeCluster struct {
 	mu       sync.Mutex
 	values   map[string]value
 	sequence uint64
+	isFull   bool // each Put gets DiskFull
 	sent     []replica.Operation
 	before   func(*replica.Operation) // called before an operation is applied, with mu held; may be nil
 }
@@ -104,7 +105,7 @@ func (f *fakeCluster) NodeState(id partition.NodeID) string {
 // slowTime is how long an operation on a slow key takes.
 const slowTime = 400 * time.Millisecond
 
-// Send looks for these words in the first key: stuck, unreachable, overloaded, full, panic and slow.
+// Send looks for these words in the first key: stuck, lost, unreachable, overloaded, full, panic, delayed and slow.
 func (f *fakeCluster) Send(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 	f.locked(func() { f.sent = append(f.sent, op) })
 	key := string(op.Key)
@@ -114,6 +115,8 @@ func (f *fakeCluster) Send(_ partition.NodeID, op replica.Operation, done func(r
 	}
 	switch {
 	case strings.Contains(key, "stuck"):
+	case strings.Contains(key, "lost") && !request.IsRead(&op):
+		f.apply(&op)
 	case strings.Contains(key, "unreachable"):
 		done(replica.Response{}, routing.NeverSent)
 	case strings.Contains(key, "overloaded"):
@@ -124,6 +127,9 @@ func (f *fakeCluster) Send(_ partition.NodeID, op replica.Operation, done func(r
 		done(a, routing.Replied)
 	case strings.Contains(key, "panic"):
 		panic("a bug")
+	case strings.Contains(key, "delayed"):
+		a = f.apply(&op)
+		time.AfterFunc(operationTime, func() { done(a, routing.Replied) })
 	case strings.Contains(key, "slow"):
 		time.AfterFunc(slowTime, func() { done(f.apply(&op), routing.Replied) })
 	case f.latency.Load() > 0:
@@ -154,6 +160,8 @@ func (f *fakeCluster) apply(op *replica.Operation) replica.Response {
 		a.Format = v.format
 		a.ExpiresIn = v.ttl
 		a.Result.Sequence = v.etag.Sequence
+	case f.isFull && op.Action == replica.Put:
+		a.Outcome = replica.DiskFull
 	case op.Action == replica.Transact:
 		r := f.transact(op.Transaction)
 		a.Outcome = replica.Decided
@@ -205,7 +213,7 @@ func (f *fakeCluster) transact(t *transaction.Transaction) *transaction.Result {
 			}
 			f.store(string(op.Key), v)
 		} else if v.exists {
-			result.Value = &transaction.Value{Sequence: v.etag.Sequence, ExpiresIn: v.ttl, Format: v.format, Data: v.data}
+			result.Value = &transaction.Value{Lineage: 1, Sequence: v.etag.Sequence, ExpiresIn: v.ttl, Format: v.format, Data: v.data}
 		}
 		r.Operations = append(r.Operations, result)
 	}

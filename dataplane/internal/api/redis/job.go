@@ -13,20 +13,26 @@ import (
 // maxOperations is how many operations of one command run at a time.
 const maxOperations = 1000
 
-// job is a command in a pipeline. While its wave runs, one goroutine owns it.
+// job is a command in a pipeline. While its wave runs, one goroutine at a time owns it.
 type job struct {
 	plan
 	slot      int
 	isWatched bool // the job is an EXEC after WATCH
+	isSplit   bool // each key is read or written separately
 	// complete, if set, finishes the reply on the connection's goroutine, after all commands before it.
 	complete func(*resp.Reply)
 
 	wave   int // 0 for a command without keys
+	next   int // the index in the pipeline of the next job of the chain, or 0
+	behind int // the previous job of the chain is this many jobs earlier, or 0
 	server *Server
 	call   request.Call
 	share  int                  // the job may hold this many bytes of values without reserved memory
 	held   int                  // counts the bytes of its values
 	memory *request.Reservation // nil within the share
+
+	mustNotWait bool  // other jobs hold memory and wait for this one, so it gets only memory that is free
+	turn        *turn // nil unless the job leads a group in a turn
 
 	isDone  bool
 	reply   resp.Reply
@@ -47,8 +53,8 @@ func (j *job) onlyOperation() (op replica.Operation, ok bool) {
 	switch {
 	case j.isRead() && len(j.keys) == 1 && j.bind == nil:
 		return j.get(j.keys[0]), true
-	case j.write != nil && j.isAtomic(len(j.write.Then)):
-		op, err := j.operationFor(j.write)
+	case j.write != nil && !j.isSplit:
+		op, err := operationFor(j.write, j.hidesAbsence)
 		return op, err == nil // run reports the error
 	}
 	return op, false
@@ -65,44 +71,57 @@ func (j *job) finish(op *replica.Operation, r *request.Result) {
 	} else {
 		v := &value{key: op.Key}
 		if j.err = j.fill(v, op, r); j.err == nil {
-			j.reply = j.onCopies([]*value{v})
-			j.err = j.holdReply(&j.reply)
+			j.err = j.evaluate([]*value{v})
 		}
 	}
 	j.isDone = true
 }
 
-// run runs a command that needs several operations.
-func (j *job) run() {
+// run runs a command that needs several operations. It may also run some of the jobs that follow in its chain.
+func (j *job) run(followers []*job) {
 	switch {
+	case j.isModifying() || len(followers) > 0:
+		j.server.queues.run(append([]*job{j}, followers...))
 	case j.write == nil:
-		j.reply, j.err = j.runOnCopies()
-		// Other commands of the wave may wait for this memory. A reply of EXEC can be a part of a large value.
-		if j.reply.Size() <= minShare && j.reply.Items == nil {
-			j.memory.Release()
-			j.memory = nil
-		}
-	case len(j.write.Checks) == 0 && !j.isAtomic(len(j.write.Then)):
-		j.reply, j.err = j.writeEach()
+		j.end(j.read())
+	case j.isSplit:
+		reply, err := j.writeEach()
+		j.reply = reply
+		j.end(err)
 	default: // onlyOperation has rejected it
-		if j.err = j.checkAtomic(len(j.write.Then)); j.err == nil {
-			j.err = errTooLarge
-		}
+		j.end(errTooLarge)
 	}
-	j.isDone = true
 }
 
-// isAtomic reports whether this many different keys of the job fit into one transaction.
-func (j *job) isAtomic(keys int) bool { return j.checkAtomic(keys) == nil }
+// isModifying reports whether the job is a function that may change its copies.
+func (j *job) isModifying() bool { return j.write == nil && !j.isRead() }
 
-func (j *job) checkAtomic(keys int) error {
-	switch {
-	case j.slot == severalSlots:
-		return errCrossSlot
-	case keys > transaction.MaxKeys:
-		return errTooManyKeys
+// canLead reports whether later jobs for the same keys should share this job's commit. That costs a write an extra
+// read, so the first write of a key in a pipeline runs alone. The old values of several keys might be too large.
+func (j *job) canLead() bool {
+	return j.isModifying() || (j.write != nil && len(j.keys) == 1 && (j.wave > 1 || j.behind > 0))
+}
+
+// end ends a job that has its reply, or has failed.
+func (j *job) end(err error) {
+	j.err = err
+	j.isDone = true
+	// Other commands of the wave may wait for this memory. A reply of EXEC can be a part of a large value.
+	if err != nil || (j.reply.Size() <= minShare && j.reply.Items == nil) {
+		j.releaseMemory()
 	}
-	return nil
+}
+
+// reset discards the result of a job that will run again.
+func (j *job) reset() {
+	j.reply = resp.Null
+	j.releaseMemory()
+}
+
+func (j *job) releaseMemory() {
+	j.memory.Release()
+	j.memory = nil
+	j.held = 0
 }
 
 // writeEach writes each key separately.
@@ -112,7 +131,7 @@ func (j *job) writeEach() (resp.Reply, error) {
 		ops := make([]replica.Operation, len(writes))
 		results := make([]request.Result, len(writes))
 		for i := range writes {
-			ops[i], _ = j.operationFor(&transaction.Transaction{Then: writes[i : i+1]}) // one write is never too large
+			ops[i], _ = operationFor(&transaction.Transaction{Then: writes[i : i+1]}, j.hidesAbsence) // one write is never too large
 		}
 		j.call.Do(ops, results)
 		var failure error
@@ -133,71 +152,38 @@ func (j *job) writeEach() (resp.Reply, error) {
 	return j.replyTo(&all), nil
 }
 
-// runOnCopies reads the keys, runs the command on the copies, and writes those that it has changed. If another client
-// has changed a key meanwhile, the command is retried.
-func (j *job) runOnCopies() (resp.Reply, error) {
-	for attempt := 0; ; attempt++ {
-		reply, isDone, err := j.tryOnCopies()
-		switch {
-		case isDone || err != nil:
-			return reply, err
-		case j.call.TimeLeft() <= 0:
-			return resp.Null, errConflict
-		case attempt == 0:
-			turn := j.server.turns[j.slot%len(j.server.turns)]
-			select {
-			case turn <- struct{}{}:
-				defer func() { <-turn }()
-			case <-time.After(j.call.TimeLeft()):
-				return resp.Null, errConflict
-			}
-		}
-	}
-}
-
-// turns has locks for the commands that have lost a race with another client, by slot. Without them, all
-// commands for a hot key would try at once, and some would lose until their timeout.
-type turns [256]chan struct{}
-
-func newTurns() (t turns) {
-	for i := range t {
-		t[i] = make(chan struct{}, 1)
-	}
-	return t
-}
-
-func (j *job) tryOnCopies() (reply resp.Reply, isDone bool, err error) {
+// read runs a command that changes nothing.
+func (j *job) read() error {
 	values, distinct := newCopies(j.keys)
-	if err = j.checkAtomic(len(distinct)); err != nil && (!j.isRead() || j.bind != nil) {
-		return reply, false, err
+	if err := j.load(distinct); err != nil {
+		return err
 	}
-	j.held = 0
-	if err = j.load(distinct); err == nil {
-		err = j.hold(j.growth)
+	return j.evaluate(values)
+}
+
+// evaluate runs the command on a copy of each key, and sets the reply.
+func (j *job) evaluate(values []*value) error {
+	if err := j.hold(j.growth); err != nil {
+		return err
 	}
-	if err != nil {
-		return reply, false, err
-	}
-	limits := scriptLimits{server: j.server, timeLeft: j.call.TimeLeft, hold: j.hold}
+	var limits *scriptLimits
 	if j.bind != nil {
-		j.bind(&limits)
+		limits = &scriptLimits{server: j.server, timeLeft: j.scriptTime, hold: j.hold}
+		j.bind(limits)
 	}
-	if reply = j.onCopies(values); reply.IsError() || limits.err != nil {
-		return reply, true, limits.err
+	j.reply = j.apply(values)
+	if limits != nil && limits.err != nil {
+		return limits.err
 	}
-	if err = j.holdReply(&reply); err != nil || j.isRead() {
-		return reply, true, err
+	return j.holdReply(&j.reply)
+}
+
+// scriptTime returns the time for the job's next script. Other jobs that wait for this one keep time for their commit.
+func (j *job) scriptTime() time.Duration {
+	if j.mustNotWait {
+		return j.call.TimeLeft() / 4
 	}
-	t := writeBack(distinct)
-	if len(t.Then) == 0 {
-		return reply, true, nil
-	}
-	op, err := j.operationFor(t)
-	if err != nil {
-		return reply, false, err
-	}
-	result, err := j.resultOf(&op, j.do(op))
-	return reply, result.FailedCheck == transaction.NoFailedCheck, err
+	return j.call.TimeLeft()
 }
 
 func (j *job) do(op replica.Operation) *request.Result {
@@ -207,10 +193,11 @@ func (j *job) do(op replica.Operation) *request.Result {
 }
 
 // operationFor returns the operation for a write. A plain operation costs less than a transaction.
-func (j *job) operationFor(t *transaction.Transaction) (replica.Operation, error) {
+// With logsDelete, the deletion of a missing key is logged too.
+func operationFor(t *transaction.Transaction, logsDelete bool) (replica.Operation, error) {
 	w := &t.Then[0]
 	op := replica.Operation{Action: plainActions[w.Action], Key: w.Key, Value: w.Value, Format: w.Format, TTL: w.TTL, KeepTTL: w.KeepTTL}
-	isPlain := op.Action != 0 && len(t.Then) == 1 && len(t.Checks) <= 1 && !j.hidesAbsence
+	isPlain := op.Action != 0 && len(t.Then) == 1 && len(t.Checks) <= 1 && (!logsDelete || op.Action != replica.Delete)
 	if isPlain && len(t.Checks) == 1 { // each written key has a check, so this is the same key
 		switch c := &t.Checks[0]; c.Condition {
 		case transaction.Absent:

@@ -10,6 +10,10 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
+// maxReadTogether limits the large values that a command asks for at a time, in bytes. More could fill the send buffer
+// of another node.
+const maxReadTogether = 1 << 20
+
 // newCopies returns an empty copy for each key, and each copy once. Equal keys share a copy.
 func newCopies(keys [][]byte) (values, distinct []*value) {
 	byKey := make(map[string]*value, len(keys))
@@ -25,9 +29,10 @@ func newCopies(keys [][]byte) (values, distinct []*value) {
 	return values, distinct
 }
 
-// load reads keys into their copies: atomically if they fit into a transaction, and otherwise separately.
+// load reads keys into their copies: atomically, unless the job is split. In a turn, only a transaction will do: it
+// also sees the writes that the primary has logged, and not yet committed.
 func (j *job) load(values []*value) error {
-	if len(values) > 1 && j.isAtomic(len(values)) {
+	if j.turn != nil || (len(values) > 1 && !j.isSplit) {
 		return j.loadTogether(values)
 	}
 	for chunk := range slices.Chunk(values, maxOperations) {
@@ -40,6 +45,9 @@ func (j *job) load(values []*value) error {
 			}
 		}
 		j.call.Do(ops, results)
+		if err := j.readOmitted(ops, results); err != nil {
+			return err
+		}
 		for i, v := range chunk {
 			if err := j.fill(v, &ops[i], &results[i]); err != nil {
 				return err
@@ -49,12 +57,83 @@ func (j *job) load(values []*value) error {
 	return nil
 }
 
-func (j *job) loadTogether(values []*value) error {
+// readOmitted reserves memory for all values of some reads, and then reads those that were too large.
+func (j *job) readOmitted(ops []replica.Operation, results []request.Result) error {
+	bytes := 0
+	for i := range results {
+		if results[i].Failure != nil {
+			return results[i].Failure
+		}
+		bytes += len(results[i].Response.Value) + missingBytes(&ops[i], &results[i])
+	}
+	if err := j.hold(bytes); err != nil {
+		return err
+	}
+	j.held -= bytes // fill counts each value
+	for len(ops) > 0 {
+		n := countWithin(ops, results, maxReadTogether)
+		readAgain(&j.call, ops[:n], results[:n])
+		ops = ops[n:]
+		results = results[n:]
+	}
+	return nil
+}
+
+// missingBytes returns the size of a value that a read needs, and has not got.
+func missingBytes(op *replica.Operation, r *request.Result) int {
+	if op.MaxValueSize == request.SizeOnly {
+		return 0
+	}
+	return r.Response.OmittedSize
+}
+
+// countWithin returns how many operations from the front miss at most this many bytes together, but at least one.
+func countWithin(ops []replica.Operation, results []request.Result, bytes int) int {
+	for i := range ops {
+		bytes -= missingBytes(&ops[i], &results[i])
+		if bytes < 0 {
+			return max(1, i)
+		}
+	}
+	return len(ops)
+}
+
+// readAgain replaces the results that miss their values. The caller has reserved the memory.
+func readAgain(call *request.Call, ops []replica.Operation, results []request.Result) {
+	var again []replica.Operation
+	var indexes []int
+	for i := range ops {
+		if size := missingBytes(&ops[i], &results[i]); size > 0 {
+			ops[i].MaxValueSize = size
+			again = append(again, ops[i])
+			indexes = append(indexes, i)
+		}
+	}
+	if len(again) == 0 {
+		return
+	}
+	found := make([]request.Result, len(again))
+	call.Do(again, found)
+	for n, i := range indexes {
+		results[i] = found[n]
+	}
+}
+
+// readOf returns the transaction that reads the keys of copies.
+func readOf(values []*value) replica.Operation {
 	t := &transaction.Transaction{Then: make([]transaction.Op, len(values))}
 	for i, v := range values {
 		t.Then[i] = transaction.Op{Action: transaction.Get, Key: v.key}
 	}
-	op := replica.Operation{Action: replica.Transact, Transaction: t, Value: t.Encode(), MaxValueSize: j.share}
+	return replica.Operation{Action: replica.Transact, Transaction: t, Value: t.Encode()}
+}
+
+func (j *job) loadTogether(values []*value) error {
+	op := readOf(values)
+	op.MaxValueSize = j.share
+	if j.turn != nil {
+		op.Turn.ID = j.turn.id
+	}
 	r, err := j.readLarge(&op, j.do(op))
 	if err != nil {
 		return err
@@ -68,7 +147,7 @@ func (j *job) loadTogether(values []*value) error {
 			v.data = slices.Clip(found.Data)
 			v.format = found.Format
 			v.ttl = found.ExpiresIn
-			v.etag = entry.ETag{Lineage: r.Response.Lineage, Sequence: found.Sequence}
+			v.etag = entry.ETag{Lineage: found.Lineage, Sequence: found.Sequence}
 		}
 	}
 	return err
@@ -102,7 +181,7 @@ func (j *job) fill(v *value, op *replica.Operation, r *request.Result) error {
 // readLarge reads again if the first read has returned only a size. It reserves the memory first.
 func (j *job) readLarge(op *replica.Operation, r *request.Result) (*request.Result, error) {
 	before := j.held
-	for r.Response.OmittedSize > 0 && op.MaxValueSize != request.SizeOnly {
+	for missingBytes(op, r) > 0 {
 		j.held = before
 		op.MaxValueSize = r.Response.OmittedSize
 		if err := j.hold(op.MaxValueSize); err != nil {
@@ -128,7 +207,11 @@ func (j *job) hold(bytes int) error {
 	case j.memory == nil:
 		j.memory = j.server.requests.ResponseMemory.NewReservation()
 	}
-	if !j.memory.Grow(j.server.ctx, 2*j.held, j.call.TimeLeft()) {
+	timeout := j.call.TimeLeft()
+	if j.mustNotWait {
+		timeout = 0
+	}
+	if !j.memory.Grow(j.server.ctx, 2*j.held, timeout) {
 		return request.ErrOverloaded
 	}
 	return nil

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
@@ -69,9 +70,9 @@ func (c *conn) watch(args [][]byte) resp.Reply {
 	}
 	all := append(c.multi.watchedKeys(), keys...)
 	_, distinct := newCopies(all)
-	j := job{server: c.server, call: c.newCall(), share: maxUnreserved, plan: inspecting(nil), slot: slotOf(all)}
+	j := job{server: c.server, call: c.newCall(), share: maxUnreserved, plan: inspecting(nil), slot: slotOf(all), isSplit: true}
 	defer func() { j.memory.Release() }()
-	err = j.checkAtomic(len(distinct))
+	err = c.checkAtomic(all, j.slot)
 	for i := 0; err == nil && i < len(keys); i++ {
 		err = denied(c.client.session.CheckKey(access.Read, string(keys[i])))
 	}
@@ -150,11 +151,14 @@ func (c *conn) exec() error {
 	c.multi = multi{}
 	c.commandBytes = c.commandBytes + m.bytes
 	j, err := c.transactionJob(&m)
-	if err == nil {
-		c.pipeline.add(j)
-		c.pipeline.run() // its commands without keys change the connection, so they run before the next command
+	if err != nil {
+		return err
 	}
-	return err
+	c.pipeline.add(j)
+	if slices.ContainsFunc(m.queued, func(q queuedCommand) bool { return q.plan == nil && q.flags&deferred == 0 }) {
+		c.pipeline.run() // such a command may change the connection, so it runs before the next command
+	}
+	return nil
 }
 
 func (c *conn) transactionJob(m *multi) (job, error) {
@@ -167,6 +171,7 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	plans := make([]plan, len(m.queued))
 	replies := make([]resp.Reply, len(m.queued))
 	j := job{plan: modifying(func(values []*value) resp.Reply { return m.run(plans, replies, values) }), isWatched: len(m.watched) > 0}
+	j.verbs = access.Read
 	j.keys = m.watchedKeys()
 	j.reply = resp.Array(replies...)
 	for i, q := range m.queued {
@@ -182,6 +187,7 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 			continue
 		}
 		plans[i] = p
+		j.verbs |= p.verbs
 		j.keys = append(j.keys, p.keys...)
 		j.growth = j.growth + p.growth
 		j.hidesAbsence = j.hidesAbsence || p.hidesAbsence
@@ -190,8 +196,8 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	if len(j.keys) > 0 {
 		j.slot = slotOf(j.keys)
 	}
-	if j.slot == severalSlots && !j.isWatched {
-		return job{}, errCrossSlot + pipelineHint
+	if err := c.checkAtomic(j.keys, j.slot); err != nil {
+		return job{}, err
 	}
 	j.complete = func(reply *resp.Reply) {
 		room := m.bytes + maxUnreserved // a short command such as CLUSTER SLOTS may have a very long reply

@@ -16,10 +16,13 @@ const (
 	maxPipeline = 128
 	// minShare is the size of the values that each command may read without reserved memory, in bytes.
 	minShare = 4 << 10
+	// maxReadAhead limits the large values that several commands read together, in bytes.
+	maxReadAhead = 256 << 10
 )
 
 // pipeline has the commands of a connection that are read and not replied to. They run in waves: a command is in the
-// wave after the last earlier command with one of its keys. The commands of a wave run concurrently.
+// wave after the last earlier command with one of its keys. The commands of a wave run concurrently. But a command
+// may join the chain of the last one with exactly its keys. A chain is in one wave, and runs in order.
 type pipeline struct {
 	conn      *conn
 	*round               // nil while there are no commands
@@ -33,17 +36,17 @@ type pipeline struct {
 
 // round has the lists of a pipeline. They are reused, and an idle connection has none.
 type round struct {
-	jobs     []job
-	replied  int            // this many jobs have their replies in the output
-	waves    int            // this many waves have jobs
-	lastWave map[uint64]int // the hashes of keys; keys with equal hashes only wait for each other
-	singles  []*job         // these jobs of the current wave begin with one operation
-	ops      []replica.Operation
-	results  []request.Result
+	jobs    []job
+	replied int            // this many jobs have their replies in the output
+	waves   int            // this many waves have jobs
+	lastJob map[uint64]int // the index of the last job for the hash of a key; keys with equal hashes only wait for each other
+	singles []*job         // these jobs of the current wave begin with one operation
+	ops     []replica.Operation
+	results []request.Result
 }
 
 var (
-	rounds  = sync.Pool{New: func() any { return &round{lastWave: map[uint64]int{}} }}
+	rounds  = sync.Pool{New: func() any { return &round{lastJob: map[uint64]int{}} }}
 	keySeed = maphash.MakeSeed()
 )
 
@@ -57,10 +60,13 @@ func (p *pipeline) add(j job) {
 	}
 	j.isDone = len(j.keys) == 0
 	for _, key := range j.keys {
-		j.wave = max(j.wave, p.lastWave[maphash.Bytes(keySeed, key)]+1)
+		j.wave = max(j.wave, p.lastWave(key)+1)
+	}
+	if j.wave > 1 {
+		p.joinChain(&j)
 	}
 	for _, key := range j.keys {
-		p.lastWave[maphash.Bytes(keySeed, key)] = j.wave
+		p.lastJob[maphash.Bytes(keySeed, key)] = len(p.jobs)
 	}
 	p.jobs = append(p.jobs, j)
 	p.waves = max(p.waves, j.wave)
@@ -71,42 +77,92 @@ func (p *pipeline) add(j job) {
 	}
 }
 
+// lastWave returns the wave of the last job for a key, or 0.
+func (r *round) lastWave(key []byte) int {
+	if i, ok := r.lastJob[maphash.Bytes(keySeed, key)]; ok {
+		return r.jobs[i].wave
+	}
+	return 0
+}
+
+// joinChain moves the next job into the wave before, if it can share a commit there.
+func (r *round) joinChain(j *job) {
+	i := r.lastJob[maphash.Bytes(keySeed, j.keys[0])]
+	last := &r.jobs[i]
+	if last.wave == j.wave-1 && (last.behind > 0 || last.canLead()) && keySetOf(last.keys) == keySetOf(j.keys) {
+		last.next = len(r.jobs)
+		j.behind = len(r.jobs) - i
+		j.wave = last.wave
+	}
+}
+
+// followers returns the jobs that may share the commit of a job.
+func (r *round) followers(j *job) (jobs []*job) {
+	for i := j.next; i != 0 && j.canLead(); i = r.jobs[i].next {
+		jobs = append(jobs, &r.jobs[i])
+	}
+	return jobs
+}
+
+// isDone reports whether all jobs of a wave are done. A chain may need several runs.
+func (r *round) isDone(wave int) bool {
+	for i := r.replied; i < len(r.jobs); i++ {
+		if j := &r.jobs[i]; j.wave == wave && !j.isDone {
+			return false
+		}
+	}
+	return true
+}
+
 // run runs all commands, and adds their replies to the output, in order.
 func (p *pipeline) run() {
 	if p.round == nil {
 		return
 	}
-	for wave := 1; wave <= p.waves && !p.conn.output.hasFailed.Load(); wave++ {
+	for wave := 1; wave <= p.waves && !p.conn.output.hasFailed.Load(); {
 		p.runWave(wave)
+		if p.isDone(wave) {
+			wave++
+		}
 	}
 	p.addReplies()
 	p.release()
 }
 
-// runWave sends all single-operation commands together. Each other command gets a goroutine.
-func (p *pipeline) runWave(wave int) {
-	call := p.conn.newCall()
-	call.IsPipelined = len(p.jobs) > 1
+// sortOut finds the jobs of a wave that can begin. It adds those with one operation to singles, and returns the others.
+func (p *pipeline) sortOut(wave int, call *request.Call) (others []*job) {
 	share := max(minShare, maxUnreserved/len(p.jobs))
-	var others []*job
 	for i := p.replied; i < len(p.jobs); i++ {
 		j := &p.jobs[i]
-		if j.wave != wave {
+		if j.wave != wave || j.isDone {
 			continue
 		}
 		j.server = p.conn.server
-		j.call = call
+		j.call = *call
 		j.share = share
-		if p.hasFailed {
-			j.err = errEarlierFailure
-			j.isDone = true
-		} else if op, ok := j.onlyOperation(); ok {
-			p.singles = append(p.singles, j)
-			p.ops = append(p.ops, op)
-		} else {
+		switch {
+		case p.hasFailed:
+			j.end(errEarlierFailure)
+		case j.behind > 0 && !p.jobs[i-j.behind].isDone:
+		case j.next != 0 && j.canLead():
 			others = append(others, j)
+		default:
+			if op, ok := j.onlyOperation(); ok {
+				p.singles = append(p.singles, j)
+				p.ops = append(p.ops, op)
+			} else {
+				others = append(others, j)
+			}
 		}
 	}
+	return others
+}
+
+// runWave sends all single-operation commands together. Each other command, or its chain, gets a goroutine.
+func (p *pipeline) runWave(wave int) {
+	call := p.conn.newCall()
+	call.IsPipelined = len(p.jobs) > 1
+	others := p.sortOut(wave, &call)
 	waitForOthers := p.start(others)
 	defer waitForOthers()             // after a panic too, they must exit before their memory is released
 	for len(p.results) < len(p.ops) { // getAtOnce may have left the first one
@@ -118,10 +174,11 @@ func (p *pipeline) runWave(wave int) {
 	waitForOthers()
 	for i, j := range p.singles {
 		if p.results[i].Response.OmittedSize > 0 && !j.needsNoData && !p.hasFailed {
-			p.addReplies()     // large values are read one by one, so that the client's pace limits their memory
+			p.addReplies()     // large values are read a few at a time, so that the client's pace limits their memory
 			if p.replied > 0 { // the client's timeout begins again with each reply
 				j.call = p.conn.newCall()
 			}
+			p.readAhead(i)
 		}
 		j.finish(&p.ops[i], &p.results[i])
 		p.noteFailure(j)
@@ -137,6 +194,27 @@ func (p *pipeline) runWave(wave int) {
 	p.results = p.results[:0]
 }
 
+// readAhead reads the missing values of the singles from an index on, as far as memory is free.
+func (p *pipeline) readAhead(from int) {
+	ops := p.ops[from:]
+	results := p.results[from:]
+	jobs := p.singles[from:][:countWithin(ops, results, maxReadAhead)]
+	n := 0
+	for ; n < len(jobs) && len(jobs) > 1; n++ {
+		j := jobs[n]
+		j.call = jobs[0].call
+		j.mustNotWait = true
+		err := j.hold(missingBytes(&ops[n], &results[n]))
+		j.mustNotWait = false
+		j.held = 0 // finish counts the value
+		if err != nil {
+			j.releaseMemory()
+			break
+		}
+	}
+	readAgain(&jobs[0].call, ops[:n], results[:n])
+}
+
 // start runs jobs in the background, and returns a function that waits for them.
 func (p *pipeline) start(jobs []*job) (wait func()) {
 	if len(jobs) == 0 {
@@ -144,9 +222,10 @@ func (p *pipeline) start(jobs []*job) (wait func()) {
 	}
 	var running sync.WaitGroup
 	for _, j := range jobs {
+		followers := p.followers(j)
 		running.Go(func() {
 			defer func() { p.conn.logPanic(recover()) }()
-			j.run()
+			j.run(followers)
 		})
 	}
 	return running.Wait
@@ -195,9 +274,9 @@ func (p *pipeline) release() {
 	}
 	p.round = nil
 	p.bytes = 0
-	if len(r.lastWave) <= 2*maxPipeline && r.replied == len(r.jobs) {
+	if len(r.lastJob) <= 2*maxPipeline && r.replied == len(r.jobs) {
 		clear(r.jobs)
-		clear(r.lastWave)
+		clear(r.lastJob)
 		r.jobs = r.jobs[:0]
 		r.replied = 0
 		r.waves = 0

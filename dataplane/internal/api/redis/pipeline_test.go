@@ -1,9 +1,7 @@
 package redis
 
 import (
-	"fmt"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -116,25 +114,6 @@ func TestRepliesOfLongPipelinesDoNotWait(t *testing.T) {
 				}
 			}
 		}
-	})
-}
-
-// Without turns, all writers would try at once, and each round would have one winner.
-func TestHotKeyTakesTurns(t *testing.T) {
-	t.Parallel()
-	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		const writers = 50
-		n.latency.Store(int64(time.Millisecond))
-		var running sync.WaitGroup
-		for range writers {
-			c := n.dial(PlainPort)
-			running.Go(func() { c.run("APPEND a x -> :...") })
-		}
-		running.Wait()
-		if len(n.sent) > 4*writers {
-			t.Errorf("got %d operations, want at most two attempts for each of %d writers", len(n.sent), writers)
-		}
-		n.dial(PlainPort).run(fmt.Sprintf("STRLEN a -> :%d", writers))
 	})
 }
 

@@ -100,6 +100,8 @@ func (v *value) reply() resp.Reply {
 	return resp.Bytes(v.data)
 }
 
+func (v *value) isChanged() bool { return v.hasNewData || v.hasNewTTL }
+
 // setData keeps the expiry and the format.
 func (v *value) setData(data []byte) {
 	v.exists = true
@@ -174,7 +176,7 @@ func writeBack(values []*value) *transaction.Transaction {
 		t.Checks = append(t.Checks, check)
 		op := transaction.Op{Key: v.key}
 		switch {
-		case !v.hasNewData && !v.hasNewTTL:
+		case !v.isChanged():
 			continue
 		case !v.exists:
 			op.Action = transaction.Delete

@@ -54,6 +54,7 @@ type Limits struct {
 	Timeout          time.Duration // a command gets its reply within this time: 1.5 s
 	MaxKeys          int           // limits the keys that KEYS returns: 10,000
 	AllowFlush       bool          // FLUSHDB and FLUSHALL may delete all keys: false
+	AtomicMultiKey   bool          // MGET, MSET, DEL and their relatives are always atomic on the PlainPort: false
 	MaxConnectionAge time.Duration // a client of the PlainPort must reconnect within this time: no limit
 	ScriptWorkers    int           // limits the processes that run scripts: 4
 }
@@ -100,7 +101,8 @@ type Server struct {
 	startedAt time.Time
 	commands  commandTable
 	cursors   cursors
-	turns     turns
+	queues    queues
+	conflicts conflicts
 	newestMap mapAge
 	attacks   rate.Sometimes // limits the warnings about HTTP requests
 	received  atomic.Int64   // counts the commands, for INFO
@@ -125,7 +127,7 @@ type Server struct {
 func NewServer(o Options) *Server {
 	s := &Server{
 		requests: o.Requests, backend: o.Requests.Backend, limits: o.Limits.WithDefaults(), version: o.Version,
-		log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), startedAt: time.Now(), commands: newCommandTable(), turns: newTurns(),
+		log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), startedAt: time.Now(), commands: newCommandTable(),
 		attacks: rate.Sometimes{Interval: time.Minute}, conns: map[int64]*conn{},
 	}
 	s.workers = sandbox.NewPool(s.limits.ScriptWorkers, s.limits.scriptTime())

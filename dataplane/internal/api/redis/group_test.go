@@ -1,0 +1,142 @@
+package redis
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+// operationTime is a round trip between two zones, or a commit. The tests count it in virtual time.
+const operationTime = 2 * time.Millisecond
+
+// numbered repeats a script, with the numbers from 1 to n in place of #.
+func numbered(script string, n int) string {
+	var all strings.Builder
+	for i := range n {
+		all.WriteString(strings.ReplaceAll(script, "#", fmt.Sprint(i+1)))
+	}
+	return all.String()
+}
+
+// go-redis has one deadline for all replies of a pipeline, and then sends the pipeline again.
+func TestPipelinesShareCommits(t *testing.T) {
+	t.Parallel()
+	for _, script := range []string{
+		"INCR a -> :#\n",
+		"SET a # -> +OK\n GET a -> \"#\"\n",
+		"APPEND a x -> :#\n INCR a -> -ERR value is not an integer...\n",
+		"MULTI -> +OK\n INCR k# -> +QUEUED\n EXPIRE k# 60 -> +QUEUED\n EXEC -> [:1 :1]\n",
+		"MULTI -> +OK\n INCR b -> +QUEUED\n DECR {b}2 -> +QUEUED\n EXEC -> [:# :-#]\n",
+	} {
+		withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+			n.latency.Store(int64(operationTime))
+			if took := n.dial(PlainPort).pipeline(numbered(script, 3000)); took > 300*operationTime {
+				t.Errorf("%s: took the time of %d operations", script, took/operationTime)
+			}
+		})
+	}
+}
+
+func TestLargeValuesAreReadTogether(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		const keys = 300
+		padding := strings.Repeat("v", minShare)
+		for i := range keys {
+			n.put(fmt.Sprint(i+1), fmt.Append([]byte(padding), i+1))
+		}
+		n.latency.Store(int64(operationTime))
+		for _, script := range []string{
+			"MGET" + numbered(" #", keys) + " -> [" + numbered(` "`+padding+`#"`, keys)[1:] + "]",
+			numbered(`GET # -> "`+padding+"#\"\n", keys),
+		} {
+			if took := n.dial(PlainPort).pipeline(script); took > 15*operationTime {
+				t.Errorf("%.10s: took the time of %d operations", script, took/operationTime)
+			}
+		}
+	})
+}
+
+// inOneGroup sends each text on a connection of its own, while an earlier command for the key occupies the queue.
+func (n *testNode) inOneGroup(key string, texts ...string) (conns []testConn) {
+	n.latency.Store(int64(operationTime))
+	n.dial(PlainPort).write("PERSIST " + key + "\n")
+	for _, text := range texts {
+		conns = append(conns, n.dial(PlainPort).write(text+"\n"))
+	}
+	return conns
+}
+
+func TestJobsOfGroupKeepTheirOutcomes(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
+		watcher := n.dial(PlainPort).run("WATCH a -> +OK\n MULTI -> +OK\n SET a stale -> +QUEUED")
+		tooLarge := "MULTI\nSETRANGE a 200000 z\n" + strings.Repeat("GET a\n", 9) + "EXEC"
+		c := n.inOneGroup("a", "APPEND a x", "INCRBYFLOAT a 1", "APPEND a y\nWAIT 1 0")
+		watcher.write("EXEC\n")
+		failing := n.dial(PlainPort).write(tooLarge + "\n")
+		c[0].want(":1")
+		c[1].want("-ERR value is not a valid float")
+		c[2].want(":2", ":2")
+		watcher.want("nil")
+		failing.want(strings.Fields("+OK" + strings.Repeat(" +QUEUED", 10))...)
+		failing.want("-ERR the values are too large...")
+		failing.run(`GET a -> "xy"`)
+		if got := n.requests.Load(); got != 1 {
+			t.Errorf("got %d writes, want 1", got)
+		}
+	})
+}
+
+func TestGroupWithLostResponseRunsOnce(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		c := n.inOneGroup("lost", "APPEND lost x", "APPEND lost y\nGET lost\nWAIT 1 0")
+		c[0].want("-OUTCOMEUNKNOWN ...")
+		c[1].want("-OUTCOMEUNKNOWN ...", "-TRYAGAIN ...", ":0")
+		c[0].run(`GET lost -> "xy"`)
+	})
+}
+
+func TestFullDiskRejectsOnlyJobsThatStore(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		n.put("a", []byte("1"))
+		n.locked(func() { n.isFull = true })
+		n.dial(PlainPort).pipeline("GETDEL a -> \"1\"\n APPEND a x -> -OOM ...\n GET a -> nil")
+	})
+}
+
+// The first job's read is older than the SET, which was acknowledged before the second job began.
+func TestJobDoesNotShareEarlierRead(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		first := n.dial(PlainPort).write("GETDEL delayed\n")
+		n.put("delayed", []byte("1"))
+		n.dial(PlainPort).run(`GETDEL delayed -> "1"`)
+		first.want("nil")
+	})
+}
+
+func TestChainWithMoreRepliesThanMemory(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
+		n.put("a", []byte(strings.Repeat("v", largeSize)))
+		n.dial(PlainPort).pipeline(strings.Repeat("GETEX a EX 9 -> \"vvv...\n GET a -> \"vvv...\n", 10))
+	})
+}
+
+func TestTurnWithoutWriteIsCancelled(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		n.server.conflicts.note([]byte("a"), n.Now())
+		n.dial(PlainPort).run("GETDEL a -> nil")
+		if first, last := n.sent[0].Turn, n.sent[len(n.sent)-1].Turn; first.Step != replica.TakeTurn || last != (replica.Turn{ID: first.ID, Step: replica.CancelTurn}) {
+			t.Errorf("got the turns %v and %v", first, last)
+		}
+	})
+}
