@@ -3,7 +3,6 @@ package simulation
 import (
 	"errors"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -195,7 +194,7 @@ func (t *groundTruth) commitsAroundTail(tail []*entry.Entry, end uint64) (applie
 
 // checkBackupProbe checks that a backup was possible after the faults.
 func (w *world) checkBackupProbe() {
-	if w.backupErr != nil && !slices.ContainsFunc(w.truth, func(t *groundTruth) bool { return w.dataLossExpected(t.id) || w.hasOnlyDamagedReplicas(t.id) }) {
+	if w.backupErr != nil && !w.needsOperator() {
 		w.fail("NOT SERVING: no backup found a point in time %v after the last fault: %v", w.recoveryPeriod, w.backupErr)
 	}
 }

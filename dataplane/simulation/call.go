@@ -40,7 +40,7 @@ type call struct {
 	action    replica.Action
 	value     []byte
 	condition replica.Condition
-	// transaction is that of a Transact. Its keys are in the partition of key.
+	// transaction is that of a Transact. The partition of key is its home.
 	transaction *transaction.Transaction
 	ttl         time.Duration
 	keepTTL     bool // puts and increments keep the expiry; ttl is zero then
@@ -62,11 +62,12 @@ type call struct {
 	minSequence uint64 // the newest sequence of the key that any client had seen before the call
 	// partitionSequence is the same for the whole partition.
 	partitionSequence uint64
+	startMoment       uint64       // see reference.now
+	committedAs       *entry.Entry // the entry that has committed the transaction
 }
 
 func (c *call) String() string {
-	what := [...]string{replica.Get: "get", replica.Put: "put", replica.Delete: "delete", replica.Touch: "touch", replica.Transact: "transact"}[c.action]
-	s := fmt.Sprintf("call %d %s %s (%s)", c.index, what, c.key.name, c.key.partition) + describeTransaction(c.transaction)
+	s := fmt.Sprintf("call %d %s %s (%s)", c.index, actionNames[c.action], c.key.name, c.key.partition) + describeTransaction(c.transaction)
 	if c.request.Counter != 0 {
 		s += fmt.Sprintf(" request %d", c.request.Counter)
 	}
@@ -136,10 +137,10 @@ func (w *world) startCall() {
 	} else if c.action == replica.Put {
 		c.keepTTL = w.chance(w.profile.ttls)
 	}
-	if w.chance(0.1) {
+	if maySpan := w.profile.spanning > 0 && w.chance(w.profile.spanning); maySpan || w.chance(0.1) {
 		c.condition = replica.Condition{}
 		c.format = ""
-		c.drawTransaction()
+		c.drawTransaction(maySpan)
 	}
 	if !c.isRead() && w.chance(w.profile.idempotent) {
 		c.setIdempotencyKey()
@@ -218,12 +219,18 @@ func (w *world) sendCall(c *call, n *node) {
 		c.value = fmt.Appendf(nil, "value-%d", c.index)
 	}
 	c.startedAt = w.now
+	c.startMoment = w.reference.now()
 	c.minSequence = w.truth[c.key.partition].key(c.key.name).lastSeen
 	c.partitionSequence = w.truth[c.key.partition].lastSeen
 	w.calls = append(w.calls, c)
 	w.coverage[callsMade]++
 	p := n.process
 	p.later(w.between(50*time.Microsecond, time.Millisecond), func() { p.handleCall(c) })
+}
+
+// respond sends the response to the client.
+func (c *call) respond(v routing.Verdict, a replica.Response) {
+	c.w.after(c.w.between(100*time.Microsecond, time.Millisecond), func() { c.handleResponse(v, a) })
 }
 
 // handleResponse records the response that reaches the client.
@@ -265,8 +272,9 @@ func (c *call) handleResponse(v routing.Verdict, a replica.Response) {
 	if w.trace.text {
 		w.logf("%s ends: %s, sequence %d", c, callOutcomeNames[c.outcome], c.sequence)
 	}
+	w.reference.checkResponse(c, &a)
 	if c.transaction != nil {
-		if c.outcome == callApplied || c.outcome == callDecided {
+		if (c.outcome == callApplied || c.outcome == callDecided) && !c.spansPartitions() {
 			w.truth[c.key.partition].checkTransaction(c, &a)
 		}
 		return

@@ -210,6 +210,23 @@ const (
 	historiesChecked
 	historiesUndecided
 
+	// Transactions across partitions.
+	transactionsSpanning
+	transactionsRetried
+	readsWithoutLocks
+	readsWithLocks
+	lockedKeyReads
+	responsesVoted
+	responsesAborted
+	responsesDuplicate
+	locksAborted
+	locksOverdue
+	commitRecordsOverdue
+	recoveriesEarly
+	driversStopped
+	backupLocksApplied
+	backupLocksDropped
+
 	// Rebalancing.
 	movesBegun
 	movesDone

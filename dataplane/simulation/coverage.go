@@ -79,6 +79,12 @@ func (c *Coverage) countOutcome(o replica.Outcome) {
 		c[responsesExpired]++
 	case replica.Overloaded, replica.DiskFull:
 		c[responsesBackpressure]++
+	case replica.Voted:
+		c[responsesVoted]++
+	case replica.Aborted:
+		c[responsesAborted]++
+	case replica.Duplicate:
+		c[responsesDuplicate]++
 	case replica.StorageFailed: // faultDamagedFile counts this case
 	}
 }

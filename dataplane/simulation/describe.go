@@ -40,6 +40,9 @@ func describe(from partition.NodeID, e *replica.Envelope) string {
 }
 
 func describeEntry(e *entry.Entry) string {
+	if s := e.Step(); s != nil {
+		return fmt.Sprintf("[%d/%d %s %s]", e.Sequence, e.Epoch, entryNames[e.Kind], describeStep(s))
+	}
 	return fmt.Sprintf("[%d/%d %s %q request %d]", e.Sequence, e.Epoch, entryNames[e.Kind], e.Key, e.Request.Counter)
 }
 
@@ -50,4 +53,27 @@ var kindNames = map[replica.MessageKind]string{
 	replica.HashCheck: "hash check", replica.HashReply: "hash reply", replica.MarkCorrupt: "mark corrupt",
 }
 
-var entryNames = map[entry.Kind]string{entry.Noop: "no-op", entry.Put: "put", entry.Delete: "delete", entry.Transaction: "transaction"}
+var entryNames = map[entry.Kind]string{
+	entry.Noop: "no-op", entry.Put: "put", entry.Delete: "delete", entry.Transaction: "transaction",
+	entry.Prepare: "prepare", entry.Decide: "decide", entry.Finish: "finish", entry.Forget: "forget",
+}
+
+var actionNames = map[replica.Action]string{
+	replica.Get: "get", replica.Put: "put", replica.Delete: "delete", replica.Touch: "touch", replica.Transact: "transact",
+	replica.Inspect: "inspect", replica.Prepare: "prepare", replica.Decide: "decide", replica.Resolve: "resolve", replica.Finish: "finish", replica.Forget: "forget",
+}
+
+func (q *request) String() string {
+	if q.op.Part == nil {
+		return q.call.String()
+	}
+	what := fmt.Sprintf("%s of %s in %s", actionNames[q.op.Action], describeStep(&q.op.Part.Step), q.op.Partition)
+	if q.call == nil {
+		return what + " for a recovery"
+	}
+	return fmt.Sprintf("%s for call %d", what, q.call.index)
+}
+
+func describeStep(s *entry.Step) string {
+	return fmt.Sprintf("try %.4s.%d.%d branch %d", s.ID.Origin, s.ID.Incarnation, s.ID.Counter, s.Branch)
+}

@@ -31,6 +31,34 @@ func (w *world) drawProfile() {
 	w.timings.HashCheckInterval = time.Duration(w.oneOf(1, 3) * float64(time.Second))
 	w.timings.SlowReplicaAfter = 3 * time.Second
 	w.timings.SteadyAfter = 4 * time.Second
+	w.drawTwoPhase(p)
+}
+
+// drawTwoPhase leaves half of the schedules without transactions across partitions, because calls that wait for
+// locks test little else.
+func (w *world) drawTwoPhase(p *profile) {
+	p.lateSteps = w.oneOf(0, 0.01, 0.05)
+	p.stoppedDrivers = w.oneOf(0, 0, 0.01)
+	p.earlyRecoveries = w.oneOf(0, 0.2, 0.8)
+	switch w.pick(4) {
+	case 0:
+		p.spanning = 0.1
+	case 1:
+		w.stressTransactions()
+	}
+}
+
+// stressTransactions makes many transactions compete. Each needs dozens of messages, so the network is better between
+// the faults. Otherwise few would commit.
+func (w *world) stressTransactions() {
+	p := &w.profile
+	p.spanning = 0.4
+	p.keys = max(p.keys, 4)
+	p.loss /= 10
+	p.delayed /= 10
+	p.pausedChecks /= 10
+	p.badBeacons /= 4
+	w.settings.Partitions = max(w.settings.Partitions, 2+w.pick(3))
 }
 
 // oneOf draws one of the values.

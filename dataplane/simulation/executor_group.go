@@ -129,6 +129,9 @@ func (g *executorGroup) processOutput() {
 	for _, obs := range out.Observations {
 		p.handleObservation(obs)
 	}
+	for _, o := range out.Overdue {
+		p.handleOverdue(o)
+	}
 	g.justDropped = nil
 	w.checkCommitted(p)
 }

@@ -16,12 +16,14 @@ const (
 	maxClockRate = 1.1
 )
 
+func isExpiry(e *entry.Entry) bool { return e.Kind == entry.Delete && e.Request.IsZero() }
+
 // checkExpiry checks a committed delete that no client asked for: the value must have a
 // TTL, and the TTL must have passed. A TTL is measured with the clocks of the partition's
 // primaries, one after another.
 func (t *groundTruth) checkExpiry(k *keyHistory, e *entry.Entry) {
 	w := t.w
-	if e.Kind != entry.Delete || !e.Request.IsZero() {
+	if !isExpiry(e) {
 		return
 	}
 	w.coverage[valuesExpired]++
@@ -94,9 +96,9 @@ func (t *groundTruth) checkRefreshed(k *keyHistory, e *entry.Entry) {
 }
 
 // checkKeptExpiry checks that a write with keepTTL has the expiry of the value before it, or none if there
-// was no value. The method returns the call that chose the write's expiry.
-func (t *groundTruth) checkKeptExpiry(k *keyHistory, e *entry.Entry) *call {
-	c := t.w.callsByRequest[e.Request]
+// was no value. The method returns the call that chose the expiry. e is a write of the entry whole.
+func (t *groundTruth) checkKeptExpiry(k *keyHistory, whole, e *entry.Entry) *call {
+	c := t.w.callOf(whole)
 	if c == nil || !c.keepTTL || e.Kind != entry.Put || e.Refreshed {
 		return c
 	}
@@ -111,7 +113,11 @@ func (t *groundTruth) checkKeptExpiry(k *keyHistory, e *entry.Entry) *call {
 	}
 	if want != entry.Never {
 		t.w.coverage[expiriesKept]++
-		if want <= e.LoggedAt {
+		evaluated := whole
+		if whole.Kind == entry.Finish {
+			evaluated = findStep(t.log, entry.Prepare, whole.Step().ID)
+		}
+		if evaluated == nil || want <= evaluated.LoggedAt {
 			t.w.fail("%s: %s keeps the expiry %d of %q, which has passed in logged time %d", t.id, c, want, e.Key, e.LoggedAt)
 		}
 	}
@@ -158,7 +164,7 @@ func (w *world) checkExpiredRemoved() {
 		name := w.keys[i].name
 		t := w.truth[w.keys[i].partition]
 		k := t.key(name)
-		if n := len(k.versions); n > 0 && !w.dataLossExpected(t.id) && !w.hasOnlyDamagedReplicas(t.id) && w.isOverdue(t, &k.versions[n-1], w.now) {
+		if n := len(k.versions); n > 0 && !t.needsOperator() && w.isOverdue(t, &k.versions[n-1], w.now) && !w.waitsForLostHome(&w.keys[i]) {
 			w.fail("%s: the value of %q has not expired, though its TTL has passed", t.id, name)
 		}
 	}
@@ -172,7 +178,7 @@ func (w *world) expirySpans(k *key) (out []*span) {
 		return nil
 	}
 	for _, s := range t.key(k.name).versions {
-		if s.present || !s.put.Request.IsZero() {
+		if !isExpiry(t.log[s.sequence-1]) {
 			continue
 		}
 		c := &call{

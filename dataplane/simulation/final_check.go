@@ -30,11 +30,13 @@ func (w *world) checkFinalState() {
 		return
 	}
 	for _, c := range w.calls {
-		if c.probe && !w.dataLossExpected(c.key.partition) && !w.isStoppedByDamage(c) && (c.outcome == callUnknown || c.outcome == callNotApplied) {
+		if c.probe && (c.outcome == callUnknown || c.outcome == callNotApplied) && !w.mayFail(c) {
 			w.fail("NOT SERVING: %s through %s, %v after the last fault, ended with %q, want a response; %s", c, c.node.id, w.recoveryPeriod, callOutcomeNames[c.outcome], w.describePartition(c.key.partition))
 			return
 		}
 	}
+	w.checkTransactionsEnded()
+	w.reference.checkComplete()
 	w.checkBackupProbe()
 	w.checkFullyReplicated()
 	w.checkSettingsFollowed()
@@ -44,6 +46,14 @@ func (w *world) checkFinalState() {
 	w.checkExpiredRemoved()
 	w.checkWatchersFollow()
 	w.checkHistories()
+}
+
+// mayFail reports whether a probe needs a partition that only an operator can repair.
+func (w *world) mayFail(c *call) bool {
+	if c.transaction != nil {
+		return w.needsOperator()
+	}
+	return w.dataLossExpected(c.key.partition) || w.isStoppedByDamage(c) || w.waitsForLostHome(c.key)
 }
 
 // isRestoredBeforeData reports whether the coordinators were restored to a time before the placement, and no

@@ -109,10 +109,12 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 		k := t.key(write.Key)
 		t.checkExisted(k, write)
 		t.checkRefreshed(k, write)
-		ttlFrom := t.checkKeptExpiry(k, write)
+		ttlFrom := t.checkKeptExpiry(k, e, write)
 		k.versions = append(k.versions, keyVersion{e.Sequence, write.Kind == entry.Put, write.Value, w.now, write, ttlFrom})
-		t.checkExpiry(k, write)
+		t.checkExpiry(k, e)
 	}
+	w.reference.commit(t.id, e)
+	w.maybeRecoverEarly(t.id, e)
 	t.checkIdempotency(e)
 	if !e.Request.IsZero() {
 		if at, twice := t.requests[e.Request]; twice {

@@ -19,6 +19,7 @@ type profile struct {
 	processProfile
 	replicationProfile
 	clientProfile
+	twoPhaseProfile
 	operatorProfile
 	faultProfile
 }
@@ -64,6 +65,13 @@ type clientProfile struct {
 	conditional  float64       // share of writes
 	ttls         float64       // share of puts
 	idempotent   float64       // share of writes with an Idempotency-Key
+}
+
+type twoPhaseProfile struct {
+	spanning        float64 // share of calls that are transactions on keys of any partitions
+	lateSteps       float64 // share of a driver's operations that begin up to 1.5 s late
+	stoppedDrivers  float64 // share of rounds before which a driver stops
+	earlyRecoveries float64 // share of locks and commit records whose recovery begins at once
 }
 
 type operatorProfile struct {

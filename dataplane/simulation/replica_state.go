@@ -1,6 +1,8 @@
 package simulation
 
 import (
+	"maps"
+
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -19,6 +21,7 @@ type replicaState struct {
 	values      []storedValue
 	requests    []requestLog
 	idempotency []idempotencyResult
+	unfinished  entry.Unfinished
 	hash        uint64 // rolling hash of all applied entries
 	history     *history.History
 }
@@ -66,6 +69,7 @@ func (s *replicaState) clone(owner *process) *replicaState {
 	if owner != nil {
 		c.history = owner.watches.log.Begin(c.applied.Sequence)
 	}
+	c.unfinished = maps.Clone(s.unfinished)
 	c.values = append([]storedValue(nil), s.values...)
 	c.idempotency = append([]idempotencyResult(nil), s.idempotency...)
 	c.requests = append([]requestLog(nil), s.requests...)
@@ -170,7 +174,7 @@ func (s *replicaState) requestLog(id entry.RequestID, create bool) *requestLog {
 func (s *replicaState) ForgetDamage() {}
 
 // Unfinished implements replica.State.
-func (s *replicaState) Unfinished() []*entry.Entry { return nil }
+func (s *replicaState) Unfinished() []*entry.Entry { return s.unfinished.Entries() }
 
 // SetLoggedNow implements replica.State. No check reads outside the executor group.
 func (s *replicaState) SetLoggedNow(entry.LoggedTime) {}
@@ -198,6 +202,7 @@ func (s *replicaState) apply(e *entry.Entry) {
 		}})
 	}
 	s.hash = hashEntry(s.hash, e)
+	s.unfinished.Apply(e)
 	for i := range e.WriteCount() {
 		s.write(e.Write(i))
 	}

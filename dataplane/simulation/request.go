@@ -10,11 +10,12 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
 )
 
-// request is a client's request at the node that received it. The request does what the gateway does
-// around routing.Request.
+// request is a client's request at the node that received it, or an operation of a transactionDriver. The request
+// does what the gateway does around routing.Request.
 type request struct {
 	p             *process
-	call          *call
+	call          *call                  // nil in a recovery
+	onVerdict     func(routing.Decision) // nil: the client gets the verdict
 	op            replica.Operation
 	routing       routing.Request
 	attempt       *attempt // the attempt in progress, or nil
@@ -43,9 +44,12 @@ func (p *process) handleCall(c *call) {
 			action = replica.Get
 		}
 	}
+	if c.spansPartitions() {
+		p.beginTransaction(c, q.op)
+		return
+	}
 	if !c.isRead() {
-		p.lastRequest++
-		q.op.Request = entry.RequestID{Origin: p.self.Store, Incarnation: p.self.Incarnation.Number, IncarnationID: p.self.Incarnation.ID, Counter: p.lastRequest}
+		q.op.Request = p.newRequestID()
 		c.request = q.op.Request
 		p.n.w.callsByRequest[c.request] = c
 	}
@@ -58,9 +62,14 @@ func (p *process) handleCall(c *call) {
 	q.advance()
 }
 
+func (p *process) newRequestID() entry.RequestID {
+	p.lastRequest++
+	return entry.RequestID{Origin: p.self.Store, Incarnation: p.self.Incarnation.Number, IncarnationID: p.self.Incarnation.ID, Counter: p.lastRequest}
+}
+
 // readLocally serves a read without the executor (rules L3, R1 and R2). It reads the published
 // view, the value, the view again, and then the clock. A secondary first checks that the key is
-// clean. The process may pause before the value is read, and before the last check.
+// clean, and each replica that it is not locked (rule X3). The process may pause before the value is read, and before the last check.
 func (p *process) readLocally(q *request) {
 	w := p.n.w
 	id := q.op.Partition
@@ -71,6 +80,10 @@ func (p *process) readLocally(q *request) {
 		return
 	case !before.Serving && !before.DirtyKeys.IsClean(q.op.Key):
 		w.coverage[dirtyKeyReads]++
+		q.advance()
+		return
+	case before.MayBeLocked(q.op.Key):
+		w.coverage[lockedKeyReads]++
 		q.advance()
 		return
 	}
@@ -175,7 +188,7 @@ func (q *request) send(d routing.Decision) {
 	op.Attempt = d.Attempt
 	op.LowestOpen = p.lowestOpen()
 	op.Tag = a
-	w.logf("%s sends %s to %s in epoch %d", p.n.id, q.call, d.To, d.Epoch)
+	w.logf("%s sends %s to %s in epoch %d", p.n.id, q, d.To, d.Epoch)
 	if d.To == p.n.id {
 		p.later(0, func() { p.execute(op) })
 		return
@@ -228,8 +241,13 @@ func (p *process) deliverResponse(a replica.Response) {
 	w := p.n.w
 	t := a.Tag.(*attempt)
 	w.coverage.countOutcome(a.Outcome)
-	w.truth[a.Partition].checkResponse(t.q, a)
-	w.truth[a.Partition].checkReplicaCount(p, &a)
+	truth := w.truth[a.Partition]
+	if t.q.op.Action.IsTwoPhase() {
+		truth.checkStepResponse(p, t.q, a)
+	} else {
+		truth.checkResponse(t.q, a)
+		truth.checkReplicaCount(p, &a)
+	}
 	if t.q.p == p {
 		p.later(0, func() { t.q.handleResponse(t, a) })
 		return
@@ -296,7 +314,7 @@ func (p *process) retryWaiting() {
 	}
 }
 
-// finish responds to the client. The request's ID is closed from then on.
+// finish responds to the client or the driver. The request's ID is closed from then on.
 func (q *request) finish(v routing.Verdict, a replica.Response) {
 	q.done = true
 	q.wakeID++
@@ -304,9 +322,12 @@ func (q *request) finish(v routing.Verdict, a replica.Response) {
 	if i := slices.Index(p.requests, q); i >= 0 {
 		p.requests = slices.Delete(p.requests, i, i+1)
 	}
-	w := p.n.w
-	w.recordFinished(q, v, a)
-	w.after(w.between(100*time.Microsecond, time.Millisecond), func() { q.call.handleResponse(v, a) })
+	if q.onVerdict != nil {
+		q.onVerdict(routing.Decision{Step: routing.Finish, Verdict: v, Response: a})
+		return
+	}
+	p.n.w.recordFinished(q, v, a)
+	q.call.respond(v, a)
 }
 
 // loseConnection ends a request whose process has exited. The client knows nothing about the

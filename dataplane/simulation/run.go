@@ -108,5 +108,6 @@ func (w *world) probe() {
 		for i := range w.keys {
 			w.probeKey(n, &w.keys[i])
 		}
+		w.probeTransactions(n)
 	}
 }

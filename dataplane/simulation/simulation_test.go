@@ -116,6 +116,8 @@ func TestSchedulesMeetRareEvents(t *testing.T) {
 		proposalsDropped, entriesSlowed, learnersPaused, slowNodesFound, slowDisksFound,
 		valuesExpired, localReadsWithTTL, readsNearExpiry, valuesRefreshed, expiriesKept, listsMade, secondaryLists, transactionsApplied, transactionsDecided,
 		watchesSynced, watchesResumed, watchesRestarted, changesWatched, pointsInTimeFound, holdsOver, holdsWithoutLease,
+		transactionsSpanning, transactionsRetried, readsWithoutLocks, readsWithLocks, lockedKeyReads, responsesVoted, responsesAborted, responsesDuplicate,
+		locksAborted, locksOverdue, commitRecordsOverdue, recoveriesEarly, driversStopped, backupLocksApplied, backupLocksDropped,
 		adminRetried, adminRepliesLost, adminAttemptsLate, adminResultsLate, adminRejected, adminUnknown,
 	} {
 		if sum[c] == 0 {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
 )
 
 // checkSnapshot checks a snapshot that replaces a copy: the snapshot must be exactly the committed
@@ -53,6 +54,8 @@ func (s *replicaState) difference(other *replicaState) string {
 		return "the position"
 	case len(s.values) != len(other.values):
 		return "the number of values"
+	case !slices.EqualFunc(s.Unfinished(), other.Unfinished(), model.SameEntry):
+		return "the locks and commit records"
 	case !slices.Equal(s.idempotency, other.idempotency):
 		return "the idempotency results"
 	case !slices.EqualFunc(s.requests, other.requests, func(a, b requestLog) bool {

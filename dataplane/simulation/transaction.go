@@ -11,12 +11,12 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// drawTransaction makes the call a random transaction on keys of its key's partition.
-func (c *call) drawTransaction() {
+// drawTransaction makes the call a random transaction on any keys, or on those of its key's partition.
+func (c *call) drawTransaction(maySpan bool) {
 	w := c.w
 	var keys []*key
 	for i := range w.keys {
-		if w.keys[i].partition == c.key.partition {
+		if w.keys[i].partition == c.key.partition || (maySpan && w.chance(0.7)) {
 			keys = append(keys, &w.keys[i])
 		}
 	}
@@ -24,11 +24,19 @@ func (c *call) drawTransaction() {
 	for range w.pick(3) {
 		t.Checks = append(t.Checks, w.drawCheck(keys[w.pick(len(keys))]))
 	}
-	t.Then = c.drawBranch(keys)
-	t.Else = c.drawBranch(keys)
+	isReadOnly := maySpan && w.chance(0.3)
+	t.Then = c.drawBranch(keys, isReadOnly || w.chance(0.3))
+	t.Else = c.drawBranch(keys, isReadOnly || w.chance(0.3))
 	t.ReturnCurrent = !transaction.Writes(t.Else) && w.chance(0.5)
+	c.useTransaction(t)
+}
+
+func (c *call) useTransaction(t *transaction.Transaction) {
 	c.action = replica.Transact
 	c.transaction = t
+	if home := t.HomeKey(); home != nil {
+		c.key = c.w.keyNamed(home)
+	}
 }
 
 func (w *world) drawCheck(k *key) transaction.Check {
@@ -48,9 +56,8 @@ func (w *world) drawCheck(k *key) transaction.Check {
 
 // drawBranch draws a branch that is empty, reads, or writes each key at most once. Values are small
 // numbers, so that increments and checks of values succeed at times.
-func (c *call) drawBranch(keys []*key) (branch []transaction.Op) {
+func (c *call) drawBranch(keys []*key, reads bool) (branch []transaction.Op) {
 	w := c.w
-	reads := w.chance(0.3)
 	for _, k := range keys {
 		if w.chance(0.4) {
 			continue
@@ -88,7 +95,8 @@ func (c *call) setTransaction(op *replica.Operation) {
 	}
 }
 
-// checkTransaction checks the result of a transaction. If the transaction was logged, the result must be what the committed
+// checkTransaction checks a transaction in one partition, also while the reference store is void.
+// If the transaction was logged, the result must be what the committed
 // state before its entry gives, and the entry must have exactly its writes. Otherwise the result must be what
 // the committed state gives at some moment since the call.
 func (t *groundTruth) checkTransaction(c *call, a *replica.Response) {
@@ -107,7 +115,7 @@ func (t *groundTruth) checkTransaction(c *call, a *replica.Response) {
 	}
 	if a.Outcome == replica.Done {
 		w.coverage[transactionsApplied]++
-		want, writes := t.evaluate(c.transaction, a.Result.Sequence-1)
+		want, writes := t.contentsAt(a.Result.Sequence - 1).evaluate(c.transaction)
 		if !sameResult(got, want) {
 			w.fail("%s has result %+v at sequence %d, want %+v", c, got, a.Result.Sequence, want)
 		}
@@ -119,7 +127,7 @@ func (t *groundTruth) checkTransaction(c *call, a *replica.Response) {
 	}
 	w.coverage[transactionsDecided]++
 	for at := c.partitionSequence; at <= uint64(len(t.log)); at++ {
-		want, writes := t.evaluate(c.transaction, at)
+		want, writes := t.contentsAt(at).evaluate(c.transaction)
 		if len(writes) > 0 || !sameResult(got, want) {
 			continue
 		}
@@ -156,14 +164,22 @@ func (t *groundTruth) checkWrites(c *call, e *entry.Entry, want []keyVersion) {
 	}
 }
 
-// evaluate returns the result of a transaction on the committed state after a sequence, and the writes
+// contents returns the version of each key in some state. The zero version has no value.
+type contents func(name []byte) keyVersion
+
+// contentsAt returns the committed state after a sequence.
+func (t *groundTruth) contentsAt(sequence uint64) contents {
+	return func(name []byte) keyVersion { return t.versionAt(name, sequence) }
+}
+
+// evaluate returns the result of a transaction, and the writes
 // of its branch. The function is independent of the product's code.
-func (t *groundTruth) evaluate(tx *transaction.Transaction, at uint64) (*transaction.Result, []keyVersion) {
+func (versionOf contents) evaluate(tx *transaction.Transaction) (*transaction.Result, []keyVersion) {
 	result := &transaction.Result{FailedCheck: -1}
 	branch := tx.Then
 	for i := range tx.Checks {
 		c := &tx.Checks[i]
-		now := t.versionAt(c.Key, at)
+		now := versionOf(c.Key)
 		var holds bool
 		switch c.Condition {
 		case transaction.Absent:
@@ -187,7 +203,7 @@ func (t *groundTruth) evaluate(tx *transaction.Transaction, at uint64) (*transac
 	var writes []keyVersion
 	for i := range branch {
 		o := &branch[i]
-		now := t.versionAt(branch[i].Key, at)
+		now := versionOf(o.Key)
 		r := transaction.OperationResult{Existed: now.present}
 		next := keyVersion{put: &entry.Entry{Key: o.Key}}
 		switch o.Action {
@@ -260,8 +276,8 @@ func (w *world) transactionSpans(k *key) (out []*span) {
 		return nil
 	}
 	for _, e := range t.log {
-		c := w.callsByRequest[e.Request]
-		if e.Kind != entry.Transaction || c == nil {
+		c := w.callOf(e)
+		if c == nil || c.transaction == nil {
 			continue
 		}
 		for i := range e.WriteCount() {
@@ -274,7 +290,7 @@ func (w *world) transactionSpans(k *key) (out []*span) {
 			if write.Kind == entry.Delete {
 				action = replica.Delete
 			}
-			if c.outcome == callApplied && c.sequence == e.Sequence {
+			if c.outcome == callApplied && c.sequence == e.Sequence && e.Kind != entry.Finish {
 				end = int64(c.returnedAt) << tieBits
 			}
 			out = append(out, &span{

@@ -57,6 +57,7 @@ func (t *groundTruth) startLineage(old, c *partition.Configuration) {
 	t.recoverySource = n.id
 	t.lineage = c.Lineage
 	t.recoveredAt = w.now
+	w.reference.isVoid = true
 	t.before = beforeRecovery{lineage: old.Lineage, kept: has, log: t.log, hashes: t.hashes, versions: map[*keyHistory][]keyVersion{}}
 	for _, e := range t.log[has:] {
 		delete(t.requests, e.Request)

@@ -51,9 +51,9 @@ type world struct {
 type clients struct {
 	keys            []key
 	calls           []*call
-	idempotentCalls []*call // the first call of each Idempotency-Key
-	fingerprints    uint64  // the number of requests with an Idempotency-Key so far
-	callsByRequest  map[entry.RequestID]*call
+	idempotentCalls []*call                   // the first call of each Idempotency-Key
+	fingerprints    uint64                    // the number of requests with an Idempotency-Key so far
+	callsByRequest  map[entry.RequestID]*call // the ID of a try counts as a request
 	watchers        []*watcher
 }
 
@@ -78,6 +78,7 @@ type recovery struct {
 
 // checkState is what the checks remember.
 type checkState struct {
+	reference     *reference
 	truth         []*groundTruth        // indexed by partition
 	lostDisks     []*disk               // each lost disk, with its contents at the time of the loss
 	lostWrongHash map[partition.ID]bool // a copy with a wrong hash was deleted or replaced
@@ -97,6 +98,7 @@ type checkState struct {
 func newWorld(o Options, adjust func(w *world)) *world {
 	w := &world{scheduler: newScheduler(o.Seed), faultSchedule: newFaultSchedule(o.Seed, o.OnlyFaults), seed: o.Seed}
 	w.callsByRequest = map[entry.RequestID]*call{}
+	w.reference = newReference(w)
 	w.commands = map[string]*adminCommand{}
 	w.removals = map[removal]int{}
 	w.lostWrongHash = map[partition.ID]bool{}

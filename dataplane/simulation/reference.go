@@ -1,0 +1,223 @@
+package simulation
+
+import (
+	"bytes"
+	"math"
+	"slices"
+	"sort"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// reference is one store with all keys, without partitions or locks. A write takes effect in it when its entry
+// commits, and a transaction when its home's entry does. The store evaluates the client's transaction itself. Each
+// response must fit the store at some moment between call and response: that is strict serializability.
+type reference struct {
+	w        *world
+	versions map[string][]*referenceVersion
+	// commits has the writes of each committed transaction, by its entry in the ground truth.
+	commits map[*entry.Entry][]*referenceVersion
+	isVoid  bool // an unsafe recovery may have lost a part of any transaction
+}
+
+// referenceVersion is a write in the reference store.
+type referenceVersion struct {
+	keyVersion
+	key   *key
+	since uint64 // the moment at which the write took effect
+}
+
+// awaitsFinish is the sequence of a write that has taken effect, but is not in its participant's log yet.
+const awaitsFinish = math.MaxUint64
+
+func newReference(w *world) *reference {
+	return &reference{w: w, versions: map[string][]*referenceVersion{}, commits: map[*entry.Entry][]*referenceVersion{}}
+}
+
+// now returns the current moment: the number of commits in all partitions.
+func (r *reference) now() uint64 { return r.w.coverage[entriesCommitted] }
+
+// at returns the store's contents at a moment.
+func (r *reference) at(moment uint64) contents {
+	return func(name []byte) keyVersion {
+		versions := r.versions[string(name)]
+		if n := sort.Search(len(versions), func(i int) bool { return versions[i].since > moment }); n > 0 {
+			return versions[n-1].keyVersion
+		}
+		return keyVersion{}
+	}
+}
+
+// commit takes the next committed entry of any partition.
+func (r *reference) commit(id partition.ID, e *entry.Entry) {
+	if r.isVoid {
+		return
+	}
+	switch e.Kind {
+	case entry.Put, entry.Delete:
+		r.write(keyVersion{sequence: e.Sequence, present: e.Kind == entry.Put, value: e.Value, put: e})
+	case entry.Transaction, entry.Decide:
+		r.transact(e)
+		r.checkPart(id, e, r.commits[e])
+	case entry.Finish:
+		decide := findStep(r.w.truth[e.Step().Home].log, entry.Decide, e.Step().ID)
+		r.checkPart(id, e, r.commits[decide])
+		if decide == nil {
+			r.w.coverage[locksAborted]++
+		}
+	default:
+	}
+}
+
+func (r *reference) write(v keyVersion) *referenceVersion {
+	name := v.put.Key
+	if r.at(r.now())(name).sequence == awaitsFinish {
+		r.w.fail("%s is written, but its partition lacks the write of a transaction that has committed before", name)
+	}
+	added := &referenceVersion{keyVersion: v, key: r.w.keyNamed(name), since: r.now()}
+	r.versions[string(name)] = append(r.versions[string(name)], added)
+	return added
+}
+
+// transact applies the whole transaction that an entry commits.
+func (r *reference) transact(e *entry.Entry) {
+	w := r.w
+	c := w.callOf(e)
+	isReplayed := c.outcome == callApplied && e.Kind == entry.Transaction // a late attempt may outlive the remembered result
+	if c.committedAs != nil || (c.outcome != callUnknown && !isReplayed) {
+		w.fail("%s commits with %s, but has committed or ended before: %s", c, describeEntry(e), callOutcomeNames[c.outcome])
+	}
+	c.committedAs = e
+	want, writes := r.at(r.now()).evaluate(c.transaction)
+	if got, err := transaction.DecodeResult([]byte(e.Result().Details)); err != nil || !sameResult(got, want) {
+		w.fail("%s commits with the result %+v (error %v), want %+v", c, got, err, want)
+	}
+	for _, v := range writes {
+		v.sequence = awaitsFinish
+		r.commits[e] = append(r.commits[e], r.write(v))
+	}
+	if e.Kind == entry.Decide {
+		w.coverage[transactionsSpanning]++
+	}
+}
+
+// checkPart checks that an entry has exactly its partition's part of a transaction's writes, and gives them its
+// sequence. A try that has not committed has no writes.
+func (r *reference) checkPart(id partition.ID, e *entry.Entry, writes []*referenceVersion) {
+	var want []keyVersion
+	for _, v := range writes {
+		if v.key.partition == id && v.sequence == awaitsFinish {
+			v.sequence = e.Sequence
+			want = append(want, v.keyVersion)
+		}
+	}
+	r.w.truth[id].checkWrites(r.w.callOf(e), e, want)
+}
+
+// checkResponse checks a response that reaches a client.
+func (r *reference) checkResponse(c *call, a *replica.Response) {
+	switch {
+	case r.isVoid || c.outcome == callUnknown:
+	case c.committedAs != nil && c.outcome != callApplied:
+		r.w.fail("%s ends with %q, but has committed with %s", c, callOutcomeNames[c.outcome], describeEntry(c.committedAs))
+	case c.outcome == callNotApplied:
+	case c.outcome == callDecided:
+		r.checkDecided(c, a)
+	case c.transaction != nil:
+		r.checkAcknowledged(c, a)
+	case c.outcome != callApplied || c.sequence == 0:
+		r.checkRead(c)
+	}
+}
+
+// fitsSince reports whether the store has met a condition at some moment since a call.
+func (r *reference) fitsSince(c *call, fits func(contents) bool) bool {
+	for moment := c.startMoment; moment <= r.now(); moment++ {
+		if fits(r.at(moment)) {
+			return true
+		}
+	}
+	return false
+}
+
+// checkRead checks a call for one key that has written nothing.
+func (r *reference) checkRead(c *call) {
+	fits := r.fitsSince(c, func(store contents) bool {
+		if v := store(c.key.name); v.present {
+			return v.sequence == c.sequence
+		}
+		return c.sequence == 0
+	})
+	if !fits {
+		r.w.fail("%s returns sequence %d, which the reference store has not had since the call", c, c.sequence)
+	}
+}
+
+// checkDecided checks a transaction that has written nothing.
+func (r *reference) checkDecided(c *call, a *replica.Response) {
+	got, err := transaction.DecodeResult(a.Value)
+	fits := err == nil && r.fitsSince(c, func(store contents) bool {
+		want, writes := store.evaluate(c.transaction)
+		return len(writes) == 0 && sameResult(got, want)
+	})
+	if !fits {
+		r.w.fail("%s has the result %+v (error %v), which the reference store has not given since the call", c, got, err)
+	}
+	if c.idempotency == nil {
+		return
+	}
+	home := r.w.truth[c.key.partition]
+	for _, first := range home.idempotent[c.idempotency.ID] {
+		if home.commitNumbers[first.Sequence-1] <= c.startMoment && first.LoggedAt+idempotencyRetention > home.log[len(home.log)-1].LoggedAt {
+			r.w.fail("%s is evaluated, but %s has committed with its Idempotency-Key", c, describeEntry(first))
+		}
+	}
+}
+
+// checkAcknowledged checks a transaction that has committed, or retries one that has. From now on, lists and watches
+// must have all its writes (rule X8).
+func (r *reference) checkAcknowledged(c *call, a *replica.Response) {
+	w := r.w
+	e := w.truth[c.key.partition].idempotentEntry(c.idempotency, c.sequence)
+	if e == nil {
+		e = c.committedAs
+	}
+	if e == nil || e.Result() != a.Result {
+		w.fail("%s is acknowledged with %+v, but has not committed with that result", c, a.Result)
+	}
+	for _, v := range r.commits[e] {
+		if v.sequence == awaitsFinish {
+			w.fail("%s is acknowledged, but a list of %s would lack its write of %s", c, v.key.partition, v.key.name)
+		}
+		w.truth[v.key.partition].sawKey(v.key.name, v.sequence)
+	}
+}
+
+// checkComplete checks at the end that the partitions have all writes of the store.
+func (r *reference) checkComplete() {
+	if r.isVoid || r.w.needsOperator() {
+		return
+	}
+	for _, k := range r.w.keys {
+		if r.at(r.now())(k.name).sequence == awaitsFinish {
+			r.w.fail("%s has never got a committed transaction's write of %s", k.partition, k.name)
+		}
+	}
+}
+
+// callOf returns the call that an entry belongs to; nil for an expiry or a no-op entry.
+func (w *world) callOf(e *entry.Entry) *call {
+	if s := e.Step(); s != nil {
+		return w.callsByRequest[entry.RequestID(s.ID)]
+	}
+	return w.callsByRequest[e.Request]
+}
+
+func (k *key) hasName(name []byte) bool { return bytes.Equal(k.name, name) }
+
+func (w *world) keyNamed(name []byte) *key {
+	return &w.keys[slices.IndexFunc(w.keys, func(k key) bool { return k.hasName(name) })]
+}

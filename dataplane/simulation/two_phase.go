@@ -1,0 +1,235 @@
+package simulation
+
+import (
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/twophase"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// transactionDriver does what the request layer does around a twophase.Driver.
+type transactionDriver struct {
+	p            *process
+	call         *call // nil in a recovery
+	driver       *twophase.Driver
+	hasResponded bool
+}
+
+// Now implements twophase.Node.
+func (d *transactionDriver) Now() replica.Time { return d.p.now() }
+
+// Map implements twophase.Node.
+func (d *transactionDriver) Map() *partition.Map {
+	if d.p.isFenced() {
+		return nil
+	}
+	return d.p.currentMap
+}
+
+// NewTransactionID implements twophase.Node.
+func (d *transactionDriver) NewTransactionID() entry.TransactionID {
+	id := d.p.newRequestID()
+	d.p.n.w.callsByRequest[id] = d.call
+	return entry.TransactionID(id)
+}
+
+// spansPartitions reports whether the call is a transaction that needs a driver.
+func (c *call) spansPartitions() bool {
+	return c.transaction != nil && c.transaction.Spans(c.w.settings.Partitions)
+}
+
+func (p *process) beginTransaction(c *call, op replica.Operation) {
+	d := &transactionDriver{p: p, call: c}
+	d.driver = twophase.Begin(d, p.n.w.settings.Partitions, op)
+	d.runRound()
+}
+
+func (p *process) recoverTransaction(o replica.Overdue) {
+	p.later(0, func() {
+		d := &transactionDriver{p: p}
+		d.driver = twophase.Recover(d, o)
+		d.runRound()
+	})
+}
+
+// handleOverdue starts the recovery that a primary asks for (rule X9).
+func (p *process) handleOverdue(o replica.Overdue) {
+	if o.Partition == o.Step.Home {
+		p.n.w.coverage[commitRecordsOverdue]++
+	} else {
+		p.n.w.coverage[locksOverdue]++
+	}
+	p.recoverTransaction(o)
+}
+
+// maybeRecoverEarly lets a recovery at any node race with the driver of an entry that has just been committed. No
+// outcome may depend on a timeout. Tries with a doubled timeout are spared, or their locks would outlast the schedule.
+func (w *world) maybeRecoverEarly(id partition.ID, e *entry.Entry) {
+	isUnfinished := e.Kind == entry.Prepare || e.Kind == entry.Decide
+	if !isUnfinished || e.Step().Timeout > twophase.LockTimeout || !w.allowsFaults() || !w.chance(w.profile.earlyRecoveries) {
+		return
+	}
+	w.after(w.drawDuration(60*time.Millisecond), func() {
+		if n := w.nodes[w.pick(w.profile.nodes)]; n.up {
+			w.coverage[recoveriesEarly]++
+			n.process.recoverTransaction(replica.Overdue{Partition: id, Step: *e.Step()})
+		}
+	})
+}
+
+// runRound responds if there is a result, and routes the operations of the next round.
+func (d *transactionDriver) runRound() {
+	w := d.p.n.w
+	if r := d.driver.Result(); r != nil && !d.hasResponded {
+		d.respond(r)
+	}
+	round := d.driver.Round()
+	if len(round) == 0 && d.call != nil && !d.hasResponded {
+		w.fail("the driver of %s ends without a result", d.call)
+	}
+	if w.allowsFaults() && w.chance(w.profile.stoppedDrivers) {
+		w.coverage[driversStopped]++
+		return
+	}
+	verdicts := make([]routing.Decision, len(round))
+	open := len(round)
+	for i, op := range round {
+		d.route(op, func(verdict routing.Decision) {
+			verdicts[i] = verdict
+			open--
+			if open == 0 {
+				d.driver.Advance(verdicts)
+				d.runRound()
+			}
+		})
+	}
+}
+
+// route routes one operation as a write, sometimes late.
+func (d *transactionDriver) route(op replica.Operation, onVerdict func(routing.Decision)) {
+	p := d.p
+	w := p.n.w
+	delay := time.Duration(0)
+	if w.allowsFaults() && w.chance(w.profile.lateSteps) {
+		delay = w.drawDuration(1500 * time.Millisecond)
+	}
+	p.later(delay, func() {
+		op.Request = p.newRequestID()
+		if op.Action == replica.Decide {
+			w.callsByRequest[op.Request] = d.call
+		}
+		q := &request{p: p, call: d.call, op: op, onVerdict: onVerdict}
+		p.requests = append(p.requests, q)
+		q.routing.Reset(op.Partition, op.Action, op.Deadline)
+		q.advance()
+	})
+}
+
+func (d *transactionDriver) respond(r *twophase.Result) {
+	w := d.p.n.w
+	d.hasResponded = true
+	if r.Tries > 1 {
+		w.coverage[transactionsRetried]++
+	}
+	if d.call.isRead() && r.Decision.Verdict == routing.Responded {
+		if r.Tries == 0 {
+			w.coverage[readsWithoutLocks]++
+		} else {
+			w.coverage[readsWithLocks]++
+		}
+	}
+	d.call.respond(r.Decision.Verdict, r.Decision.Response)
+}
+
+// checkStepResponse checks a primary's response to an operation of two-phase commit.
+func (t *groundTruth) checkStepResponse(by *process, q *request, a replica.Response) {
+	w := t.w
+	if w.trace.text {
+		w.logf("%s responds to %s with outcome %d, sequence %d", by.n.id, q, a.Outcome, a.Result.Sequence)
+	}
+	switch step := &q.op.Part.Step; {
+	case q.op.Action.EndsTransaction() && (a.Outcome == replica.Overloaded || a.Outcome == replica.DiskFull):
+		w.fail("backpressure at %s rejects %s, so keys stay locked", by.n.id, q)
+	case q.op.Action == replica.Decide:
+		if a.Outcome == replica.Duplicate {
+			a.Outcome = replica.Done
+		}
+		t.checkResponse(q, a)
+	case a.Outcome == replica.Done && a.Result.Sequence == 0:
+		finish := findStep(t.log, entry.Finish, step.ID)
+		if finish == nil || step.Branch == entry.Abort || w.reference.isVoid {
+			return // no client gets the number of replicas
+		}
+		a.Result.Sequence = finish.Sequence
+	}
+	t.checkReplicaCount(by, &a)
+}
+
+// findStep returns a try's entry of a kind; nil if the log has none.
+func findStep(log []*entry.Entry, kind entry.Kind, id entry.TransactionID) *entry.Entry {
+	for _, e := range slices.Backward(log) {
+		if e.Kind == kind && e.Step().ID == id {
+			return e
+		}
+	}
+	return nil
+}
+
+// probeTransactions writes all keys in one transaction, and reads them in another. All nodes do so at once.
+func (w *world) probeTransactions(n *node) {
+	if w.profile.spanning == 0 || w.needsOperator() {
+		return
+	}
+	for _, action := range [2]transaction.Action{transaction.Touch, transaction.Get} {
+		t := new(transaction.Transaction)
+		for i := range w.keys {
+			t.Then = append(t.Then, transaction.Op{Action: action, Key: w.keys[i].name})
+		}
+		c := &call{w: w, index: len(w.calls), timeout: probeTimeout, probe: true}
+		c.useTransaction(t)
+		w.sendCall(c, n)
+	}
+}
+
+// needsOperator reports whether the partition may never serve all its keys again without an operator.
+func (t *groundTruth) needsOperator() bool {
+	return t.w.dataLossExpected(t.id) || t.w.hasOnlyDamagedReplicas(t.id)
+}
+
+// needsOperator reports whether any partition does.
+func (w *world) needsOperator() bool {
+	return !w.raft.machine.Map().Placed() || slices.ContainsFunc(w.truth, (*groundTruth).needsOperator)
+}
+
+// waitsForLostHome reports whether a key has a lock that only an operator can end.
+func (w *world) waitsForLostHome(k *key) bool {
+	t := w.truth[k.partition]
+	return slices.ContainsFunc(t.stateAfter(t.log).Unfinished(), func(e *entry.Entry) bool {
+		return e.Kind == entry.Prepare && w.truth[e.Step().Home].needsOperator() && slices.ContainsFunc(e.Lock().Keys, k.hasName)
+	})
+}
+
+// checkTransactionsEnded checks at the end that no lock or commit record remains: neither in a committed state, nor in
+// the memory of a replica that has applied its whole log.
+func (w *world) checkTransactionsEnded() {
+	if w.needsOperator() {
+		return
+	}
+	for _, t := range w.truth {
+		for _, e := range t.stateAfter(t.log).Unfinished() {
+			w.fail("NOT FINISHED: %s of %s remains after all faults: %+v", describeEntry(e), t.id, *e.Step())
+		}
+	}
+	for _, n := range w.regularNodes() {
+		n.process.statuses(func(s replica.Status) {
+			if state := n.process.states[s.Partition]; state != nil && s.Applied == s.Last && len(state.unfinished) == 0 && s.Transactions != (replica.TransactionStatus{}) {
+				w.fail("%s has %+v in %s, but its state has no lock or commit record", n.id, s.Transactions, s.Partition)
+			}
+		})
+	}
+}
