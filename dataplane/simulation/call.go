@@ -64,6 +64,7 @@ type call struct {
 	partitionSequence uint64
 	startMoment       uint64       // see reference.now
 	committedAs       *entry.Entry // the entry that has committed the transaction
+	tries             int          // see twophase.Result
 }
 
 func (c *call) String() string {
@@ -217,6 +218,9 @@ func (w *world) sendCall(c *call, n *node) {
 	}
 	if c.action == replica.Put && c.value == nil {
 		c.value = fmt.Appendf(nil, "value-%d", c.index)
+		if w.profile.spanning > 0 && c.index%8 != 0 {
+			c.value = fmt.Append(nil, c.index) // otherwise increments would reject most transactions
+		}
 	}
 	c.startedAt = w.now
 	c.startMoment = w.reference.now()

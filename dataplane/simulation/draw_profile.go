@@ -53,7 +53,7 @@ func (w *world) drawTwoPhase(p *profile) {
 func (w *world) stressTransactions() {
 	p := &w.profile
 	p.spanning = 0.4
-	p.keys = max(p.keys, 4)
+	p.keys = 4 + w.pick(8)
 	p.loss /= 10
 	p.delayed /= 10
 	p.pausedChecks /= 10

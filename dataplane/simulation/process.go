@@ -65,6 +65,7 @@ func (p *process) loadCopies() {
 		p.states[c.Partition] = c.State.(*replicaState)
 		p.reportedCopies = append(p.reportedCopies, c.Stored())
 		p.replicasWith(c.Partition).Load(c)
+		p.checkUnfinished(p.states[c.Partition])
 	}
 	for id := range d.copies {
 		if d.copies[id].damaged {
@@ -201,6 +202,7 @@ func (p *process) flushOne() {
 	if state == nil || state.applied.Sequence == 0 {
 		return
 	}
+	p.checkUnfinished(state)
 	image := state.clone(nil)
 	disk := p.n.disk
 	n := p.n

@@ -74,6 +74,9 @@ var scenarios = []scenario{
 		w.profile.unreliableAdmin = 0.4
 	}), adminUnknown},
 	{"a primary hands over while coordinators fail", elastic(only(kindDrain, kindLeaderChange, kindCoordinatorOutage, kindCoordinatorCrash)), handoversRequested},
+	{"a driver dies between Decide and Finish", transactional(only(kindCrash, kindPowerLoss)), commitRecordsOverdue},
+	{"a paused driver commits after recovery has aborted its try", transactional(only(kindLongPause, kindMovePrimary)), responsesAborted},
+	{"locks move to another node", transactional(elastic(only(kindDrain, kindWipedDisk, kindBackpressure))), snapshotsInstalled},
 }
 
 // only returns a function that limits a schedule to these kinds of fault, with equal weights.
@@ -88,6 +91,14 @@ func only(kinds ...int) func(w *world) {
 		w.profile.burstInterval = time.Second
 		w.profile.burstSize = 3
 		w.profile.faultGap = 200 * time.Millisecond
+	}
+}
+
+// transactional adds many transactions across partitions to a schedule.
+func transactional(adjust func(w *world)) func(w *world) {
+	return func(w *world) {
+		adjust(w)
+		w.stressTransactions()
 	}
 }
 

@@ -16,8 +16,8 @@ func (c *call) drawTransaction(maySpan bool) {
 	w := c.w
 	var keys []*key
 	for i := range w.keys {
-		if w.keys[i].partition == c.key.partition || (maySpan && w.chance(0.7)) {
-			keys = append(keys, &w.keys[i])
+		if k := &w.keys[i]; k == c.key || (!maySpan && k.partition == c.key.partition) || (maySpan && w.pick(len(w.keys)) < 3) {
+			keys = append(keys, k)
 		}
 	}
 	t := &transaction.Transaction{}

@@ -133,6 +133,7 @@ func (d *transactionDriver) route(op replica.Operation, onVerdict func(routing.D
 func (d *transactionDriver) respond(r *twophase.Result) {
 	w := d.p.n.w
 	d.hasResponded = true
+	d.call.tries = r.Tries
 	if r.Tries > 1 {
 		w.coverage[transactionsRetried]++
 	}
@@ -214,8 +215,7 @@ func (w *world) waitsForLostHome(k *key) bool {
 	})
 }
 
-// checkTransactionsEnded checks at the end that no lock or commit record remains: neither in a committed state, nor in
-// the memory of a replica that has applied its whole log.
+// checkTransactionsEnded checks at the end that no lock or commit record remains.
 func (w *world) checkTransactionsEnded() {
 	if w.needsOperator() {
 		return
@@ -225,11 +225,16 @@ func (w *world) checkTransactionsEnded() {
 			w.fail("NOT FINISHED: %s of %s remains after all faults: %+v", describeEntry(e), t.id, *e.Step())
 		}
 	}
-	for _, n := range w.regularNodes() {
-		n.process.statuses(func(s replica.Status) {
-			if state := n.process.states[s.Partition]; state != nil && s.Applied == s.Last && len(state.unfinished) == 0 && s.Transactions != (replica.TransactionStatus{}) {
-				w.fail("%s has %+v in %s, but its state has no lock or commit record", n.id, s.Transactions, s.Partition)
-			}
-		})
+}
+
+// checkUnfinished checks that a replica knows the locks and commit records of its state. Only unapplied entries may
+// add others (rule X2).
+func (p *process) checkUnfinished(state *replicaState) {
+	s, ok := p.replicasWith(state.id).Status(state.id)
+	if !ok || s.Applied != state.applied.Sequence {
+		return
+	}
+	if others := s.Transactions.Locks + s.Transactions.CommitRecords - len(state.unfinished); others < 0 || uint64(others) > s.Last-s.Applied {
+		p.n.w.fail("%s has %+v in %s, but %d locks and commit records in its state, and %d unapplied entries", p.n.id, s.Transactions, state.id, len(state.unfinished), s.Last-s.Applied)
 	}
 }

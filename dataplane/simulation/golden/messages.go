@@ -23,7 +23,9 @@ func samples() map[string][]byte {
 	tag := entry.ETag{Lineage: 2, Sequence: 3}
 	key := []byte("key")
 	put := &entry.Entry{Position: entry.Position{Sequence: 4, Epoch: 5}, Kind: entry.Put, Key: key, Value: []byte("value")}
-	value := &transaction.Value{Sequence: 4, Format: "text/plain", ExpiresIn: 5, Data: []byte("value")}
+	value := &transaction.Value{Lineage: 2, Sequence: 4, Format: "text/plain", ExpiresIn: 5, Data: []byte("value")}
+	effect := transaction.Effect{OperationResult: transaction.OperationResult{Existed: true, Sum: -2, Value: value}, Index: 3, Writes: true, Size: 5}
+	vote := &transaction.Vote{FailedCheck: 1, Current: effect, Then: []transaction.Effect{effect}, Else: []transaction.Effect{{Rejection: transaction.Overflow, IsOmitted: true}}}
 	return map[string][]byte{
 		"list of values": wire.AppendListRequest(nil, &listing.Query{
 			Prefix: []byte("a/"), Delimiter: []byte("/"), After: []byte("a/b"), Values: true, Stale: true, Limit: 4, MaxBytes: 5,
@@ -50,11 +52,21 @@ func samples() map[string][]byte {
 		"result":                  (&transaction.Result{FailedCheck: 1, Current: value, Operations: []transaction.OperationResult{{Existed: true, Sum: -2, Value: value}}}).Encode(),
 		"result with a rejection": (&transaction.Result{FailedCheck: transaction.NoFailedCheck, Rejection: transaction.Overflow, Rejected: 3}).Encode(),
 
+		"vote": vote.Encode(),
+		"part": (&transaction.Part{
+			Step:        entry.Step{ID: entry.TransactionID{Origin: 1, Incarnation: 2, IncarnationID: 3, Counter: 4}, Home: 5, HomeEpoch: 6, Timeout: 7, Branch: entry.Else, Participants: ids},
+			Transaction: transaction.Transaction{Then: []transaction.Op{{Action: transaction.Get, Key: key}}},
+			ThenIndexes: []int{8}, MaxValueSize: 9, MayWait: true, Votes: vote,
+		}).Encode(),
+
+		"numbers of branches": numbers(entry.Abort, entry.Then, entry.Else),
 		"numbers of messages": numbers(replica.Probe, replica.ProbeReply, replica.Fetch, replica.FetchReply, replica.Append, replica.Ack, replica.Reject,
 			replica.WrongEpoch, replica.ReleasePromise, replica.BeaconMessage, replica.BeaconReplyMessage, replica.HashCheck, replica.HashReply, replica.MarkCorrupt),
-		"numbers of actions": numbers(replica.Get, replica.Put, replica.Delete, replica.Touch, replica.Transact, replica.Remember),
+		"numbers of actions": numbers(replica.Get, replica.Put, replica.Delete, replica.Touch, replica.Transact, replica.Remember,
+			replica.Inspect, replica.Prepare, replica.Decide, replica.Resolve, replica.Finish, replica.Forget),
 		"numbers of outcomes": numbers(replica.Done, replica.Found, replica.NotFound, replica.PreconditionFailed, replica.NotPrimary, replica.TimedOut, replica.Unknown,
-			replica.Forgotten, replica.StorageFailed, replica.LeaseExpired, replica.Overloaded, replica.DiskFull, replica.InProgress, replica.KeyReused, replica.Decided),
+			replica.Forgotten, replica.StorageFailed, replica.LeaseExpired, replica.Overloaded, replica.DiskFull, replica.InProgress, replica.KeyReused, replica.Decided,
+			replica.Voted, replica.Aborted, replica.Duplicate),
 		"numbers of holds":      numbers(replica.HoldNotServing, replica.HoldBusy, replica.HoldOver, replica.HoldNoLease, replica.Held),
 		"numbers of rejections": numbers(transaction.NotAnInteger, transaction.Overflow, transaction.TooLarge),
 	}
@@ -119,6 +131,12 @@ func recode(kind string, b []byte) ([]byte, error) {
 	case "result":
 		r, err := transaction.DecodeResult(b)
 		return r.Encode(), err
+	case "vote":
+		v, err := transaction.DecodeVote(b)
+		return v.Encode(), err
+	case "part":
+		p, err := transaction.DecodePart(b)
+		return p.Encode(), err
 	case "numbers":
 		return b, nil
 	case "handshake":

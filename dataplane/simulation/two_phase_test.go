@@ -1,0 +1,61 @@
+package simulation
+
+import (
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+)
+
+// Rule X10. Recovery would end a deadlock after a second, so random schedules cannot tell one from a fault. Here
+// nothing fails, and the coordinators are down.
+func TestCompetingTransactionsNeedNoRecovery(t *testing.T) {
+	t.Parallel()
+	runSeeds(t, 3, func(w *world) {
+		withoutFaults(w, func() {
+			w.stopCoordinators()
+			w.compete()
+		})
+		w.profile.keys = 4 // each partition has one key
+	}, func(w *world, r *Result) {
+		checkSlowest(t, slowestCall(t, w, nil), 2*time.Second)
+		if overdue := r.Coverage[locksOverdue]; overdue > 0 || r.Coverage[transactionsRetried] == 0 {
+			t.Errorf("seed %d: %d overdue locks and %d conflicts, want conflicts only", r.Seed, overdue, r.Coverage[transactionsRetried])
+		}
+		for _, c := range w.calls {
+			if c.tries > 2 {
+				t.Fatalf("seed %d: %s needed %d tries, want at most 2", r.Seed, c, c.tries)
+			}
+		}
+	})
+}
+
+// compete sends four transactions on random keys at once, every second.
+func (w *world) compete() {
+	if w.healed {
+		return
+	}
+	for i := range 4 {
+		t := new(transaction.Transaction)
+		for _, k := range w.random.Perm(len(w.keys))[:2+w.pick(3)] {
+			t.Then = append(t.Then, transaction.Op{Action: transaction.Put, Key: w.keys[k].name, Value: []byte{'0' + byte(i)}})
+		}
+		c := &call{w: w, index: len(w.calls), timeout: 10 * time.Second}
+		c.useTransaction(t)
+		w.sendCall(c, w.nodes[i%w.profile.nodes])
+	}
+	w.after(time.Second, w.compete)
+}
+
+// A failed node may have been a driver, a participant or a home. The other nodes still respond to every call.
+func TestTransactionsSurviveNodeFailure(t *testing.T) {
+	t.Parallel()
+	var failed *node
+	runSeeds(t, 4, func(w *world) {
+		withoutFaults(w, func() {
+			failed = w.machineOf(w.raft.machine.Map().Partitions[w.seed-1].Primary)
+			failed.crash(true)
+		})
+		w.profile.spanning = 0.1
+	}, func(w *world, _ *Result) { checkSlowest(t, slowestCall(t, w, failed), 5*time.Second) })
+}
