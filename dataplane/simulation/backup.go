@@ -65,7 +65,8 @@ func (w *world) findPointInTime(done func(error)) {
 		points, err := attempt.Result()
 		w.logf("%s ends a hold: %v, error %v", n.id, points, err)
 		if err == nil {
-			w.checkPointInTime(id, points, began)
+			moment := w.checkPointInTime(id, points, began)
+			w.checkBackup(id, points, attempt.Decisions(), moment)
 		}
 		done(err)
 	}
@@ -134,8 +135,8 @@ func (p *process) handleHold(q *hold.Request) []hold.Reply {
 
 // checkPointInTime checks that all partitions were at the points at the same time, during the attempt. Time is counted
 // in the commits of all partitions here, because several may have the same virtual instant. The attempt began
-// after the commit with the number began.
-func (w *world) checkPointInTime(attempt uint64, points []replica.Point, began uint64) {
+// after the commit with the number began. The result is the first such time.
+func (w *world) checkPointInTime(attempt uint64, points []replica.Point, began uint64) uint64 {
 	w.coverage[pointsInTimeFound]++
 	from := began
 	until := uint64(math.MaxUint64)
@@ -155,7 +156,7 @@ func (w *world) checkPointInTime(attempt uint64, points []replica.Point, began u
 		if at == 0 || at > uint64(len(t.log)) || t.log[at-1].Position != p.Position || t.log[at-1].LoggedAt > p.Now ||
 			(t.hashes[at-1] != p.Hash && !w.hadCorruptHash(t.id)) {
 			w.fail("a backup has %s at %+v, which is no committed state", t.id, p)
-			return
+			return 0
 		}
 		from = max(from, t.commitNumbers[at-1])
 		if at < uint64(len(t.log)) {
@@ -165,6 +166,7 @@ func (w *world) checkPointInTime(attempt uint64, points []replica.Point, began u
 	if from >= until {
 		w.fail("a backup has the partitions at %+v, where they never stood together during its hold: it needs commit %d of the cluster, and lacks commit %d", points, from, until)
 	}
+	return from
 }
 
 // heldPartition is a partition in one attempt.

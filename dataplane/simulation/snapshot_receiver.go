@@ -145,5 +145,6 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 		meta.LoggedAt = t.logged
 		p.states[meta.Partition] = t
 		p.group(meta.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) { g.FinishSnapshotInstall(now, meta, t) })
+		p.checkUnfinished(t)
 	})
 }

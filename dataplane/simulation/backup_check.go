@@ -1,0 +1,94 @@
+package simulation
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+// dataBackup is the result of a successful hold.
+type dataBackup struct {
+	w         *world
+	logs      [][]*entry.Entry // the entries of each partition, up to its point
+	decisions entry.Decisions
+}
+
+// checkBackup checks that a backup has each transaction wholly or not at all (rule B5). The partitions have stood at
+// the points at a moment of the reference store.
+func (w *world) checkBackup(attempt uint64, points []replica.Point, decisions entry.Decisions, moment uint64) {
+	if w.reference.isVoid || w.hasFailed() {
+		return
+	}
+	b := dataBackup{w: w, decisions: decisions}
+	hasTail := false
+	for id, t := range w.truth {
+		if tail := w.tails[heldPartition{attempt, t.id}]; tail != nil {
+			hasTail = true
+			b.logs = append(b.logs, slices.Concat(t.log[:tail[0].Sequence-1], tail))
+		} else {
+			b.logs = append(b.logs, t.log[:points[id].Position.Sequence])
+		}
+	}
+	for _, t := range w.truth {
+		if hasTail {
+			b.checkBranches(t) // a tail may never commit, so the reference store may never have these values (B4)
+		} else {
+			b.checkValues(t, w.reference.at(moment))
+		}
+	}
+}
+
+// checkValues compares what a restore would write to a partition with the reference store.
+func (b *dataBackup) checkValues(t *groundTruth, store contents) {
+	w := b.w
+	restored := t.stateAfter(b.logs[t.id])
+	for _, e := range restored.Unfinished() {
+		switch {
+		case e.Kind != entry.Prepare:
+		case b.decisions.Of(e.Step()) == entry.Abort:
+			w.coverage[backupLocksDropped]++
+		default:
+			w.coverage[backupLocksApplied]++
+		}
+	}
+	for _, write := range restored.unfinished.CommittedWrites(b.decisions) {
+		restored.write(&write)
+	}
+	for _, k := range w.keys {
+		if k.partition != t.id {
+			continue
+		}
+		if got, want := restored.find(k.name), store(k.name); (got != nil) != want.present || (got != nil && !bytes.Equal(got.value, want.value)) {
+			w.fail("a backup has %+v in %s, want %q (present: %t) as in the reference store", got, k.name, want.value, want.present)
+		}
+	}
+}
+
+// checkBranches checks that a partition's transactions have the same branch at their homes and their participants.
+func (b *dataBackup) checkBranches(t *groundTruth) {
+	for _, e := range b.logs[t.id] {
+		s := e.Step()
+		switch e.Kind {
+		case entry.Decide:
+			for _, id := range s.Participants {
+				if findStep(b.logs[id], entry.Prepare, s.ID) == nil {
+					b.w.fail("a backup has %s of %s, but nothing of that transaction in %s", describeEntry(e), t.id, id)
+				}
+			}
+		case entry.Prepare:
+			got, want := b.decisions.Of(s), entry.Abort
+			if finish := findStep(b.logs[t.id], entry.Finish, s.ID); finish != nil {
+				got = finish.Step().Branch
+			}
+			if decide := findStep(b.logs[s.Home], entry.Decide, s.ID); decide != nil {
+				want = decide.Step().Branch
+			}
+			if got != want {
+				b.w.fail("a backup ends %s of %s with branch %d, want %d as at its home", describeEntry(e), t.id, got, want)
+			}
+		default:
+		}
+	}
+}
