@@ -49,6 +49,10 @@ func TestWipedNodeIsRebuiltFromSnapshots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 3, 8, smallLimits)
 		c.putLarge("big-", 200)
+		waittest.Eventually(t, "a trimmed log", func() bool {
+			<-time.After(time.Second) // the status lags
+			return c.node("n1").logBytes() < 100*int64(len(largeValue))
+		})
 		c.stop("n2")
 		c.removeFromInSync("n2")
 		c.wipe("n2")
