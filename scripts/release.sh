@@ -25,8 +25,10 @@ fi
 [[ $version =~ ^(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}$ ]] || fail "want a version such as VERSION=0.2.0"
 [[ -z "$(git tag --list "v$version")" ]] || fail "the tag v$version exists"
 [[ "$(printf '%s\n' "$last" "v$version" | sort -V | tail -1)" != "$last" ]] || fail "$last is released: want a higher version"
-[[ -z "$last" || -n "$(git tag --merged HEAD --list "$last")" ]] ||
-  fail "$last is released, but this branch lacks its tag: run git fetch --tags, or tag the commit \"release: ${last#v}\""
+if [[ -n "$last" ]]; then
+  last_commit=$(git log -1 --format=%H --grep="^release: ${last#v}\$" -- "$archives/${last#v}.zip")
+  [[ -n "$last_commit" ]] || fail "$last is released, but this branch lacks the commit \"release: ${last#v}\": run git fetch --unshallow"
+fi
 [[ -z "$(git status --porcelain)" ]] || fail "there are changes that are not committed"
 awk '/^## /{ inside = $2 == "[Unreleased]" } inside && /^- /{ found = 1 } END { exit !found }' CHANGELOG.md ||
   fail "CHANGELOG.md lists nothing under [Unreleased]"
@@ -39,7 +41,7 @@ trap 'rm -rf "$work" "$golden"' EXIT
 make vulncheck "$@" # the Go that runs here is a part of the release
 make build
 if [[ -n "$last" ]]; then
-  git archive "$last" | tar -x -C "$work"
+  git archive "$last_commit" | tar -x -C "$work"
   go build -C "$work" -o holdfast ./cmd/holdfast
   make upgrade OLD="$work/holdfast" UPGRADE="-small -backups 1 ${UPGRADE:-}"
 fi
