@@ -35,6 +35,7 @@ type verification struct {
 	Settings   backup.Settings `json:"settings"`
 	Encrypted  bool            `json:"encrypted"`
 	Damaged    []partition.ID  `json:"damaged_partitions,omitempty"`
+	InDoubt    []string        `json:"keys_in_doubt,omitempty"`
 }
 
 // Run checks a backup. Without a name, an unreadable manifest is an error too, because it may be the newest.
@@ -57,9 +58,9 @@ func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name stri
 		return err
 	}
 	defer end(false)
-	totals, err := r.Verify(ctx, m)
+	totals, inDoubt, err := r.Verify(ctx, m)
 	names := policyNamesOf(&m.RBACPolicy)
-	result := verification{Summary: m.Summary, Contents: totals, RBACPolicy: names, Settings: m.Settings, Encrypted: len(r.Keys) > 0}
+	result := verification{Summary: m.Summary, Contents: totals, InDoubt: inDoubt, RBACPolicy: names, Settings: m.Settings, Encrypted: len(r.Keys) > 0}
 	if damage, isDamage := errors.AsType[*backup.DamageError](err); isDamage {
 		result.Damaged = damage.Partitions
 		text := fmt.Sprintf("Backup %s is damaged in %d of %d partitions. The others have %s.", m.Name, len(result.Damaged), len(m.Partitions), totalsText(totals))
@@ -69,6 +70,9 @@ func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name stri
 	}
 	text := fmt.Sprintf("Backup %s is intact: %s in %s (%s).\n%v", m.Name, totalsText(totals), plural(len(m.Partitions)-len(m.Missing), "partition", "partitions"), speedText(totals.Bytes, began), names)
 	text += fmt.Sprintf("\nIts cluster had replication-factor %d and min-in-sync %d.", m.Settings.ReplicationFactor, m.Settings.MinInSync)
+	if len(inDoubt) > 0 {
+		text += fmt.Sprintf("\nThese keys may lack the write of a transaction, because a missing partition has its decision: %q.", inDoubt)
+	}
 	if result.Encrypted {
 		text += "\nIt is encrypted, and the key authenticates it."
 	} else {

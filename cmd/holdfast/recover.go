@@ -52,6 +52,7 @@ func (c *unsafeRecoverCommand) Run(ctx context.Context, t *terminal) error {
 		return c.printRecovery(t, preview)
 	}
 	fmt.Fprintf(t.err, "%v: %s.\n", preview.Partition, previewText(&preview))
+	fmt.Fprintln(t.err, tornTransactionsText)
 	if !c.Yes {
 		if err := t.confirm(ctx); err != nil {
 			return err
@@ -59,6 +60,9 @@ func (c *unsafeRecoverCommand) Run(ctx context.Context, t *terminal) error {
 	}
 	return c.recover(ctx, t, "/v1/unsafe-recover", confirmed(&preview))
 }
+
+// tornTransactionsText follows the previews of an unsafe recovery.
+const tornTransactionsText = "If writes are lost, half of a transaction across partitions may remain, also in healthy partitions."
 
 // previewText says what an unsafe recovery would do to a partition.
 func previewText(p *coordinator.PartitionRecovery) string {
@@ -171,6 +175,9 @@ func (c *unsafeRecoverCommand) previewAll(ctx context.Context, t *terminal) (pre
 		}
 	}
 	losses.print(t, "")
+	if len(previews) > 0 {
+		fmt.Fprintln(t.err, tornTransactionsText)
+	}
 	rejections.print(t, "rejected: ")
 	return previews, len(rejections.texts) > 0, nil
 }

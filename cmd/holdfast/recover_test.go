@@ -42,7 +42,7 @@ func TestRecoverAndUnsafeRecover(t *testing.T) {
 		if code, out, errOut := execute(t, "", "recover", "--partition", "5", "--server", url); code != 0 || !strings.Contains(out, "n2 is the primary, in epoch 8") {
 			t.Errorf("got exit code %d: %s%s", code, out, errOut)
 		}
-		if code, _, errOut := execute(t, "no\n", "unsafe-recover", "--partition", "partition-5", "--server", url); code != exitNotApplied || !strings.Contains(errOut, "Possible data loss: the last writes") {
+		if code, _, errOut := execute(t, "no\n", "unsafe-recover", "--partition", "partition-5", "--server", url); code != exitNotApplied || !strings.Contains(errOut, tornTransactionsText) || !strings.Contains(errOut, "Possible data loss: the last writes") {
 			t.Errorf("got exit code %d: %s", code, errOut)
 		}
 		if code, out, _ := execute(t, "yes\n", "unsafe-recover", "--partition", "5", "--server", url); code != 0 || !strings.Contains(out, "n2") {
@@ -111,7 +111,7 @@ func TestUnsafeRecoverOfAllLostPartitions(t *testing.T) {
 		l.url = server.URL
 		command := []string{"unsafe-recover", "--all-lost", "--operation-id", "op", "--server", l.url}
 		code, _, errOut := execute(t, "no\n", command...)
-		if code != exitNotApplied || len(l.done) > 0 || !strings.Contains(errOut, "partition-1, partition-2: the replica on n2 would become the primary. Possible data loss: the last writes") {
+		if code != exitNotApplied || len(l.done) > 0 || !strings.Contains(errOut, tornTransactionsText) || !strings.Contains(errOut, "partition-1, partition-2: the replica on n2 would become the primary. Possible data loss: the last writes") {
 			t.Errorf("not confirmed: got exit code %d, recovered %v: %s", code, l.done, errOut)
 		}
 		code, out, errOut := execute(t, "yes\n", command...)

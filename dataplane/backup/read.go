@@ -163,10 +163,11 @@ func (t *Totals) Add(more Totals) {
 }
 
 // Verify reads a whole backup. It compares all checksums, and each partition with its primary's rolling hash.
-// With a *DamageError, the totals are those of the intact partitions.
-func (r Repository) Verify(ctx context.Context, m *Manifest) (Totals, error) {
-	var all Totals
-	err := m.EachPartition(ctx, 0, func(ctx context.Context, id partition.ID) error {
+// With a *DamageError, the totals are those of the intact partitions. inDoubt has the keys that may lack a committed
+// write, because a partial backup lacks the home of their transaction.
+func (r Repository) Verify(ctx context.Context, m *Manifest) (all Totals, inDoubt []string, err error) {
+	undecided := make([][]string, len(m.Partitions))
+	err = m.EachPartition(ctx, 0, func(ctx context.Context, id partition.ID) error {
 		var own Totals
 		err := r.Read(ctx, m, id, capture.Visitor{
 			Value: func(v capture.Value) error {
@@ -178,11 +179,16 @@ func (r Repository) Verify(ctx context.Context, m *Manifest) (Totals, error) {
 				return nil
 			},
 			Remembered: func(capture.Remembered) error { own.Results++; return nil },
+			Undecided: func(key []byte, home partition.ID) {
+				if slices.Contains(m.Missing, home) {
+					undecided[id] = append(undecided[id], string(key))
+				}
+			},
 		})
 		if err == nil {
 			all.Add(own)
 		}
 		return err
 	})
-	return all, err
+	return all, slices.Concat(undecided...), err
 }

@@ -149,7 +149,7 @@ func (u *run) begin(ctx context.Context) error {
 }
 
 // fenceClients commits an entry without a key in each partition, in an epoch of the restore. Each write of a
-// client is then committed before that entry, or never.
+// client is then committed before that entry, or never. The entry also waits for the locks of transactions.
 func (u *run) fenceClients(ctx context.Context) error {
 	b := u.newBatcher()
 	result := capture.Remembered{TTL: time.Second}

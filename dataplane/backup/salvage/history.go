@@ -248,6 +248,15 @@ func (h *history) sharedSequence() uint64 {
 	return shared
 }
 
+// isCommitted reports whether the writes of an entry have taken effect. Those of a Finish have, with their Decide.
+func (h *history) isCommitted(sequence uint64) bool {
+	if sequence <= h.commit {
+		return true
+	}
+	i, isKnown := slices.BinarySearchFunc(h.entries, sequence, func(e *entry.Entry, s uint64) int { return cmp.Compare(e.Sequence, s) })
+	return isKnown && h.entries[i].Kind == entry.Finish
+}
+
 // writes returns the last write of each key among the entries after one sequence, up to another.
 func (h *history) writes(after, upTo uint64) map[string]*entry.Entry {
 	last := map[string]*entry.Entry{}

@@ -20,19 +20,37 @@ type fileState struct {
 	isTrusted bool
 }
 
+// files returns the states in all files, the newest first.
+func (h *history) files() (files []fileState) {
+	for _, c := range h.copies {
+		for _, s := range c.States {
+			files = append(files, fileState{s, cmp.Or(s.Meta.Applied.Sequence, c.Flushed.Sequence), c.isTrusted()})
+		}
+	}
+	slices.SortStableFunc(files, func(a, b fileState) int { return cmp.Compare(b.sequence, a.sequence) })
+	return files
+}
+
 // merger writes the keys of one partition: the state of one file, and the entries after that state.
 type merger struct {
 	*history
 	id  partition.ID
 	out Output
 	now entry.LoggedTime
+
+	decisions func() (*decisions, error) // the first call reads all WALs again
+	isInDoubt map[string]bool            // a transaction may or may not have written these keys
 }
 
-func merge(ctx context.Context, id partition.ID, h *history, out Output) error {
-	m := merger{history: h, id: id, out: out, now: h.loggedTime()}
+func (m *merger) merge(ctx context.Context) error {
+	h := m.history
 	files, baseWarning := m.chooseBase(ctx)
 	if err := ctx.Err(); err != nil {
 		return err
+	}
+	unfinished, areAll := h.transactions()
+	if !areAll {
+		baseWarning = cmp.Or(baseWarning, "the locks and commit records are damaged in all copies, so keys may lack the writes of a transaction")
 	}
 	m.report("", h.warning)
 	m.report("", baseWarning)
@@ -46,6 +64,9 @@ func merge(ctx context.Context, id partition.ID, h *history, out Output) error {
 		after = files[0].sequence
 	}
 	later := h.writes(after, h.head.Sequence)
+	if err := m.resolveLocks(unfinished, later); err != nil {
+		return err
+	}
 	for item := range m.rebuild(ctx, files) {
 		if later[item.Key] != nil {
 			continue
@@ -54,19 +75,25 @@ func merge(ctx context.Context, id partition.ID, h *history, out Output) error {
 			return err
 		}
 	}
+	return cmp.Or(m.writeLater(later, baseWarning == ""), ctx.Err())
+}
+
+// writeLater writes the keys that entries and locks have changed. With an intact base, no gap hides a later change.
+func (m *merger) writeLater(later map[string]*entry.Entry, isBaseIntact bool) error {
 	for _, key := range slices.Sorted(maps.Keys(later)) {
 		e := later[key]
-		if e.Sequence > h.commit && h.warning == "" {
+		isCommitted := m.isCommitted(e.Sequence)
+		if !isCommitted && m.warning == "" {
 			m.report(key, "its last write or deletion may not be committed")
 		}
 		if e.Kind != entry.Put {
 			continue
 		}
-		if err := m.write(partitionfile.ItemOf(e), h.gap < e.Sequence && e.Sequence <= h.commit); err != nil {
+		if err := m.write(partitionfile.ItemOf(e), isCommitted && (isBaseIntact || m.gap < e.Sequence)); err != nil {
 			return err
 		}
 	}
-	return ctx.Err()
+	return nil
 }
 
 func (m *merger) report(key, reason string) {
@@ -81,7 +108,8 @@ func (m *merger) write(item partitionfile.SalvagedItem, isCertain bool) error {
 	case !item.HasValue:
 		m.report(item.Key, "its value is damaged in all copies")
 	default:
-		return m.out.Item(Item{Key: item.Key, Value: item.Value, Format: v.Format, TimeLeft: v.TimeLeft(m.now), IsCertain: isCertain && m.warning == ""})
+		isCertain = isCertain && m.warning == "" && !m.isInDoubt[item.Key]
+		return m.out.Item(Item{Key: item.Key, Value: item.Value, Format: v.Format, TimeLeft: v.TimeLeft(m.now), IsCertain: isCertain})
 	}
 	return nil
 }
@@ -92,12 +120,7 @@ func (m *merger) chooseBase(ctx context.Context) (files []fileState, warning str
 	if m.gap == 0 && m.warning == "" {
 		return nil, "" // the log has everything
 	}
-	for _, c := range m.copies {
-		for _, s := range c.States {
-			files = append(files, fileState{s, cmp.Or(s.Meta.Applied.Sequence, c.Flushed.Sequence), c.isTrusted()})
-		}
-	}
-	slices.SortStableFunc(files, func(a, b fileState) int { return cmp.Compare(b.sequence, a.sequence) })
+	files = m.files()
 	if m.gap > 0 {
 		warning = fmt.Sprintf("no copy has entry %d, which may have changed any earlier key", m.gap)
 	}

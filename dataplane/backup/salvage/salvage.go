@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -94,6 +95,15 @@ func (s *Source) Close() (err error) {
 
 // Run salvages some partitions, or all if only is empty.
 func (s *Source) Run(ctx context.Context, only []partition.ID, out Output) error {
+	homes := sync.OnceValues(func() (*decisions, error) { return s.readDecisions(ctx) })
+	return s.eachHistory(ctx, only, func(id partition.ID, h *history) error {
+		m := merger{history: h, id: id, out: out, now: h.loggedTime(), decisions: homes, isInDoubt: map[string]bool{}}
+		return m.merge(ctx)
+	})
+}
+
+// eachHistory visits some partitions, or all if only is empty.
+func (s *Source) eachHistory(ctx context.Context, only []partition.ID, visit func(partition.ID, *history) error) error {
 	for pass := range s.passes {
 		isInPass := func(id partition.ID) bool { return int(id)%s.passes == pass }
 		if len(only) > 0 && !slices.ContainsFunc(only, isInPass) {
@@ -104,7 +114,7 @@ func (s *Source) Run(ctx context.Context, only []partition.ID, out Output) error
 			return err
 		}
 		for _, id := range slices.Sorted(maps.Keys(copies)) {
-			if err := merge(ctx, id, newHistory(copies[id], s.dirs), out); err != nil {
+			if err := visit(id, newHistory(copies[id], s.dirs)); err != nil {
 				return err
 			}
 		}

@@ -3,6 +3,8 @@ package replica
 import (
 	"testing"
 	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
 // heldCluster returns a cluster whose primary n1 is held with the ID 7, and has a write "put" that waits.
@@ -98,4 +100,39 @@ func TestStrandedPrimaryIsHeldWithItsTail(t *testing.T) { // B4
 			t.Errorf("resume after %v: got %q, want %q", pause, got, want)
 		}
 	}
+}
+
+func TestHoldHasCommitRecordsOfItsPosition(t *testing.T) { // B5
+	t.Parallel()
+	c := newServingCluster(t)
+	c.ask(c.step("committed", Decide, 1, "a"), Done)
+	c.nodes["n1"].group.Hold(c.now, 7, 0)
+	c.do("n1", c.step("forget", Forget, 1))
+	c.do("n1", c.step("uncommitted", Decide, 2, "b"))
+	if got := c.nodes["n1"].group.Decisions(0); len(got) != 1 || got[0].ID.Counter != 1 {
+		t.Errorf("got %v, want the applied commit record", got)
+	}
+	c.kill("n1")
+	c.kill("n3")
+	c.setPrimary("n2", "n2")
+	c.advance(3 * time.Second)
+	c.nodes["n2"].group.Hold(c.now, 8, 0)
+	if got := c.nodes["n2"].group.Decisions(0); len(got) != 1 || got[0].ID.Counter != 2 {
+		t.Errorf("got %v, want the commit record of the tail", got)
+	}
+}
+
+// Otherwise the restore would find no key, and a Finish would write one afterwards.
+func TestFenceOfRestoreWaitsForAllLocks(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	c.ask(c.step("first", Prepare, 1, "a"), Voted)
+	c.ask(c.step("second", Prepare, 2, "b"), Voted)
+	fence := c.operation("fence", Remember, "other", "\x00")
+	fence.Idempotency = new(entry.Idempotency)
+	c.do("n1", fence)
+	c.ask(c.step("finish first", Finish, 1), Done)
+	c.wantNoResponse("fence")
+	c.ask(c.step("finish second", Finish, 2), Done)
+	c.want("fence", Done)
 }

@@ -170,8 +170,11 @@ func (l *lockTable) count(e *entry.Entry, n int) {
 
 func (l *lockTable) isLocked(key []byte) bool { return l.keys[string(key)] > 0 }
 
-// blocks reports whether a key of the operation is locked.
-func (l *lockTable) blocks(op *Operation) bool { return hasKeyOf(l.keys, op) }
+// blocks reports whether a key of the operation is locked. Any lock blocks a Remember: a restore relies on it that
+// no write of a client follows that entry.
+func (l *lockTable) blocks(op *Operation) bool {
+	return len(l.keys) > 0 && (op.Action == Remember || hasKeyOf(l.keys, op))
+}
 
 func hasKeyOf(keys map[string]int, op *Operation) bool {
 	if len(keys) == 0 {
