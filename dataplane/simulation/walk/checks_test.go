@@ -14,174 +14,197 @@ import (
 
 // checkInvariants runs after each step.
 func (w *walk) checkInvariants() {
-	c := w.configuration()
-	if len(c.Replicas)+len(c.Eligible) == 0 && len(w.committed) > 0 { // before the first commit, a replica may have no copy
-		w.failf("the last copy is removed")
+	for _, s := range w.sets {
+		s.checkInvariants()
 	}
-	err := model.CheckComplete(c, uint64(len(w.committed)), func(r partition.Replica) (uint64, bool) {
-		d := &w.node(r.Node).disk
-		return d.countCommitted(w.committed), !d.isShort
+}
+
+func (s *replicaSet) checkInvariants() {
+	c := s.configuration()
+	if len(c.Replicas)+len(c.Eligible) == 0 && len(s.committed) > 0 { // before the first commit, a replica may have no copy
+		s.w.failf("the last copy is removed")
+	}
+	err := model.CheckComplete(c, uint64(len(s.committed)), func(r partition.Replica) (uint64, bool) {
+		d := &s.member(r.Node).disk
+		return d.countCommitted(s.committed), !d.isShort
 	})
 	if err != nil {
-		w.failf("%w", err)
+		s.w.failf("%w", err)
 	}
-	for _, n := range w.nodes {
-		if n.view != nil {
-			n.checkView()
+	for _, m := range s.members {
+		if m.view != nil {
+			m.checkView()
+			m.checkLocalReads()
 		}
 	}
 }
 
-func (n *node) checkView() {
-	w := n.w
-	if n.view.Serving && n.view.Epoch > w.servedEpoch {
-		w.servedEpoch = n.view.Epoch
+func (m *member) checkView() {
+	w := m.w
+	if m.view.Serving && m.view.Epoch > m.set.servedEpoch {
+		m.set.servedEpoch = m.view.Epoch
 	}
-	if n.hasDivergedCopy() && (n.view.MayRead(n.now) || n.view.MayReadClean(n.now) || !n.view.Diverged) {
-		w.failf("%s may read from a diverged copy", n)
+	if m.hasDivergedCopy() && (m.view.MayRead(m.now) || m.view.MayReadClean(m.now) || !m.view.Diverged) {
+		w.failf("%s may read from a diverged copy", m)
 	}
-	if n.view.MayRead(n.now.Add(time.Hour)) && w.configuration().Primary != n.self.Node {
-		w.failf("%s may read without a lease, but is no longer the primary", n)
+	if m.view.MayRead(m.now.Add(time.Hour)) && m.set.configuration().Primary != m.self.Node {
+		w.failf("%s may read without a lease, but is no longer the primary", m)
 	}
-	logEnd := n.disk.Applied.Sequence + uint64(len(n.disk.Log))
-	if err := model.CheckReader(n.view, n.now, logEnd, w.servedEpoch, uint64(len(w.committed))); err != nil {
-		w.failf("%s: %w", n, err)
+	logEnd := m.disk.Applied.Sequence + uint64(len(m.disk.Log))
+	if err := model.CheckReader(m.view, m.now, logEnd, m.set.servedEpoch, uint64(len(m.set.committed))); err != nil {
+		w.failf("%s: %w", m, err)
 	}
 }
 
-func (n *node) hasDivergedCopy() bool {
-	return n.disk.Mark == partition.Diverged && n.state.file == n.disk.file
+// checkLocalReads checks that a reader outside the executor can get no outdated value (R1, X3).
+func (m *member) checkLocalReads() {
+	for _, key := range m.set.keys {
+		if v := m.w.reference.now().get(key); !v.isPending && v.sequence <= m.state.applied {
+			continue
+		}
+		mayRead := m.view.MayRead(m.now) || (m.view.MayReadClean(m.now) && m.view.DirtyKeys.IsClean(key))
+		if mayRead && !m.view.MayBeLocked(key) {
+			m.w.failf("%s may read an outdated value of %s", m, key)
+		}
+	}
+}
+
+func (m *member) hasDivergedCopy() bool {
+	return m.disk.Mark == partition.Diverged && m.state.file == m.disk.file
 }
 
 // checkApplied checks an entry. The first replica that applies an entry defines the committed log.
-func (n *node) checkApplied(e *entry.Entry) {
-	w := n.w
-	if err := model.CheckApplied(w.committed, e); err != nil {
-		w.failf("%s applies entry %d of epoch %d: %w", n, e.Sequence, e.Epoch, err)
+func (m *member) checkApplied(e *entry.Entry) {
+	w := m.w
+	if err := model.CheckApplied(m.set.committed, e); err != nil {
+		w.failf("%s applies entry %d of epoch %d: %w", m, e.Sequence, e.Epoch, err)
 	}
-	if e.Sequence > uint64(len(w.committed)) {
-		w.notef("%s commits entry %d", n, e.Sequence)
-		w.committed = append(w.committed, e)
+	if e.Sequence > uint64(len(m.set.committed)) {
+		w.notef("%s commits entry %d%s", m, e.Sequence, description{e})
+		if err := m.set.commit(e); err != nil {
+			w.failf("%s commits entry %d%s: %w", m, e.Sequence, description{e}, err)
+		}
 	}
 }
 
 // checkResponse checks that a write is committed, and that a read has the newest committed value.
-func (n *node) checkResponse(a replica.Response) {
-	w := n.w
-	key, _ := a.Tag.([]byte)
+func (m *member) checkResponse(key []byte, a replica.Response) {
+	w := m.w
 	switch a.Outcome {
 	case replica.Done:
-		w.writes++
-		if a.Result.Sequence > lastWrite(w.committed, key) {
-			w.failf("%s acknowledges entry %d, which is not committed", n, a.Result.Sequence)
+		m.set.writes++
+		if a.Result.Sequence > lastChange(m.set.committed, key).Sequence {
+			w.failf("%s acknowledges entry %d, which is not committed", m, a.Result.Sequence)
 		}
 	case replica.Found, replica.NotFound:
-		w.reads++
-		if want := lastWrite(w.committed, key); a.Result.Sequence != want {
-			w.failf("%s reads the value of entry %d, want that of entry %d", n, a.Result.Sequence, want)
+		m.set.reads++
+		if want := w.reference.now().get(key); a.Result.Sequence != want.version() || string(a.Value) != want.data {
+			w.failf("%s reads %s=%q of entry %d, want %+v", m, key, a.Value, a.Result.Sequence, *want)
 		}
 	default:
 	}
 }
 
 // checkObservation checks that no intact copy is marked.
-func (n *node) checkObservation(o replica.Observation) {
+func (m *member) checkObservation(o replica.Observation) {
 	if o.Kind != replica.CorruptReplica {
 		return
 	}
-	n.w.notef("%s marks its copy: %s", n, o.Reason)
-	if *n.state.file == (file{}) && !n.disk.isShort {
-		n.w.failf("%s marks an intact copy: %s", n, o.Reason)
+	m.w.notef("%s marks its copy: %s", m, o.Reason)
+	if *m.state.file == (file{}) && !m.disk.isShort {
+		m.w.failf("%s marks an intact copy: %s", m, o.Reason)
 	}
 }
 
 // checkReport checks that a reported mark is on disk. From a report that calls the log verified, the log must be
 // complete.
-func (n *node) checkReport(r *liveness.Report) {
-	if len(r.CorruptReplicas) > 0 && r.CorruptReplicas[0].Mark > n.disk.Mark {
-		n.w.failf("%s reports a mark that is not on its disk", n)
+func (m *member) checkReport(r *liveness.Report) {
+	if slices.ContainsFunc(r.CorruptReplicas, func(c liveness.CorruptReplica) bool { return c.Partition == m.set.id && c.Mark > m.disk.Mark }) {
+		m.w.failf("%s reports a mark that is not on its disk", m)
 	}
-	if len(r.UnverifiedReplicas) == 0 {
-		n.disk.isShort = false
+	if !slices.Contains(r.UnverifiedReplicas, m.set.id) {
+		m.disk.isShort = false
 	}
 }
 
 // checkLosses checks that the coordinators have removed a copy for a mark of that copy, not of an earlier one.
-func (w *walk) checkLosses(c state.LoseReplicas, before *partition.Configuration) {
+func (w *walk) checkLosses(c state.LoseReplicas, before *partition.Map) {
 	for _, loss := range c.Losses {
-		if n := w.node(loss.Node); n.disk.Mark == partition.Unmarked && slices.Contains(before.Complete(), n.replica()) {
-			w.failf("the coordinators remove the unmarked copy of %s", n)
+		m := w.sets[loss.Partition].member(loss.Node)
+		old := &before.Partitions[loss.Partition]
+		if m.set.configuration().Epoch > old.Epoch && m.disk.Mark == partition.Unmarked && slices.Contains(old.Complete(), m.replica()) {
+			w.failf("the coordinators remove the unmarked copy of %s", m)
 		}
 	}
 }
 
-func (n *node) checkDiscard() {
-	if err := model.CheckDiscard(n.w.configuration(), n.replica()); err != nil {
-		n.w.failf("%w", err)
+func (m *member) checkDiscard() {
+	if err := model.CheckDiscard(m.set.configuration(), m.replica()); err != nil {
+		m.w.failf("%w", err)
 	}
 }
 
 // checkProgress ends the faults. Without an operator, one intact copy must repair all others. If none is intact,
 // damaged copies must serve.
-func (w *walk) checkProgress() {
-	w.notef("the faults end")
-	w.await("the partition is not repaired, or does not serve", w.nodes, func() bool {
-		c := w.configuration()
-		if w.hasCompleteCopy((*node).isIntact) {
-			return w.isFullyReplicated() && w.serves()
+func (s *replicaSet) checkProgress() {
+	s.w.notef("the faults end")
+	s.w.await("the partition is not repaired, or does not serve", s.w.nodes, func() bool {
+		c := s.configuration()
+		if s.hasCompleteCopy((*member).isIntact) {
+			return s.isFullyReplicated() && s.serves()
 		}
-		hasWrongData := w.hasCompleteCopy(func(n *node) bool { return n.disk.isShort || n.disk.hasWrongHash() })
-		return hasWrongData || len(c.Complete()) < c.MinInSync || w.serves()
+		hasWrongData := s.hasCompleteCopy(func(m *member) bool { return m.disk.isShort || m.disk.hasWrongHash() })
+		return hasWrongData || len(c.Complete()) < c.MinInSync || s.serves()
 	})
 }
 
 // checkLastFault injects a last fault into a repaired partition. No later fault hides a repair that never starts.
-func (w *walk) checkLastFault() {
-	switch draw := w.IntN(4); {
-	case !w.isFullyReplicated():
-	case draw == 0 && w.configuration().MinInSync < len(w.nodes):
-		w.checkStaggeredStart()
+func (s *replicaSet) checkLastFault() {
+	switch draw := s.w.IntN(4); {
+	case !s.isFullyReplicated():
+	case draw == 0 && s.configuration().MinInSync < len(s.members):
+		s.checkStaggeredStart()
 	case draw == 1:
-		w.checkDamagedLearner(w.nodes[w.IntN(len(w.nodes))])
+		s.checkDamagedLearner(pick(s.w, s.members))
 	}
 }
 
 // checkDamagedLearner lets a node miss writes, so that it needs a snapshot. Its file is damaged when it returns.
-func (w *walk) checkDamagedLearner(n *node) {
-	n.dropInput()
+func (s *replicaSet) checkDamagedLearner(m *member) {
+	m.dropInput()
 	for range 10 {
-		w.advance()
-		w.serves()
-		for _, other := range w.nodes {
+		s.w.advance()
+		s.serves()
+		for _, other := range s.members {
 			other.flush()
 		}
 	}
-	n.heal()
-	w.take(mapEvent)()
-	n.damageFile()
-	w.checkProgress()
+	m.heal()
+	s.w.take(mapEvent)()
+	m.damageFile()
+	s.checkProgress()
 }
 
 // checkStaggeredStart crashes all nodes, and starts two of them with a gap. They must serve without the third (T4).
-func (w *walk) checkStaggeredStart() {
+func (s *replicaSet) checkStaggeredStart() {
 	// A heartbeat from the time of the faults could make one node fail first. Its copy would then not be eligible.
-	w.await("the partition does not stay fully replicated", w.nodes, w.isFullyReplicated)
-	for _, n := range w.nodes {
-		n.crash()
+	s.w.await("the partition does not stay fully replicated", s.w.nodes, s.isFullyReplicated)
+	for _, m := range s.members {
+		m.crash()
 	}
-	w.nodes[0].heal()
+	s.w.nodes[0].heal()
 	for range 12 {
-		w.advance()
+		s.w.advance()
 	}
-	w.await("two intact copies do not serve", w.nodes[:2], w.serves)
+	s.w.await("two intact copies do not serve", s.w.nodes[:2], s.serves)
 }
 
-func (n *node) isIntact() bool {
-	return !n.disk.isShort && !n.disk.isDamaged() && !n.disk.hasWrongHash()
+func (m *member) isIntact() bool {
+	return !m.disk.isShort && !m.disk.isDamaged() && !m.disk.hasWrongHash()
 }
 
-func (w *walk) isFullyReplicated() bool {
-	return len(w.configuration().Replicas) == len(w.nodes) && !w.hasCompleteCopy(func(n *node) bool { return !n.isIntact() })
+func (s *replicaSet) isFullyReplicated() bool {
+	return len(s.configuration().Replicas) == len(s.members) && !s.hasCompleteCopy(func(m *member) bool { return !m.isIntact() })
 }
 
 // progressTimeout exceeds the longest delay between two attempts at a snapshot.
@@ -204,20 +227,22 @@ func (w *walk) await(failure string, nodes []*node, condition func() bool) {
 // advance lets a quarter of a second pass without faults.
 func (w *walk) advance() {
 	for _, n := range w.nodes {
-		n.scrub()
+		for _, m := range n.members {
+			m.scrub()
+		}
 	}
 	w.tick(250 * time.Millisecond)
 	w.settle()
 }
 
 // serves reports whether a write and a read succeed now.
-func (w *walk) serves() bool {
-	w.reads = 0
-	w.writes = 0
-	for _, n := range w.nodes {
-		n.request(replica.Put)
-		n.request(replica.Get)
+func (s *replicaSet) serves() bool {
+	s.reads = 0
+	s.writes = 0
+	for _, m := range s.members {
+		m.request(replica.Put)
+		m.request(replica.Get)
 	}
-	w.settle()
-	return w.reads > 0 && w.writes > 0
+	s.w.settle()
+	return s.reads > 0 && s.writes > 0
 }

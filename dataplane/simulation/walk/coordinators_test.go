@@ -12,11 +12,11 @@ const lineage = 7
 
 var nodeIDs = []partition.NodeID{"n1", "n2", "n3"}
 
-func (w *walk) createCluster() {
-	c := partition.Configuration{Epoch: 1, Lineage: lineage, Primary: "n1", MinInSync: [...]int{1, 2, 2, 2, 3}[w.IntN(5)]}
+func (w *walk) createCluster(partitions int) {
+	c := partition.Configuration{Epoch: 1, Lineage: lineage, MinInSync: pick(w, []int{1, 2, 2, 2, 3})}
 	w.apply(state.CreateCluster{
 		ClusterID: "walk", Application: state.DataNodeApplication, ClusterVersion: partition.LatestClusterVersion,
-		Settings: partition.Settings{Partitions: 1, ReplicationFactor: len(nodeIDs), ExpectNodes: len(nodeIDs), MinInSync: c.MinInSync},
+		Settings: partition.Settings{Partitions: partitions, ReplicationFactor: len(nodeIDs), ExpectNodes: len(nodeIDs), MinInSync: c.MinInSync},
 	})
 	for _, id := range nodeIDs {
 		n := &node{w: w, self: replica.Peer{Node: id, Store: partition.StoreID(w.Uint64())}, now: 1, clockRate: 0.9 + 0.2*w.Float64()}
@@ -24,11 +24,16 @@ func (w *walk) createCluster() {
 		w.apply(n.start())
 		c.Replicas = append(c.Replicas, n.replica())
 	}
-	w.apply(state.PlacePartitions{Configurations: []partition.Configuration{c}})
+	var placed []partition.Configuration
+	for id := range partition.ID(partitions) {
+		w.addReplicaSet(id, partitions)
+		c.ID = id
+		c.Primary = pick(w, nodeIDs)
+		placed = append(placed, *c.Clone())
+	}
+	w.reference = newReference(w.keys)
+	w.apply(state.PlacePartitions{Configurations: placed})
 }
-
-// configuration returns the partition's configuration in the coordinators' map.
-func (w *walk) configuration() *partition.Configuration { return &w.machine.Map().Partitions[0] }
 
 func (w *walk) propose(c state.Command) { w.later(commandEvent, func() { w.apply(c) }) }
 
@@ -41,11 +46,14 @@ func (w *walk) apply(command state.Command) {
 	if m == before || !m.Placed() {
 		return
 	}
-	c := w.configuration()
-	w.notef("epoch %d: primary %q, in sync %v of at least %d, eligible %v, by %T",
-		c.Epoch, c.Primary, partition.NodeIDs(c.Replicas), c.MinInSync, partition.NodeIDs(c.Eligible), command)
+	for _, c := range m.Partitions {
+		if w.isTraced && (!before.Placed() || c.Epoch != before.Partitions[c.ID].Epoch) {
+			w.notef("%s has epoch %d: primary %q, in sync %v of at least %d, eligible %v, by %T",
+				c.ID, c.Epoch, c.Primary, partition.NodeIDs(c.Replicas), c.MinInSync, partition.NodeIDs(c.Eligible), command)
+		}
+	}
 	if losses, ok := command.(state.LoseReplicas); ok {
-		w.checkLosses(losses, &before.Partitions[0])
+		w.checkLosses(losses, before)
 	}
 	for _, n := range w.nodes {
 		n.sendMap(m)
@@ -57,6 +65,7 @@ func (n *node) sendMap(m *partition.Map) {
 		if m.Version > n.mapVersion && !n.dropsInput {
 			n.mapVersion = m.Version
 			n.group.SetMap(n.now, m)
+			n.router.setMap(m)
 		}
 	})
 }
@@ -73,6 +82,8 @@ func (n *node) sendHeartbeat() {
 	sender := liveness.NodeIncarnation(n.self)
 	report := liveness.Report{MapVersion: n.mapVersion}
 	model.ReportReplicas(&report, n.now, n.group.Statuses)
-	n.checkReport(&report)
+	for _, m := range n.members {
+		m.checkReport(&report)
+	}
 	w.later(heartbeatEvent, func() { w.detector.Heartbeat(w.now, sender, report) })
 }

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -17,18 +16,17 @@ type node struct {
 	earlier    []partition.Incarnation // the earlier incarnations on this disk
 	now        replica.Time
 	clockRate  float64
-	dropsInput bool // no message and no map reaches the node
-	disk       disk
+	dropsInput bool      // no message and no map reaches the node
+	members    []*member // the index is the partition
 	process
 }
 
 // process is what a crash kills.
 type process struct {
 	group      *replica.ExecutorGroup // nil: the node is down
-	state      *appliedState
-	view       *replica.View
+	router     *router
 	mapVersion uint64
-	unsynced   []func(*disk)
+	unsynced   []func()
 	lastRecord uint64
 	out        replica.Output
 }
@@ -63,16 +61,26 @@ func (n *node) start() state.RegisterNode {
 		config.MaxAppendBytes = 1
 	}
 	n.earlier = append(n.earlier, n.self.Incarnation)
-	n.process = process{group: replica.NewExecutorGroup(config)}
-	if stored := n.disk.Copy; stored.Lineage != 0 {
-		stored.State = n.newState(stored.Applied.Sequence, n.disk.file)
-		n.group.Load(stored)
-		c.Replicas = []partition.StoredReplica{stored.Stored()}
+	n.process = process{group: replica.NewExecutorGroup(config), router: &router{n: n}}
+	for _, m := range n.members {
+		if stored := m.disk.Copy; stored.Lineage != 0 {
+			stored.State = m.newState(stored.Applied.Sequence, m.disk.file)
+			n.group.Load(stored)
+			c.Replicas = append(c.Replicas, stored.Stored())
+		}
 	}
 	for _, id := range nodeIDs {
 		n.group.SetConnected(n.now, id, true)
 	}
 	return c
+}
+
+func (n *node) exit() {
+	n.process = process{}
+	for _, m := range n.members {
+		m.state = nil
+		m.view = nil
+	}
 }
 
 // later adds an input for the node's current process.
@@ -93,7 +101,7 @@ func (n *node) takeOutput() {
 	w := n.w
 	n.group.TakeOutput(&n.out)
 	for _, r := range n.out.Records {
-		n.unsynced = append(n.unsynced, func(d *disk) { d.write(r) })
+		n.unsynced = append(n.unsynced, func() { n.members[r.Partition].disk.write(r) })
 	}
 	if len(n.out.Records) > 0 {
 		n.lastRecord = n.out.LastRecord
@@ -106,23 +114,26 @@ func (n *node) takeOutput() {
 		n.send(w.node(e.To), e.Message)
 	}
 	for _, a := range n.out.Responses {
-		n.checkResponse(a.CheckLease(n.now))
+		a.Tag.(func(replica.Response))(a.CheckLease(n.now))
+	}
+	for _, o := range n.out.Overdue {
+		n.router.recover(o)
 	}
 	for _, c := range n.out.Changes {
 		w.proposeChange(c)
 	}
 	for _, request := range n.out.SnapshotRequests {
-		n.later(snapshotEvent, func() { n.sendSnapshot(request) })
+		n.later(snapshotEvent, func() { n.members[request.Partition].sendSnapshot(request) })
 	}
 	for _, obs := range n.out.Observations {
-		n.checkObservation(obs)
+		n.members[obs.Partition].checkObservation(obs)
 	}
 }
 
 // sync makes that many writes durable.
 func (n *node) sync(count int) {
 	for _, write := range n.unsynced[:count] {
-		write(&n.disk)
+		write()
 	}
 	n.unsynced = n.unsynced[count:]
 }
@@ -137,66 +148,63 @@ func (n *node) send(to *node, m replica.Message) {
 		}
 		if *showMessages && !isBeacon {
 			w.notef("  %s to %s: %s in epoch %d, previous %v, %d entries, last %v, committed %d",
-				n, to, replica.MessageKindNames()[m.Kind], m.Epoch, m.Previous, len(m.Entries), m.Last, m.Committed)
+				n.members[m.Partition], to, replica.MessageKindNames()[m.Kind], m.Epoch, m.Previous, len(m.Entries), m.Last, m.Committed)
 		}
 		to.group.Step(to.now, from, &m)
 	})
+	if !isBeacon && w.sets[m.Partition] == w.slowSet {
+		w.later(lateEvent, deliver)
+		return
+	}
 	w.later(messageEvent, deliver)
 	if !isBeacon {
 		w.sent = append(w.sent, deliver)
 	}
 }
 
-func (n *node) sendSnapshot(request replica.SnapshotRequest) {
-	if !n.group.StartSnapshotSend(n.now, request) {
+func (m *member) sendSnapshot(request replica.SnapshotRequest) {
+	if !m.group.StartSnapshotSend(m.now, request) {
 		return
 	}
-	if n.state.file.isDamaged {
-		n.group.FinishSnapshotSend(n.now, request, errDamaged)
-		n.scrub()
+	if m.state.file.isDamaged {
+		m.group.FinishSnapshotSend(m.now, request, errDamaged)
+		m.scrub()
 		return
 	}
-	meta := replica.SnapshotMeta{Epoch: request.Epoch, Lineage: lineage, ID: request.ID}
-	meta.Applied, meta.LoggedAt = n.w.at(n.state.applied)
-	to := n.w.node(request.To)
+	meta := replica.SnapshotMeta{Partition: m.set.id, Epoch: request.Epoch, Lineage: lineage, ID: request.ID}
+	meta.Applied, meta.LoggedAt = m.set.at(m.state.applied)
+	to := m.set.member(request.To)
 	to.later(snapshotEvent, func() { to.installSnapshot(meta) })
-	n.later(snapshotEvent, func() { n.group.FinishSnapshotSend(n.now, request, nil) })
+	m.later(snapshotEvent, func() { m.group.FinishSnapshotSend(m.now, request, nil) })
 }
 
-func (n *node) installSnapshot(meta replica.SnapshotMeta) {
-	if n.dropsInput || !n.group.StartSnapshotInstall(meta) {
+func (m *member) installSnapshot(meta replica.SnapshotMeta) {
+	if m.dropsInput || !m.group.StartSnapshotInstall(meta) {
 		return
 	}
-	n.w.notef("%s installs a snapshot of %d entries", n, meta.Applied.Sequence)
-	n.sync(len(n.unsynced))
-	n.disk.Applied = meta.Applied
-	n.disk.LoggedAt = meta.LoggedAt
-	n.disk.Log = nil
-	n.disk.file = new(file)
-	n.later(snapshotEvent, func() { n.group.FinishSnapshotInstall(n.now, meta, n.newState(meta.Applied.Sequence, n.disk.file)) })
-}
-
-// at returns the position and the logged time of the state after that many committed entries.
-func (w *walk) at(sequence uint64) (entry.Position, entry.LoggedTime) {
-	if sequence == 0 {
-		return entry.Position{}, 0
-	}
-	return w.committed[sequence-1].Position, w.committed[sequence-1].LoggedAt
+	m.w.notef("%s installs a snapshot of %d entries", m, meta.Applied.Sequence)
+	m.sync(len(m.unsynced))
+	m.disk.Applied = meta.Applied
+	m.disk.LoggedAt = meta.LoggedAt
+	m.disk.Log = nil
+	m.disk.file = new(file)
+	m.later(snapshotEvent, func() { m.group.FinishSnapshotInstall(m.now, meta, m.newState(meta.Applied.Sequence, m.disk.file)) })
 }
 
 // Open implements replica.Driver.
-func (n *node) Open(_ partition.ID, lineage uint32) replica.State {
-	if n.state != nil {
-		n.w.notef("%s discards its copy", n)
-		n.checkDiscard()
+func (n *node) Open(id partition.ID, lineage uint32) replica.State {
+	m := n.members[id]
+	if m.state != nil {
+		n.w.notef("%s discards its copy", m)
+		m.checkDiscard()
 	}
 	f := new(file)
-	n.unsynced = append(n.unsynced, func(d *disk) { *d = disk{Copy: replica.Copy{Lineage: lineage}, file: f} })
-	return n.newState(0, f)
+	n.unsynced = append(n.unsynced, func() { m.disk = disk{Copy: replica.Copy{Partition: id, Lineage: lineage}, file: f} })
+	return m.newState(0, f)
 }
 
 // Drop implements replica.Driver.
 func (n *node) Drop(partition.ID) { n.w.failf("%s deletes a copy that the map lists", n) }
 
 // Publish implements replica.Driver.
-func (n *node) Publish(_ partition.ID, v *replica.View) { n.view = v }
+func (n *node) Publish(id partition.ID, v *replica.View) { n.members[id].view = v }

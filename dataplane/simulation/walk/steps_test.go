@@ -9,33 +9,33 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// step is something that can happen at any time. It gets a random node.
+// step is something that can happen at any time. It gets a random replica.
 type step struct {
 	weight float64
-	take   func(*node)
+	take   func(*member)
 }
 
 var ordinarySteps = []step{
-	{6, func(n *node) { n.w.tick(time.Duration(1 + n.w.Int64N(int64(maxTick)))) }},
-	{4, func(n *node) { n.request(replica.Put) }},
-	{2, func(n *node) { n.request(replica.Get) }},
-	{0.5, (*node).flush},
-	{1, (*node).scrub},
-	{0.6, (*node).heal},
+	{6, func(m *member) { m.w.tick(time.Duration(1 + m.w.Int64N(int64(maxTick)))) }},
+	{4, func(m *member) { m.request(replica.Put) }},
+	{2, func(m *member) { m.request(replica.Get) }},
+	{0.5, (*member).flush},
+	{1, (*member).scrub},
+	{0.6, (*member).heal},
 }
 
 var faults = []step{
-	{2, func(n *node) { n.w.duplicateMessage() }},
-	{0.5, func(n *node) { n.w.loseMessage() }},
-	{1, (*node).receiveLateSnapshot},
-	{0.1, (*node).dropInput},
-	{0.1, (*node).crash},
-	{0.1, (*node).restart},
-	{0.2, (*node).failOver},
-	{0.2, (*node).damageFile},
-	{0.1, (*node).changeHash},
-	{0.2, (*node).damageLog},
-	{0.05, (*node).wipe},
+	{2, func(m *member) { m.w.duplicate(m.w.sent) }},
+	{0.5, func(m *member) { m.w.lose(messageEvent) }},
+	{1, (*member).receiveLateSnapshot},
+	{0.1, (*member).dropInput},
+	{0.1, (*member).crash},
+	{0.1, (*member).restart},
+	{0.2, (*member).failOver},
+	{0.2, (*member).damageFile},
+	{0.1, (*member).changeHash},
+	{0.2, (*member).damageLog},
+	{0.05, (*member).wipe},
 }
 
 const maxTick = 400 * time.Millisecond
@@ -51,6 +51,7 @@ func (w *walk) tick(d time.Duration) {
 			n.group.Tick(n.now)
 			n.takeOutput()
 			n.sendHeartbeat()
+			n.router.poll()
 		}
 	}
 	for _, c := range w.detector.Tick(w.now, w.machine.Map()) {
@@ -59,28 +60,33 @@ func (w *walk) tick(d time.Duration) {
 }
 
 // request gives the node an operation in the node's own epoch, so a deposed primary gets operations too.
-func (n *node) request(action replica.Action) {
-	if n.view == nil {
+func (m *member) request(action replica.Action) {
+	if m.view == nil {
 		return
 	}
-	key := []byte{byte('a' + n.w.IntN(2))}
-	n.group.Propose(n.now, replica.Operation{Action: action, Epoch: n.view.Epoch, Key: key, Tag: key, Deadline: n.now.Add(time.Second)})
-	n.takeOutput()
+	key := pick(m.w, m.set.keys)
+	op := replica.Operation{Action: action, Partition: m.set.id, Epoch: m.view.Epoch, Key: key, Deadline: m.now.Add(time.Second)}
+	if action == replica.Put {
+		op.Value = m.w.newValue()
+	}
+	op.Tag = func(a replica.Response) { m.checkResponse(key, a) }
+	m.group.Propose(m.now, op)
+	m.takeOutput()
 }
 
-func (n *node) flush() {
-	if n.state == nil || n.state.file != n.disk.file {
+func (m *member) flush() {
+	if m.state == nil || m.state.file != m.disk.file {
 		return
 	}
-	n.disk.Log = n.disk.Log[n.state.applied-n.disk.Applied.Sequence:]
-	n.disk.Applied, n.disk.LoggedAt = n.w.at(n.state.applied)
-	n.group.Trim(0, n.state.applied)
+	m.disk.Log = m.disk.Log[m.state.applied-m.disk.Applied.Sequence:]
+	m.disk.Applied, m.disk.LoggedAt = m.set.at(m.state.applied)
+	m.group.Trim(m.set.id, m.state.applied)
 }
 
-func (n *node) scrub() {
-	if n.state != nil && n.state.file.isDamaged {
-		n.group.MarkDamaged(n.now, 0, errDamaged.Error())
-		n.takeOutput()
+func (m *member) scrub() {
+	if m.state != nil && m.state.file.isDamaged {
+		m.group.MarkDamaged(m.now, m.set.id, errDamaged.Error())
+		m.takeOutput()
 	}
 }
 
@@ -96,25 +102,31 @@ func (n *node) heal() {
 	}
 }
 
-// duplicateMessage delivers one of the last messages again.
-func (w *walk) duplicateMessage() {
-	if count := len(w.sent); count > 0 {
-		w.sent[count-1-w.IntN(min(count, 20))]()
+// duplicate repeats one of the last deliveries.
+func (w *walk) duplicate(deliveries []func()) {
+	if count := len(deliveries); count > 0 {
+		deliveries[count-1-w.IntN(min(count, 20))]()
 	}
 }
 
-func (w *walk) loseMessage() {
-	if len(w.pending[messageEvent]) > 0 {
-		w.take(messageEvent)
+func (w *walk) lose(kind eventKind) {
+	if len(w.pending[kind]) > 0 {
+		w.take(kind)
+	}
+}
+
+func (w *walk) delay(kind eventKind) {
+	if len(w.pending[kind]) > 0 {
+		w.later(lateEvent, w.take(kind))
 	}
 }
 
 // receiveLateSnapshot offers the node a recent committed state, which any primary may have sent.
-func (n *node) receiveLateSnapshot() {
-	if n.group != nil {
-		meta := replica.SnapshotMeta{Lineage: lineage}
-		meta.Applied, meta.LoggedAt = n.w.at(uint64(max(0, len(n.w.committed)-n.w.IntN(4))))
-		n.installSnapshot(meta)
+func (m *member) receiveLateSnapshot() {
+	if m.group != nil {
+		meta := replica.SnapshotMeta{Partition: m.set.id, Lineage: lineage}
+		meta.Applied, meta.LoggedAt = m.set.at(uint64(max(0, len(m.set.committed)-m.w.IntN(4))))
+		m.installSnapshot(meta)
 	}
 }
 
@@ -127,7 +139,7 @@ func (n *node) crash() {
 	if n.group != nil {
 		n.w.notef("%s crashes", n)
 		n.sync(n.w.IntN(len(n.unsynced) + 1))
-		n.process = process{}
+		n.exit()
 	}
 }
 
@@ -139,65 +151,63 @@ func (n *node) restart() {
 
 // failOver makes the node primary, and removes some other replicas. It stands for any wrong suspicion. Only the
 // failure detector may leave a single copy (T4).
-func (n *node) failOver() {
-	c := n.w.configuration()
-	kept := slices.DeleteFunc(slices.Clone(c.Replicas), func(r partition.Replica) bool { return r != n.replica() && n.w.IntN(2) == 0 })
-	if c.InSync(n.self.Node) && max(len(kept), c.MinInSync) > 1 {
-		n.w.apply(state.ChangePartitions{Changes: []partition.Change{{Epoch: c.Epoch, Primary: n.self.Node, Replicas: kept}}})
+func (m *member) failOver() {
+	c := m.set.configuration()
+	kept := slices.DeleteFunc(slices.Clone(c.Replicas), func(r partition.Replica) bool { return r != m.replica() && m.w.IntN(2) == 0 })
+	if c.InSync(m.self.Node) && max(len(kept), c.MinInSync) > 1 {
+		m.w.apply(state.ChangePartitions{Changes: []partition.Change{{Partition: c.ID, Epoch: c.Epoch, Primary: m.self.Node, Replicas: kept}}})
 	}
 }
 
 // damageFile may hit any number of copies. It usually spares the last intact one, because repairs end with it.
-func (n *node) damageFile() {
-	hasOther := n.w.hasCompleteCopy(func(o *node) bool { return o != n && !o.disk.isDamaged() })
-	if n.disk.file != nil && !n.disk.isDamaged() && (hasOther || n.w.IntN(10) == 0) {
-		n.w.notef("the file of %s is damaged", n)
-		n.disk.file.isDamaged = true
+func (m *member) damageFile() {
+	hasOther := m.set.hasCompleteCopy(func(o *member) bool { return o != m && !o.disk.isDamaged() })
+	if m.disk.file != nil && !m.disk.isDamaged() && (hasOther || m.w.IntN(10) == 0) {
+		m.w.notef("the file of %s is damaged", m)
+		m.disk.file.isDamaged = true
 	}
 }
 
 // mayLoseData reports whether the node's disk may lose or change data without a failed checksum. That happens to one
 // disk at a time, and while the map relies on another copy too.
-func (n *node) mayLoseData() bool {
-	hasLoss := func(o *node) bool {
-		return o != n && (o.disk.isShort || o.disk.hasWrongHash() || o.disk.Mark == partition.Diverged)
+func (m *member) mayLoseData() bool {
+	hasLoss := func(o *member) bool {
+		return o != m && (o.disk.isShort || o.disk.hasWrongHash() || o.disk.Mark == partition.Diverged)
 	}
-	return n.disk.file != nil && !slices.ContainsFunc(n.w.nodes, hasLoss) && n.w.hasCompleteCopy(func(o *node) bool { return o != n })
+	return m.disk.file != nil && !slices.ContainsFunc(m.set.members, hasLoss) && m.set.hasCompleteCopy(func(o *member) bool { return o != m })
 }
 
-// hasCompleteCopy reports whether a node with an in-sync or eligible replica meets a condition.
-func (w *walk) hasCompleteCopy(condition func(*node) bool) bool {
-	return slices.ContainsFunc(w.configuration().Complete(), func(r partition.Replica) bool { return condition(w.node(r.Node)) })
-}
-
-func (n *node) changeHash() {
-	if n.mayLoseData() {
-		n.w.notef("the hash of %s is wrong", n)
-		n.disk.file.hashError = n.w.Uint64()
+func (m *member) changeHash() {
+	if m.mayLoseData() {
+		m.w.notef("the hash of %s is wrong", m)
+		m.disk.file.hashError = m.w.Uint64()
 	}
 }
 
 // damageLog restarts the node without the last entries of its log. The node registers at once, so that the condition
 // of mayLoseData still holds.
-func (n *node) damageLog() {
-	if !n.mayLoseData() {
+func (m *member) damageLog() {
+	if !m.mayLoseData() {
 		return
 	}
-	n.crash()
-	d := &n.disk
-	d.Log = d.Log[:max(0, len(d.Log)-1-n.w.IntN(4))]
+	m.crash()
+	d := &m.disk
+	d.Log = d.Log[:max(0, len(d.Log)-1-m.w.IntN(4))]
 	d.isShort = true
-	n.w.notef("the log of %s loses its end: %d of %d committed entries are left", n, d.countCommitted(n.w.committed), len(n.w.committed))
-	n.w.apply(n.start())
+	m.w.notef("the log of %s loses its end: %d of %d committed entries are left", m, d.countCommitted(m.set.committed), len(m.set.committed))
+	m.w.apply(m.start())
 }
 
 // wipe restarts the node with an empty disk. It registers at once too.
 func (n *node) wipe() {
-	if !n.mayLoseData() {
+	if slices.ContainsFunc(n.members, func(m *member) bool { return !m.mayLoseData() }) {
 		return
 	}
 	n.w.notef("%s loses its disk", n)
-	n.disk = disk{}
+	n.exit()
+	for _, m := range n.members {
+		m.disk = disk{}
+	}
 	n.earlier = nil
 	n.self.Store = partition.StoreID(n.w.Uint64())
 	n.w.apply(n.start())

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// disk is what a node has synced.
+// disk is what a node has synced of one partition.
 type disk struct {
 	replica.Copy
 	file *file // nil: the node has no copy
@@ -50,65 +50,91 @@ func (d *disk) countCommitted(committed []*entry.Entry) uint64 {
 
 // appliedState implements replica.State. It keeps no values: they follow from the committed log.
 type appliedState struct {
-	n       *node
+	m       *member
 	applied uint64
 	file    *file
 }
 
-func (n *node) newState(applied uint64, f *file) *appliedState {
-	n.state = &appliedState{n: n, applied: applied, file: f}
-	return n.state
+func (m *member) newState(applied uint64, f *file) *appliedState {
+	m.state = &appliedState{m: m, applied: applied, file: f}
+	return m.state
 }
 
-// lastWrite returns the sequence of the log's last entry for a key, or zero.
-func lastWrite(log []*entry.Entry, key []byte) uint64 {
+func (s *appliedState) log() []*entry.Entry { return s.m.set.committed[:s.applied] }
+
+// lastChange returns the log's last write that has changed a key. If there is none, it returns a delete at sequence 0.
+func lastChange(log []*entry.Entry, key []byte) *entry.Entry {
 	for _, e := range slices.Backward(log) {
-		if bytes.Equal(e.Key, key) {
-			return e.Sequence
+		for i := range e.WriteCount() {
+			if write := e.Write(i); bytes.Equal(write.Key, key) && (write.Kind == entry.Put || write.Existed) {
+				return write
+			}
 		}
 	}
-	return 0
+	return &entry.Entry{Kind: entry.Delete}
 }
 
 func (s *appliedState) Apply(entries []*entry.Entry) {
 	for _, e := range entries {
-		s.n.checkApplied(e)
+		s.m.checkApplied(e)
 		s.applied = e.Sequence
 	}
 }
 
 func (s *appliedState) Lookup(key []byte) (entry.Version, bool, error) {
-	sequence := lastWrite(s.n.w.committed[:s.applied], key)
-	return entry.Version{Sequence: sequence}, sequence != 0, nil
+	_, version, found, err := s.Get(key)
+	return version, found, err
 }
 
 func (s *appliedState) Get(key []byte) ([]byte, entry.Version, bool, error) {
-	version, found, err := s.Lookup(key)
-	return nil, version, found, err
+	if e := lastChange(s.log(), key); e.Kind == entry.Put {
+		return e.Value, e.Version(), true, nil
+	}
+	return nil, entry.Version{}, false, nil
 }
 
 func (s *appliedState) ForgetDamage() {}
 
-// Unfinished implements replica.State.
-func (s *appliedState) Unfinished() []*entry.Entry { return nil }
+func (s *appliedState) Unfinished() []*entry.Entry {
+	var u entry.Unfinished
+	for _, e := range s.log() {
+		u.Apply(e)
+	}
+	return u.Entries()
+}
 
 func (s *appliedState) SetLoggedNow(now entry.LoggedTime) {
-	if _, logged := s.n.w.at(s.applied); now < logged {
-		s.n.w.failf("the logged time of %s is before that of its state", s.n)
+	if _, logged := s.m.set.at(s.applied); now < logged {
+		s.m.w.failf("the logged time of %s is before that of its state", s.m)
 	}
 }
 
 func (s *appliedState) Hash() uint64 { return s.applied + s.file.hashError }
 
-// The walk's writes have no request IDs, idempotency keys or TTLs.
+// The walk's writes have no TTLs.
 
 func (*appliedState) NextExpiry() entry.LoggedTime                    { return entry.Never }
 func (*appliedState) Expired(entry.LoggedTime, int) ([][]byte, error) { return nil, nil }
 
-func (*appliedState) Request(entry.RequestID) (result entry.Result, applied, forgotten bool) {
-	return entry.Result{}, false, false
+func (s *appliedState) Request(id entry.RequestID) (result entry.Result, applied, forgotten bool) {
+	for _, e := range s.log() {
+		switch r := e.Request; {
+		case r.Origin != id.Origin, r.Incarnation < id.Incarnation:
+		case r.Incarnation > id.Incarnation, e.LowestOpen > id.Counter:
+			return entry.Result{}, false, true
+		case r == id:
+			result = e.Result()
+			applied = true
+		}
+	}
+	return result, applied, false
 }
 
-func (*appliedState) IdempotencyResult(entry.IdempotencyID) (entry.IdempotencyResult, bool, error) {
+func (s *appliedState) IdempotencyResult(id entry.IdempotencyID) (entry.IdempotencyResult, bool, error) {
+	for _, e := range s.log() {
+		if e.Idempotency != nil && e.Idempotency.ID == id {
+			return e.IdempotencyResult(), true, nil
+		}
+	}
 	return entry.IdempotencyResult{}, false, nil
 }

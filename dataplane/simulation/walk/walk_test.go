@@ -1,6 +1,6 @@
-// Package walk tests the replication protocol with random walks. A walk runs three real executor groups with one partition,
-// and the coordinators' real state machine and failure detector. Nothing has a delay: each step takes one pending
-// event or one fault, by weights that the walk draws repeatedly. ../DESIGN.md compares it with the simulator.
+// Package walk tests replication and transactions with random walks. A walk runs three real executor groups, and the
+// coordinators' real state machine and failure detector. Nothing has a delay: each step takes one pending event or
+// one fault, by weights that the walk draws repeatedly. ../DESIGN.md compares it with the simulator.
 package walk
 
 import (
@@ -16,12 +16,10 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 var (
-	searchTime   = flag.Duration("search", 10*time.Second, "CPU time for walks with new seeds")
+	searchTime   = flag.Duration("search", 10*time.Second, "CPU time for each kind of walk, with new seeds")
 	replaySeed   = flag.Uint64("seed", 0, "run only the walk with this seed, and print its whole trace")
 	showMessages = flag.Bool("messages", false, "add the messages between replicas to the trace")
 )
@@ -32,37 +30,48 @@ const (
 	shortTrace      = 30 // lines
 )
 
+// The kinds of walks do not run in parallel, because they measure the CPU time of the process.
 func TestWalk(t *testing.T) {
 	t.Parallel()
+	defer debug.SetGCPercent(debug.SetGCPercent(1600)) // a walk keeps little memory
+	t.Run("replication", func(t *testing.T) { search(t, (*walk).testReplication) })
+	t.Run("transactions", func(t *testing.T) { search(t, (*walk).testTransactions) })
+}
+
+func search(t *testing.T, kind func(*walk)) {
+	t.Helper()
 	if *replaySeed != 0 {
-		w := run(*replaySeed, true)
+		w := run(kind, *replaySeed, true)
 		t.Log("\n" + strings.Join(w.trace, "\n"))
 		if w.failure != nil {
 			t.Fatal(w.failure)
 		}
 		return
 	}
-	defer debug.SetGCPercent(debug.SetGCPercent(1600)) // a walk keeps little memory
-	walks := 0
-	commits := 0
-	for ; cpuTime(t) < *searchTime; walks++ {
+	var walks, commits, results int
+	for start := cpuTime(t); cpuTime(t)-start < *searchTime; walks++ {
 		seed := rand.Uint64()
-		w := run(seed, false)
+		w := run(kind, seed, false)
 		if w.failure != nil {
-			trace := run(seed, true).trace
-			t.Fatalf("found after %.1f s: %v\n\n%s\n\nreplay: go test ./dataplane/simulation/walk -seed %d",
-				cpuTime(t).Seconds(), w.failure, strings.Join(trace[max(0, len(trace)-shortTrace):], "\n"), seed)
+			trace := run(kind, seed, true).trace
+			t.Fatalf("found after %.1f s: %v\n\n%s\n\nreplay: go test ./dataplane/simulation/walk -run %s -seed %d",
+				(cpuTime(t) - start).Seconds(), w.failure, strings.Join(trace[max(0, len(trace)-shortTrace):], "\n"), t.Name(), seed)
 		}
-		commits += len(w.committed)
+		for _, s := range w.sets {
+			commits += len(s.committed)
+		}
+		results += w.results
 	}
-	t.Logf("%d walks with %d commits", walks, commits)
+	t.Logf("%d walks with %d commits and %d results of transactions", walks, commits, results)
 }
 
 func TestSeedDeterminesWalk(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(10) {
-		if !slices.Equal(run(seed, true).trace, run(seed, true).trace) {
-			t.Errorf("two walks with seed %d differ", seed)
+	for _, kind := range []func(*walk){(*walk).testReplication, (*walk).testTransactions} {
+		for seed := range uint64(10) {
+			if !slices.Equal(run(kind, seed, true).trace, run(kind, seed, true).trace) {
+				t.Errorf("two walks with seed %d differ", seed)
+			}
 		}
 	}
 }
@@ -84,36 +93,71 @@ type walk struct {
 	index    uint64 // the last entry of Raft's log
 	detector *liveness.Detector
 	nodes    []*node
+	sets     []*replicaSet // the index is the partition
+	slowSet  *replicaSet   // the messages of this partition are late; nil: none
 	pending  [eventKinds][]func()
 	sent     []func() // the deliveries of all messages but beacons
 
-	committed     []*entry.Entry
-	servedEpoch   partition.Epoch // the highest epoch in which a primary has served
-	reads, writes int             // the successful operations
-	failure       error
+	reference reference
+	workload
+	failure error
 
 	isTraced bool
 	trace    []string
 }
 
-func run(seed uint64, isTraced bool) (w *walk) {
+func run(kind func(*walk), seed uint64, isTraced bool) (w *walk) {
 	w = &walk{Rand: rand.New(rand.NewPCG(seed, 1)), machine: state.New(), detector: liveness.New(maxTick), isTraced: isTraced}
 	defer func() {
 		if p := recover(); p != nil {
 			w.failf("panic: %v\n%s", p, debug.Stack())
 		}
 	}()
-	w.createCluster()
-	// Each walk leaves out some faults, so that the others go deep (Groce et al., "Swarm Testing", 2012).
-	enabled := slices.DeleteFunc(slices.Clone(faults), func(step) bool { return w.IntN(3) == 0 })
-	steps := slices.Concat(ordinarySteps, enabled)
+	kind(w)
+	return w
+}
+
+// testReplication spends all steps on one partition.
+func (w *walk) testReplication() {
+	w.createCluster(1)
+	steps := slices.Concat(ordinarySteps, w.drawFaults(faults))
 	for range faultySteps / stepsPerWeights {
 		w.takeSteps(steps)
 	}
-	w.checkProgress()
-	w.checkLastFault()
-	return w
+	w.sets[0].checkProgress()
+	w.sets[0].checkLastFault()
 }
+
+// testTransactions has fewer ticks and faults of replication, because a transaction needs many events, and several
+// partitions that serve.
+func (w *walk) testTransactions() {
+	w.createCluster(2 + w.IntN(maxPartitions-1))
+	rareFaults := scaled(w.drawFaults(faults), pick(w, []float64{0.05, 0.2, 0.6}))
+	steps := slices.Concat(scaled(ordinarySteps, 0.2), rareFaults, transactionSteps, w.drawFaults(transactionFaults))
+	w.advance()
+	for range faultySteps / stepsPerWeights {
+		if w.IntN(3) == 0 {
+			w.settle() // otherwise most transactions time out behind old events
+		}
+		w.takeSteps(scaled(steps, pick(w, []float64{0.1, 0.3, 1})))
+	}
+	w.checkTransactionsEnd()
+}
+
+// drawFaults leaves out some faults, so that the others go deep (Groce et al., "Swarm Testing", 2012).
+func (w *walk) drawFaults(all []step) []step {
+	return slices.DeleteFunc(slices.Clone(all), func(step) bool { return w.IntN(3) == 0 })
+}
+
+func scaled(steps []step, factor float64) []step {
+	steps = slices.Clone(steps)
+	for i := range steps {
+		steps[i].weight *= factor
+	}
+	return steps
+}
+
+func pick[T any](w *walk, list []T) T { return list[w.IntN(len(list))] }
 
 // eventKind is a kind of pending event.
 type eventKind int
@@ -125,10 +169,13 @@ const (
 	heartbeatEvent
 	commandEvent
 	snapshotEvent
+	operationEvent // a routed operation or its response arrives
+	driverEvent    // a driver begins its next round
+	lateEvent      // a fault has delayed an event of another kind
 	eventKinds
 )
 
-var eventWeights = [eventKinds]float64{60, 30, 20, 40, 10, 20}
+var eventWeights = [eventKinds]float64{60, 30, 20, 40, 10, 20, 60, 40, 1}
 
 // takeSteps draws new weights, and takes stepsPerWeights events and steps by them.
 func (w *walk) takeSteps(steps []step) {
@@ -152,7 +199,7 @@ func (w *walk) takeSteps(steps []step) {
 		if i, _ := slices.BinarySearch(sums, (1-w.Float64())*sum); i < len(w.pending) {
 			w.take(eventKind(i))()
 		} else {
-			steps[i-len(w.pending)].take(w.nodes[w.IntN(len(w.nodes))])
+			steps[i-len(w.pending)].take(pick(w, pick(w, w.sets).members))
 		}
 		w.checkInvariants()
 	}
