@@ -74,7 +74,7 @@ redis-suite: build ## run Redis's own tests against a node; needs apt-get and tc
 simulate: ## simulate clusters: SEEDS=10000 or MINUTES=10
 	@go run ./scripts/simulate $(if $(SEEDS),-seeds $(SEEDS)) $(if $(MINUTES),-minutes $(MINUTES)) $(SIMULATE)
 
-walk: ## walk randomly through the protocol, with damaged disks: MINUTES=20
+walk: ## walk randomly through the protocol, with damaged disks, then with transactions: MINUTES=20 each
 	@scripts/test.sh walk -v -search $(or $(MINUTES),1)m
 
 rules: ## remove each protocol rule in turn; the simulator must notice

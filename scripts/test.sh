@@ -6,7 +6,7 @@
 #   planted      the tools that plant bugs: their edits still fit the sources
 #   fuzz         new inputs for each fuzz test
 #   scenarios    the simulator's own tests
-#   walk         random walks through the replication protocol
+#   walk         random walks through replication and transactions
 #   process      the binary as real processes
 #
 # Except for fuzz, more arguments go to go test. SKIPPED=FILE appends the names of skipped tests to that file,

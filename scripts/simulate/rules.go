@@ -76,7 +76,7 @@ func (c *ruleCheck) run() error {
 func (c *ruleCheck) selectRules() ([]rule, error) {
 	rules := slices.DeleteFunc(allRules(), func(r rule) bool { return !strings.HasPrefix(r.name, c.prefix) })
 	if c.prefix == "walk" {
-		rules = slices.Clone(walkRules)
+		rules = slices.Concat(walkRules, transactionWalkRules)
 	}
 	if len(rules) == 0 {
 		return nil, fmt.Errorf("-rule %q: no rule has a name that begins with this", c.prefix)

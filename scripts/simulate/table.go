@@ -28,7 +28,7 @@ const (
 )
 
 func allRules() []rule {
-	return slices.Concat(nodeRules, walkRules, coordinatorRules, clusterVersionRules, ownerRules, libraryWriteRules, storageRules)
+	return slices.Concat(nodeRules, walkRules, transactionWalkRules, coordinatorRules, clusterVersionRules, ownerRules, libraryWriteRules, storageRules)
 }
 
 // nodeRules has the rules of data nodes. Without one of them the cluster loses a write, returns an

@@ -131,7 +131,8 @@ var (
 // testedRules has the rules that a test notices.
 var testedRules = map[test][]rule{
 	{libraryDir, "^TestKV|^TestNoAcknowledgedWriteIsLost$", failedTest}:                             storageRules,
-	{"dataplane/simulation/walk", "^TestWalk$", failedWalk}:                                         walkRules,
+	{"dataplane/simulation/walk", "^TestWalk$/^transactions$", failedWalk}:                          transactionWalkRules,
+	{"dataplane/simulation/walk", "^TestWalk$/^replication$", failedWalk}:                           walkRules,
 	{stateDir, "ClusterVersion", failedTest}:                                                        clusterVersionRules,
 	{libraryDir + "simulation", "^TestLeasesNeverOverlap$/^owners$", failedSchedule}:                ownerRules,
 	{libraryDir + "simulation", "^TestDropsLoseNoAcknowledgedWrite$/^with_stores$", failedSchedule}: libraryWriteRules,

@@ -59,3 +59,32 @@ var walkRules = []rule{
 	{"Q5 a late message sets logged time back after a snapshot", []edit{{replicaDir + "snapshot.go",
 		", entry: meta.LoggedAt}", "}"}}},
 }
+
+// transactionWalkRules has the rules of transactions across partitions that matter only in narrow races.
+var transactionWalkRules = []rule{
+	{"X1 a late duplicate of a Prepare locks again", []edit{{replicaDir + "two_phase.go",
+		"lock != nil || applied || forgotten", "lock != nil || (applied && forgotten)"}}},
+	{"X2 a truncation leaves the locks as they are", []edit{{replicaDir + "log.go",
+		"r.transactions.truncated(e)", ""}}},
+	{"X4 a new epoch lets a barred Decide commit", []edit{{replicaDir + "two_phase.go",
+		" || step.HomeEpoch != p.conf.Epoch", ""}}},
+	{"X4 a Decide that is retried in a new epoch ignores its result", []edit{{replicaDir + "two_phase.go",
+		"if p.respondToKnownRequest(op) {", "if step.HomeEpoch == p.conf.Epoch && p.respondToKnownRequest(op) {"}}},
+	{"X5 Resolve aborts a Decide that is about to commit", []edit{{replicaDir + "two_phase.go",
+		"record != nil {", "record != nil && record.Sequence <= p.committed {"}}},
+	{"X5 Resolve returns the branch before the commit", []edit{{replicaDir + "two_phase.go",
+		"(op, record.Sequence,", "(op, noSequence,"}}},
+	{"X5 Resolve gets its verdict before the named epoch", []edit{{replicaDir + "two_phase.go",
+		"if p.conf.Epoch < step.HomeEpoch {", "if false {"}}},
+	{"X5 a late Decide commits after a Resolve", []edit{{replicaDir + "two_phase.go",
+		"if p.conf.Epoch == step.HomeEpoch {", "if false {"}}},
+	{"X7 a second Finish overtakes the first", []edit{{replicaDir + "two_phase.go",
+		"case u == nil:", "case u == nil || u.endedBy != noSequence:"}}},
+	{"X11 a deposed primary votes", []edit{{replicaDir + "two_phase.go",
+		"p.respondUnlogged(op, sequence, ",
+		"func(a Response) { if sequence > p.committed { p.respondUnlogged(op, sequence, a) } else { p.respond(a) } }("}}},
+	{"X11 two absences are equal despite a delete", []edit{{replicaDir + "two_phase.go",
+		", p.lastDelete)", ")"}}},
+	{"X11 two absences are equal despite a failover", []edit{{replicaDir + "two_phase.go",
+		" p.noopSequence,", ""}}},
+}
