@@ -30,7 +30,7 @@ var transactionFaults = []step{
 	{2, func(m *member) { m.w.delay(driverEvent) }},  // a driver pauses
 	{0.2, func(m *member) { m.w.lose(operationEvent) }},
 	{2, func(m *member) { m.w.delay(operationEvent) }},
-	{1, func(m *member) { m.w.duplicate(m.w.sentOperations) }},
+	{3, func(m *member) { m.w.duplicate(m.w.sentOperations) }},
 	{0.5, func(m *member) { m.w.slowSet = m.set }},
 	{1, (*member).breakConnections},
 	{4, (*member).recoverEarly},

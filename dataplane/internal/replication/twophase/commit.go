@@ -9,9 +9,9 @@ import (
 )
 
 // awaitPartitions begins a try when its partitions accept writes, so that a known outage locks no keys elsewhere. A
-// Forget of an unknown ID waits like a write, and changes nothing.
+// Forget of an unknown ID waits like a write, and changes nothing. The try gets its ID afterwards, so that a late
+// duplicate of that Forget cannot remove the try's commit record.
 func (d *Driver) awaitPartitions() {
-	d.step.ID = d.node.NewTransactionID()
 	var awaited []partition.ID
 	for _, m := range d.members {
 		if c := d.configuration(m.id); c.Primary == "" || len(c.Replicas) < c.MinInSync {
@@ -27,6 +27,7 @@ func (d *Driver) awaitPartitions() {
 			}
 		}
 		d.tries++
+		d.step.ID = d.node.NewTransactionID()
 		d.step.HomeEpoch = max(d.step.HomeEpoch, d.configuration(d.step.Home).Epoch)
 		d.prepare(d.participants())
 	})

@@ -153,7 +153,12 @@ func TestKnownOutageLocksNothing(t *testing.T) {
 	n := newTestNode()
 	n.m.Partitions[2].Primary = ""
 	play(t, begin(n, transaction.Put), "forget 2: 503; = 503; end")
-	play(t, begin(n, transaction.Put), "forget 2: done; prepare 0 1")
+	d := begin(n, transaction.Put)
+	forgotten := d.Round()[0].Part.Step.ID
+	play(t, d, "forget 2: done; prepare 0 1")
+	if d.Round()[0].Part.Step.ID == forgotten {
+		t.Error("the Forget has the ID of the try, so a late duplicate would remove its commit record")
+	}
 }
 
 func TestRoundsOfRecovery(t *testing.T) {
