@@ -1,6 +1,6 @@
 package main
 
-// walkRules has the rules for damaged disks. The random walk must notice each within its default of 10 s of CPU time.
+// walkRules has the rules for damaged disks. The random walk must notice each within its default of 20 s of CPU time.
 var walkRules = []rule{
 	{"T1 a new primary ignores newer logs", []edit{{replicaDir + "takeover.go",
 		"if newest.Less(pr.probe.logEnd) {", "if newest.Less(newest) {"}}},

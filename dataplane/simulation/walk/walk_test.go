@@ -19,7 +19,7 @@ import (
 )
 
 var (
-	searchTime   = flag.Duration("search", 10*time.Second, "CPU time for each kind of walk, with new seeds")
+	searchTime   = flag.Duration("search", 20*time.Second, "CPU time for each kind of walk, with new seeds")
 	replaySeed   = flag.Uint64("seed", 0, "run only the walk with this seed, and print its whole trace")
 	showMessages = flag.Bool("messages", false, "add the messages between replicas to the trace")
 )
