@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
 	"github.com/holdfast-io/holdfast/partition"
@@ -19,6 +20,11 @@ import (
 
 // RedisClusterPortOffset is the distance between the two Redis ports, unless both are set.
 const RedisClusterPortOffset = 10000
+
+// RedisScriptMemory limits each process that runs scripts, in bytes. RedisLimits.ScriptWorkers limits their number.
+// Such a process is the running binary: it initializes some of its packages, without environment variables, and
+// never reaches main.
+const RedisScriptMemory = sandbox.MaxMemory
 
 // redisPorts is the node's server of the Redis protocol. The zero value means that the node has none.
 type redisPorts struct {

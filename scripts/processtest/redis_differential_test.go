@@ -22,6 +22,10 @@ func TestRepliesEqualThoseOfRedis(t *testing.T) {
 	plainOnly(t)
 	socket := startReferenceRedis(t)
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Redis: true, NodeFlags: []string{"--redis-timeout", "1m", "--redis-allow-flush"}})
+	checkRecordedScripts(t, dialCompared(t, "tcp", c.Nodes[0].RedisAddr))
+	if comparesScripts {
+		checkRecordedScripts(t, dialCompared(t, "unix", socket))
+	}
 	first := uint64(0)
 	seeds := uint64(30)
 	if isNightly() {

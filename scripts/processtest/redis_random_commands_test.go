@@ -106,6 +106,8 @@ func (g *randomCommands) command(forms, keys []string) []string {
 		return g.command(forms, keys)
 	case args[0] == "SELECT": // after a failed SELECT, only Holdfast rejects commands
 		return args
+	case n >= 32 && comparesScripts:
+		return g.script()
 	case n == 0 && len(args) > 1:
 		return args[:len(args)-1]
 	case n == 1:
@@ -170,7 +172,7 @@ func (g *randomCommands) expiry(origin, perSecond int64) string {
 func (g *randomCommands) normalize(command []string, queued [][]string, r redistest.Reply) string {
 	var elements []string
 	n := int64(r.Int())
-	switch name := command[0]; {
+	switch name := unwrap(command)[0]; {
 	case strings.HasPrefix(r.Text, "ERR string exceeds maximum allowed size"): // each names its own limit
 		return "too large"
 	case r.IsNull:

@@ -19,6 +19,9 @@ const (
 	// watchMemory is what an idle watch needs: see BenchmarkIdleWatchers in package gateway. It belongs to
 	// the base.
 	watchMemory = 32 << 10
+	// limitPerWorker is the limit that a node needs for each process that runs scripts. Below it, the one worker
+	// has no room of its own.
+	limitPerWorker = 4 * dataplane.RedisScriptMemory
 )
 
 // budgets are the parts of a node's memory that flags limit.
@@ -42,7 +45,7 @@ var budgets = []struct {
 //  2. Keep less of the log in memory for learners.
 //  3. Run fewer executors, because each has an inbox.
 //
-// It also lowers the number of watches. If nothing fits, the smallest budgets stay in c, and the error says
+// It also lowers the numbers of watches and script workers. If nothing fits, the smallest budgets stay in c, and the error says
 // how much memory the node needs.
 func FitBudgets(c *dataplane.Config, limit int64) error {
 	if limit == 0 {
@@ -51,6 +54,9 @@ func FitBudgets(c *dataplane.Config, limit int64) error {
 	defaults := dataplane.Config{}.WithDefaults()
 	if c.Limits.MaxWatches == defaults.Limits.MaxWatches {
 		c.Limits.MaxWatches = min(c.Limits.MaxWatches, int(limit/8/watchMemory)) // watches get half of the smallest base
+	}
+	if c.Redis.ScriptWorkers == defaults.Redis.ScriptWorkers {
+		c.Redis.ScriptWorkers = min(c.Redis.ScriptWorkers, max(1, int(limit/limitPerWorker)))
 	}
 	setByUser := map[string]bool{}
 	for _, b := range budgets {
@@ -89,6 +95,9 @@ func memoryNeeded(c *dataplane.Config, limit int64) int64 {
 	base := int64(baseMemory)
 	if limit != 0 {
 		base = min(base, limit/4)
+	}
+	if c.RedisAddr != "" && limit >= limitPerWorker {
+		base += int64(c.Redis.ScriptWorkers) * dataplane.RedisScriptMemory
 	}
 	return base + c.WatchHistory + c.LearnerMemory + c.Limits.RequestMemory + c.Limits.ResponseMemory + 2*int64(c.Executors)*c.InboxBytes
 }

@@ -1,0 +1,21 @@
+package memlimit
+
+import (
+	"testing"
+
+	"github.com/holdfast-io/holdfast/dataplane"
+)
+
+func TestScriptWorkersFitTheLimit(t *testing.T) {
+	t.Parallel()
+	for limit, want := range map[int64]int{256 << 20: 1, 512 << 20: 1, 1 << 30: 2, 2 << 30: 4, 8 << 30: 4} {
+		c := dataplane.Config{RedisAddr: "127.0.0.1:0"}.WithDefaults()
+		if err := FitBudgets(&c, limit); err != nil || c.Redis.ScriptWorkers != want {
+			t.Errorf("%s: got %d workers, %v, want %d", mib(limit), c.Redis.ScriptWorkers, err, want)
+		}
+		c.RedisAddr = ""
+		if left := usable(limit) - memoryNeeded(&c, limit); limit >= limitPerWorker && left < int64(want)*dataplane.RedisScriptMemory {
+			t.Errorf("%s: got %s for %d workers", mib(limit), mib(left), want)
+		}
+	}
+}

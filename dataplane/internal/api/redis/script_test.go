@@ -1,0 +1,109 @@
+package redis
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Virtual time stands still while a worker runs, so only its limits end a script.
+func TestHostileScripts(t *testing.T) {
+	t.Parallel()
+	file, err := os.ReadFile("testdata/hostile_scripts.txt")
+	noError(t, err)
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		n.server.workers = sandbox.NewPool(4, 200*time.Millisecond)
+		c := n.dial(PlainPort)
+		other := n.dial(PlainPort)
+		var want *regexp.Regexp
+		count := 0
+		for line := range strings.SplitSeq(string(file), "\n") {
+			if pattern, ok := strings.CutPrefix(line, "= "); ok {
+				want = regexp.MustCompile(pattern)
+			} else if line != "" && line[0] != '#' {
+				count++
+				c.Send(append([]string{"EVAL", "redis.call('set', KEYS[1], 1) " + line}, strings.Fields("8 {h}1 {h}2 {h}3 {h}4 {h}5 {h}6 {h}7 {h}8")...)...)
+				noError(t, c.Flush())
+				other.run(fmt.Sprint("EVAL return(redis.call('incr','n')) 1 n -> :", count))
+				if got := c.receive(); got.Code() != "ERR" || !want.MatchString(got.Text) {
+					t.Errorf("%s: got %.200s, want an error with %q", line, got, want)
+				}
+				c.run("EXISTS {h}1 {h}2 -> :0")
+			}
+		}
+		if count < 50 {
+			t.Errorf("got %d scripts, want 50 or more", count)
+		}
+	})
+}
+
+func TestScriptWithoutWorkerFailsItsTransaction(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		n.server.workers = sandbox.NewPool(0, time.Second)
+		n.dial(PlainPort).run(`
+			EVAL return 0      -> -TRYAGAIN the script has not finished in time...
+			EVAL_RO return 1 k -> -TRYAGAIN the script has not finished in time...
+			MULTI              -> +OK
+			SET k 1            -> +QUEUED
+			EVAL return 1 k    -> +QUEUED
+			EXEC               -> -TRYAGAIN the script has not finished in time...
+			GET k              -> nil`)
+	})
+}
+
+func TestScriptLimits(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		c := n.dial(PlainPort).run(`
+			EVAL return(('x'):rep(1e5)) 0   -> -ERR a script without keys may return 64 KiB...
+			EVAL return(('x'):rep(1e5)) 1 k -> "xxx...`)
+		c.run("EVAL_RO return 129" + strings.Repeat(" k", 129) + " -> -" + string(errTooManyKeys))
+		c.run("SCRIPT LOAD " + strings.Repeat("-", maxScriptBytes+1) + " -> -" + string(errScriptTooLarge))
+		cache := &n.server.scripts
+		used := cache.add([]byte("used"))
+		unused := cache.add([]byte("unused"))
+		for i := range 2*maxCachedBytes/maxScriptBytes + 2 {
+			cache.add(append(make([]byte, maxScriptBytes-1), byte(i)))
+			cache.get(used)
+		}
+		c.run("SCRIPT EXISTS " + used + " " + unused + " -> [:1 :0]")
+	})
+}
+
+func TestScriptPermissions(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(_ *testing.T, n *testNode) {
+		n.dial(PlainPort).run("EVAL return 0 -> -NOAUTH ...\n SCRIPT LOAD return -> -NOAUTH ...")
+		n.dialWith(n.newToken(access.Read|access.Write, "{a}/")).run(`
+			EVAL return 2 {a}/1 {a}secret             -> -NOPERM ...
+			EVAL redis.call('get','{a}secret') 1 {a}/1 -> -ERR Script attempted to access the undeclared key...
+			SCRIPT FLUSH                              -> -NOPERM ...`)
+		reader := n.dialWith(n.newToken(access.Read, ""))
+		reader.Send("EVAL", "#!lua flags=no-writes\nredis.call('del', 'k')", "1", "k")
+		reader.want("-ERR Write commands are not allowed from read-only scripts...")
+	})
+}
+
+func TestOtherNodesCannotDelayOrForgeScripts(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		n.server.callNode = func(ctx context.Context, _ partition.NodeID, _ string, _ time.Duration) []byte {
+			<-ctx.Done()
+			return []byte("return 1")
+		}
+		took := n.dial(PlainPort).pipeline(strings.Repeat("EVALSHA "+strings.Repeat("a", digestLength)+" 1 k -> -NOSCRIPT ...\n", 20))
+		if want := n.server.limits.Timeout / 3; took != want {
+			t.Errorf("took %v of virtual time, want %v", took, want)
+		}
+	})
+}
