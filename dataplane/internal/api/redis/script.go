@@ -17,8 +17,12 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
-// maxScriptBytes limits the text of a script.
-const maxScriptBytes = 256 << 10
+const (
+	// maxScriptBytes limits the text of a script.
+	maxScriptBytes = 256 << 10
+	// maxScriptWork limits the bytes that its commands parse or copy in the node, where its CPU time does not count.
+	maxScriptWork = 256 << 20
+)
 
 const (
 	errNoScript       replyError = "NOSCRIPT No matching script. Please use EVAL."
@@ -59,6 +63,7 @@ type script struct {
 	verbs      access.Verbs // the caller has these permissions for each key, and no command may need more
 	maxValue   int
 	limits     *scriptLimits
+	work       int // counts toward maxScriptWork
 }
 
 // scriptKeys returns the keys that an EVAL declares.
@@ -144,6 +149,7 @@ func (s *script) run(values []*value) resp.Reply {
 	if l.err != nil { // an earlier script of the transaction has failed
 		return resp.Error(l.err.Error())
 	}
+	s.work = 0
 	own := drafts{}
 	for _, v := range values {
 		own[string(v.key)] = new(*v)
@@ -153,7 +159,7 @@ func (s *script) run(values []*value) resp.Reply {
 		Text: s.text, Keys: s.keys, Args: s.args,
 		Call: func(args [][]byte) (resp.Reply, error) {
 			reply := s.call(args, own)
-			if own.newBytes()+reply.Size() > maxTransactionWork {
+			if s.work > maxScriptWork || own.newBytes()+reply.Size() > maxTransactionWork {
 				return resp.Null, errTooLarge
 			}
 			return reply, nil
@@ -203,6 +209,9 @@ func (s *script) call(args [][]byte, own drafts) resp.Reply {
 	p, err := cmd.plan(invocation{name: cmd.name, args: args, keys: keys, maxValue: s.maxValue})
 	if err != nil {
 		return resp.Error(err.Error())
+	}
+	for i := 0; p.growth > 0 && i < len(values); i++ {
+		s.work += len(values[i].data)
 	}
 	p.keys = keys
 	return p.apply(values)
