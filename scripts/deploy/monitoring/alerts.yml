@@ -359,6 +359,15 @@ groups:
           description: The process keeps the old ones, and would not start again. Its log has the reason.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-certificate-expires-soon
 
+      - alert: HoldfastScriptsFail
+        expr: increase(holdfast_redis_scripts_total{outcome!="ok", outcome!="error"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Redis scripts at {{ $labels.instance }} keep ending with {{ $labels.outcome }}.
+          description: These scripts write nothing. Locks and rate limiters may depend on them.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#scripts-fail
+
       - alert: HoldfastAuditLogFails
         expr: |
           increase(holdfast_gateway_audit_errors_total[15m]) > 0

@@ -411,6 +411,17 @@ tests:
           - {value: 1, labels: '{alertname="HoldfastCertificateExpiresNow", severity="critical", job="holdfast", instance="c1", file="ca.crt"}'}
           - {value: 1, labels: '{alertname="HoldfastCertificateNotValid", severity="warning", job="holdfast", instance="n1"}'}
 
+  - name: scripts fail
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_redis_scripts_total{job="holdfast", instance="n1", outcome="worker-failed"}', values: 0+1x30}
+      - {series: 'holdfast_redis_scripts_total{job="holdfast", instance="n1", outcome="error"}', values: 0+1x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {value: 1, labels: '{alertname="HoldfastScriptsFail", severity="warning", job="holdfast", instance="n1", outcome="worker-failed"}'}
+
   - name: audit logs fail
     interval: 1m
     input_series:

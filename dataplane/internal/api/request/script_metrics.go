@@ -11,7 +11,7 @@ import (
 // ScriptOutcome is how the run of a Redis script has ended.
 type ScriptOutcome uint8
 
-// These are the outcomes. docs/reference/metrics.md describes them.
+// These are the outcomes. docs/operate/runbooks.md describes them.
 const (
 	ScriptOK ScriptOutcome = iota
 	ScriptError
@@ -22,7 +22,7 @@ const (
 	scriptOutcomeCount
 )
 
-var scriptOutcomeNames = [scriptOutcomeCount]string{"ok", "error", "time_limit", "memory_limit", "deadline", "worker_failed"}
+var scriptOutcomeNames = [scriptOutcomeCount]string{"ok", "error", "time-limit", "memory-limit", "deadline", "worker-failed"}
 
 type scriptMetrics struct {
 	runs     [scriptOutcomeCount]prometheus.Counter

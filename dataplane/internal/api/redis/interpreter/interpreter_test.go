@@ -65,6 +65,13 @@ func TestScriptsLeaveNoState(t *testing.T) {
 	}
 }
 
+func TestFrontierPatternIsRejected(t *testing.T) {
+	t.Parallel()
+	if got := eval(t, newEchoing(), `return ("a"):find("%f[a]")`); !strings.Contains(got, "not supported") {
+		t.Errorf("got %s, want an error", got)
+	}
+}
+
 func FuzzJSON(f *testing.F) {
 	f.Add(`{"a":[1,null,"\u00e9\\"]}`)
 	f.Add("\xff\x00/")

@@ -57,12 +57,19 @@ func adopt(open lua.LGFunction, names string) library {
 	return lib
 }
 
-// convertArguments converts between strings (s) and numbers (n) as Lua does. The last type applies to all the rest.
+// convertArguments converts to strings (s), patterns (p) and numbers (n) as Lua does. The last type repeats.
 func convertArguments(l *lua.LState, types string) {
 	for i := 1; types != "" && i <= l.GetTop(); i++ {
 		switch types[min(i, len(types))-1] {
 		case 's':
 			l.Replace(i, asText(l.Get(i)))
+		case 'p':
+			pattern := checkText(l, i)
+			isPlain := l.Get(4) == lua.LTrue
+			if !isPlain && strings.Contains(strings.ReplaceAll(pattern, "%%", ""), "%f[") { // gopher-lua would match an f
+				l.RaiseError("%s", "patterns with %f are not supported")
+			}
+			l.Replace(i, lua.LString(pattern))
 		case 'n':
 			if n, ok := asNumber(l.Get(i)); ok {
 				l.Replace(i, lua.LNumber(n))

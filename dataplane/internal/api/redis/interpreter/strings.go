@@ -14,7 +14,7 @@ import (
 const maxRepeated = 32 << 20
 
 func stringLibrary() library {
-	lib := adopt(lua.OpenString, "byte:sn char:n find:ssn. gmatch:s gsub:sssn len:s match:ssn reverse:s sub:sn").with(map[string]lua.LGFunction{
+	lib := adopt(lua.OpenString, "byte:sn char:n find:spn. gmatch:sp gsub:spsn len:s match:spn reverse:s sub:sn").with(map[string]lua.LGFunction{
 		"format": formatter(), "rep": repeat, "lower": changeCase('A', 'a'), "upper": changeCase('a', 'A'),
 	})
 	lib.wrap("byte", func(l *lua.LState, original lua.LGFunction) int { // the range has one byte by default
