@@ -19,10 +19,10 @@ var wrappers = []string{
 	`local ok, r = pcall(redis.call, unpack(ARGV)) if ok then return r end return redis.error_reply(r)`,
 }
 
-// calculations are scripts for two arguments that may be numbers.
+// calculations are scripts for two arguments that may be numbers. Adding 0 avoids -0, which only Redis can compute.
 var calculations = []string{
 	`return {tostring(tonumber(ARGV[1])), (pcall(function() return ARGV[1] + ARGV[2] end))}`,
-	`local n = (tonumber(ARGV[2]) or 1) / 7 return {n, n .. "", cjson.encode({n}), string.format("%g %.3f", n, n), redis.call("echo", n)}`,
+	`local n = (tonumber(ARGV[2]) or 1) / 7 + 0 return {n, n .. "", cjson.encode({n}), string.format("%g %.3f", n, n), redis.call("echo", n)}`,
 	`local n = (tonumber(ARGV[2]) or 1) % 1024 % 7 - 3 return {ARGV[1]:sub(n), ARGV[1]:sub(1, n), ARGV[1]:rep(n), ARGV[1]:find("%d+", n)}`,
 }
 
