@@ -43,6 +43,14 @@ rename ${client}::__dispatch__ ${client}::suite_dispatch
 proc ${client}::__dispatch__ {id method args} {
     set words [string toupper "$method [lindex $args 0]"]
     if {$words in {"DEBUG SET-ACTIVE-EXPIRE" "DEBUG SET-DISABLE-DENY-SCRIPTS"}} {return OK}
+    if {$words eq "DEBUG SET-ACTIVE-EXPIRE"} {return OK}
+    # These settings only choose among Redis's encodings of hashes and lists.
+    if {[regexp -nocase {^(CONFIG SET (hash|list)-|DEBUG QUICKLIST-PACKED)} "$words [lindex $args 1]"]} {return OK}
+    # A test does not read the error of a blocking command, but waits in vain until its client blocks.
+    if {[regexp {^B([LR]POP|RPOPLPUSH|LMOVE|LMPOP)(?= )} $words command]} {
+        if {$::rejected eq ""} {set ::rejected "needs $command"}
+        error "ERR unknown command '$command'"
+    }
     set code [catch {suite_dispatch $id $method {*}$args} reply]
     # The suite continues in database 0 after a failed SELECT. A node demands that the client says so.
     if {$code && [string match "SELECT *" $words]} {catch {suite_dispatch $id select 0}}
@@ -55,10 +63,10 @@ proc ${client}::__dispatch__ {id method args} {
 }
 
 # The suite leaves out some groups of tests without naming the tests. One of them, AUTH
-# without a password, needs no server of its own.
+# without a password, needs no server of its own. A node saves no RDB files anyway.
 rename start_server suite_start_server
 proc start_server {options code} {
-    if {$options eq {tags {"auth external:skip"}}} {
+    if {$options in {{tags {"auth external:skip"}} {overrides {save {}}}}} {
         set options {}
     }
     if {![string match *external:skip* $options]} {

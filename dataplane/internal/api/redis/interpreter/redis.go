@@ -135,9 +135,10 @@ func (in *Interpreter) toLua(l *lua.LState, r *resp.Reply) lua.LValue {
 		}
 		return tagged(l, "map", t)
 	case '*':
-		t := l.CreateTable(len(r.Items), 0)
-		for i := range r.Items {
-			t.RawSetInt(i+1, in.toLua(l, &r.Items[i]))
+		items := r.In(in.version).Items
+		t := l.CreateTable(len(items), 0)
+		for i := range items {
+			t.RawSetInt(i+1, in.toLua(l, &items[i]))
 		}
 		return t
 	}
