@@ -104,7 +104,7 @@ instructions: ## count the instructions of a write at three nodes; needs valgrin
 	@scripts/instructions.sh $(CASES)
 
 MEASUREMENTS := batches builds consoles elastic failover growth idle largevalues listing memory recovery routing watches
-COMPARISONS  := clients etcd
+COMPARISONS  := clients etcd libraries locks
 
 # $(call require_what,CHOICES) stops make unless WHAT is exactly one of the choices.
 require_what = $(if $(and $(filter 1,$(words $(WHAT))),$(filter $1,$(WHAT))),,$(error make $@ needs WHAT= with one of: $1))
@@ -115,11 +115,19 @@ measure: ## measure Holdfast alone: WHAT=growth FLAGS="-axes keys"
 	@$(MAKE) --no-print-directory build
 	@go run ./scripts/measure $(WHAT) $(FLAGS)
 
+bin/tools/libraries/installed: scripts/compare/clients/environment.yml
+	rm -rf $(@D)
+	micromamba create --quiet --yes --prefix $(abspath $(@D)) --file $<
+	touch $@
+
 compare: ## compare more operations with etcd or Redis Cluster: WHAT=etcd
 	$(call require_what,$(COMPARISONS))
 	@$(MAKE) --no-print-directory build
-ifeq ($(WHAT),clients)
-	@cd scripts/compare/clients && npm ci --silent
+ifneq ($(filter libraries locks,$(WHAT)),)
+	@$(MAKE) --silent bin/tools/libraries/installed
+endif
+ifneq ($(filter clients libraries,$(WHAT)),)
+	@cd scripts/compare/clients && npm ci --silent --ignore-scripts
 endif
 ifeq ($(WHAT),etcd)
 	@$(MAKE) --silent $(ETCD_SERVER)

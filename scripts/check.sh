@@ -95,7 +95,7 @@ has() {
   done
 }
 
-# install_packages installs what is missing, if it runs as root on Debian.
+# install_packages installs what is missing, if it runs as root on Debian. An argument is TOOL:PACKAGE, or :PACKAGE.
 install_packages() {
   [[ "$(id -u)" == 0 ]] || return 0
   [[ -e /dev/net/tun ]] || { mkdir -p /dev/net && mknod /dev/net/tun c 10 200; } || return
@@ -103,6 +103,7 @@ install_packages() {
   [[ -n "$(command -v apt-get)" ]] || return 0
   local need missing=()
   for need in "$cc:gcc libc6-dev" ip:iproute2 chromium-headless-shell:chromium-headless-shell promtool:prometheus node:nodejs systemd-analyze:systemd javac:default-jdk-headless redis-server:redis-server "$@"; do
+    [[ $need != :* || "$(dpkg-query -Wf '${db:Status-Status}' "${need#:}" 2>/dev/null)" != installed ]] || continue
     # shellcheck disable=SC2206 # a tool may need several packages
     [[ -n "$(command -v "${need%%:*}")" ]] || missing+=(${need#*:})
   done
@@ -210,8 +211,13 @@ nightly() {
     echo "make nightly needs root, for network namespaces and a FUSE file system" >&2
     exit 2
   fi
+  if [[ -z "$(command -v micromamba)" ]]; then
+    echo "make nightly needs micromamba, which installs Python libraries and Valkey from conda-forge" >&2
+    exit 2
+  fi
   export CI=true HOLDFAST_NIGHTLY=1
-  run_stage "packages" install_packages haproxy:haproxy nginx:nginx mmdebstrap:mmdebstrap rpm:rpm npm:npm || finish 1
+  run_stage "packages" install_packages haproxy:haproxy nginx:nginx mmdebstrap:mmdebstrap rpm:rpm npm:npm curl:curl ruby:ruby php:php-cli \
+    :php-redis :ruby-redis :ruby-activesupport :ruby-rack-attack :prometheus-redis-exporter || finish 1
   source_checks stage 30 -race
   stage "unit tests" scripts/test.sh unit
   stage "race detector" scripts/test.sh race
@@ -224,6 +230,8 @@ nightly() {
   stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 HOLDFAST_BACKUP_KEYS=2000 SKIPPED= scripts/test.sh process -skip "$alone" # some have run without them
   stage "installation" make install-test
   stage "Redis clients" make compare WHAT=clients
+  stage "Redis libraries" make compare WHAT=libraries
+  stage "locks during faults" make compare WHAT=locks
   stage "chaos" chaos -duration 6m
   stage "chaos with the race detector" full_chaos -duration 6m
   stage "chaos with certificates" chaos "${race_flags[@]}" -secure -duration 3m

@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cli"
-	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -38,21 +37,8 @@ func (c *clientsCommand) Run(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
 	return cli.InDirectory(c.Dir, false, func(dir string) error {
-		var ours, theirs []*user
-		both, ctx := errgroup.WithContext(ctx)
-		both.Go(func() error {
-			return cluster.Run(ctx, cluster.Options{Dir: dir, Redis: true}, func(holdfast *cluster.Cluster) (err error) {
-				ours, err = c.try(ctx, holdfastStore(holdfast))
-				return errors.Join(err, holdfast.UnexpectedExit())
-			})
-		})
-		both.Go(func() error {
-			return withRedisStore(ctx, dir, func(s *store) (err error) {
-				theirs, err = c.try(ctx, s)
-				return err
-			})
-		})
-		if err := both.Wait(); err != nil {
+		ours, theirs, err := inBothStores(ctx, dir, "Redis", "redis", c.try)
+		if err != nil {
 			return err
 		}
 		return reportResults(ours, theirs)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
@@ -54,10 +55,31 @@ func holdfastStore(c *cluster.Cluster) *store {
 	return s
 }
 
+// inBothStores runs try against Holdfast and against Redis or Valkey, at the same time. binaries is the path of the
+// other store's server without "-server".
+func inBothStores[T any](ctx context.Context, dir, name, binaries string, try func(context.Context, *store) (T, error)) (ours, theirs T, err error) {
+	both, ctx := errgroup.WithContext(ctx)
+	both.Go(func() error {
+		return cluster.Run(ctx, cluster.Options{Dir: dir, Redis: true}, func(holdfast *cluster.Cluster) (err error) {
+			ours, err = try(ctx, holdfastStore(holdfast))
+			return errors.Join(err, holdfast.UnexpectedExit())
+		})
+	})
+	both.Go(func() error {
+		return withRedisStore(ctx, dir, binaries, func(s *store) (err error) {
+			s.name = name
+			theirs, err = try(ctx, s)
+			return err
+		})
+	})
+	err = both.Wait()
+	return ours, theirs, err
+}
+
 // withRedisStore runs a Redis Cluster while use runs. Its settings favor Redis: it fails over after 2 s in
 // place of 15 s, and the other shards serve meanwhile.
-func withRedisStore(ctx context.Context, dir string, use func(*store) error) error {
-	system, err := newRedisCluster(dir, "redis-server", "redis-cli", 1)
+func withRedisStore(ctx context.Context, dir, binaries string, use func(*store) error) error {
+	system, err := newRedisCluster(dir, binaries+"-server", binaries+"-cli", 1)
 	if err != nil {
 		return err
 	}
@@ -78,7 +100,7 @@ func withRedisStore(ctx context.Context, dir string, use func(*store) error) err
 // with one address would get MOVED forever.
 func redisStore(system *bench.System) *store {
 	primaries := system.Targets[:3]
-	s := &store{name: "Redis", addresses: primaries, clusterAddresses: primaries, servers: system.Processes[:3], tag: "{b}"} // slot 3300
+	s := &store{addresses: primaries, clusterAddresses: primaries, servers: system.Processes[:3], tag: "{b}"} // slot 3300
 	s.settle = func(ctx context.Context, i int) error {
 		_, err := promote(ctx, primaries[i])
 		return err

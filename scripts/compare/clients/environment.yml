@@ -1,0 +1,9 @@
+# The Python libraries and the Valkey server of make compare WHAT=libraries and WHAT=locks.
+channels: [conda-forge]
+dependencies:
+  - python=3.12
+  - redis-py=7.4.0
+  - limits=5.8.0
+  - django=6.0.3
+  - django-redis=6.0.0
+  - valkey-server=9.1.0

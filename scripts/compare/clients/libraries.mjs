@@ -1,0 +1,71 @@
+// Uses a library. ../libraries.go describes the arguments.
+import assert from 'node:assert/strict';
+
+const [port, name, step] = process.argv.slice(2);
+const url = `redis://127.0.0.1:${port}`;
+const id = 'k' + Date.now();
+const load = async m => (await import(m)).default;
+const io = async () => new (await load('ioredis'))(url);
+const nodeRedis = async () => (await import('redis')).createClient({url}).connect();
+const serve = async (...handlers) => {
+  const app = (await load('express'))().use(...handlers);
+  return new Promise(done => { const s = app.listen(0, '127.0.0.1', () => done(`http://127.0.0.1:${s.address().port}`)); });
+};
+const keyv = async () => new (await load('keyv'))(new (await load('@keyv/redis'))(url), {namespace: id});
+
+await ({
+  async 'redlock core'() {
+    const r = new (await load('redlock'))([await io()], {retryCount: 0});
+    const lock = await r.acquire([id], 20000);
+    await assert.rejects(r.acquire([id], 20000));
+    await r.release(await lock.extend(20000));
+    await r.acquire([id], 20000);
+  },
+  async 'rate-limiter-flexible core'() {
+    const l = new (await load('rate-limiter-flexible')).RateLimiterRedis({storeClient: await io(), points: 2, duration: 60});
+    await l.consume(id);
+    await l.consume(id);
+    await assert.rejects(l.consume(id), e => e.consumedPoints === 3);
+    assert.equal((await l.get(id)).consumedPoints, 3);
+    await l.block(id, 5);
+    await l.delete(id);
+  },
+  async 'rate-limit-redis core'() {
+    const c = await nodeRedis();
+    const store = new (await import('rate-limit-redis')).RedisStore({prefix: id, sendCommand: (...a) => c.sendCommand(a)});
+    const at = await serve((await import('express-rate-limit')).rateLimit({limit: 2, store}), (_, res) => res.end());
+    for (const status of [200, 200, 429]) assert.equal((await fetch(at)).status, status);
+  },
+  async 'connect-redis core'() {
+    const store = new (await import('connect-redis')).RedisStore({client: await nodeRedis(), prefix: id});
+    const at = await serve((await load('express-session'))({store, secret: 's', resave: false, saveUninitialized: false}),
+      (req, res) => res.json(req.url === '/read' ? req.session.n : req.session.n = (req.session.n ?? 0) + 1));
+    const first = await fetch(at);
+    const headers = {cookie: first.headers.get('set-cookie').split(';')[0]};
+    await first.json();
+    await (await fetch(at)).json();
+    for (const path of ['/', '/read']) assert.equal(await (await fetch(at + path, {headers})).json(), 2);
+    assert.equal((await store.all()).length, 2);
+    await store.clear();
+    assert.equal(await store.length(), 0);
+  },
+  async 'keyv core'() {
+    const k = await keyv();
+    await k.set('a', 1, 60000);
+    await k.set('b', 2);
+    assert.deepEqual(await k.get(['a', 'b']), [1, 2]);
+    await k.delete('a');
+    await k.clear();
+    assert.equal(await k.has('b'), false);
+  },
+  async 'keyv more'() {
+    const k = await keyv();
+    await k.set('c', 3);
+    await k.set('d', 4);
+    const set = await k.setMany([{key: 'a', value: 1}, {key: 'b', value: 2}]);
+    const deleted = await k.deleteMany(['c', 'd']);
+    const got = await k.get(['a', 'b', 'c', 'd']);
+    assert.deepEqual(got, [1, 2, undefined, undefined], `no exception; setMany: ${set}, deleteMany: ${deleted}, values: ${JSON.stringify(got)}`);
+  },
+})[`${name} ${step}`]();
+process.exit(0);
