@@ -224,3 +224,17 @@ func TestCertificates(t *testing.T) {
 type revokedAll struct{}
 
 func (revokedAll) Revoked(*certs.Peer) bool { return true }
+
+// Exporters send INFO ALL. They get the other sections even if they may not count the keys.
+func TestInfoAllCountsKeysIfPermitted(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(t *testing.T, n *testNode) {
+		n.dialWith(n.newToken(access.Write, "")).run("SET k 1 -> +OK")
+		for verbs, hasCount := range map[access.Verbs]bool{access.List: true, access.Read: false} {
+			got := n.dialWith(n.newToken(verbs, "")).do("INFO", "ALL").Text
+			if strings.Contains(got, "db0:keys=1,") != hasCount || !strings.Contains(got, "used_memory:") {
+				t.Errorf("with %v: got %q", verbs, got)
+			}
+		}
+	})
+}

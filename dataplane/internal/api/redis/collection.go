@@ -58,7 +58,7 @@ func (e *element) bytes() []byte {
 	if e.data != nil || e.quoted == nil {
 		return e.data
 	}
-	e.data = e.quoted[1 : len(e.quoted)-1]
+	e.data = bytes.Clone(e.quoted[1 : len(e.quoted)-1]) // a short reply must not keep the whole value in memory
 	if bytes.IndexByte(e.data, '\\') >= 0 {
 		var text string
 		_ = json.Unmarshal(e.quoted, &text) // decode has validated the string
