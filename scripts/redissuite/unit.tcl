@@ -43,7 +43,6 @@ rename ${client}::__dispatch__ ${client}::suite_dispatch
 proc ${client}::__dispatch__ {id method args} {
     set words [string toupper "$method [lindex $args 0]"]
     if {$words in {"DEBUG SET-ACTIVE-EXPIRE" "DEBUG SET-DISABLE-DENY-SCRIPTS"}} {return OK}
-    if {$words eq "DEBUG SET-ACTIVE-EXPIRE"} {return OK}
     # These settings only choose among Redis's encodings of hashes and lists.
     if {[regexp -nocase {^(CONFIG SET (hash|list)-|DEBUG QUICKLIST-PACKED)} "$words [lindex $args 1]"]} {return OK}
     # A test does not read the error of a blocking command, but waits in vain until its client blocks.
