@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
@@ -39,10 +40,17 @@ type txnScene struct {
 }
 
 func withTxnScene(t *testing.T, test func(*testing.T, *txnScene)) {
+	withConfiguredTxnScene(t, func(*Config) {}, test)
+}
+
+func withConfiguredTxnScene(t *testing.T, configure func(*Config), test func(*testing.T, *txnScene)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &txnScene{keys: []string{keyOf(0, 4, 0), keyOf(2, 4, 0)}}
-		s.testCluster = newConfiguredCluster(t, 3, 4, func(c *Config) { c.FreeSpace = s.freeSpace })
+		s.testCluster = newConfiguredCluster(t, 3, 4, func(c *Config) {
+			c.FreeSpace = s.freeSpace
+			configure(c)
+		})
 		s.setPrimary(0, "n1")
 		s.setPrimary(2, "n3")
 		s.setPrimary(3, "n3")
@@ -215,24 +223,73 @@ func TestUnavailableHomeDelaysNoOtherRecovery(t *testing.T) {
 	})
 }
 
+// moveToDriver makes n4 the primary of a partition, in place of n1's replica.
+func (s *txnScene) moveToDriver(id partition.ID) {
+	s.t.Helper()
+	s.coordinators.changeMap(func(m *partition.Map) {
+		m.Partitions[id].Epoch++
+		m.Partitions[id].Learners = []partition.Replica{{Node: "n4", Store: s.node("n4").self.Store}}
+	})
+	waittest.Eventually(s.t, "n4 in sync", func() bool { return s.coordinators.currentMap().Partitions[id].InSync("n4") })
+	s.coordinators.changeMap(func(m *partition.Map) {
+		p := &m.Partitions[id]
+		p.Epoch++
+		p.Primary = "n4"
+		p.Replicas = slices.DeleteFunc(slices.Clone(p.Replicas), func(r partition.Replica) bool { return r.Node == "n1" })
+	})
+}
+
 func TestLockMovesWithItsPartition(t *testing.T) {
 	withTxnScene(t, func(t *testing.T, s *txnScene) {
 		s.leaveCommittedLock()
 		s.setPrimary(2, "")
-		s.coordinators.changeMap(func(m *partition.Map) {
-			m.Partitions[0].Epoch++
-			m.Partitions[0].Learners = []partition.Replica{{Node: "n4", Store: s.node("n4").self.Store}}
-		})
-		waittest.Eventually(t, "n4 in sync", func() bool { return s.coordinators.currentMap().Partitions[0].InSync("n4") })
-		s.coordinators.changeMap(func(m *partition.Map) {
-			p := &m.Partitions[0]
-			p.Epoch++
-			p.Primary = "n4"
-			p.Replicas = slices.DeleteFunc(slices.Clone(p.Replicas), func(r partition.Replica) bool { return r.Node == "n1" })
-		})
+		s.moveToDriver(0)
 		waittest.Eventually(t, "the lock at n4", func() bool { return s.metric("n4", "holdfast_transaction_locks") == 1 })
 		s.setPrimary(2, "n2")
 		s.wantValues("n1", s.keys, "2")
+	})
+}
+
+func TestLocksAndCommitRecordsMoveBySnapshot(t *testing.T) {
+	t.Parallel()
+	for gauge, test := range map[string]struct {
+		moved, stopped partition.ID
+		primary        partition.NodeID
+	}{"locks": {0, 2, "n1"}, "commit_records": {2, 0, "n3"}} {
+		t.Run(gauge, func(t *testing.T) {
+			withConfiguredTxnScene(t, smallLimits, func(t *testing.T, s *txnScene) {
+				s.leaveCommittedLock()
+				s.setPrimary(test.stopped, "")
+				s.putLarge("{"+keyOf(test.moved, 4, 0)+"}", 100)
+				waittest.Eventually(t, "a trimmed log", func() bool {
+					<-time.After(time.Second) // the status lags
+					return s.node(test.primary).logBytes() < 80*int64(len(largeValue))
+				})
+				s.moveToDriver(test.moved)
+				waittest.Eventually(t, "a snapshot with the transaction at n4", func() bool {
+					return s.metric("n4", "holdfast_snapshots_total", "in", "done") > 0 && s.metric("n4", "holdfast_transaction_"+gauge) == 1
+				})
+				if code, body := s.do("n4", http.MethodGet, s.keys[0]+"?timeout=1s", nil); code != 503 {
+					t.Errorf("got %d %s for the locked key, want 503", code, body)
+				}
+				s.setPrimary(test.stopped, "n2")
+				s.wantValues("n1", s.keys, "2")
+			})
+		})
+	}
+}
+
+// Storage reports an expired key only once, and no client reads this one.
+func TestValueExpiresAfterItsLock(t *testing.T) {
+	withTxnScene(t, func(t *testing.T, s *txnScene) {
+		s.mustTxn("n1", thenEach(s.keys[:1], `"op":"touch","ttl":"500ms"`))
+		s.network.Cut("n4", "n3")
+		(<-s.begin(t.Context(), "?timeout=100ms")).want(t, 504, "partition-2: ")
+		<-time.After(3 * time.Second)
+		s.network.HealAll()
+		if a, _ := s.node("n1").published.ReadStale(&replica.Operation{Key: []byte(s.keys[0])}); a.Outcome != replica.NotFound {
+			t.Errorf("got %+v, want that the value is deleted", a)
+		}
 	})
 }
 

@@ -58,6 +58,9 @@ const timeEntryInterval = time.Minute
 
 // nextSweep returns a time before which the sweep has nothing to do for this primary, unless it gets an input.
 func (r *replica) nextSweep() Time {
+	if len(r.transactions.locks.expired) > 0 {
+		return r.group.now
+	}
 	next := r.state.NextExpiry()
 	if next == entry.Never {
 		return never
@@ -73,11 +76,17 @@ func (r *replica) sweepExpired(limit int) int {
 	if r.role != Serving || r.change != nil || len(r.queue) > 0 || r.isBelowMinInSync() {
 		return 0
 	}
-	next := r.state.NextExpiry()
-	if next == entry.Never {
+	if r.log.bytes(r.committed, r.log.last().Sequence) > r.group.cfg.MaxInflightBytes/4 {
 		return 0
 	}
-	if r.log.bytes(r.committed, r.log.last().Sequence) > r.group.cfg.MaxInflightBytes/4 {
+	if freed := r.transactions.locks.takeExpired(limit); len(freed) > 0 {
+		for _, key := range freed {
+			r.sweepKey([]byte(key))
+		}
+		return len(freed)
+	}
+	next := r.state.NextExpiry()
+	if next == entry.Never {
 		return 0
 	}
 	if next > r.loggedNow() {
@@ -91,13 +100,19 @@ func (r *replica) sweepExpired(limit int) int {
 		return 0 // storage reports the damage itself
 	}
 	for _, key := range keys {
-		if r.transactions.locks.isLocked(key) {
-			continue
-		}
-		version, ok, err := r.newestVersion(key) // an uncommitted entry may have replaced the value
-		if err == nil && ok && r.isExpired(version) {
-			r.deleteExpired(key)
-		}
+		r.sweepKey(key)
 	}
 	return len(keys)
+}
+
+// sweepKey deletes a key's value if it has expired. A locked key waits for a later sweep (X3).
+func (r *replica) sweepKey(key []byte) {
+	if r.transactions.locks.isLocked(key) {
+		r.transactions.locks.deferExpiry(key)
+		return
+	}
+	version, ok, err := r.newestVersion(key) // an uncommitted entry may have replaced the value
+	if err == nil && ok && r.isExpired(version) {
+		r.deleteExpired(key)
+	}
 }

@@ -147,6 +147,8 @@ type lockTable struct {
 	published  DirtyKeys // readers outside the executor see the same keys
 	groupBytes *int      // the size of all locks of the executor group
 	hasFreed   bool      // a lock or a turn has ended since the waiting operations were last retried
+	// expired has the keys that a sweep has found locked, sorted. Storage reports them again only after a flush.
+	expired []string
 }
 
 // count adds the lock of an entry if n is 1, and removes it if n is -1. It ignores entries without a lock.
@@ -169,6 +171,24 @@ func (l *lockTable) count(e *entry.Entry, n int) {
 }
 
 func (l *lockTable) isLocked(key []byte) bool { return l.keys[string(key)] > 0 }
+
+func (l *lockTable) deferExpiry(key []byte) {
+	if at, isKnown := slices.BinarySearch(l.expired, string(key)); !isKnown {
+		l.expired = slices.Insert(l.expired, at, string(key))
+	}
+}
+
+// takeExpired removes and returns up to limit keys of deferExpiry whose locks have ended.
+func (l *lockTable) takeExpired(limit int) (freed []string) {
+	l.expired = slices.DeleteFunc(l.expired, func(key string) bool {
+		isTaken := l.keys[key] == 0 && len(freed) < limit
+		if isTaken {
+			freed = append(freed, key)
+		}
+		return isTaken
+	})
+	return freed
+}
 
 // blocks reports whether a key of the operation is locked. Any lock blocks a Remember: a restore relies on it that
 // no write of a client follows that entry.
