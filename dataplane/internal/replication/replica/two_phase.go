@@ -211,8 +211,8 @@ func (p twoPhase) evaluate(op *Operation) *ballot {
 	return b
 }
 
-// ballot is the evaluation of both branches of a part. They share the limit of bytes, because they share an entry
-// and a response.
+// ballot is the evaluation of both branches of a part. They share the limit of bytes if they share the entry or
+// the response: if both write, or both read.
 type ballot struct {
 	evaluation
 	vote *transaction.Vote
@@ -230,6 +230,9 @@ func (b *ballot) cast(part *transaction.Part) (err error) {
 		b.vote.Current.Size = b.bytes
 	} else if b.vote.Then, b.lock.Then, err = b.effects(t.Then, part.ThenIndexes); err != nil {
 		return err
+	}
+	if transaction.Writes(t.Then) != transaction.Writes(t.Else) {
+		b.bytes = b.vote.Current.Size
 	}
 	b.vote.Else, b.lock.Else, err = b.effects(t.Else, part.ElseIndexes)
 	return err

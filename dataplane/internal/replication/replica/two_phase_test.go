@@ -187,3 +187,22 @@ func TestInspectNoticesValueThatCameAndWent(t *testing.T) {
 		t.Error("two absences with a value between them are equal")
 	}
 }
+
+// A compare-and-set may return the old value if a check in another partition fails.
+func TestReadsAndWritesOfVoteHaveSeparateLimits(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	c.ask(c.operation("put", Put, "a", "old"), Done)
+	op := c.step("swap", Inspect, 1, "a")
+	op.Transaction.Then[0].Value = make([]byte, transaction.MaxBytes-1)
+	op.Transaction.Else = []transaction.Op{{Action: transaction.Get, Key: []byte("a")}}
+	op.Part.ElseIndexes = []int{0}
+	if vote, err := transaction.DecodeVote(c.ask(op, Voted).Value); err != nil || vote.Else[0].Value == nil {
+		t.Errorf("got %+v, %v, want the old value", vote, err)
+	}
+	op.Tag = "two writes"
+	op.Transaction.Else[0].Action = transaction.Touch
+	if vote, err := transaction.DecodeVote(c.ask(op, Voted).Value); err != nil || vote.Else[0].Rejection != transaction.TooLarge {
+		t.Errorf("got %+v, %v, want that the branches are too large for one entry", vote, err)
+	}
+}
