@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/transport/wait"
@@ -21,11 +22,16 @@ func TestGracefulShutdownFailsNoRequest(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3})
 	l := startLoad(t, keys("key", 16), inTurn(c.Nodes[1:]...))
+	transactions := startCounters(t, newClient(t, client.Config{RoundRobin: true, Timeout: time.Minute}, c.Nodes...))
+	transactions.waitForProgress(t)
 	l.waitForWrites(t, 200)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	must(t, c.Nodes[0].Terminate(ctx), c.Coordinators[0].Terminate(ctx))
 	l.waitForWrites(t, 200)
+	transactions.waitForProgress(t)
+	transactions.finish(t, c.Nodes[1:]...)
+	must(t, transactions.failure)
 	must(t, c.Start())
 	waitForReplicas(t, c)
 	l.finish(t, 0, c.Nodes...)

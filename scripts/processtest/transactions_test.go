@@ -2,6 +2,7 @@ package processtest
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -18,17 +19,22 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// counters are pairs of keys that transactions increment together, one pair in each of some partitions.
+// counters are pairs of keys that transactions increment together. Every second pair has no hash tag.
 type counters struct {
 	client *client.Client
+	stop   func()
 
 	mu         sync.Mutex
 	sums       []map[int64]bool // the returned sums, by pair
 	unknown    []int            // transactions with an unknown outcome, by pair
 	violations []error
+	failure    error // the first error of a transaction
 }
 
 func pairKeys(pair int) (a, b string) {
+	if pair%2 == 1 {
+		return fmt.Sprintf("left-%d", pair), fmt.Sprintf("right-%d", pair)
+	}
 	return fmt.Sprintf("{pair-%d}a", pair), fmt.Sprintf("{pair-%d}b", pair)
 }
 
@@ -44,12 +50,14 @@ func (c *counters) use(t *testing.T, stopping <-chan struct{}) {
 		a, b := pairKeys(pair)
 		read, err := c.client.Txn().Then(client.GetOp(a), client.GetOp(b)).Do(t.Context())
 		c.mu.Lock()
+		c.failure = cmp.Or(c.failure, err)
 		if err == nil && text(read.Results[0].Value) != text(read.Results[1].Value) {
 			c.violations = append(c.violations, fmt.Errorf("%s is %s and %s is %s at one moment, want the same", a, text(read.Results[0].Value), b, text(read.Results[1].Value)))
 		}
 		c.mu.Unlock()
 		added, err := c.client.Txn().Then(client.IncrementOp(a, 1), client.IncrementOp(b, 1)).Do(t.Context())
 		c.mu.Lock()
+		c.failure = cmp.Or(c.failure, err)
 		switch {
 		case errors.Is(err, client.ErrOutcomeUnknown):
 			c.unknown[pair]++
@@ -79,48 +87,77 @@ func text(v *client.Value) string {
 	return string(v.Data)
 }
 
-// While nodes are killed, a transaction that the client retries is applied once, and both of its keys change
-// at one moment.
-func TestTransactionsAreAppliedOnce(t *testing.T) {
-	t.Parallel()
-	const workers, pairs, kills = 8, 6, 9
-	c := start(t, cluster.Options{Nodes: 4, Partitions: 16})
-	k := &counters{client: newClient(t, client.Config{RoundRobin: true, Timeout: 5 * time.Second}, c.Nodes...), unknown: make([]int, pairs)}
+// startCounters starts the transactions. They stop with the test.
+func startCounters(t *testing.T, through *client.Client) *counters {
+	const workers, pairs = 8, 6
+	c := &counters{client: through, unknown: make([]int, pairs)}
 	for range pairs {
-		k.sums = append(k.sums, map[int64]bool{})
+		c.sums = append(c.sums, map[int64]bool{})
 	}
 	stopping := make(chan struct{})
 	var running sync.WaitGroup
 	for range workers {
-		running.Go(func() { k.use(t, stopping) })
+		running.Go(func() { c.use(t, stopping) })
 	}
-	stop := sync.OnceFunc(func() { close(stopping); running.Wait() })
-	defer stop()
-	for i := range kills {
-		before := k.total()
-		waitUntil(t, time.Minute, "transactions are applied", func() error {
-			if n := k.total() - before; n < 100 {
-				return fmt.Errorf("%d of 100", n)
+	c.stop = sync.OnceFunc(func() { close(stopping); running.Wait() })
+	t.Cleanup(c.stop)
+	return c
+}
+
+func (c *counters) waitForProgress(t *testing.T) {
+	t.Helper()
+	before := c.total()
+	waitUntil(t, time.Minute, "transactions are applied", func() error {
+		if n := c.total() - before; n < 100 {
+			return fmt.Errorf("%d of 100", n)
+		}
+		return nil
+	})
+}
+
+// finish stops the transactions. It checks the counters, and that the nodes keep no lock or commit record.
+func (c *counters) finish(t *testing.T, nodes ...*cluster.Member) {
+	t.Helper()
+	c.stop()
+	for _, err := range c.violations[:min(len(c.violations), 10)] {
+		t.Error(err)
+	}
+	for _, n := range nodes {
+		waitUntil(t, time.Minute, "all transactions end at "+n.Name, func() error {
+			m, err := n.Metrics(t.Context())
+			if left := m.Sum("holdfast_transaction_locks") + m.Sum("holdfast_transaction_commit_records"); left > 0 {
+				return fmt.Errorf("%v locks and commit records", left)
 			}
-			return nil
+			return err
 		})
+	}
+	for pair, sums := range c.sums {
+		a, b := pairKeys(pair)
+		for _, key := range []string{a, b} {
+			v, err := c.client.Get(t.Context(), key)
+			must(t, err)
+			if n, err := strconv.Atoi(string(v.Data)); err != nil || n < len(sums) || n > len(sums)+c.unknown[pair] {
+				t.Errorf("%s is %q, want %d to %d", key, v.Data, len(sums), len(sums)+c.unknown[pair])
+			}
+		}
+	}
+	t.Logf("%d transactions were applied, and %v are of unknown outcome", c.total(), c.unknown)
+}
+
+// While nodes are killed, a transaction that the client retries is applied once, and both of its keys change
+// at one moment.
+func TestTransactionsAreAppliedOnce(t *testing.T) {
+	t.Parallel()
+	const kills = 9
+	c := start(t, cluster.Options{Nodes: 4, Partitions: 16})
+	k := startCounters(t, newClient(t, client.Config{RoundRobin: true, Timeout: 5 * time.Second}, c.Nodes...))
+	for i := range kills {
+		k.waitForProgress(t)
 		killed := c.Nodes[i%len(c.Nodes)]
 		must(t, killed.Kill(), killed.Start())
 	}
 	waitForReplicas(t, c)
-	stop()
-	for _, err := range k.violations[:min(len(k.violations), 10)] {
-		t.Error(err)
-	}
-	for pair, sums := range k.sums {
-		a, _ := pairKeys(pair)
-		v, err := k.client.Get(t.Context(), a)
-		must(t, err)
-		if n, err := strconv.Atoi(string(v.Data)); err != nil || n < len(sums) || n > len(sums)+k.unknown[pair] {
-			t.Errorf("%s is %q, want %d to %d", a, v.Data, len(sums), len(sums)+k.unknown[pair])
-		}
-	}
-	t.Logf("%d transactions were applied, and %v are of unknown outcome", k.total(), k.unknown)
+	k.finish(t, c.Nodes...)
 }
 
 // Some partitions have no primary. A batch says which operations failed. An import never says that all went
