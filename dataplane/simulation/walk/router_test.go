@@ -71,7 +71,7 @@ func (r *router) drive(d *twophase.Driver, c *call) {
 		r.drive(d, c)
 	}
 	for i, op := range d.Round() {
-		part, err := transaction.DecodePart(op.Value)
+		part, err := transaction.DecodePart(op.Part.Encode())
 		if err != nil {
 			r.n.w.failf("%w", err)
 		}

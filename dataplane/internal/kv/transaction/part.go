@@ -74,9 +74,12 @@ func (t *Transaction) Split(partitions int) map[partition.ID]*Part {
 	return parts
 }
 
+// Size returns roughly the size of the encoding, in bytes.
+func (p *Part) Size() int { return 64 + p.Transaction.size() }
+
 // Encode returns the encoding of a part.
 func (p *Part) Encode() []byte {
-	w := codec.Walker{Out: make([]byte, 0, 64+p.Transaction.size())}
+	w := codec.Walker{Out: make([]byte, 0, p.Size())}
 	p.walk(&w)
 	return w.Out
 }

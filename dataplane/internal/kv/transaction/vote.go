@@ -112,7 +112,19 @@ func (v *Vote) OmittedSize() int {
 	if !v.Current.IsOmitted && !slices.ContainsFunc(v.chosen(), func(e Effect) bool { return e.IsOmitted }) {
 		return 0
 	}
-	return v.Current.Size + sizeOf(v.chosen())
+	return v.ResultSize(v.FailedCheck)
+}
+
+// ResultSize returns the bytes of values that the vote adds to the result. failedCheck is that of the whole transaction.
+func (v *Vote) ResultSize(failedCheck int) int {
+	switch failedCheck {
+	case NoFailedCheck:
+		return sizeOf(v.Then)
+	case v.FailedCheck:
+		return v.Current.Size + sizeOf(v.Else)
+	default:
+		return sizeOf(v.Else)
+	}
 }
 
 // Branch returns the branch that has run.

@@ -71,7 +71,7 @@ func (e *Executor) limitFor(op *replica.Operation) int64 {
 	if op.Action.EndsTransaction() {
 		return 2 * e.InboxBytes
 	}
-	if len(op.Value) >= replica.LargeValue {
+	if op.ValueSize() >= replica.LargeValue {
 		return e.InboxBytes - e.InboxBytes/8
 	}
 	return e.InboxBytes
@@ -81,7 +81,7 @@ func (e *Executor) limitFor(op *replica.Operation) int64 {
 const operationOverhead = 512
 
 func operationSize(op *replica.Operation) int64 {
-	return int64(operationOverhead + len(op.Key) + len(op.Value))
+	return int64(operationOverhead + len(op.Key) + op.ValueSize())
 }
 
 // respond ends the request with its replica's response.
@@ -178,7 +178,7 @@ type largeWrites struct {
 
 // admit reports whether the replica may have the operation now. If not, next returns the operation later.
 func (l *largeWrites) admit(now replica.Time, op *replica.Operation) bool {
-	if len(op.Value) < replica.LargeValue {
+	if op.ValueSize() < replica.LargeValue {
 		return true
 	}
 	if len(l.waiting) > 0 || !l.fits(op) {
@@ -190,12 +190,12 @@ func (l *largeWrites) admit(now replica.Time, op *replica.Operation) bool {
 }
 
 func (l *largeWrites) fits(op *replica.Operation) bool {
-	return l.bytes == 0 || l.bytes+int64(len(op.Value)) <= maxLargeBytes
+	return l.bytes == 0 || l.bytes+int64(op.ValueSize()) <= maxLargeBytes
 }
 
 func (l *largeWrites) reserve(now replica.Time, op *replica.Operation) {
 	r := op.Tag.(*request)
-	r.reserved = int64(len(op.Value))
+	r.reserved = int64(op.ValueSize())
 	r.reservedUntil = now.Add(maxReservation)
 	l.bytes += r.reserved
 	l.inFlight = append(l.inFlight, r)

@@ -88,7 +88,7 @@ func classOf(op *replica.Operation) Class {
 	switch {
 	case op.Action.EndsTransaction(): // operations that wait for a lock may have filled the other connections (X7)
 		return Beacon
-	case wire.IsLarge(op.Value), op.MaxValueSize > replica.LargeValue, op.Part != nil && op.Part.MaxValueSize > replica.LargeValue:
+	case op.ValueSize() >= replica.LargeValue, op.MaxValueSize > replica.LargeValue, op.Part != nil && op.Part.MaxValueSize > replica.LargeValue:
 		return Large
 	}
 	return Data
@@ -99,7 +99,7 @@ func classOf(op *replica.Operation) Class {
 func (l *Links) Forward(to partition.NodeID, op *replica.Operation, done func(replica.Response, routing.Delivery)) {
 	link := l.Get(to, classOf(op))
 	remaining := op.Deadline.Sub(l.Now())
-	if link == nil || remaining <= 0 {
+	if link == nil || remaining <= 0 || !link.Connected() { // retries must not encode a large part in vain
 		done(replica.Response{}, routing.NeverSent)
 		return
 	}

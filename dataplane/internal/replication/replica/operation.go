@@ -85,7 +85,8 @@ type Operation struct {
 	Condition  Condition
 	// Transaction is the decoded Value of a Transact, and shares memory with Value.
 	Transaction *transaction.Transaction
-	// Part is the decoded Value of an action of two-phase commit. Transaction is the part's then.
+	// Part is the decoded Value of an action of two-phase commit. Transaction is the part's then. The sender sets no
+	// Value, which would be a second copy of its request: package wire encodes the part.
 	Part    *transaction.Part
 	TTL     time.Duration // Put, Touch: in whole milliseconds; zero: no expiry
 	KeepTTL bool          // a Put keeps the expiry of the key's value, if there is one; TTL is zero then
@@ -102,6 +103,14 @@ type Operation struct {
 	Turn     Turn // zero unless the sender computes a contended write
 	Deadline Time // the operation is not logged after this time of this node's clock
 	Tag      any  // the driver gets the Tag back in the Response
+}
+
+// ValueSize returns the size of Value in bytes, also if it is not encoded yet.
+func (op *Operation) ValueSize() int {
+	if op.Part != nil && op.Value == nil {
+		return op.Part.Size()
+	}
+	return len(op.Value)
 }
 
 // keys calls yield for each key of the operation. Keys may come several times.

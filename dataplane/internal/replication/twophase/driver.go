@@ -93,12 +93,20 @@ func Begin(node Node, partitions int, request replica.Operation) *Driver {
 	}
 	d.step = entry.Step{Home: d.home().id, Timeout: LockTimeout}
 	d.isOrdered = len(d.participants()) == 1
-	if request.Transaction.IsReadOnly() {
+	if request.MaxValueSize > replica.LargeValue {
+		d.measure()
+	} else {
+		d.start()
+	}
+	return d
+}
+
+func (d *Driver) start() {
+	if d.request.Transaction.IsReadOnly() {
 		d.inspect()
 	} else {
 		d.awaitPartitions()
 	}
-	return d
 }
 
 // Round returns the operations to route now. There are none when the driver has ended.
@@ -134,7 +142,6 @@ func (d *Driver) send(action replica.Action, to partition.ID, part transaction.P
 			part.Step.Participants = append(part.Step.Participants, m.id)
 		}
 	}
-	op.Value = part.Encode()
 	d.round = append(d.round, op)
 }
 

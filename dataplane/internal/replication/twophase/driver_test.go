@@ -171,3 +171,45 @@ func TestRoundsOfRecovery(t *testing.T) {
 	play(t, Recover(newTestNode(), record), "commit 0 1: done done; forget 2: done; end")
 	play(t, Recover(newTestNode(), record), "commit 0 1: done 504; end")
 }
+
+// Otherwise each partition could send that much, also for the branch that does not run.
+func TestPartitionsShareReservedMemory(t *testing.T) {
+	t.Parallel()
+	const reserved = 3 << 20
+	for _, sizes := range [][]int{{reserved, 0, 0}, {1 << 20, 2 << 20, 0}, {reserved, reserved, reserved}} {
+		request := begin(newTestNode(), transaction.Get).request
+		request.MaxValueSize = reserved
+		d := Begin(newTestNode(), 3, request)
+		for d.Result() == nil {
+			var verdicts []routing.Decision
+			sent := 0
+			for i, op := range d.Round() {
+				vote := transaction.NewVote()
+				vote.Then = []transaction.Effect{{Index: i, Size: sizes[i], IsOmitted: sizes[i] > op.Part.MaxValueSize}}
+				verdicts = append(verdicts, responded(replica.Response{Outcome: replica.Voted, Value: vote.Encode()}))
+				sent += op.Part.MaxValueSize
+			}
+			if sent > 2*reserved {
+				t.Fatalf("%v: a branch may have %d bytes in all votes, want at most %d", sizes, sent, 2*reserved)
+			}
+			d.Advance(verdicts)
+		}
+		if got := d.Result().Decision.Response; got.Outcome != replica.Decided || got.OmittedSize > 0 {
+			t.Errorf("%v: got %+v, want a result", sizes, got)
+		}
+	}
+}
+
+// The node has reserved memory for one copy of the request.
+func TestRoundCopiesNoValue(t *testing.T) {
+	t.Parallel()
+	request := begin(newTestNode(), transaction.Put).request
+	value := make([]byte, replica.LargeValue)
+	for i := range request.Transaction.Then {
+		request.Transaction.Then[i].Value = value
+	}
+	op := Begin(newTestNode(), 3, request).Round()[0]
+	if op.Value != nil || &op.Transaction.Then[0].Value[0] != &value[0] || op.ValueSize() < len(value) {
+		t.Errorf("got %d encoded bytes and size %d, want only the request's %d bytes", len(op.Value), op.ValueSize(), len(value))
+	}
+}

@@ -5,30 +5,53 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 )
 
+// measure divides a large MaxValueSize among the partitions. Otherwise each of them could send that much, and the node
+// has reserved it only once. A partition gets what the result needs of it now, and an equal share for growth.
+func (d *Driver) measure() {
+	d.sendWithoutValues()
+	d.then(func(verdicts []routing.Decision) {
+		if !d.takeInspections(verdicts) {
+			return
+		}
+		all := mergeVotes(d.members)
+		fits := all.ResultSize(all.FailedCheck) <= d.request.MaxValueSize
+		for _, m := range d.members {
+			m.part.MaxValueSize = d.request.MaxValueSize / len(d.members)
+			if fits {
+				m.part.MaxValueSize += m.vote.ResultSize(all.FailedCheck)
+			}
+		}
+		d.start()
+	})
+}
+
 // inspect reads all partitions of a read-only transaction without locks (X11).
 func (d *Driver) inspect() {
 	for _, m := range d.members {
 		d.send(replica.Inspect, m.id, *m.part)
 	}
 	d.then(func(verdicts []routing.Decision) {
-		for i := range d.members {
-			if m := &d.members[i]; !m.takeVote(&verdicts[i]) {
-				d.fail(m.id, verdicts[i])
-				return
-			}
+		if d.takeInspections(verdicts) {
+			d.validate()
 		}
-		d.validate()
 	})
+}
+
+// takeInspections reports whether all partitions have voted. Any failure is the result.
+func (d *Driver) takeInspections(verdicts []routing.Decision) bool {
+	for i := range d.members {
+		if m := &d.members[i]; !m.takeVote(&verdicts[i]) {
+			d.fail(m.id, verdicts[i])
+			return false
+		}
+	}
+	return true
 }
 
 // validate reads all partitions again. If no key has changed, all values were the newest between the two rounds.
 // Otherwise the transaction takes locks.
 func (d *Driver) validate() {
-	for _, m := range d.members {
-		part := *m.part
-		part.MaxValueSize = noValues
-		d.send(replica.Inspect, m.id, part)
-	}
+	d.sendWithoutValues()
 	d.then(func(verdicts []routing.Decision) {
 		isUnchanged := true
 		for i, m := range d.members {
@@ -44,4 +67,13 @@ func (d *Driver) validate() {
 			d.awaitPartitions()
 		}
 	})
+}
+
+// sendWithoutValues asks all partitions for their sequences and sizes.
+func (d *Driver) sendWithoutValues() {
+	for _, m := range d.members {
+		part := *m.part
+		part.MaxValueSize = noValues
+		d.send(replica.Inspect, m.id, part)
+	}
 }

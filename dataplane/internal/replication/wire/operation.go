@@ -17,19 +17,20 @@ func AppendOperation(dst []byte, op *replica.Operation, remaining time.Duration)
 	return AppendOperationDetached(dst, nil, op, remaining)
 }
 
-// IsLarge reports whether AppendOperationDetached leaves out the value.
-func IsLarge(value []byte) bool { return len(value) >= detachedValueSize }
-
 // AppendOperationDetached is AppendOperation, but leaves out a large value and appends it to
 // detached.
 func AppendOperationDetached(dst []byte, detached *[]DetachedValue, op *replica.Operation, remaining time.Duration) []byte {
 	w := codec.Walker{Out: dst}
-	valueSize := len(op.Value)
-	walkOperation(&w, op, &remaining, &valueSize)
-	if detached == nil || !IsLarge(op.Value) {
-		return append(w.Out, op.Value...)
+	value := op.Value
+	if op.Part != nil && value == nil {
+		value = op.Part.Encode()
 	}
-	*detached = append(*detached, DetachedValue{Offset: len(w.Out), Value: op.Value})
+	valueSize := len(value)
+	walkOperation(&w, op, &remaining, &valueSize)
+	if detached == nil || valueSize < detachedValueSize {
+		return append(w.Out, value...)
+	}
+	*detached = append(*detached, DetachedValue{Offset: len(w.Out), Value: value})
 	return w.Out
 }
 
