@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"time"
-
-	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // overloadDelay is how long a batch waits before it retries operations that a node had no room for.
@@ -57,7 +55,7 @@ func (c *Client) Batch(ctx context.Context, operations []Op) ([]OpResult, error)
 			break
 		}
 		var pause time.Duration
-		if pending, pause = retryableOps(pending, results); len(pending) == 0 || !mayWait(ctx, max(pause, delays.NextBackOff())) {
+		if pending, pause = retryableOps(pending, results); len(pending) == 0 || pauseBeforeWrite(ctx, max(pause, delays.NextBackOff()), batchGrace) != nil {
 			break
 		}
 	}
@@ -116,13 +114,6 @@ func retryableOps(pending []int, results []OpResult) (again []int, pause time.Du
 		}
 	}
 	return again, pause
-}
-
-// mayWait waits, and reports whether there is time for another attempt afterwards. If the deadline ended that one
-// early, operations that were not applied would have an unknown outcome.
-func mayWait(ctx context.Context, pause time.Duration) bool {
-	deadline, _ := ctx.Deadline()
-	return time.Until(deadline) >= pause+batchGrace && wait.Sleep(ctx, pause)
 }
 
 // sendBatch runs the pending operations, and sets their results. After an error there are none.

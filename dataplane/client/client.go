@@ -6,6 +6,7 @@
 // An error says what is known: see ErrNotApplied, ErrOutcomeUnknown and ErrUnavailable. The
 // client never reports a result that no node has confirmed.
 //
+// Txn and Update change several keys atomically.
 // Watch, WatchKey and Wait follow changes, and Mirror keeps a local copy of keys up to date.
 // Package lock has locks and leader elections.
 //

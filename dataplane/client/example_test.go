@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -28,7 +29,7 @@ func connect() *client.Client {
 		client.PutOp("greeting", []byte("hello")),
 		client.PutOp("cart/7", []byte("2 books"), client.TTL(time.Minute)),
 		client.PutOp("docs/a.txt", nil), client.PutOp("docs/old/b.txt", nil), client.PutOp("docs/old/c.txt", nil),
-		client.PutOp("{ada}savings", []byte("100")),
+		client.PutOp("savings", []byte("100")),
 	})
 	if err != nil {
 		panic(err)
@@ -178,13 +179,13 @@ func ExampleClient_Batch() {
 	// greeting: hello
 }
 
-// A transfer between two accounts happens as a whole or not at all. Both keys have the same hash tag.
+// A transfer between two accounts happens as a whole or not at all.
 func ExampleClient_Txn() {
 	c := connect()
 	ctx := context.Background()
 	defer c.Close()
 
-	const savings, current = "{ada}savings", "{ada}current"
+	const savings, current = "savings", "current"
 	for range 2 {
 		transfer, err := c.Txn().
 			If(client.Equals(savings, []byte("100"))).
@@ -203,6 +204,28 @@ func ExampleClient_Txn() {
 	// Output:
 	// transferred; the current account has 70
 	// rejected; the savings are 30
+}
+
+// A transfer needs enough money. If another client changes the savings meanwhile, the function runs again.
+func ExampleClient_Update() {
+	c := connect()
+	defer c.Close()
+
+	for range 2 {
+		err := c.Update(context.Background(), []string{"savings"}, func(values map[string]*client.Value) ([]client.Op, error) {
+			if values["savings"] == nil {
+				return nil, errors.New("no such account")
+			}
+			if balance, err := strconv.Atoi(string(values["savings"].Data)); err != nil || balance < 70 {
+				return nil, errors.New("insufficient funds")
+			}
+			return []client.Op{client.IncrementOp("savings", -70), client.IncrementOp("current", 70)}, nil
+		})
+		fmt.Println(err)
+	}
+	// Output:
+	// <nil>
+	// insufficient funds
 }
 
 func ExampleClient_Locate() {

@@ -89,7 +89,7 @@ func jsonOf(operations []Op) (objects []map[string]any, writes bool) {
 // OpResult is the result of an Op.
 type OpResult struct {
 	Existed bool   // the key had a value before the operation
-	ETag    string // identifies the key's value after the operation; "" if the key has none
+	ETag    string // identifies the key's value after the operation; "" if the key has none, or a Txn wrote across hash slots
 	Value   *Value // GetOp sets Value, without Info, if the key has a value
 	Sum     int64  // IncrementOp sets Sum to the new value
 	// Err says why an operation of a Batch failed. It is an *Error. Operations of a Txn do not fail

@@ -175,6 +175,18 @@ func (r *retrier) wait(ctx context.Context, pause time.Duration) error {
 	return nil
 }
 
+// pauseBeforeWrite waits before the next round of a Batch or an Update. It returns an error unless the round would have
+// the time grace: if the deadline ended the round early, its outcome would be unknown.
+func pauseBeforeWrite(ctx context.Context, pause, grace time.Duration) error {
+	if deadline, _ := ctx.Deadline(); time.Until(deadline) < pause+grace {
+		return errNoTimeLeft
+	}
+	if !wait.Sleep(ctx, pause) {
+		return contextError(ctx)
+	}
+	return nil
+}
+
 // unknownAttempt is the first attempt of a write with an unknown outcome.
 type unknownAttempt struct {
 	err   *Error // nil if there is no such attempt

@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"slices"
 	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // Check is a condition of a Txn. ETag, Absent, Exists and Equals make one.
@@ -16,25 +18,28 @@ type Check struct {
 	key    string
 	member string // the JSON object has this member besides the key
 	value  any
+	// isFinal means that the check never holds again once it has failed, and that Else is empty. So its failure
+	// proves that no earlier attempt can still write.
+	isFinal bool
 }
 
 // ETag holds if the key's value has the ETag.
-func ETag(key, etag string) Check { return Check{key, "etag", etag} }
+func ETag(key, etag string) Check { return Check{key: key, member: "etag", value: etag} }
 
 // Absent holds if the key has no value.
-func Absent(key string) Check { return Check{key, "absent", true} }
+func Absent(key string) Check { return Check{key: key, member: "absent", value: true} }
 
 // Exists holds if the key has a value, which may be empty.
-func Exists(key string) Check { return Check{key, "exists", true} }
+func Exists(key string) Check { return Check{key: key, member: "exists", value: true} }
 
 // Equals holds if the key has this value. An absent key has no value, not even the empty one.
 func Equals(key string, value []byte) Check {
-	return Check{key, "value_base64", append([]byte{}, value...)}
+	return Check{key: key, member: "value_base64", value: append([]byte{}, value...)}
 }
 
-// Txn is a transaction on keys of one hash slot: keys with the same hash tag, as in {user-7}:name and
-// {user-7}:mail. The transaction is applied atomically, or not at all. A Txn is used by one
-// goroutine, and runs once.
+// Txn is a transaction on up to 128 keys of any partitions. It is applied atomically, or not at all. Its writes
+// return ETags only if all its keys are in one hash slot. A Txn is used by one goroutine, and runs once.
+// To compute writes from current values, use Client.Update.
 type Txn struct {
 	client         *Client
 	checks         []Check
@@ -110,7 +115,7 @@ func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 		options = append([]Option{IdempotencyKey(t.idempotencyKey)}, options...)
 	}
 	op := newPostOperation("txn", txnRoute, body, writes, options)
-	op.key = t.firstKey()
+	op.key = t.homeKey()
 	op.earlier = t.unknown
 	if t.isDone {
 		return nil, op.invalidError("this transaction has run; make another one for the next")
@@ -123,11 +128,12 @@ func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 	if !response.Succeeded {
 		ran = t.elseOps
 	}
-	out, err := response.result(ran)
+	out, err := response.result(ran, len(t.checks))
 	if err != nil {
 		return nil, &Error{Operation: op.name, Key: op.key, Status: http.StatusOK, Kind: op.kindWithoutResponse(), Cause: err}
 	}
-	if e := info.unknownOutcomeError(op, slices.ContainsFunc(ran, func(o Op) bool { return o.isWrite() })); writes && e != nil {
+	isFinal := !out.Succeeded && t.checks[out.FailedCheck].isFinal
+	if e := info.unknownOutcomeError(op, slices.ContainsFunc(ran, func(o Op) bool { return o.isWrite() })); writes && !isFinal && e != nil {
 		return nil, e
 	}
 	t.isDone = true
@@ -153,7 +159,10 @@ type txnResponse struct {
 }
 
 // result returns the result for the application. branch has the operations that have run.
-func (r *txnResponse) result(branch []Op) (*TxnResult, error) {
+func (r *txnResponse) result(branch []Op, checks int) (*TxnResult, error) {
+	if !r.Succeeded && (r.FailedCheck < 0 || r.FailedCheck >= checks) {
+		return nil, fmt.Errorf("the response names check %d, but there are %d", r.FailedCheck, checks)
+	}
 	if len(r.Results) != len(branch) {
 		return nil, fmt.Errorf("the response has %d results, want %d", len(r.Results), len(branch))
 	}
@@ -175,15 +184,22 @@ func (t *Txn) checksJSON() []map[string]any {
 	return objects
 }
 
-// firstKey returns a key of the transaction. All its keys are in one partition.
-func (t *Txn) firstKey() string {
-	if len(t.checks) > 0 {
-		return t.checks[0].key
+// homeKey returns the key with the highest hash slot. Its partition decides the transaction.
+func (t *Txn) homeKey() (home string) {
+	highest := -1
+	consider := func(key string) {
+		if slot := int(partition.SlotOf([]byte(key))); slot > highest {
+			highest = slot
+			home = key
+		}
 	}
-	if all := slices.Concat(t.then, t.elseOps); len(all) > 0 {
-		return all[0].key
+	for _, c := range t.checks {
+		consider(c.key)
 	}
-	return ""
+	for _, o := range slices.Concat(t.then, t.elseOps) {
+		consider(o.key)
+	}
+	return home
 }
 
 // TxnJSON runs a transaction in the JSON of POST /v1/txn, and returns the JSON of the response. It takes the

@@ -3,8 +3,10 @@ package client_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -55,8 +57,13 @@ func TestOutcomeOfTxnStaysUnknown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		for name, then := range map[string]http.HandlerFunc{
-			"no primary":      problem(503, "unavailable"),
-			"a check fails":   func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, `{"succeeded":false,"results":[]}`) },
+			"no primary":    problem(503, "unavailable"),
+			"a check fails": func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, `{"succeeded":false,"results":[]}`) },
+			// A participant rejects these before the home has looked up the Idempotency-Key.
+			"overloaded": problem(429, "overloaded"),
+			"full disk":  problem(507, "disk-full"),
+
+			"no such check":   func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, `{"failed_check":1,"results":[]}`) },
 			"no connection":   nil,
 			"another request": problem(422, "idempotency-key-reused"),
 		} {
@@ -76,6 +83,34 @@ func TestOutcomeOfTxnStaysUnknown(t *testing.T) {
 					t.Errorf("%s, call %d: got %+v, %v, want %v", name, call+1, r, err, client.ErrOutcomeUnknown)
 				}
 				isSecond.Store(true)
+			}
+		}
+	})
+}
+
+func TestDirectTxnGoesToItsHome(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const low, high = "bar", "foo" // their hash slots are 5061 and 12182
+		home, _ := serve(t, newFakeNode().ServeHTTP)
+		other, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			switch r.URL.Path {
+			case "/v1/partitions":
+				io.WriteString(w, `{"partitions":[{"id":0,"primary":"n1"},{"id":1,"primary":"n2"}]}`)
+			case "/v1/nodes":
+				fmt.Fprintf(w, `{"nodes":[{"id":"n2","http_addr":%q}]}`, strings.TrimPrefix(home, "http://"))
+			default:
+				problem(400, "not-the-home")(w, r)
+			}
+		})
+		c, err := client.New(client.Config{Servers: []string{other}, Routing: client.Direct})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		for _, keys := range [][3]string{{high, low, low}, {low, high, low}, {low, low, high}} {
+			if _, err := c.Txn().If(client.Absent(keys[0])).Then(client.DeleteOp(keys[1])).Else(client.DeleteOp(keys[2])).Do(t.Context()); err != nil {
+				t.Errorf("%q: %v", keys, err)
 			}
 		}
 	})

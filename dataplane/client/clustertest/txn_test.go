@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"math"
+	"sync"
 	"testing"
 	"time"
 
@@ -48,6 +49,37 @@ func TestTxn(t *testing.T) {
 	}
 	if v, err := c.Get(ctx, count); err != nil || string(v.Data) != "-9223372036854775808" {
 		t.Errorf("after rejected transactions: got %v, %v, want the old count", v, err)
+	}
+}
+
+// Concurrent updates append to keys of two partitions. Each sees equal values, and none is lost.
+func TestUpdateAcrossPartitions(t *testing.T) {
+	t.Parallel()
+	c := newRealClient(t, client.Config{Routing: client.Direct, Timeout: time.Minute})
+	low, high := "{bar}"+rand.Text(), "{foo}"+rand.Text()
+	created, err := c.Txn().If(client.Absent(low)).Then(client.PutOp(low, nil), client.PutOp(high, nil)).Do(t.Context())
+	if err != nil || !created.Succeeded || created.Results[0].ETag+created.Results[1].ETag != "" {
+		t.Fatalf("got %+v, %v, want a success without ETags", created, err)
+	}
+	const updates = 8
+	var running sync.WaitGroup
+	for i := range byte(updates) {
+		running.Go(func() {
+			err := c.Update(t.Context(), []string{low, high}, func(values map[string]*client.Value) ([]client.Op, error) {
+				a, b := values[low].Data, values[high].Data
+				if string(a) != string(b) {
+					t.Errorf("read %v and %v, want equal values", a, b)
+				}
+				return []client.Op{client.PutOp(low, append(a, i)), client.PutOp(high, append(b, i))}, nil
+			})
+			if err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	running.Wait()
+	if v, err := c.Get(t.Context(), low); err != nil || len(v.Data) != updates {
+		t.Errorf("got %+v, %v, want %d bytes", v, err, updates)
 	}
 }
 

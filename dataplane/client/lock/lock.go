@@ -163,7 +163,7 @@ func (k keys) nextToken(ctx context.Context, c *client.Client) (isUnchanged clie
 // clocks say. After a restore or an unsafe recovery, this holds if the clients' clocks differ by less than the outage.
 func (l *Lock) Token() int64 { return l.token }
 
-// Check returns a check for a transaction on keys with the lock's hash tag. It holds only for this owner.
+// Check returns a check for a transaction on any keys. It holds only for this owner.
 func (l *Lock) Check() client.Check { return client.Equals(l.keys.lock, l.value) }
 
 // Context returns a context that is cancelled when the lock is lost or released. Its cause is the error of Err.

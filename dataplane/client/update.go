@@ -1,0 +1,70 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"slices"
+)
+
+// Update reads keys at one point in time, calls compute with their values, and applies the writes that compute
+// returns. All this is atomic: if one of the keys has changed meanwhile, Update waits briefly and starts again.
+// So compute may run several times, and must have no side effects.
+//
+// The map lacks the keys that have no value. compute may also write keys that it has not read; the limit is 128 keys
+// in all. If compute returns an error or no operation, Update writes nothing and returns that error or nil.
+//
+// One deadline covers all rounds. If conflicts use it up, the error wraps ErrPreconditionFailed. Only after
+// ErrOutcomeUnknown may the writes have been applied, so that another call could apply them twice.
+func (c *Client) Update(ctx context.Context, keys []string, compute func(values map[string]*Value) ([]Op, error)) error {
+	ctx, cancel := c.withDefaultTimeout(ctx)
+	defer cancel()
+	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
+	delays := newDelays(firstRetryDelay, maxRetryDelay)
+	for round := 1; ; round++ {
+		values, checks, err := c.readForUpdate(ctx, keys)
+		if err != nil {
+			return err
+		}
+		writes, err := compute(values)
+		if err != nil || len(writes) == 0 {
+			return err
+		}
+		result, err := c.Txn().If(checks...).Then(writes...).Do(ctx)
+		if err != nil || result.Succeeded {
+			return err
+		}
+		if err := pauseBeforeWrite(ctx, delays.NextBackOff(), responseGrace); err != nil {
+			return &Error{
+				Operation: "update", Key: checks[result.FailedCheck].key, Kind: ErrPreconditionFailed,
+				Detail: fmt.Sprintf("another client changed the key in round %d", round), retryable: true, stopReason: err,
+			}
+		}
+	}
+}
+
+// readForUpdate returns the values of keys, and checks that hold while the keys are unchanged. The final checks come
+// first, because a response names only the first check that fails.
+func (c *Client) readForUpdate(ctx context.Context, keys []string) (map[string]*Value, []Check, error) {
+	txn := c.Txn()
+	for _, key := range keys {
+		txn.Then(GetOp(key))
+	}
+	read, err := txn.Do(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	values := map[string]*Value{}
+	var present, absent []Check
+	for i, key := range keys {
+		v := read.Results[i].Value
+		if v == nil {
+			absent = append(absent, Absent(key))
+			continue
+		}
+		values[key] = v
+		check := ETag(key, v.ETag)
+		check.isFinal = true
+		present = append(present, check)
+	}
+	return values, append(present, absent...), nil
+}
