@@ -50,6 +50,8 @@ func (c etcdClients) newCall(w speed.Workload, connection int, next func() strin
 	s := c[connection%len(c)]
 	return func(ctx context.Context, _ int) error {
 		switch {
+		case w.IsTransaction:
+			return s.transact(ctx, w.IsRead, next, value)
 		case w.IsRead:
 			return s.expect(ctx, next(), value)
 		case w.Pipeline == 0:
@@ -70,7 +72,28 @@ func (s *etcdGRPC) expect(ctx context.Context, key string, value []byte) error {
 	if err := s.do(ctx, clientv3.OpGet(key), &response); err != nil {
 		return err
 	}
-	if found := response.Get().Kvs; len(found) != 1 || !bytes.Equal(found[0].Value, value) {
+	return expectValue(response.Get(), key, value)
+}
+
+// transact writes or reads two keys in a transaction. It chooses them as for Holdfast.
+func (s *etcdGRPC) transact(ctx context.Context, isRead bool, next func() string, value []byte) error {
+	keys, err := bench.KeysOfTwoPartitions(next)
+	if err != nil {
+		return err
+	}
+	if !isRead {
+		return s.PutAll(ctx, keys, value)
+	}
+	var response clientv3.OpResponse
+	err = s.do(ctx, clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpGet(keys[0]), clientv3.OpGet(keys[1])}, nil), &response)
+	for i := 0; err == nil && i < len(keys); i++ {
+		err = expectValue((*clientv3.GetResponse)(response.Txn().Responses[i].GetResponseRange()), keys[i], value)
+	}
+	return err
+}
+
+func expectValue(response *clientv3.GetResponse, key string, value []byte) error {
+	if found := response.Kvs; len(found) != 1 || !bytes.Equal(found[0].Value, value) {
 		return fmt.Errorf("%s has %v, not the value", key, found)
 	}
 	return nil

@@ -1,6 +1,6 @@
 // Command measure starts clusters on this machine, sends requests to them, and prints
 // what it measured. Each kind of measurement is a subcommand; make measure WHAT=growth
-// runs one. Only recovery checks its results; the others fail only if a measurement could not be made.
+// runs one. Only recovery and transactions check their results; the others fail only if a measurement could not be made.
 package main
 
 import (
@@ -10,21 +10,22 @@ import (
 
 func main() {
 	cli.Main("Measure clusters on this machine.", &struct {
-		Growth      growthCommand      `cmd:"" help:"CPU time and p99 of PUTs and GETs with more keys, nodes, partitions, and larger values."`
-		Recovery    recoveryCommand    `cmd:"" help:"How soon the throughput is back after an overload, and after slow disks."`
-		Memory      memoryCommand      `cmd:"" help:"Memory of the nodes under writes, and the time until a killed node is in sync."`
-		Elastic     elasticCommand     `cmd:"" help:"Latency and time while a node joins, is drained, and comes back."`
-		Routing     routingCommand     `cmd:"" help:"Compare the Go client's server-side and direct routing."`
-		Largevalues largeValuesCommand `cmd:"" help:"Latency of small requests beside connections that write large values."`
-		Idle        idleCommand        `cmd:"" help:"CPU time and memory of nodes and coordinators that get no requests."`
-		Failover    failoverCommand    `cmd:"" help:"Kill and restart a server of the cluster library's example, and check all values."`
-		Builds      buildsCommand      `cmd:"" help:"Compare the CPU time of an operation in several builds, with an identical control."`
-		Batches     batchesCommand     `cmd:"" help:"Compare PUTs in batches with single ones."`
-		Listing     listingCommand     `cmd:"" help:"Pages of keys at random places, and streams of all keys."`
-		Watches     watchesCommand     `cmd:"" help:"How soon a watch shows a write, and what many watches cost."`
-		Consoles    consolesCommand    `cmd:"" help:"What open consoles add to the CPU time of a request."`
-		Load        loadCommand        `cmd:"" help:"Send requests to servers that run already."`
-		IdleApp     idleAppCommand     `cmd:"" hidden:"" help:"An application that idle measures."`
+		Growth       growthCommand       `cmd:"" help:"CPU time and p99 of PUTs and GETs with more keys, nodes, partitions, and larger values."`
+		Recovery     recoveryCommand     `cmd:"" help:"How soon the throughput is back after an overload, and after slow disks."`
+		Memory       memoryCommand       `cmd:"" help:"Memory of the nodes under writes, and the time until a killed node is in sync."`
+		Elastic      elasticCommand      `cmd:"" help:"Latency and time while a node joins, is drained, and comes back."`
+		Routing      routingCommand      `cmd:"" help:"Compare the Go client's server-side and direct routing."`
+		Largevalues  largeValuesCommand  `cmd:"" help:"Latency of small requests beside connections that write large values."`
+		Idle         idleCommand         `cmd:"" help:"CPU time and memory of nodes and coordinators that get no requests."`
+		Failover     failoverCommand     `cmd:"" help:"Kill and restart a server of the cluster library's example, and check all values."`
+		Builds       buildsCommand       `cmd:"" help:"Compare the CPU time of an operation in several builds, with an identical control."`
+		Batches      batchesCommand      `cmd:"" help:"Compare PUTs in batches with single ones."`
+		Transactions transactionsCommand `cmd:"" help:"Latency of a transaction over two partitions, and fairness when many clients compete for few keys."`
+		Listing      listingCommand      `cmd:"" help:"Pages of keys at random places, and streams of all keys."`
+		Watches      watchesCommand      `cmd:"" help:"How soon a watch shows a write, and what many watches cost."`
+		Consoles     consolesCommand     `cmd:"" help:"What open consoles add to the CPU time of a request."`
+		Load         loadCommand         `cmd:"" help:"Send requests to servers that run already."`
+		IdleApp      idleAppCommand      `cmd:"" hidden:"" help:"An application that idle measures."`
 	}{})
 }
 

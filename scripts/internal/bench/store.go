@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
@@ -40,6 +42,17 @@ const SpreadPrefix = "key-"
 
 // KeyName returns the key with a number. Keys sort as their numbers do.
 func KeyName(prefix string, number int) string { return fmt.Sprintf("%s%09d", prefix, number) }
+
+// KeysOfTwoPartitions draws a key from each half of the hash slots, so any cluster with several partitions separates them.
+func KeysOfTwoPartitions(next func() string) ([]string, error) {
+	first := next()
+	for range 1000 {
+		if second := next(); partition.OfString(second, 2) != partition.OfString(first, 2) {
+			return []string{first, second}, nil
+		}
+	}
+	return nil, errors.New("found no keys of two partitions: use more keys")
+}
 
 // Calls opens stores, spread over the targets, and returns a call for each store.
 func Calls(targets []string, open func(target string) Store, count int, newCall func(s Store) load.Call) (calls []load.Call, closeAll func()) {
@@ -109,7 +122,7 @@ func (s *HoldfastStore) PutAll(_ context.Context, keys []string, value []byte) e
 	return nil
 }
 
-// PutTogether sets up to 128 keys of one hash slot with a transaction.
+// PutTogether sets up to 128 keys with a transaction.
 func (s *HoldfastStore) PutTogether(keys []string, value []byte) error {
 	return Post(&s.Conn, "/v1/txn", append(appendPuts([]byte(`{"then":[`), value, keys...), "]}"...), nil)
 }

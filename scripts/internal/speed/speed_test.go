@@ -103,7 +103,7 @@ func TestHTTPWorkloads(t *testing.T) {
 	defer conn.Close()
 	seen := map[string]bool{"": true}
 	for name, w := range workloads {
-		call := w.httpCall(conn, atRandom([]string{"k"}), []byte("v"))
+		call := w.httpCall(conn, atRandom([]string{"foo", "bar"}), []byte("v"))
 		for i := 0; i < 2 && w.Pipeline == 0; i++ {
 			if err := call(t.Context(), i); (err != nil) != w.IsRead {
 				t.Fatalf("%s: %v; want an error only for a read of the wrong value", name, err)

@@ -17,9 +17,10 @@ import (
 
 // Workload is one kind of requests for random keys.
 type Workload struct {
-	Title    string
-	IsRead   bool
-	Pipeline int // commands that a connection sends at once in the Redis protocol; 0: HTTP
+	Title         string
+	IsRead        bool
+	IsTransaction bool // each request has two keys of different partitions
+	Pipeline      int  // commands that a connection sends at once in the Redis protocol; 0: HTTP
 
 	hasTTL     bool // all values expire after an hour
 	isKeyed    bool // each write has an Idempotency-Key
@@ -33,6 +34,8 @@ var workloads = map[string]Workload{
 	"get":              {Title: "GET", IsRead: true},
 	"get-ttl":          {Title: "GET with a TTL", IsRead: true, hasTTL: true},
 	"get-connect":      {Title: "GET with a new connection", IsRead: true, reconnects: true},
+	"txn":              {Title: "Transaction of 2 PUTs", IsTransaction: true},
+	"txn-get":          {Title: "Transaction of 2 GETs", IsTransaction: true, IsRead: true},
 	"set":              {Title: "Redis SET", Pipeline: 1},
 	"set-16":           {Title: "Redis SET, pipelines of 16", Pipeline: 16},
 	"set-16-ttl":       {Title: "Redis SET with a TTL, pipelines of 16", Pipeline: 16, hasTTL: true},
@@ -128,7 +131,32 @@ func (s *System) connect(ctx context.Context, w Workload, routes []route, connec
 	return c, nil
 }
 
+func (w Workload) transactionCall(conn *load.Conn, next func() string, value []byte) load.Call {
+	valueMember := fmt.Appendf(nil, `"value":%q`, value)
+	members := `"op":"get"`
+	if !w.IsRead {
+		members = `"op":"put",` + string(valueMember)
+	}
+	return func(context.Context, int) error {
+		keys, err := bench.KeysOfTwoPartitions(next)
+		if err != nil {
+			return err
+		}
+		body, err := conn.Do(&load.Request{
+			Method: http.MethodPost, Path: "/v1/txn", Header: "Content-Type: application/json\r\n",
+			Body: fmt.Appendf(nil, `{"then":[{"key":%q,%s},{"key":%q,%s}]}`, keys[0], members, keys[1], members),
+		})
+		if err == nil && w.IsRead && bytes.Count(body, valueMember) != len(keys) {
+			return fmt.Errorf("a read of %q returned %.300q, not both values", keys, body)
+		}
+		return err
+	}
+}
+
 func (w Workload) httpCall(conn *load.Conn, next func() string, value []byte) load.Call {
+	if w.IsTransaction {
+		return w.transactionCall(conn, next, value)
+	}
 	return func(context.Context, int) error {
 		r := load.Request{Method: http.MethodGet, Path: "/v1/kv/" + next()}
 		if !w.IsRead {
