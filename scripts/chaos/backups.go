@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
+	"github.com/holdfast-io/holdfast/scripts/internal/ledger"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -104,6 +105,7 @@ func (b *backups) run(ctx context.Context) (err error) {
 		if before < numberKeys {
 			continue
 		}
+		requested := time.Now()
 		out, err := b.create(ctx, dir, name).CombinedOutput()
 		if ctx.Err() != nil {
 			break
@@ -119,7 +121,7 @@ func (b *backups) run(ctx context.Context) (err error) {
 		after := b.acknowledged.Load()
 		// The deletion comes first: it must keep what the new backup shares with the old ones.
 		_, err = r.Delete(context.WithoutCancel(ctx), kept...)
-		if err = errors.Join(err, checkNumbers(context.WithoutCancel(ctx), r, name, before, after+1)); err != nil {
+		if err = errors.Join(err, b.check(context.WithoutCancel(ctx), r, name, requested, before, after+1)); err != nil {
 			return err
 		}
 		kept = []string{name}
@@ -141,21 +143,27 @@ func (b *backups) create(ctx context.Context, dir, name string) *exec.Cmd {
 	return cmd
 }
 
-// checkNumbers reads a whole backup. Its numbers must be consecutive, and the highest one between two limits.
-func checkNumbers(ctx context.Context, r backup.Repository, name string, lowest, highest int64) error {
+// check reads a whole backup, and checks its accounts and its numbers.
+func (b *backups) check(ctx context.Context, r backup.Repository, name string, requested time.Time, lowest, highest int64) error {
 	var mu sync.Mutex
 	var numbers []int64
+	accounts := ledger.State{}
 	m, err := r.Open(ctx, name)
 	if err == nil {
 		err = m.EachPartition(ctx, 0, func(ctx context.Context, id partition.ID) error {
 			return r.Read(ctx, m, id, backup.Visitor{Value: func(v backup.Value) error {
-				if !strings.HasPrefix(string(v.Key), numberPrefix) {
+				isNumber := strings.HasPrefix(string(v.Key), numberPrefix)
+				if !isNumber && !strings.HasPrefix(string(v.Key), ledger.Prefix) {
 					return nil
 				}
 				n, err := strconv.ParseInt(string(v.Value), 10, 64)
 				mu.Lock()
 				defer mu.Unlock()
-				numbers = append(numbers, n)
+				if isNumber {
+					numbers = append(numbers, n)
+				} else {
+					accounts[string(v.Key)] = n
+				}
 				return err
 			}})
 		})
@@ -163,6 +171,16 @@ func checkNumbers(ctx context.Context, r backup.Repository, name string, lowest,
 	if err != nil {
 		return violation("backup %s cannot be read: %v", name, err)
 	}
+	if b.ledger != nil {
+		if err := b.ledger.Audit(accounts, requested); err != nil {
+			return violation("backup %s: %v", name, err)
+		}
+	}
+	return checkNumbers(name, numbers, lowest, highest)
+}
+
+// checkNumbers checks that the numbers of a backup are consecutive, and the highest one between two limits.
+func checkNumbers(name string, numbers []int64, lowest, highest int64) error {
 	slices.Sort(numbers)
 	numbers = slices.Compact(numbers)
 	if len(numbers) != numberKeys || numbers[numberKeys-1]-numbers[0] != numberKeys-1 {

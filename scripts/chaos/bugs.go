@@ -17,12 +17,18 @@ type bug struct {
 	lie          func(path string) bool // the paths whose fsync has no effect
 	isRace       bool                   // only the race detector notices the bug
 	backups      int                    // this value replaces the flag -backups
+	tellers      int                    // this value replaces the flag -tellers
 	restoreEvery int                    // this value replaces the flag -restore
 }
 
 func edit(file, old, replacement string) []overlay.Edit {
 	return []overlay.Edit{{File: file, Old: old, New: replacement}}
 }
+
+// recoveryAborts makes a participant drop its part of a committed transaction whose driver has died (rule X5).
+var recoveryAborts = append(
+	edit("dataplane/internal/replication/twophase/recover.go", "d.finish(entry.Branch(branch[0]))", "d.finish(entry.Abort)"),
+	edit("dataplane/internal/replication/twophase/recover.go", "d.finish(o.Step.Branch)", "d.finish(entry.Abort)")...)
 
 var faultBugs = []bug{
 	{name: "ignored-wal-error", noticedBy: "failed disk", edits: edit("dataplane/internal/storage/wal_writer.go",
@@ -49,6 +55,11 @@ var faultBugs = []bug{
 		edit("dataplane/internal/replication/replica/commit.go", "case r.isHeld():", "case r.isHeld() && false:"),
 		edit("dataplane/capture_node.go", "return n.executors.Hold(q)",
 			`if n.cfg.NodeID == "n2" { <-time.After(100 * time.Millisecond) }; return n.executors.Hold(q)`)...)},
+	{name: "torn-transfer", noticedBy: killNode, tellers: 16, edits: recoveryAborts},
+	{name: "torn-read", noticedBy: "restart node", tellers: 16, edits: edit("dataplane/internal/replication/twophase/read.go",
+		"if isUnchanged {", "if isUnchanged || true {")},
+	{name: "kept-commit-record", noticedBy: killNode, tellers: 16, edits: edit("dataplane/internal/replication/twophase/recover.go",
+		"d.then(d.forget)", "d.then(ignore)")},
 	{name: "long-pause", noticedBy: "stale requests", edits: edit("transport/httpguard/pause.go",
 		"maxPause = 10 * time.Second", "maxPause = time.Hour")},
 	{name: "any-directory", noticedBy: "returning directory", edits: edit("coordinator/internal/raftgroup/raft_stream.go",
@@ -73,6 +84,7 @@ var powerBugs = []bug{
 	{name: "partitions", lie: matches("partitions/*.db")},
 	{name: "raft", lie: func(path string) bool { return matches("raft.db")(path) || matches("progress")(path) }},
 	{name: "store", lie: matches("store.json*")},
+	{name: "torn-transfer", edits: recoveryAborts},
 }
 
 var damageBugs = []bug{

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/ledger"
 	"github.com/holdfast-io/holdfast/scripts/internal/network"
 	"github.com/holdfast-io/holdfast/scripts/internal/partitionlog"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
@@ -28,6 +29,7 @@ type faultsCommand struct {
 	Readers    int           `default:"1" help:"Further clients for each node, which only read there, also while the node is paused or cut off."`
 	Lists      int           `default:"6" help:"Further clients, which list, and send batches and transactions."`
 	Redis      int           `default:"4" help:"Further clients, which send Redis commands for the same keys, to both Redis ports."`
+	Tellers    int           `default:"4" help:"Further clients, which make transfers between 1,000 accounts without hash tags. Half of them use Redis, unless -redis is 0."`
 	Watches    int           `default:"8" help:"Clients that watch keys, and continue at other nodes."`
 	Backups    int           `help:"Make one backup after another, and check that each is from one point in time. The faults continue until there are this many backups."`
 	Keys       int           `default:"24" help:"Keys in use at a time."`
@@ -72,6 +74,7 @@ func (c *faultsCommand) Run(ctx context.Context) error {
 		return c.runBugs(ctx, faultBugs, func(b *bug) trial {
 			flags := *c
 			flags.Backups = max(c.Backups, b.backups)
+			flags.Tellers = max(c.Tellers, b.tellers)
 			return flags.newTrial(kindNamed(b.noticedBy))
 		})
 	}
@@ -131,6 +134,7 @@ const (
 	firstReader      = 5001
 	numberWriter     = 6001
 	firstRedis       = 7001
+	firstTeller      = 8001
 )
 
 // faultsTest injects faults under load, and checks the whole history at the end.
@@ -150,9 +154,15 @@ func (t *faultsTest) run(ctx context.Context) error {
 	if !t.only.isLong { // large values would change the disks' free space, and cause failovers on a busy machine
 		t.workload.LargeOneIn = f.Large
 	}
+	if f.Tellers > 0 && !t.only.isLong {
+		t.ledger = new(ledger.Ledger)
+	}
 	watching := workload.StartWatchers(ctx, workload.NewWatchers(t.workload, f.Watches, firstWatcher, f.Seed))
 	err := t.injectUnderLoad(ctx)
 	took := time.Since(t.start)
+	if err == nil {
+		err = t.checkAccounts(ctx, t.workload)
+	}
 	if err == nil {
 		err = t.checkService(ctx, watching)
 	}
@@ -164,6 +174,9 @@ func (t *faultsTest) run(ctx context.Context) error {
 	operations := t.history.Operations()
 	outages := printReport(os.Stdout, operations, append(t.faults, t.starved...), took)
 	fmt.Printf("%d writes were retried with their Idempotency-Key, and got the first response\n", t.workload.Retries.Load())
+	if t.ledger != nil {
+		fmt.Println(t.ledger.Summarize(t.start))
+	}
 	findings := workload.Check(operations, streams, f.Partitions, f.CheckTimeout, filepath.Join(t.dir, visualizationFile))
 	err = errors.Join(err, checkFindings(findings))
 	if f.Longest != noLimit {
@@ -200,6 +213,9 @@ func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
 	load.Go(func() error { t.watchRecovery(loading); return nil })
 	load.Go(func() error { t.starved = t.watchStarvation(loading); return nil })
 	if !t.only.isLong {
+		for i := range t.flags.Tellers {
+			load.Go(func() error { return t.runTeller(loading, t.workload, firstTeller+i, t.flags.Seed) })
+		}
 		b := &backups{nemesis: t.nemesis, nodes: t.cluster.Nodes}
 		if t.flags.Backups > 0 {
 			load.Go(func() error { return b.writeNumbers(loading) })
@@ -280,7 +296,7 @@ func (t *faultsTest) checkEnough() error {
 	if n := countAcknowledged(t.history.Operations()); n < wantWrites || len(t.faults) < wantFaults {
 		return inconclusive("%d acknowledged writes and %d faults, want at least %d and %d", n, len(t.faults), wantWrites, wantFaults)
 	}
-	return nil
+	return t.checkEnoughTransfers(t.flags.Redis > 0 && t.flags.Tellers > 1)
 }
 
 // checkEnoughOfEach returns an error if there were hardly any lists, transactions, Redis commands or watches.

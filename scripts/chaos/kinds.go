@@ -58,6 +58,7 @@ var kinds = []kind{
 	{name: killAllNodes, exampleWeight: 8, inject: kill(allNodes, time.Second)},
 	{name: "kill coordinator", weight: 8, exampleWeight: 7, inject: kill(oneCoordinator, 3*time.Second)},
 	{name: "kill coordinators", weight: 6, exampleWeight: 6, inject: kill(allCoordinators, 3*time.Second)},
+	{name: "transfers without coordinators", weight: 3, isAlone: true, inject: (*nemesis).transferWithoutCoordinators},
 	{name: "kill everything", weight: 3, inject: kill(allMembers, time.Second), outage: outageLimit{10 * time.Second, true}},
 	{name: "pause node", weight: 16, exampleWeight: 20, inject: pause(oneNode)},
 	{name: "pause coordinator", weight: 6, exampleWeight: 7, inject: pause(oneCoordinator)},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
+	"github.com/holdfast-io/holdfast/scripts/internal/ledger"
 	"github.com/holdfast-io/holdfast/scripts/internal/network"
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
@@ -38,6 +39,7 @@ type nemesis struct {
 	names    *dnsServer       // nil: members have no host names
 	history  *history.Recorder
 	workload *workload.Workload // nil: the nodes are example applications
+	ledger   *ledger.Ledger     // nil: the trial has no tellers
 	start    time.Time
 	random   *rand.Rand
 

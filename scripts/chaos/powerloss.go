@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cli"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
+	"github.com/holdfast-io/holdfast/scripts/internal/ledger"
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
 	"github.com/holdfast-io/holdfast/transport/wait"
@@ -27,6 +29,7 @@ type powerLossCommand struct {
 	Losses     int           `default:"20" help:"Number of power losses. A run that proves nothing gets up to twice as many."`
 	Nodes      int           `default:"5" help:"Data nodes."`
 	Partitions int           `default:"16" help:"Partitions."`
+	Tellers    int           `default:"6" help:"Clients that make transfers between 1,000 accounts without hash tags. Half of them use Redis."`
 	Sync       time.Duration `default:"2ms" help:"Delay of each fsync."`
 	Restore    int           `default:"10" help:"Number of power losses from one restore of the coordinators' directories to the next. The directories come from an earlier backup. 0: never."`
 }
@@ -72,6 +75,10 @@ func (t *powerLossTest) run(ctx context.Context) (err error) {
 		{Nodes: t.cluster.Nodes, Start: t.start, History: t.history, Prefix: "small", Keys: 24, Pause: 10 * time.Millisecond},
 		{Nodes: t.cluster.Nodes, Start: t.start, History: t.history, Prefix: "large", Keys: 16, Pause: 20 * time.Millisecond, ValueSize: 64 << 10},
 	}
+	if t.flags.Tellers > 0 {
+		t.ledger = new(ledger.Ledger)
+		defer func() { fmt.Println(t.ledger.Summarize(t.start)) }()
+	}
 	err = t.runRounds(ctx)
 	p := &t.power
 	acknowledged := countAcknowledged(t.history.Operations())
@@ -81,7 +88,7 @@ func (t *powerLossTest) run(ctx context.Context) (err error) {
 		p.coordinators.Bytes, p.coordinators.Names, p.nodes.Bytes, p.nodes.Names)
 	switch {
 	case err == nil:
-		return p.checkEnough(acknowledged)
+		return t.checkEnough()
 	case p.count == 0, ctx.Err() != nil, errors.Is(err, errViolation), errors.As(err, new(cli.Inconclusive)):
 		return err
 	}
@@ -101,8 +108,12 @@ func (p *powerLosses) checkEnough(acknowledged int) error {
 	return nil
 }
 
+func (t *powerLossTest) checkEnough() error {
+	return cmp.Or(t.power.checkEnough(countAcknowledged(t.history.Operations())), t.checkEnoughTransfers(t.flags.Tellers > 1))
+}
+
 func (t *powerLossTest) runRounds(ctx context.Context) error {
-	for p := &t.power; p.count < t.flags.Losses || (p.count < 2*t.flags.Losses && p.checkEnough(countAcknowledged(t.history.Operations())) != nil); {
+	for p := &t.power; p.count < t.flags.Losses || (p.count < 2*t.flags.Losses && t.checkEnough() != nil); {
 		if err := errors.Join(t.cutPowerUnderLoad(ctx), ctx.Err()); err != nil {
 			return err
 		}
@@ -127,6 +138,10 @@ func (t *powerLossTest) cutPowerUnderLoad(ctx context.Context) error {
 			}
 			load.Go(func() error { return run(loading, number, t.flags.Seed) })
 		}
+	}
+	for i := range t.flags.Tellers {
+		seed := t.random.Uint64()
+		load.Go(func() error { return t.runTeller(loading, t.workloads[0], firstTeller+i, seed) })
 	}
 	admin := rand.New(rand.NewPCG(t.random.Uint64(), 0))
 	load.Go(func() error { t.sendAdminCommands(loading, admin); return nil })
@@ -177,7 +192,7 @@ func (t *powerLossTest) keysOfRound() (keys []string) {
 }
 
 // check reads keys, which are sorted. Their histories must be linearizable, all replicas must be equal, and
-// no node may have lost its store.
+// no node may have lost its store. All accounts must be right.
 func (t *powerLossTest) check(ctx context.Context, keys []string) error {
 	t.clients++
 	if err := t.workloads[0].ReadKeys(ctx, t.clients, keys); err != nil {
@@ -191,6 +206,9 @@ func (t *powerLossTest) check(ctx context.Context, keys []string) error {
 	})
 	verdict := history.Check(operations, t.flags.CheckTimeout, filepath.Join(t.dir, visualizationFile))
 	if err := checkVerdict(&verdict); err != nil {
+		return err
+	}
+	if err := t.checkAccounts(ctx, t.workloads[0]); err != nil {
 		return err
 	}
 	if err := workload.WaitForHashChecks(ctx, t.cluster, t.flags.Partitions); err != nil {

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
 )
@@ -84,6 +85,14 @@ func New(partitions int, operations []history.Operation, streams []*Stream) *Log
 		p.followed = mergeSpans(p.followed)
 	}
 	return l
+}
+
+// MarkCounters says that clients outside the history increment the keys with a prefix. Watches may show any value of
+// these keys. All other checks apply to them.
+func (l *Log) MarkCounters(prefix string) {
+	for name, k := range l.keys {
+		k.isIncremented = k.isIncremented || strings.HasPrefix(name, prefix)
+	}
 }
 
 func (l *Log) fail(format string, args ...any) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
+	"github.com/holdfast-io/holdfast/scripts/internal/ledger"
 	"github.com/holdfast-io/holdfast/scripts/internal/partitionlog"
 )
 
@@ -49,10 +50,11 @@ func Check(operations []history.Operation, streams []*partitionlog.Stream, parti
 	}
 	f.Violations, f.GroupReads = CheckGroups(operations)
 	log := partitionlog.New(partitions, operations, streams)
+	log.MarkCounters(ledger.Prefix)
 	f.Ordered = log.CheckOrder(operations, streams)
 	f.Watches = *log.CheckWatches(streams)
 	f.Violations = append(f.Violations, log.Violations...)
-	f.Verdict = history.Check(operations, timeout, visualization)
+	f.Verdict = history.Check(withoutLedger(operations), timeout, visualization)
 	return f
 }
 

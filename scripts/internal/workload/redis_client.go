@@ -43,11 +43,7 @@ func (w *Workload) newRedisClient(number int, seed uint64) *redisClient {
 // of all clients RESP3. An error means that a reply contradicts the documentation.
 func (w *Workload) RunRedisClient(ctx context.Context, number int, seed uint64) (err error) {
 	c := w.newRedisClient(number, seed)
-	defer func() {
-		for m := range c.conns {
-			c.disconnect(m)
-		}
-	}()
+	defer c.close()
 	for err == nil && wait.Sleep(ctx, Between(c.Random, 0, 2*w.Pause+time.Millisecond)) {
 		keys := w.keys(time.Since(c.Start))
 		if w.HasGroups && c.Random.IntN(3) == 0 {
@@ -227,6 +223,12 @@ func (c *redisClient) connect(m *cluster.Member) (*redistest.Conn, error) {
 	}
 	c.conns[m] = conn
 	return conn, nil
+}
+
+func (c *redisClient) close() {
+	for m := range c.conns {
+		c.disconnect(m)
+	}
 }
 
 func (c *redisClient) disconnect(m *cluster.Member) {

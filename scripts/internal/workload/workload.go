@@ -141,12 +141,18 @@ func (c *Client) anyKey() string {
 
 // execute sends an operation and records it.
 func (c *Client) execute(o *history.Operation, withRetry bool) error {
-	if c.clients != nil {
-		c.Session.Client = c.clients[c.w.chooseNode(c.Random)]
-	}
+	c.Session.Client = c.chooseClient()
 	err := c.Do(o, operationTimeout, withRetry)
 	c.w.History.Add(*o)
 	return err
+}
+
+// chooseClient returns the Go client for the next operation.
+func (c *Client) chooseClient() *client.Client {
+	if c.clients != nil {
+		return c.clients[c.w.chooseNode(c.Random)]
+	}
+	return c.Session.Client
 }
 
 // chooseNode returns a random node that can respond, or any node if none can. If clients used
