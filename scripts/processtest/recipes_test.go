@@ -95,6 +95,18 @@ func TestLockRecipeHasOneOwner(t *testing.T) {
 	}
 }
 
+// Concurrent workers neither overdraw an account nor share an address.
+func TestTransferAndIndexRecipesUnderContention(t *testing.T) {
+	plainOnly(t)
+	t.Parallel()
+	worker := startWorker(t, start(t, cluster.Options{Nodes: 3, Partitions: 16}).Nodes[0].HTTP)
+	worker.want("holdfast put accounts/ada 100")
+	worker.want("(for i in {1..5}; do transfer ada bob 30 & done; wait) | grep -c insufficient", "2")
+	worker.want(`echo $(holdfast get accounts/ada) $(holdfast get accounts/bob)`, "10 90")
+	worker.want(`(for i in {1..5}; do register $i ada@example.com & done; wait) | grep -o '"succeeded":true'`, `"succeeded":true`)
+	worker.want(`[[ $(holdfast list users/) == users/$(holdfast get emails/ada@example.com) ]] && echo unique`, "unique")
+}
+
 // Other workers have claimed the oldest 100 jobs. A worker finds the next one, and no job is claimed twice.
 func TestQueueRecipeLooksBeyondClaimedJobs(t *testing.T) {
 	plainOnly(t)
