@@ -3,11 +3,13 @@ package client
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
+	"time"
 )
 
 // Update reads keys at one point in time, calls compute with their values, and applies the writes that compute
-// returns. All this is atomic: if one of the keys has changed meanwhile, Update waits briefly and starts again.
+// returns. All this is atomic: if one of the keys has changed meanwhile, Update pauses and starts again.
 // So compute may run several times, and must have no side effects.
 //
 // The map lacks the keys that have no value. compute may also write keys that it has not read; the limit is 128 keys
@@ -19,8 +21,9 @@ func (c *Client) Update(ctx context.Context, keys []string, compute func(values 
 	ctx, cancel := c.withDefaultTimeout(ctx)
 	defer cancel()
 	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
-	delays := newDelays(firstRetryDelay, maxRetryDelay)
+	deadline, _ := ctx.Deadline()
 	for round := 1; ; round++ {
+		began := time.Now()
 		values, checks, err := c.readForUpdate(ctx, keys)
 		if err != nil {
 			return err
@@ -33,13 +36,22 @@ func (c *Client) Update(ctx context.Context, keys []string, compute func(values 
 		if err != nil || result.Succeeded {
 			return err
 		}
-		if err := pauseBeforeWrite(ctx, delays.NextBackOff(), responseGrace); err != nil {
+		pause := conflictDelay(round, time.Since(began), time.Until(deadline))
+		if err := pauseBeforeWrite(ctx, pause, responseGrace); err != nil {
 			return &Error{
 				Operation: "update", Key: checks[result.FailedCheck].key, Kind: ErrPreconditionFailed,
 				Detail: fmt.Sprintf("another client changed the key in round %d", round), retryable: true, stopReason: err,
 			}
 		}
 	}
+}
+
+// conflictDelay returns a random pause after a round that has failed. The first pause lasts as long as many rounds, so
+// that the queues at the locks drain. Later pauses shrink, to favour the clients that have waited longest. With 64
+// clients on 10 keys, exponential backoff had a third of the throughput, and starved some clients.
+func conflictDelay(round int, took, timeLeft time.Duration) time.Duration {
+	longest := min(64*took, 4*time.Second) / time.Duration(min(round, 16))
+	return rand.N(max(firstRetryDelay, min(longest, timeLeft/3)))
 }
 
 // readForUpdate returns the values of keys, and checks that hold while the keys are unchanged. The final checks come
