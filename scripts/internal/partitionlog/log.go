@@ -49,11 +49,12 @@ type change struct {
 // key is what is known of a key.
 type key struct {
 	partition     int
-	changes       []change // the changes are sorted by sequence
-	hasRemoval    bool     // the key may have been removed at a sequence that no response names
-	isDeleted     bool     // a client may have deleted the key
-	isExpiring    bool     // a client may have written the key with a TTL
-	isIncremented bool     // the key's values are numbers, which are not unique
+	changes       []change             // the changes are sorted by sequence
+	redisDeletes  []*history.Operation // the Redis commands that may have deleted the key
+	hasRemoval    bool                 // the key may have been removed at a sequence that no response names
+	isDeleted     bool                 // a client may have deleted the key
+	isExpiring    bool                 // a client may have written the key with a TTL
+	isIncremented bool                 // the key's values are numbers, which are not unique
 }
 
 // span is a range of sequences: after from, up to to.
@@ -161,6 +162,9 @@ func (l *Log) noteRequest(o *history.Operation) {
 		if o.Outcome == history.NotApplied || o.Outcome == history.ConditionFailed {
 			continue
 		}
+		if o.IsRedis && r.Kind == history.Delete {
+			k.redisDeletes = append(k.redisDeletes, o)
+		}
 		k.isIncremented = k.isIncremented || r.Kind == history.Increment
 		k.isDeleted = k.isDeleted || r.Kind == history.Delete
 		k.isExpiring = k.isExpiring || r.TTL > 0
@@ -226,6 +230,14 @@ func (l *Log) mayBeRemoved(k *key, s span) bool {
 		}
 	}
 	return true
+}
+
+// maySeeUnloggedDelete reports whether an operation may have shared its commit with a delete of the key. Concurrent
+// Redis commands at one node do that, and the log has only their last value.
+func (k *key) maySeeUnloggedDelete(o *history.Operation) bool {
+	return o.IsRedis && slices.ContainsFunc(k.redisDeletes, func(d *history.Operation) bool {
+		return d != o && d.Node == o.Node && d.Call <= o.Return && (o.Call <= d.Return || d.Outcome == history.Unknown)
+	})
 }
 
 // mergeSpans returns spans that do not overlap, in order.

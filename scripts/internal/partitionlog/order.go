@@ -83,6 +83,7 @@ func (l *Log) addResponses(responses [][]*response, o *history.Operation) {
 		switch {
 		case p.IsWrite() && ok:
 			get(id).write = sequence
+		case p.Kind == history.Get && !p.Found && l.keys[p.Key].maySeeUnloggedDelete(o):
 		case p.Kind == history.Get && (ok || !p.Found):
 			listed[p.Key] = true
 			a := get(id)

@@ -103,6 +103,32 @@ func TestCheckOrder(t *testing.T) {
 	}
 }
 
+// A watch has shown that the log has no delete. Only a command that can share its commit with one may miss the key.
+func TestDeleteInSharedCommit(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		node    string
+		call    int
+		isRedis bool
+		want    string
+	}{
+		"shared":       {"n1", 3, true, ""},
+		"another node": {"n2", 3, true, "has no a"},
+		"later":        {"n1", 6, true, "has no a"},
+		"HTTP":         {"n1", 3, false, "has no a"},
+	} {
+		operations := []history.Operation{
+			at(0, 1, put("a", 1)), at(8, 9, put("a", 3)),
+			at(2, 5, history.Operation{Kind: history.Delete, Key: "a", Found: true, Node: "n1", IsRedis: true}),
+			at(c.call, 7, history.Operation{Kind: history.Get, Key: "a", Node: c.node, IsRedis: c.isRedis}),
+		}
+		l := New(1, operations, nil)
+		l.partitions[0].followed = []span{{0, 3}}
+		l.CheckOrder(operations, nil)
+		compare(t, name, l.Violations, c.want)
+	}
+}
+
 func compare(t *testing.T, name string, violations []string, want string) {
 	t.Helper()
 	got := strings.Join(violations, "\n")
