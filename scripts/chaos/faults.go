@@ -296,7 +296,7 @@ func (t *faultsTest) checkEnough() error {
 	if n := countAcknowledged(t.history.Operations()); n < wantWrites || len(t.faults) < wantFaults {
 		return inconclusive("%d acknowledged writes and %d faults, want at least %d and %d", n, len(t.faults), wantWrites, wantFaults)
 	}
-	return t.checkEnoughTransfers(t.flags.Redis > 0 && t.flags.Tellers > 1)
+	return t.checkEnoughTransfers(wantFaults, t.flags.Redis > 0 && t.flags.Tellers > 1)
 }
 
 // checkEnoughOfEach returns an error if there were hardly any lists, transactions, Redis commands or watches.

@@ -109,7 +109,7 @@ func (p *powerLosses) checkEnough(acknowledged int) error {
 }
 
 func (t *powerLossTest) checkEnough() error {
-	return cmp.Or(t.power.checkEnough(countAcknowledged(t.history.Operations())), t.checkEnoughTransfers(t.flags.Tellers > 1))
+	return cmp.Or(t.power.checkEnough(countAcknowledged(t.history.Operations())), t.checkEnoughTransfers(t.flags.Losses, t.flags.Tellers > 1))
 }
 
 func (t *powerLossTest) runRounds(ctx context.Context) error {

@@ -11,9 +11,6 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// minTransfers is the fewest transfers, or sums of groups, that prove something.
-const minTransfers = 5
-
 // runTeller makes transfers across partitions until ctx is done.
 func (n *nemesis) runTeller(ctx context.Context, w *workload.Workload, number int, seed uint64) error {
 	if err := w.RunTeller(ctx, n.ledger, number, seed); err != nil {
@@ -69,12 +66,12 @@ func (n *nemesis) awaitNoLocks(ctx context.Context) error {
 }
 
 // checkEnoughTransfers returns an error if the tellers prove nothing.
-func (n *nemesis) checkEnoughTransfers(wantsRedis bool) error {
+func (n *nemesis) checkEnoughTransfers(want int, wantsRedis bool) error {
 	if n.ledger == nil {
 		return nil
 	}
-	if s := n.ledger.Summarize(n.start); min(s.HTTP, s.GroupReads) < minTransfers || (wantsRedis && s.Redis < minTransfers) {
-		return inconclusive("%v; want at least %d sums, and transfers over each protocol", s, minTransfers)
+	if s := n.ledger.Summarize(n.start); min(s.HTTP, s.GroupReads) < want || (wantsRedis && s.Redis < want) {
+		return inconclusive("%v; want at least %d sums, and transfers over each protocol", s, want)
 	}
 	return nil
 }
@@ -94,7 +91,7 @@ func (n *nemesis) transferWithoutCoordinators(ctx context.Context, kind string) 
 	n.sleepBetween(ctx, 0, 3*time.Second) // the time often exceeds a lease
 	since := time.Now()
 	err := await(context.WithoutCancel(ctx), n.cluster, "transfers commit without coordinators", func(context.Context) error {
-		if s := n.ledger.Summarize(since); s.HTTP+s.Redis < minTransfers {
+		if s := n.ledger.Summarize(since); s.HTTP+s.Redis < 10 {
 			return errors.New(s.String())
 		}
 		return nil
