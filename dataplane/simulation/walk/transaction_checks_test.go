@@ -35,7 +35,8 @@ func (w *walk) checkResult(c *call, d routing.Decision) {
 // checkStep checks an entry before it joins the committed log. Like checkVerdict, it notices a broken rule even if no
 // second race lets a client see the effect.
 func (s *replicaSet) checkStep(e *entry.Entry) error {
-	switch step := e.Step(); e.Kind {
+	step := e.Step()
+	switch e.Kind {
 	case entry.Prepare:
 		if slices.ContainsFunc(s.committed, func(o *entry.Entry) bool { return o.Kind == entry.Prepare && o.Step().ID == step.ID }) {
 			return errors.New("the try has locked its keys before")

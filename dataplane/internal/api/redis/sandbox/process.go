@@ -37,7 +37,7 @@ func startProcess() (*process, error) {
 	defer closeAll(requestsIn, repliesOut, outputOut)
 	w := &process{pipes: newPipes(repliesIn, requestsOut), output: outputIn, files: []*os.File{requestsOut, repliesIn, outputIn}}
 	if err = errors.Join(err, requestsErr, repliesErr, outputErr); err == nil {
-		w.process, err = os.StartProcess(path, []string{workerName}, &os.ProcAttr{ //nolint:gosec // the path is that of this binary
+		w.process, err = os.StartProcess(path, []string{workerName}, &os.ProcAttr{
 			Env: workerEnvironment, Files: []*os.File{requestsIn, outputOut, outputOut, repliesFile: repliesOut},
 			Sys: &syscall.SysProcAttr{Setpgid: true}, // Ctrl-C is for the node, which finishes its commands
 		})
