@@ -13,7 +13,8 @@ import (
 // So compute may run several times, and must have no side effects.
 //
 // The map lacks the keys that have no value. compute may also write keys that it has not read; the limit is 128 keys
-// in all. If compute returns an error or no operation, Update writes nothing and returns that error or nil.
+// in all, and one write for each. If compute returns an error or no operation, Update writes nothing and returns that
+// error or nil.
 //
 // One deadline covers all rounds. If conflicts use it up, the error wraps ErrPreconditionFailed. Only after
 // ErrOutcomeUnknown may the writes have been applied, so that another call could apply them twice.
@@ -57,6 +58,9 @@ func conflictDelay(round int, took, timeLeft time.Duration) time.Duration {
 // readForUpdate returns the values of keys, and checks that hold while the keys are unchanged. The final checks come
 // first, because a response names only the first check that fails.
 func (c *Client) readForUpdate(ctx context.Context, keys []string) (map[string]*Value, []Check, error) {
+	if len(keys) == 0 { // a node rejects an empty transaction
+		return map[string]*Value{}, nil, nil
+	}
 	txn := c.Txn()
 	for _, key := range keys {
 		txn.Then(GetOp(key))

@@ -75,3 +75,23 @@ func TestUpdate(t *testing.T) {
 		})
 	}
 }
+
+func TestUpdateWithoutKeysOnlyWrites(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		node := newFakeNode()
+		var transactions atomic.Int32
+		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodPost {
+				transactions.Add(1)
+			}
+			node.ServeHTTP(w, r)
+		})
+		err := newClient(t, url).Update(t.Context(), nil, func(map[string]*client.Value) ([]client.Op, error) {
+			return []client.Op{client.PutOp("k", []byte("new"))}, nil
+		})
+		if err != nil || transactions.Load() != 1 {
+			t.Errorf("got %v after %d transactions, want nil after 1", err, transactions.Load())
+		}
+	})
+}
