@@ -301,6 +301,10 @@ var findingCases = map[string]struct {
 	"old locks": {func(s *scene) {
 		s.stats(2).OldLocks = []OldLock{{Partition: 1, Home: 3, Age: mapjson.Seconds(time.Minute), LockedKeys: 2}}
 	}, "warning old-locks", []string{"they wait for partition-3", "At n2, partition-1 has 2 locked keys"}},
+	"old locks below min-in-sync": {func(s *scene) {
+		s.kill(3, 4)
+		s.stats(2).OldLocks = []OldLock{{Partition: 0, Home: 3, Age: mapjson.Seconds(time.Minute), LockedKeys: 2}}
+	}, "critical node-down, warning old-locks", []string{"they wait for partition-0", "60 s for more in-sync replicas"}},
 	"hot key": {func(s *scene) { s.stats(2).HotPartition = &HotPartition{Partition: 3, Requests: 1840, Share: 0.31} },
 		"info hot-key", []string{"A key in partition-3 is hot", "1840 requests per second, 31 %", "Hot keys"}},
 

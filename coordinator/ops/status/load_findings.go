@@ -116,13 +116,15 @@ func (d *diagnosis) checkOldLocks() {
 	for _, id := range nodes {
 		for _, l := range d.byID[id].Stats.OldLocks {
 			cause := l.Home
+			waitsFor := cause.String()
 			if c, ok := d.local.Map.Partition(l.Partition); ok && len(c.Replicas) < c.MinInSync {
 				cause = l.Partition // the partition cannot log the end of its own lock
+				waitsFor = "more in-sync replicas"
 			}
 			awaited = append(awaited, cause)
 			oldest = max(oldest, time.Duration(l.Age))
-			details = append(details, fmt.Sprintf("At %s, %v has %s; its oldest lock has waited %s for %v.",
-				id, l.Partition, plural(l.LockedKeys, "locked key", "locked keys"), duration(time.Duration(l.Age)), cause))
+			details = append(details, fmt.Sprintf("At %s, %v has %s; its oldest lock has waited %s for %s.",
+				id, l.Partition, plural(l.LockedKeys, "locked key", "locked keys"), duration(time.Duration(l.Age)), waitsFor))
 		}
 	}
 	slices.Sort(awaited)

@@ -223,7 +223,7 @@ type Status struct {
 	Corrupt          []mapclient.CorruptReplica
 	Unverified       []partition.ID
 	SlowNodes        []partition.NodeID // these nodes delay writes; the list may have duplicates
-	Transactions     []Transactions     // only serving primaries with locks or commit records
+	Transactions     []Transactions     // only primaries with locks or commit records
 }
 
 // Transactions describes the unfinished transactions of a partition.
@@ -270,9 +270,6 @@ func (s *Status) add(r *replica.Status) {
 	switch {
 	case r.Role == replica.Serving:
 		s.Serving++
-		if r.Transactions.Locks+r.Transactions.CommitRecords > 0 {
-			s.Transactions = append(s.Transactions, Transactions{r.Partition, r.Transactions})
-		}
 	case r.Role >= replica.Waiting:
 		s.NotServing++
 	case r.Role == replica.Secondary:
@@ -283,6 +280,10 @@ func (s *Status) add(r *replica.Status) {
 	}
 	if r.Role >= replica.Committing && r.Last > r.Committed {
 		s.Uncommitted = max(s.Uncommitted, r.Last-r.Committed)
+	}
+	// A new primary below min-in-sync cannot complete its takeover, but its locks already block reads.
+	if r.Role >= replica.Committing && r.Transactions.Locks+r.Transactions.CommitRecords > 0 {
+		s.Transactions = append(s.Transactions, Transactions{r.Partition, r.Transactions})
 	}
 	if r.NotServingSince != replica.NoTime {
 		s.PendingTakeovers = append(s.PendingTakeovers, PendingTakeover{Partition: r.Partition, Epoch: r.Epoch, Since: r.NotServingSince})
