@@ -182,7 +182,7 @@ func TestOldLocksNameTheirHomeAndSurviveFullDisk(t *testing.T) {
 		s.setPrimary(2, "")
 		s.isDiskFull.Store(true)
 		<-time.After(status.OldLockAge)
-		if code, body := s.do("n4", http.MethodGet, s.keys[0]+"?timeout=1s", nil); code != 503 || !strings.Contains(body, "partition-0 was still locked") {
+		if code, body := s.do("n4", http.MethodGet, s.keys[0]+"?timeout=1s", nil); code != 503 || !strings.Contains(body, "partition-0 is locked") {
 			t.Errorf("got %d %s, want 503 because of the lock", code, body)
 		}
 		(<-s.begin(t.Context(), "?timeout=1s")).want(t, 503, "partition-2 had no primary")

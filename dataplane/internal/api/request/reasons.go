@@ -33,7 +33,7 @@ func (s *Service) UnavailableReason(o *Forwarded, waited time.Duration) string {
 		}
 	}
 	if o.Decision.Reason == routing.KeyLocked {
-		return "a key in " + name + " was still locked by a transaction after " + timeout + "; holdfast status shows what old locks wait for"
+		return "a key in " + name + " is locked by a transaction; holdfast status shows what old locks wait for"
 	}
 	return "the primary of " + name + " could not serve the request within " + timeout
 }
