@@ -239,6 +239,15 @@ type txnCommand struct {
 	File           string  `arg:"" optional:"" help:"File with the transaction as JSON: checks, then and else. Without it, or if it is -, the command reads standard input."`
 }
 
+// Help returns the details for --help.
+func (*txnCommand) Help() string {
+	return `A transaction takes up to 128 keys of any partitions. If a check fails, the exit code is 3. Example:
+
+  {"checks":[{"key":"ada","value":"100"}],
+   "then":[{"op":"increment","key":"ada","delta":-70},
+           {"op":"increment","key":"bob","delta":70}]}`
+}
+
 // Run runs a transaction and prints its result, both in the JSON of the HTTP interface.
 func (c *txnCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	in, err := t.openInput(c.File)

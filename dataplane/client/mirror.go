@@ -14,8 +14,8 @@ import (
 // Mirror is a local copy of the keys with a prefix, with their values. It follows all changes until Close.
 // Its methods are safe for concurrent use, and need no server.
 //
-// Readers never see a part of a transaction. Changes of different partitions may become visible in a different
-// order than they were made.
+// A transaction's changes in one partition become visible together. Changes of different partitions become visible
+// in any order, even those of one transaction. Give keys one hash tag if readers must see them change together.
 type Mirror struct {
 	view      atomic.Pointer[View]
 	currentAt atomic.Pointer[time.Time]

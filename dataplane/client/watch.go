@@ -52,7 +52,7 @@ type Event struct {
 	Refreshed bool // with EventPut, the value is the same, but expires at another time
 	Expired   bool // with EventDelete, the value has expired
 	// Partition and Sequence identify a change. The changes of a partition come in the order of their
-	// sequences. The changes of one transaction have the same sequence, and come one after another.
+	// sequences. A transaction's changes in one partition have the same sequence, and come one after another.
 	Partition partition.ID
 	Sequence  uint64
 	// Behind lists partitions whose newest changes the node may not know yet. Only EventBookmark sets the field.

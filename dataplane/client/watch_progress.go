@@ -80,7 +80,7 @@ func (p *watchProgress) resync() Event {
 
 // isDuplicate reports whether the application has received a change already, and notes the change. Streams replay
 // what follows their cursor. before are the events that come before the change in the same message: all changes of
-// a transaction have one sequence, and come together.
+// a transaction in one partition have one sequence, and come together.
 func (p *watchProgress) isDuplicate(e *watchEvent, before []Event) bool {
 	if n := len(before); n > 0 && before[n-1].Partition == e.Partition && before[n-1].Sequence == e.Sequence {
 		return false

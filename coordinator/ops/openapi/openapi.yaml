@@ -2244,7 +2244,7 @@ components:
         - required: [key_base64]
       additionalProperties: false
     WatchMessage:
-      description: Events that belong together. All changes of a transaction are in one message.
+      description: Events that belong together. A transaction's changes in one partition are in one message.
       type: object
       required: [events]
       properties:

@@ -152,7 +152,7 @@ func (t *Target) matches(w *entry.Entry) bool {
 const maxMessageBytes = 1 << 20
 
 // split returns the events in parts of at most about maxMessageBytes. The changes of one entry stay
-// together, because a transaction must not be seen in parts.
+// together, because a transaction's changes in one partition are atomic.
 func split(events []Event) (parts [][]Event) {
 	size := 0
 	start := 0
