@@ -89,6 +89,13 @@ func FitBudgets(c *dataplane.Config, limit int64) error {
 		mib(limit), mib(memoryNeeded(c, limit)*10/9))
 }
 
+// lacksScriptMemory reports whether a script worker has no room within a limit. A user who sets the number of workers
+// accepts the risk. Call it before FitBudgets.
+func lacksScriptMemory(c *dataplane.Config, limit int64) bool {
+	defaults := dataplane.Config{}.WithDefaults()
+	return c.RedisAddr != "" && limit != 0 && limit < limitPerWorker && c.Redis.ScriptWorkers == defaults.Redis.ScriptWorkers
+}
+
 // memoryNeeded is the most memory that a node uses with its budgets, in bytes. With a low limit
 // the base is smaller, because the runtime collects garbage more often.
 func memoryNeeded(c *dataplane.Config, limit int64) int64 {

@@ -21,6 +21,10 @@ import (
 // them, and sets the soft limit of the Go runtime. It returns an error if the budgets do not fit.
 func ApplyToNode(c *dataplane.Config) error {
 	limit := readLimit(c.Logger)
+	if lacksScriptMemory(c, limit) {
+		c.Redis.LacksScriptMemory = true
+		c.Logger.Warn("Redis scripts disabled: the memory limit is below 512 MiB; raise it, or set --redis-script-workers 1", "cgroup_limit", mib(limit))
+	}
 	if err := FitBudgets(c, limit); err != nil {
 		return err
 	}

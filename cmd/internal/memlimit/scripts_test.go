@@ -19,3 +19,17 @@ func TestScriptWorkersFitTheLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestSmallLimitDisablesScripts(t *testing.T) {
+	t.Parallel()
+	for limit, want := range map[int64]bool{0: false, 511 << 20: true, 512 << 20: false} {
+		c := dataplane.Config{RedisAddr: "127.0.0.1:0"}.WithDefaults()
+		if got := lacksScriptMemory(&c, limit); got != want {
+			t.Errorf("%s: got %t, want %t", mib(limit), got, want)
+		}
+		c.Redis.ScriptWorkers = 1
+		if lacksScriptMemory(&c, limit) {
+			t.Errorf("%s: the user's worker is disabled", mib(limit))
+		}
+	}
+}

@@ -33,6 +33,7 @@ var (
 	errEarlierFailure = request.NewUnavailable("an earlier command of the pipeline has failed; this one was not applied")
 	errConflict       = request.NewUnavailable("other clients changed the keys repeatedly; nothing was applied")
 	errQueueTimeout   = request.NewUnavailable("earlier commands for the same keys took too long; nothing was applied")
+	errSlowCommands   = request.NewUnavailable("the commands of the transaction have not finished in time; nothing was applied")
 	errPartial        = &request.Error{Kind: request.KindOutcomeUnknown, Detail: "some keys may have been changed, and others not; read them to find out"}
 )
 

@@ -148,6 +148,7 @@ func (g *group) evaluate(j *job) error {
 	if err := j.evaluate(values); err != nil {
 		return err
 	}
+	j.reply.Detach() // a short reply must not keep a large value, whose memory the job does not hold
 	m := member{job: j}
 	for _, shared := range g.copies {
 		if v := private[string(shared.key)]; v.isChanged() && !j.reply.IsError() {

@@ -187,7 +187,7 @@ func planHRandField(r invocation) (plan, error) {
 	case count < -maxElements:
 		return plan{}, replyError("ERR value is out of range: HRANDFIELD returns at most " + strconv.Itoa(maxElements) + " fields")
 	}
-	return r.onHash(reading, func(h *hash) resp.Reply {
+	p := r.onHash(reading, func(h *hash) resp.Reply {
 		var items []resp.Reply
 		for _, i := range sample(len(h.index), int(min(count, maxElements))) {
 			items = append(items, h.elements[2*i].reply())
@@ -199,7 +199,9 @@ func planHRandField(r invocation) (plan, error) {
 			return resp.Pairs(items...)
 		}
 		return resp.Array(items...)
-	}), nil
+	})
+	p.growth += int(max(0, -count)) * 2 * resp.Null.Size() // even a hash with one field has such a reply
+	return p, nil
 }
 
 // sample returns up to count different random numbers below n. With a negative count, the numbers may repeat.

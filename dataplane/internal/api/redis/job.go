@@ -166,9 +166,9 @@ func (j *job) evaluate(values []*value) error {
 	if err := j.hold(j.growth); err != nil {
 		return err
 	}
-	var limits *scriptLimits
+	var limits *jobLimits
 	if j.bind != nil {
-		limits = &scriptLimits{server: j.server, timeLeft: j.scriptTime, hold: j.hold}
+		limits = j.newLimits()
 		j.bind(limits)
 	}
 	j.reply = j.apply(values)
@@ -178,12 +178,21 @@ func (j *job) evaluate(values []*value) error {
 	return j.holdReply(&j.reply)
 }
 
-// scriptTime returns the time for the job's next script. Other jobs that wait for this one keep time for their commit.
-func (j *job) scriptTime() time.Duration {
+// jobLimits is what a job lends to its scripts, and to its transaction.
+type jobLimits struct {
+	server   *Server
+	timeLeft func() time.Duration
+	hold     func(bytes int) error // reserves memory until the job ends
+	err      error                 // fails the whole job
+}
+
+// newLimits returns the limits of one run. If other jobs wait for this one, they keep most of the time for their commit.
+func (j *job) newLimits() *jobLimits {
+	var kept time.Duration
 	if j.mustNotWait {
-		return j.call.TimeLeft() / 4
+		kept = j.call.TimeLeft() * 3 / 4
 	}
-	return j.call.TimeLeft()
+	return &jobLimits{server: j.server, timeLeft: func() time.Duration { return j.call.TimeLeft() - kept }, hold: j.hold}
 }
 
 func (j *job) do(op replica.Operation) *request.Result {

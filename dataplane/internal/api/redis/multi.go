@@ -21,6 +21,8 @@ type multi struct {
 	rejection error // why a command was not queued
 	queued    []queuedCommand
 	bytes     int // the size of the keys and the commands
+
+	limits *jobLimits // nil unless EXEC runs a script, or a command with a growth
 }
 
 // watchedKey is a key with the ETag that WATCH has read. The ETag is zero if the key had no value.
@@ -192,7 +194,7 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 		j.growth = j.growth + p.growth
 		j.hidesAbsence = j.hidesAbsence || p.hidesAbsence
 	}
-	j.bind = bindAll(plans)
+	j.bind = m.bindAll(plans)
 	if len(j.keys) > 0 {
 		j.slot = slotOf(j.keys)
 	}
@@ -213,6 +215,37 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 		}
 	}
 	return j, nil
+}
+
+// bindAll returns the bind of a transaction, or nil if all its commands are cheap.
+func (m *multi) bindAll(plans []plan) func(*jobLimits) {
+	if !slices.ContainsFunc(plans, func(p plan) bool { return p.bind != nil || p.growth > 0 }) {
+		return nil
+	}
+	return func(l *jobLimits) {
+		m.limits = l
+		for i := range plans {
+			if bind := plans[i].bind; bind != nil {
+				bind(l)
+			}
+		}
+	}
+}
+
+// checkLimits returns the error that ends the transaction after a command. It reserves memory for a reply with
+// elements, which can be many times as large as their hash or list.
+func (m *multi) checkLimits(p *plan, reply *resp.Reply) error {
+	l := m.limits
+	switch {
+	case l == nil:
+		return nil
+	case l.err != nil:
+	case l.timeLeft() <= 0:
+		l.err = errSlowCommands
+	case p.growth > 0 && reply.Items != nil:
+		l.err = l.hold(reply.Size())
+	}
+	return l.err
 }
 
 // run runs the commands that have keys, and sets their replies. values has the watched keys, and then the keys of
@@ -238,6 +271,9 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 		rest = rest[len(p.keys):]
 		if work > maxTransactionWork {
 			return errTooLarge.reply()
+		}
+		if err := m.checkLimits(p, &replies[i]); err != nil {
+			return resp.Error(err.Error())
 		}
 	}
 	return resp.Array(replies...)

@@ -28,8 +28,8 @@ type plan struct {
 	needsNoData bool                             // onCopies does not look at the bytes of a value
 	growth      int                              // onCopies may allocate this many bytes, and passes over its whole values
 
-	// bind is set if onCopies runs scripts. The job calls it first.
-	bind func(*scriptLimits)
+	// bind is set if onCopies may need much time or memory, as scripts do. The job calls it first.
+	bind func(*jobLimits)
 }
 
 // reading returns the plan of a command that changes nothing.

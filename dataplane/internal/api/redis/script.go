@@ -26,6 +26,7 @@ const (
 
 const (
 	errNoScript       replyError = "NOSCRIPT No matching script. Please use EVAL."
+	errNoScriptMemory replyError = "ERR scripts are disabled, because the node's memory limit is below 512 MiB; raise the limit, or set --redis-script-workers 1"
 	errScriptTooLarge replyError = "ERR a script may have 256 KiB; pass data as arguments"
 )
 
@@ -34,35 +35,13 @@ var (
 	errScriptWorker   = request.NewUnavailable("the worker process for scripts has failed; nothing was applied. The node's log has the reason")
 )
 
-// scriptLimits is what a job lends to its scripts.
-type scriptLimits struct {
-	server   *Server
-	timeLeft func() time.Duration
-	hold     func(bytes int) error // reserves memory until the job ends
-	err      error                 // a script sets a retryable error, which fails the whole job
-}
-
-// bindAll returns the bind of a transaction, or nil if it has no script.
-func bindAll(plans []plan) func(*scriptLimits) {
-	if !slices.ContainsFunc(plans, func(p plan) bool { return p.bind != nil }) {
-		return nil
-	}
-	return func(l *scriptLimits) {
-		for i := range plans {
-			if bind := plans[i].bind; bind != nil {
-				bind(l)
-			}
-		}
-	}
-}
-
 // script is a parsed EVAL.
 type script struct {
 	text       []byte
 	keys, args [][]byte
 	verbs      access.Verbs // the caller has these permissions for each key, and no command may need more
 	maxValue   int
-	limits     *scriptLimits
+	limits     *jobLimits
 	work       int // counts toward maxScriptWork
 }
 
@@ -97,7 +76,7 @@ func planEval(r invocation) (plan, error) {
 	if !isReadOnly && r.name == "eval" {
 		s.verbs |= access.Write
 	}
-	return plan{verbs: s.verbs, onCopies: s.run, bind: func(l *scriptLimits) { s.limits = l }}, err
+	return plan{verbs: s.verbs, onCopies: s.run, bind: func(l *jobLimits) { s.limits = l }}, err
 }
 
 // parseHeader checks the size of a script, and its first line if that is like "#!lua flags=no-writes".
@@ -146,9 +125,6 @@ func (d drafts) newBytes() (size int) {
 
 func (s *script) run(values []*value) resp.Reply {
 	l := s.limits
-	if l.err != nil { // an earlier script of the transaction has failed
-		return resp.Error(l.err.Error())
-	}
 	s.work = 0
 	own := drafts{}
 	for _, v := range values {
@@ -222,6 +198,9 @@ func (l Limits) scriptTime() time.Duration { return l.Timeout / 3 }
 
 // runScript runs a script in a worker, counts it, and translates the errors.
 func (s *Server) runScript(timeout time.Duration, run *sandbox.Script) (resp.Reply, error) {
+	if s.limits.LacksScriptMemory {
+		return resp.Null, errNoScriptMemory
+	}
 	ctx, cancel := context.WithTimeout(s.ctx, timeout)
 	defer cancel()
 	began := time.Now()
@@ -255,7 +234,7 @@ func (c *conn) evalWithoutKeys(args [][]byte) resp.Reply {
 		return c.errorReply(err, severalSlots)
 	}
 	call := c.newCall()
-	limits := scriptLimits{server: c.server, timeLeft: call.TimeLeft, hold: func(bytes int) error {
+	limits := jobLimits{server: c.server, timeLeft: call.TimeLeft, hold: func(bytes int) error {
 		if bytes > maxUnreserved-minShare {
 			return replyError("ERR a script without keys may return 64 KiB; declare a key")
 		}

@@ -61,6 +61,16 @@ func TestScriptWithoutWorkerFailsItsTransaction(t *testing.T) {
 	})
 }
 
+func TestScriptsWithoutMemory(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		n.server.limits.LacksScriptMemory = true
+		for _, command := range []string{"EVAL return 0", "EVAL return 1 k", "SCRIPT LOAD return"} {
+			n.dial(PlainPort).run(command + " -> -" + string(errNoScriptMemory))
+		}
+	})
+}
+
 func TestScriptLimits(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {

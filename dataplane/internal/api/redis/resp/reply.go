@@ -1,6 +1,9 @@
 package resp
 
-import "strconv"
+import (
+	"bytes"
+	"strconv"
+)
 
 // Version is a version of the protocol: 2 or 3.
 type Version int
@@ -112,6 +115,14 @@ func (r *Reply) In(v Version) Reply {
 		nested.Items = append(nested.Items, Array(r.Items[i:i+2]...))
 	}
 	return nested
+}
+
+// Detach copies the bytes that the reply shares with values.
+func (r *Reply) Detach() {
+	r.bytes = bytes.Clone(r.bytes)
+	for i := range r.Items {
+		r.Items[i].Detach()
+	}
 }
 
 // IsError reports whether the reply is an error.
