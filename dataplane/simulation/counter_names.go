@@ -210,6 +210,9 @@ var counterNames = [counters]string{
 	driversStopped:       "drivers that stopped",
 	backupLocksApplied:   "locks that a backup applied",
 	backupLocksDropped:   "locks that a backup dropped",
+	turnsUsed:            "writes in a turn",
+	turnsCancelled:       "cancelled turns",
+	turnsAbandoned:       "abandoned turns",
 
 	movesBegun:         "moves begun",
 	movesDone:          "moves completed",

@@ -226,6 +226,9 @@ const (
 	driversStopped
 	backupLocksApplied
 	backupLocksDropped
+	turnsUsed
+	turnsCancelled
+	turnsAbandoned
 
 	// Rebalancing.
 	movesBegun

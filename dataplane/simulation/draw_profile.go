@@ -46,6 +46,9 @@ func (w *world) drawTwoPhase(p *profile) {
 	case 1:
 		w.stressTransactions()
 	}
+	if p.spanning > 0 {
+		p.turns = w.oneOf(0, 0, 0.2)
+	}
 }
 
 // stressTransactions makes many transactions compete. Each needs dozens of messages, so the network is better between

@@ -37,29 +37,43 @@ func (p *process) handleCall(c *call) {
 		Action: c.action, Partition: c.key.partition, Key: c.key.name, Value: c.value, Condition: c.condition,
 		TTL: c.ttl, KeepTTL: c.keepTTL && c.action == replica.Put, Format: c.format, Idempotency: c.idempotency, Deadline: now.Add(c.timeout),
 	}}
-	action := c.action
 	if c.transaction != nil {
 		c.setTransaction(&q.op)
-		if c.isRead() {
-			action = replica.Get
-		}
 	}
+	if w := p.n.w; w.profile.turns > 0 && !c.isRead() && !c.probe && w.chance(w.profile.turns) {
+		q.startInTurn()
+		return
+	}
+	q.start()
+}
+
+// start executes a client's request.
+func (q *request) start() {
+	p := q.p
+	c := q.call
 	if c.spansPartitions() {
 		p.beginTransaction(c, q.op)
 		return
 	}
+	action := replica.Get
 	if !c.isRead() {
+		action = c.action
 		q.op.Request = p.newRequestID()
 		c.request = q.op.Request
 		p.n.w.callsByRequest[c.request] = c
 	}
-	p.requests = append(p.requests, q)
-	q.routing.Reset(q.op.Partition, action, q.op.Deadline)
+	q.open(action)
 	if c.action == replica.Get && p.n.w.chance(0.85) {
 		p.readLocally(q)
 		return
 	}
 	q.advance()
+}
+
+// open adds the request to those of its process. Routing takes it for an operation with that action.
+func (q *request) open(action replica.Action) {
+	q.p.requests = append(q.p.requests, q)
+	q.routing.Reset(q.op.Partition, action, q.op.Deadline)
 }
 
 func (p *process) newRequestID() entry.RequestID {

@@ -33,6 +33,7 @@ func runScript(t *testing.T, seeds uint64, round func(w *world)) {
 			p.callInterval = time.Hour
 			p.idempotent = 0
 			p.ttls = 0
+			p.turns = 0
 			w.settings = partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 4}
 			w.startFaults = func() {
 				for at := time.Duration(0); at < faultsEnd-faultsStart-4*time.Second; at += 4 * time.Second {

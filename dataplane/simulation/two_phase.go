@@ -124,8 +124,7 @@ func (d *transactionDriver) route(op replica.Operation, onVerdict func(routing.D
 			w.callsByRequest[op.Request] = d.call
 		}
 		q := &request{p: p, call: d.call, op: op, onVerdict: onVerdict}
-		p.requests = append(p.requests, q)
-		q.routing.Reset(op.Partition, op.Action, op.Deadline)
+		q.open(op.Action)
 		q.advance()
 	})
 }

@@ -68,7 +68,8 @@ func samples() map[string][]byte {
 			replica.Forgotten, replica.StorageFailed, replica.LeaseExpired, replica.Overloaded, replica.DiskFull, replica.InProgress, replica.KeyReused, replica.Decided,
 			replica.Voted, replica.Aborted, replica.Duplicate),
 		"numbers of holds":      numbers(replica.HoldNotServing, replica.HoldBusy, replica.HoldOver, replica.HoldNoLease, replica.Held),
-		"numbers of rejections": numbers(transaction.NotAnInteger, transaction.Overflow, transaction.TooLarge),
+		"numbers of rejections": numbers(transaction.NotAnInteger, transaction.Overflow, transaction.TooLarge, transaction.WrongType),
+		"numbers of turns":      numbers(replica.KeepTurn, replica.TakeTurn, replica.EndTurn, replica.CancelTurn),
 	}
 }
 

@@ -155,6 +155,19 @@ func TestLocksOutlastEntriesThatHomeVotedOn(t *testing.T) {
 	c.want("resolve", Aborted)
 }
 
+// A deposed primary does not know the locks of its successor.
+func TestFinishWithoutLockNeedsLease(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	c.setMinInSync(1)
+	c.advance(time.Second)
+	c.ask(c.step("with a lease", Finish, 1), Done)
+	c.now = c.now.Add(5 * time.Second) // the primary pauses
+	c.nodes["n2"].down = true
+	c.do("n1", c.step("without a lease", Finish, 2))
+	c.wantNoResponse("without a lease")
+}
+
 func TestLimitsRejectPrepareButNotFinish(t *testing.T) {
 	t.Parallel()
 	c := newServingCluster(t)

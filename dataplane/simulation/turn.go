@@ -1,0 +1,60 @@
+package simulation
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+)
+
+// startInTurn takes a turn for a write's keys, as a node does for a contended command. The write then ends the turn,
+// or follows its cancellation. Sometimes the node abandons both. No check knows about turns, because they only delay.
+func (q *request) startInTurn() {
+	w := q.p.n.w
+	id := w.random.Uint64() | 1
+	q.routeInOrder(q.turnOperations(replica.Turn{ID: id, Step: replica.TakeTurn}), func() {
+		switch x := w.random.Float64(); {
+		case x < 0.1 && w.allowsFaults():
+			w.coverage[turnsAbandoned]++
+		case x < 0.3:
+			w.coverage[turnsCancelled]++
+			q.routeInOrder(q.turnOperations(replica.Turn{ID: id, Step: replica.CancelTurn}), q.start)
+		default:
+			w.coverage[turnsUsed]++
+			q.op.Turn = replica.Turn{ID: id, Step: replica.EndTurn}
+			q.p.later(w.drawDuration(50*time.Millisecond), q.start)
+		}
+	})
+}
+
+// turnOperations returns an operation for each partition of the request, in the order of locks (rule X10).
+func (q *request) turnOperations(turn replica.Turn) (ops []replica.Operation) {
+	keys := [][]byte{q.op.Key}
+	if q.op.Transaction != nil {
+		keys = slices.Collect(q.op.Transaction.Keys)
+	}
+	var reads transaction.Transaction
+	for _, key := range keys {
+		reads.Then = append(reads.Then, transaction.Op{Action: transaction.Get, Key: key})
+	}
+	parts := reads.Split(q.p.n.w.settings.Partitions)
+	for _, id := range slices.Sorted(maps.Keys(parts)) {
+		t := &parts[id].Transaction
+		ops = append(ops, replica.Operation{Action: replica.Transact, Partition: id, Transaction: t, Value: t.Encode(), Turn: turn, Deadline: q.op.Deadline})
+	}
+	return ops
+}
+
+// routeInOrder routes one operation after the other as a read, whatever their verdicts are.
+func (q *request) routeInOrder(ops []replica.Operation, done func()) {
+	if len(ops) == 0 {
+		done()
+		return
+	}
+	next := &request{p: q.p, call: q.call, op: ops[0], onVerdict: func(routing.Decision) { q.routeInOrder(ops[1:], done) }}
+	next.open(replica.Get)
+	next.advance()
+}
