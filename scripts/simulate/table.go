@@ -20,6 +20,7 @@ const (
 	entryDir     = "dataplane/internal/kv/entry/"
 	holdDir      = "dataplane/internal/replication/hold/"
 	routingDir   = "dataplane/internal/replication/routing/"
+	twoPhaseDir  = "dataplane/internal/replication/twophase/"
 	watchDir     = "dataplane/internal/kv/watch/"
 	stateDir     = "coordinator/core/state/"
 	livenessDir  = "coordinator/core/liveness/"
@@ -28,7 +29,7 @@ const (
 )
 
 func allRules() []rule {
-	return slices.Concat(nodeRules, walkRules, transactionWalkRules, coordinatorRules, clusterVersionRules, ownerRules, libraryWriteRules, storageRules)
+	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, transactionWalkRules, coordinatorRules, clusterVersionRules, ownerRules, libraryWriteRules, storageRules)
 }
 
 // nodeRules has the rules of data nodes. Without one of them the cluster loses a write, returns an
@@ -52,10 +53,10 @@ var nodeRules = []rule{
 	{"W5 a primary responds to unlogged writes from before another primary", []edit{
 		{replicaDir + "adopt.go", "	r.rejectUnlogged()\n	r.follower = follower{}\n", "	r.follower = follower{}\n"},
 		{replicaDir + "adopt.go", "		r.respond(Response{Tag: w.tag, Outcome: Unknown})\n", "		if w.verdict != nil {\n			r.leaseWaiters = append(r.leaseWaiters, w)\n			continue\n		}\n		r.respond(Response{Tag: w.tag, Outcome: Unknown})\n"},
-		{replicaDir + "replica.go", "primary{queue: r.queue, removals: r.removals}", "primary{queue: r.queue, removals: r.removals, leaseWaiters: r.leaseWaiters}"},
+		{replicaDir + "replica.go", "removals: r.removals}", "removals: r.removals, leaseWaiters: r.leaseWaiters}"},
 	}},
 	{"W6 a response counts replicas that lack the entry", []edit{{replicaDir + "commit.go",
-		"if pr.inSync && pr.match >= result.Sequence {", "if pr != nil {"}}},
+		"if pr.inSync && pr.match >= sequence {", "if pr != nil {"}}},
 	{"C1 a proposal that was never sent withdraws one that may have been sent", []edit{{replicaDir + "change.go",
 		"if c.possiblySent > 0 {", "if false {"}}},
 	{"C2 a commit needs the replicas of the new set only", []edit{{replicaDir + "commit.go",

@@ -133,6 +133,7 @@ var testedRules = map[test][]rule{
 	{libraryDir, "^TestKV|^TestNoAcknowledgedWriteIsLost$", failedTest}:                             storageRules,
 	{"dataplane/simulation/walk", "^TestWalk$/^transactions$", failedWalk}:                          transactionWalkRules,
 	{"dataplane/simulation/walk", "^TestWalk$/^replication$", failedWalk}:                           walkRules,
+	{"dataplane/simulation", "^TestCompetingTransactions", failedTest}:                              lockOrderRules,
 	{stateDir, "ClusterVersion", failedTest}:                                                        clusterVersionRules,
 	{libraryDir + "simulation", "^TestLeasesNeverOverlap$/^owners$", failedSchedule}:                ownerRules,
 	{libraryDir + "simulation", "^TestDropsLoseNoAcknowledgedWrite$/^with_stores$", failedSchedule}: libraryWriteRules,
