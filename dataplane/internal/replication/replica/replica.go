@@ -242,9 +242,16 @@ func (r *replica) tick() {
 	r.timeOutOperations()
 }
 
+func (p *primary) hasWaitingOperations() bool {
+	return len(p.queue)+len(p.lockQueue.operations)+len(p.waiters)+len(p.leaseWaiters) > 0
+}
+
 // timeOutOperations responds to the operations whose deadline has passed. A logged write may still
 // commit, so its outcome is unknown.
 func (r *replica) timeOutOperations() {
+	if !r.hasWaitingOperations() && len(r.turns) == 0 { // the empty loops took 4 % of the instructions of a PUT
+		return
+	}
 	now := r.group.now
 	if r.turns.expire(now) || r.transactions.locks.hasFreed || r.lockQueue.hasTimedOut(now) {
 		r.retryLockQueue()

@@ -139,7 +139,7 @@ func (r *replica) dueAt() Time {
 // any tick. Only a replica in a steady state is quiescent: all of its operations, messages and changes have ended.
 func (r *replica) quiescentUntil() Time {
 	switch {
-	case len(r.queue)+len(r.lockQueue.operations)+len(r.waiters)+len(r.leaseWaiters) > 0, r.release.pending, r.isMarked(), r.unverified, r.isHeld(), r.isAvoidingFull():
+	case r.hasWaitingOperations(), r.release.pending, r.isMarked(), r.unverified, r.isHeld(), r.isAvoidingFull():
 		return NoTime
 	case r.role == Idle && r.state == nil, r.role == Secondary && r.ackDue == ackNone:
 		return never

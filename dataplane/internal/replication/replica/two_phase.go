@@ -190,6 +190,9 @@ func (p twoPhase) logEnd(op *Operation, e *entry.Entry) {
 
 // reportOverdue asks the node to recover old locks and commit records (X9).
 func (p twoPhase) reportOverdue() {
+	if len(p.transactions.byID) == 0 { // the empty search took 1 % of the instructions of a PUT
+		return
+	}
 	for _, e := range p.transactions.takeOverdue(p.group.now, p.loggedNow(), p.committed) {
 		p.group.out.Overdue = append(p.group.out.Overdue, Overdue{Partition: p.id, Step: *e.Step()})
 	}
