@@ -141,7 +141,8 @@ func keyExchanges(n *cluster.Member) []exchange {
 		{n, "POST /v1/txn", "", "", `{"checks":[{"key":"b","value":"1"}],"then":[{"op":"increment","key":"b","delta":41}]}`, 200, append([]string{"Idempotency-Key", "add"}, jsonBody...)},
 		{n, "POST /v1/txn", "", "", `{"checks":[{"key":"b","absent":true}],"else":[{"op":"get","key":"b"}],"return_current":true}`, 200, append([]string{"Holdfast-Explain", "1"}, jsonBody...)},
 		{n, "POST /v1/txn", "", "", `{"checks":[{"key":"b","absnet":true}]}`, 400, jsonBody},
-		{n, "POST /v1/txn", "", "", `{"then":[{"op":"delete","key":"{a}"},{"op":"delete","key":"{b}"}]}`, 422, jsonBody},
+		{n, "POST /v1/txn", "", "", `{"then":[{"op":"delete","key":"{a}"},{"op":"delete","key":"{b}"}]}`, 200, jsonBody},
+		{n, "POST /v1/txn", "", "", `{"then":[{"op":"delete","key":"{a}"},{"op":"increment","key":"b","delta":9223372036854775807}]}`, 422, jsonBody},
 		{n, "DELETE " + keys, "", "?confirm=all&limit=10", "", 200, nil},
 		{n, "DELETE " + keys, "", "?confirm=some", "", 400, nil},
 	}
