@@ -29,7 +29,7 @@ const (
 )
 
 func allRules() []rule {
-	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, transactionWalkRules, coordinatorRules, clusterVersionRules, ownerRules, libraryWriteRules, storageRules)
+	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, lateDuplicateRules, transactionWalkRules, coordinatorRules, clusterVersionRules, ownerRules, libraryWriteRules, storageRules)
 }
 
 // nodeRules has the rules of data nodes. Without one of them the cluster loses a write, returns an
@@ -160,8 +160,6 @@ var nodeRules = []rule{
 		"if r.respondToKnownRequest(&op) || r", "if r"}}},
 	{"Q2 a transaction is not remembered under its Idempotency-Key", []edit{{replicaDir + "transact.go",
 		"	e.Idempotency = op.Idempotency\n", ""}}},
-	{"Q3 a request below the lowest in-flight ID is applied", []edit{{replicaDir + "propose.go",
-		"	case forgotten:\n", "	case forgotten && false:\n"}}},
 	{"Q4 backpressure rejects a request before its ID is looked up", []edit{{replicaDir + "propose.go",
 		"	if r.respondToKnownRequest(&op) ||", "	if outcome := r.backpressure().rejection(&op); outcome != 0 {\n		r.respond(Response{Tag: op.Tag, Outcome: outcome})\n		return\n	}\n	if r.respondToKnownRequest(&op) ||"}}},
 	{"Q4 a primary accepts a forwarded write of another epoch", []edit{{replicaDir + "propose.go",
@@ -220,4 +218,10 @@ var nodeRules = []rule{
 		{watchDir + "hub.go", "// Watches returns the number", "func (h *Hub) skip(id partition.ID, to uint64) {\n	h.mu.Lock()\n	defer h.mu.Unlock()\n	h.feeds[id].at.Sequence, h.all = to, nil\n}\n\n// Watches returns the number"}}},
 	{"10 a watch begins before a change that another client has seen", []edit{{watchDir + "catch_up.go",
 		"if now != nil && (at == nil || now.covers(at)) {", "if now != nil {"}}},
+}
+
+// lateDuplicateRules need a duplicate that is too rare: thousands of schedules may pass without one.
+var lateDuplicateRules = []rule{
+	{"Q3 a request below the lowest in-flight ID is applied", []edit{{replicaDir + "propose.go",
+		"	case forgotten:\n", "	case forgotten && false:\n"}}},
 }

@@ -134,6 +134,7 @@ var testedRules = map[test][]rule{
 	{"dataplane/simulation/walk", "^TestWalk$/^transactions$", failedWalk}:                          transactionWalkRules,
 	{"dataplane/simulation/walk", "^TestWalk$/^replication$", failedWalk}:                           walkRules,
 	{"dataplane/simulation", "^TestCompetingTransactions", failedTest}:                              lockOrderRules,
+	{replicaDir, "^TestLateDuplicateOfClosedRequest", failedTest}:                                   lateDuplicateRules,
 	{stateDir, "ClusterVersion", failedTest}:                                                        clusterVersionRules,
 	{libraryDir + "simulation", "^TestLeasesNeverOverlap$/^owners$", failedSchedule}:                ownerRules,
 	{libraryDir + "simulation", "^TestDropsLoseNoAcknowledgedWrite$/^with_stores$", failedSchedule}: libraryWriteRules,

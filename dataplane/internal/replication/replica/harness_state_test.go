@@ -13,6 +13,7 @@ type testState struct {
 	values      map[string]*entry.Entry
 	requests    map[entry.RequestID]entry.Result
 	idempotency map[entry.IdempotencyID]entry.IdempotencyResult
+	lowestOpen  uint64 // all origins share it
 	unfinished  entry.Unfinished
 	applied     entry.Position
 	logged      entry.LoggedTime
@@ -67,6 +68,9 @@ func (s *testState) Get(key []byte) ([]byte, entry.Version, bool, error) {
 }
 
 func (s *testState) Request(id entry.RequestID) (entry.Result, bool, bool) {
+	if id.Counter < s.lowestOpen {
+		return entry.Result{}, false, true
+	}
 	r, ok := s.requests[id]
 	return r, ok, false
 }
@@ -103,6 +107,7 @@ func (s *testState) Apply(entries []*entry.Entry) {
 		}
 		if !e.Request.IsZero() {
 			s.requests[e.Request] = e.Result()
+			s.lowestOpen = max(s.lowestOpen, e.LowestOpen)
 		}
 	}
 }

@@ -368,3 +368,19 @@ func TestBackpressureRejectsWritesBeforeLogging(t *testing.T) {
 		c.want("put 3", Done)
 	}
 }
+
+func TestLateDuplicateOfClosedRequestIsRejected(t *testing.T) { // Q3
+	t.Parallel()
+	c := newServingCluster(t)
+	put := func(tag string, counter uint64) Operation {
+		op := c.operation(tag, Put, "a", tag)
+		op.Request = entry.RequestID{Origin: 1, Counter: counter}
+		op.LowestOpen = counter
+		return op
+	}
+	c.ask(put("first", 1), Done)
+	c.ask(put("second", 2), Done)
+	c.ask(put("duplicate", 1), Forgotten)
+	c.advance(time.Second)
+	c.wantValue("a", "second")
+}
