@@ -54,6 +54,7 @@ func withCluster(ctx context.Context, o cluster.Options, use func(ctx context.Co
 	o.Coordinators = 1
 	o.Nodes = 1
 	o.Partitions = 4
+	o.Redis = true
 	o.Secure = true // only a secure cluster has an RBAC policy
 	o.NodeFlags = []string{"--memtable-size", "256KiB", "--wal-retention", "256KiB", "--disk-reserve", "1MiB", "--shutdown-delay", "0s"}
 	c, err := cluster.New(o)
@@ -83,6 +84,9 @@ func writeDirectories(ctx context.Context, o cluster.Options) (*responses, error
 	err := withCluster(ctx, o, func(ctx context.Context, c *cluster.Cluster) error {
 		token, err := createPolicy(ctx, c)
 		if err != nil {
+			return err
+		}
+		if err := runRedis(ctx, c, redisWrites); err != nil {
 			return err
 		}
 		for _, e := range requests(token) {
@@ -119,6 +123,10 @@ func requests(token string) (all []exchange) {
 			write(http.MethodPut, path, "deleted")
 			write(http.MethodDelete, path, "")
 		}
+		if i%10 == 0 {
+			write(http.MethodPost, "/v1/txn", transfer("a", "b"), "Content-Type", "application/json") // the keys are in two partitions
+			write(http.MethodPost, "/v1/txn", transfer("a", "{a}b"), "Content-Type", "application/json")
+		}
 		if i == keys/2 {
 			write(http.MethodPut, "/v1/kv/large", strings.Repeat("x", 600<<10))
 		}
@@ -126,9 +134,17 @@ func requests(token string) (all []exchange) {
 	for i := range keys {
 		all = append(all, exchange{Method: http.MethodGet, Path: fmt.Sprint("/v1/kv/key-", i)})
 	}
+	for _, key := range []string{"a", "b", "hash", "list"} {
+		all = append(all, exchange{Method: http.MethodGet, Path: "/v1/kv/" + key})
+	}
 	bearer := []string{"Authorization", "Bearer " + token}
 	return append(all, exchange{Method: http.MethodGet, Path: "/v1/kv/large"},
 		exchange{Method: http.MethodGet, Path: "/v1/kv/large", Headers: bearer}, exchange{Method: http.MethodGet, Path: "/v1/kv/key-0", Headers: bearer})
+}
+
+// transfer returns a transaction that moves 1 between two counters.
+func transfer(from, to string) string {
+	return fmt.Sprintf(`{"then":[{"op":"increment","key":%q,"delta":-1},{"op":"increment","key":%q,"delta":1}]}`, from, to)
 }
 
 var cursorPattern = regexp.MustCompile(`"cursor":"([^"]+)"`)
@@ -174,7 +190,7 @@ func checkDirectories(ctx context.Context, o cluster.Options, a *responses) erro
 			return errors.Join(fmt.Errorf("the coordinator lacks the token: %+v", r), err)
 		}
 		_, err := (&exchange{Method: http.MethodPut, Path: "/v1/kv/new", Body: "v"}).send(ctx, node)
-		return errors.Join(err, checkBackup(ctx, c, a.BackupRequests, policy))
+		return errors.Join(err, runRedis(ctx, c, redisReads), checkBackup(ctx, c, a.BackupRequests, policy))
 	})
 }
 

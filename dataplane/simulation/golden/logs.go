@@ -11,6 +11,7 @@ import (
 	"io"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/dataplane/simulation"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -49,6 +51,7 @@ type partitionLog struct {
 	Entries [][]byte
 	Hashes  []uint64
 	Chunks  [][]byte // a snapshot after the last entry
+	File    []byte   // the partition's file after the last entry
 }
 
 // Record runs the simulator. It keeps the Raft logs of all schedules, and the longest log of a partition of every
@@ -71,10 +74,11 @@ func Record(schedules int, dir string) (*Logs, error) {
 			raft.Hashes, raft.Snapshot, err = raft.replay()
 		}
 		if len(l.Raft)%4 == 0 && err == nil {
-			for _, e := range slices.MaxFunc(r.Logs, func(a, b []*entry.Entry) int { return len(a) - len(b) }) {
+			longest := slices.MaxFunc(r.Logs, func(a, b []*entry.Entry) int { return len(a) - len(b) })
+			for _, e := range slices.Concat(longest, rareEntries(longest[len(longest)-1])) {
 				p.Entries = append(p.Entries, e.AppendTo(nil))
 			}
-			p.Hashes, p.Chunks, err = p.replay(dir)
+			err = p.replay(dir)
 			l.Partitions = append(l.Partitions, p)
 		}
 		if err != nil {
@@ -173,8 +177,8 @@ const (
 	lineage     = 1
 )
 
-// withEngine calls use with an empty storage engine below dir.
-func withEngine(dir string, use func(*storage.Engine) error) error {
+// withEngine calls use with an empty storage engine, and its directory below dir.
+func withEngine(dir string, use func(engine *storage.Engine, dir string) error) error {
 	dir, err := os.MkdirTemp(dir, "engine-")
 	if err != nil {
 		return err
@@ -183,7 +187,7 @@ func withEngine(dir string, use func(*storage.Engine) error) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(use(e), e.Close(), os.RemoveAll(dir))
+	return errors.Join(use(e, dir), e.Close(), os.RemoveAll(dir))
 }
 
 func (l *partitionLog) decode() (entries []*entry.Entry, err error) {
@@ -197,12 +201,13 @@ func (l *partitionLog) decode() (entries []*entry.Entry, err error) {
 	return entries, nil
 }
 
-func (l *partitionLog) replay(dir string) (hashes []uint64, chunks [][]byte, err error) {
+// replay computes the other fields from the entries.
+func (l *partitionLog) replay(dir string) error {
 	entries, err := l.decode()
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
-	err = withEngine(dir, func(engine *storage.Engine) error {
+	return withEngine(dir, func(engine *storage.Engine, dir string) error {
 		p := engine.CreatePartition(partitionID, lineage)
 		records := []entry.Record{}
 		synced := make(chan struct{})
@@ -221,13 +226,17 @@ func (l *partitionLog) replay(dir string) (hashes []uint64, chunks [][]byte, err
 			if err != nil {
 				return err
 			}
-			hashes = append(hashes, hash)
+			l.Hashes = append(l.Hashes, hash)
 		}
 		s, err := engine.Snapshot(partitionID)
 		if err != nil {
 			return err
 		}
-		defer s.Close() //nolint:errcheck // the snapshot was only read
+		defer s.Close()                                                         //nolint:errcheck // the snapshot was only read
+		l.File, err = os.ReadFile(filepath.Join(dir, "partitions", "00000.db")) // the snapshot has flushed all entries
+		if err != nil {
+			return err
+		}
 		for {
 			chunk, err := s.Next()
 			if errors.Is(err, io.EOF) {
@@ -235,10 +244,9 @@ func (l *partitionLog) replay(dir string) (hashes []uint64, chunks [][]byte, err
 			} else if err != nil {
 				return err
 			}
-			chunks = append(chunks, chunk)
+			l.Chunks = append(l.Chunks, chunk)
 		}
 	})
-	return hashes, chunks, err
 }
 
 // hashState hashes what a replica has computed up to an entry: the rolling hash, the logged time, the keys that have
@@ -269,16 +277,16 @@ func hashState(p *storage.Partition, e *entry.Entry) (uint64, error) {
 }
 
 func (l *partitionLog) check(dir string) error {
-	hashes, _, err := l.replay(dir)
-	if err != nil {
+	own := partitionLog{Entries: l.Entries}
+	if err := own.replay(dir); err != nil {
 		return err
 	}
 	entries, _ := l.decode()
-	if i, differs := firstDifference(hashes, l.Hashes); differs {
+	if i, differs := firstDifference(own.Hashes, l.Hashes); differs {
 		return fmt.Errorf("the state differs after entry %+v", *entries[i])
 	}
 	last := entries[len(entries)-1]
-	return withEngine(dir, func(engine *storage.Engine) error {
+	return withEngine(dir, func(engine *storage.Engine, dir string) error {
 		installer, err := engine.Receive(partitionID, lineage, last.Position)
 		if err != nil {
 			return err
@@ -293,9 +301,27 @@ func (l *partitionLog) check(dir string) error {
 		if err != nil {
 			return err
 		}
-		if hash, err := hashState(p, last); err != nil || hash != hashes[len(hashes)-1] {
+		if hash, err := hashState(p, last); err != nil || hash != l.Hashes[len(l.Hashes)-1] {
 			return errors.Join(errors.New("its snapshot is installed as another state"), err)
 		}
-		return nil
+		return l.checkFile(dir, p.Unfinished())
 	})
+}
+
+// checkFile checks the locks and commit records in the partition's file. The directory of a real node has none.
+func (l *partitionLog) checkFile(dir string, want []*entry.Entry) error {
+	path := filepath.Join(dir, "released.db")
+	if err := os.WriteFile(path, l.File, 0o600); err != nil {
+		return err
+	}
+	f, err := partitionfile.Open(path, 0)
+	if err != nil {
+		return fmt.Errorf("open its file: %w", err)
+	}
+	got, err := f.Transactions()
+	isEqual := func(a, b *entry.Entry) bool { return bytes.Equal(a.AppendTo(nil), b.AppendTo(nil)) }
+	if err != nil || !slices.EqualFunc(got.Entries(), want, isEqual) {
+		err = errors.Join(errors.New("its file has other locks or commit records"), err)
+	}
+	return errors.Join(err, f.Close())
 }

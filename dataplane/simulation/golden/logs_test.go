@@ -1,6 +1,7 @@
 package golden
 
 import (
+	"bytes"
 	"encoding/json"
 	"strings"
 	"testing"
@@ -21,6 +22,9 @@ func TestDifferencesAreNoticed(t *testing.T) {
 		"page: the sample is encoded as":      func(l *Logs) { l.Samples["page"][1]++ },
 		"receive snapshot":                    func(l *Logs) { l.Partitions[0].Chunks[0][1]++ },
 		"is decoded, and encoded again, as 0": func(l *Logs) { l.Messages["handshake"][0] = []byte{0, 0x91, 1} }, // a field was added
+		"its file has other locks": func(l *Logs) {
+			l.Partitions[0].File = bytes.ReplaceAll(l.Partitions[0].File, []byte("twophase"), []byte("twophaze"))
+		},
 	} {
 		var l Logs
 		if err := json.Unmarshal(encoded, &l); err != nil {

@@ -2,11 +2,14 @@ package golden
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
+	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
@@ -16,8 +19,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// samples returns the messages between nodes that the simulator does not encode, and the numbers of constants in
-// messages. A name begins with a family of recode. Archives have the samples, so a sample never changes: add another one.
+// samples returns messages between nodes, the numbers of constants in messages, and the commit records of a
+// backup. A name begins with a family of recode. Archives have the samples, so a sample never changes: add another one.
 func samples() map[string][]byte {
 	ids := []partition.ID{1, 300}
 	tag := entry.ETag{Lineage: 2, Sequence: 3}
@@ -26,7 +29,7 @@ func samples() map[string][]byte {
 	value := &transaction.Value{Lineage: 2, Sequence: 4, Format: "text/plain", ExpiresIn: 5, Data: []byte("value")}
 	effect := transaction.Effect{OperationResult: transaction.OperationResult{Existed: true, Sum: -2, Value: value}, Index: 3, Writes: true, Size: 5}
 	vote := &transaction.Vote{FailedCheck: 1, Current: effect, Then: []transaction.Effect{effect}, Else: []transaction.Effect{{Rejection: transaction.Overflow, IsOmitted: true}}}
-	return map[string][]byte{
+	all := map[string][]byte{
 		"list of values": wire.AppendListRequest(nil, &listing.Query{
 			Prefix: []byte("a/"), Delimiter: []byte("/"), After: []byte("a/b"), Values: true, Stale: true, Limit: 4, MaxBytes: 5,
 		}, ids),
@@ -70,7 +73,23 @@ func samples() map[string][]byte {
 		"numbers of holds":      numbers(replica.HoldNotServing, replica.HoldBusy, replica.HoldOver, replica.HoldNoLease, replica.Held),
 		"numbers of rejections": numbers(transaction.NotAnInteger, transaction.Overflow, transaction.TooLarge, transaction.WrongType),
 		"numbers of turns":      numbers(replica.KeepTurn, replica.TakeTurn, replica.EndTurn, replica.CancelTurn),
+		"numbers of pressures":  numbers(replica.MemoryPressure, replica.DiskPressure, replica.LargeValuePressure, replica.LowDiskSpace),
+		"numbers of requests":   {wire.CaptureRequest, wire.ScriptRequest},
+
+		"manifest with a commit record": commitRecords(&backup.Manifest{Decisions: entry.Decisions{
+			5: {{ID: entry.TransactionID{Origin: 1, Incarnation: 2, IncarnationID: 3, Counter: 4}, Branch: entry.Else}},
+		}}),
 	}
+	maps.Copy(all, replicationSamples())
+	return all
+}
+
+// commitRecords returns the JSON of a manifest without its other fields.
+func commitRecords(m *backup.Manifest) []byte {
+	var fields map[string]json.RawMessage
+	encoded, _ := json.Marshal(m) // after an error, the sample differs
+	_ = json.Unmarshal(encoded, &fields)
+	return fmt.Appendf(nil, `{"commit_records":%s}`, fields["commit_records"])
 }
 
 func numbers[T ~uint8](constants ...T) (b []byte) {
@@ -138,6 +157,10 @@ func recode(kind string, b []byte) ([]byte, error) {
 	case "part":
 		p, err := transaction.DecodePart(b)
 		return p.Encode(), err
+	case "manifest":
+		var m backup.Manifest
+		err := json.Unmarshal(b, &m)
+		return commitRecords(&m), err
 	case "numbers":
 		return b, nil
 	case "handshake":
