@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"testing"
 	"time"
 
@@ -91,6 +92,48 @@ func TestWatch(t *testing.T) {
 			t.Errorf("with an option that has no meaning: got %v, want a rejection", err)
 		}
 		break
+	}
+}
+
+func TestWatchOfTransactionsAcrossPartitions(t *testing.T) {
+	t.Parallel()
+	c := newRealClient(t, client.Config{})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	prefix := rand.Text()
+	home := prefix + "{a}"
+	participant := prefix + "{b}"
+	transactions := [][]client.Op{
+		{client.PutOp(home, nil), client.PutOp(participant, nil)},
+		{client.TouchOp(home, time.Hour), client.TouchOp(participant, time.Hour)},
+		{client.DeleteOp(home), client.DeleteOp(participant)},
+	}
+	type change struct {
+		kind                        client.EventKind
+		created, refreshed, expired bool
+	}
+	want := []change{{kind: client.EventPut, created: true}, {kind: client.EventPut, refreshed: true}, {kind: client.EventDelete}}
+	got := map[string][]change{}
+	for e, err := range c.Watch(ctx, prefix, client.WithInitial()) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if e.Kind == client.EventSynced {
+			for _, ops := range transactions {
+				if _, err := c.Txn().Then(ops...).Do(ctx); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		got[e.Key] = append(got[e.Key], change{e.Kind, e.Created, e.Refreshed, e.Expired})
+		if len(got[home])+len(got[participant]) == 2*len(want) {
+			break
+		}
+	}
+	for _, key := range []string{home, participant} {
+		if !slices.Equal(got[key], want) {
+			t.Errorf("%s: got %+v, want %+v", key, got[key], want)
+		}
 	}
 }
 

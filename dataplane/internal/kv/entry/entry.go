@@ -166,6 +166,9 @@ func (e *Entry) Place(at Position, logged LoggedTime) {
 		w.Position = at
 		w.LoggedAt = logged
 		w.Request = e.Request
+		if e.Kind == Finish { // it has no request, but a Delete without one would count as an expiry
+			w.Request = RequestID(e.Step().ID)
+		}
 		w.ClusterVersion = e.ClusterVersion
 	}
 }
