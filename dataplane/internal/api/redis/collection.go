@@ -134,6 +134,18 @@ func (t *collectionType) decode(v *value) (elements []element, err error) {
 	return elements, nil
 }
 
+// decodingBytes estimates the memory for the strings of the longest collection among values, beside their bytes.
+// It can be ten times the size of the JSON.
+func decodingBytes(values []*value) int {
+	count := 0
+	for _, v := range values {
+		if v.format.IsCollection() {
+			count = max(count, bytes.Count(v.data, []byte{'"'})/2)
+		}
+	}
+	return min(count, 2*maxElements) * resp.Null.Size()
+}
+
 // firstString returns the valid JSON string at the beginning of data.
 func firstString(data []byte) []byte {
 	i := 1

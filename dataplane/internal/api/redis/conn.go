@@ -60,6 +60,7 @@ type conn struct {
 	memory       *request.Reservation // covers the pipeline, the transaction, and the command that is being read
 	commandBytes int                  // the size of that command so far
 	memoryWait   time.Duration        // time spent waiting for that memory, or for a script's text; the next call has less time
+	execDeadline time.Time            // zero unless the commands without keys of a committed transaction run
 	isStopped    atomic.Bool          // nothing more is read from the socket
 }
 
@@ -170,7 +171,7 @@ func (c *conn) reserveHeld() bool {
 		return true
 	}
 	began := time.Now()
-	timeout := c.server.limits.Timeout - c.memoryWait
+	timeout := c.timeLeft()
 	if c.pipeline.hasFailed {
 		timeout = 0
 	}
@@ -178,6 +179,14 @@ func (c *conn) reserveHeld() bool {
 	c.memoryWait += time.Since(began)
 	c.pipeline.hasFailed = c.pipeline.hasFailed || !ok
 	return ok
+}
+
+// timeLeft returns how long the current command may still wait. The commands of a transaction share one timeout.
+func (c *conn) timeLeft() time.Duration {
+	if !c.execDeadline.IsZero() {
+		return time.Until(c.execDeadline)
+	}
+	return c.server.limits.Timeout - c.memoryWait
 }
 
 // newCall begins a request to the cluster. It first sends the replies that have waited, because a client that hears
@@ -189,7 +198,7 @@ func (c *conn) newCall() request.Call {
 		c.flushedAt = time.Now()
 		c.output.flush()
 	}
-	call := s.requests.NewCall(s.ctx, c.client.addr, max(0, s.limits.Timeout-c.memoryWait))
+	call := s.requests.NewCall(s.ctx, c.client.addr, max(0, c.timeLeft()))
 	c.memoryWait = 0
 	if c.guard.WasPaused() { // a later pause ends the call by its deadline
 		c.isClosing = true

@@ -53,7 +53,7 @@ func (c *conn) dispatch(args [][]byte) {
 	case cmd.name == "multi" && len(c.multi.watched) == 0: // transactions overlap like other commands
 		c.pipeline.addReply(cmd.run(c, args))
 	case cmd.flags&deferred != 0:
-		c.pipeline.add(job{complete: func(reply *resp.Reply) { *reply = cmd.run(c, args) }})
+		c.pipeline.add(job{complete: func(j *job) { j.reply = cmd.run(c, args) }})
 	default:
 		c.pipeline.run()
 		c.pipeline.addReply(cmd.run(c, args))

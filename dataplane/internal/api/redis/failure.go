@@ -67,6 +67,9 @@ var errorCodes = map[request.Kind]string{
 // errorReply returns the reply for the error of a command for a slot. Not all clients of a cluster retry a command
 // after TRYAGAIN, but all follow MOVED.
 func (c *conn) errorReply(err error, slot int) resp.Reply {
+	if isRetryable(err) && !c.execDeadline.IsZero() { // a retry would apply the transaction again
+		return resp.Error("ERR the transaction is committed, but the node could not run this command; send it outside MULTI")
+	}
 	c.pipeline.hasFailed = c.pipeline.hasFailed || isRetryable(err)
 	if isRetryable(err) && c.server.backend.Isolated() != nil {
 		c.stopReading() // a retry on this connection would fail too

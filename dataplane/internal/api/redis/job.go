@@ -20,7 +20,7 @@ type job struct {
 	isWatched bool // the job is an EXEC after WATCH
 	isSplit   bool // each key is read or written separately
 	// complete, if set, finishes the reply on the connection's goroutine, after all commands before it.
-	complete func(*resp.Reply)
+	complete func(*job)
 
 	wave   int // 0 for a command without keys
 	next   int // the index in the pipeline of the next job of the chain, or 0
@@ -106,8 +106,11 @@ func (j *job) canLead() bool {
 func (j *job) end(err error) {
 	j.err = err
 	j.isDone = true
+	if err != nil {
+		j.reply = resp.Null
+	}
 	// Other commands of the wave may wait for this memory. A reply of EXEC can be a part of a large value.
-	if err != nil || (j.reply.Size() <= minShare && j.reply.Items == nil) {
+	if j.reply.Size() <= minShare && j.reply.Items == nil {
 		j.releaseMemory()
 	}
 }
@@ -163,7 +166,11 @@ func (j *job) read() error {
 
 // evaluate runs the command on a copy of each key, and sets the reply.
 func (j *job) evaluate(values []*value) error {
-	if err := j.hold(j.growth); err != nil {
+	needed := j.growth
+	if j.growth > 0 {
+		needed += decodingBytes(values)
+	}
+	if err := j.hold(needed); err != nil {
 		return err
 	}
 	var limits *jobLimits

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
@@ -72,6 +73,22 @@ func TestLargeValuesDoNotWaitForEachOther(t *testing.T) {
 		running.Wait()
 		n.dial(PlainPort).pipeline(reads)
 		n.dial(PlainPort).pipeline(writes)
+	})
+}
+
+// Each reader needs more memory after its read, when the values of the others have filled the budget.
+func TestLargeCollectionsDoNotWaitForEachOther(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
+		n.dial(PlainPort).run("RPUSH list" + strings.Repeat(" element", 8000) + " -> :8000")
+		n.latency.Store(int64(time.Millisecond))
+		for _, command := range []string{"LLEN list -> :8000", "LRANGE list 0 -1 -> [..."} {
+			var running sync.WaitGroup
+			for range 20 {
+				running.Go(func() { n.dial(PlainPort).run(command) })
+			}
+			running.Wait()
+		}
 	})
 }
 
@@ -166,6 +183,35 @@ func TestAllWaitsOfCommandShareTimeout(t *testing.T) {
 		}
 		<-time.After(timeout) // the fake cluster responds to the abandoned read
 	})
+}
+
+// The list fits into a command's share, but its decoded elements do not.
+func TestCollectionIsDecodedInReservedMemory(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		j := job{server: n.server, share: maxUnreserved, call: n.server.requests.NewCall(t.Context(), "", timeout)}
+		defer j.releaseMemory()
+		j.growth = 1
+		j.onCopies = func([]*value) resp.Reply {
+			if got := j.memory.Bytes(); got < 32*maxElements {
+				t.Errorf("got %d reserved bytes for %d elements", got, maxElements)
+			}
+			return resp.OK
+		}
+		list := &value{}
+		noError(t, listType.store(list, make([]element, maxElements), maxCollectionBytes))
+		noError(t, j.evaluate([]*value{list}))
+	})
+}
+
+func TestFailedTransactionKeepsNoReplies(t *testing.T) {
+	t.Parallel()
+	large := reading(func([]*value) resp.Reply { return resp.Bytes(make([]byte, maxTransactionWork)) })
+	large.keys = [][]byte{[]byte("k")}
+	kept := make([]resp.Reply, 1)
+	if got := new(multi).run([]plan{large}, kept, []*value{{}}); !got.IsError() || kept[0].Size() > minShare {
+		t.Errorf("got a reply of %d bytes, and %d kept bytes; want an error, and none", got.Size(), kept[0].Size())
+	}
 }
 
 func TestTransactionsHaveLimits(t *testing.T) {

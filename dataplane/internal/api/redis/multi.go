@@ -3,6 +3,7 @@ package redis
 import (
 	"bytes"
 	"slices"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
@@ -201,20 +202,30 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	if err := c.checkAtomic(j.keys, j.slot); err != nil {
 		return job{}, err
 	}
-	j.complete = func(reply *resp.Reply) {
-		room := m.bytes + maxUnreserved // a short command such as CLUSTER SLOTS may have a very long reply
-		for i := range reply.Items {    // there are none if the transaction has not run
-			switch q := m.queued[i]; {
-			case q.plan != nil:
-			case room < 0:
-				reply.Items[i] = resp.Error("ERR the replies of the transaction are too large; send this command outside MULTI")
-			default:
-				reply.Items[i] = q.run(c, q.args)
-				room -= reply.Items[i].Size()
-			}
+	j.complete = func(done *job) { c.completeTransaction(m, done) }
+	return j, nil
+}
+
+// completeTransaction runs the commands without keys, in the time that the job has left.
+func (c *conn) completeTransaction(m *multi, j *job) {
+	timeLeft := c.timeLeft()
+	if len(j.keys) > 0 {
+		timeLeft = j.call.TimeLeft()
+	}
+	c.execDeadline = time.Now().Add(timeLeft)
+	defer func() { c.execDeadline = time.Time{} }()
+	room := m.bytes + maxUnreserved // a short command such as CLUSTER SLOTS may have a very long reply
+	replies := j.reply.Items        // there are none if the transaction has not run
+	for i := range replies {
+		switch q := m.queued[i]; {
+		case q.plan != nil:
+		case room < 0:
+			replies[i] = resp.Error("ERR the replies of the transaction are too large; send this command outside MULTI")
+		default:
+			replies[i] = q.run(c, q.args)
+			room -= replies[i].Size()
 		}
 	}
-	return j, nil
 }
 
 // bindAll returns the bind of a transaction, or nil if all its commands are cheap.
@@ -248,7 +259,7 @@ func (m *multi) checkLimits(p *plan, reply *resp.Reply) error {
 	return l.err
 }
 
-// run runs the commands that have keys, and sets their replies. values has the watched keys, and then the keys of
+// run runs the commands that have keys, and returns all replies. values has the watched keys, and then the keys of
 // each plan.
 func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Reply {
 	for i, w := range m.watched {
@@ -256,6 +267,7 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 			return resp.NullArray
 		}
 	}
+	replies = slices.Clone(replies) // after a failure, the job has no memory to keep them
 	work := 0
 	rest := values[len(m.watched):]
 	for i := range plans {

@@ -246,7 +246,7 @@ func (p *pipeline) addReplies() {
 		case j.err != nil:
 			j.reply = p.conn.errorReply(j.err, j.slot)
 		case j.complete != nil:
-			j.complete(&j.reply)
+			j.complete(j)
 		}
 		memory := j.memory
 		j.memory = nil

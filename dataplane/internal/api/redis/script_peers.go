@@ -43,7 +43,7 @@ func (c *conn) findScript(name []byte) ([]byte, bool) {
 func (c *conn) askOtherNodes(request string) {
 	s := c.server
 	m := s.backend.Map()
-	timeout := s.limits.Timeout/3 - c.memoryWait
+	timeout := min(s.limits.Timeout/3-c.memoryWait, c.timeLeft())
 	if m == nil || s.callNode == nil || timeout <= 0 {
 		return
 	}

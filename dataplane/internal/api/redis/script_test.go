@@ -61,6 +61,24 @@ func TestScriptWithoutWorkerFailsItsTransaction(t *testing.T) {
 	})
 }
 
+func TestScriptsWithoutKeysShareTimeoutOfTransaction(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		n.server.workers = sandbox.NewPool(0, time.Second)
+		n.latency.Store(int64(timeout / 4))
+		c := n.dial(PlainPort)
+		for _, first := range []string{"INCR k", "PING"} {
+			c.run("MULTI -> +OK\n" + first + " -> +QUEUED\n" + strings.Repeat("EVAL return 0 -> +QUEUED\n SCRIPT LOAD return -> +QUEUED\n", 5))
+			began := time.Now()
+			got := c.do("EXEC").Items
+			if took := time.Since(began); took > timeout || got[0].Code() != "" || got[1].Code() != "ERR" || got[10].Code() != "ERR" {
+				t.Errorf("%s: got %v after %v, want errors that clients do not retry, in time", first, got, took)
+			}
+		}
+		c.run(`GET k -> "1"`)
+	})
+}
+
 func TestScriptsWithoutMemory(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {

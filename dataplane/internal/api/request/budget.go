@@ -19,13 +19,15 @@ const (
 	MemoryTimeout = 2 * time.Second
 	// StopSlowInterval is how often a waiting request looks for slow transfers to stop.
 	StopSlowInterval = 250 * time.Millisecond
+	// responseGrowth is enough bytes to decode and change a Redis hash or list, after its read has reserved memory.
+	responseGrowth = 4 << 20
 )
 
 // Budget limits the memory of request bodies, or of responses. A transfer that finds no
 // free memory waits. Waiting transfers get memory in the order in which they started.
 //
 // A body grows while its bytes arrive, so bodies that wait for each other could use up the budget
-// together. The oldest transfer may therefore exceed the budget by oldestExtra bytes, which is
+// together. The oldest transfer may therefore grow beyond the budget by oldestExtra bytes, which is
 // enough for the largest body. That transfer can always complete, and then the next one is the oldest.
 //
 // Memory beyond the first SmallBodySize bytes of a body counts as large. largeLimit keeps a
@@ -68,11 +70,11 @@ func largeBytes(n int64) int64 { return max(0, n-SmallBodySize) }
 
 // fits reports whether n more bytes are free. large is how many of them count as large. The
 // caller holds mu.
-func (b *Budget) fits(n, large int64, oldest bool) bool {
+func (b *Budget) fits(n, large int64, mayExceed bool) bool {
 	if small := n - large; small > 0 && b.used+small > b.size && b.used-b.usedLarge+small > b.size-b.largeLimit {
 		return false
 	}
-	if oldest && b.oldestExtra > 0 {
+	if mayExceed && b.oldestExtra > 0 {
 		return b.usedLarge+large <= b.largeLimit+b.oldestExtra
 	}
 	return large == 0 || (b.usedLarge+large <= b.largeLimit && b.used+n <= b.size)
@@ -210,7 +212,8 @@ func (b *Budget) grantWaiting() {
 			continue
 		}
 		large := largeBytes(t.reserved+t.requested) - largeBytes(t.reserved)
-		if (large > 0 && largeFull) || !b.fits(t.requested, large, element == b.transfers.Front()) {
+		mayExceed := element == b.transfers.Front() && t.reserved > 0
+		if (large > 0 && largeFull) || !b.fits(t.requested, large, mayExceed) {
 			largeFull = largeFull || large > 0
 			continue
 		}

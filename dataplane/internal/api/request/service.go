@@ -111,6 +111,7 @@ func (s *Service) createBudgets() {
 	s.RequestMemory.oldestExtra = max(s.Limits.MaxValueBytes, MaxJSONBytes)
 	s.ResponseMemory = NewBudget(s.Limits.ResponseMemory, m.responseMemory, m.responsesRejected)
 	s.ResponseMemory.largeLimit = s.Limits.ResponseMemory
+	s.ResponseMemory.oldestExtra = responseGrowth
 	s.RunningOperations = NewBudget(MaxRunningOperations, m.runningOperations, m.batchesRejected)
 	s.TransactionParts = NewBudget(MaxTransactionParts, m.transactionParts, m.transactionsRejected)
 }
