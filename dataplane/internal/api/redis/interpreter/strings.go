@@ -44,7 +44,38 @@ func stringLibrary() library {
 		}
 		return push(l, lua.LNil)
 	})
+	escape := regexp.MustCompile(`(?s)(%[%\d])|%(.)`)
+	lib.wrap("gsub", func(l *lua.LState, original lua.LGFunction) int {
+		if optInt(l, 4, 1) <= 0 {
+			return push(l, lua.LString(checkText(l, 1)), lua.LNumber(0))
+		}
+		if replacement, ok := l.Get(3).(lua.LString); ok { // % may escape any character
+			l.Replace(3, lua.LString(escape.ReplaceAllString(string(replacement), "$1$2")))
+		}
+		return original(l)
+	})
+	lib["gmatch"] = function(withBoundIterator(lib["gmatch"]))
 	return lib
+}
+
+// withBoundIterator returns a gmatch whose iterator needs no arguments, so that it works outside a for loop too.
+func withBoundIterator(gmatch lua.LValue) lua.LGFunction {
+	return func(l *lua.LState) int {
+		push(l, gmatch, l.Get(1), l.Get(2))
+		l.Call(2, 2)
+		next := l.Get(-2)
+		state := l.Get(-1)
+		hasEnded := false
+		return push(l, function(func(l *lua.LState) int {
+			l.SetTop(0)
+			if !hasEnded {
+				push(l, next, state)
+				l.Call(1, lua.MultRet)
+			}
+			hasEnded = l.GetTop() == 0
+			return l.GetTop()
+		}))
+	}
 }
 
 func checkText(l *lua.LState, i int) string {
@@ -111,7 +142,11 @@ func (d directive) format(l *lua.LState, i int) string {
 	case "d", "i":
 		return fmt.Sprintf(prefix+d.precision+"d", truncate(checkNumber(l, i)))
 	case "o", "u", "x", "X":
-		return fmt.Sprintf(prefix+d.precision+strings.ReplaceAll(d.verb, "u", "d"), uint64(truncate(checkNumber(l, i))))
+		n := checkNumber(l, i)
+		if n >= 1<<63 {
+			n -= 1 << 64 // the signed number has the same bits
+		}
+		return fmt.Sprintf(prefix+d.precision+strings.ReplaceAll(d.verb, "u", "d"), uint64(truncate(n)))
 	case "e", "E", "f", "g", "G":
 		n := checkNumber(l, i)
 		if !isFinite(n) {
