@@ -178,8 +178,8 @@ func checkDirectories(ctx context.Context, o cluster.Options, a *responses) erro
 	}
 	return withCluster(ctx, o, func(ctx context.Context, c *cluster.Cluster) error {
 		node := c.Nodes[0]
-		if _, err := firstCursor(ctx, node, a.Cursor); err != nil {
-			return err
+		if got, err := firstCursor(ctx, node, a.Cursor); err != nil || got != a.Cursor {
+			return errors.Join(fmt.Errorf("the watch resumes at %q, want %q", got, a.Cursor), err)
 		}
 		for _, e := range a.Exchanges {
 			if got, err := e.send(ctx, node); err != nil || got != e.Response {
