@@ -17,6 +17,10 @@ import (
 // proposed meanwhile are sent together.
 const batchInterval = 250 * time.Millisecond
 
+// timePerChange extends batchInterval for each change of the pending request. Otherwise the retries of thousands of
+// changes arrive faster than a busy coordinator decodes them, and heartbeats wait behind them.
+const timePerChange = 500 * time.Microsecond
+
 // proposalQueue has the changes that wait to be sent, at most one for each partition.
 type proposalQueue struct {
 	wake chan struct{}
@@ -96,7 +100,8 @@ func (c *Client) sendWaiting() {
 	if len(waiting) == 0 {
 		return
 	}
-	c.pause(batchInterval, c.sendTogether(l, waiting))
+	longest := batchInterval + time.Duration(len(waiting))*timePerChange
+	c.pause(longest, c.sendTogether(l, waiting))
 }
 
 func dropAll(proposals []Proposal) {

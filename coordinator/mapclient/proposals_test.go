@@ -2,6 +2,7 @@ package mapclient
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
@@ -50,6 +51,31 @@ func TestProposalIsDroppedOnlyIfNeverSent(t *testing.T) {
 			}
 		})
 	}
+}
+
+// slowLink is a connection to a coordinator that replies after a second.
+type slowLink struct{ failingLink }
+
+func (l slowLink) Call(body []byte, timeout time.Duration, done func([]byte, error)) {
+	time.AfterFunc(time.Second, func() { l.failingLink.Call(body, timeout, done) })
+}
+
+func TestOnlyLargeProposalsWaitForSlowReply(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newNode(t)
+		c.connections.Store(&[]*coordinator{{conn: slowLink{}}})
+		for changes, want := range map[partition.ID]bool{100: false, 5000: true} {
+			for id := range changes {
+				c.Propose(Proposal{Change: partition.Change{Partition: id}})
+			}
+			began := time.Now()
+			c.sendWaiting()
+			if took := time.Since(began); (took == time.Second) != want {
+				t.Errorf("%d changes: the next request may start after %v, want a wait for the reply: %t", changes, took, want)
+			}
+		}
+	})
 }
 
 func TestProposalReplacesQueuedOne(t *testing.T) {
