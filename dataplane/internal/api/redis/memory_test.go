@@ -208,8 +208,9 @@ func TestFailedTransactionKeepsNoReplies(t *testing.T) {
 	t.Parallel()
 	large := reading(func([]*value) resp.Reply { return resp.Bytes(make([]byte, maxTransactionWork)) })
 	large.keys = [][]byte{[]byte("k")}
+	values, _ := newCopies(large.keys)
 	kept := make([]resp.Reply, 1)
-	if got := new(multi).run([]plan{large}, kept, []*value{{}}); !got.IsError() || kept[0].Size() > minShare {
+	if got := new(multi).run([]plan{large}, kept, values); !got.IsError() || kept[0].Size() > minShare {
 		t.Errorf("got a reply of %d bytes, and %d kept bytes; want an error, and none", got.Size(), kept[0].Size())
 	}
 }
