@@ -20,9 +20,6 @@ import (
 // errMapChanged means that a configuration of the original changed while a copy ran.
 var errMapChanged = errors.New("the original changed")
 
-// errCopyUnavailable means that a copy took no write, so its run proves nothing.
-var errCopyUnavailable = errors.New("the copy is unavailable")
-
 // copyCluster starts a copy of the cluster at other addresses. The original must not change. A busy machine
 // changes configurations too, by a failover. So a change is tolerated if the original then restarts, and one of two
 // new copies leaves the original unchanged. An original that has adopted a copy's epochs changes again.
@@ -30,30 +27,19 @@ func (n *nemesis) copyCluster(ctx context.Context, kind string) error {
 	if err := n.sendUntilApplied("/v1/rebalance", `{"paused": true}`); err != nil {
 		return err
 	}
-	first := n.runAvailableCopy(ctx, kind)
+	first := n.runCopy(ctx, kind)
 	if !errors.Is(first, errMapChanged) {
 		return first
 	}
 	fmt.Println(first)
 	err := first
 	for i := 0; i < 2 && errors.Is(err, errMapChanged); i++ {
-		err = n.runAvailableCopy(ctx, kind)
+		err = n.runCopy(ctx, kind)
 	}
 	if err != nil {
 		return violation("%v; with a new copy: %v", first, err)
 	}
 	return nil
-}
-
-// runAvailableCopy tries up to three copies. A node that joins late may leave the absent node as the only other
-// in-sync replica. A restarted primary then waits for the absent node forever (rule T4).
-func (n *nemesis) runAvailableCopy(ctx context.Context, kind string) error {
-	err := n.runCopy(ctx, kind)
-	for i := 0; i < 2 && errors.Is(err, errCopyUnavailable); i++ {
-		fmt.Println(err)
-		err = n.runCopy(ctx, kind)
-	}
-	return err
 }
 
 // runCopy runs a copy whose last node does not start. So the copy's map keeps the address of the original's
@@ -86,7 +72,7 @@ func (n *nemesis) runCopy(ctx context.Context, kind string) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("%w: %w", errCopyUnavailable, err)
+		return err
 	}
 	wait.Sleep(ctx, 5*time.Second) // a primary removes a replica that rejects it within this time
 	after, err := n.cluster.Partitions(ctx)
