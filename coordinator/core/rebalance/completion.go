@@ -37,8 +37,8 @@ func (r *Rebalancer) finishedMoves(now time.Duration, m *partition.Map, health N
 			if end.Reason != "" {
 				out = append(out, end)
 			}
-		case c.InSync(v.From) && len(c.Replicas) == 2 && !health[c.Primary].CanBeLastCopy(c.ID):
-			// The outgoing replica may be the only one with all acknowledged writes.
+		case c.InSync(v.From) && !canSpareReplica(c, health[c.Primary]):
+			// The outgoing replica may be the only running one with all acknowledged writes (rule T4).
 		case c.InSync(v.From):
 			// The primary removes the outgoing replica once no read grant of it blocks commits.
 			since, seen := r.removableSince[id]
@@ -55,6 +55,14 @@ func (r *Rebalancer) finishedMoves(now time.Duration, m *partition.Map, health N
 	}
 	r.removableSince = removableSince
 	return out, failed
+}
+
+// canSpareReplica reports whether the primary is live and verified, and also intact if it would be the last copy.
+func canSpareReplica(c *partition.Configuration, primary liveness.Health) bool {
+	if len(c.Replicas) == 2 {
+		return primary.CanBeLastCopy(c.ID)
+	}
+	return primary.State == liveness.Live && !primary.IsUnverified(c.ID)
 }
 
 // isCopying reports whether the incoming replica of a move is not in sync yet.

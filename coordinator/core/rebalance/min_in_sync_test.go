@@ -117,7 +117,7 @@ func TestLowerFactorKeepsIntactReplica(t *testing.T) {
 	}
 }
 
-func TestLowerFactorLeavesNoUnverifiedLastCopy(t *testing.T) {
+func TestLowerFactorWaitsForVerifiedPrimary(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t, 3, threeReplicas(1))
 	w.primariesKeepOutgoing = true
@@ -127,9 +127,29 @@ func TestLowerFactorLeavesNoUnverifiedLastCopy(t *testing.T) {
 			w.health[id] = liveness.Health{State: liveness.Live, UnverifiedReplicas: unverified}
 		}
 		w.run(time.Minute)
-		if got, want := len(w.m.Map().Partitions[0].Replicas), 1+len(unverified); got != want {
+		if got, want := len(w.m.Map().Partitions[0].Replicas), 1+2*len(unverified); got != want {
 			t.Fatalf("unverified %v: got %d replicas in sync, want %d", unverified, got, want)
 		}
+	}
+}
+
+func TestOutgoingReplicaStaysWhileAllNodesAreDown(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t, 3, threeReplicas(1))
+	w.primariesKeepOutgoing = true
+	w.changeSettings(partition.SettingsChange{ReplicationFactor: new(2)})
+	for i := 0; len(w.m.Map().Moves) == 0; i++ {
+		if i == 60 {
+			t.Fatal("no move begins")
+		}
+		w.run(time.Second)
+	}
+	for id := range w.health {
+		w.health[id] = liveness.Health{State: liveness.Suspected}
+	}
+	w.run(time.Minute)
+	if got := len(w.m.Map().Partitions[0].Replicas); got != 3 {
+		t.Errorf("got %d replicas in sync, want 3", got)
 	}
 }
 
