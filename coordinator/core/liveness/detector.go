@@ -30,7 +30,7 @@ const (
 	notServingAfter = 2 * time.Second
 	// maxTickDelay is how late a tick may be before all timeouts restart.
 	maxTickDelay = 500 * time.Millisecond
-	// aliveWithin is how recent a heartbeat must be to prove that an accused node is alive: two heartbeats.
+	// aliveWithin is how recent a heartbeat must be to prove that a node is alive: two heartbeats.
 	aliveWithin = 500 * time.Millisecond
 	// settleTime is how long an incarnation must be in the map before it is ready to lead. The time is
 	// longer than the startup wait (rule L5).

@@ -33,29 +33,31 @@ func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
 // Tick does not run the planner again until the situation changes.
 type situation struct {
 	m          *partition.Map
-	states     string
+	states     []nodeSituation
 	corrupt    [][]CorruptReplica // the list of each node
 	unverified [][]partition.ID
 }
 
+type nodeSituation struct {
+	state                         State
+	isStalled, hasRecentHeartbeat bool
+}
+
 func situationOf(m *partition.Map, health map[partition.NodeID]Health) situation {
-	states := make([]byte, len(m.Nodes))
+	states := make([]nodeSituation, len(m.Nodes))
 	var corrupt [][]CorruptReplica
 	var unverified [][]partition.ID
 	for i := range m.Nodes {
 		h := health[m.Nodes[i].ID]
-		states[i] = byte(h.State)
-		if h.isStalled {
-			states[i] = ^states[i]
-		}
+		states[i] = nodeSituation{h.State, h.isStalled, h.hasRecentHeartbeat}
 		corrupt = append(corrupt, h.CorruptReplicas)
 		unverified = append(unverified, h.UnverifiedReplicas)
 	}
-	return situation{m: m, states: string(states), corrupt: corrupt, unverified: unverified}
+	return situation{m: m, states: states, corrupt: corrupt, unverified: unverified}
 }
 
 func (i situation) equal(o situation) bool {
-	return i.m != nil && i.m == o.m && i.states == o.states &&
+	return i.m != nil && i.m == o.m && slices.Equal(i.states, o.states) &&
 		slices.EqualFunc(i.corrupt, o.corrupt, slices.Equal) && slices.EqualFunc(i.unverified, o.unverified, slices.Equal)
 }
 
@@ -115,6 +117,9 @@ func (p *failoverPlanner) planFailover(configuration *partition.Configuration) b
 	if h.State != Live && h.State != Leaving {
 		return false
 	}
+	if !h.hasRecentHeartbeat {
+		return false // if all nodes have failed together, all stay in sync, and any two can serve after a restart
+	}
 	if h.Mark(configuration.ID) == partition.Diverged {
 		return false // the partition serves nothing either way, and needs another replica to take over
 	}
@@ -124,7 +129,7 @@ func (p *failoverPlanner) planFailover(configuration *partition.Configuration) b
 			change.Replicas = append(change.Replicas, r)
 		}
 	}
-	if leavesOneCopy(configuration, &change) && h.IsUnverified(configuration.ID) {
+	if givesUpCopy(configuration, &change) && !canVerify(&change, p.health) {
 		return false
 	}
 	p.countPrimary(configuration, primary)
@@ -137,10 +142,26 @@ func (p *failoverPlanner) planFailover(configuration *partition.Configuration) b
 	return true
 }
 
-// leavesOneCopy reports whether a change removes all replicas but one, and makes none eligible. An unverified
-// log would then have no other log to be compared with (rule T4).
-func leavesOneCopy(c *partition.Configuration, change *partition.Change) bool {
-	return c.MinInSync == 1 && len(c.Replicas) > 1 && len(change.Replicas) == 1
+// givesUpCopy reports whether a change removes a replica that does not become eligible (rule C5).
+func givesUpCopy(c *partition.Configuration, change *partition.Change) bool {
+	return len(change.Replicas) < len(c.Replicas) && len(change.Replicas) >= c.MinInSync
+}
+
+// canVerify reports whether the running replicas that a change keeps have a verified log, or two logs to compare.
+// Otherwise the log of a removed replica may still be needed (rule T4).
+func canVerify(change *partition.Change, health map[partition.NodeID]Health) bool {
+	logs := 0
+	for _, r := range change.Replicas {
+		h := health[r.Node]
+		if !h.hasRecentHeartbeat || h.Mark(change.Partition) == partition.Diverged {
+			continue
+		}
+		if !h.IsUnverified(change.Partition) {
+			return true
+		}
+		logs++
+	}
+	return logs >= 2
 }
 
 // countPrimary records a choice of choosePrimary.
@@ -228,8 +249,8 @@ func (p *failoverPlanner) successor(c *partition.Configuration, removed map[part
 }
 
 // choosePrimary returns the live replica that should become primary, or "". It prefers nodes that
-// are ready to lead, and have free disk space and an intact replica. Among these it takes the node
-// with the fewest primaries in the whole map. A diverged replica is never chosen.
+// are ready to lead, and have a recent heartbeat, free disk space and an intact replica. Among these it
+// takes the node with the fewest primaries in the whole map. A diverged replica is never chosen.
 func (p *failoverPlanner) choosePrimary(id partition.ID, replicas []partition.Replica) partition.NodeID {
 	if p.primaryCounts == nil {
 		p.primaryCounts = p.m.PrimaryCounts()
@@ -237,11 +258,12 @@ func (p *failoverPlanner) choosePrimary(id partition.ID, replicas []partition.Re
 	best := partition.NodeID("")
 	bestReady := false
 	for _, r := range replicas {
-		mark := p.health[r.Node].Mark(id)
-		if p.health[r.Node].State != Live || mark == partition.Diverged {
+		h := p.health[r.Node]
+		mark := h.Mark(id)
+		if h.State != Live || mark == partition.Diverged {
 			continue
 		}
-		ready := mark == partition.Unmarked && !p.health[r.Node].DiskFull && p.isReadyToLead(r.Node)
+		ready := mark == partition.Unmarked && !h.DiskFull && h.hasRecentHeartbeat && p.isReadyToLead(r.Node)
 		if best == "" || (ready && !bestReady) || (ready == bestReady && p.primaryCounts[r.Node] < p.primaryCounts[best]) {
 			best = r.Node
 			bestReady = ready
@@ -322,13 +344,13 @@ func (d *Detector) nodesWithUnserved(m *partition.Map, health map[partition.Node
 // but has sent no heartbeat since the accuser lost it. The caller then commits nothing, and the
 // primary proposes again. Without this wait, two nodes that fail together would count as alive for
 // a second. It is also too early while an accused node waits for its disk, up to
-// diskFailedAfter, and while the change would leave only an unverified copy (rule T4).
+// diskFailedAfter, and while the log of an accused node may still be needed (rule T4).
 func (d *Detector) EvaluateAccusation(now time.Duration, m *partition.Map, c partition.Change) (partition.Change, bool) {
 	current, placed := m.Partition(c.Partition)
 	if !placed || c.Proposer == "" || c.Proposer != current.Primary || c.Epoch != current.Epoch || c.Primary != c.Proposer {
 		return c, true
 	}
-	if leavesOneCopy(current, &c) && !d.isVerified(m, c.Partition, c.Proposer) {
+	if givesUpCopy(current, &c) && !d.proposerCanVerify(now, m, &c) {
 		return partition.Change{}, false
 	}
 	if len(c.Replicas) >= current.MinInSync {
@@ -369,6 +391,22 @@ func (d *Detector) EvaluateAccusation(now time.Duration, m *partition.Map, c par
 		Partition: c.Partition, Epoch: c.Epoch, Primary: primary, Replicas: remaining,
 		Reason: fmt.Sprintf("%s does not reach %s, but the coordinators do: its own connections are broken", c.Proposer, joinNodes(alive)),
 	}, true
+}
+
+// proposerCanVerify is canVerify for a primary's own change. It reads only the reports that it needs, because a
+// Survey for each of thousands of changes would take too long.
+func (d *Detector) proposerCanVerify(now time.Duration, m *partition.Map, c *partition.Change) bool {
+	health := make(map[partition.NodeID]Health, len(c.Replicas))
+	for _, r := range c.Replicas {
+		if n, known := m.Node(r.Node); known {
+			health[n.ID] = d.withReport(now, n, Health{})
+		}
+	}
+	if health[c.Proposer].hasRecentHeartbeat {
+		return canVerify(c, health)
+	}
+	// A leader that is cut off from the nodes still gets proposals through its followers. It cannot tell who runs.
+	return len(c.Replicas) > 1 || d.isVerified(m, c.Partition, c.Proposer)
 }
 
 // isVerified reports whether a heartbeat of the node's incarnation shows that its log of a partition is verified.

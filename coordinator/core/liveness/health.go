@@ -52,6 +52,9 @@ type Health struct {
 
 	// isStalled says that the node is suspected only because of an fsync that may end soon.
 	isStalled bool
+	// hasRecentHeartbeat says that the last heartbeat is newer than aliveWithin. A live node without one may have
+	// failed together with a node that is already suspected.
+	hasRecentHeartbeat bool
 	// failedFor is how long the fault has lasted.
 	failedFor time.Duration
 }
@@ -123,27 +126,35 @@ func (d *Detector) Survey(now time.Duration, m *partition.Map) map[partition.Nod
 	for id, reason := range d.notServing(now, m, health) {
 		health[id] = Health{State: Suspected, Reason: reason}
 	}
-	d.addReports(m, health)
+	d.addReports(now, m, health)
 	return health
+}
+
+// withReport returns h with what the node reports about itself.
+func (d *Detector) withReport(now time.Duration, n *partition.Node, h Health) Health {
+	b := d.incarnations[IncarnationOf(n)]
+	if b == nil {
+		return h
+	}
+	h.hasRecentHeartbeat = now-b.lastHeartbeat < aliveWithin
+	h.DiskFull = b.report.Load.DiskFull
+	h.FreeBytes = b.report.Load.FreeBytes
+	h.Learners = b.report.Learners
+	h.StoredBytes = b.report.Load.StoredBytes
+	h.HeadroomBytes = b.report.Load.HeadroomBytes
+	h.ReserveBytes = b.report.Load.ReserveBytes
+	h.LargestReplicas = b.report.Load.LargestReplicas
+	h.CorruptReplicas = b.report.CorruptReplicas
+	h.UnverifiedReplicas = b.report.UnverifiedReplicas
+	return h
 }
 
 // addReports adds to each node's health what it reports about itself, and what live nodes report
 // about it.
-func (d *Detector) addReports(m *partition.Map, health map[partition.NodeID]Health) {
+func (d *Detector) addReports(now time.Duration, m *partition.Map, health map[partition.NodeID]Health) {
 	for i := range m.Nodes {
-		if b := d.incarnations[IncarnationOf(&m.Nodes[i])]; b != nil {
-			h := health[m.Nodes[i].ID]
-			h.DiskFull = b.report.Load.DiskFull
-			h.FreeBytes = b.report.Load.FreeBytes
-			h.Learners = b.report.Learners
-			h.StoredBytes = b.report.Load.StoredBytes
-			h.HeadroomBytes = b.report.Load.HeadroomBytes
-			h.ReserveBytes = b.report.Load.ReserveBytes
-			h.LargestReplicas = b.report.Load.LargestReplicas
-			h.CorruptReplicas = b.report.CorruptReplicas
-			h.UnverifiedReplicas = b.report.UnverifiedReplicas
-			health[m.Nodes[i].ID] = h
-		}
+		n := &m.Nodes[i]
+		health[n.ID] = d.withReport(now, n, health[n.ID])
 	}
 	for i := range m.Nodes {
 		id := m.Nodes[i].ID

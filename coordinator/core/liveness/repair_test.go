@@ -67,3 +67,72 @@ func TestMovedNodeWaitsBesideDoubtfulCopy(t *testing.T) { // T4, C9
 		}
 	}
 }
+
+func TestNodesThatFailTogetherStayInSync(t *testing.T) { // T4
+	t.Parallel()
+	w := newTestDetector(t, 3, 2, "n1 n2 n3", "n2 n3 n1", "n3 n1 n2")
+	w.mustStayIdle(2 * time.Second)
+	w.silentNodes["n1"] = true
+	w.silentNodes["n2"] = true
+	w.mustStayIdle(250 * ms)
+	w.silentNodes["n3"] = true
+	w.mustStayIdle(time.Minute)
+}
+
+// The primary stays live, so only its heartbeat can end the planner's idle time.
+func TestFailoverContinuesAfterLateHeartbeat(t *testing.T) {
+	t.Parallel()
+	w := newTestDetector(t, 3, 2, "n1 n2 n3")
+	w.mustStayIdle(2 * time.Second)
+	w.silentNodes["n3"] = true
+	w.mustStayIdle(500 * ms)
+	w.silentNodes["n1"] = true
+	w.mustStayIdle(700 * ms)
+	w.silentNodes["n1"] = false
+	w.mustPropose(50*ms, "fail n3: 0 n1 [n1 n2]")
+}
+
+func TestRemovalBesideUnverifiedPrimaryNeedsAnotherLog(t *testing.T) { // T4
+	t.Parallel()
+	unverified := Report{UnverifiedReplicas: []partition.ID{0}}
+	for name, test := range map[string]struct {
+		n2             Report
+		isSilent, want bool
+	}{
+		"verified":   {want: true},
+		"unverified": {n2: unverified, want: true},
+		"diverged":   {n2: Report{CorruptReplicas: []CorruptReplica{{Mark: partition.Diverged}}}},
+		"silent":     {isSilent: true},
+	} {
+		w := newTestDetector(t, 3, 2, "n1 n2 n3")
+		w.reports["n1"] = unverified
+		w.reports["n2"] = test.n2
+		w.silentNodes["n2"] = test.isSilent
+		w.mustStayIdle(2 * time.Second)
+		removal := partition.Change{Epoch: 1, Primary: "n1", Proposer: "n1", Replicas: w.replicasOf("n1", "n2")}
+		if _, got := w.d.EvaluateAccusation(w.now, w.m.Map(), removal); got != test.want {
+			t.Errorf("%s: got decided %t, want %t", name, got, test.want)
+		}
+	}
+}
+
+func TestLeaderWithoutHeartbeatsDecidesRemovals(t *testing.T) { // C3, T4
+	t.Parallel()
+	w := newTestDetector(t, 3, 1, "n1 n2 n3")
+	isDecided := func(kept ...string) bool {
+		removal := partition.Change{Epoch: 1, Primary: "n1", Proposer: "n1", Replicas: w.replicasOf(kept...)}
+		_, decided := w.d.EvaluateAccusation(w.now, w.m.Map(), removal)
+		return decided
+	}
+	if !isDecided("n1", "n2") {
+		t.Error("a removal that keeps two replicas waits")
+	}
+	if isDecided("n1") {
+		t.Error("a primary that was never heard becomes the last copy")
+	}
+	w.sendHeartbeats()
+	w.now += time.Minute
+	if !isDecided("n1") {
+		t.Error("a verified primary waits")
+	}
+}

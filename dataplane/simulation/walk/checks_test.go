@@ -185,18 +185,42 @@ func (s *replicaSet) checkDamagedLearner(m *member) {
 	s.checkProgress()
 }
 
-// checkStaggeredStart crashes all nodes, and starts two of them with a gap. They must serve without the third (T4).
+// checkStaggeredStart crashes all nodes, and starts any two of them with a gap. They must serve without the third (T4).
 func (s *replicaSet) checkStaggeredStart() {
+	w := s.w
 	// A heartbeat from the time of the faults could make one node fail first. Its copy would then not be eligible.
-	s.w.await("the partition does not stay fully replicated", s.w.nodes, s.isFullyReplicated)
-	for _, m := range s.members {
-		m.crash()
+	w.await("the partition does not stay fully replicated", w.nodes, s.isFullyReplicated)
+	w.crashAll()
+	for range w.IntN(8) {
+		w.advance()
 	}
-	s.w.nodes[0].heal()
+	order := w.Perm(len(w.nodes))
+	first := w.nodes[order[0]]
+	second := w.nodes[order[1]]
+	first.heal()
+	first.group.SetConnected(first.now, second.self.Node, w.IntN(2) == 0) // without a connection, it is accused sooner
 	for range 12 {
-		s.w.advance()
+		w.advance()
 	}
-	s.w.await("two intact copies do not serve", s.w.nodes[:2], s.serves)
+	first.group.SetConnected(first.now, second.self.Node, true)
+	w.await("two intact copies do not serve", []*node{first, second}, s.serves)
+}
+
+// crashAll crashes all nodes within one heartbeat interval. The coordinators may restart in that interval.
+func (w *walk) crashAll() {
+	for _, n := range w.nodes {
+		if w.IntN(2) == 0 {
+			n.crash()
+		}
+	}
+	if w.IntN(2) == 0 {
+		w.notef("the coordinators restart")
+		w.detector = liveness.New(maxTick)
+	}
+	w.advance()
+	for _, n := range w.nodes {
+		n.crash()
+	}
 }
 
 func (m *member) isIntact() bool {
