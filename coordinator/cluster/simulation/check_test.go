@@ -120,7 +120,8 @@ func (w *world) checkDrop(ctx context.Context, p *process, id partition.ID, line
 	if ctx.Err() != nil {
 		return // the conditions were met when the hook began
 	}
-	if lineage != 0 && lineage != conf.Lineage {
+	// A client that closes may still get a role in a new lineage. Its disk records no role then, and deletes nothing.
+	if lineage != 0 && lineage != conf.Lineage && !p.hasExited() {
 		w.report("%s deletes %v of lineage %d, but the cluster has lost that data", p.id, id, lineage)
 	}
 	copies := 0
