@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"math/rand/v2"
 	"net"
@@ -18,6 +19,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // watchedOutput closes shown when a text has been printed.
@@ -97,8 +99,17 @@ func TestDevClusterKeepsDataInItsDirectory(t *testing.T) {
 	if code, _, errOut := overTCP("put", "flushed", "v", "--server", server); code != 0 {
 		t.Errorf("put: got exit code %d, want 0: %s", code, errOut)
 	}
-	if code, out, _ := overTCP("status", "--server", server); code != 0 {
-		t.Errorf("status: got exit code %d, want 0: %s", code, out)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	// On a busy machine, an election can begin at any time.
+	err = wait.Until(ctx, "the cluster is healthy", func(context.Context) error {
+		if code, out, _ := overTCP("status", "--server", server); code != 0 {
+			return fmt.Errorf("exit code %d: %s", code, out)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Error(err)
 	}
 	conn, err := redistest.Dial(t.Context(), "127.0.0.1:"+redisPort)
 	if err != nil {

@@ -286,7 +286,7 @@ func TestEmptyCoordinatorsCreateNoNewCluster(t *testing.T) {
 	waitForExitCode(t, c.Coordinators, 0, nil, "recover-map", "--yes")
 	waitForReplicas(t, c)
 	checkKeys(t, c, append(written, writeKeys(t, c, "new-coordinators")...))
-	mustRun(t, c.Coordinators, "status")
+	waitForExitCode(t, c.Coordinators, 0, nil, "status")
 }
 
 // A forked copy has the data of its time, runs beside the original, and cannot join the original.
