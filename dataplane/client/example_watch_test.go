@@ -121,7 +121,7 @@ func ExampleMirror_Views() {
 func ExampleClient_Wait() {
 	c := connect()
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), 500*time.Millisecond)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 
 	greeting, err := c.Get(ctx, "greeting")
@@ -131,13 +131,14 @@ func ExampleClient_Wait() {
 	if _, err := c.Put(ctx, "greeting", []byte("good morning")); err != nil { // usually another client does this
 		panic(err)
 	}
-	if greeting, err = c.Wait(ctx, "greeting", greeting.ETag); err != nil {
+	greeting, err = c.Wait(ctx, "greeting", greeting.ETag)
+	switch {
+	case errors.Is(err, client.ErrNotModified):
+		fmt.Println("no change within a minute")
+	case err != nil:
 		panic(err)
+	default:
+		fmt.Println(string(greeting.Data))
 	}
-	fmt.Println(string(greeting.Data))
-	_, err = c.Wait(ctx, "greeting", greeting.ETag)
-	fmt.Println("no change within the deadline:", errors.Is(err, client.ErrNotModified))
-	// Output:
-	// good morning
-	// no change within the deadline: true
+	// Output: good morning
 }

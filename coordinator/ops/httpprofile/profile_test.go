@@ -17,14 +17,14 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// serve returns a server with short timeouts.
+// serve returns a server whose timeouts are shorter than a profile of 3 s.
 func serve(t *testing.T, isOpen bool) *httptest.Server {
 	t.Helper()
 	router := chi.NewRouter()
 	router.Get(Route, Handler(isOpen))
 	s := httptest.NewUnstartedServer(router)
-	s.Config.ReadTimeout = busyTimeout + 300*time.Millisecond
-	s.Config.WriteTimeout = busyTimeout + 300*time.Millisecond
+	s.Config.ReadTimeout = busyTimeout + 2*time.Second
+	s.Config.WriteTimeout = busyTimeout + 2*time.Second
 	s.Start()
 	t.Cleanup(s.Close)
 	return s
@@ -68,15 +68,15 @@ func TestProfiles(t *testing.T) {
 	for range 2 {
 		go func() {
 			began := time.Now()
-			r, body := get(t, s, "profile?seconds=1")
+			r, body := get(t, s, "profile?seconds=3")
 			results <- result{r, body, time.Since(began)}
 		}()
 	}
 	if first := <-results; first.response.StatusCode != http.StatusTooManyRequests || !strings.Contains(first.body, "profile-in-progress") || first.response.Header.Get("Retry-After") != "1" {
 		t.Errorf("second profile: got %d %.100q, want 429 with Retry-After", first.response.StatusCode, first.body)
 	}
-	if last := <-results; last.response.StatusCode != http.StatusOK || !strings.Contains(last.body, "cpu") || last.after < time.Second {
-		t.Errorf("CPU profile of 1 s: got %d %.100q after %v", last.response.StatusCode, last.body, last.after)
+	if last := <-results; last.response.StatusCode != http.StatusOK || !strings.Contains(last.body, "cpu") || last.after < 3*time.Second {
+		t.Errorf("CPU profile of 3 s: got %d %.100q after %v", last.response.StatusCode, last.body, last.after)
 	}
 
 	// The runtime records waits only during such a profile.

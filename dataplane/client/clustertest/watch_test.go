@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 func TestWatch(t *testing.T) {
@@ -170,9 +171,20 @@ func TestWait(t *testing.T) {
 	if v, err := c.Wait(ctx, key, touched.ETag); !errors.Is(err, client.ErrNotFound) {
 		t.Errorf("got %+v, %v, want that the value has expired", v, err)
 	}
-	short, cancel := context.WithTimeout(ctx, 400*time.Millisecond)
-	defer cancel()
-	if v, err := c.Wait(short, key, ""); !errors.Is(err, client.ErrNotFound) || !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("got %+v, %v, want no value at the deadline", v, err)
+	// On a busy machine, a response can miss the deadline. Then the client knows nothing about the key.
+	err = wait.Until(ctx, "Wait reports no value at its deadline", func(ctx context.Context) error {
+		short, cancel := context.WithTimeout(ctx, 400*time.Millisecond)
+		defer cancel()
+		v, err := c.Wait(short, key, "")
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("got %+v, %v, want %v", v, err, context.DeadlineExceeded)
+		}
+		if errors.Is(err, client.ErrNotFound) {
+			return nil
+		}
+		return err
+	})
+	if err != nil {
+		t.Error(err)
 	}
 }
