@@ -18,8 +18,10 @@ type ClusterVersion uint8
 const (
 	// FirstClusterVersion is the lowest cluster version that a binary reads. The lower ones are withdrawn.
 	FirstClusterVersion ClusterVersion = 2
+	// ClusterVersion3 has the formats of release 0.3.0.
+	ClusterVersion3 ClusterVersion = 3
 	// LatestClusterVersion is the highest cluster version that users' builds know.
-	LatestClusterVersion = FirstClusterVersion
+	LatestClusterVersion = ClusterVersion3
 	// TrialClusterVersion stands for the cluster version of the next release in tests. It changes a log entry, a
 	// file, a Raft command with its effect, and a message: see the callers of IsTrial.
 	TrialClusterVersion = LatestClusterVersion + 1
@@ -27,7 +29,7 @@ const (
 
 // releases has the first release that knows each cluster version. Stored data has these names, so they never change.
 // The names of the withdrawn cluster versions tell old data from damaged data.
-var releases = [...]string{0: "0.1.0", 1: "0.2.0", FirstClusterVersion: "0.2.0", TrialClusterVersion: "next"}
+var releases = [...]string{0: "0.1.0", 1: "0.2.0", FirstClusterVersion: "0.2.0", ClusterVersion3: "0.3.0", TrialClusterVersion: "next"}
 
 var highestClusterVersion = LatestClusterVersion
 
