@@ -14,6 +14,9 @@ type PlanOptions struct {
 	// IsFull reports whether a node's disk is full. Such a node gets no replicas, and its
 	// primary roles go to other nodes.
 	IsFull func(NodeID) bool
+	// IsUnreachable reports whether another node cannot connect to a live node, and so cannot forward requests to it.
+	// Its primary roles go to nodes that all reach.
+	IsUnreachable func(NodeID) bool
 	// Size returns the bytes that a copy of a partition takes. A nil function means 0.
 	Size func(ID) int64
 	// Space has the disk space of the nodes. A node that is missing has no limit. A node without
@@ -46,7 +49,7 @@ type PlanOptions struct {
 //
 // The moves are in the order in which they should start:
 //
-//  1. transfers of the primary role away from full nodes
+//  1. transfers of the primary role away from full and unreachable nodes
 //  2. missing replicas
 //  3. replicas of nodes that are short of disk space, or that need the space for another replica
 //  4. replicas that must leave their node
@@ -79,7 +82,7 @@ func Explain(m *Map, o PlanOptions) Explanation {
 		return Explanation{Obstacles: []string{"no partition is placed yet"}}
 	}
 	p := newPlan(m, o)
-	relief := p.relieveFullNodes()
+	relief := p.relieveNodes()
 	p.trimExcess()
 	p.setQuotas() // the quotas are set again: among equals, a node that keeps a replica gets the higher one
 	p.addMissing()
@@ -105,19 +108,20 @@ const noNode = -1
 // plan is a placement under construction. It numbers the active nodes and their zones;
 // other nodes have no number.
 type plan struct {
-	m          *Map
-	nodes      []*Node
-	index      map[NodeID]int // the number of each active node
-	weights    []int
-	zone       []int  // the zone of each node
-	zoneLimit  int    // the maximum number of a partition's replicas in one zone
-	factor     int    // the replicas of each partition
-	mayLead    []bool // whether the node may get primary roles
-	accepts    []bool // whether the node may get replicas
-	full       []bool // whether the node's disk is full
-	avoided    []int  // the nodes for which ShouldAvoid is true
-	allMayLead bool   // every active node may get primary roles, and none is avoided
-	isCorrupt  func(ID, NodeID) bool
+	m           *Map
+	nodes       []*Node
+	index       map[NodeID]int // the number of each active node
+	weights     []int
+	zone        []int  // the zone of each node
+	zoneLimit   int    // the maximum number of a partition's replicas in one zone
+	factor      int    // the replicas of each partition
+	mayLead     []bool // whether the node may get primary roles
+	accepts     []bool // whether the node may get replicas
+	full        []bool // whether the node's disk is full
+	unreachable []bool // whether another node cannot connect to the node
+	avoided     []int  // the nodes for which ShouldAvoid is true
+	allMayLead  bool   // every active node may get primary roles, and none is avoided
+	isCorrupt   func(ID, NodeID) bool
 
 	current      [][]int // the nodes of each partition, with the moves in progress completed
 	planned      [][]int // the nodes of each partition in the new placement
@@ -164,11 +168,13 @@ func newPlan(m *Map, o PlanOptions) *plan {
 		p.mayLead = append(p.mayLead, mayLead)
 		p.accepts = append(p.accepts, mayLead)
 		p.full = append(p.full, full)
+		unreachable := o.IsUnreachable != nil && o.IsUnreachable(n.ID)
+		p.unreachable = append(p.unreachable, unreachable)
 		avoid := o.ShouldAvoid != nil && o.ShouldAvoid(n.ID)
 		if mayLead && avoid {
 			p.avoided = append(p.avoided, len(p.nodes)-1)
 		}
-		p.allMayLead = p.allMayLead && mayLead && !avoid
+		p.allMayLead = p.allMayLead && mayLead && !avoid && !unreachable
 	}
 	p.factor = min(m.Settings.ReplicationFactor, len(p.nodes))
 	p.zoneLimit = smallestZoneLimit(sizes, p.factor)

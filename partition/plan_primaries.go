@@ -5,29 +5,39 @@ import (
 	"slices"
 )
 
-// relieveFullNodes returns transfers of the primary role away from full nodes. The role
-// goes to an intact in-sync replica on a node with free space: the node with the fewest primaries.
-func (p *plan) relieveFullNodes() []Move {
-	if !slices.Contains(p.full, true) {
+// relieveNodes returns transfers of the primary role away from full and unreachable nodes. The role
+// goes to an intact in-sync replica on a node without that problem: the node with the fewest primaries.
+func (p *plan) relieveNodes() []Move {
+	if !slices.Contains(p.full, true) && !slices.Contains(p.unreachable, true) {
 		return nil
 	}
 	var out []Move
 	primaryCounts := p.m.PrimaryCounts()
 	for i := range p.m.Partitions {
 		c := &p.m.Partitions[i]
-		if from, known := p.index[c.Primary]; !known || !p.full[from] || p.pinned[i] {
+		from, known := p.index[c.Primary]
+		if !known || p.pinned[i] || (!p.full[from] && !p.unreachable[from]) {
 			continue
 		}
 		best := NodeID("")
 		for _, r := range c.Replicas {
-			if n, known := p.index[r.Node]; known && p.mayLead[n] && !p.isCorrupt(c.ID, r.Node) && (best == "" || primaryCounts[r.Node] < primaryCounts[best]) {
+			n, known := p.index[r.Node]
+			if !known || !p.mayLead[n] || p.isCorrupt(c.ID, r.Node) || (p.unreachable[n] && !p.full[from]) {
+				continue
+			}
+			if best == "" || primaryCounts[r.Node] < primaryCounts[best] {
 				best = r.Node
 			}
 		}
-		if best != "" {
-			primaryCounts[best]++
-			out = append(out, Move{Partition: c.ID, Primary: best, Reason: fmt.Sprintf("the disk of %s is full", c.Primary)})
+		if best == "" {
+			continue
 		}
+		reason := fmt.Sprintf("not all nodes reach %s", c.Primary)
+		if p.full[from] {
+			reason = fmt.Sprintf("the disk of %s is full", c.Primary)
+		}
+		primaryCounts[best]++
+		out = append(out, Move{Partition: c.ID, Primary: best, Reason: reason})
 	}
 	return out
 }
