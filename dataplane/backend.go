@@ -226,6 +226,9 @@ func (a storageAdmin) CompactionStatus() gateway.CompactionStatus {
 	return gateway.CompactionStatus(a.engine.CompactionStatus())
 }
 
+// PreservedReplicas implements gateway.StorageAdmin.
+func (a storageAdmin) PreservedReplicas() []partition.ID { return a.engine.DiskUsage().Preserved }
+
 // QuarantinedFiles implements gateway.StorageAdmin.
 func (a storageAdmin) QuarantinedFiles() ([]gateway.QuarantinedFile, error) {
 	return convertFiles(a.engine.QuarantinedFiles())

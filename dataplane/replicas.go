@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/console"
@@ -14,6 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/snapshot"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // startReplicas starts the executors with the replicas from disk, and then accepts maps and
@@ -50,6 +52,7 @@ func (n *DataNode) startReplicas(context.Context) error {
 	n.catchUp.begin(client.Map(), n.cfg.NodeID)
 	n.ready.Store(true)
 	n.background.Go(n.detectIsolation)
+	n.workers.Go(n.trustVerifiedWAL)
 	n.workers.Go(func() { n.backups.Run(n.ctx) })
 	if n.cfg.Authorization.PolicyTimeout > 0 {
 		n.background.Go(n.confirmRBACPolicy) // the node must be ready, or the first confirmation comes a second late
@@ -109,7 +112,7 @@ func (n *DataNode) loadReplicas() error {
 		n.published.Install(r.Partition, r.State)
 		n.executors.Of(r.Partition).Load(replica.Copy{
 			Partition: r.Partition, Lineage: r.Lineage, Adopted: r.AdoptedEpoch, Configuration: r.Configuration,
-			Applied: r.Applied, LoggedAt: r.Logged, Log: r.Log, State: r.State, Mark: r.Mark,
+			Applied: r.Applied, LoggedAt: r.Logged, Log: r.Log, State: r.State, Mark: r.Mark, Verified: r.Verified,
 		})
 	}
 	n.recovered = nil
@@ -125,6 +128,32 @@ func (n *DataNode) runExecutors() {
 		n.workers.Go(func() { e.Run(n.stop) })
 	}
 	n.freeze.executorsRunning = true
+}
+
+// trustVerifiedWAL ends the doubt about a new or damaged WAL, as soon as all logs are verified (T5).
+func (n *DataNode) trustVerifiedWAL() {
+	const poll, retry = 250 * time.Millisecond, time.Minute
+	for delay := time.Duration(0); !n.storage.HasIntactWAL() && wait.Sleep(n.ctx, delay); {
+		delay = poll
+		if n.reliesOnUnverifiedLog() {
+			continue
+		}
+		if err := n.storage.TrustWAL(); err != nil {
+			n.cfg.Logger.Warn("WAL not recorded as intact; retrying in 1m", slog.Any("err", err))
+			delay = retry
+		}
+	}
+}
+
+// reliesOnUnverifiedLog reports whether an in-sync or eligible replica of this node is unverified. Other copies may
+// stay unverified for long, but count again only when they have caught up.
+func (n *DataNode) reliesOnUnverifiedLog() bool {
+	m := n.cluster.client().Map()
+	counts := func(id partition.ID) bool {
+		c, placed := m.Partition(id)
+		return !placed || c.InSync(n.cfg.NodeID) || c.IsEligible(n.cfg.NodeID)
+	}
+	return slices.ContainsFunc(n.executors, func(e *executor.Executor) bool { return slices.ContainsFunc(e.Status().Unverified, counts) })
 }
 
 // replicaHost is the part of the node that the executors and their groups use. The embedded DataNode
@@ -160,6 +189,9 @@ func (n replicaHost) Drop(id partition.ID) {
 		}
 	})
 }
+
+// Preserve implements replica.Driver.
+func (n replicaHost) Preserve(id partition.ID) bool { return n.storage.Preserve(id) }
 
 // Recover implements executor.Host.
 func (n replicaHost) Recover(o replica.Overdue) { n.requestService.Recover(o) }

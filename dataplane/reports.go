@@ -20,9 +20,11 @@ const unreachableAfter = 3 * time.Second
 func (n *DataNode) heartbeat(registered []partition.StoredReplica) mapclient.Report {
 	r := mapclient.Report{OldestFsync: n.storage.WALStall(), OldestUnsynced: n.storage.WALQueueAge()}
 	n.reportDisk(&r)
+	r.IntactWAL = n.storage.HasIntactWAL()
+	r.Resigned = n.leaving.grantsSettled.Load()
 	// A node that failed may still send heartbeats for a while. Such a node must not count as alive:
 	// the coordinators would believe the heartbeats, and not the accusations of other nodes (C4).
-	r.Leaving = n.leaving.grantsSettled.Load() || n.Err() != nil
+	r.Leaving = r.Resigned || n.Err() != nil
 	if !n.ready.Load() {
 		reportRegistered(&r, registered)
 		return r
@@ -41,6 +43,7 @@ func (n *DataNode) heartbeat(registered []partition.StoredReplica) mapclient.Rep
 		n.reportStatus(&r, e.Status(), now)
 	}
 	slices.Sort(r.UnverifiedReplicas)
+	slices.SortFunc(r.WaitingLogs, func(a, b mapclient.WaitingLog) int { return cmp.Compare(a.Partition, b.Partition) })
 	return r
 }
 
@@ -76,6 +79,7 @@ func reportRegistered(r *mapclient.Report, registered []partition.StoredReplica)
 // reportStatus adds the pending takeovers, the unverified replicas and the learners of an executor.
 func (n *DataNode) reportStatus(r *mapclient.Report, s *executor.Status, now replica.Time) {
 	r.UnverifiedReplicas = append(r.UnverifiedReplicas, s.Unverified...)
+	r.WaitingLogs = append(r.WaitingLogs, s.WaitingLogs...)
 	for _, t := range s.PendingTakeovers {
 		r.NotServing = append(r.NotServing, mapclient.NotServing{Partition: t.Partition, Epoch: t.Epoch, For: now.Sub(t.Since)})
 	}

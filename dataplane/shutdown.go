@@ -205,10 +205,23 @@ func (n *DataNode) close() error {
 		n.links.Close()
 	}
 	if n.storage != nil {
-		note("storage", n.storage.Close())
+		note("storage", n.storage.CloseVerified(n.verifiedLogs()))
 	}
 	n.background.Wait()
 	n.httpClient.Close()
 	n.registry.Close()
 	return errors.Join(errs...)
+}
+
+// verifiedLogs returns the partitions whose logs the next start need not compare (T4). The executors have stopped.
+func (n *DataNode) verifiedLogs() []partition.ID {
+	select {
+	case <-n.started:
+	default:
+		return nil
+	}
+	if n.Fenced() != nil { // another process may have acknowledged later entries for this node
+		return nil
+	}
+	return n.executors.VerifiedLogs()
 }

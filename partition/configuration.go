@@ -17,6 +17,10 @@ func (id ID) String() string { return "partition-" + strconv.FormatUint(uint64(i
 // raises it by one. Zero means "no configuration yet". Use it as a fencing token.
 type Epoch uint64
 
+// RecoveryEpochGap is what a recovery of the map adds to the highest known epoch of each partition. That is more
+// than the lost history can have added since. So no epoch is used twice, and every primary takes over again.
+const RecoveryEpochGap = 1 << 20
+
 // Replica names a replica of a partition: its node, and the store on that node that has the
 // data.
 type Replica struct {
@@ -29,7 +33,7 @@ type Replica struct {
 type Configuration struct {
 	ID    ID    `json:"id"`
 	Epoch Epoch `json:"epoch"`
-	// Lineage is a random number. It changes when an operator asks for that, or recovers the partition with
+	// Lineage is a random number. It changes when an operator asks for that, or the partition is recovered with
 	// possible loss of data. It is the first half of every ETag.
 	Lineage uint32 `json:"lineage"`
 	Primary NodeID `json:"primary"` // "" while the partition has no primary
@@ -42,7 +46,7 @@ type Configuration struct {
 	// min-in-sync were left. No write was acknowledged since, so each of them may become
 	// primary (rule C5).
 	Eligible []Replica `json:"eligible"`
-	// Unavailable are the replicas that were in sync last, when their disks were lost.
+	// Unavailable are the replicas that were in sync last, when their disks were lost or they resigned.
 	Unavailable []Replica `json:"unavailable"`
 	// MinInSync is the number of in-sync replicas that a commit in this epoch needs (rule C10). It differs
 	// from Settings.MinInSync while a change of that setting is under way.

@@ -28,6 +28,8 @@ type Delta struct {
 	ClusterVersion ClusterVersion     `json:"cluster_version"`       // the cluster version of the resulting map
 	Restore        *Restore           `json:"restore,omitempty"`
 	Backups        *Backups           `json:"backups,omitempty"`
+	// Switchpoints has all those of the resulting map, if one was added.
+	Switchpoints []Switchpoint `json:"switchpoints,omitempty" cluster_version:"3"`
 }
 
 // Cluster is the part of a map that describes the whole cluster.
@@ -64,6 +66,9 @@ func NewDelta(old, new *Map) Delta {
 	}
 	if changed := new.Backups; changed != old.Backups {
 		d.Backups = &changed
+	}
+	if len(new.Switchpoints) > len(old.Switchpoints) {
+		d.Switchpoints = new.Switchpoints
 	}
 	for _, v := range diff.Moves {
 		if v.New == nil {
@@ -114,6 +119,9 @@ func (m *Map) Apply(d Delta) (*Map, error) {
 	}
 	if d.Backups != nil {
 		next.Backups = *d.Backups
+	}
+	if len(d.Switchpoints) > 0 {
+		next.Switchpoints = d.Switchpoints
 	}
 	if len(d.Moves) > 0 || len(d.EndedMoves) > 0 {
 		next.Moves = merge(m.Moves, d.Moves, d.EndedMoves, func(v Move) ID { return v.Partition })

@@ -54,7 +54,7 @@ type commandLine struct {
 
 	Backup backupCommand `cmd:"" group:"backups" help:"Create, schedule, list, verify, restore or delete backups of all keys."`
 
-	Recover       recoverCommand       `cmd:"" group:"recovery" help:"Promote an eligible replica of a partition without a primary. Loses no data."`
+	Recover       recoverCommand       `cmd:"" group:"recovery" help:"Serve partitions that wait for an absent node. Loses no data of intact disks."`
 	UnsafeRecover unsafeRecoverCommand `cmd:"" group:"recovery" help:"Promote the best replica left of a partition. May lose acknowledged writes."`
 	Salvage       salvageCommand       `cmd:"" group:"recovery" help:"Print the keys that remain in damaged data directories, for holdfast import."`
 	RecoverMap    recoverMapCommand    `cmd:"" group:"recovery" help:"Rebuild the partition map from the nodes after coordinators were restored from a backup."`

@@ -165,12 +165,16 @@ type quarantineListCommand struct{ nodeSetFlags }
 
 // Run lists the files.
 func (c *quarantineListCommand) Run(ctx context.Context, t *terminal) error {
-	rows := table{{"NODE", "PARTITION", "SIZE", "MODIFIED", "FILE IN THE DATA DIRECTORY"}}
+	rows := table{{"NODE", "PARTITION", "SIZE", "MODIFIED", "KEPT UNTIL", "FILE IN THE DATA DIRECTORY"}}
 	responses := 0
 	err := c.askQuarantines(ctx, t, http.MethodGet, "/v1/quarantine", func(id string, q quarantineResponse) error {
 		responses++
 		for _, f := range q.Files {
-			rows.add(id, f.Partition, byteSize(f.Bytes), f.Modified.UTC().Format(time.DateTime), f.Path)
+			until := "the limit"
+			if f.Preserved {
+				until = "emptied"
+			}
+			rows.add(id, f.Partition, byteSize(f.Bytes), f.Modified.UTC().Format(time.DateTime), until, f.Path)
 		}
 		return nil
 	})

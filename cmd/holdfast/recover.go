@@ -4,27 +4,129 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 type recoverCommand struct {
 	adminFlags
-	Partition string `required:"" env:"-" placeholder:"N" help:"The partition: 5 or partition-5."`
+	Partition string `env:"-" placeholder:"N" computed:"all that wait" help:"The partition: 5 or partition-5."`
 	Node      string `env:"-" placeholder:"ID" computed:"the node with the best replica" help:"Node whose replica becomes the primary."`
 }
 
-// Run promotes an eligible replica.
+// Run ends the wait of one partition, or of all.
 func (c *recoverCommand) Run(ctx context.Context, t *terminal) error {
+	if c.Partition == "" {
+		return c.recoverAll(ctx, t)
+	}
 	request, err := newRecoveryRequest(c.Partition, c.Node)
 	if err != nil {
 		return err
 	}
-	return c.recover(ctx, t, "/v1/recover", request)
+	done := make([]coordinator.PartitionRecovery, 1)
+	if err := c.apply(ctx, "/v1/recover", request, &done[0]); err != nil {
+		return err
+	}
+	if err := c.acceptPromoted(ctx, done); err != nil {
+		return err
+	}
+	return c.printRecovery(t, done[0])
+}
+
+// recoverAll skips the partitions whose recovery the coordinators reject.
+func (c *recoverCommand) recoverAll(ctx context.Context, t *terminal) error {
+	waiting, err := c.waitingPartitions(ctx)
+	if err != nil {
+		return err
+	}
+	done := []coordinator.PartitionRecovery{}
+	rejections := newPartitionGroups()
+	for _, p := range waiting {
+		var one coordinator.PartitionRecovery
+		err := c.flagsFor(p.id).apply(ctx, "/v1/recover", recoveryRequest{Partition: p.id, Node: partition.NodeID(c.Node)}, &one)
+		switch {
+		case exitCodeOf(err) == exitPrecondition:
+			rejections.add(strings.TrimPrefix(err.Error(), fmt.Sprintf("recover %v: ", p.id)), p.id)
+		case err != nil:
+			return fmt.Errorf("stopped after %s: %w", plural(len(done), "partition", "partitions"), err)
+		default:
+			done = append(done, one)
+		}
+	}
+	rejections.print(t, "rejected: ")
+	if err := c.acceptPromoted(ctx, done); err != nil {
+		return err
+	}
+	return c.printRecoveries(t, done, len(rejections.texts) > 0)
+}
+
+// acceptPromoted takes the second step for promoted replicas whose nodes have crashed: they wait for the log of the
+// former primary. It updates their results.
+func (c *recoverCommand) acceptPromoted(ctx context.Context, done []coordinator.PartitionRecovery) error {
+	for i, p := range done {
+		if !p.Unverified {
+			continue
+		}
+		request := recoveryRequest{Partition: p.Partition, Node: p.Node}
+		if err := c.flagsFor(p.Partition).forPart("log").apply(ctx, "/v1/recover", request, &done[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// waitingPartition is a partition without a live primary, or with only an unverified replica.
+type waitingPartition struct {
+	id            partition.ID
+	absentPrimary partition.NodeID // the last replica stays primary when its node dies
+}
+
+// knownNodes returns the nodes once the coordinators know which ones run. That takes up to 10 s after their start.
+func (f adminFlags) knownNodes(ctx context.Context) (mapjson.Nodes, error) {
+	for {
+		var nodes mapjson.Nodes
+		err := f.getFromCoordinators(ctx, "/v1/nodes", &nodes)
+		if err != nil || !slices.ContainsFunc(nodes.Nodes, func(n mapjson.Node) bool { return n.State == "unknown" }) {
+			return nodes, err
+		}
+		if !wait.Sleep(ctx, retryInterval) {
+			return nodes, context.Cause(ctx)
+		}
+	}
+}
+
+func (f adminFlags) waitingPartitions(ctx context.Context) (waiting []waitingPartition, err error) {
+	nodes, err := f.knownNodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var all mapjson.Partitions
+	if err := f.getFromCoordinators(ctx, "/v1/partitions", &all); err != nil {
+		return nil, err
+	}
+	isLive := map[partition.NodeID]bool{}
+	isUnverified := map[partition.ID]bool{}
+	for _, n := range nodes.Nodes {
+		isLive[n.ID] = n.State == "live"
+		for _, id := range n.UnverifiedReplicas {
+			isUnverified[id] = true
+		}
+	}
+	for _, p := range all.Partitions {
+		switch {
+		case !isLive[p.Primary]:
+			waiting = append(waiting, waitingPartition{id: p.ID, absentPrimary: p.Primary})
+		case isUnverified[p.ID]:
+			waiting = append(waiting, waitingPartition{id: p.ID})
+		}
+	}
+	return waiting, nil
 }
 
 type unsafeRecoverCommand struct {
@@ -116,17 +218,21 @@ func (c *unsafeRecoverCommand) recoverAll(ctx context.Context, t *terminal) erro
 			return err
 		}
 	}
-	if len(previews) == 0 && !rejected && !c.JSON {
-		_, err := fmt.Fprintln(t.out, "Every partition has a live primary.")
-		return err
-	}
 	done := make([]coordinator.PartitionRecovery, len(previews))
 	for i := range previews {
 		if err := c.flagsFor(previews[i].Partition).apply(ctx, "/v1/unsafe-recover", confirmed(&previews[i]), &done[i]); err != nil {
 			return fmt.Errorf("stopped after %s: %w", plural(i, "partition", "partitions"), err)
 		}
 	}
-	if err := c.printResult(t, done, "Recovered "+plural(len(done), "partition", "partitions")+"."); err != nil {
+	return c.printRecoveries(t, done, rejected)
+}
+
+// printRecoveries prints the result for several partitions. It fails if the recovery of others was rejected.
+func (f adminFlags) printRecoveries(t *terminal, done []coordinator.PartitionRecovery, rejected bool) error {
+	if len(done) == 0 && !rejected {
+		return f.printResult(t, done, "Every partition has a live primary.")
+	}
+	if err := f.printResult(t, done, "Recovered "+plural(len(done), "partition", "partitions")+"."); err != nil {
 		return err
 	}
 	if rejected {
@@ -138,40 +244,25 @@ func (c *unsafeRecoverCommand) recoverAll(ctx context.Context, t *terminal) erro
 // previewAll returns the previews for all partitions without a live primary or with only an unverified replica,
 // and prints them. rejected says that the coordinators reject the recovery of some of them.
 func (c *unsafeRecoverCommand) previewAll(ctx context.Context, t *terminal) (previews []coordinator.PartitionRecovery, rejected bool, err error) {
-	var all mapjson.Partitions
-	if err := c.getFromCoordinators(ctx, "/v1/partitions", &all); err != nil {
+	waiting, err := c.waitingPartitions(ctx)
+	if err != nil {
 		return nil, false, err
-	}
-	var nodes mapjson.Nodes
-	if err := c.getFromCoordinators(ctx, "/v1/nodes", &nodes); err != nil {
-		return nil, false, err
-	}
-	isLive := map[partition.NodeID]bool{}
-	isUnverified := map[partition.ID]bool{}
-	for _, n := range nodes.Nodes {
-		isLive[n.ID] = n.State == "live"
-		for _, id := range n.UnverifiedReplicas {
-			isUnverified[id] = true
-		}
 	}
 	losses := newPartitionGroups()
 	rejections := newPartitionGroups()
-	for _, p := range all.Partitions {
-		if isLive[p.Primary] && !isUnverified[p.ID] { // the last replica stays primary when its node dies
-			continue
-		}
+	for _, p := range waiting {
 		var preview coordinator.PartitionRecovery
-		err := c.flagsFor(p.ID).preview(ctx, "/v1/unsafe-recover", recoveryRequest{Partition: p.ID, Node: partition.NodeID(c.Node)}, &preview)
+		err := c.flagsFor(p.id).preview(ctx, "/v1/unsafe-recover", recoveryRequest{Partition: p.id, Node: partition.NodeID(c.Node)}, &preview)
 		switch {
 		case exitCodeOf(err) == exitPrecondition:
-			rejections.add(strings.TrimPrefix(err.Error(), fmt.Sprintf("unsafe-recover %v: ", p.ID)), p.ID)
+			rejections.add(strings.TrimPrefix(err.Error(), fmt.Sprintf("unsafe-recover %v: ", p.id)), p.id)
 		case err != nil:
 			return nil, false, err
-		case preview.Node == p.Primary && !isLive[p.Primary]:
-			rejections.add(fmt.Sprintf("the only replica is on %s, which is not live: start it, or give it up with holdfast remove %[1]s --lost", p.Primary), p.ID)
+		case preview.Node == p.absentPrimary:
+			rejections.add(fmt.Sprintf("the only replica is on %s, which is not live: start it, or give it up with holdfast remove %[1]s --lost", p.absentPrimary), p.id)
 		default:
 			previews = append(previews, preview)
-			losses.add(previewText(&preview), p.ID)
+			losses.add(previewText(&preview), p.id)
 		}
 	}
 	losses.print(t, "")
@@ -183,8 +274,8 @@ func (c *unsafeRecoverCommand) previewAll(ctx context.Context, t *terminal) (pre
 }
 
 // flagsFor returns the flags for one partition of several, with an operation ID of its own.
-func (c *unsafeRecoverCommand) flagsFor(id partition.ID) adminFlags {
-	return c.forPart(strconv.Itoa(int(id)))
+func (f adminFlags) flagsFor(id partition.ID) adminFlags {
+	return f.forPart(strconv.Itoa(int(id)))
 }
 
 // partitionGroups collects the partitions for which the same text is printed.

@@ -15,6 +15,9 @@ type Report = protocol.Report
 // CorruptReplica is a replica that a heartbeat reports as corrupt.
 type CorruptReplica = liveness.CorruptReplica
 
+// WaitingLog is an unverified log in a heartbeat.
+type WaitingLog = liveness.WaitingLog
+
 // Learner is the progress of a learner in a heartbeat.
 type Learner = liveness.Learner
 
@@ -78,7 +81,7 @@ func (c *Client) sendHeartbeat(pending *undeliveredMap, gap *leaderGap) {
 	r.Load.LargestReplicas = keepLargest(r.Load.LargestReplicas)
 	r.MapPending = pending.pendingFor(time.Now(), r.MapVersion, c.Map().Version)
 	r.Leaderless = gap.length(time.Now(), c.stream.leaderAt())
-	body := protocol.Encode(protocol.Heartbeat{Report: r})
+	body := protocol.EncodeAt(c.Map().ClusterVersion, protocol.Heartbeat{Report: r})
 	for _, l := range c.coordinators() {
 		_ = l.conn.Send(body) // a disconnected coordinator gets the next heartbeat
 	}

@@ -284,7 +284,7 @@ func (c *call) handleResponse(v routing.Verdict, a replica.Response) {
 		return
 	}
 	if c.outcome != callUnknown && c.outcome != callNotApplied {
-		if c.sequence != 0 && w.profile.faultWeights[kindNewLineage] == 0 {
+		if c.sequence != 0 && !w.mayChangeLineage() {
 			c.key.etags = append(c.key.etags, entry.ETag{Lineage: a.Lineage, Sequence: c.sequence})
 			if len(c.key.etags) > 4 {
 				c.key.etags = c.key.etags[1:]

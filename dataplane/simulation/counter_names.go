@@ -140,6 +140,11 @@ var counterNames = [counters]string{
 	hashesDiffer:             "hash comparisons with a difference",
 	copiesReplaced:           "corrupt copies replaced",
 	copiesDropped:            "copies deleted",
+	machinesLostForever:      "machines that stayed down",
+	solePrimariesLostForever: "partitions that needed holdfast recover then",
+	linksLostForever:         "links that stayed cut",
+	logsAccepted:             "unverified logs accepted",
+	copiesPreserved:          "copies with entries beyond a switchpoint",
 	gracefulShutdowns:        "shutdowns that ended with a handover",
 	schedulesFullyReplicated: "schedules that ended with all replicas in sync",
 

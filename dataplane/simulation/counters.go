@@ -154,6 +154,11 @@ const (
 	copiesReplaced
 	copiesDropped
 	gracefulShutdowns
+	machinesLostForever
+	solePrimariesLostForever
+	linksLostForever
+	logsAccepted
+	copiesPreserved
 	schedulesFullyReplicated
 
 	// Snapshots of partitions.

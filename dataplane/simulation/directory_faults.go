@@ -9,7 +9,7 @@ import (
 
 // clone returns a copy of the directory, as an operator makes one while no process uses the directory.
 func (d *disk) clone() *disk {
-	return &disk{w: d.w, store: d.store, clusterVersion: d.clusterVersion, incarnations: d.incarnations, heldPromise: d.heldPromise, copies: slices.Clone(d.copies)}
+	return &disk{w: d.w, store: d.store, clusterVersion: d.clusterVersion, incarnations: d.incarnations, heldPromise: d.heldPromise, verifiedLogs: d.verifiedLogs, copies: slices.Clone(d.copies)}
 }
 
 // maybeBackUp copies the directory before some of the starts.

@@ -19,6 +19,7 @@ type disk struct {
 	clusterVersion partition.ClusterVersion // a binary needs this cluster version to read the disk
 	heldPromise    time.Duration            // the longest promise given by a process on this disk, as store.json records it
 	settings       partition.Settings       // the cluster's settings, as store.json records them
+	verifiedLogs   []partition.ID           // what a clean stop has recorded in store.json
 	copies         []diskCopy               // indexed by partition
 
 	pending       []pendingRecord // the records that are written and not synced, in order
@@ -344,6 +345,7 @@ func (d *disk) loadCopies(p *process) []replica.Copy {
 		out = append(out, replica.Copy{
 			Partition: partition.ID(id), Lineage: c.lineage, Adopted: c.adopted, Configuration: c.configuration,
 			Applied: state.applied, LoggedAt: state.logged, Log: append([]*entry.Entry(nil), c.log[from:]...), State: state, Mark: c.mark,
+			Verified: slices.Contains(d.verifiedLogs, partition.ID(id)),
 		})
 	}
 	return out

@@ -29,11 +29,9 @@ func (w *world) checkFinalState() {
 		w.checkHistories()
 		return
 	}
-	for _, c := range w.calls {
-		if c.probe && (c.outcome == callUnknown || c.outcome == callNotApplied) && !w.mayFail(c) {
-			w.fail("NOT SERVING: %s through %s, %v after the last fault, ended with %q, want a response; %s", c, c.node.id, w.recoveryPeriod, callOutcomeNames[c.outcome], w.describePartition(c.key.partition))
-			return
-		}
+	w.checkProbes(w.calls, w.recoveryPeriod.String()+" after the last fault")
+	if w.hasFailed() {
+		return
 	}
 	w.checkTransactionsEnded()
 	w.reference.checkComplete()
@@ -46,6 +44,16 @@ func (w *world) checkFinalState() {
 	w.checkExpiredRemoved()
 	w.checkWatchersFollow()
 	w.checkHistories()
+}
+
+// checkProbes checks that the probes among the calls have got a response.
+func (w *world) checkProbes(calls []*call, when string) {
+	for _, c := range calls {
+		if c.probe && (c.outcome == callUnknown || c.outcome == callNotApplied) && !w.mayFail(c) {
+			w.fail("NOT SERVING: %s through %s, %s, ended with %q, want a response; %s", c, c.node.id, when, callOutcomeNames[c.outcome], w.describePartition(c.key.partition))
+			return
+		}
+	}
 }
 
 // mayFail reports whether a probe needs a partition that only an operator can repair.

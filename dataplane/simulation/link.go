@@ -12,10 +12,11 @@ import (
 // process or none. The link breaks when the process exits, and may break while the network
 // between the two machines is cut.
 type link struct {
-	up   bool
-	pid  uint64 // the number of the process at the other end
-	id   uint64 // each connection has an ID of its own
-	node partition.NodeID
+	up     bool
+	pid    uint64 // the number of the process at the other end
+	id     uint64 // each connection has an ID of its own
+	node   partition.NodeID
+	downAt instant // when the link last broke
 }
 
 // redialInterval bounds the time between two attempts to connect.
@@ -54,6 +55,7 @@ func (p *process) disconnect(to int) {
 	}
 	w := p.n.w
 	l.up = false
+	l.downAt = w.now
 	w.coverage[linksBroken]++
 	w.logf("%s loses its connection to %s", p.n.id, l.node)
 	// The node may already be connected from another machine.
@@ -69,6 +71,21 @@ func (p *process) disconnect(to int) {
 		}
 	}
 	p.dial(to)
+}
+
+// reaches reports whether a node is this one, or has a link from it.
+func (p *process) reaches(id partition.NodeID) bool {
+	return id == p.n.id || slices.ContainsFunc(p.links, func(l link) bool { return l.up && l.node == id })
+}
+
+// unreachableNodes returns the nodes whose links have been down for some seconds.
+func (p *process) unreachableNodes() (ids []partition.NodeID) {
+	for _, n := range p.n.w.regularNodes() {
+		if !n.isIdle() && !p.reaches(n.id) && p.n.w.now > max(p.links[n.index].downAt, p.n.startedAt).add(3*time.Second) {
+			ids = append(ids, n.id)
+		}
+	}
+	return ids
 }
 
 // disconnectPeers closes the links to a process that has exited. Usually the peers notice at

@@ -22,6 +22,7 @@ type node struct {
 	process   *process // the latest process
 	up        bool     // the process has not exited, but may be paused
 	paused    bool
+	staysDown bool     // nothing restarts the process
 	deferred  []func() // events that wait for the end of the pause
 	startedAt instant  // when process started
 	pid       uint64   // pid counts the processes, over all disks
@@ -60,7 +61,7 @@ func (w *world) newSpare() *node {
 
 // start starts a process on the node's disk. It loads the copies, and then registers.
 func (n *node) start() {
-	if n.up || n.isIdle() {
+	if n.up || n.staysDown || n.isIdle() {
 		return
 	}
 	w := n.w

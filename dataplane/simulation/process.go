@@ -146,6 +146,13 @@ func (p *process) Drop(id partition.ID) {
 	p.states[id] = nil
 }
 
+// Preserve implements replica.Driver. No disk of the simulator loses synced data, so the copy has only entries that
+// were never committed.
+func (p *process) Preserve(partition.ID) bool {
+	p.n.w.coverage[copiesPreserved]++
+	return true
+}
+
 // endCopy checks and records the deletion or replacement of a copy.
 func (p *process) endCopy(id partition.ID) {
 	p.n.w.logf("%s deletes its copy of %s", p.n.id, id)

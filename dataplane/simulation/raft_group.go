@@ -110,6 +110,7 @@ func (r *raftGroup) applyCommitted(e *logEntry) {
 	if w.trace.text {
 		w.logf("coordinators apply %T %s", c, describeResult(result))
 	}
+	w.coverage[logsAccepted] += uint64(len(after.Switchpoints) - len(before.Switchpoints))
 	w.coverage.countCommand(c, result)
 	w.coverage.countMoves(c, before, after, result)
 	w.checkCommand(c, before, after)
@@ -152,7 +153,7 @@ func (w *world) checkPartitionChange(old, now *partition.Configuration, recovers
 		w.fail("the epoch of %s goes back from %d to %d", now.ID, old.Epoch, now.Epoch)
 	case now.Epoch > old.Epoch+1 && !recovers:
 		w.fail("one command raises the epoch of %s from %d to %d, want by 1", now.ID, old.Epoch, now.Epoch)
-	case now.Lineage != old.Lineage && w.profile.faultWeights[kindNewLineage] > 0: // nothing may be lost
+	case now.Lineage != old.Lineage && w.mayChangeLineage(): // nothing may be lost
 		w.coverage[faultNewLineage]++
 	case now.Lineage != old.Lineage && !w.profile.unsafeRecovery && !recovers:
 		w.fail("%s has a new lineage without an unsafe recovery", now.ID)

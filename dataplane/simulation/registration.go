@@ -149,6 +149,7 @@ func (p *process) adoptMap(m *partition.Map) {
 			p.n.w.fail("%s: incarnation %v is accepted, but its directory was restored from before incarnation %v", p.n.id, p.self.Incarnation, p.n.originalDisk.incarnations.latest)
 		}
 		p.n.disk.raiseClusterVersion(m.ClusterVersion)
+		p.n.disk.verifiedLogs = nil
 		p.n.disk.incarnations.acceptLatest(m.Version) // the disk syncs the incarnation before the replicas get the map
 	}
 	p.detectSuperseded(m)
@@ -196,7 +197,7 @@ func (p *process) heartbeat() {
 		p.openMapStream()
 	}
 	p.reportIfMapFrozen()
-	report := recode(w, protocol.Heartbeat{Report: p.healthReport()}).Report
+	report := recodeAt(w, oldBinary, protocol.Heartbeat{Report: p.healthReport()}).Report
 	for _, c := range w.coordinators {
 		w.net.send(p.n.index, c.index, func() {
 			if c.up {
@@ -211,7 +212,9 @@ func (p *process) heartbeat() {
 func (p *process) healthReport() liveness.Report {
 	pending := p.n.disk.pendingTime()
 	// A record may have waited for the end of the previous sync too.
-	r := liveness.Report{OldestFsync: pending, OldestUnsynced: 2 * pending, Leaving: p.grantsReleased}
+	r := liveness.Report{OldestFsync: pending, OldestUnsynced: 2 * pending, Leaving: p.grantsReleased, Resigned: p.grantsReleased}
+	r.IntactWAL = p.n.w.mayChangeLineage()
+	r.UnreachableNodes = p.unreachableNodes()
 	if p.currentMap != nil {
 		r.MapVersion = p.currentMap.Version
 		r.MapHistory = p.currentMap.History

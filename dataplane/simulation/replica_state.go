@@ -6,6 +6,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -182,6 +183,9 @@ func (s *replicaState) SetLoggedNow(entry.LoggedTime) {}
 // Apply implements replica.State. It also shows each entry to the checks: an applied entry
 // is committed.
 func (s *replicaState) Apply(entries []*entry.Entry) {
+	if model.IsPreserved(s.owner.views[s.id], s.owner.currentMap, s.id) {
+		return
+	}
 	for _, e := range entries {
 		if e.Sequence != s.applied.Sequence+1 {
 			s.w.fail("%s applies sequence %d of %s after sequence %d", s.owner.n.id, e.Sequence, s.id, s.applied.Sequence)

@@ -57,8 +57,8 @@ func (r *Result) Replay() string {
 }
 
 // Run runs one schedule: a cluster of the product's state machines with clients, half a
-// minute of faults, and a time without faults in which the cluster must recover. Run may be
-// called from several goroutines.
+// minute of faults, and a time without faults in which the cluster must recover. Some schedules
+// end with a fault that lasts. Run may be called from several goroutines.
 func Run(o Options) Result { return run(o, nil) }
 
 // run is Run for tests that change the schedule before it starts.
@@ -71,6 +71,9 @@ func run(o Options, adjust func(w *world)) Result {
 	if len(w.pausedLearners) > 0 { // the end of the last pause counts as the last fault
 		clear(w.pausedLearners)
 		w.runAndCheck(end.add(w.longestPause+w.recoveryPeriod), w.checkFullyReplicated)
+	}
+	if adjust == nil { // a scenario has its own faults
+		w.runLastingFault()
 	}
 	return Result{
 		Seed: o.Seed, Failure: w.failure, Hash: w.trace.hash, Trace: w.trace.recent(), Coverage: w.coverage,
@@ -104,7 +107,11 @@ func (w *world) start() {
 func (w *world) probe() {
 	w.notePausedLearners()
 	w.probeBackup(0)
-	for _, n := range w.regularNodes() {
+	w.probeThrough(w.regularNodes())
+}
+
+func (w *world) probeThrough(nodes []*node) {
+	for _, n := range nodes {
 		for i := range w.keys {
 			w.probeKey(n, &w.keys[i])
 		}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 const (
@@ -42,9 +43,21 @@ func (p *process) awaitHandover(until instant) {
 			p.awaitHandover(until)
 			return
 		}
+		p.n.disk.verifiedLogs = p.verifiedLogs()
 		p.n.crash(false)
 		w.restart(p.n, w.drawDuration(4*time.Second))
 	})
+}
+
+func (p *process) verifiedLogs() (ids []partition.ID) {
+	for _, g := range p.groups {
+		g.replicas.Copies(func(c replica.Copy) {
+			if c.Verified && !p.isFenced() {
+				ids = append(ids, c.Partition)
+			}
+		})
+	}
+	return ids
 }
 
 func (p *process) isOutOfSync() bool {

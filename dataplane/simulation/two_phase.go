@@ -31,6 +31,9 @@ func (d *transactionDriver) Map() *partition.Map {
 	return d.p.currentMap
 }
 
+// Reaches implements twophase.Node.
+func (d *transactionDriver) Reaches(id partition.NodeID) bool { return d.p.reaches(id) }
+
 // NewTransactionID implements twophase.Node.
 func (d *transactionDriver) NewTransactionID() entry.TransactionID {
 	id := d.p.newRequestID()
@@ -57,7 +60,7 @@ func (p *process) recoverTransaction(o replica.Overdue) {
 	})
 }
 
-// handleOverdue starts the recovery that a primary asks for (rule X9).
+// handleOverdue starts the recovery that a replica asks for (rule X9).
 func (p *process) handleOverdue(o replica.Overdue) {
 	if o.Partition == o.Step.Home {
 		p.n.w.coverage[commitRecordsOverdue]++

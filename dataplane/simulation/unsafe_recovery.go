@@ -48,6 +48,12 @@ func (w *world) recoverUnsafely(c *partition.Configuration) {
 // anything that the command loses.
 func (w *world) newLineage() { w.runAdminCommand(state.NewLineage{Mask: w.random.Uint32()}) }
 
+// mayChangeLineage reports whether a partition may get a new lineage and keep its data. Clients then use no ETags,
+// because the checks compare only sequences.
+func (w *world) mayChangeLineage() bool {
+	return w.hasLastingFault || w.profile.faultWeights[kindNewLineage] > 0
+}
+
 // startLineage makes the state of the recovered copy the true one.
 func (t *groundTruth) startLineage(old, c *partition.Configuration) {
 	w := t.w

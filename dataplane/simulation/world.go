@@ -70,6 +70,8 @@ type recovery struct {
 	recoveryPeriod time.Duration // the time from healedAt to the final checks
 	backupErr      error         // the result of the last attempt of probeBackup
 
+	hasLastingFault bool // see runLastingFault
+
 	tails map[heldPartition][]*entry.Entry // what stranded primaries had when they were held
 
 	pausedLearners map[partition.ID]int // see notePausedLearners

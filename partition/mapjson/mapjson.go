@@ -58,6 +58,8 @@ type Node struct {
 	// UnverifiedReplicas are the partitions that serve nothing until the node, which has restarted, can compare
 	// its log with that of a replica that is down.
 	UnverifiedReplicas []partition.ID `json:"unverified_replicas,omitempty"`
+	// IntactWAL says that the node's WAL shows no sign of damage, so that the wait of UnverifiedReplicas can end.
+	IntactWAL bool `json:"intact_wal,omitempty"`
 	// DiskFree is the free space of the node's disk in bytes. If DiskFull is set, the
 	// disk's reserve is used up and the node takes no writes.
 	DiskFree uint64 `json:"disk_free,omitempty"`

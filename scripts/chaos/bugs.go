@@ -89,7 +89,7 @@ var powerBugs = []bug{
 
 var damageBugs = []bug{
 	// A restarted node trusts the end of its WAL: rule T4 is left out.
-	{name: "trusted-wal", noticedBy: walTail, edits: edit("dataplane/internal/replication/replica/executor_group.go", "r.unverified = true", "r.unverified = false")},
+	{name: "trusted-wal", noticedBy: walTail, edits: edit("dataplane/internal/replication/replica/executor_group.go", "r.unverified = !c.Verified", "r.unverified = false")},
 }
 
 var upgradeBugs = []bug{

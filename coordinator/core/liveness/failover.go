@@ -39,8 +39,8 @@ type situation struct {
 }
 
 type nodeSituation struct {
-	state                         State
-	isStalled, hasRecentHeartbeat bool
+	state                                      State
+	isStalled, hasRecentHeartbeat, hasResigned bool
 }
 
 func situationOf(m *partition.Map, health map[partition.NodeID]Health) situation {
@@ -49,7 +49,7 @@ func situationOf(m *partition.Map, health map[partition.NodeID]Health) situation
 	var unverified [][]partition.ID
 	for i := range m.Nodes {
 		h := health[m.Nodes[i].ID]
-		states[i] = nodeSituation{h.State, h.isStalled, h.hasRecentHeartbeat}
+		states[i] = nodeSituation{h.State, h.isStalled, h.hasRecentHeartbeat, h.hasResigned}
 		corrupt = append(corrupt, h.CorruptReplicas)
 		unverified = append(unverified, h.UnverifiedReplicas)
 	}
@@ -82,7 +82,7 @@ func (d *Detector) planner(now time.Duration, m *partition.Map, health map[parti
 func (p *failoverPlanner) plan() []state.Command {
 	for i := range p.m.Partitions {
 		c := &p.m.Partitions[i]
-		if !p.planPromotion(c) && !p.planFailover(c) {
+		if !p.planPromotion(c) && !p.planResignation(c) && !p.planFailover(c) {
 			p.planLoss(c)
 		}
 	}

@@ -49,12 +49,18 @@ type Health struct {
 	// CorruptReplicas and UnverifiedReplicas are those of the node's Report. Callers must not change them.
 	CorruptReplicas    []CorruptReplica
 	UnverifiedReplicas []partition.ID
+	// IntactWAL, waitingLogs and hasResigned are from that Report too.
+	IntactWAL   bool
+	waitingLogs []WaitingLog
+	hasResigned bool
 
 	// isStalled says that the node is suspected only because of an fsync that may end soon.
 	isStalled bool
 	// hasRecentHeartbeat says that the last heartbeat is newer than aliveWithin. A live node without one may have
 	// failed together with a node that is already suspected.
 	hasRecentHeartbeat bool
+	// heardFor is how long heartbeats of the registered incarnation have come without a gap.
+	heardFor time.Duration
 	// failedFor is how long the fault has lasted.
 	failedFor time.Duration
 }
@@ -137,6 +143,9 @@ func (d *Detector) withReport(now time.Duration, n *partition.Node, h Health) He
 		return h
 	}
 	h.hasRecentHeartbeat = now-b.lastHeartbeat < aliveWithin
+	if known := d.nodes[n.ID]; known != nil {
+		h.heardFor = now - max(b.continuousSince, known.registeredAt)
+	}
 	h.DiskFull = b.report.Load.DiskFull
 	h.FreeBytes = b.report.Load.FreeBytes
 	h.Learners = b.report.Learners
@@ -146,6 +155,9 @@ func (d *Detector) withReport(now time.Duration, n *partition.Node, h Health) He
 	h.LargestReplicas = b.report.Load.LargestReplicas
 	h.CorruptReplicas = b.report.CorruptReplicas
 	h.UnverifiedReplicas = b.report.UnverifiedReplicas
+	h.IntactWAL = b.report.IntactWAL
+	h.waitingLogs = b.report.WaitingLogs
+	h.hasResigned = b.report.Resigned
 	return h
 }
 

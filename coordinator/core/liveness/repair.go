@@ -57,13 +57,27 @@ func (p *failoverPlanner) planPromotion(c *partition.Configuration) bool {
 	return true
 }
 
-// AwaitsComparison reports whether a partition serves nothing because the node's replica is in sync and unverified,
-// and no replica that it could be compared with runs (rule T4).
-func AwaitsComparison(c *partition.Configuration, node partition.NodeID, health map[partition.NodeID]Health) bool {
-	if !c.InSync(node) || health[node].State != Live || !health[node].IsUnverified(c.ID) {
+// planResignation makes a sole primary that shuts down one more eligible replica. Whichever of them returns first
+// is then promoted (rule C5). It reports whether it has added a change.
+func (p *failoverPlanner) planResignation(c *partition.Configuration) bool {
+	if len(c.Replicas) != 1 || len(c.Eligible) == 0 || p.m.ClusterVersion < partition.ClusterVersion3 {
 		return false
 	}
-	complete := c.Complete()
-	mayRun := func(r partition.Replica) bool { return r.Node != node && health[r.Node].State != Suspected }
-	return len(complete) > 1 && !slices.ContainsFunc(complete, mayRun)
+	node := c.Replicas[0].Node
+	h := p.health[node]
+	mayHandOver := h.hasRecentHeartbeat && countLive(c.Learners, p.health) > 0
+	if !h.hasResigned || mayHandOver {
+		return false
+	}
+	p.addChange(node, partition.Change{Partition: c.ID, Epoch: c.Epoch})
+	return true
+}
+
+func countLive(replicas []partition.Replica, health map[partition.NodeID]Health) (count int) {
+	for _, r := range replicas {
+		if health[r.Node].State == Live {
+			count++
+		}
+	}
+	return count
 }

@@ -47,6 +47,20 @@ type Report struct {
 	Leaderless time.Duration `json:"leaderless_ns,omitempty"`
 	// Stuck says that the goroutine of some replicas has been blocked for many seconds.
 	Stuck bool `json:"stuck,omitempty"`
+	// Resigned says that the process shuts down, and never again serves a read beside eligible replicas (rule C5).
+	Resigned bool `json:"resigned,omitempty" cluster_version:"3"`
+	// IntactWAL says that no start has found a sign of damage since all logs of the node were verified (rule T5).
+	IntactWAL bool `json:"intact_wal,omitempty" cluster_version:"3"`
+	// WaitingLogs lists the unverified logs that have found no other one to compare with, sorted by partition.
+	WaitingLogs []WaitingLog `json:"waiting_logs,omitempty" cluster_version:"3"`
+}
+
+// WaitingLog is the unverified log of an in-sync replica that waits for another one (rule T5).
+type WaitingLog struct {
+	Partition partition.ID     `json:"partition"`
+	Epoch     partition.Epoch  `json:"epoch"` // the adopted epoch
+	End       partition.LogEnd `json:"end"`
+	For       time.Duration    `json:"for_ns"` // the time since the node started
 }
 
 // MaxNotices limits the notices of a heartbeat.

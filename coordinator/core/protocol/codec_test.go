@@ -151,7 +151,7 @@ func TestEveryFieldSurvives(t *testing.T) {
 			m.Change = packtest.Filled(access.SetRole{})
 			want = m
 		}
-		if got, err := Decode(Encode(want)); err != nil || !reflect.DeepEqual(got, want) {
+		if got, err := Decode(EncodeAt(partition.LatestClusterVersion, want)); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%T:\n got %+v, %v\nwant %+v", want, got, err, want)
 		}
 	}

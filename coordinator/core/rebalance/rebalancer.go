@@ -6,6 +6,7 @@
 package rebalance
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -26,6 +27,9 @@ const (
 	// cooldownTime is how long a partition must be unchanged before a move of it begins. Its primary
 	// learns of the last change in this time.
 	cooldownTime = 250 * time.Millisecond
+	// relieveAfter is how long a live node is unreachable before its primary roles move. In this time the other
+	// nodes connect to one that has just started.
+	relieveAfter = 2 * time.Second
 	// stuckAfter is how long a move makes no progress before others begin in its place.
 	stuckAfter = 30 * time.Second
 	// cancelAfter is how long a move makes no progress before it is cancelled, and then how long
@@ -60,6 +64,7 @@ type Rebalancer struct {
 	avoided   avoidedNodes
 	recent    recentMoves
 	shortages shortages
+	cutLinks  cutLinks
 	cleared   map[partition.NodeID]bool // these nodes keep their space until every partition fits (D6)
 }
 
@@ -85,7 +90,7 @@ func New(replaceAfter time.Duration) *Rebalancer {
 	return &Rebalancer{
 		replaceAfter: replaceAfter, suspectedSince: map[nodeIncarnation]time.Duration{}, removableSince: map[moveID]time.Duration{},
 		throttle: newMoveThrottle(), stalls: newStalls(), avoided: newAvoidedNodes(), recent: recentMoves{}, shortages: shortages{},
-		cleared: map[partition.NodeID]bool{},
+		cleared: map[partition.NodeID]bool{}, cutLinks: cutLinks{},
 	}
 }
 
@@ -97,6 +102,7 @@ func (r *Rebalancer) Tick(now time.Duration, m *partition.Map, health NodeHealth
 	for _, id := range failed {
 		r.avoided.afterFailure[id] = now + cancelAfter
 	}
+	commands = append(commands, liveness.EndWaits(m, health, r.replaceAfter)...)
 	if len(commands) > 0 || now < r.nextPlan || !m.Placed() {
 		return commands // a plan of this map would soon be outdated
 	}
@@ -127,6 +133,7 @@ func (r *Rebalancer) watch(now time.Duration, m *partition.Map, health NodeHealt
 	}
 	r.rememberMoves(now, m, health, m.Moves)
 	r.shortages.observe(now, m, health)
+	r.cutLinks.observe(now, health)
 	r.cooldown.observe(now, m)
 	r.stalls.observe(m, health)
 	ends, failed := r.finishedMoves(r.stalls.watchedTime, m, health)
@@ -145,7 +152,7 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 		return nil
 	}
 	options := r.planOptions(now, m, health)
-	allAccept := true
+	allAccept := len(r.cutLinks) == 0
 	lacksSpace := false
 	for i := range m.Nodes {
 		id := m.Nodes[i].ID
@@ -190,6 +197,10 @@ func (r *Rebalancer) rememberPlan(now time.Duration, m *partition.Map, plan *par
 func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health NodeHealth) partition.PlanOptions {
 	live := map[partition.NodeID]bool{}
 	avoided := map[partition.NodeID]bool{}
+	unreachable := map[partition.NodeID]bool{}
+	for id, since := range r.cutLinks {
+		unreachable[id] = now-since >= relieveAfter
+	}
 	for id, h := range health {
 		live[id] = h.State == liveness.Live && now >= r.avoided.afterFailure[id]
 		// A slow node has handed its primaries over. It gets its share again when no node reports it as slow.
@@ -204,6 +215,7 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 	return partition.PlanOptions{
 		IsLive:          func(id partition.NodeID) bool { return live[id] },
 		IsFull:          func(id partition.NodeID) bool { return health[id].DiskFull },
+		IsUnreachable:   func(id partition.NodeID) bool { return unreachable[id] },
 		Size:            sizes.of,
 		Space:           r.spaceOf(now, sizes),
 		IsSpaceChanging: len(r.recent) > 0,
@@ -241,11 +253,23 @@ func (r *Rebalancer) chooseMoves(now time.Duration, m *partition.Map, health Nod
 		c, _ := m.Partition(v.Partition)
 		if r.cooldown.unchangedSince(v.Partition, now-cooldownTime) && !removesNeededReplica(c, &v, health) && limits.tryBegin(&v) {
 			moves = append(moves, v)
-		} else if v.Primary != "" && !health[c.Primary].DiskFull {
-			break // moves of primaries keep their order, except those away from full nodes
+		} else if v.Primary != "" && !health[c.Primary].DiskFull && len(health[c.Primary].UnreachableFrom) == 0 {
+			break // moves of primaries keep their order, except those away from full and unreachable nodes
 		}
 	}
 	return moves
+}
+
+// cutLinks has the live nodes to which another live node cannot connect, each with the time when that began.
+type cutLinks map[partition.NodeID]time.Duration
+
+func (c cutLinks) observe(now time.Duration, health NodeHealth) {
+	maps.DeleteFunc(c, func(id partition.NodeID, _ time.Duration) bool { return len(health[id].UnreachableFrom) == 0 })
+	for id, h := range health {
+		if _, known := c[id]; !known && len(h.UnreachableFrom) > 0 {
+			c[id] = now
+		}
+	}
 }
 
 // avoidedNodes holds the targets of cancelled moves, each with the time until which it is

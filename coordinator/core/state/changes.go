@@ -50,6 +50,9 @@ func (t *txn) changePartition(c *partition.Change) error {
 		return fmt.Errorf("change %v in epoch %d: %w", c.Partition, c.Epoch, err)
 	}
 	next := reconfigure(cur, slices.Clone(c.Replicas), c.Primary)
+	if len(next.Replicas) == 0 {
+		next.Unavailable = cur.Replicas // returnedStore needs this if the node starts once without its disk
+	}
 	t.completeMoveWith(cur, &next)
 	t.setPartition(next)
 	if c.Proposer != "" {
@@ -60,7 +63,7 @@ func (t *txn) changePartition(c *partition.Change) error {
 
 // checkChange checks everything except the epoch.
 func (t *txn) checkChange(c *partition.Change, cur *partition.Configuration) error {
-	if promotesEligible(c, cur) {
+	if promotesEligible(c, cur) || t.retiresSolePrimary(c, cur) {
 		return nil
 	}
 	if c.Proposer != "" && !cur.Contains(c.Proposer) {
@@ -88,6 +91,13 @@ func (t *txn) checkChange(c *partition.Change, cur *partition.Configuration) err
 func promotesEligible(c *partition.Change, cur *partition.Configuration) bool {
 	r, eligible := partition.FindReplica(cur.Eligible, c.Primary)
 	return eligible && c.Proposer == "" && len(cur.Replicas) == 0 && slices.Equal(c.Replicas, []partition.Replica{r})
+}
+
+// retiresSolePrimary reports whether the coordinators make the only in-sync replica one more eligible replica,
+// because it has resigned (rule C5).
+func (t *txn) retiresSolePrimary(c *partition.Change, cur *partition.Configuration) bool {
+	leavesNone := c.Proposer == "" && c.Primary == "" && len(c.Replicas) == 0
+	return leavesNone && len(cur.Replicas) == 1 && len(cur.Eligible) > 0 && t.old.ClusterVersion >= partition.ClusterVersion3
 }
 
 // checkReplica checks one replica of the proposed in-sync set. It is in sync already, or it is

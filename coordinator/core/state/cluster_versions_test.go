@@ -114,7 +114,9 @@ func TestLateProposalDoesNotRaiseClusterVersion(t *testing.T) {
 func TestProcessCountsUntilItIsRemoved(t *testing.T) {
 	t.Parallel()
 	c := upgraded(t, newClusterVersion+1)
-	c.mustApply(RegisterNode{Node: node(4)})
+	old := node(4)
+	old.HighestClusterVersion = partition.FirstClusterVersion
+	c.mustApply(RegisterNode{Node: old})
 	if _, behind := c.m.Upgrade().Behind(c.m.Map()); !slices.Equal(behind, []string{"n4"}) {
 		t.Errorf("got %v behind, want n4", behind)
 	}

@@ -43,6 +43,7 @@ func sampleCommands() []Command {
 			Election: Election{Leader: "c1", Term: 1 << 40, Leaderless: 1 << 33, IsOutage: true},
 		},
 		LoseReplicas{Losses: []Loss{{Partition: 65535, Node: "n1", Epoch: 1 << 40, Primary: "n2"}}},
+		AcceptLogs{Logs: []AcceptedLog{{Partition: 65535, Node: "n1", Epoch: 1 << 40, End: partition.LogEnd{Epoch: 3, Sequence: 1 << 50}}}},
 		RecoverPartition{Partition: 65535, Node: "n1", Epoch: 1 << 40},
 		UnsafeRecoverPartition{Partition: 1, Node: "n1", Lineage: 1<<32 - 1, Epoch: 3},
 		ConfirmReplicas{Nodes: replicas(1, 2)},
@@ -149,6 +150,7 @@ func TestEveryFieldOfCommandSurvives(t *testing.T) {
 func TestEveryFieldOfSnapshotSurvives(t *testing.T) {
 	t.Parallel()
 	want := packtest.Filled(snapshot{})
+	want.Map.ClusterVersion = partition.LatestClusterVersion
 	m := &Machine{bookkeeping: *want.Bookkeeping}
 	m.current.Store(want.Map)
 	var got snapshot

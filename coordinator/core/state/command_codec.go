@@ -50,6 +50,7 @@ var commands = pack.Kinds[Command]{
 	34: SetRestore{},
 	35: LoseReplicas{},
 	36: RecordBackup{},
+	37: AcceptLogs{},
 }
 
 func (CreateCluster) isCommand()          {}
@@ -61,6 +62,7 @@ func (FailNode) isCommand()               {}
 func (LoseReplicas) isCommand()           {}
 func (RecoverPartition) isCommand()       {}
 func (UnsafeRecoverPartition) isCommand() {}
+func (AcceptLogs) isCommand()             {}
 func (ConfirmReplicas) isCommand()        {}
 func (SetMembership) isCommand()          {}
 func (RemoveNode) isCommand()             {}

@@ -82,6 +82,8 @@ func (n *eventRecorder) mapChange(c Command, r Result) {
 		n.adjustMinInSync()
 	case LoseReplicas:
 		n.losses(c.Losses, r)
+	case AcceptLogs:
+		n.acceptLogs(c, r)
 	case RemoveNode:
 		if c.DiskLost {
 			n.removeNode(c.Node, Event{Severity: severityWarning, Text: "Removed with its disk: its replicas are given up"})

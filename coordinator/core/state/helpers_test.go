@@ -42,7 +42,7 @@ func threeReplicas(t testing.TB, nodes int) *cluster {
 func node(i int) partition.Node {
 	return partition.Node{
 		ID: partition.NodeID(fmt.Sprint("n", i)), Store: partition.StoreID(99 + i), IncarnationNumber: 1, IncarnationID: partition.IncarnationID(1000 * i),
-		PeerAddr: fmt.Sprint("host", i, ":7071"), HTTPAddr: fmt.Sprint("host", i, ":7070"), Weight: 1, HighestClusterVersion: partition.FirstClusterVersion,
+		PeerAddr: fmt.Sprint("host", i, ":7071"), HTTPAddr: fmt.Sprint("host", i, ":7070"), Weight: 1, HighestClusterVersion: partition.LatestClusterVersion,
 	}
 }
 

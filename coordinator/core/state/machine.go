@@ -38,7 +38,7 @@ func New() *Machine {
 // Map returns the current map. It is immutable: each change stores a new one.
 func (m *Machine) Map() *partition.Map { return m.current.Load() }
 
-// Override is an operator's recovery of a partition. Overrides are never forgotten.
+// Override is a recovery of a partition, by an operator or by AcceptLogs. Overrides are never forgotten.
 type Override struct {
 	Index     uint64                  `json:"index"`  // the index of the Raft entry
 	Unsafe    bool                    `json:"unsafe"` // acknowledged writes may be lost
@@ -167,6 +167,8 @@ func (t *txn) execute(c Command) Result {
 		return Result{Err: t.recoverPartition(c)}
 	case UnsafeRecoverPartition:
 		return Result{Err: t.unsafeRecoverPartition(c)}
+	case AcceptLogs:
+		return t.acceptLogs(c)
 	case ConfirmReplicas:
 		t.confirmReplicas(c)
 		return Result{}

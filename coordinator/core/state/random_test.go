@@ -14,7 +14,15 @@ import (
 
 // drawCommand draws a command. It is often valid for the map, and often not.
 func drawCommand(t *rapid.T, m *partition.Map) Command {
-	switch rapid.IntRange(0, 28).Draw(t, "command") {
+	switch rapid.IntRange(0, 30).Draw(t, "command") {
+	case 30: // a resignation
+		c := partition.Change{Partition: drawID(t)}
+		c.Epoch = drawEpoch(t, m, c.Partition)
+		return ChangePartitions{Changes: []partition.Change{c}}
+	case 29:
+		l := AcceptedLog{Partition: drawID(t), Node: drawNode(t)}
+		l.Epoch = drawEpoch(t, m, l.Partition)
+		return AcceptLogs{Logs: []AcceptedLog{l}}
 	case 27:
 		l := Loss{Partition: drawID(t), Node: drawNode(t), Primary: drawNode(t)}
 		l.Epoch = drawEpoch(t, m, l.Partition)
@@ -271,13 +279,14 @@ func checkTransition(t *rapid.T, cmd Command, old, next *partition.Map, m *Machi
 		for i := range next.Partitions {
 			was := &old.Partitions[i]
 			is := &next.Partitions[i]
-			if next != old && is.Epoch < was.Epoch+recoveryEpochGap {
+			if next != old && is.Epoch < was.Epoch+partition.RecoveryEpochGap {
 				t.Fatalf("%+v took %v from epoch %d to %d", cmd, is.ID, was.Epoch, is.Epoch)
 			}
 		}
 		return
 	}
 	_, unsafe := cmd.(UnsafeRecoverPartition)
+	unsafe = unsafe || len(next.Switchpoints) > len(old.Switchpoints)
 	_, recovers := cmd.(RecoverPartition)
 	_, registers := cmd.(RegisterNode)
 	if _, removes := cmd.(RemoveNode); removes {
@@ -361,7 +370,7 @@ func TestRandomCommands(t *testing.T) {
 		m := New()
 		index := uint64(0)
 		apply := func(cmd Command) Result { index++; return m.Apply(index, cmd) }
-		apply(CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{
+		apply(CreateCluster{ClusterID: "c", Application: "a", ClusterVersion: partition.LatestClusterVersion, Settings: partition.Settings{
 			Partitions: 4, ReplicationFactor: factor, MinInSync: rapid.IntRange(1, factor).Draw(t, "min"), ExpectNodes: factor,
 		}})
 		for i := range rapid.IntRange(factor, 4).Draw(t, "nodes") {

@@ -8,14 +8,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-const (
-	// recoveryEpochGap is added to the highest known epoch of each partition. The gap is more than the
-	// lost history can have added since. So no epoch is used twice, and every primary takes
-	// over again.
-	recoveryEpochGap = 1 << 20
-	// recoveryVersionGap is added to the highest known version of the map, for the same reason.
-	recoveryVersionGap = 1 << 20
-)
+// recoveryVersionGap is added to the highest known version of the map, as partition.RecoveryEpochGap is to epochs.
+const recoveryVersionGap = 1 << 20
 
 // RecoveryPlan is what RecoverMap does, or would do.
 type RecoveryPlan struct {

@@ -215,7 +215,7 @@ func (v *recoveryPlanner) missingNodes(sources []partitionSource) []partition.No
 // primaries counts the partitions that each node is primary of so far.
 func (v *recoveryPlanner) planPartition(s *partitionSource, primaries map[partition.NodeID]int) (partition.Configuration, string) {
 	base := s.configuration
-	next := partition.Configuration{ID: base.ID, Lineage: base.Lineage, Epoch: max(s.highestEpoch, base.Epoch) + recoveryEpochGap, MinInSync: base.MinInSync}
+	next := partition.Configuration{ID: base.ID, Lineage: base.Lineage, Epoch: max(s.highestEpoch, base.Epoch) + partition.RecoveryEpochGap, MinInSync: base.MinInSync}
 	var moved, restarted []partition.Replica // moved replicas are at another address, restarted ones are copied again
 	for _, m := range base.Replicas {
 		switch r, reported := v.report(m.Node); {

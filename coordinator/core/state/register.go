@@ -273,10 +273,18 @@ func (b *nodeUpdate) returnedStore(cur *partition.Configuration) (partition.Conf
 	next := *cur
 	next.Epoch++
 	next.Learners = union(exclude(cur.Learners, self), self)
-	if len(cur.Unavailable) == 1 && replica.Mark != partition.Diverged && (replica.Configuration == nil || replica.Configuration.InSync(b.node.ID)) {
+	if len(cur.Unavailable) == 1 && replica.Mark != partition.Diverged && b.wasLastInSync(replica.Configuration) {
 		next.Eligible = union(cur.Eligible, self)
 	}
 	return next, true
+}
+
+// wasLastInSync reports whether the node is in sync in the configuration that it has adopted, or has resigned there.
+func (b *nodeUpdate) wasLastInSync(adopted *partition.Configuration) bool {
+	if adopted == nil || adopted.InSync(b.node.ID) {
+		return true
+	}
+	return b.old.ClusterVersion >= partition.ClusterVersion3 && len(adopted.Replicas) == 0 && adopted.IsEligible(b.node.ID)
 }
 
 // An operator may remove every node that has a replica of a partition. UnsafeRecoverPartition needs

@@ -22,6 +22,7 @@ type txn struct {
 	backups        *partition.Backups           // nil if unchanged
 	moves          []partition.Move             // moves is valid if movesChanged
 	movesChanged   bool
+	switchpoints   []partition.Switchpoint  // the added ones
 	primaryCounts  map[partition.NodeID]int // nil until fewestPrimaries is called
 	version        uint64                   // the version of the new map, if RecoverMap has chosen one
 	owners         []Owner                  // nil if unchanged
@@ -73,6 +74,9 @@ func (t *txn) commit() *partition.Map {
 	}
 	if t.movesChanged {
 		next.Moves = t.moves
+	}
+	if t.switchpoints != nil {
+		next.Switchpoints = mergeSwitchpoints(t.old.Switchpoints, t.switchpoints)
 	}
 	return &next
 }

@@ -87,6 +87,7 @@ func (s *Server) nodes(m *partition.Map) mapjson.Nodes {
 		for _, id := range h.UnverifiedReplicas {
 			if c, placed := m.Partition(id); placed && liveness.AwaitsComparison(c, n.ID, health) {
 				n.UnverifiedReplicas = append(n.UnverifiedReplicas, id)
+				n.IntactWAL = h.IntactWAL
 			}
 		}
 	}

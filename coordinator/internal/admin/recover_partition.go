@@ -26,11 +26,15 @@ type PartitionRecovery struct {
 	MayLose   string           `json:"may_lose"`
 	Next      string           `json:"next,omitempty"` // how to confirm a preview
 	Operation string           `json:"operation_id,omitempty"`
+	// Unverified says that the promoted replica now waits for another log. A second request ends that wait.
+	Unverified bool `json:"unverified,omitempty"`
 }
 
 var (
 	errNothingToRecover  = errors.New("the partition has a live primary: there is nothing to recover")
 	errCorruptReplica    = errors.New("the eligible replica is corrupt")
+	errDamagedLog        = errors.New("the replica cannot show that its WAL and its file are intact")
+	errStillComparing    = errors.New("the replica is still looking for other logs")
 	errNoLiveNode        = errors.New("no node is live")
 	errUnreportedReplica = errors.New("nodes that may have a better replica have not reported how much it has")
 )
@@ -38,7 +42,7 @@ var (
 // recoverPartition applies or previews recover and unsafe-recover, as the leader.
 func (c *Commands) recoverPartition(ctx context.Context, m protocol.RecoverPartitionRequest) protocol.Reply {
 	op := recoverOperation(&m)
-	response := func(recorded state.OperationRecord) any { return newPartitionRecovery(&op, recorded) }
+	response := func(recorded state.OperationRecord) any { return c.newPartitionRecovery(&op, recorded) }
 	recorded, found, err := c.lookUpOperation(&op)
 	if err != nil || found {
 		return operationReply(&op, recorded, err, response)
@@ -50,6 +54,8 @@ func (c *Commands) recoverPartition(ctx context.Context, m protocol.RecoverParti
 	command, preview, err := c.planPartitionRecovery(current, &m)
 	preview.Operation = op.id
 	switch previewOnly := m.AllowDataLoss && !m.Confirmed; {
+	case errors.Is(err, errStillComparing):
+		return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("%s: %v", op.name, err)}
 	case previewOnly && err != nil:
 		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", op.name, err)}
 	case previewOnly:
@@ -79,8 +85,13 @@ func recoverOperation(m *protocol.RecoverPartitionRequest) operation {
 }
 
 // newPartitionRecovery returns the result of an applied command.
-func newPartitionRecovery(op *operation, recorded state.OperationRecord) PartitionRecovery {
-	return PartitionRecovery{Partition: op.partition, Node: recorded.Node, Done: true, Epoch: recorded.Epoch, MayLose: recorded.Note, Operation: recorded.ID}
+func (c *Commands) newPartitionRecovery(op *operation, recorded state.OperationRecord) PartitionRecovery {
+	done := PartitionRecovery{Partition: op.partition, Node: recorded.Node, Done: true, Epoch: recorded.Epoch, MayLose: recorded.Note, Operation: recorded.ID}
+	current := c.FSM.Map()
+	if config, placed := current.Partition(op.partition); placed {
+		done.Unverified = liveness.AwaitsComparison(config, done.Node, c.Detector.Health(current))
+	}
+	return done
 }
 
 // planPartitionRecovery returns the state machine's command for a recovery, and its preview.
@@ -106,7 +117,30 @@ func (c *Commands) planPartitionRecovery(current *partition.Map, m *protocol.Rec
 	if m.AllowDataLoss {
 		return c.planUnsafeRecovery(config, health, preview)
 	}
+	for _, r := range config.Replicas {
+		if cmp.Or(m.Node, r.Node) == r.Node && liveness.AwaitsComparison(config, r.Node, health) {
+			preview.Node = r.Node
+			return planAcceptance(current.ClusterVersion, config, health, preview)
+		}
+	}
 	return planSafeRecovery(config, health, preview)
+}
+
+// planAcceptance ends the wait of an unverified log before --replace-after (rule T5).
+func planAcceptance(v partition.ClusterVersion, config *partition.Configuration, health map[partition.NodeID]liveness.Health, preview PartitionRecovery) (state.Command, PartitionRecovery, error) {
+	const otherWays = "start another node with a replica, or run unsafe-recover, which first shows what may be lost"
+	if v < partition.ClusterVersion3 {
+		return nil, preview, fmt.Errorf("%w: recover ends the wait of a restarted node only after holdfast upgrade finish: %s", state.ErrInvalid, otherWays)
+	}
+	if h := health[preview.Node]; !h.IntactWAL || h.IsCorrupt(config.ID) {
+		return nil, preview, fmt.Errorf("%w on %s: %s", errDamagedLog, preview.Node, otherWays)
+	}
+	accepted, ok := liveness.AcceptableLog(config, preview.Node, health)
+	if !ok {
+		return nil, preview, errStillComparing
+	}
+	preview.MayLose = fmt.Sprintf("nothing, unless the disk of %s has silently lost synced data", preview.Node)
+	return state.AcceptLogs{Logs: []state.AcceptedLog{accepted}}, preview, nil
 }
 
 // hasWorkingPrimary reports whether the primary is live, and needs no operator to serve.

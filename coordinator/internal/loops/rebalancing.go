@@ -120,7 +120,7 @@ func (l *Loops) logRebalanceCommand(m *partition.Map, command state.Command, res
 	}
 	for _, v := range result.Partitions {
 		if v.Err != nil {
-			l.log.Warn("rebalancing: change of a move rejected; planning again", "partition", v.Partition.String(), "err", v.Err)
+			l.log.Warn("rebalancing: change of a partition rejected; planning again", "partition", v.Partition.String(), "err", v.Err)
 		}
 	}
 	switch v := command.(type) {
@@ -130,6 +130,8 @@ func (l *Loops) logRebalanceCommand(m *partition.Map, command state.Command, res
 		} else {
 			l.log.Info("replaced node is live again: it gets its share", "node", v.Node, "incarnation_number", v.IncarnationNumber)
 		}
+	case state.AcceptLogs:
+		l.log.Warn("restarted nodes have waited too long for other replicas: partitions continue from their logs", "partitions", len(v.Logs))
 	case state.RemoveNode:
 		l.log.Info("node removed from the map: it has no replicas left", "node", v.Node)
 	case state.EndMoves:

@@ -1101,7 +1101,7 @@ paths:
     post:
       operationId: recoverPartition
       x-permission: admin
-      summary: Promote an eligible replica of a partition without a primary
+      summary: End a partition's wait for an absent node
       tags: [coordinators]
       requestBody:
         required: true
@@ -2379,6 +2379,7 @@ components:
         metadata: { type: object, additionalProperties: { type: string }, description: Metadata of your own servers. }
         corrupt_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
         diverged_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
+        intact_wal: { type: boolean, description: "With unverified_replicas: the WAL shows no sign of damage, so their wait can end." }
         unverified_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
         disk_free: { type: integer, format: int64, description: Free disk space in bytes. }
         disk_full: { type: boolean, description: Whether the node rejects values because its disk is full. }
@@ -2864,6 +2865,7 @@ components:
         done: { type: boolean, description: False for a preview. }
         epoch: { $ref: "#/components/schemas/Epoch", description: "The epoch after the recovery; in a preview, the current one. Send it back to confirm." }
         may_lose: { type: string, description: What may be lost. }
+        unverified: { type: boolean, description: The promoted replica now waits for another log. A second request ends that wait. }
         next: { type: string, description: How to confirm a preview. }
         operation_id: { type: string }
     MapRecovery:
@@ -2946,6 +2948,10 @@ components:
         max_connections: { type: integer }
         rejected_connections: { type: integer, description: Connections beyond the limit in the last minute. }
         certificate_expires: { type: string, format: date-time, description: The earliest expiry of the node's certificate and its CAs. }
+        preserved_replicas:
+          type: array
+          description: Partitions that lack writes which this node keeps in its quarantine.
+          items: { $ref: "#/components/schemas/PartitionID" }
         old_locks:
           type: array
           description: Up to 16 partitions of this primary in which a transaction's lock is at least 5 s old.
@@ -3094,5 +3100,6 @@ components:
       properties:
         partition: { $ref: "#/components/schemas/PartitionID" }
         path: { type: string, description: In the data directory. }
+        preserved: { type: boolean, description: The limit of the quarantine does not remove the file. }
         bytes: { type: integer, format: int64 }
         modified: { type: string, format: date-time }

@@ -51,7 +51,8 @@ func diagnose(f *facts) *Status {
 	// Causes come before their effects: the first finding that explains an absent node or an under-replicated
 	// partition reports it.
 	for _, check := range []func(){
-		d.checkFrozenMap, d.checkUnverifiedReplicas, d.checkWaitingStarts, d.checkRejections, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
+		d.checkFrozenMap, d.checkUnverifiedReplicas, d.checkPreservedReplicas,
+		d.checkWaitingStarts, d.checkRejections, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
 		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkSpace, d.checkCorruptReplicas,
 		d.checkConnections, d.checkOtherPartitions, d.checkOldLocks, d.checkMoves, d.checkHotKeys, d.checkBackups, d.checkHTTPAddresses, d.checkSettings, d.checkUpgrade,
 		d.checkFailingRequests, d.checkZones, d.checkLoadBalance, d.checkEqualSettings,
@@ -158,6 +159,7 @@ func (d *diagnosis) describeNodes() {
 			n.ReportedSlowBy = known.ReportedSlowBy
 			n.DivergedReplicas = known.DivergedReplicas
 			n.UnverifiedReplicas = known.UnverifiedReplicas
+			n.IntactWAL = known.IntactWAL
 			if known.State != live || len(known.UnreachableFrom) > 0 {
 				n.State = known.State
 				n.Reason = known.Reason

@@ -364,6 +364,9 @@ var findingCases = map[string]struct {
 		p.Replicas = p.Replicas[:1]
 		s.node(2).UnverifiedReplicas = []partition.ID{0}
 	}, "critical unverified-replica", []string{"Node n2 has restarted, and waits", "partition-0", "`holdfast unsafe-recover --all-lost`"}},
+	"node that returns with lost writes": {func(s *scene) {
+		s.stats(2).PreservedReplicas = []partition.ID{1, 1}
+	}, "warning preserved-replica", []string{"Node n2 is back with writes", "1 partition has continued without them", "`holdfast salvage`"}},
 	"corrupt replica that was replaced": {func(s *scene) {
 		s.happened(corruptionRetention, mapjson.Event{Subject: "n2", Code: "corrupt-replica"})
 		s.happened(5*time.Minute, mapjson.Event{Subject: "n3", Code: "corrupt-replica", Partitions: []partition.ID{1}})

@@ -3,6 +3,7 @@ package status
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/dustin/go-humanize/english"
 
@@ -114,13 +115,43 @@ func (d *diagnosis) checkUnverifiedReplicas() {
 	awaited = slices.DeleteFunc(slices.Compact(awaited), func(id partition.NodeID) bool { return slices.Contains(nodes, id) })
 	// The finding explains these partitions, so no other one claims that they catch up.
 	d.underReplicated = slices.DeleteFunc(d.underReplicated, func(p underReplicatedPartition) bool { return slices.Contains(waiting, p.ID) })
-	d.add(Finding{
+	f := Finding{
 		Code: "unverified-replica", Severity: Critical, Nodes: nodes, Runbook: "A restarted node waits for another replica",
 		Title:  fmt.Sprintf(english.PluralWord(len(nodes), "Node %s has restarted, and waits", "Nodes %s have restarted, and wait"), list(nodes)) + " for another replica.",
 		Detail: sentences("A node cannot tell whether its WAL has lost the last writes.", partitionsHave(waiting, "no in-sync or eligible replica to compare it with")),
 		ToDo:   fmt.Sprintf("Start %s. One more replica of each partition is enough. If they are permanently gone, accept the risk: `holdfast unsafe-recover --all-lost`, which asks first.", list(awaited)),
 		Wait:   "These partitions serve nothing.",
 		Risk:   "If the end of the WAL is damaged, `unsafe-recover` loses the last acknowledged writes.",
+	}
+	switch suspect := d.nodesWhere(func(n *Node) bool { return len(n.UnverifiedReplicas) > 0 && !n.IntactWAL }); {
+	case len(suspect) == 0:
+		f.ToDo = fmt.Sprintf("Start %s. One more replica of each partition is enough. Or end the wait now: `holdfast recover`.", list(awaited))
+		f.Wait = fmt.Sprintf("These partitions serve nothing. If enough nodes run for writes, the wait ends %v after the restart.", time.Duration(d.report.ReplaceAfter))
+		f.Risk = "The WAL shows no sign of damage. The end of the wait loses writes only if the disk has silently lost synced data."
+	case d.local.Map.ClusterVersion >= partition.ClusterVersion3:
+		f.Detail = sentences(f.Detail, fmt.Sprintf("The WAL of %s may be damaged, so the wait does not end by itself.", list(suspect)))
+	}
+	d.add(f)
+}
+
+// checkPreservedReplicas finds the nodes that have returned with writes that their partitions lack (rule T5).
+func (d *diagnosis) checkPreservedReplicas() {
+	nodes := d.nodesWhere(func(n *Node) bool { return n.Stats != nil && len(n.Stats.PreservedReplicas) > 0 })
+	if len(nodes) == 0 {
+		return
+	}
+	var ids []partition.ID
+	for _, node := range nodes {
+		ids = append(ids, d.byID[node].Stats.PreservedReplicas...)
+	}
+	slices.Sort(ids)
+	d.add(Finding{
+		Code: "preserved-replica", Severity: Warning, Nodes: nodes, Runbook: "A node returns with writes that a partition lacks",
+		Title:  nodesAre(nodes) + " back with writes that the cluster lacks.",
+		Detail: sentences(partitionsHave(slices.Compact(ids), "continued without them"), "The old copies are in the quarantine."),
+		ToDo:   "Read the copies with `holdfast salvage`, and write again what you need. Then run `holdfast quarantine empty`.",
+		Wait:   "The copies keep their disk space.",
+		Risk:   "Either these writes were in progress at the crash, or they were acknowledged and another disk has lost them.",
 	})
 }
 
@@ -133,7 +164,15 @@ func (d *diagnosis) canChangeMap() bool {
 func (d *diagnosis) isAllServed() bool {
 	served := d.out.Served
 	return served.Partitions > 0 && served.Writable == served.Partitions && d.report.FrozenMap == nil && len(d.withoutIntactReplica()) == 0 &&
-		len(d.failingNodes()) == 0
+		len(d.failingNodes()) == 0 && len(d.nodesWhere(hasUnreachablePrimary)) == 0
+}
+
+func hasUnreachablePrimary(n *Node) bool { return n.Primaries > 0 && len(n.UnreachableFrom) > 0 }
+
+// awaitsSolePrimary reports whether an eligible replica runs, and needs an operator to take over (rule C5).
+func (d *diagnosis) awaitsSolePrimary(p underReplicatedPartition) bool {
+	runs := func(r partition.Replica) bool { return d.byID[r.Node] != nil && !isDown(d.byID[r.Node].State) }
+	return len(p.Replicas) > 0 && p.inSync == 0 && slices.ContainsFunc(p.Eligible, runs)
 }
 
 // takeUnderReplicated returns the under-replicated partitions that lack the replica on one of the nodes.
@@ -189,6 +228,9 @@ func (d *diagnosis) withEffects(f Finding, affected []underReplicatedPartition) 
 		f.Severity = Critical
 		f.Title = sentences(f.Title, plural(len(unreadable), "partition serves", "partitions serve")+" nothing.")
 		f.Risk = sentences("Acknowledged writes may exist only on the missing replicas. Keep their data directories.", f.Risk)
+		if slices.ContainsFunc(affected, d.awaitsSolePrimary) {
+			f.ToDo = sentences(f.ToDo, "To serve without the last primary, make sure that its process is stopped, and run `holdfast recover`.")
+		}
 	case len(unwritable) > 0:
 		f.Severity = Critical
 		f.Title = sentences(f.Title, plural(len(unwritable), "partition rejects", "partitions reject")+" writes.")

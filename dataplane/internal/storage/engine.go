@@ -56,6 +56,8 @@ type Engine struct {
 	backpressure    backpressure
 	memtableBytes   atomic.Int64 // size of all memtables
 	onFlushed       atomic.Pointer[func(id partition.ID, sequence uint64)]
+	intactWAL       atomic.Bool // the value in store.json
+	failed          atomic.Bool
 	failOnce        sync.Once
 	tasks           sync.WaitGroup // all goroutines of the engine; Close waits for each
 
@@ -77,6 +79,7 @@ type RecoveredReplica struct {
 	Log           []*entry.Entry           // the entries after Applied, without gaps; all are synced
 	State         *Partition
 	Mark          partition.Mark
+	Verified      bool // CloseVerified has named the partition, and its log has lost nothing since
 }
 
 // LostReplica is a replica that was in the data directory and cannot be used. The coordinators
@@ -147,6 +150,7 @@ func (e *Engine) MemoryNearlyFull() bool {
 
 // fail reports a failure after which the process must restart. Only the first call counts.
 func (e *Engine) fail(err error) {
+	e.failed.Store(true)
 	e.failOnce.Do(func() {
 		e.options.Logger.Error("storage failed; the process must restart", "err", err)
 		e.options.OnFailure(err)
@@ -155,7 +159,11 @@ func (e *Engine) fail(err error) {
 
 // Close writes the queued appends to the WAL, unless the WAL waits for disk space, and closes the
 // directory. It flushes no memtable: the next Open recovers the entries from the WAL.
-func (e *Engine) Close() error {
+func (e *Engine) Close() error { return e.CloseVerified(nil) }
+
+// CloseVerified is Close for a clean stop. The sorted list has the partitions whose logs are verified (rule T4). It
+// is stored together with the end of the WAL, so the next Open can prove that these logs have lost nothing.
+func (e *Engine) CloseVerified(verified []partition.ID) error {
 	e.mu.Lock()
 	if e.closed {
 		e.mu.Unlock()
@@ -170,6 +178,9 @@ func (e *Engine) Close() error {
 	errs := []error{e.closeFiles()}
 	errs = append(errs, e.identity.update(func(s *storeState) error {
 		s.WALEnd = e.wal.LastIndex()
+		if len(verified) > 0 && !e.failed.Load() && s.ClusterVersion >= partition.ClusterVersion3 {
+			s.VerifiedLogs = verified
+		}
 		return nil
 	}))
 	e.metrics.registry.Close()

@@ -59,6 +59,7 @@ func (e *Engine) AcceptIncarnation(mapVersion uint64) error {
 		s.AcceptedMapVersion = mapVersion
 		s.LaterIncarnations = nil
 		s.IncarnationFloor = 0
+		s.VerifiedLogs = nil // the logs may grow from now on
 		return nil
 	})
 }
@@ -69,6 +70,7 @@ func (e *Engine) AcceptIncarnation(mapVersion uint64) error {
 func (e *Engine) AdvanceIncarnation(number uint64) error {
 	return e.identity.update(func(s *storeState) error {
 		s.IncarnationFloor = max(s.IncarnationFloor, number)
+		s.VerifiedLogs = nil // the logs of the original may have grown
 		return nil
 	})
 }
@@ -210,6 +212,11 @@ type storeState struct {
 	// WALEnd is the index of a batch that the WAL had reached. A WAL that ends earlier has lost
 	// records.
 	WALEnd uint64 `json:"wal_end"`
+	// VerifiedLogs are the partitions whose logs were verified when the last accepted incarnation stopped cleanly,
+	// sorted. WALEnd then covers all that they have acknowledged. The field needs cluster version 3.
+	VerifiedLogs []partition.ID `json:"verified_logs,omitempty"`
+	// IntactWAL is the result of Engine.HasIntactWAL. The field needs cluster version 3.
+	IntactWAL bool `json:"intact_wal,omitzero"`
 }
 
 // nextIncarnation generates the incarnation of a process that opens the store.

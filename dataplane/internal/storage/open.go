@@ -65,6 +65,7 @@ func (e *Engine) load() (err error) {
 	if err := e.recoverReplicas(); err != nil {
 		return err
 	}
+	e.intactWAL.Store(e.identity.get().IntactWAL)
 	e.metrics = newMetrics(o.Registerer)
 	e.writer = newWALWriter(e.wal, e.manifest, e.retention, e.metrics, e.fail)
 	e.writer.onBlocked = e.onWALBlocked

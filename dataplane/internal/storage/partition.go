@@ -24,6 +24,8 @@ import (
 // It implements replica.State. One goroutine calls Apply and Expired; all other methods are safe
 // for concurrent use.
 type Partition struct {
+	preservation preservation
+
 	id           partition.ID
 	generation   uint64
 	total        *atomic.Int64 // size of all memtables of the engine, in bytes

@@ -96,6 +96,7 @@ type QuarantinedFile struct {
 	Path      string // the path is relative to the data directory
 	Bytes     int64
 	Modified  time.Time
+	Preserved bool // the partition has a file with writes that it lacks: see Engine.Preserve
 }
 
 // QuarantinedFiles returns the files in the quarantine, the oldest first.
@@ -115,7 +116,11 @@ func (e *Engine) QuarantinedFiles() ([]QuarantinedFile, error) {
 		if !ok || err != nil { // the file belongs to no partition, or was removed meanwhile
 			continue
 		}
-		files = append(files, QuarantinedFile{Partition: id, Path: filepath.Join(QuarantineDir, n.Name()), Bytes: info.Size(), Modified: info.ModTime()})
+		_, err = os.Stat(e.preservedPath(id))
+		files = append(files, QuarantinedFile{
+			Partition: id, Path: filepath.Join(QuarantineDir, n.Name()), Bytes: info.Size(), Modified: info.ModTime(),
+			Preserved: !errors.Is(err, os.ErrNotExist),
+		})
 	}
 	slices.SortStableFunc(files, func(a, b QuarantinedFile) int { return a.Modified.Compare(b.Modified) })
 	return files, nil
@@ -132,6 +137,7 @@ func (e *Engine) EmptyQuarantine() (removed []QuarantinedFile, err error) {
 			err = errors.Join(err, removeErr)
 			continue
 		}
+		err = errors.Join(err, ignoreMissing(os.Remove(e.preservedPath(f.Partition))))
 		removed = append(removed, f)
 	}
 	if err != nil {
@@ -152,7 +158,7 @@ func (e *Engine) enforceQuarantineLimit() {
 		if total <= e.options.QuarantineLimit {
 			return
 		}
-		if !e.options.IsFullyReplicated(f.Partition) {
+		if f.Preserved || !e.options.IsFullyReplicated(f.Partition) {
 			continue
 		}
 		total -= f.Bytes

@@ -28,7 +28,9 @@ func (e *Engine) recoverReplicas() (err error) {
 	defer func() { err = errors.Join(err, files.close()) }()
 	r := &replay{manifest: e.manifest, retention: e.retention, applied: files.applied, logs: map[partition.ID]*recoveredLog{}}
 	walEnd := max(e.identity.get().WALEnd, files.walEnd(e.identity.get().StoreID))
-	if e.wal, err = wal.Open(e.options.walOptions(e.identity.get().WALSalt), walEnd, r.batch); disk.IsCorrupt(err) {
+	options := e.options.walOptions(e.identity.get().WALSalt)
+	options.OnInvalidEnd = e.distrustWAL
+	if e.wal, err = wal.Open(options, walEnd, r.batch); disk.IsCorrupt(err) {
 		return fmt.Errorf("open WAL: %w; %s", err, corruptWALHelp)
 	} else if err != nil {
 		return fmt.Errorf("open WAL: %w", err)
@@ -93,6 +95,7 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 	e.recovered = append(e.recovered, RecoveredReplica{
 		Partition: meta.partition, Lineage: meta.lineage, AdoptedEpoch: meta.adoptedEpoch, Configuration: meta.configuration,
 		Applied: p.applied, Logged: p.loggedTime, Log: l.entries, State: p, Mark: meta.mark,
+		Verified: e.wasVerified(meta.partition),
 	})
 	return nil
 }

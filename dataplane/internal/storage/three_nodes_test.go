@@ -76,6 +76,7 @@ type memtableDriver struct{ options Options }
 func (d *memtableDriver) Open(id partition.ID, _ uint32) replica.State {
 	return newPartition(id, 1, new(atomic.Int64), &d.options)
 }
+func (*memtableDriver) Preserve(partition.ID) bool          { return true }
 func (*memtableDriver) Drop(partition.ID)                   {}
 func (*memtableDriver) Publish(partition.ID, *replica.View) {}
 

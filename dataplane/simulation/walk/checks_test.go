@@ -139,6 +139,9 @@ func (w *walk) checkLosses(c state.LoseReplicas, before *partition.Map) {
 }
 
 func (m *member) checkDiscard() {
+	if m.disk.hasLostWrites {
+		m.w.failf("%s discards committed entries that the partition lacks", m)
+	}
 	if err := model.CheckDiscard(m.set.configuration(), m.replica()); err != nil {
 		m.w.failf("%w", err)
 	}
@@ -164,6 +167,8 @@ func (s *replicaSet) checkLastFault() {
 	case !s.isFullyReplicated():
 	case draw == 0 && s.configuration().MinInSync < len(s.members):
 		s.checkStaggeredStart()
+	case draw >= 2 && s.configuration().MinInSync < len(s.members):
+		s.checkLostMachine()
 	case draw == 1:
 		s.checkDamagedLearner(pick(s.w, s.members))
 	}

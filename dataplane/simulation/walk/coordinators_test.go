@@ -52,6 +52,9 @@ func (w *walk) apply(command state.Command) {
 				c.ID, c.Epoch, c.Primary, partition.NodeIDs(c.Replicas), c.MinInSync, partition.NodeIDs(c.Eligible), command)
 		}
 	}
+	if accepted, ok := command.(state.AcceptLogs); ok {
+		w.sets[0].member(accepted.Logs[0].Node).checkAccepted(&before.Partitions[0])
+	}
 	if losses, ok := command.(state.LoseReplicas); ok {
 		w.checkLosses(losses, before)
 	}
@@ -80,8 +83,10 @@ func (w *walk) proposeChange(c partition.Change) {
 func (n *node) sendHeartbeat() {
 	w := n.w
 	sender := liveness.NodeIncarnation(n.self)
-	report := liveness.Report{MapVersion: n.mapVersion}
+	report := liveness.Report{MapVersion: n.mapVersion, Leaving: n.hasResigned, Resigned: n.hasResigned}
 	model.ReportReplicas(&report, n.now, n.group.Statuses)
+	n.hasDamagedWAL = n.hasDamagedWAL && len(report.UnverifiedReplicas) > 0
+	report.IntactWAL = !n.hasDamagedWAL
 	for _, m := range n.members {
 		m.checkReport(&report)
 	}

@@ -11,24 +11,27 @@ import (
 
 // node is a machine with its disk. It drives the executor group of its process.
 type node struct {
-	w          *walk
-	self       replica.Peer
-	earlier    []partition.Incarnation // the earlier incarnations on this disk
-	now        replica.Time
-	clockRate  float64
-	dropsInput bool      // no message and no map reaches the node
-	members    []*member // the index is the partition
+	w             *walk
+	self          replica.Peer
+	earlier       []partition.Incarnation // the earlier incarnations on this disk
+	now           replica.Time
+	clockRate     float64
+	dropsInput    bool      // no message and no map reaches the node
+	cutFrom       *node     // the link to this node is cut; nil: none
+	hasDamagedWAL bool      // a start has seen that a log has lost its end
+	members       []*member // the index is the partition
 	process
 }
 
 // process is what a crash kills.
 type process struct {
-	group      *replica.ExecutorGroup // nil: the node is down
-	router     *router
-	mapVersion uint64
-	unsynced   []func()
-	lastRecord uint64
-	out        replica.Output
+	group       *replica.ExecutorGroup // nil: the node is down
+	router      *router
+	mapVersion  uint64
+	hasResigned bool
+	unsynced    []func()
+	lastRecord  uint64
+	out         replica.Output
 }
 
 func (w *walk) node(id partition.NodeID) *node { return w.nodes[slices.Index(nodeIDs, id)] }
@@ -66,6 +69,7 @@ func (n *node) start() state.RegisterNode {
 		if stored := m.disk.Copy; stored.Lineage != 0 {
 			stored.State = m.newState(stored.Applied.Sequence, m.disk.file)
 			n.group.Load(stored)
+			m.disk.Verified = false
 			c.Replicas = append(c.Replicas, stored.Stored())
 		}
 	}
@@ -143,7 +147,7 @@ func (n *node) send(to *node, m replica.Message) {
 	from := n.self
 	isBeacon := m.Beacon != nil || m.Reply != nil
 	deliver := to.bind(func() {
-		if to.dropsInput {
+		if to.dropsInput || to.cutFrom == n {
 			return
 		}
 		if *showMessages && !isBeacon {
@@ -171,7 +175,7 @@ func (m *member) sendSnapshot(request replica.SnapshotRequest) {
 		m.scrub()
 		return
 	}
-	meta := replica.SnapshotMeta{Partition: m.set.id, Epoch: request.Epoch, Lineage: lineage, ID: request.ID}
+	meta := replica.SnapshotMeta{Partition: m.set.id, Epoch: request.Epoch, Lineage: m.view.Lineage, ID: request.ID}
 	meta.Applied, meta.LoggedAt = m.set.at(m.state.applied)
 	to := m.set.member(request.To)
 	to.later(snapshotEvent, func() { to.installSnapshot(meta) })
@@ -201,6 +205,16 @@ func (n *node) Open(id partition.ID, lineage uint32) replica.State {
 	f := new(file)
 	n.unsynced = append(n.unsynced, func() { m.disk = disk{Copy: replica.Copy{Partition: id, Lineage: lineage}, file: f} })
 	return m.newState(0, f)
+}
+
+// Preserve implements replica.Driver.
+func (n *node) Preserve(id partition.ID) bool {
+	isDone := n.w.IntN(2) == 0
+	if isDone {
+		n.w.notef("%s preserves its copy", n.members[id])
+		n.members[id].disk.hasLostWrites = false
+	}
+	return isDone
 }
 
 // Drop implements replica.Driver.

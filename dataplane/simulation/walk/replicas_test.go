@@ -25,6 +25,7 @@ type replicaSet struct {
 	unfinished    entry.Unfinished               // the locks and commit records of the committed log
 	abortedAt     map[entry.TransactionID]uint64 // the committed entries when a Resolve of the try first got "aborted"
 	servedEpoch   partition.Epoch                // the highest epoch in which a primary has served
+	mayLoseWrites bool                           // a disk has lost entries without a sign of damage
 	reads, writes int                            // the successful operations on single keys
 }
 

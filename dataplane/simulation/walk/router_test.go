@@ -28,6 +28,10 @@ type route struct {
 func (r *router) Now() replica.Time   { return r.n.now }
 func (r *router) Map() *partition.Map { return r.current }
 
+func (r *router) Reaches(id partition.NodeID) bool {
+	return r.n.cutFrom != r.n.w.node(id) || r.n.w.IntN(2) == 0
+} // it may not know yet
+
 func (r *router) NewTransactionID() entry.TransactionID { return entry.TransactionID(r.newRequestID()) }
 
 func (r *router) newRequestID() entry.RequestID {
@@ -125,7 +129,7 @@ func (r *router) next(q *route) {
 func (r *router) send(q *route, d routing.Decision) {
 	w := r.n.w
 	to := w.sets[q.op.Partition].member(d.To)
-	if to.group == nil {
+	if to.group == nil || to.cutFrom == r.n {
 		q.Failed(r.n.now, false)
 		return
 	}

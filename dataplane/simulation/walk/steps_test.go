@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
@@ -31,6 +32,8 @@ var faults = []step{
 	{0.1, (*member).dropInput},
 	{0.1, (*member).crash},
 	{0.1, (*member).restart},
+	{0.05, (*member).resign},
+	{0.1, (*member).stop},
 	{0.2, (*member).failOver},
 	{0.2, (*member).damageFile},
 	{0.1, (*member).changeHash},
@@ -56,6 +59,11 @@ func (w *walk) tick(d time.Duration) {
 	}
 	for _, c := range w.detector.Tick(w.now, w.machine.Map()) {
 		w.propose(c)
+	}
+	if m := w.machine.Map(); w.replaceAfter > 0 {
+		for _, c := range liveness.EndWaits(m, w.detector.Survey(w.now, m), w.replaceAfter) {
+			w.propose(c)
+		}
 	}
 }
 
@@ -90,8 +98,11 @@ func (m *member) scrub() {
 	}
 }
 
-// heal ends a crash and a broken network.
+// heal ends a shutdown, a crash and a broken network.
 func (n *node) heal() {
+	if n.hasResigned {
+		n.stop()
+	}
 	if n.group == nil {
 		n.restart()
 	}
@@ -124,7 +135,7 @@ func (w *walk) delay(kind eventKind) {
 // receiveLateSnapshot offers the node a recent committed state, which any primary may have sent.
 func (m *member) receiveLateSnapshot() {
 	if m.group != nil {
-		meta := replica.SnapshotMeta{Partition: m.set.id, Lineage: lineage}
+		meta := replica.SnapshotMeta{Partition: m.set.id, Lineage: m.set.configuration().Lineage}
 		meta.Applied, meta.LoggedAt = m.set.at(uint64(max(0, len(m.set.committed)-m.w.IntN(4))))
 		m.installSnapshot(meta)
 	}
@@ -139,6 +150,26 @@ func (n *node) crash() {
 	if n.group != nil {
 		n.w.notef("%s crashes", n)
 		n.sync(n.w.IntN(len(n.unsynced) + 1))
+		n.exit()
+	}
+}
+
+// resign begins a shutdown.
+func (n *node) resign() {
+	if n.group != nil {
+		n.w.notef("%s begins to shut down", n)
+		n.group.BeginShutdown(n.now)
+		n.hasResigned = true
+		n.sendHeartbeat()
+	}
+}
+
+// stop is a clean stop.
+func (n *node) stop() {
+	if n.group != nil {
+		n.w.notef("%s stops", n)
+		n.sync(len(n.unsynced))
+		n.group.Copies(func(c replica.Copy) { n.members[c.Partition].disk.Verified = c.Verified })
 		n.exit()
 	}
 }
@@ -185,17 +216,22 @@ func (m *member) changeHash() {
 }
 
 // damageLog restarts the node without the last entries of its log. The node registers at once, so that the condition
-// of mayLoseData still holds.
+// of mayLoseData still holds. After a clean stop, storage would reject such a WAL.
 func (m *member) damageLog() {
-	if !m.mayLoseData() {
+	if !m.mayLoseData() || m.disk.Verified {
 		return
 	}
 	m.crash()
+	m.shortenLog()
+	m.hasDamagedWAL = true
+	m.w.apply(m.start())
+}
+
+func (m *member) shortenLog() {
 	d := &m.disk
 	d.Log = d.Log[:max(0, len(d.Log)-1-m.w.IntN(4))]
 	d.isShort = true
 	m.w.notef("the log of %s loses its end: %d of %d committed entries are left", m, d.countCommitted(m.set.committed), len(m.set.committed))
-	m.w.apply(m.start())
 }
 
 // wipe restarts the node with an empty disk. It registers at once too.

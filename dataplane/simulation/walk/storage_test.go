@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
 )
 
 // disk is what a node has synced of one partition.
@@ -15,6 +16,8 @@ type disk struct {
 	file *file // nil: the node has no copy
 	// isShort means that the log has lost its end, and that the node has not verified the log since.
 	isShort bool
+	// hasLostWrites means that the copy has committed entries beyond a switchpoint, and is not in the quarantine yet.
+	hasLostWrites bool
 }
 
 // file has the faults of a partition's file.
@@ -30,6 +33,7 @@ func (d *disk) write(r entry.Record) {
 		d.Log = append(d.Log[:r.Entry.Sequence-d.Applied.Sequence-1], r.Entry)
 		return
 	}
+	d.Lineage = r.Lineage
 	d.Adopted = r.Adopted
 	d.Configuration = r.Configuration
 	d.Mark = r.Mark
@@ -75,6 +79,9 @@ func lastChange(log []*entry.Entry, key []byte) *entry.Entry {
 }
 
 func (s *appliedState) Apply(entries []*entry.Entry) {
+	if model.IsPreserved(s.m.view, s.m.w.machine.Map(), s.m.set.id) {
+		return
+	}
 	for _, e := range entries {
 		s.m.checkApplied(e)
 		s.applied = e.Sequence

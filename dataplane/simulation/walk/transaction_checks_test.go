@@ -111,7 +111,7 @@ func (w *walk) checkTransactionsEnd() {
 		return !slices.ContainsFunc(w.sets, func(s *replicaSet) bool { return !s.isFullyReplicated() })
 	})
 	await("a lock, a commit record or a driver remains, or a write is missing", w.isIdle)
-	await("competing transactions do not all commit", w.commitsEverywhere)
+	await("competing transactions do not all commit", func() bool { return w.isIdle() && w.commitsAt(w.nodes...) })
 }
 
 func (w *walk) isIdle() bool {
@@ -129,13 +129,10 @@ func (m *member) hasTransactions() bool {
 	return hasLockedKey || status.Transactions != replica.TransactionStatus{} || len(m.router.open) > 0
 }
 
-// commitsEverywhere starts a write of all keys at each node, and reports whether all succeed before any time passes.
-func (w *walk) commitsEverywhere() bool {
-	if !w.isIdle() {
-		return false
-	}
+// commitsAt starts a write of all keys at each node, and reports whether all succeed before any time passes.
+func (w *walk) commitsAt(nodes ...*node) bool {
 	var calls []*call
-	for _, n := range w.nodes {
+	for _, n := range nodes {
 		t := &clientTransaction{number: w.newNumber(), timeout: time.Second}
 		for _, key := range w.keys {
 			t.Then = append(t.Then, transaction.Op{Action: transaction.Put, Key: key, Value: w.newValue()})

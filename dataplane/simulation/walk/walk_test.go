@@ -88,15 +88,16 @@ func cpuTime(t *testing.T) time.Duration {
 // walk is the state of one walk.
 type walk struct {
 	*rand.Rand
-	now      time.Duration // the coordinators' clock
-	machine  *state.Machine
-	index    uint64 // the last entry of Raft's log
-	detector *liveness.Detector
-	nodes    []*node
-	sets     []*replicaSet // the index is the partition
-	slowSet  *replicaSet   // the messages of this partition are late; nil: none
-	pending  [eventKinds][]func()
-	sent     []func() // the deliveries of all messages but beacons
+	now          time.Duration // the coordinators' clock
+	machine      *state.Machine
+	index        uint64 // the last entry of Raft's log
+	detector     *liveness.Detector
+	replaceAfter time.Duration // when the coordinators accept an unverified log; 0: never
+	nodes        []*node
+	sets         []*replicaSet // the index is the partition
+	slowSet      *replicaSet   // the messages of this partition are late; nil: none
+	pending      [eventKinds][]func()
+	sent         []func() // the deliveries of all messages but beacons
 
 	reference reference
 	workload
@@ -120,11 +121,13 @@ func run(kind func(*walk), seed uint64, isTraced bool) (w *walk) {
 // testReplication spends all steps on one partition.
 func (w *walk) testReplication() {
 	w.createCluster(1)
+	w.replaceAfter = pick(w, []time.Duration{0, time.Second})
 	steps := slices.Concat(ordinarySteps, w.drawFaults(faults))
 	for range faultySteps / stepsPerWeights {
 		w.takeSteps(steps)
 	}
 	w.sets[0].checkProgress()
+	w.replaceAfter = 0
 	w.sets[0].checkLastFault()
 }
 
@@ -142,6 +145,9 @@ func (w *walk) testTransactions() {
 		w.takeSteps(scaled(steps, pick(w, []float64{0.1, 0.3, 1})))
 	}
 	w.checkTransactionsEnd()
+	if w.IntN(3) == 0 {
+		w.checkLostLink()
+	}
 }
 
 // drawFaults leaves out some faults, so that the others go deep (Groce et al., "Swarm Testing", 2012).

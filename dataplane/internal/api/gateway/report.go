@@ -69,6 +69,7 @@ func (g *Gateway) stats() status.Stats {
 	}
 	if g.storage != nil {
 		f.DiskOwn, f.DiskUsed, f.DiskTotal = g.storage.Disk()
+		f.PreservedReplicas = g.storage.PreservedReplicas()
 		for _, size := range g.storage.ReplicaSizes() {
 			if size.Bytes > f.LargestReplica.Bytes {
 				f.LargestReplica = size

@@ -20,6 +20,8 @@ type StorageAdmin interface {
 	Compact() CompactionStatus
 	// CompactionStatus returns the status of the last compaction.
 	CompactionStatus() CompactionStatus
+	// PreservedReplicas returns the partition of each preserved file in the quarantine. It does not wait for the disk.
+	PreservedReplicas() []partition.ID
 	// QuarantinedFiles returns the files of corrupt replicas, the oldest first.
 	QuarantinedFiles() ([]QuarantinedFile, error)
 	// EmptyQuarantine deletes these files and returns them.
@@ -44,6 +46,7 @@ type QuarantinedFile struct {
 	Path      string       `json:"path"` // relative to the data directory
 	Bytes     int64        `json:"bytes"`
 	Modified  time.Time    `json:"modified"`
+	Preserved bool         `json:"preserved,omitempty"` // only an operator removes the file
 }
 
 type quarantineResponse struct {

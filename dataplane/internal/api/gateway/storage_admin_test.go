@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // fakeStorage counts commands.
@@ -33,6 +34,8 @@ func (d *fakeStorage) Compact() CompactionStatus {
 func (d *fakeStorage) CompactionStatus() CompactionStatus {
 	return CompactionStatus{Number: uint64(d.compactions.Load())}
 }
+
+func (d *fakeStorage) PreservedReplicas() []partition.ID { return nil }
 
 func (d *fakeStorage) QuarantinedFiles() ([]QuarantinedFile, error) {
 	return []QuarantinedFile{{Partition: 3, Bytes: 5}, {Partition: 4, Bytes: 6}}, d.err

@@ -51,6 +51,9 @@ func (g *driverGroup) close(grace time.Duration) {
 // driverNode implements twophase.Node.
 type driverNode struct{ Backend }
 
+// Reaches implements twophase.Node.
+func (n driverNode) Reaches(id partition.NodeID) bool { return n.NodeState(id) != "unreachable" }
+
 // NewTransactionID implements twophase.Node.
 func (n driverNode) NewTransactionID() entry.TransactionID {
 	id, _ := n.OpenRequest()

@@ -105,6 +105,7 @@ func (h testHost) Go(read func())                   { h.reads <- read }
 type memoryDriver struct{}
 
 func (memoryDriver) Open(partition.ID, uint32) replica.State { return memoryState{} }
+func (memoryDriver) Preserve(partition.ID) bool              { return true }
 func (memoryDriver) Drop(partition.ID)                       {}
 func (memoryDriver) Publish(partition.ID, *replica.View)     {}
 

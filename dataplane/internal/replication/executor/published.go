@@ -156,7 +156,7 @@ func (p Published) ReadStale(op *replica.Operation) (replica.Response, bool) {
 		a.Epoch = at.view.Epoch
 		a.Lineage = at.view.Lineage
 	}
-	return a, ok
+	return a, ok && p.load(op.Partition) != nil // a copy that is being preserved applies uncommitted entries (T5)
 }
 
 // lookup reads a value. The version is zero if there is none. ok is false if storage failed. The
@@ -187,7 +187,7 @@ func (p Published) Changes(f watch.Followed, now func() replica.Time) (watch.Bat
 			return watch.Batch{}, false
 		}
 		b := watch.ReadBatch(f.Partition, before.view.Lineage, before.state.History(), f.At)
-		after := p[f.Partition].Load()
+		after := p.load(f.Partition)
 		if after == nil || after.view == nil || after.view.Lineage != before.view.Lineage || after.state != before.state {
 			continue // the entries may be those of another lineage
 		}

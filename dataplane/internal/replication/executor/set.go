@@ -86,8 +86,12 @@ func (s Set) Fence() {
 
 // BeginShutdown prepares the replicas for the exit of the process: they return their read grants
 // (L4).
+// It waits for the executors.
 func (s Set) BeginShutdown() {
 	s.forEachGroup(func(group *replica.ExecutorGroup, t replica.Time) { group.BeginShutdown(t) })
+	for _, e := range s { // no heartbeat may say that the node has resigned while a view still allows reads (C5)
+		e.ask(func(replica.Time) bool { return true })
+	}
 }
 
 // GrantsSettled reports whether no other node has to wait for a read grant when this process exits.
@@ -209,6 +213,21 @@ func (s Set) FinishSnapshotInstall(meta replica.SnapshotMeta, state *storage.Par
 	})
 }
 
+// VerifiedLogs returns the partitions whose logs are verified (T4), sorted. All executors must have stopped.
+func (s Set) VerifiedLogs() (ids []partition.ID) {
+	for _, e := range s {
+		for _, group := range e.groups {
+			group.Copies(func(c replica.Copy) {
+				if c.Verified {
+					ids = append(ids, c.Partition)
+				}
+			})
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
 // Status describes the replicas of an executor, for heartbeats and metrics. It is immutable, and
 // replaced within 100 ms of a change.
 type Status struct {
@@ -222,6 +241,7 @@ type Status struct {
 	CatchingUp       []mapclient.Learner // the entries lack the progress of snapshots
 	Corrupt          []mapclient.CorruptReplica
 	Unverified       []partition.ID
+	WaitingLogs      []mapclient.WaitingLog
 	SlowNodes        []partition.NodeID // these nodes delay writes; the list may have duplicates
 	Transactions     []Transactions     // only primaries with locks or commit records
 }
@@ -293,6 +313,9 @@ func (s *Status) add(r *replica.Status) {
 	}
 	if r.Unverified {
 		s.Unverified = append(s.Unverified, r.Partition)
+	}
+	if r.WaitedFor > 0 {
+		s.WaitingLogs = append(s.WaitingLogs, mapclient.WaitingLog{Partition: r.Partition, Epoch: r.Epoch, End: r.LogEnd, For: r.WaitedFor})
 	}
 	for i := range r.Learners {
 		s.LearnerBytes = max(s.LearnerBytes, r.Learners[i].RetainedBytes)

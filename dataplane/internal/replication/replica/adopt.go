@@ -106,6 +106,10 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	c = c.Clone() // a pointer into the map would keep the whole map in memory
 	c.Primary = r.group.shared(c.Primary)
 	r.conf = c
+	r.adoptedAt = r.group.now
+	if old == nil && r.state != nil && c.Epoch >= r.adopted+partition.RecoveryEpochGap {
+		r.unverified = true // restored coordinators cannot tell whether a cleanly stopped directory is an old copy (T4)
+	}
 	r.rejectUnlogged()
 	r.follower = follower{}
 	// The higher epoch has decided the change and the attempts (C1, Q4).
@@ -200,14 +204,17 @@ func (r *replica) openState() {
 	}
 }
 
-// adoptLineage handles a new lineage, which an operator or an unsafe recovery gives. In-sync and eligible
-// copies keep their data. Any other copy keeps its old lineage, also on disk, and so is obsolete.
+// adoptLineage handles a new lineage, which an operator or a recovery gives. In-sync and eligible
+// copies keep their data. Any other copy keeps its old lineage, also on disk, and is obsolete until crossSwitchpoints.
 func (r *replica) adoptLineage() {
 	switch {
 	case r.lineage == r.conf.Lineage:
-	case r.conf.InSync(r.self()) && len(r.conf.Replicas)+len(r.conf.Eligible) == 1: // the operator accepts this copy
+	case r.conf.InSync(r.self()) && len(r.conf.Replicas)+len(r.conf.Eligible) == 1: // a recovery has chosen this copy
+		r.preserved = false
 		r.lineage = r.conf.Lineage
-		r.clearMark()
+		if _, isAccepted := r.switchpointTo(r.lineage); !isAccepted { // only an operator accepts a marked copy
+			r.clearMark()
+		}
 	case r.conf.InSync(r.self()), r.isEligible():
 		r.lineage = r.conf.Lineage
 	}
@@ -283,6 +290,9 @@ func (r *replica) tryDrop() {
 	c := r.conf
 	if r.role != Idle || r.state == nil || c == nil || r.isWriting() || r.release.pending || !r.group.registered ||
 		c.Contains(r.self()) || c.Epoch < r.adopted || len(c.Replicas) < r.group.current.Settings.ReplicationFactor {
+		return
+	}
+	if !r.crossSwitchpoints() {
 		return
 	}
 	r.group.cfg.Driver.Drop(r.id)

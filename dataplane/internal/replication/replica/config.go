@@ -62,6 +62,9 @@ type Driver interface {
 	// Drop deletes a replica's data, so that the next Open starts empty. The deletion may reach the disk
 	// later, but before the records that follow it.
 	Drop(id partition.ID)
+	// Preserve begins to put the applied state into the quarantine, where it stays until an operator removes it (T5).
+	// The group repeats the call until the result says that this is durable.
+	Preserve(id partition.ID) bool
 	// Publish hands readers the new view of a replica.
 	Publish(id partition.ID, view *View)
 }
@@ -142,6 +145,7 @@ type Copy struct {
 	Log           []*entry.Entry           // the entries after Applied, without gaps, all of them synced
 	State         State
 	Mark          partition.Mark
+	Verified      bool // the log was verified at a clean stop, and has lost nothing since (T4)
 }
 
 // Stored returns the copy as a registration reports it.

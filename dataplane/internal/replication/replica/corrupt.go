@@ -64,6 +64,9 @@ func (r *replica) tryDiscard() {
 	if !r.isObsolete() || r.isWriting() || r.group.frozenUpTo != NotFrozen {
 		return
 	}
+	if !r.crossSwitchpoints() || !r.isObsolete() {
+		return
+	}
 	r.forgetCopy()
 	r.openState()
 	r.persistAdoption()

@@ -102,7 +102,7 @@ func (g *ExecutorGroup) Load(c Copy) {
 	r.state = c.State
 	r.mark = c.Mark
 	r.markDurable = c.Mark
-	r.unverified = true
+	r.unverified = !c.Verified
 	r.log.reset(c.Applied)
 	r.clock.observeEntry(c.LoggedAt, g.cfg.StartedAt)
 	r.transactions.reset(c.State.Unfinished())

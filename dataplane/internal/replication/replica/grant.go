@@ -193,7 +193,7 @@ func (g *ExecutorGroup) BeginShutdown(now Time) {
 	g.shuttingDown = true
 	g.beacons.due = true
 	for _, r := range g.sorted {
-		if r.grantUntil != NoTime {
+		if r.grantUntil != NoTime || r.role == Serving { // a sole primary resigns (C5)
 			r.grantUntil = NoTime
 			r.publish()
 		}

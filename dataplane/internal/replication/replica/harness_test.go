@@ -36,6 +36,8 @@ type delivery struct {
 }
 
 type testNode struct {
+	isPreserved bool // the result of Preserve
+
 	c            *cluster
 	self         Peer
 	group        *ExecutorGroup
@@ -95,6 +97,8 @@ func (n *testNode) Open(partition.ID, uint32) State {
 
 // Drop implements Driver.
 func (n *testNode) Drop(partition.ID) {}
+
+func (n *testNode) Preserve(partition.ID) bool { return n.isPreserved }
 
 // Publish implements Driver.
 func (n *testNode) Publish(_ partition.ID, v *View) { n.view = v }

@@ -13,7 +13,7 @@ import (
 type unfinished struct {
 	*entry.Entry        // the Prepare or the Decide
 	endedBy      uint64 // the sequence of its unapplied Finish or Forget, or noSequence
-	reportedAt   Time   // when the primary has last asked for its recovery, or NoTime
+	reportedAt   Time   // when the replica has last asked for its recovery, or NoTime
 }
 
 // age returns how long before a logged time the entry was logged.
@@ -98,13 +98,13 @@ type Overdue struct {
 	Step      entry.Step
 }
 
-// RecoveryInterval is how often a primary reports an Overdue again.
+// RecoveryInterval is how often a replica reports an Overdue again.
 const RecoveryInterval = time.Second
 
 // takeOverdue returns the committed entries whose recovery is due, in the order of the log.
-func (t *transactionTable) takeOverdue(now Time, logged entry.LoggedTime, committed uint64) (due []*entry.Entry) {
+func (t *transactionTable) takeOverdue(now Time, logged entry.LoggedTime, committed uint64, delay time.Duration) (due []*entry.Entry) {
 	for _, u := range t.byID {
-		isOld := u.Sequence <= committed && u.endedBy == noSequence && u.age(logged) >= u.Step().Timeout
+		isOld := u.Sequence <= committed && u.endedBy == noSequence && u.age(logged) >= u.Step().Timeout+delay
 		if isOld && (u.reportedAt == NoTime || now.Sub(u.reportedAt) >= RecoveryInterval) {
 			u.reportedAt = now
 			due = append(due, u.Entry)

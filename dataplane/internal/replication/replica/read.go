@@ -101,6 +101,7 @@ func (r *replica) publish() {
 	until := NoTime
 	origin := r.grantOrigin
 	alone := false
+	diverged := r.isDiverged() || r.preserved
 	if r.conf != nil {
 		epoch = r.conf.Epoch
 	}
@@ -110,11 +111,11 @@ func (r *replica) publish() {
 	} else if r.role == Secondary {
 		until = r.grantUntil
 	}
-	if v := r.view; v != nil && v.Epoch == epoch && v.Lineage == r.lineage && v.Serving == serving && v.SoleReplica == alone && v.Diverged == r.isDiverged() {
+	if v := r.view; v != nil && v.Epoch == epoch && v.Lineage == r.lineage && v.Serving == serving && v.SoleReplica == alone && v.Diverged == diverged {
 		v.renew(until, origin, r.grantHorizon)
 		return
 	}
-	r.view = &View{Epoch: epoch, Lineage: r.lineage, Serving: serving, SoleReplica: alone, Diverged: r.isDiverged(), DirtyKeys: r.dirtyKeys}
+	r.view = &View{Epoch: epoch, Lineage: r.lineage, Serving: serving, SoleReplica: alone, Diverged: diverged, DirtyKeys: r.dirtyKeys}
 	r.view.lockedKeys = &r.transactions.locks.published
 	r.view.renew(until, origin, r.grantHorizon)
 	r.group.cfg.Driver.Publish(r.id, r.view)
@@ -151,8 +152,8 @@ func (r *replica) read(op Operation) {
 // lease returns when this primary's lease expires: the earliest expiry of the leases that commits need
 // (L3, C2). A sole in-sync replica needs no lease.
 func (r *replica) lease() (until Time, alone bool) {
-	if r.isMarked() && len(r.conf.Eligible) > 0 {
-		return NoTime, false // the coordinators may promote an eligible replica, which has promised nothing (C9)
+	if (r.isMarked() || r.group.shuttingDown) && len(r.conf.Eligible) > 0 {
+		return NoTime, false // the coordinators may promote an eligible replica, which has promised nothing (C5, C9)
 	}
 	until = 0
 	alone = true

@@ -47,6 +47,7 @@ type replica struct {
 	id         partition.ID
 	role       Role
 	conf       *partition.Configuration // the newest adopted configuration; nil before the first
+	adoptedAt  Time                     // when this incarnation adopted conf
 	view       *View                    // the last published view; nil: none
 	sendQueued bool                     // the replica is in ExecutorGroup.sendQueue
 
@@ -88,6 +89,7 @@ type localData struct {
 
 	// unverified means that the log may have lost its end before this incarnation started (T4).
 	unverified         bool
+	preserved          bool // the copy has entries beyond a switchpoint, and goes to the quarantine (T5)
 	installingSnapshot bool // storage is replacing the copy
 }
 
@@ -229,7 +231,7 @@ func (r *replica) tick() {
 		r.maybeProposeChange()
 		if r.role == Serving {
 			r.checkHashes()
-			twoPhase{r}.reportOverdue()
+			twoPhase{r}.reportOverdue(0)
 		}
 	case Idle:
 		r.tryRelease()
@@ -237,6 +239,9 @@ func (r *replica) tick() {
 	case Secondary, Learner:
 		r.tryRelease()
 		r.tickAck()
+		if r.primaryEnd != noSequence { // the locks of a replica that gets no entries may have ended long ago
+			twoPhase{r}.reportOverdue(RecoveryInterval)
+		}
 	}
 	r.trim(r.flushed) // a learner may no longer need the entries that were kept for it
 	r.timeOutOperations()

@@ -16,12 +16,14 @@ type Status struct {
 	// NotServingSince is when a takeover began that is not finished, although enough replicas are
 	// in sync; otherwise NoTime.
 	NotServingSince   Time
-	Mark              partition.Mark  // the mark on disk (C9)
-	MarkEpoch         partition.Epoch // the epoch from which the coordinators may remove the copy; zero: they have done so
-	Unverified        bool            // the log may have lost its end, and has not been compared with another one yet (T4)
-	FirstSequence     uint64          // entries up to this one are not in memory
-	Last              uint64          // the end of the log
-	Durable           uint64          // entries up to this one are on disk
+	Mark              partition.Mark   // the mark on disk (C9)
+	MarkEpoch         partition.Epoch  // the epoch from which the coordinators may remove the copy; zero: they have done so
+	Unverified        bool             // the log may have lost its end, and has not been compared with another one yet (T4)
+	WaitedFor         time.Duration    // how long an unverified log has waited in vain for another one, or 0 (T5)
+	LogEnd            partition.LogEnd // the end of a log that waits
+	FirstSequence     uint64           // entries up to this one are not in memory
+	Last              uint64           // the end of the log
+	Durable           uint64           // entries up to this one are on disk
 	Committed         uint64
 	KnownCommitted    uint64 // the primary has committed up to here; a learner may lack these entries
 	Applied           uint64
@@ -64,11 +66,11 @@ func (g *ExecutorGroup) Statuses(yield func(Status)) {
 }
 
 // Copies calls yield for each copy on this node, in the order of partitions. Only Partition,
-// Lineage, Adopted, Configuration and Mark are set.
+// Lineage, Adopted, Configuration, Mark and Verified are set.
 func (g *ExecutorGroup) Copies(yield func(Copy)) {
 	for _, r := range g.sorted {
 		if r.state != nil {
-			yield(Copy{Partition: r.id, Lineage: r.lineage, Adopted: r.adopted, Configuration: r.adoptedConf, Mark: r.markDurable})
+			yield(Copy{Partition: r.id, Lineage: r.lineage, Adopted: r.adopted, Configuration: r.adoptedConf, Mark: r.markDurable, Verified: !r.unverified})
 		}
 	}
 }
@@ -87,6 +89,10 @@ func (r *replica) status() Status {
 	}
 	if r.conf != nil {
 		s.Epoch = r.conf.Epoch
+	}
+	if r.waitsInVain() {
+		s.WaitedFor = r.group.now.Sub(r.group.cfg.StartedAt)
+		s.LogEnd = r.logEnd()
 	}
 	if !r.isObsolete() {
 		s.MarkEpoch = s.Epoch

@@ -134,7 +134,7 @@ func (r *replica) compareLogs() {
 	}
 	newest := r.log.last()
 	holder := noNode
-	hasReply := false
+	hasEligibleLog := false
 	for _, pr := range r.progress {
 		if pr.inSync && !pr.probe.replied {
 			r.queueSend()
@@ -143,22 +143,25 @@ func (r *replica) compareLogs() {
 		if !pr.probe.replied {
 			continue
 		}
-		hasReply = true
+		hasEligibleLog = hasEligibleLog || r.conf.IsEligible(pr.node)
 		if newest.Less(pr.probe.logEnd) {
 			newest = pr.probe.logEnd
 			holder = pr.node
 		}
 	}
 	switch {
-	case !hasReply && r.needsEligibleLog():
+	case holder == noNode && r.needsEligibleLog() && !hasEligibleLog:
+		r.fetchingFrom = noNode
 		r.queueSend()
+	case holder == noNode && r.hasLostAcceptedLog():
+		r.markCorrupt(partition.Diverged, "the log has lost entries since the coordinators accepted it")
 	case holder == noNode:
 		r.startCommitting()
 	case r.fetchingFrom != holder:
 		r.fetch(holder, r.log.last())
 	case r.group.now.Sub(r.fetchSentAt) >= r.group.cfg.Timings.ResendAfter:
 		r.fetch(holder, r.log.last())
-		if !r.conf.InSync(holder) { // no change removes an eligible replica that has failed, so another one may do
+		if !r.conf.InSync(holder) { // no change removes a learner that has failed, so another one may do
 			r.progressOf(holder).probe.replied = false
 		}
 	}
@@ -169,9 +172,10 @@ func (r *replica) needsEligibleLog() bool {
 	return r.unverified && len(r.conf.Replicas) == 1 && len(r.conf.Eligible) > 0
 }
 
-// comparesWith reports whether a new primary asks the replica for the end of its log.
+// comparesWith reports whether a new primary asks the replica for the end of its log. A learner that is not
+// eligible verifies nothing, but may have entries that this log has lost (T5).
 func (r *replica) comparesWith(pr *progress) bool {
-	return pr.inSync || (r.needsEligibleLog() && r.conf.IsEligible(pr.node))
+	return pr.inSync || r.needsEligibleLog()
 }
 
 // maybeVerify notices when the disk has all entries that the primary had at some time in this incarnation (T4).

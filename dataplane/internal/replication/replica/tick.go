@@ -141,7 +141,7 @@ func (r *replica) quiescentUntil() Time {
 	switch {
 	case r.hasWaitingOperations(), r.release.pending, r.isMarked(), r.unverified, r.isHeld(), r.isAvoidingFull():
 		return NoTime
-	case r.role == Idle && r.state == nil, r.role == Secondary && r.ackDue == ackNone:
+	case r.role == Idle && r.state == nil, r.role == Secondary && r.ackDue == ackNone && len(r.transactions.byID) == 0:
 		return never
 	case r.role != Serving, r.change != nil, r.commitBlocked, r.move != moveTargets{}, r.group.delays.disk.slow,
 		len(r.transactions.byID) > 0, len(r.attempts) >= maxRequestsInDoubt, r.committed < r.log.last().Sequence, slices.ContainsFunc(r.progress, r.needsAttention):

@@ -3,6 +3,7 @@ package replica
 import (
 	"bytes"
 	"slices"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
@@ -188,12 +189,13 @@ func (p twoPhase) logEnd(op *Operation, e *entry.Entry) {
 	p.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
 }
 
-// reportOverdue asks the node to recover old locks and commit records (X9).
-func (p twoPhase) reportOverdue() {
+// reportOverdue asks the node to recover old locks and commit records (X9). Followers do so too, after a delay,
+// because the primary's node may have no link to the other partition.
+func (p twoPhase) reportOverdue(delay time.Duration) {
 	if len(p.transactions.byID) == 0 { // the empty search took 1 % of the instructions of a PUT
 		return
 	}
-	for _, e := range p.transactions.takeOverdue(p.group.now, p.loggedNow(), p.committed) {
+	for _, e := range p.transactions.takeOverdue(p.group.now, p.loggedNow(), p.committed, delay) {
 		p.group.out.Overdue = append(p.group.out.Overdue, Overdue{Partition: p.id, Step: *e.Step()})
 	}
 }

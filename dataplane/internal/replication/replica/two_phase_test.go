@@ -105,8 +105,8 @@ func TestLockedValueDoesNotExpire(t *testing.T) {
 	if c.nodes["n1"].state.values["a"] == nil {
 		t.Error("the sweep has deleted a locked value")
 	}
-	if len(c.overdue) != 2 {
-		t.Errorf("the lock was reported %d times, want once a second", len(c.overdue))
+	if len(c.overdue) != 4 {
+		t.Errorf("the lock was reported %d times, want once a second by each replica, and one second later by the secondaries", len(c.overdue))
 	}
 }
 

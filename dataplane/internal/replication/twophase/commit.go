@@ -8,13 +8,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// awaitPartitions begins a try when its partitions accept writes, so that a known outage locks no keys elsewhere. A
-// Forget of an unknown ID waits like a write, and changes nothing. The try gets its ID afterwards, so that a late
+// awaitPartitions begins a try when its partitions accept writes, so that a known outage or a cut link locks no
+// keys elsewhere. A Forget of an unknown ID waits like a write, and changes nothing. The try gets its ID afterwards, so that a late
 // duplicate of that Forget cannot remove the try's commit record.
 func (d *Driver) awaitPartitions() {
 	var awaited []partition.ID
 	for _, m := range d.members {
-		if c := d.configuration(m.id); c.Primary == "" || len(c.Replicas) < c.MinInSync {
+		if c := d.configuration(m.id); c.Primary == "" || len(c.Replicas) < c.MinInSync || !d.node.Reaches(c.Primary) {
 			awaited = append(awaited, m.id)
 			d.send(replica.Forget, m.id, transaction.Part{})
 		}

@@ -33,6 +33,8 @@ type Node interface {
 	Now() replica.Time
 	// Map returns the node's newest map; nil if the node is fenced.
 	Map() *partition.Map
+	// Reaches reports whether a node is this one, or has a connection from it.
+	Reaches(partition.NodeID) bool
 	// NewTransactionID returns a request ID that is not open, and is never used again.
 	NewTransactionID() entry.TransactionID
 }

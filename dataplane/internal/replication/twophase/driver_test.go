@@ -13,12 +13,15 @@ import (
 )
 
 type testNode struct {
-	m   partition.Map
-	ids uint64
+	cutFrom partition.NodeID
+	m       partition.Map
+	ids     uint64
 }
 
 func (n *testNode) Now() replica.Time   { return 1 }
 func (n *testNode) Map() *partition.Map { return &n.m }
+
+func (n *testNode) Reaches(id partition.NodeID) bool { return id != n.cutFrom }
 
 func (n *testNode) NewTransactionID() entry.TransactionID {
 	n.ids++
@@ -159,6 +162,14 @@ func TestKnownOutageLocksNothing(t *testing.T) {
 	if d.Round()[0].Part.Step.ID == forgotten {
 		t.Error("the Forget has the ID of the try, so a late duplicate would remove its commit record")
 	}
+}
+
+func TestCutLinkLocksNothing(t *testing.T) {
+	t.Parallel()
+	n := newTestNode()
+	n.cutFrom = "n9"
+	n.m.Partitions[2].Primary = "n9"
+	play(t, begin(n, transaction.Put), "forget 2: 503; = 503; end")
 }
 
 func TestRoundsOfRecovery(t *testing.T) {

@@ -23,6 +23,8 @@ type Options struct {
 	SegmentSize int64  // bytes that a new segment reserves; IsSegmentFull compares with this size
 	FS          FileSystem
 	Logger      *slog.Logger
+	// OnInvalidEnd is called before Open removes an unfinished or damaged write. Its error fails Open. It may be nil.
+	OnInvalidEnd func() error
 }
 
 // Log is an open WAL. One goroutine calls Append, BeginSegment, IsSegmentFull and Close. All other methods

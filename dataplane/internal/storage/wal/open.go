@@ -257,6 +257,11 @@ func (r *recovery) rewriteTail(file WritableFile) error {
 		return err
 	}
 	unfinished := trimZeros(rest)
+	if (len(unfinished) > 0 || r.unfinished != "") && r.options.OnInvalidEnd != nil {
+		if err := r.options.OnInvalidEnd(); err != nil {
+			return err
+		}
+	}
 	if len(unfinished) > 0 {
 		r.options.Logger.Warn("unfinished or damaged write at the end of the WAL removed; the replicas compare their logs with other nodes",
 			"file", tail.path, "offset", tail.end, "bytes", len(unfinished), "batch", tail.next)

@@ -18,10 +18,14 @@ func ReportReplicas(r *liveness.Report, now replica.Time, statuses func(yield fu
 		if s.Unverified {
 			r.UnverifiedReplicas = append(r.UnverifiedReplicas, s.Partition)
 		}
+		if s.WaitedFor > 0 {
+			r.WaitingLogs = append(r.WaitingLogs, liveness.WaitingLog{Partition: s.Partition, Epoch: s.Epoch, End: s.LogEnd, For: s.WaitedFor})
+		}
 		if s.NotServingSince != replica.NoTime {
 			r.NotServing = append(r.NotServing, liveness.NotServing{Partition: s.Partition, Epoch: s.Epoch, For: now.Sub(s.NotServingSince)})
 		}
 	})
 	slices.SortFunc(r.CorruptReplicas, func(a, b liveness.CorruptReplica) int { return cmp.Compare(a.Partition, b.Partition) })
+	slices.SortFunc(r.WaitingLogs, func(a, b liveness.WaitingLog) int { return cmp.Compare(a.Partition, b.Partition) })
 	slices.Sort(r.UnverifiedReplicas)
 }

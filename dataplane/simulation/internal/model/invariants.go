@@ -40,6 +40,12 @@ func CheckApplied(committed []*entry.Entry, e *entry.Entry) error {
 	return nil
 }
 
+// IsPreserved reports whether a copy may apply uncommitted entries: its lineage has ended at a switchpoint, and no
+// reader sees it (T5).
+func IsPreserved(v *replica.View, m *partition.Map, id partition.ID) bool {
+	return v != nil && v.Diverged && len(m.SwitchpointsOf(id)) > 0 && v.Lineage != m.Partitions[id].Lineage
+}
+
 // CheckComplete checks that each in-sync and eligible replica has all committed entries on disk (W3, C5). onDisk
 // returns how many of them a replica has, and false if a fault has removed some.
 func CheckComplete(c *partition.Configuration, committed uint64, onDisk func(partition.Replica) (uint64, bool)) error {

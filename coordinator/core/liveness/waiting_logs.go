@@ -1,0 +1,81 @@
+package liveness
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// AwaitsComparison reports whether a partition serves nothing because the node's replica is in sync and unverified,
+// and no replica that it could be compared with runs, or responds to it (rule T4).
+func AwaitsComparison(c *partition.Configuration, node partition.NodeID, health map[partition.NodeID]Health) bool {
+	if !c.InSync(node) || health[node].State != Live || !health[node].IsUnverified(c.ID) {
+		return false
+	}
+	if _, isWaiting := health[node].waitingLog(c); isWaiting && len(c.Replicas) == 1 {
+		return true
+	}
+	complete := c.Complete()
+	mayRun := func(r partition.Replica) bool { return r.Node != node && health[r.Node].State != Suspected }
+	return len(complete) > 1 && !slices.ContainsFunc(complete, mayRun)
+}
+
+// waitingLog returns what the node has reported about a partition in the present epoch.
+func (h Health) waitingLog(c *partition.Configuration) (WaitingLog, bool) {
+	i, found := slices.BinarySearchFunc(h.waitingLogs, c.ID, func(l WaitingLog, id partition.ID) int { return cmp.Compare(l.Partition, id) })
+	if !found || h.waitingLogs[i].Epoch != c.Epoch {
+		return WaitingLog{}, false
+	}
+	return h.waitingLogs[i], true
+}
+
+// AcceptableLog returns the node's log of a partition, if it waits in vain and shows no sign of damage (rule T5).
+func AcceptableLog(c *partition.Configuration, node partition.NodeID, health map[partition.NodeID]Health) (state.AcceptedLog, bool) {
+	h := health[node]
+	l, isWaiting := h.waitingLog(c)
+	if !isWaiting || !h.IntactWAL || h.IsCorrupt(c.ID) || !AwaitsComparison(c, node, health) {
+		return state.AcceptedLog{}, false
+	}
+	return state.AcceptedLog{Partition: c.ID, Epoch: c.Epoch, Node: node, End: l.End}, true
+}
+
+// EndWaits returns the command that accepts the logs that have waited for replaceAfter, or none (rule T5). It
+// leaves out partitions with too few live replicas for a write: they would give up their other copies for little.
+func EndWaits(m *partition.Map, health map[partition.NodeID]Health, replaceAfter time.Duration) []state.Command {
+	var logs []state.AcceptedLog
+	for i := range m.Nodes {
+		node := m.Nodes[i].ID
+		for _, l := range health[node].waitingLogs {
+			c, placed := m.Partition(l.Partition)
+			if !placed || l.For < replaceAfter || 1+countLive(c.Learners, health) < c.MinInSync {
+				continue
+			}
+			if accepted, ok := AcceptableLog(c, node, health); ok && !mayRespondSoon(c, node, health, replaceAfter) {
+				logs = append(logs, accepted)
+			}
+		}
+	}
+	if len(logs) == 0 || m.ClusterVersion < partition.ClusterVersion3 {
+		return nil
+	}
+	return []state.Command{state.AcceptLogs{Logs: logs}}
+}
+
+// mayRespondSoon reports whether another replica has only just returned. Its return may be what makes enough replicas
+// live, and must not end the wait before the nodes have connected.
+func mayRespondSoon(c *partition.Configuration, waiting partition.NodeID, health map[partition.NodeID]Health, replaceAfter time.Duration) bool {
+	return slices.ContainsFunc(slices.Concat(c.Replicas, c.Learners), func(r partition.Replica) bool {
+		h := health[r.Node]
+		if r.Node == waiting || (h.State == Suspected && h.NoHeartbeat) {
+			return false
+		}
+		grace := min(replaceAfter, neverHeardAfter)
+		if c.InSync(r.Node) || c.IsEligible(r.Node) {
+			grace = replaceAfter
+		}
+		return h.State == Unknown || h.heardFor < grace
+	})
+}

@@ -1,0 +1,82 @@
+package state
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// AcceptLogs ends the wait of unverified replicas for another log (rule T5). Each becomes the only in-sync replica
+// of a new lineage, and the map gets a partition.Switchpoint. A log is skipped if its partition has changed; the
+// command fails if all are. It needs cluster version 3.
+type AcceptLogs struct {
+	Logs []AcceptedLog
+}
+
+// AcceptedLog is one replica of AcceptLogs.
+type AcceptedLog struct {
+	Partition partition.ID
+	Epoch     partition.Epoch // the replica has reported End in this epoch
+	Node      partition.NodeID
+	End       partition.LogEnd
+}
+
+func (t *txn) acceptLogs(c AcceptLogs) (r Result) {
+	if t.old.ClusterVersion < partition.ClusterVersion3 {
+		return Result{Err: fmt.Errorf("accept logs: %w: it needs cluster version 3", ErrInvalid)}
+	}
+	for _, l := range c.Logs {
+		r.Partitions = append(r.Partitions, PartitionResult{Partition: l.Partition, Err: t.acceptLog(l)})
+	}
+	if len(t.switchpoints) == 0 && len(c.Logs) > 0 {
+		r.Err = r.Partitions[0].Err
+	}
+	return r
+}
+
+func (t *txn) acceptLog(l AcceptedLog) error {
+	cur, err := t.unchangedPartition(l.Partition, l.Epoch)
+	if err != nil {
+		return err
+	}
+	if !cur.InSync(l.Node) {
+		return fmt.Errorf("accept the log of %v on node %q: %w", l.Partition, l.Node, ErrNotInSync)
+	}
+	s := partition.Switchpoint{Partition: cur.ID, From: cur.Lineage, To: t.deriveLineage(cur), End: l.End}
+	if err := t.unsafeRecoverPartition(UnsafeRecoverPartition{Partition: cur.ID, Node: l.Node, Lineage: s.To, Epoch: l.Epoch}); err != nil {
+		return err
+	}
+	t.switchpoints = append(t.switchpoints, s)
+	return nil
+}
+
+// deriveLineage returns a lineage that is as good as a random one: the history differs for each command, also after
+// a restore of the coordinators.
+func (t *txn) deriveLineage(c *partition.Configuration) uint32 {
+	return uint32(xxhash.Sum64String(fmt.Sprintf("%d/%d", t.bookkeeping.History.Hash, c.Lineage)))
+}
+
+// mergeSwitchpoints returns a new list in the order of partition.Map.Switchpoints.
+func mergeSwitchpoints(old, added []partition.Switchpoint) []partition.Switchpoint {
+	all := slices.Concat(old, added)
+	slices.SortStableFunc(all, func(a, b partition.Switchpoint) int { return cmp.Compare(a.Partition, b.Partition) })
+	return all
+}
+
+// acceptLogs records one event for each node.
+func (n *eventRecorder) acceptLogs(c AcceptLogs, r Result) {
+	const text = "from an unverified log, with new ETags. No write is lost, unless this node's disk has lost synced data"
+	for i, l := range c.Logs {
+		if r.Partitions[i].Err != nil {
+			continue
+		}
+		n.gather("accepted-log", l.Node, l.Partition, 0, func() (Event, string) {
+			e := Event{Kind: "recovery", Severity: severityWarning, Nodes: []partition.NodeID{l.Node}, Text: n.withOperator("1 partition continues " + text)}
+			return e, n.withOperator("partitions continue " + text)
+		})
+	}
+}

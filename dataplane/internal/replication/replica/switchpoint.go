@@ -1,0 +1,88 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// An unverified log does not wait forever for a machine that stays away (T5):
+//
+//  1. The replica takes what the learners have, and reports the end of its log.
+//  2. The coordinators accept that log. It begins a new lineage, and its end is the switchpoint.
+//  3. Another copy joins the new lineage, unless it has entries beyond the switchpoint. Then it is preserved.
+
+// comparisonTime is how long a replica looks for other logs in an epoch, before it reports that it waits.
+const comparisonTime = 2 * time.Second
+
+func (r *replica) logEnd() partition.LogEnd {
+	last := r.log.last()
+	return partition.LogEnd{Epoch: last.Epoch, Sequence: last.Sequence}
+}
+
+// waitsInVain reports whether this replica has found no log that could verify its own, and has on disk all entries
+// that it could get.
+func (r *replica) waitsInVain() bool {
+	if !r.unverified || (r.role != Comparing && r.role != Secondary) {
+		return false
+	}
+	// Only at min-in-sync 1 do absent replicas stay in sync, because they would not become eligible.
+	lacksLog := r.needsEligibleLog() || (r.conf.MinInSync == 1 && len(r.conf.Replicas) > 1)
+	isSettled := r.fetchingFrom == noNode && r.durable == r.log.last().Sequence
+	return lacksLog && isSettled && r.group.now.Sub(max(r.adoptedAt, r.tookOverAt)) >= comparisonTime
+}
+
+// hasLostAcceptedLog reports whether the log ends before the switchpoint of its own lineage. Until a second replica
+// is in sync, only this check notices that a restart has lost the end of an accepted log.
+func (r *replica) hasLostAcceptedLog() bool {
+	s, isAccepted := r.switchpointTo(r.lineage)
+	return isAccepted && s.End.After(r.logEnd())
+}
+
+// switchpointTo returns the switchpoint at which a lineage began, if there is one.
+func (r *replica) switchpointTo(lineage uint32) (partition.Switchpoint, bool) {
+	for _, s := range r.group.current.SwitchpointsOf(r.id) {
+		if s.To == lineage {
+			return s, true
+		}
+	}
+	return partition.Switchpoint{}, false
+}
+
+// crossSwitchpoints decides about a copy of an old lineage that the map does not rely on. The copy joins the present
+// lineage if that has all its committed entries. The result is false while the copy must not be deleted.
+func (r *replica) crossSwitchpoints() bool {
+	if r.lineage == r.conf.Lineage {
+		return true
+	}
+	m := r.group.current
+	if c, placed := m.Partition(r.id); !placed || c.Lineage != r.conf.Lineage {
+		return false // a message has brought the lineage, but only the map has its switchpoint
+	}
+	lineage := r.lineage
+	for _, s := range m.SwitchpointsOf(r.id) {
+		// The copy may have missed a holdfast new-lineage, so the last switchpoint counts whatever it began from.
+		isMissed := s.From == lineage || s.To == r.conf.Lineage
+		if isMissed && r.logEnd().After(s.End) {
+			return r.preserve()
+		}
+		if s.From == lineage {
+			lineage = s.To
+		}
+	}
+	if lineage == r.conf.Lineage && r.role == Learner {
+		r.lineage = lineage
+		r.persistAdoption()
+		r.publish()
+	}
+	return true
+}
+
+// preserve has the driver keep the copy for an operator, and reports whether that is done. A replica does not know
+// which of its last entries are committed, so the copy gets all of them. No reader may see those.
+func (r *replica) preserve() bool {
+	r.preserved = true
+	r.publish()
+	r.applyTo(r.log.last().Sequence)
+	return r.group.cfg.Driver.Preserve(r.id)
+}

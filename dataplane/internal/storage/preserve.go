@@ -1,0 +1,91 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// preservedName is the format of an empty file in the quarantine. While it exists, the limit removes no file of
+// that partition.
+const preservedName = "%05d.preserved"
+
+// preserveRetry is the time between two attempts to preserve a replica.
+const preserveRetry = 10 * time.Second
+
+// preservation is the progress of Preserve for one replica.
+type preservation struct {
+	isRunning atomic.Bool
+	sequence  atomic.Uint64 // the quarantine has the entries up to here
+}
+
+// Preserve begins to put a replica's applied state into the quarantine, where it stays until EmptyQuarantine. It
+// does not wait for the disk. Later calls report whether the copy is durable; the caller may then end the replica.
+func (e *Engine) Preserve(id partition.ID) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	h := e.handleLocked(id)
+	p := h.current
+	if p == nil || e.closed {
+		return false
+	}
+	p.mu.Lock()
+	sequence := p.applied.Sequence
+	p.mu.Unlock()
+	if p.preservation.sequence.Load() == sequence {
+		return true
+	}
+	if !p.preservation.isRunning.Swap(true) {
+		e.tasks.Go(func() { e.preserve(h, p, sequence) })
+	}
+	return false
+}
+
+func (e *Engine) preserve(h *partitionHandle, p *Partition, sequence uint64) {
+	defer p.preservation.isRunning.Store(false)
+	for {
+		err := e.tryPreserve(h, p)
+		if err == nil {
+			break
+		}
+		if errors.Is(err, ErrClosed) || errors.Is(err, ErrNoReplica) {
+			return
+		}
+		e.options.Logger.Error("replica not preserved in the quarantine, so it is not rebuilt yet; retrying in 10s", "partition", p.id.String(), "err", err)
+		if !sleep(e.flusher.quit, preserveRetry) {
+			return
+		}
+	}
+	e.options.Logger.Warn("replica has writes that its partition lacks; preserved in the quarantine, and rebuilt from the primary",
+		"partition", p.id.String(), "file", filepath.Join(QuarantineDir, fmt.Sprintf(quarantineName, uint32(p.id), p.generation)))
+	p.preservation.sequence.Store(sequence)
+}
+
+func (e *Engine) tryPreserve(h *partitionHandle, p *Partition) error {
+	flushErr := e.flush(p.id, true)
+	if flushErr != nil && !disk.IsCorrupt(flushErr) {
+		return flushErr
+	}
+	h.fileMu.Lock()
+	defer h.fileMu.Unlock()
+	if err := datadir.MakeDir(filepath.Join(e.options.Dir, QuarantineDir)); err != nil {
+		return err
+	}
+	if err := datadir.WriteFileAtomic(e.preservedPath(p.id), nil); err != nil {
+		return err
+	}
+	if flushErr != nil {
+		e.quarantineWAL(p.id)
+	}
+	return e.quarantine(p.id, p.generation)
+}
+
+func (e *Engine) preservedPath(id partition.ID) string {
+	return filepath.Join(e.options.Dir, QuarantineDir, fmt.Sprintf(preservedName, uint32(id)))
+}

@@ -1,0 +1,41 @@
+package storage
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+func TestCleanStopKeepsLogsVerified(t *testing.T) {
+	t.Parallel()
+	nothing := func(*Engine) error { return nil }
+	for name, test := range map[string]struct {
+		clusterVersion partition.ClusterVersion
+		nextStart      func(*Engine) error // that start ends with a crash
+		want           bool
+	}{
+		"the next start never registers": {partition.ClusterVersion3, nothing, true},
+		"the next start is accepted":     {partition.ClusterVersion3, func(e *Engine) error { return e.AcceptIncarnation(1) }, false},
+		"the directory is an old copy":   {partition.ClusterVersion3, func(e *Engine) error { return e.AdvanceIncarnation(9) }, false},
+		"0.2.0 must read the directory":  {partition.FirstClusterVersion, nothing, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o := smallOptions(t.TempDir())
+			f := open(t, o)
+			f.write(1, f.CreatePartition(1, 7), put(1, "k", "v"))
+			f.write(2, f.CreatePartition(2, 7), put(1, "k", "v"))
+			if err := errors.Join(f.RaiseClusterVersion(test.clusterVersion), f.CloseVerified([]partition.ID{1})); err != nil {
+				t.Fatal(err)
+			}
+			if err := test.nextStart(open(t, o).Engine); err != nil {
+				t.Fatal(err)
+			}
+			f = open(t, smallOptions(crashImage(t, o.Dir)))
+			if got, other := f.recovered(1).Verified, f.recovered(2).Verified; got != test.want || other {
+				t.Errorf("verified: %v and %v, want %v and false", got, other, test.want)
+			}
+		})
+	}
+}

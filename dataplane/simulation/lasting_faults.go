@@ -1,0 +1,161 @@
+package simulation
+
+import (
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// lastingShare is the share of schedules that end with a fault that is never healed.
+	lastingShare = 0.4
+	// lastingRecoveryTime is how long the cluster may need to serve beside that fault. Restarted coordinators
+	// suspect a node that they have never heard only after 10 s.
+	lastingRecoveryTime = 12*time.Second + recoveryTime
+	// forever outlasts every schedule.
+	forever = time.Hour
+)
+
+// runLastingFault injects a last fault into a cluster that has recovered. A cluster that needs all its parts to
+// recover passes every other check.
+func (w *world) runLastingFault() {
+	if w.hasFailed() || !w.chance(lastingShare) || !w.toleratesOneFault() {
+		return
+	}
+	w.hasLastingFault = true
+	for i := range w.keys {
+		w.keys[i].etags = nil
+	}
+	w.idempotentCalls = nil
+	nodes := slices.Clone(w.regularNodes())
+	w.random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+	if w.chance(0.5) {
+		w.checkServing(w.loseMachine(nodes), "one machine stays down")
+	} else {
+		w.checkServing(w.loseLink(nodes), "one link stays cut")
+	}
+}
+
+// toleratesOneFault reports whether each partition has two intact disks for each write, and one to spare.
+func (w *world) toleratesOneFault() bool {
+	if w.needsOperator() || w.reference.isVoid || w.mapNamesMissingProcess || w.restore.mapBehind {
+		return false
+	}
+	for _, n := range w.regularNodes() {
+		if slices.ContainsFunc(n.disk.copies, func(c diskCopy) bool { return c.isCorrupt() }) {
+			return false
+		}
+	}
+	m := w.raft.machine.Map()
+	return !slices.ContainsFunc(m.Partitions, func(c partition.Configuration) bool {
+		return c.MinInSync < 2 || min(len(c.Replicas), m.Settings.ReplicationFactor) <= c.MinInSync
+	})
+}
+
+// loseMachine stops the nodes one after another, and starts all but one again. It returns those that must serve.
+func (w *world) loseMachine(nodes []*node) []*node {
+	w.coverage[machinesLostForever]++
+	w.profile.rebalancing = true
+	isClean := w.chance(0.5)
+	coordinators := map[*node]*coordinator{} // these share the machines of nodes
+	if w.chance(0.5) {
+		for i, c := range w.coordinators {
+			coordinators[w.nodes[i]] = c
+		}
+	}
+	for _, n := range nodes {
+		w.runCallsFor(w.drawDuration(4 * time.Second))
+		n.staysDown = true
+		if isClean {
+			n.shutDown()
+		} else {
+			n.crash(true)
+		}
+		if c := coordinators[n]; c != nil {
+			c.stop()
+		}
+	}
+	w.runFor(2 * shutdownTimeout)
+
+	absent := nodes[w.pick(len(nodes))]
+	w.logf("%s stays down", absent.id)
+	nodes = slices.DeleteFunc(nodes, func(n *node) bool { return n == absent })
+	accepted := w.coverage[logsAccepted]
+	for _, n := range nodes {
+		n.staysDown = false
+		n.start()
+		if c := coordinators[n]; c != nil {
+			c.start()
+		}
+		w.runFor(w.drawDuration(2 * time.Second))
+	}
+	if !isClean || len(coordinators) > 0 {
+		w.runFor(2 * time.Second) // the coordinators elect a leader
+		w.recoverFrom(absent)
+	}
+	w.runFor(lastingRecoveryTime)
+	if isClean && w.coverage[logsAccepted] > accepted {
+		w.fail("NOT SERVING: a partition has waited for %s after a clean stop", absent.id)
+	}
+	return nodes
+}
+
+// recoverFrom runs holdfast recover where the node is the only in-sync replica. The coordinators have not seen it
+// exit, so only an operator knows that it serves no reads (rule C5).
+func (w *world) recoverFrom(absent *node) {
+	for _, c := range w.raft.machine.Map().Partitions {
+		if len(c.Replicas) == 1 && c.Primary == absent.id && len(c.Eligible) > 0 {
+			w.coverage[solePrimariesLostForever]++
+			w.runAdminCommand(state.RecoverPartition{Partition: c.ID, Node: c.Eligible[0].Node, Epoch: c.Epoch})
+			w.runFor(time.Second)
+			if !w.hasFailed() && w.now < instant(forever) {
+				w.recoverFrom(absent) // the epoch may have changed first
+			}
+			return
+		}
+	}
+}
+
+// loseLink cuts the link between the first two nodes. It returns the nodes that must serve: without moves, these
+// two cannot reach each other's primaries.
+func (w *world) loseLink(nodes []*node) []*node {
+	w.coverage[linksLostForever]++
+	a := nodes[0]
+	b := nodes[1]
+	w.profile.spanning = 0.4
+	w.runCallsFor(time.Second)
+	w.logf("the link between %s and %s stays cut", a.id, b.id)
+	w.net.cut(a.index, b.index, forever)
+	w.net.cut(b.index, a.index, forever)
+	a.process.later(w.drawDuration(3*time.Second), func() { a.process.disconnect(b.index) })
+	b.process.later(w.drawDuration(3*time.Second), func() { b.process.disconnect(a.index) })
+	w.runCallsFor(2 * time.Second)
+	w.runFor(lastingRecoveryTime)
+	if !w.profile.rebalancing {
+		return nodes[2:]
+	}
+	return nodes
+}
+
+// checkServing checks that the nodes serve every key, and that no transaction stays unfinished.
+func (w *world) checkServing(nodes []*node, fault string) {
+	first := len(w.calls)
+	w.probeThrough(nodes)
+	w.runAndCheck(w.now.add(probeTime), func() {
+		w.checkProbes(w.calls[first:], "while "+fault)
+		w.checkTransactionsEnded()
+		w.reference.checkComplete()
+	})
+}
+
+func (w *world) runFor(d time.Duration) { w.runAndCheck(w.now.add(d), func() {}) }
+
+// runCallsFor is runFor with clients.
+func (w *world) runCallsFor(d time.Duration) {
+	for at := time.Duration(0); at < d; at += w.exponential(w.profile.callInterval) {
+		w.after(at, w.startCall)
+	}
+	w.runFor(d)
+}
