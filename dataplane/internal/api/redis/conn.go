@@ -126,7 +126,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		c.pipeline.hasFailed = false
 		c.pipeline.moved = nil
 		c.memoryWait = 0
-		if c.lifetime.IsOver() && !c.multi.isOpen && len(c.multi.watched) == 0 {
+		if c.lifetime.IsOver() && !c.multi.isOpen && !c.multi.isConditional() {
 			return 0, io.EOF
 		}
 	}

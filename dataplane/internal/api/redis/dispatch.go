@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"errors"
 	"log/slog"
 	"slices"
 	"strconv"
@@ -29,7 +30,7 @@ func (c *conn) dispatch(args [][]byte) {
 		return
 	}
 	isExec := cmd != nil && cmd.name == "exec" && c.multi.isOpen
-	isWatchedExec := isExec && len(c.multi.watched) > 0
+	isWatchedExec := isExec && c.multi.isConditional()
 	if err == nil {
 		err = c.client.begin(cmd)
 	}
@@ -76,8 +77,11 @@ func (c *conn) reject(args [][]byte, err error) {
 	if isSelect && !isForZero {
 		c.hasFailedSelect = true
 	}
+	isWatch := len(args) > 0 && is(args[0], "watch")
 	if c.multi.isOpen {
 		c.multi.rejection = err
+	} else if isWatch && !errors.Is(err, wrongArity("watch")) { // a WATCH without keys has no condition to lose
+		c.multi.watchErr = err
 	}
 	c.pipeline.addReply(c.errorReply(err, severalSlots))
 }
@@ -135,9 +139,8 @@ func (c *conn) locate(cmd *command, args [][]byte) (keys [][]byte, slot int, err
 			return nil, 0, replyError("ERR a key must have 1 to " + strconv.Itoa(request.MaxKeySize) + " bytes")
 		}
 	}
-	// A client may retry a transaction at another node without its WATCH.
 	slot = slotOf(keys)
-	if c.port == ClusterPort && slot != severalSlots && !c.isAsking && len(c.multi.watched) == 0 {
+	if c.port == ClusterPort && slot != severalSlots && !c.isAsking && c.multi.allowsMoved() {
 		err = c.redirect(slot)
 	} else if moved := c.pipeline.moved; moved != nil && slices.ContainsFunc(keys, func(key []byte) bool { return moved[int(partition.SlotOf(key))] != nil }) {
 		err = errEarlierFailure

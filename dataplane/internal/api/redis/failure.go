@@ -74,7 +74,7 @@ func (c *conn) errorReply(err error, slot int) resp.Reply {
 	if isRetryable(err) && c.server.backend.Isolated() != nil {
 		c.stopReading() // a retry on this connection would fail too
 	}
-	if c.port == ClusterPort && slot != severalSlots && isRetryable(err) && len(c.multi.watched) == 0 {
+	if c.port == ClusterPort && slot != severalSlots && isRetryable(err) && c.multi.allowsMoved() {
 		if addr := c.server.otherAddr(slot); addr != "" {
 			return moved(slot, addr).reply()
 		}

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"time"
 
@@ -18,6 +19,7 @@ const maxTransactionWork = 4 * transaction.MaxBytes
 // multi is the transaction of a connection: the keys of WATCH, and the commands after MULTI.
 type multi struct {
 	watched   []watchedKey
+	watchErr  error // why a WATCH has failed; the transaction lacks a condition, so it must not run
 	isOpen    bool
 	rejection error // why a command was not queued
 	queued    []queuedCommand
@@ -66,10 +68,18 @@ func (c *conn) watch(args [][]byte) resp.Reply {
 	if c.multi.isOpen {
 		return resp.Error("ERR WATCH inside MULTI is not allowed")
 	}
-	cmd := c.server.commands["watch"]
-	keys, _, err := c.locate(cmd, args)
+	slot, err := c.addWatched(args)
 	if err != nil {
-		return c.errorReply(err, severalSlots)
+		c.multi.watchErr = err
+		return c.errorReply(err, slot)
+	}
+	return resp.OK
+}
+
+func (c *conn) addWatched(args [][]byte) (slot int, err error) {
+	keys, _, err := c.locate(c.server.commands["watch"], args)
+	if err != nil {
+		return severalSlots, err
 	}
 	all := append(c.multi.watchedKeys(), keys...)
 	_, distinct := newCopies(all)
@@ -84,13 +94,41 @@ func (c *conn) watch(args [][]byte) resp.Reply {
 		err = j.load(added)
 	}
 	if err != nil {
-		return c.errorReply(err, j.slot)
+		return j.slot, err
 	}
 	for _, v := range added {
 		c.multi.watched = append(c.multi.watched, watchedKey{key: v.key, etag: v.etag})
 		c.multi.bytes = c.multi.bytes + len(v.key)
 	}
-	return resp.OK
+	return j.slot, nil
+}
+
+// isConditional reports whether the client has sent WATCH, with or without success.
+func (m *multi) isConditional() bool { return len(m.watched) > 0 || m.watchErr != nil }
+
+// allowsMoved reports whether a command may get MOVED. A client would retry its transaction at the other node
+// without the WATCH.
+func (m *multi) allowsMoved() bool {
+	if m.isOpen {
+		return !m.isConditional()
+	}
+	return len(m.watched) == 0
+}
+
+// checkComplete returns the error of EXEC if the transaction lacks a command or a condition. A retryable error becomes
+// null. Only a client whose WATCH has succeeded expects null: a pool may have passed the connection to another caller.
+func (m *multi) checkComplete() error {
+	switch cause := cmp.Or(m.rejection, m.watchErr); {
+	case cause == nil:
+		return nil
+	case len(m.watched) > 0 && isRetryable(cause):
+		return cause
+	case m.rejection != nil:
+		return replyError("EXECABORT Transaction discarded because of previous errors.")
+	case len(m.watched) > 0 && isMoved(cause):
+		return errEarlierFailure
+	}
+	return replyError("EXECABORT Transaction discarded because a WATCH of this connection has failed; begin again with WATCH")
 }
 
 func (m *multi) watchedKeys() (keys [][]byte) {
@@ -165,11 +203,8 @@ func (c *conn) exec() error {
 }
 
 func (c *conn) transactionJob(m *multi) (job, error) {
-	if len(m.watched) > 0 && isRetryable(m.rejection) {
-		return job{}, m.rejection
-	}
-	if m.rejection != nil {
-		return job{}, replyError("EXECABORT Transaction discarded because of previous errors.")
+	if err := m.checkComplete(); err != nil {
+		return job{}, err
 	}
 	plans := make([]plan, len(m.queued))
 	replies := make([]resp.Reply, len(m.queued))

@@ -47,7 +47,7 @@ func TestOutcomes(t *testing.T) {
 			WATCH overloaded -> -NOTAPPLIED ...
 			MULTI            -> +OK
 			SET a 1          -> +QUEUED
-			EXEC             -> -TRYAGAIN an earlier command ...`, ""},
+			EXEC             -> -EXECABORT ...`, ""},
 		"nothing is moved after WATCH": {ClusterPort, `
 			WATCH b            -> +OK
 			GET a              -> nil

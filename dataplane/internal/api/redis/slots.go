@@ -3,6 +3,7 @@ package redis
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"net"
 	"strconv"
 	"sync"
@@ -90,9 +91,14 @@ func configurationOf(m *partition.Map, slot int) *partition.Configuration {
 	return &m.Partitions[slot*len(m.Partitions)/partition.Slots]
 }
 
-func moved(slot int, addr string) replyError {
-	return replyError("MOVED " + strconv.Itoa(slot) + " " + addr)
+// movedError sends the client to another node.
+type movedError struct{ replyError }
+
+func moved(slot int, addr string) movedError {
+	return movedError{replyError("MOVED " + strconv.Itoa(slot) + " " + addr)}
 }
+
+func isMoved(err error) bool { return errors.As(err, new(movedError)) }
 
 // redirect returns MOVED if another node is the primary of a slot. If that node is down, this one forwards.
 func (s *Server) redirect(slot int) error {
