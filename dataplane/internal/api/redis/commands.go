@@ -26,7 +26,7 @@ var oneKey, twoKeys, onlyKeys, keysAndValues = keyRange{1, 1, 1}, keyRange{1, 2,
 // countedKeys stands for the keys of a script, which follow their number.
 var countedKeys = keyRange{first: 3}
 
-type flags uint8
+type flags uint16
 
 const (
 	reads       flags = 1 << iota
@@ -36,6 +36,10 @@ const (
 	notInMulti        // the command is rejected after MULTI
 	deferred          // the command only replies, so later commands need not wait for those before it
 	splittable        // outside a transaction, the command need not be atomic
+	acquires          // the command can acquire a lock, so later commands of its pipeline wait for it
+	releases          // the command can release a lock, so it waits for all earlier commands of its pipeline
+
+	locking = acquires | releases
 )
 
 // usesData reports whether the command reads, changes or watches keys.
@@ -63,11 +67,11 @@ func commandGroups() map[string][]*command {
 			forKeys("setex", 4, writes, oneKey, planSetEx("ex"), "Sets a value that expires after seconds."),
 			forKeys("psetex", 4, writes, oneKey, planSetEx("px"), "Sets a value that expires after milliseconds."),
 			forKeys("mset", -3, writes|splittable, keysAndValues, planMSet, "Sets the values of keys."),
-			forKeys("msetnx", -3, writes, keysAndValues, planMSet, "Sets the values of keys if none has a value."),
+			forKeys("msetnx", -3, writes|acquires, keysAndValues, planMSet, "Sets the values of keys if none has a value."),
 			forKeys("getset", 3, writes, oneKey, planGetSet, "Sets a value, and returns the old one."),
-			forKeys("getdel", 2, writes, oneKey, planGetDel, "Deletes a key, and returns its value."),
+			forKeys("getdel", 2, writes|releases, oneKey, planGetDel, "Deletes a key, and returns its value."),
 			forKeys("getex", -2, writes, oneKey, planGetEx, "Returns a value, and changes its expiry."),
-			forKeys("delifeq", 3, writes, oneKey, planDelIfEq, "Deletes a key if it has a given value."),
+			forKeys("delifeq", 3, writes|releases, oneKey, planDelIfEq, "Deletes a key if it has a given value."),
 			forKeys("append", 3, writes, oneKey, planAppend, "Appends to a value."),
 			forKeys("setrange", 4, writes, oneKey, planSetRange, "Overwrites a part of a value."),
 			forKeys("incr", 2, writes, oneKey, planIncrement(1), "Adds 1 to an integer."),
@@ -86,14 +90,14 @@ func commandGroups() map[string][]*command {
 			forKeys("pttl", 2, reads, oneKey, milliseconds.planTTL, "Returns the milliseconds until a value expires."),
 			forKeys("expiretime", 2, reads, oneKey, unixSeconds.planTTL, "Returns when a value expires, in seconds since 1970."),
 			forKeys("pexpiretime", 2, reads, oneKey, unixMilliseconds.planTTL, "Returns when a value expires, in milliseconds since 1970."),
-			forKeys("del", -2, writes|splittable, onlyKeys, planDel, "Deletes keys."),
-			forKeys("unlink", -2, writes|splittable, onlyKeys, planDel, "Deletes keys."),
+			forKeys("del", -2, writes|splittable|releases, onlyKeys, planDel, "Deletes keys."),
+			forKeys("unlink", -2, writes|splittable|releases, onlyKeys, planDel, "Deletes keys."),
 			forKeys("expire", -3, writes, oneKey, seconds.planExpire, "Lets a value expire after seconds."),
 			forKeys("pexpire", -3, writes, oneKey, milliseconds.planExpire, "Lets a value expire after milliseconds."),
 			forKeys("expireat", -3, writes, oneKey, unixSeconds.planExpire, "Lets a value expire at a time in seconds since 1970."),
 			forKeys("pexpireat", -3, writes, oneKey, unixMilliseconds.planExpire, "Lets a value expire at a time in milliseconds since 1970."),
 			forKeys("persist", 2, writes, oneKey, planPersist, "Removes the expiry of a value."),
-			forKeys("rename", 3, writes, twoKeys, planRename, "Moves a value to another key."),
+			forKeys("rename", 3, writes|locking, twoKeys, planRename, "Moves a value to another key."),
 			withoutKeys("scan", -2, reads|notInMulti, (*conn).scan, "Returns the next keys."),
 			withoutKeys("keys", 2, reads|notInMulti, (*conn).allKeys, "Returns the keys that match a pattern, up to a limit."),
 			withoutKeys("wait", 3, deferred, (*conn).wait, "Returns how many other replicas had the last write."),
@@ -152,8 +156,8 @@ func commandGroups() map[string][]*command {
 			withoutKeys("command|getkeys", -3, 0, (*conn).commandGetKeys, "Returns the keys of a command."),
 		},
 		"scripting": {
-			forKeys("eval", -3, writes, countedKeys, planEval, "Runs a Lua script atomically on the keys that it declares."),
-			forKeys("evalsha", -3, writes, countedKeys, planEval, "Runs the script with a digest."),
+			forKeys("eval", -3, writes|locking, countedKeys, planEval, "Runs a Lua script atomically on the keys that it declares."),
+			forKeys("evalsha", -3, writes|locking, countedKeys, planEval, "Runs the script with a digest."),
 			forKeys("eval_ro", -3, reads, countedKeys, planEval, "Runs a script that only reads."),
 			forKeys("evalsha_ro", -3, reads, countedKeys, planEval, "Runs the script with a digest, which only reads."),
 			withoutKeys("script", -2, 0, nil, "Manages the cache of scripts."),

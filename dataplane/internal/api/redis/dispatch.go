@@ -182,6 +182,9 @@ func (c *conn) plan(cmd *command, args, keys [][]byte) (plan, error) {
 		return p, err
 	}
 	p.keys = keys
+	if !p.isRead() {
+		p.order |= cmd.flags & locking
+	}
 	for i := 0; s != nil && err == nil && i < len(keys); i++ {
 		err = denied(s.CheckKey(p.verbs, string(keys[i])))
 	}

@@ -23,8 +23,8 @@ func hashCommands() []*command {
 		forKeys("hrandfield", -2, reads, oneKey, planHRandField, "Returns random fields."),
 		forKeys("hset", -4, writes, oneKey, planHSet, "Sets the values of fields."),
 		forKeys("hmset", -4, writes, oneKey, planHSet, "Sets the values of fields."),
-		forKeys("hsetnx", 4, writes, oneKey, planHSetNX, "Sets a field if it does not exist."),
-		forKeys("hdel", -3, writes, oneKey, planHDel, "Deletes fields."),
+		forKeys("hsetnx", 4, writes|acquires, oneKey, planHSetNX, "Sets a field if it does not exist."),
+		forKeys("hdel", -3, writes|releases, oneKey, planHDel, "Deletes fields."),
 		forKeys("hincrby", 4, writes, oneKey, planHIncrBy, "Adds to the integer in a field."),
 		forKeys("hincrbyfloat", 4, writes, oneKey, planHIncrByFloat, "Adds to the floating-point number in a field."),
 	}

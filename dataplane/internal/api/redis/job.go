@@ -23,6 +23,7 @@ type job struct {
 	complete func(*job)
 
 	wave   int // 0 for a command without keys
+	chain  int // the index in the pipeline of the first job of the chain
 	next   int // the index in the pipeline of the next job of the chain, or 0
 	behind int // the previous job of the chain is this many jobs earlier, or 0
 	server *Server

@@ -169,6 +169,10 @@ func (u timeUnit) planExpire(r invocation) (plan, error) {
 		}
 	}
 	ttl, err := u.parse(r.args[2], r.name)
+	var order flags
+	if ttl == 0 {
+		order = releases
+	}
 	switch {
 	case nx && (xx || gt || lt):
 		return plan{}, replyError("ERR NX and XX, GT or LT options at the same time are not compatible")
@@ -179,7 +183,7 @@ func (u timeUnit) planExpire(r invocation) (plan, error) {
 		if ttl == 0 {
 			op.Action = transaction.Delete
 		}
-		return writing([]transaction.Check{{Key: op.Key, Condition: transaction.Exists}}, []transaction.Op{op}, oneIfApplied), err
+		return writing([]transaction.Check{{Key: op.Key, Condition: transaction.Exists}}, []transaction.Op{op}, oneIfApplied).ordered(order), err
 	}
 	return modifying(func(values []*value) resp.Reply {
 		v := values[0]
@@ -189,7 +193,7 @@ func (u timeUnit) planExpire(r invocation) (plan, error) {
 		}
 		v.expireIn(ttl)
 		return resp.Int(1)
-	}), err
+	}).ordered(order), err
 }
 
 func planPersist(invocation) (plan, error) {

@@ -226,9 +226,13 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 		}
 		plans[i] = p
 		j.verbs |= p.verbs
+		j.order |= p.order
 		j.keys = append(j.keys, p.keys...)
 		j.growth = j.growth + p.growth
 		j.hidesAbsence = j.hidesAbsence || p.hidesAbsence
+	}
+	if j.isWatched { // a conditional write can change the state of a lock
+		j.order = locking
 	}
 	j.bind = m.bindAll(plans)
 	if len(j.keys) > 0 {

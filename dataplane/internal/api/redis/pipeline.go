@@ -23,6 +23,9 @@ const (
 // pipeline has the commands of a connection that are read and not replied to. They run in waves: a command is in the
 // wave after the last earlier command with one of its keys. The commands of a wave run concurrently. But a command
 // may join the chain of the last one with exactly its keys. A chain is in one wave, and runs in order.
+//
+// A lock protects other keys. So a command also follows all earlier ones that can acquire a lock, and a command that can
+// release one follows all earlier commands.
 type pipeline struct {
 	conn      *conn
 	*round               // nil while there are no commands
@@ -36,13 +39,14 @@ type pipeline struct {
 
 // round has the lists of a pipeline. They are reused, and an idle connection has none.
 type round struct {
-	jobs    []job
-	replied int            // this many jobs have their replies in the output
-	waves   int            // this many waves have jobs
-	lastJob map[uint64]int // the index of the last job for the hash of a key; keys with equal hashes only wait for each other
-	singles []*job         // these jobs of the current wave begin with one operation
-	ops     []replica.Operation
-	results []request.Result
+	jobs     []job
+	replied  int            // this many jobs have their replies in the output
+	waves    int            // this many waves have jobs
+	acquired int            // the last wave with a job that can acquire a lock
+	lastJob  map[uint64]int // the index of the last job for the hash of a key; keys with equal hashes only wait for each other
+	singles  []*job         // these jobs of the current wave begin with one operation
+	ops      []replica.Operation
+	results  []request.Result
 }
 
 var (
@@ -59,22 +63,57 @@ func (p *pipeline) add(j job) {
 		p.round = rounds.Get().(*round)
 	}
 	j.isDone = len(j.keys) == 0
-	for _, key := range j.keys {
-		j.wave = max(j.wave, p.lastWave(key)+1)
-	}
-	if j.wave > 1 {
-		p.joinChain(&j)
-	}
-	for _, key := range j.keys {
-		p.lastJob[maphash.Bytes(keySeed, key)] = len(p.jobs)
+	if !j.isDone {
+		p.schedule(&j)
 	}
 	p.jobs = append(p.jobs, j)
-	p.waves = max(p.waves, j.wave)
 	p.bytes = p.bytes + p.conn.commandBytes
 	p.conn.commandBytes = 0
 	if len(p.jobs) == maxPipeline {
 		p.run()
 	}
+}
+
+// schedule chooses the wave and the chain of the next job.
+func (r *round) schedule(j *job) {
+	j.chain = len(r.jobs)
+	j.wave = r.lockWave(j) + 1
+	for _, key := range j.keys {
+		j.wave = max(j.wave, r.lastWave(key)+1)
+	}
+	if j.wave > 1 {
+		r.joinChain(j)
+	}
+	for _, key := range j.keys {
+		r.lastJob[maphash.Bytes(keySeed, key)] = len(r.jobs)
+	}
+	r.waves = max(r.waves, j.wave)
+	if j.order&acquires != 0 {
+		r.acquired = j.wave
+	}
+}
+
+// lockWave returns the last wave that the next job must follow because of locks, or 0.
+func (r *round) lockWave(j *job) int {
+	if j.order&releases != 0 {
+		return r.waves
+	}
+	return r.acquired
+}
+
+// wouldOvertake reports whether locks make the next job follow a job that runs concurrently with the chain of last.
+func (r *round) wouldOvertake(j, last *job) bool {
+	if r.lockWave(j) < last.wave {
+		return false
+	}
+	for i := range r.jobs {
+		other := &r.jobs[i]
+		mustFollow := j.order&releases != 0 || other.order&acquires != 0
+		if mustFollow && other.wave == last.wave && other.chain != last.chain {
+			return true
+		}
+	}
+	return false
 }
 
 // lastWave returns the wave of the last job for a key, or 0.
@@ -89,7 +128,8 @@ func (r *round) lastWave(key []byte) int {
 func (r *round) joinChain(j *job) {
 	i := r.lastJob[maphash.Bytes(keySeed, j.keys[0])]
 	last := &r.jobs[i]
-	if last.wave == j.wave-1 && (last.behind > 0 || last.canLead()) && keySetOf(last.keys) == keySetOf(j.keys) {
+	if last.wave == j.wave-1 && (last.behind > 0 || last.canLead()) && keySetOf(last.keys) == keySetOf(j.keys) && !r.wouldOvertake(j, last) {
+		j.chain = last.chain
 		last.next = len(r.jobs)
 		j.behind = len(r.jobs) - i
 		j.wave = last.wave
@@ -280,6 +320,7 @@ func (p *pipeline) release() {
 		r.jobs = r.jobs[:0]
 		r.replied = 0
 		r.waves = 0
+		r.acquired = 0
 		rounds.Put(r)
 	}
 }

@@ -17,6 +17,7 @@ import (
 type plan struct {
 	keys  [][]byte     // in the order of the command; a key may repeat
 	verbs access.Verbs // the caller needs these permissions for each key
+	order flags        // acquires and releases, from the command or from its options
 
 	write   *transaction.Transaction // the transaction has each key once, and no Else
 	replyTo func(*transaction.Result) resp.Reply
@@ -51,6 +52,12 @@ func writing(checks []transaction.Check, ops []transaction.Op, replyTo func(*tra
 	if len(checks) > 0 || ops[0].Action == transaction.Touch || ops[0].Action == transaction.Increment {
 		p.verbs |= access.Read
 	}
+	return p
+}
+
+// ordered returns the plan with more of the flags acquires and releases.
+func (p plan) ordered(order flags) plan {
+	p.order |= order
 	return p
 }
 

@@ -14,7 +14,7 @@ import (
 // forString makes a plan reject a hash or a list. The primary compares values without their types, so a write becomes
 // a function on copies.
 func (p plan) forString() plan {
-	return plan{verbs: p.verbs, needsNoData: p.needsNoData, onCopies: func(v []*value) resp.Reply {
+	return plan{verbs: p.verbs, order: p.order, needsNoData: p.needsNoData, onCopies: func(v []*value) resp.Reply {
 		if v[0].format.IsCollection() {
 			return errWrongType.reply()
 		}
@@ -154,13 +154,27 @@ func (o setOptions) plan(r invocation, data []byte, replyTo func(*transaction.Re
 	}
 	write := writing(checks, []transaction.Op{op}, replyTo)
 	write.hidesAbsence = op.Action == transaction.Delete && !r.session.MayRead(string(op.Key))
+	write.order = o.order(op.Action)
 	if o.returnsOld {
-		return withOldValue(write), nil
+		return withOldValue(write).ordered(write.order), nil
 	}
 	if o.check.Condition == transaction.HasValue {
 		return write.forString(), nil
 	}
 	return write, nil
+}
+
+// order returns what a SET can do to a lock. One that looks at the old value can swap "free" and "taken".
+func (o setOptions) order(action transaction.Action) flags {
+	switch {
+	case o.check.Condition == transaction.Absent:
+		return acquires
+	case o.check.Condition != 0 || o.returnsOld:
+		return locking
+	case action == transaction.Delete:
+		return releases
+	}
+	return 0
 }
 
 // withOldValue returns a plan that does a write, and replies with the value before it.
@@ -216,6 +230,10 @@ func planGetEx(r invocation) (plan, error) {
 	if o.expiry == "" {
 		return planGet(r)
 	}
+	var order flags
+	if timeUnits[o.expiry].isAbsolute { // the time may have passed when the command runs
+		order = releases
+	}
 	return modifying(func(v []*value) resp.Reply {
 		old := v[0].reply()
 		if unit, ok := timeUnits[o.expiry]; ok && v[0].exists {
@@ -228,7 +246,7 @@ func planGetEx(r invocation) (plan, error) {
 			v[0].setTTL(noTTL)
 		}
 		return old
-	}).forString(), nil
+	}).forString().ordered(order), nil
 }
 
 // planIncrement returns the parser of INCR and INCRBY, or of DECR and DECRBY.
